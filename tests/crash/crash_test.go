@@ -5,34 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// buildDir is removed at the end of the tests.
-var buildDir string
-
-// mortard builds the binary under test, once; with the race detector where the tests have it.
-var mortard = sync.OnceValues(func() (string, error) { return harness.BuildMortard(buildDir, harness.Race) })
-
-func TestMain(m *testing.M) {
-	if harness.Race {
-		// A broker that finds a race ends at once, so that it is noticed although most brokers here end by a kill.
-		os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
-	}
-	os.Exit(func() int {
-		var err error
-		if buildDir, err = os.MkdirTemp("", "mortarmq-crash-"); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(buildDir)
-		return m.Run()
-	}())
-}
+func TestMain(m *testing.M) { site.Main(m) }
 
 // seedOf returns the seed of a test, or SEED of the environment to repeat another.
 func seedOf(t *testing.T, fixed uint64) uint64 {
@@ -50,14 +29,13 @@ func seedOf(t *testing.T, fixed uint64) uint64 {
 
 func newTarget(t *testing.T, config map[string]any) *DaemonTarget {
 	t.Helper()
-	binary, err := mortard()
-	if err != nil {
-		t.Fatal(err)
-	}
-	target := NewDaemonTarget(binary, filepath.Join(t.TempDir(), "data"), config)
+	target := NewDaemonTarget(site.Mortard(), filepath.Join(t.TempDir(), "data"), config)
 	t.Cleanup(func() {
 		if target.d != nil {
 			target.Kill()
+			if t.Failed() {
+				t.Log(target.d.Log())
+			}
 		}
 	})
 	return target
@@ -67,6 +45,7 @@ func newTarget(t *testing.T, config map[string]any) *DaemonTarget {
 
 // io_backend auto is io_uring where it was built in and the kernel has it.
 func TestCrash_NothingAcknowledgedIsLost(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		backend string
 		seed    uint64

@@ -15,6 +15,7 @@ import (
 func SmallConfig() map[string]any {
 	return map[string]any{
 		"journal_file_bytes":        4 << 20,
+		"tail_bytes":                4 << 20,
 		"journal_max_files":         4,
 		"segment_max_bytes":         1 << 20,
 		"metadata_snapshot_records": 16,

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -56,16 +57,14 @@ func DefaultScenario(seed uint64) Scenario {
 }
 
 const (
-	topicName = "crash"
-	// defaultPatience is far beyond what a slow machine takes, and below a delivery lease.
-	defaultPatience = time.Minute
-	settlePoll      = 5 * time.Millisecond
+	topicName  = "crash"
+	settlePoll = 5 * time.Millisecond
 )
 
 // Run runs the scenario. The error names every promise that was found broken in the first bad round.
 func (s *Scenario) Run(ctx context.Context, t Target) error {
 	if s.patience == 0 {
-		s.patience = defaultPatience
+		s.patience = await.Limit
 	}
 	s.member = 0
 	m := newModel(s.Seed, s.Partitions)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -60,7 +61,7 @@ func consumeSome(addr string, topic uint16, n int) error {
 		return err
 	}
 	defer conn.Close()
-	if err := conn.Net().SetDeadline(time.Now().Add(defaultPatience)); err != nil {
+	if err := conn.Net().SetDeadline(time.Now().Add(await.Limit)); err != nil {
 		return err
 	}
 	for sent, acked := 0, 0; acked < n; {
@@ -128,6 +129,7 @@ func filesWithMagic(t *testing.T, dir, magic string) []string {
 // The format version is the byte behind the magic in every file (storage, "Magics"). What stands in a newer file doesn't have
 // the checksum that this version would.
 func TestStart_RefusesAFormatVersionThatIsTooNew(t *testing.T) {
+	t.Parallel()
 	for _, magic := range []string{"MMJL", "MMQS", "MMCK", "MMML", "MMLQ"} {
 		t.Run(magic, func(t *testing.T) {
 			t.Parallel()
@@ -220,6 +222,7 @@ func TestStart_AfterACleanShutdownNothingIsReplayed(t *testing.T) {
 
 // Damage to one partition's files must not take the others with it, and never the broker.
 func TestStart_DamageOfOnePartitionLeavesTheOthers(t *testing.T) {
+	t.Parallel()
 	segment := func(t *testing.T, dir string) string {
 		t.Helper()
 		list, err := filepath.Glob(filepath.Join(dir, "topics", "*", "0", "*.mqs"))
@@ -305,7 +308,7 @@ func readPartitions(addr, group string, parts []uint16, n int) (map[uint16]int, 
 		return got, err
 	}
 	defer conn.Close()
-	if err := conn.Net().SetDeadline(time.Now().Add(defaultPatience)); err != nil {
+	if err := conn.Net().SetDeadline(time.Now().Add(await.Limit)); err != nil {
 		return got, err
 	}
 	for {
@@ -361,7 +364,7 @@ func TestStart_ABrokerWhoseDirectoryIsGoneEnds(t *testing.T) {
 			if err := harm(dir); err != nil {
 				t.Fatal(err)
 			}
-			if err := target.Daemon().AwaitExit(defaultPatience); err != nil {
+			if err := target.Daemon().AwaitExit(await.Limit); err != nil {
 				t.Fatal(err)
 			}
 			if log := target.Daemon().Log(); !strings.Contains(log, "was removed or moved away") {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -18,7 +19,7 @@ import (
 func dialClient(ctx context.Context, t *testing.T, g *harness.ReplicaGroup) *client.Client {
 	t.Helper()
 	c, err := client.Dial(ctx, g.Addr(), client.WithLogger(nil), client.WithBackoff(20*time.Millisecond, 200*time.Millisecond))
-	check(t, err)
+	harness.Check(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }
@@ -42,8 +43,8 @@ type load struct {
 }
 
 func startLoad(ctx context.Context, t *testing.T, c *client.Client) *load {
-	p, err := c.NewProducer(ctx, topic, client.ProducerOptions{MaxInFlight: 64, DeliveryTimeout: hangTimeout})
-	check(t, err)
+	p, err := c.NewProducer(ctx, topic, client.ProducerOptions{MaxInFlight: 64, DeliveryTimeout: await.Limit})
+	harness.Check(t, err)
 	l := &load{t: t, ctx: ctx, p: p, acked: map[position]string{}, counts: map[uint16]int{}}
 	var running context.Context
 	running, l.stop = context.WithCancel(ctx)
@@ -97,11 +98,13 @@ func (l *load) await(partitions ...uint16) {
 		return l.counts[partition]
 	}
 	for _, partition := range partitions {
-		for want := count(partition) + 200; count(partition) < want; time.Sleep(5 * time.Millisecond) {
-			if l.ctx.Err() != nil || l.t.Failed() {
-				l.t.Fatalf("partition %d takes no keyless messages", partition)
+		want := count(partition) + 200
+		await.Equal(l.t, fmt.Sprintf("partition %d takes keyless messages", partition), want, func() int {
+			if l.t.Failed() {
+				l.t.FailNow()
 			}
-		}
+			return min(count(partition), want)
+		})
 	}
 }
 
@@ -109,19 +112,19 @@ func (l *load) await(partitions ...uint16) {
 func (l *load) finish(c *client.Client, route client.Route) {
 	l.stop()
 	l.wg.Wait()
-	check(l.t, l.p.Close(l.ctx))
+	harness.Check(l.t, l.p.Close(l.ctx))
 	for i, s := range route.Shares {
 		share, err := c.ShareClient(s)
-		check(l.t, err)
+		harness.Check(l.t, err)
 		r, err := share.NewReader(l.ctx, topic, client.ReaderOptions{StopAtEnd: true})
-		check(l.t, err)
+		harness.Check(l.t, err)
 		last := map[string]int{}
 		for {
 			m, err := r.Next(l.ctx)
 			if errors.Is(err, io.EOF) {
 				break
 			}
-			check(l.t, err)
+			harness.Check(l.t, err)
 			at := position{uint16(route.FirstPartition(i)) + m.Partition, m.Sequence}
 			if l.acked[at] != string(m.Value) {
 				l.t.Fatalf("%v holds %s, but %q was acknowledged there", at, m.Value, l.acked[at])
@@ -146,9 +149,9 @@ func (l *load) finish(c *client.Client, route client.Route) {
 
 func TestProducer_SurvivesItsOwnGroupAndUsesANewOne(t *testing.T) {
 	t.Parallel()
-	ctx, groups := startGroups(t, 3, false)
+	ctx, groups := startGroups(t, 3, 1)
 	route, err := groups.Spread(ctx, topic, 2, 1)
-	check(t, err)
+	harness.Check(t, err)
 	c := dialClient(ctx, t, groups[0])
 	l := startLoad(ctx, t, c)
 	l.await(0, 1, 2)
@@ -157,19 +160,19 @@ func TestProducer_SurvivesItsOwnGroupAndUsesANewOne(t *testing.T) {
 	l.await(2)
 	route = route.Clone()
 	route.Epoch, route.Shares = route.Epoch+1, append(route.Shares, groups[2].Share(1))
-	check(t, groups[1:].SetRoute(ctx, route, nil))
+	harness.Check(t, groups[1:].SetRoute(ctx, route, nil))
 	l.await(2, 3)
 
-	check(t, groups[0].Restart(ctx))
+	harness.Check(t, groups[0].Restart(ctx))
 	l.await(0, 1)
 	l.finish(c, route)
 }
 
 func TestAdministration_CoversEveryShare(t *testing.T) {
 	t.Parallel()
-	ctx, groups := startGroups(t, 3, false)
+	ctx, groups := startGroups(t, 3, 1)
 	route, err := groups.Spread(ctx, topic, 2, 1)
-	check(t, err)
+	harness.Check(t, err)
 	c := dialClient(ctx, t, groups[2]) // it has no share
 
 	if got, err := c.Declare(ctx, topic, client.DeclareOptions{Partitions: 3}); err != nil || got != (client.Topic{Name: topic, Partitions: 3}) {
@@ -183,11 +186,11 @@ func TestAdministration_CoversEveryShare(t *testing.T) {
 	if err := c.DeleteTopic(ctx, topic); !errors.Is(err, protocol.CodeSpreadTopic) || !strings.Contains(err.Error(), "mortarctl") {
 		t.Errorf("DeleteTopic: %v", err)
 	}
-	check(t, c.UpdateTopic(ctx, topic, settings))
+	harness.Check(t, c.UpdateTopic(ctx, topic, settings))
 	_, err = c.DeclareGroup(ctx, topic, "billing", client.GroupOptions{})
-	check(t, err)
-	check(t, c.PauseGroup(ctx, topic, "billing"))
-	check(t, c.EachShare(ctx, route, func(ctx context.Context, _ int, share *client.Client) error {
+	harness.Check(t, err)
+	harness.Check(t, c.PauseGroup(ctx, topic, "billing"))
+	harness.Check(t, c.EachShare(ctx, route, func(ctx context.Context, _ int, share *client.Client) error {
 		_, err := share.Declare(ctx, topic, client.DeclareOptions{Settings: settings})
 		created, groupErr := share.DeclareGroup(ctx, topic, "billing", client.GroupOptions{Settings: []byte(`{"paused":true}`)})
 		if created {
@@ -197,10 +200,10 @@ func TestAdministration_CoversEveryShare(t *testing.T) {
 	}))
 
 	p, err := c.NewProducer(ctx, topic, client.ProducerOptions{Route: func(key []byte, _ uint16) uint16 { return uint16(key[0]) }})
-	check(t, err)
+	harness.Check(t, err)
 	for _, partition := range []byte{0, 1, 1, 2, 2, 2} {
 		_, err := p.Send(ctx, client.Record{Key: []byte{partition}})
-		check(t, err)
+		harness.Check(t, err)
 	}
 	for want, opts := range map[string]client.ResetOptions{
 		"[{0 0 1} {1 0 2} {2 0 3}]": {DryRun: true},
@@ -230,10 +233,10 @@ func TestAdministration_CoversEveryShare(t *testing.T) {
 		failed <- err
 	}()
 	survivor, err := c.ShareClient(route.Shares[1])
-	check(t, err)
-	for errors.Is(survivor.ResumeGroup(ctx, topic, "audit"), client.ErrUnknownGroup) {
-		time.Sleep(5 * time.Millisecond)
-	}
+	harness.Check(t, err)
+	await.True(t, "the survivor has the group", func() bool {
+		return !errors.Is(survivor.ResumeGroup(ctx, topic, "audit"), client.ErrUnknownGroup)
+	})
 	cancel()
 	if share := new(client.ShareError); !errors.As(<-failed, &share) || share.Group != "g0" {
 		t.Errorf("the error names replica group %q, want g0", share.Group)
@@ -242,16 +245,16 @@ func TestAdministration_CoversEveryShare(t *testing.T) {
 
 func TestProducer_EndsWithItsTopicAndTheNameIsFreeAgain(t *testing.T) {
 	t.Parallel()
-	ctx, groups := startGroups(t, 2, false)
+	ctx, groups := startGroups(t, 2, 1)
 	route, err := groups.Spread(ctx, topic, 1, 1)
-	check(t, err)
+	harness.Check(t, err)
 	c := dialClient(ctx, t, groups[0])
 	p, err := c.NewProducer(ctx, topic, client.ProducerOptions{})
-	check(t, err)
+	harness.Check(t, err)
 	_, err = p.Send(ctx, client.Record{})
-	check(t, err)
+	harness.Check(t, err)
 
-	check(t, groups.Delete(ctx, route))
+	harness.Check(t, groups.Delete(ctx, route))
 	if plain, err := c.Declare(ctx, topic, client.DeclareOptions{Partitions: 1}); err != nil || !plain.Created {
 		t.Fatalf("Declare: %+v, %v", plain, err)
 	}

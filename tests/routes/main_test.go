@@ -4,27 +4,13 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// hangTimeout ends a test that makes no progress.
-const hangTimeout = 4 * time.Minute
-
-var mortard string
-
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+func TestMain(m *testing.M) { site.Main(m) }
 
 func wantCode(t *testing.T, what string, err error, code protocol.ErrorCode) {
 	t.Helper()
@@ -33,23 +19,16 @@ func wantCode(t *testing.T, what string, err error, code protocol.ErrorCode) {
 	}
 }
 
-func startGroups(t *testing.T, count int, clustered bool) (context.Context, harness.Groups) {
+func startGroups(t *testing.T, count, nodes int) (context.Context, harness.Groups) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	t.Cleanup(cancel)
-	groups, err := harness.StartGroups(ctx, harness.GroupsOptions{
-		Binary: mortard, Dir: t.TempDir(), Count: count, Clustered: clustered,
-		Config: map[string]any{"journal_file_bytes": 8 << 20, "metadata_snapshot_records": 4},
-	})
-	check(t, err)
-	t.Cleanup(groups.Close)
-	return ctx, groups
+	s := site.Start(t, site.Options{Groups: count, Nodes: nodes, Config: site.Config{"metadata_snapshot_records": 4}})
+	return site.Context(t), s.Routes()
 }
 
 func connect(t *testing.T, dial func(addr, token string) (*harness.Conn, error), addr string) *harness.Conn {
 	t.Helper()
 	c, err := dial(addr, "")
-	check(t, err)
+	harness.Check(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
 }

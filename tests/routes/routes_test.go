@@ -62,7 +62,7 @@ func everyRequest(id uint16) []namedRequest {
 
 func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 	t.Parallel()
-	ctx, groups := startGroups(t, 3, false)
+	ctx, groups := startGroups(t, 3, 1)
 	route := protocol.TopicRoute{
 		Topic: topic, ID: 7, Epoch: 1, State: protocol.RoutePlacing, KeyPartitions: 5, Shares: []protocol.Share{groups[0].Share(2), groups[1].Share(3)},
 	}
@@ -73,7 +73,7 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 
 	for _, state := range []protocol.RouteState{protocol.RoutePlacing, protocol.RouteActive} {
 		route.Epoch, route.State = route.Epoch+1, state
-		check(t, groups.SetRoute(ctx, route, nil))
+		harness.Check(t, groups.SetRoute(ctx, route, nil))
 		for _, r := range everyRequest(guessedID) {
 			what := fmt.Sprintf("%s while %v", r.name, state)
 			_, err := ask(v2, r)
@@ -102,14 +102,14 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 			t.Errorf("the error does not say how to delete the topic: %v", err)
 		}
 		plain, err := c.Declare("plain", 1)
-		check(t, err)
+		harness.Check(t, err)
 		_, err = c.Publish(&protocol.Pub{TopicID: plain.TopicID})
-		check(t, err)
+		harness.Check(t, err)
 	}
 
 	// Only the three accepted publishes were stored.
 	result, err := following.Publish(&protocol.Pub{TopicID: guessedID})
-	if check(t, err); result.Sequence != 4 {
+	if harness.Check(t, err); result.Sequence != 4 {
 		t.Errorf("the share's next sequence is %d, want 4", result.Sequence)
 	}
 	want := stat.Spread{State: "active", Epoch: 3, ReplicaGroup: "g1", ReplicaGroups: 2, FirstPartition: 2, Partitions: 5}
@@ -123,19 +123,19 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 
 func adminTopics(t *testing.T, d *harness.Daemon) (topics []admin.Topic) {
 	t.Helper()
-	check(t, d.FetchJSON("/topics", &topics))
+	harness.Check(t, d.FetchJSON("/topics", &topics))
 	return topics
 }
 
 func TestRoute_SurvivesACrashAndItsDeletionFreesTheName(t *testing.T) {
 	t.Parallel()
-	ctx, groups := startGroups(t, 2, false)
+	ctx, groups := startGroups(t, 2, 1)
 	route, err := groups.Spread(ctx, topic, 2)
-	check(t, err)
+	harness.Check(t, err)
 	route, err = groups.Grow(ctx, route, 1)
-	check(t, err)
+	harness.Check(t, err)
 	publish := func() (sequence uint64) {
-		check(t, groups[1].Do(ctx, func(c *harness.Conn) error {
+		harness.Check(t, groups[1].Do(ctx, func(c *harness.Conn) error {
 			share, err := c.Declare(topic, 1)
 			if err != nil {
 				return err
@@ -148,18 +148,19 @@ func TestRoute_SurvivesACrashAndItsDeletionFreesTheName(t *testing.T) {
 	}
 	crash := func() *harness.Conn {
 		groups[1].Kill()
-		check(t, groups[1].Restart(ctx))
+		harness.Check(t, groups[1].Restart(ctx))
 		return connect(t, harness.DialV2, groups[1].Addr())
 	}
 	publish()
 
 	c := crash()
 	got, err := askRoutes(c, protocol.RouteQuery{Topic: topic})
-	if check(t, err); len(got.Routes) != 1 || !got.Routes[0].Equal(&route) {
+	if harness.Check(t, err); len(got.Routes) != 1 || !got.Routes[0].Equal(&route) {
 		t.Errorf("after the crash the route is %+v, want %+v", got, route)
 	}
 	got, err = askRoutes(c, protocol.RouteQuery{Topic: protocol.DLQPrefix + "billing"})
-	if check(t, err); len(got.Routes) != 0 || len(got.Groups) != 2 || got.Groups[1].ClusterID != groups[1].ClusterID {
+	harness.Check(t, err)
+	if len(got.Routes) != 0 || len(got.Groups) != 2 || got.Groups[1].ClusterID != groups[1].ClusterID {
 		t.Errorf("dead letters are said to be in %+v", got)
 	}
 	_, err = c.Declare(topic, 0)
@@ -168,7 +169,7 @@ func TestRoute_SurvivesACrashAndItsDeletionFreesTheName(t *testing.T) {
 		t.Errorf("after the crash the share continues with %d, want 2", sequence)
 	}
 
-	check(t, groups.Delete(ctx, route))
+	harness.Check(t, groups.Delete(ctx, route))
 	c = crash()
 	wantCode(t, "a deposed controller's route", groups[1].SetRoute(ctx, route, nil), protocol.CodeStaleRoute)
 	if plain, err := c.Declare(topic, 1); err != nil || plain.Existed {
@@ -183,7 +184,7 @@ func TestRoute_SurvivesACrashAndItsDeletionFreesTheName(t *testing.T) {
 
 func TestRoute_ReachesEveryNodeOfACluster(t *testing.T) {
 	t.Parallel()
-	ctx, groups := startGroups(t, 1, true)
+	ctx, groups := startGroups(t, 1, 3)
 	cluster := groups[0].Cluster
 	everyNodeLists := func(want ...protocol.TopicRoute) {
 		t.Helper()
@@ -207,24 +208,24 @@ func TestRoute_ReachesEveryNodeOfACluster(t *testing.T) {
 		}
 	}
 	deleted, err := groups.Spread(ctx, "deleted", 1)
-	check(t, err)
+	harness.Check(t, err)
 	everyNodeLists(deleted)
 
 	// The leader misses a creation and a deletion, and has to catch up.
 	leader, err := cluster.Leader(ctx)
-	check(t, err)
+	harness.Check(t, err)
 	cluster.Node(leader).Kill()
 	kept, err := groups.Spread(ctx, topic, 2)
-	check(t, err)
-	check(t, groups.Delete(ctx, deleted))
-	check(t, cluster.Launch(leader))
+	harness.Check(t, err)
+	harness.Check(t, groups.Delete(ctx, deleted))
+	harness.Check(t, cluster.Launch(leader))
 	everyNodeLists(kept)
 
 	// An empty replacement gets the routes with a snapshot.
-	check(t, cluster.AwaitHealthy(ctx))
+	harness.Check(t, cluster.AwaitHealthy(ctx))
 	cluster.Node(leader).Kill()
-	check(t, os.RemoveAll(cluster.DataDir(leader)))
-	check(t, cluster.Launch(leader))
+	harness.Check(t, os.RemoveAll(cluster.DataDir(leader)))
+	harness.Check(t, cluster.Launch(leader))
 	everyNodeLists(kept)
-	check(t, cluster.Crashed())
+	harness.Check(t, cluster.Crashed())
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 const (
@@ -52,12 +54,12 @@ func startLoad(t *testing.T, c *client.Client, topic string) *load {
 	ctx, stop := context.WithCancel(t.Context())
 	l := &load{t: t, topic: topic, stop: stop, client: c, sent: map[bool]int{}, acked: map[message]uint16{}, consumed: map[message]bool{}}
 	for _, keyed := range []bool{false, true} {
-		p, err := c.NewProducer(ctx, topic, client.ProducerOptions{DeliveryTimeout: 2 * patience})
-		check(t, err)
+		p, err := c.NewProducer(ctx, topic, client.ProducerOptions{DeliveryTimeout: 2 * await.Limit})
+		harness.Check(t, err)
 		l.wg.Go(func() { l.produce(ctx, p, keyed) })
 	}
 	consumer, err := c.NewConsumer(ctx, topic, "checker", client.ConsumerOptions{})
-	check(t, err)
+	harness.Check(t, err)
 	var consuming sync.WaitGroup
 	consuming.Go(func() {
 		err := consumer.Run(t.Context(), func(_ context.Context, m *client.Message) error {
@@ -112,7 +114,7 @@ func (l *load) awaitAcks(keyed bool, partitions ...uint16) {
 	l.mu.Lock()
 	from := l.sent[keyed]
 	l.mu.Unlock()
-	await(l.t, fmt.Sprintf("partitions %v take messages (keyed: %v)", partitions, keyed), func() bool {
+	await.True(l.t, fmt.Sprintf("partitions %v take messages (keyed: %v)", partitions, keyed), func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		counts := map[uint16]int{}
@@ -137,13 +139,13 @@ func (l *load) verify() {
 	l.stop()
 	l.wg.Wait()
 	sent := l.sent[false] + l.sent[true]
-	await(t, "the consumer group has every message", func() bool {
+	await.True(t, "the consumer group has every message", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return len(l.consumed) == sent && len(l.acked) == sent
 	})
 	reader, err := l.client.NewReader(t.Context(), l.topic, client.ReaderOptions{From: client.Earliest(), StopAtEnd: true})
-	check(t, err)
+	harness.Check(t, err)
 	defer reader.Close()
 	stored, lastOfKey := map[message]bool{}, map[string]message{}
 	for {
@@ -151,7 +153,7 @@ func (l *load) verify() {
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		check(t, err)
+		harness.Check(t, err)
 		m := parseMessage(s.Key, s.Value)
 		if partition, ok := l.acked[m]; stored[m] || !ok || partition != s.Partition {
 			t.Fatalf("%+v is in partition %d; stored before: %v; acknowledged: %v, in partition %d", m, s.Partition, stored[m], ok, partition)

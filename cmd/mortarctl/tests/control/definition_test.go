@@ -30,19 +30,9 @@ type definedRig struct {
 
 // newDefinedRig returns with the controller stopped.
 func newDefinedRig(t *testing.T, settings string) *definedRig {
-	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
-	t.Cleanup(cancel)
-	r := &definedRig{Rig: &spreadtest.Rig{T: t, Ctx: ctx}}
-	var err error
-	r.Groups, err = harness.StartGroups(ctx, harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 2,
-		Config: map[string]any{"journal_file_bytes": 4 << 20, "segment_max_bytes": 64 << 10}})
-	r.OK(err)
-	t.Cleanup(r.Groups.Close)
-	r.Route, err = r.Groups.Spread(ctx, topic, 1, 1)
-	r.OK(err)
-	r.Client = r.Dial(0)
-	r.OK(r.Client.UpdateTopic(ctx, topic, []byte(settings)))
+	options := harness.GroupsOptions{Binary: mortard, Config: map[string]any{"segment_max_bytes": 64 << 10}}
+	r := &definedRig{Rig: spreadtest.New(t, options, 1, 1)}
+	r.OK(r.Client.UpdateTopic(r.Ctx, topic, []byte(settings)))
 	r.controller = control.NewDefinitions(func(ctx context.Context, g control.Group) (control.DefinitionConn, error) {
 		return control.Dial(ctx, g, client.WithLogger(nil))
 	}, slog.New(slog.DiscardHandler))

@@ -19,6 +19,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -39,11 +40,11 @@ func startEtcd(t *testing.T) (addr string, c *clientv3.Client) {
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{addr}, Logger: zap.NewNop()})
 	harness.Check(t, err)
 	t.Cleanup(func() { c.Close() })
-	harness.Await(t, patience, "etcd serves", func() bool {
+	await.Until(t, "etcd serves", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.Get(ctx, "k")
-		return err == nil
+		return err
 	})
 	return addr, c
 }
@@ -90,11 +91,11 @@ func TestInteropScaleOut_AnIdleStoreKeepsOneWatchAndOneLogin(t *testing.T) {
 	store, err := etcdstore.Open(ctx, etcdstore.Config{Endpoints: []string{addr}, User: "root", Password: "password"})
 	harness.Check(t, err)
 	defer store.Close()
-	waiting, cancel := context.WithTimeout(ctx, patience)
+	waiting, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- store.Wait(waiting, 0) }()
-	harness.Await(t, patience, "the watch is open", func() bool { return calls("Watch") != "0" })
+	await.True(t, "the watch is open", func() bool { return calls("Watch") != "0" })
 	logins, watches := calls("Authenticate"), calls("Watch")
 	time.Sleep(5 * time.Second) // two rechecks
 	if l, w := calls("Authenticate"), calls("Watch"); l != logins || w != watches {

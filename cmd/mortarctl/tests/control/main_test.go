@@ -2,13 +2,9 @@ package control
 
 import (
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
-
-// patience turns a hang into a failure.
-const patience = 3 * time.Minute
 
 var mortard, mortarmq string
 

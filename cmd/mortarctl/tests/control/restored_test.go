@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/spreadtest"
@@ -15,11 +16,11 @@ import (
 func TestRestoredGroup_ReplacesOnlyItsOriginal(t *testing.T) {
 	r := spreadtest.New(t, harness.GroupsOptions{Binary: mortard}, 1, 1)
 	backup, dataDir := t.TempDir(), filepath.Join(t.TempDir(), "data")
-	harness.Run(t, mortarmq, "backup", backup, "--server", r.Groups[1].Addr(), "--timeout", patience.String())
+	harness.Run(t, mortarmq, "backup", backup, "--server", r.Groups[1].Addr(), "--timeout", await.Limit.String())
 	r.Groups[1].Kill()
 	harness.Run(t, mortarmq, "restore", backup, "--data-dir", dataDir, "--journal-file-bytes=4MiB")
 	restored, err := harness.Start(r.Ctx, harness.Options{Binary: mortard, DataDir: dataDir,
-		Config: map[string]any{"journal_file_bytes": 4 << 20}})
+		Config: map[string]any{"journal_file_bytes": 4 << 20, "tail_bytes": 4 << 20}})
 	r.OK(err)
 	t.Cleanup(restored.Kill)
 

@@ -22,7 +22,9 @@ func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
 	// start runs a broker, and returns a function that runs mortarmq against it.
 	start := func(dataDir string) func(args ...string) string {
 		d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: dataDir,
-			Config: map[string]any{"shards": 2, "journal_file_bytes": 4 << 20, "segment_max_bytes": 64 << 10}})
+			Config: map[string]any{
+				"shards": 2, "journal_file_bytes": 4 << 20, "segment_max_bytes": 64 << 10, "tail_bytes": 4 << 20,
+			}})
 		harness.Check(t, err)
 		t.Cleanup(d.Kill)
 		return func(args ...string) string {
