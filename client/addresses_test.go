@@ -4,10 +4,12 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
 
 func TestCluster_AHintToAnUnrelatedBrokerIsNotFollowed(t *testing.T) {
+	t.Parallel()
 	for name, upset := range map[string]func(*fakebroker.Cluster){
 		"the leader dies":       func(c *fakebroker.Cluster) { c.Kill(2) },
 		"the leader steps down": func(c *fakebroker.Cluster) { c.Lead(-1) },
@@ -27,7 +29,9 @@ func TestCluster_AHintToAnUnrelatedBrokerIsNotFollowed(t *testing.T) {
 			asked := cluster.Connects(1)
 			upset(cluster) // the followers still name node 2
 			future := p.SendAsync(ctx, client.Record{Value: []byte("v")})
-			until(t, "a search has found no leader", func() bool { return cluster.Connects(1) > asked+1 || unrelated.Connects(0) > before })
+			await.True(t, "a search has found no leader", func() bool {
+				return cluster.Connects(1) > asked+1 || unrelated.Connects(0) > before
+			})
 			cluster.Lead(1)
 			if _, err := future.Wait(ctx); err != nil {
 				t.Fatal(err)
@@ -56,6 +60,7 @@ func TestCluster_AnUnlistedLeaderReplacesOneThatIsCutOff(t *testing.T) {
 }
 
 func TestCluster_ALeaderThatIsCutOffIsLeftThroughALoadBalancer(t *testing.T) {
+	t.Parallel()
 	for name, next := range map[string]int{"to the new leader": 1, "to a follower": 2} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

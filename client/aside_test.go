@@ -40,8 +40,12 @@ func left(b *fakeBroker) bool {
 }
 
 func TestConsumer_LeavesTheGroupWhileAHandlerHangs(t *testing.T) {
-	t.Run("stream", func(t *testing.T) { leavesWhileAHandlerHangs(t, false) })
-	t.Run("pull", func(t *testing.T) { leavesWhileAHandlerHangs(t, true) }) // a PULL is waiting when it leaves
+	t.Run("stream", func(t *testing.T) {
+		simulate(t, func(t *testing.T) { leavesWhileAHandlerHangs(t, false) })
+	})
+	t.Run("pull", func(t *testing.T) {
+		simulate(t, func(t *testing.T) { leavesWhileAHandlerHangs(t, true) })
+	}) // a PULL is waiting when it leaves
 }
 
 func leavesWhileAHandlerHangs(t *testing.T, pull bool) {
@@ -89,36 +93,40 @@ func leavesWhileAHandlerHangs(t *testing.T, pull bool) {
 }
 
 func TestConsumer_CloseEndsWhileItHasLeftTheGroup(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 3)
-	k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{Lease: 3 * time.Second, MaxProcessing: time.Second})
-	release := hang(t, k)
-	eventually(t, b, "the member leaves", func() bool { return left(b) && b.groups["billing"].conn == nil })
-	ctx, cancel := context.WithTimeout(testContext(t), 20*time.Millisecond)
-	defer cancel()
-	if err := k.Close(ctx); err == nil {
-		t.Error("Close ended well although a handler hangs")
-	}
-	release()
-	b.inspect(func() {
-		if len(b.subs) != 1 {
-			t.Error("a consumer that was closed has joined again")
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 3)
+		k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{Lease: 3 * time.Second, MaxProcessing: time.Second})
+		release := hang(t, k)
+		eventually(t, b, "the member leaves", func() bool { return left(b) && b.groups["billing"].conn == nil })
+		ctx, cancel := context.WithTimeout(testContext(t), 20*time.Millisecond)
+		defer cancel()
+		if err := k.Close(ctx); err == nil {
+			t.Error("Close ended well although a handler hangs")
 		}
+		release()
+		b.inspect(func() {
+			if len(b.subs) != 1 {
+				t.Error("a consumer that was closed has joined again")
+			}
+		})
 	})
 }
 
 func TestConsumer_StaysInABroadcastGroupWhileAHandlerHangs(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 3)
-	k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)),
-		ConsumerOptions{Broadcast: true, Lease: 3 * time.Second, MaxProcessing: time.Second})
-	release := hang(t, k)
-	waitTicks(k, 30)
-	b.inspect(func() {
-		if left(b) {
-			t.Error("it has left the group, and lost its position")
-		}
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 3)
+		k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)),
+			ConsumerOptions{Broadcast: true, Lease: 3 * time.Second, MaxProcessing: time.Second})
+		release := hang(t, k)
+		waitTicks(k, 30)
+		b.inspect(func() {
+			if left(b) {
+				t.Error("it has left the group, and lost its position")
+			}
+		})
+		release()
+		eventually(t, b, "the others are acknowledged", func() bool { return len(b.acks) == 2 })
 	})
-	release()
-	eventually(t, b, "the others are acknowledged", func() bool { return len(b.acks) == 2 })
 }

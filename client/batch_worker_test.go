@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -41,7 +42,7 @@ func startBatchRun(t *testing.T, opts ConsumerOptions) *batchRun {
 			}
 		})
 	}()
-	waitUntil(t, "RunBatch has started", func() bool { return r.inbox.borrowers.Load() == 1 })
+	await.True(t, "RunBatch has started", func() bool { return r.inbox.borrowers.Load() == 1 })
 	return r
 }
 
@@ -138,6 +139,7 @@ func allRetried(count int) map[uint64]protocol.NackReason {
 }
 
 func TestRunBatch_SendsOneRangeAndOneCreditAndWidensTheDefaultWindow(t *testing.T) {
+	t.Parallel()
 	for _, opts := range []ConsumerOptions{{}, {CreditCount: 4096, CumulativeAcks: true}} {
 		r := startBatchRun(t, opts)
 		r.deliver(runFrame(1, 100, 1), runFrame(101, 100, 1))
@@ -164,6 +166,7 @@ func TestRunBatch_SendsOneRangeAndOneCreditAndWidensTheDefaultWindow(t *testing.
 }
 
 func TestRunBatch_FailAffectsOnlyItsMessage(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 5, 1))
 	b := r.next(t, 1, 5)
@@ -181,6 +184,7 @@ func TestRunBatch_FailAffectsOnlyItsMessage(t *testing.T) {
 }
 
 func TestRunBatch_AckedSendsOneRangeForMessagesThatWereStoredSingly(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 1, 1), runFrame(2, 1, 1), runFrame(3, 2, 1), runFrame(5, 1, 1))
 	acked := r.next(t, 1, 5).Acked()
@@ -197,6 +201,7 @@ func TestRunBatch_AckedSendsOneRangeForMessagesThatWereStoredSingly(t *testing.T
 }
 
 func TestRunBatch_AFailedBatchIsRetriedOneByOneAndOnlyThenRejected(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 3, 1))
 	r.next(t, 1, 3)
@@ -214,10 +219,11 @@ func TestRunBatch_AFailedBatchIsRetriedOneByOneAndOnlyThenRejected(t *testing.T)
 }
 
 func TestRunBatch_WhatItGivesBackOrLeavesReachesMessagesIntact(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, gatherCount, 1), runFrame(gatherCount+1, 3, 1))
 	b := r.next(t, 1, gatherCount)
-	waitUntil(t, "both runs have arrived", func() bool {
+	await.True(t, "both runs have arrived", func() bool {
 		r.sole().mu.Lock()
 		defer r.sole().mu.Unlock()
 		return r.sole().part(0).tail.Sequence > 1
@@ -235,6 +241,7 @@ func TestRunBatch_WhatItGivesBackOrLeavesReachesMessagesIntact(t *testing.T) {
 }
 
 func TestRunBatch_RenewsEveryLeaseAndEndsOnlyTheMessageThatIsRedelivered(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 3, 1))
 	acked := r.next(t, 1, 3).Acked()
@@ -254,6 +261,7 @@ func TestRunBatch_RenewsEveryLeaseAndEndsOnlyTheMessageThatIsRedelivered(t *test
 }
 
 func TestRunBatch_ADamagedBatchNeverReachesTheHandler(t *testing.T) {
+	t.Parallel()
 	for name, damage := range map[string]func(record []byte) []byte{
 		"record header": func(record []byte) []byte { record[47]++; return record },
 		"value":         func(record []byte) []byte { record[len(record)-2]++; return record },
@@ -276,6 +284,7 @@ func TestRunBatch_ADamagedBatchNeverReachesTheHandler(t *testing.T) {
 }
 
 func TestRunBatch_ARevocationWaitsForTheBatchAndFollowsItsAck(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 3, 1))
 	r.next(t, 1, 3)
@@ -290,7 +299,7 @@ func TestRunBatch_ARevocationWaitsForTheBatchAndFollowsItsAck(t *testing.T) {
 		notice := c.notice(protocol.NoticeRevoke, 0)
 		c.push(notice.AppendFrame(nil))
 	})
-	waitUntil(t, "the revocation has arrived", func() bool { return len(r.Partitions()) == 1 })
+	await.True(t, "the revocation has arrived", func() bool { return len(r.Partitions()) == 1 })
 	r.results <- nil
 	eventually(t, b, "the revocation is confirmed", func() bool { return len(b.control) == 3 })
 	r.cancel()
@@ -303,6 +312,7 @@ func TestRunBatch_ARevocationWaitsForTheBatchAndFollowsItsAck(t *testing.T) {
 }
 
 func TestRunBatch_CloseFailsEveryMessageOfAHandlerThatOutlastsIt(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 3, 1), runFrame(4, 1, 1))
 	r.next(t, 1, 4)
@@ -318,6 +328,7 @@ func TestRunBatch_CloseFailsEveryMessageOfAHandlerThatOutlastsIt(t *testing.T) {
 }
 
 func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.broker.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
 		return protocol.AppendErr(nil, protocol.CodeUnknownDelivery, op, ""), op == protocol.OpNack, false
@@ -327,7 +338,7 @@ func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
 	r.deliver(runFrame(4, 3, 1)) // it arrives before the refusals
 	mb := r.sole()
 	mb.failRunning()
-	waitUntil(t, "the NACKs are refused", func() bool {
+	await.True(t, "the NACKs are refused", func() bool {
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
 		return mb.inflight.Len() == 0
@@ -340,6 +351,7 @@ func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
 }
 
 func TestRunBatch_CloseCountsEveryAckThatWasLost(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.broker.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
 		return nil, op == protocol.OpAckRanges, true
@@ -356,6 +368,7 @@ func TestRunBatch_CloseCountsEveryAckThatWasLost(t *testing.T) {
 }
 
 func TestRunBatch_RepeatsARangeAfterBackpressure(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	b := r.broker
 	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
@@ -373,6 +386,7 @@ func TestRunBatch_RepeatsARangeAfterBackpressure(t *testing.T) {
 }
 
 func TestRunBatch_WorksWithAVersion1Broker(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 2), 300)
 	ctx, cancel := context.WithCancel(testContext(t))
@@ -426,6 +440,7 @@ func TestInbox_ACancelledWaiterPassesItsWakeUpOn(t *testing.T) {
 }
 
 func TestRunBatch_RefusesANilHandler(t *testing.T) {
+	t.Parallel()
 	k := newGatedConsumer(t, ConsumerOptions{})
 	if err := k.RunBatch(testContext(t), nil); err == nil || !strings.Contains(err.Error(), "needs a handler") {
 		t.Errorf("RunBatch: %v", err)

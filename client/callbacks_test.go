@@ -47,34 +47,37 @@ func (d *diary) want(t *testing.T, want ...string) {
 }
 
 func TestCallbacks_AssignComesBeforeTheFirstMessageRevokeBeforeTheConfirmation(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 2)
-	var d diary
-	opts := d.callbacks()
-	opts.OnAssign = func(p uint16) {
-		time.Sleep(20 * time.Millisecond) // the messages are there meanwhile
-		d.note("assign %d", p)
-	}
-	opts.OnRevoke = func(p uint16, lost bool) {
-		b.inspect(func() { d.note("revoke %d lost=%t, %d confirmed", p, lost, len(b.control)) })
-	}
-	k := newTestConsumer(t, dialFake(t, b), opts)
-	go func() {
-		_ = k.Run(context.Background(), func(_ context.Context, m *Message) error { d.note("%s", m.Value); return nil })
-	}()
-	eventually(t, b, "both messages are acknowledged", func() bool { return len(b.acks) == 2 })
-	b.inspect(func() {
-		n := b.groups["billing"].conn.notice(protocol.NoticeRevoke, 0)
-		b.groups["billing"].conn.push(n.AppendFrame(nil))
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 2)
+		var d diary
+		opts := d.callbacks()
+		opts.OnAssign = func(p uint16) {
+			time.Sleep(20 * time.Millisecond) // the messages are there meanwhile
+			d.note("assign %d", p)
+		}
+		opts.OnRevoke = func(p uint16, lost bool) {
+			b.inspect(func() { d.note("revoke %d lost=%t, %d confirmed", p, lost, len(b.control)) })
+		}
+		k := newTestConsumer(t, dialFake(t, b), opts)
+		go func() {
+			_ = k.Run(context.Background(), func(_ context.Context, m *Message) error { d.note("%s", m.Value); return nil })
+		}()
+		eventually(t, b, "both messages are acknowledged", func() bool { return len(b.acks) == 2 })
+		b.inspect(func() {
+			n := b.groups["billing"].conn.notice(protocol.NoticeRevoke, 0)
+			b.groups["billing"].conn.push(n.AppendFrame(nil))
+		})
+		eventually(t, b, "the REVOKE is confirmed", func() bool { return len(b.control) == 2 })
+		if err := k.Close(testContext(t)); err != nil {
+			t.Fatal(err)
+		}
+		d.want(t, "assign 0", "0-0", "0-1", "revoke 0 lost=false, 1 confirmed")
 	})
-	eventually(t, b, "the REVOKE is confirmed", func() bool { return len(b.control) == 2 })
-	if err := k.Close(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
-	d.want(t, "assign 0", "0-0", "0-1", "revoke 0 lost=false, 1 confirmed")
 }
 
 func TestCallbacks_CloseRevokesWhatIsThere(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 2)
 	var d diary
@@ -99,6 +102,7 @@ func TestCallbacks_CloseRevokesWhatIsThere(t *testing.T) {
 }
 
 func TestCallbacks_RejoiningKeepsAndLosingTheMembershipRevokes(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	var d diary
@@ -114,51 +118,55 @@ func TestCallbacks_RejoiningKeepsAndLosingTheMembershipRevokes(t *testing.T) {
 }
 
 func TestCallbacks_SlowRevokeDoesNotHoldTheConfirmationForEver(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 2)
-	var d diary
-	opts, goOn := d.callbacks(), make(chan struct{})
-	note := opts.OnRevoke
-	opts.OnRevoke = func(p uint16, lost bool) {
-		note(p, lost)
-		<-goOn
-	}
-	newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), opts)
-	eventually(t, b, "both are assigned", func() bool { return d.has("assign 0") && d.has("assign 1") })
-	b.inspect(func() {
-		c := b.groups["billing"].conn
-		for p := range uint16(2) {
-			n := c.notice(protocol.NoticeRevoke, p)
-			c.push(n.AppendFrame(nil))
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 2)
+		var d diary
+		opts, goOn := d.callbacks(), make(chan struct{})
+		note := opts.OnRevoke
+		opts.OnRevoke = func(p uint16, lost bool) {
+			note(p, lost)
+			<-goOn
+		}
+		newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), opts)
+		eventually(t, b, "both are assigned", func() bool { return d.has("assign 0") && d.has("assign 1") })
+		b.inspect(func() {
+			c := b.groups["billing"].conn
+			for p := range uint16(2) {
+				n := c.notice(protocol.NoticeRevoke, p)
+				c.push(n.AppendFrame(nil))
+			}
+		})
+		eventually(t, b, "both REVOKEs are confirmed", func() bool { return len(b.control) == 4 })
+		close(goOn)
+		eventually(t, b, "both are called", func() bool { return len(d.read()) == 4 })
+		if got := d.read()[2:]; got[1] != "revoke 1 lost=true" { // others have had it since before its turn came
+			t.Errorf("happened: %q", got)
 		}
 	})
-	eventually(t, b, "both REVOKEs are confirmed", func() bool { return len(b.control) == 4 })
-	close(goOn)
-	eventually(t, b, "both are called", func() bool { return len(d.read()) == 4 })
-	if got := d.read()[2:]; got[1] != "revoke 1 lost=true" { // others have had it since before its turn came
-		t.Errorf("happened: %q", got)
-	}
 }
 
 func TestConsumer_EndsWhenItsGroupOrTopicIsDeleted(t *testing.T) {
 	for _, deleted := range []protocol.ErrorCode{protocol.CodeUnknownGroup, protocol.CodeUnknownTopic} {
 		t.Run(deleted.Name(), func(t *testing.T) {
-			b := newFakeBroker(t)
-			b.addTopic("orders", 1)
-			var d diary
-			k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), d.callbacks())
-			eventually(t, b, "it is assigned", func() bool { return d.has("assign 0") })
-			b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-				if op == protocol.OpHeartbeat {
-					return protocol.AppendErr(nil, deleted, op, ""), true, false
+			simulate(t, func(t *testing.T) {
+				b := newFakeBroker(t)
+				b.addTopic("orders", 1)
+				var d diary
+				k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), d.callbacks())
+				eventually(t, b, "it is assigned", func() bool { return d.has("assign 0") })
+				b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+					if op == protocol.OpHeartbeat {
+						return protocol.AppendErr(nil, deleted, op, ""), true, false
+					}
+					return nil, false, false
+				})
+				err := k.Run(testContext(t), func(context.Context, *Message) error { return nil })
+				if code, _ := protocol.CodeOf(err); code != deleted {
+					t.Errorf("Run returned %v", err)
 				}
-				return nil, false, false
+				eventually(t, b, "it hears of the end", func() bool { return d.has("revoke 0 lost=true") })
 			})
-			err := k.Run(testContext(t), func(context.Context, *Message) error { return nil })
-			if code, _ := protocol.CodeOf(err); code != deleted {
-				t.Errorf("Run returned %v", err)
-			}
-			eventually(t, b, "it hears of the end", func() bool { return d.has("revoke 0 lost=true") })
 		})
 	}
 }

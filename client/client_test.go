@@ -6,12 +6,14 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestClient_DeclareLookupDelete(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	c := dialFake(t, b)
 	ctx := testContext(t)
@@ -41,6 +43,7 @@ func TestClient_DeclareLookupDelete(t *testing.T) {
 }
 
 func TestClient_RefusesBadNamesWithoutAskingTheBroker(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	c := dialFake(t, b)
 	ctx := testContext(t)
@@ -57,6 +60,7 @@ func TestClient_RefusesBadNamesWithoutAskingTheBroker(t *testing.T) {
 }
 
 func TestDial_ReportsAWrongToken(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.token = "secret"
 	if _, err := Dial(testContext(t), b.addr(), WithToken("wrong")); !errors.Is(err, ErrAuthFailed) {
@@ -106,6 +110,7 @@ func TestDial_ChecksItsOptions(t *testing.T) {
 }
 
 func TestDial_GivesUpOnASilentBroker(t *testing.T) {
+	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -117,6 +122,7 @@ func TestDial_GivesUpOnASilentBroker(t *testing.T) {
 }
 
 func TestClient_DeclareSurvivesALostConnection(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	c := dialFake(t, b)
 	lost := 0
@@ -133,6 +139,7 @@ func TestClient_DeclareSurvivesALostConnection(t *testing.T) {
 }
 
 func TestClient_DeclareWaitsWhileMetadataIsReadOnly(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	c := dialFake(t, b)
 	refused := 0
@@ -149,80 +156,86 @@ func TestClient_DeclareWaitsWhileMetadataIsReadOnly(t *testing.T) {
 }
 
 func TestClient_DeclareObeysItsContext(t *testing.T) {
-	b := newFakeBroker(t)
-	c := dialFake(t, b)
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		return nil, op == protocol.OpDeclare, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		c := dialFake(t, b)
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			return nil, op == protocol.OpDeclare, false
+		})
+		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
+		defer cancel()
+		if _, err := c.Declare(ctx, "orders", DeclareOptions{}); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%v", err)
+		}
+		b.hook(nil)
+		if _, err := c.Declare(testContext(t), "orders", DeclareOptions{}); err != nil {
+			t.Errorf("the next call: %v", err)
+		}
 	})
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
-	defer cancel()
-	if _, err := c.Declare(ctx, "orders", DeclareOptions{}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v", err)
-	}
-	b.hook(nil)
-	if _, err := c.Declare(testContext(t), "orders", DeclareOptions{}); err != nil {
-		t.Errorf("the next call: %v", err)
-	}
 }
 
 func TestClient_ACallThatKeepsTryingHoldsUpNoOther(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	const pause = 50 * time.Second // less than link.CallTimeout
-	c := dialFake(t, b, WithBackoff(pause, pause))
-	refused := make(chan struct{}, 1)
-	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		var m protocol.Declare
-		if op != protocol.OpDeclare || m.Decode(payload) != nil || string(m.Topic) != "refused" {
-			return nil, false, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		const pause = 50 * time.Second // less than link.CallTimeout
+		c := dialFake(t, b, WithBackoff(pause, pause))
+		refused := make(chan struct{}, 1)
+		b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			var m protocol.Declare
+			if op != protocol.OpDeclare || m.Decode(payload) != nil || string(m.Topic) != "refused" {
+				return nil, false, false
+			}
+			refused <- struct{}{}
+			return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
+		})
+		ctx, cancel := context.WithCancel(testContext(t))
+		ended := make(chan error, 1)
+		go func() {
+			_, err := c.Declare(ctx, "refused", DeclareOptions{})
+			ended <- err
+		}()
+		<-refused
+		start := time.Now()
+		if _, err := c.Lookup(testContext(t), "orders"); err != nil {
+			t.Error(err)
 		}
-		refused <- struct{}{}
-		return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
+		if took := time.Since(start); took > 0 {
+			t.Errorf("Lookup took %v beside a Declare that is refused", took)
+		}
+		cancel()
+		if err := <-ended; !errors.Is(err, context.Canceled) {
+			t.Errorf("Declare: %v", err)
+		}
 	})
-	ctx, cancel := context.WithCancel(testContext(t))
-	ended := make(chan error, 1)
-	go func() {
-		_, err := c.Declare(ctx, "refused", DeclareOptions{})
-		ended <- err
-	}()
-	<-refused
-	start := time.Now()
-	if _, err := c.Lookup(testContext(t), "orders"); err != nil {
-		t.Error(err)
-	}
-	if took := time.Since(start); took > pause/2 {
-		t.Errorf("Lookup took %v beside a Declare that is refused", took)
-	}
-	cancel()
-	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Errorf("Declare: %v", err)
-	}
 }
 
 func TestClient_CloseEndsACallThatKeepsTrying(t *testing.T) {
-	b := newFakeBroker(t)
-	const pause = 50 * time.Second // less than link.CallTimeout
-	c := dialFake(t, b, WithBackoff(pause, pause))
-	refused := make(chan struct{})
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		close(refused)
-		return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		const pause = 50 * time.Second // less than link.CallTimeout
+		c := dialFake(t, b, WithBackoff(pause, pause))
+		refused := make(chan struct{})
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			close(refused)
+			return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
+		})
+		ended := make(chan error, 1)
+		go func() {
+			_, err := c.Declare(testContext(t), "orders", DeclareOptions{})
+			ended <- err
+		}()
+		<-refused
+		synctest.Wait() // until Declare pauses
+		start := time.Now()
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+		if took := time.Since(start); took > 0 {
+			t.Errorf("Close took %v", took)
+		}
+		if err := <-ended; !errors.Is(err, ErrClosed) {
+			t.Errorf("Declare: %v", err)
+		}
 	})
-	ended := make(chan error, 1)
-	go func() {
-		_, err := c.Declare(testContext(t), "orders", DeclareOptions{})
-		ended <- err
-	}()
-	<-refused
-	time.Sleep(50 * time.Millisecond) // now it pauses
-	start := time.Now()
-	if err := c.Close(); err != nil {
-		t.Error(err)
-	}
-	if took := time.Since(start); took > pause/2 {
-		t.Errorf("Close took %v", took)
-	}
-	if err := <-ended; !errors.Is(err, ErrClosed) {
-		t.Errorf("Declare: %v", err)
-	}
 }

@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
 
 func testContext(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -88,17 +89,8 @@ func requireStoredOnce(t *testing.T, cluster *fakebroker.Cluster, partition uint
 	}
 }
 
-// until waits until cond is true.
-func until(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for ctx := testContext(t); !cond(); time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatalf("it never came true that %s", what)
-		}
-	}
-}
-
 func TestCluster_APipelineIsStoredOnceAndInOrderWhileTheLeaderMoves(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		move func(c *fakebroker.Cluster, i int)
@@ -128,6 +120,7 @@ func TestCluster_APipelineIsStoredOnceAndInOrderWhileTheLeaderMoves(t *testing.T
 }
 
 func TestCluster_AnyNodeIsGoodEnoughToBeginWith(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	cluster.Kill(2)
 	for _, addr := range []string{cluster.Addr(1), cluster.Addr(2) + "," + cluster.Addr(1), cluster.Addr(0) + " , " + cluster.Addr(2)} {
@@ -142,6 +135,7 @@ func TestCluster_AnyNodeIsGoodEnoughToBeginWith(t *testing.T) {
 }
 
 func TestCluster_AProducerThatKnowsOneNodeOutlivesIt(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	p := produce(t, dial(t, cluster.Addr(1)))
 	if _, err := p.Send(testContext(t), client.Record{Value: []byte("v")}); err != nil {
@@ -158,6 +152,7 @@ func TestCluster_AProducerThatKnowsOneNodeOutlivesIt(t *testing.T) {
 }
 
 func TestCluster_AConsumerGoesOnAtItsFloorsWithItsPartitions(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	c := dial(t, cluster.Addrs())
 	p := produce(t, c)
@@ -218,6 +213,16 @@ func TestCluster_AConsumerGoesOnAtItsFloorsWithItsPartitions(t *testing.T) {
 	}
 }
 
+func TestCluster_ARenewalDoesNotEndTheDelivery(t *testing.T) {
+	t.Parallel()
+	c := dial(t, startCluster(t).Addrs())
+	publish(t, produce(t, c), 1, nil)
+	m := <-consume(t, c).Messages()
+	if err := errors.Join(m.Progress(), m.AckSync(testContext(t))); err != nil {
+		t.Error(err)
+	}
+}
+
 // Nodes that name each other, or themselves, are asked a bounded number of times before a pause.
 func TestCluster_ALoopOfHintsIsBounded(t *testing.T) {
 	cluster := startCluster(t)
@@ -247,27 +252,37 @@ func TestCluster_ALoopOfHintsIsBounded(t *testing.T) {
 }
 
 func TestCluster_AHintThatLeadsNowhereIsNamed(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	c := dial(t, cluster.Addr(0))
 	cluster.Kill(2)
 	cluster.Lead(-1)
 	cluster.Hint(0, "leader=2 "+cluster.Addr(2))
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := context.WithCancel(testContext(t))
 	defer cancel()
-	if _, err := c.Lookup(ctx, "orders"); err == nil || !strings.Contains(err.Error(), cluster.Addr(2)+", which can't be reached: ") || strings.Count(err.Error(), "reached") > 1 {
+	before, failed := cluster.Connects(0), make(chan error, 1)
+	go func() {
+		_, err := c.Lookup(ctx, "orders")
+		failed <- err
+	}()
+	await.True(t, "the client has tried the hint repeatedly", func() bool { return cluster.Connects(0) > before+3 })
+	cancel()
+	if err := <-failed; err == nil || !strings.Contains(err.Error(), cluster.Addr(2)+", which can't be reached: ") ||
+		strings.Count(err.Error(), "reached") > 1 {
 		t.Errorf("%v", err)
 	}
 }
 
 // After the leader's death the others name it until they have elected.
 func TestCluster_AStaleHintDoesNotHoldUpTheSearch(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	p := produce(t, dial(t, cluster.Addrs()))
 	cluster.Hint(1, "leader=0 "+cluster.Addr(0))
 	cluster.Hint(2, "leader=0 "+cluster.Addr(0))
 	cluster.Kill(0)
 	future := p.SendAsync(testContext(t), client.Record{Key: []byte("b"), Value: []byte("0")})
-	until(t, "the others were asked", func() bool { return cluster.Connects(1) > 0 && cluster.Connects(2) > 0 })
+	await.True(t, "the others were asked", func() bool { return cluster.Connects(1) > 0 && cluster.Connects(2) > 0 })
 	cluster.Lead(2)
 	if _, err := future.Wait(testContext(t)); err != nil {
 		t.Error(err)
@@ -275,6 +290,7 @@ func TestCluster_AStaleHintDoesNotHoldUpTheSearch(t *testing.T) {
 }
 
 func TestCluster_NonsenseInAHintIsNoLeader(t *testing.T) {
+	t.Parallel()
 	for _, text := range []string{"", "leader=", "leader=1", "leader=none", "leader=1 nonsense", "leader=1 :7188", "leader=1 host:port", "leader=1 host:0"} {
 		t.Run(text, func(t *testing.T) {
 			cluster := startCluster(t)
@@ -290,18 +306,21 @@ func TestCluster_NonsenseInAHintIsNoLeader(t *testing.T) {
 // acknowledgeAll acknowledges what comes until nothing is left.
 func acknowledgeAll(t *testing.T, cluster *fakebroker.Cluster, k *client.Consumer) {
 	t.Helper()
-	until(t, "everything is acknowledged at the new leader", func() bool {
-		select {
-		case m := <-k.Messages():
-			_ = m.Ack()
-		default:
+	await.Equal(t, "everything is acknowledged at the new leader", 0, func() int {
+		for messages := k.Messages(); ; {
+			select {
+			case m := <-messages:
+				_ = m.Ack()
+			default:
+				return cluster.Unacknowledged("billing", 0) + cluster.Unacknowledged("billing", 1)
+			}
 		}
-		return cluster.Unacknowledged("billing", 0)+cluster.Unacknowledged("billing", 1) == 0
 	})
 }
 
 // A leader that is cut off from the others does not know that another one leads: its clients find out.
 func TestCluster_ALeaderThatIsCutOffIsLeft(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	c := dial(t, cluster.Addrs())
 	p := produce(t, c)
@@ -321,6 +340,7 @@ func TestCluster_ALeaderThatIsCutOffIsLeft(t *testing.T) {
 
 // Nor does it know what its successor has created, which must not end a client's search.
 func TestCluster_ATopicThatALeaderDoesNotKnowBecauseItIsCutOffIsFound(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	cluster.CutOff(0, true)
 	cluster.Lead(1)
@@ -338,6 +358,7 @@ func TestCluster_ATopicThatALeaderDoesNotKnowBecauseItIsCutOffIsFound(t *testing
 
 // Two nodes of five may be cut off together, of which one has led before: it is no way out for those who doubt the other one.
 func TestCluster_ALeaderThatIsCutOffIsNotTakenForANewOne(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	c := dial(t, cluster.Addr(0)+","+cluster.Addr(1))
 	if _, err := c.Declare(testContext(t), "mortarmq", client.DeclareOptions{}); err != nil {
@@ -349,7 +370,7 @@ func TestCluster_ALeaderThatIsCutOffIsNotTakenForANewOne(t *testing.T) {
 	cluster.CutOff(1, true)
 	before, asked := cluster.Connects(0), cluster.Connects(1)
 	future := p.SendAsync(testContext(t), client.Record{Key: []byte("b"), Value: []byte("1")})
-	until(t, "the other one was asked twice", func() bool { return cluster.Connects(1) > asked+1 })
+	await.True(t, "the other one was asked twice", func() bool { return cluster.Connects(1) > asked+1 })
 	cluster.CutOff(0, false)
 	if _, err := future.Wait(testContext(t)); err != nil {
 		t.Error(err)
@@ -361,6 +382,7 @@ func TestCluster_ALeaderThatIsCutOffIsNotTakenForANewOne(t *testing.T) {
 
 // One refusal is enough for everything that the Client has at the old leader.
 func TestCluster_AllLeaveALeaderThatIsCutOffAtOnce(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	c := dial(t, cluster.Addrs())
 	p := produce(t, c)
@@ -372,12 +394,15 @@ func TestCluster_AllLeaveALeaderThatIsCutOffAtOnce(t *testing.T) {
 	cluster.Lead(1)
 	before := cluster.Connects(1)
 	publish(t, p, 1, nil)
-	until(t, "those that have nothing to say have left, too", func() bool { return cluster.Connects(1)-before >= 1+others })
+	await.True(t, "those that have nothing to say have left, too", func() bool {
+		return cluster.Connects(1)-before >= 1+others
+	})
 }
 
 // An idle consumer has no ACK that could be refused, and a leader that is cut off goes on answering heartbeats and PULLs. A healthy one
 // is no reason to trouble the other nodes.
 func TestCluster_AnIdleConsumerLeavesALeaderThatIsCutOffAndNoOther(t *testing.T) {
+	t.Parallel()
 	for name, pull := range map[string]bool{"streaming": false, "pulling": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -408,6 +433,7 @@ func TestCluster_AnIdleConsumerLeavesALeaderThatIsCutOffAndNoOther(t *testing.T)
 // A leader that says nothing any more, because its process or the network stands still, is left long before its connection
 // counts as dead.
 func TestCluster_ALeaderThatIsFrozenIsLeft(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	c := dial(t, cluster.Addrs(), client.WithKeepalive(40*time.Second))
 	p, k := produce(t, c), consume(t, c)
@@ -427,6 +453,7 @@ func TestCluster_ALeaderThatIsFrozenIsLeft(t *testing.T) {
 
 // When the others are gone too there is nowhere to go: a consumer that left could not come back.
 func TestCluster_ALeaderWithoutQuorumIsKeptWhileNobodyElseLeads(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	p := produce(t, dial(t, cluster.Addrs()))
 	publish(t, p, 1, nil)
@@ -435,7 +462,7 @@ func TestCluster_ALeaderWithoutQuorumIsKeptWhileNobodyElseLeads(t *testing.T) {
 	cluster.CutOff(0, true)
 	before, asked := cluster.Connects(0), cluster.Connects(2)
 	future := p.SendAsync(testContext(t), client.Record{Key: []byte("b"), Value: []byte("1")})
-	until(t, "another node was asked", func() bool { return cluster.Connects(2) > asked })
+	await.True(t, "another node was asked", func() bool { return cluster.Connects(2) > asked })
 	cluster.Lead(0)
 	cluster.CutOff(0, false)
 	if _, err := future.Wait(testContext(t)); err != nil {
@@ -447,6 +474,7 @@ func TestCluster_ALeaderWithoutQuorumIsKeptWhileNobodyElseLeads(t *testing.T) {
 }
 
 func TestCluster_ANodeThatRefusesTheTokenIsPassedOver(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	cluster.RequireToken(0, "other")
 	cluster.RequireToken(1, "secret")
@@ -470,6 +498,7 @@ func TestCluster_ANodeThatRefusesTheTokenIsPassedOver(t *testing.T) {
 }
 
 func TestCompleteAddr_AddsThePortWhereItIsMissing(t *testing.T) {
+	t.Parallel()
 	for addr, want := range map[string]string{
 		"localhost": "localhost:7188", "localhost:": "localhost:7188", "localhost:80": "localhost:80", "10.0.0.1": "10.0.0.1:7188",
 		"::1": "[::1]:7188", "[::1]": "[::1]:7188", "[::1]:80": "[::1]:80", "broker.example.com": "broker.example.com:7188",

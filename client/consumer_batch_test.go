@@ -48,6 +48,7 @@ func (g *gatedConsumer) ackAll(t *testing.T, messages []*Message) {
 }
 
 func TestAckRanges_SkipANackAndRepayTheOverdraft(t *testing.T) {
+	t.Parallel()
 	k, frame := newGatedConsumer(t, ConsumerOptions{}), msgBatch(0, 1000)
 	b, messages := k.broker, k.push(t, frame)
 	if err := messages[400].Nack(protocol.NackRetryNow); err != nil {
@@ -73,6 +74,7 @@ func TestAckRanges_SkipANackAndRepayTheOverdraft(t *testing.T) {
 }
 
 func TestAckRanges_AreSplitByPartitionAndPrecedeLaterRequests(t *testing.T) {
+	t.Parallel()
 	k := newGatedConsumer(t, ConsumerOptions{})
 	x, y := k.push(t, msgBatch(0, 3)), k.push(t, msgBatch(1, 2))
 	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().out, func() {
@@ -92,6 +94,7 @@ func TestAckRanges_AreSplitByPartitionAndPrecedeLaterRequests(t *testing.T) {
 }
 
 func TestAckRanges_AreRetriedAfterBackpressure(t *testing.T) {
+	t.Parallel()
 	k := newGatedConsumer(t, ConsumerOptions{})
 	k.broker.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
 		return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), op == protocol.OpAckRanges, false
@@ -107,6 +110,7 @@ func TestAckRanges_AreRetriedAfterBackpressure(t *testing.T) {
 }
 
 func TestAckRanges_LostWithTheConnectionAreReported(t *testing.T) {
+	t.Parallel()
 	k := newGatedConsumer(t, ConsumerOptions{})
 	messages := k.push(t, msgBatch(0, 10))
 	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().out, func() {
@@ -122,6 +126,7 @@ func TestAckRanges_LostWithTheConnectionAreReported(t *testing.T) {
 }
 
 func TestMsgBatch_AWrongFrameEndsTheConnection(t *testing.T) {
+	t.Parallel()
 	for want, damage := range map[string]func(*protocol.MsgBatch){
 		"checksum mismatch": func(m *protocol.MsgBatch) { m.Records[len(m.Records)-1]++ },
 		"announced 4":       func(m *protocol.MsgBatch) { m.Count++ },

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -41,14 +42,14 @@ func newTestConsumer(tb testing.TB, c *Client, opts ConsumerOptions) *Consumer {
 // eventually waits until cond, which runs with the broker locked, is true.
 func eventually(tb testing.TB, b *fakeBroker, what string, cond func() bool) {
 	tb.Helper()
-	for ctx := testContext(tb); ctx.Err() == nil; time.Sleep(time.Millisecond) {
-		ok := false
-		b.inspect(func() { ok = cond() })
-		if ok {
-			return
+	await.Until(tb, what, func() error {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if !cond() {
+			return fmt.Errorf("the broker has %d connections and has received %v", len(b.conns), b.seen)
 		}
-	}
-	tb.Fatalf("it never came true that %s", what)
+		return nil
+	})
 }
 
 // awaitReturn waits until the consumer has the answer to its second SUB: what is pushed before that is not for it.
@@ -81,6 +82,7 @@ func receive(tb testing.TB, k *Consumer, n int) []*Message {
 }
 
 func TestConsumer_ReceivesInOrderAndAcknowledges(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 3)
 	b.fill(topic, 700)
@@ -157,6 +159,7 @@ func TestConsumer_FailuresOfHandlersAreLogged(t *testing.T) {
 }
 
 func TestConsumer_ReturnsCreditInBatches(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name      string
 		opts      ConsumerOptions
@@ -208,6 +211,7 @@ func TestConsumer_ReturnsCreditInBatches(t *testing.T) {
 }
 
 func TestConsumer_ReturnsALittleCreditAfterAWhile(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 3)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -231,25 +235,28 @@ func TestConsumer_ReturnsALittleCreditAfterAWhile(t *testing.T) {
 }
 
 func TestConsumer_TheWindowBoundsWhatIsInHand(t *testing.T) {
-	b := newFakeBroker(t)
-	topic := b.addTopic("orders", 1)
-	b.fill(topic, 100)
-	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{CreditCount: 10})
-	messages := receive(t, k, 10)
-	select {
-	case m := <-k.Messages():
-		t.Errorf("message %d came without credit", m.Sequence)
-	case <-time.After(30 * time.Millisecond):
-	}
-	for _, m := range messages {
-		if err := m.Ack(); err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		topic := b.addTopic("orders", 1)
+		b.fill(topic, 100)
+		k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{CreditCount: 10})
+		messages := receive(t, k, 10)
+		select {
+		case m := <-k.Messages():
+			t.Errorf("message %d came without credit", m.Sequence)
+		case <-time.After(30 * time.Millisecond):
 		}
-	}
-	receive(t, k, 10)
+		for _, m := range messages {
+			if err := m.Ack(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		receive(t, k, 10)
+	})
 }
 
 func TestConsumer_RaisesTheWindowForALargeMessage(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	large := bytes.Repeat([]byte("x"), 5<<20)
@@ -263,6 +270,7 @@ func TestConsumer_RaisesTheWindowForALargeMessage(t *testing.T) {
 
 // The broker may handle returned credit between its ERR and the larger window: what it sends for that comes on top.
 func TestConsumer_TakesWhatWasOnItsWayWhenTheWindowWasRaised(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 2)
 	topic.partitions[0].log = append(topic.partitions[0].log, protocol.Pub{Value: bytes.Repeat([]byte("x"), 5<<20)})
@@ -292,6 +300,7 @@ func TestConsumer_TakesWhatWasOnItsWayWhenTheWindowWasRaised(t *testing.T) {
 }
 
 func TestConsumer_RunEndsMessagesByTheHandlersResult(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 4)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -330,6 +339,7 @@ func TestConsumer_RunEndsMessagesByTheHandlersResult(t *testing.T) {
 }
 
 func TestConsumer_AHandlerThatIsStoppedHasNotFailed(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 3)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -364,6 +374,7 @@ func TestConsumer_AHandlerThatIsStoppedHasNotFailed(t *testing.T) {
 }
 
 func TestConsumer_RunKeepsTheOrderOfEachPartition(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 5), 400)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{Concurrency: 3})
@@ -404,6 +415,7 @@ func TestConsumer_RunKeepsTheOrderOfEachPartition(t *testing.T) {
 }
 
 func TestConsumer_RejoinsAfterALostConnection(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 2)
 	b.fill(topic, 5)
@@ -431,6 +443,7 @@ func TestConsumer_RejoinsAfterALostConnection(t *testing.T) {
 }
 
 func TestConsumer_JoinsAsANewMemberWhenItIsTooLateToRejoin(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 2)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -450,6 +463,7 @@ func TestConsumer_JoinsAsANewMemberWhenItIsTooLateToRejoin(t *testing.T) {
 
 // Somebody may change the settings of a group that has members. They are no reason to end these, however they come back.
 func TestConsumer_SurvivesAChangeOfItsGroupsSettings(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	changed := false
@@ -483,51 +497,56 @@ func TestConsumer_SurvivesAChangeOfItsGroupsSettings(t *testing.T) {
 }
 
 func TestConsumer_ARemovedMemberJoinsAnew(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{})
-	removed := false
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		if op == protocol.OpHeartbeat && !removed {
-			removed = true
-			return protocol.AppendErr(nil, protocol.CodeUnknownMember, op, ""), true, false
-		}
-		return nil, false, false
-	})
-	eventually(t, b, "it has joined again", func() bool { return len(b.subs) == 2 && len(b.beats) > 0 })
-	b.inspect(func() {
-		if b.subs[1].Flags&protocol.SubFlagRejoin != 0 {
-			t.Error("it rejoins as the removed member")
-		}
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{})
+		removed := false
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			if op == protocol.OpHeartbeat && !removed {
+				removed = true
+				return protocol.AppendErr(nil, protocol.CodeUnknownMember, op, ""), true, false
+			}
+			return nil, false, false
+		})
+		eventually(t, b, "it has joined again", func() bool { return len(b.subs) == 2 && len(b.beats) > 0 })
+		b.inspect(func() {
+			if b.subs[1].Flags&protocol.SubFlagRejoin != 0 {
+				t.Error("it rejoins as the removed member")
+			}
+		})
 	})
 }
 
 func TestConsumer_SendsHeartbeatsAndLeaves(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{})
-	eventually(t, b, "there are heartbeats", func() bool { return len(b.beats) >= 2 })
-	if err := k.Close(testContext(t)); err != nil {
-		t.Fatal(err)
-	}
-	b.inspect(func() {
-		last := b.beats[len(b.beats)-1]
-		if last.State != protocol.MemberLeave || last.MemberID != b.groups["billing"].member || last.SubscriptionID != 7 {
-			t.Errorf("the last heartbeat is %+v", last)
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{})
+		eventually(t, b, "there are heartbeats", func() bool { return len(b.beats) >= 2 })
+		if err := k.Close(testContext(t)); err != nil {
+			t.Fatal(err)
 		}
-		if b.beats[0].State != protocol.MemberActive {
-			t.Errorf("the first heartbeat is %+v", b.beats[0])
+		b.inspect(func() {
+			last := b.beats[len(b.beats)-1]
+			if last.State != protocol.MemberLeave || last.MemberID != b.groups["billing"].member || last.SubscriptionID != 7 {
+				t.Errorf("the last heartbeat is %+v", last)
+			}
+			if b.beats[0].State != protocol.MemberActive {
+				t.Errorf("the first heartbeat is %+v", b.beats[0])
+			}
+		})
+		if _, open := <-k.Messages(); open {
+			t.Error("the channel is open after Close")
+		}
+		if err := k.Run(testContext(t), nil); err != nil {
+			t.Errorf("Run after Close: %v", err)
 		}
 	})
-	if _, open := <-k.Messages(); open {
-		t.Error("the channel is open after Close")
-	}
-	if err := k.Run(testContext(t), nil); err != nil {
-		t.Errorf("Run after Close: %v", err)
-	}
 }
 
 func TestConsumer_CloseSendsTheLastAcks(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 20)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -547,6 +566,7 @@ func TestConsumer_CloseSendsTheLastAcks(t *testing.T) {
 }
 
 func TestConsumer_CloseSaysThatItsContextHadEnded(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 1)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -568,6 +588,7 @@ func TestConsumer_CloseSaysThatItsContextHadEnded(t *testing.T) {
 
 // What is in the channel when its delivery ends comes again, here or elsewhere. To work on it before would only double it.
 func TestConsumer_TheChannelHasNoMessagesThatAreOver(t *testing.T) {
+	t.Parallel()
 	for name, end := range map[string]func(b *fakeBroker, k *Consumer){
 		"lost connection": func(b *fakeBroker, _ *Consumer) {
 			b.dropConnections()
@@ -584,11 +605,7 @@ func TestConsumer_TheChannelHasNoMessagesThatAreOver(t *testing.T) {
 			b.fill(b.addTopic("orders", 1), 20) // they fit into the channel
 			k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
 			receive(t, k, 1)
-			for ctx := testContext(t); len(k.inbox.messages) < 19; time.Sleep(time.Millisecond) {
-				if ctx.Err() != nil {
-					t.Fatalf("%d messages are in the channel", len(k.inbox.messages))
-				}
-			}
+			await.Equal(t, "the rest is in the channel", 19, func() int { return len(k.inbox.messages) })
 			end(b, k)
 			select {
 			case m, open := <-k.Messages():
@@ -602,6 +619,7 @@ func TestConsumer_TheChannelHasNoMessagesThatAreOver(t *testing.T) {
 }
 
 func TestConsumer_ARevokeWaitsForTheMessageAtHand(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 5)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -623,9 +641,7 @@ func TestConsumer_ARevokeWaitsForTheMessageAtHand(t *testing.T) {
 		c.push(n.AppendFrame(nil))
 		c.push(n.AppendFrame(nil)) // repeated
 	})
-	for len(k.Partitions()) > 0 {
-		time.Sleep(time.Millisecond)
-	}
+	await.Equal(t, "no partition is left", 0, func() int { return len(k.Partitions()) })
 	b.inspect(func() {
 		if len(b.control) != 1 {
 			t.Errorf("the REVOKE was confirmed with a message at hand: %+v", b.control)
@@ -653,53 +669,56 @@ func TestConsumer_ARevokeWaitsForTheMessageAtHand(t *testing.T) {
 
 // The broker asks for the partition again on the next connection, while the handler is still at what it got on the one before.
 func TestConsumer_ARevokeWaitsForAHandlerFromBeforeALostConnection(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 1)
-	var d diary
-	k := newTestConsumer(t, dialFake(t, b), d.callbacks())
-	release := hang(t, k)
-	b.dropConnections()
-	awaitReturn(t, b, k)
-	b.inspect(func() {
-		c := b.groups["billing"].conn
-		c.sub.owned[0] = false
-		n := c.notice(protocol.NoticeRevoke, 0)
-		c.push(n.AppendFrame(nil))
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 1)
+		var d diary
+		k := newTestConsumer(t, dialFake(t, b), d.callbacks())
+		release := hang(t, k)
+		b.dropConnections()
+		awaitReturn(t, b, k)
+		b.inspect(func() {
+			c := b.groups["billing"].conn
+			c.sub.owned[0] = false
+			n := c.notice(protocol.NoticeRevoke, 0)
+			c.push(n.AppendFrame(nil))
+		})
+		await.Equal(t, "no partition is left", 0, func() int { return len(k.Partitions()) })
+		time.Sleep(20 * time.Millisecond) // for what must not happen
+		b.inspect(func() {
+			if len(b.control) != 1 || len(d.read()) != 1 {
+				t.Errorf("a handler is at work; confirmed are %+v; %q", b.control, d.read())
+			}
+		})
+		release()
+		eventually(t, b, "the REVOKE is confirmed", func() bool { return len(b.control) == 2 })
+		d.want(t, "assign 0", "revoke 0 lost=false")
 	})
-	for len(k.Partitions()) > 0 {
-		time.Sleep(time.Millisecond)
-	}
-	time.Sleep(20 * time.Millisecond) // for what must not happen
-	b.inspect(func() {
-		if len(b.control) != 1 || len(d.read()) != 1 {
-			t.Errorf("a handler is at work; confirmed are %+v; %q", b.control, d.read())
-		}
-	})
-	release()
-	eventually(t, b, "the REVOKE is confirmed", func() bool { return len(b.control) == 2 })
-	d.want(t, "assign 0", "revoke 0 lost=false")
 }
 
 func TestConsumer_ARevokeDoesNotWaitForEver(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 1)
-	k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{MaxProcessing: forever})
-	m := receive(t, k, 1)[0]
-	b.inspect(func() {
-		c := b.groups["billing"].conn
-		n := c.notice(protocol.NoticeRevoke, 0)
-		c.push(n.AppendFrame(nil))
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 1)
+		k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{MaxProcessing: forever})
+		m := receive(t, k, 1)[0]
+		b.inspect(func() {
+			c := b.groups["billing"].conn
+			n := c.notice(protocol.NoticeRevoke, 0)
+			c.push(n.AppendFrame(nil))
+		})
+		eventually(t, b, "the REVOKE is confirmed", func() bool { return len(b.control) == 2 })
+		if m.Active() {
+			t.Error("the delivery is still active")
+		}
+		if err := m.Ack(); !errors.Is(err, ErrDeliveryEnded) {
+			t.Errorf("Ack: %v", err)
+		}
 	})
-	eventually(t, b, "the REVOKE is confirmed", func() bool { return len(b.control) == 2 })
-	if m.Active() {
-		t.Error("the delivery is still active")
-	}
-	if err := m.Ack(); !errors.Is(err, ErrDeliveryEnded) {
-		t.Errorf("Ack: %v", err)
-	}
 }
 
 func TestConsumer_AnswersForeignNoticesAsStale(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -725,28 +744,26 @@ func TestConsumer_AnswersForeignNoticesAsStale(t *testing.T) {
 }
 
 func TestConsumer_RenewsTheLeaseOfWhatTakesLongUpToALimit(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 1)
-	k := newTestConsumer(t, dialFake(t, b, quick(3*time.Millisecond)),
-		ConsumerOptions{Lease: 6 * time.Second, MaxProcessing: 20 * time.Second})
-	m := receive(t, k, 1)[0]
-	eventually(t, b, "the lease is renewed", func() bool { return len(b.renewed) >= 3 })
-	b.inspect(func() {
-		for _, a := range b.renewed {
-			if a.Flags != protocol.AckFlagProgress || a.Sequence != 1 {
-				t.Errorf("ACK %+v", a)
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 1)
+		k := newTestConsumer(t, dialFake(t, b, quick(3*time.Millisecond)),
+			ConsumerOptions{Lease: 6 * time.Second, MaxProcessing: 20 * time.Second})
+		m := receive(t, k, 1)[0]
+		eventually(t, b, "the lease is renewed", func() bool { return len(b.renewed) >= 3 })
+		b.inspect(func() {
+			for _, a := range b.renewed {
+				if a.Flags != protocol.AckFlagProgress || a.Sequence != 1 {
+					t.Errorf("ACK %+v", a)
+				}
 			}
+		})
+		await.Equal(t, "the delivery ends", false, m.Active)
+		eventually(t, b, "its credit is back", func() bool { return len(b.credits) == 1 && b.credits[0].Count == 1 })
+		if err := m.Progress(); !errors.Is(err, ErrDeliveryEnded) {
+			t.Errorf("Progress: %v", err)
 		}
 	})
-	for ctx := testContext(t); m.Active(); time.Sleep(time.Millisecond) { // a simulated 26 s
-		if ctx.Err() != nil {
-			t.Fatal("the delivery never ends")
-		}
-	}
-	eventually(t, b, "its credit is back", func() bool { return len(b.credits) == 1 && b.credits[0].Count == 1 })
-	if err := m.Progress(); !errors.Is(err, ErrDeliveryEnded) {
-		t.Errorf("Progress: %v", err)
-	}
 }
 
 func TestConsumer_WhatWaitsBehindASlowMessageKeepsItsLease(t *testing.T) {
@@ -777,17 +794,20 @@ func TestConsumer_WhatWaitsBehindASlowMessageKeepsItsLease(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			b := newFakeBroker(t)
-			b.fill(b.addTopic("orders", 1), messages)
-			k := newTestConsumer(t, dialFake(t, b, quick(25*time.Millisecond)), opts)
-			m, goOn := first(k)
-			waitTicks(k, 110)
-			if m.Active() {
-				t.Error("the message that takes too long is still active")
-			}
-			goOn()
-			eventually(t, b, "all others are acknowledged as they were delivered", func() bool { return len(b.acks) == messages-1 })
+			simulate(t, func(t *testing.T) {
+				b := newFakeBroker(t)
+				b.fill(b.addTopic("orders", 1), messages)
+				k := newTestConsumer(t, dialFake(t, b, quick(25*time.Millisecond)), opts)
+				m, goOn := first(k)
+				waitTicks(k, 110)
+				if m.Active() {
+					t.Error("the message that takes too long is still active")
+				}
+				goOn()
+				eventually(t, b, "all others are acknowledged as they were delivered", func() bool {
+					return len(b.acks) == messages-1
+				})
+			})
 		})
 	}
 }
@@ -804,42 +824,40 @@ func TestConsumer_FindsOutThatTheLeaseIsShorter(t *testing.T) {
 		"by an ACK":    {true, 400 * time.Millisecond, 4}, // which must come before the first renewal, after 10
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			b := newFakeBroker(t)
-			topic := b.addTopic("orders", 1)
-			b.fill(topic, 1)
-			b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-				return protocol.AppendErr(nil, protocol.CodeUnknownDelivery, op, ""), op == protocol.OpAck, false
-			})
-			k := newTestConsumer(t, dialFake(t, b, quick(tt.tick)), ConsumerOptions{Lease: defaultLease, MaxProcessing: forever})
-			m := receive(t, k, 1)[0]
-			if tt.ack {
-				waitTicks(k, 4)
-				if err := m.AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) {
-					t.Fatal(err)
+			simulate(t, func(t *testing.T) {
+				b := newFakeBroker(t)
+				topic := b.addTopic("orders", 1)
+				b.fill(topic, 1)
+				b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+					return protocol.AppendErr(nil, protocol.CodeUnknownDelivery, op, ""), op == protocol.OpAck, false
+				})
+				k := newTestConsumer(t, dialFake(t, b, quick(tt.tick)), ConsumerOptions{Lease: defaultLease, MaxProcessing: forever})
+				m := receive(t, k, 1)[0]
+				if tt.ack {
+					waitTicks(k, 4)
+					if err := m.AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) {
+						t.Fatal(err)
+					}
 				}
-			}
-			for ctx := testContext(t); m.Active(); time.Sleep(time.Millisecond) {
-				if ctx.Err() != nil {
-					t.Fatal("the delivery goes on here although it is over at the broker")
+				await.Equal(t, "the delivery ends", false, m.Active)
+				b.inspect(func() {
+					c := b.groups["billing"].conn
+					c.push(c.message(&topic.partitions[0].log[0], 0, 1, 2).AppendFrame(nil))
+				})
+				receive(t, k, 1)
+				k.sole().mu.Lock()
+				defer k.sole().mu.Unlock()
+				if k.sole().lease < tt.least || k.sole().lease >= 30 {
+					t.Errorf("the lease counts as one of %d s", k.sole().lease)
 				}
-			}
-			b.inspect(func() {
-				c := b.groups["billing"].conn
-				c.push(c.message(&topic.partitions[0].log[0], 0, 1, 2).AppendFrame(nil))
 			})
-			receive(t, k, 1)
-			k.sole().mu.Lock()
-			defer k.sole().mu.Unlock()
-			if k.sole().lease < tt.least || k.sole().lease >= 30 {
-				t.Errorf("the lease counts as one of %d s", k.sole().lease)
-			}
 		})
 	}
 }
 
 // Broadcast groups have one attempt: what a lease has run out for doesn't come again.
 func TestConsumer_FindsOutThatTheLeaseOfABroadcastGroupIsShorter(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 1)
 	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
@@ -858,6 +876,7 @@ func TestConsumer_FindsOutThatTheLeaseOfABroadcastGroupIsShorter(t *testing.T) {
 
 // A reset of the group ends deliveries long before their lease is over. That says nothing about the lease.
 func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 2)
 	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
@@ -880,6 +899,7 @@ func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
 }
 
 func TestConsumer_ARedeliveryEndsTheOlderDelivery(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	b.fill(topic, 1)
@@ -896,75 +916,81 @@ func TestConsumer_ARedeliveryEndsTheOlderDelivery(t *testing.T) {
 }
 
 func TestConsumer_SendsARefusedAckAgain(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 1)
-	k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{MaxProcessing: forever})
-	m := receive(t, k, 1)[0]
-	refused := 0
-	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		if op == protocol.OpAck && !isProgress(payload) && refused < 2 {
-			refused++
-			return protocol.AppendErr(nil, protocol.CodeReadOnlyDegraded, op, ""), true, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 1)
+		k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{MaxProcessing: forever})
+		m := receive(t, k, 1)[0]
+		refused := 0
+		b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			if op == protocol.OpAck && !isProgress(payload) && refused < 2 {
+				refused++
+				return protocol.AppendErr(nil, protocol.CodeReadOnlyDegraded, op, ""), true, false
+			}
+			return nil, false, false
+		})
+		if err := m.AckSync(testContext(t)); err != nil {
+			t.Error(err)
 		}
-		return nil, false, false
-	})
-	if err := m.AckSync(testContext(t)); err != nil {
-		t.Error(err)
-	}
-	b.inspect(func() {
-		if refused != 2 || len(b.acks) != 1 {
-			t.Errorf("refused %d times, %d ACKs", refused, len(b.acks))
-		}
+		b.inspect(func() {
+			if refused != 2 || len(b.acks) != 1 {
+				t.Errorf("refused %d times, %d ACKs", refused, len(b.acks))
+			}
+		})
 	})
 }
 
 // A cluster may have committed the ACK that it refused.
 func TestConsumer_SaysThatARefusedAckMayHaveCounted(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 1)
-	k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{MaxProcessing: forever})
-	m := receive(t, k, 1)[0]
-	codes := []protocol.ErrorCode{protocol.CodeReadOnlyDegraded, protocol.CodeUnknownDelivery}
-	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		if op != protocol.OpAck || isProgress(payload) || len(codes) == 0 {
-			return nil, false, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 1)
+		k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{MaxProcessing: forever})
+		m := receive(t, k, 1)[0]
+		codes := []protocol.ErrorCode{protocol.CodeReadOnlyDegraded, protocol.CodeUnknownDelivery}
+		b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			if op != protocol.OpAck || isProgress(payload) || len(codes) == 0 {
+				return nil, false, false
+			}
+			code := codes[0]
+			codes = codes[1:]
+			return protocol.AppendErr(nil, code, op, ""), true, false
+		})
+		if err := m.AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) || !strings.Contains(err.Error(), "may still have been committed") {
+			t.Error(err)
 		}
-		code := codes[0]
-		codes = codes[1:]
-		return protocol.AppendErr(nil, code, op, ""), true, false
 	})
-	if err := m.AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) || !strings.Contains(err.Error(), "may still have been committed") {
-		t.Error(err)
-	}
 }
 
 func TestConsumer_StopsReadingWhileItsAcksAreRefused(t *testing.T) {
-	b := newFakeBroker(t)
-	topic := b.addTopic("orders", 1)
-	b.fill(topic, 200)
-	readOnly, refused := true, 0
-	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		if op == protocol.OpAck && !isProgress(payload) && readOnly {
-			refused++
-			return protocol.AppendErr(nil, protocol.CodeReadOnlyDegraded, op, ""), true, false
-		}
-		return nil, false, false
-	})
-	k := newTestConsumer(t, dialFake(t, b, quick(time.Millisecond)), ConsumerOptions{CreditCount: 10, MaxProcessing: forever})
-	go func() { _ = k.Run(context.Background(), func(context.Context, *Message) error { return nil }) }()
-	eventually(t, b, "many ACKs were refused", func() bool { return refused > 500 })
-	b.inspect(func() {
-		if n := topic.partitions[0].next["billing"]; n > 40 {
-			t.Errorf("%d messages were taken with a window of 10", n)
-		}
-		readOnly = false
-	})
-	eventually(t, b, "everything is acknowledged", func() bool {
-		distinct := map[uint64]bool{}
-		for _, a := range b.acks {
-			distinct[a.Sequence] = true
-		}
-		return len(distinct) == 200
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		topic := b.addTopic("orders", 1)
+		b.fill(topic, 200)
+		readOnly, refused := true, 0
+		b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			if op == protocol.OpAck && !isProgress(payload) && readOnly {
+				refused++
+				return protocol.AppendErr(nil, protocol.CodeReadOnlyDegraded, op, ""), true, false
+			}
+			return nil, false, false
+		})
+		k := newTestConsumer(t, dialFake(t, b, quick(time.Millisecond)), ConsumerOptions{CreditCount: 10, MaxProcessing: forever})
+		go func() { _ = k.Run(context.Background(), func(context.Context, *Message) error { return nil }) }()
+		eventually(t, b, "many ACKs were refused", func() bool { return refused > 500 })
+		b.inspect(func() {
+			if n := topic.partitions[0].next["billing"]; n > 40 {
+				t.Errorf("%d messages were taken with a window of 10", n)
+			}
+			readOnly = false
+		})
+		eventually(t, b, "everything is acknowledged", func() bool {
+			distinct := map[uint64]bool{}
+			for _, a := range b.acks {
+				distinct[a.Sequence] = true
+			}
+			return len(distinct) == 200
+		})
 	})
 }
 
@@ -1001,6 +1027,7 @@ func TestConsumer_SteadyStateDoesNotAllocatePerMessage(t *testing.T) {
 }
 
 func TestConsumer_AckSyncReportsAFinishedDelivery(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 1)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
@@ -1014,6 +1041,7 @@ func TestConsumer_AckSyncReportsAFinishedDelivery(t *testing.T) {
 }
 
 func TestNewConsumer_ReportsRefusals(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	c := dialFake(t, b)
@@ -1036,6 +1064,7 @@ func TestNewConsumer_ReportsRefusals(t *testing.T) {
 }
 
 func TestConsumer_EndsWhenItsTopicIsDeleted(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	c := dialFake(t, b)
@@ -1051,6 +1080,7 @@ func TestConsumer_EndsWhenItsTopicIsDeleted(t *testing.T) {
 
 // Whoever gives up waiting is told why there was nothing to wait for.
 func TestNewConsumer_SaysWhyItWaited(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	c := dialFake(t, b)
@@ -1075,6 +1105,7 @@ func TestNewConsumer_SaysWhyItWaited(t *testing.T) {
 }
 
 func TestConsumer_SurvivesCutsAtRandomTimes(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 2)
 	b.fill(topic, 3000)
@@ -1108,48 +1139,53 @@ func TestConsumer_SurvivesCutsAtRandomTimes(t *testing.T) {
 }
 
 func TestConsumer_CumulativeAcksNeverCoverARejectThatIsRefusedForTheMoment(t *testing.T) {
-	b := newFakeBroker(t)
-	const total = 300
-	b.fill(b.addTopic("orders", 1), total)
-	refuse := true
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), op == protocol.OpNack && refuse, false
-	})
-	k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{CumulativeAcks: true, MaxProcessing: forever})
-	goOn := make(chan struct{})
-	go func() {
-		_ = k.Run(context.Background(), func(_ context.Context, m *Message) error {
-			switch m.Sequence {
-			case 100:
-				return ErrReject
-			case 200:
-				<-goOn
-			}
-			return nil
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		const total = 300
+		b.fill(b.addTopic("orders", 1), total)
+		refuse := true
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), op == protocol.OpNack && refuse, false
 		})
-	}()
-	eventually(t, b, "messages behind it are acknowledged", func() bool { return len(b.acks) > 0 && b.acks[len(b.acks)-1].Sequence > 100 })
-	b.inspect(func() {
-		for _, a := range b.acks {
-			if a.Flags != 0 && a.Sequence >= 100 {
-				t.Errorf("ACK up to %d covers the rejected message", a.Sequence)
+		k := newTestConsumer(t, dialFake(t, b, quick(2*time.Millisecond)), ConsumerOptions{CumulativeAcks: true, MaxProcessing: forever})
+		goOn := make(chan struct{})
+		go func() {
+			_ = k.Run(context.Background(), func(_ context.Context, m *Message) error {
+				switch m.Sequence {
+				case 100:
+					return ErrReject
+				case 200:
+					<-goOn
+				}
+				return nil
+			})
+		}()
+		eventually(t, b, "messages behind it are acknowledged", func() bool {
+			return len(b.acks) > 0 && b.acks[len(b.acks)-1].Sequence > 100
+		})
+		b.inspect(func() {
+			for _, a := range b.acks {
+				if a.Flags != 0 && a.Sequence >= 100 {
+					t.Errorf("ACK up to %d covers the rejected message", a.Sequence)
+				}
 			}
-		}
-		refuse = false
-	})
-	eventually(t, b, "the reject has its answer", func() bool {
-		k.sole().mu.Lock()
-		defer k.sole().mu.Unlock()
-		return len(b.nacks) == 1 && len(k.sole().retry) == 0 && k.sole().inflight.Len() == 0
-	})
-	close(goOn)
-	eventually(t, b, "messages are acknowledged together again", func() bool {
-		last := b.acks[len(b.acks)-1]
-		return last.Sequence == total && last.Flags == protocol.AckFlagCumulative
+			refuse = false
+		})
+		eventually(t, b, "the reject has its answer", func() bool {
+			k.sole().mu.Lock()
+			defer k.sole().mu.Unlock()
+			return len(b.nacks) == 1 && len(k.sole().retry) == 0 && k.sole().inflight.Len() == 0
+		})
+		close(goOn)
+		eventually(t, b, "messages are acknowledged together again", func() bool {
+			last := b.acks[len(b.acks)-1]
+			return last.Sequence == total && last.Flags == protocol.AckFlagCumulative
+		})
 	})
 }
 
 func TestConsumer_CumulativeAcksNeverCoverAMessageThatFailed(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	const total = 300
@@ -1206,31 +1242,37 @@ func TestConsumer_CumulativeAcksNeverCoverAMessageThatFailed(t *testing.T) {
 
 // A broker that has too much to do refuses CREDIT, too.
 func TestConsumer_MakesUpForCreditThatWasRefused(t *testing.T) {
-	b := newFakeBroker(t)
-	b.fill(b.addTopic("orders", 1), 100)
-	refused := 0
-	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		if op != protocol.OpCredit || refused == 2 {
-			return nil, false, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.fill(b.addTopic("orders", 1), 100)
+		refused := 0
+		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			if op != protocol.OpCredit || refused == 2 {
+				return nil, false, false
+			}
+			refused++
+			return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
+		})
+		k := newTestConsumer(t, dialFake(t, b, quick(5*time.Millisecond)), ConsumerOptions{CreditCount: 10})
+		for range 100 {
+			if err := receive(t, k, 1)[0].Ack(); err != nil {
+				t.Fatal(err)
+			}
 		}
-		refused++
-		return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), true, false
 	})
-	k := newTestConsumer(t, dialFake(t, b, quick(5*time.Millisecond)), ConsumerOptions{CreditCount: 10})
-	for range 100 {
-		if err := receive(t, k, 1)[0].Ack(); err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 func TestConsumer_AMemberOfABroadcastGroupIsBackSoon(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	k := newTestConsumer(t, dialFake(t, b, WithBackoff(time.Hour, time.Hour)), ConsumerOptions{Broadcast: true})
-	b.dropConnections()
-	eventually(t, b, "it has rejoined", func() bool { return len(b.subs) == 2 && b.subs[1].Flags&protocol.SubFlagRejoin != 0 })
-	if k.Err() != nil {
-		t.Error(k.Err())
-	}
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		k := newTestConsumer(t, dialFake(t, b, WithBackoff(time.Hour, time.Hour)), ConsumerOptions{Broadcast: true})
+		b.dropConnections()
+		eventually(t, b, "it has rejoined", func() bool {
+			return len(b.subs) == 2 && b.subs[1].Flags&protocol.SubFlagRejoin != 0
+		})
+		if k.Err() != nil {
+			t.Error(k.Err())
+		}
+	})
 }

@@ -81,7 +81,7 @@ type fakeSub struct {
 
 func newFakeBroker(tb testing.TB) *fakeBroker {
 	tb.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := testListen()
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func (c *fakeConn) serve() {
 		}
 		c.b.mu.Unlock()
 	}()
-	buf := make([]byte, 0, 1<<20)
+	var buf []byte
 	tmp := make([]byte, 256<<10)
 	for {
 		n, err := c.nc.Read(tmp)

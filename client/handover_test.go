@@ -99,6 +99,7 @@ func (k *busyConsumer) wantConfirmed(result protocol.ControlResult, acks int, st
 var oneTimeout = ConsumerStats{HandoverTimeouts: 1, HandlersCancelled: 1}
 
 func TestHandover_CancelsAfterFourTicksByDefault(t *testing.T) {
+	t.Parallel()
 	for name, describe := range map[string][]byte{"not set": described(`{}`), "old broker": unknownFlag} {
 		t.Run(name, func(t *testing.T) {
 			k := newBusyConsumer(t, describe)
@@ -113,6 +114,7 @@ func TestHandover_CancelsAfterFourTicksByDefault(t *testing.T) {
 }
 
 func TestHandover_WaitsForTheGroupsSetting(t *testing.T) {
+	t.Parallel()
 	k := newBusyConsumer(t, described(`{"handover_ms":3600000}`))
 	k.revoke()
 	k.ticks(60)
@@ -122,6 +124,7 @@ func TestHandover_WaitsForTheGroupsSetting(t *testing.T) {
 }
 
 func TestHandover_CancelsPastTheGroupsSetting(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		handler func(*busyConsumer)
 		acks    int
@@ -143,6 +146,7 @@ func TestHandover_CancelsPastTheGroupsSetting(t *testing.T) {
 }
 
 func TestHandover_LostMembershipCancelsEveryHandler(t *testing.T) {
+	t.Parallel()
 	k := newBusyConsumer(t, described(`{}`))
 	k.b.inspect(func() {
 		k.b.groups["billing"].conn.push(protocol.AppendErr(nil, protocol.CodeUnknownMember, protocol.OpHeartbeat, ""))

@@ -10,6 +10,7 @@ import (
 )
 
 func TestHandshake_OnlyAGivenAddressMayChangeTheClusterID(t *testing.T) {
+	t.Parallel()
 	given, hinted, ctx := newBatchBroker(t), newBatchBroker(t), testContext(t)
 	given.inspect(func() { given.v2.ClusterID[0] = 1 })
 	hinted.inspect(func() { hinted.v2.ClusterID[0] = 2 })
@@ -28,6 +29,7 @@ func TestHandshake_OnlyAGivenAddressMayChangeTheClusterID(t *testing.T) {
 }
 
 func TestHandshake_AReusedTopicIDEndsTheSession(t *testing.T) {
+	t.Parallel()
 	b, ctx := newBatchBroker(t), testContext(t)
 	b.inspect(func() { b.v2.incarnation = 5 })
 	p := newGatedProducer(t, b, ProducerOptions{})

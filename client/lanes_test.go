@@ -32,6 +32,7 @@ func keys(n int) []string {
 }
 
 func TestParallelKeys_HandlersWorkOnOnePartitionAtTheSameTime(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	fillKeys(b, b.addTopic("orders", 1), keys(200), 1)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{Concurrency: 4, ParallelKeys: true})
@@ -56,6 +57,7 @@ func TestParallelKeys_HandlersWorkOnOnePartitionAtTheSameTime(t *testing.T) {
 }
 
 func TestParallelKeys_KeepTheOrderOfEachKeyAcrossLostConnections(t *testing.T) {
+	t.Parallel()
 	const perKey = 60
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
@@ -100,6 +102,7 @@ func TestParallelKeys_KeepTheOrderOfEachKeyAcrossLostConnections(t *testing.T) {
 }
 
 func TestParallelKeys_RevokeWaitsForEveryHandler(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	fillKeys(b, b.addTopic("orders", 1), keys(100), 1)
 	k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{Concurrency: 3, ParallelKeys: true})
@@ -140,6 +143,7 @@ func TestParallelKeys_RevokeWaitsForEveryHandler(t *testing.T) {
 }
 
 func TestParallelKeys_ExcludeCumulativeAcks(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	_, err := dialFake(t, b).NewConsumer(testContext(t), "orders", "billing", ConsumerOptions{ParallelKeys: true, CumulativeAcks: true})

@@ -2,11 +2,13 @@ package client_test
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
@@ -14,12 +16,13 @@ import (
 // requireNoMoreGoroutines waits until there are no more goroutines than before.
 func requireNoMoreGoroutines(t *testing.T, before int) {
 	t.Helper()
-	for ctx := testContext(t); runtime.NumGoroutine() > before; time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil {
-			stacks := make([]byte, 1<<20)
-			t.Fatalf("%d goroutines, %d before:\n%s", runtime.NumGoroutine(), before, stacks[:runtime.Stack(stacks, true)])
+	stacks := make([]byte, 1<<20)
+	await.Until(t, "the goroutines have ended", func() error {
+		if n := runtime.NumGoroutine(); n > before {
+			return fmt.Errorf("%d goroutines, %d before:\n%s", n, before, stacks[:runtime.Stack(stacks, true)])
 		}
-	}
+		return nil
+	})
 }
 
 // Whatever becomes of producers and consumers: when the Client is closed nothing of it is left.

@@ -3,6 +3,7 @@ package client
 import "testing"
 
 func TestRedeliveries_InBulkEndTheirOwnMessagesWithoutAScanEach(t *testing.T) {
+	t.Parallel()
 	const singles, runLen = 2000, 100
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 1, 1))

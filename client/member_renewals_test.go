@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -19,7 +20,7 @@ func refuseRenewal(sequence uint64) func(*fakeConn, protocol.Op, []byte) ([]byte
 // await waits until cond holds under the member's lock.
 func (r *batchRun) await(t *testing.T, what string, cond func(*member) bool) {
 	t.Helper()
-	waitUntil(t, what, func() bool {
+	await.True(t, what, func() bool {
 		mb := r.sole()
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
@@ -43,6 +44,7 @@ func (r *batchRun) renewAndWait(t *testing.T) {
 }
 
 func TestRunBatch_ARefusedRenewalKeepsTheOthersOfARunningBatch(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.broker.hook(refuseRenewal(2))
 	r.deliver(runFrame(1, 3, 1))
@@ -62,6 +64,7 @@ func TestRunBatch_ARefusedRenewalKeepsTheOthersOfARunningBatch(t *testing.T) {
 }
 
 func TestRunBatch_ARefusedRenewalRemovesOneMessageOfAWaitingBatch(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.broker.hook(refuseRenewal(2))
 	r.deliver(runFrame(1, 1, 1))
@@ -76,6 +79,7 @@ func TestRunBatch_ARefusedRenewalRemovesOneMessageOfAWaitingBatch(t *testing.T) 
 }
 
 func TestRunBatch_ARunEndsWithItsLastLease(t *testing.T) {
+	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
 	r.broker.hook(refuseRenewal(1))
 	r.deliver(runFrame(1, 2, 1))
@@ -86,6 +90,7 @@ func TestRunBatch_ARunEndsWithItsLastLease(t *testing.T) {
 }
 
 func TestRenewals_WaitForResponsesBeyondTheLimit(t *testing.T) {
+	t.Parallel()
 	const limit, runLen, runs = 32 << 10, 10_000, 5
 	r := startBatchRun(t, ConsumerOptions{CreditCount: runs * runLen})
 	r.broker.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {

@@ -14,6 +14,7 @@ import (
 
 // An outage is a line at its begin and one at its end for each that it concerns, however many attempts there are.
 func TestClient_LogsAnOutageOnce(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	var logged bytes.Buffer

@@ -68,6 +68,7 @@ func numberedRecords(n int) (records []Record) {
 }
 
 func TestBatching_GathersEqualDelaysAndFlags(t *testing.T) {
+	t.Parallel()
 	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{})
 	records := numberedRecords(10)
 	records[3].Delay, records[4].Delay, records[5].Redriven = time.Second, time.Second, true
@@ -83,6 +84,7 @@ func TestBatching_GathersEqualDelaysAndFlags(t *testing.T) {
 }
 
 func TestBatching_AWideWindowSendsOnlyBatches(t *testing.T) {
+	t.Parallel()
 	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{BatchWindow: 4096})
 	_, errs := p.together(t, numberedRecords(2049)...)
 	requireNoErrors(t, errs)
@@ -90,6 +92,7 @@ func TestBatching_AWideWindowSendsOnlyBatches(t *testing.T) {
 }
 
 func TestBatching_ResendsABatchUnchanged(t *testing.T) {
+	t.Parallel()
 	b := newBatchBroker(t)
 	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 		lost := op == protocol.OpPubBatch && b.seen[op] == 1 && c.requestV2(op, payload)
@@ -113,6 +116,7 @@ func TestBatching_ResendsABatchUnchanged(t *testing.T) {
 }
 
 func TestBatching_StoresOnceAndInOrderUnderFaults(t *testing.T) {
+	t.Parallel()
 	for _, opts := range []ProducerOptions{{MaxInFlight: 3}, {MaxInFlight: 64}, {Compression: CompressionSnappy, MaxInFlight: 64}, {BatchWindow: 1500}} {
 		b, rng := newBatchBroker(t), rand.New(rand.NewPCG(1, 2))
 		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
@@ -147,6 +151,7 @@ func TestBatching_StoresOnceAndInOrderUnderFaults(t *testing.T) {
 }
 
 func TestBatching_AnUnknownOutcomeIsNeverPublishedAgain(t *testing.T) {
+	t.Parallel()
 	for _, want := range []protocol.ErrorCode{protocol.CodeBatchOverlap, protocol.CodeFeatureNotEnabled} {
 		b := newBatchBroker(t)
 		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
@@ -168,6 +173,7 @@ func TestBatching_AnUnknownOutcomeIsNeverPublishedAgain(t *testing.T) {
 }
 
 func TestProperties_FailOnVersion1AndLeaveOtherMessagesAlone(t *testing.T) {
+	t.Parallel()
 	b, ctx := newFakeBroker(t), testContext(t)
 	b.hook(refuseVersion2)
 	p := newGatedProducer(t, b, ProducerOptions{})
@@ -197,6 +203,7 @@ func TestProperties_FailOnVersion1AndLeaveOtherMessagesAlone(t *testing.T) {
 }
 
 func TestBatching_BelowLevel2OnlyPropertiesUseBatches(t *testing.T) {
+	t.Parallel()
 	b := newBatchBroker(t)
 	b.inspect(func() { b.v2.ConnectResult = protocol.ConnectResult{FeatureLevel: 1} })
 	p := newGatedProducer(t, b, ProducerOptions{})
@@ -208,6 +215,7 @@ func TestBatching_BelowLevel2OnlyPropertiesUseBatches(t *testing.T) {
 }
 
 func TestProperties_ReachTheConsumer(t *testing.T) {
+	t.Parallel()
 	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{})
 	records := []Record{
 		{Key: []byte("k"), Value: []byte("v"), Properties: Properties{
@@ -226,6 +234,7 @@ func TestProperties_ReachTheConsumer(t *testing.T) {
 }
 
 func TestProperties_InvalidOnesAreNotSent(t *testing.T) {
+	t.Parallel()
 	p := newGatedProducer(t, newBatchBroker(t), ProducerOptions{})
 	for want, properties := range map[string]Properties{
 		"NullValue":     {NullValue: true},

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -29,6 +30,7 @@ func silence(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
 }
 
 func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		broker func(testing.TB) *fakeBroker
 		opts   ProducerOptions
@@ -92,6 +94,7 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 }
 
 func TestSendBatch_ReportsWhichRecordsFailed(t *testing.T) {
+	t.Parallel()
 	b := newBatchBroker(t)
 	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 		var m protocol.PubBatch
@@ -117,6 +120,7 @@ func TestSendBatch_ReportsWhichRecordsFailed(t *testing.T) {
 }
 
 func TestSendBatch_AcceptsAllOrNothing(t *testing.T) {
+	t.Parallel()
 	b, ctx := newFakeBroker(t), testContext(t)
 	b.hook(refuseVersion2)
 	p, topic := producerWith(t, b, 1, ProducerOptions{})
@@ -143,6 +147,7 @@ func TestSendBatch_AcceptsAllOrNothing(t *testing.T) {
 }
 
 func TestSendBatch_KeylessRecordsStayOnAPartitionForAMebibyte(t *testing.T) {
+	t.Parallel()
 	p, _ := producerWith(t, newBatchBroker(t), 3, ProducerOptions{})
 	records := slices.Repeat([]Record{{Value: make([]byte, 16<<10)}}, 16)
 	var first uint16
@@ -164,21 +169,24 @@ func TestSendBatch_KeylessRecordsStayOnAPartitionForAMebibyte(t *testing.T) {
 }
 
 func TestSendBatch_OnASpreadTopicKeysWaitForTheirGroupAndOthersAvoidIt(t *testing.T) {
-	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
-	p := spreadProducerOn(t, groups, ProducerOptions{DeliveryTimeout: time.Millisecond})
-	groups[1].down()
-	awaitBreaker(t, p, 1, false)
-	records := numberedRecords(4)
-	records[1].Key, records[2].Key = keyOf(1, 2), keyOf(0, 2)
-	result, err := p.SendBatch(ctx, records)
-	requireShareError(t, err, groups[1].share.Group, ErrDeliveryTimeout)
-	if _, err := result.At(3); err != nil {
-		t.Error(err)
-	}
-	requireStored(t, groups[0].fakeBroker, groups[0].log, 0, []string{"0", "2", "3"})
+	simulate(t, func(t *testing.T) {
+		groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
+		p := spreadProducerOn(t, groups, ProducerOptions{DeliveryTimeout: time.Millisecond})
+		groups[1].down()
+		awaitBreaker(t, p, 1, false)
+		records := numberedRecords(4)
+		records[1].Key, records[2].Key = keyOf(1, 2), keyOf(0, 2)
+		result, err := p.SendBatch(ctx, records)
+		requireShareError(t, err, groups[1].share.Group, ErrDeliveryTimeout)
+		if _, err := result.At(3); err != nil {
+			t.Error(err)
+		}
+		requireStored(t, groups[0].fakeBroker, groups[0].log, 0, []string{"0", "2", "3"})
+	})
 }
 
 func TestSendBatch_SendsNoMoreFramesThanAConnectionMayHaveInFlight(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.hook(silence)
 	next := uint16(0)
@@ -187,7 +195,7 @@ func TestSendBatch_SendsNoMoreFramesThanAConnectionMayHaveInFlight(t *testing.T)
 		t.Fatal(err)
 	}
 	s, inflight := p.sessions[0], 0
-	waitUntil(t, "the writer has stopped", func() bool {
+	await.True(t, "the writer has stopped", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		inflight = s.inflight.Len()
@@ -209,6 +217,7 @@ func TestSendBatch_AllocatesNothingPerMessage(t *testing.T) {
 }
 
 func TestWindow_IsBoundedByBytesUnlessAnOptionCountsMessages(t *testing.T) {
+	t.Parallel()
 	frame := protocol.PubFrameLen(0, 200)
 	for _, c := range []struct {
 		opts       ProducerOptions
@@ -241,6 +250,7 @@ func TestWindow_IsBoundedByBytesUnlessAnOptionCountsMessages(t *testing.T) {
 }
 
 func TestWindow_NarrowsWhileASingleMessageCouldLeaveTheDeduplicationWindow(t *testing.T) {
+	t.Parallel()
 	b, ctx := newBatchBroker(t), testContext(t)
 	b.hook(silence)
 	p, _ := producerWith(t, b, 1, ProducerOptions{})

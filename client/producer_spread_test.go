@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -32,18 +32,9 @@ func spreadProducerOn(t *testing.T, groups fakeGroups, opts ProducerOptions) *Pr
 	return p
 }
 
-func waitUntil(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for ctx := testContext(t); !cond(); {
-		if link.Sleep(ctx, time.Millisecond) != nil {
-			t.Fatalf("gave up waiting until %s", what)
-		}
-	}
-}
-
 func awaitBreaker(t *testing.T, p *Producer, share int, closed bool) {
 	t.Helper()
-	waitUntil(t, fmt.Sprintf("the breaker of share %d has closed=%t", share, closed), func() bool {
+	await.True(t, fmt.Sprintf("the breaker of share %d has closed=%t", share, closed), func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return share < len(p.sessions) && p.sessions[share].share.health.closed() == closed
@@ -77,6 +68,7 @@ func requireShareError(t *testing.T, err error, group string, cause error) {
 }
 
 func TestSpreadProducer_GrowthTakesKeylessMessagesAndMovesNoKey(t *testing.T) {
+	t.Parallel()
 	hash := func(key []byte, n uint16) uint16 { return protocol.Route(key, n) }
 	for _, opts := range []ProducerOptions{{}, {Route: hash}} {
 		groups := newFakeGroups(t, 2, 2, 1, 2)
@@ -92,7 +84,7 @@ func TestSpreadProducer_GrowthTakesKeylessMessagesAndMovesNoKey(t *testing.T) {
 			}
 		}
 		seen := map[uint16]bool{}
-		waitUntil(t, "every partition has a keyless message", func() bool {
+		await.True(t, "every partition has a keyless message", func() bool {
 			seen[sendTo(t, p, nil, "keyless")] = true
 			return opts.Route != nil || len(seen) == 5 && len(groups[2].stored(groups[2].log, 1)) > 0
 		})
@@ -100,6 +92,7 @@ func TestSpreadProducer_GrowthTakesKeylessMessagesAndMovesNoKey(t *testing.T) {
 }
 
 func TestSpreadProducer_UnknownOutcomeIsNeverRerouted(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
 	p := spreadProducerOn(t, groups, ProducerOptions{})
 	victim := groups[1]
@@ -118,7 +111,7 @@ func TestSpreadProducer_UnknownOutcomeIsNeverRerouted(t *testing.T) {
 	var pending *Future
 	for i := 0; pending == nil; i++ {
 		f := p.SendAsync(ctx, Record{Value: fmt.Append(nil, "before-", i)})
-		waitUntil(t, "the message is stored", func() bool {
+		await.True(t, "the message is stored", func() bool {
 			if len(victim.values()) > 0 {
 				pending = f
 				return true
@@ -142,32 +135,35 @@ func TestSpreadProducer_UnknownOutcomeIsNeverRerouted(t *testing.T) {
 }
 
 func TestSpreadProducer_FullGroupBlocksOnlyItsOwnKeys(t *testing.T) {
-	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
-	p := spreadProducerOn(t, groups, ProducerOptions{MaxBufferedBytes: 3 * protocol.PubFrameLen(len(keyOf(1, 2)), 1)})
-	up := groups[1].down()
-	awaitBreaker(t, p, 1, false)
-	for _, v := range numbers(3) {
-		p.SendAsync(ctx, Record{Key: keyOf(1, 2), Value: []byte(v)})
-	}
-	waitUntil(t, "the blocked publish names the group", func() bool {
-		brief, cancel := context.WithTimeout(ctx, time.Millisecond)
-		defer cancel()
-		err := p.SendFunc(brief, Record{Key: keyOf(1, 2), Value: []byte("x")}, func(Result, error) {})
-		if err == nil {
-			t.Fatal("a message beyond the limit was accepted")
+	simulate(t, func(t *testing.T) {
+		groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
+		p := spreadProducerOn(t, groups, ProducerOptions{MaxBufferedBytes: 3 * protocol.PubFrameLen(len(keyOf(1, 2)), 1)})
+		up := groups[1].down()
+		awaitBreaker(t, p, 1, false)
+		for _, v := range numbers(3) {
+			p.SendAsync(ctx, Record{Key: keyOf(1, 2), Value: []byte(v)})
 		}
-		return strings.Contains(err.Error(), `replica group "g1"`)
+		await.True(t, "the blocked publish names the group", func() bool {
+			brief, cancel := context.WithTimeout(ctx, time.Millisecond)
+			defer cancel()
+			err := p.SendFunc(brief, Record{Key: keyOf(1, 2), Value: []byte("x")}, func(Result, error) {})
+			if err == nil {
+				t.Fatal("a message beyond the limit was accepted")
+			}
+			return strings.Contains(err.Error(), `replica group "g1"`)
+		})
+		if keyed, keyless := sendTo(t, p, keyOf(0, 2), "a"), sendTo(t, p, nil, "b"); keyed != 0 || keyless != 0 {
+			t.Fatalf("partitions %d and %d, want 0", keyed, keyless)
+		}
+		up()
+		if err := p.Flush(ctx); err != nil || !slices.Equal(groups[1].values(), numbers(3)) {
+			t.Fatalf("stored %q: %v", groups[1].values(), err)
+		}
 	})
-	if keyed, keyless := sendTo(t, p, keyOf(0, 2), "a"), sendTo(t, p, nil, "b"); keyed != 0 || keyless != 0 {
-		t.Fatalf("partitions %d and %d, want 0", keyed, keyless)
-	}
-	up()
-	if err := p.Flush(ctx); err != nil || !slices.Equal(groups[1].values(), numbers(3)) {
-		t.Fatalf("stored %q: %v", groups[1].values(), err)
-	}
 }
 
 func TestSpreadProducer_BlockedKeylessMessageTakesTheFirstRoom(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
 	p := spreadProducerOn(t, groups, ProducerOptions{MaxInFlight: 1})
 	up := groups[0].down()
@@ -177,7 +173,7 @@ func TestSpreadProducer_BlockedKeylessMessageTakesTheFirstRoom(t *testing.T) {
 	p.SendAsync(ctx, Record{Key: keyOf(1, 2)})
 	sent := make(chan *Future)
 	go func() { sent <- p.SendAsync(ctx, Record{Value: []byte("keyless")}) }()
-	waitUntil(t, "the sender waits", func() bool {
+	await.True(t, "the sender waits", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return p.waiting > 0
@@ -189,15 +185,18 @@ func TestSpreadProducer_BlockedKeylessMessageTakesTheFirstRoom(t *testing.T) {
 }
 
 func TestSpreadProducer_FailuresNameTheirGroup(t *testing.T) {
-	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
-	p := spreadProducerOn(t, groups, ProducerOptions{DeliveryTimeout: time.Millisecond})
-	groups[1].down()
-	awaitBreaker(t, p, 1, false)
-	_, err := p.Send(ctx, Record{Key: keyOf(1, 2)})
-	requireShareError(t, err, "g1", ErrDeliveryTimeout)
+	simulate(t, func(t *testing.T) {
+		groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
+		p := spreadProducerOn(t, groups, ProducerOptions{DeliveryTimeout: time.Millisecond})
+		groups[1].down()
+		awaitBreaker(t, p, 1, false)
+		_, err := p.Send(ctx, Record{Key: keyOf(1, 2)})
+		requireShareError(t, err, "g1", ErrDeliveryTimeout)
+	})
 }
 
 func TestSpreadProducer_OutlivesAGroupThatRefusesItsToken(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
 	p := spreadProducerOn(t, groups, ProducerOptions{})
 	groups[1].inspect(func() {
@@ -215,6 +214,7 @@ func TestSpreadProducer_OutlivesAGroupThatRefusesItsToken(t *testing.T) {
 }
 
 func TestSpreadProducer_CallbacksNeverOverlapAndMayPublish(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 3, 1, 1, 1), testContext(t)
 	p := spreadProducerOn(t, groups, ProducerOptions{MaxInFlight: 8})
 	const total = 2000
@@ -246,6 +246,7 @@ func TestSpreadProducer_CallbacksNeverOverlapAndMayPublish(t *testing.T) {
 }
 
 func TestSpreadProducer_EndsWhenTheTopicIsGone(t *testing.T) {
+	t.Parallel()
 	for name, remove := range map[string]func(fakeGroups){
 		"deleting":  func(gs fakeGroups) { gs.change(func(r *Route) { r.State = protocol.RouteDeleting }) },
 		"deleted":   func(gs fakeGroups) { gs.setRoute(nil) },
@@ -262,11 +263,12 @@ func TestSpreadProducer_EndsWhenTheTopicIsGone(t *testing.T) {
 }
 
 func TestSpreadProducer_ChecksClusterIDAndFollowsARestoredGroup(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 2, 1, 1, 1), testContext(t)
 	p := spreadProducerOn(t, groups, ProducerOptions{})
 	groups[1].inspect(func() { groups[1].v2.ClusterID = [16]byte{99} }) // another cluster has taken the address
 	groups[1].dropConnections()
-	waitUntil(t, "the node is refused", func() bool {
+	await.True(t, "the node is refused", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return strings.Contains(fmt.Sprint(p.sessions[1].share.lastErr), "another cluster")
@@ -281,6 +283,7 @@ func TestSpreadProducer_ChecksClusterIDAndFollowsARestoredGroup(t *testing.T) {
 }
 
 func TestRoute_SurvivesTheDialedGroup(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
 	c := dialFake(t, groups[0].fakeBroker)
 	if routes, err := c.Routes(ctx); err != nil || len(routes) != 1 { // makes the groups known, but caches no route
@@ -297,6 +300,7 @@ func TestRoute_SurvivesTheDialedGroup(t *testing.T) {
 }
 
 func TestRoute_IgnoresAGroupThatIsBehind(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 1, 1, 1), testContext(t)
 	c, first := dialFake(t, groups[1].fakeBroker), groups[0].route
 	groups.change(func(*Route) {})
@@ -309,6 +313,7 @@ func TestRoute_IgnoresAGroupThatIsBehind(t *testing.T) {
 }
 
 func TestRoute_OldBrokerHasNone(t *testing.T) {
+	t.Parallel()
 	c, ctx := dialFake(t, newFakeBroker(t)), testContext(t) // fails the test if it is sent ROUTE
 	if routes, err := c.Routes(ctx); err != nil || len(routes) != 0 {
 		t.Errorf("got %v, %v", routes, err)

@@ -16,19 +16,20 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func testContext(tb testing.TB) context.Context {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	tb.Cleanup(cancel)
 	return ctx
 }
 
 func dialFake(tb testing.TB, b *fakeBroker, opts ...Option) *Client {
 	tb.Helper()
-	opts = append([]Option{WithBackoff(time.Millisecond, 5*time.Millisecond), WithLogger(nil)}, opts...)
+	opts = append([]Option{WithBackoff(time.Millisecond, 5*time.Millisecond), WithLogger(nil), testDialer()}, opts...)
 	c, err := Dial(testContext(tb), b.addr(), opts...)
 	if err != nil {
 		tb.Fatal(err)
@@ -89,6 +90,7 @@ func requireStored(tb testing.TB, b *fakeBroker, t *fakeTopic, partition int, wa
 }
 
 func TestProducer_SendReturnsWhereTheMessageIs(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 12)
 	p := newTestProducer(t, b, "orders", ProducerOptions{Durability: protocol.DurabilityLocal})
@@ -112,6 +114,7 @@ func TestProducer_SendReturnsWhereTheMessageIs(t *testing.T) {
 }
 
 func TestProducer_SpreadsMessagesWithoutKey(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 3)
 	p := newTestProducer(t, b, "orders", ProducerOptions{Plain: true})
@@ -136,6 +139,7 @@ func TestProducer_SpreadsMessagesWithoutKey(t *testing.T) {
 }
 
 func TestProducer_PipelinesInOrder(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -151,6 +155,7 @@ func TestProducer_PipelinesInOrder(t *testing.T) {
 }
 
 func TestProducer_RefusesWhatIsTooLargeBeforeSending(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -173,6 +178,7 @@ func TestProducer_RefusesWhatIsTooLargeBeforeSending(t *testing.T) {
 }
 
 func TestProducer_ReconnectsAndSendsTheUnansweredAgainWithoutDuplicates(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -214,6 +220,7 @@ func TestProducer_ReconnectsAndSendsTheUnansweredAgainWithoutDuplicates(t *testi
 }
 
 func TestProducer_SurvivesCutsAtRandomTimes(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 4)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -285,6 +292,7 @@ func TestProducer_SurvivesCutsAtRandomTimes(t *testing.T) {
 }
 
 func TestProducer_RetriesInOrderWhatTheBrokerAsksToRetry(t *testing.T) {
+	t.Parallel()
 	for _, code := range []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeStorageHighWatermark, protocol.CodeReadOnlyDegraded} {
 		t.Run(code.Name(), func(t *testing.T) {
 			b := newFakeBroker(t)
@@ -322,6 +330,7 @@ func TestProducer_RetriesInOrderWhatTheBrokerAsksToRetry(t *testing.T) {
 
 // A full broker may refuse for hours: it isn't sent everything each time.
 func TestProducer_AsksAFullBrokerWithOneMessage(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -354,6 +363,7 @@ func TestProducer_AsksAFullBrokerWithOneMessage(t *testing.T) {
 }
 
 func TestProducer_RegistersAnewWhenTheBrokerForgotIt(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -375,6 +385,7 @@ func TestProducer_RegistersAnewWhenTheBrokerForgotIt(t *testing.T) {
 }
 
 func TestProducer_GivesUpOnABrokerThatSeesGapsBeforeTheFirst(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -387,6 +398,7 @@ func TestProducer_GivesUpOnABrokerThatSeesGapsBeforeTheFirst(t *testing.T) {
 }
 
 func TestProducer_AFailedMessageDoesNotTakeTheOthersAlong(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -407,6 +419,7 @@ func TestProducer_AFailedMessageDoesNotTakeTheOthersAlong(t *testing.T) {
 }
 
 func TestProducer_FollowsTheLeader(t *testing.T) {
+	t.Parallel()
 	leader, follower := newFakeBroker(t), newFakeBroker(t)
 	topic := leader.addTopic("orders", 1)
 	follower.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
@@ -423,6 +436,7 @@ func TestProducer_FollowsTheLeader(t *testing.T) {
 }
 
 func TestProducer_MovesToTheNewLeaderInTheMiddle(t *testing.T) {
+	t.Parallel()
 	first, second := newFakeBroker(t), newFakeBroker(t)
 	topic := first.addTopic("orders", 1)
 	second.inspect(func() { second.topics["orders"] = topic })
@@ -449,151 +463,159 @@ func TestProducer_BlocksAtItsLimitsAndObeysTheContext(t *testing.T) {
 		"bytes":    {MaxBufferedBytes: 10 * protocol.PubFrameLen(1, 1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newFakeBroker(t)
-			topic := b.addTopic("orders", 1)
-			p := newTestProducer(t, b, "orders", opts)
-			release := make(chan struct{})
-			b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-				if op == protocol.OpPub {
-					c.b.mu.Unlock()
-					<-release
-					c.b.mu.Lock()
+			simulate(t, func(t *testing.T) {
+				b := newFakeBroker(t)
+				topic := b.addTopic("orders", 1)
+				p := newTestProducer(t, b, "orders", opts)
+				release := make(chan struct{})
+				b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+					if op == protocol.OpPub {
+						c.b.mu.Unlock()
+						<-release
+						c.b.mu.Lock()
+					}
+					return nil, false, false
+				})
+				var futures []*Future
+				for _, v := range numbers(10) {
+					futures = append(futures, p.SendAsync(testContext(t), Record{Key: []byte("k"), Value: []byte(v)}))
 				}
-				return nil, false, false
-			})
-			var futures []*Future
-			for _, v := range numbers(10) {
-				futures = append(futures, p.SendAsync(testContext(t), Record{Key: []byte("k"), Value: []byte(v)}))
-			}
-			ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
-			defer cancel()
-			if _, err := p.SendAsync(ctx, Record{Key: []byte("k"), Value: []byte("x")}).Wait(testContext(t)); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("the 11th: %v", err)
-			}
-			close(release)
-			for _, f := range futures {
-				if _, err := f.Wait(testContext(t)); err != nil {
+				ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
+				defer cancel()
+				if _, err := p.SendAsync(ctx, Record{Key: []byte("k"), Value: []byte("x")}).Wait(testContext(t)); !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("the 11th: %v", err)
+				}
+				close(release)
+				for _, f := range futures {
+					if _, err := f.Wait(testContext(t)); err != nil {
+						t.Error(err)
+					}
+				}
+				if _, err := p.Send(testContext(t), Record{Key: []byte("k"), Value: []byte("y")}); err != nil {
 					t.Error(err)
 				}
-			}
-			if _, err := p.Send(testContext(t), Record{Key: []byte("k"), Value: []byte("y")}); err != nil {
-				t.Error(err)
-			}
-			requireStored(t, b, topic, 0, append(numbers(10), "y"))
+				requireStored(t, b, topic, 0, append(numbers(10), "y"))
+			})
 		})
 	}
 }
 
 // With many partitions the window of each would add up to more than the broker takes of a connection.
 func TestProducer_BoundsTheUnansweredOfAllPartitionsTogether(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 128)
-	p := newTestProducer(t, b, "orders", ProducerOptions{})
-	release := make(chan struct{})
-	b.hook(func(c *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		if op == protocol.OpPub {
-			c.b.mu.Unlock()
-			<-release
-			c.b.mu.Lock()
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 128)
+		p := newTestProducer(t, b, "orders", ProducerOptions{})
+		release := make(chan struct{})
+		b.hook(func(c *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			if op == protocol.OpPub {
+				c.b.mu.Unlock()
+				<-release
+				c.b.mu.Lock()
+			}
+			return nil, false, false
+		})
+		answered := func(_ Result, err error) {
+			if err != nil {
+				t.Error(err)
+			}
 		}
-		return nil, false, false
-	})
-	answered := func(_ Result, err error) {
-		if err != nil {
+		ctx := testContext(t)
+		for range maxPublishes {
+			if err := p.SendFunc(ctx, Record{}, answered); err != nil {
+				t.Fatal(err)
+			}
+		}
+		short, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
+		defer cancel()
+		if err := p.SendFunc(short, Record{}, answered); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("one more: %v", err)
+		}
+		close(release)
+		if err := p.SendFunc(ctx, Record{}, answered); err != nil {
+			t.Errorf("after the first answers: %v", err)
+		}
+		if err := p.Flush(ctx); err != nil {
 			t.Error(err)
 		}
-	}
-	ctx := testContext(t)
-	for range maxPublishes {
-		if err := p.SendFunc(ctx, Record{}, answered); err != nil {
-			t.Fatal(err)
-		}
-	}
-	short, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
-	defer cancel()
-	if err := p.SendFunc(short, Record{}, answered); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("one more: %v", err)
-	}
-	close(release)
-	if err := p.SendFunc(ctx, Record{}, answered); err != nil {
-		t.Errorf("after the first answers: %v", err)
-	}
-	if err := p.Flush(ctx); err != nil {
-		t.Error(err)
-	}
+	})
 }
 
 func TestProducer_GivesUpAfterTheDeliveryTimeout(t *testing.T) {
-	b := newFakeBroker(t)
-	topic := b.addTopic("orders", 1)
-	p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: 300 * time.Millisecond})
-	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		var m protocol.Pub
-		if op != protocol.OpPub || m.Decode(payload) != nil {
-			return nil, false, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		topic := b.addTopic("orders", 1)
+		p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: 300 * time.Millisecond})
+		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			var m protocol.Pub
+			if op != protocol.OpPub || m.Decode(payload) != nil {
+				return nil, false, false
+			}
+			return c.refuse(&m, protocol.CodeReadOnlyDegraded), true, false
+		})
+		if _, err := p.Send(testContext(t), Record{Value: []byte("a")}); !errors.Is(err, ErrDeliveryTimeout) || !errors.Is(err, ErrReadOnly) {
+			t.Errorf("refused for too long: %v", err)
 		}
-		return c.refuse(&m, protocol.CodeReadOnlyDegraded), true, false
+		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) { return nil, true, true })
+		b.dropConnections()
+		if _, err := p.Send(testContext(t), Record{Value: []byte("b")}); !errors.Is(err, ErrDeliveryTimeout) {
+			t.Errorf("disconnected for too long: %v", err)
+		}
+		b.hook(nil)
+		if _, err := p.Send(testContext(t), Record{Value: []byte("c")}); err != nil {
+			t.Error(err)
+		}
+		requireStored(t, b, topic, 0, []string{"c"})
 	})
-	if _, err := p.Send(testContext(t), Record{Value: []byte("a")}); !errors.Is(err, ErrDeliveryTimeout) || !errors.Is(err, ErrReadOnly) {
-		t.Errorf("refused for too long: %v", err)
-	}
-	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) { return nil, true, true })
-	b.dropConnections()
-	if _, err := p.Send(testContext(t), Record{Value: []byte("b")}); !errors.Is(err, ErrDeliveryTimeout) {
-		t.Errorf("disconnected for too long: %v", err)
-	}
-	b.hook(nil)
-	if _, err := p.Send(testContext(t), Record{Value: []byte("c")}); err != nil {
-		t.Error(err)
-	}
-	requireStored(t, b, topic, 0, []string{"c"})
 }
 
 // Who stops at the first failure, by ending the context of all messages, must not have a later one stored: neither one that waits for
 // room, which there is when the others are given up, nor one that comes at that moment.
 func TestProducer_NothingFollowsAFailureBeforeItIsTold(t *testing.T) {
-	b := newFakeBroker(t)
-	topic := b.addTopic("orders", 1)
-	p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: 300 * time.Millisecond, MaxInFlight: 2})
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) { return nil, true, true })
-	b.dropConnections()
-	ctx, stop := context.WithCancel(testContext(t))
-	failing := make(chan struct{})
-	err := p.SendFunc(ctx, Record{Value: []byte("a")}, func(_ Result, err error) {
-		if !errors.Is(err, ErrDeliveryTimeout) {
-			t.Errorf("the first one: %v", err)
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		topic := b.addTopic("orders", 1)
+		p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: 300 * time.Millisecond, MaxInFlight: 2})
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) { return nil, true, true })
+		b.dropConnections()
+		ctx, stop := context.WithCancel(testContext(t))
+		failing := make(chan struct{})
+		err := p.SendFunc(ctx, Record{Value: []byte("a")}, func(_ Result, err error) {
+			if !errors.Is(err, ErrDeliveryTimeout) {
+				t.Errorf("the first one: %v", err)
+			}
+			close(failing)
+			time.Sleep(20 * time.Millisecond) // for the others to go on, if they do
+			stop()
+		})
+		if err == nil {
+			err = p.SendFunc(ctx, Record{Value: []byte("a")}, func(Result, error) {})
 		}
-		close(failing)
-		time.Sleep(20 * time.Millisecond) // for the others to go on, if they do
-		stop()
-	})
-	if err == nil {
-		err = p.SendFunc(ctx, Record{Value: []byte("a")}, func(Result, error) {})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	late := make(chan error, 2)
-	told := func(_ Result, err error) { late <- err }
-	go func() {
-		<-failing
-		if err := p.SendFunc(ctx, Record{Value: []byte("c")}, told); err != nil {
+		if err != nil {
+			t.Fatal(err)
+		}
+		late := make(chan error, 2)
+		told := func(_ Result, err error) { late <- err }
+		go func() {
+			<-failing
+			if err := p.SendFunc(ctx, Record{Value: []byte("c")}, told); err != nil {
+				late <- err
+			}
+		}()
+		if err := p.SendFunc(ctx, Record{Value: []byte("b")}, told); err != nil {
 			late <- err
 		}
-	}()
-	if err := p.SendFunc(ctx, Record{Value: []byte("b")}, told); err != nil {
-		late <- err
-	}
-	for range 2 {
-		if err := <-late; !errors.Is(err, context.Canceled) {
-			t.Errorf("one that waited for room, or came when the first was given up: %v", err)
+		for range 2 {
+			if err := <-late; !errors.Is(err, context.Canceled) {
+				t.Errorf("one that waited for room, or came when the first was given up: %v", err)
+			}
 		}
-	}
-	b.hook(nil)
-	if _, err := p.Send(testContext(t), Record{Value: []byte("d")}); err != nil {
-		t.Error(err)
-	}
-	requireStored(t, b, topic, 0, []string{"d"})
+		b.hook(nil)
+		if _, err := p.Send(testContext(t), Record{Value: []byte("d")}); err != nil {
+			t.Error(err)
+		}
+		requireStored(t, b, topic, 0, []string{"d"})
+	})
 }
 
 // refuseOnce has the broker refuse the next publishes of value for good, each once.
@@ -614,6 +636,7 @@ func refuseOnce(b *fakeBroker, values ...string) {
 
 // The usual way to try again what has failed for good. The window is full each time.
 func TestProducer_WhatHasFailedCanBeSentAgainFromItsFunction(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{MaxInFlight: 2})
@@ -652,6 +675,7 @@ func TestProducer_WhatHasFailedCanBeSentAgainFromItsFunction(t *testing.T) {
 
 // The answers to both come at once, so that the function of the first runs when the second is known to have failed.
 func TestProducer_WhatASuccessSendsWaitsForTheFailureBehindIt(t *testing.T) {
+	t.Parallel()
 	for _, stops := range []bool{false, true} {
 		t.Run(fmt.Sprintf("stops=%t", stops), func(t *testing.T) {
 			b := newFakeBroker(t)
@@ -710,6 +734,7 @@ func TestProducer_WhatASuccessSendsWaitsForTheFailureBehindIt(t *testing.T) {
 
 // The window is small and others use it, too, so that SendFunc waits for room with the lock that a function wants.
 func TestProducer_ALockMayBeHeldAroundSendFuncAndTakenInItsFunction(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{MaxInFlight: 4})
@@ -756,6 +781,7 @@ func TestProducer_ALockMayBeHeldAroundSendFuncAndTakenInItsFunction(t *testing.T
 
 // Each function publishes the next message of its chain, and there are more chains than may be unanswered.
 func TestProducer_FunctionsPublishWhileOthersUseTheRoom(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{MaxInFlight: 4})
@@ -793,61 +819,65 @@ func TestProducer_FunctionsPublishWhileOthersUseTheRoom(t *testing.T) {
 }
 
 func TestProducer_TheDeliveryTimeoutRunsWhileTheBrokerSaysNothing(t *testing.T) {
-	t.Parallel()
-	b := newFakeBroker(t)
-	topic := b.addTopic("orders", 2)
-	c := dialFake(t, b, quick(5*time.Millisecond))
-	p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{DeliveryTimeout: 2500 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		return nil, op == protocol.OpPub, false
-	})
-	for _, v := range []string{"a", "b"} { // it holds for the next connection as well
-		if _, err := p.Send(testContext(t), Record{Value: []byte(v)}); !errors.Is(err, ErrDeliveryTimeout) || !strings.Contains(err.Error(), "has not answered") {
-			t.Errorf("without an answer: %v", err)
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		topic := b.addTopic("orders", 2)
+		c := dialFake(t, b, quick(5*time.Millisecond))
+		p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{DeliveryTimeout: 2500 * time.Millisecond})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	b.hook(nil)
-	if _, err := p.Send(testContext(t), Record{Key: []byte("k"), Value: []byte("c")}); err != nil {
-		t.Error(err)
-	}
-	if got := append(b.stored(topic, 0), b.stored(topic, 1)...); !slices.Equal(got, []string{"c"}) {
-		t.Errorf("stored are %q", got)
-	}
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			return nil, op == protocol.OpPub, false
+		})
+		for _, v := range []string{"a", "b"} { // it holds for the next connection as well
+			if _, err := p.Send(testContext(t), Record{Value: []byte(v)}); !errors.Is(err, ErrDeliveryTimeout) || !strings.Contains(err.Error(), "has not answered") {
+				t.Errorf("without an answer: %v", err)
+			}
+		}
+		b.hook(nil)
+		if _, err := p.Send(testContext(t), Record{Key: []byte("k"), Value: []byte("c")}); err != nil {
+			t.Error(err)
+		}
+		if got := append(b.stored(topic, 0), b.stored(topic, 1)...); !slices.Equal(got, []string{"c"}) {
+			t.Errorf("stored are %q", got)
+		}
+	})
 }
 
 // What failed for a while and was refused in the end leaves nothing of its time to the messages behind it.
 func TestProducer_TheDeliveryTimeoutBeginsAnewAfterARefusal(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	const timeout = time.Second
-	p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: timeout})
-	answers := []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeInvalidTopic, protocol.CodeBackpressure}
-	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		if op != protocol.OpPub || len(answers) == 0 {
-			return nil, false, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		const timeout = time.Second
+		p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: timeout})
+		answers := []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeInvalidTopic, protocol.CodeBackpressure}
+		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			if op != protocol.OpPub || len(answers) == 0 {
+				return nil, false, false
+			}
+			code := answers[0]
+			answers = answers[1:]
+			var m protocol.Pub
+			if err := m.Decode(payload); err != nil {
+				t.Error(err)
+			}
+			return c.refuse(&m, code), true, false
+		})
+		if _, err := p.Send(testContext(t), Record{Value: []byte("a")}); !errors.Is(err, ErrInvalidTopic) {
+			t.Errorf("%v", err)
 		}
-		code := answers[0]
-		answers = answers[1:]
-		var m protocol.Pub
-		if err := m.Decode(payload); err != nil {
-			t.Error(err)
+		time.Sleep(timeout + 10*time.Millisecond)
+		if _, err := p.Send(testContext(t), Record{Value: []byte("b")}); err != nil {
+			t.Errorf("after a single refusal: %v", err)
 		}
-		return c.refuse(&m, code), true, false
 	})
-	if _, err := p.Send(testContext(t), Record{Value: []byte("a")}); !errors.Is(err, ErrInvalidTopic) {
-		t.Errorf("%v", err)
-	}
-	time.Sleep(timeout + 10*time.Millisecond)
-	if _, err := p.Send(testContext(t), Record{Value: []byte("b")}); err != nil {
-		t.Errorf("after a single refusal: %v", err)
-	}
 }
 
 // The answer to the second message must not end the patience with the first, which waits for its next attempt.
 func TestProducer_WhatIsHeldIsTriedAgainWhateverFollowsIt(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		second protocol.ErrorCode // 0: it is stored
 		plain  bool
@@ -899,6 +929,7 @@ func TestProducer_WhatIsHeldIsTriedAgainWhateverFollowsIt(t *testing.T) {
 }
 
 func TestProducer_CloseWaitsForAnswersAndRefusesMore(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -923,6 +954,7 @@ func TestProducer_CloseWaitsForAnswersAndRefusesMore(t *testing.T) {
 }
 
 func TestProducer_FlushWaitsForTheFunctionsOfSendFunc(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -953,6 +985,7 @@ func TestProducer_FlushWaitsForTheFunctionsOfSendFunc(t *testing.T) {
 
 // Whoever sends much and looks at no Future must not take nil for "everything is stored".
 func TestProducer_FlushTellsOfFailuresThatNobodyHasHeardOf(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -987,24 +1020,27 @@ func TestProducer_FlushTellsOfFailuresThatNobodyHasHeardOf(t *testing.T) {
 
 // Who has waited in vain for a while, and not since, has not heard either.
 func TestProducer_FlushTellsOfWhatAWaitHasGivenUp(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: 100 * time.Millisecond})
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		return nil, op == protocol.OpPub, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		p := newTestProducer(t, b, "orders", ProducerOptions{DeliveryTimeout: 100 * time.Millisecond})
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			return nil, op == protocol.OpPub, false
+		})
+		f := p.SendAsync(testContext(t), Record{Value: []byte("a")})
+		ended, cancel := context.WithCancel(testContext(t))
+		cancel()
+		if _, err := f.Wait(ended); !errors.Is(err, context.Canceled) {
+			t.Fatalf("Wait returned %v", err)
+		}
+		if err := p.Flush(testContext(t)); !errors.Is(err, ErrDeliveryTimeout) {
+			t.Errorf("Flush returned %v", err)
+		}
 	})
-	f := p.SendAsync(testContext(t), Record{Value: []byte("a")})
-	ended, cancel := context.WithCancel(testContext(t))
-	cancel()
-	if _, err := f.Wait(ended); !errors.Is(err, context.Canceled) {
-		t.Fatalf("Wait returned %v", err)
-	}
-	if err := p.Flush(testContext(t)); !errors.Is(err, ErrDeliveryTimeout) {
-		t.Errorf("Flush returned %v", err)
-	}
 }
 
 func TestProducer_CloseOfTheClientFailsTheUnanswered(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	c := dialFake(t, b)
@@ -1028,23 +1064,19 @@ func TestProducer_CloseOfTheClientFailsTheUnanswered(t *testing.T) {
 }
 
 func TestProducer_KeepsAnIdleConnectionAlive(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	c := dialFake(t, b, WithKeepalive(5*time.Millisecond))
-	p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for ctx := testContext(t); ctx.Err() == nil; time.Sleep(time.Millisecond) {
-		pings := 0
-		b.inspect(func() { pings = b.seen[protocol.OpPing] })
-		if pings >= 3 {
-			break
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		c := dialFake(t, b, WithKeepalive(5*time.Millisecond))
+		p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if r, err := p.Send(testContext(t), Record{Value: []byte("v")}); err != nil || r.Sequence != 1 {
-		t.Errorf("%+v, %v", r, err)
-	}
+		eventually(t, b, "three PINGs have arrived", func() bool { return b.seen[protocol.OpPing] >= 3 })
+		if r, err := p.Send(testContext(t), Record{Value: []byte("v")}); err != nil || r.Sequence != 1 {
+			t.Errorf("%+v, %v", r, err)
+		}
+	})
 }
 
 func TestProducer_SteadyStateDoesNotAllocatePerMessage(t *testing.T) {
@@ -1075,26 +1107,28 @@ func TestProducer_SteadyStateDoesNotAllocatePerMessage(t *testing.T) {
 }
 
 func TestProducer_DeliveryTimeoutDoesNotWaitForTheNextAttemptToConnect(t *testing.T) {
-	t.Parallel()
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	c := dialFake(t, b, quick(5*time.Millisecond), WithBackoff(time.Hour, time.Hour))
-	p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{DeliveryTimeout: 2500 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.Send(testContext(t), Record{Value: []byte("v")}); err != nil {
-		t.Fatal(err)
-	}
-	b.close()
-	for range 2 { // the second one comes in the middle of the pause
-		if _, err := p.Send(testContext(t), Record{Value: []byte("v")}); !errors.Is(err, ErrDeliveryTimeout) {
-			t.Errorf("%v", err)
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		c := dialFake(t, b, quick(5*time.Millisecond), WithBackoff(time.Hour, time.Hour))
+		p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{DeliveryTimeout: 2500 * time.Millisecond})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		if _, err := p.Send(testContext(t), Record{Value: []byte("v")}); err != nil {
+			t.Fatal(err)
+		}
+		b.close()
+		for range 2 { // the second one comes in the middle of the pause
+			if _, err := p.Send(testContext(t), Record{Value: []byte("v")}); !errors.Is(err, ErrDeliveryTimeout) {
+				t.Errorf("%v", err)
+			}
+		}
+	})
 }
 
 func TestProducer_SendsNothingWhenTheContextHasEnded(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -1114,27 +1148,30 @@ func TestProducer_SendsNothingWhenTheContextHasEnded(t *testing.T) {
 
 // What was given up while there was no connection takes no memory any more.
 func TestProducer_ForgetsWhatItGivesUpWithoutAConnection(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 1)
-	c := dialFake(t, b, quick(5*time.Millisecond), WithBackoff(time.Hour, time.Hour))
-	p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{DeliveryTimeout: 300 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.close()
-	for range 5 {
-		if _, err := p.Send(testContext(t), Record{Value: make([]byte, 2*link.ChunkSize)}); !errors.Is(err, ErrDeliveryTimeout) {
-			t.Errorf("%v", err)
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 1)
+		c := dialFake(t, b, quick(5*time.Millisecond), WithBackoff(time.Hour, time.Hour))
+		p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{DeliveryTimeout: 300 * time.Millisecond})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if n := p.sessions[0].out.Stats().Queued; n > 1 {
-		t.Errorf("%d buffers wait for a connection, and nobody for what is in them", n)
-	}
+		b.close()
+		for range 5 {
+			if _, err := p.Send(testContext(t), Record{Value: make([]byte, 2*link.ChunkSize)}); !errors.Is(err, ErrDeliveryTimeout) {
+				t.Errorf("%v", err)
+			}
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if n := p.sessions[0].out.Stats().Queued; n > 1 {
+			t.Errorf("%d buffers wait for a connection, and nobody for what is in them", n)
+		}
+	})
 }
 
 func TestProducer_SendSaysWhyItHasWaited(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -1158,6 +1195,7 @@ func TestProducer_SendSaysWhyItHasWaited(t *testing.T) {
 }
 
 func TestProducer_MessagesWithoutKeyAvoidAPartitionThatTakesNone(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 3)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -1181,34 +1219,36 @@ func TestProducer_MessagesWithoutKeyAvoidAPartitionThatTakesNone(t *testing.T) {
 
 // Others that have all that MaxInFlight allows are waited for, rather than that one tried.
 func TestProducer_MessagesWithoutKeyWaitForAPartitionThatTakesThem(t *testing.T) {
-	b := newFakeBroker(t)
-	b.addTopic("orders", 3)
-	p := newTestProducer(t, b, "orders", ProducerOptions{MaxInFlight: 1})
-	refused := 0
-	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-		var m protocol.Pub
-		if op != protocol.OpPub || m.Decode(payload) != nil {
-			return nil, false, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		b.addTopic("orders", 3)
+		p := newTestProducer(t, b, "orders", ProducerOptions{MaxInFlight: 1})
+		refused := 0
+		b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			var m protocol.Pub
+			if op != protocol.OpPub || m.Decode(payload) != nil {
+				return nil, false, false
+			}
+			if m.Partition == 1 {
+				refused++
+				return c.refuse(&m, protocol.CodeInternal), true, false
+			}
+			return nil, refused > 0, false // no answer
+		})
+		for err := error(nil); err == nil; {
+			_, err = p.Send(testContext(t), Record{})
 		}
-		if m.Partition == 1 {
-			refused++
-			return c.refuse(&m, protocol.CodeInternal), true, false
+		for range 2 {
+			p.SendAsync(testContext(t), Record{})
 		}
-		return nil, refused > 0, false // no answer
+		short, cancel := context.WithTimeout(testContext(t), 50*time.Millisecond)
+		defer cancel()
+		if _, err := p.SendAsync(short, Record{}).Wait(testContext(t)); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%v", err)
+		}
+		b.hook(nil)
+		b.dropConnections()
 	})
-	for err := error(nil); err == nil; {
-		_, err = p.Send(testContext(t), Record{})
-	}
-	for range 2 {
-		p.SendAsync(testContext(t), Record{})
-	}
-	short, cancel := context.WithTimeout(testContext(t), 50*time.Millisecond)
-	defer cancel()
-	if _, err := p.SendAsync(short, Record{}).Wait(testContext(t)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v", err)
-	}
-	b.hook(nil)
-	b.dropConnections()
 }
 
 // A result that is there counts, though the context has ended by the time that it is looked at.
@@ -1238,6 +1278,7 @@ func (h *publishingHandler) Handle(ctx context.Context, r slog.Record) error {
 }
 
 func TestProducer_ItsLogMayBePublishedWithIt(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	h := &publishingHandler{Handler: slog.NewTextHandler(io.Discard, nil)}

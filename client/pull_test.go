@@ -12,38 +12,41 @@ import (
 )
 
 func TestConsumer_PullReceivesEverythingInOrder(t *testing.T) {
-	b := newFakeBroker(t)
-	topic := b.addTopic("orders", 2)
-	b.fill(topic, 500)
-	topic.partitions[1].log = append(topic.partitions[1].log, protocol.Pub{Value: make([]byte, 3<<20)})
-	k := newTestConsumer(t, dialFake(t, b, quick(5*time.Millisecond)), ConsumerOptions{Pull: true, CreditCount: 20, MaxProcessing: forever})
-	next := map[uint16]uint64{}
-	for range 1001 {
-		m := receive(t, k, 1)[0]
-		if next[m.Partition]++; m.Sequence != next[m.Partition] {
-			t.Fatalf("partition %d: sequence %d, want %d", m.Partition, m.Sequence, next[m.Partition])
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		topic := b.addTopic("orders", 2)
+		b.fill(topic, 500)
+		topic.partitions[1].log = append(topic.partitions[1].log, protocol.Pub{Value: make([]byte, 3<<20)})
+		k := newTestConsumer(t, dialFake(t, b, quick(5*time.Millisecond)), ConsumerOptions{Pull: true, CreditCount: 20, MaxProcessing: forever})
+		next := map[uint16]uint64{}
+		for range 1001 {
+			m := receive(t, k, 1)[0]
+			if next[m.Partition]++; m.Sequence != next[m.Partition] {
+				t.Fatalf("partition %d: sequence %d, want %d", m.Partition, m.Sequence, next[m.Partition])
+			}
+			if err := m.Ack(); err != nil {
+				t.Fatal(err)
+			}
 		}
-		if err := m.Ack(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	eventually(t, b, "all are acknowledged", func() bool { return len(b.acks) == 1001 })
-	b.inspect(func() {
-		if b.subs[0].Flags&protocol.SubFlagStream != 0 {
-			t.Error("SUB asks for STREAM")
+		eventually(t, b, "all are acknowledged", func() bool { return len(b.acks) == 1001 })
+		b.inspect(func() {
+			if b.subs[0].Flags&protocol.SubFlagStream != 0 {
+				t.Error("SUB asks for STREAM")
+			}
+		})
+		b.dropConnections()
+		eventually(t, b, "it has rejoined", func() bool { return len(b.subs) == 2 && b.groups["billing"].conn != nil })
+		b.fill(topic, 1)
+		for _, m := range receive(t, k, 2) {
+			if err := m.AckSync(testContext(t)); err != nil {
+				t.Error(err)
+			}
 		}
 	})
-	b.dropConnections()
-	eventually(t, b, "it has rejoined", func() bool { return len(b.subs) == 2 && b.groups["billing"].conn != nil })
-	b.fill(topic, 1)
-	for _, m := range receive(t, k, 2) {
-		if err := m.AckSync(testContext(t)); err != nil {
-			t.Error(err)
-		}
-	}
 }
 
 func TestConsumer_PullsOneAtATimeAndOnlyWithCredit(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.fill(b.addTopic("orders", 1), 100)
 	pulls := 0
@@ -83,37 +86,40 @@ func TestConsumer_PullsOneAtATimeAndOnlyWithCredit(t *testing.T) {
 func TestConsumer_SaysWhatCantBeDeliveredAndGoesOn(t *testing.T) {
 	for _, pull := range []bool{false, true} {
 		t.Run(fmt.Sprintf("pull=%t", pull), func(t *testing.T) {
-			b := newFakeBroker(t)
-			b.fill(b.addTopic("orders", 1), 5)
-			told := 0
-			b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
-				switch {
-				case told == 3:
-				case pull && op == protocol.OpPull:
-					told++
-					return protocol.AppendErr(nil, protocol.CodeInternal, op, "partition 7 is damaged"), true, false
-				case !pull && op == protocol.OpControlAck:
-					for ; told < 3; told++ {
-						c.out = protocol.AppendErr(c.out, protocol.CodeInternal, protocol.OpMsg, "partition 7 is damaged")
+			simulate(t, func(t *testing.T) {
+				b := newFakeBroker(t)
+				b.fill(b.addTopic("orders", 1), 5)
+				told := 0
+				b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+					switch {
+					case told == 3:
+					case pull && op == protocol.OpPull:
+						told++
+						return protocol.AppendErr(nil, protocol.CodeInternal, op, "partition 7 is damaged"), true, false
+					case !pull && op == protocol.OpControlAck:
+						for ; told < 3; told++ {
+							c.out = protocol.AppendErr(c.out, protocol.CodeInternal, protocol.OpMsg, "partition 7 is damaged")
+						}
 					}
+					return nil, false, false
+				})
+				var log bytes.Buffer
+				c := dialFake(t, b, quick(5*time.Millisecond), WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))))
+				k := newTestConsumer(t, c, ConsumerOptions{Pull: pull})
+				receive(t, k, 5)
+				if err := k.Close(testContext(t)); err != nil {
+					t.Fatal(err)
 				}
-				return nil, false, false
+				if said := log.String(); strings.Count(said, "partition 7 is damaged") != 1 {
+					t.Errorf("it says %q", said)
+				}
 			})
-			var log bytes.Buffer
-			c := dialFake(t, b, quick(5*time.Millisecond), WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))))
-			k := newTestConsumer(t, c, ConsumerOptions{Pull: pull})
-			receive(t, k, 5)
-			if err := k.Close(testContext(t)); err != nil {
-				t.Fatal(err)
-			}
-			if said := log.String(); strings.Count(said, "partition 7 is damaged") != 1 {
-				t.Errorf("it says %q", said)
-			}
 		})
 	}
 }
 
 func TestPull_IsRepeatedWhenCreditCrossesItsRefusal(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	pulls := 0

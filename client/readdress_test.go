@@ -9,6 +9,7 @@ import (
 )
 
 func TestRoute_RetiredAddressesAreForgotten(t *testing.T) {
+	t.Parallel()
 	for _, restored := range []bool{false, true} {
 		groups, ctx := newFakeGroups(t, 2, 1, 1, 1), testContext(t)
 		c, old, next := dialFake(t, groups[0].fakeBroker), groups[1].share, groups[2].share
@@ -34,6 +35,7 @@ func TestRoute_RetiredAddressesAreForgotten(t *testing.T) {
 }
 
 func TestRoute_FromARestoredCopyNeedsAnotherKnownGroup(t *testing.T) {
+	t.Parallel()
 	groups, ctx := newFakeGroups(t, 2, 1, 1), testContext(t)
 	earlier := dialFake(t, groups[0].fakeBroker)
 	if _, err := earlier.Route(ctx, "orders"); err != nil {

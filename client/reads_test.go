@@ -10,6 +10,7 @@ import (
 )
 
 func TestFollowerAddrs_UseAdvertisedOnesOnlyWhereTheLeadersOwnWorks(t *testing.T) {
+	t.Parallel()
 	advertised := []string{"a:1", "b:1", "c:1"}
 	for _, c := range []struct {
 		name           string

@@ -13,6 +13,7 @@ import (
 )
 
 func TestProducer_EndsWhenItsTokenIsRefused(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
@@ -30,28 +31,31 @@ func TestProducer_EndsWhenItsTokenIsRefused(t *testing.T) {
 }
 
 func TestProducer_LeavesAConnectionThatHasGoneSilent(t *testing.T) {
-	b := newFakeBroker(t)
-	topic := b.addTopic("orders", 1)
-	c := dialFake(t, b, func(c *config) { c.link.Silence = 30 * time.Millisecond })
-	p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	swallowed := false
-	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		if op == protocol.OpPub && !swallowed {
-			swallowed = true
-			return nil, true, false
+	simulate(t, func(t *testing.T) {
+		b := newFakeBroker(t)
+		topic := b.addTopic("orders", 1)
+		c := dialFake(t, b, func(c *config) { c.link.Silence = 30 * time.Millisecond })
+		p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil, false, false
+		swallowed := false
+		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+			if op == protocol.OpPub && !swallowed {
+				swallowed = true
+				return nil, true, false
+			}
+			return nil, false, false
+		})
+		if r, err := p.Send(testContext(t), Record{Value: []byte("v")}); err != nil || r.Sequence != 1 {
+			t.Errorf("%+v, %v", r, err)
+		}
+		requireStored(t, b, topic, 0, []string{"v"})
 	})
-	if r, err := p.Send(testContext(t), Record{Value: []byte("v")}); err != nil || r.Sequence != 1 {
-		t.Errorf("%+v, %v", r, err)
-	}
-	requireStored(t, b, topic, 0, []string{"v"})
 }
 
 func TestConsumer_LeavesABrokerThatIgnoresTheWindow(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
 	b.fill(topic, 1)
@@ -96,48 +100,50 @@ func randomFrame(rng *rand.Rand) []byte {
 }
 
 func TestClient_SurvivesABrokerThatSendsNonsense(t *testing.T) {
-	for seed := range uint64(30) {
-		b := newFakeBroker(t)
-		topic := b.addTopic("orders", 2)
-		b.fill(topic, 5)
-		c := dialFake(t, b, func(c *config) { c.link.Silence = 50 * time.Millisecond }) // ends the wait for a swallowed answer
-		p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		k, err := c.NewConsumer(testContext(t), "orders", "billing", ConsumerOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		go func() {
-			_ = k.Run(context.Background(), func(context.Context, *Message) error { return nil })
-		}()
-		rng := rand.New(rand.NewPCG(seed, 1))
-		nonsense := 0
-		b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-			switch op {
-			case protocol.OpPub, protocol.OpAck, protocol.OpControlAck, protocol.OpCredit:
-			default:
-				return nil, false, false
+	simulate(t, func(t *testing.T) {
+		for seed := range uint64(30) {
+			b := newFakeBroker(t)
+			topic := b.addTopic("orders", 2)
+			b.fill(topic, 5)
+			c := dialFake(t, b, func(c *config) { c.link.Silence = 50 * time.Millisecond }) // ends the wait for a swallowed answer
+			p, err := c.NewProducer(testContext(t), "orders", ProducerOptions{})
+			if err != nil {
+				t.Fatal(err)
 			}
-			if nonsense++; nonsense > 40 || rng.IntN(3) != 0 {
-				return nil, false, false
+			k, err := c.NewConsumer(testContext(t), "orders", "billing", ConsumerOptions{})
+			if err != nil {
+				t.Fatal(err)
 			}
-			return randomFrame(rng), true, false
-		})
-		for _, v := range numbers(100) {
-			_ = p.SendFunc(testContext(t), Record{Value: []byte(v)}, func(Result, error) {}) // some nonsense ends a Producer
+			go func() {
+				_ = k.Run(context.Background(), func(context.Context, *Message) error { return nil })
+			}()
+			rng := rand.New(rand.NewPCG(seed, 1))
+			nonsense := 0
+			b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+				switch op {
+				case protocol.OpPub, protocol.OpAck, protocol.OpControlAck, protocol.OpCredit:
+				default:
+					return nil, false, false
+				}
+				if nonsense++; nonsense > 40 || rng.IntN(3) != 0 {
+					return nil, false, false
+				}
+				return randomFrame(rng), true, false
+			})
+			for _, v := range numbers(100) {
+				_ = p.SendFunc(testContext(t), Record{Value: []byte(v)}, func(Result, error) {}) // some nonsense ends a Producer
+			}
+			b.fill(topic, 5)
+			if err := p.Flush(testContext(t)); err != nil {
+				t.Errorf("seed %d: %v", seed, err)
+			}
+			if err := k.Close(testContext(t)); err != nil && !strings.Contains(err.Error(), "not confirmed") { // an answer was swallowed
+				t.Errorf("seed %d: %v", seed, err)
+			}
+			if err := c.Close(); err != nil {
+				t.Errorf("seed %d: %v", seed, err)
+			}
+			b.close()
 		}
-		b.fill(topic, 5)
-		if err := p.Flush(testContext(t)); err != nil {
-			t.Errorf("seed %d: %v", seed, err)
-		}
-		if err := k.Close(testContext(t)); err != nil && !strings.Contains(err.Error(), "not confirmed") { // an answer was swallowed
-			t.Errorf("seed %d: %v", seed, err)
-		}
-		if err := c.Close(); err != nil {
-			t.Errorf("seed %d: %v", seed, err)
-		}
-		b.close()
-	}
+	})
 }

@@ -9,6 +9,7 @@ import (
 )
 
 func TestProducer_RouteChoosesThePartition(t *testing.T) {
+	t.Parallel()
 	b := fakebroker.New()
 	addr, err := b.Start()
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 // The broker's data is exchanged, by an older backup for example, while a client is away: another topic has the id of its own then.
 func TestSessions_EndWhenTheirTopicIsAnotherOne(t *testing.T) {
+	t.Parallel()
 	exchange := map[string]func(b *fakeBroker, orders *fakeTopic){
 		"another topic has its id": func(b *fakeBroker, orders *fakeTopic) {
 			orders.name = "payments"

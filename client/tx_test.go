@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -30,6 +31,7 @@ func mustTxProducer(t *testing.T, b *fakeBroker, opts TxProducerOptions) *TxProd
 }
 
 func TestTxProducer_RetriesWithTheSameToken(t *testing.T) {
+	t.Parallel()
 	b := newTxBroker(t)
 	p := mustTxProducer(t, b, TxProducerOptions{})
 	b.inspect(func() {
@@ -55,6 +57,7 @@ func TestTxProducer_RetriesWithTheSameToken(t *testing.T) {
 }
 
 func TestTxProducer_DeliverAtBecomesADelay(t *testing.T) {
+	t.Parallel()
 	b := newTxBroker(t)
 	p := mustTxProducer(t, b, TxProducerOptions{})
 	at := time.Now().Add(time.Hour)
@@ -72,6 +75,7 @@ func TestTxProducer_DeliverAtBecomesADelay(t *testing.T) {
 }
 
 func TestTxProducer_RefusesBeforeSending(t *testing.T) {
+	t.Parallel()
 	b := newTxBroker(t)
 	p := mustTxProducer(t, b, TxProducerOptions{})
 	for want, m := range map[error]Record{
@@ -101,6 +105,7 @@ func TestTxProducer_RefusesBeforeSending(t *testing.T) {
 }
 
 func TestTxProducer_OnlyAClearAnswerDecides(t *testing.T) {
+	t.Parallel()
 	b := newTxBroker(t)
 	p, handles := mustTxProducer(t, b, TxProducerOptions{}), map[string]TxHandle{}
 	for _, id := range []string{"error", "panic", "undecided", "commit", "rollback"} {
@@ -129,11 +134,12 @@ func TestTxProducer_OnlyAClearAnswerDecides(t *testing.T) {
 		return TxUndecided, nil
 	}})
 	asked.Wait()
-	for q, busy := checker.sessions.sessions()[0].checks, true; busy; time.Sleep(time.Millisecond) {
+	q := checker.sessions.sessions()[0].checks
+	await.Equal(t, "no check is pending", 0, func() int {
 		q.mu.Lock()
-		busy = len(q.known) > 0
-		q.mu.Unlock()
-	}
+		defer q.mu.Unlock()
+		return len(q.known)
+	})
 	checker.Close()
 	b.inspect(func() {
 		if want := (map[protocol.TxID]TxDecision{handles["commit"].ID: TxCommit, handles["rollback"].ID: TxRollback}); !maps.Equal(b.v2.tx.outcomes, want) {

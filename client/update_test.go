@@ -8,6 +8,7 @@ import (
 )
 
 func TestUpdate_SaysThatTheBrokerIsTooOld(t *testing.T) {
+	t.Parallel()
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
 	onDeclare(b, protocol.DeclareFlagMerge, unknownFlag)
@@ -23,6 +24,7 @@ func TestUpdate_SaysThatTheBrokerIsTooOld(t *testing.T) {
 }
 
 func TestUpdate_BlamesAnInvalidGroupNameNotTheBroker(t *testing.T) {
+	t.Parallel()
 	c, ctx := dialFake(t, newFakeBroker(t)), testContext(t)
 	for _, err := range []error{c.UpdateGroup(ctx, "orders", "a b", []byte(`{}`)), c.PauseGroup(ctx, "orders", "a b")} {
 		if !errors.Is(err, protocol.CodeMalformedPayload) || errors.Is(err, ErrBrokerTooOld) {
