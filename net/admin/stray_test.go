@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -22,7 +23,7 @@ func TestServer_TellsAClientThatThisIsNotItsPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	_ = conn.SetDeadline(time.Now().Add(await.Limit))
 	hello := protocol.Connect{Version: protocol.WireVersion, Token: []byte("secret")}
 	if _, err := conn.Write(hello.AppendFrame(nil)); err != nil {
 		t.Fatal(err)

@@ -174,6 +174,7 @@ var operations = []struct {
 }
 
 func TestAccess_EveryOperationWithEveryGrantOnEveryTransport(t *testing.T) {
+	t.Parallel()
 	for transport, withTLS := range map[string]bool{transportTCP: false, transportTLS: true, transportWS: false, transportWSS: true, transportHTTP: false} {
 		t.Run(transport, func(t *testing.T) {
 			r := newAccessRig(t, tableUsers, withTLS)
@@ -213,6 +214,7 @@ func becameLookup(frame []byte, got job) bool {
 
 // An operation that is not in the table must never reach the engine, even with full rights.
 func TestAccess_TheTableListsEveryOperation(t *testing.T) {
+	t.Parallel()
 	listed := map[protocol.Op]bool{}
 	var listedFlags uint16
 	for _, o := range operations {

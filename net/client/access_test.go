@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -20,6 +21,7 @@ var pubOrders = wire(&protocol.Pub{TopicID: ordersID})
 func declared(existed bool) []byte { return (&protocol.DeclareResult{Existed: existed}).AppendOK(nil) }
 
 func TestAccess_AnUnknownTopicIDReachesTheEngineInvalidated(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, tableUsers, false)
 	p, none := r.login(transportTCP, "nothing"), []byte{0, 0, 0, 0}
 	for _, c := range []struct{ frame, want []byte }{
@@ -37,6 +39,7 @@ func TestAccess_AnUnknownTopicIDReachesTheEngineInvalidated(t *testing.T) {
 }
 
 func TestAccess_AReusedTopicIDIsCheckedAgain(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, tableUsers, false)
 	p := r.login(transportTCP, "publisher")
 	r.want(p, pubOrders, 0)
@@ -53,6 +56,7 @@ func TestAccess_AReusedTopicIDIsCheckedAgain(t *testing.T) {
 }
 
 func TestAccess_AMalformedRequestEndsTheConnectionUnseen(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, tableUsers, false)
 	for _, op := range []protocol.Op{protocol.OpDeclare, protocol.OpSub, protocol.OpFetch} {
 		p := r.login(transportTCP, "member")
@@ -83,6 +87,7 @@ func FuzzRequirementOf(f *testing.F) {
 }
 
 func TestAccess_AReloadEndsOnlyWhatItWithdraws(t *testing.T) {
+	t.Parallel()
 	const both = `"publish": ["orders.*"], "consume": ["orders.*"]`
 	r := newAccessRig(t, map[string]string{"revoked": both, "reduced": both, "regrouped": both, "kept": both}, false)
 	open := func(user string, frame []byte) *peer {
@@ -114,6 +119,7 @@ func TestAccess_AReloadEndsOnlyWhatItWithdraws(t *testing.T) {
 }
 
 func TestAccess_DeclaringWithoutAdminFindsButDoesNotCreate(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, tableUsers, false)
 	p := r.login(transportTCP, "publisher")
 	r.replyWith(declared(true))
@@ -126,6 +132,7 @@ func TestAccess_DeclaringWithoutAdminFindsButDoesNotCreate(t *testing.T) {
 }
 
 func TestAccess_AConsumerMayPositionANewGroupOnce(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, tableUsers, false)
 	p, reset := r.login(transportTCP, "consumer"), groupFrame("g", protocol.DeclareFlagReset)
 	create := func(group string, existed bool) {
@@ -142,6 +149,7 @@ func TestAccess_AConsumerMayPositionANewGroupOnce(t *testing.T) {
 }
 
 func TestAudit_LogsChangesByTheirOutcome(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, nil, false)
 	p := r.login(transportHTTP, "static")
 	const who = " user=(auth_token_digests) remote=" + httpCaller + " transport=http "
@@ -178,13 +186,16 @@ func TestAudit_LogsChangesByTheirOutcome(t *testing.T) {
 	r.replyWith([]byte{})
 	p.send(remove)
 	var reached []job
-	eventually(t, "the engine has the request", func() bool { reached = r.takeReached(); return len(reached) > 0 })
+	await.True(t, "the engine has the request", func() bool { reached = r.takeReached(); return len(reached) > 0 })
 	reached[0].c.Shut(protocol.CodeInternal, 0, "")
 	_ = p.conn.Close()
-	eventually(t, "the open request is logged", func() bool { return strings.Contains(r.takeLog(), "audit.change_unconfirmed"+who+"op=topic.delete") })
+	await.True(t, "the open request is logged", func() bool {
+		return strings.Contains(r.takeLog(), "audit.change_unconfirmed"+who+"op=topic.delete")
+	})
 }
 
 func TestQuota_RefusesPublishesAndPausesDeliveries(t *testing.T) {
+	t.Parallel()
 	const grants = `"publish": ["*"], "consume": ["*"]`
 	r := newAccessRig(t, map[string]string{"slow": grants + `, "publish_bytes_per_second": 1, "consume_bytes_per_second": 1`, "other": grants}, false)
 	p, second := r.login(transportTCP, "slow"), r.login(transportWS, "slow")
@@ -213,6 +224,7 @@ func TestQuota_RefusesPublishesAndPausesDeliveries(t *testing.T) {
 }
 
 func TestConnections_ListsEveryTransport(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, tableUsers, true)
 	transports := []string{transportTCP, transportTLS, transportWSS, transportHTTP}
 	var peers []*peer
@@ -220,7 +232,9 @@ func TestConnections_ListsEveryTransport(t *testing.T) {
 		peers = append(peers, r.login(transport, "member"))
 	}
 	in, out := uint64(len(connectFrame("member"))), uint64(len(offered.AppendOK(nil)))
-	eventually(t, "the last response is counted", func() bool { return r.srv.Stats().BytesOut == out*uint64(len(peers)) })
+	awaitStats(t, r.srv, "the last response is counted", func(st Stats) bool {
+		return st.BytesOut == out*uint64(len(peers))
+	})
 	list := r.srv.Connections()
 	if len(list) != len(peers) || list[0].Addr != peers[0].tcp().LocalAddr().String() || list[3].Addr != httpCaller {
 		t.Fatalf("got %+v", list)
@@ -231,10 +245,11 @@ func TestConnections_ListsEveryTransport(t *testing.T) {
 		}
 		_ = peers[i].conn.Close()
 	}
-	eventually(t, "the list is empty", func() bool { return len(r.srv.Connections()) == 0 })
+	await.True(t, "the list is empty", func() bool { return len(r.srv.Connections()) == 0 })
 }
 
 func TestLocalDialer_ObeysTheLimitAndShutdown(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.MaxConnections = 1 })
 	dial := func() (net.Conn, error) { return s.LocalDialer(httpCaller)(t.Context(), "", "") }
 	first, err := dial()

@@ -447,7 +447,7 @@ func (c *conn) watchPinned() (still bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	still = c.out.passed < c.pinned
-	c.unpin, c.pinned = c.loop.now+unpinAfter, c.out.passed+uint64(c.out.bytes)
+	c.unpin, c.pinned = c.loop.now+c.srv.opts.unpinAfter, c.out.passed+uint64(c.out.bytes)
 	return still
 }
 

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 type releaseFunc func()
@@ -15,6 +16,7 @@ func (f releaseFunc) Release() { f() }
 
 // The consumers and the publisher act in callbacks on the loop itself, so no socket stays full and scheduling does not affect the count.
 func TestLoop_ReadsSocketsBetweenWriteTurns(t *testing.T) {
+	t.Parallel()
 	const consumers, frames = 4, 256
 	frame := msgFrame(1, 32<<10)
 	var (
@@ -36,7 +38,7 @@ func TestLoop_ReadsSocketsBetweenWriteTurns(t *testing.T) {
 			if _, err := publisher.conn.Write(pubFrame(nil, 1, nil)); err != nil {
 				t.Error(err)
 			}
-			_, _ = unix.Poll(socket, int(patience.Milliseconds()))
+			_, _ = unix.Poll(socket, int(await.Limit.Milliseconds()))
 			readableAt = written
 		}
 		worst = max(worst, written-readableAt)

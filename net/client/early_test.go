@@ -4,12 +4,14 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // A client that sends several requests without waiting learns of a subscription before it gets a message of it, whatever
 // the request before takes; messages of other subscriptions don't wait.
 func TestPush_MessagesWaitForTheAnswerToTheirSub(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	s := serve(t, e, nil)
@@ -49,7 +51,7 @@ func TestPush_MessagesWaitForTheAnswerToTheirSub(t *testing.T) {
 	p.expect(message(5, 2, 10_000))
 	p.expect(message(5, 3, 20_000))
 	p.expectOK(protocol.OpPull)
-	eventually(t, "the owners have their memory back", func() bool { return releases.Load() == 2 })
+	await.Equal(t, "the owners have their memory back", 2, releases.Load)
 
 	// From now on nothing waits, and what waits for an answer that never comes is given back with the connection.
 	c.Push(message(5, 4, 10))
@@ -61,5 +63,5 @@ func TestPush_MessagesWaitForTheAnswerToTheirSub(t *testing.T) {
 	pushOwned(5)
 	_ = p.tcp().SetLinger(0) // a reset: the broker does not go on answering
 	p.conn.Close()
-	eventually(t, "the owner has its memory back", func() bool { return releases.Load() == 3 })
+	await.Equal(t, "the owner has its memory back", 3, releases.Load)
 }

@@ -9,6 +9,7 @@ import (
 )
 
 func TestLimit_IdleUnauthenticatedConnectionsLockNobodyOut(t *testing.T) {
+	t.Parallel()
 	const limit = 2 * minEvictable
 	options := func(o *Options) {
 		o.MaxConnections, o.AuthTimeout, o.WSAddr, o.WSOrigins = limit, time.Hour, "127.0.0.1:0", []string{"*"}
@@ -22,7 +23,7 @@ func TestLimit_IdleUnauthenticatedConnectionsLockNobodyOut(t *testing.T) {
 			}
 			t.Cleanup(func() { _ = idle.Close() })
 		}
-		eventually(t, "all are accepted", func() bool { st := s.Stats(); return st.Accepted+st.Rejected == 3*limit+1 })
+		awaitStats(t, s, "all are accepted", func(st Stats) bool { return st.Accepted+st.Rejected == 3*limit+1 })
 		for _, p := range []*peer{before, login()} {
 			p.send(bareFrame(protocol.OpPing))
 			p.expectOK(protocol.OpPing)
@@ -46,12 +47,13 @@ func TestLimit_IdleUnauthenticatedConnectionsLockNobodyOut(t *testing.T) {
 }
 
 func TestLimit_ALocalConnectionCountsBothOfItsEnds(t *testing.T) {
+	t.Parallel()
 	r := &accessRig{fakeEngine: newFakeEngine(1), t: t}
 	r.srv = serve(t, r.fakeEngine, func(o *Options) { o.Handler, o.MaxConnections = r, 2 })
 	local := r.login(transportHTTP, "")
 	dial(t, r.srv).expectErr(protocol.CodeBackpressure, protocol.OpConnect)
 	_ = local.conn.Close()
-	eventually(t, "it is closed", func() bool { return r.srv.Stats().Connections == 0 })
+	awaitStats(t, r.srv, "it is closed", func(st Stats) bool { return st.Connections == 0 })
 	r.login(transportTCP, "")
 	r.login(transportTCP, "")
 }

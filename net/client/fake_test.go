@@ -17,11 +17,9 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-// patience is how long a test waits for something that must happen; it is never waited out when all is well.
-const patience = 30 * time.Second
 
 // job is a request as the fake engine keeps it.
 type job struct {
@@ -134,7 +132,7 @@ func (e *fakeEngine) takeHeld(t *testing.T, n int) []job {
 	for range n {
 		select {
 		case <-e.heldSignal:
-		case <-time.After(patience):
+		case <-time.After(await.Limit):
 			t.Fatalf("the engine did not get %d requests", n)
 		}
 	}
@@ -219,6 +217,8 @@ func (in *fakeIngress) Lend() {
 func serve(t testing.TB, e *fakeEngine, change func(*Options)) *Server {
 	t.Helper()
 	opts := Options{Addr: "127.0.0.1:0", Handler: e, Logger: slog.New(slog.DiscardHandler)}
+	// A connection times out only in tests that set a timeout.
+	opts.AuthTimeout, opts.HalfFrame, opts.Keepalive, opts.SlowConsumer = time.Hour, time.Hour, time.Hour, time.Hour
 	if change != nil {
 		change(&opts)
 	}
@@ -240,9 +240,7 @@ func serve(t testing.TB, e *fakeEngine, change func(*Options)) *Server {
 			t.Errorf("Shutdown: %v", err)
 		}
 		e.stop()
-		for e.owned.Load() != e.released.Load() {
-			time.Sleep(time.Millisecond)
-		}
+		await.Equal(t, "every buffer is released", 0, func() int64 { return e.owned.Load() - e.released.Load() })
 		if st := s.Stats(); st.Connections != 0 || st.PartialBytes != 0 || st.OwnedBytes != 0 {
 			t.Errorf("left behind: %+v", st)
 		}
@@ -302,7 +300,7 @@ func (p *peer) send(b []byte) {
 
 // next reads one frame, its length field included.
 func (p *peer) next() ([]byte, error) {
-	_ = p.conn.SetReadDeadline(time.Now().Add(patience))
+	_ = p.conn.SetReadDeadline(time.Now().Add(await.Limit))
 	head, err := p.r.Peek(protocol.LengthSize)
 	if err != nil {
 		return nil, err
@@ -316,7 +314,7 @@ func (p *peer) expect(want []byte) {
 	p.t.Helper()
 	got, err := p.next()
 	if err != nil {
-		p.t.Fatalf("waiting for % x: %v", want, err)
+		p.t.Fatalf("waiting for % .64x: %v", want, err)
 	}
 	if !bytes.Equal(got, want) {
 		p.t.Fatalf("got  % x\nwant % x", got, want)
@@ -378,14 +376,15 @@ func (p *peer) nextPub(seq uint64) error {
 	return nil
 }
 
-// eventually waits until ok holds.
-func eventually(t testing.TB, what string, ok func() bool) {
+// awaitStats waits until the server's statistics satisfy ok.
+func awaitStats(t testing.TB, s *Server, what string, ok func(Stats) bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never happened: %s", what)
+	await.Until(t, what, func() error {
+		if st := s.Stats(); !ok(st) {
+			return fmt.Errorf("%+v", st)
 		}
-	}
+		return nil
+	})
 }
 
 func wait[T any](t testing.TB, what string, ch <-chan T) T {
@@ -393,7 +392,7 @@ func wait[T any](t testing.TB, what string, ch <-chan T) T {
 	select {
 	case v := <-ch:
 		return v
-	case <-time.After(patience):
+	case <-time.After(await.Limit):
 		t.Fatalf("never happened: %s", what)
 		panic("unreachable")
 	}

@@ -5,13 +5,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // kept waits until the server has seen that a client has shut its side, and goes on writing to it.
 func kept(t *testing.T, c *conn) {
 	t.Helper()
-	eventually(t, "the server keeps the socket", func() bool {
+	await.True(t, "the server keeps the socket", func() bool {
 		c.writing.Lock()
 		defer c.writing.Unlock()
 		return c.kept
@@ -25,6 +26,7 @@ func answer(j *job) {
 
 // TestServer_AnswersAClientThatHasShutItsSide: what was asked before is answered, then the connection ends.
 func TestServer_AnswersAClientThatHasShutItsSide(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub || j.op == protocol.OpPull }
 	s := serve(t, e, nil)
@@ -54,9 +56,10 @@ func TestServer_AnswersAClientThatHasShutItsSide(t *testing.T) {
 
 // TestServer_SendsMuchToAClientThatHasShutItsSide has more queued than the socket takes.
 func TestServer_SendsMuchToAClientThatHasShutItsSide(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
-	s := serve(t, e, func(o *Options) { o.MaxOutbound = 64 << 20 })
+	s := serve(t, e, func(o *Options) { o.MaxOutbound, o.AnswerGrace = 64<<20, time.Hour })
 	p := connect(t, s)
 	p.send(pubFrame(nil, 1, nil))
 	held := e.takeHeld(t, 1)
@@ -81,6 +84,7 @@ func TestServer_SendsMuchToAClientThatHasShutItsSide(t *testing.T) {
 
 // TestServer_AClientThatIsGoneIsLetGo: the client has closed the connection altogether, which looks the same at first.
 func TestServer_AClientThatIsGoneIsLetGo(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
 	s := serve(t, e, nil)
@@ -94,11 +98,12 @@ func TestServer_AClientThatIsGoneIsLetGo(t *testing.T) {
 	answer(&held[0]) // is answered by a reset
 	answer(&held[1])
 	wait(t, "the engine hears of the end", e.gone)
-	eventually(t, "no connection is left", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "no connection is left", func(st Stats) bool { return st.Connections == 0 })
 }
 
 // TestServer_AClientThatHasShutItsSideIsNotWaitedForForEver: the engine never answers.
 func TestServer_AClientThatHasShutItsSideIsNotWaitedForForEver(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
 	s := serve(t, e, func(o *Options) { o.AnswerGrace = 50 * time.Millisecond })
@@ -114,6 +119,7 @@ func TestServer_AClientThatHasShutItsSideIsNotWaitedForForEver(t *testing.T) {
 
 // TestServer_ShutdownClosesWhatItKept ends the server while it waits for an answer.
 func TestServer_ShutdownClosesWhatItKept(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
 	s := serve(t, e, nil) // shut down by an ended context, and checked, at the end of the test

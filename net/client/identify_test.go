@@ -7,6 +7,7 @@ import (
 )
 
 func TestIdentify_NeedsALoginHasNoResponseAndIsMadePrintable(t *testing.T) {
+	t.Parallel()
 	r := newAccessRig(t, tableUsers, false)
 	p := r.login(transportTCP, "member")
 	for name, want := range map[string]string{"billing@web": "billing@web", "a\x1b\xffb": "a\uFFFD\uFFFDb", "": ""} {

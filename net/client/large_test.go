@@ -9,6 +9,7 @@ import (
 )
 
 func TestComplete_ResponsesMayBeAsLargeAsAFrame(t *testing.T) {
+	t.Parallel()
 	result := bytes.Repeat([]byte{'x'}, protocol.MaxStatsLen)
 	r := &accessRig{fakeEngine: newFakeEngine(1), t: t}
 	r.srv = serve(t, r.fakeEngine, func(o *Options) {

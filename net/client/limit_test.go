@@ -10,18 +10,20 @@ import (
 	"github.com/coder/websocket"
 
 	library "github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestLimit_EveryTransportNamesTheCause(t *testing.T) {
+	t.Parallel()
 	const cause = "connection limit reached (1 connections)"
 	options := func(o *Options) {
-		o.MaxConnections, o.AuthTimeout, o.Linger, o.WSAddr, o.WSOrigins = 1, patience, patience, "127.0.0.1:0", []string{"*"}
+		o.MaxConnections, o.AuthTimeout, o.Linger, o.WSAddr, o.WSOrigins = 1, await.Limit, await.Limit, "127.0.0.1:0", []string{"*"}
 	}
 	refuses := func(s *Server, secure *tls.Config, opts ...library.Option) {
 		t.Helper()
 		connectWS(t, s, secure)
-		_, err := library.Dial(t.Context(), s.Addr().String(), append(opts, library.WithDialTimeout(patience))...)
+		_, err := library.Dial(t.Context(), s.Addr().String(), append(opts, library.WithDialTimeout(await.Limit))...)
 		var refusal *protocol.Error
 		if !errors.As(err, &refusal) || !refusal.Code.Retriable() || refusal.RequestOp != protocol.OpConnect || !strings.Contains(refusal.Message, cause) {
 			t.Errorf("client port: %v", err)
@@ -32,7 +34,7 @@ func TestLimit_EveryTransportNamesTheCause(t *testing.T) {
 		if websocket.CloseStatus(err) != websocket.StatusTryAgainLater || !strings.Contains(err.Error(), cause) {
 			t.Errorf("WebSocket port: %v", err)
 		}
-		eventually(t, "the slots are free again", func() bool { return s.limit.refusals.Load() == 0 })
+		await.Equal(t, "the slots are free again", 0, s.limit.refusals.Load)
 		if st := s.Stats(); st.Connections != 1 || st.Rejected != 2 {
 			t.Errorf("%+v", st)
 		}
@@ -43,6 +45,7 @@ func TestLimit_EveryTransportNamesTheCause(t *testing.T) {
 }
 
 func TestLimit_OnlyAFewRefusedConnectionsStayOpen(t *testing.T) {
+	t.Parallel()
 	s, secure := secured(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.AuthTimeout = 1, time.Hour })
 	connectTLS(t, s, secure)
 	for range maxRefusals {

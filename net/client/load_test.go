@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -27,7 +28,7 @@ func TestServer_ChurnLeavesNothingBehind(t *testing.T) {
 	s := serve(t, e, nil)
 	warm := connect(t, s)
 	_ = warm.conn.Close()
-	eventually(t, "the first connection is gone", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "the first connection is gone", func(st Stats) bool { return st.Connections == 0 })
 	files, goroutines := openFiles(t), runtime.NumGoroutine()
 
 	const clients, rounds = 8, 250
@@ -53,13 +54,15 @@ func TestServer_ChurnLeavesNothingBehind(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	eventually(t, "all connections are gone", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "all connections are gone", func(st Stats) bool { return st.Connections == 0 })
 	if st := s.Stats(); st.Accepted != clients*rounds+1 {
 		t.Errorf("%d connections accepted", st.Accepted)
 	}
-	eventually(t, "the frames' memory is back", func() bool { st := s.Stats(); return st.PartialBytes == 0 && st.OwnedBytes == 0 })
-	eventually(t, "no file stays open", func() bool { return openFiles(t) <= files })
-	eventually(t, "no goroutine stays", func() bool { return runtime.NumGoroutine() <= goroutines })
+	awaitStats(t, s, "the frames' memory is back", func(st Stats) bool {
+		return st.PartialBytes == 0 && st.OwnedBytes == 0
+	})
+	await.True(t, "no file stays open", func() bool { return openFiles(t) <= files })
+	await.True(t, "no goroutine stays", func() bool { return runtime.NumGoroutine() <= goroutines })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, l := range s.loops {

@@ -106,6 +106,9 @@ type Options struct {
 	Logger *slog.Logger
 	// Handler is the engine; required.
 	Handler Handler
+
+	// unpinAfter lets tests override the constant of that name.
+	unpinAfter time.Duration
 }
 
 // Bounds of the server that are not options.
@@ -146,6 +149,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.AuthTimeout, 5*time.Second)
 	setDefault(&o.AuthDelay, 100*time.Millisecond)
 	setDefault(&o.SlowConsumer, 30*time.Second)
+	setDefault(&o.unpinAfter, unpinAfter)
 	setDefault(&o.Linger, time.Second)
 	setDefault(&o.AnswerGrace, 5*time.Second)
 	setDefault(&o.MaxPending, 64<<10)

@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"sync"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -66,6 +68,7 @@ func msgFrame(seq uint64, size int) []byte {
 }
 
 func TestPush_CopiedAndOwnedBytesKeepTheirOrder(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serve(t, e, nil)
 	p, c := subscriber(t, s, e)
@@ -115,7 +118,7 @@ func TestPush_CopiedAndOwnedBytesKeepTheirOrder(t *testing.T) {
 	if !bytes.Equal(got, want.Bytes()) {
 		t.Fatal("the last bytes differ")
 	}
-	eventually(t, "every owner is released", func() bool { return releases.Load() == int64(len(owners)) })
+	await.Equal(t, "every owner is released", int64(len(owners)), releases.Load)
 	for _, o := range owners {
 		if o.released.Load() != 1 {
 			t.Fatalf("an owner was released %d times", o.released.Load())
@@ -127,6 +130,7 @@ func TestPush_CopiedAndOwnedBytesKeepTheirOrder(t *testing.T) {
 }
 
 func TestPush_WritableComesWhenASlowReaderCatchesUp(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serve(t, e, nil)
 	p, c := subscriber(t, s, e)
@@ -156,11 +160,12 @@ func TestPush_WritableComesWhenASlowReaderCatchesUp(t *testing.T) {
 		if got := wait(t, "ClientWritable", e.writable); got != c {
 			t.Fatal("another connection was reported")
 		}
-		eventually(t, "everything has left", func() bool { return c.Outstanding() == 0 })
+		await.True(t, "everything has left", func() bool { return c.Outstanding() == 0 })
 	}
 }
 
 func TestPush_ReaderThatNeverReadsIsClosedOthersAreServed(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serve(t, e, func(o *Options) { o.SlowConsumer = 100 * time.Millisecond; o.Linger = 50 * time.Millisecond })
 	_, stuck := subscriber(t, s, e)
@@ -240,6 +245,7 @@ func readsALittle(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 }
 
 func TestPush_BlockedReaderHoldsNoMemoryOfOthers(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serve(t, e, nil)
 	p, c := subscriber(t, s, e)
@@ -255,7 +261,7 @@ func TestPush_BlockedReaderHoldsNoMemoryOfOthers(t *testing.T) {
 			c.Flush()
 			pushed++
 		}
-		eventually(t, "every owner is released", func() bool { return releases.Load() == pushed })
+		await.Equal(t, "every owner is released", pushed, releases.Load)
 	}
 	late := msgFrame(1<<40, 100)
 	want.Write(late)
@@ -302,6 +308,7 @@ func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
 }
 
 func TestLoop_ReadsBeforeItLooksAtTimersWhenItHasBeenAway(t *testing.T) {
+	t.Parallel()
 	l := &loop{ticked: time.Second, srv: &Server{access: access.New(access.Options{})}}
 	l.wheel.tick, l.wheel.current = 50*time.Millisecond, 20
 	for _, at := range []struct {
@@ -317,6 +324,7 @@ func TestLoop_ReadsBeforeItLooksAtTimersWhenItHasBeenAway(t *testing.T) {
 }
 
 func TestPush_BlockedReaderIsNotClosedForAValueLargerThanMaxOutbound(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serve(t, e, func(o *Options) { o.MaxOutbound = 1 << 20 })
 	p, c := subscriber(t, s, e)
@@ -335,6 +343,7 @@ func TestPush_BlockedReaderIsNotClosedForAValueLargerThanMaxOutbound(t *testing.
 }
 
 func TestComplete_ProducerThatNeverReadsItsAnswersIsClosed(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, func(o *Options) { o.MaxOutbound = 256 << 10; o.Linger = 50 * time.Millisecond; o.MaxPending = 1 << 22 })
 	p := connect(t, s)
@@ -360,6 +369,7 @@ func TestComplete_ProducerThatNeverReadsItsAnswersIsClosed(t *testing.T) {
 
 // TestPush_ReadersThatNeverReadTogether: none of them has more than it may, but all together they would take what there is.
 func TestPush_ReadersThatNeverReadTogether(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	const readers, each = 16, 1 << 20
 	s := serve(t, e, func(o *Options) { o.OutboundBytes = readers * each / 4; o.Linger = 50 * time.Millisecond })
@@ -377,14 +387,16 @@ func TestPush_ReadersThatNeverReadTogether(t *testing.T) {
 	if s.Stats().SlowClosed == 0 {
 		t.Error("no connection was closed as slow")
 	}
-	for deadline := time.Now().Add(10 * time.Second); s.outbound.Load() > s.opts.OutboundBytes; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("what was queued is not given back")
+	await.Until(t, "queued output is released", func() error {
+		if n := s.outbound.Load(); n > s.opts.OutboundBytes {
+			return fmt.Errorf("%d bytes are queued", n)
 		}
-	}
+		return nil
+	})
 }
 
 func TestFlush_IsNeverLost(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serve(t, e, nil)
 	p, c := subscriber(t, s, e)
@@ -486,6 +498,17 @@ func contents(q *outQueue) []byte {
 	return b
 }
 
+// holds compares the queue's contents with want without copying them.
+func holds(q *outQueue, want []byte) bool {
+	for _, s := range q.segs[q.head:] {
+		if !bytes.HasPrefix(want, s.b) {
+			return false
+		}
+		want = want[len(s.b):]
+	}
+	return len(want) == 0
+}
+
 func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
@@ -534,7 +557,7 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 				}
 				model = model[n:]
 			}
-			if q.bytes != len(model) || !bytes.Equal(contents(&q), model) {
+			if q.bytes != len(model) || !holds(&q, model) {
 				t.Fatalf("seed %d, step %d: %d bytes instead of %d", seed, i, q.bytes, len(model))
 			}
 		}

@@ -8,10 +8,12 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -27,7 +29,7 @@ type fileRig struct {
 
 func (r *fileRig) Release() { r.released.Add(1) }
 
-func newFileRig(t *testing.T, size int) *fileRig {
+func newFileRig(t *testing.T, size int, change func(*Options)) *fileRig {
 	r := &fileRig{data: make([]byte, size)}
 	rand.NewChaCha8([32]byte{}).Read(r.data)
 	f, err := os.CreateTemp(t.TempDir(), "")
@@ -37,7 +39,7 @@ func newFileRig(t *testing.T, size int) *fileRig {
 	t.Cleanup(func() { f.Close() })
 	f.Write(r.data)
 	e := holdHeartbeats(newFakeEngine(1))
-	r.server = serve(t, e, nil)
+	r.server = serve(t, e, change)
 	p, c := subscriber(t, r.server, e)
 	r.peer, r.out, r.fd = p, c.(*conn), int(f.Fd())
 	return r
@@ -49,7 +51,8 @@ func (r *fileRig) push(off, n int) {
 }
 
 func TestSendfile_RangesArriveInOrderAmongOtherFrames(t *testing.T) {
-	r := newFileRig(t, 10<<20)
+	t.Parallel()
+	r := newFileRig(t, 10<<20, func(o *Options) { o.unpinAfter = time.Hour }) // never fall back to copying
 	between := msgFrame(1, 100)
 	sizes := []int{1, 9 << 20, 0, 70_000} // the second fills the socket and takes several turns
 	for off, n := range sizes {
@@ -63,14 +66,15 @@ func TestSendfile_RangesArriveInOrderAmongOtherFrames(t *testing.T) {
 		}
 		r.expect(between)
 	}
-	eventually(t, "all owners are released", func() bool { return r.released.Load() == 8 })
+	await.Equal(t, "all owners are released", 8, r.released.Load)
 	if st := r.server.Stats(); st.SendfileBytes != 1+9<<20+70_000 || st.BorrowedBytes != uint64(4*len(between)) || r.out.Outstanding() != 0 {
 		t.Errorf("%+v, %d bytes outstanding", st, r.out.Outstanding())
 	}
 }
 
 func TestSendfile_TheFileOutlivesAConnectionThatClosesDuringATurn(t *testing.T) {
-	r := newFileRig(t, 0)
+	t.Parallel()
+	r := newFileRig(t, 0, nil)
 	if err := unix.Ftruncate(r.fd, 1000); err != nil { // a hole is not in the page cache, so a worker has to send it
 		t.Fatal(err)
 	}
@@ -79,17 +83,20 @@ func TestSendfile_TheFileOutlivesAConnectionThatClosesDuringATurn(t *testing.T) 
 	r.r.Peek(protocol.RecordsHeaderLen)
 	r.tcp().SetLinger(0)
 	r.conn.Close()
-	eventually(t, "the loop closes the connection without the worker", func() bool { return r.server.Stats().Connections == 0 })
+	awaitStats(t, r.server, "the loop closes the connection without the worker", func(st Stats) bool {
+		return st.Connections == 0
+	})
 	if r.released.Load() != 0 {
 		t.Error("the file was released while a worker had it")
 	}
 	resume()
 	r.push(0, 1000)
-	eventually(t, "both ranges are released", func() bool { return r.released.Load() == 2 })
+	await.Equal(t, "both ranges are released", 2, r.released.Load)
 }
 
 func TestSendfile_ACachedRangeNeedsNoWorker(t *testing.T) {
-	r := newFileRig(t, 1<<20)
+	t.Parallel()
+	r := newFileRig(t, 1<<20, nil)
 	if inPageCache(r.fd, 0, 1<<20) { // not before Linux 6.5
 		defer occupy(t, &r.server.fileSenders, fileSenders)()
 	}
@@ -100,8 +107,9 @@ func TestSendfile_ACachedRangeNeedsNoWorker(t *testing.T) {
 }
 
 func TestSendfile_ASlowReaderDoesNotKeepFilesOpen(t *testing.T) {
+	t.Parallel()
 	const size = 256 << 10
-	r := newFileRig(t, 2*size)
+	r := newFileRig(t, 2*size, nil)
 	if err := unix.SetsockoptInt(r.out.fd, unix.SOL_SOCKET, unix.SO_SNDBUF, 64<<10); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +120,7 @@ func TestSendfile_ASlowReaderDoesNotKeepFilesOpen(t *testing.T) {
 		r.out.Push(between)
 	}
 	r.out.Flush()
-	eventually(t, "all ranges are released", func() bool { return r.released.Load() == 8 })
+	await.Equal(t, "all ranges are released", 8, r.released.Load)
 	if r.out.Outstanding() == 0 {
 		t.Fatal("the socket was never full")
 	}
@@ -125,8 +133,9 @@ func TestSendfile_ASlowReaderDoesNotKeepFilesOpen(t *testing.T) {
 }
 
 func TestInPageCache_ExcludesAReadInProgress(t *testing.T) {
+	t.Parallel()
 	const size = 128 << 10
-	r := newFileRig(t, size)
+	r := newFileRig(t, size, nil)
 	mapped, err := unix.Mmap(r.fd, 0, size, unix.PROT_READ, unix.MAP_SHARED)
 	if err := errors.Join(err, unix.Fsync(r.fd)); err != nil {
 		t.Fatal(err)
@@ -148,15 +157,17 @@ func TestInPageCache_ExcludesAReadInProgress(t *testing.T) {
 }
 
 func TestSendfile_ATruncatedFileEndsTheConnection(t *testing.T) {
-	r := newFileRig(t, 1000)
+	t.Parallel()
+	r := newFileRig(t, 1000, nil)
 	r.push(500, 1000)
 	if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %v", err)
 	}
-	eventually(t, "the range is released", func() bool { return r.released.Load() == 1 })
+	await.Equal(t, "the range is released", 1, r.released.Load)
 }
 
 func TestSendfile_IsOfferedOnlyOnPlainConnections(t *testing.T) {
+	t.Parallel()
 	for _, off := range []bool{false, true} {
 		e := holdHeartbeats(newFakeEngine(1))
 		s, secure := secured(t, e, func(o *Options) { o.TLSOptional, o.NoSendfile = true, off })

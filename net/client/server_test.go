@@ -13,10 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestServer_AnswersInRequestOrderHoweverTheEngineFinishes(t *testing.T) {
+	t.Parallel()
 	for _, loops := range []int{1, 2} {
 		t.Run(fmt.Sprintf("%d loops", loops), func(t *testing.T) {
 			s := serve(t, newFakeEngine(4), func(o *Options) { o.Loops = loops })
@@ -68,6 +70,7 @@ func pipeline(t *testing.T, p *peer, rnd *rand.Rand, n int) {
 }
 
 func TestServer_Pipelines100000Publishes(t *testing.T) {
+	t.Parallel()
 	const n = 100_000
 	s := serve(t, newFakeEngine(3), func(o *Options) { o.MaxPending = n })
 	p := connect(t, s)
@@ -88,6 +91,7 @@ func TestServer_Pipelines100000Publishes(t *testing.T) {
 }
 
 func TestServer_FramesSplitAtEveryByte(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(2), nil)
 	m := protocol.Ack{Sequence: 1}
 	stream := connectFrame("token")
@@ -100,7 +104,7 @@ func TestServer_FramesSplitAtEveryByte(t *testing.T) {
 		p := dial(t, s)
 		p.send(stream[:cut])
 		received += uint64(cut)
-		eventually(t, "the first part is read", func() bool { return s.Stats().BytesIn == received })
+		awaitStats(t, s, "the first part is read", func(st Stats) bool { return st.BytesIn == received })
 		p.send(stream[cut:])
 		received += uint64(len(stream) - cut)
 		p.expectOK(protocol.OpConnect)
@@ -113,13 +117,14 @@ func TestServer_FramesSplitAtEveryByte(t *testing.T) {
 }
 
 func TestServer_FramesSentByteByByte(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	stream := append(connectFrame("t"), pubFrame(nil, 9, []byte("xyz"))...)
 	stream = protocol.AppendPing(stream)
 	p := dial(t, s)
 	for i := range stream {
 		p.send(stream[i : i+1])
-		eventually(t, "the byte is read", func() bool { return s.Stats().BytesIn == uint64(i+1) })
+		awaitStats(t, s, "the byte is read", func(st Stats) bool { return st.BytesIn == uint64(i+1) })
 	}
 	p.expectOK(protocol.OpConnect)
 	p.expectPub(9)
@@ -127,6 +132,7 @@ func TestServer_FramesSentByteByByte(t *testing.T) {
 }
 
 func TestServer_HostileFramesGetTheirErrorAndClose(t *testing.T) {
+	t.Parallel()
 	ok := connectFrame("t")
 	ping := protocol.AppendPing(nil)
 	pub := pubFrame(nil, 1, []byte("v"))
@@ -186,13 +192,14 @@ func TestServer_HostileFramesGetTheirErrorAndClose(t *testing.T) {
 			p.expectErr(c.code, c.op)
 			p.expectEOF()
 			_ = p.conn.Close()
-			eventually(t, "the connection is gone", func() bool { return s.Stats().Connections == 0 })
+			awaitStats(t, s, "the connection is gone", func(st Stats) bool { return st.Connections == 0 })
 		})
 	}
 }
 
 // Without a token nobody gets memory for a frame that is refused in the end.
 func TestServer_BeforeConnectAHeaderIsEnoughToRefuseAFrame(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	received := s.Stats().BytesIn
 	for _, c := range []struct {
@@ -213,7 +220,7 @@ func TestServer_BeforeConnectAHeaderIsEnoughToRefuseAFrame(t *testing.T) {
 				p := dial(t, s)
 				p.send(frame[:cut])
 				received += uint64(cut)
-				eventually(t, "the first part is read", func() bool { return s.Stats().BytesIn == received })
+				awaitStats(t, s, "the first part is read", func(st Stats) bool { return st.BytesIn == received })
 				p.send(frame[cut:end])
 				received += uint64(end - cut)
 				p.expectErr(c.code, c.op)
@@ -224,6 +231,7 @@ func TestServer_BeforeConnectAHeaderIsEnoughToRefuseAFrame(t *testing.T) {
 }
 
 func TestServer_HostileFrameIsAnsweredBehindTheAnswersInFlight(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
 	s := serve(t, e, nil)
@@ -249,6 +257,7 @@ func TestServer_HostileFrameIsAnsweredBehindTheAnswersInFlight(t *testing.T) {
 }
 
 func TestServer_TheEnginesLastAnswerWaitsForItsTurn(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	s := serve(t, e, nil)
@@ -268,6 +277,7 @@ func TestServer_TheEnginesLastAnswerWaitsForItsTurn(t *testing.T) {
 }
 
 func TestServer_TheEnginesLastAnswerDoesNotWaitForEver(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	s := serve(t, e, func(o *Options) { o.AnswerGrace = 20 * time.Millisecond })
@@ -281,6 +291,7 @@ func TestServer_TheEnginesLastAnswerDoesNotWaitForEver(t *testing.T) {
 }
 
 func TestServer_HostileFrameIsAnsweredThoughTheEngineStaysSilent(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	s := serve(t, e, func(o *Options) { o.AnswerGrace = 20 * time.Millisecond })
@@ -294,6 +305,7 @@ func TestServer_HostileFrameIsAnsweredThoughTheEngineStaysSilent(t *testing.T) {
 }
 
 func TestServer_ErrFromAClientIsNotAnswered(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	p := dial(t, s)
 	out := protocol.AppendErr(nil, protocol.CodeInternal, protocol.OpMsg, "cannot read this")
@@ -305,6 +317,7 @@ func TestServer_ErrFromAClientIsNotAnswered(t *testing.T) {
 }
 
 func TestServer_PingIsAllowedBeforeConnect(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	p := dial(t, s)
 	p.send([]byte{0, 0, 0, 1, 7})
@@ -312,6 +325,7 @@ func TestServer_PingIsAllowedBeforeConnect(t *testing.T) {
 }
 
 func TestServer_ChecksTokens(t *testing.T) {
+	t.Parallel()
 	digests := [][sha256.Size]byte{sha256.Sum256([]byte("one")), sha256.Sum256([]byte("two"))}
 	e := newFakeEngine(1)
 	s := serve(t, e, func(o *Options) { o.TokenDigests = digests })
@@ -339,6 +353,7 @@ func TestServer_ChecksTokens(t *testing.T) {
 }
 
 func TestServer_WrongTokenDoesNotDelayOthers(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, func(o *Options) {
 		o.TokenDigests = [][sha256.Size]byte{sha256.Sum256([]byte("t"))}
@@ -346,7 +361,7 @@ func TestServer_WrongTokenDoesNotDelayOthers(t *testing.T) {
 	})
 	bad := dial(t, s)
 	bad.send(connectFrame("wrong"))
-	eventually(t, "the token is refused", func() bool { return s.Stats().AuthFailures == 1 })
+	awaitStats(t, s, "the token is refused", func(st Stats) bool { return st.AuthFailures == 1 })
 	good := connect(t, s)
 	good.send(pubFrame(nil, 1, nil))
 	good.expectPub(1)
@@ -354,6 +369,7 @@ func TestServer_WrongTokenDoesNotDelayOthers(t *testing.T) {
 }
 
 func TestServer_AnyTokenWithoutDigests(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	for _, token := range []string{"", "anything"} {
 		p := dial(t, s)
@@ -363,6 +379,7 @@ func TestServer_AnyTokenWithoutDigests(t *testing.T) {
 }
 
 func TestServer_AuthTimeout(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = 30 * time.Millisecond })
 	p := dial(t, s)
 	p.expectErr(protocol.CodeAuthTimeout, 0)
@@ -389,17 +406,19 @@ func TestServer_KeepaliveClosesTheSilent(t *testing.T) {
 }
 
 func TestServer_HalfFrameTimeout(t *testing.T) {
+	t.Parallel()
 	whole := pubFrame(nil, 1, make([]byte, 1000))
 	for _, n := range []int{1, 4, 5, 600} {
 		s := serve(t, newFakeEngine(1), func(o *Options) { o.HalfFrame = 50 * time.Millisecond })
 		p := connect(t, s)
 		p.send(whole[:n])
 		p.expectEOF()
-		eventually(t, "the memory is back", func() bool { return s.Stats().PartialBytes == 0 })
+		awaitStats(t, s, "the memory is back", func(st Stats) bool { return st.PartialBytes == 0 })
 	}
 }
 
 func TestServer_LargeFramesAreHandedOver(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(2)
 	var mu sync.Mutex
 	got := map[[sha256.Size]byte]int{}
@@ -425,7 +444,7 @@ func TestServer_LargeFramesAreHandedOver(t *testing.T) {
 	for i := range sizes {
 		p.expectPub(uint64(i))
 	}
-	eventually(t, "all are released", func() bool { return e.owned.Load() == e.released.Load() })
+	await.True(t, "all are released", func() bool { return e.owned.Load() == e.released.Load() })
 	if e.owned.Load() < 5 {
 		t.Errorf("only %d frames were handed over", e.owned.Load())
 	}
@@ -435,6 +454,7 @@ func TestServer_LargeFramesAreHandedOver(t *testing.T) {
 }
 
 func TestServer_PartialFrameMemoryGrowsWithTheBytes(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	p := connect(t, s)
 	frame := pubFrame(nil, 1, make([]byte, 10<<20))
@@ -443,17 +463,20 @@ func TestServer_PartialFrameMemoryGrowsWithTheBytes(t *testing.T) {
 	for next := 100; next < 2<<20; next *= 3 {
 		p.send(frame[sent:next])
 		sent = next
-		eventually(t, "the bytes are read", func() bool { return s.Stats().BytesIn-before == uint64(sent) })
-		eventually(t, "the memory is in proportion to them", func() bool { return s.Stats().PartialBytes <= int64(max(4*sent, 4<<10)) })
+		awaitStats(t, s, "the bytes are read", func(st Stats) bool { return st.BytesIn-before == uint64(sent) })
+		awaitStats(t, s, "the memory is in proportion to them", func(st Stats) bool {
+			return st.PartialBytes <= int64(max(4*sent, 4<<10))
+		})
 	}
 }
 
 func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialBytes })
 	big := pubFrame(nil, 1, make([]byte, protocol.MaxValueLen))
 	first := connect(t, s)
 	go func() { _, _ = first.conn.Write(big[:len(big)-1]) }()
-	eventually(t, "the first frame takes its memory", func() bool { return s.Stats().PartialBytes >= 16<<20 })
+	awaitStats(t, s, "the first frame takes its memory", func(st Stats) bool { return st.PartialBytes >= 16<<20 })
 	second := connect(t, s)
 	go func() { _, _ = second.conn.Write(big) }()
 	second.expectErr(protocol.CodeBackpressure, 0)
@@ -464,6 +487,7 @@ func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
 
 // TestServer_WhoHasShownNoTokenTakesNoMemoryFromTheOthers has more strangers send most of the largest CONNECT than there is memory for.
 func TestServer_WhoHasShownNoTokenTakesNoMemoryFromTheOthers(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialBytes })
 	strange := &s.frames.stranger
 	const left = 4*maxConnectFrame + 20<<10 // the last one moves up from the smaller classes
@@ -480,7 +504,7 @@ func TestServer_WhoHasShownNoTokenTakesNoMemoryFromTheOthers(t *testing.T) {
 		strangers[i] = dial(t, s)
 		strangers[i].send(long[:len(long)-1])
 		received += uint64(len(long) - 1)
-		eventually(t, "the bytes are read", func() bool { return s.Stats().BytesIn == received })
+		awaitStats(t, s, "the bytes are read", func(st Stats) bool { return st.BytesIn == received })
 	}
 	late := dial(t, s)
 	late.send(long[:len(long)-1])
@@ -497,6 +521,7 @@ func TestServer_WhoHasShownNoTokenTakesNoMemoryFromTheOthers(t *testing.T) {
 }
 
 func TestServer_LargeFramesBeyondTheEnginesBudgetGetBackpressure(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, nil)
 	owned := &s.frames.owned
@@ -510,6 +535,7 @@ func TestServer_LargeFramesBeyondTheEnginesBudgetGetBackpressure(t *testing.T) {
 }
 
 func TestServer_TooManyPendingPublishesGetBackpressureInOrder(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
 	s := serve(t, e, func(o *Options) { o.MaxPending = 10 })
@@ -520,7 +546,7 @@ func TestServer_TooManyPendingPublishesGetBackpressureInOrder(t *testing.T) {
 	}
 	p.send(out)
 	held := e.takeHeld(t, 10)
-	eventually(t, "the others are refused", func() bool { return s.Stats().Busy == 5 })
+	awaitStats(t, s, "the others are refused", func(st Stats) bool { return st.Busy == 5 })
 	for i := range held {
 		held[i].c.Complete(held[i].req, answerTo(nil, &held[i]))
 	}
@@ -534,6 +560,7 @@ func TestServer_TooManyPendingPublishesGetBackpressureInOrder(t *testing.T) {
 }
 
 func TestServer_ClosesWhoNeverStopsAsking(t *testing.T) {
+	t.Parallel()
 	ack := protocol.Ack{}
 	for op, frame := range map[protocol.Op][]byte{
 		protocol.OpAck:  ack.AppendFrame(nil),
@@ -553,6 +580,7 @@ func TestServer_ClosesWhoNeverStopsAsking(t *testing.T) {
 // TestServer_WhoHasShownNoTokenIsOwedLittle has a stranger send PINGs and read no answers: what waits for it is part of what all
 // connections may have queued together.
 func TestServer_WhoHasShownNoTokenIsOwedLittle(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	p := dial(t, s)
 	_ = p.tcp().SetReadBuffer(4 << 10)
@@ -562,7 +590,7 @@ func TestServer_WhoHasShownNoTokenIsOwedLittle(t *testing.T) {
 			_, err = p.conn.Write(pings)
 		}
 	}()
-	eventually(t, "the stranger is closed", func() bool {
+	await.True(t, "the stranger is closed", func() bool {
 		if n := s.outbound.Load(); n != 0 {
 			t.Fatalf("%d bytes are queued", n)
 		}
@@ -571,6 +599,7 @@ func TestServer_WhoHasShownNoTokenIsOwedLittle(t *testing.T) {
 }
 
 func TestServer_RequestBehindAPullInterruptsItOnce(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPull }
 	s := serve(t, e, nil)
@@ -601,6 +630,7 @@ func TestServer_RequestBehindAPullInterruptsItOnce(t *testing.T) {
 }
 
 func TestServer_PullAndPublishInOneEventInterrupts(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPull }
 	s := serve(t, e, nil)
@@ -611,6 +641,7 @@ func TestServer_PullAndPublishInOneEventInterrupts(t *testing.T) {
 }
 
 func TestServer_ShutSendsReadyAnswersThenTheErrorAndCloses(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	s := serve(t, e, nil)
@@ -634,6 +665,7 @@ func TestServer_ShutSendsReadyAnswersThenTheErrorAndCloses(t *testing.T) {
 }
 
 func TestServer_AnswersOfARunTakeTheirTurns(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	p := connect(t, serve(t, e, nil))
@@ -667,6 +699,7 @@ func TestServer_AnswersOfARunTakeTheirTurns(t *testing.T) {
 }
 
 func TestServer_AnsweringTwiceIsABugOfOurs(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	s := serve(t, e, nil)
@@ -695,13 +728,14 @@ func TestServer_AnsweringTwiceIsABugOfOurs(t *testing.T) {
 }
 
 func TestServer_RefusesConnectionsBeyondTheLimit(t *testing.T) {
+	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.MaxConnections = 2 })
 	a, b := connect(t, s), connect(t, s)
 	c := dial(t, s)
 	c.expectErr(protocol.CodeBackpressure, protocol.OpConnect)
 	c.expectEOF()
 	_ = a.conn.Close()
-	eventually(t, "a place is free", func() bool { return s.Stats().Connections == 1 })
+	awaitStats(t, s, "a place is free", func(st Stats) bool { return st.Connections == 1 })
 	connect(t, s)
 	b.send(protocol.AppendPing(nil))
 	b.expectOK(protocol.OpPing)
@@ -721,13 +755,13 @@ func TestServer_ShutdownAnswersWhatIsInFlight(t *testing.T) {
 	held := e.takeHeld(t, 3)
 	done := make(chan error, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 		defer cancel()
 		done <- s.Shutdown(ctx)
 	}()
 	idle.expectEOF()
 	wait(t, "the waiting PULL is interrupted", e.interrupts)
-	if _, err := net.DialTimeout("tcp", s.Addr().String(), patience); err == nil {
+	if _, err := net.DialTimeout("tcp", s.Addr().String(), await.Limit); err == nil {
 		t.Error("a connection was accepted during the shutdown")
 	}
 	busy.send(pubFrame(nil, 3, nil)) // no longer read
@@ -754,6 +788,7 @@ func TestServer_ShutdownAnswersWhatIsInFlight(t *testing.T) {
 }
 
 func TestServer_ShutdownEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	s := serve(t, e, nil)
@@ -769,6 +804,7 @@ func TestServer_ShutdownEndsWithItsContext(t *testing.T) {
 }
 
 func TestServer_StartReportsAddressInUse(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, nil)
 	other, err := New(Options{Addr: s.Addr().String(), Handler: e})

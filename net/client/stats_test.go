@@ -9,6 +9,7 @@ import (
 )
 
 func TestStats_OneConnectionCannotTakeEverySlot(t *testing.T) {
+	t.Parallel()
 	release := make(chan struct{})
 	r := &accessRig{fakeEngine: newFakeEngine(1), t: t}
 	r.srv = serveWS(t, r.fakeEngine, func(o *Options) {
@@ -22,7 +23,7 @@ func TestStats_OneConnectionCannotTakeEverySlot(t *testing.T) {
 	})
 	greedy, other := r.login(transportTCP, ""), r.login(transportTCP, "")
 	greedy.send(slices.Repeat((&protocol.Stats{Topic: "slow"}).AppendFrame(nil), maxStatsRequests))
-	eventually(t, "all but one are refused", func() bool { return r.srv.Stats().Busy == maxStatsRequests-1 })
+	awaitStats(t, r.srv, "all but one are refused", func(st Stats) bool { return st.Busy == maxStatsRequests-1 })
 	quick := (&protocol.Stats{}).AppendFrame(nil)
 	other.send(quick)
 	other.expect(protocol.AppendStatsOK(nil, []byte("{}")))

@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestAccess_TemporaryGroupsAreBoundedAndPrivate(t *testing.T) {
+	t.Parallel()
 	const limited, denied = `"consume": ["*"], "groups": []`, protocol.CodeAccessDenied
 	r := newAccessRig(t, map[string]string{"ann": limited, "bob": limited, "any": `"consume": ["*"]`}, false)
 	ann, bob := r.login(transportTCP, "ann"), r.login(transportTCP, "bob")
@@ -51,10 +53,10 @@ func TestAccess_TemporaryGroupsAreBoundedAndPrivate(t *testing.T) {
 	r.replyWith([]byte{})
 	ann.send(remove(102))
 	var held []job
-	eventually(t, "the deletion arrives", func() bool { held = append(held, r.takeReached()...); return len(held) == 1 })
+	await.True(t, "the deletion arrives", func() bool { held = append(held, r.takeReached()...); return len(held) == 1 })
 	r.replyWith([]byte{})
 	ann.send(create(102))
-	eventually(t, "the creation arrives", func() bool { held = append(held, r.takeReached()...); return len(held) == 2 })
+	await.True(t, "the creation arrives", func() bool { held = append(held, r.takeReached()...); return len(held) == 2 })
 	for _, j := range held {
 		j.c.Complete(j.req, protocol.AppendOKEmpty(nil, protocol.OpDeclare))
 		j.c.Flush()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -45,6 +46,7 @@ func connectTLS(t *testing.T, s *Server, c *tls.Config) *peer {
 }
 
 func TestTLS_AnswersAsWithout(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(4)
 	s, c := secured(t, e, nil)
 	var wg sync.WaitGroup
@@ -59,6 +61,7 @@ func TestTLS_AnswersAsWithout(t *testing.T) {
 }
 
 func TestTLS_AClientThatHasShutItsSideGetsItsAnswers(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
 	s, c := secured(t, e, nil)
@@ -82,6 +85,7 @@ func TestTLS_AClientThatHasShutItsSideGetsItsAnswers(t *testing.T) {
 }
 
 func TestTLS_WhoSpeaksNoneIsTold(t *testing.T) {
+	t.Parallel()
 	s, c := secured(t, newFakeEngine(1), nil)
 	p := dial(t, s)
 	p.send(connectFrame("t"))
@@ -99,6 +103,7 @@ func TestTLS_WhoSpeaksNoneIsTold(t *testing.T) {
 }
 
 func TestTLS_WhoCompletesNoHandshakeIsClosed(t *testing.T) {
+	t.Parallel()
 	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = 100 * time.Millisecond })
 	for name, sent := range map[string]string{"nothing": "", "half a handshake": "\x16\x03\x01", "no handshake": "\x16" + strings.Repeat("x", 100)} {
 		nc, err := net.Dial("tcp", s.Addr().String())
@@ -109,7 +114,7 @@ func TestTLS_WhoCompletesNoHandshakeIsClosed(t *testing.T) {
 		if _, err := nc.Write([]byte(sent)); err != nil {
 			t.Fatal(err)
 		}
-		_ = nc.SetReadDeadline(time.Now().Add(patience))
+		_ = nc.SetReadDeadline(time.Now().Add(await.Limit))
 		buf := make([]byte, 1024)
 		for err == nil {
 			_, err = nc.Read(buf)
@@ -118,10 +123,11 @@ func TestTLS_WhoCompletesNoHandshakeIsClosed(t *testing.T) {
 			t.Errorf("who sends %s stays connected", name)
 		}
 	}
-	eventually(t, "failed handshakes are counted", func() bool { return s.Stats().TLSFailures == 2 })
+	awaitStats(t, s, "failed handshakes are counted", func(st Stats) bool { return st.TLSFailures == 2 })
 }
 
 func TestTLS_ShutdownAnswersAndLeavesNothing(t *testing.T) {
+	t.Parallel()
 	s, c := secured(t, newFakeEngine(1), func(o *Options) { o.Linger = 50 * time.Millisecond })
 	silent := dial(t, s)
 	answersAndEnds(t, s, func() *peer { return connectTLS(t, s, c) })
@@ -136,7 +142,7 @@ func answersAndEnds(t *testing.T, s *Server, connected func() *peer) {
 		peers[i] = connected()
 		peers[i].send(pubFrame(nil, 1, nil))
 	}
-	eventually(t, "all are accepted", func() bool { return s.Stats().Connections == int64(len(peers)+1) })
+	awaitStats(t, s, "all are accepted", func(st Stats) bool { return st.Connections == int64(len(peers)+1) })
 	for _, p := range peers {
 		p.expectPub(1)
 	}
@@ -153,6 +159,7 @@ func answersAndEnds(t *testing.T, s *Server, connected func() *peer) {
 
 // An end that is forced doesn't wait for those who have shut their side, nor for the engine, which owes them answers.
 func TestTLS_ShutdownClosesWhatItKept(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
 	s, c := secured(t, e, func(o *Options) { o.AnswerGrace, o.Linger = time.Hour, time.Hour })
@@ -173,6 +180,7 @@ func TestTLS_ShutdownClosesWhatItKept(t *testing.T) {
 }
 
 func TestTLS_WhoNeverReadsIsLetGo(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s, c := secured(t, e, impatient)
 	letsGo(t, s, e, connectTLS(t, s, c))
@@ -187,18 +195,19 @@ func impatient(o *Options) {
 func letsGo(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 	t.Helper()
 	c := subscribed(t, p, e)
-	eventually(t, "it is closed", func() bool {
-		if c.Outstanding() <= coord.OutboundPause { // as long as the sockets take some
+	await.True(t, "it is closed", func() bool {
+		for i := 0; i < 50 && c.Outstanding() <= coord.OutboundPause; i++ { // as long as the sockets take some
 			c.Push(msgFrame(1, 100_000))
 			c.Flush()
 		}
 		return len(e.gone) > 0
 	})
-	eventually(t, "nothing of it is left", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "nothing of it is left", func(st Stats) bool { return st.Connections == 0 })
 }
 
 func TestTLS_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {
-	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.TLSOptional, o.AuthTimeout = 2, true, patience })
+	t.Parallel()
+	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.TLSOptional, o.AuthTimeout = 2, true, await.Limit })
 	first := connect(t, s)
 	dial(t, s)
 	refused := dial(t, s)
@@ -209,6 +218,6 @@ func TestTLS_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {
 		t.Errorf("%+v", st)
 	}
 	_ = first.conn.Close()
-	eventually(t, "there is room again", func() bool { return s.Stats().Connections == 1 })
+	awaitStats(t, s, "there is room again", func(st Stats) bool { return st.Connections == 1 })
 	connect(t, s)
 }

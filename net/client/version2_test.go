@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -38,7 +39,7 @@ func (in ingressV2) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatc
 }
 
 func serveV2(t *testing.T, e *fakeEngine) *Server {
-	return serve(t, e, func(o *Options) { o.Handler, o.AnswerGrace = engineV2{e, t}, patience })
+	return serve(t, e, func(o *Options) { o.Handler, o.AnswerGrace = engineV2{e, t}, await.Limit })
 }
 
 func connectV2(t *testing.T, s *Server) *peer {
@@ -71,6 +72,7 @@ func occupy(t *testing.T, w *workers, n int) (resume func()) {
 }
 
 func TestVersion2_FramesNeedTheirVersionAndDirection(t *testing.T) {
+	t.Parallel()
 	s := serveV2(t, newFakeEngine(1))
 	sub := protocol.Sub{Group: []byte("g"), Partition: protocol.AnyPartition, Flags: protocol.SubFlagBatches}
 	for _, c := range []struct {
@@ -90,6 +92,7 @@ func TestVersion2_FramesNeedTheirVersionAndDirection(t *testing.T) {
 }
 
 func TestVersion2_RequestsKeepTheirOrderAroundValidation(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(2)
 	var last uint64
 	e.hold = func(j job) bool {
@@ -133,6 +136,7 @@ func TestVersion2_RequestsKeepTheirOrderAroundValidation(t *testing.T) {
 }
 
 func TestVersion2_AHeldPullIsInterruptedOnceTheEngineHasIt(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool {
 		if len(e.interrupts) > 0 {
@@ -147,21 +151,23 @@ func TestVersion2_AHeldPullIsInterruptedOnceTheEngineHasIt(t *testing.T) {
 }
 
 func TestVersion2_HeldMemoryIsBoundedAndFreedOnClose(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, func(o *Options) { o.Handler, o.OwnedBytes = engineV2{e, t}, protocol.MaxFrameSize })
 	p := connectV2(t, s)
 	resume := occupy(t, &s.validators, validators)
 	p.send(batchFrame(nil, 1, 1000, batch.Zstd))
 	p.send(bytes.Repeat(batchFrame(nil, 2, 32<<10, batch.None), 600))
-	eventually(t, "batches beyond the budget are refused", func() bool { return s.Stats().Busy > 0 })
+	awaitStats(t, s, "batches beyond the budget are refused", func(st Stats) bool { return st.Busy > 0 })
 	p.tcp().SetLinger(0)
 	p.conn.Close()
-	eventually(t, "the connection closes", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "the connection closes", func(st Stats) bool { return st.Connections == 0 })
 	resume()
-	eventually(t, "its memory is freed", func() bool { return s.Stats().OwnedBytes == 0 })
+	awaitStats(t, s, "its memory is freed", func(st Stats) bool { return st.OwnedBytes == 0 })
 }
 
 func TestVersion2_BatchesWaitForTheResponseToTheirSub(t *testing.T) {
+	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
 	p := connectV2(t, serveV2(t, e))

@@ -17,6 +17,7 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -54,7 +55,7 @@ func dialWS(t *testing.T, s *Server, secure *tls.Config, origin string) *peer {
 		t.Fatal(err)
 	}
 	ws.SetReadLimit(-1)
-	conn := &wsStream{ws: ws, nc: nc, linger: patience}
+	conn := &wsStream{ws: ws, nc: nc, linger: await.Limit}
 	t.Cleanup(func() { _ = conn.Close() })
 	return &peer{t: t, conn: conn, r: bufio.NewReaderSize(conn, 64<<10)}
 }
@@ -68,6 +69,7 @@ func connectWS(t *testing.T, s *Server, secure *tls.Config) *peer {
 }
 
 func TestWebSocket_AnswersAsOverTCP(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"plain", "TLS"} {
 		t.Run(name, func(t *testing.T) {
 			e := newFakeEngine(4)
@@ -96,6 +98,7 @@ func TestWebSocket_AnswersAsOverTCP(t *testing.T) {
 }
 
 func TestWebSocket_OnlyListedOriginsMayOpenOne(t *testing.T) {
+	t.Parallel()
 	s := serveWS(t, newFakeEngine(1), nil)
 	for name, c := range map[string]struct {
 		header http.Header
@@ -169,6 +172,7 @@ func TestOriginAllowed(t *testing.T) {
 }
 
 func TestWebSocket_PingsAreAnswered(t *testing.T) {
+	t.Parallel()
 	s, secure := secured(t, newFakeEngine(1), func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
 	for _, p := range []*peer{connectWS(t, serveWS(t, newFakeEngine(1), nil), nil), connectWS(t, s, secure)} {
 		ws := p.conn.(*wsStream).ws
@@ -183,6 +187,7 @@ func TestWebSocket_PingsAreAnswered(t *testing.T) {
 
 // Clients ping while they are busy with what they have read: the pong may have to wait, but not what they ask for.
 func TestWebSocket_APingOfWhoDoesNotReadHoldsNothingUp(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serveWS(t, e, nil)
 	p := connectWS(t, s, nil)
@@ -207,6 +212,7 @@ func TestWebSocket_APingOfWhoDoesNotReadHoldsNothingUp(t *testing.T) {
 }
 
 func TestWebSocket_FailedHandshakesAreCounted(t *testing.T) {
+	t.Parallel()
 	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
 	for _, hello := range []string{"", "\x16\x03\x01\x00\x05hello", "GET / HTTP/1.1\r\nHost: a\r\n\r\n"} {
 		nc, err := net.Dial("tcp", s.WSAddr().String())
@@ -221,16 +227,19 @@ func TestWebSocket_FailedHandshakesAreCounted(t *testing.T) {
 			_ = nc.Close()
 		}
 	}
-	eventually(t, "two are counted, and all are gone", func() bool { return s.Stats().TLSFailures == 2 && s.Stats().Connections == 0 })
+	awaitStats(t, s, "two are counted, and all are gone", func(st Stats) bool {
+		return st.TLSFailures == 2 && st.Connections == 0
+	})
 }
 
 func TestWebSocket_AnErrorArrivesBeforeTheEnd(t *testing.T) {
+	t.Parallel()
 	s := serveWS(t, newFakeEngine(1), nil)
 	p := connectWS(t, s, nil)
 	p.send([]byte{0, 0, 0, 1, 0xFE})
 	p.expectErr(protocol.CodeUnknownOp, 0xFE)
 	p.expectEOF()
-	eventually(t, "nothing is left", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "nothing is left", func(st Stats) bool { return st.Connections == 0 })
 
 	p = connectWS(t, s, nil)
 	if err := p.conn.(*wsStream).ws.Write(t.Context(), websocket.MessageText, []byte("hello")); err != nil {
@@ -239,17 +248,20 @@ func TestWebSocket_AnErrorArrivesBeforeTheEnd(t *testing.T) {
 	if _, err := p.next(); err == nil {
 		t.Error("text was answered")
 	}
-	eventually(t, "nothing is left of who sends text", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "nothing is left of who sends text", func(st Stats) bool { return st.Connections == 0 })
 
 	p = connectWS(t, s, nil)
 	const endless = "\x81\xFF\x00\x00\x00\xFF\x00\x00\x00\x00\x01\x02\x03\x04" // the beginning of a masked text message of a TiB
 	if _, err := p.conn.(*wsStream).nc.Write([]byte(endless)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "nothing is left of who begins a text and says no more", func() bool { return s.Stats().Connections == 0 })
+	awaitStats(t, s, "nothing is left of who begins a text and says no more", func(st Stats) bool {
+		return st.Connections == 0
+	})
 }
 
 func TestWebSocket_WhoDoesNotFinishARequestIsLetGo(t *testing.T) {
+	t.Parallel()
 	s := serveWS(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = 50 * time.Millisecond })
 	for _, start := range []string{"", "GET / HTTP/1.1\r\n", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"} {
 		nc, err := net.Dial("tcp", s.WSAddr().String())
@@ -261,10 +273,13 @@ func TestWebSocket_WhoDoesNotFinishARequestIsLetGo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "all three were accepted, and closed", func() bool { return s.Stats().Accepted >= 3 && s.Stats().Connections == 0 })
+	awaitStats(t, s, "all three were accepted, and closed", func(st Stats) bool {
+		return st.Accepted >= 3 && st.Connections == 0
+	})
 }
 
 func TestWebSocket_ShutdownAnswersAndLeavesNothing(t *testing.T) {
+	t.Parallel()
 	s := serveWS(t, newFakeEngine(1), func(o *Options) { o.Linger = 50 * time.Millisecond })
 	silent, err := net.Dial("tcp", s.WSAddr().String())
 	if err != nil {
@@ -275,30 +290,33 @@ func TestWebSocket_ShutdownAnswersAndLeavesNothing(t *testing.T) {
 }
 
 func TestWebSocket_WhoNeverReadsIsLetGo(t *testing.T) {
+	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serveWS(t, e, impatient)
 	letsGo(t, s, e, connectWS(t, s, nil))
 }
 
 func TestWebSocket_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {
-	s := serveWS(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.AuthTimeout = 2, patience })
+	t.Parallel()
+	s := serveWS(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.AuthTimeout = 2, await.Limit })
 	connect(t, s)
 	first, err := net.Dial("tcp", s.WSAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it counts", func() bool { return s.Stats().Connections == 2 })
+	awaitStats(t, s, "it counts", func(st Stats) bool { return st.Connections == 2 })
 	refused := dial(t, s)
 	refused.send(connectFrame("t"))
 	refused.expectErr(protocol.CodeBackpressure, protocol.OpConnect)
 	refused.expectEOF()
 	dialWS(t, s, nil, "").expectEOF()
 	_ = first.Close()
-	eventually(t, "there is room again", func() bool { return s.Stats().Connections == 1 })
+	awaitStats(t, s, "there is room again", func(st Stats) bool { return st.Connections == 1 })
 	connectWS(t, s, nil)
 }
 
 func TestWebSocket_APublishCutAtAnyByteIsIntactOrAbsent(t *testing.T) {
+	t.Parallel()
 	const value = "a value that spans two WebSocket frames"
 	var stored atomic.Int64
 	e := newFakeEngine(1)
@@ -328,5 +346,7 @@ func TestWebSocket_APublishCutAtAnyByteIsIntactOrAbsent(t *testing.T) {
 		}
 		_ = nc.Close()
 	}
-	eventually(t, "the uncut message is stored and all connections are closed", func() bool { return stored.Load() >= 2 && s.Stats().Connections == 0 })
+	awaitStats(t, s, "the uncut message is stored and all connections are closed", func(st Stats) bool {
+		return stored.Load() >= 2 && st.Connections == 0
+	})
 }

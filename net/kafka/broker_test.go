@@ -22,11 +22,9 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/await"
 	native "github.com/mortarmq/mortarmq/net/client"
 )
-
-// patience only ends a test that hangs.
-const patience = 3 * time.Minute
 
 // testBroker is a real engine behind both listeners.
 type testBroker struct {
@@ -76,9 +74,7 @@ func (b *testBroker) start() {
 	eo.MaxFeatureLevel = b.maxLevel
 	eo.RetentionEvery = 20 * time.Millisecond
 	b.engine = must(engine.Open(eo))
-	for deadline := time.Now().Add(patience); !b.engine.View().Writable && time.Now().Before(deadline); {
-		time.Sleep(time.Millisecond)
-	}
+	await.True(b.t, "the engine is writable", func() bool { return b.engine.View().Writable })
 	b.native = must(native.New(native.Options{Addr: "127.0.0.1:0", Handler: nativeHandler{b.engine}, Logger: log}))
 	if err := b.native.Start(context.Background()); err != nil {
 		b.t.Fatal(err)
@@ -91,7 +87,7 @@ func (b *testBroker) start() {
 }
 
 func (b *testBroker) stop() {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	for _, err := range []error{b.kafka.Shutdown(ctx), b.native.Shutdown(ctx), b.engine.Close(ctx)} {
 		if err != nil {
@@ -114,7 +110,7 @@ func (b *testBroker) restart() {
 }
 
 func (b *testBroker) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	b.t.Cleanup(cancel)
 	return ctx
 }
@@ -140,12 +136,12 @@ func (b *testBroker) dial() *testConn {
 
 // Read and Write each have their own deadline, which detects a hung broker without limiting how long a test takes.
 func (c *testConn) Read(p []byte) (int, error) {
-	_ = c.SetReadDeadline(time.Now().Add(patience))
+	_ = c.SetReadDeadline(time.Now().Add(await.Limit))
 	return c.Conn.Read(p)
 }
 
 func (c *testConn) Write(p []byte) (int, error) {
-	_ = c.SetWriteDeadline(time.Now().Add(patience))
+	_ = c.SetWriteDeadline(time.Now().Add(await.Limit))
 	return c.Conn.Write(p)
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -74,11 +75,12 @@ func (l *keyedLog) stats() *coord.CompactionStats {
 
 func (l *keyedLog) until(what string, holds func() bool) {
 	l.t.Helper()
-	for deadline := time.Now().Add(patience); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			l.t.Fatalf("waited in vain until %s: %+v", what, l.stats())
+	await.Until(l.t, what, func() error {
+		if !holds() {
+			return fmt.Errorf("%+v", l.stats())
 		}
-	}
+		return nil
+	})
 }
 
 // awaitSurvivors waits until the whole topic is compacted and has n messages.

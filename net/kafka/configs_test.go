@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -46,9 +46,7 @@ func TestRetention_IsDormantWhileThePolicyIsCompact(t *testing.T) {
 		}
 	}
 	awaitTrim := func(topic string) {
-		for c.offset(topic, earliestOffset).Offset < 8 { // the connection's deadline ends the wait
-			time.Sleep(10 * time.Millisecond)
-		}
+		await.True(t, "the topic is trimmed", func() bool { return c.offset(topic, earliestOffset).Offset >= 8 })
 	}
 	awaitTrim("witness")
 	if first := c.offset("compacted", earliestOffset).Offset; first != 0 {

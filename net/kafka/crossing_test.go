@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -31,7 +32,7 @@ func receive(t *testing.T, k *client.Consumer) *client.Message {
 			t.Fatal(k.Err())
 		}
 		return m
-	case <-time.After(patience):
+	case <-time.After(await.Limit):
 		t.Fatal("no message")
 		return nil
 	}
@@ -112,12 +113,9 @@ func TestCrossing_NativeGroupRetriesAndDeadLettersAKafkaMessage(t *testing.T) {
 	if !reflect.DeepEqual(attempts, map[string]bool{"1 1": true, "2 1": true, "2 2": true, "3 1": true, "3 2": true}) {
 		t.Fatalf("deliveries by sequence and attempt: %v", attempts)
 	}
-	r, err := native.NewReader(ctx, "$dlq.g", client.ReaderOptions{})
-	for ; errors.Is(err, protocol.CodeUnknownTopic); time.Sleep(time.Millisecond) {
-		r, err = native.NewReader(ctx, "$dlq.g", client.ReaderOptions{})
-	}
+	r := awaitReader(t, native, "$dlq.g")
 	for range 2 {
-		m := must(must(r, err).Next(ctx))
+		m := must(r.Next(ctx))
 		var e deadletter.Envelope
 		value := must(e.Decode(m.Value))
 		key, headers := "key", nativeHeaders
@@ -173,4 +171,17 @@ func TestCrossing_Murmur2RoutesLikeKafkaProducers(t *testing.T) {
 	if got := must(p.Send(b.ctx(), client.Record{Key: []byte("abc")})).Partition; got != 479470107%12 {
 		t.Errorf("the key went to partition %d", got)
 	}
+}
+
+// awaitReader opens a Reader as soon as the topic exists.
+func awaitReader(t *testing.T, c *client.Client, topic string) (r *client.Reader) {
+	t.Helper()
+	await.Until(t, topic+" exists", func() (err error) {
+		r, err = c.NewReader(t.Context(), topic, client.ReaderOptions{})
+		if errors.Is(err, protocol.CodeUnknownTopic) {
+			return err
+		}
+		return await.Permanent(err)
+	})
+	return r
 }

@@ -6,11 +6,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -131,9 +131,7 @@ func TestRetention_MovesTheLogStartForFetchAndLookupsByTime(t *testing.T) {
 		t.Fatalf("before retention: %+v", p)
 	}
 	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpSet, retentionBytes, "1000000"))
-	for c.offset("t", earliestOffset).Offset == 0 {
-		time.Sleep(10 * time.Millisecond)
-	}
+	await.True(t, "the topic is trimmed", func() bool { return c.offset("t", earliestOffset).Offset != 0 })
 	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpDelete, retentionBytes, ""))
 	start := c.offset("t", earliestOffset).Offset
 	if p := c.fetch(fetchRequest("t", start-1))[0]; p.ErrorCode != api.ErrOffsetOutOfRange || p.LogStartOffset < start {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -25,7 +26,7 @@ func (c *testConn) wireBytes(count int64) (batches []byte) {
 // awaitSendfile fetches until the batch at offset 0 comes from its file. The connections stay open, because closing one
 // makes the broker verify the file.
 func (b *testBroker) awaitSendfile() {
-	b.await("sendfile", func() bool {
+	await.True(b.t, "a fetch uses sendfile", func() bool {
 		c, before := b.dial(), b.kafka.Stats().SendfileBytes
 		b.t.Cleanup(func() { c.Close() })
 		c.fetch(backlogRequest(0, 1))
@@ -85,7 +86,7 @@ func TestSendfile_ARepeatedFetchFindsTheDamage(t *testing.T) {
 func TestSendfile_AClientThatDisconnectsHasTheDamageFound(t *testing.T) {
 	b := startBroker(t, Options{Sendfile: true})
 	b.fetchDamaged().Close()
-	b.await("the partition is quarantined", func() bool {
+	await.True(t, "the partition is quarantined", func() bool {
 		return len(must(filepath.Glob(filepath.Join(b.dir, "topics", "1", "0", "quarantine-*")))) > 0
 	})
 	if p := b.dial().fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {

@@ -4,20 +4,11 @@ import (
 	"bytes"
 	"net"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-)
 
-// await polls until done is true.
-func (b *testBroker) await(what string, done func() bool) {
-	b.t.Helper()
-	for ctx := b.ctx(); !done(); time.Sleep(time.Millisecond) {
-		if ctx.Err() != nil {
-			b.t.Fatal("waited in vain for " + what)
-		}
-	}
-}
+	"github.com/mortarmq/mortarmq/internal/await"
+)
 
 func expectMarked(t *testing.T, resp kmsg.Response, mark byte, atLeast int) {
 	t.Helper()
@@ -47,8 +38,8 @@ func TestFetch_AStalledConsumerKeepsNoMemoryOfTheEngine(t *testing.T) {
 	admin.create("t", 1)
 	admin.storeBacklog(100, 'a')
 	stalled, req := b.stalledFetch()
-	b.await("borrowed reads", func() bool { return int(loans.Load()) == b.engine.MaxKeptReads() })
-	b.await("their return", func() bool { return loans.Load() == 0 })
+	await.Equal(t, "reads are borrowed", b.engine.MaxKeptReads(), func() int { return int(loans.Load()) })
+	await.Equal(t, "the reads are returned", 0, loans.Load)
 	admin.storeBacklog(50, 'b') // reuses the memory
 	admin.expectBacklog(backlogRequest(100, 1<<20), 'b', 150)
 	expectMarked(t, stalled.receive(req), 'a', 60)
@@ -62,7 +53,7 @@ func TestFetch_KeepsNoMemoryOfTheEngineWhileItWaitsForMinBytes(t *testing.T) {
 	req := backlogRequest(0, 1<<20)
 	req.MinBytes, req.MaxWaitMillis = 3*backlogValueLen, 50_000
 	consumer.send(req)
-	b.await("a waiting response without loans", func() bool {
+	await.True(t, "a response waits without loans", func() bool {
 		budget := b.kafka.memory.fetch
 		if budget.TryAcquire(fetchBudget) {
 			budget.Release(fetchBudget)

@@ -2,9 +2,10 @@ package kafka
 
 import (
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // The tests with stock clients and real processes are in tests/kafka.
@@ -73,9 +74,10 @@ func TestGroups_WaitingJoinsDoNotExhaustRequestMemory(t *testing.T) {
 	for range members - 1 {
 		b.dial().send(req)
 	}
-	for len(ask[*kmsg.DescribeGroupsResponse](leader, &kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}).Groups[0].Members) < members {
-		time.Sleep(10 * time.Millisecond)
-	}
+	describe := &kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}
+	await.Equal(t, "all members are joining", members, func() int {
+		return len(ask[*kmsg.DescribeGroupsResponse](leader, describe).Groups[0].Members)
+	})
 	req.MemberID = id
 	if joined := ask[*kmsg.JoinGroupResponse](leader, req); len(joined.Members) != members {
 		t.Errorf("%d of %d members joined, with error %d", len(joined.Members), members, joined.ErrorCode)

@@ -6,11 +6,11 @@ import (
 	"math"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -199,10 +199,13 @@ func TestProduce_StalledHugeRequestsDoNotHoldUpOthers(t *testing.T) {
 	for range 3 {
 		must(b.dial().Write(announced(maxProduceBytes, kmsg.Produce, 8)))
 	}
-	for b.kafka.memory.huge.TryAcquire(1) { // fails once the budget is used up
-		b.kafka.memory.huge.Release(1)
-		time.Sleep(time.Millisecond)
-	}
+	await.True(t, "the budget is used up", func() bool {
+		free := b.kafka.memory.huge.TryAcquire(1)
+		if free {
+			b.kafka.memory.huge.Release(1)
+		}
+		return !free
+	})
 	c.store("t", encode("none", []message{{value: make([]byte, 500_000)}}))
 	if b.kafka.memory.huge.TryAcquire(1) {
 		t.Error("the publish was served only after the stalled requests had timed out")

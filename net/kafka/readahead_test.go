@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -122,11 +123,7 @@ func TestReadAhead_IsDiscardedWhenTheConsumerPauses(t *testing.T) {
 	c.create("t", 1)
 	c.storeBacklog(10, 'a')
 	next := b.startReadAhead(c)
-	for ctx := b.ctx(); b.holdsReadAhead(); time.Sleep(10 * time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatal("the memory was not given back")
-		}
-	}
+	await.Equal(t, "the read-ahead is discarded", false, b.holdsReadAhead)
 	for next < 10 {
 		next += int64(len(c.expectBacklog(backlogRequest(next, twoValues), 'a', 10)))
 	}

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"bytes"
-	"errors"
 	"io"
 	"reflect"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -188,11 +188,8 @@ func TestExcessHeaders_ReachKafkaConsumersOnly(t *testing.T) {
 	m := receive(t, must(native.NewConsumer(ctx, "t", "g", once)))
 	expect("a delivery", m.Properties())
 	_ = m.Nack(protocol.NackRetryLater)
-	r, err := native.NewReader(ctx, "$dlq.g", client.ReaderOptions{})
-	for ; errors.Is(err, protocol.CodeUnknownTopic); time.Sleep(time.Millisecond) {
-		r, err = native.NewReader(ctx, "$dlq.g", client.ReaderOptions{})
-	}
-	expect("the dead letter", must(must(r, err).Next(ctx)).Properties)
+	r := awaitReader(t, native, "$dlq.g")
+	expect("the dead letter", must(r.Next(ctx)).Properties)
 }
 
 func TestListOffsets_RefusesSpecialTimesThatItsVersionLacks(t *testing.T) {
@@ -225,7 +222,7 @@ func TestProduce_WritesNoNewFormatAtLevel2(t *testing.T) {
 	var done readGroup
 	done.Add(1)
 	topic, _ := b.View().Registry.ByName("t")
-	r, in := engine.Read{Topic: topic, From: 1, Wait: patience, Sink: &done}, b.engine.NewIngress()
+	r, in := engine.Read{Topic: topic, From: 1, Wait: await.Limit, Sink: &done}, b.engine.NewIngress()
 	if in.Read(&r); in.Flush() {
 		in.Lend()
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // transactor is a transactional producer on the wire. It writes to partition 0 of the topic orders, and commits offsets
@@ -233,9 +234,9 @@ func TestTransactions_ATimeoutAborts(t *testing.T) {
 	p = p.transactor("app", time.Millisecond)
 	p.expect(p.add("orders"))
 	p.store("orders", encode("none", values("behind it")))
-	for p.describeTransaction("app").State != "CompleteAbort" {
-		time.Sleep(time.Millisecond)
-	}
+	await.Equal(t, "the transaction is aborted", "CompleteAbort", func() string {
+		return p.describeTransaction("app").State
+	})
 	p.expect(p.end(true), kerr.ProducerFenced)
 	b.expectVisible("behind it")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // numbered returns the APPEND of the round with an index.
@@ -31,7 +32,7 @@ func sendUntil(t *testing.T, a, b *node, n int, payload []byte) {
 			}) > 0
 		}
 		connects := -1
-		eventually(t, "a round's arrival", func() bool {
+		await.True(t, "the round arrives", func() bool {
 			if arrived() {
 				return true
 			}
@@ -48,6 +49,7 @@ func sendUntil(t *testing.T, a, b *node, n int, payload []byte) {
 
 // TestTransport_BrokenFramesReachNobody cuts connections inside frames and flips bits of them, at many places.
 func TestTransport_BrokenFramesReachNobody(t *testing.T) {
+	t.Parallel()
 	faulty := new(faultyNet)
 	nodes := newNodes(t, 2, func(o *Options) {
 		quick(o)
@@ -62,7 +64,7 @@ func TestTransport_BrokenFramesReachNobody(t *testing.T) {
 			before := faulty.dials()
 			a.Reconnect()
 			f := numbered(int(at))
-			eventually(t, fmt.Sprintf("new connections, the earlier ones %s at %d", name, at), func() bool {
+			await.True(t, fmt.Sprintf("new connections, the earlier ones %s at %d", name, at), func() bool {
 				a.Append(b.id, &f, payload, nil)
 				return faulty.dials() >= before+2*int(peerwire.Lanes)
 			})
@@ -84,6 +86,7 @@ func TestTransport_BrokenFramesReachNobody(t *testing.T) {
 }
 
 func TestTransport_SilenceOfTheOtherEndIsNoticed(t *testing.T) {
+	t.Parallel()
 	faulty := new(faultyNet)
 	nodes := newNodes(t, 2, func(o *Options) {
 		quick(o)
@@ -108,9 +111,10 @@ func TestTransport_SilenceOfTheOtherEndIsNoticed(t *testing.T) {
 }
 
 func TestTransport_QuietConnectionsLiveByTheirPings(t *testing.T) {
+	t.Parallel()
 	quiet := newNodes(t, 2, func(o *Options) {
 		quick(o)
-		o.PingInterval = patience
+		o.PingInterval = await.Limit
 	})
 	for _, n := range quiet {
 		e := n.rec.wait(t, "the end of a connection without pings", 1, func(e *event) bool { return e.what == "disconnected" })[0]
@@ -121,7 +125,7 @@ func TestTransport_QuietConnectionsLiveByTheirPings(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) { o.PingInterval = time.Millisecond })
 	waitConnected(t, nodes)
 	for _, n := range nodes {
-		eventually(t, "pings and their answers", func() bool {
+		await.True(t, "pings are exchanged", func() bool {
 			lanes, _ := n.Stats()
 			for _, l := range lanes {
 				if l.RoundTrip == 0 || l.ReceivedFrames < 100 || l.SentFrames < 100 {

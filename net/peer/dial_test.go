@@ -42,6 +42,7 @@ func deaf(t *testing.T) (ip netip.Addr, port uint16) {
 }
 
 func TestDial_TriesEveryAddressOfAName(t *testing.T) {
+	t.Parallel()
 	dead, port := deaf(t)
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.3", strconv.Itoa(int(port))))
 	if err != nil {

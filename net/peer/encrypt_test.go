@@ -15,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // eachWay runs a test without TLS and with it.
@@ -153,7 +154,7 @@ func TestTLS_SomebodyInTheMiddleIsNoticed(t *testing.T) {
 				quick(o)
 				o.TLS = name != "TLS with who is called"
 			})
-			eventually(t, "a refusal", func() bool {
+			await.True(t, "there is a refusal", func() bool {
 				missing := caller.Missing()
 				return len(missing) == 1 && strings.Contains(missing[0], "does not know the secret")
 			})
@@ -191,12 +192,12 @@ func TestTLS_OlderNodesAreNamedAsTheReason(t *testing.T) {
 		quick(o)
 		o.TLS = true
 	})
-	eventually(t, "the reason", func() bool {
+	await.True(t, "the reason is reported", func() bool {
 		missing := n.Missing()
 		return len(missing) == 1 && strings.Contains(missing[0], "a node of an older version does not speak TLS")
 	})
 	before := calls.Load()
-	eventually(t, "further calls", func() bool { return calls.Load() > before+10*int64(peerwire.Lanes) })
+	await.True(t, "the node dials again", func() bool { return calls.Load() > before+10*int64(peerwire.Lanes) })
 	if lines := strings.Count(n.logs.String(), "peer unreachable"); lines > 2 {
 		t.Errorf("%d lines were logged:\n%s", lines, n.logs.String())
 	}
@@ -235,7 +236,7 @@ func TestTLS_AStoppingNodeIsNotTakenForAnOlderOne(t *testing.T) {
 	var stopped bool
 	tr, err := New(Options{
 		Self: 1, Listener: own, Peers: map[replica.NodeID]string{2: stopping.Addr().String()}, Secret: testSecret, TLS: true,
-		Handler: newRecorder(), Identity: func() Identity { return testIdentity }, HandshakeTimeout: patience,
+		Handler: newRecorder(), Identity: func() Identity { return testIdentity }, HandshakeTimeout: await.Limit,
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			if stopped {
 				return nil, syscall.ECONNREFUSED

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // randomBytes returns n bytes that don't compress.
@@ -20,6 +21,7 @@ func randomBytes(n int) []byte {
 }
 
 func TestTransport_SlowReaderIsHeldUpWithinBoundsAndOnItsOwnLaneOnly(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{directBytes / 2, 64 << 10} { // written by the sender, while the socket takes it, and by the writer
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
 			eachWay(t, func(t *testing.T, change func(o *Options)) { slowReader(t, size, change) })
@@ -40,11 +42,9 @@ func slowReader(t *testing.T, size int, change func(o *Options)) {
 	var own owner
 	sent := 0
 	// The reader holds what it was given, so sooner or later everything in between is full.
-	eventually(t, "a refusal", func() bool {
-		f := numbered(sent + 1)
-		if a.Append(b.id, &f, payload, &own) {
+	await.True(t, "there is a refusal", func() bool {
+		for f := numbered(sent + 1); a.Append(b.id, &f, payload, &own); f = numbered(sent + 1) {
 			sent++
-			return false
 		}
 		lanes, _ := a.Stats()
 		return lanes[peerwire.Log].QueuedBytes > int64(queued-size-100) &&
@@ -70,7 +70,7 @@ func slowReader(t *testing.T, size int, change func(o *Options)) {
 			t.Fatalf("APPEND %d is %+v", i, e.append)
 		}
 	}
-	eventually(t, "all releases", func() bool { return own.released.Load() == int64(sent) })
+	await.Equal(t, "every payload is released", int64(sent), own.released.Load)
 }
 
 func TestTransport_CloseDoesNotWaitForAReaderThatIsHeldUp(t *testing.T) {
@@ -81,11 +81,10 @@ func TestTransport_CloseDoesNotWaitForAReaderThatIsHeldUp(t *testing.T) {
 	var own owner
 	sent := int64(0)
 	payload := randomBytes(64 << 10)
-	eventually(t, "a refusal", func() bool {
+	await.True(t, "there is a refusal", func() bool {
 		f := numbered(1)
-		if a.Append(b.id, &f, payload, &own) {
+		for a.Append(b.id, &f, payload, &own) {
 			sent++
-			return false
 		}
 		return b.rec.count(func(e *event) bool { return e.what == "APPEND" }) > 0
 	})
@@ -163,7 +162,7 @@ func everySize(t *testing.T, change func(o *Options)) {
 		if got.append != f || !bytes.Equal(got.payload, all[:size]) {
 			t.Errorf("a round of %d bytes arrives as %+v with %d", size, got.append, len(got.payload))
 		}
-		eventually(t, "the release", func() bool { return own.released.Load() == 1 })
+		await.Equal(t, "the release", 1, own.released.Load)
 	}
 }
 
@@ -201,7 +200,7 @@ func TestTransport_BulkFramesTravelCompressedWhereThatPays(t *testing.T) {
 			t.Errorf("%s arrives as %v with %d bytes", c.name, got.bulk.Kind(), len(got.payload))
 		}
 		var after []LaneStats
-		eventually(t, "everything written is counted", func() bool {
+		await.True(t, "everything written is counted", func() bool {
 			after, _ = a.Stats()
 			return after[peerwire.Bulk].QueuedBytes == 0
 		})
@@ -214,11 +213,11 @@ func TestTransport_BulkFramesTravelCompressedWhereThatPays(t *testing.T) {
 func TestTransport_NewConnectionOfAPeerTakesThePlaceOfTheOldOne(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) {
 		if o.Self == 2 {
-			o.IdleTimeout = patience // it would not notice by itself
+			o.IdleTimeout = await.Limit // it would not notice by itself
 		}
 		if o.Self == 1 {
 			o.IdleTimeout, o.BackoffMax = 50*time.Millisecond, 10*time.Millisecond
-			o.PingInterval = patience // and so it hears nothing, and calls again
+			o.PingInterval = await.Limit // and so it hears nothing, and calls again
 		}
 	})
 	nodes[1].rec.wait(t, "three connections on a lane", 3, connectedOn(peerwire.Log, 1))
@@ -232,10 +231,10 @@ func TestTransport_SteadyStateAllocatesNothing(t *testing.T) {
 	echo := &echoHandler{flushed: make(chan peerwire.Flushed, 1)}
 	nodes := newNodes(t, 2, func(o *Options) {
 		o.Handler = echo
-		o.PingInterval, o.IdleTimeout = patience, 2*patience
+		o.PingInterval, o.IdleTimeout = await.Limit, 2*await.Limit
 	})
 	echo.to = nodes[1]
-	eventually(t, "a connection", func() bool {
+	await.True(t, "the nodes are connected", func() bool {
 		return nodes[0].Flushed(2, new(peerwire.Flushed)) && nodes[1].Flushed(1, new(peerwire.Flushed))
 	})
 	payload := randomBytes(8 << 10)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // TestHandshake_RefusesNodesThatDoNotBelongTogether lets node 2 differ from node 1.
@@ -50,8 +51,12 @@ func TestHandshake_RefusesNodesThatDoNotBelongTogether(t *testing.T) {
 			if _, err := nodes[0].dialHandshake(conn, 2, peerwire.Log); !errors.Is(err, c.want) {
 				t.Errorf("the caller is told %v", err)
 			}
-			eventually(t, "a log line on the node that calls", func() bool { return strings.Contains(nodes[0].logs.String(), c.text) })
-			eventually(t, "a log line on the node that is called", func() bool { return strings.Contains(nodes[1].logs.String(), "refused") })
+			await.True(t, "the dialing node logs it", func() bool {
+				return strings.Contains(nodes[0].logs.String(), c.text)
+			})
+			await.True(t, "the accepting node logs it", func() bool {
+				return strings.Contains(nodes[1].logs.String(), "refused")
+			})
 			if missing := nodes[0].Missing(); len(missing) != 1 || !strings.Contains(missing[0], c.text) || !strings.Contains(missing[0], nodes[1].Addr().String()) {
 				t.Errorf("the node that calls misses %q", missing)
 			}
@@ -167,7 +172,7 @@ func TestHandshake_RecordedHandshakesAreWorthNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(await.Limit))
 	if _, err := conn.Write(said); err != nil {
 		t.Fatal(err)
 	}
@@ -231,6 +236,7 @@ func TestHandshake_ANodeIsNotDeceivedByItsOwnProof(t *testing.T) {
 }
 
 func TestHandshake_StrangersAreClosedWithoutHarm(t *testing.T) {
+	t.Parallel()
 	nodes := newNodes(t, 2, func(o *Options) {
 		o.HandshakeTimeout = time.Second
 		o.BackoffMax = 10 * time.Millisecond
@@ -268,7 +274,7 @@ func TestHandshake_StrangersAreClosedWithoutHarm(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetDeadline(time.Now().Add(patience))
+		_ = conn.SetDeadline(time.Now().Add(await.Limit))
 		if _, err := conn.Write(said); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -313,7 +319,10 @@ func TestHandshake_SilentStrangersDoNotKeepPeersOut(t *testing.T) {
 		}
 		defer func() { _ = conn.Close() }()
 	}
-	eventually(t, "refusals", func() bool { _, refused := called.Stats(); return refused >= maxHandshakes })
+	await.True(t, "connections are refused", func() bool {
+		_, refused := called.Stats()
+		return refused >= maxHandshakes
+	})
 	caller := startNode(t, 1, listeners[0], map[replica.NodeID]string{2: addrs[2]}, quick)
 	waitConnected(t, []*node{caller, called})
 	n := strings.Count(called.logs.String(), "was refused")
@@ -341,7 +350,10 @@ func TestHandshake_HastyStrangersDoNotPushPeersOut(t *testing.T) {
 		}
 		defer func() { _ = stranger.Close() }()
 	}
-	eventually(t, "refusals", func() bool { _, refused := nodes[1].Stats(); return refused >= 2*maxHandshakes })
+	await.True(t, "connections are refused", func() bool {
+		_, refused := nodes[1].Stats()
+		return refused >= 2*maxHandshakes
+	})
 	if _, err := nodes[0].dialHandshake(conn, 2, peerwire.Bulk); err != nil {
 		t.Errorf("the peer was pushed out: %v", err)
 	}
@@ -351,21 +363,20 @@ func TestHandshake_HastyStrangersDoNotPushPeersOut(t *testing.T) {
 func TestHandshake_PeerThatSaysNothingIsCalledAgain(t *testing.T) {
 	silent := listen(t)
 	defer func() { _ = silent.Close() }()
-	for _, timeout := range []time.Duration{50 * time.Millisecond, patience} {
+	for _, timeout := range []time.Duration{50 * time.Millisecond, 24 * time.Hour} {
 		faulty := new(faultyNet)
 		n := startNode(t, 1, listen(t), map[replica.NodeID]string{2: silent.Addr().String()}, func(o *Options) {
 			quick(o)
 			o.HandshakeTimeout, o.Dial = timeout, faulty.dial
 		})
 		want := 3 * int(peerwire.Lanes)
-		if timeout == patience {
+		if timeout > time.Hour {
 			want = int(peerwire.Lanes)
 		}
-		eventually(t, "calls", func() bool { return faulty.dials() >= want })
-		// In the second case a handshake is still waited for.
-		began := time.Now()
-		if err := n.Close(); err != nil || time.Since(began) > patience/2 {
-			t.Errorf("the end took %v: %v", time.Since(began), err)
+		await.True(t, "the node has dialed", func() bool { return faulty.dials() >= want })
+		// In the second case Close hangs unless it interrupts the handshake.
+		if err := n.Close(); err != nil {
+			t.Error(err)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package peer
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -16,10 +17,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
-
-// patience is how long tests wait for what must happen.
-const patience = 60 * time.Second
 
 // testSecret is what the nodes of the tests share.
 var testSecret = []byte("a secret that the nodes of the tests share")
@@ -134,7 +133,7 @@ func (r *recorder) count(is func(*event) bool) int {
 // wait waits until n of the events are as asked for and returns them.
 func (r *recorder) wait(t *testing.T, what string, n int, is func(*event) bool) []event {
 	t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(await.Limit)
 	for {
 		var found []event
 		r.mu.Lock()
@@ -235,7 +234,7 @@ func startNode(t *testing.T, id replica.NodeID, l net.Listener, peers map[replic
 		Identity: func() Identity { return testIdentity },
 		Logger:   slog.New(slog.NewTextHandler(n.logs, nil)),
 		// No connection ends because the machine is busy, unless a test wants them to.
-		IdleTimeout: patience, HandshakeTimeout: patience,
+		IdleTimeout: await.Limit, HandshakeTimeout: await.Limit,
 	}
 	if change != nil {
 		change(&o)
@@ -272,36 +271,21 @@ func waitConnected(t *testing.T, nodes []*node) {
 	}
 }
 
-// eventually waits until something is true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	for !ok() {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: not within %v", what, patience)
-		case <-time.After(time.Millisecond):
-		}
-	}
-}
-
 // TestMain fails where goroutines of this package are left behind by the tests.
 func TestMain(m *testing.M) {
-	code := m.Run()
-	deadline := time.Now().Add(patience)
-	for code == 0 {
-		left := goroutines()
-		if len(left) == 0 {
-			break
-		}
-		if time.Now().After(deadline) {
-			fmt.Fprintf(os.Stderr, "goroutines are left behind:\n%s\n", strings.Join(left, "\n\n"))
-			code = 1
-		}
-		time.Sleep(time.Millisecond)
+	if m.Run() != 0 {
+		return
 	}
-	os.Exit(code)
+	err := await.Poll(context.Background(), "no goroutine is left", func() error {
+		if left := goroutines(); len(left) > 0 {
+			return errors.New(strings.Join(left, "\n\n"))
+		}
+		return nil
+	})
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
 }
 
 // goroutines returns the stacks of this package's goroutines but the one that runs TestMain.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 func TestStatus_ReachesOnlyPeersThatSupportIt(t *testing.T) {
@@ -22,7 +23,7 @@ func TestStatus_ReachesOnlyPeersThatSupportIt(t *testing.T) {
 	waitConnected(t, nodes)
 	node2Reports := func(ok bool, connected ...replica.NodeID) {
 		t.Helper()
-		eventually(t, fmt.Sprint("node 2 reports ", ok, connected), func() bool {
+		await.True(t, fmt.Sprint("node 2 reports ", ok, connected), func() bool {
 			s := nodes[0].Neighbors()[0].Status
 			return s != nil && s.Healthy == ok && slices.Equal(s.Connected, connected)
 		})
@@ -41,5 +42,7 @@ func TestStatus_ReachesOnlyPeersThatSupportIt(t *testing.T) {
 	nodes[2].Close()
 	node2Reports(true, 1)
 	nodes[1].Close()
-	eventually(t, "the report is dropped with its connection", func() bool { return nodes[0].Neighbors()[0] == Neighbor{ID: 2, Seen: true} })
+	await.True(t, "the report is dropped with its connection", func() bool {
+		return nodes[0].Neighbors()[0] == Neighbor{ID: 2, Seen: true}
+	})
 }

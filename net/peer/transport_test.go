@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
@@ -38,7 +39,7 @@ func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
 			if got.append != a || !bytes.Equal(got.payload, payload) {
 				t.Errorf("APPEND arrived as %+v with %d bytes", got.append, len(got.payload))
 			}
-			eventually(t, "the round's release", func() bool { return own.released.Load() == 1 })
+			await.Equal(t, "the round's release", 1, own.released.Load)
 			f := peerwire.Flushed{Log: 1, Voter: true, Epoch: 7, Index: 42, Instance: 99}
 			n.Flushed(other.id, &f)
 			if got := other.rec.waitOne(t, "FLUSHED", n.id); got.flushed != f {
