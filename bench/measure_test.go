@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/pprof/profile"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -132,9 +133,7 @@ func TestProfiler_TakesEveryKindAndKnowsWhatCameTooLate(t *testing.T) {
 				list, err = p.stop()
 				close(stopped)
 			}()
-			for !p.loadEnded() {
-				time.Sleep(time.Millisecond)
-			}
+			await.True(t, "the load has ended", p.loadEnded)
 			close(hold)
 		} else {
 			close(hold)

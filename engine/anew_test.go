@@ -13,6 +13,7 @@ import (
 // TestEngine_GoesOnWithoutItsJournal moves a journal away after several starts, as docs/operating/corruption.md says: what is in the
 // files is served, start after start, groups go on where they were, and no sequence is given out twice.
 func TestEngine_GoesOnWithoutItsJournal(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		shards int
 		gone   []string
@@ -112,6 +113,7 @@ func threeOfFive(t *testing.T, e *Engine) (topic uint16, r *reader) {
 // TestEngine_CursorBeyondItsPartitionGoesBack loses messages that a group has acknowledged already, as a journal does that is
 // moved away after a crash: their sequences are given out again, and the group gets what has them now.
 func TestEngine_CursorBeyondItsPartitionGoesBack(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	topic, r := threeOfFive(t, e)
@@ -140,6 +142,7 @@ func TestEngine_CursorBeyondItsPartitionGoesBack(t *testing.T) {
 // TestEngine_CursorOfADamagedPartitionStays has the same with files that can't be read: once they are put right, the group goes on
 // where it was.
 func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	topic, r := threeOfFive(t, e)
@@ -174,6 +177,7 @@ func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
 // TestEngine_RestoredMetadataOfALaterEpochIsServed moves the journal away while the metadata is quarantined, and puts that back
 // later: it knows of starts that nothing else has noted.
 func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	topic := newPeer(t, e).declare("orders", 1).TopicID
@@ -219,6 +223,7 @@ func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 // A shard's directory can be a mount point. Without its device the broker must not begin anew there: what was published would be gone when it
 // is mounted again.
 func TestEngine_RefusesAShardThatIsNotMounted(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 2
 	e := mustOpen(t, o)

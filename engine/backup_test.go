@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -107,7 +108,7 @@ func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	if result.Messages() != 2500 {
 		t.Errorf("%d messages, want 2500", result.Messages())
 	}
-	eventually(t, "the trim resumes", func() bool { return waitingTrims(e) == 0 })
+	await.Equal(t, "the trim resumes", 0, func() int { return waitingTrims(e) })
 
 	short := p.declare("short-lived", 1).TopicID
 	p.publishN(short, 0, 1)
@@ -119,7 +120,7 @@ func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	if len(result.Partitions) != 2 || result.Messages() != 1 {
 		t.Errorf("want the deleted topic's message, got %+v", result.Partitions)
 	}
-	eventually(t, "the deleted topic's files go", func() bool {
+	await.True(t, "the deleted topic's files go", func() bool {
 		n, err := e.PartitionBytes(short, 0)
 		return n == 0 && err == nil
 	})
@@ -132,6 +133,7 @@ func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 }
 
 func TestBackup_DeletionHeldUntilARestartIsFinishedByRecovery(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)
@@ -166,18 +168,19 @@ func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
 
 	e.backups.lease = time.Millisecond
 	e.backups.renew(cut.ID)
-	eventually(t, "the lease ends", func() bool {
+	await.True(t, "the lease ends", func() bool {
 		e.backups.mu.Lock()
 		defer e.backups.mu.Unlock()
 		return len(e.backups.cuts) == 0
 	})
-	eventually(t, "the trim resumes", func() bool { return waitingTrims(e) == 0 })
+	await.Equal(t, "the trim resumes", 0, func() int { return waitingTrims(e) })
 	if _, err := source.Backup(t.Context(), protocol.Backup{Action: protocol.BackupState, Cut: cut.ID}); !errors.Is(err, protocol.CodeBackupCutGone) {
 		t.Errorf("reading an expired cut: %v", err)
 	}
 }
 
 func TestFence_RefusesWritesAcrossRestartsUntilItIsLifted(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.MetadataSnapshotRecords = 1
 	e := mustOpen(t, o)

@@ -36,6 +36,7 @@ func (c busyClient) CompleteRun(req uint64, frames []byte, size int) {
 // While the answers for a round go out the disk has the next one, if that is large; a small one would be written by the shard itself,
 // and the producers would wait for it.
 func TestShard_TheDiskHasTheNextRoundWhileProducersGetTheirAnswers(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		size int

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -18,7 +19,7 @@ func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 	defer mustClose(t, e)
 	p := newPeer(t, e)
 	topic := p.declare("t", 1).TopicID
-	eventually(t, "the topic is compacted", func() bool {
+	await.True(t, "the topic is compacted", func() bool {
 		_, err := p.c.answer(t, p.post(settingsFrame("t", `{"compact":true}`)))
 		return err == nil
 	})
@@ -36,9 +37,8 @@ func TestEngine_CompactionFreesTheDisk(t *testing.T) {
 	}
 	settlesWithin := func(most int64) {
 		t.Helper()
-		eventually(t, fmt.Sprint("at most ", most, " bytes are stored"), func() bool {
+		await.True(t, fmt.Sprint("at most ", most, " bytes are stored"), func() bool {
 			shard.Hooks(e.shards[0]).Sweep()
-			time.Sleep(o.RetentionEvery)
 			return stored(t, o) <= most
 		})
 	}

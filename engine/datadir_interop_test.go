@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -100,14 +100,12 @@ func TestInteropFullDiskOnCopyOnWriteFileSystems(t *testing.T) {
 					t.Fatalf("ACK %d on a full disk: %v", i, err)
 				}
 			}
-			eventually(t, "publishes are refused", func() bool {
-				time.Sleep(50 * time.Millisecond)
+			await.True(t, "publishes are refused", func() bool {
 				_, err := p.publishN(topic, messages, 1)
 				return err != nil && code(err) == protocol.CodeStorageHighWatermark
 			})
 			free()
-			eventually(t, "publishing resumes", func() bool {
-				time.Sleep(50 * time.Millisecond)
+			await.True(t, "publishing resumes", func() bool {
 				_, err := p.publishN(topic, messages, 1)
 				return err == nil
 			})
@@ -130,7 +128,9 @@ func TestInteropFullDiskWarnsAboutSharedExtents(t *testing.T) {
 		t.Errorf("on a full disk: %q", log)
 	}
 	free()
-	eventually(t, "the files are rewritten", func() bool { return strings.Contains(start(), string(logevent.CopyOnWriteRemoved)) })
-	eventually(t, "a later start has nothing to do", func() bool { return start() == "" })
+	await.True(t, "the files are rewritten", func() bool {
+		return strings.Contains(start(), string(logevent.CopyOnWriteRemoved))
+	})
+	await.True(t, "a later start has nothing to do", func() bool { return start() == "" })
 	mustClose(t, mustOpen(t, o))
 }

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -55,27 +55,24 @@ func waitForTopicDirs(t testing.TB, o Options, topics ...uint16) {
 	for _, id := range topics {
 		known[fmt.Sprint(id)] = true
 	}
-	deadline := time.Now().Add(time.Minute)
-	for {
+	await.Until(t, "the directories of deleted topics are gone", func() error {
 		var left []string
 		for _, dir := range topicDirs(t, o) {
 			if !known[filepath.Base(dir)] {
 				left = append(left, dir)
 			}
 		}
-		if len(left) == 0 {
-			return
+		if len(left) > 0 {
+			return fmt.Errorf("%v remain", left)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("left of deleted topics: %v", left)
-		}
-		time.Sleep(time.Millisecond)
-	}
+		return nil
+	})
 }
 
 // TestEngine_DeletionGoesOnAfterACrash: the metadata knows that a topic is deleted, the stores die before they have moved
 // its files. The next start removes them, in every journal, and finds nothing wrong with them.
 func TestEngine_DeletionGoesOnAfterACrash(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 2
 	var f faults
@@ -97,7 +94,7 @@ func TestEngine_DeletionGoesOnAfterACrash(t *testing.T) {
 		return nil
 	})
 	p.remove("t")
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	_ = e.Close(ctx) // the stores have failed, as they were meant to
 	f.set(nil)
@@ -112,6 +109,7 @@ func TestEngine_DeletionGoesOnAfterACrash(t *testing.T) {
 
 // TestEngine_RefusesPublishesBehindTheDeletionOfTheirTopic: they were checked while the topic was there.
 func TestEngine_RefusesPublishesBehindTheDeletionOfTheirTopic(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 2
 	e := mustOpen(t, o)
@@ -140,6 +138,7 @@ func isCode(err error, want protocol.ErrorCode) bool {
 // TestEngine_StopsWhateverItsStoresAreDoing stops and starts a broker of three shards in the middle of publishes and
 // deletions of topics, whose files are being made, written and moved at that time.
 func TestEngine_StopsWhateverItsStoresAreDoing(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 3
 	o.SegmentMaxBytes = minSegmentMaxBytes

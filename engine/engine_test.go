@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -147,7 +148,7 @@ func mustOpen(t testing.TB, o Options) *Engine {
 
 func mustClose(t testing.TB, e *Engine) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	if err := e.Close(ctx); err != nil {
 		t.Fatalf("closing: %v", err)
@@ -205,6 +206,7 @@ func (p *peer) result(req uint64) (protocol.PubResult, error) {
 }
 
 func TestEngine_PublishIsAnsweredAndSurvivesARestart(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)
@@ -246,6 +248,7 @@ func TestEngine_PublishIsAnsweredAndSurvivesARestart(t *testing.T) {
 }
 
 func TestEngine_ProducerRules(t *testing.T) {
+	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	defer mustClose(t, e)
 	p := newPeer(t, e)
@@ -287,6 +290,7 @@ func TestEngine_ProducerRules(t *testing.T) {
 // TestEngine_DuplicateWaitsForTheFirst sends every message twice in one batch: the second answer must not come before
 // the first message is durable, and must name its sequence.
 func TestEngine_DuplicateWaitsForTheFirst(t *testing.T) {
+	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	defer mustClose(t, e)
 	p := newPeer(t, e)
@@ -307,6 +311,7 @@ func TestEngine_DuplicateWaitsForTheFirst(t *testing.T) {
 }
 
 func TestEngine_RoutesByKeyProducerAndTurn(t *testing.T) {
+	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	defer mustClose(t, e)
 	in := e.NewIngress()
@@ -338,6 +343,7 @@ func TestEngine_RoutesByKeyProducerAndTurn(t *testing.T) {
 // TestEngine_ManyShardsRotateAndRecover pushes several times the journals' capacity through two shards, with values of
 // all sizes, closes and reopens half-way, and checks that sequences go on where they ended.
 func TestEngine_ManyShardsRotateAndRecover(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 2
 	o.JournalMaxFiles = 2
@@ -371,6 +377,7 @@ func TestEngine_ManyShardsRotateAndRecover(t *testing.T) {
 }
 
 func TestEngine_StatsAndHealth(t *testing.T) {
+	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	p := newPeer(t, e)
 	topic := p.declare("t", 2).TopicID
@@ -422,6 +429,7 @@ func confirmation(t testing.TB, payload []byte) (m protocol.Notice, frame []byte
 
 // A node of a cluster opens one engine after the other: none may leave its memory behind.
 func TestEngine_GivesItsMemoryBack(t *testing.T) {
+	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	p := newPeer(t, e)
 	topic := p.declare("orders", 1).TopicID

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -322,7 +323,7 @@ func code(err error) protocol.ErrorCode {
 // closeFailed closes an engine whose disk failed; the error is expected.
 func closeFailed(t testing.TB, e *Engine) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	if err := e.Close(ctx); err == nil {
 		t.Error("closing says nothing of the failed disk")
@@ -345,6 +346,7 @@ func checkAll(t testing.TB, o Options, name string, acked int) {
 }
 
 func TestEngine_FailedJournalWriteStopsAcknowledging(t *testing.T) {
+	t.Parallel()
 	f, o, e, p, topic := openFaulty(t)
 	acked, err := p.publishN(topic, 0, 200)
 	if err != nil {
@@ -382,6 +384,7 @@ func isMark(op *ring.Op) bool {
 
 // What the disk says of a write may be wrong. The message is stored after the next start then, and the broker knows its producer.
 func TestEngine_AFailedWriteThatIsOnTheDiskKeepsItsProducersWindow(t *testing.T) {
+	t.Parallel()
 	f, o, e, p, topic := openFaulty(t)
 	p.publishOne(topic, 7, 1)
 	f.set(func(op *ring.Op) error {
@@ -409,6 +412,7 @@ func TestEngine_AFailedWriteThatIsOnTheDiskKeepsItsProducersWindow(t *testing.T)
 }
 
 func TestEngine_ClosesAfterAFailedWriteWithMoreBehindIt(t *testing.T) {
+	t.Parallel()
 	f, o, e, p, topic := openFaulty(t)
 	submitted := make(chan struct{})
 	f.held.Store(true)
@@ -440,6 +444,7 @@ func TestEngine_ClosesAfterAFailedWriteWithMoreBehindIt(t *testing.T) {
 
 // The mark is written when nobody publishes: its failure is told at once, not with the next publish.
 func TestEngine_FailedWriteOfAQuietJournalIsNoticed(t *testing.T) {
+	t.Parallel()
 	f, _, e, p, topic := openFaulty(t)
 	f.set(func(op *ring.Op) error {
 		if isMark(op) {
@@ -450,14 +455,12 @@ func TestEngine_FailedWriteOfAQuietJournalIsNoticed(t *testing.T) {
 	if _, err := p.publishN(topic, 0, 1); err != nil && code(err) != protocol.CodeReadOnlyDegraded { // that of the topic's declaration may be due
 		t.Fatal(err)
 	}
-	for begun := time.Now(); ; time.Sleep(time.Millisecond) {
-		if ok, _ := e.Healthy(); !ok {
-			break
+	await.Until(t, "the failed write makes the broker unhealthy", func() error {
+		if ok, state := e.Healthy(); ok {
+			return fmt.Errorf("healthy: %s", state)
 		}
-		if time.Since(begun) > time.Minute {
-			t.Fatal("the broker is healthy although a write of its journal failed")
-		}
-	}
+		return nil
+	})
 	if _, err := p.publishN(topic, 1, 1); code(err) != protocol.CodeReadOnlyDegraded {
 		t.Errorf("a later publish: %v, want 0x6002", err)
 	}
@@ -465,6 +468,7 @@ func TestEngine_FailedWriteOfAQuietJournalIsNoticed(t *testing.T) {
 }
 
 func TestEngine_FailedSegmentFlushStopsAcknowledging(t *testing.T) {
+	t.Parallel()
 	f, o, e, p, topic := openFaulty(t)
 	f.set(func(op *ring.Op) error {
 		if op.Kind == ring.Sync {
@@ -571,6 +575,7 @@ func TestEngine_SegmentsWithoutSpaceLoseNothing(t *testing.T) {
 }
 
 func TestEngine_ConsumerAcknowledgementsSurviveARestart(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)
@@ -662,6 +667,7 @@ func (c *countingClient) CompleteRun(req uint64, frames []byte, size int) {
 // TestEngine_SpaceReserveHoldsBetweenLooks: the free space is looked up once, and what is written afterwards counts
 // nevertheless: a burst must not eat the reserve.
 func TestEngine_SpaceReserveHoldsBetweenLooks(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	var f faults
 	o.OpenDevice = f.open(t)

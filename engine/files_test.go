@@ -45,6 +45,7 @@ func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 }
 
 func TestEngine_OpenFilesAreShared(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ limit, stores, want int }{
 		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, minOpenFiles},
 		{8192, 4, 2048}, {1 << 20, 1, wal.DefaultMaxOpenFiles},

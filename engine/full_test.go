@@ -1,14 +1,15 @@
 package engine
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -43,8 +44,7 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 		p := newPeer(t, e)
 		topic := p.declare("t", 1).TopicID
 		// The engine learns of this kind of full disk from its first failed segment write.
-		eventually(t, "the engine notices the full disk", func() bool {
-			time.Sleep(time.Millisecond)
+		await.True(t, "the engine notices the full disk", func() bool {
 			return e.shards.Room() < 0
 		})
 		if _, err := p.publishN(topic, messages, 1); code(err) != protocol.CodeStorageHighWatermark {
@@ -68,13 +68,11 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 		}
 		f.set(nil)
 		acked := messages
-		for deadline := time.Now().Add(time.Minute); acked == messages; time.Sleep(time.Millisecond) {
+		await.Until(t, "publishing resumes", func() error {
 			n, err := p.publishN(topic, acked, 1)
 			acked += n
-			if err != nil && (code(err) != protocol.CodeStorageHighWatermark || time.Now().After(deadline)) {
-				t.Fatalf("with space again: %v", err)
-			}
-		}
+			return retryIfFull(err)
+		})
 		m := r.next()
 		wantValue(t, &m, acked)
 		mustClose(t, e)
@@ -104,12 +102,10 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 		t.Fatalf("after %d ACKs, each in a round of its own: %v, want 0x4004", acked, err)
 	}
 	f.set(nil)
-	for deadline := time.Now().Add(time.Minute); err != nil; time.Sleep(10 * time.Millisecond) { // each try takes a message
-		m = r.next()
-		if err = r.ack(&m); err != nil && (code(err) != protocol.CodeStorageHighWatermark || time.Now().After(deadline)) {
-			t.Fatalf("with space again: %v", err)
-		}
-	}
+	await.Until(t, "ACKs are accepted again", func() error {
+		m = r.next() // each attempt takes a message
+		return retryIfFull(r.ack(&m))
+	})
 	mustClose(t, e)
 }
 
@@ -140,4 +136,12 @@ func copyDir(t *testing.T, from, to string) {
 	if err := os.CopyFS(filepath.Clean(to), os.DirFS(from)); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// retryIfFull makes every error but a full disk end a wait.
+func retryIfFull(err error) error {
+	if errors.Is(err, protocol.CodeStorageHighWatermark) {
+		return err
+	}
+	return await.Permanent(err)
 }

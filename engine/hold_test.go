@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
@@ -241,8 +242,7 @@ func TestHold_WorksWithInlineTurns(t *testing.T) {
 		m := r.next()
 		req = r.post(ackRangesOf(&m))
 		if seq > 30 {
-			eventually(t, "the ACK is held", func() bool {
-				time.Sleep(100 * time.Microsecond)
+			await.True(t, "the ACK is held", func() bool {
 				return e.shardStats(0).HeldRounds > before
 			})
 		}

@@ -38,6 +38,7 @@ func (p *peer) publishBatch(m *protocol.PubBatch) (protocol.PubResult, error) {
 }
 
 func TestPublishBatch_IsStoredOnceAcrossARestart(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	for life := range uint64(2) {
 		e := mustOpen(t, o)
@@ -54,6 +55,7 @@ func TestPublishBatch_IsStoredOnceAcrossARestart(t *testing.T) {
 }
 
 func TestPublishBatch_RefusalsStoreNothing(t *testing.T) {
+	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	defer mustClose(t, e)
 	p := newPeer(t, e)
@@ -85,6 +87,7 @@ func TestPublishBatch_RefusalsStoreNothing(t *testing.T) {
 }
 
 func TestPublishBatch_NeedsItsFeatureLevel(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.MaxFeatureLevel = 1
 	e := mustOpen(t, o)
@@ -100,6 +103,7 @@ func TestPublishBatch_NeedsItsFeatureLevel(t *testing.T) {
 }
 
 func TestHandshake_EachDataDirectoryKeepsItsOwnID(t *testing.T) {
+	t.Parallel()
 	handshake := func(dir string) protocol.ConnectResult {
 		e := mustOpen(t, testOptions(dir))
 		defer mustClose(t, e)

@@ -15,7 +15,7 @@ func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
 	p := newPeer(t, e)
 	topic := p.declare("orders", 1).TopicID
 	seq, inline := uint64(0), 0
-	eventually(t, "inline commits", func() bool {
+	repeatUntil(t, "inline commits", func() bool {
 		seq++
 		began, before := time.Now(), executed.Load()
 		p.publishOne(topic, 1, seq)
@@ -29,6 +29,7 @@ func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
 }
 
 func TestOptions_CommitIntervalIsBounded(t *testing.T) {
+	t.Parallel()
 	for _, d := range []time.Duration{-time.Microsecond, maxCommitInterval + time.Microsecond} {
 		o := DefaultOptions("data")
 		o.CommitInterval = d

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -33,7 +34,7 @@ func newTxnBroker(t *testing.T, tune func(*Options)) *txnBroker {
 	b.e = mustOpen(t, b.o)
 	t.Cleanup(func() { mustClose(t, b.e) })
 	b.topic = newPeer(t, b.e).declare("t", 2).TopicID
-	eventually(t, "the feature level is set", func() bool { return b.e.View().Writable })
+	await.True(t, "the feature level is set", func() bool { return b.e.View().Writable })
 	return b
 }
 
@@ -55,7 +56,7 @@ func (b *txnBroker) configure(settings string) {
 // ask repeats a request to the coordinator until it is not busy.
 func (b *txnBroker) ask(f func(m *kafkatxn.Machine, done func(kafkatxn.Code))) (code kafkatxn.Code) {
 	b.t.Helper()
-	eventually(b.t, "the coordinator responds", func() bool {
+	await.True(b.t, "the coordinator responds", func() bool {
 		result := make(chan kafkatxn.Code, 1)
 		err := b.e.KafkaTransactions(func(m *kafkatxn.Machine) { f(m, func(c kafkatxn.Code) { result <- c }) })
 		if err != nil {
@@ -104,7 +105,7 @@ func (b *txnBroker) wantVisible(partition uint16, want string, wantStable uint64
 
 func (b *txnBroker) awaitRanges(want int) {
 	b.t.Helper()
-	eventually(b.t, "the number of ranges is as expected", func() bool { return b.e.KafkaTxStats().Ranges == want })
+	await.True(b.t, "the number of ranges is as expected", func() bool { return b.e.KafkaTxStats().Ranges == want })
 }
 
 // txnProducer is a transactional producer.
@@ -216,7 +217,7 @@ func TestKafkaTxn_AWaitingGroupIsWokenAndSkipsAbortedMessages(t *testing.T) {
 	if m := r.next(); string(m.Value) != "committed" || m.Sequence != 2 {
 		t.Fatalf("got %q at %d", m.Value, m.Sequence)
 	}
-	eventually(t, "the aborted message counts as skipped", func() bool {
+	await.True(t, "the aborted message counts as skipped", func() bool {
 		s, err := b.e.Stats(t.Context(), coord.Everything)
 		return err == nil && s.Coord.Groups[0].Skipped == 1
 	})
@@ -290,7 +291,7 @@ func TestKafkaTxn_ATransactionTimesOutAfterARestartWithoutAnyRequest(t *testing.
 	p.must(p.add(0))
 	publishTo(t, b.e, b.topic, 0, 1)
 	b.restart(nil)
-	eventually(t, "the stable end moves", func() bool { _, stable := b.visible(0); return stable == 1 })
+	await.True(t, "the stable end moves", func() bool { _, stable := b.visible(0); return stable == 1 })
 	b.awaitRanges(1)
 	if code := p.end(true); code != kafkatxn.Fenced {
 		t.Errorf("a commit after the timeout: error %d", code)
@@ -336,12 +337,12 @@ func TestKafkaTxn_RetentionStopsAtTheStableEnd(t *testing.T) {
 		i := slices.IndexFunc(s.Coord.Topics, func(t coord.TopicStats) bool { return t.ID == b.topic })
 		return s.Coord.Topics[i].Parts[partition].FirstSeq
 	}
-	eventually(t, "the other partition is trimmed", func() bool { return first(1) > 5 })
+	await.True(t, "the other partition is trimmed", func() bool { return first(1) > 5 })
 	if got := first(0); got != 1 {
 		t.Fatalf("the partition with the open transaction begins at %d", got)
 	}
 	p.must(p.end(true))
-	eventually(t, "it is trimmed after the commit", func() bool { return first(0) > 5 })
+	await.True(t, "it is trimmed after the commit", func() bool { return first(0) > 5 })
 }
 
 func TestKafkaTxn_ADeletedTopicLeavesNoRanges(t *testing.T) {
@@ -388,7 +389,7 @@ func TestKafkaTxn_AnAbortDuringAQuarantineHoldsAfterTheRepair(t *testing.T) {
 		removeAll(t, dir)
 		copyTree(t, saved, dir)
 	})
-	eventually(t, "the partition can be added", func() bool { return p.add(1) == kafkatxn.OK })
+	await.True(t, "the partition can be added", func() bool { return p.add(1) == kafkatxn.OK })
 	p.send(1, "later")
 	p.must(p.end(true))
 	b.wantVisible(1, "later", 2)

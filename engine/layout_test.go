@@ -8,6 +8,7 @@ import (
 )
 
 func TestLayout_JournalCountIsFixedAtCreation(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "new", "data")
 	if l, err := openLayout(dir, 3, 1); err != nil || l.Journals != 3 {
 		t.Fatalf("creating: %+v, %v", l, err)
@@ -24,6 +25,7 @@ func TestLayout_JournalCountIsFixedAtCreation(t *testing.T) {
 }
 
 func TestLayout_DamageIsNamed(t *testing.T) {
+	t.Parallel()
 	for name, content := range map[string]string{
 		"garbage": "}{", "future format": `{"format":9,"journals":1}`, "impossible count": `{"format":1,"journals":0}`,
 	} {
@@ -39,6 +41,7 @@ func TestLayout_DamageIsNamed(t *testing.T) {
 }
 
 func TestLayout_WithoutAFormatIsDamagedNotNewer(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, layoutFile), []byte(`{"forXXX":1,"journals":1}`), 0o600); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -49,12 +50,12 @@ func (p *peer) publishOne(topic uint16, producer, seq uint64) {
 	}
 }
 
-// eventually repeats do until it reports true.
-func eventually(t *testing.T, what string, do func() bool) {
+// repeatUntil generates load: it calls do, which must block on the engine, without pauses until it returns true.
+func repeatUntil(t *testing.T, what string, do func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !do(); {
+	for end := time.Now().Add(await.Limit); !do(); {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within a minute", what)
+			t.Fatalf("%s: not within %v", what, await.Limit)
 		}
 	}
 }
@@ -65,7 +66,7 @@ func TestLend_ALonePublishIsWrittenOnTheThreadThatBroughtIt(t *testing.T) {
 	p := newPeer(t, e)
 	topic := p.declare("orders", 1).TopicID
 	seq := uint64(0)
-	eventually(t, "publishes find the shard asleep", func() bool {
+	repeatUntil(t, "publishes find the shard asleep", func() bool {
 		seq++
 		p.publishOne(topic, 1, seq)
 		return executed.Load() >= 20
@@ -91,7 +92,7 @@ func TestLend_ASlowDiskKeepsNoEventLoop(t *testing.T) {
 	delay.Store(int64(2 * worstWrite))
 	seq := uint64(0)
 	s := e.shards[0]
-	eventually(t, "slow writes stop the lending", func() bool {
+	repeatUntil(t, "slow writes stop the lending", func() bool {
 		seq++
 		p.publishOne(topic, 1, seq)
 		return shard.Hooks(s).InlinePaused()
@@ -101,7 +102,7 @@ func TestLend_ASlowDiskKeepsNoEventLoop(t *testing.T) {
 	}
 	delay.Store(0)
 	n := executed.Load()
-	eventually(t, "it goes on when the disk is quick again", func() bool {
+	repeatUntil(t, "it goes on when the disk is quick again", func() bool {
 		seq++
 		p.publishOne(topic, 1, seq)
 		return executed.Load() > n
@@ -117,7 +118,7 @@ func TestLend_NothingIsLentWhileMuchIsDelivered(t *testing.T) {
 	topic := p.declare("orders", 1).TopicID
 	r := newPeer(t, e).subscribe("g", topic)
 	seq, looked := uint64(0), 0
-	eventually(t, "publishes beside large deliveries", func() bool {
+	repeatUntil(t, "publishes beside large deliveries", func() bool {
 		req := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, 128<<10)})
 		flush(p.in)
 		if _, err := p.result(req); err != nil {

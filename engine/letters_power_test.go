@@ -260,6 +260,7 @@ func (w *cellar) bury(what string) {
 // was not flushed surviving, and again while the next start puts things right: there is always exactly one letter. The
 // message, the ledger and the letter are in different journals.
 func TestEngine_PowerCutsLeaveExactlyOneLetter(t *testing.T) {
+	t.Parallel()
 	seeds := testsize.Pick(t, 1, uint64(5))
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) { powerCutsLeaveOneLetter(t, seed+1) })

@@ -50,6 +50,7 @@ func (r *reader) letter(want *protocol.Pub, seq uint64) protocol.Msg {
 }
 
 func TestEngine_RejectedMessagesAreDeadLetters(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.JournalFileBytes, o.MemoryBytes = 40<<20, 384<<20
 	o.Shards = 2

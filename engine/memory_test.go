@@ -1,9 +1,10 @@
 package engine
 
 import (
+	"fmt"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -16,9 +17,12 @@ func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
 	if pool.Mapped() < spareBytes {
 		t.Fatalf("%d bytes mapped after Open, want a reserve of %d", pool.Mapped(), spareBytes)
 	}
-	for pool.Mapped() < maxInitialBytes-minSpareBytes {
-		time.Sleep(time.Millisecond)
-	}
+	await.Until(t, "the pool has its initial memory", func() error {
+		if n := pool.Mapped(); n < maxInitialBytes-minSpareBytes {
+			return fmt.Errorf("%d bytes are mapped", n)
+		}
+		return nil
+	})
 	before := pool.Misses()
 	p := newPeer(t, e)
 	topic := p.declare("orders", 1).TopicID
@@ -38,6 +42,7 @@ func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
 }
 
 func TestEngine_SteppedPoolHasNoReserve(t *testing.T) {
+	t.Parallel()
 	opts := DefaultOptions("")
 	opts.Stepped = true
 	if n := opts.newPool(1).Mapped(); n != 0 {

@@ -136,6 +136,7 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 		"plain":     {CreditCount: 1000, CreditBytes: 1 << 20, Flags: protocol.SubFlagPlain},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			sub.Group, sub.TopicID, sub.Partition = []byte(name), l.topic, protocol.AnyPartition
 			sub.Flags |= protocol.SubFlagStream | protocol.SubFlagBatches
 			r := &reader{peer: newPeer(t, e)}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -30,6 +31,7 @@ func (s *saying) Write(line []byte) (int, error) {
 
 // The files of an engine whose disk hangs must not be opened by another one: its close may not give up.
 func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
+	t.Parallel()
 	log := &saying{what: "is waiting for the disk", said: make(chan struct{})}
 	f, o := &faults{}, testOptions(t.TempDir())
 	o.OpenDevice, o.Logger = f.open(t), slog.New(slog.NewTextHandler(log, nil))
@@ -47,7 +49,7 @@ func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 	go func() { closed <- closeWithPatience(e, time.Millisecond) }()
 	select {
 	case <-log.said:
-	case <-time.After(time.Minute):
+	case <-time.After(await.Limit):
 		t.Fatal("nobody says that the disk hangs")
 	}
 	select {
@@ -61,7 +63,7 @@ func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(await.Limit):
 		t.Fatal("the engine doesn't end although its disk has answered")
 	}
 }

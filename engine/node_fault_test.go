@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
@@ -439,7 +440,7 @@ func (c *trio) kill(id replica.NodeID) {
 	n := c.nodes[id]
 	c.m.set(id, nil)
 	delete(c.nodes, id)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	if err := n.Close(ctx); err == nil || ctx.Err() != nil {
 		c.t.Errorf("closing node %d, whose disk has failed: %v", id, err)

@@ -9,12 +9,15 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -319,7 +322,7 @@ func (c *trio) stop(id replica.NodeID) {
 	}
 	c.m.set(id, nil)
 	delete(c.nodes, id)
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	if err := n.Close(ctx); err != nil {
 		c.t.Errorf("closing node %d: %v", id, err)
@@ -329,21 +332,17 @@ func (c *trio) stop(id replica.NodeID) {
 // leader waits until one of the nodes serves, other than those named.
 func (c *trio) leader(not ...replica.NodeID) replica.NodeID {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
-	nodes:
+	var leader replica.NodeID
+	c.eventually("a node serves", func() bool {
 		for id, n := range c.nodes {
-			for _, x := range not {
-				if x == id {
-					continue nodes
-				}
-			}
-			if n.Status().Serving {
-				return id
+			if !slices.Contains(not, id) && n.Status().Serving {
+				leader = id
+				return true
 			}
 		}
-	}
-	c.t.Fatal("no node serves")
-	return 0
+		return false
+	})
+	return leader
 }
 
 // nodePeer drives a node the way one event loop would.
@@ -453,6 +452,7 @@ func TestNode_AnIsolatedLeaderAcknowledgesNothing(t *testing.T) {
 
 // A part of what it is sent may get lost with a connection, while those behind it arrive on the next one.
 func TestNode_AFollowerThatWasAwayTooLongCatchesUpInBulk(t *testing.T) {
+	t.Parallel()
 	for name, lost := range map[string]func(peerwire.BulkFrame) bool{
 		"nothing is lost": func(peerwire.BulkFrame) bool { return false },
 		"the records of a partition are lost": func(f peerwire.BulkFrame) bool {
@@ -528,60 +528,57 @@ func catchUpInBulk(t *testing.T, lost func(peerwire.BulkFrame) bool) {
 	}
 }
 
-// eventually waits until something holds.
+// eventually waits for a condition, and reports every node's status if the wait fails.
 func (c *trio) eventually(what string, holds func() bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("not within a minute: %s", what)
+	await.Until(c.t, what, func() error {
+		if holds() {
+			return nil
 		}
-	}
+		var state strings.Builder
+		for id, n := range c.nodes {
+			fmt.Fprintf(&state, "\nnode %d: %+v", id, n.Status())
+		}
+		return errors.New(state.String())
+	})
 }
 
 // declare makes a topic on whichever node leads.
 func (c *trio) declare(name string, partitions uint16) protocol.DeclareResult {
 	c.t.Helper()
-	var err error
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		var res protocol.DeclareResult
-		if res, err = newNodePeer(c.t, c.nodes[c.leader()]).declare(name, partitions); err == nil {
-			return res
-		}
-	}
-	c.t.Fatalf("no topic %s: %v", name, err)
-	return protocol.DeclareResult{}
+	var res protocol.DeclareResult
+	await.Until(c.t, "topic "+name+" is declared", func() (err error) {
+		res, err = newNodePeer(c.t, c.nodes[c.leader()]).declare(name, partitions)
+		return err
+	})
+	return res
 }
 
 // commit publishes to whichever node leads until one acknowledges.
 func (c *trio) commit(m protocol.Pub) protocol.PubResult {
 	c.t.Helper()
-	var err error
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	var res protocol.PubResult
+	await.Until(c.t, "a node acknowledges the publish", func() error {
+		err := errors.New("no node serves")
 		for id := range replica.NodeID(3) {
-			n := c.nodes[id+1]
-			if n == nil || !n.Status().Serving {
-				continue
-			}
-			var res protocol.PubResult
-			if res, err = newNodePeer(c.t, n).publish(m); err == nil {
-				return res
+			if n := c.nodes[id+1]; n != nil && n.Status().Serving {
+				if res, err = newNodePeer(c.t, n).publish(m); err == nil {
+					break
+				}
 			}
 		}
-	}
-	c.t.Fatalf("no node acknowledges %+v: %v", m, err)
-	return protocol.PubResult{}
+		return err
+	})
+	return res
 }
 
 // waitStanding waits until a node's word is worth that much, and it follows.
 func (c *trio) waitStanding(id replica.NodeID, s replica.Standing) {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+	c.eventually(fmt.Sprintf("node %d follows as a %v", id, s), func() bool {
 		st := c.nodes[id].Status()
-		if st.Standing == s && st.LeaderName != "" && len(c.nodes[id].catchingNow()) == 0 && !st.Behind {
-			return
-		}
-	}
-	c.t.Fatalf("node %d is %+v", id, c.nodes[id].Status())
+		return st.Standing == s && st.LeaderName != "" && len(c.nodes[id].catchingNow()) == 0 && !st.Behind
+	})
 }
 
 // catchingNow returns the logs that catch up.

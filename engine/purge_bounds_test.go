@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -76,8 +77,7 @@ func TestEngine_PurgeRemovesOnlyTheParcelsBelowItsBound(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the messages are copied", func() bool {
-		time.Sleep(o.RetentionEvery)
+	await.True(t, "the messages are copied", func() bool {
 		return timerStored(t, e, "t") >= 30
 	})
 	if _, err := p.c.answer(t, p.post(settingsFrame("t", `{}`))); err != nil {

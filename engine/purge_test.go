@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -36,7 +37,7 @@ func TestEngine_PurgeEndsMessagesThatAreWithAConsumer(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "both messages are dropped", func() bool {
+	await.True(t, "both messages are dropped", func() bool {
 		s, err := e.Stats(t.Context(), coord.Everything)
 		return err == nil && s.Coord.Groups[0].Dropped == 2
 	})
@@ -70,7 +71,7 @@ func TestEngine_PurgeEmptiesTheTimerStoreAndFreesTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the messages are copied", func() bool { time.Sleep(o.RetentionEvery); return timerStored(t, e, "t") >= 30 })
+	await.True(t, "the messages are copied", func() bool { return timerStored(t, e, "t") >= 30 })
 	settings(`{}`)
 	mustClose(t, e) // so that no trim is under way
 	e = mustOpen(t, o)
@@ -83,9 +84,8 @@ func TestEngine_PurgeEmptiesTheTimerStoreAndFreesTheDisk(t *testing.T) {
 	if n := timerStored(t, e, "t"); n != 0 {
 		t.Errorf("%d delayed messages are back after a restart", n)
 	}
-	eventually(t, "no segment is left", func() bool {
+	await.True(t, "no segment is left", func() bool {
 		shard.Hooks(e.shards[0]).Sweep()
-		time.Sleep(o.RetentionEvery)
 		return stored(t, o) == 0
 	})
 	if _, err := newPeer(t, e).publishN(topic, 0, 1); err != nil {

@@ -7,22 +7,19 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // askPatiently sends a DECLARE until the broker no longer asks for a retry.
-func (p *peer) askPatiently(d protocol.Declare) ([]byte, error) {
+func (p *peer) askPatiently(d protocol.Declare) (result []byte, err error) {
 	p.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(time.Millisecond) {
-		req := p.c.request()
-		p.in.Request(p.c, req, protocol.OpDeclare, payloadOf(d.AppendFrame(nil)))
-		flush(p.in)
-		if b, err := p.c.answer(p.t, req); !errors.Is(err, protocol.CodeBackpressure) || time.Now().After(deadline) {
-			return b, err
-		}
-	}
+	await.True(p.t, "the DECLARE meets no backpressure", func() bool {
+		result, err = p.c.answer(p.t, p.post(d.AppendFrame(nil)))
+		return !errors.Is(err, protocol.CodeBackpressure)
+	})
+	return result, err
 }
 
 // fillNew creates a topic and publishes its name n times, always as the same producer.

@@ -7,6 +7,7 @@ import (
 )
 
 func TestEngine_RedrivenFlagComesBackWithTheMessage(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)

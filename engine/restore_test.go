@@ -32,6 +32,7 @@ func removeAll(t *testing.T, paths ...string) {
 // TestEngine_RestoredMetadataIsServedAgain damages the metadata, starts three times in quarantine, puts the files back:
 // topics and cursors are there again, and ids go on where they were.
 func TestEngine_RestoredMetadataIsServedAgain(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)
@@ -115,6 +116,7 @@ func TestEngine_MetadataQuarantinedSinceTheStartSaysWhy(t *testing.T) {
 // TestEngine_MetadataOlderThanTheDataIsRefused takes the metadata away from a data directory, or puts an older state
 // there, and hides that from the checkpoint table: neither a topic's nor a group's id may be given out a second time.
 func TestEngine_MetadataOlderThanTheDataIsRefused(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	metadata, topics, ledger := filepath.Join(o.DataDir, "metadata"), filepath.Join(o.DataDir, "topics"), filepath.Join(o.DataDir, "ledger")
 	e := mustOpen(t, o)
@@ -175,6 +177,7 @@ func TestEngine_MetadataOlderThanTheDataIsRefused(t *testing.T) {
 // TestEngine_ReportKeepsAPartitionQuarantined has a report beside the files of a partition, as a read leaves it that finds
 // damage: the partition refuses publishes start after start until the report is removed.
 func TestEngine_ReportKeepsAPartitionQuarantined(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	topic := newPeer(t, e).declare("t", 2).TopicID

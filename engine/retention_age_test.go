@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -41,6 +42,7 @@ func oldestRetained(t *testing.T, e *Engine, topic string) uint64 {
 }
 
 func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
+	t.Parallel()
 	const before, after = 600, 900
 	const age, size = `"retention_ms":3600000`, `"retention_bytes":1`
 	for name, tc := range map[string]struct {
@@ -89,12 +91,11 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 				flush(p.in)
 				must(p.c.answer(t, req))
 			}
-			eventually(t, "retention trims both topics", func() bool {
-				time.Sleep(o.RetentionEvery)
+			await.True(t, "retention trims both topics", func() bool {
 				return oldestRetained(t, e, "keep") > 1 && oldestRetained(t, e, "delete") > before+1
 			})
 			if tc.copied {
-				eventually(t, "the message is copied", func() bool { time.Sleep(o.RetentionEvery); return timerStored(t, e, "keep") == 1 })
+				await.True(t, "the message is copied", func() bool { return timerStored(t, e, "keep") == 1 })
 			}
 			first := oldestRetained(t, e, "keep")
 			if first > before+1 && !tc.copied {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -29,6 +30,7 @@ func stored(t testing.TB, o Options) (bytes int64) {
 // TestEngine_KeepsAsMuchAsATopicSays publishes many times what a topic keeps: the disk doesn't fill, the newest messages stay, also
 // behind a restart, and a group that has yet to read something keeps that from going.
 func TestEngine_KeepsAsMuchAsATopicSays(t *testing.T) {
+	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
 	e := mustOpen(t, o)
@@ -58,15 +60,14 @@ func TestEngine_KeepsAsMuchAsATopicSays(t *testing.T) {
 	const kept = 1 << 20
 	set(`{"retention_bytes":1048576}`)
 	publish(8000)
-	eventually(t, "all is kept, as a group has acknowledged nothing", func() bool { return stored(t, o) > 9<<20 })
+	await.True(t, "all is kept, as a group has acknowledged nothing", func() bool { return stored(t, o) > 9<<20 })
 	if first.Sequence != 1 {
 		t.Fatalf("the first message is %d", first.Sequence)
 	}
 
 	set(`{"retention_bytes":1048576,"retention_unread":"delete"}`)
-	eventually(t, "what is beyond the limit goes", func() bool {
+	await.True(t, "what is beyond the limit goes", func() bool {
 		shard.Hooks(e.shards[0]).Sweep()
-		time.Sleep(10 * time.Millisecond)
 		return stored(t, o) < 3*kept
 	})
 	publish(100)

@@ -9,6 +9,7 @@ import (
 
 // A sweep that frees nothing of the journal ends the hurry of write-outs, too, and publishers go on waiting.
 func TestStoreLoop_HearsOfAFullJournalAfterEachSweep(t *testing.T) {
+	t.Parallel()
 	at := &cellarTime{}
 	w := openCellar(t, t.TempDir(), at, newCellarDisk(1, at))
 	defer mustClose(t, w.e)

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -45,9 +46,8 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	}
 	sweepUntil := func(what string, holds func() bool) {
 		t.Helper()
-		eventually(t, what, func() bool {
+		await.True(t, what, func() bool {
 			shard.Hooks(e.shards[0]).Sweep()
-			time.Sleep(10 * time.Millisecond)
 			return holds()
 		})
 	}
@@ -129,11 +129,10 @@ func TestEngine_DeletingATopicFreesItsDelayedMessages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the messages are copied", func() bool { time.Sleep(o.RetentionEvery); return timerStored(t, e, "t") >= 30 })
+	await.True(t, "the messages are copied", func() bool { return timerStored(t, e, "t") >= 30 })
 	p.remove("t")
-	eventually(t, "no segment is left", func() bool {
+	await.True(t, "no segment is left", func() bool {
 		shard.Hooks(e.shards[0]).Sweep()
-		time.Sleep(o.RetentionEvery)
 		return stored(t, o) == 0
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -59,7 +60,7 @@ func TestEngine_TopicSizesMatchTheirFiles(t *testing.T) {
 	defer func() { mustClose(t, e) }()
 	p := newPeer(t, e)
 	set := func(topic, settings string) {
-		eventually(t, "the settings are accepted", func() bool {
+		await.True(t, "the settings are accepted", func() bool {
 			_, err := p.c.answer(t, p.post(settingsFrame(topic, settings)))
 			return err == nil
 		})
@@ -79,7 +80,7 @@ func TestEngine_TopicSizesMatchTheirFiles(t *testing.T) {
 	}
 	matches := func(when string, counts map[string]uint64) {
 		t.Helper()
-		eventually(t, "the sizes match "+when, func() bool {
+		await.True(t, "the sizes match "+when, func() bool {
 			sweepAll(e)
 			for _, topic := range measured(t, e) {
 				if !nearly(topic.DiskBytes, filesOf(o.DataDir, topic.ID)) {
@@ -112,7 +113,7 @@ func TestEngine_TopicSizesMatchTheirFiles(t *testing.T) {
 	matches("after a restart", counts)
 
 	set("large", `{"retention_bytes":1}`)
-	eventually(t, "retention removes most", func() bool {
+	await.True(t, "retention removes most", func() bool {
 		sweepAll(e)
 		large := measured(t, e)["large"]
 		return large.Messages < 1000 && large.DiskBytes < 1000*1000

@@ -1,13 +1,15 @@
 package ring
 
 import (
+	"fmt"
 	"runtime"
 	"sync"
 	"testing"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // absentPages counts the pages of mem that are not backed by memory, see mincore(2). Touching one would be a page fault.
@@ -25,16 +27,16 @@ func absentPages(t *testing.T, mem []byte) (n int) {
 }
 
 // awaitCached waits until the pool has at least n unused bytes.
-func awaitCached(p *Pool, n int64) {
-	for {
+func awaitCached(t *testing.T, p *Pool, n int64) {
+	t.Helper()
+	await.Until(t, "the pool has its reserve", func() error {
 		p.mu.Lock()
-		cached := p.cached
-		p.mu.Unlock()
-		if cached >= n {
-			return
+		defer p.mu.Unlock()
+		if p.cached < n {
+			return fmt.Errorf("%d of %d bytes", p.cached, n)
 		}
-		time.Sleep(time.Millisecond)
-	}
+		return nil
+	})
 }
 
 func TestReserve_SlabsOfAGrowingPoolAreResident(t *testing.T) {
@@ -56,7 +58,7 @@ func TestReserve_SlabsOfAGrowingPoolAreResident(t *testing.T) {
 			if n := absentPages(t, s.Bytes()); n != 0 {
 				t.Fatalf("%d pages of a %d-byte slab are absent with %d bytes in use", n, size, p.InUse())
 			}
-			awaitCached(p, hugePageSize)
+			awaitCached(t, p, hugePageSize)
 		}
 	}
 	if misses := p.Misses(); misses != 0 || plain.Misses() != 1 {
@@ -68,7 +70,7 @@ func TestReserve_GrowsToItsInitialSize(t *testing.T) {
 	for initial, want := range map[int64]int64{9 << 20: 8 << 20, 1 << 30: 16 << 20} {
 		p := NewPool(64 << 20)
 		p.Reserve(initial, hugePageSize)
-		awaitCached(p, want)
+		awaitCached(t, p, want)
 		if p.Mapped() != want || p.InUse() != 0 {
 			t.Errorf("initial size %d: %d bytes mapped and %d in use, want %d and 0", initial, p.Mapped(), p.InUse(), want)
 		}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // eachBackend runs test as the owner of a ring of every backend this build has.
@@ -426,15 +428,14 @@ func TestRing_FlushHandsOnWhatDoneHasSubmitted(t *testing.T) {
 			r.Submit(&second)
 			r.Flush()
 			b := make([]byte, BlockSize)
-			for end := time.Now().Add(time.Minute); !bytes.Equal(b, s.Bytes()); time.Sleep(time.Millisecond) {
-				if time.Now().After(end) {
-					t.Error("the write is not carried out")
-					return
+			err := await.Poll(t.Context(), "the write is carried out", func() error {
+				if _, err := unix.Pread(fd, b, 0); err != nil || bytes.Equal(b, s.Bytes()) {
+					return await.Permanent(err)
 				}
-				if _, err := unix.Pread(fd, b, 0); err != nil {
-					t.Error(err)
-					return
-				}
+				return errors.New("the file has other contents")
+			})
+			if err != nil {
+				t.Error(err)
 			}
 		}})
 		for r.InFlight() > 0 {

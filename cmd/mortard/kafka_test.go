@@ -2,15 +2,16 @@ package main
 
 import (
 	"encoding/binary"
+	"fmt"
 	"io"
 	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 func TestRun_KafkaListenerFollowsItsSettings(t *testing.T) {
@@ -23,13 +24,17 @@ func TestRun_KafkaListenerFollowsItsSettings(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = conn.Close() }) // after the broker, which must not wait for it
 	var resp kmsg.MetadataResponse
-	for end := time.Now().Add(patience); time.Now().Before(end) && (resp.Topics == nil || resp.Topics[0].ErrorCode != 0); {
+	await.Until(t, "the topic exists", func() error {
 		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}}
 		body := make([]byte, binary.BigEndian.Uint32(exchange(t, conn, new(kmsg.RequestFormatter).AppendRequest(nil, req, 1), 4)))
 		if _, err := io.ReadFull(conn, body); err != nil || resp.ReadFrom(body[4:]) != nil {
 			t.Fatalf("reading the response: %v", err)
 		}
-	}
+		if len(resp.Topics) == 0 || resp.Topics[0].ErrorCode != 0 {
+			return fmt.Errorf("topics %+v", resp.Topics)
+		}
+		return nil
+	})
 	if b, parts := resp.Brokers[0], resp.Topics[0].Partitions; b.NodeID != 5 || b.Host != "broker.example" || b.Port != 19092 || len(parts) != 2 || parts[0].Leader != 5 {
 		t.Errorf("%+v", resp)
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // The unit file belongs to what the broker does.
@@ -43,7 +45,7 @@ func TestRun_TellsTheServiceManager(t *testing.T) {
 	t.Setenv(notifySocket, socket)
 	receive := func(want string) {
 		t.Helper()
-		_ = manager.SetReadDeadline(time.Now().Add(patience))
+		_ = manager.SetReadDeadline(time.Now().Add(await.Limit))
 		buf := make([]byte, 100)
 		if n, err := manager.Read(buf); err != nil || string(buf[:n]) != want {
 			t.Errorf("the service manager got %q, %v, want %q", buf[:n], err, want)

@@ -16,11 +16,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
-
-const patience = 60 * time.Second
 
 // syncBuffer collects what several goroutines write.
 type syncBuffer struct {
@@ -58,22 +57,18 @@ func startDaemon(t *testing.T, dir string, args ...string) *daemon {
 	args = append([]string{"--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0",
 		"--journal-file-bytes", "4194304", "--ready-file", file}, args...)
 	go func() { d.done <- run(ctx, args, &d.stdout, &d.stderr) }()
-	for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
+	await.Until(t, "the broker is ready", func() error {
 		if text, err := os.ReadFile(file); err == nil {
-			if err := json.Unmarshal(text, &d.ready); err != nil {
-				t.Fatal(err)
-			}
-			return d
+			return await.Permanent(json.Unmarshal(text, &d.ready))
 		}
 		select {
 		case err := <-d.done:
 			t.Fatalf("run ended: %v\n%s", err, d.stderr.String())
 		default:
 		}
-		if time.Now().After(end) {
-			t.Fatalf("not ready:\n%s", d.stderr.String())
-		}
-	}
+		return fmt.Errorf("no ready file; the log says:\n%s", d.stderr.String())
+	})
+	return d
 }
 
 func (d *daemon) end(t *testing.T) {
@@ -84,14 +79,14 @@ func (d *daemon) end(t *testing.T) {
 		if err != nil {
 			t.Errorf("run: %v\n%s", err, d.stderr.String())
 		}
-	case <-time.After(patience):
+	case <-time.After(await.Limit):
 		t.Fatalf("run does not end:\n%s", d.stderr.String())
 	}
 }
 
 func exchange(t *testing.T, conn net.Conn, request []byte, answerLen int) []byte {
 	t.Helper()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(await.Limit))
 	if _, err := conn.Write(request); err != nil {
 		t.Fatal(err)
 	}

@@ -21,12 +21,12 @@ func startCluster(t *testing.T) *fakebroker.Cluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	t.Setenv(invocation.EnvServer, c.Addrs())
 	return c
 }
 
 // The nodes are named in any order, some of them may be down, and the leader may move meanwhile.
 func TestCluster_CommandsFindTheLeader(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	cluster.Lead(1)
 	cluster.Kill(2)
@@ -43,10 +43,11 @@ func TestCluster_CommandsFindTheLeader(t *testing.T) {
 	input.WriteString(want.String())
 	moves := &movingReader{r: strings.NewReader(input.String()), move: func(i int) { cluster.Lead(i % 2) }}
 	var stdout, stderr lockedBuffer
-	if code := run(t.Context(), []string{"pub", "t"}, moves, &stdout, &stderr); code != exit.OK || !strings.HasPrefix(stdout.String(), "3000\t") {
+	args := []string{"pub", "t", "-s", cluster.Addrs()}
+	if code := run(t.Context(), args, moves, &stdout, &stderr); code != exit.OK || !strings.HasPrefix(stdout.String(), "3000\t") {
 		t.Fatalf("exit code %d, %q, %s", code, stdout.String(), stderr.String())
 	}
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "3000").want(t, exit.OK, want.String())
+	mortarmq(t, "", "sub", "t", "-s", cluster.Addrs(), "--group", "g", "--count", "3000").want(t, exit.OK, want.String())
 }
 
 // movingReader reads a little at a time and calls move between.
@@ -63,9 +64,10 @@ func (m *movingReader) Read(p []byte) (int, error) {
 }
 
 func TestCluster_WithoutALeaderTheErrorSaysSo(t *testing.T) {
+	t.Parallel()
 	cluster := startCluster(t)
 	cluster.Lead(-1)
-	r := mortarmq(t, "", "topics", "create", "t", "--timeout", "3s")
+	r := mortarmq(t, "", "topics", "create", "t", "--timeout", "3s", "-s", cluster.Addrs())
 	r.want(t, exit.Unreachable, "")
 	if !strings.Contains(r.stderr, "not the leader") {
 		t.Errorf("the error is %s", r.stderr)

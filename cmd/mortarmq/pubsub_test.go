@@ -29,8 +29,16 @@ func writeFile(t *testing.T, name, content string) string {
 	return path
 }
 
-// startBroker starts a broker in memory with a topic called t.
+// startBroker is newBroker for a serial test. It puts the address in the environment.
 func startBroker(t *testing.T, partitions uint16) *fakebroker.Broker {
+	t.Helper()
+	b, addr := newBroker(t, partitions)
+	t.Setenv(invocation.EnvServer, addr)
+	return b
+}
+
+// newBroker starts an in-memory broker with a topic called t, and returns it with its address.
+func newBroker(t *testing.T, partitions uint16) (*fakebroker.Broker, string) {
 	t.Helper()
 	b := fakebroker.New()
 	addr, err := b.Start()
@@ -38,7 +46,6 @@ func startBroker(t *testing.T, partitions uint16) *fakebroker.Broker {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.Crash)
-	t.Setenv(invocation.EnvServer, addr)
 	c, err := client.Dial(t.Context(), addr)
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +54,7 @@ func startBroker(t *testing.T, partitions uint16) *fakebroker.Broker {
 	if _, err := c.Declare(t.Context(), "t", client.DeclareOptions{Partitions: partitions}); err != nil {
 		t.Fatal(err)
 	}
-	return b
+	return b, addr
 }
 
 // hostileText has lines of every kind that are not text.
@@ -181,10 +188,12 @@ func (s *slowReader) Read(p []byte) (int, error) {
 }
 
 func TestPub_LostBrokerExitsWith3AndTheCount(t *testing.T) {
-	b := startBroker(t, 1)
+	t.Parallel()
+	b, addr := newBroker(t, 1)
 	var stdout, stderr lockedBuffer
 	in := &slowReader{when: 100, at: b.Crash}
-	code := run(t.Context(), []string{"pub", "t", "--json", "--timeout", "3s"}, in, &stdout, &stderr)
+	args := []string{"pub", "t", "-s", addr, "--json", "--timeout", "3s"}
+	code := run(t.Context(), args, in, &stdout, &stderr)
 	var row pubRow
 	if err := json.Unmarshal([]byte(stdout.String()), &row); err != nil {
 		t.Fatalf("output %q", stdout.String())
@@ -246,11 +255,13 @@ func TestSub_InterruptAcknowledgesWhatWasPrinted(t *testing.T) {
 
 // What was printed and can't be acknowledged is printed again by the next run: that is no success.
 func TestSub_TellsWhenItsLastAcksAreNotOnRecord(t *testing.T) {
-	b := startBroker(t, 1)
-	mortarmq(t, "1\n2\n3\n", "pub", "t")
+	t.Parallel()
+	b, addr := newBroker(t, 1)
+	mortarmq(t, "1\n2\n3\n", "pub", "t", "-s", addr)
 	out := &cancelingWriter{after: "3\n", cancel: b.Crash}
 	var stderr lockedBuffer
-	if code := run(t.Context(), []string{"sub", "t", "--group", "g", "--count", "3"}, nil, out, &stderr); code != exit.Unreachable ||
+	args := []string{"sub", "t", "-s", addr, "--group", "g", "--count", "3"}
+	if code := run(t.Context(), args, nil, out, &stderr); code != exit.Unreachable ||
 		!strings.Contains(stderr.String(), "may be delivered again") || strings.Contains(stderr.String(), "--") {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 type fakeConn struct {
@@ -61,7 +63,7 @@ func listen(t *testing.T, limit int) (*Listener, func() (client, server net.Conn
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _, _ = client.Close(), server.Close() })
-		_ = client.SetDeadline(time.Now().Add(time.Minute))
+		_ = client.SetDeadline(time.Now().Add(await.Limit))
 		return client, server
 	}
 }

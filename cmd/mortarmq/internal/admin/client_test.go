@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
@@ -129,12 +130,14 @@ func TestStats_SettledIsWhatAGroupHasDone(t *testing.T) {
 
 // All nodes are asked in half of the time that there is, however little that is.
 func TestAdmin_AsksAllInTime(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond)
-	defer cancel()
-	if d := hedgeFor(ctx, 3); d <= 0 || d > 100*time.Millisecond {
-		t.Errorf("with 600 ms for three nodes the next one is asked after %v", d)
-	}
-	if d := hedgeFor(t.Context(), 3); d != hedgeAfter {
-		t.Errorf("without a limit the next one is asked after %v", d)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond)
+		defer cancel()
+		if d := hedgeFor(ctx, 3); d <= 0 || d > 100*time.Millisecond {
+			t.Errorf("with 600 ms for three nodes the next one is asked after %v", d)
+		}
+		if d := hedgeFor(t.Context(), 3); d != hedgeAfter {
+			t.Errorf("without a limit the next one is asked after %v", d)
+		}
+	})
 }

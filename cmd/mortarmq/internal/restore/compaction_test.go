@@ -1,11 +1,12 @@
 package restore
 
 import (
+	"fmt"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -24,24 +25,19 @@ func (b *broker) update(keys, value string, survivors uint64) {
 			b.t.Fatalf("appending %q: %v", value, a.Code)
 		}
 	}
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	await.Until(b.t, "the topic is compacted", func() error {
 		s, err := b.e.Stats(b.t.Context(), coord.Query{Topics: true})
 		check(b.t, err)
-		c := s.Coord.Topics[0].Compaction
-		if c.Survivors == 2*survivors && c.UncompactedBytes == 0 {
-			return
+		if c := s.Coord.Topics[0].Compaction; c.Survivors != 2*survivors || c.UncompactedBytes != 0 {
+			return fmt.Errorf("%+v", c)
 		}
-		if time.Now().After(deadline) {
-			b.t.Fatalf("%+v", c)
-		}
-	}
+		return nil
+	})
 }
 
 func TestRestore_ACompactedTopicKeepsItsSurvivorsAndGoesOn(t *testing.T) {
 	source := openBroker(t, t.TempDir())
-	for source.e.View().Registry.FeatureLevel() < 3 {
-		time.Sleep(time.Millisecond)
-	}
+	await.True(t, "the feature level is 3", func() bool { return source.e.View().Registry.FeatureLevel() >= 3 })
 	source.request(protocol.OpDeclare, (&protocol.Declare{
 		Topic: []byte("t"), Partitions: 2, Flags: protocol.DeclareFlagSettings,
 		Settings: []byte(`{"compact":true,"compact_max_lag_ms":1}`),

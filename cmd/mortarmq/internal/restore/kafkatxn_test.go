@@ -3,6 +3,7 @@ package restore
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
@@ -71,12 +73,16 @@ func (b *broker) Backup(_ context.Context, m protocol.Backup) ([]byte, error) {
 }
 
 func (b *broker) ask(f func(m *kafkatxn.Machine, done func(kafkatxn.Code))) kafkatxn.Code {
-	for result := make(chan kafkatxn.Code, 1); ; time.Sleep(time.Millisecond) {
+	var code kafkatxn.Code
+	result := make(chan kafkatxn.Code, 1)
+	await.Until(b.t, "the coordinator accepts the request", func() error {
 		check(b.t, b.e.KafkaTransactions(func(m *kafkatxn.Machine) { f(m, func(c kafkatxn.Code) { result <- c }) }))
-		if code := <-result; code != kafkatxn.Busy && code != kafkatxn.Unavailable {
-			return code
+		if code = <-result; code == kafkatxn.Busy || code == kafkatxn.Unavailable {
+			return fmt.Errorf("code %v", code)
 		}
-	}
+		return nil
+	})
+	return code
 }
 
 // begin starts a new producer, whose transaction appends a value to both partitions.
