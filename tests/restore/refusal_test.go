@@ -80,8 +80,10 @@ func TestRestore_NeverOverwritesData(t *testing.T) {
 	wantUntouched(t, backup, source.Nodes[0].DataDir, "is not empty")
 	link := filepath.Join(filepath.Dir(source.Nodes[0].DataDir), "link")
 	elsewhere := filepath.Join(t.TempDir(), "elsewhere")
-	check(t, errors.Join(os.Mkdir(elsewhere, 0o750), os.Mkdir(filepath.Join(elsewhere, "../data"), 0o750), os.Symlink(elsewhere, link)))
-	wantText(t, refused(t, backup, link+"/../"+filepath.Base(source.Nodes[0].DataDir)), "is not empty") // empty for the kernel, but the source for filepath.Join
+	sibling := "/../" + filepath.Base(source.Nodes[0].DataDir)
+	check(t, errors.Join(os.Mkdir(elsewhere, 0o750), os.Mkdir(elsewhere+sibling, 0o750), os.Symlink(elsewhere, link)))
+	// The path is an empty directory for the kernel, but the source for filepath.Join.
+	wantText(t, refused(t, backup, link+sibling), "is not empty")
 	wantUntouched(t, backup, backup, "is not empty")
 	if _, err := os.Stat(filepath.Join(backup, "LOCK")); err == nil {
 		t.Error("a refused restore left its lock file behind")
