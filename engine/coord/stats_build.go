@@ -41,8 +41,8 @@ func (b *statsBuilder) build(q Query) *Stats {
 	if reason := cmp.Or(b.status.logFailed, b.log.readOnly); reason != "" {
 		s.MetadataState, s.MetadataReason = "read_only", reason
 	}
-	for _, t := range b.meta.Topics() {
-		if q.Topics && !delivery.IsHidden(t.Name) && q.keeps(t.Name, "") {
+	for _, t := range b.candidateTopics(&q) {
+		if !delivery.IsHidden(t.Name) && q.keeps(t.Name, "") {
 			if len(s.Topics) == 0 {
 				b.loops.paused().CountParcels(b.meta, b.status.real)
 			}
@@ -53,12 +53,42 @@ func (b *statsBuilder) build(q Query) *Stats {
 		b.addStandbyGroups(s, &q)
 		return s
 	}
-	for _, g := range b.meta.Groups() {
+	for _, g := range b.candidateGroups(&q) {
 		if h := b.members.byID[g.ID]; h != nil && b.wanted(g, &q) {
 			s.Groups = append(s.Groups, b.group(g, h, &q))
 		}
 	}
 	return s
+}
+
+// candidateTopics returns the topics that q may select. A query by name costs one lookup, however many there are.
+func (b *statsBuilder) candidateTopics(q *Query) []*metadata.Topic {
+	if !q.Topics {
+		return nil
+	}
+	if q.Topic == "" {
+		return b.meta.Topics()
+	}
+	if t := b.meta.TopicByName(q.Topic); t != nil {
+		return []*metadata.Topic{t}
+	}
+	return nil
+}
+
+// candidateGroups is candidateTopics for groups.
+func (b *statsBuilder) candidateGroups(q *Query) []*metadata.Group {
+	if !q.Groups {
+		return nil
+	}
+	if q.Topic == "" || q.Group == "" {
+		return b.meta.Groups()
+	}
+	if t := b.meta.TopicByName(q.Topic); t != nil {
+		if g := b.meta.GroupByName(q.Group, t.ID); g != nil {
+			return []*metadata.Group{g}
+		}
+	}
+	return nil
 }
 
 func (b *statsBuilder) wanted(g *metadata.Group, q *Query) bool {
