@@ -9,6 +9,10 @@ import (
 func onSickDisks(ofLeader, ofFollower *fault, c *change) func(*Plan) bool {
 	return func(p *Plan) bool {
 		meanwhile := func(s *step) bool { return s.change == c && (s.fault == ofLeader || s.fault == ofFollower) }
+		// The tally finds redriven copies in the final log, so nothing may remove them.
+		if c == redrive && (p.compacted || slices.ContainsFunc(purges, p.has)) {
+			return false
+		}
 		return p.suffers(ofLeader.name) && p.suffers(ofFollower.name) && slices.ContainsFunc(p.steps, meanwhile) &&
 			p.redriven == nil && !p.mayTrim() && !p.backlog
 	}

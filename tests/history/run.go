@@ -91,7 +91,10 @@ func (r *run) watch(ctx context.Context, g *replicaGroup, n *node) {
 
 // within bounds a phase of the run, which may start several processes one after another.
 func (r *run) within(ctx context.Context, phase func(context.Context) error) error {
-	limit := 3 * r.patience
+	return bounded(ctx, 3*r.patience, phase)
+}
+
+func bounded(ctx context.Context, limit time.Duration, phase func(context.Context) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("gave up after %v", limit))
 	defer cancel()
 	return phase(ctx)
@@ -106,7 +109,8 @@ func (r *run) perform(ctx context.Context) error {
 	}
 	for i, s := range r.plan.steps {
 		r.sendWave(ctx, 2*i, 0, burstPause)
-		if err := r.within(ctx, func(ctx context.Context) error { return r.step(ctx, s, 2*i+1) }); err != nil {
+		limit := 3*r.patience + 2*maxWait // waiting in vain for a change or a fault to hit is no failure
+		if err := bounded(ctx, limit, func(ctx context.Context) error { return r.step(ctx, s, 2*i+1) }); err != nil {
 			return fmt.Errorf("step %d: %w", i, err)
 		}
 	}
