@@ -131,7 +131,8 @@ func (s *kafkaTransactions) verify(d *deployment) {
 		if x.state == txnOpen {
 			x.produce(d)
 			stable = min(stable, x.offset)
-		} else if x.state == txnCommitted {
+		}
+		if x.state == txnCommitted {
 			visible = append(visible, slices.Repeat([]string{x.id}, partitions)...)
 		}
 	}

@@ -17,27 +17,19 @@ type AdminAccess struct {
 	Token string
 }
 
-// adminClient sends requests to the admin port of one process. It reuses connections, so polling costs no handshakes.
-type adminClient struct {
-	url, token string
-	transport  *http.Transport
-}
-
-func newAdminClient(addr string, access AdminAccess) adminClient {
+// request sends a GET to the admin port. It reuses connections, so polling costs no handshakes. It also works for a
+// Daemon that has only an AdminAddr.
+func (d *Daemon) request(path string, timeout time.Duration) (*http.Response, error) {
 	scheme := "http://"
-	if access.TLS != nil {
+	if d.admin.TLS != nil {
 		scheme = "https://"
 	}
-	return adminClient{scheme + addr, access.Token, &http.Transport{TLSClientConfig: access.TLS}}
-}
-
-func (c adminClient) get(path string, timeout time.Duration) (*http.Response, error) {
-	req, err := http.NewRequest(http.MethodGet, c.url+path, nil)
+	req, err := http.NewRequest(http.MethodGet, scheme+d.AdminAddr+path, nil)
 	if err != nil {
 		return nil, err
 	}
-	if c.token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.token)
+	if d.admin.Token != "" {
+		req.Header.Set("Authorization", "Bearer "+d.admin.Token)
 	}
-	return (&http.Client{Transport: c.transport, Timeout: timeout}).Do(req)
+	return (&http.Client{Transport: d.transport, Timeout: timeout}).Do(req)
 }

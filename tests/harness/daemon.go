@@ -65,14 +65,15 @@ type Daemon struct {
 	// ReadyIn is the time from the start of the process until it could serve.
 	ReadyIn time.Duration
 
-	cmd     *exec.Cmd
-	admin   adminClient
-	logPath string
-	logFrom int64
-	exited  chan struct{}
-	exitErr error // valid once exited is closed
-	race    error // likewise
-	ended   atomic.Bool
+	cmd       *exec.Cmd
+	admin     AdminAccess
+	transport http.RoundTripper
+	logPath   string
+	logFrom   int64
+	exited    chan struct{}
+	exitErr   error // valid once exited is closed
+	race      error // likewise
+	ended     atomic.Bool
 }
 
 // StartError tells that a mortard process ended, or never became ready, instead of serving.
@@ -146,7 +147,8 @@ func Launch(o Options) (*Daemon, error) {
 	if o.Kafka {
 		d.KafkaAddr = cmp.Or(o.KafkaAddr, addrs[2])
 	}
-	d.admin = newAdminClient(d.AdminAddr, o.Admin)
+	transport := &http.Transport{TLSClientConfig: o.Admin.TLS}
+	d.admin, d.transport = o.Admin, transport
 	config, err := d.writeConfig(&o)
 	if err != nil {
 		return nil, err
@@ -173,7 +175,7 @@ func Launch(o Options) (*Daemon, error) {
 	go func() {
 		d.exitErr = d.cmd.Wait()
 		d.race = d.raceReport()
-		d.admin.transport.CloseIdleConnections()
+		transport.CloseIdleConnections()
 		close(d.exited)
 	}()
 	return d, nil
@@ -229,7 +231,7 @@ func (d *Daemon) awaitReady(ctx context.Context, timeout time.Duration) error {
 
 // Health asks /healthz, for 2 s at most. An error is no answer.
 func (d *Daemon) Health() (ok bool, state string, err error) {
-	resp, err := d.admin.get("/healthz", healthTimeout)
+	resp, err := d.request("/healthz", healthTimeout)
 	if err != nil {
 		return false, "", err
 	}

@@ -95,7 +95,7 @@ func statusBytes(status []byte, name string) int64 {
 func (d *Daemon) Fetch(path string, w io.Writer) error { return d.fetch(path, 0, w) }
 
 func (d *Daemon) fetch(path string, timeout time.Duration, w io.Writer) error {
-	resp, err := d.admin.get(path, timeout)
+	resp, err := d.request(path, timeout)
 	if err != nil {
 		return err
 	}
