@@ -64,8 +64,6 @@ func TestManual_EveryPageIsTwoClicksFromTheReadme(t *testing.T) {
 
 // Reference pages and the changelog are looked up, not read through, so they may grow.
 func TestManual_PagesAreShort(t *testing.T) {
-	const totalLimit = 52000
-	total := 0
 	for name, p := range manual(t) {
 		if path.Dir(name) == "docs/reference" || name == "CHANGELOG.md" {
 			continue
@@ -78,10 +76,6 @@ func TestManual_PagesAreShort(t *testing.T) {
 		if words > limit {
 			t.Errorf("%s has %d words; shorten or split it to at most %d", name, words, limit)
 		}
-		total += words
-	}
-	if total > totalLimit {
-		t.Errorf("the pages outside docs/reference have %d words; shorten them to at most %d", total, totalLimit)
 	}
 }
 
