@@ -1,17 +1,41 @@
 package check
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // creditWindows is how many windows of messages can be delivered and not started at once: the one that workers hold,
 // and one that a leaving worker or a former leader has released.
 const creditWindows = 2
 
+const (
+	leaseMs = "lease_ms"
+	// assumedLease stands in for the lease of a group that has none recorded.
+	assumedLease = time.Second
+)
+
+// due returns the earliest time at which the group can have received m.
+func (g *groupChecker) due(m *Message) Time {
+	if g.Checker {
+		return max(m.Sent, g.Started)
+	}
+	return max(m.Sent, g.Started, m.Sent+m.Delay-clockSlack)
+}
+
+// mayHaveExpired reports whether the message at a position was due and within credit for a whole lease before until.
+func (g *groupChecker) mayHaveExpired(m *Message, at Position, until Time) bool {
+	exposed := until - max(g.due(m), g.backloggedUntil(m, at))
+	leases := valuesSince(g.Changes, Setting{g.Name, leaseMs}, 0)
+	return len(leases) == 0 && exposed >= assumedLease || slices.ContainsFunc(leases, func(ms string) bool {
+		lease, err := time.ParseDuration(ms + "ms")
+		return err == nil && exposed >= lease
+	})
+}
+
 // disturbances returns those that hit the group and the partition after m was due, and began before until.
 func (g *groupChecker) disturbances(m *Message, partition int, until Time) []Disturbance {
-	since := max(m.Sent, g.Started)
-	if !g.Checker {
-		since = max(since, m.Sent+m.Delay-clockSlack)
-	}
+	since := g.due(m)
 	return filter(g.Disturbances, func(d Disturbance) bool {
 		return d.Attempts > 0 && (d.Group == "" || d.Group == g.Name) && d.From <= until && d.To >= since &&
 			(g.hosts(d.ReplicaGroup, partition) || d.ReplicaGroup == g.Gateway)

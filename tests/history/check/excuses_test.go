@@ -157,6 +157,22 @@ func TestExcuses_AFaultCostsOnlyMessagesWithinCredit(t *testing.T) {
 	})
 }
 
+func TestExcuses_AnUnexplainedAttemptTakesAWholeLease(t *testing.T) {
+	// m3 is sent at 3 s and starts at 13 s, two seconds after m1.
+	retried := func(lease string) edit {
+		return func(h *History) {
+			h.Jobs[2].Attempt = 2
+			h.Changes = append(h.Changes, Change{Setting{"g", leaseMs}, lease, 1})
+		}
+	}
+	requireVerdicts(t, []verdict{
+		{"a lease has passed", string(unexplainedAttempt), []edit{retried("9000")}},
+		{"the lease is longer", "blameless", []edit{retried("11000")}},
+		{"it waited in a backlog", "blameless", []edit{retried("9000"), func(h *History) { h.Groups[0].Credit = 1 }}},
+		{"it was not due", "blameless", []edit{retried("9000"), func(h *History) { h.Messages[2].Delay = 5 * s }}},
+	})
+}
+
 func TestExcuses_ProducersNeedACause(t *testing.T) {
 	election := func(from, to Time) edit { return disturbed(Disturbance{From: from, To: to}) }
 	limit := func(bytes string) edit {

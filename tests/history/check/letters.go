@@ -28,7 +28,7 @@ func (g *groupChecker) checkLetter(l Letter) {
 		return
 	}
 	failures, faults := g.count(m, at, Errored), g.chargeable(m, at, until)
-	if !g.excuseAttempts(l.Attempts-failures, faults) {
+	if !g.excuseAttempts(l.Attempts-failures, faults, m, at, until) {
 		g.report(Blameless,
 			"%s dead-lettered %s as %s after %d attempts, but handlers failed %d times and faults explain %d",
 			g.Name, m, l.Reason, l.Attempts, failures, faults)
@@ -78,16 +78,16 @@ func (g *groupChecker) checkAttempt(j *Job, m *Message) {
 		return
 	}
 	failures, faults := g.count(m, j.At, Errored)+g.count(m, j.At, Rejected), g.chargeable(m, j.At, j.Started)
-	if !g.excuseAttempts(j.Attempt-1-failures, faults) {
+	if !g.excuseAttempts(j.Attempt-1-failures, faults, m, j.At, j.Started) {
 		g.report(Blameless, "%s got attempt %d of %s, but handlers failed %d times and faults explain %d",
 			j.Worker, j.Attempt, m, failures, faults)
 	}
 }
 
 // excuseAttempts reports whether n attempts may have been used without a failed handler.
-func (g *groupChecker) excuseAttempts(n, faults int) bool {
+func (g *groupChecker) excuseAttempts(n, faults int, m *Message, at Position, until Time) bool {
 	return n <= 0 || g.excuse(faultAttempt, n <= faults) ||
-		g.excuse(unexplainedAttempt, n <= faults+unexplainedAttempts)
+		g.excuse(unexplainedAttempt, n <= faults+unexplainedAttempts && g.mayHaveExpired(m, at, until))
 }
 
 // checkBystander requires more to have happened to m than the crashes of other jobs. A work queue runs a suspect alone
