@@ -85,6 +85,10 @@ func (n *Node) hearNomination(nominated bool) Reason {
 		return 0
 	}
 	if !n.eligible() {
+		// The known ends date from the last fence, and the live stream may have completed the logs since.
+		if n.settled() && n.incomplete() && !n.awaitFence && !slices.Contains(n.cure.catching, true) {
+			n.emit(FenceLogs{Epoch: n.state.Promised})
+		}
 		return NoVote
 	}
 	n.nominatedUntil = n.now + n.cfg.Lease

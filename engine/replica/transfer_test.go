@@ -133,3 +133,23 @@ func TestStepDown_HasAnErrorCodeUnlessRequested(t *testing.T) {
 		})
 	}
 }
+
+// A bulk catch-up can end below the log's floor. The live stream then brings the rest, without another fence.
+func TestNominee_AcceptsOnceItsLogHasReachedItsFloor(t *testing.T) {
+	s := newSolo(t, formed(1), End{Last: Point{1, 10}, Floor: Point{1, 90}})
+	s.follow(2)
+	respond := func() Reason {
+		for range 2 {
+			s.clear()
+			s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: true})
+		}
+		return s.only(KindHeartbeatAck).Message.Reason
+	}
+	if respond() != NoVote {
+		t.Error("it accepts with an incomplete log")
+	}
+	s.ends[0].Last = Point{2, 91}
+	if respond() != 0 || !s.n.Nominated(s.now) {
+		t.Error("it declines with a complete log")
+	}
+}
