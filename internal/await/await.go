@@ -12,16 +12,17 @@ import (
 // it is far above what a busy machine needs. Check real deadlines on a simulated clock or by the order of events.
 const Limit = 3 * time.Minute
 
-// The pause between attempts doubles, so that short waits end quickly and long ones use little CPU time.
+// The pause between attempts is a fraction of the time waited, so short waits end quickly and long ones use little CPU.
 const (
-	firstPause = time.Millisecond
-	maxPause   = 50 * time.Millisecond
+	pauseDivisor = 8
+	minPause     = 2 * time.Millisecond
+	maxPause     = 250 * time.Millisecond
 )
 
-var (
-	errLimit = fmt.Errorf("timed out after %v", Limit)
-	errFalse = errors.New("the condition is false")
-)
+// ErrLimit is in the error of a wait that reached Limit.
+var ErrLimit = fmt.Errorf("timed out after %v", Limit)
+
+var errFalse = errors.New("the condition is false")
 
 // T is the part of testing.TB that this package uses.
 type T interface {
@@ -44,9 +45,9 @@ func Permanent(err error) error {
 // Poll calls check until it returns nil or a Permanent error, ctx ends, or Limit passes. An error from check describes
 // the current state, and Poll's error wraps the last one. what completes the phrase "waiting until".
 func Poll(ctx context.Context, what string, check func() error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, Limit, errLimit)
+	ctx, cancel := context.WithTimeoutCause(ctx, Limit, ErrLimit)
 	defer cancel()
-	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+	for start := time.Now(); ; {
 		err := check()
 		if err == nil {
 			return nil
@@ -57,7 +58,7 @@ func Poll(ctx context.Context, what string, check func() error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("waiting until %s: %w; last state: %w", what, context.Cause(ctx), err)
-		case <-time.After(pause):
+		case <-time.After(min(minPause+time.Since(start)/pauseDivisor, maxPause)):
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // ClusterSize is the number of nodes of a Cluster.
@@ -130,25 +132,33 @@ func (c *Cluster) AdminAddrs() string { return c.nodes.AdminAddrs() }
 
 // Await polls a node's /healthz until it says what is wanted; an error quotes the last answer and the node's log.
 func (c *Cluster) Await(ctx context.Context, i int, what string, wanted func(ok bool, state string) bool) error {
-	return c.withLogs(c.nodes[i].Await(ctx, what, wanted))
+	return c.wait(func() error { return c.nodes[i].Await(ctx, what, wanted) })
 }
 
-func (c *Cluster) withLogs(err error) error {
-	if err == nil {
-		return nil
+// wait lets only the caller's context end a wait, since a benchmark's recovery may outlast await.Limit.
+func (c *Cluster) wait(limited func() error) error {
+	for {
+		switch err := limited(); {
+		case err == nil:
+			return nil
+		case !errors.Is(err, await.ErrLimit):
+			return fmt.Errorf("%w\n%s", err, c.nodes.Logs())
+		}
 	}
-	return fmt.Errorf("%w\n%s", err, c.nodes.Logs())
 }
 
 // AwaitHealthy waits until /healthz of these nodes, or of all, is 200.
 func (c *Cluster) AwaitHealthy(ctx context.Context, nodes ...int) error {
-	return c.withLogs(c.nodes.AwaitHealthy(ctx, nodes...))
+	return c.wait(func() error { return c.nodes.AwaitHealthy(ctx, nodes...) })
 }
 
 // Leader waits until one of the nodes, or of all, serves as the leader.
-func (c *Cluster) Leader(ctx context.Context, nodes ...int) (int, error) {
-	leader, err := c.nodes.Leader(ctx, nodes...)
-	return leader, c.withLogs(err)
+func (c *Cluster) Leader(ctx context.Context, nodes ...int) (leader int, err error) {
+	err = c.wait(func() (err error) {
+		leader, err = c.nodes.Leader(ctx, nodes...)
+		return err
+	})
+	return leader, err
 }
 
 // Crashed returns an error if a node has ended by itself.

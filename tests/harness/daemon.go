@@ -207,8 +207,7 @@ func (d *Daemon) writeConfig(o *Options) (path string, err error) {
 }
 
 func (d *Daemon) awaitReady(ctx context.Context, timeout time.Duration) error {
-	began := time.Now()
-	deadline := began.Add(timeout)
+	deadline := time.Now().Add(timeout)
 	state := "no answer on " + d.AdminAddr
 	for time.Now().Before(deadline) {
 		select {
@@ -216,7 +215,7 @@ func (d *Daemon) awaitReady(ctx context.Context, timeout time.Duration) error {
 			return errors.New("the process ended")
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(max(readyPoll, time.Since(began)/20)): // ReadyIn is within 5%
+		case <-time.After(readyPoll):
 		}
 		switch ok, text, err := d.Health(); {
 		case err != nil:

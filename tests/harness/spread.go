@@ -132,11 +132,12 @@ func (g *ReplicaGroup) Restart(ctx context.Context) error {
 	if g.Cluster != nil {
 		return g.Cluster.start(ctx)
 	}
-	if err := g.standalone.Launch(); err != nil {
-		return err
+	d, err := Start(ctx, g.standalone.Options)
+	if err == nil {
+		g.standalone.life.Store(d)
+		g.Broker = d
 	}
-	g.Broker = g.standalone.Daemon()
-	return g.standalone.Await(ctx, "healthy", Healthy)
+	return err
 }
 
 // Do calls f with a new connection that follows routes. It tries one node after another for as long as the error is one of the network, of
