@@ -137,7 +137,7 @@ build build-race build-plain lint fuzz fuzz-build cross compat-api: export GOGC 
 
 # Most tests wait for leases, elections and retries, so many run together.
 PARALLEL := -parallel 8 -p 2
-unit unit-long unit-plain race compat: PARALLEL := -parallel 16 -p 3
+unit unit-long unit-plain race: PARALLEL := -parallel 16 -p 3
 unit-short: PARALLEL := -parallel 16 -p 5
 crash-race interop-go: PARALLEL := -parallel 4 -p 6
 bulk: PARALLEL := -parallel 1 -p 1
@@ -341,5 +341,5 @@ include .ci/stages.mk
 ci: build $(TESTREPORT) ## after make test, run all other tests and print each stage's time (installs packages; needs root or sudo)
 	@[ -f $(REPORTS)/smoke.json ] || { echo "make ci needs the results of make test; run that first" >&2; exit 1; }
 	@rm -f $(STAGES:%=$(REPORTS)/%.*)
-	@$(INNER_MAKE) -j $(addprefix ci/,$(STAGES))
+	@$(INNER_MAKE) -s -j $(addprefix ci/,$(STAGES))
 	@$(TESTREPORT) summary $(REPORTS) $(if $(wildcard $(REPORTS)/test.time),test) $(STAGES)

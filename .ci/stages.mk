@@ -5,7 +5,7 @@
 TIMED := unit-long unit-plain crash kafka compat crash-race race bulk interop-kafka interop-heavy interop-go examples fuzz
 # Downloads run beside them.
 DOWNLOADS := interop-deps client-deps
-# Work that needs no clock runs at the lowest priority, in two queues. Each begins with what the tests need first.
+# Work that needs no clock runs at low priority, in two queues. Each begins with what the tests need first.
 BUILDS := build-race releases race-packages client-builds dist-packages fuzz-build cross lint-js
 SIMULATIONS := sim-mutants sim
 
@@ -24,7 +24,8 @@ ci/interop-kafka: ci/client-builds
 ci/interop-go: ci/dist-packages
 ci/fuzz: ci/fuzz-build
 
-$(addprefix ci/,$(BUILDS) $(SIMULATIONS)): private PRIORITY := nice -n 19
+# At nice 19, a compiler beside dozens of brokers waits seconds for the CPU, and may hold a file system lock meanwhile.
+$(addprefix ci/,$(BUILDS) $(SIMULATIONS)): private PRIORITY := nice -n 10
 ci/fuzz-build: private OPTIONS := FUZZ_COVERAGE=module
 ci/compat: private OPTIONS := ARGS='-skip "^TestGoAPI|"$$(call tests-in,bulk)'
 
@@ -57,4 +58,4 @@ race-packages:
 	go list -race -test -export $(RACE_PROCESSES) $(RACE_UNITS) >/dev/null
 
 dist-packages: $(NFPM)
-	GOFLAGS='$(PLAIN_GOFLAGS)' CGO_ENABLED=0 go build -trimpath -tags=uring,grpcnotrace ./cmd/...
+	GOFLAGS='$(PLAIN_GOFLAGS)' CGO_ENABLED=0 go list -export -trimpath -tags=uring,grpcnotrace ./cmd/... >/dev/null

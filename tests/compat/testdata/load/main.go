@@ -45,7 +45,7 @@ func run(ctx context.Context, addrs, topic string) error {
 		}
 		fmt.Println()
 	}
-	c, err := client.Dial(ctx, addrs)
+	c, err := client.Dial(ctx, addrs, client.WithDialTimeout(time.Minute)) // a stalled flush can block an event loop
 	if err != nil {
 		return err
 	}
