@@ -435,7 +435,9 @@ func TestCluster_AnIdleConsumerLeavesALeaderThatIsCutOffAndNoOther(t *testing.T)
 func TestCluster_ALeaderThatIsFrozenIsLeft(t *testing.T) {
 	t.Parallel()
 	cluster := startCluster(t)
-	c := dial(t, cluster.Addrs(), client.WithKeepalive(40*time.Second))
+	const keepalive = 40 * time.Second
+	began := time.Now()
+	c := dial(t, cluster.Addrs(), client.WithKeepalive(keepalive))
 	p, k := produce(t, c), consume(t, c)
 	publish(t, p, 10, nil)
 	<-k.Messages()
@@ -449,6 +451,9 @@ func TestCluster_ALeaderThatIsFrozenIsLeft(t *testing.T) {
 	}
 	publish(t, p, 10, nil)
 	acknowledgeAll(t, cluster, k)
+	if time.Since(began) >= 3*keepalive {
+		t.Error("the client left the leader only when its connection timed out")
+	}
 }
 
 // When the others are gone too there is nowhere to go: a consumer that left could not come back.

@@ -92,6 +92,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 
 func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	e, p, _ := backupEngine(t)
+	e.backups.lease = time.Hour // only the backup's end may release the files
 	if e.shards.Room() < 2*heldTrimsRoom {
 		t.Skip("trims are not held on a nearly full disk")
 	}

@@ -9,7 +9,6 @@ import (
 
 // A message with a delay is stored, and recognised, like any other. Groups get it in its time, also what a restart reads back.
 func TestEngine_DelayedMessagesComeInTheirTime(t *testing.T) {
-	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)

@@ -86,7 +86,6 @@ func TestTransport_BrokenFramesReachNobody(t *testing.T) {
 }
 
 func TestTransport_SilenceOfTheOtherEndIsNoticed(t *testing.T) {
-	t.Parallel()
 	faulty := new(faultyNet)
 	nodes := newNodes(t, 2, func(o *Options) {
 		quick(o)

@@ -33,10 +33,10 @@ func TestCLI_DelayedMessagesComeInTheirTimeAlsoAfterKill(t *testing.T) {
 	if got != "next\nlater\n" && got != "later\nnext\n" {
 		t.Errorf("the group received %q", got)
 	}
-	wantNote(t, d, "1 waiting, 1 of them delayed", "groups", "describe", "g")
 	if took := time.Since(began); took < delay {
 		t.Errorf("it came after %v", took)
 	}
+	wantNote(t, d, "1 waiting, 1 of them delayed", "groups", "describe", "g")
 	for _, wrong := range []string{"41d", "-1s", "soon"} {
 		wantError(t, d, 2, "up to 40 days", "pub", "reminders", "x", "--delay", wrong)
 	}

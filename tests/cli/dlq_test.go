@@ -267,7 +267,8 @@ func TestDLQ_TwoRedrivesAtOncePutBackOnce(t *testing.T) {
 	deadLetters(t, d, letters)
 	var both [2]*started
 	for i := range both {
-		both[i] = launch(t, d, "dlq", "redrive", "billing")
+		// The one that gets no dead letter waits for its whole timeout.
+		both[i] = launch(t, d, "dlq", "redrive", "billing", "--timeout", "20s")
 	}
 	for _, s := range both {
 		if code, said := s.end(t); code != 0 || said != "" {

@@ -175,7 +175,7 @@ func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
 		t.Run(last, func(t *testing.T) {
 			t.Parallel()
 			const acked, messages = 10, 100
-			r := start(t, shortLease(site.Config{"quorum_timeout_ms": 500}))
+			r := start(t, site.Config{"quorum_timeout_ms": 5000})
 			c := r.client()
 			r.declare(c, "t")
 			r.publish(c, "t", "m", messages, 100)

@@ -125,22 +125,22 @@ func TestSlowFollower_TheOthersCarryTheQuorum(t *testing.T) {
 			return err
 		}
 		// The slow follower's responses are held back during each publish. A leader that waits for them can acknowledge
-		// only after it has dropped the connection.
+		// only after a timeout, or after it has dropped the connection.
 		late := 0
 		for i := range uint64(alone) {
 			r.awaitStored("t", 200+i) // the follower is connected
-			before := disconnects()
+			before, sent := disconnects(), time.Now()
 			n.Lose(slow, leader, true)
 			_, err := p.Send(ctx, client.Record{Value: []byte("alone")})
 			if n.Lose(slow, leader, false); err != nil {
 				return err
 			}
-			if disconnects() > before {
+			if disconnects() > before || time.Since(sent) >= 2*delay {
 				late++ // a busy machine may be the reason, but not each time
 			}
 		}
 		if late > alone/2 {
-			t.Errorf("%d of %d publishes waited until the leader dropped a follower", late, alone)
+			t.Errorf("%d of %d publishes waited for the slow follower", late, alone)
 		}
 		return p.Close(ctx)
 	})
@@ -200,8 +200,8 @@ func startInNamespaces(t *testing.T) (*rig, *namespaces) {
 	}
 	digest := sha256.Sum256([]byte(token))
 	r := prepare(t, site.Options{Config: shortLease(site.Config{
+		"lease_ms": 3000, "quorum_timeout_ms": 3000, // the topic is declared without a retry
 		"peer_secret_file": secret, "auth_token_digests": []string{hex.EncodeToString(digest[:])},
-		"quorum_timeout_ms": 500,
 	})})
 	for i, node := range r.Nodes {
 		node.Binary = script(t, fmt.Sprintf(`exec ip netns exec %s '%s' "$@"`, n.name(i), node.Binary))

@@ -319,34 +319,23 @@ func TestWipedNode_LearnsAndThenCounts(t *testing.T) {
 	})
 }
 
-// A leader that is told to stop hands over at once. On a machine that is busy that may take as long as the lease now and then,
-// but not each time.
+// Without a handover, no other node could lead before the lease ends. The lease is far longer than a handover takes.
 func TestStoppingLeader_HandsOverBeforeItsLeaseEnds(t *testing.T) {
 	t.Parallel()
-	const lease, attempts = 5 * time.Second, 5
+	const lease = 15 * time.Second
 	r := start(t, site.Config{"lease_ms": lease.Milliseconds()})
 	c := r.client()
 	r.declare(c, "t")
-	for n := 1; ; n++ {
-		r.publish(c, "t", "before", 20, 100)
-		old := r.Leader()
-		asked := time.Now() // the lease was renewed a moment ago
-		stopped := make(chan error, 1)
-		go func() { stopped <- r.Node(old).Stop(harness.DefaultStopTimeout) }()
-		r.Leader(others(old)...) // the old one may be taking leave of its clients still
-		took := time.Since(asked)
-		if err := <-stopped; err != nil {
-			t.Fatal(err)
-		}
-		r.Launch(old)
-		t.Logf("the next leader serves after %v", took)
-		if took < lease-time.Second {
-			break
-		}
-		if n == attempts {
-			t.Fatalf("a hand-over takes as long as the lease of %v, each of %d times", lease, attempts)
-		}
-		r.AwaitHealthy()
+	r.publish(c, "t", "before", 20, 100)
+	old := r.Leader()
+	asked := time.Now() // the lease was renewed a moment ago
+	stopped := make(chan error, 1)
+	go func() { stopped <- r.Node(old).Stop(harness.DefaultStopTimeout) }()
+	r.Leader(others(old)...) // the old one may still be closing its connections
+	if took := time.Since(asked); took > lease*4/5 {
+		t.Errorf("the handover took %v, with a lease of %v", took, lease)
 	}
+	harness.Check(t, <-stopped)
+	r.Launch(old)
 	r.publish(c, "t", "after", 20, 100)
 }

@@ -160,7 +160,11 @@ func TestCase_SlowCloseBlamesNoMessage(t *testing.T) {
 			if m.Attempt != 1 {
 				t.Fatalf("message %d comes in attempt %d", m.Sequence, m.Attempt)
 			}
-			_ = m.Ack()
+			if i < messages-2 {
+				_ = m.Ack()
+			} else { // Close gives outstanding ACKs only 2 s
+				harness.Check(t, m.AckSync(t.Context()))
+			}
 		case <-time.After(await.Limit):
 			t.Fatalf("%d of %d messages came", i, messages-1)
 		}

@@ -12,7 +12,7 @@ import (
 func TestMakefile_SelectsTestsThatExist(t *testing.T) {
 	count := func(dirs, pattern string) (n int) {
 		names, _ := fs.Glob(repo, path.Join(dirs, "*_test.go"))
-		declared := regexp.MustCompile(`(?m)^func ` + pattern)
+		declared := regexp.MustCompile(`\nfunc ` + pattern)
 		for _, name := range names {
 			source, _ := fs.ReadFile(repo, name)
 			n += len(declared.FindAll(source, -1))

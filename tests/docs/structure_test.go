@@ -103,9 +103,14 @@ func TestSource_PointsToPagesThatExist(t *testing.T) {
 		if name == "internal/doctest/doctest_test.go" {
 			continue // its pages are fixtures
 		}
-		for _, target := range pointer.FindAllString(text, -1) {
-			if err := resolve(pages, target); err != nil {
-				t.Errorf("%s: %v", name, err)
+		for line := range strings.Lines(text) {
+			if !strings.Contains(line, "docs/") { // far cheaper than the pattern
+				continue
+			}
+			for _, target := range pointer.FindAllString(line, -1) {
+				if err := resolve(pages, target); err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
 			}
 		}
 	}

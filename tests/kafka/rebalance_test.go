@@ -94,7 +94,7 @@ func TestRebalance_StaticMemberRestartsWithoutOne(t *testing.T) {
 	b.createTopic("orders", 6)
 	join := func(name string) *kgo.Client {
 		return o.join(b, name, kgo.InstanceID(name), kgo.Balancers(kgo.RangeBalancer()),
-			kgo.SessionTimeout(await.Limit))
+			kgo.SessionTimeout(5*await.Limit)) // expiry must not end any wait below
 	}
 	join("first")
 	o.await("first", 6)
