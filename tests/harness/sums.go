@@ -161,22 +161,23 @@ func (d *Daemon) metricSums() ([]GroupSums, error) {
 	return all, nil
 }
 
-// splitMetric reads a line such as name{a="x",b="y"} 12, whose label values need no escapes.
+// splitMetric reads a line such as name{a="x",b="y"} 12.
 func splitMetric(line string) (name string, labels map[string]string, value uint64, ok bool) {
 	name, rest, ok := strings.Cut(line, "{")
 	if !ok {
 		return "", nil, 0, false
 	}
-	list, number, ok := strings.Cut(rest, "} ")
-	if !ok {
-		return "", nil, 0, false
-	}
 	labels = map[string]string{}
-	for _, pair := range strings.Split(list, ",") {
-		k, v, _ := strings.Cut(pair, "=")
-		labels[k] = strings.Trim(v, `"`)
+	for !strings.HasPrefix(rest, "} ") {
+		key, after, _ := strings.Cut(strings.TrimPrefix(rest, ","), "=")
+		quoted, err := strconv.QuotedPrefix(after)
+		if err != nil {
+			return "", nil, 0, false
+		}
+		labels[key], _ = strconv.Unquote(quoted) // QuotedPrefix has validated it
+		rest = after[len(quoted):]
 	}
-	f, err := strconv.ParseFloat(number, 64)
+	f, err := strconv.ParseFloat(rest[len("} "):], 64)
 	return name, labels, uint64(f), err == nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -44,6 +45,12 @@ func TestInteropConsole(t *testing.T) {
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	// The tour kills one node. The fixture reports any other that has ended.
+	killed := slices.IndexFunc(cluster.Nodes, func(n *site.Node) bool { return !n.Running() })
+	if killed < 0 {
+		t.Fatal("the tour killed no node")
+	}
+	check(t, cluster.Node(killed).AwaitExit(await.Limit))
 }
 
 // runShop publishes and consumes orders until ctx ends. The group billing fails on order-1042 until it is redriven.
@@ -121,4 +128,5 @@ func TestInteropConsoleOnASpreadTopic(t *testing.T) {
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	check(t, groups[1].Broker.AwaitExit(await.Limit)) // the tour kills it
 }
