@@ -234,6 +234,7 @@ interop-deps:
 
 console-deps: interop-deps
 	npm --prefix cmd/mortard/internal/console ci
+	npm --prefix client/web ci
 
 INTEROP_GOTEST = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))" $(GOTEST) -tags=uring,interop -count=1
 
@@ -250,7 +251,6 @@ interop-heavy: build interop-deps console-deps
 lint-js: console-deps ## lint and type-check the JavaScript client, the console and the scripts for RocketMQ's clients
 	tools/rocketmq-clients lint
 	tools/schemathesis lint
-	npm --prefix client/web ci
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
 	npm --prefix cmd/mortard/internal/console run lint

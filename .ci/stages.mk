@@ -1,12 +1,13 @@
 # `make ci` runs everything that `make test` leaves out, as one dependency graph. The stage ci/NAME makes the target NAME
 # and records its time. A failed stage does not stop the others; the summary reports it.
 
-# Tests that depend on the real clock run in this order, one stage at a time.
-TIMED := unit-long unit-plain crash kafka compat crash-race race bulk interop-kafka interop-heavy interop-go examples fuzz
+# Tests that depend on the real clock run in this order, one stage at a time. Those that leave the CPU idle come early,
+# while there is background work to fill it.
+TIMED := unit-long unit-plain bulk crash interop-kafka interop-heavy kafka compat crash-race race interop-go examples fuzz
 # Downloads run beside them.
 DOWNLOADS := interop-deps client-deps
 # Work that needs no clock runs at low priority, in two queues. Each begins with what the tests need first.
-BUILDS := build-race releases race-packages client-builds dist-packages fuzz-build cross lint-js
+BUILDS := releases client-builds build-race race-packages dist-packages fuzz-build cross lint-js
 SIMULATIONS := sim-mutants sim
 
 STAGES := $(TIMED) $(DOWNLOADS) $(BUILDS) $(SIMULATIONS)
@@ -15,12 +16,11 @@ STAGES := $(TIMED) $(DOWNLOADS) $(BUILDS) $(SIMULATIONS)
 in-order = $(if $(word 2,$(1)),$(eval ci/$(word 2,$(1)): ci/$(word 1,$(1)))$(call in-order,$(wordlist 2,$(words $(1)),$(1))))
 $(foreach queue,TIMED DOWNLOADS BUILDS SIMULATIONS,$(call in-order,$($(queue))))
 
-ci/crash: ci/interop-deps
-ci/kafka: ci/build-race
-ci/compat: ci/releases
-ci/crash-race: ci/race-packages
-ci/client-builds: ci/client-deps
+ci/unit-plain ci/client-builds: ci/client-deps
+ci/bulk: ci/releases
 ci/interop-kafka: ci/client-builds
+ci/kafka: ci/build-race
+ci/crash-race: ci/race-packages
 ci/interop-go: ci/dist-packages
 ci/fuzz: ci/fuzz-build
 
