@@ -120,7 +120,8 @@ func (d *Daemon) metricSums() ([]GroupSums, error) {
 	groups := map[[2]string]*GroupSums{}
 	for lines := bufio.NewScanner(strings.NewReader(string(body))); lines.Scan(); {
 		name, labels, value, ok := splitMetric(lines.Text())
-		if !ok || !strings.HasPrefix(name, "mortarmq_group_") {
+		// The held bytes come from the last retention check, so they can name a group that has just been deleted.
+		if !ok || !strings.HasPrefix(name, "mortarmq_group_") || name == "mortarmq_group_retention_held_bytes" {
 			continue
 		}
 		key := [2]string{labels["topic"], labels["group"]}

@@ -152,7 +152,7 @@ func TestLists_AreSortedByAFigureAcrossPages(t *testing.T) {
 		publishInTurn(c, name, 1, values...)
 	}
 	c.ok("PUT topics/d", `{"partitions":1}`)
-	publishInTurn(c, "d", 1, strings.Repeat("x", 1<<20))
+	publishInTurn(c, "d", 1, strings.Repeat("x", 64<<10))
 	c.eventually("GET topics?sort=messages&limit=2", "topics.0.name=b", "topics.1.name=c", "total=4")
 	c.eventually("GET topics?sort=disk_bytes&limit=1", "topics.0.name=d")
 	c.eventually("GET groups?sort=due&offset=1", "groups.0.topic=c", "groups.1.topic=a")
