@@ -28,7 +28,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test test-long lint docs etcd cross dist tidy clean help
+.PHONY: all build build-race build-plain run check test test-long lint docs etcd cross dist tidy clean clear-results help
 .PHONY: unit unit-short unit-long unit-plain ring-plain race fuzz fuzz-build
 .PHONY: smoke process crash crash-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
@@ -75,9 +75,13 @@ check: build build-plain lint unit-short ## build, lint and run the short unit t
 # The inner make adds the io_uring flags itself.
 BESIDE = GOFLAGS='$(PLAIN_GOFLAGS)' tools/beside
 
-test: build build-plain lint $(TESTREPORT) ## run the quick test suite
+test: clear-results build build-plain lint $(TESTREPORT) ## run the quick test suite
 	$(BESIDE) 'sim-short compat-api' unit-short ring-plain smoke
+	@touch $(REPORTS)/test.passed
 	@echo "make test: everything passed"
+
+clear-results:
+	@rm -f $(REPORTS)/*.json $(REPORTS)/test.passed
 
 test-long: sim sim-mutants unit-long unit-plain race fuzz process compat ## run the long tests that need no Java or browser
 
@@ -139,7 +143,7 @@ build build-race build-plain lint fuzz fuzz-build cross compat-api: export GOGC 
 PARALLEL := -parallel 8 -p 2
 unit unit-long unit-plain race: PARALLEL := -parallel 16 -p 3
 unit-short: PARALLEL := -parallel 16 -p 5
-crash-race interop-go: PARALLEL := -parallel 4 -p 6
+crash-race interop-go: PARALLEL := -parallel 3 -p 6
 bulk: PARALLEL := -parallel 1 -p 1
 interop-heavy interop-kafka: PARALLEL := -parallel 3 -p 1
 
@@ -339,7 +343,7 @@ clean: ## remove build output and cached tools
 include .ci/stages.mk
 
 ci: build $(TESTREPORT) ## after make test, run all other tests and print each stage's time (installs packages; needs root or sudo)
-	@[ -f $(REPORTS)/smoke.json ] || { echo "make ci needs the results of make test; run that first" >&2; exit 1; }
-	@rm -f $(STAGES:%=$(REPORTS)/%.*)
+	@[ -f $(REPORTS)/test.passed ] || { echo "make ci needs a passed make test; run that first" >&2; exit 1; }
+	@rm -f $(STAGES:%=$(REPORTS)/%.*) $(addprefix $(REPORTS)/,unit.json race-bench.json bulk-plain.json)
 	@$(INNER_MAKE) -s -j $(addprefix ci/,$(STAGES))
 	@$(TESTREPORT) summary $(REPORTS) $(if $(wildcard $(REPORTS)/test.time),test) $(STAGES)
