@@ -35,7 +35,7 @@ func (c *checker) stableBound(p Purge) Position {
 	return p.Before
 }
 
-// endedBefore reports whether m's transaction, or a later one with the same transactional id, had ended for good at t.
+// endedBefore reports whether m's transaction, or a later one with the same transactional id, had durably ended at t.
 func (c *checker) endedBefore(m *Message, t Time) bool {
 	ended := func(o *Message) bool { return o.Outcome == Confirmed && o.Answered <= t && !c.rolledBack(o) }
 	id := m.Producer.TransactionalID
