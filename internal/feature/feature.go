@@ -15,7 +15,7 @@ const (
 	// Base holds every format of the first release, delays and retention included.
 	Base Level = 1
 	// Newest is the highest level that this binary reads and writes.
-	Newest Level = 3
+	Newest Level = 4
 )
 
 // Feature is a capability whose data an older binary could not read.
@@ -56,6 +56,11 @@ var (
 	MaxAge         = Feature{"max-age", 3, "group setting max_age_ms: the broker skips older messages"}
 	ErrorTexts     = Feature{"error-texts", 3, "a consumer's reason for a failure is kept with the dead letter"}
 	RedriveToGroup = Feature{"redrive-to-group", 3, "dlq redrive --only-this-group: other groups skip the message"}
+
+	LogStart            = Feature{"log-start", 4, "a compacted partition has a start that only retention and purges move"}
+	CompactedStorage    = Feature{"compacted-storage", 4, "compacted topics are stored and verified separately"}
+	AbortedRanges       = Feature{"aborted-ranges", 4, "aborted Kafka transactions are limited only by disk space"}
+	KafkaTransactionsV2 = Feature{"kafka-transactions-v2", 4, "Kafka's transaction.version 2: an epoch per transaction"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -65,6 +70,7 @@ func All() []Feature {
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
 		KafkaMembers, AddedPartitions, Compaction, WriteOnce,
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
+		LogStart, CompactedStorage, AbortedRanges, KafkaTransactionsV2,
 	}
 }
 
