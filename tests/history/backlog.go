@@ -27,18 +27,19 @@ func (p *Plan) addBacklog(d dice) {
 	// Kafka consumers get only batches from files, which franz-go always stores. Native consumers get only records
 	// that they can take whole, such as the Go client's single messages.
 	franz := drivers[slices.IndexFunc(drivers, func(d *driver) bool { return d.name == "franz-go" })]
-	p.addBacklogProducer(d, goClient, 0)
-	p.addBacklogProducer(d, franz, 2*len(p.steps))
+	p.addBacklogProducer(d, goClient).options["batches"] = "false"
+	p.addBacklogProducer(d, franz)
 	native := p.addGroup(d, goClient)
 	native.kind, native.late, native.workers = plainGroup, true, native.workers[:1]
+	native.workers[0].options["pull"] = "false"
 	p.addFailures(d, native)
 	kafka := p.addGroup(d, franz)
 	kafka.late, kafka.workers = true, kafka.workers[:1]
 	native.workers[0].viaFollower, kafka.workers[0].viaFollower = p.nodes > 1, p.nodes > 1
 }
 
-// addBacklogProducer adds a producer that sends a backlog in one wave.
-func (p *Plan) addBacklogProducer(d dice, driver *driver, wave int) {
+// addBacklogProducer adds a producer that sends nothing but a backlog.
+func (p *Plan) addBacklogProducer(d dice, driver *driver) *producerPlan {
 	p.addProducer(d, driver)
 	producer := p.producers[len(p.producers)-1]
 	producer.options["compression"] = "none" // the values overlap, and would shrink to fit the tail
@@ -48,9 +49,26 @@ func (p *Plan) addBacklogProducer(d dice, driver *driver, wave int) {
 	for i := range backlogMessages {
 		producer.count++
 		content := check.Content{Key: "backlog", Value: messageID(producer.name, producer.count) + ":"}
-		b := &producer.waves[wave][i*burstsPerWave/backlogMessages]
-		*b = append(*b, draft{check.Message{Content: content}, noise()[i*1000:][:backlogValueBytes]})
+		filler := noise()[i*1000:][:backlogValueBytes]
+		producer.backlog = append(producer.backlog, draft{check.Message{Content: content}, filler})
 	}
+	return producer
+}
+
+// sendBacklogs stores the backlogs before all other traffic. A group that meets a record which it cannot take from a
+// file uses ordinary reads for the next megabytes, so one such record among them could rule sendfile out.
+func (r *run) sendBacklogs(ctx context.Context) error {
+	for _, p := range r.producers {
+		p.send(p.backlog)
+		err := retry(ctx, "storing the backlog", func() error {
+			name, n := p.waiting()
+			return when(n > 0, fmt.Errorf("%s waits for %d outcomes", name, n))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // configureBacklog gives a broker segments that are large enough for file ranges, and a tail that the backlog exceeds.

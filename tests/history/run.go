@@ -107,6 +107,9 @@ func (r *run) perform(ctx context.Context) error {
 	if err := r.within(ctx, r.sessions.awaitReady); err != nil {
 		return err
 	}
+	if err := r.within(ctx, r.sendBacklogs); err != nil {
+		return err
+	}
 	for i, s := range r.plan.steps {
 		r.sendWave(ctx, 2*i, 0, burstPause)
 		limit := 3*r.patience + 2*maxWait // waiting in vain for a change or a fault to hit is no failure

@@ -23,6 +23,8 @@ type producerPlan struct {
 	name  string
 	waves [][]burst
 	count int
+	// backlog is sent before the first wave; see backlog.go.
+	backlog burst
 	// A producer's first batches are special. One that oversizes begins with a refusal, and one that hesitates begins
 	// in the middle of the first fault.
 	oversizes, hesitates bool
