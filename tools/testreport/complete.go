@@ -36,7 +36,7 @@ func checkComplete(tree fs.FS, results []result) error {
 	for _, r := range results {
 		switch {
 		case r.Outcome == "fail":
-			problems = append(problems, fmt.Sprintf("%v failed", r.testID))
+			problems = append(problems, strings.TrimSuffix(fmt.Sprintf("%v failed: %s", r.testID, r.Reason), ": "))
 		case passed[r.testID] || maySkip[r.topLevel()]:
 		case r.Outcome == "skip":
 			problems = append(problems, fmt.Sprintf("%v was skipped and is not in %s: %s", r.testID, skipList, r.Reason))

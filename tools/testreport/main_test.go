@@ -95,3 +95,10 @@ func TestSummary_FailsUnlessEverythingPassed(t *testing.T) {
 		}
 	}
 }
+
+func TestLastMessage_SkipsContinuationLines(t *testing.T) {
+	lines := []string{"    a_test.go:1: started\n", "    a_test.go:2: lost\n", "        details\n", "--- FAIL: TestA\n"}
+	if got := lastMessage(lines); got != "a_test.go:2: lost" {
+		t.Errorf("got %q", got)
+	}
+}

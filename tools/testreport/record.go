@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -114,5 +115,20 @@ func (r *recorder) finish(id testID, outcome string, seconds float64) {
 		res.Reason = strings.TrimSpace(t.lines[last-1])
 		fmt.Fprintf(r.out, "skip\t%v: %s\n", id, res.Reason)
 	}
+	if outcome == "fail" {
+		res.Reason = lastMessage(t.lines)
+	}
 	r.results = append(r.results, res)
+}
+
+var messageStart = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
+
+// lastMessage returns the start of a test's last log message, which usually says why it failed.
+func lastMessage(lines []string) string {
+	for _, line := range slices.Backward(lines) {
+		if messageStart.MatchString(line) {
+			return fmt.Sprintf("%.300s", strings.TrimSpace(line))
+		}
+	}
+	return ""
 }

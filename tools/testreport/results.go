@@ -28,7 +28,7 @@ type result struct {
 	Outcome   string // pass, fail or skip
 	Seconds   float64
 	Shortened bool   `json:",omitempty"` // see internal/testsize
-	Reason    string `json:",omitempty"` // of a skip
+	Reason    string `json:",omitempty"` // of a skip, or how the log of a failure ends
 }
 
 func save(path string, results []result) error {
