@@ -96,6 +96,8 @@ const (
 	FlagTombstone = format.FlagTombstone
 	// FlagRedriven marks a message that was put back from a dead-letter topic.
 	FlagRedriven = format.FlagRedriven
+	// FlagControl marks a record of a partition that the broker wrote for itself. No client gets it.
+	FlagControl = format.FlagControl
 	// FlagDelayed says that the record has a delay. It is derived from that: PutRecord sets it.
 	FlagDelayed = format.FlagDelayed
 	// FlagBatch says that the value is a batch of messages; see Record.Count.

@@ -66,8 +66,12 @@ const (
 	// FlagExcessHeaders says that some message has excess headers; see package batch.
 	FlagExcessHeaders uint16 = 1 << 10
 
+	// FlagControl marks a record of a partition that the broker wrote for itself, from feature level 4. It takes a
+	// sequence, but is no message, and no client gets it.
+	FlagControl uint16 = 1 << 11
+
 	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch |
-		FlagCreateTime | FlagAppendTime | FlagExcessHeaders
+		FlagCreateTime | FlagAppendTime | FlagExcessHeaders | FlagControl
 
 	// delayBits are those of the number in a delay.
 	delayBits = 20
