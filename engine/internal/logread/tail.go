@@ -12,6 +12,8 @@ import (
 type Partition struct {
 	// First is the oldest stored sequence, 0 if there never was one. Last is the newest committed one.
 	First, Last wal.Sequence
+	// Start is the sequence before which retention and purges have removed everything, parcels included.
+	Start wal.Sequence
 	// Transactions is nil while none is open or aborted, and Survivors unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors
