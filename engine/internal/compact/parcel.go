@@ -54,6 +54,14 @@ type parcel struct {
 	dropped bool
 }
 
+// between estimates how many of the parcel's messages lie from one sequence up to another.
+func (pc *parcel) between(from, to wal.Sequence) uint64 {
+	if from, to = max(from, pc.first), min(to, pc.last+1); from >= to {
+		return 0
+	}
+	return max(uint64(pc.messages)*uint64(to-from)/uint64(pc.last+1-pc.first), 1)
+}
+
 func (pc *parcel) key() []byte {
 	b := be.AppendUint16(make([]byte, 0, keyLen), pc.topic)
 	return be.AppendUint64(be.AppendUint16(b, pc.partition), uint64(pc.first))

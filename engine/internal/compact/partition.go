@@ -41,6 +41,12 @@ func (p *Partition) stream() wal.StreamID {
 // inUse returns the parcels before the partition's start.
 func (p *Partition) inUse() []*parcel { return p.parcels[:p.search(p.log.First)] }
 
+// retained returns the parcels in use that reach the log start.
+func (p *Partition) retained() []*parcel { return p.inUse()[p.purged():] }
+
+// purged counts the parcels in use that end before the log start.
+func (p *Partition) purged() int { return p.search(min(p.log.Start, p.log.First)) }
+
 // search returns the index of the first parcel that reaches seq.
 func (p *Partition) search(seq wal.Sequence) int {
 	return sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].last >= seq })
@@ -56,7 +62,7 @@ func (p *Partition) from(seq wal.Sequence) *parcel {
 
 // since returns the first parcel in use with a message that was stored at or after a time, or nil.
 func (p *Partition) since(ms uint64) *parcel {
-	list := p.inUse()
+	list := p.retained()
 	if i := sort.Search(len(list), func(i int) bool { return list[i].newestMs >= ms }); i < len(list) {
 		return list[i]
 	}
@@ -75,11 +81,11 @@ func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
 func (p *Partition) Since(ms uint64, found wal.Sequence) wal.Sequence {
 	switch pc := p.since(ms); {
 	case pc == nil:
-		return max(found, p.log.First)
+		return max(found, p.log.First, p.log.Start)
 	case pc.first <= found && found <= pc.last:
-		return found
+		return max(found, p.log.Start)
 	default:
-		return pc.first
+		return max(pc.first, p.log.Start)
 	}
 }
 
@@ -164,6 +170,35 @@ func (p *Partition) Expire(e *wal.Expiry) {
 	})
 }
 
+// StartMoved drops the parcels before the log start, once no pass is running.
+func (p *Partition) StartMoved() {
+	if p.expiring || p.purged() == 0 {
+		return
+	}
+	p.expiring = true
+	p.store.run(func() {
+		p.expiring = false
+		p.drop(0, p.purged())
+		p.store.Sweep(func(error) { p.store.endTask() }) // Tidy retries a failure
+	})
+}
+
+// Expired returns the sequence after the newest parcel that exceeds the limits of e, or 0.
+func (p *Partition) Expired(e *wal.Expiry) wal.Sequence {
+	if n := p.expired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.purged() {
+		return p.parcels[n-1].last + 1
+	}
+	return 0
+}
+
+// SurvivorsBefore counts the survivors from the log start up to seq. Within a parcel it estimates.
+func (p *Partition) SurvivorsBefore(seq wal.Sequence) (n uint64) {
+	for _, pc := range p.retained() {
+		n += pc.between(p.log.Start, seq)
+	}
+	return n
+}
+
 // expired counts the parcels that exceed the limits.
 func (p *Partition) expired(beforeMs uint64, bytes int64, waits bool) (n int) {
 	needed := p.log.First
@@ -171,7 +206,8 @@ func (p *Partition) expired(beforeMs uint64, bytes int64, waits bool) (n int) {
 		needed, _ = p.groups.Unfinished()
 	}
 	total := p.committed + p.Stats().SurvivorBytes
-	for _, pc := range p.inUse() {
+	n = p.purged()
+	for _, pc := range p.retained() {
 		total -= uint64(pc.bytes)
 		if pc.last >= needed || pc.newestMs >= beforeMs && (bytes == 0 || total < uint64(bytes)) {
 			break
@@ -201,8 +237,8 @@ func (s *Stats) Add(t Stats) {
 // Stats returns the partition's numbers.
 func (p *Partition) Stats() Stats {
 	s := Stats{UncompactedBytes: p.uncompacted(), Passes: p.passes, Discarded: p.discarded}
-	for _, pc := range p.inUse() {
-		s.Survivors += uint64(pc.messages)
+	for _, pc := range p.retained() {
+		s.Survivors += pc.between(p.log.Start, p.log.First)
 		s.SurvivorBytes += uint64(pc.bytes)
 	}
 	return s

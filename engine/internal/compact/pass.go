@@ -175,7 +175,8 @@ func (ps *pass) sift(pc *parcel, records []byte) (*draft, error) {
 		k.tombstonesMs = p.policy.NowMs
 	}
 	keep := func(m *message) bool {
-		return (!m.tombstone || !expired || m.seq == p.log.Last) && !ps.survivors.replaces(m.Key)
+		return m.seq >= p.log.Start && (!m.tombstone || !expired || m.seq == p.log.Last) &&
+			!ps.survivors.replaces(m.Key)
 	}
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
@@ -301,6 +302,9 @@ func (ps *pass) walk(visit func(*wal.Record) error, then func()) {
 			return
 		case ps.next >= ps.dataEnd && !ps.loadTail():
 			ps.load(again)
+			return
+		case !ps.part.log.Knows(ps.next):
+			ps.part.log.LoadAborted(ps.next, ps.step(again))
 			return
 		}
 		size := wal.PeekRecord(ps.data, &rec)

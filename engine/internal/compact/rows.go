@@ -13,6 +13,8 @@ type Row struct {
 	// Last is its last message. The parcel is in use once the partition starts after that.
 	Last            wal.Sequence
 	Messages, Bytes int
+	// At is its record in the journal's partition of Topic.
+	At wal.Sequence
 }
 
 // RowCount returns the number of parcels in a journal.
@@ -23,7 +25,7 @@ func Rows(l Ledger) iter.Seq[Row] {
 	return func(yield func(Row) bool) {
 		for key, value := range l.Table(table).All() {
 			pc, ok := decodeParcel([]byte(key), value)
-			if ok && !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.last, pc.messages, pc.bytes}) {
+			if ok && !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.last, pc.messages, pc.bytes, pc.at}) {
 				return
 			}
 		}

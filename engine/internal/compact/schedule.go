@@ -123,6 +123,7 @@ func (p *Partition) due() bool {
 // Propose. No other trim of the partition may be in progress.
 func (p *Partition) Check(policy Policy, ready func()) {
 	p.policy = policy
+	p.StartMoved()
 	if p.pass != nil {
 		return
 	}
@@ -141,6 +142,7 @@ func (p *Partition) Check(policy Policy, ready func()) {
 
 // Stop is Check for a topic whose compaction has been turned off.
 func (p *Partition) Stop() {
+	p.StartMoved()
 	if p.pass != nil {
 		p.pass.stopped = true
 	} else {
