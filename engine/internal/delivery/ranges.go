@@ -1,11 +1,14 @@
 package delivery
 
 import (
+	"errors"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/txnrange"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // KafkaTransactions returns the broker's Kafka transactions. Any goroutine may call it.
@@ -51,4 +54,62 @@ func (x rangedPartitions) OpenGates(gates []port.Gate) {
 	if log, ok := x.d.s.cfg.Log.(port.GateLog); ok {
 		log.OpenGates(x.d.journal, gates)
 	}
+}
+
+func (x rangedPartitions) Tiny() bool { return x.d.s.cfg.TinyTimers }
+
+func (x rangedPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
+	d := x.d
+	switch p := d.parts.get(id.Topic, id.Partition); {
+	case p == nil || d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation:
+		then(nil, logread.ErrTopicGone)
+	case at < p.First || at > p.Last:
+		then(nil, nil)
+	case p.InTail(at):
+		var hit logread.Hit
+		p.Find(new(logread.Position), at, &hit)
+		then(controlValue(hit.Data, at), nil)
+	default:
+		r := new(coldRead)
+		r.then = func(c *wal.Chunk, err error) {
+			switch {
+			case err != nil:
+				then(nil, err)
+			case c == nil || at < r.req.Oldest: // it is on its way to a segment, or a trim is on its way here
+				then(nil, wal.ErrNoMemory)
+			default:
+				then(controlValue(c.Bytes(), at), nil)
+			}
+		}
+		d.reads.from(p, at, 1, r)
+	}
+}
+
+// controlValue returns the value of the first of some records if that is the control record at a sequence, or nil.
+func controlValue(records []byte, at wal.Sequence) []byte {
+	var rec wal.Record
+	if wal.PeekRecord(records, &rec); rec.Sequence != at || rec.Flags&wal.FlagControl == 0 {
+		return nil
+	}
+	return rec.Value
+}
+
+// loadAborted makes the aborted ranges around seq the reader's read in progress.
+func (rd *reader) loadAborted(seq wal.Sequence) {
+	d, r := rd.loop, &coldRead{rd: rd}
+	rd.read = r
+	rd.part.LoadAborted(seq, func(err error) {
+		if r.rd == nil {
+			return
+		}
+		switch rd.read = nil; {
+		case err == nil:
+			rd.readSucceeded()
+			d.wake(rd)
+		case errors.Is(err, wal.ErrNoMemory):
+			d.stall(rd, readPause)
+		default:
+			rd.withOwner(func() { d.unreadable(rd, seq, err) })
+		}
+	})
 }

@@ -89,8 +89,11 @@ type sample struct {
 
 func sequence(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
-// find sets d.hit to the record of seq and reports whether that is in memory.
+// find sets d.hit to the record of seq and reports whether that is in memory, with its aborted ranges.
 func (d *Loop) find(rd *reader, seq wal.Sequence) bool {
+	if !rd.part.Knows(seq) {
+		return false
+	}
 	if seq < rd.part.First {
 		d.dropRemovedRecords(rd)
 	} else if rd.part.InTail(seq) {
@@ -180,6 +183,10 @@ func (d *Loop) readAhead(rd *reader, next wal.Sequence) {
 // demand starts to read seq, which is not in memory, unless a read is under way.
 func (d *Loop) demand(rd *reader, seq wal.Sequence, fresh bool) {
 	if rd.read != nil || rd.paused {
+		return
+	}
+	if !rd.part.Knows(seq) {
+		rd.loadAborted(seq)
 		return
 	}
 	place, size := &rd.old, retryReadBytes

@@ -70,6 +70,15 @@ func (q *scanner) step(s *scan) {
 	switch {
 	case s.next > s.last || !q.parts.has(p):
 		q.end(s, nil)
+	case !p.Knows(s.next):
+		s.reading = true
+		p.LoadAborted(s.next, func(err error) {
+			if s.reading = false; err != nil {
+				q.end(s, err)
+			} else {
+				q.step(s)
+			}
+		})
 	case s.next >= p.First && p.InTail(s.next):
 		q.scanTail(s)
 	default:
@@ -78,6 +87,7 @@ func (q *scanner) step(s *scan) {
 			s.reading = false
 			switch {
 			case err == nil && c == nil && s.next < p.First: // removed meanwhile; the next step passes over it
+			case err == nil && s.next < p.First && c.Stream == p.stream(): // likewise, and its aborted ranges are gone
 			case err == nil && c == nil:
 				q.end(s, wal.ErrNoMemory) // it has left the tail a moment ago
 			case err != nil || !s.take(c.Bytes()) || s.oneStep:
@@ -92,7 +102,7 @@ func (q *scanner) step(s *scan) {
 func (q *scanner) scanTail(s *scan) {
 	var pos logread.Position
 	var hit logread.Hit
-	for seen := 0; seen < scanBytes && s.part.InTail(s.next); seen += len(hit.Data) {
+	for seen := 0; seen < scanBytes && s.part.InTail(s.next) && s.part.Knows(s.next); seen += len(hit.Data) {
 		if s.part.Find(&pos, s.next, &hit); !s.take(hit.Data) {
 			q.end(s, nil)
 			return
@@ -108,6 +118,9 @@ func (s *scan) take(data []byte) bool {
 	var rec wal.Record
 	for it := wal.Records(data); s.next <= s.last && it.Next(&rec); {
 		s.next = max(s.next, rec.Sequence)
+		if rec.DelayMs > 0 && !s.part.Knows(s.next) {
+			break
+		}
 		if s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.part.Hides(&rec) && !s.visit(&rec) {
 			return false
 		}

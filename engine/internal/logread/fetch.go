@@ -91,6 +91,8 @@ type fetch struct {
 	place    int
 	answered bool
 	noFile   bool // a file range has turned out to hold records that must not be sent
+	// held owns records that wait for their aborted ranges.
+	held interface{ Release() }
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
@@ -244,13 +246,8 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 		if !f.answered {
 			x.serve(f)
 		}
-	case errors.Is(err, wal.ErrCorrupt):
-		x.fail(f, protocol.CodeInternal,
-			"the partition's files are damaged and are not served until repaired; see the broker's log")
-	case errors.Is(err, wal.ErrNoMemory):
-		x.retry(f)
 	case err != nil:
-		x.fail(f, protocol.CodeInternal, "the broker could not read the partition from disk")
+		x.readFailed(f, err)
 	case file != nil:
 		f.file = file
 		x.Budget.Observe(now - f.readAt)
@@ -280,6 +277,37 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 	return true
 }
 
+func (x *Fetcher) readFailed(f *fetch, err error) {
+	switch {
+	case errors.Is(err, wal.ErrCorrupt):
+		x.fail(f, protocol.CodeInternal,
+			"the partition's files are damaged and are not served until repaired; see the broker's log")
+	case errors.Is(err, wal.ErrNoMemory):
+		x.retry(f)
+	default:
+		x.fail(f, protocol.CodeInternal, "the broker could not read the partition from disk")
+	}
+}
+
+// respondLater is respond for records whose aborted ranges have to be read first.
+func (x *Fetcher) respondLater(f *fetch, records []byte, first, next wal.Sequence, owner interface{ Release() }) {
+	f.held, f.first, x.reading = owner, f.part.First, append(x.reading, f)
+	f.part.LoadAborted(f.read.From, func(err error) {
+		f.held, x.reading = nil, slices.DeleteFunc(x.reading, func(o *fetch) bool { return o == f })
+		switch {
+		case f.answered:
+		case f.first != f.part.First || f.part.dropped:
+			owner.Release()
+			x.sleep(f, 0)
+		case err != nil:
+			owner.Release()
+			x.readFailed(f, err)
+		default:
+			x.respond(f, records, first, next, owner)
+		}
+	})
+}
+
 // straddles reports whether a record that begins at first has messages that were asked for and are deleted. A batch is
 // sent whole, so the reader has to learn the new start first.
 func (f *fetch) straddles(first wal.Sequence) bool {
@@ -292,6 +320,9 @@ func (x *Fetcher) respond(f *fetch, records []byte, first, next wal.Sequence, ow
 	switch {
 	case f.straddles(first):
 		records, next = nil, from
+	case !f.knows(from):
+		x.respondLater(f, records, first, next, owner)
+		return
 	case from < f.part.First || !f.whole(first, next-1):
 		s := f.sift(records, from, f.read.MaxBytes)
 		if records, next, f.read.From = s.records, s.next, s.first; s.copy != nil {
@@ -373,6 +404,9 @@ func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
 func (x *Fetcher) close(f *fetch) {
 	if f.answered = true; f.file != nil {
 		f.file.Release()
+	}
+	if f.held != nil {
+		f.held.Release()
 	}
 	x.open--
 	i := slices.Index(f.part.fetches, f)

@@ -33,7 +33,7 @@ func (p *Partition) Continues(rec *wal.Record, seq wal.Sequence) bool {
 // GapEnd returns the first sequence from seq on that is visible, as far as hit and the records next to it tell. hit is
 // the result of looking up seq, and is advanced past hidden records.
 func (p *Partition) GapEnd(hit *Hit, seq wal.Sequence) wal.Sequence {
-	for p.Hides(&hit.Record) {
+	for p.Hides(&hit.Record) && p.Knows(hit.Record.Last()) {
 		if seq = hit.Record.Last() + 1; !hit.Advance() {
 			return seq
 		}
@@ -58,10 +58,17 @@ func (v view) end() wal.Sequence {
 
 // whole reports whether stored records from first to last can be sent without looking at them.
 func (v view) whole(first, last wal.Sequence) bool {
-	return last <= v.end() && (v.uncommitted || !v.part.mayHide(first, last))
+	if v.uncommitted {
+		return last <= v.end() && !v.part.mayHaveControl(first, last)
+	}
+	return last <= v.end() && !v.part.mayHide(first, last)
 }
 
-func (v view) hides(rec *wal.Record) bool { return !v.uncommitted && v.part.Hides(rec) }
+func (v view) hides(rec *wal.Record) bool {
+	return rec.Flags&wal.FlagControl != 0 || !v.uncommitted && v.part.Hides(rec)
+}
+
+func (v view) knows(seq wal.Sequence) bool { return v.uncommitted || v.part.Knows(seq) }
 
 // selection is the part of some records that a FETCH gets.
 type selection struct {
@@ -82,7 +89,8 @@ func (v view) sift(data []byte, from wal.Sequence, limit int) selection {
 		size := wal.PeekRecord(data, &rec)
 		hidden := v.hides(&rec)
 		gap := hidden || rec.Sequence != s.next
-		if rec.Last() > end || len(s.records) > 0 && (gap && !v.gaps || len(s.records)+size > limit) {
+		if rec.Last() > end || hidden && !v.knows(rec.Last()) ||
+			len(s.records) > 0 && (gap && !v.gaps || len(s.records)+size > limit) {
 			break
 		}
 		switch {

@@ -35,7 +35,12 @@ func (p *Partition) loaded(seq wal.Sequence) bool {
 // LoadAborted reads the aborted ranges around seq, for which Knows is false. It calls then in a later turn, unless the
 // loop has stopped. Without an error, Knows is true during that call. wal.ErrNoMemory is temporary.
 func (p *Partition) LoadAborted(seq wal.Sequence, then func(error)) {
-	p.Transactions.(Paged).Load(seq, then)
+	p.Transactions.(Paged).Load(seq, func(err error) {
+		if p.Knows(seq) { // also if a trim has overtaken the read
+			err = nil
+		}
+		then(err)
+	})
 }
 
 // Stable returns the stable end: the last sequence before the oldest open transaction. It never decreases.
@@ -55,7 +60,8 @@ func (p *Partition) Hides(rec *wal.Record) bool {
 }
 
 func (p *Partition) aborted(rec *wal.Record) bool {
-	return !p.loaded(rec.Last()) || p.Transactions.Aborted(rec.ProducerID, rec.Sequence)
+	last := rec.Last() // a purge may have removed the first messages of a batch
+	return !p.loaded(last) || p.Transactions.Aborted(rec.ProducerID, last)
 }
 
 // mayHaveControl reports whether a control record may lie in a range.

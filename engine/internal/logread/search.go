@@ -218,10 +218,24 @@ func (s *Search) step() {
 			s.readChunk()
 			return
 		}
+		if !p.Knows(s.From) {
+			p.LoadAborted(s.From, s.abortedLoaded)
+			return
+		}
 		if more, err := s.examine(); !more {
 			s.finish(err)
 			return
 		}
+	}
+}
+
+func (s *Search) abortedLoaded(err error) {
+	switch {
+	case s.ended:
+	case err != nil:
+		s.finish(err)
+	default:
+		s.step()
 	}
 }
 

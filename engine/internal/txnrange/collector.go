@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// collector deletes the rows that hide nothing any more: aborted ranges that are empty or trimmed, and what deleted
-// topics have left. Open ranges are left to their transactions. Only a leader has one.
+// collector deletes the rows that hide nothing any more: aborted ranges that are empty or trimmed, the roots of
+// trimmed pages, and what deleted topics have left. Open ranges are left to their transactions. Only a leader has one.
 type collector struct {
 	index      *index
 	ledger     Ledger
@@ -80,18 +80,29 @@ func (c *collector) collect(topics *port.Registry) {
 
 // addGarbage adds to w the deletion of up to most ranges of p, and returns how many rows it has changed.
 func (c *collector) addGarbage(w *port.Write, p *Partition, live bool, most int) (n int) {
+	start := unbounded
+	if live {
+		start = c.partitions.Extent(p.ID).Start
+	}
+	// The write of a page in flight has the roots too, and this one would follow it.
+	pagesPassed := len(p.roots) > 0 && newestAt(p.roots) < start && !p.paging
 	var passed []*row
 	if !live {
 		if passed = p.endingBy(unbounded); p.Floor != 0 {
 			w.Changes.Delete(rangeTable, floorKey(p.ID))
 			n++
 		}
-	} else if start := c.partitions.Extent(p.ID).Start; start > 1 && p.AnyAborted(1, start-1) {
-		// The trim is in journal 0, so a follower may apply this write first. The floor keeps the messages hidden.
-		if passed = p.endingBy(start - 1); len(passed) > 0 && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
-			w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
-			n++
-		}
+	} else if start > 1 && p.anyRow(1, start-1) {
+		passed = p.endingBy(start - 1)
+	}
+	// The trim is in journal 0, so a follower may apply this write first. The floor keeps the messages hidden.
+	if live && (pagesPassed || len(passed) > 0) && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
+		w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
+		n++
+	}
+	if pagesPassed {
+		w.Changes.Delete(rangeTable, rootsKey(p.ID))
+		n++
 	}
 	for _, rows := range [][]*row{p.empty, passed} {
 		for _, r := range rows[:min(len(rows), most)] {

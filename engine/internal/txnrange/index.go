@@ -19,6 +19,9 @@ type index struct {
 	partitions map[kafkatxn.Partition]*Partition
 	open       map[kafkatxn.Txn]*openTxn
 	byAge      container.Heap[*openTxn]
+	// hiding counts the aborted rows that are not empty, and byTopic all ranges of each topic.
+	hiding  int
+	byTopic map[uint16]int
 	// err is set once a row could not be decoded.
 	err error
 
@@ -40,7 +43,7 @@ func (t *openTxn) Moved(place int)        { t.place = place }
 func newIndex() *index {
 	return &index{
 		rows: make(map[string]*row), partitions: make(map[kafkatxn.Partition]*Partition),
-		open: make(map[kafkatxn.Txn]*openTxn),
+		open: make(map[kafkatxn.Txn]*openTxn), byTopic: make(map[uint16]int),
 	}
 }
 
@@ -50,7 +53,12 @@ func (x *index) apply(key string, value []byte) *Partition {
 	k := []byte(key)
 	r, isRange := decodeRow(k, value)
 	isFloor := len(k) == floorKeyLen && (value == nil || len(value) == floorValueLen)
-	if !isRange && !isFloor && (value != nil || x.rows[key] == nil) {
+	var roots []pageRef
+	isRoots := len(k) == rootsKeyLen && k[floorKeyLen] == pageKind
+	if isRoots {
+		roots, isRoots = decodeRefs(value)
+	}
+	if !isRange && !isFloor && !isRoots && (value != nil || x.rows[key] == nil) {
 		x.err = cmp.Or(x.err, fmt.Errorf("row %x of the table of Kafka transaction ranges is malformed", key))
 		return nil
 	}
@@ -60,6 +68,7 @@ func (x *index) apply(key string, value []byte) *Partition {
 		p = &Partition{ID: id}
 		x.partitions[id] = p
 	}
+	x.hiding -= p.hiding
 	if old := x.rows[key]; old != nil {
 		delete(x.rows, key)
 		x.remove(p, old)
@@ -68,12 +77,14 @@ func (x *index) apply(key string, value []byte) *Partition {
 	case isRange:
 		x.rows[key] = &r
 		x.add(p, &r)
+	case isRoots:
+		p.pages = pages{roots: roots}
 	case isFloor && value == nil:
 		p.Floor = 0
 	case isFloor:
 		p.Floor = wal.Sequence(binary.BigEndian.Uint64(value))
 	}
-	if p.unused() {
+	if x.hiding += p.hiding; p.unused() {
 		delete(x.partitions, id)
 	}
 	x.publish()
@@ -81,6 +92,7 @@ func (x *index) apply(key string, value []byte) *Partition {
 }
 
 func (x *index) add(p *Partition, r *row) {
+	x.byTopic[p.ID.Topic]++
 	if p.add(r); r.aborted {
 		return
 	}
@@ -94,6 +106,9 @@ func (x *index) add(p *Partition, r *row) {
 }
 
 func (x *index) remove(p *Partition, r *row) {
+	if x.byTopic[p.ID.Topic]--; x.byTopic[p.ID.Topic] == 0 {
+		delete(x.byTopic, p.ID.Topic)
+	}
 	if p.remove(r); r.aborted {
 		return
 	}

@@ -1,19 +1,24 @@
 package txnrange
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
-	// MaxRanges bounds the open and aborted ranges of a journal, because every ledger checkpoint encodes them.
+	// MaxRanges bounds the ranges in a journal's ledger, because every checkpoint encodes them.
 	MaxRanges = 1 << 18
+	// Beyond that bound, 1/reserveShare more is admitted for topics that hold less than 1/modestShare of it.
+	reserveShare = 4
+	modestShare  = 16
 	// writeRows bounds the ranges of one write.
 	writeRows = 2048
 	// retryPause is how long a write that must succeed waits after a refusal.
@@ -37,6 +42,11 @@ type Partitions interface {
 	Extent(id kafkatxn.Partition) Extent
 	// OpenGates takes effect before any later append.
 	OpenGates(gates []port.Gate)
+	// ReadControl lends the value of a control record to then, possibly before it returns. The value is nil if the
+	// partition has no such record at that sequence.
+	ReadControl(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
+	// Tiny is true in tests that treat a few aborts like millions.
+	Tiny() bool
 }
 
 // Extent is what a leader has of a partition.
@@ -53,14 +63,15 @@ type journal struct {
 	partitions Partitions
 	topics     *port.Topics
 	index      *index
-	shown      bool
+	reader     *pageReader // nil until show
 
 	// Only a leader uses these.
 	limit       int
 	opening     int // ranges in writes that have not ended
-	overhanging int // aborted ranges that bound has yet to end
+	overhanging int // rows that bound has yet to end
 	retries     retries
 	collector   *collector
+	writer      *pageWriter
 }
 
 // retries holds work that starts again after retryPause.
@@ -92,9 +103,10 @@ func (q *retries) next(now time.Duration) time.Duration {
 
 func (j *journal) rowChanged(key string, value []byte) {
 	p := j.index.apply(key, value)
-	if p == nil || !j.shown {
+	if p == nil || j.reader == nil {
 		return
 	}
+	p.reader = j.reader
 	if j.partitions.Show(p); j.collector != nil && value != nil {
 		j.collector.consider(p)
 	}
@@ -102,8 +114,14 @@ func (j *journal) rowChanged(key string, value []byte) {
 
 // show passes the recovered rows to their partitions, and from then on every change.
 func (j *journal) show() {
-	j.shown = true
+	if j.reader == nil {
+		j.reader = &pageReader{ledger: j.ledger, partitions: j.partitions, limits: usualLimits}
+		if j.partitions.Tiny() {
+			j.reader.limits = tinyLimits
+		}
+	}
 	for _, p := range j.index.sorted() {
+		p.reader = j.reader
 		j.partitions.Show(p)
 	}
 }
@@ -113,6 +131,9 @@ func (j *journal) show() {
 func (j *journal) lead() (open []kafkatxn.Range) {
 	j.collector = &collector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
 		retries: &j.retries}
+	j.writer = &pageWriter{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
+		collector: j.collector, limits: j.reader.limits}
+	j.boundPages()
 	var gates []port.Gate
 	for key := range j.ledger.Table(rangeTable).All() {
 		r := j.index.rows[key]
@@ -125,7 +146,7 @@ func (j *journal) lead() (open []kafkatxn.Range) {
 			open = append(open, r.asRange())
 		case live && j.overhangs(r):
 			j.overhanging++
-			j.bound(r)
+			j.bound(func(w *port.Write) { r.close(w, false) })
 		default:
 			continue
 		}
@@ -146,13 +167,26 @@ func (j *journal) overhangs(r *row) bool {
 	return r.last > e.Last && r.last >= r.first && !e.Damaged
 }
 
-// bound ends an aborted range at the end of its partition, in a later turn.
-func (j *journal) bound(r *row) {
+// boundPages ends the references to pages that a repair has cut off their partitions.
+func (j *journal) boundPages() {
+	for _, p := range j.index.sorted() {
+		if !exists(j.topics.Registry(), p.ID) {
+			continue
+		}
+		if e := j.partitions.Extent(p.ID); newestAt(p.roots) > e.Last && !e.Damaged {
+			j.overhanging++
+			j.bound(func(w *port.Write) { cutRoots(w, p, e.Last) })
+		}
+	}
+}
+
+// bound commits, in a later turn, a change that ends a row at the end of its partition.
+func (j *journal) bound(change func(*port.Write)) {
 	w := &port.Write{Essential: true}
-	r.close(w, false)
+	change(w)
 	w.Done = func(refusal *port.Refusal) {
 		if refusal != nil {
-			j.retries.add(func() { j.bound(r) })
+			j.retries.add(func() { j.bound(change) })
 			return
 		}
 		j.overhanging--
@@ -220,19 +254,47 @@ func (j *journal) checkOpen(r, old *row, others int) *port.Refusal {
 		return port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
 	case old != nil || j.overhanging > 0 || p != nil && p.hasOpen(r.txn.Producer):
 		return port.Refused(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
-	case len(j.index.rows)+j.opening+others >= j.limit:
-		return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
-			"which is the limit: purge the topics with aborted transactions, or shorten their retention", j.limit))
 	}
-	return nil
+	return j.checkRoom(r.partition.Topic, len(j.index.rows)+j.opening+others)
+}
+
+// checkRoom returns why a topic gets no range while the ledger holds so many, or nil.
+func (j *journal) checkRoom(topic uint16, held int) *port.Refusal {
+	switch {
+	case held < j.limit, held < j.limit+j.limit/reserveShare && j.index.byTopic[topic] < j.limit/modestShare:
+		return nil
+	case j.topics.FeatureLevel() < feature.AbortedRanges.Level:
+		return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
+			"which is the limit: run \"mortarmq cluster finalize\", or purge the topics with aborted transactions", j.limit))
+	case j.index.hiding > j.writer.limits.resident:
+		return port.Refused(protocol.CodeBackpressure, "aborted transactions are being moved to disk: retry")
+	}
+	return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("open transactions fill the shard's %d ranges: "+
+		"end some, or use fewer partitions in each", j.limit))
 }
 
 // addClosing adds the end of a transaction's ranges to w, as many as fit.
 func (j *journal) addClosing(w *port.Write, o kafkatxn.Outcome) {
 	rows := j.index.rowsOf(o.Txn)
 	for _, r := range rows[:min(len(rows), writeRows)] {
-		r.close(w, o.Commit)
+		if o.Commit {
+			r.close(w, true)
+		} else {
+			j.addAbort(w, *r)
+		}
 	}
+}
+
+// addAbort adds the abort of r to w. It absorbs an aborted range of its producer that ends right before it.
+func (j *journal) addAbort(w *port.Write, r row) {
+	before := j.index.partitions[r.partition].rowAt(r.producerID(), r.first-1)
+	if before == nil || j.overhanging > 0 {
+		r.close(w, false)
+		return
+	}
+	r.first = before.first
+	r.close(w, false)
+	w.Changes.Delete(rangeTable, before.key())
 }
 
 // close ends all ranges of a transaction, however long that takes.
@@ -269,5 +331,9 @@ func (j *journal) tick(now time.Duration) time.Duration {
 	}
 	j.retries.run(now)
 	j.collector.step()
-	return j.retries.next(now)
+	var resume time.Duration
+	if j.overhanging == 0 { // a page never changes, so its ranges must have their final ends
+		resume = j.writer.step(now)
+	}
+	return cmp.Or(j.retries.next(now), resume) // retries are never far off
 }

@@ -3,7 +3,7 @@
 // back while the transaction is open, is deleted by a commit, and hides the batches after an abort.
 //
 // Each journal's rows are indexed and written in that journal's delivery loop. The Service runs the
-// kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md.
+// kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md and aborted-ranges.md.
 package txnrange
 
 import (
@@ -21,7 +21,7 @@ import (
 const (
 	offsetTable ledger.TableID = 3
 	idTable     ledger.TableID = 4
-	// rangeTable has a row for each range, and one for each partition with a floor:
+	// rangeTable has a row for each range, and one for each partition with pages (see page.go) or a floor:
 	//
 	//	key    topic u16 | partition u16 | incarnation u64 | producer u64 | epoch u16 | number u64
 	//	value  started_ms u64 | aborted u8 | first u64 | last u64

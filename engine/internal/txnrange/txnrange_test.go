@@ -43,6 +43,7 @@ func FuzzIndex(f *testing.F) {
 	f.Add(r.key(), r.value()[1:])
 	f.Add(r.key()[1:], r.value())
 	f.Add(floorKey(r.partition), []byte{0, 0, 0, 0, 0, 0, 0, 9})
+	f.Add(rootsKey(r.partition), appendRefs(nil, []pageRef{{span{1, 2}, 3, 0}}))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		x := newIndex()
 		if p := x.apply(string(key), append([]byte{}, value...)); (p == nil) != (x.err != nil) {
@@ -67,6 +68,8 @@ type rig struct {
 	extent Extent // of every partition
 	gates  []port.Gate
 	now    time.Duration
+	// control has the control records, by sequence.
+	control map[wal.Sequence][]byte
 }
 
 var testPartition = kafkatxn.Partition{Topic: 1}
@@ -75,6 +78,7 @@ const testPartitions = writeRows + 10
 
 func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	x, meta := &rig{t: t, book: ledger.NewBook(nil, nil), extent: extent}, metadata.NewState()
+	x.control = make(map[wal.Sequence][]byte)
 	if err := meta.Apply(1, 1, &metadata.TopicCreated{Topic: 1, Partitions: testPartitions, Name: "t"}); err != nil {
 		t.Fatal(err)
 	}
@@ -96,6 +100,12 @@ func (x *rig) Table(id ledger.TableID) *ledger.Table { return x.book.Table(id) }
 func (x *rig) Show(*Partition)                       {}
 func (x *rig) Extent(kafkatxn.Partition) Extent      { return x.extent }
 func (x *rig) OpenGates(gates []port.Gate)           { x.gates = gates }
+
+func (x *rig) Tiny() bool { return true }
+
+func (x *rig) ReadControl(_ kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
+	x.Do(func() { then(x.control[at], nil) })
+}
 
 func (x *rig) Do(f func()) bool {
 	x.posted = append(x.posted, f)
@@ -125,6 +135,11 @@ func (x *rig) turn(refusal *port.Refusal) bool {
 }
 
 func (x *rig) store(w *port.Write) {
+	for _, m := range w.Messages {
+		x.extent.Last++
+		x.control[x.extent.Last] = m.Record.Value
+		binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(x.extent.Last))
+	}
 	for _, st := range w.Stamps {
 		seq := x.extent.Last
 		if st.Opens {
@@ -199,7 +214,12 @@ func TestJournal_AgreesWithAListOfRanges(t *testing.T) {
 			default:
 				commit := rng.IntN(2) == 0
 				if r.last = x.extent.Last; !commit && r.last >= r.first {
-					aborted = append(aborted, r)
+					adjoins := func(o row) bool { return o.txn.Producer == id && o.last+1 == r.first }
+					if i := slices.IndexFunc(aborted, adjoins); i >= 0 {
+						aborted[i].last = r.last
+					} else {
+						aborted = append(aborted, r)
+					}
 				}
 				x.end(r.txn, commit)
 				delete(open, id)

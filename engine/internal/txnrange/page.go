@@ -1,0 +1,137 @@
+package txnrange
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// A page is a control record of a partition with some of that partition's aborted ranges, and references to earlier
+// pages. The pages that no other refers to are the roots, which have a row in rangeTable:
+//
+//	page       kind u8 = 1 | children u8 | reference ... | range ...
+//	reference  height u8 | first u64 | last u64 | at u64
+//	range      producer u64 | first u64 | last u64
+//
+//	key        topic u16 | partition u16 | incarnation u64 | kind u8 = 1
+//	value      reference ...
+const (
+	pageKind      = 1
+	pageHeaderLen = 2
+	refLen        = 1 + 8 + 8 + 8
+	pagedLen      = 8 + 8 + 8
+	rootsKeyLen   = floorKeyLen + 1
+	// atFromEnd is how far before the end of a reference its last field begins.
+	atFromEnd = 8
+)
+
+// pageRef refers to the page at a sequence. Its span includes the ranges of the page and of all pages below it.
+type pageRef struct {
+	span
+	at     wal.Sequence
+	height uint8
+}
+
+// pagedRange is an aborted range in a page. producer is the id that its records carry.
+type pagedRange struct {
+	producer uint64
+	span
+}
+
+// page has at least one range. Its children are in the order in which they were written.
+type page struct {
+	children []pageRef
+	ranges   []pagedRange
+}
+
+func rootsKey(p kafkatxn.Partition) []byte { return append(floorKey(p), pageKind) }
+
+// newPage returns the next page of a partition, and the roots that remain beside it. It adopts the newest fanOut roots
+// if they have one height, so the number of roots is logarithmic in that of the pages.
+func newPage(roots []pageRef, ranges []pagedRange, fanOut int) (_ page, others []pageRef) {
+	if n := len(roots) - fanOut; n >= 0 && roots[n].height == roots[len(roots)-1].height {
+		return page{roots[n:], ranges}, slices.Clone(roots[:n])
+	}
+	return page{nil, ranges}, slices.Clone(roots)
+}
+
+// hull returns the smallest span that includes some ranges.
+func hull(ranges []pagedRange) span {
+	s := ranges[0].span
+	for _, r := range ranges {
+		s = s.with(r.span)
+	}
+	return s
+}
+
+func (pg page) ref(at wal.Sequence) pageRef {
+	ref := pageRef{span: hull(pg.ranges), at: at}
+	for _, c := range pg.children {
+		ref.span, ref.height = ref.with(c.span), max(ref.height, c.height+1)
+	}
+	return ref
+}
+
+func (pg page) encode() []byte {
+	b := make([]byte, 0, pageHeaderLen+len(pg.children)*refLen+len(pg.ranges)*pagedLen)
+	b = appendRefs(append(b, pageKind, byte(len(pg.children))), pg.children)
+	for _, r := range pg.ranges {
+		b = appendSpan(binary.BigEndian.AppendUint64(b, r.producer), r.span)
+	}
+	return b
+}
+
+// decodePage fails unless b is the page that ref describes.
+func decodePage(b []byte, ref pageRef) (pg page, ok bool) {
+	if len(b) < pageHeaderLen || b[0] != pageKind {
+		return pg, false
+	}
+	n := pageHeaderLen + int(b[1])*refLen
+	if len(b) <= n || (len(b)-n)%pagedLen != 0 {
+		return pg, false
+	}
+	pg.children, ok = decodeRefs(b[pageHeaderLen:n])
+	pg.ranges = make([]pagedRange, 0, (len(b)-n)/pagedLen)
+	for item := range slices.Chunk(b[n:], pagedLen) {
+		r := pagedRange{binary.BigEndian.Uint64(item), decodeSpan(item[8:])}
+		pg.ranges, ok = append(pg.ranges, r), ok && r.first <= r.last
+	}
+	cyclic := slices.ContainsFunc(pg.children, func(c pageRef) bool { return c.at >= ref.at })
+	return pg, ok && !cyclic && pg.ref(ref.at) == ref
+}
+
+func appendRefs(b []byte, refs []pageRef) []byte {
+	for _, r := range refs {
+		b = binary.BigEndian.AppendUint64(appendSpan(append(b, r.height), r.span), uint64(r.at))
+	}
+	return b
+}
+
+func decodeRefs(b []byte) (refs []pageRef, ok bool) {
+	for ; len(b) >= refLen; b = b[refLen:] {
+		r := pageRef{decodeSpan(b[1:]), wal.Sequence(binary.BigEndian.Uint64(b[refLen-atFromEnd:])), b[0]}
+		if r.first == 0 || r.first > r.last || r.last > r.at || r.at < newestAt(refs) {
+			return nil, false
+		}
+		refs = append(refs, r)
+	}
+	return refs, len(b) == 0
+}
+
+// newestAt returns the sequence of the last page, or 0.
+func newestAt(refs []pageRef) wal.Sequence {
+	if len(refs) == 0 {
+		return 0
+	}
+	return refs[len(refs)-1].at
+}
+
+func appendSpan(b []byte, s span) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(s.first)), uint64(s.last))
+}
+
+func decodeSpan(b []byte) span {
+	return span{wal.Sequence(binary.BigEndian.Uint64(b)), wal.Sequence(binary.BigEndian.Uint64(b[8:]))}
+}

@@ -1,0 +1,133 @@
+package txnrange
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// pagedPerWrite is the number of ranges at which a write takes no further page.
+	pagedPerWrite = 4 * writeRows
+	// pagesPerWrite bounds the pages of a write.
+	pagesPerWrite = 1024
+	// pagePause is how long the writer waits when it can write nothing, as on a full disk.
+	pagePause = time.Second
+	// refusedPause is how long it leaves out a partition that has refused a page.
+	refusedPause = time.Minute
+)
+
+// pageWriter moves aborted ranges from the ledger into pages while there are too many. One write appends the pages and
+// deletes the rows, so every node always has one or the other. Only a leader has a pageWriter.
+type pageWriter struct {
+	index      *index
+	ledger     Ledger
+	partitions Partitions
+	topics     *port.Topics
+	collector  *collector
+	limits     pageLimits
+
+	busy     bool
+	resumeAt time.Duration
+}
+
+// step starts a write if one is due. It returns when to call it again, or 0.
+func (x *pageWriter) step(now time.Duration) time.Duration {
+	if x.busy || x.index.hiding <= x.limits.resident || x.topics.FeatureLevel() < feature.AbortedRanges.Level {
+		return 0
+	}
+	if now >= x.resumeAt {
+		x.write(now)
+	}
+	if x.busy {
+		return 0
+	}
+	return x.resumeAt
+}
+
+// fullest returns the partitions that are worth a page, the one with the most ranges first.
+func (x *pageWriter) fullest(now time.Duration) []*Partition {
+	list := slices.DeleteFunc(x.index.sorted(), func(p *Partition) bool {
+		return p.hiding == 0 || now < p.refusedUntil || !exists(x.topics.Registry(), p.ID) ||
+			x.partitions.Extent(p.ID).Damaged
+	})
+	slices.SortStableFunc(list, func(p, q *Partition) int { return cmp.Compare(q.hiding, p.hiding) })
+	if i := slices.IndexFunc(list, func(p *Partition) bool { return 2*p.hiding < list[0].hiding }); i >= 0 {
+		return list[:i]
+	}
+	return list
+}
+
+func (x *pageWriter) write(now time.Duration) {
+	w, moved := new(port.Write), 0
+	var paged []*Partition // by message
+	for _, p := range x.fullest(now) {
+		if moved >= pagedPerWrite || len(paged) == pagesPerWrite {
+			break
+		}
+		if rows := p.endingBy(x.partitions.Extent(p.ID).Last); len(rows) > 0 {
+			rows = rows[:min(len(rows), x.limits.pageRanges)]
+			x.addPage(w, p, rows)
+			paged, moved, p.paging = append(paged, p), moved+len(rows), true
+		}
+	}
+	if x.resumeAt = now + pagePause; len(paged) == 0 {
+		return
+	}
+	x.busy = true
+	w.Done = func(refusal *port.Refusal) {
+		x.busy = false
+		for _, p := range paged {
+			if p.paging = false; x.index.partitions[p.ID] == p {
+				x.collector.consider(p)
+			}
+		}
+		if refusal == nil {
+			x.resumeAt = 0
+		} else if refusal.Message >= 0 {
+			paged[refusal.Message].refusedUntil = now + refusedPause
+		}
+	}
+	propose(x.ledger, w)
+}
+
+// addPage adds to w the replacement of some rows of p by a page.
+func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*row) {
+	ranges := make([]pagedRange, len(rows))
+	for i, r := range rows {
+		ranges[i] = pagedRange{r.producerID(), span{r.first, r.last}}
+	}
+	if mutant.Is("kafka-tx-page-forgotten") {
+		ranges[0].producer++
+	}
+	pg, roots := newPage(p.roots, ranges, x.limits.fanOut)
+	w.Changes.Put(rangeTable, rootsKey(p.ID), appendRefs(nil, append(roots, pg.ref(0))))
+	w.Messages = append(w.Messages, port.WriteMessage{
+		Topic: p.ID.Topic, Partition: p.ID.Partition, Incarnation: p.ID.Incarnation,
+		Record: wal.Record{Flags: wal.FlagControl, Value: pg.encode()}, SequenceAt: w.Changes.Len() - atFromEnd,
+	})
+	for _, r := range rows {
+		w.Changes.Delete(rangeTable, r.key())
+	}
+}
+
+// cutRoots adds to w that p has lost its records after last. What a lost page has described stays unreadable, but the
+// messages that get those sequences next are not affected.
+func cutRoots(w *port.Write, p *Partition, last wal.Sequence) {
+	var roots []pageRef
+	for _, r := range p.roots {
+		if r.last, r.at = min(r.last, last), min(r.at, last); r.first <= last {
+			roots = append(roots, r)
+		}
+	}
+	if len(roots) == 0 {
+		w.Changes.Delete(rangeTable, rootsKey(p.ID))
+	} else {
+		w.Changes.Put(rangeTable, rootsKey(p.ID), appendRefs(nil, roots))
+	}
+}
