@@ -21,12 +21,15 @@ func kafkaTxRemarks(s coord.KafkaTxStats) (remarks []string) {
 		remarks = append(remarks,
 			fmt.Sprintf("a Kafka transaction has held back consumers for over %.0f minutes", longTransaction.Minutes()))
 	}
-	const advice = "purge their topics or shorten their retention"
+	// From feature level 4, aborted ranges move to disk long before they reach the warning.
+	const advice = `below feature level 4, run "mortarmq cluster finalize" or purge topics with aborted transactions; ` +
+		"otherwise end open transactions, free disk space or repair quarantined partitions"
 	switch {
 	case s.Ranges >= s.MaxRanges:
-		remarks = append(remarks, "aborted Kafka transactions are at their limit and new ones are refused: "+advice)
+		remarks = append(remarks,
+			"open and aborted Kafka transactions are at their limit and new ones are refused in their topics: "+advice)
 	case s.Ranges*100 >= s.MaxRanges*rangesWarnPercent:
-		remarks = append(remarks, "aborted Kafka transactions are near their limit: "+advice)
+		remarks = append(remarks, "open and aborted Kafka transactions are near their limit: "+advice)
 	}
 	return remarks
 }

@@ -10,7 +10,8 @@ import (
 type KafkaTxStats struct {
 	// OldestOpen is the age of the oldest transaction that holds a partition's consumers back, or 0.
 	OldestOpen time.Duration
-	// Ranges counts the open and aborted ranges of the shard that has the most. At MaxRanges it refuses new ones.
+	// Ranges counts the open and aborted ranges in the memory of the shard that has the most. At MaxRanges it refuses
+	// new ones to the topics that hold many. From feature level 4, aborted ranges move to disk long before that.
 	Ranges, MaxRanges int
 
 	// Only a leader has these: the number of transactional ids, and the outcomes since it began to lead. Aborted

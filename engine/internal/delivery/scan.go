@@ -31,7 +31,11 @@ type scan struct {
 	dueMs uint64
 	// oneStep ends the scan after one read, or as much of the tail. done can start it again, at the end of the queue.
 	oneStep bool
+	// unknown is a delayed record that was reached while its aborted ranges were not in memory, or 0.
+	unknown wal.Sequence
 }
+
+func (s *scan) needsRanges() bool { return s.unknown == s.next && !s.part.Knows(s.next) }
 
 // scanner runs a loop's scans in order.
 type scanner struct {
@@ -70,7 +74,7 @@ func (q *scanner) step(s *scan) {
 	switch {
 	case s.next > s.last || !q.parts.has(p):
 		q.end(s, nil)
-	case !p.Knows(s.next):
+	case s.needsRanges():
 		s.reading = true
 		p.LoadAborted(s.next, func(err error) {
 			if s.reading = false; err != nil {
@@ -90,7 +94,7 @@ func (q *scanner) step(s *scan) {
 			case err == nil && s.next < p.First && c.Stream == p.stream(): // likewise, and its aborted ranges are gone
 			case err == nil && c == nil:
 				q.end(s, wal.ErrNoMemory) // it has left the tail a moment ago
-			case err != nil || !s.take(c.Bytes()) || s.oneStep:
+			case err != nil || !s.take(c.Bytes()) || s.oneStep && !s.needsRanges():
 				q.end(s, err)
 			}
 		}}
@@ -102,13 +106,13 @@ func (q *scanner) step(s *scan) {
 func (q *scanner) scanTail(s *scan) {
 	var pos logread.Position
 	var hit logread.Hit
-	for seen := 0; seen < scanBytes && s.part.InTail(s.next) && s.part.Knows(s.next); seen += len(hit.Data) {
+	for seen := 0; seen < scanBytes && s.part.InTail(s.next) && !s.needsRanges(); seen += len(hit.Data) {
 		if s.part.Find(&pos, s.next, &hit); !s.take(hit.Data) {
 			q.end(s, nil)
 			return
 		}
 	}
-	if s.oneStep {
+	if s.oneStep && !s.needsRanges() {
 		q.end(s, nil)
 	}
 }
@@ -119,6 +123,7 @@ func (s *scan) take(data []byte) bool {
 	for it := wal.Records(data); s.next <= s.last && it.Next(&rec); {
 		s.next = max(s.next, rec.Sequence)
 		if rec.DelayMs > 0 && !s.part.Knows(s.next) {
+			s.unknown = s.next
 			break
 		}
 		if s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.part.Hides(&rec) && !s.visit(&rec) {

@@ -27,10 +27,13 @@ type broker struct {
 	done         chan struct{}
 }
 
-func openBroker(t *testing.T, dir string) *broker {
+func openBroker(t *testing.T, dir string, tune ...func(*engine.Options)) *broker {
 	o := engine.DefaultOptions(dir)
 	o.Shards, o.JournalFileBytes, o.MemoryBytes, o.TailBytes = 2, 4<<20, 128<<20, 4<<20
 	o.Logger, o.RetentionEvery = slog.New(slog.DiscardHandler), 20*time.Millisecond
+	for _, f := range tune {
+		f(&o)
+	}
 	e, err := engine.Open(o)
 	check(t, err)
 	t.Cleanup(func() { check(t, e.Close(context.Background())) })
