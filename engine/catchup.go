@@ -38,6 +38,8 @@ type catching struct {
 	// note continues a catch-up that could not be persisted for lack of space. It is retried at noteAt.
 	note   func()
 	noteAt time.Duration
+	// reclaimAt is the earliest time to ask the stores for space again.
+	reclaimAt time.Duration
 }
 
 type heldFrame struct {
@@ -249,7 +251,8 @@ func (n *Node) ask(log int, c *catching) {
 		c.drop()
 	}
 	c.little, c.size = false, 0
-	c.trial = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing) // a repair frees space first
+	// A repair frees space as it goes.
+	c.trial = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing)
 	if c.trial && n.now() < c.trialAt {
 		c.trial = false
 		c.again = n.now() + catchupRetry
@@ -346,12 +349,29 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 		if c == nil || c.again == 0 || c.stage == catchupNotes || n.engine.Load() == nil {
 			continue
 		}
-		if now >= c.again {
+		n.reclaimSetAside(now, c)
+		switch {
+		case now < c.again:
+		case c.stage == catchupAsks && n.logs.at(log).unfinished && c.fetch == nil && !c.trial:
+			// The log has nothing left to lose, and its kept segments may have what the source cannot send.
+			n.giveUp(log, c)
+		default:
 			n.ask(log, c)
 		}
 		next = min(next, c.again)
 	}
 	return min(next, n.source.step(now))
+}
+
+// reclaimSetAside keeps a resync from filling the disk with a second copy of the data that was set aside.
+func (n *Node) reclaimSetAside(now time.Duration, c *catching) {
+	if now < c.reclaimAt || n.machine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserve() {
+		return
+	}
+	c.reclaimAt = now + time.Second // the engine may be reopened
+	for _, s := range n.shards() {
+		s.ReclaimSetAside(n.opts.Engine.DataDir)
+	}
 }
 
 func (n *Node) bulkCatchup(ev *nodeEvent) {

@@ -139,7 +139,7 @@ func (n *Node) start(state replica.Persistent) error {
 	}
 	n.source = catchupSource{
 		log: n.log, now: n.now, do: n.do, cluster: &n.cluster, history: n.opts.historyBytes(),
-		engine: &n.engine, led: &n.led, backed: m.Backed,
+		engine: &n.engine, led: &n.led, backed: m.Backed, levels: m.Levels,
 		verified: map[verifiedKey]span{}, corruptUntil: map[receiver]time.Duration{}, limits: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
@@ -215,7 +215,7 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 }
 
 func (n *Node) setAside(reason error) error {
-	to := fmt.Sprintf("quarantine-%d", n.wallMs())
+	to := fmt.Sprint(wal.SetAsidePrefix, n.wallMs())
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -29,6 +30,7 @@ type catchupSource struct {
 	engine *atomic.Pointer[Engine]
 	led    *replica.Epoch            // the epoch that the engine leads or led in
 	backed func(replica.NodeID) bool // replica.Node.Backed
+	levels func(now time.Duration) [replica.MaxNodes]replica.LevelReport
 
 	senders []*sender
 	// verified holds the ranges of damaged partitions that were read without error.
@@ -414,10 +416,12 @@ const (
 )
 
 // verify reads what the follower lacks of partitions that are damaged on either node, before anything is sent. The
-// first frame makes the follower discard its data, and its damaged files may be intact where this node's are not. That
-// does not matter if the third node has everything.
+// first frame makes the follower's log incomplete, so that it cannot continue alone. That does not matter if the third
+// node has everything, unless the follower deletes its damaged files: they may be intact where all others are not.
 func (s *sender) verify() {
-	if s.src.backed(s.peer) {
+	rebuilds := func(p peerwire.Position) bool { return s.rebuilds(streamID(p.Stream)) }
+	deletes := !s.src.keepsFiles(s.peer) && slices.ContainsFunc(s.plan, rebuilds) && !mutant.Is("discard-before-repair")
+	if s.src.backed(s.peer) && !deletes {
 		s.checked = true
 		return
 	}
@@ -428,7 +432,7 @@ func (s *sender) verify() {
 	}
 	for _, p := range s.plan {
 		id := streamID(p.Stream)
-		if have, listed := s.have[id]; !slices.Contains(s.cut.Damaged, id) && (!listed || have > 0) {
+		if !slices.Contains(s.cut.Damaged, id) && !s.rebuilds(id) {
 			continue
 		}
 		known := verifiedKey{to, id}
@@ -445,10 +449,7 @@ func (s *sender) verify() {
 		s.request(id, from, func(chunk *wal.Chunk, _ uint64, err error) {
 			switch {
 			case errors.Is(err, wal.ErrCorrupt):
-				s.src.corruptUntil[to] = s.src.now() + corruptRetry
-				s.src.log.Error("a peer needs messages that are damaged on this node; "+
-					"it must catch up from the third node", logevent.CatchupSourceDamaged.Attr(),
-					"peer", s.src.cluster.Name(s.peer), "log", s.log, "err", err)
+				s.foundCorrupt(err)
 				s.cut = shard.Cut{}
 			case err != nil:
 				s.readFailed(id, err)
@@ -463,6 +464,30 @@ func (s *sender) verify() {
 		return
 	}
 	s.checked = true
+}
+
+// rebuilds reports whether the follower's partition is damaged, and nothing of it has been sent.
+func (s *sender) rebuilds(id wal.StreamID) bool {
+	have, listed := s.have[id]
+	return listed && have == 0
+}
+
+// keepsFilesLevel is supported by exactly those releases that keep a damaged partition's files during its repair. They
+// do so at any level of the cluster.
+const keepsFilesLevel = 4
+
+func (src *catchupSource) keepsFiles(peer replica.NodeID) bool {
+	levels := src.levels(src.now())
+	return slices.ContainsFunc(levels[:], func(r replica.LevelReport) bool {
+		return r.Node == peer && r.Supported >= keepsFilesLevel
+	})
+}
+
+// foundCorrupt reports records that the follower needs and this node cannot read.
+func (s *sender) foundCorrupt(err error) {
+	s.src.corruptUntil[s.receiver] = s.src.now() + corruptRetry
+	s.src.log.Error("a peer needs messages that are damaged on this node; they must come from another copy",
+		logevent.CatchupSourceDamaged.Attr(), "peer", s.src.cluster.Name(s.peer), "log", s.log, "err", err)
 }
 
 // receiver is a node that catches up on one log.
@@ -524,6 +549,11 @@ func (s *sender) request(id wal.StreamID, from uint64, then func(chunk *wal.Chun
 
 func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
 	switch {
+	case errors.Is(err, wal.ErrCorrupt) && (s.rebuilds(id) || oldest > from) && s.src.keepsFiles(s.peer):
+		s.skip(id, max(from, oldest)) // starts the follower's repair, which can then use its own copy of these records
+	case errors.Is(err, wal.ErrCorrupt):
+		s.foundCorrupt(err)
+		s.again = s.src.now() + corruptRetry
 	case err != nil:
 		s.readFailed(id, err)
 	case chunk == nil && oldest > from: // the earlier records are trimmed
@@ -554,10 +584,6 @@ func (s *sender) readFailed(id wal.StreamID, err error) {
 	s.src.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id,
 		"err", err)
 	s.again = s.src.now() + sendPause
-	if errors.Is(err, wal.ErrCorrupt) {
-		s.again = s.src.now() + corruptRetry
-		s.src.corruptUntil[s.receiver] = s.again
-	}
 }
 
 // part numbers the next frame. Frames are sent in this order.

@@ -100,6 +100,9 @@ func (n *snapshots) newest(kind StreamKind) uint64 {
 type restarter struct {
 	s    *Store
 	list []*restart
+	// replacements wait to link their files, which then go to keeper.
+	replacements []*replacement
+	keeper       keeper
 }
 
 // restartPhase is where a partition stands that begins anew.
@@ -126,12 +129,12 @@ type restart struct {
 }
 
 // Skip makes a partition go on with the record next, for a node that catches up from one that doesn't have the records
-// before any more: everything that is here before is given up, its files are removed. A partition that has reached next is
+// before any more: what is here is no longer served, and is kept as by Replace. A partition that has reached next is
 // left alone.
 //
 // done, which may be nil, runs when it is durable and the partition takes records, possibly at once; never after a failure,
-// see Err, nor once StartClose was called. It takes a sweep, which all that begin anew at the same time share. Until then
-// Add passes over records of the partition: they are of before. Interrupted, the partition is what it was or begins at next.
+// see Err, nor once StartClose was called. It takes a sweep, which all that begin anew at the same time share. Records
+// that are added until then are discarded. Interrupted, the partition is what it was or begins at next.
 func (s *Store) Skip(id StreamID, next Sequence, done func()) {
 	st := s.streams.get(id)
 	if st != nil && st.bad == nil && st.next >= next || st == nil && next <= format.FirstSequence {
@@ -140,11 +143,11 @@ func (s *Store) Skip(id StreamID, next Sequence, done func()) {
 		}
 		return
 	}
-	s.Reset(id, next, done)
+	s.Replace(id, next, done)
 }
 
 // Reset makes a partition begin anew with the record first, usually 1: its files are removed, and a quarantine and its
-// report are forgotten, for a node that repairs the partition by fetching all of it. Like Skip otherwise; interrupted, the
+// report are forgotten. A repair uses Replace instead. Like Skip otherwise; interrupted, the
 // partition may also be what it was up to an earlier record.
 func (s *Store) Reset(id StreamID, first Sequence, done func()) {
 	if id.Kind != Messages || first == 0 {
@@ -167,6 +170,10 @@ func (s *Store) Reset(id StreamID, first Sequence, done func()) {
 // step keeps the partitions going that begin anew.
 func (rs *restarter) step() {
 	s := rs.s
+	if s.err == nil && !s.closing.started {
+		rs.replacements = slices.DeleteFunc(rs.replacements, (*replacement).start)
+		s.kept().step()
+	}
 	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {
 		// A table on its way speaks for fewer rounds than those that hold records of the old files.
 		if r := rs.list[i]; r.phase == restartWaiting && r.idle() && s.sweep.phase == sweepIdle && !s.table.unlisting {
@@ -233,6 +240,7 @@ func (s *Store) forget(st *stream) {
 // swept is called when a sweep's checkpoint table is durable. Every sweep that began since a partition was detached
 // includes all rounds with records of the old files, but for those that came since.
 func (rs *restarter) swept() {
+	rs.keeper.due = true
 	for _, r := range rs.list {
 		switch {
 		case r.phase != restartSweeping:

@@ -113,6 +113,9 @@ func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
 
 // indexPath returns the path of the index file of one of the stream's segments.
 func (st *stream) indexPath(base Sequence) string {
+	if st.stem != "" {
+		return st.stem + format.IndexSuffix
+	}
 	return filepath.Join(st.dir, format.SequenceName(base)+format.IndexSuffix)
 }
 

@@ -53,6 +53,8 @@ type readTask struct {
 	tight, doubted bool
 	// back: the read begins one entry of the index earlier.
 	back bool
+	// damagedAt, unless 0, is the offset of a damaged block. A salvage returns the records before it.
+	damagedAt int64
 	// first, count, start, end are the records found: buf[start:end], which lies in slab. rest is what follows them, see Chunk.
 	buf        []byte
 	first      Sequence
@@ -287,6 +289,9 @@ func (t *readTask) bounds(limit int64) (from, to int64) {
 		size -= format.IndexBlock // the lead takes memory, too
 	}
 	to = max(t.atRecord(from, from+size), t.off+t.size)
+	if from < t.damagedAt && !t.back {
+		to = min(to, t.damagedAt)
+	}
 	return from, min((to+format.IndexBlock-1)&^(format.IndexBlock-1), limit)
 }
 
@@ -427,6 +432,10 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 				}
 				switch {
 				case more:
+					t.window()
+					return
+				case !ok && t.doubted && t.req.Salvage && !t.back && off > from:
+					t.damagedAt = off
 					t.window()
 					return
 				case !ok && t.doubted && t.req.Salvage && !t.back:

@@ -31,6 +31,8 @@ type run struct {
 type stream struct {
 	id  StreamID
 	dir string
+	// stem replaces dir and the base in the paths of a kept segment; see keptFile.segment.
+	stem string
 
 	// runs[head:] wait to be written, pending bytes in all; next is the sequence after them. The first due of them are the present
 	// pass's to write, what came after it began is the next one's: a pass that followed a busy partition would not end.
@@ -195,6 +197,9 @@ func (st *stream) segmentOf(seq Sequence) int {
 
 // path returns the path of one of the stream's files.
 func (st *stream) path(seg *segment) string {
+	if st.stem != "" {
+		return st.stem + format.SegmentSuffix
+	}
 	return filepath.Join(st.dir, format.LogName(st.id.Kind, seg.base, seg == st.active))
 }
 

@@ -26,6 +26,7 @@ type receiver struct {
 	// waiting: the store is busy with a Skip or an Install. resets counts its pending Resets, which come first.
 	waiting bool
 	resets  int
+	refill  *refill // precedes the transfer, or nil
 	// gathered counts the bytes of payloads that end in the gathering round, and sealed those of each round at the
 	// disk.
 	gathered int64
@@ -38,6 +39,8 @@ type receiver struct {
 	ended replica.Index
 	held  bool // the next record waits for disk space
 	small bool // records do not wait for disk space
+	// swept is the value of last when a sweep was requested to free space.
+	swept wal.RoundNumber
 	// agreed: the journal has the source's incarnations; purged: it had to drop topics for that.
 	agreed, purged bool
 	// recorded: the journal has a round of this catch-up, which tells recovery that earlier uncommitted rounds were
@@ -80,6 +83,11 @@ func (s *Shard) Positions(send func([]peerwire.Position)) {
 	})
 }
 
+// ReclaimSetAside lets the store remove the segments that were set aside in dataDir as it replaces them.
+func (s *Shard) ReclaimSetAside(dataDir string) {
+	s.store.do(func() { s.store.store.ReclaimSetAside(dataDir) })
+}
+
 // Resume lets the log take rounds again after a catch-up.
 func (s *Shard) Resume() { s.do(func() { s.repl.log.Resume() }) }
 
@@ -100,7 +108,7 @@ func (s *Shard) BeginCatchup(
 		f := r.resetReceiver(floor)
 		f.peer, f.transfer, f.small, f.done = from, t, small, done
 		if positions != nil {
-			positions(s.positions())
+			f.refill = &refill{f: f, done: func() { positions(s.positions()) }}
 		} else if err := r.fits(); err != nil {
 			f.fail(err)
 		}
@@ -183,7 +191,7 @@ func (s *Shard) positions() []peerwire.Position {
 	return list
 }
 
-// reset empties the damaged partitions.
+// reset empties the damaged partitions. The store keeps their segments until they are replaced.
 func (f *receiver) reset() {
 	s := f.r.s
 	for _, parts := range s.topics {
@@ -232,7 +240,7 @@ func (f *receiver) drop() {
 			p.Release()
 		}
 	}
-	f.off = 0
+	f.off, f.refill = 0, nil
 }
 
 // fail ends the transfer. The node then requests another.
@@ -245,6 +253,10 @@ func (f *receiver) fail(err error) {
 
 func (f *receiver) step() {
 	s := f.r.s
+	if r := f.refill; r != nil && !f.waiting && f.resets == 0 && s.journal.Err() == nil && r.step() {
+		f.off, f.refill = 0, nil
+		r.done()
+	}
 	for !f.waiting && f.resets == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil && !f.ending {
 		fr := f.frames.Front()
 		ok, err := f.frame(fr)
@@ -267,6 +279,10 @@ func (f *receiver) step() {
 	if f.quiet() {
 		f.acknowledge(f.gathered) // no round acknowledges snapshots or duplicate records
 		f.gathered = 0
+		if f.held && f.swept != f.last {
+			f.swept = f.last
+			s.store.requestSweep() // a checkpoint releases the kept segments that these rounds replace
+		}
 	}
 }
 
@@ -280,7 +296,8 @@ func (f *receiver) acknowledge(bytes int64) {
 
 // stalled reports whether a frame waits for capacity, which no message announces.
 func (f *receiver) stalled() bool {
-	return f.frames.Len() > 0 && !f.waiting && f.resets == 0 && !f.held
+	pending := f.frames.Len() > 0 || f.refill != nil && !f.refill.busy
+	return pending && !f.waiting && f.resets == 0 && !f.held
 }
 
 // frame handles the first queued frame. It returns false if the frame has to wait.
@@ -342,10 +359,18 @@ func (f *receiver) records(frame *peerwire.Records, b []byte) (bool, error) {
 	if id.Kind != wal.Messages {
 		return false, fmt.Errorf("%w: received records of %v, expected a snapshot", errTransferOrder, id)
 	}
-	if s.gone.has(id.Topic) {
-		f.gathered += int64(len(b))
-		return true, nil
+	if !s.gone.has(id.Topic) {
+		if taken, err := f.append(id, b); !taken {
+			return false, err
+		}
 	}
+	f.gathered += int64(len(b))
+	return true, nil
+}
+
+// append adds a partition's records from f.off on to the journal. It returns false if the rest has to wait.
+func (f *receiver) append(id wal.StreamID, b []byte) (bool, error) {
+	s := f.r.s
 	p := s.partitionOf(id.Topic, id.Partition)
 	var rec wal.Record
 	for f.off < len(b) {
@@ -372,7 +397,6 @@ func (f *receiver) records(frame *peerwire.Records, b []byte) (bool, error) {
 		}
 		f.off += n
 	}
-	f.gathered += int64(len(b))
 	return true, nil
 }
 

@@ -286,7 +286,7 @@ func (l *storeLoop) take() {
 		case storeSkip:
 			l.store.Skip(m.stream, wal.Sequence(m.position), m.done)
 		case storeReset:
-			l.store.Reset(m.stream, wal.Sequence(m.position), m.done)
+			l.store.Replace(m.stream, wal.Sequence(m.position), m.done)
 		case storeInstall:
 			l.installed[m.snapshotKind] = max(l.installed[m.snapshotKind], m.position)
 			l.store.Install(m.snapshotKind, m.position, m.epoch, m.data, m.done)

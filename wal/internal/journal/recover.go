@@ -530,6 +530,9 @@ func (rc *recoverer) openSuspect(cause error) error {
 	if err := rc.Suspect(cause); err != nil {
 		return err
 	}
+	if err := keepLaterRounds(rc); err != nil {
+		return err
+	}
 	t := &rc.tail
 	epoch, err := rc.newestEpoch()
 	if err != nil {

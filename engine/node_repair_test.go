@@ -1,0 +1,101 @@
+package engine
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+)
+
+// ruinMessage damages a numbered message in a node's segments beyond mending.
+func (c *trio) ruinMessage(id replica.NodeID, topic uint16, n int) {
+	c.t.Helper()
+	value := numbered(topic, n, 1000).Value
+	for _, path := range c.topicFiles(id, "*/*.mqs") {
+		b, err := os.ReadFile(path)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		if at := bytes.Index(b, value); at >= 0 {
+			for i := range 3 {
+				damage(c.t, path, func([]byte) int { return at + 100 + i })
+			}
+			return
+		}
+	}
+	c.t.Fatalf("node %d has no message %d", id, n)
+}
+
+// topicFiles returns the files that match a pattern in the directories of a node's topics.
+func (c *trio) topicFiles(id replica.NodeID, pattern string) (files []string) {
+	c.t.Helper()
+	for _, shard := range []string{".", "shard-*"} {
+		found, err := filepath.Glob(filepath.Join(c.dirs[id], shard, "topics", "*", pattern))
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		files = append(files, found...)
+	}
+	return files
+}
+
+// The first node to find its damage has the only intact copy of another message.
+func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testing.T) {
+	t.Parallel()
+	for name, d := range map[string]struct {
+		messages, first, others, shards int
+		restart                         bool
+	}{
+		"in different segments":           {messages: 4000, first: 1500, others: 3500, shards: 2},
+		"in one segment, with a restart":  {messages: 500, first: 150, others: 350, shards: 1, restart: true},
+		"the others lack the first block": {messages: 500, first: 350, others: 10, shards: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			said := &lines{}
+			c := newTrio(t, func(o *NodeOptions) {
+				o.Engine.Shards, o.Engine.Logger = d.shards, slog.New(slog.NewTextHandler(said, nil))
+			})
+			topic := c.declare("orders", 1).TopicID
+			c.commitAll(topic, 1, d.messages, 1000)
+			for id := range c.dirs {
+				c.tellsTheSame("before", id)
+			}
+			for id := range c.dirs {
+				c.stop(id)
+			}
+			const first = 3
+			c.ruinMessage(first, topic, d.first)
+			c.ruinMessage(1, topic, d.others)
+			c.ruinMessage(2, topic, d.others)
+			report := filepath.Join(filepath.Dir(c.topicFiles(first, "*/*.mqs")[0]), "quarantine-1.json")
+			if err := os.WriteFile(report, []byte(`{"cause":"a scrub","end_known":true}`), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			for id := range replica.NodeID(3) {
+				c.start(id + 1)
+			}
+			c.eventually("the source stops at its damage", func() bool {
+				return said.has("catchup.source_damaged") && said.has("storage.segments_kept")
+			})
+			if d.restart {
+				c.stop(first)
+				c.start(first)
+			}
+			c.eventually("the repair ends", func() bool { return said.has("caught up in bulk", fmt.Sprint("node=", first)) })
+			attempt := 0
+			c.eventually("a group gets everything", func() bool {
+				attempt++
+				return c.acknowledged(fmt.Sprint("g", attempt), topic, d.messages)
+			})
+			for id := range c.dirs {
+				c.tellsTheSame("afterwards", id)
+				c.eventually("no file is kept", func() bool { return len(c.topicFiles(id, "kept-*")) == 0 })
+			}
+		})
+	}
+}

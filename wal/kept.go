@@ -1,0 +1,186 @@
+package wal
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// keptFile is a segment, with its index, that has left its partition and waits for its replacement.
+type keptFile struct {
+	id   StreamID
+	stem string // the path without its suffix
+	// first and last bound its sequences. last is 0 while it is unknown; scanned says that it was looked for.
+	first, last Sequence
+	scanned     bool
+	// setAside: it was moved by SetAside, and may belong to an earlier topic with the same id.
+	setAside bool
+}
+
+const keptPrefix = "kept-"
+
+// name returns the file's name in its topic's directory, without the suffix. Older releases ignore such files, and
+// remove them with the topic.
+func (f *keptFile) name(serial uint64) string {
+	return fmt.Sprintf(keptPrefix+"%d-%020d-%d-%d", f.id.Partition, uint64(f.first), uint64(f.last), serial)
+}
+
+func (f *keptFile) paths() [2]string {
+	return [2]string{f.stem + format.IndexSuffix, f.stem + format.SegmentSuffix}
+}
+
+// segmentFiles returns the segments among the sorted names of a partition's directory. The last one's end is unknown.
+func segmentFiles(id StreamID, dir string, names []string) (files []*keptFile) {
+	for _, name := range names {
+		if base, ok := format.ParseLogName(Messages, name); ok {
+			if n := len(files); n > 0 {
+				files[n-1].last = base - 1
+			}
+			files = append(files, &keptFile{id: id, stem: filepath.Join(dir, format.SequenceName(base)), first: base})
+		}
+	}
+	return files
+}
+
+// keeper tracks a store's kept files, and removes those that are replaced. Their names are its only persistent state.
+type keeper struct {
+	s      *Store
+	files  []*keptFile
+	serial uint64 // the highest in any name
+	// due: a checkpoint or a trim may have released files. busy: one is being scanned or removed.
+	due, busy bool
+	// reclaiming: ReclaimSetAside was called.
+	reclaiming bool
+}
+
+// kept returns the store's keeper.
+func (s *Store) kept() *keeper {
+	s.restarts.keeper.s = s
+	return &s.restarts.keeper
+}
+
+func (k *keeper) add(files ...*keptFile) {
+	k.files, k.due = append(k.files, files...), true
+}
+
+// found takes the names in a topic's directory at recovery, in sorted order.
+func (k *keeper) found(topic uint16, name string) {
+	if !strings.HasPrefix(name, keptPrefix) {
+		return
+	}
+	name = strings.TrimSuffix(name, filepath.Ext(name))
+	f := &keptFile{
+		id: StreamID{Kind: Messages, Topic: topic}, stem: filepath.Join(format.TopicDir(k.s.o.Dir, topic), name),
+	}
+	var serial uint64
+	_, err := fmt.Sscanf(name, keptPrefix+"%d-%d-%d-%d", &f.id.Partition, &f.first, &f.last, &serial)
+	if n := len(k.files); err != nil || f.name(serial) != name || n > 0 && k.files[n-1].stem == f.stem {
+		return
+	}
+	k.serial = max(k.serial, serial)
+	k.add(f)
+}
+
+// knownLast returns the highest end of the kept segments that begin with first, or 0.
+func (k *keeper) knownLast(id StreamID, first Sequence) (last Sequence) {
+	for _, f := range k.files {
+		if f.id == id && f.first == first && !f.setAside {
+			last = max(last, f.last)
+		}
+	}
+	return last
+}
+
+// trimmed reports whether none of a file's records is wanted any more.
+func (k *keeper) trimmed(f *keptFile) bool { return f.last != 0 && f.last < k.s.trims.firsts[f.id] }
+
+// covered reports whether each sequence from first to last is trimmed, or checkpointed in an intact partition.
+func (k *keeper) covered(id StreamID, first, last Sequence) bool {
+	if first = max(first, k.s.trims.firsts[id]); first > last {
+		return true
+	}
+	st := k.s.streams.get(id)
+	return st != nil && st.bad == nil && !st.restarting && st.first <= first && last < st.saved.Next
+}
+
+// step removes the files that are replaced, one at a time.
+func (k *keeper) step() {
+	s := k.s
+	if !k.due || s.recovering {
+		return
+	}
+	k.files = slices.DeleteFunc(k.files, func(f *keptFile) bool {
+		_, gone := s.dropped[f.id.Topic]
+		return gone
+	})
+	if k.busy {
+		return
+	}
+	for i, f := range k.files {
+		switch {
+		case !k.covered(f.id, f.first, max(f.first, f.last)):
+		case f.last != 0:
+			k.files = slices.Delete(k.files, i, i+1)
+			k.remove(f)
+			return
+		case !f.scanned:
+			k.scan(f)
+			return
+		}
+	}
+	k.due = false
+}
+
+// remove needs no flush: a file that a crash brings back is removed again.
+func (k *keeper) remove(f *keptFile) {
+	var ops []ring.Op
+	for _, path := range f.paths() {
+		ops = append(ops, ring.Op{Kind: ring.Remove, Path: path})
+	}
+	k.busy = true
+	k.s.sequence(ops, func(op *ring.Op) bool {
+		if op.Err != nil && !diskio.NotExist(op.Err) {
+			k.s.log.Warn("cannot remove a replaced segment; retrying at the next start",
+				logevent.FileRemoveFailed.Attr(), "path", op.Path, "err", op.Err)
+		}
+		return false
+	}, func() { k.busy = false })
+}
+
+// scan finds a file's last sequence. If damage hides it, the file stays.
+func (k *keeper) scan(f *keptFile) {
+	s, seg := k.s, f.segment()
+	f.scanned, k.busy = true, true
+	end := func(err error) {
+		if k.busy = false; err != nil {
+			s.log.Warn("cannot tell whether a kept segment is replaced; remove it once this node is healthy",
+				logevent.KeptSegmentStays.Attr(), "path", seg.st.path(seg), "err", err)
+		}
+	}
+	s.files.acquire(seg, func(err error) {
+		if err != nil {
+			end(err)
+			return
+		}
+		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
+			c := &scanner{s: s, seg: seg, end: op.Size}
+			scanned := func(err error) {
+				if s.files.release(seg); err == nil {
+					f.last = max(f.first+1, c.next) - 1
+				}
+				end(err)
+			}
+			if op.Err != nil || op.Size <= format.SegmentHeaderLen {
+				scanned(op.Err)
+				return
+			}
+			c.run(scanned)
+		})
+	})
+}

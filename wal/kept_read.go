@@ -1,0 +1,62 @@
+package wal
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+)
+
+var errKeptUnindexed = fmt.Errorf("%w: a kept segment cannot be verified without its index", ErrCorrupt)
+
+// segment returns the file as the only segment of a partition outside the store. As a dropped one, it is closed after
+// each use and never quarantined. As a reported one, it is read only with the block checksums that were written for it.
+func (f *keptFile) segment() *segment {
+	st := &stream{id: f.id, stem: f.stem, first: f.first, dropped: true, reported: true, bad: errKeptUnindexed}
+	st.segs, st.readSeg = []*segment{newSegment(st, f.first)}, newSegment(st, f.first)
+	return st.segs[0]
+}
+
+// Kept returns the partitions that have segments kept by Replace.
+func (s *Store) Kept() (ids []StreamID) {
+	for _, f := range s.kept().files {
+		if !f.setAside {
+			ids = append(ids, f.id)
+		}
+	}
+	slices.SortFunc(ids, compareStreams)
+	return slices.Compact(ids)
+}
+
+// ReadKept reads the segments kept by Replace. It passes done, possibly at once, about DefaultReadBytes of verified
+// records that begin with the one that holds from, or nil if no kept segment can supply that record now.
+func (s *Store) ReadKept(id StreamID, from Sequence, done func(records []byte)) {
+	var files []*keptFile
+	for _, f := range s.kept().files {
+		if f.id == id && !f.setAside && f.first <= from && (from <= f.last || f.last == 0) {
+			files = append(files, f)
+		}
+	}
+	s.kept().read(files, from, done)
+}
+
+// read tries the files in turn. Repeated repairs can leave several copies of a record.
+func (k *keeper) read(files []*keptFile, from Sequence, done func([]byte)) {
+	s := k.s
+	if len(files) == 0 || s.closing.started {
+		done(nil)
+		return
+	}
+	seg := files[0].segment()
+	req := &ReadRequest{Stream: seg.st.id, From: from, Salvage: true, Done: func(req *ReadRequest) {
+		s.side.indexes.drop(seg)
+		if req.Chunk == nil {
+			k.read(files[1:], from, done)
+			return
+		}
+		records := bytes.Clone(req.Chunk.Bytes())
+		req.Chunk.Release()
+		done(records)
+	}}
+	s.reads.active++
+	(&readTask{s: s, req: req, st: seg.st, from: from, max: DefaultReadBytes}).locate(seg)
+}

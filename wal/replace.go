@@ -1,0 +1,148 @@
+package wal
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+)
+
+// Replace is Reset for a partition whose replacement has yet to arrive. Its segments stay, as kept-* in the topic's
+// directory. Each is removed when the partition has checkpointed its records again, when Trim covers them, or with the
+// topic. No records of the partition may be added until done runs.
+func (s *Store) Replace(id StreamID, first Sequence, done func()) {
+	st := s.streams.get(id)
+	if st == nil || mutant.Is("discard-before-repair") {
+		s.Reset(id, first, done)
+		return
+	}
+	r := &replacement{s: s, st: st, first: first, round: s.added.Round, done: done}
+	s.restarts.replacements = append(s.restarts.replacements, r)
+	s.restarts.step()
+}
+
+// replacement gives a partition's segments a second name and then resets it. Hard links take no space, and leave the
+// partition whole if a crash comes before the reset.
+type replacement struct {
+	s     *Store
+	st    *stream
+	first Sequence
+	round RoundNumber // the newest that may have records of the partition
+	done  func()
+
+	indexed bool // the active segment's index was requested
+	files   []*keptFile
+}
+
+// start begins linking once the files hold all of the partition's records, and reports whether it did.
+func (r *replacement) start() bool {
+	s, st := r.s, r.st
+	needed := !st.dropped && s.trims.firsts[st.id] < st.next
+	if needed && st.saved.Next < st.next && st.first < st.next && s.durable < r.round {
+		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle
+		return false
+	}
+	if needed && st.bad != nil && !r.indexed {
+		r.indexed = true
+		s.side.closing(st) // ReadKept needs the block checksums
+	}
+	if needed && st.jobs > 0 {
+		return false
+	}
+	s.listDir(st.dir, func(names []string, err error) {
+		if err != nil {
+			s.fail("list partition", st.dir, err)
+			return
+		}
+		r.link(r.plan(names))
+	})
+	return true
+}
+
+// plan chooses the segments to keep and returns the operations that link them.
+func (r *replacement) plan(names []string) (links []ring.Op) {
+	st, k := r.st, r.s.kept()
+	k.serial++
+	for _, f := range segmentFiles(st.id, st.dir, names) {
+		switch {
+		case f.last != 0:
+		case f.first < st.next && !st.endLost:
+			f.last = st.next - 1
+		default:
+			f.last = k.knownLast(st.id, f.first) // from a replacement that a crash interrupted
+		}
+		if k.trimmed(f) {
+			continue
+		}
+		from := f.paths()
+		f.stem = filepath.Join(filepath.Dir(st.dir), f.name(k.serial))
+		for i, to := range f.paths() {
+			links = append(links, ring.Op{Kind: ring.Link, Path: from[i], Path2: to})
+		}
+		r.files = append(r.files, f)
+	}
+	return links
+}
+
+// link runs the operations in order, and waits out a full disk.
+func (r *replacement) link(ops []ring.Op) {
+	s := r.s
+	switch {
+	case s.err != nil || s.closing.started:
+		return
+	case len(r.files) == 0 || r.st.dropped:
+		s.Reset(r.st.id, r.first, r.done)
+		return
+	case len(ops) == 0:
+		s.syncDir(filepath.Dir(r.st.dir), r.linked)
+		return
+	}
+	s.do(ops[0], func(op *ring.Op) {
+		switch {
+		case op.Err == nil || diskio.NotExist(op.Err): // it has no index, or was trimmed meanwhile
+			r.link(ops[1:])
+		case op.Kind == ring.Link && (errors.Is(op.Err, unix.EPERM) || errors.Is(op.Err, errors.ErrUnsupported)):
+			// Without hard links, a crash before the reset leaves the partition quarantined, and it is repaired.
+			ops[0].Kind = ring.Rename
+			r.link(ops)
+		case !s.lacks("keep segment", op.Err, func() { r.link(ops) }):
+			s.fail("keep segment", op.Path2, op.Err)
+		}
+	})
+}
+
+// linked resets the partition once the new names are durable.
+func (r *replacement) linked(flush *ring.Op) {
+	s := r.s
+	if flush.Err != nil && !r.st.dropped {
+		s.fail("flush directory", flush.Path, flush.Err)
+		return
+	}
+	s.log.Info("keeping a partition's segments until their replacement is durable", logevent.SegmentsKept.Attr(),
+		"stream", r.st.id, "dir", flush.Path, "segments", len(r.files))
+	s.Reset(r.st.id, r.first, func() {
+		s.kept().add(r.files...) // any earlier, the old partition would count as their replacement
+		if r.done != nil {
+			r.done()
+		}
+	})
+}
+
+// listDir passes then the sorted names in a directory, or none if it does not exist. It waits for a descriptor.
+func (s *Store) listDir(dir string, then func([]string, error)) {
+	s.do(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
+		switch {
+		case diskio.NotExist(op.Err):
+			then(nil, nil)
+		case diskio.NoFiles(op.Err) && s.files.starve("list directory", op.Err, func() { s.listDir(dir, then) }):
+		default:
+			then(slices.Clone(op.Names), op.Err)
+		}
+	})
+}
