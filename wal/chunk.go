@@ -25,6 +25,10 @@ type ReadRequest struct {
 	// Salvage reads a quarantined partition, too, as far as it is whole, for a node that has what is read from nowhere else. Bits that have
 	// flipped, one a record, are flipped back where the sum of the 64 KiB proves it; without one such a record is only passed over.
 	Salvage bool
+	// Nested says that the values of the partition are encoded records; see Chunk.Embedded. If it is quarantined, the
+	// result is the record From alone, provided that it is intact. Block checksums are not used then, so the caller
+	// verifies that the contents are those it expects.
+	Nested bool
 	// ByTime asks for the first record whose timestamp is at or after TimeMs (Unix milliseconds) instead.
 	ByTime bool
 	TimeMs uint64

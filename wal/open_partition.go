@@ -86,6 +86,7 @@ func (p *partition) empty() {
 // readReport quarantines a partition whose end is known for what an earlier start, or a read, has reported.
 func (p *partition) readReport(then func(error)) {
 	path := p.st.report
+	p.st.contained.found = p.bases
 	p.o.s.readSmall(path, maxReportBytes, func(b []byte, err error) {
 		r := decodeReport(path, p.st.id, b)
 		if err != nil {
@@ -291,7 +292,7 @@ func (p *partition) quarantine(err error) {
 		err = &d
 	}
 	st := p.st
-	st.endLost = !p.listed
+	st.endLost, st.contained.found = !p.listed, p.bases
 	st.active, st.off, st.cut = nil, 0, false
 	st.next, st.lastMs = max(p.cp.Next, st.first), p.cp.LastMs
 	st.wnext = st.next

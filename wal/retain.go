@@ -111,7 +111,7 @@ func (tr *trimmer) step() {
 // trim takes the segments out of a partition that it needs no more.
 func (tr *trimmer) trim(st *stream, first Sequence) {
 	s := tr.s
-	if st.dropped || st.restarting || st.bad != nil || s.recovering || s.closing.started || len(st.segs) == 0 {
+	if st.dropped || st.restarting || st.frozen() || s.recovering || s.closing.started || len(st.segs) == 0 {
 		return
 	}
 	if !st.anew && !tr.beginFits() {

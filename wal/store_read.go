@@ -66,6 +66,8 @@ type readTask struct {
 	// verified are the records found since the last padding.
 	verified  span
 	triedFile bool
+	// nested: it has become a nestedRead.
+	nested bool
 }
 
 // Read answers req from the files, possibly much later; see ReadRequest. Only Messages streams can be read.
@@ -109,6 +111,9 @@ func (s *Store) stepReads() {
 
 // finish hands the request back.
 func (t *readTask) finish(err error) {
+	if t.retriesNested(err) {
+		return
+	}
 	req := t.req
 	if t.st != nil {
 		req.Oldest = t.st.first

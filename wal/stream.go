@@ -122,6 +122,8 @@ type stream struct {
 	endLost bool
 	// measured is the size of a quarantined partition's directory; see Unmeasured.
 	measured measuredSize
+	// contained is the zero value unless the partition is quarantined.
+	contained containment
 }
 
 // streamTable finds streams: those of messages by topic and partition, since each entry of each round looks for one.

@@ -18,6 +18,8 @@ type Write struct {
 	Stamps   []Stamp
 	// Essential writes are accepted on a nearly full disk, like acknowledgements. They are small and have no messages.
 	Essential bool
+	// Reclaims marks a write of a task that frees more than it writes. It may use half of the disk's reserve.
+	Reclaims bool
 	// Done is called on the delivery loop: with nil once the write is committed and applied, or with the reason why
 	// none of it was stored.
 	Done func(*Refusal)

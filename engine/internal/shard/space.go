@@ -64,6 +64,26 @@ func (s *Shard) spaceRefusal() *port.Refusal {
 	return nil
 }
 
+// reserveTakes reports whether a write that frees space leaves half of the reserve. It is refused rather than queued
+// while writeback lags, because essential writes would wait behind it.
+func (s *Shard) reserveTakes(w *port.Write) bool {
+	size := int64(w.Changes.Len())
+	for i := range w.Messages {
+		size += int64(len(w.Messages[i].Record.Value))
+	}
+	return s.room() >= size-s.cfg.SpaceReserve/2 && s.store.pending.Load() <= s.cfg.MaxPending
+}
+
+// Space implements port.Disks. The journals divide the usable half of the reserve when they cannot see what is left.
+func (j *journals) Space(journal int) port.Space {
+	s := j.set[journal]
+	room, half := min(s.lastRoom(), port.AmpleSpace), s.cfg.SpaceReserve/2
+	if s.repl != nil && s.repl.noRoom.Load() != nil {
+		return port.Space{Room: min(room, -1), Spare: min(room+half, half/int64(len(j.set))), PeersFull: true}
+	}
+	return port.Space{Room: room, Spare: room + half}
+}
+
 // watchSpace publishes the journal's use, and keeps the journal from growing into the reserve.
 func (s *Shard) watchSpace(now time.Duration) {
 	used := s.journalUse()

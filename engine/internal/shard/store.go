@@ -83,6 +83,7 @@ type storeLoop struct {
 	// incarnations are those of the topics in the store, see recycler.
 	incarnations incarnation.Table
 	trims        heldTrims
+	shared       sharedDamage
 	// installed are the positions of snapshots from another node, by kind.
 	installed map[wal.SnapshotKind]uint64
 	// closing: write back and checkpoint; ended: that is done.
@@ -170,6 +171,7 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	l.store = store
 	l.pending.Store(store.PendingBytes())
 	l.free.Store(store.FreeBytes())
+	l.shared.note(recovery.Quarantined...)
 	l.hook()
 	return journal, recovery, nil
 }
@@ -208,6 +210,7 @@ func (l *storeLoop) hook() {
 		if id := r.Stream; id.Kind == wal.Messages {
 			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, index: id.Partition})
 		}
+		l.shared.note(r)
 		l.cfg.Quarantined(sh.id, r)
 	})
 	l.store.OnSweepStart(func(n wal.RoundNumber) {
@@ -239,6 +242,7 @@ func (l *storeLoop) loop() {
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.take()
 	l.resumeTrims()
+	l.shared.step(l.store, l.shard)
 	if r := l.cfg.Coordinator.Registry(); r != l.registry {
 		l.registry = r
 		l.store.ReviewKeys()

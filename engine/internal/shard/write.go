@@ -55,6 +55,11 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	full := s.spaceRefusal()
 	switch {
 	case w.Essential:
+	case full != nil && w.Reclaims:
+		if !s.reserveTakes(w) {
+			s.store.requestSweep() // until then, what is in both the journal and the segments counts twice
+			return full, false
+		}
 	case full != nil:
 		return full, false
 	case s.store.pending.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.throttled():
@@ -104,7 +109,7 @@ func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (pro
 		return protocol.CodeUnknownTopic, port.DeletedText
 	}
 	switch text := s.partitionOf(topic, partition).refusal; {
-	case text == "":
+	case text == "", s.store.shared.suspectBefore(topic) != 0:
 		return 0, ""
 	case s.repl != nil && !s.repl.keepsLeading.Load():
 		return protocol.CodeReadOnlyDegraded, damagedLeaderText

@@ -1,0 +1,168 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+var errNoIntactRecord = errors.New("the record is damaged or missing")
+
+// survey locates the intact records of a damaged segment for ReadRequest.Nested. It uses neither the index nor block
+// checksums, which one damaged record invalidates for its neighbors. Each segment is surveyed once.
+type survey struct {
+	places map[Sequence]recordPlace
+	// off is how far the file has been searched, and need the size of the record there if it exceeded the last window.
+	off, need int64
+}
+
+// recordPlace is the zero value if two different records claim its sequence.
+type recordPlace struct {
+	off, size int64
+	checksum  uint32
+}
+
+// search continues with the bytes at off, of a segment that begins with base. last says that no more follow.
+func (sv *survey) search(b []byte, base Sequence, last bool) {
+	var r Record
+	for sv.need = 0; len(b) >= format.RecordHeaderLen; {
+		n := claimedSize(b)
+		if n > len(b) && !last {
+			sv.need = int64(n)
+			return
+		}
+		if n == 0 {
+			n = 1
+		} else if _, err := DecodeRecord(b, &r); err != nil {
+			n = 1
+		} else if r.Sequence >= base && holdsRecords(r.Value) { // unlike the records inside a damaged one
+			sv.add(r.Sequence, recordPlace{sv.off, int64(n), binary.BigEndian.Uint32(b[4:])})
+		}
+		b, sv.off = b[n:], sv.off+int64(n)
+	}
+}
+
+func (sv *survey) add(seq Sequence, place recordPlace) {
+	if other, ok := sv.places[seq]; ok && other.checksum != place.checksum {
+		place = recordPlace{}
+	}
+	sv.places[seq] = place
+}
+
+// claimedSize returns the size of the record whose header begins b, or 0 if the header's three lengths disagree.
+func claimedSize(b []byte) int {
+	be := binary.BigEndian
+	n := int64(be.Uint32(b)) + format.RecordLenBias
+	if n > MaxRecordLen || n != format.RecordHeaderLen+int64(be.Uint16(b[10:]))+int64(be.Uint32(b[12:])) {
+		return 0
+	}
+	return int(n)
+}
+
+func holdsRecords(value []byte) bool {
+	_, err := DecodeRecord(value, new(Record))
+	return err == nil
+}
+
+// nestedRead continues a read that a quarantine has failed, for the one record that it begins with.
+type nestedRead struct {
+	*readTask
+	quarantine error
+}
+
+// retriesNested reports whether a read that would end with err goes on as a nestedRead.
+func (t *readTask) retriesNested(err error) bool {
+	if !t.req.Nested || t.nested || !errors.Is(err, ErrCorrupt) || t.st.bad == nil {
+		return false
+	}
+	t.nested, t.count, t.verified, t.rest = true, 0, span{}, nil
+	nestedRead{t, err}.step()
+	return true
+}
+
+// step looks up the segment each time, because the partition may be trimmed between two windows.
+func (t nestedRead) step() {
+	st, seq := t.st, t.req.From
+	if st.dropped || st.bad == nil || seq < st.first || seq >= max(st.readNext, st.saved.Next) && !st.endLost {
+		t.finish(nil)
+		return
+	}
+	i := st.segmentOf(seq)
+	if i < 0 || seq >= st.next {
+		t.finish(t.quarantine)
+		return
+	}
+	t.seg = st.segs[i]
+	sv, limit := st.contained.surveyOf(t.seg), t.limit()
+	if limit == 0 { // the file's length is unknown
+		limit = math.MaxInt64
+	}
+	from := sv.off
+	if from >= limit {
+		t.deliver(sv.places[seq])
+		return
+	}
+	size := min(sv.need+DefaultReadBytes, limit-from)
+	t.readAt(from, size, func(b []byte) {
+		if last := int64(len(b)) < size || from+size == limit; sv.off == from { // or else another read was faster
+			if sv.search(b, t.seg.base, last); last {
+				sv.off = limit
+			}
+		}
+		t.step()
+	})
+}
+
+func (c *containment) surveyOf(seg *segment) *survey {
+	if c.surveys == nil {
+		c.surveys = map[*segment]*survey{}
+	}
+	if c.surveys[seg] == nil {
+		c.surveys[seg] = &survey{places: map[Sequence]recordPlace{}, off: format.SegmentHeaderLen}
+	}
+	return c.surveys[seg]
+}
+
+func (t nestedRead) deliver(place recordPlace) {
+	seq := t.req.From
+	if place.size == 0 {
+		t.finish(&CorruptionError{Path: t.st.path(t.seg), Stream: t.st.id, Sequence: seq, Cause: errNoIntactRecord})
+		return
+	}
+	t.readAt(place.off, place.size, func(b []byte) {
+		var r Record
+		n, err := DecodeRecord(b, &r)
+		if err != nil || r.Sequence != seq {
+			t.deliver(recordPlace{})
+			return
+		}
+		t.buf, t.first, t.count, t.start, t.end, t.off = b, seq, r.Count(), 0, n, place.off+int64(n)
+		t.finish(nil)
+	})
+}
+
+// readAt reads up to size bytes of the segment into the task's memory. An error ends the read.
+func (t nestedRead) readAt(off, size int64, then func([]byte)) {
+	t.drop()
+	if t.slab = t.s.readMemory(blocks(size)); t.slab == nil {
+		t.finish(ErrNoMemory)
+		return
+	}
+	t.s.files.acquire(t.seg, func(err error) {
+		if err != nil {
+			t.finish(t.openError(err))
+			return
+		}
+		t.s.do(ring.Op{Kind: ring.Read, FD: t.seg.fd, Off: off, Buf: t.slab.Bytes()[:size]}, func(op *ring.Op) {
+			n, err := op.N, op.Err
+			if t.s.files.release(t.seg); err != nil {
+				t.finish(errors.Join(t.quarantine, err))
+			} else {
+				then(t.slab.Bytes()[:n])
+			}
+		})
+	})
+}
