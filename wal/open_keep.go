@@ -1,0 +1,122 @@
+package wal
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// tailKeeper keeps what segments hold beyond the checkpoint when the journal has lost rounds. Recovery would cut that
+// off and replay it, but it may be the only intact copy of those rounds.
+type tailKeeper struct {
+	s  *Store
+	io *diskio.Blocking
+}
+
+// keepingTails returns OpenOptions.Suspect, followed by a tailKeeper.
+func (o *opener) keepingTails() func(error) error {
+	if o.o.Suspect == nil {
+		return nil
+	}
+	return func(reason error) error {
+		if err := o.o.Suspect(reason); err != nil {
+			return err
+		}
+		for _, st := range o.s.order {
+			if err := (tailKeeper{o.s, o.io}).partition(st); err != nil {
+				return fmt.Errorf("keep the newest records of %v, which needs free space: %w", st.id, err)
+			}
+		}
+		return nil
+	}
+}
+
+func (k tailKeeper) partition(st *stream) error {
+	if st.id.Kind != Messages {
+		return nil
+	}
+	if st.cut && st.active != nil {
+		if err := k.keep(st, st.path(st.active), st.cutAt, st.wnext); err != nil {
+			return err
+		}
+	}
+	for _, base := range st.stale {
+		if base < st.first {
+			continue
+		}
+		if err := k.keep(st, st.path(newSegment(st, base)), format.SegmentHeaderLen, base); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keep copies a segment from the record first, at off, to a kept segment. That gets no index, so ReadKept ignores it:
+// these bytes may never have been flushed.
+func (k tailKeeper) keep(st *stream, path string, off int64, first Sequence) error {
+	op, err := k.io.Run(ring.Op{Kind: ring.Stat, Path: path})
+	if err != nil || op.Size <= off {
+		return err
+	}
+	// With the size as its serial, the copy of an interrupted start is found again.
+	f, dir, size := &keptFile{id: st.id, first: first}, filepath.Dir(st.dir), op.Size
+	f.stem = filepath.Join(dir, f.name(uint64(size)))
+	kept := k.s.kept()
+	if !slices.ContainsFunc(kept.files, func(o *keptFile) bool { return o.stem == f.stem }) {
+		to := f.stem + format.SegmentSuffix
+		err := k.withFile(path, ring.ReadOnly, func(src int) error {
+			return k.withFile(to+format.TmpSuffix, ring.Create, func(dst int) error { return k.copy(f, dst, src, off) })
+		})
+		if err == nil {
+			_, err = k.io.Run(ring.Op{Kind: ring.Rename, Path: to + format.TmpSuffix, Path2: to})
+		}
+		if err != nil {
+			_, _ = k.io.Run(ring.Op{Kind: ring.Remove, Path: to + format.TmpSuffix}) // only to free its space
+			return err
+		}
+		kept.found(st.id.Topic, filepath.Base(to))
+	}
+	_, err = k.io.Run(ring.Op{Kind: ring.SyncDir, Path: dir})
+	return err
+}
+
+func (k tailKeeper) withFile(path string, flags ring.OpenFlags, use func(fd int) error) error {
+	op, err := k.io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: flags})
+	if err != nil {
+		return err
+	}
+	fd := op.FD
+	err = use(fd)
+	_, closeErr := k.io.Run(ring.Op{Kind: ring.Close, FD: fd})
+	return errors.Join(err, closeErr)
+}
+
+// copy writes a header for f and the bytes of src from off on, durably.
+func (k tailKeeper) copy(f *keptFile, dst, src int, off int64) error {
+	slab := k.s.o.Pool.Get(scanBytes)
+	if slab == nil {
+		return ErrNoMemory
+	}
+	defer slab.Release()
+	b := slab.Bytes()[:scanBytes]
+	format.PutSegmentHeader(b, &format.SegmentHeader{
+		Stream: f.id, Journal: k.s.o.Journal, Base: f.first, CreatedMs: k.s.o.Wall(),
+	})
+	for at, n := int64(0), format.SegmentHeaderLen; n > 0; off += int64(n) {
+		if _, err := k.io.Run(ring.Op{Kind: ring.Write, FD: dst, Off: at, Buf: b[:n]}); err != nil {
+			return err
+		}
+		op, err := k.io.Run(ring.Op{Kind: ring.Read, FD: src, Off: off, Buf: b})
+		if err != nil {
+			return err
+		}
+		at, n = at+int64(n), op.N
+	}
+	_, err := k.io.Run(ring.Op{Kind: ring.Sync, FD: dst})
+	return err
+}
