@@ -26,7 +26,7 @@ func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force boo
 			break
 		}
 		if next = uint64(rec.Last()) + 1; !verbatim {
-			dst, _ = e.rebuild(dst, &rec, &h)
+			dst, _ = e.rebuild(dst, &rec, &h, 0)
 			continue
 		}
 		if h.MaxTimeMs = latest; source == producerTimeIfSet {

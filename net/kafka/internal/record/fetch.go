@@ -47,7 +47,7 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 			source.setTimes(&h, latest)
 			b.Own = e.flush(b.Own)
 			e.appendStored(&b, &rec, originOf(&rec, source), &h)
-		} else if b.Own, err = e.rebuild(b.Own, &rec, &h); err != nil {
+		} else if b.Own, err = e.rebuild(b.Own, &rec, &h, wal.Sequence(from)); err != nil {
 			return from, err
 		}
 		next = uint64(rec.Last()) + 1
@@ -136,8 +136,9 @@ func (e *Encoder) pending() int {
 	return 0
 }
 
-// rebuild adds the messages of rec to the builder.
-func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header) ([]byte, error) {
+// rebuild adds the messages of rec to the builder. If they need several batches, it leaves out those that end before
+// the consumer's position: sarama would skip a message for each.
+func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header, position wal.Sequence) ([]byte, error) {
 	var digits [20]byte
 	var due []byte
 	if rec.DelayMs > 0 {
@@ -154,6 +155,9 @@ func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header) ([]byte,
 		}
 		// Retention leaves gaps around delayed messages, and a batch cannot have any.
 		if n := e.builder.Count(); n == 0 || seq != e.first+wal.Sequence(n) || from != e.origin || !e.builder.Add(&m) {
+			if seq <= position {
+				e.builder.Reset()
+			}
 			dst, e.first, e.origin = e.flush(dst), seq, from
 			e.builder.Add(&m) // an empty builder has room for any stored message and one small header
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/pierrec/lz4/v4"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // Earlier releases stored any LZ4 that their decoder read.
@@ -30,5 +31,29 @@ func TestAppend_DecompressesLZ4ThatKafkaConsumersCannotRead(t *testing.T) {
 	_, err := new(Encoder).Append(&got, stored(1, old), 1, 0, true)
 	if err != nil || !bytes.Equal(got.Own, appendBatch(nil, 1, origin{}, &h, body)) {
 		t.Errorf("got %x, %v", got.Own, err)
+	}
+}
+
+// The due header makes a full delayed batch too large for one Kafka batch. sarama skips a message for each batch that
+// ends before its position.
+func TestAppend_LeavesOutThePartOfASplitBatchThatEndsBeforeThePosition(t *testing.T) {
+	var b batch.Builder
+	for value := make([]byte, 300); b.AddPlain(nil, value); {
+	}
+	h, body := b.Body()
+	var p Produced
+	if err := p.Adopt(appendBatch(nil, 1, origin{}, &h, body), batch.Limits{RawLen: batch.MaxRawLen}, nil); err != nil {
+		t.Fatal(err)
+	}
+	records := make([]byte, wal.RecordSize(0, len(p.Batch)))
+	wal.PutRecord(records, &wal.Record{Sequence: 1, DelayMs: 1, Flags: wal.FlagBatch, Value: p.Batch})
+	var got Batches
+	from := uint64(h.Count)
+	if _, err := new(Encoder).Append(&got, records, from, 0, true); err != nil {
+		t.Fatal(err)
+	}
+	before, count := be.Uint64(got.Own), uint64(be.Uint32(got.Own[headerLen-4:]))
+	if before == 0 || before+count != from {
+		t.Errorf("the first batch has the sequences %d to %d, want the part with %d", before+1, before+count, from)
 	}
 }
