@@ -1,8 +1,35 @@
 package kafka
 
-import "github.com/mortarmq/mortarmq/engine/coord"
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+)
+
+// maxTimeAhead is the topic config that limits how far a producer's timestamps may be ahead of the broker's clock.
+const maxTimeAhead = "message.timestamp.after.max.ms"
+
+var errFutureTimestamp = errors.New("a timestamp is too far in the future")
 
 // usesAppendTime reports whether a topic's messages carry the time at which they were stored.
 func usesAppendTime(t *coord.Topic) bool {
 	return t.Settings.Kafka.Get("message.timestamp.type") == "LogAppendTime"
+}
+
+// checkTimeAhead applies maxTimeAhead to a batch's largest timestamp. One message from the future closes the windows of
+// a stream processor, which then drops the following messages as late.
+func checkTimeAhead(t *coord.Topic, latestMs int64) error {
+	text := t.Settings.Kafka.Get(maxTimeAhead)
+	if text == "" || usesAppendTime(t) {
+		return nil
+	}
+	now := time.Now().UnixMilli()
+	if limit, err := strconv.ParseInt(text, 10, 64); err == nil && latestMs > now && latestMs-now > limit {
+		return fmt.Errorf("%w: it is %d ms ahead, and the topic's %s is %d; check the producer's clock",
+			errFutureTimestamp, latestMs-now, maxTimeAhead, limit)
+	}
+	return nil
 }
