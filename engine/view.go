@@ -23,19 +23,24 @@ type View struct {
 	Leader    int
 	Epoch     uint32
 	ClusterID [16]byte
+	// FeatureLevel is that of the handshake. Unlike Registry, a node has it as soon as it starts.
+	FeatureLevel uint16
 }
 
 // View returns the current state. Any goroutine may call it.
 func (e *Engine) View() View {
 	id, registry := e.Handshake(), e.coord.Registry()
-	return View{Engine: e, Writable: registry.FeatureLevel() >= id.FeatureLevel, Registry: registry, Epoch: e.epoch.Load(), ClusterID: id.ClusterID}
+	return View{
+		Engine: e, Writable: registry.FeatureLevel() >= id.FeatureLevel, Registry: registry,
+		Epoch: e.epoch.Load(), ClusterID: id.ClusterID, FeatureLevel: id.FeatureLevel,
+	}
 }
 
 // View is Engine.View for a cluster node, whatever its role.
 func (n *Node) View() View {
 	st, id := n.Status(), n.Handshake()
 	v := View{Engine: n.serving.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
-	v.Refilling = st.Refilling
+	v.Refilling, v.FeatureLevel = st.Refilling, id.FeatureLevel
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
 		v.Writable = st.Serving && !st.Frozen && v.Registry.FeatureLevel() >= id.FeatureLevel

@@ -15,10 +15,13 @@ type Description struct {
 	State     State
 	// StartedMs is when the transaction began if it is Ongoing, and otherwise 0.
 	StartedMs uint64
+	// Used is set once a transaction has begun under the id.
+	Used bool
 }
 
 func (e *entry) describe() Description {
 	d := Description{ID: e.id, Owner: e.owner, Producer: e.producer, Timeout: e.timeout, State: e.outcome}
+	d.Used = e.open || e.decided > 0
 	switch {
 	case e.open:
 		d.State, d.StartedMs = Ongoing, e.activeMs

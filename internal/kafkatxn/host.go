@@ -60,6 +60,8 @@ type Host interface {
 	// Now is monotonic, and stands still while nothing can be committed.
 	Now() time.Duration
 	WallMs() uint64
+	// AllowsV2 reports whether the feature level has version 2 of the protocol and of the rows. It never turns false.
+	AllowsV2() bool
 	// Write stores w after the writes of earlier calls.
 	Write(w Write)
 	// Open lets a transaction append to partitions. A partition that it has already is left alone. done gets the ranges

@@ -19,6 +19,7 @@ type rig struct {
 	// wallOffset moves the wall clock alone.
 	wallOffset time.Duration
 	nextID     int64
+	v2         bool
 	queue      []func(refusal error)
 
 	// These survive a failover.
@@ -53,6 +54,8 @@ func newRig(t *testing.T) *rig {
 func (r *rig) Now() time.Duration { return r.now }
 func (r *rig) WallMs() uint64     { return uint64((r.now + r.wallOffset).Milliseconds()) }
 
+func (r *rig) AllowsV2() bool { return r.v2 }
+
 func (r *rig) Write(w Write) {
 	r.queue = append(r.queue, func(refusal error) {
 		if refusal != nil {
@@ -60,6 +63,11 @@ func (r *rig) Write(w Write) {
 			return
 		}
 		r.writes++
+		for _, row := range w.Rows {
+			if !r.v2 && row.Value != nil && row.Value[0] != 1 {
+				r.Fatalf("%s is written in version %d before the feature level allows it", row.Key, row.Value[0])
+			}
+		}
 		put(r.table, w.Rows)
 		put(r.offsets, w.Offsets)
 		if w.Ends != nil {
@@ -220,6 +228,19 @@ func (r *rig) end(c Caller, commit bool) func(func(Code)) {
 	return func(done func(Code)) { r.m.End(c, commit, nil, done) }
 }
 
+// endV2 is the request that ends the transaction of c and gives c its next producer.
+func (r *rig) endV2(c *Caller, commit bool) func(func(Code)) {
+	return func(done func(Code)) {
+		r.nextID++
+		r.m.EndV2(*c, commit, r.nextID, nil, func(p Producer, code Code) {
+			if p != NoProducer {
+				c.Producer = p
+			}
+			done(code)
+		})
+	}
+}
+
 // begin opens a transaction with a partition in each journal and an offset.
 func (r *rig) begin(c Caller) {
 	r.Helper()
@@ -234,8 +255,8 @@ func (r *rig) expectEnded(commit bool) {
 	if len(r.ranges) > 0 || !slices.Equal(outcomes, []bool{commit, commit}) {
 		r.Fatalf("open ranges %v and closed ones %v, want two closed with commit=%v", r.ranges, r.closed, commit)
 	}
-	if _, moved := r.offsets["offset"]; moved != commit || len(r.m.Unstable("")) > 0 || r.m.stagedBytes != 0 {
-		r.Fatalf("offsets %q, unstable %v, %d bytes staged", r.offsets, r.m.Unstable(""), r.m.stagedBytes)
+	if _, moved := r.offsets["offset"]; moved != commit || len(r.m.Unstable("")) > 0 || r.m.staging.bytes != 0 {
+		r.Fatalf("offsets %q, unstable %v, %d bytes staged", r.offsets, r.m.Unstable(""), r.m.staging.bytes)
 	}
 }
 

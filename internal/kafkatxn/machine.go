@@ -31,10 +31,8 @@ type Machine struct {
 	// expireFrom is the earliest time at which ids expire.
 	expireFrom time.Duration
 
-	// unstable counts, by key, the transactions that have staged an offset or are doing so.
-	unstable    map[string]int
-	stagedBytes int
-	totals      Totals
+	staging staging
+	totals  Totals
 }
 
 // entry is a transactional id.
@@ -45,6 +43,8 @@ type entry struct {
 	record
 	// ranges holds Range.First for the partitions of the open transaction, until they are closed.
 	ranges map[Partition]uint64
+	// expectsOffsets is not stored. A new leader assumes it of every open transaction.
+	expectsOffsets bool
 	// due is when the open transaction times out, or else when the id expires.
 	due time.Duration
 
@@ -64,7 +64,7 @@ func (e *entry) Moved(place int)          { e.place = place }
 func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	m := &Machine{
 		host: h, ids: make(map[string]*entry, len(rows)), maxIDs: MaxIDs, expireFrom: h.Now() + expiryGrace,
-		unstable: map[string]int{},
+		staging: staging{holders: map[string][]*entry{}},
 	}
 	entries, byProducer := make([]*entry, len(rows)), make(map[int64]*entry, len(rows))
 	for i, row := range rows {
@@ -74,7 +74,10 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 		}
 		e := &entry{id: row.Key, record: r, busy: 1}
 		entries[i], m.ids[e.id], byProducer[r.producer.ID] = e, e, e
-		m.countStaged(r.staged, 1)
+		if r.raised {
+			byProducer[r.previous.ID] = e // the last transaction may have used up the epochs of that id
+		}
+		m.staging.add(e, r.staged)
 	}
 	closing := map[Txn]bool{}
 	for _, r := range open {
@@ -92,6 +95,7 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 		age := time.Duration(min(wallMs-min(e.activeMs, wallMs), uint64(IDRetention.Milliseconds()))) * time.Millisecond
 		if e.due = now + IDRetention - age; e.open {
 			e.due = now + max(e.timeout-age, min(e.timeout, failoverGrace))
+			e.expectsOffsets = true
 		}
 		m.release(e)
 	}
@@ -137,7 +141,7 @@ func (m *Machine) release(e *entry) {
 		return
 	}
 	if e.closing = false; !e.open {
-		e.ranges = nil
+		e.ranges, e.expectsOffsets = nil, false
 	}
 	if e.producer == NoProducer {
 		delete(m.ids, e.id)
@@ -150,9 +154,14 @@ func (m *Machine) release(e *entry) {
 	e.waiters = nil
 }
 
-// WhenIdle calls wake once the id has no change in progress, which may be at once. wake must not call the Machine.
+// WhenIdle calls wake once the change that makes an id's requests Busy has ended, which may be at once. That is a
+// change of the id, or of another that has staged one of its offsets. wake must not call the Machine.
 func (m *Machine) WhenIdle(id string, wake func()) {
-	if e := m.ids[id]; e != nil && e.busy > 0 {
+	e := m.ids[id]
+	if e != nil && e.busy == 0 {
+		e = m.staging.busyHolder(e.staged)
+	}
+	if e != nil {
 		e.waiters = append(e.waiters, wake)
 	} else {
 		wake()
@@ -162,6 +171,12 @@ func (m *Machine) WhenIdle(id string, wake func()) {
 // store replaces the record of an acquired entry, and releases it. w may carry other rows and a Stored function. If
 // next has decided the open transaction, done waits until the ranges are closed.
 func (m *Machine) store(e *entry, next record, w Write, done func(Code)) {
+	m.host.Write(m.including(w, e, next, done))
+}
+
+// including returns the write that store submits.
+func (m *Machine) including(w Write, e *entry, next record, done func(Code)) Write {
+	next.v2 = next.v2 || m.host.AllowsV2()
 	finish := func(code Code) {
 		m.release(e)
 		done(code)
@@ -171,13 +186,13 @@ func (m *Machine) store(e *entry, next record, w Write, done func(Code)) {
 	if ends {
 		w.Ends, w.Closed = &Outcome{e.current(), next.outcome == CompleteCommit}, func() { finish(OK) }
 	}
-	m.countStaged(next.staged, 1)
+	m.staging.add(e, next.staged)
 	w.Stored = func(err error) {
 		if also != nil {
 			also(err)
 		}
 		if err != nil {
-			m.countStaged(next.staged, -1)
+			m.staging.remove(e, next.staged)
 			finish(Unavailable)
 			return
 		}
@@ -186,12 +201,12 @@ func (m *Machine) store(e *entry, next record, w Write, done func(Code)) {
 			finish(OK)
 		}
 	}
-	m.host.Write(w)
+	return w
 }
 
 // apply makes a stored record the entry's.
 func (m *Machine) apply(e *entry, next record) {
-	m.countStaged(e.staged, -1)
+	m.staging.remove(e, e.staged)
 	switch {
 	case !next.open:
 		e.due = m.host.Now() + IDRetention
@@ -206,16 +221,6 @@ func (m *Machine) apply(e *entry, next record) {
 		m.totals.Aborted++
 	}
 	e.record = next
-}
-
-// countStaged adds offsets to the unstable ones, or removes them if sign is -1.
-func (m *Machine) countStaged(offsets []Row, sign int) {
-	m.stagedBytes += sign * stagedBytes(offsets)
-	for _, row := range offsets {
-		if m.unstable[row.Key] += sign; m.unstable[row.Key] == 0 {
-			delete(m.unstable, row.Key)
-		}
-	}
 }
 
 // Deadline returns when Tick has work, on the Host's clock. Every request and callback may change it.

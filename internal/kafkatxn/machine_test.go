@@ -336,6 +336,7 @@ func TestTimeout_AbortsAndFences(t *testing.T) {
 		r.settle()
 		r.expectEnded(false)
 		r.expect(Fenced, r.end(c, true))
+		r.expect(OK, r.end(c, false))
 		r.expect(Fenced, r.add(c, 0))
 		if got := r.m.Totals(); got != (Totals{Aborted: 1, TimedOut: 1}) {
 			t.Errorf("totals: %+v", got)
@@ -450,7 +451,7 @@ func TestLimits_PartitionsOfATransaction(t *testing.T) {
 
 func TestLimits_StagedOffsets(t *testing.T) {
 	r := newRig(t)
-	largest := strings.Repeat("x", MaxStagedBytes-stagedBytes([]Row{{Key: "k"}}))
+	largest := strings.Repeat("x", MaxStagedBytes-stagedBytes([]stagedOffset{{Row: Row{Key: "k"}}}))
 	var c Caller
 	for i := range MaxTotalStagedBytes / MaxStagedBytes {
 		c = r.producer(fmt.Sprint(i))

@@ -29,6 +29,8 @@ type world struct {
 	random   *rand.Rand
 	clients  []*client
 	attempts []*attempt
+	// delayed has copies of the requests of version 2 that ended a transaction. They may arrive at any later time.
+	delayed []func()
 }
 
 func (w *world) act(c *client) {
@@ -41,6 +43,11 @@ func (w *world) act(c *client) {
 				c.steps++
 			}
 		case Busy, Unavailable:
+		case InvalidState:
+			if !w.v2 || c.steps != 3 || !c.commit {
+				w.Fatalf("%+v in %+v is in an invalid state", c.Caller, c.attempt)
+			}
+			c.commit = false // it has timed out
 		case Fenced, UnknownProducer:
 			if c.attempt == nil || w.random.IntN(2) == 0 {
 				c.Producer = NoProducer
@@ -67,7 +74,10 @@ func (w *world) act(c *client) {
 	case 2:
 		c.result = w.start(w.stage(c.Caller, c.name, "v"))
 	default:
-		c.result = w.start(w.end(c.Caller, c.commit))
+		if caller, commit := c.Caller, c.commit; w.v2 {
+			w.delayed = append(w.delayed, func() { w.start(w.endV2(new(caller), commit)) })
+		}
+		c.result = w.start(w.endV2(&c.Caller, c.commit))
 	}
 }
 
@@ -91,6 +101,8 @@ func (w *world) run() {
 			}
 		case n < 58:
 			w.act(w.clients[2]) // the rival of the first client
+		case n < 62 && len(w.delayed) > 0:
+			w.delayed[max(0, len(w.delayed)-1-w.random.IntN(8))]()
 		default:
 			w.act(w.clients[n%2])
 		}
@@ -108,11 +120,12 @@ func TestMachine_RandomRunsKeepTransactionsAtomic(t *testing.T) {
 		for _, id := range []string{"a", "b", "a"} {
 			w.clients = append(w.clients, &client{Caller: Caller{ID: id, Producer: NoProducer}})
 		}
+		w.v2 = seed%2 == 1
 		first := w.producer("a")
 		w.setEpoch(&first, lastEpoch-5)
 		w.run()
-		if len(w.ranges) > 0 || len(w.m.unstable) > 0 || w.m.stagedBytes != 0 || len(w.m.idle) != w.m.IDs() {
-			t.Fatalf("seed %d left %v open and %v unstable", seed, w.ranges, w.m.unstable)
+		if len(w.ranges) > 0 || len(w.m.staging.holders) > 0 || w.m.staging.bytes != 0 || len(w.m.idle) != w.m.IDs() {
+			t.Fatalf("seed %d left %v open and %v unstable", seed, w.ranges, w.m.staging.holders)
 		}
 		visible := map[uint16]int{}
 		for key, commit := range w.closed {

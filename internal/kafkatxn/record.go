@@ -9,14 +9,17 @@ import (
 // record is the stored state of a transactional id, which is the row's key. Integers are big-endian:
 //
 //	version u8 | producer i64 | epoch i16 | previous producer i64 | previous epoch i16 | timeout_ms u32
-//	| active_ms u64 | decided u64 | outcome u8 | open u8 | owner | (key | value) of each staged offset
+//	| active_ms u64 | decided u64 | outcome u8 | flags u8 | owner | (key | value | order u64) of each staged offset
 //
-// owner, key and value each begin with their length as a u32.
+// owner, key and value each begin with their length as a u32. Version 1 has neither order nor flagRaised.
 type record struct {
+	v2       bool
 	producer Producer
-	// previous is the producer that may still claim the current epoch: it asked for it, or its transaction timed out.
+	// previous is the producer that may still claim the current epoch: it asked for it, or its transaction ended.
 	previous Producer
-	timeout  time.Duration
+	// raised is set if EndV2 has replaced previous, to which the last transaction therefore belongs.
+	raised  bool
+	timeout time.Duration
 	// activeMs is when the open transaction began, or else the time of the last change.
 	activeMs uint64
 	// decided is the number of the last transaction that has ended, and outcome is how. A new producer begins with
@@ -27,13 +30,16 @@ type record struct {
 	open  bool
 	owner string
 	// staged is sorted by key, and never modified.
-	staged []Row
+	staged []stagedOffset
 }
 
 const (
-	recordVersion = 1
-	recordHeader  = 1 + 10 + 10 + 4 + 8 + 8 + 1 + 1
-	lengthBytes   = 4
+	recordHeader = 1 + 10 + 10 + 4 + 8 + 8 + 1 + 1
+	lengthBytes  = 4
+	orderBytes   = 8
+
+	flagOpen   = 1
+	flagRaised = 2
 )
 
 var be = binary.BigEndian
@@ -41,18 +47,29 @@ var be = binary.BigEndian
 // current is the open transaction, or else the next one.
 func (r *record) current() Txn { return Txn{r.producer.ID, r.producer.Epoch, r.decided + 1} }
 
-// committed returns the last transaction if it committed. An id's epoch changes only once its ranges are closed.
+// committed returns the last transaction if it committed. Nothing changes the record until its ranges are closed.
 func (r *record) committed() (Txn, bool) {
-	return Txn{r.producer.ID, r.producer.Epoch, r.decided}, r.outcome == CompleteCommit
+	p := r.producer
+	if r.raised {
+		p = r.previous
+	}
+	return Txn{p.ID, p.Epoch, r.decided}, r.outcome == CompleteCommit
+}
+
+// endedEpochOf reports whether p was replaced when the last transaction ended, by EndV2 or by a timeout. A record does
+// not tell a timeout from an abort by the epoch that p asked for. Confirming that abort to p changes nothing.
+func (r *record) endedEpochOf(p Producer) bool {
+	return p == r.previous && p != NoProducer && (r.raised || r.outcome == CompleteAbort)
 }
 
 // ended returns the record after its open transaction.
 func (r record) ended(outcome State, nowMs uint64) record {
 	r.decided, r.outcome, r.open, r.staged, r.activeMs = r.decided+1, outcome, false, nil, nowMs
+	r.raised = false
 	return r
 }
 
-func stagedBytes(rows []Row) (n int) {
+func stagedBytes(rows []stagedOffset) (n int) {
 	for _, row := range rows {
 		n += 2*lengthBytes + len(row.Key) + len(row.Value)
 	}
@@ -60,18 +77,27 @@ func stagedBytes(rows []Row) (n int) {
 }
 
 func (r *record) encode() []byte {
-	b := append(make([]byte, 0, recordHeader+lengthBytes+len(r.owner)+stagedBytes(r.staged)), recordVersion)
+	size := recordHeader + lengthBytes + len(r.owner) + stagedBytes(r.staged) + orderBytes*len(r.staged)
+	b := append(make([]byte, 0, size), 1)
+	if r.v2 {
+		b[0] = 2
+	}
 	for _, p := range [...]Producer{r.producer, r.previous} {
 		b = be.AppendUint16(be.AppendUint64(b, uint64(p.ID)), uint16(p.Epoch))
 	}
 	b = be.AppendUint32(b, uint32(r.timeout.Milliseconds()))
 	b = append(be.AppendUint64(be.AppendUint64(b, r.activeMs), r.decided), byte(r.outcome), 0)
 	if r.open {
-		b[len(b)-1] = 1
+		b[len(b)-1] |= flagOpen
+	}
+	if r.raised {
+		b[len(b)-1] |= flagRaised
 	}
 	b = appendField(b, r.owner)
 	for _, row := range r.staged {
-		b = appendField(appendField(b, row.Key), row.Value)
+		if b = appendField(appendField(b, row.Key), row.Value); r.v2 {
+			b = be.AppendUint64(b, row.order)
+		}
 	}
 	return b
 }
@@ -88,9 +114,17 @@ func cutField(b []byte) (field, rest []byte, ok bool) {
 	return b[lengthBytes:end:end], b[end:], true
 }
 
+func validHeader(value []byte) bool {
+	if len(value) < recordHeader || State(value[41]) > CompleteAbort {
+		return false
+	}
+	version, flags := value[0], value[42]
+	return version == 1 && flags <= flagOpen || version == 2 && flags <= flagOpen|flagRaised
+}
+
 // decodeRecord keeps parts of value.
 func decodeRecord(value []byte) (record, error) {
-	if len(value) < recordHeader || value[0] != recordVersion || State(value[41]) > CompleteAbort || value[42] > 1 {
+	if !validHeader(value) {
 		return record{}, fmt.Errorf("a value of %d bytes has no valid header", len(value))
 	}
 	producer := func(b []byte) Producer { return Producer{int64(be.Uint64(b)), int16(be.Uint16(b[8:]))} }
@@ -98,14 +132,20 @@ func decodeRecord(value []byte) (record, error) {
 		producer: producer(value[1:]), previous: producer(value[11:]),
 		timeout:  time.Duration(be.Uint32(value[21:])) * time.Millisecond,
 		activeMs: be.Uint64(value[25:]), decided: be.Uint64(value[33:]),
-		outcome: State(value[41]), open: value[42] == 1,
+		outcome: State(value[41]), open: value[42]&flagOpen != 0, raised: value[42]&flagRaised != 0, v2: value[0] == 2,
 	}
 	owner, rest, ok := cutField(value[recordHeader:])
 	for r.owner = string(owner); ok && len(rest) > 0; {
 		var key, offset []byte
 		key, rest, _ = cutField(rest)
 		offset, rest, ok = cutField(rest)
-		r.staged = append(r.staged, Row{string(key), offset})
+		o := stagedOffset{Row: Row{string(key), offset}}
+		if r.v2 {
+			if ok = len(rest) >= orderBytes; ok {
+				o.order, rest = be.Uint64(rest), rest[orderBytes:]
+			}
+		}
+		r.staged = append(r.staged, o)
 	}
 	if !ok {
 		return record{}, fmt.Errorf("a value of %d bytes is truncated", len(value))
@@ -124,7 +164,10 @@ func Restored(value []byte) (fenced []byte, committed *Txn, err error) {
 	if t, ok := r.committed(); ok {
 		committed = &t
 	}
-	r = r.ended(Empty, r.activeMs)
+	used := r.open || r.decided > 0
+	if r = r.ended(Empty, r.activeMs); !used {
+		r.decided = 0 // or an administrator who has only fenced the id would own it
+	}
 	r.producer.Epoch, r.previous = lastEpoch, NoProducer
 	return r.encode(), committed, nil
 }

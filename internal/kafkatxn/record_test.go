@@ -13,8 +13,14 @@ import (
 const frozenRecord = "01 0102030405060708 0009 1112131415161718 0008 0000ea60 0000018000000001 0000000000000005 01 01" +
 	"00000003 616e6e 00000001 6b 00000002 7631"
 
-func frozen(t testing.TB) []byte {
-	value, err := hex.DecodeString(strings.ReplaceAll(frozenRecord, " ", ""))
+// frozenRecordV2 is stored data too.
+const frozenRecordV2 = "02 0102030405060708 0009 1112131415161718 0008 0000ea60 0000018000000001 0000000000000005" +
+	"01 03 00000003 616e6e 00000001 6b 00000002 7631 0000000000000007"
+
+func frozen(t testing.TB) []byte { return unhex(t, frozenRecord) }
+
+func unhex(t testing.TB, text string) []byte {
+	value, err := hex.DecodeString(strings.ReplaceAll(text, " ", ""))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,13 +31,22 @@ func TestRecord_FrozenBytes(t *testing.T) {
 	want := record{
 		producer: Producer{0x0102030405060708, 9}, previous: Producer{0x1112131415161718, 8}, timeout: time.Minute,
 		activeMs: 0x18000000001, decided: 5, outcome: CompleteCommit, open: true, owner: "ann",
-		staged: []Row{{"k", []byte("v1")}},
+		staged: []stagedOffset{{Row: Row{"k", []byte("v1")}}},
 	}
 	if got, err := decodeRecord(frozen(t)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("decoded %+v: %v", got, err)
 	}
 	if got := want.encode(); !bytes.Equal(got, frozen(t)) {
 		t.Errorf("encoded %x", got)
+	}
+	want.v2, want.raised, want.staged[0].order = true, true, 7
+	value := unhex(t, frozenRecordV2)
+	got, err := decodeRecord(value)
+	if err != nil || !reflect.DeepEqual(got, want) || !bytes.Equal(got.encode(), value) {
+		t.Errorf("version 2 decodes to %+v: %v", got, err)
+	}
+	if _, err := decodeRecord(value[:len(value)-1]); err == nil {
+		t.Error("a truncated order was accepted")
 	}
 }
 
@@ -56,6 +71,7 @@ func TestRecord_RefusesDamage(t *testing.T) {
 // What decodes must encode to the same bytes.
 func FuzzRecord(f *testing.F) {
 	f.Add(frozen(f))
+	f.Add(unhex(f, frozenRecordV2))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		if r, err := decodeRecord(value); err == nil && !bytes.Equal(r.encode(), value) {
 			t.Errorf("%x became %x", value, r.encode())

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -23,10 +22,15 @@ func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func
 		done(NoProducer, InvalidTimeout)
 	case e == nil:
 		m.create(c, timeout, freshID, done)
-	case !c.MayUse(e.owner):
+	case !c.MayUse(e.describe()):
 		done(NoProducer, NotOwner)
 	case e.busy > 0:
 		done(NoProducer, Busy)
+	case e.endedEpochOf(c.Producer) && !e.open && e.producer.Epoch < lastEpoch: // the next epoch is still unused
+		next := e.record
+		next.outcome, next.raised, next.timeout, next.activeMs = Empty, false, timeout, m.host.WallMs()
+		m.acquire(e)
+		m.store(e, next, Write{}, giving(next.producer, done))
 	case named && c.Producer == e.previous && e.producer.Epoch < lastEpoch:
 		done(e.producer, OK)
 	case named && c.Producer != e.previous && !e.heldBy(c.Producer):
@@ -53,7 +57,7 @@ func (m *Machine) create(c Caller, timeout time.Duration, freshID int64, done fu
 		m.acquire(oldest)
 		w = m.deletion(oldest)
 	}
-	e := &entry{id: c.ID, record: record{producer: NoProducer, owner: c.User}, busy: 1}
+	e := &entry{id: c.ID, record: record{producer: NoProducer}, busy: 1}
 	m.ids[e.id] = e
 	m.replaceProducer(e, c, timeout, freshID, w, done)
 }
@@ -66,21 +70,19 @@ func (m *Machine) replaceProducer(
 	if next.outcome, next.activeMs = Empty, m.host.WallMs(); e.open {
 		next = e.ended(Empty, next.activeMs)
 	}
-	if next.previous, next.timeout = c.Producer, timeout; !c.Admin {
-		next.owner = c.User
-	}
-	if e.producer == NoProducer || e.producer.Epoch >= lastEpoch-1 {
-		next.producer = Producer{ID: freshID}
-	} else {
-		next.producer.Epoch++
-	}
-	m.store(e, next, w, func(code Code) {
+	next.producer, next.previous, next.raised = e.producer.successor(freshID), c.Producer, false
+	next.timeout, next.owner = timeout, c.nextOwner(e.describe())
+	m.store(e, next, w, giving(next.producer, done))
+}
+
+// giving returns a function that passes a result on to done, with p if it is OK.
+func giving(p Producer, done func(Producer, Code)) func(Code) {
+	return func(code Code) {
 		if code != OK {
-			done(NoProducer, code)
-			return
+			p = NoProducer
 		}
-		done(next.producer, OK)
-	})
+		done(p, code)
+	}
 }
 
 // Holds returns OK if the caller is its id's current producer, and otherwise the reason. It is never Busy.
@@ -90,7 +92,7 @@ func (m *Machine) Holds(c Caller) Code {
 		return InvalidRequest
 	case e == nil || e.producer == NoProducer:
 		return UnknownProducer
-	case !c.MayUse(e.owner):
+	case !c.MayUse(e.describe()):
 		return NotOwner
 	case e.producer.ID != c.Producer.ID:
 		return UnknownProducer
@@ -178,97 +180,6 @@ func (m *Machine) startedMs(e *entry) uint64 {
 		return e.activeMs
 	}
 	return m.host.WallMs()
-}
-
-// AddOffsets begins the caller's transaction if necessary, so that it can stage offsets.
-func (m *Machine) AddOffsets(c Caller, done func(Code)) {
-	e, code := m.holder(c)
-	if code != OK || e.open {
-		done(code)
-		return
-	}
-	m.acquire(e)
-	next := e.record
-	next.open, next.activeMs = true, m.host.WallMs()
-	m.store(e, next, Write{}, done)
-}
-
-// Stage adds rows that are written to the table of the Kafka groups if the caller's open transaction commits. It keeps
-// their values. They are Unstable as soon as Stage returns, unless it has failed.
-func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
-	e, code := m.transacting(c)
-	if code != OK || len(offsets) == 0 {
-		done(code)
-		return
-	}
-	next := e.record
-	next.staged = slices.Concat(e.staged, offsets)
-	slices.Reverse(next.staged) // the last value of a key counts
-	slices.SortStableFunc(next.staged, func(a, b Row) int { return cmp.Compare(a.Key, b.Key) })
-	next.staged = slices.CompactFunc(next.staged, func(a, b Row) bool { return a.Key == b.Key })
-	size := stagedBytes(next.staged)
-	if size > MaxStagedBytes || m.stagedBytes-stagedBytes(e.staged)+size > MaxTotalStagedBytes {
-		done(OffsetsTooLarge)
-		return
-	}
-	m.acquire(e)
-	m.store(e, next, Write{}, done)
-}
-
-// MayStage returns OK if the caller has an open transaction, and otherwise the reason.
-func (m *Machine) MayStage(c Caller) Code {
-	_, code := m.transacting(c)
-	return code
-}
-
-// Unstable returns the keys with a prefix that undecided transactions have staged.
-func (m *Machine) Unstable(prefix string) map[string]bool {
-	keys := map[string]bool{}
-	for key := range m.unstable {
-		if strings.HasPrefix(key, prefix) {
-			keys[key] = true
-		}
-	}
-	return keys
-}
-
-// End commits or aborts the caller's transaction, and responds when all its ranges are closed. Repeating the last
-// outcome succeeds.
-//
-// If End submits staged offsets to their table, it first passes them to moving, unless that is nil. The function that
-// moving returns gets the result of the write.
-func (m *Machine) End(c Caller, commit bool, moving func(offsets []Row) (stored func(error)), done func(Code)) {
-	outcome := CompleteAbort
-	if commit {
-		outcome = CompleteCommit
-	}
-	e, code := m.holder(c)
-	if code == OK && !e.open && e.outcome != outcome {
-		code = InvalidState
-	}
-	if code != OK || !e.open {
-		done(code)
-		return
-	}
-	var w Write
-	if commit && len(e.staged) > 0 {
-		if w.Offsets = e.staged; moving != nil {
-			w.Stored = moving(e.staged)
-		}
-	}
-	m.acquire(e)
-	m.store(e, e.ended(outcome, m.host.WallMs()), w, done)
-}
-
-// Abort aborts a transaction for an administrator, as if it had timed out.
-func (m *Machine) Abort(c Caller, done func(Code)) {
-	e, code := m.transacting(c)
-	if code != OK {
-		done(code)
-		return
-	}
-	m.acquire(e)
-	m.abort(e, done)
 }
 
 // MayAppend returns OK if the caller's open transaction has a partition, and otherwise the reason.

@@ -62,6 +62,14 @@ var NoProducer = Producer{-1, -1}
 // lastEpoch is never given to a producer, so that every producer can be fenced without a new producer id.
 const lastEpoch = math.MaxInt16
 
+// successor returns the next epoch of p, or else the first of a fresh producer id.
+func (p Producer) successor(freshID int64) Producer {
+	if p == NoProducer || p.Epoch >= lastEpoch-1 {
+		return Producer{ID: freshID}
+	}
+	return Producer{p.ID, p.Epoch + 1}
+}
+
 // Caller is the origin of a request.
 type Caller struct {
 	// ID is the transactional id.
@@ -71,10 +79,11 @@ type Caller struct {
 	User string
 	// Admin lets the caller use the ids of other users.
 	Admin bool
+	// Users tells whether an id's owner still counts. If it is nil, every owner does.
+	Users Users
+	// Begins lets Stage begin a transaction, as in version 2 of the protocol.
+	Begins bool
 }
-
-// MayUse reports whether the caller may use an id that has this owner.
-func (c *Caller) MayUse(owner string) bool { return c.Admin || owner == "" || owner == c.User }
 
 // State is the state of an id's latest transaction. The values are stored.
 type State uint8

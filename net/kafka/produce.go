@@ -37,6 +37,8 @@ type produce struct {
 	acks            int16
 	transactionalID string
 	batches         []producedBatch
+	// adding has the partitions that the request adds to its transaction.
+	adding []kafkatxn.Partition
 
 	frame *[]byte
 	held  charge
@@ -132,6 +134,7 @@ func (r *produce) submit() {
 	var topic *coord.Topic
 	var code int16
 	var text string
+	var waiting []*producedBatch // from the first whose partition must be added
 	for i := range r.batches {
 		b := &r.batches[i]
 		if i == 0 || b.topic != r.batches[i-1].topic {
@@ -149,15 +152,36 @@ func (r *produce) submit() {
 				continue
 			}
 		}
-		if r.acks == acksAll {
-			b.Durability = protocol.DurabilityQuorum
+		if len(r.adding) == 0 {
+			r.handOver(b)
+		} else {
+			waiting = append(waiting, b)
 		}
-		for c.intake().Congested(topic.ID, b.Partition) && c.pause(congestionPause) == nil {
-		}
-		b.Sink = r
-		r.pending.Add(1)
-		c.intake().Append(&b.Append)
 	}
+	if len(waiting) == 0 {
+		return
+	}
+	code, text = r.addPartitions(*waiting[0].caller)
+	for _, b := range waiting {
+		if code != 0 && b.Transactional {
+			b.code, b.text = code, text
+		} else {
+			r.handOver(b)
+		}
+	}
+}
+
+// handOver queues a checked batch for its shard.
+func (r *produce) handOver(b *producedBatch) {
+	c := r.c
+	if r.acks == acksAll {
+		b.Durability = protocol.DurabilityQuorum
+	}
+	for c.intake().Congested(b.Topic.ID, b.Partition) && c.pause(congestionPause) == nil {
+	}
+	b.Sink = r
+	r.pending.Add(1)
+	c.intake().Append(&b.Append)
 }
 
 func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
@@ -197,6 +221,9 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	limits := batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable, ExcessHeaders: flagged}
 	err := p.Adopt(records, limits, scratch)
 	if *inflatable -= p.RawLen; err != nil {
+		return err
+	}
+	if err := checkTimeAhead(t, p.MaxTimeMs); err != nil {
 		return err
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
@@ -239,7 +266,7 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 		out := kmsg.NewProduceResponseTopicPartition()
 		out.Partition, out.BaseOffset = b.partition, -1
 		if b.Code == protocol.CodeTxUnknown {
-			b.code, b.text = outsideTransaction(r.engine, b)
+			b.code, b.text = r.outsideTransaction(b)
 		} else if b.code == 0 {
 			b.code, b.text = appendError(&b.Append), b.Text
 		}
@@ -282,6 +309,8 @@ func batchError(err error) int16 {
 	switch {
 	case errors.Is(err, record.ErrCorrupt):
 		return api.ErrCorruptMessage
+	case errors.Is(err, errFutureTimestamp):
+		return api.ErrInvalidTimestamp
 	case errors.Is(err, batch.ErrCompression):
 		// As from Kafka. Clients would retry CORRUPT_MESSAGE, in vain: the checksum was right.
 		return api.ErrUnknownServerError

@@ -9,7 +9,15 @@ import (
 // A shard stores a transactional batch only while the transaction has its partition. It knows producers by id and epoch
 // alone, so the transaction coordinator is asked whose they are, and why a batch was refused.
 
-// checkTransactional returns 0 if the batch's producer holds the request's transactional id.
+const (
+	// abortableProduce is the first version of Produce that has TRANSACTION_ABORTABLE.
+	abortableProduce = 11
+	// addingProduce is the first version of Produce that adds its partitions to the transaction.
+	addingProduce = 12
+)
+
+// checkTransactional returns 0 if the batch's producer holds the request's transactional id. It notes the partition
+// in r.adding if necessary.
 func (r *produce) checkTransactional(b *producedBatch) (code int16, text string) {
 	c := r.c
 	if r.transactionalID == "" {
@@ -21,27 +29,61 @@ func (r *produce) checkTransactional(b *producedBatch) (code int16, text string)
 	if code = c.MayTransact(caller); code != 0 {
 		return code, ""
 	}
-	var held kafkatxn.Code
-	if c.Transactions(func(m *kafkatxn.Machine) { held = m.Holds(caller) }) != 0 {
+	var state kafkatxn.Code
+	if c.Transactions(func(m *kafkatxn.Machine) { state = m.MayAppend(caller, b.place()) }) != 0 {
 		return api.ErrNotEnoughReplicas, ""
 	}
-	b.caller = &caller
-	return api.WithoutFenced(int16(held)), ""
+	b.caller, b.FromZero = &caller, r.version >= addingProduce
+	if state == kafkatxn.NotOwner {
+		return c.DenyOwned(caller.ID), ""
+	}
+	if state != kafkatxn.InvalidState && state != kafkatxn.Busy {
+		return api.WithoutFenced(int16(state)), ""
+	}
+	if r.version >= addingProduce {
+		r.adding = append(r.adding, b.place())
+	}
+	return 0, ""
+}
+
+func (b *producedBatch) place() kafkatxn.Partition {
+	return kafkatxn.Partition{Topic: b.Topic.ID, Partition: b.Partition, Incarnation: b.Topic.Incarnation}
+}
+
+// addPartitions opens the ranges of r.adding together. The connection is not read meanwhile, so no later batch
+// overtakes those that wait.
+func (r *produce) addPartitions(caller kafkatxn.Caller) (code int16, text string) {
+	c := r.c
+	c.flush()
+	code = c.Transact(caller.ID, func(done func(kafkatxn.Code)) int16 {
+		return c.Transactions(func(m *kafkatxn.Machine) { m.AddPartitions(caller, r.adding, done) })
+	})
+	switch code {
+	case api.ErrNotCoordinator:
+		return api.ErrNotLeaderOrFollower, ""
+	case api.ErrCoordinatorNotAvailable:
+		return api.ErrNotEnoughReplicas, "the partition cannot be added to the transaction now; see the broker's health"
+	case api.ErrPolicyViolation:
+		return code, "open transactions have too many partitions; see docs/reference/limits.md"
+	}
+	return api.WithoutFenced(code), ""
 }
 
 // outsideTransaction returns the code for a batch that does not match the state of its producer's transaction.
-func outsideTransaction(e *engine.Engine, b *producedBatch) (code int16, text string) {
+func (r *produce) outsideTransaction(b *producedBatch) (code int16, text string) {
 	if b.caller == nil {
 		return int16(kafkatxn.InvalidState), "the batch is not transactional, but its producer has an open transaction"
 	}
-	p := kafkatxn.Partition{Topic: b.Topic.ID, Partition: b.Partition, Incarnation: b.Topic.Incarnation}
 	var reason kafkatxn.Code
-	err := e.KafkaTransactions(func(m *kafkatxn.Machine) { reason = m.MayAppend(*b.caller, p) })
+	err := r.engine.KafkaTransactions(func(m *kafkatxn.Machine) { reason = m.MayAppend(*b.caller, b.place()) })
 	switch {
 	case err != nil, reason == kafkatxn.OK, reason == kafkatxn.Busy:
 		return api.ErrNotEnoughReplicas, "the transaction is changing; retry" // the code that Kafka uses for this
 	case reason == kafkatxn.InvalidState:
-		return int16(reason), "the partition has not been added to an open transaction"
+		if code = int16(reason); r.version >= abortableProduce {
+			code = api.ErrTransactionAbortable
+		}
+		return code, "the partition has not been added to an open transaction"
 	}
 	return api.WithoutFenced(int16(reason)), ""
 }

@@ -38,7 +38,7 @@ func (s *Server) addRoutes() {
 	s.routes = map[int16]route{
 		int16(kmsg.ApiVersions): {min: 0, max: 4, beforeLogin: true},
 		// Versions 0 to 2 carry message formats that are refused. Unless they are advertised, older librdkafka does not compress.
-		int16(kmsg.Produce): {min: 0, max: 9},
+		int16(kmsg.Produce): {min: 0, max: addingProduce},
 	}
 	serve(s, 0, 1, (*conn).saslHandshake)
 	serve(s, 0, 2, (*conn).saslAuthenticate)
@@ -70,5 +70,6 @@ func (s *Server) apiVersions(h header) (header, kmsg.Response) {
 	for _, key := range slices.Sorted(maps.Keys(s.routes)) {
 		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MinVersion: s.routes[key].min, MaxVersion: s.routes[key].max})
 	}
+	transactions.Advertise(resp, h.version, s.opts.Broker.View())
 	return h, resp
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine"
@@ -238,6 +239,7 @@ func TestTransactions_ATimeoutAborts(t *testing.T) {
 		return p.describeTransaction("app").State
 	})
 	p.expect(p.end(true), kerr.ProducerFenced)
+	p.expect(p.end(false))
 	b.expectVisible("behind it")
 }
 
@@ -248,6 +250,7 @@ func TestTransactions_RefuseWhatIsOutsideOne(t *testing.T) {
 	p.expect(p.add("orders", "missing"), kerr.OperationNotAttempted, kerr.UnknownTopicOrPartition)
 	p.expect(p.batch("not added"), kerr.InvalidTxnState)
 	p.write("inside")
+	p.expect(p.stage(1), kerr.InvalidTxnState)
 
 	plain := produceRequest("orders", 0, encode("none", values("plain"), from(p.producer, p.epoch, p.sequence)))
 	p.expect(plain, kerr.InvalidTxnState)
@@ -382,14 +385,19 @@ func TestTransactions_AFollowerRefersToTheLeader(t *testing.T) {
 	b.distort.Store(new(func(v *engine.View) { v.Engine, v.Writable, v.Leader = nil, false, 1 }))
 	for _, req := range []kmsg.Request{
 		initRequest("app", time.Hour), p.add("orders"), p.addOffsets(), p.stage(1), p.end(true),
+		inVersion(5, p.stage(1)), inVersion(5, p.end(true)),
 	} {
 		p.expect(req, kerr.NotCoordinator)
 	}
+	p.expect(inVersion(12, p.batch("b")), kerr.NotLeaderForPartition)
+	p.expectProtocol(2)
 	p.expect(describeProducersRequest(), kerr.NotLeaderForPartition)
 	p.expect(&kmsg.ListTransactionsRequest{})
 	// An empty list during an election would tell Flink that nothing is left to abort.
 	b.distort.Store(new(func(v *engine.View) { v.Engine, v.Writable, v.Leader = nil, false, -1 }))
 	p.expect(&kmsg.ListTransactionsRequest{}, kerr.CoordinatorLoadInProgress)
+	b.distort.Store(new(func(v *engine.View) { v.Engine, v.Writable, v.Registry = nil, false, nil }))
+	p.expectProtocol(2)
 	b.distort.Store(nil)
 	p.expect(p.end(true))
 	b.expectVisible("a")
@@ -418,6 +426,14 @@ func TestTransactions_NeedFeatureLevel3(t *testing.T) {
 
 // Every other transaction aborts, after which the session reads its input again.
 func TestTransactions_FranzGoCopiesEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	t.Run("original protocol", func(t *testing.T) { copyWithFranzGo(t, 4) })
+	t.Run("version 2", func(t *testing.T) { copyWithFranzGo(t, 5) })
+}
+
+func copyWithFranzGo(t *testing.T, endTxnVersion int16) {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.EndTxn), endTxnVersion)
 	b := startBroker(t, Options{})
 	c, ctx := b.dial(), b.ctx()
 	c.create("input", 1)
@@ -426,7 +442,7 @@ func TestTransactions_FranzGoCopiesEachMessageOnce(t *testing.T) {
 	c.store("input", encode("none", values(want...)))
 	common := []kgo.Opt{
 		kgo.SeedBrokers(b.kafka.Addr().String()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.FetchMaxWait(100 * time.Millisecond),
+		kgo.FetchMaxWait(100 * time.Millisecond), kgo.MaxVersions(versions),
 	}
 	session := must(kgo.NewGroupTransactSession(append(common,
 		kgo.TransactionalID("app"), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("input"))...))
@@ -445,6 +461,9 @@ func TestTransactions_FranzGoCopiesEachMessageOnce(t *testing.T) {
 		}
 	}
 	b.expectVisible(want...)
+	if epoch := c.describeTransaction("app").ProducerEpoch; (epoch >= 6) != (endTxnVersion == 5) {
+		t.Errorf("the epoch is %d after six transactions", epoch)
+	}
 
 	consumer := must(kgo.NewClient(append(common, kgo.ConsumeTopics("orders"))...))
 	defer consumer.Close()

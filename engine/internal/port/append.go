@@ -21,7 +21,10 @@ type Append struct {
 	// Transactional batches belong to the producer's open Kafka transaction, and always wait for a quorum. If it
 	// has none in the partition, they are refused with protocol.CodeTxUnknown. So are other batches if it has one.
 	Transactional bool
-	Sink          AppendSink
+	// FromZero refuses the batch of an unknown producer unless its sequence is 0, so that it cannot take the place of
+	// an earlier one that was refused.
+	FromZero bool
+	Sink     AppendSink
 
 	// First is the sequence of the batch's first message.
 	First uint64
@@ -45,7 +48,7 @@ type EpochProducer struct {
 	ID       uint64 // with KafkaProducerBit
 	Epoch    uint16 // below 2^15
 	Sequence uint32 // of the first message
-	// Resume has no effect: as in Kafka, an unknown producer may always start at any sequence.
+	// Resume has no effect: see Append.FromZero.
 	Resume bool
 }
 

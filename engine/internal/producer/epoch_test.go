@@ -150,3 +150,18 @@ func TestCheckBatch_NativeResendMaySpanBatchesThatAreKeptApart(t *testing.T) {
 		t.Errorf("verdict %d at sequence %d, with %d runs", v, seq, len(w.runs))
 	}
 }
+
+func TestCheckEpoch_AnEpochPerTransactionNeedsConstantMemory(t *testing.T) {
+	d, key := NewDedup(MaxBytes), Key{Producer: KafkaBit}
+	var last wal.Sequence
+	d.Committed = func(wal.StreamID) wal.Sequence { return last }
+	for epoch := range uint16(1<<15 - 1) {
+		for sequence := range uint32(1 + epoch%3) {
+			w, v, _, pseq := d.CheckEpoch(nil, key, Position{epoch, sequence}, 1)
+			d.RecordBatch(w, key, pseq, 1, last+1)
+			if last++; v != Accept || d.bytes > windowCost+4*runCost {
+				t.Fatalf("epoch %d, sequence %d: verdict %d with %d bytes", epoch, sequence, v, d.bytes)
+			}
+		}
+	}
+}

@@ -273,6 +273,9 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		case r.typed != nil:
 			at := producer.Position{Epoch: r.typed.Producer.Epoch, Sequence: r.typed.Producer.Sequence}
 			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.window, key, at, uint64(r.count))
+			if w == nil && r.typed.FromZero && at.Sequence != 0 {
+				v = producer.Gap
+			}
 			if r.typed.Resent = v == producer.Duplicate; r.typed.Resent {
 				r.typed.Doubt, r.typed.TimeMs = w.Doubt(r.producerSeq), part.lastMs
 			}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
@@ -23,6 +24,8 @@ func (h host) WallMs() uint64 {
 	_, _, wallMs := h.s.clock.Read()
 	return wallMs
 }
+
+func (h host) AllowsV2() bool { return h.s.topics.FeatureLevel() >= feature.KafkaTransactionsV2.Level }
 
 func (h host) Write(change kafkatxn.Write) {
 	first, w := h.s.journals[0], &port.Write{Essential: true}

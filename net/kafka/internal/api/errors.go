@@ -18,6 +18,7 @@ const (
 	ErrTopicAuthorizationFailed           int16 = 29
 	ErrGroupAuthorizationFailed           int16 = 30
 	ErrClusterAuthorizationFailed         int16 = 31
+	ErrInvalidTimestamp                   int16 = 32
 	ErrUnsupportedSaslMechanism           int16 = 33
 	ErrIllegalSaslState                   int16 = 34
 	ErrUnsupportedVersion                 int16 = 35
@@ -40,4 +41,5 @@ const (
 	ErrUnknownLeaderEpoch                 int16 = 75
 	ErrInvalidRecord                      int16 = 87
 	ErrUnknownTopicID                     int16 = 100
+	ErrTransactionAbortable               int16 = 120
 )

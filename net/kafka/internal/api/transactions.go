@@ -3,6 +3,8 @@ package api
 import (
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
@@ -43,7 +45,27 @@ func (c *Call) Transactor(id string, producerID int64, epoch int16) kafkatxn.Cal
 	if caller.Admin = c.Session.Allowed(access.Need{Action: access.ManageCluster}); !c.Session.Fixed() {
 		caller.User = c.Session.User()
 	}
+	caller.Users = users{c.Session}
 	return caller
+}
+
+// users implements kafkatxn.Users with the current auth file.
+type users struct{ session *access.Session }
+
+func (u users) Granted(user, id string) bool {
+	return u.session.UserAllowed(user, access.Need{Action: access.UseTransactionalID, Group: id})
+}
+
+func (u users) Admin(user string) bool {
+	return u.session.UserAllowed(user, access.Need{Action: access.ManageCluster})
+}
+
+// DenyOwned audits the refusal of a transactional id that belongs to another user, and returns the error code.
+func (c *Call) DenyOwned(id string) int16 {
+	var owner string
+	c.Transactions(func(m *kafkatxn.Machine) { owner = m.Owner(id) })
+	c.Session.DenyOwnedID(kmsg.NameForKey(c.Key), id, owner)
+	return ErrTransactionalIDAuthorizationFailed
 }
 
 // MayTransact returns 0 if the caller may use its transactional id, unless another user owns it.
@@ -71,11 +93,13 @@ func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
 func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
 	deadline, result := time.Now().Add(transactionWait), make(chan kafkatxn.Code, 1)
 	done := func(code kafkatxn.Code) { result <- code }
-	for {
+	for time.Now().Before(deadline) {
 		if refused := submit(done); refused != 0 {
 			return refused
 		}
-		if code := c.await(result, deadline); code != int16(kafkatxn.Busy) {
+		if code := c.await(result, deadline); code == int16(kafkatxn.NotOwner) {
+			return c.DenyOwned(id)
+		} else if code != int16(kafkatxn.Busy) {
 			return code
 		}
 		code := c.Transactions(func(m *kafkatxn.Machine) { m.WhenIdle(id, func() { done(kafkatxn.OK) }) })
@@ -86,6 +110,7 @@ func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) 
 			return code
 		}
 	}
+	return ErrCoordinatorNotAvailable
 }
 
 // await gives up with a code on which clients look for the coordinator and repeat their request.

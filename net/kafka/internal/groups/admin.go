@@ -175,9 +175,15 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 	if code != 0 {
 		return code
 	}
-	failed := t.withOffsets(func(o *offsets) {
-		g := t.groups[name]
-		switch s := summarize(name, g, o, c.View.Registry); {
+	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
+		g, staged := t.groups[name], t.staged.byGroup(groupKey(name))[name]
+		s := summarize(name, g, o, c.View.Registry)
+		for _, p := range staged {
+			if topic := p.in(c.View.Registry); topic != nil {
+				s.topics = append(s.topics, topic.Name)
+			}
+		}
+		switch {
 		case !mayAccess(c, access.ManageGroup, name, s.topics):
 			code = api.ErrGroupAuthorizationFailed
 		case !s.exists:
@@ -185,10 +191,14 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		case len(s.members) > 0:
 			code = codeNonEmptyGroup
 		default:
+			if retry = t.staged.supersede(o, name, nil, staged); retry != nil {
+				return retry
+			}
 			if o.removeGroup(name); g != nil {
 				t.forget(g)
 			}
 		}
+		return nil
 	})
 	if code = cmp.Or(failed, code); code == 0 {
 		c.Session.Changed(access.Change{Op: "group.delete", Group: name, Detail: "protocol=kafka"})

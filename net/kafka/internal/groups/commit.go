@@ -2,6 +2,8 @@ package groups
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"time"
 	"unicode/utf16"
 
@@ -96,24 +98,28 @@ func (t *term) exists(group string, o *offsets) bool {
 // commit returns 0 when the offsets are committed.
 func (t *term) commit(group string, id membership.Identity, generation int32, commits map[partition]offset) int16 {
 	var refused int16
-	failed := t.withOffsets(func(o *offsets) {
+	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
 		if generation >= 0 && !t.exists(group, o) {
 			refused = int16(membership.IllegalGeneration)
-			return
+			return nil
 		}
 		var protocolType string
 		refused = t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code {
 			protocolType, _ = g.Protocol()
 			return g.Commit(now, id, generation)
 		})
-		if refused != 0 || o.commit(group, protocolType, commits) {
-			return
+		if refused == 0 && o.fits(group, commits) {
+			retry = t.staged.supersede(o, group, commits, nil)
+		}
+		if refused != 0 || retry != nil || o.commit(group, protocolType, commits) {
+			return retry
 		}
 		refused = codeInvalidCommitOffsetSize
 		if time.Since(t.warnedFull) > time.Minute {
 			t.warnedFull = time.Now()
 			t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(), "group", group, "limit_bytes", maxOffsetBytes)
 		}
+		return nil
 	})
 	return cmp.Or(failed, refused)
 }
@@ -166,26 +172,31 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 // deleteOffsets deletes offsets, except in the topics that members subscribe to, which it returns.
 func (t *term) deleteOffsets(group string, doomed map[string][]partition) (subscribed map[string]bool, code int16) {
 	subscribed = map[string]bool{}
-	failed := t.withOffsets(func(o *offsets) {
+	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
 		g := t.groups[group]
 		if !t.exists(group, o) {
 			code = codeGroupIDNotFound
-			return
+			return nil
 		}
 		if g != nil && g.State() != membership.Empty {
 			if protocolType, _ := g.Protocol(); protocolType != consumerProtocol {
 				code = codeNonEmptyGroup // there is no telling what its members read
-				return
+				return nil
 			}
 		}
 		gone := map[partition]bool{}
 		for topic, partitions := range doomed {
-			subscribed[topic] = g != nil && g.Subscribed(topic)
+			if subscribed[topic] = g != nil && g.Subscribed(topic); subscribed[topic] {
+				continue
+			}
 			for _, p := range partitions {
-				gone[p] = !subscribed[topic]
+				gone[p] = true
 			}
 		}
-		o.remove(group, func(p partition) bool { return gone[p] })
+		if retry = t.staged.supersede(o, group, nil, slices.Collect(maps.Keys(gone))); retry == nil {
+			o.remove(group, func(p partition) bool { return gone[p] })
+		}
+		return retry
 	})
 	return subscribed, cmp.Or(failed, code)
 }

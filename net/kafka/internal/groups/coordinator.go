@@ -115,6 +115,7 @@ func (co *Coordinator) current() *term {
 		}
 		if co.leadership, co.term = now, nil; now.engine != nil {
 			t := newTerm(now.engine, co.log)
+			t.staged = now.engine.KafkaTransactions
 			co.term, t.roster = t, newRoster(now.engine.KafkaMembers(), v.ClusterID, storesMembers(now.engine), co.log)
 			co.workers.Go(func() { t.resume() }) // sessions run out even if no request comes
 		}

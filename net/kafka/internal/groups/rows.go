@@ -90,21 +90,30 @@ type decodedRow struct {
 	offset    offset
 }
 
-func decodeRow(r coord.Row) (d decodedRow, err error) {
-	key, value := []byte(r.Key), r.Value
-	if len(key) >= 2 && len(key)-2 >= int(be.Uint16(key)) && len(value) > 0 && value[0] == rowVersion {
-		end := 2 + int(be.Uint16(key))
-		d.group, key = r.Key[2:end], key[end:]
-		switch {
-		case len(key) == 0 && len(value) >= groupHeader:
-			d.active, d.protocolType = time.UnixMilli(int64(be.Uint64(value[1:]))), string(value[groupHeader:])
-			return d, nil
-		case len(key) == partitionBytes && len(value) >= offsetHeader:
-			d.isOffset = true
-			d.partition = partition{topic: be.Uint16(key), incarnation: be.Uint64(key[2:]), index: be.Uint16(key[10:])}
-			d.offset = offset{int64(be.Uint64(value[1:])), int32(be.Uint32(value[9:])), string(value[offsetHeader:])}
-			return d, nil
-		}
+// decodeKey fills in the fields that come from a row's key.
+func decodeKey(text string) (d decodedRow, ok bool) {
+	key := []byte(text)
+	if len(key) < 2 || len(key)-2 < int(be.Uint16(key)) {
+		return d, false
 	}
-	return d, fmt.Errorf("malformed row with key %q and a value of %d bytes", r.Key, len(value))
+	end := 2 + int(be.Uint16(key))
+	d.group, key = text[2:end], key[end:]
+	if d.isOffset = len(key) == partitionBytes; d.isOffset {
+		d.partition = partition{topic: be.Uint16(key), incarnation: be.Uint64(key[2:]), index: be.Uint16(key[10:])}
+	}
+	return d, d.isOffset || len(key) == 0
+}
+
+func decodeRow(r coord.Row) (decodedRow, error) {
+	d, ok := decodeKey(r.Key)
+	switch value := r.Value; {
+	case !ok || len(value) == 0 || value[0] != rowVersion:
+	case !d.isOffset && len(value) >= groupHeader:
+		d.active, d.protocolType = time.UnixMilli(int64(be.Uint64(value[1:]))), string(value[groupHeader:])
+		return d, nil
+	case d.isOffset && len(value) >= offsetHeader:
+		d.offset = offset{int64(be.Uint64(value[1:])), int32(be.Uint32(value[9:])), string(value[offsetHeader:])}
+		return d, nil
+	}
+	return d, fmt.Errorf("malformed row with key %q and a value of %d bytes", r.Key, len(r.Value))
 }

@@ -30,6 +30,7 @@ type term struct {
 	began time.Time
 
 	roster *roster
+	staged stagedOffsets
 	// ctx is cancelled, under mu, when the term ends.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -255,7 +256,9 @@ func (t *term) sweep(topics func() topicIndex) {
 	var expired []string
 	code := t.withOffsets(func(o *offsets) {
 		if index := topics(); index != nil {
-			expired = o.sweep(index, func(name string) bool { return t.groups[name] != nil }, time.Since(t.began) > expiryGrace)
+			staged := t.staged.byGroup("")
+			inUse := func(name string) bool { return t.groups[name] != nil || staged[name] != nil }
+			expired = o.sweep(index, inUse, time.Since(t.began) > expiryGrace)
 		}
 	})
 	if code == 0 {

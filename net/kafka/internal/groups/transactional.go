@@ -19,10 +19,17 @@ import (
 
 const codeUnstableOffsetCommit int16 = 88
 
+// The first versions of TxnOffsetCommit that have TRANSACTION_ABORTABLE, and that need no AddOffsetsToTxn.
+const (
+	abortableTxnCommit = 4
+	beginningTxnCommit = 5
+)
+
 // TxnOffsetCommit serves the request of that name.
 func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitRequest) kmsg.Response {
 	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]offset{}
 	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	caller.Begins = req.Version >= beginningTxnCommit
 	forbidden := c.MayTransact(caller)
 	t, refused := co.enter(c, req.Group)
 	var located []*kmsg.TxnOffsetCommitResponseTopicPartition
@@ -50,6 +57,9 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 		failed := t.withOffsets(func(o *offsets) { code = stage(c, t, o, caller, req, commits, done) })
 		return cmp.Or(failed, code)
 	})
+	if code == int16(kafkatxn.InvalidState) && req.Version >= abortableTxnCommit {
+		code = api.ErrTransactionAbortable
+	}
 	for _, out := range located {
 		out.ErrorCode = cmp.Or(api.WithoutFenced(code), out.ErrorCode)
 	}
@@ -68,6 +78,19 @@ func stage(
 		done(allowed)
 		return 0
 	}
+	refused := admitOffsets(t, o, req, commits)
+	return c.Transactions(func(m *kafkatxn.Machine) {
+		if refused == 0 {
+			m.Stage(caller, offsetRows(req.Group, commits), done)
+			return
+		}
+		// The producer takes its transaction as begun, whatever the group says.
+		m.AddOffsets(caller, func(code kafkatxn.Code) { done(cmp.Or(code, kafkatxn.Code(refused))) })
+	})
+}
+
+// admitOffsets returns 0 if the group accepts a transaction's offsets. The caller holds t.mu.
+func admitOffsets(t *term, o *offsets, req *kmsg.TxnOffsetCommitRequest, commits map[partition]offset) int16 {
 	if req.Generation >= 0 && !t.exists(req.Group, o) {
 		return int16(membership.IllegalGeneration)
 	}
@@ -83,11 +106,7 @@ func stage(
 	if !o.fits(req.Group, commits) || !o.commit(req.Group, protocolType, nil) {
 		return codeInvalidCommitOffsetSize
 	}
-	rows := make([]kafkatxn.Row, 0, len(commits))
-	for p, next := range commits {
-		rows = append(rows, kafkatxn.Row(offsetRow(req.Group, p, next)))
-	}
-	return c.Transactions(func(m *kafkatxn.Machine) { m.Stage(caller, rows, done) })
+	return 0
 }
 
 // admitTransactional is Group.Commit with Kafka's two exceptions for transactions: a producer need not name a member,
@@ -120,15 +139,18 @@ func (o *offsets) growth(group string, p partition, next offset) int {
 	return cost(group, next.metadata)
 }
 
-// EndTransaction commits or aborts the caller's transaction with its offsets, and returns Kafka's error code.
-func (co *Coordinator) EndTransaction(c *api.Call, caller kafkatxn.Caller, commit bool) int16 {
+// EndTransaction runs end, which ends the transaction of an id, so that the groups learn of the offsets that it
+// commits. It returns Kafka's error code.
+func (co *Coordinator) EndTransaction(
+	c *api.Call, id string, end func(m *kafkatxn.Machine, to kafkatxn.Moving, done func(kafkatxn.Code)),
+) int16 {
 	t, code := co.serving(c)
 	if code != 0 {
 		return code
 	}
-	return c.Transact(caller.ID, func(done func(kafkatxn.Code)) (code int16) {
+	return c.Transact(id, func(done func(kafkatxn.Code)) (code int16) {
 		failed := t.withOffsets(func(o *offsets) {
-			code = c.Transactions(func(m *kafkatxn.Machine) { m.End(caller, commit, o.adopt, done) })
+			code = c.Transactions(func(m *kafkatxn.Machine) { end(m, o.adopt, done) })
 		})
 		return cmp.Or(failed, code)
 	})

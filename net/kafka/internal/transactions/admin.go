@@ -53,7 +53,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 	caller := c.Transactor("", -1, -1)
 	for _, d := range all {
 		granted := caller.Admin || c.Session.Allowed(access.Need{Action: access.UseTransactionalID, Group: d.ID})
-		if granted && caller.MayUse(d.Owner) && keep(d) {
+		if granted && caller.MayUse(d) && keep(d) {
 			resp.TransactionStates = append(resp.TransactionStates, kmsg.ListTransactionsResponseTransactionState{
 				TransactionalID: d.ID, ProducerID: d.Producer.ID, TransactionState: d.State.String(),
 			})
@@ -119,8 +119,8 @@ func describeTransaction(c *api.Call, id string) kmsg.DescribeTransactionsRespon
 		out.ErrorCode = api.ErrInvalidRequest
 	case !found:
 		out.ErrorCode = codeIDNotFound
-	case !caller.MayUse(d.Owner):
-		out.ErrorCode = api.ErrTransactionalIDAuthorizationFailed
+	case !caller.MayUse(d):
+		out.ErrorCode = c.DenyOwned(id)
 	default:
 		out.State, out.TimeoutMillis = d.State.String(), int32(d.Timeout.Milliseconds())
 		out.StartTimestamp = cmp.Or(int64(d.StartedMs), -1)

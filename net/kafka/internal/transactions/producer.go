@@ -27,13 +27,18 @@ const (
 	codeInvalidRegexp         int16 = 128
 )
 
-// Routes returns the handlers. Later versions of the producer's requests belong to a protocol that raises the epoch
-// with every transaction, which clients use only if the broker advertises the feature transaction.version.
+// endTxnV2 is the first version of EndTxn that raises the epoch.
+const endTxnV2 = 5
+
+// Routes returns the handlers. Their versions do not depend on the feature level: a client that learns of
+// transaction.version 2 on a new connection uses it on its older ones too.
 func Routes(offsets *groups.Coordinator) []api.Route {
 	return []api.Route{
-		api.Handle(0, 4, initProducerID), api.Handle(0, 3, addPartitions), api.Handle(0, 3, addOffsets),
-		api.Handle(0, 3, offsets.TxnOffsetCommit),
-		api.Handle(0, 3, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response { return endTxn(c, req, offsets) }),
+		api.Handle(0, 5, initProducerID), api.Handle(0, 3, addPartitions), api.Handle(0, 4, addOffsets),
+		api.Handle(0, 5, offsets.TxnOffsetCommit),
+		api.Handle(0, endTxnV2, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response {
+			return endTxn(c, req, offsets)
+		}),
 		api.Handle(0, 2, listTransactions), api.Handle(0, 0, describeTransactions), api.Handle(0, 0, describeProducers),
 		api.Handle(1, 1, writeMarkers),
 	}
@@ -145,10 +150,23 @@ func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
 func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) kmsg.Response {
 	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
 	code := c.MayTransact(caller)
+	next := kafkatxn.NoProducer // read only after a result
 	if code == 0 {
-		code = offsets.EndTransaction(c, caller, req.Commit)
+		end := func(m *kafkatxn.Machine, to kafkatxn.Moving, done func(kafkatxn.Code)) {
+			if req.Version < endTxnV2 {
+				m.End(caller, req.Commit, to, done)
+				return
+			}
+			m.EndV2(caller, req.Commit, rand.Int64(), to, func(p kafkatxn.Producer, code kafkatxn.Code) {
+				next = p
+				done(code)
+			})
+		}
+		code = offsets.EndTransaction(c, caller.ID, end)
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
-	resp.ErrorCode = forVersion(code, req.Version, 2)
+	if resp.ErrorCode = forVersion(code, req.Version, 2); code == 0 {
+		resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
+	}
 	return resp
 }

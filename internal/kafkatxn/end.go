@@ -1,0 +1,103 @@
+package kafkatxn
+
+import "github.com/mortarmq/mortarmq/internal/mutant"
+
+// Moving is told of rows just before they are submitted to the table of the Kafka groups. The function that it returns
+// gets the result of the write.
+type Moving func(offsets []Row) (stored func(error))
+
+func outcomeOf(commit bool) State {
+	if commit {
+		return CompleteCommit
+	}
+	return CompleteAbort
+}
+
+// End commits or aborts the caller's transaction, and responds when all its ranges are closed. The producer keeps its
+// epoch. Repeating the last outcome succeeds, and so does aborting a transaction that has timed out. moving may be nil.
+func (m *Machine) End(c Caller, commit bool, moving Moving, done func(Code)) {
+	outcome := outcomeOf(commit)
+	switch e, repeated, code := m.ending(c); {
+	case code != OK:
+		done(code)
+	case e.open:
+		m.decide(e, c, e.ended(outcome, m.host.WallMs()), moving, done)
+	case e.outcome == outcome:
+		done(OK)
+	case repeated:
+		done(Fenced)
+	default:
+		done(InvalidState)
+	}
+}
+
+// EndV2 is End in version 2 of the protocol. The write that decides also raises the epoch, so that no delayed request
+// of this transaction can affect the next. done gets the producer for the next one; freshID is as for Init. An abort
+// needs no open transaction, because the producer may not know whether its first request has arrived.
+//
+// Unless the Host allows version 2, EndV2 is End, and done gets NoProducer: the producer keeps its epoch and sequences.
+func (m *Machine) EndV2(c Caller, commit bool, freshID int64, moving Moving, done func(Producer, Code)) {
+	if !m.host.AllowsV2() || mutant.Is("kafka-tx-epoch-kept") {
+		m.End(c, commit, moving, giving(NoProducer, done))
+		return
+	}
+	outcome := outcomeOf(commit)
+	switch e, repeated, code := m.ending(c); {
+	case code != OK:
+		done(NoProducer, code)
+	case repeated && e.outcome != outcome, !repeated && commit && !e.open:
+		done(NoProducer, InvalidState)
+	case !repeated:
+		next := e.ended(outcome, m.host.WallMs())
+		next.producer, next.previous, next.raised = e.producer.successor(freshID), e.producer, true
+		m.decide(e, c, next, moving, giving(next.producer, done))
+	case e.producer.Epoch == lastEpoch: // a timeout has used up the epochs
+		next := e.record
+		next.producer, next.raised = e.producer.successor(freshID), true
+		m.acquire(e)
+		m.store(e, next, Write{}, giving(next.producer, done))
+	default:
+		done(e.producer, OK)
+	}
+}
+
+// ending is holder for a request to end a transaction. It also admits the producer whose epoch ended with the last
+// transaction, as long as no other is open, and then reports the request as repeated.
+func (m *Machine) ending(c Caller) (e *entry, repeated bool, code Code) {
+	e, code = m.holder(c)
+	switch {
+	case e == nil || code != Fenced && code != UnknownProducer || !e.endedEpochOf(c.Producer):
+		return e, false, code
+	case e.busy > 0:
+		return e, false, Busy
+	case e.open:
+		return e, false, Fenced
+	}
+	return e, true, OK
+}
+
+// decide stores next, which ends the transaction of an entry that is not busy. A commit moves the staged offsets.
+func (m *Machine) decide(e *entry, c Caller, next record, moving Moving, done func(Code)) {
+	var w Write
+	if next.outcome == CompleteCommit && len(e.staged) > 0 {
+		if m.staging.busyHolder(e.staged) != nil {
+			done(Busy)
+			return
+		}
+		w = m.move(e.staged, m.superseded(e.staged, e), moving)
+	}
+	next.owner = c.nextOwner(e.describe())
+	m.acquire(e)
+	m.store(e, next, w, done)
+}
+
+// Abort aborts a transaction for an administrator, as if it had timed out.
+func (m *Machine) Abort(c Caller, done func(Code)) {
+	e, code := m.transacting(c)
+	if code != OK {
+		done(code)
+		return
+	}
+	m.acquire(e)
+	m.abort(e, done)
+}

@@ -1,0 +1,86 @@
+package groups
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+)
+
+// supersedeWait bounds how long a change of offsets waits for transactions that have staged the same ones.
+const supersedeWait = 5 * time.Second
+
+// stagedOffsets gives access to the offsets in open transactions. It is engine.Engine.KafkaTransactions, or nil. Its
+// users hold the term's lock, so nothing is staged or committed meanwhile.
+type stagedOffsets func(func(*kafkatxn.Machine)) error
+
+// ifAny runs f unless nothing is staged.
+func (s stagedOffsets) ifAny(f func(*kafkatxn.Machine)) {
+	if s == nil {
+		return
+	}
+	_ = s(func(m *kafkatxn.Machine) { // without a coordinator there are no transactions
+		if m.HasStaged() {
+			f(m)
+		}
+	})
+}
+
+// byGroup returns the partitions of the staged offsets whose keys have a prefix.
+func (s stagedOffsets) byGroup(prefix string) map[string][]partition {
+	var keys map[string]bool
+	s.ifAny(func(m *kafkatxn.Machine) { keys = m.Unstable(prefix) })
+	groups := map[string][]partition{}
+	for key := range keys {
+		if d, ok := decodeKey(key); ok {
+			groups[d.group] = append(groups[d.group], d.partition)
+		}
+	}
+	return groups
+}
+
+// supersede keeps open transactions from undoing the commits and deletions that the caller is about to make in o. If
+// it returns a channel, the caller must change nothing, and try again when that is closed.
+func (s stagedOffsets) supersede(
+	o *offsets, group string, commits map[partition]offset, deleted []partition,
+) (retry <-chan struct{}) {
+	s.ifAny(func(m *kafkatxn.Machine) {
+		rows := offsetRows(group, commits)
+		for _, p := range deleted {
+			rows = append(rows, kafkatxn.Row{Key: offsetKey(group, p)})
+		}
+		busyID := m.Supersede(rows, func([]kafkatxn.Row) (stored func(error)) {
+			o.settled, stored = o.begin()
+			return stored
+		})
+		if busyID != "" {
+			idle := make(chan struct{})
+			m.WhenIdle(busyID, func() { close(idle) })
+			retry = idle
+		}
+	})
+	return retry
+}
+
+func offsetRows(group string, commits map[partition]offset) []kafkatxn.Row {
+	rows := make([]kafkatxn.Row, 0, len(commits))
+	for p, next := range commits {
+		rows = append(rows, kafkatxn.Row(offsetRow(group, p, next)))
+	}
+	return rows
+}
+
+// changeOffsets is withOffsets for an f that calls supersede and returns its result.
+func (t *term) changeOffsets(f func(o *offsets) (retry <-chan struct{})) int16 {
+	for deadline := time.Now().Add(supersedeWait); t.ctx.Err() == nil && time.Now().Before(deadline); {
+		var retry <-chan struct{}
+		if code := t.withOffsets(func(o *offsets) { retry = f(o) }); code != 0 || retry == nil {
+			return code
+		}
+		select {
+		case <-retry:
+		case <-time.After(time.Until(deadline)):
+		case <-t.ctx.Done():
+		}
+	}
+	return t.unavailable()
+}
