@@ -18,7 +18,7 @@ const (
 	compactionSeed = 2
 
 	compactedTopic    = "accounts"
-	compactedProducer = 700
+	compactedProducer = 750
 	compactedKeys     = 90
 	tombstoneLife     = 1500 * time.Millisecond
 )
@@ -39,6 +39,8 @@ type compacted struct {
 	acked  uint64
 	groups []*compactedGroup
 	reads  int // that have reached the end
+	// purgeAsked is the highest bound of any purge that was sent.
+	purgeAsked uint64
 }
 
 // compactedGroup is owed the messages after from, once it has started.
@@ -72,11 +74,14 @@ func compactedMessage(n uint64) batch.Message {
 
 // begin declares the topic, which succeeds only at feature level 3.
 func (x *compacted) begin(s *scenario) {
-	w := s.w
+	w, lagMs := s.w, 300
+	if w.follows(plotLostJournal) || w.follows(plotFullFollower) {
+		lagMs = 1200 // so that messages are flushed to segments before their pass
+	}
 	d := protocol.Declare{
 		Topic: []byte(compactedTopic), Partitions: 1, Flags: protocol.DeclareFlagSettings,
-		Settings: fmt.Appendf(nil, `{"compact":true,"compact_max_lag_ms":300,"compact_tombstone_ms":%d}`,
-			tombstoneLife.Milliseconds()),
+		Settings: fmt.Appendf(nil, `{"compact":true,"compact_max_lag_ms":%d,"compact_tombstone_ms":%d}`,
+			lagMs, tombstoneLife.Milliseconds()),
 	}
 	s.insist(d.AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult
@@ -265,6 +270,20 @@ func (r *compactedRead) compare(end uint64) {
 		}
 		decided[key] = true
 	}
+}
+
+// replaced returns, for each key, up to which sequence a node can do without its messages: that of the newest one that
+// the node has, or of a tombstone that may have expired.
+func (x *compacted) replaced(have func(place) bool) *[compactedKeys]uint64 {
+	w, upTo := x.s.w, new([compactedKeys]uint64)
+	for n := uint64(len(x.sentAt)); n > 0; n-- {
+		key, tombstone := accountOf(n)
+		expired := tombstone && (w.stepped || w.now-x.sentAt[n-1] >= tombstoneLife)
+		if key >= 0 && upTo[key] == 0 && (expired || have(place{x.topic, 0, n})) {
+			upTo[key] = n
+		}
+	}
+	return upTo
 }
 
 // stopGroups ends all members.

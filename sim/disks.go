@@ -41,7 +41,7 @@ func (s *scenario) contents(h *host) *contents {
 	c := &contents{host: h, churned: map[place]uint64{}, sums: map[place]uint64{}, messages: map[place][2]uint64{}}
 	var b []byte
 	for _, p := range h.disk.Paths() {
-		if path.Ext(p) != ".mqs" || quarantined(p) {
+		if path.Ext(p) != ".mqs" || quarantined(p) || kept(p) {
 			continue
 		}
 		b = h.disk.ReadFileInto(b, p)
@@ -67,13 +67,10 @@ func (s *scenario) contents(h *host) *contents {
 }
 
 // quarantined tells whether a file lies among those that were set aside.
-func quarantined(p string) bool {
-	ok, _ := path.Match("/data/quarantine-*", p)
-	for ; p != "/" && !ok; p = path.Dir(p) {
-		ok, _ = path.Match("/data/quarantine-*", p)
-	}
-	return ok
-}
+func quarantined(p string) bool { return strings.Contains(path.Dir(p), "/quarantine-") }
+
+// kept reports whether a file is a former segment that waits for its replacement.
+func kept(p string) bool { return strings.HasPrefix(path.Base(p), "kept-") }
 
 func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 	if f.Stream.Kind != wal.Messages || f.Stream.Topic == 0 {

@@ -42,6 +42,7 @@ var faultKinds = []faultKind{
 	{"misdirected read", 2, (*scenario).misdirectedRead},
 	{"stale read", 2, (*scenario).staleRead},
 	{"wiped disk", 1, (*scenario).wipedDisk},
+	{"lost journal", 1, (*scenario).lostJournal},
 }
 
 // fault lets something go wrong, and comes again.
@@ -118,9 +119,8 @@ func (s *scenario) rollingRestart(*host) bool {
 	for _, h := range s.w.hosts {
 		s.w.after(at, func() {
 			h.stop()
-			if another && s.upgrade.reversible && h.old != older {
-				h.old = older
-				s.w.count(versionChanged)
+			if another && s.upgrade.reversible {
+				s.install(h, older)
 			}
 			s.w.after(s.w.between(50*time.Millisecond, 300*time.Millisecond), h.start)
 		})
@@ -279,9 +279,11 @@ func (s *scenario) bitFlip(*host) bool {
 	if h == nil {
 		return false
 	}
+	was := h.disk.Clone()
 	p, off, ok := h.disk.Rot(s.w.rng, func(string) bool { return true })
 	if ok {
 		s.w.note("a bit of node %d's disk flips: %s at %d", h.id, p, off)
+		h.custody.damaged(was, p)
 	}
 	return ok
 }
@@ -338,6 +340,16 @@ func (s *scenario) wipedDisk(*host) bool {
 	}
 	h.wipe()
 	s.later(h)
+	return true
+}
+
+// lostJournal has the victim come back without the journal of one shard.
+func (s *scenario) lostJournal(*host) bool {
+	h := s.victim
+	if h == nil || !s.killed(h) {
+		return false
+	}
+	h.loseJournal(s.w.rng.IntN(s.w.logs))
 	return true
 }
 

@@ -30,11 +30,7 @@ type foldedRecord struct {
 func (s *scenario) compareFolded() {
 	s.compareLog("/data/metadata", foldMetadata)
 	for i := range s.w.logs {
-		dir := "/data"
-		if i > 0 {
-			dir = fmt.Sprintf("/data/shard-%d", i)
-		}
-		s.compareLog(fmt.Sprintf("%s/ledger/%d", dir, i), foldLedger)
+		s.compareLog(fmt.Sprintf("%s/ledger/%d", shardDir(i), i), foldLedger)
 	}
 }
 

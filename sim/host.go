@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -48,6 +49,15 @@ type host struct {
 	victim bool
 	// old: it runs the first release, which supports only feature level 1.
 	old bool
+	// previous: it runs the release before this one, which supports previousLevel.
+	previous bool
+	// alone: its peers setting lists only itself.
+	alone bool
+	// refusal is why the last start failed, or nil.
+	refusal error
+	// said has the events that its processes have logged.
+	said    map[logevent.ID]bool
+	custody *custody
 	// broken: the process says that its disk has failed.
 	broken bool
 	// wiped: its disk was replaced by an empty one.
@@ -83,7 +93,7 @@ func (h *host) discard() {
 }
 
 func newHost(w *world, id replica.NodeID, log io.Writer) *host {
-	h := &host{w: w, id: id, slow: 1, heap: heaps.Get().(*ring.Heap)}
+	h := &host{w: w, id: id, slow: 1, said: map[logevent.ID]bool{}, heap: heaps.Get().(*ring.Heap)}
 	if log != nil {
 		h.log = slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey {
@@ -176,12 +186,20 @@ func (h *host) start() {
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, 500*time.Millisecond
 	o.SpaceReserve, o.TopicIDs = spaceReserve, h.w.topicIDs
 	o.TinyTimers, o.FileLender = h.w.timers, lender{h.disk}
+	if h.w.follows(plotFullFollower) {
+		o.SpaceReserve = ampleReserve
+	}
 	o.TinyRuns = h.w.writesOnce()
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)
 	}
 	if h.old {
 		o.MaxFeatureLevel = 1
+	} else if h.previous {
+		o.MaxFeatureLevel = previousLevel
+	}
+	if h.w.scrubs {
+		o.ScrubAfter, o.ScrubEvery = 500*time.Millisecond, 5*time.Second
 	}
 	o.DeliveryLease, o.DeliveryMaxAttempts = deliveryLease, maxAttempts
 	o.Clock, o.Stepped, o.Heap, o.Seed = h, true, h.heap, max(h.w.rng.Uint64(), 1)
@@ -197,8 +215,12 @@ func (h *host) start() {
 	for _, other := range h.w.hosts {
 		no.Nodes = append(no.Nodes, engine.NodeInfo{ID: other.id, ClientAddr: fmt.Sprint(other.id)})
 	}
+	if h.alone {
+		no.Nodes, no.Rank = no.Nodes[h.id-1:h.id], 0
+	}
+	h.disk.OnStep(h.custody.before)
 	n, err := engine.OpenNode(no)
-	if err != nil {
+	if h.refusal = err; err != nil {
 		h.w.note("node %d can't start: %v", h.id, err)
 		if errors.Is(err, wal.ErrCorrupt) && !h.victim {
 			h.w.fail("node %d can't start: %v", h.id, err)
@@ -237,6 +259,7 @@ func (h *host) cutPower() {
 func (h *host) wipe() {
 	h.end("loses its disk")
 	h.wiped = true
+	h.custody.s.guard(h)
 	h.newDisk()
 }
 
@@ -255,6 +278,7 @@ func (h *host) end(how string) bool {
 }
 
 func (h *host) gone() {
+	h.custody.audit()
 	h.life++
 	h.node, h.letters, h.broken = nil, 0, false
 	h.arrived = nil
@@ -339,7 +363,9 @@ func (h *host) step() {
 			return
 		}
 		if !progress {
-			h.next = next
+			if h.next = next; h.custody.due {
+				h.custody.audit()
+			}
 			return
 		}
 	}

@@ -67,7 +67,7 @@ func (s *scenario) beginJobs() {
 	for range 1 + g.mostMembers()/2 {
 		g.join(s.r)
 	}
-	if w.chance(0.5) {
+	if w.chance(0.5) && !w.follows(plotPause) {
 		w.after(w.between(time.Second, 4*time.Second), func() { s.pauseGroup(g) })
 	}
 }

@@ -3,31 +3,50 @@ package sim
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Some runs start with nodes of the first release, and so at feature level 1. Rolling restarts move them between versions until an operator
-// asks to finalize.
+// Some runs start with nodes of the first release or of the previous one, and so at that feature level. Rolling restarts
+// move them between versions until an operator asks to finalize.
+
+const (
+	previousLevel = uint16(feature.Newest - 1)
+
+	previousLevelKept = "run stays at the previous feature level"
+	previousLevelLeft = "upgrade from the previous level finalized"
+)
 
 // upgrade is the state of such a run.
 type upgrade struct {
-	// reversible: the cluster is at level 1 and nobody has asked to finalize, so nodes may be rolled back.
+	// reversible: nobody has asked to finalize, so nodes may be rolled back.
 	reversible bool
 	// fromBase: the run began at level 1.
 	fromBase bool
 }
 
-// beginAtBaseLevel runs before the nodes start.
-func (s *scenario) beginAtBaseLevel() {
+// beginAtOlderLevel runs before the nodes start.
+func (s *scenario) beginAtOlderLevel(base bool) {
 	w := s.w
-	s.upgrade = upgrade{reversible: true, fromBase: true}
+	s.upgrade = upgrade{reversible: true, fromBase: base}
+	certain := w.hosts[w.rng.IntN(len(w.hosts))]
 	for _, h := range w.hosts {
-		h.old = w.chance(0.3)
+		older := w.chance(0.3) || h == certain
+		h.old, h.previous = older && base, older && !base
 	}
-	w.hosts[w.rng.IntN(len(w.hosts))].old = true
 	if w.chance(0.7) {
 		w.after(w.between(time.Second, 5*time.Second), s.upgradeAndFinalize)
+	} else if !base {
+		w.count(previousLevelKept)
+	}
+}
+
+// install gives a stopped node the run's older release, or the current one.
+func (s *scenario) install(h *host, older bool) {
+	if older != (h.old || h.previous) {
+		h.old, h.previous = older && s.upgrade.fromBase, older && !s.upgrade.fromBase
+		s.w.count(versionChanged)
 	}
 }
 
@@ -37,10 +56,9 @@ func (s *scenario) upgradeAndFinalize() {
 	s.upgrade.reversible = false
 	for _, h := range w.hosts {
 		w.after(w.between(0, 2*time.Second), func() {
-			if h.old && !s.quiet {
+			if (h.old || h.previous) && !s.quiet {
 				h.stop()
-				h.old = false
-				w.count(versionChanged)
+				s.install(h, false)
 				w.after(w.between(50*time.Millisecond, 300*time.Millisecond), h.start)
 			}
 		})
@@ -49,8 +67,10 @@ func (s *scenario) upgradeAndFinalize() {
 	ask = func() {
 		s.insist((&protocol.Declare{Flags: protocol.DeclareFlagFinalize}).AppendFrame(nil), func(b []byte) {
 			var res protocol.FinalizeResult
-			if res.Decode(b) == nil && res.Level > 1 {
-				w.count(upgradeFinalized)
+			if res.Decode(b) == nil && res.Level > previousLevel {
+				if w.count(upgradeFinalized); !s.upgrade.fromBase {
+					w.count(previousLevelLeft)
+				}
 			} else {
 				w.after(300*time.Millisecond, ask) // the leader was an old node
 			}

@@ -24,6 +24,7 @@ const (
 	otherRecords  = `have different records|has a record at .* has not|has two records`
 	wrongTopic    = `a message of another topic|has lost the acknowledged message`
 	comesAgain    = `although its ACK was confirmed|although it was rejected|although \d+ failed|before it was attempt`
+	unreplaced    = `node \d (has deleted|does not serve) \d+ messages`
 	foundDamage   = `whose disk is intact, reports`
 )
 
@@ -62,6 +63,9 @@ var Mutants = []Mutant{
 	{"fired-early", "delayed messages leave their span a second early and are delivered unchecked", "although its delay is"},
 	{"trim-before-copy", "compaction trims a partition without copying its survivors", "compacted topic has lost message"},
 	{"tombstone-dropped-early", "compaction drops a tombstone in its first pass", "has lost the tombstone|is back with message"},
+	{"trim-ahead-of-parcels", "a follower applies a trim before it has the parcels", unreplaced},
+	{"trim-on-other-journal", "a node relies on parcels that were lost with their journal", "without a journal: " + unreplaced},
+	{"discard-before-repair", "a damaged partition is discarded before its replacement arrives", unreplaced + ".* of orders"},
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
 	{"runs-below-level", "a node writes run files before their feature level is finalized", "has run files below"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},

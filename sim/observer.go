@@ -80,6 +80,8 @@ var situations = map[logevent.ID]string{
 	logevent.DeadLetterStarted:       deadLetter,
 	logevent.TxDeadLetterResumed:     txLotResumed,
 	logevent.KafkaTxTimedOut:         kafkaTimedOut,
+	logevent.ScrubFinished:           scrubFinished,
+	logevent.ScrubFoundCorruption:    scrubFound,
 }
 
 // damageFound are what a node says only if its disk holds something else than was written to it, or has lost it.
@@ -107,6 +109,8 @@ var requiredSituations = []string{
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
 	runFileLinked, crashWithRuns,
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
+	discardAudited, replacedByCopy, delayedInParcel, fullDuringCompaction, damagedEverywhere, continuedAlone,
+	aloneWithoutJournal, scrubFinished, scrubFound, previousLevelKept, previousLevelLeft,
 }
 
 // observer reads what a node logs.
@@ -131,21 +135,24 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 		}
 	}
 	if o.life == h.life {
+		if h.said[id] = true; h.w.triggers[id] != nil {
+			h.w.triggers[id](h)
+		}
 		switch id {
 		case logevent.DeadLetterStarted:
 			h.letters++
 			h.letterAt = h.w.now
 		case logevent.DeadLetterFinished:
 			h.letters--
-		case logevent.TxDeadLetterStored:
-			h.w.afterTxLetters(h)
+		case logevent.JournalRecycled:
+			h.custody.due = true
 		case logevent.LevelFinalized:
 			h.w.checkLevelPersisted()
 		case logevent.NodeDiskFailed:
 			h.broken = true
 		}
 	}
-	if r.Level >= slog.LevelError {
+	if r.Level >= slog.LevelError || id == logevent.CatchupStarted || id == logevent.FollowerDiskFull {
 		h.w.note("node %d says: %s", h.id, r.Message)
 	}
 	if o.out != nil {

@@ -39,6 +39,7 @@ type resizing struct {
 	topic  uint16
 	r      *record
 	groups []*group
+	ages   bool // it has a retention time
 	// count is the highest confirmed partition count.
 	count uint16
 	// asked is the highest bound that was ever requested, by partition.
@@ -59,7 +60,7 @@ func (x *resizing) begin(s *scenario) {
 	x.s, x.r, x.count = s, newRecord(w), 1
 	x.r.fades = true
 	d := protocol.Declare{Topic: []byte(resizedTopic), Partitions: 1}
-	if w.chance(0.5) { // so that purges meet retention's trims and parcels
+	if x.ages = w.chance(0.5); x.ages { // so that purges meet retention's trims and parcels
 		d.Flags, d.Settings = protocol.DeclareFlagSettings, []byte(agingSettings)
 	}
 	s.insist(d.AppendFrame(nil), func(b []byte) {

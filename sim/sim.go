@@ -56,9 +56,12 @@ func Run(o Options) Result {
 	}
 	if o.Logs < 0 {
 		o.Logs = logsBySeed[o.Seed%uint64(len(logsBySeed))]
+		if o.Seed%plotRuns == plotLostJournal {
+			o.Logs = max(o.Logs, 2)
+		}
 	}
 	w := &world{seed: o.Seed, logs: max(o.Logs, 1), rng: rand.New(rand.NewPCG(o.Seed, 1)), seen: map[string]int{}}
-	w.timers = o.Seed%timerRuns == 2
+	w.log, w.timers = o.Log, o.Seed%timerRuns == 2
 	w.files = o.Seed%fileRuns == fileSeed
 	if o.Seed%vouchRuns == 0 {
 		w.vouched = &vouching{}
@@ -126,22 +129,68 @@ func (s *scenario) guarded(o Options) {
 
 func (s *scenario) run(o Options) {
 	w := s.w
-	switch w.rng.IntN(5) {
-	case 0:
-		s.beginAtBaseLevel()
-	case 1:
+	m := w.drawMix()
+	p, plotted := plots[w.seed%plotRuns]
+	if plotted { // these would get in its way
+		m.baseLevel, m.reuse, m.victim, m.smallDisks = false, false, false, false
+	}
+	if p.needs != nil {
+		p.needs(w, &m)
+	}
+	if m.baseLevel || m.previousLevel {
+		s.beginAtOlderLevel(m.baseLevel)
+	}
+	if w.scrubs = m.scrubs; m.reuse {
 		w.topicIDs = fewTopicIDs
 	}
 	for _, h := range w.hosts {
+		s.guard(h)
 		h.start()
 	}
 	if !s.declare() {
 		return
 	}
-	if w.chance(0.5) {
+	if m.victim {
 		s.victim = w.hosts[w.rng.IntN(3)]
 		s.victim.victim = true
 	}
+	s.beginLoad(m)
+	newMonitor(w).run()
+	if plotted {
+		s.soon(500*time.Millisecond, 1400*time.Millisecond, func() {
+			p.begin(s)
+			w.after(p.lasts, s.fault)
+		})
+	} else {
+		w.after(w.between(0, time.Second), s.fault)
+	}
+	if m.compaction || w.timers {
+		s.soon(o.Faults/4, o.Faults, func() { s.continueAlone(w.hosts[w.rng.IntN(len(w.hosts))], noJournalLost) })
+	}
+	w.run(w.now+o.Faults, nil)
+	if w.failed != "" {
+		return
+	}
+	s.calm()
+	s.settle(o.Settle)
+	s.kafka.conclude(o.Settle)
+	if w.failed == "" && w.chance(0.25) {
+		s.verify(o.Settle)
+	}
+	if w.failed == "" {
+		s.finish()
+	}
+	if w.follows(plotDamage) || w.chance(0.05) {
+		s.damageSeveral()
+	}
+	if m.scrubs && w.chance(0.5) {
+		s.scrubQuietNode()
+	}
+}
+
+// beginLoad starts the clients.
+func (s *scenario) beginLoad(m mix) {
+	w := s.w
 	w.delays = w.chance(0.3)
 	for i := range uint64(4) {
 		s.producers = append(s.producers, &producer{
@@ -158,10 +207,10 @@ func (s *scenario) run(o Options) {
 			g.join(s.r)
 		}
 	}
-	if !s.upgrade.fromBase && w.chance(0.5) {
+	if !s.upgrade.fromBase && m.jobs {
 		s.beginJobs()
 	}
-	if w.chance(0.3) {
+	if m.smallDisks {
 		s.sizes()
 	}
 	w.after(w.between(0, time.Second), s.comeAndGo)
@@ -172,52 +221,37 @@ func (s *scenario) run(o Options) {
 			s.churn()
 		}
 	}
-	if w.chance(0.3) || w.timers {
+	if m.aging {
 		s.beginAging()
 	}
-	if w.topicIDs == 0 && w.chance(0.4) {
+	if w.topicIDs == 0 && m.search {
 		s.search.begin(s)
 	}
-	if w.topicIDs == 0 && w.chance(0.5) {
+	if w.topicIDs == 0 && m.transactions {
 		s.beginTransactions()
 	}
-	if w.topicIDs == 0 && o.Seed%compactionRuns == compactionSeed {
+	if w.topicIDs == 0 && m.compaction {
 		s.compacted.begin(s)
 	}
-	if w.topicIDs == 0 && resizes(o.Seed) {
+	if w.topicIDs == 0 && m.resize {
 		s.resized.begin(s)
 	}
-	if w.topicIDs == 0 && o.Seed%kafkaRuns == kafkaSeed && !s.upgrade.fromBase {
+	if w.topicIDs == 0 && m.kafka && !s.upgrade.fromBase {
 		s.beginKafkaTransactions()
 	}
 	if w.files {
 		s.beginFiles()
 	}
-	if o.Seed%steadyRuns == steadyRuns-1 {
+	if m.steady {
 		s.beginSteady()
 	}
-	if o.Seed%queueRuns == queueSeed && !s.upgrade.fromBase && w.topicIDs == 0 {
+	if m.queues && !s.upgrade.fromBase && w.topicIDs == 0 {
 		s.beginQueues()
 	}
 	s.fetch()
 	s.detach()
 	for _, h := range w.hosts {
 		s.tail(h, 0, 1)
-	}
-	newMonitor(w).run()
-	w.after(w.between(0, time.Second), s.fault)
-	w.run(w.now+o.Faults, nil)
-	if w.failed != "" {
-		return
-	}
-	s.calm()
-	s.settle(o.Settle)
-	s.kafka.conclude(o.Settle)
-	if w.failed == "" && w.chance(0.25) {
-		s.verify(o.Settle)
-	}
-	if w.failed == "" {
-		s.finish()
 	}
 }
 

@@ -88,6 +88,7 @@ func started(t *testing.T, w *world) *scenario {
 	})
 	s := &scenario{w: w, r: newRecord(w)}
 	for _, h := range w.hosts {
+		s.guard(h)
 		h.start()
 	}
 	return s

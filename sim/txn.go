@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -61,8 +62,9 @@ type txLoad struct {
 	topic   uint16
 	all     []*simTx
 	waiting int // decisions without an answer
-	// risk is the probability that a node loses power just after it was sent a commit.
-	risk float64
+	// risk is the probability that a node loses power within a time after it was sent a commit.
+	risk   float64
+	within time.Duration
 }
 
 // beginTransactions declares the topic while there are faults, and starts the producers.
@@ -73,11 +75,11 @@ func (s *scenario) beginTransactions() {
 			s.w.fail("malformed response to DECLARE: %v", err)
 			return
 		}
-		s.txs, s.created[res.TopicID] = txLoad{s: s, topic: res.TopicID}, txTopic
+		s.txs, s.created[res.TopicID] = txLoad{s: s, topic: res.TopicID, within: 3 * time.Millisecond}, txTopic
 		if s.w.chance(0.4) {
 			s.txs.risk = 0.3
 		}
-		s.w.afterTxLetters = func(h *host) { s.txs.strike(h, 0.3) }
+		s.strikeAfter(logevent.TxDeadLetterStored, 0.3, s.txs.within)
 		s.txs.burst()
 		for range s.w.rng.IntN(3) {
 			s.txs.listen()
@@ -88,7 +90,7 @@ func (s *scenario) beginTransactions() {
 // strike may end a node's process within the time that a round or two take. Random faults would rarely hit that.
 func (l *txLoad) strike(h *host, probability float64) {
 	if w := l.s.w; w.chance(probability) {
-		w.after(w.between(0, 3*time.Millisecond), func() {
+		w.after(w.between(0, l.within), func() {
 			if !l.s.quiet && l.s.allUp() {
 				l.s.powerCut(h)
 			}

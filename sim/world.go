@@ -2,11 +2,13 @@ package sim
 
 import (
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // world is the simulated time, and everything that happens in it.
@@ -27,6 +29,7 @@ type world struct {
 	delays, stepped bool
 	timers          bool // see timers.go
 	files           bool // see sendfile.go
+	scrubs          bool // the nodes scrub every few seconds
 	// moments is a checksum of when anything happened.
 	moments uint64
 	// seen counts the faults and situations that occurred.
@@ -35,8 +38,17 @@ type world struct {
 	vouched *vouching
 	// heard is what the disks had when a node sent what a client gets at this moment; nil: that isn't compared.
 	heard durable
-	// afterTxLetters is called when a node has stored the dead letters of transactions.
-	afterTxLetters func(*host)
+	// triggers are called when a node logs an event.
+	triggers map[logevent.ID]func(*host)
+	log      io.Writer // Options.Log
+}
+
+// on sets the trigger of an event. It runs inside the node, so it may only schedule what is to happen.
+func (w *world) on(id logevent.ID, trigger func(*host)) {
+	if w.triggers == nil {
+		w.triggers = map[logevent.ID]func(*host){}
+	}
+	w.triggers[id] = trigger
 }
 
 // event is something that happens at a time.

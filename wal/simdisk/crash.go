@@ -113,6 +113,11 @@ func (d *Disk) Crash(pick func(i int, it Item) Fate) *Disk {
 			fates[i] = pick(i, list[i].Item)
 		}
 	}
+	return d.crash(list, fates)
+}
+
+// crash returns the disk on which the pending items have met their fates.
+func (d *Disk) crash(list []item, fates []Fate) *Disk {
 	c := d.successor()
 	copies := map[*inode]*inode{}
 	survivor := func(n *inode) *inode {

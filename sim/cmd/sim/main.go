@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"runtime/debug"
 	"runtime/pprof"
 	"time"
 
@@ -20,6 +21,9 @@ const progressEvery = 10 * time.Second
 // coverageFrom is from how many seeds on what occurred must be complete.
 const coverageFrom = 500
 
+// gcPercent trades memory for less garbage collection.
+const gcPercent = 400
+
 func main() {
 	o := sim.ManyOptions{}
 	flags := pflag.NewFlagSet("sim", pflag.ExitOnError)
@@ -32,7 +36,14 @@ func main() {
 	mutants := flags.Bool("mutants", false, "check that injected bugs are detected: those named as arguments, or all (requires -tags=mutants)")
 	digests := flags.Bool("digests", false, "print a checksum of what happened in each run, to compare machines or builds")
 	profile := flags.String("cpuprofile", "", "write a CPU profile to this file")
+	log := flags.Bool("log", false, "print what the nodes log; use it with --seeds 1")
 	_ = flags.Parse(os.Args[1:])
+	if *log {
+		o.Run.Log = os.Stdout
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
 
 	if *mutants {
 		if !mutant.Enabled {

@@ -1,0 +1,166 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A node that continues alone serves every message that it ever had in a segment, or what replaces it. If it has also
+// lost a journal, it may instead refuse to start or report the loss.
+
+const (
+	continuedAlone      = "node continues alone"
+	aloneWithoutJournal = "node continues alone without a journal"
+	aloneRefused        = "node refuses to continue alone"
+	lossReported        = "node reports lost messages"
+
+	noJournalLost = -1
+	// aloneBound exceeds the longest delay of a message.
+	aloneBound = 10 * time.Second
+)
+
+// survivor is a node that continues alone, in a branch of the run.
+type survivor struct {
+	s           *scenario
+	h           *host
+	had, served holdings
+	// refused are the partitions whose read ended with an error.
+	refused map[place]error
+}
+
+// continueAlone tries a node by itself, after removing the journal of a shard unless that is noJournalLost.
+func (s *scenario) continueAlone(h *host, shard int) {
+	if h.victim || s.upgrade.fromBase {
+		return // damage excuses any error, and level 1 has no FETCH
+	}
+	what := continuedAlone
+	if shard != noJournalLost {
+		what = aloneWithoutJournal
+	}
+	s.branch(what, func(b *scenario) {
+		v := &survivor{s: b, h: b.w.hosts[h.id-1], served: holdings{}, refused: map[place]error{}}
+		if b.w.chance(0.5) {
+			v.h.disk = v.h.disk.Worst()
+		}
+		if shard != noJournalLost {
+			v.h.victim = true
+			v.h.loseJournal(shard)
+		}
+		if v.takeStock(); v.start() {
+			b.w.count(what)
+			v.check()
+		}
+	})
+}
+
+func (v *survivor) takeStock() {
+	s, d := v.s, v.h.disk.Worst()
+	v.had = maps.Clone(v.h.custody.replaced)
+	for _, p := range d.Paths() {
+		if isSegment(p) {
+			v.h.custody.read(d, p, func(m place, copied bool) {
+				if !copied {
+					v.had[m] = true
+				}
+			})
+		}
+	}
+	maps.DeleteFunc(v.had, func(m place, _ bool) bool {
+		return m.topic != s.topic && m.topic != s.compacted.topic && m.topic != s.short.topic
+	})
+}
+
+// start reports whether the node serves.
+func (v *survivor) start() bool {
+	w, h := v.s.w, v.h
+	h.alone = true
+	if h.start(); h.node != nil {
+		w.run(w.now+aloneBound, func() bool { return v.s.serving() != nil || h.failed() })
+	}
+	switch {
+	case v.s.serving() != nil:
+		return true
+	case h.victim, h.refusal != nil && strings.Contains(h.refusal.Error(), "was catching up"):
+		w.count(aloneRefused)
+	case len(v.had) > 0:
+		w.fail("node %d does not serve: %v", h.id, h.refusal)
+	}
+	return false
+}
+
+func (v *survivor) missing() holdings {
+	return v.s.missing(v.had, func(m place) bool {
+		return v.served[m] || v.h.victim && v.refused[place{m.topic, m.partition, 0}] != nil
+	})
+}
+
+func (v *survivor) check() {
+	s, w := v.s, v.s.w
+	parts := holdings{}
+	for m := range v.had {
+		parts[place{m.topic, m.partition, 0}] = true
+	}
+	for _, part := range sortedPlaces(parts) {
+		v.fetch(part)
+	}
+	if len(v.missing()) > 0 && s.short.group != nil { // only groups get delayed messages from parcels
+		g := newGroup(w, "survivors", s.short.topic, false)
+		g.check = func(m *protocol.Msg) { v.served[place{m.TopicID, m.Partition, m.Sequence}] = true }
+		g.join(newRecord(w))
+		for end := w.now + aloneBound; w.now < end && w.failed == "" && len(v.missing()) > 0; {
+			w.run(w.now+time.Second, nil)
+		}
+	}
+	switch lost := sortedPlaces(v.missing()); {
+	case len(lost) == 0:
+	case v.h.victim && v.h.said[logevent.ID("storage.messages_lost")]:
+		w.count(lossReported)
+	default:
+		m := lost[0]
+		w.fail("node %d does not serve %d messages that it had: %d of %s, partition %d (error: %v)",
+			v.h.id, len(lost), m.seq, s.nameOf(m.topic), m.partition, v.refused[place{m.topic, m.partition, 0}])
+	}
+}
+
+// fetch reads a whole partition.
+func (v *survivor) fetch(part place) {
+	w, done := v.s.w, false
+	c := w.dial(v.h)
+	f := protocol.Fetch{
+		TopicID: uint32(part.topic), Incarnation: protocol.UnknownIncarnation, Partition: part.partition, Position: 1,
+		MaxBytes: 1 << 20, Gaps: true,
+	}
+	var got func(*protocol.FetchResult, []batch.Stored, error)
+	got = func(res *protocol.FetchResult, messages []batch.Stored, err error) {
+		for i := range messages {
+			v.served[place{part.topic, part.partition, messages[i].Sequence}] = true
+		}
+		if v.refused[part], done = err, err != nil || res.Next > res.Last; !done {
+			f.Position = res.Next
+			c.fetchMessages(&f, nil, got)
+		}
+	}
+	c.fetchMessages(&f, nil, got)
+	w.run(w.now+aloneBound, func() bool { return done })
+}
+
+func shardDir(shard int) string {
+	if shard == 0 {
+		return "/data"
+	}
+	return fmt.Sprint("/data/shard-", shard)
+}
+
+// loseJournal removes the journal of a shard while the node is down.
+func (h *host) loseJournal(shard int) {
+	h.w.note("node %d loses journal %d", h.id, shard)
+	h.disk.RemoveAll(path.Join(shardDir(shard), "journal"))
+	clear(h.custody.open) // they were last seen in a journal
+}

@@ -1,0 +1,47 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/wal/simdisk"
+)
+
+// branch runs f on copies of the disks, as if all nodes had been killed and all clients had gone. The run itself stands
+// still meanwhile and is not affected, so f may do what no cluster recovers from.
+func (s *scenario) branch(what string, f func(b *scenario)) {
+	trunk := s.w
+	if trunk.failed != "" {
+		return
+	}
+	w := &world{
+		seed: trunk.seed, logs: trunk.logs, topicIDs: trunk.topicIDs, now: trunk.now, seen: trunk.seen,
+		delays: trunk.delays, stepped: trunk.stepped, timers: trunk.timers, log: trunk.log,
+		rng: rand.New(rand.NewPCG(trunk.rng.Uint64(), 2)),
+	}
+	b := *s
+	b.w, b.compacted.s = w, &b
+	for _, from := range trunk.hosts {
+		h := newHost(w, from.id, w.log)
+		h.disk, h.skew, h.victim = from.disk.Clone(), from.skew, from.victim
+		h.old, h.previous = from.old, from.previous
+		h.disk.SetTiming(simdisk.Options{Now: h.Now, Latency: h.latency})
+		h.full(0)
+		b.guard(h)
+		h.custody.destroyed, h.custody.replaced = maps.Clone(from.custody.destroyed), maps.Clone(from.custody.replaced)
+		w.hosts = append(w.hosts, h)
+	}
+	w.net = newNetwork(w)
+	trunk.note("branch: %s", what)
+	f(&b)
+	for _, h := range w.hosts {
+		h.custody.audit()
+		h.discard()
+	}
+	if trunk.moments ^= w.moments; w.failed != "" {
+		trunk.trace = slices.Concat(trunk.trace, w.trace)
+		trunk.failed = fmt.Sprintf("%s: %s", what, w.failed)
+	}
+}

@@ -1,0 +1,26 @@
+package sim
+
+// mix is the configuration and the optional workloads of a run.
+type mix struct {
+	// A cluster starts at feature level 1, at the previous release's level, or else at the newest.
+	baseLevel, previousLevel bool
+	// reuse: there are so few topic ids that most optional topics do not fit.
+	reuse bool
+
+	victim, smallDisks, scrubs                            bool
+	jobs, aging, search, transactions, compaction, resize bool
+	kafka, steady, queues                                 bool
+}
+
+// drawMix chooses the mix of a seed. What depends on the seed's remainders can be searched for by a stride.
+func (w *world) drawMix() mix {
+	kind := w.rng.IntN(5)
+	return mix{
+		baseLevel: kind == 0, reuse: kind == 1, previousLevel: w.chance(0.3),
+		victim: w.chance(0.5), smallDisks: w.chance(0.3), scrubs: w.chance(0.15),
+		jobs: w.chance(0.5), aging: w.chance(0.3) || w.timers, search: w.chance(0.4), transactions: w.chance(0.5),
+		compaction: w.seed%compactionRuns == compactionSeed, resize: resizes(w.seed),
+		kafka: w.seed%kafkaRuns == kafkaSeed, steady: w.seed%steadyRuns == steadyRuns-1,
+		queues: w.seed%queueRuns == queueSeed,
+	}
+}
