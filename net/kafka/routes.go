@@ -70,6 +70,6 @@ func (s *Server) apiVersions(h header) (header, kmsg.Response) {
 	for _, key := range slices.Sorted(maps.Keys(s.routes)) {
 		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MinVersion: s.routes[key].min, MaxVersion: s.routes[key].max})
 	}
-	transactions.Advertise(resp, h.version, s.opts.Broker.View())
+	transactions.Advertise(resp, h.version, s.opts.Broker)
 	return h, resp
 }

@@ -3,8 +3,8 @@ package transactions
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
 const (
@@ -19,12 +19,13 @@ const (
 //
 // The feature level serves as the features' epoch. Clients keep the features with the highest epoch, so a lagging
 // follower does not take them back to the old protocol.
-func Advertise(resp *kmsg.ApiVersionsResponse, version int16, node engine.View) {
+func Advertise(resp *kmsg.ApiVersionsResponse, version int16, broker api.Broker) {
 	if version >= zeroMinimumSince {
 		resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{
 			Name: versionFeature, MaxVersion: newestProtocol,
 		})
 	}
+	node := broker.View()
 	level := node.FeatureLevel
 	if node.Registry != nil {
 		level = max(level, node.Registry.FeatureLevel())
