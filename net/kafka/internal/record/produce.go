@@ -65,6 +65,11 @@ func Compressed(records []byte) bool {
 	return len(records) >= headerLen && be.Uint16(records[crcEnd:])&codecMask != 0
 }
 
+// OneBatch reports whether records are as long as their first batch says. Adopt refuses all others.
+func OneBatch(records []byte) bool {
+	return len(records) >= lengthEnd && int64(be.Uint32(records[8:])) == int64(len(records)-lengthEnd)
+}
+
 // Adopt verifies the records of one partition and converts them, overwriting their header. See batch.Adopt for limits and scratch.
 func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (err error) {
 	*p = Produced{}
