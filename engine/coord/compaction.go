@@ -168,14 +168,19 @@ func (c *compaction) checkTopic(t *metadata.Topic, parts []*compact.Partition) C
 	stall, policy := CompactionStall{Topic: t.Name}, c.policyOf(t)
 	undisturbed := c.retention.trimming[t.ID] == 0 && !c.changes.byName.busy(t.Name)
 	for i, p := range parts {
-		if t.Settings.Compaction != metadata.Compacting {
+		var s compact.Stall
+		if t.Settings.Compaction == metadata.Compacting {
+			if undisturbed {
+				p.Check(policy, func() { c.do(func() { c.trim(t, uint16(i), p) }) })
+			}
+			s = p.Stall()
+		} else {
 			p.Stop()
-			continue
 		}
-		if undisturbed {
-			p.Check(policy, func() { c.do(func() { c.trim(t, uint16(i), p) }) })
+		if damage := p.Damage(); damage.Cause != 0 {
+			s = damage
 		}
-		if s := p.Stall(); s.Cause != 0 {
+		if s.Cause != 0 {
 			if stall.Partitions++; stall.Partitions == 1 {
 				stall.Reason, stall.Group = c.explain(s)
 			}

@@ -3,12 +3,14 @@ package compact
 import (
 	"crypto/sha256"
 	"math/bits"
+	"math/rand/v2"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
-	// maxKeys ends a pass at about 64 MiB of memory, and maxRange at 16 MiB more.
+	// maxKeys bounds the key table of a pass at 64 MiB, and maxRange its bitmap at 16 MiB.
 	maxKeys  = 3 << 19
 	maxRange = 1 << 27
 )
@@ -21,53 +23,165 @@ func digestOf(key []byte) digest {
 	return digest(sum[:len(digest{})])
 }
 
-// survivors finds the messages of a range that no later one of that range replaces.
-type survivors struct {
-	first  wal.Sequence
-	newest map[digest]uint32 // counted from first
-	alive  []uint64          // a bit for each sequence from first on
+// fingerprint returns the first 40 bits.
+func (d *digest) fingerprint() uint64 { return be.Uint64(d[:]) >> indexBits }
+
+// entry is a key and the position of one of its messages.
+type entry struct {
+	key      digest
+	position uint32
 }
 
-func newSurvivors(first wal.Sequence) *survivors {
-	return &survivors{first: first, newest: map[digest]uint32{}}
+// A slot of a keyTable is 0, or a fingerprint followed by the number of an entry, counted from 1.
+const (
+	indexBits = 24
+	indexMask = 1<<indexBits - 1
+)
+
+// keyTable is a hash table of entries, with linear probing. Unlike a map it can be searched by fingerprint, and keeps
+// the order of insertion, so that a simulation is repeatable.
+type keyTable struct {
+	entries []entry
+	slots   []uint64 // at most half are used
+	// salt keeps a producer from choosing keys that cluster.
+	salt uint64
+}
+
+// reset empties the table and sizes it for n keys.
+func (t *keyTable) reset(n int) {
+	t.entries, t.salt = slices.Grow(t.entries[:0], n), rand.Uint64()|1
+	t.resize(n)
+}
+
+func (t *keyTable) resize(n int) {
+	if size := 5*n/2 + 8; size > cap(t.slots) {
+		t.slots = make([]uint64, size)
+	} else {
+		t.slots = t.slots[:size]
+		clear(t.slots)
+	}
+	for i := range t.entries {
+		key := &t.entries[i].key
+		slot, _ := t.find(key)
+		*slot = key.fingerprint()<<indexBits | uint64(i+1)
+	}
+}
+
+func (t *keyTable) home(fingerprint uint64) int {
+	i, _ := bits.Mul64(fingerprint*t.salt, uint64(len(t.slots)))
+	return int(i)
+}
+
+func (t *keyTable) after(i int) int {
+	if i+1 == len(t.slots) {
+		return 0
+	}
+	return i + 1
+}
+
+// find returns the entry of a key, or else the free slot for it.
+func (t *keyTable) find(key *digest) (*uint64, *entry) {
+	f := key.fingerprint()
+	i := t.home(f)
+	for ; t.slots[i] != 0; i = t.after(i) {
+		if e := &t.entries[t.slots[i]&indexMask-1]; t.slots[i]>>indexBits == f && e.key == *key {
+			return nil, e
+		}
+	}
+	return &t.slots[i], nil
+}
+
+// insert fills the slot that find has returned.
+func (t *keyTable) insert(slot *uint64, e entry) {
+	t.entries = append(t.entries, e)
+	if *slot = e.key.fingerprint()<<indexBits | uint64(len(t.entries)); 2*len(t.entries) > len(t.slots) {
+		t.resize(2 * len(t.entries))
+	}
+}
+
+// matches reports whether a key of the table has the fingerprint.
+func (t *keyTable) matches(fingerprint uint64) bool {
+	for i := t.home(fingerprint); t.slots[i] != 0; i = t.after(i) {
+		if t.slots[i]>>indexBits == fingerprint {
+			return true
+		}
+	}
+	return false
+}
+
+// bitmap is a set of positions.
+type bitmap []uint64
+
+func (b *bitmap) set(i uint32) {
+	if missing := int(i/64) + 1 - len(*b); missing > 0 {
+		*b = append(*b, make(bitmap, missing)...)
+	}
+	(*b)[i/64] |= 1 << (i % 64)
+}
+
+func (b bitmap) unset(i uint32)    { b[i/64] &^= 1 << (i % 64) }
+func (b bitmap) has(i uint32) bool { return int(i/64) < len(b) && b[i/64]&(1<<(i%64)) != 0 }
+
+// next returns the first member from i up to end, or end.
+func (b bitmap) next(i, end int) int {
+	for ; i < end && i/64 < len(b); i += 64 - i%64 {
+		if rest := b[i/64] >> (i % 64); rest != 0 {
+			return min(i+bits.TrailingZeros64(rest), end)
+		}
+	}
+	return end
+}
+
+// survivors finds the messages of a range that no later one of that range replaces. Positions count from first.
+type survivors struct {
+	first  wal.Sequence
+	newest keyTable
+	alive  bitmap
+	// closedAt, unless 0, is where the table stopped taking new keys. The bitmap is valid only before it.
+	closedAt wal.Sequence
+}
+
+func newSurvivors(first wal.Sequence, keys int) *survivors {
+	s := &survivors{first: first}
+	s.newest.reset(keys)
+	return s
 }
 
 // add takes the range's next message. One with a null key always survives.
 func (s *survivors) add(seq wal.Sequence, key []byte) {
 	i := uint32(seq - s.first)
-	for len(s.alive) <= int(i/64) {
-		s.alive = append(s.alive, 0)
+	if s.alive.set(i); key != nil {
+		s.update(entry{digestOf(key), i})
 	}
-	if s.alive[i/64] |= 1 << (i % 64); key == nil {
-		return
-	}
-	d := digestOf(key)
-	if older, ok := s.newest[d]; ok {
-		s.alive[older/64] &^= 1 << (older % 64)
-	}
-	s.newest[d] = i
 }
 
-// replaces reports whether the range has a message with the key.
-func (s *survivors) replaces(key []byte) bool {
-	if key == nil || len(s.newest) == 0 {
-		return false
+// update makes a message the newest of its key.
+func (s *survivors) update(e entry) {
+	if slot, older := s.newest.find(&e.key); older != nil {
+		s.alive.unset(older.position)
+		older.position = e.position
+	} else if s.closedAt == 0 {
+		s.newest.insert(slot, e)
 	}
-	_, ok := s.newest[digestOf(key)]
-	return ok
+}
+
+// replacement returns the newest message with the key, or 0 if the table has none.
+func (s *survivors) replacement(key []byte) wal.Sequence {
+	if key == nil || len(s.newest.entries) == 0 {
+		return 0
+	}
+	d := digestOf(key)
+	if _, e := s.newest.find(&d); e != nil {
+		return s.first + wal.Sequence(e.position)
+	}
+	return 0
 }
 
 func (s *survivors) has(seq wal.Sequence) bool {
-	i := seq - s.first
-	return seq >= s.first && i/64 < wal.Sequence(len(s.alive)) && s.alive[i/64]&(1<<(i%64)) != 0
+	return seq >= s.first && s.alive.has(uint32(seq-s.first))
 }
 
-// next returns the first survivor from seq on, or end if there is none.
+// next returns the first survivor from seq up to end, or end.
 func (s *survivors) next(seq, end wal.Sequence) wal.Sequence {
-	for i := int(seq - s.first); i/64 < len(s.alive); i += 64 - i%64 {
-		if rest := s.alive[i/64] >> (i % 64); rest != 0 {
-			return s.first + wal.Sequence(i+bits.TrailingZeros64(rest))
-		}
-	}
-	return end
+	return s.first + wal.Sequence(s.alive.next(int(seq-s.first), int(end-s.first)))
 }

@@ -75,6 +75,17 @@ func (d *decoder) each(rec *wal.Record, visit func(*message)) error {
 	return nil
 }
 
+// all visits the messages of encoded records.
+func (d *decoder) all(records []byte, visit func(*message)) (err error) {
+	var rec wal.Record
+	for it := wal.Records(records); err == nil && it.Next(&rec); {
+		if err = d.open(&rec); err == nil {
+			err = d.each(&rec, visit)
+		}
+	}
+	return err
+}
+
 // packer collects survivors in drafts. A batch that loses nothing is copied as it is. Of another, each run of survivors
 // becomes a batch with the original's timestamp, epoch and producer.
 type packer struct {

@@ -11,12 +11,13 @@ package compact
 import (
 	"encoding/binary"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 // Topic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
-const Topic = "$compacted"
+const Topic = port.CompactedTopic
 
 // table has a row for each parcel:
 //
@@ -42,7 +43,7 @@ type parcel struct {
 	owner
 	first, last     wal.Sequence
 	messages, bytes int
-	// weight bounds what the records can grow to when batches lose messages; see weightOf.
+	// weight bounds what the records can grow to when batches lose messages; see weightOf. It is 0 if they are lost.
 	weight   int
 	newestMs uint64
 	// tombstonesMs is since when its tombstones have been the only messages of their keys, or 0 if it has none.
@@ -51,8 +52,15 @@ type parcel struct {
 	at     wal.Sequence
 	offset uint64
 
-	dropped bool
+	// The other fields are not in the row.
+	filter *filter
+	// verifiedFor is the Config.SuspectBefore during which a mover has read it. damaged is the result of its last read.
+	verifiedFor      wal.Sequence
+	damaged, dropped bool
 }
+
+// lost reports whether the parcel's record was lost with a journal. Another record may have its sequence by now.
+func (pc *parcel) lost() bool { return pc.weight == 0 }
 
 // between estimates how many of the parcel's messages lie from one sequence up to another.
 func (pc *parcel) between(from, to wal.Sequence) uint64 {

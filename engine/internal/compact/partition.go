@@ -100,6 +100,12 @@ func (p *Partition) Begins(first wal.Sequence) {
 		p.passes++
 		p.discarded += uint64(first-ps.first) - ps.copied
 		p.compacted(ps.bytes, first <= p.log.Last)
+		p.unfiltered, p.passedAt = 0, p.store.cfg.Now()
+		for _, pc := range p.parcels {
+			if pc.filter == nil {
+				p.unfiltered += uint64(pc.bytes)
+			}
+		}
 	default:
 		p.removed, p.backlog = first, backlog{policy: p.policy}
 	}
@@ -143,7 +149,7 @@ func (p *Partition) replace(old []*parcel, pc *parcel) {
 		i = p.search(old[0].first)
 	}
 	for _, gone := range old {
-		gone.dropped = true
+		p.store.retire(gone)
 	}
 	if pc == nil {
 		p.parcels = slices.Delete(p.parcels, i, i+len(old))

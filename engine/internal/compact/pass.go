@@ -3,9 +3,11 @@ package compact
 import (
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -22,9 +24,16 @@ const (
 // maxReplaced is the most parcels that one write replaces.
 const maxReplaced = 1024
 
+// A write counts twice against the free space until the next checkpoint. A pass that frees space waits for that: it
+// repeats up to maxRefusals writes, each after refusalPause.
+const (
+	maxRefusals  = 50
+	refusalPause = 200 * time.Millisecond
+)
+
 // pass compacts the range of a partition from first up to end:
 //
-//  1. It finds the range's survivors.
+//  1. It finds the range's survivors, and the parcels that have their keys; see scan.
 //  2. It rewrites the parcels that lose messages to them. Each write is safe alone: the newer one is committed.
 //  3. It copies the survivors to new parcels.
 //
@@ -45,6 +54,12 @@ type pass struct {
 	bytes, copied uint64
 	survivors     *survivors
 	packer        packer
+	old           []candidate
+	// spill is nil while the range's keys fit in memory.
+	spill *spill
+	// planned: disk space is short, so it writes only what its plan has counted. reclaims: that is less than it frees.
+	planned, reclaims bool
+	refusals          int
 
 	// The range is read at next. data has the records up to dataEnd, in the memory of held.
 	next, dataEnd wal.Sequence
@@ -75,6 +90,7 @@ func (ps *pass) later(then func()) { ps.store.later(func() { ps.step(then)(nil) 
 func (ps *pass) finish(err error) {
 	ps.release()
 	ps.survivors, ps.packer, ps.merged = nil, packer{}, draft{}
+	ps.old, ps.spill, ps.store.scratchFrom = nil, nil, 0
 	switch p := ps.part; ps.stage {
 	case copied:
 		ps.ready()
@@ -112,62 +128,82 @@ func (ps *pass) findSurvivors() {
 		ps.finish(nil)
 		return
 	}
-	ps.survivors, ps.end, p.delayed = newSurvivors(ps.first), min(p.limit(), ps.first+maxRange), false
-	if !p.rangeDue(p.limit()) { // only tombstones are due
-		ps.end = ps.first
+	end := min(p.limit(), ps.first+maxRange)
+	if p.delayed = false; !p.rangeDue(p.limit()) { // only tombstones are due
+		end = ps.first
 	}
-	add := func(m *message) {
-		if m.seq >= ps.first {
-			ps.survivors.add(m.seq, m.Key)
-		}
-	}
-	ps.walk(func(rec *wal.Record) error {
-		if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !p.log.Hides(rec) {
-			p.delayed = true
-		}
-		if p.delayed || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs ||
-			len(ps.survivors.newest) >= ps.store.limits.keys {
-			ps.end = ps.next
-			return nil
-		}
-		ps.next, ps.bytes = rec.Last()+1, ps.bytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
-		// A copy that was redriven for one group, which has finished it, must not replace what the others read.
-		if p.log.Hides(rec) || len(logread.OnlyGroup(rec)) > 0 {
-			return nil
-		}
-		if err := ps.packer.open(rec); err != nil {
-			return err
-		}
-		return ps.packer.each(rec, add)
-	}, func() { ps.rewriteFrom(0) })
+	startScan(ps, end)
 }
 
-// rewriteFrom is step 2, for the parcels that reach seq.
-func (ps *pass) rewriteFrom(seq wal.Sequence) {
-	p := ps.part
-	pc := p.from(seq)
-	for ; pc != nil && ps.end == ps.first && !p.expires(pc); pc = p.from(pc.last + 1) {
+// read lends the records of a parcel to then.
+func (ps *pass) read(pc *parcel, then func(records []byte)) {
+	ps.store.readWhole(pc, func(records []byte, err error) {
+		ps.store.spend(max(pc.weight-pc.messages*splitCost-pc.bytes, 0))
+		ps.step(func() { then(records) })(err)
+	})
+}
+
+// eachAffected reads the affected parcels from index i on. visit calls next to continue.
+func (ps *pass) eachAffected(i int, visit func(c *candidate, records []byte, next func()), then func()) {
+	for i < len(ps.old) && !ps.old[i].affected {
+		i++
+	}
+	if i == len(ps.old) {
+		then()
+		return
+	}
+	ps.read(ps.old[i].parcel, func(records []byte) {
+		visit(&ps.old[i], records, func() { ps.eachAffected(i+1, visit, then) })
+	})
+}
+
+// rewriteFrom is step 2, for the parcels from index i on.
+func (ps *pass) rewriteFrom(i int) {
+	for ; i < len(ps.old) && !ps.mayChange(i); i++ {
 		if len(ps.sources) > 0 { // they have to be consecutive
-			ps.flush(func() { ps.rewriteFrom(pc.first) })
+			ps.flush(func() { ps.rewriteFrom(i) })
 			return
 		}
 	}
-	if pc == nil {
+	if i == len(ps.old) {
 		ps.flush(ps.copySurvivors)
 		return
 	}
-	ps.store.readWhole(pc, func(records []byte, err error) {
+	c := ps.old[i]
+	ps.read(c.parcel, func(records []byte) {
+		rest, err := ps.sift(c.parcel, records, ps.replacedIn(c))
 		ps.step(func() {
-			rest, err := ps.sift(pc, records)
-			ps.step(func() {
-				ps.merge(pc, rest, func() { ps.later(func() { ps.rewriteFrom(pc.last + 1) }) })
-			})(err)
+			ps.merge(c.parcel, rest, func() { ps.later(func() { ps.rewriteFrom(i + 1) }) })
 		})(err)
 	})
 }
 
+// mayChange reports whether the parcel at index i may lose messages or join a neighbor.
+func (ps *pass) mayChange(i int) bool {
+	switch c := ps.old[i]; {
+	case c.affected || ps.planned:
+		return c.affected
+	case ps.part.expires(c.parcel):
+		return true
+	default:
+		return ps.end > ps.first && (ps.merged.messages > 0 && ps.joinable(&ps.merged.parcel, c.parcel) ||
+			i+1 < len(ps.old) && ps.joinable(c.parcel, ps.old[i+1].parcel))
+	}
+}
+
+// replacedIn returns a function that reports, for each message of a parcel in turn, whether the range has its key.
+func (ps *pass) replacedIn(c candidate) func(*message) bool {
+	if ps.spill == nil {
+		return func(m *message) bool { return c.affected && ps.survivors.replacement(m.Key) != 0 }
+	}
+	return func(*message) bool {
+		c.position++
+		return c.affected && ps.spill.replaced.has(c.position-1)
+	}
+}
+
 // sift returns what remains of a parcel.
-func (ps *pass) sift(pc *parcel, records []byte) (*draft, error) {
+func (ps *pass) sift(pc *parcel, records []byte, replaced func(*message) bool) (*draft, error) {
 	p, k := ps.part, &ps.packer
 	k.parcelBytes, k.tombstonesMs, k.drafts = 0, pc.tombstonesMs, nil
 	expired := p.expires(pc)
@@ -175,8 +211,7 @@ func (ps *pass) sift(pc *parcel, records []byte) (*draft, error) {
 		k.tombstonesMs = p.policy.NowMs
 	}
 	keep := func(m *message) bool {
-		return m.seq >= p.log.Start && (!m.tombstone || !expired || m.seq == p.log.Last) &&
-			!ps.survivors.replaces(m.Key)
+		return !replaced(m) && m.seq >= p.log.Start && (!m.tombstone || !expired || m.seq == p.log.Last)
 	}
 	var rec wal.Record
 	for it := wal.Records(records); it.Next(&rec); {
@@ -184,9 +219,11 @@ func (ps *pass) sift(pc *parcel, records []byte) (*draft, error) {
 			return nil, err
 		}
 	}
-	ps.store.spend(max(pc.weight-pc.messages*splitCost-pc.bytes, 0))
 	if len(k.drafts) == 0 {
 		return new(draft), nil
+	}
+	if k.drafts[0].messages == pc.messages {
+		ps.store.filters.build(pc, records, &k.decoder)
 	}
 	return k.drafts[0], nil
 }
@@ -194,7 +231,7 @@ func (ps *pass) sift(pc *parcel, records []byte) (*draft, error) {
 // merge adds the rest of a parcel to its small neighbors, or else writes those first.
 func (ps *pass) merge(pc *parcel, rest *draft, then func()) {
 	m := &ps.merged
-	joins := m.takes(rest.bytes, rest.weight, ps.store.limits.parcelBytes) && ps.sameAge(m, rest)
+	joins := ps.joinable(&m.parcel, &rest.parcel)
 	if m.messages == 0 || rest.messages == 0 { // a deletion shares a write, but is no reason to rewrite a parcel
 		joins = ps.changed && rest.messages < pc.messages
 	}
@@ -213,8 +250,12 @@ func (ps *pass) merge(pc *parcel, rest *draft, then func()) {
 	then()
 }
 
-// sameAge reports whether joining two drafts keeps no tombstone for more than an eighth longer.
-func (ps *pass) sameAge(a, b *draft) bool {
+func (ps *pass) joinable(a, b *parcel) bool {
+	return a.takes(b.bytes, b.weight, ps.store.limits.parcelBytes) && ps.sameAge(a, b)
+}
+
+// sameAge reports whether joining two parcels keeps no tombstone for more than an eighth longer.
+func (ps *pass) sameAge(a, b *parcel) bool {
 	policy := &ps.part.policy
 	grain := max((policy.NowMs-min(policy.TombstonesMs, policy.NowMs))/8, 1)
 	return a.tombstonesMs == 0 || b.tombstonesMs == 0 || a.tombstonesMs/grain == b.tombstonesMs/grain
@@ -238,9 +279,16 @@ func (ps *pass) write(d *draft, old []*parcel, then func()) {
 		pc.owner = ps.part.owner
 	}
 	ps.writing = pc
-	ps.store.write(pc, d.records, old, func(err error) {
+	ps.store.write(pc, d.records, old, ps.reclaims, func(err error) {
 		if ps.writing = nil; err == nil && ps.stage != abandoned {
-			ps.part.replace(old, pc)
+			if ps.part.replace(old, pc); pc != nil {
+				ps.store.filters.build(pc, d.records, &ps.packer.decoder)
+			}
+		}
+		if ps.reclaims && errors.Is(err, protocol.CodeStorageHighWatermark) && ps.refusals < maxRefusals {
+			ps.refusals++
+			ps.store.after(refusalPause, func() { ps.step(func() { ps.write(d, old, then) })(nil) })
+			return
 		}
 		ps.step(then)(err)
 	})
@@ -276,7 +324,7 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	switch {
 	case len(k.drafts) <= keep:
 		then()
-	case ps.store.full():
+	case ps.store.freeRows() <= 0:
 		ps.finish(ErrFull)
 	default:
 		d := k.drafts[0]
@@ -288,7 +336,7 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 	}
 }
 
-// walk visits the record at next, which visit advances, until next reaches end. It writes the drafts that fill up.
+// walk visits the record at next, which visit advances, until next reaches end. It writes the buffers that fill up.
 func (ps *pass) walk(visit func(*wal.Record) error, then func()) {
 	again := func() { ps.walk(visit, then) }
 	var rec wal.Record
@@ -296,6 +344,9 @@ func (ps *pass) walk(visit func(*wal.Record) error, then func()) {
 		switch {
 		case len(ps.packer.drafts) > 1:
 			ps.writeDrafts(1, again)
+			return
+		case ps.spill != nil && ps.spill.overflows:
+			ps.spill.flush(again)
 			return
 		case work >= turnBytes:
 			ps.later(again)

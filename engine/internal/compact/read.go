@@ -81,25 +81,48 @@ func errParcel(at wal.Sequence) error {
 	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", at, Topic, wal.ErrCorrupt)
 }
 
+// isIn reports whether the first record of c has the size and the first message that the row names.
+func (pc *parcel) isIn(c *wal.Chunk) bool {
+	var rec wal.Record
+	if wal.PeekRecord(c.Bytes(), &rec); len(rec.Value) != pc.bytes {
+		return false
+	}
+	_, err := wal.DecodeRecord(rec.Value, &rec)
+	return err == nil && rec.Sequence == pc.first
+}
+
 // readParcel lends a chunk that begins with the parcel's record to then, possibly before it returns.
 func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 	at := pc.at
+	done := func(c *wal.Chunk, err error) {
+		if err == nil && !pc.isIn(c) {
+			c, err = nil, errParcel(at)
+		}
+		if err == nil || errors.Is(err, wal.ErrCorrupt) {
+			pc.damaged = err != nil
+		}
+		then(c, err)
+	}
+	if pc.lost() {
+		done(nil, errParcel(at))
+		return
+	}
 	if s.log.InTail(at) {
 		var hit logread.Hit
 		s.log.Find(new(logread.Position), at, &hit)
-		then(wal.ChunkOf(s.stream, bytes.Clone(hit.Data[:hit.Size])), nil)
+		done(wal.ChunkOf(s.stream, bytes.Clone(hit.Data[:hit.Size])), nil)
 		return
 	}
 	s.read(s.stream, at, 1, func(c *wal.Chunk, err error) {
 		switch {
 		case err == nil && c.First == at:
-			then(c, nil)
+			done(c, nil)
 		case pc.at != at: // it was moved
 			s.readParcel(pc, then)
 		case err == nil:
-			then(nil, errParcel(at))
+			done(nil, errParcel(at))
 		default:
-			then(nil, err)
+			done(nil, err)
 		}
 	})
 }
@@ -107,7 +130,8 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 // read lends records from the segments to then, in a later turn. Records that are not there yet are reported like a
 // lack of memory, after which every caller tries again shortly.
 func (s *Store) read(stream wal.StreamID, from wal.Sequence, maxBytes int, then func(*wal.Chunk, error)) {
-	s.cfg.Read(&wal.ReadRequest{Stream: stream, From: from, MaxBytes: maxBytes, Done: func(r *wal.ReadRequest) {
+	req := &wal.ReadRequest{Stream: stream, From: from, MaxBytes: maxBytes, Nested: stream == s.stream}
+	req.Done = func(r *wal.ReadRequest) {
 		release := func() {
 			if r.Chunk != nil {
 				r.Chunk.Release()
@@ -127,7 +151,8 @@ func (s *Store) read(stream wal.StreamID, from wal.Sequence, maxBytes int, then 
 		if !posted {
 			release()
 		}
-	}})
+	}
+	s.cfg.Read(req)
 }
 
 // patiently repeats a task's read while it lacks memory.
@@ -139,8 +164,7 @@ func (s *Store) patiently(read func(then func(*wal.Chunk, error)), then func(*wa
 			then(c, err)
 			return
 		}
-		s.paidAt = max(s.paidAt, s.cfg.Now()+readPause)
-		s.later(func() { read(done) })
+		s.after(readPause, func() { read(done) })
 	}
 	s.later(func() { read(done) })
 }

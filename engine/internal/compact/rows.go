@@ -20,12 +20,15 @@ type Row struct {
 // RowCount returns the number of parcels in a journal.
 func RowCount(l Ledger) int { return l.Table(table).Len() }
 
-// Rows yields the parcels of a journal. It reads only the ledger, so it also works on a follower.
+// Rows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
 func Rows(l Ledger) iter.Seq[Row] {
 	return func(yield func(Row) bool) {
 		for key, value := range l.Table(table).All() {
 			pc, ok := decodeParcel([]byte(key), value)
-			if ok && !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.last, pc.messages, pc.bytes, pc.at}) {
+			if !ok || pc.lost() {
+				continue
+			}
+			if !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.last, pc.messages, pc.bytes, pc.at}) {
 				return
 			}
 		}

@@ -1,7 +1,9 @@
 package compact
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -15,6 +17,13 @@ const (
 	// A pass that has failed is repeated after failureRest, or fullRest if there are too many parcels.
 	failureRest = 3
 	fullRest    = 60
+)
+
+const (
+	// rereadRate bounds, in bytes per second, how much passes that are due only by age read of parcels without filters.
+	rereadRate = 1 << 20
+	// On a full disk, a segment divided by pressedShare is enough for a pass.
+	pressedShare = 16
 )
 
 // Policy is a topic's settings at the time of a check. Times are in Unix milliseconds.
@@ -45,6 +54,14 @@ type backlog struct {
 	oldestMs, messageBytes uint64
 	// partial: the last pass has left messages, and with them a segment that is partly compacted.
 	partial bool
+	// trimmedBytes estimates that part.
+	trimmedBytes uint64
+	// unfiltered is the size of the parcels that the last pass, at passedAt, has left without a filter.
+	unfiltered uint64
+	passedAt   time.Duration
+	// No pass up to futileEnd was possible with futileSpare bytes.
+	futileEnd   wal.Sequence
+	futileSpare int64
 
 	// dueLast is the last message when the partition was found due, at dueMs. It is 0 unless it has been due ever since.
 	dueLast wal.Sequence
@@ -63,6 +80,9 @@ func (b *backlog) Committed(bytes int, wallMs uint64) {
 
 func (b *backlog) compacted(bytes uint64, partial bool) {
 	b.committed, b.partial = b.committed-min(b.committed, bytes), partial
+	if b.trimmedBytes = bytes % max(b.policy.SegmentBytes, 1); !partial {
+		b.trimmedBytes = 0
+	}
 }
 
 // start returns the first uncompacted sequence, and messages how many there are.
@@ -102,7 +122,21 @@ func (p *Partition) settles(end wal.Sequence) bool {
 
 // rangeDue reports whether the messages before end should be compacted.
 func (p *Partition) rangeDue(end wal.Sequence) bool {
-	return end > p.start() && (p.large(end) || p.settles(end) || p.overdue())
+	return end > p.start() && (p.large(end) || p.settles(end) || p.overdue() && p.amortized(end) || p.pressed(end))
+}
+
+// amortized reports whether the messages before end, or the time since the last pass, pay for reading the parcels that
+// have no filter.
+func (p *Partition) amortized(end wal.Sequence) bool {
+	waited := (p.store.cfg.Now() - p.passedAt).Seconds()
+	return p.unfiltered <= 2*uint64(end-p.start())*p.messageBytes+uint64(waited*rereadRate)
+}
+
+// pressed reports whether the disk is full, and a pass up to end may help.
+func (p *Partition) pressed(end wal.Sequence) bool {
+	space := p.store.space()
+	return space.Room < 0 && p.uncompacted()+p.trimmedBytes > p.policy.SegmentBytes/pressedShare &&
+		max(p.oldestMs, p.newestMs) <= p.policy.HorizonMs && (end != p.futileEnd || space.most() > 2*p.futileSpare)
 }
 
 func (p *Partition) overdue() bool {
@@ -122,7 +156,7 @@ func (p *Partition) due() bool {
 // Check queues a pass if one may be due. If that has a range to trim, it calls ready, and the caller goes on with
 // Propose. No other trim of the partition may be in progress.
 func (p *Partition) Check(policy Policy, ready func()) {
-	p.policy = policy
+	p.policy, p.store.segmentBytes = policy, cmp.Or(int64(policy.SegmentBytes), usualSegmentBytes)
 	p.StartMoved()
 	if p.pass != nil {
 		return
@@ -194,6 +228,17 @@ type Stall struct {
 	Cause Cause
 	Group uint16 // with the cause Group
 	Err   error  // with the cause Failed
+}
+
+// Damage returns the zero value unless a parcel was found to be damaged or lost. That also matters after Stop.
+func (p *Partition) Damage() Stall {
+	for _, pc := range p.retained() {
+		if pc.damaged {
+			return Stall{Cause: Failed, Err: fmt.Errorf("compacted messages %d to %d of partition %d are damaged or "+
+				"lost: restore the files, or purge or delete the topic", pc.first, pc.last, p.partition)}
+		}
+	}
+	return Stall{}
 }
 
 // Stall returns the zero value if compaction keeps up. It has to be called at every check.

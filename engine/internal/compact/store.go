@@ -21,15 +21,19 @@ const (
 	bytesPerSecond = 64 << 20
 	// maxDeletes is the most rows that one write deletes.
 	maxDeletes = 4096
+	// usualSegmentBytes stands in for Policy.SegmentBytes until the first check.
+	usualSegmentBytes = 64 << 20
 )
 
 // limits are the sizes that shape passes and parcels.
-type limits struct{ parcelBytes, parcels, keys int }
+type limits struct{ parcelBytes, parcels, keys, buckets, filtered int }
 
 var (
-	usualLimits = limits{parcelBytes: 256 << 10, parcels: 1 << 18, keys: maxKeys}
+	usualLimits = limits{
+		parcelBytes: 256 << 10, parcels: 1 << 18, keys: maxKeys, buckets: maxBuckets, filtered: maxFiltered,
+	}
 	// tinyLimits lets a test reach every path with a few hundred messages.
-	tinyLimits = limits{parcelBytes: 2 << 10, parcels: 1 << 10, keys: 64}
+	tinyLimits = limits{parcelBytes: 2 << 10, parcels: 1 << 10, keys: 64, buckets: 2, filtered: 80}
 )
 
 // ErrFull reports that a journal has as many parcels as it may.
@@ -48,6 +52,9 @@ type Config struct {
 	Ledger Ledger
 	// Read is wal.Store.Read.
 	Read func(*wal.ReadRequest)
+	// Space and SuspectBefore are those of port.Disks.
+	Space         func() port.Space
+	SuspectBefore func(topic uint16) wal.Sequence
 	// Now returns the monotonic time of the turn.
 	Now func() time.Duration
 	// Tiny is for tests; see tinyLimits.
@@ -56,22 +63,31 @@ type Config struct {
 
 // Store has the parcels of one journal. Its tasks run one after the other, each with one read or write in flight.
 type Store struct {
-	cfg    Config
-	limits limits
-	parts  []*Partition
+	cfg          Config
+	limits       limits
+	parts        []*Partition
+	filters      filters
+	segmentBytes int64
 
 	// log is the journal's partition of Topic, nil until that exists. offset counts the bytes written to it.
 	log         *logread.Partition
 	stream      wal.StreamID
 	incarnation uint64
 	offset      uint64
+	// scratchFrom, unless 0, is the oldest record that the running pass may read back.
+	scratchFrom wal.Sequence
+	// unmarked has the lost parcels whose rows do not say so yet, by record.
+	unmarked []*parcel
+	// borrowed counts the bytes of recent writes that may have used the disk's reserve, the last one at borrowedAt.
+	borrowed   int64
+	borrowedAt time.Duration
 
 	// garbage has the dropped parcels whose rows are still to be deleted. sweepers wait for that.
 	garbage  []*parcel
 	sweepers []func(error)
 
 	tasks  container.Deque[func()] // the first one is running
-	moving bool                    // one of them is collect
+	moving bool                    // one of them is a mover
 	// resume continues the running task at paidAt.
 	resume func()
 	paidAt time.Duration
@@ -80,10 +96,11 @@ type Store struct {
 
 // NewStore returns a store without parcels.
 func NewStore(cfg Config) *Store {
+	l := usualLimits
 	if cfg.Tiny {
-		return &Store{cfg: cfg, limits: tinyLimits}
+		l = tinyLimits
 	}
-	return &Store{cfg: cfg, limits: usualLimits}
+	return &Store{cfg: cfg, limits: l, filters: filters{free: l.filtered}, segmentBytes: usualSegmentBytes}
 }
 
 // UseTopic names the journal's partition of Topic. It precedes Load and the first Check.
@@ -107,12 +124,17 @@ func (s *Store) Load() error {
 	for _, p := range s.parts {
 		parts[p.owner] = p
 	}
+	var newest wal.Sequence
 	for key, value := range s.cfg.Ledger.Table(table).All() {
 		pc, ok := decodeParcel([]byte(key), value)
 		if !ok || s.log == nil {
 			return errRows
 		}
-		s.offset = max(s.offset, pc.offset+uint64(pc.bytes))
+		s.offset, newest = max(s.offset, pc.offset+uint64(pc.bytes)), max(newest, pc.at)
+		if pc.at > s.log.Last && !pc.lost() {
+			pc.weight, s.unmarked = 0, append(s.unmarked, pc)
+		}
+		pc.damaged = pc.lost()
 		if p := parts[pc.owner]; p != nil {
 			p.parcels = append(p.parcels, pc)
 		} else {
@@ -121,6 +143,10 @@ func (s *Store) Load() error {
 	}
 	for _, p := range s.parts {
 		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.first, b.first) })
+	}
+	slices.SortFunc(s.unmarked, func(a, b *parcel) int { return cmp.Compare(a.at, b.at) })
+	if newest > 0 && newest < s.log.Last { // garbage, whose size no row records
+		s.offset += uint64(s.log.Last-newest) * uint64(s.limits.parcelBytes/2)
 	}
 	return nil
 }
@@ -166,6 +192,12 @@ func (s *Store) spend(bytes int) {
 // later continues the running task in a later turn, when it has paid.
 func (s *Store) later(f func()) { s.resume = f }
 
+// after is later, but waits at least for a pause.
+func (s *Store) after(pause time.Duration, f func()) {
+	s.paidAt = max(s.paidAt, s.cfg.Now()+pause)
+	s.later(f)
+}
+
 func (s *Store) run(task func()) {
 	if s.tasks.Push(task); s.tasks.Len() == 1 {
 		s.later(task)
@@ -178,7 +210,7 @@ func (s *Store) endTask() {
 	}
 }
 
-func (s *Store) full() bool { return s.cfg.Ledger.Table(table).Len() >= s.limits.parcels }
+func (s *Store) freeRows() int { return s.limits.parcels - s.cfg.Ledger.Table(table).Len() }
 
 // propose calls then with the outcome of w.
 func (s *Store) propose(w *port.Write, then func(error)) {
@@ -195,8 +227,8 @@ func (s *Store) propose(w *port.Write, then func(error)) {
 }
 
 // write deletes the rows of old, and commits pc with its records unless it is nil. It keeps records until then.
-func (s *Store) write(pc *parcel, records []byte, old []*parcel, then func(error)) {
-	w := &port.Write{Essential: pc == nil}
+func (s *Store) write(pc *parcel, records []byte, old []*parcel, reclaims bool, then func(error)) {
+	w := &port.Write{Essential: pc == nil, Reclaims: reclaims}
 	for _, gone := range old {
 		w.Changes.Delete(table, gone.key())
 	}
@@ -207,22 +239,44 @@ func (s *Store) write(pc *parcel, records []byte, old []*parcel, then func(error
 	row := *pc
 	row.offset = s.offset
 	w.Changes.Put(table, pc.key(), row.value())
+	s.appendRecord(w, pc, &wal.Record{Value: records}, then)
+}
+
+// appendRecord commits w together with the record of pc, whose sequence replaces the last 8 bytes of the changes.
+func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then func(error)) {
+	sequenceAt := w.Changes.Len() - 8
 	w.Messages = []port.WriteMessage{{
 		Topic: s.stream.Topic, Partition: s.stream.Partition, Incarnation: s.incarnation,
-		Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
+		Record: *rec, SequenceAt: sequenceAt,
 	}}
+	// A lost parcel is marked no later than its sequence is reused. Until then, restoring the files brings it back.
+	marked := min(len(s.unmarked), maxReplaced)
+	for _, lost := range s.unmarked[:marked] {
+		if !lost.dropped {
+			w.Changes.Put(table, lost.key(), lost.value())
+		}
+	}
 	s.propose(w, func(err error) {
 		if err == nil {
-			value, _ := s.cfg.Ledger.Table(table).Get(pc.key())
-			pc.at, pc.offset = wal.Sequence(be.Uint64(value[valueLen-8:])), row.offset
-			s.offset += uint64(len(records))
+			pc.at, pc.offset = wal.Sequence(be.Uint64(w.Changes.Bytes()[sequenceAt:])), s.offset
+			s.offset, s.unmarked = s.offset+uint64(pc.bytes), s.unmarked[marked:]
+		}
+		if err == nil && w.Reclaims {
+			s.borrowed, s.borrowedAt = s.borrowed+int64(pc.bytes), s.cfg.Now()
 		}
 		then(err)
 	})
 }
 
-func (s *Store) discard(pc *parcel) {
+// retire takes a parcel out of use.
+func (s *Store) retire(pc *parcel) {
 	pc.dropped = true
+	s.filters.release(pc)
+}
+
+// discard retires a parcel whose row is still to be deleted.
+func (s *Store) discard(pc *parcel) {
+	s.retire(pc)
 	s.garbage = append(s.garbage, pc)
 }
 
@@ -236,7 +290,7 @@ func (s *Store) Sweep(then func(error)) {
 
 func (s *Store) sweep(err error) {
 	if n := min(len(s.garbage), maxDeletes); n > 0 && err == nil {
-		s.write(nil, nil, s.garbage[:n], func(err error) {
+		s.write(nil, nil, s.garbage[:n], false, func(err error) {
 			if err == nil {
 				s.garbage = slices.Delete(s.garbage, 0, n)
 			}

@@ -3,74 +3,128 @@ package compact
 import (
 	"bytes"
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxMoved is the most parcels that one task moves, so that passes get their turn.
+// maxMoved is the most parcels that one task moves or verifies, so that passes get their turn.
 const maxMoved = 4096
 
-// Tidy returns where the journal's partition of Topic may begin: at the oldest record that a row refers to. If more of
-// what follows is garbage than not, it has the oldest parcels moved to the end.
+// Tidy returns where the journal's partition of Topic may begin: at the oldest record that a row or a pass refers to.
+// It has the oldest parcels moved to the end if more of what follows is garbage than not, if that frees space on a full
+// disk, or if their files are quarantined.
 func (s *Store) Tidy() wal.Beginning {
 	s.Sweep(func(error) {}) // the next call retries a failure
-	found := wal.Beginning{Partition: s.stream.Partition, First: s.log.Last + 1}
+	found := wal.Beginning{Partition: s.stream.Partition, First: cmp.Or(s.scratchFrom, s.log.Last+1)}
 	for _, pc := range s.garbage {
 		found.First = min(found.First, pc.at)
 	}
 	oldest, live := s.offset, uint64(0)
-	for _, p := range s.parts {
-		for _, pc := range p.parcels {
-			found.First, oldest, live = min(found.First, pc.at), min(oldest, pc.offset), live+uint64(pc.bytes)
-		}
+	for pc := range s.stored() {
+		found.First, oldest, live = min(found.First, pc.at), min(oldest, pc.offset), live+uint64(pc.bytes)
 	}
-	if s.offset-oldest > 2*live && !s.moving {
+	span, suspectBefore := s.offset-oldest, s.cfg.SuspectBefore(s.stream.Topic)
+	if !s.moving && (span > 2*live || span > live && s.space().Room < 0 || found.First < suspectBefore) {
 		s.moving = true
-		s.run(func() { s.move(s.stragglers()) })
+		s.run((&mover{store: s, suspectBefore: suspectBefore}).begin)
 	}
 	return found
 }
 
-// stragglers returns the oldest parcels, as far as the garbage after them exceeds half the size of all parcels.
-func (s *Store) stragglers() []*parcel {
-	var all []*parcel
-	var live uint64
-	for _, p := range s.parts {
-		all = append(all, p.parcels...)
+// stored yields the parcels that have a record.
+func (s *Store) stored() iter.Seq[*parcel] {
+	return func(yield func(*parcel) bool) {
+		for _, p := range s.parts {
+			for _, pc := range p.parcels {
+				if !pc.lost() && !yield(pc) {
+					return
+				}
+			}
+		}
 	}
-	for _, pc := range all {
-		live += uint64(pc.bytes)
-	}
-	slices.SortFunc(all, func(a, b *parcel) int { return cmp.Compare(a.at, b.at) })
-	n, after := 0, live
-	for ; n < min(len(all), maxMoved) && s.offset-all[n].offset > after+live/2; n++ {
-		after -= uint64(all[n].bytes)
-	}
-	return all[:n]
 }
 
-// move writes parcels again, and ends the task. Tidy retries a failure.
-func (s *Store) move(list []*parcel) {
-	for len(list) > 0 && list[0].dropped {
-		list = list[1:]
-	}
-	if len(list) == 0 {
-		s.moving = false
-		s.endTask()
-		return
-	}
-	next := func(err error) {
-		if err != nil {
-			list = list[:1]
+// mover is the task that appends the oldest parcels again. A damaged parcel keeps its file, and so all later ones,
+// until its topic is purged or deleted. The quarantined parcels after it are only verified, to name all damaged topics.
+type mover struct {
+	store         *Store
+	suspectBefore wal.Sequence
+	// parcels are still to be visited, oldest first. The first moves of them are to be moved.
+	parcels  []*parcel
+	moves    int
+	reclaims bool
+	reads    int
+}
+
+func (m *mover) begin() {
+	s := m.store
+	m.parcels = slices.SortedFunc(s.stored(), func(a, b *parcel) int { return cmp.Compare(a.at, b.at) })
+	space, wanted := s.space(), m.wanted()
+	var written, bestGain int64
+	for i, pc := range m.parcels[:min(len(m.parcels), maxMoved)] {
+		end := s.offset
+		if i+1 < len(m.parcels) {
+			end = m.parcels[i+1].offset
 		}
-		s.move(list[1:])
+		written += int64(pc.bytes) + writeOverhead
+		freed := int64(end-m.parcels[0].offset) / s.segmentBytes * s.segmentBytes
+		if space.allows(written, freed) && (i < wanted || space.Room < 0 && freed-written > bestGain) {
+			m.moves, m.reclaims, bestGain = i+1, written < freed, freed-written
+		}
 	}
-	s.readWhole(list[0], func(records []byte, err error) {
-		if err != nil || list[0].dropped {
-			next(err)
+	m.next()
+}
+
+// wanted counts the oldest parcels that are quarantined, or followed by more garbage than half the size of all parcels.
+func (m *mover) wanted() int {
+	var live uint64
+	for _, pc := range m.parcels {
+		live += uint64(pc.bytes)
+	}
+	after := live
+	for n, pc := range m.parcels {
+		if pc.at >= m.suspectBefore && m.store.offset-pc.offset <= after+live/2 {
+			return n
+		}
+		after -= uint64(pc.bytes)
+	}
+	return len(m.parcels)
+}
+
+// next visits a parcel, or ends the task. Tidy retries a failure.
+func (m *mover) next() {
+	for len(m.parcels) > 0 && m.reads < maxMoved {
+		pc, move := m.parcels[0], m.moves > 0
+		m.parcels, m.moves = m.parcels[1:], m.moves-1
+		if !pc.dropped && (move || pc.at < m.suspectBefore && pc.verifiedFor != m.suspectBefore) {
+			m.visit(pc, move)
 			return
 		}
-		s.write(list[0], bytes.Clone(records), nil, next)
+	}
+	m.store.moving = false
+	m.store.endTask()
+}
+
+func (m *mover) visit(pc *parcel, move bool) {
+	done := func(err error) {
+		if err != nil {
+			m.moves = 0
+		}
+		m.next()
+	}
+	m.reads++
+	m.store.readWhole(pc, func(records []byte, err error) {
+		if err == nil || pc.damaged {
+			pc.verifiedFor = m.suspectBefore
+		} else {
+			m.parcels = nil
+		}
+		if err != nil || pc.dropped || !move {
+			done(err)
+			return
+		}
+		m.store.write(pc, bytes.Clone(records), nil, m.reclaims, done)
 	})
 }

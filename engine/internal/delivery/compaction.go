@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -17,11 +18,13 @@ func IsHidden(topic string) bool { return topic == TimerTopic || topic == compac
 const leaderOnlyText = "only the leader serves a compacted topic: use the leader"
 
 func newCompactor(d *Loop) *compact.Store {
-	cfg := &d.s.cfg
+	cfg, disks := &d.s.cfg, port.DisksOf(d.s.cfg.Log)
 	return compact.NewStore(compact.Config{
 		Ledger: &d.tables, Tiny: cfg.TinyTimers,
-		Read: func(r *wal.ReadRequest) { cfg.Store.Read(d.journal, r) },
-		Now:  func() time.Duration { return d.real },
+		Read:          func(r *wal.ReadRequest) { cfg.Store.Read(d.journal, r) },
+		Now:           func() time.Duration { return d.real },
+		Space:         func() port.Space { return disks.Space(d.journal) },
+		SuspectBefore: func(topic uint16) wal.Sequence { return disks.SuspectBefore(d.journal, topic) },
 	})
 }
 

@@ -1,0 +1,163 @@
+package compact
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// turnProbes is how many fingerprints a pass compares before other events have their turn.
+const turnProbes = 32 << 10
+
+// candidate is a parcel that was in use when the pass began.
+type candidate struct {
+	*parcel
+	// affected: it may lose messages to the range.
+	affected bool
+	// position is that of its first message in the spill.
+	position uint32
+}
+
+// scan is step 1 of a pass. It finds the end of the range, its survivors and the parcels that they affect.
+type scan struct {
+	ps *pass
+	// limit is the furthest end.
+	limit wal.Sequence
+	// weight bounds what copying the range writes. A range that spills ends at spillWeight, so that the pass fits into
+	// room, the disk space that it may use without a plan.
+	weight, spillWeight, room int64
+	// segmentEnds has the sequences at which the range's size reaches another multiple of a segment.
+	segmentEnds []wal.Sequence
+	// full: the walk has paused because the key table is full.
+	full bool
+	// direct: no filter is left to compare, so keys go straight to the spill, which saves a cache miss each.
+	direct bool
+}
+
+func startScan(ps *pass, limit wal.Sequence) {
+	s := ps.store
+	sc := &scan{ps: ps, limit: limit, room: s.space().Room / 2}
+	ps.survivors = newSurvivors(ps.first, min(int(limit-ps.first), s.limits.keys+min(s.limits.keys, batch.MaxCount)))
+	sc.spillWeight = max(sc.room, 0)
+	for _, pc := range ps.part.inUse() {
+		ps.old = append(ps.old, candidate{parcel: pc})
+		sc.spillWeight -= int64(pc.weight)
+	}
+	sc.spillWeight = min(sc.spillWeight, int64(s.freeRows())*int64(s.limits.parcelBytes)/2)
+	sc.read()
+}
+
+// read fills the key table.
+func (sc *scan) read() {
+	sc.ps.end, sc.full = sc.limit, false
+	sc.ps.walk(sc.visit, func() { sc.markAffected(0) })
+}
+
+func (sc *scan) visit(rec *wal.Record) error {
+	ps, p := sc.ps, sc.ps.part
+	if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !p.log.Hides(rec) {
+		p.delayed = true
+	}
+	if p.delayed || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.takesMore() {
+		ps.end = ps.next
+		return nil
+	}
+	ps.next, ps.bytes = rec.Last()+1, ps.bytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
+	for int64(len(sc.segmentEnds)+1)*ps.store.segmentBytes <= int64(ps.bytes) {
+		sc.segmentEnds = append(sc.segmentEnds, ps.next)
+	}
+	// A copy that was redriven for one group, which has finished it, must not replace what the others read.
+	if p.log.Hides(rec) || len(logread.OnlyGroup(rec)) > 0 {
+		return nil
+	}
+	if err := ps.packer.open(rec); err != nil {
+		return err
+	}
+	sc.weight += int64(weightOf(rec))
+	return ps.packer.each(rec, func(m *message) {
+		if sc.direct {
+			ps.spill.addNew(m)
+		} else if m.seq >= ps.first {
+			ps.survivors.add(m.seq, m.Key)
+		}
+	})
+}
+
+// takesMore reports whether memory and disk space allow the walk another record.
+func (sc *scan) takesMore() bool {
+	ps, found := sc.ps, sc.ps.survivors
+	switch {
+	case ps.spill != nil && sc.weight >= sc.spillWeight:
+		return false
+	case len(found.newest.entries) < ps.store.limits.keys || found.closedAt != 0:
+		return true
+	case sc.weight > sc.room: // every message that a later one replaces is one less to copy
+		found.closedAt = ps.next
+		return true
+	}
+	sc.full = sc.weight < sc.spillWeight
+	return false
+}
+
+// markAffected compares the key table with the filters of the parcels from index i on.
+func (sc *scan) markAffected(i int) {
+	ps, keys := sc.ps, &sc.ps.survivors.newest
+	for work := 0; i < len(ps.old) && len(keys.entries) > 0; i++ {
+		if work >= turnProbes {
+			ps.later(func() { sc.markAffected(i) })
+			return
+		}
+		if c := &ps.old[i]; c.filter == nil {
+			c.affected = true
+		} else if !c.affected {
+			var probes int
+			c.affected, probes = c.filter.overlaps(keys)
+			work += probes
+		}
+	}
+	if sc.full && ps.spill == nil {
+		ps.spill = newSpill(ps.store, ps.survivors, ps.step)
+	}
+	switch {
+	case sc.full:
+		sc.direct = !slices.ContainsFunc(ps.old, func(c candidate) bool { return !c.affected })
+		ps.spill.addTable(0, sc.read)
+	case ps.spill != nil:
+		ps.spill.addTable(0, sc.join)
+	case ps.end > ps.first && !sc.fits():
+		startPlan(ps, sc.segmentEnds)
+	default:
+		ps.rewriteFrom(0)
+	}
+}
+
+// fits reports whether the disk has ample space for the most that the pass can write.
+func (sc *scan) fits() bool {
+	weight := sc.weight
+	for _, c := range sc.ps.old {
+		if c.affected {
+			weight += int64(c.weight)
+		}
+	}
+	return weight <= min(sc.room, sc.ps.store.space().Room/2)
+}
+
+// join adds the affected parcels to the spill, and resolves it.
+func (sc *scan) join() {
+	ps, sp := sc.ps, sc.ps.spill
+	resolved := func() {
+		for i := range ps.old {
+			c := &ps.old[i]
+			end := int(c.position) + c.messages
+			c.affected = c.affected && sp.replaced.next(int(c.position), end) < end
+		}
+		ps.rewriteFrom(0)
+	}
+	ps.eachAffected(0, func(c *candidate, records []byte, next func()) {
+		c.position = sp.stored
+		ps.store.filters.build(c.parcel, records, &ps.packer.decoder)
+		ps.step(func() { sp.flush(next) })(ps.packer.all(records, sp.addStored))
+	}, func() { sp.resolve(0, resolved) })
+}
