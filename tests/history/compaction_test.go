@@ -1,10 +1,14 @@
 package history
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 var compactedTopic = inProduction(func(p *Plan) bool {
 	return p.survivors != nil && p.hasKafkaTransactions() && p.killsTheLeaderOfThree() && len(p.steps) <= 3 &&
-		!p.mayTrim() && !p.suffers("restore an older backup") && !p.has(compaction)
+		!p.mayTrim() && !p.suffers("restore an older backup") && !p.has(compaction) &&
+		slices.Contains(purges, p.steps[0].change)
 }, compactedAway, survivorJobs, kafkaAborted)
 
 func TestHistory_ACompactedTopicKeepsItsPromisesOnThreeNodes(t *testing.T) {

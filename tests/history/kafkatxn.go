@@ -18,6 +18,9 @@ var kafkaTransactor = &driver{
 	produce: choices{"compression": kafkaProduce["compression"]}, command: goDriver,
 }
 
+// transactionVersion is the option that chooses the transaction protocol. Version 2 is that of KIP-890.
+const transactionVersion = "transaction_version"
+
 // addKafkaTransactions has dice of its own, so that it changes no other draw of the seed.
 func (p *Plan) addKafkaTransactions() {
 	d := dice{rand.New(rand.NewPCG(p.Seed, 4))}
@@ -45,6 +48,11 @@ func (p *Plan) addKafkaTransactions() {
 		w.options["isolation"] = "read_committed" // librdkafka's default
 		if w.driver.name == "franz-go" && d.chance(50) {
 			w.options["commit"], w.options["assignor"] = "transaction", "range"
+		}
+	}
+	for _, c := range p.clients() {
+		if c.driver == kafkaTransactor || c.options["commit"] == "transaction" {
+			c.options[transactionVersion] = oneOf(d, "1", "2", "2")
 		}
 	}
 }

@@ -11,10 +11,15 @@ func (p *Plan) transactsAcrossShards() bool {
 		!p.compacted && p.hasKafkaGroups()
 }
 
+func (c *clientPlan) transactsIn(version string) bool {
+	return c.options[transactionVersion] == version
+}
+
 var transactionsInALeaderKill = inProduction(func(p *Plan) bool {
-	viaFollower := func(c *producerPlan) bool { return c.usesKafkaTransactions() && c.viaFollower }
+	viaFollower := func(c *producerPlan) bool { return c.transactsIn("2") && c.viaFollower }
+	commits := func(g *groupPlan) bool { return g.commitsInTransactions() && g.workers[0].transactsIn("2") }
 	return p.transactsAcrossShards() && p.killsTheLeaderOfThree() && slices.ContainsFunc(p.producers, viaFollower) &&
-		slices.ContainsFunc(p.groups, (*groupPlan).commitsInTransactions)
+		slices.ContainsFunc(p.groups, commits)
 }, kafkaCommitted, kafkaAborted, ackedInTransaction)
 
 func TestHistory_KafkaTransactionsAreAtomicThroughALeaderKill(t *testing.T) {
@@ -23,7 +28,7 @@ func TestHistory_KafkaTransactionsAreAtomicThroughALeaderKill(t *testing.T) {
 
 var transactionsInAProducerKill = newScenario(func(p *Plan) bool {
 	return p.transactsAcrossShards() && slices.ContainsFunc(p.steps, func(s *step) bool {
-		return s.fault.name == "kill a producer" && p.producers[s.pick%len(p.producers)].usesKafkaTransactions()
+		return s.fault.name == "kill a producer" && p.producers[s.pick%len(p.producers)].transactsIn("1")
 	})
 }, kafkaCommitted, kafkaAborted, kafkaInDoubt)
 

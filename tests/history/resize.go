@@ -36,7 +36,7 @@ func (p *Plan) addResizes() {
 		// A restore that takes partitions away ends the clients that know them.
 		case d.chance(50) && !p.grows() && !p.suffers("restore an older backup"):
 			s.change = oneOf(d, growths...)
-		case !p.compacted:
+		default:
 			s.change = oneOf(d, purges...)
 		}
 	}
@@ -90,6 +90,38 @@ func purge(request func(*admin, context.Context, check.Position) error) func(con
 		r.rec.update(func(h *check.History) { h.Purges = append(h.Purges, p) })
 		return err
 	}
+}
+
+// readEarliest records the earliest offset of each partition of the final log.
+func (a *auditor) readEarliest(ctx context.Context) error {
+	if a.plan.spread() || a.plan.released {
+		return nil
+	}
+	const earliestTimestamp = -2
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic}}
+	a.rec.update(func(h *check.History) {
+		for partition := range h.Removed {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition, p.Timestamp = int32(partition), earliestTimestamp
+			req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
+		}
+	})
+	return retry(ctx, "listing the earliest offsets", func() error {
+		resp, err := kafka[*kmsg.ListOffsetsResponse](ctx, a.site, req)
+		if err != nil {
+			return err
+		}
+		earliest := map[int]uint64{}
+		for _, p := range resp.Topics[0].Partitions {
+			if p.ErrorCode != 0 {
+				return kerr.ErrorForCode(p.ErrorCode)
+			}
+			earliest[int(p.Partition)] = uint64(p.Offset)
+		}
+		a.rec.update(func(h *check.History) { h.Earliest = earliest })
+		return nil
+	})
 }
 
 func (a *admin) command(ctx context.Context, args ...string) error {

@@ -144,6 +144,9 @@ func (r *run) perform(ctx context.Context) error {
 	if err := r.finish(ctx); err != nil {
 		return err
 	}
+	if err := r.within(ctx, r.auditor.readEarliest); err != nil {
+		return err
+	}
 	return r.within(ctx, r.auditor.readReplicas)
 }
 

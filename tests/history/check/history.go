@@ -35,6 +35,8 @@ type History struct {
 	// WrittenOnce counts the bytes that the brokers, since their last start, wrote only once. It is not checked either.
 	WrittenOnce uint64
 	Final
+	// Earliest has the earliest offset that Kafka clients are told for each partition, if it was read.
+	Earliest map[int]uint64
 	// Homes names the replica group of each partition. A partition that is not listed may be in any.
 	Homes map[int]string
 	// Replicas are the followers' logs, read after Final.

@@ -1,5 +1,10 @@
 package check
 
+import (
+	"maps"
+	"slices"
+)
+
 // Growth is a request to raise the partition count. Without Told its outcome is unknown.
 type Growth struct {
 	Partitions int
@@ -25,6 +30,20 @@ func (c *checker) checkResizes() {
 			c.checkPurge(p)
 		}
 	}
+	c.checkEarliest()
+}
+
+// checkEarliest requires that only retention and purges move the earliest offset. Some Kafka clients jump to the end
+// of the partition if their committed offset is below it.
+func (c *checker) checkEarliest() {
+	for _, partition := range slices.Sorted(maps.Keys(c.Earliest)) {
+		gone := Position{partition, c.Earliest[partition]}
+		if gone.Sequence > 0 && !slices.ContainsFunc(c.Purges, func(p Purge) bool { return p.covers(gone) }) &&
+			!slices.ContainsFunc(c.Messages, c.mayExpire) {
+			c.report(Resized, "partition %d has the earliest offset %d without a purge or retention",
+				partition, gone.Sequence)
+		}
+	}
 }
 
 // checkPurge requires purged messages to be gone, and to reach no worker that started later.
@@ -36,6 +55,9 @@ func (c *checker) checkPurge(p Purge) {
 	}
 	if first := c.Removed[p.Before.Partition] + 1; !mayRemain(Position{p.Before.Partition, first}) {
 		c.report(Resized, "a purge before %s was confirmed, but the partition begins at %d", p.Before, first)
+	}
+	if offset, ok := c.Earliest[p.Before.Partition]; ok && !mayRemain(Position{p.Before.Partition, offset + 1}) {
+		c.report(Resized, "a purge before %s was confirmed, but the earliest offset is %d", p.Before, offset)
 	}
 	for _, j := range c.Jobs {
 		if j.WorkerStarted > p.Told && j.At.exact() && !mayRemain(j.At) && !c.excuse(bundled, c.mayBeBundled(j.ID())) {

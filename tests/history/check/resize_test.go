@@ -13,6 +13,10 @@ func growth(sent, told Time) edit {
 	return func(h *History) { h.Growths = append(h.Growths, Growth{2, sent, told}) }
 }
 
+func earliest(offset uint64) edit {
+	return func(h *History) { h.Earliest = map[int]uint64{0: offset} }
+}
+
 func lostTwo(h *History) { h.Log, h.Removed[0] = h.Log[2:], 2 }
 
 func handledOnlyM3(h *History) { h.Jobs = h.Jobs[2:] }
@@ -45,10 +49,14 @@ func TestCheck_GrowthAndPurges(t *testing.T) {
 		"a purge keeps a bundle": {
 			[]edit{purge(3, 5*s), lostTwo, workerStartedLate, m1Delayed, retention("1000", 2)}, nil,
 		},
-		"a key moves after growth":         {[]edit{growth(2*s, 3*s), m3Elsewhere}, nil},
-		"a key moves before growth":        {[]edit{growth(5*s, 6*s), m3Elsewhere}, []Rule{Reordered}},
-		"confirmed partitions are missing": {[]edit{growth(2*s, 3*s)}, []Rule{Resized}},
-		"a group skips a new partition":    {[]edit{growth(2*s, 3*s), m3Elsewhere, unhandled}, []Rule{Unfinished}},
+		"a purge moves the earliest offset":   {[]edit{purge(3, 5*s), lostTwo, earliest(2)}, nil},
+		"the earliest offset stays behind":    {[]edit{purge(3, 5*s), lostTwo, earliest(1)}, []Rule{Resized}},
+		"the earliest offset passes a purge":  {[]edit{purge(3, 5*s), lostTwo, earliest(3)}, []Rule{Resized}},
+		"the earliest offset moves by itself": {[]edit{earliest(1)}, []Rule{Resized}},
+		"a key moves after growth":            {[]edit{growth(2*s, 3*s), m3Elsewhere}, nil},
+		"a key moves before growth":           {[]edit{growth(5*s, 6*s), m3Elsewhere}, []Rule{Reordered}},
+		"confirmed partitions are missing":    {[]edit{growth(2*s, 3*s)}, []Rule{Resized}},
+		"a group skips a new partition":       {[]edit{growth(2*s, 3*s), m3Elsewhere, unhandled}, []Rule{Unfinished}},
 	} {
 		if got, violations := rulesBroken(c.edits); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, violations, c.want)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
@@ -17,6 +18,9 @@ import (
 func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	if age, err := time.ParseDuration(s.options["metadata_ms"] + "ms"); err == nil {
 		opts = append(opts, kgo.MetadataMaxAge(age))
+	}
+	if s.options["transaction_version"] == "1" {
+		opts = append(opts, kgo.MaxVersions(kversion.V3_9_0()))
 	}
 	if s.login.tls != nil {
 		opts = append(opts, kgo.DialTLSConfig(s.login.tls))

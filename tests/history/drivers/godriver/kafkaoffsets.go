@@ -20,13 +20,18 @@ const offsetTimeoutMs = 4000
 type offsetCommitter struct {
 	client             *kgo.Client
 	name, group, topic string
+	// addsGroup is set for version 1 of the protocol. In version 2, staging an offset adds the group.
+	addsGroup bool
 	// producer is nil at first, and after a failure.
 	producer *kmsg.InitProducerIDResponse
 }
 
 func (s *session) newOffsetCommitter(c *kgo.Client) *offsetCommitter {
 	group := s.options["group"] // as a prefix, it lets one grant cover the group and its transactional ids
-	return &offsetCommitter{client: c, name: group + "." + rand.Text(), group: group, topic: s.options["topic"]}
+	return &offsetCommitter{
+		client: c, name: group + "." + rand.Text(), group: group, topic: s.options["topic"],
+		addsGroup: s.options["transaction_version"] == "1",
+	}
 }
 
 // commit repeats the transaction until it commits or the group rebalances, which rewinds a consumer whose assignor is
@@ -64,11 +69,15 @@ func (o *offsetCommitter) transact(ctx context.Context, next map[int32]int64) er
 		o.producer = resp
 	}
 	id, epoch := o.producer.ProducerID, o.producer.ProducerEpoch
-	add := &kmsg.AddOffsetsToTxnRequest{TransactionalID: o.name, ProducerID: id, ProducerEpoch: epoch, Group: o.group}
-	if resp, err := add.RequestWith(ctx, o.client); err != nil {
-		return err
-	} else if resp.ErrorCode != 0 {
-		return kerr.ErrorForCode(resp.ErrorCode)
+	if o.addsGroup {
+		add := &kmsg.AddOffsetsToTxnRequest{
+			TransactionalID: o.name, ProducerID: id, ProducerEpoch: epoch, Group: o.group,
+		}
+		if resp, err := add.RequestWith(ctx, o.client); err != nil {
+			return err
+		} else if resp.ErrorCode != 0 {
+			return kerr.ErrorForCode(resp.ErrorCode)
+		}
 	}
 	if err := o.stage(ctx, next); err != nil {
 		return err
@@ -77,6 +86,9 @@ func (o *offsetCommitter) transact(ctx context.Context, next map[int32]int64) er
 	resp, err := end.RequestWith(ctx, o.client)
 	if err != nil {
 		return err
+	}
+	if !o.addsGroup {
+		o.producer.ProducerID, o.producer.ProducerEpoch = resp.ProducerID, resp.ProducerEpoch
 	}
 	return kerr.ErrorForCode(resp.ErrorCode)
 }
