@@ -82,12 +82,13 @@ func (v *VersusConfig) heapMiB() int {
 }
 
 func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error {
-	r := &runner{cfg: cfg, dir: h.dir, workload: Versus, target: &target{release: key.broker == releaseName}}
+	release := key.broker == releaseName || key.broker == releaseFranzSystem
+	r := &runner{cfg: cfg, dir: h.dir, workload: Versus, target: &target{release: release}}
 	if key.broker == sendfileSystem {
 		r.target.settings = map[string]any{"kafka_sendfile": true}
 	}
 	nodes := r.newNodes(key.nodes)
-	if !r.target.release {
+	if key.broker != releaseName { // the first release has no Kafka listener
 		for _, n := range nodes {
 			n.kafka = harness.LastingAddr()
 		}

@@ -13,14 +13,15 @@ import (
 
 // The systems of the Versus workload, besides mortardName (the Go client, a message at a time) and releaseName.
 const (
-	batchSystem       = mortardName + "-batch"
-	franzSystem       = mortardName + "-franz"
-	sendfileSystem    = franzSystem + "-sendfile"
-	kafkaSystem       = "kafka"
-	kafkaFlushSystem  = kafkaSystem + "-flush"
-	rocketName        = "rocketmq"
-	rocketSystem      = rocketName + "-async"
-	rocketFlushSystem = rocketName + "-sync"
+	batchSystem        = mortardName + "-batch"
+	franzSystem        = mortardName + "-franz"
+	sendfileSystem     = franzSystem + "-sendfile"
+	releaseFranzSystem = releaseName + "-franz"
+	kafkaSystem        = "kafka"
+	kafkaFlushSystem   = kafkaSystem + "-flush"
+	rocketName         = "rocketmq"
+	rocketSystem       = rocketName + "-async"
+	rocketFlushSystem  = rocketName + "-sync"
 )
 
 // system is a broker together with a client. Systems that name the same broker share its processes.
@@ -38,6 +39,7 @@ var systems = []*system{
 	{franzSystem, mortardName, "franz-go", true, franzClient(nil)},
 	{sendfileSystem, sendfileSystem, "franz-go, `kafka_sendfile`", true, franzClient(nil)},
 	{releaseName, releaseName, "Earlier release", true, goClient(false)},
+	{releaseFranzSystem, releaseFranzSystem, "Earlier release, franz-go", true, franzClient(nil)},
 	{kafkaSystem, kafkaSystem, "Kafka†", false, franzClient(nil)},
 	{kafkaFlushSystem, kafkaSystem, "Kafka flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
 	{rocketSystem, rocketSystem, "RocketMQ†", false, javaClient},
@@ -85,7 +87,7 @@ var installers = map[string]func() (string, error){
 func (c *Config) install(name string) (version string, err error) {
 	product, _, _ := strings.Cut(name, "-")
 	switch free, err := freeBytes(c.Dir); {
-	case name == releaseName && c.Release == "":
+	case strings.HasPrefix(name, releaseName) && c.Release == "":
 		return "", errors.New("no --release was given")
 	case installers[product] == nil:
 		return "", nil

@@ -8,5 +8,5 @@ const transactionsRow = "transactions-100"
 // topic, but not its transaction log.
 func kafkaTransactions() *row {
 	return &row{name: transactionsRow, job: load.Job{Kind: load.Transact, Size: kib, Count: 100}, trial: onNewTopic,
-		systems: []string{franzSystem, kafkaFlushSystem}, others: []string{kafkaSystem}}
+		systems: []string{franzSystem, releaseFranzSystem, kafkaFlushSystem}, others: []string{kafkaSystem}}
 }
