@@ -71,6 +71,10 @@ func (p *Plan) hasKafkaTransactions() bool {
 	return slices.ContainsFunc(p.producers, (*producerPlan).usesKafkaTransactions)
 }
 
+// pagesAborts reports whether the brokers treat a few aborted transactions and delayed messages like millions, and
+// move them to disk.
+func (p *Plan) pagesAborts() bool { return p.Seed%4 >= 2 && p.hasKafkaTransactions() }
+
 // allowForAborts lowers each partition's end to its last visible message, which is as far as a Kafka group commits.
 // It also reports the transactions that are open.
 func (a *auditor) allowForAborts(ctx context.Context, s *status) error {

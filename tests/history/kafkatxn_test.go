@@ -19,7 +19,7 @@ var transactionsInALeaderKill = inProduction(func(p *Plan) bool {
 	viaFollower := func(c *producerPlan) bool { return c.transactsIn("2") && c.viaFollower }
 	commits := func(g *groupPlan) bool { return g.commitsInTransactions() && g.workers[0].transactsIn("2") }
 	return p.transactsAcrossShards() && p.killsTheLeaderOfThree() && slices.ContainsFunc(p.producers, viaFollower) &&
-		slices.ContainsFunc(p.groups, commits)
+		slices.ContainsFunc(p.groups, commits) && p.pagesAborts()
 }, kafkaCommitted, kafkaAborted, ackedInTransaction)
 
 func TestHistory_KafkaTransactionsAreAtomicThroughALeaderKill(t *testing.T) {

@@ -159,6 +159,7 @@ func (r *run) startLate(ctx context.Context) error {
 }
 
 func (r *run) setUp(ctx context.Context) error {
+	r.rec.update(func(h *check.History) { h.PagesAborts = r.plan.pagesAborts() })
 	if err := r.site.start(ctx); err != nil {
 		return err
 	}

@@ -10,10 +10,10 @@ func (p *Plan) writesOnce() bool { return p.Seed%2 == 1 && !p.backlog }
 
 // brokerEnv returns the brokers' additional variables. Earlier brokers ignore them.
 func (p *Plan) brokerEnv() []string {
-	if p.writesOnce() {
-		return []string{"MORTARMQ_TEST_TINY_RUNS=1"}
+	return []string{
+		"MORTARMQ_TEST_TINY_RUNS=" + when(p.writesOnce(), "1"),
+		"MORTARMQ_TEST_TINY_TABLES=" + when(p.pagesAborts(), "1"),
 	}
-	return nil
 }
 
 func (r *run) countWrittenOnce() {

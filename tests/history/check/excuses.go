@@ -33,6 +33,7 @@ const (
 
 	knownGap        Excuse = "gap of a known message"
 	unknownGap      Excuse = "gap of a message in doubt"
+	controlGap      Excuse = "gap of a control record"
 	openTransaction Excuse = "purge shortened"
 	bundled         Excuse = "delayed past a purge"
 

@@ -20,6 +20,8 @@ type History struct {
 	Spread bool
 	// Compacted is set if a message may be removed once its partition has a later one with its key.
 	Compacted bool
+	// PagesAborts is set if the brokers store aborted ranges in control records, each of which takes a sequence.
+	PagesAborts bool
 	// Messages are in the order in which they were sent.
 	Messages     []*Message
 	Groups       []*Group

@@ -5,6 +5,13 @@ import (
 	"testing"
 )
 
+func gapBeforeM3(h *History) {
+	at := Position{0, 4}
+	h.Messages[2].At, h.Log[2].At, h.Jobs[2].At = at, at, at
+}
+
+func paged(h *History) { h.PagesAborts = true }
+
 func TestCheck_KafkaTransactions(t *testing.T) {
 	// m2 and m3 form a transaction whose producer was killed.
 	inDoubt := func(h *History) {
@@ -26,19 +33,21 @@ func TestCheck_KafkaTransactions(t *testing.T) {
 		edits []edit
 		want  []Rule
 	}{
-		"all of it is stored":           {[]edit{inDoubt}, nil},
-		"none of it is stored":          {[]edit{inDoubt, unstored, unhandled, hideM2, skipM2}, nil},
-		"an abort leaves a gap":         {[]edit{aborted, hideM2, skipM2}, nil},
-		"its start is missing":          {[]edit{inDoubt, hideM2, skipM2}, []Rule{Partial}},
-		"its end is missing":            {[]edit{inDoubt, unstored, unhandled}, []Rule{Partial}},
-		"a gap exceeds what is aborted": {[]edit{aborted, hideM2, skipM2, moveM3}, []Rule{Misplaced}},
-		"a group gets what is aborted":  {[]edit{aborted, hideM2}, []Rule{Phantom}},
-		"a purge cuts it":               {[]edit{inDoubt, purge(3, 5*s), lostTwo}, nil},
-		"compaction cuts it":            {[]edit{inDoubt, compacted, intact, hideM2}, nil},
-		"a purge ends before its gap":   {[]edit{inDoubt, hideM2, skipM2, purge(2, 5*s), lostOne}, []Rule{Partial}},
-		"it stops a purge while open":   {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s), lostOne}, nil},
-		"it stops a purge once ended":   {[]edit{aborted, hideM2, skipM2, purge(3, 5*s), lostOne}, []Rule{Resized}},
-		"it stops a purge too early":    {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s)}, []Rule{Resized}},
+		"all of it is stored":            {[]edit{inDoubt}, nil},
+		"none of it is stored":           {[]edit{inDoubt, unstored, unhandled, hideM2, skipM2}, nil},
+		"an abort leaves a gap":          {[]edit{aborted, hideM2, skipM2}, nil},
+		"its start is missing":           {[]edit{inDoubt, hideM2, skipM2}, []Rule{Partial}},
+		"its end is missing":             {[]edit{inDoubt, unstored, unhandled}, []Rule{Partial}},
+		"a gap exceeds what is aborted":  {[]edit{aborted, hideM2, skipM2, moveM3}, []Rule{Misplaced}},
+		"a group gets what is aborted":   {[]edit{aborted, hideM2}, []Rule{Phantom}},
+		"a purge cuts it":                {[]edit{inDoubt, purge(3, 5*s), lostTwo}, nil},
+		"compaction cuts it":             {[]edit{inDoubt, compacted, intact, hideM2}, nil},
+		"a control record follows it":    {[]edit{paged, aborted, hideM2, skipM2, moveM3}, nil},
+		"a control record lacks a cause": {[]edit{paged, gapBeforeM3}, []Rule{Misplaced}},
+		"a purge ends before its gap":    {[]edit{inDoubt, hideM2, skipM2, purge(2, 5*s), lostOne}, []Rule{Partial}},
+		"it stops a purge while open":    {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s), lostOne}, nil},
+		"it stops a purge once ended":    {[]edit{aborted, hideM2, skipM2, purge(3, 5*s), lostOne}, []Rule{Resized}},
+		"it stops a purge too early":     {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s)}, []Rule{Resized}},
 	} {
 		if rules, violations := rulesBroken(c.edits); !slices.Equal(rules, c.want) {
 			t.Errorf("%s: got %v, want %v", name, violations, c.want)

@@ -29,12 +29,15 @@ type gaps struct {
 	// used counts how many of them each partition needs, and total how many all do.
 	used  map[int]int
 	total int
+	// controls counts the control records of each partition.
+	controls map[int]int
 }
 
 func newGaps(c *checker) *gaps {
-	return &gaps{checker: c, used: map[int]int{}, inDoubt: filter(c.Messages, func(m *Message) bool {
+	inDoubt := filter(c.Messages, func(m *Message) bool {
 		return c.mayLeaveGap(m) && (len(c.positions.of[m.ID()]) == 0 || !c.promisedOnce(m))
-	})}
+	})
+	return &gaps{checker: c, inDoubt: inDoubt, used: map[int]int{}, controls: map[int]int{}}
 }
 
 func (c *checker) mayLeaveGap(m *Message) bool {
@@ -50,6 +53,10 @@ func (g *gaps) explain(at Position) bool {
 	if g.excuse(knownGap, g.Compacted && slices.ContainsFunc(g.Jobs, func(j *Job) bool { return j.At == at })) {
 		return true
 	}
+	if g.excuse(controlGap, g.PagesAborts && g.controls[at.Partition] < g.abortsBefore(at)) {
+		g.controls[at.Partition]++
+		return true
+	}
 	if g.total == len(g.inDoubt) {
 		return false
 	}
@@ -57,4 +64,16 @@ func (g *gaps) explain(at Position) bool {
 	g.used[at.Partition]++
 	g.total++
 	return g.excuse(unknownGap, g.positions.reached(at.Partition, m.Sent) < at.Sequence)
+}
+
+// abortsBefore counts the transactions that may have been aborted earlier in a position's partition.
+func (g *gaps) abortsBefore(at Position) int {
+	aborts := map[string]bool{}
+	earlier := func(p Position) bool { return p.Partition == at.Partition && p.Sequence < at.Sequence }
+	for _, m := range g.Messages {
+		if m.Transaction != "" && !g.published(m) && slices.ContainsFunc(g.positions.candidates(m), earlier) {
+			aborts[m.Transaction] = true
+		}
+	}
+	return len(aborts)
 }
