@@ -58,7 +58,6 @@ var (
 	RedriveToGroup = Feature{"redrive-to-group", 3, "dlq redrive --only-this-group: other groups skip the message"}
 
 	LogStart            = Feature{"log-start", 4, "a compacted partition has a start that only retention and purges move"}
-	CompactedStorage    = Feature{"compacted-storage", 4, "compacted topics are stored and verified separately"}
 	AbortedRanges       = Feature{"aborted-ranges", 4, "aborted Kafka transactions are limited only by disk space"}
 	KafkaTransactionsV2 = Feature{"kafka-transactions-v2", 4, "Kafka's transaction.version 2: an epoch per transaction"}
 )
@@ -70,7 +69,7 @@ func All() []Feature {
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
 		KafkaMembers, AddedPartitions, Compaction, WriteOnce,
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
-		LogStart, CompactedStorage, AbortedRanges, KafkaTransactionsV2,
+		LogStart, AbortedRanges, KafkaTransactionsV2,
 	}
 }
 
