@@ -21,7 +21,11 @@ func (m *Machine) End(c Caller, commit bool, moving Moving, done func(Code)) {
 	case code != OK:
 		done(code)
 	case e.open:
-		m.decide(e, c, e.ended(outcome, m.host.WallMs()), moving, done)
+		next := e.ended(outcome, m.host.WallMs())
+		if !commit {
+			next.previous = NoProducer // or this would look like a timeout of the previous epoch
+		}
+		m.decide(e, c, next, moving, done)
 	case e.outcome == outcome:
 		done(OK)
 	case repeated:

@@ -110,3 +110,18 @@ func TestEndV2_ARestoreKeepsTheOutcomeAndFences(t *testing.T) {
 		r.expect(Fenced, r.init(&old))
 	})
 }
+
+func TestEnd_AnEarlierEpochIsNotToldOfALaterOutcome(t *testing.T) {
+	withV2(t, func(r *rig, old Caller, commit bool) {
+		c := old
+		r.expect(OK, r.endV2(&c, !commit))
+		r.begin(c)
+		r.expect(OK, r.end(c, commit))
+		want := Fenced
+		if c.Producer.ID != old.Producer.ID {
+			want = UnknownProducer
+		}
+		r.expect(want, r.end(old, commit))
+		r.expect(want, r.endV2(&old, commit))
+	})
+}

@@ -56,8 +56,7 @@ func (r *record) committed() (Txn, bool) {
 	return Txn{p.ID, p.Epoch, r.decided}, r.outcome == CompleteCommit
 }
 
-// endedEpochOf reports whether p was replaced when the last transaction ended, by EndV2 or by a timeout. A record does
-// not tell a timeout from an abort by the epoch that p asked for. Confirming that abort to p changes nothing.
+// endedEpochOf reports whether p was replaced when the last transaction ended, by EndV2 or by a timeout.
 func (r *record) endedEpochOf(p Producer) bool {
 	return p == r.previous && p != NoProducer && (r.raised || r.outcome == CompleteAbort)
 }

@@ -202,7 +202,7 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	records := b.records
 	b.size, b.records = len(records), nil
 	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" {
-		if limit, err := strconv.Atoi(text); err == nil && b.size > limit {
+		if limit, err := strconv.Atoi(text); err == nil && b.size > limit && record.OneBatch(records) {
 			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.size, maxMessageBytes, limit)
 		}
 	}
