@@ -71,7 +71,34 @@ func (s TopicSettings) After(was TopicSettings) TopicSettings {
 	default:
 		s.Compaction = NeverCompacted
 	}
+	configs := s.Kafka.Map()
+	policy, named := configs[ConfigCleanupPolicy]
+	if !named || !s.Compacted() || policy != was.Kafka.Get(ConfigCleanupPolicy) {
+		return s
+	}
+	// A stored policy that the request leaves alone follows the setting.
+	configs[ConfigCleanupPolicy] = s.effectivePolicy(was.Retention.Limited() && s.Retention.Limited())
+	if kafka, err := NewKafkaConfigs(configs); err == nil { // else it is too long, and only reported that way
+		s.Kafka = kafka
+	}
 	return s
+}
+
+// effectivePolicy returns the cleanup.policy that describes a topic that is or was compacted. If limited, the topic has
+// retention limits that must stay as they are, in force or dormant.
+func (s TopicSettings) effectivePolicy(limited bool) string {
+	policy := s.Kafka.Get(ConfigCleanupPolicy)
+	switch compacting := s.Compaction == Compacting; {
+	case compacting == s.PolicyCompacts():
+		return policy
+	case compacting && s.Deletes() && (limited || policy != ""):
+		return "compact,delete"
+	case compacting:
+		return "compact"
+	case limited && !s.Deletes():
+		return ""
+	}
+	return "delete"
 }
 
 // PolicyCompacts reports whether the stored cleanup.policy asks for compaction. That has no effect by itself.
@@ -79,13 +106,11 @@ func (s TopicSettings) PolicyCompacts() bool {
 	return strings.Contains(s.Kafka.Get(ConfigCleanupPolicy), "compact")
 }
 
-// ReportedKafkaConfigs is AllKafkaConfigs with a cleanup.policy that shows native compaction.
+// ReportedKafkaConfigs is AllKafkaConfigs with a cleanup.policy that follows the native setting.
 func (s TopicSettings) ReportedKafkaConfigs() map[string]string {
 	configs := s.AllKafkaConfigs()
-	if s.Compaction == Compacting && !s.PolicyCompacts() {
-		if configs[ConfigCleanupPolicy] = "compact"; s.Retention.Limited() && s.Deletes() {
-			configs[ConfigCleanupPolicy] = "compact,delete"
-		}
+	if s.Compacted() && s.PolicyCompacts() != (s.Compaction == Compacting) {
+		configs[ConfigCleanupPolicy] = s.effectivePolicy(s.Retention.Limited())
 	}
 	return configs
 }

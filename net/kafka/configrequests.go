@@ -45,7 +45,13 @@ func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 	if set.minInSync() > c.majority() {
 		set[metadata.ConfigMinInSyncReplicas] = strconv.Itoa(c.majority())
 	}
-	return entries(topicDefaults(c.majority()), set)
+	defaults := topicDefaults(c.majority())
+	if t.Settings.Compaction == metadata.Compacting {
+		times := metadata.TopicSettings{}.CompactionTimes()
+		defaults[metadata.ConfigMinCompactionLag] = strconv.FormatUint(times.MinLagMs, 10)
+		defaults[metadata.ConfigDeleteRetention] = strconv.FormatUint(times.TombstoneMs, 10)
+	}
+	return entries(defaults, set)
 }
 
 func (c *conn) brokerConfigs() []configEntry {
@@ -176,7 +182,10 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 	if code != 0 {
 		return refusal{code: code}
 	}
-	set := configs(t.Settings.ReportedKafkaConfigs())
+	set := configs(t.Settings.AllKafkaConfigs())
+	if ch.concernsCleanup() { // otherwise a policy that is only implied must not be stored: it would suspend retention
+		set = t.Settings.ReportedKafkaConfigs()
+	}
 	if ch.replace {
 		clear(set)
 	}
@@ -189,7 +198,10 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 	if err != nil {
 		return refuse(api.ErrInvalidConfig, "%v", err)
 	}
-	if settings = c.followPolicy(t.Settings, settings); validateOnly {
+	if ch.concernsCleanup() {
+		settings = c.followPolicy(t.Settings, settings)
+	}
+	if validateOnly {
 		return refusal{}
 	}
 	_, r := c.declare(ctx, updateOp, &protocol.Declare{
@@ -200,6 +212,13 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 		c.logUnmet(ch.name, settings, 0)
 	}
 	return r
+}
+
+// concernsCleanup reports whether the change may touch the cleanup policy or a retention limit.
+func (ch *configChange) concernsCleanup() bool {
+	return ch.replace || slices.ContainsFunc(ch.edits, func(e configEdit) bool {
+		return e.Name == cleanupPolicy || e.Name == retentionMs || e.Name == retentionBytes
+	})
 }
 
 // followPolicy maps a new cleanup.policy to the native setting. Below feature level 3 it is only stored.

@@ -70,7 +70,8 @@ func (c configs) minInSync() int {
 func (c configs) inert(compacting bool) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		switch name {
-		case retentionMs, retentionBytes, maxMessageBytes, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas:
+		case retentionMs, retentionBytes, maxMessageBytes, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas,
+			maxTimeAhead:
 		case cleanupPolicy:
 			if strings.Contains(c[name], "compact") && !compacting {
 				names = append(names, name)
