@@ -30,10 +30,10 @@ func (b *beginnings) raise(id wal.StreamID, incarnation uint64, first wal.Sequen
 }
 
 // FirstSequence returns the lowest sequence of a partition that retention and purges have left.
-// For a compacted topic it is 1. Any goroutine may call it.
+// For a compacted topic below feature level 4 it is 1. Any goroutine may call it.
 func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
 	if t.Settings.Compacted() {
-		return 1
+		return e.coord.LogStart(t, partition)
 	}
 	e.beginnings.mu.RLock()
 	defer e.beginnings.mu.RUnlock()

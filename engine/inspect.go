@@ -13,3 +13,6 @@ func (e *Engine) UnconfirmedShares() int { return e.coord.UnconfirmedShares() }
 
 // CompactionStalls returns the topics whose compaction is behind or has failed. It never blocks. Any goroutine.
 func (e *Engine) CompactionStalls() []coord.CompactionStall { return e.coord.CompactionStalls() }
+
+// Losses returns the partitions that have lost compacted or delayed messages. It never blocks. Any goroutine.
+func (e *Engine) Losses() []coord.Loss { return e.coord.Losses() }

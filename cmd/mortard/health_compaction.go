@@ -7,9 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// describeGrowth says what keeps retention or compaction from freeing space.
+// describeGrowth says what keeps retention or compaction from freeing space, and what they have lost.
 func (s *source) describeGrowth(e *engine.Engine) []string {
-	return append(s.describeHolds(e.RetentionHolds()), stallRemarks(e.CompactionStalls(), s.privateNames)...)
+	remarks := append(lossRemarks(e.Losses(), s.privateNames), s.describeHolds(e.RetentionHolds())...)
+	return append(remarks, stallRemarks(e.CompactionStalls(), s.privateNames)...)
 }
 
 // stallRemarks names the first topics whose compaction is stalled. With privateNames it only counts them.

@@ -194,7 +194,11 @@ func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
+	wasCompacted := t.Settings.Compacted()
 	return c.propose(d, &metadata.TopicChanged{Topic: t.ID, Settings: settings}, func(err error) {
+		if t.Settings.Compacted() && !wasCompacted {
+			c.retention.trims.keepStarts(t)
+		}
 		c.retention.checkSoon()
 		c.members.enforceKeyLimit(t)
 		d.respond(t, true, err)

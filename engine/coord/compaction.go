@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/trim"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -43,7 +44,6 @@ type compaction struct {
 	opts      *Options
 	status    *status
 	meta      *metadata.State
-	log       *metaLog
 	topics    *port.Topics
 	loops     *pauser
 	changes   *topicChanges
@@ -234,19 +234,12 @@ func (c *compaction) trim(t *metadata.Topic, partition uint16, p *compact.Partit
 		p.Proposed(nil)
 		return
 	}
-	m := &metadata.TopicTrimmed{Topic: t.ID, Parts: []metadata.TrimmedPart{{Partition: partition, First: uint64(first)}}}
-	err := c.log.propose(m, func(err error) {
-		if c.loops.paused(); err == nil {
-			c.retention.applyTrim(m)
-		}
+	c.retention.trimming[t.ID]++
+	c.retention.trims.commit(t, []trim.Move{{Partition: partition, First: first}}, func(err error) {
+		c.loops.paused()
 		p.Proposed(err)
 		c.retention.endTrim(t.ID)
 	})
-	if err != nil {
-		p.Proposed(err)
-		return
-	}
-	c.retention.trimming[t.ID]++
 }
 
 // publish replaces the stalls, and logs those that are new.

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/trim"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -168,6 +169,9 @@ type Coordinator struct {
 	metaLog     *metaLog
 	features    *features
 	ids         *topicIDs
+	trims       *localTrims
+	losses      *lossReport
+	trimWriter  *trimWriter
 	retention   *retention
 	compaction  *compaction
 	members     *membership
@@ -213,7 +217,12 @@ func (c *Coordinator) newParts(journals Log) {
 	c.ids = &topicIDs{opts: opts, status: status, meta: meta, log: log, place: place, recycler: recycler,
 		adopted: make([]incarnation.Table, c.layout.Journals), reserved: map[uint16]bool{}}
 
-	c.retention = &retention{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
+	c.trims = &localTrims{opts: opts, status: status, meta: meta, store: c.store, loops: loops, ids: c.ids, place: place,
+		journals: make([]followedJournal, c.layout.Journals), starts: map[trim.Key]uint64{}}
+	c.losses = &lossReport{trims: c.trims}
+	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes, local: c.trims,
+		losses: c.losses, do: do, queues: map[*metadata.Topic][]*trimJob{}}
+	c.retention = &retention{opts: opts, status: status, meta: meta, trims: c.trimWriter, store: c.store, loops: loops,
 		changes: changes, ids: c.ids, shares: shares, do: do, journals: c.layout.Journals,
 		limits: map[uint16]metadata.Retention{}, trimming: map[uint16]int{},
 		holds: retentionHolds{opts: opts, status: status, meta: meta},
@@ -241,7 +250,7 @@ func (c *Coordinator) newParts(journals Log) {
 		changes: changes, ids: c.ids}
 	c.stats = &statsBuilder{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		changes: changes, retention: c.retention, members: c.members, definitions: c.definitions}
-	c.compaction = &compaction{opts: opts, status: status, meta: meta, log: log, topics: c.topics, loops: loops,
+	c.compaction = &compaction{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops,
 		changes: changes, features: c.features, retention: c.retention, do: do, inert: map[string]bool{},
 		ensure: c.catalog.ensureSystemTopic, journals: c.layout.Journals}
 	c.catalog.compaction, c.stats.compaction = c.compaction, c.compaction

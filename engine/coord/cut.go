@@ -83,7 +83,7 @@ func (c *Coordinator) cut() (*Cut, error) {
 		cut.Topics = append(cut.Topics, topic)
 		for i := range t.Partitions {
 			oldest, last := loops.Extent(t.ID, i)
-			first := max(t.First(i), uint64(oldest))
+			first := uint64(max(oldest, 1))
 			if next := max(uint64(last)+1, first); next > 1 {
 				cut.Partitions = append(cut.Partitions, CutPartition{topic, i, first, next})
 			}

@@ -74,6 +74,7 @@ func (c *Coordinator) resumeLoops() {
 func (c *Coordinator) attend() {
 	c.pauser.paused().Attend()
 	c.members.checkStarts()
+	c.trims.attend()
 }
 
 // shareState copies the status to the loops. It must follow every change of the fields that it reads.

@@ -31,12 +31,17 @@ func (p *purger) purge(d *declaration, t *metadata.Topic) error {
 		return err
 	}
 	p.changes.byName.begin(d.name)
-	if d.has(protocol.DeclareFlagDryRun) {
-		p.align(d, t)
-	} else {
-		p.retention.whenNotTrimming(t.ID, func() { p.align(d, t) })
-	}
+	p.whenQuiet(d, t, func() { p.align(d, t) })
 	return nil
+}
+
+// whenQuiet calls f when no trim of the topic is in progress. A dry run does not wait.
+func (p *purger) whenQuiet(d *declaration, t *metadata.Topic, f func()) {
+	if d.has(protocol.DeclareFlagDryRun) {
+		f()
+	} else {
+		p.retention.whenNotTrimming(t.ID, f)
+	}
 }
 
 // check returns why the request is refused, or nil.
@@ -45,10 +50,6 @@ func (p *purger) check(d *declaration, t *metadata.Topic) error {
 		if p.meta.Routes().Find(t.Name) != nil {
 			return fmt.Errorf("topic %.64q is spread over replica groups, so it can only be purged whole: %w",
 				t.Name, protocol.CodeSpreadTopic)
-		}
-		if t.Settings.Compacted() {
-			return fmt.Errorf("topic %.64q is compacted, so it can only be purged whole: %w",
-				t.Name, protocol.CodeInvalidTopic)
 		}
 		if last := d.bounds[n-1].Partition; last >= t.Partitions {
 			return p.status.missing(fmt.Errorf("topic %.64q has partitions 0 to %d, not %d: %w",
@@ -64,7 +65,9 @@ func (p *purger) check(d *declaration, t *metadata.Topic) error {
 // align settles the bounds, which may take reads from the disk.
 func (p *purger) align(d *declaration, t *metadata.Topic) {
 	if d.bounds != nil {
-		p.loops.paused().AlignBounds(t.ID, d.bounds, func(err error) { p.do(func() { p.remove(d, t, err) }) })
+		p.loops.paused().AlignBounds(t.ID, d.bounds, func(err error) {
+			p.do(func() { p.whenQuiet(d, t, func() { p.remove(d, t, err) }) })
+		})
 		return
 	}
 	for i := range t.Partitions {
@@ -91,11 +94,11 @@ func (p *purger) remove(d *declaration, t *metadata.Topic, err error) {
 	p.loops.paused().DropParcels(t, d.bounds, func(err error) {
 		p.do(func() {
 			if err != nil {
-				done(fmt.Errorf("deleting the topic's delayed messages failed (%s); try again: %w",
+				done(fmt.Errorf("deleting the topic's parcels failed (%s); try again: %w",
 					err.Error(), protocol.CodeMetadataReadOnly))
 				return
 			}
-			p.retention.purge(t.ID, parts, done)
+			p.retention.trims.remove(t, parts, done)
 		})
 	})
 }
@@ -110,8 +113,7 @@ func (p *purger) finish(d *declaration, t *metadata.Topic, messages uint64, err 
 	case d.has(protocol.DeclareFlagBounds):
 		result := protocol.BoundedPurgeResult{Messages: messages, Starts: d.bounds}
 		for i, b := range d.bounds {
-			oldest, _ := p.loops.paused().Extent(t.ID, b.Partition)
-			result.Starts[i].Before = max(b.Before, uint64(oldest), t.First(b.Partition))
+			result.Starts[i].Before = max(b.Before, uint64(p.loops.paused().Retained(t, b.Partition)))
 		}
 		d.sessions.respond(from, result.AppendOK(d.sessions.buffer()))
 	default:

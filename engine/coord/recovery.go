@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/internal/trim"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -120,16 +122,12 @@ func (c *Coordinator) Recovered() error {
 		return nil // the groups are unknown, so no cursor may be taken for that of a deleted one
 	}
 	c.topics.Load(c.meta)
-	c.retention.eachTrimmed(func(topic, partition uint16, first wal.Sequence) {
-		c.pauser.paused().Begins(topic, partition, first)
-	})
+	c.trimWriter.lead()
 	for _, g := range c.meta.Groups() {
 		c.members.host(g)
 	}
 	c.pauser.control().Recovered()
-	c.retention.eachTrimmed(func(topic, partition uint16, _ wal.Sequence) {
-		c.pauser.paused().Expire(topic, partition)
-	})
+	c.trims.each(func(t *metadata.Topic, partition uint16, _ trim.State) { c.pauser.paused().Expire(t.ID, partition) })
 	for _, g := range c.meta.Groups() {
 		if !c.pauser.control().GroupStarted(g.ID) {
 			c.members.awaitStart(g.ID)

@@ -21,8 +21,6 @@ const (
 	// Segments are removed whole, so a quiet partition starts a new one after 1/rollShare of the retention time, or
 	// after a third of RetentionEvery if that is longer.
 	rollShare = 8
-	// maxTrimmed bounds the partitions of one mutation, at 10 bytes each. The rest follow with the next check.
-	maxTrimmed = 8192
 )
 
 // retention removes old messages. The leader asks its stores which segments exceed a topic's limits and proposes a
@@ -32,7 +30,7 @@ type retention struct {
 	opts     *Options
 	status   *status
 	meta     *metadata.State
-	log      *metaLog
+	trims    *trimWriter
 	store    Store
 	loops    *pauser
 	changes  *topicChanges
@@ -81,6 +79,7 @@ func (r *retention) recheckHolds(topic string) {
 func (r *retention) forget(topic uint16) {
 	delete(r.limits, topic)
 	r.held.drop(topic)
+	r.trims.topicDeleted()
 }
 
 // tick starts a check if one is due, and returns when the next one will be.
@@ -141,7 +140,9 @@ func (r *retention) askStores(t *metadata.Topic, limits metadata.Retention) {
 	if r.loops.paused().TimersEnabled() {
 		ask.CopyAfterMs = uint64(max(r.opts.RetentionEvery.Milliseconds(), 1))
 	}
-	r.loops.paused().ExpireParcels(t, &ask)
+	if expired := r.loops.paused().ExpireParcels(t, &ask); !r.changes.byName.busy(t.Name) {
+		r.proposeTrim(t, expired)
+	}
 	for journal := range r.journals {
 		e := ask
 		r.asked++
@@ -206,12 +207,31 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 	})
 }
 
+// proposeTrim commits those of found that move a partition's beginning. The next check repeats a failure.
+func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
+	r.trimming[t.ID]++
+	r.trims.remove(t, found, func(error) { r.endTrim(t.ID) })
+}
+
+// whenNotTrimming calls f, now or in a later turn, when no trim of a topic is being prepared or committed. The caller
+// holds the topic's change, so there is one caller at a time, and only a pass that is running can begin a trim.
+func (r *retention) whenNotTrimming(topic uint16, f func()) {
+	if r.trimming[topic] == 0 {
+		f()
+		return
+	}
+	if r.afterTrims == nil {
+		r.afterTrims = map[uint16]func(){}
+	}
+	r.afterTrims[topic] = f
+}
+
 func (r *retention) endTrim(topic uint16) {
 	if r.trimming[topic]--; r.trimming[topic] == 0 {
 		delete(r.trimming, topic)
 		if f := r.afterTrims[topic]; f != nil {
 			delete(r.afterTrims, topic)
-			r.do(f)
+			r.do(func() { r.whenNotTrimming(topic, f) }) // a pass may end meanwhile
 		}
 	}
 }

@@ -84,9 +84,10 @@ func (c *Coordinator) turnInline() {
 // Begin precedes the first turn.
 func (c *Coordinator) Begin() {
 	c.readClocks()
-	c.retention.reapplyTrims()
+	c.trims.reapply()
 	if c.status.standby {
 		c.topics.Load(c.meta)
+		c.trims.follow(c.host.Summon)
 		c.pauser.paused().KafkaTransactions().Follow()
 		return
 	}
@@ -158,11 +159,14 @@ func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
 	c.readClocks()
 	c.receive()
 	if !c.status.isLeader() {
-		return 0, false
+		return c.trims.tick()
 	}
 	c.features.proposeLevel()
 	c.ids.recycle()
 	next, due = c.members.tick()
+	if at, settling := c.trimWriter.tick(); settling && (!due || at < next) {
+		next, due = at, true
+	}
 	if at, limited := c.retention.tick(); limited && (!due || at < next) {
 		next, due = at, true
 	}

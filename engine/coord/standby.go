@@ -54,6 +54,7 @@ func (c *Coordinator) lead(e wal.Epoch) error {
 	if err := c.Recovered(); err != nil {
 		return err
 	}
+	c.trims.reapply() // some may have been put off
 	c.proposeLeader()
 	return nil
 }
@@ -107,6 +108,9 @@ func (c *Coordinator) follow(journal int, r *wal.Round) {
 
 // followMetadata applies a record of the metadata log and removes the files that it makes obsolete.
 func (c *Coordinator) followMetadata(rec *wal.Record) error {
+	if uint64(rec.Sequence) >= c.meta.MutationID() {
+		c.trims.caughtUp()
+	}
 	if c.status.quarantined == "" && uint64(rec.Sequence) <= c.meta.MutationID() {
 		return nil // a catch-up's snapshot can be ahead of the live stream
 	}
@@ -121,7 +125,7 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 		case *metadata.TopicDeleted:
 			c.followDeletion(m.Topic)
 		case *metadata.TopicTrimmed:
-			c.retention.applyTrim(m)
+			c.trims.applyMutation(m)
 		}
 	}
 	return nil

@@ -105,6 +105,8 @@ type TopicStats struct {
 	Parcels []ParcelShare
 	// Parts has one element per partition, in order.
 	Parts []PartitionStats
+	// LogStarts has the result of Coordinator.LogStart for each partition. It is nil unless the topic is compacted.
+	LogStarts []uint64
 	// Incarnation is 0 unless an earlier topic had the same id.
 	Incarnation uint64
 	// Route is set if the topic is a share of a spread topic. All other fields describe only the share.

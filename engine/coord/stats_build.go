@@ -119,6 +119,9 @@ func (b *statsBuilder) topic(t *metadata.Topic) TopicStats {
 	}
 	for i, p := range n.Parts {
 		ts.Parts[i] = PartitionStats(p)
+		if trims := b.retention.trims.local; t.Settings.Compacted() {
+			ts.LogStarts = append(ts.LogStarts, trims.logStart(trims.key(t, uint16(i))))
+		}
 	}
 	return ts
 }

@@ -151,7 +151,7 @@ func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) 
 			}
 		}
 		if c.status.standby {
-			c.retention.reapplyTrims()
+			c.trims.reapply()
 		}
 	})
 }

@@ -1,170 +1,302 @@
 package coord
 
 import (
-	"slices"
+	"sync"
+	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/trim"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// proposeTrim proposes those of found that move a partition's beginning.
-func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
-	var parts []metadata.TrimmedPart
-	for _, b := range found {
-		if uint64(b.First) > max(t.First(b.Partition), 1) {
-			parts = append(parts, metadata.TrimmedPart{Partition: b.Partition, First: uint64(b.First)})
+// trimRetry is how soon a follower looks again for parcels that it lacked, and a leader repeats a failed commit.
+const trimRetry = time.Second
+
+// localTrims carries out committed trims on this node, as far as it has what replaces their segments. See package trim.
+type localTrims struct {
+	opts   *Options
+	status *status
+	meta   *metadata.State
+	store  Store
+	loops  *pauser
+	ids    *topicIDs
+	place  Placement
+
+	journals []followedJournal
+	// retryAt is when a follower repeats the trims that it has put off, or 0.
+	retryAt time.Duration
+	// metadataAhead: the metadata's snapshot may have trims whose plans have not been applied yet.
+	metadataAhead bool
+
+	mu     sync.RWMutex
+	starts map[trim.Key]uint64 // see Coordinator.LogStart
+}
+
+// followedJournal is what a follower tracks of one journal. Its delivery loop appends to changed.
+type followedJournal struct {
+	changed []trim.Key
+	// complete: every parcel row has its record. A catch-up's snapshot can be ahead of the records, but rounds keep both
+	// in step. checked: that was found not to be so, until the next retry.
+	complete, checked bool
+}
+
+func (l *localTrims) key(t *metadata.Topic, partition uint16) trim.Key {
+	return trim.Key{Topic: t.ID, Partition: partition, Incarnation: l.ids.incarnation(t.ID)}
+}
+
+// topicOf returns nil unless the metadata has the partition.
+func (l *localTrims) topicOf(k trim.Key) *metadata.Topic {
+	if t := l.meta.Topic(k.Topic); t != nil && k.Partition < t.Partitions && k.Incarnation == l.ids.incarnation(t.ID) {
+		return t
+	}
+	return nil
+}
+
+func (l *localTrims) state(t *metadata.Topic, partition uint16) trim.State {
+	loops := l.loops.paused().Loops()
+	own := loops[0]
+	if len(loops) > 1 {
+		own = loops[l.place(t.ID, partition)]
+	}
+	s := trim.Load(l.key(t, partition), wal.Sequence(t.First(partition)),
+		loops[0].Table(trim.PlanTable), own.Table(trim.ReceiptTable))
+	if mutant.Is("trim-on-other-journal") {
+		s.Floor = s.Trim
+	}
+	if s.Applied > s.Trim && !l.elected() && !l.knowsParcels(t, partition) {
+		s.Applied, s.Prepared = s.Trim, s.Applied // as if that trim had never been committed
+	}
+	return s
+}
+
+// knowsParcels reports whether metadata that lags behind a partition's journal has what it takes to serve its parcels.
+func (l *localTrims) knowsParcels(t *metadata.Topic, partition uint16) bool {
+	if t.Settings.Compacted() || t.Name == compact.Topic {
+		return l.meta.TopicByName(compact.Topic) != nil
+	}
+	for row := range l.loops.paused().ParcelRows(l.place(t.ID, partition), compact.Topic) {
+		if ownerOf(row) == l.key(t, partition) {
+			return false
 		}
 	}
-	if len(parts) == 0 {
+	return l.meta.TopicByName(delivery.TimerTopic) != nil
+}
+
+func ownerOf(row compact.Row) trim.Key {
+	return trim.Key{Topic: row.Topic, Partition: row.Partition, Incarnation: row.Incarnation}
+}
+
+// each visits the partitions that have been trimmed, or were about to be.
+func (l *localTrims) each(visit func(*metadata.Topic, uint16, trim.State)) {
+	if l.status.quarantined != "" {
 		return
 	}
-	slices.SortFunc(parts, func(a, b metadata.TrimmedPart) int { return int(a.Partition) - int(b.Partition) })
-	m := &metadata.TopicTrimmed{Topic: t.ID, Parts: parts[:min(len(parts), maxTrimmed)]}
-	err := r.log.propose(m, func(err error) {
-		if r.endTrim(m.Topic); err == nil {
-			r.applyTrim(m)
-		}
-	})
-	if err == nil {
-		r.trimming[t.ID]++
-		r.announceTrim(m)
-	}
-}
-
-// whenNotTrimming calls f, now or in a later turn, when no trim of a topic is being prepared or committed. The caller
-// holds the topic's change, so there is one caller at a time, and no new trim begins.
-func (r *retention) whenNotTrimming(topic uint16, f func()) {
-	if r.trimming[topic] == 0 {
-		f()
-		return
-	}
-	if r.afterTrims == nil {
-		r.afterTrims = map[uint16]func(){}
-	}
-	r.afterTrims[topic] = f
-}
-
-// purge commits the trims of a purge, maxTrimmed partitions at a time.
-func (r *retention) purge(topic uint16, parts []metadata.TrimmedPart, done func(error)) {
-	if len(parts) == 0 {
-		done(nil)
-		return
-	}
-	m := &metadata.TopicTrimmed{Topic: topic, Parts: parts[:min(len(parts), maxTrimmed)]}
-	err := r.log.propose(m, func(err error) {
-		if err != nil {
-			done(err)
-			return
-		}
-		r.applyTrim(m)
-		r.do(func() { r.purge(topic, parts[len(m.Parts):], done) })
-	})
-	if err != nil {
-		done(err)
-		return
-	}
-	r.announceTrim(m)
-}
-
-// announceTrim makes new groups start after the messages that a proposed trim will remove.
-func (r *retention) announceTrim(m *metadata.TopicTrimmed) {
-	for _, p := range m.Parts {
-		r.loops.paused().Goes(m.Topic, p.Partition, wal.Sequence(p.First))
-	}
-}
-
-// applyTrim carries out a committed trim, on a leader or a follower.
-func (r *retention) applyTrim(m *metadata.TopicTrimmed) {
-	t := r.meta.Topic(m.Topic)
-	if t == nil {
-		return
-	}
-	r.opts.Logger.Debug("retention removed messages", logevent.RetentionRemoved.Attr(),
-		"topic", t.Name, "partitions", len(m.Parts))
-	for _, p := range m.Parts {
-		if !r.ids.journalAgrees(m.Topic, p.Partition) {
-			continue
-		}
-		r.loops.paused().Begins(m.Topic, p.Partition, wal.Sequence(p.First))
-		if !r.status.standby {
-			r.loops.paused().Expire(m.Topic, p.Partition)
-		}
-		r.store.Trim(m.Topic, p.Partition, wal.Sequence(p.First))
-	}
-}
-
-// reapplyTrims repeats every committed trim, because a store may have stopped before it had removed everything.
-func (r *retention) reapplyTrims() {
-	r.eachTrimmed(func(topic, partition uint16, first wal.Sequence) {
-		r.loops.paused().Begins(topic, partition, first)
-		r.store.Trim(topic, partition, first)
-	})
-}
-
-// EachTrimmed calls do, after the last replay, for every partition that no longer begins with its first message.
-func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
-	c.retention.eachTrimmed(do)
-}
-
-func (r *retention) eachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
-	if r.status.quarantined != "" {
-		return
-	}
-	for _, t := range r.meta.Topics() {
-		if !t.Trimmed() {
-			continue
-		}
+	for _, t := range l.meta.Topics() {
 		for i := range t.Partitions {
-			if t.First(i) > 1 && r.ids.journalAgrees(t.ID, i) {
-				do(t.ID, i, wal.Sequence(t.First(i)))
+			if s := l.state(t, i); s != (trim.State{Trim: 1}) && l.ids.journalAgrees(t.ID, i) {
+				visit(t, i, s)
 			}
 		}
 	}
 }
 
-// Beginning names the first message of a partition. If the topic's id was reused, it is preceded by an entry with
-// protocol.AnyPartition whose First is the incarnation.
-type Beginning struct {
-	Topic, Partition uint16
-	First            wal.Sequence
-}
+func (l *localTrims) elected() bool { return !l.opts.onlyCopy() }
 
-// Beginnings calls do, on the coordinator's goroutine, with the committed beginnings of all trimmed partitions. do may
-// keep the list.
-func (c *Coordinator) Beginnings(do func([]Beginning)) {
-	c.mailbox.do(func() { do(c.retention.beginnings()) })
-}
-
-func (r *retention) beginnings() (list []Beginning) {
-	if !r.status.isLeader() {
-		return nil
+// first returns the sequence before which this node needs no segments.
+func (l *localTrims) first(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
+	switch {
+	case !l.status.standby:
+		return s.Leading(l.elected())
+	case s.Applied > s.Unreplaced() && l.hasParcels(l.place(t.ID, partition)):
+		return max(s.Unreplaced(), min(s.Applied, s.Trim)) // older metadata may lack the parcels' topic
 	}
-	r.eachTrimmed(func(topic, partition uint16, first wal.Sequence) {
-		if inc := r.ids.incarnation(topic); inc != 0 {
-			list = append(list, Beginning{topic, protocol.AnyPartition, wal.Sequence(inc)})
-		}
-		list = append(list, Beginning{topic, partition, first})
-	})
-	return list
+	return s.Unreplaced()
 }
 
-// Relieve has a follower apply the leader's Beginnings before the trims arrive in its log, where they may come after
-// messages for which there is no free space. The list is handed over.
-func (c *Coordinator) Relieve(list []Beginning) { c.mailbox.do(func() { c.retention.relieve(list) }) }
+func (l *localTrims) hasParcels(journal int) bool {
+	j := &l.journals[journal]
+	if !j.complete && !j.checked {
+		j.checked, j.complete = true, len(l.loops.paused().MissingParcels(journal)) == 0
+	}
+	if !j.complete && l.retryAt == 0 {
+		l.retryAt = l.status.now + trimRetry
+	}
+	return j.complete
+}
 
-func (r *retention) relieve(list []Beginning) {
-	if !r.status.standby || r.status.quarantined != "" {
+// show tells readers where a partition begins, and returns the result of first.
+func (l *localTrims) show(t *metadata.Topic, partition uint16, s trim.State) wal.Sequence {
+	first := l.first(t, partition, s)
+	if first > 1 {
+		l.loops.paused().Begins(t.ID, partition, first)
+	}
+	l.showStart(t, partition, s)
+	return first
+}
+
+func (l *localTrims) showStart(t *metadata.Topic, partition uint16, s trim.State) {
+	start := delivery.Start{Removed: s.Start, Lost: s.Lost}
+	switch {
+	case feature.Level(l.meta.FeatureLevel()) < feature.LogStart.Level: // a leader of level 3 would not keep it
+	case t.Settings.Compacted():
+		start.Earliest = s.Start
+		l.mu.Lock()
+		l.starts[l.key(t, partition)] = uint64(s.Start)
+		l.mu.Unlock()
+	default: // for when compaction is turned on
+		start.Earliest = s.Local()
+	}
+	l.loops.paused().Starts(t.ID, partition, start)
+}
+
+// remove is show, and has the store remove the segments.
+func (l *localTrims) remove(t *metadata.Topic, partition uint16, s trim.State) {
+	if l.metadataAhead && l.status.standby {
 		return
 	}
-	for i, b := range list {
-		inc := uint64(0)
-		if i > 0 && list[i-1].Partition == protocol.AnyPartition {
-			inc = uint64(list[i-1].First)
+	if first := l.show(t, partition, s); first > 1 {
+		l.store.Trim(t.ID, partition, first)
+	}
+}
+
+// apply follows a commit that may have moved a partition's beginning.
+func (l *localTrims) apply(t *metadata.Topic, partition uint16) {
+	if !l.ids.journalAgrees(t.ID, partition) {
+		return
+	}
+	if l.remove(t, partition, l.state(t, partition)); !l.status.standby {
+		l.loops.paused().Expire(t.ID, partition)
+	}
+}
+
+// applyMutation follows a trim in the metadata.
+func (l *localTrims) applyMutation(m *metadata.TopicTrimmed) {
+	t := l.meta.Topic(m.Topic)
+	if t == nil {
+		return
+	}
+	l.opts.Logger.Debug("retention removed messages", logevent.RetentionRemoved.Attr(),
+		"topic", t.Name, "partitions", len(m.Parts))
+	for _, p := range m.Parts {
+		l.apply(t, p.Partition)
+	}
+}
+
+// reapply repeats every trim, because a store may have stopped before it had removed everything.
+func (l *localTrims) reapply() { l.each(l.remove) }
+
+// follow has a follower's loops call summon when rows have changed. attend must follow.
+func (l *localTrims) follow(summon func()) {
+	for i, loop := range l.loops.paused().Loops() {
+		j := &l.journals[i]
+		changed := func(key string, _ []byte) {
+			if j.changed = append(j.changed, trim.ParseKey(key)); len(j.changed) == 1 {
+				summon()
+			}
 		}
-		if t := r.meta.Topic(b.Topic); t != nil && b.Partition < t.Partitions && inc == r.ids.incarnation(b.Topic) {
-			r.store.Trim(b.Topic, b.Partition, b.First)
+		loop.Table(trim.PlanTable).Watch(changed)
+		loop.Table(trim.ReceiptTable).Watch(changed)
+	}
+}
+
+// lead ends follow.
+func (l *localTrims) lead() {
+	for i, loop := range l.loops.paused().Loops() {
+		l.journals[i].changed = nil
+		loop.Table(trim.PlanTable).Watch(nil)
+		loop.Table(trim.ReceiptTable).Watch(nil)
+	}
+	l.retryAt = 0
+}
+
+// attend applies the rows that have changed on a follower.
+func (l *localTrims) attend() {
+	l.loops.paused()
+	for i := range l.journals {
+		changed := l.journals[i].changed
+		l.journals[i].changed = nil
+		for _, k := range changed {
+			if t := l.topicOf(k); t == nil {
+				l.forget(k)
+			} else if l.status.quarantined == "" {
+				l.apply(t, k.Partition)
+			}
 		}
 	}
+}
+
+// tick repeats the trims that a follower has put off, and returns when it is due again.
+func (l *localTrims) tick() (next time.Duration, due bool) {
+	if l.retryAt != 0 && l.status.now >= l.retryAt {
+		l.retryAt = 0
+		for i := range l.journals {
+			l.journals[i].checked = false
+		}
+		l.reapply()
+	}
+	return l.retryAt, l.retryAt != 0
+}
+
+func (l *localTrims) forget(k trim.Key) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.starts, k)
+}
+
+// LogStart returns the sequence before which retention and purges have removed the messages of a compacted partition.
+// Below feature level 4 it is 1. Any goroutine may call it.
+func (c *Coordinator) LogStart(t *Topic, partition uint16) uint64 {
+	return c.trims.logStart(trim.Key{Topic: t.ID, Partition: partition, Incarnation: t.Incarnation})
+}
+
+func (l *localTrims) logStart(k trim.Key) uint64 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return max(l.starts[k], 1)
+}
+
+// SetUnapplied reports, after the last replay, what a cluster node has not applied of journal 0: the rounds that are not
+// known to be committed, which are borrowed, and the rest of an interrupted catch-up.
+func (c *Coordinator) SetUnapplied(pending []*wal.Round, catchingUp bool) {
+	c.trims.metadataAhead = catchingUp
+	var rec wal.Record
+	for _, r := range pending {
+		for i := range r.Entries {
+			if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
+				wal.PeekRecord(r.Data(e), &rec)
+				c.trims.metadataAhead = c.trims.metadataAhead || uint64(rec.Sequence) <= c.meta.MutationID()
+			}
+		}
+	}
+}
+
+// caughtUp reports that the rounds of journal 0 have reached the metadata's snapshot.
+func (l *localTrims) caughtUp() {
+	if l.metadataAhead {
+		l.metadataAhead = false
+		l.reapply()
+	}
+}
+
+// EachTrimmed calls do, after the last replay, for every partition that no longer begins with its first message on this
+// node. Sequences before first must not be assigned again.
+func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Sequence)) {
+	c.trims.each(func(t *metadata.Topic, partition uint16, s trim.State) {
+		first := s.Local()
+		if c.trims.metadataAhead && (t.Settings.Compacted() || delivery.IsHidden(t.Name)) {
+			first = max(s.Floor, s.Start, s.Applied)
+		}
+		_, last := c.pauser.paused().Extent(t.ID, partition)
+		if last == 0 && t.Settings.Compacted() && !c.status.standby && s.Overtaken(false) {
+			first = s.Trim // no segment is left to serve, and no round is pending; see lossReport
+		}
+		if first > 1 {
+			do(t.ID, partition, first)
+		}
+	})
 }

@@ -195,8 +195,8 @@ func TestCompaction_EveryKindOfReadGetsTheSurvivors(t *testing.T) {
 		l.want("a reader from a gap", l.read(client.AtSequence(uint64(want[len(want)-1]))), want[len(want)-1:])
 		l.want("a reader by time", l.read(client.AtTime(time.Unix(1, 0))), want)
 		first, timed := l.conn.offset("t", earliestOffset).Offset, l.conn.offset("t", 1000+middle).Offset
-		if first != want[0] || timed != middle {
-			t.Errorf("the earliest offset is %d and that of a time %d, want %d and %d", first, timed, want[0], middle)
+		if first != 0 || timed != middle {
+			t.Errorf("the earliest offset is %d and that of a time %d, want 0 and %d", first, timed, middle)
 		}
 		if found := must(l.native.Find(l.ctx(), "t", client.FindOptions{Key: []byte("hot")})); len(found.Messages) != 1 {
 			t.Errorf("found %d messages of one key", len(found.Messages))
@@ -305,10 +305,7 @@ func TestCompaction_PurgeAndRetentionRemoveSurvivors(t *testing.T) {
 			l.restart()
 			l.connect()
 			l.want("the reader", l.read(client.Earliest()), nil)
-			p := l.conn.fetch(fetchRequest("t", 0))[0]
-			if list := batches(t, p.RecordBatches); len(list) != 1 || list[0].FirstOffset != 2 || list[0].Attributes != 0x30 {
-				t.Errorf("error %d; want a control batch at the end of the gap: %+v", p.ErrorCode, list)
-			}
+			l.wantStart(3)
 			l.put("none", "c", "1")
 			l.want("the group", l.consume("g", 1), []int64{3})
 		})
@@ -337,7 +334,6 @@ func TestCompaction_Refusals(t *testing.T) {
 	deletion := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
 		{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}},
 	}}
-	must(0, l.update(`{"kafka":{"cleanup.policy":"compact,delete"}}`))
 	if p := ask[*kmsg.DeleteRecordsResponse](l.conn, deletion).Topics[0].Partitions[0]; p.ErrorCode != api.ErrPolicyViolation {
 		t.Errorf("DeleteRecords: error %d", p.ErrorCode)
 	}

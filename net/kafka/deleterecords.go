@@ -47,7 +47,7 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	extents := make([]extent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
 		e := extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}
-		if e.code == 0 && (c.Enabled() != nil || !t.Settings.Deletes() || t.Settings.Compacted()) {
+		if e.code == 0 && (c.Enabled() != nil || !t.Settings.Deletes()) {
 			e.code = api.ErrPolicyViolation
 		}
 		extents[i] = e

@@ -30,17 +30,17 @@ func newCompactor(d *Loop) *compact.Store {
 
 // read is Store.Read for a partition, which may be nil. It reads the compacted part from its parcels.
 func (x *storeReads) read(journal int, p *partition, r *wal.ReadRequest) {
-	if p != nil && p.compacted != nil {
-		p.compacted.Read(r)
-	} else {
+	if p == nil || p.compacted == nil {
 		x.store.Read(journal, r)
+	} else if !p.refuseLost(r) {
+		p.compacted.Read(r)
 	}
 }
 
 // removedBefore returns the sequence before which retention or a purge has removed the messages that are missing.
 func (p *partition) removedBefore() wal.Sequence {
 	if p.compacted != nil {
-		return p.compacted.Removed()
+		return max(p.compacted.Removed(), p.Start)
 	}
 	return p.trimmed
 }
@@ -148,14 +148,15 @@ func (c Compaction) CheckDelays(t *metadata.Topic) error {
 	return nil
 }
 
-// purge drops the parcels of a topic that is being purged whole, if it is compacted. done is called when their deletion
-// has ended and the result has been called too, with the first error.
-func (c Compaction) purge(t *metadata.Topic, done func(error)) func(error) {
+// purge drops the parcels of the partitions that lose their whole compacted part. A lower bound only moves the start.
+// done is called when their deletion has ended and the result has been called too, with the first error.
+func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) func(error) {
 	if !t.Settings.Compacted() {
 		return done
 	}
-	for i := range t.Partitions {
-		if p := c.s.known(t.ID, i); p != nil && p.compacted != nil {
+	for _, b := range bounds {
+		p, before := c.s.known(t.ID, b.Partition), wal.Sequence(b.Before)
+		if p != nil && p.compacted != nil && before >= p.First && before > max(p.Start, 1) {
 			p.compacted.Clear()
 			groupsOf{p}.Expire()
 		}

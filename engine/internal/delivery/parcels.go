@@ -117,8 +117,8 @@ func (p *partition) parcelFrom(seq wal.Sequence) *parcel {
 
 // startAt returns where a group starts that wants everything from seq on.
 func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
-	if p.compacted != nil && p.going <= p.First {
-		return p.NextStored(seq)
+	if p.compacted != nil {
+		return p.NextStored(max(seq, p.going))
 	}
 	if list := p.parcelsBetween(seq, p.begin()); len(list) > 0 {
 		return max(seq, wal.Sequence(list[0].span.First))

@@ -13,12 +13,15 @@ import (
 const maxMoved = 1024
 
 // ExpireParcels applies a topic's retention to its parcels. One stays until all its messages have expired and every
-// group has finished them. Without e.KeepDelayed none stays.
-func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) {
+// group has finished them. Without e.KeepDelayed none stays. For a compacted topic it returns the starts that the
+// caller has to commit.
+func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.Beginning) {
 	for i := range t.Partitions {
 		p := s.known(t.ID, i)
 		if p != nil && p.compacted != nil {
-			p.compacted.Expire(e)
+			if start := p.compacted.Expired(e); start > p.Start {
+				starts = append(starts, wal.Beginning{Partition: i, First: start})
+			}
 		}
 		if p == nil || len(p.parcels) == 0 {
 			continue
@@ -34,6 +37,7 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) {
 			s.Expire(t.ID, i)
 		}
 	}
+	return starts
 }
 
 // needs reports whether a group that retention waits for may still get a message of the parcel.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -12,7 +13,7 @@ import (
 // PlanPurge returns the trims that remove a topic's messages below the bounds, and how many messages those are,
 // including the ones in parcels. It lowers each bound to the end of its partition.
 func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
-	parts []metadata.TrimmedPart, messages uint64, err error,
+	parts []wal.Beginning, messages uint64, err error,
 ) {
 	for i := range bounds {
 		b := &bounds[i]
@@ -26,20 +27,47 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 				"repair it or delete the topic: %w", p.id, protocol.CodeInternal)
 		}
 		b.Before = min(b.Before, uint64(p.purgeEnd()))
+		before := wal.Sequence(b.Before)
 		if p.compacted != nil {
-			messages += p.compacted.Stats().Survivors
+			if err := s.checkSplit(p, before); err != nil {
+				return nil, 0, err
+			}
+			messages += p.compacted.SurvivorsBefore(before)
 		}
 		for _, pc := range p.parcelsBetween(0, p.First) {
 			if uint64(pc.span.Last) < b.Before {
 				messages += uint64(pc.span.Count)
 			}
 		}
-		if first := t.First(p.id); b.Before > first {
-			parts = append(parts, metadata.TrimmedPart{Partition: p.id, First: b.Before})
-			messages += b.Before - min(max(uint64(p.First), first), b.Before)
-		}
+		parts = append(parts, wal.Beginning{Partition: p.id, First: before})
+		messages += uint64(before - min(max(p.First, 1), before))
 	}
 	return parts, messages, nil
+}
+
+// checkSplit refuses a bound among the survivors of compaction while an earlier release, which would serve them again,
+// may still open the data.
+func (s *Service) checkSplit(p *partition, before wal.Sequence) error {
+	if before >= p.First || before <= p.compacted.Next(max(p.Start, 1)) {
+		return nil
+	}
+	if err := s.cfg.Topics.FeatureLevel().Require(feature.LogStart); err != nil {
+		return fmt.Errorf("partition %d is compacted up to sequence %d, and cannot be purged to a lower bound: %w",
+			p.id, p.First, err)
+	}
+	return nil
+}
+
+// Retained returns the first sequence that retention and purges have left, apart from delayed messages.
+func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
+	switch p := s.known(t.ID, partition); {
+	case p == nil:
+		return 1
+	case t.Settings.Compacted():
+		return max(p.Start, p.Earliest, 1)
+	default:
+		return max(p.First, 1)
+	}
 }
 
 // purgeEnd returns the first sequence that no purge may remove. Open transactions keep their messages.
@@ -49,7 +77,7 @@ func (p *partition) purgeEnd() wal.Sequence { return p.Stable() + 1 }
 // bounds, and those that an abandoned trim has left, which the purge would bring into use. done is called once, during
 // this pause or later on a loop, when that is committed or has failed.
 func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
-	done = s.Compaction().purge(t, done)
+	done = s.Compaction().purge(t, bounds, done)
 	for _, b := range bounds {
 		p, before := s.known(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p == nil {

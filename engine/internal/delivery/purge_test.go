@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 // purge does what the coordinator does, and calls meanwhile before the trim is committed.
@@ -18,7 +17,7 @@ func (r *timerRig) purge(meanwhile func()) {
 	}
 	r.s.DropParcels(topic, bounds, func(error) {})
 	meanwhile()
-	r.store.oldest = wal.Sequence(parts[0].First)
+	r.store.oldest = parts[0].First
 	r.s.Begins(rigTopic, 0, r.store.oldest)
 	r.s.Expire(rigTopic, 0)
 }

@@ -70,6 +70,13 @@ func (s *Service) Goes(topic, partition uint16, first wal.Sequence) {
 	}
 }
 
+// Stays undoes Goes after the trim has failed.
+func (s *Service) Stays(topic, partition uint16, first wal.Sequence) {
+	if p := s.known(topic, partition); p != nil && p.going == first {
+		p.going = 0
+	}
+}
+
 // Expire drops what groups have yet to finish of the messages that a partition no longer has.
 func (s *Service) Expire(topic, partition uint16) {
 	p := s.known(topic, partition)

@@ -14,7 +14,7 @@ type partition struct {
 	topic, id uint16
 	journal   int
 	logread.Partition
-	// trimmed is where the metadata says that it begins; see removed.
+	// trimmed is the latest trim that this node has applied; see removed.
 	trimmed wal.Sequence
 	// going: what comes before it may be removed at any time.
 	going wal.Sequence

@@ -63,6 +63,8 @@ type Extent struct {
 type Fetcher struct {
 	// Read starts a read in the store. The owner sets ReadRequest.Done and brings the result to ReadDone.
 	Read func(*wal.ReadRequest)
+	// DamageCode, if set, chooses the response code for a read that has met damage. The default is CodeInternal.
+	DamageCode func(error) protocol.ErrorCode
 	// MaxReads bounds the reads in progress; 0 means maxFetchReads.
 	MaxReads int
 	// Sent, if set, counts the bytes of the records sent.
@@ -280,7 +282,11 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 func (x *Fetcher) readFailed(f *fetch, err error) {
 	switch {
 	case errors.Is(err, wal.ErrCorrupt):
-		x.fail(f, protocol.CodeInternal,
+		code := protocol.CodeInternal
+		if x.DamageCode != nil {
+			code = x.DamageCode(err)
+		}
+		x.fail(f, code,
 			"the partition's files are damaged and are not served until repaired; see the broker's log")
 	case errors.Is(err, wal.ErrNoMemory):
 		x.retry(f)
@@ -384,10 +390,7 @@ func (x *Fetcher) count(sent int) {
 func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	x.close(f)
 	p := f.part
-	oldest := min(p.Oldest(), f.read.From)
-	if p.Survivors != nil && f.asked != 0 { // what was compacted is not missing
-		oldest = min(oldest, f.asked)
-	}
+	oldest := min(p.logStart(), f.read.From)
 	f.sink.Finish(f.req, Result{
 		protocol.FetchResult{
 			Start: uint64(f.read.From), Next: uint64(next), Oldest: uint64(oldest), Last: uint64(f.end()), NowMs: x.wallMs,

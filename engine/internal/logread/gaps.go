@@ -14,6 +14,9 @@ type Survivors interface {
 // NextStored returns the lowest sequence from seq on that the partition may have.
 func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
 	if seq < p.First && p.Survivors != nil {
+		if seq = max(seq, p.Start, 1); seq < p.Lost || seq >= p.First {
+			return seq
+		}
 		return p.Survivors.Next(seq)
 	}
 	return max(seq, p.First, 1)
@@ -21,6 +24,14 @@ func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
 
 // Oldest returns the lowest sequence that can be read.
 func (p *Partition) Oldest() wal.Sequence { return p.NextStored(1) }
+
+// logStart returns the sequence before which a reader has missed messages. What compaction removes is not missed.
+func (p *Partition) logStart() wal.Sequence {
+	if p.Survivors != nil {
+		return max(p.Earliest, 1)
+	}
+	return p.Oldest()
+}
 
 // GapAhead reports whether a read from seq to the end may meet a gap.
 func (p *Partition) GapAhead(seq wal.Sequence) bool { return seq < p.First || p.mayHide(seq, p.Last) }

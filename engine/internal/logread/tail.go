@@ -14,6 +14,10 @@ type Partition struct {
 	First, Last wal.Sequence
 	// Start is the sequence before which retention and purges have removed everything, parcels included.
 	Start wal.Sequence
+	// Earliest is the start that readers of a compacted partition are told. It is 0 below feature level 4.
+	Earliest wal.Sequence
+	// Lost is the sequence before which a compacted partition has lost messages. Reads there fail.
+	Lost wal.Sequence
 	// Transactions is nil while none is open or aborted, and Survivors unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors

@@ -111,6 +111,9 @@ func (r *report) stats(topics map[string]*coord.TopicStats) stat.KafkaGroup {
 		for i, bounds := range t.Parts {
 			p := partition{t.Incarnation, t.ID, uint16(i)}
 			row := stat.KafkaPartition{Partition: i, Committed: noOffset.next, End: int64(bounds.LastSeq), Member: owners[p]}
+			if t.LogStarts != nil { // as in Kafka, lag counts the offsets that compaction has removed
+				bounds.FirstSeq = t.LogStarts[i]
+			}
 			o, committed := r.offsets[p]
 			if committed && o.next >= 0 {
 				row.Committed, row.Lag = o.next, uint64(max(row.End-max(o.next, int64(bounds.FirstSeq)-1), 0))

@@ -1,0 +1,95 @@
+package delivery
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// maxVacant is the most ranges that Vacant returns.
+const maxVacant = 8
+
+// Start has the fields Start, Earliest and Lost of a logread.Partition.
+type Start struct{ Removed, Earliest, Lost wal.Sequence }
+
+// Starts raises the start of a partition. It follows Begins.
+func (s *Service) Starts(topic, partition uint16, to Start) {
+	p := s.partition(topic, partition)
+	if p == nil {
+		return
+	}
+	p.Start, p.Earliest, p.Lost = max(p.Start, to.Removed), max(p.Earliest, to.Earliest), max(p.Lost, to.Lost)
+	if p.compacted != nil {
+		p.compacted.StartMoved()
+	}
+}
+
+// refuseLost fails a read of messages that were lost, and reports whether r is one.
+func (p *partition) refuseLost(r *wal.ReadRequest) bool {
+	if max(r.From, p.Start, 1) >= p.Lost {
+		return false
+	}
+	if r.After != nil {
+		r.After.Release()
+	}
+	r.After, r.Chunk, r.File = nil, nil, nil
+	r.Err = fmt.Errorf("messages of %v before sequence %d are lost: restore a backup, or purge them: %w",
+		r.Stream, p.Lost, wal.ErrCorrupt)
+	r.Done(r)
+	return true
+}
+
+// Range is the sequences from From up to, but excluding, To.
+type Range struct{ From, To wal.Sequence }
+
+// Vacant returns ranges before first of which a leader's timer store has nothing. The first one begins at 1 and may be
+// empty. The others are the widest between its parcels.
+func (s *Service) Vacant(topic, partition uint16, first wal.Sequence) []Range {
+	list := []Range{{1, first}}
+	if p := s.known(topic, partition); p != nil {
+		for _, pc := range p.parcelsBetween(0, first) {
+			list[len(list)-1].To = wal.Sequence(pc.span.First)
+			list = append(list, Range{min(wal.Sequence(pc.span.Last)+1, first), first})
+		}
+	}
+	slices.SortStableFunc(list[1:], func(a, b Range) int { return cmp.Compare(b.To-b.From, a.To-a.From) })
+	return list[:min(len(list), maxVacant)]
+}
+
+// ParcelRows yields a journal's rows for the parcels in a hidden topic. Followers have them too.
+func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Row] {
+	if hidden == TimerTopic {
+		return timerRows(s.loops[journal])
+	}
+	return compact.Rows(&s.loops[journal].tables)
+}
+
+// MissingParcels returns the rows of a journal whose records this node lacks. A follower also counts those in a
+// quarantined partition, whose end is uncertain.
+func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
+	for _, hidden := range []string{compact.Topic, TimerTopic} {
+		p := s.loops[journal].partitionOf(hidden)
+		for row := range s.ParcelRows(journal, hidden) {
+			if p == nil || p.damaged && s.state.Standby || !p.damaged && row.At > p.Last {
+				missing = append(missing, row)
+			}
+		}
+	}
+	return missing
+}
+
+// partitionOf returns the journal's partition of a hidden topic, or nil. It requires a pause.
+func (d *Loop) partitionOf(hidden string) *partition {
+	if t := d.host.Meta().TopicByName(hidden); t != nil {
+		for i := range t.Partitions {
+			if p := d.parts.get(t.ID, i); p != nil {
+				return p
+			}
+		}
+	}
+	return nil
+}

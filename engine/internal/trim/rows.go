@@ -1,0 +1,76 @@
+package trim
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// The tables have at most one row for each partition:
+//
+//	key      topic u16 | partition u16 | incarnation u64
+//	plan     from u64 | to u64 | floor u64 | start u64
+//	receipt  applied u64 | prepared u64 | lost u64
+const (
+	PlanTable    ledger.TableID = 14
+	ReceiptTable ledger.TableID = 15
+
+	keyLen = 2 + 2 + 8
+)
+
+var be = binary.BigEndian
+
+// Key names a partition across deletions of topics.
+type Key struct {
+	Topic, Partition uint16
+	Incarnation      uint64
+}
+
+// Bytes returns the key of the partition's rows.
+func (k Key) Bytes() []byte {
+	b := be.AppendUint16(make([]byte, 0, keyLen), k.Topic)
+	return be.AppendUint64(be.AppendUint16(b, k.Partition), k.Incarnation)
+}
+
+// ParseKey is the reverse of Key.Bytes. A malformed key gives the zero value, which names no topic.
+func ParseKey(key string) Key {
+	if len(key) != keyLen {
+		return Key{}
+	}
+	b := []byte(key)
+	return Key{be.Uint16(b), be.Uint16(b[2:]), be.Uint64(b[4:])}
+}
+
+// Load returns a partition's state. trim is the metadata's first sequence.
+func Load(k Key, trim wal.Sequence, plans, receipts *ledger.Table) State {
+	s, key := State{Trim: trim}, k.Bytes()
+	decode(plans, key, &s.From, &s.To, &s.Floor, &s.Start)
+	decode(receipts, key, &s.Applied, &s.Prepared, &s.Lost)
+	return s
+}
+
+// Put adds the plan's row to c.
+func (p Plan) Put(c *ledger.Changes, k Key) {
+	c.Put(PlanTable, k.Bytes(), encode(p.From, p.To, p.Floor, p.Start))
+}
+
+// Put adds the receipt's row to c.
+func (r Receipt) Put(c *ledger.Changes, k Key) {
+	c.Put(ReceiptTable, k.Bytes(), encode(r.Applied, r.Prepared, r.Lost))
+}
+
+func encode(fields ...wal.Sequence) (value []byte) {
+	for _, f := range fields {
+		value = be.AppendUint64(value, uint64(f))
+	}
+	return value
+}
+
+func decode(t *ledger.Table, key []byte, fields ...*wal.Sequence) {
+	if value, _ := t.Get(key); len(value) >= 8*len(fields) {
+		for i, f := range fields {
+			*f = wal.Sequence(be.Uint64(value[8*i:]))
+		}
+	}
+}
