@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -79,7 +80,8 @@ func (ts *timerStore) tidy() wal.Sequence {
 				if err != nil {
 					live = nil
 				}
-				ts.move(stragglers(live, ts.part.Last))
+				suspectBefore := port.DisksOf(ts.tables.proposer).SuspectBefore(ts.journal, ts.part.topic)
+				ts.move(stragglers(live, ts.part.Last, suspectBefore))
 			})
 		})
 	}
@@ -98,11 +100,12 @@ func (ts *timerStore) inUse(row *parcel) *parcel {
 }
 
 // stragglers returns the oldest parcels, as far as they keep more expired records in the timer store than there are
-// parcels in use.
-func stragglers(live []*parcel, last wal.Sequence) []*parcel {
+// parcels in use, or lie in quarantined files.
+func stragglers(live []*parcel, last, suspectBefore wal.Sequence) []*parcel {
 	slices.SortFunc(live, func(a, b *parcel) int { return cmp.Compare(a.at, b.at) })
 	n := 0
-	for n < min(len(live), maxMoved) && int(last-live[n].at+1)-(len(live)-n) > len(live) {
+	for n < min(len(live), maxMoved) &&
+		(live[n].at < suspectBefore || int(last-live[n].at+1)-(len(live)-n) > len(live)) {
 		n++
 	}
 	return live[:n]

@@ -40,7 +40,7 @@ type coldRead struct {
 
 // from reads up to size bytes of p, beginning at seq.
 func (x *storeReads) from(p *partition, seq wal.Sequence, size int, r *coldRead) {
-	r.req = wal.ReadRequest{Stream: p.stream(), From: seq, MaxBytes: size}
+	r.req = wal.ReadRequest{Stream: p.stream(), From: seq, MaxBytes: size, Nested: p.stream() == x.parcels}
 	x.start(p, r)
 }
 
@@ -51,7 +51,7 @@ func (x *storeReads) start(p *partition, r *coldRead) {
 		if r.req.After != nil {
 			r.req.After.Release()
 		}
-		r.req = wal.ReadRequest{Stream: x.parcels, From: r.parcel.at, MaxBytes: 1}
+		r.req = wal.ReadRequest{Stream: x.parcels, From: r.parcel.at, MaxBytes: 1, Nested: true}
 	}
 	r.req.Done = x.done
 	x.submit(p, r)
