@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -20,7 +21,7 @@ import (
 // other record and row.
 
 // TimerTopic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
-const TimerTopic = "$timers"
+const TimerTopic = port.TimerTopic
 
 // parcelTable has a row for each parcel:
 //
@@ -56,6 +57,11 @@ func (pc *parcel) value() []byte {
 		b[len(b)-1] = 1
 	}
 	return binary.BigEndian.AppendUint64(b, uint64(pc.at))
+}
+
+// matches reports whether records may be the rest of the parcel.
+func (pc *parcel) matches(records *wal.Chunk) bool {
+	return sequence(records.First) >= pc.span.First && sequence(records.Last()) == pc.span.Last
 }
 
 func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
@@ -175,7 +181,7 @@ func (r *coldRead) unpack() {
 	case r.parcel == nil && (found || now == nil):
 		return
 	case r.parcel != nil && found:
-		if req.Chunk, req.Err = chunk.Embedded(r.from); req.Chunk != nil {
+		if req.Chunk, req.Err = chunk.Embedded(r.from); req.Chunk != nil && r.parcel.matches(req.Chunk) {
 			return
 		}
 		req.Err = cmp.Or(req.Err, errParcel(at))

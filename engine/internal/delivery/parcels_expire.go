@@ -3,10 +3,12 @@ package delivery
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -119,13 +121,18 @@ func (ts *timerStore) move(list []*parcel) {
 	}
 	pc := list[0]
 	ts.reads.from(ts.part, pc.at, 1, &coldRead{then: func(c *wal.Chunk, err error) {
+		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(err, wal.ErrCorrupt) && ts.mayWarn() {
+			ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
+				logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,
+				"sequence", uint64(pc.span.First), "err", err)
+		}
 		if err != nil || c == nil || c.First != pc.at || ts.inUse(pc) != pc {
 			ts.endTask()
 			return
 		}
 		var rec wal.Record
 		wal.PeekRecord(c.Bytes(), &rec)
-		ts.writeParcel(pc, bytes.Clone(rec.Value), func(err error) {
+		ts.writeParcel(pc, bytes.Clone(rec.Value), true, func(err error) {
 			if err != nil {
 				ts.endTask()
 				return

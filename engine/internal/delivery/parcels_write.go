@@ -64,6 +64,15 @@ func (ts *timerStore) endTask() {
 	}
 }
 
+// mayWarn reports true at most once an hour.
+func (ts *timerStore) mayWarn() bool {
+	if ts.warned != 0 && ts.clock.real-ts.warned < time.Hour {
+		return false
+	}
+	ts.warned = max(ts.clock.real, 1)
+	return true
+}
+
 func (ts *timerStore) useTopic(id uint16) {
 	t, _ := ts.topics.Topic(id)
 	for i := range t.Partitions {
@@ -124,14 +133,15 @@ func (ts *timerStore) deleteGarbage(then func(error)) {
 	})
 }
 
-// writeParcel commits a parcel's records and its row, and then sets pc.at.
-func (ts *timerStore) writeParcel(pc *parcel, records []byte, then func(error)) {
+// writeParcel commits a parcel's records and its row, and then sets pc.at. If it reclaims more space than it takes, it
+// may use the reserve of a full disk.
+func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, then func(error)) {
 	key := pc.key()
 	if ts.part == nil {
 		then(errNoTimerTopic)
 		return
 	}
-	w := new(port.Write)
+	w := &port.Write{Reclaims: reclaims && !port.DisksOf(ts.tables.proposer).Space(ts.journal).PeersFull}
 	w.Changes.Put(parcelTable, key, pc.value())
 	w.Messages = []port.WriteMessage{{
 		Topic: ts.part.topic, Partition: ts.part.id, Incarnation: ts.incarnation,
@@ -157,6 +167,9 @@ type copyJob struct {
 	deadline time.Duration
 	done     func([]wal.Beginning)
 
+	// trimmed counts the messages that the trim removes, and copied those in its parcels.
+	trimmed, copied uint64
+
 	parcel  *parcel // being filled
 	records []byte
 }
@@ -174,6 +187,7 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	for _, b := range e.Found {
 		if p := ts.parts.get(e.Topic, b.Partition); p != nil { // these are left from a trim that was abandoned
 			ts.drop(p, func(pc *parcel) bool { return pc.span.First >= sequence(p.begin()) })
+			job.trimmed += uint64(b.First - min(p.begin(), b.First))
 		}
 	}
 	for _, r := range e.Delayed {
@@ -315,7 +329,8 @@ func (j *copyJob) filled(p *partition, next wal.Sequence, err error) {
 	case j.store.tables.Table(parcelTable).Len() >= maxParcels:
 		written(errTooManyParcels)
 	default:
-		j.store.writeParcel(pc, j.records, written)
+		j.copied += uint64(pc.span.Count)
+		j.store.writeParcel(pc, j.records, 2*j.copied <= j.trimmed, written)
 	}
 }
 
@@ -323,8 +338,7 @@ func (j *copyJob) filled(p *partition, next wal.Sequence, err error) {
 func (j *copyJob) giveUp(safe wal.Sequence, err error) {
 	ts := j.store
 	j.ranges[0].First = safe
-	if err != nil && !errors.Is(err, wal.ErrNoMemory) && (ts.warned == 0 || ts.clock.real-ts.warned >= time.Hour) {
-		ts.warned = max(ts.clock.real, 1)
+	if err != nil && !errors.Is(err, wal.ErrNoMemory) && ts.mayWarn() {
 		ts.log.Warn("cannot copy delayed messages to the timer store; keeping their segments",
 			logevent.TimerCopyFailed.Attr(), slog.String("topic", j.topic.Name),
 			slog.Int("partition", int(j.ranges[0].Partition)), slog.Uint64("sequence", uint64(safe)),
