@@ -43,6 +43,8 @@ type followedJournal struct {
 	// complete: every parcel row has its record. A catch-up's snapshot can be ahead of the records, but rounds keep both
 	// in step. checked: that was found not to be so, until the next retry.
 	complete, checked bool
+	// unfinished: its catch-up was interrupted, so it may lack anything. The engine is reopened when that ends.
+	unfinished bool
 }
 
 func (l *localTrims) key(t *metadata.Topic, partition uint16) trim.Key {
@@ -120,6 +122,9 @@ func (l *localTrims) first(t *metadata.Topic, partition uint16, s trim.State) wa
 
 func (l *localTrims) hasParcels(journal int) bool {
 	j := &l.journals[journal]
+	if j.unfinished {
+		return false
+	}
 	if !j.complete && !j.checked {
 		j.checked, j.complete = true, len(l.loops.paused().MissingParcels(journal)) == 0
 	}
@@ -260,10 +265,13 @@ func (l *localTrims) logStart(k trim.Key) uint64 {
 	return max(l.starts[k], 1)
 }
 
-// SetUnapplied reports, after the last replay, what a cluster node has not applied of journal 0: the rounds that are not
-// known to be committed, which are borrowed, and the rest of an interrupted catch-up.
-func (c *Coordinator) SetUnapplied(pending []*wal.Round, catchingUp bool) {
-	c.trims.metadataAhead = catchingUp
+// SetUnapplied reports, after the last replay, what a cluster node has not applied. pending, which is borrowed, has the
+// rounds of journal 0 that are not known to be committed. unfinished marks the journals with an interrupted catch-up.
+func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
+	for i := range c.trims.journals {
+		c.trims.journals[i].unfinished = unfinished[i]
+	}
+	c.trims.metadataAhead = unfinished[0]
 	var rec wal.Record
 	for _, r := range pending {
 		for i := range r.Entries {
