@@ -140,6 +140,10 @@ func abortMany(t *testing.T, rounds, each int) (heap []int) {
 				topic, id := on(topics[i/2]), fmt.Sprint(round, "-", i)
 				p, q := topic.producer("p"+id, time.Hour), topic.producer("q"+id, time.Hour)
 				for n := range each {
+					// The second batch of a new epoch frees the deduplication state, which has a limit of its own.
+					if n == each-4 || n == each-3 {
+						p = topic.producer(p.caller.ID, time.Hour)
+					}
 					p.send(i%2, "aborted")
 					if p.must(p.end(false)); n%commitEvery == 0 {
 						p.send(i%2, "ok")
