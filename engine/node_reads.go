@@ -20,6 +20,8 @@ type nodeReads struct {
 	shared delivery.Replica
 	// ledAt is when this node last led with a majority, or started. The control loop's.
 	ledAt time.Duration
+	// lastResort: it leads with damaged files, because no other node can take over. The control loop's.
+	lastResort bool
 }
 
 func (r *nodeReads) init(o *NodeOptions, now time.Duration) {
@@ -41,6 +43,7 @@ func (n *Node) publishReads(st *NodeStatus) {
 	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposed && !n.logs.any((*logState).isInFlux)
 	// An isolated node cannot catch up, and what it has is the best there is.
 	current := !st.Behind || role == protocol.NodeIsolated
+	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.lastResort)
 	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || intact && current))
 }
 

@@ -99,7 +99,7 @@ func (r *reopener) takeWaiting() (afterOpen []func(), outputs []replica.Output) 
 // reopen closes the engine and opens a new one.
 func (n *Node) reopen(logs int) {
 	known := n.logsKnown(logs, n.reopener.formed)
-	n.led = 0
+	n.led, n.reads.lastResort = 0, false
 	n.lacksAll(logs)
 	n.source.reset()
 	old := n.engine.Swap(nil)

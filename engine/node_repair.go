@@ -67,6 +67,7 @@ func (n *Node) giveWay() {
 			n.hopefulAt = n.now()
 		}
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.hopefulAt > hopeFor {
+			n.reads.lastResort = true
 			for log, l := range n.logs {
 				if l.damaged && e.shards[log].KeepLeading() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",

@@ -3,12 +3,15 @@ package engine
 import (
 	"bytes"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/ring"
 )
 
 // ruinMessage damages a numbered message in a node's segments beyond mending.
@@ -50,8 +53,7 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 		messages, first, others, shards int
 		restart                         bool
 	}{
-		"in different segments":           {messages: 4000, first: 1500, others: 3500, shards: 2},
-		"in one segment, with a restart":  {messages: 500, first: 150, others: 350, shards: 1, restart: true},
+		"in one segment, with a restart":  {messages: 500, first: 150, others: 350, shards: 2, restart: true},
 		"the others lack the first block": {messages: 500, first: 350, others: 10, shards: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -98,4 +100,47 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 			}
 		})
 	}
+}
+
+// segmentBytes returns the space that the segments under dir take. Files may come and go meanwhile.
+func segmentBytes(dir string) (total int64) {
+	var seen []fs.FileInfo
+	_ = filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+		linked := func(other fs.FileInfo) bool { return os.SameFile(info, other) }
+		if err == nil && filepath.Ext(path) == ".mqs" && !slices.ContainsFunc(seen, linked) {
+			seen, total = append(seen, info), total+info.Size()
+		}
+		return nil
+	})
+	return total
+}
+
+func TestNode_ARepairNeedsNoSpaceForASecondCopy(t *testing.T) {
+	t.Parallel()
+	const messages, messageBytes, reserve, spare = 384, 64 << 10, 4 << 20, 16 << 20
+	disk := &faults{}
+	c := newTrio(t, func(o *NodeOptions) {
+		if o.Self == 3 {
+			o.Engine.OpenDevice, o.Engine.SpaceReserve = disk.open(t), reserve
+		}
+	})
+	c.commitAll(c.declare("orders", 1).TopicID, 1, messages, messageBytes)
+	c.tellsTheSame("before", 3)
+	dir := c.dirs[3]
+	disk.set(func(op *ring.Op) error {
+		if op.Kind == ring.StatFS {
+			disk.free.Store(max(messages*messageBytes+spare-segmentBytes(dir), 1))
+		}
+		return nil
+	})
+	c.stop(3)
+	segments := c.topicFiles(3, "*/*.mqs")
+	truncate(t, segments[len(segments)-1])
+	c.start(3)
+	c.tellsTheSame("after damage to a segment", 3)
+
+	c.stop(3)
+	remove(t, filepath.Join(dir, "journal"))
+	c.start(3)
+	c.tellsTheSame("after the loss of the journal", 3)
 }

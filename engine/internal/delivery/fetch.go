@@ -87,7 +87,7 @@ func (d *Loop) readable(
 	}
 	p := d.partition(t.ID, id)
 	if p.damaged {
-		return nil, port.Refused(protocol.CodeInternal, faultText(p, p.begin(), wal.ErrCorrupt))
+		return nil, port.Refused(d.s.cfg.Replica.quarantineCode(), faultText(p, p.begin(), wal.ErrCorrupt))
 	}
 	return p, nil
 }

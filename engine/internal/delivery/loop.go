@@ -164,7 +164,7 @@ func newLoop(s *Service, journal int) *Loop {
 		scans: &d.scans,
 	}
 	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
-	d.fetcher.Read = d.readForFetch
+	d.fetcher.Read, d.fetcher.DamageCode = d.readForFetch, d.s.cfg.Replica.damageCode
 	d.searches.init(d)
 	d.compactor = newCompactor(d)
 	return d

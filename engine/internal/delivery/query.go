@@ -152,7 +152,7 @@ func (q *query) respond(err error) {
 		d.freeMemory()
 	}
 	if err != nil {
-		code, text := searchRefusal(err)
+		code, text := searchRefusal(err, d.s.cfg.Replica)
 		d.answerErr(r.Client, r.Req, r.Op, code, text)
 		return
 	}
@@ -176,7 +176,7 @@ type collected struct{}
 func (collected) Release() {}
 
 // searchRefusal returns the response to a request whose search has failed.
-func searchRefusal(err error) (protocol.ErrorCode, string) {
+func searchRefusal(err error, node *Replica) (protocol.ErrorCode, string) {
 	switch {
 	case errors.Is(err, logread.ErrTopicGone):
 		return protocol.CodeUnknownTopic, err.Error()
@@ -185,7 +185,8 @@ func searchRefusal(err error) (protocol.ErrorCode, string) {
 	case errors.Is(err, logread.ErrSearchBusy), errors.Is(err, wal.ErrNoMemory):
 		return protocol.CodeBackpressure, "the broker is too busy to search; retry later"
 	case errors.Is(err, wal.ErrCorrupt):
-		return protocol.CodeInternal, "the partition's files are damaged and are not served until repaired; see the broker's log"
+		return node.damageCode(err),
+			"the partition's files are damaged and are not served until repaired; see the broker's log"
 	}
 	return protocol.CodeInternal, "the broker could not read the partition from disk"
 }

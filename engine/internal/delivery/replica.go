@@ -1,9 +1,11 @@
 package delivery
 
 import (
+	"errors"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // Replica is what a cluster node shares with its delivery loops about reads on followers. It outlives a reopening of the engine. Any goroutine
@@ -19,6 +21,9 @@ type Replica struct {
 	// Referred counts the messages delivered with MSG_REF, Timeouts the referrals that ended because the client reported nothing in time.
 	Referred, Timeouts atomic.Uint64
 
+	// Replaceable: another node can be expected to serve what is damaged here.
+	Replaceable atomic.Bool
+
 	role atomic.Uint32 // protocol.NodeRole plus 1; 0: no reads
 }
 
@@ -29,6 +34,27 @@ func (r *Replica) SetRole(role protocol.NodeRole, readable bool) {
 	} else {
 		r.role.Store(0)
 	}
+}
+
+// quarantineCode returns the response code for a read of a quarantined partition. It sends the client to another node
+// for as long as one may have the partition.
+func (r *Replica) quarantineCode() protocol.ErrorCode {
+	switch role, _ := r.Role(); {
+	case r == nil || !r.Replaceable.Load():
+		return protocol.CodeInternal
+	case role == protocol.NodeLeading:
+		return protocol.CodeReadOnlyDegraded
+	}
+	return protocol.CodeCatchupRequired
+}
+
+// damageCode returns the response code for a read that has failed with wal.ErrCorrupt. Only damage in a file leads to a
+// quarantine; anything else is the same on every node.
+func (r *Replica) damageCode(err error) protocol.ErrorCode {
+	if c := (*wal.CorruptionError)(nil); errors.As(err, &c) && c.Path != "" {
+		return r.quarantineCode()
+	}
+	return protocol.CodeInternal
 }
 
 // Role returns the node's role. An unreadable node counts as following.

@@ -131,7 +131,7 @@ func (t *trace) refuse(code protocol.ErrorCode, text string) {
 // messageRead reads the cursors.
 func (t *trace) messageRead(err error) {
 	if err != nil {
-		t.refuse(searchRefusal(err))
+		t.refuse(searchRefusal(err, t.s.cfg.Replica))
 		return
 	}
 	if !t.check() {
