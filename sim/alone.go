@@ -120,7 +120,7 @@ func (v *survivor) check() {
 	}
 	switch lost := sortedPlaces(v.missing()); {
 	case len(lost) == 0:
-	case v.h.victim && v.h.said[logevent.ID("storage.messages_lost")]:
+	case v.h.victim && v.h.said[logevent.MessagesLost]:
 		w.count(lossReported)
 	default:
 		m := lost[0]

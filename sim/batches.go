@@ -3,7 +3,6 @@ package sim
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -56,10 +55,12 @@ func batchOf(m *protocol.Pub, f framing) *protocol.PubBatch {
 }
 
 func headersOf(seq uint64) batch.Headers {
-	return batch.AppendHeader(batch.AppendHeaderCount(nil, 1), batch.TagHeader, []byte(tagOf(seq)))
+	return batch.AppendHeader(batch.AppendHeaderCount(make([]byte, 0, 32), 1), batch.TagHeader, []byte(tagOf(seq)))
 }
 
-func tagOf(seq uint64) string { return fmt.Sprint("tag-", seq%7) }
+func tagOf(seq uint64) string { return tags[seq%uint64(len(tags))] }
+
+var tags = [...]string{"tag-0", "tag-1", "tag-2", "tag-3", "tag-4", "tag-5", "tag-6"}
 
 // idOf returns the producer and producer sequence that a value of valueOf names, or zeros.
 func idOf(value []byte) (id [2]uint64) {

@@ -18,7 +18,7 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 	}
 	w := &world{
 		seed: trunk.seed, logs: trunk.logs, topicIDs: trunk.topicIDs, now: trunk.now, seen: trunk.seen,
-		delays: trunk.delays, stepped: trunk.stepped, timers: trunk.timers, log: trunk.log,
+		delays: trunk.delays, stepped: trunk.stepped, timers: trunk.timers, tiny: trunk.tiny, log: trunk.log,
 		rng: rand.New(rand.NewPCG(trunk.rng.Uint64(), 2)),
 	}
 	b := *s

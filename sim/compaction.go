@@ -26,6 +26,7 @@ const (
 // The situations of compaction.
 const (
 	survivorsRead    = "compacted partition read with gaps"
+	survivorsPurged  = "compacted partition purged in part"
 	tombstoneDropped = "tombstone dropped"
 	survivorsGrouped = "group starts among compacted messages"
 )
@@ -41,6 +42,7 @@ type compacted struct {
 	reads  int // that have reached the end
 	// purgeAsked is the highest bound of any purge that was sent.
 	purgeAsked uint64
+	purged     confirmedPurge // the highest
 }
 
 // compactedGroup is owed the messages after from, once it has started.
@@ -93,6 +95,9 @@ func (x *compacted) begin(s *scenario) {
 		x.r.fades, x.r.keyed = true, x.delivered
 		x.publish()
 		s.often(400*time.Millisecond, x.read)
+		if w.chance(0.4) {
+			s.often(2*time.Second, x.purge)
+		}
 		for range w.rng.IntN(3) {
 			w.after(w.between(0, 7*time.Second), x.addGroup)
 		}
@@ -154,6 +159,28 @@ func (x *compacted) publish() {
 	try()
 }
 
+// purge asks once to remove the messages before any bound, which mostly lies among the parcels.
+func (x *compacted) purge() {
+	w, c := x.s.w, x.dialLeader()
+	if c == nil {
+		return
+	}
+	before := 1 + w.rng.Uint64N(x.acked+1)
+	x.purgeAsked = max(x.purgeAsked, before)
+	d := protocol.Declare{
+		Topic: []byte(compactedTopic), Flags: protocol.DeclareFlagPurge | protocol.DeclareFlagBounds,
+		Bounds: []protocol.PurgeBound{{Before: before}},
+	}
+	var by sending
+	c.onOK = func() { by = sending{at: w.now, epoch: c.host.node.Status().Epoch} }
+	c.ask(protocol.OpDeclare, d.AppendFrame(nil), func(_ []byte, err error) {
+		if c.close(); err == nil && before > x.purged.before {
+			x.purged = confirmedPurge{before: before, by: by}
+			w.count(survivorsPurged)
+		}
+	})
+}
+
 func (x *compacted) dialLeader() *session {
 	if h := x.s.serving(); h != nil {
 		return x.s.w.dial(h)
@@ -212,7 +239,7 @@ func (r *compactedRead) next() {
 		switch {
 		case err != nil:
 			r.c.close()
-		case res.Decode(payload) != nil || res.Oldest > r.fetch.Position || res.Next <= r.last:
+		case res.Decode(payload) != nil || res.Oldest > max(r.fetch.Position, r.purgeAsked) || res.Next <= r.last:
 			r.s.w.fail("FETCH of the compacted topic from %d has sent up to %d, but its result is %+v",
 				r.fetch.Position, r.last, res)
 		case res.Next <= res.Last:
@@ -225,7 +252,7 @@ func (r *compactedRead) next() {
 	})
 }
 
-func (r *compactedRead) records(_ protocol.Op, payload []byte, _ sending) {
+func (r *compactedRead) records(_ protocol.Op, payload []byte, sent sending) {
 	var frame protocol.Records
 	var m batch.Scanner
 	if err := frame.Decode(payload); err != nil {
@@ -235,6 +262,11 @@ func (r *compactedRead) records(_ protocol.Op, payload []byte, _ sending) {
 	for first := true; m.Next(); first = false {
 		if m.Sequence <= r.last || !first && !r.fetch.Gaps && m.Sequence != r.last+1 {
 			r.s.w.fail("FETCH of the compacted topic returned %d after %d", m.Sequence, r.last)
+		}
+		p := r.purged
+		confirmed := r.began > p.by.at && sent.epoch >= p.by.epoch && !sent.follower
+		if confirmed && r.fetch.Position <= m.Sequence && m.Sequence < p.before { // a batch is sent whole
+			r.s.w.fail("FETCH of the compacted topic returned %d after a purge before %d", m.Sequence, p.before)
 		}
 		r.checkMessage(m.Sequence, m.ProducerSeq, m.Key, m.Value)
 		r.seen[m.Sequence], r.last = true, m.Sequence
@@ -252,7 +284,7 @@ func (r *compactedRead) compare(end uint64) {
 	}
 	// missing has the keys whose newest message is a tombstone that was not read.
 	decided, missing := map[int]bool{}, map[int]uint64{}
-	for n := end; n > 0; n-- {
+	for n := end; n >= max(r.purgeAsked, 1); n-- {
 		key, tombstone := accountOf(n)
 		switch newest := key < 0 || !decided[key]; {
 		case !newest && r.seen[n] && !tombstone && missing[key] != 0 && w.now-r.began < tombstoneLife && !w.stepped:
@@ -311,7 +343,7 @@ func (x *compacted) check() {
 			w.count(survivorsGrouped)
 		}
 		newest := map[int]bool{}
-		for n := x.acked; n > 0 && g.started; n-- {
+		for n := x.acked; n >= max(x.purgeAsked, 1) && g.started; n-- {
 			key, tombstone := accountOf(n)
 			owed := n > g.from || key < 0 || !newest[key] && !tombstone
 			if newest[key] = true; owed && g.messages[place{x.topic, 0, n}] == nil {

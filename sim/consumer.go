@@ -168,7 +168,7 @@ func (c *consumer) beat(mine int) {
 		}
 	})
 	c.pull(mine)
-	c.w.after(300*time.Millisecond, func() { c.beat(mine) })
+	c.w.after(c.w.idle(300*time.Millisecond), func() { c.beat(mine) })
 }
 
 func (c *consumer) pull(mine int) {
@@ -178,7 +178,8 @@ func (c *consumer) pull(mine int) {
 	c.pulling = true
 	p := protocol.Pull{
 		SubscriptionID: c.sub.SubscriptionID, MemberID: c.sub.MemberID, MembershipEpoch: c.sub.MembershipEpoch,
-		AssignmentEpoch: c.sub.AssignmentEpoch, MaxMsgs: 64, MaxBytes: 1 << 20, WaitMs: 200, MinBytes: 1,
+		AssignmentEpoch: c.sub.AssignmentEpoch, MaxMsgs: 64, MaxBytes: 1 << 20, MinBytes: 1,
+		WaitMs: uint16(c.w.idle(200 * time.Millisecond).Milliseconds()),
 	}
 	for part := range uint16(partitions) {
 		if e, ok := c.owns[part]; ok && !slices.Contains(p.OwnershipEpochs, e) {

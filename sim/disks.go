@@ -89,6 +89,10 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 		return
 	}
 	c.sums[at] = sum
+	if f.Record.Flags&wal.FlagControl != 0 && name == keptTopic {
+		s.w.count(kafkaPaged)
+		return
+	}
 	if t := s.churned[name]; t != nil {
 		t.record(c, at, f.Record.Value)
 	}

@@ -8,7 +8,7 @@
 // off from each other in both directions or in one. Processes: they are killed, stopped in order, one after the other, and
 // stood still for a while. Disks: power is cut, which keeps any part of what was not flushed; flushes fail, take long or hang;
 // space runs out, for a while or, on disks of different sizes, until somebody makes room. Of one node in a run, the victim: bits
-// flip at rest, reads return another block or older content, the disk is lost. Clocks: the wall clock of a node jumps. Members of groups come, leave, vanish, and don't give up what is taken from
+// flip at rest, reads return another block or older content, a journal or the disk is lost. Clocks: the wall clock of a node jumps. Members of groups come, leave, vanish, and don't give up what is taken from
 // them; topics are declared, published to and deleted.
 //
 // # The checks
@@ -20,6 +20,9 @@
 // attempts neither decrease nor exceed their maximum; no node but the victim finds damage on its disk; what the leaders
 // say of the cluster (mutation id, sequences, what a group is done with) never gets less. In some of the runs, and of them for a
 // sample: what a node says that it has flushed is on its disk for sure, and what a client hears of on a majority of the disks.
+//
+// At all times, each node by itself keeps the messages of its segments or what replaces them (custody.go). Branches of a run
+// try what no cluster recovers from: one node alone, also without a journal, and damage on all nodes.
 //
 // In the second the faults end; within a bound the cluster serves again, all publishes settle and the groups finish. Then every
 // partition holds every acknowledged message at its sequence, each message at most once, without gaps, byte for byte the same

@@ -184,11 +184,8 @@ func (h *host) start() {
 	o.SegmentMaxBytes, o.Shards = 64<<10, h.w.logs
 	o.MemoryBytes, o.TailBytes = 128<<20, 1<<20
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, 500*time.Millisecond
-	o.SpaceReserve, o.TopicIDs = spaceReserve, h.w.topicIDs
-	o.TinyTimers, o.FileLender = h.w.timers, lender{h.disk}
-	if h.w.follows(plotFullFollower) {
-		o.SpaceReserve = ampleReserve
-	}
+	o.SpaceReserve, o.TopicIDs = max(spaceReserve, h.w.reserve), h.w.topicIDs
+	o.TinyTimers, o.FileLender = h.w.timers || h.w.tiny, lender{h.disk}
 	o.TinyRuns = h.w.writesOnce()
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)

@@ -35,12 +35,13 @@ const (
 	kafkaGateClosed   = "batch refused at a closed gate"
 	kafkaFailedOver   = "Kafka transaction survives a failover"
 	kafkaGapRead      = "follower leaves out an aborted batch"
+	kafkaPaged        = "aborted ranges stored in a partition"
 	kafkaPurged       = "purge among Kafka transactions"
 )
 
 var kafkaSituations = []string{
 	kafkaAcrossShards, kafkaAborted, kafkaTimedOut, kafkaFenced, kafkaGateClosed, kafkaFailedOver, kafkaGapRead,
-	kafkaPurged,
+	kafkaPurged, kafkaLateRequest, kafkaPaged,
 }
 
 // kafkaLoad is the Kafka transactions of a run.
@@ -119,7 +120,7 @@ func (l *kafkaLoad) begin() {
 	}
 	l.group.join(newRecord(l.w))
 	for i := range kafkaIDs {
-		(&kafkaProducer{l: l, w: l.w, id: fmt.Sprint("producer-", i)}).restart()
+		(&kafkaProducer{l: l, w: l.w, id: fmt.Sprint("producer-", i), modern: l.w.chance(0.6)}).restart()
 	}
 	for _, h := range l.w.hosts {
 		l.follow(h, place{l.kept, uint16(l.w.rng.IntN(partitions)), 1})

@@ -16,6 +16,8 @@ type kafkaProducer struct {
 	l  *kafkaLoad
 	w  *world
 	id string
+	// modern: it uses version 2 of the protocol once the cluster offers that.
+	modern bool
 
 	producer  kafkatxn.Producer
 	timeout   time.Duration
@@ -23,6 +25,11 @@ type kafkaProducer struct {
 
 	tx    *kafkaTx
 	added map[place]bool
+	began time.Duration
+	v2    bool
+	// last is its newest batch, for the partition lastAt.
+	last   engine.Append
+	lastAt place
 	// firstEpoch and lastEpoch are those of the leaders that have answered the requests of tx.
 	firstEpoch, lastEpoch uint32
 }
@@ -31,11 +38,11 @@ type kafkaProducer struct {
 type request func(h *host, m *kafkatxn.Machine, done func(kafkatxn.Code))
 
 func (p *kafkaProducer) caller() kafkatxn.Caller {
-	return kafkatxn.Caller{ID: p.id, Producer: p.producer}
+	return kafkatxn.Caller{ID: p.id, Producer: p.producer, Begins: p.v2}
 }
 
 // persist repeats attempt until one calls finish. It skips an attempt's late outcome, and has only one in the network,
-// so that no request of one transaction arrives during the next.
+// so that no request of one transaction arrives during the next. See delayRequests for that.
 func (p *kafkaProducer) persist(attempt func(finish func(then func()))) {
 	if p.l.s.quiet {
 		return
@@ -82,19 +89,21 @@ func (p *kafkaProducer) ask(r request, then func(kafkatxn.Code)) {
 
 // call is ask for a request that only a lost id can make fail.
 func (p *kafkaProducer) call(r request, then func()) {
-	p.ask(r, func(code kafkatxn.Code) {
-		switch code {
-		case kafkatxn.OK:
-			then()
-		case kafkatxn.Fenced:
-			p.w.count(kafkaFenced)
-			p.restart()
-		case kafkatxn.InvalidState:
-			p.w.fail("Kafka transaction %d was aborted, but its producer is not fenced", p.tx.number)
-		default:
-			p.w.fail("Kafka producer %s %+v got error %d from the coordinator", p.id, p.producer, code)
-		}
-	})
+	p.ask(r, func(code kafkatxn.Code) { p.expectOK(code, then) })
+}
+
+func (p *kafkaProducer) expectOK(code kafkatxn.Code, then func()) {
+	switch code {
+	case kafkatxn.OK:
+		then()
+	case kafkatxn.Fenced:
+		p.w.count(kafkaFenced)
+		p.restart()
+	case kafkatxn.InvalidState:
+		p.w.fail("Kafka transaction %d was aborted, but its producer is not fenced", p.tx.number)
+	default:
+		p.w.fail("Kafka producer %s %+v got error %d from the coordinator", p.id, p.producer, code)
+	}
 }
 
 // initRequest takes the id for a new producer, which it passes to got.
@@ -105,6 +114,18 @@ func (p *kafkaProducer) initRequest(timeout time.Duration, got func(kafkatxn.Pro
 			got(producer)
 			done(code)
 		})
+	}
+}
+
+func addRequest(c kafkatxn.Caller, at place) request {
+	return func(_ *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+		m.AddPartitions(c, []kafkatxn.Partition{{Topic: at.topic, Partition: at.partition}}, done)
+	}
+}
+
+func stageRequest(c kafkatxn.Caller, tx *kafkaTx) request {
+	return func(_ *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+		m.Stage(c, []kafkatxn.Row{{Key: tx.offsetKey(), Value: []byte{1}}}, done)
 	}
 }
 
@@ -136,6 +157,7 @@ func (p *kafkaProducer) rival() {
 
 func (p *kafkaProducer) next() {
 	p.tx, p.added, p.firstEpoch = p.l.newTx(), map[place]bool{}, 0
+	p.began, p.v2 = p.w.now, p.modern && !p.l.s.upgrade.pending
 	p.w.after(p.w.between(0, 100*time.Millisecond), p.produce)
 }
 
@@ -159,6 +181,9 @@ func (p *kafkaProducer) proceed() {
 		pause = p.w.between(0, 500*time.Millisecond)
 	default:
 		pause = p.timeout + p.w.between(-100*time.Millisecond, 100*time.Millisecond)
+		if p.w.chance(0.5) {
+			step = func() { p.end(p.w.chance(0.7)) }
+		}
 	}
 	p.w.after(pause, step)
 }
@@ -169,9 +194,7 @@ func (p *kafkaProducer) produce() {
 		p.appendBatch(at)
 		return
 	}
-	p.call(func(_ *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) {
-		m.AddPartitions(c, []kafkatxn.Partition{{Topic: at.topic, Partition: at.partition}}, done)
-	}, func() {
+	p.call(addRequest(c, at), func() {
 		p.added[at] = true
 		p.appendBatch(at)
 	})
@@ -179,12 +202,13 @@ func (p *kafkaProducer) produce() {
 
 func (p *kafkaProducer) appendBatch(at place) {
 	b := p.l.newBatch(p.tx, at)
-	p.sendBatch(at, engine.Append{Batch: b, Transactional: true, Producer: engine.EpochProducer{
+	p.sendBatch(at, engine.Append{Batch: b, Transactional: true, FromZero: p.v2, Producer: engine.EpochProducer{
 		ID: uint64(p.producer.ID) | engine.KafkaProducerBit, Epoch: uint16(p.producer.Epoch), Sequence: p.sequences[at],
 	}})
 }
 
 func (p *kafkaProducer) sendBatch(at place, a engine.Append) {
+	p.lastAt, p.last = at, a
 	p.persist(func(finish func(func())) {
 		p.l.appendTo(at, a, func(code protocol.ErrorCode, epoch uint32) {
 			switch code {
@@ -220,9 +244,7 @@ func (p *kafkaProducer) gateClosed(at place, a engine.Append, epoch uint32) {
 
 func (p *kafkaProducer) stage(then func()) {
 	c, tx := p.caller(), p.tx
-	p.call(func(_ *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) {
-		m.Stage(c, []kafkatxn.Row{{Key: tx.offsetKey(), Value: []byte{1}}}, done)
-	}, func() {
+	p.call(stageRequest(c, tx), func() {
 		tx.staged = true
 		then()
 	})
@@ -235,34 +257,47 @@ func (p *kafkaProducer) end(commit bool) {
 	}
 	// The decision is lost with the leader, and the producer dies without repeating it.
 	p.l.stallFirstJournal()
-	c := p.caller()
 	p.w.after(time.Millisecond, func() {
 		p.tx.commitSent = commit
-		p.send(func(_ *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.End(c, commit, nil, done) },
-			func(kafkatxn.Code, uint32) {})
+		p.send(p.endRequest(commit, nil), func(kafkatxn.Code, uint32) {})
 		p.w.after(10*time.Millisecond, p.restart)
 	})
 }
 
 func (p *kafkaProducer) decide(commit bool) {
-	c, tx := p.caller(), p.tx
-	tx.commitSent = commit
-	p.call(func(h *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+	p.tx.commitSent = commit
+	next := p.producer
+	end := p.endRequest(commit, &next)
+	p.ask(func(h *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) {
 		p.l.strike(h, p.l.risk/2)
-		m.End(c, commit, nil, done)
-	}, func() {
-		p.ended(commit)
-		if p.w.chance(0.9) {
-			p.next()
-			return
+		end(h, m, done)
+	}, func(code kafkatxn.Code) {
+		if p.v2 && commit && code == kafkatxn.InvalidState {
+			p.abortAfterTimeout()
+		} else {
+			p.expectOK(code, func() { p.decided(commit, next) })
 		}
-		p.ask(func(_ *host, m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.End(c, !commit, nil, done) },
-			func(code kafkatxn.Code) {
-				if code == kafkatxn.OK {
-					p.w.fail("Kafka transaction %d has two outcomes: both were confirmed", tx.number)
-				}
-				p.next()
-			})
+	})
+}
+
+// decided goes on as the producer next. Sometimes it first asks for the opposite outcome.
+func (p *kafkaProducer) decided(commit bool, next kafkatxn.Producer) {
+	opposite := p.endRequest(!commit, nil)
+	if p.ended(commit); p.v2 {
+		p.delayRequests(commit)
+	}
+	if next != p.producer {
+		p.producer, p.sequences = next, map[place]uint32{}
+	}
+	if p.w.chance(0.9) {
+		p.next()
+		return
+	}
+	p.ask(opposite, func(code kafkatxn.Code) {
+		if code == kafkatxn.OK {
+			p.w.fail("Kafka transaction %d has two outcomes: both were confirmed", p.tx.number)
+		}
+		p.next()
 	})
 }
 

@@ -24,12 +24,14 @@ type upgrade struct {
 	reversible bool
 	// fromBase: the run began at level 1.
 	fromBase bool
+	// pending: no leader has confirmed the newest level yet.
+	pending bool
 }
 
 // beginAtOlderLevel runs before the nodes start.
 func (s *scenario) beginAtOlderLevel(base bool) {
 	w := s.w
-	s.upgrade = upgrade{reversible: true, fromBase: base}
+	s.upgrade = upgrade{reversible: true, fromBase: base, pending: true}
 	certain := w.hosts[w.rng.IntN(len(w.hosts))]
 	for _, h := range w.hosts {
 		older := w.chance(0.3) || h == certain
@@ -68,6 +70,7 @@ func (s *scenario) upgradeAndFinalize() {
 		s.insist((&protocol.Declare{Flags: protocol.DeclareFlagFinalize}).AppendFrame(nil), func(b []byte) {
 			var res protocol.FinalizeResult
 			if res.Decode(b) == nil && res.Level > previousLevel {
+				s.upgrade.pending = false
 				if w.count(upgradeFinalized); !s.upgrade.fromBase {
 					w.count(previousLevelLeft)
 				}

@@ -21,6 +21,8 @@ import (
 type ManyOptions struct {
 	// First is the first seed, Count how many there are.
 	First, Count uint64
+	// Stride is the distance between seeds, which selects a plot or workload; 0 means 1.
+	Stride uint64
 	// Workers is how many run at a time; 0 means one for each processor.
 	Workers int
 	// MaxFailures ends the runs early; 0 means 10.
@@ -57,10 +59,7 @@ type Summary struct {
 }
 
 // RunMany runs many seeds, several at a time. Each of them is as deterministic as alone.
-func RunMany(o ManyOptions) *Summary { return runMany(o, 1) }
-
-// runMany is RunMany for o.Count seeds that are stride apart.
-func runMany(o ManyOptions, stride uint64) *Summary {
+func RunMany(o ManyOptions) *Summary {
 	if o.Workers == 0 {
 		o.Workers = runtime.GOMAXPROCS(0)
 	}
@@ -83,7 +82,7 @@ func runMany(o ManyOptions, stride uint64) *Summary {
 					return
 				}
 				run := o.Run
-				run.Seed = o.First + k*stride
+				run.Seed = o.First + k*max(o.Stride, 1)
 				at := cpuTime(unix.RUSAGE_THREAD)
 				r := Run(run)
 				took := cpuTime(unix.RUSAGE_THREAD) - at

@@ -1,24 +1,24 @@
 package sim
 
 // mutantSeeds has a seed that catches each mutant when the seed chooses the number of logs. A change to the engine or
-// the simulator can give a seed another run. RunMutants then searches, and prints the seed to put here.
+// the simulator can give a seed another run. RunMutants then searches, and RecordMutants updates this file.
 //
-// Some workloads run in only one seed of every few. The search keeps to those by trying only seeds that are congruent
-// to the recorded one modulo stride.
+// Plots and some workloads run in only one seed of many. The search keeps to those by trying only seeds that are
+// congruent to the recorded one modulo stride.
 var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"commit-on-one-vote":          {7, 1},
-	"no-truncation":               {418, 1},
-	"empty-disk-votes":            {739, 1},
-	"candidate-skips-fetch":       {301, 1},
+	"no-truncation":               {4, plotRuns},
+	"empty-disk-votes":            {6, plotRuns},
+	"candidate-skips-fetch":       {5, plotRuns},
 	"answer-before-quorum":        {10, 1},
 	"ack-before-flush":            {12, vouchRuns},
 	"duplicate-answered-early":    {1, 1},
 	"ledger-forgotten":            {1, 1},
 	"windows-forgotten":           {14, 1},
 	"notice-before-commit":        {24, 1},
-	"letter-written-twice":        {955, 1},
+	"letter-written-twice":        {7, plotRuns},
 	"sequence-reused":             {7, 1},
-	"failed-flush-ignored":        {106, 1},
+	"failed-flush-ignored":        {10, plotRuns},
 	"batch-replayed-as-one":       {9, 1},
 	"batch-not-deduplicated":      {1, 1},
 	"shared-leases-released":      {9, 1},
@@ -29,7 +29,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"key-blocks-partition":        {5, queueRuns},
 	"age-ignores-delay":           {13, queueRuns},
 	"redrive-reaches-all":         {5, queueRuns},
-	"pause-forgotten":             {249, 1},
+	"pause-forgotten":             {9, plotRuns},
 	"unread-removed":              {1, 1},
 	"added-partition-skipped":     {94, resizeRuns},
 	"key-index-gap":               {26, 1},
@@ -44,16 +44,18 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"level-not-persisted":         {14, 1},
 	"runs-below-level":            {16, writeOnceRuns},
 	"announcement-ignored":        {9, 1},
-	"catchup-keeps-old-topics":    {85, 1},
-	"write-split":                 {1484, 1},
-	"tx-decided-twice":            {80, 1},
+	"catchup-keeps-old-topics":    {11, plotRuns},
+	"write-split":                 {8, plotRuns},
+	"tx-decided-twice":            {8, plotRuns},
 	"tx-forgotten":                {4, 1},
-	"tx-letter-written-twice":     {981, 1},
+	"tx-letter-written-twice":     {8, plotRuns},
 	"kafka-tx-closed-early":       {41, kafkaRuns * uint64(len(logsBySeed))}, // needs several logs
 	"kafka-tx-no-gate":            {11, kafkaRuns},
 	"epoch-raised-late":           {41, kafkaRuns},
 	"kafka-tx-no-floor":           {209, kafkaRuns},
-	"follower-serves-uncommitted": {141, 1},
+	"kafka-tx-epoch-kept":         {5, kafkaRuns},
+	"kafka-tx-page-forgotten":     {5, kafkaRuns},
+	"follower-serves-uncommitted": {4, plotRuns},
 	"detached-ignores-delay":      {77, timerRuns},
-	"record-checksum-ignored":     {1760, 1},
+	"record-checksum-ignored":     {3, plotRuns},
 }

@@ -2,7 +2,9 @@ package sim
 
 import (
 	"fmt"
+	"go/format"
 	"io"
+	"os"
 	"regexp"
 	"slices"
 
@@ -32,7 +34,7 @@ const (
 // left to engine/replica's simulator, those of the journal's files to wal's.
 var Mutants = []Mutant{
 	{"commit-on-one-vote", "a leader commits what one node has flushed", otherMessage + "|" + otherSequence + "|" + otherRecords + "|" + comesAgain},
-	{"no-truncation", "a follower keeps rounds that differ from the leader's", otherRecords},
+	{"no-truncation", "a follower keeps rounds that differ from the leader's", otherRecords + "|later truncated"},
 	{"empty-disk-votes", "a node with an empty disk votes immediately", otherMessage + "|" + otherSequence + "|" + comesAgain},
 	{"candidate-skips-fetch", "an elected node leads without the rounds that it lacks", otherMessage + "|" + otherSequence + "|" + otherRecords},
 	{"answer-before-quorum", "a leader acknowledges publishes before a majority has flushed them", otherMessage + "|" + otherSequence + "|with the commit point at"},
@@ -78,6 +80,8 @@ var Mutants = []Mutant{
 	{"kafka-tx-no-gate", "a shard appends a transactional batch outside its range", "which is open or aborted"},
 	{"epoch-raised-late", "a Kafka producer is fenced in a second write, after its abort", "is not fenced|appears in part"},
 	{"kafka-tx-no-floor", "aborted ranges are deleted without a floor", "which is open or aborted"},
+	{"kafka-tx-epoch-kept", "a Kafka transaction of version 2 ends without raising the epoch", "which is open or aborted|appears in part"},
+	{"kafka-tx-page-forgotten", "an aborted range is left out when ranges move to the disk", "which is open or aborted"},
 	{"follower-serves-uncommitted", "a follower serves rounds that it has flushed, before they are committed", "later truncated|FETCH returned message .* but the log has|which is durable on only"},
 	{"detached-ignores-delay", "a consumer without a leader gets delayed messages at once", "without a leader .* although its delay"},
 	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|has a corrupt batch|" + otherRecords},
@@ -87,19 +91,50 @@ var Mutants = []Mutant{
 // It tries a mutant's recorded seed first, and searches the seeds of o if that misses. It returns the mutants that were
 // not caught, and the names that are unknown.
 func RunMutants(o ManyOptions, names []string, w io.Writer) (missed []string) {
+	missed, _ = huntMutants(o, names, w)
+	return missed
+}
+
+// RecordMutants is RunMutants, and also writes the seeds that it had to search for to file, which is mutant_seeds.go.
+func RecordMutants(o ManyOptions, names []string, w io.Writer, file string) (missed []string, err error) {
+	source, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	missed, found := huntMutants(o, names, w)
+	if source, err = withSeeds(source, found); err != nil {
+		return missed, fmt.Errorf("%s: %w", file, err)
+	}
+	return missed, os.WriteFile(file, source, 0o644)
+}
+
+// withSeeds returns the source of mutantSeeds with other seeds for some mutants.
+func withSeeds(source []byte, seeds map[string]uint64) ([]byte, error) {
+	for name, seed := range seeds {
+		entry := regexp.MustCompile(`("` + name + `": *\{)\d+`)
+		if !entry.Match(source) {
+			return nil, fmt.Errorf("mutant %s has no entry: add one with any seed of its stride", name)
+		}
+		source = entry.ReplaceAll(source, fmt.Append(nil, "${1}", seed))
+	}
+	return format.Source(source)
+}
+
+// huntMutants implements RunMutants. found has the seeds that differ from the recorded ones.
+func huntMutants(o ManyOptions, names []string, w io.Writer) (missed []string, found map[string]uint64) {
 	for _, name := range names {
 		if !slices.ContainsFunc(Mutants, func(m Mutant) bool { return m.Name == name }) {
 			fmt.Fprintf(w, "there is no mutant %q\n", name)
 			missed = append(missed, name)
 		}
 	}
-	h := mutantHunt{opts: o, out: w, controls: map[uint64]string{}}
+	h := mutantHunt{opts: o, out: w, controls: map[uint64]string{}, found: map[string]uint64{}}
 	for _, m := range Mutants {
 		if (len(names) == 0 || slices.Contains(names, m.Name)) && !h.catch(m) {
 			missed = append(missed, m.Name)
 		}
 	}
-	return missed
+	return missed, h.found
 }
 
 // mutantHunt is the state of one call of RunMutants.
@@ -108,6 +143,7 @@ type mutantHunt struct {
 	out  io.Writer
 	// controls caches how each seed fails without a mutant; empty if it passes.
 	controls map[uint64]string
+	found    map[string]uint64
 }
 
 // catch reports whether a seed that otherwise passes fails with the mutant, in a check that names it.
@@ -135,6 +171,7 @@ func (h *mutantHunt) catch(m Mutant) bool {
 	}
 	fmt.Fprintf(h.out, "%-27s found by seed %d: %.*s\n", m.Name, found.Seed, maxShown, found.Failure)
 	if searched {
+		h.found[m.Name] = found.Seed
 		fmt.Fprintf(h.out, "%-27s record seed %d in sim/mutant_seeds.go\n", m.Name, found.Seed)
 	}
 	return true
@@ -146,14 +183,16 @@ func (h *mutantHunt) search(m Mutant, first, count, stride uint64) (found *Faile
 	defer mutant.Choose("")
 	by := regexp.MustCompile(m.By)
 	o := h.opts
-	o.First, o.Count, o.MaxFailures = first, count, 1
+	o.First, o.Count, o.Stride, o.MaxFailures = first, count, stride, 1
 	for o.Count > 0 {
-		s := runMany(o, stride)
+		s := RunMany(o)
 		for _, f := range s.Failures {
 			if by.MatchString(f.Failure) {
 				return &f, others
 			}
-			others++
+			if others++; others <= maxOthers {
+				fmt.Fprintf(h.out, "%-27s seed %d fails for another reason: %.*s\n", m.Name, f.Seed, maxShown, f.Failure)
+			}
 		}
 		o.First, o.Count = o.First+s.Seeds*stride, o.Count-s.Seeds
 	}
@@ -170,5 +209,5 @@ func (h *mutantHunt) control(seed uint64) string {
 	return h.controls[seed]
 }
 
-// maxShown is how many characters of a failure RunMutants writes.
-const maxShown = 160
+// maxShown is how many characters of a failure RunMutants writes, and maxOthers how many unrelated failures.
+const maxShown, maxOthers = 160, 5

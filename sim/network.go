@@ -15,7 +15,7 @@ type network struct {
 	w *world
 	// blocked says who doesn't reach whom.
 	blocked map[[2]replica.NodeID]bool
-	conns   map[[2]replica.NodeID]*[peerwire.Lanes]conn
+	conns   [3][3][peerwire.Lanes]conn
 	loss    float64 // of control messages
 	jitter  time.Duration
 }
@@ -39,17 +39,11 @@ const (
 const usualJitter = 200 * time.Microsecond
 
 func newNetwork(w *world) *network {
-	n := &network{w: w, blocked: map[[2]replica.NodeID]bool{}, conns: map[[2]replica.NodeID]*[peerwire.Lanes]conn{}, jitter: usualJitter}
-	for a := replica.NodeID(1); a <= 3; a++ {
-		for b := replica.NodeID(1); b <= 3; b++ {
-			n.conns[[2]replica.NodeID{a, b}] = new([peerwire.Lanes]conn)
-		}
-	}
-	return n
+	return &network{w: w, blocked: map[[2]replica.NodeID]bool{}, jitter: usualJitter}
 }
 
 func (n *network) conn(from, to replica.NodeID, lane peerwire.Lane) *conn {
-	return &n.conns[[2]replica.NodeID{from, to}][lane]
+	return &n.conns[from-1][to-1][lane]
 }
 
 func (n *network) host(id replica.NodeID) *host { return n.w.hosts[id-1] }

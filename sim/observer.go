@@ -86,12 +86,14 @@ var situations = map[logevent.ID]string{
 
 // damageFound are what a node says only if its disk holds something else than was written to it, or has lost it.
 var damageFound = map[logevent.ID]bool{
-	logevent.ReplicaSuspect:      true,
-	logevent.DataSetAside:        true,
-	logevent.RepairStarted:       true,
-	logevent.MetadataQuarantined: true,
-	logevent.Quarantined:         true,
-	logevent.StoreFailed:         true, // only with wal.ErrCorrupt: a failed flush logs it too
+	logevent.ReplicaSuspect:       true,
+	logevent.DataSetAside:         true,
+	logevent.RepairStarted:        true,
+	logevent.MetadataQuarantined:  true,
+	logevent.Quarantined:          true,
+	logevent.ScrubFoundCorruption: true,
+	logevent.MessagesLost:         true,
+	logevent.StoreFailed:          true, // only with wal.ErrCorrupt: a failed flush logs it too
 }
 
 // requiredSituations are those of Required.
@@ -103,7 +105,7 @@ var requiredSituations = []string{
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,
-	survivorsRead, tombstoneDropped, survivorsGrouped,
+	survivorsRead, tombstoneDropped, survivorsGrouped, survivorsPurged,
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
 	keyFollowed, keyOutlasted, oldSkipped, redrivenForSome,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,

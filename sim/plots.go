@@ -19,7 +19,7 @@ type plot struct {
 	lasts time.Duration
 }
 
-const plotRuns = 37
+const plotRuns = 53
 
 const (
 	plotFullFollower = iota + 1
@@ -54,7 +54,7 @@ var plots = map[uint64]plot{
 func (w *world) follows(plot uint64) bool { return w.seed%plotRuns == plot }
 
 func withParcels(w *world, m *mix) {
-	w.timers = w.chance(0.5)
+	w.timers, w.reserve = w.chance(0.5), ampleReserve
 	m.compaction, m.aging = true, w.timers
 }
 
@@ -156,29 +156,33 @@ func (s *scenario) strandBriefly() {
 	await()
 }
 
-// loseMajorityCopy kills the leader when the preferred follower lacks the last acknowledged messages. With wipe, the
-// follower that has them loses its disk too.
+// loneProducer publishes one message, in loseMajorityCopy.
+const loneProducer = 50
+
+// loseMajorityCopy kills the leader as it acknowledges a message that the preferred follower lacks, so that no other
+// node learns of the commit. With wipe, the follower that has the message loses its disk too.
 func (s *scenario) loseMajorityCopy(wipe bool) {
-	w, acked := s.w, len(s.r.at)
+	w := s.w
 	leader, followers := s.roles()
+	p := &producer{w: w, r: s.r, id: loneProducer, topic: s.topic, limit: 1, pipeline: 1}
+	s.producers = append(s.producers, p)
+	if p.begin(leader.id); p.s == nil {
+		return
+	}
 	w.note("node %d cannot reach node %d", leader.id, followers[0].id)
 	w.net.block(leader.id, followers[0].id)
-	var await func()
-	await = func() {
-		if len(s.r.at) == acked {
-			s.soon(0, 5*time.Millisecond, await)
-			return
-		}
-		leader.kill()
-		if h := followers[1]; wipe {
-			s.victim, h.victim = h, true
-			h.wipe()
-			h.start()
-		}
-		w.net.heal()
-		w.after(w.between(2500*time.Millisecond, 4*time.Second), leader.start)
+	p.s.onOK = func() {
+		s.soon(0, 0, func() {
+			leader.kill()
+			if h := followers[1]; wipe {
+				s.victim, h.victim = h, true
+				h.wipe()
+				h.start()
+			}
+			w.net.heal()
+			w.after(w.between(2500*time.Millisecond, 4*time.Second), leader.start)
+		})
 	}
-	await()
 }
 
 func (s *scenario) cutDeadLetters() { s.strikeAfter(logevent.DeadLetterStarted, 1, time.Millisecond) }

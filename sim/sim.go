@@ -132,7 +132,7 @@ func (s *scenario) run(o Options) {
 	m := w.drawMix()
 	p, plotted := plots[w.seed%plotRuns]
 	if plotted { // these would get in its way
-		m.baseLevel, m.reuse, m.victim, m.smallDisks = false, false, false, false
+		m.baseLevel, m.reuse, m.victim, m.smallDisks, w.files = false, false, false, false, false
 	}
 	if p.needs != nil {
 		p.needs(w, &m)
@@ -140,6 +140,7 @@ func (s *scenario) run(o Options) {
 	if m.baseLevel || m.previousLevel {
 		s.beginAtOlderLevel(m.baseLevel)
 	}
+	w.tiny = (m.kafka || m.compaction) && w.chance(0.5)
 	if w.scrubs = m.scrubs; m.reuse {
 		w.topicIDs = fewTopicIDs
 	}
@@ -322,7 +323,7 @@ const silence = 10 * time.Second
 func (s *scenario) calm() {
 	w := s.w
 	w.note("the faults end")
-	s.quiet = true
+	s.quiet, w.calmed = true, true
 	w.net.loss, w.net.jitter = 0, usualJitter
 	w.net.heal()
 	for _, h := range w.hosts {

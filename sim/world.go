@@ -27,9 +27,12 @@ type world struct {
 	failed   string
 	// delays: some messages have one, see delayOf. stepped: a wall clock was changed.
 	delays, stepped bool
-	timers          bool // see timers.go
-	files           bool // see sendfile.go
-	scrubs          bool // the nodes scrub every few seconds
+	timers          bool  // see timers.go
+	files           bool  // see sendfile.go
+	tiny            bool  // the nodes have the tiny limits of a run with timers, whatever the delays
+	calmed          bool  // the faults have ended
+	reserve         int64 // if set, it replaces spaceReserve
+	scrubs          bool  // the nodes scrub every few seconds
 	// moments is a checksum of when anything happened.
 	moments uint64
 	// seen counts the faults and situations that occurred.
@@ -129,6 +132,14 @@ func (w *world) run(until time.Duration, stop func() bool) {
 			return
 		}
 	}
+}
+
+// idle stretches a client's polling interval after the faults, when most polls only cost time.
+func (w *world) idle(d time.Duration) time.Duration {
+	if w.calmed {
+		return 3 * d
+	}
+	return d
 }
 
 // chance draws whether something with that probability happens.

@@ -29,11 +29,13 @@ func main() {
 	flags := pflag.NewFlagSet("sim", pflag.ExitOnError)
 	flags.Uint64Var(&o.First, "first", 1, "the first seed")
 	flags.Uint64Var(&o.Count, "seeds", 2000, "number of seeds to run")
+	flags.Uint64Var(&o.Stride, "stride", 1, "distance between seeds, to run only one plot or workload")
 	flags.IntVar(&o.Workers, "workers", 0, "number of seeds to run in parallel (0: one per CPU)")
 	flags.IntVar(&o.Run.Logs, "logs", -1, "number of journals per node (-1: one to three, depending on the seed)")
 	trace := flags.Bool("trace", true, "print the event trace of each failed run")
 	flags.IntVar(&o.MaxFailures, "max-failures", 3, "stop after this many failures")
 	mutants := flags.Bool("mutants", false, "check that injected bugs are detected: those named as arguments, or all (requires -tags=mutants)")
+	record := flags.String("record", "", "with --mutants, update the seeds in this file: sim/mutant_seeds.go")
 	digests := flags.Bool("digests", false, "print a checksum of what happened in each run, to compare machines or builds")
 	profile := flags.String("cpuprofile", "", "write a CPU profile to this file")
 	log := flags.Bool("log", false, "print what the nodes log; use it with --seeds 1")
@@ -46,14 +48,7 @@ func main() {
 	}
 
 	if *mutants {
-		if !mutant.Enabled {
-			fmt.Fprintln(os.Stderr, "sim: this build has no mutants: build it with -tags=mutants")
-			os.Exit(2)
-		}
-		if len(sim.RunMutants(o, flags.Args(), os.Stdout)) > 0 {
-			os.Exit(1)
-		}
-		return
+		os.Exit(checkMutants(o, flags.Args(), *record))
 	}
 	if *profile != "" {
 		f, err := os.Create(*profile)
@@ -91,4 +86,21 @@ func main() {
 	if len(s.Failures) > 0 || s.Seeds >= coverageFrom && len(s.Missing()) > 0 {
 		os.Exit(1)
 	}
+}
+
+// checkMutants returns the exit code of --mutants.
+func checkMutants(o sim.ManyOptions, names []string, record string) int {
+	if !mutant.Enabled {
+		fmt.Fprintln(os.Stderr, "sim: this build has no mutants: build it with -tags=mutants")
+		return 2
+	}
+	if record == "" {
+		return min(len(sim.RunMutants(o, names, os.Stdout)), 1)
+	}
+	missed, err := sim.RecordMutants(o, names, os.Stdout, record)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "sim: cannot record the seeds:", err)
+		return 2
+	}
+	return min(len(missed), 1)
 }

@@ -1,0 +1,94 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/ring"
+)
+
+func TestPlots_ReachTheirSituations(t *testing.T) {
+	for plot, want := range map[uint64]string{
+		plotFullFollower: fullDuringCompaction, plotLostJournal: aloneWithoutJournal, plotDamage: damagedEverywhere,
+	} {
+		for seed := plot; ; seed += plotRuns {
+			r := Run(Options{Seed: seed, Logs: -1})
+			if r.Failure != "" {
+				t.Fatal(r.Trace)
+			}
+			if r.Seen[want] > 0 {
+				break
+			}
+			if seed > 20*plotRuns {
+				t.Fatalf("never occurred: %s", want)
+			}
+		}
+	}
+}
+
+func TestCustody_AcceptsOnlyADurableCopy(t *testing.T) {
+	const segment, other = "/data/topics/1/0/00000000000000000001.mqs", "/data/copy.mqs"
+	remove := ring.Op{Kind: ring.Remove, Path: segment}
+	link := ring.Op{Kind: ring.Link, Path: segment, Path2: other}
+	for name, c := range map[string]struct {
+		ops           []ring.Op
+		damaged, kept bool
+	}{
+		"removed":         {ops: []ring.Op{remove}},
+		"damaged in part": {ops: []ring.Op{remove}, damaged: true},
+		"truncated":       {ops: []ring.Op{{Kind: ring.Open, Path: segment}, {Kind: ring.Truncate, Size: 5000}}},
+		"replaced":        {ops: []ring.Op{{Kind: ring.Rename, Path: "/data/replica.mmrs", Path2: segment}}},
+		"unflushed link":  {ops: []ring.Op{link, remove}},
+		"flushed link":    {ops: []ring.Op{link, {Kind: ring.SyncDir, Path: "/data"}, remove}, kept: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := formedFrom(t, writeOnceRuns)
+			w, h := s.w, s.w.hosts[0]
+			(&producer{w: w, r: s.r, id: 1, topic: s.topic, limit: 20, pipeline: 4}).begin(0)
+			w.run(w.now+time.Second, nil)
+			if h.stop(); c.damaged && !h.damageMessage(place{s.topic, 0, 1}) {
+				t.Fatal("no segment has the first message")
+			}
+			h.disk.OnStep(h.custody.before)
+			fd := 0
+			for _, op := range c.ops {
+				op.FD, op.Done = fd, func(op *ring.Op) { fd = op.FD }
+				h.disk.Submit(&op)
+				if err := h.disk.WaitOne(); err != nil || op.Err != nil {
+					t.Fatal(err, op.Err)
+				}
+			}
+			h.custody.audit()
+			if c.kept && w.failed != "" || !c.kept && !strings.Contains(w.failed, "without a durable replacement") {
+				t.Errorf("the check says %q", w.failed)
+			}
+		})
+	}
+}
+
+func TestMissing_ExcusesOnlyWhatIsReplacedOrPurged(t *testing.T) {
+	s := &scenario{w: &world{}}
+	s.compacted = compacted{s: s, topic: 2, sentAt: make([]time.Duration, 5000)}
+	var versions []place
+	for n := range uint64(len(s.compacted.sentAt)) {
+		if key, _ := accountOf(n + 1); key == 0 {
+			versions = append(versions, place{2, 0, n + 1})
+		}
+	}
+	m := versions[1]
+	expect := func(what string, missing bool, have ...place) {
+		t.Helper()
+		if got := s.missing(holdings{m: true}, func(p place) bool { return slices.Contains(have, p) }); got[m] != missing {
+			t.Errorf("%s: missing is %t", what, got[m])
+		}
+	}
+	expect("a newer value exists only elsewhere", true)
+	expect("the node has an older value", true, versions[0])
+	expect("the node has a newer value", false, versions[2])
+	s.compacted.purgeAsked = m.seq
+	expect("a purge ends before it", true)
+	s.compacted.purgeAsked++
+	expect("a purge includes it", false)
+}
