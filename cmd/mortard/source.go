@@ -113,6 +113,9 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	}
 	snap.Storage = append(snap.Storage, admin.Counter{
 		Name: "mortarmq_quarantined", Help: "Partitions, or the metadata, that are not served because their files are damaged.", Gauge: true, Value: float64(len(st.Quarantined)),
+	}, admin.Counter{
+		Name: "mortarmq_partitions_with_lost_messages", Gauge: true, Value: float64(len(e.Losses())),
+		Help: "Partitions that are known to have lost compacted or delayed messages; 0 on a follower.",
 	})
 	if n != nil {
 		n.complete(snap)

@@ -99,6 +99,26 @@ tests:
           - exp_labels: {severity: warning, topic: "t", group: "slow"}
             exp_annotations: {summary: 'group slow is falling behind on topic t'}
 
+  - name: lost messages alert at once, and transaction ranges after a while
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_partitions_with_lost_messages{instance="mq0:7190"}', values: '0 1'}
+      - {series: 'mortarmq_kafka_transaction_ranges{instance="mq0:7190"}', values: '75x5 76x10'}
+      - {series: 'mortarmq_kafka_transaction_ranges_max{instance="mq0:7190"}', values: '100x20'}
+    alert_rule_test:
+      - {alertname: MortarMQMessagesLost, eval_time: 0m, exp_alerts: []}
+      - alertname: MortarMQMessagesLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "mq0:7190"}
+            exp_annotations: {summary: 'mq0:7190 has lost messages; see event=storage.messages_lost in its log'}
+      - {alertname: MortarMQTransactionRanges, eval_time: 10m, exp_alerts: []}
+      - alertname: MortarMQTransactionRanges
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "mq0:7190"}
+            exp_annotations: {summary: 'mq0:7190 will soon refuse Kafka transactions; check its /healthz'}
+
   - name: stalled compaction is named
     interval: 1m
     input_series:

@@ -37,6 +37,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has corrupt files; find them in its log and check the disk'
+      - alert: MortarMQMessagesLost
+        expr: mortarmq_partitions_with_lost_messages > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has lost messages; see event=storage.messages_lost in its log'
+      - alert: MortarMQTransactionRanges
+        expr: mortarmq_kafka_transaction_ranges > 0.75 * mortarmq_kafka_transaction_ranges_max
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} will soon refuse Kafka transactions; check its /healthz'
       - alert: MortarMQDiskFull
         expr: mortarmq_disk_full > 0
         for: 1m

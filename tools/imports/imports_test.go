@@ -73,6 +73,7 @@ var allowed = map[string]string{
 		"engine/internal/logread engine/internal/producer",
 	"engine/internal/compact":  "wal engine/ledger engine/internal/logread engine/internal/port",
 	"engine/internal/txn":      "wal engine/ledger engine/deadletter engine/internal/port",
+	"engine/internal/trim":     "wal engine/ledger",
 	"engine/internal/txnrange": "wal engine/ledger engine/internal/port engine/internal/producer",
 	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
 		"engine/internal/logread engine/internal/port engine/internal/txn engine/internal/txnrange " +
@@ -80,7 +81,7 @@ var allowed = map[string]string{
 	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port",
 	"engine/coord": "wal engine/mpsc engine/group engine/ledger engine/metadata engine/internal/incarnation " +
-		"engine/internal/compact engine/internal/port engine/internal/txn engine/internal/delivery",
+		"engine/internal/trim engine/internal/compact engine/internal/port engine/internal/txn engine/internal/delivery",
 	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/port engine/internal/shard " +
 		"engine/internal/logread engine/internal/runloop engine/internal/delivery engine/internal/txnrange",
