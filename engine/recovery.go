@@ -97,6 +97,9 @@ func (e *Engine) recover() (err error) {
 	for _, s := range e.shards {
 		s.DropDeleted(e.coord.LastTopic())
 	}
+	if c := e.opts.cluster; c != nil {
+		e.coord.SetUnapplied(recoveries[0].Pending, c.unfinished)
+	}
 	if err := e.raiseTrimmed(); err != nil {
 		return err
 	}

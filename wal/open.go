@@ -131,7 +131,7 @@ func (o *opener) open() (*Journal, error) {
 		o.gate.resume(o.table.Point.Log)
 		o.gate.anywhere = o.o.Alone && !o.found
 		o.given = o.table.Point.Round
-		r.Round, r.Committed, r.Suspect, r.Made = o.gate.take, func() RoundNumber { return o.given }, o.o.Suspect, o.o.Made
+		r.Round, r.Committed, r.Suspect, r.Made = o.gate.take, func() RoundNumber { return o.given }, o.keepingTails(), o.o.Made
 	}
 	j, found, err := journal.Recover(o.disk, o.o.Journal, r)
 	if err != nil {
