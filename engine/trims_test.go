@@ -102,7 +102,9 @@ func (x trimmedTopic) relieve(leader trimmedTopic) {
 }
 
 // startLagging returns a cluster in which prepare has run, with a follower that then receives nothing more.
-func startLagging(t *testing.T, prepare func(trimmedTopic)) (c *trio, id replica.NodeID, leader, follower trimmedTopic) {
+func startLagging(t *testing.T, prepare func(trimmedTopic)) (
+	c *trio, id replica.NodeID, leader, follower trimmedTopic,
+) {
 	c = newTrio(t, func(o *NodeOptions) {
 		o.Lease, o.Engine.RetentionEvery, o.Engine.SegmentMaxBytes = steadyLease, 30*time.Millisecond, 64<<10
 	})
@@ -171,7 +173,9 @@ func TestTrims_ARelievedFollowerKeepsADelayedMessage(t *testing.T) {
 	c, _, leader, follower := startLagging(t, func(x trimmedTopic) {
 		x.configure(retention)
 		delay(x)
-		await.True(t, "the first one is copied", func() bool { return x.segmentBytes() > 0 && timerStored(t, x.e, "t") == 1 })
+		await.True(t, "the first one is copied", func() bool {
+			return x.segmentBytes() > 0 && timerStored(t, x.e, "t") == 1
+		})
 		x.configure(`{}`)
 		x.publish(0, 2*trimmedKeys)
 		delay(x)
@@ -251,7 +255,8 @@ func TestTrims_ALostRangeIsReportedUntilItIsPurged(t *testing.T) {
 	for life := range 2 {
 		x.publish(life, life+1)
 		want := coord.Loss{Topic: "t", Before: trimmedKeys + 1}
-		if code, losses := x.read(1).Code, x.e.Losses(); code != protocol.CodeInternal || len(losses) != 1 || losses[0] != want {
+		code, losses := x.read(1).Code, x.e.Losses()
+		if code != protocol.CodeInternal || len(losses) != 1 || losses[0] != want {
 			t.Fatalf("start %d: a read gives %v, and the report is %v", life, code, losses)
 		}
 		mustClose(t, x.e)

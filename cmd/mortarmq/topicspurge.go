@@ -161,14 +161,14 @@ func (s purgeScope) heldBack(ctx context.Context, inv *invocation.Invocation, c 
 // purgeLimits returns, by partition, the first sequence that no purge can remove at the moment.
 func purgeLimits(ctx context.Context, c *client.Client, t *stat.Topic) (map[uint16]uint64, error) {
 	limits := make(map[uint16]uint64, t.Partitions)
-	if t.Compaction == nil {
-		for p := range t.Partitions {
-			limits[p] = client.PurgeAll
-		}
-		result, err := c.PurgeBefore(ctx, t.Name, limits, client.PurgeOptions{DryRun: true})
+	for p := range t.Partitions {
+		limits[p] = client.PurgeAll
+	}
+	result, err := c.PurgeBefore(ctx, t.Name, limits, client.PurgeOptions{DryRun: true})
+	if t.Compaction == nil || !errors.Is(err, protocol.CodeInvalidTopic) {
 		return result.Starts, err
 	}
-	// A compacted topic refuses bounds. A reader stops at the same place, but needs the consume grant.
+	// Release 0.3.0 refuses bounds on a compacted topic. A reader stops at the same place, but needs the consume grant.
 	r, err := c.NewReader(ctx, t.Name, client.ReaderOptions{From: client.Latest(), StopAtEnd: true})
 	if err != nil {
 		return nil, err

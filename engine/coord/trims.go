@@ -40,8 +40,8 @@ type localTrims struct {
 // followedJournal is what a follower tracks of one journal. Its delivery loop appends to changed.
 type followedJournal struct {
 	changed []trim.Key
-	// complete: every parcel row has its record. A catch-up's snapshot can be ahead of the records, but rounds keep both
-	// in step. checked: that was found not to be so, until the next retry.
+	// complete: every parcel row has its record. A catch-up's snapshot can be ahead of the records, but rounds keep
+	// both in step. checked: that was found not to be so, until the next retry.
 	complete, checked bool
 	// unfinished: its catch-up was interrupted, so it may lack anything. The engine is reopened when that ends.
 	unfinished bool

@@ -55,8 +55,8 @@ func (w *trimWriter) lead() {
 	})
 }
 
-// commit commits and applies moves, which ascend by partition. done is called once, possibly before it returns. After an
-// error some of them may have taken effect.
+// commit commits and applies moves, which ascend by partition. done is called once, possibly before it returns. After
+// an error some of them may have taken effect.
 func (w *trimWriter) commit(t *metadata.Topic, moves []trim.Move, done func(error)) {
 	conditional := func(m trim.Move) bool { return m.Start < m.First || w.local.state(t, m.Partition).Planned() }
 	switch {
@@ -77,7 +77,7 @@ func (w *trimWriter) commit(t *metadata.Topic, moves []trim.Move, done func(erro
 	}
 }
 
-// removal returns the move for retention or a purge, which remove everything before first but the timer store's parcels.
+// removal returns the move for retention or a purge, which leave nothing before first but the timer store's parcels.
 func (w *trimWriter) removal(t *metadata.Topic, partition uint16, first wal.Sequence) trim.Move {
 	m := trim.Move{Partition: partition, First: first}
 	if !delivery.IsHidden(t.Name) { // whose records may have been moved

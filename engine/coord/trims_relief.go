@@ -37,13 +37,14 @@ func (v vacancy) appendTo(list []Beginning) []Beginning {
 // relief frees a full follower ahead of its log, where trims may come after messages for which there is no space.
 type relief struct{ *localTrims }
 
-// Beginnings calls do, on the coordinator's goroutine, with what retention and purges have removed. do may keep the list.
+// Beginnings calls do, on the coordinator's goroutine, with what retention and purges have removed. do may keep the
+// list.
 func (c *Coordinator) Beginnings(do func([]Beginning)) {
 	c.mailbox.do(func() { do(relief{c.trims}.list()) })
 }
 
-// Relieve has a follower apply the leader's Beginnings. It keeps the segments whose parcels it lacks. The list is handed
-// over.
+// Relieve has a follower apply the leader's Beginnings. It keeps the segments whose parcels it lacks. The list is
+// handed over.
 func (c *Coordinator) Relieve(list []Beginning) { c.mailbox.do(func() { relief{c.trims}.take(list) }) }
 
 func (r relief) list() []Beginning {

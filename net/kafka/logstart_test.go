@@ -74,6 +74,9 @@ func TestLogStart_MovesOnlyWithDeleteRecords(t *testing.T) {
 	l.deleteBefore(7, 7, 0) // beyond the compacted part
 	l.wantStart(7)
 	l.want("the reader", l.read(client.Earliest()), []int64{7})
+	if p := l.conn.produced("t", encode("none", l.published[:1])); p.LogStartOffset != 7 {
+		t.Errorf("Produce reports the start %d", p.LogStartOffset)
+	}
 }
 
 func TestLogStart_SurvivesTurningCompactionOn(t *testing.T) {

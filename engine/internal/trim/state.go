@@ -62,8 +62,8 @@ func (s State) Local() wal.Sequence { return max(s.Unreplaced(), s.Applied) }
 // moved reports whether the metadata has the plan's trim, and no leader has given it up.
 func (s State) moved() bool { return s.Trim == s.To && s.To != s.From }
 
-// Leading is Local for a leader, which completes a committed trim if it has the parcels. One that a majority has elected
-// always has them. Any other may get less than Trim, and serves the segments that it has kept.
+// Leading is Local for a leader, which completes a committed trim if it has the parcels. One that a majority has
+// elected always has them. Any other may get less than Trim, and serves the segments that it has kept.
 func (s State) Leading(elected bool) wal.Sequence {
 	if s.Prepared == s.Trim || elected && s.moved() {
 		return max(s.Local(), s.Trim)

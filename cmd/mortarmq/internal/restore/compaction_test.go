@@ -49,4 +49,10 @@ func TestRestore_ACompactedTopicKeepsItsSurvivorsAndGoesOn(t *testing.T) {
 	b.wantVisible("c1b1a2d2")
 	b.update("be", "3", 5)
 	b.wantVisible("c1a2d2b3e3")
+
+	b.request(protocol.OpDeclare, (&protocol.Declare{
+		Topic: []byte("t"), Flags: protocol.DeclareFlagPurge | protocol.DeclareFlagBounds,
+		Bounds: []protocol.PurgeBound{{Partition: 0, Before: 5}, {Partition: 1, Before: 5}},
+	}).AppendFrame(nil))
+	b.restored(false).wantVisible("a2d2b3e3") // the start lies among the survivors
 }
