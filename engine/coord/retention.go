@@ -153,6 +153,10 @@ func (r *retention) askStores(t *metadata.Topic, limits metadata.Retention) {
 func (r *retention) storeResponded(e *wal.Expiry) {
 	r.asked--
 	t, limits := r.meta.Topic(e.Topic), r.limits[e.Topic]
+	if t != nil { // after a lost journal, a store may have added partitions that the metadata lacks
+		e.Found = slices.DeleteFunc(e.Found, func(b wal.Beginning) bool { return b.Partition >= t.Partitions })
+		e.Delayed = slices.DeleteFunc(e.Delayed, func(d wal.DelayedRange) bool { return d.Partition >= t.Partitions })
+	}
 	for rest := e.Held; len(rest) > 0; {
 		n := 1
 		for n < len(rest) && rest[n].Partition == rest[0].Partition {
