@@ -13,8 +13,6 @@ type Groups interface {
 	// Unfinished returns the oldest message that a group has not finished, and that group. It returns a sequence after
 	// the partition's end and 0 if there is none.
 	Unfinished() (seq wal.Sequence, group uint16)
-	// Expire drops the messages before Partition.Removed.
-	Expire()
 }
 
 // Partition is the compacted part of a partition. It implements logread.Survivors.
@@ -29,7 +27,7 @@ type Partition struct {
 
 	// pass is queued or running, or waits for its trim.
 	pass     *pass
-	expiring bool // a task is queued for that
+	expiring bool // StartMoved has queued a task
 	backlog
 	passes, discarded uint64
 }
@@ -158,24 +156,6 @@ func (p *Partition) replace(old []*parcel, pc *parcel) {
 	}
 }
 
-// Expire applies the limits of e to the parcels, oldest first. Without e.KeepDelayed it does not wait for groups.
-func (p *Partition) Expire(e *wal.Expiry) {
-	beforeMs, bytes, waits := e.BeforeMs, e.Bytes, e.KeepDelayed
-	if p.expiring || p.expired(beforeMs, bytes, waits) == 0 {
-		return
-	}
-	p.expiring = true
-	p.store.run(func() { // between passes
-		p.expiring = false
-		if n := p.expired(beforeMs, bytes, waits); n > 0 {
-			p.removed = p.parcels[n-1].last + 1
-			p.drop(0, n)
-			p.groups.Expire()
-		}
-		p.store.Sweep(func(error) { p.store.endTask() }) // Tidy retries a failure
-	})
-}
-
 // StartMoved drops the parcels before the log start, once no pass is running.
 func (p *Partition) StartMoved() {
 	if p.expiring || p.purged() == 0 {
@@ -189,7 +169,8 @@ func (p *Partition) StartMoved() {
 	})
 }
 
-// Expired returns the sequence after the newest parcel that exceeds the limits of e, or 0.
+// Expired returns the sequence after the newest parcel that exceeds the limits of e, or 0. Without e.KeepDelayed it
+// does not wait for groups.
 func (p *Partition) Expired(e *wal.Expiry) wal.Sequence {
 	if n := p.expired(e.BeforeMs, e.Bytes, e.KeepDelayed); n > p.purged() {
 		return p.parcels[n-1].last + 1

@@ -68,7 +68,6 @@ func (r *rig) restart() {
 }
 
 func (r *rig) Unfinished() (wal.Sequence, uint16)    { return r.logs[rigTopic].Last + 1, 0 }
-func (r *rig) Expire()                               {}
 func (r *rig) Table(id ledger.TableID) *ledger.Table { return r.book.Table(id) }
 
 func (r *rig) Do(f func()) bool {
