@@ -40,6 +40,8 @@ type catching struct {
 	noteAt time.Duration
 	// reclaimAt is the earliest time to ask the stores for space again.
 	reclaimAt time.Duration
+	// announceBy is when a repair stops waiting for the leader to confirm that this node is suspect.
+	announceBy time.Duration
 }
 
 type heldFrame struct {
@@ -74,6 +76,8 @@ const (
 	fillPatience = time.Minute
 	// trialEvery is the pause between trials. Each costs the source at most one flow-control window.
 	trialEvery = time.Minute
+	// announceFor bounds the wait for a leader to learn that a node is suspect.
+	announceFor = 3 * time.Second
 )
 
 // behind takes a leader's report that it no longer has in memory what this node's log needs next.
@@ -123,7 +127,7 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 	}
 	c := n.catchingOf(o.Log, n.logs.at(o.Log).wanted)
 	n.logs.at(o.Log).wanted = replica.Point{}
-	c.out = o
+	c.out, c.announceBy = o, n.now()+announceFor
 	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log,
 		"leader", n.nameOf(o.Leader), "epoch", o.Epoch)
 	n.ask(o.Log, c)
@@ -245,6 +249,12 @@ func (n *Node) wallMs() uint64 { return (&Engine{opts: n.opts.Engine}).wallMs() 
 func (n *Node) ask(log int, c *catching) {
 	if c.stage == catchupNotes {
 		return // what has arrived is taken first
+	}
+	if l := n.logs.at(log); l.repairing && !l.unfinished && n.machine.Unannounced() && n.now() < c.announceBy {
+		// The request may make the leader find damage of its own. If it still counted on this node, it would become
+		// suspect too, and nothing could be committed.
+		c.transfer, c.again = peerwire.Transfer{}, n.now()+lookEvery
+		return
 	}
 	if c.trial { // the last trial did not complete
 		c.transfer = peerwire.Transfer{}

@@ -139,7 +139,7 @@ func (n *Node) start(state replica.Persistent) error {
 	}
 	n.source = catchupSource{
 		log: n.log, now: n.now, do: n.do, cluster: &n.cluster, history: n.opts.historyBytes(),
-		engine: &n.engine, led: &n.led, backed: m.Backed, levels: m.Levels,
+		engine: &n.engine, led: &n.led, backed: m.Backed, repairs: m.Repairs, levels: m.Levels,
 		verified: map[verifiedKey]span{}, corruptUntil: map[receiver]time.Duration{}, limits: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {

@@ -62,6 +62,9 @@ func (n *Node) giveWay() {
 		return
 	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.journalBytes()/2:
 		// Without metadata there are no checkpoints, so the journal would fill up.
+	case leader == n.opts.Self && !n.machine.Needed() && n.now() < n.source.suspectUntil:
+		n.hopefulAt = n.now()
+		return
 	case n.machine.Needed():
 		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.source.progressing() {
 			n.hopefulAt = n.now()

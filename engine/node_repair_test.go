@@ -33,6 +33,15 @@ func (c *trio) ruinMessage(id replica.NodeID, topic uint16, n int) {
 	c.t.Fatalf("node %d has no message %d", id, n)
 }
 
+// reportDamage quarantines the only partition of a stopped node, as a scrub would have.
+func (c *trio) reportDamage(id replica.NodeID) {
+	c.t.Helper()
+	report := filepath.Join(filepath.Dir(c.topicFiles(id, "*/*.mqs")[0]), "quarantine-1.json")
+	if err := os.WriteFile(report, []byte(`{"cause":"a scrub","end_known":true}`), 0o600); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // topicFiles returns the files that match a pattern in the directories of a node's topics.
 func (c *trio) topicFiles(id replica.NodeID, pattern string) (files []string) {
 	c.t.Helper()
@@ -51,9 +60,10 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 	t.Parallel()
 	for name, d := range map[string]struct {
 		messages, first, others, shards int
-		restart                         bool
+		restart, allKnow                bool
 	}{
 		"in one segment, with a restart":  {messages: 500, first: 150, others: 350, shards: 2, restart: true},
+		"all know of it at once":          {messages: 500, first: 150, others: 350, shards: 1, allKnow: true},
 		"the others lack the first block": {messages: 500, first: 350, others: 10, shards: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -74,11 +84,10 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 			c.ruinMessage(first, topic, d.first)
 			c.ruinMessage(1, topic, d.others)
 			c.ruinMessage(2, topic, d.others)
-			report := filepath.Join(filepath.Dir(c.topicFiles(first, "*/*.mqs")[0]), "quarantine-1.json")
-			if err := os.WriteFile(report, []byte(`{"cause":"a scrub","end_known":true}`), 0o600); err != nil {
-				t.Fatal(err)
-			}
 			for id := range replica.NodeID(3) {
+				if id+1 == first || d.allKnow {
+					c.reportDamage(id + 1)
+				}
 				c.start(id + 1)
 			}
 			c.eventually("the source stops at its damage", func() bool {
@@ -88,7 +97,9 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 				c.stop(first)
 				c.start(first)
 			}
-			c.eventually("the repair ends", func() bool { return said.has("caught up in bulk", fmt.Sprint("node=", first)) })
+			c.eventually("the repair ends", func() bool {
+				return said.has("caught up in bulk", fmt.Sprint("node=", first))
+			})
 			attempt := 0
 			c.eventually("a group gets everything", func() bool {
 				attempt++

@@ -27,12 +27,15 @@ type catchupSource struct {
 	cluster *port.Cluster
 	history int64 // NodeOptions.HistoryBytes
 	// engine is the node's current engine. All transfers end before it is replaced.
-	engine *atomic.Pointer[Engine]
-	led    *replica.Epoch            // the epoch that the engine leads or led in
-	backed func(replica.NodeID) bool // replica.Node.Backed
-	levels func(now time.Duration) [replica.MaxNodes]replica.LevelReport
+	engine  *atomic.Pointer[Engine]
+	led     *replica.Epoch            // the epoch that the engine leads or led in
+	backed  func(replica.NodeID) bool // replica.Node.Backed
+	repairs func(replica.NodeID) bool // replica.Node.Repairs
+	levels  func(now time.Duration) [replica.MaxNodes]replica.LevelReport
 
 	senders []*sender
+	// suspectUntil is when heartbeats will have shown that the last node to request a repair is no voter.
+	suspectUntil time.Duration
 	// verified holds the ranges of damaged partitions that were read without error.
 	verified map[verifiedKey]span
 	// corruptUntil is when to check again a receiver that needs records that are corrupt here.
@@ -132,6 +135,9 @@ func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legi
 	}
 	for _, p := range c.Positions {
 		s.have[streamID(p.Stream)] = p.Next
+		if p.Next == 0 && !src.keepsFiles(from) { // a newer release waits for that itself
+			src.suspectUntil = src.now() + announceFor
+		}
 	}
 	if s.more = c.More; !s.more {
 		s.begin()
@@ -418,10 +424,11 @@ const (
 // verify reads what the follower lacks of partitions that are damaged on either node, before anything is sent. The
 // first frame makes the follower's log incomplete, so that it cannot continue alone. That does not matter if the third
 // node has everything, unless the follower deletes its damaged files: they may be intact where all others are not.
+// A suspect that keeps them gets whatever is readable while all nodes are present, because it may have the rest.
 func (s *sender) verify() {
 	rebuilds := func(p peerwire.Position) bool { return s.rebuilds(streamID(p.Stream)) }
 	deletes := !s.src.keepsFiles(s.peer) && slices.ContainsFunc(s.plan, rebuilds) && !mutant.Is("discard-before-repair")
-	if s.src.backed(s.peer) && !deletes {
+	if s.src.backed(s.peer) && !deletes || s.src.repairs(s.peer) && s.src.keepsFiles(s.peer) {
 		s.checked = true
 		return
 	}

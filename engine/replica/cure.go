@@ -43,6 +43,21 @@ func (n *Node) cureTarget(ends []End) {
 	}
 }
 
+// Unannounced reports whether this node is no voter, and its leader has not confirmed yet that it knows.
+func (n *Node) Unannounced() bool { return n.status != Voter && n.cure.target == nil }
+
+// Repairs reports whether this node leads, id is suspect, and both other nodes are present with their data. Their
+// copies may then complete each other.
+func (n *Node) Repairs(id NodeID) bool {
+	for i := range n.peers {
+		p := &n.peers[i]
+		if !p.connected || n.now-p.heard > n.cfg.Lease || p.standing == Learner || p.id == id && p.standing == Voter {
+			return false
+		}
+	}
+	return n.role == leader
+}
+
 func (n *Node) cureProgress(log int, p *Progress) {
 	n.cure.acked[log] = p.Acked
 	n.tryCure()

@@ -144,12 +144,9 @@ func TestRepair_CompletesFromDamagedNodesOfTheRelease(t *testing.T) {
 	forRepairs(t, func(s repairScene) {
 		s.beginRepair(current, s.release)
 		s.AwaitHealthy(2)
-		s.killAll()
-		for node := range s.Nodes {
-			s.launch(node, current)
-		}
-		s.Leader()
-		s.readAll()
+		await.Equal(s.t, "every message is served", s.messages, func() int { // damaged nodes of the release refuse
+			return strings.Count(s.cli(current, "sub orders --exit-empty").stdout, "message-")
+		})
 	})
 }
 
