@@ -236,3 +236,29 @@ func TestOpen_SavesTheRoundsAfterACorruptOne(t *testing.T) {
 		t.Errorf("the saved records are %v", saved)
 	}
 }
+
+func TestOpen_KeepsSegmentTailsWhenTheJournalIsCorrupt(t *testing.T) {
+	p := filledPartition(t, 2, 24<<10)
+	for range 4 { // the rest of the checkpointed segment, and another one
+		p.fill(keptRecordBytes, p0)
+	}
+	p.f.now += DefaultWriteOutEvery
+	p.f.settle()
+	d := p.d.Clone()
+	for _, path := range d.Paths() {
+		at := bytes.Index(d.ReadFile(path), testRecord(p0, 2, keptRecordBytes).Value)
+		if at >= 0 && strings.HasSuffix(path, ".mmj") {
+			d.Damage(path, int64(at), 0xFF)
+		}
+	}
+	p.f.kill()
+	p.o.Suspect = func(error) error { return nil }
+	if p.open(d); p.f.rec.Suspect == nil || len(segmentsNamed(d, keptPrefix)) != 2 {
+		t.Fatalf("the journal's damage is %v, and the files are %v", p.f.rec.Suspect, d.Paths())
+	}
+	p.wantInSegments(d.Crash(nil), 1, 6)
+	p.may[p0] = []contents{{first: 2}}
+	if p.refill(5); len(segmentsNamed(d, keptPrefix)) > 0 {
+		t.Errorf("files are kept after the resync: %v", d.Paths())
+	}
+}
