@@ -43,7 +43,7 @@ type followedJournal struct {
 	// complete: every parcel row has its record. A catch-up's snapshot can be ahead of the records, but rounds keep
 	// both in step. checked: that was found not to be so, until the next retry.
 	complete, checked bool
-	// unfinished: its catch-up was interrupted, so it may lack anything. The engine is reopened when that ends.
+	// unfinished: its catch-up has not ended, so it may lack anything. See Coordinator.CatchupEnded.
 	unfinished bool
 }
 
@@ -281,6 +281,18 @@ func (c *Coordinator) SetUnapplied(pending []*wal.Round, unfinished []bool) {
 			}
 		}
 	}
+}
+
+// CatchupEnded reports that a journal that SetUnapplied has marked as unfinished is complete. A node knows that only
+// once it has reopened the engine. Any goroutine may call it.
+func (c *Coordinator) CatchupEnded(journal int) {
+	c.mailbox.do(func() {
+		c.trims.journals[journal].unfinished = false
+		if journal == 0 { // its source took the snapshots of the metadata and of the plans together
+			c.trims.metadataAhead = false
+		}
+		c.trims.reapply()
+	})
 }
 
 // caughtUp reports that the rounds of journal 0 have reached the metadata's snapshot.
