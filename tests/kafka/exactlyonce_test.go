@@ -14,6 +14,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
@@ -21,7 +23,11 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-const pipelineKeys = 12
+const (
+	pipelineKeys = 12
+	// endTxnV2 is the first version of EndTxn in transaction.version 2.
+	endTxnV2 = 5
+)
 
 // pipeline tests an application that turns each input into one message of the topic "out", exactly once. The nth input
 // of a key is "KEY n". Its output is the same, or "KEY n COUNT" if the application counts the inputs of each key.
@@ -217,7 +223,7 @@ func (p *pipeline) verifyNatively() {
 }
 
 // startCopier copies "in" to "out" with franz-go. Killing it cuts its connections, so that it cleans nothing up.
-func (p *pipeline) startCopier() (kill func()) {
+func (p *pipeline) startCopier(versions *kversion.Versions) (kill func()) {
 	alive, die := context.WithCancel(p.ctx)
 	dial := func(_ context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dialNode(alive, network, addr)
@@ -229,7 +235,8 @@ func (p *pipeline) startCopier() (kill func()) {
 	options := p.options(
 		kgo.SeedBrokers(strings.Split(p.cluster.KafkaAddrs(), ",")...), kgo.Dialer(dial), kgo.WithContext(alive),
 		kgo.TransactionalID("copier"), kgo.TransactionTimeout(await.Limit), kgo.ConsumerGroup("copier"),
-		kgo.InstanceID("only"), kgo.ConsumeTopics("in"), kgo.HeartbeatInterval(200*time.Millisecond))
+		kgo.InstanceID("only"), kgo.ConsumeTopics("in"), kgo.HeartbeatInterval(200*time.Millisecond),
+		kgo.MaxVersions(versions))
 	var running sync.WaitGroup
 	running.Go(func() {
 		if err := copyMessages(alive, options); alive.Err() == nil {
@@ -267,5 +274,12 @@ func copyMessages(ctx context.Context, options []kgo.Opt) error {
 func TestExactlyOnce_FranzGoThroughKills(t *testing.T) {
 	t.Parallel()
 	p := newPipeline(t)
-	p.run(2, p.startCopier)
+	// The copier alternates between the transaction protocols, so each takes over an open transaction of the other.
+	current, next := kversion.Stable(), kversion.Stable()
+	current.SetMaxKeyVersion(int16(kmsg.EndTxn), endTxnV2-1)
+	p.cluster.AwaitFeatures()
+	p.run(2, func() func() {
+		current, next = next, current
+		return p.startCopier(current)
+	})
 }

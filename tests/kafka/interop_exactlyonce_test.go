@@ -4,6 +4,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -23,6 +25,9 @@ import (
 )
 
 const connectPOM = "tests/kafka/testdata/connect.pom.xml"
+
+// readPause paces a wait that starts a consumer for each check.
+const readPause = 500 * time.Millisecond
 
 // launcher returns a function that starts a Java application for pipeline.run. The test fails if it ends by itself.
 func (p *pipeline) launcher(app jvm.Program, args ...string) func() (kill func()) {
@@ -53,27 +58,61 @@ func (p *pipeline) launcher(app jvm.Program, args ...string) func() (kill func()
 	}
 }
 
-// The counts are in memory, so the second process restores them from the changelog, which is compacted by then. It also
-// has another transactional id, so the first one's transaction has to time out.
+// withBothProtocols runs an application's test with each transaction protocol. The application connects to addrs.
+func withBothProtocols(t *testing.T, test func(t *testing.T, p *pipeline, addrs string)) {
+	for _, protocol := range []txnProtocol{originalProtocol, protocolV2} {
+		t.Run(string(protocol), func(t *testing.T) {
+			t.Parallel()
+			p := newPipeline(t)
+			p.cluster.AwaitFeatures()
+			relay := startRelay(t, p.cluster.KafkaAddrs(), protocol)
+			test(t, p, relay.addrs)
+			relay.checkProtocol()
+		})
+	}
+}
+
+// awaitPurge waits until the start of a partition of the topic has moved.
+func (p *pipeline) awaitPurge(topic string) {
+	check(p.t, await.Poll(p.ctx, topic+" is purged", func() error {
+		moved := false
+		starts, _ := p.admin.ListStartOffsets(p.ctx, topic)
+		starts.Each(func(o kadm.ListedOffset) { moved = moved || o.Offset > 0 })
+		if !moved {
+			return fmt.Errorf("it starts at %v", starts)
+		}
+		return nil
+	}))
+}
+
+// awaitCompaction waits until a partition of the topic has lost its first message.
+func (p *pipeline) awaitCompaction(topic string) {
+	check(p.t, await.Poll(p.ctx, topic+" is compacted", func() error {
+		c := newClient(p.t, p.cluster.KafkaAddrs(), persistent(kgo.ConsumeTopics(topic))...)
+		defer c.Close()
+		if records := c.PollFetches(p.ctx).Records(); len(records) > 0 && records[0].Offset > 0 {
+			return nil
+		}
+		time.Sleep(readPause)
+		return errors.New("it still has offset 0")
+	}))
+}
+
 func TestInteropStreams_CountsExactlyOnceThroughKills(t *testing.T) {
 	t.Parallel()
-	p := newPipeline(t)
+	withBothProtocols(t, countThroughKills)
+}
+
+// The counts are in memory, so the second process restores them from the changelog, which is compacted by then. It also
+// has another transactional id, so the first one's transaction has to time out.
+func countThroughKills(t *testing.T, p *pipeline, addrs string) {
 	app, err := jvm.Compile(p.ctx, "testdata/ExactCount.java")
 	check(t, err)
 	p.beforeKill = func() {
-		for _, topic := range []string{"count-counts-changelog", "count-counts-repartition"} {
-			check(t, await.Poll(p.ctx, topic+" has lost its oldest messages", func() error {
-				shrunk := false
-				starts, _ := p.admin.ListStartOffsets(p.ctx, topic)
-				starts.Each(func(o kadm.ListedOffset) { shrunk = shrunk || o.Offset > 0 })
-				if !shrunk {
-					return fmt.Errorf("it starts at %v", starts)
-				}
-				return nil
-			}))
-		}
+		p.awaitCompaction("count-counts-changelog")
+		p.awaitPurge("count-counts-repartition")
 	}
-	p.run(1, p.launcher(app, p.cluster.KafkaAddrs(), t.TempDir()))
+	p.run(1, p.launcher(app, addrs, t.TempDir()))
 	log, err := os.ReadFile(p.logPath)
 	check(t, err)
 	if refusal := regexp.MustCompile(`.*ERROR.*DeleteRecords.*`).Find(log); refusal != nil {
@@ -83,7 +122,10 @@ func TestInteropStreams_CountsExactlyOnceThroughKills(t *testing.T) {
 
 func TestInteropConnect_CopiesAFileExactlyOnceThroughKills(t *testing.T) {
 	t.Parallel()
-	p := newPipeline(t)
+	withBothProtocols(t, copyFileThroughKills)
+}
+
+func copyFileThroughKills(t *testing.T, p *pipeline, addrs string) {
 	worker, err := jvm.CompileWith(p.ctx, connectPOM, "testdata/FileSource.java")
 	check(t, err)
 	file, err := os.Create(filepath.Join(t.TempDir(), "lines"))
@@ -94,7 +136,7 @@ func TestInteropConnect_CopiesAFileExactlyOnceThroughKills(t *testing.T) {
 			p.fail(err)
 		}
 	}
-	p.run(1, p.launcher(worker, p.cluster.KafkaAddrs(), harness.LastingAddr(), file.Name()))
+	p.run(1, p.launcher(worker, addrs, harness.LastingAddr(), file.Name()))
 }
 
 func TestInteropTransactionsTool_ListsDescribesAndAborts(t *testing.T) {

@@ -82,13 +82,8 @@ func TestInteropSameSurvivorsAsKafka(t *testing.T) {
 		req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: to.topic.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{
 			{CurrentLeaderEpoch: -1, Timestamp: timestamp},
 		}}}
-		if timestamp == earliest {
-			r.askIn(afterCompaction, req)
-		} else {
-			r.ask(req)
-		}
+		r.ask(req)
 	}
-	s.checkListed(t, func(p *pattern) bool { return p.situation == afterCompaction })
 }
 
 // readRecords reads a partition of one broker from offset 0 up to end, as a consumer does.

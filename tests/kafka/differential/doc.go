@@ -8,6 +8,8 @@
 // need no code: they are compared by reflection, after the values that each broker chooses for itself, such as topic
 // ids and member ids, have been replaced by aliases. Generators see only Kafka's responses.
 //
+// A generator that sends through run.transmit has some of its requests delayed or repeated.
+//
 // A request that is meant to meet a listed difference names its situation (run.askIn), so that the entry excuses no
 // other request. If the brokers are then in different states, it uses a topic or group that is not used again.
 package differential

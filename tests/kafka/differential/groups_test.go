@@ -356,9 +356,10 @@ func (r *run) sync(g *group, m *member) {
 func heartbeat(r *run) {
 	g := r.memberGroup()
 	m, generation, situation := r.speaker(g)
-	r.askIn(situation, anyVersion(r, &kmsg.HeartbeatRequest{
+	req := anyVersion(r, &kmsg.HeartbeatRequest{
 		Group: g.name, Generation: generation, MemberID: m.id, InstanceID: m.instance,
-	}))
+	})
+	r.transmit(func() { r.askIn(situation, req) })
 }
 
 func leaveGroup(r *run) {

@@ -83,8 +83,12 @@ var generators = []generator{
 	{kmsg.Produce, 14, produceTransactional},
 	{kmsg.AddOffsetsToTxn, 2, addOffsetsToTxn},
 	{kmsg.TxnOffsetCommit, 6, txnOffsetCommit},
-	{kmsg.TxnOffsetCommit, 1, commitOverStaged},
+	{kmsg.TxnOffsetCommit, 2, competeForOffset},
 	{kmsg.EndTxn, 6, endTxn},
+	{kmsg.EndTxn, 3, repeatTransaction},
+	{kmsg.EndTxn, 1, changeProtocol},
+	{kmsg.Produce, 1, writeAfterLateBatch},
+	{kmsg.InitProducerID, 1, initStaleWhileOpen},
 	{kmsg.ListTransactions, 2, listTransactions},
 	{kmsg.DescribeTransactions, 3, describeTransactions},
 	{kmsg.DescribeProducers, 1, abortByHand},
@@ -118,6 +122,8 @@ type suite struct {
 	kafka, ours *broker
 	// moves has each generator as often as its weight says.
 	moves []func(*run)
+
+	verifying sync.Mutex // see askVerified
 
 	mu      sync.Mutex
 	sent    map[[2]int16]int // by API key and version
@@ -190,11 +196,16 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 	r.setUpTransactions()
 	for range stepsPerSeed {
 		pick(r, s.moves...)(r)
+		if r.chance(10) {
+			r.deliverLate()
+		}
 	}
 	r.fetchEverything()
 	r.compareConsumers()
 	if seed%5 == 0 {
 		r.fetchAtLimits()
+		r.deleteLargestTimestamp()
+		r.scratchTopic(map[string]string{"preallocate": "FALSE"}) // a spelling that random configs seldom have
 	}
 }
 
@@ -206,14 +217,9 @@ func (s *suite) checkCoverage(t *testing.T) {
 			}
 		}
 	}
-	s.checkListed(t, func(p *pattern) bool { return p.situation != afterCompaction })
-}
-
-// checkListed requires the listed differences that a test can reach to have occurred.
-func (s *suite) checkListed(t *testing.T, reachable func(*pattern) bool) {
 	for _, k := range known {
 		for i := range k.patterns {
-			if p := &k.patterns[i]; reachable(p) && !s.excused[p] {
+			if p := &k.patterns[i]; !s.excused[p] {
 				t.Errorf("a listed difference no longer occurs; remove it from known_test.go: %s: %+v", k.what, *p)
 			}
 		}

@@ -4,8 +4,6 @@ package differential
 const (
 	aboveKafkasDefaultLimit = "batch above 1 MiB"
 	autoCreation            = "automatic creation"
-	afterCompaction         = "after compaction"
-	compactAndDelete        = "compact and delete"
 	brokerConfig            = "broker config"
 	deletedLargestTimestamp = "largest timestamp deleted"
 	emptyGroupID            = "empty group id"
@@ -26,13 +24,18 @@ const (
 	zstdInOldVersion        = "zstd in an old version"
 
 	abortedByHand          = "aborted by hand"
-	competingCommits       = "competing commits"
+	afterLateBatch         = "after a late batch"
 	emptyTransactionalID   = "empty transactional id"
 	endedTransaction       = "ended transaction"
+	endOfReplacedEpoch     = "replaced epoch"
+	oldEndOfEndedEpoch     = "ended epoch in the original protocol"
 	initWhileOpen          = "open transaction"
 	inTransaction          = "in a transaction"
 	longTransactionTimeout = "long transaction timeout"
 	otherTransactionalID   = "another transactional id"
+	repeatedInTransaction  = "repeated in a transaction"
+	staleInit              = "earlier epoch during a transaction"
+	staleInitAfterEnd      = "earlier epoch after a transaction"
 )
 
 // Parts of patterns.
@@ -47,14 +50,17 @@ const (
 	number        = `\d+`
 )
 
-// known is the list of the differences from Kafka. None may lose, repeat or reorder a message, or leave a client stuck.
+// known is the list of the differences from Kafka. An entry about offsets, errors, transactions or groups says why no
+// client can lose, repeat or skip a message through it, or else what it costs.
 var known = []knownDifference{
 	// What is not offered.
 	{
-		what:   "ApiVersions",
-		kafka:  "all of Kafka's APIs and features",
-		ours:   "fewer APIs, other ranges of versions, no features",
-		reason: "Clients use what both sides have. Old versions stay for old clients.",
+		what:  "ApiVersions",
+		kafka: "all of Kafka's APIs and features",
+		ours:  "fewer APIs, other ranges of versions, only `transaction.version`",
+		reason: "Clients use what both sides have. **Cost:** below feature level 4, all use the original " +
+			"[transaction protocol](../guides/kafka-transactions.md), in which a delayed request can split a " +
+			"transaction.",
 		patterns: []pattern{
 			{api: "ApiVersions", field: "ApiKeys|SupportedFeatures|FinalizedFeatures", kafka: element, ours: absent},
 			{api: "ApiVersions", field: "ApiKeys.(Min|Max)Version", kafka: number, ours: number},
@@ -65,34 +71,37 @@ var known = []knownDifference{
 		what:     "SASL on a listener that needs no login",
 		kafka:    "ILLEGAL_SASL_STATE",
 		ours:     "PLAIN is offered",
-		reason:   "Clients can be given their tokens before the broker requires them.",
+		reason:   "Clients can be given their tokens before the broker requires them. No message is involved.",
 		patterns: []pattern{{api: "SASLHandshake", field: "ErrorCode", kafka: "34", ours: "0|33"}},
 	},
 
 	// Producing.
 	{
-		what:   "A record without a key on a compacted topic",
-		kafka:  "INVALID_RECORD",
-		ours:   "stored",
-		reason: "Programs written against earlier releases may rely on it.",
+		what:  "A record without a key on a compacted topic",
+		kafka: "INVALID_RECORD",
+		ours:  "stored",
+		reason: "Earlier releases accept it, and consumers get it. **Cost:** compaction never removes it, and a " +
+			"Streams table ignores it.",
 		patterns: []pattern{
 			{api: "Produce", situation: noKeyOnCompactedTopic, field: partitionCode, kafka: "87", ours: "0"},
 		},
 	},
 	{
-		what:   "A timestamp more than an hour ahead",
-		kafka:  "INVALID_TIMESTAMP",
-		ours:   "stored",
-		reason: "Programs written against earlier releases may rely on it.",
+		what:  "A timestamp more than an hour ahead",
+		kafka: "INVALID_TIMESTAMP, by default",
+		ours:  "stored, unless the topic sets `message.timestamp.after.max.ms`",
+		reason: "Earlier releases accept it. **Cost:** it closes the windows of Streams, which then drops the " +
+			"following records as late. Set that config on the inputs of windows.",
 		patterns: []pattern{
 			{api: "Produce", situation: futureTimestamp, field: partitionCode, kafka: "32", ours: "0"},
 		},
 	},
 	{
-		what:   "The default of `max.message.bytes`",
-		kafka:  "1 MiB",
-		ours:   "16 MiB",
-		reason: "Kafka clients and native clients have the same limit.",
+		what:  "The default of `max.message.bytes`",
+		kafka: "1 MiB",
+		ours:  "16 MiB",
+		reason: "Native clients have the same limit. A fetch returns its first batch whole, so no consumer stops " +
+			"at a large one or skips it.",
 		patterns: []pattern{
 			{api: "Produce", situation: aboveKafkasDefaultLimit, field: partitionCode, kafka: "10", ours: "0"},
 			{
@@ -114,11 +123,11 @@ var known = []knownDifference{
 		what:   "The append time in the response to a repeated batch",
 		kafka:  "the stored batch's largest timestamp",
 		ours:   "none, with CreateTime",
-		reason: "It is the response that the first attempt got. The offset is the same as in Kafka.",
+		reason: "Clients only pass it to the application. The offset is the same as in Kafka.",
 		patterns: []pattern{
 			{
-				api: "Produce", situation: repeatedSequence, field: "Topics.Partitions.LogAppendTime",
-				kafka: number, ours: "-1",
+				api: "Produce", situation: repeatedSequence + "|" + repeatedInTransaction,
+				field: "Topics.Partitions.LogAppendTime", kafka: number, ours: "-1",
 			},
 		},
 	},
@@ -126,7 +135,7 @@ var known = []knownDifference{
 		what:   "A partition named twice in one Produce",
 		kafka:  "stores only the last batch, and confirms the partition",
 		ours:   "stores both, and responds to each",
-		reason: "A confirmed message is never dropped.",
+		reason: "Clients send one batch per partition. A confirmed message is never dropped.",
 		patterns: []pattern{
 			{
 				api: "Produce", situation: partitionTwice, field: `Topics.Partitions\[0 \(2\)\]`,
@@ -140,7 +149,7 @@ var known = []knownDifference{
 		what:   "Opening a fetch session",
 		kafka:  "opened, while there is space",
 		ours:   "declined",
-		reason: "Clients then name all their partitions in each request.",
+		reason: "Java and franz-go then name all partitions in each request, as librdkafka and sarama always do.",
 		patterns: []pattern{
 			{
 				api: "Fetch", situation: newFetchSession, field: "SessionID",
@@ -149,19 +158,21 @@ var known = []knownDifference{
 		},
 	},
 	{
-		what:   "The producer id, epoch and sequence of a fetched batch",
-		kafka:  "the producer's",
-		ours:   "-1",
-		reason: "Consumers need them only to drop aborted messages, which the broker does for them.",
+		what:  "The producer id, epoch and sequence of a fetched batch",
+		kafka: "the producer's",
+		ours:  "-1",
+		reason: "Consumers use the id only to drop aborted messages, which the broker does for them. None removes " +
+			"duplicates by it.",
 		patterns: []pattern{
 			{api: "Fetch", field: batchesField + ".Producer", kafka: `"\d+/\d+/\d+"`, ours: `"-1/-1/-1"`},
 		},
 	},
 	{
-		what:   "A fetch that reaches its size limit",
-		kafka:  "fills it in the order of the partitions",
-		ours:   "may end earlier or read other partitions; OFFSET_OUT_OF_RANGE comes when a partition is read",
-		reason: "Partitions are read in parallel. The first batch is returned whatever its size, as in Kafka.",
+		what:  "A fetch that reaches its size limit",
+		kafka: "fills it in the order of the partitions",
+		ours:  "may end earlier or read other partitions; OFFSET_OUT_OF_RANGE comes when a partition is read",
+		reason: "A position moves only past returned batches, so the rest, or the error, comes with a later fetch. " +
+			"Clients vary the order of partitions, so each gets its turn.",
 		patterns: []pattern{
 			{
 				api: "Fetch", situation: smallFetchLimit, field: batchesField + `\[[1-9]\d*\]`,
@@ -187,7 +198,7 @@ var known = []knownDifference{
 		what:   "ListOffsets for the largest timestamp, after DeleteRecords has removed that record",
 		kafka:  "the deleted record, until its segment is removed",
 		ours:   "the largest among the remaining records",
-		reason: "The offset can be fetched.",
+		reason: "The offset can be fetched, so a seek to it causes no reset.",
 		patterns: []pattern{{
 			api: "ListOffsets", situation: deletedLargestTimestamp,
 			field: "Topics.Partitions.(Offset|Timestamp|LeaderEpoch)", kafka: number, ours: "-1|" + number,
@@ -199,16 +210,17 @@ var known = []knownDifference{
 		what:   "Topic names such as `.a`, `a.` and `a..b`",
 		kafka:  "created",
 		ours:   "INVALID_TOPIC_EXCEPTION",
-		reason: "Native topic names have a dot only between other characters.",
+		reason: "Native names have dots only between other characters. **Cost:** such a topic needs another name.",
 		patterns: []pattern{
 			{api: "CreateTopics", situation: oddDots, field: "Topics.ErrorCode", kafka: "0", ours: "17"},
 		},
 	},
 	{
-		what:   "A replication factor or `min.insync.replicas` above the number of nodes",
-		kafka:  "the factor is refused; the config is reported as it was set",
-		ours:   "accepted with a warning in the log; the true figures are reported",
-		reason: "Development setups rely on it. Every node has every partition, and a write needs a majority.",
+		what:  "A replication factor or `min.insync.replicas` above the number of nodes",
+		kafka: "the factor is refused; the config is reported as it was set",
+		ours:  "accepted with a warning in the log; the true figures are reported",
+		reason: "Development setups rely on it. **Cost:** clients get no error for having fewer copies than they " +
+			"asked for. `acks=all` waits for a majority of the nodes.",
 		patterns: []pattern{
 			{api: "CreateTopics", situation: moreReplicasThanNodes, field: "Topics.ErrorCode", kafka: "38", ours: "0"},
 			{api: configAPIs, field: configsField + `\[min.insync.replicas\].Value`, kafka: `"2"`, ours: `"1"`},
@@ -218,7 +230,7 @@ var known = []knownDifference{
 		what:   "Metadata that creates a topic",
 		kafka:  "UNKNOWN_TOPIC_OR_PARTITION at first",
 		ours:   "the new topic",
-		reason: "It saves the client a retry.",
+		reason: "Clients retry that error until they get this response.",
 		patterns: []pattern{
 			{api: "Metadata", situation: autoCreation, field: "Topics.ErrorCode", kafka: "3", ours: "0"},
 		},
@@ -269,7 +281,7 @@ var known = []knownDifference{
 		what:   "Broker configs",
 		kafka:  "typed; some can be changed",
 		ours:   "strings; a change gets POLICY_VIOLATION",
-		reason: "They report mortard's configuration, which is in its file.",
+		reason: "They report mortard's configuration file. Producers and consumers do not change them.",
 		patterns: []pattern{
 			{
 				api: "DescribeConfigs", situation: brokerConfig, field: configsField + ".ConfigType",
@@ -295,35 +307,13 @@ var known = []knownDifference{
 		},
 	},
 
-	// Compaction.
-	{
-		what:   "DeleteRecords with `cleanup.policy=compact,delete`",
-		kafka:  "deletes",
-		ours:   "POLICY_VIOLATION",
-		reason: "A compacted topic can only be purged whole. Its retention limits apply as in Kafka.",
-		patterns: []pattern{
-			{api: "DeleteRecords", situation: compactAndDelete, field: partitionCode, kafka: "0|1", ours: "44"},
-		},
-	},
-	{
-		what:   "The earliest offset after compaction",
-		kafka:  "unchanged",
-		ours:   "that of the oldest remaining record",
-		reason: "A fetch from a lower offset gets the same records as in Kafka.",
-		patterns: []pattern{
-			{
-				api: "ListOffsets", situation: afterCompaction, field: "Topics.Partitions.Offset",
-				kafka: "0", ours: number,
-			},
-		},
-	},
-
 	// Groups.
 	{
-		what:   "A static member restarts with other topics",
-		kafka:  "it gets its old partitions",
-		ours:   "the group rebalances",
-		reason: "Otherwise nobody would read the new topics until something else causes a rebalance.",
+		what:  "A static member restarts with other topics",
+		kafka: "it gets its old partitions",
+		ours:  "the group rebalances",
+		reason: "Otherwise nobody would read the new topics. **Cost:** one rebalance, which repeats uncommitted " +
+			"messages as any does.",
 		patterns: []pattern{
 			{api: "JoinGroup", situation: restartWithNewTopics, field: "Generation", kafka: "1", ours: "2"},
 			{api: "JoinGroup", situation: restartWithNewTopics, field: "SkipAssignment", kafka: "true", ours: "false"},
@@ -333,7 +323,7 @@ var known = []knownDifference{
 		what:   "The client id of a static member that has restarted",
 		kafka:  "that of its first process",
 		ours:   "the current one",
-		reason: "Operators look for the process that is running.",
+		reason: "It is only displayed. Fencing uses the member id and instance id.",
 		patterns: []pattern{
 			{
 				api: "DescribeGroups", field: `Groups.Members\[static\d+#([2-9]|\d\d+)\].ClientID`,
@@ -342,19 +332,21 @@ var known = []knownDifference{
 		},
 	},
 	{
-		what:   "A session timeout from 1 to 6 seconds",
-		kafka:  "INVALID_SESSION_TIMEOUT, by default",
-		ours:   "accepted",
-		reason: "Kafka's lower limit is a setting. There is no such setting here, so the limit is low.",
+		what:  "A session timeout from 1 to 6 seconds",
+		kafka: "INVALID_SESSION_TIMEOUT, by default",
+		ours:  "accepted",
+		reason: "Kafka can be configured likewise. **Cost:** a member that pauses that long is removed, and its " +
+			"uncommitted messages are repeated.",
 		patterns: []pattern{
 			{api: "JoinGroup", situation: shortSessionTimeout, field: "ErrorCode", kafka: "26", ours: "79"},
 		},
 	},
 	{
-		what:   "An empty group id",
-		kafka:  "may have offsets, though no members",
-		ours:   "INVALID_GROUP_ID",
-		reason: "A group needs a name in metrics, grants and the CLI. Kafka's own consumer refuses it too.",
+		what:  "An empty group id",
+		kafka: "may have offsets, though no members",
+		ours:  "INVALID_GROUP_ID",
+		reason: "Metrics and grants need a name. **Cost:** such a consumer fails until it has one. It gets an " +
+			"error, so it does not reset its position.",
 		patterns: []pattern{
 			{
 				api: "DescribeGroups|OffsetFetch", situation: emptyGroupID, field: "(.*[.])?ErrorCode",
@@ -367,7 +359,7 @@ var known = []knownDifference{
 		what:   "A group named twice in DescribeGroups or OffsetFetch",
 		kafka:  "listed twice",
 		ours:   "listed once",
-		reason: "A small request must not cause a huge response.",
+		reason: "It bounds the response. Clients look groups up by name.",
 		patterns: []pattern{
 			{
 				api: "DescribeGroups|OffsetFetch", situation: groupNamedTwice, field: `Groups\[\w+ \(2\)\]`,
@@ -380,76 +372,113 @@ var known = []knownDifference{
 	{
 		what:  "The end of a transaction",
 		kafka: "a marker takes an offset in each partition; consumers drop aborted messages",
-		ours:  "no marker takes an offset; the broker leaves aborted messages out for `read_committed`",
-		reason: "Native consumers share the log. An open transaction holds them back from when it adds the " +
-			"partition, not from its first batch.",
+		ours: "no marker takes an offset, though a record of many aborts can; the broker leaves aborted messages " +
+			"out for `read_committed`",
+		reason: "Consumers get the same messages. A fetch ends a gap with a control batch, so Streams and Connect " +
+			"reach the end offset. **Cost:** offsets differ from Kafka's, and a transaction delays consumers " +
+			"from when it adds the partition, not from its first batch.",
 		patterns: []pattern{
 			{
-				api: "Produce", situation: inTransaction, field: "Topics.Partitions.BaseOffset",
-				kafka: number, ours: number,
+				api: "Produce", situation: inTransaction + "|" + repeatedInTransaction,
+				field: "Topics.Partitions.BaseOffset", kafka: number, ours: number,
 			},
 		},
 	},
 	{
-		what:   "A transactional batch in a request with another transactional id",
-		kafka:  "stored, unless it is the transaction's first in the partition",
+		what:   "A transactional batch or offset in a request with another transactional id",
+		kafka:  "checks the id only at the transaction's first write to a partition",
 		ours:   "INVALID_PRODUCER_ID_MAPPING",
-		reason: "Grants are checked for the id in the request, so it must be the producer's.",
+		reason: "Grants are checked for the id in the request. Clients send their own, and nothing is stored.",
 		patterns: []pattern{
-			{api: "Produce", situation: otherTransactionalID, field: partitionCode, kafka: "0", ours: "49"},
+			{
+				api: "Produce|TxnOffsetCommit", situation: otherTransactionalID, field: partitionCode,
+				kafka: "0|12|22|25|45|47|82", ours: "49",
+			},
+		},
+	},
+	{
+		what:   "The next batch, after one was repeated between two transactions of the original protocol",
+		kafka:  "OUT_OF_ORDER_SEQUENCE_NUMBER",
+		ours:   "stored",
+		reason: "It has the next sequence, and the repeated one is not stored again.",
+		patterns: []pattern{
+			{api: "Produce", situation: afterLateBatch, field: partitionCode, kafka: "45", ours: "0"},
 		},
 	},
 	{
 		what:   "InitProducerId during a transaction",
 		kafka:  "CONCURRENT_TRANSACTIONS until it is aborted",
 		ours:   "responds when it is aborted",
-		reason: "It saves the client a retry. An id's other requests also wait for each other.",
+		reason: "Clients retry that error until they get this response. The earlier producer is fenced in both.",
 		patterns: []pattern{
 			{api: "InitProducerID", situation: initWhileOpen, field: "ErrorCode", kafka: "51", ours: "0"},
+		},
+	},
+	{
+		what:  "InitProducerId that names an earlier epoch, once the current one has begun a transaction",
+		kafka: "aborts that transaction, or forgets its outcome",
+		ours:  "changes nothing; PRODUCER_FENCED after an abort",
+		reason: "The request is a delayed copy or comes from a fenced producer. The transaction still ends as a " +
+			"whole.",
+		patterns: []pattern{
+			{api: "InitProducerID", situation: staleInit, field: "ErrorCode", kafka: "51", ours: "0|47|90"},
+			{api: "InitProducerID", situation: staleInitAfterEnd, field: "ErrorCode", kafka: "0", ours: "47|90"},
+			{api: "EndTxn", situation: staleInit, field: "ErrorCode", kafka: "47|48|90", ours: "0"},
+		},
+	},
+	{
+		what:   "EndTxn before version 5, from the epoch that ended with the last transaction",
+		kafka:  "PRODUCER_FENCED",
+		ours:   "succeeds if it names the actual outcome",
+		reason: "The response is true, and nothing changes. Older clients can abort after a timeout.",
+		patterns: []pattern{
+			{api: "EndTxn", situation: oldEndOfEndedEpoch, field: "ErrorCode", kafka: "47|90", ours: "0"},
+		},
+	},
+	{
+		what:   "EndTxn version 5 from the previous epoch, after a transaction in the original protocol",
+		kafka:  "taken for a retry of that transaction's end",
+		ours:   "PRODUCER_FENCED",
+		reason: "Nothing changes, and no producer is told the outcome of another's transaction.",
+		patterns: []pattern{
+			{api: "EndTxn", situation: endOfReplacedEpoch, field: "ErrorCode", kafka: "0|48", ours: "90"},
 		},
 	},
 	{
 		what:   "A transaction timeout from 15 minutes to 24 hours",
 		kafka:  "INVALID_TRANSACTION_TIMEOUT, by default",
 		ours:   "accepted",
-		reason: "Kafka's limit is a setting, and Flink's default timeout is an hour.",
+		reason: "Flink's default is an hour. **Cost:** an abandoned transaction delays consumers that long.",
 		patterns: []pattern{
 			{api: "InitProducerID", situation: longTransactionTimeout, field: "ErrorCode", kafka: "50", ours: "0"},
 		},
 	},
 	{
-		what:   "An empty transactional id in InitProducerId",
-		kafka:  "INVALID_REQUEST",
-		ours:   "taken for none",
-		reason: "Programs written against earlier releases may rely on it.",
+		what:  "An empty transactional id in InitProducerId",
+		kafka: "INVALID_REQUEST",
+		ours:  "taken for none",
+		reason: "Earlier releases accept it. The producer is idempotent, and its transactional requests are " +
+			"refused.",
 		patterns: []pattern{
 			{api: "InitProducerID", situation: emptyTransactionalID, field: "ErrorCode", kafka: "42", ours: "0"},
-		},
-	},
-	{
-		what:   "An offset that is committed while a transaction has staged another",
-		kafka:  "it stays when the transaction commits",
-		ours:   "the transaction's replaces it",
-		reason: "A transaction's offsets take effect with its messages.",
-		patterns: []pattern{
-			{api: "OffsetFetch", situation: competingCommits, field: "Topics.Partitions.Offset", kafka: "2", ours: "1"},
 		},
 	},
 	{
 		what:   "DescribeTransactions",
 		kafka:  "keeps the start time of a transaction that has ended",
 		ours:   "has it only while the transaction is open",
-		reason: "Tools use it for the age of an open transaction.",
+		reason: "Tools only display it. Producers and consumers do not ask.",
 		patterns: []pattern{{
 			api: "DescribeTransactions", situation: endedTransaction, field: "TransactionStates.StartTimestamp",
 			kafka: number, ours: "-1",
 		}},
 	},
 	{
-		what:   "DescribeProducers",
-		kafka:  "every recent producer, with its last sequence and timestamp",
-		ours:   "those with an open transaction, with its start time and no sequence",
-		reason: "Tools use it to find open transactions.",
+		what:  "DescribeProducers",
+		kafka: "every recent producer, with its last sequence and timestamp",
+		ours:  "those with an open transaction, with its start time and no sequence",
+		reason: "Tools use it to find open transactions, which are all listed. Producers do not recover sequences " +
+			"from it.",
 		patterns: []pattern{
 			{
 				api: "DescribeProducers", situation: endedTransaction, field: "Topics.Partitions.ActiveProducers",
@@ -462,12 +491,13 @@ var known = []knownDifference{
 		},
 	},
 	{
-		what:   "`kafka-transactions abort`",
-		kafka:  "aborts in one partition; the producer can commit the rest",
-		ours:   "aborts the whole transaction, as its timeout would",
-		reason: "A transaction stays atomic.",
+		what:  "`kafka-transactions abort`",
+		kafka: "aborts in one partition; the producer can commit the rest",
+		ours:  "aborts the whole transaction, as its timeout would",
+		reason: "A transaction stays atomic. **Cost:** its commit fails, and the application must send all of it " +
+			"again.",
 		patterns: []pattern{
-			{api: "EndTxn", situation: abortedByHand, field: "ErrorCode", kafka: "0", ours: "47|90"},
+			{api: "EndTxn", situation: abortedByHand, field: "ErrorCode", kafka: "0", ours: "47|48|90"},
 		},
 	},
 }

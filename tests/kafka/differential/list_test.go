@@ -81,17 +81,21 @@ const introduction = `# Differences from Apache Kafka
 <!-- Generated from tests/kafka/differential/known_test.go by "make docs". -->
 
 A test in ` + "`make interop`" + ` sends the same generated requests to one node of Apache Kafka 4.4.0 and to one of
-MortarMQ, in every version of every API that both serve, and compares the responses. This page lists every difference
-that it finds. The test fails on any other, and on an entry that no longer occurs.
+MortarMQ, in every version of every API that both serve, and compares the responses. Some requests are delayed or
+repeated, and transactions use both protocols. This page lists every difference that the test finds. It fails on any
+other, and on an entry that no longer occurs.
 
-It does not compare error messages, throttle times, the order of topics and the like, the other fields of a failed
-entry, or the ids and addresses that a broker chooses. It does not cover authentication, expiring sessions or failover.
+Each entry about offsets, errors, transactions or groups says why no client loses, repeats or skips a message through
+it, or names its **cost**. "Clients" are the Java client, Streams, librdkafka, sarama and franz-go.
+
+The test ignores error messages, throttle times, the order of topics and the like, the other fields of a failed
+entry, and the ids and addresses that a broker chooses. It does not cover authentication, expiring sessions or failover.
 See also [what is not offered](../guides/kafka.md#what-is-not-offered) and the [limits](limits.md).
 
 `
 
 func TestReferenceKafkaDifferences(t *testing.T) {
-	page := introduction + doctest.Header("Request", "Kafka", "MortarMQ", "Reason")
+	page := introduction + doctest.Header("Request", "Kafka", "MortarMQ", "Why it is safe, or its cost")
 	for _, k := range known {
 		if k.reason == "" || len(k.patterns) == 0 {
 			t.Errorf("%s: an entry needs a reason and a pattern", k.what)

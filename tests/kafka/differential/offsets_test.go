@@ -44,8 +44,10 @@ func offsetCommit(r *run) {
 		}
 		req.Topics = append(req.Topics, t)
 	}
-	r.askIn(situation, req)
-	r.settle(g)
+	r.transmit(func() {
+		r.askIn(situation, req)
+		r.settle(g)
+	})
 }
 
 func offsetFetch(r *run) {

@@ -155,22 +155,26 @@ func produce(r *run) {
 	req, p := r.produceRequest(), pick(r, r.producers...)
 	targets, idempotent := r.somePartitions(), r.chance(80)
 	drafts, streams := make([]*draft, len(targets)), make([]*stream, len(targets))
-	situation := ""
 	for i, to := range targets {
 		if drafts[i] = r.draft(req.Version); idempotent {
 			streams[i] = r.stream(p, to)
 			drafts[i] = r.number(drafts[i], p, streams[i])
-			if slices.ContainsFunc(streams[i].stored, drafts[i].repeats) {
-				situation = repeatedSequence
-			}
 		}
 		addBatch(req, to, drafts[i].encode())
 	}
 	client := r.producerClient()
-	resp := r.collect(r.send(client, situation, req))
-	for i, to := range targets {
-		noteStored(resp, to, drafts[i], streams[i])
-	}
+	r.transmit(func() {
+		situation := ""
+		for i, s := range streams {
+			if idempotent && slices.ContainsFunc(s.stored, drafts[i].repeats) {
+				situation = repeatedSequence
+			}
+		}
+		resp := r.collect(r.send(client, situation, req))
+		for i, to := range targets {
+			noteStored(resp, to, drafts[i], streams[i])
+		}
+	})
 	if r.chance(5) {
 		r.kafka.hangUp(client)
 		r.ours.hangUp(client)
@@ -290,13 +294,15 @@ func (r *run) produceOdd(to partition, odd oddBatch) {
 
 // produceToScratchTopic sends batches that the brokers may store differently, each to a topic of its own.
 func produceToScratchTopic(r *run) {
+	const beyondTimeLimit, withinTimeLimit = "timestamp beyond the topic's limit", "timestamp within the topic's limit"
+	dayAhead := editDraft(func(d *draft) {
+		ahead := time.Now().Add(24*time.Hour).UnixMilli() - d.MaxTimestamp
+		d.FirstTimestamp, d.MaxTimestamp = d.FirstTimestamp+ahead, d.MaxTimestamp+ahead
+	})
 	var to partition
 	odd := []oddBatch{
 		{noKeyOnCompactedTopic, editDraft(func(d *draft) { d.records[0].Key = nil })},
-		{futureTimestamp, editDraft(func(d *draft) {
-			ahead := time.Now().Add(24*time.Hour).UnixMilli() - d.MaxTimestamp
-			d.FirstTimestamp, d.MaxTimestamp = d.FirstTimestamp+ahead, d.MaxTimestamp+ahead
-		})},
+		{futureTimestamp, dayAhead}, {beyondTimeLimit, dayAhead}, {withinTimeLimit, dayAhead},
 		{aboveKafkasDefaultLimit, func(_ *run, _ *kmsg.ProduceRequest, d *draft) []byte {
 			d.Attributes, d.records[0].Value = 0, make([]byte, 1<<20+100)
 			return nil
@@ -322,6 +328,8 @@ func produceToScratchTopic(r *run) {
 	configs := map[string]map[string]string{
 		noKeyOnCompactedTopic: {"cleanup.policy": "compact"},
 		moreReplicasThanNodes: {"min.insync.replicas": "2"},
+		beyondTimeLimit:       {"message.timestamp.after.max.ms": "3600000"},
+		withinTimeLimit:       {"message.timestamp.after.max.ms": "172800000"},
 	}
 	o := pick(r, odd...)
 	to = partition{r.scratchTopic(configs[o.situation]), 0}

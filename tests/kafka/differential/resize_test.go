@@ -54,7 +54,7 @@ func deleteRecords(r *run) {
 		list, situation = []partition{{r.scratchTopic(policy), 0}}, "compacted topic"
 	} else if r.chance(8) {
 		policy := map[string]string{"cleanup.policy": "compact,delete"}
-		list, situation = []partition{{r.scratchTopic(policy), 0}}, compactAndDelete
+		list, situation = []partition{{r.scratchTopic(policy), 0}}, "compact and delete"
 	} else if r.chance(8) {
 		list, situation = slices.Repeat(list[:1], 2), partitionTwice
 	}
@@ -83,4 +83,23 @@ func deleteRecords(r *run) {
 			r.ask(fetch)
 		}
 	}
+}
+
+// deleteLargestTimestamp looks up the largest timestamp after deleting its record. Random moves seldom do.
+func (r *run) deleteLargestTimestamp() {
+	const largestTimestamp, firstVersion = -3, 7
+	in := partition{r.scratchTopic(nil), 0}
+	for _, timeMs := range []int64{baseTime + 1, baseTime} {
+		r.produceOdd(in, oddBatch{edit: editDraft(func(d *draft) {
+			d.records, d.NumRecords, d.LastOffsetDelta = d.records[:1], 1, 0
+			d.FirstTimestamp, d.MaxTimestamp = timeMs, timeMs
+		})})
+	}
+	r.ask(&kmsg.DeleteRecordsRequest{TimeoutMillis: timeoutMs, Topics: []kmsg.DeleteRecordsRequestTopic{{
+		Topic: in.topic.name, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: 1}},
+	}}})
+	req := since(r, firstVersion, kmsg.NewPtrListOffsetsRequest())
+	lookup := []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: -1, Timestamp: largestTimestamp}}
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: in.topic.name, Partitions: lookup}}
+	r.askIn(deletedLargestTimestamp, req)
 }

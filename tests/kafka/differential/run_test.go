@@ -38,6 +38,8 @@ type run struct {
 	groups    []*group
 
 	transactions transactions
+	// late has the requests that are still under way.
+	late []func()
 	// created has the name of every topic that may exist.
 	created []string
 }

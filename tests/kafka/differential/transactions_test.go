@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,17 +27,6 @@ const (
 type transactions struct {
 	topic *topic
 	ids   []*transactor
-}
-
-// transactor is the current producer of a transactional id.
-type transactor struct {
-	id       string
-	producer int64
-	epoch    int16
-	// sequences are the next ones in the current epoch, and added has the partitions of the open transaction.
-	sequences    map[partition]int32
-	added        []partition
-	open, offers bool // offers is set once the transaction may have offsets
 }
 
 // producerAlias returns the alias of a producer id that the broker has issued.
@@ -75,42 +63,6 @@ func (r *run) setUpTransactions() {
 	}
 }
 
-func (r *run) newTransactor(id string) *transactor {
-	t := &transactor{id: id}
-	r.awaitCoordinator(t)
-	r.start(t, r.initRequest(id))
-	return t
-}
-
-// unlistedID returns a transactional id that ListTransactions does not compare.
-func (r *run) unlistedID() string { return r.fresh(strings.TrimSuffix(r.prefix, "-") + "_") }
-
-// awaitCoordinator waits until Kafka has loaded its coordinator and written the id's markers.
-func (r *run) awaitCoordinator(t *transactor) {
-	const notFound = 105
-	for _, s := range r.sides() {
-		r.await("the transaction has ended", func() bool {
-			req := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{t.id}}
-			d := r.look(s, req).(*kmsg.DescribeTransactionsResponse).TransactionStates[0]
-			return d.ErrorCode == notFound || d.ErrorCode == 0 && !strings.HasPrefix(d.State, "Prepare")
-		})
-	}
-}
-
-func (r *run) initRequest(id string) *kmsg.InitProducerIDRequest {
-	req := anyVersion(r, kmsg.NewPtrInitProducerIDRequest())
-	req.TransactionalID, req.TransactionTimeoutMillis = &id, transactionTimeoutMs
-	return req
-}
-
-func (r *run) start(t *transactor, req *kmsg.InitProducerIDRequest) {
-	resp := r.ask(req).(*kmsg.InitProducerIDResponse)
-	if resp.ErrorCode == 0 && (resp.ProducerID != t.producer || resp.ProducerEpoch != t.epoch) {
-		*t = transactor{id: t.id, producer: resp.ProducerID, epoch: resp.ProducerEpoch}
-		t.sequences = map[partition]int32{}
-	}
-}
-
 // claim returns a transactor and who its next request claims to be, which is sometimes wrong.
 func (r *run) claim() (t *transactor, as transactor) {
 	t = pick(r, r.transactions.ids...)
@@ -127,6 +79,8 @@ func (r *run) claim() (t *transactor, as transactor) {
 	return t, as
 }
 
+func (r *run) transmitFor(t *transactor, req kmsg.Request) { r.transmit(func() { r.transact(t, req) }) }
+
 func initTransactional(r *run) {
 	t := pick(r, r.transactions.ids...)
 	req := r.initRequest(t.id)
@@ -141,30 +95,30 @@ func initTransactional(r *run) {
 		req.TransactionalID = new("")
 		r.initHereOnly(emptyTransactionalID, req)
 		return
-	case t.open:
-		r.askIn(initWhileOpen, req)
-		r.awaitCoordinator(t)
 	case n < 70:
 		since(r, namedInit, req).ProducerID = pick(r, t.producer, t.producer, t.producer, 1<<40, -1)
 		req.ProducerEpoch = max(-1, t.epoch+pick[int16](r, 0, 0, 0, -1, -2, 1))
 	}
-	r.start(t, req)
+	r.transmitFor(t, req)
+}
+
+// initStaleWhileOpen repeats a producer's request for a new epoch after it has begun a transaction in that epoch.
+func initStaleWhileOpen(r *run) {
+	t := r.newTransactor(r.unlistedID())
+	req := since(r, namedInit, r.initRequest(t.id))
+	req.ProducerID, req.ProducerEpoch = t.producer, t.epoch
+	r.transact(t, req)
+	r.transact(t, r.addOffsetsRequest(t))
+	commit := r.endRequest(t, true)
+	r.askIn(staleInit, req)
+	r.refresh(t)
+	r.askIn(staleInit, commit)
 }
 
 // initHereOnly sends a request that Kafka refuses, and keeps the aliases in step.
 func (r *run) initHereOnly(situation string, req *kmsg.InitProducerIDRequest) {
 	r.askIn(situation, req)
 	r.ours.producerIDs = r.ours.producerIDs[:len(r.kafka.producerIDs)]
-}
-
-func (r *run) addRequest(as *transactor, to ...partition) *kmsg.AddPartitionsToTxnRequest {
-	req := anyVersion(r, &kmsg.AddPartitionsToTxnRequest{
-		TransactionalID: as.id, ProducerID: as.producer, ProducerEpoch: as.epoch,
-	})
-	for _, t := range indexesByTopic(to) {
-		req.Topics = append(req.Topics, kmsg.AddPartitionsToTxnRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
-	}
-	return req
 }
 
 func (r *run) transactionalPartitions() []partition {
@@ -177,71 +131,27 @@ func addPartitionsToTxn(r *run) {
 	if r.chance(8) {
 		to = append(to, pick(r, partition{r.missingTopic(), 0}, partition{r.transactions.topic, 2}))
 	}
-	if r.ask(r.addRequest(&as, to...)).(*kmsg.AddPartitionsToTxnResponse).Topics[0].Partitions[0].ErrorCode == 0 {
-		t.open, t.added = true, append(t.added, to...)
-	}
+	r.transmitFor(t, r.addRequest(&as, to...))
 }
 
 func produceTransactional(r *run) {
 	t, as := r.claim()
 	to := r.transactionalPartitions()[0]
-	if len(t.added) > 0 && r.chance(85) {
-		to = pick(r, t.added...)
+	if !t.v2 && len(t.added) > 0 && r.chance(85) {
+		to.index = pick(r, t.added...)
 	}
-	r.write(t, &as, to)
+	r.transmitFor(t, r.writeRequest(&as, to))
 }
 
-func (r *run) write(t, as *transactor, to partition) {
-	req := r.produceRequest()
-	d := r.draft(req.Version)
-	req.TransactionID, req.Acks = &as.id, -1
-	d.Attributes |= transactionalBit
-	d.ProducerID, d.ProducerEpoch, d.FirstSequence = as.producer, as.epoch, t.sequences[to]
-	addBatch(req, to, d.encode())
-	situation := inTransaction
-	if as.id != t.id {
-		situation = otherTransactionalID
-	}
-	if r.askIn(situation, req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode == 0 {
-		t.sequences[to] += d.NumRecords
-		if as.id != t.id { // only Kafka has stored the batch
-			req.TransactionID = &t.id
-			r.look(r.ours, req)
-		}
-	}
-}
-
-// offsetsGroup is a group that no other generator changes.
+// offsetsGroup is a group without members.
 func (r *run) offsetsGroup() string { return r.prefix + "transacting" }
-
-func (r *run) addOffsets(t, as *transactor) {
-	req := anyVersion(r, &kmsg.AddOffsetsToTxnRequest{
-		TransactionalID: as.id, ProducerID: as.producer, ProducerEpoch: as.epoch, Group: r.offsetsGroup(),
-	})
-	if r.ask(req).(*kmsg.AddOffsetsToTxnResponse).ErrorCode == 0 {
-		t.open, t.offers = true, true
-	}
-}
 
 func addOffsetsToTxn(r *run) {
 	t, as := r.claim()
-	r.addOffsets(t, &as)
+	r.transmitFor(t, r.addOffsetsRequest(&as))
 }
 
-func (r *run) stageRequest(as *transactor, group string, in partition) *kmsg.TxnOffsetCommitRequest {
-	p := kmsg.TxnOffsetCommitRequestTopicPartition{
-		Partition: in.index, Offset: r.Int64N(1000), LeaderEpoch: pick[int32](r, -1, 0),
-		Metadata: pick(r, nil, new("note"), new("note"), new(strings.Repeat("x", pick(r, 4096, 4097)))),
-	}
-	return anyVersion(r, &kmsg.TxnOffsetCommitRequest{
-		TransactionalID: as.id, ProducerID: as.producer, ProducerEpoch: as.epoch, Group: group, Generation: -1,
-		Topics: []kmsg.TxnOffsetCommitRequestTopic{{
-			Topic: in.topic.name, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p},
-		}},
-	})
-}
-
-func (r *run) fetchStaged(situation, group string) {
+func (r *run) fetchStaged(group string) {
 	req := since(r, 7, &kmsg.OffsetFetchRequest{Group: group, RequireStable: r.chance(70)})
 	req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: group, MemberEpoch: -1}}
 	if r.chance(70) {
@@ -249,66 +159,75 @@ func (r *run) fetchStaged(situation, group string) {
 		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: name, Partitions: indexes}}
 		req.Groups[0].Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: name, Partitions: indexes}}
 	}
-	r.askIn(situation, req)
+	r.ask(req)
 }
 
-// txnOffsetCommit gives each transactional id its own partition, because the brokers order competing commits
-// differently.
 func txnOffsetCommit(r *run) {
+	const withMember = 3 // the first version that names a member
 	t, as := r.claim()
-	if t.open && !t.offers || r.chance(60) {
-		r.addOffsets(t, t)
+	if !t.v2 && r.chance(70) {
+		r.transact(t, r.addOffsetsRequest(t))
 	}
-	in := partition{r.transactions.topic, int32(slices.Index(r.transactions.ids, t))}
+	in := r.transactionalPartitions()[0]
 	if r.chance(5) {
 		in.topic = r.missingTopic()
 	}
 	if r.chance(50) {
-		r.ask(r.stageRequest(&as, r.offsetsGroup(), in))
-		r.fetchStaged("", r.offsetsGroup())
+		r.transmitFor(t, r.stageRequest(&as, r.offsetsGroup(), in))
+		r.fetchStaged(r.offsetsGroup())
 		return
 	}
 	g := r.memberGroup()
-	req, situation := since(r, 3, r.stageRequest(&as, g.name, in)), "without membership"
+	req := r.stageRequest(&as, g.name, in)
 	if r.chance(85) {
 		var m *member
-		m, req.Generation, situation = r.speaker(g)
-		req.MemberID, req.InstanceID = m.id, m.instance
+		m, req.Generation, _ = r.speaker(g)
+		req.Version, req.MemberID, req.InstanceID = max(req.Version, withMember), m.id, m.instance
 	}
-	r.askIn(situation, req)
-	r.fetchStaged("", g.name)
-	r.end(t, t, r.chance(70)) // before another generator deletes the group
-	r.fetchStaged("", g.name)
+	r.transact(t, req)
+	r.settle(g)
+	r.fetchStaged(g.name)
+	if r.chance(50) {
+		r.transact(t, r.endRequest(t, r.chance(70)))
+		r.fetchStaged(g.name)
+	}
 }
 
-// commitOverStaged commits an offset outside the transaction that has staged one.
-func commitOverStaged(r *run) {
-	t, group, in := r.newTransactor(r.unlistedID()), r.unlistedID(), partition{r.transactions.topic, 0}
-	r.addOffsets(t, t)
-	stage := r.stageRequest(t, group, in)
-	stage.Topics[0].Partitions[0] = kmsg.TxnOffsetCommitRequestTopicPartition{Offset: 1, LeaderEpoch: -1}
-	r.ask(stage)
-	plain := []kmsg.OffsetCommitRequestTopic{{
-		Topic: in.topic.name, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 2, LeaderEpoch: -1}},
-	}}
-	r.ask(anyVersion(r, &kmsg.OffsetCommitRequest{Group: group, Generation: -1, Topics: plain}))
-	r.end(t, t, true)
-	r.askIn(competingCommits, &kmsg.OffsetFetchRequest{Version: 7, Group: group})
-}
-
-func (r *run) end(t, as *transactor, commit bool) {
-	req := anyVersion(r, &kmsg.EndTxnRequest{
-		TransactionalID: as.id, ProducerID: as.producer, ProducerEpoch: as.epoch, Commit: commit,
-	})
-	if r.ask(req).(*kmsg.EndTxnResponse).ErrorCode == 0 {
-		t.open, t.offers, t.added = false, false, nil
-		r.awaitCoordinator(t)
+// competeForOffset stages, commits and deletes one offset in a random order, and then ends the transactions.
+func competeForOffset(r *run) {
+	group, in := r.offsetsGroup(), r.transactionalPartitions()[0]
+	for range 2 + r.IntN(3) {
+		switch t := pick(r, r.transactions.ids...); r.IntN(7) {
+		case 0:
+			p := kmsg.OffsetCommitRequestTopicPartition{Partition: in.index, Offset: r.Int64N(1000), LeaderEpoch: -1}
+			topics := []kmsg.OffsetCommitRequestTopic{{
+				Topic: in.topic.name, Partitions: []kmsg.OffsetCommitRequestTopicPartition{p},
+			}}
+			r.ask(anyVersion(r, &kmsg.OffsetCommitRequest{Group: group, Generation: -1, Topics: topics}))
+		case 1:
+			r.ask(anyVersion(r, &kmsg.DeleteGroupsRequest{Groups: []string{group}}))
+		case 2:
+			r.ask(anyVersion(r, &kmsg.OffsetDeleteRequest{Group: group, Topics: []kmsg.OffsetDeleteRequestTopic{{
+				Topic: in.topic.name, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: in.index}},
+			}}}))
+		default:
+			if !t.v2 {
+				r.transact(t, r.addOffsetsRequest(t))
+			}
+			r.transact(t, r.stageRequest(t, group, in))
+		}
+		r.fetchStaged(group)
+	}
+	for _, i := range r.Perm(len(r.transactions.ids)) {
+		t := r.transactions.ids[i]
+		r.transact(t, r.endRequest(t, r.chance(75)))
+		r.fetchStaged(group)
 	}
 }
 
 func endTxn(r *run) {
 	t, as := r.claim()
-	r.end(t, &as, r.chance(65))
+	r.transmitFor(t, r.endRequest(&as, r.chance(65)))
 	r.compareConsumers()
 }
 
@@ -318,7 +237,7 @@ func (r *run) compareConsumers() {
 	for index := range r.transactions.topic.partitions {
 		from := partition{r.transactions.topic, index}
 		held := slices.ContainsFunc(r.transactions.ids, func(t *transactor) bool {
-			return slices.Contains(t.added, from)
+			return slices.Contains(t.added, index)
 		})
 		for _, committed := range []bool{false, true} {
 			kafka, ours := r.consume(r.kafka, from, committed), r.consume(r.ours, from, committed)
@@ -388,14 +307,12 @@ func abortByHand(r *run) {
 		Topics: []kmsg.DescribeProducersRequestTopic{{Topic: in.topic.name, Partitions: []int32{0, 1}}},
 	}
 	r.ask(r.addRequest(t, in))
-	r.write(t, t, in)
+	r.transact(t, r.writeRequest(t, in))
 	r.ask(anyVersion(r, describe))
 	r.ask(anyVersion(r, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{{
 		ProducerID: t.producer, ProducerEpoch: t.epoch,
 		Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: in.topic.name, Partitions: []int32{0}}},
 	}}}))
 	r.askIn(endedTransaction, describe)
-	r.askIn(abortedByHand, anyVersion(r, &kmsg.EndTxnRequest{
-		TransactionalID: t.id, ProducerID: t.producer, ProducerEpoch: t.epoch, Commit: true,
-	}))
+	r.askIn(abortedByHand, r.endRequest(t, true))
 }
