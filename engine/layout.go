@@ -63,7 +63,12 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 		if _, err := os.Stat(filepath.Join(dir, "metadata")); err == nil {
 			level = uint16(feature.Base) // only the layout is missing; the metadata knows the level
 		}
-		l := newLayout(max(want, 1), level)
+		found := usedShards(dir)
+		if found > 0 && want > 0 && want != found {
+			return layout{}, fmt.Errorf("%s is missing, and the directory holds the data of %d shards, not %d: "+
+				"restore the file, or mount every shard and set shards to their number", path, found, want)
+		}
+		l := newLayout(max(want, found, 1), level)
 		return l, writeLayout(dir, l)
 	}
 	if err != nil {
@@ -86,6 +91,20 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 		return layout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d", want, dir, l.Journals, l.Journals)
 	}
 	return l, nil
+}
+
+// usedShards returns how many shards have been opened in dir. With any other number, partitions would be placed in other
+// shards and start over empty.
+func usedShards(dir string) (n int) {
+	for i := range maxShards {
+		shard := os.DirFS(RestoreDir(dir).Shard(i).Dir)
+		for _, pattern := range []string{"journal/*/*.mmj", "topics/*/*/*.mqs"} {
+			if names, _ := fs.Glob(shard, pattern); len(names) > 0 { // fails only for a malformed pattern
+				n = i + 1
+			}
+		}
+	}
+	return n
 }
 
 // foreignData returns an error if dir holds data that a node of a cluster can't take for its own: that of a node on its own, or of
