@@ -31,6 +31,9 @@ Damage is reported with its offset and cause, printing continues after it where 
 code is 1. A file that a running broker is writing may appear torn at its end. An incomplete *.tmp file,
 which a full disk or a crash can leave behind, is not damage: its type is unfinished.
 
+In a directory, missing segments, partitions, logs, snapshots and journals are damage too. Give the whole
+data directory to find them all.
+
 Columns: file, offset, type, fields (as name=value). With --json each line is an object.`,
 		Example: `  mortarmq dump data/topics/1/0
   mortarmq dump --check data

@@ -26,8 +26,12 @@ func run(ctx context.Context, inv *invocation.Invocation, o *options, paths []st
 	if flushErr := d.out.Flush(); err == nil && flushErr != nil {
 		err = invocation.OutputError(flushErr)
 	}
-	if err == nil && d.damaged > 0 {
+	switch {
+	case err != nil:
+	case d.damaged > 0:
 		err = fmt.Errorf("%d of %d files are damaged", d.damaged, d.files)
+	case d.incomplete:
+		err = errors.New("the directory is damaged: files are missing; see docs/operating/corruption.md")
 	}
 	return err
 }
@@ -42,6 +46,7 @@ type dumper struct {
 	inflated []byte // scratch for compressed batches
 
 	files, damaged int
+	incomplete     bool // something is missing
 	// brokerFiles counts the files that a broker wrote. unrelated means that the current file is not one of them.
 	brokerFiles int
 	unrelated   bool
@@ -63,28 +68,10 @@ func (d *dumper) paths(ctx context.Context, paths []string) error {
 		if !info.IsDir() && !info.Mode().IsRegular() { // opening a pipe would block
 			return exit.Usagef("%s is not a regular file", path)
 		}
-		if !info.IsDir() {
-			if err := d.file(ctx, path, false); err != nil {
-				return err
-			}
-			continue
-		}
-		brokerFiles := d.brokerFiles
-		d.journals = nil
-		err = filepath.WalkDir(path+"/.", func(path string, entry fs.DirEntry, err error) error {
-			if entry != nil && entry.IsDir() && entry.Name() == "lost+found" {
-				return fs.SkipDir // it exists at a mount point, and only root may read it
-			}
-			if err != nil || !entry.Type().IsRegular() {
-				return err
-			}
-			return d.file(ctx, path, true)
-		})
-		if err == nil {
-			err = d.checkJournals()
-		}
-		if err == nil && d.brokerFiles == brokerFiles {
-			err = fmt.Errorf("no broker files found in %s: check that it is the data directory and is mounted", path)
+		if info.IsDir() {
+			err = d.tree(ctx, path)
+		} else {
+			err = d.file(ctx, path, false, func(wal.Finding) {})
 		}
 		if err != nil {
 			return err
@@ -93,12 +80,61 @@ func (d *dumper) paths(ctx context.Context, paths []string) error {
 	return nil
 }
 
-// file prints one file. If it was found inside a directory, it need not be a broker's file.
-func (d *dumper) file(ctx context.Context, path string, inside bool) error {
+// tree prints the files below a directory, and then what is missing there.
+func (d *dumper) tree(ctx context.Context, dir string) error {
+	brokerFiles := d.brokerFiles
+	d.journals = nil
+	files, err := newInventory(dir)
+	if err != nil {
+		return err
+	}
+	err = filepath.WalkDir(dir+"/.", func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case entry != nil && entry.IsDir() && entry.Name() == "lost+found":
+			return fs.SkipDir // it exists at a mount point, and only root may read it
+		case errors.Is(err, fs.ErrNotExist): // a running broker has removed it meanwhile
+		case err != nil:
+			return err
+		case entry.IsDir():
+			files.enter(path)
+		case entry.Type().IsRegular():
+			return d.file(ctx, path, true, files.observer(path))
+		}
+		return nil
+	})
+	if err == nil {
+		err = d.checkJournals()
+	}
+	if err == nil {
+		err = d.printMissing(ctx, files)
+	}
+	if err == nil && d.brokerFiles == brokerFiles {
+		err = fmt.Errorf("no broker files found in %s: check that it is the data directory and is mounted", dir)
+	}
+	return err
+}
+
+func (d *dumper) printMissing(ctx context.Context, files *inventory) error {
+	list := files.missing(ctx)
+	if ctx.Err() != nil {
+		return invocation.ErrInterrupted
+	}
+	for _, m := range list {
+		d.path, d.incomplete = m.path, true
+		if err := d.line(0, "damage", m.fields()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// file prints one file and passes its findings to see. Inside a directory, it need not be a broker's file.
+func (d *dumper) file(ctx context.Context, path string, inside bool, see func(wal.Finding)) error {
 	d.path, d.corrupt, d.walked, d.unrelated = path, false, inside, false
 	d.files++
 	var stop error // an error that ends the whole dump
 	err := wal.Inspect(path, func(f wal.Finding) error {
+		see(f)
 		if stop = d.finding(f); ctx.Err() != nil {
 			stop = invocation.ErrInterrupted
 		}
@@ -110,6 +146,7 @@ func (d *dumper) file(ctx context.Context, path string, inside bool) error {
 		d.files--
 		return nil
 	default: // such as a bad sector; the other files are still printed
+		see(&wal.Damage{Err: err})
 		stop = d.damage(&wal.Damage{Err: err})
 	}
 	if d.corrupt {
@@ -296,6 +333,9 @@ func recordFields(id wal.StreamID, r *wal.Record) fieldList {
 	}
 	if r.Flags&wal.FlagRedriven != 0 {
 		fields = fields.with("redriven", true)
+	}
+	if r.Flags&wal.FlagControl != 0 {
+		fields = fields.with("control", true)
 	}
 	if r.DelayMs > 0 {
 		fields = fields.with("delayed_until", unixMs(r.TimestampMs+uint64(r.DelayMs)))
