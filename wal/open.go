@@ -85,7 +85,7 @@ type opener struct {
 	// badSlot says that one of the table's slots can't be read: torn by a power cut, or damaged since.
 	badSlot bool
 	rows    map[StreamID]format.Checkpoint
-	// floors are the rows of the older slot where the newer one is lost: streams go further than that.
+	// floors are the rows of the older slot where the newer one is lost, and those with unknownEnd: streams may go further.
 	floors  map[StreamID]format.Checkpoint
 	begins  map[StreamID]Sequence // partitions that began anew
 	deleted map[uint16]struct{}
@@ -362,6 +362,7 @@ func (o *opener) readFD(path string, fd int, limit int64) ([]byte, error) {
 // what the journal doesn't have any more is missed there.
 func (o *opener) readTable() error {
 	o.rows, o.begins = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
+	o.floors = map[StreamID]format.Checkpoint{}
 	path := filepath.Join(o.s.journalDir, format.TableFile)
 	b, err := o.readSure(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
 	if diskio.NotExist(err) {
@@ -390,7 +391,11 @@ func (o *opener) readTable() error {
 		return nil
 	}
 	for _, r := range o.table.Rows {
-		o.rows[r.Stream] = r.Checkpoint
+		if r.Offset == unknownEnd {
+			o.floors[r.Stream] = r.Checkpoint
+		} else {
+			o.rows[r.Stream] = r.Checkpoint
+		}
 	}
 	for _, b := range o.table.Begins {
 		o.begins[b.Stream] = b.First

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -32,7 +33,8 @@ func (o *opener) fallBack(path string) error {
 	}
 	o.s.log.Error("latest checkpoint is corrupt; scanning segments instead", logevent.CheckpointTableLost.Attr(),
 		"path", path, "known_round", known, "journal_begins", begins)
-	o.floors, o.rows = o.rows, map[StreamID]format.Checkpoint{}
+	maps.Copy(o.floors, o.rows)
+	clear(o.rows)
 	o.found, o.table = false, format.Table{}
 	o.s.table.rebuilt = false
 	return nil

@@ -609,6 +609,7 @@ func (o *opener) holdMetadata() {
 	s, st := o.s, o.logs[Metadata].st
 	o.logs[Metadata] = nil
 	s.noMetadata, s.held = true, true
+	s.snaps.metadata = nil // they were moved away too
 	s.writer.discard(st)
 	st.dropped = true // its files are closed with their last user
 	s.files.closeStream(st)

@@ -160,11 +160,11 @@ func (p *partition) take(c format.Checkpoint) {
 		c.Base = p.bases[i-1]
 	}
 	switch {
-	case c.Next <= p.st.first, p.anew && !p.listed && p.st.first == format.FirstSequence, p.o.scan && len(p.bases) > 0 && c.Next <= p.bases[0]:
+	case c.Next <= p.st.first, p.anew && !p.listed && p.st.first == format.FirstSequence, p.scans() && len(p.bases) > 0 && c.Next <= p.bases[0]:
 		p.st.staleMQC = true // of before the partition began anew, or was trimmed
-	case p.o.scan && c.Next > p.floor.Next:
+	case p.scans() && c.Next > p.floor.Next:
 		p.floor = c
-	case p.o.scan:
+	case p.scans():
 	case c.Next > p.cp.Next:
 		p.cp, p.listed = c, true
 	default:
@@ -178,7 +178,7 @@ func (p *partition) locate() {
 	case !p.listed && len(p.bases) == 0 && p.floor.Next == 0:
 		p.then(nil)
 		return
-	case !p.listed && p.o.scan:
+	case !p.listed && p.scans():
 		p.scanAll()
 		return
 	case !p.listed:

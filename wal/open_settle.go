@@ -29,6 +29,7 @@ func (o *opener) settle(found *journal.Recovery) error {
 			s.quarantine(c.st, c.err)
 		}
 	}
+	o.keepEndsUnknown()
 	for _, st := range slices.Clone(s.order) {
 		if err := o.unaccounted(st, 0); err != nil && st.id.Kind == Messages {
 			st.stale = nil
@@ -75,9 +76,12 @@ func (o *opener) settle(found *journal.Recovery) error {
 	if found.RunFiles {
 		s.links.last = found.Last
 	}
+	if s.o.FindGaps {
+		s.scrub.todo = gapJobs(s, !o.scan)
+	}
 	s.recovering, s.unpaced = false, false
 	// What was found by scanning gets its checkpoints at once: a further start could take it for what the journal has.
-	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || o.scan && s.files.dirty > 0 ||
+	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || len(o.floors) > 0 || o.scan && s.files.dirty > 0 ||
 		found.Suspect != nil // the windows may be ahead of what is left of the journal
 	return nil
 }

@@ -89,6 +89,12 @@ func (p *publisher) cancel(which func(*publication) bool) {
 // busy tells whether a publication is under way or waits.
 func (p *publisher) busy() bool { return len(p.queue) > 0 || len(p.spare) < len(p.all) }
 
+// has reports whether a publication of path is under way or waits.
+func (p *publisher) has(path string) bool {
+	return slices.Contains(p.active, path) ||
+		slices.ContainsFunc(p.queue, func(pub *publication) bool { return pub.path == path })
+}
+
 func (p *publisher) add(pub *publication) {
 	if pub.st != nil && pub.st.dropped {
 		return // its files go, and wait for what is published of it
@@ -218,7 +224,8 @@ func (p *publisher) failed(pub *publication, slab *ring.Slab, err error) {
 	switch {
 	case pub.st != nil && pub.st.dropped && diskio.NotExist(err):
 	case pub.hint:
-		s.log.Warn("cannot write a segment index; it will be rebuilt when needed", logevent.IndexWriteFailed.Attr(), "path", pub.path, "err", err)
+		s.log.Warn("cannot write a redundant file; it will be rebuilt when needed", logevent.IndexWriteFailed.Attr(),
+			"path", pub.path, "err", err)
 	case s.lacks("publish "+pub.path, err, func() { p.start(pub, slab) }):
 		return
 	default:

@@ -2,11 +2,8 @@ package wal
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
@@ -14,273 +11,313 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// A scrub reads full segments, one after the other and slowly, past the page cache, and compares their blocks with the sums
-// beside their indexes: rot is found before somebody wants to read there, while other copies are still good. What it finds
-// goes the way of what a reader finds. It gives way to everything else that the store does.
-
 const (
-	// DefaultScrubBytes is how many bytes a scrub reads in a second, DefaultScrubEvery how often it begins anew,
-	// DefaultScrubAfter how long after the start it first does.
+	// DefaultScrubBytes is how many bytes a scrub reads in a second, DefaultScrubEvery how often a pass begins, and
+	// DefaultScrubAfter how long after the start the first one does.
 	DefaultScrubBytes = 8 << 20
 	DefaultScrubEvery = 24 * time.Hour
 	DefaultScrubAfter = 10 * time.Minute
 
-	// scrubPiece is read at once, scrubPause is for how long the scrub gives way when the store has something else to do, and
-	// scrubPatience for how long at most, lest a store that is never idle is never read.
-	scrubPiece    = 1 << 20
+	// scrubPiece is read at once, unless a record is larger. Every read counts as at least scrubLeast against the rate.
+	scrubPiece = 1 << 20
+	scrubLeast = 64 << 10
+	// The scrubber yields to the store's other work for scrubPause at a time, and for scrubPatience at most.
 	scrubPause    = 100 * time.Millisecond
 	scrubPatience = 5 * time.Second
+	// gapCheckAfter is how long after the start the search for missing segments begins.
+	gapCheckAfter = time.Second
 )
 
 // ScrubStats counts what scrubs have done since the start.
 type ScrubStats struct {
-	// Bytes were read and are what was written. Damaged segments were found, Failed ones could not be read.
+	// Bytes were verified. Damaged files were corrupt or missing, and Failed ones could not be read.
 	Bytes, Damaged, Failed uint64
 }
 
-// scrubber is a store's scrub.
+// scrubJob verifies one file, which the scrubber opens and reads for it.
+type scrubJob interface {
+	// current reports whether the store still relies on the file. Otherwise the job ends and its findings are ignored.
+	current() bool
+	// prepare calls then, possibly at once, with the file's path.
+	prepare(then func(path string, err error))
+	// window returns the next range to read from a file of this size, or an empty one at the end. from is block-aligned.
+	window(size int64) (from, to int64)
+	// verify checks that range, and returns how many of its bytes were not verified before.
+	verify(b []byte, from int64) (int64, error)
+	// unreadable judges a failed read, which began when Store.probes was probes. retry asks for the same read again.
+	unreadable(from, to int64, probes uint64, err error, then func(retry bool, err error))
+	// failed acts on the error that ended the job, and returns what to report, or nil.
+	failed(err error) error
+}
+
+// scrubber reads a store's files in the background, past the page cache, to find damage while other copies are still
+// intact. See docs/internals/scrub.md.
 type scrubber struct {
-	s      *Store
-	stats  ScrubStats
-	digest xxhash.Digest
-	slab   *ring.Slab
-	// at is when the scrub goes on or begins anew, since when it has given way to other work, 0: it doesn't.
-	at, since time.Duration
-	// begun is when this pass began, read what it has read; todo are the segments that it has before it.
-	begun time.Duration
-	read  uint64
-	todo  []*segment
-	// seg is being read, from off on, and compared with index.
-	seg   *segment
-	index *format.SegIndex
-	off   int64
-	fd    int
-	busy  bool // an operation is at the disk
-	// scheduled: at was set.
-	scheduled bool
+	s        *Store
+	stats    ScrubStats
+	progress scrubProgress
+	renewal  renewal
+
+	// at is when to continue, and passAt when the next pass begins. since is when it began to yield, or 0.
+	at, passAt, since time.Duration
+	scheduled         bool
+	// todo are the remaining jobs of a pass, if inPass, or else of the search for missing segments.
+	todo   []scrubJob
+	inPass bool
+	begun  time.Duration
+	read   uint64
+
+	// job is being read from fd, which is -1 while no file is open.
+	job  scrubJob
+	path string
+	fd   int
+	size int64
+	slab *ring.Slab
+	busy bool // an operation is in flight
+}
+
+func newScrubber(s *Store) scrubber {
+	return scrubber{s: s, fd: -1, progress: scrubProgress{s: s}, renewal: renewal{s: s}}
 }
 
 // Scrubbed returns what scrubs have done.
 func (s *Store) Scrubbed() ScrubStats { return s.scrub.stats }
 
-// step goes on where that is due.
+// next returns when step has something to do.
+func (c *scrubber) next() time.Duration {
+	switch {
+	case c.s.closing.started:
+		return Never
+	case c.busy:
+		return c.renewal.next()
+	}
+	return min(c.at, c.renewal.next())
+}
+
 func (c *scrubber) step() {
 	s := c.s
-	if !c.scheduled {
-		c.scheduled, c.fd, c.at = true, -1, s.now+s.o.ScrubAfter
-		if s.o.ScrubBytes < 0 {
-			c.at = Never
-		}
-	}
-	if c.busy || s.closing.started || s.recovering || s.now < c.at {
+	if s.closing.started || s.recovering {
 		return
 	}
-	if s.occupied() {
+	if !c.scheduled {
+		c.schedule()
+	}
+	c.renewal.step()
+	if c.busy || s.now < c.at || c.yields() {
+		return
+	}
+	switch {
+	case !c.inPass && s.now >= c.passAt:
+		c.beginPass()
+	case c.job == nil:
+		c.beginJob()
+	default:
+		c.readPiece()
+	}
+}
+
+func (c *scrubber) schedule() {
+	s := c.s
+	c.scheduled, c.passAt = true, s.o.ScrubAfter
+	switch c.at = c.passAt; {
+	case s.o.ScrubBytes < 0:
+		c.at, c.todo = Never, nil
+	case len(c.todo) > 0:
+		c.at = min(c.at, s.now+gapCheckAfter)
+	}
+}
+
+// yields reports whether the scrubber waits for the store's other work.
+func (c *scrubber) yields() bool {
+	if s := c.s; s.occupied() {
 		if c.since == 0 {
 			c.since = s.now
 		}
 		if s.now-c.since < scrubPatience {
 			c.at = s.now + scrubPause
-			return
+			return true
 		}
 	}
 	c.since = 0
-	switch {
-	case c.seg != nil && !c.readable(c.seg):
-		c.endSegment()
-	case c.seg != nil:
-		c.readPiece()
-	case c.slab == nil:
-		c.begin()
-	default:
-		c.next()
-	}
+	return false
 }
 
-// occupied tells whether the store has something to do that clients wait for, or the journal.
+// occupied reports whether the store has work that clients or the journal wait for.
 func (s *Store) occupied() bool {
-	return s.reads.active > 0 || s.reads.head != nil || s.writer.pass.active || s.sweep.phase != sweepIdle || s.deleting() || len(s.restarts.list) > 0 ||
-		s.space.full || s.files.short.full
+	return s.reads.active > 0 || s.reads.head != nil || s.writer.pass.active || s.sweep.phase != sweepIdle ||
+		s.deleting() || len(s.restarts.list) > 0 || s.space.full || s.files.short.full
 }
 
-// closed tells whether a segment is full and on the disk, and its partition served.
-func (seg *segment) closed() bool {
-	st := seg.st
-	return !st.dropped && st.bad == nil && seg != st.active && seg.dirty() == 0 && seg.writes == 0
-}
-
-// readable tells whether a segment that was closed still is one of its partition's.
-func (c *scrubber) readable(seg *segment) bool {
-	return seg.closed() && c.s.streams.get(seg.st.id) == seg.st && slices.Contains(seg.st.segs, seg)
-}
-
-// begin begins a pass.
-func (c *scrubber) begin() {
+// beginPass lists the jobs of a pass. The state files come first, also in a resumed pass: they are small, and the next
+// start depends on them.
+func (c *scrubber) beginPass() {
 	s := c.s
-	for _, st := range s.order {
-		if st.id.Kind != Messages {
-			continue
-		}
-		for _, seg := range st.segs {
-			if seg.closed() {
-				c.todo = append(c.todo, seg)
+	c.endJob() // a pass finds missing segments too
+	c.busy = true
+	c.progress.load(func(from scrubPosition) {
+		c.busy, c.inPass, c.begun, c.read, c.todo = false, true, s.now, 0, stateJobs(s)
+		streams := slices.SortedFunc(slices.Values(s.order), func(a, b *stream) int { return compareStreams(a.id, b.id) })
+		var segments []scrubJob
+		for _, st := range streams {
+			for _, seg := range st.segs {
+				if st.id.Kind != Messages {
+					c.todo = append(c.todo, &logScrub{s: s, seg: seg})
+				} else if off, due := from.resume(seg); due {
+					segments = append(segments, &logScrub{s: s, seg: seg, done: off})
+				}
 			}
 		}
-	}
-	c.begun, c.read = s.now, 0
-	if len(c.todo) == 0 {
-		c.at = s.now + s.o.ScrubEvery
-		return
-	}
-	if c.slab = s.o.Pool.Get(scrubPiece); c.slab == nil {
-		c.todo = nil
-		c.at = s.now + s.o.ScrubAfter // memory is for others first
-		return
-	}
-	c.at = s.now
+		c.todo = append(c.todo, segments...)
+	})
 }
 
-// next opens the next segment, or ends the pass.
-func (c *scrubber) next() {
+// endPass follows the last job of a pass or of the search for missing segments.
+func (c *scrubber) endPass() {
 	s := c.s
-	for len(c.todo) > 0 && !c.readable(c.todo[0]) {
-		c.todo = c.todo[1:]
-	}
-	if len(c.todo) == 0 {
+	if c.inPass {
 		s.log.Info("scrub finished", logevent.ScrubFinished.Attr(), "bytes", c.read, "took", s.now-c.begun)
-		c.end()
-		return
+		c.progress.finish()
+		c.passAt = max(c.begun+s.o.ScrubEvery, s.now+scrubPause)
 	}
-	seg := c.todo[0]
-	c.todo = c.todo[1:]
-	c.busy = true
-	s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
-		if err != nil {
-			c.busy = false
-			c.failed(seg, err)
+	c.inPass, c.todo, c.at = false, nil, c.passAt
+}
+
+// beginJob opens the next file and reads its first piece.
+func (c *scrubber) beginJob() {
+	for c.job == nil || !c.job.current() {
+		if c.job = nil; len(c.todo) == 0 {
+			c.endPass()
 			return
 		}
-		s.do(ring.Op{Kind: ring.Open, Path: seg.st.path(seg), Flags: ring.Direct}, func(op *ring.Op) {
-			c.busy = false
-			switch {
-			case op.Err == nil:
-				// The cache may let go of the index, of which nothing changes any more.
-				c.seg, c.index, c.off, c.fd, c.at = seg, x, 0, op.FD, s.now
-			case diskio.NotExist(op.Err):
-				c.failed(seg, &CorruptionError{Path: seg.st.path(seg), Stream: seg.st.id, Sequence: seg.base, Cause: errNoFile})
-			default:
-				c.failed(seg, op.Err)
+		c.job, c.todo[0] = c.todo[0], nil
+		c.todo = c.todo[1:]
+	}
+	c.busy = true
+	c.job.prepare(func(path string, err error) {
+		if c.path = path; c.failed(err) {
+			return
+		}
+		c.s.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly | ring.Direct}, func(op *ring.Op) {
+			if c.failed(op.Err) {
+				return
 			}
+			c.fd = op.FD
+			c.s.do(ring.Op{Kind: ring.Stat, FD: c.fd}, func(op *ring.Op) {
+				if !c.failed(op.Err) {
+					c.busy, c.size = false, op.Size
+					c.readPiece()
+				}
+			})
 		})
 	})
 }
 
-// readPiece reads the next piece of the segment.
+var errTruncated = errors.New("the file is truncated")
+
 func (c *scrubber) readPiece() {
 	s := c.s
-	seg, off := c.seg, c.off
-	want := min(c.index.Covered-off, scrubPiece)
-	if want <= 0 {
-		c.endSegment()
+	from, to := c.job.window(c.size)
+	if from >= to || !c.job.current() {
+		c.endJob()
 		return
 	}
-	buf := c.slab.Bytes()[:(want+ring.BlockSize-1)&^(ring.BlockSize-1)]
+	if c.slab = s.readMemory(blocks(to - from)); c.slab == nil {
+		c.at = s.now + scrubPatience
+		return
+	}
 	c.busy = true
-	begun := s.probes
-	s.do(ring.Op{Kind: ring.Read, FD: c.fd, Off: off, Buf: buf}, func(op *ring.Op) {
-		if op.Err != nil {
-			s.failedRead(seg, off, off+want, seg.base, begun, op.Err, func(err error) {
-				c.busy = false
-				if _, again := seg.unread[off]; again && !errors.Is(err, ErrCorrupt) {
-					c.at = s.now + scrubPatience // it is read again, which decides
+	probes := s.probes
+	s.do(ring.Op{Kind: ring.Read, FD: c.fd, Off: from, Buf: c.slab.Bytes()[:blocks(to-from)]}, func(op *ring.Op) {
+		defer c.free()
+		c.pace(to - from)
+		switch {
+		case op.Err != nil:
+			c.job.unreadable(from, to, probes, op.Err, func(retry bool, err error) {
+				if retry {
+					c.busy, c.at = false, s.now+scrubPatience
 					return
 				}
-				c.failed(seg, err)
+				c.failed(err)
 			})
-			return
+		case int64(op.N) < to-from:
+			c.failed(&CorruptionError{Offset: from + int64(op.N), Cause: errTruncated})
+		default:
+			c.verify(op.Buf[:to-from], from)
 		}
-		c.busy = false
-		seg.hasRead(off, off+want)
-		if !c.readable(seg) {
-			c.endSegment()
-			return
-		}
-		if err := c.compare(seg, off, want, buf[:min(int64(op.N), want)]); err != nil {
-			c.failed(seg, err)
-			return
-		}
-		c.off += want
-		c.read += uint64(want)
-		c.stats.Bytes += uint64(want)
-		c.at = s.now + time.Duration(want)*time.Second/time.Duration(s.o.ScrubBytes)
 	})
 }
 
-// compare compares a piece of a segment, which begins with a block, with the sums.
-func (c *scrubber) compare(seg *segment, off, want int64, b []byte) error {
-	corrupt := func(at int64, err error) error {
-		bad := &CorruptionError{Path: seg.st.path(seg), Offset: at, Stream: seg.st.id, Cause: err}
-		for _, e := range c.index.Entries { // where readers of the place would begin
-			if int64(e.Offset) <= at {
-				bad.Sequence = e.Sequence
-			}
-		}
-		return bad
+func (c *scrubber) verify(b []byte, from int64) {
+	n, err := c.job.verify(b, from)
+	if c.failed(err) {
+		return
 	}
-	if int64(len(b)) < want {
-		return corrupt(off+int64(len(b)), fmt.Errorf("the segment is truncated: %d bytes are missing", want-int64(len(b))))
+	c.busy = false
+	c.read += uint64(n)
+	c.stats.Bytes += uint64(n)
+	if from, to := c.job.window(c.size); from >= to {
+		c.endJob()
 	}
-	for len(b) > 0 {
-		n := min(len(b), format.IndexBlock)
-		if sum := c.index.Sum(off, off+int64(n)); sum != 0 {
-			if got := format.BlockSum(&c.digest, seg.st.id, seg.base, off, b[:n]); got != sum {
-				return corrupt(off, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &format.ChecksumError{Want: sum, Got: got}))
-			}
-		}
-		b = b[n:]
-		off += int64(n)
-	}
-	return nil
 }
 
-// failed notes a segment that is damaged or can't be read, and goes on with the next one.
-func (c *scrubber) failed(seg *segment, err error) {
+// pace delays the next step for a read of n bytes.
+func (c *scrubber) pace(n int64) {
+	c.at = max(c.at, c.s.now+time.Duration(max(n, scrubLeast))*time.Second/time.Duration(c.s.o.ScrubBytes))
+}
+
+// failed ends the job if there is an error, and reports whether it did.
+func (c *scrubber) failed(err error) bool {
+	if err == nil {
+		return false
+	}
+	job := c.job
+	c.busy = false
+	c.endJob()
+	c.pace(0)
+	if !job.current() {
+		return true
+	}
+	var version *VersionError
 	switch {
-	case seg.st.dropped || !slices.Contains(seg.st.segs, seg): // its file is gone
-	case errors.Is(err, ErrCorrupt):
-		c.stats.Damaged++
-		seg.foreign = true
-		c.s.log.Error("scrub found a corrupt segment", logevent.ScrubFoundCorruption.Attr(), "stream", seg.st.id, "err", err)
-		c.s.quarantine(seg.st, err)
-	default:
+	case diskio.NotExist(err):
+		err = &CorruptionError{Cause: errNoFile}
+	case errors.As(err, &version) && !version.Intact:
+		err = &CorruptionError{Cause: errors.New("the file's header is damaged")}
+	}
+	if errors.Is(err, ErrCorrupt) {
+		err = format.WithPath(c.path, err)
+	}
+	c.report(job.failed(err))
+	return true
+}
+
+func (c *scrubber) report(err error) {
+	var corrupt *CorruptionError
+	switch log := c.s.log; {
+	case err == nil:
+	case !errors.As(err, &corrupt):
 		c.stats.Failed++
-		c.s.log.Warn("scrub cannot read a segment", logevent.ScrubReadFailed.Attr(), "path", seg.st.path(seg), "err", err)
+		log.Warn("scrub cannot read a file", logevent.ScrubReadFailed.Attr(), "path", c.path, "err", err)
+	case corrupt.Stream.Kind == Messages:
+		c.stats.Damaged++
+		log.Error("scrub found a corrupt segment", logevent.ScrubFoundCorruption.Attr(),
+			"stream", corrupt.Stream, "err", err)
+	default:
+		c.stats.Damaged++
+		log.Error("scrub found a corrupt state file; rewriting it from memory, check the disk",
+			logevent.ScrubFoundCorruption.Attr(), "err", err)
 	}
-	c.endSegment()
 }
 
-// endSegment is done with the segment; the next one comes after a piece's time.
-func (c *scrubber) endSegment() {
+// endJob closes the job's file. No read of it is in flight.
+func (c *scrubber) endJob() {
 	if c.fd >= 0 {
-		fd := c.fd
-		c.fd = -1
-		c.s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
+		c.s.do(ring.Op{Kind: ring.Close, FD: c.fd}, func(*ring.Op) {})
 	}
-	c.seg, c.index = nil, nil
-	c.at = c.s.now + time.Duration(scrubPiece)*time.Second/time.Duration(c.s.o.ScrubBytes)
+	c.job, c.fd = nil, -1
 }
 
-// end gives back what the scrub holds. Nothing of it is at the disk.
-func (c *scrubber) end() {
-	if c.seg != nil {
-		c.endSegment()
-	}
-	c.free()
-	c.todo = nil
-	c.at = max(c.begun+c.s.o.ScrubEvery, c.s.now+scrubPause)
-}
-
-// free gives the memory back. Nothing is at the disk.
+// free releases the buffer. No read is in flight.
 func (c *scrubber) free() {
 	if c.slab != nil {
 		c.slab.Release()

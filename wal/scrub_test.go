@@ -25,7 +25,7 @@ func (n *node) runFor(d time.Duration) {
 }
 
 // scrubbed returns a store with several full segments of two partitions, which a scrub reads from a minute on, and the bytes of
-// these segments.
+// all files that it reads.
 func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64) {
 	t.Helper()
 	o := smallStore(waltest.Pool(t))
@@ -42,7 +42,9 @@ func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64
 	}
 	n.sweep()
 	full := 0
+	bytes = uint64(2*n.s.table.slotBytes + len(n.d.ReadFile(n.s.snapshotPath(SnapshotDedup, format.SnapshotID{}))))
 	for _, st := range n.s.order {
+		bytes += uint64(st.saved.Offset)
 		for _, seg := range st.segs {
 			if seg != st.active {
 				bytes += uint64(seg.end)
@@ -56,7 +58,7 @@ func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64
 	return n, bytes
 }
 
-func TestScrub_ReadsEveryFullSegmentOnceInAWhile(t *testing.T) {
+func TestScrub_ReadsEveryFileOnceInAWhile(t *testing.T) {
 	n, bytes := scrubbed(t, nil)
 	n.runFor(2 * time.Minute)
 	if got := n.s.Scrubbed(); got != (ScrubStats{Bytes: bytes}) {
@@ -206,7 +208,7 @@ func TestScrub_EndsWithTheStoreAndTheTopic(t *testing.T) {
 			n, _ := scrubbed(t, nil)
 			n.now = time.Minute
 			k := 0
-			for ; k < step && n.s.Scrubbed().Bytes == 0; k++ {
+			for ; k < step && n.s.Scrubbed().Bytes < scrubLeast; k++ {
 				next := n.s.Step(n.now)
 				if n.d.InFlight() == 0 {
 					n.now = max(next, n.now)

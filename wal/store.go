@@ -117,10 +117,15 @@ type StoreOptions struct {
 	// DirectBytes less than 0 means that nothing goes past the page cache. Reads do from four times as much on, where the records
 	// are not in there.
 	DirectBytes int64
-	// ScrubBytes is how many bytes of full segments are read in a second to find rot; less than 0: none. A pass over all of them
+	// ScrubBytes is how many bytes are read in a second to find damage; less than 0: none. A pass over all files
 	// begins ScrubAfter after the start, and ScrubEvery after the last one began.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration
+	// FindGaps has the scrubber look for missing segments right after the start, before its first pass.
+	FindGaps bool
+	// Renew, if set, is called a few times after the scrubber has found damage in the metadata or the ledger. The owner
+	// should save a snapshot of that kind and append any record to its log. It must not block.
+	Renew func(SnapshotKind)
 	// Keys configures the index by key and message id.
 	Keys KeyOptions
 }
@@ -280,7 +285,8 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
 	s.table = tableWriter{s: s, fd: -1}
 	s.trims = trimmer{s: s, firsts: make(map[StreamID]Sequence)}
-	s.side.s, s.side.keys.s, s.drops.s, s.purger.s, s.restarts.s, s.scrub.s = s, s, s, s, s, s
+	s.side.s, s.side.keys.s, s.drops.s, s.purger.s, s.restarts.s = s, s, s, s, s
+	s.scrub = newScrubber(s)
 	for range writeBuffers {
 		slab := o.Pool.Get(writeBufferBytes)
 		if slab == nil {
@@ -445,9 +451,7 @@ func (s *Store) nextStep() time.Duration {
 	}
 	at(s.space.next())
 	at(s.side.keys.next())
-	if !s.scrub.busy && !s.closing.started {
-		at(s.scrub.at)
-	}
+	at(s.scrub.next())
 	if !s.free.busy && !s.closing.started && (s.free.bytes < plentyBytes || s.writer.pending > 0) {
 		at(s.free.at)
 	}

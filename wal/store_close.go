@@ -66,7 +66,7 @@ func (s *Store) stepClose() {
 			}
 		}
 	}
-	if s.scrub.end(); s.inflight > 0 {
+	if s.scrub.endJob(); s.inflight > 0 {
 		return
 	}
 	if s.files.open > 0 || s.table.fd >= 0 {
@@ -109,6 +109,7 @@ func (s *Store) endWithoutSpace() bool {
 
 // publishAll writes the checkpoints of all partitions, and the indexes of their newest segments, as they are at the end.
 func (s *Store) publishAll() {
+	s.scrub.progress.save()
 	for _, st := range s.order {
 		s.side.closing(st)
 	}

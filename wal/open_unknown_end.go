@@ -1,0 +1,60 @@
+package wal
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// unknownEnd is the offset in the checkpoint of a partition whose scan stopped at damage. Recovery discards whatever
+// follows an ordinary checkpoint, because the journal has it. Here the journal is lost, so every start scans the
+// partition again until it is repaired. No segment is this long, so earlier releases quarantine the partition too.
+const unknownEnd = 1<<32 - ring.BlockSize
+
+// keepEndsUnknown gives such checkpoints to the scanned partitions that may have intact records after their damage.
+func (o *opener) keepEndsUnknown() {
+	results := map[*stream]scannedStream{}
+	for _, c := range o.scanned {
+		results[c.st] = c
+	}
+	for _, st := range o.s.order {
+		if _, rescanned := o.floors[st.id]; st.id.Kind != Messages || !o.scan && !rescanned {
+			continue
+		}
+		result, ok := results[st]
+		if !ok { // the scan did not reach an earlier checkpoint
+			result = scannedStream{st, st.wnext, st.bad}
+		}
+		if result.err == nil || st.next > result.next || st.resumed > 0 || ok && st.endsTorn(result.err) {
+			// Only a sweep can write the partition's row.
+			o.s.table.rebuilt = o.s.table.rebuilt && st.saved.Next > 0
+			continue
+		}
+		c := st.sealed
+		if later := st.filesFrom(st.next); c.Next == 0 && len(later) > 0 { // a file's first record is damaged
+			c = format.Checkpoint{Base: slices.Min(later), Next: slices.Min(later) + 1}
+		}
+		if c.Next > 0 {
+			c.Offset = unknownEnd
+			st.sealed, st.saved = c, c
+		}
+	}
+}
+
+// endsTorn reports whether a scan failed with err only because the newest file ends in an incomplete write.
+func (st *stream) endsTorn(err error) bool {
+	return (errors.Is(err, ErrShort) || errors.Is(err, format.ErrHeaderShort)) && len(st.filesFrom(st.next+1)) == 0
+}
+
+// filesFrom returns the files, found at the start and not in use, that begin at or after a sequence.
+func (st *stream) filesFrom(first Sequence) []Sequence {
+	return slices.DeleteFunc(slices.Clone(st.stale), func(base Sequence) bool { return base < first })
+}
+
+// scans reports whether the partition's end has to be found by reading its segments.
+func (p *partition) scans() bool {
+	_, unknown := p.o.floors[p.st.id]
+	return p.o.scan || unknown
+}
