@@ -333,6 +333,7 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		n.logs.at(log).unfinished = false
 		if s := n.shard(log); s != nil {
 			s.Resume()
+			n.engine.Load().coord.CatchupEnded(log)
 		}
 		n.machine.CaughtUp(n.now(), log) // a fetch that it served continues
 	})
