@@ -40,7 +40,7 @@ type scrubJob interface {
 	current() bool
 	// prepare calls then, possibly at once, with the file's path.
 	prepare(then func(path string, err error))
-	// window returns the next range to read from a file of this size, or an empty one at the end. from is block-aligned.
+	// window returns the next range of a file of this size, or an empty one at the end. from is block-aligned.
 	window(size int64) (from, to int64)
 	// verify checks that range, and returns how many of its bytes were not verified before.
 	verify(b []byte, from int64) (int64, error)
@@ -156,7 +156,8 @@ func (c *scrubber) beginPass() {
 	c.busy = true
 	c.progress.load(func(from scrubPosition) {
 		c.busy, c.inPass, c.begun, c.read, c.todo = false, true, s.now, 0, stateJobs(s)
-		streams := slices.SortedFunc(slices.Values(s.order), func(a, b *stream) int { return compareStreams(a.id, b.id) })
+		streams := slices.Clone(s.order)
+		slices.SortFunc(streams, func(a, b *stream) int { return compareStreams(a.id, b.id) })
 		var segments []scrubJob
 		for _, st := range streams {
 			for _, seg := range st.segs {

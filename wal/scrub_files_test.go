@@ -55,7 +55,8 @@ func TestScrub_FindsDamageInTheNewestSegment(t *testing.T) {
 			}
 			n.d.Damage(segmentPath(p0, 1), off, 0x10)
 			n.runFor(2 * time.Minute)
-			if got := n.s.Scrubbed(); got.Damaged != 1 || n.s.streams.get(p0).bad == nil || n.s.streams.get(p1).bad != nil {
+			got := n.s.Scrubbed()
+			if got.Damaged != 1 || n.s.streams.get(p0).bad == nil || n.s.streams.get(p1).bad != nil {
 				t.Errorf("offset %d, restart %t: %+v", off, restart, got)
 			}
 			n.close()

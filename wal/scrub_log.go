@@ -159,7 +159,8 @@ func (j *logScrub) checkBlocks(b []byte, off int64) error {
 				j.seg.foreign = true
 				e, _ := j.entryBefore(off)
 				return &CorruptionError{Offset: off, Sequence: e.Sequence, Cause: fmt.Errorf(
-					"a 64 KiB block of the segment fails its checksum: %w", &format.ChecksumError{Want: want, Got: got})}
+					"a 64 KiB block of the segment fails its checksum: %w",
+					&format.ChecksumError{Want: want, Got: got})}
 			}
 		}
 		off += format.IndexBlock

@@ -86,7 +86,7 @@ type Config struct {
 	JournalQueueDepth int
 	CommitIntervalUs  int64
 	PinShards         bool
-	// ScrubBytesPerSecond is the rate at which each shard verifies its full segments. 0 disables that.
+	// ScrubBytesPerSecond is the rate at which each shard verifies its files. 0 disables that.
 	ScrubBytesPerSecond int64
 	MemoryBytes         int64
 	TailBytes           int64

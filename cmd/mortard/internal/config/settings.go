@@ -138,7 +138,7 @@ var settings = []setting{
 		"pin the thread of each shard to one of the process's CPUs, in order; " +
 			"choose the CPUs with taskset or a cpuset"},
 	{"scrub_bytes_per_second", "64KiB to 16GiB, or 0", func(c *Config) any { return &c.ScrubBytesPerSecond },
-		"rate at which each shard reads full segments in the background to detect corruption; 0 disables scrubbing"},
+		"rate at which each shard reads its files in the background to detect corruption; 0 disables scrubbing"},
 	{"memory_bytes", "at least 96MiB", func(c *Config) any { return &c.MemoryBytes },
 		"maximum off-heap memory per shard"},
 	{"tail_bytes", "at least 1MiB and at most half of memory_bytes, or 0", func(c *Config) any { return &c.TailBytes },

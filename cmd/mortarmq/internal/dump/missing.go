@@ -127,7 +127,8 @@ func (v *inventory) checkShard(ctx context.Context, s *shard) {
 	reread := map[string]*streamFiles{}
 	for dir, durable := range s.streams {
 		rel, _ := filepath.Rel(v.root, dir) // both are absolute
-		if files := v.streams[dir]; filepath.IsLocal(rel) && (files == nil || files.gaps(durable.wanted(files)) != nil) {
+		files := v.streams[dir]
+		if filepath.IsLocal(rel) && (files == nil || files.gaps(durable.wanted(files)) != nil) {
 			reread[dir] = readStream(ctx, dir)
 		}
 	}

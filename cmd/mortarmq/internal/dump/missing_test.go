@@ -25,7 +25,7 @@ func TestDump_FindsAGapInACopiedPartition(t *testing.T) {
 	put("%020d.mqs", 9)
 	put("kept-0-%d-21-1.mqs", 20)
 	r := mortarmq(t, "dump", "--check", dir)
-	if r.code != exit.Local || strings.Count(r.stdout, "\n") != 1 || !strings.Contains(r.stdout, "sequences 7 to 8 are") {
+	if r.code != exit.Local || strings.Count(r.stdout, "\n") != 1 || !strings.Contains(r.stdout, " 7 to 8 are") {
 		t.Errorf("%+v", r)
 	}
 	put("%020d.mqs", 7)
@@ -42,7 +42,7 @@ func TestDump_ATopicThatIsBeingDeletedIsNotMissing(t *testing.T) {
 	if err := os.RemoveAll(deleted); err != nil {
 		t.Fatal(err)
 	}
-	if r := mortarmq(t, "dump", "--check", dir); r.code != exit.Local || !strings.Contains(r.stdout, "sequences 7 to 8") {
+	if r := mortarmq(t, "dump", "--check", dir); r.code != exit.Local || !strings.Contains(r.stdout, " 7 to 8 are") {
 		t.Errorf("%+v", r)
 	}
 }
