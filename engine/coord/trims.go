@@ -32,6 +32,8 @@ type localTrims struct {
 	retryAt time.Duration
 	// metadataAhead: the metadata's snapshot may have trims whose plans have not been applied yet.
 	metadataAhead bool
+	// assumed stands in for the plans that were lost with journal 0, until new ones are committed.
+	assumed map[trim.Key]trim.Plan
 
 	mu     sync.RWMutex
 	starts map[trim.Key]uint64 // see Coordinator.LogStart
@@ -67,6 +69,9 @@ func (l *localTrims) state(t *metadata.Topic, partition uint16) trim.State {
 	}
 	s := trim.Load(l.key(t, partition), wal.Sequence(t.First(partition)),
 		loops[0].Table(trim.PlanTable), own.Table(trim.ReceiptTable))
+	if plan := l.assumed[l.key(t, partition)]; s.From < plan.To {
+		s.Plan = plan
+	}
 	if mutant.Is("trim-on-other-journal") {
 		s.Floor = s.Trim
 	}

@@ -264,36 +264,38 @@ func (w *trimWriter) tick() (next time.Duration, due bool) {
 
 // settle completes or gives up interrupted moves, and deletes the rows of deleted topics.
 func (w *trimWriter) settle() {
-	var topics []*metadata.Topic
-	moves, seen := map[*metadata.Topic][]trim.Move{}, map[trim.Key]bool{}
-	garbage, deleted := make([]port.Write, len(w.local.journals)), 0
-	for journal, loop := range w.loops.paused().Loops() {
-		for _, table := range []ledger.TableID{trim.PlanTable, trim.ReceiptTable} {
-			for row := range loop.Table(table).All() {
-				k := trim.ParseKey(row)
-				switch t := w.local.topicOf(k); {
-				case t == nil && deleted == maxTrimmed:
-					w.tidy = false
-				case t == nil:
-					deleted++
-					garbage[journal].Changes.Delete(table, []byte(row))
-					w.local.forget(k)
-				case !seen[k] && (w.lost[k] != 0 || !w.local.state(t, k.Partition).Settled(w.local.elected())):
-					seen[k] = true
-					if moves[t] = append(moves[t], trim.Move{Partition: k.Partition}); len(moves[t]) == 1 {
-						topics = append(topics, t)
-					}
-				}
-			}
+	moves := map[*metadata.Topic][]trim.Move{}
+	w.local.each(func(t *metadata.Topic, partition uint16, s trim.State) {
+		if w.lost[w.local.key(t, partition)] != 0 || !s.Settled(w.local.elected()) {
+			moves[t] = append(moves[t], trim.Move{Partition: partition})
 		}
-	}
-	w.write(garbage, func(err error) { w.tidy = w.tidy && err == nil })
-	for _, t := range topics {
-		slices.SortFunc(moves[t], func(a, b trim.Move) int { return cmp.Compare(a.Partition, b.Partition) })
+	})
+	for _, t := range w.meta.Topics() {
 		for batch := range slices.Chunk(moves[t], maxTrimmed) {
 			w.enqueue(&trimJob{topic: t, moves: batch, done: func(error) {}})
 		}
 	}
+	w.deleteGarbage()
+}
+
+func (w *trimWriter) deleteGarbage() {
+	writes, deleted := make([]port.Write, len(w.local.journals)), 0
+	for journal, loop := range w.loops.paused().Loops() {
+		for _, table := range []ledger.TableID{trim.PlanTable, trim.ReceiptTable} {
+			for row := range loop.Table(table).All() {
+				switch k := trim.ParseKey(row); {
+				case w.local.topicOf(k) != nil:
+				case deleted == maxTrimmed:
+					w.tidy = false
+				default:
+					deleted++
+					writes[journal].Changes.Delete(table, []byte(row))
+					w.local.forget(k)
+				}
+			}
+		}
+	}
+	w.write(writes, func(err error) { w.tidy = w.tidy && err == nil })
 }
 
 // topicDeleted has the topic's rows deleted, if there may be any.
