@@ -174,6 +174,7 @@ func (x *compacted) purge() {
 	var by sending
 	c.onOK = func() { by = sending{at: w.now, epoch: c.host.node.Status().Epoch} }
 	c.ask(protocol.OpDeclare, d.AppendFrame(nil), func(_ []byte, err error) {
+		w.note("a purge of the compacted topic before %d ends with error %v", before, err)
 		if c.close(); err == nil && before > x.purged.before {
 			x.purged = confirmedPurge{before: before, by: by}
 			w.count(survivorsPurged)
