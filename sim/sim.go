@@ -156,7 +156,9 @@ func (s *scenario) run(o Options) {
 		s.victim.victim = true
 	}
 	s.beginLoad(m)
-	newMonitor(w).run()
+	monitor := newMonitor(w)
+	monitor.compacted = &s.compacted
+	monitor.run()
 	if plotted {
 		s.soon(500*time.Millisecond, 1400*time.Millisecond, func() {
 			p.begin(s)

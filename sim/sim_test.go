@@ -38,14 +38,16 @@ func TestSim_NothingAcknowledgedIsLost(t *testing.T) {
 	}
 }
 
-// In this run a deposed leader joins with an outdated log end, and its first FLUSHED reaches the new leader too early.
+// This seed once gave a run in which a deposed leader joins with an outdated log end, and
+// its first FLUSHED reaches the new leader too early.
 func TestSim_AFollowerRepeatsAFlushedThatTheLeaderMissed(t *testing.T) {
 	if r := Run(Options{Seed: 108261, Logs: -1}); r.Failure != "" {
 		t.Errorf("%s\n%s", r.Failure, r.Trace)
 	}
 }
 
-// In this run a leader's clock is 15 s behind, so the final reader has to wait for three delayed messages. Unless it
+// This seed once gave a run in which a leader's clock is 15 s behind,
+// so the final reader has to wait for three delayed messages. Unless it
 // acknowledges the others, their last attempts go out one at a time and hold those three back.
 func TestSim_TheFinalReaderDoesNotHoldBackDelayedMessages(t *testing.T) {
 	if r := Run(Options{Seed: 7125412, Logs: -1}); r.Failure != "" {
