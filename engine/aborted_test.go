@@ -2,12 +2,14 @@ package engine
 
 import (
 	"fmt"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -107,6 +109,31 @@ func TestAbortedRanges_RowsOfLevel3MoveToPagesAndAreCompacted(t *testing.T) {
 		got, _ := b.visible(0)
 		return got == want[len(want)-1]
 	})
+}
+
+func TestAbortedRanges_PagesDoNotCountAsPublished(t *testing.T) {
+	b := newTxnBroker(t, func(o *Options) { o.TinyTimers = true })
+	want := uint64(3 * len(b.alternate(5, "")))
+	b.awaitPages()
+	s, err := b.e.Stats(t.Context(), coord.Everything)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := s.Coord.Topics[0].Produced; got != want {
+		t.Errorf("%d messages count as published, want %d", got, want)
+	}
+}
+
+func TestAbortedRanges_PagesStayHiddenWithoutTheLedger(t *testing.T) {
+	b := newTxnBroker(t, func(o *Options) { o.TinyTimers, o.Shards = true, 1 })
+	want := 3 * len(b.alternate(30, strings.Repeat("x", 64<<10)))
+	b.awaitPages()
+	b.restart(func() { removeAll(t, filepath.Join(b.o.DataDir, "journal"), filepath.Join(b.o.DataDir, "ledger")) })
+	for pass := range 2 { // what the first has verified may be sent from its file
+		if got := b.countUncommitted(); got != want {
+			t.Errorf("read %d has %d records, want %d", pass, got, want)
+		}
+	}
 }
 
 func liveHeap() int {

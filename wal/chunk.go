@@ -82,6 +82,8 @@ type Chunk struct {
 
 	slab *ring.Slab // nil if data is on the heap
 	data []byte
+	// control is set if some record has FlagControl.
+	control bool
 
 	// The records end in seg at the offset next, and rest are the bytes from there up to the end of a block, if they are in slab. For the
 	// store's goroutine.
@@ -92,6 +94,9 @@ type Chunk struct {
 
 // Last returns the last sequence of the last record.
 func (c *Chunk) Last() Sequence { return c.First + Sequence(c.Count) - 1 }
+
+// HasControl reports whether some record has FlagControl.
+func (c *Chunk) HasControl() bool { return c.control }
 
 // String names the chunk without its contents.
 func (c *Chunk) String() string {

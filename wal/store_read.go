@@ -63,6 +63,8 @@ type readTask struct {
 	rest       []byte
 	// stop, unless 0, is the sequence before which the chunk ends.
 	stop Sequence
+	// control is Chunk.control.
+	control bool
 	// verified are the records found since the last padding.
 	verified  span
 	triedFile bool
@@ -125,7 +127,7 @@ func (t *readTask) finish(err error) {
 		t.seg.keepVerified(t.verified)
 		req.Chunk = &Chunk{
 			Stream: req.Stream, First: t.first, Count: t.count, slab: t.slab, data: t.buf[t.start:t.end:t.end],
-			seg: t.seg, next: t.off, rest: t.rest,
+			seg: t.seg, next: t.off, rest: t.rest, control: t.control,
 		}
 		t.slab = nil
 	}
@@ -646,7 +648,9 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 		return false
 	}
 	t.count += r.Count()
-	if !t.req.Salvage {
+	if r.Flags&FlagControl != 0 {
+		t.control = true // and it stays out of file ranges, which are sent unread
+	} else if !t.req.Salvage {
 		t.verified.extend(t.seg, span{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
 	}
 	if t.end != at {

@@ -83,7 +83,7 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 				p.delays.add(seq, dueMs(&rec), d.wallMs)
 			}
 		}
-		if !fresh {
+		if !fresh || rec.Flags&wal.FlagControl != 0 {
 			continue
 		}
 		if rec.Flags&wal.FlagRedriven != 0 {

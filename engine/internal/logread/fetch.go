@@ -329,7 +329,7 @@ func (x *Fetcher) respond(f *fetch, records []byte, first, next wal.Sequence, ow
 	case !f.knows(from):
 		x.respondLater(f, records, first, next, owner)
 		return
-	case from < f.part.First || !f.whole(first, next-1):
+	case from < f.part.First || !f.whole(first, next-1) || hasControl(owner):
 		s := f.sift(records, from, f.read.MaxBytes)
 		if records, next, f.read.From = s.records, s.next, s.first; s.copy != nil {
 			owner.Release()

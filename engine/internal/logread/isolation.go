@@ -70,6 +70,13 @@ func (p *Partition) mayHaveControl(first, last wal.Sequence) bool {
 	return ok && paged.AnyControl(first, last)
 }
 
+// hasControl reports whether the owner of some records is a chunk with a control record. A node that has lost its
+// journal can have such records in its segments without a trace in the ledger.
+func hasControl(owner any) bool {
+	c, ok := owner.(*wal.Chunk)
+	return ok && c.HasControl()
+}
+
 // mayHide reports whether Hides may be true for a record in a range.
 func (p *Partition) mayHide(first, last wal.Sequence) bool {
 	return p.Transactions != nil && p.Transactions.AnyAborted(first, last)
