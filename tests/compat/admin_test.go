@@ -72,14 +72,26 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 	return s
 }
 
+// getRoute waits for status 200 from the health routes, because a new cluster serves before all its links are up.
+func getRoute(t *testing.T, addr, route string) (resp *http.Response, body []byte) {
+	health := route == "/healthz" || strings.HasPrefix(route, "/readyz")
+	await.Until(t, route+" responds", func() (err error) {
+		resp, err = (&http.Client{Timeout: await.Limit}).Get("http://" + addr + route)
+		check(t, err)
+		defer resp.Body.Close()
+		body, err = io.ReadAll(resp.Body)
+		if check(t, err); health && resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("status %d: %s", resp.StatusCode, body)
+		}
+		return nil
+	})
+	return resp, body
+}
+
 // addRoutes records each route's status and content type, the types of its JSON fields, and the types and labels of the metrics.
 func (s surface) addRoutes(t *testing.T, role, addr string, routes []string) {
 	for _, route := range routes {
-		resp, err := (&http.Client{Timeout: await.Limit}).Get("http://" + addr + route)
-		check(t, err)
-		body, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		check(t, err)
+		resp, body := getRoute(t, addr, route)
 		name := role + " GET " + route
 		contentType, _, _ := strings.Cut(resp.Header.Get("Content-Type"), ";")
 		s[name] = fmt.Sprint(resp.StatusCode, " ", contentType)

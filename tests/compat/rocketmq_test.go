@@ -85,9 +85,12 @@ var rocketReads = []rocketCall{
 func TestRocketMQ_KeepsItsResponsesThroughUpgradeAndRollback(t *testing.T) {
 	forReleases(t, with(rocketMQListener, releases), func(t *testing.T, release *version) {
 		run := func(writer, reader *version) surface {
-			c := &rocketClient{deployment: release.deploy(t, standalone, writer), seen: surface{}}
+			c := &rocketClient{deployment: release.deploy(t, standalone, release), seen: surface{}}
 			defer c.killAll()
 			c.cli(release, "topics create orders --partitions 1").output(t)
+			if writer != release { // the release has created the data, so that it stays at that feature level
+				c.restart(0, writer)
+			}
 			c.run("write", rocketWrites)
 			c.killAll()
 			c.startAll(reader)
