@@ -100,6 +100,9 @@ func (e *Engine) recover() (err error) {
 	if c := e.opts.cluster; c != nil {
 		e.coord.SetUnapplied(recoveries[0].Pending, c.unfinished)
 	}
+	if recoveries[0].JournalLost {
+		e.coord.SetJournalLost()
+	}
 	if err := e.raiseTrimmed(); err != nil {
 		return err
 	}

@@ -65,6 +65,8 @@ type Recovery struct {
 	// DedupLost says why the producers' windows of before the journal's oldest round are gone, where they are: a
 	// producer that repeats a record from back then would store it twice.
 	DedupLost error
+	// JournalLost says that the journal was missing. Each stream then ends where its own files do.
+	JournalLost bool
 	// Torn is nil where the journal ended cleanly, otherwise what was cut off: an append that never became durable.
 	Torn error
 	// Pending are, in a cluster, the rounds of the log that aren't known to be committed: oldest first, without gaps, up to

@@ -202,6 +202,7 @@ func (o *opener) anew() (RoundNumber, error) {
 	}
 	o.s.log.Warn("journal is missing; starting a new one, and records not yet written to segments are lost", logevent.JournalMissing.Attr(),
 		"epoch", o.newest+1)
+	o.rec.JournalLost = true
 	o.needDedup(1)
 	return max(1, o.purgedRound()), nil // skipPurged must not apply to the new rounds
 }
