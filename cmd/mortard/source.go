@@ -176,9 +176,9 @@ func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 		{Name: "mortarmq_shard_memory_bytes", Help: "Off-heap memory in use: at most memory_bytes.", Gauge: true, Value: float64(s.MemoryBytes)},
 	}
 	list = append(list, []admin.Counter{
-		{Name: "mortarmq_scrub_bytes_total", Help: "Segment bytes verified by the background scrubber.", Value: float64(s.Scrub.Bytes)},
-		{Name: "mortarmq_scrub_damaged_total", Help: "Corrupt segments found by the scrubber.", Value: float64(s.Scrub.Damaged)},
-		{Name: "mortarmq_scrub_failed_total", Help: "Segments that the scrubber could not read.", Value: float64(s.Scrub.Failed)},
+		{Name: "mortarmq_scrub_bytes_total", Help: "Bytes verified by the background scrubber.", Value: float64(s.Scrub.Bytes)},
+		{Name: "mortarmq_scrub_damaged_total", Help: "Corrupt or missing files found by the scrubber.", Value: float64(s.Scrub.Damaged)},
+		{Name: "mortarmq_scrub_failed_total", Help: "Files that the scrubber could not read.", Value: float64(s.Scrub.Failed)},
 	}...)
 	if s.FreeBytes >= 0 {
 		list = append(list, admin.Counter{Name: "mortarmq_shard_free_bytes", Help: "Free bytes of the file system.", Gauge: true, Value: float64(s.FreeBytes)})

@@ -34,9 +34,10 @@ var (
 	UnknownDirectory            = define("storage.unknown_directory", "A partition's directory contains a directory that the broker did not create. The broker leaves it alone.")
 	RetentionPartitionLimit     = define("retention.partition_limit", "The shard has more partitions than retention can track, so it keeps old segments. Delete unused topics.")
 	FileRemoveFailed            = define("storage.remove_failed", "An obsolete file could not be removed and still takes space. Check the directory's permissions and the disk.")
-	ScrubFinished               = define("scrub.finished", "The background scrub completed a pass over all sealed segments.")
-	ScrubFoundCorruption        = define("scrub.corruption_found", "The background scrub found a corrupt segment and quarantined its partition. Check the disk.")
-	ScrubReadFailed             = define("scrub.read_failed", "The background scrub could not read a segment. Check the disk.")
+	ScrubFinished               = define("scrub.finished", "The background scrub completed a pass.")
+	ScrubFoundCorruption        = define("scrub.corruption_found", "The background scrub found a corrupt or missing file. "+
+		"A partition is quarantined; a state file is rewritten from memory. Check the disk.")
+	ScrubReadFailed             = define("scrub.read_failed", "The background scrub could not read a file. Check the disk.")
 	StorageOperationFailed      = define("storage.operation_failed", "A write, fsync or rename failed; the record names the file. Committed data is safe in the journal. Check the disk and restart.")
 	ShutdownDiskFull            = define("storage.shutdown_disk_full", "The broker stopped without a final checkpoint because the disk is full. The next start replays the journal.")
 	WritebackDiskFull           = define("storage.disk_full", "Segment writeback is waiting for disk space. Committed records are safe in the journal. Free some space.")
