@@ -10,6 +10,7 @@ import (
 
 const (
 	discardAudited  = "deleted messages found again on the node"
+	commitForgotten = "catch-up discards a message whose commit a restart forgot"
 	replacedByCopy  = "compacted message kept in a parcel"
 	delayedInParcel = "delayed message kept in a parcel"
 )
@@ -137,4 +138,22 @@ func (c *custody) damaged(was *simdisk.Disk, p string) {
 			c.destroyed[m] = true
 		}
 	}
+}
+
+// catchesUp is called when a shard begins a bulk catch-up, which discards the rounds that it does not know are committed.
+// A restart may have made it forget that of its last rounds, and cut their records from the segments. That is a known
+// exception; see docs/internals/storage.md.
+func (c *custody) catchesUp(shard int) {
+	if c.audit(); len(c.open) == 0 {
+		return
+	}
+	salvagePending(c.h.disk, shard, func(id wal.StreamID, r *wal.Record) {
+		c.s.eachMessage(id, r, func(m place, _ bool) {
+			if c.open[m] {
+				c.h.w.count(commitForgotten)
+				delete(c.open, m)
+				delete(c.replaced, m)
+			}
+		})
+	})
 }

@@ -60,7 +60,7 @@ var Mutants = []Mutant{
 	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},
 	{"added-partition-skipped", "a group starts an added partition by its start policy", "from-latest missed"},
 	{"key-index-gap", "a key index skips the records that were written before it was loaded", "missed the message"},
-	{"delayed-not-copied", "retention removes delayed messages without copying them to the timer store", "may have been removed"},
+	{"delayed-not-copied", "retention removes delayed messages without copying them to the timer store", "may have been removed|" + unreplaced},
 	{"span-ends-early", "a span of delayed messages ends when its first ones are due", "never received|may have been removed"},
 	{"fired-early", "delayed messages leave their span a second early and are delivered unchecked", "although its delay is"},
 	{"trim-before-copy", "compaction trims a partition without copying its survivors", "compacted topic has lost message"},

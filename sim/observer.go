@@ -146,6 +146,13 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 			h.letterAt = h.w.now
 		case logevent.DeadLetterFinished:
 			h.letters--
+		case logevent.CatchupStarted:
+			r.Attrs(func(a slog.Attr) bool {
+				if a.Key == "log" {
+					h.custody.catchesUp(int(a.Value.Int64()))
+				}
+				return true
+			})
 		case logevent.JournalRecycled:
 			h.custody.due = true
 		case logevent.LevelFinalized:
