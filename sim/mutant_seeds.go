@@ -15,7 +15,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"duplicate-answered-early":    {5, 1},
 	"ledger-forgotten":            {10, 1},
 	"windows-forgotten":           {32, 1},
-	"notice-before-commit":        {4, plotRuns},
+	"notice-before-commit":        {121, 1},
 	"letter-written-twice":        {484, plotRuns},
 	"sequence-reused":             {5, 1},
 	"failed-flush-ignored":        {10, plotRuns},
@@ -55,7 +55,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"kafka-tx-no-floor":           {41, kafkaRuns},
 	"kafka-tx-epoch-kept":         {29, kafkaRuns},
 	"kafka-tx-page-forgotten":     {5, kafkaRuns},
-	"follower-serves-uncommitted": {4, plotRuns},
-	"detached-ignores-delay":      {77, timerRuns},
+	"follower-serves-uncommitted": {481, plotRuns},
+	"detached-ignores-delay":      {32, timerRuns},
 	"record-checksum-ignored":     {3, plotRuns},
 }

@@ -131,7 +131,8 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 	if what := situations[id]; what != "" {
 		h.w.count(what)
 	}
-	if damageFound[id] && !h.victim {
+	// A node that lagged and continues alone may report messages that it never had; survivor checks those that it had.
+	if damageFound[id] && !h.victim && (id != logevent.MessagesLost || !h.alone) {
 		if cause := causeOf(r); id != logevent.StoreFailed || errors.Is(cause, wal.ErrCorrupt) {
 			h.w.fail("node %d, whose disk is intact, reports: %s: %v", h.id, r.Message, cause)
 		}

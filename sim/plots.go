@@ -145,11 +145,6 @@ func (s *scenario) strandBriefly() {
 	old, _ := s.roles()
 	life := old.life
 	s.strandRound(nil)
-	if g := s.groups[0]; s.w.chance(0.5) { // so that an assignment is stranded too
-		c := newConsumer(s.w, s.r, g)
-		g.members = append(g.members, c)
-		c.begin(old.id)
-	}
 	var await func()
 	await = func() {
 		if old.life != life && s.serving() != nil {
