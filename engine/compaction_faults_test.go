@@ -336,6 +336,11 @@ func TestNode_CompactsOnFullDisksAndRepairsADamagedParcel(t *testing.T) {
 		f[id].free.Store(spaceReserve - 1)
 	}
 	c.eventually("all disks are full", func() bool {
+		for _, n := range c.nodes {
+			if e := n.Engine(); e != nil {
+				shard.Hooks(e.shards[0]).Sweep() // an idle store with ample space does not look it up again
+			}
+		}
 		st := c.nodes[c.leader()].Status()
 		return len(st.FullDisks.List()) == len(c.nodes)
 	})
