@@ -19,6 +19,7 @@ const (
 	continuedAlone      = "node continues alone"
 	aloneWithoutJournal = "node continues alone without a journal"
 	aloneRefused        = "node refuses to continue alone"
+	lostWhileJoining    = "node continues alone before it has joined, and reports a loss"
 	lossReported        = "node reports lost messages"
 
 	noJournalLost = -1
@@ -53,7 +54,11 @@ func (s *scenario) continueAlone(h *host, shard int) {
 			v.h.victim = true
 			v.h.loseJournal(shard)
 		}
-		if v.takeStock(); v.start() {
+		switch v.takeStock(); {
+		case !v.start():
+		case h.joining && v.h.said[logevent.MessagesLost]: // a known exception; see docs/internals/storage.md
+			b.w.count(lostWhileJoining)
+		default:
 			b.w.count(what)
 			v.check()
 		}

@@ -154,6 +154,8 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 				}
 				return true
 			})
+		case logevent.CatchupFinished:
+			h.joining = true
 		case logevent.JournalRecycled:
 			h.custody.due = true
 		case logevent.LevelFinalized:
