@@ -102,7 +102,7 @@ func (v *survivor) start() bool {
 
 func (v *survivor) missing() holdings {
 	return v.s.missing(v.had, func(m place) bool {
-		return v.served[m] || v.h.victim && v.refused[place{m.topic, m.partition, 0}] != nil
+		return v.served[m] || v.h.custody.destroyed[m] || v.h.victim && v.refused[place{m.topic, m.partition, 0}] != nil
 	})
 }
 
@@ -123,11 +123,7 @@ func (v *survivor) check() {
 			w.run(w.now+time.Second, nil)
 		}
 	}
-	switch lost := sortedPlaces(v.missing()); {
-	case len(lost) == 0:
-	case v.h.victim && v.h.said[logevent.MessagesLost]:
-		w.count(lossReported)
-	default:
+	if lost := sortedPlaces(v.missing()); len(lost) > 0 {
 		m := lost[0]
 		w.fail("node %d does not serve %d messages that it had: %d of %s, partition %d (error: %v)",
 			v.h.id, len(lost), m.seq, s.nameOf(m.topic), m.partition, v.refused[place{m.topic, m.partition, 0}])

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"log/slog"
 	"path"
 
 	"github.com/mortarmq/mortarmq/ring"
@@ -140,7 +141,7 @@ func (c *custody) damaged(was *simdisk.Disk, p string) {
 	}
 }
 
-// catchesUp is called when a shard begins a bulk catch-up, which discards the rounds that it does not know are committed.
+// catchesUp is called when a shard requests a bulk catch-up, which discards the rounds not known to be committed.
 // A restart may have made it forget that of its last rounds, and cut their records from the segments. That is a known
 // exception; see docs/internals/storage.md.
 func (c *custody) catchesUp(shard int) {
@@ -156,4 +157,18 @@ func (c *custody) catchesUp(shard int) {
 			}
 		})
 	})
+}
+
+// reported gives up the range that a node without peers reports as lost, after it has lost a journal.
+func (c *custody) reported(r slog.Record) {
+	attrs := map[string]slog.Value{}
+	for a := range r.Attrs {
+		attrs[a.Key] = a.Value
+	}
+	c.h.w.count(lossReported)
+	for id, name := range c.s.created {
+		for seq := uint64(1); name == attrs["topic"].String() && seq < attrs["before"].Uint64(); seq++ {
+			c.destroyed[place{id, uint16(attrs["partition"].Uint64()), seq}] = true
+		}
+	}
 }

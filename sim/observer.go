@@ -147,13 +147,10 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 			h.letterAt = h.w.now
 		case logevent.DeadLetterFinished:
 			h.letters--
-		case logevent.CatchupStarted:
-			r.Attrs(func(a slog.Attr) bool {
-				if a.Key == "log" {
-					h.custody.catchesUp(int(a.Value.Int64()))
-				}
-				return true
-			})
+		case logevent.MessagesLost:
+			if h.alone && h.victim {
+				h.custody.reported(r)
+			}
 		case logevent.CatchupFinished:
 			h.joining = true
 		case logevent.JournalRecycled:
