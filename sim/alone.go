@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -121,6 +122,9 @@ func (v *survivor) check() {
 		g.join(newRecord(w))
 		for end := w.now + aloneBound; w.now < end && w.failed == "" && len(v.missing()) > 0; {
 			w.run(w.now+time.Second, nil)
+		}
+		if v.h.said[logevent.MessagesLost] && v.h.said[logevent.PartitionReadFailed] {
+			v.refused[place{topic: s.short.topic}] = errors.New("the group waits at a lost parcel")
 		}
 	}
 	if lost := sortedPlaces(v.missing()); len(lost) > 0 {
