@@ -1,16 +1,19 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // A node that continues alone serves every message that it ever had in a segment, or what replaces it. If it has also
@@ -78,9 +81,23 @@ func (v *survivor) takeStock() {
 			})
 		}
 	}
-	maps.DeleteFunc(v.had, func(m place, _ bool) bool {
-		return m.topic != s.topic && m.topic != s.compacted.topic && m.topic != s.short.topic
-	})
+	checked := map[uint16]bool{}
+	for _, topic := range []uint16{s.topic, s.compacted.topic, s.short.topic} {
+		// Another journal can have a topic's messages before journal 0 has its creation. Only custody applies then.
+		checked[topic] = topic != 0 && (s.w.logs == 1 || mentions(d, s.nameOf(topic)))
+	}
+	maps.DeleteFunc(v.had, func(m place, _ bool) bool { return !checked[m.topic] })
+}
+
+// mentions reports whether a name occurs anywhere in the metadata or its journal.
+func mentions(d *simdisk.Disk, name string) bool {
+	for _, p := range slices.Backward(d.Paths()) { // the metadata's files are smaller
+		dir := path.Dir(p)
+		if (dir == "/data/metadata" || dir == "/data/journal/0") && bytes.Contains(d.ReadFile(p), []byte(name)) {
+			return true
+		}
+	}
+	return false
 }
 
 // start reports whether the node serves.

@@ -55,7 +55,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"kafka-tx-no-floor":           {41, kafkaRuns},
 	"kafka-tx-epoch-kept":         {29, kafkaRuns},
 	"kafka-tx-page-forgotten":     {5, kafkaRuns},
-	"follower-serves-uncommitted": {481, plotRuns},
+	"follower-serves-uncommitted": {4, plotRuns},
 	"detached-ignores-delay":      {32, timerRuns},
 	"record-checksum-ignored":     {3, plotRuns},
 }

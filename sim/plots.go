@@ -145,6 +145,7 @@ func (s *scenario) strandBriefly() {
 	old, _ := s.roles()
 	life := old.life
 	s.strandRound(nil)
+	s.publishOne(old)
 	var await func()
 	await = func() {
 		if old.life != life && s.serving() != nil {
@@ -156,17 +157,23 @@ func (s *scenario) strandBriefly() {
 	await()
 }
 
-// loneProducer publishes one message, in loseMajorityCopy.
 const loneProducer = 50
+
+// publishOne has a new producer send one message to the first partition. A run may call it once.
+func (s *scenario) publishOne(to *host) *producer {
+	p := &producer{w: s.w, r: s.r, id: loneProducer, topic: s.topic, limit: 1, pipeline: 1}
+	s.producers = append(s.producers, p)
+	p.begin(to.id)
+	return p
+}
 
 // loseMajorityCopy kills the leader as it acknowledges a message that the preferred follower lacks, so that no other
 // node learns of the commit. With wipe, the follower that has the message loses its disk too.
 func (s *scenario) loseMajorityCopy(wipe bool) {
 	w := s.w
 	leader, followers := s.roles()
-	p := &producer{w: w, r: s.r, id: loneProducer, topic: s.topic, limit: 1, pipeline: 1}
-	s.producers = append(s.producers, p)
-	if p.begin(leader.id); p.s == nil {
+	p := s.publishOne(leader)
+	if p.s == nil {
 		return
 	}
 	w.note("node %d cannot reach node %d", leader.id, followers[0].id)
