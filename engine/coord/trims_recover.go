@@ -30,8 +30,9 @@ func (l *localTrims) assumePlans() {
 	l.each(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.key(t, partition)
 		oldest, last := loops.Extent(t.ID, partition)
+		hasSegments := last >= max(oldest, 1)
 		// In another journal, the first parcel of a partition would have left a receipt.
-		firstDelays := timers && t.Settings.Retention.Limited() && l.place(t.ID, partition) == 0 && last+1 >= s.Trim
+		firstDelays := timers && t.Settings.Retention.Limited() && l.place(t.ID, partition) == 0 && hasSegments
 		replaced := s.Planned() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || firstDelays
 		safe := max(s.Floor, s.Start, s.Applied, copied[k], oldest, 1)
 		if replaced && s.Unreplaced() == s.Trim && safe < s.Trim {
