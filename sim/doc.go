@@ -4,12 +4,13 @@
 //
 // # The faults
 //
-// Network: messages of the control lane are lost, duplicated and reordered, all lanes delayed, connections broken, nodes cut
-// off from each other in both directions or in one. Processes: they are killed, stopped in order, one after the other, and
-// stood still for a while. Disks: power is cut, which keeps any part of what was not flushed; flushes fail, take long or hang;
-// space runs out, for a while or, on disks of different sizes, until somebody makes room. Of one node in a run, the victim: bits
-// flip at rest, reads return another block or older content, a journal or the disk is lost. Clocks: the wall clock of a node jumps. Members of groups come, leave, vanish, and don't give up what is taken from
-// them; topics are declared, published to and deleted.
+// Network: messages of the control lane are lost, duplicated and reordered, all lanes delayed, connections broken,
+// nodes cut off from each other in both directions or in one. Processes: they are killed, stopped in order, one after
+// the other, and stood still for a while. Disks: power is cut, which keeps any part of what was not flushed; flushes
+// fail, take long or hang; space runs out, for a while or, on disks of different sizes, until somebody makes room. Of
+// one node in a run, the victim: bits flip at rest, reads return another block or older content, a journal or the disk
+// is lost. Clocks: the wall clock of a node jumps. Members of groups come, leave, vanish, and don't give up what is
+// taken from them; topics are declared, published to and deleted.
 //
 // # The checks
 //
@@ -21,8 +22,8 @@
 // say of the cluster (mutation id, sequences, what a group is done with) never gets less. In some of the runs, and of them for a
 // sample: what a node says that it has flushed is on its disk for sure, and what a client hears of on a majority of the disks.
 //
-// At all times, each node by itself keeps the messages of its segments or what replaces them (custody.go). Branches of a run
-// try what no cluster recovers from: one node alone, also without a journal, and damage on all nodes.
+// At all times, each node by itself keeps the messages of its segments or what replaces them (custody.go). Branches of
+// a run try what no cluster recovers from: one node alone, also without a journal, and damage on all nodes.
 //
 // In the second the faults end; within a bound the cluster serves again, all publishes settle and the groups finish. Then every
 // partition holds every acknowledged message at its sequence, each message at most once, without gaps, byte for byte the same

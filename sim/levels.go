@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Some runs start with nodes of the first release or of the previous one, and so at that feature level. Rolling restarts
-// move them between versions until an operator asks to finalize.
+// Some runs start with nodes of the first release or of the previous one, and so at that feature level. Rolling
+// restarts move them between versions until an operator asks to finalize.
 
 const (
 	previousLevel = uint16(feature.Newest - 1)

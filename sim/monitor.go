@@ -82,8 +82,8 @@ func (m *monitor) ask(h *host) {
 	m.w.count(figuresCompared)
 }
 
-// begins is grows for a first sequence. A leader stops serving compacted messages when it accepts their purge, which may
-// then fail. A rise that an unconfirmed purge explains therefore does not bind the next leader.
+// begins is grows for a first sequence. A leader stops serving compacted messages when it accepts their purge, which
+// may then fail. A rise that an unconfirmed purge explains therefore does not bind the next leader.
 func (m *monitor) begins(h *host, f figure, first uint64) {
 	if x := m.compacted; x != nil && f.owner == x.topic && x.purged.before < first && first <= x.purgeAsked {
 		first = min(first, max(m.told[f], x.purged.before))

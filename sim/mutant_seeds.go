@@ -7,7 +7,7 @@ package sim
 // congruent to the recorded one modulo stride.
 var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"commit-on-one-vote":          {8, 1},
-	"no-truncation":               {4, plotRuns},
+	"no-truncation":               {57, plotRuns},
 	"empty-disk-votes":            {271, plotRuns},
 	"candidate-skips-fetch":       {58, plotRuns},
 	"answer-before-quorum":        {23, 1},

@@ -12,7 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// Reading records from raw files, as somebody would who has nothing else left. No index, ledger row or metadata is used.
+// Reading records from raw files, as somebody would who has nothing else left. No index, ledger row or metadata is
+// used.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -33,7 +34,8 @@ func intactRecord(b []byte) int {
 	return n
 }
 
-// salvageSegment visits the intact records of a segment or run file, also those after damage. end is a record's end in b.
+// salvageSegment visits the intact records of a segment or run file, also those after damage. end is a record's end in
+// b.
 func salvageSegment(b []byte, visit func(stream wal.StreamID, r *wal.Record, end int)) {
 	if len(b) < ring.BlockSize {
 		return
@@ -56,8 +58,8 @@ func salvageSegment(b []byte, visit func(stream wal.StreamID, r *wal.Record, end
 	}
 }
 
-// salvageJournal visits the messages of a journal file's rounds after the checkpoint. Older rounds may be overwritten at
-// any time, so they keep nothing.
+// salvageJournal visits the messages of a journal file's rounds after the checkpoint. Older rounds may be overwritten
+// at any time, so they keep nothing.
 func salvageJournal(d *simdisk.Disk, p string, b []byte, visit func(wal.StreamID, *wal.Record)) {
 	var checkpoint, round wal.RoundNumber
 	found := func(f wal.Finding) error {
