@@ -92,6 +92,7 @@ var damageFound = map[logevent.ID]bool{
 	logevent.MetadataQuarantined:  true,
 	logevent.Quarantined:          true,
 	logevent.ScrubFoundCorruption: true,
+	logevent.LedgerInconsistent:   true,
 	logevent.MessagesLost:         true,
 	logevent.StoreFailed:          true, // only with wal.ErrCorrupt: a failed flush logs it too
 }

@@ -116,7 +116,7 @@ func (s *Store) Add(t *port.Topic, partition uint16, log *logread.Partition, gro
 	return p
 }
 
-var errRows = errors.New("the ledger has rows of compacted messages that are malformed or lack their topic")
+var errRows = errors.New("the ledger has malformed rows of compacted messages")
 
 // Load gives the partitions their parcels when the node begins to lead. All of them have been added.
 func (s *Store) Load() error {
@@ -127,8 +127,12 @@ func (s *Store) Load() error {
 	var newest wal.Sequence
 	for key, value := range s.cfg.Ledger.Table(table).All() {
 		pc, ok := decodeParcel([]byte(key), value)
-		if !ok || s.log == nil {
+		if !ok {
 			return errRows
+		}
+		if s.log == nil { // the metadata lags behind this journal, so no trim has brought the parcel into use
+			s.discard(pc)
+			continue
 		}
 		s.offset, newest = max(s.offset, pc.offset+uint64(pc.bytes)), max(newest, pc.at)
 		if pc.at > s.log.Last && !pc.lost() {
