@@ -34,7 +34,9 @@ type VersusConfig struct {
 }
 
 func defaultVersus() VersusConfig {
-	return VersusConfig{Rows: rowNames(func(r *row) bool { return !r.extra }), Systems: VersusSystems(),
+	// The release's Kafka listener runs only by name, because releases before 0.3.0 have no transactions.
+	systems := slices.DeleteFunc(VersusSystems(), func(name string) bool { return name == releaseFranzSystem })
+	return VersusConfig{Rows: rowNames(func(r *row) bool { return !r.extra }), Systems: systems,
 		Rounds: 5, Duration: 2 * time.Second, WarmupLimit: time.Minute, BacklogBytes: 768 << 20}
 }
 

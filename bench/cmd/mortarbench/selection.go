@@ -38,7 +38,7 @@ func (s *selection) apply(cfg *bench.Config) error {
 
 	v := &cfg.Versus
 	if s.given["peers"] {
-		v.Systems = slices.DeleteFunc(bench.VersusSystems(), func(name string) bool {
+		v.Systems = slices.DeleteFunc(bench.DefaultConfig().Versus.Systems, func(name string) bool {
 			return slices.Contains(bench.VersusPeers(), name) && !slices.Contains(java, name)
 		})
 	}
