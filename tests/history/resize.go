@@ -36,6 +36,8 @@ func (p *Plan) addResizes() {
 		// A restore that takes partitions away ends the clients that know them.
 		case d.chance(50) && !p.grows() && !p.suffers("restore an older backup"):
 			s.change = oneOf(d, growths...)
+		case p.compacted: // as in Kafka, DeleteRecords is refused while the policy is only "compact"
+			s.change = purges[0]
 		default:
 			s.change = oneOf(d, purges...)
 		}
