@@ -20,13 +20,15 @@ func (c *checker) checkTransactions() {
 	}
 }
 
-// stableBound lowers the bound of a purge to the first message of a Kafka transaction that may have been open.
+// stableBound lowers the bound of a purge to where a Kafka transaction that may have been open can have added the
+// partition. That precedes its first message there, but follows whatever was seen before that message was sent.
 func (c *checker) stableBound(p Purge) Position {
 	for _, m := range c.Messages {
 		if m.Transaction == "" || m.Sent > p.Told || c.endedBefore(m, p.Sent) {
 			continue
 		}
 		for _, at := range c.positions.candidates(m) {
+			at.Sequence = min(at.Sequence, c.positions.reached(at.Partition, m.Sent)+1)
 			if p.covers(at) {
 				p.Before = at
 			}

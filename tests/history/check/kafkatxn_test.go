@@ -27,6 +27,11 @@ func TestCheck_KafkaTransactions(t *testing.T) {
 	answered := func(at Time) edit {
 		return func(h *History) { h.Messages[1].Answered = at }
 	}
+	// m1 was confirmed this long after m2 was sent.
+	overlap := func(d Time) edit {
+		return func(h *History) { h.Messages[0].Answered = h.Messages[1].Sent + d }
+	}
+	stopsAtM1 := []edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s)}
 	intact := func(h *History) { h.Removed[0] = 0 }
 	lostOne := func(h *History) { h.Log, h.Removed[0] = h.Log[1:], 1 }
 	for name, c := range map[string]struct {
@@ -46,6 +51,8 @@ func TestCheck_KafkaTransactions(t *testing.T) {
 		"a control record lacks a cause": {[]edit{paged, gapBeforeM3}, []Rule{Misplaced}},
 		"a purge ends before its gap":    {[]edit{inDoubt, hideM2, skipM2, purge(2, 5*s), lostOne}, []Rule{Partial}},
 		"it stops a purge while open":    {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s), lostOne}, nil},
+		"it begins before its message":   {append(stopsAtM1, overlap(1)), nil},
+		"it begins before it is sent":    {append(stopsAtM1, overlap(-1)), []Rule{Resized}},
 		"it stops a purge once ended":    {[]edit{aborted, hideM2, skipM2, purge(3, 5*s), lostOne}, []Rule{Resized}},
 		"it stops a purge too early":     {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s)}, []Rule{Resized}},
 	} {
