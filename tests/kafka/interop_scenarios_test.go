@@ -123,6 +123,11 @@ func (s *scenario) sendAfterTimeout(protocol txnProtocol) {
 		s.equal("the abort", p.try("abort"), "ProducerFencedException")
 		return
 	}
+	// The client fails a send before it notes that it needs a new epoch, and an abort in between asks for none. Once a
+	// second send has failed, the note is made.
+	if protocol == originalProtocol && !strings.HasSuffix(p.try("send later"), "Exception") {
+		s.t.Fatal("a second late send succeeded")
+	}
 	p.run("abort", "begin", "send next", "commit")
 	s.markEnd()
 	s.equal("the committed messages", s.read(), []string{"next"})
