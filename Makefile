@@ -141,7 +141,9 @@ build build-race build-plain lint fuzz fuzz-build cross compat-api: export GOGC 
 
 # Most tests wait for leases, elections and retries, so many run together.
 PARALLEL := -parallel 8 -p 2
-unit unit-long unit-plain race: PARALLEL := -parallel 16 -p 3
+unit unit-long: PARALLEL := -parallel 16 -p 3
+# These are bound by the CPU, so more tests at once would only bring each closer to its time limit.
+unit-plain race: PARALLEL := -parallel 8 -p 2
 unit-short: PARALLEL := -parallel 16 -p 5
 crash-race interop-go: PARALLEL := -parallel 3 -p 6
 bulk: PARALLEL := -parallel 1 -p 1
