@@ -39,6 +39,8 @@ type clusterOptions struct {
 	reads *delivery.Replica
 	// history is NodeOptions.HistoryBytes, or its default.
 	history int64
+	// leaving: a node that is not suspect starts without its peers for the first time.
+	leaving bool
 }
 
 // logsKnown is what a node knows of its logs before they are opened, by log.

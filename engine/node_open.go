@@ -208,6 +208,7 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 		history: n.opts.historyBytes(), logsKnown: known,
 	}
 	if n.cluster.Alone() {
+		o.cluster.leaving = !n.file.State().Alone && !n.file.State().Suspect
 		// Damage is handled as on a standalone broker.
 		o.cluster.suspect, o.cluster.damaged = nil, func(int) {}
 	}

@@ -103,6 +103,9 @@ func (e *Engine) recover() (err error) {
 	if recoveries[0].JournalLost {
 		e.coord.SetJournalLost()
 	}
+	if err := e.checkParcels(recoveries); err != nil {
+		return err
+	}
 	if err := e.raiseTrimmed(); err != nil {
 		return err
 	}
@@ -144,6 +147,20 @@ func (e *Engine) checkMounted(i int) error {
 		"if its data is lost, create a file in that directory to start with empty partitions", dir)
 }
 
+// checkParcels looks for lost parcels. With intact journals they mean that a catch-up has delivered its snapshots but
+// not yet the rounds that those include. Such a node may not leave its cluster, as during the catch-up.
+func (e *Engine) checkParcels(recoveries []*wal.Recovery) error {
+	var pending []*wal.Round
+	intact := true
+	for _, r := range recoveries {
+		pending, intact = append(pending, r.Pending...), intact && !r.JournalLost
+	}
+	if lost := e.coord.FindLostParcels(pending); lost && intact && e.opts.cluster != nil && e.opts.cluster.leaving {
+		return errIncompleteAlone
+	}
+	return nil
+}
+
 // raiseTrimmed makes partitions that end before their trim point continue there; the journal with their last records
 // was lost or never arrived. Reusing those sequences would make new messages count as trimmed. A node with peers learns
 // the ends from them.
@@ -153,7 +170,7 @@ func (e *Engine) raiseTrimmed() error {
 	}
 	var errs []error
 	e.coord.EachTrimmed(func(topic, partition uint16, first wal.Sequence) {
-		raised, err := e.shardOf(topic, partition).Raise(topic, partition, first)
+		raised, err := e.shardOf(topic, partition).Raise(topic, partition, first, e.coord.Salvageable(topic, partition))
 		if raised {
 			e.coord.SetBounds(topic, partition, first, first-1)
 		}

@@ -267,3 +267,29 @@ func TestTrims_ALostRangeIsReportedUntilItIsPurged(t *testing.T) {
 		t.Errorf("after the purge: %v", x.e.Losses())
 	}
 }
+
+func TestTrims_ALossDeletesNothingUntilItIsPurged(t *testing.T) {
+	t.Parallel()
+	o := loseNewestWrites(t, 0, trimmedKeys)
+	kept := filepath.Join(o.DataDir, "shard-1", "topics", "1", fmt.Sprintf("kept-0-%020d-10-1.mqs", 1))
+	for _, err := range []error{os.MkdirAll(filepath.Dir(kept), 0o700), os.WriteFile(kept, nil, 0o600)} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for life := range 2 {
+		x := trimmedTopic{t, mustOpen(t, o)}
+		x.publish(life, life+1)
+		mustClose(t, x.e)
+		if _, err := os.Stat(kept); err != nil {
+			t.Fatalf("start %d: %v", life, err)
+		}
+	}
+	e := mustOpen(t, o)
+	defer mustClose(t, e)
+	newPeer(t, e).purgeBefore(trimmedKeys + 1)
+	await.True(t, "the purge removes the kept file", func() bool {
+		_, err := os.Stat(kept)
+		return os.IsNotExist(err)
+	})
+}

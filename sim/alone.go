@@ -2,7 +2,6 @@ package sim
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -10,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
@@ -23,8 +22,6 @@ const (
 	continuedAlone      = "node continues alone"
 	aloneWithoutJournal = "node continues alone without a journal"
 	aloneRefused        = "node refuses to continue alone"
-	lostWhileJoining    = "node continues alone before it has joined, and reports a loss"
-	lossReported        = "node reports lost messages"
 
 	noJournalLost = -1
 	// aloneBound exceeds the longest delay of a message.
@@ -38,6 +35,8 @@ type survivor struct {
 	had, served holdings
 	// refused are the partitions whose read ended with an error.
 	refused map[place]error
+	// losses are those that it reported when it began to serve.
+	losses []coord.Loss
 }
 
 // continueAlone tries a node by itself, after removing the journal of a shard unless that is noJournalLost.
@@ -58,11 +57,7 @@ func (s *scenario) continueAlone(h *host, shard int) {
 			v.h.victim = true
 			v.h.loseJournal(shard)
 		}
-		switch v.takeStock(); {
-		case !v.start():
-		case h.joining && v.h.said[logevent.MessagesLost]: // a known exception; see docs/internals/storage.md
-			b.w.count(lostWhileJoining)
-		default:
+		if v.takeStock(); v.start() {
 			b.w.count(what)
 			v.check()
 		}
@@ -109,6 +104,7 @@ func (v *survivor) start() bool {
 	}
 	switch {
 	case v.s.serving() != nil:
+		v.losses = h.node.Engine().Losses()
 		return true
 	case h.victim, h.refusal != nil && strings.Contains(h.refusal.Error(), "was catching up"):
 		w.count(aloneRefused)
@@ -120,7 +116,14 @@ func (v *survivor) start() bool {
 
 func (v *survivor) missing() holdings {
 	return v.s.missing(v.had, func(m place) bool {
-		return v.served[m] || v.h.custody.destroyed[m] || v.h.victim && v.refused[place{m.topic, m.partition, 0}] != nil
+		return v.served[m] || v.h.victim && (v.refused[place{m.topic, m.partition, 0}] != nil || v.reported(m))
+	})
+}
+
+// reported reports whether the node lists a message as lost. It must still not delete it.
+func (v *survivor) reported(m place) bool {
+	return slices.ContainsFunc(v.losses, func(l coord.Loss) bool {
+		return l.Topic == v.s.nameOf(m.topic) && l.Partition == m.partition && m.seq < l.Before
 	})
 }
 
@@ -139,9 +142,6 @@ func (v *survivor) check() {
 		g.join(newRecord(w))
 		for end := w.now + aloneBound; w.now < end && w.failed == "" && len(v.missing()) > 0; {
 			w.run(w.now+time.Second, nil)
-		}
-		if v.h.said[logevent.MessagesLost] && v.h.said[logevent.PartitionReadFailed] {
-			v.refused[place{topic: s.short.topic}] = errors.New("the group waits at a lost parcel")
 		}
 	}
 	if lost := sortedPlaces(v.missing()); len(lost) > 0 {

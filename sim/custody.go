@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"log/slog"
 	"path"
 
 	"github.com/mortarmq/mortarmq/ring"
@@ -157,18 +156,4 @@ func (c *custody) catchesUp(shard int) {
 			}
 		})
 	})
-}
-
-// reported gives up the range that a node without peers reports as lost, after it has lost a journal.
-func (c *custody) reported(r slog.Record) {
-	attrs := map[string]slog.Value{}
-	for a := range r.Attrs {
-		attrs[a.Key] = a.Value
-	}
-	c.h.w.count(lossReported)
-	for id, name := range c.s.created {
-		for seq := uint64(1); name == attrs["topic"].String() && seq < attrs["before"].Uint64(); seq++ {
-			c.destroyed[place{id, uint16(attrs["partition"].Uint64()), seq}] = true
-		}
-	}
 }

@@ -112,19 +112,14 @@ func TestCustody_ACatchUpExcusesOnlyPendingRounds(t *testing.T) {
 	}
 }
 
-func TestContinueAlone_ExcusesNothingOnceANodeHasJoined(t *testing.T) {
+func TestContinueAlone_NoticesAMessageThatIsNotServed(t *testing.T) {
 	s := formedFrom(t, writeOnceRuns)
 	w := s.w
 	h := w.hosts[w.leader().id%3]
 	h.kill()
 	s.p99(200 * time.Millisecond)
 	h.start()
-	if w.run(w.now+10*time.Second, func() bool { return h.joining }); !h.joining {
-		t.Fatal("the node has not caught up in bulk")
-	}
-	if w.run(w.now+time.Second, nil); h.joining {
-		t.Error("the node still counts as joining")
-	}
+	w.run(w.now+3*time.Second, nil)
 	h.custody.replaced[place{s.topic, 0, 1 << 20}] = true // a message that it cannot have
 	if s.continueAlone(h, noJournalLost); !strings.Contains(w.failed, "does not serve 1 messages") {
 		t.Errorf("the check says %q", w.failed)

@@ -53,8 +53,6 @@ type host struct {
 	previous bool
 	// alone: its peers setting lists only itself.
 	alone bool
-	// joining: a bulk catch-up has ended, and the rounds that its snapshots include may not have arrived yet.
-	joining bool
 	// refusal is why the last start failed, or nil.
 	refusal error
 	// said has the events that its processes have logged.
@@ -362,7 +360,6 @@ func (h *host) step() {
 			return
 		}
 		if !progress {
-			h.joining = h.joining && h.node.Status().Behind
 			if h.next = next; h.custody.due {
 				h.custody.audit()
 			}

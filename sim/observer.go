@@ -148,12 +148,6 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 			h.letterAt = h.w.now
 		case logevent.DeadLetterFinished:
 			h.letters--
-		case logevent.MessagesLost:
-			if h.alone && h.victim {
-				h.custody.reported(r)
-			}
-		case logevent.CatchupFinished:
-			h.joining = true
 		case logevent.JournalRecycled:
 			h.custody.due = true
 		case logevent.LevelFinalized:

@@ -80,6 +80,8 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		601181:  "without journal 0, a metadata snapshot has a trim whose plan is lost",
 		2127263: "the same for the first delayed parcels of a partition that ends before the trim",
 		2001158: "a survivor has the rows of parcels, but its metadata lacks their topic",
+		2986:    "just after a catch-up, a survivor has the rows of parcels but not their records",
+		1080142: "a lost journal had the parcels of messages that are still in their segments",
 		7118081: "at feature level 1, a leader with a hung disk says that a committed sequence is beyond the end",
 	} {
 		if r := Run(Options{Seed: seed, Logs: -1}); r.Failure != "" {

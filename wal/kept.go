@@ -57,6 +57,8 @@ type keeper struct {
 	due, busy bool
 	// reclaiming: ReclaimSetAside was called.
 	reclaiming bool
+	// links give the files of RaiseKeeping their names. No table is written until they are done.
+	links []ring.Op
 }
 
 // kept returns the store's keeper.
@@ -119,7 +121,7 @@ func (k *keeper) step() {
 		_, gone := s.dropped[f.id.Topic]
 		return gone
 	})
-	if k.busy {
+	if k.busy || len(k.links) > 0 {
 		return
 	}
 	for i, f := range k.files {

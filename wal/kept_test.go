@@ -262,3 +262,21 @@ func TestOpen_KeepsSegmentTailsWhenTheJournalIsCorrupt(t *testing.T) {
 		t.Errorf("files are kept after the resync: %v", d.Paths())
 	}
 }
+
+func TestRaiseKeeping_KeepsSegmentsUntilTheyAreTrimmed(t *testing.T) {
+	p := filledPartition(t, 3, 1<<20)
+	p.refill(0)
+	p.crashAtEveryStep(1, 3)
+	if raised, err := p.f.s.RaiseKeeping(p0, 10); !raised || err != nil {
+		t.Fatalf("raised: %v, error: %v", raised, err)
+	}
+	for range 3 {
+		p.refill(0)
+	}
+	p.d.OnStep(nil)
+	p.wantInSegments(p.d.Crash(nil), 1, 3)
+	p.f.s.Trim(p0, 10)
+	if p.refill(0); len(segmentsNamed(p.d, "")) > 0 {
+		t.Errorf("after the trim: %v", segmentsNamed(p.d, ""))
+	}
+}

@@ -174,6 +174,9 @@ func (rs *restarter) step() {
 		rs.replacements = slices.DeleteFunc(rs.replacements, (*replacement).start)
 		s.kept().step()
 	}
+	if k := s.kept(); len(k.links) > 0 && !k.busy && s.err == nil { // also for the last sweep
+		k.link()
+	}
 	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {
 		// A table on its way speaks for fewer rounds than those that hold records of the old files.
 		if r := rs.list[i]; r.phase == restartWaiting && r.idle() && s.sweep.phase == sweepIdle && !s.table.unlisting {

@@ -407,7 +407,9 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.restarts.step()
 		s.purger.step()
 		s.trims.stepDoomed()
-		s.table.unlist()
+		if len(s.kept().links) == 0 {
+			s.table.unlist()
+		}
 		s.publish.step()
 	} else {
 		s.side.failLoads()

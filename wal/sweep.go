@@ -126,6 +126,9 @@ func (w *sweep) sync() {
 
 // step keeps the present sweep going.
 func (w *sweep) step() {
+	if len(w.s.kept().links) > 0 {
+		return
+	}
 	s := w.s
 	for s.err == nil {
 		switch w.phase {

@@ -219,6 +219,7 @@ func (c *Coordinator) newParts(journals Log) {
 
 	c.trims = &localTrims{opts: opts, status: status, meta: meta, store: c.store, loops: loops, ids: c.ids,
 		place: place, journals: make([]followedJournal, c.layout.Journals), starts: map[trim.Key]uint64{}}
+	c.trims.salvage = newSalvage(c.trims)
 	c.losses = &lossReport{trims: c.trims}
 	c.trimWriter = &trimWriter{status: status, meta: meta, log: log, loops: loops, changes: changes, local: c.trims,
 		losses: c.losses, do: do, queues: map[*metadata.Topic][]*trimJob{}}

@@ -43,7 +43,7 @@ func (r *lossReport) find() (holes map[trim.Key]wal.Sequence) {
 	holes = map[trim.Key]wal.Sequence{}
 	missing := map[trim.Key]wal.Sequence{}
 	for journal := range l.journals {
-		for _, row := range loops.MissingParcels(journal) {
+		for _, row := range loops.LostParcels(journal) {
 			k := ownerOf(row)
 			if t := l.topicOf(k); t != nil && row.Last < l.first(t, k.Partition, l.state(t, k.Partition)) {
 				missing[k] = max(missing[k], row.Last+1)
@@ -51,6 +51,7 @@ func (r *lossReport) find() (holes map[trim.Key]wal.Sequence) {
 		}
 	}
 	var all []Loss
+	clear(l.salvage.holds)
 	l.each(func(t *metadata.Topic, partition uint16, s trim.State) {
 		k := l.key(t, partition)
 		before := max(s.Lost, missing[k])
@@ -59,6 +60,12 @@ func (r *lossReport) find() (holes map[trim.Key]wal.Sequence) {
 		forgotten := s.Prepared > s.Trim && !l.elected() && !l.knowsParcels(t, partition)
 		if oldest > l.first(t, partition, s) && (forgotten || overtaken && t.Settings.Compacted()) {
 			holes[k], before = oldest, max(before, oldest)
+		}
+		if before > s.Start && !l.elected() && !delivery.IsHidden(t.Name) {
+			l.salvage.holds[k] = before
+			if !t.Settings.Compacted() && before > s.Lost { // the timer store's rows do not record a loss
+				holes[k] = before
+			}
 		}
 		if overtaken && last+1 < s.Trim {
 			before = max(before, s.Trim)
@@ -78,6 +85,7 @@ func (r *lossReport) prune() {
 	if len(r.list()) == 0 {
 		return
 	}
+	r.trims.salvage.release()
 	r.all.Store(new(slices.DeleteFunc(slices.Clone(r.list()), func(loss Loss) bool {
 		t := r.trims.meta.TopicByName(loss.Topic)
 		return t == nil || uint64(r.trims.state(t, loss.Partition).Start) >= loss.Before

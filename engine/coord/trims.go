@@ -34,6 +34,7 @@ type localTrims struct {
 	metadataAhead bool
 	// assumed stands in for the plans that were lost with journal 0, until new ones are committed.
 	assumed map[trim.Key]trim.Plan
+	salvage salvage
 
 	mu     sync.RWMutex
 	starts map[trim.Key]uint64 // see Coordinator.LogStart
@@ -61,14 +62,20 @@ func (l *localTrims) topicOf(k trim.Key) *metadata.Topic {
 	return nil
 }
 
-func (l *localTrims) state(t *metadata.Topic, partition uint16) trim.State {
+func (l *localTrims) stored(t *metadata.Topic, partition uint16) trim.State {
 	loops := l.loops.paused().Loops()
 	own := loops[0]
 	if len(loops) > 1 {
 		own = loops[l.place(t.ID, partition)]
 	}
-	s := trim.Load(l.key(t, partition), wal.Sequence(t.First(partition)),
+	return trim.Load(l.key(t, partition), wal.Sequence(t.First(partition)),
 		loops[0].Table(trim.PlanTable), own.Table(trim.ReceiptTable))
+}
+
+// state is stored, corrected for what this node has lost.
+func (l *localTrims) state(t *metadata.Topic, partition uint16) trim.State {
+	s := l.stored(t, partition)
+	s.Receipt = l.salvage.receipt(l.key(t, partition), s.Receipt)
 	if plan := l.assumed[l.key(t, partition)]; s.From < plan.To {
 		s.Plan = plan
 	}
@@ -169,7 +176,11 @@ func (l *localTrims) remove(t *metadata.Topic, partition uint16, s trim.State) {
 	if l.metadataAhead && l.status.standby {
 		return
 	}
-	if first := l.show(t, partition, s); first > 1 {
+	first := l.show(t, partition, s)
+	if !l.elected() && (l.status.standby || l.salvage.held(t, partition)) { // the losses are known once it leads
+		first = s.Start
+	}
+	if first > 1 {
 		l.store.Trim(t.ID, partition, first)
 	}
 }

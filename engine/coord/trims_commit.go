@@ -91,7 +91,8 @@ func (w *trimWriter) remove(t *metadata.Topic, found []wal.Beginning, done func(
 	var moves []trim.Move
 	for _, b := range found {
 		s := w.local.state(t, b.Partition)
-		if b.First > w.local.first(t, b.Partition, s) || t.Settings.Compacted() && b.First > max(s.Start, 1) {
+		startMatters := t.Settings.Compacted() || s.Lost > s.Start && !delivery.IsHidden(t.Name)
+		if b.First > w.local.first(t, b.Partition, s) || startMatters && b.First > max(s.Start, 1) {
 			moves = append(moves, w.removal(t, b.Partition, b.First))
 			w.loops.paused().Goes(t.ID, b.Partition, b.First)
 		}

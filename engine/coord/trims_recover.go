@@ -17,9 +17,15 @@ func (l *localTrims) assumePlans() {
 	loops := l.loops.paused()
 	copied := map[trim.Key]wal.Sequence{}
 	for journal := range l.journals {
+		missing := map[compact.Row]bool{} // and still in the segments
+		for _, row := range loops.MissingParcels(journal) {
+			oldest, _ := loops.Extent(row.Topic, row.Partition)
+			missing[row] = oldest > 0 && oldest <= row.First
+		}
 		for _, hidden := range []string{compact.Topic, delivery.TimerTopic} {
 			for row := range loops.ParcelRows(journal, hidden) {
-				if k := ownerOf(row); l.topicOf(k) != nil && uint64(row.Last) < l.topicOf(k).First(k.Partition) {
+				k := ownerOf(row)
+				if t := l.topicOf(k); t != nil && uint64(row.Last) < t.First(k.Partition) && !missing[row] {
 					copied[k] = max(copied[k], row.Last+1)
 				}
 			}
@@ -34,7 +40,7 @@ func (l *localTrims) assumePlans() {
 		// In another journal, the first parcel of a partition would have left a receipt.
 		firstDelays := timers && t.Settings.Retention.Limited() && l.place(t.ID, partition) == 0 && hasSegments
 		replaced := s.Planned() || t.Settings.Compacted() || delivery.IsHidden(t.Name) || firstDelays
-		safe := max(s.Floor, s.Start, s.Applied, copied[k], oldest, 1)
+		safe := max(s.Floor, s.Start, copied[k], oldest, 1) // a receipt adds to this
 		if replaced && s.Unreplaced() == s.Trim && safe < s.Trim {
 			l.assumed[k] = trim.Plan{From: safe, To: s.Trim, Floor: safe, Start: s.Start}
 		}

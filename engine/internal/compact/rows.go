@@ -10,8 +10,8 @@ import (
 type Row struct {
 	Topic, Partition uint16
 	Incarnation      uint64
-	// Last is its last message. The parcel is in use once the partition starts after that.
-	Last            wal.Sequence
+	// First and Last bound its messages. The parcel is in use once the partition starts after Last.
+	First, Last     wal.Sequence
 	Messages, Bytes int
 	// At is its record in the journal's partition of Topic.
 	At wal.Sequence
@@ -21,14 +21,19 @@ type Row struct {
 func RowCount(l Ledger) int { return l.Table(table).Len() }
 
 // Rows yields the stored parcels of a journal. It reads only the ledger, so it also works on a follower.
-func Rows(l Ledger) iter.Seq[Row] {
+func Rows(l Ledger) iter.Seq[Row] { return rows(l, false) }
+
+// LostRows yields the parcels whose rows record that they are lost.
+func LostRows(l Ledger) iter.Seq[Row] { return rows(l, true) }
+
+func rows(l Ledger, lost bool) iter.Seq[Row] {
 	return func(yield func(Row) bool) {
 		for key, value := range l.Table(table).All() {
 			pc, ok := decodeParcel([]byte(key), value)
-			if !ok || pc.lost() {
+			if !ok || pc.lost() != lost {
 				continue
 			}
-			if !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.last, pc.messages, pc.bytes, pc.at}) {
+			if !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.first, pc.last, pc.messages, pc.bytes, pc.at}) {
 				return
 			}
 		}

@@ -55,7 +55,8 @@ func timerRows(d *Loop) iter.Seq[compact.Row] {
 			pc, ok := decodeParcel(key, value)
 			row := compact.Row{
 				Topic: pc.topic, Partition: pc.partition, Incarnation: pc.incarnation,
-				Last: wal.Sequence(pc.span.Last), Messages: int(pc.span.Count), Bytes: 1, At: pc.at,
+				First: wal.Sequence(pc.span.First),
+				Last:  wal.Sequence(pc.span.Last), Messages: int(pc.span.Count), Bytes: 1, At: pc.at,
 			}
 			if ok && !yield(row) {
 				return

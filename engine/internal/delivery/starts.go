@@ -82,6 +82,11 @@ func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
 	return missing
 }
 
+// LostParcels is MissingParcels, plus the compaction parcels that an earlier start has found missing.
+func (s *Service) LostParcels(journal int) []compact.Row {
+	return slices.AppendSeq(s.MissingParcels(journal), compact.LostRows(&s.loops[journal].tables))
+}
+
 // partitionOf returns the journal's partition of a hidden topic, or nil. It requires a pause.
 func (d *Loop) partitionOf(hidden string) *partition {
 	if t := d.host.Meta().TopicByName(hidden); t != nil {

@@ -107,13 +107,18 @@ func (s *Shard) DropDeleted(lastTopic uint16) {
 	}
 }
 
-// Raise makes a partition that ends before first continue at first, and reports whether it did.
-func (s *Shard) Raise(topic, partition uint16, first wal.Sequence) (raised bool, err error) {
+// Raise makes a partition that ends before first continue at first, and reports whether it did. With keep, its
+// segments stay until they are trimmed.
+func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
 	p := s.partitionOf(topic, partition)
 	if p.last+1 >= first {
 		return false, nil
 	}
-	if raised, err = s.store.store.Raise(p.stream, first); raised {
+	raise := s.store.store.Raise
+	if keep {
+		raise = s.store.store.RaiseKeeping
+	}
+	if raised, err = raise(p.stream, first); raised {
 		p.last, p.committed = first-1, first-1
 	}
 	return raised, err
