@@ -10,7 +10,6 @@ import (
 
 const (
 	discardAudited  = "deleted messages found again on the node"
-	commitForgotten = "catch-up discards a message whose commit a restart forgot"
 	replacedByCopy  = "compacted message kept in a parcel"
 	delayedInParcel = "delayed message kept in a parcel"
 )
@@ -46,7 +45,7 @@ func (c *custody) before(op *ring.Op) {
 		return
 	}
 	if !isSegment(p) {
-		c.due = c.due || journalFile(p)
+		c.due = c.due || journalFile(p) || isPending(p)
 		return
 	}
 	c.h.w.note("node %d discards %s from byte %d", c.h.id, p, op.Size)
@@ -110,7 +109,7 @@ func (c *custody) audit() {
 	c.open = c.s.missing(c.open, have)
 	lost := c.open
 	for _, p := range paths {
-		if ext := path.Ext(p); len(lost) > 0 && (ext == ".mmj" || ext == ".mmr") {
+		if ext := path.Ext(p); len(lost) > 0 && (ext == ".mmj" || ext == ".mmr" || isPending(p)) {
 			c.read(d, p, note)
 			lost = c.s.missing(lost, have)
 		}
@@ -127,7 +126,7 @@ func (c *custody) damaged(was *simdisk.Disk, p string) {
 	if journalFile(p) {
 		clear(c.open) // they were last seen in the journal
 	}
-	if !isSegment(p) && path.Ext(p) != ".mmr" {
+	if !isSegment(p) && !isPending(p) && path.Ext(p) != ".mmr" {
 		return
 	}
 	copies := map[place]int{}
@@ -138,22 +137,4 @@ func (c *custody) damaged(was *simdisk.Disk, p string) {
 			c.destroyed[m] = true
 		}
 	}
-}
-
-// catchesUp is called when a shard requests a bulk catch-up, which discards the rounds not known to be committed.
-// A restart may have made it forget that of its last rounds, and cut their records from the segments. That is a known
-// exception; see docs/internals/storage.md.
-func (c *custody) catchesUp(shard int) {
-	if c.audit(); len(c.open) == 0 {
-		return
-	}
-	salvagePending(c.h.disk, shard, func(id wal.StreamID, r *wal.Record) {
-		c.s.eachMessage(id, r, func(m place, _ bool) {
-			if c.open[m] {
-				c.h.w.count(commitForgotten)
-				delete(c.open, m)
-				delete(c.replaced, m)
-			}
-		})
-	})
 }

@@ -93,25 +93,6 @@ func TestMissing_ExcusesOnlyWhatIsReplacedOrPurged(t *testing.T) {
 	expect("a purge includes it", false)
 }
 
-func TestCustody_ACatchUpExcusesOnlyPendingRounds(t *testing.T) {
-	const count = 20
-	s := formedFrom(t, writeOnceRuns)
-	w, h := s.w, s.w.leader()
-	p := &producer{w: w, r: s.r, id: 1, topic: s.topic, limit: count, pipeline: 1}
-	p.begin(h.id)
-	w.run(w.now+time.Second, p.done)
-	h.kill()
-	committed, pending := place{s.topic, 0, count - 1}, place{s.topic, 0, count}
-	c := h.custody
-	c.open = holdings{committed: true, pending: true}
-	if c.catchesUp(1); len(c.open) != 2 {
-		t.Errorf("after a catch-up of another shard, only %v are watched", c.open)
-	}
-	if c.catchesUp(0); !c.open[committed] || c.open[pending] || w.failed != "" {
-		t.Errorf("%v are watched, want only %v. %s", c.open, committed, w.failed)
-	}
-}
-
 func TestContinueAlone_NoticesAMessageThatIsNotServed(t *testing.T) {
 	s := formedFrom(t, writeOnceRuns)
 	w := s.w

@@ -70,7 +70,7 @@ func (s *scenario) contents(h *host) *contents {
 func quarantined(p string) bool { return strings.Contains(path.Dir(p), "/quarantine-") }
 
 // kept reports whether a file is a former segment that waits for its replacement.
-func kept(p string) bool { return strings.HasPrefix(path.Base(p), "kept-") }
+func kept(p string) bool { return strings.HasPrefix(path.Base(p), "kept-") || isPending(p) }
 
 func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 	if f.Stream.Kind != wal.Messages || f.Stream.Topic == 0 {

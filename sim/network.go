@@ -226,9 +226,6 @@ func (l link) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 
 // Bulk implements engine.Peers.
 func (l link) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool {
-	if request, ok := f.(*peerwire.Catchup); ok {
-		l.h.custody.catchesUp(int(request.Log))
-	}
 	b := onWire(payload)
 	ok := l.n.send(l.h.id, to, peerwire.Bulk, func(h *host) { h.node.Bulk(l.h.id, f, b) })
 	if ok && owner != nil {

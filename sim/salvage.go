@@ -18,7 +18,10 @@ import (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // isSegment also accepts segments that a node has set aside or keeps under another name.
-func isSegment(p string) bool { return strings.Contains(path.Base(p), ".mqs") }
+func isSegment(p string) bool { return strings.Contains(path.Base(p), ".mqs") && !isPending(p) }
+
+// isPending recognizes the copy of a journal's pending rounds. Like the journal, it may have uncommitted records.
+func isPending(p string) bool { return strings.HasPrefix(path.Base(p), "pending-") }
 
 // intactRecord returns the length of the record at the start of b, or 0 if there is none with a correct checksum.
 func intactRecord(b []byte) int {
@@ -90,45 +93,4 @@ func topicOfPath(p string) uint16 {
 	}
 	id, _ := strconv.ParseUint(dir, 10, 16)
 	return uint16(id)
-}
-
-// salvagePending visits the messages of a shard's last rounds, which nothing in its journal says are committed.
-func salvagePending(d *simdisk.Disk, shard int, visit func(wal.StreamID, *wal.Record)) {
-	dir := path.Join(shardDir(shard), "journal", strconv.Itoa(shard))
-	var commit, index wal.LogIndex
-	for _, commitKnown := range []bool{false, true} {
-		found := func(f wal.Finding) error {
-			switch f := f.(type) {
-			case *wal.RoundFound:
-				if index = 0; f.Position != nil {
-					index, commit = f.Position.Point.Index, max(commit, f.Position.Commit)
-				}
-				if commitKnown && index > commit {
-					for _, run := range f.Runs {
-						salvageRun(d, dir, run, visit)
-					}
-				}
-			case *wal.RecordFound:
-				if commitKnown && index > commit && f.Stream.Kind == wal.Messages {
-					visit(f.Stream, f.Record)
-				}
-			default:
-			}
-			return nil
-		}
-		for _, p := range d.Paths() {
-			if path.Dir(p) == dir && path.Ext(p) == ".mmj" {
-				_ = wal.InspectBytes(p, d.ReadFile(p), found) // what cannot be read excuses nothing
-			}
-		}
-	}
-}
-
-// salvageRun visits the records of a round that lie in a run file.
-func salvageRun(d *simdisk.Disk, dir string, run wal.RunFound, visit func(wal.StreamID, *wal.Record)) {
-	salvageSegment(d.ReadFile(path.Join(dir, run.File)), func(_ wal.StreamID, r *wal.Record, end int) {
-		if run.Offset < int64(end) && int64(end) <= run.Offset+run.Length {
-			visit(run.Stream, r)
-		}
-	})
 }

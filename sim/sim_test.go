@@ -74,6 +74,7 @@ func TestSim_SeveralLogs(t *testing.T) {
 func TestSim_RareFailuresStayFixed(t *testing.T) {
 	for seed, what := range map[uint64]string{
 		9260:    "a leader whose clock is behind stamps a dead letter too early for TRACE to find it",
+		4401:    "a catch-up discards pending rounds whose records recovery has cut from the segments",
 		10554:   "the end of a transfer that a reopened engine ignores delays the next catch-up request",
 		14544:   "the same, after a purge of reused topic ids",
 		16867:   "recovery replays rounds that were given up before a catch-up purged their topic",

@@ -21,14 +21,29 @@ type keptFile struct {
 	scanned     bool
 	// setAside: it was moved by SetAside, and may belong to an earlier topic with the same id.
 	setAside bool
+	// pending: it was written by KeepPending, so its records may never have been committed.
+	pending bool
 }
 
-const keptPrefix = "kept-"
+const (
+	keptPrefix    = "kept-"
+	pendingPrefix = "pending-"
+)
+
+func (f *keptFile) prefix() string {
+	if f.pending {
+		return pendingPrefix
+	}
+	return keptPrefix
+}
+
+// trusted reports whether the file's records are those of its partition.
+func (f *keptFile) trusted() bool { return !f.setAside && !f.pending }
 
 // name returns the file's name in its topic's directory, without the suffix. Older releases ignore such files, and
 // remove them with the topic.
 func (f *keptFile) name(serial uint64) string {
-	return fmt.Sprintf(keptPrefix+"%d-%020d-%d-%d", f.id.Partition, uint64(f.first), uint64(f.last), serial)
+	return fmt.Sprintf(f.prefix()+"%d-%020d-%d-%d", f.id.Partition, uint64(f.first), uint64(f.last), serial)
 }
 
 func (f *keptFile) paths() [2]string {
@@ -73,15 +88,17 @@ func (k *keeper) add(files ...*keptFile) {
 
 // found takes the names in a topic's directory at recovery, in sorted order.
 func (k *keeper) found(topic uint16, name string) {
-	if !strings.HasPrefix(name, keptPrefix) {
+	pending := strings.HasPrefix(name, pendingPrefix)
+	if !pending && !strings.HasPrefix(name, keptPrefix) {
 		return
 	}
 	name = strings.TrimSuffix(name, filepath.Ext(name))
 	f := &keptFile{
 		id: StreamID{Kind: Messages, Topic: topic}, stem: filepath.Join(format.TopicDir(k.s.o.Dir, topic), name),
+		pending: pending,
 	}
 	var serial uint64
-	_, err := fmt.Sscanf(name, keptPrefix+"%d-%d-%d-%d", &f.id.Partition, &f.first, &f.last, &serial)
+	_, err := fmt.Sscanf(name, f.prefix()+"%d-%d-%d-%d", &f.id.Partition, &f.first, &f.last, &serial)
 	if n := len(k.files); err != nil || f.name(serial) != name || n > 0 && k.files[n-1].stem == f.stem {
 		return
 	}
@@ -92,7 +109,7 @@ func (k *keeper) found(topic uint16, name string) {
 // knownLast returns the highest end of the kept segments that begin with first, or 0.
 func (k *keeper) knownLast(id StreamID, first Sequence) (last Sequence) {
 	for _, f := range k.files {
-		if f.id == id && f.first == first && !f.setAside {
+		if f.id == id && f.first == first && f.trusted() {
 			last = max(last, f.last)
 		}
 	}

@@ -19,7 +19,7 @@ func (f *keptFile) segment() *segment {
 // Kept returns the partitions that have segments kept by Replace.
 func (s *Store) Kept() (ids []StreamID) {
 	for _, f := range s.kept().files {
-		if !f.setAside {
+		if f.trusted() {
 			ids = append(ids, f.id)
 		}
 	}
@@ -32,7 +32,7 @@ func (s *Store) Kept() (ids []StreamID) {
 func (s *Store) ReadKept(id StreamID, from Sequence, done func(records []byte)) {
 	var files []*keptFile
 	for _, f := range s.kept().files {
-		if f.id == id && !f.setAside && f.first <= from && (from <= f.last || f.last == 0) {
+		if f.id == id && f.trusted() && f.first <= from && (from <= f.last || f.last == 0) {
 			files = append(files, f)
 		}
 	}

@@ -28,6 +28,8 @@ type publication struct {
 	st *stream
 	// done is called when the file is there; not after a failure.
 	done func()
+	// noDir, if set, is called instead if the directory does not exist.
+	noDir func()
 }
 
 // publisher runs publications, a few at a time, in order; those of one path one after the other, since they share the
@@ -223,6 +225,8 @@ func (p *publisher) failed(pub *publication, slab *ring.Slab, err error) {
 	s := p.s
 	switch {
 	case pub.st != nil && pub.st.dropped && diskio.NotExist(err):
+	case pub.noDir != nil && diskio.NotExist(err):
+		defer pub.noDir()
 	case pub.hint:
 		s.log.Warn("cannot write a redundant file; it will be rebuilt when needed", logevent.IndexWriteFailed.Attr(),
 			"path", pub.path, "err", err)

@@ -23,7 +23,7 @@ type receiver struct {
 	frames   container.Deque[queuedFrame]
 	parts    uint32 // received in this transfer
 	off      int    // bytes taken of the first frame's payload
-	// waiting: the store is busy with a Skip or an Install. resets counts its pending Resets, which come first.
+	// waiting: the store is busy with a Skip or an Install. resets counts the requests that come first.
 	waiting bool
 	resets  int
 	refill  *refill // precedes the transfer, or nil
@@ -120,6 +120,7 @@ func (r *replication) resetReceiver(floor replica.Point) *receiver {
 	f := r.receiver
 	if f == nil {
 		f = &receiver{r: r, last: r.s.published}
+		f.keepRecovered()
 		r.discardUncommitted(floor)
 		r.s.coord.Silence(r.s.id)
 		r.receiver = f
@@ -134,6 +135,24 @@ func (r *replication) resetReceiver(floor replica.Point) *receiver {
 		*f.sealed.At(i) = 0 // of the previous transfer
 	}
 	return f
+}
+
+// keepRecovered saves the messages of the rounds that recovery has left pending, before the journal discards them.
+func (f *receiver) keepRecovered() {
+	s, found := f.r.s, false
+	var records wal.PendingRecords
+	for i := range s.inFlight.Len() {
+		if round := &s.inFlight.At(i).repl; round.recovered && round.point.Index > f.r.log.Commit() {
+			records.Add(round.r)
+			found = true
+		}
+	}
+	if found {
+		f.resets++
+		s.store.do(func() {
+			s.store.store.KeepPending(&records, func() { s.do(func() { f.resets-- }) })
+		})
+	}
 }
 
 // fits returns an error if the positions that were requested no longer continue the log.

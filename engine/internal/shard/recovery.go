@@ -151,7 +151,7 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 	for i, round := range rec.Pending {
 		r.sealedBytes += int64(round.Bytes())
 		s.inFlight.Push(roundResponses{round: round.Number, repl: replicaRound{
-			r: round, point: points[i], upTo: r.sealedBytes, flushed: true,
+			r: round, point: points[i], upTo: r.sealedBytes, flushed: true, recovered: true,
 		}})
 	}
 	rec.Pending = nil

@@ -39,6 +39,8 @@ type replicaRound struct {
 	upTo int64
 	// flushed: it is on this node's disk. emitted: it is committed, and its producers have their responses.
 	flushed, emitted bool
+	// recovered: it was pending in the journal when the engine was opened.
+	recovered bool
 }
 
 type frameKind uint8
