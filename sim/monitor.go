@@ -9,11 +9,10 @@ import (
 // monitor looks at the nodes all the time: at most one leads an epoch, a node's epoch never goes back, and neither does what
 // one leader after the other says of the cluster.
 type monitor struct {
-	w         *world
-	leaders   map[replica.Epoch]replica.NodeID
-	epochs    map[replica.NodeID]replica.Epoch
-	compacted *compacted // may be nil
-	looks     int
+	w       *world
+	leaders map[replica.Epoch]replica.NodeID
+	epochs  map[replica.NodeID]replica.Epoch
+	looks   int
 	// told is what the leaders up to an epoch have said.
 	told  map[figure]uint64
 	epoch uint32
@@ -63,7 +62,7 @@ func (m *monitor) ask(h *host) {
 		t := &s.Topics[i]
 		for p := range t.Parts {
 			m.grows(h, figure{"last sequence of topic", t.ID, uint16(p), t.Incarnation}, t.Parts[p].LastSeq)
-			m.begins(h, figure{"first sequence of topic", t.ID, uint16(p), t.Incarnation}, t.Parts[p].FirstSeq)
+			m.grows(h, figure{"first sequence of topic", t.ID, uint16(p), t.Incarnation}, t.Parts[p].FirstSeq)
 		}
 	}
 	m.grows(h, figure{what: "groups"}, uint64(len(s.Groups)))
@@ -80,15 +79,6 @@ func (m *monitor) ask(h *host) {
 		m.grows(h, figure{"dead letters of group", g.ID, 0, 0}, g.DLQ)
 	}
 	m.w.count(figuresCompared)
-}
-
-// begins is grows for a first sequence. A leader stops serving compacted messages when it accepts their purge, which
-// may then fail. A rise that an unconfirmed purge explains therefore does not bind the next leader.
-func (m *monitor) begins(h *host, f figure, first uint64) {
-	if x := m.compacted; x != nil && f.owner == x.topic && x.purged.before < first && first <= x.purgeAsked {
-		first = min(first, max(m.told[f], x.purged.before))
-	}
-	m.grows(h, f, first)
 }
 
 func (m *monitor) grows(h *host, f figure, n uint64) {

@@ -156,9 +156,7 @@ func (s *scenario) run(o Options) {
 		s.victim.victim = true
 	}
 	s.beginLoad(m)
-	monitor := newMonitor(w)
-	monitor.compacted = &s.compacted
-	monitor.run()
+	newMonitor(w).run()
 	if plotted {
 		s.soon(500*time.Millisecond, 1400*time.Millisecond, func() {
 			p.begin(s)

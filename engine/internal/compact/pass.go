@@ -46,6 +46,8 @@ type pass struct {
 	stage stage
 	// stopped ends a running pass at its next step.
 	stopped bool
+	// written, if set, is called when the write in flight has ended.
+	written func()
 	// writing is the parcel of the write in flight.
 	writing *parcel
 
@@ -280,6 +282,9 @@ func (ps *pass) write(d *draft, old []*parcel, then func()) {
 	}
 	ps.writing = pc
 	ps.store.write(pc, d.records, old, ps.reclaims, func(err error) {
+		if ps.written != nil {
+			defer ps.written()
+		}
 		if ps.writing = nil; err == nil && ps.stage != abandoned {
 			if ps.part.replace(old, pc); pc != nil {
 				ps.store.filters.build(pc, d.records, &ps.packer.decoder)

@@ -154,14 +154,18 @@ func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done 
 	if !t.Settings.Compacted() {
 		return done
 	}
+	finish := afterAll(len(bounds)+len(c.s.loops)+1, done)
 	for _, b := range bounds {
 		p, before := c.s.known(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p != nil && p.compacted != nil && before >= p.First && before > max(p.Start, 1) {
-			p.compacted.Clear()
-			groupsOf{p}.Expire()
+			p.compacted.Purge(func(err error) {
+				groupsOf{p}.Expire()
+				finish(err)
+			})
+		} else {
+			finish(nil)
 		}
 	}
-	finish := afterAll(len(c.s.loops)+1, done)
 	for _, d := range c.s.loops {
 		d.compactor.Sweep(finish)
 	}
