@@ -78,6 +78,7 @@ func TestSim_RareFailuresStayFixed(t *testing.T) {
 		10554:   "the end of a transfer that a reopened engine ignores delays the next catch-up request",
 		14544:   "the same, after a purge of reused topic ids",
 		16867:   "recovery replays rounds that were given up before a catch-up purged their topic",
+		545107:  "a new timer store gets the id of one that the metadata has lost, and trims its parcels",
 		601181:  "without journal 0, a metadata snapshot has a trim whose plan is lost",
 		2127263: "the same for the first delayed parcels of a partition that ends before the trim",
 		2001158: "a survivor has the rows of parcels, but its metadata lacks their topic",

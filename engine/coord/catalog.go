@@ -30,6 +30,7 @@ type catalog struct {
 	held      *heldDeliveries
 	groups    *groupCatalog
 	purger    *purger
+	orphans   orphans
 
 	compaction *compaction
 
@@ -131,6 +132,12 @@ func (c *catalog) declare(d *declaration) error {
 }
 
 func (c *catalog) createTopic(d *declaration) error {
+	if len(c.orphans.partitions) > 0 {
+		if err := c.orphans.adopt(); err != nil {
+			return err
+		}
+		return c.declare(d) // one of them may have taken the name
+	}
 	if d.partitions == 0 {
 		d.partitions = uint16(c.opts.PartitionDefaultCount)
 	}

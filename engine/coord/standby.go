@@ -51,11 +51,13 @@ func (c *Coordinator) lead(e wal.Epoch) error {
 	}
 	c.status.standby = false
 	c.shareState()
+	c.catalog.orphans = findOrphans(c.catalog)
 	if err := c.Recovered(); err != nil {
 		return err
 	}
 	c.trims.reapply() // some may have been put off
 	c.proposeLeader()
+	_ = c.catalog.orphans.adopt() // the next creation of a topic repeats a failure
 	return nil
 }
 

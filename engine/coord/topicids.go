@@ -39,6 +39,8 @@ type topicIDs struct {
 	// creating counts the topics whose creation is in flight, and reserved holds their ids.
 	creating int
 	reserved map[uint16]bool
+	// lastOrphan is the highest id that orphans.adopt has proposed.
+	lastOrphan uint16
 }
 
 // reserveShare is the fraction of all ids below which the supply is refilled.
@@ -46,7 +48,7 @@ const reserveShare = 16
 
 // next picks the id for a new topic. The error wraps a response code.
 func (a *topicIDs) next(name string) (uint16, error) {
-	if fresh := int(a.meta.LastTopic()) + a.creating + 1; fresh <= a.opts.TopicIDs {
+	if fresh := int(max(a.meta.LastTopic(), a.lastOrphan)) + a.creating + 1; fresh <= a.opts.TopicIDs {
 		return uint16(fresh), nil
 	}
 	if err := feature.Level(a.meta.FeatureLevel()).Require(feature.IDReuse); err != nil {

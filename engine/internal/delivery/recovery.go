@@ -59,6 +59,22 @@ func (s *Service) Damaged(topic, id uint16) {
 	s.known(topic, id).damaged = true
 }
 
+// KeepTopicsAfter precedes Recovered, which then keeps the topics with messages and an id above last. It returns how
+// many partitions each needs.
+func (s *Service) KeepTopicsAfter(last uint16) map[uint16]uint16 {
+	counts := map[uint16]uint16{}
+	for _, d := range s.loops {
+		for _, parts := range d.parts[min(int(last)+1, len(d.parts)):] {
+			for _, p := range parts {
+				if p != nil && (p.Last > 0 || p.damaged) {
+					p.orphan, counts[p.topic] = true, max(counts[p.topic], p.id+1)
+				}
+			}
+		}
+	}
+	return counts
+}
+
 // Cursors yields every cursor of every journal.
 func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
 	return func(yield func(*ledger.Cursor) bool) {
@@ -113,7 +129,9 @@ func (d *Loop) matchTopics() {
 	for id, parts := range d.parts {
 		t, ok := d.topics.Topic(uint16(id))
 		if !ok {
-			d.parts.forget(uint16(id))
+			if !slices.ContainsFunc(parts, func(p *partition) bool { return p != nil && p.orphan }) {
+				d.parts.forget(uint16(id))
+			}
 			continue
 		}
 		for _, p := range parts {

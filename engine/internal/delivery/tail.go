@@ -32,6 +32,8 @@ type partition struct {
 	// Since the broker's start.
 	produced, producedBytes uint64
 	settled                 ledger.Counts // by groups that are deleted
+	// orphan: see Service.KeepTopicsAfter.
+	orphan bool
 }
 
 // addTail takes in the messages of a committed round and wakes who waits for them.
