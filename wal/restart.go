@@ -133,7 +133,7 @@ type restart struct {
 // left alone.
 //
 // done, which may be nil, runs when it is durable and the partition takes records, possibly at once; never after a failure,
-// see Err, nor once StartClose was called. It takes a sweep, which all that begin anew at the same time share. Records
+// see Err, nor once StartClose was called. It takes a sweep, which concurrent requests share. Records
 // that are added until then are discarded. Interrupted, the partition is what it was or begins at next.
 func (s *Store) Skip(id StreamID, next Sequence, done func()) {
 	st := s.streams.get(id)
