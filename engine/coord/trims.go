@@ -165,8 +165,8 @@ func (l *localTrims) showStart(t *metadata.Topic, partition uint16, s trim.State
 		l.mu.Lock()
 		l.starts[l.key(t, partition)] = uint64(s.Start)
 		l.mu.Unlock()
-	default: // for when compaction is turned on
-		start.Earliest = s.Local()
+	default: // for when compaction is turned on; a pass's receipt can reach a follower before that setting does
+		start.Earliest = s.Unreplaced()
 	}
 	l.loops.paused().Starts(t.ID, partition, start)
 }
