@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -44,10 +46,11 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 // partition of the request.
 func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []protocol.PurgeBound, codes []int16) {
 	t, code := c.ledTopic(asked.Topic, access.ManageTopic)
+	allowed := code == 0 && c.Enabled() == nil && policyDeletes(t)
 	extents := make([]extent, len(asked.Partitions))
 	for i, p := range asked.Partitions {
 		e := extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}
-		if e.code == 0 && (c.Enabled() != nil || !t.Settings.Deletes()) {
+		if e.code == 0 && !allowed {
 			e.code = api.ErrPolicyViolation
 		}
 		extents[i] = e
@@ -69,6 +72,13 @@ func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []prot
 	}
 	slices.SortFunc(bounds, func(a, b protocol.PurgeBound) int { return cmp.Compare(a.Partition, b.Partition) })
 	return bounds, codes
+}
+
+// policyDeletes reports whether the cleanup.policy that DescribeConfigs shows includes "delete". The stored one may
+// differ, as in a topic that a native client has made compacted.
+func policyDeletes(t *coord.Topic) bool {
+	policy, named := t.Settings.ReportedKafkaConfigs()[cleanupPolicy]
+	return !named || strings.Contains(policy, "delete")
 }
 
 // purge commits and audits a bounded purge. It returns the first sequence of each partition afterwards.

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -121,6 +122,11 @@ func TestConfigs_CleanupPolicyFollowsTheNativeSetting(t *testing.T) {
 		t.Helper()
 		if got := l.conn.config("t", cleanupPolicy); got != policy || l.stats().Active != compacting {
 			t.Fatalf("policy %q, compacting %t; want %q, %t", got, l.stats().Active, policy, compacting)
+		}
+		if strings.Contains(policy, "delete") {
+			l.deleteBefore(0, 0, 0)
+		} else {
+			l.deleteBefore(0, -1, api.ErrPolicyViolation)
 		}
 	}
 	must(0, l.update(`{"compact":false}`))
