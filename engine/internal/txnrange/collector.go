@@ -59,7 +59,7 @@ func (c *collector) collect(topics *port.Registry) {
 	for c.queue.Len() > 0 && room > 0 {
 		p, before := c.queue.Pop(), w.Changes.Len()
 		p.queued = false
-		if room -= c.addGarbage(w, p, exists(topics, p.ID), room); w.Changes.Len() > before {
+		if room -= c.addGarbage(w, p, c.live(topics, p), room); w.Changes.Len() > before {
 			changed = append(changed, p)
 		}
 	}
@@ -76,6 +76,16 @@ func (c *collector) collect(topics *port.Registry) {
 		}
 	}
 	propose(c.ledger, w)
+}
+
+// live reports whether p has messages that can be read, now or later. A node that continues alone may have messages
+// of a topic or an added partition that its metadata never received.
+func (c *collector) live(topics *port.Registry, p *Partition) bool {
+	e := c.partitions.Extent(p.ID)
+	if t, ok := topics.Topic(p.ID.Topic); ok {
+		return t.Incarnation == p.ID.Incarnation && (p.ID.Partition < t.Partitions || e.Last > 0)
+	}
+	return e.Orphan
 }
 
 // addGarbage adds to w the deletion of up to most ranges of p, and returns how many rows it has changed.

@@ -38,7 +38,7 @@ type Ledger interface {
 type Partitions interface {
 	// Show makes the readers of a partition follow its rows.
 	Show(p *Partition)
-	// Extent describes a partition of a topic that exists.
+	// Extent describes the partition that has those numbers now, whatever its incarnation.
 	Extent(id kafkatxn.Partition) Extent
 	// OpenGates takes effect before any later append.
 	OpenGates(gates []port.Gate)
@@ -55,6 +55,8 @@ type Extent struct {
 	Start, Last wal.Sequence
 	// Damaged: it is quarantined, so Last may be too low.
 	Damaged bool
+	// Orphan: the node continues alone, and keeps the messages although its metadata never received their topic.
+	Orphan bool
 }
 
 // journal has the ranges of one journal. Call it in the turn of that journal's loop or during a pause.

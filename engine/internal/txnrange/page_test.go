@@ -249,3 +249,26 @@ func TestPages_TheRootsGoWithTheLastPageOrTheTopic(t *testing.T) {
 		t.Errorf("the deleted topic has left %d rows", x.Table(rangeTable).Len())
 	}
 }
+
+// The messages become readable when their topic is recovered, or their partition is added again.
+func TestCollector_KeepsTheRangesOfMessagesThatTheMetadataLacks(t *testing.T) {
+	x := newRig(t, nil, Extent{}).atLevel(feature.AbortedRanges)
+	x.abortEach(4) // a page and a row
+	x.extent.Orphan = true
+	x.topics.Load(metadata.NewState())
+	x.settle()
+	x.want(0, 1, true, nil)
+	x.want(3, 5, true, nil)
+
+	x, added := newRig(t, nil, Extent{}), kafkatxn.Partition{Topic: 1, Partition: 1}
+	x.mustBegin(kafkatxn.Txn{}, added)
+	x.extent.Last++
+	x.end(kafkatxn.Txn{}, false)
+	if x.atLevel(feature.AbortedRanges).settle(); x.index.hiding != 1 { // the topic now has one partition
+		t.Error("the range of the added partition is forgotten")
+	}
+	x.topics.Load(metadata.NewState())
+	if x.settle(); x.index.hiding != 0 {
+		t.Error("the range has outlived its topic")
+	}
+}
