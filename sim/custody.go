@@ -102,7 +102,8 @@ func (c *custody) audit() {
 		}
 	}
 	for _, p := range paths {
-		if topic := topicOfPath(p); isSegment(p) && (topics[topic] || c.s.nameOf(topic) == "") {
+		// A survivor may give a hidden topic the id of an empty one that its metadata lacks.
+		if topic := topicOfPath(p); isSegment(p) && (topics[topic] || c.s.nameOf(topic) == "" || c.h.alone) {
 			c.read(d, p, note)
 		}
 	}

@@ -73,18 +73,19 @@ func TestSim_SeveralLogs(t *testing.T) {
 // These seeds lie outside the range of make sim. A change to the simulator's random draws gives them other runs.
 func TestSim_RareFailuresStayFixed(t *testing.T) {
 	for seed, what := range map[uint64]string{
-		9260:    "a leader whose clock is behind stamps a dead letter too early for TRACE to find it",
-		4401:    "a catch-up discards pending rounds whose records recovery has cut from the segments",
-		10554:   "the end of a transfer that a reopened engine ignores delays the next catch-up request",
-		14544:   "the same, after a purge of reused topic ids",
-		16867:   "recovery replays rounds that were given up before a catch-up purged their topic",
-		545107:  "a new timer store gets the id of one that the metadata has lost, and trims its parcels",
-		601181:  "without journal 0, a metadata snapshot has a trim whose plan is lost",
-		2127263: "the same for the first delayed parcels of a partition that ends before the trim",
-		2001158: "a survivor has the rows of parcels, but its metadata lacks their topic",
-		2986:    "just after a catch-up, a survivor has the rows of parcels but not their records",
-		1080142: "a lost journal had the parcels of messages that are still in their segments",
-		7118081: "at feature level 1, a leader with a hung disk says that a committed sequence is beyond the end",
+		9260:     "a leader whose clock is behind stamps a dead letter too early for TRACE to find it",
+		4401:     "a catch-up discards pending rounds whose records recovery has cut from the segments",
+		10554:    "the end of a transfer that a reopened engine ignores delays the next catch-up request",
+		14544:    "the same, after a purge of reused topic ids",
+		16867:    "recovery replays rounds that were given up before a catch-up purged their topic",
+		545107:   "a new timer store gets the id of one that the metadata has lost, and trims its parcels",
+		601181:   "without journal 0, a metadata snapshot has a trim whose plan is lost",
+		2127263:  "the same for the first delayed parcels of a partition that ends before the trim",
+		2001158:  "a survivor has the rows of parcels, but its metadata lacks their topic",
+		2986:     "just after a catch-up, a survivor has the rows of parcels but not their records",
+		1080142:  "a lost journal had the parcels of messages that are still in their segments",
+		47000296: "the check misses parcels in a survivor's timer store, which has the id of a lost topic",
+		7118081:  "at feature level 1, a leader with a hung disk says that a committed sequence is beyond the end",
 	} {
 		if r := Run(Options{Seed: seed, Logs: -1}); r.Failure != "" {
 			t.Errorf("seed %d, %s: %s", seed, what, r.Failure)
