@@ -37,6 +37,20 @@ func (x *storeReads) read(journal int, p *partition, r *wal.ReadRequest) {
 	}
 }
 
+// compactedAhead reports whether a pass has moved a follower's partition before its metadata says so. A catch-up or the
+// floor of aborted ranges can do that, and a reader would skip the survivors.
+func (d *Loop) compactedAhead(p *partition, incarnation uint64) bool {
+	if p.First <= max(p.trimmed, 1) {
+		return false
+	}
+	for row := range compact.Rows(&d.tables) {
+		if row.Topic == p.topic && row.Partition == p.id && row.Incarnation == incarnation {
+			return true
+		}
+	}
+	return false
+}
+
 // removedBefore returns the sequence before which retention or a purge has removed the messages that are missing.
 func (p *partition) removedBefore() wal.Sequence {
 	if p.compacted != nil {

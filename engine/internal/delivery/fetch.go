@@ -89,6 +89,9 @@ func (d *Loop) readable(
 	if p.damaged {
 		return nil, port.Refused(d.s.cfg.Replica.quarantineCode(), faultText(p, p.begin(), wal.ErrCorrupt))
 	}
+	if st.Standby && d.compactedAhead(p, t.Incarnation) {
+		return nil, port.Refused(protocol.CodeCatchupRequired, leaderOnlyText)
+	}
 	return p, nil
 }
 
