@@ -9,21 +9,34 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// orphans are the topics that have messages on a node that continues alone, but whose creation its metadata never
-// received. Each is created under a new name. Merely skipping its id would make it count as deleted, and remove its
-// files.
+// orphans are the topics that have messages on a node without peers, but whose creation its metadata lacks. Each is
+// created under a new name. Merely skipping its id would make it count as deleted, and remove its files.
 type orphans struct {
 	catalog *catalog
 	// partitions has the count of each one, by id, unless its creation is in flight or committed.
 	partitions map[uint16]uint16
+	// reused has those with a released id. No topic may get such an id until every journal has its incarnation.
+	reused map[uint16]uint16
 }
 
 // findOrphans runs when the node begins to lead.
 func findOrphans(c *catalog) orphans {
-	if !c.opts.Alone || c.status.quarantined != "" {
+	if !c.opts.onlyCopy() {
 		return orphans{}
 	}
-	return orphans{c, c.loops.paused().KeepTopicsAfter(c.meta.LastTopic())}
+	fresh := func(topic, _ uint16) bool { return c.opts.Alone && topic > c.meta.LastTopic() }
+	released := func(topic, partition uint16) bool {
+		return c.meta.TopicDeleted(topic) && !c.meta.IncarnationDeleted(topic, c.ids.incarnation(topic)) &&
+			c.ids.journalAgrees(topic, partition)
+	}
+	return orphans{c, c.loops.paused().KeepOrphans(fresh), c.loops.paused().KeepOrphans(released)}
+}
+
+// adoptReused runs when released ids have become usable.
+func (o orphans) adoptReused() {
+	maps.Copy(o.partitions, o.reused)
+	clear(o.reused)
+	_ = o.adopt() // the next creation of a topic repeats a failure
 }
 
 // adopt proposes their creation. It must succeed before any other topic is proposed.
@@ -35,7 +48,7 @@ func (o orphans) adopt() error {
 			m.Name = fmt.Sprintf("recovered-%d-%d", id, n)
 		}
 		err := c.propose(&declaration{name: m.Name}, m, func(err error) {
-			if err != nil {
+			if delete(c.ids.reserved, id); err != nil {
 				o.partitions[id] = m.Partitions
 				return
 			}
@@ -46,7 +59,7 @@ func (o orphans) adopt() error {
 			return err
 		}
 		delete(o.partitions, id)
-		c.ids.lastOrphan = id
+		c.ids.lastOrphan, c.ids.reserved[id] = max(c.ids.lastOrphan, id), true
 	}
 	return nil
 }

@@ -122,6 +122,7 @@ func (c *Coordinator) Recovered() error {
 		return nil // the groups are unknown, so no cursor may be taken for that of a deleted one
 	}
 	c.topics.Load(c.meta)
+	c.catalog.orphans = findOrphans(c.catalog)
 	c.trimWriter.lead()
 	for _, g := range c.meta.Groups() {
 		c.members.host(g)

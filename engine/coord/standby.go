@@ -51,7 +51,6 @@ func (c *Coordinator) lead(e wal.Epoch) error {
 	}
 	c.status.standby = false
 	c.shareState()
-	c.catalog.orphans = findOrphans(c.catalog)
 	if err := c.Recovered(); err != nil {
 		return err
 	}

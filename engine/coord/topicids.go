@@ -107,12 +107,6 @@ func (a *topicIDs) recycle() {
 	}) == nil
 }
 
-func (a *topicIDs) journalCommitted() {
-	if a.pending--; a.pending == 0 {
-		a.ready = a.announced
-	}
-}
-
 func (a *topicIDs) restore(journal int, table incarnation.Table) incarnation.Table {
 	// Without other nodes, a topic is created only after all journals have adopted its incarnation.
 	if a.opts.onlyCopy() && a.status.quarantined == "" {
@@ -137,7 +131,14 @@ func (a *topicIDs) journalAgrees(topic, partition uint16) bool {
 }
 
 // IncarnationsCommitted reports, on any goroutine, that one more journal has committed the table of Recycler.Announce.
-func (c *Coordinator) IncarnationsCommitted() { c.mailbox.do(c.ids.journalCommitted) }
+func (c *Coordinator) IncarnationsCommitted() {
+	c.mailbox.do(func() {
+		if c.ids.pending--; c.ids.pending == 0 {
+			c.ids.ready = c.ids.announced
+			c.catalog.orphans.adoptReused()
+		}
+	})
+}
 
 // IncarnationsAdopted reports, in order with CommitRound, that a journal's next rounds use the incarnations in table.
 func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) {

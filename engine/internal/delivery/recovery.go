@@ -59,14 +59,14 @@ func (s *Service) Damaged(topic, id uint16) {
 	s.known(topic, id).damaged = true
 }
 
-// KeepTopicsAfter precedes Recovered, which then keeps the topics with messages and an id above last. It returns how
-// many partitions each needs.
-func (s *Service) KeepTopicsAfter(last uint16) map[uint16]uint16 {
+// KeepOrphans precedes Recovered, which then keeps the matching partitions that have messages, although the metadata
+// lacks their topics. It returns how many partitions each topic needs.
+func (s *Service) KeepOrphans(matches func(topic, partition uint16) bool) map[uint16]uint16 {
 	counts := map[uint16]uint16{}
 	for _, d := range s.loops {
-		for _, parts := range d.parts[min(int(last)+1, len(d.parts)):] {
+		for _, parts := range d.parts {
 			for _, p := range parts {
-				if p != nil && (p.Last > 0 || p.damaged) {
+				if p != nil && (p.Last > 0 || p.damaged) && matches(p.topic, p.id) {
 					p.orphan, counts[p.topic] = true, max(counts[p.topic], p.id+1)
 				}
 			}

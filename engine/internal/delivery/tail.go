@@ -32,7 +32,7 @@ type partition struct {
 	// Since the broker's start.
 	produced, producedBytes uint64
 	settled                 ledger.Counts // by groups that are deleted
-	// orphan: see Service.KeepTopicsAfter.
+	// orphan: see Service.KeepOrphans.
 	orphan bool
 }
 
