@@ -77,6 +77,9 @@ func (v *salvage) examine(journal int, arriving map[wal.StreamID]wal.Sequence) {
 			lost[ownerOf(row)] = append(lost[ownerOf(row)], row)
 		}
 	}
+	if len(lost) > 0 { // applies the floors: segments whose aborted ranges are forgotten cannot be served again
+		l.loops.paused().KafkaTransactions().Follow()
+	}
 	for k, rows := range lost {
 		if !v.tryRewind(k, rows) {
 			for _, row := range rows {

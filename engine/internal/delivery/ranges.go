@@ -45,7 +45,7 @@ func (x rangedPartitions) Show(rows *txnrange.Partition) {
 
 func (x rangedPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	if p := x.d.parts.get(id.Topic, id.Partition); p != nil {
-		return txnrange.Extent{Start: p.trimmed, Last: p.Last, Damaged: p.damaged}
+		return txnrange.Extent{Start: p.trimmed, Last: p.Last, Damaged: p.damaged, Orphan: p.orphan}
 	}
 	return txnrange.Extent{}
 }
