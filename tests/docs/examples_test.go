@@ -67,6 +67,9 @@ func TestExamples_RunAsWritten(t *testing.T) {
 			if strings.HasPrefix(path.Base(name), "spread-") {
 				s = withSpreadTopic(t)
 			}
+			if path.Base(name) == "worker.md" {
+				s = withProductionBroker(t)
+			}
 			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
 				if _, err := exec.LookPath("npm"); err != nil {
 					t.Skip("needs Node.js and npm")

@@ -1,0 +1,69 @@
+package docs
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+// productionFiles writes the files of the production checklist to a directory that stands in for /etc/mortarmq. Each
+// user's token is its name.
+func productionFiles(t *testing.T, ca *testca.Authority, host string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	cert, key := ca.Issue("broker", host)
+	harness.Check(t, os.Rename(cert, filepath.Join(dir, "broker.crt")))
+	harness.Check(t, os.Rename(key, filepath.Join(dir, "broker.key")))
+	harness.Check(t, os.WriteFile(filepath.Join(dir, "peers"), []byte(strings.Repeat("s", 32)), 0o600))
+
+	local := strings.NewReplacer("/etc/mortarmq", dir, "/var/lib/mortarmq", t.TempDir(),
+		"mq0.example:", "127.0.0.1:", "mq1.example:", "127.0.0.2:", "mq2.example:", "127.0.0.3:")
+	user := regexp.MustCompile(`"name": "(\w+)"`)
+	for _, b := range manual(t)["docs/operating/production.md"].blocks {
+		if b.lang != "json" {
+			continue
+		}
+		text := local.Replace(b.code)
+		for _, m := range user.FindAllStringSubmatch(text, -1) {
+			text = strings.Replace(text, "DIGEST", fmt.Sprintf("%x", sha256.Sum256([]byte(m[1]))), 1)
+		}
+		harness.Check(t, os.WriteFile(filepath.Join(dir, b.arg), []byte(text), 0o600))
+	}
+	return dir
+}
+
+// withProductionBroker starts one broker with TLS and the users of the production checklist.
+func withProductionBroker(t *testing.T) *shell {
+	t.Helper()
+	s, ca, f := newShell(t), testca.New(t), site.Prepare(t, site.Options{})
+	d, dir := f.Nodes[0], productionFiles(t, ca, f.Site.Host)
+	maps.Copy(d.Config, site.Config{
+		"auth_file":     filepath.Join(dir, "users.json"),
+		"tls_cert_file": filepath.Join(dir, "broker.crt"),
+		"tls_key_file":  filepath.Join(dir, "broker.key"),
+	})
+	f.Start()
+	s.env = append(s.env, "MORTAR_SERVER="+d.ClientAddr, "MORTAR_ADMIN="+d.AdminAddr, "MORTAR_TLS_CA="+ca.File,
+		"MORTAR_TOKEN=ops")
+	return s
+}
+
+func TestProductionChecklist_ConfigurationIsValid(t *testing.T) {
+	t.Parallel()
+	config := filepath.Join(productionFiles(t, testca.New(t), "127.0.0.1"), "mortard.json")
+	cmd := exec.CommandContext(site.Context(t), site.Program(t, "mortard"), "--config", config, "--check-config")
+	cmd.Env = site.Environ()
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
