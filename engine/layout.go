@@ -87,6 +87,10 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 	if l.Journals < 1 || l.Journals > maxShards {
 		return layout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)
 	}
+	if shardUsed(dir, l.Journals) { // the file has no checksum
+		return layout{}, fmt.Errorf("%s specifies %d journals, but the directory holds the data of %d shards: correct "+
+			"the number, or move away the shard directories that do not belong", path, l.Journals, usedShards(dir))
+	}
 	if want != 0 && want != l.Journals {
 		return layout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d", want, dir, l.Journals, l.Journals)
 	}
@@ -97,14 +101,21 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 // shards and start over empty.
 func usedShards(dir string) (n int) {
 	for i := range maxShards {
-		shard := os.DirFS(RestoreDir(dir).Shard(i).Dir)
-		for _, pattern := range []string{"journal/*/*.mmj", "topics/*/*/*.mqs"} {
-			if names, _ := fs.Glob(shard, pattern); len(names) > 0 { // fails only for a malformed pattern
-				n = i + 1
-			}
+		if shardUsed(dir, i) {
+			n = i + 1
 		}
 	}
 	return n
+}
+
+func shardUsed(dir string, i int) bool {
+	shard := os.DirFS(RestoreDir(dir).Shard(i).Dir)
+	for _, pattern := range []string{"journal/*/*.mmj", "topics/*/*/*.mqs"} {
+		if names, _ := fs.Glob(shard, pattern); len(names) > 0 { // fails only for a malformed pattern
+			return true
+		}
+	}
+	return false
 }
 
 // foreignData returns an error if dir holds data that a node of a cluster can't take for its own: that of a node on its own, or of
