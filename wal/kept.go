@@ -76,12 +76,6 @@ type keeper struct {
 	links []ring.Op
 }
 
-// kept returns the store's keeper.
-func (s *Store) kept() *keeper {
-	s.restarts.keeper.s = s
-	return &s.restarts.keeper
-}
-
 func (k *keeper) add(files ...*keptFile) {
 	k.files, k.due = append(k.files, files...), true
 }
@@ -104,6 +98,25 @@ func (k *keeper) found(topic uint16, name string) {
 	}
 	k.serial = max(k.serial, serial)
 	k.add(f)
+}
+
+// linkFirst runs the first of the operations that give segments their kept names, and passes next those that remain. It
+// waits out a full disk. Any other failure stops the store before it can remove the originals.
+func (k *keeper) linkFirst(ops []ring.Op, next func([]ring.Op)) {
+	s := k.s
+	s.do(ops[0], func(op *ring.Op) {
+		switch {
+		case op.Err == nil || diskio.NotExist(op.Err): // it has no index, or was trimmed meanwhile
+			next(ops[1:])
+		case op.Kind == ring.Link && diskio.NoLinks(op.Err):
+			// A crash before the next checkpoint now leaves the partition quarantined, but loses no file.
+			ops[0].Kind = ring.Rename
+			next(ops)
+		case op.Kind == ring.SyncDir && NoSpace(op.Err), // a repeated flush proves nothing
+			!s.lacks("keep segment", op.Err, func() { next(ops) }):
+			s.fail("keep segment", op.Path, op.Err)
+		}
+	})
 }
 
 // knownLast returns the highest end of the kept segments that begin with first, or 0.

@@ -45,7 +45,7 @@ func (s *Store) KeepPending(p *PendingRecords, done func()) {
 		}
 		id := ids[0]
 		ids = ids[1:]
-		s.kept().keepPending(id, p.runs[id], next)
+		s.kept.keepPending(id, p.runs[id], next)
 	}
 	next()
 }

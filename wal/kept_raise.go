@@ -4,7 +4,6 @@ import (
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/ring"
-	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
 
 // RaiseKeeping is Raise, but the partition's segments become kept files, as with Replace.
@@ -20,21 +19,16 @@ func (s *Store) RaiseKeeping(id StreamID, first Sequence) (raised bool, err erro
 	r := &replacement{s: s, st: st}
 	links := r.plan(names)
 	if raised, err = s.Raise(id, first); raised {
-		k := s.kept()
+		k := s.kept
 		k.links = append(append(k.links, links...), ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(st.dir)})
 		k.add(r.files...)
 	}
 	return raised, err
 }
 
-// link carries out the links of RaiseKeeping. A failure stops the store before it can remove the originals.
-func (k *keeper) link() {
-	k.busy = true
-	k.s.sequence(k.links, func(op *ring.Op) bool {
-		failed := op.Err != nil && !diskio.NotExist(op.Err) // a segment may have no index
-		if failed {
-			k.s.fail("keep segment", op.Path, op.Err)
-		}
-		return failed
-	}, func() { k.links, k.busy = nil, false })
+// link carries out the remaining links of RaiseKeeping.
+func (k *keeper) link(ops []ring.Op) {
+	if k.links, k.busy = ops, len(ops) > 0; k.busy && k.s.err == nil {
+		k.linkFirst(ops, k.link)
+	}
 }

@@ -18,7 +18,7 @@ func (f *keptFile) segment() *segment {
 
 // Kept returns the partitions that have segments kept by Replace.
 func (s *Store) Kept() (ids []StreamID) {
-	for _, f := range s.kept().files {
+	for _, f := range s.kept.files {
 		if f.trusted() {
 			ids = append(ids, f.id)
 		}
@@ -31,12 +31,12 @@ func (s *Store) Kept() (ids []StreamID) {
 // records that begin with the one that holds from, or nil if no kept segment can supply that record now.
 func (s *Store) ReadKept(id StreamID, from Sequence, done func(records []byte)) {
 	var files []*keptFile
-	for _, f := range s.kept().files {
+	for _, f := range s.kept.files {
 		if f.id == id && f.trusted() && f.first <= from && (from <= f.last || f.last == 0) {
 			files = append(files, f)
 		}
 	}
-	s.kept().read(files, from, done)
+	s.kept.read(files, from, done)
 }
 
 // read tries the files in turn. Repeated repairs can leave several copies of a record.

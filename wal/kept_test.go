@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -278,5 +279,48 @@ func TestRaiseKeeping_KeepsSegmentsUntilTheyAreTrimmed(t *testing.T) {
 	p.f.s.Trim(p0, 10)
 	if p.refill(0); len(segmentsNamed(p.d, "")) > 0 {
 		t.Errorf("after the trim: %v", segmentsNamed(p.d, ""))
+	}
+}
+
+func TestRaiseKeeping_ContinuesWhenLinksFail(t *testing.T) {
+	for _, fault := range []simdisk.Fault{{Err: syscall.EPERM}, {Err: syscall.ENOSPC, Count: 1}} {
+		p := filledPartition(t, 3, 1<<20)
+		p.refill(0)
+		fault.Kind = ring.Link
+		p.d.Inject(fault)
+		if raised, err := p.f.s.RaiseKeeping(p0, 10); !raised || err != nil {
+			t.Fatalf("raised: %v, error: %v", raised, err)
+		}
+		for range 4 {
+			p.f.now += retryEvery
+			p.refill(0)
+		}
+		if left := segmentsNamed(p.d, ""); len(left) != 1 || !strings.Contains(left[0], keptPrefix) {
+			t.Errorf("after %v the segments are %v", fault.Err, left)
+		}
+		p.wantInSegments(p.d.Crash(nil), 1, 3)
+	}
+}
+
+func TestOpen_CopiesRunFilesAsideWithoutHardLinks(t *testing.T) {
+	v := vouch(t, waltest.Pool(t), 1)
+	d, at, runs := v.d.Clone(), v.places[2], bytes.Repeat([]byte("run"), 100_000)
+	d.Damage(at.path, at.off+at.size-1, 1)
+	create := ring.Op{Kind: ring.Open, Path: testJournalDir + "/run-000001.mmr", Flags: ring.Create}
+	if _, err := diskio.NewBlocking(d).Run(create); err != nil {
+		t.Fatal(err)
+	}
+	d.WriteFile(create.Path, runs)
+	d.Inject(simdisk.Fault{Kind: ring.Link, Err: syscall.EPERM})
+	f, err := v.open(t, d, "without hard links", func(error) error { return nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.kill()
+	left := d.Crash(nil)
+	if !slices.ContainsFunc(left.Paths(), func(path string) bool {
+		return strings.Contains(path, "/quarantine-") && bytes.Equal(left.ReadFile(path), runs)
+	}) {
+		t.Errorf("no copy of the run file among %v", left.Paths())
 	}
 }

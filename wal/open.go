@@ -158,6 +158,9 @@ func (o *opener) open() (*Journal, error) {
 		}
 	}
 	o.rec.Epoch = j.Epoch()
+	if s.o.ScrubJournal {
+		s.scrub.journal = j
+	}
 	return j, nil
 }
 

@@ -66,7 +66,7 @@ func (k tailKeeper) keep(st *stream, path string, off int64, first Sequence) err
 	// With the size as its serial, the copy of an interrupted start is found again.
 	f, dir, size := &keptFile{id: st.id, first: first}, filepath.Dir(st.dir), op.Size
 	f.stem = filepath.Join(dir, f.name(uint64(size)))
-	kept := k.s.kept()
+	kept := k.s.kept
 	if !slices.ContainsFunc(kept.files, func(o *keptFile) bool { return o.stem == f.stem }) {
 		to := f.stem + format.SegmentSuffix
 		err := k.withFile(path, ring.ReadOnly, func(src int) error {

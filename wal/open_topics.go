@@ -116,7 +116,7 @@ func (o *opener) readPartitions() error {
 			if p, ok := format.ParseID(name); ok {
 				ids = append(ids, StreamID{Kind: Messages, Topic: topic, Partition: p})
 			}
-			o.s.kept().found(topic, name)
+			o.s.kept.found(topic, name)
 		}
 	}
 	for _, rows := range []map[StreamID]format.Checkpoint{o.rows, o.floors} {

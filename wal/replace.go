@@ -1,11 +1,8 @@
 package wal
 
 import (
-	"errors"
 	"path/filepath"
 	"slices"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -67,7 +64,7 @@ func (r *replacement) start() bool {
 
 // plan chooses the segments to keep and returns the operations that link them.
 func (r *replacement) plan(names []string) (links []ring.Op) {
-	st, k := r.st, r.s.kept()
+	st, k := r.st, r.s.kept
 	k.serial++
 	for _, f := range segmentFiles(st.id, st.dir, names) {
 		switch {
@@ -90,7 +87,7 @@ func (r *replacement) plan(names []string) (links []ring.Op) {
 	return links
 }
 
-// link runs the operations in order, and waits out a full disk.
+// link runs the operations in order.
 func (r *replacement) link(ops []ring.Op) {
 	s := r.s
 	switch {
@@ -103,18 +100,7 @@ func (r *replacement) link(ops []ring.Op) {
 		s.syncDir(filepath.Dir(r.st.dir), r.linked)
 		return
 	}
-	s.do(ops[0], func(op *ring.Op) {
-		switch {
-		case op.Err == nil || diskio.NotExist(op.Err): // it has no index, or was trimmed meanwhile
-			r.link(ops[1:])
-		case op.Kind == ring.Link && (errors.Is(op.Err, unix.EPERM) || errors.Is(op.Err, errors.ErrUnsupported)):
-			// Without hard links, a crash before the reset leaves the partition quarantined, and it is repaired.
-			ops[0].Kind = ring.Rename
-			r.link(ops)
-		case !s.lacks("keep segment", op.Err, func() { r.link(ops) }):
-			s.fail("keep segment", op.Path2, op.Err)
-		}
-	})
+	s.kept.linkFirst(ops, r.link)
 }
 
 // linked resets the partition once the new names are durable.
@@ -127,7 +113,7 @@ func (r *replacement) linked(flush *ring.Op) {
 	s.log.Info("keeping a partition's segments until their replacement is durable", logevent.SegmentsKept.Attr(),
 		"stream", r.st.id, "dir", flush.Path, "segments", len(r.files))
 	s.Reset(r.st.id, r.first, func() {
-		s.kept().add(r.files...) // any earlier, the old partition would count as their replacement
+		s.kept.add(r.files...) // any earlier, the old partition would count as their replacement
 		if r.done != nil {
 			r.done()
 		}

@@ -100,9 +100,8 @@ func (n *snapshots) newest(kind StreamKind) uint64 {
 type restarter struct {
 	s    *Store
 	list []*restart
-	// replacements wait to link their files, which then go to keeper.
+	// replacements wait to link their files, which then go to Store.kept.
 	replacements []*replacement
-	keeper       keeper
 }
 
 // restartPhase is where a partition stands that begins anew.
@@ -172,10 +171,10 @@ func (rs *restarter) step() {
 	s := rs.s
 	if s.err == nil && !s.closing.started {
 		rs.replacements = slices.DeleteFunc(rs.replacements, (*replacement).start)
-		s.kept().step()
+		s.kept.step()
 	}
-	if k := s.kept(); len(k.links) > 0 && !k.busy && s.err == nil { // also for the last sweep
-		k.link()
+	if k := s.kept; len(k.links) > 0 && !k.busy && s.err == nil { // also for the last sweep
+		k.link(k.links)
 	}
 	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {
 		// A table on its way speaks for fewer rounds than those that hold records of the old files.
@@ -243,7 +242,7 @@ func (s *Store) forget(st *stream) {
 // swept is called when a sweep's checkpoint table is durable. Every sweep that began since a partition was detached
 // includes all rounds with records of the old files, but for those that came since.
 func (rs *restarter) swept() {
-	rs.keeper.due = true
+	rs.s.kept.due = true
 	for _, r := range rs.list {
 		switch {
 		case r.phase != restartSweeping:

@@ -48,7 +48,7 @@ func (s *Store) Trim(id StreamID, first Sequence) {
 		return
 	}
 	s.trims.firsts[id] = first
-	s.kept().due = true
+	s.kept.due = true
 	if st := s.streams.get(id); st != nil && s.err == nil {
 		if a := st.active; a != nil && first > a.base && st.wnext > a.base {
 			st.rolls = true // as in look, where that is another node

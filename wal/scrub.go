@@ -57,6 +57,7 @@ type scrubber struct {
 	stats    ScrubStats
 	progress scrubProgress
 	renewal  renewal
+	journal  *Journal // of another goroutine, or nil
 
 	// at is when to continue, and passAt when the next pass begins. since is when it began to yield, or 0.
 	at, passAt, since time.Duration
@@ -156,6 +157,7 @@ func (c *scrubber) beginPass() {
 	c.busy = true
 	c.progress.load(func(from scrubPosition) {
 		c.busy, c.inPass, c.begun, c.read, c.todo = false, true, s.now, 0, stateJobs(s)
+		c.todo = append(c.todo, journalJobs(s, c.journal)...)
 		streams := slices.Clone(s.order)
 		slices.SortFunc(streams, func(a, b *stream) int { return compareStreams(a.id, b.id) })
 		var segments []scrubJob
@@ -310,12 +312,17 @@ func (c *scrubber) report(err error) {
 	}
 }
 
-// endJob closes the job's file. No read of it is in flight.
 func (c *scrubber) endJob() {
+	c.closeFile()
+	c.job = nil
+}
+
+// closeFile closes the job's file. No read of it is in flight, but the job may still be waiting for its index.
+func (c *scrubber) closeFile() {
 	if c.fd >= 0 {
 		c.s.do(ring.Op{Kind: ring.Close, FD: c.fd}, func(*ring.Op) {})
 	}
-	c.job, c.fd = nil, -1
+	c.fd = -1
 }
 
 // free releases the buffer. No read is in flight.

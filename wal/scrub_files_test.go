@@ -7,9 +7,11 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -214,6 +216,26 @@ func TestScrub_RaisesNoAlarmWhileFilesChange(t *testing.T) {
 		}
 		n.close()
 	}
+}
+
+func TestScrub_WaitingForADescriptorSurvivesTheCloseOfAFailedStore(t *testing.T) {
+	o := scrubOptions(t)
+	n, _ := withSegments(t, o)
+	n.close()
+	n = n.reopen(n.d, o)
+	remove := n.d.Inject(simdisk.Fault{Kind: ring.Open, Path: "*.mqs", Err: syscall.EMFILE})
+	if n.runFor(2 * time.Minute); !n.s.scrub.busy {
+		t.Fatal("the scrubber is not waiting")
+	}
+	remove()
+	n.s.fail("write", "a file", syscall.EIO)
+	n.s.StartClose()
+	n.s.Step(n.now)
+	n.now += retryEvery
+	if n.settle(); !n.s.Closed() {
+		t.Error("the store does not close")
+	}
+	n.closeJournal()
 }
 
 // With the journal lost, only the segments have the records that follow a damaged one.

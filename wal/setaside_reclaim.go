@@ -14,7 +14,7 @@ const SetAsidePrefix = "quarantine-"
 // ReclaimSetAside frees space for a resync. From now on, the store removes each of its segments that SetAside moved
 // within dataDir as soon as it is replaced, by the rules of Replace.
 func (s *Store) ReclaimSetAside(dataDir string) {
-	k := s.kept()
+	k := s.kept
 	if k.reclaiming {
 		return
 	}
@@ -88,7 +88,7 @@ func (w *setAsideWalk) topic(dir string, topic uint16) {
 		w.list(dir, func(names []string) {
 			for _, f := range segmentFiles(StreamID{Kind: Messages, Topic: topic, Partition: partition}, dir, names) {
 				f.setAside = true
-				w.s.kept().add(f)
+				w.s.kept.add(f)
 				w.found++
 			}
 		})

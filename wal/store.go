@@ -123,6 +123,8 @@ type StoreOptions struct {
 	ScrubAfter, ScrubEvery time.Duration
 	// FindGaps has the scrubber look for missing segments right after the start, before its first pass.
 	FindGaps bool
+	// ScrubJournal includes the journal's files in each pass.
+	ScrubJournal bool
 	// Renew, if set, is called a few times after the scrubber has found damage in the metadata or the ledger. The owner
 	// should save a snapshot of that kind and append any record to its log. It must not block.
 	Renew func(SnapshotKind)
@@ -254,6 +256,7 @@ type Store struct {
 	drops    dropper
 	purger   purger
 	restarts restarter
+	kept     *keeper
 	scrub    scrubber
 
 	reports []QuarantineReport // found by the recovery and not announced yet
@@ -286,7 +289,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	s.table = tableWriter{s: s, fd: -1}
 	s.trims = trimmer{s: s, firsts: make(map[StreamID]Sequence)}
 	s.side.s, s.side.keys.s, s.drops.s, s.purger.s, s.restarts.s = s, s, s, s, s
-	s.scrub = newScrubber(s)
+	s.scrub, s.kept = newScrubber(s), &keeper{s: s}
 	for range writeBuffers {
 		slab := o.Pool.Get(writeBufferBytes)
 		if slab == nil {
@@ -407,7 +410,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.restarts.step()
 		s.purger.step()
 		s.trims.stepDoomed()
-		if len(s.kept().links) == 0 {
+		if len(s.kept.links) == 0 {
 			s.table.unlist()
 		}
 		s.publish.step()

@@ -66,7 +66,7 @@ func (s *Store) stepClose() {
 			}
 		}
 	}
-	if s.scrub.endJob(); s.inflight > 0 {
+	if s.scrub.closeFile(); s.inflight > 0 {
 		return
 	}
 	if s.files.open > 0 || s.table.fd >= 0 {

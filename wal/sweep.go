@@ -126,7 +126,7 @@ func (w *sweep) sync() {
 
 // step keeps the present sweep going.
 func (w *sweep) step() {
-	if len(w.s.kept().links) > 0 {
+	if len(w.s.kept.links) > 0 {
 		return
 	}
 	s := w.s

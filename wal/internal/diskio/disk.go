@@ -36,3 +36,8 @@ type Waiter interface {
 	// WaitOne blocks until at least one operation has completed and its Done has run.
 	WaitOne() error
 }
+
+// NoLinks reports whether a link failed because the file system has no hard links.
+func NoLinks(err error) bool {
+	return errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported)
+}

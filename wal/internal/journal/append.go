@@ -243,7 +243,7 @@ func (j *Journal) submit(r *Round, start bool) {
 		}
 	}
 	padded := int64(len(stored))
-	if padded > j.cur.Size-j.curOff {
+	if padded > j.cur.Size-j.curOff || j.cur.retired.Load() && j.canRotate(padded) {
 		j.rotate(padded)
 	}
 	r.seal(RoundSeal{
@@ -267,12 +267,20 @@ func (j *Journal) submit(r *Round, start bool) {
 	}
 }
 
+// canRotate reports whether a round of padded bytes can begin another file without using the reserve.
+func (j *Journal) canRotate(padded int64) bool {
+	return fileFor(j.free, padded) >= 0 && j.freeBytes-padded >= j.capacity/reserveDivisor
+}
+
 // rotate goes on to the next free file that holds padded bytes.
 func (j *Journal) rotate(padded int64) {
 	i := fileFor(j.free, padded)
 	j.cur.last = j.next - 1
 	j.full = append(j.full, j.cur)
+	j.cur.first.Store(0)
 	j.cur = j.free[i]
+	j.cur.first.Store(uint64(j.next))
+	j.cur.retired.Store(false)
 	j.free = append(j.free[:i], j.free[i+1:]...)
 	j.freeBytes -= j.cur.payload()
 	j.curOff = FileHeaderLen

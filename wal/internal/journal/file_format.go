@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -46,6 +47,13 @@ type File struct {
 	Key uint64
 	// last is the newest round written to the file since it was last recycled; valid once the file is full.
 	last format.RoundNumber
+
+	// The rest is shared with Scrub. older is the file that the journal adopted before this one.
+	older *File
+	// first is the file's first round while the journal is writing to it, and otherwise 0.
+	first atomic.Uint64
+	// retired asks the journal to leave the file before it is full.
+	retired atomic.Bool
 }
 
 // payload returns how many bytes of rounds the file holds.

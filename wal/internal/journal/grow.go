@@ -233,6 +233,8 @@ func (j *Journal) grown(now time.Duration) time.Duration {
 func (j *Journal) adopt(f *File) {
 	j.capacity += f.payload()
 	j.lastFile = max(j.lastFile, f.Number)
+	f.older = j.newest.Load()
+	j.newest.Store(f)
 }
 
 // files returns how many files the journal has.

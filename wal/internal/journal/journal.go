@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -182,6 +183,8 @@ type Journal struct {
 
 	// lastFile is the highest number that a file has.
 	lastFile uint32
+	// newest heads the list of all files, for Scrubs.
+	newest atomic.Pointer[File]
 
 	mark markWriter
 	grow grower

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path/filepath"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
@@ -130,11 +128,29 @@ func (k roundKeeper) copyParts(f *File, fd int, parts []extent) error {
 
 // linkRunFiles keeps the run files, which hold the large runs of those rounds.
 func (k roundKeeper) linkRunFiles() error {
-	for _, name := range slices.Sorted(maps.Keys(k.rc.runs.files)) {
-		op := ring.Op{Kind: ring.Link, Path: filepath.Join(k.rc.opts.Dir, name), Path2: filepath.Join(k.dir, name)}
-		if _, err := k.rc.io.Run(op); err != nil && !errors.Is(err, fs.ErrExist) {
+	for _, f := range k.rc.runs.sorted() {
+		_, err := k.rc.io.Run(ring.Op{Kind: ring.Link, Path: f.Path, Path2: filepath.Join(k.dir, filepath.Base(f.Path))})
+		if diskio.NoLinks(err) {
+			err = k.copyRunFile(f.Path)
+		}
+		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return fmt.Errorf("save a run file in %s: %w", k.dir, err)
 		}
 	}
 	return nil
+}
+
+func (k roundKeeper) copyRunFile(path string) error {
+	io := k.rc.io
+	op, err := io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly})
+	if err != nil {
+		return err
+	}
+	f := &File{path: path, fd: op.FD}
+	if op, err = io.Run(ring.Op{Kind: ring.Stat, FD: f.fd}); err == nil {
+		f.Size = op.Size
+		err = k.copyFile(f, []extent{{0, f.Size}})
+	}
+	_, closeErr := io.Run(ring.Op{Kind: ring.Close, FD: f.fd})
+	return errors.Join(err, closeErr)
 }

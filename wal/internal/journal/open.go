@@ -121,6 +121,11 @@ func (rc *recoverer) openEpoch() error {
 	slices.SortStableFunc(j.free, func(a, b *File) int { return cmp.Compare(rc.firsts[a].Number, rc.firsts[b].Number) })
 	j.epoch, j.nonce = t.epoch+1, rc.opts.Random()
 	j.next, j.lastSum = t.number+1, t.sum
+	first := j.next
+	if t.off > FileHeaderLen {
+		first = rc.firsts[t.file].Number
+	}
+	j.cur.first.Store(uint64(first))
 	j.flushed, j.committed, j.trimmed = t.number, t.number, rc.From
 	if rc.Committed != nil {
 		j.committed = min(rc.Committed(), t.number)

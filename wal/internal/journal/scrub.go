@@ -1,0 +1,112 @@
+package journal
+
+import (
+	"bytes"
+	"errors"
+
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+var errHeaderChanged = errors.New("the file's header is damaged")
+
+// Scrub verifies the old bytes of one journal file that every start depends on: the header, which is written only once,
+// and in the file being written the checkpointed rounds, through which recovery follows the chain. The caller does the
+// reading, and need not be on the journal's goroutine.
+type Scrub struct {
+	journal int
+	file    *File
+	// first is File.first when the header was read, and tail the last round verified. done: no more are checkpointed.
+	first uint64
+	tail  tail
+	done  bool
+	// need is the size of the next round, if the last window ended inside it.
+	need int64
+}
+
+// Scrubs returns a Scrub for each of the journal's files. Any goroutine may call it.
+func Scrubs(j *Journal) (list []*Scrub) {
+	for f := j.newest.Load(); f != nil; f = f.older {
+		list = append(list, &Scrub{journal: j.opts.ID, file: f})
+	}
+	return list
+}
+
+// Path returns the file's path.
+func (s *Scrub) Path() string { return s.file.path }
+
+// AtHeader reports whether the header has yet to be verified.
+func (s *Scrub) AtHeader() bool { return s.tail.off == 0 }
+
+// PutHeader encodes the file's correct header into b.
+func (s *Scrub) PutHeader(b []byte) { PutFileHeader(b, s.journal, s.file) }
+
+// Current reports whether what was read so far counts. A file that the journal has left may be overwritten.
+func (s *Scrub) Current() bool { return s.AtHeader() || s.file.first.Load() == s.first }
+
+// Window returns the next range to read, of about piece bytes, or an empty one at the end.
+func (s *Scrub) Window(piece int64) (from, to int64) {
+	switch {
+	case s.AtHeader():
+		return 0, FileHeaderLen
+	case s.done:
+		return 0, 0
+	}
+	return s.tail.off, min(s.tail.off+max(piece, s.need), s.file.Size)
+}
+
+// Verify checks that range, and returns how many bytes it has advanced. The rounds up to upTo must have been durable
+// before the header was read.
+func (s *Scrub) Verify(b []byte, upTo format.RoundNumber) (int64, error) {
+	from := s.tail.off
+	var err error
+	if s.AtHeader() {
+		err = s.verifyHeader(b)
+	} else {
+		err = s.verifyRounds(b, upTo)
+	}
+	if err != nil {
+		return 0, &format.CorruptionError{Path: s.Path(), Offset: s.tail.off, Cause: err}
+	}
+	s.done = s.first == 0 || s.tail.number >= upTo
+	return s.tail.off - from, nil
+}
+
+func (s *Scrub) verifyHeader(b []byte) error {
+	want := make([]byte, FileHeaderLen)
+	if s.PutHeader(want); !bytes.Equal(b, want) {
+		return errHeaderChanged
+	}
+	s.first = s.file.first.Load()
+	s.tail = tail{number: format.RoundNumber(max(s.first, 1) - 1), off: FileHeaderLen}
+	return nil
+}
+
+func (s *Scrub) verifyRounds(b []byte, upTo format.RoundNumber) error {
+	t := &s.tail
+	for s.need = 0; len(b) > 0 && t.number < upTo; {
+		h, err := PeekRoundHeader(b, s.journal, s.file.Key)
+		if err != nil {
+			return err
+		}
+		if t.off == FileHeaderLen {
+			t.sum = h.Prev // its predecessor is in another file
+		}
+		size := int64(format.BlockAlign(h.Size))
+		if t.off+size > s.file.Size {
+			return errRoundShort
+		}
+		if size > int64(len(b)) {
+			s.need = size
+			return nil
+		}
+		if err := errors.Join(verifyRound(b, &h, s.file.Key), t.follows(&h)); err != nil {
+			return err
+		}
+		t.number, t.sum, t.off, b = h.Number, h.Sum, t.off+size, b[size:]
+	}
+	return nil
+}
+
+// Retire has the journal continue in another file, if it is writing to this one. After the next checkpoint, recovery
+// then begins beyond the damage.
+func (s *Scrub) Retire() { s.file.retired.Store(true) }
