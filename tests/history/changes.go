@@ -21,7 +21,7 @@ type change struct {
 	retention, trims bool
 	// prepare, if set, runs before the fault and waits until the change has something to work on.
 	prepare func(ctx context.Context, r *run, s *step)
-	// prolongs makes a fault that the cluster tolerates last until apply returns, or for maxWait.
+	// prolongs makes a fault that the cluster tolerates last until apply returns; see run.waitFor.
 	prolongs bool
 	// apply may outlast the fault. Its error ends the run.
 	apply func(ctx context.Context, r *run, s *step) error

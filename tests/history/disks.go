@@ -123,7 +123,10 @@ func (f diskFailure) fault(name string, weight func(*Plan) int, choose selector,
 			}
 			g := r.site.groups[s.replicaGroup]
 			n := choose(g.Nodes, g.lastLeader(), s.pick)[0]
-			hits, err := f.inject(ctx, n, r.site.disks[n], s.pick >= 3, hold)
+			hits, err := f.inject(ctx, n, r.site.disks[n], s.pick >= 3, func(hit func() bool) {
+				hold()
+				r.provoke(ctx, e, hit)
+			})
 			r.rec.log.Printf("%s: %d %s", n.Name, hits, e)
 			r.count(e, int(hits))
 			return err
@@ -133,24 +136,27 @@ func (f diskFailure) fault(name string, weight func(*Plan) int, choose selector,
 
 // inject keeps the failure up beyond hold until it has hit, since clients may still be backing off from the last fault.
 func (f diskFailure) inject(
-	ctx context.Context, n *node, d *sickdisk.Disk, severe bool, hold func(),
+	ctx context.Context, n *node, d *sickdisk.Disk, severe bool, hold func(hit func() bool),
 ) (hits int64, err error) {
 	defer func() { err = errors.Join(err, d.Heal()) }()
 	before, err := d.Stats()
 	if err = errors.Join(err, f.begin(d, severe)); err != nil {
 		return 0, err
 	}
-	hold()
+	hit := func() bool {
+		if hits == 0 && err == nil {
+			var now sickdisk.Stats
+			if now, err = d.Stats(); err == nil {
+				hits = f.hits(n, sickdisk.Stats{Delayed: now.Delayed - before.Delayed, Held: now.Held - before.Held})
+			}
+		}
+		return hits != 0 || err != nil
+	}
+	hold(hit)
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	for {
-		now, err := d.Stats()
-		if err != nil {
-			return 0, err
-		}
-		hits = f.hits(n, sickdisk.Stats{Delayed: now.Delayed - before.Delayed, Held: now.Held - before.Held})
-		if hits > 0 || !sleep(ctx, settlePause) {
-			return hits, nil
-		}
+	for !hit() && ctx.Err() == nil {
+		sleep(ctx, settlePause)
 	}
+	return hits, err
 }

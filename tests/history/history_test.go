@@ -31,7 +31,9 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 	if built.err != nil {
 		t.Fatal(built.err)
 	}
-	r, err := built.programs.Run(t.Context(), built.programs.NewPlan(seed, basic), 0)
+	plan := built.programs.NewPlan(seed, basic)
+	plan.require(when(*commit == "", events))
+	r, err := built.programs.Run(t.Context(), plan, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,6 +48,8 @@ type Plan struct {
 	survivors *groupPlan
 	// redriven is the group whose dead letters are redriven at the end, if any; see queues.go.
 	redriven *groupPlan
+	// required are the events that a test needs from the run; see required.go.
+	required []event
 
 	producers []*producerPlan
 	groups    []*groupPlan

@@ -16,6 +16,8 @@ type producer struct {
 	rec      *recorder
 	// checkers answers the checks that a transactional producer gets.
 	checkers *workers
+	// extra counts the messages beyond the plan.
+	extra int
 
 	mu      sync.Mutex
 	session *session

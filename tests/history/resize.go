@@ -19,8 +19,8 @@ var (
 		{name: "CreatePartitions", apply: grow((*admin).growByKafka)},
 	}
 	purges = []*change{
-		{name: "purge a partition", apply: purge((*admin).purgeByCommand)},
-		{name: "DeleteRecords", apply: purge((*admin).purgeByKafka)},
+		{name: "purge a partition", prepare: awaitPurgeBound, apply: purge((*admin).purgeByCommand)},
+		{name: "DeleteRecords", prepare: awaitPurgeBound, apply: purge((*admin).purgeByKafka)},
 	}
 )
 
@@ -70,18 +70,27 @@ func grow(request func(*admin, context.Context, int) error) func(context.Context
 	}
 }
 
+// purgeBounds returns the positions of the confirmed messages before which a purge removes something.
+func (r *run) purgeBounds() (bounds []check.Position) {
+	r.rec.update(func(h *check.History) {
+		for _, m := range h.Messages {
+			restored := slices.ContainsFunc(h.Rollbacks, func(b check.Rollback) bool { return m.Sent < b.To })
+			if m.At.Partition >= 0 && m.At.Sequence > 1 && m.Delay == 0 && !restored {
+				bounds = append(bounds, m.At)
+			}
+		}
+	})
+	return bounds
+}
+
+func awaitPurgeBound(ctx context.Context, r *run, _ *step) {
+	r.provoke(ctx, purged, func() bool { return len(r.purgeBounds()) > 0 })
+}
+
 // purge deletes what precedes one of the latest confirmed messages, so that some of it is still being handled.
 func purge(request func(*admin, context.Context, check.Position) error) func(context.Context, *run, *step) error {
 	return func(ctx context.Context, r *run, s *step) error {
-		var bounds []check.Position
-		r.rec.update(func(h *check.History) {
-			for _, m := range h.Messages {
-				restored := slices.ContainsFunc(h.Rollbacks, func(b check.Rollback) bool { return m.Sent < b.To })
-				if m.At.Partition >= 0 && m.At.Sequence > 1 && m.Delay == 0 && !restored {
-					bounds = append(bounds, m.At)
-				}
-			}
-		})
+		bounds := r.purgeBounds()
 		if len(bounds) == 0 {
 			return nil
 		}

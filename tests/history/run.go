@@ -132,7 +132,7 @@ func (r *run) perform(ctx context.Context) error {
 	if err := startLate(ctx); err != nil {
 		return err
 	}
-	r.countWrittenOnce()
+	r.countWrittenOnce(ctx)
 	if err := r.within(ctx, r.verifySecurity); err != nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (r *run) step(ctx context.Context, s *step, wave int) error {
 	}
 	longest := s.hold + changeGrace
 	if s.change != nil && s.change.prolongs && s.fault.tolerated && r.plan.nodes > 1 {
-		longest = maxWait
+		longest = r.waitFor(compactedInAFault)
 	}
 	var changeErr error
 	var changing sync.WaitGroup

@@ -1,6 +1,10 @@
 package history
 
-import "github.com/mortarmq/mortarmq/tests/history/check"
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
 
 const writtenOnceMetric = "mortarmq_shard_written_once_bytes_total"
 
@@ -16,8 +20,9 @@ func (p *Plan) brokerEnv() []string {
 	}
 }
 
-func (r *run) countWrittenOnce() {
+func (r *run) countWrittenOnce(ctx context.Context) {
 	if r.plan.writesOnce() {
+		r.provoke(ctx, writtenOnce, func() bool { return r.site.sum(writtenOnceMetric) > 0 })
 		n := r.site.sum(writtenOnceMetric)
 		r.rec.update(func(h *check.History) { h.WrittenOnce = n })
 	}

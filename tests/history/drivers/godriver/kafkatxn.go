@@ -49,6 +49,9 @@ func (s *session) transact(c *kgo.Client) error {
 	}
 	ctx := context.Background()
 	err := c.ProduceSync(ctx, records...).FirstErr()
+	if m.id == s.options["leave_open"] {
+		time.Sleep(patience) // the test kills this process
+	}
 	if err == nil {
 		time.Sleep(transactionPause)
 		err = endTransaction(ctx, c, s.options["group"], m.decision == "commit")
