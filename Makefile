@@ -25,7 +25,7 @@ DIST_TARGETS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 KAFKA_TESTS := tests/kafka
 
 FUZZTIME ?= 2s
-TEST_TIMEOUT := 20m
+TEST_TIMEOUT := 40m
 ARGS ?=
 
 .PHONY: all build build-race build-plain run check test test-long lint docs etcd cross dist tidy clean clear-results help

@@ -15,6 +15,7 @@ import (
 const (
 	backlogMessages   = 100
 	backlogValueBytes = 30_000
+	maxBacklogRereads = 5
 
 	nativeSendfileMetric = `mortarmq_network_path_bytes_total{path="sendfile"}`
 	kafkaSendfileMetric  = "mortarmq_kafka_sendfile_bytes_total"
@@ -36,6 +37,7 @@ func (p *Plan) addBacklog(d dice) {
 	kafka := p.addGroup(d, franz)
 	kafka.late, kafka.workers = true, kafka.workers[:1]
 	native.workers[0].viaFollower, kafka.workers[0].viaFollower = p.nodes > 1, p.nodes > 1
+	p.backlogReaders = map[event]*groupPlan{sendfileNative: native, sendfileKafka: kafka}
 }
 
 // addBacklogProducer adds a producer that sends nothing but a backlog.
@@ -79,8 +81,45 @@ func configureBacklog(config map[string]any, programs *Programs) {
 	}
 }
 
-// readBacklog is startLate for a plan with a backlog. It records what the late groups get by sendfile.
+// readBacklog is startLate for a plan with a backlog. An election or an eviction from the page cache can undo the
+// warming at any time, so a run that requires sendfile has further groups read the backlog until one has used it.
 func (r *run) readBacklog(ctx context.Context) error {
+	err := r.readWarm(ctx, r.startLate)
+	for _, e := range filter([]event{sendfileNative, sendfileKafka}, r.plan.requires) {
+		for i := 0; i < maxBacklogRereads && err == nil && !r.usedSendfile(e); i++ {
+			r.rec.log.Printf("no %s yet; another group reads the backlog", e)
+			err = r.readWarm(ctx, func(ctx context.Context) error { return r.startCopy(ctx, r.plan.backlogReaders[e]) })
+		}
+	}
+	return err
+}
+
+func (r *run) usedSendfile(e event) (used bool) {
+	r.rec.update(func(h *check.History) {
+		used = e == sendfileNative && h.Sendfile.Native > 0 || e == sendfileKafka && h.Sendfile.Kafka > 0
+	})
+	return used
+}
+
+// startCopy adds a group with the settings and workers of another.
+func (r *run) startCopy(ctx context.Context, of *groupPlan) error {
+	g := new(*of)
+	g.name, g.special = fmt.Sprint("c", len(r.plan.groups)), nil
+	r.plan.groups = append(r.plan.groups, g)
+	r.workers[g] = newWorkers(r.plan, g, r.sessions)
+	return r.within(ctx, func(ctx context.Context) error {
+		if g.native() {
+			if err := r.admin.createGroup(ctx, g); err != nil {
+				return err
+			}
+		}
+		r.workers[g].start()
+		return r.sessions.awaitReady(ctx)
+	})
+}
+
+// readWarm warms the backlog, starts groups, and records what they get by sendfile.
+func (r *run) readWarm(ctx context.Context, start func(context.Context) error) error {
 	// A broker sends from a file only what is verified and cached. The first read verifies, and the second caches.
 	for range 2 {
 		err := r.within(ctx, func(ctx context.Context) error {
@@ -94,7 +133,7 @@ func (r *run) readBacklog(ctx context.Context) error {
 		}
 	}
 	native, kafka := r.site.sum(nativeSendfileMetric), r.site.sum(kafkaSendfileMetric)
-	if err := r.startLate(ctx); err != nil {
+	if err := start(ctx); err != nil {
 		return err
 	}
 	if _, stuck := r.settle(ctx); stuck {
@@ -102,7 +141,10 @@ func (r *run) readBacklog(ctx context.Context) error {
 	}
 	native = max(r.site.sum(nativeSendfileMetric), native) - native
 	kafka = max(r.site.sum(kafkaSendfileMetric), kafka) - kafka
-	r.rec.update(func(h *check.History) { h.Sendfile.Native, h.Sendfile.Kafka = native, kafka })
+	r.rec.update(func(h *check.History) {
+		h.Sendfile.Native += native
+		h.Sendfile.Kafka += kafka
+	})
 	return nil
 }
 

@@ -43,7 +43,8 @@ type Plan struct {
 	retention          time.Duration
 	compacted, limited bool
 	// backlog is set if late groups read a backlog that leaves by sendfile; see backlog.go.
-	backlog bool
+	backlog        bool
+	backlogReaders map[event]*groupPlan
 	// survivors is the native group that starts after a compaction, if any; see compaction.go.
 	survivors *groupPlan
 	// redriven is the group whose dead letters are redriven at the end, if any; see queues.go.
