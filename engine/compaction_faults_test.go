@@ -247,6 +247,12 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 		}
 		k.set(`{"retention_bytes":1}`)
 		await.True(t, "the message is copied", func() bool { return timerStored(t, e, name) == 1 })
+		original := filepath.Join(o.DataDir, "topics", fmt.Sprint(k.id), "0", fmt.Sprintf("%020d.mqs", 1))
+		await.True(t, "the trim has put the copy to use", func() bool {
+			shard.Hooks(e.shards[0]).Sweep()
+			_, err := os.Stat(original)
+			return os.IsNotExist(err)
+		})
 		k.set(`{"retention_bytes":0}`)
 	}
 	dir := hiddenDir(e, port.TimerTopic)
@@ -260,9 +266,8 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 		for r := b.subscribe(group, b.id); string(r.next().Value) != "delayed for b"; {
 		}
 	}
-	if receive("before"); e.checkIntact() == nil {
-		t.Error("the damage is not reported")
-	}
+	receive("before")
+	await.True(t, "the damage is reported", func() bool { return e.checkIntact() != nil })
 	newPeer(t, e).remove("a")
 	awaitCure(t, e, dir)
 	receive("after")

@@ -300,7 +300,7 @@ func (c *trio) publishMany(topic uint16, from, behind uint64) {
 			p.in.Publish(p.c, reqs[len(reqs)-1], &pubs[len(pubs)-1])
 		}
 	}
-	p.in.Flush()
+	flush(p.in)
 	for i, r := range reqs {
 		if _, err := p.result(r); err != nil {
 			c.commit(pubs[i]) // an election on a busy machine: in order, and recognised if it was stored

@@ -19,6 +19,7 @@ func TestAlone_AnUnknownTopicKeepsItsIDAndItsMessages(t *testing.T) {
 	c := newTrio(t, func(o *NodeOptions) { o.Lease, o.Engine.Shards = steadyLease, 2 })
 	id := c.leader()
 	c.waitStanding(id, replica.Voter)
+	c.eventually("the feature level is committed", func() bool { return c.nodes[id].View().Writable })
 	for node := range c.dirs {
 		c.stop(node)
 	}
