@@ -122,8 +122,9 @@ type scriptedProducer struct {
 }
 
 func (s *scenario) startProducer(addrs string, settings ...string) *scriptedProducer {
-	patience := fmt.Sprint("max.block.ms=", await.Limit.Milliseconds())
-	cmd := s.program.Command(s.ctx, append([]string{addrs, s.topic, patience}, settings...)...)
+	limit := fmt.Sprint(await.Limit.Milliseconds())
+	defaults := []string{addrs, s.topic, "max.block.ms=" + limit, "transaction.timeout.ms=" + limit}
+	cmd := s.program.Command(s.ctx, append(defaults, settings...)...)
 	var log strings.Builder
 	cmd.Stderr = &log
 	input, err := cmd.StdinPipe()

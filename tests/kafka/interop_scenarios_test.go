@@ -72,9 +72,10 @@ func startApacheKafka(t *testing.T) (addr string) {
 	return k.Addr
 }
 
-// startOneShard starts three nodes on which all partitions share the limits of one shard.
+// startOneShard starts three nodes on which all partitions share the limits of one shard. The lease is long because
+// a held request must reach the node that is still the coordinator.
 func startOneShard(t *testing.T) (addrs string) {
-	f := site.Start(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"shards": 1}})
+	f := site.Start(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"shards": 1, "lease_ms": 15_000}})
 	f.AwaitFeatures()
 	return f.KafkaAddrs()
 }
@@ -86,6 +87,7 @@ func runScenarios(t *testing.T, shared scenario, aborts int) {
 			s.t, s.ctx, s.topic = t, longContext(t), name
 			s.plain = s.client()
 			s.admin = kadm.NewClient(s.plain)
+			s.admin.SetTimeoutMillis(int32(await.Limit.Milliseconds()))
 			play(s)
 		})
 	}
@@ -115,7 +117,7 @@ func (s *scenario) lateEndTxn(late, next string, want ...string) {
 func (s *scenario) sendAfterTimeout(protocol txnProtocol) {
 	s.createTopic(nil)
 	relay := startRelay(s.t, s.addrs, protocol)
-	p := s.startProducer(relay.addrs, "transaction.timeout.ms=15000")
+	p := s.startProducer(relay.addrs, "transaction.timeout.ms=30000") // it also bounds the sends that must succeed
 	p.run("begin", "send early")
 	s.awaitTransaction("CompleteAbort")
 	s.equal("the late send", p.try("send late"), "InvalidProducerEpochException")

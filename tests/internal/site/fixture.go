@@ -49,9 +49,9 @@ func Prepare(t testing.TB, o Options) *Fixture {
 	return f
 }
 
-// Context returns a context that ends with the test, or after await.Limit.
+// Context returns a context that ends with the test, or after several times await.Limit, since it spans many waits.
 func Context(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), await.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*await.Limit)
 	t.Cleanup(cancel)
 	return ctx
 }
