@@ -72,7 +72,9 @@ func (m *monitor) ask(h *host) {
 		g := &s.Groups[i]
 		m.grows(h, figure{"membership epoch of group", g.ID, 0, 0}, uint64(g.MembershipEpoch))
 		m.grows(h, figure{"assignment epoch of group", g.ID, 0, 0}, uint64(g.AssignmentEpoch))
-		m.grows(h, figure{"messages published to group", g.ID, 0, 0}, g.Published)
+		if g.MembershipEpoch > 0 { // it counts from the group's start, which is committed before a member joins
+			m.grows(h, figure{"messages published to group", g.ID, 0, 0}, g.Published)
+		}
 		m.grows(h, figure{"messages acknowledged by group", g.ID, 0, 0}, g.Acknowledged)
 		m.grows(h, figure{"messages dropped by group", g.ID, 0, 0}, g.Dropped)
 		m.grows(h, figure{"messages skipped by group", g.ID, 0, 0}, g.Skipped)
