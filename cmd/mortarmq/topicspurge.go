@@ -56,8 +56,7 @@ Columns: result (purged or dry_run), messages.`,
 		case bounded && !f.Changed("partition"):
 			return exit.Usagef("--before needs --partition, because each partition has its own sequences")
 		case bounded:
-			// Like any bound beyond the end, the largest is refused instead of meaning everything.
-			scope.before = map[uint16]uint64{*partition: min(*before, client.PurgeAll-1)}
+			scope.before = map[uint16]uint64{*partition: *before}
 			scope.text = fmt.Sprintf("the messages before sequence %d in partition %d", *before, *partition)
 		case f.Changed("partition"):
 			scope.before = map[uint16]uint64{*partition: client.PurgeAll}

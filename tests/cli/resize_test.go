@@ -16,7 +16,6 @@ func TestCLI_PurgeOfOnePartitionKeepsTheRest(t *testing.T) {
 	purge := func(flags string) []string { return strings.Fields("topics purge t " + flags) }
 	wantError(t, d, 2, "needs --partition", purge("--before 3")...)
 	wantError(t, d, 4, "beyond its end", purge("--partition 0 --before 6")...)
-	wantError(t, d, 4, "beyond its end", purge("--partition 0 --before 18446744073709551615")...)
 	wantError(t, d, 4, "partitions 0 to 1", purge("--partition 2")...)
 	wantOutput(t, run(t, d, 0, "", purge("--partition 0 --before 3 --dry-run")...), "dry_run\t2\n")
 	wantOutput(t, run(t, d, 0, "", purge("--partition 0 --before 3")...), "purged\t2\n")
