@@ -238,8 +238,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 			SweepMost:    e.opts.journalBytes() / 2,
 			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs, MaxOpenFiles: e.openFiles(),
 			ScrubBytes: e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
-			FindGaps: true, Renew: func(kind wal.SnapshotKind) { e.coord.Renew(i, kind) },
-			ScrubJournal: !e.opts.Stepped, // the simulator leaves journal damage for recovery to find
+			FindGaps: true, ScrubJournal: true, Renew: func(kind wal.SnapshotKind) { e.coord.Renew(i, kind) },
 		},
 		Now: e.now,
 	}
