@@ -3,6 +3,7 @@ package sim
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
@@ -22,7 +23,7 @@ type monitor struct {
 type figure struct {
 	what             string
 	owner, partition uint16 // of a topic's or a group's
-	incarnation      uint64 // of a topic
+	incarnation      uint64 // of a topic, or the only epoch in which the figure holds
 }
 
 // lookEvery is how often the monitor looks, askEvery at how many looks it asks the leaders for their figures.
@@ -72,15 +73,22 @@ func (m *monitor) ask(h *host) {
 		g := &s.Groups[i]
 		m.grows(h, figure{"membership epoch of group", g.ID, 0, 0}, uint64(g.MembershipEpoch))
 		m.grows(h, figure{"assignment epoch of group", g.ID, 0, 0}, uint64(g.AssignmentEpoch))
-		if g.MembershipEpoch > 0 { // it counts from the group's start, which is committed before a member joins
-			m.grows(h, figure{"messages published to group", g.ID, 0, 0}, g.Published)
-		}
+		m.checkPublished(h, g)
 		m.grows(h, figure{"messages acknowledged by group", g.ID, 0, 0}, g.Acknowledged)
 		m.grows(h, figure{"messages dropped by group", g.ID, 0, 0}, g.Dropped)
 		m.grows(h, figure{"messages skipped by group", g.ID, 0, 0}, g.Skipped)
 		m.grows(h, figure{"dead letters of group", g.ID, 0, 0}, g.DLQ)
 	}
 	m.w.count(figuresCompared)
+}
+
+// checkPublished checks a count that depends on the group's start. Until a member joins, that start may be uncommitted,
+// and the next leader may choose a later one.
+func (m *monitor) checkPublished(h *host, g *coord.GroupStats) {
+	m.grows(h, figure{"messages published, in this epoch, to group", g.ID, 0, uint64(m.epoch)}, g.Published)
+	if g.MembershipEpoch > 0 {
+		m.grows(h, figure{"messages published to group", g.ID, 0, 0}, g.Published)
+	}
 }
 
 func (m *monitor) grows(h *host, f figure, n uint64) {
