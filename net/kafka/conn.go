@@ -49,6 +49,7 @@ type conn struct {
 func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c := &conn{s: s, tcp: tcp, nc: tcp}
 	c.Call = api.Call{Context: s.ctx, Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
+	c.Queues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
 	return c
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 )
 
@@ -34,6 +35,8 @@ type Server struct {
 	groups *groups.Coordinator
 	memory *memory
 	times  timeIndexes
+
+	transactionQueues api.TransactionQueues
 
 	directory topicDirectory
 	counters  counters

@@ -38,6 +38,8 @@ type Call struct {
 	ClientID, Host string
 	Session        *access.Session
 	Broker         Broker
+	// Queues is shared by the listener's connections.
+	Queues *TransactionQueues
 	// View is taken when the request arrives.
 	View engine.View
 	// Release gives back the request's share of the memory budget. A handler calls it before it waits for other clients' requests.

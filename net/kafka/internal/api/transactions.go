@@ -88,11 +88,18 @@ func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
 	return 0
 }
 
-// Transact makes a request of the transaction coordinator and returns its result, after any change of the id that is in
-// progress. submit passes done to the coordinator, or returns an error code. It may be called repeatedly.
+// Transact makes a request of the transaction coordinator and returns its result, after the id's earlier requests and
+// changes. submit passes done to the coordinator, or returns an error code. It may be called repeatedly.
 func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
 	deadline, result := time.Now().Add(transactionWait), make(chan kafkatxn.Code, 1)
 	done := func(code kafkatxn.Code) { result <- code }
+	turn, first := c.Queues.join(id)
+	defer c.Queues.leave(id, turn)
+	if !first {
+		if code := c.await(turn, deadline); code != 0 {
+			return code
+		}
+	}
 	for time.Now().Before(deadline) {
 		if refused := submit(done); refused != 0 {
 			return refused
