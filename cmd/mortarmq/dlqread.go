@@ -99,7 +99,8 @@ func letterRange(ctx context.Context, inv *invocation.Invocation, group, topic s
 func checkLetterGroup(ctx context.Context, inv *invocation.Invocation, group string) error {
 	_, err := admin.New(inv).Stats(ctx, "", group)
 	if errors.Is(err, admin.ErrNotFound) {
-		return exit.Refusedf("there is no group %q and no dead-letter topic for it: see 'mortarmq groups list'", group)
+		return exit.Refusedf("there is no group %q and no dead-letter topic for it: see 'mortarmq groups list', "+
+			"which shows only the groups that your grants cover", group)
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -66,7 +67,13 @@ func redriveMidway(ctx context.Context, r *run, s *step) error {
 func (r *run) redrive(ctx context.Context, g *groupPlan) error {
 	return retry(ctx, "redriving "+g.name, func() error {
 		return r.rec.redrive(g.name, func() error {
-			return r.site.viaFollower(ctx, redriveUser(g), "dlq", "redrive", g.name, "--only-this-group")
+			err := r.site.viaFollower(ctx, redriveUser(g), "dlq", "redrive", g.name, "--only-this-group")
+			// The user's grants hide the group, so this is how it learns that there has never been a dead letter.
+			// As after any success, the checker requires every earlier one to have been redriven.
+			if err != nil && r.plan.production && strings.Contains(err.Error(), "no dead-letter topic") {
+				return nil
+			}
+			return err
 		})
 	})
 }
