@@ -68,6 +68,7 @@ var (
 	renumbering = check.Producer{
 		Once: true, Ordered: true, Persistent: true, SharesRefusals: true, RenumbersAfterRefusal: true,
 	}
+	pipelining  = check.Producer{Once: true, Ordered: true, Persistent: true, RenumbersFirstBatches: true}
 	cautious    = check.Producer{Once: true, Ordered: true, Persistent: true, FailsWhenForgotten: true}
 	singleShot  = check.Producer{Once: true, Ordered: true}
 	mostlyTrue  = []string{"true", "true", "true", "true", "false"}
@@ -116,7 +117,7 @@ var drivers = []*driver{
 		produce: kafkaProduce, consume: kafkaConsume, command: goDriver,
 	},
 	{
-		name: "java", port: kafkaPort, features: consumes | offsets | external | costly, promises: idempotent,
+		name: "java", port: kafkaPort, features: consumes | offsets | external | costly, promises: pipelining,
 		produce: kafkaProduce, consume: kafkaConsume,
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			p.compiling.Lock()

@@ -31,6 +31,8 @@ type workers struct {
 	current []*session
 	runs    map[string]int // by message id
 	hog     *session
+	// hogged is the position of the hog's job, until that is delivered again. A duplicate of its message has another.
+	hogged *check.Position
 	// repaired handlers succeed with every message.
 	repaired bool
 }
@@ -150,12 +152,7 @@ func (w *workers) using(p port) []*session {
 func (w *workers) held() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for id, b := range w.special {
-		if b == hogs && w.runs[id] == 1 && w.hogging.Err() == nil {
-			return 1
-		}
-	}
-	return 0
+	return when(w.hogged != nil && w.hogging.Err() == nil, uint64(1))
 }
 
 func (w *workers) listen(s *session, fields []string) (err error) {
@@ -186,7 +183,7 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 
 // handle is the handler. Its result is recorded first, so that the broker's reaction comes later in the history.
 func (w *workers) handle(s *session, token string, j *check.Job) {
-	result := w.work(s, j.ID())
+	result := w.work(s, j.ID(), j.At)
 	if result == check.Rejected && w.kind != checkerGroup && !s.driver.has(rejects) {
 		result = check.Errored
 	}
@@ -205,12 +202,14 @@ func (w *workers) handle(s *session, token string, j *check.Job) {
 	w.replace(s)
 }
 
-func (w *workers) work(s *session, id string) check.Result {
+func (w *workers) work(s *session, id string, at check.Position) check.Result {
 	w.mu.Lock()
 	w.runs[id]++
 	first, b := w.runs[id] == 1, when(!w.repaired, w.special[id])
 	if b == hogs && first {
-		w.hog = s
+		w.hog, w.hogged = s, &at
+	} else if b == hogs && w.hogged != nil && *w.hogged == at {
+		w.hogged = nil
 	}
 	w.mu.Unlock()
 	if b == crashes {

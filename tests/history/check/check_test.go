@@ -73,6 +73,11 @@ func refusal(at Time) edit {
 
 func renumbers(h *History) { h.Messages[0].Producer.RenumbersAfterRefusal = true }
 
+// renumbersFirst follows refusal, and gives the refused message a key. m1 has been confirmed with the key k.
+func renumbersFirst(key string) edit {
+	return func(h *History) { h.Messages[0].Producer.RenumbersFirstBatches, h.Messages[3].Key = true, key }
+}
+
 func sharesRefusals(h *History) { h.Messages[0].Producer.SharesRefusals = true }
 
 func cautious(h *History) { h.Messages[0].Producer.FailsWhenForgotten = true }
@@ -212,6 +217,8 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"a resend is stored after a refusal", Duplicate, []edit{refusal(3*s + 1), storedTwice}},
 		{"a refusal precedes a repeated message", Duplicate, []edit{renumbers, refusal(3*s - 1), storedTwice}},
 		{"a refusal follows a repeated message", Duplicate, []edit{renumbers, refusal(5 * s), storedTwice}},
+		{"a known producer repeats a message", Duplicate, []edit{refusal(3*s + 1), renumbersFirst("k"), storedTwice}},
+		{"a first refusal precedes a repeat", Duplicate, []edit{refusal(3*s - 1), renumbersFirst("new"), storedTwice}},
 		{"there are two dead letters", Duplicate, []edit{
 			deadLettered("rejected", Rejected), func(h *History) { h.Letters = append(h.Letters, h.Letters...) },
 		}},
@@ -276,6 +283,7 @@ func TestCheck_AcceptsWhatIsAllowed(t *testing.T) {
 		"an oversized message is refused":         {oversized, outcome(Refused), unstored, unhandled},
 		"a refusal hits a neighbor":               {sharesRefusals, refusal(4 * s), outcome(Refused)},
 		"a plain producer repeats and reorders":   {promising(Producer{}), storedTwice, sentBeforeM2},
+		"a first refusal renumbers a message":     {refusal(3*s + 1), renumbersFirst("new"), storedTwice},
 		"a refusal renumbers a message in flight": {renumbers, refusal(3*s + 1), storedTwice},
 		"a forgotten producer fails in a fault":   {cautious, rollback(s, 2*s), failsInAFault},
 		"a client is not told the position":       {func(h *History) { h.Messages[2].At = Position{Partition: -1} }},

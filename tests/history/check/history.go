@@ -93,6 +93,9 @@ type Producer struct {
 	// RenumbersAfterRefusal starts a new producer epoch after a refusal, and sends what is still in flight as new
 	// messages. No broker can recognize those.
 	RenumbersAfterRefusal bool
+	// RenumbersFirstBatches does the same, but only in the partition of the refusal. The broker refuses the batches
+	// in flight there as out of order, unless it does not know the producer yet.
+	RenumbersFirstBatches bool
 	// FailsWhenForgotten fails a message that may be stored, instead of sending it under a new id, if the broker has
 	// lost the producer's earlier messages.
 	FailsWhenForgotten bool

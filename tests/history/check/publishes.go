@@ -61,7 +61,17 @@ func (c *checker) promisedOnce(m *Message) bool {
 		return r.Answered > m.Sent && (m.Outcome == Unknown || r.Answered <= m.Answered)
 	}
 	p := m.Producer
-	return p.Once && !(p.RenumbersAfterRefusal && slices.ContainsFunc(c.refusals[p], meanwhile))
+	renumbers := func(r *Message) bool {
+		return meanwhile(r) && (p.RenumbersAfterRefusal || p.RenumbersFirstBatches && c.firstOfItsKey(r))
+	}
+	return p.Once && !slices.ContainsFunc(c.refusals[p], renumbers)
+}
+
+// firstOfItsKey reports whether m may be its producer's first in its partition.
+func (c *checker) firstOfItsKey(m *Message) bool {
+	return !slices.ContainsFunc(c.Messages, func(o *Message) bool {
+		return o.Producer == m.Producer && o.Key == m.Key && o.Sent < m.Sent && o.Outcome == Confirmed
+	})
 }
 
 // mayFail reports whether m may end without a confirmation.
