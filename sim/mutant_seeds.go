@@ -7,7 +7,7 @@ package sim
 // congruent to the recorded one modulo stride.
 var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"commit-on-one-vote":          {8, 1},
-	"no-truncation":               {57, plotRuns},
+	"no-truncation":               {110, plotRuns},
 	"empty-disk-votes":            {271, plotRuns},
 	"candidate-skips-fetch":       {58, plotRuns},
 	"answer-before-quorum":        {23, 1},
@@ -19,7 +19,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"letter-written-twice":        {484, plotRuns},
 	"sequence-reused":             {6, 1},
 	"failed-flush-ignored":        {10, plotRuns},
-	"batch-replayed-as-one":       {45, 1},
+	"batch-replayed-as-one":       {4, 1},
 	"batch-not-deduplicated":      {4, 1},
 	"shared-leases-released":      {3, 1},
 	"suspect-not-alone":           {3, 1},
@@ -42,16 +42,16 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"trim-on-other-journal":       {161, plotRuns},
 	"discard-before-repair":       {3, plotRuns},
 	"level-not-persisted":         {14, 1},
-	"runs-below-level":            {136, writeOnceRuns},
+	"runs-below-level":            {292, writeOnceRuns},
 	"announcement-ignored":        {11, 1},
 	"catchup-keeps-old-topics":    {223, plotRuns},
 	"write-split":                 {220, plotRuns},
 	"tx-decided-twice":            {8, plotRuns},
 	"tx-forgotten":                {1, 1},
 	"tx-letter-written-twice":     {220, plotRuns},
-	"kafka-tx-closed-early":       {587, kafkaRuns * uint64(len(logsBySeed))}, // needs several logs
+	"kafka-tx-closed-early":       {1469, kafkaRuns * uint64(len(logsBySeed))}, // needs several logs
 	"kafka-tx-no-gate":            {5, kafkaRuns},
-	"epoch-raised-late":           {89, kafkaRuns},
+	"epoch-raised-late":           {35, kafkaRuns},
 	"kafka-tx-no-floor":           {41, kafkaRuns},
 	"kafka-tx-epoch-kept":         {29, kafkaRuns},
 	"kafka-tx-page-forgotten":     {5, kafkaRuns},
