@@ -540,6 +540,9 @@ func (in *inspector) mark() error {
 			return err
 		}
 	}
+	if end := int64(journal.MarkSlots * journal.MarkSlotLen); in.size > end {
+		return in.damage(end, in.size-end, errInspectLarge)
+	}
 	return nil
 }
 

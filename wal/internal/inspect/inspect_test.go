@@ -438,6 +438,7 @@ func FuzzInspect(f *testing.F) {
 		f.Add("x", b)
 	}
 	f.Add("mark", make([]byte, journal.MarkSlots*journal.MarkSlotLen))
+	f.Add("mark", append(make([]byte, journal.MarkSlots*journal.MarkSlotLen), 1))
 	f.Add(format.TableFile, make([]byte, 2*ring.BlockSize))
 	// A record whose header is right makes the walk behind damage try harder.
 	twice := append(inspectSegment(), inspectSegment()...)
