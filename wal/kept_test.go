@@ -203,7 +203,7 @@ func TestReclaimSetAside_RemovesOnlyWhatIsReplaced(t *testing.T) {
 }
 
 func TestOpen_SavesTheRoundsAfterACorruptOne(t *testing.T) {
-	v := vouch(t, waltest.Pool(t), 1)
+	v := newFlushedLog(t, waltest.Pool(t), 1)
 	d, at, allow := v.d.Clone(), v.places[2], func(error) error { return nil }
 	d.Damage(at.path, at.off+at.size-1, 1)
 	remove := d.Inject(simdisk.Fault{Kind: ring.Write, Err: syscall.ENOSPC})
@@ -303,7 +303,7 @@ func TestRaiseKeeping_ContinuesWhenLinksFail(t *testing.T) {
 }
 
 func TestOpen_CopiesRunFilesAsideWithoutHardLinks(t *testing.T) {
-	v := vouch(t, waltest.Pool(t), 1)
+	v := newFlushedLog(t, waltest.Pool(t), 1)
 	d, at, runs := v.d.Clone(), v.places[2], bytes.Repeat([]byte("run"), 100_000)
 	d.Damage(at.path, at.off+at.size-1, 1)
 	create := ring.Op{Kind: ring.Open, Path: testJournalDir + "/run-000001.mmr", Flags: ring.Create}

@@ -24,8 +24,8 @@ type vouched struct {
 	epoch Epoch
 }
 
-// vouch makes one with a checkpoint at index swept.
-func vouch(t *testing.T, pool *ring.Pool, swept LogIndex) *vouched {
+// newFlushedLog makes one with a checkpoint at index swept.
+func newFlushedLog(t *testing.T, pool *ring.Pool, swept LogIndex) *vouched {
 	t.Helper()
 	v := &vouched{o: smallStore(pool), pool: pool}
 	v.o.Replicated = true
@@ -84,7 +84,7 @@ func (v *vouched) open(t *testing.T, d *simdisk.Disk, what string, suspect func(
 func TestOpen_SuspectEnd(t *testing.T) {
 	pool := waltest.Pool(t)
 	for _, swept := range []LogIndex{0, 1, 4, 7, 8} {
-		v := vouch(t, pool, swept)
+		v := newFlushedLog(t, pool, swept)
 		for i, at := range v.places {
 			what := fmt.Sprintf("checkpoint at %d, round %d damaged", swept, i+1)
 			d := v.d.Clone()
@@ -163,7 +163,7 @@ func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
 		}
 	}()
 	for _, swept := range []LogIndex{0, 4, 8} {
-		v := vouch(t, pool, swept)
+		v := newFlushedLog(t, pool, swept)
 		for _, damaged := range []int{5, 8} {
 			at := v.places[damaged-1]
 			d := v.d.Clone()
