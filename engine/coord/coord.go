@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/serial"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // Options configures a Coordinator. Zero values stand for the defaults in parentheses.
@@ -81,6 +82,8 @@ type Options struct {
 	LoopSleepers []Sleeper
 	// LoopStarted, if set, is called first on each of those goroutines.
 	LoopStarted func(journal int)
+	// Latency is engine.Options.Latency.
+	Latency *stat.Latency
 	// Logger receives what an operator should know (nothing is logged).
 	Logger *slog.Logger
 }

@@ -1,4 +1,5 @@
-// Package stat has the JSON form of a broker's topics and consumer groups. Unlike net/admin, which serves it, it builds on every platform.
+// Package stat has the JSON form of a broker's topics and consumer groups, and its latency histograms. Unlike
+// net/admin, which serves them, it builds on every platform.
 package stat
 
 // Topic is an element of /topics and of /stats.

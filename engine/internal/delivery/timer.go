@@ -1,0 +1,82 @@
+package delivery
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// deliveryTimer records the time from commit to delivery. It counts the messages that are sent in the same turn in
+// which their round arrives, which leaves out backlogs, delays and retries. All are timed from the turn's oldest round
+// to its end. The zero value records nothing.
+type deliveryTimer struct {
+	now   func() time.Duration
+	times *stat.Histogram
+
+	turn      uint64        // counts the turns that had new messages
+	committed time.Duration // of this turn's oldest round with messages, or 0
+	count     uint32        // of the new messages sent in this turn
+	arrivals  [][]arrival   // by topic and partition
+}
+
+// arrival is the first message that a partition got in a turn.
+type arrival struct {
+	turn  uint64
+	first wal.Sequence
+}
+
+// stamp returns the commit time for a round, or 0 if no consumer may be waiting for it. Any goroutine may call it.
+func (t *deliveryTimer) stamp(watched bool) time.Duration {
+	if !watched || t.times == nil {
+		return 0
+	}
+	return t.now()
+}
+
+// arrived takes the entries of a round, with its stamp.
+func (t *deliveryTimer) arrived(entries []wal.Entry, stamp time.Duration) {
+	if stamp == 0 {
+		return
+	}
+	for i := range entries {
+		e := &entries[i]
+		if e.Stream.Kind != wal.Messages || e.Stream == wal.ControlStream() {
+			continue
+		}
+		if t.committed == 0 {
+			t.turn, t.committed = t.turn+1, stamp
+		}
+		if a := t.arrival(e.Stream.Topic, e.Stream.Partition); a.turn != t.turn {
+			*a = arrival{t.turn, e.First}
+		}
+	}
+}
+
+func (t *deliveryTimer) arrival(topic, partition uint16) *arrival {
+	for int(topic) >= len(t.arrivals) {
+		t.arrivals = append(t.arrivals, nil)
+	}
+	for int(partition) >= len(t.arrivals[topic]) {
+		t.arrivals[topic] = append(t.arrivals[topic], arrival{})
+	}
+	return &t.arrivals[topic][partition]
+}
+
+// sent notes that count messages, beginning with first, were sent to a consumer.
+func (t *deliveryTimer) sent(topic, partition uint16, first wal.Sequence, count uint32) {
+	if t.committed == 0 {
+		return
+	}
+	if a, end := t.arrival(topic, partition), first+wal.Sequence(count); a.turn == t.turn && end > a.first {
+		t.count += uint32(end - max(first, a.first))
+	}
+}
+
+// endTurn records the turn's deliveries, once their connections are flushed.
+func (t *deliveryTimer) endTurn() {
+	if t.count > 0 {
+		t.times.Add(t.now()-t.committed, t.count)
+	}
+	t.committed, t.count = 0, 0
+}

@@ -1,0 +1,137 @@
+package stat
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Stage is a part of a publish's time in the broker. StageFlush and StageQuorum overlap.
+type Stage uint8
+
+const (
+	StageQueue    Stage = iota // from reading the request to sealing its round
+	StageFlush                 // from the seal until the round is on this node's disk
+	StageQuorum                // from the seal to the commit
+	StageResponse              // from the commit until the OK is handed to the connection
+	Stages                     // the number of stages
+)
+
+func (s Stage) String() string { return [Stages]string{"queue", "flush", "quorum", "response"}[s] }
+
+// SlowCommit describes a round that took longer than the threshold.
+type SlowCommit struct {
+	Shard int
+	// Publishes waited for the round. It is 0 for a flush that none waited for here, such as a follower's.
+	Publishes uint32
+	Took      time.Duration
+	// Stages has 0 for a stage that had not ended, or does not apply.
+	Stages [Stages]time.Duration
+}
+
+// Longest returns the longest stage. Only the part of StageQuorum after the local flush competes, because a
+// commit that waited for this node's disk says nothing about the followers.
+func (c SlowCommit) Longest() Stage {
+	own := c.Stages
+	own[StageQuorum] -= own[StageFlush]
+	return Stage(slices.Index(own[:], slices.Max(own[:])))
+}
+
+// slowBacklog is how many slow commits wait for their reader. Further ones are only counted.
+const slowBacklog = 64
+
+// Latency holds a broker's latency histograms. It outlives the engines of a cluster node, so counts never fall. Any
+// goroutine may use it.
+type Latency struct {
+	slowAfter time.Duration
+	slow      chan SlowCommit
+
+	mu     sync.Mutex
+	shards []*ShardLatency
+}
+
+// NewLatency returns empty histograms. Commits that take longer than slowAfter are reported, unless it is 0.
+func NewLatency(slowAfter time.Duration) *Latency {
+	return &Latency{slowAfter: slowAfter, slow: make(chan SlowCommit, slowBacklog)}
+}
+
+// SlowCommits delivers the slow commits of all shards to one reader.
+func (l *Latency) SlowCommits() <-chan SlowCommit { return l.slow }
+
+// Shard returns the histograms of a shard, created on first use. A nil Latency returns new ones that nobody reads.
+func (l *Latency) Shard(id int) *ShardLatency {
+	if l == nil {
+		return new(ShardLatency)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.shards) <= id {
+		l.shards = append(l.shards, &ShardLatency{id: len(l.shards), slowAfter: l.slowAfter, slow: l.slow})
+	}
+	return l.shards[id]
+}
+
+// Shards returns the histograms of every shard, by id. A nil Latency has none.
+func (l *Latency) Shards() []*ShardLatency {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.shards)
+}
+
+// ShardLatency holds the histograms of one shard.
+type ShardLatency struct {
+	// Publish and Stages count publish requests, Flush counts rounds, and Delivery counts messages.
+	Publish  Histogram
+	Stages   [Stages]Histogram
+	Flush    Histogram
+	Flushing atomic.Int64 // identifies a write in progress, or is 0; a value that persists is a stalled write
+	// Slow counts slow commits by their longest stage.
+	Slow [Stages]atomic.Uint64
+
+	id        int
+	slowAfter time.Duration
+	slow      chan<- SlowCommit
+
+	mu        sync.Mutex
+	followers map[string]*Histogram
+
+	Delivery Histogram // apart from the others, because another thread writes it
+}
+
+// Check reports c if it is slow. It never blocks.
+func (s *ShardLatency) Check(c *SlowCommit) {
+	if s.slowAfter == 0 || c.Took <= s.slowAfter {
+		return
+	}
+	c.Shard = s.id
+	s.Slow[c.Longest()].Add(1)
+	select {
+	case s.slow <- *c:
+	default:
+	}
+}
+
+// Follower returns the histogram of a follower's acknowledgement times, created on first use.
+func (s *ShardLatency) Follower(name string) *Histogram {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.followers == nil {
+		s.followers = make(map[string]*Histogram)
+	}
+	if s.followers[name] == nil {
+		s.followers[name] = new(Histogram)
+	}
+	return s.followers[name]
+}
+
+// Followers returns every histogram that Follower has created.
+func (s *ShardLatency) Followers() map[string]*Histogram {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.followers)
+}
