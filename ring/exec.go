@@ -69,6 +69,10 @@ func (op *Op) advance(start, n int, err error) (ended bool) {
 
 // transfer runs a data operation by ordinary system calls and fills in its result.
 func transfer(op *Op, c *counters) {
+	if modelBuild && op.Kind.flushes() {
+		modelTransfer(op, c, modelFlush)
+		return
+	}
 	for {
 		start, length := op.part()
 		buf := op.Buf[start : start+length]
@@ -172,6 +176,9 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 	}
 	if err != nil || flags&Direct == 0 {
 		return fd, false, err
+	}
+	if modelBuild {
+		return fd, true, nil // direct I/O would add the real device's latency
 	}
 	if !directAligned(fd) {
 		refused(path)

@@ -144,6 +144,9 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 		b, err := makeUring(opts.Entries, r)
 		if err == nil {
 			r.b = b
+			if modelBuild { // the pread backend gets the model from transfer
+				r.b = &modelBackend{backend: b, r: r, takes: modelFlush}
+			}
 			return r, nil
 		}
 		if opts.Backend == Uring {

@@ -1,0 +1,73 @@
+package ring
+
+import (
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// The build tag modeldisk models a device that runs any number of flushes in parallel, each in a fixed time. It lets a
+// small machine benchmark many shards. Data only reaches the page cache, so nothing is durable.
+
+// modelFlush is the modelled flush time, from MORTARMQ_MODEL_FLUSH.
+var modelFlush time.Duration
+
+func (k Kind) flushes() bool { return k == WriteSync || k == Sync }
+
+// skipFlush does the write of a flushing operation, if it has one.
+func skipFlush(op *Op, c *counters) {
+	for ended := op.Kind == Sync; !ended; {
+		start, length := op.part()
+		c.syscalls.Add(1)
+		n, err := unix.Pwrite(op.FD, op.Buf[start:start+length], op.Off+int64(start))
+		ended = op.advance(start, n, err)
+	}
+}
+
+// modelTransfer runs a flushing operation that blocks its thread for the given time.
+func modelTransfer(op *Op, c *counters, takes time.Duration) {
+	began := time.Now()
+	skipFlush(op, c)
+	// time.Sleep would release the thread, and round up to a millisecond.
+	left := unix.NsecToTimespec(int64(max(takes-time.Since(began), 0)))
+	for errors.Is(unix.Nanosleep(&left, &left), unix.EINTR) {
+		continue
+	}
+}
+
+// modelBackend completes flushing operations after a fixed time, and passes all others on.
+type modelBackend struct {
+	backend
+	r       *Ring
+	takes   time.Duration
+	waiting opList
+	due     []time.Time // of waiting, in order
+}
+
+func (b *modelBackend) submit(op *Op) {
+	if !op.Kind.flushes() {
+		b.backend.submit(op)
+		return
+	}
+	b.due = append(b.due, time.Now().Add(b.takes))
+	b.waiting.push(op)
+	skipFlush(op, &b.r.stats)
+}
+
+func (b *modelBackend) reap() (n int) {
+	for now := time.Now(); len(b.due) > 0 && b.due[0].Before(now); n++ {
+		b.due = append(b.due[:0], b.due[1:]...)
+		b.r.complete(b.waiting.pop())
+	}
+	return n + b.backend.reap()
+}
+
+func (b *modelBackend) sleep(d time.Duration) error {
+	if len(b.due) > 0 {
+		if left := max(time.Until(b.due[0]), 0); d < 0 || left < d {
+			d = left
+		}
+	}
+	return b.backend.sleep(d)
+}
