@@ -108,6 +108,7 @@ type Node struct {
 	reads    nodeReads
 	early    earlyRequests
 	transfer leaderTransfer
+	refusals refusalWatch
 
 	// The rest belongs to the control loop.
 	nodes   map[replica.NodeID]*hint
@@ -302,6 +303,7 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	}
 	n.spare = events
 	n.look()
+	n.refusals.check(n.now())
 	if now := n.now(); now >= n.machine.Deadline() {
 		n.machine.Tick(now)
 	}

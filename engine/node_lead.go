@@ -163,6 +163,7 @@ func (n *Node) stopServing(o replica.StopServing) {
 	}
 	e.refuseWrites(f)
 	e.coord.Freeze(other)
+	n.refusals.begin(n.now(), e.shards)
 }
 
 func (e *Engine) refuseWrites(f *port.Refusal) {

@@ -108,6 +108,14 @@ func (s *Shard) SetReadOnly(why *port.Refusal) {
 	})
 }
 
+// AfterResponses calls done once the earlier calls have taken effect and their responses have reached the connections.
+func (s *Shard) AfterResponses(done func()) {
+	s.do(func() {
+		s.flushClients()
+		done()
+	})
+}
+
 // SetNoRoom refuses new publishes with why because no majority has free space. nil accepts them again.
 func (s *Shard) SetNoRoom(why *port.Refusal) { s.repl.noRoom.Store(why) }
 

@@ -1,0 +1,59 @@
+package engine
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
+)
+
+// refusalGrace is how long the shards have to refuse their waiting requests after the node has stopped serving.
+const refusalGrace = 500 * time.Millisecond
+
+// OnRequestsStuck registers f, which is called if a shard has not refused its waiting requests 500 ms after the node
+// stopped serving, because its thread is blocked in a disk write. A listener should then end its waiting requests
+// itself. Their outcome is unknown: the engine still owns them, and completes them if the write returns.
+//
+// f runs on the control loop, at most once each time that serving stops, and must not block. Any goroutine may call
+// OnRequestsStuck.
+func (n *Node) OnRequestsStuck(f func()) {
+	n.refusals.mu.Lock()
+	defer n.refusals.mu.Unlock()
+	n.refusals.listeners = append(n.refusals.listeners, f)
+}
+
+// refusalWatch notices shards that fail to refuse their waiting requests.
+type refusalWatch struct {
+	pending  atomic.Int32  // shards that have yet to refuse
+	deadline time.Duration // 0 if none is awaited; belongs to the control loop
+
+	mu        sync.Mutex
+	listeners []func()
+}
+
+// begin starts the grace period of shards that were just told to refuse.
+func (w *refusalWatch) begin(now time.Duration, shards shard.Set) {
+	w.deadline = now + refusalGrace
+	w.pending.Add(int32(len(shards)))
+	for _, s := range shards {
+		s.AfterResponses(func() { w.pending.Add(-1) })
+	}
+}
+
+// check calls the listeners if the grace period has ended with a shard still pending.
+func (w *refusalWatch) check(now time.Duration) {
+	if w.deadline == 0 || now < w.deadline {
+		return
+	}
+	w.deadline = 0
+	if w.pending.Load() == 0 {
+		return
+	}
+	w.mu.Lock()
+	listeners := w.listeners
+	w.mu.Unlock()
+	for _, f := range listeners {
+		f()
+	}
+}
