@@ -53,6 +53,9 @@ func (c *Conn) NetConn() net.Conn { return c.Conn }
 // ConnectionState describes the handshake.
 func (c *Conn) ConnectionState() tls.ConnectionState { return c.session.tls.ConnectionState() }
 
+// ReadThrough makes the reads that may wait go through r, which reads the same socket. Call it before the first Read.
+func (c *Conn) ReadThrough(r io.Reader) { c.socket.reader = r }
+
 // Read waits for one record, and adds those that have arrived with it.
 func (c *Conn) Read(b []byte) (int, error) {
 	s := &c.session

@@ -1,13 +1,14 @@
 package tlsio
 
 import (
+	"io"
 	"net"
 	"syscall"
 )
 
 // socket adds reads and writes that do not wait to a connection. Unless it is the kernel's, they transfer nothing.
 type socket struct {
-	nc      net.Conn
+	reader  io.Reader       // for reads that wait
 	raw     syscall.RawConn // or nil
 	in, out attempt
 
@@ -16,7 +17,7 @@ type socket struct {
 }
 
 func (s *socket) init(nc net.Conn) {
-	s.nc = nc
+	s.reader = nc
 	if tcp, ok := nc.(*net.TCPConn); ok { // not any syscall.Conn: a wrapper must see its bytes
 		s.raw, _ = tcp.SyscallConn() // nil if it fails
 		s.in.init(sysRead)
@@ -27,7 +28,7 @@ func (s *socket) init(nc net.Conn) {
 func (s *socket) Read(b []byte) (n int, err error) {
 	switch {
 	case !s.noWait:
-		n, err = s.nc.Read(b)
+		n, err = s.reader.Read(b)
 	case s.raw != nil && !s.drained:
 		n, err = s.in.run(s.raw.Read, b)
 	}
