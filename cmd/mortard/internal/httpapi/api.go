@@ -53,7 +53,7 @@ type API struct {
 	mux       *http.ServeMux
 	spec      huma.API
 	waiting   chan struct{}
-	receivers receivers
+	receivers *receivers
 	relay     relay
 	scans     chan struct{}
 
@@ -75,6 +75,7 @@ func New(opts Options) *API {
 	config.Security = []map[string][]string{{"token": {}}}
 	a := &API{opts: opts, mux: http.NewServeMux(), waiting: make(chan struct{}, maxWaiting)}
 	a.relay = relay{Peers: opts.Peers, nodes: opts.Nodes}
+	a.receivers = newReceivers(opts.Dial)
 	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
 	a.mux.HandleFunc("/", a.notFound)
@@ -131,7 +132,7 @@ func (a *API) addRoutes() {
 // Close ends the history, and the group memberships of HTTP receivers.
 func (a *API) Close() {
 	a.stopMonitor()
-	a.receivers.close()
+	a.receivers.gateway.Close()
 }
 
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {

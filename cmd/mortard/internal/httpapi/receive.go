@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -38,27 +39,19 @@ type receiveResult struct {
 	Messages []receivedMessage `json:"messages" doc:"Empty if none came within wait_ms"`
 }
 
-func keyOf(ctx context.Context, p *GroupPath) receiverKey {
-	who := callerOf(ctx)
-	return receiverKey{who.User(), who.token, p.Topic, p.Group}
-}
-
 func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult, err error) {
 	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
 		return out, invalid("%v", err)
 	}
-	r, err := a.receivers.acquire(keyOf(ctx, &in.GroupPath))
+	s, err := a.receivers.get(ctx, &in.GroupPath)
 	if err != nil {
 		return out, err
 	}
-	defer r.release()
-	k, err := r.join(ctx, a.dial)
-	if err != nil {
-		return out, err
-	}
+	defer s.Release(nil)
+	k, lease := s.Value.consumer, time.Duration(in.LeaseMs)*time.Millisecond
 	messages, err := gather(ctx, k, in.Max, time.Duration(in.WaitMs)*time.Millisecond)
 	if err != nil {
-		releaseAll(messages)
+		gateway.Release(messages)
 		return out, err
 	}
 	if len(messages) > 1 && k.Shared() {
@@ -67,8 +60,8 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	out.Messages = []receivedMessage{}
 	for _, m := range messages {
 		out.Messages = append(out.Messages, receivedMessage{
-			r.lease(m, time.Duration(in.LeaseMs)*time.Millisecond), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven,
-			msgjson.ContentOf(m.Key, m.Value, m.Properties()),
+			s.Value.receipts.Issue(m, lease, ""), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()),
+			m.Redriven, msgjson.ContentOf(m.Key, m.Value, m.Properties()),
 		})
 	}
 	return out, nil
@@ -88,7 +81,7 @@ func gather(ctx context.Context, k *client.Consumer, most int, wait time.Duratio
 		switch n += got; {
 		case err == nil:
 		case errors.Is(err, client.ErrClosed):
-			return messages[:n], errStopping
+			return messages[:n], gateway.ErrStopping
 		case errors.Is(err, context.DeadlineExceeded):
 			return messages[:n], ctx.Err()
 		default:
@@ -96,15 +89,6 @@ func gather(ctx context.Context, k *client.Consumer, most int, wait time.Duratio
 		}
 	}
 	return messages[:n], ctx.Err()
-}
-
-// releaseAll gives back messages that no script has seen.
-func releaseAll(messages []*client.Message) {
-	for _, m := range messages {
-		if errors.Is(m.Release(), client.ErrBrokerTooOld) {
-			_ = m.Nack(protocol.NackRetryNow) // if the delivery has ended, the broker redelivers it anyway
-		}
-	}
 }
 
 // isolateLastAttempt reduces messages to one, if it has failed before and is on its last attempt. A script that dies of
@@ -180,30 +164,37 @@ func (a *API) nack(ctx context.Context, in *nackInput) (settled, error) {
 	})
 }
 
-// settle ends the deliveries of all valid receipts, concurrently so that they share a commit. Any other receipt makes the request fail.
-func (a *API) settle(ctx context.Context, p *GroupPath, receipts []string, end func(context.Context, *client.Message) error) (settled, error) {
+// settle ends the deliveries of all valid receipts.
+func (a *API) settle(ctx context.Context, p *GroupPath, receipts []string,
+	end func(context.Context, *client.Message) error,
+) (settled, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	messages, done := a.receivers.redeem(keyOf(ctx, p), receipts)
-	defer done()
-	results := make(chan error)
-	for _, m := range messages {
-		go func() { results <- end(ctx, m) }()
-	}
-	var out settled
-	for range messages {
-		if <-results == nil {
-			out.Count++
-		}
-	}
-	return out, unconfirmed(out.Count, len(receipts))
+	return a.eachReceipt(ctx, p, receipts, func(r receiver, handle string) bool {
+		m := r.receipts.Take(handle)
+		return m != nil && end(ctx, m) == nil
+	})
 }
 
-// unconfirmed returns the error of a request of which not all receipts were confirmed, or nil.
-func unconfirmed(confirmed, all int) error {
-	if confirmed == all {
-		return nil
+// eachReceipt confirms the receipts concurrently, so that they share a commit. It fails unless all were confirmed.
+func (a *API) eachReceipt(ctx context.Context, p *GroupPath, receipts []string,
+	confirm func(r receiver, handle string) bool,
+) (out settled, err error) {
+	if s := a.receivers.pool.Find(keyOf(ctx, p)); s != nil {
+		defer s.Release(nil)
+		confirmed := make(chan bool)
+		for _, handle := range receipts {
+			go func() { confirmed <- confirm(s.Value, handle) }()
+		}
+		for range receipts {
+			if <-confirmed {
+				out.Count++
+			}
+		}
 	}
-	return problem(http.StatusConflict, "%d of %d receipts were not confirmed: they are unknown, used or expired, "+
-		"or the partition or the leader has moved; unfinished messages are delivered again", all-confirmed, all)
+	if all := len(receipts); out.Count < all {
+		err = problem(http.StatusConflict, "%d of %d receipts were not confirmed: they are unknown, used or expired, "+
+			"or the partition or the leader has moved; unfinished messages are delivered again", all-out.Count, all)
+	}
+	return out, err
 }

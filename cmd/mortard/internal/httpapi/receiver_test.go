@@ -1,29 +1,44 @@
 package httpapi
 
 import (
+	"context"
+	"errors"
 	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 )
 
 func TestReceivers_OneUserCannotTakeThemAll(t *testing.T) {
-	var rs receivers
-	defer rs.close()
-	var last *receiver
-	for i := range maxReceivers / 2 {
-		var err error
-		if last, err = rs.acquire(receiverKey{user: "greedy", group: strconv.Itoa(i)}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		rs := newReceivers(func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		defer rs.gateway.Close()
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		admitted := func(user, group string) bool {
+			_, err := rs.pool.Get(ended, gateway.Caller{User: user}, gateway.Key{User: user, Group: group}, rs.join)
+			return errors.Is(err, gateway.ErrNoLeader)
 		}
-	}
-	more := receiverKey{user: "greedy", group: "more"}
-	if _, err := rs.acquire(more); err == nil {
-		t.Error("one user got more than half of the receivers")
-	}
-	last.release()
-	last.expire()
-	for _, key := range []receiverKey{more, {user: "other"}} {
-		if _, err := rs.acquire(key); err != nil {
-			t.Errorf("%+v: %v", key, err)
+		for i := range maxReceivers / 2 {
+			if !admitted("greedy", strconv.Itoa(i)) {
+				t.Fatalf("receiver %d was refused", i)
+			}
 		}
-	}
+		if admitted("greedy", "more") {
+			t.Error("one user got more than half of the receivers")
+		}
+		if !admitted("other", "more") {
+			t.Error("another user was refused")
+		}
+		time.Sleep(receiverIdle + time.Millisecond)
+		if !admitted("greedy", "more") {
+			t.Error("idle receivers still count")
+		}
+	})
 }

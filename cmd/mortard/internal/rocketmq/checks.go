@@ -9,6 +9,7 @@ import (
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
@@ -22,12 +23,13 @@ const (
 // checks carries the broker's questions about pending transactions to producers' Telemetry streams. It listens for a
 // topic's checks only while a producer of that topic has a stream. Otherwise it would take them from other nodes.
 type checks struct {
-	listeners *pool[*client.TxProducer]
+	gateway   *gateway.Gateway
+	listeners *gateway.Pool[*client.TxProducer]
 	shares    connlimit.Shares
 
 	mu       sync.Mutex
-	byTopic  map[sessionKey]*rotation    // by token and topic
-	byClient map[sessionKey]*checkStream // by token and client id; the newest
+	byTopic  map[gateway.Key]*rotation    // by token and topic
+	byClient map[gateway.Key]*checkStream // by token and client id; the newest
 }
 
 // checkStream is a producer's Telemetry stream.
@@ -41,17 +43,17 @@ type checkStream struct {
 // rotation is the streams that take turns with a topic's checks, because a producer without a checker ignores them.
 type rotation struct {
 	streams []*checkStream
-	stop    context.CancelFunc
+	stop    context.CancelCauseFunc
 }
 
-func newChecks(b *backend) *checks {
+func newChecks(g *gateway.Gateway) *checks {
 	return &checks{
-		listeners: newPool[*client.TxProducer](b),
-		byTopic:   map[sessionKey]*rotation{}, byClient: map[sessionKey]*checkStream{},
+		gateway: g, listeners: gateway.NewPool[*client.TxProducer](g),
+		byTopic: map[gateway.Key]*rotation{}, byClient: map[gateway.Key]*checkStream{},
 	}
 }
 
-func clientKey(who *caller) sessionKey { return sessionKey{token: who.token, clientID: who.clientID} }
+func clientKey(who *caller) gateway.Key { return gateway.Key{Token: who.token, ClientID: who.clientID} }
 
 // join returns a stream without topics. It must be passed to leave.
 func (k *checks) join(who *caller, done <-chan struct{}) *checkStream {
@@ -69,11 +71,11 @@ func (k *checks) leave(s *checkStream) {
 		delete(k.byClient, key)
 	}
 	for topic := range s.topics {
-		key := sessionKey{token: s.who.token, topic: topic}
+		key := gateway.Key{Token: s.who.token, Topic: topic}
 		r := k.byTopic[key]
 		r.streams = slices.DeleteFunc(r.streams, func(other *checkStream) bool { return other == s })
 		if len(r.streams) == 0 {
-			r.stop()
+			r.stop(nil)
 			delete(k.byTopic, key)
 		}
 	}
@@ -99,55 +101,56 @@ func (k *checks) add(s *checkStream, topic string) {
 	if s.topics[topic] {
 		return
 	}
-	key, who := sessionKey{token: s.who.token, topic: topic}, s.who
+	key, who := gateway.Key{Token: s.who.token, Topic: topic}, s.who
 	r := k.byTopic[key]
 	if r == nil {
 		if _, ok := k.shares.Acquire(who.User(), maxCheckedTopics); !ok {
 			return // the next Settings or transaction tries again
 		}
-		r = new(rotation)
-		b := k.listeners.backend
-		ctx, stop := context.WithCancel(b.ctx)
-		r.stop, k.byTopic[key] = stop, r
-		b.running.Go(func() {
+		stop, err := k.gateway.Go(func(ctx context.Context) {
 			defer k.shares.Release(who.User())
 			k.listen(ctx, who, key)
 		})
+		if err != nil {
+			return // the listener has stopped
+		}
+		r = &rotation{stop: stop}
+		k.byTopic[key] = r
 	}
 	s.topics[topic], r.streams = true, append(r.streams, s)
 }
 
 // listen keeps a TxProducer with a checker open until ctx ends.
-func (k *checks) listen(ctx context.Context, who *caller, key sessionKey) {
-	open := func(ctx context.Context, s *session[*client.TxProducer]) (*client.TxProducer, error) {
+func (k *checks) listen(ctx context.Context, who *caller, key gateway.Key) {
+	open := func(ctx context.Context, s *gateway.Session[*client.TxProducer]) (*client.TxProducer, error) {
 		ask := func(ctx context.Context, check client.TxCheck) (client.TxDecision, error) {
 			k.ask(ctx, key, &check)
 			return client.TxUndecided, nil // the client responds with EndTransaction, on any node
 		}
-		return s.client.NewTxProducer(ctx, key.topic, producerGroup(key.topic), client.TxProducerOptions{Check: ask})
+		return s.Client.NewTxProducer(ctx, key.Topic, producerGroup(key.Topic), client.TxProducerOptions{Check: ask})
 	}
 	for running := true; running; running = sleep(ctx, relistenPause) {
-		if !who.Allowed(transactionNeed(key.topic)) {
+		if !who.Allowed(transactionNeed(key.Topic)) {
 			continue
 		}
 		// It waits even when ctx ends, because a session that is still opening must be ended too.
-		s, err := k.listeners.get(context.WithoutCancel(ctx), who, key, open)
+		s, err := k.listeners.Get(context.WithoutCancel(ctx), who.identity(), key, open)
 		if err != nil {
 			continue
 		}
-		for s.value.Err() == nil && sleep(ctx, relistenPause) {
+		for s.Value.Err() == nil && sleep(ctx, relistenPause) {
 		}
-		s.release(client.ErrClosed)
+		s.Release(client.ErrClosed)
 	}
 }
 
 // ask sends a check to the stream whose turn it is.
-func (k *checks) ask(ctx context.Context, key sessionKey, check *client.TxCheck) {
+func (k *checks) ask(ctx context.Context, key gateway.Key, check *client.TxCheck) {
 	s := k.next(key, check.Checks)
-	if s == nil || !s.who.Allowed(transactionNeed(key.topic)) {
+	if s == nil || !s.who.Allowed(transactionNeed(key.Topic)) {
 		return
 	}
-	m := messageOf(&pb.Resource{Name: key.topic}, check.Key, check.Value, check.Properties)
+	m := messageOf(&pb.Resource{Name: key.Topic}, check.Key, check.Value, check.Properties)
 	m.SystemProperties.MessageType = pb.MessageType_TRANSACTION
 	command := &pb.TelemetryCommand{Status: statusOK, Command: &pb.TelemetryCommand_RecoverOrphanedTransactionCommand{
 		RecoverOrphanedTransactionCommand: &pb.RecoverOrphanedTransactionCommand{
@@ -162,7 +165,7 @@ func (k *checks) ask(ctx context.Context, key sessionKey, check *client.TxCheck)
 }
 
 // next goes by the number of a transaction's check, so that each transaction comes to every stream.
-func (k *checks) next(key sessionKey, checkNumber int) *checkStream {
+func (k *checks) next(key gateway.Key, checkNumber int) *checkStream {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.byTopic[key]

@@ -5,13 +5,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 )
 
 const (
@@ -27,37 +26,24 @@ const (
 // errDisconnected ends the session of a push consumer whose client has gone without notice.
 var errDisconnected = errors.New("the client's connection has ended")
 
-// consumer is one client's membership in a consumer group, with the receipts of its unfinished deliveries. The Go
-// client renews their leases, so the invisible duration is kept here.
-//
-// A receipt handle is the consumer's random id, a dot and a serial number.
+// consumer is one client's membership in a consumer group. Its receipt handles start with its id and a dot.
 type consumer struct {
 	id       string
-	key      sessionKey
+	key      gateway.Key
 	member   *client.Consumer
-	counters *counters
-	unwatch  func() bool // stops watching a push consumer's connection
+	receipts *gateway.Receipts[*client.Message] // labelled with the attempt id of their receive
+	unwatch  func() bool                        // stops watching a push consumer's connection
 
-	mu       sync.Mutex
-	tags     []string // the last that were found to be the group's
-	receipts map[string]*receipt
-	serial   uint64
-	closed   bool
-	// attemptID is that of the last receive with messages.
-	attemptID string
+	mu        sync.Mutex
+	tags      []string // the last that were found to be the group's
+	attemptID string   // of the last receive with messages
 }
 
-type receipt struct {
-	message   *client.Message
-	attemptID string
-	deadline  time.Time
-	expiry    *time.Timer
-}
-
-func newConsumer(key sessionKey, member *client.Consumer, tags []string, n *counters) *consumer {
-	return &consumer{
-		id: rand.Text(), key: key, member: member, counters: n, tags: tags, receipts: map[string]*receipt{},
-	}
+func newConsumer(key gateway.Key, member *client.Consumer, tags []string, n *counters) *consumer {
+	k := &consumer{id: rand.Text(), key: key, member: member, tags: tags}
+	const reason = "not acknowledged within the invisible duration"
+	k.receipts = gateway.NewReceipts[*client.Message](k.id+".", reason, &n.receipts)
+	return k
 }
 
 func consumerID(handle string) string {
@@ -66,7 +52,7 @@ func consumerID(handle string) string {
 }
 
 // pushes reports whether the deliveries last as long as the client's connection, which is what push consumers ask for.
-func (k *consumer) pushes() bool { return k.key.conn != nil }
+func (k *consumer) pushes() bool { return k.key.Conn != nil }
 
 // checkTags returns an error unless tags are the group's. It asks the broker only when they have changed.
 func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []string) error {
@@ -76,7 +62,7 @@ func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []strin
 	if known {
 		return nil
 	}
-	if _, err := (subscription{k.key.topic, k.key.group}).settingsFor(ctx, c, tags); err != nil {
+	if _, err := (subscription{k.key.Topic, k.key.Group}).settingsFor(ctx, c, tags); err != nil {
 		return err
 	}
 	k.mu.Lock()
@@ -102,90 +88,20 @@ func (k *consumer) poll(ctx context.Context, most int) ([]*client.Message, error
 	return messages[:n], nil
 }
 
-// unfinished returns the number of receipts.
-func (k *consumer) unfinished() int {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return len(k.receipts)
-}
-
 // capacity returns how many more receipts there may be. It first drops those that a failover has made useless.
 func (k *consumer) capacity() int {
-	if k.unfinished() >= maxReceipts {
-		k.takeAll(func(r *receipt) bool { return !r.message.Active() })
+	if k.receipts.Len() >= maxReceipts {
+		k.receipts.TakeAll(func(m *client.Message, _ string) bool { return !m.Active() })
 	}
-	return maxReceipts - k.unfinished()
+	return maxReceipts - k.receipts.Len()
 }
 
 // issue returns a receipt handle for m. Unless it is taken within the invisible time, the attempt has failed.
 func (k *consumer) issue(m *client.Message, invisible time.Duration, attemptID string) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.serial++
-	handle := k.id + "." + strconv.FormatUint(k.serial, 36)
-	if k.closed { // the message has returned to the group
-		return handle
-	}
 	k.attemptID = attemptID
-	k.receipts[handle] = &receipt{
-		m, attemptID, time.Now().Add(invisible), time.AfterFunc(invisible, func() { k.expire(handle) }),
-	}
-	k.counters.receipts.Add(1)
-	return handle
-}
-
-// take ends a receipt and returns its message, or nil if there is no such receipt.
-func (k *consumer) take(handle string) *client.Message {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.takeLocked(handle)
-}
-
-func (k *consumer) takeLocked(handle string) *client.Message {
-	r := k.receipts[handle]
-	if r == nil {
-		return nil
-	}
-	r.expiry.Stop()
-	delete(k.receipts, handle)
-	k.counters.receipts.Add(-1)
-	return r.message
-}
-
-func (k *consumer) takeAll(match func(*receipt) bool) (messages []*client.Message) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for handle, r := range k.receipts {
-		if match(r) {
-			messages = append(messages, k.takeLocked(handle))
-		}
-	}
-	return messages
-}
-
-// extend restarts a receipt's invisible time, and reports whether the receipt is valid.
-func (k *consumer) extend(handle string, invisible time.Duration) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.receipts[handle]
-	if r == nil || r.message.Progress() != nil {
-		return false
-	}
-	r.deadline = time.Now().Add(invisible)
-	r.expiry.Reset(invisible)
-	return true
-}
-
-func (k *consumer) expire(handle string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if r := k.receipts[handle]; r == nil || time.Now().Before(r.deadline) {
-		return // it was taken or extended while this call waited for the lock
-	}
-	nack := client.NackOptions{Reason: protocol.NackRetryNow, Error: "not acknowledged within the invisible duration"}
-	if k.takeLocked(handle).NackWith(nack) == nil { // otherwise the broker redelivers it anyway
-		k.counters.invisibleTimeouts.Add(1)
-	}
+	return k.receipts.Issue(m, invisible, attemptID)
 }
 
 // takeBackLost releases the messages of the last receive if attemptID repeats it. A push consumer does that when it has
@@ -195,16 +111,7 @@ func (k *consumer) takeBackLost(attemptID string) {
 	repeated := attemptID != "" && attemptID == k.attemptID
 	k.mu.Unlock()
 	if repeated {
-		releaseAll(k.takeAll(func(r *receipt) bool { return r.attemptID == attemptID }))
-	}
-}
-
-// releaseAll gives back messages that the client has not seen, without using up an attempt.
-func releaseAll(messages []*client.Message) {
-	for _, m := range messages {
-		if m != nil {
-			_ = m.Release() // if the delivery has ended, the broker redelivers it anyway
-		}
+		gateway.Release(k.receipts.TakeAll(func(_ *client.Message, id string) bool { return id == attemptID }))
 	}
 }
 
@@ -220,8 +127,5 @@ func (k *consumer) close(cause error) {
 		defer cancel()
 		_ = k.member.Close(ctx) // every ACK that a call reported was confirmed before
 	}
-	k.mu.Lock()
-	k.closed = true
-	k.mu.Unlock()
-	k.takeAll(func(*receipt) bool { return true })
+	k.receipts.Close()
 }

@@ -12,6 +12,7 @@ import (
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 )
 
@@ -26,7 +27,7 @@ var producerOptions = client.ProducerOptions{MaxBufferedBytes: 16 << 20, Deliver
 
 // publisher serves SendMessage, with a Producer for each token and topic.
 type publisher struct {
-	producers    *pool[*client.Producer]
+	producers    *gateway.Pool[*client.Producer]
 	transactions *transactions
 	counters     *counters
 }
@@ -152,27 +153,27 @@ func gunzip(compressed []byte, space int, memory *requestReader) ([]byte, error)
 func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 	records []client.Record,
 ) (entries []*pb.SendResultEntry, failure error) {
-	s, err := p.producers.get(ctx, who, sessionKey{token: who.token, topic: topic}, openProducer)
+	s, err := p.producers.Get(ctx, who.identity(), gateway.Key{Token: who.token, Topic: topic}, openProducer)
 	if err != nil {
 		return nil, err
 	}
 	last := len(records) - 1
 	futures := make([]*client.Future, last)
 	for i := range futures {
-		futures[i] = s.value.SendAsync(ctx, records[i])
+		futures[i] = s.Value.SendAsync(ctx, records[i])
 	}
 	entries, stored := make([]*pb.SendResultEntry, len(records)), false
 	note := func(i int, result client.Result, err error) {
 		entries[i] = entryOf(records[i].Properties.ID, result, err)
 		stored, failure = stored || err == nil, cmp.Or(failure, err)
 	}
-	result, err := s.value.Send(ctx, records[last]) // unlike a Future, it says why it timed out
+	result, err := s.Value.Send(ctx, records[last]) // unlike a Future, it says why it timed out
 	note(last, result, err)
 	for i, f := range futures {
 		result, err := f.Wait(ctx)
 		note(i, result, err)
 	}
-	s.release(failure)
+	s.Release(failure)
 	if !stored {
 		return nil, failure
 	}
@@ -189,6 +190,6 @@ func entryOf(id string, result client.Result, err error) *pb.SendResultEntry {
 	return &pb.SendResultEntry{Status: statusOK, MessageId: id, Offset: int64(result.Sequence) - 1}
 }
 
-func openProducer(ctx context.Context, s *session[*client.Producer]) (*client.Producer, error) {
-	return s.client.NewProducer(ctx, s.key.topic, producerOptions)
+func openProducer(ctx context.Context, s *gateway.Session[*client.Producer]) (*client.Producer, error) {
+	return s.Client.NewProducer(ctx, s.Key.Topic, producerOptions)
 }

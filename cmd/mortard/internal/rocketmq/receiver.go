@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
@@ -38,16 +39,16 @@ var statusEmpty = &pb.Status{Code: pb.Code_MESSAGE_NOT_FOUND, Message: "no new m
 // receiver serves the calls of consumers: ReceiveMessage here, and those with a receipt in settle.go.
 type receiver struct {
 	stopping  context.Context
-	consumers *pool[*consumer]
+	consumers *gateway.Pool[*consumer]
 	byID      sync.Map // of the open consumers
 	responses connlimit.Shares
 	counters  *counters
 }
 
-func newReceiver(stopping context.Context, b *backend, n *counters) *receiver {
-	r := &receiver{stopping: stopping, consumers: newPool[*consumer](b), counters: n}
-	r.consumers.inUse = func(k *consumer) bool { return k.unfinished() > 0 }
-	r.consumers.finish = func(k *consumer, cause error) {
+func newReceiver(stopping context.Context, g *gateway.Gateway, n *counters) *receiver {
+	r := &receiver{stopping: stopping, consumers: gateway.NewPool[*consumer](g), counters: n}
+	r.consumers.InUse = func(k *consumer) bool { return k.receipts.Len() > 0 }
+	r.consumers.Finish = func(k *consumer, cause error) {
 		r.byID.Delete(k.id)
 		k.close(cause)
 	}
@@ -56,7 +57,7 @@ func newReceiver(stopping context.Context, b *backend, n *counters) *receiver {
 
 // poll is a checked ReceiveMessageRequest.
 type poll struct {
-	key       sessionKey
+	key       gateway.Key
 	topic     *pb.Resource // as the client names it
 	tags      []string
 	batchSize int
@@ -81,7 +82,7 @@ func readPoll(c *call) (*poll, error) {
 			maxAttemptIDBytes)
 	}
 	p := &poll{
-		key:   sessionKey{token: c.token, clientID: c.clientID, topic: sub.topic, group: sub.group},
+		key:   gateway.Key{Token: c.token, ClientID: c.clientID, Topic: sub.topic, Group: sub.group},
 		topic: topic, batchSize: min(int(in.BatchSize), maxBatchSize),
 		until: time.Now().Add(pollTime(c.stream.Context(), in.LongPollingTimeout)),
 	}
@@ -89,7 +90,7 @@ func readPoll(c *call) (*poll, error) {
 		return nil, err
 	}
 	if in.AutoRenew {
-		p.key.conn, p.invisible, p.attemptID = c.conn, maxPushTime, in.GetAttemptId()
+		p.key.Conn, p.invisible, p.attemptID = c.conn.alive, maxPushTime, in.GetAttemptId()
 	} else if p.invisible = in.InvisibleDuration.AsDuration(); p.invisible <= 0 || p.invisible > maxInvisibleTime {
 		return nil, illegalInvisibleTime(p.invisible, maxInvisibleTime)
 	}
@@ -118,41 +119,43 @@ func (r *receiver) receive(c *call) error {
 	ctx, cancel := context.WithTimeout(ctx, timeLeft(ctx, maxPollTime+maxCallTime, responseTime))
 	defer cancel()
 	defer context.AfterFunc(r.stopping, cancel)()
-	open := func(ctx context.Context, s *session[*consumer]) (*consumer, error) { return r.open(ctx, s, p.tags) }
-	s, err := r.consumers.get(ctx, c.caller, p.key, open)
-	if errors.Is(err, client.ErrUnknownTopic) && isDeadLetters(p.key.topic) {
+	open := func(ctx context.Context, s *gateway.Session[*consumer]) (*consumer, error) {
+		return r.open(ctx, s, p.tags)
+	}
+	s, err := r.consumers.Get(ctx, c.identity(), p.key, open)
+	if errors.Is(err, client.ErrUnknownTopic) && isDeadLetters(p.key.Topic) {
 		sleep(ctx, min(time.Until(p.until), deadLetterPollTime))
 		return respond(c, nil, 0)
 	}
 	if err != nil {
-		return explainTopic(p.key.topic, err)
+		return explainTopic(p.key.Topic, err)
 	}
-	defer s.release(nil)
-	if err := s.value.checkTags(ctx, s.client, p.tags); err != nil {
+	defer s.Release(nil)
+	if err := s.Value.checkTags(ctx, s.Client, p.tags); err != nil {
 		return err
 	}
 	return r.deliver(ctx, c, s, p)
 }
 
-func (r *receiver) open(ctx context.Context, s *session[*consumer], tags []string) (*consumer, error) {
-	member, err := subscription{s.key.topic, s.key.group}.join(ctx, s.client, tags)
+func (r *receiver) open(ctx context.Context, s *gateway.Session[*consumer], tags []string) (*consumer, error) {
+	member, err := subscription{s.Key.Topic, s.Key.Group}.join(ctx, s.Client, tags)
 	if err != nil {
 		return nil, err
 	}
-	k := newConsumer(s.key, member, tags, r.counters)
+	k := newConsumer(s.Key, member, tags, r.counters)
 	r.byID.Store(k.id, k)
 	if k.pushes() {
-		k.unwatch = context.AfterFunc(s.key.conn.alive, func() {
+		k.unwatch = context.AfterFunc(s.Key.Conn, func() {
 			if r.stopping.Err() == nil { // otherwise this node has closed the connection
-				s.end(errDisconnected)
+				s.End(errDisconnected)
 			}
 		})
 	}
 	return k, nil
 }
 
-func (r *receiver) deliver(ctx context.Context, c *call, s *session[*consumer], p *poll) error {
-	k := s.value
+func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*consumer], p *poll) error {
+	k := s.Value
 	k.takeBackLost(p.attemptID)
 	most := min(p.batchSize, k.capacity())
 	if most <= 0 {
@@ -163,12 +166,12 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *session[*consumer], 
 	defer cancel()
 	messages, err := k.poll(ctx, most)
 	if err != nil {
-		s.end(err)
-		return explainTopic(p.key.topic, err)
+		s.End(err)
+		return explainTopic(p.key.Topic, err)
 	}
 	out, reserved := r.convert(c.User(), p.topic, messages)
 	defer r.responses.ReleaseN(c.User(), reserved)
-	if releaseAll(messages[len(out):]); len(out) == 0 && len(messages) > 0 {
+	if gateway.Release(messages[len(out):]); len(out) == 0 && len(messages) > 0 {
 		return refuse(pb.Code_TOO_MANY_REQUESTS, "the consumers of user %q have yet to read its share of this node's "+
 			"%d bytes of responses: retry later", c.User(), maxResponseMemory)
 	}
@@ -179,9 +182,9 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *session[*consumer], 
 	}
 	if err := respond(c, out, reserved); err != nil { // clients discard an incomplete response
 		for i, m := range out {
-			messages[i] = k.take(m.SystemProperties.GetReceiptHandle())
+			messages[i] = k.receipts.Take(m.SystemProperties.GetReceiptHandle())
 		}
-		releaseAll(messages)
+		gateway.Release(messages)
 		return err
 	}
 	r.counters.delivered.Add(uint64(len(out)))
@@ -228,13 +231,9 @@ func respond(c *call, messages []*pb.Message, size int) error {
 func (r *receiver) terminate(_ context.Context, c *call,
 	in *pb.NotifyClientTerminationRequest,
 ) (*pb.NotifyClientTerminationResponse, error) {
-	own := func(key sessionKey) bool {
-		return key.token == c.token && key.clientID == c.clientID && key.group == in.GetGroup().GetName()
-	}
-	for _, s := range r.consumers.matching(own) {
-		if s.value.pushes() || s.value.unfinished() == 0 {
-			s.end(nil)
-		}
-	}
+	r.consumers.EndMatching(func(key gateway.Key, k *consumer) bool {
+		own := key.Token == c.token && key.ClientID == c.clientID && key.Group == in.GetGroup().GetName()
+		return own && (k.pushes() || k.receipts.Len() == 0)
+	})
 	return &pb.NotifyClientTerminationResponse{Status: statusOK}, nil
 }

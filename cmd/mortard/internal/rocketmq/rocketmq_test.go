@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -44,13 +45,13 @@ func TestCodeOf_LooksBehindATimeout(t *testing.T) {
 	}
 }
 
-// stalledBackend never finishes dialing.
-func stalledBackend(t *testing.T) *backend {
-	b := newBackend(func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
+// stalledGateway never finishes dialing.
+func stalledGateway(t *testing.T) *gateway.Gateway {
+	b := newGateway(func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
-	t.Cleanup(b.close)
+	t.Cleanup(b.Close)
 	return b
 }
 
@@ -60,20 +61,20 @@ func anonymous(clientID string) *caller {
 }
 
 func TestSessions_OneUserGetsHalfOfWhatTheDescriptorsAllow(t *testing.T) {
-	s := &Server{backend: stalledBackend(t), listener: new(listener)}
+	s := &Server{gateway: stalledGateway(t), listener: new(listener)}
 	s.SetDescriptorBudget(60)
-	if sessions, conns := s.backend.limit.Load(), s.listener.limit.Load(); sessions != 20 || conns != 20 {
+	if sessions, conns := s.gateway.MaxSessions.Load(), s.listener.limit.Load(); sessions != 20 || conns != 20 {
 		t.Fatalf("60 descriptors allow %d sessions and %d connections", sessions, conns)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	p, who := newPool[struct{}](s.backend), anonymous("")
+	p, who := gateway.NewPool[struct{}](s.gateway), anonymous("")
 	get := func(topic int) error {
-		_, err := p.get(ctx, who, sessionKey{topic: strconv.Itoa(topic)}, nil)
+		_, err := p.Get(ctx, who.identity(), gateway.Key{Topic: strconv.Itoa(topic)}, nil)
 		return err
 	}
 	for i := range 20 {
-		if err := get(i % 10); !errors.Is(err, errNoLeader) {
+		if err := get(i % 10); !errors.Is(err, gateway.ErrNoLeader) {
 			t.Fatalf("call %d: %v", i, err)
 		}
 	}
@@ -83,7 +84,7 @@ func TestSessions_OneUserGetsHalfOfWhatTheDescriptorsAllow(t *testing.T) {
 }
 
 func TestChecks_EachTransactionComesToEveryStream(t *testing.T) {
-	k, key := newChecks(stalledBackend(t)), sessionKey{topic: "jobs"}
+	k, key := newChecks(stalledGateway(t)), gateway.Key{Topic: "jobs"}
 	var streams []*checkStream
 	for i := range 3 {
 		streams = append(streams, k.join(anonymous(strconv.Itoa(i)), nil))

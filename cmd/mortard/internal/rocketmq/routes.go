@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 )
 
@@ -16,7 +17,7 @@ const maxEndpointsBytes = 16 << 10
 
 // routes describes every topic as one queue, at the addresses that the client already uses. Partitions and leaders stay
 // hidden. A route that listed each node would keep Java and Go clients from starting while one is down.
-type routes struct{ lookups *pool[struct{}] }
+type routes struct{ lookups *gateway.Pool[struct{}] }
 
 func (r *routes) queryRoute(ctx context.Context, c *call, in *pb.QueryRouteRequest) (*pb.QueryRouteResponse, error) {
 	topic, err := topicName(in.Topic)

@@ -2,7 +2,7 @@
 //
 // Every call is carried out by the Go client, dialed with the caller's token. That is how a follower relays to the
 // leader, how a send waits out an election, and how spread topics work. The listener stores nothing. Its only state is
-// the sessions that it has open (sessions.go) and the receipts of unfinished deliveries (consumer.go).
+// the sessions that it has open and the receipts of unfinished deliveries; see package gateway.
 //
 // A call takes this path: conn.go accepts the connection, login.go authenticates the call's headers, call.go admits the
 // call and request.go reads it. One of routes, publisher, receiver, transactions and telemetry then serves it.
@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
@@ -66,7 +67,7 @@ type Options struct {
 type Server struct {
 	grpc     *grpc.Server
 	listener *listener
-	backend  *backend
+	gateway  *gateway.Gateway
 	counters counters
 	stop     context.CancelFunc // ends long polls and Telemetry streams
 	served   chan struct{}
@@ -79,7 +80,7 @@ func Listen(o Options) (*Server, error) {
 		return nil, fmt.Errorf("opening the RocketMQ port: %w", err)
 	}
 	stopping, stop := context.WithCancel(context.Background())
-	s := &Server{backend: newBackend(o.Dial), stop: stop, served: make(chan struct{})}
+	s := &Server{gateway: newGateway(o.Dial), stop: stop, served: make(chan struct{})}
 	log := &warnings{log: o.Logger}
 	s.listener = newListener(tcp, &s.counters, log)
 	s.grpc = grpc.NewServer(
@@ -107,12 +108,12 @@ func Listen(o Options) (*Server, error) {
 
 // handlers wires the parts, and returns the calls that they serve by name.
 func (s *Server) handlers(stopping context.Context, o *Options) map[string]handler {
-	lookups := newPool[struct{}](s.backend)
+	lookups := gateway.NewPool[struct{}](s.gateway)
 	routes := &routes{lookups}
-	checks := newChecks(s.backend)
-	transactions := &transactions{newPool[*client.TxProducer](s.backend), checks}
-	publisher := &publisher{newPool[*client.Producer](s.backend), transactions, &s.counters}
-	receiver := newReceiver(stopping, s.backend, &s.counters)
+	checks := newChecks(s.gateway)
+	transactions := &transactions{gateway.NewPool[*client.TxProducer](s.gateway), checks}
+	publisher := &publisher{gateway.NewPool[*client.Producer](s.gateway), transactions, &s.counters}
+	receiver := newReceiver(stopping, s.gateway, &s.counters)
 	telemetry := &telemetry{stopping, o.Access, lookups, checks, o.MaxAttempts}
 	return map[string]handler{
 		"QueryRoute":                      unary(routes.queryRoute),
@@ -136,7 +137,7 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 func (s *Server) SetDescriptorBudget(n int) {
 	const perSession = 2 // the control connection and the producer's or consumer's own
 	sessions := max(min(n/(1+perSession), maxSessions), 2)
-	s.backend.limit.Store(int64(sessions))
+	s.gateway.MaxSessions.Store(int64(sessions))
 	s.listener.limit.Store(int64(max(n-sessions*perSession, 1)))
 }
 
@@ -147,7 +148,7 @@ func (s *Server) Shutdown(ctx context.Context) {
 	defer context.AfterFunc(ctx, s.grpc.Stop)()
 	s.grpc.GracefulStop()
 	<-s.served
-	s.backend.close()
+	s.gateway.Close()
 }
 
 // Stats describes a Server for monitoring.
@@ -160,23 +161,23 @@ type Stats struct {
 }
 
 type counters struct {
-	receipts                                  atomic.Int64
-	accepted, rejected                        atomic.Uint64
-	authFailures, tlsFailures                 atomic.Uint64
-	requests, refused, badRequests            atomic.Uint64
-	sent, delivered, acked, invisibleTimeouts atomic.Uint64
+	receipts                       gateway.ReceiptCounters
+	accepted, rejected             atomic.Uint64
+	authFailures, tlsFailures      atomic.Uint64
+	requests, refused, badRequests atomic.Uint64
+	sent, delivered, acked         atomic.Uint64
 }
 
 // Stats returns the current figures.
 func (s *Server) Stats() Stats {
 	n := &s.counters
 	return Stats{
-		Connections: s.listener.open.Load(), Sessions: s.backend.open.Load(), Receipts: n.receipts.Load(),
+		Connections: s.listener.open.Load(), Sessions: s.gateway.Sessions(), Receipts: n.receipts.Held.Load(),
 		Accepted: n.accepted.Load(), Rejected: n.rejected.Load(),
 		AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		Requests: n.requests.Load(), Refused: n.refused.Load(), BadRequests: n.badRequests.Load(),
 		Sent: n.sent.Load(), Delivered: n.delivered.Load(), Acked: n.acked.Load(),
-		InvisibleTimeouts: n.invisibleTimeouts.Load(),
+		InvisibleTimeouts: n.receipts.Expired.Load(),
 	}
 }
 

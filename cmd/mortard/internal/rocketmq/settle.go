@@ -18,7 +18,7 @@ var errStaleReceipt = refuse(pb.Code_INVALID_RECEIPT_HANDLE, "the receipt is use
 func (r *receiver) holder(who *caller, sub subscription, handle string) *consumer {
 	found, _ := r.byID.Load(consumerID(handle))
 	k, _ := found.(*consumer)
-	if k == nil || k.key.token != who.token || k.key.topic != sub.topic || k.key.group != sub.group {
+	if k == nil || k.key.Token != who.token || k.key.Topic != sub.topic || k.key.Group != sub.group {
 		return nil
 	}
 	return k
@@ -29,7 +29,7 @@ func settle(k *consumer, handle string, end func(*client.Message) error) error {
 	if k == nil {
 		return errStaleReceipt
 	}
-	m := k.take(handle)
+	m := k.receipts.Take(handle)
 	if m == nil {
 		return errStaleReceipt
 	}
@@ -100,7 +100,7 @@ func (r *receiver) changeInvisibleDuration(ctx context.Context, c *call,
 			nack.Reason = protocol.NackRetryNow
 		}
 		err = settle(k, handle, func(m *client.Message) error { return m.NackSync(ctx, nack) })
-	case !k.extend(handle, d):
+	case !k.receipts.Extend(handle, d):
 		err = errStaleReceipt
 	}
 	// Clients replace their handle with this one even after a refusal.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
 )
@@ -37,7 +38,7 @@ var exponentialDelays = []time.Duration{
 type telemetry struct {
 	stopping    context.Context
 	access      *access.Controller
-	lookups     *pool[struct{}]
+	lookups     *gateway.Pool[struct{}]
 	checks      *checks
 	maxAttempts int
 }

@@ -7,6 +7,7 @@ import (
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
 )
 
@@ -19,16 +20,17 @@ func transactionNeed(topic string) access.Need {
 
 // transactions prepares and ends transactional messages. A transaction id is a client.TxHandle, so any node can end it.
 type transactions struct {
-	producers *pool[*client.TxProducer]
+	producers *gateway.Pool[*client.TxProducer]
 	checks    *checks
 }
 
-func (t *transactions) producer(ctx context.Context, who *caller, topic string) (*session[*client.TxProducer], error) {
-	return t.producers.get(ctx, who, sessionKey{token: who.token, topic: topic},
-		func(ctx context.Context, s *session[*client.TxProducer]) (*client.TxProducer, error) {
+func (t *transactions) producer(ctx context.Context, who *caller, topic string,
+) (*gateway.Session[*client.TxProducer], error) {
+	return t.producers.Get(ctx, who.identity(), gateway.Key{Token: who.token, Topic: topic},
+		func(ctx context.Context, s *gateway.Session[*client.TxProducer]) (*client.TxProducer, error) {
 			// A check may go to a producer without a checker, so only the timeout gives up on a transaction.
 			opts := client.TxProducerOptions{MaxChecks: math.MaxUint16}
-			return s.client.NewTxProducer(ctx, topic, producerGroup(topic), opts)
+			return s.Client.NewTxProducer(ctx, topic, producerGroup(topic), opts)
 		})
 }
 
@@ -40,8 +42,8 @@ func (t *transactions) prepare(ctx context.Context, who *caller, topic string,
 		return nil, err
 	}
 	t.checks.addTopicOfClient(who, topic) // its Settings need not list the topic
-	handle, err := s.value.Prepare(ctx, r)
-	s.release(err)
+	handle, err := s.Value.Prepare(ctx, r)
+	s.Release(err)
 	return []*pb.SendResultEntry{{Status: statusOK, MessageId: r.Properties.ID, TransactionId: handle.String()}}, err
 }
 
@@ -66,11 +68,11 @@ func (t *transactions) end(ctx context.Context, c *call,
 	}
 	switch in.Resolution {
 	case pb.TransactionResolution_COMMIT:
-		_, err = s.value.Commit(ctx, handle)
+		_, err = s.Value.Commit(ctx, handle)
 	case pb.TransactionResolution_ROLLBACK:
-		err = s.value.Rollback(ctx, handle)
+		err = s.Value.Rollback(ctx, handle)
 	default: // the checker does not know yet, and is asked again
 	}
-	s.release(err)
+	s.Release(err)
 	return &pb.EndTransactionResponse{Status: statusOK}, err
 }

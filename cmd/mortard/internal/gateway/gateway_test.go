@@ -1,0 +1,232 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const idle, openTimeout, lease = time.Second, 5 * time.Second, 10 * time.Second
+
+var errFull = errors.New("full")
+
+type delivery struct {
+	ended atomic.Bool
+	nack  atomic.Pointer[client.NackOptions]
+}
+
+func (d *delivery) Progress() error {
+	if d.ended.Load() {
+		return client.ErrDeliveryEnded
+	}
+	return nil
+}
+
+func (d *delivery) NackWith(opts client.NackOptions) error {
+	if d.ended.Swap(true) {
+		return client.ErrDeliveryEnded
+	}
+	d.nack.Store(&opts)
+	return nil
+}
+
+type table = *Receipts[*delivery]
+
+// listener is a pool of consumers whose broker only accepts connections.
+type listener struct {
+	*testing.T
+	gateway  *Gateway
+	pool     *Pool[table]
+	counters ReceiptCounters
+	election atomic.Int64 // how long opening takes
+	finished chan error
+}
+
+func connect(context.Context, string, string) (net.Conn, error) {
+	ours, theirs := net.Pipe()
+	go func() {
+		theirs.Read(make([]byte, 1024))
+		theirs.Write(protocol.AppendOKEmpty(nil, protocol.OpConnect))
+		io.Copy(io.Discard, theirs)
+	}()
+	return ours, nil
+}
+
+func simulate(t *testing.T, test func(*listener)) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &listener{T: t, finished: make(chan error, 10)}
+		l.gateway = New(Options{
+			MaxSessions: 4, IdleTimeout: idle, OpenTimeout: openTimeout,
+			Refuse: func(string, int, int) error { return errFull },
+			Dial: func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
+				return client.Dial(ctx, "127.0.0.1:1", client.WithDialer(connect), client.WithLogger(nil))
+			},
+		})
+		defer l.gateway.Close() // synctest fails if a Client stays open
+		l.pool = NewPool[table](l.gateway)
+		l.pool.InUse = func(r table) bool { return r.Len() > 0 }
+		l.pool.Finish = func(r table, cause error) {
+			r.Close()
+			l.finished <- cause
+		}
+		test(l)
+	})
+}
+
+func (l *listener) try(ctx context.Context, group string) (*Session[table], error) {
+	return l.pool.Get(ctx, Caller{}, Key{Group: group}, func(ctx context.Context, _ *Session[table]) (table, error) {
+		select {
+		case <-time.After(time.Duration(l.election.Load())):
+			return NewReceipts[*delivery]("id.", "too late", &l.counters), nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	})
+}
+
+func (l *listener) get(group string) *Session[table] {
+	l.Helper()
+	s, err := l.try(l.Context(), group)
+	if err != nil {
+		l.Fatal(err)
+	}
+	return s
+}
+
+func (l *listener) after(d time.Duration, sessions, held, expired int64) {
+	l.Helper()
+	time.Sleep(d)
+	synctest.Wait()
+	got := [3]int64{l.gateway.Sessions(), l.counters.Held.Load(), int64(l.counters.Expired.Load())}
+	if want := [3]int64{sessions, held, expired}; got != want {
+		l.Fatalf("sessions, receipts and expired receipts are %v, want %v", got, want)
+	}
+}
+
+func TestExpiry_FailsTheAttemptAndThenEndsTheSession(t *testing.T) {
+	simulate(t, func(l *listener) {
+		s, m := l.get("g"), new(delivery)
+		handle := s.Value.Issue(m, lease+1, "")
+		s.Release(nil)
+		l.after(lease, 1, 1, 0)
+		l.after(1, 1, 0, 1)
+		if nack := *m.nack.Load(); nack != (client.NackOptions{Reason: protocol.NackRetryNow, Error: "too late"}) {
+			l.Errorf("the message failed with %+v", nack)
+		}
+		if s.Value.Take(handle) != nil || s.Value.Extend(handle, lease) {
+			l.Error("an expired receipt is valid")
+		}
+		l.after(idle, 0, 0, 1)
+	})
+}
+
+func TestExtend_CountsFromNow(t *testing.T) {
+	for _, d := range []time.Duration{lease / 10, 3 * lease} {
+		simulate(t, func(l *listener) {
+			receipts := l.get("g").Value
+			handle := receipts.Issue(new(delivery), lease, "")
+			if time.Sleep(lease / 2); !receipts.Extend(handle, d) {
+				l.Fatal("the extension was refused")
+			}
+			l.after(d-1, 1, 1, 0)
+			l.after(1, 1, 0, 1)
+		})
+	}
+}
+
+func TestTake_WorksOnceAndStopsTheExpiry(t *testing.T) {
+	simulate(t, func(l *listener) {
+		receipts, one, lost := l.get("g").Value, new(delivery), new(delivery)
+		handle := receipts.Issue(one, lease, "a")
+		receipts.Issue(lost, lease, "b")
+		taken := receipts.TakeAll(func(_ *delivery, batch string) bool { return batch == "b" })
+		if !slices.Equal(taken, []*delivery{lost}) {
+			l.Errorf("batch b has %v", taken)
+		}
+		if !strings.HasPrefix(handle, "id.") || receipts.Take(handle) != one || receipts.Take(handle) != nil {
+			l.Errorf("%s did not work exactly once", handle)
+		}
+		l.after(2*lease, 1, 0, 0)
+	})
+}
+
+func TestFailover_VoidsReceiptsWithoutFailingThem(t *testing.T) {
+	simulate(t, func(l *listener) {
+		receipts, m := l.get("g").Value, new(delivery)
+		handle := receipts.Issue(m, lease, "")
+		if m.ended.Store(true); receipts.Extend(handle, 2*lease) {
+			l.Error("a delivery of the former leader was extended")
+		}
+		l.after(lease, 1, 0, 0)
+	})
+}
+
+func TestFailover_OpeningOutlivesTheCall(t *testing.T) {
+	simulate(t, func(l *listener) {
+		l.election.Store(int64(2 * openTimeout))
+		if _, err := l.try(l.Context(), "g"); !errors.Is(err, context.DeadlineExceeded) {
+			l.Fatalf("without a leader: %v", err)
+		}
+		l.election.Store(int64(idle))
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(l.Context(), idle/2)
+		defer cancel()
+		if _, err := l.try(ctx, "g"); !errors.Is(err, ErrNoLeader) || l.pool.Find(Key{Group: "g"}) != nil {
+			l.Fatalf("during the election: %v", err)
+		}
+		if s := l.get("g"); time.Since(start) != idle || l.pool.Find(s.Key) != s || len(l.finished) > 0 {
+			l.Errorf("the next call did not get the session that was opening; it took %v", time.Since(start))
+		}
+	})
+}
+
+func TestRelease_ReplacesOnlyABrokenSession(t *testing.T) {
+	simulate(t, func(l *listener) {
+		s := l.get("g")
+		if s.Release(client.ErrBackpressure); l.get("g") != s {
+			l.Error("backpressure ended the session")
+		}
+		if s.Release(client.ErrUnknownTopic); l.get("g") == s || !errors.Is(<-l.finished, client.ErrUnknownTopic) {
+			l.Error("the session of a deleted topic was kept")
+		}
+		l.after(0, 1, 0, 0)
+	})
+}
+
+func TestLimit_CountsASessionUntilItEnds(t *testing.T) {
+	simulate(t, func(l *listener) {
+		l.get("a")
+		l.get("b")
+		if _, err := l.try(l.Context(), "c"); !errors.Is(err, errFull) {
+			l.Fatalf("beyond the user's share: %v", err)
+		}
+		l.pool.EndMatching(func(key Key, _ table) bool { return key.Group == "a" })
+		l.after(0, 1, 0, 0)
+		l.get("c")
+	})
+}
+
+func TestShutdown_UsesNoAttempt(t *testing.T) {
+	simulate(t, func(l *listener) {
+		receipts := l.get("g").Value
+		receipts.Issue(new(delivery), lease, "")
+		if l.gateway.Close(); len(l.finished) != 1 {
+			l.Error("Close did not wait for the session")
+		}
+		receipts.Issue(new(delivery), lease, "") // by a call that was in progress
+		if _, err := l.try(l.Context(), "g"); !errors.Is(err, ErrStopping) {
+			l.Errorf("after Close: %v", err)
+		}
+		l.after(2*lease, 0, 0, 0)
+	})
+}
