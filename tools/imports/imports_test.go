@@ -21,25 +21,28 @@ const module = "github.com/mortarmq/mortarmq/"
 
 type pkg struct {
 	ImportPath string
+	Name       string
 	Imports    []string
 	Dir        string
 	GoFiles    []string
 }
 
-// layers lists, for each top-level folder, the other folders that its packages may import. The lower ones come first.
+// layers lists, for each layer, the others that its packages may import. The lower ones come first. A layer is a
+// top-level folder, except for clientkit.
 var layers = map[string]string{
-	"protocol": "",
-	"internal": "protocol",
-	"client":   "protocol internal",
-	"ring":     "protocol internal",
-	"wal":      "protocol internal ring",
-	"engine":   "protocol internal ring wal",
-	"net":      "protocol internal ring wal engine",
-	"cmd":      "protocol internal ring wal engine net client",
-	"sim":      "protocol internal ring wal engine",
-	"tests":    "protocol internal ring wal engine net client",
-	"bench":    "protocol internal ring wal engine net client tests",
-	"tools":    "",
+	"protocol":  "",
+	"internal":  "protocol",
+	"client":    "protocol internal",
+	"clientkit": "protocol internal client",
+	"ring":      "protocol internal",
+	"wal":       "protocol internal ring",
+	"engine":    "protocol internal ring wal",
+	"net":       "protocol internal ring wal engine",
+	"cmd":       "protocol internal ring wal engine net client clientkit",
+	"sim":       "protocol internal ring wal engine",
+	"tests":     "protocol internal ring wal engine net client clientkit",
+	"bench":     "protocol internal ring wal engine net client tests",
+	"tools":     "",
 }
 
 // allowed narrows that for the packages that it names: besides protocol and internal/, they may import only these.
@@ -99,7 +102,7 @@ var allowed = map[string]string{
 
 	"cmd/internal/cgroup":            "",
 	"cmd/internal/cli":               "cmd/internal/exit cmd/internal/parse",
-	"cmd/mortarctl/internal/control": "client",
+	"cmd/mortarctl/internal/control": "client internal/clientkit/spread",
 	"cmd/mortarmq/internal/contexts": "client",
 	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup",
 	"cmd/mortarmq/internal/restore":  "wal engine engine/ledger engine/metadata engine/replica",
@@ -108,7 +111,7 @@ var allowed = map[string]string{
 // pure packages do no I/O, start no goroutines and read no clock. The Makefile's ALONE lists them too.
 var pure = []string{
 	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
-	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn",
+	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn", "internal/deadletter",
 }
 
 var impure = []string{
@@ -118,7 +121,7 @@ var impure = []string{
 
 func list(t *testing.T) []pkg {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-json=ImportPath,Imports,Dir,GoFiles", module+"...").Output()
+	out, err := exec.Command("go", "list", "-json=ImportPath,Name,Imports,Dir,GoFiles", module+"...").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -136,28 +139,23 @@ func list(t *testing.T) []pkg {
 	}
 }
 
-func folder(path string) string {
+// layer returns a package's layer. clientkit is client/admin and what that shares with the programs, which Go's
+// visibility rule keeps under internal/.
+func layer(path string) string {
+	if path == "client/admin" || strings.HasPrefix(path, "internal/clientkit/") {
+		return "clientkit"
+	}
 	top, _, _ := strings.Cut(path, "/")
 	return top
 }
 
 func among(words, word string) bool { return slices.Contains(strings.Fields(words), word) }
 
-// clientKit is the one part of internal/ above the client: what client/admin shares with the programs.
-const clientKit = "internal/clientkit/"
-
-func mayUseClientKit(name string) bool {
-	return among("cmd tests", folder(name)) || name == "client/admin" || strings.HasPrefix(name, clientKit)
-}
-
 // forbids returns why a package of this module may not import another, or "".
 func forbids(name, dep string) string {
-	from, to := folder(name), folder(dep)
+	from, to := layer(name), layer(dep)
 	may, narrowed := allowed[name]
 	switch {
-	case strings.HasPrefix(name, clientKit) && among("client engine/deadletter", dep):
-	case strings.HasPrefix(dep, clientKit) && !mayUseClientKit(name):
-		return clientKit + " is built on the client, so only cmd/, tests/ and client/admin may import it"
 	case from != to && !among(layers[from], to):
 		return fmt.Sprintf("%s/ may import only itself and [%s]", from, layers[from])
 	case from == "bench" && to == "tests" && !strings.HasPrefix(dep, "tests/harness"):
@@ -177,15 +175,15 @@ func TestImports_PointDown(t *testing.T) {
 	for _, p := range all {
 		name := strings.TrimPrefix(p.ImportPath, module)
 		delete(missing, name)
-		if _, ok := layers[folder(name)]; !ok {
+		if _, ok := layers[layer(name)]; !ok {
 			t.Errorf("%s is in a new top-level folder: add it to layers", name)
 		}
-		if _, ok := allowed[name]; !ok && among("ring wal engine net", folder(name)) {
+		if _, ok := allowed[name]; !ok && among("ring wal engine net", layer(name)) {
 			t.Errorf("%s is new: list what it may import in allowed", name)
 		}
 		for _, i := range p.Imports {
 			kafkaClient := strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg")
-			if kafkaClient && folder(name) != "bench" && !strings.HasPrefix(name, "tests/history") {
+			if kafkaClient && layer(name) != "bench" && !strings.HasPrefix(name, "tests/history") {
 				t.Errorf("%s imports %s: only bench and the history test may use a Kafka client", name, i)
 			}
 			if dep, ours := strings.CutPrefix(i, module); ours && forbids(name, dep) != "" {
@@ -210,6 +208,9 @@ func TestImports_RulesRefuseUpwardImports(t *testing.T) {
 		{"engine/internal/txn", "engine/internal/delivery"},
 		{"engine/internal/shard", "engine/coord"},
 		{"net/admin", "internal/clientkit/spread"},
+		{"client", "internal/clientkit/dlq"},
+		{"internal/clientkit/dlq", "engine/deadletter"},
+		{"client/admin", "engine/coord"},
 		{"cmd/mortard", "tests/harness"},
 		{"tests/cluster", "bench"},
 		{"bench", "tests/cluster"},
