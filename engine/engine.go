@@ -132,6 +132,7 @@ func Open(opts Options) (*Engine, error) {
 		TailBytes:               opts.TailBytes,
 		Seed:                    opts.Seed,
 		Logger:                  opts.Logger,
+		Latency:                 opts.Latency,
 		Now:                     e.now,
 		WallMs:                  e.wallMs,
 	}, log, store, e.place, journals)
@@ -139,6 +140,7 @@ func Open(opts Options) (*Engine, error) {
 		Env: runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Stepped: opts.Stepped},
 		Pin: opts.PinShards, SpaceReserve: opts.spaceReserve(), MaxPending: opts.maxStorePending(), Epoch: &e.epoch,
 		Coordinator: e.coord, Failed: e.failed, Quarantined: e.foundDamage, Dropped: e.liftQuarantine,
+		Latency: opts.Latency,
 	}
 	for i := range journals {
 		e.pools = append(e.pools, opts.newPool(journals))

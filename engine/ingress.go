@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"time"
+
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
@@ -24,6 +26,8 @@ type Ingress struct {
 	turn uint32
 	// lent: a batch for a shard was left to Lend; lentControl: one for the coordinator.
 	lent, lentControl bool
+	// read is when the next publish was read, or 0 for now; see Backdate.
+	read time.Duration
 	// scratch holds an error answer while it is handed to the client.
 	scratch []byte
 }
@@ -68,7 +72,19 @@ func (in *Ingress) publish(
 		in.refuse(c, req, op, own, code, text)
 		return
 	}
-	in.eng.shards[i].Publish(&in.batches[i], c, req, op, topic, partition, p, own)
+	in.eng.shards[i].Publish(in.batch(i), c, req, op, topic, partition, p, own)
+}
+
+// Backdate adds to the recorded latency of the next publish or Append the time that it has waited in its listener.
+func (in *Ingress) Backdate(waited time.Duration) { in.read = in.eng.now() - waited }
+
+// batch returns the batch that takes the next publish for shard i.
+func (in *Ingress) batch(i int) *shard.Batch {
+	if in.read != 0 {
+		in.batches[i].Backdate(in.read)
+		in.read = 0
+	}
+	return &in.batches[i]
 }
 
 const unknownIDText = "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
@@ -155,6 +171,7 @@ func (in *Ingress) Interrupt(c coord.Client) {
 // Flush hands over everything taken since the last one. The loop calls it at the end of each readable event. If it reports
 // lend, little was taken in and nobody was woken for it: the loop calls Lend when it has looked at its other events.
 func (in *Ingress) Flush() (lend bool) {
+	in.read = 0
 	for i, s := range in.eng.shards {
 		in.lent = s.Flush(&in.batches[i]) || in.lent
 	}

@@ -26,7 +26,7 @@ func (in *Ingress) Append(a *Append) {
 		a.Durability = protocol.DurabilityQuorum
 	}
 	i := in.eng.place(a.Topic.ID, a.Partition)
-	in.eng.shards[i].Append(&in.batches[i], a)
+	in.eng.shards[i].Append(in.batch(i), a)
 }
 
 // Congested reports whether the queue of a partition's shard is full.

@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"time"
+
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -76,6 +78,13 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 	i.refuse(c, req, protocol.OpPubBatch)
 	if own != nil {
 		own.Release()
+	}
+}
+
+// Backdate is Ingress.Backdate.
+func (i *nodeIngress) Backdate(waited time.Duration) {
+	if in := i.current(); in != nil {
+		in.Backdate(waited)
 	}
 }
 

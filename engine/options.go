@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -89,6 +90,8 @@ type Options struct {
 	// Seed feeds the jitter of retries and the keys of journal files; 0 takes them from the system.
 	Seed   uint64
 	Logger *slog.Logger
+	// Latency, if set, receives the timing of publishes, flushes and deliveries.
+	Latency *stat.Latency
 
 	// cluster is set by Node.
 	cluster *clusterOptions

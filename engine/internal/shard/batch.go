@@ -2,6 +2,7 @@ package shard
 
 import (
 	"sync"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -20,7 +21,17 @@ const (
 )
 
 // Batch gathers one event loop's publishes for one shard. The zero value is empty.
-type Batch struct{ pubs *pubBatch }
+type Batch struct {
+	pubs *pubBatch
+	read time.Duration // when its oldest publish was read, or 0
+}
+
+// Backdate notes that the next publish was read at an earlier time.
+func (b *Batch) Backdate(read time.Duration) {
+	if b.read == 0 || read < b.read {
+		b.read = read
+	}
+}
 
 func (b *Batch) open() *pubBatch {
 	if b.pubs == nil {
@@ -82,6 +93,9 @@ func (s *Shard) Append(b *Batch, a *port.Append) {
 // enqueue adds r, whose key and value have size bytes.
 func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 	pubs := b.open()
+	if b.read == 0 {
+		b.read = s.cfg.Now()
+	}
 	pubs.requests = append(pubs.requests, *r)
 	pubs.bytes += requestCost + int64(size)
 	if pubs.bytes >= batchBytes || len(pubs.requests) >= batchRequests {
@@ -92,11 +106,12 @@ func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 // Flush hands b's publishes to the shard. If it reports inline, the shard was not woken, and the caller must call
 // Set.RunInline soon.
 func (s *Shard) Flush(b *Batch) (inline bool) {
-	pubs := b.pubs
+	pubs, read := b.pubs, b.read
+	*b = Batch{}
 	if pubs == nil {
 		return false
 	}
-	b.pubs = nil
+	pubs.read = read
 	s.queued.Add(pubs.bytes)
 	small := len(pubs.requests) <= inlineRequests && pubs.bytes <= inlineBytes
 	ok, inline := s.offer(message{kind: msgPublish, batch: pubs}, small)
@@ -174,6 +189,7 @@ type pubBatch struct {
 	data     []byte
 	owned    []ownedPub
 	bytes    int64
+	read     time.Duration // see Batch
 }
 
 var pubBatches = sync.Pool{New: func() any { return new(pubBatch) }}

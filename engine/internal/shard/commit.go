@@ -29,6 +29,7 @@ type response struct {
 type roundResponses struct {
 	round     wal.RoundNumber
 	responses []response
+	times     roundTimes
 	repl      replicaRound // in a cluster
 }
 
@@ -69,6 +70,7 @@ func (s *Shard) seal() {
 		s.flushing.Store(int64(s.cfg.Now()))
 	}
 	s.hold.sealed()
+	s.gathering.times = s.timer.sealed(s.gathering.times)
 	s.gathering.round = s.journal.Seal()
 	s.inFlight.Push(s.gathering)
 	s.gathering = roundResponses{}
@@ -120,6 +122,8 @@ func (s *Shard) flushed(r *wal.Round, err error) {
 		r.Release()
 		return
 	}
+	s.timer.flushed(&owed.times)
+	s.timer.committed(&owed.times)
 	s.submitNext()
 	s.commit(r, &owed)
 }
@@ -221,6 +225,7 @@ func (s *Shard) emitLocal(e *roundResponses) {
 	if !slices.ContainsFunc(e.responses, local) {
 		return
 	}
+	s.timer.releasedLocal(&e.times)
 	rest := e.responses[:0]
 	for i := range e.responses {
 		if a := &e.responses[i]; a.durability == protocol.DurabilityLocal {
@@ -296,6 +301,7 @@ func (s *Shard) flushClients() {
 		s.touched[i] = nil
 	}
 	s.touched = s.touched[:0]
+	s.timer.responded()
 }
 
 // stop refuses all further writes and reports whether err is the first failure. Any goroutine may call it.
@@ -344,6 +350,7 @@ func (s *Shard) refuseOwed(owed *roundResponses, f *port.Refusal) {
 	}
 	clear(owed.responses)
 	owed.responses = owed.responses[:0]
+	owed.times.refused()
 }
 
 func finishAppend(a *port.Append, part *partition, first uint64) {

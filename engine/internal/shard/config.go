@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -28,6 +29,8 @@ type Config struct {
 	MaxPending int64
 	// Epoch is the wal.Epoch that snapshots are saved with.
 	Epoch *atomic.Uint32
+	// Latency may be nil.
+	Latency *stat.Latency
 
 	Coordinator Coordinator
 	// Failed reports the first failure of a shard's journal or store.

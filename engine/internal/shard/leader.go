@@ -145,6 +145,7 @@ func (r *replication) sealed(p replica.Point, ticket uint64, responses []respons
 	s.inFlight.Push(roundResponses{round: round.Number, responses: responses, repl: replicaRound{
 		r: round, point: p, ticket: ticket, upTo: r.sealedBytes, sealed: s.cfg.Now(),
 	}})
+	s.inFlight.Back().times = s.timer.sealed(s.gathering.times)
 }
 
 // ship sends each follower the rounds that it lacks, as far as the transport accepts them.

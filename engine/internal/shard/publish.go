@@ -341,6 +341,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	a := response{
 		client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability,
 	}
+	s.timer.appended(&s.gathering.times, b.read, r.durability)
 	if r.durability == protocol.DurabilityMemory {
 		s.emit(&a)
 	} else {

@@ -148,6 +148,9 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 	r.keepsLeading.Store(c.Alone())
 	r.others = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
 	r.followers, r.paces = make([]followerState, len(r.others)), make([]pace, len(c.Nodes))
+	for _, id := range r.others {
+		r.acks = append(r.acks, ackTimer{times: s.timer.stats.Follower(r.nameOf(id))})
+	}
 	for i, round := range rec.Pending {
 		r.sealedBytes += int64(round.Bytes())
 		s.inFlight.Push(roundResponses{round: round.Number, repl: replicaRound{

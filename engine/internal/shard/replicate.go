@@ -164,6 +164,7 @@ type replication struct {
 	// agreed is the index up to which the log has matched the node that it fetches from, since the last fence.
 	agreed    replica.Index
 	followers []followerState // in the order of others
+	acks      []ackTimer      // likewise
 	scratch   replica.Progress
 }
 
@@ -183,6 +184,9 @@ func (r *replication) handle(pf *peerFrame) {
 		return
 	case frameFlushed:
 		f := &pf.flushed
+		if i := slices.Index(r.others, pf.peer); i >= 0 && r.leading && f.Epoch == r.epoch {
+			r.acks[i].acknowledged(f.Index, r.s.cfg.Now(), r.sealedAt)
+		}
 		r.measure(pf.peer, f.Epoch, f.Index)
 		if r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
 			r.advance()
@@ -250,6 +254,7 @@ func (r *replication) flushed(round *wal.Round, err error) {
 	for i := range f.Len() {
 		if e := f.At(i); e.repl.ticket == ticket {
 			e.repl.flushed, at = true, i
+			r.s.timer.flushed(&e.times)
 			r.paces[0].add(r.s.cfg.Now() - e.repl.sealed)
 			break
 		}
@@ -294,6 +299,7 @@ func (r *replication) advance() {
 		if r.leading {
 			r.latency.add(s.cfg.Now() - e.repl.sealed)
 		}
+		s.timer.committed(&e.times)
 		s.markCommitted(e.repl.r)
 		for k := range e.responses {
 			s.emit(&e.responses[k])

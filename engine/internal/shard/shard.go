@@ -143,6 +143,7 @@ type Shard struct {
 	hold      roundHold                       // of the gathering round
 	held      heldAppends                     // of committed rounds
 	nap       runloop.Nap                     // of a stepped engine
+	timer     publishTimer
 	// missedRound: the next publish did not fit the round, and goes first in the next one.
 	missedRound bool
 	freeLists   [][]response  // emptied slices for reuse
@@ -158,7 +159,7 @@ func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), journaled: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
-		hold: newRoundHold(),
+		hold: newRoundHold(), timer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 	}
 	s.recycler.s, s.store = s, newStoreLoop(s)
 	s.gone.add(wal.ControlStream().Topic) // it has no partitions
