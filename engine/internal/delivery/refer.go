@@ -23,26 +23,6 @@ const (
 	timeoutRest  = 10 * time.Second
 )
 
-// loadMeter tells whether a loop is busy: within a second, Replica.OffloadBytes were committed, read from disk or referred.
-type loadMeter struct {
-	since, busyUntil time.Duration
-	bytes            int64
-}
-
-// noteLoad counts traffic.
-func (d *Loop) noteLoad(bytes int) {
-	replica, m := d.s.cfg.Replica, &d.load
-	if replica == nil || replica.OffloadBytes == 0 {
-		return
-	}
-	if d.real-m.since >= time.Second {
-		m.since, m.bytes = d.real, 0
-	}
-	if m.bytes += int64(bytes); m.bytes >= replica.OffloadBytes {
-		m.busyUntil = m.since + 2*time.Second
-	}
-}
-
 // referral is a reader's state of being referred. It belongs to the reader's loop.
 type referral struct {
 	id uint32 // of the latest one
@@ -93,11 +73,12 @@ func (d *Loop) refer(con *consumer, rd *reader, p *pull, seq ledger.Sequence) (s
 	return amount{}, stopNone, false
 }
 
-// beginReferral refers a reader if the loop is busy and the next fresh message, seq, would have to come from the disk.
+// beginReferral refers a reader if others keep the loop busy and the next fresh message, seq, is only on disk.
 func (d *Loop) beginReferral(con *consumer, rd *reader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
-	if d.real >= d.load.busyUntil || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.begin() ||
+	if !d.offloads() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.begin() ||
 		!d.mayRefer(con, g) || g.pool != nil || d.s.state.Frozen != "" || f != nil && d.real < f.restUntil ||
+		!d.load.busy(d.real, con, d.s.cfg.Replica.OffloadBytes) ||
 		rd.part.Survivors != nil || rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}
@@ -153,6 +134,7 @@ func (d *Loop) sendRef(con *consumer, rd *reader, p *pull) (amount, stop) {
 	}
 	d.s.cfg.Replica.Referred.Add(uint64(n))
 	d.noteLoad(int(sent.bytes))
+	d.load.attribute(rd, int(sent.bytes))
 	return sent, stopNone
 }
 
