@@ -2,7 +2,6 @@ package peer
 
 import (
 	"errors"
-	"net"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -17,20 +16,22 @@ const directBytes = 16 << 10
 // direct lets the goroutine that sends a small frame write it, where nothing else waits and the socket takes it at once. It
 // spares the waking of the writer, which a lone round would wait for twice: as APPEND and as FLUSHED.
 type direct struct {
-	s    *session
-	raw  syscall.RawConn
-	buf  []byte // the frame
-	rest []byte // what the socket did not take of it: the writer's next
+	s   *session
+	raw syscall.RawConn
+	buf []byte // the frame
+	// unfinished is set if the socket did not take the whole frame, and the writer must send rest next. With TLS, rest
+	// leaves out what is already encrypted, and may be empty: the connection keeps those records for its next write.
+	unfinished bool
+	rest       []byte
 	// n and err are what try, which is made once, finds.
 	n   int
 	err error
 	try func(fd uintptr) bool
 }
 
-// newDirect returns nil for the lane bulk, whose frames are compressed, and for connections that aren't the kernel's,
-// such as those with TLS.
+// newDirect returns nil for the lane bulk, whose frames are compressed, and for connections that aren't the kernel's.
 func newDirect(s *session) *direct {
-	tcp, ok := s.conn.(*net.TCPConn)
+	tcp, ok := socketOf(s.conn)
 	if !ok || s.link.lane == peerwire.Bulk {
 		return nil
 	}
@@ -50,7 +51,8 @@ func newDirect(s *session) *direct {
 // be left to the writer; otherwise the frame is written, in part at least, and the queue unlocked.
 func (q *queue) writeDirectly() bool {
 	d := q.direct
-	if d == nil || q.writing || q.bytes > directBytes || len(q.pending)+len(q.flushed) != 1 || q.ping+q.pong > 0 || len(d.rest) > 0 {
+	if d == nil || d.unfinished || q.writing || q.bytes > directBytes ||
+		len(q.pending)+len(q.flushed) != 1 || q.ping+q.pong > 0 {
 		return false
 	}
 	q.writing = true
@@ -59,14 +61,14 @@ func (q *queue) writeDirectly() bool {
 	if owner != nil {
 		owner.Release()
 	}
-	err := d.write()
+	n, done, err := d.write()
 
 	q.mu.Lock()
 	q.bytes -= taken
 	wake := false
 	if q.direct == d { // else the connection is over, and this was lost with it
 		q.writing = false
-		d.rest = d.buf[d.n:]
+		d.rest, d.unfinished = d.buf[n:], !done
 		wake = q.waits()
 	}
 	q.mu.Unlock()
@@ -96,19 +98,19 @@ func (d *direct) stage(q *queue) (owner peerwire.Releaser, taken int64) {
 	return owner, taken
 }
 
-// write completes the frame in buf and offers it to the socket once.
-func (d *direct) write() error {
+// write completes the frame in buf and offers it to the connection once. n bytes of it must not be written again.
+func (d *direct) write() (n int, done bool, err error) {
 	peerwire.PutSum(d.buf, d.s.sum.out.Sum(d.buf, d.buf[peerwire.HeaderLen:], nil))
-	d.n, d.err = 0, nil
-	if err := d.raw.Write(d.try); err != nil {
-		return err
+	if c, ok := d.s.conn.(*encrypted); ok {
+		n, done, err = c.TryWrite(d.buf)
+	} else if err = d.raw.Write(d.try); err == nil {
+		n, done = max(d.n, 0), d.n == len(d.buf)
+		if !errors.Is(d.err, unix.EAGAIN) && !errors.Is(d.err, unix.EINTR) {
+			err = d.err
+		}
 	}
-	d.n = max(d.n, 0)
 	st := &d.s.link.stats
-	st.sent.Add(uint64(d.n))
+	st.sent.Add(uint64(n))
 	st.framesOut.Add(1)
-	if errors.Is(d.err, unix.EAGAIN) || errors.Is(d.err, unix.EINTR) {
-		return nil
-	}
-	return d.err
+	return n, done, err
 }

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"bufio"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/hmac"
@@ -15,13 +14,13 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
 const (
 	// helloByte begins a TLS connection; a frame begins with another one.
 	helloByte = 0x16
-	// recordBytes is the most that TLS puts into one record.
-	recordBytes = 16 << 10
 
 	labelEncrypted = "mortarmq peer 1: secret of a connection with TLS"
 	// bindingLabel and bindingLen are those of tls-exporter, RFC 9266.
@@ -32,29 +31,16 @@ const (
 // nodes are who they say because both derive the secret that they prove to know from what this one connection has agreed on: between two
 // ends that somebody sits in the middle of, it differs.
 type encrypted struct {
-	*tls.Conn
-	out    *bufio.Writer
+	*tlsio.Conn
 	secret []byte
 }
 
 // Close closes the connection without a word to the other end, which might not read it.
 func (c *encrypted) Close() error { return c.NetConn().Close() }
 
-// writeBuffers writes them in as few records as they fit in.
-func (c *encrypted) writeBuffers(list net.Buffers) (n int64, err error) {
-	for _, b := range list {
-		written, err := c.out.Write(b)
-		n += int64(written)
-		if err != nil {
-			return n, err
-		}
-	}
-	return n, c.out.Flush()
-}
-
-// encrypt completes the TLS handshake of conn.
-func (t *Transport) encrypt(conn *tls.Conn) (*encrypted, error) {
-	if err := conn.Handshake(); err != nil {
+// encrypt takes the result of a TLS handshake, and derives the connection's secret.
+func (t *Transport) encrypt(conn *tlsio.Conn, err error) (*encrypted, error) {
+	if err != nil {
 		return nil, fmt.Errorf("TLS: %w", describe(err))
 	}
 	state := conn.ConnectionState()
@@ -65,7 +51,7 @@ func (t *Transport) encrypt(conn *tls.Conn) (*encrypted, error) {
 	mac := hmac.New(sha256.New, t.opt.Secret)
 	_, _ = io.WriteString(mac, labelEncrypted)
 	_, _ = mac.Write(binding)
-	return &encrypted{conn, bufio.NewWriterSize(conn, recordBytes), mac.Sum(nil)}, nil
+	return &encrypted{conn, mac.Sum(nil)}, nil
 }
 
 // secretOn returns what the ends of a connection prove to know.

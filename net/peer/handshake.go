@@ -4,7 +4,6 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
 // Layout of the handshake, which no version may change; drawn in the package documentation. A later version may append
@@ -225,7 +225,7 @@ func (t *Transport) acceptHandshake(raw net.Conn) (*accepted, error) {
 	}
 	conn := net.Conn(&begun{raw, first})
 	if first[0] == helloByte {
-		c, err := t.encrypt(tls.Server(conn, t.tls))
+		c, err := t.encrypt(tlsio.Server(raw, t.tls, first))
 		if err != nil {
 			return nil, err
 		}

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
 // link is one lane to one peer, over all its connections. A goroutine of its own makes or awaits a connection, serves it
@@ -143,7 +143,7 @@ func (l *link) call(ctx context.Context) (*accepted, error) {
 		if !l.withTLS {
 			return l.t.dialHandshake(conn, l.id, l.lane)
 		}
-		c, err := l.t.encrypt(tls.Client(conn, l.t.tls))
+		c, err := l.t.encrypt(tlsio.Client(context.Background(), conn, l.t.tls))
 		if err != nil {
 			l.withTLS = l.t.opt.TLS // it may be another version that answers now
 			if !errors.Is(err, errPeerClosed) && !errors.Is(err, errPeerGone) {
@@ -279,15 +279,18 @@ func describe(err error) error {
 // front of what is queued later.
 const unsentBytes = 256 << 10
 
-// tune sets a connection's options. What can't be set costs speed only.
-func tune(conn net.Conn) {
+// socketOf returns the kernel's socket under a connection, if it has one.
+func socketOf(conn net.Conn) (*net.TCPConn, bool) {
 	if c, ok := conn.(*encrypted); ok {
 		conn = c.NetConn()
 	}
-	if c, ok := conn.(*begun); ok {
-		conn = c.Conn
-	}
 	tcp, ok := conn.(*net.TCPConn)
+	return tcp, ok
+}
+
+// tune sets a connection's options. What can't be set costs speed only.
+func tune(conn net.Conn) {
+	tcp, ok := socketOf(conn)
 	if !ok {
 		return
 	}

@@ -194,18 +194,19 @@ func (q *queue) putOwn(field *uint64, v uint64) {
 
 // batch is what a writer has taken from the queue.
 type batch struct {
-	rest   []byte     // of a frame that was written in part
-	small  []outFrame // the transport's own frames, FLUSHED
-	frames []outFrame // the others
+	unfinished bool       // a frame was written in part, see direct
+	rest       []byte     // of that frame
+	small      []outFrame // the transport's own frames, FLUSHED
+	frames     []outFrame // the others
 	// writable says that there is room again after frames were refused.
 	writable bool
 }
 
-func (b *batch) empty() bool { return len(b.rest)+len(b.small)+len(b.frames) == 0 }
+func (b *batch) empty() bool { return !b.unfinished && len(b.small)+len(b.frames) == 0 }
 
 // waits reports whether the writer has something to do.
 func (q *queue) waits() bool {
-	return len(q.pending)+len(q.flushed) > 0 || q.ping+q.pong > 0 || q.refused || (q.direct != nil && len(q.direct.rest) > 0)
+	return len(q.pending)+len(q.flushed) > 0 || q.ping+q.pong > 0 || q.refused || q.direct != nil && q.direct.unfinished
 }
 
 // take hands everything that waits to the writer, in exchange for the memory of what it took last. Unless b is empty
@@ -213,7 +214,7 @@ func (q *queue) waits() bool {
 func (q *queue) take(b *batch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	b.rest, b.small, b.frames = nil, b.small[:0], b.frames[:0]
+	b.unfinished, b.rest, b.small, b.frames = false, nil, b.small[:0], b.frames[:0]
 	b.writable = q.refused && q.bytes <= q.limit/2
 	if b.writable {
 		q.refused = false
@@ -222,7 +223,7 @@ func (q *queue) take(b *batch) {
 		return // who writes wakes the writer
 	}
 	if q.direct != nil {
-		b.rest = q.direct.rest
+		b.unfinished, b.rest = q.direct.unfinished, q.direct.rest
 	}
 	b.frames, q.pending = q.pending, b.frames
 	if q.pong > 0 {
@@ -255,7 +256,7 @@ func (q *queue) written(n int64) {
 	q.bytes -= n
 	q.writing = false
 	if q.direct != nil {
-		q.direct.rest = nil
+		q.direct.unfinished, q.direct.rest = false, nil
 	}
 }
 

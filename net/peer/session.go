@@ -397,10 +397,10 @@ func (s *session) write() error {
 func (s *session) flush() error {
 	var n int64
 	var err error
+	s.vec = s.iov // consumed by the write
 	if c, ok := s.conn.(*encrypted); ok {
-		n, err = c.writeBuffers(s.iov)
+		n, err = c.WriteBuffers(&s.vec)
 	} else {
-		s.vec = s.iov // consumed by WriteTo
 		n, err = s.vec.WriteTo(s.conn)
 	}
 	s.link.stats.sent.Add(uint64(n))

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -114,8 +115,7 @@ func secure(ctx context.Context, c *tls.Config, nc net.Conn, addr string) (net.C
 		c = c.Clone()
 		c.ServerName = host
 	}
-	conn := tls.Client(nc, c)
-	err := conn.HandshakeContext(ctx)
+	conn, err := tlsio.Client(ctx, nc, c)
 	if err == nil {
 		return conn, nil
 	}

@@ -5,6 +5,8 @@ import (
 	"net"
 	"runtime"
 	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
 const (
@@ -199,7 +201,7 @@ func (o *Outbox) write(w io.Writer) error {
 			_, err = w.Write(whole[0])
 		} else {
 			rest := whole // WriteTo consumes it
-			_, err = rest.WriteTo(w)
+			_, err = tlsio.WriteTo(w, &rest)
 		}
 		o.mu.Lock()
 		for i, c := range taken[:n] {
