@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/panjf2000/gnet/v2"
+	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
@@ -32,12 +33,13 @@ type conn struct {
 	id        uint64
 	addr      string // the client's
 	transport string
-	// outer is the client's socket where relays stand between it and fd, nil where fd is that socket.
+	// outer is the socket of a WebSocket, whose relay stands between it and fd. It is nil on other connections.
 	outer *net.TCPConn
+	tls   *recordLayer // nil if fd carries plaintext
 	srv   *Server
 	loop  *loop
 	gc    gnet.Conn // nil once gnet has closed it
-	fd    int       // of gc, or a duplicate, see keepWriting; changed with the writing mutex held
+	fd    int       // of gc, or a duplicate, see keepWriting; changed with both mutexes held
 
 	// Set by CONNECT, before the engine learns of the connection. grants is nil if the session needs no checks.
 	session       *access.Session
@@ -45,7 +47,7 @@ type conn struct {
 	followsRoutes bool
 
 	// Of the loop.
-	eof         bool // the client has shut its side; seen by readInto
+	eof         bool // the client has shut its side; seen by readInto or decrypt
 	kept        bool // fd is our own: gnet has closed its side
 	phase       phase
 	announced   bool   // the engine has seen a request, so it hears of the close
@@ -84,6 +86,7 @@ type conn struct {
 	bytesOut    atomic.Uint64
 	observers   observers
 	uses        topicUses
+	publishes   publishMark
 
 	// direct: the connection is open, so that whoever flushes it may write to the socket, see tryWrite. writing is held
 	// by whoever takes bytes off the queue; it is locked before mu. It guards blocked, which only the loop changes: the
@@ -396,6 +399,12 @@ func (c *conn) send() (ok, empty, cut bool) {
 		}
 		cut = c.cut
 		c.mu.Unlock()
+		if empty && c.tls != nil {
+			if cut {
+				c.tls.end()
+			}
+			empty = !c.tls.session.Unsent()
+		}
 		if empty {
 			c.progress, c.unpin = l.now, 0
 			return true, true, cut
@@ -410,11 +419,11 @@ func (c *conn) send() (ok, empty, cut bool) {
 		var sent int
 		var err error
 		uncopied := &c.srv.sent.borrowed
-		if n > 0 {
+		if n > 0 || c.tls != nil {
 			if beforeFile {
 				sent, err = writevMore(c.fd, l.iov)
 			} else {
-				sent, err = writev(c.fd, l.iov)
+				sent, err = c.writev(l.iov)
 			}
 			clear(l.iov)
 			l.written += sent
@@ -431,7 +440,7 @@ func (c *conn) send() (ok, empty, cut bool) {
 			c.progress = l.now
 			l.done = c.taken(sent, uncopied, l.done[:0])
 		}
-		if sent < n { // the socket is full
+		if sent < n || err != nil { // the socket is full
 			c.blocked = true
 			c.progress, c.sampled, c.kernelQueue = l.now, l.now, c.unsent()
 			if c.unpin == 0 { // else it goes on: a slow reader takes a little again and again
@@ -440,6 +449,14 @@ func (c *conn) send() (ok, empty, cut bool) {
 			c.srv.poller.arm(c)
 		}
 	}
+}
+
+// writev writes iov, the front of the queue, and returns how much of it has left. The writing mutex is held.
+func (c *conn) writev(iov []unix.Iovec) (int, error) {
+	if c.tls != nil {
+		return c.tls.write(c.fd, iov)
+	}
+	return writev(c.fd, iov)
 }
 
 // watchPinned notes what is queued now, for a look at it after a while. It reports whether some of what was there at the last one still is.
@@ -488,11 +505,23 @@ func (c *conn) release() {
 	c.observers.abandon()
 	c.writing.Lock() // nobody writes to the descriptor once it may be another file's
 	defer c.writing.Unlock()
+	if c.tls != nil {
+		c.tls.end()
+		_ = c.tls.flush(c.fd) // as far as the socket takes it
+	}
 	c.mu.Lock()
 	c.closed = true
+	c.answers = answerRing{head: c.answers.head}
+	c.mu.Unlock()
+	c.discardOutput()
+}
+
+// discardOutput empties the queue for good. The writing mutex is held.
+func (c *conn) discardOutput() {
+	c.mu.Lock()
+	c.cut = true
 	done := c.dropEarly(c.out.drop(nil))
 	c.count(1)
-	c.answers = answerRing{head: c.answers.head}
 	c.out.segs = nil
 	c.outstanding.Store(0)
 	c.mu.Unlock()

@@ -40,12 +40,11 @@ func (c *conn) tryWrite() bool {
 	if n == 0 {
 		return true
 	}
-	sent, err := writev(c.fd, iov)
-	if err != nil {
-		return false // the loop meets it again, and does what is to be done
+	sent, _ := c.writev(iov) // the loop meets an error again, and handles it
+	if sent > 0 {
+		var owners [directIovecs]coord.Releaser
+		c.taken(sent, &c.srv.sent.borrowed, owners[:0])
 	}
-	var owners [directIovecs]coord.Releaser
-	c.taken(sent, &c.srv.sent.borrowed, owners[:0])
 	return sent == n
 }
 

@@ -22,7 +22,8 @@
 //
 // Two small pools of workers do what would stall a loop: validating compressed or large batches (held.go) and sendfile (sendfile.go).
 //
-// TLS and WebSocket are not the loops' matter: two goroutines per connection hand the plain bytes on (relay.go, tls.go, websocket.go).
+// A TLS handshake has its own goroutine (tls.go); then the loop takes the connection and handles its records
+// (records.go). A WebSocket has two goroutines that pass its payload to a loop (websocket.go, wsrelay.go).
 //
 // # Requests and answers
 //

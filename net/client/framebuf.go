@@ -122,3 +122,11 @@ func (p *partial) drop() {
 	}
 	*p = partial{}
 }
+
+// spare returns the free part of the frame's buffer, up to the end of the frame.
+func (p *partial) spare() []byte {
+	if p.buf == nil {
+		return nil
+	}
+	return p.buf.b[len(p.buf.b):min(cap(p.buf.b), p.total)]
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/valyala/bytebufferpool"
 
@@ -30,14 +31,18 @@ type heldQueue struct {
 
 func (q *heldQueue) active() bool { return q.first != nil }
 
+// backdater is an Ingress that adds the time for which a publish was held to its recorded latency.
+type backdater interface{ Backdate(waited time.Duration) }
+
 // heldRequest is a request that has its number but has not reached the engine.
 type heldRequest struct {
 	next      *heldRequest
 	conn      *conn
 	req       uint64
 	op        protocol.Op
-	unchecked bool // a batch for the validators
-	interrupt bool // the connection's PULLs are to be interrupted after this request
+	read      time.Duration // when it arrived
+	unchecked bool          // a batch for the validators
+	interrupt bool          // the connection's PULLs are to be interrupted after this request
 
 	// payload lies in frame if the request arrived in a large buffer of its own, and otherwise in clone.
 	payload []byte
@@ -77,6 +82,7 @@ func (c *conn) hold(req uint64, op protocol.Op, payload []byte, frame coord.Rele
 	}
 	h := heldRequests.Get().(*heldRequest)
 	h.conn, h.req, h.op, h.unchecked, h.payload, h.frame, h.clone = c, req, op, unchecked, payload, frame, clone
+	h.read = c.loop.now
 	h.refs.Store(1)
 	q := &c.held
 	if q.active() {
@@ -149,6 +155,9 @@ func (h *heldRequest) submit() (kept bool) {
 	var own coord.Releaser
 	if len(h.payload) >= ownedFrameMin {
 		own = h
+	}
+	if in, ok := l.ingress.(backdater); ok && h.err == nil && (h.op == protocol.OpPub || h.op == protocol.OpPubBatch) {
+		in.Backdate(c.srv.now() - h.read)
 	}
 	switch {
 	case h.err != nil:

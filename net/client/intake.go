@@ -12,9 +12,25 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
+// receive takes in the bytes of one readable event. It returns false if the client has closed or the socket is broken.
+func (c *conn) receive(b []byte) bool {
+	if c.tls != nil {
+		return c.decrypt(b)
+	}
+	c.intake(b)
+	return c.readInto()
+}
+
+// countIn counts n received bytes of frames.
+func (c *conn) countIn(n int) {
+	c.srv.bytesIn.Add(uint64(n))
+	c.bytesIn.Add(uint64(n))
+}
+
 // intake takes the frames of one readable event apart. All of b is used before it returns: whole frames where they lie,
 // the beginning of one that is not complete by copying it away, since b is the loop's buffer.
 func (c *conn) intake(b []byte) {
+	c.countIn(len(b))
 	for len(b) > 0 && c.reading() {
 		if c.part.active() {
 			b = c.resume(b)
@@ -143,8 +159,7 @@ func (c *conn) readInto() bool {
 		if len(p.buf.b) == cap(p.buf.b) && c.room(1) == 0 {
 			return true
 		}
-		have := len(p.buf.b)
-		n, err := unix.Read(c.fd, p.buf.b[have:min(cap(p.buf.b), p.total)])
+		n, err := unix.Read(c.fd, p.spare())
 		switch {
 		case errors.Is(err, unix.EAGAIN):
 			return true
@@ -154,13 +169,18 @@ func (c *conn) readInto() bool {
 			c.eof = err == nil
 			return false
 		}
-		p.buf.b = p.buf.b[:have+n]
 		left -= n
-		c.srv.bytesIn.Add(uint64(n))
-		c.bytesIn.Add(uint64(n))
-		c.complete()
+		c.extend(n)
 	}
 	return true
+}
+
+// extend adds the n bytes that were read into part.spare to the incomplete frame.
+func (c *conn) extend(n int) {
+	buf := c.part.buf
+	buf.b = buf.b[:len(buf.b)+n]
+	c.countIn(n)
+	c.complete()
 }
 
 // admits refuses what can't be right before CONNECT has succeeded. It is asked as soon as a frame's header is there: who has shown no
@@ -251,6 +271,7 @@ func (c *conn) publish(payload []byte, buf *frameBuf) (kept bool) {
 		}
 	}
 	c.uses.addID(l.pub.TopicID)
+	c.publishes.note(req)
 	own, ok := c.admitPublish(buf)
 	switch {
 	case !ok:
@@ -317,6 +338,9 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	}
 	if op == protocol.OpDefinition {
 		c.auditDefinition(req, payload)
+	}
+	if op == protocol.OpTxPrepare || op == protocol.OpTxEnd {
+		c.publishes.note(req)
 	}
 	if op == protocol.OpPull {
 		c.pulled, c.pull = true, req

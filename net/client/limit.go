@@ -67,8 +67,8 @@ func (o *Options) connectionsFor(descriptors int) int {
 	return max(descriptors, 1)
 }
 
-// relayed reports whether connections may need relays.
-func (o *Options) relayed() bool { return o.TLS != nil || o.WSAddr != "" }
+// relayed reports whether connections may need relays, as WebSockets do.
+func (o *Options) relayed() bool { return o.WSAddr != "" }
 
 // room counts a new connection and reports whether it is within the limit.
 func (s *Server) room() bool {

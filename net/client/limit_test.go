@@ -52,7 +52,7 @@ func TestLimit_OnlyAFewRefusedConnectionsStayOpen(t *testing.T) {
 		dial(t, s) // never begins its handshake
 	}
 	dial(t, s).expectEOF()
-	if n := s.SetDescriptorBudget(2 * relayDescriptors); n != 2 {
+	if n := s.SetDescriptorBudget(2); n != 2 {
 		t.Fatalf("the limit is %d, want 2", n)
 	}
 	connectTLS(t, s, secure) // the refused ones do not count against the limit

@@ -95,6 +95,14 @@ func rawConnect(t *testing.T, addr unix.SockaddrInet4, hello []byte) int {
 	return fd
 }
 
+func liveHeap() int64 {
+	runtime.GC()
+	runtime.GC() // empties the pools
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
 func TestServer_IdleConnectionsCostLittle(t *testing.T) {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
@@ -106,15 +114,8 @@ func TestServer_IdleConnectionsCostLittle(t *testing.T) {
 	var addr unix.SockaddrInet4
 	addr.Addr = [4]byte{127, 0, 0, 1}
 	addr.Port = s.Addr().(*net.TCPAddr).Port
-	heap := func() int64 {
-		runtime.GC()
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
 	hello := append(connectFrame("t"), pubFrame(nil, 1, make([]byte, 200))...)
-	before := heap()
+	before := liveHeap()
 	fds := make([]int, n)
 	for i := range fds {
 		fds[i] = rawConnect(t, addr, hello)
@@ -130,7 +131,7 @@ func TestServer_IdleConnectionsCostLittle(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	per := (heap() - before) / int64(n)
+	per := (liveHeap() - before) / int64(n)
 	t.Logf("%d idle connections, %d bytes of heap each", n, per)
 	if per > 6<<10 {
 		t.Errorf("an idle connection costs %d bytes of heap", per)

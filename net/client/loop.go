@@ -37,6 +37,7 @@ type loop struct {
 	pubBatch   protocol.PubBatch // the PUB_BATCH in hand
 	iov        []unix.Iovec      // of one writev
 	done       []coord.Releaser  // owners of what it sent
+	plaintext  []byte            // of one read with TLS
 	spare      []*conn
 	stopping   bool
 	generation uint64 // of the access rules that all connections were last checked against
@@ -60,6 +61,9 @@ func newLoop(s *Server, gl gnet.EventLoop) *loop {
 		iov:     make([]unix.Iovec, 0, maxIovecs),
 	}
 	l.batches, _ = l.ingress.(BatchIngress)
+	if s.opts.TLS != nil {
+		l.plaintext = make([]byte, readBufferBytes)
+	}
 	l.wheel.tick = s.tick
 	l.wheel.current, l.ticked = int64(l.now/s.tick), l.now
 	return l
@@ -204,7 +208,7 @@ func (l *loop) open(c *conn) {
 	c.opened, c.heard, c.progress = l.now, l.now, l.now
 	l.srv.roster.add(c)
 	switch c.transport {
-	case transportTCP:
+	case transportTCP, transportTLS:
 		l.srv.limit.unauthenticated.Add(c.evictor(), c.addr)
 	case transportHTTP, transportRocketMQ:
 		l.srv.limit.local.Add(1)
@@ -218,12 +222,10 @@ func (l *loop) open(c *conn) {
 // traffic serves a readable event.
 func (l *loop) traffic(c *conn, b []byte) gnet.Action {
 	l.now = l.srv.now()
-	l.srv.bytesIn.Add(uint64(len(b)))
 	listed := c.queued.Swap(true) // answers that come meanwhile need no wake-up
-	c.bytesIn.Add(uint64(len(b)))
 	c.followRules()
-	c.intake(b)
-	alive := c.readInto()
+	alive := c.receive(b)
+	c.publishes.share()
 	if l.submitted {
 		l.flush()
 	}
@@ -285,7 +287,9 @@ func (l *loop) keepWriting(c *conn) bool {
 	l.now = l.srv.now()
 	l.srv.poller.forget(c)
 	c.writing.Lock()
+	c.mu.Lock()
 	c.fd, c.gc, c.kept, c.polled, c.blocked = fd, nil, true, false, false
+	c.mu.Unlock()
 	c.writing.Unlock()
 	c.interruptPulls()
 	if l.submitted {

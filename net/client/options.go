@@ -50,12 +50,12 @@ type Options struct {
 	Stats StatsFunc
 	// Loops is the number of event loops, default 1.
 	Loops int
-	// TLS is what the port speaks where it is set. Of a connection it takes two goroutines, 50 KiB and three file descriptors.
+	// TLS is what the port speaks where it is set. The event loops encrypt and decrypt.
 	TLS *tls.Config
 	// TLSOptional has the port serve clients without TLS, too.
 	TLSOptional bool
-	// WSAddr is the TCP address to listen on for WebSocket, which speaks TLS where TLS is set; empty: there is none. Such a connection takes as
-	// much as one with TLS.
+	// WSAddr is the TCP address to listen on for WebSocket, which speaks TLS where TLS is set; empty: there is none.
+	// Such a connection takes two goroutines, 50 KiB and three file descriptors.
 	WSAddr string
 	// WSOrigins are the origins whose pages may open a WebSocket, see OriginAllowed. Empty: nobody may, with or without a page.
 	WSOrigins []string

@@ -39,10 +39,13 @@ type fileSend struct {
 }
 
 // SendsFiles reports whether PushFile saves a copy: TLS and WebSocket need the bytes in user space.
-func (c *conn) SendsFiles() bool { return c.outer == nil && !c.srv.noSendfile.Load() }
+func (c *conn) SendsFiles() bool { return c.outer == nil && c.tls == nil && !c.srv.noSendfile.Load() }
 
 // PushFile queues a copy of head, followed by n bytes of file fd from offset off. fd must stay open until owner is released.
 func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser) {
+	if c.tls != nil {
+		panic("net/client: PushFile would bypass TLS: ask SendsFiles first")
+	}
 	c.chargeConsume(len(head) + int(n))
 	f := &fileSend{conn: c, fd: fd, end: off + n, owner: owner}
 	f.refs.Store(1)

@@ -35,6 +35,7 @@ type Server struct {
 	roster        roster
 	statsRequests atomic.Int32 // in progress
 	dialing       sync.RWMutex // read-locked while LocalDialer adds a connection
+	enrolling     sync.Mutex   // see Server.admit
 
 	guests   guests
 	limit    connLimit
@@ -154,6 +155,9 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	s.validators.start(validators*s.opts.Loops, "validate")
 	s.fileSenders.start(fileSenders*s.opts.Loops, "sendfile")
+	if h, ok := s.opts.Handler.(stuckReporter); ok {
+		h.OnRequestsStuck(func() { go s.disconnectPublishers() })
+	}
 	s.accepts.Add(1)
 	go s.accept()
 	s.ticks.Add(1)
@@ -294,7 +298,8 @@ func (s *Server) accept() {
 	}
 }
 
-// enroll has an event loop serve c, of which addr, transport and outer are set, through nc; gnet duplicates its descriptor and closes nc.
+// enroll has an event loop serve c, of which addr, transport, tls and outer are set, through nc. gnet duplicates its
+// descriptor and closes nc.
 func (s *Server) enroll(nc net.Conn, c *conn) {
 	c.id, c.srv = serial.Next(), s
 	_, err := s.engine.EnrollContext(nc, c)
@@ -321,6 +326,9 @@ func (s *Server) OnOpen(g gnet.Conn) ([]byte, gnet.Action) {
 	c := g.Context().(*conn)
 	c.gc, c.fd, c.loop = g, g.Fd(), s.loopOf(g.EventLoop())
 	c.loop.open(c)
+	if c.tls != nil && c.gc != nil { // the handshake may have read CONNECT, and then no readable event follows
+		return nil, c.loop.traffic(c, nil)
+	}
 	return nil, gnet.None
 }
 

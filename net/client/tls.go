@@ -1,7 +1,6 @@
 package client
 
 import (
-	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -44,17 +44,27 @@ func (s *Server) receive(v *guest) bool {
 	case err != nil: // it is gone, or says nothing
 		_ = v.nc.Close()
 	case first == helloByte:
-		s.serveTLS(v)
+		return s.serveTLS(v)
 	case !s.opts.TLSOptional:
 		s.refusePlain(v.nc)
-	case s.guests.admit(v, nil):
-		_ = v.nc.SetDeadline(time.Time{})
-		s.enroll(v.nc, &conn{addr: v.nc.RemoteAddr().String(), transport: transportTCP})
-		return true
-	default: // the server stops
-		_ = v.nc.Close()
+	default:
+		return s.admit(v, &conn{transport: transportTCP})
 	}
 	return false
+}
+
+// admit passes a guest to an event loop as c. If the server is stopping, it closes the guest and returns false.
+func (s *Server) admit(v *guest, c *conn) bool {
+	// One at a time, because a connection has a second descriptor until its loop has taken it.
+	s.enrolling.Lock()
+	defer s.enrolling.Unlock()
+	if !s.guests.admit(v, nil) {
+		_ = v.nc.Close()
+		return false
+	}
+	c.addr = v.nc.RemoteAddr().String()
+	s.enroll(v.nc, c)
+	return true
 }
 
 // peek returns the first byte that a connection sends, and leaves it there.
@@ -97,15 +107,13 @@ func (s *Server) handshakeFailed(addr string, err error) {
 	s.warn(logevent.ClientTLSFailed, "TLS handshake failed", slog.String("remote", addr), slog.Any("error", err))
 }
 
-// serveTLS has an event loop serve a connection that begins with a TLS handshake, and returns when it is closed.
-func (s *Server) serveTLS(v *guest) {
-	addr := v.nc.RemoteAddr().String()
-	outer := tls.Server(v.nc, s.opts.TLS)
-	if err := outer.Handshake(); err != nil {
-		s.handshakeFailed(addr, err)
+// serveTLS performs the handshake, which is too slow for an event loop, and reports whether one has the connection now.
+func (s *Server) serveTLS(v *guest) bool {
+	session, err := tlsio.Accept(v.nc, s.opts.TLS)
+	if err != nil {
+		s.handshakeFailed(v.nc.RemoteAddr().String(), err)
 		s.dismiss(v.nc)
-		return
+		return false
 	}
-	_ = v.nc.SetDeadline(time.Time{})
-	s.serveRelayed(v, outer, transportTLS)
+	return s.admit(v, &conn{transport: transportTLS, tls: &recordLayer{session: session}})
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // secured is a server that speaks TLS, and how clients have to.
-func secured(t *testing.T, e *fakeEngine, change func(*Options)) (*Server, *tls.Config) {
+func secured(t testing.TB, e *fakeEngine, change func(*Options)) (*Server, *tls.Config) {
 	t.Helper()
 	ca := testca.New(t)
 	s := serve(t, e, func(o *Options) {

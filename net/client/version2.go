@@ -97,6 +97,7 @@ func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
 		return false
 	}
 	c.uses.addID(uint16(l.pubBatch.TopicID))
+	c.publishes.note(req)
 	own, ok := c.admitPublish(buf)
 	switch {
 	case !ok:

@@ -250,20 +250,17 @@ func (w *wsStream) pong(text []byte) {
 // pongFrame is the first byte of a pong (RFC 6455, section 5.2); the length of its text, at most 125, follows.
 const pongFrame = 0x8a
 
-// SetReadDeadline implements stream, for the socket itself: to close a WebSocket means to read on to the end of a message.
+// SetReadDeadline applies to the socket itself, because closing a WebSocket reads on to the end of a message.
 func (w *wsStream) SetReadDeadline(t time.Time) error { return w.nc.SetReadDeadline(t) }
 
-// CloseWrite implements stream. A WebSocket has no half-closed sides: the client closes, too, or is closed.
+// CloseWrite ends the output. A WebSocket has no half-closed sides: the client closes, too, or is closed.
 func (w *wsStream) CloseWrite() error {
 	_ = w.SetReadDeadline(time.Now().Add(w.linger))
 	return w.ws.Close(websocket.StatusNormalClosure, "")
 }
 
-// Close implements stream.
+// Close implements io.Closer.
 func (w *wsStream) Close() error { return w.ws.CloseNow() }
-
-// NetConn implements stream.
-func (w *wsStream) NetConn() net.Conn { return w.nc }
 
 // errText ends who sends text.
 var errText = errors.New("text messages are not supported: send protocol frames in binary messages")

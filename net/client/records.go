@@ -1,0 +1,116 @@
+package client
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/tlsio"
+)
+
+// recordLayer is the TLS state of a connection on an event loop. The loop decrypts, and whoever holds conn.writing
+// encrypts.
+type recordLayer struct {
+	session *tlsio.Session
+	// sealed counts the bytes at the front of the output queue that are already encrypted. They stay queued until their
+	// records have left, so the limits and timers for slow readers apply as they do without TLS.
+	sealed int
+	failed bool // the stream is broken: input is discarded, and the alert is the last output
+}
+
+// write sends unsent records and then iov, the front of the output queue. It returns how much of iov has left, also
+// with an error, which is EAGAIN if the socket is full.
+func (r *recordLayer) write(fd int, iov []unix.Iovec) (sent int, err error) {
+	var few [directIovecs][]byte
+	pieces, total := few[:0], 0
+	if len(iov) > len(few) {
+		pieces = make([][]byte, 0, maxIovecs)
+	}
+	for _, v := range iov {
+		b := unsafe.Slice(v.Base, v.Len)
+		if skip := max(r.sealed-total, 0); skip < len(b) {
+			pieces = append(pieces, b[skip:])
+		}
+		total += len(b)
+	}
+	for err == nil {
+		if err = r.flush(fd); err != nil {
+			break
+		}
+		gone := min(r.sealed, total-sent) // an earlier call may have seen more of the queue
+		if sent, r.sealed = sent+gone, r.sealed-gone; sent == total {
+			break
+		}
+		var n int
+		if n, pieces, err = r.session.Seal(pieces); err == nil {
+			r.sealed = n
+		}
+	}
+	return sent, err
+}
+
+// flush sends the unsent records. It returns EAGAIN if some remain.
+func (r *recordLayer) flush(fd int) error {
+	done, err := r.session.Flush(func(b []byte) (int, error) {
+		iov := [1]unix.Iovec{{Base: &b[0]}}
+		iov[0].SetLen(len(b))
+		return writev(fd, iov[:])
+	})
+	if !done && err == nil {
+		return unix.EAGAIN
+	}
+	return err
+}
+
+// end adds close_notify to the unsent records.
+func (r *recordLayer) end() {
+	if !r.failed {
+		r.session.SealClose()
+	}
+}
+
+// decrypt takes in the records of one readable event. It returns false after the client's close_notify.
+func (c *conn) decrypt(ciphertext []byte) bool {
+	if c.tls.failed || c.phase == phaseLinger {
+		return true
+	}
+	session := c.tls.session
+	session.Feed(ciphertext)
+	for {
+		// The rest of a large frame goes straight to its buffer, which saves a copy.
+		into := c.part.spare()
+		inFrame := len(into) >= tlsio.RecordBytes
+		if !inFrame {
+			into = c.loop.plaintext
+		}
+		n, err := session.Open(into)
+		if inFrame {
+			c.extend(n)
+		} else {
+			c.intake(into[:n])
+		}
+		switch {
+		case errors.Is(err, io.EOF):
+			c.eof = true
+			return false
+		case err != nil:
+			c.failTLS(err)
+			return true
+		case n < len(into):
+			return true
+		}
+	}
+}
+
+// failTLS discards the output, which can no longer be encrypted, and closes the connection after the alert.
+func (c *conn) failTLS(err error) {
+	c.srv.debug(c, "closed: TLS failed", slog.Any("error", err))
+	c.closing(c.loop.now + c.srv.opts.Linger)
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	c.tls.failed, c.tls.sealed = true, 0
+	c.discardOutput()
+}
