@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/client"
 )
 
@@ -38,7 +39,7 @@ func withBacklog(ctx context.Context, r *runner, s *Sample, fn func(*mortardServ
 		})
 	}
 	err := with(func(*mortardServer) error {
-		g, err := b.topic.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+		g, err := b.topic.sender(ctx, s, nil)
 		if err != nil {
 			return err
 		}
@@ -55,7 +56,13 @@ func withBacklog(ctx context.Context, r *runner, s *Sample, fn func(*mortardServ
 
 // consume reads the backlog once, as a new group. Cumulative acknowledgements are the fastest mode of a broker without batches.
 func (b *backlog) consume(ctx context.Context) error {
-	return b.topic.consume(ctx, fmt.Sprint(groupName, b.groups.Add(1)), true, &b.received, func(own uint64) bool { return own >= b.count })
+	return b.readWith(ctx, b.topic.library(true), fmt.Sprint(groupName, b.groups.Add(1)))
+}
+
+func (b *backlog) readWith(ctx context.Context, l load.Library, group string) error {
+	job := load.Job{Kind: load.Drain, Topic: load.Topic{Name: b.topic.name}, Group: group, Count: b.count}
+	_, err := l.Run(ctx, job, &b.received)
+	return err
 }
 
 // drain is consume without the Go client, whose copies and garbage collection would take CPU time from what is measured.

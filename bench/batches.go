@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/pprof/profile"
 
-	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
 const (
@@ -42,8 +42,8 @@ func (l *caseList) batchCases(w string) {
 			l.each(all, w, "", size, publishBatches)
 		}
 	case "text":
-		l.each(ours[:1], w, "uncompressed", kib, publishText(client.CompressionNone))
-		l.each(ours[:1], w, "zstd", kib, publishText(client.CompressionZstd))
+		l.each(ours[:1], w, "uncompressed", kib, publishText(""))
+		l.each(ours[:1], w, "zstd", kib, publishText("zstd"))
 	case "batch-end-to-end":
 		for _, size := range batchSizes {
 			l.each(ours, w, "", size, deliverBatches(1))
@@ -67,33 +67,20 @@ func (l *caseList) batchCases(w string) {
 
 // publishBatches publishes random bytes with batchWindow in flight: to mortard through the Go client, to a peer in its own batches.
 func publishBatches(ctx context.Context, r *runner, s *Sample, srv server) error {
-	if m, ok := srv.(*mortardServer); ok {
-		return publishData(ctx, r, s, m, randomBytes(uint64(s.Round), s.Size), client.CompressionNone)
+	if _, ok := srv.(*mortardServer); ok {
+		return publishWith(goLibrary, pipelined)(ctx, r, s, srv)
 	}
 	return publish(shape{1, batchWindow, 1})(ctx, r, s, srv)
 }
 
-func publishText(codec client.Compression) loadFunc {
+func publishText(codec string) loadFunc {
 	return func(ctx context.Context, r *runner, s *Sample, srv server) error {
 		text, err := sourceText()
 		if err != nil {
 			return err
 		}
-		return publishData(ctx, r, s, srv.(*mortardServer), text, codec)
+		return publishWith(goLibrary, func(j *load.Job) { j.Values, j.Compression = text, codec })(ctx, r, s, srv)
 	}
-}
-
-func publishData(ctx context.Context, r *runner, s *Sample, m *mortardServer, data []byte, codec client.Compression) error {
-	t, err := openGoTopic(ctx, m.addr, topicName, fewPartitions)
-	if err != nil {
-		return err
-	}
-	defer t.close()
-	g, err := t.sender(ctx, data, s.Size, codec)
-	if err != nil {
-		return err
-	}
-	return measurePublishes(r, s, m, shape{1, batchWindow, fewPartitions}, []*goSender{g})
 }
 
 // sourceText returns textBytes of real text that every machine that builds the benchmark has: Go source from the standard library.
@@ -120,7 +107,7 @@ func sourceText() (text []byte, err error) {
 
 // deliverBatches publishes at full speed to several groups that acknowledge every message, and counts deliveries. The producer stays
 // within a credit window of the groups' mean position, so that this measures live delivery and not a backlog.
-func deliverBatches(groups uint64) loadFunc {
+func deliverBatches(groups int) loadFunc {
 	return func(ctx context.Context, r *runner, s *Sample, srv server) error {
 		t, err := openGoTopic(ctx, srv.(*mortardServer).addr, topicName, fewPartitions)
 		if err != nil {
@@ -132,32 +119,14 @@ func deliverBatches(groups uint64) loadFunc {
 }
 
 // deliverOn is deliverBatches on an open topic.
-func deliverOn(ctx context.Context, r *runner, s *Sample, srv server, t *goTopic, groups uint64) error {
-	team, ctx := newTeam(ctx)
-	defer team.cancel()
-	g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
-	if err != nil {
-		return err
-	}
-	var received, want atomic.Uint64
-	want.Store(unknownYet)
+func deliverOn(ctx context.Context, r *runner, s *Sample, srv server, t *goTopic, groups int) error {
+	job := t.job(s)
+	job.Kind, job.Group, job.Groups = load.Stream, groupName, groups
+	job.Count, job.Duration = largeCreditCount, r.cfg.loadTime()
+	var received atomic.Uint64
 	return r.measure(srv, s, received.Load, func() error {
-		for i := range groups {
-			team.start(func() error {
-				return t.consume(ctx, fmt.Sprint(groupName, i), false, &received, func(own uint64) bool { return own >= want.Load() })
-			})
-		}
-		end := now() + int64(r.cfg.loadTime())
-		team.start(func() error {
-			defer func() { want.Store(g.Completed()) }()
-			return g.Run(0, func() bool {
-				for g.Completed() > received.Load()/groups+largeCreditCount && now() < end {
-					time.Sleep(time.Millisecond)
-				}
-				return now() < end || g.Completed() == 0
-			})
-		})
-		return team.wait()
+		_, err := t.library(false).Run(ctx, job, &received)
+		return err
 	})
 }
 

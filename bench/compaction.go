@@ -63,12 +63,12 @@ func compaction(ctx context.Context, r *runner, s *Sample) error {
 		defer t.close()
 		updates := uint64(10 * r.cfg.CatchupMessages)
 		keys := max(updates/updatesPerKey, 1)
-		g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+		// The keys are in no order, so that most survivors are alone in their batches.
+		key := func(dst []byte, n uint64) []byte { return findKey(dst, n*0x9E3779B97F4A7C15>>20%keys) }
+		g, err := t.sender(ctx, s, key)
 		if err != nil {
 			return err
 		}
-		// The keys are in no order, so that most survivors are alone in their batches.
-		g.key = func(dst []byte, n uint64) []byte { return findKey(dst, n*0x9E3779B97F4A7C15>>20%keys) }
 		if err := r.measure(m, s, g.Completed, func() error { return g.Run(updates, nil) }); err != nil {
 			return err
 		}

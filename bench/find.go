@@ -54,11 +54,10 @@ func publishAndFind(index bool) loadFunc {
 		if err := t.c.UpdateTopic(ctx, t.name, fmt.Appendf(nil, `{"index":%t}`, index)); err != nil {
 			return err
 		}
-		g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+		g, err := t.sender(ctx, s, findKey)
 		if err != nil {
 			return err
 		}
-		g.key = findKey
 		if err := r.measure(m, s, g.Completed, func() error { return g.Run(count, nil) }); err != nil {
 			return err
 		}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -37,7 +36,7 @@ func readClusterBacklog(ctx context.Context, r *runner, s *Sample, srv server) e
 			return err
 		}
 		defer t.close()
-		g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+		g, err := t.sender(ctx, s, nil)
 		if err == nil {
 			err = g.Run(fill.count, nil)
 		}

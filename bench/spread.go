@@ -84,7 +84,7 @@ func publishSpread(count int, capped bool) func(context.Context, *runner, *Sampl
 		if err != nil {
 			return err
 		}
-		t := &goTopic{c: c, name: topicName}
+		t := &goTopic{c: c, name: topicName, partitions: spreadPartitions}
 		defer t.close()
 		if count == 1 {
 			_, err = c.Declare(ctx, t.name, client.DeclareOptions{Partitions: spreadPartitions})
@@ -104,7 +104,7 @@ func publishSpread(count int, capped bool) func(context.Context, *runner, *Sampl
 // measureSpread counts the messages and the brokers' CPU time during d, which begins after warmup messages. The producer does not pause in
 // between, because the quotas would save up again.
 func measureSpread(ctx context.Context, r *runner, s *Sample, brokers *mortardServer, t *goTopic, warmup uint64, d time.Duration) error {
-	g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+	g, err := t.sender(ctx, s, nil)
 	if err != nil {
 		return err
 	}

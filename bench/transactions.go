@@ -49,7 +49,7 @@ func transact(ctx context.Context, r *runner, s *Sample, srv server) error {
 		if err == nil {
 			_, err = p.Commit(ctx, h)
 		}
-		if err == nil && committed.Add(1)%sendChunk == 1 {
+		if err == nil && committed.Add(1)%timedEvery == 1 {
 			mu.Lock()
 			defer mu.Unlock()
 			record(latency, now()-began)
@@ -82,3 +82,6 @@ func transact(ctx context.Context, r *runner, s *Sample, srv server) error {
 	s.Latency = quantiles(latency)
 	return nil
 }
+
+// timedEvery transactions share one latency sample.
+const timedEvery = 64

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/bench/internal/load"
 	"github.com/mortarmq/mortarmq/client"
 )
 
@@ -66,21 +67,22 @@ func drainShared(jobs uint64, jobTime time.Duration, credit int, order queueOrde
 		if _, err := t.c.DeclareGroup(ctx, t.name, groupName, group); err != nil {
 			return err
 		}
-		g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+		var key func([]byte, uint64) []byte
+		if rng := rand.New(rand.NewPCG(uint64(s.Round), 0)); order != withoutKeys {
+			key = func(dst []byte, _ uint64) []byte { return strconv.AppendUint(dst, rng.Uint64N(queueKeys), 10) }
+		}
+		g, err := t.sender(ctx, s, key)
 		if err != nil {
 			return err
-		}
-		if rng := rand.New(rand.NewPCG(uint64(s.Round), 0)); order != withoutKeys {
-			g.key = func(dst []byte, _ uint64) []byte { return strconv.AppendUint(dst, rng.Uint64N(queueKeys), 10) }
 		}
 		if err := g.Run(jobs, nil); err != nil {
 			return err
 		}
 		workers, ctx := newTeam(ctx)
 		defer workers.cancel()
-		running, stop := context.WithCancel(ctx)
-		defer stop()
 		var done atomic.Uint64
+		running, stop := load.Watch(ctx, &done)
+		defer stop()
 		work := func(context.Context, *client.Message) error { //nolint:unparam // a client.Handler
 			if time.Sleep(jobTime); done.Add(1) == jobs {
 				stop()
@@ -98,9 +100,8 @@ func drainShared(jobs uint64, jobTime time.Duration, credit int, order queueOrde
 			if err := t.c.ResumeGroup(ctx, t.name, groupName); err != nil {
 				return err
 			}
-			if err := watch(running, &done, new(atomic.Uint64), func(n uint64) bool { return n >= jobs }); err != nil && done.Load() < jobs {
-				stop()
-				return errors.Join(err, workers.wait())
+			if <-running.Done(); done.Load() < jobs {
+				return errors.Join(context.Cause(running), workers.wait())
 			}
 			return workers.wait()
 		})

@@ -1,7 +1,9 @@
 package load
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"sync"
@@ -29,6 +31,8 @@ type FranzOptions struct {
 	Configs  map[string]string
 	// RoundTrip is added to every connection; see [Dial].
 	RoundTrip time.Duration
+	// TLS excludes RoundTrip.
+	TLS *tls.Config
 }
 
 // NewFranz returns a Client that uses franz-go. Producers are idempotent, wait for all in-sync replicas and do not
@@ -40,6 +44,9 @@ type franz FranzOptions
 func (f franz) dial(opts ...kgo.Opt) (*kgo.Client, error) {
 	if f.RoundTrip > 0 {
 		opts = append(opts, kgo.Dialer(Dial(f.RoundTrip)))
+	}
+	if f.TLS != nil {
+		opts = append(opts, kgo.DialTLSConfig(f.TLS))
 	}
 	return kgo.NewClient(append(opts, kgo.SeedBrokers(f.Addr), kgo.DisableClientMetrics(),
 		kgo.MetadataMinAge(franzRetry), kgo.RetryBackoffFn(func(int) time.Duration { return franzRetry }))...)
@@ -116,14 +123,21 @@ func (f franz) Delete(ctx context.Context, t Topic) error {
 	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 }
 
-func (f franz) producer(_ context.Context, job Job, o *outcomes) (producer, error) {
+func (f franz) producer(_ context.Context, job Job, n int, o *outcomes) (producer, error) {
 	linger := time.Duration(0)
-	if job.Kind == Publish {
+	if job.Kind == Publish && job.Window == 0 {
 		linger = franzLinger
 	}
-	c, err := f.dial(kgo.DefaultProduceTopic(job.Topic.Name), kgo.RequiredAcks(kgo.AllISRAcks()),
+	opts := []kgo.Opt{kgo.DefaultProduceTopic(job.Topic.Name), kgo.RequiredAcks(kgo.AllISRAcks()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(linger),
-		kgo.MaxBufferedRecords(max(1, franzWindowBytes/job.Size)))
+		kgo.MaxBufferedRecords(cmp.Or(job.Window, max(1, franzWindowBytes/job.Size)))}
+	if job.Producers > 1 {
+		opts = append(opts, kgo.RecordPartitioner(kgo.BasicConsistentPartitioner(
+			func(string) func(*kgo.Record, int) int {
+				return func(_ *kgo.Record, partitions int) int { return n % partitions }
+			})))
+	}
+	c, err := f.dial(opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -141,12 +155,13 @@ type franzProducer struct {
 	done    func(*kgo.Record, error)
 }
 
-func (p *franzProducer) send(ctx context.Context, chunk []message) error {
-	now := time.Now()
+func (p *franzProducer) send(ctx context.Context, chunk []message, responded func()) error {
+	now, done := time.Now(), then(p.done, responded)
 	for _, m := range chunk {
 		r := p.records.Get().(*kgo.Record)
 		*r = kgo.Record{Key: m.key, Value: m.value, Timestamp: now}
-		p.c.Produce(ctx, r, p.done)
+		p.c.Produce(ctx, r, done)
+		done = p.done
 	}
 	return nil
 }
@@ -160,10 +175,15 @@ func (p *franzProducer) flush(ctx context.Context) error { return p.c.Flush(ctx)
 func (p *franzProducer) close() { p.c.Close() }
 
 func (f franz) consume(ctx context.Context, job Job, s sink) error {
-	c, err := f.dial(kgo.ConsumeTopics(job.Topic.Name), kgo.ConsumerGroup(job.Group),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxPartitionBytes(franzFetchBytes),
-		kgo.WithPools(new(franzPools)),
-		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { s.assigned() }))
+	opts := []kgo.Opt{kgo.ConsumeTopics(job.Topic.Name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
+	if job.Group == "" {
+		s.assigned()
+	} else {
+		opts = append(opts, kgo.ConsumerGroup(job.Group), kgo.FetchMaxPartitionBytes(franzFetchBytes),
+			kgo.WithPools(new(franzPools)),
+			kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { s.assigned() }))
+	}
+	c, err := f.dial(opts...)
 	if err != nil {
 		return err
 	}
@@ -179,6 +199,9 @@ func (f franz) consume(ctx context.Context, job Job, s sink) error {
 			s.value(r.Value)
 			r.Recycle()
 		})
+	}
+	if job.Group == "" {
+		return nil
 	}
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()

@@ -2,6 +2,7 @@ package load
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"time"
 
@@ -21,18 +22,37 @@ type GoOptions struct {
 	Batches bool
 	// RoundTrip is added to every connection; see [Dial].
 	RoundTrip time.Duration
+	TLS       *tls.Config
+	// Shared, if set, is used by all producers and consumers instead of a client for each.
+	Shared *client.Client
+	// Consumer, if set, replaces the options that a job's consumers would get.
+	Consumer *client.ConsumerOptions
 }
 
-// NewGo returns a Client that uses MortarMQ's Go client. Producers have the default options.
+// NewGo returns a Client that uses MortarMQ's Go client. Options that a job does not set have their defaults.
 func NewGo(o GoOptions) Library { return Library{goClient(o)} }
 
 type goClient GoOptions
 
 func (g goClient) dial(ctx context.Context) (*client.Client, error) {
-	if g.RoundTrip > 0 {
-		return client.Dial(ctx, g.Addr, client.WithDialer(Dial(g.RoundTrip)))
+	if g.Shared != nil {
+		return g.Shared, nil
 	}
-	return client.Dial(ctx, g.Addr)
+	var opts []client.Option
+	if g.RoundTrip > 0 {
+		opts = append(opts, client.WithDialer(Dial(g.RoundTrip)))
+	}
+	if g.TLS != nil {
+		opts = append(opts, client.WithTLS(g.TLS))
+	}
+	return client.Dial(ctx, g.Addr, opts...)
+}
+
+// release closes a client from dial. Its errors have shown while it was used.
+func (g goClient) release(c *client.Client) {
+	if c != g.Shared {
+		_ = c.Close()
+	}
 }
 
 func (g goClient) Create(ctx context.Context, t Topic) error {
@@ -40,7 +60,7 @@ func (g goClient) Create(ctx context.Context, t Topic) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer g.release(c)
 	_, err = c.Declare(ctx, t.Name, client.DeclareOptions{Partitions: uint16(t.Partitions)})
 	return err
 }
@@ -50,20 +70,32 @@ func (g goClient) Delete(ctx context.Context, t Topic) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer g.release(c)
 	return c.DeleteTopic(ctx, t.Name)
 }
 
-func (g goClient) producer(ctx context.Context, job Job, o *outcomes) (producer, error) {
+func (g goClient) producer(ctx context.Context, job Job, n int, o *outcomes) (producer, error) {
 	c, err := g.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
-	p, err := c.NewProducer(ctx, job.Topic.Name, client.ProducerOptions{})
-	if err != nil {
-		return nil, errors.Join(err, c.Close())
+	var opts client.ProducerOptions
+	if job.Window > 0 {
+		opts.BatchWindow = job.Window / job.Topic.Partitions
 	}
-	each := &goProducer{c: c, p: p, done: func(_ client.Result, err error) { o.add(1, err) }}
+	if job.Compression == "zstd" {
+		opts.Compression = client.CompressionZstd
+	}
+	if job.Producers > 1 {
+		opts.Route = func(_ []byte, partitions uint16) uint16 { return uint16(n % int(partitions)) }
+	}
+	p, err := c.NewProducer(ctx, job.Topic.Name, opts)
+	if err != nil {
+		g.release(c)
+		return nil, err
+	}
+	each := &goProducer{release: func() { g.release(c) }, p: p,
+		done: func(_ client.Result, err error) { o.add(1, err) }}
 	if g.Batches {
 		return &batchProducer{goProducer: each, done: func(r client.BatchResult, err error) { o.add(r.Len(), err) }}, nil
 	}
@@ -71,16 +103,18 @@ func (g goClient) producer(ctx context.Context, job Job, o *outcomes) (producer,
 }
 
 type goProducer struct {
-	c    *client.Client
-	p    *client.Producer
-	done func(client.Result, error)
+	release func()
+	p       *client.Producer
+	done    func(client.Result, error)
 }
 
-func (g *goProducer) send(ctx context.Context, chunk []message) error {
+func (g *goProducer) send(ctx context.Context, chunk []message, responded func()) error {
+	done := then(g.done, responded)
 	for _, m := range chunk {
-		if err := g.p.SendFunc(ctx, client.Record{Key: m.key, Value: m.value}, g.done); err != nil {
+		if err := g.p.SendFunc(ctx, client.Record{Key: m.key, Value: m.value}, done); err != nil {
 			return err
 		}
+		done = g.done
 	}
 	return nil
 }
@@ -92,7 +126,7 @@ func (g *goProducer) sendOne(ctx context.Context, m message) error {
 
 func (g *goProducer) flush(ctx context.Context) error { return g.p.Flush(ctx) }
 
-func (g *goProducer) close() { _ = g.c.Close() } // flush has reported what failed
+func (g *goProducer) close() { g.release() }
 
 type batchProducer struct {
 	*goProducer
@@ -100,14 +134,14 @@ type batchProducer struct {
 	done    func(client.BatchResult, error)
 }
 
-func (b *batchProducer) send(ctx context.Context, chunk []message) error {
+func (b *batchProducer) send(ctx context.Context, chunk []message, responded func()) error {
 	if len(b.records) < len(chunk) {
 		b.records = make([]client.Record, len(chunk))
 	}
 	for i, m := range chunk {
 		b.records[i].Key, b.records[i].Value = m.key, m.value
 	}
-	return b.p.SendBatchFunc(ctx, b.records[:len(chunk)], b.done)
+	return b.p.SendBatchFunc(ctx, b.records[:len(chunk)], then(b.done, responded))
 }
 
 func (g goClient) consume(ctx context.Context, job Job, s sink) error {
@@ -115,11 +149,14 @@ func (g goClient) consume(ctx context.Context, job Job, s sink) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	opts := client.ConsumerOptions{OnAssign: func(uint16) { s.assigned() }}
-	if job.Kind == Drain || job.Rate > 10_000 {
+	defer g.release(c)
+	var opts client.ConsumerOptions
+	if g.Consumer != nil {
+		opts = *g.Consumer
+	} else if job.Kind == Drain || job.Rate > 10_000 {
 		opts.CreditCount, opts.CreditBytes, opts.CumulativeAcks = drainCreditCount, drainCreditBytes, !g.Batches
 	}
+	opts.OnAssign = func(uint16) { s.assigned() }
 	k, err := c.NewConsumer(ctx, job.Topic.Name, job.Group, opts)
 	if err != nil {
 		return err

@@ -2,61 +2,47 @@ package load
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"runtime"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 )
 
 const (
-	keyCount = 1 << 14
-	// A producer is handed up to chunkCount messages and chunkBytes of values at once.
-	chunkCount = 1024
-	chunkBytes = 512 << 10
 	// primeCount messages reach every partition, so connections and leaders are ready before the time is taken.
 	primeCount = 4096
-	// patience is how much longer than planned a job may take.
-	patience = 10 * time.Minute
+	// connecting is how many producers connect at once.
+	connecting = 32
+	// patience is how long a job may go without completing a message.
+	patience = time.Minute
 )
+
+var errStuck = fmt.Errorf("no message was completed for %v", patience)
 
 // message is borrowed by a producer until its flush returns.
 type message struct{ key, value []byte }
 
 type producer interface {
-	// send queues messages, and blocks while the window is full. It does not keep the slice.
-	send(ctx context.Context, chunk []message) error
+	// send queues messages, and blocks while the window is full. It does not keep the slice. Unless responded is
+	// nil, it is called after the outcome of the first message has been counted.
+	send(ctx context.Context, chunk []message, responded func()) error
 	// sendOne returns when the broker has responded.
 	sendOne(ctx context.Context, m message) error
 	flush(ctx context.Context) error
 	close()
 }
 
-// outcomes collects the responses to a producer's messages.
-type outcomes struct {
-	acked   *atomic.Uint64
-	failure atomic.Pointer[error]
-}
-
-func (o *outcomes) add(n int, err error) {
-	if err == nil {
-		o.acked.Add(uint64(n))
-		return
+// then returns a producer's callback that calls done, and then next unless that is nil.
+func then[R any](done func(R, error), next func()) func(R, error) {
+	if next == nil {
+		return done
 	}
-	first := err // taking the address of err would allocate in every call
-	o.failure.CompareAndSwap(nil, &first)
-}
-
-func (o *outcomes) err() error {
-	if err := o.failure.Load(); err != nil {
-		return *err
+	return func(r R, err error) {
+		done(r, err)
+		next()
 	}
-	return nil
 }
 
 // sink receives what a consumer gets. assigned is called for each assignment, and value for one message at a time.
@@ -69,7 +55,8 @@ type sink struct {
 type adapter interface {
 	Create(ctx context.Context, t Topic) error
 	Delete(ctx context.Context, t Topic) error
-	producer(ctx context.Context, job Job, o *outcomes) (producer, error)
+	// producer connects the nth producer of the job.
+	producer(ctx context.Context, job Job, n int, o *outcomes) (producer, error)
 	// consume is a member of the job's group until ctx ends, and then leaves it.
 	consume(ctx context.Context, job Job, s sink) error
 }
@@ -78,106 +65,123 @@ type adapter interface {
 type Library struct{ adapter }
 
 // Run implements Client.
-func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, job.LeadIn+job.Duration+patience)
+func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {
+	ctx, cancel := Watch(ctx, progress)
 	defer cancel()
-	if job.Kind == Drain {
-		return l.drain(ctx, job, progress)
+	before := progress.Load()
+	switch f, isFranz := l.adapter.(franz); {
+	case job.Kind == Publish || job.Kind == Single:
+		res, err = l.publish(ctx, job, progress)
+	case job.Kind == Paced || job.Kind == Deliver:
+		res, err = l.paced(ctx, job, progress)
+	case job.Kind == Drain:
+		res, err = l.drain(ctx, job, progress)
+	case job.Kind == Stream:
+		res, err = l.stream(ctx, job, progress)
+	case job.Kind == Transact && isFranz:
+		res, err = f.transact(ctx, job, progress)
+	default:
+		err = fmt.Errorf("this client has no load of the kind %q", job.Kind)
 	}
-	if f, ok := l.adapter.(franz); ok && job.Kind == Transact {
-		return f.transact(ctx, job, progress)
+	if res.Total = progress.Load() - before; err != nil && errors.Is(context.Cause(ctx), errStuck) {
+		err = errors.Join(errStuck, err)
 	}
-	o := &outcomes{acked: progress}
-	p, err := l.producer(ctx, job, o)
+	return res, err
+}
+
+// Watch returns a context that ends, with that as its cause, when progress has not changed for a minute.
+func Watch(ctx context.Context, progress *atomic.Uint64) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		for seen, since := progress.Load(), time.Now(); time.Since(since) < patience; {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(time.Second):
+			}
+			if n := progress.Load(); n != seen {
+				seen, since = n, time.Now()
+			}
+		}
+		cancel(errStuck)
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+func poll(ctx context.Context, done func() bool) error {
+	for !done() && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	return ctx.Err()
+}
+
+// crew is the producers of a job. They share their outcomes.
+type crew []*Sender
+
+func (l Library) connect(ctx context.Context, job Job, acked *atomic.Uint64) (crew, error) {
+	c, src, o := make(crew, max(1, job.Producers)), newSource(job), newOutcomes(acked)
+	var group errgroup.Group
+	group.SetLimit(connecting)
+	for i := range c {
+		group.Go(func() error {
+			p, err := l.producer(ctx, job, i, o)
+			if err == nil {
+				c[i] = &Sender{ctx: ctx, p: p, o: o, src: *src, waits: job.Kind == Single}
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// each calls fn for every producer, up to limit at once, and returns the first error.
+func (c crew) each(limit int, fn func(*Sender) error) error {
+	var group errgroup.Group
+	group.SetLimit(limit)
+	for _, s := range c {
+		if s != nil {
+			group.Go(func() error { return fn(s) })
+		}
+	}
+	return group.Wait()
+}
+
+func (c crew) close() { _ = c.each(connecting, (*Sender).Close) }
+
+func (l Library) publish(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {
+	c, err := l.connect(ctx, job, progress)
+	if err != nil {
+		return res, err
+	}
+	defer c.close()
+	run := func(count uint64, d time.Duration) error {
+		return c.each(len(c), func(s *Sender) error { return s.runFor(count, d, job.Rate) })
+	}
+	if job.Kind == Single { // the first message waits for the connection
+		res.Latency, err = c[0].Latency(), run(1, 0)
+	} else if job.LeadIn > 0 {
+		err = run(primeCount, 0)
+	}
+	if err == nil && job.LeadIn > 0 {
+		err = run(0, job.LeadIn)
+	}
 	if err != nil {
 		return Result{}, err
 	}
-	defer p.close()
-	var res Result
-	before := progress.Load()
-	switch job.Kind {
-	case Publish:
-		res, err = publish(ctx, job, p, o)
-	case Single:
-		res, err = single(ctx, job, p, o)
-	default:
-		res, err = l.deliver(ctx, job, p)
+	if res.Latency != nil {
+		res.Latency.Reset()
 	}
-	res.Total = progress.Load() - before
-	return res, errors.Join(err, o.err())
-}
-
-// source yields messages of random bytes.
-type source struct {
-	messages    []message
-	next, chunk int
-}
-
-func newSource(job Job) *source {
-	s := &source{messages: make([]message, keyCount), chunk: min(max(1, chunkBytes/job.Size), chunkCount)}
-	data := make([]byte, max(1, 2*chunkBytes/job.Size)*job.Size)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // it never fails
-	for i := range s.messages {
-		at := i * job.Size % len(data)
-		s.messages[i].value = data[at : at+job.Size]
-		if job.Keyed {
-			s.messages[i].key = fmt.Appendf(nil, "key-%06d", i)
-		}
-	}
-	return s
-}
-
-// take returns the next messages: at least one, and at most limit.
-func (s *source) take(limit uint64) []message {
-	s.next %= len(s.messages)
-	n := int(min(uint64(min(s.chunk, len(s.messages)-s.next)), limit))
-	s.next += n
-	return s.messages[s.next-n : s.next]
-}
-
-func publish(ctx context.Context, job Job, p producer, o *outcomes) (Result, error) {
-	src := newSource(job)
-	// sendFor sends at least one chunk. A limit of 0 is no limit.
-	sendFor := func(count uint64, d time.Duration) error {
-		if count == 0 {
-			count = 1<<64 - 1
-		}
-		for began := time.Now(); ; {
-			chunk := src.take(count)
-			if err := errors.Join(p.send(ctx, chunk), o.err(), ctx.Err()); err != nil {
-				return err
-			}
-			if count -= uint64(len(chunk)); count == 0 || d > 0 && time.Since(began) >= d {
-				return p.flush(ctx)
-			}
-		}
-	}
-	if job.LeadIn > 0 {
-		if err := errors.Join(sendFor(primeCount, 0), sendFor(0, job.LeadIn)); err != nil {
-			return Result{}, err
-		}
-	}
-	before, began := o.acked.Load(), time.Now()
-	err := sendFor(job.Count, job.Duration)
-	return Result{Messages: o.acked.Load() - before, Elapsed: time.Since(began)}, err
-}
-
-func single(ctx context.Context, job Job, p producer, o *outcomes) (Result, error) {
-	m := newSource(job).take(1)[0]
-	var res Result
-	for _, d := range []time.Duration{0, job.LeadIn, job.Duration} { // the first message waits for the connection
-		res = Result{Latency: NewHistogram()}
-		for began := time.Now(); res.Messages == 0 || res.Elapsed < d; res.Messages++ {
-			sent := time.Since(began)
-			if err := p.sendOne(ctx, m); err != nil {
-				return Result{}, err
-			}
-			res.Elapsed = time.Since(began)
-			Record(res.Latency, res.Elapsed-sent)
-			o.add(1, nil)
-		}
-	}
-	return res, nil
+	err = job.Timed(func() error {
+		before, began := progress.Load(), time.Now()
+		err := run(job.Count, job.Duration)
+		res.Messages, res.Elapsed = progress.Load()-before, time.Since(began)
+		return err
+	})
+	return res, err
 }
 
 func (l Library) drain(ctx context.Context, job Job, progress *atomic.Uint64) (Result, error) {
@@ -205,74 +209,59 @@ func (l Library) drain(ctx context.Context, job Job, progress *atomic.Uint64) (R
 	return res, err
 }
 
-func (l Library) deliver(ctx context.Context, job Job, p producer) (Result, error) {
-	// The sender keeps a processor while it sleeps.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1))
-	untimed, timed := uint64(job.Rate*job.LeadIn.Seconds()), max(1, uint64(job.Rate*job.Duration.Seconds()))
-	res := Result{Latency: NewHistogram(), Elapsed: job.Duration}
-	group, ctx := errgroup.WithContext(ctx)
+// withGroups calls fn while the job's groups, which have one member each, pass what they receive to arrived.
+func (l Library) withGroups(ctx context.Context, job Job, arrived func(group int, value []byte),
+	fn func(context.Context) error,
+) error {
+	all, ctx := errgroup.WithContext(ctx)
 	reading, stop := context.WithCancel(ctx)
 	defer stop()
-
-	// A value starts with its due time since epoch. That is 0 for the probe, and 1 during the lead-in.
-	epoch, probed := time.Now(), make(chan struct{}, 1)
-	group.Go(func() error {
-		return l.consume(reading, job, sink{assigned: func() {}, value: func(v []byte) {
-			switch due := time.Duration(binary.BigEndian.Uint64(v)); {
-			case due == 0 && len(probed) == 0:
-				probed <- struct{}{}
-			case due > 1:
-				Record(res.Latency, time.Since(epoch)-due)
-				if res.Messages++; res.Messages == timed {
-					stop()
-				}
-			}
-		}})
-	})
-	group.Go(func() error {
-		if err := p.sendOne(ctx, message{value: make([]byte, job.Size)}); err != nil {
-			return err
-		}
-		select {
-		case <-probed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		return sendAtRate(ctx, job, p, epoch, untimed, timed)
-	})
-	err := group.Wait()
-	if err == nil && res.Messages < timed {
-		err = fmt.Errorf("the group received %d of %d messages", res.Messages, timed)
+	for i := range job.groups() {
+		own := job
+		own.Group = fmt.Sprint(job.Group, "-", i)
+		all.Go(func() error { return l.consume(reading, own, sink{func() {}, func(v []byte) { arrived(i, v) }}) })
 	}
-	return res, err
+	all.Go(func() error {
+		err := fn(ctx)
+		if err == nil {
+			stop()
+		}
+		return err
+	})
+	return all.Wait()
 }
 
-// sendAtRate sleeps on a thread of its own, because the lateness of Go's timers would count as latency.
-func sendAtRate(ctx context.Context, job Job, p producer, epoch time.Time, untimed, timed uint64) error {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // without it, every broker's latency is a little higher
-
-	template, chunk := newSource(job).take(1)[0].value, make([]message, 1)
-	start := time.Since(epoch) + time.Millisecond
-	var values []byte
-	for i := range untimed + timed {
-		due := start + time.Duration(float64(i)/job.Rate*float64(time.Second))
-		if len(values) < job.Size {
-			values = make([]byte, max(job.Size, chunkBytes))
+func (l Library) stream(ctx context.Context, job Job, progress *atomic.Uint64) (res Result, err error) {
+	s, err := l.Open(ctx, job)
+	if err != nil {
+		return res, err
+	}
+	defer s.Close()
+	received := make([]struct {
+		atomic.Uint64
+		_ [56]byte // a cache line each
+	}, job.groups())
+	// within reports whether the groups lag by at most so many messages on average.
+	within := func(lag uint64) bool {
+		var sum uint64
+		for i := range received {
+			sum += received[i].Load()
 		}
-		chunk[0].value, values = values[:job.Size], values[job.Size:]
-		copy(chunk[0].value, template)
-		binary.BigEndian.PutUint64(chunk[0].value, uint64(due))
-		if i < untimed {
-			binary.BigEndian.PutUint64(chunk[0].value, 1)
-		}
-		for wait := due - time.Since(epoch); wait > 0; wait = due - time.Since(epoch) {
-			_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(wait))), nil) // after EINTR, the loop sleeps again
-		}
-		if err := errors.Join(p.send(ctx, chunk), ctx.Err()); err != nil {
+		progress.Add(sum - res.Messages)
+		res.Messages = sum
+		return sum/uint64(len(received))+lag >= s.Completed()
+	}
+	began := time.Now()
+	err = l.withGroups(ctx, job, func(i int, _ []byte) { received[i].Add(1) }, func(ctx context.Context) error {
+		err := s.Run(0, func() bool {
+			return poll(ctx, func() bool { return within(job.Count) }) == nil &&
+				(time.Since(began) < job.Duration || s.Completed() == 0)
+		})
+		if err != nil {
 			return err
 		}
-	}
-	return p.flush(ctx)
+		return poll(ctx, func() bool { return within(0) })
+	})
+	res.Elapsed = time.Since(began)
+	return res, err
 }

@@ -16,14 +16,20 @@ type Kind string
 // The kinds of load.
 const (
 	// Publish sends at full speed, for Job.Duration or until Job.Count messages are sent, whichever is set and first.
+	// Job.Rate, if set, limits the speed.
 	Publish Kind = "publish"
 	// Single sends one message at a time for Job.Duration. Latency ends at the broker's response.
 	Single Kind = "single"
-	// Deliver sends Job.Rate messages per second to a group for Job.Duration. Latency starts when a message was due
-	// and ends when the consumer has it.
+	// Paced sends Job.Rate messages per second for Job.Duration. Latency starts when a message was due and ends at
+	// the broker's response.
+	Paced Kind = "paced"
+	// Stream sends at full speed to Job.Groups for Job.Duration, but stays within Job.Count messages of their mean
+	// position. It counts deliveries.
+	Stream Kind = "stream"
+	// Deliver is Paced with Job.Groups. It counts deliveries, and latency ends when a consumer has the message.
 	Deliver Kind = "deliver"
 	// Drain reads Job.Count stored messages as the only member of a new group, and acknowledges them. The time runs
-	// from the assignment of partitions to the last message.
+	// from the assignment of partitions to the last message. franz-go also reads without a Job.Group.
 	Drain Kind = "drain"
 )
 
@@ -45,6 +51,36 @@ type Job struct {
 	Count uint64
 	// LeadIn is load before Duration that is not timed.
 	LeadIn, Duration time.Duration
+	// Producers and Groups are 1 by default, and each has its own client. Each of several producers writes to one
+	// partition.
+	Producers, Groups int
+	// Window, if set, is the number of messages in flight, and turns lingering off.
+	Window int
+	// Compression is "zstd", or for the Java client any of Kafka's codecs. franz-go ignores it.
+	Compression string
+	// Values, if set, is cut into values, which are otherwise random bytes.
+	Values []byte
+	// Key, if set, appends the key of the nth message. It needs a single producer.
+	Key func(dst []byte, n uint64) []byte
+	// Meter, if set, runs the timed part of a Publish, Single, Paced or Deliver job, so that it can measure that part
+	// without connection setup and lead-in.
+	Meter func(timed func() error) error
+}
+
+// Timed runs the job's timed part.
+func (j Job) Timed(part func() error) error {
+	if j.Meter == nil {
+		return part()
+	}
+	return j.Meter(part)
+}
+
+// groups returns the number of groups that read while the job publishes.
+func (j Job) groups() int {
+	if j.Kind == Paced {
+		return 0
+	}
+	return max(1, j.Groups)
 }
 
 // Result is the outcome of a job.
@@ -52,8 +88,10 @@ type Result struct {
 	// Messages were completed during Elapsed. Total also includes the lead-in.
 	Messages, Total uint64
 	Elapsed         time.Duration
-	// Latency is in nanoseconds. Only Single and Deliver have it.
+	// Latency is in nanoseconds. Publish, Stream and Drain have none.
 	Latency *hdrhistogram.Histogram
+	// Overloaded says that the broker did not keep up with a fixed rate.
+	Overloaded bool
 }
 
 // Client runs jobs against one broker, one at a time.

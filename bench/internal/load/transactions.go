@@ -22,7 +22,7 @@ func (f franz) transact(ctx context.Context, job Job, progress *atomic.Uint64) (
 		return res, err
 	}
 	defer c.Close()
-	src, o, before := newSource(job), &outcomes{acked: progress}, progress.Load()
+	src, o := newSource(job), newOutcomes(progress)
 	done := func(_ *kgo.Record, err error) { o.add(1, err) }
 	commit := func(partition int32) error {
 		if err := c.BeginTransaction(); err != nil {
@@ -47,6 +47,5 @@ func (f franz) transact(ctx context.Context, job Job, progress *atomic.Uint64) (
 			Record(res.Latency, res.Elapsed-started)
 		}
 	}
-	res.Total = progress.Load() - before
 	return res, nil
 }
