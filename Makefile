@@ -28,7 +28,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 40m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test test-long lint docs etcd cross dist tidy clean clear-results help
+.PHONY: all build build-race build-model build-plain run check test test-long lint docs etcd cross dist tidy clean clear-results help
 .PHONY: unit unit-short unit-long unit-plain ring-plain race fuzz fuzz-build
 .PHONY: smoke process crash crash-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
@@ -48,6 +48,11 @@ build: ## build mortard, mortarmq and mortarctl with io_uring
 build-race:
 	@mkdir -p $(BIN)/race
 	go build -race -o $(BIN)/race/ ./cmd/mortard
+
+# A broker that replaces flushes with a delay, for the benchmark. Nothing that it stores is durable.
+build-model:
+	@mkdir -p $(BIN)/model
+	go build -tags=uring,modeldisk -o $(BIN)/model/ ./cmd/mortard
 
 # tools/etcd pins the version. The build takes minutes, so its result is kept until that module changes.
 etcd: $(if $(shell command -v etcd),,$(BIN)/etcd) ## build etcd into bin/ unless one is on PATH, for `mortarmq cluster dev --groups 2`
@@ -112,6 +117,7 @@ $(NFPM):
 lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
 	go vet -tags=uring,mutants ./engine/replica ./wal/... ./sim/...
+	go vet -tags=uring,modeldisk ./ring
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./... ./tests/compat/testdata/load
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
@@ -175,7 +181,7 @@ ring-plain:
 
 # Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
 # minutes.
-ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|internal/kafkatxn|protocol|sim|sim/cmd/sim)$$
+ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|internal/(kafkatxn|deadletter)|protocol|sim|sim/cmd/sim)$$
 
 RACE_UNITS = $$(go list ./... | grep -vE '/tests/|$(ALONE)')
 
@@ -311,8 +317,9 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
-bench: build ## compare with Kafka and RocketMQ in about 30 minutes: make bench [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS='--quick']
-	@$(BENCH) $(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) $(if $(PROFILE),--profile) $(ARGS)
+bench: build build-model ## compare with Kafka and RocketMQ in about 30 minutes: make bench [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS='--quick']
+	@$(BENCH) --model ./$(BIN)/model/mortard $(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) \
+		$(if $(PROFILE),--profile) $(ARGS)
 
 bench-mixed: build ## chart an hour of slow consumers, retries and failovers: make bench-mixed [DURATION=10m] [ARGS='--rate 10000']
 	$(BENCH) --workloads mixed --rounds 1 --mixed-duration $(or $(DURATION),1h) $(ARGS)

@@ -56,8 +56,12 @@ func (r *runner) startNode(ctx context.Context, n *node, all []*node, timeout ti
 		}
 		config["node_id"], config["listen_peer"], config["peers"] = n.id, n.peer, peers
 	}
+	var env []string
+	if r.target != nil && r.target.model {
+		env = []string{"MORTARMQ_MODEL_FLUSH=" + modelFlush}
+	}
 	d, err := harness.Start(ctx, harness.Options{Binary: r.binary(), DataDir: n.dir, Config: config, LogPath: r.mortardLog(),
-		ReadyTimeout: timeout})
+		ReadyTimeout: timeout, Env: env})
 	var refused *harness.StartError
 	if errors.As(err, &refused) && refused.ExitCode == wrongConfiguration && len(all) > 1 && strings.Contains(refused.Log, "single nodes only") {
 		return fmt.Errorf("%w: this mortard runs single nodes only", errSkipped)

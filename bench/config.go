@@ -17,6 +17,8 @@ type Config struct {
 	Mortard string
 	// Release, if set, is the binary of an earlier mortard to compare with.
 	Release string
+	// Model, if set, is a mortard that was built with the tag modeldisk, for the rows on a modelled device.
+	Model string
 	// Dir is the directory under which data directories are made; it decides which device is measured.
 	Dir string
 	// Out is the directory for results, profiles and broker logs.
@@ -65,6 +67,9 @@ type Config struct {
 	JournalForAll bool
 	// Versus holds the settings of the workload of that name, which ignores the sizes, rounds and times above.
 	Versus VersusConfig
+
+	// Checkpoint, if set, gets all samples so far after each row of Versus.
+	Checkpoint func([]Sample)
 
 	// InMemory allows Dir to be on a file system in memory.
 	InMemory bool

@@ -182,6 +182,9 @@ func (r *runner) binary() string {
 	if r.target != nil && r.target.release {
 		return r.cfg.Release
 	}
+	if r.target != nil && r.target.model {
+		return r.cfg.Model
+	}
 	return r.cfg.Mortard
 }
 

@@ -31,9 +31,9 @@ func (c *comparison) ours(m *metric) *group { return m.of(c.list, batchSystem, m
 // score is higher for a better median.
 func (m *metric) score(g *group) float64 { return g.spread(m.value).median * float64(m.better) }
 
-// ahead reports whether a's worst measurement is better than b's best.
+// ahead reports whether a's worst measurement is better than b's best, and neither was overloaded.
 func (m *metric) ahead(a, b *group) bool {
-	if min(len(a.samples), len(b.samples)) < minRounds {
+	if min(len(a.samples), len(b.samples)) < minRounds || a.overloaded() || b.overloaded() {
 		return false
 	}
 	x, y := a.spread(m.value), b.spread(m.value)
@@ -50,6 +50,8 @@ func (m *metric) verdict(ours, peer *group) string {
 	}
 	ratio := quotient(ours.spread(m.value).median, peer.spread(m.value).median)
 	switch {
+	case ours.overloaded() || peer.overloaded():
+		return "not compared"
 	case m.ahead(peer, ours):
 		return ratio + ", worse"
 	case m.ahead(ours, peer) && !peer.unsteady():
@@ -63,6 +65,8 @@ func (m *metric) cell(g *group) string {
 	switch {
 	case g == nil:
 		return "-"
+	case g.overloaded():
+		return overloadedText
 	case g.unsteady() && isPeer(g.system):
 		return g.spread(m.value).String() + "‡"
 	default:

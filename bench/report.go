@@ -84,6 +84,12 @@ func (s *Sample) brief() string {
 	if q := s.DeliverLatency; q != nil {
 		fmt.Fprintf(&b, "  until arrival p50 %s p99 %s us", num(q.P50), num(q.P99))
 	}
+	if s.Workload == Versus && s.CPU != nil {
+		fmt.Fprintf(&b, "  broker CPU %s us/msg, idle %.0f%%", num(cpu(s)), s.CPU.idlePercent())
+	}
+	if s.Overloaded {
+		b.WriteString("  " + overloadedText)
+	}
 	if s.Workload == "stalls" {
 		fmt.Fprintf(&b, "  stalls %d", len(s.Stalls))
 	}
@@ -207,7 +213,8 @@ type sheet struct {
 // sheets are all tables of a report: medians over the rounds with the range in parentheses.
 func sheets(samples []Sample) []sheet {
 	list := groups(samples)
-	return nonEmpty(versusSheet(list, systems, systemName, marked(spread.String)), goalSheet(list), mainSheet(list),
+	return nonEmpty(versusSheet(list, systems, systemName, marked(spread.String)), deployedSheet(list),
+		tlsSheet(list), followerSheet(list), modelSheet(list), releaseSheet(list), goalSheet(list), mainSheet(list),
 		partSheet(list), stallSheet(list), detailSheet(list), perMessageSheet(list), peerSheet(list), limitSheet(list))
 }
 

@@ -41,6 +41,8 @@ type Sample struct {
 	WarmupSeconds float64 `json:",omitempty"`
 	// Unsteady says that a warm-up of the Versus workload ended before the broker had stopped getting faster.
 	Unsteady bool `json:",omitempty"`
+	// Overloaded says that a fixed rate of the Versus workload was too high: a queue grew, or no CPU time was left.
+	Overloaded bool `json:",omitempty"`
 
 	Messages     uint64  `json:",omitempty"`
 	Seconds      float64 `json:",omitempty"`

@@ -32,7 +32,8 @@ func WriteSummary(w io.Writer, samples []Sample) error {
 		}
 	}
 	missed, measured := missedTargets(list)
-	err := writeSheets(w, nonEmpty(compared, others.first(summaryRows-len(compared.rows)), missed.first(summaryMisses)))
+	err := writeSheets(w, nonEmpty(compared, deployedSummary(list), others.first(summaryRows-len(compared.rows)),
+		missed.first(summaryMisses)))
 	if err == nil && measured > 0 {
 		_, err = fmt.Fprintf(w, "\n%d of %d measured targets are met.\n", measured-len(missed.rows), measured)
 	}

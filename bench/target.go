@@ -27,6 +27,8 @@ type target struct {
 	// release selects Config.Release as mortard's binary, and settings are added to its configuration.
 	release  bool
 	settings map[string]any
+	// model selects Config.Model.
+	model bool
 }
 
 // with returns a copy of a mortard target with additional settings.

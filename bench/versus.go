@@ -83,6 +83,8 @@ type row struct {
 	roundTrip         time.Duration
 	// extra rows run only by name.
 	extra bool
+	// deployed marks the rows of DeployedRows.
+	deployed bool
 }
 
 // Rows that other code refers to.
@@ -132,7 +134,7 @@ func versusRows() []*row {
 		{name: deliveryRow, job: delivery(2000), trial: onNewTopic,
 			systems: []string{mortardName, kafkaSystem}, others: append([]string{franzSystem}, peers...)},
 		{name: smallBacklogRow, job: load.Job{Kind: load.Drain, Size: 100}, trial: cachedBacklog,
-			systems: readers, others: []string{mortardName, rocketSystem}},
+			systems: append(slices.Clone(readers), mortardName), others: []string{rocketSystem}},
 		{name: largeBacklogRow, job: stored, trial: cachedBacklog,
 			systems: readers, others: []string{mortardName, rocketSystem}},
 		{name: firstReadRow, job: stored, trial: firstRead(halfBacklog),
@@ -154,12 +156,29 @@ func versusRows() []*row {
 		rows = append(rows, &row{name: fmt.Sprint("delivery-", rate), job: delivery(rate), trial: onNewTopic,
 			extra: true, others: []string{mortardName, kafkaSystem, kafkaFlushSystem}})
 	}
-	return append(rows, kafkaTransactions(),
+	rows = append(append(rows, kafkaTransactions()), deployedRows()...)
+	rows = append(rows,
 		&row{name: quietRow, job: stored, trial: besideReaders, partitions: 1,
 			systems: []string{mortardName, releaseName}},
 		&row{name: idleRow, trial: idleMemory, others: []string{mortardName, releaseName}},
 		&row{name: clusterRow, job: large, trial: onNewTopic, nodes: 3,
 			systems: clients, others: []string{kafkaFlushSystem}})
+	for _, r := range rows {
+		r.addRelease()
+	}
+	return append(rows, deployedClusterRows()...)
+}
+
+// addRelease gives a row the earlier release with its first client, the one whose figures the page leads with, and on
+// one node also with franz-go.
+func (r *row) addRelease() {
+	all := slices.Concat(r.systems, r.others)
+	for i, name := range all {
+		twin := releaseName + strings.TrimPrefix(name, mortardName)
+		if !r.deployed && (i == 0 || name == franzSystem && r.nodes <= 1) && !slices.Contains(all, twin) {
+			r.others = append(slices.Clone(r.others), twin)
+		}
+	}
 }
 
 func rowNames(keep func(*row) bool) (names []string) {

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -42,8 +45,15 @@ type host struct {
 	jvm       jvmPeer
 	kafkaAddr string
 	dir       string
+	// tls is for the clients of a host with a certificate.
+	tls   *tls.Config
+	model bool
+	// failed is set when a trial fails. The host is then stopped after the row.
+	failed bool
+	// backlogs has, by row, the stored messages that all of a cluster's systems read.
+	backlogs map[string]*load.Job
 	// warm records the warm-up for each kind of load.
-	warm map[load.Kind]warmup
+	warm map[string]warmup
 }
 
 // startHost starts a broker with its default settings and its data in dir.
@@ -52,7 +62,8 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	if err != nil {
 		return nil, err
 	}
-	h := &host{warm: map[load.Kind]warmup{}}
+	h := &host{warm: map[string]warmup{}, backlogs: map[string]*load.Job{},
+		model: strings.HasPrefix(key.broker, modelName)}
 	if h.dir, err = filepath.Abs(dir); err != nil {
 		return nil, err
 	}
@@ -62,6 +73,9 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	o := jvmpeer.Options{Dir: h.dir, Log: log, HeapMiB: cfg.Versus.heapMiB()}
 	switch key.broker {
 	case kafkaSystem:
+		if o.KeyStore, err = h.certify(); err != nil {
+			break
+		}
 		var k *jvmpeer.Kafka
 		if k, err = jvmpeer.StartKafka(ctx, o, key.nodes); err == nil {
 			h.jvm, h.kafkaAddr = k, k.Addr
@@ -77,15 +91,37 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	return h, nil
 }
 
+// certify gives the host a certificate, and returns a PEM file with it and its key.
+func (h *host) certify() (string, error) {
+	ca, err := testca.Open(h.dir)
+	if err != nil {
+		return "", err
+	}
+	certFile, keyFile, err := ca.Issue("broker")
+	if err != nil {
+		return "", err
+	}
+	issued := time.Now() // a run may outlast the certificate
+	h.tls = &tls.Config{RootCAs: ca.Pool, ServerName: "localhost", Time: func() time.Time { return issued }}
+	cert, certErr := os.ReadFile(certFile)
+	key, keyErr := os.ReadFile(keyFile)
+	return keyFile, errors.Join(certErr, keyErr, os.WriteFile(keyFile, append(key, cert...), 0o600))
+}
+
 func (v *VersusConfig) heapMiB() int {
 	return cmp.Or(v.HeapMiB, min(max(int(memoryBytes()>>20)/12, 1<<10), 6<<10))
 }
 
 func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error {
 	release := key.broker == releaseName || key.broker == releaseFranzSystem
-	r := &runner{cfg: cfg, dir: h.dir, workload: Versus, target: &target{release: release}}
-	if key.broker == sendfileSystem {
-		r.target.settings = map[string]any{"kafka_sendfile": true}
+	r := &runner{cfg: cfg, dir: h.dir, workload: Versus,
+		target: &target{release: release, model: h.model, settings: brokerSettings[key.broker]}}
+	if key.broker == tlsSystem {
+		file, err := h.certify()
+		if err != nil {
+			return err
+		}
+		r.target.settings = map[string]any{"tls_cert_file": file, "tls_key_file": file}
 	}
 	nodes := r.newNodes(key.nodes)
 	if key.broker != releaseName { // the first release has no Kafka listener
@@ -126,6 +162,23 @@ func (h *host) pids() (pids []int) {
 
 func (h *host) usage() (harness.Usage, error) { return sumUsage(h.pids()) }
 
+// cpuDuring returns the CPU time that the brokers use while fn runs. Unlike usage, it is not rounded to clock ticks.
+func (h *host) cpuDuring(fn func() error) (time.Duration, error) {
+	var errs []error
+	read := func() (sum time.Duration) {
+		for _, pid := range h.pids() {
+			var t unix.Timespec
+			errs = append(errs, unix.ClockGettime(int32(^pid<<3|2), &t)) // the clock of clock_getcpuclockid(3)
+			sum += time.Duration(t.Nano())
+		}
+		return sum
+	}
+	before := read()
+	err := fn()
+	used := read() - before
+	return used, cmp.Or(err, errors.Join(errs...))
+}
+
 func (h *host) compileTime() time.Duration {
 	if h.jvm == nil {
 		return 0
@@ -134,9 +187,14 @@ func (h *host) compileTime() time.Duration {
 }
 
 // writtenBytes returns what the brokers have written to storage or to the page cache (proc(5), write_bytes).
-func (h *host) writtenBytes() (sum int64, err error) {
+func (h *host) writtenBytes() (int64, error) { return h.ioCounter("write_bytes:") }
+
+// readBytes returns what the brokers have read from storage, and not from the page cache.
+func (h *host) readBytes() (int64, error) { return h.ioCounter("read_bytes:") }
+
+func (h *host) ioCounter(name string) (sum int64, err error) {
 	for _, pid := range h.pids() {
-		n, err := procValue(fmt.Sprintf("/proc/%d/io", pid), "write_bytes:")
+		n, err := procValue(fmt.Sprintf("/proc/%d/io", pid), name)
 		if err != nil {
 			return 0, err
 		}
@@ -184,9 +242,9 @@ func (h *host) use(ctx context.Context, fn func(context.Context) error) error {
 	return h.settle()
 }
 
-// settle flushes a Java broker's dirty pages, and waits up to a second until the broker uses no CPU time.
+// settle flushes the dirty pages of a Java broker or a model, and waits up to a second until the broker is nearly idle.
 func (h *host) settle() error {
-	if h.jvm != nil {
+	if h.jvm != nil || h.model {
 		dir, err := os.Open(h.dir)
 		if err != nil {
 			return err
@@ -195,13 +253,15 @@ func (h *host) settle() error {
 			return fmt.Errorf("flush %s: %w", h.dir, err)
 		}
 	}
-	for last, i := time.Duration(-1), 0; i < 20; i++ {
-		u, err := h.usage()
-		if err != nil || u.CPU() == last {
+	const interval = 50 * time.Millisecond
+	for range time.Second / interval {
+		used, err := h.cpuDuring(func() error {
+			time.Sleep(interval)
+			return nil
+		})
+		if err != nil || used < interval/5 {
 			return err
 		}
-		last = u.CPU()
-		time.Sleep(50 * time.Millisecond)
 	}
 	return nil
 }

@@ -88,6 +88,7 @@ func versusGoals() (goals []goal) {
 	rate(largeRow, franzSystem, 1)
 	add("", transactionsRow, franzSystem, kafkaFlushSystem, msgsPerSec, higher, 1)
 	rate(smallBacklogRow, batchSystem, 1.3)
+	rate(smallBacklogRow, mortardName, 1)
 	rate(largeBacklogRow, batchSystem, 1.1)
 	for _, row := range []string{smallBacklogRow, largeBacklogRow} {
 		rate(row, franzSystem, 1)
@@ -117,6 +118,9 @@ type cellFunc func(*metric, *group) string
 // marked is a cellFunc that marks the result of a broker that was not warm.
 func marked(format func(spread) string) cellFunc {
 	return func(m *metric, g *group) string {
+		if g.overloaded() {
+			return overloadedText
+		}
 		if g.unsteady() {
 			return format(g.spread(m.value)) + "‡"
 		}

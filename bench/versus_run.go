@@ -7,6 +7,9 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 )
 
 // clientGCPercent keeps the small heap of this process from making garbage collection more frequent than it is in an
@@ -20,13 +23,23 @@ type arena struct {
 	systems []*system
 	hosts   map[hostKey]*host
 	// broken are the hosts that did not start.
-	broken  map[hostKey]bool
+	broken map[hostKey]bool
+	// java runs from its first row to its last.
+	java    *javaProducer
 	names   int
 	samples []Sample
 	errs    []error
 }
 
+// javaProducer is the client of the systems whose names end in viaJava.
+type javaProducer struct {
+	*jvmpeer.Producer
+	// warm records the warm-up for each codec.
+	warm map[string]warmup
+}
+
 // runVersus measures every selected row. A system that fails skips the rest of its row and is reported at the end.
+// The next row gets a new broker in its place.
 func (r *runner) runVersus(ctx context.Context) ([]Sample, error) {
 	defer debug.SetGCPercent(debug.SetGCPercent(clientGCPercent))
 	cfg := *r.cfg
@@ -41,6 +54,9 @@ func (r *runner) runVersus(ctx context.Context) ([]Sample, error) {
 	for i := 0; i < len(rows) && ctx.Err() == nil; i++ {
 		a.runRow(ctx, rows[i])
 		a.stopHostsExcept(rows[i+1:])
+		if cfg.Checkpoint != nil {
+			cfg.Checkpoint(a.samples)
+		}
 	}
 	a.stopHostsExcept(nil)
 	r.profiles = append(r.profiles, a.r.profiles...)
@@ -56,14 +72,19 @@ func (a *arena) systemsOf(r *row) []*system {
 func (r *row) hostOf(s *system) hostKey { return hostKey{s.broker, max(r.nodes, 1)} }
 
 func (a *arena) stopHostsExcept(rows []*row) {
-	needed := map[hostKey]bool{}
+	needed, needsJava := map[hostKey]bool{}, false
 	for _, r := range rows {
 		for _, s := range a.systemsOf(r) {
 			needed[r.hostOf(s)] = true
+			needsJava = needsJava || strings.HasSuffix(s.name, viaJava)
 		}
 	}
+	if a.java != nil && (!needsJava || a.java.Alive().Err() != nil) {
+		a.java.Kill()
+		a.java = nil
+	}
 	for key, h := range a.hosts {
-		if !needed[key] {
+		if !needed[key] || h.failed {
 			a.errs = append(a.errs, h.stop())
 			delete(a.hosts, key)
 		}
@@ -81,7 +102,7 @@ func (a *arena) runRow(ctx context.Context, r *row) {
 	running, rounds := slices.Clone(entrants), a.r.cfg.Versus.Rounds
 	for round := 1; round <= rounds && len(running) > 0; round++ {
 		running = slices.DeleteFunc(running, func(e *entrant) bool {
-			if round%2 == 0 && !slices.Contains(r.systems, e.system.name) {
+			if !everyoneRuns(round, rounds) && !slices.Contains(r.systems, e.system.name) {
 				return false
 			}
 			step := fmt.Sprintf("round %d/%d", round, rounds)
@@ -91,12 +112,19 @@ func (a *arena) runRow(ctx context.Context, r *row) {
 			running = append(running[1:], running[0])
 		}
 	}
+	removed := map[string]bool{}
 	for _, e := range entrants {
-		if e.backlog != nil && ctx.Err() == nil {
-			err := e.host.use(ctx, func(ctx context.Context) error { return e.remove(ctx, e.backlog.Topic) })
+		if e.kept != nil && !removed[e.kept.Topic.Name] && !e.host.failed && ctx.Err() == nil {
+			removed[e.kept.Topic.Name] = true
+			err := e.host.use(ctx, func(ctx context.Context) error { return e.remove(ctx, e.kept.Topic) })
 			a.errs = append(a.errs, err)
 		}
 	}
+}
+
+// everyoneRuns reports whether a round includes a row's other systems: every other round does, and at least minRounds.
+func everyoneRuns(round, rounds int) bool {
+	return round%2 == 1 || rounds < 2*minRounds-1 && round <= minRounds
 }
 
 // attempt logs one step of an entrant, and reports whether it succeeded.
@@ -111,6 +139,9 @@ func (a *arena) attempt(ctx context.Context, e *entrant, step string, fn func() 
 		fmt.Fprintln(a.r.log, err)
 		if !errors.Is(err, errSkipped) && ctx.Err() == nil {
 			a.errs = append(a.errs, fmt.Errorf("%s, %s, %s: %w", e.row.name, e.system.name, step, err))
+			if e.host != nil {
+				e.host.failed = true
+			}
 		}
 		return false
 	}
@@ -132,8 +163,28 @@ func (a *arena) prepare(ctx context.Context, e *entrant) (outcome string, err er
 		a.hosts[key] = e.host
 	}
 	e.client = e.system.client(e.host, e.row)
-	err = e.host.use(ctx, e.warmUp)
+	err = e.host.use(ctx, func(ctx context.Context) error {
+		if strings.HasSuffix(e.system.name, viaJava) {
+			if err := a.startJava(); err != nil {
+				return err
+			}
+			e.java, e.client = a.java, a.java.Client(e.host.kafkaAddr, e.client)
+		}
+		return e.warmUp(ctx)
+	})
 	return e.warmup.String(), err
+}
+
+func (a *arena) startJava() error {
+	if a.java != nil {
+		return nil
+	}
+	p, err := jvmpeer.StartProducer(jvmpeer.Options{Dir: filepath.Join(a.r.dir, "java"),
+		Log: filepath.Join(a.r.cfg.Out, "java-producer.log"), HeapMiB: 512})
+	if err == nil {
+		a.java = &javaProducer{p, map[string]warmup{}}
+	}
+	return err
 }
 
 func (a *arena) measure(ctx context.Context, e *entrant, round int) (string, error) {

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,6 +23,22 @@ const (
 	rocketName         = "rocketmq"
 	rocketSystem       = rocketName + "-async"
 	rocketFlushSystem  = rocketName + "-sync"
+
+	releaseBatchSystem = releaseName + "-batch"
+	tlsSystem          = mortardName + "-tls"
+	peerTLSSystem      = mortardName + "-peer-tls"
+	leaderSystem       = mortardName + "-leader"
+	leaderBatchSystem  = leaderSystem + "-batch"
+	oneShardSystem     = modelName + "-1"
+	eightShardsSystem  = modelName + "-8"
+	javaSystem         = mortardName + viaJava
+	releaseJavaSystem  = releaseName + viaJava
+	kafkaJavaSystem    = kafkaSystem + viaJava
+	kafkaTLSSystem     = kafkaSystem + "-tls"
+
+	modelName = mortardName + "-model"
+	// viaJava ends the names of the systems that publish through Kafka's Java producer. Their client manages topics.
+	viaJava = "-java"
 )
 
 // system is a broker together with a client. Systems that name the same broker share its processes.
@@ -46,9 +63,38 @@ var systems = []*system{
 	{rocketFlushSystem, rocketFlushSystem, "RocketMQ flushing", true, javaClient},
 }
 
+// variants are the systems that are only compared in pairs, and have no column in the tables of all systems.
+var variants = []*system{
+	{name: releaseBatchSystem, broker: releaseName, durable: true, client: goClient(true)},
+	{name: tlsSystem, broker: tlsSystem, durable: true, client: goClient(false)},
+	{name: peerTLSSystem, broker: peerTLSSystem, durable: true, client: goClient(false)},
+	{name: leaderBatchSystem, broker: leaderSystem, durable: true, client: goClient(true)},
+	{name: leaderSystem, broker: leaderSystem, durable: true, client: goClient(false)},
+	{name: oneShardSystem, broker: oneShardSystem, client: goClient(false)},
+	{name: eightShardsSystem, broker: eightShardsSystem, client: goClient(false)},
+	{name: javaSystem, broker: mortardName, durable: true, client: franzClient(nil)},
+	{name: releaseJavaSystem, broker: releaseFranzSystem, durable: true, client: franzClient(nil)},
+	{name: kafkaJavaSystem, broker: kafkaSystem, client: franzClient(nil)},
+	{name: kafkaTLSSystem, broker: kafkaSystem, client: func(h *host, _ *row) load.Client {
+		return load.NewFranz(load.FranzOptions{Addr: h.jvm.(*jvmpeer.Kafka).TLSAddr, Replicas: 1, TLS: h.tls})
+	}},
+}
+
+// brokerSettings are those in which a broker differs from mortard's defaults. The model's journals are small, because
+// the page cache holds 24 of them.
+var brokerSettings = map[string]map[string]any{
+	sendfileSystem:    {"kafka_sendfile": true},
+	peerTLSSystem:     {"peer_tls": true},
+	leaderSystem:      {"follower_offload_bytes": 0},
+	oneShardSystem:    {"shards": 1, "journal_file_bytes": 8 << 20},
+	eightShardsSystem: {"shards": 8, "journal_file_bytes": 8 << 20},
+	// Each node sets its own address. This entry skips a release that has no such listener.
+	releaseFranzSystem: {kafkaSetting: ""},
+}
+
 func goClient(batches bool) func(*host, *row) load.Client {
 	return func(h *host, r *row) load.Client {
-		return load.NewGo(load.GoOptions{Addr: h.mortard.addr, Batches: batches, RoundTrip: r.roundTrip})
+		return load.NewGo(load.GoOptions{Addr: h.mortard.addr, Batches: batches, RoundTrip: r.roundTrip, TLS: h.tls})
 	}
 }
 
@@ -63,7 +109,7 @@ func javaClient(h *host, _ *row) load.Client { return h.jvm.(*jvmpeer.RocketMQ) 
 
 // VersusSystems returns the names that VersusConfig.Systems may hold.
 func VersusSystems() (names []string) {
-	for _, s := range systems {
+	for _, s := range slices.Concat(systems, variants) {
 		names = append(names, s.name)
 	}
 	return names
@@ -80,6 +126,7 @@ const rocketFreeBytes = 30e9
 // installers download a Java peer, once per process, and return its version.
 var installers = map[string]func() (string, error){
 	kafkaSystem: sync.OnceValues(jvmpeer.InstallKafka),
+	viaJava:     sync.OnceValues(jvmpeer.InstallProducer),
 	rocketName:  sync.OnceValues(jvmpeer.InstallRocketMQ),
 }
 
@@ -89,6 +136,11 @@ func (c *Config) install(name string) (version string, err error) {
 	switch free, err := freeBytes(c.Dir); {
 	case strings.HasPrefix(name, releaseName) && c.Release == "":
 		return "", errors.New("no --release was given")
+	case strings.HasPrefix(name, modelName):
+		return "", checkModel(c.Model)
+	case strings.HasSuffix(name, viaJava):
+		_, err := installers[viaJava]()
+		return "", err
 	case installers[product] == nil:
 		return "", nil
 	case product == rocketName && err == nil && free < rocketFreeBytes:
@@ -97,12 +149,29 @@ func (c *Config) install(name string) (version string, err error) {
 	return installers[product]()
 }
 
+// checkModel refuses a binary that would measure the real disk under the model's name.
+func checkModel(binary string) error {
+	if binary == "" {
+		return errors.New("no --model was given")
+	}
+	info, err := buildinfo.ReadFile(binary)
+	if err != nil {
+		return err
+	}
+	for _, s := range info.Settings {
+		if s.Key == "-tags" && slices.Contains(strings.Split(s.Value, ","), "modeldisk") {
+			return nil
+		}
+	}
+	return fmt.Errorf("%s was not built with the tag modeldisk: use the result of make build-model", binary)
+}
+
 // versusSystems returns the selected systems that some selected row has.
 func (c *Config) versusSystems() []*system {
 	if !slices.Contains(c.Workloads, Versus) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(systems), func(s *system) bool {
+	return slices.DeleteFunc(slices.Concat(systems, variants), func(s *system) bool {
 		return !slices.Contains(c.Versus.Systems, s.name) || len(rowNames(func(r *row) bool {
 			return slices.Contains(c.Versus.Rows, r.name) && slices.Contains(slices.Concat(r.systems, r.others), s.name)
 		})) == 0

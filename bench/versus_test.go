@@ -81,7 +81,7 @@ func TestVersus_DefaultRunsMeasureEveryTarget(t *testing.T) {
 				}
 			}
 		}
-		for _, g := range versusGoals() {
+		for _, g := range append(versusGoals(), deployedGoals(nil)...) {
 			if _, ok := g.spread(groups(samples)); !ok {
 				t.Errorf("%q is not measured", g.what)
 			}
@@ -91,8 +91,8 @@ func TestVersus_DefaultRunsMeasureEveryTarget(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines := strings.Split(summary.String(), "\n")
-		if len(lines) > 38 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 120 }) {
-			t.Errorf("the summary exceeds 38 lines of 120 columns:\n%s", &summary)
+		if len(lines) > 48 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 120 }) {
+			t.Errorf("the summary exceeds 48 lines of 120 columns:\n%s", &summary)
 		}
 	}
 }

@@ -34,8 +34,10 @@ type entrant struct {
 	r       *runner
 	newName func() string
 	warmup  warmup
-	// backlog is the job that reads the entrant's stored messages, once there are any.
-	backlog *load.Job
+	// java is set if the client publishes through it.
+	java *javaProducer
+	// kept is a job whose topic lasts for the whole row, such as the job that reads a backlog.
+	kept *load.Job
 }
 
 // trialFunc measures an entrant once.
@@ -82,7 +84,8 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 		for {
 			job.Group = e.newName()
 			res, err := e.client.Run(ctx, job, &progress)
-			sum.Messages, sum.Elapsed, sum.Latency = sum.Messages+res.Messages, sum.Elapsed+res.Elapsed, res.Latency
+			res.Messages, res.Elapsed = sum.Messages+res.Messages, sum.Elapsed+res.Elapsed
+			sum = res
 			if err != nil || sum.Elapsed >= least {
 				return err
 			}
@@ -91,12 +94,16 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 	if err := errors.Join(err, stop()); err != nil {
 		return err
 	}
-	s.MsgsPerSec = float64(sum.Messages) / sum.Elapsed.Seconds()
-	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
-	if sum.Latency != nil {
-		s.Latency = quantiles(sum.Latency)
-	}
+	s.setResult(sum)
 	return nil
+}
+
+func (s *Sample) setResult(res load.Result) {
+	s.MsgsPerSec, s.Overloaded = float64(res.Messages)/res.Elapsed.Seconds(), res.Overloaded
+	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
+	if res.Latency != nil {
+		s.Latency = quantiles(res.Latency)
+	}
 }
 
 // profileClient takes a CPU profile of this process, where the Go clients run, if profiles are wanted.
@@ -174,7 +181,7 @@ func (e *entrant) fill(ctx context.Context, job *load.Job, bytes int64, limit ti
 // cacheBacklog stores the entrant's backlog unless it has one, and reads it into the page cache. A kernel may have
 // reclaimed it since the last round.
 func (e *entrant) cacheBacklog(ctx context.Context) error {
-	if e.backlog == nil {
+	if e.kept == nil {
 		if err := e.storeBacklog(ctx); err != nil {
 			return err
 		}
@@ -183,7 +190,7 @@ func (e *entrant) cacheBacklog(ctx context.Context) error {
 }
 
 func (e *entrant) readBacklog(ctx context.Context) error {
-	job := *e.backlog
+	job := *e.kept
 	job.Group = e.newName()
 	_, err := e.client.Run(ctx, job, new(atomic.Uint64))
 	return err
@@ -191,11 +198,16 @@ func (e *entrant) readBacklog(ctx context.Context) error {
 
 // storeBacklog stores the entrant's backlog. mortard's first read of it bypasses the page cache, and is done here.
 func (e *entrant) storeBacklog(ctx context.Context) error {
+	if e.kept = e.host.backlogs[e.row.name]; e.kept != nil {
+		return nil
+	}
 	job, err := e.newJob(ctx)
 	if err != nil {
 		return err
 	}
-	e.backlog = &job
+	if e.kept = &job; e.row.nodes > 1 {
+		e.host.backlogs[e.row.name] = e.kept
+	}
 	bytes := e.r.cfg.Versus.BacklogBytes
 	if job.Size < kib {
 		bytes /= 2
@@ -209,16 +221,27 @@ func (e *entrant) storeBacklog(ctx context.Context) error {
 	return e.readBacklog(ctx)
 }
 
-// cachedBacklog reads a backlog that has been read before. A slow broker's single pass may exceed the duration.
+// cachedBacklog reads a backlog that has been read before. A slow broker's single pass may exceed the duration. The
+// measurement is repeated if the kernel had reclaimed more than a hundredth of the backlog.
 func cachedBacklog(ctx context.Context, e *entrant, s *Sample) error {
-	if err := e.cacheBacklog(ctx); err != nil {
-		return err
+	if e.kept == nil {
+		if err := e.cacheBacklog(ctx); err != nil {
+			return err
+		}
 	}
 	least := e.r.cfg.Duration / 2
 	if e.r.cfg.Profile {
 		least = e.r.cfg.profileTime()
 	}
-	return e.measure(ctx, s, *e.backlog, least)
+	before, beforeErr := e.host.readBytes()
+	if err := e.measure(ctx, s, *e.kept, least); err != nil {
+		return err
+	}
+	after, afterErr := e.host.readBytes()
+	if beforeErr == nil && afterErr == nil && after-before <= int64(e.kept.Count)*int64(e.kept.Size)/100 {
+		return nil
+	}
+	return e.measure(ctx, s, *e.kept, least)
 }
 
 func halfBacklog(v *VersusConfig) int64 { return v.BacklogBytes / 2 }
@@ -246,12 +269,12 @@ func besideReaders(ctx context.Context, e *entrant, s *Sample) error {
 	if err := e.cacheBacklog(ctx); err != nil {
 		return err
 	}
-	stored, err := openGoTopic(ctx, e.host.mortard.addr, e.backlog.Topic.Name, 1)
+	stored, err := openGoTopic(ctx, e.host.mortard.addr, e.kept.Topic.Name, 1)
 	if err != nil {
 		return err
 	}
 	defer stored.close()
-	b := &backlog{topic: stored, count: e.backlog.Count}
+	b := &backlog{topic: stored, count: e.kept.Count}
 	b.groups.Store(uint64(s.Round) << 32) // each round has new groups
 	return errors.Join(b.measureBeside(ctx, e.r, s, e.host.mortard), e.remove(ctx, load.Topic{Name: topicName}))
 }

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -63,22 +64,38 @@ func judge(windows []window) (steady, rested bool) {
 		median(last, func(w window) float64 { return w.compiling }) <= compileShare
 }
 
-// warmUp loads the broker until it is steady, unless that has been done. A JVM gets each kind of load. mortard gets
-// publishes, once, which bring its memory and its journal to their full size.
+// warmUp loads the broker until it is steady, unless that has been done. A JVM gets each kind of load, and again with
+// TLS and with each codec. mortard gets publishes, once, which bring its memory and its journal to their full size.
 func (e *entrant) warmUp(ctx context.Context) error {
 	warming, limit := *e, e.r.cfg.Versus.WarmupLimit
 	switch {
 	case e.row.job.Kind == "": // the row starts brokers of its own
 		return nil
+	case e.host.model: // full speed would only fill the page cache
+		warming.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: 8}, partitions: 8}
 	case e.host.jvm == nil:
 		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
+		warming.client, warming.java = goClient(true)(e.host, warming.row), nil
 	case len(e.host.warm) > 0 && e.system.broker != kafkaSystem: // no target depends on it
 		limit /= 4
 	case e.row.nodes > 1:
 		limit += limit * 3 / 2
 	}
-	kind, trial := warming.row.job.Kind, onNewTopic
-	if w, ok := e.host.warm[kind]; ok {
+	err := warming.warmOnce(ctx, e.host.warm, limit)
+	if e.warmup = warming.warmup; err != nil || e.java == nil || e.host.jvm != nil {
+		return err
+	}
+	client := *e
+	return client.warmOnce(ctx, e.java.warm, limit)
+}
+
+// warmOnce runs windows of the entrant's row until they are steady, unless done has that kind of load.
+func (e *entrant) warmOnce(ctx context.Context, done map[string]warmup, limit time.Duration) error {
+	kind, trial := cmp.Or(e.row.job.Compression, string(e.row.job.Kind)), onNewTopic
+	if e.system.name == kafkaTLSSystem {
+		kind += " with TLS"
+	}
+	if w, ok := done[kind]; ok {
 		e.warmup = w
 		return nil
 	}
@@ -86,14 +103,17 @@ func (e *entrant) warmUp(ctx context.Context) error {
 	cfg := *e.r.cfg
 	cfg.Profile, cfg.Duration, cfg.Warmup = false, min(cfg.Duration, time.Second), 0
 	cfg.Versus.BacklogBytes /= 4
-	if warming.r = (&runner{cfg: &cfg}); kind == load.Drain {
+	if e.host.jvm == nil && e.java == nil { // nothing is compiled
+		cfg.Duration /= 2
+	}
+	if e.r = (&runner{cfg: &cfg}); e.row.job.Kind == load.Drain {
 		trial = cachedBacklog
 	}
 	var windows []window
 	e.warmup.unsteady = true
 	// A short limit stretches, so that there are enough windows to judge.
 	for began := time.Now(); e.warmup.took < limit || len(windows) < 2*steadyWindows && e.warmup.took < 2*limit; {
-		w, err := warming.window(ctx, trial)
+		w, err := e.window(ctx, trial)
 		if err != nil {
 			return err
 		}
@@ -103,20 +123,20 @@ func (e *entrant) warmUp(ctx context.Context) error {
 			break
 		}
 	}
-	e.host.warm[kind] = e.warmup
-	if warming.backlog != nil {
-		return e.remove(ctx, warming.backlog.Topic)
+	done[kind] = e.warmup
+	if e.kept != nil {
+		return e.remove(ctx, e.kept.Topic)
 	}
 	return nil
 }
 
 func (e *entrant) window(ctx context.Context, trial trialFunc) (window, error) {
-	s, began, compiled := Sample{Size: e.row.job.Size}, time.Now(), e.host.compileTime()
+	s, began, compiled := Sample{Size: e.row.job.Size}, time.Now(), e.compileTime()
 	if err := trial(ctx, e, &s); err != nil {
 		return window{}, err
 	}
 	u, err := e.host.usage()
-	w := window{speed: s.MsgsPerSec, compiling: float64(e.host.compileTime()-compiled) / float64(time.Since(began))}
+	w := window{speed: s.MsgsPerSec, compiling: float64(e.compileTime()-compiled) / float64(time.Since(began))}
 	if e.host.jvm == nil { // a JVM's heap is fixed, and the files that it maps count as its memory
 		w.rss = float64(u.RSS)
 	}
@@ -124,4 +144,12 @@ func (e *entrant) window(ctx context.Context, trial trialFunc) (window, error) {
 		w.speed = 1 / s.Latency.P50
 	}
 	return w, err
+}
+
+// compileTime returns the CPU time of the just-in-time compilers of the broker and the client.
+func (e *entrant) compileTime() time.Duration {
+	if e.java == nil {
+		return e.host.compileTime()
+	}
+	return e.host.compileTime() + e.java.CompileTime()
 }

@@ -82,6 +82,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if width := terminalWidth(stderr); width > 0 {
 		status = &statusLine{w: stderr, width: width - 1}
 	}
+	// The files survive a run that is killed. The last call of report returns any lasting error.
+	cfg.Checkpoint = func(samples []bench.Sample) { _ = report(cfg, env, samples, io.Discard) }
 	samples, runErr := bench.Run(ctx, cfg, io.MultiWriter(log, status))
 	status.clear()
 	if len(samples) == 0 {
@@ -138,9 +140,9 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 		"Java is installed), nats, nsq, redis, rabbitmq, all, none, or configurations: "+strings.Join(peerNames(), ", "))
 	fs.StringVar(&chosen.workloads, "workloads", bench.Versus, "workloads to run, separated by commas: "+
 		strings.Join(bench.Workloads, ",")+", or alone for all but versus, absence and mixed")
-	fs.StringVar(&chosen.rows, "rows", "", "rows of versus to run, separated by commas: all, or some of "+
+	fs.StringVar(&chosen.rows, "rows", "", "rows of versus to run, separated by commas: all, deployed, or some of "+
 		strings.Join(bench.VersusRows(), ","))
-	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: "+
+	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: all, or some of "+
 		strings.Join(bench.VersusSystems(), ","))
 	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,
 		"longest warm-up of a broker for one kind of load in versus")
@@ -157,6 +159,7 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 	numbers(fs, "restart-bytes", &cfg.RestartBytes, "bytes stored before restarts, a run for each")
 	fs.StringVar(&cfg.Mortard, "mortard", "", "the broker's binary (default: build it)")
 	fs.StringVar(&cfg.Release, "release", "", "binary of an earlier mortard to compare with")
+	fs.StringVar(&cfg.Model, "model", "", "binary of a mortard built with the tag modeldisk, for the model rows")
 	fs.StringVar(&cfg.Dir, "dir", os.TempDir(), "parent of the data directories; selects the device to measure")
 	fs.BoolVar(&cfg.InMemory, "in-memory", false, "allow a --dir on tmpfs, to measure without a disk")
 	fs.StringVar(&cfg.Out, "out", "", "directory for results (default: bench-results/<time>)")

@@ -64,13 +64,13 @@ func TestParse_SelectsWorkloadsAndSystems(t *testing.T) {
 		versus, others bool
 		java, required string
 	}{
-		{"", true, false, "kafka,kafka-flush,rocketmq-async,rocketmq-sync", ""},
-		{"--quick", true, false, "kafka,kafka-flush", ""},
+		{"", true, false, "kafka,kafka-flush,rocketmq-async,rocketmq-sync,kafka-java,kafka-tls", ""},
+		{"--quick", true, false, "kafka,kafka-flush,kafka-java,kafka-tls", ""},
 		{"--quick --peers rocketmq-sync", true, false, "rocketmq-sync", "rocketmq-sync"},
 		{"--peers none --rows idle-memory", true, false, "", ""},
 		{"--systems mortard,kafka", true, false, "kafka", "mortard,kafka"},
-		{"--peers all", true, true, "kafka,kafka-flush,rocketmq-async,rocketmq-sync", ""},
-		{"--peers kafka,nats", true, true, "kafka,kafka-flush", "kafka,kafka-flush"},
+		{"--peers all", true, true, "kafka,kafka-flush,rocketmq-async,rocketmq-sync,kafka-java,kafka-tls", ""},
+		{"--peers kafka,nats", true, true, "kafka,kafka-flush,kafka-java,kafka-tls", "kafka,kafka-flush,kafka-tls"},
 		{"--peers nats", false, true, "", ""},
 		{"--peers none --sizes 100", false, true, "", ""},
 		{"--peers none --workloads alone", false, true, "", ""},

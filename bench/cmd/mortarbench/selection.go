@@ -37,20 +37,27 @@ func (s *selection) apply(cfg *bench.Config) error {
 	java := slices.DeleteFunc(bench.VersusPeers(), func(name string) bool { return !slices.Contains(chosen, name) })
 
 	v := &cfg.Versus
+	offered := bench.DefaultConfig().Versus.Systems
+	if s.systems == "all" {
+		offered, v.Systems = bench.VersusSystems(), bench.VersusSystems()
+	}
 	if s.given["peers"] {
-		v.Systems = slices.DeleteFunc(bench.DefaultConfig().Versus.Systems, func(name string) bool {
+		v.Systems = slices.DeleteFunc(offered, func(name string) bool {
 			return slices.Contains(bench.VersusPeers(), name) && !slices.Contains(java, name)
 		})
 	}
 	if s.peers != "all" {
-		v.Required = java
+		// The Java producer needs a JDK, and Kafka itself does not.
+		v.Required = slices.DeleteFunc(slices.Clone(java), func(name string) bool { return name == "kafka-java" })
 	}
-	if s.systems != "" {
+	if s.systems != "" && s.systems != "all" {
 		v.Systems = strings.Split(s.systems, ",")
 		v.Required = v.Systems
 	}
 	if s.rows == "all" {
 		v.Rows = bench.VersusRows()
+	} else if s.rows == "deployed" {
+		v.Rows = bench.DeployedRows()
 	} else if s.rows != "" {
 		v.Rows = strings.Split(s.rows, ",")
 	}

@@ -27,6 +27,8 @@ type Options struct {
 	Log string
 	// HeapMiB is the heap of each broker.
 	HeapMiB int
+	// KeyStore, if set, is a PEM file with a key and its certificate. It gives a single Kafka node a TLS listener.
+	KeyStore string
 }
 
 // heap returns the flags for a heap of a fixed size whose pages are touched at startup, not during a measurement.

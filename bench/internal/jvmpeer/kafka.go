@@ -39,14 +39,17 @@ func InstallKafka() (version string, err error) {
 // Kafka is a running cluster on loopback addresses. Its first node is also the only controller.
 type Kafka struct {
 	*processes
-	// Addr is the first node's address for clients.
-	Addr string
-	dir  string
+	// Addr is the first node's address for clients, and TLSAddr that of its TLS listener, if it has one.
+	Addr, TLSAddr string
+	dir, keyStore string
 }
 
 // StartKafka starts a cluster and waits until all nodes serve.
 func StartKafka(ctx context.Context, o Options, nodes int) (*Kafka, error) {
 	k := &Kafka{processes: newProcesses(o.Log), Addr: harness.LastingAddr(), dir: o.Dir}
+	if o.KeyStore != "" && nodes == 1 {
+		k.TLSAddr, k.keyStore = harness.LastingAddr(), o.KeyStore
+	}
 	err := k.startNodes(ctx, o, nodes)
 	if err == nil {
 		err = k.await(ctx, func() error { return k.serving(ctx, nodes) })
@@ -91,18 +94,24 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 	if id > 1 {
 		addr, roles, more = harness.LastingAddr(), "broker", ""
 	}
-	return []string{
-		"node.id=" + strconv.Itoa(id),
-		"process.roles=" + roles,
-		"listeners=PLAINTEXT://" + addr + more,
-		"advertised.listeners=PLAINTEXT://" + addr,
+	var secure []string
+	if k.TLSAddr != "" {
+		addr += ",SSL://" + k.TLSAddr
+		secure = []string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + k.keyStore,
+			"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"}
+	}
+	return append(secure,
+		"node.id="+strconv.Itoa(id),
+		"process.roles="+roles,
+		"listeners=PLAINTEXT://"+addr+more,
+		"advertised.listeners=PLAINTEXT://"+addr,
 		"controller.listener.names=CONTROLLER",
-		"controller.quorum.voters=1@" + controller,
-		"log.dirs=" + filepath.Join(k.dir, strconv.Itoa(id)),
-		"min.insync.replicas=" + strconv.Itoa(nodes/2+1),
-		"offsets.topic.replication.factor=" + strconv.Itoa(nodes),
-		"transaction.state.log.replication.factor=" + strconv.Itoa(nodes),
-		"transaction.state.log.min.isr=" + strconv.Itoa(nodes/2+1),
+		"controller.quorum.voters=1@"+controller,
+		"log.dirs="+filepath.Join(k.dir, strconv.Itoa(id)),
+		"min.insync.replicas="+strconv.Itoa(nodes/2+1),
+		"offsets.topic.replication.factor="+strconv.Itoa(nodes),
+		"transaction.state.log.replication.factor="+strconv.Itoa(nodes),
+		"transaction.state.log.min.isr="+strconv.Itoa(nodes/2+1),
 		// By default, a transaction that begins while the previous one is completing waits for 20 ms.
 		"add.partitions.to.txn.retry.backoff.ms=1",
 		"group.initial.rebalance.delay.ms=0",
@@ -112,7 +121,7 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 		// The processes are suspended while other brokers are measured.
 		"broker.session.timeout.ms=3600000",
 		"initial.broker.registration.timeout.ms=600000",
-	}
+	)
 }
 
 func (k *Kafka) serving(ctx context.Context, nodes int) error {

@@ -1,18 +1,14 @@
 package jvmpeer
 
 import (
-	"bufio"
 	"context"
 	_ "embed"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -54,16 +50,13 @@ func InstallRocketMQ() (version string, err error) {
 // interface whatever its settings say, so all three run in a network namespace that has only loopback.
 // It implements load.Client.
 type RocketMQ struct {
-	*processes
-	broker   int
-	requests io.WriteCloser
-	replies  *os.File
-	lines    *bufio.Reader
+	driver
+	broker int
 }
 
 // StartRocketMQ starts RocketMQ and waits until it serves. With flush, it flushes messages before it responds.
 func StartRocketMQ(ctx context.Context, o Options, flush bool) (*RocketMQ, error) {
-	r := &RocketMQ{processes: newProcesses(o.Log)}
+	r := &RocketMQ{driver: driver{processes: newProcesses(o.Log)}}
 	err := r.startAll(o, flush)
 	if err == nil {
 		_, err = r.call(ctx, "await")
@@ -112,16 +105,7 @@ func (r *RocketMQ) startAll(o Options, flush bool) error {
 	// A consumer that misses its first rebalance would wait 20 s for the next.
 	client := java(append(heap(max(o.HeapMiB/2, 256)), "-XX:+UseParallelGC",
 		"-Drocketmq.client.rebalance.waitInterval=200", "-Drocketmq.client.rebalance.minInterval=50"), "RocketLoad.java")
-	if r.requests, err = client.StdinPipe(); err != nil {
-		return err
-	}
-	var out *os.File
-	if r.replies, out, err = os.Pipe(); err != nil {
-		return err
-	}
-	defer out.Close() // the process has its own descriptor
-	client.Stdout, r.lines = out, bufio.NewReader(r.replies)
-	return r.start("RocketMQ's client", client)
+	return r.drive("RocketMQ's client", client)
 }
 
 func writeRocketFiles(dir string, flush bool) error {
@@ -149,41 +133,8 @@ func writeRocketFiles(dir string, flush bool) error {
 			"brokerFastFailureEnable=false", "osPageCacheBusyTimeOutMills=60000", "syncFlushTimeout=60000"))
 }
 
-// Kill ends every process and waits for it.
-func (r *RocketMQ) Kill() {
-	r.processes.Kill()
-	_ = r.replies.Close() // nil if the start failed
-}
-
 // Brokers returns the broker's process id.
 func (r *RocketMQ) Brokers() []int { return []int{r.broker} }
-
-// call sends one line to the Java program and returns the numbers of its reply; see RocketLoad.java.
-func (r *RocketMQ) call(ctx context.Context, words ...any) ([]uint64, error) {
-	interrupt := func() { _ = r.replies.SetReadDeadline(time.Now()) } // a pipe supports deadlines
-	defer context.AfterFunc(ctx, interrupt)()
-	defer context.AfterFunc(r.alive, interrupt)()
-	if _, err := fmt.Fprintln(r.requests, words...); err != nil {
-		return nil, errors.Join(context.Cause(r.alive), err)
-	}
-	line, err := r.lines.ReadString('\n')
-	if err != nil {
-		return nil, errors.Join(ctx.Err(), context.Cause(r.alive), err)
-	}
-	rest, ok := strings.CutPrefix(line, "ok")
-	if !ok {
-		return nil, fmt.Errorf("RocketMQ's client: %s: %s; see %s", words[0], strings.TrimSpace(line), r.log)
-	}
-	var numbers []uint64
-	for field := range strings.FieldsSeq(rest) {
-		n, err := strconv.ParseUint(field, 10, 64)
-		if err != nil {
-			return nil, fmt.Errorf("RocketMQ's client: %s: %w", words[0], err)
-		}
-		numbers = append(numbers, n)
-	}
-	return numbers, nil
-}
 
 // Create implements load.Client.
 func (r *RocketMQ) Create(ctx context.Context, t load.Topic) error {

@@ -159,7 +159,7 @@ func (l Library) publish(ctx context.Context, job Job, progress *atomic.Uint64) 
 	}
 	defer c.close()
 	run := func(count uint64, d time.Duration) error {
-		return c.each(len(c), func(s *Sender) error { return s.runFor(count, d, job.Rate) })
+		return c.each(len(c), func(s *Sender) error { return s.runFor(count, d) })
 	}
 	if job.Kind == Single { // the first message waits for the connection
 		res.Latency, err = c[0].Latency(), run(1, 0)

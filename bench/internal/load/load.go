@@ -16,7 +16,6 @@ type Kind string
 // The kinds of load.
 const (
 	// Publish sends at full speed, for Job.Duration or until Job.Count messages are sent, whichever is set and first.
-	// Job.Rate, if set, limits the speed.
 	Publish Kind = "publish"
 	// Single sends one message at a time for Job.Duration. Latency ends at the broker's response.
 	Single Kind = "single"

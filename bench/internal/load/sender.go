@@ -147,15 +147,19 @@ func (s *Sender) step(limit uint64) (int, error) {
 	return len(chunk), s.p.send(s.ctx, chunk, func() { s.o.record(sent) })
 }
 
-// runFor is Run for at most d, unless that is 0, and at most at rate, unless that is 0. It always sends something.
-func (s *Sender) runFor(count uint64, d time.Duration, rate float64) error {
+// RunAt is Run at an average of rate messages per second, in chunks.
+func (s *Sender) RunAt(rate float64, more func() bool) error {
 	began, first := time.Now(), s.src.taken
-	return s.Run(count, func() bool {
-		if rate > 0 {
-			time.Sleep(dueAfter(s.src.taken-first, rate) - time.Since(began))
-		}
-		return d == 0 || s.src.taken == first || time.Since(began) < d
+	return s.Run(0, func() bool {
+		time.Sleep(dueAfter(s.src.taken-first, rate) - time.Since(began))
+		return more()
 	})
+}
+
+// runFor is Run for at most d, unless that is 0. It always sends something.
+func (s *Sender) runFor(count uint64, d time.Duration) error {
+	began, first := time.Now(), s.src.taken
+	return s.Run(count, func() bool { return d == 0 || s.src.taken == first || time.Since(began) < d })
 }
 
 // Completed returns the number of acknowledged messages. Any goroutine may call it.
