@@ -61,11 +61,11 @@ func (w *batchWorker) claim(l *lane) *lane {
 	mb := w.mb
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if l.queued = false; l.part.calls > 0 || mb.closing { // after the callbacks it is offered again
+	if l.queued = false; l.part.calls > 0 || mb.sub.closing { // after the callbacks it is offered again
 		return nil
 	}
 	most := gatherCount
-	if mb.shared {
+	if mb.dispatch.shared {
 		most = min(most, max(mb.opts.SharedCreditCount/mb.opts.Concurrency, 1))
 	}
 	w.claimed = w.claimed[:0]
@@ -89,7 +89,7 @@ func (w *batchWorker) claim(l *lane) *lane {
 	if len(w.claimed) == 0 {
 		return nil
 	}
-	l = mb.occupy(l)
+	l = mb.dispatch.occupy(l)
 	l.batch = w.claimed
 	l.at.Store(w.claimed[0])
 	return l
@@ -179,7 +179,7 @@ func (w *batchWorker) ackAll() {
 			m.run, runs = nil, true
 		}
 	}
-	if runs && mb.connected && w.claimed[0].part.idle() && mb.inbox.idle() {
+	if runs && mb.sub.connected && w.claimed[0].part.idle() && mb.dispatch.inbox.idle() {
 		mb.credit.idle()
 	}
 }
@@ -189,12 +189,12 @@ func (w *batchWorker) ackAll() {
 // A request with a waiter gets a frame of its own. So several are gathered without one, and get it once they are sent.
 func (w *batchWorker) ack(list []*Message) {
 	mb, waiter := w.mb, w.answers
-	together := waiter != nil && len(list) > 1 && mb.acks.enabled
+	together := waiter != nil && len(list) > 1 && mb.acks.ranges
 	if together {
-		mb.flushAcks() // those of other batches
+		mb.acks.flush() // those of other batches
 		waiter = nil
 	}
-	first := mb.inflight.Len()
+	first := mb.acks.inflight.Len()
 	for _, m := range list {
 		if err := mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}); err != nil {
 			w.unsent = err
@@ -203,9 +203,9 @@ func (w *batchWorker) ack(list []*Message) {
 		}
 	}
 	if together {
-		mb.flushAcks()
-		for i := first; i < mb.inflight.Len(); i++ {
-			mb.inflight.At(i).waiter = w.answers
+		mb.acks.flush()
+		for i := first; i < mb.acks.inflight.Len(); i++ {
+			mb.acks.inflight.At(i).waiter = w.answers
 		}
 	}
 }
@@ -239,7 +239,7 @@ func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[
 		default:
 			if !logged {
 				logged = true
-				mb.log.Warn("batch failed", "topic", m.Topic, "group", mb.group, "partition", m.Partition,
+				mb.log.Warn("batch failed", "partition", m.Partition,
 					"sequence", m.Sequence, "messages", len(singles), "error", cause)
 			}
 			mb.fail(m, cause)

@@ -341,7 +341,7 @@ func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
 	await.True(t, "the NACKs are refused", func() bool {
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		return mb.inflight.Len() == 0
+		return mb.acks.inflight.Len() == 0
 	})
 	mb.mu.Lock()
 	defer mb.mu.Unlock()

@@ -149,14 +149,14 @@ func (k *Consumer) feed() {
 		}
 		mb, i, stopped := l.part.member, 0, false
 		for ; i < n && !stopped && !l.part.stop.Load(); i++ {
-			if mb.shared {
+			if mb.dispatch.shared {
 				k.slots.awaitRoom(batch[i], in.stopped) // a message in the channel cannot be released
 			}
 			turn := in.handed.Load() + 1
 			if !batch[i].Active() || !batch[i].turn.CompareAndSwap(0, turn) {
 				continue
 			}
-			if mb.shared {
+			if mb.dispatch.shared {
 				k.slots.hand()
 			}
 			select {
@@ -202,7 +202,7 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 				n++
 			}
 		}
-		if mb.giveBack(l, rest); mb.shared {
+		if mb.giveBack(l, rest); mb.dispatch.shared {
 			handed = n
 		}
 		clear(into[n:taken])

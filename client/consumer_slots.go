@@ -134,16 +134,9 @@ type seat struct {
 
 func newSeat(mb *member) *seat {
 	t := &seat{mb: mb, slots: mb.slots}
-	locked := func(f func()) *time.Timer {
-		return time.AfterFunc(math.MaxInt64, func() {
-			mb.mu.Lock()
-			defer mb.mu.Unlock()
-			f()
-		})
-	}
-	t.shed = locked(t.releaseSurplus)
-	t.follow = locked(func() {
-		if mb.connected {
+	t.shed = lockedTimer(&mb.mu, t.releaseSurplus)
+	t.follow = lockedTimer(&mb.mu, func() {
+		if mb.sub.connected {
 			mb.credit.flushSoon()
 		}
 	})
@@ -217,7 +210,7 @@ func (t *seat) handlerReturned(m *Message) {
 // releaseSurplus gives back the newest messages that have no slot and have not been started.
 func (t *seat) releaseSurplus() {
 	mb, s := t.mb, t.slots
-	if t.shedding = false; !mb.negotiated || mb.leaveSent {
+	if t.shedding = false; !mb.sub.leases || mb.sub.leaveSent {
 		return
 	}
 	for _, part := range mb.parts {

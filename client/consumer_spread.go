@@ -97,7 +97,7 @@ func serveMember(ctx context.Context, mb *member) error {
 	case <-mb.done:
 	case <-ctx.Done():
 	}
-	return cmp.Or(mb.endErr(), ErrClosed)
+	return cmp.Or(mb.status().err, ErrClosed)
 }
 
 // ended is called when the set of members has ended. Unless Close caused that, a graceful shutdown is impossible.

@@ -58,7 +58,7 @@ func awaitReturn(tb testing.TB, b *fakeBroker, k *Consumer) {
 	eventually(tb, b, "the consumer is back", func() bool {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
-		return len(b.subs) == 2 && k.sole().connected
+		return len(b.subs) == 2 && k.sole().sub.connected
 	})
 }
 
@@ -847,8 +847,8 @@ func TestConsumer_FindsOutThatTheLeaseIsShorter(t *testing.T) {
 				receive(t, k, 1)
 				k.sole().mu.Lock()
 				defer k.sole().mu.Unlock()
-				if k.sole().lease < tt.least || k.sole().lease >= 30 {
-					t.Errorf("the lease counts as one of %d s", k.sole().lease)
+				if k.sole().lease.length < tt.least || k.sole().lease.length >= 30 {
+					t.Errorf("the lease counts as one of %d s", k.sole().lease.length)
 				}
 			})
 		})
@@ -869,8 +869,8 @@ func TestConsumer_FindsOutThatTheLeaseOfABroadcastGroupIsShorter(t *testing.T) {
 	}
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	if k.sole().lease >= 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().lease)
+	if k.sole().lease.length >= 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().lease.length)
 	}
 }
 
@@ -893,8 +893,8 @@ func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
 	eventually(t, b, "PROGRESS was refused", func() bool { return !messages[1].Active() })
 	k.sole().mu.Lock()
 	defer k.sole().mu.Unlock()
-	if k.sole().lease != 30 {
-		t.Errorf("the lease counts as one of %d s", k.sole().lease)
+	if k.sole().lease.length != 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().lease.length)
 	}
 }
 
@@ -1174,7 +1174,7 @@ func TestConsumer_CumulativeAcksNeverCoverARejectThatIsRefusedForTheMoment(t *te
 		eventually(t, b, "the reject has its answer", func() bool {
 			k.sole().mu.Lock()
 			defer k.sole().mu.Unlock()
-			return len(b.nacks) == 1 && len(k.sole().retry) == 0 && k.sole().inflight.Len() == 0
+			return len(b.nacks) == 1 && len(k.sole().acks.retry) == 0 && k.sole().acks.inflight.Len() == 0
 		})
 		close(goOn)
 		eventually(t, b, "messages are acknowledged together again", func() bool {

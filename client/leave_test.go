@@ -53,7 +53,7 @@ func TestConsumer_SendsNothingAfterLeave(t *testing.T) {
 			_ = m.Ack() // as an application does that is slow to notice
 		}
 		waitTicks(k, 4)
-		if k.sole().mu.Lock(); !k.sole().connected {
+		if k.sole().mu.Lock(); !k.sole().sub.connected {
 			t.Error("the connection was given up")
 		}
 		k.sole().mu.Unlock()
@@ -273,7 +273,7 @@ func waitTicks(k *Consumer, n uint64) {
 	until := uint64(0)
 	for {
 		k.sole().mu.Lock()
-		now, live := k.sole().tick, k.sole().connected
+		now, live := k.sole().tick, k.sole().sub.connected
 		k.sole().mu.Unlock()
 		if until == 0 {
 			until = now + n
@@ -304,14 +304,14 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for range messages {
-			k.sole().credit.add(1, 1)
+			k.sole().credit.add(1, 1, paceMessage)
 		}
 	}
 	unanswered := func(n int) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
-		for k.sole().inflight.Len() < n {
-			k.sole().inflight.Push(ackRequest{m: &Message{part: &assigned{}}, op: protocol.OpAck})
+		for k.sole().acks.inflight.Len() < n {
+			k.sole().acks.inflight.Push(ackRequest{m: &Message{part: &assigned{}}, op: protocol.OpAck})
 		}
 	}
 	answer := func(n int) {

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/container"
 )
 
 // member is a Consumer's membership in the consumer group of one replica group: one connection with its credit, leases
@@ -33,68 +32,37 @@ type member struct {
 	detachment *detachment // nil without ContinueWithoutLeader
 	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; the session sets it under mu
 
-	cancel    context.CancelFunc
-	done      chan struct{} // closed when the session has ended
-	joined    chan struct{} // closed by the first successful SUB, or at the end
-	joinOnce  sync.Once
-	conn      *link.Conn   // owned by the session's goroutine
-	binding   topicBinding // likewise
-	grown     partitionCount
-	abandoned context.Context // ends when the results of handlers no longer count
-	abandon   context.CancelFunc
-	stop      atomic.Bool // equals closing
+	cancel     context.CancelFunc
+	done       chan struct{} // closed when the session has ended
+	joined     chan struct{} // closed by the first successful SUB, or at the end
+	markJoined func()
+	conn       *link.Conn   // owned by the session's goroutine
+	binding    topicBinding // likewise
+	grown      partitionCount
+	abandoned  context.Context // ends when the results of handlers no longer count
+	abandon    context.CancelFunc
+	stop       atomic.Bool // equals sub.closing
 
-	mu       sync.Mutex // guards everything below
-	changed  sync.Cond  // Close waits on it for responses and connections
-	inbox    *inbox
-	err      error // why the session ended
-	lastErr  error // the most informative failure to connect
-	closing  bool
-	finished bool // the session has ended
-	stats    ConsumerStats
+	mu             sync.Mutex // guards everything below
+	changed        sync.Cond  // Close waits on it for responses and connections
+	err            error      // why the session ended
+	lastErr        error      // the most informative failure to connect
+	finished       bool       // the session has ended
+	tick           uint64     // seconds connected
+	undeliverable  string     // the broker's last report of messages that it cannot deliver
+	fetchingFloors bool       // fetchFloors is running
+	parts          map[uint16]*assigned
+	recent         *assigned // the last one looked up
 
-	// The connection.
-	connected     bool
-	leaveSent     bool // nothing may follow LEAVE on this connection
-	suspended     bool // LEAVE was sent because a handler hangs
-	pulling       bool // a PULL is in flight
-	out           link.Outbox
-	credit        creditAccount
-	heartbeats    int    // in flight
-	tick          uint64 // seconds connected
-	undeliverable string // the broker's last report of messages that it cannot deliver
-
-	// ACKs and NACKs.
-	acks     ackGatherer
-	inflight container.Deque[ackRequest] // in the order sent
-	retry    []ackRequest                // refused temporarily; sent again at the next tick
-	retrying int                         // refused temporarily and not yet settled
-	lost     map[lostAck]struct{}        // ACKs that were lost with a connection, or missed it, and were not repeated
-
-	// The membership.
-	subID           uint16
-	id              uint64 // 0 while it is not in the group
-	membershipEpoch uint32
-	assignmentEpoch uint32
-	shared          bool // see Consumer.Shared
-	parts           map[uint16]*assigned
-	recent          *assigned // the last one looked up
-	lanes           int       // per partition
-	seed            maphash.Seed
-	renewals        renewalQueue
-	leaseTerms
-	fetchingHandover, fetchingFloors bool // fetchHandover and fetchFloors are running
-
-	// OnAssign and OnRevoke.
-	calls        container.Deque[callback]
-	callsDue     int           // calls, plus the one that is running
-	callsChanged sync.Cond     // runCallbacks waits on it for calls, and Close for their end
-	callsDone    chan struct{} // closed when runCallbacks returns
-
-	// The unused rest of the current allocation blocks.
-	msgs       []Message
-	properties []rawProperties
-	bytes      blockCopier
+	sub       subscription
+	acks      ackStream
+	credit    creditAccount
+	dispatch  dispatcher
+	lease     leaseTerms
+	renewals  renewalQueue
+	handovers handovers
+	callbacks callbacks
+	arena     messageArena
 }
 
 // consumerShare is a member's place in its Consumer. On a plain topic only sole is set.
@@ -107,14 +75,17 @@ type consumerShare struct {
 }
 
 func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *slots, inbox *inbox) *member {
+	log := c.cfg.Logger.With("topic", t.Name, "group", group)
 	mb := &member{
-		client: c, log: c.cfg.Logger, opts: *opts, topic: t, group: group, slots: slots, inbox: inbox,
-		joined: make(chan struct{}), callsDone: make(chan struct{}), lost: map[lostAck]struct{}{},
-		parts: map[uint16]*assigned{}, lanes: opts.lanes(), seed: maphash.MakeSeed(),
+		client: c, log: log, opts: *opts, topic: t, group: group, slots: slots,
+		joined: make(chan struct{}), parts: map[uint16]*assigned{}, handovers: handovers{log: log},
+		dispatch:  dispatcher{inbox: inbox, lanes: opts.lanes(), seed: maphash.MakeSeed()},
+		callbacks: callbacks{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
 	}
-	mb.assumeLease(opts.Lease)
-	mb.renewals.mb = mb
-	mb.changed.L, mb.callsChanged.L = &mb.mu, &mb.mu
+	mb.acks = ackStream{log: log, out: &mb.sub.out, topicID: t.ID, lost: lostAcks{}}
+	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu
+	mb.lease.assume(opts.Lease)
+	mb.markJoined = sync.OnceFunc(func() { close(mb.joined) })
 	mb.abandoned, mb.abandon = context.WithCancel(context.Background())
 	return mb
 }
@@ -122,15 +93,20 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *s
 // open starts the session and waits until the broker has accepted the member. reads comes from lookUpForConsumer.
 func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 	mb.detachment = newDetachment(mb, reads)
-	mb.out.Init(&mb.mu, mb.fill)
-	mb.credit.init(mb)
+	mb.sub.out.Init(&mb.mu, mb.fill)
+	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
 	if mb.cancel, mb.done, err = mb.client.link.Start(mb); err != nil {
 		return err
 	}
-	go mb.runCallbacks()
+	go mb.callbacks.run(&mb.opts, func(part *assigned) {
+		mb.settleRevoke(part)
+		for _, l := range part.lanes {
+			mb.dispatch.offer(l)
+		}
+	})
 	select {
 	case <-mb.joined:
-		if err = mb.endErr(); err == nil && mb.client.ctx.Err() != nil {
+		if err = mb.status().err; err == nil && mb.client.ctx.Err() != nil {
 			err = ErrClosed
 		}
 		return err
@@ -147,34 +123,28 @@ func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 func (mb *member) moveTo(to *inbox) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.inbox.moveLanes(to)
-	mb.inbox = to
-}
-
-// endErr returns why the session ended, or nil if it is running or was closed.
-func (mb *member) endErr() error {
-	mb.mu.Lock()
-	defer mb.mu.Unlock()
-	return mb.err
+	mb.dispatch.inbox.moveLanes(to)
+	mb.dispatch.inbox = to
 }
 
 // memberStatus is a snapshot of a member.
 type memberStatus struct {
 	shared, detached, connected bool
 	stats                       ConsumerStats
+	err                         error // why the session ended; nil if it is running or was closed
 }
 
 func (mb *member) status() memberStatus {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return memberStatus{mb.shared, mb.detachment.active(), mb.connected, mb.stats}
+	return memberStatus{mb.dispatch.shared, mb.detachment.active(), mb.sub.connected, mb.handovers.stats, mb.err}
 }
 
 // partitions returns the global numbers of the member's partitions, in order.
 func (mb *member) partitions() (ids []uint16) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.shared && mb.id != 0 {
+	if mb.dispatch.shared && mb.sub.memberID != 0 {
 		for id := range mb.grown.of(mb.topic).Partitions {
 			ids = append(ids, mb.share.first+id)
 		}

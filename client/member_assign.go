@@ -17,6 +17,7 @@ const (
 type assigned struct {
 	member    *member
 	id        uint16 // local
+	global    uint16 // as the application knows it
 	owned     bool
 	epoch     uint64   // ownership_epoch
 	fenced    uint64   // the last epoch that was revoked
@@ -34,7 +35,7 @@ type assigned struct {
 	handover handover
 	scopes   []handlerScope
 
-	acks         []*Message // gathered; see ackGatherer
+	acks         []ackRequest // gathered; see ackStream
 	unsettled    unsettled
 	expiredAfter map[uint64]uint64 // ticks held, by sequence, of deliveries that the broker ended; see learnLease
 	rejects      int               // REJECT NACKs without a final response; the broker may still await their messages
@@ -42,30 +43,30 @@ type assigned struct {
 
 // onNotice handles ASSIGN and REVOKE.
 func (mb *member) onNotice(n *protocol.Notice) {
-	if n.MemberID != mb.id || n.TopicID != mb.topic.ID {
-		mb.confirm(n, protocol.ControlStale)
+	if n.MemberID != mb.sub.memberID || n.TopicID != mb.topic.ID {
+		mb.sub.confirm(n, protocol.ControlStale)
 		return
 	}
 	part := mb.part(n.Partition)
 	if part.owned && n.OwnershipEpoch < part.epoch {
-		mb.confirm(n, protocol.ControlStale)
+		mb.sub.confirm(n, protocol.ControlStale)
 		return
 	}
-	mb.membershipEpoch = max(mb.membershipEpoch, n.MembershipEpoch)
-	mb.assignmentEpoch = max(mb.assignmentEpoch, n.AssignmentEpoch)
+	mb.sub.membershipEpoch = max(mb.sub.membershipEpoch, n.MembershipEpoch)
+	mb.sub.assignmentEpoch = max(mb.sub.assignmentEpoch, n.AssignmentEpoch)
 	if n.Kind == protocol.NoticeAssign {
 		if !part.owned || n.OwnershipEpoch > part.epoch {
 			mb.clear(part)
 			part.owned, part.epoch = true, n.OwnershipEpoch
 			part.setRevoke(nil)
 			part.unsettled = unsettled{} // ACKs of the new epoch do not affect deliveries of an older one
-			mb.callAssign(part)
+			mb.callbacks.assign(part)
 		}
 		if !part.announced && part.revoke == nil {
-			mb.callAssign(part) // it was moving to another member, and has come back
+			mb.callbacks.assign(part) // it was moving to another member, and has come back
 		}
-		mb.confirm(n, protocol.ControlOK)
-		mb.pull()
+		mb.sub.confirm(n, protocol.ControlOK)
+		mb.credit.pull()
 		return
 	}
 	if part.revoke != nil && part.revoke.NoticeID == n.NoticeID {
@@ -88,11 +89,11 @@ func (mb *member) settleRevoke(part *assigned) {
 	if part.revoke == nil {
 		return
 	}
-	late := mb.checkHandover(part)
+	late := mb.handovers.check(part, mb.tick)
 	if part.unfinished() && !late {
 		return
 	}
-	mb.callRevoke(part, late)
+	mb.callbacks.revoke(part, late)
 	if part.calls > 0 && !late {
 		return
 	}
@@ -100,21 +101,21 @@ func (mb *member) settleRevoke(part *assigned) {
 	mb.clear(part)
 	part.setRevoke(nil)
 	part.owned, part.fenced = false, part.epoch
-	mb.confirm(n, part.handover.result())
+	mb.sub.confirm(n, part.handover.result())
 }
 
 // unfinished reports whether a handover has work to wait for.
-func (part *assigned) unfinished() bool { return part.head != nil || part.hasRunningHandler() }
+func (part *assigned) unfinished() bool { return part.head != nil || part.runningHandlers() > 0 }
 
-// hasRunningHandler reports whether a handler is processing a message of the partition, even one whose delivery has
+// runningHandlers counts the handlers that are processing a message of the partition, even one whose delivery has
 // ended with its connection or its lease.
-func (part *assigned) hasRunningHandler() bool {
-	for i := range part.lanes {
-		if part.lanes[i].at.Load() != nil {
-			return true
+func (part *assigned) runningHandlers() (n uint64) {
+	for _, l := range part.lanes {
+		if l.at.Load() != nil {
+			n++
 		}
 	}
-	return false
+	return n
 }
 
 func (part *assigned) setRevoke(n *protocol.Notice) {
@@ -122,63 +123,33 @@ func (part *assigned) setRevoke(n *protocol.Notice) {
 	part.stop.Store(n != nil)
 }
 
-func (mb *member) confirm(n *protocol.Notice, result protocol.ControlResult) {
-	m := protocol.ControlAck{NoticeID: n.NoticeID, Kind: n.Kind, GroupID: n.GroupID, MembershipEpoch: n.MembershipEpoch,
-		AssignmentEpoch: n.AssignmentEpoch, OwnershipEpoch: n.OwnershipEpoch, Result: result}
-	mb.send(m.AppendFrame)
-}
-
-func (mb *member) heartbeat(state protocol.MemberState) {
-	m := protocol.Heartbeat{SubscriptionID: mb.subID, MemberID: mb.id, MembershipEpoch: mb.membershipEpoch,
-		AssignmentEpoch: mb.assignmentEpoch, State: state}
-	mb.heartbeats++
-	mb.send(m.AppendFrame)
-}
-
-// probeQuorum sends an ACK that matches no delivery, unless another is in flight. A leader that has lost its majority,
-// and may have been replaced, still serves heartbeats and PULLs but refuses ACKs. Without the probe an idle member
-// would stay with it forever.
-func (mb *member) probeQuorum() {
-	if mb.inflight.Len() > 0 {
-		return
-	}
-	m := protocol.Ack{SubscriptionID: mb.subID, TopicID: mb.topic.ID, Flags: protocol.AckFlagProgress}
-	mb.send(m.AppendFrame)
-	mb.inflight.Push(ackRequest{op: protocol.OpAck})
-}
-
 // onTick is called every second of a connection. It reports whether requests are in flight.
 func (mb *member) onTick() (waits bool) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.tick++
-	if mb.tick%heartbeatTicks == 0 && !mb.leaveSent { // while closing, too: handlers may take long to finish
-		mb.heartbeat(protocol.MemberActive)
-		mb.probeQuorum()
+	if mb.tick%heartbeatTicks == 0 && !mb.sub.leaveSent { // while closing, too: handlers may take long to finish
+		mb.sub.heartbeat(protocol.MemberActive)
+		mb.sub.probeQuorum()
 	}
-	if !mb.leaveSent { // otherwise Close reports them
-		retry := mb.retry
-		mb.retry = nil
+	if !mb.sub.leaveSent { // otherwise Close reports them
+		retry := mb.acks.retry
+		mb.acks.retry = nil
 		for _, a := range retry {
 			mb.sendAck(a)
 		}
 	}
-	if mb.closing {
+	if mb.sub.closing {
 		mb.changed.Broadcast() // LEAVE may have to be sent again
 	}
 	mb.credit.tick() // returns what was withheld while ACKs were being retried
-	mb.pull()
+	mb.credit.pull()
 	for _, part := range mb.parts {
 		part.index = sequenceIndex{}
 		mb.renewLeases(part)
 		mb.settleRevoke(part)
 	}
 	mb.checkUnsettled()
-	if m := mb.hung(); m != nil && !mb.leaveSent {
-		mb.suspendFor(m)
-	}
-	if !mb.leaveSent && mb.inbox.hangs() {
-		mb.suspend()
-	}
-	return mb.heartbeats > 0 || mb.inflight.Len() > 0
+	mb.suspendIfHung()
+	return mb.sub.heartbeats > 0 || mb.acks.inflight.Len() > 0
 }

@@ -33,7 +33,7 @@ func (mb *member) beginClose() {
 }
 
 func (mb *member) stopLocked() {
-	mb.closing = true
+	mb.sub.closing, mb.callbacks.accepting = true, false
 	mb.stop.Store(true)
 	mb.changed.Broadcast()
 }
@@ -42,7 +42,10 @@ func (mb *member) stopLocked() {
 // ctx was done before Close was called.
 func (mb *member) finishClose(ctx context.Context, early bool, err error) error {
 	if err == nil {
-		mb.callRevokes(ctx) // before others can have the partitions
+		mb.mu.Lock()
+		mb.callbacks.revokeAll(mb.parts, !mb.sub.connected) // before others can have the partitions
+		mb.callbacks.await(ctx)
+		mb.mu.Unlock()
 	}
 	bounded, cancel, hasty := leaveContext(ctx)
 	if hasty {
@@ -63,28 +66,28 @@ func (mb *member) finishClose(ctx context.Context, early bool, err error) error 
 	<-mb.done
 	revoking := false
 	select {
-	case <-mb.callsDone:
+	case <-mb.callbacks.done:
 	case <-ctx.Done():
 		select { // after Close the application may release what OnRevoke uses
-		case <-mb.callsDone:
+		case <-mb.callbacks.done:
 		case <-time.After(hastyLeaveTimeout):
 			revoking = true
 		}
 	}
 	switch {
 	case err != nil && early:
-		return fmt.Errorf("close consumer of %q in group %q: the context was already done, so Close did not wait for "+
-			"handlers: pass a live context, such as context.WithoutCancel(ctx): %w", mb.topic.Name, mb.group, err)
+		err = fmt.Errorf("the context was already done, so Close did not wait for handlers: "+
+			"pass a live context, such as context.WithoutCancel(ctx): %w", err)
 	case err != nil:
-		return fmt.Errorf("close consumer of %q in group %q: a handler is still running: %w",
-			mb.topic.Name, mb.group, err)
+		err = fmt.Errorf("a handler is still running: %w", err)
 	case revoking:
-		return fmt.Errorf("close consumer of %q in group %q: OnAssign or OnRevoke is still running: %w",
-			mb.topic.Name, mb.group, ctx.Err())
+		err = fmt.Errorf("OnAssign or OnRevoke is still running: %w", ctx.Err())
 	case unsure != nil:
-		return fmt.Errorf("close consumer of %q in group %q: %w", mb.topic.Name, mb.group, unsure)
+		err = unsure
+	default:
+		return nil
 	}
-	return nil
+	return fmt.Errorf("close consumer of %q in group %q: %w", mb.topic.Name, mb.group, err)
 }
 
 // failRunning NACKs the messages of running handlers. LEAVE would return them without using up an attempt, so a message
@@ -120,7 +123,7 @@ func (mb *member) awaitAcks(ctx context.Context) {
 	defer wakeAtEnd(ctx, &mb.changed)()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for mb.connected && mb.inflight.Len()+len(mb.acks.parts)+len(mb.retry) > 0 && ctx.Err() == nil {
+	for mb.sub.connected && mb.acks.pending() && ctx.Err() == nil {
 		mb.changed.Wait()
 	}
 }
@@ -129,7 +132,7 @@ func (mb *member) awaitAcks(ctx context.Context) {
 // asks for the group's ack floors, if there are lost ACKs and the member is connected again.
 func (mb *member) checkLost(ctx context.Context) {
 	mb.mu.Lock()
-	idle := !mb.connected || len(mb.lost) == 0 || mb.opts.Broadcast
+	idle := !mb.sub.connected || len(mb.acks.lost) == 0 || mb.opts.Broadcast
 	mb.mu.Unlock()
 	if idle {
 		return
@@ -143,50 +146,25 @@ func (mb *member) checkLost(ctx context.Context) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	for _, m := range moves {
-		maps.DeleteFunc(mb.lost, func(a lostAck, _ struct{}) bool {
+		maps.DeleteFunc(mb.acks.lost, func(a lostAck, _ struct{}) bool {
 			return a.partition == m.Partition && a.sequence <= m.From
 		})
 	}
 }
 
-// leave sends LEAVE and returns the result of unconfirmed. If LEAVE fails, the broker times the member out.
+// leave sends LEAVE and reports unconfirmed ACKs. If LEAVE fails, the broker times the member out.
 func (mb *member) leave(ctx context.Context) error {
 	defer wakeAtEnd(ctx, &mb.changed)()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for mb.id != 0 && !mb.finished && ctx.Err() == nil {
-		if mb.connected && !mb.leaveSent { // again on the next connection, if this one breaks before the response
-			mb.heartbeat(protocol.MemberLeave)
-			mb.leaveSent = true
+	for mb.sub.memberID != 0 && !mb.finished && ctx.Err() == nil {
+		if mb.sub.connected && !mb.sub.leaveSent { // again if the connection breaks before the response
+			mb.sub.leave()
 		}
 		mb.changed.Wait()
 	}
-	return mb.unconfirmed()
-}
-
-// unconfirmed reports how many ACKs may not be committed, and why. It is nil if the member has ended by itself.
-func (mb *member) unconfirmed() error {
-	mb.flushAcks()
-	n, cause := len(mb.lost), ErrConnectionLost
-	if mb.inflight.Len() > 0 {
-		cause = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)
-	}
-	count := func(a *ackRequest) {
-		if a.final() {
-			n += mb.notLost(a.m)
-		}
-		if a.refusal != nil {
-			cause = a.refusal
-		}
-	}
-	for i := range mb.inflight.Len() {
-		count(mb.inflight.At(i))
-	}
-	for i := range mb.retry {
-		count(&mb.retry[i])
-	}
-	if n == 0 || mb.err != nil {
+	if mb.err != nil { // it has ended by itself
 		return nil
 	}
-	return fmt.Errorf("the broker has not confirmed %d ACKs, whose messages may be delivered again: %w", n, cause)
+	return mb.acks.unconfirmed()
 }

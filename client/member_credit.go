@@ -3,6 +3,7 @@ package client
 import (
 	"fmt"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -25,10 +26,23 @@ const (
 	streamGap   = 5 * time.Millisecond
 )
 
+// pace says how soon the credit of an ended message is returned: at the latest, at half of the window or creditDelay.
+type pace uint8
+
+const (
+	paceMessage  pace = iota // at creditBatchCount or creditBatchBytes
+	paceRun                  // at a quarter of the window
+	paceReferred             // no sooner: recording ACKs is most of what a busy leader does for a referred backlog
+)
+
 // creditAccount counts what the broker may still send, and the cost of finished messages that has not been returned
 // yet. The member's lock guards it.
 type creditAccount struct {
-	mb          *member
+	sub  *subscription
+	opts *ConsumerOptions
+	seat *seat // nil unless the group is shared
+
+	pulling     bool // a PULL is in flight
 	windowCount int
 	windowBytes int
 	leftCount   int // what the broker may still send
@@ -54,14 +68,10 @@ type creditSent struct {
 	mode         protocol.CreditMode
 }
 
-func (a *creditAccount) init(mb *member) {
-	a.mb = mb
-	a.windowCount, a.windowBytes = mb.opts.CreditCount, mb.opts.CreditBytes
-	a.timer = time.AfterFunc(math.MaxInt64, func() {
-		mb.mu.Lock()
-		defer mb.mu.Unlock()
-		a.armed = false
-		if mb.connected && a.count > 0 {
+func (a *creditAccount) init(mu *sync.Mutex, sub *subscription, opts *ConsumerOptions) {
+	*a = creditAccount{sub: sub, opts: opts, windowCount: opts.CreditCount, windowBytes: opts.CreditBytes}
+	a.timer = lockedTimer(mu, func() {
+		if a.armed = false; sub.connected && a.count > 0 {
 			a.flushSoon()
 		}
 	})
@@ -70,10 +80,10 @@ func (a *creditAccount) init(mb *member) {
 // reset starts the window of a new subscription. Nothing is owed.
 func (a *creditAccount) reset() {
 	a.moreCount, a.moreBytes, a.sent = 0, 0, container.Deque[creditSent]{}
-	a.stale = false
-	if a.mb.shared {
+	a.stale, a.pulling = false, false
+	if a.seat != nil {
 		a.windowCount, a.open = 0, false
-		a.moreCount = 2 * a.mb.opts.SharedCreditCount // sent before the broker saw that the window shrank
+		a.moreCount = 2 * a.opts.SharedCreditCount // sent before the broker saw that the window shrank
 	}
 	a.refill()
 }
@@ -83,19 +93,18 @@ func (a *creditAccount) reset() {
 // A broker without protocol.FeatureLeases cannot resize a window. It gets the whole one, no credit back while no slot
 // is free, and an empty one when the application stops.
 func (a *creditAccount) fit() bool {
-	mb := a.mb
-	count, stopped := mb.seat.window()
+	count, stopped := a.seat.window()
 	switch {
 	case !a.open && count > 0:
-		if a.open, a.windowCount = true, count; !mb.negotiated {
-			a.windowCount, a.moreBytes = mb.opts.SharedCreditCount, a.windowBytes
+		if a.open, a.windowCount = true, count; !a.sub.leases {
+			a.windowCount, a.moreBytes = a.opts.SharedCreditCount, a.windowBytes
 		}
 		a.refill()
 		a.sendWindow()
 	case !a.open:
-	case mb.negotiated && (count != a.windowCount || a.stale):
+	case a.sub.leases && (count != a.windowCount || a.stale):
 		a.resize(count)
-	case !mb.negotiated && stopped:
+	case !a.sub.leases && stopped:
 		a.open, a.windowCount = false, 0
 		a.refill()
 		a.sendWindow()
@@ -115,7 +124,7 @@ func (a *creditAccount) spend(count, bytes int) error {
 	a.leftCount -= count
 	a.leftBytes -= bytes
 	overdraft := 0
-	if a.mb.acks.enabled && !a.mb.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
+	if a.sub.acks.ranges && !a.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
 		overdraft = protocol.MaxBatchCount
 	}
 	if a.leftCount < -a.moreCount-overdraft || a.leftBytes < -a.moreBytes-largestMessage {
@@ -125,17 +134,14 @@ func (a *creditAccount) spend(count, bytes int) error {
 	return nil
 }
 
-// add records the cost of a message or a run that has ended in any way. A run waits for a quarter of the window.
-func (a *creditAccount) add(count, bytes int) {
+// add records the cost of a message or a run that has ended in any way.
+func (a *creditAccount) add(count, bytes int, p pace) {
 	a.count += count
 	a.bytes += bytes
-	enough := a.count >= creditBatchCount || a.bytes >= creditBatchBytes
-	if count > 1 {
-		enough = 4*a.count >= a.windowCount || 4*a.bytes >= a.windowBytes
-	}
 	switch {
-	case a.mb.shared, enough && !a.mb.sparesLeader(),
-		2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
+	case a.seat != nil, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes,
+		p == paceMessage && (a.count >= creditBatchCount || a.bytes >= creditBatchBytes),
+		p == paceRun && (4*a.count >= a.windowCount || 4*a.bytes >= a.windowBytes):
 		a.flushSoon()
 	case !a.armed:
 		a.armed = true
@@ -155,8 +161,8 @@ func (a *creditAccount) idle() {
 
 // flushSoon leaves the flush to the writer where ACKs are gathered, because a CREDIT now would cut their ranges short.
 func (a *creditAccount) flushSoon() {
-	if a.due = a.mb.acks.enabled; a.due {
-		a.mb.out.RequestFill()
+	if a.due = a.sub.acks.ranges; a.due {
+		a.sub.out.RequestFill()
 	} else {
 		a.flush()
 	}
@@ -164,7 +170,7 @@ func (a *creditAccount) flushSoon() {
 
 // resume returns the credit that flush withheld, once enough responses have arrived.
 func (a *creditAccount) resume() {
-	if a.held && a.mb.inflight.Len() <= maxAcksInFlight/2 {
+	if a.held && a.sub.acks.inflight.Len() <= maxAcksInFlight/2 {
 		a.flush()
 	}
 }
@@ -173,18 +179,18 @@ func (a *creditAccount) resume() {
 // maxAcksInFlight until half of those have responses: more messages would only lengthen that queue.
 func (a *creditAccount) flush() {
 	a.due = false
-	if a.mb.shared && !a.fit() || a.mb.retrying >= a.windowCount {
+	if a.seat != nil && !a.fit() || a.sub.acks.retrying >= a.windowCount {
 		return
 	}
 	limit := maxAcksInFlight
 	if a.held {
 		limit = maxAcksInFlight/2 + 1
 	}
-	if a.held = a.mb.inflight.Len() >= limit; a.held {
+	if a.held = a.sub.acks.inflight.Len() >= limit; a.held {
 		return
 	}
-	for mb := a.mb; a.count > 0 || a.bytes > 0; {
-		m := protocol.Credit{SubscriptionID: mb.subID, MembershipEpoch: mb.membershipEpoch, Mode: protocol.CreditAdd,
+	for a.count > 0 || a.bytes > 0 {
+		m := protocol.Credit{Mode: protocol.CreditAdd,
 			Count: uint16(min(a.count, math.MaxUint16)), Bytes: uint32(min(a.bytes, math.MaxUint32))}
 		a.count -= int(m.Count)
 		a.bytes -= int(m.Bytes)
@@ -192,17 +198,14 @@ func (a *creditAccount) flush() {
 		a.leftBytes = min(a.leftBytes+int(m.Bytes), a.windowBytes)
 		a.send(&m)
 	}
-	a.mb.pull()
+	a.pull()
 }
 
-// raise sets a window that every message fits in.
-func (a *creditAccount) raise() { a.replace(a.windowCount, max(a.windowBytes, largestMessage)) }
-
-// widen sets the window for RunBatch, unless the application has chosen one.
+// widen sets the window for RunBatch.
 func (a *creditAccount) widen() {
 	switch {
-	case !a.mb.inbox.widens || a.windowCount == batchCredit:
-	case a.mb.negotiated:
+	case a.windowCount == batchCredit:
+	case a.sub.leases:
 		a.resize(batchCredit)
 	default:
 		a.replace(batchCredit, a.windowBytes)
@@ -212,8 +215,7 @@ func (a *creditAccount) widen() {
 // resize changes the window's count and keeps what is outstanding. It needs protocol.FeatureLeases.
 func (a *creditAccount) resize(count int) {
 	a.leftCount, a.windowCount, a.stale = a.leftCount+count-a.windowCount, count, false
-	a.send(&protocol.Credit{SubscriptionID: a.mb.subID, MembershipEpoch: a.mb.membershipEpoch,
-		Mode: protocol.CreditResize, Count: uint16(count)})
+	a.send(&protocol.Credit{Mode: protocol.CreditResize, Count: uint16(count)})
 }
 
 // replace sets a larger window. The broker may already have sent a whole one of the previous size.
@@ -251,21 +253,39 @@ func (a *creditAccount) tick() {
 		a.again = false
 		a.sendWindow()
 	}
-	if a.stale && !a.mb.shared { // in a shared group, fit does this
+	if a.stale && a.seat == nil { // in a shared group, fit does this
 		a.resize(a.windowCount)
 	}
 	a.flush()
 }
 
 func (a *creditAccount) sendWindow() {
-	a.send(&protocol.Credit{SubscriptionID: a.mb.subID, MembershipEpoch: a.mb.membershipEpoch, Mode: protocol.CreditSet,
-		Count: uint16(a.windowCount), Bytes: uint32(a.windowBytes)})
+	a.send(&protocol.Credit{Mode: protocol.CreditSet, Count: uint16(a.windowCount), Bytes: uint32(a.windowBytes)})
 }
 
 func (a *creditAccount) send(m *protocol.Credit) {
-	if a.mb.leaveSent {
+	if a.sub.leaveSent {
 		return
 	}
 	a.sent.Push(creditSent{int(m.Count), int(m.Bytes), m.Mode})
-	a.mb.send(func(dst []byte) []byte { return m.AppendFrame(dst) })
+	m.SubscriptionID, m.MembershipEpoch = a.sub.id, a.sub.membershipEpoch
+	a.sub.send(m.AppendFrame)
+}
+
+// pullWaitMs is how long the broker may wait for a message before it responds to a PULL with none. Any other request on
+// the connection ends the wait.
+const pullWaitMs = 1000
+
+// pull requests messages with ConsumerOptions.Pull. At most one PULL is in flight. Its response, an assignment and
+// returned credit each trigger the next one, and so does every tick as a fallback.
+func (a *creditAccount) pull() {
+	if !a.opts.Pull || !a.sub.connected || a.sub.closing || a.pulling || a.leftCount <= 0 || a.leftBytes <= 0 {
+		return
+	}
+	a.pulling = true
+	// Without ownership epochs it covers whatever the member owns.
+	m := protocol.Pull{SubscriptionID: a.sub.id, MemberID: a.sub.memberID, MembershipEpoch: a.sub.membershipEpoch,
+		AssignmentEpoch: a.sub.assignmentEpoch, MaxMsgs: uint16(min(a.leftCount, math.MaxUint16)),
+		MaxBytes: uint32(min(a.leftBytes, math.MaxUint32)), WaitMs: pullWaitMs, MinBytes: 1}
+	a.sub.send(m.AppendFrame)
 }

@@ -72,7 +72,7 @@ func (u *unsettled) settle(floor uint64) {
 // checkUnsettled runs every tick and requests the ack floors while cumulative ACKs are suspended on an active
 // partition. A broadcast group has no floors and no retries to wait for, and ACK_RANGES needs no floors.
 func (mb *member) checkUnsettled() {
-	if !mb.opts.CumulativeAcks || mb.opts.Broadcast || mb.acks.enabled || mb.fetchingFloors || mb.closing {
+	if !mb.opts.CumulativeAcks || mb.opts.Broadcast || mb.acks.ranges || mb.fetchingFloors || mb.sub.closing {
 		return
 	}
 	for _, part := range mb.parts {
@@ -107,33 +107,24 @@ func (mb *member) ackTogether(part *assigned, batch []*Message) {
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for _, m := range batch {
-		if m.turn.Load() >= returned {
-			mb.noteLateAck(m)
-		}
-	}
-	if mb.shared || part.unsettled.any() || part.rejects > 0 || mb.gathers(batch[0]) {
-		part.unsettled.recheck = true
-		for _, m := range batch {
-			if m.Active() {
-				mb.ack(m)
-				mb.end(m, true)
-			}
-		}
-		mb.settleRevoke(part)
-		return
-	}
 	var last *Message
 	for _, m := range batch {
 		if m.Active() {
 			last = m
+		} else if m.turn.Load() >= returned {
+			mb.acks.lost.addLate(m)
 		}
 	}
-	if last == nil {
-		return
+	singly := mb.dispatch.shared || part.unsettled.any() || part.rejects > 0 || mb.gathers(batch[0])
+	if singly {
+		part.unsettled.recheck = true
+	} else if last != nil {
+		mb.sendAck(ackRequest{m: last, op: protocol.OpAck, flags: protocol.AckFlagCumulative})
 	}
-	mb.sendAck(ackRequest{m: last, op: protocol.OpAck, flags: protocol.AckFlagCumulative})
 	for _, m := range batch {
+		if singly && m.Active() {
+			mb.ack(m)
+		}
 		mb.end(m, true)
 	}
 	mb.settleRevoke(part)

@@ -7,12 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// messageBlock and valueBlock are how many Message structs, and bytes of keys and values, are allocated at once.
-const (
-	messageBlock = 64
-	valueBlock   = 64 << 10
-)
-
 // delivery is what a MSG or MSG_BATCH adds to a stored message.
 type delivery struct {
 	partition, attempt uint16
@@ -21,8 +15,9 @@ type delivery struct {
 
 // onMessage handles a MSG.
 func (mb *member) onMessage(m *protocol.Msg) error {
+	keep := mb.arena.bytes.keep
 	return mb.deliver(&delivery{m.Partition, m.Attempt, m.DeliveryID, m.OwnershipEpoch}, &batch.Stored{
-		Message:  batch.Message{Key: mb.keep(m.Key), Value: mb.keep(m.Value), Size: len(m.Key) + len(m.Value)},
+		Message:  batch.Message{Key: keep(m.Key), Value: keep(m.Value), Size: len(m.Key) + len(m.Value)},
 		Sequence: m.Sequence, ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq,
 		Redriven: m.Flags&protocol.MsgFlagRedriven != 0,
 	})
@@ -31,11 +26,11 @@ func (mb *member) onMessage(m *protocol.Msg) error {
 // onBatch handles a MSG_BATCH. No message of a record is delivered unless its checksums match.
 func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	d := delivery{partition: b.Partition, attempt: b.Attempt, id: b.DeliveryID, ownershipEpoch: b.OwnershipEpoch}
-	s := batch.Scanner{Keep: mb.keep, Owner: from}
+	s := batch.Scanner{Keep: mb.arena.bytes.keep, Owner: from}
 	s.Reset(b.Records)
 	defer s.Close()
 	n, runs := uint32(0), mb.keepsRuns(&d)
-	if runs {
+	if runs && mb.dispatch.inbox.widens {
 		mb.credit.widen()
 	}
 	for n < b.Count {
@@ -82,8 +77,8 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 			mb.learnLease(held)
 		}
 	}
-	msg := carve(&mb.msgs) // set field by field, to avoid the write barriers of copying the whole struct
-	mb.setContent(msg, m)
+	msg := carve(&mb.arena.messages) // set field by field, to avoid the write barriers of copying the whole struct
+	mb.arena.setContent(msg, m)
 	mb.enqueue(part, d, msg, m.Size)
 	return nil
 }
@@ -99,28 +94,18 @@ func (mb *member) receive(d *delivery, count, cost int) (*assigned, error) {
 	part := mb.part(d.partition)
 	if !part.owned && d.ownershipEpoch > part.fenced {
 		part.owned, part.epoch = true, d.ownershipEpoch // a member that rejoined gets no notice for what it keeps
-		mb.callAssign(part)
+		mb.callbacks.assign(part)
 	}
 	if !part.owned || d.ownershipEpoch < part.epoch || part.revoke != nil {
-		mb.credit.add(count, cost) // sent before the broker knew; it delivers them to the new owner
+		mb.credit.add(count, cost, mb.pace(count)) // sent before the broker knew; it delivers them to the new owner
 		return nil, nil
 	}
 	return part, nil
 }
 
-// setContent copies to msg what was stored.
-func (mb *member) setContent(msg *Message, m *batch.Stored) {
-	msg.Sequence, msg.Key, msg.Value = m.Sequence, nilIfEmpty(m.Key), nilIfEmpty(m.Value)
-	msg.ProducerID, msg.ProducerSeq, msg.Redriven, msg.storedAtMs = m.ProducerID, m.ProducerSeq, m.Redriven, m.StoredAtMs
-	if raw := rawPropertiesOf(&m.Message); m.Batched && raw.any() {
-		msg.properties = carve(&mb.properties)
-		*msg.properties = raw
-	}
-}
-
 // enqueue makes msg an unfinished message of part and offers it to the workers.
 func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
-	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, mb.share.first+d.partition, d.attempt
+	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, part.global, d.attempt
 	msg.member, msg.part = mb, part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
 	msg.cost, msg.startedAt, msg.renewed = uint32(cost), mb.tick, mb.tick
@@ -128,14 +113,14 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 	if mb.seat != nil {
 		mb.seat.arrived()
 	}
-	l := mb.lane(part, msg)
+	l := mb.dispatch.lane(part, msg)
 	l.queue.Push(msg)
 	if mb.opts.CumulativeAcks {
 		for i := range msg.count() {
 			part.unsettled.arrived(msg.Sequence + uint64(i))
 		}
 	}
-	mb.offer(l)
+	mb.dispatch.offer(l)
 }
 
 // supersede ends the older delivery of a redelivered message, whose lease has expired at the broker.
@@ -152,7 +137,10 @@ func (mb *member) part(id uint16) *assigned {
 	}
 	part := mb.parts[id]
 	if part == nil {
-		part = mb.newAssigned(id)
+		part = &assigned{member: mb, id: id, global: mb.share.first + id}
+		for range mb.dispatch.lanes {
+			part.lanes = append(part.lanes, &lane{part: part})
+		}
 		mb.parts[id] = part
 		mb.grown.raise(id + 1)
 	}
@@ -160,34 +148,12 @@ func (mb *member) part(id uint16) *assigned {
 	return part
 }
 
-// carve returns a zeroed element of *block, and allocates a new block when that is used up.
-func carve[T any](block *[]T) *T {
-	if len(*block) == 0 {
-		*block = make([]T, messageBlock)
-	}
-	v := &(*block)[0]
-	*block = (*block)[1:]
-	return v
-}
-
-// keep copies b out of the receive buffer.
-func (mb *member) keep(b []byte) []byte {
-	if len(b) == 0 {
-		return nil
-	}
-	return mb.bytes.keep(b)
-}
-
 // clear ends every delivery of a partition.
 func (mb *member) clear(part *assigned) {
 	for part.head != nil {
 		mb.end(part.head, false)
 	}
-	for i := range part.lanes {
-		for queue := &part.lanes[i].queue; queue.Len() > 0; {
-			queue.Take()
-		}
-	}
+	part.dropEnded()
 }
 
 // end ends the delivery of m and returns its credit. done says that it will not be redelivered. It is idempotent.
@@ -205,8 +171,8 @@ func (mb *member) end(m *Message, done bool) {
 	if mb.seat != nil {
 		mb.seat.ended(m)
 	}
-	if mb.connected {
-		mb.credit.add(m.count(), int(m.cost))
+	if mb.sub.connected {
+		mb.credit.add(m.count(), int(m.cost), mb.pace(m.count()))
 	}
 	mb.detachment.ended(m)
 }

@@ -87,7 +87,7 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 			return false, err
 		}
 	}
-	mb.joinOnce.Do(func() { close(mb.joined) })
+	mb.markJoined()
 	l.Ready()
 	ctx, stop := mb.client.untilLeader(ctx, at)
 	defer stop(nil)
@@ -115,18 +115,18 @@ func (d *detachment) detach(at *readLink) error {
 		return fmt.Errorf("continue without a leader: %w", err)
 	}
 	mb.log.Warn("the cluster has no leader; continuing from one node without exclusive ownership or acknowledgements",
-		"topic", mb.topic.Name, "group", mb.group, "node", at.Addr)
+		"node", at.Addr)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	for id := range max(mb.grown.of(mb.topic).Partitions, at.topic.Partitions) {
-		if part := mb.part(id); mb.id == 0 {
+		if part := mb.part(id); mb.sub.memberID == 0 {
 			part.owned = true
-			mb.callAssign(part)
+			mb.callbacks.assign(part)
 		}
 	}
 	unowned := func(r protocol.UnsettledRange) bool { return !mb.part(r.Partition).owned }
 	d.backlog = detached.New(slices.DeleteFunc(result.Ranges, unowned))
-	mb.acks.enabled, mb.leaveSent = false, false
+	mb.acks.ranges, mb.sub.leaveSent = false, false
 	return nil
 }
 
@@ -140,7 +140,7 @@ func (d *detachment) attach() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	d.backlog = nil
-	if mb.id == 0 {
+	if mb.sub.memberID == 0 {
 		mb.dropMembership()
 		mb.cancelOrphans()
 	}
@@ -183,10 +183,10 @@ func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []
 	mb := d.mb
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for len(messages) > 0 && !mb.closing && d.count < mb.opts.CreditCount && d.bytes < mb.opts.CreditBytes {
+	for len(messages) > 0 && !mb.sub.closing && d.count < mb.opts.CreditCount && d.bytes < mb.opts.CreditBytes {
 		m := &messages[0]
 		messages = messages[1:]
-		if _, finished := mb.lost[lostAck{partition, m.Sequence}]; finished {
+		if _, finished := mb.acks.lost[lostAck{partition, m.Sequence}]; finished {
 			continue
 		}
 		if only := m.Headers.Get(batch.GroupHeader); m.Redriven && len(only) > 0 && string(only) != mb.group {
@@ -220,7 +220,7 @@ func (d *detachment) takes(a *ackRequest) bool {
 		return false
 	}
 	if a.final() {
-		d.mb.noteLostAck(a.m)
+		d.mb.acks.lost.add(a.m)
 	}
 	a.notify(errDetached)
 	return true

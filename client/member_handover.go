@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -35,6 +36,55 @@ func (h *handover) result() protocol.ControlResult {
 	return protocol.ControlOK
 }
 
+// handovers enforces the deadlines of a member's handovers. The member's lock guards it.
+type handovers struct {
+	log      *slog.Logger
+	stats    ConsumerStats
+	fetching bool // fetchHandover is running
+}
+
+// check cancels the partition's handlers once their time is up, and reports whether to confirm the REVOKE now.
+func (hs *handovers) check(part *assigned, tick uint64) (late bool) {
+	switch h := &part.handover; {
+	case h.expired:
+	case h.limit > 0 && time.Since(h.since) < h.limit:
+		return false
+	case h.limit > 0:
+		part.revokeBy = tick + cancelTicks
+		hs.expire(part)
+	case tick >= part.revokeBy:
+		hs.expire(part)
+	}
+	return tick >= part.revokeBy
+}
+
+func (hs *handovers) expire(part *assigned) {
+	h := &part.handover
+	h.expired, h.timedOut = true, part.unfinished()
+	if !h.timedOut {
+		return
+	}
+	hs.stats.HandoverTimeouts++
+	cancelled := hs.cancelHandlers(part)
+	hs.log.Warn("partition handover timed out; unfinished messages will be redelivered. "+
+		"Raise the group's handover_ms to wait longer", "partition", part.global,
+		"waited", time.Since(h.since).Round(time.Millisecond), "handlers_cancelled", cancelled)
+}
+
+// cancelHandlers cancels the handlers that are running on the partition and returns their number.
+func (hs *handovers) cancelHandlers(part *assigned) (n uint64) {
+	part.dropEndedScopes()
+	if n = part.runningHandlers(); n == 0 || len(part.scopes) == 0 {
+		return 0
+	}
+	for _, s := range part.scopes {
+		s.cancel(ErrPartitionRevoked)
+	}
+	part.scopes = nil
+	hs.stats.HandlersCancelled += n
+	return n
+}
+
 // beginHandover starts the clock for part.revoke. handover_ms can change at any time, so it is fetched whenever there
 // is work to wait for.
 func (mb *member) beginHandover(part *assigned) {
@@ -42,8 +92,8 @@ func (mb *member) beginHandover(part *assigned) {
 	if id := part.revoke.NoticeID; part.handover.notice != id {
 		part.handover = handover{notice: id, since: time.Now()}
 	}
-	if part.unfinished() && part.handover.limit == 0 && !mb.fetchingHandover {
-		mb.fetchingHandover = true
+	if part.unfinished() && part.handover.limit == 0 && !mb.handovers.fetching {
+		mb.handovers.fetching = true
 		go mb.fetchHandover()
 	}
 }
@@ -54,11 +104,11 @@ func (mb *member) fetchHandover() {
 	limit, err := mb.client.handoverLimit(mb.abandoned, mb.topic.Name, mb.group)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.fetchingHandover = false
+	mb.handovers.fetching = false
 	if err != nil {
-		if !mb.closing && !errors.Is(err, ErrClosed) {
+		if !mb.sub.closing && !errors.Is(err, ErrClosed) {
 			mb.log.Warn("cannot read the group's handover_ms; using the default",
-				"topic", mb.topic.Name, "group", mb.group, "error", err)
+				"error", err)
 		}
 		return
 	}
@@ -99,45 +149,16 @@ func (c *Client) groupSettings(ctx context.Context, topic, group string) ([]byte
 	return r.Settings, err
 }
 
-// checkHandover cancels the partition's handlers once their time is up, and reports whether to confirm the REVOKE now.
-func (mb *member) checkHandover(part *assigned) (late bool) {
-	switch h := &part.handover; {
-	case h.expired:
-	case h.limit > 0 && time.Since(h.since) < h.limit:
-		return false
-	case h.limit > 0:
-		part.revokeBy = mb.tick + cancelTicks
-		mb.expireHandover(part)
-	case mb.tick >= part.revokeBy:
-		mb.expireHandover(part)
-	}
-	return mb.tick >= part.revokeBy
-}
-
-func (mb *member) expireHandover(part *assigned) {
-	h := &part.handover
-	h.expired, h.timedOut = true, part.unfinished()
-	if !h.timedOut {
-		return
-	}
-	mb.stats.HandoverTimeouts++
-	cancelled := mb.cancelHandlers(part)
-	mb.log.Warn("partition handover timed out; unfinished messages will be redelivered. "+
-		"Raise the group's handover_ms to wait longer",
-		"topic", mb.topic.Name, "group", mb.group, "partition", mb.share.first+part.id,
-		"waited", time.Since(h.since).Round(time.Millisecond), "handlers_cancelled", cancelled)
-}
-
 // cancelOrphans cancels the handlers of a member that is no longer in the group, because others already have its
 // partitions. In a broadcast group nobody takes over, so the handlers may finish.
 func (mb *member) cancelOrphans() {
-	if mb.id != 0 || mb.opts.Broadcast {
+	if mb.sub.memberID != 0 || mb.opts.Broadcast {
 		return
 	}
 	for _, part := range mb.parts {
-		if n := mb.cancelHandlers(part); n > 0 {
+		if n := mb.handovers.cancelHandlers(part); n > 0 {
 			mb.log.Warn("group membership lost; cancelling running handlers",
-				"topic", mb.topic.Name, "group", mb.group, "partition", mb.share.first+part.id, "handlers_cancelled", n)
+				"partition", part.global, "handlers_cancelled", n)
 		}
 	}
 }
@@ -165,24 +186,6 @@ func (mb *member) handlerContext(run context.Context, part *assigned) context.Co
 
 func (part *assigned) dropEndedScopes() {
 	part.scopes = slices.DeleteFunc(part.scopes, func(s handlerScope) bool { return s.ctx.Err() != nil })
-}
-
-// cancelHandlers cancels the handlers that are running on the partition and returns their number.
-func (mb *member) cancelHandlers(part *assigned) (n uint64) {
-	if part.dropEndedScopes(); len(part.scopes) == 0 || !part.hasRunningHandler() {
-		return 0
-	}
-	for i := range part.lanes {
-		if part.lanes[i].at.Load() != nil {
-			n++
-		}
-	}
-	for _, s := range part.scopes {
-		s.cancel(ErrPartitionRevoked)
-	}
-	part.scopes = nil
-	mb.stats.HandlersCancelled += n
-	return n
 }
 
 // interrupted reports whether a handler failed after it was cancelled for a revocation, which is not the message's

@@ -34,24 +34,56 @@ func (o *ConsumerOptions) lanes() int {
 	return min(lanesPerHandler*o.Concurrency, maxLanes)
 }
 
+// dispatcher sorts a member's messages into lanes and offers those to the workers. The member's lock guards it.
+type dispatcher struct {
+	inbox  *inbox
+	shared bool // see Consumer.Shared
+	lanes  int  // per partition
+	seed   maphash.Seed
+}
+
 // lane returns the lane for a message. Messages without a key have no order to keep.
-func (mb *member) lane(part *assigned, m *Message) *lane {
+func (d *dispatcher) lane(part *assigned, m *Message) *lane {
 	switch {
-	case mb.lanes == 1:
+	case d.lanes == 1:
 		return part.lanes[0]
 	case len(m.Key) == 0:
 		return part.lanes[m.Sequence%uint64(len(part.lanes))]
 	default: // not the partitioning hash, which takes few values within one partition
-		return part.lanes[maphash.Bytes(mb.seed, m.Key)%uint64(len(part.lanes))]
+		return part.lanes[maphash.Bytes(d.seed, m.Key)%uint64(len(part.lanes))]
 	}
 }
 
-func (mb *member) newAssigned(id uint16) *assigned {
-	part := &assigned{member: mb, id: id, lanes: make([]*lane, mb.lanes)}
-	for i := range part.lanes {
-		part.lanes[i] = &lane{part: part}
+// occupy returns the lane that is busy with messages that were taken from l.
+func (d *dispatcher) occupy(l *lane) *lane {
+	if d.shared {
+		d.offer(l)
+		l = l.part.spareLane()
 	}
-	return part
+	l.busy = true
+	return l
+}
+
+// offer puts a lane in the inbox if a worker could start on it.
+func (d *dispatcher) offer(l *lane) {
+	if l.busy || l.queued || l.part.calls > 0 || l.queue.Len() == 0 {
+		return
+	}
+	l.queued = true
+	d.inbox.offer(l)
+}
+
+// waits reports whether the application has not reached m yet. Its lease must not expire meanwhile, or a whole window
+// of messages would use up their attempts behind one slow handler.
+func (d *dispatcher) waits(m *Message) bool {
+	switch turn := m.turn.Load(); turn {
+	case 0:
+		return true
+	case begun, returned, orphaned, skipped, received:
+		return false
+	default:
+		return d.inbox.inChannel(turn)
+	}
 }
 
 // claim takes messages from a lane that was offered, if it still has any, and returns the lane that is busy with them.
@@ -62,8 +94,11 @@ func (mb *member) claim(l *lane, batch []*Message) (*lane, int) {
 	if l.part.calls > 0 {
 		return nil, 0 // it is offered again when the callbacks have returned
 	}
+	if mb.dispatch.shared && mb.opts.Concurrency > 1 {
+		batch = batch[:1] // the others are for the other workers
+	}
 	n := 0
-	for n < mb.takeLimit(len(batch)) && l.queue.Len() > 0 {
+	for n < len(batch) && l.queue.Len() > 0 {
 		switch m := l.queue.Take(); {
 		case !m.Active():
 		case m.more > 0: // it arrived for RunBatch
@@ -76,17 +111,7 @@ func (mb *member) claim(l *lane, batch []*Message) (*lane, int) {
 	if n == 0 {
 		return nil, 0
 	}
-	return mb.occupy(l), n
-}
-
-// occupy returns the lane that is busy with messages that were taken from l.
-func (mb *member) occupy(l *lane) *lane {
-	if mb.shared {
-		mb.offer(l)
-		l = l.part.spareLane()
-	}
-	l.busy = true
-	return l
+	return mb.dispatch.occupy(l), n
 }
 
 // giveBack ends a claim. rest are the messages that were not started.
@@ -95,7 +120,7 @@ func (mb *member) giveBack(l *lane, rest []*Message) {
 	defer mb.mu.Unlock()
 	l.busy, l.batch = false, nil
 	l.at.Store(nil)
-	if mb.shared {
+	if mb.dispatch.shared {
 		l.part.spare = append(l.part.spare, l)
 		l = l.part.lanes[0]
 	}
@@ -108,35 +133,11 @@ func (mb *member) giveBack(l *lane, rest []*Message) {
 			l.queue.PushFront(m)
 		}
 	}
-	if mb.shared && mb.connected && len(rest) > 0 {
+	if mb.dispatch.shared && mb.sub.connected && len(rest) > 0 {
 		mb.credit.flushSoon() // which finds out whether they have to be released
 	}
 	mb.settleRevoke(l.part)
-	mb.offer(l)
-}
-
-// offer puts a lane in the inbox if a worker could start on it.
-func (mb *member) offer(l *lane) {
-	if l.busy || l.queued || l.part.calls > 0 || l.queue.Len() == 0 {
-		return
-	}
-	l.queued = true
-	mb.inbox.offer(l)
-}
-
-// offerAll offers every lane of a partition.
-func (mb *member) offerAll(part *assigned) {
-	for i := range part.lanes {
-		mb.offer(part.lanes[i])
-	}
-}
-
-// takeLimit returns how many messages a worker with space for n may take at once.
-func (mb *member) takeLimit(n int) int {
-	if mb.shared && mb.opts.Concurrency > 1 {
-		return 1
-	}
-	return n
+	mb.dispatch.offer(l)
 }
 
 // spareLane returns a lane of the partition that no worker has. In a shared group all messages wait in the first lane,
@@ -160,16 +161,3 @@ const (
 	skipped                          // in a shared group: its delivery ended before anybody took it
 	received                         // Receive has returned it
 )
-
-// waits reports whether the application has not reached m yet. Its lease must not expire meanwhile, or a whole window
-// of messages would use up their attempts behind one slow handler.
-func (mb *member) waits(m *Message) bool {
-	switch turn := m.turn.Load(); turn {
-	case 0:
-		return true
-	case begun, returned, orphaned, skipped, received:
-		return false
-	default:
-		return mb.inbox.inChannel(turn)
-	}
-}

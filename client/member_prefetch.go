@@ -100,10 +100,6 @@ func (mb *member) stopPrefetching() {
 	}
 }
 
-// sparesLeader reports whether a backlog comes from a follower. ACKs and credit then wait for half a window or
-// creditDelay, because recording them is most of what the busy leader still does for this member.
-func (mb *member) sparesLeader() bool { return mb.prefetch != nil && len(mb.prefetch.referrals) > 0 }
-
 func (p *prefetcher) signal() {
 	select {
 	case p.wake <- struct{}{}:
@@ -207,7 +203,7 @@ func (p *prefetcher) fetch(ctx context.Context, r *referral, maxBytes int) (f fe
 	p.failedAt = p.usedAt
 	if ctx.Err() == nil {
 		p.mb.log.Info("no follower serves the backlog; reading it from the leader",
-			"topic", p.mb.topic.Name, "group", p.mb.group, "error", err)
+			"error", err)
 	}
 	return fetched{}
 }
@@ -273,10 +269,10 @@ func (p *prefetcher) report(r *referral, f fetched) {
 func (p *prefetcher) tell(r *referral, count, cost int) {
 	r.final = count == 0
 	m := protocol.Prefetched{
-		SubscriptionID: p.mb.subID, TopicID: uint32(p.mb.topic.ID), Partition: r.part.id, Referral: r.id,
+		SubscriptionID: p.mb.sub.id, TopicID: uint32(p.mb.topic.ID), Partition: r.part.id, Referral: r.id,
 		Count: uint16(count), MessageBytes: uint32(cost),
 	}
-	p.mb.send(m.AppendFrame)
+	p.mb.sub.send(m.AppendFrame)
 }
 
 // needsLeader reports whether only the leader can tell if the group gets a message now.

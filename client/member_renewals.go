@@ -8,39 +8,40 @@ import (
 // maxRenewalsInFlight leaves room for maxAcksInFlight within the requests that a broker allows a connection.
 const maxRenewalsInFlight = 32 << 10
 
-// renewalQueue sends lease renewals in the order in which they became due, as fast as the broker responds. The protocol
-// renews one message per request, so a run takes many. The member's lock guards it.
+// renewalQueue yields lease renewals in the order in which they became due, as fast as the broker responds. The
+// protocol renews one message per request, so a run takes many. The member's lock guards it.
 type renewalQueue struct {
-	mb       *member
 	due      container.Deque[*Message]
 	next     int // index of the next message of the first one
 	inflight int
 }
 
-// add renews the leases of m, now or when earlier renewals have their responses.
-func (q *renewalQueue) add(m *Message) {
-	if !m.renewalDue {
-		m.renewalDue = true
-		q.due.Push(m)
-		q.send()
-	}
-}
-
-func (q *renewalQueue) send() {
+// take returns the next renewal, if one may be sent now.
+func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
 	for q.due.Len() > 0 && q.inflight < maxRenewalsInFlight {
 		m := *q.due.Front()
-		if m.Active() && !m.hasLapsed(q.next) {
-			q.mb.sendAck(ackRequest{m: m, index: uint16(q.next), op: protocol.OpAck, flags: protocol.AckFlagProgress})
-		}
-		if q.next++; q.next == m.count() || !m.Active() {
+		if q.next == m.count() || !m.Active() {
 			q.due.Take()
-			q.next, m.renewalDue, m.renewed = 0, false, q.mb.tick
+			q.next, m.renewalDue, m.renewed = 0, false, tick
+		} else if q.next++; !m.hasLapsed(q.next - 1) {
+			i := uint16(q.next - 1)
+			return ackRequest{m: m, index: i, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
 		}
+	}
+	return a, false
+}
+
+// renew renews the leases of m, now or when earlier renewals have their responses.
+func (mb *member) renew(m *Message) {
+	if !m.renewalDue {
+		m.renewalDue = true
+		mb.renewals.due.Push(m)
+		mb.sendRenewals()
 	}
 }
 
-// onResponse makes room for another renewal.
-func (q *renewalQueue) onResponse() {
-	q.inflight--
-	q.send()
+func (mb *member) sendRenewals() {
+	for a, ok := mb.renewals.take(mb.tick); ok; a, ok = mb.renewals.take(mb.tick) {
+		mb.sendAck(a)
+	}
 }

@@ -40,7 +40,7 @@ func (r *batchRun) awaitArrival(t *testing.T, sequence uint64) {
 func (r *batchRun) renewAndWait(t *testing.T) {
 	t.Helper()
 	r.sole().onTick()
-	r.await(t, "the renewals have their responses", func(mb *member) bool { return mb.inflight.Len() == 0 })
+	r.await(t, "the renewals have their responses", func(mb *member) bool { return mb.acks.inflight.Len() == 0 })
 }
 
 func TestRunBatch_ARefusedRenewalKeepsTheOthersOfARunningBatch(t *testing.T) {
@@ -108,7 +108,7 @@ func TestRenewals_WaitForResponsesBeyondTheLimit(t *testing.T) {
 	mb.onTick()
 	mb.onTick()
 	mb.mu.Lock()
-	inflight := mb.inflight.Len()
+	inflight := mb.acks.inflight.Len()
 	mb.mu.Unlock()
 	if inflight != limit {
 		t.Fatalf("%d renewals are in flight, want %d", inflight, limit)

@@ -45,7 +45,7 @@ func (mb *member) splitFront(l *lane, m *Message) {
 // keepsRuns reports whether a delivery's batches are kept whole. A shared group counts slots, and ParallelKeys chooses
 // lanes, for each message.
 func (mb *member) keepsRuns(d *delivery) bool {
-	return mb.inbox.borrowers.Load() > 0 && !mb.shared && mb.lanes == 1 && d.attempt == 1
+	return mb.dispatch.inbox.borrowers.Load() > 0 && !mb.dispatch.shared && mb.dispatch.lanes == 1 && d.attempt == 1
 }
 
 // deliverRun is deliver for a run.
@@ -81,7 +81,7 @@ func (mb *member) split(list []*Message, m *Message) []*Message {
 	first, s := len(list), m.run.Scanner()
 	for i := 0; s.Next(); i++ {
 		single := m.nth(i)
-		mb.setContent(single, &s.Stored)
+		mb.arena.setContent(single, &s.Stored)
 		single.cost = uint32(s.Size)
 		single.turn.Store(m.turn.Load())
 		single.ended.Store(m.ended.Load())
@@ -105,7 +105,7 @@ func (mb *member) split(list []*Message, m *Message) []*Message {
 
 // dropMalformed ends a run whose checksums match but whose messages cannot be decoded. Their leases expire.
 func (mb *member) dropMalformed(m *Message, cause error) {
-	mb.log.Error("corrupt delivery", "topic", m.Topic, "group", mb.group, "partition", m.Partition, "error", cause)
+	mb.log.Error("corrupt delivery", "partition", m.Partition, "error", cause)
 	m.run, m.cut = nil, false
 	mb.end(m, false)
 }

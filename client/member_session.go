@@ -11,21 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxFrame is the size of the largest frame that a member sends: SUB with a long group name.
-const maxFrame = 512
-
-// send appends the frame that encode makes to the stream. Nothing is sent after LEAVE, because the broker no longer
-// knows the member and would refuse it.
-func (mb *member) send(encode func(dst []byte) []byte) {
-	if mb.leaveSent {
-		return
-	}
-	mb.flushAcks()
-	c, _ := mb.out.Reserve(maxFrame)
-	c.Buf = encode(c.Buf)
-	mb.out.Commit(c) // nothing is repeated on another connection
-}
-
 // Serve implements link.Session. It joins or rejoins the group, then handles frames until the connection ends.
 func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	if progress, err := mb.detachment.serve(ctx, l); err != nil {
@@ -40,23 +25,22 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		}
 		return false, err
 	}
-	mb.joinOnce.Do(func() { close(mb.joined) })
+	mb.markJoined()
 	l.Ready()
 	mb.conn = l // only read by this goroutine
-	written := mb.out.Start(l)
+	written := mb.sub.out.Start(l)
 	ticker := newTicker(mb.client.cfg.Tick, func() {
 		if mb.onTick() {
 			mb.client.link.Waiting(l)
 		}
 		if query := mb.grown.query(l, mb.topic.ID, &mb.binding); query != nil {
 			mb.mu.Lock()
-			mb.send(func(dst []byte) []byte { return append(dst, query...) })
+			mb.sub.send(func(dst []byte) []byte { return append(dst, query...) })
 			mb.mu.Unlock()
 		}
 	})
 	err = mb.read(l)
 	ticker.stop()
-	mb.stopFastRenewal()
 	l.Close()
 	mb.stopPrefetching()
 	mb.disconnect()
@@ -103,8 +87,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 			}
 			if m.Flags&protocol.SubFlagRejoin != 0 && errors.Is(err, protocol.CodeUnknownMember) {
 				if mb.opts.Broadcast {
-					mb.log.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start",
-						"topic", mb.topic.Name, "group", mb.group)
+					mb.log.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start")
 				}
 				mb.forgetMember() // too late: join as a new member
 				continue
@@ -112,7 +95,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 			if m.Flags&protocol.SubFlagSettings != 0 && mb.hasJoined() &&
 				errors.Is(err, protocol.CodeGroupExistsMismatch) {
 				mb.log.Warn("the group's settings have changed; rejoining with its current settings",
-					"topic", mb.topic.Name, "group", mb.group, "refusal", err)
+					"refusal", err)
 				settings = nil
 				continue
 			}
@@ -124,21 +107,20 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.out.Reset()
-		mb.acks.enabled, mb.acks.details = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
-		mb.leaseConnected(leases, mb.opts.Lease)
-		mb.credit.reset()
-		mb.subID, mb.id = r.SubscriptionID, r.MemberID
-		mb.membershipEpoch, mb.assignmentEpoch = r.MembershipEpoch, r.AssignmentEpoch
-		mb.connected, mb.leaveSent, mb.suspended, mb.pulling, mb.heartbeats = true, false, false, false, 0
-		mb.changed.Broadcast() // Close may wait for a connection
-		if mb.opts.Broadcast && !mb.closing {
-			clear(mb.lost) // the broker reports no floor for a broadcast member, so they would stay lost forever
+		mb.acks.ranges, mb.acks.details = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
+		if mb.sub.leases && !leases { // as can happen during a rolling upgrade
+			mb.lease.assume(mb.opts.Lease)
 		}
-		if mb.shared {
+		mb.sub.join(&r, leases)
+		mb.credit.reset()
+		mb.changed.Broadcast() // Close may wait for a connection
+		if mb.opts.Broadcast && !mb.sub.closing {
+			clear(mb.acks.lost) // the broker reports no floor for a broadcast member, so they would stay lost forever
+		}
+		if mb.dispatch.shared {
 			mb.credit.fit() // a shared group sends nothing until it has a window
 		}
-		mb.pull() // after a rejoin there is something to pull at once
+		mb.credit.pull() // after a rejoin there is something to pull at once
 		return nil
 	}
 }
@@ -161,7 +143,7 @@ var errLeft = errors.New("client: the consumer has left its group")
 func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.closing && mb.id == 0 {
+	if mb.sub.closing && mb.sub.memberID == 0 {
 		return nil
 	}
 	m := &protocol.Sub{Group: []byte(mb.group), TopicID: mb.topic.ID, Partition: protocol.AnyPartition,
@@ -180,13 +162,13 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	if mb.opts.Broadcast {
 		m.Flags |= protocol.SubFlagBroadcast
 	}
-	if mb.shared {
+	if mb.dispatch.shared {
 		m.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
 	}
 	switch {
-	case mb.id != 0:
+	case mb.sub.memberID != 0:
 		m.Flags |= protocol.SubFlagRejoin
-		m.MemberID = mb.id
+		m.MemberID = mb.sub.memberID
 	case len(settings) > 0:
 		m.Flags |= protocol.SubFlagSettings
 		m.Settings = settings
@@ -204,11 +186,11 @@ func (mb *member) forgetMember() {
 
 // dropMembership marks every partition as lost.
 func (mb *member) dropMembership() {
-	mb.id = 0
+	mb.sub.memberID = 0
 	for _, part := range mb.parts {
 		part.owned = false
 	}
-	mb.callRevokeAll(true)
+	mb.callbacks.revokeAll(mb.parts, true)
 	mb.changed.Broadcast()
 }
 
@@ -217,9 +199,8 @@ func (mb *member) dropMembership() {
 func (mb *member) disconnect() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	mb.flushAcks() // into inflight, where they count as lost
-	mb.connected = false
-	mb.out.Halt()
+	mb.sub.connected = false
+	mb.sub.out.Halt()
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; m = m.next {
 			m.cut = true
@@ -229,19 +210,11 @@ func (mb *member) disconnect() {
 		part.rejects, part.expiredAfter = 0, nil
 	}
 	if mb.share.sole {
-		mb.inbox.emptyChannel()
+		mb.dispatch.inbox.emptyChannel()
 	}
 	mb.cancelOrphans()
-	for mb.inflight.Len() > 0 {
-		mb.retry = append(mb.retry, mb.inflight.Take())
-	}
-	for _, a := range mb.retry {
-		if a.final() {
-			mb.noteLostAck(a.m)
-		}
-		a.notify(ErrConnectionLost)
-	}
-	mb.retry, mb.retrying, mb.renewals = nil, 0, renewalQueue{mb: mb}
+	mb.acks.disconnect()
+	mb.renewals, mb.lease.fast = renewalQueue{}, nil
 	mb.changed.Broadcast()
 }
 
@@ -327,7 +300,7 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 	if refusal != nil {
 		switch refusal.Code {
 		case protocol.CodeUnknownMember: // removed from the group: join again
-			if mb.leaveSent && op == protocol.OpPull {
+			if mb.sub.leaveSent && op == protocol.OpPull {
 				return nil // LEAVE comes before the PULL that it ends
 			}
 			mb.dropMembership()
@@ -346,42 +319,39 @@ func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
 	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
 		return mb.onAckResponse(op, refusal)
 	case protocol.OpMsg, protocol.OpMsgBatch:
-		switch {
-		case refusal == nil:
-		case refusal.Code == protocol.CodeMessageExceedsCredit:
+		if refusal != nil && refusal.Code == protocol.CodeMessageExceedsCredit {
 			mb.raiseCredit(refusal)
-			return nil
-		default:
+		} else if refusal != nil {
 			mb.logUndeliverable(refusal)
-			return nil
 		}
+		return nil
 	case protocol.OpPull:
 		mb.onPullResponse(refusal)
 	case protocol.OpCredit:
 		mb.credit.onResponse(refusal)
 	case protocol.OpHeartbeat:
-		mb.heartbeats--
-		if mb.heartbeats == 0 && mb.suspended { // no heartbeat follows LEAVE
+		mb.sub.heartbeats--
+		if mb.sub.heartbeats == 0 && mb.sub.suspended { // no heartbeat follows LEAVE
 			return link.ErrReconnect
 		}
-		leaveRefused := mb.closing && mb.leaveSent && refusal != nil
+		leaveRefused := mb.sub.closing && mb.sub.leaveSent && refusal != nil
 		if leaveRefused && mb.client.link.ShouldLeave(refusal) {
 			return refusal // LEAVE is not committed, so it is sent again to the next leader
 		}
-		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.heartbeats <= 0 {
-			mb.leaveSent = false // the broker has not seen it: the next tick sends it again
+		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.sub.heartbeats <= 0 {
+			mb.sub.leaveSent = false // the broker has not seen it: the next tick sends it again
 			return nil
 		}
-		if mb.closing && mb.heartbeats <= 0 { // no heartbeat follows LEAVE
-			if mb.leaveSent {
-				mb.id = 0 // this was the response to LEAVE
+		if mb.sub.closing && mb.sub.heartbeats <= 0 { // no heartbeat follows LEAVE
+			if mb.sub.leaveSent {
+				mb.sub.memberID = 0 // this was the response to LEAVE
 			}
 			mb.changed.Broadcast()
 		}
 	default: // CONTROL_ACK: nothing depends on its response
 	}
 	if refusal != nil {
-		mb.log.Debug("request refused", "topic", mb.topic.Name, "group", mb.group, "error", refusal)
+		mb.log.Debug("request refused", "error", refusal)
 	}
 	return nil
 }
@@ -415,7 +385,7 @@ func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group
 func (mb *member) Urgent() bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return mb.opts.Broadcast && mb.id != 0
+	return mb.opts.Broadcast && mb.sub.memberID != 0
 }
 
 // Ended implements link.Session.
@@ -425,19 +395,19 @@ func (mb *member) Ended(err error) {
 		mb.err = err
 	}
 	if mb.share.sole {
-		mb.inbox.end(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
+		mb.dispatch.inbox.end(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
 	}
 	mb.stopLocked()
-	mb.callRevokeAll(true)
+	mb.callbacks.revokeAll(mb.parts, true)
 	if mb.seat != nil {
 		mb.seat.close()
 	}
 	mb.finished = true
-	mb.callsChanged.Broadcast()
+	mb.callbacks.end()
 	mb.mu.Unlock()
 	mb.abandon()
 	mb.credit.timer.Stop()
-	mb.joinOnce.Do(func() { close(mb.joined) })
+	mb.markJoined()
 }
 
 // logUndeliverable logs that the broker has messages it cannot deliver. An operator must repair that; the member
@@ -445,15 +415,14 @@ func (mb *member) Ended(err error) {
 func (mb *member) logUndeliverable(cause error) {
 	if text := cause.Error(); text != mb.undeliverable {
 		mb.undeliverable = text
-		mb.log.Error("messages can't be delivered", "topic", mb.topic.Name, "group", mb.group, "cause", cause)
+		mb.log.Error("messages can't be delivered", "cause", cause)
 	}
 }
 
 // raiseCredit enlarges the window for a message that exceeds it.
 func (mb *member) raiseCredit(cause error) {
-	mb.log.Warn("raising the credit window for a large message", "topic", mb.topic.Name, "group", mb.group,
-		"cause", cause)
-	mb.credit.raise()
+	mb.log.Warn("raising the credit window for a large message", "cause", cause)
+	mb.credit.replace(mb.credit.windowCount, max(mb.credit.windowBytes, largestMessage))
 }
 
 // becomeShared reports whether the refusal of a SUB says that the group is shared, and prepares to subscribe again. A
@@ -461,14 +430,31 @@ func (mb *member) raiseCredit(cause error) {
 func (mb *member) becomeShared(refusal error) bool {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if mb.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
+	if mb.dispatch.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
 		return false
 	}
-	mb.shared, mb.lanes, mb.seat = true, 1, newSeat(mb)
+	mb.dispatch.shared, mb.dispatch.lanes, mb.seat = true, 1, newSeat(mb)
+	mb.credit.seat = mb.seat
 	return true
 }
 
 // OutlastsDenial implements link.DenialTolerant.
 func (mb *member) OutlastsDenial(err error) bool {
 	return mb.share.foreign && mb.hasJoined() && deniesClient(err)
+}
+
+func (mb *member) onPullResponse(refusal *protocol.Error) {
+	mb.credit.pulling = false
+	switch {
+	case refusal == nil:
+		mb.credit.pull()
+	case refusal.Code == protocol.CodeNoCredit && mb.credit.sent.Len() > 0:
+		mb.credit.pull() // credit was returned while this PULL was in flight, so nothing else would ask again
+	case refusal.Code == protocol.CodeMessageExceedsCredit:
+		mb.raiseCredit(refusal)
+		mb.credit.pull()
+	case refusal.Code == protocol.CodeInternal:
+		mb.logUndeliverable(refusal) // the next tick asks again
+	default: // no credit, or a stale view of the group: credit, a NOTICE or the next tick will ask again
+	}
 }

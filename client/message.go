@@ -73,7 +73,12 @@ func (m *Message) Ack() error {
 // broker had already ended the delivery. After the cluster lost its majority, this very ACK may have ended it.
 func (m *Message) AckSync(ctx context.Context) error {
 	answer := make(chan error, 1)
-	if err := m.member.finish(ackRequest{m: m, op: protocol.OpAck, waiter: answer}); err != nil {
+	return awaitAnswer(ctx, answer, m.member.finish(ackRequest{m: m, op: protocol.OpAck, waiter: answer}))
+}
+
+// awaitAnswer waits for the response to an ACK or NACK, unless sending it has failed with err.
+func awaitAnswer(ctx context.Context, answer <-chan error, err error) error {
+	if err != nil {
 		return err
 	}
 	select {
@@ -107,12 +112,46 @@ func (m *Message) Release() error {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	switch {
-	case m.ended.Load() || mb.leaveSent:
+	case m.ended.Load() || mb.sub.leaveSent:
 		return ErrDeliveryEnded
-	case !mb.negotiated:
+	case !mb.sub.leases:
 		return errNoRelease
 	}
 	mb.release(m)
 	mb.settleRevoke(m.part)
 	return nil
+}
+
+// messageBlock and valueBlock are how many Message structs, and bytes of keys and values, are allocated at once.
+const (
+	messageBlock = 64
+	valueBlock   = 64 << 10
+)
+
+// messageArena allocates messages in blocks, and holds the unused rest of each. Nothing is ever reused.
+type messageArena struct {
+	messages   []Message
+	properties []rawProperties
+	bytes      blockCopier
+}
+
+// setContent copies to msg what was stored.
+func (a *messageArena) setContent(msg *Message, m *batch.Stored) {
+	msg.Sequence, msg.Key, msg.Value = m.Sequence, nilIfEmpty(m.Key), nilIfEmpty(m.Value)
+	msg.ProducerID, msg.ProducerSeq = m.ProducerID, m.ProducerSeq
+	msg.Redriven, msg.storedAtMs = m.Redriven, m.StoredAtMs
+	if raw := rawPropertiesOf(&m.Message); m.Batched && raw.any() {
+		msg.properties = carve(&a.properties)
+		*msg.properties = raw
+	}
+}
+
+// carve returns a zeroed element of *block, and allocates a new block when that is used up.
+func carve[T any](block *[]T) *T {
+	if len(*block) == 0 {
+		*block = make([]T, messageBlock)
+	}
+	v := &(*block)[0]
+	*block = (*block)[1:]
+	return v
 }

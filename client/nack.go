@@ -34,15 +34,7 @@ func (m *Message) NackWith(opts NackOptions) error { return m.member.nack(m, opt
 // letter. ErrUnknownDelivery means that the broker had already ended the delivery.
 func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
 	answer := make(chan error, 1)
-	if err := m.member.nack(m, opts, answer); err != nil {
-		return err
-	}
-	select {
-	case err := <-answer:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return awaitAnswer(ctx, answer, m.member.nack(m, opts, answer))
 }
 
 // RetryAfter returns an error for a Handler that has its message retried after delay, instead of the group's delay.

@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"math"
+	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
@@ -29,4 +31,13 @@ func newTicker(interval time.Duration, f func()) *ticker {
 func (t *ticker) stop() {
 	t.cancel()
 	<-t.done
+}
+
+// lockedTimer returns a timer that calls f with mu held. Reset starts it.
+func lockedTimer(mu *sync.Mutex, f func()) *time.Timer {
+	return time.AfterFunc(math.MaxInt64, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		f()
+	})
 }

@@ -1,0 +1,79 @@
+package client
+
+import (
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxFrame is the size of the largest frame that a member sends: SUB with a long group name.
+const maxFrame = 512
+
+// subscription is what the broker knows a member by, and the member's stream of requests. The member's lock guards it.
+type subscription struct {
+	out  link.Outbox
+	acks *ackStream // writes to out
+
+	id                               uint16
+	memberID                         uint64 // 0 while the member is not in the group
+	membershipEpoch, assignmentEpoch uint32
+
+	connected  bool
+	leases     bool // the connection has protocol.FeatureLeases
+	closing    bool // the member wants no more messages
+	leaveSent  bool // nothing may follow LEAVE on this connection
+	suspended  bool // LEAVE was sent because a handler hangs
+	heartbeats int  // in flight
+}
+
+// join starts a connection on which SUB has succeeded.
+func (s *subscription) join(r *protocol.SubResult, leases bool) {
+	if s.acks.pending() {
+		panic("client: an ACK has outlived its connection")
+	}
+	s.out.Reset()
+	s.id, s.acks.subID, s.memberID = r.SubscriptionID, r.SubscriptionID, r.MemberID
+	s.membershipEpoch, s.assignmentEpoch = r.MembershipEpoch, r.AssignmentEpoch
+	s.connected, s.leases, s.leaveSent, s.suspended, s.heartbeats = true, leases, false, false, 0
+}
+
+func (s *subscription) leave() {
+	s.heartbeat(protocol.MemberLeave)
+	s.leaveSent = true
+}
+
+// send appends the frame that encode makes to the stream. Nothing is sent after LEAVE, because the broker no longer
+// knows the member and would refuse it.
+func (s *subscription) send(encode func(dst []byte) []byte) {
+	if s.leaveSent {
+		return
+	}
+	s.acks.flush()
+	c, _ := s.out.Reserve(maxFrame)
+	c.Buf = encode(c.Buf)
+	s.out.Commit(c) // nothing is repeated on another connection
+}
+
+func (s *subscription) confirm(n *protocol.Notice, result protocol.ControlResult) {
+	m := protocol.ControlAck{NoticeID: n.NoticeID, Kind: n.Kind, GroupID: n.GroupID, MembershipEpoch: n.MembershipEpoch,
+		AssignmentEpoch: n.AssignmentEpoch, OwnershipEpoch: n.OwnershipEpoch, Result: result}
+	s.send(m.AppendFrame)
+}
+
+func (s *subscription) heartbeat(state protocol.MemberState) {
+	m := protocol.Heartbeat{SubscriptionID: s.id, MemberID: s.memberID, MembershipEpoch: s.membershipEpoch,
+		AssignmentEpoch: s.assignmentEpoch, State: state}
+	s.heartbeats++
+	s.send(m.AppendFrame)
+}
+
+// probeQuorum sends an ACK that matches no delivery, unless another is in flight. A leader that has lost its majority,
+// and may have been replaced, still serves heartbeats and PULLs but refuses ACKs. Without the probe an idle member
+// would stay with it forever.
+func (s *subscription) probeQuorum() {
+	if s.acks.inflight.Len() > 0 {
+		return
+	}
+	m := protocol.Ack{SubscriptionID: s.id, TopicID: s.acks.topicID, Flags: protocol.AckFlagProgress}
+	s.send(m.AppendFrame)
+	s.acks.inflight.Push(ackRequest{op: protocol.OpAck})
+}
