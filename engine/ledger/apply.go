@@ -20,7 +20,7 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.lease = never
 	c.book.timers.set(c, never)
 	c.book.delays.set(c, never)
-	c.start, c.next, c.known = floor, floor+1, floor+1
+	c.win.start, c.win.next, c.win.known = floor, floor+1, floor+1
 	if c.last = max(c.last, floor); !c.book.live {
 		c.last = floor // where the partition ended before may be gone: that is why the cursor was moved
 	}
@@ -34,31 +34,29 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	}
 }
 
-// applyDeliver opens what is not known yet as delivered: nothing on the leader, which has taken it long since.
-func (c *Cursor) applyDeliver(first Sequence, count uint32) error {
-	last := first + Sequence(count) - 1
-	c.known = max(c.known, last+1)
-	if !c.book.live && c.counts[deferred] > 0 {
-		for pos, _ := c.win.find(first); pos != c.win.tail && c.win.at(pos).seq <= last; pos++ {
-			if e := c.win.at(pos); e.state == deferred { // its time had come, whatever the clock says by now
+// applyDeliver opens the messages of a run that are not open yet. The leader opened them when it sent them.
+func (r *retries) applyDeliver(first Sequence, count uint32) error {
+	w, last := r.win, first+Sequence(count)-1
+	w.known = max(w.known, last+1)
+	if !w.clock.live && w.counts[deferred] > 0 {
+		for pos, _ := w.find(first); pos != w.tail && w.at(pos).seq <= last; pos++ {
+			if e := w.at(pos); e.state == deferred { // its time had come, whatever the clock says by now
 				e.at = 0
 			}
 		}
 	}
-	if last < c.next {
+	if last < w.next {
 		return nil
 	}
-	if first > c.next {
+	if first > w.next {
 		return errGap
 	}
-	if uint64(c.win.live)+uint64(last-c.next) >= maxOpen {
+	if uint64(w.live)+uint64(last-w.next) >= maxOpen {
 		return errTooMany
 	}
-	for ; c.next <= last; c.next++ {
-		c.push(entry{seq: c.next, state: waiting})
-		if c.book.live {
-			c.retry.Push(retry{0, c.next})
-		}
+	for ; w.next <= last; w.next++ {
+		w.add(entry{seq: w.next, state: waiting})
+		r.opened(w.next)
 	}
 	return nil
 }
@@ -67,12 +65,12 @@ func (c *Cursor) applyDeliver(first Sequence, count uint32) error {
 func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
-	if last >= c.next && (it.Kind == KindAck || first > c.next) {
+	if last >= c.win.next && (it.Kind == KindAck || first > c.win.next) {
 		return errUnknown
 	}
 	var n Counts
-	if it.Kind == KindAck {
-		n.Acked = uint64(c.finishAcked(first, last))
+	if it.Kind == KindAck && c.keys == nil {
+		n.Acked = uint64(c.win.finishAcked(first, last))
 	}
 	pos, _ := c.win.find(first)
 	for ; pos != c.win.tail; pos++ {
@@ -94,26 +92,21 @@ func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
 		default:
 			n.Dropped++
 		}
-		c.finish(pos)
+		c.win.remove(pos)
 		if e.failures > 0 {
-			c.forgetError(e.seq)
+			c.book.errorTexts().forget(c.key, e.seq)
 		}
 		if c.keys != nil {
-			c.leaveChain(e.seq, now)
+			c.keys.finish(e.seq, now)
 		}
 	}
-	if last >= c.next {
-		if passed := uint64(last - c.next + 1); it.Kind == KindFilter {
+	if last >= c.win.next {
+		if passed := uint64(last - c.win.next + 1); it.Kind == KindFilter {
 			n.Skipped += passed
 		} else {
 			n.Dropped += passed
 		}
-		c.next = last + 1
-		c.known = c.next
-		c.last = max(c.last, last)
-		if c.skip != 0 && c.next >= c.skip {
-			c.skip = 0
-		}
+		c.passTo(last + 1)
 	}
 	c.total.add(n)
 	if c.book.live {
@@ -122,92 +115,89 @@ func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
 	return nil
 }
 
-// applyFailure counts a failed attempt and lets the message wait for its retry.
-func (c *Cursor) applyFailure(f Failure, now time.Duration, fx *Effects) error {
-	if f.Sequence >= c.next {
+// passTo moves the cursor over the fresh messages before next.
+func (c *Cursor) passTo(next Sequence) {
+	c.win.next, c.win.known, c.last = next, next, max(c.last, next-1)
+	if next >= c.skip {
+		c.skip = 0
+	}
+}
+
+// applyFailure counts a failed attempt. The message waits for its retry, or goes to spent if it has none left.
+func (r *retries) applyFailure(f Failure, now time.Duration, spent func(*entry)) error {
+	if f.Sequence >= r.win.next {
 		return errUnknown
 	}
-	pos, ok := c.win.open(f.Sequence)
+	pos, ok := r.win.open(f.Sequence)
 	if !ok {
 		return nil
 	}
-	e := c.win.at(pos)
+	e := r.win.at(pos)
 	if f.Failures < e.failures || f.Failures == e.failures && e.state != failing {
-		return nil // folded before: a snapshot may be ahead of the record
+		return nil // applied before: a snapshot may be ahead of the record
 	}
 	e.failures, e.reason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
-	case !c.book.live:
-		c.set(pos, waiting)
+	case !r.win.clock.live:
+		r.win.set(pos, waiting)
 		e.at = time.Duration(f.DueMs)
 		return nil
 	case e.state != failing:
 		e.at = roundUp(now + time.Duration(f.DelayMs)*time.Millisecond)
 	}
-	if c.spent(e) {
-		c.exhaust(pos, fx)
+	if r.win.opts.spent(e) {
+		r.win.set(pos, exhausted)
+		spent(e)
 		return nil
 	}
-	c.await(pos)
+	r.await(pos)
 	return nil
 }
 
-// exhaust reports a message that is out of attempts.
-func (c *Cursor) exhaust(pos uint64, fx *Effects) {
-	c.set(pos, exhausted)
-	e := c.win.at(pos)
-	fx.Exhausted = append(fx.Exhausted, Exhausted{c, e.seq, int(e.failures), e.reason})
-}
-
 // applyDefer lets a message wait that was opened without having been handed out. A live book did so itself.
-func (c *Cursor) applyDefer(f Deferral) error {
-	if f.Sequence >= c.next {
+func (w *openSet) applyDefer(f Deferral) error {
+	if f.Sequence >= w.next {
 		return errUnknown
 	}
-	pos, ok := c.win.open(f.Sequence)
-	if !ok || c.book.live || c.win.at(pos).failures > 0 {
+	pos, ok := w.open(f.Sequence)
+	if !ok || w.clock.live || w.at(pos).failures > 0 {
 		return nil
 	}
-	c.set(pos, deferred)
-	c.delays = true
-	e := c.win.at(pos)
+	w.set(pos, deferred)
+	w.delays = true
+	e := w.at(pos)
 	e.delayMs, e.at = f.DelayMs, time.Duration(f.DueMs)
 	return nil
 }
 
-func (c *Cursor) applyExhausted(seq, letters Sequence, fx *Effects) error {
-	if seq >= c.next {
+// applyExhausted parks a message. A live book passes it to spent.
+func (w *openSet) applyExhausted(seq, letters Sequence, spent func(*entry)) error {
+	if seq >= w.next {
 		return errUnknown
 	}
-	pos, ok := c.win.open(seq)
+	pos, ok := w.open(seq)
 	if !ok {
 		return nil
 	}
-	e := c.win.at(pos)
+	e := w.at(pos)
 	if e.failures == 0 {
 		return errNoFailure
 	}
-	c.set(pos, parked)
+	w.set(pos, parked)
 	e.delivery = DeliveryID(letters)
-	if c.book.live {
-		fx.Parked = append(fx.Parked, Parked{c, seq, letters, int(e.failures), e.reason})
+	if w.clock.live {
+		spent(e)
 	}
 	return nil
 }
 
-func (c *Cursor) rearmLive(now time.Duration) {
-	if c.book.live {
-		c.rearm(now)
-	}
-}
-
-// restore turns recorded wall-clock times into monotonic ones.
-func (c *Cursor) restore(now time.Duration, wallMs uint64, fx *Effects) {
-	c.known = c.next
-	c.win.shrink()
-	c.retry, c.aside, c.late = c.retry[:0], c.aside[:0], c.late[:0]
-	for p := c.win.head; p != c.win.tail; p++ {
-		e := c.win.at(p)
+// restore turns recorded wall-clock times into monotonic ones, and passes exhausted and parked messages to spent.
+func (r *retries) restore(now time.Duration, wallMs uint64, spent func(*entry)) {
+	r.win.known = r.win.next
+	r.win.shrink()
+	r.reset()
+	for p := r.win.head; p != r.win.tail; p++ {
+		e := r.win.at(p)
 		switch e.state {
 		case waiting, deferred:
 			remaining := min(max(int64(e.at)-int64(wallMs), 0), int64(e.delayMs))
@@ -215,25 +205,22 @@ func (c *Cursor) restore(now time.Duration, wallMs uint64, fx *Effects) {
 			if remaining > 0 {
 				e.at = roundUp(now + time.Duration(remaining)*time.Millisecond)
 			}
-			if e.failures > 0 && c.spent(e) {
-				c.exhaust(p, fx)
+			if e.failures > 0 && r.win.opts.spent(e) {
+				r.win.set(p, exhausted)
+				spent(e)
 				continue
 			}
 			if remaining == 0 { // its time has come, and it may have been handed out since
 				if e.failures > 0 {
 					e.delayMs = 0
 				}
-				c.set(p, waiting)
+				r.win.set(p, waiting)
 			}
-			c.awaitAs(p, e.state)
+			r.awaitAs(p, e.state)
 		case parked:
-			fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failures), e.reason})
-		case done, leased, acking, failing, dropping, behind, scheduling, exhausted, parking, burying: // only a live book has them
+			spent(e)
+		case done, leased, acking, failing, dropping, behind, scheduling, exhausted, parking, burying:
+			// only a live book has them
 		}
 	}
-	c.forgetKeys()
-	if e := c.nextRetry(); e != nil && c.due(e) <= now || c.SuspectDue(now) {
-		fx.ready(c)
-	}
-	c.rearm(now)
 }

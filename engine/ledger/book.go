@@ -8,6 +8,7 @@ import (
 
 // Book holds the cursors of the partitions of one journal, and its keyed tables.
 type Book struct {
+	clock
 	cursors map[Key]*Cursor
 	groups  map[uint16]int // how many there are of each group
 	list    []*Cursor      // what is walked is walked in the order of the keys: see tidy
@@ -15,11 +16,9 @@ type Book struct {
 	mixed   bool           // list is out of order
 	source  Source
 	room    *Room
-	live    bool          // Restore has run: deadlines are monotonic times
-	timers  order         // of the cursors, byWake
-	delays  order         // byDelay
-	behind  time.Duration // by how much the clock is behind real time
-	dirty   []*queue      // with events for the next record, in the order in which they became so
+	timers  order    // of the cursors, byWake
+	delays  order    // byDelay
+	dirty   []*queue // with events for the next record, in the order in which they became so
 	spare   []*queue
 	def     Options
 	spans   spanTotals
@@ -30,13 +29,30 @@ type Book struct {
 	ended []EndedLeases // see TakeEnded
 }
 
-// NewBook makes an empty book, to be filled by Load and Apply and brought to life by Restore. The books of one goroutine
-// share room; nil gives the book room for DefaultMaxOpen messages of its own.
+// clock says how to read the times in a book's entries.
+type clock struct {
+	live   bool          // Restore has run, so they are monotonic
+	behind time.Duration // how far the time of leases and retries lags real time
+}
+
+// due returns when a waiting message is offered. Deferred ones wait by real time.
+func (k *clock) due(e *entry) time.Duration {
+	if e.state == deferred {
+		return e.at - k.behind
+	}
+	return e.at
+}
+
+// NewBook makes an empty book, to be filled by Load and Apply and brought to life by Restore. The books of one
+// goroutine share room; nil gives the book room for DefaultMaxOpen messages of its own.
 func NewBook(source Source, room *Room) *Book {
 	if room == nil {
 		room = NewRoom(DefaultMaxOpen)
 	}
-	return &Book{cursors: make(map[Key]*Cursor), groups: make(map[uint16]int), source: source, room: room, def: DefaultOptions(), delays: order{of: byDelay}}
+	return &Book{
+		cursors: make(map[Key]*Cursor), groups: make(map[uint16]int), source: source, room: room, def: DefaultOptions(),
+		delays: order{of: byDelay},
+	}
 }
 
 // Cursor returns the cursor of k, nil if there is none.
@@ -51,8 +67,8 @@ func (b *Book) Cursors() []*Cursor {
 	return b.list
 }
 
-// tidy puts the list of cursors in order. It is left to those who walk all of it anyway: cursors come in the order of their
-// keys as a rule, and a group of many partitions goes as quickly as it has come.
+// tidy puts the list of cursors in order. It is left to those who walk all of it anyway: cursors come in the order of
+// their keys as a rule, and a group of many partitions goes as quickly as it has come.
 func (b *Book) tidy() {
 	if b.gone > 0 {
 		b.list = slices.DeleteFunc(b.list, func(c *Cursor) bool { return c.gone })
@@ -64,19 +80,21 @@ func (b *Book) tidy() {
 	}
 }
 
-// Open makes the cursor of k, which must not exist, with the group starting after floor; its START is queued. opts is kept.
+// Open makes the cursor of k, which must not exist, with the group starting after floor; its START is queued. opts is
+// kept.
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	c := b.insert(k)
-	c.opts = opts
-	c.start, c.next, c.last = floor, floor+1, floor
+	c.opts, c.win.opts = opts, opts
+	c.win.start, c.win.next, c.last = floor, floor+1, floor
 	c.Seek(floor)
 	return c
 }
 
-// Configure gives a cursor its group's options, which are kept: before Restore to one that recovery has made, later where
-// the group's settings have changed. Failures so far count towards another maximum of attempts from the next one on.
+// Configure gives a cursor its group's options, which are kept: before Restore to one that recovery has made, later
+// where the group's settings have changed. Failures so far count towards another maximum of attempts from the next one
+// on.
 func (c *Cursor) Configure(opts *Options) {
-	if c.opts = opts; c.book.live {
+	if c.opts, c.win.opts = opts, opts; c.book.live {
 		c.book.timers.set(c, 0) // the next Tick finds out what it has to wait for now
 	}
 }
@@ -94,7 +112,9 @@ func (b *Book) insert(k Key) *Cursor {
 	if b.cursors[k] != nil {
 		panic("ledger: a second cursor for " + k.String()) // a bug of the host: it asks Cursor first
 	}
-	c := &Cursor{key: k, book: b, opts: &b.def, next: 1, lease: never}
+	c := &Cursor{key: k, book: b, opts: &b.def, lease: never}
+	c.win = openSet{next: 1, group: k.Group, opts: c.opts, clock: &b.clock, room: b.room, ended: &b.ended}
+	c.retries, c.timers = retries{win: &c.win}, timers{win: &c.win, totals: &b.spans}
 	b.cursors[k] = c
 	b.groups[k.Group]++
 	if n := len(b.list); n > 0 && b.list[n-1].key.Compare(k) >= 0 {
@@ -137,8 +157,8 @@ func (b *Book) takeQueue(c *Cursor) *queue {
 // Pending tells whether events are queued that no record has taken yet.
 func (b *Book) Pending() bool { return len(b.dirty) > 0 }
 
-// OnlyDelivers tells whether nothing but deliveries and skips is queued, in fewer than limit runs: nobody waits for their record, so
-// it may be put off until something else is queued.
+// OnlyDelivers tells whether nothing but deliveries and skips is queued, in fewer than limit runs: nobody waits for
+// their record, so it may be put off until something else is queued.
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.dirty {
@@ -158,8 +178,9 @@ func (b *Book) Deferrable() bool {
 	return b.room.handed.waiting.first() == never && !slices.ContainsFunc(b.dirty, (*queue).urgent)
 }
 
-// AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes; it appends nothing
-// if there are none. The host proposes it, and hands it to Apply when it has committed. Call it until Pending is false.
+// AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes; it appends
+// nothing if there are none. The host proposes it, and hands it to Apply when it has committed. Call it until Pending
+// is false.
 func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
 	w := writer{buf: append(dst, recordVersion1), start: len(dst), limit: len(dst) + MaxRecord, wallMs: wallMs}
 	taken := 0
@@ -204,7 +225,7 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 
 func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 	if it.Kind == KindPut && it.Row.Table == ErrorTable {
-		putError(b.Table(ErrorTable), it.Row.Key, it.Row.Value)
+		b.errorTexts().add(it.Row.Key, it.Row.Value)
 		return nil
 	}
 	if it.Kind.OfTable() {
@@ -226,10 +247,11 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 	default:
 		return errNoStart
 	}
+	spent := func(e *entry) { fx.spent(c, e) }
 	switch it.Kind {
 	case KindDeliver:
 		for i := range it.Len {
-			if err := c.applyDeliver(it.Run(i)); err != nil {
+			if err := c.retries.applyDeliver(it.Run(i)); err != nil {
 				return err
 			}
 		}
@@ -241,14 +263,15 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		c.win.trim()
-		if it.Kind == KindDrop || passing || c.opts.Ordered || c.keys != nil || len(c.aside) > 0 {
-			fx.ready(c)
-			c.rearmLive(now) // another message may be the first one, or the next suspect's turn has come
+		if it.Kind == KindDrop || passing || c.opts.Ordered || c.keys != nil || len(c.retries.aside) > 0 {
+			if fx.ready(c); b.live {
+				c.rearm(now) // another message may be the first one, or the next suspect's turn has come
+			}
 		}
 		c.release(fx)
 	case KindFail:
 		for i := range it.Len {
-			if err := c.applyFailure(it.Failure(i), now, fx); err != nil {
+			if err := c.retries.applyFailure(it.Failure(i), now, spent); err != nil {
 				return err
 			}
 		}
@@ -256,10 +279,10 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 			c.offerRetries(now, fx)
 		}
 	case KindExhausted:
-		return c.applyExhausted(it.Seq, it.Letters, fx)
+		return c.win.applyExhausted(it.Seq, it.Letters, spent)
 	case KindDefer:
 		for i := range it.Len {
-			if err := c.applyDefer(it.Deferral(i)); err != nil {
+			if err := c.win.applyDefer(it.Deferral(i)); err != nil {
 				return err
 			}
 		}
@@ -273,8 +296,8 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 	return nil
 }
 
-// Tick ends the leases that have run out and finds the retries that are due. It returns the time of the next deadline, or
-// a negative one if there is none.
+// Tick ends the leases that have run out and finds the retries that are due. It returns the time of the next deadline,
+// or a negative one if there is none.
 func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	for b.timers.first() <= now {
 		c := b.timers.list[0].cursor
@@ -296,12 +319,12 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	return next
 }
 
-// LeftOut tells that a time has passed that is missing from now. Leases and retries take no notice, but deferred messages, which wait
-// by real time, become due that much earlier.
+// LeftOut tells that a time has passed that is missing from now. Leases and retries take no notice, but deferred
+// messages, which wait by real time, become due that much earlier.
 func (b *Book) LeftOut(missed time.Duration) { b.behind += missed }
 
-// NextReal returns when Tick is to be called although the clock of leases and retries stands still: when the next deferred message is due, or there
-// is room to offer.
+// NextReal returns when Tick is to be called although the clock of leases and retries stands still: when the next
+// deferred message is due, or there is room to offer.
 func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 	at = b.nextDelay()
 	if b.room.wanted() {
@@ -318,11 +341,14 @@ func (b *Book) nextDelay() time.Duration {
 }
 
 // Restore ends recovery: deliveries that were in flight are available again, retries wait for what remains of their
-// recorded delay, by the wall clock but at least 0 and at most the whole delay. Exhausted and parked messages are reported.
+// recorded delay, by the wall clock but at least 0 and at most the whole delay. Exhausted and parked messages are
+// reported.
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.behind = 0
 	for _, c := range b.Cursors() {
-		c.restore(now, wallMs, fx)
+		c.retries.restore(now, wallMs, func(e *entry) { fx.spent(c, e) })
+		c.keys = unreadKeys(&c.win, &c.retries)
+		c.offerRetries(now, fx)
 	}
 	b.live = true
 }

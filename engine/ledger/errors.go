@@ -72,8 +72,13 @@ func (w *writer) explained(k Key, list *[]explained) bool {
 	return true
 }
 
-// putError stores a text as the newest row, and removes the oldest ones beyond the bounds.
-func putError(t *Table, key, text []byte) {
+// errorTexts is a book's ErrorTable.
+type errorTexts struct{ *Table }
+
+func (b *Book) errorTexts() errorTexts { return errorTexts{b.Table(ErrorTable)} }
+
+// add stores a text as the newest row, and removes the oldest ones beyond the bounds.
+func (t errorTexts) add(key, text []byte) {
 	t.delete(key)
 	t.put(key, text)
 	for t.Len() > MaxErrorRows || t.Bytes() > MaxErrorBytes {
@@ -81,17 +86,17 @@ func putError(t *Table, key, text []byte) {
 	}
 }
 
-// forgetError removes the text of a message that has failed.
-func (c *Cursor) forgetError(seq Sequence) {
-	key := errorKeyOf(c.key, seq)
-	c.book.Table(ErrorTable).delete(key[:])
+// forget removes the text of a message that has failed.
+func (t errorTexts) forget(k Key, seq Sequence) {
+	key := errorKeyOf(k, seq)
+	t.delete(key[:])
 }
 
-// forgetErrors removes the texts of all open messages.
-func (c *Cursor) forgetErrors() {
-	for pos := c.win.head; pos != c.win.tail && c.book.Table(ErrorTable).Len() > 0; pos++ {
-		if e := c.win.at(pos); e.state != done && e.failures > 0 {
-			c.forgetError(e.seq)
+// forgetAll removes the texts of a cursor's open messages.
+func (t errorTexts) forgetAll(k Key, w *window) {
+	for pos := w.head; pos != w.tail && t.Len() > 0; pos++ {
+		if e := w.at(pos); e.state != done && e.failures > 0 {
+			t.forget(k, e.seq)
 		}
 	}
 }

@@ -8,28 +8,24 @@ import (
 
 // FilterRoom returns how many messages in a row Filter may take, after Peek has returned seq.
 func (c *Cursor) FilterRoom(seq Sequence) int {
-	if seq != c.next {
+	if seq != c.win.next {
 		return 1
 	}
-	return c.roomInRow() // in an ordered group too, since none of them is delivered
+	return c.win.roomInRow(c.last) // in an ordered group too, since none of them is delivered
 }
 
-// Filter skips count messages that do not match the group's filter, beginning with the one that Peek has just returned. In the ledger, fresh ones
-// are delivered under ids that nobody gets, and then filtered. The cursor therefore goes on without waiting for the commit, and a crash
-// between the two items only has the messages examined again.
+// Filter skips count messages that do not match the group's filter, beginning with the one that Peek has just returned.
+// In the ledger, fresh ones are delivered under ids that nobody gets, and then filtered. The cursor therefore goes on
+// without waiting for the commit, and a crash between the two items only has the messages examined again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.events()
 	q.skips = extend(q.skips, run{first, uint32(count)})
-	if first != c.next {
-		c.set(c.claim(first), dropping)
+	if first != c.win.next {
+		c.win.set(c.retries.claim(first), dropping)
 		c.book.timers.set(c, 0) // the next retry may need a timer
 		return
 	}
-	for i := range DeliveryID(count) {
-		c.push(entry{seq: c.next, state: dropping})
-		q.deliver(c.next, delivery+i, c.owner)
-		c.next++
-	}
+	c.win.addUnsent(q, dropping, count, delivery)
 }
 
 const snapshotSkipped = 3*2 + 8 + 8
@@ -58,7 +54,7 @@ func (b *Book) loadSkipped(data []byte) error {
 	for previous := (*Cursor)(nil); len(data) > 0; data = data[snapshotSkipped:] {
 		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
 		c, skipped := b.cursors[k], be.Uint64(data[14:])
-		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 || skipped > uint64(c.next) {
+		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 || skipped > uint64(c.win.next) {
 			return fmt.Errorf("the count of skipped messages of %s has no cursor, or is out of order or range", k)
 		}
 		c.total.Skipped, previous = skipped, c
@@ -66,7 +62,8 @@ func (b *Book) loadSkipped(data []byte) error {
 	return nil
 }
 
-// checkTotals checks, once a snapshot's sections are loaded, that each cursor accounts for every message that it has passed.
+// checkTotals checks, once a snapshot's sections are loaded, that each cursor accounts for every message that it has
+// passed.
 func (b *Book) checkTotals() error {
 	for _, c := range b.Cursors() {
 		s := c.Stats()

@@ -15,8 +15,8 @@ type retry struct {
 func (r retry) Before(o retry) bool { return r.at < o.at || r.at == o.at && r.seq < o.seq }
 func (retry) Moved(int)             {}
 
-// retryHeap is a binary heap of retries: the earliest first, of equally early ones the lowest sequence. A message that ends
-// in another way leaves its retry behind, see Cursor.firstRetry.
+// retryHeap is a binary heap of retries: the earliest first, of equally early ones the lowest sequence. A message that
+// ends in another way leaves its retry behind, see retries.firstOf.
 type retryHeap = container.Heap[retry]
 
 // agenda names an order in which a cursor can be.

@@ -65,6 +65,5 @@ func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
 
 // Expired reports whether Expire(first) has nothing left to do. A span that reaches beyond first does not count.
 func (c *Cursor) Expired(first Sequence) bool {
-	return c.Recorded() && c.next >= first && (c.win.live == 0 || c.win.at(c.win.head).seq >= first) &&
-		(!c.HasSpans() || c.timers.spans[0].Last >= first)
+	return c.Recorded() && c.win.oldest() >= first && (!c.HasSpans() || c.timers.spans[0].Last >= first)
 }

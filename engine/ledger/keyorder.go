@@ -26,8 +26,10 @@ const NoKey KeyHash = 0
 
 // keyChains links the open messages of each key in the order of their sequences.
 type keyChains struct {
-	last  map[KeyHash]Sequence
-	links map[Sequence]keyLink
+	win     *openSet
+	retries *retries
+	last    map[KeyHash]Sequence
+	links   map[Sequence]keyLink
 	// The keys of the open messages from unread up to, but excluding, unreadEnd are unknown.
 	unread, unreadEnd Sequence
 }
@@ -83,62 +85,63 @@ func (k *keyChains) leave(seq Sequence) (first Sequence) {
 }
 
 // AdmitRoom returns how many fresh messages Admit may take in a row, after Peek has returned the first of them.
-func (c *Cursor) AdmitRoom() int { return min(c.roomInRow(), MaxBehind-int(c.counts[behind])) }
+func (c *Cursor) AdmitRoom() int {
+	return min(c.win.roomInRow(c.last), MaxBehind-int(c.win.counts[behind]))
+}
 
 // Admit opens the next fresh message, under a delivery id that nobody gets, and reports whether Peek may return it.
 func (c *Cursor) Admit(key KeyHash, delivery DeliveryID, now time.Duration) (free bool) {
 	if c.keys == nil {
-		c.keys = new(keyChains)
+		c.keys = &keyChains{win: &c.win, retries: &c.retries}
 	}
-	seq := c.next
-	c.next++
-	c.push(entry{seq: seq, state: behind})
-	c.events().deliver(seq, delivery, c.owner)
-	if free = c.keys.join(seq, key); free {
-		c.free(c.win.tail-1, now)
-	}
-	return free
+	c.win.addUnsent(c.events(), behind, 1, delivery)
+	return c.keys.join(c.win.next-1, key) && c.keys.free(c.win.tail-1, now)
 }
 
-// free offers a message that was behind. It takes its turn after the retries that were due before.
-func (c *Cursor) free(pos uint64, now time.Duration) {
-	e := c.win.at(pos)
+// free offers the message at pos if it was behind, and reports that. It comes after the retries that were due before.
+func (k *keyChains) free(pos uint64, now time.Duration) bool {
+	e := k.win.at(pos)
+	if e.state != behind {
+		return false
+	}
 	e.at = max(e.at, now&^(quantum-1))
-	c.await(pos)
+	k.retries.await(pos)
+	return true
 }
 
-// leaveChain takes a message out of its key's order, and offers the next one if its turn has come.
-func (c *Cursor) leaveChain(seq Sequence, now time.Duration) {
-	if next := c.keys.leave(seq); next != 0 {
-		if pos, ok := c.win.find(next); ok && c.win.at(pos).state == behind {
-			c.free(pos, now)
-		}
+// finish takes a message out of its key's order, and offers the next one if its turn has come.
+func (k *keyChains) finish(seq Sequence, now time.Duration) {
+	if pos, ok := k.win.find(k.leave(seq)); ok {
+		k.free(pos, now)
 	}
 }
 
-// forgetKeys is the part of Restore that holds back the waiting messages until their keys are known.
-func (c *Cursor) forgetKeys() {
-	if !c.opts.ByKey || c.win.live == 0 || mutant.Is("keys-not-rebuilt") {
-		return
+// unreadKeys holds back the waiting messages of a restored window until their keys are known. It returns nil if no keys
+// are needed.
+func unreadKeys(w *openSet, r *retries) *keyChains {
+	if !w.opts.ByKey || w.live == 0 || mutant.Is("keys-not-rebuilt") {
+		return nil
 	}
-	c.keys = &keyChains{unread: c.win.at(c.win.head).seq, unreadEnd: c.next}
-	for pos := c.win.head; pos != c.win.tail; pos++ {
-		if c.win.at(pos).state == waiting {
-			c.set(pos, behind)
+	for pos := w.head; pos != w.tail; pos++ {
+		if w.at(pos).state == waiting {
+			w.set(pos, behind)
 		}
 	}
-	c.retry = c.retry[:0]
+	r.failed = r.failed[:0]
+	return &keyChains{win: w, retries: r, unread: w.oldest(), unreadEnd: w.next}
 }
 
 // Unread returns the oldest open message whose key the host has yet to tell with Learn. Messages on their way to the
 // dead letters are among them; deferred ones are not, since they have no order.
-func (c *Cursor) Unread() (seq Sequence, ok bool) {
-	k := c.keys
+func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keys.firstUnread() }
+
+// firstUnread implements Unread. k may be nil.
+func (k *keyChains) firstUnread() (seq Sequence, ok bool) {
 	if k == nil || k.unread >= k.unreadEnd {
 		return 0, false
 	}
-	for pos, _ := c.win.find(k.unread); pos != c.win.tail && c.win.at(pos).seq < k.unreadEnd; pos++ {
-		if e := c.win.at(pos); e.state != done && e.state != deferred {
+	for pos, _ := k.win.find(k.unread); pos != k.win.tail && k.win.at(pos).seq < k.unreadEnd; pos++ {
+		if e := k.win.at(pos); e.state != done && e.state != deferred {
 			k.unread = e.seq
 			return e.seq, true
 		}
@@ -149,27 +152,32 @@ func (c *Cursor) Unread() (seq Sequence, ok bool) {
 
 // Learn tells the key of the message that Unread has just returned.
 func (c *Cursor) Learn(seq Sequence, key KeyHash, now time.Duration) {
-	c.keys.unread = seq + 1
-	if pos, _ := c.win.find(seq); c.keys.join(seq, key) && c.win.at(pos).state == behind {
-		c.free(pos, now)
+	if c.keys.learn(seq, key, now) {
 		c.rearm(now)
 	}
 }
 
-// keysHoldFresh reports whether fresh messages must wait, because keys are unknown or too many messages are behind.
-func (c *Cursor) keysHoldFresh() bool {
-	if c.keys == nil {
+// learn chains an unread message, and reports whether that freed it.
+func (k *keyChains) learn(seq Sequence, key KeyHash, now time.Duration) bool {
+	k.unread = seq + 1
+	pos, _ := k.win.find(seq)
+	return k.join(seq, key) && k.free(pos, now)
+}
+
+// holdsFresh reports whether fresh messages must wait, because keys are unknown or too many messages are behind.
+func (k *keyChains) holdsFresh() bool {
+	if k == nil {
 		return false
 	}
-	_, unread := c.Unread()
-	return unread || c.counts[behind] >= MaxBehind || c.counts[behind] > 0 && mutant.Is("key-blocks-partition")
+	_, unread := k.firstUnread()
+	return unread || k.win.counts[behind] >= MaxBehind || k.win.counts[behind] > 0 && mutant.Is("key-blocks-partition")
 }
 
 // Behind returns how many messages wait for an earlier one of their key.
-func (c *Cursor) Behind() int { return int(c.counts[behind]) }
+func (c *Cursor) Behind() int { return int(c.win.counts[behind]) }
 
 // Waiting returns how many messages wait only for a consumer or for the time of their retry.
-func (c *Cursor) Waiting() int { return int(c.counts[waiting]) }
+func (c *Cursor) Waiting() int { return int(c.win.counts[waiting]) }
 
 // FreeRun returns how many admitted messages, up to limit, TakeRun may take from seq on, which Peek has just returned.
 // They are all on their first attempt.
@@ -183,18 +191,16 @@ func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 }
 
 // takeFree leases n messages of a FreeRun. A Take must follow, which sets the timers.
-func (c *Cursor) takeFree(first Sequence, n int, delivery DeliveryID, now time.Duration) {
-	until, q := roundUp(now+c.opts.Lease), c.events()
-	pos, _ := c.win.find(first)
+func (r *retries) takeFree(q *queue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
+	pos, _ := r.win.find(first)
 	for i := range uint64(n) {
-		e := c.win.at(pos + i)
-		if len(c.retry) > 0 && c.retry[0].seq == e.seq {
-			c.retry.Pop()
+		e := r.win.at(pos + i)
+		if len(r.failed) > 0 && r.failed[0].seq == e.seq {
+			r.failed.Pop()
 		}
 		e.delivery, e.at = delivery+DeliveryID(i), until
-		c.set(pos+i, leased)
-		c.win.hold(pos+i, c.owner.Member)
-		q.deliver(e.seq, e.delivery, c.owner)
+		r.win.set(pos+i, leased)
+		r.win.hold(pos+i, r.win.owner.Member)
+		q.deliver(e.seq, e.delivery, r.win.owner)
 	}
-	c.delivered += uint64(n)
 }

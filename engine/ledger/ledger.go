@@ -179,6 +179,11 @@ func (o *Options) delay(failures int, src Source) time.Duration {
 	return min(d, o.MaxDelay)
 }
 
+// spent reports whether e is out of attempts.
+func (o *Options) spent(e *entry) bool {
+	return e.reason == ReasonRejected || o.MaxAttempts > 0 && int(e.failures) >= o.MaxAttempts
+}
+
 // roundUp rounds a deadline up to the granularity of deadlines.
 func roundUp(t time.Duration) time.Duration { return (t + quantum - 1) &^ (quantum - 1) }
 
@@ -217,6 +222,15 @@ func (fx *Effects) Reset() {
 	fx.Exhausted = fx.Exhausted[:0]
 	fx.Parked = fx.Parked[:0]
 	fx.Forgotten = fx.Forgotten[:0]
+}
+
+// spent reports a message of c that has become exhausted or parked.
+func (fx *Effects) spent(c *Cursor, e *entry) {
+	if e.state == parked {
+		fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failures), e.reason})
+	} else {
+		fx.Exhausted = append(fx.Exhausted, Exhausted{c, e.seq, int(e.failures), e.reason})
+	}
 }
 
 func (fx *Effects) ready(c *Cursor) {

@@ -584,14 +584,14 @@ func (w *world) check() {
 
 // offers is Peek without its effect: that has a cursor wait for room, and would hide that it doesn't.
 func offers(c *Cursor, now time.Duration) bool {
-	if !c.Recorded() || c.owner == (Owner{}) {
+	if !c.Recorded() || c.win.owner == (Owner{}) {
 		return false
 	}
-	if e := c.nextRetry(); e != nil && c.due(e) <= now {
+	if e := c.retries.next(); e != nil && c.book.due(e) <= now {
 		return true
 	}
-	return c.next <= c.last && c.skip == 0 && (!c.opts.Ordered || c.win.live == 0) &&
-		c.handedOut() < min(c.opts.MaxOpen, c.book.room.handed.share(c.opts.MaxOpen))
+	return c.win.next <= c.last && c.skip == 0 && (!c.opts.Ordered || c.win.live == 0) &&
+		c.win.handedOut() < min(c.opts.MaxOpen, c.book.room.handed.share(c.opts.MaxOpen))
 }
 
 func (w *world) checkNumbers(s *subject) {
@@ -629,7 +629,7 @@ func (w *world) checkNumbers(s *subject) {
 		w.fatalf("%v: the ranges of what is unsettled lack %d messages", s.key, int64(st.Unsettled))
 	}
 	late := len(o.sorted(func(m *oracleMsg) bool { return m.deferred && !m.status.over() })) // they come whatever else is open
-	if s.c.win.live != o.open() || s.c.handedOut() > s.opts.MaxOpen+late {
+	if s.c.win.live != o.open() || s.c.win.handedOut() > s.opts.MaxOpen+late {
 		w.fatalf("%v: %d open messages, want %d", s.key, s.c.win.live, o.open())
 	}
 }
@@ -642,7 +642,7 @@ func (w *world) checkWindow(s *subject) {
 	c, win := s.c, &s.c.win
 	var counts [burying + 1]int32
 	retries := map[retry]bool{}
-	for _, h := range []retryHeap{c.retry, c.aside, c.late} {
+	for _, h := range []retryHeap{c.retries.failed, c.retries.aside, c.retries.late} {
 		for i, r := range h {
 			if retries[r] = true; i > 0 && r.Before(h[(i-1)/2]) {
 				w.fatalf("%v: the retries are no heap: %v", s.key, h)
@@ -676,8 +676,8 @@ func (w *world) checkWindow(s *subject) {
 			w.fatalf("%v: mark %d has %b, want %b", s.key, i, m.leased, marked[i])
 		}
 	}
-	if counts[done] = 0; counts != c.counts || len(c.retry)+len(c.aside)+len(c.late) > 2*int(c.counts[waiting]+c.counts[deferred])+int(c.counts[leased])+2*markPlaces {
-		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.counts, counts, len(c.retry))
+	if counts[done] = 0; counts != c.win.counts || len(c.retries.failed)+len(c.retries.aside)+len(c.retries.late) > 2*int(c.win.counts[waiting]+c.win.counts[deferred])+int(c.win.counts[leased])+2*markPlaces {
+		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.win.counts, counts, len(c.retries.failed))
 	}
 	for _, o := range []*order{&w.book.timers, &w.book.delays, &w.room.handed.waiting, &w.room.deferred.waiting} {
 		if p := c.places[o.of]; p.index > 0 && (o.list[p.index-1].cursor != c || p.index > 1 && o.list[p.index-1].Before(o.list[p.index/2-1])) {

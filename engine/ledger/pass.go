@@ -9,7 +9,7 @@ func (c *Cursor) Pass(first Sequence) {
 	c.CloseSpan()
 	c.skip = first
 	q := c.events()
-	for from := c.next; from < first; {
+	for from := c.win.next; from < first; {
 		n := min(first-from, math.MaxUint32)
 		q.skips = extend(q.skips, run{from, uint32(n)})
 		from += n

@@ -69,7 +69,7 @@ func (q *queue) urgent() bool {
 	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.explained)+len(q.parks) > 0 ||
 		q.cursor.skip != 0 && len(q.skips) > 0 ||
 		len(q.acks)+len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held || q.cursor.Behind() > 0) ||
-		len(q.acks) > 0 && len(q.cursor.aside) > 0 ||
+		len(q.acks) > 0 && len(q.cursor.retries.aside) > 0 ||
 		len(q.timers) > 0 && (q.cursor.held || slices.ContainsFunc(q.timers, timerEvent.urgent))
 }
 

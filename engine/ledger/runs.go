@@ -7,26 +7,22 @@ func (c *Cursor) FreshRoom() int {
 	if c.opts.Ordered {
 		return 1
 	}
-	return c.roomInRow()
-}
-
-func (c *Cursor) roomInRow() int {
-	// Each message taken also shrinks the shared room that is left, hence the half.
-	handed, q := c.handedOut(), &c.book.room.handed
-	room := min(c.opts.MaxOpen-handed, max(openShare-handed, (q.most-q.open-handed)/2))
-	return int(min(Sequence(max(room, 1)), c.last-c.next+1))
+	return c.win.roomInRow(c.last)
 }
 
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.next && count > 1 && !c.opts.Shared {
+	if first == c.win.next && count > 1 && !c.opts.Shared {
 		c.Take(first, delivery, now)
-		c.takeMore(count - 1)
+		c.win.extendLease(count - 1)
+		c.delivered += uint64(count - 1)
+		c.queue.delivers[len(c.queue.delivers)-1].count += uint32(count - 1)
 		return
 	}
-	if first < c.next && count > 1 {
-		c.takeFree(first, count-1, delivery, now)
+	if first < c.win.next && count > 1 {
+		c.retries.takeFree(c.events(), first, count-1, delivery, roundUp(now+c.opts.Lease))
+		c.delivered += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return
 	}
@@ -35,19 +31,8 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	}
 }
 
-// takeMore leases the n messages after the fresh one that was just taken, on the same terms.
-func (c *Cursor) takeMore(n int) {
-	c.win.extendLease(n)
-	c.next += Sequence(n)
-	c.delivered += uint64(n)
-	c.counts[leased] += int32(n)
-	c.book.room.of(leased).open += n
-	q := c.events()
-	q.delivers[len(q.delivers)-1].count += uint32(n)
-}
-
 // extendLease appends n entries that continue the sequence and delivery id of the last one, which is leased.
-func (w *window) extendLease(n int) {
+func (w *openSet) extendLease(n int) {
 	size := len(w.ring)
 	for size < int(w.tail-w.head)+n {
 		size *= 2
@@ -69,7 +54,8 @@ func (w *window) extendLease(n int) {
 		m.leased |= places
 		w.tail += uint64(len(entries))
 	}
-	w.live += n
+	w.live, w.next = w.live+n, w.next+Sequence(n)
+	w.count(leased, n)
 }
 
 // underMark returns the entries from pos that share its mark, but none from end on, with that mark and their bits.
@@ -80,13 +66,13 @@ func (w *window) underMark(pos, end uint64) (entries []entry, m *mark, places ui
 }
 
 // ackLeading acknowledges the messages of a run up to the first that is not under its lease, and returns their number.
-func (c *Cursor) ackLeading(first Sequence, count int, delivery DeliveryID) (n int) {
-	start, ok := c.win.find(first)
-	if !ok || c.opts.Shared {
+func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n int) {
+	start, ok := w.find(first)
+	if !ok || w.opts.Shared {
 		return 0
 	}
-	for end := min(start+uint64(count), c.win.tail); start+uint64(n) < end; {
-		entries, m, _ := c.win.underMark(start+uint64(n), end)
+	for end := min(start+uint64(count), w.tail); start+uint64(n) < end; {
+		entries, m, _ := w.underMark(start+uint64(n), end)
 		i := 0
 		for ; i < len(entries); i++ {
 			e := &entries[i]
@@ -96,26 +82,23 @@ func (c *Cursor) ackLeading(first Sequence, count int, delivery DeliveryID) (n i
 			}
 			e.state = acking
 		}
-		_, _, places := c.win.underMark(start+uint64(n), start+uint64(n+i))
+		_, _, places := w.underMark(start+uint64(n), start+uint64(n+i))
 		m.leased &^= places
 		n += i
 	}
 	if n > 0 {
-		c.counts[leased] -= int32(n)
-		c.counts[acking] += int32(n)
-		c.noteEnded(start)
-		c.book.ended[len(c.book.ended)-1].Count += int32(n - 1)
-		q := c.events()
-		q.acks = extend(q.acks, run{first, uint32(n)})
+		w.count(leased, -n)
+		w.count(acking, n)
+		w.noteEnded(w.owner.Member, n)
 	}
 	return n
 }
 
 // finishAcked removes the acknowledged messages from first to last at the front of the window, and returns their
-// number. It leaves to its caller those with more to clean up: a place in a key's order, or the text of a failure.
-func (c *Cursor) finishAcked(first, last Sequence) int {
-	w, start := &c.win, c.win.head
-	if start == w.tail || w.at(start).seq < first || c.keys != nil {
+// number. It stops at one that has failed, which may have an error text to remove.
+func (w *openSet) finishAcked(first, last Sequence) int {
+	start := w.head
+	if start == w.tail || w.at(start).seq < first {
 		return 0
 	}
 	for w.head < w.tail {
@@ -130,20 +113,23 @@ func (c *Cursor) finishAcked(first, last Sequence) int {
 	}
 	n := int(w.head - start)
 	w.first, w.live = max(w.first, w.head), w.live-n
-	c.counts[acking] -= int32(n)
-	c.book.room.of(acking).open -= n
+	w.count(acking, -n)
 	return n
 }
 
-// AckRun is Ack for count messages with consecutive sequences and delivery ids. It returns how many of them were in flight.
+// AckRun is Ack for count messages with consecutive sequences and delivery ids. It returns how many of them were in
+// flight.
 func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch uint64) (acked int) {
 	if c.fence(epoch) != Settling {
 		return 0
 	}
-	acked = c.ackLeading(first, count, delivery)
-	for i := acked; i < count && first+Sequence(i) < c.next && c.counts[leased] > 0; i++ {
-		if pos, ok := c.leasedAt(first+Sequence(i), delivery+DeliveryID(i)); ok {
-			c.set(pos, acking)
+	if acked = c.win.ackLeading(first, count, delivery); acked > 0 {
+		q := c.events()
+		q.acks = extend(q.acks, run{first, uint32(acked)})
+	}
+	for i := acked; i < count && first+Sequence(i) < c.win.next && c.win.counts[leased] > 0; i++ {
+		if pos, ok := c.win.leasedAt(first+Sequence(i), delivery+DeliveryID(i)); ok {
+			c.win.set(pos, acking)
 			c.events().ack(first + Sequence(i))
 			acked++
 		}

@@ -2,26 +2,30 @@ package ledger
 
 import "iter"
 
-// A shared cursor has no fixed owner. Each lease belongs to the member that was selected when it was taken. Holders are soft state like the
-// leases themselves, so a shared cursor has the same records and snapshots as any other.
+// A shared cursor has no fixed owner. Each lease belongs to the member that was selected when it was taken. Holders are
+// soft state like the leases themselves, so a shared cursor has the same records and snapshots as any other.
 
-// Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it ends no lease.
-func (c *Cursor) Select(o Owner) { c.owner, c.suspectsOnly = o, false }
+// Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it
+// ends no lease.
+func (c *Cursor) Select(o Owner) { c.win.owner, c.retries.suspectsOnly = o, false }
 
 // holds reports whether the lease at pos belongs to the present owner.
-func (c *Cursor) holds(pos uint64) bool { return !c.opts.Shared || c.win.holder(pos) == c.owner.Member }
+func (w *openSet) holds(pos uint64) bool { return w.member(pos) == w.owner.Member }
+
+// member returns who has the lease at pos.
+func (w *openSet) member(pos uint64) uint64 {
+	if w.opts.Shared {
+		return w.holder(pos)
+	}
+	return w.owner.Member
+}
 
 // Holder returns the member that has a message in flight.
 func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
-	pos, ok := c.win.find(seq)
-	switch {
-	case !ok || c.win.at(pos).state != leased && c.win.at(pos).state != acking:
-		return 0, false
-	case c.opts.Shared:
-		return c.win.holder(pos), true
-	default:
-		return c.owner.Member, true
+	if pos, ok := c.win.find(seq); ok && (c.win.at(pos).state == leased || c.win.at(pos).state == acking) {
+		return c.win.member(pos), true
 	}
+	return 0, false
 }
 
 // Holders yields the member of each lease of a shared cursor, which must not change meanwhile.

@@ -38,7 +38,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.key.Member != 0 }) {
 		version = 3
 	}
-	if slices.ContainsFunc(all, (*Cursor).defers) {
+	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.begun && c.win.defers() }) {
 		version = snapshotDefers
 	}
 	extra := b.appendSections(make([]byte, 0, b.sectionBytes))
@@ -63,8 +63,8 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		if version > 2 {
 			dst = binary.BigEndian.AppendUint64(dst, c.key.Member)
 		}
-		dst = binary.BigEndian.AppendUint64(dst, uint64(c.start))
-		next := c.recorded()
+		dst = binary.BigEndian.AppendUint64(dst, uint64(c.win.start))
+		next := c.win.recorded()
 		dst = binary.BigEndian.AppendUint64(dst, uint64(next))
 		dst = binary.BigEndian.AppendUint64(dst, c.total.Acked)
 		dst = binary.BigEndian.AppendUint64(dst, c.total.Dropped)
@@ -73,7 +73,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		dst = binary.BigEndian.AppendUint32(dst, 0)
 		for p := c.win.head; p != c.win.tail && c.win.at(p).seq < next; p++ {
 			if e := c.win.at(p); e.state != done {
-				dst = c.appendEntry(dst, e, now, wallMs)
+				dst = e.appendTo(dst, &b.clock, now, wallMs)
 			}
 		}
 		binary.BigEndian.PutUint32(dst[open:], uint32((len(dst)-open-4)/snapshotEntry))
@@ -82,30 +82,30 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	return append(dst, extra...)
 }
 
-// recorded is the lowest sequence whose delivery isn't on record.
-func (c *Cursor) recorded() Sequence {
-	if c.book.live {
-		return c.known
+// recorded returns the lowest sequence whose delivery is not committed.
+func (w *openSet) recorded() Sequence {
+	if w.clock.live {
+		return w.known
 	}
-	return c.next
+	return w.next
 }
 
-// defers tells whether a message is on record as deferred, be it over or not.
-func (c *Cursor) defers() bool {
-	c.delays = c.delays && c.win.live > 0
-	if !c.delays || !c.begun {
+// defers reports whether a committed message was deferred, even if it is due by now.
+func (w *openSet) defers() bool {
+	w.delays = w.delays && w.live > 0
+	if !w.delays {
 		return false
 	}
-	next := c.recorded()
-	for p := c.win.head; p != c.win.tail && c.win.at(p).seq < next; p++ {
-		if c.win.at(p).delayed() {
+	next := w.recorded()
+	for p := w.head; p != w.tail && w.at(p).seq < next; p++ {
+		if w.at(p).delayed() {
 			return true
 		}
 	}
 	return false
 }
 
-func (c *Cursor) appendEntry(dst []byte, e *entry, now time.Duration, wallMs uint64) []byte {
+func (e *entry) appendTo(dst []byte, k *clock, now time.Duration, wallMs uint64) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(e.seq))
 	dst = binary.BigEndian.AppendUint16(dst, e.failures)
 	var (
@@ -118,9 +118,9 @@ func (c *Cursor) appendEntry(dst []byte, e *entry, now time.Duration, wallMs uin
 		delayMs = e.delayMs
 	case e.state == deferred || e.state.idle() && e.failures > 0:
 		delayMs, due = e.delayMs, wallMs
-		if !c.book.live {
+		if !k.live {
 			due = uint64(e.at)
-		} else if at := c.due(e); at > now {
+		} else if at := k.due(e); at > now {
 			due += uint64((at - now).Milliseconds())
 		}
 	}
@@ -195,8 +195,8 @@ func (b *Book) Load(data []byte) error {
 
 func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
 	c.begun = true
-	c.start = Sequence(binary.BigEndian.Uint64(data))
-	c.next = Sequence(binary.BigEndian.Uint64(data[8:]))
+	c.win.start = Sequence(binary.BigEndian.Uint64(data))
+	c.win.next = Sequence(binary.BigEndian.Uint64(data[8:]))
 	n := &c.total
 	n.Acked = binary.BigEndian.Uint64(data[16:])
 	n.Dropped = binary.BigEndian.Uint64(data[24:])
@@ -207,33 +207,35 @@ func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
 	}
 	open := binary.BigEndian.Uint32(data)
 	data = data[4:]
-	c.last = c.next - 1
-	c.delays = version >= snapshotDefers
+	c.last = c.win.next - 1
+	c.win.delays = version >= snapshotDefers
 	switch {
-	case c.next == 0 || c.next > maxSequence || c.start >= c.next:
-		return nil, fmt.Errorf("positions %d and %d out of range", c.start, c.next)
+	case c.win.next == 0 || c.win.next > maxSequence || c.win.start >= c.win.next:
+		return nil, fmt.Errorf("positions %d and %d out of range", c.win.start, c.win.next)
 	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntry:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
-	case n.Acked > uint64(c.next) || n.Dropped > uint64(c.next) ||
-		version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(c.next-c.start-1): // with sections, see checkTotals
-		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d", n.Acked, n.Dropped, open, c.next-c.start-1)
+	case n.Acked > uint64(c.win.next) || n.Dropped > uint64(c.win.next) ||
+		version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(c.win.next-c.win.start-1):
+		// with sections, see checkTotals
+		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d",
+			n.Acked, n.Dropped, open, c.win.next-c.win.start-1)
 	case n.Buried > n.Dropped:
 		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.Buried, n.Dropped)
 	}
-	prev := c.start
+	prev := c.win.start
 	for range open {
 		e, letters, err := decodeEntry(data, version)
 		if err != nil {
 			return nil, err
 		}
-		if e.seq <= prev || e.seq >= c.next {
+		if e.seq <= prev || e.seq >= c.win.next {
 			return nil, fmt.Errorf("sequence %d out of order", e.seq)
 		}
 		prev = e.seq
 		if e.state == parked {
 			e.delivery = DeliveryID(letters)
 		}
-		c.push(e)
+		c.win.add(e)
 		data = data[snapshotEntry:]
 	}
 	return data, nil

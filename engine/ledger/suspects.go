@@ -9,46 +9,39 @@ import "time"
 // A cursor with an owner offers one suspect at a time among its other messages. A shared cursor offers any number, but
 // only after SelectForSuspects.
 
-func (c *Cursor) suspect(e *entry) bool {
-	return e.failures > 0 && int(e.failures)+1 == c.opts.MaxAttempts &&
+func (o *Options) suspect(e *entry) bool {
+	return e.failures > 0 && int(e.failures)+1 == o.MaxAttempts &&
 		(e.reason == ReasonConnection || e.reason == ReasonExpired)
 }
 
 // Suspect reports whether seq, which Peek has just returned, is a suspect.
 func (c *Cursor) Suspect(seq Sequence) bool {
 	e := c.win.get(seq)
-	return e != nil && c.suspect(e)
+	return e != nil && c.opts.suspect(e)
 }
 
 // onTrial reports whether a suspect is with its consumer, or its outcome is not committed yet.
-func (c *Cursor) onTrial() bool {
-	e := c.win.get(c.trial)
+func (r *retries) onTrial() bool {
+	e := r.win.get(r.trial)
 	return e != nil && (e.state == leased || e.state == acking || e.state == failing)
 }
 
 // SelectForSuspects is Select, except that Peek returns only suspects until the next Select.
-func (c *Cursor) SelectForSuspects(o Owner) { c.owner, c.suspectsOnly = o, true }
+func (c *Cursor) SelectForSuspects(o Owner) { c.win.owner, c.retries.suspectsOnly = o, true }
 
 // SuspectDue reports whether a shared cursor has a suspect to deliver.
 func (c *Cursor) SuspectDue(now time.Duration) bool {
-	e := c.firstSuspect()
+	e := c.retries.firstSuspect()
 	return e != nil && e.at <= now && c.Recorded()
 }
 
 // firstSuspect returns the suspect of a shared cursor whose retry comes first, or nil.
-func (c *Cursor) firstSuspect() *entry {
-	if !c.opts.Shared || c.counts[waiting] == 0 {
+func (r *retries) firstSuspect() *entry {
+	if !r.win.opts.Shared || r.win.counts[waiting] == 0 {
 		return nil
 	}
-	c.firstFailed() // moves suspects aside
-	return c.firstOf(&c.aside)
-}
-
-func (c *Cursor) peekSuspect(now time.Duration) (seq Sequence, attempt uint16, ok bool) {
-	if e := c.firstSuspect(); e != nil && e.at <= now {
-		return e.seq, e.failures + 1, true
-	}
-	return 0, 0, false
+	r.firstFailed() // moves suspects aside
+	return r.firstOf(&r.aside)
 }
 
 // EndedLeases counts leases of one member that have ended, for any reason.
@@ -65,15 +58,12 @@ func (b *Book) TakeEnded() []EndedLeases {
 	return ended
 }
 
-// noteEnded records the end of the lease at pos for TakeEnded.
-func (c *Cursor) noteEnded(pos uint64) {
-	b, member := c.book, c.owner.Member
-	if c.opts.Shared {
-		member = c.win.holder(pos)
-	}
-	if n := len(b.ended) - 1; n >= 0 && b.ended[n].Member == member && b.ended[n].Group == c.key.Group {
-		b.ended[n].Count++
+// noteEnded records the end of n leases of a member for TakeEnded.
+func (w *openSet) noteEnded(member uint64, n int) {
+	ended := *w.ended
+	if i := len(ended) - 1; i >= 0 && ended[i].Member == member && ended[i].Group == w.group {
+		ended[i].Count += int32(n)
 		return
 	}
-	b.ended = append(b.ended, EndedLeases{c.key.Group, member, 1})
+	*w.ended = append(ended, EndedLeases{w.group, member, int32(n)})
 }

@@ -17,11 +17,17 @@ var (
 func (c *Cursor) applyTimers(it *Item, now time.Duration, fx *Effects) (err error) {
 	switch it.Kind {
 	case KindSchedule:
-		err = c.applySchedule(it)
+		err = c.timers.applySchedule(it)
 	case KindFire:
-		err = c.applyFire(it)
+		var dropped uint64
+		dropped, err = c.timers.applyFire(it, &c.retries)
+		if c.total.Dropped += dropped; c.book.live {
+			c.run.Dropped += dropped
+		}
 	default:
-		err = c.applyAdopt(&it.Timers)
+		if err = c.timers.applyAdopt(&it.Timers); err == nil {
+			c.passTo(it.Timers.To)
+		}
 	}
 	if err == nil && c.book.live {
 		c.release(fx)
@@ -31,9 +37,9 @@ func (c *Cursor) applyTimers(it *Item, now time.Duration, fx *Effects) (err erro
 	return err
 }
 
-func (c *Cursor) applySchedule(it *Item) error {
+func (t *timers) applySchedule(it *Item) error {
 	part := &it.Timers.Span
-	if part.Last >= c.next {
+	if part.Last >= t.win.next {
 		return errUnknown
 	}
 	if it.messages() != uint64(part.Count) {
@@ -41,20 +47,19 @@ func (c *Cursor) applySchedule(it *Item) error {
 	}
 	for i := range it.Len {
 		first, count := it.Run(i)
-		pos, _ := c.win.find(first)
+		pos, _ := t.win.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
-			if pos == c.win.tail || c.win.at(pos).seq != seq || c.win.at(pos).state == done {
+			if pos == t.win.tail || t.win.at(pos).seq != seq || t.win.at(pos).state == done {
 				return errNotOpen
 			}
-			c.finish(pos)
+			t.win.remove(pos)
 		}
 	}
-	c.win.trim()
-	c.book.spans.scheduled += int(part.Count)
-	t := c.needTimers()
+	t.win.trim()
+	t.totals.scheduled += int(part.Count)
 	n := len(t.spans)
 	if n == 0 || t.spans[n-1].First != part.First {
-		return c.addSpan(part)
+		return t.add(part)
 	}
 	s := t.spans[n-1]
 	if part.Oldest <= s.Last || s.place == 0 {
@@ -66,39 +71,37 @@ func (c *Cursor) applySchedule(it *Item) error {
 	return nil
 }
 
-// addSpan appends a span that follows all others.
-func (c *Cursor) addSpan(added *Span) error {
-	t := c.needTimers()
-	if n := len(t.spans); added.Count == 0 || added.First <= c.start || n > 0 && t.spans[n-1].Last >= added.First {
+// add appends a span that follows all others.
+func (t *timers) add(added *Span) error {
+	if n := len(t.spans); added.Count == 0 || added.First <= t.win.start || n > 0 && t.spans[n-1].Last >= added.First {
 		return errSpanOrder
 	}
 	s := &span{Span: *added}
 	t.spans = append(t.spans, s)
 	t.byDue.Push(s)
 	t.count += uint64(s.Count)
-	c.book.spans.count++
+	t.totals.count++
 	return nil
 }
 
-func (c *Cursor) applyFire(it *Item) error {
-	t, rest, fired := c.timers, &it.Timers.Span, it.messages()
+// applyFire moves messages from a span to r. It returns how many more the span had counted that are no longer stored.
+func (t *timers) applyFire(it *Item, r *retries) (dropped uint64, err error) {
+	rest, fired := &it.Timers.Span, it.messages()
 	s := t.at(rest.First)
 	switch {
 	case s == nil || s.First != rest.First || s.Last != rest.Last:
-		return errSpanOrder
+		return 0, errSpanOrder
 	case fired > MaxFired || fired > uint64(s.Count) || rest.Count != 0 && uint64(rest.Count) != uint64(s.Count)-fired:
-		return errSpanCount
-	case c.win.live+int(fired) > maxOpen:
-		return errTooMany
+		return 0, errSpanCount
+	case t.win.live+int(fired) > maxOpen:
+		return 0, errTooMany
 	}
-	if err := c.reopen(it); err != nil {
-		return err
+	if err := t.reopen(it, r); err != nil {
+		return 0, err
 	}
 	t.count -= uint64(s.Count - rest.Count)
-	if missing := uint64(s.Count-rest.Count) - fired; s.Adopted {
-		t.absent += missing
-	} else if c.total.Dropped += missing; c.book.live {
-		c.run.Dropped += missing
+	if dropped = uint64(s.Count-rest.Count) - fired; s.Adopted {
+		t.absent, dropped = t.absent+dropped, 0
 	}
 	if s.place == 0 {
 		t.firing--
@@ -108,45 +111,44 @@ func (c *Cursor) applyFire(it *Item) error {
 	if rest.Count > 0 {
 		s.Oldest, s.Next, s.Count = rest.Oldest, rest.Next, rest.Count
 		t.byDue.Push(s)
-		return nil
+		return dropped, nil
 	}
 	i := t.from(s.First)
 	t.spans = slices.Delete(t.spans, i, i+1)
-	c.book.spans.count--
-	return nil
+	t.totals.count--
+	return dropped, nil
 }
 
 // reopen puts the messages of a FIRE into the window, to be delivered at once.
-func (c *Cursor) reopen(it *Item) error {
-	missing := c.book.spans.reopened[:0]
+func (t *timers) reopen(it *Item, r *retries) error {
+	missing := t.totals.reopened[:0]
 	for i := range it.Len {
 		first, count := it.Run(i)
 		for seq := first; seq < first+Sequence(count); seq++ {
-			if pos, found := c.win.find(seq); !found {
+			if pos, found := t.win.find(seq); !found {
 				missing = append(missing, seq)
-			} else if c.win.at(pos).state != done {
+			} else if t.win.at(pos).state != done {
 				return errOpen
 			}
 		}
 	}
-	c.book.spans.reopened = missing
-	c.win.insertHoles(missing)
+	t.totals.reopened = missing
+	t.win.insertHoles(missing)
 	for i := range it.Len {
 		first, count := it.Run(i)
-		pos, _ := c.win.find(first)
+		pos, _ := t.win.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
-			*c.win.at(pos) = entry{seq: seq, state: waiting}
-			c.win.live++
-			c.enter(waiting)
-			if c.book.live {
-				c.retry.Push(retry{0, seq})
-			}
+			*t.win.at(pos) = entry{seq: seq, state: waiting}
+			t.win.live++
+			t.win.count(waiting, 1)
+			r.opened(seq)
 		}
 	}
 	return nil
 }
 
-// insertHoles gives each of seqs, which ascend and are not in the window, a place there. It costs the entries above the lowest of them.
+// insertHoles gives each of seqs, which ascend and are not in the window, a place there. It costs the entries above the
+// lowest of them.
 func (w *window) insertHoles(seqs []Sequence) {
 	if need := int(w.tail-w.head) + len(seqs); need > len(w.ring) {
 		size := max(16, len(w.ring))
@@ -169,17 +171,13 @@ func (w *window) insertHoles(seqs []Sequence) {
 	}
 }
 
-func (c *Cursor) applyAdopt(ch *TimerChange) error {
-	if ch.From != c.next {
+func (t *timers) applyAdopt(ch *TimerChange) error {
+	if ch.From != t.win.next {
 		return errGap
 	}
-	if err := c.addSpan(&ch.Span); err != nil {
+	if err := t.add(&ch.Span); err != nil {
 		return err
 	}
-	c.timers.absent += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
-	c.next, c.known, c.last = ch.To, ch.To, max(c.last, ch.To-1)
-	if c.next >= c.skip {
-		c.skip = 0
-	}
+	t.absent += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
 	return nil
 }

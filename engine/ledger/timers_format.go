@@ -135,8 +135,8 @@ const timersHeader = 3*2 + 8 + 8 + 4
 func (b *Book) appendTimers(dst []byte) []byte {
 	b.spans.scheduled = 0
 	for _, c := range b.Cursors() {
-		t := c.timers
-		if t == nil || len(t.spans) == 0 && t.absent == 0 {
+		t := &c.timers
+		if len(t.spans) == 0 && t.absent == 0 {
 			continue
 		}
 		for _, id := range [...]uint16{c.key.Group, c.key.Topic, c.key.Partition} {
@@ -160,14 +160,15 @@ func (b *Book) loadTimers(data []byte) error {
 		be := binary.BigEndian
 		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
 		c, absent, spans := b.cursors[k], be.Uint64(data[14:]), be.Uint32(data[22:])
-		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || absent == 0 && spans == 0 || absent >= uint64(c.next) {
+		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || absent == 0 && spans == 0 ||
+			absent >= uint64(c.win.next) {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[timersHeader:]
-		c.needTimers().absent = absent
+		c.timers.absent = absent
 		for i := range spans {
 			var s Span
-			if !s.Decode(data) || s.Last >= c.next || c.addSpan(&s) != nil {
+			if !s.Decode(data) || s.Last >= c.win.next || c.timers.add(&s) != nil {
 				return fmt.Errorf("span %d of %s is truncated or out of range", i+1, k)
 			}
 			data = data[SpanBytes:]

@@ -155,7 +155,7 @@ func FuzzSpans(f *testing.F) {
 		if b.Load(snapshot) != nil || b.Apply(record, 0, new(Effects)) != nil {
 			return
 		}
-		if err := NewBook(nil, nil).Load(b.AppendSnapshot(nil, 0, 0)); err != nil && b.Cursors()[0].next <= maxSequence {
+		if err := NewBook(nil, nil).Load(b.AppendSnapshot(nil, 0, 0)); err != nil && b.Cursors()[0].Next() <= maxSequence {
 			t.Fatal(err)
 		}
 	})

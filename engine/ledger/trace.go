@@ -32,9 +32,9 @@ type Progress struct {
 func (c *Cursor) Progress(seq Sequence) Progress {
 	e := c.win.get(seq)
 	switch {
-	case seq <= c.start:
+	case seq <= c.win.start:
 		return Progress{Stage: StageBefore}
-	case seq >= c.next:
+	case seq >= c.win.next:
 		return Progress{Stage: StagePending}
 	case e == nil:
 		return Progress{Stage: StageDone}
@@ -54,7 +54,7 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 	case dropping:
 		p.Stage = StageDropping
 	case deferred:
-		p.At = c.due(e)
+		p.At = c.book.due(e)
 	case behind:
 		if p.Behind = seq < c.keys.unread || seq >= c.keys.unreadEnd; e.failures > 0 {
 			p.Stage, p.At = StageRetrying, e.at
@@ -66,9 +66,4 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 
 // Absent counts the sequences since the cursor's start that it has passed because retention had removed them (Adopt) or a reset skipped
 // them (SeekKeeping). Their stage is StageDone, but they are in none of the totals.
-func (c *Cursor) Absent() uint64 {
-	if c.timers == nil {
-		return 0
-	}
-	return c.timers.absent
-}
+func (c *Cursor) Absent() uint64 { return c.timers.absent }

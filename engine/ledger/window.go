@@ -162,6 +162,3 @@ func (w *window) put(pos uint64, src *window, from uint64) {
 		w.lease(pos)
 	}
 }
-
-// reset empties the window.
-func (w *window) reset() { *w = window{} }
