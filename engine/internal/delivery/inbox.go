@@ -3,6 +3,7 @@ package delivery
 import (
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -39,6 +40,7 @@ type event struct {
 	kind     eventKind
 	requests *port.Batch
 	round    *wal.Round
+	stamp    time.Duration // of round, see deliveryTimer
 	number   wal.RoundNumber
 	read     *wal.ReadRequest
 	resume   func() // of a search
@@ -70,7 +72,7 @@ func (d *Loop) Submit(b *port.Batch) (lend bool) {
 // CommitRound queues a committed round, with one reference, without waking the loop. It reports whether somebody waits for the round.
 func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	urgent = slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind != wal.Messages })
-	if !d.inbox.PushQuietly(event{kind: evRound, round: r}) {
+	if !d.inbox.PushQuietly(event{kind: evRound, round: r, stamp: d.timer.stamp(d.watching.Load())}) {
 		r.Release()
 	}
 	return urgent || d.watching.Load() // after the push: a loop that starts to watch later finds the round
@@ -125,6 +127,7 @@ func (d *Loop) receive() {
 			d.requests(ev.requests)
 		case evRound:
 			d.noteLoad(ev.round.Bytes())
+			d.timer.arrived(ev.round.Entries, ev.stamp)
 			d.round(ev.round)
 			ev.round.Release()
 		case evWritten:

@@ -44,6 +44,7 @@ type Loop struct {
 	parcels timerStore
 	txns    *txn.Manager
 	latency latency
+	timer   deliveryTimer
 	// censuses are those of compact.Topic and TimerTopic.
 	censuses [2]census
 
@@ -248,6 +249,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushed) {
 		at, due = d.standbyReads()
 	}
 	d.flush()
+	d.timer.endTurn()
 	d.watching.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)
 	proposed, d.unflushed = d.unflushed, unflushed{}
 	if !due {

@@ -446,6 +446,7 @@ func (d *Loop) sendNext(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 
 // lease puts count messages under a lease and returns the first one's delivery id. since is when that one became deliverable.
 func (d *Loop) lease(rd *reader, first ledger.Sequence, count uint32, attempt uint16, since uint64) uint64 {
+	d.timer.sent(rd.part.topic, rd.part.id, wal.Sequence(first), count)
 	id := d.ids.take(count)
 	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.now)
 	if rd.sample.seq == 0 && attempt == 1 {
