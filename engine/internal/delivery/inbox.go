@@ -126,7 +126,7 @@ func (d *Loop) receive() {
 		case evRequests:
 			d.requests(ev.requests)
 		case evRound:
-			d.noteLoad(ev.round.Bytes())
+			d.noteLoad(roundLoad(ev.round))
 			d.timer.arrived(ev.round.Entries, ev.stamp)
 			d.round(ev.round)
 			ev.round.Release()

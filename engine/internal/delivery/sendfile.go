@@ -140,6 +140,7 @@ func (d *Loop) pushFile(con *consumer, rd *reader, head []byte, file *wal.FileRa
 	client.(port.FileSender).PushFile(head, file.FD, off, int64(length), file)
 	d.flushLater(client)
 	d.noteLoad(length)
+	d.load.attribute(rd, length)
 
 	rd.files.usedAt = d.real
 	d.dropBelow(&rd.cold, file.Last+1)
