@@ -186,7 +186,10 @@ func (n *Node) beat() {
 	}
 	for i := range n.peers {
 		p := &n.peers[i]
-		m := Message{Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.commits(), Granted: n.spares(i), Nominated: p.id == n.lead.nominee.to}
+		m := Message{
+			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.lead.commits(), Granted: n.spares(i),
+			Nominated: p.id == n.lead.nominee.to,
+		}
 		if p.bound {
 			m.Instance = p.instance
 			if n.confirms(p) {
@@ -211,13 +214,13 @@ func (n *Node) spares(i int) bool {
 }
 
 // commits returns the commit index per log, nothing before all are known.
-func (n *Node) commits() []Index {
-	c := make([]Index, len(n.lead.logs))
-	for k := range n.lead.logs {
-		if !n.lead.logs[k].known {
+func (l *leadership) commits() []Index {
+	c := make([]Index, len(l.logs))
+	for k := range l.logs {
+		if !l.logs[k].known {
 			return nil
 		}
-		c[k] = n.lead.logs[k].commit
+		c[k] = l.logs[k].commit
 	}
 	return c
 }
@@ -417,7 +420,7 @@ func (n *Node) updateServing() {
 	lease := n.now < n.LeaseEnd()
 	switch {
 	case !l.opened:
-	case !lease || n.stuck():
+	case !lease || l.stuck(n.now, n.cfg.QuorumTimeout):
 		if !l.lost {
 			l.lost, l.barrier = true, nil
 			if lease {
@@ -456,9 +459,9 @@ func (n *Node) serve() {
 }
 
 // stuck reports whether a log's oldest round waits for a majority for too long.
-func (n *Node) stuck() bool {
-	for k := range n.lead.logs {
-		if s := &n.lead.logs[k]; s.waiting && n.now-s.waitsSince >= n.cfg.QuorumTimeout {
+func (l *leadership) stuck(now, timeout time.Duration) bool {
+	for k := range l.logs {
+		if s := &l.logs[k]; s.waiting && now-s.waitsSince >= timeout {
 			return true
 		}
 	}
@@ -466,13 +469,13 @@ func (n *Node) stuck() bool {
 }
 
 // lags reports whether a follower is beyond the soft gap.
-func (n *Node) lags(p *peerState) bool {
-	if n.now-p.heard > n.cfg.SoftGap {
+func (p *peerState) lags(now time.Duration, cfg *Config) bool {
+	if now-p.heard > cfg.SoftGap {
 		return true
 	}
 	for k := range p.logs {
 		l := &p.logs[k]
-		if l.bytes > n.cfg.SoftGapBytes || l.behind && n.now-l.markAt > n.cfg.SoftGap {
+		if l.bytes > cfg.SoftGapBytes || l.behind && now-l.markAt > cfg.SoftGap {
 			return true
 		}
 	}
@@ -485,7 +488,7 @@ func (n *Node) updateQuorum() {
 	case n.role == leader && !n.lead.lost:
 		for i := range n.peers {
 			p := &n.peers[i]
-			lags := n.lags(p)
+			lags := p.lags(n.now, &n.cfg)
 			if lags != p.lagging {
 				p.lagging = lags
 				if lags {

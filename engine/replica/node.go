@@ -68,7 +68,7 @@ type Node struct {
 	lead  leadership
 	form  formation
 	cure  cure
-	level levelState
+	level levelTable
 
 	stalled, failed, resigned bool
 	unfit                     bool          // it can't lead before it has caught up, see Unfit
@@ -98,8 +98,6 @@ type Node struct {
 // peerState is what this node knows of another one.
 type peerState struct {
 	id NodeID
-	// The feature levels in its last message; 0 before the first.
-	level, maxLevel uint16
 	// connected: a message has arrived since the connection was last lost.
 	connected bool
 
@@ -140,10 +138,12 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	if state.Cluster != (ClusterID{}) && (state.Logs < 1 || state.Logs > MaxLogs) {
 		return nil, fmt.Errorf("%w: the persisted state names %d logs", ErrConfig, state.Logs)
 	}
-	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged, level: levelState{durable: state.Level}}
+	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged}
+	n.level = levelTable{durable: state.Level, supported: cfg.MaxLevel}
 	for _, id := range cfg.Nodes {
 		if id != cfg.Self {
 			n.peers = append(n.peers, peerState{id: id})
+			n.level.peers = append(n.level.peers, LevelReport{Node: id})
 		}
 	}
 	n.form.seen = make([]formSeen, len(n.peers))
@@ -240,7 +240,7 @@ func (n *Node) persist() uint64 {
 func (n *Node) Persisted(now time.Duration, token uint64) {
 	n.begin(now)
 	n.saved = max(n.saved, min(token, n.token))
-	n.levelSaved()
+	n.level.persisted(n.saved, n.state.Level)
 	n.formSaved()
 	n.cureSaved()
 	n.settle()
