@@ -232,14 +232,9 @@ func (j *Journal) submit(r *Round, start bool) {
 	stored := r.buf[:format.BlockAlign(r.size)]
 	if r.isSplit() {
 		stored = r.split.stub[:cap(r.split.stub)]
-		for i := range r.split.ops {
-			if mutant.Is("run-not-flushed") {
-				r.split.ops[i].Kind = ring.Write
-			}
-			j.disk.Submit(&r.split.ops[i])
-		}
-		if d, ok := j.disk.(interface{ Flush() }); ok {
-			d.Flush() // the device works while the checksums are computed
+		r.runsWait = true
+		if !j.DeviceFull() {
+			j.submitRuns(r) // the device works while the checksums are computed
 		}
 	}
 	padded := int64(len(stored))
@@ -256,15 +251,12 @@ func (j *Journal) submit(r *Round, start bool) {
 	}
 	j.next++
 	j.lastSum = r.sum
-	j.flight = append(j.flight, r)
 
 	r.file = j.cur
 	r.op.Kind, r.op.FD, r.op.Off, r.op.Buf = ring.WriteSync, j.cur.fd, j.curOff, stored
 	j.curOff += padded
 	j.couple(r)
-	if !j.coupling {
-		j.dispatch()
-	}
+	j.dispatchIfFree()
 }
 
 // canRotate reports whether a round of padded bytes can begin another file without using the reserve.
@@ -312,8 +304,10 @@ func (r *Round) written(op *ring.Op) {
 	for len(j.flight) > 0 && j.flight[0].landed {
 		first := j.flight[0]
 		j.flight = append(j.flight[:0], j.flight[1:]...)
+		j.flightBytes -= first.padded
 		j.deliver(first)
 	}
+	j.dispatchIfFree()
 }
 
 // deliver hands a round that left the device to the owner, with the reference that the journal had.

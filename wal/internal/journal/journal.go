@@ -161,12 +161,15 @@ type Journal struct {
 	// stampRoom is what every round keeps free for its position: stampLen, or 0 on a node on its own.
 	stampRoom int
 
-	// flight holds the rounds at the device, oldest first. With coupling the last ones wait for it: as many as together says, in the write
-	// of coupled, the first of them.
-	flight   []*Round
-	coupling bool
-	coupled  *Round
-	together int
+	// flight holds the sealed rounds that are not flushed, oldest first. The last ones, as many as waiting says, have
+	// not gone to the device yet. coupled is the first round of the last write among them.
+	flight      []*Round
+	flightBytes int
+	waiting     int
+	coupled     *Round
+	// See Couple, SetSlow and SetClock.
+	coupling, slow bool
+	now            func() time.Duration
 	// broken: a round could not be made durable, so none after it counts.
 	broken bool
 	err    error
@@ -227,7 +230,7 @@ func (j *Journal) SetCommitted(n format.RoundNumber) {
 // NextRound returns the number that the gathering round will get.
 func (j *Journal) NextRound() format.RoundNumber { return j.next }
 
-// InFlight returns how many rounds are at the device.
+// InFlight returns how many rounds are at the device or wait for it.
 func (j *Journal) InFlight() int { return len(j.flight) }
 
 // Gathered returns how many records and bytes (headers included) the gathering round has.

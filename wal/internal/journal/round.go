@@ -3,6 +3,7 @@ package journal
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -44,6 +45,11 @@ type Round struct {
 	file    *File
 	carrier *Round // the one whose write has this one, too; nil: its own
 	landed  bool
+	// runsWait: its writes to run files have yet to be submitted.
+	runsWait bool
+	// See Submitted.
+	submittedAt    time.Duration
+	submittedBytes int
 
 	// See split.go.
 	split  *splitWrites
