@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // faults decides what goes wrong at the disks of one engine. The zero value lets everything through.
@@ -72,7 +73,7 @@ func (f *faults) open(t testing.TB) func() (Device, error) {
 }
 
 func (d *faultDevice) Submit(op *ring.Op) {
-	if op.Inline {
+	if op.Inline || isSmallRound(op) {
 		d.inline = append(d.inline, op)
 		return
 	}
@@ -377,6 +378,13 @@ func TestEngine_FailedJournalWriteStopsAcknowledging(t *testing.T) {
 
 // isRound tells the write of a round from that of the mark, which may come at any time.
 func isRound(op *ring.Op) bool { return op.Kind == ring.WriteSync && !isMark(op) }
+
+// isSmallRound reports whether op is a journal write that blocks its thread unless the disk counts as slow. An
+// overloaded machine can make it count as slow at any time, so faults do not go by op.Inline alone.
+func isSmallRound(op *ring.Op) bool {
+	return op.Kind == ring.WriteSync && len(op.Buf) <= wal.DefaultInlineRoundBytes &&
+		bytes.HasPrefix(op.Buf, []byte("MRND"))
+}
 
 func isMark(op *ring.Op) bool {
 	return op.Kind == ring.WriteSync && bytes.HasPrefix(op.Buf, []byte("MMJM"))

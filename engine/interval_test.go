@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 )
 
 // The test checks only a lower bound, which a slow machine cannot break.
@@ -16,6 +18,7 @@ func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
 	topic := p.declare("orders", 1).TopicID
 	seq, inline := uint64(0), 0
 	repeatUntil(t, "inline commits", func() bool {
+		shard.Hooks(e.shards[0]).ForgiveStalls()
 		seq++
 		began, before := time.Now(), executed.Load()
 		p.publishOne(topic, 1, seq)

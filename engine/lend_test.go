@@ -67,6 +67,7 @@ func TestLend_ALonePublishIsWrittenOnTheThreadThatBroughtIt(t *testing.T) {
 	topic := p.declare("orders", 1).TopicID
 	seq := uint64(0)
 	repeatUntil(t, "publishes find the shard asleep", func() bool {
+		shard.Hooks(e.shards[0]).ForgiveStalls()
 		seq++
 		p.publishOne(topic, 1, seq)
 		return executed.Load() >= 20
@@ -93,6 +94,7 @@ func TestLend_ASlowDiskKeepsNoEventLoop(t *testing.T) {
 	seq := uint64(0)
 	s := e.shards[0]
 	repeatUntil(t, "slow writes stop the lending", func() bool {
+		shard.Hooks(e.shards[0]).ForgiveStalls()
 		seq++
 		p.publishOne(topic, 1, seq)
 		return shard.Hooks(s).InlinePaused()
@@ -103,6 +105,7 @@ func TestLend_ASlowDiskKeepsNoEventLoop(t *testing.T) {
 	delay.Store(0)
 	n := executed.Load()
 	repeatUntil(t, "it goes on when the disk is quick again", func() bool {
+		shard.Hooks(e.shards[0]).ForgiveStalls()
 		seq++
 		p.publishOne(topic, 1, seq)
 		return executed.Load() > n

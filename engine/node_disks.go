@@ -68,6 +68,9 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 	}
 	own, fastest := false, m.cluster.Self
 	for log, s := range shards {
+		if !m.space.Full {
+			s.Resample()
+		}
 		ids, paces := s.Paces()
 		was := make([]bool, len(ids))
 		for i, id := range ids {

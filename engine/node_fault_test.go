@@ -315,7 +315,7 @@ func (c *trio) takeOver(id replica.NodeID) {
 func (f *faults) hang() (free func()) {
 	stuck := make(chan struct{})
 	f.set(func(op *ring.Op) error {
-		if op.Kind == ring.WriteSync && op.Inline {
+		if isSmallRound(op) {
 			<-stuck
 		}
 		return nil
@@ -334,6 +334,8 @@ func TestNode_ALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	topic := c.declare("orders", 1)
 	c.commitAll(topic.TopicID, 1, 50, 100)
 	first := c.leader()
+	var stuck atomic.Bool
+	c.nodes[first].OnRequestsStuck(func() { stuck.Store(true) })
 	free := f[first].hang()
 	t.Cleanup(free)
 	late := make(chan error, 1)
@@ -354,6 +356,7 @@ func TestNode_ALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 		}
 		return err == nil
 	})
+	c.eventually("the listeners hear that requests are stuck", stuck.Load)
 	free()
 	if err := <-late; err != nil && code(err) != protocol.CodeStaleLeaderEpoch && code(err) != protocol.CodeReadOnlyDegraded {
 		t.Errorf("the old leader has answered %v", err)
@@ -401,7 +404,7 @@ func TestNode_AFailedWriteTakesTheNodeOutUntilARestart(t *testing.T) {
 			}
 			var failed atomic.Int32
 			f[hurt].set(func(op *ring.Op) error {
-				if op.Kind == ring.WriteSync && op.Inline && failed.Add(1) == 1 {
+				if isSmallRound(op) && failed.Add(1) == 1 {
 					return unix.EIO
 				}
 				return nil

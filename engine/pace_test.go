@@ -83,7 +83,7 @@ func TestNode_ASlowDiskIsNamed(t *testing.T) {
 	name := `slow_node=` + c.nodes[slow].nameOf(slow)
 	var mu sync.Mutex
 	f[int(slow)].set(func(op *ring.Op) error {
-		if op.Kind == ring.WriteSync && op.Inline {
+		if isSmallRound(op) {
 			mu.Lock()
 			d := 30 * took
 			mu.Unlock()

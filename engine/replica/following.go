@@ -80,7 +80,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 	if m.Epoch != n.state.Promised || n.leaseTo != from || n.role != follower {
 		return
 	}
-	n.passedOn, n.passedAt = true, n.now
+	n.passedOn, n.passedAt = !m.Nominated, n.now
 	if m.Reason != 0 {
 		n.relieving, n.relievedAt = true, n.now
 	}

@@ -81,7 +81,7 @@ type Node struct {
 	fullSince  time.Duration // since when that is full, if it is
 	handedOver bool          // at handedAt, because it was
 	handedAt   time.Duration
-	passedOn   bool // at passedAt this node or its leader resigned
+	passedOn   bool // at passedAt this node or its leader resigned, other than for a planned transfer
 	passedAt   time.Duration
 	relieving  bool // at relievedAt a leader with damaged files gave way to this one
 	relievedAt time.Duration

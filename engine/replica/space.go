@@ -146,9 +146,10 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	return soon
 }
 
-// Outpaced has a leader whose disk is much slower than the others' hand over to the fastest of them, if both are whole: each round waits for
-// the leader's own write of the one before. What leading brings with it may be what makes a disk slow, consumers that read for example, so
-// that a node which was handed leadership, or whose leader has just stopped, keeps it for a while.
+// Outpaced makes a leader whose disk is much slower than the others' hand over to the fastest of them, if both have
+// caught up, because deliveries wait for the leader's own writes. The load of leading may be what makes a disk slow, so
+// a node keeps the leadership for a minute after a resignation. A planned transfer does not count: it cannot recur by
+// itself.
 func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 	n.begin(now)
 	if p := n.peer(fastest); p != nil && n.role == leader && n.lead.serving && n.complete(nil) && !p.space.Full &&
@@ -168,7 +169,7 @@ func (p *peerState) missedSince() time.Duration {
 
 // handOver has a leader step down in favour of another node.
 func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
-	n.passedOn, n.passedAt = true, n.now
+	n.passedOn, n.passedAt = what != EventTransfer, n.now
 	n.event(what, to.id, why)
 	n.stepDown(what == EventTransfer)
 	resign := Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: what == EventTransfer}

@@ -103,8 +103,27 @@ func (s *Shard) appendRefused(err error) {
 	}
 }
 
+// timeWrite measures the write of a flushed round. Rounds that went to the disk together count once.
+func (s *Shard) timeWrite(r *wal.Round) {
+	began, bytes := r.Submitted()
+	if began == s.timed {
+		return
+	}
+	s.timed = began
+	now, several := s.cfg.Now(), bytes > r.Bytes()
+	s.cfg.slow.add(began, now)
+	if !s.inline.active.Load() { // inlineTurn measures itself
+		s.cfg.contention.add(s.id, began, now, false)
+		s.inline.backlog.addOwn(several)
+	}
+	if s.repl != nil && s.repl.receiver == nil {
+		s.repl.measureOwn(now-began, several && bytes > wal.DefaultMaxRoundBytes)
+	}
+}
+
 // flushed is called in round order when a round has reached the disk. It takes over the reference to r.
 func (s *Shard) flushed(r *wal.Round, err error) {
+	s.timeWrite(r)
 	if s.repl != nil {
 		s.repl.flushed(r, err)
 		return

@@ -18,7 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Config is shared by the shards of one engine, and immutable.
+// Config is shared by the shards of one engine. Its exported fields are immutable.
 type Config struct {
 	runloop.Env
 	// Pin binds each shard's thread to a CPU.
@@ -39,6 +39,9 @@ type Config struct {
 	Quarantined func(journal int, report wal.QuarantineReport)
 	// Dropped reports that a journal no longer holds the topics for which deleted is true.
 	Dropped func(journal int, deleted func(topic uint16) bool)
+
+	contention contention
+	slow       slowDisk
 }
 
 // Coordinator is what the shards need of the coordinator; package coord documents the methods. None is called for each

@@ -108,14 +108,11 @@ func (h *heldAppends) hold(s *Shard, a *response) bool {
 	if !a.typed.Transactional || s.id == 0 || s.repl == nil {
 		return false
 	}
-	newest := wal.RoundNumber(0)
-	for i := 0; i < s.inFlight.Len() && s.inFlight.At(i).repl.emitted; i++ {
-		newest = s.inFlight.At(i).round
+	n := s.repl.emitted()
+	if n > 0 {
+		h.Push(heldAppend{*a, s.inFlight.At(n - 1).round})
 	}
-	if newest != 0 {
-		h.Push(heldAppend{*a, newest})
-	}
-	return newest != 0
+	return n > 0
 }
 
 // release reports the outcomes that need not wait any longer. Once this node stops leading, it takes no cut and accepts

@@ -15,6 +15,7 @@ import (
 // event loop that has little work and finds the shard asleep runs the shard's turn on its own thread: it gathers,
 // writes, commits, responds and delivers. A delivery loop does the same for its ledger records. Requests that arrive
 // meanwhile wait in the sockets and form the next round. Under load the shards do not sleep, and nothing runs inline.
+// contention.go covers the loads under which they would.
 
 const (
 	// inlineRequests and inlineBytes bound a batch that may run inline.
@@ -49,6 +50,7 @@ type inlineDisk struct {
 	alarm  alarm
 	// average is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	average, pausedUntil time.Duration
+	backlog              socketBacklog
 	// urgent: an inline turn has committed something that the coordinator must see at once.
 	urgent bool
 	// active: an inline turn is running, and its thread checks the inbox again afterwards. It is set under driving.
@@ -157,14 +159,14 @@ func (s *Shard) runInline() (urgent bool) {
 func (s *Shard) inlineTurn() (rouse bool) {
 	l := &s.inline
 	now := s.cfg.Now()
-	if !l.available || now < l.pausedUntil {
+	if !l.available || now < l.pausedUntil || s.cfg.slow.on.Load() {
 		return true
 	}
 	l.active.Store(true)
 	defer l.active.Store(false)
 	s.take()
 	s.gather()
-	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes || s.repl != nil && !s.repl.steady() {
+	if !s.mayWriteInline() {
 		return true
 	}
 	s.journal.SetDisk(l)
@@ -189,7 +191,23 @@ func (s *Shard) inlineTurn() (rouse bool) {
 	if s.nudgeAt != 0 {
 		next = min(next, s.nudgeAt)
 	}
+	if wrote {
+		waited := s.cfg.contention.add(s.id, began, s.cfg.Now(), true)
+		l.backlog.addInline(waited && s.repl != nil && !s.repl.leading)
+	}
 	return l.alarm.move(next) || !s.idle() && !s.hold.active || s.mustPoll()
+}
+
+// mayWriteInline reports whether an inline turn may write what it has taken in, if anything.
+func (s *Shard) mayWriteInline() bool {
+	_, bytes := s.journal.Gathered()
+	switch {
+	case bytes > wal.DefaultInlineRoundBytes || s.repl != nil && !s.repl.steady():
+		return false
+	case bytes == 0 && (s.repl == nil || s.repl.incoming.Len() == 0):
+		return true // only a follower's acknowledgement, for example
+	}
+	return !s.cfg.contention.high.Load() && !s.inline.backlog.exists()
 }
 
 // scheduleStep follows an inline write, after which the shard's goroutine must step the journal within nudgeAfter. An
@@ -214,8 +232,8 @@ func (l *inlineDisk) account(now, took time.Duration) {
 // RunInline handles, on the caller's thread, work that was queued without a wake-up. control says that the coordinator
 // got some too.
 //
-// If that commits a round, it pauses for the rest of interval. Requests gather in the sockets meanwhile and share the
-// next flush. Holding the round open instead would wake a thread for each of them.
+// If that commits a round, or would have but for contention, it pauses for the rest of interval. Requests gather in the
+// sockets meanwhile and share the next flush. Holding the round open instead would wake a thread for each of them.
 func (set Set) RunInline(control bool, interval time.Duration) {
 	cfg := set[0].cfg
 	if interval == 0 || cfg.Stepped || cfg.Coordinator.Streaming() {
@@ -224,7 +242,7 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 	}
 	began, before := cfg.Now(), set.rounds()
 	set.runInline(control)
-	if set.rounds() == before {
+	if set.rounds() == before && !cfg.contention.high.Load() {
 		return
 	}
 	// time.Sleep would round up to a millisecond.

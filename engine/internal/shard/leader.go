@@ -53,6 +53,7 @@ type followerState struct {
 func (r *replication) depose(f *port.Refusal) {
 	r.leading, r.opening, r.probing, r.opened, r.probed = false, false, false, nil, nil
 	r.deposed = f
+	r.s.journal.SetSlow(false)
 	r.s.refuseUncommitted(f)
 	r.s.journal.Discard()
 	r.s.hold.release()
@@ -86,17 +87,19 @@ func (r *replication) lead(epoch replica.Epoch, opened func(replica.End)) error 
 	return nil
 }
 
-// seal submits the gathering round and ships it at once, so that the disks of all nodes work at the same time.
+// seal submits the gathering round and ships it at once, so that the disks of all nodes work at the same time. The
+// round waits for this node's previous write. If the disk is slow, it is enough that the followers have committed it.
 func (r *replication) seal() {
 	s := r.s
+	s.journal.SetSlow(s.cfg.slow.on.Load())
 	records, _ := s.journal.Gathered()
 	if s.journal.Busy() || s.journal.Err() != nil || records == 0 && !r.opening && !r.probing {
 		return
 	}
-	if records > 0 && s.holdRound(records) {
+	prev, ahead := r.log.Last(), s.journal.DeviceFull()
+	if ahead && r.log.Commit() < prev.Index || records > 0 && s.holdRound(records) {
 		return
 	}
-	prev := r.log.Last()
 	point := replica.Point{Epoch: r.epoch, Index: prev.Index + 1}
 	var flags wal.RoundFlags
 	if r.opening {
@@ -124,6 +127,13 @@ func (r *replication) seal() {
 		s.freeLists = s.freeLists[:n-1]
 	}
 	r.ship()
+	if ahead && !r.ranAhead {
+		r.ranAhead = true
+		r.logger.Debug("the leader's disk is slow; rounds no longer wait for it", logevent.AheadOfDisk.Attr())
+	}
+	if ahead && mutant.Is("waiting-round-votes") {
+		r.log.Flushed(stamp.Ticket)
+	}
 }
 
 // throttled reports whether publishes must wait so that a follower can catch up.

@@ -16,6 +16,7 @@ type pace struct {
 	estimate int64 // nanoseconds
 	samples  int
 	known    atomic.Int64 // the estimate, once there are minSamples
+	recent   recentSamples
 }
 
 const (
@@ -25,7 +26,18 @@ const (
 	minSamples = 32
 )
 
+// recentSamples has the last three samples, newest first; 0 is none. One goroutine adds, and any may read.
+type recentSamples [3]atomic.Int64
+
+func (r *recentSamples) add(d time.Duration) { r[2].Store(r[1].Swap(r[0].Swap(max(int64(d), 1)))) }
+
+func (r *recentSamples) get() (newest, fastest, median time.Duration) {
+	a, b, c := time.Duration(r[0].Load()), time.Duration(r[1].Load()), time.Duration(r[2].Load())
+	return a, min(a, b, c), max(min(a, b), min(max(a, b), c))
+}
+
 func (p *pace) add(d time.Duration) {
+	p.recent.add(d)
 	sample, step := max(int64(d), 1), max(p.estimate/paceStep, 1)
 	switch {
 	case p.estimate == 0:
@@ -73,12 +85,13 @@ func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bo
 func (r *replication) replicas() []port.ReplicaStats {
 	r.progress.mu.Lock()
 	defer r.progress.mu.Unlock()
-	list := []port.ReplicaStats{{Node: r.self, Pace: r.paces[0].get()}}
+	paces := currentPaces(r.paces)
+	list := []port.ReplicaStats{{Node: r.self, Pace: paces[0]}}
 	if !r.progress.log.Leading {
 		return list
 	}
 	for i, id := range r.others {
-		st := port.ReplicaStats{Node: id, Pace: r.paces[i+1].get()}
+		st := port.ReplicaStats{Node: id, Pace: paces[i+1]}
 		for _, p := range r.progress.log.Peers {
 			if p.Node == id {
 				st.LagBytes = p.LagBytes
@@ -89,19 +102,30 @@ func (r *replication) replicas() []port.ReplicaStats {
 	return list
 }
 
-// measure takes a follower's acknowledgement as a sample of its pace, unless it is catching up.
-func (r *replication) measure(peer replica.NodeID, epoch replica.Epoch, index replica.Index) {
+// measureOwn takes a write as a sample of this node's pace. A leader's large backlog takes longer than the followers'
+// single rounds even on an equal disk, so it stays out of the estimate.
+func (r *replication) measureOwn(took time.Duration, backlog bool) {
+	if backlog && r.leading {
+		r.paces[0].recent.add(took)
+	} else {
+		r.paces[0].add(took)
+	}
+}
+
+// measure takes a follower's acknowledgement as a sample of its pace, unless it is catching up. The time of arrival
+// counts, because the shard may have been blocked in its own write since.
+func (r *replication) measure(peer replica.NodeID, epoch replica.Epoch, index replica.Index, arrived time.Duration) {
 	i := slices.Index(r.others, peer)
 	if i < 0 || !r.leading || epoch != r.epoch || index <= r.followers[i].measured {
 		return
 	}
-	h, now := &r.followers[i], r.s.cfg.Now()
-	if h.catchupTracker.update(now, index, r.log.Last().Index) {
+	h := &r.followers[i]
+	if h.catchupTracker.update(arrived, index, r.log.Last().Index) {
 		return
 	}
 	if sealed := r.sealedAt(index); sealed != 0 {
 		h.measured = index
-		r.paces[i+1].add(now - sealed)
+		r.paces[i+1].add(arrived - sealed)
 	}
 }
 
@@ -128,8 +152,32 @@ func (r *replication) joined(peer replica.NodeID) {
 // Paces returns the nodes, this one first, and how long rounds take to reach each one's disk; 0 is unknown.
 func (s *Shard) Paces() (ids []replica.NodeID, paces []time.Duration) {
 	r := s.repl
-	for i := range r.paces {
-		paces = append(paces, r.paces[i].get())
+	return append([]replica.NodeID{r.self}, r.others...), currentPaces(r.paces)
+}
+
+// currentPaces returns the estimates, this node's first. They follow a very slow disk too late, because it yields few
+// samples. So if this node's last three writes were all slow, it returns the fastest of those, and the median of the
+// last three for the others, whose disks may have become slow at the same time.
+func currentPaces(paces []pace) []time.Duration {
+	list := make([]time.Duration, len(paces))
+	_, own, _ := paces[0].recent.get()
+	for i := range paces {
+		switch {
+		case own <= slowFlush:
+			list[i] = paces[i].get()
+		case i == 0:
+			list[i] = own
+		default:
+			_, _, list[i] = paces[i].recent.get()
+		}
 	}
-	return append([]replica.NodeID{r.self}, r.others...), paces
+	return list
+}
+
+// Resample makes a leader seal a round, even an empty one, if its last write was slow but not all of the last three.
+// A slow disk is then recognized without further traffic.
+func (s *Shard) Resample() {
+	if newest, fastest, _ := s.repl.paces[0].recent.get(); newest > slowFlush && fastest <= slowFlush {
+		s.do(func() { s.repl.probing = s.repl.leading })
+	}
 }

@@ -18,7 +18,7 @@ func (s *Shard) Round(from replica.NodeID, a *peerwire.Append, payload peerwire.
 // Flushed takes a follower's acknowledgement.
 func (s *Shard) Flushed(from replica.NodeID, f *peerwire.Flushed) (inline bool) {
 	pf := newFrame(frameFlushed, from, nil)
-	pf.flushed = *f
+	pf.flushed, pf.arrived = *f, s.cfg.Now()
 	return s.deliver(pf, true)
 }
 

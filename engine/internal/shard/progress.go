@@ -73,10 +73,9 @@ func (r *replication) report() {
 		q.LagBytes = r.lagOf(q.Flushed)
 	}
 	stalled := time.Duration(0)
-	for f, i := &r.s.inFlight, 0; i < f.Len() && stalled == 0; i++ {
-		if e := &f.At(i).repl; !e.flushed {
-			stalled = e.sealed
-		}
+	if f := &r.s.inFlight; f.Len() > 0 && !f.Back().repl.flushed {
+		stalled = r.s.journal.WritingSince()
+		r.s.timer.stats.Flushing.Store(int64(stalled)) // a backlog goes to the disk without a seal
 	}
 	gathered, _ := r.s.journal.Gathered()
 	g := &r.progress

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,6 +63,7 @@ type peerFrame struct {
 	reject  peerwire.Reject
 	bulk    peerwire.BulkFrame
 	payload peerwire.Payload
+	arrived time.Duration // of a frameFlushed
 }
 
 var framePool = sync.Pool{New: func() any { return new(peerFrame) }}
@@ -126,6 +128,8 @@ type replication struct {
 	deposed *port.Refusal
 	// opening and probing: the epoch's opening round, or a probe's round, must be sealed even if it is empty.
 	opening, probing bool
+	// ranAhead: it has sealed a round without waiting for its slow disk.
+	ranAhead bool
 	// opened and probed are the callbacks of Lead and Probe.
 	opened func()
 	probed func(replica.Index)
@@ -185,9 +189,9 @@ func (r *replication) handle(pf *peerFrame) {
 	case frameFlushed:
 		f := &pf.flushed
 		if i := slices.Index(r.others, pf.peer); i >= 0 && r.leading && f.Epoch == r.epoch {
-			r.acks[i].acknowledged(f.Index, r.s.cfg.Now(), r.sealedAt)
+			r.acks[i].acknowledged(f.Index, pf.arrived, r.sealedAt)
 		}
-		r.measure(pf.peer, f.Epoch, f.Index)
+		r.measure(pf.peer, f.Epoch, f.Index, pf.arrived)
 		if r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
 			r.advance()
 		}
@@ -255,7 +259,6 @@ func (r *replication) flushed(round *wal.Round, err error) {
 		if e := f.At(i); e.repl.ticket == ticket {
 			e.repl.flushed, at = true, i
 			r.s.timer.flushed(&e.times)
-			r.paces[0].add(r.s.cfg.Now() - e.repl.sealed)
 			break
 		}
 	}
@@ -280,6 +283,12 @@ func (r *replication) flushed(round *wal.Round, err error) {
 	r.advance()
 }
 
+// emitted returns how many rounds at the front of Shard.inFlight are committed. A slow disk can leave thousands there.
+func (r *replication) emitted() int {
+	f := &r.s.inFlight
+	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.emitted })
+}
+
 // advance responds to the producers of committed rounds, and hands those that are also flushed here to the coordinator
 // and the store.
 func (r *replication) advance() {
@@ -287,13 +296,10 @@ func (r *replication) advance() {
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
 	}
-	for i := range s.inFlight.Len() {
+	for i := r.emitted(); i < s.inFlight.Len(); i++ {
 		e := s.inFlight.At(i)
 		if e.repl.point.Index > commit {
 			break
-		}
-		if e.repl.emitted {
-			continue
 		}
 		e.repl.emitted = true
 		if r.leading {

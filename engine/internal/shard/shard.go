@@ -123,6 +123,8 @@ type Shard struct {
 	closing, ended bool
 	// published is the newest round that the coordinator and the store were given.
 	published wal.RoundNumber
+	// timed is when the last write that timeWrite saw was submitted.
+	timed time.Duration
 	// unwritten is the newest round that recovery could not write to segments because the disk was full, or 0.
 	unwritten wal.RoundNumber
 	// sweepBytes were committed since the last sweep request.
@@ -218,6 +220,7 @@ func (s *Shard) begin() error {
 	s.inline.on, _ = d.(executor)
 	s.device.Set(d)
 	s.journal.SetDisk(d)
+	s.journal.SetClock(s.cfg.Now)
 	s.journal.OnFlushed(s.flushed)
 	return nil
 }

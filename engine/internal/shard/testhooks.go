@@ -25,6 +25,9 @@ func (h TestHooks) InlinePaused() bool {
 	return h.s.inline.pausedUntil > 0
 }
 
+// ForgiveStalls ends the state of a slow disk, which an overloaded machine could prolong without limit.
+func (h TestHooks) ForgiveStalls() { h.s.cfg.slow.on.Store(false) }
+
 // HeldTrims returns how many partitions have trims that wait for a backup.
 func (h TestHooks) HeldTrims() int {
 	n, l := make(chan int), h.s.store

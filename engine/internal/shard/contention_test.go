@@ -1,0 +1,58 @@
+package shard
+
+import (
+	"testing"
+	"time"
+)
+
+func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
+	const us = time.Microsecond
+	for _, c := range []struct {
+		name         string
+		shards       int
+		takes, gap   time.Duration
+		inline, want bool
+	}{
+		{"queued for one thread", 8, 500 * us, 5 * us, true, true},
+		{"queued on a faster disk", 8, 100 * us, 5 * us, true, true},
+		{"overlapping on their own threads", 8, 500 * us, -100 * us, false, true},
+		{"in turn on their own threads", 8, 500 * us, 5 * us, false, false},
+		{"one waiting publisher", 8, 500 * us, 60 * us, true, false},
+		{"writes that cost less than a wake-up", 8, 20 * us, 5 * us, true, false},
+		{"one shard", 1, 500 * us, 5 * us, true, false},
+	} {
+		var x contention
+		now := time.Second
+		write := func(n int, gap time.Duration) {
+			for i := range n {
+				now += gap + c.takes
+				x.add(i%c.shards, now-c.takes, now, c.inline)
+			}
+		}
+		if write(collisionWindow, c.gap); x.high.Load() != c.want {
+			t.Errorf("%s: high is %t", c.name, !c.want)
+		}
+		if write(3*collisionWindow, time.Millisecond); x.high.Load() {
+			t.Errorf("%s: still high at low load", c.name)
+		}
+	}
+}
+
+func TestSocketBacklog_LastsWhileRoundsShareWrites(t *testing.T) {
+	var b socketBacklog
+	for i := range 10 * backlogStreak {
+		b.addInline(i%backlogStreak != 0)
+	}
+	if b.addOwn(true); b.exists() {
+		t.Fatal("short bursts count as a backlog")
+	}
+	b.addInline(true)
+	for i := range 10 * backlogWrites {
+		if b.addOwn(i%backlogWrites == 0); !b.exists() {
+			t.Fatalf("no backlog at write %d", i)
+		}
+	}
+	if b.addOwn(false); b.exists() {
+		t.Error("the backlog does not end")
+	}
+}

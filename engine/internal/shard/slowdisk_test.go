@@ -1,0 +1,30 @@
+package shard
+
+import (
+	"testing"
+	"time"
+)
+
+func TestSlowDisk_ForgivesOnlyAnIsolatedStallEarly(t *testing.T) {
+	var d slowDisk
+	now := time.Second
+	write := func(what string, n int, takes time.Duration, want bool) {
+		t.Helper()
+		for range n {
+			now += takes
+			d.add(now-takes, now)
+		}
+		if d.on.Load() != want {
+			t.Fatalf("%s: slow is %t", what, !want)
+		}
+	}
+	write("at the threshold", 3, slowFlush, false)
+	write("a stall", 1, 2*slowFlush, true)
+	now -= slowFlush
+	write("the same stall in another shard", 1, 2*slowFlush, true)
+	write("some fast writes", forgivenAfter-1, time.Millisecond, true)
+	write("enough of them", 1, time.Millisecond, false)
+	write("a second stall", 1, 2*slowFlush, true)
+	write("many fast writes", int(slowFor/time.Millisecond)-1, time.Millisecond, true)
+	write("for long enough", 1, time.Millisecond, false)
+}
