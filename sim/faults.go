@@ -212,6 +212,10 @@ func (s *scenario) slowDisk(h *host) bool {
 	s.w.note("the disk of node %d is slow", h.id)
 	h.slow = 20
 	s.w.after(s.w.between(time.Second, 3*time.Second), func() { h.slow = 1 })
+	if s.w.seed%sickRuns == 0 {
+		leader := s.sickenLeader()
+		s.soon(time.Second, 5*time.Second, func() { leader.flushDelay = 0 })
+	}
 	return true
 }
 

@@ -34,6 +34,9 @@ type host struct {
 	skew   time.Duration // of the wall clock
 	// slow multiplies the time that the disk takes.
 	slow time.Duration
+	// flushDelay is added to each flush. blockingFlushes counts the delayed ones that would have blocked a thread.
+	flushDelay      time.Duration
+	blockingFlushes int
 	// disks counts those that the host has had.
 	disks int
 	// capacity bounds the bytes on the disk, 0 without a bound. size is what it is when nothing else fills the disk.
@@ -118,7 +121,10 @@ func (h *host) latency(op *ring.Op, rng *rand.Rand) time.Duration {
 	var d time.Duration
 	switch op.Kind {
 	case ring.WriteSync, ring.Sync, ring.SyncDir:
-		d = time.Duration(80+rng.IntN(120)) * time.Microsecond
+		if op.Inline && h.flushDelay > 0 {
+			h.blockingFlushes++
+		}
+		return time.Duration(80+rng.IntN(120))*time.Microsecond*h.slow + h.flushDelay
 	case ring.Write, ring.Read:
 		d = time.Duration(10+rng.IntN(40)) * time.Microsecond
 	default:

@@ -38,6 +38,8 @@ var Mutants = []Mutant{
 	{"empty-disk-votes", "a node with an empty disk votes immediately", otherMessage + "|" + otherSequence + "|" + comesAgain},
 	{"candidate-skips-fetch", "an elected node leads without the rounds that it lacks", otherMessage + "|" + otherSequence + "|" + otherRecords},
 	{"answer-before-quorum", "a leader acknowledges publishes before a majority has flushed them", otherMessage + "|" + otherSequence + "|with the commit point at"},
+	{"waiting-round-votes", "a leader counts a round that waits for its slow disk as flushed",
+		otherMessage + "|" + otherSequence + "|which is durable on only"},
 	{"ack-before-flush", "a follower says that it has flushed what it has received", "says that it has flushed"},
 	{"duplicate-answered-early", "a resent publish is acknowledged before the original is committed", "with the commit point at"},
 	{"ledger-forgotten", "a new leader loses the delivery state", comesAgain},

@@ -33,6 +33,8 @@ const (
 	plotPause
 	plotFailedFlush
 	plotAbsence
+	plotSickLeaderCrash
+	plotSickLeader
 )
 
 const fullDuringCompaction = "full follower during compaction"
@@ -49,6 +51,8 @@ var plots = map[uint64]plot{
 	plotPause:            {func(_ *world, m *mix) { m.jobs = true }, (*scenario).failOverPaused, 2 * time.Second},
 	plotFailedFlush:      {nil, (*scenario).cutAfterFailedFlush, time.Second},
 	plotAbsence:          {func(_ *world, m *mix) { m.reuse = true }, (*scenario).stayAway, 5 * time.Second},
+	plotSickLeaderCrash:  {nil, (*scenario).crashSickLeader, 3 * time.Second},
+	plotSickLeader:       {withoutPowerCuts, (*scenario).outlastSickLeader, 5500 * time.Millisecond},
 }
 
 func (w *world) follows(plot uint64) bool { return w.seed%plotRuns == plot }

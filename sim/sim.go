@@ -327,7 +327,7 @@ func (s *scenario) calm() {
 	w.net.loss, w.net.jitter = 0, usualJitter
 	w.net.heal()
 	for _, h := range w.hosts {
-		h.slow = 1
+		h.slow, h.flushDelay = 1, 0
 		h.size = 0
 		h.full(0)
 		if h.paused {

@@ -37,11 +37,18 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 	if w.vouched.flushed++; w.vouched.flushed%flushedEvery != 0 {
 		return
 	}
-	newest := wal.LogIndex(0)
-	ofLog := func(p string) bool {
-		return journalFile(p) && path.Base(path.Dir(p)) == strconv.Itoa(int(f.Log))
+	if newest := w.vouched.newestRound(h, int(f.Log)); newest < wal.LogIndex(f.Index) {
+		w.fail("node %d says that it has flushed round %d of log %d, but only rounds up to %d are durable", h.id, f.Index, f.Log, newest)
 	}
-	w.vouched.each(surely(h), ofLog, func(p string, b []byte) {
+	w.count(flushedCompared)
+}
+
+// newestRound returns the highest index of a log that is durable in a host's journal.
+func (v *vouching) newestRound(h *host, log int) (newest wal.LogIndex) {
+	ofLog := func(p string) bool {
+		return journalFile(p) && path.Base(path.Dir(p)) == strconv.Itoa(log)
+	}
+	v.each(surely(h), ofLog, func(p string, b []byte) {
 		_ = wal.InspectBytes(p, b, func(f wal.Finding) error {
 			if r, ok := f.(*wal.RoundFound); ok && r.Position != nil {
 				newest = max(newest, r.Position.Point.Index)
@@ -49,10 +56,7 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 			return nil
 		})
 	})
-	if newest < wal.LogIndex(f.Index) {
-		w.fail("node %d says that it has flushed round %d of log %d, but only rounds up to %d are durable", h.id, f.Index, f.Log, newest)
-	}
-	w.count(flushedCompared)
+	return newest
 }
 
 // sends is called when a node sends a client something, and returns what the disks have then, if that is to be compared.

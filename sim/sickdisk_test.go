@@ -1,0 +1,134 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// formedWithLogs is formed with several journals on each node.
+func formedWithLogs(t *testing.T, logs int) *scenario {
+	t.Helper()
+	s := started(t, &world{seed: 1, logs: logs, rng: rand.New(rand.NewPCG(1, 1)), seen: map[string]int{}})
+	if !s.declare() {
+		t.Fatal(s.w.failed)
+	}
+	return s
+}
+
+// slowestOf publishes n messages to the partitions in turn, each after the previous one's OK and a pause. It returns
+// the longest time that one took.
+func (s *scenario) slowestOf(t *testing.T, n int, pause time.Duration) (slowest time.Duration) {
+	t.Helper()
+	w := s.w
+	c := w.dial(w.leader())
+	defer c.close()
+	for i := range n {
+		sent, ok := w.now, false
+		m := protocol.Pub{TopicID: s.topic, Partition: uint16(i % partitions), Value: make([]byte, 100)}
+		c.publish(m, func(_ protocol.PubResult, err error) { ok = err == nil })
+		if w.run(sent+5*time.Second, func() bool { return ok }); !ok {
+			t.Fatalf("publish %d was not acknowledged: %s", i, w.report())
+		}
+		slowest = max(slowest, w.now-sent)
+		w.run(w.now+pause, nil)
+	}
+	return slowest
+}
+
+func (s *scenario) awaitSuccessor(t *testing.T, old *host, deadline time.Duration) {
+	t.Helper()
+	w := s.w
+	old.node.OnRequestsStuck(func() { t.Error("requests count as stuck although no thread is blocked") })
+	replaced := func() bool { return w.leader() != nil && w.leader() != old }
+	if w.run(deadline, replaced); !replaced() || !old.said[logevent.SlowLeaderTransfers] {
+		t.Fatalf("the slow leader has not handed over: %s", w.report())
+	}
+	t.Logf("another node leads %v before the deadline", deadline-w.now)
+	w.run(w.now+time.Second, nil)
+}
+
+func TestSickDisk_TheFollowersCommitAndOneTakesOver(t *testing.T) {
+	for _, logs := range []int{1, 3} {
+		for _, delay := range []time.Duration{80 * time.Millisecond, 300 * time.Millisecond} {
+			t.Run(fmt.Sprintf("%d logs, %v", logs, delay), func(t *testing.T) {
+				s := formedWithLogs(t, logs)
+				healthy := s.slowestOf(t, 100, 0)
+				old, deadline := s.w.leader(), s.w.now+slowDiskBound
+				old.flushDelay = delay
+				s.slowestOf(t, 1, 2*delay)
+				// More than wal.MaxRoundsInFlight, but few enough for the simulator's small journals.
+				if took := s.slowestOf(t, 80, 0); took > 2*healthy {
+					t.Errorf("a publish took %v, and at most %v with healthy disks", took, healthy)
+				}
+				if old.blockingFlushes > 1 {
+					t.Errorf("%d slow writes blocked a thread, want only the first", old.blockingFlushes)
+				}
+				s.awaitSuccessor(t, old, deadline)
+			})
+		}
+	}
+}
+
+func TestSickDisk_OnePublishIsEnoughEvenAfterATransfer(t *testing.T) {
+	s := formedWithLogs(t, 3)
+	w := s.w
+	w.run(w.now+time.Second, nil)
+	old := w.hosts[w.leader().id%3]
+	s.transferLeadership(old)
+	if w.run(w.now+2*time.Second, nil); w.leader() != old {
+		t.Fatalf("the transfer failed: %s", w.report())
+	}
+	old.flushDelay = 300 * time.Millisecond
+	s.slowestOf(t, 1, 0)
+	s.awaitSuccessor(t, old, w.now+slowDiskBound)
+}
+
+func TestSickDisk_TheLeaderStaysIfAMajorityIsSlow(t *testing.T) {
+	const ms = time.Millisecond
+	for _, delays := range [][3]time.Duration{ // the leader's first
+		{80 * ms, 80 * ms, 80 * ms}, {300 * ms, 300 * ms, 300 * ms}, {300 * ms, 80 * ms, 80 * ms},
+		{300 * ms, 300 * ms, 0},
+		{1500 * ms, 200 * ms, 200 * ms}, // rounds wait for longer than a flush may take
+	} {
+		t.Run(fmt.Sprint(delays), func(t *testing.T) {
+			s := formedWithLogs(t, 2)
+			s.slowestOf(t, 120, 0) // the estimates say that all are fast
+			leader, followers := s.roles()
+			epoch := leader.node.Status().Epoch
+			leader.flushDelay, followers[0].flushDelay, followers[1].flushDelay = delays[0], delays[1], delays[2]
+			s.slowestOf(t, 100, 100*ms)
+			s.w.run(s.w.now+slowDiskBound, nil)
+			if st := leader.node.Status(); !st.Serving || st.Epoch != epoch || leader.said[logevent.DiskStalled] {
+				t.Errorf("the leader of epoch %d is now %+v: %s", epoch, st, s.w.report())
+			}
+		})
+	}
+}
+
+func TestSickDisk_WithOneFollowerAnOKWaitsForTheLeadersFlush(t *testing.T) {
+	s := formed(t)
+	leader, followers := s.roles()
+	leader.flushDelay = 80 * time.Millisecond
+	s.slowestOf(t, 20, 10*time.Millisecond)
+	followers[0].kill()
+	for range 5 {
+		if took := s.slowestOf(t, 1, 0); took < leader.flushDelay {
+			t.Errorf("a publish was acknowledged after %v", took)
+		}
+	}
+}
+
+func TestSickDisk_ALeaderCrashesWithManyUnflushedRounds(t *testing.T) {
+	sum := RunMany(ManyOptions{First: plotSickLeaderCrash, Stride: plotRuns, Count: 6, Run: Options{Logs: -1}})
+	for _, f := range sum.Failures {
+		t.Errorf("seed %d: %s\n%s", f.Seed, f.Failure, f.Trace)
+	}
+	if sum.In[crashWhileAhead] == 0 {
+		t.Errorf("no run had a %s", crashWhileAhead)
+	}
+}
