@@ -32,10 +32,6 @@ type Partition struct {
 	passes, discarded uint64
 }
 
-func (p *Partition) stream() wal.StreamID {
-	return wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.partition}
-}
-
 // inUse returns the parcels before the partition's start.
 func (p *Partition) inUse() []*parcel { return p.parcels[:p.search(p.log.First)] }
 

@@ -63,10 +63,9 @@ type pass struct {
 	planned, reclaims bool
 	refusals          int
 
-	// The range is read at next. data has the records up to dataEnd, in the memory of held.
-	next, dataEnd wal.Sequence
-	data          []byte
-	held          logread.Owner
+	// The range is read at next. unpaid is the rest of the records in memory: those that a walk jumps over cost too.
+	next   wal.Sequence
+	unpaid []byte
 
 	// In step 2, merged is what becomes of the consecutive parcels in sources. changed says that it has to be written.
 	merged  draft
@@ -104,23 +103,28 @@ func (ps *pass) finish(err error) {
 }
 
 // begin runs as a task of the store. Rows that are garbage may have the keys that the pass is going to use.
-func (ps *pass) begin() { ps.store.Sweep(ps.step(ps.sample)) }
+func (ps *pass) begin() {
+	ps.store.it = ps.store.reads.Iterator(ps.part.log, logread.Options{Pin: true})
+	ps.store.Sweep(ps.step(ps.sample))
+}
 
 // sample reads the age and the size of the oldest uncompacted messages.
 func (ps *pass) sample() {
 	p := ps.part
 	ps.first, ps.next = p.start(), p.start()
-	if p.messages() == 0 || p.sampled == ps.first {
-		ps.findSurvivors()
-		return
+	if p.messages() > 0 && p.sampled != ps.first {
+		var hit logread.Hit
+		if !ps.store.it.Peek(ps.first, &hit) {
+			ps.load(ps.sample)
+			return
+		}
+		first, size := hit.Record.Sequence, len(hit.Data)
+		p.sampled, p.oldestMs = ps.first, hit.Record.TimestampMs
+		for hit.Advance() {
+		}
+		p.messageBytes = uint64(size) / uint64(hit.Record.Last()+1-first)
 	}
-	ps.load(func() {
-		var rec wal.Record
-		wal.PeekRecord(ps.data, &rec)
-		p.sampled, p.oldestMs = ps.first, rec.TimestampMs
-		p.messageBytes = uint64(len(ps.data)) / uint64(ps.dataEnd-rec.Sequence)
-		ps.findSurvivors()
-	})
+	ps.findSurvivors()
 }
 
 // findSurvivors is step 1.
@@ -310,7 +314,7 @@ func (ps *pass) copySurvivors() {
 	keep := func(m *message) bool {
 		return ps.survivors.has(m.seq) && (!m.tombstone || !mutant.Is("tombstone-dropped-early"))
 	}
-	ps.walk(func(rec *wal.Record) error {
+	ps.walk(func(rec *wal.Record, _ bool) error {
 		ps.next = ps.survivors.next(rec.Last()+1, ps.end)
 		return k.add(rec, keep)
 	}, func() {
@@ -342,9 +346,10 @@ func (ps *pass) writeDrafts(keep int, then func()) {
 }
 
 // walk visits the record at next, which visit advances, until next reaches end. It writes the buffers that fill up.
-func (ps *pass) walk(visit func(*wal.Record) error, then func()) {
+func (ps *pass) walk(visit func(rec *wal.Record, aborted bool) error, then func()) {
 	again := func() { ps.walk(visit, then) }
 	var rec wal.Record
+	var hit logread.Hit
 	for work := 0; ps.next < ps.end; {
 		switch {
 		case len(ps.packer.drafts) > 1:
@@ -356,16 +361,23 @@ func (ps *pass) walk(visit func(*wal.Record) error, then func()) {
 		case work >= turnBytes:
 			ps.later(again)
 			return
-		case ps.next >= ps.dataEnd && !ps.loadTail():
+		case !ps.store.it.Holds(ps.next):
+			ps.unpaid = nil
+		}
+		kind, _ := ps.store.it.Seek(ps.next, &hit)
+		switch {
+		case kind == logread.Pending:
 			ps.load(again)
 			return
-		case !ps.part.log.Knows(ps.next):
-			ps.part.log.LoadAborted(ps.next, ps.step(again))
+		case kind != logread.Record && kind != logread.Aborted:
+			ps.finish(errMissing)
 			return
+		case ps.unpaid == nil:
+			ps.unpaid = hit.Data
 		}
-		size := wal.PeekRecord(ps.data, &rec)
-		if ps.data = ps.data[size:]; rec.Last() >= ps.next {
-			if err := visit(&rec); err != nil {
+		size := wal.PeekRecord(ps.unpaid, &rec)
+		if ps.unpaid = ps.unpaid[size:]; rec.Last() >= ps.next {
+			if err := visit(&rec, kind == logread.Aborted); err != nil {
 				ps.finish(err)
 				return
 			}
@@ -378,50 +390,27 @@ func (ps *pass) walk(visit func(*wal.Record) error, then func()) {
 	ps.later(then)
 }
 
-// loadTail gets the records from next on if they are in memory.
-func (ps *pass) loadTail() bool {
-	if !ps.part.log.InTail(ps.next) {
-		return false
-	}
-	var hit logread.Hit
-	ps.part.log.Find(new(logread.Position), ps.next, &hit)
-	data := hit.Data
-	for hit.Advance() {
-	}
-	ps.hold(data, hit.Record.Last()+1, hit.Owner)
-	return true
-}
-
-// load gets the records from next on.
-func (ps *pass) load(then func()) {
-	if ps.loadTail() {
-		then()
-		return
-	}
-	ps.store.readPatiently(ps.part.stream(), ps.next, turnBytes, func(c *wal.Chunk, err error) {
-		if err == nil && c.First > ps.next {
-			err = errMissing
-		}
-		if err == nil {
-			ps.hold(c.Bytes(), c.Last()+1, c)
-		}
-		ps.step(then)(err)
-	})
-}
-
 var errMissing = errors.New("messages are missing from the partition's segments")
 
-func (ps *pass) hold(data []byte, end wal.Sequence, owner logread.Owner) {
-	ps.release()
-	owner.Retain()
-	ps.data, ps.dataEnd, ps.held = data, end, owner
-	ps.store.holder = ps
+// load reads what the iterator lacks at next. Only records count against the task's rate.
+func (ps *pass) load(then func()) {
+	done := func(_ *wal.Chunk, err error) { ps.step(then)(err) }
+	read := func(done func(*wal.Chunk, error)) {
+		ps.store.it.Load(wal.ReadRequest{From: ps.next, MaxBytes: turnBytes}, func(o logread.Outcome) {
+			if o.Err == nil && o.Next > o.From {
+				o.Err = errMissing
+			}
+			done(o.Chunk, readError(ps.part.log, &o))
+		})
+	}
+	if ps.store.it.Undecided(ps.next) {
+		read(done)
+	} else {
+		ps.store.patiently(read, done)
+	}
 }
 
 func (ps *pass) release() {
-	if ps.held != nil {
-		ps.held.Release()
-		ps.store.holder = nil
-	}
-	ps.data, ps.dataEnd, ps.held = nil, 0, nil
+	ps.store.it.Close()
+	ps.unpaid = nil
 }

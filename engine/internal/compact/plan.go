@@ -99,7 +99,7 @@ func (pl *plan) measureRange() {
 	slices.SortFunc(pl.rewrites, func(a, b rewrite) int { return cmp.Compare(a.cause, b.cause) })
 	pl.budget, k.parcelBytes, k.drafts = ps.store.space(), 0, nil
 	ps.next = ps.survivors.next(ps.first, ps.end)
-	ps.walk(func(rec *wal.Record) error {
+	ps.walk(func(rec *wal.Record, _ bool) error {
 		pl.consider(rec.Sequence)
 		if ps.next = ps.survivors.next(rec.Last()+1, ps.end); pl.written > pl.budget.most() {
 			ps.next = ps.end

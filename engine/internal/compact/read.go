@@ -1,7 +1,7 @@
 package compact
 
 import (
-	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -16,9 +16,7 @@ const (
 	maxReadTries = 500
 )
 
-// Read is wal.Store.Read for the partition. Where a parcel has the first message that is asked for, the result is the
-// rest of that parcel: a chunk of another stream, whose records may have gaps. Any other result has to be discarded if
-// the partition's start has moved meanwhile.
+// Read implements logread.Survivors.
 func (p *Partition) Read(req *wal.ReadRequest) {
 	pc := p.parcelFor(req)
 	if pc == nil {
@@ -52,7 +50,7 @@ func (p *Partition) parcelFor(req *wal.ReadRequest) *parcel {
 func rest(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chunk, error) {
 	from := req.From
 	if req.ByTime {
-		all, err := unpack(c, pc, pc.first)
+		all, err := pc.place().Unpack(c, pc.first)
 		if err != nil {
 			return nil, err
 		}
@@ -61,24 +59,15 @@ func rest(c *wal.Chunk, pc *parcel, req *wal.ReadRequest) (*wal.Chunk, error) {
 		}
 		from = rec.Sequence
 	}
-	records, err := unpack(c, pc, from)
+	records, err := pc.place().Unpack(c, from)
 	if err == nil {
 		records.Retain()
 	}
 	return records, err
 }
 
-// unpack returns a parcel's records from one on, in the memory of c.
-func unpack(c *wal.Chunk, pc *parcel, from wal.Sequence) (*wal.Chunk, error) {
-	records, err := c.Embedded(from)
-	if err == nil && (records == nil || records.Last() != pc.last || records.First < pc.first) {
-		err = errParcel(c.First)
-	}
-	return records, err
-}
-
-func errParcel(at wal.Sequence) error {
-	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", at, Topic, wal.ErrCorrupt)
+func (pc *parcel) place() logread.Parcel {
+	return logread.Parcel{Topic: Topic, At: pc.at, First: pc.first, Last: pc.last}
 }
 
 // isIn reports whether the first record of c has the size and the first message that the row names.
@@ -93,10 +82,10 @@ func (pc *parcel) isIn(c *wal.Chunk) bool {
 
 // readParcel lends a chunk that begins with the parcel's record to then, possibly before it returns.
 func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
-	at := pc.at
+	place := pc.place()
 	done := func(c *wal.Chunk, err error) {
 		if err == nil && !pc.isIn(c) {
-			c, err = nil, errParcel(at)
+			c, err = nil, place.Damaged()
 		}
 		if err == nil || errors.Is(err, wal.ErrCorrupt) {
 			pc.damaged = err != nil
@@ -104,55 +93,27 @@ func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 		then(c, err)
 	}
 	if pc.lost() {
-		done(nil, errParcel(at))
+		done(nil, place.Damaged())
 		return
 	}
-	if s.log.InTail(at) {
-		var hit logread.Hit
-		s.log.Find(new(logread.Position), at, &hit)
-		done(wal.ChunkOf(s.stream, bytes.Clone(hit.Data[:hit.Size])), nil)
-		return
-	}
-	s.read(s.stream, at, 1, func(c *wal.Chunk, err error) {
+	s.reads.Get(s.log, place.At, 1, func(o logread.Outcome) {
 		switch {
-		case err == nil && c.First == at:
-			done(c, nil)
-		case pc.at != at: // it was moved
+		case o.Err == nil && o.Next == place.At:
+			done(o.Head(s.log), nil)
+		case pc.at != place.At: // it was moved
 			s.readParcel(pc, then)
-		case err == nil:
-			done(nil, errParcel(at))
 		default:
-			done(nil, err)
+			done(nil, cmp.Or(readError(s.log, &o), place.Damaged()))
 		}
 	})
 }
 
-// read lends records from the segments to then, in a later turn. Records that are not there yet are reported like a
-// lack of memory, after which every caller tries again shortly.
-func (s *Store) read(stream wal.StreamID, from wal.Sequence, maxBytes int, then func(*wal.Chunk, error)) {
-	req := &wal.ReadRequest{Stream: stream, From: from, MaxBytes: maxBytes, Nested: stream == s.stream}
-	req.Done = func(r *wal.ReadRequest) {
-		release := func() {
-			if r.Chunk != nil {
-				r.Chunk.Release()
-			}
-		}
-		posted := s.cfg.Ledger.Do(func() {
-			defer release()
-			switch {
-			case r.Err != nil || r.Chunk != nil:
-				then(r.Chunk, r.Err)
-			case from < r.Oldest:
-				then(nil, fmt.Errorf("%v begins at record %d, after %d: %w", stream, r.Oldest, from, wal.ErrCorrupt))
-			default:
-				then(nil, wal.ErrNoMemory)
-			}
-		})
-		if !posted {
-			release()
-		}
+// readError returns the error of a read for records that no trim may have removed.
+func readError(p *logread.Partition, o *logread.Outcome) error {
+	if errors.Is(o.Err, logread.ErrNotReadable) && o.From < o.Oldest {
+		return fmt.Errorf("%v begins at record %d, after %d: %w", p.Stream, o.Oldest, o.From, wal.ErrCorrupt)
 	}
-	s.cfg.Read(req)
+	return o.Err
 }
 
 // patiently repeats a task's read while it lacks memory.
@@ -169,16 +130,11 @@ func (s *Store) patiently(read func(then func(*wal.Chunk, error)), then func(*wa
 	s.later(func() { read(done) })
 }
 
-// readPatiently is read for a task.
-func (s *Store) readPatiently(stream wal.StreamID, from wal.Sequence, maxBytes int, then func(*wal.Chunk, error)) {
-	s.patiently(func(done func(*wal.Chunk, error)) { s.read(stream, from, maxBytes, done) }, then)
-}
-
 // readWhole lends all records of a parcel to a task.
 func (s *Store) readWhole(pc *parcel, then func(records []byte, err error)) {
 	s.patiently(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
 		if s.spend(pc.bytes); err == nil {
-			c, err = unpack(c, pc, pc.first)
+			c, err = pc.place().Unpack(c, pc.first)
 		}
 		if err != nil {
 			then(nil, err)

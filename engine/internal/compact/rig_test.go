@@ -45,6 +45,7 @@ func newRig(t *testing.T, l limits) *rig {
 	r := &rig{t: t, limits: l, book: ledger.NewBook(nil, nil), now: time.Hour, want: map[string]string{}}
 	r.setRoom(port.AmpleSpace, 0)
 	for i := range r.logs {
+		r.logs[i].Stream = wal.StreamID{Kind: wal.Messages, Topic: uint16(i)}
 		r.logs[i].First, r.records[i] = 1, map[wal.Sequence][]byte{}
 	}
 	r.restart()
@@ -60,7 +61,7 @@ func (r *rig) restart() {
 		Space: func() port.Space { return r.space }, SuspectBefore: func(uint16) wal.Sequence { return 0 },
 	})
 	r.store.limits, r.store.filters.free, r.posted = r.limits, r.limits.filtered, nil
-	r.store.UseTopic(&port.Topic{ID: rigStore}, 0, &r.logs[rigStore])
+	r.store.UseTopic(&port.Topic{ID: rigStore}, &r.logs[rigStore])
 	r.part = r.store.Add(&port.Topic{ID: rigTopic}, 0, &r.logs[rigTopic], r)
 	if err := r.store.Load(); err != nil {
 		r.t.Fatal(err)
@@ -216,7 +217,7 @@ func (r *rig) verify() {
 }
 
 func (r *rig) fetch(seq wal.Sequence) (*wal.Chunk, error) {
-	req := &wal.ReadRequest{Stream: r.part.stream(), From: seq, Done: func(*wal.ReadRequest) {}}
+	req := &wal.ReadRequest{Stream: r.part.log.Stream, From: seq, Done: func(*wal.ReadRequest) {}}
 	r.part.Read(req)
 	r.settle()
 	return req.Chunk, req.Err

@@ -57,9 +57,9 @@ func (sc *scan) read() {
 	sc.ps.walk(sc.visit, func() { sc.markAffected(0) })
 }
 
-func (sc *scan) visit(rec *wal.Record) error {
+func (sc *scan) visit(rec *wal.Record, aborted bool) error {
 	ps, p := sc.ps, sc.ps.part
-	if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !p.log.Hides(rec) {
+	if rec.DelayMs > 0 && rec.TimestampMs+uint64(rec.DelayMs) > p.policy.NowMs && !aborted {
 		p.delayed = true
 	}
 	if p.delayed || rec.Last() >= ps.end || rec.TimestampMs > p.policy.HorizonMs || !sc.takesMore() {
@@ -71,7 +71,7 @@ func (sc *scan) visit(rec *wal.Record) error {
 		sc.segmentEnds = append(sc.segmentEnds, ps.next)
 	}
 	// A copy that was redriven for one group, which has finished it, must not replace what the others read.
-	if p.log.Hides(rec) || len(logread.OnlyGroup(rec)) > 0 {
+	if aborted || len(logread.OnlyGroup(rec)) > 0 {
 		return nil
 	}
 	if err := ps.packer.open(rec); err != nil {

@@ -64,6 +64,7 @@ type Config struct {
 // Store has the parcels of one journal. Its tasks run one after the other, each with one read or write in flight.
 type Store struct {
 	cfg          Config
+	reads        *logread.Store
 	limits       limits
 	parts        []*Partition
 	filters      filters
@@ -71,7 +72,6 @@ type Store struct {
 
 	// log is the journal's partition of Topic, nil until that exists. offset counts the bytes written to it.
 	log         *logread.Partition
-	stream      wal.StreamID
 	incarnation uint64
 	offset      uint64
 	// scratchFrom, unless 0, is the oldest record that the running pass may read back.
@@ -91,7 +91,8 @@ type Store struct {
 	// resume continues the running task at paidAt.
 	resume func()
 	paidAt time.Duration
-	holder *pass // has records to release
+	// it is the iterator of the running pass.
+	it logread.Iterator
 }
 
 // NewStore returns a store without parcels.
@@ -100,13 +101,15 @@ func NewStore(cfg Config) *Store {
 	if cfg.Tiny {
 		l = tinyLimits
 	}
-	return &Store{cfg: cfg, limits: l, filters: filters{free: l.filtered}, segmentBytes: usualSegmentBytes}
+	return &Store{
+		cfg: cfg, reads: logread.NewStore(cfg.Read, cfg.Ledger.Do),
+		limits: l, filters: filters{free: l.filtered}, segmentBytes: usualSegmentBytes,
+	}
 }
 
 // UseTopic names the journal's partition of Topic. It precedes Load and the first Check.
-func (s *Store) UseTopic(t *port.Topic, partition uint16, log *logread.Partition) {
-	s.log, s.incarnation = log, t.Incarnation
-	s.stream = wal.StreamID{Kind: wal.Messages, Topic: t.ID, Partition: partition}
+func (s *Store) UseTopic(t *port.Topic, log *logread.Partition) {
+	s.log, s.incarnation, log.Nested = log, t.Incarnation, true
 }
 
 // Add makes a partition a compacted one.
@@ -167,9 +170,8 @@ func (s *Store) Forget() {
 
 // Close releases all memory.
 func (s *Store) Close() {
-	if s.resume = nil; s.holder != nil {
-		s.holder.release()
-	}
+	s.resume = nil
+	s.it.Close()
 }
 
 // Tick continues the running task if it is due.
@@ -250,7 +252,7 @@ func (s *Store) write(pc *parcel, records []byte, old []*parcel, reclaims bool, 
 func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then func(error)) {
 	sequenceAt := w.Changes.Len() - 8
 	w.Messages = []port.WriteMessage{{
-		Topic: s.stream.Topic, Partition: s.stream.Partition, Incarnation: s.incarnation,
+		Topic: s.log.Stream.Topic, Partition: s.log.Stream.Partition, Incarnation: s.incarnation,
 		Record: *rec, SequenceAt: sequenceAt,
 	}}
 	// A lost parcel is marked no later than its sequence is reused. Until then, restoring the files brings it back.

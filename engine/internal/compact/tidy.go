@@ -17,7 +17,7 @@ const maxMoved = 4096
 // disk, or if their files are quarantined.
 func (s *Store) Tidy() wal.Beginning {
 	s.Sweep(func(error) {}) // the next call retries a failure
-	found := wal.Beginning{Partition: s.stream.Partition, First: cmp.Or(s.scratchFrom, s.log.Last+1)}
+	found := wal.Beginning{Partition: s.log.Stream.Partition, First: cmp.Or(s.scratchFrom, s.log.Last+1)}
 	for _, pc := range s.garbage {
 		found.First = min(found.First, pc.at)
 	}
@@ -25,7 +25,7 @@ func (s *Store) Tidy() wal.Beginning {
 	for pc := range s.stored() {
 		found.First, oldest, live = min(found.First, pc.at), min(oldest, pc.offset), live+uint64(pc.bytes)
 	}
-	span, suspectBefore := s.offset-oldest, s.cfg.SuspectBefore(s.stream.Topic)
+	span, suspectBefore := s.offset-oldest, s.cfg.SuspectBefore(s.log.Stream.Topic)
 	if !s.moving && (span > 2*live || span > live && s.space().Room < 0 || found.First < suspectBefore) {
 		s.moving = true
 		s.run((&mover{store: s, suspectBefore: suspectBefore}).begin)

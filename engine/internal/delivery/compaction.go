@@ -21,26 +21,17 @@ func newCompactor(d *Loop) *compact.Store {
 	cfg, disks := &d.s.cfg, port.DisksOf(d.s.cfg.Log)
 	return compact.NewStore(compact.Config{
 		Ledger: &d.tables, Tiny: cfg.TinyTimers,
-		Read:          func(r *wal.ReadRequest) { cfg.Store.Read(d.journal, r) },
+		Read:          d.s.submitRead,
 		Now:           func() time.Duration { return d.real },
 		Space:         func() port.Space { return disks.Space(d.journal) },
 		SuspectBefore: func(topic uint16) wal.Sequence { return disks.SuspectBefore(d.journal, topic) },
 	})
 }
 
-// read is Store.Read for a partition, which may be nil. It reads the compacted part from its parcels.
-func (x *storeReads) read(journal int, p *partition, r *wal.ReadRequest) {
-	if p == nil || p.compacted == nil {
-		x.store.Read(journal, r)
-	} else if !p.refuseLost(r) {
-		p.compacted.Read(r)
-	}
-}
-
 // compactedAhead reports whether a pass has moved a follower's partition before its metadata says so. A catch-up or the
 // floor of aborted ranges can do that, and a reader would skip the survivors.
 func (d *Loop) compactedAhead(p *partition, incarnation uint64) bool {
-	if p.First <= max(p.trimmed, 1) {
+	if p.First <= max(p.Trimmed, 1) {
 		return false
 	}
 	for row := range compact.Rows(&d.tables) {
@@ -49,14 +40,6 @@ func (d *Loop) compactedAhead(p *partition, incarnation uint64) bool {
 		}
 	}
 	return false
-}
-
-// removedBefore returns the sequence before which retention or a purge has removed the messages that are missing.
-func (p *partition) removedBefore() wal.Sequence {
-	if p.compacted != nil {
-		return max(p.compacted.Removed(), p.Start)
-	}
-	return p.trimmed
 }
 
 // groupsOf implements compact.Groups.
@@ -109,7 +92,7 @@ func (c Compaction) UseTopic(id uint16) {
 	t, _ := c.s.cfg.Topics.Topic(id)
 	for i := range t.Partitions {
 		p := c.s.partition(id, i)
-		c.s.loops[p.journal].compactor.UseTopic(&t, i, &p.Partition)
+		c.s.loops[p.journal].compactor.UseTopic(&t, &p.Partition)
 	}
 }
 

@@ -110,7 +110,7 @@ type deadLetters struct {
 	ledger            *ledgerLog
 	proposer          port.Log
 	unflushed         *unflushed
-	reads             *storeReads
+	reads             *logread.Store
 	replies           *responder
 	pause             *pauseRequest
 	expander          *logread.Expander
@@ -128,7 +128,7 @@ type deadLetters struct {
 
 	// Scratch memory.
 	served   []*groupDelivery
-	hit      logread.Hit
+	record   wal.Record
 	message  logread.Message
 	envelope []byte
 }

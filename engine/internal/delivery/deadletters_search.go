@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -24,42 +25,36 @@ func (x *deadLetters) search(g *groupDelivery, q *letterQueue) {
 			l.search = false
 		}
 		q.recovered, q.next = nil, 0
-	case p.InTail(q.next):
-		for data := range p.Runs(q.next) {
-			x.finishFound(g, data)
-		}
-		q.next = p.Last + 1
 	default:
 		q.searching = true
 		x.active++
-		x.reads.from(p, q.next, wal.DefaultReadBytes, &coldRead{search: g})
+		x.reads.Get(&p.Partition, q.next, wal.DefaultReadBytes, func(o logread.Outcome) { x.searchRead(g, o) })
 	}
 }
 
 // searchRead takes the result of reading a group's dead-letter topic.
-func (x *deadLetters) searchRead(g *groupDelivery, chunk *wal.Chunk, err error) {
+func (x *deadLetters) searchRead(g *groupDelivery, o logread.Outcome) {
 	q := x.queueOf(g)
 	q.searching = false
 	x.active--
 	switch {
-	case err != nil && !errors.Is(err, wal.ErrNoMemory):
-		x.backOff(g, "the topic can't be read: "+err.Error())
-		x.log.Debug("searching for dead letters", slog.Uint64("from", uint64(q.next)), slog.Any("err", err))
-	case chunk == nil:
+	case o.Err == nil:
+		x.finishFound(g, q, o.Records)
+	case errors.Is(o.Err, wal.ErrNoMemory):
 		q.retryAt = x.clock.now + readPause
 	default:
-		q.next = max(q.next, chunk.Last()+1)
-		x.finishFound(g, chunk.Bytes())
-		chunk.Release()
+		x.backOff(g, "the topic can't be read: "+o.Err.Error())
+		x.log.Debug("searching for dead letters", slog.Uint64("from", uint64(q.next)), slog.Any("err", o.Err))
 	}
 }
 
-// finishFound finishes the recovered messages whose dead letters are among the encoded records.
-func (x *deadLetters) finishFound(g *groupDelivery, data []byte) {
+// finishFound moves the search past some records, and finishes the recovered messages whose dead letters they are.
+func (x *deadLetters) finishFound(g *groupDelivery, q *letterQueue, data []byte) {
 	var rec wal.Record
 	for len(data) > 0 {
 		data = data[wal.PeekRecord(data, &rec):]
-		key, ok := x.decode(x.queueOf(g).target, &rec)
+		q.next = max(q.next, rec.Last()+1)
+		key, ok := x.decode(q.target, &rec)
 		if !ok {
 			continue
 		}

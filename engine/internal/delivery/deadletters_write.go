@@ -18,49 +18,37 @@ import (
 
 // write reads the message of an active letter whose EXHAUSTED is committed, and proposes the dead letter.
 func (x *deadLetters) write(l *deadLetter) {
-	switch p, seq := l.rd.part, wal.Sequence(l.seq); {
-	case p.removed(seq):
-		l.state = letterReading // so that finish frees its active slot
-		x.messageRead(l, nil, nil)
-	case p.InTail(seq):
-		p.Find(&l.rd.hot, seq, &x.hit)
-		x.propose(l, &x.hit.Record)
-	default:
-		l.state = letterReading
-		x.reads.from(p, seq, retryReadBytes, &coldRead{letter: l})
+	l.state = letterReading
+	if p, seq := l.rd.part, wal.Sequence(l.seq); p.Removed(seq) {
+		x.messageRead(l, logread.Outcome{})
+	} else {
+		x.reads.Get(&p.Partition, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.messageRead(l, o) })
 	}
 }
 
-// messageRead takes the result of reading a letter's message from disk, and releases chunk.
-func (x *deadLetters) messageRead(l *deadLetter, chunk *wal.Chunk, err error) {
-	p, seq := l.rd.part, wal.Sequence(l.seq)
-	first := p.First
-	if chunk != nil {
-		defer chunk.Release()
-		first = chunk.First
-	}
+// messageRead takes the result of reading a letter's message.
+func (x *deadLetters) messageRead(l *deadLetter, o logread.Outcome) {
 	switch topic, partition, sequence := l.logAttrs(); {
 	case l.state == letterFinished:
-	case p.removed(seq), err == nil && seq < first:
+	case l.rd.part.Removed(wal.Sequence(l.seq)), o.Next > o.From:
 		x.log.Warn("retention removed a message before it could be dead-lettered",
 			logevent.DeadLetterSourceRemoved.Attr(), topic, partition, sequence)
 		l.rd.cur.Drop(l.seq)
 		x.finish(l, 0)
-	case err != nil || chunk == nil:
+	case o.Err != nil:
 		x.active--
 		l.state = letterQueued
 		pause := readPause
-		if err != nil && !errors.Is(err, wal.ErrNoMemory) {
+		if !errors.Is(o.Err, wal.ErrNoMemory) {
 			pause = maxLetterBackoff
 			x.log.Error("cannot read a message to dead-letter it; keeping the message",
-				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", err))
+				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", o.Err))
 			x.respond(l, protocol.CodeDLQUnavailable, textUnwritable)
 		}
 		x.unreadable.add(x.clock.now+pause, l)
 	default:
-		cold := logread.NewCold(chunk)
-		cold.Find(seq, &x.hit)
-		x.propose(l, &x.hit.Record)
+		wal.PeekRecord(o.Records, &x.record)
+		x.propose(l, &x.record)
 	}
 }
 
@@ -77,7 +65,7 @@ func (x *deadLetters) propose(l *deadLetter, rec *wal.Record) {
 		return
 	}
 	if err := x.expander.Read(&p.Partition, rec, wal.Sequence(l.seq), m); err != nil {
-		x.messageRead(l, nil, err)
+		x.messageRead(l, logread.Outcome{Err: err})
 		return
 	}
 	e := deadletter.Envelope{

@@ -276,12 +276,7 @@ const expireAgain = 50 * time.Millisecond
 // expire drops the removed messages of one reader. Those that are in flight, or in a ledger record that is not
 // committed yet, cannot be dropped now, so it repeats until none is left.
 func (t *delays) expire(rd *reader) {
-	oldest := sequence(rd.part.First)
-	if pc := rd.part.parcelFrom(0); pc != nil {
-		oldest = pc.span.First
-	} else if rd.part.compacted != nil {
-		oldest = sequence(rd.part.removedBefore())
-	}
+	oldest := sequence(rd.part.Retained())
 	rd.cur.Expire(oldest)
 	rd.adopt()
 	if !rd.expiring && !rd.cur.Expired(oldest) {

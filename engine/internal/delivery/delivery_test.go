@@ -654,7 +654,8 @@ func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
 		t.Fatalf("%d bytes are kept", r.d.tail.Bytes())
 	}
 	p := r.d.parts.get(rigTopic, 0)
-	if len(slices.Collect(p.Runs(0))) != r.d.tail.Rounds() || p.InTail(1) || !p.InTail(100) {
+	oldest := wal.Sequence(101 - r.d.tail.Rounds())
+	if !p.InTail(oldest) || p.InTail(oldest-1) || p.InTail(1) || !p.InTail(100) {
 		t.Fatal("the partition's runs are not those of the rounds")
 	}
 }
@@ -690,8 +691,8 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if r.d.tail.Bytes() != tail {
 		t.Fatal("the reader far behind has changed the tail")
 	}
-	if r.d.coldBytes != 0 {
-		t.Fatalf("%d bytes of chunks are kept", r.d.coldBytes)
+	if r.d.reads.Prefetched() != 0 {
+		t.Fatalf("%d bytes of chunks are kept", r.d.reads.Prefetched())
 	}
 	// One is delivered again, from disk.
 	r.commit()
@@ -702,7 +703,7 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if m := cl.want(1)[0]; m.Sequence != 11 || m.Attempt != 2 {
 		t.Fatalf("redelivered %d, attempt %d", m.Sequence, m.Attempt)
 	}
-	if r.d.coldBytes != 0 || len(r.d.reads.pending) != 0 {
+	if r.d.reads.Prefetched() != 0 || r.d.reads.InFlight() != 0 {
 		t.Fatal("a chunk is kept")
 	}
 }
@@ -855,7 +856,7 @@ func TestDelivery_ReadForNobodyGivesItsMemoryBack(t *testing.T) {
 	s.Ended = protocol.CodeUnknownMember
 	r.s.CloseSub(s, true)
 	r.reads()
-	if r.pool.InUse() != before || r.d.coldBytes != 0 || len(r.d.reads.pending) != 0 {
+	if r.pool.InUse() != before || r.d.reads.Prefetched() != 0 || r.d.reads.InFlight() != 0 {
 		t.Fatal("memory is kept")
 	}
 }

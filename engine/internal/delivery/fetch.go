@@ -132,9 +132,3 @@ func (d *Loop) configureFetcher() {
 		d.fetcher.MaxReads, d.fetcher.Sent = standbyFetchReads, &replica.FetchedBytes
 	}
 }
-
-// readForFetch implements logread.Fetcher.Read.
-func (d *Loop) readForFetch(r *wal.ReadRequest) {
-	r.Done = d.reads.done
-	d.reads.read(d.journal, d.parts.get(r.Stream.Topic, r.Stream.Partition), r)
-}

@@ -171,6 +171,7 @@ func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.Start
 func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *reader {
 	p := s.partition(g.topic, uint16(len(set.readers)))
 	rd := &reader{part: p, loop: s.loops[p.journal], group: g}
+	rd.it = rd.loop.reads.Prefetcher(&p.Partition, rd)
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
 	if rd.cur = rd.loop.ledger.book.Cursor(k); rd.cur != nil {
 		rd.cur.Configure(g.opts)

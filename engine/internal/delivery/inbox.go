@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/wal"
@@ -28,7 +29,6 @@ const (
 	evWritten
 	evFreeMemory
 	evRead
-	evSearch
 	evWritable
 	evInterrupt
 	evServe
@@ -43,7 +43,6 @@ type event struct {
 	stamp    time.Duration // of round, see deliveryTimer
 	number   wal.RoundNumber
 	read     *wal.ReadRequest
-	resume   func() // of a search
 	client   Client
 	con      *consumer
 	letter   letterKey
@@ -104,17 +103,7 @@ func (d *Loop) queueRead(req *wal.ReadRequest) {
 }
 
 // Discard releases what a finished read holds.
-func Discard(req *wal.ReadRequest) {
-	if req.Chunk != nil {
-		req.Chunk.Release()
-	}
-	if req.File != nil {
-		req.File.Release()
-	}
-	if req.After != nil {
-		req.After.Release()
-	}
-}
+func Discard(req *wal.ReadRequest) { logread.Discard(req) }
 
 // receive handles the queued events.
 func (d *Loop) receive() {
@@ -140,8 +129,6 @@ func (d *Loop) receive() {
 				d.noteLoad(len(c.Bytes()))
 			}
 			d.readDone(ev.read)
-		case evSearch:
-			ev.resume()
 		case evWritable:
 			d.writable(ev.client)
 		case evInterrupt:
@@ -190,10 +177,9 @@ func (s *Service) Interrupt(c Client) { s.Home(c).interrupt(c) }
 // ReadDone takes a finished read that came through the coordinator.
 func (s *Service) ReadDone(req *wal.ReadRequest) {
 	for _, d := range s.loops {
-		if r := d.reads.pending[req.Tag]; r != nil && &r.req == req {
+		if d.reads.Awaits(req) {
 			d.readDone(req)
 			return
 		}
 	}
-	s.loopOf(req.Stream.Topic, req.Stream.Partition).readDone(req) // a fetch
 }

@@ -17,8 +17,6 @@ const (
 	admitRun = 1024
 	// admitCost is what admitting a message takes of a turn, in bytes.
 	admitCost = 16
-	// maxKeptBytes bounds one reader's keptChunks. All of a loop's together stay within a quarter of its coldLimit.
-	maxKeptBytes = 8 << 20
 )
 
 // keyReader tells the cursors of one loop the keys of their messages.
@@ -78,8 +76,8 @@ func (d *Loop) admitFresh(con *consumer, rd *reader, budget *int) bool {
 		d.unreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
 	}
-	if c := rd.cold.Chunk; c != nil && d.hit.Owner == logread.Owner(c) && rd.cur.Behind() > 0 {
-		rd.kept.add(c, &d.coldReads)
+	if rd.cur.Behind() > 0 {
+		rd.it.Keep(&d.hit)
 	}
 	d.delays.serve(rd) // Peek may never come up empty, which is when spans fire otherwise
 	return true
@@ -90,14 +88,16 @@ func (d *Loop) admitFresh(con *consumer, rd *reader, budget *int) bool {
 func (d *Loop) learnKeys(rd *reader, budget *int) stop {
 	for seq, ok := rd.cur.Unread(); ok; seq, ok = rd.cur.Unread() {
 		key, at := ledger.NoKey, wal.Sequence(seq)
-		switch {
-		case *budget <= 0:
+		if *budget <= 0 {
 			return stopTurn
-		case rd.part.removed(at), rd.part.NextStored(at) > at: // it is delayed, or ends when the cursor offers it
-		case !d.find(rd, at):
-			d.demand(rd, at, false)
+		}
+		kind := logread.Removed // such a message is delayed, or ends when the cursor offers it
+		if !rd.part.Removed(at) && rd.part.NextStored(at) == at {
+			kind, _ = rd.seek(seq, &d.hit)
+		}
+		if kind == logread.Pending {
 			return stopReading
-		case rd.part.GapEnd(&d.hit, at) == at:
+		} else if kind == logread.Record {
 			var err error
 			if key, err = d.keys.keyOf(rd.part, &d.hit.Record, seq); err != nil {
 				d.unreadable(rd, at, err)
@@ -108,60 +108,4 @@ func (d *Loop) learnKeys(rd *reader, budget *int) stop {
 		*budget -= admitCost + d.expander.TakeWork()
 	}
 	return stopNone
-}
-
-// keptChunks are the newest chunks from which a reader has admitted messages that had to wait. Without them a backlog
-// would be read a second time, in small pieces.
-type keptChunks struct {
-	list  []logread.Cold
-	bytes int64
-}
-
-// add keeps c if it is new and the budgets allow.
-func (k *keptChunks) add(c *wal.Chunk, reads *coldReads) {
-	if n := len(k.list); n > 0 && k.list[n-1].Chunk == c {
-		return
-	}
-	size := int64(c.Size())
-	fits := func() bool { return k.bytes+size <= maxKeptBytes && reads.keptBytes+size <= reads.coldLimit/4 }
-	for len(k.list) > 0 && !fits() {
-		k.dropOldest(reads)
-	}
-	if fits() {
-		c.Retain()
-		k.list = append(k.list, logread.NewCold(c))
-		k.bytes, reads.keptBytes, reads.coldBytes = k.bytes+size, reads.keptBytes+size, reads.coldBytes+size
-	}
-}
-
-func (k *keptChunks) dropOldest(reads *coldReads) {
-	size := int64(k.list[0].Chunk.Size())
-	k.bytes, reads.keptBytes, reads.coldBytes = k.bytes-size, reads.keptBytes-size, reads.coldBytes-size
-	k.list[0].Chunk.Release()
-	k.list[0] = logread.Cold{}
-	k.list = k.list[1:]
-}
-
-func (k *keptChunks) drop(reads *coldReads) {
-	for len(k.list) > 0 {
-		k.dropOldest(reads)
-	}
-}
-
-// dropFinished releases the oldest chunks as far as the cursor has finished their messages.
-func (k *keptChunks) dropFinished(cur *ledger.Cursor, reads *coldReads) {
-	for len(k.list) > 0 && (cur.Behind() == 0 || sequence(k.list[0].Chunk.Last()) <= cur.Floor()) {
-		k.dropOldest(reads)
-	}
-}
-
-// find sets hit to the record of seq, and reports whether a chunk has it.
-func (k *keptChunks) find(seq wal.Sequence, hit *logread.Hit) bool {
-	for i := len(k.list) - 1; i >= 0; i-- {
-		if c := &k.list[i]; c.Has(seq) {
-			c.Find(seq, hit)
-			return true
-		}
-	}
-	return false
 }

@@ -55,9 +55,11 @@ type Loop struct {
 	fetcher    logread.Fetcher
 	searches   searches
 	load       loadMeter
-	reads      storeReads
+	reads      *logread.Store
 	scans      scanner
-	coldReads
+
+	stalled     agenda[*reader]
+	fileHolders agenda[*reader] // see releaseIdleFiles
 
 	turn    container.Deque[*consumer] // consumers that may be sent something
 	saving  agenda[*consumer]          // see consumer.saves
@@ -80,16 +82,6 @@ func (t *turnTime) WallMs() uint64     { return t.wallMs }
 type topicSource struct {
 	*port.Topics
 	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error)) // see Host
-}
-
-// coldReads is the state of the reads from disk for consumers.
-type coldReads struct {
-	spareReads  []*coldRead
-	stalled     agenda[*reader]
-	fileHolders agenda[*reader] // see releaseIdleFiles
-	// coldBytes is the memory of undelivered chunks. Above coldLimit nothing is read ahead and reads are small.
-	coldBytes, coldLimit int64
-	keptBytes            int64 // of coldBytes, what is in keptChunks
 }
 
 // scratch is memory that is reused from message to message.
@@ -135,9 +127,8 @@ func newLoop(s *Service, journal int) *Loop {
 		ids:        deliveryIDs{shared: &s.deliveryIDs, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
-	d.coldLimit = int64(max(coldBudget/n, minColdBudget))
-	d.reads = storeReads{store: cfg.Store, done: d.queueRead, pending: make(map[uint64]*coldRead)}
-	d.scans = scanner{parts: &d.parts, reads: &d.reads}
+	d.reads = newReads(d)
+	d.scans = scanner{parts: &d.parts, reads: d.reads}
 	d.tables = tableWriter{
 		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Log, unflushed: &d.unflushed, post: d.Do,
 		refused: d.tables.onRefusal,
@@ -145,7 +136,7 @@ func newLoop(s *Service, journal int) *Loop {
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.letters = deadLetters{
 		journal: journal, journals: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
-		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushed: &d.unflushed, reads: &d.reads,
+		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushed: &d.unflushed, reads: d.reads,
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
 		proposed: make(map[letterKey]*deadLetter), proposal: uint64(journal),
 	}
@@ -156,17 +147,17 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.delays = delays{
 		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.ids, scans: &d.scans, stalled: &d.stalled,
-		spansEnabled: s.TimersEnabled, resume: d.spanRead,
+		spansEnabled: s.TimersEnabled, resume: (*reader).spanRead,
 		indexes: dueIndexes{budget: max(limits.indexKeys/n, limits.indexKeys/4)},
 	}
 	d.parcels = timerStore{
 		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: &d.reads,
+		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
 		scans: &d.scans,
 	}
 	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
-	d.fetcher.Read, d.fetcher.DamageCode = d.readForFetch, d.s.cfg.Replica.damageCode
-	d.searches.init(d)
+	d.fetcher.Store, d.fetcher.Refusal = d.reads, d.s.cfg.Replica.readRefusal
+	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
 	d.compactor = newCompactor(d)
 	return d
 }

@@ -3,11 +3,11 @@ package delivery
 import (
 	"cmp"
 	"encoding/binary"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sort"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -59,11 +59,6 @@ func (pc *parcel) value() []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(pc.at))
 }
 
-// matches reports whether records may be the rest of the parcel.
-func (pc *parcel) matches(records *wal.Chunk) bool {
-	return sequence(records.First) >= pc.span.First && sequence(records.Last()) == pc.span.Last
-}
-
 func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
 	if len(key) != parcelKeyLen || len(value) != parcelValueLen || !pc.span.Decode(value) {
 		return pc, false
@@ -109,16 +104,27 @@ func (p *partition) parcelsBetween(from, to wal.Sequence) []*parcel {
 	return list[:sort.Search(len(list), func(i int) bool { return list[i].span.First >= sequence(to) })]
 }
 
-// parcelFrom returns the first parcel with a removed message at or after seq, or nil. Parcels at or after First are not
-// in use: their trim is not committed, and may never be.
-func (p *partition) parcelFrom(seq wal.Sequence) *parcel {
-	if seq >= p.First {
-		return nil
+// ParcelFrom implements logread.Delayed.
+func (p *partition) ParcelFrom(seq wal.Sequence) (logread.Parcel, bool) {
+	list := p.parcelsBetween(seq, logread.All)
+	if len(list) == 0 {
+		return logread.Parcel{}, false
 	}
-	if list := p.parcelsBetween(seq, p.First); len(list) > 0 {
-		return list[0]
+	first, last := wal.Sequence(list[0].span.First), wal.Sequence(list[0].span.Last)
+	return logread.Parcel{Topic: TimerTopic, At: list[0].at, First: first, Last: last}, true
+}
+
+// mayHave reports whether parcels may have messages of p from a sequence and a time on. A follower knows only whether
+// its journal has any.
+func (ts *timerStore) mayHave(p *partition, from wal.Sequence, sinceMs uint64) bool {
+	if from >= p.First || p.compacted != nil {
+		return false
 	}
-	return nil
+	if ts.tables.state.Standby {
+		return ts.tables.Table(parcelTable).Len() > 0
+	}
+	list := p.parcelsBetween(from, p.First)
+	return len(list) > 0 && list[len(list)-1].span.StoredMs >= sinceMs
 }
 
 // startAt returns where a group starts that wants everything from seq on.
@@ -166,35 +172,4 @@ func (rd *reader) adopt() {
 		spans[i] = pc.span
 	}
 	rd.cur.Adopt(spans, to)
-}
-
-// unpack makes a finished read look as if it had come from its partition. A record that is being moved is reported like
-// a lack of memory, after which every caller tries again shortly.
-func (r *coldRead) unpack() {
-	req := &r.req
-	at, chunk := req.From, req.Chunk
-	if req.From = r.from; req.Err != nil {
-		return
-	}
-	found := chunk != nil && chunk.First <= at
-	switch now := r.part.parcelFrom(r.from); {
-	case r.parcel == nil && (found || now == nil):
-		return
-	case r.parcel != nil && found:
-		if req.Chunk, req.Err = chunk.Embedded(r.from); req.Chunk != nil && r.parcel.matches(req.Chunk) {
-			return
-		}
-		req.Err = cmp.Or(req.Err, errParcel(at))
-	case r.parcel == now && now.at == at && (chunk != nil || at < req.Oldest):
-		req.Err = errParcel(at)
-	default: // trimmed or moved during the read, or not written to a segment yet
-		req.Err = wal.ErrNoMemory
-	}
-	if req.Chunk = nil; chunk != nil {
-		chunk.Release()
-	}
-}
-
-func errParcel(at wal.Sequence) error {
-	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", at, TimerTopic, wal.ErrCorrupt)
 }

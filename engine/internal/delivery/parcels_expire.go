@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -120,18 +121,18 @@ func (ts *timerStore) move(list []*parcel) {
 		return
 	}
 	pc := list[0]
-	ts.reads.from(ts.part, pc.at, 1, &coldRead{then: func(c *wal.Chunk, err error) {
-		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(err, wal.ErrCorrupt) && ts.mayWarn() {
+	ts.reads.Read(&ts.part.Partition, wal.ReadRequest{From: pc.at, MaxBytes: 1}, func(o logread.Outcome) {
+		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.mayWarn() {
 			ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
 				logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,
-				"sequence", uint64(pc.span.First), "err", err)
+				"sequence", uint64(pc.span.First), "err", o.Err)
 		}
-		if err != nil || c == nil || c.First != pc.at || ts.inUse(pc) != pc {
+		if o.Err != nil || o.Next != pc.at || ts.inUse(pc) != pc {
 			ts.endTask()
 			return
 		}
 		var rec wal.Record
-		wal.PeekRecord(c.Bytes(), &rec)
+		wal.PeekRecord(o.Records, &rec)
 		ts.writeParcel(pc, bytes.Clone(rec.Value), true, func(err error) {
 			if err != nil {
 				ts.endTask()
@@ -139,7 +140,7 @@ func (ts *timerStore) move(list []*parcel) {
 			}
 			ts.move(list[1:])
 		})
-	}})
+	})
 }
 
 // TimerStats are a topic's numbers for delays at scale. Only the leader has them.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -41,7 +42,7 @@ type timerStore struct {
 	parts       *partitionTable
 	partition   func(topic, id uint16) *partition // adds it to parts on first use
 	tables      *tableWriter
-	reads       *storeReads
+	reads       *logread.Store
 	scans       *scanner
 
 	part        *partition // of TimerTopic; nil until that exists
@@ -78,7 +79,7 @@ func (ts *timerStore) useTopic(id uint16) {
 	for i := range t.Partitions {
 		if ts.place(id, i) == ts.journal {
 			ts.part, ts.incarnation = ts.partition(id, i), t.Incarnation
-			ts.reads.parcels = wal.StreamID{Kind: wal.Messages, Topic: id, Partition: i}
+			ts.reads.Timers, ts.part.Nested = ts.part.Stream, true
 			return
 		}
 	}

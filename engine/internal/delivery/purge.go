@@ -109,22 +109,13 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 	}
 }
 
-// removed reports whether a committed trim has removed a message. Its record may still be in memory or in a segment.
-func (p *partition) removed(seq wal.Sequence) bool {
-	if seq >= p.removedBefore() {
-		return false
-	}
-	pc := p.parcelFrom(seq)
-	return pc == nil || sequence(seq) < pc.span.First
-}
-
 // dropRemoved ends a removed message that a cursor offers, such as one that was with a consumer at the time of the trim. It reports whether
 // the cursor may have another message right away.
-func (d *Loop) dropRemoved(rd *reader, seq ledger.Sequence) bool {
+func (d *Loop) dropRemoved(rd *reader, seq ledger.Sequence, end wal.Sequence) bool {
 	if seq < rd.cur.Next() {
 		return rd.cur.Discard(seq)
 	}
 	rd.adopt()
-	rd.cur.Skip(sequence(rd.part.removedBefore()))
+	rd.cur.Skip(sequence(end))
 	return false
 }

@@ -31,15 +31,6 @@ func (d *Loop) SearchStats() SearchStats {
 	return SearchStats{x.queries.Load(), x.traces.Load(), x.scanned.Load(), x.Examined.Load()}
 }
 
-func (x *searches) init(d *Loop) {
-	x.Read = func(r *wal.ReadRequest) { d.reads.read(d.journal, d.parts.get(r.Stream.Topic, r.Stream.Partition), r) }
-	x.Post = func(f func()) bool { return d.inbox.Push(event{kind: evSearch, resume: f}) }
-}
-
-func (p *partition) stream() wal.StreamID {
-	return wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}
-}
-
 // query is a QUERY in progress.
 type query struct {
 	d       *Loop
@@ -67,13 +58,13 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 		q.Limit = protocol.MaxQueryMessages
 	}
 	q.search = logread.Search{
-		Partition: &p.Partition, Stream: p.stream(), From: wal.Sequence(q.From), To: p.Stable(), SinceMs: q.SinceMs, UntilMs: q.UntilMs,
+		Partition: &p.Partition, From: wal.Sequence(q.From), To: p.Stable(), SinceMs: q.SinceMs, UntilMs: q.UntilMs,
 		Budget: queryBudget, Visit: q.visit, Done: q.respond,
 	}
 	if q.To != 0 {
 		q.search.To = min(q.search.To, wal.Sequence(q.To))
 	}
-	if q.skipsParcels(p) {
+	if d.parcels.mayHave(p, wal.Sequence(max(q.From, 1)), q.SinceMs) {
 		q.flags |= protocol.QueryFlagTimerStore
 	}
 	if t, _ := d.topics.Topic(p.topic); t.Index {
@@ -84,19 +75,6 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	}
 	d.searches.Start(&q.search)
 	return nil
-}
-
-// skipsParcels reports whether the range may include messages in parcels. A follower knows only whether its journal has any.
-func (q *query) skipsParcels(p *partition) bool {
-	from := wal.Sequence(max(q.From, 1))
-	if from >= p.First || p.Survivors != nil {
-		return false
-	}
-	if q.d.s.state.Standby {
-		return q.d.Table(parcelTable).Len() > 0
-	}
-	list := p.parcelsBetween(from, p.First)
-	return len(list) > 0 && list[len(list)-1].span.StoredMs >= q.SinceMs
 }
 
 // partition returns the partition to search, or responds with an error and returns nil.
@@ -184,9 +162,6 @@ func searchRefusal(err error, node *Replica) (protocol.ErrorCode, string) {
 		return protocol.CodeReadOnlyDegraded, err.Error()
 	case errors.Is(err, logread.ErrSearchBusy), errors.Is(err, wal.ErrNoMemory):
 		return protocol.CodeBackpressure, "the broker is too busy to search; retry later"
-	case errors.Is(err, wal.ErrCorrupt):
-		return node.damageCode(err),
-			"the partition's files are damaged and are not served until repaired; see the broker's log"
 	}
-	return protocol.CodeInternal, "the broker could not read the partition from disk"
+	return node.readRefusal(err)
 }

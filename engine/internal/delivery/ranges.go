@@ -1,7 +1,7 @@
 package delivery
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
@@ -45,7 +45,7 @@ func (x rangedPartitions) Show(rows *txnrange.Partition) {
 
 func (x rangedPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	if p := x.d.parts.get(id.Topic, id.Partition); p != nil {
-		return txnrange.Extent{Start: p.trimmed, Last: p.Last, Damaged: p.damaged, Orphan: p.orphan}
+		return txnrange.Extent{Start: p.Trimmed, Last: p.Last, Damaged: p.damaged, Orphan: p.orphan}
 	}
 	return txnrange.Extent{}
 }
@@ -65,23 +65,14 @@ func (x rangedPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, th
 		then(nil, logread.ErrTopicGone)
 	case at < p.First || at > p.Last:
 		then(nil, nil)
-	case p.InTail(at):
-		var hit logread.Hit
-		p.Find(new(logread.Position), at, &hit)
-		then(controlValue(hit.Data, at), nil)
 	default:
-		r := new(coldRead)
-		r.then = func(c *wal.Chunk, err error) {
-			switch {
-			case err != nil:
-				then(nil, err)
-			case c == nil || at < r.req.Oldest: // it is on its way to a segment, or a trim is on its way here
-				then(nil, wal.ErrNoMemory)
-			default:
-				then(controlValue(c.Bytes(), at), nil)
+		d.reads.Get(&p.Partition, at, 1, func(o logread.Outcome) {
+			if o.Err != nil || at < o.Oldest { // a trim may be on its way here
+				then(nil, cmp.Or(o.Err, wal.ErrNoMemory))
+			} else {
+				then(controlValue(o.Records, at), nil)
 			}
-		}
-		d.reads.from(p, at, 1, r)
+		})
 	}
 }
 
@@ -92,24 +83,4 @@ func controlValue(records []byte, at wal.Sequence) []byte {
 		return nil
 	}
 	return rec.Value
-}
-
-// loadAborted makes the aborted ranges around seq the reader's read in progress.
-func (rd *reader) loadAborted(seq wal.Sequence) {
-	d, r := rd.loop, &coldRead{rd: rd}
-	rd.read = r
-	rd.part.LoadAborted(seq, func(err error) {
-		if r.rd == nil {
-			return
-		}
-		switch rd.read = nil; {
-		case err == nil:
-			rd.readSucceeded()
-			d.wake(rd)
-		case errors.Is(err, wal.ErrNoMemory):
-			d.stall(rd, readPause)
-		default:
-			rd.withOwner(func() { d.unreadable(rd, seq, err) })
-		}
-	})
 }

@@ -1,65 +1,51 @@
 package delivery
 
 import (
+	"errors"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
-	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// storeReads starts a loop's reads from the store and tracks those in flight. Loop.readDone takes the results.
-type storeReads struct {
-	store   port.Store
-	done    func(*wal.ReadRequest) // bound once, so that a read allocates nothing
-	parcels wal.StreamID           // the journal's partition of TimerTopic, once there are parcels
-	pending map[uint64]*coldRead   // by tag
-	tag     uint64
+// prefetchBudget bounds the memory of chunks that were read from disk and wait to be delivered. It is divided among
+// the loops, each of which gets at least minPrefetchBudget.
+const (
+	prefetchBudget    = 64 << 20
+	minPrefetchBudget = 16 << 20
+)
+
+// newReads returns the store of a loop's readers. Unlike those of searches and compaction, its reads count as load,
+// and make room if they lack memory.
+func newReads(d *Loop) *logread.Store {
+	s := logread.NewStore(d.s.submitRead, d.Do)
+	s.Done, s.Clock = d.queueRead, func() (time.Duration, uint64) { return d.real, d.wallMs }
+	s.PrefetchLimit = int64(max(prefetchBudget/len(d.s.cfg.Sleepers), minPrefetchBudget))
+	return s
 }
 
-// coldRead is a read in flight.
-type coldRead struct {
-	req   wal.ReadRequest
-	rd    *reader // nil if the result is no longer wanted
-	place *logread.Cold
-	size  int64 // what it adds to coldBytes
-	// began is when a reader asked, in real time.
-	began time.Duration
-	// letter or search is set if the read is for a dead letter, and reset if it looks up a time in partition index.
-	letter *deadLetter
-	search *groupDelivery
-	reset  *reset
-	index  int
-	// then, if set, borrows the result.
-	then func(*wal.Chunk, error)
-	// part and from say what is wanted. With parcel set, req reads that instead.
-	part   *partition
-	from   wal.Sequence
-	parcel *parcel
+func (s *Service) submitRead(req *wal.ReadRequest) {
+	s.cfg.Store.Read(s.loopOf(req.Stream.Topic, req.Stream.Partition).journal, req)
 }
 
-// from reads up to size bytes of p, beginning at seq.
-func (x *storeReads) from(p *partition, seq wal.Sequence, size int, r *coldRead) {
-	r.req = wal.ReadRequest{Stream: p.stream(), From: seq, MaxBytes: size, Nested: p.stream() == x.parcels}
-	x.start(p, r)
-}
-
-// start submits r.req, a read of p. Where retention has removed that part of p, it reads the next parcel instead.
-func (x *storeReads) start(p *partition, r *coldRead) {
-	r.part, r.from, r.parcel = p, r.req.From, p.parcelFrom(r.req.From)
-	if r.parcel != nil {
-		if r.req.After != nil {
-			r.req.After.Release()
+// readDone takes a finished read of d.reads.
+func (d *Loop) readDone(req *wal.ReadRequest) {
+	if errors.Is(req.Err, wal.ErrNoMemory) {
+		if owner := d.s.loopOf(req.Stream.Topic, req.Stream.Partition); owner == d {
+			d.freeMemory()
+		} else {
+			owner.FreeMemory()
 		}
-		r.req = wal.ReadRequest{Stream: x.parcels, From: r.parcel.at, MaxBytes: 1, Nested: true}
 	}
-	r.req.Done = x.done
-	x.submit(p, r)
+	d.reads.Finish(req)
 }
 
-// submit tags r.req, a read of p, and hands it to the store.
-func (x *storeReads) submit(p *partition, r *coldRead) {
-	x.tag++
-	r.req.Tag, x.pending[x.tag] = x.tag, r
-	x.read(p.journal, p, &r.req)
+// readRefusal returns the response to a request whose read has failed. r may be nil.
+func (r *Replica) readRefusal(err error) (protocol.ErrorCode, string) {
+	if errors.Is(err, wal.ErrCorrupt) {
+		return r.damageCode(err),
+			"the partition's files are damaged and are not served until repaired; see the broker's log"
+	}
+	return protocol.CodeInternal, "the broker could not read the partition from disk"
 }

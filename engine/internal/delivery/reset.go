@@ -3,6 +3,7 @@ package delivery
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -89,12 +90,8 @@ func (s *Service) findFloors(rs *reset) {
 			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.Stable())
 		case protocol.ResetTime:
 			rs.reading++
-			r := &coldRead{reset: rs, index: i}
-			r.req = wal.ReadRequest{
-				Stream:   wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id},
-				MaxBytes: 1, ByTime: true, TimeMs: rs.to.Value, Done: s.cfg.Host.ReadDone,
-			}
-			s.loops[p.journal].reads.submit(p, r)
+			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.to.Value, Done: s.cfg.Host.ReadDone}
+			s.loops[p.journal].reads.Read(&p.Partition, req, func(o logread.Outcome) { s.timeFound(rs, i, o) })
 			// This stands if the segments have nothing so late. By the time they say so, these rounds may have left the tail.
 			floor = p.FirstSince(rs.to.Value) - 1
 		}
@@ -158,15 +155,15 @@ func (s *Service) conclude(rs *reset) {
 var errGroupGone = fmt.Errorf("the group was deleted during the reset: %w", protocol.CodeUnknownGroup)
 
 // timeFound takes the answer of the disk to where a time begins in a partition.
-func (s *Service) timeFound(rs *reset, i int, chunk *wal.Chunk, err error) {
+func (s *Service) timeFound(rs *reset, i int, o logread.Outcome) {
 	rs.reading--
 	p := rs.readers[i].part
 	switch {
-	case err != nil:
-		rs.err = fmt.Errorf("partition %d can't be read, see the broker's log: %w: %w", p.id, err, protocol.CodeInternal)
-	case chunk != nil:
-		rs.positions[i].To = uint64(chunk.First - 1)
-		chunk.Release()
+	case o.Err != nil:
+		rs.err = fmt.Errorf("partition %d can't be read, see the broker's log: %w: %w",
+			p.id, o.Err, protocol.CodeInternal)
+	case o.Records != nil:
+		rs.positions[i].To = uint64(o.Next - 1)
 	}
 	s.findFloors(rs)
 }

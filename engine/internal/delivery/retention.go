@@ -58,7 +58,7 @@ func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
 		if p.compacted != nil {
 			p.compacted.Begins(first)
 		}
-		p.First, p.trimmed = max(p.First, first), max(p.trimmed, first)
+		p.First, p.Trimmed = max(p.First, first), max(p.Trimmed, first)
 		s.kafkaTxns.Trimmed(topic, partition)
 	}
 }

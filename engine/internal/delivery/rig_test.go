@@ -332,6 +332,15 @@ func (r *rig) reads() int {
 }
 
 func (r *rig) complete(req *wal.ReadRequest) {
+	if r.serve(req); r.d.reads.Awaits(req) {
+		r.d.readDone(req)
+	} else {
+		req.Done(req)
+	}
+}
+
+// serve fills in the result of a read.
+func (r *rig) serve(req *wal.ReadRequest) {
 	r.store.done++
 	req.Err = r.store.err
 	if req.Err == nil {
@@ -359,7 +368,6 @@ func (r *rig) complete(req *wal.ReadRequest) {
 			req.Chunk = newChunk(r.t, r.pool, req.Stream, records)
 		}
 	}
-	r.d.readDone(req)
 }
 
 // subscribe makes a connection with a subscription that owns every partition.

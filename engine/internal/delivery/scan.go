@@ -15,8 +15,7 @@ const (
 	scanBytes = 512 << 10
 )
 
-// scan visits the delayed records in a range of a partition, wherever they are: in the tail, in segments or in parcels.
-// It leaves out aborted ones.
+// scan visits the delayed records in a range of a partition. It leaves out aborted ones.
 type scan struct {
 	part       *partition
 	next, last wal.Sequence
@@ -25,32 +24,36 @@ type scan struct {
 	visit func(*wal.Record) bool
 	// done is never called from within start. After an error the scan may be started again and continues;
 	// wal.ErrNoMemory is temporary.
-	done    func(error)
-	reading bool
+	done func(error)
 	// dueMs, if set, lets the scan leave out records that are due earlier.
 	dueMs uint64
 	// oneStep ends the scan after one read, or as much of the tail. done can start it again, at the end of the queue.
 	oneStep bool
-	// unknown is a delayed record that was reached while its aborted ranges were not in memory, or 0.
-	unknown wal.Sequence
-}
 
-func (s *scan) needsRanges() bool { return s.unknown == s.next && !s.part.Knows(s.next) }
+	started bool
+	it      logread.Iterator
+}
 
 // scanner runs a loop's scans in order.
 type scanner struct {
 	parts  *partitionTable
-	reads  *storeReads
+	reads  *logread.Store
 	active []*scan
 	queued container.Deque[*scan]
+	hit    logread.Hit
 }
 
 func (q *scanner) runnable() bool {
 	return q.queued.Len() > 0 && len(q.active) < maxScans ||
-		slices.ContainsFunc(q.active, func(s *scan) bool { return !s.reading })
+		slices.ContainsFunc(q.active, func(s *scan) bool { return !s.it.Loading() })
 }
 
-func (q *scanner) start(s *scan) { q.queued.Push(s) }
+func (q *scanner) start(s *scan) {
+	if !s.started {
+		s.started, s.it = true, q.reads.Iterator(&s.part.Partition, logread.Options{OnlyDelayed: true})
+	}
+	q.queued.Push(s)
+}
 
 // tick takes one step with each scan that does not wait for the disk.
 func (q *scanner) tick() {
@@ -58,80 +61,62 @@ func (q *scanner) tick() {
 		q.active = append(q.active, q.queued.Pop())
 	}
 	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
-		if s := q.active[i]; !s.reading {
+		if s := q.active[i]; !s.it.Loading() {
 			q.step(s)
 		}
 	}
 }
 
+// step visits what is in memory, or else starts a read.
 func (q *scanner) step(s *scan) {
-	p := s.part
-	if s.next < p.First {
-		if pc := p.parcelFrom(s.next); pc == nil || wal.Sequence(pc.span.First) > s.last {
-			s.next = p.First
-		}
-	}
-	switch {
-	case s.next > s.last || !q.parts.has(p):
+	switch s.next = s.it.NextStored(s.next); {
+	case s.next > s.last || !q.parts.has(s.part):
 		q.end(s, nil)
-	case s.needsRanges():
-		s.reading = true
-		p.LoadAborted(s.next, func(err error) {
-			if s.reading = false; err != nil {
-				q.end(s, err)
-			} else {
+	case !q.visit(s, scanBytes):
+		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.dueMs}
+		s.it.Load(req, func(o logread.Outcome) {
+			switch {
+			case o.Overtaken: // the next step passes over what was removed
+				s.it.Close()
+			case o.Err != nil:
+				q.end(s, o.Err)
+			case o.Ranges:
 				q.step(s)
+			default:
+				s.next = o.Next
+				q.visit(s, 1)
 			}
 		})
-	case s.next >= p.First && p.InTail(s.next):
-		q.scanTail(s)
-	default:
-		s.reading = true
-		r := &coldRead{then: func(c *wal.Chunk, err error) {
-			s.reading = false
-			switch {
-			case err == nil && c == nil && s.next < p.First: // removed meanwhile; the next step passes over it
-			case err == nil && s.next < p.First && c.Stream == p.stream(): // likewise, and its aborted ranges are gone
-			case err == nil && c == nil:
-				q.end(s, wal.ErrNoMemory) // it has left the tail a moment ago
-			case err != nil || !s.take(c.Bytes()) || s.oneStep && !s.needsRanges():
-				q.end(s, err)
-			}
-		}}
-		r.req = wal.ReadRequest{Stream: p.stream(), From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.dueMs}
-		q.reads.start(p, r)
 	}
 }
 
-func (q *scanner) scanTail(s *scan) {
-	var pos logread.Position
-	var hit logread.Hit
-	for seen := 0; seen < scanBytes && s.part.InTail(s.next) && !s.needsRanges(); seen += len(hit.Data) {
-		if s.part.Find(&pos, s.next, &hit); !s.take(hit.Data) {
-			q.end(s, nil)
-			return
-		}
+// visit passes runs of records that are in memory to the scan, until it has seen limit bytes. It reports whether there
+// were any.
+func (q *scanner) visit(s *scan, limit int) bool {
+	seen, more := 0, true
+	for more && seen < limit && !s.it.Undecided(s.next) && s.it.Peek(s.next, &q.hit) {
+		seen += len(q.hit.Data)
+		more = s.take(&q.hit)
 	}
-	if s.oneStep && !s.needsRanges() {
+	if s.it.Close(); !more || seen > 0 && s.oneStep && !s.it.Undecided(s.next) {
 		q.end(s, nil)
 	}
+	return seen > 0
 }
 
-// take visits encoded records and reports whether the scan wants more.
-func (s *scan) take(data []byte) bool {
-	var rec wal.Record
-	for it := wal.Records(data); s.next <= s.last && it.Next(&rec); {
-		s.next = max(s.next, rec.Sequence)
-		if rec.DelayMs > 0 && !s.part.Knows(s.next) {
-			s.unknown = s.next
+// take visits the records of hit and reports whether the scan wants more.
+func (s *scan) take(hit *logread.Hit) bool {
+	for s.next <= s.last {
+		kind, next := s.it.Next(s.next, hit)
+		if kind == logread.Pending || kind == logread.End {
+			return true
+		}
+		if kind == logread.Record && !s.visit(&hit.Record) {
 			break
 		}
-		if s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.part.Hides(&rec) && !s.visit(&rec) {
-			return false
-		}
-		s.next = max(s.next, rec.Last()+1)
+		s.next = next
 	}
-	return s.next <= s.last
+	return false
 }
 
 func (q *scanner) end(s *scan, err error) {

@@ -247,18 +247,15 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			d.drained(rd)
 			return stopEmpty
 		}
-		if rd.part.removed(wal.Sequence(seq)) {
-			if !d.dropRemoved(rd, seq) {
+		if kind, end := rd.part.Gap(wal.Sequence(seq)); kind == logread.Removed {
+			if !d.dropRemoved(rd, seq, end) {
 				return stopEmpty
 			}
 			*budget -= deferCost
 			continue
-		}
-		if rd.part.compacted != nil {
-			if end := rd.part.NextStored(wal.Sequence(seq)); end > wal.Sequence(seq) {
-				*budget -= rd.passGap(seq, end)
-				continue
-			}
+		} else if kind == logread.Compacted {
+			*budget -= rd.passGap(seq, end)
+			continue
 		}
 		if con.credit.count == 0 {
 			return stopCredit
@@ -279,11 +276,9 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			}
 			continue
 		}
-		if !d.find(rd, wal.Sequence(seq)) {
-			d.demand(rd, wal.Sequence(seq), seq == rd.cur.Next())
+		if kind, end := rd.seek(seq, &d.hit); kind == logread.Pending {
 			return stopReading
-		}
-		if end := rd.part.GapEnd(&d.hit, wal.Sequence(seq)); end > wal.Sequence(seq) {
+		} else if kind != logread.Record {
 			*budget -= rd.passGap(seq, end)
 			continue
 		}
@@ -339,7 +334,7 @@ func (d *Loop) sendUnread(con *consumer, rd *reader, p *pull, seq ledger.Sequenc
 			return sent, why, true
 		}
 	}
-	if rd.files.Empty() {
+	if rd.it.Files.Empty() {
 		return amount{}, stopNone, false
 	}
 	return d.sendFile(con, rd, p, seq, attempt)
@@ -374,11 +369,14 @@ func (d *Loop) deferMessage(rd *reader, seq ledger.Sequence, left time.Duration)
 // drained gives back what a reader needs only while it has something to deliver.
 func (d *Loop) drained(rd *reader) {
 	if !rd.suspected {
-		d.dropPlace(&rd.old)
+		rd.it.ReleaseRetries()
 	}
-	rd.kept.dropFinished(rd.cur, &d.coldReads)
-	d.dropBelow(&rd.cold, wal.Sequence(rd.cur.Next()))
-	d.dropBelow(&rd.ahead, wal.Sequence(rd.cur.Next()))
+	finished := logread.All
+	if rd.cur.Behind() > 0 {
+		finished = wal.Sequence(rd.cur.Floor())
+	}
+	rd.it.ReleaseKept(finished)
+	rd.it.ReleaseBefore(wal.Sequence(rd.cur.Next()))
 }
 
 func (d *Loop) warnOfDelays(rd *reader) {

@@ -26,7 +26,6 @@ const (
 
 // fileBacklog is a reader's state of sending from files.
 type fileBacklog struct {
-	logread.Files
 	// resumeAt is the first sequence for which a range may be asked.
 	resumeAt wal.Sequence
 	// usedAt is when a range was last received or sent from. watched is set while the reader is in Loop.fileHolders.
@@ -34,24 +33,20 @@ type fileBacklog struct {
 	watched bool
 }
 
-// takesFiles reports whether a reader's fresh messages from seq on may be read as a file range. They must be going to
+// TakesFiles reports whether a reader's fresh messages from seq on may be read as a file range. They must be going to
 // an owner that can take whole records, and the group must have an attempt to spare for a damaged one.
-func (rd *reader) takesFiles(seq wal.Sequence) bool {
+func (rd *reader) TakesFiles(seq wal.Sequence) bool {
 	con, g := rd.con, rd.group
-	if con == nil || con.sub == nil || seq < max(rd.files.resumeAt, rd.part.First) || len(rd.part.parcels) > 0 {
+	if con == nil || con.sub == nil || seq < rd.files.resumeAt || !rd.part.InFiles(seq) {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
 	return ok && sender.SendsFiles() && con.sub.Batches && !g.examines() && !g.opts.Ordered && g.opts.MaxAttempts != 1
 }
 
-// fileRead takes over the range that a read for place has returned.
-func (d *Loop) fileRead(rd *reader, place *logread.Cold, file *wal.FileRange) {
-	f := &rd.files
-	if place != &rd.ahead {
-		f.Drop()
-	}
-	f.Add(file)
+// watchFiles notes that a reader has received a range.
+func (rd *reader) watchFiles() {
+	d, f := rd.loop, &rd.files
 	if f.usedAt = d.real; !f.watched {
 		f.watched = true
 		d.fileHolders.add(d.real+fileHold, rd)
@@ -61,10 +56,10 @@ func (d *Loop) fileRead(rd *reader, place *logread.Cold, file *wal.FileRange) {
 // releaseIdleFiles takes the ranges from readers that have not used them for fileHold.
 func (d *Loop) releaseIdleFiles() {
 	for rd, ok := d.fileHolders.due(d.real); ok; rd, ok = d.fileHolders.due(d.real) {
-		if f := &rd.files; !f.Empty() && d.real < f.usedAt+fileHold {
+		if f := &rd.files; !rd.it.Files.Empty() && d.real < f.usedAt+fileHold {
 			d.fileHolders.add(f.usedAt+fileHold, rd)
 		} else {
-			f.Drop()
+			rd.it.Files.Drop()
 			f.watched = false
 		}
 	}
@@ -78,7 +73,7 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 	if seq != rd.cur.Next() {
 		return amount{}, stopNone, false
 	}
-	file, heads := rd.files.Find(wal.Sequence(seq))
+	file, heads := rd.it.Files.Find(wal.Sequence(seq))
 	if file == nil {
 		return amount{}, stopNone, false
 	}
@@ -86,7 +81,7 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 		return amount{}, stopReading, true
 	}
 	first := &heads[0]
-	if rd.takesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
+	if rd.TakesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
 		!beginsRow(&first.Record) {
 		o := newOffer(con, rd, p, seq, attempt)
 		if sent, length := o.takeHeads(rd.part, heads, con.sub.Plain); sent.count > 0 {
@@ -100,7 +95,7 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 		}
 	}
 	rd.files.resumeAt = file.Last + 1 + declinedRanges*(file.Last+1-file.First)
-	rd.files.Drop()
+	rd.it.Files.Drop()
 	return amount{}, stopNone, false
 }
 
@@ -109,8 +104,8 @@ func (o *offer) takeHeads(p *partition, heads []wal.RecordHead, plain bool) (sen
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)
-		if i > 0 && (beginsRow(&head.Record) || length+head.Size > frameBytes || p.Hides(&head.Record)) ||
-			!o.admits(sent, &h, plain) {
+		if i > 0 && (beginsRow(&head.Record) || length+head.Size > frameBytes ||
+			!p.Continues(&head.Record, heads[i-1].Last()+1)) || !o.admits(sent, &h, plain) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+head.Size
@@ -143,11 +138,8 @@ func (d *Loop) pushFile(con *consumer, rd *reader, head []byte, file *wal.FileRa
 	d.load.attribute(rd, length)
 
 	rd.files.usedAt = d.real
-	d.dropBelow(&rd.cold, file.Last+1)
-	if d.dropBelow(&rd.ahead, file.Last+1); !rd.files.HasAhead() {
-		d.readAhead(rd, file.Last+1)
-	}
-	if wait := d.fetcher.Budget.Spend(d.real, int64(length)); wait > 0 {
+	rd.it.FileSent(file)
+	if wait := d.reads.Budget.Spend(d.real, int64(length)); wait > 0 {
 		d.stall(rd, wait)
 	}
 }

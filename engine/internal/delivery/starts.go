@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 	"slices"
 
@@ -26,21 +25,6 @@ func (s *Service) Starts(topic, partition uint16, to Start) {
 	if p.compacted != nil {
 		p.compacted.StartMoved()
 	}
-}
-
-// refuseLost fails a read of messages that were lost, and reports whether r is one.
-func (p *partition) refuseLost(r *wal.ReadRequest) bool {
-	if max(r.From, p.Start, 1) >= p.Lost {
-		return false
-	}
-	if r.After != nil {
-		r.After.Release()
-	}
-	r.After, r.Chunk, r.File = nil, nil, nil
-	r.Err = fmt.Errorf("messages of %v before sequence %d are lost: restore a backup, or purge them: %w",
-		r.Stream, p.Lost, wal.ErrCorrupt)
-	r.Done(r)
-	return true
 }
 
 // Range is the sequences from From up to, but excluding, To.

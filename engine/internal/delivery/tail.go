@@ -14,8 +14,6 @@ type partition struct {
 	topic, id uint16
 	journal   int
 	logread.Partition
-	// trimmed is the latest trim that this node has applied; see removed.
-	trimmed wal.Sequence
 	// going: what comes before it may be removed at any time.
 	going wal.Sequence
 	// purged is the last message that the latest purge removes. No span reaches across it.
@@ -73,7 +71,7 @@ func (d *Loop) keepRound(r *wal.Round, fresh bool, added func(*partition)) {
 // account notes the delays of records that were added to the tail. If they are fresh it also counts them and settles dead letters.
 func (d *Loop) account(p *partition, data []byte, fresh bool) {
 	if fresh {
-		d.fetcher.Budget.Live(d.real, len(data))
+		d.reads.Budget.Live(d.real, len(data))
 	}
 	if p.compacted != nil {
 		p.compacted.Committed(len(data), d.wallMs)
@@ -135,7 +133,7 @@ func (d *Loop) freeMemory() {
 	for n := t.Rounds()/8 + 1; n > 0 && t.Evict(); n-- {
 		dropped = true
 	}
-	if dropped || d.coldBytes == 0 {
+	if dropped || d.reads.Prefetched() == 0 {
 		return
 	}
 	for _, parts := range d.parts {
@@ -144,12 +142,11 @@ func (d *Loop) freeMemory() {
 				continue
 			}
 			for _, rd := range p.readers {
-				rd.kept.drop(&d.coldReads)
+				rd.it.ReleaseKept(logread.All)
 				rd.withOwner(func() {
 					if rd.short != 0 || rd.listed && rd.group.pool != nil || rd.con != nil && (!rd.con.wants() || rd.con.credit.count == 0) {
-						d.dropPlace(&rd.cold)
-						d.dropPlace(&rd.ahead)
-						d.dropPlace(&rd.old)
+						rd.it.ReleaseBefore(logread.All)
+						rd.it.ReleaseRetries()
 					}
 				})
 			}
@@ -161,7 +158,9 @@ func (d *Loop) freeMemory() {
 // round, so it is no map.
 type partitionTable [][]*partition
 
+// add makes a new partition known and readable.
 func (t *partitionTable) add(p *partition) {
+	p.Stream, p.Delayed = wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}, p
 	if n := int(p.topic) + 1 - len(*t); n > 0 {
 		*t = append(*t, make([][]*partition, n)...)
 	}

@@ -72,7 +72,7 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 	}
 	var search logread.Search
 	search = logread.Search{
-		Partition: &t.part.Partition, Stream: t.part.stream(), From: seq, To: seq, Budget: traceBudget,
+		Partition: &t.part.Partition, From: seq, To: seq, Budget: traceBudget,
 		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
 			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
 			t.onlyGroup = bytes.Clone(logread.OnlyGroup(rec))
@@ -81,11 +81,11 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		Done: func(err error) {
 			if search.Aborted {
 				t.cause = protocol.TraceAborted
-			} else if t.result.StoredAtMs == 0 && t.part.Survivors != nil && !t.part.removed(seq) {
+			} else if t.result.StoredAtMs == 0 && t.part.WhyMissing(seq) == logread.Compacted {
 				t.cause = protocol.TraceCompacted
 			}
-			if err == nil && t.result.StoredAtMs == 0 && t.part.parcelFrom(seq) != nil {
-				d.reads.from(t.part, seq, 1, &coldRead{then: t.parcelRead})
+			if err == nil && t.result.StoredAtMs == 0 && t.part.NextDelayed(seq) < t.part.First {
+				d.reads.Read(&t.part.Partition, wal.ReadRequest{From: seq, MaxBytes: 1}, t.parcelRead)
 				return
 			}
 			later(func() { t.messageRead(err) })
@@ -95,16 +95,15 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 }
 
 // parcelRead looks for a message that retention has removed among the delayed ones that it has kept.
-func (t *trace) parcelRead(c *wal.Chunk, err error) {
-	if c != nil && uint64(c.First) <= t.Sequence {
-		var s batch.Scanner
-		for s.Reset(c.Bytes()); s.Next() && s.Sequence <= t.Sequence; {
-			if s.Sequence == t.Sequence {
-				t.result.StoredAtMs, t.result.DelayMs, t.tag = uint64(s.StoredAtMs), s.DelayMs, bytes.Clone(s.Headers.Get(batch.TagHeader))
-			}
+func (t *trace) parcelRead(o logread.Outcome) {
+	var s batch.Scanner
+	for s.Reset(o.Records); s.Next() && s.Sequence <= t.Sequence; {
+		if s.Sequence == t.Sequence {
+			t.result.StoredAtMs, t.result.DelayMs = uint64(s.StoredAtMs), s.DelayMs
+			t.tag = bytes.Clone(s.Headers.Get(batch.TagHeader))
 		}
 	}
-	t.later(func() { t.messageRead(err) })
+	t.later(func() { t.messageRead(o.Err) })
 }
 
 // check finds the partition, or responds with an error and returns false.
@@ -271,7 +270,7 @@ func (t *trace) findLetters(i int) {
 func (t *trace) searchLetters(row *traceRow, p *partition, then func()) {
 	var letters uint64
 	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
-	s := &logread.Search{Partition: &p.Partition, Stream: p.stream(), To: p.Last, Budget: t.budget}
+	s := &logread.Search{Partition: &p.Partition, To: p.Last, Budget: t.budget}
 	if at := t.result.StoredAtMs; at > letterSkewMs {
 		s.SinceMs = at - letterSkewMs
 	}

@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/valyala/bytebufferpool"
-
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -19,8 +17,6 @@ const (
 	maxFetches          = 1 << 16
 	maxPartitionFetches = 1024
 	maxFetchReads       = 32
-	// gatherBelow is the size below which records from several rounds are copied together, not sent in place.
-	gatherBelow = 16 << 10
 	// fetchPause is how long a fetch waits for a read slot, for memory or for its connection to drain. After
 	// fetchGrace beyond its deadline it ends without records.
 	fetchPause = time.Millisecond
@@ -61,16 +57,13 @@ type Extent struct {
 
 // Fetcher serves FETCH requests: reads without a group, with long polling. It writes nothing to any log.
 type Fetcher struct {
-	// Read starts a read in the store. The owner sets ReadRequest.Done and brings the result to ReadDone.
-	Read func(*wal.ReadRequest)
-	// DamageCode, if set, chooses the response code for a read that has met damage. The default is CodeInternal.
-	DamageCode func(error) protocol.ErrorCode
+	Store *Store
+	// Refusal returns the response to a read that has failed.
+	Refusal func(error) (protocol.ErrorCode, string)
 	// MaxReads bounds the reads in progress; 0 means maxFetchReads.
 	MaxReads int
 	// Sent, if set, counts the bytes of the records sent.
 	Sent *atomic.Uint64
-	// Budget is shared with whatever else the loop sends from files.
-	Budget FileBudget
 
 	open    int
 	timers  container.Heap[*fetch] // every open fetch that has no read in progress
@@ -83,18 +76,14 @@ type fetch struct {
 	view
 	sink     Sink
 	req      uint64
-	asked    wal.Sequence    // the position as requested; 0 for a time
-	first    wal.Sequence    // Partition.First when the store was asked
-	read     wal.ReadRequest // Stream, MaxBytes and the position, whether or not the store is asked
+	asked    wal.Sequence // the position as requested; 0 for a time
+	it       Iterator
+	read     wal.ReadRequest // MaxBytes and the position, whether or not the store is asked
 	file     *wal.FileRange  // a result that waits for the budget
 	deadline time.Duration
 	wakeAt   time.Duration
-	readAt   time.Duration // when the store was asked
 	place    int
-	answered bool
 	noFile   bool // a file range has turned out to hold records that must not be sent
-	// held owns records that wait for their aborted ranges.
-	held interface{ Release() }
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
@@ -117,10 +106,8 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		return
 	}
 	v := view{part: p, uncommitted: sink.ReadsUncommitted(), gaps: m.Gaps}
-	f := &fetch{view: v, sink: sink, req: req, deadline: deadline, read: wal.ReadRequest{
-		Stream:   wal.StreamID{Kind: wal.Messages, Topic: uint16(m.TopicID), Partition: m.Partition},
-		MaxBytes: int(min(max(m.MaxBytes, 1), wal.MaxReadBytes)),
-	}}
+	f := &fetch{view: v, sink: sink, req: req, deadline: deadline, it: x.Store.Iterator(p, Options{})}
+	f.read.MaxBytes = int(min(max(m.MaxBytes, 1), wal.MaxReadBytes))
 	switch m.Start {
 	case protocol.FetchFromSequence:
 		f.read.From = wal.Sequence(m.Position)
@@ -167,10 +154,9 @@ func (x *Fetcher) Refuse(code protocol.ErrorCode, text string) {
 		x.fail(x.timers.Pop(), code, text)
 	}
 	for _, f := range x.reading {
-		if !f.answered {
-			x.fail(f, code, text)
-		}
+		x.fail(f, code, text)
 	}
+	x.reading = nil
 }
 
 func (x *Fetcher) serve(f *fetch) {
@@ -194,19 +180,19 @@ func (x *Fetcher) serve(f *fetch) {
 		x.finish(f, r.From)
 	case f.sink.Congested():
 		x.retry(f)
-	case !r.ByTime && r.From >= p.First && p.InTail(r.From):
-		x.sendTail(f)
+	case !r.ByTime && f.it.gather(r.From, r.MaxBytes):
+		x.respond(f)
 	case len(x.reading) >= cmp.Or(x.MaxReads, maxFetchReads):
 		x.retry(f)
 	default:
 		r.AllowFile = !r.ByTime && !f.noFile && f.sink.SendsFiles()
 		r.Heads = r.AllowFile && f.sink.NeedsHeads()
-		f.readAt, f.first, x.reading = x.now, p.First, append(x.reading, f)
-		x.Read(r)
+		f.it.loadRecords(*r, x.await(f))
 	}
 }
 
 func (x *Fetcher) sleep(f *fetch, until time.Duration) {
+	f.it.Close()
 	f.wakeAt = until
 	x.timers.Push(f)
 }
@@ -222,96 +208,66 @@ func (x *Fetcher) retry(f *fetch) {
 	}
 }
 
-// ReadDone takes a finished read and reports whether it was the Fetcher's.
-func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64) bool {
-	i := slices.IndexFunc(x.reading, func(f *fetch) bool { return &f.read == r })
-	if i < 0 {
-		return false
+// await counts f as reading, and returns the callback of its read.
+func (x *Fetcher) await(f *fetch) func(Outcome) {
+	x.reading = append(x.reading, f)
+	return func(o Outcome) {
+		x.reading = slices.DeleteFunc(x.reading, func(other *fetch) bool { return other == f })
+		switch {
+		case !o.Ranges:
+			x.now, x.wallMs = x.Store.Clock()
+			x.loaded(f, &o)
+		case o.moved || f.part.dropped:
+			x.sleep(f, 0)
+		case o.Err != nil:
+			x.readFailed(f, o.Err)
+		default:
+			x.respond(f)
+		}
 	}
-	f := x.reading[i]
-	x.reading = slices.Delete(x.reading, i, i+1)
-	x.now, x.wallMs = now, wallMs
-	chunk, file, err := r.Chunk, r.File, r.Err
-	r.Chunk, r.File, r.Err = nil, nil, nil
-	if file != nil && !f.whole(file.First, file.Last) {
-		f.noFile = true
-	}
-	switch outdated := f.first != f.part.First; {
-	case f.answered, outdated, file != nil && (f.noFile || f.straddles(file.First)):
-		if chunk != nil {
-			chunk.Release()
-		}
-		if file != nil {
-			f.noFile = true
-			file.Release()
-		}
-		if !f.answered {
-			x.serve(f)
-		}
-	case err != nil:
-		x.readFailed(f, err)
+}
+
+// loaded continues a fetch whose records have been read.
+func (x *Fetcher) loaded(f *fetch, o *Outcome) {
+	switch p, r, file := f.part, &f.read, o.File; {
+	case o.moved, file != nil && (!f.whole(file.First, file.Last) || f.straddles(file.First)):
+		f.noFile = f.noFile || file != nil
+		x.serve(f)
+	case o.empty:
+		r.From = p.nextInSegments(o)
+		x.retry(f)
+	case o.Err != nil:
+		x.readFailed(f, o.Err)
 	case file != nil:
+		file.Retain()
 		f.file = file
-		x.Budget.Observe(now - f.readAt)
-		if wait := x.Budget.Spend(now, file.Length); wait > 0 {
-			x.sleep(f, now+wait)
+		if wait := x.Store.Budget.Spend(x.now, file.Length); wait > 0 {
+			x.sleep(f, x.now+wait)
 		} else {
 			x.sendFile(f)
 		}
-	case chunk != nil && r.ByTime && chunk.Stream == r.Stream && chunk.First < f.part.First: // a time before the start
-		chunk.Release()
-		r.ByTime, r.From = false, f.part.First
+	case !r.ByTime:
+		r.From = o.Next
+		x.respond(f)
+	case o.Chunk == nil: // a time after everything in the segments
+		r.ByTime, r.From = false, min(max(p.FirstSince(r.TimeMs), p.First), f.end()+1)
 		x.serve(f)
-	case chunk != nil:
-		if r.From = max(r.From, chunk.First); r.ByTime {
-			r.From = min(r.From, f.end()+1)
-		}
-		x.respond(f, chunk.Bytes(), chunk.First, chunk.Last()+1, chunk)
-	case r.ByTime: // later than everything in the segments
-		r.ByTime, r.From = false, min(max(f.part.FirstSince(r.TimeMs), f.part.First), f.end()+1)
+	case !o.parcel && o.Chunk.First < p.First: // a time before the start
+		r.ByTime, r.From = false, p.First
 		x.serve(f)
 	default:
-		if f.part.Survivors == nil {
-			r.From = max(r.From, r.Oldest)
-		}
-		x.retry(f)
+		r.From = min(o.Next, f.end()+1)
+		x.respond(f)
 	}
-	return true
 }
 
 func (x *Fetcher) readFailed(f *fetch, err error) {
-	switch {
-	case errors.Is(err, wal.ErrCorrupt):
-		code := protocol.CodeInternal
-		if x.DamageCode != nil {
-			code = x.DamageCode(err)
-		}
-		x.fail(f, code,
-			"the partition's files are damaged and are not served until repaired; see the broker's log")
-	case errors.Is(err, wal.ErrNoMemory):
+	if errors.Is(err, wal.ErrNoMemory) {
 		x.retry(f)
-	default:
-		x.fail(f, protocol.CodeInternal, "the broker could not read the partition from disk")
+		return
 	}
-}
-
-// respondLater is respond for records whose aborted ranges have to be read first.
-func (x *Fetcher) respondLater(f *fetch, records []byte, first, next wal.Sequence, owner interface{ Release() }) {
-	f.held, f.first, x.reading = owner, f.part.First, append(x.reading, f)
-	f.part.LoadAborted(f.read.From, func(err error) {
-		f.held, x.reading = nil, slices.DeleteFunc(x.reading, func(o *fetch) bool { return o == f })
-		switch {
-		case f.answered:
-		case f.first != f.part.First || f.part.dropped:
-			owner.Release()
-			x.sleep(f, 0)
-		case err != nil:
-			owner.Release()
-			x.readFailed(f, err)
-		default:
-			x.respond(f, records, first, next, owner)
-		}
-	})
+	code, text := x.Refusal(err)
+	x.fail(f, code, text)
 }
 
 // straddles reports whether a record that begins at first has messages that were asked for and are deleted. A batch is
@@ -320,64 +276,40 @@ func (f *fetch) straddles(first wal.Sequence) bool {
 	return first < f.read.From && f.asked < f.read.From
 }
 
-// respond sends what f may see of the records from first up to next. It takes over a reference to their owner.
-func (x *Fetcher) respond(f *fetch, records []byte, first, next wal.Sequence, owner interface{ Release() }) {
-	from := f.read.From
+// respond sends what f may see of the records that its iterator holds.
+func (x *Fetcher) respond(f *fetch) {
+	b, from := &f.it.buf, f.read.From
+	records, first, next := b.data, b.first, b.last+1
+	if b.chunk != nil {
+		first = b.chunk.First // the buffer also covers the gap before a survivor
+	}
 	switch {
 	case f.straddles(first):
 		records, next = nil, from
 	case !f.knows(from):
-		x.respondLater(f, records, first, next, owner)
+		f.it.loadRanges(from, x.await(f))
 		return
-	case from < f.part.First || !f.whole(first, next-1) || hasControl(owner):
+	// A node that has lost its journal can have control records in its segments without a trace in the ledger.
+	case from < f.part.First || !f.whole(first, b.last) || b.chunk != nil && b.chunk.HasControl():
 		s := f.sift(records, from, f.read.MaxBytes)
 		if records, next, f.read.From = s.records, s.next, s.first; s.copy != nil {
-			owner.Release()
-			owner = s.copy
+			b.release()
+			b.ref = s.copy
 		}
 	}
-	if len(records) == 0 {
-		owner.Release()
-	} else {
+	if len(records) > 0 {
 		x.count(len(records))
-		f.sink.Send(f.read.Stream, records, owner)
+		f.sink.Send(f.part.Stream, records, b.ref)
+		*b = buffer{} // the sink has taken over the reference
 	}
 	x.finish(f, next)
-}
-
-// gathered is a pooled copy of records.
-type gathered bytebufferpool.ByteBuffer
-
-var gatherBuffers bytebufferpool.Pool
-
-func (g *gathered) Release() { gatherBuffers.Put((*bytebufferpool.ByteBuffer)(g)) }
-
-// sendTail answers from memory.
-func (x *Fetcher) sendTail(f *fetch) {
-	var pos Position
-	var hit Hit
-	p, limit := f.part, f.read.MaxBytes
-	p.Find(&pos, f.read.From, &hit)
-	first := hit.Record.Sequence
-	records, next := hit.take(max(limit, hit.Size))
-	if len(records) >= gatherBelow {
-		hit.Owner.Retain()
-		x.respond(f, records, first, next, hit.Owner)
-		return
-	}
-	buf := gatherBuffers.Get()
-	for buf.B = append(buf.B, records...); len(records) > 0 && next <= p.Last; buf.B = append(buf.B, records...) {
-		p.Find(&pos, next, &hit)
-		records, next = hit.take(limit - len(buf.B))
-	}
-	x.respond(f, buf.B, first, next, (*gathered)(buf))
 }
 
 func (x *Fetcher) sendFile(f *fetch) {
 	file, next := f.file, f.file.Last+1
 	f.file, f.read.From = nil, max(f.read.From, file.First)
 	x.count(int(file.Length))
-	f.sink.SendFile(f.read.Stream, file)
+	f.sink.SendFile(f.part.Stream, file)
 	x.finish(f, next)
 }
 
@@ -405,11 +337,8 @@ func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
 }
 
 func (x *Fetcher) close(f *fetch) {
-	if f.answered = true; f.file != nil {
+	if f.it.Close(); f.file != nil {
 		f.file.Release()
-	}
-	if f.held != nil {
-		f.held.Release()
 	}
 	x.open--
 	i := slices.Index(f.part.fetches, f)

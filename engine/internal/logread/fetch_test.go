@@ -24,7 +24,7 @@ func (c *refusals) Fail(_ uint64, code protocol.ErrorCode, _ string) { c.codes =
 // Responses are ordered, so a FETCH that a deposed leader left unanswered would block its connection.
 func TestFetcher_RefuseAnswersEveryFetchOnce(t *testing.T) {
 	var reads []*wal.ReadRequest
-	x := Fetcher{Read: func(r *wal.ReadRequest) { reads = append(reads, r) }}
+	x := Fetcher{Store: NewStore(func(r *wal.ReadRequest) { reads = append(reads, r) }, nil)}
 	conn, onDisk, empty := new(refusals), &Partition{First: 1, Last: 9}, new(Partition)
 	for req, p := range []*Partition{onDisk, empty, empty} {
 		x.Start(conn, uint64(req), &protocol.Fetch{Position: 1}, p, time.Minute)
@@ -32,9 +32,10 @@ func TestFetcher_RefuseAnswersEveryFetchOnce(t *testing.T) {
 	x.Step(1, 0)
 	x.Refuse(protocol.CodeReadOnlyDegraded, "")
 	x.Refuse(protocol.CodeReadOnlyDegraded, "")
-	if len(reads) != 1 || !x.ReadDone(reads[0], 2, 0) {
+	if len(reads) != 1 || !x.Store.Awaits(reads[0]) {
 		t.Fatalf("%d reads", len(reads))
 	}
+	x.Store.Finish(reads[0])
 	want := []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeReadOnlyDegraded, protocol.CodeReadOnlyDegraded}
 	if !slices.Equal(conn.codes, want) || x.Open() != 0 || x.Next() != 0 {
 		t.Errorf("responses %v, %d still open", conn.codes, x.Open())

@@ -15,12 +15,9 @@ type Files struct {
 // Empty reports whether there is no range.
 func (f *Files) Empty() bool { return f.current == nil }
 
-// HasAhead reports whether a range follows the current one.
-func (f *Files) HasAhead() bool { return f.ahead != nil }
-
-// Add takes over a range that follows the current one, if there is one.
-func (f *Files) Add(r *wal.FileRange) {
-	if f.current == nil {
+// add retains a range that follows the current one, if there is one.
+func (f *Files) add(r *wal.FileRange) {
+	if r.Retain(); f.current == nil {
 		f.current = r
 		return
 	}

@@ -5,12 +5,6 @@ import "github.com/mortarmq/mortarmq/wal"
 // Storage is dense, but reads may have gaps: aborted transactions hide whole records, and compaction keeps only some
 // of the messages before Partition.First.
 
-// Survivors locates the messages that compaction has kept.
-type Survivors interface {
-	// Next returns the lowest sequence from seq on that may have survived, or Partition.First if there is none.
-	Next(seq wal.Sequence) wal.Sequence
-}
-
 // NextStored returns the lowest sequence from seq on that the partition may have.
 func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
 	if seq < p.First && p.Survivors != nil {
@@ -20,6 +14,60 @@ func (p *Partition) NextStored(seq wal.Sequence) wal.Sequence {
 		return p.Survivors.Next(seq)
 	}
 	return max(seq, p.First, 1)
+}
+
+// NextDelayed returns the lowest sequence from seq on at which the partition may have a delayed message.
+func (p *Partition) NextDelayed(seq wal.Sequence) wal.Sequence {
+	if pc, ok := p.delayedFrom(seq); ok {
+		return max(seq, pc.First)
+	}
+	return max(seq, p.First)
+}
+
+// nextInSegments returns where a reader continues after o, if the store has learned of a trim before the partition has.
+// A compacted partition has to wait for that, because the trim may bring parcels into use.
+func (p *Partition) nextInSegments(o *Outcome) wal.Sequence {
+	if p.Survivors != nil {
+		return o.From
+	}
+	return max(o.From, o.Oldest)
+}
+
+// Gap returns the Removed or Compacted gap at seq and its end, if that is known without a read, and otherwise Record.
+// A removed record may still be in memory or in a segment. Delayed messages may remain within a Removed gap.
+func (p *Partition) Gap(seq wal.Sequence) (_ Kind, next wal.Sequence) {
+	if p.Survivors == nil {
+		if seq < p.Trimmed && p.NextDelayed(seq) > seq {
+			return Removed, p.Trimmed
+		}
+	} else if next = p.Retained(); seq < next {
+		return Removed, next
+	} else if next = p.NextStored(seq); seq < next {
+		return Compacted, next
+	}
+	return Record, seq
+}
+
+// Removed reports whether Gap returns Removed.
+func (p *Partition) Removed(seq wal.Sequence) bool {
+	kind, _ := p.Gap(seq)
+	return kind == Removed
+}
+
+// Retained returns the sequence before which retention and purges have left nothing, not even a delayed message.
+func (p *Partition) Retained() wal.Sequence {
+	if p.Survivors != nil {
+		return max(p.Survivors.Removed(), p.Start)
+	}
+	return p.NextDelayed(0)
+}
+
+// WhyMissing returns Removed or Compacted for a message that is not stored.
+func (p *Partition) WhyMissing(seq wal.Sequence) Kind {
+	if p.Survivors != nil && seq >= p.Retained() {
+		return Compacted
+	}
+	return Removed
 }
 
 // Oldest returns the lowest sequence that can be read.
@@ -38,18 +86,7 @@ func (p *Partition) GapAhead(seq wal.Sequence) bool { return seq < p.First || p.
 
 // Continues reports whether rec is visible and begins at seq.
 func (p *Partition) Continues(rec *wal.Record, seq wal.Sequence) bool {
-	return rec.Sequence == seq && !p.Hides(rec)
-}
-
-// GapEnd returns the first sequence from seq on that is visible, as far as hit and the records next to it tell. hit is
-// the result of looking up seq, and is advanced past hidden records.
-func (p *Partition) GapEnd(hit *Hit, seq wal.Sequence) wal.Sequence {
-	for p.Hides(&hit.Record) && p.Knows(hit.Record.Last()) {
-		if seq = hit.Record.Last() + 1; !hit.Advance() {
-			return seq
-		}
-	}
-	return max(seq, hit.Record.Sequence)
+	return rec.Sequence == seq && !p.hides(rec)
 }
 
 // view is what one FETCH may see of a partition.
@@ -76,10 +113,10 @@ func (v view) whole(first, last wal.Sequence) bool {
 }
 
 func (v view) hides(rec *wal.Record) bool {
-	return rec.Flags&wal.FlagControl != 0 || !v.uncommitted && v.part.Hides(rec)
+	return rec.Flags&wal.FlagControl != 0 || !v.uncommitted && v.part.hides(rec)
 }
 
-func (v view) knows(seq wal.Sequence) bool { return v.uncommitted || v.part.Knows(seq) }
+func (v view) knows(seq wal.Sequence) bool { return v.uncommitted || v.part.knows(seq) }
 
 // selection is the part of some records that a FETCH gets.
 type selection struct {

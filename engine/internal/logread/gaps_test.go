@@ -15,6 +15,9 @@ type openAndAborted struct {
 	aborted []wal.Sequence
 }
 
+func (x *openAndAborted) Loaded(wal.Sequence) bool                { return true }
+func (x *openAndAborted) Load(wal.Sequence, func(error))          { panic("all ranges are loaded") }
+func (x *openAndAborted) AnyControl(_, _ wal.Sequence) bool       { return false }
 func (x *openAndAborted) FirstOpen() wal.Sequence                 { return x.open }
 func (x *openAndAborted) Aborted(_ uint64, seq wal.Sequence) bool { return x.AnyAborted(seq, seq) }
 
@@ -56,7 +59,7 @@ func TestFetcher_HidesAbortedRecordsAndStopsAtTheStableEnd(t *testing.T) {
 	p := &Partition{Transactions: txns}
 	tail.Add(p, round, &round.Entries[0], 0)
 
-	var x Fetcher
+	x := Fetcher{Store: NewStore(nil, nil)}
 	for _, c := range []struct {
 		name              string
 		from              uint64

@@ -1,9 +1,9 @@
-// Package logread reads committed messages by topic, partition and sequence, with no knowledge of groups. Recent rounds are read from memory
-// (Tail) and older records from the store. Everything here belongs to one goroutine, the delivery loop of a journal.
 package logread
 
 import (
 	"sort"
+
+	"github.com/valyala/bytebufferpool"
 
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -109,28 +109,50 @@ func (r *run) markBefore(seq wal.Sequence) mark {
 	return m
 }
 
-// Cold is a read position in a chunk from the store. The zero value has no chunk.
-type Cold struct {
-	Chunk *wal.Chunk
-	run   run
-	at    mark
+// buffer is records that an iterator retains, and its position in them. The zero value is empty.
+type buffer struct {
+	chunk *wal.Chunk // nil unless they were read from disk
+	run
+	at     mark
+	ref    interface{ Release() }
+	parcel bool
 }
 
-// NewCold borrows a chunk.
-func NewCold(c *wal.Chunk) Cold {
-	return Cold{Chunk: c, run: run{owner: c, data: c.Bytes(), first: c.First, last: c.Last()}}
+// hold replaces the contents with the chunk of a read.
+func (b *buffer) hold(o *Outcome) {
+	c := o.Chunk
+	b.pin(&run{owner: c, data: c.Bytes(), first: c.First, last: c.Last()})
+	if b.chunk, b.parcel = c, o.parcel; o.sparse {
+		b.first = min(o.From, c.First)
+	}
 }
 
-// NewSparse borrows a chunk of survivors that was read from a sequence on. For a sequence in a gap, Find returns the
-// next record.
-func NewSparse(c *wal.Chunk, from wal.Sequence) Cold {
-	cold := NewCold(c)
-	cold.run.first = min(from, c.First)
-	return cold
+// pin replaces the contents with a run.
+func (b *buffer) pin(r *run) {
+	r.owner.Retain()
+	b.release()
+	b.run, b.ref = run{owner: r.owner, data: r.data, first: r.first, last: r.last}, r.owner
 }
 
-// Has reports whether the chunk holds seq.
-func (c *Cold) Has(seq wal.Sequence) bool { return c.run.has(seq) }
+func (b *buffer) release() {
+	if b.ref != nil {
+		b.ref.Release()
+		*b = buffer{}
+	}
+}
 
-// Find looks up a sequence that the chunk holds.
-func (c *Cold) Find(seq wal.Sequence, hit *Hit) { c.run.find(&c.at, seq, hit) }
+// find looks up seq if the buffer covers it. In a gap of a parcel it finds the next record.
+func (b *buffer) find(seq wal.Sequence, hit *Hit) bool {
+	if !b.has(seq) {
+		return false
+	}
+	b.run.find(&b.at, seq, hit)
+	return true
+}
+
+// gathered is a pooled copy of records.
+type gathered bytebufferpool.ByteBuffer
+
+var gatherBuffers bytebufferpool.Pool
+
+func (g *gathered) Release() { gatherBuffers.Put((*bytebufferpool.ByteBuffer)(g)) }

@@ -27,13 +27,11 @@ var (
 	ErrSearchBusy  = errors.New("too many searches are in progress")
 	ErrSearchEnded = errors.New("this node has stopped serving reads; retry")
 	ErrTopicGone   = errors.New("the topic was deleted")
-	errNotReadable = fmt.Errorf("the records are neither in memory nor in a segment yet: %w", wal.ErrNoMemory)
 )
 
 // Search is a walk through the messages of a partition, in order. It ends at To, when its budget is spent, or when Visit stops it.
 type Search struct {
 	Partition *Partition
-	Stream    wal.StreamID
 	// From advances: everything before it was visited or ruled out. To is at most Partition.Last, and Visit may lower it.
 	From, To wal.Sequence
 	// SinceMs and UntilMs, unless 0, bound the records' timestamps. UntilMs is exclusive.
@@ -54,10 +52,7 @@ type Search struct {
 
 	x     *Searcher
 	ended bool
-	first wal.Sequence // Partition.First when the store was last asked
-	read  wal.ReadRequest
-	cold  Cold
-	hot   Position
+	it    Iterator
 	hit   Hit
 	msg   batch.Message
 	// The index has named candidates for the sequences before indexed, and has nothing for those from there up to scanTo.
@@ -70,10 +65,7 @@ func (s *Search) Complete() bool { return s.From > s.To }
 
 // Searcher runs searches a few at a time, in short turns. It needs no timers.
 type Searcher struct {
-	// Read starts a read in the store.
-	Read func(*wal.ReadRequest)
-	// Post has f run on the Searcher's goroutine in a later turn, and returns false if there will be none. Any goroutine calls it.
-	Post func(f func()) bool
+	Store *Store
 	// Examined counts the bytes of messages that searches have looked at.
 	Examined atomic.Uint64
 
@@ -84,7 +76,7 @@ type Searcher struct {
 
 // Start begins or queues s. Done may be called before it returns.
 func (x *Searcher) Start(s *Search) {
-	switch s.x = x; {
+	switch s.x, s.it = x, x.Store.Iterator(s.Partition, Options{}); {
 	case len(x.running) < maxRunningSearches:
 		x.running = append(x.running, s)
 		s.begin()
@@ -108,7 +100,7 @@ func (x *Searcher) Refuse() {
 // finish ends a running search and gives its place to the next one.
 func (s *Search) finish(err error) {
 	x := s.x
-	s.keep(nil)
+	s.it.Close()
 	s.ended, x.running = true, slices.DeleteFunc(x.running, func(o *Search) bool { return o == s })
 	if x.waiting.Len() > 0 {
 		next := x.waiting.Pop()
@@ -127,49 +119,26 @@ func (s *Search) yield(f func()) {
 			f()
 		}
 	}
-	if !s.x.Post(resume) {
+	if !s.x.Store.post(resume) {
 		s.finish(ErrSearchEnded)
 	}
 }
 
-// keep replaces the chunk that the search holds.
-func (s *Search) keep(c *wal.Chunk) {
-	if s.cold.Chunk != nil {
-		s.cold.Chunk.Release()
-	}
-	if s.cold = (Cold{}); c != nil {
-		s.cold = NewCold(c)
-	}
-	if c != nil && c.Stream != s.Stream && !s.read.ByTime {
-		s.cold = NewSparse(c, s.read.From)
-	}
-}
-
-// ask sends a request to the store and continues in then, unless it fails or compaction overtakes it. The search holds
-// no chunk meanwhile.
-func (s *Search) ask(req wal.ReadRequest, then func()) {
-	s.keep(nil)
-	s.read, s.first = req, s.Partition.First
-	s.read.Stream = s.Stream
-	s.read.Done = func(r *wal.ReadRequest) {
-		resume := func() {
-			switch s.keep(r.Chunk); {
-			case s.ended:
-				s.keep(nil)
-			case r.Err != nil:
-				s.finish(r.Err)
-			case s.first != s.Partition.First && s.Partition.Survivors != nil:
-				s.keep(nil)
-				s.begin()
-			default:
-				then()
-			}
-		}
-		if !s.x.Post(resume) && r.Chunk != nil {
-			r.Chunk.Release()
+// resume returns the callback of a read. It continues in then, unless the read has failed or compaction has moved on.
+func (s *Search) resume(then func(Outcome)) func(Outcome) {
+	return func(o Outcome) {
+		switch {
+		case o.Err != nil && !o.empty:
+			s.finish(o.Err)
+		case o.Ranges:
+			s.step()
+		case o.moved && s.Partition.Survivors != nil:
+			s.it.Close()
+			s.begin()
+		default:
+			then(o)
 		}
 	}
-	s.x.Read(&s.read)
 }
 
 // begin moves From to SinceMs.
@@ -180,16 +149,17 @@ func (s *Search) begin() {
 		return
 	}
 	first := p.FirstSince(s.SinceMs) // before the read: the tail may lose records that the store has not seen
-	s.ask(wal.ReadRequest{ByTime: true, TimeMs: s.SinceMs, MaxBytes: hitReadBytes}, func() {
-		if s.cold.Chunk != nil {
-			first = s.cold.Chunk.First
+	req := wal.ReadRequest{ByTime: true, TimeMs: s.SinceMs, MaxBytes: hitReadBytes}
+	s.it.loadRecords(req, s.resume(func(o Outcome) {
+		if o.Chunk != nil {
+			first = o.Next
 		}
-		if s.cold.Chunk == nil || s.cold.Chunk.Stream == s.Stream { // no survivor is that late
+		if !o.parcel { // no survivor is that late
 			first = max(first, p.First)
 		}
 		s.From, s.Older = max(s.From, first), first > p.Oldest()
 		s.step()
-	})
+	}))
 }
 
 // step searches for one turn.
@@ -210,32 +180,25 @@ func (s *Search) step() {
 		case s.Keys != nil && s.From >= max(s.scanTo, p.First): // survivors have no index
 			s.lookUp()
 			return
-		case s.cold.Has(s.From) && (s.From >= p.First || s.cold.Chunk.Stream != s.Stream):
-			s.cold.Find(s.From, &s.hit)
-		case s.From >= p.First && p.InTail(s.From):
-			p.Find(&s.hot, s.From, &s.hit)
+		}
+		switch kind, next := s.it.Seek(s.From, &s.hit); kind {
+		case Record:
+			if more, err := s.examine(); !more {
+				s.finish(err)
+				return
+			}
+		case End:
+			s.finish(ErrNotReadable)
+			return
+		case Pending:
+			s.load()
+			return
+		case Aborted:
+			s.charge(s.hit.Size)
+			s.From, s.Aborted = next, true
 		default:
-			s.readChunk()
-			return
+			s.From = next
 		}
-		if !p.Knows(s.From) {
-			p.LoadAborted(s.From, s.abortedLoaded)
-			return
-		}
-		if more, err := s.examine(); !more {
-			s.finish(err)
-			return
-		}
-	}
-}
-
-func (s *Search) abortedLoaded(err error) {
-	switch {
-	case s.ended:
-	case err != nil:
-		s.finish(err)
-	default:
-		s.step()
 	}
 }
 
@@ -256,47 +219,35 @@ func (s *Search) skip() {
 func (s *Search) lookUp() {
 	q := s.Keys
 	q.UntilMs = s.UntilMs
-	s.ask(wal.ReadRequest{From: s.From, Keys: q}, func() {
+	s.it.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.resume(func(Outcome) {
 		s.candidates, s.indexed, s.scanTo = q.Candidates, q.Next, q.ScanTo
 		if s.Budget -= q.Cost; q.Past {
 			s.To = min(s.To, q.Next-1)
 		}
 		s.step()
-	})
+	}))
 }
 
-func (s *Search) readChunk() {
+func (s *Search) load() {
 	req := wal.ReadRequest{From: s.From}
 	if s.From < s.indexed || s.From == s.To {
 		req.MaxBytes = hitReadBytes
 	}
-	s.ask(req, func() {
-		if s.Partition.Survivors == nil {
-			s.From = max(s.From, s.read.Oldest)
-		}
-		if s.cold.Chunk == nil && s.From == req.From {
-			s.finish(errNotReadable)
+	s.it.Load(req, s.resume(func(o Outcome) {
+		if s.From = s.Partition.nextInSegments(&o); o.empty && s.From == o.From {
+			s.finish(o.Err)
 			return
 		}
 		if req.MaxBytes != 0 {
 			s.Budget = max(s.Budget-hitReadCost, 1) // what was read is examined
 		}
 		s.step()
-	})
+	}))
 }
 
 // examine visits the messages of s.hit from s.From on, and reports whether the search goes on.
 func (s *Search) examine() (more bool, err error) {
 	rec := &s.hit.Record
-	if rec.Sequence > s.From { // compaction has left a gap
-		s.From = rec.Sequence
-		return true, nil
-	}
-	if s.Partition.Hides(rec) {
-		s.charge(s.hit.Size)
-		s.From, s.Aborted = rec.Last()+1, true
-		return true, nil
-	}
 	if s.UntilMs != 0 && rec.TimestampMs >= s.UntilMs {
 		s.To = s.From - 1
 		return false, nil

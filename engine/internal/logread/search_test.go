@@ -11,10 +11,10 @@ import (
 func TestSearcher_BoundsItsQueueAndEndsEverySearchOnce(t *testing.T) {
 	var reads []*wal.ReadRequest
 	var posted []func()
-	x := &Searcher{
-		Read: func(r *wal.ReadRequest) { reads = append(reads, r) },
-		Post: func(f func()) bool { posted = append(posted, f); return true },
-	}
+	x := &Searcher{Store: NewStore(
+		func(r *wal.ReadRequest) { reads = append(reads, r) },
+		func(f func()) bool { posted = append(posted, f); return true },
+	)}
 	turn := func() {
 		for ; len(posted) > 0; posted = posted[1:] {
 			posted[0]()
@@ -42,7 +42,7 @@ func TestSearcher_BoundsItsQueueAndEndsEverySearchOnce(t *testing.T) {
 		r.Done(r)
 	}
 	turn()
-	if want := (map[error]int{ErrSearchBusy: 1, errDisk: 1, errNotReadable: 1, ErrSearchEnded: maxRunningSearches + maxWaitingSearches - 2}); !maps.Equal(ends, want) {
+	if want := (map[error]int{ErrSearchBusy: 1, errDisk: 1, ErrNotReadable: 1, ErrSearchEnded: maxRunningSearches + maxWaitingSearches - 2}); !maps.Equal(ends, want) {
 		t.Errorf("ends %v, want %v", ends, want)
 	}
 }

@@ -1,7 +1,6 @@
 package logread
 
 import (
-	"iter"
 	"sort"
 
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -12,6 +11,8 @@ import (
 type Partition struct {
 	// First is the oldest stored sequence, 0 if there never was one. Last is the newest committed one.
 	First, Last wal.Sequence
+	// Trimmed is the latest committed trim that this node has applied. It is at most First.
+	Trimmed wal.Sequence
 	// Start is the sequence before which retention and purges have removed everything, parcels included.
 	Start wal.Sequence
 	// Earliest is the start that readers of a compacted partition are told. It is 0 below feature level 4.
@@ -21,6 +22,10 @@ type Partition struct {
 	// Transactions is nil while none is open or aborted, and Survivors unless the partition is compacted.
 	Transactions Transactions
 	Survivors    Survivors
+	Delayed      Delayed
+	Stream       wal.StreamID
+	// Nested is set if the partition's own records are parcels.
+	Nested bool
 
 	runs    container.Deque[run] // without gaps, up to Last
 	fetches []*fetch
@@ -38,22 +43,30 @@ func (p *Partition) InTail(seq wal.Sequence) bool {
 	return p.runs.Len() > 0 && p.runs.Front().first <= seq && seq <= p.Last
 }
 
-// Position speeds up a reader's next lookup in the tail. The zero value is valid.
-type Position struct {
+// servesFromTail reports whether a message is in memory and has not been trimmed.
+func (p *Partition) servesFromTail(seq wal.Sequence) bool { return seq >= p.First && p.InTail(seq) }
+
+// position speeds up a reader's next lookup in the tail. The zero value is valid.
+type position struct {
 	run uint64
 	at  mark
 }
 
-// Find looks up a message that is in memory.
-func (p *Partition) Find(pos *Position, seq wal.Sequence, hit *Hit) {
+// find looks up a message that is in the tail.
+func (p *Partition) find(pos *position, seq wal.Sequence, hit *Hit) {
+	p.runOf(pos, seq).find(&pos.at, seq, hit)
+}
+
+// runOf moves pos to the run that has seq.
+func (p *Partition) runOf(pos *position, seq wal.Sequence) *run {
 	i := int(pos.run - p.runs.Popped())
 	if !p.runHas(i, seq) {
 		if i++; !p.runHas(i, seq) {
 			i = p.search(seq)
 		}
-		*pos = Position{run: p.runs.Popped() + uint64(i)}
+		*pos = position{run: p.runs.Popped() + uint64(i)}
 	}
-	p.runs.At(i).find(&pos.at, seq, hit)
+	return p.runs.At(i)
 }
 
 func (p *Partition) runHas(i int, seq wal.Sequence) bool {
@@ -63,17 +76,6 @@ func (p *Partition) runHas(i int, seq wal.Sequence) bool {
 // search returns the index of the first run that reaches seq.
 func (p *Partition) search(seq wal.Sequence) int {
 	return sort.Search(p.runs.Len(), func(i int) bool { return p.runs.At(i).last >= seq })
-}
-
-// Runs yields the encoded records in memory, beginning with the run that holds from.
-func (p *Partition) Runs(from wal.Sequence) iter.Seq[[]byte] {
-	return func(yield func([]byte) bool) {
-		for i := p.search(from); i < p.runs.Len(); i++ {
-			if !yield(p.runs.At(i).data) {
-				return
-			}
-		}
-	}
 }
 
 // FirstSince returns the first message in memory that was stored at or after a Unix time in milliseconds, or Last+1.

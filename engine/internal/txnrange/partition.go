@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Partition is the committed rows of one partition. It implements logread.Transactions and logread.Paged.
+// Partition is the committed rows of one partition. It implements logread.Transactions.
 type Partition struct {
 	ID kafkatxn.Partition
 	// Floor is where reads must begin, because the aborted ranges before it are forgotten; 0 if none is.

@@ -1,0 +1,205 @@
+// Package logread reads committed messages by partition and sequence. It alone decides where a message is read from:
+// the tail of recent rounds in memory, a segment, or a parcel of compacted or delayed messages.
+//
+// An Iterator walks a partition, a Prefetcher adds read-ahead to it, and Store.Get looks up one known record. Fetcher
+// and Searcher serve requests with iterators. Everything here belongs to one goroutine, the delivery loop of a journal.
+package logread
+
+import "github.com/mortarmq/mortarmq/wal"
+
+// Kind says what an Iterator has found at a sequence.
+type Kind uint8
+
+const (
+	// Record is a visible message. The Hit has its record.
+	Record Kind = iota
+	// Pending means that the record or its aborted ranges are not in memory. Load reads what is missing.
+	Pending
+	// End follows the last message.
+	End
+	// Removed is a gap that retention or a purge has left.
+	Removed
+	// Compacted is a gap that compaction has left.
+	Compacted
+	// Aborted is a gap that is still stored: a record of an aborted transaction, or a control record.
+	Aborted
+	// Undelayed is a record that Options.OnlyDelayed leaves out.
+	Undelayed
+)
+
+// Options configure an Iterator. By default it returns what is in the log, including the survivors of compaction.
+type Options struct {
+	// OnlyDelayed returns delayed records instead, including those that have outlived their segments.
+	OnlyDelayed bool
+	// Pin retains the round that the iterator is in, so that Hits stay valid across turns for as long as Holds is true.
+	Pin bool
+}
+
+// Iterator reads a partition, wherever its records are. It never blocks: after Pending, the caller calls Load and
+// seeks again in the callback.
+//
+// The position is the caller's, and may jump. Every call checks it against the partition as it is then, so records
+// that were read before a trim are not returned after it. The caller also bounds it, usually by Partition.Stable.
+//
+// An Iterator holds at most one chunk and one read. It must be closed, and must not be copied once it is used.
+type Iterator struct {
+	part    *Partition
+	store   *Store
+	opts    Options
+	tail    position
+	buf     buffer
+	pending *read
+	// undecided is the latest sequence that was Pending for its aborted ranges.
+	undecided wal.Sequence
+}
+
+// Iterator returns an iterator over p.
+func (s *Store) Iterator(p *Partition, opts Options) Iterator {
+	return Iterator{part: p, store: s, opts: opts}
+}
+
+// Seek says what is at seq, and returns the sequence after that record or gap. It sets hit if a record is stored there.
+func (it *Iterator) Seek(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
+	switch next = it.NextStored(seq); {
+	case next > seq:
+		return it.part.WhyMissing(seq), next
+	case seq > it.part.Last:
+		return End, seq
+	case !it.Peek(seq, hit):
+		return Pending, seq
+	}
+	return it.Next(seq, hit)
+}
+
+// Next is a faster Seek among the records of hit, for a seq that was just looked up or returned. It returns End after
+// the last of them.
+func (it *Iterator) Next(seq wal.Sequence, hit *Hit) (_ Kind, next wal.Sequence) {
+	switch p, rec := it.part, &hit.Record; {
+	case rec.Last() < seq && !hit.Advance():
+		return End, seq
+	case rec.Sequence > seq:
+		return p.WhyMissing(seq), rec.Sequence
+	case it.opts.OnlyDelayed && rec.DelayMs == 0:
+		return Undelayed, rec.Last() + 1
+	case !p.knows(seq):
+		it.undecided = seq
+		return Pending, seq
+	case p.hides(rec):
+		return Aborted, rec.Last() + 1
+	default:
+		return Record, rec.Last() + 1
+	}
+}
+
+// NextStored returns the lowest sequence from seq on at which the iterator may find a record. It reads nothing.
+func (it *Iterator) NextStored(seq wal.Sequence) wal.Sequence {
+	if it.opts.OnlyDelayed {
+		return it.part.NextDelayed(seq)
+	}
+	return it.part.NextStored(seq)
+}
+
+// Peek sets hit to the records from seq on, if they are in memory. Next says which of them are visible.
+func (it *Iterator) Peek(seq wal.Sequence, hit *Hit) bool {
+	switch p := it.part; {
+	case it.Holds(seq):
+	case !p.servesFromTail(seq):
+		return false
+	case it.opts.Pin:
+		it.buf.pin(p.runOf(&it.tail, seq))
+	default:
+		p.find(&it.tail, seq, hit)
+		return true
+	}
+	it.buf.find(seq, hit)
+	return true
+}
+
+// gatherBelow is the size below which records from several rounds are copied together, not used in place.
+const gatherBelow = 16 << 10
+
+// gather fills the buffer with one record or at most limit bytes from seq on, and reports whether the tail has them.
+func (it *Iterator) gather(seq wal.Sequence, limit int) bool {
+	p := it.part
+	if it.buf.release(); !p.servesFromTail(seq) {
+		return false
+	}
+	var hit Hit
+	p.find(&it.tail, seq, &hit)
+	first := hit.Record.Sequence
+	records, next := hit.take(max(limit, hit.Size))
+	if len(records) >= gatherBelow {
+		it.buf.pin(&run{owner: hit.Owner, data: records, first: first, last: next - 1})
+		return true
+	}
+	buf := gatherBuffers.Get()
+	for buf.B = append(buf.B, records...); len(records) > 0 && next <= p.Last; buf.B = append(buf.B, records...) {
+		p.find(&it.tail, next, &hit)
+		records, next = hit.take(limit - len(buf.B))
+	}
+	it.buf.run, it.buf.ref = run{data: buf.B, first: first, last: next - 1}, (*gathered)(buf)
+	return true
+}
+
+// Holds reports whether seq is in the memory that the iterator retains. Before the partition's start only a parcel
+// counts; see Outcome.Overtaken.
+func (it *Iterator) Holds(seq wal.Sequence) bool {
+	return it.buf.has(seq) && (seq >= it.part.First || it.buf.parcel)
+}
+
+// Undecided reports whether seq is Pending for its aborted ranges, rather than for its record.
+func (it *Iterator) Undecided(seq wal.Sequence) bool {
+	return seq == it.undecided && !it.part.knows(seq)
+}
+
+// Loading reports whether a read is in flight.
+func (it *Iterator) Loading() bool { return it.pending != nil }
+
+// Load reads what req.From is Pending for, and calls then in a later turn. After an error it may be called again.
+func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
+	if it.Undecided(req.From) {
+		it.loadRanges(req.From, then)
+	} else {
+		it.loadRecords(req, then)
+	}
+}
+
+// loadRecords replaces the iterator's records with the result of req.
+func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
+	it.buf.release()
+	it.await(it.store.start(it.part, req, it.opts.OnlyDelayed, func(o Outcome) {
+		if it.pending = nil; o.Chunk != nil {
+			it.buf.hold(&o)
+		}
+		then(o)
+	}))
+}
+
+// loadRanges reads the aborted ranges around seq. Without an error, they are known during the call of then.
+func (it *Iterator) loadRanges(seq wal.Sequence, then func(Outcome)) {
+	p, r := it.part, &read{first: it.part.First}
+	it.await(r)
+	p.Transactions.Load(seq, func(err error) {
+		if p.knows(seq) { // also if a trim has overtaken the read
+			err = nil
+		}
+		if it.pending == r {
+			it.pending = nil
+			then(Outcome{From: seq, Next: seq, Err: err, Ranges: true, moved: p.First != r.first})
+		}
+	})
+}
+
+func (it *Iterator) await(r *read) {
+	if it.pending != nil {
+		panic("logread: an iterator has two reads in flight")
+	}
+	it.pending = r
+}
+
+// Close releases the iterator's memory, and cancels the callback of its read. The iterator may be used again.
+func (it *Iterator) Close() {
+	if it.buf.release(); it.pending != nil {
+		it.pending.then, it.pending = nil, nil
+	}
+}

@@ -1,0 +1,81 @@
+package logread
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// What a partition has left before Partition.First is in parcels: records of a hidden topic whose values are the
+// original records. They hold either the survivors of compaction or delayed messages, and nothing that is aborted.
+
+// Survivors is the messages that compaction has kept.
+type Survivors interface {
+	// Next returns the lowest sequence from seq on that may have survived, or Partition.First if there is none.
+	Next(seq wal.Sequence) wal.Sequence
+	// Removed returns a sequence before which retention or a purge has removed everything.
+	Removed() wal.Sequence
+	// Read is wal.Store.Read. If a parcel has the first message that is asked for, the result is the rest of that.
+	Read(*wal.ReadRequest)
+}
+
+// Delayed is the delayed messages that were copied so that they outlive their segments.
+type Delayed interface {
+	// ParcelFrom returns the first parcel that reaches seq, whether or not its trim is committed.
+	ParcelFrom(seq wal.Sequence) (Parcel, bool)
+}
+
+// Parcel locates the messages that are kept from First to Last: they are in record At of Topic.
+type Parcel struct {
+	Topic           string
+	At, First, Last wal.Sequence
+}
+
+// Unpack returns the parcel's records from one on, in the memory of c, which begins with record At.
+func (pc Parcel) Unpack(c *wal.Chunk, from wal.Sequence) (*wal.Chunk, error) {
+	records, err := c.Embedded(from)
+	if err == nil && (records == nil || records.Last() != pc.Last || records.First < pc.First) {
+		return nil, pc.Damaged()
+	}
+	return records, err
+}
+
+// Damaged returns the error for a parcel that is not where it should be.
+func (pc Parcel) Damaged() error {
+	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", pc.At, pc.Topic, wal.ErrCorrupt)
+}
+
+// delayedFrom returns the first parcel in use with a delayed message from seq on. Those at or after First are not in
+// use: their trim is not committed, and may never be.
+func (p *Partition) delayedFrom(seq wal.Sequence) (Parcel, bool) {
+	if seq >= p.First || p.Delayed == nil {
+		return Parcel{}, false
+	}
+	pc, ok := p.Delayed.ParcelFrom(seq)
+	return pc, ok && pc.First < p.First
+}
+
+// InFiles reports whether the messages from seq on may be sent from their segments' files.
+func (p *Partition) InFiles(seq wal.Sequence) bool {
+	copied := false
+	if p.Delayed != nil {
+		_, copied = p.Delayed.ParcelFrom(0)
+	}
+	return seq >= p.First && !copied
+}
+
+// unpack returns the records of a successful read that includes delayed messages.
+func (r *read) unpack() (*wal.Chunk, error) {
+	at, chunk, direct := r.req.From, r.req.Chunk, r.parcel == Parcel{}
+	found := chunk != nil && chunk.First <= at
+	switch now, inParcel := r.part.delayedFrom(r.from); {
+	case direct && (found || !inParcel):
+		return chunk, nil
+	case found:
+		return r.parcel.Unpack(chunk, r.from)
+	case r.parcel == now && (chunk != nil || at < r.req.Oldest):
+		return nil, now.Damaged()
+	default: // trimmed or moved during the read, or not written to a segment yet
+		return nil, wal.ErrNoMemory
+	}
+}

@@ -1,0 +1,209 @@
+package logread
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// ErrNotReadable reports a read that found nothing. It matches wal.ErrNoMemory, after which readers try again shortly.
+var ErrNotReadable = fmt.Errorf("the records are neither in memory nor in a segment yet: %w", wal.ErrNoMemory)
+
+// Store reads partitions from disk, from their segments or their parcels. Every read ends in Finish.
+type Store struct {
+	// Done brings a finished read to Finish, or else to Discard. Any goroutine calls it. NewStore sets a default.
+	Done func(*wal.ReadRequest)
+	// Clock returns the time of the turn. Only fetches and file ranges need it.
+	Clock func() (now time.Duration, wallMs uint64)
+	// Timers is the partition that holds the parcels of delayed messages.
+	Timers wal.StreamID
+	// Budget paces everything that is sent from files.
+	Budget FileBudget
+	// PrefetchLimit bounds Prefetched. Above it nothing is read ahead and reads are small.
+	PrefetchLimit int64
+
+	submit           func(*wal.ReadRequest)
+	post             func(func()) bool
+	prefetched, kept int64 // kept is the part of prefetched that Prefetcher.Keep has added
+	pending          map[*wal.ReadRequest]*read
+	spare            []*read
+}
+
+// NewStore returns a store. submit is wal.Store.Read. post runs a function on the loop in a later turn, and reports
+// false if there will be none; any goroutine calls it.
+func NewStore(submit func(*wal.ReadRequest), post func(func()) bool) *Store {
+	s := &Store{submit: submit, post: post, pending: make(map[*wal.ReadRequest]*read)}
+	s.Done = func(req *wal.ReadRequest) {
+		if !post(func() { s.Finish(req) }) {
+			Discard(req)
+		}
+	}
+	return s
+}
+
+// read is a read in flight.
+type read struct {
+	req  wal.ReadRequest
+	then func(Outcome) // nil once the read is canceled
+	part *Partition
+	// from is what was asked for, and first was Partition.First at that time.
+	from, first wal.Sequence
+	// delayed includes the parcels of delayed messages. If parcel is set, req reads that.
+	delayed  bool
+	parcel   Parcel
+	reserved int64 // its share of Store.prefetched
+	began    time.Duration
+}
+
+// Outcome is the result of a read. Its memory and its file are borrowed for the duration of the callback.
+type Outcome struct {
+	// From is what was asked for. Next is greater if the read has found the messages before it missing.
+	From, Next wal.Sequence
+	// Records begins with the record that holds Next. Chunk owns them, unless they are in the tail.
+	Records []byte
+	Chunk   *wal.Chunk
+	// File takes the place of Records if the request allows it.
+	File *wal.FileRange
+	// Oldest is wal.ReadRequest.Oldest.
+	Oldest wal.Sequence
+	// Err is ErrNotReadable if a read by sequence has no other result.
+	Err error
+	// Ranges reports that aborted ranges were read instead of records.
+	Ranges bool
+	// Overtaken reports that From lies before the partition's start, and that the result is not from a parcel. It may
+	// have aborted or compacted messages that can no longer be told from the others.
+	Overtaken bool
+
+	moved  bool // Partition.First has changed during the read
+	empty  bool // the segments have nothing from From on
+	parcel bool // Chunk is the rest of a parcel
+	sparse bool // and compaction has removed what lies between From and Next
+}
+
+// Head returns a borrowed chunk that begins with the first record.
+func (o *Outcome) Head(p *Partition) *wal.Chunk {
+	if o.Chunk != nil {
+		return o.Chunk
+	}
+	return wal.ChunkOf(p.Stream, bytes.Clone(o.Records[:wal.PeekRecord(o.Records, new(wal.Record))]))
+}
+
+// Get is Read for the records from seq on, except that it calls then before it returns if they are in the tail.
+func (s *Store) Get(p *Partition, seq wal.Sequence, maxBytes int, then func(Outcome)) {
+	if !p.InTail(seq) {
+		s.Read(p, wal.ReadRequest{From: seq, MaxBytes: maxBytes}, then)
+		return
+	}
+	var hit Hit
+	p.find(new(position), seq, &hit)
+	then(Outcome{From: seq, Next: seq, Records: hit.Data})
+}
+
+// Read reads from p's segments or parcels, and calls then in a later turn. It applies no isolation, so it is for
+// callers that know what they are looking for. Others use an Iterator. req.Done, if set, replaces Store.Done.
+func (s *Store) Read(p *Partition, req wal.ReadRequest, then func(Outcome)) {
+	s.start(p, req, !req.ByTime, then)
+}
+
+// start chooses the source of a read and submits it.
+func (s *Store) start(p *Partition, req wal.ReadRequest, delayed bool, then func(Outcome)) *read {
+	r := s.newRead()
+	*r = read{req: req, then: then, part: p, from: req.From, first: p.First, delayed: delayed}
+	r.req.Stream, r.req.Nested = p.Stream, p.Nested
+	if pc, ok := p.delayedFrom(req.From); ok && delayed {
+		r.parcel, r.req = pc, wal.ReadRequest{Stream: s.Timers, From: pc.At, MaxBytes: 1, Nested: true, Done: req.Done}
+	}
+	if r.req.After != nil {
+		r.req.After.Retain()
+	}
+	if r.req.AllowFile {
+		r.began, _ = s.Clock()
+	}
+	if r.req.Done == nil {
+		r.req.Done = s.Done
+	}
+	switch s.pending[&r.req] = r; {
+	case p.Survivors == nil:
+		s.submit(&r.req)
+	case max(req.From, p.Start, 1) < p.Lost:
+		r.req.Err = fmt.Errorf("messages of %v before sequence %d are lost: restore a backup, or purge them: %w",
+			p.Stream, p.Lost, wal.ErrCorrupt)
+		r.req.Done(&r.req)
+	default:
+		p.Survivors.Read(&r.req)
+	}
+	return r
+}
+
+func (s *Store) newRead() (r *read) {
+	if n := len(s.spare); n > 0 {
+		r, s.spare = s.spare[n-1], s.spare[:n-1]
+		return r
+	}
+	return new(read)
+}
+
+// Awaits reports whether req is one of the store's reads in flight.
+func (s *Store) Awaits(req *wal.ReadRequest) bool { return s.pending[req] != nil }
+
+// InFlight returns the number of reads in flight.
+func (s *Store) InFlight() int { return len(s.pending) }
+
+// Prefetched returns the bytes that Prefetchers hold or are reading.
+func (s *Store) Prefetched() int64 { return s.prefetched }
+
+// Finish passes a finished read to its reader, and releases it. It ignores one that the store does not await.
+func (s *Store) Finish(req *wal.ReadRequest) {
+	r := s.pending[req]
+	if r == nil {
+		Discard(req)
+		return
+	}
+	delete(s.pending, req)
+	if s.prefetched -= r.reserved; req.File != nil {
+		now, _ := s.Clock()
+		s.Budget.Observe(now - r.began)
+	}
+	if r.then != nil {
+		r.then(r.outcome())
+	}
+	Discard(req)
+	*r = read{}
+	s.spare = append(s.spare, r)
+}
+
+// outcome compares a finished read with what has become of its partition meanwhile.
+func (r *read) outcome() Outcome {
+	p, req, chunk := r.part, &r.req, r.req.Chunk
+	o := Outcome{From: r.from, Next: r.from, Oldest: req.Oldest, Err: req.Err, moved: p.First != r.first}
+	if o.Err == nil && r.delayed {
+		chunk, o.Err = r.unpack()
+	}
+	switch bySequence := !req.ByTime && req.Keys == nil; {
+	case o.Err != nil:
+	case req.File != nil:
+		o.File = req.File
+	case chunk != nil:
+		o.Chunk, o.Records, o.Next, o.parcel = chunk, chunk.Bytes(), max(r.from, chunk.First), chunk.Stream != p.Stream
+		o.Overtaken = bySequence && !o.parcel && r.from < p.First
+		o.sparse = bySequence && o.parcel && p.Survivors != nil
+	case bySequence:
+		o.Err, o.empty, o.Next, o.Overtaken = ErrNotReadable, true, max(r.from, p.First), r.from < p.First
+	}
+	return o
+}
+
+// Discard releases what a finished read holds.
+func Discard(req *wal.ReadRequest) {
+	if req.Chunk != nil {
+		req.Chunk.Release()
+	}
+	if req.File != nil {
+		req.File.Release()
+	}
+	if req.After != nil {
+		req.After.Release()
+	}
+}
