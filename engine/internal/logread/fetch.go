@@ -64,6 +64,8 @@ type Fetcher struct {
 	MaxReads int
 	// Sent, if set, counts the bytes of the records sent.
 	Sent *atomic.Uint64
+	// Delivered, if set, is told the range of sequences that each response covers.
+	Delivered func(topic, partition uint16, first wal.Sequence, count uint32)
 
 	open    int
 	timers  container.Heap[*fetch] // every open fetch that has no read in progress
@@ -322,6 +324,9 @@ func (x *Fetcher) count(sent int) {
 func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	x.close(f)
 	p := f.part
+	if from := f.read.From; x.Delivered != nil && next > from {
+		x.Delivered(p.Stream.Topic, p.Stream.Partition, from, uint32(next-from))
+	}
 	oldest := min(p.logStart(), f.read.From)
 	f.sink.Finish(f.req, Result{
 		protocol.FetchResult{
