@@ -98,6 +98,9 @@ func (rd *reader) Loaded(o logread.Outcome, retry bool) {
 		rd.readFailed(o.From, retry, o.Err)
 		return
 	}
+	if len(o.Records) > 0 {
+		d.load.attribute(rd, len(o.Records))
+	}
 	if o.Chunk != nil || o.File != nil || o.Ranges {
 		rd.clearFault()
 		rd.told = false
