@@ -222,7 +222,7 @@ func (s *Service) GroupConfigured(group uint16) {
 	s.configure(g, &m.Settings)
 	for rd := range g.readers() {
 		if g.paused {
-			rd.loop.dropCold(rd)
+			rd.dropCold()
 		}
 		rd.cur.Configure(g.opts)
 		rd.loop.wake(rd)

@@ -86,7 +86,7 @@ func (rd *reader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.Kind, wal
 }
 
 // dropCold releases what a reader has read from disk, and cancels its read.
-func (d *Loop) dropCold(rd *reader) {
+func (rd *reader) dropCold() {
 	rd.it.Close()
 	rd.files.resumeAt = 0
 }
@@ -168,7 +168,10 @@ func (d *Loop) unreadable(rd *reader, from wal.Sequence, err error) {
 			slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
 	}
 	rd.setFault(faultText(rd.part, from, err))
-	d.pushFault(rd)
+	if rd.con != nil && !rd.told && rd.con.sub.Stream { // a streaming consumer is told once per fault
+		rd.told = true
+		d.pushErr(rd.con, protocol.CodeInternal, rd.fault)
+	}
 	d.stall(rd, readFault)
 }
 
@@ -181,14 +184,6 @@ func faultText(p *partition, from wal.Sequence, err error) string {
 	return fmt.Sprintf("topic %d partition %d can't be read from sequence %d on: %s", p.topic, p.id, from, why)
 }
 
-// pushFault tells a streaming consumer, once per fault, why it gets nothing more of a partition.
-func (d *Loop) pushFault(rd *reader) {
-	if rd.con == nil || rd.told || !rd.con.sub.Stream {
-		return
-	}
-	rd.told = true
-	d.pushErr(rd.con, protocol.CodeInternal, rd.fault)
-}
 
 // setFault notes why the partition can't be read; empty: it can.
 func (rd *reader) setFault(text string) {

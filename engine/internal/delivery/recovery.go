@@ -212,7 +212,7 @@ func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok boo
 func (s *Service) Close() {
 	for _, g := range s.groups {
 		for rd := range g.readers() {
-			rd.loop.dropCold(rd)
+			rd.dropCold()
 		}
 	}
 	for _, d := range s.loops {

@@ -79,14 +79,14 @@ func (d *Loop) beginReferral(con *consumer, rd *reader, seq ledger.Sequence) boo
 	if !d.offloads() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.begin() ||
 		!d.mayRefer(con, g) || g.pool != nil || d.s.state.Frozen != "" || f != nil && d.real < f.restUntil ||
 		!d.load.busy(d.real, con, d.s.cfg.Replica.OffloadBytes) ||
-		rd.part.Survivors != nil || rd.part.GapAhead(wal.Sequence(seq)) {
+		rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}
 	rd.referral = &referral{id: 1, con: con, epoch: rd.epoch, next: seq}
 	if f != nil {
 		rd.referral.id = f.id + 1
 	}
-	d.dropCold(rd)
+	rd.dropCold()
 	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefBegin, Sequence: uint64(seq)})
 	return true
 }

@@ -172,7 +172,7 @@ func (s *Service) timeFound(rs *reset, i int, o logread.Outcome) {
 func (s *Service) move(rs *reset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
 		rd.loop.letters.abandon(rd)
-		rd.loop.dropCold(rd)
+		rd.dropCold()
 		rd.reported, rd.sample, rd.needed = 0, sample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {

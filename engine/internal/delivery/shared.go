@@ -283,7 +283,7 @@ func (s *Service) leavePool(con *consumer, graceful bool) {
 	delete(g.owners, con.sharedEpoch())
 	for rd := range g.readers() {
 		if g.pool.members == 0 {
-			rd.loop.dropCold(rd)
+			rd.dropCold()
 		}
 		if rd.cur.InFlight() == 0 {
 			continue

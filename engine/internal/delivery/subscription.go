@@ -168,7 +168,7 @@ func (d *Loop) detach(rd *reader, graceful bool) {
 		delete(rd.group.owners, rd.epoch)
 	}
 	rd.con, rd.draining, rd.reported, rd.told, rd.sample = nil, false, 0, false, sample{}
-	d.dropCold(rd)
+	rd.dropCold()
 }
 
 // excuses reports whether a lost connection costs a reader's messages no attempt. A broker that stops, has no quorum or

@@ -81,8 +81,10 @@ func (p *Partition) logStart() wal.Sequence {
 	return p.Oldest()
 }
 
-// GapAhead reports whether a read from seq to the end may meet a gap.
-func (p *Partition) GapAhead(seq wal.Sequence) bool { return seq < p.First || p.mayHide(seq, p.Last) }
+// GapAhead reports whether a read from seq to the end may meet a gap. Compaction can make one at any time.
+func (p *Partition) GapAhead(seq wal.Sequence) bool {
+	return seq < p.First || p.Survivors != nil || p.mayHide(seq, p.Last)
+}
 
 // Continues reports whether rec is visible and begins at seq.
 func (p *Partition) Continues(rec *wal.Record, seq wal.Sequence) bool {
