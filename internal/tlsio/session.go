@@ -120,6 +120,14 @@ func (s *Session) Flush(write func([]byte) (int, error)) (done bool, err error) 
 	return true, nil
 }
 
+// TakeBack returns the end of what the last Flush wrote to the unsent records, because it did not reach the socket.
+func (s *Session) TakeBack(rest []byte) {
+	if len(s.unsent) > 0 {
+		panic("tlsio: TakeBack after an incomplete Flush")
+	}
+	s.unsent = bytes.Clone(rest)
+}
+
 // keep sets the unsent ciphertext. A small rest is copied, so that it does not hold a whole buffer for a slow reader.
 func (s *Session) keep(rest []byte) {
 	if len(rest) == 0 {

@@ -94,6 +94,7 @@ type conn struct {
 	direct  atomic.Bool
 	writing sync.Mutex
 	blocked bool
+	batched batchState
 
 	mu     sync.Mutex
 	closed bool
@@ -281,7 +282,7 @@ func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
 // Flush implements coord.Client.
 func (c *conn) Flush() {
 	// While the connection is queued the loop is going to look at it anyway: it clears the mark before it looks.
-	if c.queued.Load() || c.tryWrite() {
+	if c.queued.Load() || c.batched.postpone() || c.tryWrite() {
 		return
 	}
 	c.later()
@@ -358,6 +359,9 @@ func (c *conn) closing(until time.Duration) {
 // write sends what is queued and moves a closing connection along. It reports false when the connection is to be
 // destroyed.
 func (c *conn) write() bool {
+	if c.batched.postpone() {
+		return true
+	}
 	c.writing.Lock()
 	if c.blocked && c.unblocked.Swap(false) {
 		c.blocked = false
@@ -454,7 +458,7 @@ func (c *conn) send() (ok, empty, cut bool) {
 // writev writes iov, the front of the queue, and returns how much of it has left. The writing mutex is held.
 func (c *conn) writev(iov []unix.Iovec) (int, error) {
 	if c.tls != nil {
-		return c.tls.write(c.fd, iov)
+		return c.tls.write(c.writeRecords, iov)
 	}
 	return writev(c.fd, iov)
 }
@@ -507,7 +511,7 @@ func (c *conn) release() {
 	defer c.writing.Unlock()
 	if c.tls != nil {
 		c.tls.end()
-		_ = c.tls.flush(c.fd) // as far as the socket takes it
+		_ = c.tls.flush(c.writeRecords) // as far as the socket takes it
 	}
 	c.mu.Lock()
 	c.closed = true

@@ -16,27 +16,32 @@ const (
 	directIovecs = 8
 )
 
+// beginDirect returns the whole queue, n bytes, if it can be written without the loop. The caller then holds the
+// writing mutex. Any goroutine.
+func (c *conn) beginDirect(iov []unix.Iovec) (_ []unix.Iovec, n int, ok bool) {
+	if !c.direct.Load() || !c.writing.TryLock() {
+		return nil, 0, false
+	}
+	if !c.blocked && (c.tls == nil || !c.tls.session.Unsent()) {
+		c.mu.Lock()
+		iov, n = c.out.gather(iov, directBytes)
+		ok = !c.closed && !c.cut && n == c.out.bytes && n <= directBytes
+		c.mu.Unlock()
+	}
+	if !ok {
+		c.writing.Unlock()
+	}
+	return iov, n, ok
+}
+
 // tryWrite writes what is queued and reports whether nothing is left for the loop to do. Any goroutine.
 func (c *conn) tryWrite() bool {
-	if !c.direct.Load() || !c.writing.TryLock() {
+	var iovs [directIovecs]unix.Iovec
+	iov, n, ok := c.beginDirect(iovs[:0])
+	if !ok {
 		return false
 	}
 	defer c.writing.Unlock()
-	if c.blocked {
-		return false
-	}
-	var iovs [directIovecs]unix.Iovec
-	c.mu.Lock()
-	if c.closed || c.cut {
-		c.mu.Unlock()
-		return false
-	}
-	total := c.out.bytes
-	iov, n := c.out.gather(iovs[:0], directBytes)
-	c.mu.Unlock()
-	if total > directBytes || n < total {
-		return false
-	}
 	if n == 0 {
 		return true
 	}

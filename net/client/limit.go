@@ -52,7 +52,7 @@ const maxBudget = 1 << 22
 
 // SetDescriptorBudget sets the connection limit to the number of connections that fit into n file descriptors, and returns it. Open
 // connections stay open. Outside the budget the server holds its listeners, 16 descriptors for connections that it is refusing, 4 for
-// each event loop and 2 for full sockets. Any goroutine, before or after Start.
+// each event loop (5 with RingSends) and 2 for full sockets. Any goroutine, before or after Start.
 func (s *Server) SetDescriptorBudget(n int) int {
 	n = s.opts.connectionsFor(min(n, maxBudget))
 	s.limit.max.Store(int64(n))

@@ -101,6 +101,9 @@ type Options struct {
 
 	// NoSendfile makes every connection decline file ranges, so that the engine sends backlogs from memory.
 	NoSendfile bool
+	// RingSends lets small writes to many connections share a system call, where io_uring is available. It takes one
+	// file descriptor for each event loop.
+	RingSends bool
 
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger

@@ -23,7 +23,7 @@ type recordLayer struct {
 
 // write sends unsent records and then iov, the front of the output queue. It returns how much of iov has left, also
 // with an error, which is EAGAIN if the socket is full.
-func (r *recordLayer) write(fd int, iov []unix.Iovec) (sent int, err error) {
+func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sent int, err error) {
 	var few [directIovecs][]byte
 	pieces, total := few[:0], 0
 	if len(iov) > len(few) {
@@ -37,7 +37,7 @@ func (r *recordLayer) write(fd int, iov []unix.Iovec) (sent int, err error) {
 		total += len(b)
 	}
 	for err == nil {
-		if err = r.flush(fd); err != nil {
+		if err = r.flush(to); err != nil {
 			break
 		}
 		gone := min(r.sealed, total-sent) // an earlier call may have seen more of the queue
@@ -53,16 +53,25 @@ func (r *recordLayer) write(fd int, iov []unix.Iovec) (sent int, err error) {
 }
 
 // flush sends the unsent records. It returns EAGAIN if some remain.
-func (r *recordLayer) flush(fd int) error {
-	done, err := r.session.Flush(func(b []byte) (int, error) {
-		iov := [1]unix.Iovec{{Base: &b[0]}}
-		iov[0].SetLen(len(b))
-		return writev(fd, iov[:])
-	})
+func (r *recordLayer) flush(to func([]byte) (int, error)) error {
+	done, err := r.session.Flush(to)
 	if !done && err == nil {
 		return unix.EAGAIN
 	}
 	return err
+}
+
+// takeBack undoes a write that reported n bytes, because the socket did not take the rest of their records.
+func (r *recordLayer) takeBack(rest []byte, n int) {
+	r.session.TakeBack(rest)
+	r.sealed += n
+}
+
+// writeRecords writes to the socket. The writing mutex is held.
+func (c *conn) writeRecords(b []byte) (int, error) {
+	iov := [1]unix.Iovec{{Base: &b[0]}}
+	iov[0].SetLen(len(b))
+	return writev(c.fd, iov[:])
 }
 
 // end adds close_notify to the unsent records.

@@ -52,6 +52,7 @@ type Server struct {
 	stopErr  error
 
 	validators, fileSenders workers
+	sendBatches             sendBatches
 	noSendfile              atomic.Bool
 
 	mu    sync.Mutex
@@ -144,6 +145,9 @@ func (s *Server) Start(ctx context.Context) error {
 		return fmt.Errorf("client port: starting %d event loops: %w", s.opts.Loops, errors.Join(err, listener.Close()))
 	}
 	s.listener, s.engine = listener, engine
+	if s.opts.RingSends {
+		s.sendBatches.open(s.opts.Loops, s.opts.Logger)
+	}
 	if err = s.bells.install(engine, s.opts.Loops); err != nil {
 		err = fmt.Errorf("client port: starting %d event loops: %w", s.opts.Loops, err)
 	} else if s.opts.WSAddr != "" {
@@ -151,6 +155,7 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	if err != nil {
 		s.bells.close()
+		s.sendBatches.close()
 		return errors.Join(err, listener.Close(), engine.Stop(), s.poller.stop())
 	}
 	s.validators.start(validators*s.opts.Loops, "validate")
@@ -227,6 +232,7 @@ func (s *Server) shutdown(ctx context.Context) error {
 	s.eachLoop((*loop).destroyKept) // the loops have ended
 	s.validators.stop()
 	s.fileSenders.stop()
+	s.sendBatches.close()
 	s.bells.close()
 	errs = append(errs, s.poller.stop())
 	return errors.Join(errs...)

@@ -1,0 +1,175 @@
+package client
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/sendring"
+)
+
+// sendBatchBytes is the output at which a batch is sent, even if it has space for more connections.
+const sendBatchBytes = 128 << 10
+
+// FlushAll implements the engine's BatchFlusher: the direct writes of many connections share a system call.
+func (c *conn) FlushAll(clients []coord.Client) {
+	batch := c.srv.sendBatches.get()
+	for _, client := range clients {
+		if ours, ok := client.(*conn); ok && batch != nil {
+			batch.add(ours)
+		} else {
+			client.Flush()
+		}
+	}
+	if batch != nil {
+		batch.send()
+		c.srv.sendBatches.idle <- batch
+	}
+}
+
+// sender is a sendring.Ring.
+type sender interface {
+	Send([]sendring.Send) error
+	Close()
+}
+
+// sendBatches lends batches to the threads that flush. One that gets none writes to each socket by itself.
+type sendBatches struct {
+	idle  chan *sendBatch
+	count int
+}
+
+// open creates n batches, or as many as the system allows.
+func (p *sendBatches) open(n int, log *slog.Logger) {
+	for p.idle = make(chan *sendBatch, n); p.count < n; p.count++ {
+		ring, err := sendring.New()
+		if err != nil {
+			log.Debug("sending to clients without io_uring", "error", err)
+			return
+		}
+		p.idle <- &sendBatch{ring: ring}
+	}
+}
+
+// get returns a batch, which the caller returns to idle, or nil.
+func (p *sendBatches) get() *sendBatch {
+	select {
+	case b := <-p.idle:
+		if b.err == nil {
+			return b
+		}
+		p.idle <- b
+	default:
+	}
+	return nil
+}
+
+// close waits for the batches that are in use.
+func (p *sendBatches) close() {
+	for range p.count {
+		(<-p.idle).ring.Close()
+	}
+}
+
+// sendBatch collects the output of connections. It holds their writing mutexes from add until send returns.
+type sendBatch struct {
+	ring    sender
+	err     error  // the ring has failed
+	data    []byte // what goes on the wire, for one connection after another
+	sends   []sendring.Send
+	members []batchMember // one for each of sends
+}
+
+type batchMember struct {
+	conn  *conn
+	bytes int // of its queue
+}
+
+// add is Flush, with a direct write left for send.
+func (b *sendBatch) add(c *conn) {
+	if c.queued.Load() || c.batched.postpone() {
+		return
+	}
+	var iovs [directIovecs]unix.Iovec
+	iov, n, ok := c.beginDirect(iovs[:0])
+	if !ok {
+		c.later()
+		return
+	}
+	if n == 0 {
+		c.writing.Unlock()
+		return
+	}
+	c.batched.enter()
+	start := len(b.data)
+	if c.tls == nil {
+		for _, v := range iov {
+			b.data = append(b.data, unsafe.Slice(v.Base, v.Len)...)
+		}
+	} else if sealed, err := c.tls.write(b.collect, iov); err != nil {
+		n = sealed
+		c.batched.postpone() // the next write meets the error again
+	}
+	b.sends = append(b.sends, sendring.Send{FD: c.fd, Data: b.data[start:]})
+	b.members = append(b.members, batchMember{c, n})
+	if len(b.sends) == sendring.Size || len(b.data) >= sendBatchBytes {
+		b.send()
+	}
+}
+
+func (b *sendBatch) collect(records []byte) (int, error) {
+	b.data = append(b.data, records...)
+	return len(records), nil
+}
+
+// send writes the batch, and leaves what a socket does not take to its event loop.
+func (b *sendBatch) send() {
+	if len(b.sends) == 0 {
+		return
+	}
+	b.err = b.ring.Send(b.sends)
+	var owners [directIovecs]coord.Releaser
+	for i, s := range b.sends {
+		c, gone, rest := b.members[i].conn, b.members[i].bytes, s.Data[s.Sent:]
+		if c.tls == nil {
+			gone = s.Sent
+		} else if len(rest) > 0 {
+			c.tls.takeBack(rest, gone)
+			gone = 0
+		}
+		c.taken(gone, &c.srv.sent.borrowed, owners[:0])
+		postponed := c.batched.leave()
+		c.writing.Unlock()
+		if len(rest) > 0 {
+			c.later()
+		} else if postponed {
+			c.Flush()
+		}
+	}
+	clear(b.members)
+	b.data, b.sends, b.members = b.data[:0], b.sends[:0], b.members[:0]
+}
+
+// batchState says whether a connection is in a sendBatch. Its event loop must not wait for the writing mutex then,
+// which would delay all of its connections until the whole batch has left.
+type batchState struct{ state atomic.Uint32 }
+
+const (
+	outsideBatch = iota
+	inBatch
+	flushAfterBatch
+)
+
+func (s *batchState) enter() { s.state.Store(inBatch) }
+
+// postpone reports whether the connection is in a batch, which will then flush it again.
+func (s *batchState) postpone() bool {
+	state := s.state.Load()
+	return state == flushAfterBatch || state == inBatch && s.state.CompareAndSwap(inBatch, flushAfterBatch)
+}
+
+// leave reports whether a flush was postponed.
+func (s *batchState) leave() bool { return s.state.Swap(outsideBatch) == flushAfterBatch }
