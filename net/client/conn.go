@@ -78,6 +78,7 @@ type conn struct {
 	head        atomic.Uint64 // copy of answers.head, for the loop
 	outstanding atomic.Int64  // copy of out.bytes
 	pulls       atomic.Int32
+	mixed       atomic.Bool // see Mixed
 	inStats     atomic.Bool // a STATS request is in progress
 	evicted     atomic.Bool // the loop must close it at once, see loopCloser
 	refused     atomic.Bool // final is set: the loop takes no more in
@@ -122,6 +123,22 @@ func (c *conn) Addr() string { return c.addr }
 
 // Pulls implements coord.Client.
 func (c *conn) Pulls() *atomic.Int32 { return &c.pulls }
+
+// Mixed reports whether the connection has published or read. Responses keep their order, so delivery does not delay
+// the commit of such a connection's ACKs.
+func (c *conn) Mixed() bool { return c.mixed.Load() }
+
+// noteUse records a request for Mixed.
+func (c *conn) noteUse(op protocol.Op) {
+	switch op {
+	case protocol.OpPub, protocol.OpPubBatch, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpPull, protocol.OpFetch,
+		protocol.OpPrefetched, protocol.OpQuery:
+		if !c.mixed.Load() {
+			c.mixed.Store(true)
+		}
+	default:
+	}
+}
 
 // Outstanding implements coord.Client. It counts answers too: they share the socket. A connection over its quota appears full.
 func (c *conn) Outstanding() int {

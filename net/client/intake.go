@@ -207,6 +207,7 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 	if !c.admits(op, protocol.HeaderSize+len(payload)) {
 		return false
 	}
+	c.noteUse(op)
 	switch op {
 	case protocol.OpPub:
 		return c.publish(payload, buf)
