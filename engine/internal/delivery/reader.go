@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// readPause is how long a reader waits after a read that failed for want of memory, readFault after another failure.
+	// readPause is how long a reader waits after a read that failed for want of memory, readFault after another
+	// failure.
 	readPause = 20 * time.Millisecond
 	readFault = time.Second
 	// retryFault is how long one message waits that can't be read for another attempt.
@@ -28,7 +29,8 @@ type reader struct {
 	part  *partition
 	group *groupDelivery
 	place int // in part.readers
-	// letters are its messages on their way to the dead-letter topic, until they are stored there; nil if there are none.
+	// letters are its messages on their way to the dead-letter topic, until they are stored there; nil if there are
+	// none.
 	letters map[ledger.Sequence]*deadLetter
 
 	// The owner, while it is connected.
@@ -50,11 +52,13 @@ type reader struct {
 	// referral is nil unless its backlog was ever referred to a follower.
 	referral *referral
 	paused   bool // in Loop.stalled: no read for a while
-	// blocked is when to look again, in real time, at its spans or at a message that there is no room to defer; 0, or over: no need.
+	// blocked is when to look again, in real time, at its spans or at a message that there is no room to defer; 0, or
+	// over: no need.
 	blocked  time.Duration
 	firing   *scan // see fireInOrder
 	expiring bool  // in delays.expiring
-	// needed is what retention was last told. Whatever is unfinished before it is a delayed message, even if it has become due since.
+	// needed is what retention was last told. Whatever is unfinished before it is a delayed message, even if it has
+	// become due since.
 	needed wal.Sequence
 	// fault tells why the last read failed, as consumers are told; empty if it didn't. told: the streaming one was.
 	fault string
@@ -183,7 +187,6 @@ func faultText(p *partition, from wal.Sequence, err error) string {
 	}
 	return fmt.Sprintf("topic %d partition %d can't be read from sequence %d on: %s", p.topic, p.id, from, why)
 }
-
 
 // setFault notes why the partition can't be read; empty: it can.
 func (rd *reader) setFault(text string) {

@@ -72,7 +72,9 @@ var tableReaders = []tableReader{
 		name: "compaction", start: (*sourceRig).compaction,
 		keeps: func(seq wal.Sequence) bool { return isEven(seq) || seq == tableLast-1 },
 		// A topic with timer parcels cannot be compacted, and a partition has one pass at a time.
-		excludes: func(trim string, overtaken bool) bool { return trim == toTimers || trim == toSurvivors && overtaken },
+		excludes: func(trim string, overtaken bool) bool {
+			return trim == toTimers || trim == toSurvivors && overtaken
+		},
 	},
 }
 
@@ -271,7 +273,8 @@ func (r *sourceRig) deadLetters() func() []wal.Sequence {
 	return func() (got []wal.Sequence) {
 		for _, rec := range r.store.letters[r.meta.TopicByName(r.s.groups[rigGroup].letterTopic).ID] {
 			var e deadletter.Envelope
-			if _, err := e.Decode(rec.Value); err != nil || !slices.Equal(rec.Key, r.store.records[0][e.Sequence-1].Key) {
+			_, err := e.Decode(rec.Value)
+			if err != nil || !slices.Equal(rec.Key, r.store.records[0][e.Sequence-1].Key) {
 				r.t.Errorf("the dead letter of message %d has key %q: %v", e.Sequence, rec.Key, err)
 			}
 			got = append(got, wal.Sequence(e.Sequence))

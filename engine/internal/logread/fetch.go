@@ -330,7 +330,8 @@ func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	oldest := min(p.logStart(), f.read.From)
 	f.sink.Finish(f.req, Result{
 		protocol.FetchResult{
-			Start: uint64(f.read.From), Next: uint64(next), Oldest: uint64(oldest), Last: uint64(f.end()), NowMs: x.wallMs,
+			Start: uint64(f.read.From), Next: uint64(next), Oldest: uint64(oldest),
+			Last: uint64(f.end()), NowMs: x.wallMs,
 		},
 		Extent{Dense: uint64(p.First), Stable: uint64(p.Stable()), End: uint64(p.Last)},
 	})

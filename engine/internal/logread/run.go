@@ -52,7 +52,8 @@ type run struct {
 	owner       Owner
 	data        []byte
 	first, last wal.Sequence
-	// marks locate every markStride-th record, as far as a lookup has gone. Sequential reads do not need them; retries do.
+	// marks locate every markStride-th record, as far as a lookup has gone. Sequential reads do not need them; retries
+	// do.
 	marks []mark
 }
 
@@ -66,7 +67,8 @@ type mark struct {
 
 func (r *run) has(seq wal.Sequence) bool { return r.owner != nil && r.first <= seq && seq <= r.last }
 
-// find looks up seq, which the run has. It first tries the record at at and the next one, and leaves at on the record found.
+// find looks up seq, which the run has. It first tries the record at at and the next one, and leaves at on the record
+// found.
 func (r *run) find(at *mark, seq wal.Sequence, hit *Hit) {
 	if at.seq != 0 && at.seq <= seq {
 		if r.load(at, hit); hit.Record.Last() >= seq || hit.Advance() && hit.Record.Last() >= seq {

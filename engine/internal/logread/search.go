@@ -17,7 +17,8 @@ const (
 	maxWaitingSearches = 256
 	// searchTurnBytes is how much a search examines before other events have their turn. One batch may exceed it.
 	searchTurnBytes = 256 << 10
-	// hitReadBytes is read around a message that the index names, and hitReadCost is what that counts against the budget.
+	// hitReadBytes is read around a message that the index names, and hitReadCost is what that counts against the
+	// budget.
 	hitReadBytes = 64 << 10
 	hitReadCost  = 128 << 10
 )
@@ -29,10 +30,12 @@ var (
 	ErrTopicGone   = errors.New("the topic was deleted")
 )
 
-// Search is a walk through the messages of a partition, in order. It ends at To, when its budget is spent, or when Visit stops it.
+// Search is a walk through the messages of a partition, in order. It ends at To, when its budget is spent, or when
+// Visit stops it.
 type Search struct {
 	Partition *Partition
-	// From advances: everything before it was visited or ruled out. To is at most Partition.Last, and Visit may lower it.
+	// From advances: everything before it was visited or ruled out. To is at most Partition.Last, and Visit may lower
+	// it.
 	From, To wal.Sequence
 	// SinceMs and UntilMs, unless 0, bound the records' timestamps. UntilMs is exclusive.
 	SinceMs, UntilMs uint64
@@ -55,7 +58,8 @@ type Search struct {
 	it    Iterator
 	hit   Hit
 	msg   batch.Message
-	// The index has named candidates for the sequences before indexed, and has nothing for those from there up to scanTo.
+	// The index has named candidates for the sequences before indexed, and has nothing for those from there up to
+	// scanTo.
 	candidates      []wal.Sequence
 	indexed, scanTo wal.Sequence
 }

@@ -97,7 +97,8 @@ func (p *Partition) FirstSince(ms uint64) wal.Sequence {
 
 // Tail keeps a journal's newest committed rounds in memory, with one reference on each.
 type Tail struct {
-	// Written is the newest round that is in the segments. Later ones cannot be evicted, because they cannot be read from anywhere else.
+	// Written is the newest round that is in the segments. Later ones cannot be evicted, because they cannot be read
+	// from anywhere else.
 	Written wal.RoundNumber
 
 	rounds container.Deque[tailRound]
@@ -116,7 +117,8 @@ func (t *Tail) Bytes() int64 { return t.bytes }
 // Rounds returns the number of rounds in memory.
 func (t *Tail) Rounds() int { return t.rounds.Len() }
 
-// Add appends an entry of the newest round to its partition, without the records before from. It returns the records that it added.
+// Add appends an entry of the newest round to its partition, without the records before from. It returns the records
+// that it added.
 func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) []byte {
 	if e.Last() < from {
 		return nil
