@@ -6,21 +6,21 @@ type lostAck struct {
 	sequence  uint64
 }
 
-// maxLost bounds lostAcks to the largest window, which is the most that one connection can lose.
+// maxLost bounds lostAcks to the largest window. Beyond it, Close reports too low a number.
 const maxLost = maxCreditCount
 
 // lostAcks are the ACKs that were lost with a connection, or missed it, and were not repeated.
 type lostAcks map[lostAck]struct{}
 
-// add records an ACK that may not be committed. If it is not, the message is redelivered and gets another.
-func (l lostAcks) add(m *Message) {
+// add records that the ACKs of count messages from m on may not be committed.
+func (l lostAcks) add(m *Message, count int) {
 	for name := range l {
-		if len(l)+m.count() <= maxLost {
+		if len(l)+count <= maxLost {
 			break
 		}
 		delete(l, name)
 	}
-	for i := range m.count() {
+	for i := range count {
 		l[lostAck{m.part.id, m.Sequence + uint64(i)}] = struct{}{}
 	}
 }
@@ -29,13 +29,13 @@ func (l lostAcks) add(m *Message) {
 func (l lostAcks) addLate(m *Message) {
 	if m.cut {
 		m.cut = false
-		l.add(m)
+		l.add(m, m.count())
 	}
 }
 
-// missing returns how many of m's messages have no ACK in l, not even one of an earlier delivery.
-func (l lostAcks) missing(m *Message) (n int) {
-	for i := range m.count() {
+// missing returns how many of count messages from m on have no ACK in l, not even one of an earlier delivery.
+func (l lostAcks) missing(m *Message, count int) (n int) {
+	for i := range count {
 		if _, lost := l[lostAck{m.part.id, m.Sequence + uint64(i)}]; !lost {
 			n++
 		}

@@ -12,10 +12,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
+// maxMerged is the most messages that merging puts in one ackRequest.
+const maxMerged = 1024
+
 // ackRequest is an ACK or NACK that has no final response yet.
 type ackRequest struct {
 	m       *Message // nil for probeQuorum
-	index   uint16   // the message of a run that a renewal is for
+	renewed uint64   // for a renewal, its sequence: a run may lose its first messages before the response
+	merged  uint16   // how many messages after m are acknowledged with it
 	op      protocol.Op
 	reason  protocol.NackReason
 	flags   uint16
@@ -26,6 +30,16 @@ type ackRequest struct {
 	held    uint64          // ticks since the lease was renewed
 	waiter  chan error
 	details *nackDetails // nil if there are none
+}
+
+func (a *ackRequest) sequence() uint64 { return cmp.Or(a.renewed, a.m.Sequence) }
+
+// count returns how many deliveries a ends.
+func (a *ackRequest) count() int { return a.m.count() + int(a.merged) }
+
+// precedes reports whether m continues the sequences and delivery ids of a.
+func (a *ackRequest) precedes(m *Message) bool {
+	return m.Sequence == a.m.Sequence+uint64(a.count()) && m.leasedWith(a.m)
 }
 
 func (a *ackRequest) endsDelivery() bool { return a.m != nil && a.flags&protocol.AckFlagProgress == 0 }
@@ -69,7 +83,7 @@ type ackStream struct {
 // send sends a request in a frame of its own and queues it for its response.
 func (s *ackStream) send(a ackRequest) {
 	s.flush()
-	if a.ranged = 0; a.m.more > 0 && a.op == protocol.OpAck && a.flags == 0 {
+	if a.ranged = 0; a.count() > 1 && a.op == protocol.OpAck && a.flags == 0 {
 		s.sendRanges([]ackRequest{a})
 		return
 	}
@@ -77,18 +91,22 @@ func (s *ackStream) send(a ackRequest) {
 	s.inflight.Push(a)
 }
 
-// gather keeps an ACK for the next flush.
-func (s *ackStream) gather(m *Message, held uint64) {
-	if len(m.part.acks) == 0 {
+// gather keeps the ACK of count messages from m on for the next flush. With merge, it may extend the last request.
+func (s *ackStream) gather(m *Message, count int, held uint64, merge bool) {
+	acks := m.part.acks
+	if len(acks) == 0 {
 		s.parts = append(s.parts, m.part)
+	} else if last := &acks[len(acks)-1]; merge && last.precedes(m) && last.count()+count <= maxMerged {
+		last.merged, last.held = last.merged+uint16(count), max(last.held, held)
+		return
 	}
-	m.part.acks = append(m.part.acks, ackRequest{m: m, op: protocol.OpAck, held: held})
+	m.part.acks = append(acks, ackRequest{m: m, op: protocol.OpAck, merged: uint16(count - m.count()), held: held})
 }
 
 // write appends the frame for a.
 func (s *ackStream) write(a *ackRequest) {
-	m, i := a.m, uint64(a.index)
-	sequence, deliveryID := m.Sequence+i, m.deliveryID+i
+	m, sequence := a.m, a.sequence()
+	deliveryID := m.deliveryOf(sequence)
 	if a.op == protocol.OpAck {
 		c, _ := s.out.Reserve(protocol.AckFrameLen)
 		ack := protocol.Ack{SubscriptionID: s.subID, TopicID: s.topicID, Partition: m.part.id, Sequence: sequence,
@@ -127,14 +145,14 @@ func (s *ackStream) flush() {
 func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 	first, runs := acks[0].m, s.runs[:0]
 	for total := 0; n < len(acks); n++ {
-		m := acks[n].m
-		if total += m.count(); total > protocol.MaxBatchCount || m.ownershipEpoch != first.ownershipEpoch {
+		m, count := acks[n].m, acks[n].count()
+		if total += count; total > protocol.MaxBatchCount || m.ownershipEpoch != first.ownershipEpoch {
 			break
 		}
-		if n > 0 && m.follows(acks[n-1].m) {
-			runs[len(runs)-1].Count += uint32(m.count())
+		if n > 0 && acks[n-1].precedes(m) {
+			runs[len(runs)-1].Count += uint32(count)
 		} else if len(runs) < protocol.MaxAckRuns {
-			runs = append(runs, m.ackRun())
+			runs = append(runs, protocol.AckRun{Sequence: m.Sequence, Count: uint32(count), DeliveryID: m.deliveryID})
 		} else {
 			break
 		}
@@ -153,20 +171,10 @@ func (s *ackStream) sendRanges(acks []ackRequest) (n int) {
 	return n
 }
 
-// follows reports whether m continues the sequences and delivery ids of previous.
-func (m *Message) follows(previous *Message) bool {
-	n := uint64(previous.count())
-	return m.Sequence == previous.Sequence+n && m.deliveryID == previous.deliveryID+n
-}
-
-func (m *Message) ackRun() protocol.AckRun {
-	return protocol.AckRun{Sequence: m.Sequence, Count: uint32(m.count()), DeliveryID: m.deliveryID}
-}
-
 // settle applies the broker's response to a request.
 func (s *ackStream) settle(a *ackRequest, refusal *protocol.Error) {
 	if len(s.lost) > 0 && a.endsDelivery() && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
-		for i := range a.m.count() {
+		for i := range a.count() {
 			delete(s.lost, lostAck{a.m.part.id, a.m.Sequence + uint64(i)})
 		}
 	}
@@ -183,7 +191,7 @@ func (s *ackStream) settle(a *ackRequest, refusal *protocol.Error) {
 	case refusal.Code.Retriable() && a.flags&protocol.AckFlagProgress == 0:
 		if !a.retried {
 			a.retried = true
-			s.retrying += a.m.count()
+			s.retrying += a.count()
 		}
 		a.refusal = refusal
 		s.retry = append(s.retry, *a) // the credit account bounds it
@@ -198,7 +206,7 @@ func (s *ackStream) settle(a *ackRequest, refusal *protocol.Error) {
 		}
 	}
 	if a.retried {
-		s.retrying -= a.m.count()
+		s.retrying -= a.count()
 	}
 	if a.reason == protocol.NackReject {
 		a.m.part.rejects--
@@ -214,7 +222,7 @@ func (s *ackStream) unconfirmed() error {
 	}
 	count := func(a *ackRequest) {
 		if a.final() {
-			n += s.lost.missing(a.m)
+			n += s.lost.missing(a.m, a.count())
 		}
 		if a.refusal != nil {
 			cause = a.refusal
@@ -242,7 +250,7 @@ func (s *ackStream) disconnect() {
 	}
 	for _, a := range s.retry {
 		if a.final() {
-			s.lost.add(a.m)
+			s.lost.add(a.m, a.count())
 		}
 		a.notify(ErrConnectionLost)
 	}

@@ -204,6 +204,7 @@ func (w *batchWorker) ack(list []*Message) {
 	}
 	if together {
 		mb.acks.flush()
+		w.awaited = mb.acks.inflight.Len() - first // merged ACKs have one response
 		for i := first; i < mb.acks.inflight.Len(); i++ {
 			mb.acks.inflight.At(i).waiter = w.answers
 		}

@@ -22,7 +22,7 @@ func TestUnsettled_RecoversFromOverflow(t *testing.T) {
 
 func TestUnsettled_IgnoresAFloorFromBeforeAReset(t *testing.T) {
 	u := unsettled{highest: 100, trusted: math.MaxUint64}
-	u.arrived(5)
+	u.arrived(5, 5)
 	if u.settle(100); !u.any() {
 		t.Error("a message that arrived after the floor was requested was forgotten")
 	}

@@ -112,8 +112,9 @@ func (mb *member) ack(m *Message) {
 		mb.sendAck(ackRequest{m: m, op: protocol.OpAck})
 		return
 	}
-	mb.acks.gather(m, mb.tick-m.renewed)
-	if mb.pace(m.count()) == paceMessage { // otherwise the ACK leaves with its credit
+	mb.acks.gather(m, m.count(), mb.tick-m.renewed, mb.credit.wide())
+	// Other ACKs leave with their credit. That of a partition's last message may be what an ordered group waits for.
+	if mb.pace(m.part, m.count()) == paceMessage || m.more == 0 && m.part.head == m.part.tail {
 		mb.sub.out.RequestFill()
 	}
 }
@@ -139,12 +140,19 @@ func (mb *member) onRangesResponse(result []byte) error {
 }
 
 // pace returns how soon the ACK and the credit of a message, or a run of count, go to the broker.
-func (mb *member) pace(count int) pace {
+func (mb *member) pace(part *assigned, count int) pace {
 	switch {
 	case mb.prefetch != nil && len(mb.prefetch.referrals) > 0:
 		return paceReferred
 	case count > 1:
 		return paceRun
+	case mb.backlogged(part):
+		return paceBacklog
 	}
 	return paceMessage
+}
+
+// backlogged reports whether the window is wide and more messages of a partition wait for its worker.
+func (mb *member) backlogged(part *assigned) bool {
+	return mb.credit.wide() && mb.dispatch.sequential() && part.lanes[0].queue.Len() > 0
 }

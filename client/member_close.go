@@ -111,7 +111,7 @@ func (mb *member) failStarted(m *Message) {
 		return
 	}
 	for i := range m.count() {
-		single := m.nth(i)
+		single := m.nth(i, new(Message))
 		single.ended.Store(true) // it is not among the unfinished messages, so a refusal must not remove it from them
 		mb.sendAck(ackRequest{m: single, op: protocol.OpNack, reason: protocol.NackRetryLater})
 	}
@@ -123,6 +123,7 @@ func (mb *member) awaitAcks(ctx context.Context) {
 	defer wakeAtEnd(ctx, &mb.changed)()
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
+	mb.acks.flush()
 	for mb.sub.connected && mb.acks.pending() && ctx.Err() == nil {
 		mb.changed.Wait()
 	}

@@ -31,6 +31,7 @@ type pace uint8
 
 const (
 	paceMessage  pace = iota // at creditBatchCount or creditBatchBytes
+	paceBacklog              // at a quarter of a wide window or creditBatchBytes, while more messages wait for a worker
 	paceRun                  // at a quarter of the window
 	paceReferred             // no sooner: recording ACKs is most of what a busy leader does for a referred backlog
 )
@@ -118,6 +119,9 @@ func (a *creditAccount) refill() {
 	a.held, a.again, a.due = false, false, false
 }
 
+// wide reports whether the window is above the default, which trades prompt ACKs for throughput.
+func (a *creditAccount) wide() bool { return a.windowCount > defaultCredit }
+
 // spend accounts for received messages. It fails if the broker exceeds the window, which bounds the consumer's memory.
 // The last message may exceed the remaining bytes, and the last batch may exceed a large window.
 func (a *creditAccount) spend(count, bytes int) error {
@@ -140,8 +144,9 @@ func (a *creditAccount) add(count, bytes int, p pace) {
 	a.bytes += bytes
 	switch {
 	case a.seat != nil, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes,
-		p == paceMessage && (a.count >= creditBatchCount || a.bytes >= creditBatchBytes),
-		p == paceRun && (4*a.count >= a.windowCount || 4*a.bytes >= a.windowBytes):
+		p == paceMessage && a.count >= creditBatchCount,
+		(p == paceMessage || p == paceBacklog) && a.bytes >= creditBatchBytes,
+		(p == paceBacklog || p == paceRun) && (4*a.count >= a.windowCount || 4*a.bytes >= a.windowBytes):
 		a.flushSoon()
 	case !a.armed:
 		a.armed = true

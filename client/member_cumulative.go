@@ -26,13 +26,12 @@ type unsettled struct {
 	trusted uint64
 }
 
-// arrived records a delivery. One that arrives out of order precedes others that may finish before it.
-func (u *unsettled) arrived(sequence uint64) {
-	if sequence <= u.highest {
+// arrived records deliveries. One that arrives out of order precedes others that may finish before it.
+func (u *unsettled) arrived(first, last uint64) {
+	for sequence := first; sequence <= min(last, u.highest); sequence++ {
 		u.add(sequence)
-		return
 	}
-	u.highest = sequence
+	u.highest = max(u.highest, last)
 }
 
 // ended records the end of a delivery.
@@ -107,6 +106,9 @@ func (mb *member) ackTogether(part *assigned, batch []*Message) {
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
+	if mb.ackBacklog(part, batch) {
+		return
+	}
 	var last *Message
 	for _, m := range batch {
 		if m.Active() {
@@ -128,4 +130,24 @@ func (mb *member) ackTogether(part *assigned, batch []*Message) {
 		mb.end(m, true)
 	}
 	mb.settleRevoke(part)
+}
+
+// ackBacklog acknowledges messages as one range, if they are that and more are waiting, and reports whether it did.
+func (mb *member) ackBacklog(part *assigned, batch []*Message) bool {
+	first, cost := batch[0], 0
+	if !mb.backlogged(part) || !mb.gathers(first) || mb.sub.leaveSent {
+		return false
+	}
+	for i, m := range batch {
+		if !m.Active() || m.Sequence != first.Sequence+uint64(i) || !m.leasedWith(first) {
+			return false
+		}
+		cost += int(m.cost)
+	}
+	mb.acks.gather(first, len(batch), mb.tick-first.renewed, true)
+	for _, m := range batch {
+		mb.retire(m, true)
+	}
+	mb.credit.add(len(batch), cost, mb.pace(part, 1))
+	return true
 }

@@ -29,22 +29,16 @@ func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	s := batch.Scanner{Keep: mb.arena.bytes.keep, Owner: from}
 	s.Reset(b.Records)
 	defer s.Close()
-	n, runs := uint32(0), mb.keepsRuns(&d)
-	if runs && mb.dispatch.inbox.widens {
-		mb.credit.widen()
-	}
+	n, least := uint32(0), mb.expectRuns(&d)
 	for n < b.Count {
-		var run *batch.Run
-		if runs {
-			run = s.NextRun()
-		}
+		run := mb.nextRun(&s, least)
 		var err error
 		count := 1
 		if next := b.Sequence + uint64(n); run == nil && s.Next() && s.Sequence == next {
 			err = mb.deliver(&d, &s.Stored)
 		} else if run != nil && run.Sequence() == next && uint32(run.Count()) <= b.Count-n {
 			count = run.Count()
-			err = mb.deliverRun(&d, run)
+			err = mb.deliverRun(&d, run, run.Size())
 		} else {
 			break
 		}
@@ -97,7 +91,8 @@ func (mb *member) receive(d *delivery, count, cost int) (*assigned, error) {
 		mb.callbacks.assign(part)
 	}
 	if !part.owned || d.ownershipEpoch < part.epoch || part.revoke != nil {
-		mb.credit.add(count, cost, mb.pace(count)) // sent before the broker knew; it delivers them to the new owner
+		// They were sent before the broker knew. It delivers them to the new owner.
+		mb.credit.add(count, cost, mb.pace(part, count))
 		return nil, nil
 	}
 	return part, nil
@@ -106,7 +101,7 @@ func (mb *member) receive(d *delivery, count, cost int) (*assigned, error) {
 // enqueue makes msg an unfinished message of part and offers it to the workers.
 func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, part.global, d.attempt
-	msg.member, msg.part = mb, part
+	msg.part = part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
 	msg.cost, msg.startedAt, msg.renewed = uint32(cost), mb.tick, mb.tick
 	part.insert(msg, nil)
@@ -116,9 +111,7 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 	l := mb.dispatch.lane(part, msg)
 	l.queue.Push(msg)
 	if mb.opts.CumulativeAcks {
-		for i := range msg.count() {
-			part.unsettled.arrived(msg.Sequence + uint64(i))
-		}
+		part.unsettled.arrived(msg.Sequence, msg.last())
 	}
 	mb.dispatch.offer(l)
 }
@@ -126,7 +119,7 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 // supersede ends the older delivery of a redelivered message, whose lease has expired at the broker.
 func (mb *member) supersede(part *assigned, sequence uint64) {
 	if m := part.index.find(part.head, sequence); m != nil {
-		mb.lapse(m, int(sequence-m.Sequence), false)
+		mb.lapse(m, sequence, false)
 		mb.learnLease(mb.tick - m.renewed)
 	}
 }
@@ -161,8 +154,16 @@ func (mb *member) end(m *Message, done bool) {
 	if m.ended.Load() {
 		return
 	}
+	mb.retire(m, done)
+	if mb.sub.connected {
+		mb.credit.add(m.count(), int(m.cost), mb.pace(m.part, m.count()))
+	}
+}
+
+// retire is end for an active message, without returning its credit.
+func (mb *member) retire(m *Message, done bool) {
 	m.ended.Store(true)
-	if mb.opts.CumulativeAcks {
+	if mb.opts.CumulativeAcks && (!done || m.part.unsettled.any()) {
 		for i := range m.count() {
 			m.part.unsettled.ended(m.Sequence+uint64(i), done)
 		}
@@ -170,9 +171,6 @@ func (mb *member) end(m *Message, done bool) {
 	m.part.remove(m)
 	if mb.seat != nil {
 		mb.seat.ended(m)
-	}
-	if mb.sub.connected {
-		mb.credit.add(m.count(), int(m.cost), mb.pace(m.count()))
 	}
 	mb.detachment.ended(m)
 }

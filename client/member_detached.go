@@ -220,7 +220,7 @@ func (d *detachment) takes(a *ackRequest) bool {
 		return false
 	}
 	if a.final() {
-		d.mb.acks.lost.add(a.m)
+		d.mb.acks.lost.add(a.m, a.count())
 	}
 	a.notify(errDetached)
 	return true

@@ -42,6 +42,9 @@ type dispatcher struct {
 	seed   maphash.Seed
 }
 
+// sequential reports whether the messages of a partition wait in one lane for one worker at a time.
+func (d *dispatcher) sequential() bool { return !d.shared && d.lanes == 1 }
+
 // lane returns the lane for a message. Messages without a key have no order to keep.
 func (d *dispatcher) lane(part *assigned, m *Message) *lane {
 	switch {
@@ -101,7 +104,7 @@ func (mb *member) claim(l *lane, batch []*Message) (*lane, int) {
 	for n < len(batch) && l.queue.Len() > 0 {
 		switch m := l.queue.Take(); {
 		case !m.Active():
-		case m.more > 0: // it arrived for RunBatch
+		case m.more > 0:
 			mb.splitFront(l, m)
 		default:
 			batch[n] = m

@@ -65,7 +65,13 @@ func (mb *member) overdue(m *Message) bool {
 // or the group was reset. If a renewal after a third of the lease found that out, expiry is assumed. If a late ACK did,
 // deliver decides when the message is redelivered, which never happens in a broadcast group.
 func (mb *member) onExpired(a *ackRequest) {
-	mb.lapse(a.m, int(a.index), mb.opts.Broadcast) // a broadcast group never redelivers it
+	m, part, sequence := a.m, a.m.part, a.sequence()
+	if a.renews() && m.more > 0 && !(m.Active() && m.holds(sequence)) { // the message may have left its run since
+		m = part.index.find(part.head, sequence)
+	}
+	if m != nil && m.leasedWith(a.m) {
+		mb.lapse(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
+	}
 	if a.flags&protocol.AckFlagProgress != 0 && a.held >= mb.lease.length/3 || mb.opts.Broadcast && !a.retried {
 		mb.learnLease(a.held)
 		return
@@ -73,11 +79,10 @@ func (mb *member) onExpired(a *ackRequest) {
 	if a.retried { // the earlier attempt may have been committed
 		return
 	}
-	part := a.m.part
 	if part.expiredAfter == nil || len(part.expiredAfter) >= maxExpired {
 		part.expiredAfter = map[uint64]uint64{}
 	}
-	part.expiredAfter[a.m.Sequence] = a.held
+	part.expiredAfter[sequence] = a.held
 }
 
 // maxExpired bounds assigned.expiredAfter.

@@ -12,7 +12,7 @@ const maxRenewalsInFlight = 32 << 10
 // protocol renews one message per request, so a run takes many. The member's lock guards it.
 type renewalQueue struct {
 	due      container.Deque[*Message]
-	next     int // index of the next message of the first one
+	next     uint64 // the first one's messages below this sequence are done
 	inflight int
 }
 
@@ -20,12 +20,12 @@ type renewalQueue struct {
 func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
 	for q.due.Len() > 0 && q.inflight < maxRenewalsInFlight {
 		m := *q.due.Front()
-		if q.next == m.count() || !m.Active() {
+		sequence := max(q.next, m.Sequence)
+		if q.next = sequence + 1; sequence > m.last() || !m.Active() {
 			q.due.Take()
 			q.next, m.renewalDue, m.renewed = 0, false, tick
-		} else if q.next++; !m.hasLapsed(q.next - 1) {
-			i := uint16(q.next - 1)
-			return ackRequest{m: m, index: i, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
+		} else if m.holds(sequence) {
+			return ackRequest{m: m, renewed: sequence, op: protocol.OpAck, flags: protocol.AckFlagProgress}, true
 		}
 	}
 	return a, false

@@ -1,76 +1,126 @@
 package client
 
 import (
+	"math"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// While RunBatch is running, a stored batch is kept as a run: one Message that stands for all of its messages, which
-// have consecutive sequences and delivery ids and were leased together. It is queued, renewed, acknowledged and ended
-// as a unit. When its messages must go separate ways, split replaces it with ordinary ones. Applications never see one.
+// A stored batch is kept as a run: one Message that stands for two or more, which have consecutive sequences and
+// delivery ids and were leased together. It is queued and renewed as a unit, and RunBatch acknowledges it as one. Other
+// workers split off a few messages at a time, so these are still in the CPU's cache when they are acknowledged, and the
+// garbage collector sees few of them. Applications never see a run.
+
+// The smallest batches that are kept as runs: for RunBatch, which borrows their pooled memory, and for other workers,
+// which give it to the application.
+const (
+	minBorrowedRun = 2
+	minOwnedRun    = takeBatch + 1
+)
 
 // count returns how many messages m stands for.
 func (m *Message) count() int { return 1 + int(m.more) }
 
-// hasLapsed reports whether the broker has ended the delivery of message i of a run that goes on.
-func (m *Message) hasLapsed(i int) bool { return m.lapsed[i] }
+// last returns the sequence of m's last message.
+func (m *Message) last() uint64 { return m.Sequence + uint64(m.more) }
+
+// deliveryOf returns the delivery id of a message that was leased together with m.
+func (m *Message) deliveryOf(sequence uint64) uint64 { return m.deliveryID + sequence - m.Sequence }
+
+// leasedWith reports whether the delivery ids of m and other are as far apart as their sequences.
+func (m *Message) leasedWith(other *Message) bool {
+	return m.deliveryID == other.deliveryOf(m.Sequence) && m.ownershipEpoch == other.ownershipEpoch
+}
 
 // holds reports whether sequence is one of m's messages and has not lapsed.
 func (m *Message) holds(sequence uint64) bool {
-	return m.Sequence <= sequence && sequence <= m.Sequence+uint64(m.more) && !m.hasLapsed(int(sequence-m.Sequence))
+	return m.Sequence <= sequence && sequence <= m.last() && !m.lapsed[sequence]
 }
 
-// lapse is end for message i of m. The others of a run keep their leases. A worker may be reading the run, so the
+// lapse is end for one message of m. The others of a run keep their leases. A worker may be reading the run, so the
 // message is only marked, and split ends it.
-func (mb *member) lapse(m *Message, i int, done bool) {
+func (mb *member) lapse(m *Message, sequence uint64, done bool) {
 	if m.more > 0 && m.Active() {
 		if m.lapsed == nil {
-			m.lapsed = map[int]bool{}
+			m.lapsed = map[uint64]bool{}
 		}
-		if m.lapsed[i] = true; len(m.lapsed) < m.count() {
+		if m.lapsed[sequence] = true; len(m.lapsed) < m.count() {
 			return
 		}
 	}
 	mb.end(m, done)
 }
 
-// splitFront replaces a run that was taken from the front of a lane with its messages.
+// splitFront puts back a run that was taken from the front of a lane, with its first messages as ordinary ones.
 func (mb *member) splitFront(l *lane, m *Message) {
-	for _, single := range slices.Backward(mb.split(nil, m)) {
+	n := m.count()
+	if n > takeBatch+1 && m.lapsed == nil {
+		n = takeBatch
+	}
+	m.run.Detach() // if it arrived for RunBatch
+	singles := mb.splitOff(make([]*Message, 0, takeBatch+1), m, n)
+	if m.Active() {
+		l.queue.PushFront(m)
+	}
+	for _, single := range slices.Backward(singles) {
 		l.queue.PushFront(single)
 	}
 }
 
-// keepsRuns reports whether a delivery's batches are kept whole. A shared group counts slots, and ParallelKeys chooses
-// lanes, for each message.
-func (mb *member) keepsRuns(d *delivery) bool {
-	return mb.dispatch.inbox.borrowers.Load() > 0 && !mb.dispatch.shared && mb.dispatch.lanes == 1 && d.attempt == 1
+// expectRuns returns the size of the smallest batch of a delivery that is kept whole, and widens the window for
+// RunBatch. A shared group counts slots, and ParallelKeys chooses lanes, for each message.
+func (mb *member) expectRuns(d *delivery) (least int) {
+	switch in := mb.dispatch.inbox; {
+	case !mb.dispatch.sequential() || d.attempt != 1:
+		return math.MaxInt
+	case in.borrowers.Load() == 0:
+		return minOwnedRun
+	case in.widens:
+		mb.credit.widen()
+	}
+	return minBorrowedRun
+}
+
+// nextRun returns the next record if it is a batch of at least least messages. For workers other than RunBatch, which
+// need the lock every few microseconds, it releases the lock while it verifies and copies the batch.
+func (mb *member) nextRun(s *batch.Scanner, least int) *batch.Run {
+	if s.NextCount() < least {
+		return nil
+	}
+	if least == minBorrowedRun {
+		return s.NextRun()
+	}
+	mb.mu.Unlock()
+	defer mb.mu.Lock()
+	run := s.NextRun()
+	if run != nil {
+		run.Detach()
+	}
+	return run
 }
 
 // deliverRun is deliver for a run.
-func (mb *member) deliverRun(d *delivery, run *batch.Run) error {
-	part, err := mb.receive(d, run.Count(), run.Size())
+func (mb *member) deliverRun(d *delivery, run *batch.Run, cost int) error {
+	part, err := mb.receive(d, run.Count(), cost)
 	if part == nil {
 		run.Release()
 		return err
 	}
 	m := &Message{Sequence: run.Sequence(), run: run, more: uint16(run.Count() - 1)}
-	mb.enqueue(part, d, m, run.Size())
+	mb.enqueue(part, d, m, cost)
 	return nil
 }
 
-// nth returns the delivery of a run's message i, without its content.
-func (m *Message) nth(i int) *Message {
-	return &Message{
-		Topic: m.Topic, Partition: m.Partition, Sequence: m.Sequence + uint64(i), Attempt: m.Attempt,
-		member: m.member, part: m.part, deliveryID: m.deliveryID + uint64(i), ownershipEpoch: m.ownershipEpoch,
-		startedAt: m.startedAt, renewed: m.renewed, cut: m.cut,
-	}
+// nth fills an empty message with the delivery of a run's message i, without its content, and returns it.
+func (m *Message) nth(i int, to *Message) *Message {
+	to.Topic, to.Partition, to.Sequence, to.Attempt = m.Topic, m.Partition, m.Sequence+uint64(i), m.Attempt
+	to.part, to.deliveryID, to.ownershipEpoch = m.part, m.deliveryID+uint64(i), m.ownershipEpoch
+	to.startedAt, to.renewed, to.cut = m.startedAt, m.renewed, m.cut
+	return to
 }
 
-// split appends the messages of m to list. If m is a run they take over its state, its place among the unfinished
-// messages and its buffer, which is then never reused.
+// split appends the messages of m to list. If m is a run they take over its buffer, which is then never reused.
 func (mb *member) split(list []*Message, m *Message) []*Message {
 	if m.more == 0 {
 		return append(list, m)
@@ -78,27 +128,52 @@ func (mb *member) split(list []*Message, m *Message) []*Message {
 	if m.run == nil { // it was malformed
 		return list
 	}
-	first, s := len(list), m.run.Scanner()
-	for i := 0; s.Next(); i++ {
-		single := m.nth(i)
+	return mb.splitOff(list, m, m.count())
+}
+
+// splitOff appends to list the first n messages of the run m. They take over its state, their part of its
+// cost and its place among the unfinished messages. m keeps the rest, if there is any.
+func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
+	s := m.run.Scanner()
+	first, cost, turn, active := len(list), m.cost, m.turn.Load(), m.Active()
+	for i := 0; i < n && s.Next(); i++ {
+		single := m.nth(i, carve(&mb.arena.messages))
 		mb.arena.setContent(single, &s.Stored)
-		single.cost = uint32(s.Size)
-		single.turn.Store(m.turn.Load())
-		single.ended.Store(m.ended.Load())
-		list = append(list, single)
+		if single.cost = min(uint32(s.Size), cost); i == int(m.more) {
+			single.cost = cost // a referred run is charged by an average size
+		}
+		if turn != 0 || !active {
+			single.turn.Store(turn)
+			single.ended.Store(!active)
+		}
+		list, cost = append(list, single), cost-single.cost
 	}
 	if s.Err() != nil {
 		mb.dropMalformed(m, s.Err())
 		return list[:first]
 	}
-	if m.run = nil; !m.ended.Swap(true) {
-		for _, single := range list[first:] {
-			m.part.insert(single, m)
-		}
+	if !active {
+		m.run = nil
+		return list
+	}
+	singles := list[first:]
+	for _, single := range singles {
+		m.part.insert(single, m)
+	}
+	if n < m.count() {
+		m.run.Advance(&s)
+		m.Sequence, m.deliveryID = m.Sequence+uint64(n), m.deliveryID+uint64(n)
+		m.more, m.cost = m.more-uint16(n), cost
+	} else {
+		m.run = nil
+		m.ended.Store(true)
 		m.part.remove(m)
-		for i := range m.lapsed {
-			mb.end(list[first+i], mb.opts.Broadcast)
-		}
+	}
+	for sequence := range m.lapsed {
+		mb.end(singles[sequence-m.Sequence], mb.opts.Broadcast)
+	}
+	for i := 0; m.renewalDue && i < len(singles); i++ {
+		mb.renew(singles[i])
 	}
 	return list
 }

@@ -30,24 +30,24 @@ type Message struct {
 	// Redriven reports that the message was republished from a dead-letter topic after an earlier copy failed.
 	Redriven bool
 
-	properties *rawProperties // nil if there are none
-	storedAtMs int64
+	// The small fields come first and share words, because allocating this struct is much of a delivery's cost.
+	renewalDue bool   // it waits in the renewalQueue
+	cut        bool   // its connection was lost, and it has not been acknowledged since
+	more       uint16 // further messages, if this is a run; see member_runs.go
+	cost       uint32
+	ended      atomic.Bool
 
-	member         *member
+	properties     *rawProperties // nil if there are none
+	storedAtMs     int64
 	part           *assigned
 	deliveryID     uint64
 	ownershipEpoch uint64
-	cost           uint32
-	more           uint16        // further messages, if this is a run; see member_runs.go
-	run            *batch.Run    // their content, until they are finished
-	lapsed         map[int]bool  // indexes of those whose delivery the broker has ended
-	turn           atomic.Uint64 // how far the application has got with it; see begun
-	startedAt      uint64        // the tick at which the application got it; advances while it waits
-	renewed        uint64        // tick of the last PROGRESS, or of the delivery
-	ended          atomic.Bool
-	renewalDue     bool     // it waits in the renewalQueue
-	cut            bool     // its connection was lost, and it has not been acknowledged since
-	prev, next     *Message // in part's list of unfinished messages
+	run            *batch.Run      // the content of a run, until it is finished
+	lapsed         map[uint64]bool // the sequences in a run whose delivery the broker has ended
+	turn           atomic.Uint64   // how far the application has got with it; see begun
+	startedAt      uint64          // the tick at which the application got it; advances while it waits
+	renewed        uint64          // tick of the last PROGRESS, or of the delivery
+	prev, next     *Message        // in part's list of unfinished messages
 }
 
 // Properties decodes the message's headers, tag, id and producer time. Header values belong to the application, like
@@ -66,14 +66,14 @@ func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 // others; if the connection breaks first, the message is redelivered. ErrDeliveryEnded means that the message will be
 // redelivered anyway, or was already finished.
 func (m *Message) Ack() error {
-	return m.member.finish(ackRequest{m: m, op: protocol.OpAck})
+	return m.part.member.finish(ackRequest{m: m, op: protocol.OpAck})
 }
 
 // AckSync acknowledges the message and waits until the broker has committed that. ErrUnknownDelivery means that the
 // broker had already ended the delivery. After the cluster lost its majority, this very ACK may have ended it.
 func (m *Message) AckSync(ctx context.Context) error {
 	answer := make(chan error, 1)
-	return awaitAnswer(ctx, answer, m.member.finish(ackRequest{m: m, op: protocol.OpAck, waiter: answer}))
+	return awaitAnswer(ctx, answer, m.part.member.finish(ackRequest{m: m, op: protocol.OpAck, waiter: answer}))
 }
 
 // awaitAnswer waits for the response to an ACK or NACK, unless sending it has failed with err.
@@ -97,7 +97,7 @@ func (m *Message) Nack(reason NackReason) error {
 
 // Progress renews the lease of a slow message. The library does that by itself for up to ConsumerOptions.MaxProcessing;
 // calling Progress restarts that period.
-func (m *Message) Progress() error { return m.member.progress(m) }
+func (m *Message) Progress() error { return m.part.member.progress(m) }
 
 // Active reports whether this consumer can still finish the message. It becomes false when the message is finished, its
 // partition is revoked or the connection is lost. It is best to stop working on the message then.
@@ -108,7 +108,7 @@ var errNoRelease = fmt.Errorf("%w: it cannot take a message back without using u
 // Release gives back a message on which no work was started. It is available to the group again at once, without using
 // up an attempt. After ErrBrokerTooOld the consumer still has the message, and Close gives it back in the same way.
 func (m *Message) Release() error {
-	mb := m.member
+	mb := m.part.member
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	switch {

@@ -28,13 +28,13 @@ var errNoNackDelay = fmt.Errorf("%w: it takes no delay with a NACK", ErrBrokerTo
 
 // NackWith is Nack with a delay or an error text. After ErrBrokerTooOld, which only a delay causes, the consumer still
 // has the message.
-func (m *Message) NackWith(opts NackOptions) error { return m.member.nack(m, opts, nil) }
+func (m *Message) NackWith(opts NackOptions) error { return m.part.member.nack(m, opts, nil) }
 
 // NackSync is NackWith, and waits until the broker has committed the failure and, after the last attempt, the dead
 // letter. ErrUnknownDelivery means that the broker had already ended the delivery.
 func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
 	answer := make(chan error, 1)
-	return awaitAnswer(ctx, answer, m.member.nack(m, opts, answer))
+	return awaitAnswer(ctx, answer, m.part.member.nack(m, opts, answer))
 }
 
 // RetryAfter returns an error for a Handler that has its message retried after delay, instead of the group's delay.

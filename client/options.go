@@ -175,6 +175,9 @@ type ConsumerOptions struct {
 	//
 	// If a consumer dies, every message in its window uses up an attempt, started or not. For its last attempt the
 	// broker delivers a message alone.
+	//
+	// Raise CreditCount to read backlogs faster. Above the default, and while more messages of a partition wait, ACKs
+	// are gathered for up to 20 ms, 1 MiB or a quarter of the window. A crash has those messages redelivered too.
 	CreditCount int
 	CreditBytes int
 	// SharedCreditCount replaces CreditCount in a shared group, where a message that waits in this consumer is withheld
@@ -221,7 +224,7 @@ type ConsumerOptions struct {
 	// key rather than per partition, and those without a key are unordered. It cannot be combined with CumulativeAcks.
 	ParallelKeys bool
 	// CumulativeAcks makes Run acknowledge up to 32 successful messages of a partition with one ACK. It suits handlers
-	// that take microseconds. After a crash, up to 32 finished messages are redelivered instead of one.
+	// that take microseconds. After a crash, up to 32 more finished messages are redelivered.
 	CumulativeAcks bool
 	// Lease is rarely needed: the broker reports the group's lease, and the consumer renews after a third of it. If
 	// Lease is set and shorter, it is used instead. An older broker reports no lease; the consumer then relies on

@@ -24,12 +24,17 @@ type fetched struct {
 	memory   int
 }
 
-// fetch reads messages from a sequence on, without waiting for new ones, on a connection on which nothing else is going on.
+// sendFetch requests messages from a sequence on, without waiting for new ones.
+func (l *readLink) sendFetch(partition uint16, from uint64, maxBytes int) error {
+	m := protocol.Fetch{TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition,
+		Position: from, MaxBytes: uint32(maxBytes), Accept: l.role}
+	_, err := l.Write(m.AppendFrame(nil))
+	return err
+}
+
+// fetch is sendFetch that also reads the response. No other request may be in flight.
 func (l *readLink) fetch(partition uint16, from uint64, maxBytes int) (f fetched, err error) {
-	m := protocol.Fetch{
-		TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition, Position: from, MaxBytes: uint32(maxBytes), Accept: l.role,
-	}
-	if _, err := l.Write(m.AppendFrame(nil)); err != nil {
+	if err := l.sendFetch(partition, from, maxBytes); err != nil {
 		return f, err
 	}
 	for {

@@ -1,0 +1,224 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxPrefetches is how many FETCH requests are in flight, which is as many reads as a follower's shard makes at once.
+const maxPrefetches = 4
+
+var errFollowerResting = errors.New("client: a follower has failed a moment ago")
+
+// followerFetcher is the goroutine that fills a prefetcher from a follower. A connection may have only one FETCH open
+// for each partition, so the next is sent as soon as the records arrive, before they are verified.
+type followerFetcher struct {
+	client   *Client
+	log      *slog.Logger
+	topic    Topic
+	binding  *topicBinding
+	leader   string
+	backlogs *prefetcher
+
+	conn             *readLink
+	unwatch          func() bool
+	inflight         []prefetch // in the order sent
+	usedAt, failedAt time.Time
+}
+
+// prefetch is a FETCH without a response.
+type prefetch struct {
+	referral *referral // nil once the records have arrived
+	from     uint64
+}
+
+// run fetches until ctx ends.
+func (f *followerFetcher) run(ctx context.Context) {
+	defer f.hangUp()
+	idle := time.NewTicker(f.client.cfg.Tick)
+	defer idle.Stop()
+	for ctx.Err() == nil {
+		err := f.request(ctx)
+		for err == nil && len(f.inflight) > 0 {
+			err = f.receive(ctx)
+		}
+		if err != nil {
+			f.fail(ctx, err)
+			continue
+		}
+		if time.Since(f.usedAt) > link.IdleTimeout {
+			f.hangUp()
+		}
+		select {
+		case <-f.backlogs.wake:
+		case <-idle.C:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// awaiting returns the index of the FETCH that waits for records of a partition, or -1.
+func (f *followerFetcher) awaiting(partition uint16) int {
+	return slices.IndexFunc(f.inflight, func(p prefetch) bool {
+		return p.referral != nil && p.referral.part.id == partition
+	})
+}
+
+// request sends as many fetches as the limits allow.
+func (f *followerFetcher) request(ctx context.Context) error {
+	for len(f.inflight) < maxPrefetches {
+		r, maxBytes := f.backlogs.next(func(part *assigned) bool { return f.awaiting(part.id) >= 0 })
+		if r == nil {
+			break
+		}
+		f.inflight, f.usedAt = append(f.inflight, prefetch{r, r.ask}), time.Now()
+		if err := f.connect(ctx); err != nil {
+			return err
+		}
+		if err := f.conn.sendFetch(r.part.id, r.ask, maxBytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// receive handles the next frame.
+func (f *followerFetcher) receive(ctx context.Context) error {
+	op, payload, err := f.conn.Next()
+	if err != nil {
+		return err
+	}
+	if op == protocol.OpRecords {
+		return f.onRecords(ctx, payload)
+	}
+	if _, answered, err := link.MatchResponse(protocol.OpFetch, op, payload); !answered {
+		return err
+	}
+	f.endOldest()
+	return f.request(ctx)
+}
+
+func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
+	var m protocol.Records
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	i := f.awaiting(m.Partition)
+	if i < 0 {
+		return fmt.Errorf("client: %s sent records of partition %d without a request", f.conn.Addr, m.Partition)
+	}
+	_, next, err := batch.Span(m.Records)
+	if err != nil {
+		return err
+	}
+	r, run, final := f.inflight[i].referral, prefetchedRun{first: f.inflight[i].from}, false
+	if f.inflight[i].referral = nil; run.first == r.next {
+		r.ask = next
+		if err = f.request(ctx); err == nil {
+			final, err = run.decode(m.Records, f.conn, f.backlogs.owned.Load())
+		}
+	}
+	f.backlogs.report(r, run, final)
+	return err
+}
+
+// endOldest removes the oldest FETCH. If that brought no records, its backlog returns to the leader.
+func (f *followerFetcher) endOldest() {
+	if p := f.inflight[0]; p.referral != nil {
+		f.backlogs.report(p.referral, prefetchedRun{first: p.from}, true)
+	}
+	f.inflight = slices.Delete(f.inflight, 0, 1)
+}
+
+// fail ends the connection and its fetches.
+func (f *followerFetcher) fail(ctx context.Context, err error) {
+	for f.hangUp(); len(f.inflight) > 0; {
+		f.endOldest()
+	}
+	if ctx.Err() == nil && !errors.Is(err, errFollowerResting) {
+		f.failedAt = time.Now()
+		f.log.Info("no follower serves the backlog; reading it from the leader", "error", err)
+	}
+}
+
+// connect opens a connection to a follower if there is none. The session's own is busy, so it asks the leader on
+// another.
+func (f *followerFetcher) connect(ctx context.Context) error {
+	if f.conn != nil {
+		return nil
+	}
+	if time.Since(f.failedAt) < followerRest {
+		return errFollowerResting
+	}
+	c := f.client
+	at, err := c.openReadLink(ctx, f.leader, f.topic.Name)
+	if err != nil {
+		return err
+	}
+	if !at.holds(&f.topic, f.binding) {
+		at.Close()
+		return errOtherTopic
+	}
+	if at.role != protocol.NodeFollowing { // a load balancer may have picked one
+		defer at.Close()
+		if at, err = c.openFollower(ctx, at); err != nil {
+			return err
+		}
+	}
+	at.Silence = followerTimeout
+	f.conn, f.unwatch = at, context.AfterFunc(ctx, at.Close)
+	return nil
+}
+
+func (f *followerFetcher) hangUp() {
+	if f.conn != nil {
+		f.unwatch()
+		f.conn.Close()
+		f.conn = nil
+	}
+}
+
+// decode verifies records and adds their messages from r.first on, up to about maxDecodedBytes. final reports that the
+// leader has to send the next message. After an error, those that were added are still valid.
+func (r *prefetchedRun) decode(records []byte, from batch.Owner, owned bool) (final bool, err error) {
+	var blocks blockCopier
+	s := batch.Scanner{Keep: blocks.keep, Owner: from}
+	defer s.Close()
+	total := 0
+	for s.Reset(records); r.memory < maxDecodedBytes; {
+		p := piece{run: s.NextRun()}
+		if p.run == nil && !s.Next() || r.count+p.count() > protocol.MaxBatchCount {
+			break
+		}
+		if r.count == 0 && s.Sequence < r.first {
+			if r.first-s.Sequence >= uint64(p.count()) {
+				continue
+			}
+			p.run.SplitFront(int(r.first - s.Sequence)).Release() // the first batch began earlier
+		} else if s.Sequence != r.first+uint64(r.count) {
+			return true, nil
+		}
+		if needsLeader(&s.Stored) {
+			return true, nil
+		}
+		if p.run == nil {
+			p.single, total = s.Stored, total+s.Size
+		} else if total += p.run.Size(); owned {
+			p.run.Detach()
+		}
+		r.pieces, r.count = append(r.pieces, p), r.count+p.count()
+		r.cost, r.memory = (total+r.count-1)/r.count, total+len(r.pieces)*decodedOverhead
+	}
+	return s.Err() != nil, s.Err()
+}
+
+// needsLeader reports whether only the leader can tell if the group gets a message now.
+func needsLeader(m *batch.Stored) bool { return m.DelayMs > 0 || m.Redriven }
