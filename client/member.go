@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
 )
@@ -79,6 +80,7 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *s
 	mb := &member{
 		client: c, log: log, opts: *opts, topic: t, group: group, slots: slots,
 		joined: make(chan struct{}), parts: map[uint16]*assigned{}, handovers: handovers{log: log},
+		lease:     leaseTerms{log: log, maxProcessing: uint64(opts.MaxProcessing / time.Second)},
 		dispatch:  dispatcher{inbox: inbox, lanes: opts.lanes(), seed: maphash.MakeSeed()},
 		callbacks: callbacks{accepting: opts.OnAssign != nil || opts.OnRevoke != nil, done: make(chan struct{})},
 	}
@@ -93,7 +95,7 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *s
 // open starts the session and waits until the broker has accepted the member. reads comes from lookUpForConsumer.
 func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 	mb.detachment = newDetachment(mb, reads)
-	mb.sub.out.Init(&mb.mu, mb.fill)
+	mb.sub.out.Init(&mb.mu, mb.credit.fill)
 	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
 	if mb.cancel, mb.done, err = mb.client.link.Start(mb); err != nil {
 		return err

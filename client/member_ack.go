@@ -61,17 +61,6 @@ func (mb *member) sendAck(a ackRequest) {
 	mb.acks.send(a)
 }
 
-func (mb *member) progress(m *Message) error {
-	mb.mu.Lock()
-	defer mb.mu.Unlock()
-	if m.ended.Load() {
-		return ErrDeliveryEnded
-	}
-	m.startedAt = mb.tick
-	mb.renew(m)
-	return nil
-}
-
 func (mb *member) release(m *Message) {
 	mb.sendAck(ackRequest{m: m, op: protocol.OpNack, release: true})
 	mb.end(m, false)
@@ -103,7 +92,7 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 var errSomeUnknown = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: protocol.OpAckRanges}
 
 // gathers reports whether the ACK of m may join a range. The response to a range does not say which delivery had ended,
-// which learnLease needs to know, so a message that was held for more than a tick gets its own ACK.
+// which leaseTerms.learn needs, so a message that was held for more than a tick gets its own ACK.
 func (mb *member) gathers(m *Message) bool { return mb.acks.ranges && mb.tick-m.renewed <= 1 }
 
 // ack acknowledges m with nobody waiting for the response.
@@ -114,16 +103,8 @@ func (mb *member) ack(m *Message) {
 	}
 	mb.acks.gather(m, m.count(), mb.tick-m.renewed, mb.credit.wide())
 	// Other ACKs leave with their credit. That of a partition's last message may be what an ordered group waits for.
-	if mb.pace(m.part, m.count()) == paceMessage || m.more == 0 && m.part.head == m.part.tail {
+	if mb.credit.pace(m.part, m.count()) == paceMessage || m.more == 0 && m.part.head == m.part.tail {
 		mb.sub.out.RequestFill()
-	}
-}
-
-// fill is the outbox's fill function.
-func (mb *member) fill() {
-	mb.acks.flush()
-	if mb.credit.due {
-		mb.credit.flush()
 	}
 }
 
@@ -137,22 +118,4 @@ func (mb *member) onRangesResponse(result []byte) error {
 		return mb.onAckResponse(protocol.OpAckRanges, errSomeUnknown)
 	}
 	return mb.onAckResponse(protocol.OpAckRanges, nil)
-}
-
-// pace returns how soon the ACK and the credit of a message, or a run of count, go to the broker.
-func (mb *member) pace(part *assigned, count int) pace {
-	switch {
-	case mb.prefetch != nil && len(mb.prefetch.referrals) > 0:
-		return paceReferred
-	case count > 1:
-		return paceRun
-	case mb.backlogged(part):
-		return paceBacklog
-	}
-	return paceMessage
-}
-
-// backlogged reports whether the window is wide and more messages of a partition wait for its worker.
-func (mb *member) backlogged(part *assigned) bool {
-	return mb.credit.wide() && mb.dispatch.sequential() && part.lanes[0].queue.Len() > 0
 }

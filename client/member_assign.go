@@ -37,7 +37,7 @@ type assigned struct {
 
 	acks         []ackRequest // gathered; see ackStream
 	unsettled    unsettled
-	expiredAfter map[uint64]uint64 // ticks held, by sequence, of deliveries that the broker ended; see learnLease
+	expiredAfter map[uint64]uint64 // ticks held, by sequence, of deliveries that the broker ended; see leaseTerms.learn
 	rejects      int               // REJECT NACKs without a final response; the broker may still await their messages
 }
 

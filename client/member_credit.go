@@ -39,9 +39,10 @@ const (
 // creditAccount counts what the broker may still send, and the cost of finished messages that has not been returned
 // yet. The member's lock guards it.
 type creditAccount struct {
-	sub  *subscription
-	opts *ConsumerOptions
-	seat *seat // nil unless the group is shared
+	sub      *subscription
+	opts     *ConsumerOptions
+	seat     *seat       // nil unless the group is shared
+	prefetch *prefetcher // nil until a backlog is referred
 
 	pulling     bool // a PULL is in flight
 	windowCount int
@@ -121,6 +122,24 @@ func (a *creditAccount) refill() {
 
 // wide reports whether the window is above the default, which trades prompt ACKs for throughput.
 func (a *creditAccount) wide() bool { return a.windowCount > defaultCredit }
+
+// pace returns how soon the ACK and the credit of a message, or a run of count, go to the broker.
+func (a *creditAccount) pace(part *assigned, count int) pace {
+	switch {
+	case a.prefetch != nil && len(a.prefetch.referrals) > 0:
+		return paceReferred
+	case count > 1:
+		return paceRun
+	case a.backlogged(part):
+		return paceBacklog
+	}
+	return paceMessage
+}
+
+// backlogged reports whether the window is wide and more messages of a partition wait for its worker.
+func (a *creditAccount) backlogged(part *assigned) bool {
+	return a.wide() && a.seat == nil && len(part.lanes) == 1 && part.lanes[0].queue.Len() > 0
+}
 
 // spend accounts for received messages. It fails if the broker exceeds the window, which bounds the consumer's memory.
 // The last message may exceed the remaining bytes, and the last batch may exceed a large window.
@@ -293,4 +312,12 @@ func (a *creditAccount) pull() {
 		AssignmentEpoch: a.sub.assignmentEpoch, MaxMsgs: uint16(min(a.leftCount, math.MaxUint16)),
 		MaxBytes: uint32(min(a.leftBytes, math.MaxUint32)), WaitMs: pullWaitMs, MinBytes: 1}
 	a.sub.send(m.AppendFrame)
+}
+
+// fill is the outbox's fill function.
+func (a *creditAccount) fill() {
+	a.sub.acks.flush()
+	if a.due {
+		a.flush()
+	}
 }

@@ -135,7 +135,7 @@ func (mb *member) ackTogether(part *assigned, batch []*Message) {
 // ackBacklog acknowledges messages as one range, if they are that and more are waiting, and reports whether it did.
 func (mb *member) ackBacklog(part *assigned, batch []*Message) bool {
 	first, cost := batch[0], 0
-	if !mb.backlogged(part) || !mb.gathers(first) || mb.sub.leaveSent {
+	if !mb.credit.backlogged(part) || !mb.gathers(first) || mb.sub.leaveSent {
 		return false
 	}
 	for i, m := range batch {
@@ -148,6 +148,6 @@ func (mb *member) ackBacklog(part *assigned, batch []*Message) bool {
 	for _, m := range batch {
 		mb.retire(m, true)
 	}
-	mb.credit.add(len(batch), cost, mb.pace(part, 1))
+	mb.credit.add(len(batch), cost, mb.credit.pace(part, 1))
 	return true
 }

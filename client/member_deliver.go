@@ -68,7 +68,7 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 		mb.supersede(part, m.Sequence)
 		if held, ok := part.expiredAfter[m.Sequence]; ok {
 			delete(part.expiredAfter, m.Sequence)
-			mb.learnLease(held)
+			mb.lease.learn(held)
 		}
 	}
 	msg := carve(&mb.arena.messages) // set field by field, to avoid the write barriers of copying the whole struct
@@ -92,7 +92,7 @@ func (mb *member) receive(d *delivery, count, cost int) (*assigned, error) {
 	}
 	if !part.owned || d.ownershipEpoch < part.epoch || part.revoke != nil {
 		// They were sent before the broker knew. It delivers them to the new owner.
-		mb.credit.add(count, cost, mb.pace(part, count))
+		mb.credit.add(count, cost, mb.credit.pace(part, count))
 		return nil, nil
 	}
 	return part, nil
@@ -120,7 +120,7 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 func (mb *member) supersede(part *assigned, sequence uint64) {
 	if m := part.index.find(part.head, sequence); m != nil {
 		mb.lapse(m, sequence, false)
-		mb.learnLease(mb.tick - m.renewed)
+		mb.lease.learn(mb.tick - m.renewed)
 	}
 }
 
@@ -156,7 +156,7 @@ func (mb *member) end(m *Message, done bool) {
 	}
 	mb.retire(m, done)
 	if mb.sub.connected {
-		mb.credit.add(m.count(), int(m.cost), mb.pace(m.part, m.count()))
+		mb.credit.add(m.count(), int(m.cost), mb.credit.pace(m.part, m.count()))
 	}
 }
 

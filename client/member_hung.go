@@ -14,7 +14,7 @@ func (mb *member) hung() *Message {
 	if mb.opts.Broadcast {
 		return nil
 	}
-	limit := mb.lease.length + 2*max(uint64(mb.opts.MaxProcessing/time.Second), 1)
+	limit := mb.lease.length + 2*max(mb.lease.maxProcessing, 1)
 	for _, part := range mb.parts {
 		for i := range part.lanes {
 			if m := part.lanes[i].at.Load(); m != nil && mb.tick-m.startedAt >= limit {

@@ -42,9 +42,6 @@ type dispatcher struct {
 	seed   maphash.Seed
 }
 
-// sequential reports whether the messages of a partition wait in one lane for one worker at a time.
-func (d *dispatcher) sequential() bool { return !d.shared && d.lanes == 1 }
-
 // lane returns the lane for a message. Messages without a key have no order to keep.
 func (d *dispatcher) lane(part *assigned, m *Message) *lane {
 	switch {

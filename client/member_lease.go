@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"log/slog"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -12,6 +13,9 @@ const defaultLease = 30 * time.Second
 
 // leaseTerms is what a member knows of its group's lease.
 type leaseTerms struct {
+	log           *slog.Logger
+	reported      bool   // the broker reports the lease
+	maxProcessing uint64 // in ticks
 	// length and renewAfter are in ticks, and at least 3 and 1.
 	length, renewAfter uint64
 	// fast renews a lease that is too short for ticks. It is nil otherwise.
@@ -24,6 +28,27 @@ func (t *leaseTerms) assume(lease time.Duration) {
 	if t.renewAfter = t.length / 3; lease == 0 {
 		t.renewAfter = 1
 	}
+}
+
+// overdue reports whether the application has had m for ConsumerOptions.MaxProcessing.
+func (t *leaseTerms) overdue(m *Message, tick uint64) bool {
+	return tick-m.startedAt >= t.maxProcessing
+}
+
+// learn shortens the assumed lease after one expired within held ticks. Otherwise every message that takes as long
+// would expire too. This is only for brokers that do not report the lease.
+func (t *leaseTerms) learn(held uint64) {
+	shorter := max(held, uint64(minLease/time.Second))
+	if t.reported || shorter >= t.length {
+		return
+	}
+	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"
+	if held < shorter {
+		text = "the group's lease is too short to be renewed in time, " +
+			"so messages may be redelivered during processing; set it to 3 s or more"
+	}
+	t.log.Warn(text, "expected", time.Duration(t.length)*time.Second, "now", time.Duration(shorter)*time.Second)
+	t.length, t.renewAfter = shorter, min(t.renewAfter, shorter/3)
 }
 
 // onLease applies a LEASE. Unfinished messages have deadlines from the previous lease, so they are renewed at once.
@@ -49,16 +74,11 @@ func (mb *member) onLease(lease time.Duration) {
 func (mb *member) renewAll() {
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; m = m.next {
-			if mb.dispatch.waits(m) || !mb.overdue(m) {
+			if mb.dispatch.waits(m) || !mb.lease.overdue(m, mb.tick) {
 				mb.renew(m)
 			}
 		}
 	}
-}
-
-// overdue reports whether the application has had m for ConsumerOptions.MaxProcessing.
-func (mb *member) overdue(m *Message) bool {
-	return mb.tick-m.startedAt >= uint64(mb.opts.MaxProcessing/time.Second)
 }
 
 // onExpired handles a delivery that the broker had ended although the member thought it was leased: the lease expired,
@@ -73,7 +93,7 @@ func (mb *member) onExpired(a *ackRequest) {
 		mb.lapse(m, sequence, mb.opts.Broadcast) // a broadcast group never redelivers it
 	}
 	if a.flags&protocol.AckFlagProgress != 0 && a.held >= mb.lease.length/3 || mb.opts.Broadcast && !a.retried {
-		mb.learnLease(a.held)
+		mb.lease.learn(a.held)
 		return
 	}
 	if a.retried { // the earlier attempt may have been committed
@@ -87,22 +107,6 @@ func (mb *member) onExpired(a *ackRequest) {
 
 // maxExpired bounds assigned.expiredAfter.
 const maxExpired = 256
-
-// learnLease shortens the assumed lease after one expired within held ticks. Otherwise every message that takes as long
-// would expire too. This is only for brokers that do not report the lease.
-func (mb *member) learnLease(held uint64) {
-	shorter := max(held, uint64(minLease/time.Second))
-	if mb.sub.leases || shorter >= mb.lease.length {
-		return
-	}
-	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"
-	if held < shorter {
-		text = "the group's lease is too short to be renewed in time, " +
-			"so messages may be redelivered during processing; set it to 3 s or more"
-	}
-	mb.log.Warn(text, "expected", time.Duration(mb.lease.length)*time.Second, "now", time.Duration(shorter)*time.Second)
-	mb.lease.length, mb.lease.renewAfter = shorter, min(mb.lease.renewAfter, shorter/3)
-}
 
 // renewLeases sends PROGRESS for waiting and running messages, and ends those whose lease has expired.
 func (mb *member) renewLeases(part *assigned) {
@@ -120,7 +124,7 @@ func (mb *member) renewLeases(part *assigned) {
 					"attempt", m.Attempt)
 			}
 			mb.end(m, mb.opts.Broadcast)
-		case idle >= mb.lease.renewAfter && (waits || !mb.overdue(m)):
+		case idle >= mb.lease.renewAfter && (waits || !mb.lease.overdue(m, mb.tick)):
 			mb.renew(m)
 		}
 		m = next

@@ -55,6 +55,7 @@ func (mb *member) deliverPiece(d delivery, p *piece, cost int, whole bool) error
 func (mb *member) startPrefetching() {
 	ctx, cancel := context.WithCancel(mb.client.ctx)
 	mb.prefetch = &prefetcher{mu: &mb.mu, sub: &mb.sub, wake: make(chan struct{}, 1), cancel: cancel}
+	mb.credit.prefetch = mb.prefetch
 	f := &followerFetcher{client: mb.client, log: mb.log, topic: mb.topic, binding: &mb.binding, leader: mb.conn.Addr,
 		backlogs: mb.prefetch}
 	mb.prefetch.done.Go(func() { f.run(ctx) })
@@ -67,6 +68,6 @@ func (mb *member) stopPrefetching() {
 		p.done.Wait()
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
-		mb.prefetch = nil
+		mb.prefetch, mb.credit.prefetch = nil, nil
 	}
 }

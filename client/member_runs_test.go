@@ -234,7 +234,7 @@ func TestRun_AcknowledgesExactlyTheSuccessesOfABacklog(t *testing.T) {
 		if cancel(); err != nil {
 			t.Fatal(err)
 		}
-		r.requireOutcome(t, slices.Concat(sequences(1, 39), sequences(41, 39), sequences(81, 1920), sequences(2011, 40)),
-			map[uint64]protocol.NackReason{40: NackReject, 80: NackRetryNow})
+		acked := slices.Concat(sequences(1, 39), sequences(41, 39), sequences(81, 1920), sequences(2011, 40))
+		r.requireOutcome(t, acked, map[uint64]protocol.NackReason{40: NackReject, 80: NackRetryNow})
 	}
 }

@@ -108,9 +108,10 @@ func (mb *member) subscribe(l *link.Conn) error {
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
 		mb.acks.ranges, mb.acks.details = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
-		if mb.sub.leases && !leases { // as can happen during a rolling upgrade
+		if mb.lease.reported && !leases { // as can happen during a rolling upgrade
 			mb.lease.assume(mb.opts.Lease)
 		}
+		mb.lease.reported = leases
 		mb.sub.join(&r, leases)
 		mb.credit.reset()
 		mb.changed.Broadcast() // Close may wait for a connection

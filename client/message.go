@@ -97,7 +97,17 @@ func (m *Message) Nack(reason NackReason) error {
 
 // Progress renews the lease of a slow message. The library does that by itself for up to ConsumerOptions.MaxProcessing;
 // calling Progress restarts that period.
-func (m *Message) Progress() error { return m.part.member.progress(m) }
+func (m *Message) Progress() error {
+	mb := m.part.member
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	if m.ended.Load() {
+		return ErrDeliveryEnded
+	}
+	m.startedAt = mb.tick
+	mb.renew(m)
+	return nil
+}
 
 // Active reports whether this consumer can still finish the message. It becomes false when the message is finished, its
 // partition is revoked or the connection is lost. It is best to stop working on the message then.
