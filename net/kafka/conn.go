@@ -3,6 +3,7 @@ package kafka
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -30,9 +31,15 @@ type conn struct {
 	api.Call
 	s   *Server
 	tcp *net.TCPConn
-	// nc is tcp, or TLS on top of it.
-	nc net.Conn
-	in *bufio.Reader
+	// nc is tcp, or TLS on top of it. in reads from it through socket.
+	nc     net.Conn
+	in     *bufio.Reader
+	socket socket
+
+	// cancel ends Context. due is for waits other than those of the pipeline.
+	cancel  context.CancelFunc
+	due     dueTick
+	reading readAge
 
 	login    login
 	listing  listing
@@ -48,7 +55,9 @@ type conn struct {
 
 func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c := &conn{s: s, tcp: tcp, nc: tcp}
-	c.Call = api.Call{Context: s.ctx, Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
+	c.Call = api.Call{Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
+	c.Context, c.cancel = context.WithCancel(s.ctx)
+	c.socket.init(tcp, c.flush)
 	c.Queues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
 	return c
@@ -101,7 +110,9 @@ func (c *conn) next() error {
 		return c.readProduce(h, size)
 	}
 	c.flush()
-	c.pipeline.wait()
+	if c.pipeline.wait(); c.Context.Err() != nil {
+		return c.Context.Err() // the client may have given up on this request long ago
+	}
 	held, err := c.reserve(size, charge{c.s.memory.decoded, int64(size) * decodedFactor})
 	if err != nil {
 		return err
@@ -117,16 +128,14 @@ func (c *conn) next() error {
 
 // nextSize waits for a request and consumes its size.
 func (c *conn) nextSize() (int, error) {
-	// Publishes are handed over together for as long as whole requests keep arriving in one read.
-	if b, _ := c.in.Peek(min(c.in.Buffered(), sizeLen)); len(b) < sizeLen || int64(be.Uint32(b)) > int64(c.in.Buffered()-sizeLen) {
-		c.flush()
-	}
+	c.socket.makeRoom(sizeLen)
 	c.readWithin(idleTimeout)
 	b, err := c.in.Peek(sizeLen)
 	if err != nil {
 		return 0, err
 	}
 	size := int(int32(be.Uint32(b)))
+	c.socket.makeRoom(size)
 	if _, err = c.in.Discard(sizeLen); size > c.in.Buffered() {
 		c.readWithin(transferTimeout)
 	}
@@ -189,6 +198,8 @@ func (c *conn) reserve(size int, large charge) (charge, error) {
 	}
 	if !held.budget.TryAcquire(held.bytes) {
 		c.flush()
+		c.s.watchdog.start(&c.due, c.Broker.View().Writable)
+		defer c.due.stop()
 		if err := held.budget.Acquire(c.Context, held.bytes); err != nil {
 			return charge{}, err
 		}
@@ -245,6 +256,8 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 		return c.write(response)
 	}
 	defer c.fetcher.release()
+	c.s.watchdog.start(&c.due, c.View.Writable)
+	defer c.due.stop()
 	resp := r.serve(c, req)
 	if resp == nil {
 		return cmp.Or(c.Context.Err(), overLimit(h))
@@ -259,6 +272,7 @@ func (c *conn) respond(h header, resp kmsg.Response) error {
 	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
 		return c.respondToFetch(h, fetched)
 	}
+	c.due.stop() // only the response to a Fetch still needs the disk
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
@@ -285,13 +299,21 @@ func (c *conn) intake() *engine.Ingress {
 	return c.ingress
 }
 
+// awaitReads flushes, and waits for reads that may need the disk.
+func (c *conn) awaitReads(g *readGroup) {
+	c.reading.start()
+	c.flush()
+	g.Wait()
+	c.reading.stop()
+}
+
 // flush hands the queued requests to the engine. On an idle broker the engine runs them on this goroutine, which then writes the responses
 // too: a lone publish wakes no other thread.
 func (c *conn) flush() {
 	if !c.unflushed {
 		return
 	}
-	c.unflushed = false
+	c.unflushed, c.socket.queued = false, 0
 	if c.ingress.Flush() {
 		c.pipeline.inline.Store(true)
 		c.ingress.Lend()

@@ -207,8 +207,7 @@ func (c *conn) readAll(parts []*fetchPart) {
 	for _, p := range parts {
 		c.intake().Read(&p.read)
 	}
-	c.flush()
-	c.fetcher.reads.Wait()
+	c.awaitReads(&c.fetcher.reads)
 }
 
 // full reports whether waiting could not add anything.
@@ -347,11 +346,11 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	return nil
 }
 
-// bareSocket reports whether responses are written straight to the socket, which is so if the port has no TLS.
+// bareSocket reports whether responses are written straight to the socket, which is so without TLS.
 func (c *conn) bareSocket() bool { return c.nc == net.Conn(c.tcp) }
 
-// maxLoans returns how many reads the listener may hold when this connection borrows one. TLS copies anyway, and would
-// make a record of each header.
+// maxLoans returns how many reads the listener may hold when this connection borrows one. A loan ends with a write
+// timeout, after which TLS cannot continue.
 func (c *conn) maxLoans() int {
 	if !c.bareSocket() {
 		return 0

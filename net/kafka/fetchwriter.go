@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
@@ -97,7 +98,7 @@ func (w *fetchWriter) writeMemory(pieces int) error {
 	for i := range buffers {
 		buffers[i] = w.frame[i].Data
 	}
-	_, err := buffers.WriteTo(w.nc)
+	_, err := tlsio.WriteTo(w.nc, &buffers)
 	if err == nil {
 		buffers = nil // WriteTo leaves the pieces if all are empty
 	}

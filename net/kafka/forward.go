@@ -75,19 +75,20 @@ func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed 
 	return nil, false, nil
 }
 
-// askLeader forwards a request once. A read ends with patience, or as soon as another node leads.
+// askLeader forwards a request once. A read ends with patience, or as soon as the node no longer leads. A change gives
+// a former leader a moment to report the outcome, which it cannot if its disk hangs.
 func (c *conn) askLeader(patience context.Context, kind forwarding, request []byte) ([]byte, error) {
-	leader := c.View.Leader
+	leader, grace := c.View.Leader, time.Duration(0)
 	if kind == forwardedChange {
-		ctx, cancel := context.WithTimeout(c.Context, workTimeout+leaderWait)
-		defer cancel()
-		return c.s.opts.Cluster.Forward(ctx, leader, request)
+		patience, grace = c.Context, formerLeaderWait
 	}
-	ctx, cancel := context.WithCancel(patience)
+	ctx, cancel := context.WithTimeout(patience, workTimeout+leaderWait)
 	defer cancel()
 	go func() {
-		for sleep(ctx, leaderPoll) == nil {
-			if c.s.opts.Broker.View().Leader != leader {
+		for gone := time.Duration(0); sleep(ctx, leaderPoll) == nil; {
+			if c.s.opts.Broker.View().Leader == leader {
+				gone = 0
+			} else if gone += leaderPoll; gone > grace {
 				cancel()
 			}
 		}
@@ -147,4 +148,6 @@ const (
 	// the 5 s that command-line clients wait for Metadata.
 	leaderWait = 4 * time.Second
 	leaderPoll = 20 * time.Millisecond
+	// formerLeaderWait is how long a forwarded change outlasts the term of the node that has it.
+	formerLeaderWait = 500 * time.Millisecond
 )

@@ -31,11 +31,18 @@ type fakeCluster struct {
 	failures chan error
 }
 
+// errHang makes a call wait for its context, whose error becomes the next failure.
+var errHang = errors.New("the leader hangs")
+
 func (f *fakeCluster) Peers() []Peer { return f.peers }
 
 func (f *fakeCluster) Forward(ctx context.Context, _ int, request []byte) ([]byte, error) {
 	select {
 	case err := <-f.failures:
+		if errors.Is(err, errHang) {
+			<-ctx.Done()
+			f.failures <- ctx.Err()
+		}
 		return nil, err
 	default:
 	}
@@ -50,10 +57,11 @@ type follower struct {
 	*testBroker
 	cluster   *fakeCluster
 	refilling atomic.Bool
+	leaderID  atomic.Int32
 }
 
 func (f *follower) View() engine.View {
-	return engine.View{Registry: new(coord.Registry), Refilling: f.refilling.Load()}
+	return engine.View{Registry: new(coord.Registry), Refilling: f.refilling.Load(), Leader: int(f.leaderID.Load())}
 }
 
 func startFollower(t *testing.T, o Options) *follower {
@@ -131,6 +139,19 @@ func TestFollower_RepeatsOnlyWhatIsSafeToRepeat(t *testing.T) {
 	c.expectClosed("a change with an unknown outcome")
 	if f.dial().config("t", cleanupPolicy) == "" {
 		t.Error("the deletion was sent again")
+	}
+}
+
+func TestFollower_EndsAChangeWhoseHungLeaderIsReplaced(t *testing.T) {
+	f := startFollower(t, Options{})
+	c := f.dial()
+	f.cluster.failures <- errHang
+	c.send(createRequest("t", 1))
+	await.True(t, "the change is forwarded", func() bool { return len(f.cluster.failures) == 0 })
+	f.leaderID.Store(2)
+	c.expectClosed("a change with an unknown outcome")
+	if err := <-f.cluster.failures; !errors.Is(err, context.Canceled) {
+		t.Errorf("the call ended with %v", err)
 	}
 }
 

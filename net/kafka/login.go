@@ -3,11 +3,9 @@ package kafka
 import (
 	"bufio"
 	"bytes"
-	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
-	"net"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -47,37 +46,30 @@ type login struct {
 
 func (c *conn) mustLogIn() bool { return c.s.opts.Access.Required() && c.login.session.Load() == nil }
 
-// replayed is a connection whose first byte has already been read.
-type replayed struct {
-	net.Conn
-	io.Reader
-}
-
-func (r replayed) Read(b []byte) (int, error) { return r.Reader.Read(b) }
-
 // startTLS runs the TLS handshake if the port and the client use TLS, and sets c.in.
 func (c *conn) startTLS() error {
+	var source io.Reader = &c.socket
 	if o := &c.s.opts; o.TLS != nil {
 		_ = c.tcp.SetDeadline(c.login.deadline)
-		first := make([]byte, 1)
-		if _, err := io.ReadFull(c.tcp, first); err != nil {
+		first, err := c.socket.peek()
+		if err != nil {
 			return err
 		}
-		c.nc = replayed{c.tcp, io.MultiReader(bytes.NewReader(first), c.tcp)}
-		if first[0] == tlsHello {
-			secure := tls.Server(c.nc, o.TLS)
-			if err := secure.Handshake(); err != nil {
+		if first == tlsHello {
+			secure, err := tlsio.Server(c.tcp, o.TLS, nil)
+			if err != nil {
 				c.s.counters.tlsFailures.Add(1)
 				c.s.warn(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remote(), slog.Any("error", err))
 				return err
 			}
-			c.nc = secure
+			secure.ReadThrough(source)
+			c.nc, source = secure, secure
 		} else if !o.TLSOptional {
 			c.s.warn(logevent.ClientTLSRequired, "Kafka connection refused: TLS is required", c.remote())
 			return errLoginFailed
 		}
 	}
-	c.in = bufio.NewReaderSize(c.nc, smallRequestBytes)
+	c.in = bufio.NewReaderSize(source, smallRequestBytes)
 	return nil
 }
 

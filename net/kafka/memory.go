@@ -66,8 +66,10 @@ func (c *charge) release() {
 	}
 }
 
-// inflateBuffers holds the scratch memory for decompression, which grows to the size of a batch.
-var inflateBuffers = sync.Pool{New: func() any { return new([]byte) }}
+// inflateBuffers holds the scratch memory for decompression, which grows to the size of a batch. It starts large
+// because Java's frames do not state their size. The zstd decoder then takes its fast path, and the LZ4 decoder avoids
+// a copy, only with a whole block to spare.
+var inflateBuffers = sync.Pool{New: func() any { return new(make([]byte, 0, 1<<20)) }}
 
 // buffers[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.
 var buffers [26]sync.Pool

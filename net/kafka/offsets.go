@@ -42,8 +42,7 @@ func (c *conn) read(r *engine.Read) {
 	g.Add(1)
 	r.Sink = &g
 	c.intake().Read(r)
-	c.flush()
-	g.Wait()
+	c.awaitReads(&g)
 }
 
 // probe asks the shards where partitions end, and waits for them.

@@ -41,7 +41,7 @@ type Options struct {
 	TLSOptional bool
 	// AutoCreate lets a Metadata request create the topics that it names.
 	AutoCreate bool
-	// Sendfile sends cached backlogs from their files, unless TLS is set. Only consumers that verify CRCs then
+	// Sendfile sends cached backlogs from their files, except over TLS. Only consumers that verify CRCs then
 	// notice damage that a file suffers after the broker has verified it.
 	Sendfile bool
 	// DefaultPartitions is for topics that are created without a count. The default is 4.

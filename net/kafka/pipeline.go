@@ -17,8 +17,9 @@ type pipeline struct {
 	inline     atomic.Bool
 	wake, stop chan struct{}
 
-	// writing is held while responses are popped and written.
-	writing sync.Mutex
+	// writing is held while responses are popped and written. It guards timedOut, after which none is written.
+	writing  sync.Mutex
+	timedOut bool
 
 	mu    sync.Mutex
 	queue container.Deque[*produce]
@@ -44,14 +45,26 @@ func (p *pipeline) push(r *produce) {
 	p.queue.Push(r)
 }
 
-// popFinished returns the oldest request if it is finished, or nil.
-func (p *pipeline) popFinished() *produce {
+// at returns the request that has i others before it, or nil.
+func (p *pipeline) at(i int) *produce {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.queue.Len() == 0 || !(*p.queue.Front()).finished.Load() {
+	if i >= p.queue.Len() {
 		return nil
 	}
-	return p.queue.Pop()
+	return *p.queue.At(i)
+}
+
+func (p *pipeline) oldest() *produce { return p.at(0) }
+
+// pop removes the oldest request, and returns the next one or nil.
+func (p *pipeline) pop() *produce {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.queue.Pop(); p.queue.Len() == 0 {
+		return nil
+	}
+	return *p.queue.Front()
 }
 
 // wait returns when every response has been written.
@@ -81,13 +94,16 @@ func (c *conn) writeFinished() {
 	defer p.writing.Unlock()
 	buf, n, hangUp := getBuffer(0), 0, false
 	defer putBuffer(buf)
-	for r := p.popFinished(); r != nil; r = p.popFinished() {
+	// A request stays in the watchdog's sight while its response is made, which may read the log.
+	for r := p.oldest(); r != nil && r.finished.Load(); r = p.pop() {
+		if n++; p.timedOut {
+			continue
+		}
 		if resp, ok := r.response(); r.acks != 0 {
 			*buf = appendResponse(*buf, r.header, resp)
 		} else if !ok {
 			hangUp = true // the only way to tell a producer that reads no responses
 		}
-		n++
 	}
 	if len(*buf) > 0 && c.write(*buf) != nil || hangUp {
 		_ = c.tcp.Close()
@@ -95,5 +111,23 @@ func (c *conn) writeFinished() {
 	for range n {
 		<-p.slots
 		p.open.Done()
+	}
+}
+
+// timeOutPipeline responds to the submitted requests without waiting for the engine. They stay queued until it has
+// finished them, because it owns their frames and results.
+func (c *conn) timeOutPipeline() {
+	p := &c.pipeline
+	p.writing.Lock()
+	defer p.writing.Unlock()
+	p.timedOut = true
+	var frames []byte
+	for i, r := 0, p.oldest(); r != nil && r.due.started(); i, r = i+1, p.at(i+1) {
+		if r.acks != 0 {
+			frames = appendResponse(frames, r.header, r.responseSoFar())
+		}
+	}
+	if len(frames) > 0 {
+		_ = c.write(frames) // the connection is closed either way
 	}
 }

@@ -27,6 +27,7 @@ const (
 	// congestionPause is how often a connection that waits for a shard's queue looks at it again.
 	congestionPause = time.Millisecond
 	outOfOrder      = "the batch is neither the producer's next one nor one of its last five"
+	outcomeUnknown  = "this node stopped leading before the batch was confirmed; it may have been stored"
 )
 
 // produce is a Produce request in progress.
@@ -45,6 +46,8 @@ type produce struct {
 	// pending counts the batches that the engine has, and one more while they are being submitted.
 	pending  atomic.Int32
 	finished atomic.Bool
+	// due starts when the request is submitted. From then on, acks and the names of its partitions do not change.
+	due dueTick
 }
 
 // producedBatch is the part of a request for one partition.
@@ -89,6 +92,7 @@ func (c *conn) readProduce(h header, size int) (err error) {
 		}
 		c.Refresh()
 	}
+	c.s.watchdog.start(&r.due, c.View.Writable)
 	r.submit()
 	return nil
 }
@@ -182,6 +186,7 @@ func (r *produce) handOver(b *producedBatch) {
 	b.Sink = r
 	r.pending.Add(1)
 	c.intake().Append(&b.Append)
+	c.socket.queued += b.size
 }
 
 func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
@@ -292,13 +297,33 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 				out.ErrorMessage = &b.text
 			}
 		}
-		if i == 0 || b.topic != r.batches[i-1].topic {
-			resp.Topics = append(resp.Topics, kmsg.ProduceResponseTopic{Topic: b.topic})
-		}
-		t := &resp.Topics[len(resp.Topics)-1]
-		t.Partitions = append(t.Partitions, out)
+		addProduceResult(resp, b.topic, out)
 	}
 	return resp, ok
+}
+
+// responseSoFar is response for a request that the engine may still hold. All its outcomes are unknown then.
+func (r *produce) responseSoFar() *kmsg.ProduceResponse {
+	if r.finished.Load() {
+		resp, _ := r.response()
+		return resp
+	}
+	resp, out := kmsg.NewPtrProduceResponse(), kmsg.NewProduceResponseTopicPartition()
+	out.BaseOffset, out.ErrorCode, out.ErrorMessage = -1, api.ErrRequestTimedOut, new(outcomeUnknown)
+	for i := range r.batches {
+		out.Partition = r.batches[i].partition
+		addProduceResult(resp, r.batches[i].topic, out)
+	}
+	r.c.s.counters.refusedBatches.Add(uint64(len(r.batches)))
+	return resp
+}
+
+func addProduceResult(resp *kmsg.ProduceResponse, topic string, out kmsg.ProduceResponseTopicPartition) {
+	if n := len(resp.Topics); n == 0 || resp.Topics[n-1].Topic != topic {
+		resp.Topics = append(resp.Topics, kmsg.ProduceResponseTopic{Topic: topic})
+	}
+	t := &resp.Topics[len(resp.Topics)-1]
+	t.Partitions = append(t.Partitions, out)
 }
 
 func tooLarge(format string, args ...any) error {

@@ -32,6 +32,8 @@ type Server struct {
 
 	unauthenticated connlimit.Evictable
 
+	watchdog watchdog
+
 	groups *groups.Coordinator
 	memory *memory
 	times  timeIndexes
@@ -65,6 +67,9 @@ func Listen(o Options) (*Server, error) {
 	s.addRoutes()
 	s.running.Go(s.accept)
 	s.running.Go(s.watchTokens)
+	if o.Cluster != nil {
+		s.running.Go(s.runWatchdog)
+	}
 	return s, nil
 }
 
@@ -121,10 +126,12 @@ func (s *Server) accept() {
 		s.evictIfFull()
 		c := newConn(s, tcp)
 		if s.opts.Broker.View().Refilling || !s.admit(c) {
+			c.cancel()
 			c.reset()
 			continue
 		}
 		s.running.Go(func() {
+			defer c.cancel()
 			c.serve()
 			_ = slot{c}.Close() // serve has closed the socket
 		})

@@ -31,7 +31,7 @@ type Broker interface{ View() engine.View }
 
 // Call is the context of one request. It is valid until the handler returns.
 type Call struct {
-	// Context ends when the listener stops.
+	// Context ends when the listener stops or abandons the connection.
 	Context context.Context
 	Key     int16
 	// ClientID is the client's own text. Host is its IP address.

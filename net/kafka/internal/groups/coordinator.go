@@ -19,8 +19,9 @@ import (
 const (
 	// maxNameBytes bounds a group id, an instance id, a protocol type and a protocol name.
 	maxNameBytes = 512
-	// watchEvery bounds how long a request keeps waiting on a node that has lost its leadership.
-	watchEvery = 500 * time.Millisecond
+	// watchEvery bounds how long a request keeps waiting on a node that has lost its leadership. It is short
+	// enough for the request to get NOT_COORDINATOR before the listener closes its connection.
+	watchEvery = 250 * time.Millisecond
 )
 
 // Kafka's error codes for groups, beside those of packages api and membership.
@@ -83,6 +84,13 @@ func (co *Coordinator) Close() {
 	co.mu.Unlock()
 	co.current()
 	co.workers.Wait()
+}
+
+// WriteBarrier makes a leader write a record that changes nothing. It does not wait for the outcome.
+func (co *Coordinator) WriteBarrier() {
+	if t := co.current(); t != nil {
+		t.writeBarrier(func(error) {})
+	}
 }
 
 func (co *Coordinator) every(interval time.Duration, f func()) {

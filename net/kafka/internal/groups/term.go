@@ -209,6 +209,11 @@ func (t *term) loaded() *offsets {
 	return t.offsets
 }
 
+// writeBarrier deletes a row that cannot exist.
+func (t *term) writeBarrier(done func(error)) {
+	t.table.WriteKafkaRows([]coord.Row{{Key: groupKey("")}}, done)
+}
+
 // load returns the offsets, which it reads from the table if necessary, or nil if that fails.
 func (t *term) load() *offsets {
 	t.loading.Lock()
@@ -219,9 +224,9 @@ func (t *term) load() *offsets {
 	if o != nil || t.corrupt {
 		return o
 	}
-	// A write that was reported as failed may still commit. This one, which deletes a row that cannot exist, commits after all of them.
+	// A write that was reported as failed may still commit. This one commits after all of them.
 	barrier := make(chan error, 1)
-	t.table.WriteKafkaRows([]coord.Row{{Key: groupKey("")}}, func(err error) { barrier <- err })
+	t.writeBarrier(func(err error) { barrier <- err })
 	var rows []coord.Row
 	var err error
 	select {

@@ -1,0 +1,94 @@
+package kafka
+
+import (
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// A standalone broker does not run its watchdog, so these tests tick it. tests/cluster hangs a real disk.
+
+func (b *testBroker) tick(n int) {
+	for range n {
+		b.kafka.tickWatchdog()
+	}
+}
+
+func (b *testBroker) endTerm() { b.distort.Store(new(func(v *engine.View) { v.Writable = false })) }
+
+func (b *testBroker) awaitWatched(requests int) {
+	await.Equal(b.t, "the requests wait", requests, func() (n int) {
+		b.kafka.eachConn(func(c *conn) {
+			if c.due.started() {
+				n++
+			}
+			for i := range maxPipelined {
+				if r := c.pipeline.at(i); r != nil && r.due.started() {
+					n++
+				}
+			}
+		})
+		return n
+	})
+}
+
+func TestWatchdog_TimesOutProduceWhileItsConnectionIsStuck(t *testing.T) {
+	withAndWithoutTLS(t, func(t *testing.T, b *testBroker, c *testConn) {
+		for range inflateSlots {
+			b.kafka.memory.inflating <- struct{}{}
+		}
+		release := sync.OnceFunc(func() { <-b.kafka.memory.inflating })
+		defer release()
+		queued, stuck := produceOf(100), produceRequest("t", 0, encode("lz4", values("v")))
+		must(c.Write(slices.Concat(c.frame(queued), c.frame(stuck), c.frame(queued))))
+		b.awaitWatched(2)
+		b.tick(2 * followerTicks)
+		b.endTerm()
+		if b.tick(leaderTicks - 1); b.kafka.watchdog.abandoned != nil {
+			t.Fatal("the engine had no time to refuse the requests")
+		}
+		b.tick(1)
+		c.expectProduced(queued, api.ErrRequestTimedOut)
+		c.expectProduced(stuck, api.ErrRequestTimedOut)
+
+		b.distort.Store(nil)
+		release()
+		c.expectClosed("the engine has finished requests that had timed out")
+		if end := b.dial().offset("t", -1).Offset; end != 2 {
+			t.Errorf("%d messages are stored, want the two that had been submitted", end)
+		}
+	})
+}
+
+func TestWatchdog_EndsOtherRequestsAndSparesIdleConnections(t *testing.T) {
+	b := startBroker(t, Options{})
+	idle, polling, locked, late := b.dial(), b.dial(), b.dial(), b.dial()
+	idle.create("t", 1)
+	b.kafka.altering.Lock()
+	defer b.kafka.altering.Unlock()
+	locked.send(replaceRequest("t", retentionMs, "5000"))
+	poll := fetchRequest("t", 0)
+	poll.MaxWaitMillis = int32(maxFetchWait.Milliseconds())
+	polling.send(poll)
+	b.awaitWatched(2)
+	b.endTerm()
+	b.tick(leaderTicks)
+	polling.receive(poll)
+	b.tick(1)
+	locked.expectClosed("a handler that cannot respond")
+	b.awaitWatched(1)
+
+	b.kafka.memory.produce.TryAcquire(produceBudget)
+	defer b.kafka.memory.produce.Release(produceBudget)
+	late.send(produceOf(smallRequestBytes))
+	b.awaitWatched(2)
+	b.tick(followerTicks + 1)
+	late.expectClosed("a later request that gets no memory")
+	ask[*kmsg.MetadataResponse](idle, metadataRequest("t"))
+}
