@@ -78,6 +78,17 @@ func renumbersFirst(key string) edit {
 	return func(h *History) { h.Messages[0].Producer.RenumbersFirstBatches, h.Messages[3].Key = true, key }
 }
 
+// newKeyAt adds a later message with the key "new", which the group finishes at 30 s.
+func newKeyAt(at Position) edit {
+	return func(h *History) {
+		m, j := *h.Messages[0], *h.Jobs[0]
+		m.Content, m.At, m.Sent, m.Answered = Content{Key: "new", Value: "m5:"}, at, 5*s, 6*s
+		j.Content, j.At, j.Started, j.Ended, j.Acknowledged = m.Content, at, 30*s, 30*s+1, 30*s+2
+		h.Messages, h.Jobs = append(h.Messages, &m), append(h.Jobs, &j)
+		h.Log = append(h.Log, Entry{Content: m.Content, At: at})
+	}
+}
+
 func sharesRefusals(h *History) { h.Messages[0].Producer.SharesRefusals = true }
 
 func cautious(h *History) { h.Messages[0].Producer.FailsWhenForgotten = true }
@@ -219,6 +230,9 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"a refusal follows a repeated message", Duplicate, []edit{renumbers, refusal(5 * s), storedTwice}},
 		{"a known producer repeats a message", Duplicate, []edit{refusal(3*s + 1), renumbersFirst("k"), storedTwice}},
 		{"a first refusal precedes a repeat", Duplicate, []edit{refusal(3*s - 1), renumbersFirst("new"), storedTwice}},
+		{"a first refusal is in another partition", Duplicate, []edit{
+			refusal(3*s + 1), renumbersFirst("new"), storedTwice, newKeyAt(Position{1, 1}),
+		}},
 		{"there are two dead letters", Duplicate, []edit{
 			deadLettered("rejected", Rejected), func(h *History) { h.Letters = append(h.Letters, h.Letters...) },
 		}},
@@ -276,14 +290,17 @@ func TestCheck_AcceptsWhatIsAllowed(t *testing.T) {
 		return func(h *History) { h.Changes = append(h.Changes, Change{Setting{"g", Ordered}, "true", told}) }
 	}
 	for name, edits := range map[string][]edit{
-		"the honest history":                      nil,
-		"an unanswered message is stored":         {outcome(Unknown)},
-		"an unanswered message is not stored":     {outcome(Unknown), unstored, unhandled},
-		"a single-shot producer fails":            {promising(Producer{Once: true}), outcome(Failed)},
-		"an oversized message is refused":         {oversized, outcome(Refused), unstored, unhandled},
-		"a refusal hits a neighbor":               {sharesRefusals, refusal(4 * s), outcome(Refused)},
-		"a plain producer repeats and reorders":   {promising(Producer{}), storedTwice, sentBeforeM2},
-		"a first refusal renumbers a message":     {refusal(3*s + 1), renumbersFirst("new"), storedTwice},
+		"the honest history":                    nil,
+		"an unanswered message is stored":       {outcome(Unknown)},
+		"an unanswered message is not stored":   {outcome(Unknown), unstored, unhandled},
+		"a single-shot producer fails":          {promising(Producer{Once: true}), outcome(Failed)},
+		"an oversized message is refused":       {oversized, outcome(Refused), unstored, unhandled},
+		"a refusal hits a neighbor":             {sharesRefusals, refusal(4 * s), outcome(Refused)},
+		"a plain producer repeats and reorders": {promising(Producer{}), storedTwice, sentBeforeM2},
+		"a first refusal renumbers a message":   {refusal(3*s + 1), renumbersFirst("new"), storedTwice},
+		"a first refusal is in the same partition": {
+			refusal(3*s + 1), renumbersFirst("new"), storedTwice, newKeyAt(Position{0, 5}),
+		},
 		"a refusal renumbers a message in flight": {renumbers, refusal(3*s + 1), storedTwice},
 		"a forgotten producer fails in a fault":   {cautious, rollback(s, 2*s), failsInAFault},
 		"a client is not told the position":       {func(h *History) { h.Messages[2].At = Position{Partition: -1} }},

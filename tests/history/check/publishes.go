@@ -62,9 +62,25 @@ func (c *checker) promisedOnce(m *Message) bool {
 	}
 	p := m.Producer
 	renumbers := func(r *Message) bool {
-		return meanwhile(r) && (p.RenumbersAfterRefusal || p.RenumbersFirstBatches && c.firstOfItsKey(r))
+		return meanwhile(r) &&
+			(p.RenumbersAfterRefusal || p.RenumbersFirstBatches && c.firstOfItsKey(r) && !c.apart(r, m))
 	}
 	return p.Once && !slices.ContainsFunc(c.refusals[p], renumbers)
+}
+
+// apart reports whether m is known to be in another partition than the one that refused r. A client is not told that
+// partition, but its other messages with r's key show it, unless added partitions may have moved the key.
+func (c *checker) apart(r, m *Message) bool {
+	places := c.positions.of[m.ID()]
+	if r.Key == "" || len(c.Growths) > 0 || len(places) == 0 {
+		return false
+	}
+	for _, o := range c.Messages {
+		if home := c.positions.of[o.ID()]; o.Producer == r.Producer && o.Key == r.Key && len(home) > 0 {
+			return slices.ContainsFunc(places, func(at Position) bool { return at.Partition != home[0].Partition })
+		}
+	}
+	return false
 }
 
 // firstOfItsKey reports whether m may be its producer's first in its partition.
