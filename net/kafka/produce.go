@@ -40,6 +40,8 @@ type produce struct {
 	batches         []producedBatch
 	// adding has the partitions that the request adds to its transaction.
 	adding []kafkatxn.Partition
+	// admitted is when the request had been read and had passed its quota. Its latency counts from then.
+	admitted time.Time
 
 	frame *[]byte
 	held  charge
@@ -57,6 +59,7 @@ type producedBatch struct {
 	partition int32
 	records   []byte // in the frame
 	size      int
+	rawLen    int // of the decompressed records
 	count     int
 	// appendTime is set if the topic has LogAppendTime.
 	appendTime bool
@@ -93,6 +96,7 @@ func (c *conn) readProduce(h header, size int) (err error) {
 		c.Refresh()
 	}
 	c.s.watchdog.start(&r.due, c.View.Writable)
+	r.admitted = time.Now()
 	r.submit()
 	return nil
 }
@@ -185,8 +189,11 @@ func (r *produce) handOver(b *producedBatch) {
 	}
 	b.Sink = r
 	r.pending.Add(1)
-	c.intake().Append(&b.Append)
-	c.socket.queued += b.size
+	in := c.intake()
+	in.Backdate(time.Since(r.admitted))
+	in.Append(&b.Append)
+	// Batches that took long to decompress leave sooner, so that their flush overlaps the work on the next ones.
+	c.socket.queued += max(b.size, b.rawLen/2)
 }
 
 func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
@@ -232,7 +239,7 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 		return err
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
-	b.Transactional = p.Transactional
+	b.Transactional, b.rawLen = p.Transactional, p.RawLen
 	if b.appendTime = usesAppendTime(t); flagged {
 		b.Flags = p.Flags(b.appendTime)
 	}

@@ -10,14 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// maxQueuedBytes bounds the batches that wait for a connection's next request. A Java producer has five requests
-	// of 16 KiB in flight.
-	maxQueuedBytes = 128 << 10
-	// recheckBytes is the amount of queued batches from which a socket that was empty is read once more before they
-	// are flushed. A lone small publish does not pay for that system call.
-	recheckBytes = 4 << 10
-)
+// maxQueuedBytes bounds the batches that wait for a connection's next request. A Java producer has five requests of
+// 16 KiB in flight.
+const maxQueuedBytes = 128 << 10
 
 // socket is the reading side of a connection, underneath TLS if there is any. It flushes the queued batches only when
 // a read would have to wait, so pipelined Produce requests that have arrived share one write to the disk. They wait in
@@ -28,7 +23,7 @@ type socket struct {
 	// flush hands the queued batches to the engine and resets queued, which is their size.
 	flush  func()
 	queued int
-	// drained is set if the last read did not fill its buffer.
+	// drained is set if the last read did not fill its buffer. A lone publish then pays for no further read.
 	drained bool
 
 	// try reads once into buf, and leaves the result in n and err. It is a field so that reads do not allocate.
@@ -48,7 +43,7 @@ func (s *socket) init(tcp *net.TCPConn, flush func()) {
 }
 
 func (s *socket) Read(p []byte) (n int, err error) {
-	if s.queued >= recheckBytes || s.queued > 0 && !s.drained {
+	if s.queued > 0 && !s.drained {
 		n, err = s.readArrived(p)
 	}
 	if n == 0 && err == nil {
