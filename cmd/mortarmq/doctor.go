@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
@@ -16,31 +18,36 @@ import (
 const packagedDataDir = "/var/lib/mortarmq"
 
 func doctorCommand(inv *invocation.Invocation) *cobra.Command {
-	return &cobra.Command{
+	duration := 5 * time.Second
+	c := &cobra.Command{
 		Use:   "doctor [DIR]",
 		Short: "Check that this host is ready for a broker (Linux only)",
 		Long: `Check io_uring, the open-file limit, the CPU quota, and the file system, free space and flush latency
 of a data directory. Each problem comes with a remedy. Linux only; no broker is needed.
 
 DIR defaults to ` + packagedDataDir + ` if that exists, and otherwise to the current directory. The flush
-check writes to a temporary file of 800 KiB there for up to 2 seconds.
+check writes to a temporary file of 800 KiB there for --duration. Meanwhile, host_pauses watches for
+times in which this process cannot run, which tells a host that pauses from a disk that stalls.
 
 Limits are those of this process, so run it as the broker's user and in its container. The exit code
 is 1 if a check failed; warnings exit with 0.
 
 Columns: check, status (ok, warning or failed), detail, remedy.`,
 		Example: `  mortarmq doctor
-  mortarmq doctor /mnt/nvme/mortarmq --json`,
+  mortarmq doctor /mnt/nvme/mortarmq --duration 1m --json`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),
 		RunE: cli.Action(func(ctx context.Context, args []string) error {
+			if duration <= 0 || duration > time.Hour {
+				return exit.Usagef("--duration must be above 0 and at most 1h")
+			}
 			dir := "."
 			if len(args) == 1 {
 				dir = args[0]
 			} else if _, err := os.Stat(packagedDataDir); err == nil {
 				dir = packagedDataDir
 			}
-			findings, err := examine(ctx, inv, dir)
+			findings, err := examine(ctx, inv, dir, duration)
 			if err != nil {
 				return err
 			}
@@ -55,6 +62,8 @@ Columns: check, status (ok, warning or failed), detail, remedy.`,
 			return nil
 		}),
 	}
+	c.Flags().Var(cli.Duration{Value: &duration}, "duration", "how long to measure flushes and pauses, up to 1h")
+	return c
 }
 
 // printFindings puts the remedies below the table on a terminal, because they are too long for a column.

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
@@ -12,7 +13,7 @@ import (
 
 // These commands need the broker's storage code, which only builds for Linux.
 
-func examine(context.Context, *invocation.Invocation, string) ([]doctor.Finding, error) {
+func examine(context.Context, *invocation.Invocation, string, time.Duration) ([]doctor.Finding, error) {
 	return nil, errors.New("doctor is only available on Linux: run it on the broker's host")
 }
 

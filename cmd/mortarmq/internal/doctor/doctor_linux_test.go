@@ -1,10 +1,13 @@
 package doctor
 
 import (
+	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -15,7 +18,6 @@ func TestEveryProblemHasItsRemedy(t *testing.T) {
 		return fstest.MapFS{"proc/sys/kernel/osrelease": {Data: []byte(release + "\n")}, "proc/sys/kernel/io_uring_disabled": {Data: []byte(disabled + "\n")}}
 	}
 	limited := fstest.MapFS{"proc/self/cgroup": {Data: []byte("0::/\n")}, "sys/fs/cgroup/cpu.max": {Data: []byte("200000 100000\n")}}
-	const ms = time.Millisecond
 	for _, c := range []struct {
 		got    Finding
 		status Status
@@ -37,9 +39,9 @@ func TestEveryProblemHasItsRemedy(t *testing.T) {
 		{judgeSpace(1 << 40), OK, ""},
 		{judgeSpace(1 << 30), Warning, "Free space"},
 		{judgeSpace(1 << 20), Failed, "Free space"},
-		{judgeFlushes([]time.Duration{ms, 9 * ms, ms}), OK, ""},
-		{judgeFlushes([]time.Duration{8 * ms}), Warning, "NVMe"},
-		{judgeFlushes([]time.Duration{ms, 90 * ms, ms}), Warning, "IOPS"},
+		{judgeFlushes(flushing(t, ms, 9*ms, ms)), OK, ""},
+		{judgeFlushes(flushing(t, 8*ms)), Warning, "NVMe"},
+		{judgeFlushes(flushing(t, ms, 90*ms, ms)), Warning, "IOPS"},
 	} {
 		if c.got.Status != c.status || !strings.Contains(c.got.Remedy, c.remedy) || (c.got.Remedy == "") != (c.status == OK) {
 			t.Errorf("%+v: want %s and %q", c.got, c.status, c.remedy)
@@ -49,11 +51,68 @@ func TestEveryProblemHasItsRemedy(t *testing.T) {
 
 func TestRun_MeasuresAndLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
-	found := Run(t.Context(), dir)
-	if len(found) != 6 || !strings.HasPrefix(found[5].Detail, "median ") {
+	found := Run(t.Context(), dir, 50*ms)
+	if len(found) != 7 || !strings.HasPrefix(found[5].Detail, "median ") || found[6].Check != "host_pauses" {
 		t.Errorf("%+v", found)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("left %v, %v", left, err)
+	}
+}
+
+const ms = time.Millisecond
+
+// flushing measures 5 simulated seconds of a disk whose flushes take these times in turn.
+func flushing(t *testing.T, times ...time.Duration) (m *measurement) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ = measure(t.Context(), 5*time.Second, func(n int64) error {
+			time.Sleep(times[int(n)%len(times)])
+			return nil
+		})
+	})
+	return m
+}
+
+func TestJudgeFlushes_TellsAStallingDiskFromAPausedHost(t *testing.T) {
+	m := flushing(t, append(slices.Repeat([]time.Duration{ms}, 1700), 300*ms)...)
+	if f := judgeFlushes(m); f.Status != Warning || !strings.Contains(f.Detail, "2 stalled in 5.0 s") {
+		t.Errorf("a disk that stalls for 300 ms every 2 s: %+v", f)
+	}
+	if f := judgePauses(m.pauses, m.took, false); f.Status != OK {
+		t.Errorf("its host: %+v", f)
+	}
+	m.pauses = []span{{1701 * ms, 2001 * ms}, {3690 * ms, 3990 * ms}}
+	if disk, host := judgeFlushes(m), judgePauses(m.pauses, m.took, false); disk.Status != OK || host.Status == OK {
+		t.Errorf("the same flushes on a paused host: %+v, %+v", disk, host)
+	}
+}
+
+func TestJudgePauses_RecognizesAPeriod(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	var regular, some, noisy, irregular []span
+	for end := 100 * ms; end <= 5*time.Second; end += 100 * ms {
+		pause, at := span{end - 12*ms, end}, end-time.Duration(20+rng.IntN(70))*ms
+		regular, noisy = append(regular, pause), append(noisy, span{at - 5*ms, at}, pause)
+		if irregular = append(irregular, span{at - 9*ms, at}); rng.IntN(2) == 0 {
+			some = append(some, pause)
+		}
+	}
+	for _, c := range []struct {
+		pauses         []span
+		limited        bool
+		detail, remedy string
+	}{
+		{regular, false, "about 12 ms every 100 ms", "dedicated CPUs"},
+		{some, false, "about 12 ms every 100 ms", "dedicated CPUs"},
+		{noisy, false, "about 12 ms every 100 ms", "dedicated CPUs"},
+		{regular, true, "about 12 ms every 100 ms", "cpu_quota"},
+		{irregular, false, "50 while flushing, max 9 ms", "busy programs"},
+		{regular[:3], true, "3 while flushing", ""},
+	} {
+		f := judgePauses(c.pauses, 5*time.Second, c.limited)
+		if !strings.HasPrefix(f.Detail, c.detail) || !strings.Contains(f.Remedy, c.remedy) ||
+			(f.Status == OK) != (c.remedy == "") {
+			t.Errorf("%+v: want %q and %q", f, c.detail, c.remedy)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -17,16 +18,17 @@ import (
 // wantedFiles is the open-file limit below which connections and partitions become scarce.
 const wantedFiles = 65536
 
-// Run checks the host, this process's limits, and the file system that holds dir.
-func Run(ctx context.Context, dir string) []Finding {
+// Run checks the host, this process's limits, and the file system that holds dir, whose flushes it times for d.
+func Run(ctx context.Context, dir string, d time.Duration) []Finding {
 	root := os.DirFS("/")
 	var files unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // fails only for an invalid argument
+	quota := checkCPUQuota(root)
 	return append([]Finding{
 		judgeUring(root, probeUring()),
 		judgeOpenFiles(files.Max), // the broker raises its soft limit to the hard one
-		checkCPUQuota(root),
-	}, checkStorage(ctx, dir)...)
+		quota,
+	}, checkStorage(ctx, dir, d, quota.Status != OK)...)
 }
 
 // probeUring asks the kernel directly, because this program may be built without the broker's io_uring backend.

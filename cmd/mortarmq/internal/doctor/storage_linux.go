@@ -8,14 +8,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sys/unix"
 )
 
 const (
-	// The flush check overwrites at most flushCount blocks and stops after flushTime.
+	// The flush check overwrites flushCount blocks in turn.
 	flushBlock = 4096
 	flushCount = 200
-	flushTime  = 2 * time.Second
 
 	slowMedianFlush = 2 * time.Millisecond
 	slowestFlush    = 50 * time.Millisecond
@@ -27,17 +27,17 @@ const (
 	zfsMagic = 0x2fc12fc1
 )
 
-func checkStorage(ctx context.Context, dir string) []Finding {
+func checkStorage(ctx context.Context, dir string, d time.Duration, cpuLimited bool) []Finding {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return []Finding{{"file_system", Failed, fmt.Sprintf("cannot inspect %s: %v", dir, err), "Check the mount, and run doctor as the broker's user."}}
 	}
 	found := []Finding{judgeFileSystem(uint32(st.Type)), judgeSpace(st.Bavail * uint64(st.Bsize))}
-	times, err := timeFlushes(ctx, dir)
+	m, err := timeFlushes(ctx, dir, d)
 	if err != nil {
 		return append(found, Finding{"flush_latency", Failed, err.Error(), "Run doctor as the broker's user, who must be able to write to the directory."})
 	}
-	return append(found, judgeFlushes(times))
+	return append(found, judgeFlushes(m), judgePauses(m.pauses, m.took, cpuLimited))
 }
 
 func judgeFileSystem(magic uint32) Finding {
@@ -73,8 +73,8 @@ func judgeSpace(free uint64) Finding {
 	return f
 }
 
-// timeFlushes overwrites and flushes blocks of a temporary file, as the journal does, and returns at least one duration.
-func timeFlushes(ctx context.Context, dir string) (times []time.Duration, err error) {
+// timeFlushes overwrites and flushes blocks of a temporary file, as the journal does.
+func timeFlushes(ctx context.Context, dir string, d time.Duration) (m *measurement, err error) {
 	f, err := os.CreateTemp(dir, ".mortarmq-doctor-*")
 	if err != nil {
 		return nil, err
@@ -90,33 +90,57 @@ func timeFlushes(ctx context.Context, dir string) (times []time.Duration, err er
 	if err := f.Sync(); err != nil {
 		return nil, err
 	}
-	for end := time.Now().Add(flushTime); ; {
-		start := time.Now()
-		if _, err := f.WriteAt(data[:flushBlock], int64(len(times))*flushBlock); err != nil {
-			return nil, err
+	return measure(ctx, d, func(n int64) error {
+		if _, err := f.WriteAt(data[:flushBlock], n%flushCount*flushBlock); err != nil {
+			return err
 		}
 		if err := unix.Fdatasync(int(f.Fd())); err != nil {
-			return nil, fmt.Errorf("flushing a file in %s: %w", dir, err)
+			return fmt.Errorf("flushing a file in %s: %w", dir, err)
 		}
-		if times = append(times, time.Since(start)); len(times) == flushCount || time.Now().After(end) {
-			return times, nil
-		}
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-	}
+		return nil
+	})
 }
 
-func judgeFlushes(times []time.Duration) Finding {
-	slices.Sort(times)
-	median, longest := times[len(times)/2], times[len(times)-1]
-	f := Finding{Check: "flush_latency", Status: OK,
-		Detail: fmt.Sprintf("median %.2f ms, max %.2f ms over %d writes of 4 KiB", median.Seconds()*1000, longest.Seconds()*1000, len(times))}
-	switch {
-	case median > slowMedianFlush:
-		f.Status, f.Remedy = Warning, "Every durable publish waits for a flush. Use an NVMe drive with power-loss protection, or let producers pipeline."
-	case longest > slowestFlush:
-		f.Status, f.Remedy = Warning, "Some flushes stall. Give the broker its own device, and check the volume's IOPS limit."
+// measurement is what was seen while flushing.
+type measurement struct {
+	took    time.Duration
+	flushes *hdrhistogram.Histogram // in nanoseconds
+	// slow are the flushes that took longer than slowestFlush.
+	slow, pauses []span
+}
+
+// measure calls flush with 0, 1, 2 and so on for d, and at least once.
+func measure(ctx context.Context, d time.Duration, flush func(n int64) error) (m *measurement, err error) {
+	m = &measurement{flushes: hdrhistogram.New(1, int64(time.Hour), 3)}
+	start := time.Now()
+	stop := watchPauses(start)
+	for err == nil && m.took < d {
+		err = errors.Join(flush(m.flushes.TotalCount()), ctx.Err())
+		s := span{m.took, time.Since(start)}
+		_ = m.flushes.RecordValue(int64(min(s.length(), time.Hour))) // it fails only for a value out of range
+		if m.took = s.to; s.length() > slowestFlush {
+			m.slow = append(m.slow, s)
+		}
+	}
+	m.pauses = stop()
+	return m, err
+}
+
+// judgeFlushes does not blame the disk for the time in which the whole process was paused.
+func judgeFlushes(m *measurement) Finding {
+	median, longest := time.Duration(m.flushes.ValueAtQuantile(50)), time.Duration(m.flushes.Max())
+	f := Finding{Check: "flush_latency", Status: OK, Detail: fmt.Sprintf(
+		"median %.2f ms, max %.2f ms over %d writes of 4 KiB", millis(median), millis(longest), m.flushes.TotalCount())}
+	stalls := slices.DeleteFunc(slices.Clone(m.slow), func(s span) bool { return s.outside(m.pauses) <= slowestFlush })
+	if len(stalls) > 0 {
+		f.Status, f.Detail = Warning, fmt.Sprintf("%s; %d stalled in %.1f s", f.Detail, len(stalls), m.took.Seconds())
+		f.Remedy = "Some flushes stall. Give the broker its own device, and check the volume's IOPS limit."
+	} else if len(m.slow) > 0 {
+		f.Detail += "; the slowest were during host_pauses"
+	}
+	if median > slowMedianFlush {
+		f.Status, f.Remedy = Warning, "Every durable publish waits for a flush. "+
+			"Use an NVMe drive with power-loss protection, or let producers pipeline."
 	}
 	return f
 }

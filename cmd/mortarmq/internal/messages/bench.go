@@ -1,6 +1,7 @@
 package messages
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -21,6 +22,8 @@ type benchOptions struct {
 	topic    string
 	messages int
 	size     int
+	rate     float64
+	duration time.Duration
 }
 
 // benchRow is a line of bench.
@@ -34,29 +37,57 @@ type benchRow struct {
 
 // BenchCommand returns the command bench.
 func BenchCommand(inv *invocation.Invocation) *cobra.Command {
-	o := benchOptions{}
+	o := benchOptions{duration: 10 * time.Second}
 	c := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure publish and consume throughput",
+		Short: "Measure throughput, or publish latency at a fixed rate",
 		Long: `Create a temporary topic, publish messages, read them back and delete the topic. This is a quick check
-of a running broker; 'make bench' in the source tree also measures latency.
+of a running broker.
 
-Columns: phase, messages, seconds, messages_per_s, mb_per_s.`,
-		Example: `  mortarmq bench --messages 100000 --size 1KiB`,
-		Args:    cobra.NoArgs,
+With --rate, publish on a fixed schedule for --duration instead, and read nothing. Latency runs from
+the time a message is due until its OK, so a stall also counts for the messages that it holds up. If
+messages_per_s is below the rate, the broker or this client did not keep up. A message has failed if
+it is refused, or unacknowledged 10 seconds after the run; the exit code is then not 0.
+
+Columns: phase, messages, seconds, messages_per_s, mb_per_s. With --rate also: failed, p50_ms,
+p99_ms, p999_ms, max_ms.`,
+		Example: `  mortarmq bench --messages 100000 --size 1KiB
+  mortarmq bench --rate 5000 --duration 30s`,
+		Args: cobra.NoArgs,
 	}
 	c.Flags().StringVarP(&o.topic, "topic", "t", "",
 		"name of the temporary topic, which must not exist (default: generated)")
 	c.Flags().IntVarP(&o.messages, "messages", "n", 200_000, "number of messages")
 	c.Flags().IntVar(&o.size, "size", 100, "size of each message")
 	cli.AcceptSize(c.Flags(), "size")
+	c.Flags().Float64Var(&o.rate, "rate", 0, "messages per second, up to 10 million; measures latency")
+	c.Flags().Var(cli.Duration{Value: &o.duration}, "duration", "length of a run with --rate, up to 24h")
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
+		if err := o.checkRate(c.Flags().Changed); err != nil {
+			return err
+		}
 		if o.topic == "" {
 			o.topic = fmt.Sprintf("bench.%d", time.Now().UnixNano())
 		}
 		return bench(ctx, inv, &o)
 	})
 	return c
+}
+
+func (o *benchOptions) checkRate(given func(flag string) bool) error {
+	switch {
+	case given("duration") && !given("rate"):
+		return exit.Usagef("--duration needs --rate; use --messages for a run at full speed")
+	case !given("rate"):
+		return nil
+	case given("messages"):
+		return exit.Usagef("--messages cannot be combined with --rate; use --duration")
+	case !(o.rate > 0 && o.rate <= maxBenchRate):
+		return exit.Usagef("--rate must be above 0 and at most %d", maxBenchRate)
+	case o.duration <= 0 || o.duration > maxBenchDuration:
+		return exit.Usagef("--duration must be above 0 and at most 24h")
+	}
+	return nil
 }
 
 func bench(ctx context.Context, inv *invocation.Invocation, o *benchOptions) error {
@@ -76,6 +107,19 @@ func bench(ctx context.Context, inv *invocation.Invocation, o *benchOptions) err
 		return exit.Usagef("topic %q already exists: choose a new name, because bench deletes its topic afterwards",
 			o.topic)
 	}
+	cleanUp := func() error {
+		ctx, cancel := inv.RequestContext(context.WithoutCancel(ctx))
+		defer cancel()
+		return c.DeleteTopic(ctx, o.topic)
+	}
+	if o.rate > 0 {
+		inv.Hint("publishing %v messages per second for %v", decimal(o.rate, -1), o.duration)
+		rows, err := benchAtRate(ctx, c, o)
+		if err = inv.BrokerError(cmp.Or(err, cleanUp())); rows == nil {
+			return err
+		}
+		return cmp.Or(err, invocation.PrintRows(inv, rows)) // the figures of a failed run matter most
+	}
 	published, err := benchPublish(ctx, c, o)
 	rows := []benchRow{published}
 	if err == nil {
@@ -83,21 +127,16 @@ func bench(ctx context.Context, inv *invocation.Invocation, o *benchOptions) err
 		consumed, err = benchConsume(ctx, c, o)
 		rows = append(rows, consumed)
 	}
-	cleanUp, cancel := inv.RequestContext(context.WithoutCancel(ctx))
-	defer cancel()
-	if deleteErr := c.DeleteTopic(cleanUp, o.topic); err == nil {
-		err = deleteErr
-	}
-	if err != nil {
+	if err := cmp.Or(err, cleanUp()); err != nil {
 		return inv.BrokerError(err)
 	}
 	return invocation.PrintRows(inv, rows)
 }
 
-func newBenchRow(phase string, o *benchOptions, took time.Duration) benchRow {
+func newBenchRow(phase string, messages uint64, size int, took time.Duration) benchRow {
 	s := took.Seconds()
-	n := float64(o.messages)
-	return benchRow{phase, uint64(o.messages), decimal(s, 3), decimal(n/s, 0), decimal(n*float64(o.size)/s/1e6, 3)}
+	n := float64(messages)
+	return benchRow{phase, messages, decimal(s, 3), decimal(n/s, 0), decimal(n*float64(size)/s/1e6, 3)}
 }
 
 func benchPublish(ctx context.Context, c *client.Client, o *benchOptions) (benchRow, error) {
@@ -129,7 +168,7 @@ func benchPublish(ctx context.Context, c *client.Client, o *benchOptions) (bench
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
-	return newBenchRow("publish", o, took), err
+	return newBenchRow("publish", uint64(o.messages), o.size, took), err
 }
 
 func benchConsume(ctx context.Context, c *client.Client, o *benchOptions) (benchRow, error) {
@@ -157,5 +196,5 @@ func benchConsume(ctx context.Context, c *client.Client, o *benchOptions) (bench
 	if got := n.Load(); err == nil && got < int64(o.messages) {
 		err = fmt.Errorf("received %d of %d messages: %w", got, o.messages, context.Canceled)
 	}
-	return newBenchRow("consume", o, took), err
+	return newBenchRow("consume", uint64(o.messages), o.size, took), err
 }
