@@ -1,7 +1,7 @@
 package bench
 
 import (
-	_ "embed"
+	"embed"
 	"errors"
 	"fmt"
 	"os"
@@ -13,34 +13,40 @@ import (
 	"time"
 )
 
-//go:embed perf.md.tmpl
-var perfText string
+//go:embed perf.md.tmpl perf-deployed.md.tmpl
+var pageFiles embed.FS
 
-var perfPage = template.Must(template.New("perf.md").Parse(perfText))
+var wholePages = template.Must(template.ParseFS(pageFiles, "*"))
 
 // pageSection is a generated part of a page. It lies between "<!-- begin NAME -->" and "<!-- end NAME -->".
 type pageSection struct{ name, text string }
 
-// UpdatePage regenerates a Markdown page from one run. It writes all of perf.md, and only the marked sections of
-// README.md and of the page about features. It changes nothing if the run or the page lacks something.
+// UpdatePage regenerates a Markdown page from one run. It writes all of perf.md and perf-deployed.md, and only the
+// marked sections of README.md and of the page about features. It changes nothing if the run or the page lacks
+// something.
 func UpdatePage(path string, env *Environment, samples []Sample) error {
 	if len(samples) == 0 {
 		return errors.New("the run has no results")
 	}
 	list, name := groups(samples), filepath.Base(path)
-	if name != "perf.md" && name != "README.md" {
+	whole := wholePages.Lookup(name + ".tmpl")
+	if whole == nil && name != "README.md" {
 		return replaceSections(path, pageSection{"machine", machineSection(env)},
 			pageSection{"features", measuredGoals(list, featureGoals()).withoutVerdicts().markdown()})
 	}
 	c := &comparison{env: env, list: list}
-	if err := c.check(); err != nil {
+	needed := largeRow
+	if name == "perf-deployed.md" {
+		needed = steadyRow
+	}
+	if err := c.check(needed); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	if name == "README.md" {
 		return replaceSections(path, pageSection{"performance", c.readme()})
 	}
 	var page strings.Builder
-	if err := perfPage.Execute(&page, c); err != nil {
+	if err := whole.Execute(&page, c); err != nil {
 		return err
 	}
 	return os.WriteFile(path, []byte(page.String()), 0o644)
@@ -66,7 +72,7 @@ func replaceSections(path string, sections ...pageSection) error {
 
 var (
 	// localPaths matches the program and the flags of a command line that only apply to the machine it ran on.
-	localPaths  = regexp.MustCompile(`^\S+| --?(mortard|dir|out|cache)[ =]\S+`)
+	localPaths  = regexp.MustCompile(`^\S+| --?(mortard|model|dir|out|cache)[ =]\S+`)
 	releasePath = regexp.MustCompile(`(--?release[ =])\S+`)
 	// versionNumber finds the number in a peer's description, which starts with its name and the output of its --version.
 	versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)

@@ -9,17 +9,17 @@ import (
 // minRounds is the fewest measurements of each side from which a page claims a difference.
 const minRounds = 3
 
-// comparison provides the parts of docs/perf.md and of the README. Its exported methods are those of perf.md.tmpl.
+// comparison provides the parts of the performance pages and of the README. The templates call its exported methods.
 type comparison struct {
 	env  *Environment
 	list []*group
 }
 
-func (c *comparison) check() error {
+func (c *comparison) check(row string) error {
 	for _, system := range []string{mortardName, kafkaSystem} {
-		if g := find(c.list, Versus, largeRow, system, 0); g == nil || len(g.samples) < minRounds {
+		if g := find(c.list, Versus, row, system, 0); g == nil || len(g.samples) < minRounds {
 			return fmt.Errorf("the run lacks %d rounds of %s in the row %s: use the results of make bench, with Java",
-				minRounds, system, largeRow)
+				minRounds, system, row)
 		}
 	}
 	return nil

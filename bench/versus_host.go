@@ -102,7 +102,9 @@ func (h *host) certify() (string, error) {
 		return "", err
 	}
 	issued := time.Now() // a run may outlast the certificate
-	h.tls = &tls.Config{RootCAs: ca.Pool, ServerName: "localhost", Time: func() time.Time { return issued }}
+	// Handshakes are not measured, so they are as cheap as possible.
+	h.tls = &tls.Config{RootCAs: ca.Pool, ServerName: "localhost", Time: func() time.Time { return issued },
+		CurvePreferences: []tls.CurveID{tls.X25519}, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
 	cert, certErr := os.ReadFile(certFile)
 	key, keyErr := os.ReadFile(keyFile)
 	return keyFile, errors.Join(certErr, keyErr, os.WriteFile(keyFile, append(key, cert...), 0o600))
