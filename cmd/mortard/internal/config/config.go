@@ -139,7 +139,7 @@ func Default() Config {
 		FollowerHardGapMs:       replica.DefaultHardGap.Milliseconds(),
 		FollowerOffloadBytes:    engine.DefaultOffloadBytes,
 		IOBackend:               e.IOBackend,
-		EventLoops:              thisHost.eventLoops(),
+		EventLoops:              thisHost.eventLoops(false),
 		Sendfile:                true,
 		CPULatencyUs:            SystemLatency,
 		JournalFileBytes:        e.JournalFileBytes,

@@ -23,8 +23,14 @@ type host struct {
 var thisHost = host{cores: runtime.GOMAXPROCS(0), memory: min(installedMemory(), memoryLimit(os.DirFS("/"))),
 	files: FileLimit()}
 
-// eventLoops gives the client port a third of the cores; shards and delivery need the rest.
-func (h host) eventLoops() int { return min((h.cores+2)/3, 16) }
+// eventLoops gives the client port a third of the cores, or half if its loops also encrypt. Shards and delivery need
+// the rest.
+func (h host) eventLoops(withTLS bool) int {
+	if withTLS {
+		return min((h.cores+1)/2, 24)
+	}
+	return min((h.cores+2)/3, 16)
+}
 
 // newShards chooses the shards of a new broker or cluster: one for every four cores. Fully grown, they must fit
 // into half of the memory and a quarter of the free disk space, and leave most descriptors to clients.

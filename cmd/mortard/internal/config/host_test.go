@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/mortarmq/mortarmq/internal/testca"
 )
 
 func TestHost_DefaultsFollowItsSize(t *testing.T) {
@@ -27,8 +29,20 @@ func TestHost_DefaultsFollowItsSize(t *testing.T) {
 		{host{256, 1024 * gib, 65536}, 500 * gib, 16, 16, 96 * mib},
 	} {
 		h := tt.host
-		if loops, shards, tail := h.eventLoops(), h.newShards(&c, tt.disk), h.tailBytes(&c); loops != tt.loops || shards != tt.shards || tail != tt.tail {
+		if loops, shards, tail := h.eventLoops(false), h.newShards(&c, tt.disk), h.tailBytes(&c); loops != tt.loops || shards != tt.shards || tail != tt.tail {
 			t.Errorf("%+v: got %d loops, %d shards, a tail of %d", tt, loops, shards, tail)
+		}
+	}
+}
+
+func TestHost_TLSRaisesOnlyTheDefaultOfEventLoops(t *testing.T) {
+	defer func(h host) { thisHost = h }(thisHost)
+	thisHost.cores = 32
+	cert, key := testca.New(t).Issue("broker")
+	secure := []string{"--tls-cert-file", cert, "--tls-key-file", key}
+	for want, args := range map[int][]string{11: nil, 16: secure, 3: append(secure, "--event-loops", "3")} {
+		if inv, err := Parse(args, nil, nil); err != nil || inv.Config.EventLoops != want {
+			t.Errorf("%v: got %+v, %v; want %d loops", args, inv, err, want)
 		}
 	}
 }

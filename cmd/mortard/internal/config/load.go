@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -89,6 +90,8 @@ const loopbackClient = "127.0.0.1:7188"
 func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	errs := inv.checkVariables(environ)
 	c := &inv.Config
+	const unset = math.MinInt
+	c.EventLoops = unset // its default depends on TLS
 	if inv.File != "" {
 		text, err := textio.ReadFile(inv.File)
 		if err != nil {
@@ -117,6 +120,9 @@ func (inv *Invocation) load(fromFlags []override, environ []string) error {
 		if err := o.setting.set(c, o.text); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", o.from, err))
 		}
+	}
+	if c.EventLoops == unset {
+		c.EventLoops = thisHost.eventLoops(c.TLSCertFile != "")
 	}
 	// A broker that is started without configuration must not be open to the network.
 	if !listenGiven && !c.HasTokens() && !c.RequiresClientCerts() {

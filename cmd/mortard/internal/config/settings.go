@@ -118,7 +118,8 @@ var settings = []setting{
 	{"io_backend", "auto, uring or pread", func(c *Config) any { return &c.IOBackend },
 		"disk I/O interface; auto falls back to pread where io_uring is unavailable, while uring refuses to start"},
 	{"event_loops", "1 to 256", func(c *Config) any { return &c.EventLoops },
-		"event loops of the client port; by default one for every three cores, at most 16"},
+		"event loops of the client port; by default one for every three cores, at most 16, " +
+			"or with TLS one for every two, at most 24"},
 	{"sendfile", "true or false", func(c *Config) any { return &c.Sendfile },
 		"send cached backlogs to groups and readers straight from their files; not used with TLS or WebSocket"},
 	{"cpu_latency_us", "-1 to 1s", func(c *Config) any { return &c.CPULatencyUs },
