@@ -120,7 +120,7 @@ func (b *broker) start(ctx context.Context) error {
 	}
 	o := client.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
-		NoSendfile: !c.Sendfile, Stats: admin.Stats(b.source),
+		NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
 	}
 	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

@@ -11,8 +11,8 @@ const (
 	// processFiles covers the standard streams, the runtime, the directory lock, listeners, and the 16 connections that
 	// may be in the middle of a refusal.
 	processFiles = 32
-	// loopFiles covers an event loop's poller and wake-up descriptors, and its sendfile workers.
-	loopFiles = 6
+	// loopFiles covers an event loop's poller and wake-up descriptors, its sendfile workers and a ring for sends.
+	loopFiles = 7
 	// shardFiles covers a shard's rings, checkpoint, 16 sendfile ranges and files being opened, but not its journal.
 	shardFiles = 80
 	// peerFiles covers the node's state files, six lanes and 64 handshakes in progress.

@@ -8,11 +8,11 @@ func TestFileBudget_AddsUp(t *testing.T) {
 		limit, shards int
 		want          FileBudget
 	}{
-		{Default(), 1024, 1, FileBudget{150, 128, 128, 618}},
-		{Default(), 1024, 4, FileBudget{486, 256, 128, 154}},
-		{Default(), 65536, 1, FileBudget{150, 8192, 1024, 56170}},
-		{clusterConfig(), 65536, 1, FileBudget{230, 8192, 1024, 56090}},
-		{Default(), maxFileLimit, 1, FileBudget{150, 1 << 17, 1024, 4062058}},
+		{Default(), 1024, 1, FileBudget{151, 128, 128, 617}},
+		{Default(), 1024, 4, FileBudget{487, 256, 128, 153}},
+		{Default(), 65536, 1, FileBudget{151, 8192, 1024, 56169}},
+		{clusterConfig(), 65536, 1, FileBudget{231, 8192, 1024, 56089}},
+		{Default(), maxFileLimit, 1, FileBudget{151, 1 << 17, 1024, 4062057}},
 	} {
 		c.config.EventLoops = 1
 		if got := c.config.FileBudget(c.limit, c.shards); got != c.want || got.Total() != c.limit {
@@ -21,7 +21,7 @@ func TestFileBudget_AddsUp(t *testing.T) {
 	}
 	c := Default()
 	c.EventLoops = 1
-	if got, want := c.FileBudget(100, 1), (FileBudget{150, 64, minAdminFiles, minClientFiles}); got != want {
+	if got, want := c.FileBudget(100, 1), (FileBudget{151, 64, minAdminFiles, minClientFiles}); got != want {
 		t.Errorf("under a limit that is too low: got %+v, want %+v", got, want)
 	}
 }
