@@ -23,7 +23,7 @@ func TestAlerts_NameMetricsThatAreDocumented(t *testing.T) {
 		t.Fatalf("%d metrics are named", len(names))
 	}
 	for _, name := range names {
-		if !strings.Contains(string(doc), "`"+name+"`") && !strings.Contains(string(doc), "`"+name+"`,") {
+		if !strings.Contains(string(doc), "`"+strings.TrimSuffix(name, "_bucket")+"`") {
 			t.Errorf("%s isn't in the table of metrics", name)
 		}
 	}

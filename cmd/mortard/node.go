@@ -58,7 +58,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, log *slog.Logger
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
 		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.NodeInfos(), DefaultShards: c.NewShards(),
 	}
-	o.Engine.FixedCountUser = s.fixedCountUser
+	o.Engine.FixedCountUser, o.Engine.Latency = s.fixedCountUser, s.diagnostics.latency
 	n, err := engine.OpenNode(o)
 	if err != nil {
 		return nil, openError(c, err)

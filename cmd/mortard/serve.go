@@ -69,6 +69,7 @@ func serve(ctx context.Context, inv *config.Invocation, stdout, stderr io.Writer
 		defer cancel(nil)
 		go b.lock.watch(there, cancel)
 		go b.watchPeers(there, inv)
+		go b.source.diagnostics.watch(there, log)
 		<-there.Done()
 		if err := b.lock.gone(); err != nil {
 			log.Error("the data directory is gone", logevent.BrokerDataDirGone.Attr(), "error", err)
@@ -217,7 +218,7 @@ func (b *broker) open(ctx context.Context) (client.Handler, error) {
 		return *b.node, nil
 	}
 	o := b.config.EngineOptions(b.log)
-	o.FixedCountUser = b.source.fixedCountUser
+	o.FixedCountUser, o.Latency = b.source.fixedCountUser, b.source.diagnostics.latency
 	if o.Shards == 0 && b.lock.holdsNothing() {
 		o.Shards = b.config.NewShards()
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/rocketmq"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
@@ -35,12 +36,15 @@ type source struct {
 	api      atomic.Pointer[httpapi.API]
 	peers    atomic.Pointer[[]config.Peer]
 	stopping atomic.Bool
+
+	diagnostics *diagnostics
 }
 
 func newSource(c *config.Config) *source {
 	s := &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
 	s.privateNames = c.AdminAuth
 	s.peers.Store(&c.Peers)
+	s.diagnostics = &diagnostics{config: c, peers: s.currentPeers, latency: stat.NewLatency(ms(c.SlowCommitMs))}
 	return s
 }
 

@@ -276,6 +276,7 @@ func (c *Coordinator) newLoops(log Log) {
 		DrainTime: drainTime + drainMargin, PollMaxWait: o.PollMaxWait, MaxOpen: o.MaxOpen, TailBytes: o.TailBytes,
 		Seed: o.Seed, Replicated: !o.onlyCopy(), Replica: o.Replica, TinyTimers: o.TinyTimers,
 	})
+	c.loops.TimeDeliveries(o.Latency)
 	c.pauser.service, c.pauser.deliverer = c.loops, c.loops
 	c.mailbox.loops, c.inboxes = c.loops.Loops(), inboxes{c.mailbox.queue}
 	for _, l := range c.loops.Loops() {

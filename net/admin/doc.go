@@ -6,6 +6,8 @@
 //	GET /stats?topic=T&group=G   statistics as JSON; at least one filter is required (400). With a group, unsettled=listed adds the
 //	                             messages that it has not done, as ranges
 //	GET /debug/pprof/            profiles of the Go runtime; block and mutex with ?seconds=N, during which they are sampled
+//	GET /debug/settings          the configuration as JSON, without secrets
+//	GET /debug/stall-trace       the execution trace of the latest stall (404 without one)
 //
 // The command line reads these. Objects may gain fields, and lists are sorted by name:
 //

@@ -90,7 +90,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
 	defer cancel()
 	snap, err := c.source.Snapshot(ctx, coord.Everything)
-	e := emitter{ch: ch, seen: make(map[series]bool), extras: make(map[string]*prometheus.Desc)}
+	e := newEmitter(ch)
 	if err != nil && snap == nil {
 		e.emit(healthy, 0)
 		e.emit(ready, 0)
@@ -128,6 +128,10 @@ type emitter struct {
 	ch     chan<- prometheus.Metric
 	seen   map[series]bool
 	extras map[string]*prometheus.Desc // by name and label names
+}
+
+func newEmitter(ch chan<- prometheus.Metric) *emitter {
+	return &emitter{ch: ch, seen: make(map[series]bool), extras: make(map[string]*prometheus.Desc)}
 }
 
 type series struct {

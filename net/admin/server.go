@@ -46,6 +46,8 @@ type Options struct {
 	Authorizer Authorizer
 	// API serves /api/ and Console /ui/, if they are set. They do their own checks.
 	API, Console http.Handler
+	// Diagnostics, if set, adds the latency metrics, /debug/settings and /debug/stall-trace.
+	Diagnostics Diagnostics
 }
 
 // Server serves the admin port. Create it with New, then Start, then Shutdown.
@@ -130,6 +132,10 @@ func (s *Server) routes() http.Handler {
 	sampled := new(contention)
 	profile("block", sampled.handler("block").ServeHTTP)
 	profile("mutex", sampled.handler("mutex").ServeHTTP)
+	if s.opts.Diagnostics != nil {
+		mux.Handle("GET /debug/settings", s.guard(ScopeProfiles, http.HandlerFunc(s.settings)))
+		mux.Handle("GET /debug/stall-trace", s.guard(ScopeProfiles, http.HandlerFunc(s.stallTrace)))
+	}
 	if s.opts.API != nil {
 		mux.Handle("/api/", s.opts.API)
 	}
@@ -154,6 +160,10 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 /stats          details of ?topic=NAME or ?group=NAME, as JSON
 /debug/pprof/   profiles
 `
+	if s.opts.Diagnostics != nil {
+		text += "/debug/settings the configuration, without secrets\n" +
+			"/debug/stall-trace  the execution trace of the latest stall, with stall_trace\n"
+	}
 	if s.opts.Metrics {
 		text += "/metrics        for Prometheus\n"
 	}
@@ -174,6 +184,9 @@ func (s *Server) metrics() http.Handler {
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		newCollector(s.opts.Source),
 	)
+	if d := s.opts.Diagnostics; d != nil {
+		registry.MustRegister(diagnosticsCollector{d})
+	}
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorLog: promLogger{s.opts.Logger},
 		// The runtime's metrics are wanted most when the broker does not answer.

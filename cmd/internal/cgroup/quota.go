@@ -1,4 +1,4 @@
-// Package cgroup reads the CPU quota of the current process.
+// Package cgroup reads the CPU quota of the current process, and how often it was throttled.
 package cgroup
 
 import (
@@ -20,9 +20,15 @@ type Quota struct {
 // CPUQuota returns the strictest quota of the process's control groups; ok is false without any. root is the file system: where
 // control groups are not mounted at sys/fs/cgroup, nothing is known.
 func CPUQuota(root fs.FS) (q Quota, ok bool) {
+	q, dir := strictest(root)
+	return q, dir != ""
+}
+
+// strictest returns that quota and the directory of its control group, or "".
+func strictest(root fs.FS) (q Quota, dir string) {
 	own, err := fs.ReadFile(root, "proc/self/cgroup")
 	if err != nil {
-		return q, false
+		return q, ""
 	}
 	for line := range strings.Lines(string(own)) {
 		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
@@ -32,34 +38,34 @@ func CPUQuota(root fs.FS) (q Quota, ok bool) {
 		}
 		// A container may have only its own group mounted, at the root, so a missing directory ends nothing.
 		for group = path.Clean("/" + group); found; group, found = path.Dir(group), group != "/" {
-			if here, limited := quotaOf(root, controllers, group); limited && (!ok || here.Processors() < q.Processors()) {
-				q, ok = here, true
+			here, at := quotaOf(root, controllers, group)
+			if at != "" && (dir == "" || here.Processors() < q.Processors()) {
+				q, dir = here, at
 			}
 		}
 	}
-	return q, ok
+	return q, dir
 }
 
-// quotaOf reads one group's own quota. controllers is empty for cgroup v2.
-func quotaOf(root fs.FS, controllers, group string) (q Quota, ok bool) {
-	read := func(mount, file string) string {
-		text, _ := fs.ReadFile(root, path.Join("sys/fs/cgroup", mount, group, file))
-		return string(text)
-	}
-	limits := []string{read("", "cpu.max")}
+// quotaOf reads one group's own quota, and returns its directory if it has one. controllers is empty for cgroup v2.
+func quotaOf(root fs.FS, controllers, group string) (q Quota, dir string) {
+	mounts, files := []string{""}, []string{"cpu.max"}
 	if controllers != "" {
-		limits = nil
-		for _, mount := range []string{controllers, "cpu", "cpu,cpuacct"} { // distributions name it differently
-			limits = append(limits, read(mount, "cpu.cfs_quota_us")+" "+read(mount, "cpu.cfs_period_us"))
-		}
+		mounts = []string{controllers, "cpu", "cpu,cpuacct"} // distributions name it differently
+		files = []string{"cpu.cfs_quota_us", "cpu.cfs_period_us"}
 	}
-	for _, limit := range limits {
+	for _, mount := range mounts {
+		dir, limit := path.Join("sys/fs/cgroup", mount, group), ""
+		for _, file := range files {
+			text, _ := fs.ReadFile(root, path.Join(dir, file))
+			limit += string(text) + " "
+		}
 		var us, period int64
 		if n, _ := fmt.Sscan(limit, &us, &period); n == 2 && us > 0 && period > 0 { // "max" and -1 mean no quota
-			return Quota{time.Duration(us) * time.Microsecond, time.Duration(period) * time.Microsecond, group}, true
+			return Quota{time.Duration(us) * time.Microsecond, time.Duration(period) * time.Microsecond, group}, dir
 		}
 	}
-	return q, false
+	return q, ""
 }
 
 // Processors is how many can be busy all the time.

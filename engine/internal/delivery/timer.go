@@ -26,6 +26,14 @@ type arrival struct {
 	first wal.Sequence
 }
 
+// TimeDeliveries makes the loops record their deliveries in l, which may be nil. Call it before they start.
+func (s *Service) TimeDeliveries(l *stat.Latency) {
+	for _, d := range s.loops {
+		d.timer = deliveryTimer{now: s.cfg.Clock.Monotonic, times: &l.Shard(d.journal).Delivery}
+		d.fetcher.Delivered = d.timer.sent
+	}
+}
+
 // stamp returns the commit time for a round, or 0 if no consumer may be waiting for it. Any goroutine may call it.
 func (t *deliveryTimer) stamp(watched bool) time.Duration {
 	if !watched || t.times == nil {

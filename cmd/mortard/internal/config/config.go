@@ -56,6 +56,8 @@ type Config struct {
 	DLQRetentionMs int64
 	MetricsEnabled bool
 	LogLevel       string
+	SlowCommitMs   int64
+	StallTrace     bool
 
 	AuthTokenDigests []string
 	AuthFile         string
@@ -131,6 +133,7 @@ func Default() Config {
 		DLQRetentionMs:          e.DLQRetention.Milliseconds(),
 		MetricsEnabled:          true,
 		LogLevel:                "info",
+		SlowCommitMs:            100,
 		LeaseHeartbeatMs:        replica.DefaultHeartbeat.Milliseconds(),
 		LeaseMs:                 replica.DefaultLease.Milliseconds(),
 		QuorumTimeoutMs:         replica.DefaultQuorumTimeout.Milliseconds(),
@@ -188,6 +191,8 @@ func (c *Config) Validate() error {
 	check(c.DeliveryLeaseMs <= maxLeaseMs, "delivery_lease_ms is %d: use at most %d (a week)",
 		c.DeliveryLeaseMs, maxLeaseMs)
 	check(c.PollMaxWaitMs <= 65535, "poll_max_wait_ms is %d: use at most 65535", c.PollMaxWaitMs)
+	check(c.SlowCommitMs >= 0 && c.SlowCommitMs <= time.Hour.Milliseconds(),
+		"slow_commit_ms is %d: use 1 to 3600000 (an hour), or 0 to report no slow commits", c.SlowCommitMs)
 	check(c.EventLoops >= 1 && c.EventLoops <= 256, "event_loops is %d: use 1 to 256", c.EventLoops)
 	check(c.CPULatencyUs >= SystemLatency && c.CPULatencyUs <= maxLatencyUs,
 		"cpu_latency_us is %d: use 0 to %d, or -1 to leave it to the system", c.CPULatencyUs, maxLatencyUs)

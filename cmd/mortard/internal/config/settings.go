@@ -47,6 +47,11 @@ var settings = []setting{
 		"serve /metrics on the admin port"},
 	{"log_level", "debug, info, warn or error", func(c *Config) any { return &c.LogLevel },
 		"lowest level that is logged to standard error"},
+	{"slow_commit_ms", "0 to 1h", func(c *Config) any { return &c.SlowCommitMs },
+		"time above which a publish or a journal flush is logged and counted as slow; 0 disables that"},
+	{"stall_trace", "true or false", func(c *Config) any { return &c.StallTrace },
+		"trace the broker continuously, which costs CPU time, and keep the seconds before the latest slow commit " +
+			"for /debug/stall-trace"},
 	{"listen_ws", "host:port or off", func(c *Config) any { return &c.ListenWS },
 		"address for WebSocket clients"},
 	{"listen_kafka", "host:port, auto or off", func(c *Config) any { return &c.ListenKafka },
@@ -58,7 +63,7 @@ var settings = []setting{
 	{"kafka_auto_create", "true or false", func(c *Config) any { return &c.KafkaAutoCreate },
 		"create a topic when a Kafka client asks for it and allows that"},
 	{"kafka_sendfile", "true or false", func(c *Config) any { return &c.KafkaSendfile },
-		"send cached backlogs to Kafka consumers straight from their files; not used with TLS, " +
+		"send cached backlogs to Kafka consumers straight from their files; not used on TLS connections, " +
 			"and safe only if every consumer verifies CRCs, which librdkafka and kafka-go do not by default"},
 	{"listen_rocketmq", "host:port, auto or off", func(c *Config) any { return &c.ListenRocketMQ },
 		"address for RocketMQ 5 gRPC clients, with the TLS and tokens of listen_client; " +

@@ -41,6 +41,7 @@ type Census struct {
 	Groups map[Name]Group
 
 	latency                          coord.Quantiles
+	publish                          publishTimes
 	topicPartitions, groupPartitions int
 }
 

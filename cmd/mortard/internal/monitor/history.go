@@ -29,8 +29,9 @@ type Figures struct {
 type Point struct {
 	Time time.Time
 	Figures
-	// Latency is that of the whole broker.
+	// Latency, which ends at the consumer's ACK, and Publish are those of the whole broker.
 	Latency coord.Quantiles
+	Publish PublishLatency
 	// Partial reports that the sample may lack something that was selected.
 	Partial bool
 }
@@ -91,7 +92,7 @@ func (h *History) add(c *Census) {
 }
 
 func sampleOf(before, now *Census) *sample {
-	s := &sample{total: Point{Time: now.Taken, Latency: now.latency}}
+	s := &sample{total: Point{Time: now.Taken, Latency: now.latency, Publish: now.publish.since(&before.publish)}}
 	seconds := now.Taken.Sub(before.Taken).Seconds()
 	active, weight := map[string][]entry{}, map[string]uint64{}
 	note := func(name Name, was, is, due uint64) {
@@ -158,7 +159,8 @@ func (s *sample) point(sel Selection) Point {
 		}
 		entries = entries[from:to]
 	}
-	p := Point{Time: s.total.Time, Latency: s.total.Latency, Partial: s.omitted && (sel.Topic == "" || len(entries) == 0)}
+	p := s.total
+	p.Figures, p.Partial = Figures{}, s.omitted && (sel.Topic == "" || len(entries) == 0)
 	for _, e := range entries {
 		if (sel.Group == "" || e.Group == "" || e.Group == sel.Group) && (sel.Visible == nil || sel.Visible(e.Topic, e.Group)) {
 			p.add(e)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 const (
@@ -25,7 +26,9 @@ type Source func(context.Context, coord.Query) (*coord.Stats, error)
 // Monitor is safe for concurrent use.
 type Monitor struct {
 	History
-	source Source
+	// Latency, if set before the first census, provides Point.Publish.
+	Latency *stat.Latency
+	source  Source
 
 	mu     sync.Mutex // held during a census
 	census *Census    // the last complete one, or nil
@@ -73,6 +76,7 @@ func (m *Monitor) current(ctx context.Context) (*Census, error) {
 		}
 		return nil, err
 	}
+	c.publish = readPublishTimes(m.Latency)
 	m.census = c
 	m.add(c)
 	return c, nil

@@ -26,6 +26,10 @@ export interface Sample {
   acknowledged_per_s: number;
   due: number;
   latency?: { p50_ms: number; p99_ms: number };
+  publish_latency?: {
+    p50_ms: number; p99_ms: number;
+    queue_p99_ms: number; flush_p99_ms: number; quorum_p99_ms: number; response_p99_ms: number;
+  };
   partial?: boolean;
 }
 

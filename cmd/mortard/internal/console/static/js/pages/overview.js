@@ -1,5 +1,5 @@
 import { get, path, via } from "../api.js";
-import { dueChart, latencyChart, rateChart } from "../chart.js";
+import { dueChart, latencyChart, publishChart, rateChart, stageChart } from "../chart.js";
 import { badge, card, columns, empty, facts, h, heading, link, muted, notice, row, table } from "../dom.js";
 import { bytes, count, duration, time } from "../format.js";
 import { History } from "../history.js";
@@ -34,7 +34,8 @@ export function overviewPage({ signal }) {
   return [
     heading("Overview", ""),
     summary,
-    columns(rateChart(signal, history), latencyChart(signal, history), dueChart(signal, history)),
+    columns(rateChart(signal, history), dueChart(signal, history), latencyChart(signal, history)),
+    columns(publishChart(signal, history), stageChart(signal, history)),
     live(signal, () => rankings(signal).catch(() => []), { every: () => rankingMs }),
     details,
   ];

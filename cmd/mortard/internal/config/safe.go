@@ -1,0 +1,35 @@
+package config
+
+import (
+	"reflect"
+	"slices"
+)
+
+// safeText lists the text settings whose values may be shown to others. Numbers and switches are always safe. A new
+// text setting stays hidden until it is added here.
+var safeText = []string{
+	"peers", "listen_client", "listen_peer", "listen_ws", "listen_kafka", "listen_rocketmq", "listen_admin",
+	"kafka_addr", "admin_hosts", "ws_origins", "data_dir", "log_level", "io_backend",
+}
+
+// SafeSettings returns the safe settings by key. Any other has the value "(hidden)" if it is set.
+func (c *Config) SafeSettings() map[string]any {
+	values := make(map[string]any, len(settings))
+	for _, s := range settings {
+		value := reflect.ValueOf(s.field(c)).Elem()
+		if s.safe(c) {
+			values[s.key] = value.Interface()
+		} else if value.Len() > 0 {
+			values[s.key] = "(hidden)"
+		}
+	}
+	return values
+}
+
+func (s *setting) safe(c *Config) bool {
+	switch s.field(c).(type) {
+	case *bool, *int, *int64, *[]int:
+		return true
+	}
+	return slices.Contains(safeText, s.key)
+}

@@ -1,0 +1,38 @@
+package monitor
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// PublishLatency describes the publishes between two samples. It is zero if there were none.
+type PublishLatency struct {
+	P50, P99 time.Duration
+	StageP99 [stat.Stages]time.Duration
+}
+
+// publishTimes are the publish histograms at one moment, summed over the shards.
+type publishTimes struct {
+	total  stat.Distribution
+	stages [stat.Stages]stat.Distribution
+}
+
+func readPublishTimes(l *stat.Latency) (t publishTimes) {
+	for _, s := range l.Shards() {
+		t.total = t.total.Plus(s.Publish.Load())
+		for i := range t.stages {
+			t.stages[i] = t.stages[i].Plus(s.Stages[i].Load())
+		}
+	}
+	return t
+}
+
+func (t *publishTimes) since(before *publishTimes) PublishLatency {
+	total := t.total.Since(before.total)
+	p := PublishLatency{P50: total.Quantile(0.5), P99: total.Quantile(0.99)}
+	for i := range t.stages {
+		p.StageP99[i] = t.stages[i].Since(before.stages[i]).Quantile(0.99)
+	}
+	return p
+}

@@ -1,0 +1,69 @@
+package stalls
+
+import (
+	"context"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// watch runs a Watcher during a scenario, with a CPU quota that throttles from the 30th second on. It returns the
+// slow-commit records, and the seconds at which traces were saved.
+func watch(t *testing.T, scenario func(*stat.ShardLatency)) (records []string, traced []int64) {
+	var log strings.Builder
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		second := func() int64 { return int64(time.Since(began).Seconds()) }
+		w := Watcher{Latency: stat.NewLatency(time.Millisecond), Log: slog.New(slog.NewTextHandler(&log, nil))}
+		w.SaveTrace = func() error { traced = append(traced, second()); return nil }
+		w.Throttling = func() cgroup.Throttling {
+			return cgroup.Throttling{Periods: 10 * second(), Throttled: 4 * max(second()-30, 0)}
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() {
+			defer cancel()
+			scenario(w.Latency.Shard(1))
+		}()
+		w.Run(ctx)
+	})
+	return regexp.MustCompile(`shard=.*`).FindAllString(log.String(), -1), traced
+}
+
+func TestWatcher_LimitsRecordsAndTraces(t *testing.T) {
+	records, traced := watch(t, func(s *stat.ShardLatency) {
+		for range 31 {
+			stages := [stat.Stages]time.Duration{time.Second, 2 * time.Second}
+			s.Check(&stat.SlowCommit{Publishes: 5, Took: 3 * time.Second, Stages: stages})
+			time.Sleep(2 * time.Second)
+		}
+	})
+	const commit = "shard=1 stage=flush took=3s queue=1s flush=2s "
+	if len(records) != 7 || records[0] != commit+"publishes=5 suppressed=0" ||
+		records[6] != commit+"cpu_throttled_percent=40 publishes=5 suppressed=4" {
+		t.Errorf("records:\n%s", strings.Join(records, "\n"))
+	}
+	if !slices.Equal(traced, []int64{0, 60}) {
+		t.Errorf("traces at seconds %v", traced)
+	}
+}
+
+func TestWatcher_TracesAHungWriteOnce(t *testing.T) {
+	_, traced := watch(t, func(s *stat.ShardLatency) {
+		time.Sleep(4500 * time.Millisecond)
+		for write := range int64(5) {
+			time.Sleep(time.Second)
+			s.Flushing.Store(write + 1)
+		}
+		time.Sleep(5 * time.Minute)
+	})
+	if !slices.Equal(traced, []int64{11}) {
+		t.Errorf("traces at seconds %v, want one for the write that began at 9.5", traced)
+	}
+}

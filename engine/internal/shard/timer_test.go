@@ -1,0 +1,99 @@
+package shard
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// In a script, p, l and m publish with quorum, local and memory durability; S seals, F flushes, L releases the local
+// publishes, C commits, X refuses, R responds, and a dot is one second.
+func TestPublishTimer_BlamesTheRightStage(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		script         string
+		count, seconds uint64
+		slow           []string
+	}{
+		"healthy":              {"ppSFCRR", 2, 0, nil},
+		"timed as the oldest":  {"p..pS.FCR", 2, 6, []string{"queue"}},
+		"slow disk":            {"pS..F.CR", 1, 3, []string{"flush"}},
+		"slow followers":       {"pS.F..CR", 1, 3, []string{"quorum"}},
+		"slow response":        {"pSFC.R", 1, 1, []string{"response"}},
+		"commit before flush":  {"pSCR..FR", 1, 0, []string{"flush"}},
+		"local does not wait":  {"plSFLR..CR", 2, 2, []string{"quorum"}},
+		"local after a commit": {"lSCRFLR", 1, 0, nil},
+		"memory does not wait": {"mSR.FCR", 1, 0, []string{"flush"}},
+		"refused":              {"plSFX.CR", 0, 0, nil},
+		"a follower":           {"S.F...CR", 0, 0, []string{"flush"}},
+	} {
+		now, l := time.Hour, stat.NewLatency(time.Millisecond)
+		timer := newPublishTimer(func() time.Duration { return now }, l.Shard(0))
+		var r roundTimes
+		steps := map[rune]func(){
+			'p': func() { timer.appended(&r, now, protocol.DurabilityQuorum) },
+			'l': func() { timer.appended(&r, now, protocol.DurabilityLocal) },
+			'm': func() { timer.appended(&r, now, protocol.DurabilityMemory) },
+			'S': func() { r = timer.sealed(r) },
+			'F': func() { timer.flushed(&r) },
+			'L': func() { timer.releasedLocal(&r) },
+			'C': func() { timer.committed(&r) },
+			'.': func() { now += time.Second },
+			'X': r.refused, 'R': timer.responded,
+		}
+		for _, step := range c.script {
+			steps[step]()
+		}
+		var slow []string
+		for len(l.SlowCommits()) > 0 {
+			slow = append(slow, (<-l.SlowCommits()).Longest().String())
+		}
+		d := l.Shard(0).Publish.Load()
+		if d.Count() != c.count || d.Micros != c.seconds*1e6 || !slices.Equal(slow, c.slow) {
+			t.Errorf("%s: %d publishes in %d µs, slow in %v; want %+v", name, d.Count(), d.Micros, slow, c)
+		}
+	}
+}
+
+// timedRound returns a function that does all the timing of a round with one publish, on the real clock.
+func timedRound() func() {
+	began := time.Now()
+	timer := newPublishTimer(func() time.Duration { return time.Since(began) }, stat.NewLatency(time.Second).Shard(0))
+	return func() {
+		var r roundTimes
+		timer.appended(&r, timer.now(), protocol.DurabilityQuorum)
+		r = timer.sealed(r)
+		timer.flushed(&r)
+		timer.committed(&r)
+		timer.responded()
+	}
+}
+
+func TestPublishTimer_DoesNotAllocate(t *testing.T) {
+	if n := testing.AllocsPerRun(100, timedRound()); n != 0 {
+		t.Errorf("%v allocations per round", n)
+	}
+}
+
+func BenchmarkPublishTimer(b *testing.B) {
+	round := timedRound()
+	for b.Loop() {
+		round()
+	}
+}
+
+func TestAckTimer_SeesEveryRoundOfAStall(t *testing.T) {
+	t.Parallel()
+	timer := ackTimer{times: new(stat.Histogram)}
+	sealedAt := func(i replica.Index) time.Duration { return time.Duration(i) * time.Millisecond }
+	for _, index := range []replica.Index{100, 400, 400, 399} {
+		timer.acknowledged(index, sealedAt(index+1), sealedAt)
+	}
+	if d := timer.times.Load(); d.Count() != 300 || d.Quantile(0.5).Round(50*time.Millisecond) != 150*time.Millisecond {
+		t.Errorf("%d rounds with a median of %v, want 300 with about 150ms", d.Count(), d.Quantile(0.5))
+	}
+}

@@ -1,0 +1,64 @@
+package admin
+
+import (
+	"strconv"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+func histogram(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("mortarmq_"+name, help, labels, nil)
+}
+
+var (
+	publishLatency = histogram("publish_latency_seconds", "Time from reading a publish request to handing its OK to "+
+		"the connection. The requests of a round all count with the time of the oldest.", "shard")
+	publishStage = histogram("publish_stage_seconds", "Time of publish requests by stage: queue, flush, quorum or "+
+		"response. The flush and quorum stages begin together and overlap.", "shard", "stage")
+	deliveryLatency = histogram("delivery_latency_seconds", "Time from the commit of a message to its delivery to a "+
+		"waiting consumer. Backlogs, delays and retries are not counted.", "shard")
+	journalFlush = histogram("journal_flush_seconds",
+		"Time until a round is on this node's disk, on leaders and followers alike.", "shard")
+	followerAck = histogram("replica_ack_seconds", "Time from sealing a round until a follower acknowledges it as "+
+		"durable. It grows only on the leader.", "shard", "peer")
+	slowCommits = counter("slow_commits_total",
+		"Commits and flushes that took longer than slow_commit_ms, by their longest stage.", "shard", "stage")
+)
+
+// diagnosticsCollector needs no snapshot, so its metrics are served even if the engine does not respond.
+type diagnosticsCollector struct{ Diagnostics }
+
+// Describe implements prometheus.Collector.
+func (diagnosticsCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c diagnosticsCollector) Collect(ch chan<- prometheus.Metric) {
+	e := newEmitter(ch)
+	for _, counter := range c.Counters() {
+		e.extra(&counter)
+	}
+	for i, s := range c.Latency().Shards() {
+		shard := strconv.Itoa(i)
+		e.histogram(publishLatency, &s.Publish, shard)
+		e.histogram(deliveryLatency, &s.Delivery, shard)
+		e.histogram(journalFlush, &s.Flush, shard)
+		for stage := range stat.Stages {
+			e.histogram(publishStage, &s.Stages[stage], shard, stage.String())
+			e.emit(slowCommits, float64(s.Slow[stage].Load()), shard, stage.String())
+		}
+		for peer, h := range s.Followers() {
+			e.histogram(followerAck, h, shard, peer)
+		}
+	}
+}
+
+func (e *emitter) histogram(desc *prometheus.Desc, h *stat.Histogram, labels ...string) {
+	d, buckets, cumulative := h.Load(), make(map[float64]uint64, stat.Buckets), uint64(0)
+	for i := range stat.Buckets {
+		cumulative += d.Counts[i]
+		buckets[float64(stat.Bound(i))/1e9] = cumulative // Duration.Seconds rounds twice, which shows in the label
+	}
+	e.ch <- prometheus.MustNewConstHistogram(desc, d.Count(), float64(d.Micros)/1e6, buckets, labels...)
+}
