@@ -87,6 +87,7 @@ func (t *transport) get(ctx context.Context, target string) (r response, err err
 		return r, &noResponseError{fmt.Sprintf("%s returned %s", target, errorMessage(body, resp.Status)), errNotLeader,
 			resp.Header.Get(leaderHeader)}
 	case resp.StatusCode == http.StatusServiceUnavailable:
+		r.body = body
 		return r, fmt.Errorf("%s returned %s", target, errorMessage(body, resp.Status))
 	case resp.StatusCode != http.StatusOK:
 		return r, exit.Refusedf("%s returned %s", target, errorMessage(body, resp.Status))
