@@ -252,3 +252,173 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, replica_group: "g1"}
             exp_annotations: {summary: 'replica group g1 refuses a route; see mortarctl status'}
+
+  - name: MortarMQPublishLatency fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_publish_latency_seconds_bucket{instance="bad", le="0.0512"}', values: '0+95x40'}
+      - {series: 'mortarmq_publish_latency_seconds_bucket{instance="bad", le="0.4096"}', values: '0+100x40'}
+      - {series: 'mortarmq_publish_latency_seconds_bucket{instance="bad", le="+Inf"}', values: '0+100x40'}
+      - {series: 'mortarmq_publish_latency_seconds_bucket{instance="good", le="0.0512"}', values: '0+1000x40'}
+      - {series: 'mortarmq_publish_latency_seconds_bucket{instance="good", le="0.4096"}', values: '0+1000x40'}
+      - {series: 'mortarmq_publish_latency_seconds_bucket{instance="good", le="+Inf"}', values: '0+1000x40'}
+    alert_rule_test:
+      - alertname: MortarMQPublishLatency
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad has a publish p99 above 100 ms; see docs/operating/latency.md'}
+
+  - name: MortarMQSlowCommits fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_slow_commits_total{instance="bad", stage="flush"}', values: '0+30x40'}
+      - {series: 'mortarmq_slow_commits_total{instance="good", stage="flush"}', values: '0x20 50x20'}
+    alert_rule_test:
+      - alertname: MortarMQSlowCommits
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad", stage: "flush"}
+            exp_annotations: {summary: 'bad keeps stalling in stage flush; see docs/operating/latency.md'}
+
+  - name: MortarMQSlowFollower fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_replica_ack_seconds_bucket{instance="bad", peer="2", le="0.0512"}', values: '0+95x40'}
+      - {series: 'mortarmq_replica_ack_seconds_bucket{instance="bad", peer="2", le="0.4096"}', values: '0+100x40'}
+      - {series: 'mortarmq_replica_ack_seconds_bucket{instance="bad", peer="2", le="+Inf"}', values: '0+100x40'}
+      - {series: 'mortarmq_replica_ack_seconds_bucket{instance="good", peer="2", le="0.0512"}', values: '0+1000x40'}
+      - {series: 'mortarmq_replica_ack_seconds_bucket{instance="good", peer="2", le="0.4096"}', values: '0+1000x40'}
+      - {series: 'mortarmq_replica_ack_seconds_bucket{instance="good", peer="2", le="+Inf"}', values: '0+1000x40'}
+    alert_rule_test:
+      - alertname: MortarMQSlowFollower
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad", peer: "2"}
+            exp_annotations: {summary: 'node 2 is slow to acknowledge writes; see docs/operating/latency.md'}
+
+  - name: MortarMQCPUThrottled fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_cpu_throttled_periods_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_cpu_periods_total{instance="bad"}', values: '0+600x40'}
+      - {series: 'mortarmq_cpu_throttled_periods_total{instance="good"}', values: '0x40'}
+      - {series: 'mortarmq_cpu_periods_total{instance="good"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQCPUThrottled
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad is throttled by its CPU quota; raise or remove the limit'}
+
+  - name: MortarMQKafkaLag fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_group_lag{instance="bad", group="g", topic="t"}', values: '20000+100x40'}
+      - {series: 'mortarmq_kafka_group_lag{instance="good", group="g", topic="t"}', values: '90000-100x40'}
+    alert_rule_test:
+      - alertname: MortarMQKafkaLag
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad", group: "g", topic: "t"}
+            exp_annotations: {summary: 'Kafka group g is falling behind on topic t'}
+
+  - name: MortarMQFrequentElections fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_leader_epoch{instance="bad"}', values: '1+1x40'}
+      - {series: 'mortarmq_leader_epoch{instance="good"}', values: '1x10 2 3 4x30'}
+    alert_rule_test:
+      - alertname: MortarMQFrequentElections
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad has seen more than 4 elections or restarts in 30 minutes'}
+
+  - name: MortarMQDiskSpaceLow fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_shard_free_bytes{instance="bad", shard="0"}', values: '7000000000x40'}
+      - {series: 'mortarmq_shard_free_bytes{instance="bad", shard="1"}', values: '7000000000x40'}
+      - {series: 'mortarmq_shard_free_bytes{instance="good", shard="0"}', values: '9000000000x40'}
+      - {series: 'mortarmq_shard_free_bytes{instance="good", shard="1"}', values: '9000000000x40'}
+    alert_rule_test:
+      - alertname: MortarMQDiskSpaceLow
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad has under 4 GB of free space per shard; see docs/operating/disk-full.md'}
+
+  - name: MortarMQUnreadableFiles fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_scrub_failed_total{instance="bad"}', values: '0x10 1x30'}
+      - {series: 'mortarmq_scrub_failed_total{instance="good"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQUnreadableFiles
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad could not read some of its files; find them in its log and check the disk'}
+
+  - name: MortarMQRetentionWaits fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_topic_retention_wait_seconds{instance="bad", topic="t"}', values: '10+60x40'}
+      - {series: 'mortarmq_topic_retention_wait_seconds{instance="good", topic="t"}', values: '0x27 30x10'}
+    alert_rule_test:
+      - alertname: MortarMQRetentionWaits
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad", topic: "t"}
+            exp_annotations: {summary: 'retention of topic t waits for the controller; see mortarctl status'}
+
+  - name: MortarMQSlowConsumers fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_network_slow_closed_total{instance="bad"}', values: '0x25 1x15'}
+      - {series: 'mortarmq_network_slow_closed_total{instance="good"}', values: '3x40'}
+    alert_rule_test:
+      - alertname: MortarMQSlowConsumers
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad closed clients that stopped reading; see event=client.slow_consumer'}
+
+  - name: MortarMQAuthFileBroken fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_access_file_broken{instance="bad"}', values: '1x40'}
+      - {series: 'mortarmq_access_file_broken{instance="good"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQAuthFileBroken
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad cannot load its auth_file and would not restart; run mortarmq auth check'}
+
+  - name: MortarMQTransactionPending fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_transactions_oldest_pending_seconds{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_transactions_oldest_pending_seconds{instance="good"}', values: '30x40'}
+    alert_rule_test:
+      - alertname: MortarMQTransactionPending
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad"}
+            exp_annotations: {summary: 'bad has a transaction pending for over 10 minutes; see mortarmq tx list'}
+
+  - name: MortarMQTransactionDeadLettered fires only for the affected broker
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_transactions_ended_total{instance="bad", outcome="dead_lettered"}', values: '0x25 1x15'}
+      - {series: 'mortarmq_transactions_ended_total{instance="bad", outcome="committed"}', values: '0+9x40'}
+      - {series: 'mortarmq_transactions_ended_total{instance="good", outcome="dead_lettered"}', values: '0x40'}
+      - {series: 'mortarmq_transactions_ended_total{instance="good", outcome="committed"}', values: '0+9x40'}
+    alert_rule_test:
+      - alertname: MortarMQTransactionDeadLettered
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "bad", outcome: "dead_lettered"}
+            exp_annotations: {summary: 'bad dead-lettered transactions that no producer decided'}

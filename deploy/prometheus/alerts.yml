@@ -84,6 +84,82 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is refusing publishes'
+      # Lower the threshold to your own latency objective.
+      - alert: MortarMQPublishLatency
+        expr: histogram_quantile(0.99, rate(mortarmq_publish_latency_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has a publish p99 above 100 ms; see docs/operating/latency.md'
+      - alert: MortarMQSlowCommits
+        expr: increase(mortarmq_slow_commits_total[5m]) > 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps stalling in stage {{ $labels.stage }}; see docs/operating/latency.md'
+      - alert: MortarMQSlowFollower
+        expr: histogram_quantile(0.99, rate(mortarmq_replica_ack_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.peer }} is slow to acknowledge writes; see docs/operating/latency.md'
+      - alert: MortarMQCPUThrottled
+        expr: rate(mortarmq_cpu_throttled_periods_total[5m]) > 0.01 * rate(mortarmq_cpu_periods_total[5m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is throttled by its CPU quota; raise or remove the limit'
+      - alert: MortarMQKafkaLag
+        expr: min_over_time(mortarmq_kafka_group_lag[10m]) > 10000 and deriv(mortarmq_kafka_group_lag[10m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Kafka group {{ $labels.group }} is falling behind on topic {{ $labels.topic }}'
+      - alert: MortarMQFrequentElections
+        expr: changes(mortarmq_leader_epoch[30m]) > 4
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has seen more than 4 elections or restarts in 30 minutes'
+      - alert: MortarMQDiskSpaceLow
+        expr: >-
+          min without (shard) (mortarmq_shard_free_bytes)
+          < 4e9 * count without (shard) (mortarmq_shard_free_bytes)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has under 4 GB of free space per shard; see docs/operating/disk-full.md'
+      - alert: MortarMQUnreadableFiles
+        expr: increase(mortarmq_scrub_failed_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} could not read some of its files; find them in its log and check the disk'
+      - alert: MortarMQRetentionWaits
+        expr: mortarmq_topic_retention_wait_seconds > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'retention of topic {{ $labels.topic }} waits for the controller; see mortarctl status'
+      - alert: MortarMQSlowConsumers
+        expr: increase(mortarmq_network_slow_closed_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} closed clients that stopped reading; see event=client.slow_consumer'
+      - alert: MortarMQAuthFileBroken
+        expr: mortarmq_access_file_broken > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot load its auth_file and would not restart; run mortarmq auth check'
+      - alert: MortarMQTransactionPending
+        expr: mortarmq_transactions_oldest_pending_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has a transaction pending for over 10 minutes; see mortarmq tx list'
+      - alert: MortarMQTransactionDeadLettered
+        expr: increase(mortarmq_transactions_ended_total{outcome="dead_lettered"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} dead-lettered transactions that no producer decided'
   # These stay silent without a controller. Scrape the controllers of one deployment under one job.
   - name: mortarctl
     rules:
