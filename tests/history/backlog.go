@@ -15,6 +15,7 @@ import (
 const (
 	backlogMessages   = 100
 	backlogValueBytes = 30_000
+	backlogKey        = "backlog"
 	maxBacklogRereads = 5
 
 	nativeSendfileMetric = `mortarmq_network_path_bytes_total{path="sendfile"}`
@@ -37,7 +38,7 @@ func (p *Plan) addBacklog(d dice) {
 	kafka := p.addGroup(d, franz)
 	kafka.late, kafka.workers = true, kafka.workers[:1]
 	native.workers[0].viaFollower, kafka.workers[0].viaFollower = p.nodes > 1, p.nodes > 1
-	p.backlogReaders = map[event]*groupPlan{sendfileNative: native, sendfileKafka: kafka}
+	p.backlogReaders = map[event]*groupPlan{sendfileNative: native, sendfileKafka: kafka, offloaded: native}
 }
 
 // addBacklogProducer adds a producer that sends nothing but a backlog.
@@ -50,7 +51,7 @@ func (p *Plan) addBacklogProducer(d dice, driver *driver) *producerPlan {
 	}
 	for i := range backlogMessages {
 		producer.count++
-		content := check.Content{Key: "backlog", Value: messageID(producer.name, producer.count) + ":"}
+		content := check.Content{Key: backlogKey, Value: messageID(producer.name, producer.count) + ":"}
 		filler := noise()[i*1000:][:backlogValueBytes]
 		producer.backlog = append(producer.backlog, draft{check.Message{Content: content}, filler})
 	}
@@ -82,23 +83,17 @@ func configureBacklog(config map[string]any, programs *Programs) {
 }
 
 // readBacklog is startLate for a plan with a backlog. An election or an eviction from the page cache can undo the
-// warming at any time, so a run that requires sendfile has further groups read the backlog until one has used it.
+// warming at any time, so a run that requires sendfile has further groups read the backlog until one has used it. The
+// same goes for a follower, from which a leader takes a backlog back after a stall.
 func (r *run) readBacklog(ctx context.Context) error {
 	err := r.readWarm(ctx, r.startLate)
-	for _, e := range filter([]event{sendfileNative, sendfileKafka}, r.plan.requires) {
-		for i := 0; i < maxBacklogRereads && err == nil && !r.usedSendfile(e); i++ {
+	for _, e := range filter([]event{sendfileNative, sendfileKafka, offloaded}, r.plan.requires) {
+		for i := 0; i < maxBacklogRereads && err == nil && !r.happened(e); i++ {
 			r.rec.log.Printf("no %s yet; another group reads the backlog", e)
 			err = r.readWarm(ctx, func(ctx context.Context) error { return r.startCopy(ctx, r.plan.backlogReaders[e]) })
 		}
 	}
 	return err
-}
-
-func (r *run) usedSendfile(e event) (used bool) {
-	r.rec.update(func(h *check.History) {
-		used = e == sendfileNative && h.Sendfile.Native > 0 || e == sendfileKafka && h.Sendfile.Kafka > 0
-	})
-	return used
 }
 
 // startCopy adds a group with the settings and workers of another.
@@ -133,12 +128,13 @@ func (r *run) readWarm(ctx context.Context, start func(context.Context) error) e
 		}
 	}
 	native, kafka := r.site.sum(nativeSendfileMetric), r.site.sum(kafkaSendfileMetric)
-	if err := start(ctx); err != nil {
+	if err := r.whileBusy(ctx, start); err != nil {
 		return err
 	}
 	if _, stuck := r.settle(ctx); stuck {
 		return fmt.Errorf("the backlog was not read within %v", r.patience)
 	}
+	r.count(offloaded, int(r.site.sum(offloadedMetric)))
 	native = max(r.site.sum(nativeSendfileMetric), native) - native
 	kafka = max(r.site.sum(kafkaSendfileMetric), kafka) - kafka
 	r.rec.update(func(h *check.History) {

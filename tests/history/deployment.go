@@ -52,6 +52,9 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 	if p.backlog {
 		configureBacklog(config, programs)
 	}
+	if p.offloads() {
+		config["follower_offload_bytes"] = 1
+	}
 	s = &deployment{programs: programs, log: log}
 	s.Site, err = site.New(site.Options{
 		Nodes: p.nodes, Groups: p.replicaGroups, Controller: p.spread(), Config: config, Env: p.brokerEnv(),

@@ -75,11 +75,14 @@ type diskFailure struct {
 	begin func(d *sickdisk.Disk, severe bool) error
 	// hits says how often the failure has affected the node. The statistics count from its start.
 	hits func(n *node, s sickdisk.Stats) int64
+	// replaced, if set, counts the leaders that the failure has made step down.
+	replaced event
 }
 
 var (
 	slowDisk = diskFailure{
-		longer: time.Second,
+		longer:   time.Second,
+		replaced: slowReplaced,
 		begin: func(d *sickdisk.Disk, severe bool) error {
 			if severe {
 				return d.Slow(300 * time.Millisecond)
@@ -89,9 +92,10 @@ var (
 		hits: func(_ *node, s sickdisk.Stats) int64 { return s.Delayed },
 	}
 	hungDisk = diskFailure{
-		longer: 3 * time.Second, // a leader gives up after 2 s
-		begin:  func(d *sickdisk.Disk, _ bool) error { return d.Hang() },
-		hits:   func(_ *node, s sickdisk.Stats) int64 { return s.Held },
+		longer:   3 * time.Second, // a leader gives up after 2 s
+		replaced: hungReplaced,
+		begin:    func(d *sickdisk.Disk, _ bool) error { return d.Hang() },
+		hits:     func(_ *node, s sickdisk.Stats) int64 { return s.Held },
 	}
 	fullDisk = diskFailure{
 		longer: 2 * time.Second, // a broker checks its free space every second
@@ -123,9 +127,16 @@ func (f diskFailure) fault(name string, weight func(*Plan) int, choose selector,
 			}
 			g := r.site.groups[s.replicaGroup]
 			n := choose(g.Nodes, g.lastLeader(), s.pick)[0]
-			hits, err := f.inject(ctx, n, r.site.disks[n], s.pick >= 3, func(hit func() bool) {
+			leads := n.ID == g.lastLeader()
+			// On a busy machine, the followers may be nearly as slow as a leader with the mild form.
+			severe := s.pick >= 3 || leads && r.plan.requires(f.replaced)
+			hits, err := f.inject(ctx, n, r.site.disks[n], severe, func(hit func() bool) {
+				r.fillPipelines(ctx)
 				hold()
 				r.provoke(ctx, e, hit)
+				if leads && f.replaced != "" {
+					r.awaitSuccessor(ctx, g, n, f.replaced)
+				}
 			})
 			r.rec.log.Printf("%s: %d %s", n.Name, hits, e)
 			r.count(e, int(hits))

@@ -35,6 +35,8 @@ type Plan struct {
 	// production plans have TLS on every port, users with grants, and several shards. With leafOnly, the certificate
 	// files do not include the CA.
 	production, leafOnly bool
+	// wide plans have eight shards and clients that are tuned for throughput; see wide.go.
+	wide bool
 	// noDisks says why this machine leaves out the plan's disk faults.
 	noDisks error
 	topology
@@ -193,6 +195,7 @@ func drawPlan(d dice, seed uint64, basic, released bool) *Plan {
 	p.addOperations(d)
 	p.addResizes()
 	p.addKafkaTransactions()
+	p.widen()
 	return p
 }
 
@@ -326,8 +329,9 @@ func (p *Plan) Summary() string {
 		names = append(names, c.driver.name)
 	}
 	slices.Sort(names)
-	return fmt.Sprintf("%dx%d nodes, %s%s%s", p.replicaGroups, p.nodes, when(p.production, "production, "),
-		when(p.noDisks != nil, "disk faults unavailable, "), strings.Join(slices.Compact(names), " "))
+	return fmt.Sprintf("%dx%d nodes, %s%s%s%s", p.replicaGroups, p.nodes, when(p.production, "production, "),
+		when(p.wide, "wide, "), when(p.noDisks != nil, "disk faults unavailable, "),
+		strings.Join(slices.Compact(names), " "))
 }
 
 func (p *Plan) clients() (all []clientPlan) {

@@ -38,8 +38,12 @@ func (p *producer) start() {
 		group = p.checkers.name
 	}
 	p.session = p.sessions.start(p.name, "produce", group, p.clientPlan, func(s *session, fields []string) error {
-		if fields[0] == "job" {
+		switch fields[0] {
+		case "job":
 			return p.checkers.listen(s, fields)
+		case "pipelined":
+			p.rec.update(func(*check.History) { p.rec.events[pipelined]++ })
+			return nil
 		}
 		return p.answered(open, fields)
 	})

@@ -20,8 +20,9 @@ func onSickDisks(ofLeader, ofFollower *fault, c *change) func(*Plan) bool {
 
 var (
 	slowDisks = inProduction(onSickDisks(slowLeader, slowFollower, compaction),
-		leaderDelayed, followerDelayed, compactedInAFault, compactedAway)
-	hungDisks = inProduction(onSickDisks(hungLeader, hungFollower, redrive), leaderHeld, followerHeld, redrivenInAFault)
+		leaderDelayed, slowReplaced, followerDelayed, compactedInAFault, compactedAway)
+	hungDisks = inProduction(onSickDisks(hungLeader, hungFollower, redrive),
+		leaderHeld, hungReplaced, followerHeld, redrivenInAFault)
 	fullDisks = inProduction(onSickDisks(fullLeader, fullFollower, rotation), leaderFilled, followerFilled, reloaded)
 )
 
@@ -64,7 +65,7 @@ func TestPlan_HalfOfTheSeedsOfCIAreInProduction(t *testing.T) {
 func TestPlan_CIRequiresEveryDiskFaultAndOperationToHit(t *testing.T) {
 	for _, e := range []event{
 		leaderDelayed, followerDelayed, leaderHeld, followerHeld, leaderFilled, followerFilled,
-		redrivenInAFault, grownInAFault, compactedInAFault, reloaded,
+		redrivenInAFault, grownInAFault, compactedInAFault, reloaded, slowReplaced, hungReplaced,
 	} {
 		if !slices.ContainsFunc(scenarios.all, func(s *scenario) bool { return slices.Contains(s.events, e) }) {
 			t.Errorf("no scenario requires %s", e)

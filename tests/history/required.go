@@ -11,7 +11,8 @@ import (
 // Some events depend on timing. A run whose test requires one waits for it, and sends extra messages if the planned
 // ones have not caused it.
 const (
-	maxExtraMessages = 1000
+	maxExtraMessages = 3000
+	extraKey         = "extra"
 	extraValueBytes  = 1000
 )
 
@@ -34,11 +35,15 @@ func (r *run) waitFor(e event) time.Duration {
 	return max(maxWait, when(r.plan.requires(e), 2*r.patience))
 }
 
-// provoke sends extra messages to one partition until an event has happened, if the plan requires it.
-func (r *run) provoke(ctx context.Context, e event, happened func() bool) {
-	plain := filter(r.producers, func(p *producer) bool {
+func (r *run) plainProducers() []*producer {
+	return filter(r.producers, func(p *producer) bool {
 		return !p.driver.has(transactions) && !p.usesKafkaTransactions()
 	})
+}
+
+// provoke sends extra messages to one partition until an event has happened, if the plan requires it.
+func (r *run) provoke(ctx context.Context, e event, happened func() bool) {
+	plain := r.plainProducers()
 	if !r.plan.requires(e) || len(plain) == 0 {
 		return
 	}
@@ -51,13 +56,19 @@ func (r *run) provoke(ctx context.Context, e event, happened func() bool) {
 
 // sendExtra sends a few messages that the plan does not have, unless earlier ones still lack an outcome.
 func (p *producer) sendExtra(ctx context.Context) {
-	if _, n := p.waiting(); n > 0 {
+	if p.busy() {
 		return
 	}
-	for range min(burstsPerWave, maxExtraMessages-p.extra) {
-		p.extra++
-		content := check.Content{Key: "extra", Value: messageID(p.name, p.count+p.extra) + ":"}
-		p.send(burst{{check.Message{Content: content}, noise()[p.extra:][:extraValueBytes]}})
+	for range burstsPerWave {
+		p.sendUnplanned(1, extraKey, extraValueBytes)
 		sleep(ctx, burstPause)
+	}
+}
+
+func (p *producer) sendUnplanned(count int, key string, bytes int) {
+	for range min(count, maxExtraMessages-p.extra) {
+		p.extra++
+		content := check.Content{Key: key, Value: messageID(p.name, p.count+p.extra) + ":"}
+		p.send(burst{{check.Message{Content: content}, noise()[p.extra:][:bytes]}})
 	}
 }

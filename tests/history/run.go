@@ -112,7 +112,7 @@ func (r *run) perform(ctx context.Context) error {
 	}
 	for i, s := range r.plan.steps {
 		r.sendWave(ctx, 2*i, 0, burstPause)
-		limit := 3*r.patience + 2*maxWait // waiting in vain for a change or a fault to hit is no failure
+		limit := 3*r.patience + 3*maxWait // waiting in vain for a change or a fault to hit is no failure
 		if err := bounded(ctx, limit, func(ctx context.Context) error { return r.step(ctx, s, 2*i+1) }); err != nil {
 			return fmt.Errorf("step %d: %w", i, err)
 		}
@@ -133,6 +133,7 @@ func (r *run) perform(ctx context.Context) error {
 		return err
 	}
 	r.countWrittenOnce(ctx)
+	r.provokePipelining(ctx)
 	if err := r.within(ctx, r.verifySecurity); err != nil {
 		return err
 	}

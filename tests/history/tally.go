@@ -39,6 +39,12 @@ const (
 	followerHeld    event = "disk requests hung on a follower"
 	leaderFilled    event = "full disks reported by a leader"
 	followerFilled  event = "full disks reported by a follower"
+	slowReplaced    event = "slow leaders replaced"
+	hungReplaced    event = "hung leaders replaced"
+
+	pipelined event = "pipelined Produce requests"
+	wideJobs  event = "jobs of Run with a wide window"
+	offloaded event = "messages read from a follower"
 
 	redrivenInAFault  event = "dead letters redriven in a fault"
 	grownInAFault     event = "partitions added in a fault"
@@ -73,6 +79,7 @@ func newTally(p *Plan, rec *recorder) tally {
 	for _, j := range h.Jobs {
 		g := p.groups[slices.IndexFunc(p.groups, func(g *groupPlan) bool { return g.name == j.Group })]
 		t.count(ackedInTransaction, g.commitsInTransactions() && j.Acknowledged != 0)
+		t.count(wideJobs, g.runsWide())
 		t.count(survivorJobs, g == p.survivors)
 		t.count(keyedJobs, g.byKey && j.Key != "")
 		t.count(keyedRetry, g.byKey && j.Key != "" && j.Attempt > 1)
@@ -91,6 +98,14 @@ func (t tally) count(e event, happened bool) { t[e] += when(happened, uint64(1))
 // count adds events that the history does not show.
 func (r *run) count(e event, n int) {
 	r.rec.update(func(*check.History) { r.rec.events[e] += uint64(n) })
+}
+
+func (r *run) happened(e event) (yes bool) {
+	r.rec.update(func(h *check.History) {
+		yes = r.rec.events[e] > 0 ||
+			e == sendfileNative && h.Sendfile.Native > 0 || e == sendfileKafka && h.Sendfile.Kafka > 0
+	})
+	return yes
 }
 
 // String has a semicolon before each event that happened.

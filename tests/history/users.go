@@ -1,5 +1,7 @@
 package history
 
+import "fmt"
+
 // Each producer and each group has a user of its own name.
 const (
 	// operatorUser administers the brokers, and can neither publish nor consume.
@@ -45,6 +47,10 @@ func (p *Plan) users() []*user {
 			Name: redriveUser(g), Publish: theTopic, Consume: []string{"$dlq." + g.name},
 			Groups: []string{"mortarmq.redrive"},
 		})
+	}
+	for i := range when(p.offloads(), maxBacklogRereads) { // see startCopy
+		name := fmt.Sprint("c", len(p.groups)+i)
+		users = append(users, &user{Name: name, Consume: theTopic, Groups: []string{name}})
 	}
 	return users
 }

@@ -52,6 +52,9 @@ func (s *session) kafkaProducer(opts ...kgo.Opt) (*kgo.Client, error) {
 	if s.options["idempotent"] == "false" {
 		opts = append(opts, kgo.DisableIdempotentWrite())
 	}
+	if s.options["pipeline"] == "true" {
+		opts = append(opts, s.pipelineOptions()...)
+	}
 	return s.kafkaClient(opts...)
 }
 

@@ -72,6 +72,7 @@ func consumeNative(s *session) error {
 	k := persist(func(ctx context.Context) (*client.Consumer, error) {
 		return c.NewConsumer(ctx, s.options["topic"], s.options["group"], client.ConsumerOptions{
 			Concurrency: number(s.options["concurrency"]), Pull: s.options["pull"] == "true",
+			CreditCount: number(s.options["window"]),
 		})
 	})
 	s.say("ready")
