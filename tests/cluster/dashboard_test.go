@@ -129,7 +129,7 @@ func TestDashboard_QueriesMatchRealMetrics(t *testing.T) {
 					t.Errorf("%s: no series of %s has %s", q.owner, name, want)
 				}
 			}
-			counter := strings.Contains(metrics, "# TYPE "+name+" counter\n")
+			counter := strings.Contains(metrics, "# TYPE "+name+" counter\n") || strings.HasSuffix(name, "_bucket")
 			if rate := strings.Contains(q.expr, "rate("+name+"{"); rate != counter && !strings.HasPrefix(q.owner, "$") {
 				t.Errorf("%s: use rate() on counters and only on them; %s: counter=%t", q.owner, name, counter)
 			}

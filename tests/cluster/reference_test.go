@@ -16,8 +16,9 @@ The admin port serves these metrics at '/metrics' in the Prometheus text format,
 [Monitoring](../operating/monitoring.md) describes the alerts.
 
 - **Do not sum over nodes.** Every node counts publishes, but only the leader counts deliveries.
-- **Counters restart** with the process. In a cluster, topic counters and those with a 'shard' label (except 'mortarmq_scrub_*') also restart
-  when the node steps down or finishes a catch-up.
+- **Counters restart** with the process. In a cluster, topic counters and those with a 'shard' label also restart
+  when the node steps down or finishes a catch-up. Histograms, slow commits and 'mortarmq_scrub_*' do not.
+- **Histograms** have 20 buckets that double from 25 µs. [High latency](../operating/latency.md) explains them.
 - **Group totals survive restarts.** At any moment, published = acknowledged + dropped + skipped + in flight + waiting.
 - 'mortarmq_cluster_*', 'mortarmq_peer_*' and 'mortarmq_replica_*' exist only in a cluster, 'mortarmq_kafka_*' only with 'listen_kafka'
   (except those of transactions), and 'mortarmq_rocketmq_*' only with 'listen_rocketmq'.
@@ -32,7 +33,7 @@ func TestReferenceMetrics(t *testing.T) {
 	text := leaderMetrics(t)
 	page := strings.ReplaceAll(metricsIntro, "'", "`") + doctest.Header("Metric", "Type", "Labels", "Meaning")
 	family := regexp.MustCompile(`# HELP (mortarmq_\w+) (.*)\n# TYPE \w+ (\w+)\n\w+(?:\{(.*)\})?`)
-	labelValue := regexp.MustCompile(`="[^"]*"`)
+	labelValue := regexp.MustCompile(`,le="[^"]*"|="[^"]*"`)
 	for _, m := range family.FindAllStringSubmatch(text, -1) {
 		page += doctest.Row("`"+m[1]+"`", m[3], strings.ReplaceAll(labelValue.ReplaceAllString(m[4], ""), ",", ", "), m[2])
 	}
