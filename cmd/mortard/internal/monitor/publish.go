@@ -6,21 +6,25 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// PublishLatency describes the publishes between two samples. It is zero if there were none.
+// PublishLatency describes the publishes between two samples. P99 is 0 if there were none.
 type PublishLatency struct {
 	P50, P99 time.Duration
 	StageP99 [stat.Stages]time.Duration
+	// SlowestFlush reveals a disk that stalls. The percentiles show that as queueing, because few publishes are in
+	// the stalled write and many wait for it.
+	SlowestFlush time.Duration
 }
 
 // publishTimes are the publish histograms at one moment, summed over the shards.
 type publishTimes struct {
-	total  stat.Distribution
-	stages [stat.Stages]stat.Distribution
+	total, flush stat.Distribution
+	stages       [stat.Stages]stat.Distribution
 }
 
 func readPublishTimes(l *stat.Latency) (t publishTimes) {
 	for _, s := range l.Shards() {
 		t.total = t.total.Plus(s.Publish.Load())
+		t.flush = t.flush.Plus(s.Flush.Load())
 		for i := range t.stages {
 			t.stages[i] = t.stages[i].Plus(s.Stages[i].Load())
 		}
@@ -34,5 +38,6 @@ func (t *publishTimes) since(before *publishTimes) PublishLatency {
 	for i := range t.stages {
 		p.StageP99[i] = t.stages[i].Since(before.stages[i]).Quantile(0.99)
 	}
+	p.SlowestFlush = t.flush.Since(before.flush).Quantile(1)
 	return p
 }

@@ -16,6 +16,8 @@ func TestHistory_HasThePublishLatencyOfEachInterval(t *testing.T) {
 			m.Latency.Shard(0).Publish.Add(time.Millisecond, n.fast)
 			m.Latency.Shard(1).Publish.Add(time.Second, n.slow)
 			m.Latency.Shard(1).Stages[stat.StageFlush].Add(time.Second, n.slow)
+			m.Latency.Shard(1).Flush.Add(time.Second, min(n.slow, 1))
+			m.Latency.Shard(0).Flush.Add(time.Millisecond, 100*n.fast)
 			if _, err := m.Census(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -23,7 +25,7 @@ func TestHistory_HasThePublishLatencyOfEachInterval(t *testing.T) {
 		}
 		points := m.Points(Selection{Visible: func(_, _ string) bool { return true }}, time.Time{})
 		stalled, healthy, idle := points[0].Publish, points[1].Publish, points[2].Publish
-		if min(stalled.P99, stalled.StageP99[stat.StageFlush]) < time.Second || healthy.P50 == 0 ||
+		if min(stalled.P99, stalled.StageP99[stat.StageFlush], stalled.SlowestFlush) < time.Second || healthy.P50 == 0 ||
 			max(stalled.P50, healthy.P99) > 2*time.Millisecond || idle != (PublishLatency{}) {
 			t.Errorf("stalled %v, healthy %v, idle %v", stalled, healthy, idle)
 		}

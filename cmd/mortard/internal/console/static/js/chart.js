@@ -14,7 +14,7 @@ const minTopMs = 0.2;
 const height = 170;
 
 // These read well on both themes.
-const colors = ["#e0693a", "#3d8be0", "#2fa37c", "#a673d9"];
+const colors = ["#e0693a", "#3d8be0", "#2fa37c", "#a673d9", "#c9a227"];
 const ink = "#858b94";
 const grid = { stroke: "#858b9430", width: 1 };
 
@@ -102,6 +102,7 @@ export const publishChart = (signal, history) => chart(signal, "Publish latency,
 
 /** @type {Chart} */
 export const stageChart = (signal, history) => chart(signal, "Publish stages, p99 in ms", history, {
+  "Slowest flush": (s) => s.publish_latency?.flush_max_ms,
   Flush: (s) => s.publish_latency?.flush_p99_ms, Quorum: (s) => s.publish_latency?.quorum_p99_ms,
   Queue: (s) => s.publish_latency?.queue_p99_ms, Response: (s) => s.publish_latency?.response_p99_ms,
 }, minTopMs);

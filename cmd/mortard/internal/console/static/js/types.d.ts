@@ -27,7 +27,7 @@ export interface Sample {
   due: number;
   latency?: { p50_ms: number; p99_ms: number };
   publish_latency?: {
-    p50_ms: number; p99_ms: number;
+    p50_ms: number; p99_ms: number; flush_max_ms: number;
     queue_p99_ms: number; flush_p99_ms: number; quorum_p99_ms: number; response_p99_ms: number;
   };
   partial?: boolean;
