@@ -28,6 +28,8 @@ of a data directory. Each problem comes with a remedy. Linux only; no broker is 
 DIR defaults to ` + packagedDataDir + ` if that exists, and otherwise to the current directory. The flush
 check writes to a temporary file of 800 KiB there for --duration. Meanwhile, host_pauses watches for
 times in which this process cannot run, which tells a host that pauses from a disk that stalls.
+Unless there is a CPU quota, it then uses all idle CPU time for up to 2 seconds, because some virtual
+machines pause only under load. On those, a running broker is paused too.
 
 Limits are those of this process, so run it as the broker's user and in its container. The exit code
 is 1 if a check failed; warnings exit with 0.

@@ -78,11 +78,11 @@ func TestJudgeFlushes_TellsAStallingDiskFromAPausedHost(t *testing.T) {
 	if f := judgeFlushes(m); f.Status != Warning || !strings.Contains(f.Detail, "2 stalled in 5.0 s") {
 		t.Errorf("a disk that stalls for 300 ms every 2 s: %+v", f)
 	}
-	if f := judgePauses(m.pauses, m.took, false); f.Status != OK {
+	if f := judgePauses(m, false); f.Status != OK {
 		t.Errorf("its host: %+v", f)
 	}
 	m.pauses = []span{{1701 * ms, 2001 * ms}, {3690 * ms, 3990 * ms}}
-	if disk, host := judgeFlushes(m), judgePauses(m.pauses, m.took, false); disk.Status != OK || host.Status == OK {
+	if disk, host := judgeFlushes(m), judgePauses(m, false); disk.Status != OK || host.Status == OK {
 		t.Errorf("the same flushes on a paused host: %+v, %+v", disk, host)
 	}
 }
@@ -97,6 +97,11 @@ func TestJudgePauses_RecognizesAPeriod(t *testing.T) {
 			some = append(some, pause)
 		}
 	}
+	for status, pauses := range map[Status][]span{Warning: regular[:16], OK: irregular} {
+		if f := judgePauses(&measurement{loadedPauses: pauses, took: time.Second}, false); f.Status != status {
+			t.Errorf("with all CPUs busy, only regular pauses count: %+v", f)
+		}
+	}
 	for _, c := range []struct {
 		pauses         []span
 		limited        bool
@@ -109,7 +114,7 @@ func TestJudgePauses_RecognizesAPeriod(t *testing.T) {
 		{irregular, false, "50 while flushing, max 9 ms", "busy programs"},
 		{regular[:3], true, "3 while flushing", ""},
 	} {
-		f := judgePauses(c.pauses, 5*time.Second, c.limited)
+		f := judgePauses(&measurement{pauses: c.pauses, took: 5 * time.Second}, c.limited)
 		if !strings.HasPrefix(f.Detail, c.detail) || !strings.Contains(f.Remedy, c.remedy) ||
 			(f.Status == OK) != (c.remedy == "") {
 			t.Errorf("%+v: want %q and %q", f, c.detail, c.remedy)

@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -59,6 +62,26 @@ func watchPauses(start time.Time) (stop func() []span) {
 	}
 }
 
+// occupyCPUs uses all idle CPU time, at the lowest priority, until stop is called.
+func occupyCPUs() (stop func()) {
+	procs := runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + runtime.NumCPU())
+	var stopped atomic.Bool
+	var threads sync.WaitGroup
+	for range runtime.NumCPU() {
+		threads.Go(func() {
+			runtime.LockOSThread() // the thread ends with the goroutine, and so does its priority
+			for err := unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), 19); err == nil && !stopped.Load(); {
+				continue
+			}
+		})
+	}
+	return func() {
+		stopped.Store(true)
+		threads.Wait()
+		runtime.GOMAXPROCS(procs)
+	}
+}
+
 // periodOf returns the most common distance between the ends of pauses, if most distances are multiples of it, and
 // otherwise 0. A quota lets a process run again when a period begins, and does not stop it in every period.
 func periodOf(pauses []span) (period time.Duration) {
@@ -86,29 +109,39 @@ func periodOf(pauses []span) (period time.Duration) {
 	return period
 }
 
-// judgePauses judges the pauses during a time. limited says that the process has a CPU quota.
-func judgePauses(pauses []span, during time.Duration, limited bool) Finding {
-	f := Finding{Check: "host_pauses", Status: OK, Detail: fmt.Sprintf("none over %v while flushing", shortestPause)}
-	if len(pauses) == 0 {
-		return f
-	}
-	total, longest := lengths(pauses)
-	share := float64(total) / float64(during)
-	f.Detail = fmt.Sprintf("%d while flushing, max %.0f ms, %.1f%% of the time", len(pauses), millis(longest), 100*share)
-	if longest > slowestFlush || share > pausedShare {
-		f.Status, f.Remedy = Warning, "This process had to wait for a CPU. Look for busy programs, swapping and steal time."
-	}
-	// Short pauses with other causes can hide a period, so they are left out step by step.
+// rhythm describes the regular pauses, or is empty if there are none. Short pauses with other causes can hide a period,
+// so they are left out step by step.
+func rhythm(pauses []span) string {
 	for least, rest := shortestPause, slices.Clone(pauses); len(rest) > leastRepeats; least += least / 2 {
 		rest = slices.DeleteFunc(rest, func(s span) bool { return s.length() < least })
 		if period := periodOf(rest); period > 0 {
-			total, _ = lengths(rest)
-			f.Status, f.Detail = Warning, fmt.Sprintf("about %.0f ms every %.0f ms; %s",
-				millis(total)/float64(len(rest)), millis(period), f.Detail)
-			f.Remedy = "Regular pauses suggest a CPU limit on the whole virtual machine or container. They set the p99 " +
-				"whatever the broker's settings; use a host with dedicated CPUs."
-			break
+			total, _ := lengths(rest)
+			return fmt.Sprintf("about %.0f ms every %.0f ms", millis(total)/float64(len(rest)), millis(period))
 		}
+	}
+	return ""
+}
+
+// judgePauses judges a measurement's pauses. limited says that the process has a CPU quota.
+func judgePauses(m *measurement, limited bool) Finding {
+	const regular = "Regular pauses suggest a CPU limit on the whole virtual machine or container. They set the p99 " +
+		"whatever the broker's settings; use a host with dedicated CPUs."
+	total, longest := lengths(m.pauses)
+	share := float64(total) / float64(m.took)
+	f := Finding{Check: "host_pauses", Status: Warning, Detail: fmt.Sprintf(
+		"%d while flushing, max %.0f ms, %.1f%% of the time", len(m.pauses), millis(longest), 100*share)}
+	if len(m.pauses) == 0 {
+		f.Detail = fmt.Sprintf("none over %.0f ms while flushing", millis(shortestPause))
+	}
+	switch quiet, loaded := rhythm(m.pauses), rhythm(m.loadedPauses); {
+	case quiet != "":
+		f.Detail, f.Remedy = quiet+"; "+f.Detail, regular
+	case loaded != "":
+		f.Detail, f.Remedy = loaded+" with all CPUs busy; otherwise "+f.Detail, regular
+	case longest > slowestFlush || share > pausedShare:
+		f.Remedy = "This process had to wait for a CPU. Look for busy programs, swapping and steal time."
+	default:
+		f.Status = OK
 	}
 	if limited && f.Status == Warning {
 		f.Remedy = "The CPU quota is the likely cause; see cpu_quota."

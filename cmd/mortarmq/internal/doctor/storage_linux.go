@@ -17,6 +17,9 @@ const (
 	flushBlock = 4096
 	flushCount = 200
 
+	// longestLoad is how long all CPUs may be kept busy.
+	longestLoad = 2 * time.Second
+
 	slowMedianFlush = 2 * time.Millisecond
 	slowestFlush    = 50 * time.Millisecond
 
@@ -34,10 +37,14 @@ func checkStorage(ctx context.Context, dir string, d time.Duration, cpuLimited b
 	}
 	found := []Finding{judgeFileSystem(uint32(st.Type)), judgeSpace(st.Bavail * uint64(st.Bsize))}
 	m, err := timeFlushes(ctx, dir, d)
+	// A hypervisor's limit shows only when it is used up. A cgroup's is known, and using it up would stall a broker.
+	if err == nil && !cpuLimited {
+		m.loadedPauses, err = provokePauses(ctx, dir, min(d/3, longestLoad))
+	}
 	if err != nil {
 		return append(found, Finding{"flush_latency", Failed, err.Error(), "Run doctor as the broker's user, who must be able to write to the directory."})
 	}
-	return append(found, judgeFlushes(m), judgePauses(m.pauses, m.took, cpuLimited))
+	return append(found, judgeFlushes(m), judgePauses(m, cpuLimited))
 }
 
 func judgeFileSystem(magic uint32) Finding {
@@ -101,15 +108,26 @@ func timeFlushes(ctx context.Context, dir string, d time.Duration) (m *measureme
 	})
 }
 
+func provokePauses(ctx context.Context, dir string, d time.Duration) ([]span, error) {
+	defer occupyCPUs()()
+	m, err := timeFlushes(ctx, dir, d)
+	if err != nil {
+		return nil, err
+	}
+	return m.pauses, nil
+}
+
 // measurement is what was seen while flushing.
 type measurement struct {
 	took    time.Duration
 	flushes *hdrhistogram.Histogram // in nanoseconds
 	// slow are the flushes that took longer than slowestFlush.
 	slow, pauses []span
+	// loadedPauses are from a further measurement with all CPUs busy.
+	loadedPauses []span
 }
 
-// measure calls flush with 0, 1, 2 and so on for d, and at least once.
+// measure calls flush with 0, 1, 2 and so on for d.
 func measure(ctx context.Context, d time.Duration, flush func(n int64) error) (m *measurement, err error) {
 	m = &measurement{flushes: hdrhistogram.New(1, int64(time.Hour), 3)}
 	start := time.Now()
