@@ -317,7 +317,7 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
-bench: build build-model ## compare with Kafka and RocketMQ in about 30 minutes: make bench [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS='--quick']
+bench: build build-model ## compare with Kafka and RocketMQ in about 45 minutes: make bench [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS='--quick']
 	@$(BENCH) --model ./$(BIN)/model/mortard $(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) \
 		$(if $(PROFILE),--profile) $(ARGS)
 

@@ -67,7 +67,8 @@ func TestUpdatePage_ReportsOverloadAndLabelsTheModel(t *testing.T) {
 	table, rest, _ := strings.Cut(page, "## Where we lose")
 	wantAll(t, table, "| Publish at 5,000/s: p99, ms | 13.0 | 5.00 | 2.60x, worse |",
 		"| 50 groups at 100/s: p99, ms | 2.00 | overloaded | not compared |")
-	wantAll(t, rest, "| Publish at 5,000/s: p99, ms | 5.00 | 13.0 |", "publishers at 5,000/s: p99, ms | 4.00 | overloaded",
+	wantAll(t, rest, "| Publish at 5,000/s: p99, ms | 5.00 | 13.0 |",
+		"publishers at 5,000/s: p99, ms | 4.00 | overloaded",
 		"Eight shards (model)", "| Eight waiting publishers, k/s | 8.00 | 4.00 | 2.00x, better |")
 	if strings.Contains(table, "better") {
 		t.Errorf("a lead is claimed:\n%s", table)

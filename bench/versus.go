@@ -23,8 +23,8 @@ type VersusConfig struct {
 	// Rounds is how often each system is measured in a row, for Duration each time.
 	Rounds   int
 	Duration time.Duration
-	// WarmupLimit bounds a broker's warm-up for one kind of load. Three nodes get 2.5 times as long, and RocketMQ a
-	// quarter after its first.
+	// WarmupLimit bounds a broker's warm-up for one kind of load. Three nodes get 2.5 times as long, Kafka twice as
+	// long for its first, and RocketMQ a quarter after its first.
 	WarmupLimit time.Duration
 	// BacklogBytes is the payload of a backlog of 1 KiB messages. One of 100-byte messages has half as much,
 	// and RocketMQ gets a quarter of either.

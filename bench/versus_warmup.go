@@ -80,6 +80,8 @@ func (e *entrant) warmUp(ctx context.Context) error {
 		limit /= 4
 	case e.row.nodes > 1:
 		limit += limit * 3 / 2
+	case len(e.host.warm) == 0 && e.system.broker == kafkaSystem: // it compiles what all kinds of load share
+		limit *= 2
 	}
 	err := warming.warmOnce(ctx, e.host.warm, limit)
 	if e.warmup = warming.warmup; err != nil || e.java == nil || e.host.jvm != nil {

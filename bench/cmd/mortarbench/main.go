@@ -134,7 +134,7 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 	}
 	fs := flag.NewFlagSet("mortarbench", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	fs.Bool("quick", false, "short runs: about 8 minutes for the default workload, without RocketMQ")
+	fs.Bool("quick", false, "short runs; the default workload then leaves out RocketMQ")
 	var chosen selection
 	fs.StringVar(&chosen.peers, "peers", "", "other brokers, separated by commas: kafka, rocketmq (both by default, if "+
 		"Java is installed), nats, nsq, redis, rabbitmq, all, none, or configurations: "+strings.Join(peerNames(), ", "))
