@@ -42,7 +42,8 @@ func (r *Ring) Send(sends []Send) error {
 	}
 	submitted, err := r.ring.Submit()
 	if err != nil || int(submitted) < len(sends) {
-		r.err = fmt.Errorf("io_uring_enter took %d of %d sends: %w", submitted, len(sends), cmp.Or[error](err, unix.EAGAIN))
+		err = cmp.Or[error](err, unix.EAGAIN)
+		r.err = fmt.Errorf("io_uring_enter took %d of %d sends: %w", submitted, len(sends), err)
 	}
 	for submitted > 0 {
 		switch result, err := r.ring.WaitCQE(); { // with MSG_DONTWAIT it is already there

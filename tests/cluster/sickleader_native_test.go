@@ -1,0 +1,29 @@
+package cluster
+
+import (
+	"errors"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+// The event loop usually makes the write that hangs, so neither it nor the shard can respond.
+func TestHungLeader_ANativePublishEnds(t *testing.T) {
+	s := startSickLeader(t, shortLease(site.Config{}))
+	conn, err := harness.Dial(s.Node(s.leader).ClientAddr, "")
+	harness.Check(t, err)
+	defer conn.Close()
+	harness.Check(t, s.disk.Hang())
+	began := time.Now()
+	_, err = conn.Publish(&protocol.Pub{TopicID: s.topic, ProducerID: 1, ProducerSeq: 1, Value: []byte("m")})
+	if t.Logf("the publish ended after %v: %v", time.Since(began), err); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal("it waited for the hung disk")
+	}
+	s.Leader(others(s.leader)...)
+	harness.Check(t, s.disk.Heal())
+	s.AwaitHealthy() // the old leader survives its late response
+}
