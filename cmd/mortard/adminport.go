@@ -47,7 +47,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS),
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
-	o.Connections, o.Diagnostics = gate.Slots.Connections, b.source.diagnostics
+	o.Connections, o.Diagnostics = gate.Slots.Connections, &b.source.diagnostics
 	if c.AdminAuth {
 		o.Authorizer = gate
 	}

@@ -37,14 +37,14 @@ type source struct {
 	peers    atomic.Pointer[[]config.Peer]
 	stopping atomic.Bool
 
-	diagnostics *diagnostics
+	diagnostics diagnostics
 }
 
 func newSource(c *config.Config) *source {
 	s := &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
 	s.privateNames = c.AdminAuth
 	s.peers.Store(&c.Peers)
-	s.diagnostics = &diagnostics{config: c, peers: s.currentPeers, latency: stat.NewLatency(ms(c.SlowCommitMs))}
+	s.diagnostics = diagnostics{config: c, peers: s.currentPeers, latency: stat.NewLatency(ms(c.SlowCommitMs))}
 	return s
 }
 
