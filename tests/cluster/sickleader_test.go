@@ -88,7 +88,7 @@ func TestSlowLeader_CommitsOnTheOtherDisksAndStepsDown(t *testing.T) {
 	}
 }
 
-// waitingRequest is a Kafka request that cannot finish without the leader's disk, or waits for one that cannot.
+// waitingRequest is a Kafka request that may wait for the leader's disk, or for another request that does.
 type waitingRequest struct {
 	name        string
 	req         kmsg.Request
