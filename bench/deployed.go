@@ -32,6 +32,8 @@ const (
 const (
 	// modelFlush is the time of a flush on the modelled device.
 	modelFlush = "500us"
+	// javaCPUsKey names, in Sample.Values, the number of CPUs that the Java producer kept busy.
+	javaCPUsKey = "java_client_cpus"
 	// neighborRate messages of 1 KiB are 100 MB.
 	neighborRate = 100e6 / kib
 	// With less idle CPU time than this, latency at a fixed rate is mostly a wait for a CPU.
@@ -119,7 +121,7 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 			return err
 		}
 		return errors.Join(e.r.measure(e.host, s, progress.Load, func() (err error) {
-			used, err = e.host.cpuDuring(timed)
+			used, err = cpuDuring(e.host.pids(), func() error { return e.meterJava(s, timed) })
 			return err
 		}), stop())
 	}
@@ -131,6 +133,17 @@ func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job)
 	s.CPUSecondsPerMillion = used.Seconds() / float64(res.Messages) * 1e6
 	s.Overloaded = s.Overloaded || job.Rate > 0 && s.CPU.idlePercent() < leastIdlePercent
 	return nil
+}
+
+// meterJava runs fn and records the load of a Java producer, whose one compressing thread can limit the rate.
+func (e *entrant) meterJava(s *Sample, fn func() error) error {
+	if e.java == nil {
+		return fn()
+	}
+	began := time.Now()
+	used, err := cpuDuring([]int{e.java.PID()}, fn)
+	s.Values = map[string]float64{javaCPUsKey: float64(used) / float64(time.Since(began))}
+	return err
 }
 
 // onKeptTopic uses one topic for all rounds, for rows whose topics take long to create.

@@ -91,6 +91,8 @@ var (
 	releasePairings = []pairing{
 		{rateOf("Java with lz4", lz4Row), javaSystem, releaseJavaSystem, 1.3},
 		{rateOf("Java with zstd", zstdRow), javaSystem, releaseJavaSystem, 1.3},
+		{metric{"Java with lz4: CPU µs", lz4Row, cpu, lower}, javaSystem, releaseJavaSystem, 0},
+		{metric{"Java with zstd: CPU µs", zstdRow, cpu, lower}, javaSystem, releaseJavaSystem, 0},
 		{metric{"50 groups at 100/s: CPU µs", groupsRow, cpu, lower}, mortardName, releaseName, 0.8},
 		{metric{"50 groups at 500/s: CPU µs", busyGroupsRow, cpu, lower}, mortardName, releaseName, 0.8},
 	}

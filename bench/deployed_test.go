@@ -63,12 +63,13 @@ func TestUpdatePage_ReportsOverloadAndLabelsTheModel(t *testing.T) {
 		timed(steadyRow, mortardName, 13, 1), timed(steadyRow, kafkaSystem, 5, 0),
 		timed(groupsRow, mortardName, 2, 0), timed(groupsRow, kafkaSystem, 900, 2),
 		timed(publishersRow, mortardName, 2, 3), timed(publishersRow, kafkaSystem, 4, 0),
+		timed(steadyRow, tlsSystem, 14, 0), timed(steadyRow, kafkaTLSSystem, 7, 3),
 		rates(modelWaitingRow, eightShardsSystem, 8, 8, 8), rates(modelWaitingRow, oneShardSystem, 4, 4, 4)))
 	table, rest, _ := strings.Cut(page, "## Where we lose")
 	wantAll(t, table, "| Publish at 5,000/s: p99, ms | 13.0 | 5.00 | 2.60x, worse |",
 		"| 50 groups at 100/s: p99, ms | 2.00 | overloaded | not compared |")
 	wantAll(t, rest, "| Publish at 5,000/s: p99, ms | 5.00 | 13.0 |",
-		"publishers at 5,000/s: p99, ms | 4.00 | overloaded",
+		"publishers at 5,000/s: p99, ms | 4.00 | overloaded", "| 7.00, although overloaded | 14.0 |",
 		"Eight shards (model)", "| Eight waiting publishers, k/s | 8.00 | 4.00 | 2.00x, better |")
 	if strings.Contains(table, "better") {
 		t.Errorf("a lead is claimed:\n%s", table)

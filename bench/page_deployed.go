@@ -21,7 +21,11 @@ func (c *comparison) DeployedLosses() string {
 		ours, kafka := p.sides(c.list)
 		add := func(g *group, label string) {
 			if g != nil && kafka != nil && (p.ahead(kafka, g) || g.overloaded() && !kafka.overloaded()) {
-				s.rows = append(s.rows, []string{label, p.cell(kafka), p.cell(g)})
+				theirs := p.cell(kafka)
+				if kafka.overloaded() { // that excuses no loss
+					theirs = kafka.spread(p.value).String() + ", although " + overloadedText
+				}
+				s.rows = append(s.rows, []string{label, theirs, p.cell(g)})
 			}
 		}
 		add(ours, p.label)

@@ -31,9 +31,9 @@ func (c *comparison) ours(m *metric) *group { return m.of(c.list, batchSystem, m
 // score is higher for a better median.
 func (m *metric) score(g *group) float64 { return g.spread(m.value).median * float64(m.better) }
 
-// ahead reports whether a's worst measurement is better than b's best, and neither was overloaded.
+// ahead reports whether a's worst measurement is better than b's best, and b was not overloaded.
 func (m *metric) ahead(a, b *group) bool {
-	if min(len(a.samples), len(b.samples)) < minRounds || a.overloaded() || b.overloaded() {
+	if min(len(a.samples), len(b.samples)) < minRounds || b.overloaded() {
 		return false
 	}
 	x, y := a.spread(m.value), b.spread(m.value)

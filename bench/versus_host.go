@@ -164,11 +164,11 @@ func (h *host) pids() (pids []int) {
 
 func (h *host) usage() (harness.Usage, error) { return sumUsage(h.pids()) }
 
-// cpuDuring returns the CPU time that the brokers use while fn runs. Unlike usage, it is not rounded to clock ticks.
-func (h *host) cpuDuring(fn func() error) (time.Duration, error) {
+// cpuDuring returns the CPU time that processes use while fn runs. Unlike usage, it is not rounded to clock ticks.
+func cpuDuring(pids []int, fn func() error) (time.Duration, error) {
 	var errs []error
 	read := func() (sum time.Duration) {
-		for _, pid := range h.pids() {
+		for _, pid := range pids {
 			var t unix.Timespec
 			errs = append(errs, unix.ClockGettime(int32(^pid<<3|2), &t)) // the clock of clock_getcpuclockid(3)
 			sum += time.Duration(t.Nano())
@@ -257,7 +257,7 @@ func (h *host) settle() error {
 	}
 	const interval = 50 * time.Millisecond
 	for range time.Second / interval {
-		used, err := h.cpuDuring(func() error {
+		used, err := cpuDuring(h.pids(), func() error {
 			time.Sleep(interval)
 			return nil
 		})

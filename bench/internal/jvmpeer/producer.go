@@ -50,6 +50,9 @@ func StartProducer(o Options) (*Producer, error) {
 	return p, nil
 }
 
+// PID returns the JVM's process id.
+func (p *Producer) PID() int { return p.cmds[0].Process.Pid }
+
 // events returns 4 MiB of JSON objects with the same fields and random values.
 func events() (text []byte) {
 	states := []string{"created", "paid", "packed", "shipped", "returned"}
