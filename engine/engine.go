@@ -140,7 +140,7 @@ func Open(opts Options) (*Engine, error) {
 		Env: runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Stepped: opts.Stepped},
 		Pin: opts.PinShards, SpaceReserve: opts.spaceReserve(), MaxPending: opts.maxStorePending(), Epoch: &e.epoch,
 		Coordinator: e.coord, Failed: e.failed, Quarantined: e.foundDamage, Dropped: e.liftQuarantine,
-		Latency: opts.Latency,
+		Latency: opts.Latency, Paced: opts.CommitInterval > 0,
 	}
 	for i := range journals {
 		e.pools = append(e.pools, opts.newPool(journals))

@@ -184,3 +184,31 @@ func TestLend_NoRequestIsForgotten(t *testing.T) {
 		t.Log("no thread was lent: the shards were never asleep")
 	}
 }
+
+func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
+	for _, interval := range []time.Duration{0, time.Microsecond} {
+		o, executed, _ := lendingOptions(t.TempDir())
+		o.Shards, o.CommitInterval = 2, interval
+		e := mustOpen(t, o)
+		p, hooks := newPeer(t, e), shard.Hooks(e.shards[0])
+		topic := p.declare("orders", 1).TopicID
+		p.publishOne(topic, 1, 1)
+		seq, before := uint64(1), executed.Load()
+		for range 20 {
+			seq++
+			hooks.Contend()
+			p.publishOne(topic, 1, seq)
+		}
+		// The turn of the first publish may have ended late, and overwritten the first estimate.
+		if n := executed.Load() - before; n > 1 {
+			t.Errorf("%d writes ran inline under contention", n)
+		}
+		repeatUntil(t, "inline writes resume", func() bool {
+			seq++
+			hooks.ForgiveStalls()
+			p.publishOne(topic, 1, seq)
+			return executed.Load() > before+1
+		})
+		mustClose(t, e)
+	}
+}

@@ -264,7 +264,9 @@ func (b *uringBackend) signal() {
 	b.r.stats.syscalls.Add(1)
 	for {
 		// EAGAIN: the counter is full and the owner as good as awake.
-		if _, err := unix.Write(b.wakeFD, one[:]); !errors.Is(err, unix.EINTR) {
+		// The write never blocks, and a raw call keeps the caller's processor if the woken thread preempts it.
+		_, _, errno := unix.RawSyscall(unix.SYS_WRITE, uintptr(b.wakeFD), uintptr(unsafe.Pointer(&one)), 8)
+		if errno != unix.EINTR {
 			return
 		}
 	}

@@ -23,6 +23,8 @@ type Config struct {
 	runloop.Env
 	// Pin binds each shard's thread to a CPU.
 	Pin bool
+	// Paced says that there is a commit interval, which takes effect only in Set.RunInline.
+	Paced bool
 	// SpaceReserve is how many bytes messages leave free on the disk.
 	SpaceReserve int64
 	// MaxPending is how many committed bytes may wait for writeback before publishes have to wait.

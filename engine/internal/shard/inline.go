@@ -287,7 +287,9 @@ func (set Set) rounds() (n uint64) {
 // offer queues a small message without waking a sleeping shard, if turns can run inline. It then reports inline, and
 // the caller must call Set.RunInline soon.
 func (s *Shard) offer(m message, small bool) (ok, inline bool) {
-	if small && s.canInline() {
+	// Under contention, the shard's thread writes anyway. Only a follower's acknowledgement needs no write.
+	wake := s.cfg.contention.high.Load() && !s.cfg.Paced && (m.frame == nil || m.frame.kind != frameFlushed)
+	if small && s.canInline() && !wake {
 		return s.inbox.Offer(m)
 	}
 	return s.inbox.Push(m), false

@@ -28,6 +28,13 @@ func (h TestHooks) InlinePaused() bool {
 // ForgiveStalls ends the state of a slow disk, which an overloaded machine could prolong without limit.
 func (h TestHooks) ForgiveStalls() { h.s.cfg.slow.on.Store(false) }
 
+// Contend records as many overlapping writes as it takes to end inline writes for a while.
+func (h TestHooks) Contend() {
+	for shard := range collisionWindow {
+		h.s.cfg.contention.add(shard, 0, slowWrite, false)
+	}
+}
+
 // HeldTrims returns how many partitions have trims that wait for a backup.
 func (h TestHooks) HeldTrims() int {
 	n, l := make(chan int), h.s.store
