@@ -315,10 +315,8 @@ func (s *Shard) touch(c port.Client) {
 func (s *Shard) flushClients() {
 	s.held.release(s)
 	s.deliverRun()
-	for i, c := range s.touched {
-		c.Flush()
-		s.touched[i] = nil
-	}
+	port.FlushAll(s.touched)
+	clear(s.touched)
 	s.touched = s.touched[:0]
 	s.timer.responded()
 }
