@@ -162,7 +162,7 @@ func (n *Node) considerForming() {
 			binary.BigEndian.PutUint64(cluster[:], n.cfg.Rand()|1)
 			binary.BigEndian.PutUint64(cluster[8:], n.cfg.Rand())
 		}
-		n.become(Persistent{Cluster: cluster, Logs: logs, Forming: true, Level: n.level.common()})
+		n.become(Persistent{Cluster: cluster, Logs: logs, Forming: true, Level: n.level.common(n.cfg.MaxLevel)})
 	case acks == len(n.peers):
 		n.become(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
 	}
@@ -185,7 +185,7 @@ func (n *Node) agreedLogs() uint16 {
 			return 0
 		}
 	}
-	if !required && n.level.common() < min(n.cfg.MaxLevel, requiredLogsLevel) {
+	if !required && n.level.common(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, requiredLogsLevel) {
 		return 1 // an older node may have set it, and older clusters have it by default
 	}
 	return logs

@@ -18,8 +18,8 @@ import (
 
 // levelTable tracks the feature levels of all nodes.
 type levelTable struct {
-	durable, supported uint16 // of this node
-	token              uint64 // of the write that raises Persistent.Level
+	durable uint16 // of this node
+	token   uint64 // of the write that raises Persistent.Level
 	// peers has the levels in each peer's last message, in the order of Node.peers.
 	peers []LevelReport
 }
@@ -38,9 +38,9 @@ func (t *levelTable) persisted(token uint64, level uint16) {
 	}
 }
 
-// common returns the highest level that every node is known to support.
-func (t *levelTable) common() uint16 {
-	level := t.supported
+// common returns the highest level that every node is known to support, given this node's.
+func (t *levelTable) common(own uint16) uint16 {
+	level := own
 	for _, p := range t.peers {
 		level = min(level, p.Supported)
 	}
@@ -98,7 +98,7 @@ func (n *Node) persistLevel(level uint16) {
 // leads and every other node supports that level.
 func (n *Node) RaiseLevel(now time.Duration) {
 	n.begin(now)
-	if n.role == leader && n.level.common() == n.cfg.MaxLevel {
+	if n.role == leader && n.level.common(n.cfg.MaxLevel) == n.cfg.MaxLevel {
 		n.persistLevel(n.cfg.MaxLevel)
 	}
 }
@@ -108,7 +108,7 @@ func (n *Node) ClusterLevel() uint16 { return n.level.cluster() }
 
 // Levels returns a report for each node, this one first. Unused elements are zero.
 func (n *Node) Levels(now time.Duration) (reports [MaxNodes]LevelReport) {
-	reports[0] = LevelReport{n.cfg.Self, atLeastBase(n.level.durable), atLeastBase(n.level.supported), true}
+	reports[0] = LevelReport{n.cfg.Self, atLeastBase(n.level.durable), atLeastBase(n.cfg.MaxLevel), true}
 	copy(reports[1:], n.level.peers)
 	for i := range n.peers {
 		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].heard < n.cfg.Lease

@@ -139,7 +139,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 		return nil, fmt.Errorf("%w: the persisted state names %d logs", ErrConfig, state.Logs)
 	}
 	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged}
-	n.level = levelTable{durable: state.Level, supported: cfg.MaxLevel}
+	n.level.durable = state.Level
 	for _, id := range cfg.Nodes {
 		if id != cfg.Self {
 			n.peers = append(n.peers, peerState{id: id})
