@@ -44,7 +44,7 @@ func (s *scenario) crashSickLeader() {
 	ends := []func(*host) bool{s.powerCut, s.powerCutEverywhere, s.killed, s.strandRound, s.strandRound}
 	s.soon(2*h.flushDelay, 4*h.flushDelay, func() {
 		s.burst(p, 3*steadyBurst)
-		s.soon(15*time.Millisecond, 70*time.Millisecond, func() {
+		s.soon(30*time.Millisecond, 75*time.Millisecond, func() {
 			if s.unflushedRounds(h) >= manyRounds {
 				s.w.count(crashWhileAhead)
 			}

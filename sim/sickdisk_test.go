@@ -57,10 +57,14 @@ func TestSickDisk_TheFollowersCommitAndOneTakesOver(t *testing.T) {
 		for _, delay := range []time.Duration{80 * time.Millisecond, 300 * time.Millisecond} {
 			t.Run(fmt.Sprintf("%d logs, %v", logs, delay), func(t *testing.T) {
 				s := formedWithLogs(t, logs)
-				healthy := s.slowestOf(t, 100, 0)
+				healthy := s.slowestOf(t, 50, 0)
 				old, deadline := s.w.leader(), s.w.now+slowDiskBound
 				old.flushDelay = delay
 				s.slowestOf(t, 1, 2*delay)
+				if took := s.slowestOf(t, 2*partitions, delay/2); took > 20*time.Millisecond+2*healthy {
+					t.Errorf("a publish took %v after the first slow write", took)
+				}
+				s.w.run(s.w.now+delay, nil)
 				// More than wal.MaxRoundsInFlight, but few enough for the simulator's small journals.
 				if took := s.slowestOf(t, 80, 0); took > 2*healthy {
 					t.Errorf("a publish took %v, and at most %v with healthy disks", took, healthy)
@@ -70,6 +74,20 @@ func TestSickDisk_TheFollowersCommitAndOneTakesOver(t *testing.T) {
 				}
 				s.awaitSuccessor(t, old, deadline)
 			})
+		}
+	}
+}
+
+// Readers see a message after the leader's flush, which a stall in the past is no reason to skip.
+func TestSickDisk_AfterAStallAnOKStillWaitsForAFastFlush(t *testing.T) {
+	s := formed(t)
+	leader := s.w.leader()
+	leader.flushDelay = 80 * time.Millisecond
+	s.slowestOf(t, 1, 200*time.Millisecond)
+	leader.flushDelay = 5 * time.Millisecond
+	for range 5 {
+		if took := s.slowestOf(t, 1, 0); took < leader.flushDelay || took > 2*leader.flushDelay {
+			t.Errorf("a publish was acknowledged after %v", took)
 		}
 	}
 }

@@ -38,7 +38,8 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 		return
 	}
 	if newest := w.vouched.newestRound(h, int(f.Log)); newest < wal.LogIndex(f.Index) {
-		w.fail("node %d says that it has flushed round %d of log %d, but only rounds up to %d are durable", h.id, f.Index, f.Log, newest)
+		w.fail("node %d says that it has flushed round %d of log %d, but only rounds up to %d are durable",
+			h.id, f.Index, f.Log, newest)
 	}
 	w.count(flushedCompared)
 }

@@ -52,6 +52,12 @@ func (p *pace) add(d time.Duration) {
 	}
 }
 
+// mostlySlow reports whether two of the last three samples were slow.
+func (p *pace) mostlySlow() bool {
+	_, _, median := p.recent.get()
+	return median > slowFlush
+}
+
 // get returns the estimate, or 0 if there is none yet.
 func (p *pace) get() time.Duration { return time.Duration(p.known.Load()) }
 

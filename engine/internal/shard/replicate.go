@@ -130,6 +130,7 @@ type replication struct {
 	opening, probing bool
 	// ranAhead: it has sealed a round without waiting for its slow disk.
 	ranAhead bool
+	early    earlyAcks
 	// opened and probed are the callbacks of Lead and Probe.
 	opened func()
 	probed func(replica.Index)
@@ -192,9 +193,10 @@ func (r *replication) handle(pf *peerFrame) {
 			r.acks[i].acknowledged(f.Index, pf.arrived, r.sealedAt)
 		}
 		r.measure(pf.peer, f.Epoch, f.Index, pf.arrived)
-		if r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
-			r.advance()
+		if r.s.cfg.slow.on.Load() && !r.paces[0].mostlySlow() && r.early.hold(pf, r.s.journal.WritingSince()) {
+			return
 		}
+		r.peerFlushed(pf)
 	case frameReject:
 		f := &pf.reject
 		r.logDivergence(pf.peer, r.log.Rejected(pf.peer, f.Epoch, f.Instance, f.Verdict, f.End))
@@ -206,6 +208,20 @@ func (r *replication) handle(pf *peerFrame) {
 		r.receiver.take(pf)
 	}
 	pf.recycle()
+}
+
+func (r *replication) peerFlushed(pf *peerFrame) {
+	if f := &pf.flushed; r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
+		r.advance()
+	}
+}
+
+// releaseAcks counts the acknowledgements that have waited long enough for this node's write.
+func (r *replication) releaseAcks() {
+	for _, pf := range r.early.release(r.s.cfg.Now, r.s.journal.WritingSince()) {
+		r.peerFlushed(pf)
+		pf.recycle()
+	}
 }
 
 // logDivergence logs why a peer's log could not join, if err is not nil.
@@ -347,7 +363,7 @@ func (r *replication) afterPoll(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	if r.leading {
 		r.ship()
-		next = r.resend(now)
+		next = min(r.resend(now), r.early.deadline())
 	} else {
 		r.acknowledge()
 		if r.held || r.receiver != nil && r.receiver.held {

@@ -358,6 +358,9 @@ func (s *Shard) idle() bool {
 
 // take moves the inbox into the backlogs.
 func (s *Shard) take() {
+	if s.repl != nil {
+		s.repl.releaseAcks()
+	}
 	items := s.inbox.Drain(s.spare)
 	for i := range items {
 		m := &items[i]

@@ -4,6 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
@@ -46,4 +48,40 @@ func (d *slowDisk) add(began, ended time.Duration) {
 	if d.fast++; ended-d.last >= slowFor || !d.repeated && d.fast >= forgivenAfter {
 		d.on.Store(false)
 	}
+}
+
+// earlyAcks holds followers' acknowledgements until the leader's own write ends, for at most slowFlush from its start.
+// That is what a blocking write does, but bounded. Readers see a message only after the leader's flush, so without it,
+// one stall of a healthy disk would let many OKs overtake their messages.
+type earlyAcks struct {
+	frames []*peerFrame
+	write  time.Duration // when the awaited write began
+}
+
+// hold takes pf if it has to wait. writing is when the oldest write at the disk began, or 0.
+func (a *earlyAcks) hold(pf *peerFrame, writing time.Duration) bool {
+	if len(a.frames) == 0 {
+		if writing == 0 || pf.arrived >= writing+slowFlush {
+			return false
+		}
+		a.write = writing
+	}
+	a.frames = append(a.frames, pf)
+	return true
+}
+
+// deadline returns when the frames are released at the latest, or wal.Never.
+func (a *earlyAcks) deadline() time.Duration {
+	if len(a.frames) == 0 {
+		return wal.Never
+	}
+	return a.write + slowFlush
+}
+
+// release returns the frames if they need not wait any longer. The slice is valid until the next hold.
+func (a *earlyAcks) release(now func() time.Duration, writing time.Duration) (frames []*peerFrame) {
+	if len(a.frames) > 0 && (writing != a.write || now() >= a.deadline()) {
+		frames, a.frames = a.frames, a.frames[:0]
+	}
+	return frames
 }
