@@ -11,7 +11,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"empty-disk-votes":            {271, plotRuns},
 	"candidate-skips-fetch":       {58, plotRuns},
 	"answer-before-quorum":        {23, 1},
-	"waiting-round-votes":         {648, plotRuns},
+	"waiting-round-votes":         {807, plotRuns},
 	"ack-before-flush":            {12, vouchRuns},
 	"duplicate-answered-early":    {5, 1},
 	"ledger-forgotten":            {10, 1},
