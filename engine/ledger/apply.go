@@ -54,6 +54,9 @@ func (r *retries) applyDeliver(first Sequence, count uint32) error {
 	if uint64(w.live)+uint64(last-w.next) >= maxOpen {
 		return errTooMany
 	}
+	if !w.clock.live {
+		w.addRun(waiting, leaseRun{count: uint64(last - w.next + 1)})
+	}
 	for ; w.next <= last; w.next++ {
 		w.add(entry{seq: w.next, state: waiting})
 		r.opened(w.next)
@@ -70,14 +73,10 @@ func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
 	}
 	var n Counts
 	if it.Kind == KindAck && c.keys == nil {
-		n.Acked = uint64(c.win.finishAcked(first, last))
+		n.Acked = uint64(c.win.finishAcked(first, last)) + c.win.finishRuns(first, last)
 	}
-	pos, _ := c.win.find(first)
-	for ; pos != c.win.tail; pos++ {
+	for pos, _ := c.win.find(first); pos != c.win.tail && c.win.seq(pos) <= last; pos++ {
 		e := c.win.at(pos)
-		if e.seq > last {
-			break
-		}
 		if e.state == done {
 			continue
 		}

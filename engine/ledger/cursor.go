@@ -307,7 +307,11 @@ func (c *Cursor) Ack(
 		return UnknownDelivery
 	}
 	if cumulative {
-		return c.win.ackUpTo(seq, delivery, progress, now, c.events)
+		end, _ := c.win.find(min(seq, maxSequence) + 1)
+		if progress {
+			return c.win.renewUpTo(end, delivery, roundUp(now+c.opts.Lease))
+		}
+		return c.win.ackUpTo(end, delivery, c.events)
 	}
 	pos, ok := c.win.leasedAt(seq, delivery)
 	if !ok {

@@ -26,6 +26,9 @@
 //	     floor        next-1            last
 //	done ... | [5] done [9] [10] done | fresh ... | not committed yet
 //
+// The newest messages are kept as runs, and get entries only when something other than an ACK in order concerns them
+// (runTail).
+//
 // Whatever a client asks for costs what it changes, beside a search among the open messages (window.find) and, where it is
 // about all leases, a look at one mark for each 64 open messages (leases).
 //

@@ -49,6 +49,7 @@ func (w *window) tighten(i uint64) {
 
 // earliest is the earliest deadline of a lease, or earlier; never if nothing is leased.
 func (w *window) earliest() time.Duration {
+	w.expand(w.tail)
 	at := never
 	for i := range w.marks {
 		if m := &w.marks[i]; m.leased != 0 {
@@ -72,6 +73,9 @@ type leases struct {
 
 // leases starts a walk; end is w.tail for all.
 func (w *window) leases(end uint64, delivery DeliveryID, until time.Duration) leases {
+	if end > w.ringEnd() {
+		w.expand(end - 1)
+	}
 	return leases{w: w, pos: max(w.head, w.first), end: end, delivery: delivery, until: until}
 }
 
@@ -84,7 +88,7 @@ func (l *leases) next() (pos uint64, ok bool) {
 		for l.set != 0 {
 			pos := l.base + uint64(bits.TrailingZeros64(l.set))
 			l.set &= l.set - 1
-			if e := w.at(pos); e.delivery <= l.delivery && e.at <= l.until {
+			if e := w.slot(pos); e.delivery <= l.delivery && e.at <= l.until {
 				return pos, true
 			}
 		}

@@ -88,7 +88,7 @@ func (w *openSet) oldest() Sequence {
 	if w.live == 0 {
 		return w.next
 	}
-	return w.at(w.head).seq
+	return w.seq(w.head)
 }
 
 // handedOut counts the open messages except deferred ones, which do not hold fresh ones back.
@@ -113,31 +113,39 @@ func (w *openSet) addUnsent(q *queue, s state, count int, delivery DeliveryID) {
 	}
 }
 
-// ackUpTo acknowledges, or with progress renews, the leases up to seq that began no later than delivery.
-func (w *openSet) ackUpTo(
-	seq Sequence, delivery DeliveryID, progress bool, now time.Duration, events func() *queue,
-) Verdict {
-	end, ok := w.find(seq)
-	if ok {
-		end++
-	}
+// renewUpTo extends the leases before position end that began no later than delivery.
+func (w *window) renewUpTo(end uint64, delivery DeliveryID, until time.Duration) Verdict {
 	l := w.leases(end, delivery, never)
-	pos, ok := l.next()
-	if !ok {
+	if _, ok := l.next(); !ok {
 		return UnknownDelivery
 	}
-	if progress {
-		// Those that were renewed within the same quantum already are passed over.
-		until := roundUp(now + w.opts.Lease)
-		l = w.leases(end, delivery, until-1)
-		for pos, ok = l.next(); ok; pos, ok = l.next() {
-			w.at(pos).at = until
-		}
-		return Renewed
+	l = w.leases(end, delivery, until-1) // leaves out those that were renewed within this quantum
+	for pos, ok := l.next(); ok; pos, ok = l.next() {
+		w.slot(pos).at = until
 	}
-	for ; ok; pos, ok = l.next() {
+	return Renewed
+}
+
+// ackUpTo acknowledges the leases before position end that began no later than delivery.
+func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *queue) Verdict {
+	verdict, l := UnknownDelivery, w.leases(min(end, w.ringEnd()), delivery, never)
+	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		w.set(pos, acking)
-		events().ack(w.at(pos).seq)
+		events().ack(w.slot(pos).seq)
+		verdict = Settling
 	}
-	return Settling
+	for t := &w.runs; w.leaseStart() < end && t.leases.Front().delivery <= delivery; verdict = Settling {
+		pos := w.leaseStart()
+		n := t.ack(min(end-1-pos, uint64(delivery-t.leases.Front().delivery)) + 1)
+		w.acked(events(), w.seq(pos), int(n))
+	}
+	return verdict
+}
+
+// acked accounts for n messages of the owner that have gone from leased to acking, and queues their ACK.
+func (w *openSet) acked(q *queue, first Sequence, n int) {
+	w.count(leased, -n)
+	w.count(acking, n)
+	w.noteEnded(w.owner.Member, n)
+	q.acks = extend(q.acks, run{first, uint32(n)})
 }

@@ -13,11 +13,16 @@ func (c *Cursor) FreshRoom() int {
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.win.next && count > 1 && !c.opts.Shared {
-		c.Take(first, delivery, now)
-		c.win.extendLease(count - 1)
-		c.delivered += uint64(count - 1)
-		c.queue.delivers[len(c.queue.delivers)-1].count += uint32(count - 1)
+	if first == c.win.next && !c.opts.Shared && (count > 1 || count == 1 && c.win.runs.count > 0) {
+		until, q := roundUp(now+c.opts.Lease), c.events()
+		c.win.addRun(leased, leaseRun{uint64(count), delivery, until})
+		c.delivered += uint64(count)
+		if until < c.lease {
+			c.lease = until
+			c.book.timers.advance(c, until)
+		}
+		q.deliver(first, delivery, c.win.owner)
+		q.delivers[len(q.delivers)-1].count += uint32(count - 1)
 		return
 	}
 	if first < c.win.next && count > 1 {
@@ -31,33 +36,6 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	}
 }
 
-// extendLease appends n entries that continue the sequence and delivery id of the last one, which is leased.
-func (w *openSet) extendLease(n int) {
-	size := len(w.ring)
-	for size < int(w.tail-w.head)+n {
-		size *= 2
-	}
-	if size > len(w.ring) {
-		w.resize(size)
-	}
-	e := *w.at(w.tail - 1)
-	seq, delivery := e.seq, e.delivery
-	for end := w.tail + uint64(n); w.tail < end; {
-		entries, m, places := w.underMark(w.tail, end)
-		for i := range entries {
-			p := &entries[i] // copying e right after changing it would stall the processor
-			seq, delivery = seq+1, delivery+1
-			p.seq, p.delivery, p.at = seq, delivery, e.at
-			p.delayMs, p.failures, p.state, p.reason = e.delayMs, e.failures, e.state, e.reason
-		}
-		w.lease(w.tail) // the first has the lowest bounds
-		m.leased |= places
-		w.tail += uint64(len(entries))
-	}
-	w.live, w.next = w.live+n, w.next+Sequence(n)
-	w.count(leased, n)
-}
-
 // underMark returns the entries from pos that share its mark, but none from end on, with that mark and their bits.
 func (w *window) underMark(pos, end uint64) (entries []entry, m *mark, places uint64) {
 	slot := pos & uint64(len(w.ring)-1)
@@ -65,13 +43,18 @@ func (w *window) underMark(pos, end uint64) (entries []entry, m *mark, places ui
 	return w.ring[slot : slot+n], &w.marks[slot/markPlaces], (1<<n - 1) << (slot % markPlaces)
 }
 
-// ackLeading acknowledges the messages of a run up to the first that is not under its lease, and returns their number.
+// ackLeading marks the messages of a run as acking, up to the first that is not under its lease. It returns their
+// number, which the caller passes to acked.
 func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n int) {
 	start, ok := w.find(first)
 	if !ok || w.opts.Shared {
 		return 0
 	}
-	for end := min(start+uint64(count), w.tail); start+uint64(n) < end; {
+	if start > w.leaseStart() { // out of order
+		w.expand(start - 1)
+	}
+
+	for end := min(start+uint64(count), w.ringEnd()); start+uint64(n) < end; {
 		entries, m, _ := w.underMark(start+uint64(n), end)
 		i := 0
 		for ; i < len(entries); i++ {
@@ -86,10 +69,10 @@ func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n 
 		m.leased &^= places
 		n += i
 	}
-	if n > 0 {
-		w.count(leased, -n)
-		w.count(acking, n)
-		w.noteEnded(w.owner.Member, n)
+	for t := &w.runs; n < count && t.leases.Len() > 0; n += int(t.ack(uint64(count - n))) {
+		if w.seq(w.leaseStart()) != first+Sequence(n) || t.leases.Front().delivery != delivery+DeliveryID(n) {
+			break
+		}
 	}
 	return n
 }
@@ -97,12 +80,12 @@ func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n 
 // finishAcked removes the acknowledged messages from first to last at the front of the window, and returns their
 // number. It stops at one that has failed, which may have an error text to remove.
 func (w *openSet) finishAcked(first, last Sequence) int {
-	start := w.head
-	if start == w.tail || w.at(start).seq < first {
+	start, end := w.head, w.ringEnd()
+	if start == end || w.slot(start).seq < first {
 		return 0
 	}
-	for w.head < w.tail {
-		entries, _, _ := w.underMark(w.head, w.tail)
+	for w.head < end {
+		entries, _, _ := w.underMark(w.head, end)
 		i := 0
 		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last && entries[i].failures == 0 {
 			i++
@@ -124,8 +107,7 @@ func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch ui
 		return 0
 	}
 	if acked = c.win.ackLeading(first, count, delivery); acked > 0 {
-		q := c.events()
-		q.acks = extend(q.acks, run{first, uint32(acked)})
+		c.win.acked(c.events(), first, acked)
 	}
 	for i := acked; i < count && first+Sequence(i) < c.win.next && c.win.counts[leased] > 0; i++ {
 		if pos, ok := c.win.leasedAt(first+Sequence(i), delivery+DeliveryID(i)); ok {

@@ -150,13 +150,8 @@ func (t *timers) reopen(it *Item, r *retries) error {
 // insertHoles gives each of seqs, which ascend and are not in the window, a place there. It costs the entries above the
 // lowest of them.
 func (w *window) insertHoles(seqs []Sequence) {
-	if need := int(w.tail-w.head) + len(seqs); need > len(w.ring) {
-		size := max(16, len(w.ring))
-		for size < need {
-			size *= 2
-		}
-		w.resize(size)
-	}
+	w.expand(w.tail)
+	w.reserve(len(seqs))
 	from := w.tail
 	w.tail += uint64(len(seqs))
 	for to := w.tail - 1; len(seqs) > 0; to-- {

@@ -1,0 +1,251 @@
+package ledger
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+)
+
+// openEntries lists a cursor's open messages. It expands a copy, so that the cursor keeps its runs.
+func openEntries(c *Cursor) (list []entry) {
+	w := c.win.window
+	w.ring, w.marks, w.runs.leases = slices.Clone(w.ring), slices.Clone(w.marks), container.Deque[leaseRun]{}
+	for i := range c.win.runs.leases.Len() {
+		w.runs.leases.Push(*c.win.runs.leases.At(i))
+	}
+	for pos := w.head; pos != w.tail; pos++ {
+		e := *w.at(pos)
+		if e.state == acking {
+			e.delivery, e.at = 0, 0 // a lease that has ended is never read
+		}
+		if e.state != done {
+			list = append(list, e)
+		}
+	}
+	return list
+}
+
+// twins are two leaders with a follower each. One pair uses runs, and the other has an entry for every message.
+type twins struct {
+	t            *testing.T
+	rng          *rand.Rand
+	bulk, single *bench
+	followers    [2]*Book
+	held         []delivery // oldest first; some may be stale
+	proposed     [][]byte
+}
+
+// both makes the same call on each leader, and compares the results.
+func (w *twins) both(what string, call func(*bench) any) {
+	if got, want := call(w.bulk), call(w.single); !reflect.DeepEqual(got, want) {
+		w.t.Fatalf("%s: %+v with runs, %+v without", what, got, want)
+	}
+}
+
+func (w *twins) each(call func(*bench)) {
+	call(w.bulk)
+	call(w.single)
+}
+
+func (w *twins) peek() (seq Sequence) {
+	w.both("Peek", func(b *bench) any {
+		seq, _, _ = b.c.Peek(b.now)
+		return seq
+	})
+	return seq
+}
+
+func (w *twins) take(count int) {
+	w.single.id += DeliveryID(w.rng.IntN(2)) // another partition took one
+	for seq := w.peek(); seq != 0 && count > 0; seq = w.peek() {
+		n := min(count, w.bulk.c.FilterRoom(seq))
+		w.bulk.c.TakeRun(seq, n, w.single.id+1, w.bulk.now)
+		for range n {
+			w.held = append(w.held, w.single.take())
+		}
+		count -= n
+	}
+}
+
+// ack acknowledges a run that begins with d.
+func (w *twins) ack(d delivery, count int) {
+	want := 0
+	for i := range count {
+		if w.single.ack(delivery{seq: d.seq + Sequence(i), id: d.id + DeliveryID(i)}) == Settling {
+			want++
+		}
+	}
+	if got := w.bulk.c.AckRun(d.seq, count, d.id, owner.Epoch); got != want {
+		w.t.Fatalf("AckRun of %d from %+v acknowledged %d, want %d", count, d, got, want)
+	}
+}
+
+// ackOldest acknowledges up to count messages in order, as runs or cumulatively.
+func (w *twins) ackOldest(count int) {
+	acked := w.held[:min(count, len(w.held))]
+	w.held = w.held[len(acked):]
+	for n := 1; len(acked) > 0; acked, n = acked[n:], 1 {
+		for n < len(acked) && acked[n].seq == acked[n-1].seq+1 && acked[n].id == acked[n-1].id+1 {
+			n++
+		}
+		if d := acked[n-1]; count%3 == 0 {
+			w.both("cumulative ACK", func(b *bench) any { return b.c.Ack(d.seq, d.id, owner.Epoch, false, true, b.now) })
+		} else {
+			w.ack(acked[0], n)
+		}
+	}
+}
+
+func (w *twins) propose() {
+	var record []byte
+	w.both("record", func(b *bench) any {
+		record = b.book.AppendRecord(nil, b.wallMs)
+		return record
+	})
+	if record != nil {
+		w.proposed = append(w.proposed, record)
+	}
+}
+
+func (w *twins) commit(n int) {
+	for _, record := range w.proposed[:n] {
+		for i, b := range []*bench{w.bulk, w.single} {
+			b.log = append(b.log, record)
+			if err := b.book.Apply(record, b.now, &b.fx); err != nil {
+				w.t.Fatal(err)
+			}
+			w.follow(i, record)
+		}
+	}
+	w.proposed = w.proposed[n:]
+}
+
+func (w *twins) follow(i int, record []byte) {
+	var it Item
+	for d := NewDecoder(record); d.Next(&it); {
+		if err := w.followers[i].apply(&it, 0, new(Effects)); err != nil {
+			w.t.Fatal(err)
+		}
+		if win := &w.followers[i].Cursor(key).win; i == 1 {
+			win.expand(win.tail)
+		}
+	}
+}
+
+// disturb does something other than delivering and acknowledging in order.
+func (w *twins) disturb(count int) {
+	d, other := w.held[w.rng.IntN(len(w.held))], w.held[w.rng.IntN(len(w.held))]
+	switch w.rng.IntN(16) {
+	case 0, 1:
+		w.ack(d, count)
+	case 2:
+		w.ack(delivery{seq: w.held[0].seq, id: d.id}, count)
+		w.ack(delivery{seq: w.held[0].seq - 1, id: w.held[0].id}, count)
+	case 3, 4, 5:
+		w.both("ACK", func(b *bench) any { return b.c.Ack(d.seq, other.id, owner.Epoch, count%3 == 0, true, b.now) })
+	case 6:
+		w.both("NACK", func(b *bench) any { return b.nack(d) })
+	case 7:
+		w.both("Release", func(b *bench) any { return b.c.Release(d.seq, d.id, owner.Epoch) })
+	case 8:
+		w.each(func(b *bench) { b.pass(time.Duration(count) * second) })
+	case 9:
+		w.each(func(b *bench) { b.c.Lost(b.now) })
+	case 10:
+		w.each(func(b *bench) { b.c.Skip(b.c.Next() + Sequence(count)) })
+	case 11:
+		w.both("snapshot", func(b *bench) any { return b.book.AppendSnapshot(nil, b.now, b.wallMs) })
+	case 12:
+		w.both("queries", func(b *bench) any { return []any{b.c.Progress(d.seq), b.c.Needs(other.seq)} })
+	case 13:
+		w.each(func(b *bench) { b.c.Seek(d.seq) })
+	case 14:
+		w.proposed = nil
+		w.each((*bench).restart)
+	default:
+		w.delay()
+	}
+}
+
+// delay fires a span's message, or else schedules a fresh one.
+func (w *twins) delay() {
+	seq := w.peek()
+	w.each(func(b *bench) {
+		if s, ok := b.c.DueSpan(0); ok && b.c.Seal(&s) {
+			b.c.Fire(&s, []Sequence{s.First}, 0, 0)
+		} else if seq == b.c.Next() && b.c.OpenSpan(seq, 0) {
+			b.c.Schedule(1, 0, b.wallMs, b.wallMs)
+		}
+	})
+}
+
+func (w *twins) compare() {
+	w.both("totals", func(b *bench) any {
+		defer b.fx.Reset()
+		return []any{b.c.Stats(), b.c.win.counts, b.book.room.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
+	})
+	for _, c := range [][2]*Cursor{{w.bulk.c, w.single.c}, {w.followers[0].Cursor(key), w.followers[1].Cursor(key)}} {
+		if got, want := openEntries(c[0]), openEntries(c[1]); !slices.Equal(got, want) || c[0].Stats() != c[1].Stats() {
+			w.t.Fatalf("%+v %v with runs, %+v %v without", c[0].Stats(), got, c[1].Stats(), want)
+		}
+	}
+}
+
+func TestRunTail_MatchesAnEntryPerMessage(t *testing.T) {
+	for seed := range uint64(*modelSeeds / 20) {
+		t.Log("seed", seed)
+		w := twins{t: t, rng: rand.New(rand.NewPCG(seed, 1)), bulk: newBench(t, nil), single: newBench(t, nil)}
+		w.each(func(b *bench) { b.c.Committed(1 << 20) })
+		for i := range w.followers {
+			w.followers[i] = NewBook(nil, nil)
+			w.follow(i, w.bulk.log[0])
+		}
+		for range 400 {
+			switch count, k := 1+w.rng.IntN(1<<w.rng.IntN(8)), w.rng.IntN(21+int(seed%8)); {
+			case k < 6:
+				w.take(count)
+			case k < 12:
+				w.ackOldest(count)
+			case k < 15:
+				w.propose()
+			case k < 18:
+				w.commit(min(count, len(w.proposed)))
+			case k < 20:
+				w.each(func(b *bench) { b.pass(time.Duration(count) * quantum) })
+			case len(w.held) > 0:
+				w.disturb(count)
+			}
+			w.compare()
+		}
+		if !bytes.Equal(w.followers[0].AppendSnapshot(nil, 0, 0), w.followers[1].AppendSnapshot(nil, 0, 0)) {
+			t.Fatal("the followers' snapshots differ")
+		}
+	}
+}
+
+func TestRunTail_BacklogNeedsNoEntries(t *testing.T) {
+	const batch, batches = 1000, 50
+	b := newBench(t, nil)
+	b.c.Committed(1 << 20)
+	b.c.Nack(1, b.take().id, owner.Epoch, true, false, b.now) // it stays open before all others
+	b.c.TakeRun(2, batch, 2, b.now)
+	b.commit()
+	b.c.AckRun(2, batch/2, 2, owner.Epoch)
+	for i := range Sequence(batches) {
+		b.c.TakeRun(b.c.Next(), batch, DeliveryID(b.c.Next()), b.now)
+		if first := 2 + batch/2 + i*batch; i%2 == 0 {
+			b.c.AckRun(first, batch, DeliveryID(first), owner.Epoch)
+		} else {
+			b.c.Ack(first+batch-1, DeliveryID(first+batch-1), owner.Epoch, false, true, b.now)
+		}
+		b.commit()
+	}
+	if s := b.c.Stats(); s.Acked != batches*batch+batch/2 || s.InFlight != batch/2 || len(b.c.win.ring) > 16 {
+		t.Fatalf("%+v in a ring of %d entries", s, len(b.c.win.ring))
+	}
+}
