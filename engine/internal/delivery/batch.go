@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A subscription with SubFlagBatches gets stored records as they lie in memory. Only where it cannot take a whole batch (a retry, an ordered
-// group, a small window) are some of the batch's messages encoded again. Leases are per message either way.
+// A subscription with SubFlagBatches gets stored records as they lie in memory. Only where it cannot take a whole batch
+// (a retry, an ordered group, a small window) are some of the batch's messages encoded again.
 
 // frameBytes is the size at which a MSG_BATCH takes no further record.
 const frameBytes = 256 << 10
@@ -71,7 +71,8 @@ func (o *offer) admits(sent amount, h *batch.Header, plain bool) bool {
 	return total.within(o.most) && (total.within(o.credit) || overdraws)
 }
 
-// sendStored sends whole records, beginning with d.hit, as far as the offer allows. It sends nothing if the first does not qualify.
+// sendStored sends whole records, beginning with d.hit, as far as the offer allows. It sends nothing if the first does
+// not qualify.
 func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
 	hit := &d.hit
 	if sequence(hit.Record.Sequence) != o.seq {
@@ -135,6 +136,9 @@ func (d *Loop) batchHead(con *consumer, rd *reader, o *offer, count uint32, sinc
 		SubscriptionID: con.sub.ID, TopicID: uint32(rd.part.topic), Partition: rd.part.id, Sequence: uint64(o.seq), Count: count,
 		DeliveryID: d.lease(rd, o.seq, count, o.attempt, since), Attempt: o.attempt, OwnershipEpoch: rd.epoch,
 	}
+	if len(rd.part.readers) >= fanOutReaders && con.sub.Stream && con.pool == nil {
+		con.cadence.delivered(d.real)
+	}
 	d.head = m.AppendHeader(d.head[:0], length)
 	return d.head
 }
@@ -156,17 +160,18 @@ func (d *Loop) onAckRanges(r *Request) {
 		d.answerVerdict(r, rd, ledger.StaleOwner, answer{})
 		return
 	}
-	a, settling := answer{client: r.Client, req: r.Req, op: r.Op}, false
+	a, settling := answer{client: r.Client, req: r.Req, op: r.Op, con: con}, 0
 	for _, run := range m.Runs {
 		first := ledger.Sequence(run.Sequence)
 		acked := rd.cur.AckRun(first, int(run.Count), ledger.DeliveryID(run.DeliveryID), m.OwnershipEpoch)
 		a.unknown += run.Count - uint32(acked)
-		settling = settling || acked > 0
+		settling += acked
 		if s := &rd.sample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
 			a.since, *s = s.since, sample{}
 		}
 	}
-	if settling {
+	if settling > 0 {
+		a.limit = rd.loop.ledger.acks.limit(con, r.Client, settling, &d.turnTime)
 		rd.loop.ledger.later(a)
 	} else {
 		d.answerNow(&a, 0, "")

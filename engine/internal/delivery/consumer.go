@@ -21,7 +21,8 @@ type consumer struct {
 	lease time.Duration // the last one that it was told
 	proxy bool          // sub.Proxy, which other loops may read without the lock
 	// held counts its leases. Those that ended count until the end of their loop's turn.
-	held atomic.Int32
+	held    atomic.Int32
+	cadence cadence
 
 	// mu guards the rest, and the fields of its readers that say where they wait.
 	mu     sync.Mutex

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -21,9 +22,9 @@ const (
 	// proposePause is how long a record waits that the journal did not take.
 	proposePause = 10 * time.Millisecond
 	// Deliveries alone are put on record when they are deliverDelay old or deliverRuns runs: nobody waits for that, and a
-	// round of their own would delay the publishes and ACKs that come next. With an ACK or NACK they go at once.
+	// round of their own would delay the publishes and ACKs that come next. They go with the next ACK or NACK.
 	deliverDelay = 20 * time.Millisecond
-	deliverRuns  = 32
+	deliverRuns  = 128
 	// A cursor checkpoint is written when this many bytes, or records, have been folded since the last one; later where the
 	// checkpoint is large, so that writing it costs no more than what it saves: see checkpointDue.
 	checkpointBytes   = 16 << 20
@@ -48,8 +49,9 @@ type ledgerLog struct {
 	refused  bool   // and that was logged
 	again    time.Duration
 	proposal uint64
-	// lazyUntil is when deliveries that wait for company are put on record without it; 0: none wait.
+	// lazyUntil is when the events that were put off are proposed, or 0.
 	lazyUntil time.Duration
+	acks      ackDelay
 	// awaited: a client may be waiting for the response to a queued event. deferred: the last record may wait for a
 	// publish.
 	awaited, deferred bool
@@ -76,7 +78,9 @@ type answer struct {
 	client  Client
 	req     uint64
 	op      protocol.Op
-	unknown uint32 // of ACK_RANGES: the messages that were not in flight
+	unknown uint32        // of ACK_RANGES: the messages that were not in flight
+	con     *consumer     // of ACK_RANGES
+	limit   time.Duration // until when its record may wait, see ackDelay
 	// since is, for an ACK, a sample: when the message was published, in Unix milliseconds; 0 = none. For a NACK of nacked's
 	// partition it is the sequence.
 	since  uint64
@@ -90,6 +94,9 @@ func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
 // later has the client answered when everything that is queued now has committed.
 func (l *ledgerLog) later(a answer) {
 	l.answers.Push(a)
+	if l.gathered == 0 || a.limit < l.acks.due {
+		l.acks.due = a.limit
+	}
 	l.gathered++
 	l.awaited = l.awaited || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
 }
@@ -109,6 +116,7 @@ func (d *Loop) propose(l *ledgerLog) {
 				return
 			}
 			l.deferred = deferrable
+			l.acks.proposed(d.now)
 		}
 		if l.held = false; l.again > d.now {
 			l.held = true
@@ -161,20 +169,18 @@ func (d *Loop) withdrawn(l *ledgerLog) {
 	l.gathered = 0
 }
 
-// putOff tells whether what is queued can wait for something that can't, see deliverDelay.
+// putOff reports whether the queued events wait for more; see deliverDelay and ackDelay.
 func (l *ledgerLog) putOff(now time.Duration) bool {
-	if !l.book.Pending() || l.gathered > 0 || !l.book.OnlyDelivers(deliverRuns) {
-		l.lazyUntil = 0
-		return false
+	until := cmp.Or(l.lazyUntil, now+deliverDelay)
+	if l.gathered > 0 {
+		until = min(until, l.acks.due)
 	}
-	if l.lazyUntil == 0 {
-		l.lazyUntil = now + deliverDelay
+	l.lazyUntil = 0
+	if now < until && l.book.Pending() && (l.gathered == 0 && l.book.OnlyDelivers(deliverRuns) ||
+		l.gathered > 0 && l.gathered < maxDelayedAcks && l.deferrable()) {
+		l.lazyUntil = until
 	}
-	if now >= l.lazyUntil {
-		l.lazyUntil = 0
-		return false
-	}
-	return true
+	return l.lazyUntil != 0
 }
 
 // fold applies the ledger entries of a committed round and answers what waited for them.
@@ -230,14 +236,19 @@ func (d *Loop) distrust(l *ledgerLog, err error) {
 func (d *Loop) settle(l *ledgerLog, n int, code protocol.ErrorCode) {
 	for range n {
 		a := l.answers.Pop()
-		if a.nacked == nil || code != 0 {
-			d.answerNow(&a, code, "")
-			if a.nacked == nil && a.since != 0 && code == 0 {
-				d.latency.record(d.wallMs, a.since)
-			}
+		switch {
+		case code == 0 && a.nacked != nil:
+			d.letters.nackCommitted(&a)
 			continue
+		case code == 0 && a.con != nil:
+			d.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(d.frame[:0])
+			d.riders.reply(a.con, a.client, a.req, d.frame, d.real)
+		default:
+			d.answerNow(&a, code, "")
 		}
-		d.letters.nackCommitted(&a)
+		if a.since != 0 && code == 0 {
+			d.latency.record(d.wallMs, a.since)
+		}
 	}
 }
 

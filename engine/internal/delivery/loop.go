@@ -64,6 +64,7 @@ type Loop struct {
 	turn    container.Deque[*consumer] // consumers that may be sent something
 	saving  agenda[*consumer]          // see consumer.saves
 	waiting pullTimers
+	riders  piggyback
 	ids     deliveryIDs
 
 	scratch
@@ -158,6 +159,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
 	d.fetcher.Store, d.fetcher.Refusal = d.reads, d.s.cfg.Replica.readRefusal
 	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
+	d.riders.replies = &d.responder
 	d.compactor = newCompactor(d)
 	return d
 }
@@ -237,6 +239,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushed) {
 		if d.ledger.checkpointDue() {
 			d.checkpoint(d.ledger)
 		}
+		d.riders.expire(wal.Never)
 		at, due = d.standbyReads()
 	}
 	d.flush()
@@ -271,6 +274,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.spend()
 	d.expirePulls()
 	d.serveTurn()
+	d.riders.expire(d.real)
 	d.fetcher.Step(d.real, d.wallMs)
 	next = earliest(next, d.letters.tick(now))
 	next = earliest(next, d.txns.Tick(now))
@@ -305,7 +309,7 @@ func (d *Loop) dueFrozen() (next time.Duration, due bool) {
 // dueReal returns when a PULL, a fetch or a stalled reader is due, or 0. They use real time, which never stops.
 func (d *Loop) dueReal() time.Duration {
 	_, pull := d.waiting.first()
-	pull = earliest(pull, d.compactor.Next())
+	pull = earliest(pull, earliest(d.compactor.Next(), d.riders.next()))
 	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
 	if at = earliest(at, earliest(d.delays.next(), d.fileHolders.next())); at == 0 {
 		return 0

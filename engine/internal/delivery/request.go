@@ -214,8 +214,11 @@ func (d *Loop) onCredit(r *Request) {
 	}
 	res := con.credit.result(count, bytes)
 	d.frame = res.AppendOK(d.frame[:0])
-	r.Client.Complete(r.Req, d.frame)
-	d.flushLater(r.Client)
+	if m.Mode == protocol.CreditAdd {
+		d.riders.reply(con, r.Client, r.Req, d.frame, d.real)
+	} else {
+		d.Reply(r.Client, r.Req, d.frame)
+	}
 	con.creditAt = d.real
 	con.credited()
 	if con.ready.n > 0 || con.pool != nil || m.Mode == protocol.CreditSet { // another window may have another answer to what is too large for it
