@@ -11,12 +11,14 @@ import (
 )
 
 // A backlog in the page cache is sent from its files. The store reads only the heads of the records, which say enough
-// for leases and credit. The frames are those that sendStored would send.
+// for leases and credit. The frames are like those of sendStored.
 //
 // Only fresh messages go this way, and their consumer verifies the checksums. If the file was damaged after the store
 // verified it, the consumer disconnects. The redelivery is an ordinary read, which finds the damage.
 
 const (
+	// fileFrameBytes replaces frameBytes, since each frame from a file costs four system calls.
+	fileFrameBytes = 512 << 10
 	// fileHold is how long a reader keeps ranges that it does not use. They hold a descriptor, and the disk space of a
 	// segment that has been removed.
 	fileHold = time.Second
@@ -104,7 +106,7 @@ func (o *offer) takeHeads(p *partition, heads []wal.RecordHead, plain bool) (sen
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)
-		if i > 0 && (beginsRow(&head.Record) || length+head.Size > frameBytes ||
+		if i > 0 && (beginsRow(&head.Record) || length+head.Size > fileFrameBytes ||
 			!p.Continues(&head.Record, heads[i-1].Last()+1)) || !o.admits(sent, &h, plain) {
 			break
 		}
