@@ -26,8 +26,8 @@ func (x *responder) flushLater(client Client) {
 func (x *responder) flush() {
 	for _, client := range x.dirty {
 		delete(x.listed, client.ID())
-		client.Flush()
 	}
+	port.FlushAll(x.dirty)
 	clear(x.dirty)
 	x.dirty = x.dirty[:0]
 }
