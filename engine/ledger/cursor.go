@@ -307,7 +307,10 @@ func (c *Cursor) Ack(
 		return UnknownDelivery
 	}
 	if cumulative {
-		end, _ := c.win.find(min(seq, maxSequence) + 1)
+		end, found := c.win.find(seq)
+		if found {
+			end++
+		}
 		if progress {
 			return c.win.renewUpTo(end, delivery, roundUp(now+c.opts.Lease))
 		}

@@ -76,6 +76,11 @@ func (w *window) leases(end uint64, delivery DeliveryID, until time.Duration) le
 	if end > w.ringEnd() {
 		w.expand(end - 1)
 	}
+	return w.ringLeases(end, delivery, until)
+}
+
+// ringLeases is leases for an end that is not beyond the ring.
+func (w *window) ringLeases(end uint64, delivery DeliveryID, until time.Duration) leases {
 	return leases{w: w, pos: max(w.head, w.first), end: end, delivery: delivery, until: until}
 }
 

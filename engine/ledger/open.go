@@ -29,7 +29,7 @@ func (w *openSet) add(e entry) {
 // set moves the entry at pos to another state. Its delivery and deadline are set before it becomes leased.
 func (w *openSet) set(pos uint64, s state) {
 	w.leave(pos)
-	w.at(pos).state = s
+	w.slot(pos).state = s
 	w.count(s, 1)
 	if s == leased {
 		w.lease(pos)
@@ -79,8 +79,8 @@ func (w *openSet) in(seq Sequence, s state) (pos uint64, ok bool) {
 
 // leasedAt returns the position of seq if the owner holds that delivery of it.
 func (w *openSet) leasedAt(seq Sequence, delivery DeliveryID) (pos uint64, ok bool) {
-	pos, ok = w.in(seq, leased)
-	return pos, ok && w.at(pos).delivery == delivery && w.holds(pos)
+	pos, ok = w.find(seq)
+	return pos, ok && w.at(pos).state == leased && w.slot(pos).delivery == delivery && w.holds(pos)
 }
 
 // oldest returns the lowest sequence that is open or fresh.
@@ -128,7 +128,7 @@ func (w *window) renewUpTo(end uint64, delivery DeliveryID, until time.Duration)
 
 // ackUpTo acknowledges the leases before position end that began no later than delivery.
 func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *queue) Verdict {
-	verdict, l := UnknownDelivery, w.leases(min(end, w.ringEnd()), delivery, never)
+	verdict, l := UnknownDelivery, w.ringLeases(min(end, w.ringEnd()), delivery, never)
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		w.set(pos, acking)
 		events().ack(w.slot(pos).seq)
