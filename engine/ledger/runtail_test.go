@@ -94,7 +94,7 @@ func (w *twins) ackOldest(count int) {
 			n++
 		}
 		if d := acked[n-1]; count%3 == 0 {
-			w.both("cumulative ACK", func(b *bench) any { return b.c.Ack(d.seq, d.id, owner.Epoch, false, true, b.now) })
+			w.both("cumulative", func(b *bench) any { return b.c.Ack(d.seq, d.id, owner.Epoch, false, true, b.now) })
 		} else {
 			w.ack(acked[0], n)
 		}
