@@ -75,7 +75,7 @@ func (w *batchWorker) claim(l *lane) *lane {
 			break
 		}
 		if l.queue.Take(); m.Active() && m.lapsed != nil {
-			mb.splitFront(l, m)
+			mb.splitFront(l, m, nil)
 			continue
 		}
 		if !m.Active() || !m.turn.CompareAndSwap(0, begun) {

@@ -104,7 +104,7 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 	msg.part = part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
 	msg.cost, msg.startedAt, msg.renewed = uint32(cost), mb.tick, mb.tick
-	part.insert(msg, nil)
+	part.insert(nil, msg)
 	if mb.seat != nil {
 		mb.seat.arrived()
 	}

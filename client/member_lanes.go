@@ -102,7 +102,7 @@ func (mb *member) claim(l *lane, batch []*Message) (*lane, int) {
 		switch m := l.queue.Take(); {
 		case !m.Active():
 		case m.more > 0:
-			mb.splitFront(l, m)
+			n += mb.splitFront(l, m, batch[n:])
 		default:
 			batch[n] = m
 			n++

@@ -52,20 +52,18 @@ func (mb *member) lapse(m *Message, sequence uint64, done bool) {
 	mb.end(m, done)
 }
 
-// splitFront puts back a run that was taken from the front of a lane, with its first messages as ordinary ones.
-func (mb *member) splitFront(l *lane, m *Message) {
-	n := m.count()
-	if n > takeBatch+1 && m.lapsed == nil {
-		n = takeBatch
-	}
+// splitFront splits a run that was taken from the front of a lane. If it can fill batch and remain a run, it does so.
+// Otherwise its messages replace it in the lane. The result is the number of messages in batch.
+func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
 	m.run.Detach() // if it arrived for RunBatch
-	singles := mb.splitOff(make([]*Message, 0, takeBatch+1), m, n)
-	if m.Active() {
-		l.queue.PushFront(m)
+	if m.lapsed != nil || m.count() < len(batch)+2 {
+		for _, single := range slices.Backward(mb.split(make([]*Message, 0, takeBatch+1), m)) {
+			l.queue.PushFront(single)
+		}
+		return 0
 	}
-	for _, single := range slices.Backward(singles) {
-		l.queue.PushFront(single)
-	}
+	l.queue.PushFront(m)
+	return len(mb.splitOff(batch[:0], m, len(batch)))
 }
 
 // expectRuns returns the size of the smallest batch of a delivery that is kept whole, and widens the window for
@@ -150,6 +148,7 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	}
 	if s.Err() != nil {
 		mb.dropMalformed(m, s.Err())
+		clear(list[first:])
 		return list[:first]
 	}
 	if !active {
@@ -157,9 +156,7 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 		return list
 	}
 	singles := list[first:]
-	for _, single := range singles {
-		m.part.insert(single, m)
-	}
+	m.part.insert(m, singles...)
 	if n < m.count() {
 		m.run.Advance(&s)
 		m.Sequence, m.deliveryID = m.Sequence+uint64(n), m.deliveryID+uint64(n)
@@ -185,19 +182,23 @@ func (mb *member) dropMalformed(m *Message, cause error) {
 	mb.end(m, false)
 }
 
-// insert adds m to the unfinished messages before next, or at the end if that is nil.
-func (part *assigned) insert(m, next *Message) {
-	part.index.add(m)
-	if m.next = next; next == nil {
-		m.prev, part.tail = part.tail, m
-	} else {
-		m.prev, next.prev = next.prev, m
+// insert adds messages to the unfinished ones before next, or at the end if that is nil.
+func (part *assigned) insert(next *Message, messages ...*Message) {
+	back := &part.tail
+	if next != nil {
+		back = &next.prev
 	}
-	if m.prev == nil {
-		part.head = m
-	} else {
-		m.prev.next = m
+	last := *back
+	for _, m := range messages {
+		part.index.add(m)
+		if m.prev = last; last == nil {
+			part.head = m
+		} else {
+			last.next = m
+		}
+		last = m
 	}
+	last.next, *back = next, last
 }
 
 // remove takes m out of the unfinished messages.

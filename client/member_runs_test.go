@@ -180,11 +180,13 @@ func TestRenewals_ARefusalFindsItsMessageAfterTheRunWasSplit(t *testing.T) {
 		var messages []*Message
 		r.gate.during(t, r.broker, &r.sole().mu, &r.sole().sub.out, func() {
 			r.sole().onTick()
-			messages = r.take(t, 1, 1)
+			messages = r.take(t, 1, takeBatch)
 		})
 		r.await(t, "the renewals have their responses", func(mb *member) bool { return !mb.acks.pending() })
+		rest := make([]*Message, 100)
+		n, _ := r.Receive(testContext(t), rest)
+		r.ackAll(t, slices.DeleteFunc(append(messages, rest[:n]...), func(m *Message) bool { return !m.Active() }))
 		before, after := int(expired-1), int(100-expired)
-		r.ackAll(t, slices.Concat(messages, r.take(t, 2, before-1), r.take(t, expired+1, after)))
 		r.requireAcked(t, append(sequences(1, before), sequences(expired+1, after)...), 100)
 	}
 }
