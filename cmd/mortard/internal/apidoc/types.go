@@ -71,6 +71,7 @@ var clusterTypes = map[string]goType{
 		"p50_ms": doc("The median"),
 		"p99_ms": doc("The 99th percentile"),
 	}},
+	"httpapi.publishLatency": {about: "The time from reading a publish request to its response"},
 	"httpapi.history":        {about: "Recent samples of rates and backlog"},
 	"httpapi.sample":         {"The figures of one interval", fields{"time": timestamp}},
 	"httpapi.connectionList": {"A page of this node's client connections", fields{"total": total}},

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 	netclient "github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -45,6 +46,8 @@ type Options struct {
 	// Nodes returns the client address of each node of a cluster, by id.
 	Nodes func() map[int]string
 	Peers Peers
+	// Latency, if set, adds the publish latency to the history.
+	Latency *stat.Latency
 }
 
 // API is the handler for Prefix.
@@ -77,6 +80,7 @@ func New(opts Options) *API {
 	a.relay = relay{Peers: opts.Peers, nodes: opts.Nodes}
 	a.receivers = newReceivers(opts.Dial)
 	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}
+	a.monitor.Latency = opts.Latency
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
 	a.mux.HandleFunc("/", a.notFound)
 	serveDocument(a.mux, a.spec.OpenAPI())

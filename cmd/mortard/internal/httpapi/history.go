@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // Start begins to record the history. Close ends that.
@@ -50,6 +51,26 @@ type sample struct {
 	Due          uint64   `json:"due" doc:"Messages that are due and not acknowledged"`
 	Latency      *latency `json:"latency,omitempty" doc:"From publish to acknowledgement, over all topics; only a leader records it"`
 	Partial      bool     `json:"partial,omitempty" doc:"The figures may be too low: a sample has only the 1,000 busiest topics and groups"`
+
+	Publish *publishLatency `json:"publish_latency,omitempty" doc:"Over all topics; absent without publishes"`
+}
+
+type publishLatency struct {
+	P50      float64 `json:"p50_ms" doc:"The median"`
+	P99      float64 `json:"p99_ms" doc:"The 99th percentile"`
+	Queue    float64 `json:"queue_p99_ms" doc:"The 99th percentile of the wait for a write to begin"`
+	Flush    float64 `json:"flush_p99_ms" doc:"The 99th percentile of the write to this node's disk"`
+	Quorum   float64 `json:"quorum_p99_ms" doc:"The 99th percentile of the write to a majority of the nodes"`
+	Response float64 `json:"response_p99_ms" doc:"The 99th percentile of the time from commit to response"`
+	FlushMax float64 `json:"flush_max_ms" doc:"An upper bound of the slowest write to this node's disk"`
+}
+
+func publishLatencyOf(p monitor.PublishLatency) *publishLatency {
+	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
+	return &publishLatency{
+		ms(p.P50), ms(p.P99), ms(p.StageP99[stat.StageQueue]), ms(p.StageP99[stat.StageFlush]),
+		ms(p.StageP99[stat.StageQuorum]), ms(p.StageP99[stat.StageResponse]), ms(p.SlowestFlush),
+	}
 }
 
 func (a *API) getHistory(ctx context.Context, in *historyInput) (history, error) {
@@ -82,7 +103,10 @@ func (a *API) getHistory(ctx context.Context, in *historyInput) (history, error)
 		after = after.Add(time.Millisecond - 1) // the caller knows a sample's time to the millisecond
 	}
 	for _, p := range a.monitor.Points(sel, after) {
-		s := sample{msgjson.Time(p.Time), rounded(p.Published), rounded(p.Acknowledged), p.Due, nil, p.Partial}
+		s := sample{msgjson.Time(p.Time), rounded(p.Published), rounded(p.Acknowledged), p.Due, nil, p.Partial, nil}
+		if p.Publish.P99 > 0 && in.Topic == "" {
+			s.Publish = publishLatencyOf(p.Publish)
+		}
 		if p.Latency.Count > 0 && in.Topic == "" {
 			s.Latency = &latency{p.Latency.P50Ms, p.Latency.P99Ms}
 		}
