@@ -1,4 +1,4 @@
-// Command benchpage regenerates pages from the results of a mortarbench run: docs/perf.md, docs/perf-deployed.md, the
+// Command benchpage regenerates pages from the results of a mortarbench run: perf.md, perf-deployed.md, the
 // table in README.md, or the tables in docs/perf-features.md.
 package main
 
@@ -11,7 +11,7 @@ import (
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: benchpage RUN/results.jsonl docs/perf.md docs/perf-deployed.md README.md")
+		fmt.Fprintln(os.Stderr, "usage: benchpage RUN/results.jsonl PAGE...")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2:]); err != nil {
