@@ -1,3 +1,5 @@
+//go:build unix
+
 package tlsio
 
 import (
@@ -59,6 +61,13 @@ type countedWrites struct {
 func (c *countedWrites) Write(b []byte) (int, error) {
 	c.writes++
 	return c.Conn.Write(b)
+}
+
+func TestTakeBack_GoesBeforeAnAlertOfAFailedSeal(t *testing.T) {
+	s := Session{unsent: []byte("alert")}
+	if s.TakeBack([]byte("rest, ")); string(s.unsent) != "rest, alert" {
+		t.Errorf("unsent is %q", s.unsent)
+	}
 }
 
 func TestConn_RecordsShareWrites(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 )
 
@@ -121,12 +122,8 @@ func (s *Session) Flush(write func([]byte) (int, error)) (done bool, err error) 
 }
 
 // TakeBack returns the end of what the last Flush wrote to the unsent records, because it did not reach the socket.
-func (s *Session) TakeBack(rest []byte) {
-	if len(s.unsent) > 0 {
-		panic("tlsio: TakeBack after an incomplete Flush")
-	}
-	s.unsent = bytes.Clone(rest)
-}
+// An alert that was queued since then stays behind it.
+func (s *Session) TakeBack(rest []byte) { s.keep(slices.Concat(rest, s.unsent)) }
 
 // keep sets the unsent ciphertext. A small rest is copied, so that it does not hold a whole buffer for a slow reader.
 func (s *Session) keep(rest []byte) {
