@@ -242,7 +242,9 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 	}
 	began, before := cfg.Now(), set.rounds()
 	set.runInline(control)
-	if set.rounds() == before && !cfg.contention.high.Load() {
+	// Only writes lower the contention, so it is out of date once they have stopped.
+	writing := began-time.Duration(cfg.contention.ended.Load()) < 2*interval+slowFlush
+	if set.rounds() == before && !(writing && cfg.contention.high.Load()) {
 		return
 	}
 	// time.Sleep would round up to a millisecond.
