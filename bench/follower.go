@@ -19,7 +19,8 @@ const (
 func (l *caseList) followerCases(w string) {
 	nodes := mortardTarget(3)
 	l.each([]*target{nodes.with(map[string]any{"follower_offload_bytes": 0})}, w, "leader", kib, readClusterBacklog)
-	l.each([]*target{nodes}, w, "follower", kib, readClusterBacklog)
+	// One reader alone does not make the leader busy at the default threshold.
+	l.each([]*target{nodes.with(map[string]any{"follower_offload_bytes": 1})}, w, "follower", kib, readClusterBacklog)
 }
 
 // readClusterBacklog stores a backlog and has one new group after the other read it through the Go client. Other traffic first pushes it out
