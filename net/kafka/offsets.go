@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"math"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -26,11 +27,15 @@ const maxTimestampSince = 7
 // pastTheEnd is a sequence from which a read returns only the partition's extent.
 const pastTheEnd = math.MaxInt64
 
+// ownFlushWait bounds how long a request waits for this node to flush what it has acknowledged.
+const ownFlushWait = 3 * time.Second
+
 // extent is the range of a partition's committed sequences.
 type extent struct {
 	topic        *coord.Topic
 	partition    uint16
 	oldest, last uint64
+	flushed      uint64 // the last sequence that this node has flushed, stable or not
 	code         int16
 	// committed has last be the stable end.
 	committed bool
@@ -64,22 +69,39 @@ func (c *conn) measure(extents []extent) {
 	var probed []*extent
 	for i := range extents {
 		if e := &extents[i]; e.code == 0 {
-			r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd, Uncommitted: !e.committed}
-			c.read(&r)
-			e.oldest, e.last, e.code = r.Result.Oldest, r.Result.Last, readError(r.Code)
+			c.readExtent(e)
 			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
 		}
 	}
 	c.probe(probes)
-	leads := c.stillLeads()
+	deadline := time.Now().Add(ownFlushWait)
 	for i, e := range probed {
-		if !e.committed { // what the loop does not have yet may belong to an open transaction
-			e.last = max(e.last, probes[i].Committed)
+		switch acknowledged := probes[i].Committed; {
+		case !e.committed:
+			e.last = max(e.last, acknowledged)
+		case e.code == 0 && e.flushed < acknowledged: // only the loop can tell whether those records are stable
+			r := engine.Read{
+				Topic: e.topic, Partition: e.partition, From: acknowledged, MaxBytes: 1, Uncommitted: true,
+				Wait: max(time.Until(deadline), 0),
+			}
+			c.read(&r)
+			r.Release()
+			if c.readExtent(e); e.code == 0 && e.flushed < acknowledged {
+				e.code = api.ErrNotLeaderOrFollower // clients retry it
+			}
 		}
-		if !leads {
+	}
+	if !c.stillLeads() {
+		for _, e := range probed {
 			e.code = api.ErrNotLeaderOrFollower
 		}
 	}
+}
+
+func (c *conn) readExtent(e *extent) {
+	r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd, Uncommitted: !e.committed}
+	c.read(&r)
+	e.oldest, e.last, e.flushed, e.code = r.Result.Oldest, r.Result.Last, r.Extent.End, readError(r.Code)
 }
 
 func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {

@@ -88,6 +88,34 @@ func TestSlowLeader_CommitsOnTheOtherDisksAndStepsDown(t *testing.T) {
 	}
 }
 
+func TestSlowLeader_TheStableOffsetCoversAcknowledgedMessages(t *testing.T) {
+	s := startSickLeader(t, nil)
+	c := s.conn(s.leader)
+	latest := &kmsg.ListOffsetsRequest{Version: 2, IsolationLevel: 1, Topics: []kmsg.ListOffsetsRequestTopic{{
+		Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}},
+	}}}
+	harness.Check(t, s.disk.Slow(150*time.Millisecond))
+	var confirmed int64
+	for ; confirmed < 6; confirmed++ {
+		if code, err := answer(c, s.topic, "m"); code != 0 || err != nil {
+			break // it has stepped down
+		}
+	}
+	node := s.leader
+	await.True(t, "the leader lists the offset", func() bool {
+		resp, err := askKafka(site.Context(t), s.Node(node).KafkaAddr, latest)
+		if err != nil || resp.(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].ErrorCode != 0 {
+			t.Logf("node %d: %v %v", node, resp, err)
+			node = s.Leader()
+			return false
+		}
+		if got := resp.(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; got < confirmed {
+			t.Errorf("the stable offset is %d after %d acknowledged messages", got, confirmed)
+		}
+		return true
+	})
+}
+
 // waitingRequest is a Kafka request that may wait for the leader's disk, or for another request that does.
 type waitingRequest struct {
 	name        string
