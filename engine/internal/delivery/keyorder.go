@@ -97,7 +97,8 @@ func (d *Loop) learnKeys(rd *reader, budget *int) stop {
 		}
 		if kind == logread.Pending {
 			return stopReading
-		} else if kind == logread.Record {
+		}
+		if kind == logread.Record {
 			var err error
 			if key, err = d.keys.keyOf(rd.part, &d.hit.Record, seq); err != nil {
 				d.unreadable(rd, at, err)
