@@ -333,7 +333,7 @@ func (in *inspector) other() error {
 	isIndex := strings.HasSuffix(name, format.IndexSuffix) || strings.HasSuffix(name, format.KeyIndexSuffix)
 	cause := format.ErrMagic
 	switch {
-	case in.size == 0 && isSegment:
+	case in.size == 0 && (isSegment || isMetadata || name == format.LedgerActive):
 		cause = errUnwritten
 	case in.size == 0:
 		cause = format.ErrHeaderShort

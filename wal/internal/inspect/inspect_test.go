@@ -164,6 +164,7 @@ func TestInspect_SegmentDamage(t *testing.T) {
 		{"the directory tells another topic", "data/topics/4/1/00000000000000000007.mqs", func(b []byte) []byte { return b[:4096] },
 			[]string{"log *", "damage 0+0 the header names another stream*"}},
 		{"nothing at all", "", func([]byte) []byte { return nil }, []string{"damage 0+0 the file is empty*"}},
+		{"an empty ledger", "delivery.mql", func([]byte) []byte { return nil }, []string{"damage 0+0 the file is empty*"}},
 		{"another magic", "", func(b []byte) []byte {
 			b[0] = 'X'
 			return b
