@@ -537,7 +537,7 @@ func (c *conn) release() {
 	c.discardOutput()
 }
 
-// discardOutput empties the queue for good. The writing mutex is held.
+// discardOutput empties the queue permanently. The writing mutex is held.
 func (c *conn) discardOutput() {
 	c.mu.Lock()
 	c.cut = true
