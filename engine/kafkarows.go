@@ -16,3 +16,6 @@ func (e *Engine) KafkaRows(ctx context.Context) ([]coord.Row, error) { return e.
 
 // KafkaMembers returns the replicated table of the members of Kafka groups.
 func (e *Engine) KafkaMembers() coord.Table { return e.coord.KafkaMembers() }
+
+// KafkaGroups returns another table of Kafka groups; see coord.Coordinator.KafkaGroups.
+func (e *Engine) KafkaGroups() coord.Table { return e.coord.KafkaGroups() }

@@ -15,6 +15,7 @@ import (
 const (
 	kafkaTable        ledger.TableID = 3 // offsets
 	kafkaMembersTable ledger.TableID = 8
+	kafkaGroupsTable  ledger.TableID = 9
 )
 
 // maxEssentialRows is the largest write, in bytes, that a nearly full disk still takes.
@@ -34,6 +35,10 @@ type Table struct {
 
 // KafkaMembers returns the table of the members of Kafka groups. It may be written from feature.KafkaMembers on.
 func (c *Coordinator) KafkaMembers() Table { return Table{c.loops.Loops()[0], kafkaMembersTable} }
+
+// KafkaGroups returns the table of the types and configs of Kafka groups, and of the members of the consumer protocol.
+// It may be written from feature.KafkaGroupTypes on.
+func (c *Coordinator) KafkaGroups() Table { return Table{c.loops.Loops()[0], kafkaGroupsTable} }
 
 // WriteKafkaRows is Table.Write for the offsets of Kafka groups.
 func (c *Coordinator) WriteKafkaRows(rows []Row, done func(error)) {

@@ -60,6 +60,7 @@ var (
 	LogStart            = Feature{"log-start", 4, "a compacted partition has a start that only retention and purges move"}
 	AbortedRanges       = Feature{"aborted-ranges", 4, "aborted Kafka transactions are limited only by disk space"}
 	KafkaTransactionsV2 = Feature{"kafka-transactions-v2", 4, "Kafka's transaction.version 2: an epoch per transaction"}
+	KafkaGroupTypes     = Feature{"kafka-group-types", 4, "Kafka's consumer protocol, share groups and group configs"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -69,7 +70,7 @@ func All() []Feature {
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
 		KafkaMembers, AddedPartitions, Compaction, WriteOnce,
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
-		LogStart, AbortedRanges, KafkaTransactionsV2,
+		LogStart, AbortedRanges, KafkaTransactionsV2, KafkaGroupTypes,
 	}
 }
 

@@ -8,5 +8,8 @@ var (
 	KafkaOffsetsFull     = define("kafka.offsets_full", "Kafka offsets have reached their size limit, and commits that add to it are refused. Delete unused groups.")
 	KafkaOffsetsCorrupt  = define("kafka.offsets_corrupt", "A stored Kafka offset cannot be decoded, so no offsets are served. Keep the data directory and report a bug.")
 
+	KafkaGroupsCorrupt = define("kafka.groups_corrupt", "The stored type, configs or members of a Kafka group cannot "+
+		"be decoded, so no Kafka groups are served. Keep the data directory and report a bug.")
+
 	KafkaMembersNotStored = define("kafka.members_not_stored", "The members of a Kafka group could not be stored or read back, usually because they exceed a size limit. The group works, but rebalances when the leader changes.")
 )

@@ -81,10 +81,13 @@ var operations = []operation{
 	{&kmsg.SyncGroupRequest{Group: "billing"}, "consumer"},
 	{&kmsg.HeartbeatRequest{Group: "billing"}, "consumer"},
 	{&kmsg.LeaveGroupRequest{Group: "billing"}, "consumer"},
+	{&kmsg.ConsumerGroupHeartbeatRequest{Group: "billing", MemberID: "m", MemberEpoch: 1}, "consumer"},
 	{commitRequest("billing", "orders"), "consumer admin"},
 	{&kmsg.OffsetFetchRequest{Version: 1, Group: "billing", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}, "consumer admin"},
 	{&kmsg.OffsetFetchRequest{Version: 8, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "billing"}}}, "consumer admin"},
 	{&kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}, "consumer admin"},
+	{&kmsg.OffsetFetchRequest{Version: 9, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "billing"}}}, "consumer admin"},
+	{&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"billing"}}, "consumer admin"},
 	{&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}, "admin"},
 	{&kmsg.OffsetDeleteRequest{Group: "billing", Topics: []kmsg.OffsetDeleteRequestTopic{{
 		Topic: "orders", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, 1),

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/transactions"
 )
@@ -14,6 +15,8 @@ import (
 type route struct {
 	min, max    int16
 	beforeLogin bool
+	// level is the feature level from which the route is advertised. Below it, the handler must write nothing new.
+	level feature.Level
 	// serve is nil for Produce and ApiVersions, which are not decoded by kmsg.
 	serve func(*conn, kmsg.Request) kmsg.Response
 }
@@ -28,9 +31,15 @@ func serve[R kmsg.Request](s *Server, minVersion, maxVersion int16, handler func
 }
 
 // mount adds the routes of another package.
-func (s *Server) mount(routes []api.Route) {
+func (s *Server) mount(routes []api.Route) { s.mountFrom(feature.Feature{}, routes) }
+
+// mountFrom is mount for routes that are advertised only once a feature is enabled.
+func (s *Server) mountFrom(f feature.Feature, routes []api.Route) {
 	for _, r := range routes {
-		s.routes[r.Key] = route{min: r.Min, max: r.Max, serve: func(c *conn, req kmsg.Request) kmsg.Response { return r.Serve(&c.Call, req) }}
+		s.routes[r.Key] = route{
+			min: r.Min, max: r.Max, level: f.Level,
+			serve: func(c *conn, req kmsg.Request) kmsg.Response { return r.Serve(&c.Call, req) },
+		}
 	}
 }
 
@@ -57,6 +66,7 @@ func (s *Server) addRoutes() {
 	serve(s, 0, 1, (*conn).incrementalAlterConfigs)
 	serve(s, 0, 4, (*conn).describeLogDirs)
 	s.mount(s.groups.Routes())
+	s.mountFrom(feature.KafkaGroupTypes, s.groups.ConsumerRoutes())
 	s.mount(transactions.Routes(s.groups))
 	s.mount(notOffered)
 }
@@ -67,9 +77,14 @@ func (s *Server) apiVersions(h header) (header, kmsg.Response) {
 	if h.version > s.routes[h.key].max {
 		h.version, resp.ErrorCode = 0, api.ErrUnsupportedVersion
 	}
+	level := s.featureLevel()
 	for _, key := range slices.Sorted(maps.Keys(s.routes)) {
-		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MinVersion: s.routes[key].min, MaxVersion: s.routes[key].max})
+		if r := s.routes[key]; r.level <= level {
+			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
+				ApiKey: key, MinVersion: r.min, MaxVersion: r.max,
+			})
+		}
 	}
-	transactions.Advertise(resp, h.version, s.opts.Broker)
+	s.advertiseFeatures(resp, h.version, level)
 	return h, resp
 }

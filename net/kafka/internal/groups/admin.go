@@ -2,7 +2,6 @@ package groups
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
@@ -12,42 +11,6 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
-
-// summary describes a group at one moment.
-type summary struct {
-	name                   string
-	exists                 bool
-	state                  membership.State
-	generation             int32
-	protocolType, protocol string
-	members                []membership.Member
-	// topics are those with offsets or subscribers, sorted.
-	topics []string
-}
-
-// summarize describes a group from its offsets and, unless g is nil, its members.
-func summarize(name string, g *liveGroup, o *offsets, index topicIndex) summary {
-	s := summary{name: name, topics: o.topics(name, index)}
-	if s.exists = o.groups[name] != nil; s.exists {
-		s.protocolType = o.groups[name].protocolType
-	}
-	if g != nil {
-		protocolType, protocol := g.Protocol()
-		s.exists, s.state, s.generation, s.members = true, g.State(), g.Generation(), g.Members()
-		s.protocolType, s.protocol = cmp.Or(protocolType, s.protocolType), protocol
-		s.topics = append(s.topics, g.Topics()...)
-		slices.Sort(s.topics)
-		s.topics = slices.Compact(s.topics)
-	}
-	return s
-}
-
-// groupNames returns the sorted names of the groups with members or offsets.
-func groupNames(live map[string]*liveGroup, o *offsets) []string {
-	names := slices.AppendSeq(slices.Collect(maps.Keys(live)), maps.Keys(o.groups))
-	slices.Sort(names)
-	return slices.Compact(names)
-}
 
 // missingRight returns a right that the caller lacks for action on a whole group. Rights are granted per topic, so it needs them on all of the
 // group's topics. A group without topics, or one that does not exist, is open to those who may join it and to cluster administrators.
@@ -64,8 +27,8 @@ func missingRight(c *api.Call, action access.Action, group string, topics []stri
 	return need, false
 }
 
-// mayAccess is missingRight with an audit record for a refusal.
-func mayAccess(c *api.Call, action access.Action, group string, topics []string) bool {
+// MayAccess reports whether the caller may do action on a whole group with these topics. A refusal is audited.
+func MayAccess(c *api.Call, action access.Action, group string, topics []string) bool {
 	need, missing := missingRight(c, action, group, topics)
 	return !missing || c.May(need)
 }
@@ -86,15 +49,15 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 		var s summary
 		t, code := co.enter(c, name)
 		if code == 0 {
-			code = t.withOffsets(func(o *offsets) { s = summarize(name, t.groups[name], o, c.View.Registry) })
+			code = t.withOffsets(func(o *offsets) { s = t.census(o, c.View.Registry).summarize(name) })
 		}
-		if code == 0 && !mayAccess(c, access.DescribeGroup, name, s.topics) {
+		if code == 0 && !MayAccess(c, access.DescribeGroup, name, s.topics) {
 			code = api.ErrGroupAuthorizationFailed
 		}
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		if out.Group, out.ErrorCode = name, code; code == 0 {
 			if s.describe(&out); req.IncludeAuthorizedOperations {
-				out.AuthorizedOperations = s.operations(c)
+				out.AuthorizedOperations = Operations(c, name, s.topics)
 			}
 		}
 		resp.Groups = append(resp.Groups, out)
@@ -102,14 +65,14 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 	return resp
 }
 
-// operations returns the caller's rights on the group as a bit set of Kafka's ACL operations.
-func (s *summary) operations(c *api.Call) (set int32) {
+// Operations returns the caller's rights on a group as a bit set of Kafka's ACL operations.
+func Operations(c *api.Call, group string, topics []string) (set int32) {
 	for action, operations := range map[access.Action]int32{
 		access.DescribeGroup: 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs,
 		access.Join:          1 << kmsg.ACLOperationRead,
 		access.ManageGroup:   1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationAlterConfigs,
 	} {
-		if _, missing := missingRight(c, action, s.name, s.topics); !missing {
+		if _, missing := missingRight(c, action, group, topics); !missing {
 			set |= operations
 		}
 	}
@@ -117,14 +80,14 @@ func (s *summary) operations(c *api.Call) (set int32) {
 }
 
 func (s *summary) describe(out *kmsg.DescribeGroupsResponseGroup) {
-	if !s.exists {
+	if !s.exists || s.kind != classicType {
 		out.State = "Dead"
 		return
 	}
-	out.State, out.ProtocolType = s.state.String(), s.protocolType
+	out.State, out.ProtocolType = s.state, s.protocolType
 	for _, m := range s.members {
 		member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.MemberID, InstanceID: nullable(m.InstanceID), ClientID: m.ClientID, ClientHost: "/" + m.Host}
-		if member.MemberAssignment = m.Assignment; s.state == membership.Stable {
+		if member.MemberAssignment = m.Assignment; s.state == membership.Stable.String() {
 			out.Protocol, member.ProtocolMetadata = s.protocol, m.Metadata
 		}
 		out.Members = append(out.Members, member)
@@ -140,8 +103,9 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 	t, code := co.serving(c)
 	if code == 0 {
 		code = t.withOffsets(func(o *offsets) {
-			for _, name := range groupNames(t.groups, o) {
-				all = append(all, summarize(name, t.groups[name], o, c.View.Registry))
+			known := t.census(o, c.View.Registry)
+			for _, name := range known.names() {
+				all = append(all, known.summarize(name))
 			}
 		})
 	}
@@ -149,17 +113,35 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 		resp.ErrorCode = api.ErrCoordinatorNotAvailable // NOT_COORDINATOR is not defined for this request
 		return resp
 	}
-	states := map[string]bool{}
-	for _, state := range req.StatesFilter {
-		states[strings.ToLower(strings.TrimSpace(state))] = true
-	}
+	hasState, hasType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 	for _, s := range all {
-		_, hidden := missingRight(c, access.DescribeGroup, s.name, s.topics)
-		if state := s.state.String(); s.exists && !hidden && (len(states) == 0 || states[strings.ToLower(state)]) {
-			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: s.name, ProtocolType: s.protocolType, GroupState: state})
+		if !s.exists || !hasType(s.kind.String()) {
+			continue
+		}
+		if s.kind == shareType && co.shares != nil {
+			if s.state, s.topics, code = co.shares.Summary(c, s.name); code == codeGroupIDNotFound {
+				continue
+			} else if code != 0 {
+				resp.ErrorCode, resp.Groups = api.ErrCoordinatorNotAvailable, nil
+				return resp
+			}
+		}
+		if _, hidden := missingRight(c, access.DescribeGroup, s.name, s.topics); !hidden && hasState(s.state) {
+			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{
+				Group: s.name, ProtocolType: s.protocolType, GroupState: s.state, GroupType: s.kind.String(),
+			})
 		}
 	}
 	return resp
+}
+
+// filterOf returns a test for the names in a filter of ListGroups. An empty filter passes everything.
+func filterOf(names []string) func(string) bool {
+	wanted := map[string]bool{}
+	for _, name := range names {
+		wanted[strings.ToLower(strings.TrimSpace(name))] = true
+	}
+	return func(name string) bool { return len(wanted) == 0 || wanted[strings.ToLower(name)] }
 }
 
 func (co *Coordinator) deleteGroups(c *api.Call, req *kmsg.DeleteGroupsRequest) kmsg.Response {
@@ -175,20 +157,25 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 	if code != 0 {
 		return code
 	}
+	var isShare bool
+	var written *rowBatch
 	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
+		if isShare = t.typeOf(name) == shareType; isShare {
+			return nil
+		}
 		g, staged := t.groups[name], t.staged.byGroup(groupKey(name))[name]
-		s := summarize(name, g, o, c.View.Registry)
+		s := t.census(o, c.View.Registry).summarize(name)
 		for _, p := range staged {
 			if topic := p.in(c.View.Registry); topic != nil {
 				s.topics = append(s.topics, topic.Name)
 			}
 		}
 		switch {
-		case !mayAccess(c, access.ManageGroup, name, s.topics):
+		case !MayAccess(c, access.ManageGroup, name, s.topics):
 			code = api.ErrGroupAuthorizationFailed
 		case !s.exists:
 			code = codeGroupIDNotFound
-		case len(s.members) > 0:
+		case len(s.members) > 0 || t.catalog.occupied(name) != nil:
 			code = codeNonEmptyGroup
 		default:
 			if retry = t.staged.supersede(o, name, nil, staged); retry != nil {
@@ -197,10 +184,15 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 			if o.removeGroup(name); g != nil {
 				t.forget(g)
 			}
+			t.catalog.clearType(name)
+			written = t.catalog.written[name]
 		}
 		return nil
 	})
-	if code = cmp.Or(failed, code); code == 0 {
+	if failed == 0 && isShare {
+		code = co.deleteShare(c, t, name)
+	}
+	if code = cmp.Or(failed, t.awaitRows(written), code); code == 0 {
 		c.Session.Changed(access.Change{Op: "group.delete", Group: name, Detail: "protocol=kafka"})
 	}
 	return code

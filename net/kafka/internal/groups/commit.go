@@ -69,7 +69,10 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 	if len(located) == 0 {
 		return resp
 	}
-	code := t.commit(req.Group, identity(req.MemberID, req.InstanceID), req.Generation, commits)
+	code := t.commit(req.Group, committer{
+		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
+		classicOnly: req.Version < memberEpochsSince, topics: topicsOf(&c.View),
+	}, commits)
 	// A consumer that assigns partitions itself commits the same way, all the time. Only a user who cannot be one is audited.
 	for _, topic := range reset {
 		if code == 0 && len(commits) > 0 && !c.Session.Allowed(access.Need{Action: access.Join, Topic: topic, Group: req.Group}) {
@@ -90,24 +93,12 @@ func tooLong(metadata string) bool {
 	return units > maxMetadataLen
 }
 
-// exists reports whether a group has, or lately had, members or offsets. The caller holds mu.
-func (t *term) exists(group string, o *offsets) bool {
-	return t.groups[group] != nil || o.groups[group] != nil
-}
-
 // commit returns 0 when the offsets are committed.
-func (t *term) commit(group string, id membership.Identity, generation int32, commits map[partition]offset) int16 {
+func (t *term) commit(group string, from committer, commits map[partition]offset) int16 {
 	var refused int16
 	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
-		if generation >= 0 && !t.exists(group, o) {
-			refused = int16(membership.IllegalGeneration)
-			return nil
-		}
 		var protocolType string
-		refused = t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code {
-			protocolType, _ = g.Protocol()
-			return g.Commit(now, id, generation)
-		})
+		protocolType, refused = t.admitCommit(o, group, from, commits)
 		if refused == 0 && o.fits(group, commits) {
 			retry = t.staged.supersede(o, group, commits, nil)
 		}
@@ -174,7 +165,7 @@ func (t *term) deleteOffsets(group string, doomed map[string][]partition) (subsc
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
 		g := t.groups[group]
-		if !t.exists(group, o) {
+		if !t.exists(group, o) || t.typeOf(group) == shareType {
 			code = codeGroupIDNotFound
 			return nil
 		}
@@ -184,9 +175,14 @@ func (t *term) deleteOffsets(group string, doomed map[string][]partition) (subsc
 				return nil
 			}
 		}
+		var consumed []string
+		if consumers := t.catalog.occupied(group); consumers != nil {
+			consumed = consumers.Topics()
+		}
 		gone := map[partition]bool{}
 		for topic, partitions := range doomed {
-			if subscribed[topic] = g != nil && g.Subscribed(topic); subscribed[topic] {
+			_, found := slices.BinarySearch(consumed, topic)
+			if subscribed[topic] = found || g != nil && g.Subscribed(topic); subscribed[topic] {
 				continue
 			}
 			for _, p := range partitions {

@@ -1,4 +1,5 @@
-// Package groups is the group coordinator of the Kafka listener. It serves the requests of the classic group protocol and keeps the offsets.
+// Package groups is the group coordinator of the Kafka listener. It serves the classic and the consumer protocol, and
+// keeps the offsets, types and configs of all groups.
 //
 // Offsets and members live in tables of the ledger, which are replicated, checkpointed and recovered with it.
 package groups
@@ -22,16 +23,21 @@ const (
 	// watchEvery bounds how long a request keeps waiting on a node that has lost its leadership. It is short
 	// enough for the request to get NOT_COORDINATOR before the listener closes its connection.
 	watchEvery = 250 * time.Millisecond
+	// memberEpochsSince is the first version of OffsetCommit and OffsetFetch for the consumer protocol.
+	memberEpochsSince = 9
 )
 
 // Kafka's error codes for groups, beside those of packages api and membership.
 const (
-	codeOffsetMetadataTooLarge  int16 = 12
-	codeInvalidGroupID          int16 = 24
-	codeInvalidCommitOffsetSize int16 = 28
-	codeNonEmptyGroup           int16 = 68
-	codeGroupIDNotFound         int16 = 69
-	codeGroupSubscribedToTopic  int16 = 86
+	codeOffsetMetadataTooLarge   int16 = 12
+	codeLoadInProgress           int16 = 14
+	codeInvalidGroupID           int16 = 24
+	codeInvalidCommitOffsetSize  int16 = 28
+	codeNonEmptyGroup            int16 = 68
+	codeGroupIDNotFound          int16 = 69
+	codeGroupSubscribedToTopic   int16 = 86
+	codeUnsupportedAssignor      int16 = 112
+	codeInvalidRegularExpression int16 = 128
 )
 
 // Coordinator serves Kafka groups while this node leads. Its methods are safe for concurrent use.
@@ -40,6 +46,9 @@ type Coordinator struct {
 	log     *slog.Logger
 	stop    chan struct{}
 	workers sync.WaitGroup
+
+	shares   Shares // nil if share groups are not served
+	patterns patternCache
 
 	mu     sync.Mutex
 	closed bool
@@ -69,8 +78,8 @@ func New(view func() engine.View, log *slog.Logger) *Coordinator {
 func (co *Coordinator) Routes() []api.Route {
 	return []api.Route{
 		api.Handle(0, 9, co.joinGroup), api.Handle(0, 5, co.syncGroup), api.Handle(0, 4, co.heartbeat), api.Handle(0, 5, co.leaveGroup),
-		api.Handle(1, 8, co.offsetCommit), api.Handle(1, 8, co.offsetFetch), api.Handle(0, 0, co.offsetDelete),
-		api.Handle(0, 5, co.describeGroups), api.Handle(0, 4, co.listGroups), api.Handle(0, 2, co.deleteGroups),
+		api.Handle(1, 9, co.offsetCommit), api.Handle(1, 9, co.offsetFetch), api.Handle(0, 0, co.offsetDelete),
+		api.Handle(0, 5, co.describeGroups), api.Handle(0, 5, co.listGroups), api.Handle(0, 2, co.deleteGroups),
 	}
 }
 
@@ -124,8 +133,11 @@ func (co *Coordinator) current() *term {
 		if co.leadership, co.term = now, nil; now.engine != nil {
 			t := newTerm(now.engine, co.log)
 			t.staged = now.engine.KafkaTransactions
-			co.term, t.roster = t, newRoster(now.engine.KafkaMembers(), v.ClusterID, storesMembers(now.engine), co.log)
+			t.roster = newRoster(v.Engine.KafkaMembers(), v.ClusterID, enabled(v.Engine, feature.KafkaMembers), co.log)
+			t.store = catalogStore{v.Engine.KafkaGroups(), v.ClusterID, enabled(v.Engine, feature.KafkaGroupTypes)}
+			co.term = t
 			co.workers.Go(func() { t.resume() }) // sessions run out even if no request comes
+			co.workers.Go(t.loadCatalog)
 		}
 	}
 	return co.term
@@ -136,8 +148,8 @@ func coordinates(v *engine.View) bool {
 		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
 }
 
-func storesMembers(e *engine.Engine) func() bool {
-	return func() bool { return feature.Level(e.View().Registry.FeatureLevel()) >= feature.KafkaMembers.Level }
+func enabled(e *engine.Engine, f feature.Feature) func() bool {
+	return func() bool { return feature.Level(e.View().Registry.FeatureLevel()) >= f.Level }
 }
 
 // topics returns the current topics, or nil unless this node can be sure of them.

@@ -54,6 +54,9 @@ func (co *Coordinator) fetchGroup(
 	t, code := co.enter(c, req.Group)
 	if code == 0 {
 		failed := t.withOffsets(func(o *offsets) {
+			if code = t.admitFetch(req.Group, text(req.MemberID), req.MemberEpoch); code != 0 {
+				return
+			}
 			if stored = maps.Clone(o.of(req.Group)); requireStable {
 				staged, code = unstable(c, req.Group)
 			}
@@ -62,7 +65,7 @@ func (co *Coordinator) fetchGroup(
 	}
 	if req.Topics == nil && code == 0 {
 		req.Topics = describable(c, req.Group, stored)
-		if len(req.Topics) == 0 && !mayAccess(c, access.DescribeGroup, req.Group, nil) {
+		if len(req.Topics) == 0 && !MayAccess(c, access.DescribeGroup, req.Group, nil) {
 			code = api.ErrGroupAuthorizationFailed
 		}
 	}

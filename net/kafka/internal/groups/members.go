@@ -2,6 +2,7 @@ package groups
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"slices"
 	"strings"
@@ -33,11 +34,10 @@ func (co *Coordinator) asPeer(c *api.Call, group string) (*term, int16) {
 		return t, code
 	}
 	var topics []string
-	t.ask(group, func(g *membership.Group, _ time.Duration) membership.Code {
-		topics = g.Topics()
-		return 0
-	})
-	if !mayAccess(c, access.Join, group, topics) {
+	if code = t.withCatalog(group, func(*catalog) { topics = t.subscribedTopics(group) }); code != 0 {
+		return nil, code
+	}
+	if !MayAccess(c, access.Join, group, topics) {
 		return nil, api.ErrGroupAuthorizationFailed
 	}
 	return t, 0
@@ -92,6 +92,10 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	}
 	if j.MemberID == "" {
 		j.NewID = newMemberID(j.InstanceID, c.ClientID)
+	}
+	failed := t.withCatalog(req.Group, func(*catalog) { code = t.prepareClassic(req.Group, &j) })
+	if code = cmp.Or(failed, code); code != 0 {
+		return refusal(code)
 	}
 	c.Release()
 	return t.await(req.Group, j.MemberID == "", func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
@@ -170,18 +174,34 @@ func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg
 	if resp.ErrorCode = code; code != 0 {
 		return resp
 	}
-	leave := func(id membership.Identity) int16 {
-		return t.ask(req.Group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
-	}
-	if req.Version < 3 {
-		resp.ErrorCode = leave(membership.Identity{MemberID: req.MemberID})
-	}
+	failed := t.withCatalog(req.Group, func(*catalog) {
+		if req.Version < 3 {
+			resp.ErrorCode = t.leave(req.Group, membership.Identity{MemberID: req.MemberID})
+		}
+	})
 	for _, m := range req.Members {
-		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{
-			MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: leave(identity(m.MemberID, m.InstanceID)),
+		if failed != 0 {
+			break
+		}
+		out := kmsg.LeaveGroupResponseMember{MemberID: m.MemberID, InstanceID: m.InstanceID}
+		failed = t.withCatalog(req.Group, func(*catalog) {
+			out.ErrorCode = t.leave(req.Group, identity(m.MemberID, m.InstanceID))
 		})
+		resp.Members = append(resp.Members, out)
+	}
+	if failed != 0 {
+		resp.ErrorCode, resp.Members = failed, nil
 	}
 	return resp
+}
+
+// leave removes a member of either protocol: admin clients send LeaveGroup for both. The caller holds mu.
+func (t *term) leave(group string, id membership.Identity) int16 {
+	code := t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
+	if g := t.catalog.occupied(group); g != nil && code == int16(membership.UnknownMember) {
+		t.catalog.step(g, func(time.Duration) { code = int16(g.Remove(id.MemberID, id.InstanceID)) })
+	}
+	return code
 }
 
 func identity(memberID string, instanceID *string) membership.Identity {

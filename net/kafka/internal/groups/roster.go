@@ -90,17 +90,23 @@ func (r *roster) read(ctx context.Context) ([]coord.Row, error) {
 	if !r.enabled() {
 		return nil, nil
 	}
+	return readSettled(ctx, r.table)
+}
+
+// readSettled returns a table's rows after a write that changes nothing, which commits after all earlier ones.
+func readSettled(ctx context.Context, table rosterTable) ([]coord.Row, error) {
 	const noGroup = "\x00"
-	barrier := r.submit(coord.Row{Key: noGroup})
+	barrier := make(chan error, 1)
+	table.Write([]coord.Row{{Key: noGroup}}, func(err error) { barrier <- err })
 	select {
-	case <-barrier.done:
+	case err := <-barrier:
+		if err != nil {
+			return nil, err
+		}
+		return table.Rows(ctx)
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if barrier.err != nil {
-		return nil, barrier.err
-	}
-	return r.table.Rows(ctx)
 }
 
 func (r *roster) submit(row coord.Row) *rosterWrite {

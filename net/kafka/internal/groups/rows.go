@@ -2,7 +2,6 @@ package groups
 
 import (
 	"encoding/binary"
-	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -115,5 +114,5 @@ func decodeRow(r coord.Row) (decodedRow, error) {
 		d.offset = offset{int64(be.Uint64(value[1:])), int32(be.Uint32(value[9:])), string(value[offsetHeader:])}
 		return d, nil
 	}
-	return d, fmt.Errorf("malformed row with key %q and a value of %d bytes", r.Key, len(r.Value))
+	return d, malformed(r)
 }

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -21,7 +22,25 @@ type report struct {
 
 // Stats describes the groups, sorted by name, as far as q's Topic and Group select them. e is this node's engine, whether or not it leads.
 func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
-	index := co.view().Registry
+	list, err := co.offsetGroupStats(ctx, e, q)
+	if err != nil || co.shares == nil {
+		return list, err
+	}
+	shares, err := co.shares.Stats(ctx, e, q)
+	if err != nil {
+		return nil, err
+	}
+	list = append(list, shares...)
+	slices.SortFunc(list, func(a, b stat.KafkaGroup) int { return cmp.Compare(a.Group, b.Group) })
+	return list, nil
+}
+
+// offsetGroupStats is Stats without the share groups.
+func (co *Coordinator) offsetGroupStats(
+	ctx context.Context, e *engine.Engine, q coord.Query,
+) ([]stat.KafkaGroup, error) {
+	view := co.view()
+	index := view.Registry
 	if index == nil {
 		return nil, nil
 	}
@@ -41,7 +60,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 	}
 	list := make([]stat.KafkaGroup, len(reports))
 	for i, r := range reports {
-		if list[i] = r.stats(topics); t == nil {
+		if list[i] = r.stats(topics, topicsOf(&view)); t == nil {
 			list[i].State = stat.KafkaStateUnknown
 		}
 	}
@@ -49,7 +68,7 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 }
 
 // collect uses the term's offsets if they are loaded, and otherwise reads the table. It never waits for a commit. t is nil on a follower.
-func collect(ctx context.Context, t *term, table table, index topicIndex, q coord.Query) (reports []report, err error) {
+func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q coord.Query) ([]report, error) {
 	var o *offsets
 	if t != nil {
 		t.mu.Lock()
@@ -57,44 +76,51 @@ func collect(ctx context.Context, t *term, table table, index topicIndex, q coor
 		t.mu.Unlock()
 	}
 	if o == nil {
-		rows, err := table.KafkaRows(ctx)
+		rows, err := e.KafkaRows(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if o, err = decodeOffsets(table, rows); err != nil {
+		if o, err = decodeOffsets(e, rows); err != nil {
 			return nil, err
 		}
 	}
-	var live map[string]*liveGroup
+	records, err := storedRecords(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	all := census{offsets: o, index: index, records: records}
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		live = t.groups
+		if all.classic = t.groups; t.catalog.usable() {
+			all = t.census(o, index)
+		}
 	}
+	var reports []report
 	names := []string{q.Group}
 	if q.Group == "" {
-		names = groupNames(live, o)
+		names = all.names()
 	}
 	for _, name := range names {
-		s := summarize(name, live[name], o, index)
-		if (live[name] != nil || len(s.topics) > 0) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
+		s, live := all.summarize(name), all.classic[name] != nil || all.consumers[name] != nil
+		if (live || len(s.topics) > 0) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
+			s.consumers = all.consumerMembers(name)
 			reports = append(reports, report{s, maps.Clone(o.of(name))})
 		}
 	}
 	return reports, nil
 }
 
-func (r *report) stats(topics map[string]*coord.TopicStats) stat.KafkaGroup {
+func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource) stat.KafkaGroup {
 	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
 		Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
 	}
 	switch r.state {
-	case membership.Empty:
+	case membership.Empty.String():
 		g.State = "empty"
-	case membership.Stable:
+	case membership.Stable.String():
 		g.State = "stable"
-	default:
 	}
 	for _, m := range r.members {
 		g.Members = append(g.Members, stat.KafkaMember{
@@ -102,6 +128,7 @@ func (r *report) stats(topics map[string]*coord.TopicStats) stat.KafkaGroup {
 		})
 	}
 	owners := r.owners(topics)
+	r.addConsumers(&g, owners, source)
 	for _, name := range r.topics {
 		t := topics[name]
 		if t == nil {
@@ -125,6 +152,21 @@ func (r *report) stats(topics map[string]*coord.TopicStats) stat.KafkaGroup {
 		g.Topics = append(g.Topics, out)
 	}
 	return g
+}
+
+// addConsumers adds the members of the consumer protocol. One that is giving a partition up still owns it.
+func (r *report) addConsumers(g *stat.KafkaGroup, owners map[partition]string, source topicSource) {
+	topics := source.byID(r.topics)
+	for _, m := range r.consumers {
+		g.Members = append(g.Members, stat.KafkaMember{
+			ID: m.id, InstanceID: m.instanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
+		})
+		for _, p := range slices.Concat(m.assigned, m.revoking) {
+			if t := topics[p.Topic]; t != nil {
+				owners[partition{t.Incarnation, t.ID, uint16(p.Index)}] = m.id
+			}
+		}
+	}
 }
 
 // owners returns the member id of each assigned partition.

@@ -30,6 +30,7 @@ type term struct {
 	began time.Time
 
 	roster *roster
+	store  catalogStore
 	staged stagedOffsets
 	// ctx is cancelled, under mu, when the term ends.
 	ctx    context.Context
@@ -38,6 +39,9 @@ type term struct {
 	// loading is held while the offsets are loaded. It is taken before mu.
 	loading sync.Mutex
 	corrupt bool
+	// loadingCatalog is the same for the catalog. Replacing the catalog needs both it and mu.
+	loadingCatalog sync.Mutex
+	catalogCorrupt bool
 
 	// mu makes a commit's generation check and its place in the log one step.
 	mu         sync.Mutex
@@ -46,6 +50,7 @@ type term struct {
 	waiting    map[membership.Ticket]chan<- membership.Reply
 	lastTicket membership.Ticket
 	offsets    *offsets // nil until first needed
+	catalog    *catalog // likewise
 	warnedFull time.Time
 }
 
@@ -62,6 +67,7 @@ func newTerm(t table, log *slog.Logger) *term {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &term{
 		table: t, log: log, began: time.Now(), ctx: ctx, cancel: cancel,
+		store:  catalogStore{enabled: func() bool { return false }},
 		groups: map[string]*liveGroup{}, budget: membership.Budget{Limit: maxMemberBytes}, waiting: map[membership.Ticket]chan<- membership.Reply{},
 	}
 }
@@ -71,6 +77,7 @@ func (t *term) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.cancel()
+	t.catalog.stopTimers()
 	for _, g := range t.groups {
 		g.timer.Stop()
 	}
@@ -143,9 +150,14 @@ func (t *term) askLocked(name string, f func(g *membership.Group, now time.Durat
 // await runs a Join or a Sync and waits for its reply. Only a Join creates the group.
 func (t *term) await(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
 	reply := make(chan membership.Reply, 1)
+	if create {
+		t.loadCatalog()
+	}
 	t.mu.Lock()
 	g, missing := t.groups[name], membership.UnknownMember
-	if create {
+	if create && t.classicMustWait(name) {
+		g, missing = nil, membership.Code(codeLoadInProgress)
+	} else if create {
 		g, missing = t.open(name), membership.GroupFull
 	}
 	if g == nil {
@@ -172,11 +184,12 @@ func refusal(code int16) membership.Reply {
 }
 
 // withOffsets runs f under mu and returns 0 once everything that f read or changed is committed. With any other code, f's results are void and
-// its changes may or may not take effect.
+// its changes may or may not take effect. f may also use the catalog, whose rows are not waited for.
 func (t *term) withOffsets(f func(o *offsets)) int16 {
+	t.loadCatalog()
 	o := t.load()
 	t.mu.Lock()
-	if o == nil || o.failed.Load() || t.ctx.Err() != nil {
+	if o == nil || o.failed.Load() || !t.catalog.usable() {
 		t.mu.Unlock()
 		return t.unavailable()
 	}
@@ -262,8 +275,11 @@ func (t *term) sweep(topics func() topicIndex) {
 	code := t.withOffsets(func(o *offsets) {
 		if index := topics(); index != nil {
 			staged := t.staged.byGroup("")
-			inUse := func(name string) bool { return t.groups[name] != nil || staged[name] != nil }
+			inUse := func(name string) bool {
+				return t.groups[name] != nil || t.catalog.consumers[name] != nil || staged[name] != nil
+			}
 			expired = o.sweep(index, inUse, time.Since(t.began) > expiryGrace)
+			t.catalog.sweep(o)
 		}
 	})
 	if code == 0 {

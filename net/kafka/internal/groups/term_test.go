@@ -92,7 +92,7 @@ func (r *rig) failOver() {
 }
 
 func (r *rig) set(group string, next int64) int16 {
-	return r.commit(group, membership.Identity{}, -1, map[partition]offset{first: {next: next}})
+	return r.commit(group, committer{epoch: -1}, map[partition]offset{first: {next: next}})
 }
 
 // get returns an offset, -1 if there is none, or an error code below that.
@@ -269,7 +269,7 @@ func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 
 func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
 	withRig(t, func(r *rig) {
-		code := r.commit("g", membership.Identity{MemberID: "m"}, 3, map[partition]offset{first: {next: 5}})
+		code := r.commit("g", committer{Identity: membership.Identity{MemberID: "m"}, epoch: 3}, map[partition]offset{first: {next: 5}})
 		expect(r, membership.Code(code), membership.IllegalGeneration)
 		expect(r, len(r.table.rows), 0)
 	})
@@ -282,10 +282,10 @@ func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 		for i := range uint16(maxOffsetBytes / cost("large", text)) {
 			large[partition{topic: 1, index: i}] = offset{metadata: text}
 		}
-		expect(r, r.commit("large", membership.Identity{}, -1, large), 0)
+		expect(r, r.commit("large", committer{epoch: -1}, large), 0)
 		counted := r.offsets.bytes
 		r.failOver()
-		expect(r, r.commit("more", membership.Identity{}, -1, map[partition]offset{first: {metadata: text}}), codeInvalidCommitOffsetSize)
+		expect(r, r.commit("more", committer{epoch: -1}, map[partition]offset{first: {metadata: text}}), codeInvalidCommitOffsetSize)
 		expect(r, r.offsets.bytes, counted)
 		expect(r, r.set("g", 2), 0)
 	})

@@ -78,7 +78,7 @@ func stage(
 		done(allowed)
 		return 0
 	}
-	refused := admitOffsets(t, o, req, commits)
+	refused := admitOffsets(c, t, o, req, commits)
 	return c.Transactions(func(m *kafkatxn.Machine) {
 		if refused == 0 {
 			m.Stage(caller, offsetRows(req.Group, commits), done)
@@ -90,15 +90,13 @@ func stage(
 }
 
 // admitOffsets returns 0 if the group accepts a transaction's offsets. The caller holds t.mu.
-func admitOffsets(t *term, o *offsets, req *kmsg.TxnOffsetCommitRequest, commits map[partition]offset) int16 {
-	if req.Generation >= 0 && !t.exists(req.Group, o) {
-		return int16(membership.IllegalGeneration)
-	}
-	var protocolType string
-	code := t.askLocked(req.Group, func(g *membership.Group, now time.Duration) membership.Code {
-		protocolType, _ = g.Protocol()
-		return admitTransactional(g, now, identity(req.MemberID, req.InstanceID), req.Generation)
-	})
+func admitOffsets(
+	c *api.Call, t *term, o *offsets, req *kmsg.TxnOffsetCommitRequest, commits map[partition]offset,
+) int16 {
+	protocolType, code := t.admitCommit(o, req.Group, committer{
+		Identity: identity(req.MemberID, req.InstanceID), epoch: req.Generation,
+		transactional: true, topics: topicsOf(&c.View),
+	}, commits)
 	if code != 0 {
 		return code
 	}

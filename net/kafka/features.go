@@ -1,0 +1,54 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+)
+
+// zeroMinimumSince is the first version of ApiVersions whose clients accept a feature with a minimum of 0.
+const zeroMinimumSince = 4
+
+// kafkaFeatures are those by which clients choose a protocol. Each is offered if its request is served.
+var kafkaFeatures = []struct {
+	name    string
+	version int16
+	needs   feature.Feature
+	request kmsg.Key
+}{
+	{"transaction.version", 2, feature.KafkaTransactionsV2, kmsg.EndTxn},
+	{"group.version", 1, feature.KafkaGroupTypes, kmsg.ConsumerGroupHeartbeat},
+	{"share.version", 1, feature.KafkaGroupTypes, kmsg.ShareGroupHeartbeat},
+}
+
+// featureLevel returns the highest level that this node knows to be finalized.
+func (s *Server) featureLevel() feature.Level {
+	node := s.opts.Broker.View()
+	if node.Registry != nil {
+		return feature.Level(max(node.FeatureLevel, node.Registry.FeatureLevel()))
+	}
+	return feature.Level(node.FeatureLevel)
+}
+
+// advertiseFeatures adds Kafka's features to a response of some version.
+//
+// The feature level serves as the features' epoch. Clients keep the features with the highest epoch, so a lagging
+// follower does not take them back to an old protocol.
+func (s *Server) advertiseFeatures(resp *kmsg.ApiVersionsResponse, version int16, level feature.Level) {
+	for _, f := range kafkaFeatures {
+		if _, served := s.routes[int16(f.request)]; !served {
+			continue
+		}
+		if version >= zeroMinimumSince {
+			resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{
+				Name: f.name, MaxVersion: f.version,
+			})
+		}
+		if level >= f.needs.Level {
+			resp.FinalizedFeaturesEpoch = int64(level)
+			resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
+				Name: f.name, MinVersionLevel: f.version, MaxVersionLevel: f.version,
+			})
+		}
+	}
+}

@@ -1,0 +1,296 @@
+package groups
+
+import (
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+const (
+	// maxCatalogBytes bounds the catalog's memory. The rows are smaller, so the table itself never fills up.
+	maxCatalogBytes = 120 << 20
+	recordOverhead  = 256
+
+	defaultSessionTimeout    = 45 * time.Second
+	defaultHeartbeatInterval = time.Second
+)
+
+// catalog has the types and configs of the groups, and the members of the consumer protocol, as they will be once all
+// queued rows have committed. A response about a group waits for that group's rows. After a failed write the catalog is
+// discarded and loaded again.
+//
+// The term's lock guards it.
+type catalog struct {
+	term    *term
+	queue   rowQueue
+	records map[string]groupRecord
+	// consumers has the groups with members of the consumer protocol, now or within emptyLinger.
+	consumers map[string]*consumerGroup
+	// written has each group's latest write, at least until it has committed.
+	written map[string]*rowBatch
+	budget  reconcile.Budget
+}
+
+// catalogStore is where a term keeps its catalog.
+type catalogStore struct {
+	table rosterTable
+	// cluster is in the members' rows; see roster.cluster.
+	cluster [16]byte
+	// enabled reports whether the feature level allows rows. It may become true during the term.
+	enabled func() bool
+}
+
+// consumerGroup is the machine of a group of the consumer protocol, and its timer.
+type consumerGroup struct {
+	*reconcile.Group
+	name  string
+	timer *time.Timer
+	armed time.Duration // when timer fires
+	used  time.Time
+}
+
+func (g groupRecord) size(group string) int {
+	if g.blank() {
+		return 0
+	}
+	n := recordOverhead + len(group)
+	for name, value := range g.configs {
+		n += recordOverhead + len(name) + len(value)
+	}
+	return n
+}
+
+func (g groupRecord) duration(config string, standard time.Duration) time.Duration {
+	if ms, err := strconv.ParseInt(g.configs[config], 10, 32); err == nil && ms > 0 {
+		return time.Duration(ms) * time.Millisecond
+	}
+	return standard
+}
+
+func (g groupRecord) sessionTimeout() time.Duration {
+	return g.duration("consumer.session.timeout.ms", defaultSessionTimeout)
+}
+
+func (g groupRecord) heartbeatInterval() time.Duration {
+	return g.duration("consumer.heartbeat.interval.ms", min(defaultHeartbeatInterval, g.sessionTimeout()/3))
+}
+
+// newCatalog continues from a table's rows, and deletes the members of other clusters. The caller holds t.mu.
+func newCatalog(t *term, rows []coord.Row) (*catalog, error) {
+	records, err := decodeGroupRecords(rows)
+	if err != nil {
+		return nil, err
+	}
+	k := &catalog{
+		term: t, queue: rowQueue{ctx: t.ctx, table: t.store.table}, records: records,
+		consumers: map[string]*consumerGroup{}, written: map[string]*rowBatch{},
+		budget: reconcile.Budget{Limit: maxCatalogBytes},
+	}
+	for name, record := range records {
+		k.budget.Used += record.size(name)
+	}
+	var foreign []coord.Row
+	for _, row := range rows {
+		group, id := splitCatalogKey(row.Key)
+		if id == "" {
+			continue
+		}
+		switch cluster, m, ok := decodeMember(id, row.Value); {
+		case !ok || records[group].kind != consumerType:
+			return nil, malformed(row)
+		case cluster != t.store.cluster:
+			foreign = append(foreign, coord.Row{Key: row.Key})
+		case !k.open(group).Restore(time.Since(t.began), records[group].sessionTimeout(), m):
+			return nil, fmt.Errorf("member %q of group %q holds a partition of another member", id, group)
+		}
+	}
+	if len(foreign) > 0 {
+		k.queue.add(foreign...)
+	}
+	for _, g := range k.consumers {
+		k.arm(g)
+	}
+	return k, nil
+}
+
+// usable reports whether the catalog is loaded and still describes the table.
+func (k *catalog) usable() bool { return k != nil && !k.queue.failed.Load() && k.term.ctx.Err() == nil }
+
+func (k *catalog) stopTimers() {
+	if k != nil {
+		for _, g := range k.consumers {
+			g.stopTimer()
+		}
+	}
+}
+
+func (g *consumerGroup) stopTimer() {
+	if g.timer != nil {
+		g.timer.Stop()
+	}
+}
+
+// fits reports whether there is memory for a group's new record.
+func (k *catalog) fits(group string, next groupRecord) bool {
+	return k.budget.Fits(next.size(group) - k.records[group].size(group))
+}
+
+// put stores a group's record, and then some rows of its members.
+func (k *catalog) put(group string, next groupRecord, members ...coord.Row) {
+	k.budget.Used += next.size(group) - k.records[group].size(group)
+	if k.records[group] = next; next.blank() {
+		delete(k.records, group)
+	}
+	k.written[group] = k.queue.add(append([]coord.Row{next.row(group)}, members...)...)
+}
+
+// clearType frees the id of a group without members for any type. As in Kafka, its configs stay.
+func (k *catalog) clearType(group string) {
+	if record := k.records[group]; record.kind != classicType {
+		k.forget(group)
+		k.put(group, groupRecord{configs: record.configs})
+	}
+}
+
+func (k *catalog) open(group string) *consumerGroup {
+	g := k.consumers[group]
+	if g == nil {
+		g = &consumerGroup{Group: reconcile.New(&k.budget, k.records[group].epoch), name: group, armed: reconcile.Never}
+		k.consumers[group] = g
+	}
+	return g
+}
+
+// forget discards the machine of a group without members.
+func (k *catalog) forget(group string) {
+	if g := k.consumers[group]; g != nil {
+		g.stopTimer()
+		delete(k.consumers, group)
+	}
+}
+
+// occupied returns a group if it has members of the consumer protocol, or nil.
+func (k *catalog) occupied(group string) *consumerGroup {
+	if g := k.consumers[group]; g != nil && g.Len() > 0 {
+		return g
+	}
+	return nil
+}
+
+// member returns a member of the consumer protocol, or nil.
+func (k *catalog) member(group, id string) *reconcile.Member {
+	if g := k.consumers[group]; g != nil {
+		return g.Member(id)
+	}
+	return nil
+}
+
+// step runs f on a group's machine and queues the rows that it changes.
+func (k *catalog) step(g *consumerGroup, f func(now time.Duration)) {
+	g.used = time.Now()
+	before, _ := g.Epochs()
+	f(g.used.Sub(k.term.began))
+	epoch, _ := g.Epochs()
+	var rows []coord.Row
+	for _, change := range g.Changes() {
+		rows = append(rows, memberRow(k.term.store.cluster, g.name, change))
+	}
+	if len(rows) > 0 || epoch != before {
+		k.put(g.name, groupRecord{consumerType, epoch, k.records[g.name].configs}, rows...)
+	}
+	if k.arm(g); epoch != before {
+		k.term.log.Info("Kafka group rebalanced", logevent.KafkaGroupRebalanced.Attr(),
+			"group", g.name, "generation", epoch, "members", g.Len(), "protocol", g.Assignor())
+	}
+}
+
+func (k *catalog) arm(g *consumerGroup) {
+	if at := g.Deadline(); at < g.armed {
+		g.stopTimer()
+		g.armed, g.timer = at, time.AfterFunc(at-time.Since(k.term.began), func() { k.tick(g) })
+	}
+}
+
+func (k *catalog) tick(g *consumerGroup) {
+	k.term.mu.Lock()
+	defer k.term.mu.Unlock()
+	if !k.usable() {
+		return
+	}
+	g.armed = reconcile.Never
+	k.step(g, func(now time.Duration) {
+		for _, id := range g.Tick(now) {
+			k.term.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(),
+				"group", g.name, "member", id)
+		}
+	})
+}
+
+// sweep discards idle machines, and the groups of the consumer protocol that have neither members nor offsets.
+func (k *catalog) sweep(o *offsets) {
+	for name, batch := range k.written {
+		if batch.committed() {
+			delete(k.written, name)
+		}
+	}
+	for name, g := range k.consumers {
+		if g.Len() == 0 && time.Since(g.used) > emptyLinger {
+			k.forget(name)
+		}
+	}
+	for name, record := range k.records {
+		if record.kind == consumerType && k.consumers[name] == nil && o.groups[name] == nil {
+			k.clearType(name)
+		}
+	}
+}
+
+// loadCatalog reads the catalog unless it is usable. The caller checks the outcome under mu.
+func (t *term) loadCatalog() {
+	t.loadingCatalog.Lock()
+	defer t.loadingCatalog.Unlock()
+	if t.catalog.usable() || t.catalogCorrupt || t.ctx.Err() != nil {
+		return
+	}
+	var rows []coord.Row
+	var err error
+	if t.store.enabled() {
+		if rows, err = readSettled(t.ctx, t.store.table); err != nil {
+			t.log.Debug("cannot load the types and members of Kafka groups", "err", err)
+			return
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.catalog.stopTimers()
+	if t.catalog, err = newCatalog(t, rows); err != nil {
+		t.catalogCorrupt = true
+		t.log.Error("stored Kafka groups are corrupt", logevent.KafkaGroupsCorrupt.Attr(), "err", err)
+	}
+}
+
+// withCatalog runs f under mu, and returns 0 once the rows of a group have committed. With any other code, f's results
+// are void and its changes may or may not take effect.
+func (t *term) withCatalog(group string, f func(k *catalog)) int16 {
+	t.loadCatalog()
+	t.mu.Lock()
+	if !t.catalog.usable() {
+		t.mu.Unlock()
+		return t.unavailable()
+	}
+	f(t.catalog)
+	written := t.catalog.written[group]
+	t.mu.Unlock()
+	return t.awaitRows(written)
+}
+
+func (t *term) awaitRows(b *rowBatch) int16 {
+	if !b.wait(t.ctx) {
+		return t.unavailable()
+	}
+	return 0
+}

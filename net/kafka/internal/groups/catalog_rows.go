@@ -1,0 +1,175 @@
+package groups
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// The catalog's table has one row per group, and one per member of the consumer protocol. Integers are big-endian. A
+// text is a u32 length and that many bytes, and a list is a u32 count and that many items.
+//
+//	group key     name_len u16 | name
+//	group value   version u8 | type u8 | epoch i32 | list of configs, each a name and a value
+//	member key    name_len u16 | name | the bytes of the member id
+//	member value  version u8 | cluster id, 16 bytes | epoch i32 | previous epoch i32 | rebalance_timeout_ms u32
+//	              | instance id | client id | host | user | rack | assignor | pattern
+//	              | list of named topics | list of matched topics | assigned | revoking
+//
+// The last two are lists of topics. Each is a topic id of 16 bytes and a list of: partition u32 | epoch i32.
+const catalogVersion = 1
+
+// groupType is stored, so its values are fixed.
+type groupType uint8
+
+const (
+	classicType groupType = iota
+	consumerType
+	shareType
+)
+
+// String returns Kafka's name of the type.
+func (t groupType) String() string { return [...]string{"classic", "consumer", "share"}[t] }
+
+// groupRecord is the value of a group's row. configs is never modified.
+type groupRecord struct {
+	kind    groupType
+	epoch   int32
+	configs map[string]string
+}
+
+// blank reports whether the group needs no row.
+func (g groupRecord) blank() bool { return g.kind == classicType && len(g.configs) == 0 }
+
+func (g groupRecord) row(group string) coord.Row {
+	if g.blank() {
+		return coord.Row{Key: groupKey(group)}
+	}
+	b := be.AppendUint32([]byte{catalogVersion, byte(g.kind)}, uint32(g.epoch))
+	b = be.AppendUint32(b, uint32(len(g.configs)))
+	for _, name := range slices.Sorted(maps.Keys(g.configs)) {
+		b = appendText(appendText(b, name), g.configs[name])
+	}
+	return coord.Row{Key: groupKey(group), Value: b}
+}
+
+func memberTexts(m *reconcile.Member) []*string {
+	return []*string{&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack, &m.Assignor, &m.Pattern}
+}
+
+func memberRow(cluster [16]byte, group string, change reconcile.Change) coord.Row {
+	row, m := coord.Row{Key: groupKey(group) + change.ID}, change.Member
+	if m == nil {
+		return row
+	}
+	b := append([]byte{catalogVersion}, cluster[:]...)
+	b = be.AppendUint32(be.AppendUint32(b, uint32(m.Epoch)), uint32(m.PreviousEpoch))
+	b = be.AppendUint32(b, uint32(m.RebalanceTimeout.Milliseconds()))
+	for _, text := range memberTexts(m) {
+		b = appendText(b, *text)
+	}
+	for _, names := range [][]string{m.Names, m.Matched} {
+		b = be.AppendUint32(b, uint32(len(names)))
+		for _, name := range names {
+			b = appendText(b, name)
+		}
+	}
+	row.Value = appendHeld(appendHeld(b, m.Assigned), m.Revoking)
+	return row
+}
+
+func appendHeld(b []byte, held map[reconcile.Partition]int32) []byte {
+	topics := byTopic(reconcile.Sorted(held))
+	b = be.AppendUint32(b, uint32(len(topics)))
+	for _, t := range topics {
+		b = be.AppendUint32(append(b, t.TopicID[:]...), uint32(len(t.Partitions)))
+		for _, index := range t.Partitions {
+			since := held[reconcile.Partition{Topic: t.TopicID, Index: index}]
+			b = be.AppendUint32(be.AppendUint32(b, uint32(index)), uint32(since))
+		}
+	}
+	return b
+}
+
+// splitCatalogKey returns the names in a key. memberID is empty for a group's row, and both are for a malformed key.
+func splitCatalogKey(key string) (group, memberID string) {
+	if len(key) >= 2 {
+		if end := 2 + int(be.Uint16([]byte(key[:2]))); end <= len(key) {
+			return key[2:end], key[end:]
+		}
+	}
+	return "", ""
+}
+
+func malformed(row coord.Row) error {
+	return fmt.Errorf("malformed row with key %q and a value of %d bytes", row.Key, len(row.Value))
+}
+
+// decodeGroupRecords decodes the groups' rows and skips those of members.
+func decodeGroupRecords(rows []coord.Row) (map[string]groupRecord, error) {
+	records := map[string]groupRecord{}
+	for _, row := range rows {
+		group, memberID := splitCatalogKey(row.Key)
+		if memberID != "" {
+			continue
+		}
+		r := rosterReader{rest: row.Value}
+		version := r.u8()
+		g := groupRecord{kind: groupType(r.u8()), epoch: int32(r.u32()), configs: map[string]string{}}
+		for range r.items {
+			name := r.text()
+			g.configs[name] = r.text()
+		}
+		if r.bad || len(r.rest) > 0 || version != catalogVersion || g.kind > shareType || group == "" {
+			return nil, malformed(row)
+		}
+		records[group] = g
+	}
+	return records, nil
+}
+
+func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Member, ok bool) {
+	r := rosterReader{rest: value}
+	version := r.u8()
+	cluster = r.uuid()
+	m = &reconcile.Member{ID: id, Epoch: int32(r.u32()), PreviousEpoch: int32(r.u32())}
+	m.RebalanceTimeout = time.Duration(r.u32()) * time.Millisecond
+	for _, text := range memberTexts(m) {
+		*text = r.text()
+	}
+	for _, names := range []*[]string{&m.Names, &m.Matched} {
+		for range r.items {
+			*names = append(*names, r.text())
+		}
+	}
+	m.Assigned, m.Revoking = r.held(), r.held()
+	return cluster, m, !r.bad && len(r.rest) == 0 && version == catalogVersion
+}
+
+// items reads the count of a list, and yields once for each item until the input fails.
+func (r *rosterReader) items(yield func() bool) {
+	for n := r.u32(); n > 0 && !r.bad && yield(); {
+		n--
+	}
+}
+
+func (r *rosterReader) uuid() (id [16]byte) {
+	copy(id[:], r.take(uint32(len(id))))
+	return id
+}
+
+func (r *rosterReader) held() map[reconcile.Partition]int32 {
+	held := map[reconcile.Partition]int32{}
+	for range r.items {
+		topic := r.uuid()
+		for range r.items {
+			p := reconcile.Partition{Topic: topic, Index: int32(r.u32())}
+			held[p] = int32(r.u32())
+		}
+	}
+	return held
+}

@@ -1,0 +1,92 @@
+package groups
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// census is what a node knows about all groups. A follower has no members. On the leader it is valid under mu.
+type census struct {
+	offsets   *offsets
+	index     topicIndex
+	records   map[string]groupRecord
+	classic   map[string]*liveGroup
+	consumers map[string]*consumerGroup
+}
+
+func (t *term) census(o *offsets, index topicIndex) census {
+	return census{o, index, t.catalog.records, t.groups, t.catalog.consumers}
+}
+
+// summary describes a group at one moment.
+type summary struct {
+	name   string
+	exists bool
+	kind   groupType
+	// state is Kafka's name for it.
+	state                   string
+	generation, targetEpoch int32
+	protocolType, protocol  string
+	// A group has both kinds of members while it changes its protocol. summarize leaves consumers to its caller.
+	members   []membership.Member
+	consumers []consumerMember
+	// topics are those with offsets or subscribers, sorted.
+	topics []string
+}
+
+// consumerMember is a copy of a member of the consumer protocol.
+type consumerMember struct {
+	reconcile.Profile
+	id, instanceID             string
+	epoch                      int32
+	assigned, revoking, target []reconcile.Partition
+}
+
+// names returns the sorted ids that have members, offsets, a type or configs.
+func (all census) names() []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(all.classic)), maps.Keys(all.offsets.groups))
+	names = slices.AppendSeq(names, maps.Keys(all.records))
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// summarize describes a group. Of a share group it knows only the type.
+func (all census) summarize(name string) summary {
+	s := summary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.index)}
+	if stored := all.offsets.groups[name]; stored != nil {
+		s.exists, s.protocolType = true, stored.protocolType
+	}
+	if record := all.records[name]; record.kind != classicType {
+		s.exists, s.kind, s.protocolType = true, record.kind, record.kind.String()
+		s.generation, s.targetEpoch, s.protocol = record.epoch, record.epoch, reconcile.Uniform
+	}
+	if g := all.consumers[name]; g != nil {
+		s.generation, s.targetEpoch = g.Epochs()
+		s.state, s.protocol, s.topics = string(g.State()), g.Assignor(), append(s.topics, g.Topics()...)
+	}
+	if g := all.classic[name]; g != nil && (s.kind == classicType || !g.Unused()) {
+		protocolType, protocol := g.Protocol()
+		s.exists, s.kind, s.state = true, classicType, g.State().String()
+		s.protocolType, s.protocol = cmp.Or(protocolType, s.protocolType), protocol
+		s.generation, s.members, s.topics = g.Generation(), g.Members(), append(s.topics, g.Topics()...)
+	}
+	slices.Sort(s.topics)
+	s.topics = slices.Compact(s.topics)
+	return s
+}
+
+func (all census) consumerMembers(name string) (list []consumerMember) {
+	if g := all.consumers[name]; g != nil {
+		for _, m := range g.Members() {
+			list = append(list, consumerMember{
+				Profile: m.Profile, id: m.ID, instanceID: m.InstanceID, epoch: m.Epoch,
+				assigned: reconcile.Sorted(m.Assigned), revoking: reconcile.Sorted(m.Revoking), target: m.Target(),
+			})
+		}
+	}
+	return list
+}

@@ -1,0 +1,226 @@
+package groups
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// maxMemberIDBytes lets a member id and a group id fit into the key of one row.
+const maxMemberIDBytes = 255
+
+// failure is an error code, 0 for none, and an optional message for the client.
+type failure struct {
+	code    int16
+	message string
+}
+
+func fail(code int16, format string, args ...any) failure {
+	return failure{code, fmt.Sprintf(format, args...)}
+}
+
+// explanations has the messages for the machine's codes.
+var explanations = map[reconcile.Code]string{
+	reconcile.UnknownMember:      "the group has no such member; give up all partitions and join again",
+	reconcile.FencedEpoch:        "the member's epoch is out of date; give up all partitions and join again",
+	reconcile.FencedInstance:     "the member id and the group.instance.id belong to different members",
+	reconcile.UnreleasedInstance: "another member has this group.instance.id; stop it, or wait for its session timeout",
+	reconcile.GroupFull: fmt.Sprintf("the group would exceed %d members, %d partitions or the memory for groups; "+
+		"see docs/reference/limits.md", reconcile.MaxMembers, reconcile.MaxPartitions),
+}
+
+func explain(code reconcile.Code) failure { return failure{int16(code), explanations[code]} }
+
+// ConsumerRoutes returns the handlers of the consumer protocol, which needs feature.KafkaGroupTypes.
+func (co *Coordinator) ConsumerRoutes() []api.Route {
+	return []api.Route{api.Handle(0, 1, co.consumerHeartbeat), api.Handle(0, 1, co.describeConsumerGroups)}
+}
+
+func (co *Coordinator) consumerHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) kmsg.Response {
+	resp := kmsg.NewPtrConsumerGroupHeartbeatResponse()
+	f := co.serveHeartbeat(c, req, resp)
+	resp.ErrorCode, resp.ErrorMessage = f.code, nullable(f.message)
+	return resp
+}
+
+func (co *Coordinator) serveHeartbeat(
+	c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest, resp *kmsg.ConsumerGroupHeartbeatResponse,
+) failure {
+	t, code := co.asMember(c, req.Group)
+	if code == codeInvalidGroupID { // which is not defined for this request
+		return invalidName("group.id", maxNameBytes)
+	} else if code != 0 {
+		return failure{code: code}
+	}
+	if err := feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaGroupTypes); err != nil {
+		return failure{api.ErrUnsupportedVersion, err.Error()}
+	}
+	f := checkHeartbeat(req)
+	if f.code != 0 {
+		return f
+	}
+	h := decodeHeartbeat(c, req)
+	if f = co.resolveSubscription(c, t, req.Group, h); f.code != 0 {
+		return f
+	}
+	var reply reconcile.Reply
+	var interval time.Duration
+	code = t.withCatalog(req.Group, func(k *catalog) {
+		// With a view taken under the lock, the group never sees its topics go back in time.
+		if c.Refresh(); !coordinates(&c.View) {
+			f.code = api.ErrNotCoordinator
+			return
+		}
+		reply, f = k.heartbeat(req.Group, h, topicsOf(&c.View))
+		interval = k.records[req.Group].heartbeatInterval()
+	})
+	// The next leader must not find classic members whose partitions this response gives away.
+	if code == 0 && len(reply.Assignment) > 0 && !t.roster.settle(t.ctx, req.Group) {
+		code = t.unavailable()
+	}
+	if f = cmp.Or(failure{code: code}, f); f.code != 0 {
+		return f
+	}
+	if resp.MemberID, resp.MemberEpoch = &h.MemberID, reply.Epoch; reply.Epoch > 0 {
+		resp.HeartbeatIntervalMillis = int32(interval.Milliseconds())
+	}
+	if reply.Assignment != nil {
+		resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{Topics: byTopic(reply.Assignment)}
+	}
+	return failure{}
+}
+
+func invalidName(what string, limit int) failure {
+	return fail(api.ErrInvalidRequest, "%s must be 1 to %d bytes of UTF-8 without control characters", what, limit)
+}
+
+func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) failure {
+	joins, assignor := req.MemberEpoch == reconcile.JoinEpoch, text(req.ServerAssignor)
+	getsID := joins && req.Version == 0 && req.MemberID == ""
+	switch {
+	case !getsID && !validName(req.MemberID) || len(req.MemberID) > maxMemberIDBytes:
+		return invalidName("the member id", maxMemberIDBytes)
+	case req.InstanceID != nil && !validName(*req.InstanceID):
+		return invalidName("group.instance.id", maxNameBytes)
+	case req.RackID != nil && !validName(*req.RackID):
+		return invalidName("client.rack", maxNameBytes)
+	case req.MemberEpoch < reconcile.AwayEpoch:
+		return fail(api.ErrInvalidRequest, "member epoch %d is invalid", req.MemberEpoch)
+	case joins && (req.RebalanceTimeoutMillis < 0 || req.Topics == nil || len(req.Topics) > 0 ||
+		req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil):
+		return fail(api.ErrInvalidRequest, "a join needs a rebalance timeout, a subscription and an empty assignment")
+	case req.ServerAssignor != nil && assignor != reconcile.Uniform && assignor != reconcile.Range:
+		return fail(codeUnsupportedAssignor, "group.remote.assignor is %.64q, but must be uniform or range", assignor)
+	}
+	return failure{}
+}
+
+func decodeHeartbeat(c *api.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *reconcile.Heartbeat {
+	h := &reconcile.Heartbeat{
+		MemberID: req.MemberID, InstanceID: text(req.InstanceID), Epoch: req.MemberEpoch,
+		Client: reconcile.Client{ClientID: c.ClientID, Host: c.Host, User: c.Session.User()},
+		Rack:   text(req.RackID), Assignor: text(req.ServerAssignor), Pattern: req.SubscribedTopicRegex,
+	}
+	if h.MemberID == "" {
+		h.MemberID = rand.Text()
+	}
+	if timeout := time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond; timeout >= 0 {
+		h.RebalanceTimeout = min(max(timeout, membership.MinSessionTimeout), membership.MaxRebalanceTimeout)
+	}
+	slices.Sort(req.SubscribedTopicNames)
+	h.Names = slices.Clone(slices.Compact(req.SubscribedTopicNames))
+	if req.Topics != nil {
+		h.Owned = map[reconcile.Partition]bool{}
+	}
+	for _, t := range req.Topics {
+		for _, index := range t.Partitions {
+			h.Owned[reconcile.Partition{Topic: t.TopicID, Index: index}] = true
+		}
+	}
+	return h
+}
+
+// resolveSubscription checks the caller's grants and sets h.Matched. It does that work outside the term's lock.
+func (co *Coordinator) resolveSubscription(c *api.Call, t *term, group string, h *reconcile.Heartbeat) failure {
+	var names, affected []string
+	code := t.withCatalog(group, func(k *catalog) {
+		m := k.member(group, h.MemberID)
+		continues := m != nil && h.Epoch != reconcile.JoinEpoch
+		if continues {
+			names, h.MatchedBy = m.Names, m.Pattern
+		}
+		if !c.Session.Fixed() && (!continues || m.User != h.User) {
+			affected = t.subscribedTopics(group) // as in asPeer
+		}
+	})
+	if code == 0 && !MayAccess(c, access.Join, group, affected) {
+		code = api.ErrGroupAuthorizationFailed
+	}
+	if code != 0 || h.Epoch < 0 {
+		return failure{code: code}
+	}
+	if h.Names != nil {
+		names = h.Names
+	}
+	for _, name := range names {
+		if code := authorize(c, access.Join, group, name); code != 0 {
+			return fail(code, "user %q may not consume topic %.255q in group %q", h.User, name, group)
+		}
+		if c.View.Registry.Spread(name) {
+			return fail(api.ErrInvalidTopic, "topic %q is spread over several clusters; use a MortarMQ client", name)
+		}
+	}
+	if h.Pattern != nil {
+		h.MatchedBy = *h.Pattern
+	}
+	if h.MatchedBy == "" {
+		return failure{}
+	}
+	matched, err := co.patterns.match(c.View.Registry, h.MatchedBy)
+	if err != nil {
+		return fail(codeInvalidRegularExpression, "the subscription's pattern is invalid: %v", err)
+	}
+	for _, name := range matched {
+		if c.Session.Allowed(access.Need{Action: access.Join, Topic: name, Group: group}) {
+			h.Matched = append(h.Matched, name)
+		}
+	}
+	return failure{}
+}
+
+// heartbeat passes a request to its group, which a successful join creates.
+func (k *catalog) heartbeat(
+	group string, h *reconcile.Heartbeat, topics reconcile.Topics,
+) (reply reconcile.Reply, f failure) {
+	isNew := k.consumers[group] == nil
+	switch {
+	case isNew && h.Epoch != reconcile.JoinEpoch:
+		f = explain(reconcile.UnknownMember)
+	case isNew && len(k.consumers) >= maxGroups:
+		f = fail(int16(reconcile.GroupFull), "the limit of %d active groups is reached", maxGroups)
+	case h.Epoch == reconcile.JoinEpoch:
+		f = k.term.prepareConsumer(group, h.InstanceID)
+	}
+	if f.code != 0 {
+		return reply, f
+	}
+	g := k.open(group)
+	conditions := reconcile.Conditions{
+		Topics: topics, SessionTimeout: k.records[group].sessionTimeout(), Blocked: k.term.classicInUse(group) != nil,
+	}
+	k.step(g, func(now time.Duration) { reply = g.Heartbeat(now, h, conditions) })
+	if isNew && g.Len() == 0 {
+		k.forget(group)
+	}
+	return reply, explain(reply.Code)
+}

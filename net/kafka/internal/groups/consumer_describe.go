@@ -1,0 +1,69 @@
+package groups
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// consumerMemberType marks a described member as one of the consumer protocol.
+const consumerMemberType = 1
+
+func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGroupDescribeRequest) kmsg.Response {
+	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
+	for _, name := range distinct(req.Groups) {
+		var s summary
+		out := kmsg.NewConsumerGroupDescribeResponseGroup()
+		t, code := co.enter(c, name)
+		if code == 0 {
+			code = t.withOffsets(func(o *offsets) {
+				all := t.census(o, c.View.Registry)
+				s = all.summarize(name)
+				s.consumers = all.consumerMembers(name)
+			})
+		}
+		f := failure{code: code}
+		switch {
+		case code != 0:
+		case !MayAccess(c, access.DescribeGroup, name, s.topics):
+			f.code = api.ErrGroupAuthorizationFailed
+		case !s.exists:
+			f = fail(codeGroupIDNotFound, "group %q does not exist", name)
+		case s.kind != consumerType: // tools then try DescribeGroups
+			f = fail(codeGroupIDNotFound, "group %q is a %s group", name, s.kind)
+		default:
+			if s.describeConsumers(&out, topicsOf(&c.View).byID(s.topics)); req.IncludeAuthorizedOperations {
+				out.AuthorizedOperations = Operations(c, name, s.topics)
+			}
+		}
+		out.Group, out.ErrorCode, out.ErrorMessage = name, f.code, nullable(f.message)
+		resp.Groups = append(resp.Groups, out)
+	}
+	return resp
+}
+
+func (s *summary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {
+	out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = s.state, s.generation, s.targetEpoch, s.protocol
+	for _, m := range s.consumers {
+		out.Members = append(out.Members, kmsg.ConsumerGroupDescribeResponseGroupMember{
+			MemberID: m.id, InstanceID: nullable(m.instanceID), RackID: nullable(m.Rack), MemberEpoch: m.epoch,
+			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: consumerMemberType,
+			SubscribedTopics: m.Names, SubscribedTopicRegex: &m.Pattern,
+			Assignment: namedAssignment(m.assigned, topics), TargetAssignment: namedAssignment(m.target, topics),
+		})
+	}
+}
+
+func namedAssignment(partitions []reconcile.Partition, topics map[[16]byte]*coord.Topic) (a kmsg.Assignment) {
+	for _, t := range byTopic(partitions) {
+		if topic := topics[t.TopicID]; topic != nil {
+			a.TopicPartitions = append(a.TopicPartitions, kmsg.AssignmentTopicPartition{
+				TopicID: t.TopicID, Topic: topic.Name, Partitions: t.Partitions,
+			})
+		}
+	}
+	return a
+}

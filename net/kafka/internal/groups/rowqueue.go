@@ -1,0 +1,92 @@
+package groups
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+)
+
+// rowQueue writes rows so that the table always has a prefix of them. The ledger may refuse one write and commit the
+// next, which could store a partition's new owner beside its old one. So one write is in flight at a time, the rows
+// that arrive meanwhile share the next, and nothing is written after a failure or once ctx has ended.
+//
+// It is safe for concurrent use.
+type rowQueue struct {
+	ctx    context.Context
+	table  rosterTable
+	failed atomic.Bool
+
+	mu      sync.Mutex
+	batches []*rowBatch // the first is in flight
+}
+
+// rowBatch is one write. A nil batch counts as committed.
+type rowBatch struct {
+	rows  []coord.Row
+	bytes int
+	// ok is set before done is closed.
+	ok   atomic.Bool
+	done chan struct{}
+}
+
+func (b *rowBatch) committed() bool { return b == nil || b.ok.Load() }
+
+// wait reports whether the batch and all before it have committed.
+func (b *rowBatch) wait(ctx context.Context) bool {
+	if !b.committed() {
+		select {
+		case <-b.done:
+		case <-ctx.Done():
+		}
+	}
+	return b.committed()
+}
+
+// add queues at least one row, and returns the batch of the last.
+func (q *rowQueue) add(rows ...coord.Row) (last *rowBatch) {
+	q.mu.Lock()
+	queued := len(q.batches)
+	if queued > 1 {
+		last = q.batches[queued-1]
+	}
+	for _, row := range rows {
+		size := rowOverhead + len(row.Key) + len(row.Value)
+		if last == nil || last.bytes+size > writeBytes {
+			last = &rowBatch{done: make(chan struct{})}
+			q.batches = append(q.batches, last)
+		}
+		last.rows, last.bytes = append(last.rows, row), last.bytes+size
+	}
+	first := q.batches[0]
+	q.mu.Unlock()
+	if queued == 0 {
+		q.submit(first)
+	}
+	return last
+}
+
+func (q *rowQueue) submit(b *rowBatch) {
+	if q.failed.Load() || q.ctx.Err() != nil {
+		q.finish(false)
+		return
+	}
+	q.table.Write(b.rows, func(err error) { q.finish(err == nil) })
+}
+
+// finish ends the write in flight and starts the next.
+func (q *rowQueue) finish(ok bool) {
+	if !ok {
+		q.failed.Store(true)
+	}
+	q.mu.Lock()
+	b, rest := q.batches[0], q.batches[1:]
+	q.batches, b.rows = rest, nil
+	q.mu.Unlock()
+	b.ok.Store(ok)
+	close(b.done)
+	if len(rest) > 0 {
+		q.submit(rest[0])
+	}
+}

@@ -1,0 +1,146 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// maxRecordBytes bounds a group's name and configs, as groupRecord.size counts them.
+const maxRecordBytes = 16 << 10
+
+// Shares is the coordinator of share groups. It is called without any lock, and may call the Coordinator.
+type Shares interface {
+	// Summary returns Kafka's name of a group's state, and the group's topics.
+	Summary(c *api.Call, group string) (state string, topics []string, code int16)
+	// Delete checks the caller's grants and that the group has no members, and deletes its work queues.
+	Delete(c *api.Call, group string) int16
+	// Stats is Coordinator.Stats for share groups.
+	Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error)
+}
+
+// SetShares connects the coordinator of share groups. Call it before the first request.
+func (co *Coordinator) SetShares(s Shares) { co.shares = s }
+
+// Settings is what is stored about a group id, whether or not such a group exists.
+type Settings struct {
+	Share bool
+	// Configs is shared and must not be modified.
+	Configs map[string]string
+}
+
+// Settings returns a group's committed settings, or an error code. It checks no grants.
+func (co *Coordinator) Settings(c *api.Call, group string) (s Settings, code int16) {
+	t, code := co.enter(c, group)
+	if code != 0 {
+		return s, code
+	}
+	code = t.withCatalog(group, func(k *catalog) {
+		s = Settings{k.records[group].kind == shareType, k.records[group].configs}
+	})
+	return s, code
+}
+
+// enterTyped is enter for a request that needs feature.KafkaGroupTypes.
+func (co *Coordinator) enterTyped(c *api.Call, group string) (*term, int16) {
+	t, code := co.enter(c, group)
+	if code == 0 && !t.store.enabled() {
+		return nil, api.ErrUnsupportedVersion
+	}
+	return t, code
+}
+
+// SetConfigs replaces a group's configs, and returns 0 once that is committed. The caller checks values and grants.
+func (co *Coordinator) SetConfigs(c *api.Call, group string, configs map[string]string) int16 {
+	t, code := co.enterTyped(c, group)
+	if code != 0 {
+		return code
+	}
+	failed := t.withCatalog(group, func(k *catalog) {
+		next := k.records[group]
+		switch next.configs = maps.Clone(configs); {
+		case next.size(group) > maxRecordBytes:
+			code = api.ErrInvalidConfig
+		case !k.fits(group, next):
+			code = api.ErrPolicyViolation
+		default:
+			k.put(group, next)
+		}
+	})
+	return cmp.Or(failed, code)
+}
+
+// ClaimShare makes an unused id a share group, and returns 0 once that is committed or if it already is one. A group of
+// another type gives GROUP_ID_NOT_FOUND. It checks no grants.
+func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
+	t, code := co.enterTyped(c, group)
+	if code != 0 {
+		return code
+	}
+	var written *rowBatch
+	failed := t.withOffsets(func(o *offsets) {
+		k := t.catalog
+		switch next := (groupRecord{kind: shareType, configs: k.records[group].configs}); {
+		case t.typeOf(group) == shareType:
+		case t.exists(group, o):
+			code = codeGroupIDNotFound
+		case !k.fits(group, next):
+			code = int16(reconcile.GroupFull)
+		default:
+			k.put(group, next)
+		}
+		written = k.written[group]
+	})
+	return cmp.Or(failed, t.awaitRows(written), code)
+}
+
+// Topics returns the sorted topics in which a group has offsets or subscribers. A share group has none of these.
+func (co *Coordinator) Topics(c *api.Call, group string) (topics []string, code int16) {
+	t, code := co.enter(c, group)
+	if code == 0 {
+		code = t.withOffsets(func(o *offsets) { topics = t.census(o, c.View.Registry).summarize(group).topics })
+	}
+	return topics, code
+}
+
+// ShareGroups returns the sorted names of the share groups. e is this node's engine, whether or not it leads.
+func (co *Coordinator) ShareGroups(ctx context.Context, e *engine.Engine) (names []string, err error) {
+	records, err := storedRecords(ctx, e)
+	for name, record := range records {
+		if record.kind == shareType {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names, err
+}
+
+func storedRecords(ctx context.Context, e *engine.Engine) (map[string]groupRecord, error) {
+	rows, err := e.KafkaGroups().Rows(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return decodeGroupRecords(rows)
+}
+
+// deleteShare deletes a share group's work queues first, so that a failure leaves a group that can be deleted again.
+func (co *Coordinator) deleteShare(c *api.Call, t *term, group string) int16 {
+	if co.shares == nil {
+		return codeGroupIDNotFound
+	}
+	if code := co.shares.Delete(c, group); code != 0 {
+		return code
+	}
+	return t.withCatalog(group, func(k *catalog) {
+		if t.typeOf(group) == shareType {
+			k.clearType(group)
+		}
+	})
+}

@@ -1,0 +1,160 @@
+package groups
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// A group id has one type at a time. A share group excludes the other two until it is deleted. The classic and the
+// consumer protocol share their offsets and take turns: the one that has the partitions keeps them until its last
+// member has left. Meanwhile members of the consumer protocol get empty assignments, and classic ones retry their join.
+//
+// The callers of this file's methods hold mu.
+
+// classicInUse returns a group if it has or expects members of the classic protocol, or nil.
+func (t *term) classicInUse(group string) *liveGroup {
+	if g := t.groups[group]; g != nil && !g.Unused() {
+		return g
+	}
+	return nil
+}
+
+func (t *term) typeOf(group string) groupType {
+	if t.classicInUse(group) != nil {
+		return classicType
+	}
+	return t.catalog.records[group].kind
+}
+
+// exists reports whether a group has a stored type, or has or lately had members or offsets.
+func (t *term) exists(group string, o *offsets) bool {
+	return t.groups[group] != nil || o.groups[group] != nil || t.typeOf(group) != classicType
+}
+
+// subscribedTopics returns the topics of a group's members in both protocols.
+func (t *term) subscribedTopics(group string) (topics []string) {
+	if g := t.groups[group]; g != nil {
+		topics = g.Topics()
+	}
+	if g := t.catalog.occupied(group); g != nil {
+		topics = append(topics, g.Topics()...)
+	}
+	return topics
+}
+
+// prepareClassic makes way for a classic member as far as it can, or returns the code to refuse it with.
+func (t *term) prepareClassic(group string, j *membership.Join) int16 {
+	k := t.catalog
+	g := k.occupied(group)
+	if t.typeOf(group) == shareType || g != nil && j.ProtocolType != consumerProtocol {
+		return int16(membership.InconsistentProtocol)
+	}
+	if g != nil {
+		// A static member that has restarted with the classic protocol will not return for its partitions.
+		if m := g.Static(j.InstanceID); m != nil && m.Epoch == reconcile.AwayEpoch {
+			k.step(g, func(time.Duration) { g.Remove(m.ID, "") })
+		}
+	}
+	if k.occupied(group) == nil && j.MemberID == "" {
+		k.clearType(group)
+	}
+	return 0
+}
+
+// classicMustWait reports whether another type has the group, or could have it again after a failed write.
+func (t *term) classicMustWait(group string) bool {
+	k := t.catalog
+	return t.classicInUse(group) == nil &&
+		(!k.usable() || k.records[group].kind != classicType || !k.written[group].committed())
+}
+
+// prepareConsumer makes way for a member that joins with the consumer protocol, or refuses it.
+func (t *term) prepareConsumer(group, instanceID string) failure {
+	if t.typeOf(group) == shareType {
+		return fail(codeGroupIDNotFound, "group %q is a share group; use another group id", group)
+	}
+	g := t.groups[group]
+	if g == nil {
+		return failure{}
+	}
+	if protocolType, _ := g.Protocol(); g.State() != membership.Empty && protocolType != consumerProtocol {
+		return fail(codeGroupIDNotFound, "group %q has members of type %q; use another group id", group, protocolType)
+	}
+	if instanceID != "" { // a classic static member does not leave when it stops
+		t.step(g, func(now time.Duration) { g.Leave(now, membership.Identity{InstanceID: instanceID}) })
+	}
+	if g.Unused() {
+		t.forget(g)
+	}
+	return failure{}
+}
+
+// committer is the sender of an offset commit.
+type committer struct {
+	membership.Identity
+	// epoch is a generation or a member epoch. It is negative for a client that is not a member.
+	epoch         int32
+	transactional bool
+	// classicOnly: the request's version predates the consumer protocol.
+	classicOnly bool
+	topics      topicSource
+}
+
+// admitCommit returns 0 if a group accepts offsets from a sender, and the protocol type to store with them.
+func (t *term) admitCommit(
+	o *offsets, group string, from committer, commits map[partition]offset,
+) (protocolType string, code int16) {
+	switch kind := t.typeOf(group); {
+	case kind == shareType:
+		return "", codeGroupIDNotFound
+	case kind == consumerType || t.catalog.member(group, from.MemberID) != nil:
+		return consumerProtocol, t.catalog.admitCommit(group, from, commits)
+	case from.epoch >= 0 && !t.exists(group, o):
+		return "", int16(membership.IllegalGeneration)
+	}
+	code = t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code {
+		if protocolType, _ = g.Protocol(); from.transactional {
+			return admitTransactional(g, now, from.Identity, from.epoch)
+		}
+		return g.Commit(now, from.Identity, from.epoch)
+	})
+	return protocolType, code
+}
+
+func (k *catalog) admitCommit(group string, from committer, commits map[partition]offset) int16 {
+	m := k.member(group, from.MemberID)
+	switch {
+	case from.epoch < 0 && (k.occupied(group) == nil || from.transactional && from.Identity == membership.Identity{}):
+		return 0
+	case m == nil:
+		return int16(reconcile.UnknownMember)
+	case from.classicOnly:
+		return api.ErrUnsupportedVersion
+	}
+	var partitions []reconcile.Partition
+	if from.epoch != m.Epoch { // only then do they matter
+		for p := range commits {
+			partitions = append(partitions, from.topics.partition(p))
+		}
+	}
+	code := m.MayCommit(from.epoch, partitions)
+	if code == reconcile.StaleEpoch && from.transactional {
+		return int16(membership.IllegalGeneration)
+	}
+	return int16(code)
+}
+
+// admitFetch returns 0 unless an OffsetFetch comes from a member of the consumer protocol that is out of date.
+func (t *term) admitFetch(group, memberID string, epoch int32) int16 {
+	switch m := t.catalog.member(group, memberID); {
+	case memberID == "" || t.typeOf(group) != consumerType:
+	case m == nil:
+		return int16(reconcile.UnknownMember)
+	case m.Epoch != epoch:
+		return int16(reconcile.StaleEpoch)
+	}
+	return 0
+}

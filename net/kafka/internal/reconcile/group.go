@@ -1,0 +1,203 @@
+package reconcile
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Group is one group. It is not safe for concurrent use, and neither are groups that share a Budget.
+type Group struct {
+	// epoch rises with every change that needs a new target. targetEpoch is the one that the target was computed for.
+	epoch, targetEpoch int32
+
+	members map[string]*Member
+	// held has the partitions that some member has as assigned or revoking.
+	held map[Partition]bool
+
+	// topics has the subscribed topics that exist in source. source is nil if they have to be looked up again.
+	topics  map[string]Topic
+	source  Topics
+	blocked bool
+	// restored: the members come from storage, and no heartbeat has rebuilt the target yet.
+	restored bool
+
+	budget  *Budget
+	bytes   int
+	due     time.Duration
+	changed []string
+}
+
+// New returns an empty group that continues from an epoch, which is 0 for a new group.
+func New(budget *Budget, epoch int32) *Group {
+	epoch = max(epoch, 1) // as in Kafka, the empty assignment has epoch 1
+	return &Group{
+		epoch: epoch, targetEpoch: epoch, members: map[string]*Member{}, held: map[Partition]bool{},
+		budget: budget, due: Never,
+	}
+}
+
+// Restore adds a stored member, which the group keeps, and starts its timeouts again. It reports false if another
+// member holds one of its partitions. The group is then unusable.
+func (g *Group) Restore(now, sessionTimeout time.Duration, m *Member) bool {
+	m.target, m.reached = Sorted(m.Assigned), true
+	for _, p := range append(Sorted(m.Revoking), m.target...) {
+		if g.held[p] {
+			return false
+		}
+		g.held[p] = true
+	}
+	m.expires, m.revokeBy = now+sessionTimeout, now+m.RebalanceTimeout
+	g.members[m.ID], g.restored, g.due = m, true, min(g.due, m.deadline())
+	g.resize(g.bytes + m.size() + partitionBytes*(len(m.Assigned)+len(m.Revoking)))
+	return true
+}
+
+// Changes returns the members that have changed since the last call. The group's epoch must be stored before them.
+// Every prefix of the list leaves a state that can be restored.
+func (g *Group) Changes() (list []Change) {
+	for _, id := range slices.Compact(g.changed) {
+		list = append(list, Change{id, g.members[id]})
+	}
+	g.changed = nil
+	return list
+}
+
+// Epochs returns the epoch of the group and that of its target.
+func (g *Group) Epochs() (group, target int32) { return g.epoch, g.targetEpoch }
+
+// Len returns the number of members.
+func (g *Group) Len() int { return len(g.members) }
+
+// Member returns a member, or nil. The caller only reads it.
+func (g *Group) Member(id string) *Member { return g.members[id] }
+
+// Static returns the member that has an instance id, or nil.
+func (g *Group) Static(instanceID string) *Member {
+	if instanceID == "" {
+		return nil
+	}
+	for _, m := range g.members {
+		if m.InstanceID == instanceID {
+			return m
+		}
+	}
+	return nil
+}
+
+// Members returns the members in an order that the restart of a static member does not change.
+func (g *Group) Members() []*Member {
+	return slices.SortedFunc(maps.Values(g.members), func(a, b *Member) int {
+		return cmp.Or(cmp.Compare(cmp.Or(a.InstanceID, a.ID), cmp.Or(b.InstanceID, b.ID)), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// Topics returns the sorted union of the subscriptions.
+func (g *Group) Topics() []string {
+	names := map[string]bool{}
+	var last []string
+	for _, m := range g.members {
+		if topics := m.topics(); !slices.Equal(topics, last) {
+			for _, name := range topics {
+				names[name] = true
+			}
+			last = topics
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
+// Assignor returns the assignor that most members ask for. Uniform wins a tie.
+func (g *Group) Assignor() string {
+	votes := map[string]int{}
+	for _, m := range g.members {
+		votes[m.Assignor]++
+	}
+	if votes[Range] > votes[Uniform] {
+		return Range
+	}
+	return Uniform
+}
+
+// State returns the group's phase.
+func (g *Group) State() State {
+	switch {
+	case len(g.members) == 0:
+		return Empty
+	case g.targetEpoch != g.epoch:
+		return Assigning
+	}
+	for _, m := range g.members {
+		if m.Epoch != g.epoch || !m.reached || len(m.Revoking) > 0 {
+			return Reconciling
+		}
+	}
+	return Stable
+}
+
+// Deadline returns when to call Tick. It may be early, but is never late.
+func (g *Group) Deadline() time.Duration { return g.due }
+
+// Tick removes the members that have missed their session timeout or their rebalance timeout, and returns their ids.
+func (g *Group) Tick(now time.Duration) (expired []string) {
+	g.due = Never
+	for _, m := range g.Members() {
+		if m.deadline() <= now {
+			g.remove(m)
+			expired = append(expired, m.ID)
+		} else {
+			g.due = min(g.due, m.deadline())
+		}
+	}
+	return expired
+}
+
+// Remove removes a member on an administrator's request. A static one may be named by its instance id alone.
+func (g *Group) Remove(memberID, instanceID string) Code {
+	if m := g.Static(instanceID); m != nil && memberID == "" {
+		memberID = m.ID
+	}
+	m, code := g.find(memberID, instanceID)
+	if code == OK {
+		g.remove(m)
+	}
+	return code
+}
+
+func (g *Group) find(memberID, instanceID string) (*Member, Code) {
+	switch m := g.members[memberID]; {
+	case m != nil && (instanceID == "" || instanceID == m.InstanceID):
+		return m, OK
+	case g.Static(instanceID) != nil:
+		return nil, FencedInstance
+	}
+	return nil, UnknownMember
+}
+
+func (g *Group) remove(m *Member) {
+	g.free(m.Assigned)
+	g.free(m.Revoking)
+	delete(g.members, m.ID)
+	g.store(m)
+	g.epoch++
+	g.source = nil
+	g.resize(g.bytes - m.size())
+	if len(g.members) == 0 {
+		g.topics, g.held = nil, map[Partition]bool{}
+		g.resize(0)
+	}
+}
+
+func (g *Group) free(partitions map[Partition]int32) {
+	for p := range partitions {
+		delete(g.held, p)
+	}
+}
+
+func (g *Group) store(m *Member) { g.changed = append(g.changed, m.ID) }
+
+func (g *Group) resize(bytes int) {
+	g.budget.Used += bytes - g.bytes
+	g.bytes = bytes
+}

@@ -1,0 +1,224 @@
+package reconcile
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// Heartbeat serves a member's request. A refused request changes nothing.
+func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
+	m, code := g.find(h.MemberID, h.InstanceID)
+	switch {
+	case h.Epoch == JoinEpoch:
+		m, code = g.join(h, c)
+	case code != OK:
+	case h.Epoch < 0:
+		g.leave(m, h.Epoch)
+		return Reply{Epoch: h.Epoch}
+	case !m.accepts(h):
+		code = FencedEpoch
+	default:
+		code = g.update(m, m.after(h), c, false)
+	}
+	if code != OK {
+		return Reply{Code: code}
+	}
+	g.retarget()
+	g.advance(now, m, h)
+	m.expires = now + c.SessionTimeout
+	g.due = min(g.due, m.deadline())
+
+	// The assignment is repeated until the member reports it, in case a reply is lost.
+	reply := Reply{Epoch: m.Epoch}
+	if h.Owned != nil {
+		m.confirmed = len(h.Owned) == len(m.Assigned) && countOwned(m.Assigned, h.Owned) == len(m.Assigned)
+	}
+	if !m.confirmed || h.complete() || h.Epoch == JoinEpoch {
+		reply.Assignment = Sorted(m.Assigned)
+	}
+	return reply
+}
+
+// join admits a new member, one that starts over, or the successor of a static member that is away.
+func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
+	m, static, profile := g.members[h.MemberID], g.Static(h.InstanceID), Profile{}.after(h)
+	switch {
+	case static != nil && static != m && static.Epoch != AwayEpoch:
+		return nil, UnreleasedInstance
+	case m != nil && m.InstanceID != h.InstanceID:
+		return nil, FencedInstance
+	case m != nil:
+		return m, g.update(m, profile, c, false)
+	case static != nil:
+		code := g.update(static, profile, c, false)
+		if code == OK {
+			g.store(static) // deletes the old id first, so that two stored members never hold one partition
+			delete(g.members, static.ID)
+			static.ID, g.members[h.MemberID] = h.MemberID, static
+			g.store(static)
+		}
+		return static, code
+	case len(g.members) >= MaxMembers:
+		return nil, GroupFull
+	}
+	m = &Member{ID: h.MemberID, InstanceID: h.InstanceID, Assigned: map[Partition]int32{}}
+	g.members[m.ID] = m
+	code := g.update(m, profile, c, true)
+	if code != OK {
+		delete(g.members, m.ID)
+	}
+	return m, code
+}
+
+func (g *Group) leave(m *Member, epoch int32) {
+	if epoch != AwayEpoch || m.InstanceID == "" {
+		g.remove(m)
+		return
+	}
+	g.free(m.Revoking)
+	m.Epoch, m.Revoking = AwayEpoch, nil
+	g.store(m)
+}
+
+// update applies a member's profile and the conditions, and raises the epoch if they call for a new target.
+func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
+	edited := isNew || !m.equal(&next)
+	if !edited && c.Topics == g.source && c.Blocked == g.blocked {
+		return OK
+	}
+	outdated, assignor := isNew || !m.sameSubscription(&next), g.Assignor()
+	members, before := g.Members(), map[*Member]Profile{}
+	if edited {
+		before[m], m.Profile = m.Profile, next
+	}
+	// A user's members with one pattern learn of a topic together. Otherwise the first would get all its partitions.
+	for _, peer := range members {
+		if peer.Pattern == m.Pattern && peer.User == m.User && !slices.Equal(peer.Matched, m.Matched) {
+			before[peer] = peer.Profile
+			peer.Matched, outdated = m.Matched, true
+		}
+	}
+	topics, bytes, fits := g.survey(c.Topics)
+	if !fits {
+		for peer, profile := range before {
+			peer.Profile = profile
+		}
+		return GroupFull
+	}
+	for _, peer := range members {
+		if _, changed := before[peer]; changed {
+			g.store(peer)
+		}
+	}
+	hasTarget := g.targetEpoch == g.epoch && !g.restored
+	if outdated || assignor != g.Assignor() || hasTarget && (c.Blocked != g.blocked || !maps.Equal(topics, g.topics)) {
+		g.epoch++
+	}
+	g.topics, g.source, g.blocked = topics, c.Topics, c.Blocked
+	g.resize(bytes)
+	return OK
+}
+
+// survey looks up the subscribed topics, and checks the size that the group has with them against the limits.
+func (g *Group) survey(source Topics) (topics map[string]Topic, bytes int, fits bool) {
+	for _, m := range g.members {
+		size := m.size()
+		if bytes += size; size > MaxMemberBytes {
+			return nil, 0, false
+		}
+	}
+	topics = map[string]Topic{}
+	partitions, subscribed := 0, map[[16]byte]bool{}
+	for _, name := range g.Topics() {
+		if t, ok := source.Find(name); ok {
+			topics[name], subscribed[t.ID] = t, true
+			partitions += int(t.Partitions)
+		}
+	}
+	bytes += partitions * partitionBytes
+	for p := range g.held {
+		if !subscribed[p.Topic] {
+			bytes += partitionBytes
+		}
+	}
+	return topics, bytes, partitions <= MaxPartitions && bytes <= MaxBytes && g.budget.Fits(bytes-g.bytes)
+}
+
+// retarget computes the target if it is out of date. A restored group keeps its epoch unless a partition has to move.
+func (g *Group) retarget() {
+	if g.targetEpoch == g.epoch && !g.restored {
+		return
+	}
+	members, topics := g.Members(), g.topics
+	if g.blocked {
+		topics = nil
+	}
+	for i, target := range assign(g.Assignor(), members, topics) {
+		m := members[i]
+		if slices.Equal(target, m.target) {
+			continue
+		}
+		m.target, m.reached = target, false
+		g.epoch = max(g.epoch, g.targetEpoch+1)
+	}
+	g.targetEpoch, g.restored = g.epoch, false
+}
+
+// advance moves a member towards its target, as far as its report and the other members allow.
+func (g *Group) advance(now time.Duration, m *Member, h *Heartbeat) {
+	if !g.release(m, h) {
+		return
+	}
+	if !m.reached {
+		// A member that never took the partitions up has no reason to report again, so this report counts too.
+		if g.revoke(now, m); !g.release(m, h) {
+			return
+		}
+		g.grant(m)
+	}
+	if m.Epoch != g.epoch {
+		m.Epoch, m.PreviousEpoch = g.epoch, h.Epoch
+		g.store(m)
+	}
+}
+
+// release frees a member's revoking partitions once it reports none of them. It reports whether none are left.
+func (g *Group) release(m *Member, h *Heartbeat) bool {
+	if len(m.Revoking) > 0 && (h.Epoch == JoinEpoch || h.Owned != nil && countOwned(m.Revoking, h.Owned) == 0) {
+		g.free(m.Revoking)
+		m.Revoking = nil
+		g.store(m)
+	}
+	return len(m.Revoking) == 0
+}
+
+// revoke asks a member to give up what its target lacks.
+func (g *Group) revoke(now time.Duration, m *Member) {
+	kept, revoking := map[Partition]int32{}, map[Partition]int32{} // new maps, because maps never shrink
+	for p, since := range m.Assigned {
+		if _, stays := slices.BinarySearchFunc(m.target, p, Partition.Compare); stays {
+			kept[p] = since
+		} else {
+			revoking[p] = since
+		}
+	}
+	if len(revoking) > 0 {
+		m.Assigned, m.Revoking, m.revokeBy, m.confirmed = kept, revoking, now+m.RebalanceTimeout, false
+		g.store(m)
+	}
+}
+
+// grant gives a member the partitions of its target that nobody holds.
+func (g *Group) grant(m *Member) {
+	before := len(m.Assigned)
+	for _, p := range m.target {
+		if !g.held[p] {
+			g.held[p], m.Assigned[p] = true, g.epoch
+		}
+	}
+	if m.reached = len(m.Assigned) == len(m.target); len(m.Assigned) > before {
+		m.confirmed = false
+		g.store(m)
+	}
+}

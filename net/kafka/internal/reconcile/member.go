@@ -1,0 +1,141 @@
+package reconcile
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Member is a member of a group. The exported fields are its stored state.
+type Member struct {
+	ID, InstanceID string
+	Profile
+	// PreviousEpoch is the one that the member still has if it missed the reply with Epoch.
+	Epoch, PreviousEpoch int32
+	// Assigned and Revoking are the partitions that it holds, each with the epoch at which it got it.
+	Assigned, Revoking map[Partition]int32
+
+	target []Partition // sorted
+	// reached: Assigned equals target. confirmed: the member has reported Assigned as its own.
+	reached, confirmed bool
+	expires, revokeBy  time.Duration
+}
+
+// Profile is what a member has said about itself. Its slices are sorted and never modified.
+type Profile struct {
+	Client
+	Rack, Assignor, Pattern string
+	RebalanceTimeout        time.Duration
+	// The member subscribes to the topics in Names, and through Pattern to those in Matched.
+	Names, Matched []string
+}
+
+// after returns the profile with a heartbeat's changes.
+func (p Profile) after(h *Heartbeat) Profile {
+	p.Client, p.Rack, p.Assignor = h.Client, cmp.Or(h.Rack, p.Rack), cmp.Or(h.Assignor, p.Assignor)
+	p.RebalanceTimeout = cmp.Or(h.RebalanceTimeout, p.RebalanceTimeout)
+	if h.Names != nil {
+		p.Names = h.Names
+	}
+	if h.Pattern != nil {
+		p.Pattern = *h.Pattern
+	}
+	if h.MatchedBy == p.Pattern {
+		p.Matched = h.Matched
+	}
+	return p
+}
+
+func (p *Profile) sameSubscription(q *Profile) bool {
+	return p.Pattern == q.Pattern && slices.Equal(p.Names, q.Names) && slices.Equal(p.Matched, q.Matched)
+}
+
+func (p *Profile) equal(q *Profile) bool {
+	return p.Client == q.Client && p.Rack == q.Rack && p.Assignor == q.Assignor &&
+		p.RebalanceTimeout == q.RebalanceTimeout && p.sameSubscription(q)
+}
+
+// topics returns the sorted names of the subscribed topics.
+func (p *Profile) topics() []string {
+	switch {
+	case len(p.Matched) == 0:
+		return p.Names
+	case len(p.Names) == 0:
+		return p.Matched
+	}
+	all := slices.Concat(p.Names, p.Matched)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+func (m *Member) size() int {
+	n := memberOverhead + len(m.InstanceID) + len(m.ClientID) + len(m.Host) + len(m.User) + len(m.Rack) + len(m.Pattern)
+	for _, names := range [][]string{m.Names, m.Matched} {
+		for _, name := range names {
+			n += nameOverhead + len(name)
+		}
+	}
+	return n
+}
+
+// Target returns the sorted partitions that the member is meant to get. The slice is never modified.
+func (m *Member) Target() []Partition { return m.target }
+
+// Sorted returns the partitions of Member.Assigned or Member.Revoking in order. The result is not nil.
+func Sorted(held map[Partition]int32) []Partition {
+	list := slices.AppendSeq(make([]Partition, 0, len(held)), maps.Keys(held))
+	slices.SortFunc(list, Partition.Compare)
+	return list
+}
+
+// heldSince returns the epoch at which the member got a partition that it holds.
+func (m *Member) heldSince(p Partition) (epoch int32, held bool) {
+	if epoch, held = m.Assigned[p]; !held {
+		epoch, held = m.Revoking[p]
+	}
+	return epoch, held
+}
+
+// accepts reports whether a heartbeat has the member's epoch, or shows only that a reply was lost.
+func (m *Member) accepts(h *Heartbeat) bool {
+	if h.Epoch == m.Epoch {
+		return true
+	}
+	for p := range h.Owned {
+		if _, held := m.heldSince(p); !held {
+			return false
+		}
+	}
+	return h.Epoch == m.PreviousEpoch && m.Epoch != AwayEpoch
+}
+
+// MayCommit decides on an offset commit. An earlier epoch is valid for partitions that the member has held since then,
+// because a commit can cross the reply that raises the epoch.
+func (m *Member) MayCommit(epoch int32, partitions []Partition) Code {
+	if epoch > m.Epoch || epoch <= 0 {
+		return StaleEpoch
+	}
+	for _, p := range partitions {
+		if since, held := m.heldSince(p); epoch < m.Epoch && (!held || since > epoch) {
+			return StaleEpoch
+		}
+	}
+	return OK
+}
+
+func (m *Member) deadline() time.Duration {
+	if len(m.Revoking) > 0 {
+		return min(m.expires, m.revokeBy)
+	}
+	return m.expires
+}
+
+func countOwned(held map[Partition]int32, owned map[Partition]bool) (n int) {
+	for p := range owned {
+		if _, ok := held[p]; ok {
+			n++
+		}
+	}
+	return n
+}

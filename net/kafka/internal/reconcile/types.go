@@ -1,0 +1,143 @@
+// Package reconcile is the state machine of one group under Kafka's consumer protocol (KIP-848).
+//
+// The group computes a target assignment, and each heartbeat moves one member towards it. A member first gives up what
+// the target takes from it. It then gets the group's epoch, and each of its new partitions once nobody else holds it.
+//
+// The package is pure: time and topics come from the caller. The caller must store Group.Changes, in their order,
+// before it sends any later reply.
+package reconcile
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"time"
+)
+
+// Limits of a group.
+const (
+	MaxMembers = 1000
+	// MaxPartitions bounds the partitions of all subscribed topics.
+	MaxPartitions = 100_000
+	// MaxMemberBytes bounds one member's names, including those of its topics. MaxBytes bounds the whole group.
+	MaxMemberBytes = 1 << 20
+	MaxBytes       = 32 << 20
+)
+
+// What counts against the limits besides texts. Each figure exceeds the stored size.
+const (
+	memberOverhead = 1024
+	nameOverhead   = 32
+	partitionBytes = 128
+)
+
+// The epochs with which a member joins and leaves. A static member leaves with AwayEpoch to keep its partitions.
+const (
+	JoinEpoch  int32 = 0
+	LeaveEpoch int32 = -1
+	AwayEpoch  int32 = -2
+)
+
+// Never is the deadline of a group without members.
+const Never = time.Duration(math.MaxInt64)
+
+// Code is a Kafka error code.
+type Code int16
+
+// The codes that a group responds with.
+const (
+	OK                 Code = 0
+	UnknownMember      Code = 25
+	GroupFull          Code = 81
+	FencedInstance     Code = 82
+	FencedEpoch        Code = 110
+	UnreleasedInstance Code = 111
+	StaleEpoch         Code = 113
+)
+
+// State is Kafka's name for the phase of a group.
+type State string
+
+// A group is Assigning until the next heartbeat computes its target, and Reconciling until all members have reached it.
+const (
+	Empty       State = "Empty"
+	Assigning   State = "Assigning"
+	Reconciling State = "Reconciling"
+	Stable      State = "Stable"
+)
+
+// Budget is the memory that several groups share, in bytes.
+type Budget struct{ Used, Limit int }
+
+// Fits reports whether n more bytes may be used.
+func (b *Budget) Fits(n int) bool { return n <= 0 || b.Used+n <= b.Limit }
+
+// Partition names its topic by Kafka's topic id.
+type Partition struct {
+	Topic [16]byte
+	Index int32
+}
+
+// Compare orders partitions by topic, then by index.
+func (p Partition) Compare(q Partition) int {
+	return cmp.Or(bytes.Compare(p.Topic[:], q.Topic[:]), cmp.Compare(p.Index, q.Index))
+}
+
+// Topic is a topic that can be assigned.
+type Topic struct {
+	ID         [16]byte
+	Partitions int32
+}
+
+// Topics is an immutable set of topics. It must be comparable: a group looks its topics up again when the value changes.
+type Topics interface {
+	Find(name string) (Topic, bool)
+}
+
+// Conditions are the circumstances of a heartbeat.
+type Conditions struct {
+	Topics         Topics
+	SessionTimeout time.Duration
+	// Blocked says that members of the classic protocol have the partitions, so that nothing can be assigned.
+	Blocked bool
+}
+
+// Client describes the sender of a heartbeat.
+type Client struct{ ClientID, Host, User string }
+
+// Heartbeat is a request. A field that is nil, empty text or a zero duration is unchanged. The group keeps the slices.
+type Heartbeat struct {
+	MemberID, InstanceID string
+	Epoch                int32
+	Client
+	Rack, Assignor   string
+	RebalanceTimeout time.Duration
+	// Names is sorted and has no duplicates.
+	Names   []string
+	Pattern *string
+	// Matched has the sorted topics that the pattern MatchedBy selects for this user. It is ignored if the member has
+	// another pattern.
+	Matched   []string
+	MatchedBy string
+	// Owned has the partitions that the member is using.
+	Owned map[Partition]bool
+}
+
+// complete reports whether the request has all fields, as after an error or a timeout.
+func (h *Heartbeat) complete() bool {
+	return h.RebalanceTimeout != 0 && (h.Names != nil || h.Pattern != nil) && h.Owned != nil
+}
+
+// Reply responds to a Heartbeat.
+type Reply struct {
+	Code  Code
+	Epoch int32
+	// Assignment is sorted. It is nil if the member already has it.
+	Assignment []Partition
+}
+
+// Change is a member to store, or to delete if Member is nil. Member is valid until the next call to the group.
+type Change struct {
+	ID     string
+	Member *Member
+}
