@@ -1,5 +1,18 @@
 package stat
 
+import (
+	"cmp"
+	"iter"
+)
+
+// The types of groups. A share group keeps its positions in native work queues of its name, which have its type too.
+const (
+	TypeNative   = "native"
+	TypeClassic  = "classic"
+	TypeConsumer = "consumer"
+	TypeShare    = "share"
+)
+
 const (
 	// KafkaStateUnknown is the state of every group on a follower.
 	KafkaStateUnknown = "unknown"
@@ -10,6 +23,8 @@ const (
 // KafkaGroup is a Kafka group. A follower knows only its offsets.
 type KafkaGroup struct {
 	Group string `json:"group"`
+	// Type is TypeClassic, TypeConsumer or TypeShare. Read it with Kind.
+	Type string `json:"type,omitempty"`
 	// State is "empty", "rebalancing", "stable" or "unknown".
 	State        string `json:"state"`
 	ProtocolType string `json:"protocol_type"`
@@ -50,10 +65,63 @@ type KafkaPartition struct {
 	Member string `json:"member"`
 }
 
-// Lag returns the sum and the maximum of the partitions' lags.
+// Lag returns the sum and the maximum of the partitions' lags. The sum is the lag of a Kafka group in every tool.
 func (t *KafkaTopic) Lag() (total, largest uint64) {
 	for _, p := range t.Partitions {
 		total, largest = total+p.Lag, max(largest, p.Lag)
 	}
 	return total, largest
+}
+
+// Kind returns the group's type. Earlier releases report none, and have only classic groups.
+func (g *KafkaGroup) Kind() string { return cmp.Or(g.Type, TypeClassic) }
+
+// StallIn returns why the group is not moving in one of its topics, as far as the broker can tell, or nil.
+func (g *KafkaGroup) StallIn(t *KafkaTopic) *Stall {
+	var reason StallReason
+	switch {
+	case g.State == "empty" && g.ProtocolType != "": // consumers that assign partitions themselves never join
+		reason = StallNoMembers
+	case g.State == "rebalancing":
+		reason = StallRebalancing
+	}
+	var s Stall
+	for _, p := range t.Partitions {
+		if p.Lag > 0 && p.Member == "" {
+			s.Add(Stall{Reason: reason, Messages: p.Lag, Partitions: 1, Partition: p.Partition})
+		}
+	}
+	return s.Explained()
+}
+
+// KafkaPositions yields each group with each of its topics. It leaves out share groups, which count as work queues.
+func KafkaPositions(groups []KafkaGroup) iter.Seq2[*KafkaGroup, *KafkaTopic] {
+	return func(yield func(*KafkaGroup, *KafkaTopic) bool) {
+		for i := range groups {
+			g := &groups[i]
+			for j := range g.Topics {
+				if g.Type != TypeShare && !yield(g, &g.Topics[j]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// MarkShareGroups sets the type of the work queues that belong to share groups, and returns groups.
+func MarkShareGroups(groups []Group, kafka []KafkaGroup) []Group {
+	queues := map[[2]string]bool{}
+	for _, g := range kafka {
+		for _, t := range g.Topics {
+			if g.Type == TypeShare {
+				queues[[2]string{t.Topic, g.Group}] = true
+			}
+		}
+	}
+	for i := range groups {
+		if g := &groups[i]; queues[[2]string{g.Topic, g.Group}] {
+			g.Type = TypeShare
+		}
+	}
+	return groups
 }

@@ -88,6 +88,10 @@ type Group struct {
 	HandoverTimeouts uint64 `json:"handover_timeouts"`
 	IdleMs           int64  `json:"idle_ms"`
 
+	// Type is one of TypeNative and its siblings. Earlier releases leave it empty.
+	Type  string `json:"type,omitempty"`
+	Stall *Stall `json:"stall,omitempty" doc:"Present while it has work and is not moving. Only the leader has it"`
+
 	Settings   *GroupSettings   `json:"settings,omitempty"`
 	Members    []Member         `json:"members,omitempty"`
 	Partitions []GroupPartition `json:"partitions,omitempty"`
@@ -151,6 +155,8 @@ type GroupPartition struct {
 	InFlight       uint64 `json:"in_flight"`
 
 	Unsettled []Range `json:"unsettled,omitempty"` // with unsettled=listed only
+
+	Stall *Stall `json:"stall,omitempty" doc:"Why it is not moving, unless the reason concerns the whole group"`
 
 	ReplicaGroup string `json:"replica_group,omitempty"` // of a whole spread topic
 }

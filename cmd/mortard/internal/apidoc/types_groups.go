@@ -8,7 +8,17 @@ var (
 	memberCount = doc("The number of members")
 )
 
+func stallReasons() (list []any) {
+	for _, c := range stat.StallCauses {
+		list = append(list, c.Reason)
+	}
+	return list
+}
+
 var groupTypes = map[string]goType{
+	"stat.Stall": {"Why a consumer group, or one of its partitions, is not moving", fields{
+		"reason": doc("The most serious reason that any partition has").enum(stallReasons()...),
+	}},
 	"httpapi.groupList": {"A page of consumer groups", fields{
 		"groups": doc("The groups in the order of `sort`, without `members` and `partitions`"),
 		"total":  total,
@@ -18,6 +28,7 @@ var groupTypes = map[string]goType{
 	"stat.Group": {fields: fields{
 		"group": groupName,
 		"topic": groupTopic,
+		"type":  doc("`share` for a work queue of a Kafka share group").enum(stat.TypeNative, stat.TypeShare),
 		"state": doc("`empty` has no members, and `rebalancing` has an assignment that is not yet confirmed").
 			enum("empty", "rebalancing", "stable", "paused", "deleting"),
 		"lag": doc("The largest number of messages after the ack floor in any partition. " +
