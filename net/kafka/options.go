@@ -23,13 +23,17 @@ type Node struct {
 	// Addr is the host:port that clients are told to connect to. For a standalone broker it may be empty, which means the address at which
 	// the client reached it.
 	Addr string
+	// ExternalAddr is Addr for the clients of Options.ExternalAddr.
+	ExternalAddr string
 }
 
 // Options configures a Server.
 type Options struct {
 	// Addr is the TCP address to listen on; port 0 picks a free one.
-	Addr   string
-	Broker Broker
+	Addr string
+	// ExternalAddr is a second address to listen on, or empty. Its clients are told each Node.ExternalAddr.
+	ExternalAddr string
+	Broker       Broker
 	// Access authenticates and authorizes every request. It is required.
 	Access *access.Controller
 	// Nodes lists all nodes, this one included. Empty means a standalone broker with id 0.
