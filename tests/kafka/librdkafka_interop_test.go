@@ -1,0 +1,6 @@
+//go:build interop
+
+package kafka
+
+// currentPython is the interpreter whose confluent_kafka has a current librdkafka. tools/interop-deps installs it.
+const currentPython = root + "/.bin/librdkafka/bin/python"
