@@ -31,8 +31,9 @@ type Message struct {
 	Redriven bool
 
 	// The small fields come first and share words, because allocating this struct is much of a delivery's cost.
-	renewalDue bool   // it waits in the renewalQueue
-	cut        bool   // its connection was lost, and it has not been acknowledged since
+	renewalDue bool // it waits in the renewalQueue
+	cut        bool // its connection was lost, and it has not been acknowledged since
+	timeType   batch.TimeType
 	more       uint16 // further messages, if this is a run; see member_runs.go
 	cost       uint32
 	ended      atomic.Bool
@@ -149,7 +150,7 @@ type messageArena struct {
 func (a *messageArena) setContent(msg *Message, m *batch.Stored) {
 	msg.Sequence, msg.Key, msg.Value = m.Sequence, nilIfEmpty(m.Key), nilIfEmpty(m.Value)
 	msg.ProducerID, msg.ProducerSeq = m.ProducerID, m.ProducerSeq
-	msg.Redriven, msg.storedAtMs = m.Redriven, m.StoredAtMs
+	msg.Redriven, msg.storedAtMs, msg.timeType = m.Redriven, m.StoredAtMs, m.TimeType
 	if raw := rawPropertiesOf(&m.Message); m.Batched && raw.any() {
 		msg.properties = carve(&a.properties)
 		*msg.properties = raw

@@ -109,7 +109,7 @@ func rawPropertiesOf(m *batch.Message) rawProperties {
 }
 
 func (r *rawProperties) any() bool {
-	return len(r.headers) > 0 || r.timeMs > 0 || r.nullValue || r.emptyKey
+	return len(r.headers) > 0 || r.timeMs != 0 || r.nullValue || r.emptyKey
 }
 
 // decode returns properties whose header values alias the message.

@@ -13,6 +13,17 @@ const (
 
 	flagRedriven = 1 << 2
 	flagBatch    = 1 << 4
+
+	timeTypeShift = 8
+)
+
+// TimeType is the timestamp type that a topic had when a Kafka producer's batch was stored. It is 0 for other records.
+type TimeType uint8
+
+// Kafka's timestamp types.
+const (
+	CreateTime TimeType = 1 << iota
+	AppendTime
 )
 
 // Stored is a message together with what its stored record says about it.
@@ -26,7 +37,8 @@ type Stored struct {
 	DelayMs    uint32
 	Redriven   bool
 	// Batched reports whether the record is a batch.
-	Batched bool
+	Batched  bool
+	TimeType TimeType
 }
 
 // Scanner reads the messages of the stored records in a MSG_BATCH or RECORDS frame, and verifies the checksums of records and batches.
@@ -136,6 +148,7 @@ func (s *Scanner) readRecord(keep func([]byte) []byte) error {
 		Sequence: sequence, ProducerID: be.Uint64(b[24:]), ProducerSeq: be.Uint64(b[32:]), StoredAtMs: int64(be.Uint64(b[40:])),
 		DelayMs:  uint32(min((delay&(1<<delayBits-1))<<(delay>>delayBits), math.MaxUint32)),
 		Redriven: flags&flagRedriven != 0, Batched: flags&flagBatch != 0,
+		TimeType: TimeType(flags>>timeTypeShift) & (CreateTime | AppendTime),
 	}
 	if keyEnd > recordHeaderLen {
 		s.Key = b[recordHeaderLen:keyEnd:keyEnd]
