@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/definition"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // Query says what a picture of the state is to have. Nothing is delivered while it is taken, and topics and groups may have many
@@ -167,6 +168,9 @@ type GroupStats struct {
 	Members []MemberStats
 	// Parts has one element per partition of the topic, in order.
 	Parts []GroupPartitionStats
+	// Stall says why the group is not moving. It is nil if the group moves or has no work, and on a follower. Most
+	// reasons show only once two queries at least 2 s apart have seen no progress.
+	Stall *stat.Stall
 }
 
 // MemberStats describes one member of a group.
@@ -225,4 +229,6 @@ type GroupPartitionStats struct {
 	// Unsettled are the messages that are not on record as acknowledged or dropped, if the Query asks for them. A broadcast group,
 	// each member of which has its own, tells none.
 	Unsettled []ledger.Range
+	// Stall says why this partition is not moving, unless the reason concerns the whole group.
+	Stall *stat.Stall
 }

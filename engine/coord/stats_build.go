@@ -249,10 +249,13 @@ func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
 	if g.Skipped = n.Skipped; g.Settings.Paused && g.State != "deleting" {
 		g.State = "paused"
 	}
+	if g.State != "deleting" {
+		g.Stall = n.Stall.Explained()
+	}
 	for i, from := range n.Parts {
 		p := &g.Parts[i]
 		p.AckFloor, p.LastSeq, p.Lag = from.AckFloor, from.LastSeq, from.Lag
-		p.InFlight, p.Unsettled = from.InFlight, from.Unsettled
+		p.InFlight, p.Unsettled, p.Stall = from.InFlight, from.Unsettled, from.Stall
 	}
 	for _, p := range g.Parts { // a member has the highest lag and ownership epoch of its partitions
 		if i, ok := memberAt[p.Member]; ok {

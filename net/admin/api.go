@@ -75,6 +75,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		Published: g.Published, Acknowledged: g.Acknowledged, Dropped: g.Dropped, DLQ: g.DLQ, Retries: g.Retries,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		Skipped: g.Skipped, Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
+		Type: stat.TypeNative, Stall: g.Stall,
 	}
 	if !detail {
 		return v
@@ -91,6 +92,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		part := GroupPartition{
 			Partition: i, Member: p.Member, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed,
 			AckFloor: p.AckFloor, LastSeq: p.LastSeq, Lag: p.Lag, InFlight: p.InFlight, MemberStr: stat.IDString(p.Member),
+			Stall: p.Stall,
 		}
 		for _, r := range p.Unsettled {
 			part.Unsettled = append(part.Unsettled, Range{First: uint64(r.First), Last: uint64(r.Last)})
@@ -182,6 +184,7 @@ func (s *Server) stats(w http.ResponseWriter, r *http.Request) {
 		Groups []Group           `json:"groups"`
 		Kafka  []stat.KafkaGroup `json:"kafka_groups,omitempty"`
 	}{[]Topic{}, groupsOf(snap.Coord, topic, group, true), snap.Kafka}
+	stat.MarkShareGroups(answer.Groups, snap.Kafka)
 	if topic != "" {
 		answer.Topics = topicsOf(snap.Coord, topic, true)
 		if len(answer.Topics) == 0 {

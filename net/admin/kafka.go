@@ -20,25 +20,27 @@ func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
 			e.emit(kafkaMembers, float64(len(g.Members)), g.Group)
 			e.emit(kafkaRebalances, float64(g.Generation), g.Group)
 		}
-		for _, t := range g.Topics {
-			total, _ := t.Lag()
-			e.emit(kafkaLag, float64(total), t.Topic, g.Group)
-		}
+	}
+	for g, t := range stat.KafkaPositions(groups) {
+		total, _ := t.Lag()
+		e.emit(kafkaLag, float64(total), t.Topic, g.Group)
 	}
 }
 
 // withKafkaGroups adds an element for each Kafka group and topic to the list of /groups. The state tells them from native groups.
 func withKafkaGroups(list []Group, groups []stat.KafkaGroup) []Group {
+	stat.MarkShareGroups(list, groups)
 	for _, g := range groups {
-		row := Group{Group: g.Group, State: stat.KafkaStatePrefix + g.State}
 		if len(g.Topics) == 0 {
-			list = append(list, row)
+			list = append(list, Group{Group: g.Group, State: stat.KafkaStatePrefix + g.State, Type: g.Kind()})
 		}
-		for _, t := range g.Topics {
-			row.Topic = t.Topic
-			_, row.Lag = t.Lag()
-			list = append(list, row)
-		}
+	}
+	for g, t := range stat.KafkaPositions(groups) {
+		lag, _ := t.Lag()
+		list = append(list, Group{
+			Group: g.Group, Topic: t.Topic, State: stat.KafkaStatePrefix + g.State, Type: g.Kind(),
+			Lag: lag, Due: lag, Stall: g.StallIn(t),
+		})
 	}
 	slices.SortStableFunc(list, func(a, b Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })
 	return list

@@ -111,6 +111,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	if snap.Coord != nil {
 		e.coord(snap.Coord)
+		e.stalls(snap)
 	}
 	e.kafkaGroups(snap.Kafka)
 }

@@ -70,6 +70,7 @@ type reader struct {
 	sample     sample
 	// warned is when the log last said, in real time, that too many of its messages are delayed; 0 = never.
 	warned time.Duration
+	watch  stallWatch
 }
 
 // sample is a delivery whose way from PUB to ACK is measured; one at a time per reader.

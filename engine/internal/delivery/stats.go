@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // These types are delivery's part of those with the same names in package coord, which documents the fields. The caller sets the ids and
@@ -22,11 +23,13 @@ type (
 		Skipped                                        uint64
 		Members                                        []MemberStats
 		Parts                                          []GroupPartitionStats
+		Stall                                          stat.Stall
 	}
 	MemberStats         struct{ ID, Lag, InFlight uint64 }
 	GroupPartitionStats struct {
 		AckFloor, LastSeq, Lag, InFlight uint64
 		Unsettled                        []ledger.Range
+		Stall                            *stat.Stall
 	}
 	TopicStats struct {
 		ID                                               uint16
@@ -116,7 +119,9 @@ func (s *Service) GroupStats(g *GroupStats) {
 		lag := uint64(0)
 		for i, rd := range set.readers {
 			cs := rd.cur.Stats()
-			g.Due += rd.loop.due(rd.cur, rd.part, cs.Unsettled)
+			due := rd.loop.due(rd.cur, rd.part, cs.Unsettled)
+			g.Due += due
+			rd.observe(&cs, due)
 			lag = max(lag, cs.Depth)
 			g.count(i, n == 0, &cs)
 			if gd.pool != nil {
@@ -125,6 +130,7 @@ func (s *Service) GroupStats(g *GroupStats) {
 		}
 		g.memberLag(set.member, lag)
 	}
+	s.findStalls(g, gd)
 }
 
 // ends notes where the partitions end, also for a group that has no cursor on them: a broadcast group without members.

@@ -139,22 +139,37 @@ func addTopic(sum, t *stat.Topic) {
 
 func (m *merger) group(r stat.Route, name string) stat.Group {
 	sum := stat.Group{Group: name, Topic: r.Topic}
+	var stall stat.Stall
 	for _, s := range r.Shares {
 		g := m.of(r, s).groups[name]
 		if g == nil {
 			g = notJoined(m.partitions(r, s))
 		}
 		addGroup(&sum, g)
+		if g.Stall != nil {
+			stall.Add(*globalStall(g.Stall, s))
+		}
 		for _, member := range g.Members {
 			member.ReplicaGroup = s.ReplicaGroup
 			sum.Members = append(sum.Members, member)
 		}
 		for i, p := range g.Partitions {
-			p.Partition, p.ReplicaGroup = s.FirstPartition+i, s.ReplicaGroup
+			p.Partition, p.ReplicaGroup, p.Stall = s.FirstPartition+i, s.ReplicaGroup, globalStall(p.Stall, s)
 			sum.Partitions = append(sum.Partitions, p)
 		}
 	}
+	sum.Stall = stall.Explained()
 	return sum
+}
+
+// globalStall returns a share's stall, which may be nil, with a global partition number.
+func globalStall(local *stat.Stall, s stat.Share) *stat.Stall {
+	if local == nil {
+		return nil
+	}
+	global := *local
+	global.Partition += s.FirstPartition
+	return &global
 }
 
 // notJoined is a consumer group in a share where it does not exist yet. It will start there with the oldest message.
@@ -178,6 +193,7 @@ func addGroup(sum, g *stat.Group) {
 	if urgency(g.State) > urgency(sum.State) {
 		sum.State = g.State
 	}
+	sum.Type = cmp.Or(sum.Type, g.Type)
 	sum.Lag = max(sum.Lag, g.Lag)
 	sum.MembershipEpoch, sum.AssignmentEpoch = max(sum.MembershipEpoch, g.MembershipEpoch), max(sum.AssignmentEpoch, g.AssignmentEpoch)
 	sum.InFlight += g.InFlight

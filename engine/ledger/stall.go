@@ -1,0 +1,125 @@
+package ledger
+
+import "time"
+
+// Obstacle is what keeps a cursor from offering a message.
+type Obstacle uint8
+
+// The obstacles.
+const (
+	ObstacleNone       Obstacle = iota // a message is ready for a consumer
+	ObstacleKey                        // messages wait for an earlier one of their key
+	ObstacleDeadLetter                 // a message is out of attempts, and its dead letter is not stored yet
+	ObstacleRoom                       // too many messages are open
+	ObstacleDelay                      // delayed messages hold back later ones
+	ObstacleRetry                      // no retry is due yet
+	ObstacleLease                      // everything that can be delivered is in flight
+)
+
+// FindObstacle returns what a cursor with unfinished messages waits for, and the message concerned or 0. known is the
+// message of an earlier ObstacleKey or 0, and saves the search for it. A call can cost a pass over the open messages.
+func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Sequence) {
+	w := &c.win
+	fresh := w.next <= c.last
+	if _, unread := c.keys.firstUnread(); unread { // keys are read when a consumer asks for messages
+		return ObstacleNone, 0
+	}
+	switch {
+	case c.timers.blocking():
+		return ObstacleDelay, 0
+	case c.opts.Ordered && w.live > 0:
+		e := w.at(w.head)
+		return obstacleOf(w, e, now), e.seq
+	case fresh && !c.held && !c.full && !c.keys.holdsFresh():
+		return ObstacleNone, 0
+	}
+	first, failedKey := surveyOpen(c, now)
+	switch {
+	case first[ObstacleNone] != 0:
+		return ObstacleNone, 0
+	case first[ObstacleDeadLetter] != 0 && first[ObstacleLease] == 0 && first[ObstacleRetry] == 0:
+		return ObstacleDeadLetter, first[ObstacleDeadLetter]
+	case fresh && c.keys.holdsFresh():
+		if !c.keys.leads(known) {
+			known = c.keys.longest()
+		}
+		return ObstacleKey, known
+	case fresh && c.held:
+		return ObstacleRoom, 0
+	case fresh:
+		return ObstacleDelay, 0
+	case failedKey != 0:
+		return ObstacleKey, failedKey
+	case first[ObstacleRetry] != 0:
+		return ObstacleRetry, first[ObstacleRetry]
+	case first[ObstacleLease] != 0:
+		return ObstacleLease, first[ObstacleLease]
+	}
+	return ObstacleNone, 0
+}
+
+// obstacleOf returns what one open message waits for.
+func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
+	if e.state.waits() && w.clock.due(e) <= now {
+		return ObstacleNone
+	}
+	switch e.state {
+	case waiting, failing:
+		return ObstacleRetry
+	case deferred, scheduling:
+		return ObstacleDelay
+	case behind:
+		return ObstacleKey
+	case exhausted, parking, parked, burying:
+		return ObstacleDeadLetter
+	default:
+		return ObstacleLease
+	}
+}
+
+// surveyOpen returns the oldest open message with each obstacle, and the oldest failed one that holds back its key.
+// It stops at a message that is ready.
+func surveyOpen(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Sequence, failedKey Sequence) {
+	w := &c.win
+	for pos, end := w.head, w.ringEnd(); pos != end && first[ObstacleNone] == 0; pos++ {
+		e := w.slot(pos)
+		if e.state == done || e.state == behind {
+			continue
+		}
+		if o := obstacleOf(w, e, now); first[o] == 0 {
+			first[o] = e.seq
+		}
+		if failedKey == 0 && e.failures > 0 && c.Behind() > 0 && c.keys.leads(e.seq) {
+			failedKey = e.seq
+		}
+	}
+	if first[ObstacleLease] == 0 && w.runs.count > 0 { // runs are in flight
+		first[ObstacleLease] = w.runs.first
+	}
+	return first, failedKey
+}
+
+// leads reports whether seq is the oldest of several open messages of its key.
+func (k *keyChains) leads(seq Sequence) bool {
+	l := k.links[seq]
+	return l.prev == 0 && l.next != 0
+}
+
+// longest returns the oldest message of the key that has the most open ones.
+func (k *keyChains) longest() (head Sequence) {
+	most := 0
+	for pos, end := k.win.head, k.win.ringEnd(); pos != end; pos++ {
+		e := k.win.slot(pos)
+		if e.state == done || e.state == behind || !k.leads(e.seq) {
+			continue
+		}
+		n := 0
+		for seq := e.seq; seq != 0; seq = k.links[seq].next {
+			n++
+		}
+		if n > most {
+			head, most = e.seq, n
+		}
+	}
+	return head
+}
