@@ -32,7 +32,7 @@ var adminAnswers = map[string]string{
 			5000 ]},
 		"members":[{"member":41,"assignment_epoch":7,"ownership_epoch":18446744073709551615,"lag":17,"connected":true,"addr":"10.0.0.7:4711"}],
 		"partitions":[{"partition":0,"member":41,"installed":true,"ack_floor":3,"last_seq":20,"lag":17},{"partition":1,"ack_floor":7,"last_seq":12,"lag":5}]}]}`,
-	"/stats?group=billing&leader=required&topic=events": `{"topics":[],"groups":[{"group":"billing","topic":"events","state":"empty",
+	"/stats?group=billing&leader=required&topic=events": `{"topics":[],"groups":[{"group":"billing","topic":"events","state":"empty","lag":7,
 		"partitions":[{"partition":0,"ack_floor":2,"last_seq":9,"lag":7}]}]}`,
 	"/stats?group=mail&leader=required&topic=events": `{"topics":[{"name":"events"}],"groups":[]}`,
 	"/stats?group=a%2Fb%3F&leader=required":          `{"topics":[],"groups":[{"group":"a/b?","topic":"events","state":"empty"}]}`,
@@ -69,10 +69,13 @@ func TestAdmin_GoldenColumns(t *testing.T) {
 		{"groups list --topic orders", "billing\torders\t17\tstable\n", `[{"group":"billing","topic":"orders","lag":17,"state":"stable"}]`},
 		{"groups list --topic none", "", `[]`},
 		{"groups describe mail", "1\t2\t3\t4\n5\t6\t7\t8\n",
-			`[{"member":1,"assignment_epoch":2,"ownership_epoch":3,"lag":4},{"member":5,"assignment_epoch":6,"ownership_epoch":7,"lag":8}]`},
+			`[{"member":1,"assignment_epoch":2,"ownership_epoch":3,"lag":4,` + backlogJSON("stable", 2, 0, 0) +
+				`},{"member":5,"assignment_epoch":6,"ownership_epoch":7,"lag":8,` + backlogJSON("stable", 2, 0, 0) + `}]`},
 		{"groups describe billing --topic orders", "41\t7\t18446744073709551615\t17\n",
-			`[{"member":41,"assignment_epoch":7,"ownership_epoch":18446744073709551615,"lag":17}]`},
-		{"groups describe billing --topic events", "", `[]`},
+			`[{"member":41,"assignment_epoch":7,"ownership_epoch":18446744073709551615,"lag":17,` +
+				backlogJSON("stable", 1, 22, 2) + `}]`},
+		{"groups describe billing --topic events", "",
+			`[{"member":0,"assignment_epoch":0,"ownership_epoch":0,"lag":7,` + backlogJSON("empty", 0, 7, 0) + `}]`},
 		{"groups describe a/b?", "", `[]`},
 		{"groups describe billing --topic orders --partitions", "0\t3\t20\t17\t41\n1\t7\t12\t5\t0\n",
 			`[{"partition":0,"ack_floor":3,"last_seq":20,"lag":17,"member":41},{"partition":1,"ack_floor":7,"last_seq":12,"lag":5,"member":0}]`},
@@ -99,6 +102,11 @@ func TestAdmin_GoldenColumns(t *testing.T) {
 			}
 		})
 	}
+}
+
+func backlogJSON(state string, members, totalLag, inFlight int) string {
+	return fmt.Sprintf(`"group":{"type":"native","state":%q,"members":%d,"total_lag":%d,"due":0,"in_flight":%d,`+
+		`"waiting":0,"delayed":0}`, state, members, totalLag, inFlight)
 }
 
 func TestAdmin_RefusalsSayWhatToDo(t *testing.T) {

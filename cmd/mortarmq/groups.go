@@ -17,6 +17,9 @@ type groupRow struct {
 	Topic string `json:"topic"`
 	Lag   uint64 `json:"lag"`
 	State string `json:"state"`
+
+	Type  string `json:"type,omitempty" column:"terminal"`
+	Stall string `json:"stall,omitempty" column:"terminal" header:"NOT MOVING"`
 }
 
 func (groupRow) WhenEmpty() string {
@@ -55,10 +58,12 @@ func groupsCommand(inv *invocation.Invocation) *cobra.Command {
 		Use:   "list",
 		Short: "List consumer groups",
 		Long: `List consumer groups. The lag is the largest of any partition; 'groups describe' shows each partition.
-A Kafka group has a line for each of its topics, and a state that begins with "kafka:".
+A Kafka group has a line for each of its topics, and a state that begins with "kafka:". Its lag is the
+sum of its partitions, as in Kafka. A share group is listed as its work queues.
 If a replica group is unreachable, it is named on standard error and the exit code is 3.
 
-Columns: group, topic, lag, state.`,
+Columns: group, topic, lag, state. A terminal and --json also show the type (native, or Kafka's classic,
+consumer or share), and the reason if a group is not moving.`,
 		Example: `  mortarmq groups list
   mortarmq groups list --topic orders --json`,
 		Args: cobra.NoArgs,
@@ -74,7 +79,11 @@ Columns: group, topic, lag, state.`,
 			return err
 		}
 		return admin.PrintListing(inv, list, func(g *admin.Group) groupRow {
-			return groupRow{g.Group, g.Topic, g.Lag, g.State}
+			row := groupRow{Group: g.Group, Topic: g.Topic, Lag: g.Lag, State: g.State, Type: g.Type}
+			if g.Stall != nil {
+				row.Stall = string(g.Stall.Reason)
+			}
+			return row
 		})
 	})
 	return cli.Group("groups", "Manage consumer groups", list, groupsDescribe(inv),

@@ -17,6 +17,9 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
+	"github.com/mortarmq/mortarmq/internal/clientkit/stall"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // memberRow is a line of groups describe.
@@ -30,6 +33,21 @@ type memberRow struct {
 	Client string `json:"client,omitempty" column:"terminal"`
 	User   string `json:"user,omitempty" column:"terminal"`
 	Addr   string `json:"-" column:"terminal" header:"ADDR"`
+
+	Group *groupBacklog `json:"group,omitempty" column:"-"`
+}
+
+// groupBacklog is what groups describe --json says of the whole group.
+type groupBacklog struct {
+	Type     string          `json:"type"`
+	State    string          `json:"state"`
+	Members  int             `json:"members"`
+	TotalLag uint64          `json:"total_lag"`
+	Due      uint64          `json:"due"`
+	InFlight uint64          `json:"in_flight"`
+	Waiting  uint64          `json:"waiting"`
+	Delayed  uint64          `json:"delayed"`
+	Stall    *messages.Stall `json:"stall,omitempty"`
 }
 
 // groupPartition is a line of groups describe --partitions.
@@ -50,7 +68,11 @@ func groupsDescribe(inv *invocation.Invocation) *cobra.Command {
 		Use:   "describe GROUP",
 		Short: "Show a group's members, progress or settings",
 		Long: `Show a consumer group's summary, partitions and members. In a pipe only the members are printed, with
-the columns below, and the rest goes to standard error. --json prints only the members.
+the columns below, and the rest goes to standard error. If the group has work and is not moving, the summary
+says why. It names a stuck key if you may consume the topic.
+
+--json prints the members, each with the group's backlog and that reason under "group". If a group has a
+backlog and no members, one element with member 0 stands for the unassigned messages.
 
 Columns: member, assignment_epoch, ownership_epoch, lag. A terminal and --json also show a connected member's
 client name and user.
@@ -60,7 +82,8 @@ member (0 if unassigned, as always in a shared group).
 
 Columns with --settings: name, value. With --json the settings are one object.
 
-Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, member, host.
+Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, member, host. A share
+group is described as its work queue; --kafka lists the partitions of all its topics.
 
 On a spread topic a consumer is listed once for each replica group, which --json names. An unreachable replica
 group is left out and named on standard error, and the exit code is 3.`,
@@ -89,7 +112,7 @@ group is left out and named on standard error, and the exit code is 3.`,
 		}
 		g, err := findGroup(ctx, inv, args[0], topic)
 		if only := (*kafkaOnly)(nil); errors.As(err, &only) && !settings {
-			return printKafkaGroup(inv, only.group)
+			return printKafkaGroup(inv, only.group, nil)
 		}
 		if err != nil {
 			return err
@@ -101,9 +124,32 @@ group is left out and named on standard error, and the exit code is 3.`,
 		if n := g.HeldBack(); n > 0 {
 			inv.Note("an open Kafka transaction holds back %s, which the lag omits", cli.Count(int(n), "message"))
 		}
-		return cmp.Or(printGroup(inv, g, partitions), admin.Incomplete(g.Unreachable))
+		return cmp.Or(printGroup(inv, g, stallOf(ctx, inv, g), partitions), admin.Incomplete(g.Unreachable))
 	})
 	return c
+}
+
+// stallOf returns why a group is not moving, or nil. A stuck key comes from the client port, which checks the grant.
+func stallOf(ctx context.Context, inv *invocation.Invocation, g *admin.Group) *messages.Stall {
+	if g.Stall == nil {
+		return nil
+	}
+	s := &messages.Stall{Stall: *g.Stall}
+	if s.Reason != stat.StallStuckKey {
+		return s
+	}
+	ctx, cancel := context.WithTimeout(ctx, inv.Timeout/3)
+	defer cancel()
+	c, err := inv.Dial(ctx)
+	if err != nil {
+		return s
+	}
+	defer c.Close()
+	// --server and --admin may name different brokers.
+	if same := stall.In(ctx, c, g.Topic, g.Group, s.Partition)[g.Group]; same != nil && same.Sequence == s.Sequence {
+		s.NameKey(ctx, c, g.Topic)
+	}
+	return s
 }
 
 // findGroup returns the group with a name. topic may be empty if the name is unique.
@@ -146,8 +192,24 @@ func memberRows(g *admin.Group) []memberRow {
 	var rows []memberRow
 	for _, m := range g.Members {
 		rows = append(rows, memberRow{
-			m.Member, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.ReplicaGroup, m.Client, m.User, m.Addr,
+			m.Member, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.ReplicaGroup, m.Client, m.User, m.Addr, nil,
 		})
+	}
+	return rows
+}
+
+// backlogRows is memberRows for --json.
+func backlogRows(g *admin.Group, why *messages.Stall) []memberRow {
+	whole := &groupBacklog{
+		Type: cmp.Or(g.Type, stat.TypeNative), State: g.State, Members: g.MemberCount(), TotalLag: totalLag(g),
+		Due: g.Due, InFlight: g.InFlight, Waiting: g.Waiting, Delayed: g.Delayed, Stall: why,
+	}
+	rows := memberRows(g)
+	if len(rows) == 0 && (whole.TotalLag > 0 || why != nil) {
+		rows = []memberRow{{Lag: g.Lag}}
+	}
+	for i := range rows {
+		rows[i].Group = whole
 	}
 	return rows
 }

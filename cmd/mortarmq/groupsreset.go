@@ -4,15 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/internal/parse"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -30,12 +34,16 @@ type resetRow struct {
 func groupsReset(inv *invocation.Invocation) *cobra.Command {
 	var topic, to string
 	var partition int
-	var force, dryRun, dropDelayed bool
+	var force, dryRun, dropDelayed, kafka bool
 	c := &cobra.Command{
 		Use:   "reset GROUP --topic TOPIC --to earliest|latest|SEQUENCE|TIME",
 		Short: "Move a group to another position",
 		Long: `Move a consumer group to another position in its topic, discarding its in-flight and retry state.
-A group with members is only moved with --force. For a Kafka group, use a Kafka admin client.
+A group with members is only moved with --force.
+
+A Kafka group is moved if no native group has the name, or with --kafka. That uses the admin port, and its
+consumers must be stopped. Its from and to are committed offsets (-1 if none); offset N is sequence N + 1.
+A share group is moved like any work queue.
 
 The position is earliest, latest, the sequence of the next message to read, or a time, which selects
 the first message stored at or after it. A partition without that position moves to its nearest end.
@@ -59,6 +67,7 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 	f.BoolVar(&force, "force", false, "move the group even if it has members")
 	f.BoolVar(&dryRun, "dry-run", false, "show the result without changing anything")
 	f.BoolVar(&dropDelayed, "drop-delayed", false, "also skip the delayed messages before the new position")
+	f.BoolVar(&kafka, "kafka", false, "move the Kafka group of this name, even if there is also a native one")
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	cli.Keywords(c, "to", "earliest", "latest")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
@@ -79,14 +88,40 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 		if partition >= 0 {
 			opts.OnePartition, opts.Partition = true, uint16(partition)
 		}
-		return resetGroup(ctx, inv, topic, args[0], target, opts)
+		missing := exit.Refusedf("topic %q has no Kafka group %q: see 'mortarmq groups list'", topic, args[0])
+		if !kafka {
+			if missing = resetGroup(ctx, inv, topic, args[0], target, opts); !errors.Is(missing, client.ErrUnknownGroup) {
+				return missing
+			}
+		}
+		switch g, err := kafkaGroupToChange(ctx, inv, topic, args[0]); {
+		case err != nil && kafka:
+			return err
+		case err != nil || g == nil:
+			return missing
+		case g.Type == stat.TypeShare:
+			return resetGroup(ctx, inv, topic, args[0], target, opts)
+		default:
+			return resetKafkaGroup(ctx, inv, topic, g, apiPosition(to, target), opts)
+		}
 	})
 	return c
 }
 
+// apiPosition returns --to, which was parsed as target, for the HTTP API. The broker does not know the user's zone.
+func apiPosition(to string, target client.ResetTarget) string {
+	if seq, ok := target.Sequence(); ok {
+		return strconv.FormatUint(seq, 10)
+	}
+	if t, _, err := parse.Time(to, time.Now()); err == nil {
+		return t.Format(time.RFC3339Nano)
+	}
+	return to
+}
+
 func resetGroup(ctx context.Context, inv *invocation.Invocation, topic, name string, target client.ResetTarget,
 	opts client.ResetOptions) error {
-	err := inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
+	return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 		if err := messages.CheckSequence(ctx, inv, c, topic, name, "to", target, opts); err != nil {
 			return err
 		}
@@ -105,11 +140,6 @@ func resetGroup(ctx context.Context, inv *invocation.Invocation, topic, name str
 		noteDelayed(inv, moves, opts.DryRun)
 		return invocation.PrintRows(inv, rows)
 	})
-	if errors.Is(err, client.ErrUnknownGroup) {
-		return exit.Refusedf(
-			"%w; for a Kafka group, use a Kafka admin client such as 'kafka-consumer-groups.sh --reset-offsets'", err)
-	}
-	return err
 }
 
 // noteDelayed says what a reset does to the delayed messages that it passes over.
@@ -138,33 +168,35 @@ func noteDelayed(inv *invocation.Invocation, moves []client.ResetReport, dryRun 
 
 func groupsDelete(inv *invocation.Invocation) *cobra.Command {
 	var topic string
-	var force bool
+	var force, kafka bool
 	c := &cobra.Command{
 		Use:   "delete GROUP --topic TOPIC",
 		Short: "Delete a consumer group",
 		Long: `Delete a consumer group with its position and settings. Its dead-letter topic is kept.
-For a Kafka group, use a Kafka admin client.
+
+With --kafka, delete a Kafka group's offsets or work queue in the topic. Without --topic that deletes the
+whole Kafka group. It uses the admin port, and the group's consumers must be stopped.
 
 A group with members is only deleted with --force. The check for members uses the admin port.
 
 Columns: result (deleted or not_found; both exit with 0).`,
-		Example:           `  mortarmq groups delete billing --topic orders`,
+		Example: `  mortarmq groups delete billing --topic orders
+  mortarmq groups delete analytics --kafka`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
-	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
+	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required without --kafka)")
+	c.Flags().BoolVar(&kafka, "kafka", false, "delete the Kafka group of this name")
 	c.Flags().BoolVar(&force, "force", false, "delete the group even if it has members, ending their subscriptions")
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
-		if topic == "" {
+		switch {
+		case topic == "" && (!kafka || c.Flags().Changed("topic")):
 			return missingTopic()
+		case kafka:
+			return deleteKafkaGroup(ctx, inv, topic, args[0], force)
 		}
-		if !force {
-			if err := checkUnused(ctx, inv, topic, args[0]); err != nil {
-				return err
-			}
-		}
-		return deleteGroup(ctx, inv, topic, args[0])
+		return deleteGroup(ctx, inv, topic, args[0], force)
 	})
 	return c
 }
@@ -195,7 +227,12 @@ func checkUnused(ctx context.Context, inv *invocation.Invocation, topic, name st
 		name, topic, cli.Count(len(g.Members), "member"), g.Connected())
 }
 
-func deleteGroup(ctx context.Context, inv *invocation.Invocation, topic, name string) error {
+func deleteGroup(ctx context.Context, inv *invocation.Invocation, topic, name string, force bool) error {
+	if !force {
+		if err := checkUnused(ctx, inv, topic, name); err != nil {
+			return err
+		}
+	}
 	return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 		existed, err := c.DeleteGroup(ctx, topic, name)
 		unknownTopic := errors.Is(err, protocol.CodeUnknownTopic)
@@ -206,8 +243,7 @@ func deleteGroup(ctx context.Context, inv *invocation.Invocation, topic, name st
 		case unknownTopic:
 			inv.Note("there is no topic %q", topic)
 		case !existed:
-			inv.Note("topic %q has no group %q; for a Kafka group, "+
-				"use a Kafka admin client such as 'kafka-consumer-groups.sh --delete'", topic, name)
+			inv.Note("topic %q has no group %q; for a Kafka group, add --kafka", topic, name)
 		}
 		return invocation.PrintRow(inv, deletion(existed))
 	})

@@ -13,12 +13,13 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // printGroup prints a group's members, or its partitions, after an overview.
-func printGroup(inv *invocation.Invocation, g *admin.Group, partitions bool) error {
-	overview := groupSummary(g)
+func printGroup(inv *invocation.Invocation, g *admin.Group, why *messages.Stall, partitions bool) error {
+	overview := groupSummary(g) + why.Lines()
 	if !partitions || inv.Tabular() {
 		overview += "\n" + partitionTable(g)
 	}
@@ -33,6 +34,9 @@ func printGroup(inv *invocation.Invocation, g *admin.Group, partitions bool) err
 	}
 	if partitions {
 		return invocation.PrintRows(inv, partitionRows(g))
+	}
+	if inv.JSON {
+		return invocation.PrintRows(inv, backlogRows(g, why))
 	}
 	return invocation.PrintRows(inv, memberRows(g))
 }
@@ -51,8 +55,12 @@ func printOverview(inv *invocation.Invocation, text string) error {
 
 func groupSummary(g *admin.Group) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Group %q of topic %q is %s: %s, total lag %d, at most %d in a partition\n",
-		g.Group, g.Topic, g.State, cli.Count(g.Connected(), "connected member"), totalLag(g), g.Lag)
+	kind := "Group"
+	if g.Type == stat.TypeShare {
+		kind = "Kafka share group"
+	}
+	fmt.Fprintf(&b, "%s %q of topic %q is %s: %s, total lag %d, at most %d in a partition\n",
+		kind, g.Group, g.Topic, g.State, cli.Count(g.Connected(), "connected member"), totalLag(g), g.Lag)
 	fmt.Fprintf(&b, "Messages: %d in flight, %d waiting", g.InFlight, g.Waiting)
 	if g.Delayed > 0 {
 		fmt.Fprintf(&b, ", %d of them delayed", g.Delayed)

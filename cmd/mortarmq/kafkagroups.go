@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -25,6 +26,7 @@ type kafkaPartitionRow struct {
 	Host      string `json:"host"`
 	Client    string `json:"client,omitempty" column:"terminal"`
 	User      string `json:"user,omitempty" column:"terminal"`
+	Type      string `json:"type" column:"-"`
 }
 
 // kafkaOnly is the error of findGroup for a name that only a Kafka group has.
@@ -44,10 +46,11 @@ func describeKafkaGroup(ctx context.Context, inv *invocation.Invocation, name, t
 	if err != nil {
 		return err
 	}
-	return printKafkaGroup(inv, &s.KafkaGroups[0])
+	return printKafkaGroup(inv, &s.KafkaGroups[0], s.Groups)
 }
 
-func printKafkaGroup(inv *invocation.Invocation, g *stat.KafkaGroup) error {
+// printKafkaGroup takes the positions of a share group from native, the native groups of its name.
+func printKafkaGroup(inv *invocation.Invocation, g *stat.KafkaGroup, native []admin.Group) error {
 	members := map[string]stat.KafkaMember{}
 	for _, m := range g.Members {
 		members[m.ID] = m
@@ -59,13 +62,29 @@ func printKafkaGroup(inv *invocation.Invocation, g *stat.KafkaGroup) error {
 			m := members[p.Member]
 			rows = append(rows, kafkaPartitionRow{
 				t.Topic, p.Partition, p.Committed, p.End, p.Lag, p.Member, m.Host,
-				protocol.CleanClientName(m.ClientID), m.User,
+				protocol.CleanClientName(m.ClientID), m.User, g.Kind(),
 			})
 			lag += p.Lag
 		}
 	}
-	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %d\n",
-		g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), lag)
+	why := g.Stall()
+	for _, queue := range native {
+		if queue.Type != stat.TypeShare {
+			continue
+		}
+		for _, p := range queue.Partitions {
+			rows = append(rows, kafkaPartitionRow{
+				Topic: queue.Topic, Partition: p.Partition, Committed: int64(p.AckFloor), End: int64(p.LastSeq),
+				Lag: p.Lag, Type: queue.Type,
+			})
+		}
+		lag, why = lag+totalLag(&queue), cmp.Or(why, queue.Stall)
+	}
+	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %d, type %s\n",
+		g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), lag, g.Kind())
+	if why != nil {
+		summary += (&messages.Stall{Stall: *why}).Lines()
+	}
 	if err := printOverview(inv, summary); err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ type topicDetail struct {
 	DiskBytes byteFigure `json:"disk_bytes,omitzero"`
 }
 
-func newTopicDetail(t *stat.Topic, groups []admin.Group) topicDetail {
+func newTopicDetail(t *stat.Topic, s *admin.Report) topicDetail {
 	d := topicDetail{
 		Name: t.Name, ID: t.ID, State: t.State, PartitionNum: t.Partitions, Durability: t.Durability,
 		RetentionMs: t.RetentionMs, RetentionBytes: t.RetentionBytes, RetentionUnread: t.RetentionUnread,
@@ -60,8 +60,12 @@ func newTopicDetail(t *stat.Topic, groups []admin.Group) topicDetail {
 	for _, p := range t.PartitionStats {
 		d.Partitions = append(d.Partitions, partitionStats(p))
 	}
-	for _, g := range groups {
-		d.Groups = append(d.Groups, topicGroup{g.Group, g.State, g.Lag, g.Connected()})
+	for _, g := range s.Groups {
+		d.Groups = append(d.Groups, topicGroup{g.Group, g.State, g.Lag, g.Connected(), g.Type})
+	}
+	for g, offsets := range stat.KafkaPositions(s.KafkaGroups) {
+		lag, _ := offsets.Lag()
+		d.Groups = append(d.Groups, topicGroup{g.Group, stat.KafkaStatePrefix + g.State, lag, len(g.Members), g.Kind()})
 	}
 	return d
 }
@@ -82,6 +86,7 @@ type topicGroup struct {
 	State   string `json:"state"`
 	Lag     uint64 `json:"lag"`
 	Members int    `json:"members"`
+	Type    string `json:"type,omitempty"`
 }
 
 func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
@@ -99,7 +104,7 @@ func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
   kafka_config                                             followed by name=value, for each Kafka config
   replica_group   name, first partition, number of partitions; only for a spread topic
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
-  group       name, state, lag, connected members
+  group       name, state, lag, connected members; a Kafka group's state begins with "kafka:"
 
 A terminal and --json also show how many messages are stored, and the size of one copy on disk (disk_bytes).
 
@@ -127,7 +132,7 @@ So is a replica group that lags behind the topic's settings and groups, but with
 			return invocation.NoTopic(args[0])
 		}
 		noteLagging(inv, t.Lagging)
-		return cmp.Or(describeTopic(inv, newTopicDetail(t, s.Groups)), admin.Incomplete(t.Unreachable))
+		return cmp.Or(describeTopic(inv, newTopicDetail(t, s)), admin.Incomplete(t.Unreachable))
 	})
 	return c
 }

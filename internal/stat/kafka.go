@@ -125,3 +125,14 @@ func MarkShareGroups(groups []Group, kafka []KafkaGroup) []Group {
 	}
 	return groups
 }
+
+// Stall is StallIn for all of the group's topics together.
+func (g *KafkaGroup) Stall() *Stall {
+	var sum Stall
+	for i := range g.Topics {
+		if s := g.StallIn(&g.Topics[i]); s != nil {
+			sum.Add(*s)
+		}
+	}
+	return sum.Explained()
+}

@@ -56,6 +56,10 @@ var operations = []struct{ route, body, allowed string }{
 	{"GET topics/{topic}/find?key=k", "", readers},
 	{"GET groups", "", everyone},
 	{"GET kafka-groups", "", everyone},
+	{"GET kafka-groups/{group}", "", members + " " + admins},
+	{"DELETE kafka-groups/{group}", "", admins},
+	{"DELETE topics/{topic}/kafka-groups/{group}", "", admins},
+	{"POST topics/{topic}/kafka-groups/{group}/reset", `{"to":"earliest"}`, admins},
 	{"GET topics/{topic}/groups/{group}", "", members + " " + admins},
 	{"PUT topics/{topic}/groups/{group}", "", members + " " + admins},
 	{"PATCH topics/{topic}/groups/{group}", `{"settings":{}}`, admins},
@@ -82,7 +86,7 @@ var operations = []struct{ route, body, allowed string }{
 
 func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 	t.Parallel()
-	d := start(t, map[string]any{"auth_file": authFile(t, users), "admin_auth": true})
+	d := startWithKafka(t, site.Config{"auth_file": authFile(t, users), "admin_auth": true})
 	root := callerOf(t, d, "root")
 	names := strings.NewReplacer("{topic}", "secret", "{group}", "hidden", "{partition}", "0", "{sequence}", "1")
 	for _, op := range operations {
@@ -92,7 +96,13 @@ func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 			root.ok("PUT topics/secret", `{"partitions":1}`)
 			root.ok("PUT topics/secret/groups/hidden", "")
 			root.ok("POST topics/secret/messages", `{"messages":[{"value":"x"}]}`)
+			if strings.Contains(op.route, "groups") {
+				root.ok("POST topics/secret/kafka-groups/hidden/reset", `{"to":"earliest","create":true}`)
+			}
 			want := http.StatusForbidden
+			if op.route == "GET kafka-groups/{group}" && user != "nothing" {
+				want = http.StatusNotFound // the route names no topic, so it filters like a list
+			}
 			if user == "root" || slices.Contains(strings.Fields(op.allowed), user) {
 				want = http.StatusOK
 			}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/url"
 	"os"
 	"os/exec"
 	"slices"
@@ -129,4 +130,24 @@ func TestInteropConsoleOnASpreadTopic(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	check(t, groups[1].Broker.AwaitExit(await.Limit)) // the tour kills it
+}
+
+// cmd/mortard/internal/console/test/groups.js has the steps.
+func TestInteropConsoleGroups(t *testing.T) {
+	t.Parallel()
+	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
+	check(t, err)
+	s := startGroupSite(t)
+	s.lagBehind("clicks", "analytics").Close()
+	s.api.ok("POST topics/clicks/kafka-groups/"+url.PathEscape(markup)+"/reset", `{"to":"391","create":true}`)
+	s.stickKey(markup, 30)
+
+	tour := exec.CommandContext(t.Context(), "node", "test/groups.js")
+	tour.Dir = "../../cmd/mortard/internal/console"
+	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=root",
+		"ADMIN="+s.Node(s.follower).AdminAddr)
+	if out, err := tour.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	s.api.ok("GET kafka-groups?node=leader", "", "total=1", "groups.0.group=analytics", "groups.0.lag=0")
 }

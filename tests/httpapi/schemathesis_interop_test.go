@@ -36,7 +36,7 @@ func TestInteropSchemathesis(t *testing.T) {
 	t.Logf("-schemathesis.seed %d -schemathesis.examples %d", seed, *schemathesisExamples)
 
 	const token = "tester"
-	d := start(t, map[string]any{"auth_file": authFile(t, map[string]grants{token: allGrants})})
+	d := startWithKafka(t, map[string]any{"auth_file": authFile(t, map[string]grants{token: allGrants})})
 	api := "http://" + d.AdminAddr + "/api/v1"
 	run := exec.CommandContext(t.Context(), strings.TrimSpace(string(program)),
 		"--config-file", filepath.Join(dir, "schemathesis.toml"), "run", api+"/openapi.json",

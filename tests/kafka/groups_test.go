@@ -165,10 +165,10 @@ func TestGroups_LagShowsInTheCLIAndInMetrics(t *testing.T) {
 	host := strings.TrimPrefix(w.describe(5, "billing").Members[0].ClientHost, "/")
 	partitions := fmt.Sprintf("orders\t0\t2\t5\t3\t%s\t%s\norders\t1\t-1\t0\t0\t%[1]s\t%s\norders\t2\t1\t2\t1\t\t\n", m.id, host)
 	w.equal(b.cli("groups", "describe", "billing"), partitions)
-	w.equal(b.cli("groups", "list"), "billing\torders\t3\tkafka:stable\n")
+	w.equal(b.cli("groups", "list"), "billing\torders\t4\tkafka:stable\n")
 
 	b.cli("groups", "create", "billing", "--topic", "orders")
-	w.equal(b.cli("groups", "list", "--topic", "orders"), "billing\torders\t5\tempty\nbilling\torders\t3\tkafka:stable\n")
+	w.equal(b.cli("groups", "list", "--topic", "orders"), "billing\torders\t5\tempty\nbilling\torders\t4\tkafka:stable\n")
 	w.equal(b.cli("groups", "describe", "billing"), "")
 	w.equal(b.cli("groups", "describe", "billing", "--kafka"), partitions)
 

@@ -39,6 +39,7 @@ const (
 	needsConsume = "Needs `consume` on the topic."
 	needsEither  = "Needs `consume` or `admin` on the topic."
 	settles      = needsConsume + " If a receipt is not valid the status is 409, but the valid ones take effect."
+	idle         = " While the group has members, the status is 409."
 	mismatch     = " If it exists with other settings, the status is 409."
 )
 
@@ -71,6 +72,11 @@ var usages = map[string]usage{
 	"delete-group":      {tagGroups, needsAdmin},
 	"reset-group":       {tagGroups, needsAdmin + " The group's deliveries in flight and its retries are discarded."},
 
+	"get-kafka-group":      {tagGroups, anyGrant},
+	"delete-kafka-group":   {tagGroups, "Needs `admin` on all its topics. A share group loses its work queues." + idle},
+	"delete-kafka-offsets": {tagGroups, needsAdmin + " If that is its only topic, the group is deleted." + idle},
+	"reset-kafka-group":    {tagGroups, needsAdmin + " Reset a share group as a work queue instead." + idle},
+
 	"receive": {tagConsuming, needsConsume + " It creates the group if necessary. " +
 		"All requests with one token share one member, which holds up to 100 messages."},
 	"acknowledge": {tagConsuming, settles},
@@ -89,6 +95,8 @@ const nameRules = " bytes of UTF-8 in dot-separated parts, without `*`, `>`, `#`
 
 var cursor = object{"pattern": "^[A-Za-z0-9_-]*$"}
 
+var kafkaGroupID = doc("The Kafka group's id").and(object{"maxLength": 512, "pattern": ".+"})
+
 // parameters are keyed by "location name" for all operations, or by "operation name" for one. A doc tag takes
 // precedence over the description of the first kind.
 var parameters = map[string]object{
@@ -104,6 +112,11 @@ var parameters = map[string]object{
 	"query limit":    doc("The most entries to return"),
 	"query reason":   object{}.enum(letterReasons...),
 
+	"get-kafka-group group":      kafkaGroupID,
+	"delete-kafka-group group":   kafkaGroupID,
+	"delete-kafka-offsets group": kafkaGroupID,
+	"reset-kafka-group group":    kafkaGroupID,
+
 	"list-connections contains": doc("Only connections whose address, name or user contains this text"),
 	"find key":                  doc("The key to find").example("order-7"),
 	"find since":                doc("Only messages stored at or after an RFC 3339 time, or an age such as 90m"),
@@ -114,7 +127,8 @@ var parameters = map[string]object{
 	"list-dead-letters state":   doc("Only dead letters in this state. Default: both"),
 	"redrive reason": doc("Only dead letters with this reason. " +
 		"Undecided transactions are redriven only if it or `sequence` selects them"),
-	"redrive limit": doc("The most messages to republish; 0 is all").with("default", 0),
+	"redrive sequence": {"minimum": 1},
+	"redrive limit":    doc("The most messages to republish; 0 is all").with("default", 0),
 }
 
 // patches are the request bodies that share a Go type but not a schema.
@@ -136,7 +150,8 @@ var refusals = []refusal{
 		"exists with other settings, a receipt has expired, or the cluster or a client lacks a feature."},
 	{http.StatusRequestEntityTooLarge, operation.takesBody, "The body has 4 MiB or more, or over 50,000 JSON values."},
 	{http.StatusUnsupportedMediaType, operation.takesBody, "The Content-Type is not application/json."},
-	{http.StatusUnprocessableEntity, nil, "A parameter or a field is unknown or invalid. Nothing was changed."},
+	{http.StatusUnprocessableEntity, nil, "A parameter or a field is unknown or invalid, or in a change " +
+		"empty or repeated. Nothing was changed."},
 	{http.StatusTooManyRequests, nil, "A quota or a rate limit is exceeded."},
 	{http.StatusInternalServerError, nil, "The broker has failed; see its log."},
 	{http.StatusServiceUnavailable, nil, "The broker is busy, starting, stopping or without a quorum. Retry."},

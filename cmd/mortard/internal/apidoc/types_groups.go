@@ -6,6 +6,9 @@ var (
 	groupName   = doc("The consumer group's name")
 	groupTopic  = doc("The topic that it reads")
 	memberCount = doc("The number of members")
+	kafkaType   = doc("The group's protocol").enum(stat.TypeClassic, stat.TypeConsumer, stat.TypeShare)
+	kafkaState  = doc("The group's state, which only the leader knows").
+			enum("empty", "rebalancing", "stable", stat.KafkaStateUnknown)
 )
 
 func stallReasons() (list []any) {
@@ -93,12 +96,46 @@ var groupTypes = map[string]goType{
 	}},
 	"httpapi.kafkaGroupList": {"A page of Kafka consumer groups", fields{"total": total}},
 	"httpapi.kafkaGroup": {"A Kafka consumer group in one topic", fields{
-		"group": groupName,
-		"topic": doc("A topic in which it has offsets or assignments"),
-		"state": doc("The group's state, which only the leader knows").
-			enum("empty", "rebalancing", "stable", stat.KafkaStateUnknown),
+		"group":        groupName,
+		"topic":        doc("A topic in which it has offsets or assignments; empty for a share group without work queues"),
+		"state":        kafkaState,
+		"type":         kafkaType,
 		"member_count": memberCount,
 	}},
+	"httpapi.kafkaGroupDetail": {about: "A Kafka group with its members and offsets"},
+	"stat.KafkaGroup": {fields: fields{
+		"group":         groupName,
+		"type":          kafkaType,
+		"state":         kafkaState,
+		"protocol_type": doc("What its members are, such as `consumer`; empty if it never had any"),
+		"protocol":      doc("The assignor"),
+		"generation":    doc("A number that rises with each rebalance"),
+		"members":       doc("The members, which only the leader knows"),
+		"topics":        doc("The topics in which it has offsets, assignments or work queues"),
+	}},
+	"stat.KafkaMember": {"A member of a Kafka group", fields{
+		"id":          doc("The member's id"),
+		"instance_id": doc("The instance id of a static member"),
+		"client_id":   doc("The name that its client gives itself"),
+		"host":        doc("The IP address that it is connected from"),
+	}},
+	"stat.KafkaTopic": {"A Kafka group's position in one topic", fields{
+		"topic":      groupTopic,
+		"partitions": doc("The partitions with an offset or an owner. A share group's are in its work queue"),
+	}},
+	"stat.KafkaPartition": {"A Kafka group's position in one partition", fields{
+		"partition": partition,
+		"committed": doc("The next offset to read, or -1 if none is committed"),
+		"end":       doc("The offset of the next message to be published"),
+		"lag":       doc("The retained messages from the committed offset on"),
+		"member":    doc("The id of the member that owns the partition, or empty"),
+	}},
+	"httpapi.kafkaResetRequest": {"Where to move a Kafka group", fields{
+		"to": doc("earliest, latest, a sequence (the Kafka offset plus 1), an RFC 3339 time, or an age such as 90m").
+			with("minLength", 1).example("earliest"),
+	}},
+	"httpapi.kafkaResetResult": {about: "The Kafka group is moved, unless this was a dry run"},
+	"httpapi.offsetMove":       {about: "How a reset moves a Kafka group in one partition"},
 
 	"httpapi.newGroup": {"A consumer group to create", fields{
 		"start":    doc("Whether the group begins with the oldest message or after the newest. Default: earliest"),

@@ -93,6 +93,7 @@ func (a *API) addRoutes() {
 	const (
 		topic = "/topics/{topic}"
 		group = topic + "/groups/{group}"
+		kafka = kafkaGroupsPath + "{group}"
 	)
 	handle(a, "GET /cluster", "get-cluster", anyGrant, "Show health, replication and totals", a.getCluster)
 	handle(a, "GET /history", "get-history", anyGrant, "Show the rates and due messages of the last 15 minutes",
@@ -123,6 +124,13 @@ func (a *API) addRoutes() {
 	handle(a, "PATCH "+group, "update-group", needs(access.ManageGroup), "Change the named settings of a group, such as paused", connected(a, a.updateGroup))
 	handle(a, "DELETE "+group, "delete-group", needs(access.ManageGroup), "Delete a group with its positions", connected(a, deleteGroup))
 	handle(a, "POST "+group+"/reset", "reset-group", needs(access.ManageGroup), "Move a group, or preview the move", connected(a, resetGroup))
+
+	handle(a, "GET "+kafka, "get-kafka-group", anyGrant, "Show a Kafka group's members and offsets", a.getKafkaGroup)
+	handle(a, "DELETE "+kafka, "delete-kafka-group", anyGrant, "Delete a Kafka group", a.deleteKafkaGroup)
+	handle(a, "DELETE "+topic+kafka, "delete-kafka-offsets", needs(access.ManageGroup),
+		"Delete a Kafka group's offsets in a topic", a.deleteKafkaOffsets)
+	handle(a, "POST "+topic+kafka+"/reset", "reset-kafka-group", needs(access.ManageGroup),
+		"Move a Kafka group in a topic, or preview the move", a.resetKafkaGroup)
 
 	handle(a, "POST "+group+"/receive", "receive", needs(access.Join), "Receive messages as a member of a group", a.receive)
 	handle(a, "POST "+group+"/ack", "acknowledge", needs(access.Join), "Acknowledge received messages", a.ack)
@@ -157,7 +165,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, refusal)
 		return
 	}
-	if a.relay.serve(w, r, who) {
+	if a.relay.serve(w, r, who) || a.changesKafkaGroup(r) && a.relay.serveChange(w, r, who) {
 		return
 	}
 	a.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))

@@ -15,8 +15,8 @@ const (
 	maxFieldErrors = 10
 )
 
-// checkBody buffers the body of r and refuses one that is too costly to decode. An operation that takes no body refuses any, or a caller who
-// put dry_run there by mistake would get the real thing.
+// checkBody buffers the body of r and refuses one that is too costly to decode, or ambiguous. An operation that
+// takes no body refuses any, or a caller who put dry_run there by mistake would get the real thing.
 func checkBody(r *http.Request, takesBody bool) *huma.ErrorModel {
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes))
 	switch text := string(bytes.TrimSpace(body[:min(len(body), 64)])); {
@@ -30,7 +30,7 @@ func checkBody(r *http.Request, takesBody bool) *huma.ErrorModel {
 		return problem(http.StatusRequestEntityTooLarge, "the body exceeds the limit of %d JSON values: send fewer messages or headers", maxBodyValues)
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	return nil
+	return checkChange(r, body)
 }
 
 // countValues returns an upper bound on the array elements and object members in JSON text.

@@ -54,7 +54,7 @@ type totals struct {
 	DeadLettered uint64 `json:"dead_lettered"`
 	Messages     uint64 `json:"messages" doc:"Messages that are stored now"`
 	DiskBytes    uint64 `json:"disk_bytes" doc:"Bytes that the topics take on this node's disk"`
-	Due          uint64 `json:"due" doc:"Messages that are due and not acknowledged"`
+	Due          uint64 `json:"due" doc:"Messages that are due and not acknowledged, plus the lag of Kafka groups"`
 }
 
 type latency struct {

@@ -12,14 +12,10 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-type listGroupsInput struct {
-	Paging
-	Topic string `query:"topic" maxLength:"255" doc:"Only the groups of this topic"`
-}
 
 type groupList struct {
 	Groups []groupState `json:"groups"`
@@ -68,7 +64,7 @@ func (a *API) getGroup(ctx context.Context, in *GroupPath) (groupDetail, error) 
 		return groupDetail{}, err
 	}
 	if !snap.Placement.Spans(in.Topic) {
-		whole.groups = snap.Groups()
+		whole.groups = stat.MarkShareGroups(snap.Groups(), snap.Kafka)
 	}
 	for _, g := range whole.groups {
 		if g.State != "deleting" {
@@ -191,7 +187,7 @@ func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetRes
 			return resetResult{}, err
 		}
 		if !reaches(moves, seq) {
-			return resetResult{}, invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
+			return resetResult{}, beyondEveryPartition(seq)
 		}
 	}
 	moves, err := c.ResetGroupReport(ctx, in.Topic, in.Group, target, opts)
@@ -200,6 +196,10 @@ func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetRes
 		result.Moves[i] = cursorMove(m)
 	}
 	return result, err
+}
+
+func beyondEveryPartition(seq uint64) error {
+	return invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
 }
 
 func reaches(moves []client.CursorMove, seq uint64) bool {

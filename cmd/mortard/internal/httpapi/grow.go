@@ -9,7 +9,7 @@ import (
 type growRequest struct {
 	Count  uint16 `json:"count" minimum:"1" maximum:"65534" doc:"The new partition count. Keys are hashed over it"`
 	Force  bool   `json:"force,omitempty" doc:"Proceed although older clients use the topic; restart them afterwards"`
-	DryRun dryRun `json:"dry_run,omitempty" doc:"Make every check and change nothing"`
+	DryRun bool   `json:"dry_run,omitempty" doc:"Make every check and change nothing"`
 }
 
 type growInput struct {
@@ -22,7 +22,7 @@ type growResult struct {
 }
 
 func growTopic(ctx context.Context, c *client.Client, in *growInput) (growResult, error) {
-	opts := client.GrowOptions{Force: in.Body.Force, DryRun: bool(in.Body.DryRun)}
+	opts := client.GrowOptions{Force: in.Body.Force, DryRun: in.Body.DryRun}
 	added, err := c.GrowTopic(ctx, in.Topic, in.Body.Count, opts)
 	return growResult{added}, err
 }

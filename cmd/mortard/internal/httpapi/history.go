@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
@@ -26,12 +27,22 @@ func (a *API) Start() {
 	}
 }
 
+// stats is the monitor.Source. It adds the Kafka groups, whose lag counts as due.
 func (a *API) stats(ctx context.Context, q coord.Query) (*coord.Stats, error) {
 	snap, err := a.snapshot(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	return snap.Coord, nil
+	all := *snap.Coord
+	all.Groups = slices.Clip(all.Groups)
+	for g, t := range stat.KafkaPositions(snap.Kafka) {
+		if lag, _ := t.Lag(); q.Filter == nil || q.Filter.Keep(t.Topic, g.Group) {
+			all.Groups = append(all.Groups, coord.GroupStats{
+				Name: g.Group, Topic: t.Topic, State: stat.KafkaStatePrefix + g.State, Due: lag,
+			})
+		}
+	}
+	return &all, nil
 }
 
 type historyInput struct {

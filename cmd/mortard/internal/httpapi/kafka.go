@@ -1,11 +1,23 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/protocol"
 )
+
+type listKafkaGroupsInput struct {
+	Paging
+	Topic string `query:"topic" maxLength:"255" doc:"Only the groups of this topic"`
+	Sort  string `query:"sort" enum:"name,lag" default:"name" doc:"The order; lag sorts largest first"`
+}
 
 type kafkaGroupList struct {
 	Groups []kafkaGroup `json:"groups" doc:"One element for each group and topic"`
@@ -14,27 +26,79 @@ type kafkaGroupList struct {
 }
 
 type kafkaGroup struct {
-	Group       string `json:"group"`
-	Topic       string `json:"topic"`
-	State       string `json:"state"`
-	MemberCount int    `json:"member_count"`
-	Lag         uint64 `json:"lag" doc:"Messages after the committed offsets"`
+	Group       string      `json:"group"`
+	Topic       string      `json:"topic"`
+	State       string      `json:"state"`
+	MemberCount int         `json:"member_count"`
+	Lag         uint64      `json:"lag" doc:"Messages after the committed offsets"`
+	Type        string      `json:"type"`
+	Stall       *stat.Stall `json:"stall,omitempty" doc:"Present while lagging partitions have no consumer"`
 }
 
-func (a *API) listKafkaGroups(ctx context.Context, in *listGroupsInput) (kafkaGroupList, error) {
+// kafkaSnapshot leaves out the native groups. An empty name selects all.
+func (a *API) kafkaSnapshot(ctx context.Context, topic, group string) (*admin.Snapshot, error) {
 	noNativeGroups := &coord.Filter{Keep: func(_, _ string) bool { return false }}
-	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Topic: in.Topic, Filter: noNativeGroups})
+	return a.snapshot(ctx, coord.Query{Groups: true, Topic: topic, Group: group, Filter: noNativeGroups})
+}
+
+func (a *API) listKafkaGroups(ctx context.Context, in *listKafkaGroupsInput) (kafkaGroupList, error) {
+	snap, err := a.kafkaSnapshot(ctx, in.Topic, "")
 	if err != nil {
 		return kafkaGroupList{}, err
 	}
 	all := []kafkaGroup{}
+	for g, t := range stat.KafkaPositions(snap.Kafka) {
+		lag, _ := t.Lag()
+		all = append(all, kafkaGroup{g.Group, t.Topic, g.State, len(g.Members), lag, g.Kind(), g.StallIn(t)})
+	}
 	for _, g := range snap.Kafka {
-		for _, t := range g.Topics {
-			if callerOf(ctx).sees(t.Topic, g.Group) && (strings.Contains(g.Group, in.Contains) || strings.Contains(t.Topic, in.Contains)) {
-				lag, _ := t.Lag()
-				all = append(all, kafkaGroup{g.Group, t.Topic, g.State, len(g.Members), lag})
-			}
+		if g.Type == stat.TypeShare && len(g.Topics) == 0 { // no work queue stands for it
+			all = append(all, kafkaGroup{Group: g.Group, State: g.State, MemberCount: len(g.Members), Type: g.Type})
 		}
 	}
+	all = slices.DeleteFunc(all, func(g kafkaGroup) bool {
+		matches := strings.Contains(g.Group, in.Contains) || strings.Contains(g.Topic, in.Contains)
+		return !matches || !callerOf(ctx).sees(cmp.Or(g.Topic, "*"), g.Group)
+	})
+	slices.SortStableFunc(all, func(a, b kafkaGroup) int {
+		if in.Sort == "lag" && a.Lag != b.Lag {
+			return cmp.Compare(b.Lag, a.Lag)
+		}
+		return cmp.Compare(a.Group, b.Group)
+	})
 	return kafkaGroupList{page(all, in.Paging), len(all), View{stale(snap)}}, nil
+}
+
+// KafkaGroupPath is the input of an operation on a Kafka group.
+type KafkaGroupPath struct {
+	Group string `path:"group" maxLength:"512"`
+}
+
+type kafkaGroupDetail struct {
+	stat.KafkaGroup
+	Stall *stat.Stall `json:"stall,omitempty" doc:"Present while lagging partitions have no consumer"`
+	View
+}
+
+// getKafkaGroup shows the topics that the caller may see. A group without any does not exist for that caller.
+func (a *API) getKafkaGroup(ctx context.Context, in *KafkaGroupPath) (kafkaGroupDetail, error) {
+	snap, err := a.kafkaSnapshot(ctx, "", in.Group)
+	if err != nil {
+		return kafkaGroupDetail{}, err
+	}
+	who := callerOf(ctx)
+	for _, g := range snap.Kafka {
+		visible := []stat.KafkaTopic{}
+		for _, t := range g.Topics {
+			if who.sees(t.Topic, g.Group) {
+				t.Partitions = append([]stat.KafkaPartition{}, t.Partitions...) // [], not null
+				visible = append(visible, t)
+			}
+		}
+		if len(visible) > 0 || who.sees("*", g.Group) {
+			g.Type, g.Topics, g.Members = g.Kind(), visible, append([]stat.KafkaMember{}, g.Members...)
+			return kafkaGroupDetail{g, g.Stall(), View{stale(snap)}}, nil
+		}
+	}
+	return kafkaGroupDetail{}, fmt.Errorf("there is no Kafka group %q: %w", in.Group, protocol.CodeUnknownGroup)
 }

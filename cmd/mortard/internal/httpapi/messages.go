@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
+	"github.com/mortarmq/mortarmq/internal/clientkit/stall"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -185,16 +186,19 @@ type groupTrace struct {
 	Redriven    bool   `json:"redriven,omitempty" doc:"Its dead letter has been redriven. In a dead-letter topic, the group mortarmq.redrive says so"`
 	ForOthers   bool   `json:"for_others,omitempty" doc:"It was redriven for another group only"`
 	TooOld      bool   `json:"too_old,omitempty" doc:"It is now beyond the group's maximum age"`
+
+	Stall *stat.Stall `json:"stall,omitempty" doc:"For a waiting message: why the group is not moving in its partition"`
 }
 
 func trace(ctx context.Context, c *client.Client, in *traceInput) (messageTrace, error) {
 	t, err := c.Trace(ctx, in.Topic, in.Partition, in.Sequence, client.TraceOptions{Group: in.Group})
 	out := messageTrace{StoredAt: msgjson.Time(t.StoredAt), DueAt: msgjson.Time(t.DueAt), Removed: t.Removed, Groups: []groupTrace{}, Omitted: t.Omitted}
 	out.Compacted, out.Aborted = t.Compacted, t.Aborted
-	for _, g := range t.Groups {
+	stalls := stall.OfTrace(ctx, c, in.Topic, int(in.Partition), &t)
+	for i, g := range t.Groups {
 		out.Groups = append(out.Groups, groupTrace{
 			g.Group, g.State.String(), g.Paused, g.Member, stat.IDString(g.Member), g.Addr, g.Failures, g.LastFailure, msgjson.Time(g.At), g.DeadLetter,
-			g.Error, g.Behind, g.Redriven, g.ForOthers, g.TooOld,
+			g.Error, g.Behind, g.Redriven, g.ForOthers, g.TooOld, stalls[i],
 		})
 	}
 	return out, err

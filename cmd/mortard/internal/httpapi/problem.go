@@ -42,7 +42,7 @@ func problemOf(err error) *huma.ErrorModel {
 		return problem(http.StatusUnprocessableEntity, "%s", strings.ReplaceAll(err.Error(), "client: ", ""))
 	case errors.Is(err, client.ErrNoSuchMessage):
 		return problem(http.StatusNotFound, "%v", err)
-	case errors.As(err, new(dlq.Refusal)):
+	case errors.As(err, new(dlq.Refusal)), errors.Is(err, ErrNoKafka):
 		return problem(http.StatusConflict, "%v", err)
 	case errors.Is(err, client.ErrInvalidGroupSettings) && errors.As(err, &refusal):
 		return problem(http.StatusUnprocessableEntity, "%s", refusal.Message)

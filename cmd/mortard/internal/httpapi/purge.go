@@ -9,7 +9,7 @@ import (
 type purgeRequest struct {
 	Before *uint64 `json:"before,omitempty" doc:"The sequence of the first message to keep. Required without all"`
 	All    bool    `json:"all,omitempty" doc:"Keep no message, instead of before"`
-	DryRun dryRun  `json:"dry_run,omitempty" doc:"Count the messages without removing them"`
+	DryRun bool    `json:"dry_run,omitempty" doc:"Count the messages without removing them"`
 }
 
 type purgeInput struct {
@@ -31,6 +31,6 @@ func purgePartition(ctx context.Context, c *client.Client, in *purgeInput) (purg
 	case bound != nil:
 		before[in.Partition] = min(*bound, client.PurgeAll-1) // only all means everything
 	}
-	r, err := c.PurgeBefore(ctx, in.Topic, before, client.PurgeOptions{DryRun: bool(in.Body.DryRun)})
+	r, err := c.PurgeBefore(ctx, in.Topic, before, client.PurgeOptions{DryRun: in.Body.DryRun})
 	return purgeResult{r.Messages, r.Starts[in.Partition]}, err
 }

@@ -2,10 +2,12 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -19,8 +21,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
-// A GET with the parameter node is served by that node. The request travels over the peer connections, because the
-// nodes need not be able to reach each other's admin ports.
+// A GET with the parameter node is served by that node, and a change of a Kafka group by the leader. The request
+// travels over the peer connections, because the nodes need not be able to reach each other's admin ports.
 
 const (
 	nodeParam  = "node"
@@ -38,6 +40,8 @@ const (
 	relayTimeout = requestTimeout + time.Second
 	// relayPoll is how often a request checks for a free slot, and that the leader that it asks still leads.
 	relayPoll = 50 * time.Millisecond
+	// maxRelayedBody bounds the body of a relayed change.
+	maxRelayedBody = 4 << 10
 )
 
 // Peers connects the API to the other nodes of a cluster.
@@ -60,6 +64,13 @@ type relayedRequest struct {
 	// Token is withheld from exposed connections. A request that turns out to need it is declined.
 	Token    []byte
 	Withheld bool
+	relayedChange
+}
+
+// relayedChange is empty for a GET. Earlier releases ignore it, but have none of the routes that use it.
+type relayedChange struct {
+	Method, ContentType string `json:",omitempty"`
+	Body                []byte `json:",omitempty"`
 }
 
 // relay sends requests to other nodes, and counts those from them.
@@ -102,18 +113,43 @@ func (y *relay) serve(w http.ResponseWriter, r *http.Request, who *caller) bool 
 	if node == y.Self || node < 0 {
 		return false
 	}
-	response, err := y.call(r, who, node, asked == leaderNode)
+	response, err := y.call(r, who, node, asked == leaderNode, relayedChange{})
 	if err != nil {
 		if asked != leaderNode {
 			writeProblem(w, problem(http.StatusServiceUnavailable, "asking node %d: %v", node, err))
 		}
 		return asked != leaderNode
 	}
+	y.respond(w, response)
+	return true
+}
+
+// serveChange passes a request to the leader, at most once, and reports whether it has responded.
+func (y *relay) serveChange(w http.ResponseWriter, r *http.Request, who *caller) bool {
+	leader := y.Leader()
+	if leader == y.Self || leader < 0 {
+		return false
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRelayedBody))
+	if err != nil {
+		writeProblem(w, problem(http.StatusBadRequest, "reading a body of up to %d bytes: %v", maxRelayedBody, err))
+		return true
+	}
+	response, err := y.call(r, who, leader, true, relayedChange{r.Method, r.Header.Get("Content-Type"), body})
+	if err != nil {
+		writeProblem(w, problem(http.StatusServiceUnavailable,
+			"the leader, node %d, did not respond, and may have made the change: %v", leader, err))
+		return true
+	}
+	y.respond(w, response)
+	return true
+}
+
+func (y *relay) respond(w http.ResponseWriter, response *relayedResponse) {
 	w.Header().Set("Content-Type", response.header.Get("Content-Type"))
 	w.Header().Set(viaHeader, strconv.Itoa(y.Self))
 	w.WriteHeader(response.status)
 	_, _ = w.Write(response.body) // fails only if the client has gone
-	return true
 }
 
 func (y *relay) resolve(asked string) (int, *huma.ErrorModel) {
@@ -128,7 +164,9 @@ func (y *relay) resolve(asked string) (int, *huma.ErrorModel) {
 	return int(id), nil
 }
 
-func (y *relay) call(r *http.Request, who *caller, node int, whileLeader bool) (*relayedResponse, error) {
+func (y *relay) call(
+	r *http.Request, who *caller, node int, whileLeader bool, change relayedChange,
+) (*relayedResponse, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), relayTimeout)
 	defer cancel()
 	if whileLeader {
@@ -149,6 +187,7 @@ func (y *relay) call(r *http.Request, who *caller, node int, whileLeader bool) (
 	if request.Withheld = y.Exposed && who.token != ""; !request.Withheld {
 		request.Token = []byte(who.token)
 	}
+	request.relayedChange = change
 	text, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
@@ -216,10 +255,12 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	if request.Withheld {
 		ctx = context.WithValue(ctx, withheldKey{}, &needed)
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, request.URI, http.NoBody)
-	if err != nil {
+	method := cmp.Or(request.Method, http.MethodGet)
+	r, err := http.NewRequestWithContext(ctx, method, request.URI, bytes.NewReader(request.Body))
+	if err != nil || method != http.MethodGet && !a.changesKafkaGroup(r) {
 		return nil, false
 	}
+	r.Header.Set("Content-Type", request.ContentType)
 	w := &relayedResponse{header: http.Header{}, status: http.StatusOK}
 	a.mux.ServeHTTP(w, r)
 	return w.encode(), !needed.Load() && w.header.Get("Location") == ""

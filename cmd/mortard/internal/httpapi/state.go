@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 
@@ -83,6 +84,7 @@ func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging, by orde
 	}
 	out.topics = append(slices.DeleteFunc(out.topics, func(t admin.Topic) bool { return !wanted[entry{t.Name, ""}] }), snap.Topics()...)
 	out.groups = append(slices.DeleteFunc(out.groups, func(g admin.Group) bool { return !wanted[entry{g.Topic, g.Group}] }), snap.Groups()...)
+	stat.MarkShareGroups(out.groups, snap.Kafka)
 	by.sortPage(out)
 	out.total, out.View, out.Coverage = len(all), View{stale(snap)}, whole.Coverage
 	return out, nil

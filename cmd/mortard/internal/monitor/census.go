@@ -3,9 +3,11 @@ package monitor
 import (
 	"context"
 	"hash/maphash"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // Delivery pauses while the source collects statistics, so a census asks for about slicePartitions partitions at a
@@ -17,7 +19,11 @@ const (
 )
 
 // Name is a topic, or one of its groups if Group is not empty.
-type Name struct{ Topic, Group string }
+type Name struct {
+	Topic, Group string
+	// Kafka tells a Kafka group from a native one of the same name.
+	Kafka bool
+}
 
 // Topic has the figures of a topic.
 type Topic struct {
@@ -110,7 +116,8 @@ func (c *Census) include(s *coord.Stats) {
 	}
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		c.Groups[Name{g.Topic, g.Name}] = Group{Due: g.Due, acknowledged: g.Acknowledged}
+		name := Name{g.Topic, g.Name, strings.HasPrefix(g.State, stat.KafkaStatePrefix)}
+		c.Groups[name] = Group{Due: g.Due, acknowledged: g.Acknowledged}
 		c.groupPartitions += len(g.Parts)
 	}
 }

@@ -66,9 +66,9 @@ func TestHistory_IsKeptForAQuarterHourAndFiltered(t *testing.T) {
 			want Figures
 		}{
 			"everything":     {Selection{}, Figures{5050, 2525, 700}},
-			"a topic":        {Selection{Name: Name{"t99", ""}}, Figures{100, 50, 7}},
-			"another group":  {Selection{Name: Name{"t99", "h"}}, Figures{100, 0, 0}},
-			"an idle topic":  {Selection{Name: Name{"t110", ""}}, Figures{}},
+			"a topic":        {Selection{Name: Name{Topic: "t99"}}, Figures{100, 50, 7}},
+			"another group":  {Selection{Name: Name{Topic: "t99", Group: "h"}}, Figures{100, 0, 0}},
+			"an idle topic":  {Selection{Name: Name{Topic: "t110"}}, Figures{}},
 			"what is hidden": {Selection{Visible: onlyTopic}, Figures{100, 0, 0}},
 		} {
 			got, ok := m.Latest(c.Selection)
@@ -86,10 +86,10 @@ func TestMonitor_ManyTopicsAreCollectedSeldomAndInSlices(t *testing.T) {
 		if n := len(m.Points(Selection{}, time.Time{})); n != 2 || b.mostKept > slicePartitions*11/10 {
 			t.Errorf("%d points in a minute; the largest slice had %d partitions", n, b.mostKept)
 		}
-		if _, ok := m.Latest(Selection{Name: Name{"t599", "g"}}); !ok {
+		if _, ok := m.Latest(Selection{Name: Name{Topic: "t599", Group: "g"}}); !ok {
 			t.Error("the busiest topic has no history")
 		}
-		if f, ok := m.Latest(Selection{Name: Name{"t0", ""}}); ok {
+		if f, ok := m.Latest(Selection{Name: Name{Topic: "t0"}}); ok {
 			t.Errorf("a topic beyond the limit is reported as %+v", f)
 		}
 		if f, ok := m.Latest(Selection{}); !ok || f.Due != 600*7 {

@@ -47,10 +47,18 @@ type response struct {
 }
 
 // get requests the URL target. An error without an exit code is specific to this node, so another one may be tried.
-func (t *transport) get(ctx context.Context, target string) (r response, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
+func (t *transport) get(ctx context.Context, target string) (response, error) {
+	return t.send(ctx, http.MethodGet, target, nil)
+}
+
+// send is get for any method. content is JSON, or nil.
+func (t *transport) send(ctx context.Context, method, target string, content []byte) (r response, err error) {
+	req, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(content))
 	if err != nil {
 		return r, exit.Usagef("--admin: %w", err)
+	}
+	if content != nil {
+		req.Header.Set("Content-Type", "application/json")
 	}
 	resp, err := t.do(req)
 	switch {

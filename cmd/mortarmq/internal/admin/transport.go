@@ -48,6 +48,12 @@ func (t *transport) do(req *http.Request) (*http.Response, error) {
 		return nil, exit.Usagef("%s asks for the token but does not use TLS, unlike the client port: "+
 			"set admin_tls on the broker and use --admin https://%[1]s", req.URL.Host)
 	}
+	if req.GetBody != nil { // the first attempt has read the body
+		req = req.Clone(req.Context())
+		if req.Body, err = req.GetBody(); err != nil {
+			return nil, err
+		}
+	}
 	req.Header.Set("Authorization", "Bearer "+token.Text)
 	direct := *t.http // a redirect could take the token to another port
 	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/stall"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -37,6 +38,7 @@ type traceRow struct {
 	Redriven    bool   `json:"redriven,omitempty" column:"-"`
 	ForOthers   bool   `json:"for_others,omitempty" column:"-"`
 	TooOld      bool   `json:"too_old,omitempty" column:"-"`
+	Stall       *Stall `json:"stall,omitempty" column:"-"`
 }
 
 // TraceCommand returns the command trace.
@@ -62,6 +64,9 @@ sequence of a message. A broadcast group has a line for each member.
   compacted        a later message with its key replaced it before the group reached it
   aborted          its Kafka transaction was aborted
 
+For a waiting message, the detail says why its group is not moving in that partition. It names a stuck key
+if you may consume the topic.
+
 Columns: group, state, detail. The detail is for people; --json has its parts as fields.`,
 		Example: `  mortarmq trace orders 2 1042
   mortarmq trace orders 2 1042 --group billing --json`,
@@ -83,13 +88,20 @@ Columns: group, state, detail. The detail is for people; --json has its parts as
 			if err != nil {
 				return searchError(inv, args[0], err)
 			}
-			return printTrace(inv, &t)
+			stalls := make([]*Stall, len(t.Groups))
+			for i, s := range stall.OfTrace(ctx, c, args[0], int(partition), &t) {
+				if s != nil {
+					stalls[i] = &Stall{Stall: *s}
+					stalls[i].NameKey(ctx, c, args[0])
+				}
+			}
+			return printTrace(inv, &t, stalls)
 		})
 	})
 	return c
 }
 
-func printTrace(inv *invocation.Invocation, t *client.MessageTrace) error {
+func printTrace(inv *invocation.Invocation, t *client.MessageTrace, stalls []*Stall) error {
 	switch {
 	case t.Compacted:
 		inv.Note("compaction has removed the message from its partition")
@@ -108,7 +120,8 @@ func printTrace(inv *invocation.Invocation, t *client.MessageTrace) error {
 	for i := range t.Groups {
 		g := &t.Groups[i]
 		rows = append(rows, traceRow{
-			Group: g.Group, State: g.State.String(), Detail: traceDetail(g), Member: g.Member, Addr: g.Addr,
+			Group: g.Group, State: g.State.String(), Detail: traceDetail(g, stalls[i]), Stall: stalls[i],
+			Member: g.Member, Addr: g.Addr,
 			Failures: g.Failures, LastFailure: g.LastFailure, At: msgjson.Time(g.At), DeadLetter: g.DeadLetter,
 			Paused: g.Paused, Excluded: g.Excluded, Inferred: g.Inferred,
 			Error: g.Error, Behind: g.Behind, Redriven: g.Redriven, ForOthers: g.ForOthers, TooOld: g.TooOld,
@@ -123,7 +136,7 @@ var traceTimes = map[client.TraceState]string{
 	protocol.TraceDeadLettered: "written at",
 }
 
-func traceDetail(g *client.GroupTrace) string {
+func traceDetail(g *client.GroupTrace, why *Stall) string {
 	var parts []string
 	add := func(applies bool, format string, args ...any) {
 		if applies {
@@ -140,6 +153,7 @@ func traceDetail(g *client.GroupTrace) string {
 	add(g.Behind, "an earlier message of its key is unfinished")
 	add(g.ForOthers, "it was redriven for another group only")
 	add(g.TooOld && g.State != protocol.TraceAcknowledged, "it is now beyond the group's maximum age")
+	add(why != nil && !g.Paused, "not moving: %s", why)
 	add(g.Redriven, "redriven")
 	add(g.Error != "", "error: %q", g.Error)
 	return cmp.Or(strings.Join(parts, ", "), "-")

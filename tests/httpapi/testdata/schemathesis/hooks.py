@@ -11,7 +11,7 @@ from schemathesis import Case, HookContext, Response
 
 # These can spoil the data for the operations that follow.
 CHANGING = {"update-topic", "add-partitions", "purge-partition", "update-group", "reset-group", "redrive"}
-DELETING = {"delete-topic", "delete-group"}
+DELETING = {"delete-topic", "delete-group", "delete-kafka-group", "delete-kafka-offsets"}
 SETTLING = {"acknowledge", "fail", "extend"}
 # The body field with which an operation sets a partition count.
 WIDENING = {"create-topic": "partitions", "add-partitions": "count"}
@@ -59,6 +59,7 @@ class Broker:
         self.must("PUT", "/topics/orders/groups/workers", {"settings": {"tags": ["created"], "ordered": True}})
         self.must("POST", "/topics/compacted/messages", {"messages": MESSAGES[:2]})
         self.must("POST", "/topics/orders/messages", {"messages": MESSAGES, "partition": 0})
+        self.must("POST", "/topics/orders/kafka-groups/billing/reset", {"to": "earliest", "create": True})
         for then in ("dead-letter", "dead-letter", "retry"):
             body = {"receipts": self.receive(), "error": "card declined"}
             self.must("POST", f"/topics/orders/groups/billing/nack?then={then}", body)

@@ -71,7 +71,7 @@ export const replicaGroupColumn = (rows) => (rows?.[0]?.replica_group ? { "Repli
  * @template {{total: number, stale?: boolean, unreachable?: Unreachable[]}} T
  * @param {AbortSignal} signal
  * @param {object} source
- * @param {string} source.route
+ * @param {string | ((signal: AbortSignal, query: Query) => Promise<T>)} source.route a route of the API, or a function that loads a page
  * @param {Query} [source.query]
  * @param {string} [source.title]
  * @param {string} [source.filter] labels the filter field; without it there is none
@@ -89,8 +89,9 @@ export function pagedList(signal, { route, query, title = "", filter, choice }, 
     return list.refresh();
   };
   const list = live(signal, async () => {
+    const asked = { contains: text.value, offset, limit: pageSize, ...query, ...(choice && { [choice.name]: menu.value }) };
     /** @type {T} */
-    const page = await get(route, signal, { contains: text.value, offset, limit: pageSize, ...query, ...(choice && { [choice.name]: menu.value }) });
+    const page = await (typeof route === "string" ? get(route, signal, asked) : route(signal, asked));
     const end = Math.min(offset + pageSize, page.total);
     const pager = h("div", { className: "row pager" },
       muted(`${count(Math.min(offset + 1, end))}–${count(end)} of ${count(page.total)}`),

@@ -10,6 +10,7 @@ import { connectionsPage } from "./pages/connections.js";
 import { findPage } from "./pages/find.js";
 import { groupPage } from "./pages/group.js";
 import { groupsPage } from "./pages/groups.js";
+import { kafkaGroupPage } from "./pages/kafka-group.js";
 import { letterTopicsPage, lettersPage } from "./pages/letters.js";
 import { messagePage } from "./pages/message.js";
 import { overviewPage } from "./pages/overview.js";
@@ -28,6 +29,7 @@ const pages = {
   "/topics/:topic/partitions/:partition/messages/:sequence": messagePage,
   "/groups": groupsPage,
   "/groups/:topic/:group": groupPage,
+  "/kafka-groups/:group": kafkaGroupPage,
   "/find": findPage,
   "/dead-letters": letterTopicsPage,
   "/dead-letters/:group": lettersPage,
@@ -68,7 +70,8 @@ function match(pattern, route) {
 function navigate() {
   if (signingIn) return;
   const [route, query] = (location.hash.slice(1) || "/").split("?");
-  for (const item of document.querySelectorAll("nav a")) item.ariaCurrent = item.getAttribute("href") === "#/" + route.split("/")[1] ? "page" : null;
+  const section = route.split("/")[1]?.replace("kafka-groups", "groups");
+  for (const item of document.querySelectorAll("nav a")) item.ariaCurrent = item.getAttribute("href") === "#/" + section ? "page" : null;
   for (const [pattern, page] of Object.entries(pages)) {
     const path = match(pattern, route);
     if (path) return show((signal) => page({ path, query: new URLSearchParams(query), signal }));

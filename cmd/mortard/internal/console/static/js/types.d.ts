@@ -105,7 +105,30 @@ export interface Member {
   replica_group?: string;
 }
 
+export interface Stall {
+  reason: string;
+  detail?: string;
+  remedy?: string;
+  messages: number;
+  partitions: number;
+  partition: number;
+  sequence?: number;
+  failures?: number;
+  retry_in_ms?: number;
+}
+
+export interface Move {
+  partition: number;
+  from: number;
+  to: number;
+  kept_delayed?: number;
+  dropped_delayed?: number;
+  uncounted?: boolean;
+}
+
 export interface Group {
+  type?: string;
+  stall?: Stall;
   group: string;
   topic: string;
   state: string;
@@ -124,7 +147,7 @@ export interface Group {
     retry_delays_ms?: number[]; max_age_ms?: number; idle_expiry_ms?: number; strategy?: string; handover_ms?: number; max_members?: number;
   };
   members?: Member[];
-  partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number; replica_group?: string }[];
+  partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number; replica_group?: string; stall?: Stall }[];
   unreachable?: Unreachable[];
   stale?: boolean;
 }
@@ -135,6 +158,31 @@ export interface KafkaGroup {
   state: string;
   member_count: number;
   lag: number;
+  type?: string;
+  stall?: Stall;
+}
+
+export type ListedGroup = Group | KafkaGroup;
+
+export interface GroupPage {
+  groups: ListedGroup[];
+  total: number;
+}
+
+export interface KafkaTopic {
+  topic: string;
+  partitions: { partition: number; committed: number; end: number; lag: number; member: string }[];
+}
+
+export interface KafkaGroupDetail {
+  group: string;
+  type: string;
+  state: string;
+  protocol: string;
+  members: { id: string; instance_id?: string; client_id: string; host: string; user?: string }[];
+  topics: KafkaTopic[];
+  stall?: Stall;
+  stale: boolean;
 }
 
 export interface Content {
@@ -191,6 +239,7 @@ export interface GroupTrace {
   redriven?: boolean;
   for_others?: boolean;
   too_old?: boolean;
+  stall?: Stall;
 }
 
 export interface DeadLetter extends Content {
@@ -220,6 +269,7 @@ export interface Redrive {
   redriven: number;
   left: number;
   failed: number;
+  warnings?: string[];
   error?: string;
   unreachable?: Unreachable[];
 }

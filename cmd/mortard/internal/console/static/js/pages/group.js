@@ -2,19 +2,22 @@ import { get, path, request } from "../api.js";
 import { dueChart, rateChart } from "../chart.js";
 import { badge, button, card, columns, empty, facts, h, heading, link, muted, notice, render, row, stack, table, terms } from "../dom.js";
 import { count, plural } from "../format.js";
-import { confirmDeletion, dialog, field, input, select } from "../forms.js";
+import { confirmDeletion, dialog } from "../forms.js";
 import { History } from "../history.js";
 import { leaderlessNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
+import { stallBadge, stallNotice, stallText } from "../stall.js";
 import { editGroup, groupSettings } from "./group-settings.js";
-import { groupState, lettersLink } from "./groups.js";
+import { lettersLink, stateBadge } from "./groups.js";
+import { resetDialog, resetEffect } from "./reset.js";
 import { localCharts, maxPartitions, partitionsOmitted } from "./topic.js";
 
-/** @import { Group, Member, Visit } from "../types.js" */
+/** @import { Group, Member, Move, Stall, Visit } from "../types.js" */
 
 /** @param {Visit} visit */
 export function groupPage({ path: { topic, group }, signal }) {
   const route = path`/topics/${topic}/groups/${group}`;
   const history = new History(signal, { topic, group });
+  const explain = stallText(topic, signal);
   const actions = row();
   const details = stack();
   const rest = stack(columns(rateChart(signal, history), dueChart(signal, history)), details);
@@ -35,8 +38,10 @@ export function groupPage({ path: { topic, group }, signal }) {
     return [
       leaderlessNotice(g.stale),
       ...unreachableNotices(g),
+      g.stall && stallNotice(g.stall, await explain(g.stall)),
+      g.type === "share" && h("p", {}, "This work queue belongs to the Kafka share group ", link(path`/kafka-groups/${group}`, group), "."),
       facts("tiles", {
-        State: groupState(g), Due: count(g.due), Lag: count(g.lag), "In flight": count(g.in_flight), Delayed: g.delayed > 0 && count(g.delayed),
+        State: stateBadge(g.state), Due: count(g.due), Lag: count(g.lag), "In flight": count(g.in_flight), Delayed: g.delayed > 0 && count(g.delayed),
         Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
       facts("facts terms", { Due: terms.get("Due"), Lag: terms.get("Lag") }),
@@ -74,6 +79,7 @@ function partitions(g) {
     "#Lag": (p) => count(p.lag),
     "#In flight": (p) => count(p.in_flight),
     ...(!g.settings.shared && !g.settings.broadcast && { Owner: owner }),
+    ...(g.partitions?.some((p) => p.stall) && { "Not moving": (/** @type {{stall?: Stall}} */ p) => p.stall && stallBadge(p.stall) }),
   }, undefined, "grid"), partitionsOmitted(g.partitions?.length ?? 0));
 }
 
@@ -99,9 +105,6 @@ function setPaused(route, g, done) {
   });
 }
 
-/** @typedef {{partition: number, from: number, to: number, kept_delayed?: number, dropped_delayed?: number, uncounted?: boolean}} Move */
-/** @typedef {{moves: Move[]}} Moves */
-
 /** @param {Move[]} moves */
 function delayedNotice(moves) {
   /** @param {"kept_delayed" | "dropped_delayed"} field */
@@ -120,43 +123,16 @@ function delayedNotice(moves) {
  * @param {() => unknown} done
  */
 function reset(route, g, done) {
-  const kind = select({ earliest: "The oldest message", latest: "The end: skip everything", time: "A time" });
-  const when = input({ type: "datetime-local", step: "1" });
-  const timeField = field("Local time", when);
   const active = g.members?.length ?? 0;
-  /** @param {boolean} dry_run */
-  const send = (dry_run) => /** @type {Promise<Moves>} */ (request("POST", route + "/reset", {
-    body: { to: kind.value === "time" ? new Date(when.value).toISOString() : kind.value, force: active > 0, dry_run },
-  }));
-  const open = new AbortController();
-  /** @type {HTMLButtonElement | undefined} */
-  let submit = undefined;
-  const preview = live(open.signal, async () => {
-    timeField.hidden = kind.value !== "time";
-    if (submit) submit.disabled = true;
-    if (kind.value === "time" && !when.value) return [muted("Choose a time to see what would change.")];
-    const { moves } = await send(true);
-    if (submit) submit.disabled = false;
-    /** @param {number} sign */
-    const moved = (sign) => moves.reduce((sum, m) => sum + Math.max(sign * (m.to - m.from), 0), 0);
-    const effects = [moved(-1) && `receive ${plural(moved(-1), "message")} again`, moved(1) && `skip up to ${plural(moved(1), "message")}`];
-    return [
-      notice("warn", `The group will ${effects.filter(Boolean).join(" and ") || "stay where it is"}.`, active > 0 && ` It has ${plural(active, "member")}, which will continue from there.`),
+  resetDialog({
+    group: g.group,
+    route: route + "/reset",
+    force: active > 0,
+    show: (moves) => [
+      notice("warn", resetEffect(moves), active > 0 && ` It has ${plural(active, "member")}, which will continue from there.`),
       delayedNotice(moves),
       table(moves.slice(0, maxPartitions), { Partition: (m) => m.partition, "#Ack floor now": (m) => count(m.from), "#After the reset": (m) => count(m.to) }, undefined, "grid"),
-    ];
-  }, { once: true });
-  kind.onchange = when.onchange = preview.refresh;
-  submit = dialog({
-    title: `Reset group ${g.group}`,
-    body: [field("Continue from", kind), timeField, preview],
-    confirm: "Reset group",
-    destructive: true,
-    async action() {
-      await send(false);
-      done();
-      return `Reset group ${g.group}.`;
-    },
+    ],
+    done,
   });
-  submit.disabled = true;
 }

@@ -1,31 +1,95 @@
-import { path } from "../api.js";
+import { get, path } from "../api.js";
 import { badge, empty, h, heading, link, muted, table } from "../dom.js";
 import { count } from "../format.js";
 import { pagedList } from "../live.js";
+import { stallBadge } from "../stall.js";
 
-/** @import { Group, KafkaGroup, Visit } from "../types.js" */
+/** @import { Query } from "../api.js" */
+/** @import { Group, GroupPage, ListedGroup, KafkaGroup, Visit } from "../types.js" */
 
-/** @param {Group} g */
-export const groupState = (g) =>
-  g.settings.paused ? badge("paused", "warn") : badge(g.state, g.state === "stable" ? "good" : g.state === "empty" ? "" : "warn");
+/** @param {string} state */
+export const stateBadge = (state) => badge(state, state === "stable" ? "good" : state === "empty" ? "" : "warn");
+
+/** @param {ListedGroup} g */
+export const groupState = (g) => (g.stall ? stallBadge(g.stall) : stateBadge(g.state));
+
+/** @param {{type?: string}} g */
+export const typeName = ({ type = "native" }) => (type === "native" ? type : `Kafka ${type}`);
+
+/** @param {ListedGroup} g */
+export const groupLink = (g) => link("due" in g ? path`/groups/${g.topic}/${g.group}` : path`/kafka-groups/${g.group}`, g.group);
+
+/**
+ * A Kafka group's lag is the sum of its partitions, so all of it is due.
+ * @param {ListedGroup} g
+ */
+export const due = (g) => ("due" in g ? g.due : g.lag);
 
 /** @param {Group} g */
 export const lettersLink = (g) => (g.dlq ? link(path`/dead-letters/${g.group}`, count(g.dlq)) : "0");
 
+/** The most entries that the API returns at once. */
+const maxPage = 1000;
+
 /**
- * @param {{groups: Group[], total: number}} page
+ * Returns the first entries of a list of groups.
+ * @param {string} route
+ * @param {AbortSignal | undefined} signal
+ * @param {Query} query
+ * @param {number} wanted
+ */
+async function firstGroups(route, signal, query, wanted) {
+  /** @type {ListedGroup[]} */
+  const groups = [];
+  for (;;) {
+    /** @type {GroupPage} */
+    const page = await get(route, signal, { ...query, offset: groups.length, limit: Math.min(wanted - groups.length, maxPage) });
+    groups.push(...page.groups);
+    if (page.groups.length < maxPage || groups.length >= wanted) return { ...page, groups };
+  }
+}
+
+/**
+ * Returns a page of the native and the Kafka groups together. It takes the parameters of /groups.
+ * @param {AbortSignal | undefined} signal
+ * @param {Query} query
+ * @returns {Promise<GroupPage>}
+ */
+export async function allGroups(signal, query) {
+  const offset = Number(query.offset ?? 0);
+  const end = offset + Number(query.limit);
+  const byDue = query.sort === "due";
+  const kafka = await firstGroups("/kafka-groups", signal, { ...query, sort: byDue ? "lag" : "" }, end)
+    .catch(() => firstGroups("/kafka-groups", signal, { ...query, sort: "" }, Infinity)); // a leader of release 0.3.0 cannot sort them
+  if (!kafka.total) return get("/groups", signal, query);
+  const native = await firstGroups("/groups", signal, query, end);
+  const groups = [...native.groups, ...kafka.groups]
+    .sort((a, b) => (byDue && due(b) - due(a)) || Number(a.group > b.group) - Number(a.group < b.group));
+  return { ...native, groups: groups.slice(offset, end), total: native.total + kafka.total };
+}
+
+/**
+ * Returns the Kafka groups of a topic that have unread messages, the furthest behind first.
+ * @param {string} topic
+ */
+export const laggingKafkaGroups = async (topic) =>
+  /** @type {KafkaGroup[]} */ ((await firstGroups("/kafka-groups", undefined, { topic }, Infinity)).groups).filter(due).sort((a, b) => b.lag - a.lag);
+
+/**
+ * @param {GroupPage} page
  * @param {boolean} [oneTopic] leaves out the topic's column
  */
 export const groupTable = (page, oneTopic) => table(page.groups, {
-  Group: (g) => link(path`/groups/${g.topic}/${g.group}`, g.group),
-  ...(!oneTopic && { Topic: (/** @type {Group} */ g) => link(path`/topics/${g.topic}`, g.topic) }),
+  Group: groupLink,
+  ...(!oneTopic && { Topic: (/** @type {ListedGroup} */ g) => (g.topic ? link(path`/topics/${g.topic}`, g.topic) : muted("–")) }),
+  Type: typeName,
   State: groupState,
   "#Members": (g) => count(g.member_count ?? 0),
-  "#Due": (g) => count(g.due),
+  "#Due": (g) => count(due(g)),
   "#Lag": (g) => count(g.lag),
-  "#In flight": (g) => count(g.in_flight),
-  "#Acknowledged": (g) => count(g.acknowledged),
-  "#Dead-lettered": lettersLink,
+  "#In flight": (g) => ("due" in g ? count(g.in_flight) : muted("–")),
+  "#Acknowledged": (g) => ("due" in g ? count(g.acknowledged) : muted("–")),
+  "#Dead-lettered": (g) => ("due" in g ? lettersLink(g) : muted("–")),
 }, empty("No consumer groups", "The first consumer creates its group: ", h("code", {}, "mortarmq sub TOPIC --group NAME")));
 
 const orders = { name: "By name", due: "By due" };
@@ -33,12 +97,5 @@ const orders = { name: "By name", due: "By due" };
 /** @param {Visit} visit */
 export const groupsPage = ({ signal }) => [
   heading("Consumer groups", ""),
-  pagedList(signal, { route: "/groups", filter: "Group or topic", choice: { name: "sort", label: "Order", options: orders } }, groupTable),
-  pagedList(signal, { route: "/kafka-groups", title: "Kafka groups" }, (/** @type {{groups: KafkaGroup[], total: number}} */ page) => table(page.groups, {
-    Group: (g) => g.group,
-    Topic: (g) => link(path`/topics/${g.topic}`, g.topic),
-    State: (g) => badge(g.state, g.state === "stable" ? "good" : ""),
-    "#Members": (g) => count(g.member_count),
-    "#Lag": (g) => count(g.lag),
-  }, muted("None. Groups of Kafka clients appear here."))),
+  pagedList(signal, { route: allGroups, filter: "Group or topic", choice: { name: "sort", label: "Order", options: orders } }, groupTable),
 ];

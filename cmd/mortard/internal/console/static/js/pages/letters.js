@@ -99,7 +99,7 @@ function redrive(group, filter, done) {
   }));
   let limit = 0; // what the preview has promised
   const plan = live(new AbortController().signal, async () => {
-    const { redriven, failed, error, unreachable } = await send({ dry_run: true });
+    const { redriven, failed, error, unreachable, warnings = [] } = await send({ dry_run: true });
     limit = redriven + failed;
     submit.disabled = redriven === 0;
     return [
@@ -110,6 +110,7 @@ function redrive(group, filter, done) {
       redriven > 0 && h("p", {}, only()
         ? "Other groups will skip the copy. Kafka consumers and readers without a group will see it."
         : "Every group of that topic will receive the copy, including groups that have already processed the message."),
+      ...warnings.map((text) => notice("warn", text)),
       failed > 0 && notice("warn", `${plural(failed, "message")} cannot be redriven: ${error}`),
     ];
   }, { once: true });

@@ -3,6 +3,7 @@ import { contentView, errorView, explain, letterOrigin, original } from "../cont
 import { badge, card, empty, h, heading, link, notice, row, table } from "../dom.js";
 import { duration, plural, preciseTime, time } from "../format.js";
 import { live } from "../live.js";
+import { stallText } from "../stall.js";
 
 /** @import { Group, GroupTrace, MessagePage, Visit } from "../types.js" */
 /** @import { Tone } from "../dom.js" */
@@ -23,7 +24,7 @@ async function holder(topic, g, signal) {
   return g.addr ? `With ${name || "the member"} at ${g.addr}.` : `With ${name || `member ${g.member}`}.`;
 }
 
-/** @param {GroupTrace & {holder: string}} g */
+/** @param {GroupTrace & {holder: string, why?: Node}} g */
 function story(g) {
   const parts = [
     g.holder,
@@ -33,7 +34,7 @@ function story(g) {
     g.for_others && "It was redriven for another group only.",
     g.too_old && g.state !== "acknowledged" && "It is now beyond the group's maximum age.",
   ];
-  return h("span", { className: "wrap" }, errorView(g.error), parts.filter(Boolean).join(" "),
+  return h("span", { className: "wrap" }, errorView(g.error), parts.filter(Boolean).join(" "), g.why && h("div", {}, g.why),
     !!g.dead_letter && h("div", {}, link(path`/dead-letters/${g.group}` + search({ sequence: g.dead_letter }), "Open the dead letter")));
 }
 
@@ -51,16 +52,17 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
       }),
     ];
   }, { once: true });
+  const whyOf = stallText(topic, signal);
   const trace = live(signal, async () => {
     /** @type {{groups: GroupTrace[], omitted?: number}} */
     const { groups, omitted } = await get(route + path`/${sequence}/trace`, signal);
-    const rows = await Promise.all(groups.map(async (g) => ({ ...g, holder: await holder(topic, g, signal) })));
+    const rows = await Promise.all(groups.map(async (g) => ({ ...g, holder: await holder(topic, g, signal), why: g.stall && await whyOf(g.stall) })));
     return [
       table(rows, {
         Group: (g) => link(path`/groups/${topic}/${g.group}`, g.group),
         State: (g) => row(badge(g.state, tones[g.state]), g.paused && badge("paused", "warn"), g.redriven && badge("redriven", "good")),
         Details: story,
-      }, empty("No group reads this topic", "The message waits for the first one.")),
+      }, empty("No native group reads this topic", "Kafka consumer groups are not traced. The topic's summary shows their lag.")),
       !!omitted && notice("warn", `${plural(omitted, "more group")} are not shown.`),
     ];
   });

@@ -5,9 +5,10 @@ import { bytes, count, duration, time } from "../format.js";
 import { History } from "../history.js";
 import { leaderlessNotice, live } from "../live.js";
 import { cluster, events, health } from "../monitor.js";
+import { allGroups, due, groupLink, groupState } from "./groups.js";
 import { sizeColumn } from "./topics.js";
 
-/** @import { Cluster, Group, Topic, Visit } from "../types.js" */
+/** @import { Cluster, GroupPage, Topic, Visit } from "../types.js" */
 
 const rankingSize = 5;
 const rankingMs = 10_000;
@@ -43,9 +44,9 @@ export function overviewPage({ signal }) {
 
 /** @param {AbortSignal} signal */
 async function rankings(signal) {
-  /** @type {[{topics: Topic[]}, {groups: Group[]}]} */
+  /** @type {[{topics: Topic[]}, GroupPage]} */
   const [{ topics }, { groups }] = await Promise.all([
-    get("/topics", signal, { sort: "disk_bytes", limit: rankingSize }), get("/groups", signal, { sort: "due", limit: rankingSize })]);
+    get("/topics", signal, { sort: "disk_bytes", limit: rankingSize }), allGroups(signal, { sort: "due", limit: rankingSize })]);
   /**
    * @param {string} title
    * @param {string} route
@@ -56,8 +57,8 @@ async function rankings(signal) {
     ranking("Largest topics", "/topics?sort=disk_bytes", table(topics, {
       Topic: (t) => link(path`/topics/${t.name}`, t.name), "#Messages": (t) => count(t.messages), "#Size": sizeColumn(topics),
     }, empty("No topics yet", ""), "grid")),
-    ranking("Groups with the most due", "/groups?sort=due", table(groups.filter((g) => g.due > 0), {
-      Group: (g) => link(path`/groups/${g.topic}/${g.group}`, g.group), Topic: (g) => g.topic, "#Due": (g) => count(g.due),
+    ranking("Groups with the most due", "/groups?sort=due", table(groups.filter(due), {
+      Group: groupLink, Topic: (g) => g.topic, State: groupState, "#Due": (g) => count(due(g)),
     }, empty("Nothing is due", "Every consumer group has caught up."), "grid")),
   )];
 }

@@ -5,10 +5,10 @@ import { bytes, count, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input } from "../forms.js";
 import { History } from "../history.js";
 import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
-import { groupTable } from "./groups.js";
+import { allGroups, groupTable } from "./groups.js";
 import { editTopic, topicSettings } from "./topic-settings.js";
 
-/** @import { Group, Topic, Visit } from "../types.js" */
+/** @import { Topic, Visit } from "../types.js" */
 
 /** Tables of partitions show at most this many. */
 export const maxPartitions = 256;
@@ -32,7 +32,7 @@ export function topicPage({ path: { topic }, signal }) {
   const details = columns();
   const rest = stack(
     columns(rateChart(signal, history), dueChart(signal, history)),
-    pagedList(signal, { route: "/groups", query: { topic }, title: "Groups" }, (/** @type {{groups: Group[], total: number}} */ page) => groupTable(page, true)),
+    pagedList(signal, { route: allGroups, query: { topic }, title: "Groups" }, (page) => groupTable(page, true)),
     details);
   rest.hidden = true;
   const edit = Object.assign(button("Settings", () => editTopic(t, summary.refresh)), { disabled: true });
@@ -46,7 +46,7 @@ export function topicPage({ path: { topic }, signal }) {
       ...replicaGroupColumn(t.partition_stats),
       "#First": (p) => count(p.first_seq),
       "#Last": (p) => count(p.last_seq),
-      "#Largest lag": (p) => count(p.depth),
+      "#Largest native lag": (p) => count(p.depth),
     }, undefined, "grid"), partitionsOmitted(t.partitions)));
     return [
       ...unreachableNotices(t),
@@ -60,7 +60,7 @@ export function topicPage({ path: { topic }, signal }) {
   });
   const remove = async () => {
     const stored = await /** @type {Promise<Topic>} */ (get(route)).then((t) => plural(t.messages, "message"), () => "all messages");
-    confirmDeletion("topic", topic, `This deletes ${stored} and every consumer group of the topic.`,
+    confirmDeletion("topic", topic, `This deletes ${stored} and every consumer group of the topic, and the offsets that Kafka groups have in it.`,
       () => request("DELETE", route).then(() => (location.hash = "/topics")));
   };
   return [

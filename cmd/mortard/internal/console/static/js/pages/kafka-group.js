@@ -1,0 +1,88 @@
+import { get, path, request } from "../api.js";
+import { button, card, empty, facts, h, heading, link, muted, notice, table } from "../dom.js";
+import { count, plural } from "../format.js";
+import { confirmDeletion } from "../forms.js";
+import { leaderlessNotice, live } from "../live.js";
+import { stallNotice } from "../stall.js";
+import { stateBadge, typeName } from "./groups.js";
+import { resetDialog, resetEffect } from "./reset.js";
+import { maxPartitions, partitionsOmitted } from "./topic.js";
+
+/** @import { KafkaGroupDetail, KafkaTopic, Visit } from "../types.js" */
+
+/** @param {KafkaTopic[]} topics */
+const lag = (topics) => topics.flatMap((t) => t.partitions).reduce((sum, p) => sum + p.lag, 0);
+
+/** @param {number} n */
+const offset = (n) => (n < 0 ? muted("none") : count(n));
+
+/** @param {Visit} visit */
+export function kafkaGroupPage({ path: { group }, signal }) {
+  const route = path`/kafka-groups/${group}`;
+  /** @type {KafkaGroupDetail} */
+  let g;
+  const consequence = () => (g.type === "share"
+    ? `This deletes its ${plural(g.topics.length, "work queue")}, whatever is still due.`
+    : `This forgets its offsets, with ${plural(lag(g.topics), "message")} unread.`);
+  const remove = button("Delete", () => confirmDeletion("group", group, `${consequence()} The messages stay in their topics.`,
+    () => request("DELETE", route).then(() => (location.hash = "/groups"))), "danger");
+  remove.disabled = true;
+  /** @type {ReturnType<typeof live>} */
+  const content = live(signal, async () => {
+    g = await get(route, signal);
+    remove.disabled = false;
+    const share = g.type === "share";
+    return [
+      leaderlessNotice(g.stale),
+      g.stall && stallNotice(g.stall),
+      facts("tiles", {
+        State: stateBadge(g.state), Type: typeName(g), "Total lag": !share && count(lag(g.topics)), Members: count(g.members.length), Assignor: g.protocol,
+      }),
+      ...(share ? [queues(g)] : g.topics.map((t) => offsets(g, t, () => reset(g, t.topic, content.refresh)))),
+      card("Members", table(g.members, {
+        Client: (m) => h("span", { title: m.id }, m.client_id || m.id),
+        User: (m) => m.user ?? muted("–"),
+        Address: (m) => m.host,
+        "Instance id": (m) => m.instance_id ?? muted("–"),
+      }, empty("No members", !share && "Retention does not wait for this group."))),
+    ];
+  });
+  return [heading(group, "Kafka group", remove), content];
+}
+
+/** @param {KafkaGroupDetail} g */
+const queues = (g) => card("Work queues", table(g.topics, {
+  Topic: (t) => link(path`/topics/${t.topic}`, t.topic),
+  "Work queue": (t) => link(path`/groups/${t.topic}/${g.group}`, "Backlog, settings and reset"),
+}, empty("No work queues", "A member creates one for each topic that it subscribes to.")));
+
+/**
+ * @param {KafkaGroupDetail} g
+ * @param {KafkaTopic} t
+ * @param {() => unknown} onReset
+ */
+const offsets = (g, t, onReset) => card("",
+  h("header", {}, h("h2", {}, "Offsets in ", link(path`/topics/${t.topic}`, t.topic)), button("Reset", onReset)),
+  table(t.partitions.slice(0, maxPartitions), {
+    Partition: (p) => p.partition,
+    "#Committed": (p) => offset(p.committed),
+    "#End": (p) => count(p.end),
+    "#Unread": (p) => count(p.lag),
+    Client: (p) => g.members.find((m) => m.id === p.member)?.client_id ?? muted("–"),
+  }, undefined, "grid"), partitionsOmitted(t.partitions.length));
+
+/**
+ * @param {KafkaGroupDetail} g
+ * @param {string} topic
+ * @param {() => unknown} done
+ */
+const reset = (g, topic, done) => resetDialog({
+  group: g.group,
+  route: path`/topics/${topic}/kafka-groups/${g.group}/reset`,
+  show: (moves) => [
+    g.members.length > 0 && notice("bad", `The group has ${plural(g.members.length, "member")}. Stop its consumers first.`),
+    notice("warn", resetEffect(moves.map((m) => ({ ...m, from: Math.max(m.from, 0) })))),
+    table(moves.slice(0, maxPartitions), { Partition: (m) => m.partition, "#Offset now": (m) => offset(m.from), "#After the reset": (m) => count(m.to) }, undefined, "grid"),
+  ],
+  done,
+});

@@ -1,0 +1,96 @@
+// Kafka groups and a stuck key in a follower's console. TestInteropConsoleGroups prepares them and sets the environment.
+
+import assert from "node:assert/strict";
+import { chromium } from "playwright-core";
+
+const { CHROMIUM, MARKUP = "", TOKEN = "", ADMIN, MORTARMQ_SCREENSHOTS } = process.env;
+
+const browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
+const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
+page.setDefaultTimeout(120_000);
+/** @type {unknown[]} */
+const problems = [];
+page.on("pageerror", (error) => problems.push(error.stack));
+
+const main = page.getByRole("main");
+const modal = page.getByRole("dialog");
+/** @param {string} text */
+const see = (text, within = main) => within.getByText(text).first().waitFor();
+/** @param {string} name */
+const follow = (name, within = main) => within.getByRole("link", { name, exact: true }).first().click();
+/** @param {string} name */
+const press = (name, within = main) => within.getByRole("button", { name, exact: true }).first().click();
+/** @param {string} text */
+const rowOf = (text) => main.getByRole("row").filter({ hasText: text }).first();
+
+/** @param {string} name */
+async function look(name) {
+  assert.equal(await page.locator(":is(main, dialog) :is(img, script)").count(), 0, `${name}: markup became elements`);
+  if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path: `${MORTARMQ_SCREENSHOTS}/groups-${name}.png`, fullPage: !await modal.count() });
+}
+
+async function resetALaggingKafkaGroup() {
+  await see("600", rowOf("analytics"));
+  await see("no members", rowOf("analytics"));
+  await look("overview");
+  await follow("analytics");
+  await see("That holds up 600 messages in 2 partitions");
+  await look("kafka");
+
+  await follow("clicks");
+  await see("Kafka classic", rowOf("analytics"));
+  await look("topic");
+  await press("Settings");
+  await modal.getByLabel("Retention time").fill("1m");
+  await see("analytics will lose up to 600 unread messages", modal);
+  await look("retention");
+  await page.keyboard.press("Escape");
+
+  await follow("analytics");
+  await press("Reset");
+  await see("receive 200 messages again", modal);
+  await modal.getByLabel("Continue from").selectOption("latest");
+  await see("skip up to 600 messages", modal);
+  await look("reset");
+  await press("Reset group", modal);
+  await main.getByText("Not moving").waitFor({ state: "detached" });
+}
+
+async function findAStuckKey() {
+  await follow("Groups", page.getByRole("navigation"));
+  await see("stuck key", rowOf("workers"));
+  await look("list");
+  await follow("workers");
+  await see(`with the key ${MARKUP}, which has failed 1 time`);
+  await look("stuck");
+  await page.goto(`http://${ADMIN}/ui/#/topics/jobs/partitions/0/messages/2`);
+  await see(`with the key ${MARKUP}`, rowOf("workers"));
+  await look("trace");
+}
+
+/** @param {string} name a Kafka group whose page is open */
+async function deleteKafkaGroup(name) {
+  await main.getByText("Kafka group", { exact: true }).waitFor();
+  await press("Delete");
+  await modal.getByLabel("Type the group's name").fill(name);
+  await press("Delete group", modal);
+  await rowOf("workers").waitFor();
+  await rowOf(name).waitFor({ state: "detached" });
+}
+
+try {
+  await page.goto(`http://${ADMIN}/ui/`);
+  await page.getByLabel("Token").fill(TOKEN);
+  await page.keyboard.press("Enter");
+  await resetALaggingKafkaGroup();
+  await findAStuckKey();
+  await follow("Groups", page.getByRole("navigation"));
+  await follow(MARKUP);
+  await deleteKafkaGroup(MARKUP);
+  assert.deepEqual(problems, []);
+} catch (error) {
+  console.error(problems, await page.locator("body").innerText());
+  throw error;
+} finally {
+  await browser.close();
+}

@@ -1,0 +1,138 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A Kafka group is changed with the requests that Kafka's own tools send, so the listener's grants and rules apply.
+// Only the leader serves them; see relay.serveChange.
+
+const kafkaGroupsPath = "/kafka-groups/"
+
+func (a *API) changesKafkaGroup(r *http.Request) bool {
+	_, pattern := a.mux.Handler(r)
+	return strings.Contains(pattern, kafkaGroupsPath) && !strings.HasPrefix(pattern, http.MethodGet)
+}
+
+// KafkaSource is an Options.Source that has a Kafka listener.
+type KafkaSource interface {
+	AdministerKafka(context.Context, *access.Session, kmsg.Request) (kmsg.Response, error)
+}
+
+// ErrNoKafka is a KafkaSource's error while the listener is off.
+var ErrNoKafka = errors.New("the Kafka listener is off: set listen_kafka")
+
+func askKafka[R kmsg.Response](ctx context.Context, a *API, req kmsg.Request) (none R, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	source, ok := a.opts.Source.(KafkaSource)
+	if !ok {
+		return none, ErrNoKafka
+	}
+	resp, err := source.AdministerKafka(ctx, callerOf(ctx).Session, req)
+	if err != nil {
+		return none, err
+	}
+	return resp.(R), nil
+}
+
+// kafkaProblem returns the response for one of Kafka's error codes, and nil for 0.
+func kafkaProblem(group string, code int16) error {
+	switch code {
+	case 0:
+		return nil
+	case kerr.NonEmptyGroup.Code, kerr.UnknownMemberID.Code, kerr.RebalanceInProgress.Code,
+		kerr.GroupSubscribedToTopic.Code:
+		return problem(http.StatusConflict, "Kafka group %q has members: stop its consumers first", group)
+	case kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code:
+		return problem(http.StatusForbidden, `this needs an "admin" grant for every topic of Kafka group %q`, group)
+	case kerr.GroupIDNotFound.Code:
+		return fmt.Errorf("there is no Kafka group %q: %w", group, protocol.CodeUnknownGroup)
+	case kerr.UnknownTopicOrPartition.Code, kerr.InvalidTopicException.Code:
+		return fmt.Errorf("the topic is not available to Kafka clients: %w", protocol.CodeUnknownTopic)
+	}
+	if err := kerr.TypedErrorForCode(code); !err.Retriable {
+		return invalid("Kafka group %q: %v", group, err)
+	}
+	return problem(http.StatusServiceUnavailable, "Kafka group %q: %v Retry.", group, kerr.ErrorForCode(code))
+}
+
+// KafkaOffsetsPath is the input of an operation on a Kafka group's offsets in one topic.
+type KafkaOffsetsPath struct {
+	TopicPath
+	KafkaGroupPath
+}
+
+// kafkaOffsets returns a group, with all its topics, and its offsets in one. Either is nil if it does not exist.
+func (a *API) kafkaOffsets(ctx context.Context, in *KafkaOffsetsPath) (*stat.KafkaGroup, *stat.KafkaTopic, error) {
+	snap, err := a.kafkaSnapshot(ctx, "", in.Group)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case stale(snap):
+		return nil, nil, problem(http.StatusServiceUnavailable, "there is no leader at the moment: retry")
+	case len(snap.Kafka) == 0:
+		return nil, nil, nil
+	}
+	g := &snap.Kafka[0]
+	if g.Type == stat.TypeShare {
+		return nil, nil, problem(http.StatusConflict,
+			"%q is a share group: reset or delete its work queue, like a native group", in.Group)
+	}
+	if i := slices.IndexFunc(g.Topics, func(t stat.KafkaTopic) bool { return t.Topic == in.Topic }); i >= 0 {
+		return g, &g.Topics[i], nil
+	}
+	return g, nil, nil
+}
+
+func noKafkaOffsets(in *KafkaOffsetsPath) error {
+	return fmt.Errorf("topic %q has no Kafka group %q: %w", in.Topic, in.Group, protocol.CodeUnknownGroup)
+}
+
+func (a *API) deleteKafkaGroup(ctx context.Context, in *KafkaGroupPath) (Outcome, error) {
+	req := &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{in.Group}}
+	resp, err := askKafka[*kmsg.DeleteGroupsResponse](ctx, a, req)
+	if err != nil {
+		return Outcome{}, err
+	}
+	return Outcome{"deleted"}, kafkaProblem(in.Group, resp.Groups[0].ErrorCode)
+}
+
+func (a *API) deleteKafkaOffsets(ctx context.Context, in *KafkaOffsetsPath) (Outcome, error) {
+	g, offsets, err := a.kafkaOffsets(ctx, in)
+	switch {
+	case offsets == nil:
+		return Outcome{}, cmp.Or(err, noKafkaOffsets(in))
+	case len(g.Topics) == 1:
+		return a.deleteKafkaGroup(ctx, &in.KafkaGroupPath)
+	}
+	topic := kmsg.OffsetDeleteRequestTopic{Topic: in.Topic}
+	for _, p := range offsets.Partitions {
+		topic.Partitions = append(topic.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: int32(p.Partition)})
+	}
+	req := &kmsg.OffsetDeleteRequest{Group: in.Group, Topics: []kmsg.OffsetDeleteRequestTopic{topic}}
+	resp, err := askKafka[*kmsg.OffsetDeleteResponse](ctx, a, req)
+	if err != nil {
+		return Outcome{}, err
+	}
+	code := resp.ErrorCode
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			code = cmp.Or(code, p.ErrorCode)
+		}
+	}
+	return Outcome{"deleted"}, kafkaProblem(in.Group, code)
+}

@@ -1,0 +1,87 @@
+package httpapi
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+)
+
+// Parsers take an empty parameter for an omitted one, and pick one of several with the same name. A change would then
+// select more than its sender meant, as after an unset shell variable. huma refuses unknown names; this file the rest.
+
+// switches are the query parameters that mean true without a value.
+var switches = []string{"dry_run", "only_this_group"}
+
+// checkChange refuses a request that changes something if its parameters are ambiguous.
+func checkChange(r *http.Request, body []byte) *huma.ErrorModel {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		return nil
+	}
+	if refusal := checkChangeQuery(r.URL); refusal != nil {
+		return refusal
+	}
+	neverNull := []string{"dry_run"}
+	if strings.HasSuffix(r.Pattern, "/reset") {
+		neverNull = append(neverNull, "partition")
+	}
+	return checkFields(body, neverNull, "settings", "kafka")
+}
+
+// checkChangeQuery also rewrites the query, so that every parser reads what was checked.
+func checkChangeQuery(u *url.URL) *huma.ErrorModel {
+	const status = http.StatusUnprocessableEntity
+	query := url.Values{}
+	for pair := range strings.FieldsFuncSeq(u.RawQuery, func(c rune) bool { return c == '&' }) {
+		name, value, assigned := strings.Cut(pair, "=")
+		name, _ = url.QueryUnescape(name) // normalizeQuery has checked the escapes
+		value, _ = url.QueryUnescape(value)
+		switch {
+		case query.Has(name):
+			return problem(status, "the query parameter %.64q is repeated: give it once", name)
+		case !assigned && slices.Contains(switches, name):
+			value = "true"
+		case value == "":
+			return problem(status, "the query parameter %.64q is empty: give it a value, or omit it", name)
+		case name == "sequence" && strings.Trim(value, "0") == "":
+			return problem(status, "the query parameter %q is 0: sequences begin with 1", name)
+		}
+		query.Set(name, value)
+	}
+	u.RawQuery = query.Encode()
+	return nil
+}
+
+// checkFields checks the fields of a JSON object, and of the objects on a path of names below it. Like the decoder it
+// ignores case. It leaves invalid JSON to the decoder.
+func checkFields(object []byte, neverNull []string, path ...string) *huma.ErrorModel {
+	const status = http.StatusUnprocessableEntity
+	in := json.NewDecoder(bytes.NewReader(object))
+	if start, _ := in.Token(); start != json.Delim('{') {
+		return nil
+	}
+	for seen := map[string]bool{}; in.More(); {
+		token, _ := in.Token()
+		name, ok := token.(string)
+		var value json.RawMessage
+		if !ok || in.Decode(&value) != nil {
+			return nil
+		}
+		switch name = strings.ToLower(name); {
+		case seen[name]:
+			return problem(status, "the field %.64q is repeated: give it once", name)
+		case slices.Contains(neverNull, name) && string(value) == "null":
+			return problem(status, "%s is null: give it a value, or omit it", name)
+		case len(path) > 0 && name == path[0]:
+			if refusal := checkFields(value, nil, path[1:]...); refusal != nil {
+				return refusal
+			}
+		}
+		seen[name] = true
+	}
+	return nil
+}

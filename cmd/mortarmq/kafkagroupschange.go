@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// kafkaResetRow is a line of groups reset for a Kafka group: the committed offset before and after.
+type kafkaResetRow struct {
+	Partition uint16 `json:"partition"`
+	From      int64  `json:"from"`
+	To        int64  `json:"to"`
+}
+
+// kafkaGroupToChange returns the Kafka group that reads topic, or nil. topic may be empty.
+func kafkaGroupToChange(ctx context.Context, inv *invocation.Invocation, topic, name string) (*stat.KafkaGroup, error) {
+	s, err := admin.New(inv).NewestStats(ctx, topic, name)
+	if errors.Is(err, admin.ErrNotFound) || err == nil && len(s.KafkaGroups) == 0 {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	g := &s.KafkaGroups[0]
+	if len(g.Topics) > 0 {
+		err = admin.New(inv).CheckSameBroker(ctx, g.Topics[0].Topic, "")
+	}
+	return g, err
+}
+
+// kafkaGroupPath is the route of a whole Kafka group, or of its offsets in a topic.
+func kafkaGroupPath(topic, name string) string {
+	path := "/kafka-groups/" + strings.ReplaceAll(url.PathEscape(name), ".", "%2E") // an id can be ".."
+	if topic == "" {
+		return path
+	}
+	return "/topics/" + url.PathEscape(topic) + path
+}
+
+// resetKafkaGroup moves a group that has offsets. to is in the form of the HTTP API.
+func resetKafkaGroup(ctx context.Context, inv *invocation.Invocation, topic string, g *stat.KafkaGroup, to string,
+	opts client.ResetOptions) error {
+	body := map[string]any{"to": to, "dry_run": opts.DryRun}
+	if opts.OnePartition {
+		body["partition"] = opts.Partition
+	}
+	var result struct{ Moves []kafkaResetRow }
+	err := admin.New(inv).Change(ctx, http.MethodPost, kafkaGroupPath(topic, g.Group)+"/reset", body, &result)
+	if err != nil {
+		return err
+	}
+	if opts.DryRun && len(g.Members) > 0 {
+		inv.Note("the group has %s; stop its consumers before the reset", cli.Count(len(g.Members), "member"))
+	}
+	return invocation.PrintRows(inv, result.Moves)
+}
+
+// deleteKafkaGroup is groups delete --kafka. An empty topic deletes the whole group.
+func deleteKafkaGroup(ctx context.Context, inv *invocation.Invocation, topic, name string, force bool) error {
+	g, err := kafkaGroupToChange(ctx, inv, topic, name)
+	switch {
+	case err != nil:
+		return err
+	case g == nil:
+		return invocation.PrintRow(inv, deletion(false))
+	case g.Type == stat.TypeShare && topic != "":
+		return deleteGroup(ctx, inv, topic, name, force)
+	}
+	err = admin.New(inv).Change(ctx, http.MethodDelete, kafkaGroupPath(topic, name), struct{}{}, new(struct{}))
+	if err != nil {
+		return err
+	}
+	return invocation.PrintRow(inv, deletion(true))
+}

@@ -1,0 +1,32 @@
+package kafka
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+)
+
+// Administer serves a request for a user of another port, with that user's grants. It takes what resetting and deleting
+// a group need: ListOffsets, OffsetCommit, OffsetDelete and DeleteGroups. A follower responds with Kafka's error codes.
+func (s *Server) Administer(ctx context.Context, session *access.Session, req kmsg.Request) (kmsg.Response, error) {
+	key := kmsg.Key(req.Key())
+	switch key {
+	case kmsg.ListOffsets, kmsg.OffsetCommit, kmsg.OffsetDelete, kmsg.DeleteGroups:
+	default:
+		return nil, fmt.Errorf("kafka: %s needs a connection", key.Name())
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.ctx, cancel)()
+	c := &conn{s: s, cancel: cancel}
+	c.Context, c.Broker, c.Session, c.Key, c.Release = ctx, s.opts.Broker, session, req.Key(), func() {}
+	c.Refresh()
+	resp := s.routes[req.Key()].serve(c, req)
+	if resp == nil {
+		return nil, fmt.Errorf("kafka: %s was interrupted or exceeds a limit", key.Name())
+	}
+	return resp, nil
+}

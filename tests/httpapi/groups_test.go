@@ -1,0 +1,215 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+// startWithKafka is start with the Kafka listener.
+func startWithKafka(t *testing.T, config site.Config) *harness.Daemon {
+	f := site.Start(t, site.Options{Config: config, Admin: asRoot, Kafka: true})
+	f.CleanStop = true
+	return f.Broker()
+}
+
+// groupSite is a cluster with the Kafka listener and users, which an operator reaches through a follower.
+type groupSite struct {
+	*site.Fixture
+	t                *testing.T
+	leader, follower int
+	api              caller
+}
+
+func startGroupSite(t *testing.T) groupSite {
+	auth := authFile(t, map[string]grants{"root": allGrants, "operator": {"admin": {"*"}}, "reader": {"consume": {"*"}}})
+	f := site.Start(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"auth_file": auth}})
+	f.AwaitFeatures()
+	s := groupSite{Fixture: f, leader: f.Leader()}
+	s.follower = (s.leader + 1) % 3
+	return s.in(t)
+}
+
+// in returns the site for a subtest.
+func (s groupSite) in(t *testing.T) groupSite {
+	s.t, s.api = t, callerOf(t, s.Node(s.follower), "root")
+	return s
+}
+
+// cli runs a command as a user, and checks its exit code and parts of its output. It returns all of the output.
+func (s groupSite) cli(user, line string, code int, want ...string) string {
+	s.t.Helper()
+	token := filepath.Join(s.t.TempDir(), "token")
+	check(s.t, os.WriteFile(token, []byte(user), 0o600))
+	admins := s.Node(s.follower).AdminAddr + "," + s.Node(s.leader).AdminAddr
+	args := append(strings.Fields(line), "--server", s.Addrs(), "--admin", admins, "--token-file", token, "--timeout", "1m")
+	stdout, stderr, got := site.Run(s.t, "", site.Program(s.t, "mortarmq"), args...)
+	for _, part := range append(want, "") {
+		if got != code || !strings.Contains(stdout+stderr, part) {
+			s.t.Fatalf("%s: exit code %d, want %d and %q in\n%s%s", line, got, code, part, stdout, stderr)
+		}
+	}
+	return stdout + stderr
+}
+
+func (s groupSite) kafka(opts ...kgo.Opt) *kgo.Client {
+	login := kgo.SASL(plain.Auth{User: "root", Pass: "root"}.AsMechanism())
+	k, err := kgo.NewClient(append(opts, login, kgo.SeedBrokers(s.Node(s.follower).KafkaAddr))...)
+	check(s.t, err)
+	s.t.Cleanup(k.Close)
+	return k
+}
+
+// fill publishes n messages to a partition.
+func (s groupSite) fill(topic string, partition, n int, key string) {
+	for ; n > 0; n -= 1000 {
+		list := strings.Repeat(fmt.Sprintf(`,{"key":%q,"value":"v"}`, key), min(n, 1000))
+		s.api.ok("POST topics/"+topic+"/messages", fmt.Sprintf(`{"partition":%d,"messages":[%s]}`, partition, list[1:]))
+	}
+}
+
+// lagBehind returns the member of a Kafka group that has read 100 of 400 messages in each of a new topic's 2 partitions.
+func (s groupSite) lagBehind(topic, group string, opts ...kgo.Opt) *kgo.Client {
+	s.api.ok("PUT topics/"+topic, `{"partitions":2}`)
+	s.fill(topic, 0, 400, "k")
+	s.fill(topic, 1, 400, "k")
+	k := s.kafka(append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())...)
+	ctx := site.Context(s.t)
+	check(s.t, k.PollFetches(ctx).Err())
+	check(s.t, k.CommitRecords(ctx,
+		&kgo.Record{Topic: topic, Offset: 99}, &kgo.Record{Topic: topic, Partition: 1, Offset: 99}))
+	return k
+}
+
+// stickKey has the first of a key's n messages fail in the group workers of the topic jobs.
+func (s groupSite) stickKey(key string, n int) {
+	s.api.ok("PUT topics/jobs", `{"partitions":1}`)
+	s.api.ok("PUT topics/jobs/groups/workers", `{"settings":{"shared":true,"ordered":true,"retry":[3600000]}}`)
+	s.fill("jobs", 0, n, key)
+	c := site.Dial(s.t, s.Addrs(), client.WithToken("root"))
+	k, err := c.NewConsumer(site.Context(s.t), "jobs", "workers", client.ConsumerOptions{})
+	check(s.t, err)
+	go k.Run(s.t.Context(), func(context.Context, *client.Message) error { return errors.New("card declined") })
+	s.api.eventually("GET topics/jobs/groups/workers?node=leader", "stall.reason=stuck_key", "stall.failures=1")
+}
+
+func TestGroups_AsAnOperatorSeesThem(t *testing.T) {
+	t.Parallel()
+	s := startGroupSite(t)
+	for name, test := range map[string]func(groupSite){
+		"stuck key":        stuckKeyIsNamedOnlyToConsumers,
+		"no members":       backlogShowsWithoutMembers,
+		"open transaction": openTransactionIsNamed,
+		"classic":          func(s groupSite) { kafkaGroupIsManaged(s, "classic") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(s.in(t))
+		})
+	}
+}
+
+func stuckKeyIsNamedOnlyToConsumers(s groupSite) {
+	const key = "customer-4711"
+	s.stickKey(key, 17_000)
+	s.fill("jobs", 0, 1, "another")
+	for _, line := range []string{"groups describe workers", "trace jobs 0 17001"} {
+		s.cli("reader", line, 0, `a key is stuck on an unfinished message (key "`+key+`", partition 0, sequence 1,`)
+		s.cli("reader", line+" --json", 0, `"reason":"stuck_key"`, `"key":"`+key+`"`)
+		if out := s.cli("operator", line, 0, "(partition 0, sequence 1,"); strings.Contains(out, key) {
+			s.t.Errorf("%s shows the key without a consume grant: %s", line, out)
+		}
+	}
+	s.api.ok("GET topics/jobs/partitions/0/messages/17001/trace", "", "groups.0.stall.sequence=1")
+	anybody := callerOf(s.t, s.Node(s.leader), "")
+	for route, want := range map[string]string{
+		"/metrics": `mortarmq_group_stalled{group="workers",reason="stuck_key",topic="jobs"} 1`,
+		"/healthz": "true", "/groups": "stuck_key", "/stats?topic=jobs": "stuck_key",
+	} {
+		if body := anybody.ok("GET "+route, "").body; !strings.Contains(body, want) || strings.Contains(body, key) {
+			s.t.Errorf("%s lacks %s or has the key", route, want)
+		}
+	}
+	s.cli("operator", "groups pause workers --topic jobs", 0)
+	s.cli("operator", "groups describe workers", 0, "Not moving: the group is paused")
+}
+
+func backlogShowsWithoutMembers(s groupSite) {
+	s.api.ok("PUT topics/mail", `{"partitions":2}`)
+	s.api.ok("PUT topics/mail/groups/mailer", "")
+	s.cli("root", "groups describe mailer --json", 0, "[]")
+	s.fill("mail", 0, 3, "k")
+	s.fill("mail", 1, 2, "k")
+	s.api.eventually("GET topics/mail/groups/mailer?node=leader", "stall.messages=5")
+	s.cli("root", "groups describe mailer --json", 0,
+		`[{"member":0,"assignment_epoch":0,"ownership_epoch":0,"lag":3,`, `"due":5`, `"reason":"no_members"`)
+	s.cli("root", "trace mail 1 2", 0, "not moving: no consumer is connected")
+}
+
+func openTransactionIsNamed(s groupSite) {
+	s.api.ok("PUT topics/ledger", `{"partitions":1}`)
+	ctx := site.Context(s.t)
+	c := site.Dial(s.t, s.Addrs(), client.WithToken("root"))
+	_, err := c.NewConsumer(ctx, "ledger", "audit", client.ConsumerOptions{})
+	check(s.t, err)
+	k := s.kafka(kgo.TransactionalID("tx"), kgo.TransactionTimeout(await.Limit))
+	check(s.t, k.BeginTransaction())
+	check(s.t, k.ProduceSync(ctx, &kgo.Record{Topic: "ledger", Value: []byte("v")}).FirstErr())
+	s.api.eventually("GET topics/ledger/groups/audit?node=leader", "stall.reason=open_transaction", "stall.messages=1")
+	s.cli("root", "trace ledger 0 1", 0, "not moving: a Kafka transaction is open")
+}
+
+// kafkaGroupIsManaged uses a group and a topic that are named after the group's type.
+func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
+	const refused = 4
+	member := s.lagBehind(kind, kind, opts...)
+	reset, remove := "groups reset "+kind+" --topic "+kind+" --to ", "groups delete "+kind
+	s.api.eventually("GET kafka-groups?node=leader&topic="+kind, "groups.0.lag=600", "groups.0.type="+kind)
+	s.cli("root", "groups list --json --topic "+kind, 0, `"lag":600`, `"type":"`+kind)
+	s.cli("root", "groups describe "+kind, 0, "total lag 600, type "+kind)
+	s.cli("root", "topics describe "+kind, 0, "group\t"+kind+"\tkafka:", "\t600\t1\n")
+	s.cli("root", reset+"latest --force", refused, "stop its consumers")
+	s.cli("root", remove+" --kafka", refused, "stop its consumers")
+
+	member.Close()
+	s.api.eventually("GET kafka-groups/"+kind+"?node=leader", "stall.reason=no_members")
+	s.cli("reader", reset+"latest --kafka", refused, "admin")
+	s.cli("reader", remove+" --kafka", refused, "admin")
+	s.cli("operator", reset+"402", refused, "no partition has reached")
+	s.cli("operator", reset+"latest --partition 2", refused, "outside 0..1")
+	for to, offset := range map[string]int{"earliest": 0, "latest": 400, "1h": 0, "2200-01-01T00:00:00Z": 400} {
+		s.cli("operator", reset+to+" --dry-run", 0, fmt.Sprintf("0\t100\t%d\n1\t100\t%[1]d\n", offset))
+	}
+	s.cli("operator", reset+"latest", 0, "0\t100\t400\n1\t100\t400\n")
+	s.cli("operator", reset+"251 --partition 1", 0, "1\t400\t250\n")
+	member = s.kafka(append(opts, kgo.ConsumerGroup(kind), kgo.ConsumeTopics(kind), kgo.DisableAutoCommit())...)
+	if got := member.PollRecords(site.Context(s.t), 1).Records(); len(got) != 1 || got[0].Offset != 250 {
+		s.t.Errorf("after the reset the group got %v", got)
+	}
+	member.Close()
+
+	second := "topics/" + kind + "2"
+	s.api.ok("PUT "+second, "")
+	s.api.eventually("GET kafka-groups/"+kind+"?node=leader", "state=empty")
+	s.api.refused("POST "+second+"/kafka-groups/"+kind+"/reset", `{"to":"latest"}`, http.StatusNotFound, "no Kafka group")
+	s.api.ok("POST "+second+"/kafka-groups/"+kind+"/reset", `{"to":"latest","create":true}`, "moves.0.from=-1")
+	s.cli("operator", remove+" --kafka --topic=", 2)
+	s.cli("operator", remove+" --topic "+kind, 0, "not_found", "add --kafka")
+	s.cli("operator", remove+" --kafka --topic "+kind, 0, "deleted")
+	s.api.ok("GET kafka-groups/"+kind+"?node=leader", "", "topics.#=1", "topics.0.topic="+kind+"2")
+	s.cli("operator", remove+" --kafka", 0, "deleted")
+	s.cli("operator", remove+" --kafka", 0, "not_found")
+}
