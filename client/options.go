@@ -54,6 +54,25 @@ type Option func(*config)
 // WithToken sets the authentication token. The default is none, which a broker without configured tokens accepts.
 func WithToken(token string) Option { return func(c *config) { c.link.Token = []byte(token) } }
 
+// WithTokenSource makes the Client get its tokens from source, in place of WithToken. Use it for OIDC tokens, which
+// expire: the Client renews them on its open connections, so consumers keep their messages. A nil source does nothing.
+//
+// The Client calls source when it first connects, and again once half of the token's lifetime has passed. If source
+// fails or returns the same token, it is called again later. A token that does not expire is requested for each new
+// connection. Calls do not overlap, and must return when ctx ends.
+//
+// If a token expires before there is a new one, publishes and deliveries wait, and handlers have ten minutes to finish.
+func WithTokenSource(source func(ctx context.Context) (string, error)) Option {
+	return func(c *config) {
+		if source != nil {
+			c.link.Tokens = link.NewTokens(source)
+		}
+	}
+}
+
+// ErrTokenExpired means that the token has expired and the source of WithTokenSource has not supplied a new one.
+const ErrTokenExpired = protocol.CodeTokenExpired
+
 // WithTLS makes connections use TLS. Each node's certificate must be valid for the host in its address, or for
 // c.ServerName. A nil c is the default configuration, which trusts the machine's certificate authorities. Do not change
 // c afterwards.

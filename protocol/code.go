@@ -44,7 +44,9 @@ const (
 	CodeTxRolledBack   ErrorCode = 0x004B
 	CodeTxDeadLettered ErrorCode = 0x004C
 
-	CodeAccessDenied ErrorCode = 0x0060
+	CodeAccessDenied    ErrorCode = 0x0060
+	CodeTokenExpired    ErrorCode = 0x0061
+	CodeKeysUnavailable ErrorCode = 0x0062
 
 	CodeTransferRefused ErrorCode = 0x0088
 

@@ -55,6 +55,10 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeTxDeadLettered: {name: "TX_DEAD_LETTERED", text: "the transaction was not decided in time and its message was dead-lettered: see 'mortarmq dlq list PRODUCER_GROUP'"},
 
 	CodeAccessDenied: {name: "ACCESS_DENIED", text: "the token's user has no grant for this request: add one to the broker's auth_file, or use another token"},
+	CodeTokenExpired: {name: "TOKEN_EXPIRED", retriable: true,
+		text: "the connection's token has expired: make the client's token source return a current one"},
+	CodeKeysUnavailable: {name: "KEYS_UNAVAILABLE", retriable: true,
+		text: "the broker has not fetched the token's signing key yet: retry, and check that it can reach the issuer"},
 
 	CodeTransferRefused: {name: "TRANSFER_REFUSED", text: "the node cannot take over the leadership: choose a voter that is up and has caught up; see 'mortarmq cluster status'"},
 

@@ -41,6 +41,7 @@ var opNames = [...]string{
 	OpDefinition: "DEFINITION",
 	OpPartitions: "PARTITIONS",
 	OpIdentify:   "IDENTIFY",
+	OpReauth:     "REAUTH",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

@@ -28,8 +28,9 @@ const (
 	OpDefinition
 	OpPartitions
 	OpIdentify
+	OpReauth
 
-	lastOpV2 = OpIdentify
+	lastOpV2 = OpReauth
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.

@@ -2,8 +2,11 @@
 export type Data = string | ArrayBuffer | ArrayBufferView;
 
 export interface ConnectOptions {
-  /** The access token, if the broker requires one. */
-  token?: Data | undefined;
+  /**
+   * The access token, if the broker requires one. For OIDC tokens, give a function that returns a current one. It is
+   * called again after half of a token's lifetime, and the connection is renewed without losing its messages.
+   */
+  token?: Data | (() => Data | Promise<Data>) | undefined;
   /**
    * The name under which operators see the connection and its members of consumer groups: at most 128 bytes, or "" for
    * none. The default is "script@host" under Node.js, and "browser@site" in a page.

@@ -20,13 +20,15 @@ var Op = {
   MSG_BATCH: 17,
   LEASE: 35,
   PARTITIONS: 37,
-  IDENTIFY: 38
+  IDENTIFY: 38,
+  REAUTH: 39
 };
 var DELIVERS_BATCHES = 2;
 var TELLS_LEASES = 512;
 var NACK_DETAILS = 1 << 16;
 var GROWS_TOPICS = 4096;
 var TAKES_NAMES = 1 << 18;
+var RENEWS_TOKENS = 1 << 22;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
@@ -55,11 +57,28 @@ var UNKNOWN_MEMBER = 38;
 var SHARED_GROUP = 88;
 var UNKNOWN_GROUP = 8197;
 var AUTH_FAILED = 6;
+var EXPIRED_TEXT = "the token has expired";
+var TOKEN_EXPIRED = 97;
+var KEYS_UNAVAILABLE = 98;
 var UNSUPPORTED_VERSION = 4;
 var SEQ_GAP = 16;
 var FEATURE_NOT_ENABLED = 8199;
 var NOT_LEADER = 24581;
-var BUSY = /* @__PURE__ */ new Set([39, 49, 8195, 8198, 16385, 16386, 16387, 16388, 24577, 24578, 24579, 24582]);
+var BUSY = /* @__PURE__ */ new Set([
+  39,
+  49,
+  TOKEN_EXPIRED,
+  8195,
+  8198,
+  16385,
+  16386,
+  16387,
+  16388,
+  24577,
+  24578,
+  24579,
+  24582
+]);
 var encoder = new TextEncoder();
 var decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 var BrokerError = class extends Error {
@@ -1028,7 +1047,68 @@ var Connection = class {
   }
 };
 
+// src/tokens.js
+var MIN_PAUSE = 500;
+var SOURCE_TIMEOUT = 3e4;
+var Tokens = class {
+  /** @param {() => unknown} source */
+  constructor(source) {
+    this.source = source;
+    this.accepted = new Uint8Array(0);
+    this.expires = 0;
+  }
+  /** Returns the token for a new connection. While the last one is valid, an issuer that is down delays nothing. */
+  forConnect() {
+    return this.expires - Date.now() > 1e3 ? this.accepted : this.next();
+  }
+  async next() {
+    let timer = 0;
+    const late = new Promise((_, reject) => {
+      const err = new ConnectionError(`the token function did not return within ${SOURCE_TIMEOUT / 1e3} s`);
+      timer = setTimeout(reject, SOURCE_TIMEOUT, err);
+    });
+    try {
+      return bytes("token", await Promise.race([this.source(), late]), 65535);
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+  /**
+   * Keeps a new connection's token current until the connection ends. It tries whenever half of the remaining time
+   * has passed.
+   * @param {Connection} c
+   * @param {Uint8Array} token the one in its CONNECT
+   */
+  async follow(c, token) {
+    let expires = await reauth(c, new Uint8Array(0));
+    [this.accepted, this.expires] = [token, expires];
+    let due = (Date.now() + expires) / 2;
+    let failing = false;
+    c.closed.then(every(MIN_PAUSE, async () => {
+      if (Date.now() < due) return;
+      due = Infinity;
+      try {
+        const fresh = await this.next();
+        expires = await reauth(c, fresh);
+        [this.accepted, this.expires, failing] = [fresh, expires, false];
+      } catch (err) {
+        if (!failing && !c.over && codeOf(err) !== KEYS_UNAVAILABLE) {
+          failing = true;
+          console.warn("mortarmq: cannot renew the token; retrying:", String(err));
+        }
+      }
+      due = Math.max((Date.now() + expires) / 2, Date.now() + (failing ? MIN_PAUSE : 0));
+    }));
+  }
+};
+async function reauth(c, token) {
+  const sent = Date.now();
+  const result = await c.request(Op.REAUTH, frame(Op.REAUTH, [2, token.length], token));
+  return sent + Number(result.u64());
+}
+
 // src/dial.js
+var KEYS_RETRIES = 5;
 async function dial(urls, login, Socket, patience = FIND) {
   if (typeof urls === "string" || urls instanceof URL) {
     return Object.assign(await open(urls, login, Socket), { otherLeader: finder([urls], login, Socket, FIND), oneURL: true });
@@ -1061,8 +1141,9 @@ function finder(urls, login, Socket, limit) {
     }
   };
 }
-async function open(url, login, Socket, leads = false, limit = FIND, version = 2) {
-  const { token, name } = login;
+async function open(url, login, Socket, leads = false, limit = FIND, version = 2, retries = KEYS_RETRIES) {
+  const { token: given, name } = login;
+  const [tokens, token] = given instanceof Tokens ? [given, await given.forConnect()] : [void 0, given];
   const socket = new Socket(url, "mortarmq");
   socket.binaryType = "arraybuffer";
   let c;
@@ -1081,6 +1162,7 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
     if (version > 1) [c.version, c.features] = [version, result.u32()];
     if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name));
+    if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
     if (leads) await c.leads();
     return c;
@@ -1091,6 +1173,16 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
       e
     );
     if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, login, Socket, leads, limit, 1);
+    const retry = () => open(url, login, Socket, leads, limit, version, retries - 1);
+    if (codeOf(e) === KEYS_UNAVAILABLE && retries > 0) return retry();
+    if (codeOf(e) === AUTH_FAILED && tokens?.accepted.length) {
+      tokens.expires = 0;
+      if (token === tokens.accepted) return retry();
+      if (
+        /** @type {Error} */
+        e.message.startsWith(EXPIRED_TEXT)
+      ) throw new BrokerError(TOKEN_EXPIRED, EXPIRED_TEXT);
+    }
     throw e;
   } finally {
     clearTimeout(late);
@@ -1398,7 +1490,10 @@ async function connect(urls, {
     /** @type {typeof WebSocket} */
     socketClass
   );
-  const login = { token: bytes("token", token, 65535), name: encodeName(name) };
+  const login = {
+    token: typeof token === "function" ? new Tokens(token) : bytes("token", token, 65535),
+    name: encodeName(name)
+  };
   if (!reconnect) return dial(urls, login, Socket);
   within("retryTimeout in ms", retryTimeout, 1, 2 ** 31 - 1);
   const list = typeof urls === "string" || urls instanceof URL ? [urls] : [...urls];

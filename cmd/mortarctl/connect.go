@@ -162,6 +162,11 @@ func (b *brokerFlags) options() ([]client.Option, error) {
 		return nil, err
 	}
 	opts := []client.Option{client.WithToken(token)}
+	if info, err := os.Stat(b.tokenFile); err == nil && info.Mode().IsRegular() && token != "" {
+		opts = append(opts, client.WithTokenSource(func(context.Context) (string, error) {
+			return readSecret("token-file", b.tokenFile, "MORTAR_TOKEN")
+		}))
+	}
 	secure, err := b.tls.config()
 	if secure != nil {
 		opts = append(opts, client.WithTLS(secure))

@@ -35,5 +35,22 @@ func accessCounters(s access.Stats) []admin.Counter {
 		{Name: "mortarmq_access_denied_total", Help: "Requests refused for lack of a grant (0x0060).", Value: float64(s.Denied)},
 		{Name: "mortarmq_access_throttled_total", Help: "Publishes refused by a user's quota (0x4002).", Value: float64(s.Throttled)},
 		{Name: "mortarmq_access_file_broken", Help: "1 while auth_file cannot be loaded and the previous rules apply.", Gauge: true, Value: broken},
+		{
+			Name: "mortarmq_oidc_issuers_failing", Gauge: true, Value: float64(s.OIDC.FailingIssuers),
+			Help: "OIDC issuers whose keys could not be fetched at the last attempt. Their previous keys apply.",
+		},
+		{
+			Name: "mortarmq_oidc_fetch_failures_total", Value: float64(s.OIDC.FailedFetches),
+			Help: "Failed attempts to fetch an OIDC issuer's keys.",
+		},
+		{Name: "mortarmq_oidc_refused_total", Help: "JWTs refused, on any port.", Value: float64(s.OIDC.Refused)},
+		{
+			Name: "mortarmq_oidc_renewed_total", Value: float64(s.OIDC.Renewed),
+			Help: "Logins renewed on an open connection.",
+		},
+		{
+			Name: "mortarmq_oidc_expired_total", Value: float64(s.OIDC.Expired),
+			Help: "Connections closed or suspended because their token expired.",
+		},
 	}
 }

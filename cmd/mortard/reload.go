@@ -80,7 +80,7 @@ func (w *peersWatcher) reload(text []byte) error {
 	for _, p := range next.Peers {
 		if !slices.Contains(before, p) {
 			w.b.log.Info("peer addresses reloaded", logevent.PeersReloaded.Attr(), "peer", p.NodeID, "addr", p.Addr,
-				"client_addr", p.ClientAddr, "kafka_addr", p.KafkaAddr)
+				"client_addr", p.ClientAddr, "kafka_addr", p.KafkaAddr, "kafka_external_addr", p.KafkaExternalAddr)
 		}
 	}
 	pending := slices.DeleteFunc(file.ChangedKeys(&w.started), func(key string) bool { return key == "peers" })

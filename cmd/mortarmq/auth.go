@@ -25,6 +25,8 @@ type userRow struct {
 	Admin       patternList `json:"admin"`
 	PublishRate int64       `json:"publish_bytes_per_second"`
 	ConsumeRate int64       `json:"consume_bytes_per_second"`
+	Monitor     bool        `json:"monitor" column:"terminal"`
+	Logins      patternList `json:"logins" column:"terminal"`
 }
 
 // patternList is an array in JSON, and one column otherwise.
@@ -38,6 +40,19 @@ func matching(patterns access.Patterns, name string) patternList {
 		func(p string) bool { return name != "" && !(access.Patterns{p}).Match(name) })
 }
 
+func loginsOf(u *access.User) patternList {
+	kinds := patternList{}
+	for kind, entries := range map[string]int{
+		"token": len(u.TokenDigests), "oidc": len(u.OIDC), "certificate": len(u.Certificates), "scram": len(u.SCRAM),
+	} {
+		if entries > 0 {
+			kinds = append(kinds, kind)
+		}
+	}
+	slices.Sort(kinds)
+	return kinds
+}
+
 func authCommand(inv *invocation.Invocation) *cobra.Command {
 	var topic string
 	check := &cobra.Command{
@@ -47,7 +62,8 @@ func authCommand(inv *invocation.Invocation) *cobra.Command {
 file is invalid, each problem is reported with its line and the exit code is 2.
 
 Columns: name, tokens, publish, consume, groups, admin, publish_bytes_per_second,
-consume_bytes_per_second. An empty list is "-", and a rate of 0 means no quota.`,
+consume_bytes_per_second. An empty list is "-", and a rate of 0 means no quota. A terminal and JSON
+also show monitor, and logins: the ways in which the user can log in.`,
 		Example: `  mortarmq auth check users.json
   mortarmq auth check users.json --topic orders.eu`,
 		Args:              cli.Names(1),
@@ -71,7 +87,7 @@ consume_bytes_per_second. An empty list is "-", and a rate of 0 means no quota.`
 			if topic == "" || u.Allows(access.Need{Action: access.Describe, Topic: topic}) {
 				rows = append(rows, userRow{u.Name, len(u.TokenDigests), matching(u.Publish, topic),
 					matching(u.Consume, topic), matching(u.Groups, ""), matching(u.Admin, topic),
-					u.PublishRate, u.ConsumeRate})
+					u.PublishRate, u.ConsumeRate, u.Monitor, loginsOf(u)})
 			}
 		}
 		return invocation.PrintRows(inv, rows)

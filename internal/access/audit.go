@@ -116,6 +116,21 @@ func (s *Session) logRevoked() {
 	}
 }
 
+// LogExpired records that a listener has stopped serving the session because its token has expired.
+func (s *Session) LogExpired() {
+	s.c.oidc.expired.Add(1)
+	if s.c.admit(&s.principal().refusals, refusalRate, s.name) {
+		s.record(slog.LevelWarn, logevent.AuditExpired, "a connection's token has expired")
+	}
+}
+
+func (c *Controller) logRefusedLogin(from Origin, shown Credential, reason error) {
+	if c.admit(&c.strangers, refusalRate, "") {
+		c.log.Warn("login refused", logevent.ClientAuthFailed.Attr(), "remote", from.Addr, "transport", from.Transport,
+			"login", string(shown.Kind), optional("subject", shown.Subject, maxDetail), "reason", reason.Error())
+	}
+}
+
 func (c *Controller) logUnknownToken(from Origin) {
 	if c.admit(&c.strangers, refusalRate, "") {
 		c.log.Warn("connection refused: wrong token", logevent.ClientAuthFailed.Attr(), "remote", from.Addr, "transport", from.Transport)
@@ -124,6 +139,9 @@ func (c *Controller) logUnknownToken(from Origin) {
 
 func (s *Session) record(level slog.Level, event logevent.ID, msg string, attrs ...slog.Attr) {
 	who := []slog.Attr{event.Attr(), slog.String("user", s.name), slog.String("remote", s.from.Addr), slog.String("transport", s.from.Transport)}
+	if proved := s.bound.Load().credential; proved.Kind != KindToken {
+		who = append(who, slog.String("login", string(proved.Kind)), optional("subject", proved.Subject, maxDetail))
+	}
 	who = append(who, attrs...)
 	s.c.log.LogAttrs(context.Background(), level, msg, who...)
 }

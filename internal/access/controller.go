@@ -3,11 +3,13 @@ package access
 import (
 	"cmp"
 	"crypto/sha256"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/access/issuer"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -17,6 +19,16 @@ const (
 	StaticUser    = "(auth_token_digests)" // the tokens of Options.TokenDigests
 )
 
+// Errors of Login that listeners tell apart. Any error of a login may be shown to the client.
+var (
+	ErrUnknownToken = errors.New("the token is not valid")
+	ErrExpired      = issuer.ErrExpired
+	// ErrKeysPending is the only one after which the same token may succeed.
+	ErrKeysPending = issuer.ErrKeysPending
+)
+
+var emptyToken = sha256.Sum256(nil)
+
 // Options configures a Controller. Without TokenDigests and Rules, any token has full rights.
 type Options struct {
 	// TokenDigests have full rights, whatever the rules say.
@@ -25,6 +37,8 @@ type Options struct {
 	Rules *Rules
 	// Logger gets the audit log. It defaults to slog.Default().
 	Logger *slog.Logger
+	// Now is the clock by which tokens expire. It defaults to time.Now.
+	Now func() time.Time
 }
 
 // Origin says where a connection comes from, for the audit log.
@@ -35,9 +49,11 @@ type Origin struct {
 
 // Controller holds the current rules. It is safe for concurrent use.
 type Controller struct {
-	log   *slog.Logger
-	now   func() time.Duration // monotonic
-	audit auditLog
+	log       *slog.Logger
+	now       func() time.Duration // monotonic
+	wallClock func() time.Time
+	audit     auditLog
+	oidc      oidcState
 
 	static    map[Digest]bool
 	unlisted  *principal // StaticUser, or AnonymousUser
@@ -51,14 +67,6 @@ type Controller struct {
 
 	denied, throttled atomic.Uint64
 	fileBroken        atomic.Bool
-}
-
-// snapshot is one generation of the rules.
-type snapshot struct {
-	generation uint64
-	byDigest   map[Digest]*principal
-	byName     map[string]*principal
-	replaced   chan struct{}
 }
 
 // principal is a user's grants in one generation, with the state that outlives reloads.
@@ -82,6 +90,9 @@ func New(o Options) *Controller {
 		static:   map[Digest]bool{},
 		required: len(o.TokenDigests) > 0 || o.Rules != nil,
 	}
+	if c.wallClock = o.Now; o.Now == nil {
+		c.wallClock = time.Now
+	}
 	for _, d := range o.TokenDigests {
 		c.static[d] = true
 	}
@@ -89,7 +100,9 @@ func New(o Options) *Controller {
 	if c.required {
 		c.unlisted.Name = StaticUser
 	}
-	c.current.Store(&snapshot{replaced: make(chan struct{})})
+	empty := &snapshot{replaced: make(chan struct{})}
+	empty.digest = c.canonicalDigest(empty)
+	c.current.Store(empty)
 	if o.Rules != nil {
 		c.Update(o.Rules)
 	}
@@ -104,7 +117,7 @@ func (c *Controller) Update(rules *Rules) {
 	c.updating.Lock()
 	defer c.updating.Unlock()
 	old := c.current.Load()
-	next := &snapshot{generation: old.generation + 1, byDigest: map[Digest]*principal{}, byName: map[string]*principal{}, replaced: make(chan struct{})}
+	next := old.successor(rules)
 	for _, u := range rules.Users {
 		p := &principal{u, new(account)}
 		if was := old.byName[u.Name]; was != nil {
@@ -112,15 +125,15 @@ func (c *Controller) Update(rules *Rules) {
 			p.published.rescale(c.now(), was.PublishRate, u.PublishRate)
 			p.consumed.rescale(c.now(), was.ConsumeRate, u.ConsumeRate)
 		}
-		next.byName[u.Name] = p
+		next.add(p)
 		for _, d := range u.TokenDigests {
-			next.byDigest[d] = p
 			if c.static[d] {
 				c.log.Warn("a user's token is also in auth_token_digests, so it keeps full rights; remove it there and restart",
 					logevent.AccessTokenShadowed.Attr(), "user", u.Name)
 			}
 		}
 	}
+	next.digest = c.canonicalDigest(next)
 	c.current.Store(next)
 	close(old.replaced)
 }
@@ -131,27 +144,44 @@ func (c *Controller) Generation() uint64 { return c.current.Load().generation }
 // Reloaded returns a channel that the next Update closes. Get it before the checks that are to be repeated then.
 func (c *Controller) Reloaded() <-chan struct{} { return c.current.Load().replaced }
 
-// Authenticate returns the session of a token, or logs that the token is unknown. The time that the lookup takes depends on the token's
-// digest, which tells nothing about any valid token.
-func (c *Controller) Authenticate(token []byte, from Origin) (*Session, bool) {
-	return c.session(sha256.Sum256(token), from)
+// Login returns the session of a static token or a JWT, or logs why there is none. It does not block. The time that a
+// lookup takes depends on the token's digest, which tells nothing about any valid token.
+func (c *Controller) Login(token []byte, from Origin) (*Session, error) {
+	if s := c.tokenSession(sha256.Sum256(token), from); s != nil {
+		return s, nil
+	}
+	return c.LoginJWT(token, from)
 }
 
-func (c *Controller) session(digest Digest, from Origin) (*Session, bool) {
-	s := &Session{c: c, from: from, digest: digest}
-	if !c.required || c.static[s.digest] {
-		s.name, s.fixed = c.unlisted.Name, true
-		return s, true
+// Authenticate is Login for callers that need no reason.
+func (c *Controller) Authenticate(token []byte, from Origin) (*Session, bool) {
+	s, err := c.Login(token, from)
+	return s, err == nil
+}
+
+func (c *Controller) hasFullRights(token Digest) bool { return !c.required || c.static[token] }
+
+// tokenSession returns the session of a static token, or nil.
+func (c *Controller) tokenSession(digest Digest, from Origin) *Session {
+	proved := Credential{Entry: Entry{KindToken, digest}}
+	if c.hasFullRights(digest) {
+		return c.newSession(nil, c.unlisted, proved, from)
 	}
-	rules := c.current.Load()
-	p := rules.byDigest[s.digest]
-	if p == nil {
-		c.logUnknownToken(from)
-		return nil, false
+	return c.bind(c.current.Load(), proved, from)
+}
+
+// bind returns a session of the user who has a credential's entry, or nil.
+func (c *Controller) bind(rules *snapshot, proved Credential, from Origin) *Session {
+	if p := rules.byEntry[proved.Entry]; p != nil {
+		return c.newSession(rules, p, proved, from)
 	}
-	s.name = p.Name
-	s.bound.Store(&binding{rules, p})
-	return s, true
+	return nil
+}
+
+func (c *Controller) newSession(rules *snapshot, p *principal, proved Credential, from Origin) *Session {
+	s := &Session{c: c, from: from, name: p.Name, fixed: p == c.unlisted}
+	s.bound.Store(&binding{rules: rules, principal: p, credential: proved, key: loginKey(p.Name, proved)})
+	return s
 }
 
 // Stats describes a Controller for monitoring.
@@ -159,9 +189,12 @@ type Stats struct {
 	Denied     uint64 // requests refused for lack of a grant
 	Throttled  uint64 // publishes refused by a quota
 	FileBroken bool   // the auth file cannot be loaded, so older rules apply
+	OIDC       OIDCStats
 }
 
 // Stats returns the current figures.
 func (c *Controller) Stats() Stats {
-	return Stats{Denied: c.denied.Load(), Throttled: c.throttled.Load(), FileBroken: c.fileBroken.Load()}
+	return Stats{
+		Denied: c.denied.Load(), Throttled: c.throttled.Load(), FileBroken: c.fileBroken.Load(), OIDC: c.oidcStats(),
+	}
 }

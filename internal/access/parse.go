@@ -48,7 +48,9 @@ type parser struct {
 	prefix   string
 	problems []error
 	names    map[string]bool
-	owners   map[Digest]*User
+	owners   map[Entry]*User
+
+	issuerUses []issuerUse
 }
 
 // value is a well-formed JSON value and its offset in the file.
@@ -58,13 +60,18 @@ type value struct {
 }
 
 func parse(text []byte, prefix string) (*Rules, error) {
-	p := &parser{text: text, prefix: prefix, names: map[string]bool{}, owners: map[Digest]*User{}}
+	p := &parser{text: text, prefix: prefix, names: map[string]bool{}, owners: map[Entry]*User{}}
 	rules := new(Rules)
 	if root, ok := p.root(); ok {
-		p.object(root, "the file", []string{"users"}, []string{"users"}, func(_ string, v value) {
+		p.object(root, "the file", []string{"users", "issuers"}, []string{"users"}, func(key string, v value) {
+			if key == "issuers" {
+				p.list(v, `"issuers"`, maxIssuers, func(v value) { p.issuer(v, rules) })
+				return
+			}
 			p.list(v, `"users"`, maxUsers, func(v value) { rules.Users = append(rules.Users, p.user(v)) })
 		})
 	}
+	p.checkIssuerUses(rules)
 	if len(p.problems) > 0 {
 		return nil, errors.Join(p.problems...)
 	}
@@ -187,11 +194,17 @@ func (p *parser) string(v value, what string) (s string, ok bool) {
 	return s, ok
 }
 
-var userKeys = []string{"name", "description", "token_digests", "publish", "consume", "groups", "admin", "publish_bytes_per_second", "consume_bytes_per_second"}
+var (
+	loginKeys = []string{"token_digests", "oidc", "certificates", "scram"}
+	userKeys  = slices.Concat([]string{"name", "description"}, loginKeys, []string{
+		"publish", "consume", "groups", "admin", "monitor", "publish_bytes_per_second", "consume_bytes_per_second",
+	})
+)
 
 func (p *parser) user(v value) *User {
-	u := &User{Groups: everything}
-	p.object(v, "a user", userKeys, []string{"name", "token_digests"}, func(key string, v value) {
+	u, hasLogin := &User{Groups: everything}, false
+	p.object(v, "a user", userKeys, []string{"name"}, func(key string, v value) {
+		hasLogin = hasLogin || slices.Contains(loginKeys, key)
 		what := `"` + key + `"`
 		switch key {
 		case "name":
@@ -200,6 +213,16 @@ func (p *parser) user(v value) *User {
 			p.string(v, what)
 		case "token_digests":
 			p.list(v, what, maxListLen, func(v value) { p.digest(v, u) })
+		case "oidc":
+			p.list(v, what, maxListLen, func(v value) { p.claimRule(v, u) })
+		case "certificates":
+			p.list(v, what, maxListLen, func(v value) { p.certificate(v, u) })
+		case "scram":
+			p.list(v, what, maxListLen, func(v value) { p.verifier(v, u) })
+		case "monitor":
+			if u.Monitor = string(v.raw) == "true"; !u.Monitor && string(v.raw) != "false" {
+				p.problem(v.at, "%s must be true or false, without quotes", what)
+			}
 		case "publish":
 			u.Publish = p.patterns(v, what, false)
 		case "consume":
@@ -214,6 +237,9 @@ func (p *parser) user(v value) *User {
 			u.ConsumeRate = p.rate(v, what)
 		}
 	})
+	if !hasLogin && v.raw[0] == '{' {
+		p.problem(v.at, `a user has no "token_digests", "oidc", "certificates" or "scram": add a way to log in`)
+	}
 	return u
 }
 
@@ -240,15 +266,11 @@ func (p *parser) digest(v value, u *User) {
 		p.problem(v.at, "a token digest must be a SHA-256 in hex (64 digits): mortarmq hash-token prints it")
 		return
 	}
-	d := Digest(raw)
-	switch owner := p.owners[d]; {
-	case d == sha256.Sum256(nil):
+	switch d := Digest(raw); {
+	case d == emptyToken:
 		p.problem(v.at, "this is the digest of an empty token, which would admit any client: hash the real token")
-	case owner == nil:
-		p.owners[d] = u
+	case p.assign(v, Entry{KindToken, d}, u, "token digest"):
 		u.TokenDigests = append(u.TokenDigests, d)
-	case owner != u:
-		p.problem(v.at, "this token digest already belongs to user %q: give each user its own token", owner.Name)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/access/issuer"
 )
 
 // Digest is the SHA-256 of a token.
@@ -16,13 +18,20 @@ type Digest = [sha256.Size]byte
 
 // Rules is the content of an auth file. It must not be modified.
 type Rules struct {
-	Users []*User
+	Issuers []issuer.Config
+	Users   []*User
 }
 
 // User is one entry of an auth file.
 type User struct {
-	Name         string
+	Name string
+	// Any one of these four logs a client in as the user. Certificates are subjects and URI names.
 	TokenDigests []Digest
+	OIDC         []ClaimRule
+	Certificates []string
+	SCRAM        []Verifier
+	// Monitor opens the admin port's metrics and statistics, for all topics and groups.
+	Monitor bool
 	// Publish, Consume and Admin match topic names. None implies another.
 	Publish, Consume, Admin Patterns
 	// Groups matches the consumer and producer groups that the user may join. It is "*" if the file leaves it out.

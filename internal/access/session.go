@@ -10,19 +10,21 @@ import (
 
 // Session is an authenticated client. It always applies the current rules, and is safe for concurrent use.
 type Session struct {
-	c      *Controller
-	from   Origin
-	name   string
-	digest Digest
-	fixed  bool
-	bound  atomic.Pointer[binding]
-	ended  atomic.Bool // the revocation is logged
+	c     *Controller
+	from  Origin
+	name  string
+	fixed bool
+	bound atomic.Pointer[binding]
+	ended atomic.Bool // the revocation is logged
 }
 
-// binding caches a token's user in one generation of the rules. principal is nil if the token is revoked.
+// binding is a credential with its user in one generation of the rules. principal is nil if it is revoked.
 type binding struct {
-	rules     *snapshot
-	principal *principal
+	rules      *snapshot
+	principal  *principal
+	credential Credential
+	key        string       // see LoginKey
+	newest     *newestToken // nil without a JWT
 }
 
 // nobody stands in for the user of a revoked token.
@@ -34,11 +36,13 @@ func (s *Session) principal() *principal {
 	}
 	b := s.bound.Load()
 	if rules := s.c.current.Load(); b.rules != rules {
-		b = &binding{rules, rules.byDigest[s.digest]}
-		if b.principal != nil && b.principal.Name != s.name { // the audit log would name the wrong user
-			b.principal = nil
+		next := *b
+		next.rules, next.principal = rules, rules.byEntry[b.credential.Entry]
+		if next.principal != nil && next.principal.Name != s.name { // the audit log would name the wrong user
+			next.principal = nil
 		}
-		s.bound.Store(b)
+		s.bound.CompareAndSwap(b, &next) // it must not undo a renewal
+		b = &next
 	}
 	if b.principal == nil {
 		return nobody
@@ -52,7 +56,7 @@ func (s *Session) User() string { return s.name }
 // Fixed reports whether the session has full rights and no quota permanently, so that a listener may skip its checks.
 func (s *Session) Fixed() bool { return s.fixed }
 
-// Revoked reports whether the token no longer belongs to the user. The listener must then close the connection.
+// Revoked reports whether the credential no longer belongs to the user. The listener must then close the connection.
 func (s *Session) Revoked() bool {
 	if s.principal() != nobody {
 		return false

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -20,8 +21,12 @@ const (
 	remindInterval = 5 * time.Minute
 )
 
-// Run reloads the auth file at path, unless that is empty, and logs summaries of dropped audit records, until the context ends.
+// Run reloads the auth file at path, unless that is empty, refreshes the issuers' keys, and logs summaries of dropped
+// audit records, until the context ends.
 func (c *Controller) Run(ctx context.Context, path string) {
+	var refreshing sync.WaitGroup
+	defer refreshing.Wait()
+	refreshing.Go(func() { c.refreshKeys(ctx) })
 	summary := time.NewTicker(summaryInterval)
 	defer summary.Stop()
 	var poll <-chan time.Time
@@ -86,7 +91,7 @@ func (w *watcher) apply(rules *Rules) {
 		}
 		delete(removed, u.Name)
 	}
-	if len(added)+len(changed)+len(removed) > 0 {
+	if !reflect.DeepEqual(w.c.current.Load().source, rules) { // issuers and the order of users count too
 		w.c.Update(rules)
 	} else if w.logged == "" {
 		return

@@ -8,6 +8,9 @@ func (s *Session) HasGrants() bool {
 	return len(p.Publish)+len(p.Consume)+len(p.Admin) > 0
 }
 
+// Monitors reports whether the user has the monitor grant.
+func (s *Session) Monitors() bool { return s.principal().Monitor }
+
 // Refused logs a request that was refused before its sender was authenticated.
 func (c *Controller) Refused(from Origin, reason string) {
 	if c.admit(&c.strangers, refusalRate, "") {

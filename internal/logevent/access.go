@@ -9,7 +9,14 @@ var (
 	AuditChangeUnconfirmed = define("audit.change_unconfirmed", "A user requested an administrative change, but the connection closed or the cluster could not confirm it. It may have taken effect.")
 	AuditDenied            = define("audit.denied", "A request was refused, or a subscription ended, because the user lacks a grant. The record says which.")
 	AuditRefused           = define("audit.refused", "An HTTP request was refused for its Host, Origin or address, before any token was checked. The record says why.")
-	AuditRevoked           = define("audit.revoked", "A connection was closed because its token was removed from the auth file.")
+	AuditRevoked           = define("audit.revoked", "A connection was closed because its token or other login was removed from the auth file.")
 	AuditThrottled         = define("audit.throttled", "Publishes were refused because the user exceeded publish_bytes_per_second. Clients retry them.")
 	AuditSuppressed        = define("audit.suppressed", "Audit records exceeded their rate limit and were only counted. Look for a misconfigured client of that user; an empty user means unknown or revoked tokens.")
+
+	AccessKeysLoaded = define("access.keys_loaded",
+		"An OIDC issuer's keys were loaded, for the first time or after a failure.")
+	AccessKeysFailed = define("access.keys_failed", "An OIDC issuer's keys cannot be fetched. Previous keys still "+
+		"apply, but a new key or a restart would lock its clients out. The record says why.")
+	AuditExpired = define("audit.expired", "A connection was closed or suspended because its OIDC token expired. "+
+		"Have the client renew its token in time.")
 )

@@ -5,7 +5,7 @@ var (
 	ClientLimitReached      = define("client.connection_limit", "A connection was refused at the connection limit. Close unused clients or raise the broker's open-file limit.")
 	ClientAcceptFailed      = define("client.accept_failed", "The broker could not accept a connection, usually for lack of file descriptors. It keeps trying. Raise the open-file limit.")
 	ClientSetupFailed       = define("client.setup_failed", "An accepted connection was closed for lack of file descriptors or kernel memory.")
-	ClientAuthFailed        = define("client.auth_failed", "A client presented a token that is in neither auth_file nor auth_token_digests.")
+	ClientAuthFailed        = define("client.auth_failed", "A client's token, certificate or password was refused. For anything but a static token, the record says why.")
 	ClientTLSRequired       = define("client.tls_required", "A client connected without TLS to a port that requires it. Enable TLS in the client.")
 	ClientTLSFailed         = define("client.tls_handshake_failed", "A TLS handshake with a client failed. Check the certificates and CAs on both sides.")
 	ClientTooSlow           = define("client.slow_consumer", "A connection was closed because the client did not read what the broker sent. Its unacknowledged messages are redelivered.")

@@ -52,6 +52,9 @@ func Accept(nc net.Conn, config *tls.Config) (*Session, error) {
 	return s, nil
 }
 
+// ConnectionState describes the completed handshake.
+func (s *Session) ConnectionState() tls.ConnectionState { return s.tls.ConnectionState() }
+
 // Feed supplies ciphertext, which may end anywhere in a record. It is borrowed until Open fails or returns less than
 // was asked for.
 func (s *Session) Feed(ciphertext []byte) { s.wire.in = ciphertext }

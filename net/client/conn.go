@@ -41,10 +41,13 @@ type conn struct {
 	gc    gnet.Conn // nil once gnet has closed it
 	fd    int       // of gc, or a duplicate, see keepWriting; changed with both mutexes held
 
+	proof proof
+
 	// Set by CONNECT, before the engine learns of the connection. grants is nil if the session needs no checks.
 	session       *access.Session
 	grants        *grants
 	followsRoutes bool
+	loginErr      error // why CONNECT is refused, in phaseDenied
 
 	// Of the loop.
 	eof         bool // the client has shut its side; seen by readInto or decrypt
@@ -140,10 +143,11 @@ func (c *conn) noteUse(op protocol.Op) {
 	}
 }
 
-// Outstanding implements coord.Client. It counts answers too: they share the socket. A connection over its quota appears full.
+// Outstanding implements coord.Client. It counts answers too: they share the socket. A connection whose deliveries
+// are paused appears full.
 func (c *conn) Outstanding() int {
 	n := int(c.outstanding.Load())
-	if c.overConsumeQuota() {
+	if c.pauseDeliveries() {
 		return max(n, coord.OutboundPause+1)
 	}
 	return n

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -23,6 +24,7 @@ const (
 	transportHTTP = "http"
 
 	transportRocketMQ = "rocketmq"
+	transportKafka    = "kafka"
 )
 
 // Connection describes an open connection.
@@ -34,7 +36,7 @@ type Connection struct {
 	Version uint8
 	// Client is the name that the client has given itself, if any; see protocol.Identify.
 	Client string
-	// Transport is "tcp", "tls", "ws", "wss", "http" from LocalDialer, or "rocketmq" from RocketMQDialer.
+	// Transport is "tcp", "tls", "ws", "wss", or from within the process "http", "rocketmq" or "kafka".
 	Transport string
 	Age       time.Duration
 	// BytesIn and BytesOut count protocol frames, without TLS or WebSocket overhead.
@@ -95,15 +97,23 @@ func (s *Server) Connections() []Connection {
 // It uses no TLS, so it also bypasses a required client certificate: where that is the only authentication, the caller must enforce it. The
 // server must have been started.
 func (s *Server) LocalDialer(remote string) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return s.localDialer(transportHTTP, remote)
+	return s.localDialer(transportHTTP, remote, proof{})
 }
 
 // RocketMQDialer is LocalDialer for the RocketMQ listener.
 func (s *Server) RocketMQDialer(remote string) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return s.localDialer(transportRocketMQ, remote)
+	return s.localDialer(transportRocketMQ, remote, proof{})
 }
 
-func (s *Server) localDialer(transport, remote string) func(context.Context, string, string) (net.Conn, error) {
+// KafkaDialer is LocalDialer for a client that the Kafka listener has authenticated. The connection acts as session,
+// whatever token its CONNECT has. A revocation closes it, but the caller must enforce the session's expiry.
+func (s *Server) KafkaDialer(session *access.Session) func(context.Context, string, string) (net.Conn, error) {
+	return s.localDialer(transportKafka, session.Identity().Addr, proof{session: session})
+}
+
+func (s *Server) localDialer(
+	transport, remote string, shown proof,
+) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, _, _ string) (net.Conn, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -121,7 +131,7 @@ func (s *Server) localDialer(transport, remote string) func(context.Context, str
 			s.freeSlot()
 			return nil, err
 		}
-		c := &conn{addr: remote, transport: transport}
+		c := &conn{addr: remote, transport: transport, proof: shown}
 		if s.enroll(theirs, c); c.loop == nil {
 			return nil, errors.Join(errors.New("cannot add the connection to an event loop"), ours.Close())
 		}

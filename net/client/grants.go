@@ -33,27 +33,12 @@ type grants struct {
 	// standing holds the grants that the connection's subscriptions and long polls were given under. Entries stay until the connection closes.
 	standing map[access.Need]protocol.Op
 	overflow bool
+	expiry   expiry
 
 	// created is the group that the connection last created; see mayResetOwn. Any goroutine.
 	created atomic.Pointer[access.Need]
-	// paused says that the engine has stopped sending because of the consume quota. Any goroutine.
+	// paused says that the engine has stopped sending; see mayDeliver. Any goroutine.
 	paused atomic.Bool
-}
-
-// authenticate reports whether a token is valid, and makes the connection its user's.
-func (c *conn) authenticate(token []byte, version uint8) bool {
-	generation := c.srv.access.Generation()
-	session, ok := c.srv.access.Authenticate(token, access.Origin{Addr: c.addr, Transport: c.transport})
-	if !ok {
-		return false
-	}
-	c.session = session
-	c.srv.limit.unauthenticated.Remove(c.evictor())
-	c.login.Store(&login{user: session.User(), version: version})
-	if !session.Fixed() {
-		c.grants = &grants{session: session, generation: generation}
-	}
-	return true
 }
 
 // topicOf resolves a topic id; nil means that this node has no such topic.
@@ -71,6 +56,9 @@ func (s *Server) topicOf(id uint32, incarnation uint64) *coord.Topic {
 // mayPublish checks the grant and the quota of a PUB or PUB_BATCH, and answers the request if it returns false. If known is false, the caller
 // must pass the request on with an invalid topic id, as topicRef.invalidate explains.
 func (c *conn) mayPublish(req uint64, op protocol.Op, id uint32, incarnation uint64, size int) (ok, known bool) {
+	if c.refuseExpired(req, op) {
+		return false, true
+	}
 	g, t := c.grants, c.srv.topicOf(id, incarnation)
 	if t == nil {
 		return true, false
@@ -96,6 +84,8 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		return false
 	case r.open:
 		return true
+	case c.refuseExpired(req, op):
+		return false
 	case r.topic.field != nil:
 		t := c.srv.topicOf(r.topic.id, r.topic.incarnation)
 		if t == nil {

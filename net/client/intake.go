@@ -230,6 +230,8 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 		c.partitions(payload)
 	case protocol.OpIdentify:
 		c.identify(payload)
+	case protocol.OpReauth:
+		c.reauth(payload)
 	case protocol.OpErr:
 		c.logErr(payload)
 	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef,

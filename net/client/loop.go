@@ -210,7 +210,7 @@ func (l *loop) open(c *conn) {
 	switch c.transport {
 	case transportTCP, transportTLS:
 		l.srv.limit.unauthenticated.Add(c.evictor(), c.addr)
-	case transportHTTP, transportRocketMQ:
+	case transportHTTP, transportRocketMQ, transportKafka:
 		l.srv.limit.local.Add(1)
 	}
 	l.wheel.schedule(c, c.due())
@@ -224,6 +224,7 @@ func (l *loop) traffic(c *conn, b []byte) gnet.Action {
 	l.now = l.srv.now()
 	listed := c.queued.Swap(true) // answers that come meanwhile need no wake-up
 	c.followRules()
+	c.followExpiry()
 	alive := c.receive(b)
 	c.publishes.share()
 	if l.submitted {
@@ -315,7 +316,7 @@ func (l *loop) closed(c *conn) {
 	l.srv.served.Add(-1)
 	l.srv.roster.remove(c)
 	l.srv.limit.unauthenticated.Remove(c.evictor())
-	if c.transport == transportHTTP || c.transport == transportRocketMQ {
+	if c.transport == transportHTTP || c.transport == transportRocketMQ || c.transport == transportKafka {
 		l.srv.limit.local.Add(-1)
 	}
 	l.wheel.remove(c)

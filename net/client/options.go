@@ -112,6 +112,8 @@ type Options struct {
 
 	// unpinAfter lets tests override the constant of that name.
 	unpinAfter time.Duration
+	// renewalGrace lets tests override access.RenewalGrace.
+	renewalGrace time.Duration
 }
 
 // Bounds of the server that are not options.
@@ -153,6 +155,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.AuthDelay, 100*time.Millisecond)
 	setDefault(&o.SlowConsumer, 30*time.Second)
 	setDefault(&o.unpinAfter, unpinAfter)
+	setDefault(&o.renewalGrace, access.RenewalGrace)
 	setDefault(&o.Linger, time.Second)
 	setDefault(&o.AnswerGrace, 5*time.Second)
 	setDefault(&o.MaxPending, 64<<10)

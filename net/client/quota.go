@@ -37,9 +37,15 @@ func (c *conn) chargeConsume(n int) {
 	}
 }
 
-// overConsumeQuota reports whether the engine must stop sending. If so, resumeDeliveries tells it when to go on. Any goroutine.
-func (c *conn) overConsumeQuota() bool {
-	if c.grants == nil || c.grants.session.ConsumeDelay() == 0 {
+// mayDeliver reports whether the user is within the consume quota and the token has not expired. Any goroutine.
+func (g *grants) mayDeliver() bool {
+	return g.session.ConsumeDelay() == 0 && !g.expiry.suspended.Load()
+}
+
+// pauseDeliveries reports whether the engine must stop sending. If so, resumeDeliveries tells it when to go on. Any
+// goroutine.
+func (c *conn) pauseDeliveries() bool {
+	if c.grants == nil || c.grants.mayDeliver() {
 		return false
 	}
 	if c.grants.paused.CompareAndSwap(false, true) {
@@ -48,11 +54,11 @@ func (c *conn) overConsumeQuota() bool {
 	return true
 }
 
-// pausedByQuota reports whether the loop must call resumeDeliveries at each tick.
-func (c *conn) pausedByQuota() bool { return c.grants != nil && c.grants.paused.Load() }
+// deliveriesPaused reports whether the loop must call resumeDeliveries at each tick.
+func (c *conn) deliveriesPaused() bool { return c.grants != nil && c.grants.paused.Load() }
 
 func (c *conn) resumeDeliveries() {
-	if c.pausedByQuota() && c.grants.session.ConsumeDelay() == 0 {
+	if c.deliveriesPaused() && c.grants.mayDeliver() {
 		c.grants.paused.Store(false)
 		c.srv.opts.Handler.ClientWritable(c)
 	}

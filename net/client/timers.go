@@ -24,6 +24,9 @@ func (c *conn) due() time.Duration {
 		due = c.opened + o.AuthTimeout
 	case phaseOpen:
 		due = c.heard + o.Keepalive
+		if c.grants != nil {
+			due = min(due, c.grants.expiry.due)
+		}
 	case phaseDenied, phaseClosing, phaseLinger:
 		due = c.until
 	}
@@ -36,7 +39,7 @@ func (c *conn) due() time.Duration {
 	if c.blocked {
 		due = min(due, c.unpin)
 	}
-	if c.pausedByQuota() {
+	if c.deliveriesPaused() {
 		due = min(due, c.loop.now)
 	}
 	return due
@@ -66,6 +69,7 @@ func (c *conn) unsent() int {
 // expire does what is due. False: the connection is to be destroyed.
 func (c *conn) expire() bool {
 	o, now := &c.srv.opts, c.loop.now
+	c.followExpiry()
 	c.resumeDeliveries()
 	stuck := c.blocked && c.phase < phaseClosing
 	if stuck {
@@ -94,7 +98,7 @@ func (c *conn) expire() bool {
 		}
 	case phaseDenied:
 		if now >= c.until {
-			c.refuse(protocol.CodeAuthFailed, protocol.OpConnect, "")
+			c.refuseLogin()
 		}
 	case phaseOpen:
 		if now-c.heard >= o.Keepalive {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -115,5 +116,6 @@ func (s *Server) serveTLS(v *guest) bool {
 		s.dismiss(v.nc)
 		return false
 	}
-	return s.admit(v, &conn{transport: transportTLS, tls: &recordLayer{session: session}})
+	shown := proof{certificate: access.CertificateNames(session.ConnectionState())}
+	return s.admit(v, &conn{transport: transportTLS, tls: &recordLayer{session: session}, proof: shown})
 }

@@ -40,6 +40,9 @@ func (c *conn) greeting() []byte {
 		return connected
 	}
 	result := c.srv.opts.Handler.(Handshaker).Handshake()
+	if c.grants != nil && c.grants.expiry.due != never {
+		result.Features |= protocol.FeatureReauth
+	}
 	return result.AppendOK(nil)
 }
 

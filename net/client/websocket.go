@@ -217,7 +217,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	if outer != nc {
 		transport = transportWSS
 	}
-	s.serveRelayed(v, stream, transport)
+	s.serveRelayed(v, stream, transport, s.webSocketProof(outer, r.Header.Get("Origin")))
 }
 
 // wsStream is a WebSocket as a stream of bytes.

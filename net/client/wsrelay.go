@@ -24,7 +24,7 @@ const (
 )
 
 // serveRelayed has an event loop serve a connection whose bytes go through outer, and returns when it is closed.
-func (s *Server) serveRelayed(v *guest, outer *wsStream, transport string) {
+func (s *Server) serveRelayed(v *guest, outer *wsStream, transport string, shown proof) {
 	addr := v.nc.RemoteAddr().String()
 	ours, theirs, err := socketPair()
 	if err != nil {
@@ -36,7 +36,7 @@ func (s *Server) serveRelayed(v *guest, outer *wsStream, transport string) {
 		_, _, _ = ours.Close(), theirs.Close(), outer.Close()
 		return
 	}
-	s.enroll(theirs, &conn{addr: addr, transport: transport, outer: v.nc})
+	s.enroll(theirs, &conn{addr: addr, transport: transport, outer: v.nc, proof: shown})
 	s.relay(outer, ours)
 }
 

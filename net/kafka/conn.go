@@ -35,6 +35,8 @@ type conn struct {
 	nc     net.Conn
 	in     *bufio.Reader
 	socket socket
+	// external says that the client came through Options.ExternalAddr.
+	external bool
 
 	// cancel ends Context. due is for waits other than those of the pipeline.
 	cancel  context.CancelFunc
@@ -253,6 +255,11 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 	case relayed && len(response) == 0:
 		return overLimit(h)
 	case relayed:
+		if c.external {
+			if response, err = c.s.external.readdress(h, response); err != nil {
+				return err
+			}
+		}
 		return c.write(response)
 	}
 	defer c.fetcher.release()

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"time"
@@ -17,6 +18,10 @@ import (
 //
 // A forwarded request is the digest of the caller's token, the caller's address as a Kafka string, and the request
 // without its size. The response is Kafka's with its size, or empty if the request exceeds a limit.
+
+// loginPrefix takes the place of the digest for a caller without a static token, and the caller's access.Identity
+// follows as JSON in Kafka bytes. An older leader sees an unknown digest, and declines.
+const loginPrefix = "mortarmq kafka identity, form 1\n"
 
 // forwarding says how a follower treats a request.
 type forwarding uint8
@@ -100,7 +105,7 @@ func (c *conn) askLeader(patience context.Context, kind forwarding, request []by
 // if this node does not lead, does not know the caller or cannot read the request.
 func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response []byte, served bool) {
 	in := cursor{rest: request}
-	digest, addr := in.take(int64(len(access.Digest{}))), in.string()
+	id := readIdentity(&in)
 	frame := in.rest
 	h := header{in.int16(), in.int16(), in.int32()}
 	r := s.routes[h.key]
@@ -108,7 +113,7 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 		len(frame) > maxRequestBytes {
 		return nil, false
 	}
-	session, known := s.opts.Access.Resume(access.Identity{Digest: access.Digest(digest), Addr: string(addr)}, transport)
+	session, known := s.opts.Access.Resume(id, transport)
 	if !known {
 		return nil, false
 	}
@@ -135,7 +140,21 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response [
 }
 
 func appendIdentity(dst []byte, id access.Identity) []byte {
+	if id.Login.Kind != access.KindToken {
+		text, _ := json.Marshal(id) // it has only text, numbers and a time within a year
+		return append(be.AppendUint32(append(dst, loginPrefix...), uint32(len(text))), text...)
+	}
 	return append(be.AppendUint16(append(dst, id.Digest[:]...), uint16(len(id.Addr))), id.Addr...)
+}
+
+func readIdentity(in *cursor) (id access.Identity) {
+	if head := in.take(int64(len(id.Digest))); string(head) != loginPrefix {
+		copy(id.Digest[:], head)
+		id.Addr = string(in.string())
+	} else if json.Unmarshal(in.bytes(), &id) != nil {
+		in.bad = true
+	}
+	return id
 }
 
 func reachesMajority(peers []Peer) bool {

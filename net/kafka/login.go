@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"io"
 	"log/slog"
@@ -20,7 +19,6 @@ import (
 const (
 	// transport names the listener in the audit log.
 	transport = "kafka"
-	saslPlain = "PLAIN"
 	// tlsHello begins a TLS connection. As the first byte of a size it would exceed maxProduceBytes.
 	tlsHello = 0x16
 )
@@ -30,9 +28,9 @@ var errLoginFailed = errors.New("login failed")
 type loginStep uint8
 
 const (
-	anonymous        loginStep = iota
-	awaitingToken              // in SaslAuthenticate
-	awaitingRawToken           // without a Kafka header, after version 0 of SaslHandshake
+	anonymous        loginStep = iota // SASL may still replace the session of a certificate
+	awaitingToken                     // in SaslAuthenticate
+	awaitingRawToken                  // without a Kafka header, after version 0 of SaslHandshake
 	loggedIn
 	rejected
 )
@@ -40,6 +38,9 @@ const (
 type login struct {
 	step     loginStep
 	deadline time.Time
+	exchange exchange // in progress
+	// certificate has the names of the client certificate.
+	certificate []string
 	// session is conn.Session for other goroutines.
 	session atomic.Pointer[access.Session]
 }
@@ -64,6 +65,11 @@ func (c *conn) startTLS() error {
 			}
 			secure.ReadThrough(source)
 			c.nc, source = secure, secure
+			// At once, because such a client may stay idle beyond the login deadline.
+			c.login.certificate = access.CertificateNames(secure.ConnectionState())
+			if session := o.Access.CertificateSession(c.login.certificate, c.auditOrigin()); session != nil {
+				c.setSession(session)
+			}
 		} else if !o.TLSOptional {
 			c.s.warn(logevent.ClientTLSRequired, "Kafka connection refused: TLS is required", c.remote())
 			return errLoginFailed
@@ -73,52 +79,72 @@ func (c *conn) startTLS() error {
 	return nil
 }
 
-// admit checks that the connection may send a request at this point. Where no token is required, it logs the connection in.
+func (c *conn) auditOrigin() access.Origin {
+	return access.Origin{Addr: c.tcp.RemoteAddr().String(), Transport: transport}
+}
+
+// admit checks that the connection may send a request at this point. It logs in a client that needs no SASL.
 func (c *conn) admit(h header, r route) error {
-	switch {
+	switch key := kmsg.Key(h.key); {
 	case c.Session != nil && c.Session.Revoked():
 		return errLoginFailed
-	case c.Session != nil || r.beforeLogin:
+	case c.Session != nil && c.Session.Expired() && key != kmsg.SASLHandshake && key != kmsg.SASLAuthenticate:
+		c.Session.LogExpired()
+		return errLoginFailed
+	case r.beforeLogin:
 		return nil
-	case c.mustLogIn() || !c.authenticate(nil):
-		return badRequest("%s came before login; use SASL PLAIN with a token as the password", kmsg.NameForKey(h.key))
+	case c.Session == nil && !c.logInWithoutSASL():
+		return badRequest("%s came before login; use SASL PLAIN with a token as the password", key.Name())
 	}
+	c.login.step = loggedIn
 	return nil
 }
 
-func (c *conn) authenticate(token []byte) bool {
-	session, ok := c.s.opts.Access.Authenticate(token, access.Origin{Addr: c.tcp.RemoteAddr().String(), Transport: transport})
-	if ok {
-		c.Session, c.login.step = session, loggedIn
-		c.login.session.Store(session)
-		c.s.unauthenticated.Remove(slot{c})
+func (c *conn) logInWithoutSASL() bool {
+	if c.mustLogIn() && c.login.certificate == nil {
+		return false
 	}
-	return ok
+	session, err := c.s.opts.Access.LoginCertificate(c.login.certificate, c.auditOrigin())
+	if err == nil {
+		c.setSession(session)
+	}
+	return err == nil
 }
 
-// plain checks a SASL PLAIN message: an identity, a user name and a password, separated by zero bytes. The token alone decides who that is.
-func (c *conn) plain(message []byte) bool {
-	if fields := bytes.SplitN(message, []byte{0}, 3); len(fields) == 3 && c.authenticate(fields[2]) {
-		return true
+func (c *conn) setSession(session *access.Session) {
+	if c.Session == session {
+		return // renewed in place
 	}
-	c.login.step = rejected
-	c.s.counters.authFailures.Add(1)
-	_ = sleep(c.Context, loginDelay)
-	return false
+	c.Session = session
+	c.login.session.Store(session)
+	c.s.unauthenticated.Remove(slot{c})
+}
+
+// mayRenew reports whether the connection has a login that expires, which a new exchange can renew (KIP-368).
+func (c *conn) mayRenew() (expires bool) {
+	if c.login.step == loggedIn {
+		_, expires = c.Session.Lifetime()
+	}
+	return expires
 }
 
 func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest) kmsg.Response {
 	resp := kmsg.NewPtrSASLHandshakeResponse()
-	resp.SupportedMechanisms = []string{saslPlain}
+	resp.SupportedMechanisms = mechanisms(c.s.opts.Access)
+	c.login.exchange = beginExchange(c.Context, c.s.opts.Access, req.Mechanism, c.auditOrigin())
 	switch {
+	case c.mayRenew() && c.login.exchange != nil && req.Version > 0:
+		c.login.step = awaitingToken
 	case c.login.step != anonymous:
 		resp.ErrorCode, c.login.step = api.ErrIllegalSaslState, rejected
-	case req.Mechanism != saslPlain: // the client may try another
+	case c.login.exchange == nil: // the client may try another
 		resp.ErrorCode = api.ErrUnsupportedSaslMechanism
-	case req.Version == 0:
-		c.login.step = awaitingRawToken
 	default:
-		c.login.step = awaitingToken
+		c.Session, c.login.certificate, c.login.step = nil, nil, awaitingToken // SASL overrides a certificate
+		c.login.session.Store(nil)
+		if req.Version == 0 {
+			c.login.step = awaitingRawToken
+		}
 	}
 	return resp
 }
@@ -128,13 +154,42 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 	if c.login.step != awaitingToken {
 		resp.ErrorCode, resp.ErrorMessage = api.ErrIllegalSaslState, new("send SaslHandshake first, and log in only once")
 		c.login.step = rejected
-	} else if !c.plain(req.SASLAuthBytes) {
-		resp.ErrorCode, resp.ErrorMessage = api.ErrSaslAuthenticationFailed, new("authentication failed: the password must be a MortarMQ token")
+		return resp
+	}
+	var err error
+	switch resp.SASLAuthBytes, err = c.saslStep(req.SASLAuthBytes); {
+	case errors.Is(err, access.ErrKeysPending):
+		c.cancel() // Java retries after a lost connection, but after no error code
+		return nil
+	case err != nil:
+		resp.ErrorCode, resp.ErrorMessage = api.ErrSaslAuthenticationFailed, new("authentication failed: "+err.Error())
+	case c.mayRenew():
+		left, _ := c.Session.Lifetime()
+		resp.SessionLifetimeMillis = max(left.Milliseconds(), 1) // 0 would mean forever
 	}
 	return resp
 }
 
-// readRawToken completes a login after version 0 of SaslHandshake, which has no response for a failure.
+// saslStep passes a message to the exchange, and logs the connection in or rejects it if that ends.
+func (c *conn) saslStep(message []byte) ([]byte, error) {
+	response, session, err := c.login.exchange(message)
+	if session != nil && c.Session != nil {
+		session, err = c.Session, c.Session.Renew(session)
+	}
+	if err != nil {
+		c.login.step = rejected
+		c.s.counters.authFailures.Add(1)
+		_ = sleep(c.Context, loginDelay)
+		return nil, err
+	}
+	if session != nil {
+		c.login.step, c.login.exchange = loggedIn, nil
+		c.setSession(session)
+	}
+	return response, nil
+}
+
+// readRawToken continues a login after version 0 of SaslHandshake, which has no response for a failure.
 func (c *conn) readRawToken(size int) error {
 	if size < 0 || size > maxLoginBytes {
 		return badRequest("the SASL message has %d bytes, and the limit is %d", size, maxLoginBytes)
@@ -148,8 +203,9 @@ func (c *conn) readRawToken(size int) error {
 	if _, err := io.ReadFull(c.in, message); err != nil {
 		return err
 	}
-	if !c.plain(message) {
+	response, err := c.saslStep(message)
+	if err != nil {
 		return errLoginFailed
 	}
-	return c.write(make([]byte, sizeLen))
+	return c.write(append(be.AppendUint32(nil, uint32(len(response))), response...))
 }

@@ -1,9 +1,7 @@
 package kafka
 
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/base64"
 	"net"
 	"slices"
@@ -18,11 +16,15 @@ import (
 // Every node answers or forwards the requests in this file. The leader is the controller, and leads every partition and group.
 
 func (c *conn) endpoints() []endpoint {
-	if n := c.s.nodes()[0]; n.host == "" {
+	nodes := c.s.nodes()
+	if c.external {
+		nodes = *c.s.external.endpoints.Load()
+	}
+	if n := nodes[0]; n.host == "" {
 		local := c.tcp.LocalAddr().(*net.TCPAddr)
 		return []endpoint{{id: n.id, host: local.IP.String(), port: int32(local.Port)}}
 	}
-	return c.s.nodes()
+	return nodes
 }
 
 // leader returns an id of -1 if there is none.
@@ -38,10 +40,7 @@ func (c *conn) leader() endpoint {
 
 // origin is the cluster id that Kafka clients see. Unlike the native one, it survives a move by a final backup.
 func (c *conn) origin() [16]byte {
-	if r := c.View.Registry; r != nil {
-		return cmp.Or(r.Origin(), c.View.ClusterID)
-	}
-	return c.View.ClusterID
+	return api.Origin(&c.View)
 }
 
 func (c *conn) clusterID() string {
@@ -50,12 +49,8 @@ func (c *conn) clusterID() string {
 }
 
 // topicUUID differs between a topic and any later one with its name or id. It is zero, which means none, until the cluster has an id.
-func (c *conn) topicUUID(t *coord.Topic) (id [16]byte) {
-	if cluster := c.origin(); cluster != id {
-		sum := sha256.Sum256(be.AppendUint64(be.AppendUint16(cluster[:], t.ID), t.Incarnation))
-		copy(id[:], sum[:])
-	}
-	return id
+func (c *conn) topicUUID(t *coord.Topic) [16]byte {
+	return api.TopicID(c.origin(), t)
 }
 
 // visibleTopics returns the topics that the caller may know of.

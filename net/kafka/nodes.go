@@ -82,6 +82,9 @@ func (s *Server) SetNodes(nodes []Node) error {
 	o.Nodes = nodes
 	endpoints, err := o.prepare()
 	if err == nil {
+		err = s.external.setNodes(o)
+	}
+	if err == nil {
 		s.endpoints.Store(&endpoints)
 	}
 	return err

@@ -22,6 +22,7 @@ type Server struct {
 	endpoints atomic.Pointer[[]endpoint]
 	routes    map[int16]route
 	listener  *net.TCPListener
+	external  externalPort
 	ctx       context.Context
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
@@ -60,12 +61,18 @@ func Listen(o Options) (*Server, error) {
 		return nil, fmt.Errorf("opening the Kafka port: %w", err)
 	}
 	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{}, maxConns: defaultMaxConnections, memory: newMemory()}
+	if err := s.external.open(o); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
 	s.sendfile.Store(o.Sendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
 	s.addRoutes()
-	s.running.Go(s.accept)
+	s.running.Go(func() { s.accept(s.listener) })
+	if s.external.listener != nil {
+		s.running.Go(func() { s.accept(s.external.listener) })
+	}
 	s.running.Go(s.watchTokens)
 	if o.Cluster != nil {
 		s.running.Go(s.runWatchdog)
@@ -88,6 +95,7 @@ func (s *Server) SetMaxConnections(n int) {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.cancel()
 	_ = s.listener.Close()
+	s.external.close()
 	s.groups.Close()
 	s.eachConn(func(c *conn) { _ = c.tcp.CloseRead() })
 	done := make(chan struct{})
@@ -112,9 +120,9 @@ func (s *Server) eachConn(f func(*conn)) {
 	}
 }
 
-func (s *Server) accept() {
+func (s *Server) accept(l *net.TCPListener) {
 	for {
-		tcp, err := s.listener.AcceptTCP()
+		tcp, err := l.AcceptTCP()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -125,6 +133,7 @@ func (s *Server) accept() {
 		}
 		s.evictIfFull()
 		c := newConn(s, tcp)
+		c.external = l == s.external.listener
 		if s.opts.Broker.View().Refilling || !s.admit(c) {
 			c.cancel()
 			c.reset()

@@ -11,7 +11,8 @@ import (
 // Config says how a Link connects and retries. It does not change after New.
 type Config struct {
 	Token       []byte
-	Name        string // for IDENTIFY, or empty
+	Tokens      *Tokens // replaces Token, unless it is nil
+	Name        string  // for IDENTIFY, or empty
 	Logger      *slog.Logger
 	DialTimeout time.Duration
 	Keepalive   time.Duration

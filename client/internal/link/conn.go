@@ -35,8 +35,10 @@ type Conn struct {
 	sentAt      atomic.Int64 // time of the first send after that; older if there was none
 	abortErr    atomic.Pointer[error]
 	check       leaderCheck
-	defaultPort string // see Config
-	Ready       func() // the session calls it, on the goroutine of Serve, once the node serves it
+	renewal     atomic.Pointer[renewal] // nil unless the login expires and has a token source
+	loginEnds   time.Time               // of the token in CONNECT, if the client is to renew it
+	defaultPort string                  // see Config
+	Ready       func()                  // the session calls it, on the goroutine of Serve, once the node serves it
 }
 
 // Write writes directly to the connection.
@@ -46,7 +48,12 @@ func (c *Conn) Write(frames []byte) (int, error) { return c.nc.Write(frames) }
 func (c *Conn) RemoteAddr() string { return c.nc.RemoteAddr().String() }
 
 // Close closes the connection. Nothing is lost: requests in flight are repeated on the next one.
-func (c *Conn) Close() { _ = c.nc.Close() }
+func (c *Conn) Close() {
+	_ = c.nc.Close()
+	if r := c.renewal.Load(); r != nil {
+		r.stop()
+	}
+}
 
 // Abort closes the connection and makes its reader fail with err.
 func (c *Conn) Abort(err error) {
@@ -80,7 +87,8 @@ func (c *Conn) Next() (protocol.Op, []byte, error) {
 		}
 		if n > 0 {
 			c.start += n
-			if op == protocol.OpErr && c.check.takes(payload) {
+			r := c.renewal.Load()
+			if r != nil && r.takes(op, payload) || op == protocol.OpErr && c.check.takes(payload) {
 				return protocol.OpOK, pong, nil // not skipped: after Buffered, Next must not block
 			}
 			return op, payload, nil

@@ -17,11 +17,25 @@ import (
 // Open connects to addr and authenticates within timeout. Each connection negotiates its own protocol version, because
 // the nodes of a cluster are upgraded one at a time.
 func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration) (*Conn, error) {
+	if ln.cfg.Tokens != nil {
+		return ln.openRenewing(caller, addr, timeout)
+	}
+	return ln.open(caller, addr, timeout, ln.cfg.Token)
+}
+
+// keysRetries is how often a CONNECT is repeated while the node fetches an issuer's new keys. The node delays each
+// refusal by 100 ms.
+const keysRetries = 5
+
+func (ln *Link) open(caller context.Context, addr string, timeout time.Duration, token []byte) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(caller, timeout)
 	defer cancel()
-	conn, err := connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2)
+	conn, err := connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2, token)
+	for i := 0; i < keysRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
+		conn, err = connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2, token)
+	}
 	if errors.Is(err, protocol.CodeUnsupportedVersion) {
-		conn, err = connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion)
+		conn, err = connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion, token)
 	}
 	if err == nil {
 		if err = ln.Nodes.checkCluster(conn); err == nil {
@@ -39,7 +53,9 @@ func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration)
 }
 
 // connect opens one connection with the given protocol version.
-func connect(ctx context.Context, cfg *Config, addr string, timeout time.Duration, version uint8) (*Conn, error) {
+func connect(
+	ctx context.Context, cfg *Config, addr string, timeout time.Duration, version uint8, token []byte,
+) (*Conn, error) {
 	nc, err := cfg.Dial(ctx, "tcp", addr)
 	if err == nil && cfg.TLS != nil {
 		nc, err = secure(ctx, cfg.TLS, nc, addr)
@@ -49,7 +65,7 @@ func connect(ctx context.Context, cfg *Config, addr string, timeout time.Duratio
 	}
 	conn := &Conn{nc: nc, Addr: addr, Silence: timeout, buf: make([]byte, readBuffer), defaultPort: cfg.DefaultPort}
 	defer context.AfterFunc(ctx, conn.Close)()
-	request := protocol.Connect{Version: version, Token: cfg.Token}
+	request := protocol.Connect{Version: version, Token: token}
 	if cfg.LocalShares && version == protocol.WireVersion2 {
 		request.Flags = protocol.ConnectFlagRoutes
 	}
@@ -57,6 +73,9 @@ func connect(ctx context.Context, cfg *Config, addr string, timeout time.Duratio
 	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
 	if conn.V2 = version == protocol.WireVersion2 && len(result) > 0; conn.V2 && err == nil {
 		err = conn.Broker.Decode(result)
+	}
+	if err == nil && cfg.Tokens != nil && conn.Broker.Features.Has(protocol.FeatureReauth) {
+		err = conn.announceRenewal()
 	}
 	if frames := introduction(cfg, conn.Broker.Features); err == nil && len(frames) > 0 {
 		_, err = nc.Write(frames)

@@ -2,9 +2,15 @@
 
 import { Connection } from "./connection.js";
 import { BEAT, FIND, RETRY, sleep } from "./timers.js";
-import { AUTH_FAILED, BrokerError, ConnectionError, Op, TAKES_NAMES, UNSUPPORTED_VERSION, codeOf, frame } from "./wire.js";
+import { Tokens } from "./tokens.js";
+import {
+  AUTH_FAILED, BrokerError, ConnectionError, EXPIRED_TEXT, KEYS_UNAVAILABLE, Op, RENEWS_TOKENS, TAKES_NAMES,
+  TOKEN_EXPIRED, UNSUPPORTED_VERSION, codeOf, frame,
+} from "./wire.js";
 
-/** @typedef {{ token: Uint8Array, name: Uint8Array }} Login */
+const KEYS_RETRIES = 5; // of a CONNECT, while the node fetches an issuer's new keys
+
+/** @typedef {{ token: Uint8Array | Tokens, name: Uint8Array }} Login */
 
 /**
  * Connects to one URL, or to the leader among a list of them.
@@ -62,10 +68,12 @@ function finder(urls, login, Socket, limit) {
  * @param {boolean} leads
  * @param {number} limit
  * @param {number} version
+ * @param {number} retries
  * @returns {Promise<Connection>}
  */
-async function open(url, login, Socket, leads = false, limit = FIND, version = 2) {
-  const { token, name } = login;
+async function open(url, login, Socket, leads = false, limit = FIND, version = 2, retries = KEYS_RETRIES) {
+  const { token: given, name } = login;
+  const [tokens, token] = given instanceof Tokens ? [given, await given.forConnect()] : [undefined, given];
   const socket = new Socket(url, "mortarmq");
   socket.binaryType = "arraybuffer";
   /** @type {Connection | undefined} */
@@ -85,6 +93,7 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
     if (version > 1) [c.version, c.features] = [version, result.u32()];
     if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name)); // no response
+    if (c.features & RENEWS_TOKENS) await tokens?.follow(c, token);
     c.recount({ id: 0, partitions: 0 });
     if (leads) await c.leads();
     return c;
@@ -92,6 +101,14 @@ async function open(url, login, Socket, leads = false, limit = FIND, version = 2
     socket.close();
     c?.end(/** @type {Error} */ (e));
     if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, login, Socket, leads, limit, 1);
+    const retry = () => open(url, login, Socket, leads, limit, version, retries - 1);
+    if (codeOf(e) === KEYS_UNAVAILABLE && retries > 0) return retry();
+    if (codeOf(e) === AUTH_FAILED && tokens?.accepted.length) {
+      tokens.expires = 0;
+      if (token === tokens.accepted) return retry(); // with a new token, in case its key was withdrawn
+      // AUTH_FAILED would end a session, but that is to outlast an outage of the issuer.
+      if (/** @type {Error} */ (e).message.startsWith(EXPIRED_TEXT)) throw new BrokerError(TOKEN_EXPIRED, EXPIRED_TEXT);
+    }
     throw e;
   } finally {
     clearTimeout(late);

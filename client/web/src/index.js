@@ -3,6 +3,7 @@
 import { dial } from "./dial.js";
 import { encodeName } from "./name.js";
 import { Session } from "./session.js";
+import { Tokens } from "./tokens.js";
 import { bytes, within } from "./wire.js";
 
 export { RetryAfter } from "./failure.js";
@@ -14,7 +15,9 @@ export async function connect(urls, {
 } = {}) {
   if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22 or newer, or pass a class as options.WebSocket");
   const Socket = /** @type {typeof WebSocket} */ (socketClass);
-  const login = { token: bytes("token", token, 0xffff), name: encodeName(name) };
+  const login = {
+    token: typeof token === "function" ? new Tokens(token) : bytes("token", token, 0xffff), name: encodeName(name),
+  };
   if (!reconnect) return dial(urls, login, Socket);
 
   within("retryTimeout in ms", retryTimeout, 1, 2 ** 31 - 1);

@@ -2,13 +2,14 @@
 
 export const Op = {
   CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15,
-  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37, IDENTIFY: 38,
+  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37, IDENTIFY: 38, REAUTH: 39,
 };
 export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
 export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
 export const NACK_DETAILS = 1 << 16; // feature bit: the flags in Nack
 export const GROWS_TOPICS = 4096; // feature bit: PARTITIONS
 export const TAKES_NAMES = 1 << 18; // feature bit: IDENTIFY
+export const RENEWS_TOKENS = 1 << 22; // feature bit: the token expires, and REAUTH renews it
 // Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
 export const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 export const ANY_PARTITION = 0xffff;
@@ -38,11 +39,16 @@ export const UNKNOWN_MEMBER = 0x0026;
 export const SHARED_GROUP = 0x0058;
 export const UNKNOWN_GROUP = 0x2005;
 export const AUTH_FAILED = 0x0006;
+export const EXPIRED_TEXT = "the token has expired"; // starts the text of that AUTH_FAILED
+export const TOKEN_EXPIRED = 0x0061;
+export const KEYS_UNAVAILABLE = 0x0062;
 export const UNSUPPORTED_VERSION = 0x0004;
 export const SEQ_GAP = 0x0010;
 export const FEATURE_NOT_ENABLED = 0x2007;
 export const NOT_LEADER = 0x6005;
-export const BUSY = new Set([0x0027, 0x0031, 0x2003, 0x2006, 0x4001, 0x4002, 0x4003, 0x4004, 0x6001, 0x6002, 0x6003, 0x6006]); // it passes
+export const BUSY = new Set([
+  0x0027, 0x0031, TOKEN_EXPIRED, 0x2003, 0x2006, 0x4001, 0x4002, 0x4003, 0x4004, 0x6001, 0x6002, 0x6003, 0x6006,
+]); // it passes
 
 const encoder = new TextEncoder();
 export const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // which means that it is kept

@@ -67,7 +67,7 @@ func TestCheckCluster_SaysWhatIsWrong(t *testing.T) {
 		want   string
 	}{
 		"two nodes":                  {func(c *Config) { c.Peers = c.Peers[:2] }, "peers names 2 nodes: a cluster has 3"},
-		"four nodes":                 {func(c *Config) { c.Peers = append(c.Peers, Peer{9, "a:1", "a:2", ""}) }, "peers names 4 nodes"},
+		"four nodes":                 {func(c *Config) { c.Peers = append(c.Peers, Peer{9, "a:1", "a:2", "", ""}) }, "peers names 4 nodes"},
 		"this node is missing":       {func(c *Config) { c.NodeID = 5 }, "peers does not name this node, whose node_id is 5"},
 		"a number twice":             {func(c *Config) { c.Peers[2].NodeID = 1 }, "peers[1].node_id and peers[2].node_id are both 1"},
 		"a number too large":         {func(c *Config) { c.Peers[2].NodeID = 65535 }, "peers[2].node_id is 65535: use 0 to 65534"},

@@ -38,10 +38,12 @@ type Config struct {
 	WSOrigins      []string
 	DataDir        string
 
-	ListenKafka     string
-	KafkaAddr       string
-	KafkaAutoCreate bool
-	KafkaSendfile   bool
+	ListenKafka         string
+	KafkaAddr           string
+	ListenKafkaExternal string
+	KafkaExternalAddr   string
+	KafkaAutoCreate     bool
+	KafkaSendfile       bool
 
 	ListenRocketMQ string
 
@@ -68,6 +70,11 @@ type Config struct {
 	TLSKeyFile      string
 	TLSClientCAFile string
 	TLSOptional     bool
+	// TLSCAFile has the CAs that sign the certificates of other brokers.
+	TLSCAFile string
+	// TLSForwardCertFile and TLSForwardKeyFile are the client certificate for other brokers, if not TLSCertFile.
+	TLSForwardCertFile string
+	TLSForwardKeyFile  string
 
 	LeaseHeartbeatMs     int64
 	LeaseMs              int64
@@ -103,10 +110,12 @@ type Peer struct {
 	Addr       string `json:"addr"`
 	ClientAddr string `json:"client_addr"`
 	KafkaAddr  string `json:"kafka_addr,omitempty"`
+
+	KafkaExternalAddr string `json:"kafka_external_addr,omitempty"`
 }
 
 // peerKeys are the JSON keys of a Peer.
-var peerKeys = []string{"node_id", "addr", "client_addr", "kafka_addr"}
+var peerKeys = []string{"node_id", "addr", "client_addr", "kafka_addr", "kafka_external_addr"}
 
 // Off is the address that disables a listener.
 const Off = "off"
@@ -120,6 +129,7 @@ func Default() Config {
 		ListenAdmin:             "127.0.0.1:7190",
 		ListenWS:                Off,
 		ListenKafka:             Off,
+		ListenKafkaExternal:     Off,
 		ListenRocketMQ:          Off,
 		WSOrigins:               []string{"http://localhost", "http://127.0.0.1", "http://[::1]"},
 		DataDir:                 e.DataDir,
@@ -344,6 +354,11 @@ func (c *Config) AccessRules() (*access.Rules, error) {
 	rules, err := access.Load(c.AuthFile)
 	if err != nil {
 		return nil, fmt.Errorf("auth_file: %w", err)
+	}
+	for _, issuer := range rules.Issuers {
+		if err := issuer.CheckFiles(); err != nil {
+			return nil, fmt.Errorf("auth_file: %s: issuer %q: %w", c.AuthFile, issuer.Name, err)
+		}
 	}
 	return rules, nil
 }

@@ -26,7 +26,8 @@ func (c *Config) checkRocketMQ() (errs []error) {
 	}
 	for _, l := range []struct{ key, addr string }{
 		{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin}, {"listen_ws", c.ListenWS},
-		{"listen_kafka", c.ListenKafka}, {"listen_peer", c.ListenPeer},
+		{"listen_kafka", c.ListenKafka}, {"listen_kafka_external", c.ListenKafkaExternal},
+		{"listen_peer", c.ListenPeer},
 	} {
 		if clash(c.ListenRocketMQ, l.addr) && (l.key != "listen_peer" || c.Clustered()) {
 			fail("listen_rocketmq is %q and %s %q: use two ports", c.ListenRocketMQ, l.key, l.addr)

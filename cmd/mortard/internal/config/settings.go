@@ -60,6 +60,11 @@ var settings = []setting{
 	{"kafka_addr", "host:port", func(c *Config) any { return &c.KafkaAddr },
 		"address that a standalone broker advertises to Kafka clients; " +
 			"by default the one that the client connected to. A cluster has it in peers"},
+	{"listen_kafka_external", "host:port or off", func(c *Config) any { return &c.ListenKafkaExternal },
+		"second address for Kafka clients on another network, who are told kafka_external_addr; " +
+			"it has the TLS, logins and limits of listen_kafka"},
+	{"kafka_external_addr", "host:port", func(c *Config) any { return &c.KafkaExternalAddr },
+		"kafka_addr for the clients of listen_kafka_external. A cluster has it in each element of peers"},
 	{"kafka_auto_create", "true or false", func(c *Config) any { return &c.KafkaAutoCreate },
 		"create a topic when a Kafka client asks for it and allows that"},
 	{"kafka_sendfile", "true or false", func(c *Config) any { return &c.KafkaSendfile },
@@ -95,6 +100,14 @@ var settings = []setting{
 		"PEM private key of the certificate"},
 	{"tls_client_ca_file", "path", func(c *Config) any { return &c.TLSClientCAFile },
 		"PEM CA certificates; clients must present a certificate signed by one of them"},
+	{"tls_ca_file", "path", func(c *Config) any { return &c.TLSCAFile },
+		"PEM CA certificates that verify the other nodes when this one forwards a request to them; " +
+			"the system's CAs and the chain in tls_cert_file are trusted too"},
+	{"tls_forward_cert_file", "path", func(c *Config) any { return &c.TLSForwardCertFile },
+		"PEM client certificate with which this node forwards requests, " +
+			"if the other nodes' tls_client_ca_file does not accept the one in tls_cert_file"},
+	{"tls_forward_key_file", "path", func(c *Config) any { return &c.TLSForwardKeyFile },
+		"PEM private key of tls_forward_cert_file"},
 	{"tls_optional", "true or false", func(c *Config) any { return &c.TLSOptional },
 		"also accept clients that do not use TLS"},
 	{"lease_heartbeat_ms", "at least 10ms", func(c *Config) any { return &c.LeaseHeartbeatMs },

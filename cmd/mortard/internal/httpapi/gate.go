@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
@@ -47,8 +48,17 @@ func (c *caller) sees(topic, group string) bool {
 	return c.Allowed(access.Need{Action: access.DescribeGroup, Topic: topic, Group: group})
 }
 
-// admit checks where a request comes from and authenticates it.
+// admit authenticates a request to the API, which is for users with a grant on some topic.
 func (g *Gate) admit(r *http.Request) (*caller, *huma.ErrorModel) {
+	who, refusal := g.authenticate(r)
+	if refusal == nil && !who.HasGrants() {
+		return nil, problemOf(who.Deny("HTTP", access.Need{Action: access.Describe, Topic: "*"}))
+	}
+	return who, refusal
+}
+
+// authenticate checks where a request comes from and whose token it has.
+func (g *Gate) authenticate(r *http.Request) (*caller, *huma.ErrorModel) {
 	from := access.Origin{Addr: r.RemoteAddr, Transport: "http"}
 	if refusal := g.checkSender(r); refusal != nil {
 		g.Access.Refused(from, refusal.Detail)
@@ -61,13 +71,13 @@ func (g *Gate) admit(r *http.Request) (*caller, *huma.ErrorModel) {
 	if token == "" && g.Access.Required() {
 		return nil, problem(http.StatusUnauthorized, "a token is required: send the header \"Authorization: Bearer TOKEN\"")
 	}
-	session, ok := g.Access.Authenticate([]byte(token), from)
-	if !ok {
+	session, err := g.Access.AwaitLogin(r.Context(), []byte(token), from)
+	if err != nil {
 		time.Sleep(wrongTokenDelay)
-		return nil, problem(http.StatusUnauthorized, "the token is not valid")
-	}
-	if !session.HasGrants() {
-		return nil, problemOf(session.Deny("HTTP", access.Need{Action: access.Describe, Topic: "*"}))
+		if errors.Is(err, access.ErrKeysPending) {
+			return nil, problem(http.StatusServiceUnavailable, "%v: retry later", err)
+		}
+		return nil, problem(http.StatusUnauthorized, "%v", err)
 	}
 	return &caller{session, token, r.RemoteAddr, r.UserAgent()}, nil
 }
@@ -105,24 +115,31 @@ func (g *Gate) knownHost(hostport string) bool {
 	return same("localhost") || slices.ContainsFunc(g.Hosts, same)
 }
 
+func (c *caller) checkScope(op string, scope admin.Scope) error {
+	switch {
+	case scope == admin.ScopeProfiles:
+		return c.Check(op, access.Need{Action: access.ManageCluster})
+	case c.Monitors():
+		return nil
+	case !c.HasGrants():
+		return c.Deny(op, access.Need{Action: access.Describe, Topic: "*"})
+	case scope == admin.ScopeMetrics:
+		return c.Check(op, access.Need{Action: access.DescribeGroup, Topic: "*", Group: "*"})
+	}
+	return nil
+}
+
 // Authorize is an admin.Authorizer that applies the API's checks to the admin port's other routes.
 func (g *Gate) Authorize(w http.ResponseWriter, r *http.Request, scope admin.Scope) (visible func(topic, group string) bool, ok bool) {
-	who, refusal := g.admit(r)
+	who, refusal := g.authenticate(r)
 	if refusal == nil {
-		var err error
-		switch op := "HTTP " + r.Pattern; scope {
-		case admin.ScopeMetrics:
-			err = who.Check(op, access.Need{Action: access.DescribeGroup, Topic: "*", Group: "*"})
-		case admin.ScopeProfiles:
-			err = who.Check(op, access.Need{Action: access.ManageCluster})
-		case admin.ScopeState:
-		}
+		err := who.checkScope("HTTP "+r.Pattern, scope)
 		if err == nil {
 			// Without a free slot the request is served all the same, but its connection may be evicted.
 			if release, full := g.Slots.reserve(who.User(), r); full == nil {
 				context.AfterFunc(r.Context(), release)
 			}
-			return who.sees, true
+			return func(topic, group string) bool { return who.Monitors() || who.sees(topic, group) }, true
 		}
 		refusal = problemOf(err)
 	}

@@ -105,9 +105,8 @@ func callerOf(stream grpc.ServerStream) *caller { return stream.Context().Value(
 func (d *dispatcher) admit(stream grpc.ServerStream, serve handler) error {
 	d.counters.requests.Add(1)
 	who := callerOf(stream)
-	if who.Session == nil {
-		sleep(stream.Context(), wrongTokenDelay)
-		return errUnauthorized
+	if err := who.completeLogin(stream.Context()); err != nil {
+		return err
 	}
 	if err := d.usable(); err != nil {
 		return err

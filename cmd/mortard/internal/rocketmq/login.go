@@ -2,9 +2,11 @@ package rocketmq
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
+	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/tap"
@@ -23,7 +25,9 @@ const headerFieldBytes = 32
 
 // caller is the sender of a call.
 type caller struct {
-	*access.Session // nil if the token is not valid
+	*access.Session       // nil if the token is not valid
+	loginErr        error // why not
+	gate            *gate
 
 	conn                                 *conn
 	token, clientID, language, namespace string
@@ -44,7 +48,7 @@ func (g *gate) identify(ctx context.Context, info *tap.Info) (context.Context, e
 	from, _ := peer.FromContext(ctx)
 	c, h := from.AuthInfo.(*conn), info.Header
 	who := &caller{
-		conn: c, token: tokenOf(header(h, "authorization")), clientID: header(h, "x-mq-client-id"),
+		gate: g, conn: c, token: tokenOf(header(h, "authorization")), clientID: header(h, "x-mq-client-id"),
 		language: header(h, "x-mq-language"), namespace: header(h, "x-mq-namespace"),
 	}
 	for name, values := range h {
@@ -52,26 +56,52 @@ func (g *gate) identify(ctx context.Context, info *tap.Info) (context.Context, e
 			who.headerBytes += len(name) + len(value) + headerFieldBytes
 		}
 	}
-	who.Session = g.authenticate(c, who.token)
+	who.Session, who.loginErr = g.authenticate(c, who.token)
 	return context.WithValue(ctx, callerKey{}, who), nil
 }
 
-func (g *gate) authenticate(c *conn, token string) *access.Session {
-	if c.session != nil && c.token == token && !c.session.Revoked() {
-		return c.session
+func (c *conn) origin() access.Origin { return access.Origin{Addr: c.remote, Transport: "rocketmq"} }
+
+func (g *gate) authenticate(c *conn, token string) (*access.Session, error) {
+	if c.session != nil && c.token == token && !c.session.Revoked() && !c.session.Expired() {
+		return c.session, nil
 	}
 	if c.wrongTokens == maxWrongTokens {
 		_ = c.Close() // gRPC may have read further calls already; their tokens are not looked at
-		return nil
+		return nil, access.ErrUnknownToken
 	}
-	session, valid := g.access.Authenticate([]byte(token), access.Origin{Addr: c.remote, Transport: "rocketmq"})
-	if !valid {
-		c.wrongTokens++
+	session, err := g.access.Login([]byte(token), c.origin())
+	if err != nil {
+		// An outage of the issuer must not cost a consumer its connection.
+		if !c.authenticated || !errors.Is(err, access.ErrExpired) && !errors.Is(err, access.ErrKeysPending) {
+			c.wrongTokens++
+		}
 		g.counters.authFailures.Add(1)
-		return nil
+		return nil, err
+	}
+	// Renewing in place also extends the connection's Telemetry stream.
+	if c.session != nil && c.session.LoginKey() == session.LoginKey() && c.session.Renew(session) == nil {
+		session = c.session
 	}
 	c.loggedIn(session, token)
-	return session
+	return session, nil
+}
+
+// completeLogin returns the refusal of a caller without a session. Unlike identify, it can wait for an issuer's keys.
+func (who *caller) completeLogin(ctx context.Context) error {
+	if errors.Is(who.loginErr, access.ErrKeysPending) {
+		who.Session, who.loginErr = who.gate.access.AwaitLogin(ctx, []byte(who.token), who.conn.origin())
+	}
+	if who.Session != nil {
+		return nil
+	}
+	switch sleep(ctx, wrongTokenDelay); {
+	case errors.Is(who.loginErr, access.ErrUnknownToken):
+		return errUnauthorized
+	case errors.Is(who.loginErr, access.ErrKeysPending):
+		return refuse(pb.Code_HA_NOT_AVAILABLE, "%v: retry later", who.loginErr)
+	}
+	return refuse(pb.Code_UNAUTHORIZED, "%v", who.loginErr)
 }
 
 func header(h metadata.MD, name string) string {
@@ -87,6 +117,11 @@ func tokenOf(authorization string) string {
 	_, key, _ := strings.Cut(authorization, "Credential=")
 	if end := strings.LastIndex(key, ", SignedHeaders="); end >= 0 {
 		key = key[:end]
+	}
+	if rest, ok := strings.CutSuffix(key, "/RocketMQ"); ok { // the C++ client appends a region and this service
+		if end := strings.LastIndexByte(rest, '/'); end >= 0 {
+			return rest[:end]
+		}
 	}
 	return strings.TrimSuffix(key, "//Rocketmq") // the Go client appends an empty region and a service
 }

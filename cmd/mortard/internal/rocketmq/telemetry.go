@@ -58,8 +58,16 @@ func (t *telemetry) serve(c *call) error {
 		if c.Revoked() {
 			return errUnauthorized
 		}
+		var lapsed <-chan time.Time
+		if left, expires := c.Lifetime(); expires {
+			lapsed = time.After(left + access.RenewalGrace)
+		}
 		var command *pb.TelemetryCommand
 		select {
+		case <-lapsed:
+			if !c.Expired() {
+				continue
+			}
 		case in := <-received:
 			out, err := t.settings(ctx, stream, in)
 			if err != nil {
@@ -78,6 +86,10 @@ func (t *telemetry) serve(c *call) error {
 				return err
 			}
 			return nil
+		}
+		if c.Expired() { // clients open a new stream, with their current token
+			c.LogExpired()
+			return status.Errorf(codes.Unavailable, "%v", access.ErrExpired)
 		}
 		decoded := min(proto.Size(command)/2, maxFields) * fieldBytes // at most; it is kept while the send waits
 		if err := c.send(command, decoded); err != nil {

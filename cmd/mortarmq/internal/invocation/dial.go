@@ -95,13 +95,27 @@ func (inv *Invocation) readToken() (textio.Secret, error) {
 	return token, nil
 }
 
+func asSaved(token textio.Secret) string { return string(token.Raw) }
+func asText(token textio.Secret) string  { return token.Text }
+
+// withToken has the client read a regular file again whenever it needs a token, so that another program can renew it.
+func (inv *Invocation) withToken(token textio.Secret, form func(textio.Secret) string) client.Option {
+	if info, err := os.Stat(inv.tokenFile); err != nil || !info.Mode().IsRegular() || form(token) == "" {
+		return client.WithToken(form(token))
+	}
+	return client.WithTokenSource(func(context.Context) (string, error) {
+		current, err := inv.readToken()
+		return form(current), err
+	})
+}
+
 // dialWithToken first sends the token as it was saved, because the broker may hold the digest of exactly those bytes.
 // If that is refused, it sends the token without what an editor added.
 func (inv *Invocation) dialWithToken(ctx context.Context, token textio.Secret,
 	opts []client.Option) (*client.Client, error) {
-	c, err := client.Dial(ctx, inv.Server, append(opts, client.WithToken(string(token.Raw)))...)
+	c, err := client.Dial(ctx, inv.Server, append(opts, inv.withToken(token, asSaved))...)
 	if errors.Is(err, protocol.CodeAuthFailed) && token.Text != "" && token.Text != string(token.Raw) {
-		c, err = client.Dial(ctx, inv.Server, append(opts, client.WithToken(token.Text))...)
+		c, err = client.Dial(ctx, inv.Server, append(opts, inv.withToken(token, asText))...)
 	}
 	switch {
 	case !errors.Is(err, protocol.CodeAuthFailed):

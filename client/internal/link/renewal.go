@@ -1,0 +1,145 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// openRenewing is Open with a token source.
+func (ln *Link) openRenewing(ctx context.Context, addr string, timeout time.Duration) (*Conn, error) {
+	tokens := ln.cfg.Tokens
+	token, err := tokens.forConnect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := ln.open(ctx, addr, timeout, []byte(token))
+	if errors.Is(err, protocol.CodeAuthFailed) && tokens.refused(token) { // its key may have been withdrawn
+		if token, err = tokens.next(ctx); err != nil {
+			return nil, err
+		}
+		conn, err = ln.open(ctx, addr, timeout, []byte(token))
+		if refusal, ok := errors.AsType[*protocol.Error](err); ok && refusal.Message == protocol.ExpiredTokenText {
+			// AUTH_FAILED would end the sessions, but they are to outlast an outage of the issuer.
+			return nil, fmt.Errorf("connect to %s: %w", addr, protocol.CodeTokenExpired)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if tokens.accepted(token, conn.loginEnds); !conn.loginEnds.IsZero() {
+		ctx, stop := context.WithCancel(ln.ctx)
+		r := &renewal{conn: conn, cfg: &ln.cfg, stop: stop, responses: make(chan reauthResponse, 1)}
+		r.token, r.expires = token, conn.loginEnds
+		conn.renewal.Store(r)
+		ln.Go(func() { r.run(ctx) })
+	}
+	return conn, nil
+}
+
+// announceRenewal tells the node that this client renews its token, and learns when that expires.
+func (c *Conn) announceRenewal() error {
+	sent := time.Now()
+	response := decodeReauth(c.RoundTrip(protocol.OpReauth, new(protocol.Reauth).AppendFrame(nil)))
+	c.loginEnds = sent.Add(response.lifetime)
+	return response.err
+}
+
+type reauthResponse struct {
+	lifetime time.Duration
+	err      error
+}
+
+func decodeReauth(result []byte, err error) reauthResponse {
+	var m protocol.ReauthResult
+	if err == nil {
+		err = m.Decode(result)
+	}
+	return reauthResponse{time.Duration(m.LifetimeMs) * time.Millisecond, err}
+}
+
+// renewal keeps one connection's token current. It writes beside the connection's owner, which is safe because every
+// write consists of whole frames. The owner's reads pass the responses on.
+type renewal struct {
+	conn      *Conn
+	cfg       *Config
+	stop      context.CancelFunc
+	responses chan reauthResponse
+
+	token   string
+	expires time.Time
+}
+
+// run tries to renew whenever half of the remaining time has passed.
+func (r *renewal) run(ctx context.Context) {
+	for failing := false; Sleep(ctx, max(time.Until(r.expires)/2, minRenewalPause)) == nil; {
+		err := r.renew(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			r.cfg.Logger.Warn("cannot renew the token; retrying", "addr", r.conn.Addr, "error", err)
+		}
+		failing = err != nil
+	}
+}
+
+func (r *renewal) renew(ctx context.Context) error {
+	token, err := r.cfg.Tokens.next(ctx)
+	switch {
+	case err != nil:
+		return err
+	case token == r.token && time.Now().After(r.expires):
+		return protocol.CodeTokenExpired
+	case token == r.token:
+		return nil
+	}
+	expires, err := r.send(ctx, token)
+	for i := 0; i < keysRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
+		if err = Sleep(ctx, minRenewalPause); err == nil {
+			expires, err = r.send(ctx, token)
+		}
+	}
+	if err == nil {
+		r.token, r.expires = token, expires
+		r.cfg.Tokens.accepted(token, expires)
+	} else if errors.Is(err, protocol.CodeAccessDenied) {
+		r.cfg.Tokens.refused(token)
+	}
+	return err
+}
+
+// send counts the lifetime from the request, because the response may be read much later.
+func (r *renewal) send(ctx context.Context, token string) (expires time.Time, err error) {
+	sent := time.Now()
+	if _, err := r.conn.Write((&protocol.Reauth{Token: []byte(token)}).AppendFrame(nil)); err != nil {
+		r.stop() // the owner notices a broken connection itself
+		return expires, err
+	}
+	select {
+	case response := <-r.responses:
+		return sent.Add(response.lifetime), response.err
+	case <-ctx.Done():
+		return expires, ctx.Err()
+	}
+}
+
+// takes reports whether a frame is the response to REAUTH, and passes it on if so.
+func (r *renewal) takes(op protocol.Op, payload []byte) bool {
+	var ok protocol.OKFrame
+	var refusal protocol.ErrFrame
+	var response reauthResponse
+	switch {
+	case op == protocol.OpOK && ok.Decode(payload) == nil && ok.RequestOp == protocol.OpReauth:
+		response = decodeReauth(ok.Result, nil)
+	case op == protocol.OpErr && refusal.Decode(payload) == nil && refusal.RequestOp == protocol.OpReauth:
+		response.err = refusal.Err()
+	default:
+		return false
+	}
+	select {
+	case r.responses <- response:
+	default: // nothing was asked
+	}
+	return true
+}

@@ -1,0 +1,72 @@
+package client
+
+import (
+	"crypto/tls"
+	"errors"
+	"net"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// proof is what can identify a client apart from its token.
+type proof struct {
+	session     *access.Session // from KafkaDialer
+	certificate []string        // from access.CertificateNames
+}
+
+// webSocketProof ignores the certificate of a page whose origin only "*" allows. A browser presents its certificate on
+// behalf of any site, which could then act as its user.
+func (s *Server) webSocketProof(outer net.Conn, origin string) proof {
+	secure, ok := outer.(interface{ ConnectionState() tls.ConnectionState })
+	named := slices.DeleteFunc(slices.Clone(s.opts.WSOrigins), func(o string) bool { return o == "*" })
+	if !ok || origin != "" && !OriginAllowed(named, origin) {
+		return proof{}
+	}
+	return proof{certificate: access.CertificateNames(secure.ConnectionState())}
+}
+
+func (p proof) login(users *access.Controller, token []byte, from access.Origin) (*access.Session, error) {
+	switch {
+	case p.session != nil && p.session.Revoked():
+		return nil, access.ErrUnknownToken
+	case p.session != nil:
+		return p.session, nil
+	case len(token) == 0:
+		return users.LoginCertificate(p.certificate, from)
+	}
+	return users.Login(token, from)
+}
+
+func (c *conn) origin() access.Origin { return access.Origin{Addr: c.addr, Transport: c.transport} }
+
+// authenticate makes the connection its user's. If it reports false, refuseLogin must follow.
+func (c *conn) authenticate(token []byte, version uint8) bool {
+	generation := c.srv.access.Generation()
+	if c.session, c.loginErr = c.proof.login(c.srv.access, token, c.origin()); c.loginErr != nil {
+		return false
+	}
+	c.srv.limit.unauthenticated.Remove(c.evictor())
+	c.login.Store(&login{user: c.session.User(), version: version})
+	if !c.session.Fixed() {
+		c.grants = &grants{session: c.session, generation: generation, expiry: expiry{due: never}}
+		if left, expires := c.session.Lifetime(); expires && c.proof.session == nil {
+			c.grants.expiry.due = c.loop.now + left
+		}
+	}
+	return true
+}
+
+func (c *conn) refuseLogin() {
+	code, text := protocol.CodeAuthFailed, ""
+	switch {
+	case errors.Is(c.loginErr, access.ErrKeysPending):
+		code = protocol.CodeKeysUnavailable
+	case errors.Is(c.loginErr, access.ErrExpired):
+		text = protocol.ExpiredTokenText
+	case !errors.Is(c.loginErr, access.ErrUnknownToken):
+		text = "authentication failed: " + c.loginErr.Error()
+	}
+	c.refuse(code, protocol.OpConnect, text)
+}

@@ -1,0 +1,88 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// ErrExternalPort is part of the error of Listen if it concerns Options.ExternalAddr.
+var ErrExternalPort = errors.New("opening the external Kafka port")
+
+// externalPort is a second socket for clients on another network. They differ only in the addresses that they are told.
+type externalPort struct {
+	listener  *net.TCPListener // nil without one
+	endpoints atomic.Pointer[[]endpoint]
+}
+
+func (p *externalPort) open(o Options) error {
+	if err := p.setNodes(o); err != nil || o.ExternalAddr == "" {
+		return err
+	}
+	l, err := net.Listen("tcp", o.ExternalAddr)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrExternalPort, err)
+	}
+	p.listener = l.(*net.TCPListener)
+	return nil
+}
+
+func (p *externalPort) close() {
+	if p.listener != nil {
+		_ = p.listener.Close()
+	}
+}
+
+func (p *externalPort) setNodes(o Options) error {
+	if o.ExternalAddr == "" {
+		return nil
+	}
+	o.Nodes = slices.Clone(o.Nodes)
+	for i, n := range o.Nodes {
+		o.Nodes[i].Addr = n.ExternalAddr
+	}
+	endpoints, err := o.prepare()
+	if err != nil {
+		return fmt.Errorf("external addresses: %w", err)
+	}
+	p.endpoints.Store(&endpoints)
+	return nil
+}
+
+// readdress replaces the brokers' addresses in a response from the leader, which names their internal ones.
+func (p *externalPort) readdress(h header, response []byte) ([]byte, error) {
+	if key := kmsg.Key(h.key); key != kmsg.Metadata && key != kmsg.DescribeCluster {
+		return response, nil
+	}
+	resp := kmsg.ResponseForKey(h.key)
+	resp.SetVersion(h.version)
+	in := cursor{rest: response, flexible: resp.IsFlexible()}
+	_, _ = in.int32(), in.int32() // the size and the correlation id
+	if in.skipTags(); in.bad || resp.ReadFrom(in.rest) != nil {
+		return nil, errors.New("the leader's response is malformed")
+	}
+	switch resp := resp.(type) {
+	case *kmsg.MetadataResponse:
+		for i, b := range resp.Brokers {
+			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
+		}
+	case *kmsg.DescribeClusterResponse:
+		for i, b := range resp.Brokers {
+			resp.Brokers[i].Host, resp.Brokers[i].Port = p.addrOf(b.NodeID)
+		}
+	}
+	return appendResponse(nil, h, resp), nil
+}
+
+func (p *externalPort) addrOf(id int32) (host string, port int32) {
+	for _, n := range *p.endpoints.Load() {
+		if n.id == id {
+			return n.host, n.port
+		}
+	}
+	return "", -1 // the nodes of a cluster agree on their ids
+}
