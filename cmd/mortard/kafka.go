@@ -27,6 +27,9 @@ func (b *broker) startKafka(secure *tls.Config) error {
 		TLS: secure, TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
 		Sendfile: c.KafkaSendfile,
 	}
+	if c.ListenKafkaExternal != config.Off {
+		o.ExternalAddr, o.Nodes[0].ExternalAddr = c.ListenKafkaExternal, c.KafkaExternalAddr
+	}
 	if b.node != nil {
 		o.Broker, o.Nodes, o.Cluster = b.node.Node, kafkaNodes(c), kafkaCluster{b.node.transport}
 	}
@@ -37,6 +40,8 @@ func (b *broker) startKafka(secure *tls.Config) error {
 	switch {
 	case c.ListenKafka == config.Auto && errors.Is(err, syscall.EADDRINUSE):
 		b.log.Warn("the Kafka port is taken; continuing without the Kafka listener", logevent.KafkaPortTaken.Attr(), "addr", o.Addr)
+	case errors.Is(err, kafka.ErrExternalPort):
+		return fmt.Errorf("%w (%sthe address is listen_kafka_external, --listen-kafka-external)", err, taken(err))
 	case err != nil:
 		return fmt.Errorf("%w (%sthe address is listen_kafka, --listen-kafka)", err, taken(err))
 	default:
@@ -47,7 +52,7 @@ func (b *broker) startKafka(secure *tls.Config) error {
 
 func kafkaNodes(c *config.Config) (nodes []kafka.Node) {
 	for _, p := range c.Peers {
-		nodes = append(nodes, kafka.Node{ID: p.NodeID, Addr: p.KafkaAddr})
+		nodes = append(nodes, kafka.Node{ID: p.NodeID, Addr: p.KafkaAddr, ExternalAddr: p.KafkaExternalAddr})
 	}
 	return nodes
 }
@@ -86,7 +91,7 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 		{Name: "mortarmq_kafka_rejected_total", Help: "Kafka connections refused at the connection limit.", Value: float64(n.Rejected)},
 		{Name: "mortarmq_kafka_requests_total", Help: "Kafka requests received.", Value: float64(n.Requests)},
 		{Name: "mortarmq_kafka_bad_requests_total", Help: "Kafka connections closed for a request that was malformed, too large, not served or sent before login.", Value: float64(n.BadRequests)},
-		{Name: "mortarmq_kafka_auth_failures_total", Help: "SASL logins with a wrong token.", Value: float64(n.AuthFailures)},
+		{Name: "mortarmq_kafka_auth_failures_total", Help: "SASL logins with a wrong token or password.", Value: float64(n.AuthFailures)},
 		{Name: "mortarmq_kafka_tls_failures_total", Help: "Failed TLS handshakes on the Kafka port.", Value: float64(n.TLSFailures)},
 		{Name: "mortarmq_kafka_produced_messages_total", Help: "Messages acknowledged to Kafka producers, resends included.", Value: float64(n.ProducedMessages)},
 		{Name: "mortarmq_kafka_produced_bytes_total", Help: "Bytes of the batches acknowledged to Kafka producers, as sent.", Value: float64(n.ProducedBytes)},
