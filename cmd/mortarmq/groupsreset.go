@@ -90,7 +90,8 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 		}
 		missing := exit.Refusedf("topic %q has no Kafka group %q: see 'mortarmq groups list'", topic, args[0])
 		if !kafka {
-			if missing = resetGroup(ctx, inv, topic, args[0], target, opts); !errors.Is(missing, client.ErrUnknownGroup) {
+			missing = resetGroup(ctx, inv, topic, args[0], target, opts)
+			if !errors.Is(missing, client.ErrUnknownGroup) {
 				return missing
 			}
 		}

@@ -34,13 +34,12 @@ type StallCause struct {
 
 // StallCauses has every reason. A group whose partitions have several reports the first.
 var StallCauses = []StallCause{
-	{StallPaused, "the group is paused", "Resume it."},
+	{StallPaused, "the group is paused", "Resume the group."},
 	{StallUnconfirmed, "the spread topic's settings are not confirmed yet", "Check that the controller is running."},
 	{StallReadOnly, "the broker cannot record deliveries", "Check the cluster's health."},
-	{StallNoMembers, "no consumer is connected", "Start one, or delete the group if it is no longer needed."},
+	{StallNoMembers, "no consumer is connected", "Start a consumer, or delete the group if nobody needs it."},
 	{StallUnreadable, "a partition cannot be read", "The broker's log names the files."},
-	{StallStuckKey, "a key is stuck on an unfinished message",
-		"Fix the handler, or have it reject that message. Fewer attempts dead-letter it sooner."},
+	{StallStuckKey, "a key is stuck on an unfinished message", "Fix the handler, or have it reject that message."},
 	{StallDeadLetters, "failed messages cannot be written to the dead-letter topic",
 		"Check the free disk space and the broker's log."},
 	{StallOpenLimit, "too many messages are unacknowledged or await a retry",
@@ -48,9 +47,9 @@ var StallCauses = []StallCause{
 	{StallRebalancing, "partitions are moving between members", "Look for a member that hangs or keeps restarting."},
 	{StallNoCredit, "the members have no credit: they are busy, or do not ask for messages",
 		"Look for a handler that hangs, or add consumers."},
-	{StallTransaction, "a Kafka transaction is open", "Commit or abort it, or wait for its timeout."},
+	{StallTransaction, "a Kafka transaction is open", "Commit or abort the transaction, or wait for its timeout."},
 	{StallDelayed, "delayed messages hold back later ones", "Give delayed messages a topic of their own."},
-	{StallRetries, "failed messages await their next attempt", "Trace one to see its error."},
+	{StallRetries, "failed messages await their next attempt", "Trace a failed message to see its error."},
 	{StallInFlight, "the members have not acknowledged what they hold",
 		"That is normal for long jobs. Otherwise look for a handler that hangs."},
 }

@@ -6,7 +6,8 @@ var (
 	groupStalled = gauge("group_stalled",
 		"1 while the group has work and is not moving. Only the leader reports it, and only while it applies.",
 		"topic", "group", "reason")
-	groupsStalled = gauge("groups_stalled", "Groups that have work and are not moving. Always 0 on a follower.", "reason")
+	groupsStalled = gauge("groups_stalled",
+		"Groups that have work and are not moving. Always 0 on a follower.", "reason")
 )
 
 func (e *emitter) stalls(snap *Snapshot) {

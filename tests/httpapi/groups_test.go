@@ -55,7 +55,8 @@ func (s groupSite) cli(user, line string, code int, want ...string) string {
 	token := filepath.Join(s.t.TempDir(), "token")
 	check(s.t, os.WriteFile(token, []byte(user), 0o600))
 	admins := s.Node(s.follower).AdminAddr + "," + s.Node(s.leader).AdminAddr
-	args := append(strings.Fields(line), "--server", s.Addrs(), "--admin", admins, "--token-file", token, "--timeout", "1m")
+	args := append(strings.Fields(line),
+		"--server", s.Addrs(), "--admin", admins, "--token-file", token, "--timeout", "1m")
 	stdout, stderr, got := site.Run(s.t, "", site.Program(s.t, "mortarmq"), args...)
 	for _, part := range append(want, "") {
 		if got != code || !strings.Contains(stdout+stderr, part) {
@@ -81,7 +82,7 @@ func (s groupSite) fill(topic string, partition, n int, key string) {
 	}
 }
 
-// lagBehind returns the member of a Kafka group that has read 100 of 400 messages in each of a new topic's 2 partitions.
+// lagBehind returns the member of a Kafka group that has read 100 of 400 messages in both partitions of a topic.
 func (s groupSite) lagBehind(topic, group string, opts ...kgo.Opt) *kgo.Client {
 	s.api.ok("PUT topics/"+topic, `{"partitions":2}`)
 	s.fill(topic, 0, 400, "k")
@@ -204,7 +205,8 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	second := "topics/" + kind + "2"
 	s.api.ok("PUT "+second, "")
 	s.api.eventually("GET kafka-groups/"+kind+"?node=leader", "state=empty")
-	s.api.refused("POST "+second+"/kafka-groups/"+kind+"/reset", `{"to":"latest"}`, http.StatusNotFound, "no Kafka group")
+	s.api.refused("POST "+second+"/kafka-groups/"+kind+"/reset", `{"to":"latest"}`,
+		http.StatusNotFound, "no Kafka group")
 	s.api.ok("POST "+second+"/kafka-groups/"+kind+"/reset", `{"to":"latest","create":true}`, "moves.0.from=-1")
 	s.cli("operator", remove+" --kafka --topic=", 2)
 	s.cli("operator", remove+" --topic "+kind, 0, "not_found", "add --kafka")

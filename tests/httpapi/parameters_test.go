@@ -65,13 +65,14 @@ func (d *apiDocument) fieldsOf(s apiSchema) map[string]apiSchema {
 // mistake is a request with one faulty parameter, which the refusal must name.
 type mistake struct{ query, body, named string }
 
-// mistakesOf returns an operation's requests with each query parameter, field and setting empty, repeated or misspelled.
+// mistakesOf returns an operation's requests with each parameter, field and setting empty, repeated or misspelled.
 func (d *apiDocument) mistakesOf(op apiOperation) []mistake {
 	valid := validBodies[op.OperationID]
 	list := []mistake{{"?dryrun=true", valid, "dryrun"}}
 	for _, p := range op.Parameters {
 		if pair := p.Name + "=" + strings.Trim(p.Schema.sample(), `"`); p.In == "query" {
-			list = append(list, mistake{"?" + p.Name + "=", valid, "is empty"}, mistake{"?x" + pair, valid, "x" + p.Name},
+			list = append(list, mistake{"?" + p.Name + "=", valid, "is empty"},
+				mistake{"?x" + pair, valid, "x" + p.Name},
 				mistake{"?" + pair + "&" + pair, valid, "is repeated"})
 		}
 	}

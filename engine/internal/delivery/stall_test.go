@@ -41,7 +41,8 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	r.commit()
 	r.wantStall("", 0)
 	r.pass(stallAfter)
-	if s := r.wantStall(stat.StallRetries, 1); s.Partition != 1 || s.Sequence != 2 || s.Failures != 1 || s.RetryInMs == 0 {
+	s := r.wantStall(stat.StallRetries, 1)
+	if s.Partition != 1 || s.Sequence != 2 || s.Failures != 1 || s.RetryInMs == 0 {
 		t.Errorf("got %+v", s)
 	}
 

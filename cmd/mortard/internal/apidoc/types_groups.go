@@ -97,7 +97,7 @@ var groupTypes = map[string]goType{
 	"httpapi.kafkaGroupList": {"A page of Kafka consumer groups", fields{"total": total}},
 	"httpapi.kafkaGroup": {"A Kafka consumer group in one topic", fields{
 		"group":        groupName,
-		"topic":        doc("A topic in which it has offsets or assignments; empty for a share group without work queues"),
+		"topic":        doc("A topic in which it has offsets or assignments; empty for a share group without any"),
 		"state":        kafkaState,
 		"type":         kafkaType,
 		"member_count": memberCount,

@@ -121,7 +121,8 @@ func (a *API) deleteKafkaOffsets(ctx context.Context, in *KafkaOffsetsPath) (Out
 	}
 	topic := kmsg.OffsetDeleteRequestTopic{Topic: in.Topic}
 	for _, p := range offsets.Partitions {
-		topic.Partitions = append(topic.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: int32(p.Partition)})
+		topic.Partitions = append(topic.Partitions,
+			kmsg.OffsetDeleteRequestTopicPartition{Partition: int32(p.Partition)})
 	}
 	req := &kmsg.OffsetDeleteRequest{Group: in.Group, Topics: []kmsg.OffsetDeleteRequestTopic{topic}}
 	resp, err := askKafka[*kmsg.OffsetDeleteResponse](ctx, a, req)

@@ -162,7 +162,8 @@ func (s *sample) point(sel Selection) Point {
 	p := s.total
 	p.Figures, p.Partial = Figures{}, s.omitted && (sel.Topic == "" || len(entries) == 0)
 	for _, e := range entries {
-		if (sel.Group == "" || e.Group == "" || e.Name == sel.Name) && (sel.Visible == nil || sel.Visible(e.Topic, e.Group)) {
+		if (sel.Group == "" || e.Group == "" || e.Name == sel.Name) &&
+			(sel.Visible == nil || sel.Visible(e.Topic, e.Group)) {
 			p.add(e)
 		}
 	}

@@ -7,7 +7,7 @@ import { History } from "../history.js";
 import { leaderlessNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { stallBadge, stallNotice, stallText } from "../stall.js";
 import { editGroup, groupSettings } from "./group-settings.js";
-import { lettersLink, stateBadge } from "./groups.js";
+import { groupState, lettersLink } from "./groups.js";
 import { resetDialog, resetEffect } from "./reset.js";
 import { localCharts, maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -41,7 +41,7 @@ export function groupPage({ path: { topic, group }, signal }) {
       g.stall && stallNotice(g.stall, await explain(g.stall)),
       g.type === "share" && h("p", {}, "This work queue belongs to the Kafka share group ", link(path`/kafka-groups/${group}`, group), "."),
       facts("tiles", {
-        State: stateBadge(g.state), Due: count(g.due), Lag: count(g.lag), "In flight": count(g.in_flight), Delayed: g.delayed > 0 && count(g.delayed),
+        State: groupState(g), Due: count(g.due), Lag: count(g.lag), "In flight": count(g.in_flight), Delayed: g.delayed > 0 && count(g.delayed),
         Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
       facts("facts terms", { Due: terms.get("Due"), Lag: terms.get("Lag") }),

@@ -36,8 +36,8 @@ export function overviewPage({ signal }) {
     heading("Overview", ""),
     summary,
     columns(rateChart(signal, history), dueChart(signal, history), latencyChart(signal, history)),
-    columns(publishChart(signal, history), stageChart(signal, history)),
     live(signal, () => rankings(signal).catch(() => []), { every: () => rankingMs }),
+    columns(publishChart(signal, history), stageChart(signal, history)),
     details,
   ];
 }
@@ -58,7 +58,7 @@ async function rankings(signal) {
       Topic: (t) => link(path`/topics/${t.name}`, t.name), "#Messages": (t) => count(t.messages), "#Size": sizeColumn(topics),
     }, empty("No topics yet", ""), "grid")),
     ranking("Groups with the most due", "/groups?sort=due", table(groups.filter(due), {
-      Group: groupLink, Topic: (g) => g.topic, State: groupState, "#Due": (g) => count(due(g)),
+      Group: (g) => h("span", {}, groupLink(g), muted(` on ${g.topic}`)), State: groupState, "#Due": (g) => count(due(g)),
     }, empty("Nothing is due", "Every consumer group has caught up."), "grid")),
   )];
 }
