@@ -147,7 +147,7 @@ func TestRetention_MovesTheLogStartForFetchAndLookupsByTime(t *testing.T) {
 
 // Errors 1 and 3 make consumers reset their position, so only a leader with its lease may give them.
 func TestFollower_RedirectsAndNeverCallsAnythingUnknown(t *testing.T) {
-	b := startBroker(t, Options{Nodes: []Node{{0, "127.0.0.1:1"}, {1, "127.0.0.1:2"}, {2, "127.0.0.1:3"}}})
+	b := startBroker(t, Options{Nodes: threeNodes})
 	c := b.dial()
 	c.create("t", 1)
 	for _, leader := range []int{2, -1} {

@@ -21,7 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-var threeNodes = []Node{{0, "127.0.0.1:1"}, {1, "127.0.0.1:2"}, {2, "127.0.0.1:3"}}
+var threeNodes = []Node{{ID: 0, Addr: "127.0.0.1:1"}, {ID: 1, Addr: "127.0.0.1:2"}, {ID: 2, Addr: "127.0.0.1:3"}}
 
 // fakeCluster has fixed peers, and forwards to leader.
 type fakeCluster struct {
