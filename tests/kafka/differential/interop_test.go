@@ -77,6 +77,8 @@ var generators = []generator{
 	{kmsg.OffsetCommit, 24, offsetCommit},
 	{kmsg.OffsetFetch, 16, offsetFetch},
 	{kmsg.OffsetDelete, 8, offsetDelete},
+	{kmsg.ConsumerGroupHeartbeat, 1, consumerGroupLife},
+	{kmsg.ConsumerGroupDescribe, 1, consumerGroupLife},
 
 	{kmsg.InitProducerID, 5, initTransactional},
 	{kmsg.AddPartitionsToTxn, 10, addPartitionsToTxn},
@@ -115,6 +117,10 @@ var kafkaConfig = map[string]string{
 	"controller.quorum.append.linger.ms":       "0",
 	"log.segment.delete.delay.ms":              "1000",
 	"log.index.size.max.bytes":                 "65536",
+
+	// The heartbeat that changes a group computes its assignment, as in mortard.
+	"group.consumer.assignment.interval.ms":  "0",
+	"group.consumer.assignor.offload.enable": "false",
 }
 
 // suite is what the seeds share.

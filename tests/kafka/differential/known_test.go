@@ -10,6 +10,7 @@ const (
 	futureTimestamp         = "timestamp a day ahead"
 	groupNamedTwice         = "group named twice"
 	hugeHeader              = "headers above 64 KiB"
+	missingGroup            = "missing group"
 	moreReplicasThanNodes   = "more replicas than nodes"
 	newFetchSession         = "new session"
 	noKeyOnCompactedTopic   = "no key on a compacted topic"
@@ -21,6 +22,7 @@ const (
 	shortSessionTimeout     = "short session timeout"
 	smallFetchLimit         = "small limit"
 	transactionalBatch      = "transactional batch"
+	withoutReport           = "without a report of partitions"
 	zstdInOldVersion        = "zstd in an old version"
 
 	abortedByHand          = "aborted by hand"
@@ -57,7 +59,7 @@ var known = []knownDifference{
 	{
 		what:  "ApiVersions",
 		kafka: "all of Kafka's APIs and features",
-		ours:  "fewer APIs, other ranges of versions, only `transaction.version`",
+		ours:  "fewer APIs, other ranges of versions, only the features for transactions and groups",
 		reason: "Clients use what both sides have. **Cost:** below feature level 4, all use the original " +
 			"[transaction protocol](../guides/kafka-transactions.md), in which a delayed request can split a " +
 			"transaction.",
@@ -339,6 +341,35 @@ var known = []knownDifference{
 			"uncommitted messages are repeated.",
 		patterns: []pattern{
 			{api: "JoinGroup", situation: shortSessionTimeout, field: "ErrorCode", kafka: "26", ours: "79"},
+		},
+	},
+	{
+		what:  "A member's ConsumerGroupHeartbeat or OffsetCommit version 9 for a group that does not exist",
+		kafka: "GROUP_ID_NOT_FOUND",
+		ours:  "UNKNOWN_MEMBER_ID; ILLEGAL_GENERATION, as in earlier versions",
+		reason: "Nothing is stored. The consumer joins again and looks up its offsets, as it must after a restore " +
+			"from a backup that is older than its group.",
+		patterns: []pattern{
+			{api: "ConsumerGroupHeartbeat", situation: missingGroup, field: "ErrorCode", kafka: "69", ours: "25"},
+			{api: "OffsetCommit", situation: "former member", field: partitionCode, kafka: "69", ours: "22"},
+		},
+	},
+	{
+		what:   "The default heartbeat interval of the [consumer protocol](../guides/kafka-consumer-protocol.md)",
+		kafka:  "5 s",
+		ours:   "1 s",
+		reason: "Partitions move sooner. The session timeout is the same.",
+		patterns: []pattern{
+			{api: "ConsumerGroupHeartbeat", field: "HeartbeatIntervalMillis", kafka: "5000", ours: "1000"},
+		},
+	},
+	{
+		what:   "An assignment that its member has not reported yet",
+		kafka:  "sent once",
+		ours:   "repeated in each response",
+		reason: "Clients ignore an assignment that they already have. One that missed a response still gets it.",
+		patterns: []pattern{
+			{api: "ConsumerGroupHeartbeat", situation: withoutReport, field: "Assignment", kafka: "null", ours: element},
 		},
 	},
 	{

@@ -164,6 +164,9 @@ func (s *side) resolve(name string, v, _ reflect.Value) {
 
 // disguise puts an alias in a response, and removes the topics and groups of other seeds.
 func (s *side) disguise(name string, v, owner reflect.Value) {
+	if _, isGroup := owner.Interface().(kmsg.ConsumerGroupDescribeResponseGroup); isGroup && name == "Epoch" {
+		return // not a leader epoch
+	}
 	host, port, _ := net.SplitHostPort(s.addr)
 	switch value := v.Interface().(type) {
 	case string:
@@ -203,6 +206,10 @@ func (s *side) disguise(name string, v, owner reflect.Value) {
 			if issued || slices.Contains(s.producerIDs, value) {
 				v.SetInt(s.producerAlias(value))
 			}
+		}
+	case []string:
+		if name == "SubscribedTopics" {
+			slices.Sort(value)
 		}
 	case []int32:
 		if name == "Partitions" {

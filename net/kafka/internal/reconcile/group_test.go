@@ -1,0 +1,113 @@
+package reconcile
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// topicsOf returns the topics "a", "b" and so on with these partition counts.
+func topicsOf(counts ...int32) *fakeTopics {
+	topics := fakeTopics{}
+	for i, n := range counts {
+		topics[topicNames[i]] = Topic{[16]byte{topicNames[i][0]}, n}
+	}
+	return &topics
+}
+
+func joining(id string, names ...string) *Heartbeat {
+	return &Heartbeat{MemberID: id, Names: names, RebalanceTimeout: 10 * time.Second, Owned: map[Partition]bool{}}
+}
+
+func TestAssign(t *testing.T) {
+	for _, c := range []struct {
+		name, assignor string
+		counts         []int32
+		before, want   string
+	}{
+		{"small topics are spread", Uniform, []int32{1, 1, 1, 1}, "|", "a0 c0|b0 d0"},
+		{"a new member gets some of each topic", Uniform, []int32{2, 2}, "a0 a1 b0 b1|", "a0 b0|a1 b1"},
+		{"only the surplus moves", Uniform, []int32{6}, "a0 a3 a4|a1 a2 a5|", "a0 a3|a1 a2|a4 a5"},
+		{"a leaver's partitions are divided", Uniform, []int32{6}, "a4 a5|a0 a1", "a2 a4 a5|a0 a1 a3"},
+		{"equal numbers stay together", Range, []int32{3, 3}, "a2|b0", "a0 a1 b0 b1|a2 b2"},
+		{"more members than partitions", Range, []int32{2}, "||", "a0|a1|"},
+	} {
+		var members []*Member
+		for held := range strings.SplitSeq(c.before, "|") {
+			m := &Member{Profile: Profile{Names: topicNames}, Assigned: map[Partition]int32{}}
+			for _, p := range strings.Fields(held) {
+				m.Assigned[Partition{[16]byte{p[0]}, int32(p[1] - '0')}] = 1
+			}
+			members = append(members, m)
+		}
+		var shares []string
+		for _, target := range assign(c.assignor, members, *topicsOf(c.counts...)) {
+			var names []string
+			for _, p := range target {
+				names = append(names, fmt.Sprintf("%c%d", p.Topic[0], p.Index))
+			}
+			shares = append(shares, strings.Join(names, " "))
+		}
+		if got := strings.Join(shares, "|"); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestGroup_RemovesAMemberThatDoesNotRevokeInTime(t *testing.T) {
+	g, c := New(&Budget{Limit: MaxBytes}, 0), Conditions{Topics: topicsOf(2), SessionTimeout: session}
+	slow := &Heartbeat{MemberID: "slow", Epoch: g.Heartbeat(0, joining("slow", "a"), c).Epoch}
+	g.Heartbeat(0, joining("next", "a"), c)
+	for now := time.Second; now <= 10*time.Second; now += time.Second {
+		if r := g.Heartbeat(now, slow, c); r.Epoch != slow.Epoch || len(r.Assignment) != 1 || g.Tick(now) != nil {
+			t.Fatalf("after %v: %+v with %d members", now, r, g.Len())
+		}
+	}
+	if expired := g.Tick(11 * time.Second); !slices.Equal(expired, []string{"slow"}) {
+		t.Errorf("%v expired", expired)
+	}
+}
+
+func TestGroup_ARequestBeyondALimitChangesNothing(t *testing.T) {
+	long := strings.Repeat("x", MaxMemberBytes-2*memberOverhead)
+	for _, limit := range []struct {
+		name            string
+		members, budget int
+		topic, next     string
+	}{
+		{"members", MaxMembers, MaxBytes, "a", "a"},
+		{"partitions", 1, MaxBytes, "a", "b"},
+		{"a member's bytes", 1, MaxBytes, "a", long + long},
+		{"the group's bytes", MaxBytes / MaxMemberBytes, 2 * MaxBytes, long, long},
+		{"the shared budget", 1, 2 * memberOverhead, "a", "a"},
+	} {
+		budget := &Budget{Limit: limit.budget}
+		g, c := New(budget, 0), Conditions{Topics: topicsOf(1, MaxPartitions), SessionTimeout: session}
+		for i := range limit.members {
+			g.Heartbeat(0, joining(fmt.Sprint(i), limit.topic), c)
+		}
+		g.Changes()
+		used, epoch := budget.Used, g.epoch
+		r := g.Heartbeat(0, joining("next", limit.next), c)
+		if r.Code != GroupFull || g.Len() != limit.members || budget.Used != used || g.epoch != epoch ||
+			g.Changes() != nil {
+			t.Errorf("%s: code %d, %d members, %d more bytes", limit.name, r.Code, g.Len(), budget.Used-used)
+		}
+	}
+}
+
+// BenchmarkAssign_AtTheLimits moves nearly all partitions of the largest group.
+func BenchmarkAssign_AtTheLimits(b *testing.B) {
+	topics, members := *topicsOf(MaxPartitions), make([]*Member, MaxMembers)
+	for i := range members {
+		members[i] = &Member{Profile: Profile{Names: topicNames}, Assigned: map[Partition]int32{}}
+	}
+	for i := range int32(MaxPartitions) {
+		members[0].Assigned[Partition{topics["a"].ID, i}] = 1
+	}
+	for b.Loop() {
+		assign(Uniform, members, topics)
+	}
+}
