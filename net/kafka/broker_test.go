@@ -36,6 +36,8 @@ type testBroker struct {
 	native *native.Server
 	// maxLevel limits the feature level unless it is 0.
 	maxLevel uint16
+	// spaceReserve makes the disk count as full if it exceeds the free space.
+	spaceReserve int64
 	// distort changes what the Kafka listener is told about the node's role.
 	distort atomic.Pointer[func(*engine.View)]
 }
@@ -71,7 +73,7 @@ func (b *testBroker) start() {
 	log := slog.New(slog.DiscardHandler)
 	eo := engine.DefaultOptions(b.dir)
 	eo.Logger, eo.JournalFileBytes, eo.MemoryBytes, eo.TailBytes, eo.SegmentMaxBytes = log, 4<<20, 96<<20, 1<<20, 256<<10
-	eo.MaxFeatureLevel = b.maxLevel
+	eo.MaxFeatureLevel, eo.SpaceReserve = b.maxLevel, b.spaceReserve
 	eo.RetentionEvery = 20 * time.Millisecond
 	b.engine = must(engine.Open(eo))
 	await.True(b.t, "the engine is writable", func() bool { return b.engine.View().Writable })

@@ -80,8 +80,14 @@ func (g *steadyGroup) awaitMembers(ctx context.Context, n int) (members string) 
 // changeLeaders transfers the leadership twice and kills the leader twice. The n members must stay as they are.
 func (g *steadyGroup) changeLeaders(ctx context.Context, n int) {
 	g.t.Helper()
-	members := g.awaitMembers(ctx, n)
-	for _, change := range []string{"transfer", "kill", "kill", "transfer"} {
+	g.survive(ctx, func() string { return g.awaitMembers(ctx, n) }, "transfer", "kill", "kill", "transfer")
+}
+
+// survive requires that the group keeps committing, with the same description, after each "transfer" or "kill".
+func (g *steadyGroup) survive(ctx context.Context, describe func() string, changes ...string) {
+	g.t.Helper()
+	members := describe()
+	for _, change := range changes {
 		leader := g.Leader()
 		next := (leader + 1) % harness.ClusterSize
 		if change == "transfer" {
@@ -93,7 +99,7 @@ func (g *steadyGroup) changeLeaders(ctx context.Context, n int) {
 		}
 		g.AwaitHealthy()
 		g.awaitCommits(ctx, "after a "+change)
-		if now := g.awaitMembers(ctx, n); now != members {
+		if now := describe(); now != members {
 			g.t.Fatalf("after a %s the members are\n%sbut they were\n%s", change, now, members)
 		}
 	}

@@ -33,9 +33,13 @@ func TestSpreadTopic_IsInvalidAndOtherTopicsWork(t *testing.T) {
 		w.code(w.createPartitions("spread", 9, false), kerr.InvalidTopicException)
 		_, code := w.deleteRecords("spread", 0, -1)
 		w.code(code, kerr.InvalidTopicException)
+		w.code(w.beat(consumerJoin("billing", "spread")).ErrorCode, kerr.InvalidTopicException)
 		_, err = admin.CreateTopic(ctx, 1, -1, nil, "plain")
 		check(t, err)
 		check(t, c.ProduceSync(ctx, &kgo.Record{Topic: "plain"}).FirstErr())
+		everything := consumerJoin("billing")
+		everything.SubscribedTopicRegex = new(".*")
+		w.equal(len(w.beat(everything).Assignment.Topics), 1)
 		topics, err := kadm.NewClient(newClient(t, g.Broker.KafkaAddr)).ListTopics(ctx)
 		if check(t, err); !slices.Equal(topics.Names(), []string{"plain"}) {
 			t.Errorf("%s lists %v", g.Name, topics.Names())

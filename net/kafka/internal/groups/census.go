@@ -41,9 +41,10 @@ type summary struct {
 // consumerMember is a copy of a member of the consumer protocol.
 type consumerMember struct {
 	reconcile.Profile
-	id, instanceID             string
-	epoch                      int32
-	assigned, revoking, target []reconcile.Partition
+	id, instanceID string
+	epoch          int32
+	// held includes what it is still giving up.
+	held, target []reconcile.Partition
 }
 
 // names returns the sorted ids that have members, offsets, a type or configs.
@@ -84,7 +85,7 @@ func (all census) consumerMembers(name string) (list []consumerMember) {
 		for _, m := range g.Members() {
 			list = append(list, consumerMember{
 				Profile: m.Profile, id: m.ID, instanceID: m.InstanceID, epoch: m.Epoch,
-				assigned: reconcile.Sorted(m.Assigned), revoking: reconcile.Sorted(m.Revoking), target: m.Target(),
+				held: reconcile.Sorted(m.Assigned, m.Revoking), target: m.Target(),
 			})
 		}
 	}

@@ -52,7 +52,7 @@ func (s *summary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup
 			MemberID: m.id, InstanceID: nullable(m.instanceID), RackID: nullable(m.Rack), MemberEpoch: m.epoch,
 			ClientID: m.ClientID, ClientHost: "/" + m.Host, MemberType: consumerMemberType,
 			SubscribedTopics: m.Names, SubscribedTopicRegex: &m.Pattern,
-			Assignment: namedAssignment(m.assigned, topics), TargetAssignment: namedAssignment(m.target, topics),
+			Assignment: namedAssignment(m.held, topics), TargetAssignment: namedAssignment(m.target, topics),
 		})
 	}
 }

@@ -114,7 +114,7 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource) stat.KafkaGroup {
 	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
-		Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
+		Type: r.kind.String(), Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
 	}
 	switch r.state {
 	case membership.Empty.String():
@@ -154,14 +154,14 @@ func (r *report) stats(topics map[string]*coord.TopicStats, source topicSource) 
 	return g
 }
 
-// addConsumers adds the members of the consumer protocol. One that is giving a partition up still owns it.
+// addConsumers adds the members of the consumer protocol.
 func (r *report) addConsumers(g *stat.KafkaGroup, owners map[partition]string, source topicSource) {
 	topics := source.byID(r.topics)
 	for _, m := range r.consumers {
 		g.Members = append(g.Members, stat.KafkaMember{
 			ID: m.id, InstanceID: m.instanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
 		})
-		for _, p := range slices.Concat(m.assigned, m.revoking) {
+		for _, p := range m.held {
 			if t := topics[p.Topic]; t != nil {
 				owners[partition{t.Incarnation, t.ID, uint16(p.Index)}] = m.id
 			}

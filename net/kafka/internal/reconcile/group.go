@@ -184,7 +184,7 @@ func (g *Group) remove(m *Member) {
 	g.source = nil
 	g.resize(g.bytes - m.size())
 	if len(g.members) == 0 {
-		g.topics, g.held = nil, map[Partition]bool{}
+		g.topics, g.held, g.targetEpoch = nil, map[Partition]bool{}, g.epoch
 		g.resize(0)
 	}
 }

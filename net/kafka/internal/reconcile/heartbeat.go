@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -51,6 +52,7 @@ func (g *Group) join(h *Heartbeat, c Conditions) (*Member, Code) {
 	case m != nil:
 		return m, g.update(m, profile, c, false)
 	case static != nil:
+		profile.Rack = cmp.Or(profile.Rack, static.Rack)
 		code := g.update(static, profile, c, false)
 		if code == OK {
 			g.store(static) // deletes the old id first, so that two stored members never hold one partition
@@ -78,6 +80,9 @@ func (g *Group) leave(m *Member, epoch int32) {
 	}
 	g.free(m.Revoking)
 	m.Epoch, m.Revoking = AwayEpoch, nil
+	for p := range m.Assigned {
+		m.Assigned[p] = JoinEpoch // its successor has them from the start
+	}
 	g.store(m)
 }
 

@@ -82,9 +82,12 @@ func (m *Member) size() int {
 // Target returns the sorted partitions that the member is meant to get. The slice is never modified.
 func (m *Member) Target() []Partition { return m.target }
 
-// Sorted returns the partitions of Member.Assigned or Member.Revoking in order. The result is not nil.
-func Sorted(held map[Partition]int32) []Partition {
-	list := slices.AppendSeq(make([]Partition, 0, len(held)), maps.Keys(held))
+// Sorted returns the partitions of Member.Assigned, Member.Revoking or both in order. The result is not nil.
+func Sorted(sets ...map[Partition]int32) []Partition {
+	list := []Partition{}
+	for _, held := range sets {
+		list = slices.AppendSeq(list, maps.Keys(held))
+	}
 	slices.SortFunc(list, Partition.Compare)
 	return list
 }

@@ -1,0 +1,228 @@
+package kafka
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// consumerBeat is the next heartbeat of a member of the group billing.
+type consumerBeat = kmsg.ConsumerGroupHeartbeatRequest
+
+func newConsumer(id string, topics ...string) *consumerBeat {
+	return &consumerBeat{
+		Version: 1, Group: "billing", MemberID: id, RebalanceTimeoutMillis: 600_000, SubscribedTopicNames: topics,
+		Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
+	}
+}
+
+// expectAssigned sends a heartbeat, checks the number of assigned partitions, and has the next heartbeat report them.
+func (c *testConn) expectAssigned(m *consumerBeat, want int) {
+	c.t.Helper()
+	resp, got := ask[*kmsg.ConsumerGroupHeartbeatResponse](c, m), 0
+	if resp.ErrorCode != 0 {
+		c.t.Fatalf("%s: %v", m.MemberID, kerr.ErrorForCode(resp.ErrorCode))
+	}
+	m.MemberEpoch, m.Topics = resp.MemberEpoch, m.Topics[:0]
+	for _, t := range resp.Assignment.Topics {
+		m.Topics, got = append(m.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic(t)), got+len(t.Partitions)
+	}
+	if got != want {
+		c.t.Fatalf("%s has %d partitions, want %d", m.MemberID, got, want)
+	}
+}
+
+func consumerCommit(id string, epoch, partition int32) *kmsg.OffsetCommitRequest {
+	req := commitRequest("billing", "orders")
+	req.Version, req.MemberID, req.Generation, req.Topics[0].Partitions[0].Partition = 9, id, epoch, partition
+	return req
+}
+
+func (c *testConn) expectGroupType(want string) {
+	c.t.Helper()
+	groups := ask[*kmsg.ListGroupsResponse](c, &kmsg.ListGroupsRequest{Version: 5}).Groups
+	if len(groups) != 1 || groups[0].GroupType != want {
+		c.t.Fatalf("the groups are %+v, want one of type %s", groups, want)
+	}
+}
+
+func TestConsumerProtocol_ARevocationSurvivesARestartOnAFullDisk(t *testing.T) {
+	b := startBroker(t, Options{})
+	c, first, second := b.dial(), newConsumer("first", "orders"), newConsumer("second", "orders")
+	c.create("orders", 2)
+	c.expectAssigned(first, 2)
+	c.expectAssigned(second, 0)
+	c.expectAssigned(first, 1)
+	epoch := first.MemberEpoch
+
+	b.spaceReserve = 1 << 60
+	b.restart()
+	c = b.dial()
+	await.Equal(t, "the disk counts as full", api.ErrKafkaStorageError, func() int16 {
+		_, code := c.produce("orders", encode("none", values("a")))
+		return code
+	})
+	c.expectAssigned(second, 0)
+	c.expect(consumerCommit("first", epoch, 1))
+	c.expectAssigned(first, 1)
+	c.expectAssigned(second, 1)
+	c.expect(consumerCommit("first", epoch, 0))
+	c.expect(consumerCommit("first", epoch, 1), kerr.StaleMemberEpoch)
+	c.expect(consumerCommit("", -1, 1), kerr.UnknownMemberID)
+	c.expectAssigned(newConsumer("third", "orders"), 0)
+}
+
+func TestConsumerProtocol_FencesTheTransactionOfAFormerOwner(t *testing.T) {
+	_, p := startTransactor(t)
+	p.create("other", 1)
+	m := newConsumer("m", "orders")
+	p.expectAssigned(m, 1)
+	stage := inVersion(5, p.stage(1))
+	p.expect(stage) // without a member
+	stage.MemberID, stage.Generation = m.MemberID, m.MemberEpoch
+	m.SubscribedTopicNames = []string{"orders", "other"}
+	p.expectAssigned(m, 2)
+	p.expect(stage) // with an earlier epoch
+	m.SubscribedTopicNames = []string{"other"}
+	p.expectAssigned(m, 1)
+	p.expectAssigned(m, 1)
+	p.expect(stage, kerr.IllegalGeneration)
+	m.MemberEpoch = -1
+	p.expect(m)
+	p.expect(stage, kerr.UnknownMemberID)
+}
+
+func TestConsumerProtocol_APatternFollowsTopicsAndGrants(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root, c := b.dial().logIn("root"), b.dial().logIn("consumer")
+	for _, topic := range []string{"orders.eu", "orders.europe", "secret.eu"} {
+		root.create(topic, 2)
+	}
+	first, second := newConsumer("first"), newConsumer("second")
+	first.SubscribedTopicRegex, second.SubscribedTopicRegex = new(`.*\.eu|rders.*`), new(`.*\.eu|rders.*`)
+	c.expectAssigned(first, 2)
+	c.expectAssigned(second, 0)
+	c.expectAssigned(first, 1)
+	both := func(n int) {
+		t.Helper()
+		c.expectAssigned(first, n)
+		c.expectAssigned(second, n)
+	}
+	both(1)
+	root.create("orders2.eu", 2)
+	both(2)
+	root.expect(&kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "orders.eu", Count: 4}}})
+	both(3)
+	root.expect(&kmsg.DeleteTopicsRequest{TopicNames: []string{"orders2.eu"}})
+	both(2)
+	wider := maps.Clone(grants)
+	wider["consumer"] = `"consume":["*"]`
+	b.opts.Access.Update(rules(wider))
+	both(3)
+	b.opts.Access.Update(rules(grants))
+	both(2)
+}
+
+func TestConsumerProtocol_NeedsGrantsForAllTopicsOfTheGroup(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root, c, m := b.dial().logIn("root"), b.dial().logIn("consumer"), newConsumer("m", "secret")
+	c.expect(m, kerr.TopicAuthorizationFailed)
+	root.expectAssigned(m, 0)
+	m.MemberEpoch = -1
+	for _, req := range []kmsg.Request{
+		m, newConsumer("other", "orders"), &kmsg.LeaveGroupRequest{Group: "billing", MemberID: "m"},
+		&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"billing"}},
+	} {
+		c.expect(req, kerr.GroupAuthorizationFailed)
+	}
+}
+
+func TestConsumerProtocol_RefusesWhatExceedsALimit(t *testing.T) {
+	c := startBroker(t, Options{}).dial()
+	for _, pattern := range []string{"a)|(b", "(?=a)", strings.Repeat("a", 1025), "(abcde){1000}"} {
+		m := newConsumer("m")
+		m.SubscribedTopicRegex = &pattern
+		c.expect(m, kerr.InvalidRegularExpression)
+	}
+	for _, id := range []string{strings.Repeat("m", 256), "a\nb", "\xff"} {
+		c.expect(newConsumer(id, "orders"), kerr.InvalidRequest)
+	}
+	c.expect(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"billing"}}, kerr.GroupIDNotFound)
+	longest := newConsumer(strings.Repeat("m", 255), "orders")
+	longest.Group = strings.Repeat("g", 512)
+	c.expectAssigned(longest, 0)
+}
+
+func TestConsumerProtocol_NeedsFeatureLevel4(t *testing.T) {
+	b := startAtLevel3(t)
+	c := b.dial()
+	keys := ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{}).ApiKeys
+	if slices.ContainsFunc(keys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+		return kmsg.Key(k.ApiKey) == kmsg.ConsumerGroupHeartbeat || kmsg.Key(k.ApiKey) == kmsg.ConsumerGroupDescribe
+	}) {
+		t.Error("the consumer protocol is advertised")
+	}
+	c.expect(newConsumer("m", "orders"), kerr.UnsupportedVersion)
+	c.expect(consumerCommit("", -1, 0))
+	c.expect(joinRequest("billing", &kmsg.ConsumerMemberMetadata{}))
+	if rows := must(b.engine.KafkaGroups().Rows(b.ctx())); len(rows) > 0 {
+		t.Errorf("stored %q", rows)
+	}
+}
+
+func TestGroupTypes_AStaticMemberChangesItsProtocolWithoutATimeout(t *testing.T) {
+	b := startBroker(t, Options{})
+	c, m := b.dial(), newConsumer("m", "orders")
+	c.create("orders", 2)
+	classic := joinRequest("billing", &kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}})
+	classic.Version, classic.InstanceID, m.InstanceID = 5, new("static"), new("static")
+	c.expect(classic)
+	c.expectAssigned(m, 2)
+	b.restart()
+	c = b.dial()
+	c.expectGroupType("consumer")
+	c.expect(classic, kerr.CoordinatorLoadInProgress)
+	m.MemberEpoch = -2
+	c.expect(m)
+	c.expect(classic)
+	c.expectGroupType("classic")
+}
+
+func TestGroupTypes_ExcludeEachOther(t *testing.T) {
+	b := startBroker(t, Options{})
+	c, m, connect := b.dial(), newConsumer("m", "orders"), joinRequest("billing", &kmsg.ConsumerMemberMetadata{})
+	connect.ProtocolType = "connect"
+	claim := func(want error) {
+		t.Helper()
+		if got := kerr.ErrorForCode(b.kafka.groups.ClaimShare(&api.Call{View: b.View()}, "billing")); !errors.Is(got, want) {
+			t.Fatalf("as a share group: got %v, want %v", got, want)
+		}
+	}
+	c.create("orders", 1)
+	worker := ask[*kmsg.JoinGroupResponse](c, connect).MemberID
+	c.expect(m, kerr.GroupIDNotFound)
+	claim(kerr.GroupIDNotFound)
+	c.expect(&kmsg.LeaveGroupRequest{Group: "billing", MemberID: worker})
+
+	c.expectAssigned(m, 1)
+	c.expect(connect, kerr.InconsistentGroupProtocol)
+	claim(kerr.GroupIDNotFound)
+	c.expect(&kmsg.LeaveGroupRequest{Group: "billing", MemberID: m.MemberID})
+	c.expect(&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}})
+
+	claim(nil)
+	b.restart()
+	c = b.dial()
+	c.expectGroupType("share")
+	c.expect(newConsumer("m", "orders"), kerr.GroupIDNotFound)
+	c.expect(joinRequest("billing", &kmsg.ConsumerMemberMetadata{}), kerr.InconsistentGroupProtocol)
+	c.expect(consumerCommit("", -1, 0), kerr.GroupIDNotFound)
+}
