@@ -123,6 +123,11 @@ func TestConsumerProtocol_ARestoreKeepsTheGroupButNotItsMembers(t *testing.T) {
 		w.equal(described.(*kmsg.ConsumerGroupDescribeResponse).Groups[0].State, "Empty")
 		w.equal(b.committed("billing"), int64(i+1))
 	}
+	b.Stop(0)
+	dump, stderr, code := site.Run(t, "", site.Program(t, "mortarmq"), "dump", b.Nodes[0].DataDir)
+	if code != 0 || !strings.Contains(dump, "table=9") {
+		t.Errorf("dump must show the groups' table, but ended with status %d:\n%s%s", code, dump, stderr)
+	}
 }
 
 func TestConsumerProtocol_WithTLSAndGrantsThroughAFollower(t *testing.T) {
