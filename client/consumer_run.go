@@ -172,6 +172,15 @@ func (k *Consumer) feed() {
 	}
 }
 
+// followDemand tells the members of a gateway that a Receive has begun or ended.
+func (k *Consumer) followDemand() {
+	for _, mb := range k.members.sessions() {
+		if mb.hosting != nil {
+			mb.hosting.followDemand()
+		}
+	}
+}
+
 // Receive waits for messages, stores up to len(into) of them in into, and returns their number. That is 0 only with an
 // error or an empty slice. Finish each message as described for Messages. Receive may be called concurrently.
 //
@@ -188,6 +197,8 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 	defer wakeAtEnd(ctx, &k.inbox.changed)()
 	s := k.slots
 	s.update(nil, func() { s.asked += len(into) })
+	k.followDemand()
+	defer k.followDemand()
 	handed := 0
 	defer s.update(nil, func() { s.asked, s.handed = s.asked-len(into), s.handed+handed })
 	for n == 0 {

@@ -98,6 +98,16 @@ func (s *slots) hand() {
 	s.handed++
 }
 
+// wanted returns how many more messages the application would take now.
+func (s *slots) wanted() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.streams > 0 {
+		return maxCreditCount
+	}
+	return s.asked
+}
+
 // overfull reports whether there are more messages than slots.
 func (s *slots) overfull() bool {
 	s.mu.Lock()

@@ -134,3 +134,35 @@ func (f *fetcher) addCursors() {
 		f.schedule(c)
 	}
 }
+
+// Refresh makes the Producer use added partitions now, instead of within ten seconds. It costs a round trip, except on a
+// spread topic, whose keys never move.
+func (p *Producer) Refresh(ctx context.Context) error {
+	if p.spread != nil {
+		return nil
+	}
+	s := p.sessions[0]
+	err := p.grown.refresh(ctx, s.client, p.topic)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.addPartitions()
+	return err
+}
+
+// Refresh is like Producer.Refresh.
+func (p *TxProducer) Refresh(ctx context.Context) error {
+	r, plain := p.sessions.(*plainTxRouter)
+	if !plain {
+		return nil
+	}
+	s := r.all[0]
+	return s.grown.refresh(ctx, s.client, s.topic)
+}
+
+func (n *partitionCount) refresh(ctx context.Context, c *Client, t Topic) error {
+	now, err := c.lookUpLocal(ctx, t.Name)
+	if err == nil && now.ID == t.ID {
+		n.raise(now.Partitions)
+	}
+	return err
+}

@@ -30,6 +30,7 @@ type member struct {
 	slots  *slots
 	seat   *seat // nil unless the group is shared
 
+	hosting    *hosting    // nil without WithGateway
 	detachment *detachment // nil without ContinueWithoutLeader
 	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; the session sets it under mu
 
@@ -61,6 +62,7 @@ type member struct {
 	dispatch  dispatcher
 	lease     leaseTerms
 	renewals  renewalQueue
+	resume    resumption
 	handovers handovers
 	callbacks callbacks
 	arena     messageArena
@@ -86,6 +88,7 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *s
 	}
 	mb.acks = ackStream{log: log, out: &mb.sub.out, topicID: t.ID, lost: lostAcks{}}
 	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu
+	mb.hosting, mb.resume.mb = newHosting(mb), mb
 	mb.lease.assume(opts.Lease)
 	mb.markJoined = sync.OnceFunc(func() { close(mb.joined) })
 	mb.abandoned, mb.abandon = context.WithCancel(context.Background())
@@ -97,6 +100,7 @@ func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 	mb.detachment = newDetachment(mb, reads)
 	mb.sub.out.Init(&mb.mu, mb.credit.fill)
 	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
+	mb.credit.hosting, mb.credit.resumption = mb.hosting, &mb.resume
 	if mb.cancel, mb.done, err = mb.client.link.Start(mb); err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func (mb *member) finishLocked(a ackRequest) error {
 
 // sendAck sends an ACK or NACK in a frame of its own and queues it for its response.
 func (mb *member) sendAck(a ackRequest) {
-	if mb.detachment.takes(&a) {
+	if mb.detachment.takes(&a) || mb.resume.parks(&a) {
 		return
 	}
 	if mb.sub.leaveSent {
@@ -64,6 +64,7 @@ func (mb *member) sendAck(a ackRequest) {
 func (mb *member) release(m *Message) {
 	mb.sendAck(ackRequest{m: m, op: protocol.OpNack, release: true})
 	mb.end(m, false)
+	mb.hosting.startReturning()
 }
 
 func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
@@ -73,7 +74,9 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 	for range max(mb.acks.inflight.Front().ranged, 1) {
 		a := mb.acks.inflight.Take()
 		mb.acks.settle(&a, refusal)
-		if a.m != nil && refusal != nil && refusal.Code == protocol.CodeUnknownDelivery {
+		if a.flags&protocol.AckFlagResume != 0 {
+			mb.resume.onResponse(&a, refusal)
+		} else if a.m != nil && refusal != nil && refusal.Code == protocol.CodeUnknownDelivery {
 			mb.onExpired(&a)
 		}
 		if a.renews() {
@@ -93,7 +96,9 @@ var errSomeUnknown = &Error{Code: protocol.CodeUnknownDelivery, RequestOp: proto
 
 // gathers reports whether the ACK of m may join a range. The response to a range does not say which delivery had ended,
 // which leaseTerms.learn needs, so a message that was held for more than a tick gets its own ACK.
-func (mb *member) gathers(m *Message) bool { return mb.acks.ranges && mb.tick-m.renewed <= 1 }
+func (mb *member) gathers(m *Message) bool {
+	return mb.acks.ranges && mb.tick-m.renewed <= 1 && !mb.resume.suspended()
+}
 
 // ack acknowledges m with nobody waiting for the response.
 func (mb *member) ack(m *Message) {

@@ -149,6 +149,7 @@ func (mb *member) onTick() (waits bool) {
 		mb.renewLeases(part)
 		mb.settleRevoke(part)
 	}
+	mb.hosting.tick()
 	mb.checkUnsettled()
 	mb.suspendIfHung()
 	return mb.sub.heartbeats > 0 || mb.acks.inflight.Len() > 0

@@ -39,10 +39,12 @@ const (
 // creditAccount counts what the broker may still send, and the cost of finished messages that has not been returned
 // yet. The member's lock guards it.
 type creditAccount struct {
-	sub      *subscription
-	opts     *ConsumerOptions
-	seat     *seat       // nil unless the group is shared
-	prefetch *prefetcher // nil until a backlog is referred
+	sub        *subscription
+	opts       *ConsumerOptions
+	seat       *seat       // nil unless the group is shared
+	prefetch   *prefetcher // nil until a backlog is referred
+	hosting    *hosting    // nil without WithGateway
+	resumption *resumption
 
 	pulling     bool // a PULL is in flight
 	windowCount int
@@ -83,6 +85,9 @@ func (a *creditAccount) init(mu *sync.Mutex, sub *subscription, opts *ConsumerOp
 func (a *creditAccount) reset() {
 	a.moreCount, a.moreBytes, a.sent = 0, 0, container.Deque[creditSent]{}
 	a.stale, a.pulling = false, false
+	if a.hosting != nil {
+		a.windowCount = a.opts.CreditCount
+	}
 	if a.seat != nil {
 		a.windowCount, a.open = 0, false
 		a.moreCount = 2 * a.opts.SharedCreditCount // sent before the broker saw that the window shrank
@@ -90,12 +95,23 @@ func (a *creditAccount) reset() {
 	a.refill()
 }
 
+// startOnDemand follows reset if hosting sizes the window. count and bytes are those of the SUB.
+func (a *creditAccount) startOnDemand(count, bytes int) {
+	a.windowCount, a.windowBytes, a.moreCount = count, bytes, 2*a.opts.CreditCount+protocol.MaxBatchCount
+	a.refill()
+	a.flush()
+}
+
 // fit makes the window in a shared group match the free slots, and reports whether credit is to be returned.
 //
 // A broker without protocol.FeatureLeases cannot resize a window. It gets the whole one, no credit back while no slot
 // is free, and an empty one when the application stops.
 func (a *creditAccount) fit() bool {
+	if a.resumption.pending > 0 {
+		return false
+	}
 	count, stopped := a.seat.window()
+	count = max(count-len(a.resumption.carried), 0)
 	switch {
 	case !a.open && count > 0:
 		if a.open, a.windowCount = true, count; !a.sub.leases {
@@ -162,7 +178,7 @@ func (a *creditAccount) add(count, bytes int, p pace) {
 	a.count += count
 	a.bytes += bytes
 	switch {
-	case a.seat != nil, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes,
+	case a.seat != nil, a.hosting != nil, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes,
 		p == paceMessage && a.count >= creditBatchCount,
 		(p == paceMessage || p == paceBacklog) && a.bytes >= creditBatchBytes,
 		(p == paceBacklog || p == paceRun) && (4*a.count >= a.windowCount || 4*a.bytes >= a.windowBytes):
@@ -203,6 +219,11 @@ func (a *creditAccount) resume() {
 // maxAcksInFlight until half of those have responses: more messages would only lengthen that queue.
 func (a *creditAccount) flush() {
 	a.due = false
+	if a.hosting.onDemand() {
+		if count := a.hosting.window(); count != a.windowCount {
+			a.resize(count)
+		}
+	}
 	if a.seat != nil && !a.fit() || a.sub.acks.retrying >= a.windowCount {
 		return
 	}

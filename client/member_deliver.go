@@ -27,6 +27,9 @@ func (mb *member) onMessage(m *protocol.Msg) error {
 func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	d := delivery{partition: b.Partition, attempt: b.Attempt, id: b.DeliveryID, ownershipEpoch: b.OwnershipEpoch}
 	s := batch.Scanner{Keep: mb.arena.bytes.keep, Owner: from}
+	if mb.hosting != nil {
+		s.Keep = nil // it copies each message
+	}
 	s.Reset(b.Records)
 	defer s.Close()
 	n, least := uint32(0), mb.expectRuns(&d)
@@ -70,6 +73,10 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 			delete(part.expiredAfter, m.Sequence)
 			mb.lease.learn(held)
 		}
+	}
+	if mb.hosting != nil {
+		mb.enqueue(part, d, mb.hosting.newMessage(m), m.Size)
+		return nil
 	}
 	msg := carve(&mb.arena.messages) // set field by field, to avoid the write barriers of copying the whole struct
 	mb.arena.setContent(msg, m)
@@ -154,8 +161,9 @@ func (mb *member) end(m *Message, done bool) {
 	if m.ended.Load() {
 		return
 	}
+	carried := mb.resume.carries(m)
 	mb.retire(m, done)
-	if mb.sub.connected {
+	if mb.sub.connected && !carried {
 		mb.credit.add(m.count(), int(m.cost), mb.credit.pace(m.part, m.count()))
 	}
 }
@@ -173,4 +181,10 @@ func (mb *member) retire(m *Message, done bool) {
 		mb.seat.ended(m)
 	}
 	mb.detachment.ended(m)
+	mb.hosting.ended(m)
+	if mb.resume.carries(m) {
+		if delete(mb.resume.carried, m); mb.sub.connected {
+			mb.credit.flushSoon() // its slot joins the window
+		}
+	}
 }

@@ -105,6 +105,7 @@ func (d *detachment) detach(at *readLink) error {
 	if m == nil {
 		return errLeft
 	}
+	m.Flags &^= protocol.SubFlagHosted | protocol.SubFlagResume
 	m.Flags |= protocol.SubFlagBatches | protocol.SubFlagFollower
 	payload, err := at.RoundTrip(protocol.OpSub, m.AppendFrame(nil))
 	var result protocol.UnsettledResult
@@ -136,7 +137,7 @@ func (d *detachment) attach() {
 		return
 	}
 	mb := d.mb
-	mb.disconnect()
+	mb.disconnect(func() bool { return false })
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	d.backlog = nil

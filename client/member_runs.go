@@ -70,7 +70,7 @@ func (mb *member) splitFront(l *lane, m *Message, batch []*Message) int {
 // RunBatch. A shared group counts slots, and ParallelKeys chooses lanes, for each message.
 func (mb *member) expectRuns(d *delivery) (least int) {
 	switch in := mb.dispatch.inbox; {
-	case mb.dispatch.shared || mb.dispatch.lanes > 1 || d.attempt != 1:
+	case mb.dispatch.shared || mb.dispatch.lanes > 1 || d.attempt != 1 || mb.hosting != nil:
 		return math.MaxInt
 	case in.borrowers.Load() == 0:
 		return minOwnedRun

@@ -39,11 +39,11 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 			mb.mu.Unlock()
 		}
 	})
-	err = mb.read(l)
+	err = mb.read(ctx, l)
 	ticker.stop()
 	l.Close()
 	mb.stopPrefetching()
-	mb.disconnect()
+	mb.disconnect(func() bool { return mb.resume.follows(l, err) })
 	<-written
 	if errors.Is(err, link.ErrReconnect) {
 		mb.forgetMember()
@@ -57,6 +57,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 	settings := mb.opts.GroupSettings
 	batched := l.Broker.Features.Has(protocol.FeatureDeliver)
 	leases := batched && l.Broker.Features.Has(protocol.FeatureLeases)
+	resumes := leases && l.Broker.Features.Has(protocol.FeatureResume)
 	for {
 		m := mb.subRequest(settings)
 		if m == nil {
@@ -71,7 +72,16 @@ func (mb *member) subscribe(l *link.Conn) error {
 		if leases && mb.opts.Proxy {
 			m.Flags |= protocol.SubFlagProxy
 		}
-		if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) && mb.client.options.reads != ReadLeader {
+		if !resumes {
+			m.Flags &^= protocol.SubFlagHosted | protocol.SubFlagResume
+		}
+		if leases && mb.hosting != nil && m.Flags&protocol.SubFlagShared == 0 {
+			m.CreditCount, m.CreditBytes = 1, max(m.CreditBytes, largestMessage) // see hosting.window
+		}
+		if batched && mb.hosting != nil {
+			m.Flags |= protocol.SubFlagPlain // so that a frame's length tells the memory that it needs
+		} else if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) &&
+			mb.client.options.reads != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
 			if l.Broker.Features.Has(protocol.FeatureNackDetails) {
 				m.Flags |= protocol.SubFlagRefsSkipRedriven
@@ -112,8 +122,15 @@ func (mb *member) subscribe(l *link.Conn) error {
 			mb.lease.assume(mb.opts.Lease)
 		}
 		mb.lease.reported = leases
+		if mb.resume.offered = resumes; !resumes {
+			mb.resume.abandon()
+		}
 		mb.sub.join(&r, leases)
 		mb.credit.reset()
+		if mb.hosting.onDemand() {
+			mb.credit.startOnDemand(int(m.CreditCount), int(m.CreditBytes))
+		}
+		mb.resume.resume()
 		mb.changed.Broadcast() // Close may wait for a connection
 		if mb.opts.Broadcast && !mb.sub.closing {
 			clear(mb.acks.lost) // the broker reports no floor for a broadcast member, so they would stay lost forever
@@ -157,6 +174,12 @@ func (mb *member) subRequest(settings []byte) *protocol.Sub {
 	if mb.share.consumerID != 0 {
 		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, mb.share.consumerID
 	}
+	if mb.hosting != nil {
+		m.Flags, m.CreditCount = m.Flags|protocol.SubFlagHosted, uint16(mb.opts.CreditCount)
+	}
+	if mb.resume.suspended() {
+		m.Flags |= protocol.SubFlagResume
+	}
 	if !mb.opts.Pull {
 		m.Flags |= protocol.SubFlagStream
 	}
@@ -188,6 +211,7 @@ func (mb *member) forgetMember() {
 // dropMembership marks every partition as lost.
 func (mb *member) dropMembership() {
 	mb.sub.memberID = 0
+	mb.resume.abandon()
 	for _, part := range mb.parts {
 		part.owned = false
 	}
@@ -195,18 +219,29 @@ func (mb *member) dropMembership() {
 	mb.changed.Broadcast()
 }
 
-// disconnect ends every delivery, because delivery ids and credit belong to the connection. The broker redelivers what
-// was not acknowledged.
-func (mb *member) disconnect() {
+// disconnect ends the deliveries, and the broker redelivers what was not acknowledged. If resumable, which is called
+// under the lock, reports true, the started ones are kept for the next leader.
+func (mb *member) disconnect(resumable func() bool) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.sub.connected = false
 	mb.sub.out.Halt()
+	if mb.resume.carried, mb.resume.pending = nil, 0; resumable() {
+		mb.resume.suspend()
+	}
+	if mb.hosting != nil {
+		mb.hosting.returning = false
+	}
 	for _, part := range mb.parts {
-		for m := part.head; m != nil; m = m.next {
-			m.cut = true
+		for m := part.head; m != nil; {
+			next := m.next
+			if !mb.resume.carries(m) {
+				m.cut = true
+				mb.end(m, false)
+			}
+			m = next
 		}
-		mb.clear(part)
+		part.dropEnded()
 		part.setRevoke(nil)
 		part.rejects, part.expiredAfter = 0, nil
 	}
@@ -220,10 +255,15 @@ func (mb *member) disconnect() {
 }
 
 // read handles frames until the connection breaks. The lock is taken once per batch of received frames.
-func (mb *member) read(l *link.Conn) error {
+func (mb *member) read(ctx context.Context, l *link.Conn) error {
 	for {
+		reserved, err := mb.hosting.reserve(ctx, l)
+		if err != nil {
+			return err
+		}
 		op, payload, err := l.Next()
 		if err != nil {
+			mb.hosting.unreserve(reserved)
 			return err
 		}
 		mb.mu.Lock()
@@ -235,7 +275,9 @@ func (mb *member) read(l *link.Conn) error {
 				break
 			}
 		}
+		mb.hosting.advance()
 		mb.mu.Unlock()
+		mb.hosting.unreserve(reserved)
 		if err != nil {
 			return err
 		}
@@ -399,6 +441,7 @@ func (mb *member) Ended(err error) {
 		mb.dispatch.inbox.end(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
 	}
 	mb.stopLocked()
+	mb.resume.abandon()
 	mb.callbacks.revokeAll(mb.parts, true)
 	if mb.seat != nil {
 		mb.seat.close()

@@ -22,6 +22,9 @@ type NackOptions struct {
 	// Error says what went wrong. The first KiB of a message's last one is shown by Trace and stored with its dead
 	// letter. Brokers below feature level 3 discard it.
 	Error string
+	// Lost is for gateways. It says that the worker vanished, or with NackRetryNow that it ran out of time. Another of
+	// its messages may be the cause, so the last attempt is delivered alone. It excludes Delay and NackReject.
+	Lost bool
 }
 
 var errNoNackDelay = fmt.Errorf("%w: it takes no delay with a NACK", ErrBrokerTooOld)
@@ -62,6 +65,7 @@ func (e *retryAfter) Error() string {
 type nackDetails struct {
 	delayMs uint32
 	text    string
+	lost    bool
 }
 
 // addTo sets the fields in a frame. d may be nil.
@@ -71,6 +75,9 @@ func (d *nackDetails) addTo(m *protocol.Nack) {
 	}
 	if m.DelayMs = d.delayMs; d.delayMs > 0 {
 		m.Flags |= protocol.NackFlagDelay
+	}
+	if d.lost {
+		m.Flags |= protocol.NackFlagLost
 	}
 	if m.Error = d.text; d.text != "" {
 		m.Flags |= protocol.NackFlagError
@@ -83,18 +90,23 @@ func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
 		return fmt.Errorf("client: unknown reason %d for a NACK", opts.Reason)
 	case opts.Delay < 0 || opts.Delay > MaxNackDelay:
 		return fmt.Errorf("client: the delay of a NACK is %v: use 0 to %v", opts.Delay, MaxNackDelay)
+	case opts.Lost && (opts.Delay > 0 || opts.Reason == protocol.NackReject):
+		return errors.New("client: a NACK for a lost worker takes neither a delay nor the reason NackReject")
 	case opts.Delay > 0 && opts.Reason != protocol.NackRetryLater:
 		return errors.New("client: a NACK with a delay needs the reason NackRetryLater")
 	}
 	a := ackRequest{m: m, op: protocol.OpNack, reason: opts.Reason, waiter: waiter}
-	if opts.Delay > 0 || opts.Error != "" {
+	if opts.Delay > 0 || opts.Error != "" || opts.Lost {
 		ms := (opts.Delay + time.Millisecond - 1) / time.Millisecond
-		a.details = &nackDetails{uint32(ms), protocol.CleanNackError(opts.Error)}
+		a.details = &nackDetails{delayMs: uint32(ms), text: protocol.CleanNackError(opts.Error)}
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	if opts.Delay > 0 && !mb.acks.details && !m.ended.Load() && !mb.detachment.active() {
 		return errNoNackDelay
+	}
+	if opts.Lost {
+		a.details.lost = mb.resume.offered
 	}
 	return mb.finishLocked(a)
 }

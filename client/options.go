@@ -17,8 +17,9 @@ import (
 
 // config is what the Options set.
 type config struct {
-	link  link.Config
-	reads ReadPreference
+	link    link.Config
+	reads   ReadPreference
+	gateway MemoryLimit // nil without WithGateway
 }
 
 // problems collects everything that is wrong with some options.
@@ -146,6 +147,9 @@ type ProducerOptions struct {
 	// Murmur2 routes keys as Kafka's Java client and franz-go do, for topics that Kafka producers also write. Route
 	// overrides it.
 	Murmur2 bool
+	// FailFast ends a publish with ErrNotStored when a quota or a full disk refuses it, instead of retrying. Those that
+	// wait behind it in its partition fail too. It has no effect with Plain.
+	FailFast bool
 }
 
 func (o *ProducerOptions) setDefaults() error {

@@ -144,6 +144,7 @@ type partition struct {
 	since      time.Time // of the first failure without a final answer behind it
 	shunned    time.Time // when the broker has said that it can't take anything
 	last       error
+	refusal    error // with FailFast: why what is held fails once nothing is in flight
 }
 
 // entry is an unanswered PUB or PUB_BATCH.
@@ -264,6 +265,10 @@ func (s *producerSession) settle(part *partition) {
 	if !part.holding || part.inflight > 0 || part.resending {
 		return
 	}
+	if part.refusal != nil {
+		s.failRefused(part)
+		return
+	}
 	if !part.pause {
 		s.resend(part)
 		return
@@ -290,7 +295,7 @@ func (s *producerSession) settle(part *partition) {
 func (s *producerSession) giveUp(part *partition, cause error) {
 	s.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", s.topic.Name, part.global, ErrDeliveryTimeout, cause))
 	part.renew = !s.opts.Plain
-	part.failures, part.since, part.last = 0, time.Time{}, nil
+	part.failures, part.since, part.last, part.refusal = 0, time.Time{}, nil, nil
 	s.stuck = false // whoever has sent them knows
 	s.resend(part)
 }
@@ -657,6 +662,9 @@ func (s *producerSession) refused(refusal *protocol.Error) error {
 	}
 	switch {
 	case code.Retriable():
+		if s.opts.FailFast && !s.opts.Plain && refusesAdmission(code) && !e.again && part.held.Len() == 0 {
+			part.refusal = refusal
+		}
 		s.fail(part, refusal)
 		part.holding, part.pause = true, true
 		s.hold(e)

@@ -192,7 +192,8 @@ func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 		result, err := call.result, call.err
 		// The broker offers a feature level a moment before it has committed it.
 		code, _ := protocol.CodeOf(err)
-		if err == nil || !code.Retriable() && code != protocol.CodeFeatureNotEnabled {
+		final := s.client.options.gateway != nil && call.op == protocol.OpTxPrepare && refusesAdmission(code)
+		if err == nil || final || !code.Retriable() && code != protocol.CodeFeatureNotEnabled {
 			if cap(call.frame) <= link.ChunkSize {
 				txCalls.Put(call)
 			}

@@ -11,7 +11,7 @@ import (
 const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch | protocol.FeatureQuery | protocol.FeatureTransactions |
 	protocol.FeatureRoutes | protocol.FeatureBackup | protocol.FeatureLeases | protocol.FeatureTxAnswers |
 	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails |
-	protocol.FeatureIdentify
+	protocol.FeatureIdentify | protocol.FeatureResume
 
 // identity is what a broker tells clients when they connect. One goroutine updates it, and any may read it.
 //

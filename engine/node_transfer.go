@@ -47,6 +47,12 @@ func (n *Node) leaderHint() *hint {
 	return n.leader.Load()
 }
 
+// redirectTo starts sending clients to the target of a transfer, or stops with nil.
+func (n *Node) redirectTo(target *hint) {
+	n.reads.shared.HandingOver.Store(target != nil)
+	n.transfer.redirect.Store(target)
+}
+
 // requestTransfer takes a TRANSFER request. Any goroutine.
 func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
 	var m protocol.Transfer
@@ -83,10 +89,12 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 // stepTransfer advances this node's part in a transfer, on either side, and reports whether it must be called again without delay.
 func (n *Node) stepTransfer() (urgent bool) {
 	t, now := &n.transfer, n.now()
-	n.early.hold(n, n.machine.Nominated(now) && n.serving.Load() == nil)
+	takingOver := n.machine.Nominated(now) && n.serving.Load() == nil
+	n.reads.shared.TakingOver.Store(takingOver)
+	n.early.hold(n, takingOver)
 	if t.to == 0 {
 		if t.redirect.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
-			t.redirect.Store(nil)
+			n.redirectTo(nil)
 		}
 		return false
 	}
@@ -95,7 +103,7 @@ func (n *Node) stepTransfer() (urgent bool) {
 	case epoch != t.epoch || !n.machine.Serving(now) || n.shutdown.begun():
 		n.abortTransfer(notLeading(nil))
 	case t.draining == nil && err == nil:
-		t.redirect.Store(n.nodes[t.to])
+		n.redirectTo(n.nodes[t.to])
 		t.draining, t.deadline = n.serving.Swap(nil), now+resignFor
 	case t.draining != nil && (err != nil || now >= t.deadline || flushed && t.draining.shards.Settled()):
 		n.finishTransfer()
@@ -123,7 +131,7 @@ func (n *Node) abortTransfer(why *port.Refusal) {
 	if leader, epoch := n.machine.Leader(); t.draining != nil && leader == n.opts.Self && epoch == t.epoch {
 		n.serving.Store(n.engine.Load())
 	}
-	t.redirect.Store(nil)
+	n.redirectTo(nil)
 	n.machine.Nominate(n.now(), 0)
 	refuseTransfer(t.client, t.req, why)
 	t.to, t.client, t.draining = 0, nil, nil

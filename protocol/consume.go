@@ -39,7 +39,9 @@ func (m *Ack) Decode(payload []byte) error {
 	m.DeliveryID = be.Uint64(h[14:])
 	m.OwnershipEpoch = be.Uint64(h[22:])
 	m.Flags = be.Uint16(h[30:])
-	r.checkFlags(m.Flags, ackFlags, "flags", 30)
+	if m.Flags != AckFlagProgress|AckFlagResume {
+		r.checkFlags(m.Flags, ackFlags, "flags", 30)
+	}
 	return r.end()
 }
 

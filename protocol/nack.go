@@ -21,7 +21,7 @@ const (
 	// NackFlagError says that error_len u16 and error come last: why the attempt failed, for people to read.
 	NackFlagError uint16 = 1 << 2
 
-	nackFlags = NackFlagRelease | NackFlagDelay | NackFlagError
+	nackFlags = NackFlagRelease | NackFlagDelay | NackFlagError | NackFlagLost
 )
 
 // Limits of a NACK.
@@ -71,7 +71,9 @@ func (m *Nack) decodeDetails(r *reader) {
 	m.DelayMs, m.Error = 0, ""
 	switch {
 	case m.Flags&NackFlagRelease != 0 && m.Flags != NackFlagRelease:
-		r.fail("flags", r.off-2, "sets RELEASE with DELAY or ERROR")
+		r.fail("flags", r.off-2, "sets RELEASE with another flag")
+	case m.Flags&NackFlagLost != 0 && (m.Flags&NackFlagDelay != 0 || m.Reason == NackReject):
+		r.fail("flags", r.off-2, "sets LOST with DELAY or reason 2")
 	case m.Flags&NackFlagDelay != 0 && m.Reason != NackRetryLater:
 		r.fail("flags", r.off-2, "sets DELAY, which needs reason 0")
 	}

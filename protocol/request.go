@@ -206,11 +206,12 @@ func (m *Pub) Decode(payload []byte) error {
 func (m *Pub) Durability() Durability { return Durability(m.Flags & PubFlagDurability) }
 
 const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain | SubFlagFollower | SubFlagRefs |
-	SubFlagShared | SubFlagConsumerID | SubFlagLeases | SubFlagProxy | SubFlagRefsSkipRedriven
+	SubFlagShared | SubFlagConsumerID | SubFlagLeases | SubFlagProxy | SubFlagRefsSkipRedriven |
+	SubFlagHosted | SubFlagResume
 
 // subFlagsOfBatches are the flags that need SubFlagBatches.
 const subFlagsOfBatches = SubFlagFollower | SubFlagRefs | SubFlagShared | SubFlagConsumerID |
-	SubFlagLeases | SubFlagProxy | SubFlagRefsSkipRedriven
+	SubFlagLeases | SubFlagProxy | SubFlagRefsSkipRedriven | SubFlagHosted | SubFlagResume
 
 // AppendFrame appends the whole SUB frame, with MemberID if Flags has SubFlagRejoin and Settings if it has
 // SubFlagSettings. Group has 1 to MaxGroupLen bytes, Settings at most 65 535.

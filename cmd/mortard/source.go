@@ -88,6 +88,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	if srv := s.kafka.Load(); srv != nil {
 		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)
 	}
+	snap.Network = append(snap.Network, gatewayCounters()...)
 	if srv := s.rocketMQ.Load(); srv != nil {
 		snap.Network = append(snap.Network, rocketMQCounters(srv.Stats())...)
 	}

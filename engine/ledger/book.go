@@ -8,6 +8,9 @@ import (
 
 // Book holds the cursors of the partitions of one journal, and its keyed tables.
 type Book struct {
+	// Hosted, if set, reports whether a member is a gateway, whose expired leases use no attempt.
+	Hosted func(group uint16, member uint64) bool
+
 	clock
 	cursors map[Key]*Cursor
 	groups  map[uint16]int // how many there are of each group

@@ -599,7 +599,7 @@ func (c *Cursor) expire(now time.Duration) {
 	if c.win.counts[leased] > 0 && c.Recorded() {
 		l := c.win.leases(c.win.tail, math.MaxUint64, now)
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
-			c.fail(pos, ReasonExpired, backoff, now)
+			CustodyOf(c).expire(pos, now)
 		}
 		c.lease = c.win.earliest()
 	}

@@ -43,8 +43,10 @@ func TestCluster_AFollowerRelaysAndHoldsSendsThroughAnElection(t *testing.T) {
 		t.Errorf("the send has the offset %d", r.Offset)
 	}
 	want(t, two.end(transaction, commit), pb.Code_OK)
-	want(t, one.ack(held), pb.Code_INVALID_RECEIPT_HANDLE)
-	for _, body := range []string{"before", "during", "prepared"} {
+	if one.ack(held).Code != pb.Code_OK { // a receipt does not outlast a very slow election
+		want(t, one.ack(one.expect("before", 1)), pb.Code_OK)
+	}
+	for _, body := range []string{"during", "prepared"} {
 		want(t, one.ack(one.expect(body, 1)), pb.Code_OK)
 	}
 

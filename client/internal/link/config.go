@@ -22,6 +22,7 @@ type Config struct {
 	BackoffMax  time.Duration
 	Dial        func(ctx context.Context, network, addr string) (net.Conn, error)
 	TLS         *tls.Config // nil for plain TCP
+	Lean        bool        // connections keep only small buffers; see leanBuffer
 	LocalShares bool        // the broker is to treat its shares of spread topics as plain topics
 	ClusterID   [16]byte    // the only one to accept; zero for any
 	DefaultPort string      // suggested when an address turns out to be an admin port

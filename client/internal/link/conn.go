@@ -30,6 +30,7 @@ type Conn struct {
 	Broker      protocol.ConnectResult // zero on version 1
 	Silence     time.Duration          // the timeout of each read
 	buf         []byte
+	lean        bool         // see Config
 	start, end  int          // the unread bytes in buf
 	receivedAt  atomic.Int64 // time of the last receive, in Unix nanoseconds
 	sentAt      atomic.Int64 // time of the first send after that; older if there was none
@@ -133,10 +134,10 @@ func (c *Conn) fill() error {
 		need = total
 	}
 	switch {
+	case c.lean && len(c.buf) != max(need, leanBuffer):
+		c.resize(max(need, leanBuffer))
 	case need > len(c.buf):
-		larger := make([]byte, bufferFor(need))
-		c.end = copy(larger, c.buf[c.start:c.end])
-		c.buf, c.start = larger, 0
+		c.resize(max(bufferFor(need), readBuffer))
 	case c.start == c.end && len(c.buf) > keepBuffer:
 		c.buf, c.start, c.end = make([]byte, readBuffer), 0, 0
 	case c.start > 0:

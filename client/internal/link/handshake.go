@@ -63,7 +63,7 @@ func connect(
 	if err != nil {
 		return nil, err
 	}
-	conn := &Conn{nc: nc, Addr: addr, Silence: timeout, buf: make([]byte, readBuffer), defaultPort: cfg.DefaultPort}
+	conn := &Conn{nc: nc, Addr: addr, Silence: timeout, lean: cfg.Lean, defaultPort: cfg.DefaultPort}
 	defer context.AfterFunc(ctx, conn.Close)()
 	request := protocol.Connect{Version: version, Token: token}
 	if cfg.LocalShares && version == protocol.WireVersion2 {

@@ -5,6 +5,7 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
@@ -48,6 +49,8 @@ type Outbox struct {
 	// fill appends frames that the session has been batching. The writer calls it under the lock after RequestFill.
 	fill    func()
 	fillDue bool
+
+	small atomic.Bool // its connections are lean
 }
 
 // Init sets the session's lock and its fill function, which may be nil if RequestFill is never called.
@@ -100,7 +103,7 @@ type OutboxStats struct {
 }
 
 func (o *Outbox) take(n int) *Chunk {
-	if n > ChunkSize {
+	if n > o.chunkSize() {
 		return &Chunk{Buf: make([]byte, 0, n)}
 	}
 	if last := len(o.free) - 1; last >= 0 {
@@ -108,7 +111,7 @@ func (o *Outbox) take(n int) *Chunk {
 		o.free = o.free[:last]
 		return c
 	}
-	return &Chunk{Buf: make([]byte, 0, ChunkSize)}
+	return &Chunk{Buf: make([]byte, 0, o.chunkSize())}
 }
 
 // Release drops a reference.
@@ -122,7 +125,7 @@ func (o *Outbox) recycle(c *Chunk) {
 	if c.refs != 0 || c == o.cur || c.written != len(c.Buf) {
 		return
 	}
-	if cap(c.Buf) == ChunkSize && len(o.free) < maxFreeChunks {
+	if cap(c.Buf) == o.chunkSize() && len(o.free) < maxFreeChunks && (!o.lean() || len(o.free) == 0) {
 		c.Buf, c.written = c.Buf[:0], 0
 		o.free = append(o.free, c)
 	}
@@ -209,6 +212,7 @@ func (o *Outbox) write(w io.Writer) error {
 			taken[i] = nil
 		}
 		clear(whole)
+		o.dropLargeChunk()
 		if err != nil {
 			return err
 		}
@@ -219,6 +223,7 @@ func (o *Outbox) write(w io.Writer) error {
 // written is closed when the goroutine has ended.
 func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
 	o.conn = conn
+	o.small.Store(conn.lean)
 	written = make(chan struct{})
 	conn.check.send = func(frame []byte) {
 		o.mu.Lock()

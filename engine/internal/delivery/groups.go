@@ -37,6 +37,7 @@ type groupDelivery struct {
 	owners map[uint64]*consumer
 	// members are the open subscriptions, by member.
 	members map[uint64]*consumer
+	absent  absentees
 }
 
 // readerSet are the readers, one for each partition of the topic, that the members of a group share; in a broadcast group,
@@ -138,6 +139,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 	if m.Settings.Shared {
 		g.pool = &pool{ready: make([]readyList, len(s.loops))}
 	}
+	g.absent.expect(m, s.cfg.Replica, s.loops[0].real)
 	s.groups[m.ID] = g
 	if !g.broadcast {
 		s.openSet(g, 0, m.Policy, m.Added)

@@ -110,6 +110,7 @@ func (s *Service) Recovered() {
 				l.book.Forget(cur) // its group or member is gone, and the broker died before the ledger knew
 			}
 		}
+		l.book.Hosted = s.groups.hosted
 		l.book.Restore(d.now, d.wallMs, &l.fx)
 		d.effects(l)
 		if err := d.txns.Restore(); err != nil {

@@ -23,6 +23,8 @@ type Replica struct {
 
 	// Replaceable: another node can be expected to serve what is damaged here.
 	Replaceable atomic.Bool
+	// HandingOver and TakingOver are the two sides of a planned leadership transfer.
+	HandingOver, TakingOver atomic.Bool
 
 	role atomic.Uint32 // protocol.NodeRole plus 1; 0: no reads
 }

@@ -134,7 +134,9 @@ func (d *Loop) onAck(r *Request) {
 		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "a shared group takes no cumulative ACK, and nothing was changed: use ACK_RANGES")
 		return
 	}
-	if rd.serves(con) {
+	if m.Flags&protocol.AckFlagResume != 0 {
+		verdict = rd.resumeLease(con, m)
+	} else if rd.serves(con) {
 		verdict = rd.cur.Ack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, progress, cumulative, d.now)
 	}
 	since := uint64(0)
@@ -203,6 +205,9 @@ func (d *Loop) onCredit(r *Request) {
 	switch m.Mode {
 	case protocol.CreditSet:
 		count, bytes = con.credit.set(m.Count, m.Bytes)
+		if con.pool != nil {
+			con.group.absent.arrived(con.sub.Member)
+		}
 	case protocol.CreditAdd:
 		count, bytes = con.credit.add(m.Count, m.Bytes)
 	case protocol.CreditResize:

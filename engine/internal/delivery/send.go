@@ -226,6 +226,9 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 	if rd.draining || rd.group.paused || rd.loop.ledger.err != nil {
 		return stopEmpty
 	}
+	if rd.group.opts.ByKey && rd.awaitsHandover() {
+		return stopEmpty
+	}
 	floor := *budget - partitionBytes
 	if next := con.ready.head; next != nil && next.loop != d {
 		floor = *budget - handoffBytes

@@ -20,8 +20,8 @@ type Subscription struct {
 	Refs bool
 	// RefsSkipRedriven: the consumer leaves redriven messages of such a backlog to the leader.
 	RefsSkipRedriven bool
-	// Leases and Proxy are the SUB flags of those names.
-	Leases, Proxy bool
+	// Leases, Proxy, Hosted and Resume are the SUB flags of those names.
+	Leases, Proxy, Hosted, Resume bool
 	// WindowCount and WindowBytes are the initial credit window.
 	WindowCount uint32
 	WindowBytes uint64
@@ -74,6 +74,9 @@ func (s *Service) OpenSub(sub *Subscription) {
 		return
 	}
 	g.members[sub.Member], sub.consumer.proxy = sub.consumer, sub.Proxy
+	if !sub.Resume {
+		g.absent.arrived(sub.Member)
+	}
 	if sub.consumer.set = g.set(sub.Member); g.pool != nil {
 		s.joinPool(sub.consumer)
 	}
@@ -93,7 +96,7 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 		rd.loop.detach(rd, graceful)
 	}
 	if con.pool != nil {
-		s.leavePool(con, graceful)
+		s.leavePool(con, graceful || sub.Hosted)
 	}
 	con.sub = nil
 	for _, d := range s.loops {
@@ -149,7 +152,7 @@ func (d *Loop) detach(rd *reader, graceful bool) {
 	if con == nil {
 		return
 	}
-	if graceful || rd.group.broadcast || d.s.excuses(rd) {
+	if graceful || con.sub.Hosted || rd.group.broadcast || d.s.excuses(rd) {
 		rd.cur.Return()
 	} else {
 		rd.cur.Lost(d.now)
@@ -174,7 +177,7 @@ func (d *Loop) detach(rd *reader, graceful bool) {
 // excuses reports whether a lost connection costs a reader's messages no attempt. A broker that stops, has no quorum or
 // has just been paused is the likely cause, and a cursor that is being moved records nothing.
 func (s *Service) excuses(rd *reader) bool {
-	return s.stopping.Load() || s.cfg.Clock.stoodStill() || !rd.cur.Recorded()
+	return s.stopping.Load() || s.cfg.Replica.handsOver() || s.cfg.Clock.stoodStill() || !rd.cur.Recorded()
 }
 
 // wake notes that a partition may have something to deliver.

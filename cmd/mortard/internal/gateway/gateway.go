@@ -24,7 +24,13 @@ var (
 type DialFunc func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
 
 // Caller is who opens a session. A shared session keeps the address and the name of its first caller.
-type Caller struct{ User, Token, Remote, Name string }
+type Caller struct {
+	User, Token, Remote, Name string
+	// TokenSource, if set, returns the newest token of the caller's login.
+	TokenSource func(context.Context) (string, error)
+	// Dial, if set, replaces Options.Dial.
+	Dial DialFunc
+}
 
 // Options configure a Gateway.
 type Options struct {

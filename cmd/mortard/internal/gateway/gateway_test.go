@@ -25,6 +25,8 @@ type delivery struct {
 	nack  atomic.Pointer[client.NackOptions]
 }
 
+func (*delivery) DropContent() {}
+
 func (d *delivery) Progress() error {
 	if d.ended.Load() {
 		return client.ErrDeliveryEnded
@@ -87,7 +89,7 @@ func (l *listener) try(ctx context.Context, group string) (*Session[table], erro
 	return l.pool.Get(ctx, Caller{}, Key{Group: group}, func(ctx context.Context, _ *Session[table]) (table, error) {
 		select {
 		case <-time.After(time.Duration(l.election.Load())):
-			return NewReceipts[*delivery]("id.", "too late", &l.counters), nil
+			return NewReceipts[*delivery]("id.", client.NackOptions{Error: "too late"}, new(Account), &l.counters), nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

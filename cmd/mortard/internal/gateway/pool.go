@@ -11,6 +11,7 @@ import (
 
 // Key says which calls share a session. A listener leaves empty what does not matter to it.
 type Key struct {
+	// Token is the login's key, which outlasts the renewal of its token.
 	User, Token, Topic, Group, ClientID string
 	// Conn is the lifetime of the caller's connection, for a session that belongs to it.
 	Conn context.Context
@@ -35,9 +36,10 @@ func NewPool[V any](g *Gateway) *Pool[V] {
 // Session is a Client with a value that was opened on it. Its own goroutine opens and closes both, so a call that gives
 // up early does not waste the work.
 type Session[V any] struct {
-	Key    Key
-	Client *client.Client
-	Value  V
+	Key     Key
+	Client  *client.Client
+	Value   V
+	Account *Account
 
 	pool   *Pool[V]
 	opened chan struct{} // closed when Client, Value and err are set
@@ -49,7 +51,8 @@ type Session[V any] struct {
 	stop  context.CancelCauseFunc
 }
 
-// Opener makes the value of a new session, whose Client is set.
+// Opener makes the value of a new session, whose Client is set. If the value has a method Topic, like a Producer, the
+// session is also charged for the partitions.
 type Opener[V any] func(context.Context, *Session[V]) (V, error)
 
 // Get returns the session of key, and opens it if there is none. The caller must release it.
@@ -82,8 +85,13 @@ func (p *Pool[V]) acquire(who Caller, key Key, open Opener[V]) (_ *Session[V], e
 	if held, ok := g.shares.Acquire(who.User, limit); !ok {
 		return nil, g.opts.Refuse(who.User, held, limit)
 	}
-	s := &Session[V]{Key: key, pool: p, opened: make(chan struct{}), calls: 1}
+	if err := Memory.Sessions.Take(who.User, sessionBytes); err != nil {
+		g.shares.Release(who.User)
+		return nil, err
+	}
+	s := &Session[V]{Key: key, Account: &Account{user: who.User}, pool: p, opened: make(chan struct{}), calls: 1}
 	if s.stop, err = g.Go(func(ctx context.Context) { s.run(ctx, who, open) }); err != nil {
+		Memory.Sessions.Add(who.User, -sessionBytes)
 		g.shares.Release(who.User)
 		return nil, err
 	}
@@ -119,11 +127,24 @@ func (s *Session[V]) run(ctx context.Context, who Caller, open Opener[V]) {
 	g.open.Add(1)
 	defer g.open.Add(-1)
 	defer g.shares.Release(who.User)
+	charged := sessionBytes
+	defer func() { Memory.Sessions.Add(who.User, -charged) }()
+	defer s.Account.close()
 	defer s.End(nil)
+	dial := g.opts.Dial
+	if who.Dial != nil {
+		dial = who.Dial
+	}
 	opening, cancel := context.WithTimeout(ctx, g.opts.OpenTimeout)
-	if s.Client, s.err = g.opts.Dial(opening, who.Token, who.Remote, client.WithName(who.Name)); s.err == nil {
+	s.Client, s.err = dial(opening, who.Token, who.Remote, client.WithName(who.Name),
+		client.WithTokenSource(who.TokenSource), client.WithGateway(s.Account))
+	if s.err == nil {
 		defer s.Client.Close()
 		s.Value, s.err = open(opening, s)
+	}
+	if v, ok := any(s.Value).(interface{ Topic() client.Topic }); ok && s.err == nil {
+		charged += partitionBytes * int(v.Topic().Partitions)
+		Memory.Sessions.Add(who.User, charged-sessionBytes)
 	}
 	cancel()
 	if s.err != nil {

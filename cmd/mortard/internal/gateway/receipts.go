@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"sync"
@@ -13,6 +14,7 @@ import (
 
 // Delivery is the part of *client.Message that a receipt needs.
 type Delivery interface {
+	DropContent()
 	Progress() error
 	NackWith(client.NackOptions) error
 }
@@ -23,11 +25,25 @@ type ReceiptCounters struct {
 	Expired atomic.Uint64
 }
 
+// Drain waits while consumers keep finishing their messages, at most until ctx ends. A node that stops calls it after
+// its last delivery, because other consumers may overtake those whose receipts end with the node.
+func (n *ReceiptCounters) Drain(ctx context.Context) {
+	const poll, patience = 10 * time.Millisecond, time.Second
+	for held, since := n.Held.Load(), time.Now(); held > 0 && time.Since(since) < patience && ctx.Err() == nil; {
+		time.Sleep(poll)
+		if now := n.Held.Load(); now < held {
+			held, since = now, time.Now()
+		}
+	}
+}
+
 // Receipts holds one consumer's unacknowledged deliveries by handle. The Go client renews their leases, so the caller's
 // deadlines are kept here. A receipt that expires uses an attempt, so a message that kills its worker is dead-lettered.
 type Receipts[M Delivery] struct {
-	prefix, reason string
-	counters       *ReceiptCounters
+	prefix   string
+	expired  client.NackOptions
+	account  *Account
+	counters *ReceiptCounters
 
 	mu       sync.Mutex
 	byHandle map[string]*receipt[M] // nil after Close
@@ -40,9 +56,11 @@ type receipt[M any] struct {
 	expiry   *time.Timer
 }
 
-// NewReceipts returns a table whose handles start with prefix. reason is recorded as the failure of an expired receipt.
-func NewReceipts[M Delivery](prefix, reason string, n *ReceiptCounters) *Receipts[M] {
-	return &Receipts[M]{prefix: prefix, reason: reason, counters: n, byHandle: map[string]*receipt[M]{}}
+// NewReceipts returns a table whose handles start with prefix. expired is the NACK for an expired receipt, which is
+// retried at once.
+func NewReceipts[M Delivery](prefix string, expired client.NackOptions, a *Account, n *ReceiptCounters) *Receipts[M] {
+	expired.Reason = protocol.NackRetryNow
+	return &Receipts[M]{prefix: prefix, expired: expired, account: a, counters: n, byHandle: map[string]*receipt[M]{}}
 }
 
 // Len returns the number of receipts.
@@ -54,7 +72,10 @@ func (t *Receipts[M]) Len() int {
 
 // Issue returns the handle of a receipt that expires after d. batch labels it for TakeAll. After Close the handle is
 // invalid, because the message has returned to its group.
+//
+// The message must come from Account.Admit, and loses its content.
 func (t *Receipts[M]) Issue(m M, d time.Duration, batch string) string {
+	m.DropContent()
 	handle := t.prefix + rand.Text()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -78,7 +99,10 @@ func (t *Receipts[M]) takeLocked(handle string) (none M) {
 		return none
 	}
 	r.expiry.Stop()
-	delete(t.byHandle, handle)
+	if delete(t.byHandle, handle); len(t.byHandle) == 0 {
+		t.byHandle = map[string]*receipt[M]{} // a map never shrinks
+	}
+	t.account.Unhold(1)
 	t.counters.Held.Add(-1)
 	return r.message
 }
@@ -114,8 +138,7 @@ func (t *Receipts[M]) expire(handle string) {
 	if r := t.byHandle[handle]; r == nil || time.Now().Before(r.deadline) {
 		return // it was taken or extended while this call waited for the lock
 	}
-	nack := client.NackOptions{Reason: protocol.NackRetryNow, Error: t.reason}
-	if t.takeLocked(handle).NackWith(nack) == nil { // otherwise the broker redelivers it anyway
+	if t.takeLocked(handle).NackWith(t.expired) == nil { // otherwise the broker redelivers it anyway
 		t.counters.Expired.Add(1)
 	}
 }

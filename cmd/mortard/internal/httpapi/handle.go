@@ -26,11 +26,17 @@ func handle[In, Out any](a *API, pattern, id string, grant rule, summary string,
 				return
 			}
 		}
+		held := &charges{user: callerOf(r.Context()).User()}
+		defer held.release()
+		if err := held.reserve(r, id); err != nil {
+			writeProblem(w, problemOf(err))
+			return
+		}
 		if refusal := checkBody(r, takesBody); refusal != nil {
 			writeProblem(w, refusal)
 			return
 		}
-		next(ctx)
+		next(huma.WithValue(ctx, chargesKey{}, held))
 	}
 	op := huma.Operation{
 		OperationID: id, Method: method, Path: path, Summary: summary,

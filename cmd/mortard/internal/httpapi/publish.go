@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"reflect"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -76,7 +78,7 @@ func publish(ctx context.Context, c *client.Client, in *publishInput) (result pu
 		return result, err
 	}
 	result.Warnings = warnings
-	var opts client.ProducerOptions
+	opts := client.ProducerOptions{FailFast: true}
 	partition := in.Body.Partition
 	if partition != nil {
 		opts.Route = func([]byte, uint16) uint16 { return *partition }
@@ -88,16 +90,18 @@ func publish(ctx context.Context, c *client.Client, in *publishInput) (result pu
 	if n := p.Topic().Partitions; partition != nil && *partition >= n {
 		return result, fmt.Errorf("partition %d is outside 0..%d: %w", *partition, n-1, protocol.CodeUnknownPartition)
 	}
-	futures := make([]*client.Future, len(records))
-	for i, r := range records {
-		futures[i] = p.SendAsync(ctx, r)
+	outcomes := gateway.Publish(ctx, p, callerOf(ctx).User(), records)
+	if !slices.ContainsFunc(outcomes, func(o gateway.Outcome) bool { return !errors.Is(o.Err, client.ErrNotStored) }) {
+		return result, outcomes[0].Err
 	}
-	for i, f := range futures {
-		r, err := f.Wait(ctx)
-		if err != nil {
-			return result, fmt.Errorf("%d of %d messages are stored, and the rest may or may not be: %w", i, len(records), err)
+	for i, o := range outcomes {
+		const partly = "%d of %d messages are stored, and the rest may or may not be"
+		if errors.Is(o.Err, client.ErrNotStored) { // its own status would say that nothing is stored
+			return result, problem(http.StatusGatewayTimeout, partly+": %v", i, len(records), o.Err)
+		} else if o.Err != nil {
+			return result, fmt.Errorf(partly+": %w", i, len(records), o.Err)
 		}
-		result.Messages = append(result.Messages, position{r.Partition, r.Sequence})
+		result.Messages = append(result.Messages, position{o.Partition, o.Sequence})
 	}
 	return result, nil
 }

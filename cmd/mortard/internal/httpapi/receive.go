@@ -49,19 +49,29 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	}
 	defer s.Release(nil)
 	k, lease := s.Value.consumer, time.Duration(in.LeaseMs)*time.Millisecond
-	messages, err := gather(ctx, k, in.Max, time.Duration(in.WaitMs)*time.Millisecond)
+	until := time.Now().Add(time.Duration(in.WaitMs) * time.Millisecond)
+	waiting, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	if err := s.Account.Ready(waiting); err != nil {
+		return out, err
+	}
+	messages, err := gather(ctx, k, in.Max, time.Until(until))
 	if err != nil {
 		gateway.Release(messages)
 		return out, err
 	}
-	if len(messages) > 1 && k.Shared() {
+	if len(messages) > 1 {
 		messages = a.isolateLastAttempt(ctx, &in.GroupPath, messages)
+	}
+	if messages, chargesOf(ctx).response, err = s.Account.Admit(messages, responseCost); err != nil {
+		return out, err
 	}
 	out.Messages = []receivedMessage{}
 	for _, m := range messages {
+		content := msgjson.ContentOf(m.Key, m.Value, m.Properties()) // before Issue drops it
 		out.Messages = append(out.Messages, receivedMessage{
 			s.Value.receipts.Issue(m, lease, ""), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()),
-			m.Redriven, msgjson.ContentOf(m.Key, m.Value, m.Properties()),
+			m.Redriven, content,
 		})
 	}
 	return out, nil

@@ -11,8 +11,7 @@ import (
 const (
 	// maxReceivers is divided among the users; one alone gets half.
 	maxReceivers = 512
-	// receiverCredit bounds the unacknowledged messages of a receiver. Outside a shared group that includes those that
-	// no request has taken yet.
+	// receiverCredit bounds the unacknowledged messages of a receiver.
 	receiverCredit = 100
 	// receiverIdle is how long a receiver without requests and receipts stays in its group.
 	receiverIdle = 5 * time.Second
@@ -46,7 +45,7 @@ func newReceivers(dial gateway.DialFunc) *receivers {
 
 func keyOf(ctx context.Context, p *GroupPath) gateway.Key {
 	who := callerOf(ctx)
-	return gateway.Key{User: who.User(), Token: who.token, Topic: p.Topic, Group: p.Group}
+	return gateway.Key{User: who.User(), Token: who.LoginKey(), Topic: p.Topic, Group: p.Group}
 }
 
 // get returns the request's receiver, which must be released. It replaces one whose membership has ended.
@@ -55,7 +54,9 @@ func (rs *receivers) get(ctx context.Context, p *GroupPath) (*gateway.Session[re
 		return nil, err
 	}
 	who, key := callerOf(ctx), keyOf(ctx, p)
-	from := gateway.Caller{User: key.User, Token: who.token, Remote: who.remote, Name: who.userAgent}
+	from := gateway.Caller{
+		User: key.User, Token: who.token, Remote: who.remote, Name: who.userAgent, TokenSource: who.TokenSource(),
+	}
 	s, err := rs.pool.Get(ctx, from, key, rs.join)
 	if err != nil || s.Value.consumer.Err() == nil {
 		return s, err
@@ -67,8 +68,12 @@ func (rs *receivers) get(ctx context.Context, p *GroupPath) (*gateway.Session[re
 func (rs *receivers) join(ctx context.Context, s *gateway.Session[receiver]) (receiver, error) {
 	opts := client.ConsumerOptions{CreditCount: receiverCredit, Proxy: true, MaxProcessing: maxLease}
 	k, err := s.Client.NewConsumer(ctx, s.Key.Topic, s.Key.Group, opts)
-	return receiver{k, gateway.NewReceipts[*client.Message]("", "not acknowledged within lease_ms", &rs.counters)}, err
+	expired := client.NackOptions{Error: "not acknowledged within lease_ms"}
+	return receiver{k, gateway.NewReceipts[*client.Message]("", expired, s.Account, &rs.counters)}, err
 }
+
+// Topic lets the pool charge the session for its partitions.
+func (r receiver) Topic() client.Topic { return r.consumer.Topic() }
 
 // leave ends the membership. Unacknowledged messages return to the group without a failed attempt.
 func (r receiver) leave(error) {

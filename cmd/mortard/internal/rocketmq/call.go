@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	// maxCalls and maxRequestMemory bound the calls in progress on a node. One user gets half.
-	maxCalls         = 16 << 10
-	maxRequestMemory = 256 << 20
+	// maxCalls bounds the calls in progress on a node. One user gets half.
+	maxCalls = 16 << 10
 	// maxCallTime bounds a call other than a receive, whatever its deadline.
 	maxCallTime = 30 * time.Second
 	// responseTime is how long before the client's deadline a call gives up, so that the client learns why.
@@ -71,12 +70,12 @@ func timeLeft(ctx context.Context, limit, margin time.Duration) time.Duration {
 
 // dispatcher admits calls and reports their errors.
 type dispatcher struct {
-	usable        func() error
-	counters      *counters
-	log           *warnings
-	calls, memory connlimit.Shares
-	ballast       []byte // nil until a client has logged in
-	firstCall     sync.Once
+	usable    func() error
+	counters  *counters
+	log       *warnings
+	calls     connlimit.Shares
+	ballast   []byte // nil until a client has logged in
+	firstCall sync.Once
 }
 
 // service describes every call of the protocol as a stream. On the wire that makes no difference, but gRPC would read
@@ -120,7 +119,7 @@ func (d *dispatcher) admit(stream grpc.ServerStream, serve handler) error {
 	}
 	defer d.calls.Release(who.User())
 	d.firstCall.Do(func() { d.ballast = make([]byte, ballastBytes) })
-	return serve(&call{who, stream, newRequestReader(stream.Context(), who, &d.memory, d.counters, d.log)})
+	return serve(&call{who, stream, newRequestReader(stream.Context(), who, d.counters, d.log)})
 }
 
 // report sends err in a response of the given type. Each has a field "status".

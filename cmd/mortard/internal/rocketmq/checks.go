@@ -53,7 +53,9 @@ func newChecks(g *gateway.Gateway) *checks {
 	}
 }
 
-func clientKey(who *caller) gateway.Key { return gateway.Key{Token: who.token, ClientID: who.clientID} }
+func clientKey(who *caller) gateway.Key {
+	return gateway.Key{Token: who.LoginKey(), ClientID: who.clientID}
+}
 
 // join returns a stream without topics. It must be passed to leave.
 func (k *checks) join(who *caller, done <-chan struct{}) *checkStream {
@@ -71,7 +73,7 @@ func (k *checks) leave(s *checkStream) {
 		delete(k.byClient, key)
 	}
 	for topic := range s.topics {
-		key := gateway.Key{Token: s.who.token, Topic: topic}
+		key := gateway.Key{Token: s.who.LoginKey(), Topic: topic}
 		r := k.byTopic[key]
 		r.streams = slices.DeleteFunc(r.streams, func(other *checkStream) bool { return other == s })
 		if len(r.streams) == 0 {
@@ -101,7 +103,7 @@ func (k *checks) add(s *checkStream, topic string) {
 	if s.topics[topic] {
 		return
 	}
-	key, who := gateway.Key{Token: s.who.token, Topic: topic}, s.who
+	key, who := gateway.Key{Token: s.who.LoginKey(), Topic: topic}, s.who
 	r := k.byTopic[key]
 	if r == nil {
 		if _, ok := k.shares.Acquire(who.User(), maxCheckedTopics); !ok {

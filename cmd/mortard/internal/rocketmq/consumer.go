@@ -19,6 +19,8 @@ const (
 	maxReceiptBytes = 16 << 20
 	// gatherTime is how long a receive that has some messages waits for the rest of its batch.
 	gatherTime = time.Millisecond
+	// maxTagsAge is how long a group's tags are taken to be unchanged.
+	maxTagsAge = time.Second
 	// leaveTimeout bounds leaving a group.
 	leaveTimeout = 3 * time.Second
 )
@@ -34,17 +36,23 @@ type consumer struct {
 	receipts *gateway.Receipts[*client.Message] // labelled with the attempt id of their receive
 	unwatch  func() bool                        // stops watching a push consumer's connection
 
+	undelivered undelivered
+
 	mu        sync.Mutex
-	tags      []string // the last that were found to be the group's
-	attemptID string   // of the last receive with messages
+	tags      []string  // the last that were found to be the group's
+	tagsAt    time.Time // when
+	attemptID string    // of the last receive with messages
 }
 
-func newConsumer(key gateway.Key, member *client.Consumer, tags []string, n *counters) *consumer {
-	k := &consumer{id: rand.Text(), key: key, member: member, tags: tags}
-	const reason = "not acknowledged within the invisible duration"
-	k.receipts = gateway.NewReceipts[*client.Message](k.id+".", reason, &n.receipts)
+func newConsumer(s *gateway.Session[*consumer], member *client.Consumer, tags []string, n *counters) *consumer {
+	k := &consumer{id: rand.Text(), key: s.Key, member: member, tags: tags, tagsAt: time.Now()}
+	expired := client.NackOptions{Error: "not acknowledged within the invisible duration", Lost: true}
+	k.receipts = gateway.NewReceipts[*client.Message](k.id+".", expired, s.Account, &n.receipts)
 	return k
 }
+
+// Topic lets the pool charge the session for its partitions.
+func (k *consumer) Topic() client.Topic { return k.member.Topic() }
 
 func consumerID(handle string) string {
 	id, _, _ := strings.Cut(handle, ".")
@@ -54,10 +62,10 @@ func consumerID(handle string) string {
 // pushes reports whether the deliveries last as long as the client's connection, which is what push consumers ask for.
 func (k *consumer) pushes() bool { return k.key.Conn != nil }
 
-// checkTags returns an error unless tags are the group's. It asks the broker only when they have changed.
+// checkTags returns an error unless tags are the group's.
 func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []string) error {
 	k.mu.Lock()
-	known := slices.Equal(k.tags, tags)
+	known := slices.Equal(k.tags, tags) && time.Since(k.tagsAt) < maxTagsAge
 	k.mu.Unlock()
 	if known {
 		return nil
@@ -67,7 +75,7 @@ func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []strin
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.tags = tags
+	k.tags, k.tagsAt = tags, time.Now()
 	return nil
 }
 
@@ -88,12 +96,17 @@ func (k *consumer) poll(ctx context.Context, most int) ([]*client.Message, error
 	return messages[:n], nil
 }
 
-// capacity returns how many more receipts there may be. It first drops those that a failover has made useless.
+// capacity returns how many more receipts there may be.
 func (k *consumer) capacity() int {
 	if k.receipts.Len() >= maxReceipts {
-		k.receipts.TakeAll(func(m *client.Message, _ string) bool { return !m.Active() })
+		k.dropUseless()
 	}
 	return maxReceipts - k.receipts.Len()
+}
+
+// dropUseless ends the receipts whose deliveries did not survive a failover.
+func (k *consumer) dropUseless() {
+	k.receipts.TakeAll(func(m *client.Message, _ string) bool { return !m.Active() })
 }
 
 // issue returns a receipt handle for m. Unless it is taken within the invisible time, the attempt has failed.
@@ -104,28 +117,31 @@ func (k *consumer) issue(m *client.Message, invisible time.Duration, attemptID s
 	return k.receipts.Issue(m, invisible, attemptID)
 }
 
-// takeBackLost releases the messages of the last receive if attemptID repeats it. A push consumer does that when it has
+// takeBackLost takes back the messages of the last receive if attemptID repeats it. A push consumer does that when it has
 // missed the response, and would never finish them.
 func (k *consumer) takeBackLost(attemptID string) {
 	k.mu.Lock()
 	repeated := attemptID != "" && attemptID == k.attemptID
 	k.mu.Unlock()
 	if repeated {
-		gateway.Release(k.receipts.TakeAll(func(_ *client.Message, id string) bool { return id == attemptID }))
+		k.undelivered.fail(k.receipts.TakeAll(func(_ *client.Message, id string) bool { return id == attemptID }))
 	}
 }
 
-// close leaves the group, which returns the unfinished messages without using up an attempt. If the client has gone, it
-// does not: the connection to the broker is then cut too, so the broker counts an attempt and isolates a message that
-// keeps killing its consumers.
+// close leaves the group, which returns the unfinished messages without using up an attempt. If the client has gone,
+// they fail first, so that the broker isolates a message that keeps killing its consumers.
 func (k *consumer) close(cause error) {
 	if k.pushes() {
 		k.unwatch()
 	}
-	if !errors.Is(cause, errDisconnected) {
-		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-		defer cancel()
-		_ = k.member.Close(ctx) // every ACK that a call reported was confirmed before
+	if errors.Is(cause, errDisconnected) {
+		k.member.Limit(0)
+		for _, m := range k.receipts.TakeAll(func(*client.Message, string) bool { return true }) {
+			_ = m.NackWith(client.NackOptions{Lost: true}) // if the delivery has ended, the broker redelivers it
+		}
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	_ = k.member.Close(ctx) // every ACK that a call reported was confirmed before
 	k.receipts.Close()
 }

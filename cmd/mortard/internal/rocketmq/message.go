@@ -26,8 +26,9 @@ const (
 	deliverAtHeader = "rocketmq-deliver-at" // Unix milliseconds
 )
 
+// reservedHeaders has none that a consumer gets as a property, so every received message can be sent again.
 var reservedHeaders = []string{
-	keysHeader, traceHeader, deliverAtHeader, batch.TagHeader, batch.IDHeader, batch.GroupHeader, batch.ErrorHeader,
+	keysHeader, traceHeader, deliverAtHeader, batch.TagHeader, batch.IDHeader, batch.GroupHeader,
 }
 
 // recordOf converts a message whose body is not compressed.

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"compress/gzip"
+	"compress/zlib"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -23,11 +25,15 @@ var errBodyTooLarge = refuse(pb.Code_MESSAGE_BODY_TOO_LARGE, "the bodies of a re
 	maxBodyBytes)
 
 // producerOptions bound what a Producer keeps for calls that have given up.
-var producerOptions = client.ProducerOptions{MaxBufferedBytes: 16 << 20, DeliveryTimeout: 30 * time.Second}
+var producerOptions = client.ProducerOptions{
+	MaxBufferedBytes: 16 << 20, DeliveryTimeout: 30 * time.Second, FailFast: true,
+}
+
+type producer = pooled[*client.Producer]
 
 // publisher serves SendMessage, with a Producer for each token and topic.
 type publisher struct {
-	producers    *gateway.Pool[*client.Producer]
+	producers    *gateway.Pool[*producer]
 	transactions *transactions
 	counters     *counters
 }
@@ -50,7 +56,10 @@ func (p *publisher) send(ctx context.Context, c *call, in *pb.SendMessageRequest
 	}
 	var entries []*pb.SendResultEntry
 	if transactional {
-		entries, err = p.transactions.prepare(ctx, c.caller, topic, records[0])
+		const copies = 3 // as a batch, as a frame, and in the send buffer
+		if err = c.requests.reserve(copies * len(records[0].Value)); err == nil {
+			entries, err = p.transactions.prepare(ctx, c.caller, topic, records[0])
+		}
 	} else {
 		entries, err = p.publish(ctx, c.caller, topic, records)
 	}
@@ -129,13 +138,13 @@ func decodeBody(m *pb.Message, space int, memory *requestReader) error {
 // gunzip decompresses a body of at most space bytes. It measures it first, so one that is too large takes no memory.
 func gunzip(compressed []byte, space int, memory *requestReader) ([]byte, error) {
 	var size int64
-	r, err := gzip.NewReader(bytes.NewReader(compressed))
+	r, err := decompressor(compressed)
 	if err == nil {
 		size, err = io.Copy(io.Discard, io.LimitReader(r, int64(space)+1))
 	}
 	switch {
 	case err != nil:
-		return nil, refuse(pb.Code_MESSAGE_CORRUPTED, "the body is not valid gzip: %v", err)
+		return nil, refuse(pb.Code_MESSAGE_CORRUPTED, "the body is not valid gzip or zlib: %v", err)
 	case size > int64(space):
 		return nil, errBodyTooLarge
 	}
@@ -143,35 +152,38 @@ func gunzip(compressed []byte, space int, memory *requestReader) ([]byte, error)
 		return nil, err
 	}
 	body := make([]byte, size)
-	if err = r.Reset(bytes.NewReader(compressed)); err == nil {
+	if r, err = decompressor(compressed); err == nil {
 		_, err = io.ReadFull(r, body)
 	}
 	return body, err
+}
+
+// decompressor reads gzip, or zlib, which the C++ client sends under that name.
+func decompressor(compressed []byte) (io.Reader, error) {
+	if bytes.HasPrefix(compressed, []byte{0x1f, 0x8b}) {
+		return gzip.NewReader(bytes.NewReader(compressed))
+	}
+	return zlib.NewReader(bytes.NewReader(compressed))
 }
 
 // publish stores the records in order. It returns an error only if it stored none, as far as it knows.
 func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 	records []client.Record,
 ) (entries []*pb.SendResultEntry, failure error) {
-	s, err := p.producers.Get(ctx, who.identity(), gateway.Key{Token: who.token, Topic: topic}, openProducer)
+	s, err := p.producers.Get(ctx, who.identity(), gateway.Key{Token: who.LoginKey(), Topic: topic}, openProducer)
 	if err != nil {
 		return nil, err
 	}
-	last := len(records) - 1
-	futures := make([]*client.Future, last)
-	for i := range futures {
-		futures[i] = s.Value.SendAsync(ctx, records[i])
+	if err := s.Value.refresh(ctx, who.clientID, records...); err != nil {
+		s.Release(err)
+		return nil, err
 	}
-	entries, stored := make([]*pb.SendResultEntry, len(records)), false
-	note := func(i int, result client.Result, err error) {
-		entries[i] = entryOf(records[i].Properties.ID, result, err)
-		stored, failure = stored || err == nil, cmp.Or(failure, err)
-	}
-	result, err := s.Value.Send(ctx, records[last]) // unlike a Future, it says why it timed out
-	note(last, result, err)
-	for i, f := range futures {
-		result, err := f.Wait(ctx)
-		note(i, result, err)
+	stored := false
+	for i, o := range gateway.Publish(ctx, s.Value.producer, who.User(), records) {
+		entries = append(entries, entryOf(records[i].Properties.ID, o.Result, o.Err))
+		if stored = stored || o.Err == nil; failure == nil || errors.Is(o.Err, gateway.ErrUnconfirmed) {
+			failure = o.Err
+		}
 	}
 	s.Release(failure)
 	if !stored {
@@ -190,6 +202,7 @@ func entryOf(id string, result client.Result, err error) *pb.SendResultEntry {
 	return &pb.SendResultEntry{Status: statusOK, MessageId: id, Offset: int64(result.Sequence) - 1}
 }
 
-func openProducer(ctx context.Context, s *gateway.Session[*client.Producer]) (*client.Producer, error) {
-	return s.Client.NewProducer(ctx, s.Key.Topic, producerOptions)
+func openProducer(ctx context.Context, s *gateway.Session[*producer]) (*producer, error) {
+	p, err := s.Client.NewProducer(ctx, s.Key.Topic, producerOptions)
+	return &producer{producer: p}, err
 }

@@ -7,22 +7,17 @@ import (
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
-	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
 const (
 	maxBatchSize      = 1024
 	maxAttemptIDBytes = 256
 	maxInvisibleTime  = 12 * time.Hour
-	// maxResponseMemory bounds the messages that a node is writing to consumers. One user gets half. The limits of a
-	// consumer do not suffice, because its receipts may expire while its responses are still unread.
-	maxResponseMemory = 256 << 20
 	// maxPushTime is how long a push consumer may keep a message, as in RocketMQ.
 	maxPushTime = 3 * time.Hour
 	// minPollTime allows for the round trip to the leader, since nothing is fetched ahead of a receive.
@@ -41,7 +36,6 @@ type receiver struct {
 	stopping  context.Context
 	consumers *gateway.Pool[*consumer]
 	byID      sync.Map // of the open consumers
-	responses connlimit.Shares
 	counters  *counters
 }
 
@@ -82,7 +76,7 @@ func readPoll(c *call) (*poll, error) {
 			maxAttemptIDBytes)
 	}
 	p := &poll{
-		key:   gateway.Key{Token: c.token, ClientID: c.clientID, Topic: sub.topic, Group: sub.group},
+		key:   gateway.Key{Token: c.LoginKey(), ClientID: c.clientID, Topic: sub.topic, Group: sub.group},
 		topic: topic, batchSize: min(int(in.BatchSize), maxBatchSize),
 		until: time.Now().Add(pollTime(c.stream.Context(), in.LongPollingTimeout)),
 	}
@@ -115,6 +109,9 @@ func (r *receiver) receive(c *call) error {
 	if err != nil {
 		return err
 	}
+	if r.stopping.Err() != nil {
+		return errStopping
+	}
 	ctx := c.stream.Context()
 	ctx, cancel := context.WithTimeout(ctx, timeLeft(ctx, maxPollTime+maxCallTime, responseTime))
 	defer cancel()
@@ -142,7 +139,7 @@ func (r *receiver) open(ctx context.Context, s *gateway.Session[*consumer], tags
 	if err != nil {
 		return nil, err
 	}
-	k := newConsumer(s.Key, member, tags, r.counters)
+	k := newConsumer(s, member, tags, r.counters)
 	r.byID.Store(k.id, k)
 	if k.pushes() {
 		k.unwatch = context.AfterFunc(s.Key.Conn, func() {
@@ -164,19 +161,27 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(time.Until(p.until), minPollTime))
 	defer cancel()
+	if err := s.Account.Ready(ctx); err != nil {
+		k.dropUseless()
+		return err
+	}
 	messages, err := k.poll(ctx, most)
 	if err != nil {
 		s.End(err)
 		return explainTopic(p.key.Topic, err)
 	}
-	out, reserved := r.convert(c.User(), p.topic, messages)
-	defer r.responses.ReleaseN(c.User(), reserved)
-	if gateway.Release(messages[len(out):]); len(out) == 0 && len(messages) > 0 {
-		return refuse(pb.Code_TOO_MANY_REQUESTS, "the consumers of user %q have yet to read its share of this node's "+
-			"%d bytes of responses: retry later", c.User(), maxResponseMemory)
+	if c.stream.Context().Err() != nil { // the client left before it could see them
+		gateway.Release(messages)
+		messages = nil
 	}
-	messages, invisible := messages[:len(out)], durationpb.New(p.invisible)
+	messages, reserved, err := s.Account.Admit(k.undelivered.isolate(messages), responseCost)
+	if err != nil {
+		return err
+	}
+	defer gateway.Memory.Responses.Add(c.User(), -reserved)
+	out, invisible := make([]*pb.Message, len(messages)), durationpb.New(p.invisible)
 	for i, m := range messages {
+		out[i] = deliveryOf(p.topic, m)
 		sys := out[i].SystemProperties
 		sys.ReceiptHandle, sys.InvisibleDuration = new(k.issue(m, p.invisible, p.attemptID)), invisible
 	}
@@ -184,27 +189,19 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *gateway.Session[*con
 		for i, m := range out {
 			messages[i] = k.receipts.Take(m.SystemProperties.GetReceiptHandle())
 		}
-		gateway.Release(messages)
+		if r.stopping.Err() != nil { // this node has closed the connection
+			gateway.Release(messages)
+		} else {
+			k.undelivered.fail(messages)
+		}
 		return err
 	}
 	r.counters.delivered.Add(uint64(len(out)))
 	return nil
 }
 
-// convert returns as many of the leading messages as fit in the user's share of the memory for responses, and the bytes
-// that it has reserved for them.
-func (r *receiver) convert(user string, topic *pb.Resource, messages []*client.Message) (_ []*pb.Message, total int) {
-	out := make([]*pb.Message, 0, len(messages))
-	for _, m := range messages {
-		converted := deliveryOf(topic, m)
-		size := proto.Size(converted)
-		if _, ok := r.responses.AcquireN(user, size, maxResponseMemory); !ok {
-			break
-		}
-		out, total = append(out, converted), total+size
-	}
-	return out, total
-}
+// responseCost covers a message and its encoding, whose buffer may be twice as large.
+func responseCost(m *client.Message) int { return 3 * sizeOf(m) }
 
 // respond sends the messages of a receive, which have size bytes. The Python client drops them unless the time of
 // delivery follows.
@@ -232,7 +229,7 @@ func (r *receiver) terminate(_ context.Context, c *call,
 	in *pb.NotifyClientTerminationRequest,
 ) (*pb.NotifyClientTerminationResponse, error) {
 	r.consumers.EndMatching(func(key gateway.Key, k *consumer) bool {
-		own := key.Token == c.token && key.ClientID == c.clientID && key.Group == in.GetGroup().GetName()
+		own := key.Token == c.LoginKey() && key.ClientID == c.clientID && key.Group == in.GetGroup().GetName()
 		return own && (k.pushes() || k.receipts.Len() == 0)
 	})
 	return &pb.NotifyClientTerminationResponse{Status: statusOK}, nil

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -50,17 +50,14 @@ type frameReader interface {
 type requestReader struct {
 	frames   frameReader
 	who      *caller
-	memory   *connlimit.Shares
 	reserved int
 	counters *counters
 	log      *warnings
 }
 
-func newRequestReader(ctx context.Context, who *caller, memory *connlimit.Shares, n *counters,
-	log *warnings,
-) requestReader {
+func newRequestReader(ctx context.Context, who *caller, n *counters, log *warnings) requestReader {
 	frames := grpc.ServerTransportStreamFromContext(ctx).(frameReader)
-	return requestReader{frames: frames, who: who, memory: memory, counters: n, log: log}
+	return requestReader{frames: frames, who: who, counters: n, log: log}
 }
 
 // read decodes the next request. Its memory stays reserved until release.
@@ -142,16 +139,15 @@ func countFields(b []byte, message protoreflect.MessageDescriptor, limit int) (c
 
 // reserve charges n more bytes to the user until release.
 func (r *requestReader) reserve(n int) error {
-	if held, ok := r.memory.AcquireN(r.who.User(), n, maxRequestMemory); !ok {
-		return refuse(pb.Code_TOO_MANY_REQUESTS, "user %q has %d bytes of requests in progress, which is its share "+
-			"of this node's %d: retry later", r.who.User(), held, maxRequestMemory)
+	if err := gateway.Memory.Requests.Take(r.who.User(), n); err != nil {
+		return err
 	}
 	r.reserved += n
 	return nil
 }
 
 func (r *requestReader) release() {
-	r.memory.ReleaseN(r.who.User(), r.reserved)
+	gateway.Memory.Requests.Add(r.who.User(), -r.reserved)
 	r.reserved = 0
 }
 

@@ -84,7 +84,7 @@ func TestSessions_OneUserGetsHalfOfWhatTheDescriptorsAllow(t *testing.T) {
 }
 
 func TestChecks_EachTransactionComesToEveryStream(t *testing.T) {
-	k, key := newChecks(stalledGateway(t)), gateway.Key{Topic: "jobs"}
+	k, key := newChecks(stalledGateway(t)), gateway.Key{Token: anonymous("").LoginKey(), Topic: "jobs"}
 	var streams []*checkStream
 	for i := range 3 {
 		streams = append(streams, k.join(anonymous(strconv.Itoa(i)), nil))

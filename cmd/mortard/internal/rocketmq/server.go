@@ -111,8 +111,8 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 	lookups := gateway.NewPool[struct{}](s.gateway)
 	routes := &routes{lookups}
 	checks := newChecks(s.gateway)
-	transactions := &transactions{gateway.NewPool[*client.TxProducer](s.gateway), checks}
-	publisher := &publisher{gateway.NewPool[*client.Producer](s.gateway), transactions, &s.counters}
+	transactions := &transactions{gateway.NewPool[*txProducer](s.gateway), checks}
+	publisher := &publisher{gateway.NewPool[*producer](s.gateway), transactions, &s.counters}
 	receiver := newReceiver(stopping, s.gateway, &s.counters)
 	telemetry := &telemetry{stopping, o.Access, lookups, checks, o.MaxAttempts}
 	return map[string]handler{
@@ -145,6 +145,7 @@ func (s *Server) SetDescriptorBudget(n int) {
 // their groups without using up an attempt, which needs the client port, so stop that afterwards.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.stop()
+	s.counters.receipts.Drain(ctx)
 	defer context.AfterFunc(ctx, s.grpc.Stop)()
 	s.grpc.GracefulStop()
 	<-s.served

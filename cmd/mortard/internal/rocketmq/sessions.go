@@ -41,12 +41,14 @@ func newGateway(dial gateway.DialFunc) *gateway.Gateway {
 }
 
 func (c *caller) identity() gateway.Caller {
-	return gateway.Caller{User: c.User(), Token: c.token, Remote: c.conn.remote, Name: c.clientID}
+	return gateway.Caller{
+		User: c.User(), Token: c.token, Remote: c.conn.remote, Name: c.clientID, TokenSource: c.TokenSource(),
+	}
 }
 
 // lookUp calls f with the Client that the caller's lookups share.
 func lookUp(ctx context.Context, lookups *gateway.Pool[struct{}], who *caller, f func(*client.Client) error) error {
-	s, err := lookups.Get(ctx, who.identity(), gateway.Key{Token: who.token},
+	s, err := lookups.Get(ctx, who.identity(), gateway.Key{Token: who.LoginKey()},
 		func(context.Context, *gateway.Session[struct{}]) (struct{}, error) { return struct{}{}, nil })
 	if err != nil {
 		return err

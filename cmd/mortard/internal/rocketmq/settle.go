@@ -18,7 +18,7 @@ var errStaleReceipt = refuse(pb.Code_INVALID_RECEIPT_HANDLE, "the receipt is use
 func (r *receiver) holder(who *caller, sub subscription, handle string) *consumer {
 	found, _ := r.byID.Load(consumerID(handle))
 	k, _ := found.(*consumer)
-	if k == nil || k.key.Token != who.token || k.key.Topic != sub.topic || k.key.Group != sub.group {
+	if k == nil || k.key.Token != who.LoginKey() || k.key.Topic != sub.topic || k.key.Group != sub.group {
 		return nil
 	}
 	return k

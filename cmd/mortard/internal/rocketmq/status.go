@@ -8,6 +8,7 @@ import (
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -77,6 +78,9 @@ func statusOf(err error) *pb.Status {
 func codeOf(err error) pb.Code {
 	if r, ok := errors.AsType[*refusal](err); ok {
 		return r.code
+	}
+	if errors.As(err, new(*gateway.LimitError)) {
+		return pb.Code_TOO_MANY_REQUESTS
 	}
 	for cause, code := range clientCodes {
 		if errors.Is(err, cause) {

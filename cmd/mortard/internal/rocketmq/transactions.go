@@ -18,19 +18,22 @@ func transactionNeed(topic string) access.Need {
 	return access.Need{Action: access.Transact, Topic: topic, Group: producerGroup(topic)}
 }
 
+type txProducer = pooled[*client.TxProducer]
+
 // transactions prepares and ends transactional messages. A transaction id is a client.TxHandle, so any node can end it.
 type transactions struct {
-	producers *gateway.Pool[*client.TxProducer]
+	producers *gateway.Pool[*txProducer]
 	checks    *checks
 }
 
 func (t *transactions) producer(ctx context.Context, who *caller, topic string,
-) (*gateway.Session[*client.TxProducer], error) {
-	return t.producers.Get(ctx, who.identity(), gateway.Key{Token: who.token, Topic: topic},
-		func(ctx context.Context, s *gateway.Session[*client.TxProducer]) (*client.TxProducer, error) {
+) (*gateway.Session[*txProducer], error) {
+	return t.producers.Get(ctx, who.identity(), gateway.Key{Token: who.LoginKey(), Topic: topic},
+		func(ctx context.Context, s *gateway.Session[*txProducer]) (*txProducer, error) {
 			// A check may go to a producer without a checker, so only the timeout gives up on a transaction.
 			opts := client.TxProducerOptions{MaxChecks: math.MaxUint16}
-			return s.Client.NewTxProducer(ctx, topic, producerGroup(topic), opts)
+			p, err := s.Client.NewTxProducer(ctx, topic, producerGroup(topic), opts)
+			return &txProducer{producer: p}, err
 		})
 }
 
@@ -42,7 +45,10 @@ func (t *transactions) prepare(ctx context.Context, who *caller, topic string,
 		return nil, err
 	}
 	t.checks.addTopicOfClient(who, topic) // its Settings need not list the topic
-	handle, err := s.Value.Prepare(ctx, r)
+	var handle client.TxHandle
+	if err = s.Value.refresh(ctx, who.clientID, r); err == nil {
+		handle, err = s.Value.producer.Prepare(ctx, r)
+	}
 	s.Release(err)
 	return []*pb.SendResultEntry{{Status: statusOK, MessageId: r.Properties.ID, TransactionId: handle.String()}}, err
 }
@@ -68,9 +74,9 @@ func (t *transactions) end(ctx context.Context, c *call,
 	}
 	switch in.Resolution {
 	case pb.TransactionResolution_COMMIT:
-		_, err = s.Value.Commit(ctx, handle)
+		_, err = s.Value.producer.Commit(ctx, handle)
 	case pb.TransactionResolution_ROLLBACK:
-		err = s.Value.Rollback(ctx, handle)
+		err = s.Value.producer.Rollback(ctx, handle)
 	default: // the checker does not know yet, and is asked again
 	}
 	s.Release(err)

@@ -1,0 +1,34 @@
+package client
+
+import "context"
+
+// MemoryLimit bounds the memory of received messages across Clients; see WithGateway. It is used concurrently.
+type MemoryLimit interface {
+	// Wait takes n bytes as soon as they are free. After an error the consumer reconnects.
+	Wait(ctx context.Context, n int) error
+	// Add takes n bytes even beyond the limit, or returns them if n is negative. It must not block.
+	Add(n int)
+}
+
+// WithGateway is for a server that keeps many Clients open on behalf of remote workers. It trades throughput for
+// memory, and keeps the server's failures from counting as the workers':
+//
+//   - Connections keep only small buffers, and a Consumer fetches only what waiting Receive calls can take.
+//   - A message counts against limit from before it is read until it is finished or DropContent is called.
+//   - A lost connection or an expired lease uses no attempt. Report a lost worker with NackOptions.Lost.
+//   - TxProducer.Prepare does not retry when a quota or a full disk refuses it.
+func WithGateway(limit MemoryLimit) Option {
+	return func(c *config) { c.gateway, c.link.Lean = limit, limit != nil }
+}
+
+// DropContent clears the key, value and properties of a message that has been passed on, so that it takes little memory
+// until it is finished. Slices that were taken from it stay valid.
+func (m *Message) DropContent() {
+	m.Key, m.Value, m.properties = nil, nil, nil
+	if m.part != nil {
+		mb := m.part.member
+		mb.mu.Lock()
+		defer mb.mu.Unlock()
+		mb.hosting.discharge(m)
+	}
+}

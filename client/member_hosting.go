@@ -1,0 +1,155 @@
+package client
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
+
+const (
+	// messageOverhead is about what a message takes besides its content.
+	messageOverhead = 320
+	// smallFrame is the size up to which a frame does not wait for memory. It covers the responses to requests.
+	smallFrame = 256
+)
+
+// hosting is the state of a member whose Client has WithGateway. The member's lock guards it. The methods that the
+// member calls unconditionally accept a nil receiver.
+type hosting struct {
+	mb         *member
+	memory     MemoryLimit
+	charged    map[*Message]struct{}
+	unfinished int
+	// returning: messages that nobody took are going back to the group. So must all that arrive until the broker has
+	// confirmed that, or they would overtake them.
+	returning bool
+}
+
+func newHosting(mb *member) *hosting {
+	if mb.client.options.gateway == nil {
+		return nil
+	}
+	return &hosting{mb: mb, memory: mb.client.options.gateway}
+}
+
+// reserve waits for the next frame, and for memory to read it and copy its messages. It must be called without the
+// lock, and followed by unreserve.
+func (h *hosting) reserve(ctx context.Context, l *link.Conn) (reserved int, err error) {
+	if h == nil {
+		return 0, nil
+	}
+	n, err := l.NextLen()
+	if err != nil || n <= smallFrame {
+		return 0, err
+	}
+	return 2 * n, h.memory.Wait(ctx, 2*n)
+}
+
+func (h *hosting) unreserve(reserved int) {
+	if reserved > 0 {
+		h.memory.Add(-reserved)
+	}
+}
+
+// newMessage returns a message that shares no memory with others, so that holding it retains nothing else.
+func (h *hosting) newMessage(borrowed *batch.Stored) *Message {
+	own, m := *borrowed, new(Message)
+	own.Key, own.Value, own.Headers = bytes.Clone(own.Key), bytes.Clone(own.Value), bytes.Clone(own.Headers)
+	arena := messageArena{properties: make([]rawProperties, 1)}
+	arena.setContent(m, &own)
+	if h.charged == nil {
+		h.charged = map[*Message]struct{}{}
+	}
+	h.charged[m] = struct{}{}
+	h.unfinished++
+	h.memory.Add(own.Size + messageOverhead)
+	return m
+}
+
+func (h *hosting) discharge(m *Message) {
+	if h == nil {
+		return
+	}
+	if _, ok := h.charged[m]; ok {
+		h.memory.Add(-int(m.cost) - messageOverhead)
+		if delete(h.charged, m); len(h.charged) == 0 {
+			h.charged = nil // a map never shrinks
+		}
+	}
+}
+
+func (h *hosting) ended(m *Message) {
+	if h != nil {
+		h.unfinished--
+		h.discharge(m)
+	}
+}
+
+// onDemand reports whether hosting sizes the credit window. In a shared group the seat does.
+func (h *hosting) onDemand() bool { return h != nil && h.mb.seat == nil && h.mb.sub.leases }
+
+// window returns the credit window that covers what the application has and what it waits for.
+func (h *hosting) window() int {
+	count := h.unfinished - h.queued()
+	if !h.returning {
+		count += h.mb.slots.wanted()
+	}
+	return min(max(count, 0), h.mb.opts.CreditCount)
+}
+
+func (h *hosting) queued() (n int) {
+	for _, part := range h.mb.parts {
+		for _, l := range part.lanes {
+			n += l.queue.Len()
+		}
+	}
+	return n
+}
+
+// followDemand brings the credit window up to date. It takes the lock.
+func (h *hosting) followDemand() {
+	h.mb.mu.Lock()
+	defer h.mb.mu.Unlock()
+	if h.onDemand() && h.mb.sub.connected {
+		h.mb.credit.flushSoon()
+	}
+}
+
+// tick starts to return the messages that arrived after their Receive had ended.
+func (h *hosting) tick() {
+	if h.onDemand() && h.mb.slots.wanted() == 0 && h.queued() > 0 {
+		h.startReturning()
+	}
+}
+
+// startReturning releases the queued messages. It also follows the release of any message, which they must not overtake.
+func (h *hosting) startReturning() {
+	if h.onDemand() && !h.returning {
+		h.returning = true
+		h.mb.credit.flush()
+		h.advance()
+	}
+}
+
+// advance continues or ends the returning of messages, after frames were handled.
+func (h *hosting) advance() {
+	if h == nil || !h.returning {
+		return
+	}
+	mb := h.mb
+	for _, part := range mb.parts {
+		for _, l := range part.lanes {
+			for l.queue.Len() > 0 {
+				if m := l.queue.Take(); m.Active() {
+					mb.release(m)
+				}
+			}
+		}
+	}
+	if !mb.acks.pending() && mb.credit.sent.Len() == 0 && !mb.credit.stale {
+		h.returning = false
+		mb.credit.flushSoon()
+	}
+}

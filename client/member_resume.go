@@ -1,0 +1,140 @@
+package client
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// resumeTicks is how long deliveries are kept without a connection.
+const resumeTicks = 10
+
+// resumption carries the started deliveries of a shared group over to the next leader, so that no other member gets
+// them, or later messages of their keys, while they are being processed. The member's lock guards it.
+type resumption struct {
+	mb      *member
+	offered bool // the latest connection has protocol.FeatureResume
+	// carried are the unfinished messages from earlier connections. They take slots, but no credit.
+	carried map[*Message]struct{}
+	parked  []ackRequest // ACKs and NACKs that wait for a connection
+	expiry  *time.Timer  // nil unless deliveries wait for a connection
+	pending int          // requests to resume that have no response yet
+}
+
+// follows reports whether deliveries are kept after l has ended with cause. A worker's own lost connection has used an
+// attempt, so it keeps them only if the leader has sent it away.
+func (r *resumption) follows(l *link.Conn, cause error) bool {
+	mb := r.mb
+	return r.offered && l.Broker.Features.Has(protocol.FeatureTransfer) && mb.seat != nil && mb.sub.memberID != 0 &&
+		!mb.sub.closing && !mb.sub.leaveSent && (mb.hosting != nil || link.IsRedirect(cause))
+}
+
+// suspend keeps the messages that the application has, and the ACKs without a response. A NACK in flight is not
+// repeated, because it could use a second attempt.
+func (r *resumption) suspend() {
+	mb := r.mb
+	r.carried = map[*Message]struct{}{}
+	for _, part := range mb.parts {
+		for m := part.head; m != nil; m = m.next {
+			if m.renewalDue = false; !mb.dispatch.waits(m) {
+				r.carried[m] = struct{}{}
+			}
+		}
+	}
+	for i := range mb.acks.inflight.Len() {
+		if a := mb.acks.inflight.At(i); a.op == protocol.OpAck && a.endsDelivery() && a.waiter != nil {
+			r.parked = append(r.parked, ackRequest{m: a.m, op: a.op, merged: a.merged, waiter: a.waiter})
+			a.waiter = nil
+		}
+	}
+	if len(r.carried)+len(r.parked) == 0 {
+		return
+	}
+	var timer *time.Timer
+	timer = lockedTimer(&mb.mu, func() {
+		if r.expiry == timer {
+			r.abandon()
+		}
+	})
+	r.expiry = timer
+	timer.Reset(resumeTicks * mb.client.cfg.Tick)
+}
+
+func (r *resumption) suspended() bool { return r.expiry != nil }
+
+func (r *resumption) carries(m *Message) bool {
+	if len(r.carried) == 0 {
+		return false
+	}
+	_, ok := r.carried[m]
+	return ok
+}
+
+// parks keeps a request for the next connection, if deliveries are waiting for one.
+func (r *resumption) parks(a *ackRequest) bool {
+	if !r.suspended() {
+		return false
+	}
+	if a.final() {
+		r.mb.acks.lost.add(a.m, a.count()) // until it is confirmed
+	}
+	if a.endsDelivery() {
+		r.parked = append(r.parked, *a)
+	}
+	return true
+}
+
+// abandon ends the deliveries that wait for a connection.
+func (r *resumption) abandon() {
+	if !r.suspended() {
+		return
+	}
+	r.expiry.Stop()
+	for m := range r.carried {
+		m.cut = true
+		r.mb.end(m, false)
+	}
+	for _, a := range r.parked {
+		a.notify(ErrConnectionLost)
+	}
+	r.expiry, r.parked = nil, nil
+}
+
+// resume asks for the leases after a rejoin, and sends the parked requests. A refusal ends a delivery like that of any
+// renewal.
+func (r *resumption) resume() {
+	if !r.suspended() {
+		return
+	}
+	r.expiry.Stop()
+	parked := r.parked
+	r.expiry, r.parked = nil, nil
+	for m := range r.carried {
+		m.renewed = r.mb.tick
+		r.request(m, m.Sequence)
+	}
+	for _, a := range parked {
+		for i := range a.count() {
+			r.request(a.m, a.m.Sequence+uint64(i))
+		}
+		r.mb.sendAck(a)
+	}
+}
+
+func (r *resumption) request(m *Message, sequence uint64) {
+	const flags = protocol.AckFlagProgress | protocol.AckFlagResume
+	r.pending++
+	r.mb.sendAck(ackRequest{m: m, renewed: sequence, op: protocol.OpAck, flags: flags})
+}
+
+// onResponse opens the credit window after the last response, which tells the leader that the member is back.
+func (r *resumption) onResponse(a *ackRequest, refusal *protocol.Error) {
+	if refusal != nil {
+		r.mb.end(a.m, false)
+	}
+	if r.pending--; r.pending == 0 {
+		r.mb.credit.sendWindow()
+		r.mb.credit.fit()
+	}
+}

@@ -1,0 +1,81 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+)
+
+const (
+	// bodyCopies and responseCopies are how often the bytes exist while JSON is decoded and encoded.
+	bodyCopies     = 6
+	responseCopies = 4
+	// valueBytes is what decoding and validating one JSON value takes.
+	valueBytes = 256
+	// smallBody is the size up to which the limit on requests bounds the memory well enough. It covers ACKs.
+	smallBody = 4 << 10
+)
+
+// readsPages has the operations that respond with a page of stored messages.
+var readsPages = map[string]bool{"browse": true, "find": true, "list-dead-letters": true}
+
+// charges is what a request holds of gateway.Memory until its response is written.
+type charges struct {
+	user              string
+	request, response int
+}
+
+type chargesKey struct{}
+
+func chargesOf(ctx context.Context) *charges { return ctx.Value(chargesKey{}).(*charges) }
+
+// reserve waits for the memory that an operation is known to need before it runs.
+func (c *charges) reserve(r *http.Request, operation string) error {
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	defer cancel()
+	length := int(min(r.ContentLength, maxBodyBytes))
+	if length < 0 {
+		length = maxBodyBytes
+	}
+	if n := bodyCost(length); n > 0 {
+		if err := gateway.Memory.Requests.Wait(ctx, c.user, n); err != nil {
+			return err
+		}
+		c.request = n
+	}
+	if readsPages[operation] {
+		if err := gateway.Memory.Responses.Wait(ctx, c.user, responseCopies*maxPageBytes); err != nil {
+			return err
+		}
+		c.response = responseCopies * maxPageBytes
+	}
+	return nil
+}
+
+func (c *charges) release() {
+	gateway.Memory.Requests.Add(c.user, -c.request)
+	gateway.Memory.Responses.Add(c.user, -c.response)
+}
+
+func bodyCost(length int) int {
+	if length <= smallBody {
+		return 0
+	}
+	return bodyCopies*length + valueBytes*min(length/2, maxBodyValues)
+}
+
+// responseCost returns the memory for sending m as JSON, where a control character in text takes six bytes.
+func responseCost(m *client.Message) int {
+	n := gateway.Size(m.Key, m.Value, m.Properties())
+	if utf8.Valid(m.Value) {
+		for _, b := range m.Value {
+			if b < ' ' {
+				n += 3 // only two of the copies are escaped
+			}
+		}
+	}
+	return responseCopies * n
+}

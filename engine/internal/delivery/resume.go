@@ -1,0 +1,83 @@
+package delivery
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Leases are not replicated, but workers keep working through a change of leader. If the new leader gave their messages
+// to others, a key's later messages could finish first. So members of a shared group resume their leases, and a group
+// with order per key delivers nothing from the start of the handover until its members are back.
+
+const (
+	// How long a new leader waits for the members. After a failure some of them may have died with the old one.
+	resumeAfterTransfer = 5 * time.Second
+	resumeAfterFailure  = time.Second
+	// resumePoll is how often a partition checks whether the wait is over.
+	resumePoll = 10 * time.Millisecond
+)
+
+// absentees are the members of a shared group that may still resume leases. Any loop may use it.
+type absentees struct {
+	until   time.Duration // in real time; set during a pause
+	count   atomic.Int32
+	members sync.Map
+}
+
+// expect starts the wait for the members that a new leader finds in the metadata.
+func (a *absentees) expect(g *metadata.Group, node *Replica, now time.Duration) {
+	if node == nil || !g.Settings.Shared {
+		return
+	}
+	if a.until = now + resumeAfterFailure; node.TakingOver.Load() {
+		a.until = now + resumeAfterTransfer
+	}
+	for _, m := range g.Members {
+		a.members.Store(m.ID, nil)
+		a.count.Add(1)
+	}
+}
+
+// arrived notes that a member has nothing more to resume.
+func (a *absentees) arrived(member uint64) {
+	if _, was := a.members.LoadAndDelete(member); was {
+		a.count.Add(-1)
+	}
+}
+
+// handsOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
+func (r *Replica) handsOver() bool { return r != nil && r.HandingOver.Load() }
+
+// awaitsHandover reports whether a change of leader holds back a partition with order per key, and if so wakes it later.
+func (rd *reader) awaitsHandover() bool {
+	d, a := rd.loop, &rd.group.absent
+	if (d.real >= a.until || a.count.Load() == 0) && !d.s.cfg.Replica.handsOver() && !d.s.stopping.Load() {
+		return false
+	}
+	d.delays.wakeAfter(rd, resumePoll)
+	return true
+}
+
+// resumeLease serves an ACK with the flag RESUME.
+func (rd *reader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
+	if _, absent := rd.group.absent.members.Load(con.sub.Member); !absent || !rd.serves(con) {
+		return ledger.UnknownDelivery
+	}
+	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
+	v := ledger.CustodyOf(rd.cur).Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
+	if v == ledger.Renewed {
+		con.held.Add(1)
+	}
+	return v
+}
+
+// hosted implements ledger.Book.Hosted.
+func (t groupTable) hosted(group uint16, member uint64) bool {
+	g := t[group]
+	return g != nil && g.members[member] != nil && g.members[member].sub.Hosted
+}
