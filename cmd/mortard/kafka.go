@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"syscall"
+	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/sharequeue"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/kafka"
@@ -25,7 +27,8 @@ func (b *broker) startKafka(secure *tls.Config) error {
 	o := kafka.Options{
 		Addr: c.ListenKafka, Broker: b.engine, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
 		TLS: secure, TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
-		Sendfile: c.KafkaSendfile,
+		Sendfile: c.KafkaSendfile, Queues: sharequeue.New(b.dialForShareGroup),
+		DefaultLease: time.Duration(c.DeliveryLeaseMs) * time.Millisecond,
 	}
 	if c.ListenKafkaExternal != config.Off {
 		o.ExternalAddr, o.Nodes[0].ExternalAddr = c.ListenKafkaExternal, c.KafkaExternalAddr
@@ -85,7 +88,7 @@ func (b *broker) stopKafka() {
 }
 
 func kafkaCounters(n kafka.Stats) []admin.Counter {
-	return []admin.Counter{
+	return append([]admin.Counter{
 		{Name: "mortarmq_kafka_connections", Help: "Open connections to the Kafka port.", Gauge: true, Value: float64(n.Connections)},
 		{Name: "mortarmq_kafka_accepted_total", Help: "Kafka connections accepted.", Value: float64(n.Accepted)},
 		{Name: "mortarmq_kafka_rejected_total", Help: "Kafka connections refused at the connection limit.", Value: float64(n.Rejected)},
@@ -101,5 +104,5 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
 			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
 		},
-	}
+	}, shareCounters(n.Share)...)
 }

@@ -88,6 +88,24 @@ var operations = []operation{
 	{&kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}, "consumer admin"},
 	{&kmsg.OffsetFetchRequest{Version: 9, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "billing"}}}, "consumer admin"},
 	{&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"billing"}}, "consumer admin"},
+	{shareJoinRequest("orders"), "consumer"}, // see also TestShareGroups_NeedGrantsOnTheirTopics
+	{shareFetchRequest("m", 0), "consumer"},
+	{&kmsg.ShareAcknowledgeRequest{Version: 2, GroupID: new("billing"), MemberID: new("m")}, "consumer"},
+	{&kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{"billing"}}, "consumer"}, // it has no queues
+	{&kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
+		GroupID: "billing",
+		Topics:  []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: "orders", Partitions: []int32{0}}},
+	}}}, "consumer admin"},
+	{&kmsg.AlterShareGroupOffsetsRequest{
+		GroupID: "billing", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: "orders"}},
+	}, "admin"},
+	{&kmsg.DeleteShareGroupOffsetsRequest{
+		GroupID: "billing", Topics: []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: "orders"}},
+	}, "admin"},
+	{&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "billing",
+	}}}, "consumer admin"},
+	{groupConfigRequest("billing"), "admin"},
 	{&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}, "admin"},
 	{&kmsg.OffsetDeleteRequest{Group: "billing", Topics: []kmsg.OffsetDeleteRequestTopic{{
 		Topic: "orders", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, 1),

@@ -82,6 +82,7 @@ func (b *testBroker) start() {
 		b.t.Fatal(err)
 	}
 	o := b.opts
+	o.Queues = fullQueues{}
 	if o.Addr, o.Broker, o.Logger = "127.0.0.1:0", b, log; o.Access == nil {
 		o.Access = access.New(access.Options{Logger: log})
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -77,8 +78,10 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 		switch t, code := c.Topic(asked.ResourceName); {
 		case asked.ResourceType == kmsg.ConfigResourceTypeBroker:
 			out.Configs = c.brokerConfigs()
+		case asked.ResourceType == kmsg.ConfigResourceTypeGroupConfig:
+			c.s.shares.DescribeConfigs(&c.Call, &out)
 		case asked.ResourceType != kmsg.ConfigResourceTypeTopic:
-			out.ErrorCode, out.ErrorMessage = api.ErrInvalidRequest, new("only topics and brokers have configs")
+			out.ErrorCode, out.ErrorMessage = api.ErrInvalidRequest, new("only topics, groups and brokers have configs")
 		case !c.MayDescribe(asked.ResourceName):
 			out.ErrorCode = api.ErrTopicAuthorizationFailed
 		case !api.ValidTopic(asked.ResourceName):
@@ -160,6 +163,10 @@ func (c *conn) alterAll(changes []configChange, validateOnly bool) []refusal {
 			results[i] = refuse(api.ErrInvalidRequest, "the request names this resource more than once")
 		case len(repeated(ch.edits, func(e configEdit) string { return e.Name })) > 0:
 			results[i] = refuse(api.ErrInvalidRequest, "the request names a config more than once")
+		case ch.kind == kmsg.ConfigResourceTypeGroupConfig:
+			results[i].code, results[i].text = c.s.shares.AlterConfigs(ctx, &c.Call, share.ConfigChange{
+				Group: ch.name, Edits: ch.edits, Replace: ch.replace, ValidateOnly: validateOnly,
+			})
 		default:
 			results[i] = c.alter(ctx, ch, validateOnly)
 		}
@@ -170,7 +177,8 @@ func (c *conn) alterAll(changes []configChange, validateOnly bool) []refusal {
 // alter commits a change of a topic's configs.
 func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) refusal {
 	if ch.kind != kmsg.ConfigResourceTypeTopic {
-		return refuse(api.ErrPolicyViolation, "only topic configs can be changed; the broker's are in mortard's configuration")
+		return refuse(api.ErrPolicyViolation,
+			"only topic and group configs can be changed; the broker's are in mortard's configuration")
 	}
 	c.s.altering.Lock()
 	defer c.s.altering.Unlock()

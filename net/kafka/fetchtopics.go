@@ -24,7 +24,7 @@ type topicNames struct {
 }
 
 // name returns the name of the topic that has an id in c's view, or "".
-func (d *topicDirectory) name(c *conn, id [16]byte) string {
+func (d *topicDirectory) name(c *api.Call, id [16]byte) string {
 	registry, names := c.View.Registry, d.latest.Load()
 	if registry == nil || id == [16]byte{} {
 		return ""
@@ -34,14 +34,14 @@ func (d *topicDirectory) name(c *conn, id [16]byte) string {
 		if names.registry == registry && names.cluster == c.View.ClusterID {
 			return name
 		}
-		if t, ok := registry.ByName(name); ok && c.topicUUID(t) == id {
+		if t, ok := registry.ByName(name); ok && api.TopicID(api.Origin(&c.View), t) == id {
 			return name
 		}
 	}
 	names = &topicNames{registry, c.View.ClusterID, map[[16]byte]string{}}
 	for _, t := range registry.Topics() {
 		if api.ValidTopic(t.Name) {
-			names.byID[c.topicUUID(t)] = t.Name
+			names.byID[api.TopicID(api.Origin(&c.View), t)] = t.Name
 		}
 	}
 	d.latest.Store(names)
@@ -53,7 +53,7 @@ func (c *conn) fetchedTopic(version int16, asked *kmsg.FetchRequestTopic) (*coor
 	if version < fetchByTopicID {
 		return c.ledTopic(asked.Topic, access.Read)
 	}
-	switch name := c.s.directory.name(c, asked.TopicID); {
+	switch name := c.s.directory.name(&c.Call, asked.TopicID); {
 	case name != "":
 		return c.ledTopic(name, access.Read)
 	case !c.View.Writable:

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
 // Broker is an *engine.Engine or an *engine.Node.
@@ -50,6 +51,10 @@ type Options struct {
 	Sendfile bool
 	// DefaultPartitions is for topics that are created without a count. The default is 4.
 	DefaultPartitions int
+	// Queues serves share groups, which are not offered without it. The server closes it.
+	Queues workqueue.Queues
+	// DefaultLease is the lease of a work queue that sets none. The default is 30 s.
+	DefaultLease time.Duration
 	// LoginTimeout is the time for the TLS and SASL handshakes. The default is 5 s.
 	LoginTimeout time.Duration
 	// Logger defaults to slog.Default().
@@ -103,7 +108,7 @@ func (o *Options) prepare() ([]endpoint, error) {
 		return nil, errors.New("kafka: Broker and Access are required")
 	}
 	o.DefaultPartitions, o.LoginTimeout = cmp.Or(o.DefaultPartitions, 4), cmp.Or(o.LoginTimeout, 5*time.Second)
-	o.Logger = cmp.Or(o.Logger, slog.Default())
+	o.Logger, o.DefaultLease = cmp.Or(o.Logger, slog.Default()), cmp.Or(o.DefaultLease, 30*time.Second)
 	nodes := make([]endpoint, max(len(o.Nodes), 1))
 	for i, n := range o.Nodes {
 		if nodes[i].id = int32(n.ID); n.Addr == "" && len(o.Nodes) == 1 {

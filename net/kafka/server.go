@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
 )
 
 // Server is the Kafka listener. Its methods may be called from any goroutine.
@@ -36,6 +37,7 @@ type Server struct {
 	watchdog watchdog
 
 	groups *groups.Coordinator
+	shares *share.Coordinator
 	memory *memory
 	times  timeIndexes
 
@@ -69,6 +71,7 @@ func Listen(o Options) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
 	s.addRoutes()
+	s.startShareGroups()
 	s.running.Go(func() { s.accept(s.listener) })
 	if s.external.listener != nil {
 		s.running.Go(func() { s.accept(s.external.listener) })

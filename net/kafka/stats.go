@@ -14,6 +14,17 @@ type Stats struct {
 	RefusedBatches                  uint64
 	// SendfileBytes are those of FetchedBytes that left by sendfile.
 	FetchedBytes, SendfileBytes uint64
+	Share                       ShareStats
+}
+
+// ShareStats sums over all share groups.
+type ShareStats struct {
+	// Sessions are open now, and have Held records.
+	Sessions, Held int64
+	// These count records.
+	Acquired, Accepted, Released, Rejected, Expired uint64
+	// Refused counts the members and sessions that came at a limit.
+	Refused uint64
 }
 
 type counters struct {
@@ -26,11 +37,16 @@ type counters struct {
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := &s.counters
+	n, share := &s.counters, &s.shares.Counters
 	return Stats{
 		Connections: uint64(len(s.conns)), Accepted: n.accepted.Load(), Rejected: n.rejected.Load(),
 		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
+		Share: ShareStats{
+			Sessions: share.Sessions.Load(), Held: share.Held.Load(), Acquired: share.Acquired.Load(),
+			Accepted: share.Accepted.Load(), Released: share.Released.Load(), Rejected: share.Rejected.Load(),
+			Expired: share.Expired.Load(), Refused: share.Refused.Load(),
+		},
 	}
 }

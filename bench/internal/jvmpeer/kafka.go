@@ -112,6 +112,8 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 		"offsets.topic.replication.factor="+strconv.Itoa(nodes),
 		"transaction.state.log.replication.factor="+strconv.Itoa(nodes),
 		"transaction.state.log.min.isr="+strconv.Itoa(nodes/2+1),
+		"share.coordinator.state.topic.replication.factor="+strconv.Itoa(nodes),
+		"share.coordinator.state.topic.min.isr="+strconv.Itoa(nodes/2+1),
 		// By default, a transaction that begins while the previous one is completing waits for 20 ms.
 		"add.partitions.to.txn.retry.backoff.ms=1",
 		"group.initial.rebalance.delay.ms=0",

@@ -84,6 +84,10 @@ func writeProperties(dir, addr string, config map[string]string) (path string, e
 		"transaction.state.log.min.isr":            "1",
 		"group.initial.rebalance.delay.ms":         "0",
 		"broker.session.timeout.ms":                "120000", // a busy machine must not get the broker fenced
+
+		"share.coordinator.state.topic.num.partitions":     "1",
+		"share.coordinator.state.topic.replication.factor": "1",
+		"share.coordinator.state.topic.min.isr":            "1",
 	}
 	maps.Copy(properties, config)
 	var text strings.Builder

@@ -121,6 +121,8 @@ var kafkaConfig = map[string]string{
 	// The heartbeat that changes a group computes its assignment, as in mortard.
 	"group.consumer.assignment.interval.ms":  "0",
 	"group.consumer.assignor.offload.enable": "false",
+	"group.share.assignment.interval.ms":     "0",
+	"group.share.assignor.offload.enable":    "false",
 }
 
 // suite is what the seeds share.
@@ -146,7 +148,8 @@ func TestInteropSameResponsesAsKafka(t *testing.T) {
 	} else {
 		s.ours = startMortard(t)
 		for key := range s.ours.versions {
-			if !slices.ContainsFunc(generators, func(g generator) bool { return int16(g.api) == key }) {
+			generated := slices.ContainsFunc(generators, func(g generator) bool { return int16(g.api) == key })
+			if !generated && !slices.Contains(shareAPIs, kmsg.Key(key)) {
 				t.Errorf("the listener advertises %s, which has no generator", kmsg.NameForKey(key))
 			}
 		}
@@ -212,6 +215,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.fetchAtLimits()
 		r.deleteLargestTimestamp()
 		r.scratchTopic(map[string]string{"preallocate": "FALSE"}) // a spelling that random configs seldom have
+		r.shareGroupLife()
 	}
 }
 

@@ -1,0 +1,80 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// AckBatch finishes many messages and then waits once for the broker to commit that. It gives the guarantee of AckSync
+// and NackSync at about the cost of Ack. It is not atomic: each message succeeds or fails by itself.
+//
+// The zero value is ready to use. An AckBatch must not be used concurrently.
+type AckBatch struct {
+	pending []chan error
+	err     error
+}
+
+// Ack sends the ACKs of messages. It is fastest if they are sorted by partition and sequence.
+func (b *AckBatch) Ack(messages ...*Message) {
+	for len(messages) > 0 {
+		n := 1
+		for n < len(messages) && messages[n].part == messages[0].part {
+			n++
+		}
+		b.ackPartition(messages[0].part, messages[:n])
+		messages = messages[n:]
+	}
+}
+
+// ackPartition sends ranges, and a single ACK for the last message. That tells the broker not to delay the commit.
+func (b *AckBatch) ackPartition(part *assigned, messages []*Message) {
+	mb := part.member
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	mb.acks.flush() // a frame has one result, which must not depend on other callers' messages
+	for i, m := range messages {
+		if i == len(messages)-1 || !m.Active() || !mb.gathers(m) || mb.sub.leaveSent || mb.detachment.active() {
+			waiter := make(chan error, 1)
+			b.expect(waiter, mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}))
+			continue
+		}
+		mb.acks.gather(m, 1, mb.tick-m.renewed, true)
+		if last := &part.acks[len(part.acks)-1]; last.waiter == nil {
+			last.waiter = make(chan error, 1)
+			b.expect(last.waiter, nil)
+		}
+		mb.end(m, true)
+	}
+	mb.acks.flush()
+	mb.settleRevoke(part)
+}
+
+// Nack reports that a message failed, like Message.NackWith.
+func (b *AckBatch) Nack(m *Message, opts NackOptions) {
+	waiter := make(chan error, 1)
+	b.expect(waiter, m.part.member.nack(m, opts, waiter))
+}
+
+// expect adds a request, unless sending it has failed with err.
+func (b *AckBatch) expect(waiter chan error, err error) {
+	if b.err = cmp.Or(b.err, err); err == nil {
+		b.pending = append(b.pending, waiter)
+	}
+}
+
+// Wait returns nil when the broker has committed every ACK and NACK. A dead letter may still be written later.
+// Otherwise it returns one of the errors, as AckSync would, and any of the messages may be delivered again.
+// The batch is empty afterwards.
+func (b *AckBatch) Wait(ctx context.Context) error {
+	pending, first := b.pending, b.err
+	*b = AckBatch{}
+	for _, waiter := range pending {
+		if err := awaitAnswer(ctx, waiter, nil); !errors.Is(err, protocol.CodeDLQUnavailable) {
+			first = cmp.Or(first, err)
+		}
+	}
+	return first
+}

@@ -1,0 +1,9 @@
+// Package clienthook gives the broker's own listeners what the Go client does not export. Package client sets the
+// variables when it is initialized.
+package clienthook
+
+import "github.com/mortarmq/mortarmq/internal/batch"
+
+// Stored sets to to the stored form of a *client.Message, without copying bytes. Unlike Message.Properties, it keeps
+// the positions of the reserved headers, the excess headers and the timestamp type. Size, DelayMs and Batched are zero.
+var Stored func(message any, to *batch.Stored)

@@ -1,0 +1,132 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// exchange is one request in a share session, whose mutex it holds.
+type exchange struct {
+	co      *Coordinator
+	call    *api.Call
+	session *session
+}
+
+// topic finds a topic that the caller may consume. If only the grant is missing, the topic is returned as well.
+func (x *exchange) topic(id [16]byte) (*coord.Topic, refusal) {
+	name := x.co.opts.TopicName(x.call, id)
+	if name == "" {
+		return nil, refusal{code: api.ErrUnknownTopicID}
+	}
+	t, r := topicFor(x.call, access.Join, name, x.session.key.group)
+	if r == errTopicDenied {
+		t, _ = x.call.Topic(name)
+	}
+	return t, refusal{code: r.code}
+}
+
+// lockMillis returns the shortest lock among the session's topics, since a response has room for only one.
+func (x *exchange) lockMillis() int32 {
+	shortest := x.co.opts.DefaultLease
+	for i, f := range x.session.feeds {
+		if i == 0 || f.lease < shortest {
+			shortest = f.lease
+		}
+	}
+	return int32(shortest / time.Millisecond)
+}
+
+// settlement is the acknowledgements of one partition on their way to the log.
+type settlement struct {
+	refused refusal
+	wait    func(context.Context) error
+}
+
+// settle sends the acknowledgements of a partition. t and r are the results of exchange.topic.
+func (x *exchange) settle(at partitionID, t *coord.Topic, r refusal, ranges []ackRange, renews bool) settlement {
+	if r = checkPartition(t, r, at.index); r.code == 0 {
+		r = checkRanges(ranges, renews)
+	}
+	if r.code != 0 || len(ranges) == 0 {
+		return settlement{refused: r}
+	}
+	if f := x.session.feed(at.topic); f != nil && f.locks != nil {
+		if wait := f.locks.acknowledge(at.index, ranges, f.lease); wait != nil {
+			return settlement{wait: wait}
+		}
+	}
+	return settlement{refused: errNotHeld}
+}
+
+func checkPartition(t *coord.Topic, r refusal, index int32) refusal {
+	if r.code == 0 && (index < 0 || index >= int32(t.Partitions)) {
+		r.code = api.ErrUnknownTopicOrPartition
+	}
+	return r
+}
+
+// result waits for the commit.
+func (s settlement) result(ctx context.Context) refusal {
+	if s.wait == nil {
+		return s.refused
+	}
+	switch err := s.wait(ctx); {
+	case err == nil:
+		return refusal{}
+	case errors.Is(err, workqueue.ErrNotHeld):
+		return errNotHeld
+	default:
+		return refuse(api.ErrNotLeaderOrFollower, "the acknowledgements may not have been committed: %v", err)
+	}
+}
+
+func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeRequest) kmsg.Response {
+	resp := kmsg.NewPtrShareAcknowledgeResponse()
+	x := exchange{co: co, call: c}
+	t, key, r := co.identify(c, req.GroupID, req.MemberID)
+	switch {
+	case r.code != 0:
+	case req.ShareSessionEpoch == firstEpoch:
+		r.code = codeInvalidSessionEpoch
+	default:
+		x.session, r = t.sessions.resume(key, req.ShareSessionEpoch)
+	}
+	if resp.ErrorCode, resp.ErrorMessage = r.code, r.text; r.code != 0 {
+		return resp
+	}
+	defer x.session.unlock(req.ShareSessionEpoch == finalEpoch)
+	var sent []settlement
+	for _, asked := range req.Topics {
+		topic, r := x.topic(asked.TopicID)
+		for _, p := range asked.Partitions {
+			ranges := make([]ackRange, len(p.AcknowledgementBatches))
+			for i, b := range p.AcknowledgementBatches {
+				ranges[i] = ackRange{b.FirstOffset, b.LastOffset, b.AcknowledgeTypes}
+			}
+			sent = append(sent, x.settle(partitionID{asked.TopicID, p.Partition}, topic, r, ranges, req.IsRenewAck))
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.ctx, workTimeout)
+	defer cancel()
+	for _, asked := range req.Topics {
+		out := kmsg.ShareAcknowledgeResponseTopic{TopicID: asked.TopicID}
+		for _, p := range asked.Partitions {
+			r, sent = sent[0].result(ctx), sent[1:]
+			out.Partitions = append(out.Partitions, kmsg.ShareAcknowledgeResponseTopicPartition{
+				Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.text,
+				CurrentLeader: kmsg.ShareAcknowledgeResponseTopicPartitionCurrentLeader(noLeaderHint),
+			})
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	resp.AcquisitionLockTimeoutMillis = x.lockMillis()
+	return resp
+}

@@ -1,0 +1,200 @@
+package share
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
+)
+
+// assignor is the name of Kafka's only assignor for share groups.
+const assignor = "simple"
+
+// survey describes a group id at one moment.
+type survey struct {
+	exists  bool // as a share group
+	configs configs
+	epoch   int32
+	members []member
+	queues  []coord.GroupStats
+	// topics have a work queue or a subscriber.
+	topics []string
+}
+
+func (co *Coordinator) survey(t *term, q queues) (s survey, r refusal) {
+	stored, code := co.opts.Groups.Settings(q.call, q.group)
+	if code != 0 {
+		return s, refusal{code: code}
+	}
+	s.exists, s.configs = stored.Share, stored.Configs
+	s.epoch, s.members = t.members.list(q.group)
+	s.queues, r = q.list(false)
+	for i := range s.queues {
+		s.topics = append(s.topics, s.queues[i].Topic)
+	}
+	for _, m := range s.members {
+		s.topics = append(s.topics, m.topics...)
+	}
+	slices.Sort(s.topics)
+	s.topics = slices.Compact(s.topics)
+	return s, r
+}
+
+// withSurvey calls f with a group's state, if this node coordinates it.
+func (co *Coordinator) withSurvey(c *api.Call, group string, f func(queues, *survey) refusal) refusal {
+	t, r := co.enter(c, group)
+	if r.code != 0 {
+		return r
+	}
+	q, cancel := t.queues(c, group)
+	defer cancel()
+	s, r := co.survey(t, q)
+	if r.code != 0 {
+		return r
+	}
+	return f(q, &s)
+}
+
+// checkEmpty refuses a group with members, or with workers of any protocol on the topics.
+func (s *survey) checkEmpty(topics []string) refusal {
+	if len(s.members) > 0 {
+		return refuse(codeNonEmptyGroup, "the group has %d members: stop them first", len(s.members))
+	}
+	for i := range s.queues {
+		if g := &s.queues[i]; len(g.Members) > 0 && slices.Contains(topics, g.Topic) {
+			return refuse(codeNonEmptyGroup, "the work queue on topic %q has %d workers: stop them first",
+				g.Topic, len(g.Members))
+		}
+	}
+	return refusal{}
+}
+
+func stateOf(members []member) string {
+	if len(members) == 0 {
+		return "Empty"
+	}
+	return "Stable"
+}
+
+func notFound(group string) refusal {
+	return refuse(codeGroupIDNotFound, "there is no share group %q", group)
+}
+
+// Summary implements groups.Shares.
+func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics []string, code int16) {
+	r := co.withSurvey(c, group, func(_ queues, s *survey) refusal {
+		state, topics = stateOf(s.members), s.topics
+		return refusal{}
+	})
+	return state, topics, r.code
+}
+
+// Delete implements groups.Shares.
+func (co *Coordinator) Delete(c *api.Call, group string) int16 {
+	defer co.changes.lock(group)()
+	return co.withSurvey(c, group, func(q queues, s *survey) refusal {
+		if !groups.MayAccess(c, access.ManageGroup, group, s.topics) {
+			return errGroupDenied
+		}
+		r := s.checkEmpty(s.topics)
+		for i := 0; i < len(s.queues) && r.code == 0; i++ {
+			r = q.explain(q.delete(s.queues[i].Topic))
+		}
+		return r
+	}).code
+}
+
+func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest) kmsg.Response {
+	if len(req.GroupIDs) > maxAdminEntries {
+		return nil
+	}
+	resp := kmsg.NewPtrShareGroupDescribeResponse()
+	for i, group := range req.GroupIDs {
+		if slices.Contains(req.GroupIDs[:i], group) {
+			continue
+		}
+		out := kmsg.NewShareGroupDescribeResponseGroup()
+		r := co.withSurvey(c, group, func(_ queues, s *survey) refusal {
+			if !groups.MayAccess(c, access.DescribeGroup, group, s.topics) {
+				return errGroupDenied
+			} else if !s.exists {
+				return notFound(group)
+			}
+			if s.describe(&out); req.IncludeAuthorizedOperations {
+				out.AuthorizedOperations = groups.Operations(c, group, s.topics)
+			}
+			return refusal{}
+		})
+		out.GroupID, out.ErrorCode, out.ErrorMessage = group, r.code, r.text
+		resp.Groups = append(resp.Groups, out)
+	}
+	return resp
+}
+
+func (s *survey) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
+	out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = stateOf(s.members), s.epoch, s.epoch, assignor
+	indexes := map[uint16][]int32{} // shared among the members
+	for _, m := range s.members {
+		described := kmsg.ShareGroupDescribeResponseGroupMember{
+			MemberID: m.id, RackID: m.rack, MemberEpoch: m.epoch, ClientID: m.clientID, ClientHost: "/" + m.host,
+			SubscribedTopicNames: m.topics,
+		}
+		for _, a := range m.assignment {
+			if indexes[a.partitions] == nil {
+				indexes[a.partitions] = a.indexes()
+			}
+			described.Assignment.TopicPartitions = append(described.Assignment.TopicPartitions,
+				kmsg.ShareGroupDescribeResponseGroupMemberAssignmentTopicPartition{
+					TopicID: a.id, Topic: a.name, Partitions: indexes[a.partitions],
+				})
+		}
+		out.Members = append(out.Members, described)
+	}
+}
+
+// Stats implements groups.Shares. It leaves out positions and lag, which the work queues report.
+func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
+	names, err := co.opts.Groups.ShareGroups(ctx, e)
+	names = slices.DeleteFunc(names, func(name string) bool { return q.Group != "" && name != q.Group })
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	all, err := listQueues(ctx, e, coord.Query{Topic: q.Topic, Group: q.Group})
+	if err != nil {
+		return nil, err
+	}
+	topics := map[string][]stat.KafkaTopic{}
+	for i := range all {
+		g := &all[i]
+		topics[g.Name] = append(topics[g.Name], stat.KafkaTopic{Topic: g.Topic, Partitions: []stat.KafkaPartition{}})
+	}
+	var list []stat.KafkaGroup
+	t := co.current()
+	for _, name := range names {
+		if q.Topic != "" && len(topics[name]) == 0 {
+			continue
+		}
+		g := stat.KafkaGroup{
+			Group: name, Type: stat.TypeShare, State: stat.KafkaStateUnknown, ProtocolType: "share", Protocol: assignor,
+			Members: []stat.KafkaMember{}, Topics: append([]stat.KafkaTopic{}, topics[name]...),
+		}
+		if t != nil {
+			epoch, members := t.members.list(name)
+			g.Generation, g.State = epoch, strings.ToLower(stateOf(members))
+			for _, m := range members {
+				listed := stat.KafkaMember{ID: m.id, ClientID: m.clientID, Host: m.host, User: m.user}
+				g.Members = append(g.Members, listed)
+			}
+		}
+		list = append(list, g)
+	}
+	return list, nil
+}

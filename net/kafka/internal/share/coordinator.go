@@ -1,0 +1,196 @@
+// Package share serves Kafka's share groups (KIP-932). The share group G on topic T is the work queue G on T.
+//
+// Heartbeats only tell a member its topics' partitions and create missing work queues. Records move in share sessions,
+// each of which has a worker in the queue of every topic that it fetches. Members and sessions live in the leader's
+// memory and end with its term; clients then start new ones. Package groups stores a group's type and configs.
+package share
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// docs/reference/limits.md lists these.
+const (
+	// One user gets half of maxSessions and of maxMembers.
+	maxSessions = 2000
+	maxMembers  = 10_000
+	// maxTopics is for one member or session.
+	maxTopics = 64
+	// maxIDBytes bounds a member id and a rack id.
+	maxIDBytes = 255
+	// maxAdminEntries bounds the groups or topics that an administrative request names.
+	maxAdminEntries = 1024
+
+	// workTimeout bounds the commits of one request. It is below the clients' usual request timeout.
+	workTimeout = 25 * time.Second
+	// watchEvery bounds how long a request keeps waiting on a node that has lost its leadership.
+	watchEvery = 250 * time.Millisecond
+)
+
+// Kafka's error codes, beside those of package api.
+const (
+	codeInvalidGroupID      int16 = 24
+	codeUnknownMemberID     int16 = 25
+	codeNonEmptyGroup       int16 = 68
+	codeGroupIDNotFound     int16 = 69
+	codeGroupMaxSizeReached int16 = 81
+	codeFencedMemberEpoch   int16 = 110
+	codeInvalidRecordState  int16 = 121
+	codeSessionNotFound     int16 = 122
+	codeInvalidSessionEpoch int16 = 123
+	codeSessionLimitReached int16 = 133
+)
+
+// refusal is an error code with an optional message. The zero value means success.
+type refusal struct {
+	code int16
+	text *string
+}
+
+func refuse(code int16, format string, args ...any) refusal {
+	return refusal{code, new(fmt.Sprintf(format, args...))}
+}
+
+// Counters sum over all share groups. Sessions and Held are gauges; the others count records, except for Refused,
+// which counts members and sessions.
+type Counters struct {
+	Sessions, Held                                           atomic.Int64
+	Acquired, Accepted, Released, Rejected, Expired, Refused atomic.Uint64
+}
+
+// Options configure a Coordinator.
+type Options struct {
+	View   func() engine.View
+	Groups *groups.Coordinator
+	Queues workqueue.Queues
+	// TopicName returns the name of the topic that has a Kafka id, or "".
+	TopicName func(c *api.Call, id [16]byte) string
+	// DefaultLease is that of a work queue which sets none.
+	DefaultLease time.Duration
+}
+
+// Coordinator serves share groups while this node leads. Its methods are safe for concurrent use.
+type Coordinator struct {
+	Counters Counters
+
+	opts    Options
+	ctx     context.Context
+	changes groupLocks
+
+	mu   sync.Mutex
+	term *term // nil unless this node leads
+}
+
+// term is the state of all share groups during one uninterrupted leadership.
+type term struct {
+	engine   *engine.Engine
+	epoch    uint32
+	ctx      context.Context
+	end      context.CancelFunc
+	members  roster
+	sessions sessionTable
+}
+
+// New returns a coordinator that serves until ctx ends. Run must be called too.
+func New(ctx context.Context, o Options) *Coordinator {
+	return &Coordinator{opts: o, ctx: ctx, changes: groupLocks{seed: maphash.MakeSeed()}}
+}
+
+// Routes returns the handlers of all requests but ShareFetch; see Fetch.
+func (co *Coordinator) Routes() []api.Route {
+	return []api.Route{
+		api.Handle(1, 1, co.heartbeat), api.Handle(1, 2, co.acknowledge), api.Handle(1, 1, co.describe),
+		api.Handle(0, 1, co.describeOffsets), api.Handle(0, 0, co.alterOffsets), api.Handle(0, 0, co.deleteOffsets),
+	}
+}
+
+// Run ends terms and removes silent members, until the coordinator's context ends.
+func (co *Coordinator) Run() {
+	for pause(co.ctx, watchEvery) {
+		if t := co.current(); t != nil {
+			t.members.expire(time.Now())
+		}
+	}
+}
+
+// pause reports whether d has passed before ctx ended.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// current returns the term of the present leadership, or nil. It ends an earlier one.
+func (co *Coordinator) current() *term {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	v := co.opts.View()
+	leads := v.Writable && !v.Registry.Quarantined() && co.ctx.Err() == nil
+	if t := co.term; t != nil && (!leads || t.engine != v.Engine || t.epoch != v.Epoch) {
+		t.end()
+		co.term = nil
+	}
+	if leads && co.term == nil {
+		co.term = &term{engine: v.Engine, epoch: v.Epoch}
+		co.term.ctx, co.term.end = context.WithCancel(co.ctx)
+	}
+	return co.term
+}
+
+// enter returns the term that serves a request about a group.
+func (co *Coordinator) enter(c *api.Call, group string) (*term, refusal) {
+	if err := protocol.ValidateGroup([]byte(group)); err != nil {
+		return nil, refuse(codeInvalidGroupID, "a share group is named like a work queue: %v", err)
+	}
+	return co.serving(c)
+}
+
+func (co *Coordinator) serving(c *api.Call) (*term, refusal) {
+	t := co.current()
+	if t == nil || !c.View.Writable || t.engine != c.View.Engine {
+		return nil, refusal{code: api.ErrNotCoordinator}
+	}
+	if err := feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaGroupTypes); err != nil {
+		return nil, refuse(api.ErrUnsupportedVersion, "%v", err)
+	}
+	return t, refusal{}
+}
+
+// claim makes an unused id a share group, and returns the group's configs. The caller holds the group's lock.
+func (co *Coordinator) claim(c *api.Call, group string) (configs, refusal) {
+	s, code := co.opts.Groups.Settings(c, group)
+	if code == 0 && !s.Share {
+		code = co.opts.Groups.ClaimShare(c, group)
+	}
+	if code == codeGroupIDNotFound {
+		return nil, refuse(code, "group %q is not a share group: use another id, or delete that group", group)
+	}
+	return s.Configs, refusal{code: code}
+}
+
+// groupLocks serializes the changes of a group that take several commits. Groups share a fixed number of mutexes.
+type groupLocks struct {
+	seed    maphash.Seed
+	stripes [64]sync.Mutex
+}
+
+func (g *groupLocks) lock(group string) (unlock func()) {
+	mu := &g.stripes[maphash.String(g.seed, group)%uint64(len(g.stripes))]
+	mu.Lock()
+	return mu.Unlock
+}

@@ -1,0 +1,171 @@
+package share
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// The epochs that begin and end a membership or a share session.
+const (
+	firstEpoch = 0
+	finalEpoch = -1
+)
+
+var (
+	errGroupDenied = refusal{code: api.ErrGroupAuthorizationFailed}
+	errTopicDenied = refusal{code: api.ErrTopicAuthorizationFailed}
+	errMemberID    = refuse(api.ErrInvalidRequest, "give a group id, and a member id of 1 to %d bytes", maxIDBytes)
+	errManyTopics  = refuse(api.ErrInvalidRequest, "a share consumer may have at most %d topics", maxTopics)
+)
+
+func validID(id string) bool {
+	return id != "" && len(id) <= maxIDBytes && utf8.ValidString(id) && !strings.ContainsFunc(id, unicode.IsControl)
+}
+
+func mayUse(c *api.Call, group string) bool {
+	return c.May(access.Need{Action: access.UseGroup, Group: group})
+}
+
+// topicFor finds a topic on which the caller may act for a group.
+func topicFor(c *api.Call, action access.Action, name, group string) (*coord.Topic, refusal) {
+	if !c.May(access.Need{Action: action, Topic: name, Group: group}) {
+		return nil, errTopicDenied
+	}
+	t, code := c.Topic(name)
+	if code == api.ErrInvalidTopic {
+		return nil, refuse(code, "%q is a spread topic, which share groups cannot consume: use a native client", name)
+	}
+	return t, refusal{code: code}
+}
+
+func topicID(c *api.Call, t *coord.Topic) [16]byte { return api.TopicID(api.Origin(&c.View), t) }
+
+func checkHeartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) refusal {
+	topics := req.SubscribedTopicNames
+	switch {
+	case !mayUse(c, req.GroupID):
+		return errGroupDenied
+	case req.GroupID == "" || !validID(req.MemberID):
+		return errMemberID
+	case req.RackID != nil && !validID(*req.RackID):
+		return refuse(api.ErrInvalidRequest, "a rack id has 1 to %d bytes", maxIDBytes)
+	case req.MemberEpoch < finalEpoch || req.MemberEpoch == firstEpoch && len(topics) == 0:
+		return refuse(api.ErrInvalidRequest, "join with epoch 0 and at least one topic, and leave with epoch -1")
+	case len(topics) > maxTopics:
+		return errManyTopics
+	case slices.ContainsFunc(topics, func(name string) bool { return len(name) > api.MaxTopicLen }):
+		return refuse(api.ErrInvalidRequest, "a topic name has at most %d bytes", api.MaxTopicLen)
+	}
+	return refusal{}
+}
+
+func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatRequest) kmsg.Response {
+	resp := kmsg.NewPtrShareGroupHeartbeatResponse()
+	r := checkHeartbeat(c, req)
+	if r.code == 0 {
+		r = co.beat(c, req, resp)
+	}
+	if resp.ErrorCode, resp.ErrorMessage = r.code, r.text; r.code == codeGroupMaxSizeReached {
+		co.Counters.Refused.Add(1)
+	}
+	return resp
+}
+
+func (co *Coordinator) beat(
+	c *api.Call, req *kmsg.ShareGroupHeartbeatRequest, resp *kmsg.ShareGroupHeartbeatResponse,
+) refusal {
+	t, r := co.enter(c, req.GroupID)
+	if r.code != 0 {
+		return r
+	}
+	was, known := t.members.find(req.GroupID, req.MemberID)
+	switch epoch := req.MemberEpoch; {
+	case known && was.user != c.Session.User():
+		return errOthersMember
+	case epoch == firstEpoch:
+	case !known:
+		return refusal{code: codeUnknownMemberID}
+	case epoch == finalEpoch:
+		t.members.remove(req.GroupID, req.MemberID)
+		resp.MemberID, resp.MemberEpoch = &req.MemberID, finalEpoch
+		return refusal{}
+	case epoch != was.epoch && epoch != was.previous:
+		return refusal{code: codeFencedMemberEpoch}
+	}
+	m := member{
+		id: req.MemberID, user: c.Session.User(), clientID: protocol.CleanClientName(c.ClientID), host: c.Host,
+		rack: cmp.Or(req.RackID, was.rack), previous: req.MemberEpoch, topics: was.topics,
+	}
+	if req.SubscribedTopicNames != nil {
+		m.topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
+	}
+	if m.assignment, r = assign(c, req.GroupID, m.topics); r.code != 0 {
+		return r
+	}
+	if !known || !slices.Equal(m.assignment, was.assignment) {
+		defer co.changes.lock(req.GroupID)() // until the member is listed, so that a reset or deletion sees it
+		q, cancel := t.queues(c, req.GroupID)
+		defer cancel()
+		if _, r = co.prepare(q, m.assignment...); r.code != 0 {
+			return r
+		}
+	}
+	stored, code := co.opts.Groups.Settings(c, req.GroupID)
+	if code != 0 {
+		return refusal{code: code}
+	}
+	set := configs(stored.Configs)
+	m.deadline = time.Now().Add(set.duration(sessionTimeout))
+	if resp.MemberEpoch, r = t.members.put(req.GroupID, m); r.code != 0 {
+		return r
+	}
+	resp.MemberID, resp.HeartbeatIntervalMillis = &req.MemberID, int32(set.number(heartbeatInterval))
+	if resp.MemberEpoch != req.MemberEpoch || req.SubscribedTopicNames != nil {
+		resp.Assignment = &kmsg.ShareGroupHeartbeatResponseAssignment{}
+		for _, a := range m.assignment {
+			resp.Assignment.TopicPartitions = append(resp.Assignment.TopicPartitions,
+				kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{TopicID: a.id, Partitions: a.indexes()})
+		}
+	}
+	return refusal{}
+}
+
+// assign returns the topics of a subscription that exist.
+func assign(c *api.Call, group string, topics []string) (list []assigned, _ refusal) {
+	for _, name := range topics {
+		if t, r := topicFor(c, access.Join, name, group); r.code == 0 {
+			list = append(list, assigned{name, topicID(c, t), t.Partitions})
+		} else if r.code != api.ErrUnknownTopicOrPartition {
+			return nil, r
+		}
+	}
+	return list, refusal{}
+}
+
+// prepare makes the group a share group with a work queue on each topic, and returns the last one's settings. The
+// caller holds the group's lock.
+func (co *Coordinator) prepare(q queues, topics ...assigned) (settings []byte, _ refusal) {
+	for _, a := range topics { // first, so that a refused member leaves nothing behind
+		if _, err := q.settings(a.name); errors.Is(err, errNotShared) {
+			return nil, q.explain(err)
+		}
+	}
+	set, r := co.claim(q.call, q.group)
+	for i := 0; i < len(topics) && r.code == 0; i++ {
+		s, err := q.ensure(topics[i].name, set)
+		settings, r = s.AppendJSON(nil), q.explain(err)
+	}
+	return settings, r
+}

@@ -1,0 +1,197 @@
+package share
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// Kafka's acknowledgement types.
+const (
+	ackGap int8 = iota
+	ackAccept
+	ackRelease
+	ackReject
+	ackRenew
+)
+
+// outcomes is indexed by acknowledgement type. A client reports a gap for an acquired offset that it could not find,
+// which a dead letter makes visible.
+var outcomes = [...]workqueue.Outcome{
+	ackGap: workqueue.Rejected, ackAccept: workqueue.Accepted, ackRelease: workqueue.Released,
+	ackReject: workqueue.Rejected, ackRenew: workqueue.Renewed,
+}
+
+// ackRange acknowledges consecutive offsets. It has one type for all of them, or one for each.
+type ackRange struct {
+	first, last int64
+	types       []int8
+}
+
+func (r *ackRange) typeAt(offset int64) int8 {
+	return r.types[min(offset-r.first, int64(len(r.types)-1))]
+}
+
+// checkRanges checks the form of a partition's acknowledgements.
+func checkRanges(ranges []ackRange, mayRenew bool) refusal {
+	previous := int64(-1)
+	for _, r := range ranges {
+		switch {
+		case r.first <= previous || r.last < r.first:
+			return refuse(api.ErrInvalidRequest, "acknowledged offsets must ascend and must not overlap")
+		case len(r.types) != 1 && int64(len(r.types))-1 != r.last-r.first:
+			return refuse(api.ErrInvalidRequest, "give one acknowledgement type, or one for each offset")
+		}
+		for _, t := range r.types {
+			if t < ackGap || t > ackRenew || t == ackRenew && !mayRenew {
+				return refuse(api.ErrInvalidRequest, "acknowledgement type %d is unknown or needs IsRenewAck", t)
+			}
+		}
+		previous = r.last
+	}
+	return refusal{}
+}
+
+type position struct{ partition, offset int64 }
+
+type lock struct {
+	delivery workqueue.Delivery
+	deadline time.Duration // since locks.began
+}
+
+// locks has the acquisition locks of one share session on one topic. The worker renews its leases by itself, so the
+// client's deadlines are kept here. All locks share one timer.
+type locks struct {
+	worker   workqueue.Worker
+	counters *Counters
+	began    time.Time
+
+	mu    sync.Mutex
+	held  map[position]lock
+	timer *time.Timer
+	due   time.Duration // when the timer fires, or 0
+}
+
+func newLocks(worker workqueue.Worker, n *Counters) *locks {
+	l := &locks{worker: worker, counters: n, began: time.Now(), held: map[position]lock{}}
+	l.timer = time.AfterFunc(time.Hour, l.expire)
+	l.timer.Stop()
+	return l
+}
+
+func (l *locks) len() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.held)
+}
+
+// edit takes the mutex. Its result updates the gauge and releases the mutex.
+func (l *locks) edit() (done func()) {
+	l.mu.Lock()
+	before := len(l.held)
+	return func() {
+		l.counters.Held.Add(int64(len(l.held) - before))
+		l.mu.Unlock()
+	}
+}
+
+// wakeBy makes the timer fire at deadline or earlier.
+func (l *locks) wakeBy(deadline time.Duration) {
+	if l.due == 0 || deadline < l.due {
+		l.due = deadline
+		l.timer.Reset(deadline - time.Since(l.began))
+	}
+}
+
+// acquire locks records for d.
+func (l *locks) acquire(records []workqueue.Record, d time.Duration) {
+	defer l.edit()()
+	deadline := time.Since(l.began) + d
+	for i := range records {
+		r := &records[i]
+		at := position{int64(r.Partition), offsetOf(r)}
+		if ended, ok := l.held[at]; ok { // the broker has delivered it again, as after a reset
+			l.worker.Settle([]workqueue.Verdict{{Delivery: ended.delivery, Outcome: workqueue.Returned}})
+		}
+		l.held[at] = lock{r.Delivery, deadline}
+	}
+	l.wakeBy(deadline)
+	l.counters.Acquired.Add(uint64(len(records)))
+}
+
+func offsetOf(r *workqueue.Record) int64 { return int64(r.Sequence) - 1 }
+
+var errNotHeld = refuse(codeInvalidRecordState, "the member does not hold every acknowledged record: "+
+	"a lock has expired, or a record was acknowledged before")
+
+// acknowledge applies all of a partition's ranges, which have passed checkRanges, or none. A renewed lock lasts for d.
+// wait is nil if the member does not hold every offset.
+func (l *locks) acknowledge(partition int32, ranges []ackRange, d time.Duration) (wait func(context.Context) error) {
+	defer l.edit()()
+	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(len(l.held)))+1)
+	for _, r := range ranges {
+		for offset := r.first; offset <= r.last; offset++ { // a huge range ends at the first offset without a lock
+			k, ok := l.held[position{int64(partition), offset}]
+			if !ok || !k.delivery.Active() {
+				return nil
+			}
+			verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: outcomes[r.typeAt(offset)]})
+		}
+	}
+	var counts [len(outcomes)]uint64
+	deadline := time.Since(l.began) + d
+	for _, r := range ranges {
+		for offset := r.first; offset <= r.last; offset++ {
+			at, t := position{int64(partition), offset}, r.typeAt(offset)
+			if counts[t]++; t == ackRenew {
+				l.held[at] = lock{l.held[at].delivery, deadline}
+			} else {
+				delete(l.held, at)
+			}
+		}
+	}
+	l.wakeBy(deadline)
+	l.counters.Accepted.Add(counts[ackAccept])
+	l.counters.Released.Add(counts[ackRelease])
+	l.counters.Rejected.Add(counts[ackReject] + counts[ackGap])
+	return l.worker.Settle(verdicts)
+}
+
+// expire fails the records whose locks have run out, and forgets those whose deliveries the broker has ended.
+func (l *locks) expire() {
+	defer l.edit()()
+	var verdicts []workqueue.Verdict
+	now := time.Since(l.began)
+	l.due = 0
+	for at, k := range l.held {
+		outcome := workqueue.Returned
+		if k.delivery.Active() {
+			if now < k.deadline {
+				l.wakeBy(k.deadline)
+				continue
+			}
+			outcome = workqueue.Expired
+			l.counters.Expired.Add(1)
+		}
+		verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: outcome})
+		delete(l.held, at)
+	}
+	l.worker.Settle(verdicts) // if this is not committed, the broker redelivers them anyway
+}
+
+// drop ends all locks. With lost, their records use an attempt.
+func (l *locks) drop(lost bool) {
+	defer l.edit()()
+	l.timer.Stop()
+	if lost {
+		verdicts := make([]workqueue.Verdict, 0, len(l.held))
+		for _, k := range l.held {
+			verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: workqueue.Lost})
+		}
+		l.worker.Settle(verdicts)
+	}
+	clear(l.held)
+}

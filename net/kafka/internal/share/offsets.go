@@ -1,0 +1,193 @@
+package share
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+type (
+	askedOffsets     = kmsg.DescribeShareGroupOffsetsRequestGroupTopic
+	describedOffsets = kmsg.DescribeShareGroupOffsetsResponseGroupTopic
+)
+
+func (co *Coordinator) describeOffsets(c *api.Call, req *kmsg.DescribeShareGroupOffsetsRequest) kmsg.Response {
+	if len(req.Groups) > maxAdminEntries {
+		return nil
+	}
+	resp, seen := kmsg.NewPtrDescribeShareGroupOffsetsResponse(), map[string]bool{}
+	for _, g := range req.Groups {
+		if !seen[g.GroupID] {
+			seen[g.GroupID] = true
+			topics, r := co.offsetsOf(c, g.GroupID, g.Topics)
+			resp.Groups = append(resp.Groups, kmsg.DescribeShareGroupOffsetsResponseGroup{
+				GroupID: g.GroupID, Topics: topics, ErrorCode: r.code, ErrorMessage: r.text,
+			})
+		}
+	}
+	return resp
+}
+
+// offsetsOf describes the asked partitions, or with nil all that the caller may see.
+func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []askedOffsets) (out []describedOffsets, r refusal) {
+	t, r := co.enter(c, group)
+	if r.code != 0 {
+		return nil, r
+	}
+	q, cancel := t.queues(c, group)
+	defer cancel()
+	list, r := q.list(true)
+	if r.code != 0 {
+		return nil, r
+	}
+	parts, all := map[string][]coord.GroupPartitionStats{}, asked == nil
+	for i := range list {
+		g := &list[i]
+		parts[g.Topic] = g.Parts
+		if all && c.Session.Allowed(access.Need{Action: access.DescribeGroup, Topic: g.Topic, Group: group}) {
+			whole := assigned{partitions: uint16(len(g.Parts))}
+			asked = append(asked, askedOffsets{Topic: g.Topic, Partitions: whole.indexes()})
+		}
+	}
+	if len(asked) == 0 && !groups.MayAccess(c, access.DescribeGroup, group, nil) {
+		return nil, errGroupDenied
+	}
+	for _, a := range asked {
+		out = append(out, describeTopic(c, group, a, parts[a.Topic]))
+	}
+	return out, refusal{}
+}
+
+func describeTopic(c *api.Call, group string, a askedOffsets, parts []coord.GroupPartitionStats) describedOffsets {
+	out := describedOffsets{Topic: a.Topic}
+	topic, r := topicFor(c, access.DescribeGroup, a.Topic, group)
+	if r.code == 0 {
+		out.TopicID = topicID(c, topic)
+	} else if r.code == api.ErrUnknownTopicOrPartition {
+		r = refusal{} // it has no offsets
+	}
+	for _, index := range a.Partitions {
+		p := kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{
+			Partition: index, StartOffset: -1, LeaderEpoch: int32(c.View.Epoch), Lag: -1, ErrorCode: r.code,
+		}
+		if topic != nil && index >= 0 && int(index) < len(parts) {
+			p.StartOffset, p.Lag = int64(parts[index].AckFloor), 0
+			for _, unsettled := range parts[index].Unsettled {
+				p.Lag += int64(unsettled.Last-unsettled.First) + 1
+			}
+		}
+		out.Partitions = append(out.Partitions, p)
+	}
+	return out
+}
+
+// changeOffsets calls f if the caller may manage the group on all the topics, and nobody consumes them.
+func (co *Coordinator) changeOffsets(
+	c *api.Call, group string, topics []string, f func(queues, *survey) refusal,
+) refusal {
+	if len(topics) > maxAdminEntries {
+		return refuse(api.ErrInvalidRequest, "name at most %d topics", maxAdminEntries)
+	} else if !groups.MayAccess(c, access.ManageGroup, group, topics) {
+		return errGroupDenied
+	}
+	defer co.changes.lock(group)()
+	return co.withSurvey(c, group, func(q queues, s *survey) refusal {
+		if r := s.checkEmpty(topics); r.code != 0 {
+			return r
+		}
+		return f(q, s)
+	})
+}
+
+func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffsetsRequest) kmsg.Response {
+	var names []string
+	for _, asked := range req.Topics {
+		names = append(names, asked.Topic)
+	}
+	resp := kmsg.NewPtrAlterShareGroupOffsetsResponse()
+	r := co.changeOffsets(c, req.GroupID, names, func(q queues, _ *survey) (r refusal) {
+		resp.Topics = make([]kmsg.AlterShareGroupOffsetsResponseTopic, len(req.Topics))
+		for i := 0; i < len(req.Topics) && r.code == 0; i++ {
+			r = co.alterTopic(q, &req.Topics[i], &resp.Topics[i])
+		}
+		return r
+	})
+	if r.code != 0 {
+		resp.ErrorCode, resp.ErrorMessage, resp.Topics = r.code, r.text, nil
+	}
+	return resp
+}
+
+// alterTopic moves partitions of a work queue, which it creates if necessary. A refusal fails the whole request.
+func (co *Coordinator) alterTopic(
+	q queues, asked *kmsg.AlterShareGroupOffsetsRequestTopic, out *kmsg.AlterShareGroupOffsetsResponseTopic,
+) refusal {
+	topic, missing := topicFor(q.call, access.ManageGroup, asked.Topic, q.group)
+	if out.Topic = asked.Topic; topic != nil {
+		out.TopicID = topicID(q.call, topic)
+		if _, r := co.prepare(q, assigned{name: topic.Name}); r.code != 0 {
+			return r
+		}
+	}
+	for _, p := range asked.Partitions {
+		r := missing
+		switch {
+		case topic == nil:
+			missing.text = nil // once is enough
+		case p.Partition < 0 || p.Partition >= int32(topic.Partitions):
+			r.code = api.ErrUnknownTopicOrPartition
+		case p.StartOffset < 0:
+			r.code = api.ErrOffsetOutOfRange
+		default:
+			err := q.seek(topic.Name, uint16(p.Partition), p.StartOffset)
+			if errors.Is(err, protocol.CodeGroupExistsMismatch) { // a native worker has just joined
+				return refuse(codeNonEmptyGroup, "%v", err)
+			} else if err != nil {
+				return q.explain(err)
+			}
+		}
+		out.Partitions = append(out.Partitions, kmsg.AlterShareGroupOffsetsResponseTopicPartition{
+			Partition: p.Partition, ErrorCode: r.code, ErrorMessage: r.text,
+		})
+	}
+	return refusal{}
+}
+
+func (co *Coordinator) deleteOffsets(c *api.Call, req *kmsg.DeleteShareGroupOffsetsRequest) kmsg.Response {
+	var names []string
+	for _, asked := range req.Topics {
+		names = append(names, asked.Topic)
+	}
+	resp := kmsg.NewPtrDeleteShareGroupOffsetsResponse()
+	r := co.changeOffsets(c, req.GroupID, names, func(q queues, s *survey) refusal {
+		if !s.exists {
+			return notFound(req.GroupID)
+		}
+		for _, name := range names {
+			out := kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: name}
+			topic, r := topicFor(c, access.ManageGroup, name, req.GroupID)
+			switch {
+			case topic == nil:
+			case !slices.Contains(s.topics, name):
+				r = refuse(api.ErrUnknownTopicOrPartition, "the group has no work queue on this topic")
+			default:
+				if err := q.delete(name); err != nil {
+					return q.explain(err)
+				}
+				out.TopicID = topicID(c, topic)
+			}
+			out.ErrorCode, out.ErrorMessage = r.code, r.text
+			resp.Topics = append(resp.Topics, out)
+		}
+		return refusal{}
+	})
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	return resp
+}

@@ -1,0 +1,163 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// newQueueBackoff is short because Kafka's users expect a released record back at once.
+	newQueueBackoff = 10 * time.Millisecond
+	// consoleGroup is the default group of Kafka's console tool. Retention waits for a work queue, so the queue of
+	// somebody who only had a look must not stay.
+	consoleGroup  = "console-share-consumer"
+	consoleExpiry = time.Hour
+)
+
+// queues changes the work queues of one share group for one request. It audits changes, but checks no grants.
+type queues struct {
+	ctx   context.Context
+	call  *api.Call
+	group string
+}
+
+func (t *term) queues(c *api.Call, group string) (queues, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(t.ctx, workTimeout)
+	return queues{ctx, c, group}, cancel
+}
+
+// listQueues returns the work queues that q selects and whose topics Kafka clients can use, sorted by topic.
+func listQueues(ctx context.Context, e *engine.Engine, q coord.Query) ([]coord.GroupStats, error) {
+	stats, err := e.Stats(ctx, coord.Query{Groups: true, Topic: q.Topic, Group: q.Group, Unsettled: q.Unsettled})
+	if err != nil {
+		return nil, err
+	}
+	registry := e.View().Registry
+	list := slices.DeleteFunc(slices.Clone(stats.Coord.Groups), func(g coord.GroupStats) bool {
+		return !g.Settings.Shared || g.State == "deleting" || !api.ValidTopic(g.Topic) || registry.Spread(g.Topic)
+	})
+	slices.SortFunc(list, func(a, b coord.GroupStats) int { return strings.Compare(a.Topic, b.Topic) })
+	return list, nil
+}
+
+func (q queues) list(unsettled bool) ([]coord.GroupStats, refusal) {
+	list, err := listQueues(q.ctx, q.call.View.Engine, coord.Query{Group: q.group, Unsettled: unsettled})
+	return list, q.explain(err)
+}
+
+func (q queues) declare(topic string, m protocol.Declare) ([]byte, error) {
+	if err := q.ctx.Err(); err != nil {
+		return nil, err
+	}
+	m.Topic, m.Group, m.Flags = []byte(topic), []byte(q.group), m.Flags|protocol.DeclareFlagGroup
+	return q.call.View.Engine.DeclareRaw(q.ctx, &m)
+}
+
+// change commits a change. It is audited unless it has certainly failed.
+func (q queues) change(op, topic, detail string, m protocol.Declare) error {
+	_, err := q.declare(topic, m)
+	record := access.Change{Op: op, Topic: topic, Group: q.group, Detail: detail}
+	switch code, refused := protocol.CodeOf(err); {
+	case err == nil:
+	case !refused:
+		record.Unconfirmed = "timeout"
+	case code == protocol.CodeMetadataReadOnly || code >= protocol.CodeQuorumLost:
+		record.Unconfirmed = code.Name()
+	default:
+		return err
+	}
+	q.call.Session.Changed(record)
+	return err
+}
+
+var errNotShared = errors.New("is not a work queue: use another group id, or delete that group")
+
+// explain translates an error for a request to the coordinator. Clients retry those that are not listed.
+func (q queues) explain(err error) refusal {
+	code := api.ErrCoordinatorNotAvailable
+	switch {
+	case err == nil:
+		return refusal{}
+	case errors.Is(err, errNotShared):
+		code = codeGroupIDNotFound
+	case errors.Is(err, protocol.CodeQuotaExceeded), errors.Is(err, protocol.CodeGroupAssignmentLimit):
+		code = codeGroupMaxSizeReached
+	case !q.call.Broker.View().Writable:
+		code = api.ErrNotCoordinator
+	}
+	return refuse(code, "%v", err)
+}
+
+// settings returns those of a work queue, or protocol.CodeUnknownGroup.
+func (q queues) settings(topic string) (s metadata.GroupSettings, err error) {
+	var result protocol.DescribeResult
+	payload, err := q.declare(topic, protocol.Declare{Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe})
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	if err == nil {
+		s, err = metadata.ParseGroupSettings(result.Settings)
+	}
+	if err == nil && !s.Shared {
+		err = fmt.Errorf("consumer group %q of topic %q %w", q.group, topic, errNotShared)
+	}
+	return s, err
+}
+
+// ensure creates a missing work queue, and returns the queue's settings. The caller holds the group's lock.
+//
+// A queue that starts at a time is created at the oldest message and then moved, so a failure in between skips nothing.
+func (q queues) ensure(topic string, set configs) (metadata.GroupSettings, error) {
+	s, err := q.settings(topic)
+	if !errors.Is(err, protocol.CodeUnknownGroup) {
+		return s, err
+	}
+	s = metadata.GroupSettings{
+		Shared: true, MaxAttempts: uint16(set.number(deliveryLimit)), Lease: set.duration(lockDuration),
+		Retry: metadata.RetryList, Delays: []time.Duration{newQueueBackoff},
+	}
+	if q.group == consoleGroup {
+		s.IdleExpiry = consoleExpiry
+	}
+	m := protocol.Declare{Flags: protocol.DeclareFlagSettings, Settings: s.AppendJSON(nil)}
+	if set.get(offsetReset) == resetLatest {
+		m.StartPolicy = protocol.StartLatest
+	}
+	err = q.change("group.create", topic, string(m.Settings), m)
+	if age, ok := resetAge(set.get(offsetReset)); ok && err == nil {
+		from := uint64(max(time.Now().Add(-age).UnixMilli(), 0))
+		err = q.reset(topic, fmt.Sprint("time_ms=", from),
+			protocol.Reset{To: protocol.ResetTime, Value: from, Partition: protocol.AnyPartition})
+	}
+	return s, err
+}
+
+func (q queues) reset(topic, detail string, to protocol.Reset) error {
+	return q.change("group.reset", topic, detail, protocol.Declare{Flags: protocol.DeclareFlagReset, Reset: to})
+}
+
+// seek makes offset the next one of a partition, or the nearest that it has.
+func (q queues) seek(topic string, partition uint16, offset int64) error {
+	return q.reset(topic, fmt.Sprintf("partition=%d offset=%d", partition, offset),
+		protocol.Reset{To: protocol.ResetSequence, Value: uint64(offset) + 1, Partition: partition})
+}
+
+func (q queues) update(topic string, patch []byte) error {
+	const merge = protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate | protocol.DeclareFlagMerge
+	return q.change("group.update", topic, string(patch), protocol.Declare{Flags: merge, Settings: patch})
+}
+
+func (q queues) delete(topic string) error {
+	return q.change("group.delete", topic, "", protocol.Declare{Flags: protocol.DeclareFlagDelete})
+}

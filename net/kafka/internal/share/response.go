@@ -1,0 +1,104 @@
+package share
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+)
+
+type partitionID struct {
+	topic [16]byte
+	index int32
+}
+
+// noLeaderHint makes a client ask for metadata if it needs the leader.
+var noLeaderHint = kmsg.ShareFetchResponseTopicPartitionCurrentLeader{LeaderID: -1, LeaderEpoch: -1}
+
+// response builds the topics of a ShareFetch response, in which each partition appears once.
+type response struct {
+	topics      []kmsg.ShareFetchResponseTopic
+	topicAt     map[[16]byte]int
+	partitionAt map[partitionID]int
+	failed      bool // a partition has an error
+}
+
+func newResponse() *response {
+	return &response{topicAt: map[[16]byte]int{}, partitionAt: map[partitionID]int{}}
+}
+
+// partition adds a partition unless it is there. The result is valid until the next call.
+func (b *response) partition(id partitionID) *kmsg.ShareFetchResponseTopicPartition {
+	if _, ok := b.topicAt[id.topic]; !ok {
+		b.topicAt[id.topic] = len(b.topics)
+		b.topics = append(b.topics, kmsg.ShareFetchResponseTopic{TopicID: id.topic})
+	}
+	t := &b.topics[b.topicAt[id.topic]]
+	if _, ok := b.partitionAt[id]; !ok {
+		b.partitionAt[id] = len(t.Partitions)
+		t.Partitions = append(t.Partitions, kmsg.ShareFetchResponseTopicPartition{
+			Partition: id.index, CurrentLeader: noLeaderHint, Records: []byte{}, // the Java client stalls on null
+		})
+	}
+	return &t.Partitions[b.partitionAt[id]]
+}
+
+func (b *response) fail(id partitionID, r refusal) {
+	p := b.partition(id)
+	p.ErrorCode, p.ErrorMessage, b.failed = r.code, r.text, true
+}
+
+// failFeed fails the partitions of a topic that are in the session.
+func (b *response) failFeed(f *feed, r refusal) {
+	for index, wanted := range f.wanted {
+		if wanted {
+			b.fail(partitionID{f.id, int32(index)}, r)
+			r.text = nil // once is enough
+		}
+	}
+}
+
+var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
+
+// addRecords encodes a topic's records into buf, and returns what is left of it.
+func (b *response) addRecords(buf []byte, h *haul) []byte {
+	sorted := make([]*workqueue.Record, len(h.records))
+	for i := range sorted {
+		sorted[i] = &h.records[i]
+	}
+	slices.SortFunc(sorted, func(a, b *workqueue.Record) int {
+		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Sequence, b.Sequence))
+	})
+	e := encoders.Get().(*record.Encoder)
+	defer encoders.Put(e)
+	e.AppendTime = h.topic.Settings.Kafka.Get(metadata.ConfigTimestampType) == "LogAppendTime"
+	for len(sorted) > 0 {
+		index := sorted[0].Partition
+		p := b.partition(partitionID{h.id, int32(index)})
+		for ; len(sorted) > 0 && sorted[0].Partition == index; sorted = sorted[1:] {
+			buf, p.AcquiredRecords = e.AppendAcquired(buf, &sorted[0].Stored), acquired(p.AcquiredRecords, sorted[0])
+			sorted[0].Delivery.DropContent()
+		}
+		p.Records = e.Flush(buf)
+		buf = p.Records[len(p.Records):]
+	}
+	return buf
+}
+
+type acquiredRange = kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
+
+// acquired adds a record to the ranges of those before it.
+func acquired(ranges []acquiredRange, r *workqueue.Record) []acquiredRange {
+	offset, count := offsetOf(r), int16(min(r.Attempt, 1<<15-1))
+	last := len(ranges) - 1
+	if last >= 0 && ranges[last].LastOffset == offset-1 && ranges[last].DeliveryCount == count {
+		ranges[last].LastOffset = offset
+		return ranges
+	}
+	return append(ranges, acquiredRange{FirstOffset: offset, LastOffset: offset, DeliveryCount: count})
+}

@@ -1,0 +1,134 @@
+package share
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/connlimit"
+)
+
+// assigned is a topic of an assignment. A member always gets all of its partitions.
+type assigned struct {
+	name       string
+	id         [16]byte
+	partitions uint16
+}
+
+func (a assigned) indexes() []int32 {
+	list := make([]int32, a.partitions)
+	for i := range list {
+		list[i] = int32(i)
+	}
+	return list
+}
+
+// member is a member as of its last heartbeat. Its slices are never modified.
+type member struct {
+	id, user, clientID, host string
+	rack                     *string
+	// previous is the epoch that the member last sent. It is behind if a response was lost.
+	epoch, previous int32
+	topics          []string
+	assignment      []assigned
+	deadline        time.Time
+}
+
+type liveGroup struct {
+	epoch   int32
+	members map[string]member
+}
+
+// roster has the members of all groups. The zero value is empty.
+type roster struct {
+	mu     sync.Mutex
+	groups map[string]*liveGroup // none is empty
+	shares connlimit.Shares
+}
+
+func (r *roster) find(group, id string) (m member, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if g := r.groups[group]; g != nil {
+		m, ok = g.members[id]
+	}
+	return m, ok
+}
+
+// list returns a group's epoch, and its members by id.
+func (r *roster) list(group string) (int32, []member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	g := r.groups[group]
+	if g == nil {
+		return 0, nil
+	}
+	return g.epoch, slices.SortedFunc(maps.Values(g.members), func(a, b member) int {
+		return strings.Compare(a.id, b.id)
+	})
+}
+
+var errOthersMember = refuse(errGroupDenied.code, "another user has this member id")
+
+// put adds or replaces a member, and returns its epoch. That rises if its subscription or assignment has changed.
+func (r *roster) put(group string, m member) (int32, refusal) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	g := r.groups[group]
+	if g == nil {
+		g = &liveGroup{members: map[string]member{}}
+	}
+	was, known := g.members[m.id]
+	if !known {
+		if held, ok := r.shares.Acquire(m.user, maxMembers); !ok {
+			return 0, refuse(codeGroupMaxSizeReached, "user %q has %d members in share groups, which is its share "+
+				"of the node's %d", m.user, held, maxMembers)
+		}
+	} else if was.user != m.user {
+		return 0, errOthersMember
+	}
+	m.epoch = was.epoch
+	if !known || !slices.Equal(was.topics, m.topics) || !slices.Equal(was.assignment, m.assignment) {
+		g.epoch = max(g.epoch+1, 1)
+		m.epoch = g.epoch
+	}
+	if r.groups == nil {
+		r.groups = map[string]*liveGroup{}
+	}
+	r.groups[group], g.members[m.id] = g, m
+	return m.epoch, refusal{}
+}
+
+func (r *roster) remove(group, id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.removeLocked(group, id)
+}
+
+func (r *roster) removeLocked(group, id string) {
+	g := r.groups[group]
+	if g == nil {
+		return
+	}
+	if m, ok := g.members[id]; ok {
+		r.shares.Release(m.user)
+		if delete(g.members, id); len(g.members) == 0 {
+			delete(r.groups, group)
+		}
+	}
+}
+
+// expire removes the members whose session timeout has passed. Their records are a matter of their share sessions.
+func (r *roster) expire(now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, g := range r.groups {
+		for id, m := range g.members {
+			if now.After(m.deadline) {
+				r.removeLocked(name, id)
+			}
+		}
+	}
+}

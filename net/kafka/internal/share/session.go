@@ -1,0 +1,164 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// sessionKey has the user, so that nobody can reach another user's records by guessing a member id.
+type sessionKey struct{ user, group, member string }
+
+var (
+	// errLost ends a session whose connection has broken.
+	errLost      = errors.New("the client's connection has ended")
+	errNoSession = refusal{code: codeSessionNotFound}
+)
+
+// session is a share session. It ends at its client's request, with the connection that opened it, or with the term.
+type session struct {
+	key    sessionKey
+	term   *term
+	ctx    context.Context
+	end    context.CancelCauseFunc
+	closed chan struct{} // closed when its workers have left
+	// interrupt ends the wait of the latest fetch.
+	interrupt atomic.Pointer[context.CancelFunc]
+
+	mu    sync.Mutex // held throughout a request
+	epoch int32      // of the next request
+	feeds []*feed
+}
+
+// sessionTable has a term's sessions. The zero value is empty.
+type sessionTable struct {
+	byKey  sync.Map
+	shares connlimit.Shares
+}
+
+func (t *sessionTable) find(key sessionKey) *session {
+	found, _ := t.byKey.Load(key)
+	s, _ := found.(*session)
+	return s
+}
+
+// identify checks what ShareFetch and ShareAcknowledge have in common. The term is nil if this node does not lead.
+func (co *Coordinator) identify(c *api.Call, group, member *string) (t *term, key sessionKey, r refusal) {
+	switch {
+	case group == nil:
+		return nil, key, errMemberID
+	case !mayUse(c, *group):
+		return nil, key, errGroupDenied
+	case member == nil || !validID(*member):
+		return nil, key, errMemberID
+	}
+	// Later fetches name no partitions, so only this error makes a client leave a former leader.
+	if t, r = co.enter(c, *group); r.code == api.ErrNotCoordinator {
+		r = errNoSession
+	}
+	return t, sessionKey{c.Session.User(), *group, *member}, r
+}
+
+// open starts a session in place of the member's previous one, and locks it.
+func (co *Coordinator) open(c *api.Call, t *term, key sessionKey) (*session, refusal) {
+	if previous := t.sessions.find(key); previous != nil {
+		previous.close()
+	}
+	if held, ok := t.sessions.shares.Acquire(key.user, maxSessions); !ok {
+		return nil, refuse(codeSessionLimitReached, "user %q has %d share sessions, which is its share of the "+
+			"node's %d", key.user, held, maxSessions)
+	}
+	co.Counters.Sessions.Add(1)
+	s := &session{key: key, term: t, closed: make(chan struct{}), epoch: firstEpoch + 1}
+	s.ctx, s.end = context.WithCancelCause(t.ctx)
+	s.mu.Lock()
+	if rival, ok := t.sessions.byKey.Swap(key, s); ok {
+		rival.(*session).end(nil)
+	}
+	unwatch := context.AfterFunc(c.Context, func() {
+		if co.current() == t { // otherwise this node has closed the connection
+			s.end(errLost)
+		}
+	})
+	context.AfterFunc(s.ctx, func() {
+		unwatch()
+		s.leave()
+		t.sessions.byKey.CompareAndDelete(key, s)
+		t.sessions.shares.Release(key.user)
+		co.Counters.Sessions.Add(-1)
+		close(s.closed)
+	})
+	return s, refusal{}
+}
+
+// resume locks an existing session for a request with the given epoch.
+func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
+	s := t.find(key)
+	if s == nil {
+		return nil, errNoSession
+	}
+	if interrupt := s.interrupt.Load(); interrupt != nil {
+		(*interrupt)() // the client has given up on a fetch on another connection
+	}
+	s.mu.Lock()
+	switch {
+	case s.ctx.Err() != nil:
+		s.mu.Unlock()
+		return nil, errNoSession
+	case epoch != s.epoch && epoch != finalEpoch:
+		s.mu.Unlock()
+		return nil, refusal{code: codeInvalidSessionEpoch}
+	}
+	s.epoch = max(s.epoch+1, 1)
+	return s, refusal{}
+}
+
+// unlock ends a request, and after the last one the session.
+func (s *session) unlock(last bool) {
+	if s.mu.Unlock(); last {
+		s.close()
+	}
+}
+
+// close ends the session, and waits until its records are available to others.
+func (s *session) close() {
+	s.end(nil)
+	select {
+	case <-s.closed:
+	case <-s.term.ctx.Done():
+	}
+}
+
+func (s *session) leave() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var leaving sync.WaitGroup
+	for _, f := range s.feeds {
+		leaving.Go(func() { f.leave(errors.Is(context.Cause(s.ctx), errLost)) })
+	}
+	leaving.Wait()
+}
+
+// feed returns the session's state for a topic, or nil.
+func (s *session) feed(id [16]byte) *feed {
+	if i := slices.IndexFunc(s.feeds, func(f *feed) bool { return f.id == id }); i >= 0 {
+		return s.feeds[i]
+	}
+	return nil
+}
+
+// prune leaves the topics from which the client wants nothing and holds nothing.
+func (s *session) prune() {
+	s.feeds = slices.DeleteFunc(s.feeds, func(f *feed) bool {
+		unused := !slices.Contains(f.wanted, true) && f.held() == 0
+		if unused {
+			f.leave(false)
+		}
+		return unused
+	})
+}

@@ -1,0 +1,33 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/share"
+)
+
+// startShareGroups adds the requests of share groups, if there are work queues for them.
+func (s *Server) startShareGroups() {
+	s.shares = share.New(s.ctx, share.Options{
+		View: s.opts.Broker.View, Groups: s.groups, Queues: s.opts.Queues, TopicName: s.directory.name,
+		DefaultLease: s.opts.DefaultLease,
+	})
+	s.groups.SetShares(s.shares)
+	if s.opts.Queues != nil {
+		s.running.Go(func() {
+			s.shares.Run()
+			s.opts.Queues.Close()
+		})
+		s.mountFrom(feature.KafkaGroupTypes, s.shares.Routes())
+		s.routes[int16(kmsg.ShareFetch)] = route{
+			min: 1, max: 2, level: feature.KafkaGroupTypes.Level, serve: (*conn).shareFetch,
+		}
+	}
+}
+
+// shareFetch charges its response to the same memory budget as Fetch.
+func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
+	c.fetcher.held.budget = c.s.memory.fetch
+	return c.s.shares.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), c.fetcher.hold)
+}

@@ -1,0 +1,114 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/workqueue"
+)
+
+// fullQueues has room for no worker. The tests in tests/kafka use real ones.
+type fullQueues struct{}
+
+func (fullQueues) Close() {}
+
+func (fullQueues) Join(context.Context, workqueue.Membership) (workqueue.Worker, error) {
+	return nil, workqueue.ErrLimit
+}
+
+func shareJoinRequest(topics ...string) *kmsg.ShareGroupHeartbeatRequest {
+	return &kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: "billing", MemberID: "m", SubscribedTopicNames: topics}
+}
+
+func shareFetchRequest(member string, epoch int32, topics ...[16]byte) *kmsg.ShareFetchRequest {
+	req := &kmsg.ShareFetchRequest{Version: 2, GroupID: new("billing"), MemberID: &member, ShareSessionEpoch: epoch}
+	for _, id := range topics {
+		req.MaxRecords, req.Topics = 1, append(req.Topics, kmsg.ShareFetchRequestTopic{
+			TopicID: id, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1),
+		})
+	}
+	return req
+}
+
+func groupConfigRequest(group string) kmsg.Request {
+	req := editRequest(group, kmsg.IncrementalAlterConfigOpSet, "share.auto.offset.reset", "earliest")
+	req.Resources[0].ResourceType = kmsg.ConfigResourceTypeGroupConfig
+	return req
+}
+
+// expectError checks the first error in the response to a request.
+func (c *testConn) expectError(req kmsg.Request, want *kerr.Error) {
+	c.t.Helper()
+	if got := kerr.TypedErrorForCode(cmp.Or(errorCodes(reflect.ValueOf(c.receiveAfter(req)))...)); got != want {
+		c.t.Fatalf("%s: got %v, want %v", kmsg.NameForKey(req.Key()), got, want)
+	}
+}
+
+func TestShareSessions_AreLimitedPerUserAndEndWithTheirConnection(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root, c := b.dial().logIn("root"), b.dial().logIn("consumer")
+	for i := range 1000 {
+		c.expectError(shareFetchRequest(fmt.Sprint(i), 0), nil)
+	}
+	c.expectError(shareFetchRequest("more", 0), kerr.ShareSessionLimitReached)
+	c.expectError(shareFetchRequest("0", 0), nil) // it replaces one
+	root.expectError(shareFetchRequest("0", 1), kerr.ShareSessionNotFound)
+	root.expectError(shareFetchRequest("0", 0), nil)
+	c.expectError(shareFetchRequest("0", 1), nil)
+	id := ask[*kmsg.CreateTopicsResponse](root, createRequest("orders", 1)).Topics[0].TopicID
+	root.expectError(shareFetchRequest("no worker", 0, id), kerr.ShareSessionLimitReached)
+	root.expectError(shareJoinRequest(make([]string, 65)...), kerr.InvalidRequest)
+	c.Close()
+	await.Equal(t, "the counts", ShareStats{Sessions: 1, Refused: 2}, func() ShareStats { return b.kafka.Stats().Share })
+}
+
+func TestShareGroups_NeedGrantsOnTheirTopics(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root, admin, c := b.dial().logIn("root"), b.dial().logIn("admin"), b.dial().logIn("consumer")
+	root.create("orders", 1)
+	secret := ask[*kmsg.CreateTopicsResponse](root, createRequest("secret", 1)).Topics[0].TopicID
+	c.expectError(shareJoinRequest("orders", "secret"), kerr.TopicAuthorizationFailed)
+	c.expectError(shareFetchRequest("m", 0, secret), kerr.TopicAuthorizationFailed)
+	admin.expectError(groupConfigRequest("billing"), kerr.GroupAuthorizationFailed) // it has no topic yet
+	c.expectError(shareJoinRequest("orders"), nil)
+	root.expectError(shareJoinRequest("orders"), kerr.GroupAuthorizationFailed) // the member id is taken
+	admin.expectError(groupConfigRequest("billing"), nil)
+	deletion := &kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}
+	c.expectError(deletion, kerr.GroupAuthorizationFailed)
+	admin.expectError(deletion, kerr.NonEmptyGroup)
+}
+
+func TestShareSessions_EndWithTheTerm(t *testing.T) {
+	b := startBroker(t, Options{})
+	c := b.dial()
+	c.expectError(shareJoinRequest("orders"), nil)
+	c.expectError(shareFetchRequest("m", 0), nil)
+	b.distort.Store(new(func(v *engine.View) { v.Writable = false }))
+	c.expectError(shareFetchRequest("m", 1), kerr.ShareSessionNotFound)
+	c.expectError(shareFetchRequest("m", 0, [16]byte{1}), kerr.NotLeaderForPartition)
+	c.expectError(shareJoinRequest("orders"), kerr.NotCoordinator)
+	b.distort.Store(nil)
+	c.expectError(shareFetchRequest("m", 1), kerr.ShareSessionNotFound)
+	beat := shareJoinRequest()
+	beat.MemberEpoch = 1
+	c.expectError(beat, kerr.UnknownMemberID)
+}
+
+func TestShareGroups_NeedFeatureLevel4(t *testing.T) {
+	t.Parallel()
+	b := &testBroker{t: t, dir: t.TempDir(), maxLevel: 3}
+	b.start()
+	defer b.stop()
+	c := b.dial()
+	for _, req := range []kmsg.Request{shareJoinRequest("orders"), shareFetchRequest("m", 0), groupConfigRequest("g")} {
+		c.expectError(req, kerr.UnsupportedVersion)
+	}
+}
