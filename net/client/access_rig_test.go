@@ -42,7 +42,7 @@ type accessRig struct {
 }
 
 // newAccessRig takes the JSON members of each user by name. A user's token is its name, and the token "static" has full rights.
-func newAccessRig(t *testing.T, users map[string]string, withTLS bool) *accessRig {
+func newAccessRig(t *testing.T, users map[string]string, withTLS bool, changes ...func(*Options)) *accessRig {
 	r := &accessRig{fakeEngine: newFakeEngine(1), t: t, topics: map[uint16]*coord.Topic{
 		ordersID: {Name: "orders.eu"}, payrollID: {Name: "payroll"}, lettersID: {Name: "$dlq.billing"},
 	}}
@@ -51,6 +51,9 @@ func newAccessRig(t *testing.T, users map[string]string, withTLS bool) *accessRi
 	r.setUsers(users)
 	r.srv = serveWS(t, r.fakeEngine, func(o *Options) {
 		o.Handler, o.Access = r, r.access
+		for _, change := range changes {
+			change(o)
+		}
 		if withTLS {
 			ca := testca.New(t)
 			o.TLS, o.TLSOptional = &tls.Config{Certificates: []tls.Certificate{ca.Pair("broker")}}, true

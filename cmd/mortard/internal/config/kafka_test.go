@@ -47,3 +47,23 @@ func TestCheckKafka_SendfileNeedsTheGeneralSetting(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckKafka_TheExternalPortHasTheSameRules(t *testing.T) {
+	for _, tc := range []struct {
+		internal, external string
+		peers              []Peer
+		want               string
+	}{
+		{Off, "127.0.0.1:9094", nil, "listen_kafka is off"},
+		{Auto, "127.0.0.1:9094", nil, "listen_kafka is auto"},
+		{AutoKafkaAddr, ":9094", nil, "no tokens are configured"},
+		{AutoKafkaAddr, AutoKafkaAddr, nil, "use two ports"},
+		{AutoKafkaAddr, "127.0.0.1:9094", []Peer{{KafkaAddr: "a:1"}}, "peers[0].kafka_external_addr is missing"},
+	} {
+		c := Default()
+		c.ListenKafka, c.ListenKafkaExternal, c.Peers = tc.internal, tc.external, tc.peers
+		if errs := c.checkKafka(); len(errs) != 1 || !strings.Contains(errs[0].Error(), tc.want) {
+			t.Errorf("%+v: got %v", tc, errs)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// serveLogins is a node whose tokens are their own expiry times. It stores the latest one that it accepts in ends.
+func serveLogins(nc net.Conn, ends *atomic.Int64) {
+	conn := &Conn{nc: nc, buf: make([]byte, readBuffer), Silence: 24 * time.Hour}
+	defer conn.Close()
+	var expires time.Time
+	for op, payload, err := conn.Next(); err == nil; op, payload, err = conn.Next() {
+		var connect protocol.Connect
+		var reauth protocol.Reauth
+		if op == protocol.OpConnect && connect.Decode(payload) == nil {
+			expires.UnmarshalText(connect.Token)
+		} else if reauth.Decode(payload) == nil && len(reauth.Token) > 0 {
+			expires.UnmarshalText(reauth.Token)
+		}
+		switch left := time.Until(expires); {
+		case expires.IsZero():
+			nc.Write(protocol.AppendErr(nil, protocol.CodeAuthFailed, op, ""))
+		case left <= 0:
+			nc.Write(protocol.AppendErr(nil, protocol.CodeAuthFailed, op, protocol.ExpiredTokenText))
+		case op == protocol.OpConnect:
+			nc.Write((&protocol.ConnectResult{Features: protocol.FeatureReauth}).AppendOK(nil))
+		default:
+			ends.Store(expires.Unix())
+			nc.Write((&protocol.ReauthResult{LifetimeMs: uint64(left.Milliseconds())}).AppendOK(nil))
+		}
+	}
+}
+
+func TestTokenSource_IsSharedAndItsOutageIsNotFatal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls, ends atomic.Int64
+		var mode atomic.Value
+		cfg, down := DefaultConfig(), errors.New("down")
+		cfg.Logger, cfg.Silence = slog.New(slog.DiscardHandler), 24*time.Hour
+		cfg.Tokens = NewTokens(func(context.Context) (string, error) {
+			switch calls.Add(1); mode.Load() {
+			case "down":
+				return "", down
+			case "stale":
+				return "1999-01-01T00:00:00Z", nil
+			case "wrong":
+				return "wrong", nil
+			}
+			return time.Now().Add(time.Minute).Format(time.RFC3339Nano), nil
+		})
+		cfg.Dial = func(context.Context, string, string) (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			go serveLogins(theirs, &ends)
+			return ours, nil
+		}
+		ln := New(t.Context(), cfg, []string{"node:1"})
+		defer ln.Stop()
+		open := func(source string, want error) {
+			t.Helper()
+			mode.Store(source)
+			time.Sleep(maxSourcePause)
+			conn, err := ln.Open(t.Context(), "node:1", time.Second)
+			if !errors.Is(err, want) || IsFatal(err) != IsFatal(want) {
+				t.Fatalf("with the source %s: got %v, want %v", source, err, want)
+			}
+			if err == nil {
+				t.Cleanup(conn.Close)
+				go conn.Await(protocol.OpPub)
+			}
+		}
+		open("stale", protocol.CodeAuthFailed) // at the start it is a mistake, not an outage
+		for range 5 {
+			open("up", nil)
+		}
+		calls.Store(0)
+		if time.Sleep(10 * time.Minute); calls.Load() > 21 || ends.Load() < time.Now().Unix()+20 {
+			t.Errorf("%d calls in 10 minutes, and %d s are left", calls.Load(), ends.Load()-time.Now().Unix())
+		}
+		open("down", nil) // the last token is still valid
+		calls.Store(0)
+		if time.Sleep(100 * maxSourcePause); calls.Load() > 110 {
+			t.Errorf("%d calls during the outage", calls.Load())
+		}
+		open("down", down)
+		open("stale", protocol.CodeTokenExpired)
+		open("wrong", protocol.CodeAuthFailed)
+		mode.Store("up")
+		if time.Sleep(2 * maxSourcePause); ends.Load() < time.Now().Unix() {
+			t.Error("the open connections were not renewed after the outage")
+		}
+	})
+}

@@ -1,0 +1,38 @@
+//go:build interop
+
+package logins
+
+import (
+	"context"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testissuer"
+	"github.com/mortarmq/mortarmq/tests/harness/jvm"
+)
+
+// Each program publishes with its certificate and both SCRAM mechanisms. Then it works in a share group and publishes
+// steadily, with tokens that its own OIDC support fetches. It exits if a publish fails.
+func TestInteropKafkaClients_LogInAndOutliveTheirTokens(t *testing.T) {
+	java, err := jvm.Compile(t.Context(), "testdata/Worker.java")
+	check(t, err)
+	w := newWorkers(start(t, true))
+	w.queue("out")
+	cert, key := w.ca.Issue("shop")
+	passwordFile := filepath.Join(w.dir, "password")
+	check(t, replaceFile(passwordFile, []byte(password)))
+	env := []string{"CERT=" + cert, "KEY=" + key, "PASSWORD=" + passwordFile}
+	w.launch("java", java.Command(context.Background(), w.external[w.follower.ID]), env...)
+	w.launch("librdkafka",
+		exec.Command("../../.bin/librdkafka/bin/python", "testdata/worker.py", w.follower.KafkaAddr), env...)
+	w.holdThrough(func() {
+		w.rotateThenHideKeys()
+		time.Sleep(testissuer.Lifetime + time.Second)
+		w.awaitFailingIssuers()
+	})
+	if renewed := w.sum("mortarmq_oidc_renewed_total"); renewed < 4 {
+		t.Errorf("only %v logins were renewed on an open connection", renewed)
+	}
+}
