@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -109,28 +108,6 @@ func (d *apiDialer) dial(ctx context.Context, token, remote string, opts ...gocl
 			if addr == self {
 				return local(ctx, network, addr)
 			}
-			return d.dialPeer(ctx, network, addr)
+			return dialBroker(ctx, d.config, d.secure, addr)
 		}))...)
-}
-
-// dialPeer uses TLS if this node's client port does. It presents this node's certificate, and trusts the system's CAs and that certificate's chain.
-func (d *apiDialer) dialPeer(ctx context.Context, network, addr string) (net.Conn, error) {
-	if d.secure == nil {
-		return new(net.Dialer).DialContext(ctx, network, addr)
-	}
-	own, err := d.secure.GetCertificate(nil)
-	if err != nil {
-		return nil, err
-	}
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		roots = x509.NewCertPool()
-	}
-	for _, der := range own.Certificate {
-		if cert, err := x509.ParseCertificate(der); err == nil {
-			roots.AddCert(cert)
-		}
-	}
-	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{*own}}}
-	return dialer.DialContext(ctx, network, addr)
 }

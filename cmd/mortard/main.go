@@ -8,10 +8,12 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
@@ -47,7 +49,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		_, err := io.WriteString(stdout, versionText())
 		return err
 	case inv.Check:
-		for _, text := range inv.Warnings {
+		for _, text := range append(inv.Warnings, certificateWarnings(&inv.Config)...) {
 			fmt.Fprintf(stderr, "mortard: %s\n", text)
 		}
 		_, err := fmt.Fprintf(stdout, "the configuration is valid: %s, clients at %s, admin at %s, data in %s\n",
@@ -55,6 +57,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return err
 	}
 	return serve(ctx, inv, stdout, stderr)
+}
+
+// certificateWarnings returns the warnings about the dates of a valid configuration's certificates.
+func certificateWarnings(c *config.Config) []string {
+	secure, _ := c.TLSConfig(slog.New(slog.DiscardHandler))
+	if secure == nil {
+		return nil
+	}
+	return c.ValidityCheck(secure)(time.Now()).Warnings
 }
 
 // describeNode says whether the broker is standalone or part of a cluster.

@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
@@ -27,6 +28,7 @@ type node struct {
 	*engine.Node
 	id        replica.NodeID
 	transport *peer.Transport
+	rules     rulesDigest
 }
 
 // NewIngress implements client.Handler.
@@ -34,7 +36,8 @@ func (n node) NewIngress() client.Ingress { return n.Node.NewIngress() }
 
 // openNode joins the cluster that the configuration names. The node reports the health of s to its peers, and s
 // serves their calls.
-func openNode(ctx context.Context, c *config.Config, s *source, log *slog.Logger) (*node, error) {
+func openNode(ctx context.Context, c *config.Config, s *source, users *access.Controller,
+	log *slog.Logger) (*node, error) {
 	secret, err := c.Secret()
 	if err != nil {
 		return nil, err
@@ -42,12 +45,12 @@ func openNode(ctx context.Context, c *config.Config, s *source, log *slog.Logger
 	if info, err := os.Stat(c.PeerSecretFile); err == nil && info.Mode()&0o004 != 0 {
 		log.Warn("the peer secret is world-readable; run chmod o-r on it", logevent.ConfigSecretReadable.Attr(), "peer_secret_file", c.PeerSecretFile)
 	}
-	in := new(inbound)
+	in, rules := new(inbound), rulesDigest{users, secret}
 	healthy := func() bool { ok, _ := s.Healthy(); return ok }
 	t, err := peer.New(peer.Options{
 		Self: config.ReplicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.Others(), ClientAddrs: c.ClientAddrs(),
 		Name: config.NodeName, Secret: secret, TLS: c.PeerTLS,
-		Identity: in.identity, Healthy: healthy, Serve: s.serveCall, Handler: in, Logger: log,
+		Identity: in.identity, Healthy: healthy, Serve: rules.serve(s.serveCall), Handler: in, Logger: log,
 	})
 	if err != nil {
 		return nil, err
@@ -70,7 +73,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, log *slog.Logger
 		defer cancel()
 		return nil, errors.Join(err, n.Close(ctx))
 	}
-	return &node{n, o.Self, t}, nil
+	return &node{n, o.Self, t, rules}, nil
 }
 
 // openError says what keeps the node from its data directory.

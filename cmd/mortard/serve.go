@@ -119,6 +119,7 @@ func (b *broker) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	b.watchSecurity(ctx, secure)
 	o := client.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
 		NoSendfile: !c.Sendfile, RingSends: c.IOBackend != "pread", Stats: admin.Stats(b.source),
@@ -211,7 +212,7 @@ func tellState(ctx context.Context, log *slog.Logger, healthy func() (ok bool, s
 func (b *broker) open(ctx context.Context) (client.Handler, error) {
 	var err error
 	if b.config.Clustered() {
-		if b.node, err = openNode(ctx, b.config, b.source, b.log); err != nil {
+		if b.node, err = openNode(ctx, b.config, b.source, b.access, b.log); err != nil {
 			return nil, err
 		}
 		b.source.node.Store(b.node)

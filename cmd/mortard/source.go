@@ -38,6 +38,7 @@ type source struct {
 	stopping atomic.Bool
 
 	diagnostics diagnostics
+	security    securityHealth
 }
 
 func newSource(c *config.Config) *source {
@@ -53,6 +54,11 @@ func (s *source) currentPeers() []config.Peer { return *s.peers.Load() }
 
 // Healthy implements admin.Source.
 func (s *source) Healthy() (ok bool, state string) {
+	ok, state = s.serviceHealth()
+	return ok, withRemarks(state, s.security.remarks())
+}
+
+func (s *source) serviceHealth() (ok bool, state string) {
 	e, n := s.engine.Load(), s.node.Load()
 	switch {
 	case s.stopping.Load():
@@ -83,7 +89,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	if srv := s.client.Load(); srv != nil {
 		n := srv.Stats()
 		snap.Connections = n.Connections
-		snap.Network = networkCounters(&n)
+		snap.Network = append(networkCounters(&n), s.security.counters()...)
 	}
 	if srv := s.kafka.Load(); srv != nil {
 		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)

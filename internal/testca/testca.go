@@ -25,11 +25,16 @@ type Signer struct {
 	// File has the authority's own certificate, Pool too.
 	File string
 	Pool *x509.CertPool
+	// NotAfter is the expiry of the certificates that are issued from now on.
+	NotAfter time.Time
+	// Usage is what they allow, at first both server and client use.
+	Usage []x509.ExtKeyUsage
 }
 
 // Open creates a certificate authority that writes its files to the existing directory dir.
 func Open(dir string) (s *Signer, err error) {
-	s = &Signer{dir: dir, Pool: x509.NewCertPool()}
+	s = &Signer{dir: dir, Pool: x509.NewCertPool(), NotAfter: time.Now().AddDate(1, 0, 0)}
+	s.Usage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	template := s.template("test authority")
 	template.IsCA, template.BasicConstraintsValid, template.KeyUsage = true, true, x509.KeyUsageCertSign
 	if s.File, _, err = s.sign("ca", template); err != nil {
@@ -43,7 +48,7 @@ func (s *Signer) template(name string) *x509.Certificate {
 	s.last++
 	return &x509.Certificate{
 		SerialNumber: big.NewInt(s.last), Subject: pkix.Name{CommonName: name},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: s.NotAfter,
 	}
 }
 
@@ -55,7 +60,7 @@ func (s *Signer) Issue(name string, addrs ...string) (certFile, keyFile string, 
 	for _, addr := range addrs {
 		template.IPAddresses = append(template.IPAddresses, net.ParseIP(addr))
 	}
-	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+	template.ExtKeyUsage = s.Usage
 	return s.sign(name, template)
 }
 

@@ -19,6 +19,9 @@ func (c *Config) RequiresClientCerts() bool { return c.TLSClientCAFile != "" && 
 
 // TLSConfig returns the client port's TLS configuration, or nil if TLS is off.
 func (c *Config) TLSConfig(log *slog.Logger) (*tls.Config, error) {
+	if err := c.checkForwardingTLS(); err != nil {
+		return nil, err
+	}
 	if c.TLSCertFile == "" && c.TLSKeyFile == "" {
 		if c.TLSClientCAFile != "" || c.TLSOptional {
 			return nil, errors.New("tls_client_ca_file and tls_optional need tls_cert_file and tls_key_file")

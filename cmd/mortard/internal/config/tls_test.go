@@ -26,6 +26,11 @@ func TestTLSConfig_SaysWhatIsWrong(t *testing.T) {
 		"tls_key_file " + otherKey:             {TLSCertFile: cert, TLSKeyFile: otherKey},
 		"tls_cert_file is /none":               {TLSCertFile: "/none", TLSKeyFile: key},
 		"no PEM certificate found in " + empty: {TLSCertFile: cert, TLSKeyFile: key, TLSClientCAFile: empty},
+		"tls_ca_file: no PEM":                  {TLSCertFile: cert, TLSKeyFile: key, TLSCAFile: key},
+		"tls_forward_cert_file need":           {TLSCAFile: ca.File},
+		"tls_forward_key_file go together":     {TLSCertFile: cert, TLSKeyFile: key, TLSForwardCertFile: cert},
+		"tls_forward_key_file " + otherKey: {
+			TLSCertFile: cert, TLSKeyFile: key, TLSForwardCertFile: cert, TLSForwardKeyFile: otherKey},
 	} {
 		if _, err := c.TLSConfig(nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
