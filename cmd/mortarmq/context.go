@@ -33,7 +33,7 @@ func (contextRow) WhenEmpty() string {
 
 func contextCommand(inv *invocation.Invocation) *cobra.Command {
 	return cli.Group("context", "Save and select connection settings", contextAdd(inv), contextUse(inv),
-		contextList(inv), contextRemove(inv))
+		contextImport(inv), contextList(inv), contextRemove(inv))
 }
 
 // changeContexts saves what change does to the contexts file, and prints its result.
@@ -69,12 +69,12 @@ func contextAdd(inv *invocation.Invocation) *cobra.Command {
 saved, and the token stays in its file. Contexts are kept in mortarmq/contexts.json in your configuration
 directory (~/.config on Linux).
 
-The token is sent only to the addresses that the context names, so list every node of a cluster, and
-give --admin if the admin port needs a token.
+The token is sent only to the addresses that the context names, so list every node of a cluster. Give
+--admin if the admin port needs a token and does not use TLS.
 
 Columns: result (added or replaced).`,
 		Example: `  mortarmq context add local --server 127.0.0.1 --use
-  mortarmq context add prod --server mq1,mq2,mq3 --admin https://mq1,https://mq2,https://mq3 --token-file prod.token --tls`,
+  mortarmq context add prod --server mq1,mq2,mq3 --token-file prod.token --tls`,
 		Args: cli.Names(1),
 	}
 	use := c.Flags().Bool("use", false, "also make it the current context")
@@ -84,18 +84,64 @@ Columns: result (added or replaced).`,
 		if err != nil {
 			return err
 		}
-		return changeContexts(inv, func(f *contexts.File) (string, error) {
-			result := "added"
-			if f.Find(added.Name) != nil {
-				if result = "replaced"; !*replace {
-					return "", exit.Usagef("context %q exists: add --replace, or use another name", added.Name)
+		return saveContexts(inv, []contexts.Context{added}, *replace, *use)
+	})
+	return c
+}
+
+// saveContexts saves all of the contexts or none.
+func saveContexts(inv *invocation.Invocation, added []contexts.Context, replace, use bool) error {
+	return changeContexts(inv, func(f *contexts.File) (string, error) {
+		result := "added"
+		for _, c := range added {
+			if f.Find(c.Name) != nil {
+				if result = "replaced"; !replace {
+					return "", exit.Usagef("context %q exists: add --replace, or use another name", c.Name)
 				}
 			}
-			if f.Put(added); *use {
-				f.Current = added.Name
+			if f.Put(c); use {
+				f.Current = c.Name
+				warnOfOverrides(inv)
 			}
-			return result, nil
-		})
+		}
+		return result, nil
+	})
+}
+
+func warnOfOverrides(inv *invocation.Invocation) {
+	for _, name := range []string{invocation.EnvContext, invocation.EnvServer, invocation.EnvAdmin,
+		invocation.EnvToken, invocation.EnvTLSCA} {
+		if os.Getenv(name) != "" {
+			inv.Note("warning: %s is set and overrides the context", name)
+		}
+	}
+}
+
+func contextImport(inv *invocation.Invocation) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "import FILE",
+		Short: "Save the contexts in a file",
+		Long: `Save the contexts in a file, such as the contexts.json that 'cluster init' writes. Token and TLS files
+are not copied, so leave them in place. Relative names start in the directory of FILE.
+
+Import only files that you trust: a context says which file to send as a token, and to which server.
+
+Columns: result (added or replaced).`,
+		Example:           `  mortarmq context import prod/contexts.json --use`,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
+	}
+	use := c.Flags().Bool("use", false, "also make the file's only context the current one")
+	replace := c.Flags().Bool("replace", false, "replace contexts of the same names")
+	c.RunE = cli.Action(func(_ context.Context, args []string) error {
+		added, err := contexts.ReadForImport(args[0])
+		switch {
+		case err != nil:
+			return exit.Usagef("%w", err)
+		case *use && len(added) > 1:
+			return exit.Usagef("%s has %d contexts: omit --use, then run 'mortarmq context use'", args[0], len(added))
+		}
+		return saveContexts(inv, added, *replace, *use)
 	})
 	return c
 }
@@ -127,12 +173,7 @@ Columns: result (selected or cleared).`,
 			if f.Current = args[0]; f.Find(f.Current) == nil {
 				return "", invocation.NoContext(f.Current)
 			}
-			for _, name := range []string{invocation.EnvContext, invocation.EnvServer, invocation.EnvAdmin,
-				invocation.EnvToken, invocation.EnvTLSCA} {
-				if os.Getenv(name) != "" {
-					inv.Note("warning: %s is set and overrides the context", name)
-				}
-			}
+			warnOfOverrides(inv)
 			return "selected", nil
 		})
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/dump"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/provision"
 	"github.com/mortarmq/mortarmq/internal/version"
 )
 
@@ -75,8 +76,9 @@ Results go to standard output: as a table on a terminal, tab-separated without a
 as JSON with --json. Warnings and errors go to standard error.
 
 Messages and changes use the client port (--server); status queries use the admin port (--admin).
-For a cluster, list all nodes in both. Set --admin if ports are forwarded or remapped: the default,
-the client port plus 2, may then belong to another broker.
+For a cluster, list all nodes in --server. The admin port defaults to each client port plus 2, and with
+TLS it is tried over HTTPS first. Set --admin if ports are forwarded or remapped, because the default
+may then belong to another broker.
 
 Commands have aliases, such as 'topic ls' and 'group rm', which their help lists.
 
@@ -105,7 +107,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 	root.AddCommand(
 		backupCommand(inv), topicsCommand(inv), groupsCommand(inv), leaderCommand(inv), brokerCommand(inv),
 		messages.PubCommand(inv), messages.SubCommand(inv), messages.FindCommand(inv), messages.TraceCommand(inv),
-		dlqCommand(inv), txCommand(inv), messages.BenchCommand(inv), clusterCommand(inv),
+		dlqCommand(inv), txCommand(inv), messages.BenchCommand(inv), clusterCommand(inv), provision.UsersCommand(inv),
 		contextCommand(inv), doctorCommand(inv), restoreCommand(inv), dump.Command(inv), authCommand(inv),
 		hashPasswordCommand(inv),
 		hashTokenCommand(inv), versionCommand(inv), connectionsCommand(inv), debugCommand(inv),

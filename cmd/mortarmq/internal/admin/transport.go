@@ -16,6 +16,8 @@ type transport struct {
 	token  func() (textio.Secret, error)
 	// exposesToken means that the client port uses TLS and the admin port does not.
 	exposesToken bool
+	// guessed, if set, sends the requests instead.
+	guessed *httpsFirst
 }
 
 func (c Client) transport() (*transport, error) {
@@ -28,10 +30,16 @@ func (c Client) transport() (*transport, error) {
 		https := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true}
 		t.http, t.scheme, t.exposesToken = &http.Client{Transport: https}, "https", false
 	}
+	if c.inv.AdminGuessed() && secure != nil {
+		return &transport{scheme: "https", guessed: &httpsFirst{c.inv, secure, t}}, nil
+	}
 	return t, nil
 }
 
 func (t *transport) do(req *http.Request) (*http.Response, error) {
+	if t.guessed != nil {
+		return t.guessed.do(req)
+	}
 	resp, err := t.http.Do(req)
 	if err != nil || resp.StatusCode != http.StatusUnauthorized {
 		return resp, err

@@ -61,13 +61,25 @@ func (inv *Invocation) adminOfServers() ([]string, error) {
 		}
 		host, port, _ := net.SplitHostPort(addr) // CompleteAddr has validated it
 		n, _ := strconv.Atoi(port)
+		admin := net.JoinHostPort(host, strconv.Itoa(n+2))
 		if IsLocalHost(host) {
-			host = "127.0.0.1"
+			admin = net.JoinHostPort("127.0.0.1", strconv.Itoa(n+2))
 		}
-		hosts = append(hosts, net.JoinHostPort(host, strconv.Itoa(n+2)))
+		inv.serverNames.Store(admin, host)
+		hosts = append(hosts, admin)
 	}
 	return hosts, nil
 }
+
+// ServerNameOf returns the host in --server from which AdminHosts derived an address, or "".
+func (inv *Invocation) ServerNameOf(admin string) string {
+	stored, _ := inv.serverNames.Load(admin)
+	name, _ := stored.(string)
+	return name
+}
+
+// ServerToken returns the token for a port whose certificate was verified for a host in --server.
+func (inv *Invocation) ServerToken() (textio.Secret, error) { return inv.readToken() }
 
 // IsLocalHost reports whether host is this machine.
 func IsLocalHost(host string) bool {

@@ -33,6 +33,7 @@ type Invocation struct {
 	tls              tlsFlags
 	context          contextChoice
 	readFrom         readFromFlag // only some commands have this flag
+	serverNames      sync.Map     // see ServerNameOf
 
 	stderrMu      sync.Mutex // serializes writes to Stderr and guards progressShown
 	progressShown bool

@@ -1,0 +1,88 @@
+// Package provision creates and changes the files that a secure deployment needs: configurations, certificates and
+// users. It never contacts a broker.
+package provision
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// File modes.
+const (
+	private = 0o600
+	public  = 0o644
+)
+
+// file is a file to be written. Its name is relative to the cluster's directory.
+type file struct {
+	name    string
+	mode    fs.FileMode
+	content []byte
+}
+
+// create writes the file, and fails if it exists.
+func (f file) create(dir string) error {
+	path := filepath.Join(dir, f.name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, f.mode)
+	if err != nil {
+		return err
+	}
+	_, err = out.Write(f.content)
+	if err = errors.Join(err, out.Sync(), out.Close()); err != nil {
+		_ = os.Remove(path)
+	}
+	return err
+}
+
+// replace writes the file atomically if it exists, keeping its owner and mode, and otherwise creates it. It follows a
+// symbolic link.
+func (f file) replace(dir string) error {
+	path, err := filepath.EvalSymlinks(filepath.Join(dir, f.name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return f.create(dir)
+	} else if err != nil {
+		return err
+	}
+	old, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
+	if err != nil {
+		return err
+	}
+	_, err = tmp.Write(f.content)
+	if err = errors.Join(err, copyOwner(tmp, old), tmp.Chmod(old.Mode().Perm()), tmp.Sync(), tmp.Close()); err == nil {
+		err = os.Rename(tmp.Name(), path)
+	}
+	if err != nil {
+		_ = os.Remove(tmp.Name())
+		return fmt.Errorf("%s is unchanged: %w", path, err)
+	}
+	return syncDir(filepath.Dir(path))
+}
+
+// newSecret returns 256 random bits in hex.
+func newSecret() string {
+	var raw [32]byte
+	_, _ = rand.Read(raw[:]) // it never fails
+	return hex.EncodeToString(raw[:])
+}
+
+func digestOf(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }
+
+// indented encodes one of this package's structs, which cannot fail.
+func indented(v any) []byte {
+	text, _ := json.MarshalIndent(v, "", "  ")
+	return append(text, '\n')
+}
