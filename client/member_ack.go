@@ -19,6 +19,9 @@ func (mb *member) conclude(m *Message, err error) {
 
 // finish ends a's message for the application and tells the broker.
 func (mb *member) finish(a ackRequest) error {
+	if mb == nil {
+		return a.m.recordAck(a.waiter)
+	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	return mb.finishLocked(a)

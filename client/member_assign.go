@@ -39,6 +39,8 @@ type assigned struct {
 	unsettled    unsettled
 	expiredAfter map[uint64]uint64 // ticks held, by sequence, of deliveries that the broker ended; see leaseTerms.learn
 	rejects      int               // REJECT NACKs without a final response; the broker may still await their messages
+
+	observe observer // only if member is nil; see recorded.go
 }
 
 // onNotice handles ASSIGN and REVOKE.

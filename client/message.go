@@ -100,6 +100,9 @@ func (m *Message) Nack(reason NackReason) error {
 // calling Progress restarts that period.
 func (m *Message) Progress() error {
 	mb := m.part.member
+	if mb == nil {
+		return m.recordProgress()
+	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	if m.ended.Load() {
@@ -120,6 +123,9 @@ var errNoRelease = fmt.Errorf("%w: it cannot take a message back without using u
 // up an attempt. After ErrBrokerTooOld the consumer still has the message, and Close gives it back in the same way.
 func (m *Message) Release() error {
 	mb := m.part.member
+	if mb == nil {
+		return m.recordRelease()
+	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	switch {

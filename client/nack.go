@@ -47,6 +47,16 @@ func RetryAfter(delay time.Duration, err error) error {
 	return &retryAfter{min(delay, MaxNackDelay), err}
 }
 
+// RetryDelay returns the delay that a Handler's error asks for with RetryAfter, from 0 to MaxNackDelay. ok is false for
+// any other error, and for one that also wraps ErrReject, since that message is not retried.
+func RetryDelay(err error) (delay time.Duration, ok bool) {
+	after, ok := errors.AsType[*retryAfter](err)
+	if !ok || errors.Is(err, ErrReject) {
+		return 0, false
+	}
+	return max(after.delay, 0), true
+}
+
 type retryAfter struct {
 	delay time.Duration
 	err   error
@@ -94,6 +104,8 @@ func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
 		return errors.New("client: a NACK for a lost worker takes neither a delay nor the reason NackReject")
 	case opts.Delay > 0 && opts.Reason != protocol.NackRetryLater:
 		return errors.New("client: a NACK with a delay needs the reason NackRetryLater")
+	case mb == nil:
+		return m.recordNack(opts, waiter)
 	}
 	a := ackRequest{m: m, op: protocol.OpNack, reason: opts.Reason, waiter: waiter}
 	if opts.Delay > 0 || opts.Error != "" || opts.Lost {

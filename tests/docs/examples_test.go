@@ -21,7 +21,12 @@ var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/rocket
 // needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
 var needKafkaTools = []string{"docs/guides/from-kafka.md", "docs/guides/kafka-transactions.md"}
 
-func TestMain(m *testing.M) { site.Main(m) }
+func TestMain(m *testing.M) {
+	if os.Getenv("BROKER_FLAG") != "" { // a child of the mortartest tests, which is given its broker
+		os.Exit(m.Run())
+	}
+	site.Main(m)
+}
 
 func TestExamples_RunAsWritten(t *testing.T) {
 	t.Parallel()
@@ -70,6 +75,9 @@ func TestExamples_RunAsWritten(t *testing.T) {
 			if path.Base(name) == "worker.md" {
 				s = withProductionBroker(t)
 			}
+			if path.Base(name) == "testing.md" {
+				s.env = append(s.env, "GOFLAGS="+withoutBuildFlags(), "MORTARTEST_MORTARD="+site.Mortard())
+			}
 			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
 				if _, err := exec.LookPath("npm"); err != nil {
 					t.Skip("needs Node.js and npm")
@@ -81,6 +89,13 @@ func TestExamples_RunAsWritten(t *testing.T) {
 			s.run(t, p.blocks)
 		})
 	}
+}
+
+// withoutBuildFlags returns GOFLAGS without the tag and the linker flag for io_uring, which applications must not need.
+func withoutBuildFlags() string {
+	return strings.Join(slices.DeleteFunc(strings.Fields(os.Getenv("GOFLAGS")), func(flag string) bool {
+		return strings.HasPrefix(flag, "-tags") || strings.HasPrefix(flag, "-ldflags")
+	}), " ")
 }
 
 // replace edits the blocks in place. It fails if none contains old.

@@ -1,0 +1,68 @@
+package client
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/internal/testhook"
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
+
+// A recorded message comes from package mortartest. Its partition has an observer in place of a member, so real
+// deliveries pay only for a nil check.
+
+func init() {
+	testhook.Client = testhook.Hooks[Record, Message, NackOptions, Batch]{
+		NewMessage: newRecordedMessage, NewBatch: newRecordedBatch,
+	}
+}
+
+type observer = func(testhook.Event, NackOptions)
+
+// newRecordedMessage encodes r as a producer would, so that the handler sees what a broker would deliver.
+func newRecordedMessage(r Record, observe observer) (m *Message, end func(), err error) {
+	if err := r.Validate(); err != nil {
+		return nil, nil, err
+	}
+	key, value := r.encodedKeyValue()
+	stored := batch.Stored{Sequence: 1, Batched: true, StoredAtMs: time.Now().UnixMilli()}
+	stored.Key, stored.Value, stored.Redriven = bytes.Clone(key), bytes.Clone(value), r.Redriven
+	if err := r.Properties.encode(&stored.Message, new([]byte)); err != nil {
+		return nil, nil, err
+	}
+	m = &Message{Topic: "test", Attempt: 1, part: &assigned{observe: observe}}
+	new(messageArena).setContent(m, &stored)
+	return m, func() { m.ended.Store(true) }, nil
+}
+
+func newRecordedBatch(messages []*Message) (*Batch, func() (map[int]error, []chan error)) {
+	b := &Batch{Topic: messages[0].Topic, Messages: make([]BatchMessage, len(messages)), verdict: new(batchVerdict)}
+	for i, m := range messages {
+		view := &b.Messages[i]
+		view.setMessage(m)
+		view.Attempt, view.index, view.verdict = m.Attempt, int32(i), b.verdict
+	}
+	return b, b.verdict.take
+}
+
+func (m *Message) recordAck(waiter chan error) error {
+	return m.record(testhook.Ack, NackOptions{}, waiter)
+}
+
+func (m *Message) recordNack(opts NackOptions, waiter chan error) error {
+	return m.record(testhook.Nack, opts, waiter)
+}
+
+func (m *Message) recordProgress() error { return m.record(testhook.Progress, NackOptions{}, nil) }
+func (m *Message) recordRelease() error  { return m.record(testhook.Release, NackOptions{}, nil) }
+
+func (m *Message) record(event testhook.Event, opts NackOptions, waiter chan error) error {
+	if !m.ended.CompareAndSwap(false, event != testhook.Progress) {
+		return ErrDeliveryEnded
+	}
+	m.part.observe(event, opts)
+	if waiter != nil {
+		waiter <- nil
+	}
+	return nil
+}
