@@ -21,5 +21,6 @@ COPY --from=build --chown=10001:10001 /out/empty /data
 COPY --from=build --chown=10001:10001 /out/empty /var/lib/mortarmq
 COPY --from=build --chown=10001:10001 /out/empty /tmp
 USER 10001:10001
-EXPOSE 7188 7189 7190
+# Clients, peers and admin; then the usual ports for MORTAR_LISTEN_KAFKA and MORTAR_LISTEN_ROCKETMQ, which are off by default.
+EXPOSE 7188 7189 7190 9092 8081
 ENTRYPOINT ["/usr/local/bin/mortard"]

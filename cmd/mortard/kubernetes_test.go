@@ -40,6 +40,7 @@ type kubeService struct {
 	Metadata   kubeMeta
 	Spec       struct {
 		ClusterIP                string `json:"clusterIP"`
+		Type, SessionAffinity    string
 		PublishNotReadyAddresses bool
 		Selector                 map[string]string
 		Ports                    []struct {
@@ -348,7 +349,10 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 		if c.NodeID != i || c.DataDir != mounts["data"] || c.PeerSecretFile != mounts["peers"]+"/secret" {
 			t.Errorf("node %d is %+v", i, c)
 		}
-		for key, addr := range map[string]string{"client": c.ListenClient, "peer": c.ListenPeer, "admin": c.ListenAdmin} {
+		for key, addr := range map[string]string{
+			"client": c.ListenClient, "peer": c.ListenPeer, "admin": c.ListenAdmin,
+			"kafka": c.ListenKafka, "rocketmq": c.ListenRocketMQ,
+		} {
 			if want := fmt.Sprintf("0.0.0.0:%d", ports[key]); addr != want {
 				t.Errorf("node %d listens for %s on %s, the container's port is %d", i, key, addr, ports[key])
 			}
@@ -358,6 +362,7 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 				NodeID:     k,
 				Addr:       fmt.Sprintf("%s:%d", host(k), ports["peer"]),
 				ClientAddr: fmt.Sprintf("%s:%d", host(k), ports["client"]),
+				KafkaAddr:  fmt.Sprintf("%s:%d", host(k), ports["kafka"]),
 			}
 			if p != want {
 				t.Errorf("node %d knows %+v, not %+v", i, p, want)
@@ -406,7 +411,7 @@ func TestKubernetes_ObjectsReferToEachOther(t *testing.T) {
 	}
 	for _, rule := range m.policy.Spec.Ingress {
 		for _, p := range rule.Ports {
-			if ports[p.Port] == 0 || (p.Port != "client" && len(rule.From) == 0) {
+			if ports[p.Port] == 0 || (!slices.Contains(clientPorts, p.Port) && len(rule.From) == 0) {
 				t.Errorf("the policy lets %v reach %s", rule.From, p.Port)
 			}
 		}
@@ -428,6 +433,44 @@ func TestKubernetes_ObjectsReferToEachOther(t *testing.T) {
 	}
 	if m.namespace.Metadata.Name != m.kustomization.Namespace || m.kustomization.Images[0].Name != mortard.Image {
 		t.Errorf("the kustomization is of namespace %s and image %s", m.kustomization.Namespace, m.kustomization.Images[0].Name)
+	}
+}
+
+// clientPorts always need a token, so any pod may reach them.
+var clientPorts = []string{"client", "kafka", "rocketmq"}
+
+func TestKubernetes_EveryKindOfClientHasAServiceAndIsAdmitted(t *testing.T) {
+	m := readManifests(t)
+	pod := m.set.Spec.Template
+	const external = "optional/kafka-external.yaml"
+	docs := documents(t, external)
+	for i, doc := range docs[:m.set.Spec.Replicas] {
+		var s kubeService
+		decodeManifest(t, external, doc, &s)
+		if s.Spec.Selector["statefulset.kubernetes.io/pod-name"] != fmt.Sprint(m.set.Metadata.Name, "-", i) {
+			t.Errorf("%s selects %v", s.Metadata.Name, s.Spec.Selector)
+		}
+		m.services[s.Metadata.Name] = s
+	}
+	var policy kubePolicy
+	decodeManifest(t, external, docs[len(docs)-1], &policy)
+	served, admitted := map[string]int{}, map[string]bool{}
+	for _, s := range m.services {
+		for _, p := range s.Spec.Ports {
+			if s.Spec.ClusterIP != "None" {
+				served[p.TargetPort] = p.Port
+			}
+		}
+	}
+	for _, rule := range slices.Concat(m.policy.Spec.Ingress, policy.Spec.Ingress) {
+		for _, p := range rule.Ports {
+			admitted[p.Port] = len(rule.From) == 0
+		}
+	}
+	for _, p := range pod.Spec.Containers[0].Ports {
+		if p.Name != "peer" && p.Name != "admin" && (served[p.Name] != p.ContainerPort || !admitted[p.Name]) {
+			t.Errorf("port %s: a Service has %d; admitted: %v", p.Name, served[p.Name], admitted[p.Name])
+		}
 	}
 }
 

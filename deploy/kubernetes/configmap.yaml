@@ -9,14 +9,19 @@ data:
     {
       "node_id": 0,
       "peers": [
-        {"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7188"},
-        {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7188"},
-        {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7188"}
+        {"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:9092"},
+        {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:9092"},
+        {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:9092"}
       ],
       "peer_secret_file": "/etc/mortarmq-peers/secret",
       "listen_client": "0.0.0.0:7188",
       "listen_peer": "0.0.0.0:7189",
       "listen_admin": "0.0.0.0:7190",
+      "listen_kafka": "0.0.0.0:9092",
+      "listen_rocketmq": "0.0.0.0:8081",
       "data_dir": "/var/lib/mortarmq",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }
@@ -24,14 +29,19 @@ data:
     {
       "node_id": 1,
       "peers": [
-        {"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7188"},
-        {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7188"},
-        {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7188"}
+        {"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:9092"},
+        {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:9092"},
+        {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:9092"}
       ],
       "peer_secret_file": "/etc/mortarmq-peers/secret",
       "listen_client": "0.0.0.0:7188",
       "listen_peer": "0.0.0.0:7189",
       "listen_admin": "0.0.0.0:7190",
+      "listen_kafka": "0.0.0.0:9092",
+      "listen_rocketmq": "0.0.0.0:8081",
       "data_dir": "/var/lib/mortarmq",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }
@@ -39,14 +49,19 @@ data:
     {
       "node_id": 2,
       "peers": [
-        {"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7188"},
-        {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7188"},
-        {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7188"}
+        {"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-0.mortarmq-peers.mortarmq.svc:9092"},
+        {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-1.mortarmq-peers.mortarmq.svc:9092"},
+        {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:7188",
+         "kafka_addr": "mortarmq-2.mortarmq-peers.mortarmq.svc:9092"}
       ],
       "peer_secret_file": "/etc/mortarmq-peers/secret",
       "listen_client": "0.0.0.0:7188",
       "listen_peer": "0.0.0.0:7189",
       "listen_admin": "0.0.0.0:7190",
+      "listen_kafka": "0.0.0.0:9092",
+      "listen_rocketmq": "0.0.0.0:8081",
       "data_dir": "/var/lib/mortarmq",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }

@@ -14,6 +14,8 @@ spec:
   ingress:
     - ports:
         - port: client
+        - port: kafka
+        - port: rocketmq
     - from:
         - podSelector:
             matchLabels:

@@ -17,8 +17,14 @@ spec:
     - name: peer
       port: 7189
       targetPort: peer
+    - name: kafka
+      port: 9092
+      targetPort: kafka
+    - name: rocketmq
+      port: 8081
+      targetPort: rocketmq
 ---
-# The bootstrap address for clients. A follower redirects them to the leader's client_addr.
+# The bootstrap address for clients. A follower redirects them to the leader's client_addr, or kafka_addr.
 apiVersion: v1
 kind: Service
 metadata:
@@ -32,3 +38,22 @@ spec:
     - name: client
       port: 7188
       targetPort: client
+    - name: kafka
+      port: 9092
+      targetPort: kafka
+---
+# For RocketMQ clients that take one address. A receipt is valid only on the node that issued it, so each client stays with one pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: mortarmq-rocketmq
+  labels:
+    app.kubernetes.io/name: mortarmq
+spec:
+  sessionAffinity: ClientIP
+  selector:
+    app.kubernetes.io/name: mortarmq
+  ports:
+    - name: rocketmq
+      port: 8081
+      targetPort: rocketmq

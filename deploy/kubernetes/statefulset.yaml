@@ -68,6 +68,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Keeps garbage within the memory limit below; see docs/operating/sizing.md.
+            - name: GOMEMLIMIT
+              value: 2200MiB
           ports:
             - name: client
               containerPort: 7188
@@ -75,6 +78,13 @@ spec:
               containerPort: 7189
             - name: admin
               containerPort: 7190
+            - name: kafka
+              containerPort: 9092
+            - name: rocketmq
+              containerPort: 8081
+            # Closed until you add optional/kafka-external.yaml and listen_kafka_external.
+            - name: kafka-external
+              containerPort: 9094
           # A pod is ready when it is healthy and, unless it is the leader, connected to every running node. A broken link between
           # the followers therefore holds rollouts and evictions, while the survivors of a node failure stay in service. Do not drop
           # scope=node: plain /readyz fails on all pods as soon as one is down. An image without /readyz needs /healthz here.

@@ -1,5 +1,5 @@
 # The .deb and the .rpm. tools/dist runs nfpm in a directory that holds the files of the tarball, and this directory as package/.
-# /var/lib/mortarmq is not listed, so that no package manager removes it. The unit creates it.
+# /var/lib/mortarmq is not listed, so that no package manager removes it. postinstall.sh creates it.
 name: mortarmq
 arch: ${GOARCH}
 version: ${VERSION}
@@ -35,7 +35,7 @@ contents:
 
 scripts:
   preinstall: package/preinstall.sh
-  postinstall: package/reload.sh
+  postinstall: package/postinstall.sh
   preremove: package/preremove.sh
   postremove: package/reload.sh
 

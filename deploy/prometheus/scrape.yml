@@ -2,6 +2,14 @@
 - job_name: mortarmq
   static_configs:
     - targets: ['127.0.0.1:7190']  # for a cluster, list all three nodes
+# For a cluster from mortarmq cluster init, use this job instead, with that command's ca.crt and prometheus.token.
+# The token's user has "monitor": true, so it cannot read messages.
+# - job_name: mortarmq
+#   scheme: https
+#   tls_config: {ca_file: /etc/prometheus/mortarmq/ca.crt}
+#   authorization: {credentials_file: /etc/prometheus/mortarmq/prometheus.token}
+#   static_configs:
+#     - targets: ['mq0.example:7190', 'mq1.example:7190', 'mq2.example:7190']
 # With several replica groups, add a job like the one above for each group, and this one for the controllers (mortarctl run --listen).
 # - job_name: mortarctl
 #   static_configs:

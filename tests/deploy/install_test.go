@@ -3,6 +3,7 @@
 package deploy
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -48,7 +49,7 @@ func readFile(t *testing.T, path ...string) string {
 	return string(raw)
 }
 
-// The package is unpacked into a temporary directory. Nothing is installed on the host.
+// The package is unpacked into a temporary directory. It is installed only on simulated hosts.
 func TestInteropInstall_FromThePackage(t *testing.T) {
 	dist, root := t.TempDir(), t.TempDir()
 	mustRun(t, exec.Command("make", "-C", doctest.Root(t), "dist", "GOGC=400", "VERSION="+testVersion,
@@ -82,7 +83,15 @@ func TestInteropInstall_FromThePackage(t *testing.T) {
 	}
 	shell(t, root, "usr/bin/mortard --config etc/mortarmq/mortard.json --data-dir data --check-config")
 	checkMaintainerScripts(t, filepath.Join(root, "DEBIAN"))
-	runMainJob(t, filepath.Join(root, "usr", "bin"))
+	t.Run("main job", func(t *testing.T) { runMainJob(t, filepath.Join(root, "usr", "bin")) })
+	t.Run("restore", func(t *testing.T) {
+		t.Parallel()
+		restoreOnANewHost(t, fmt.Sprintf("dpkg -i %q", deb))
+	})
+	t.Run("secure cluster", func(t *testing.T) {
+		t.Parallel()
+		setUpASecureCluster(t, deb)
+	})
 }
 
 // checkMaintainerScripts runs the scripts with only stand-ins on PATH, so any other command, such as rm, fails.
@@ -92,6 +101,8 @@ func checkMaintainerScripts(t *testing.T, dir string) {
 	for name, body := range map[string]string{
 		"getent":    "exit 2",
 		"groupadd":  "echo groupadd",
+		"stat":      "exit 1",
+		"install":   "echo install",
 		"useradd":   "echo useradd",
 		"systemctl": `case "$*" in daemon-reload) ;; *disable*) echo disable ;; *) echo "$1" ;; esac`,
 	} {
@@ -103,8 +114,8 @@ func checkMaintainerScripts(t *testing.T, dir string) {
 	}
 	for call, want := range map[string]string{
 		"preinst install":    "groupadd\nuseradd\n",
-		"postinst configure": "",
-		"postinst 2":         "",
+		"postinst configure": "install\n",
+		"postinst 2":         "install\n",
 		"prerm upgrade":      "",
 		"prerm 1":            "",
 		"prerm remove":       removal,
@@ -137,7 +148,11 @@ func TestInteropInstall_FromAGitURL(t *testing.T) {
 		"GIT_ALLOW_PROTOCOL=file", "GIT_CONFIG_COUNT=1",
 		"GIT_CONFIG_KEY_0=url.file://"+origin+".insteadOf", "GIT_CONFIG_VALUE_0=https://github.com/mortarmq/mortarmq",
 		"CGO_ENABLED=0", "GOGC=400", "GOFLAGS=-trimpath -modcacherw "+releaseFlags)
-	runMainJob(t, bin)
+	t.Run("main job", func(t *testing.T) { runMainJob(t, bin) })
+	t.Run("restore", func(t *testing.T) {
+		gather := fmt.Sprintf("cp %q/* %q/deploy/{package/mortard.json,systemd/mortarmq.service} .\n", bin, repo)
+		restoreOnANewHost(t, gather+commands(t, "install.md", "Install without a package")[1])
+	})
 }
 
 // runMainJob runs the README's round trip of lines with the programs in bin, and checks that it used io_uring.

@@ -26,7 +26,8 @@ func productionFiles(t *testing.T, ca *testca.Authority, host string) (dir strin
 	harness.Check(t, os.Rename(key, filepath.Join(dir, "broker.key")))
 	harness.Check(t, os.WriteFile(filepath.Join(dir, "peers"), []byte(strings.Repeat("s", 32)), 0o600))
 
-	local := strings.NewReplacer("/etc/mortarmq", dir, "/var/lib/mortarmq", t.TempDir(),
+	local := strings.NewReplacer("/etc/mortarmq/ca.crt", ca.File, "/etc/mortarmq", dir,
+		"/var/lib/mortarmq", t.TempDir(),
 		"mq0.example:", "127.0.0.1:", "mq1.example:", "127.0.0.2:", "mq2.example:", "127.0.0.3:")
 	user := regexp.MustCompile(`"name": "(\w+)"`)
 	for _, b := range manual(t)["docs/operating/production.md"].blocks {

@@ -11,6 +11,9 @@
   value:
     name: MORTAR_PEERS
     value: >-
-      [{"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.$(NAMESPACE).svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.$(NAMESPACE).svc:7188"},
-      {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.$(NAMESPACE).svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.$(NAMESPACE).svc:7188"},
-      {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.$(NAMESPACE).svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.$(NAMESPACE).svc:7188"}]
+      [{"node_id": 0, "addr": "mortarmq-0.mortarmq-peers.$(NAMESPACE).svc:7189", "client_addr": "mortarmq-0.mortarmq-peers.$(NAMESPACE).svc:7188",
+      "kafka_addr": "mortarmq-0.mortarmq-peers.$(NAMESPACE).svc:9092"},
+      {"node_id": 1, "addr": "mortarmq-1.mortarmq-peers.$(NAMESPACE).svc:7189", "client_addr": "mortarmq-1.mortarmq-peers.$(NAMESPACE).svc:7188",
+      "kafka_addr": "mortarmq-1.mortarmq-peers.$(NAMESPACE).svc:9092"},
+      {"node_id": 2, "addr": "mortarmq-2.mortarmq-peers.$(NAMESPACE).svc:7189", "client_addr": "mortarmq-2.mortarmq-peers.$(NAMESPACE).svc:7188",
+      "kafka_addr": "mortarmq-2.mortarmq-peers.$(NAMESPACE).svc:9092"}]

@@ -1,0 +1,169 @@
+//go:build interop
+
+package deploy
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+const securePage = "secure-cluster.md"
+
+var nodeNames = []string{"mq0.example", "mq1.example", "mq2.example"}
+
+// operator follows the page about a secure cluster from a fourth host.
+type operator struct{ *host }
+
+// follow runs the commands of a section, for some of the hosts.
+func (o operator) follow(heading string, hosts ...string) {
+	o.t.Helper()
+	script := strings.ReplaceAll(strings.Join(commands(o.t, securePage, heading), ""), "amd64", runtime.GOARCH)
+	o.run("hosts=(" + strings.Join(hosts, " ") + ")\n" + script)
+}
+
+func (o operator) application(node, tokenFile string) application {
+	trust := &tls.Config{RootCAs: x509.NewCertPool()}
+	trust.RootCAs.AppendCertsFromPEM([]byte(o.run("cat prod/ca.crt")))
+	return application{o.host, node, strings.TrimSpace(o.run("cat " + tokenFile)), trust}
+}
+
+func (o operator) status() string { return o.run("mortarmq cluster status --timeout 1m") }
+
+func setUpASecureCluster(t *testing.T, deb string) {
+	if strings.Contains(readFile(t, doctest.Root(t), "docs", "operating", securePage), "\n## 7.") {
+		t.Fatal("the page has more than six steps")
+	}
+	o := operator{newNetwork(t, append([]string{"workstation"}, nodeNames...)...).first}
+	o.run(fmt.Sprintf("cp %q .; dpkg -i *.deb", deb))
+	began := time.Now()
+	for step := 1; step <= 6; step++ {
+		o.follow(fmt.Sprint(step, ". "), nodeNames...)
+	}
+	t.Logf("the six steps took %v", time.Since(began).Round(time.Second))
+	for _, name := range nodeNames {
+		o.hosts[name].run("grep -q tls=true /var/log/mortarmq.log && ! grep tls=false /var/log/mortarmq.log >&2")
+	}
+	follower, _, _ := strings.Cut(mustMatch(t, "cluster status", o.status(), `\S+\tfollower`), ":")
+	o.checkMonitoringUser(follower)
+
+	o.follow("Add a user", nodeNames...)
+	o.awaitShop(http.StatusOK, nodeNames...)
+	stop := keepPublishing(t, o.application(follower, "shop.token"))
+	o.renew()
+	published := stop()
+	stored := strings.Fields(o.run("mortarmq sub orders --group check --exit-empty"))
+	if slices.Sort(stored); !slices.Equal(stored, published) {
+		t.Errorf("stored %q, published %q", stored, published)
+	}
+	if status := o.status(); strings.Contains(status, "; ") {
+		t.Errorf("health has notes:\n%s", status)
+	}
+
+	o.follow("Remove a user", nodeNames[:2]...)
+	o.awaitShop(http.StatusUnauthorized, nodeNames[:2]...)
+	await.Equal(t, "both nodes name the one that was missed", 2, func() int {
+		time.Sleep(time.Second) // each call starts several processes
+		return strings.Count(o.status(), "auth rules differ from those of node 2")
+	})
+	check(t, o.application(follower, "/dev/null").request(site.Context(t), http.MethodGet, "/readyz", "", http.StatusOK))
+}
+
+// awaitShop waits until the nodes respond to the user shop with a status.
+func (o operator) awaitShop(status int, nodes ...string) {
+	for _, node := range nodes {
+		shop := o.application(node, "shop.token")
+		await.Until(o.t, "the users are reloaded", func() error {
+			return shop.request(o.t.Context(), http.MethodGet, "/api/v1/topics", "", status)
+		})
+	}
+}
+
+func (o operator) checkMonitoringUser(node string) {
+	t, ctx, prometheus := o.t, site.Context(o.t), o.application(node, "prod/prometheus.token")
+	check(t, o.application(node, "/dev/null").request(ctx, http.MethodGet, "/metrics", "", http.StatusUnauthorized))
+	check(t, prometheus.request(ctx, http.MethodGet, "/metrics", "", http.StatusOK))
+	for _, path := range []string{"/api/v1/topics/orders/messages", "/debug/pprof/heap", "/debug/settings"} {
+		check(t, prometheus.request(ctx, http.MethodGet, path, "", http.StatusForbidden))
+	}
+	for name, publish := range publishers {
+		if publish(prometheus, ctx, "forbidden") == nil {
+			t.Errorf("the monitoring user can publish with the %s client", name)
+		}
+	}
+	o.run("mortarmq sub orders --group g --count 1 --token-file prod/prometheus.token 2>&1 | grep ACCESS_DENIED")
+}
+
+// renew renews the certificates, and waits until every port presents the new one.
+func (o operator) renew() {
+	before := o.run("cat prod/*/node.crt")
+	o.follow("Renew the certificates", nodeNames...)
+	for _, node := range nodeNames {
+		chain, anyone := o.run("cat prod/"+node+"/node.crt"), o.application(node, "/dev/null")
+		if strings.Contains(before, chain) {
+			o.t.Fatalf("the certificate of %s is unchanged", node)
+		}
+		want, _ := pem.Decode([]byte(chain))
+		for _, port := range []string{":7188", ":7190", ":9092", ":8081"} {
+			await.True(o.t, node+port+" has the new certificate", func() bool {
+				conn, err := anyone.dialTLS(o.t.Context(), "tcp", node+port)
+				check(o.t, err)
+				defer conn.Close()
+				return bytes.Equal(conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw, want.Bytes)
+			})
+		}
+	}
+}
+
+// keepPublishing publishes with every kind of client, from before it returns until after stop is called. Any failure
+// fails the test. stop returns the values, sorted.
+func keepPublishing(t *testing.T, a application) (stop func() []string) {
+	var (
+		ctx      = site.Context(t)
+		running  sync.WaitGroup
+		stopping atomic.Bool
+		mu       sync.Mutex
+		values   []string
+	)
+	stop = func() []string {
+		stopping.Store(true)
+		running.Wait()
+		slices.Sort(values)
+		return values
+	}
+	t.Cleanup(func() { t.Logf("%d messages were published during the renewal", len(stop())) })
+	for name, publish := range publishers {
+		send := func(n int) {
+			value := fmt.Sprint(name, n)
+			if err := publish(a, ctx, value); err != nil {
+				t.Errorf("publishing %s: %v", value, err)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			values = append(values, value)
+		}
+		send(0)
+		running.Go(func() {
+			for n, last := 1, false; !last; n++ {
+				time.Sleep(100 * time.Millisecond)
+				last = stopping.Load()
+				send(n)
+			}
+		})
+	}
+	return stop
+}
