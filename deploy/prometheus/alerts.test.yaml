@@ -422,3 +422,181 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "bad", outcome: "dead_lettered"}
             exp_annotations: {summary: 'bad dead-lettered transactions that no producer decided'}
+
+  - name: MortarMQCertificateExpires fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_tls_certificate_expiry_timestamp_seconds{instance="bad"}', values: '1728000x40'}
+      - {series: 'mortarmq_tls_certificate_expiry_timestamp_seconds{instance="good"}', values: '1900800x40'}
+      - {series: 'mortarmq_tls_certificate_expiry_timestamp_seconds{instance="no-tls"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQCertificateExpires
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'a certificate of bad expires within 21 days; see /healthz'}
+
+  - name: MortarMQCertificateExpiryImminent fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_tls_certificate_expiry_timestamp_seconds{instance="bad"}', values: '172800x40'}
+      - {series: 'mortarmq_tls_certificate_expiry_timestamp_seconds{instance="good"}', values: '345600x40'}
+      - {series: 'mortarmq_tls_certificate_expiry_timestamp_seconds{instance="no-tls"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQCertificateExpiryImminent
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: bad}
+            exp_annotations: {summary: 'a certificate of bad expires within 3 days, or has expired; see /healthz'}
+
+  - name: MortarMQForwardingFails fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_tls_forwarding_failing{instance="bad"}', values: '1x40'}
+      - {series: 'mortarmq_tls_forwarding_failing{instance="good"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQForwardingFails
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad cannot forward HTTP and RocketMQ requests to another node; see /healthz'}
+
+  - name: MortarMQAuthRulesDiffer fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_access_rules_differ{instance="bad"}', values: '1x40'}
+      - {series: 'mortarmq_access_rules_differ{instance="good"}', values: '0x32 1x8'}
+    alert_rule_test:
+      - alertname: MortarMQAuthRulesDiffer
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad and another node have different users; see mortarmq cluster status'}
+
+  - name: MortarMQIssuerUnreachable fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_oidc_issuers_failing{instance="bad"}', values: '1x40'}
+      - {series: 'mortarmq_oidc_issuers_failing{instance="good"}', values: '0x40'}
+    alert_rule_test:
+      - alertname: MortarMQIssuerUnreachable
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad cannot refresh the keys of an OIDC issuer'}
+
+  - name: MortarMQLoginFailures fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_auth_failures_total{instance="bad"}', values: '5x40'}
+      - {series: 'mortarmq_rocketmq_auth_failures_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_kafka_auth_failures_total{instance="good"}', values: '5x40'}
+      - {series: 'mortarmq_rocketmq_auth_failures_total{instance="good"}', values: '5x40'}
+    alert_rule_test:
+      - alertname: MortarMQLoginFailures
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad keeps refusing logins; see its audit log'}
+
+  - name: MortarMQConnectionLimit fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_rejected_total{instance="bad"}', values: '5x40'}
+      - {series: 'mortarmq_rocketmq_rejected_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_kafka_rejected_total{instance="good"}', values: '5x40'}
+      - {series: 'mortarmq_rocketmq_rejected_total{instance="good"}', values: '5x40'}
+    alert_rule_test:
+      - alertname: MortarMQConnectionLimit
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad refuses connections at its limit; see mortarmq connections'}
+
+  - name: MortarMQGroupBlocked fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_stalled{instance="bad", topic="t", group="g", reason="stuck_key"}', values: '1x40'}
+      - {series: 'mortarmq_group_stalled{instance="good", topic="t", group="g", reason="paused"}', values: '1x40'}
+    alert_rule_test:
+      - alertname: MortarMQGroupBlocked
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, topic: t, group: g, reason: stuck_key}
+            exp_annotations: {summary: 'group g of topic t is not moving: stuck_key; see mortarmq groups describe'}
+
+  - name: MortarMQGroupWithoutConsumers fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_stalled{instance="bad", topic="t", group="g", reason="no_members"}', values: '1x40'}
+      - {series: 'mortarmq_group_stalled{instance="good", topic="t", group="g", reason="retries"}', values: '1x40'}
+    alert_rule_test:
+      - alertname: MortarMQGroupWithoutConsumers
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, topic: t, group: g, reason: no_members}
+            exp_annotations: {summary: 'group g of topic t has messages but no consumers'}
+
+  - name: MortarMQKafkaRefusedBatches fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_refused_batches_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_kafka_refused_batches_total{instance="good"}', values: '0x30 9x10'}
+    alert_rule_test:
+      - alertname: MortarMQKafkaRefusedBatches
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad keeps refusing batches of Kafka producers'}
+
+  - name: MortarMQKafkaRebalancing fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_group_rebalances_total{instance="bad", group="g"}', values: '0+2x40'}
+      - {series: 'mortarmq_kafka_group_rebalances_total{instance="good", group="deployed"}', values: '0x30 50x10'}
+    alert_rule_test:
+      - alertname: MortarMQKafkaRebalancing
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, group: g}
+            exp_annotations: {summary: 'Kafka group g keeps rebalancing'}
+
+  - name: MortarMQKafkaTransactionOpen fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_transactions_oldest_open_seconds{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_kafka_transactions_oldest_open_seconds{instance="good"}', values: '5x40'}
+    alert_rule_test:
+      - alertname: MortarMQKafkaTransactionOpen
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad has a Kafka transaction that has held back consumers for over 15 minutes'}
+
+  - name: MortarMQRocketMQRefusedCalls fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_rocketmq_refused_total{instance="bad"}', values: '0+6x40'}
+      - {series: 'mortarmq_rocketmq_refused_total{instance="good"}', values: '0+1x40'}
+      - {series: 'mortarmq_rocketmq_requests_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_rocketmq_requests_total{instance="good"}', values: '0+60x40'}
+    alert_rule_test:
+      - alertname: MortarMQRocketMQRefusedCalls
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad refuses over 5% of RocketMQ calls'}
+
+  - name: MortarMQRocketMQTimeouts fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_rocketmq_invisible_timeouts_total{instance="bad"}', values: '0+6x40'}
+      - {series: 'mortarmq_rocketmq_invisible_timeouts_total{instance="good"}', values: '0+1x40'}
+      - {series: 'mortarmq_rocketmq_delivered_messages_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_rocketmq_delivered_messages_total{instance="good"}', values: '0+60x40'}
+    alert_rule_test:
+      - alertname: MortarMQRocketMQTimeouts
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'RocketMQ consumers of bad let over 5% of their messages time out'}

@@ -150,6 +150,94 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot load its auth_file and would not restart; run mortarmq auth check'
+      - alert: MortarMQCertificateExpires
+        expr: (mortarmq_tls_certificate_expiry_timestamp_seconds > 0) - time() < 21 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: 'a certificate of {{ $labels.instance }} expires within 21 days; see /healthz'
+      - alert: MortarMQCertificateExpiryImminent
+        expr: (mortarmq_tls_certificate_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: 'a certificate of {{ $labels.instance }} expires within 3 days, or has expired; see /healthz'
+      - alert: MortarMQForwardingFails
+        expr: mortarmq_tls_forwarding_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot forward HTTP and RocketMQ requests to another node; see /healthz'
+      - alert: MortarMQAuthRulesDiffer
+        expr: mortarmq_access_rules_differ > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} and another node have different users; see mortarmq cluster status'
+      - alert: MortarMQIssuerUnreachable
+        expr: mortarmq_oidc_issuers_failing > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot refresh the keys of an OIDC issuer'
+      - alert: MortarMQLoginFailures
+        expr: >-
+          rate(mortarmq_network_auth_failures_total[5m]) > 0.1
+          or rate(mortarmq_kafka_auth_failures_total[5m]) > 0.1
+          or rate(mortarmq_rocketmq_auth_failures_total[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps refusing logins; see its audit log'
+      - alert: MortarMQConnectionLimit
+        expr: >-
+          increase(mortarmq_network_rejected_total[5m]) > 0
+          or increase(mortarmq_kafka_rejected_total[5m]) > 0
+          or increase(mortarmq_rocketmq_rejected_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} refuses connections at its limit; see mortarmq connections'
+      - alert: MortarMQGroupBlocked
+        expr: mortarmq_group_stalled{reason=~"stuck_key|unreadable|open_limit|dead_letters"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'group {{ $labels.group }} of topic {{ $labels.topic }} is not moving: {{ $labels.reason }}; see mortarmq groups describe'
+      - alert: MortarMQGroupWithoutConsumers
+        expr: mortarmq_group_stalled{reason="no_members"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'group {{ $labels.group }} of topic {{ $labels.topic }} has messages but no consumers'
+      - alert: MortarMQKafkaRefusedBatches
+        expr: rate(mortarmq_kafka_refused_batches_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps refusing batches of Kafka producers'
+      - alert: MortarMQKafkaRebalancing
+        expr: increase(mortarmq_kafka_group_rebalances_total[10m]) > 10
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Kafka group {{ $labels.group }} keeps rebalancing'
+      - alert: MortarMQKafkaTransactionOpen
+        expr: mortarmq_kafka_transactions_oldest_open_seconds > 900
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has a Kafka transaction that has held back consumers for over 15 minutes'
+      - alert: MortarMQRocketMQRefusedCalls
+        expr: rate(mortarmq_rocketmq_refused_total[5m]) > 0.05 * rate(mortarmq_rocketmq_requests_total[5m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} refuses over 5% of RocketMQ calls'
+      - alert: MortarMQRocketMQTimeouts
+        expr: >-
+          rate(mortarmq_rocketmq_invisible_timeouts_total[5m])
+          > 0.05 * rate(mortarmq_rocketmq_delivered_messages_total[5m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'RocketMQ consumers of {{ $labels.instance }} let over 5% of their messages time out'
       - alert: MortarMQTransactionPending
         expr: mortarmq_transactions_oldest_pending_seconds > 600
         labels: {severity: warning}

@@ -85,7 +85,10 @@ func leaderMetrics(t *testing.T) (text string) {
 	r.publish(c, "t", "m", 1, 100)
 	r.commitKafkaOffset("t")
 	leader := r.Leader()
-	for _, late := range []string{"mortarmq_topic_retention_wait_seconds", "mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
+	for _, late := range []string{
+		"mortarmq_topic_retention_wait_seconds", "mortarmq_group_stalled{",
+		"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full",
+	} {
 		text = r.awaitRoute(leader, "/metrics", 200, late)
 	}
 	return text
