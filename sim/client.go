@@ -41,7 +41,9 @@ type session struct {
 	// push gets what the node sends by itself, and when it did.
 	push  func(op protocol.Op, payload []byte, sent sending)
 	ended bool
-	pulls atomic.Int32
+	// overheard: what the node sends after the end is still passed on, for a check that has to know of it.
+	overheard bool
+	pulls     atomic.Int32
 	// out and back are when the newest frame of a direction arrives: they keep their order.
 	out, back time.Duration
 	// ready are answers that wait for those of earlier requests; answered counts those that were passed on.
@@ -101,7 +103,7 @@ func (s *session) arrive(f func()) {
 func (s *session) toClient(f func()) {
 	s.back = max(s.back+1, s.w.now+s.w.between(20*time.Microsecond, 300*time.Microsecond))
 	s.w.after(s.back-s.w.now, func() {
-		if !s.ended {
+		if !s.ended || s.overheard {
 			f()
 		}
 	})

@@ -273,6 +273,10 @@ const deliveryCounterBits = 40
 
 // message checks a delivery that was sent at a time, and answers it.
 func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*protocol.Msg, *delivered)) {
+	if c.g.unrecorded != nil {
+		c.g.unrecorded(c, *m, sent)
+		return
+	}
 	if c.g.check != nil {
 		c.g.check(m)
 		acknowledge(m, &delivered{})

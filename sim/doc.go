@@ -31,6 +31,8 @@
 // message of a group was acknowledged or is in exactly one dead letter after exactly as many attempts as allowed; the groups'
 // counters add up; and what clients saw of a partition is linearizable.
 //
+// Some runs then check that crashed workers and failing messages delay no others (progress.go).
+//
 // Random runs have pauses and disks that hang for a few seconds. Those that outlast the sessions of members, and whatever else
 // runs out, have tests of their own (standstill_test.go).
 //

@@ -26,6 +26,8 @@ type group struct {
 	jobs *jobs
 	// handle, if set, checks and answers deliveries in place of the usual rules.
 	handle handler
+	// unrecorded is handle for a topic that has no record.
+	unrecorded handler
 	// check, if set, checks the messages of a topic that has no record. They are then acknowledged.
 	check func(*protocol.Msg)
 	// messages has everything that was delivered.

@@ -9,7 +9,7 @@ type mix struct {
 
 	victim, smallDisks, scrubs                            bool
 	jobs, aging, search, transactions, compaction, resize bool
-	kafka, steady, queues                                 bool
+	kafka, steady, queues, workers                        bool
 }
 
 // drawMix chooses the mix of a seed. What depends on the seed's remainders can be searched for by a stride.
@@ -21,6 +21,6 @@ func (w *world) drawMix() mix {
 		jobs: w.chance(0.5), aging: w.chance(0.3) || w.timers, search: w.chance(0.4), transactions: w.chance(0.5),
 		compaction: w.seed%compactionRuns == compactionSeed, resize: resizes(w.seed),
 		kafka: w.seed%kafkaRuns == kafkaSeed, steady: w.seed%steadyRuns == steadyRuns-1,
-		queues: w.seed%queueRuns == queueSeed,
+		queues: w.seed%queueRuns == queueSeed, workers: w.seed%workerRuns == workerSeed,
 	}
 }

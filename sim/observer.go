@@ -111,6 +111,7 @@ var requiredSituations = []string{
 	survivorsRead, tombstoneDropped, survivorsGrouped, survivorsPurged,
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
 	keyFollowed, keyOutlasted, oldSkipped, redrivenForSome,
+	passedSuspects, culpritAlone, resequenced,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
 	runFileLinked, crashWithRuns, aheadOfDisk, crashWhileAhead, slowLeaderLeft,
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,

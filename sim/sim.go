@@ -108,8 +108,9 @@ type scenario struct {
 	storedAt map[place]int64
 	search   searches
 	txs      txLoad
-	queues   *queues    // nil in most runs
-	kafka    *kafkaLoad // nil in most runs
+	queues   *queues     // nil in most runs
+	workers  *workerLoad // nil in most runs
+	kafka    *kafkaLoad  // nil in most runs
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -248,6 +249,9 @@ func (s *scenario) beginLoad(m mix) {
 	}
 	if m.queues && !s.upgrade.fromBase && w.topicIDs == 0 {
 		s.beginQueues()
+	}
+	if m.workers && !s.upgrade.fromBase && w.topicIDs == 0 {
+		s.workers = &workerLoad{s: s}
 	}
 	s.fetch()
 	s.detach()

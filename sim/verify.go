@@ -45,6 +45,7 @@ func (s *scenario) settle(bound time.Duration) {
 		return w.now-since >= settledFor
 	})
 	if w.failed == "" && settled() {
+		s.workers.begin()
 		s.drain(bound)
 		return
 	}
@@ -85,7 +86,7 @@ func (s *scenario) drain(bound time.Duration) {
 		if stats = h.stats(); stats == nil {
 			return false
 		}
-		drained = s.txs.drained(stats)
+		drained = s.txs.drained(stats) && s.workers.done()
 		for i := range stats.Groups {
 			g := &stats.Groups[i]
 			drained = drained && g.Lag == 0 && g.InFlight == 0 && g.Waiting == 0
@@ -185,6 +186,7 @@ func (s *scenario) stopGroups() {
 	}
 	s.compacted.stopGroups()
 	s.queues.stop()
+	s.workers.stop()
 	s.resized.stop()
 	if s.short.group != nil {
 		s.short.group.stop()

@@ -98,6 +98,7 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 // on.
 func (c *Cursor) Configure(opts *Options) {
 	if c.opts, c.win.opts = opts, opts; c.book.live {
+		c.retries.reconsider()
 		c.book.timers.set(c, 0) // the next Tick finds out what it has to wait for now
 	}
 }
@@ -320,6 +321,12 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 		return -1
 	}
 	return next
+}
+
+// NextTimer returns when Tick has to look at a lease, a retry or a review. That may have changed since it last ran.
+func (b *Book) NextTimer() (at time.Duration, ok bool) {
+	at = b.timers.first()
+	return at, at != never
 }
 
 // LeftOut tells that a time has passed that is missing from now. Leases and retries take no notice, but deferred

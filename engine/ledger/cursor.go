@@ -615,7 +615,7 @@ func (c *Cursor) expire(now time.Duration) {
 // offerRetries reports the cursor as ready if a retry is due, and sets the timer. The retry may have become due since
 // the last Tick, which would not look for it any more once the timer is set to something later.
 func (c *Cursor) offerRetries(now time.Duration, fx *Effects) {
-	if c.retries.ready(now) != nil || c.SuspectDue(now) {
+	if c.retries.ready(now) != nil || c.SuspectDue(now) || c.retries.firstReview().at <= now {
 		fx.ready(c)
 	}
 	c.rearm(now)

@@ -122,6 +122,11 @@ type Options struct {
 	Shared bool
 	// ByKey, with Shared and without Ordered, orders the messages of each key; see Cursor.Admit.
 	ByKey bool
+	// SuspectsApart has a cursor with an owner offer its suspects as a shared one does; see Cursor.SelectForSuspects.
+	SuspectsApart bool
+	// Review has the host check each failed message while it waits, so that one that the group will never get stops
+	// holding back others before its retry is due; see Waitlist.NextReview.
+	Review bool
 	// MaxOpen bounds the messages per partition that are in flight, settling or waiting for a retry; at the bound fresh
 	// ones wait. Each needs about 50 bytes of memory. Room bounds those of all partitions together.
 	MaxOpen int

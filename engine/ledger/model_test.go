@@ -251,7 +251,8 @@ func (w *world) deliver(s *subject) {
 	if m == nil {
 		m = o.add(seq, sLeased)
 	}
-	m.trial = m.failures > 0 && m.failures+1 == s.opts.MaxAttempts && (m.reason == ReasonConnection || m.reason == ReasonExpired)
+	m.trial = m.failures > 0 && s.opts.MaxAttempts > 0 && m.failures+1 >= s.opts.MaxAttempts &&
+		(m.reason == ReasonConnection || m.reason == ReasonExpired)
 	if other := o.trial(); m.trial && other != nil && !s.changed {
 		w.fatalf("%v: message %d is delivered for the last time beside another one: %+v", s.key, seq, other)
 	}

@@ -14,6 +14,8 @@ type retries struct {
 	aside  retryHeap // suspects, once they have reached the front of failed
 	late   retryHeap // deferred messages, which wait by real time
 	trial  Sequence  // the last suspect that was handed out
+	// reviews says when the host looks at failed messages; see Options.Review.
+	reviews retryHeap
 	// suspectsOnly is set from SelectForSuspects to the next Select.
 	suspectsOnly bool
 }
@@ -21,7 +23,7 @@ type retries struct {
 // count returns how many messages wait.
 func (r *retries) count() int { return int(r.win.counts[waiting] + r.win.counts[deferred]) }
 
-func (r *retries) reset() { r.failed, r.aside, r.late = nil, nil, nil }
+func (r *retries) reset() { r.failed, r.aside, r.late, r.reviews = nil, nil, nil, nil }
 
 // ready returns the next entry if it is due, or nil.
 func (r *retries) ready(now time.Duration) *entry {
@@ -38,7 +40,7 @@ func (r *retries) next() *entry {
 		return nil
 	}
 	if w.opts.Ordered {
-		if e := w.at(w.head); e.state.waits() {
+		if e := w.at(w.head); e.state.waits() && !(w.opts.keepsApart() && w.opts.suspect(e)) {
 			return e
 		}
 		return nil
@@ -57,7 +59,7 @@ func (r *retries) firstFailed() *entry {
 		r.aside.Push(r.failed[0])
 		r.failed.Pop()
 	}
-	if len(r.aside) > 0 && !r.win.opts.Shared && !r.onTrial() {
+	if len(r.aside) > 0 && !r.win.opts.keepsApart() && !r.onTrial() {
 		if s := r.firstOf(&r.aside); s != nil && (e == nil || r.aside[0].Before(r.failed[0])) {
 			return s
 		}
@@ -86,6 +88,9 @@ func (r *retries) awaitAs(pos uint64, s state) {
 	h := &r.failed
 	if s == deferred {
 		h = &r.late
+	}
+	if e.failures > 0 && r.win.opts.Review {
+		r.review(e.seq)
 	}
 	if h.Push(retry{e.at, e.seq}); len(r.failed)+len(r.aside)+len(r.late) >= 2*r.count()+markPlaces {
 		r.sweep(&r.failed)
@@ -141,6 +146,9 @@ func (r *retries) deadlines(now time.Duration) (wake, delay time.Duration) {
 	}
 	if e := r.firstSuspect(); e != nil && e.at > now {
 		wake = min(wake, e.at)
+	}
+	if at := r.firstReview().at; at > now {
+		wake = min(wake, at)
 	}
 	if late != nil && r.win.clock.due(late) > now {
 		delay = late.at

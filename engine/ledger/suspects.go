@@ -6,11 +6,13 @@ import "time"
 // whose last attempt follows such a loss is a suspect. The host delivers it alone, so that a consumer that dies again
 // takes only the guilty message to the dead letters.
 //
-// A cursor with an owner offers one suspect at a time among its other messages. A shared cursor offers any number, but
-// only after SelectForSuspects.
+// A shared cursor, or one with Options.SuspectsApart, offers suspects only after SelectForSuspects, so the host decides
+// when. Any other cursor offers one suspect at a time among its other messages.
+
+func (o *Options) keepsApart() bool { return o.Shared || o.SuspectsApart }
 
 func (o *Options) suspect(e *entry) bool {
-	return e.failures > 0 && int(e.failures)+1 == o.MaxAttempts &&
+	return e.failures > 0 && o.MaxAttempts > 0 && int(e.failures)+1 >= o.MaxAttempts &&
 		(e.reason == ReasonConnection || e.reason == ReasonExpired)
 }
 
@@ -29,15 +31,22 @@ func (r *retries) onTrial() bool {
 // SelectForSuspects is Select, except that Peek returns only suspects until the next Select.
 func (c *Cursor) SelectForSuspects(o Owner) { c.win.owner, c.retries.suspectsOnly = o, true }
 
-// SuspectDue reports whether a shared cursor has a suspect to deliver.
+// SuspectDue reports whether a cursor that keeps suspects apart has one to deliver.
 func (c *Cursor) SuspectDue(now time.Duration) bool {
 	e := c.retries.firstSuspect()
 	return e != nil && e.at <= now && c.Recorded()
 }
 
-// firstSuspect returns the suspect of a shared cursor whose retry comes first, or nil.
+// firstSuspect returns the suspect whose retry comes first, or nil. It is nil unless suspects are kept apart.
 func (r *retries) firstSuspect() *entry {
-	if !r.win.opts.Shared || r.win.counts[waiting] == 0 {
+	w := r.win
+	if w.counts[waiting] == 0 || !w.opts.keepsApart() {
+		return nil
+	}
+	if w.opts.Ordered {
+		if e := w.at(w.head); e.state == waiting && w.opts.suspect(e) {
+			return e
+		}
 		return nil
 	}
 	r.firstFailed() // moves suspects aside

@@ -23,6 +23,9 @@ type consumer struct {
 	// held counts its leases. Those that ended count until the end of their loop's turn.
 	held    atomic.Int32
 	cadence cadence
+	// suspects is its pool's, or else its own.
+	suspects    *suspects
+	suspectTurn suspectTurn
 
 	// mu guards the rest, and the fields of its readers that say where they wait.
 	mu     sync.Mutex
@@ -47,7 +50,9 @@ type consumer struct {
 	pullSlots         [maxWaitingPulls]pull  // their memory
 	queued            bool                   // in a Loop.turn, or on its way there
 	paused            bool                   // its connection has enough to send; Writable wakes it
-	alone             bool                   // it holds a suspect, or one waits for it; see isolated
+	alone             bool                   // it holds a suspect; see isolated
+	hadSuspect        bool                   // its latest message was a suspect
+	nextLoop          *Loop                  // if set, the loop that has a suspect for it
 }
 
 // wants tells whether anything may be sent to it now.

@@ -206,6 +206,8 @@ func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 	o := ledger.DefaultOptions()
 	o.Lease, o.MaxAttempts = s.cfg.Lease, min(gs.Attempts(s.cfg.MaxAttempts), ledger.MaxAttempts)
 	o.Shared, o.Ordered, o.ByKey, o.MaxAge = gs.Shared, gs.ByPartition(), gs.ByKey(), gs.MaxAge
+	o.SuspectsApart = true
+	o.Review = (o.Ordered || o.ByKey) && (gs.MaxAge > 0 || len(gs.Tags) > 0) && !mutant.Is("expired-holds-key")
 	if gs.Lease > 0 {
 		o.Lease = gs.Lease
 	}

@@ -63,9 +63,12 @@ type Loop struct {
 
 	turn    container.Deque[*consumer] // consumers that may be sent something
 	saving  agenda[*consumer]          // see consumer.saves
+	drains  agenda[*suspects]          // see endDrains
 	waiting pullTimers
 	riders  piggyback
 	ids     deliveryIDs
+	// reviewed: a review in this turn may have set a timer, and no record follows that would cause another turn.
+	reviewed bool
 
 	scratch
 }
@@ -272,8 +275,13 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.resume()
 	d.releaseIdleFiles()
 	d.spend()
+	d.endDrains()
 	d.expirePulls()
 	d.serveTurn()
+	if at, ok := l.book.NextTimer(); ok && d.reviewed {
+		next = earliest(next, max(at, now, 1))
+	}
+	d.reviewed = false
 	d.riders.expire(d.real)
 	d.fetcher.Step(d.real, d.wallMs)
 	next = earliest(next, d.letters.tick(now))
@@ -310,6 +318,7 @@ func (d *Loop) dueFrozen() (next time.Duration, due bool) {
 func (d *Loop) dueReal() time.Duration {
 	_, pull := d.waiting.first()
 	pull = earliest(pull, earliest(d.compactor.Next(), d.riders.next()))
+	pull = earliest(pull, d.drains.next())
 	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
 	if at = earliest(at, earliest(d.delays.next(), d.fileHolders.next())); at == 0 {
 		return 0

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
@@ -39,7 +40,10 @@ type reader struct {
 	at       int    // place in con.readers
 	draining bool   // being revoked: nothing new is delivered
 
-	suspected  bool // in its pool's suspects
+	suspected bool            // in the suspects of its pool or owner
+	oversize  atomic.Bool     // its next suspect is merely large; see setAside
+	shortSeq  ledger.Sequence // the message that credit was last too small for
+
 	listed     bool // in con.ready, between prev and next
 	prev, next *reader
 	short      int    // its place in con.short + 1, 0 = not there
@@ -125,7 +129,7 @@ func (rd *reader) Loaded(o logread.Outcome, retry bool) {
 // readFailed has a reader try again later.
 func (rd *reader) readFailed(from wal.Sequence, retry bool, err error) {
 	switch d := rd.loop; {
-	case errors.Is(err, wal.ErrNoMemory):
+	case errors.Is(err, wal.ErrNoMemory), retry && rd.abandonReview(from):
 		d.stall(rd, readPause)
 	case retry && !errors.Is(err, wal.ErrCorrupt) && rd.cur.Postpone(sequence(from), d.now+retryFault, d.now):
 		// A sector may be bad permanently, and the other messages need not wait for this one.

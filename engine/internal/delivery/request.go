@@ -215,7 +215,10 @@ func (d *Loop) onCredit(r *Request) {
 		con.credit.resize(count)
 	}
 	if con.pool != nil && con.credit.count == 0 {
-		con.pool.spare(con)
+		con.suspects.spare(con)
+	}
+	if con.pool != nil && m.Mode == protocol.CreditSet {
+		con.pool.widen(con.credit.windowBytes)
 	}
 	res := con.credit.result(count, bytes)
 	d.frame = res.AppendOK(d.frame[:0])
@@ -226,7 +229,8 @@ func (d *Loop) onCredit(r *Request) {
 	}
 	con.creditAt = d.real
 	con.credited()
-	if con.ready.n > 0 || con.pool != nil || m.Mode == protocol.CreditSet { // another window may have another answer to what is too large for it
+	// Another window may have another answer to what is too large for it.
+	if con.ready.n > 0 || con.pool != nil || con.suspects.due.Load() || m.Mode == protocol.CreditSet {
 		d.enqueue(con)
 	}
 }

@@ -3,6 +3,7 @@ package delivery
 import (
 	"fmt"
 	"log/slog"
+	"math"
 	"sync"
 	"time"
 
@@ -170,12 +171,19 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 	if con.pool != nil {
 		return d.fillShared(con, p, budget), nil
 	}
-	for con.ready.n > 0 {
+	for {
+		if con.alone || con.suspects.due.Load() {
+			if why := d.fillSuspects(con, p, budget); why == stopBusy {
+				return stopEmpty, nil
+			} else if why != stopNone {
+				return why, nil
+			}
+		}
+		if con.ready.n == 0 {
+			break
+		}
 		if d.full(con) {
 			return stopPaused, nil
-		}
-		if con.alone && con.isolated() {
-			return stopEmpty, nil
 		}
 		if d.saves(con) {
 			return stopCredit, nil
@@ -184,7 +192,9 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 			return stopElsewhere, nil
 		}
 		rd := con.ready.pop()
-		switch why := d.sendFrom(con, rd, p, budget); why {
+		why := d.sendFrom(con, rd, p, math.MaxUint32, budget)
+		con.suspects.list(rd, rd.suspectDue())
+		switch why {
 		case stopEmpty:
 			con.fed(rd, 0)
 		case stopReading:
@@ -199,10 +209,7 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 		case stopCredit, stopLimit, stopTurn:
 			con.list(rd)
 			return why, nil
-		case stopBusy:
-			con.alone = true
-			con.ready.pushFirst(rd)
-		case stopNone, stopOversize, stopPaused, stopElsewhere:
+		case stopNone, stopOversize, stopPaused, stopElsewhere, stopBusy:
 			con.list(rd)
 		}
 	}
@@ -221,8 +228,9 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 	}
 }
 
-// sendFrom sends messages of one partition, until something stops it or the next partition's turn has come (stopNone).
-func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
+// sendFrom sends up to most messages of one partition, until something stops it or the next partition's turn has come
+// (stopNone).
+func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, most uint32, budget *int) stop {
 	if rd.draining || rd.group.paused || rd.loop.ledger.err != nil {
 		return stopEmpty
 	}
@@ -236,8 +244,13 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 	if why := d.learnKeys(rd, budget); why != stopNone {
 		return why
 	}
+	if rd.group.opts.Review {
+		if why := d.reviewRetries(rd, budget); why != stopNone {
+			return why
+		}
+	}
 	d.delays.serve(rd)
-	for share := rd.share(); ; {
+	for share := min(most, rd.share()); ; {
 		switch {
 		case *budget <= 0:
 			return stopTurn
@@ -272,6 +285,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		}
 		if sent, why, handled := d.sendUnread(con, rd, p, seq, attempt); handled {
 			if why != stopNone {
+				rd.shortSeq = seq
 				return why
 			}
 			if con.charge(rd, p, sent, budget) {
@@ -317,10 +331,11 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		sent, why := d.sendNext(con, rd, p, seq, attempt, share)
 		*budget -= d.expander.TakeWork()
 		if why != stopNone {
+			rd.shortSeq = seq
 			return why
 		}
 		if share -= sent.count; suspect {
-			con.alone, share = true, 0
+			con.alone = !con.proxy
 		}
 		if con.charge(rd, p, sent, budget) {
 			return stopLimit
@@ -346,6 +361,7 @@ func (d *Loop) sendUnread(con *consumer, rd *reader, p *pull, seq ledger.Sequenc
 // charge accounts for messages that were sent, and reports whether the PULL has all that it asked for.
 func (con *consumer) charge(rd *reader, p *pull, sent amount, budget *int) (complete bool) {
 	con.credit.take(sent)
+	con.hadSuspect = false
 	con.held.Add(int32(sent.count))
 	con.fed(rd, sent.bytes)
 	*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
@@ -517,9 +533,15 @@ func (d *Loop) flushOut(con *consumer) {
 	d.flushLater(client)
 }
 
+// tooLarge returns the message for which a reader is in con.short, unless it has nothing to deliver any more.
+func (rd *reader) tooLarge() (ledger.Sequence, bool) {
+	_, _, ok := rd.cur.Peek(rd.loop.now)
+	return rd.shortSeq, ok || rd.suspectDue()
+}
+
 // pushOversize tells a streaming consumer, once per message and window, why it gets no more of the partition.
 func (d *Loop) pushOversize(con *consumer, rd *reader) {
-	seq, _, ok := rd.cur.Peek(d.now)
+	seq, ok := rd.tooLarge()
 	if !ok || !con.sub.Stream || rd.reported == wal.Sequence(seq) && rd.reportedAt == con.credit.epoch {
 		return
 	}
@@ -537,7 +559,7 @@ func (d *Loop) pushErr(con *consumer, code protocol.ErrorCode, text string) {
 
 // oversizeText names the next message of a partition, which is in con.short.
 func (d *Loop) oversizeText(rd *reader) string {
-	seq, _, ok := rd.cur.Peek(d.now)
+	seq, ok := rd.tooLarge()
 	if !ok {
 		return ""
 	}

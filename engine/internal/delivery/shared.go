@@ -14,8 +14,8 @@ import (
 // A member is served like any consumer, but takes its readers from the pool. If none is ready it waits in line. Whenever a reader is ready and
 // a member waits, some member is queued with a loop: Loop.wake queues one, and every member that was served queues the next (Loop.rouse).
 type pool struct {
-	// members counts the open subscriptions. It changes only during a pause.
-	members int
+	// suspects.members counts the open subscriptions. It changes only during a pause.
+	suspects suspects
 
 	// mu follows consumer.mu in the lock order.
 	mu sync.Mutex
@@ -23,7 +23,8 @@ type pool struct {
 	ready []readyList
 	// first and last are the ends of the line.
 	first, last *consumer
-	suspects    suspects
+	// widest is the largest byte window that a member has had since the pool was last empty.
+	widest uint64
 }
 
 // seat is a member's place in a pool, guarded by pool.mu.
@@ -76,37 +77,57 @@ func (p *pool) source(con *consumer) (journal int, ok bool) {
 func (p *pool) loopFor(d *Loop, con *consumer) *Loop {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.suspects.readers) > 0 && con.idle() {
-		return p.suspects.readers[0].loop
-	}
 	if journal, ok := p.source(con); ok {
 		return d.s.loops[journal]
 	}
 	return d
 }
 
-// take returns a ready reader of d for a member, or the reason why there is none. With stopEmpty the member is in line.
-// With suspect the reader is for sendSuspect, and otherwise putBack follows.
-func (p *pool) take(d *Loop, con *consumer) (rd *reader, suspect bool, why stop) {
+// hasReady takes a member out of the line, and reports whether a reader is ready.
+func (p *pool) hasReady(con *consumer) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.leaveLine(con)
-	due := len(p.suspects.readers) > 0
-	if due && con.idle() {
-		if rd = p.suspects.readers[0]; rd.loop != d {
-			return nil, false, stopElsewhere
-		}
-		return rd, true, stopNone
-	}
+	_, ok := p.source(con)
+	return ok
+}
+
+// wait puts a member that is being drained in line, so that it is roused if the drain is called off.
+func (p *pool) wait(con *consumer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.joinLine(con)
+}
+
+// widen notes a member's byte window.
+func (p *pool) widen(window uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.widest = max(p.widest, window)
+}
+
+// fits reports whether a message may fit some member's byte window.
+func (p *pool) fits(size uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return size <= p.widest
+}
+
+// take returns a ready reader of d for a member, and putBack follows. Otherwise it returns the reason why there is
+// none. With stopEmpty the member is in line.
+func (p *pool) take(d *Loop, con *consumer) (*reader, stop) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.leaveLine(con)
 	switch journal, ok := p.source(con); {
-	case due && p.suspects.drains(con), !ok:
+	case !ok:
 		p.joinLine(con)
-		return nil, false, stopEmpty
+		return nil, stopEmpty
 	case journal != d.journal:
 		con.seat.journal = journal
-		return nil, false, stopElsewhere
+		return nil, stopElsewhere
 	default:
-		return p.ready[journal].pop(), false, stopNone
+		return p.ready[journal].pop(), stopNone
 	}
 }
 
@@ -145,14 +166,15 @@ func (p *pool) add(rd *reader) bool {
 func (p *pool) next() *consumer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for con := p.first; con != nil && len(p.suspects.readers) > 0; con = con.seat.behind {
+	open, draining := p.suspects.wanted()
+	for con := p.first; con != nil && open; con = con.seat.behind {
 		if con.idle() {
 			p.leaveLine(con)
 			return con
 		}
 	}
 	con := p.first
-	if con != nil && con == p.suspects.draining {
+	if con != nil && con == draining {
 		con = con.seat.behind
 	}
 	if con == nil {
@@ -187,30 +209,31 @@ func (d *Loop) fillShared(con *consumer, p *pull, budget *int) stop {
 		if d.full(con) {
 			return stopPaused
 		}
+		if con.credit.count > 0 && (con.alone || con.suspects.due.Load()) {
+			if why := d.fillSuspects(con, p, budget); why == stopBusy {
+				con.pool.wait(con)
+				return stopEmpty
+			} else if why != stopNone {
+				return why
+			}
+		}
 		before := con.credit.count
 		if before == 0 {
 			return stopCredit
 		}
-		if con.isolated() {
-			return stopEmpty
-		}
-		rd, suspect, why := con.pool.take(d, con)
+		rd, why := con.pool.take(d, con)
 		if rd == nil {
 			return why
 		}
-		if suspect {
-			why = d.sendSuspect(con, rd, p, budget)
-		} else {
-			rd.selectMember(con)
-			why = d.sendFrom(con, rd, p, budget)
-			con.pool.listSuspect(rd, rd.suspectDue())
+		rd.selectMember(con)
+		if why = d.sendFrom(con, rd, p, math.MaxUint32, budget); why == stopReading {
+			d.tellFault(con, rd)
+		} else if why == stopShort && d.setAside(con, rd) {
+			why = stopNone
 		}
-		if why == stopReading && rd.fault != "" && !rd.told && con.sub.Stream {
-			rd.told = true
-			d.pushErr(con, protocol.CodeInternal, rd.fault)
-		}
+		con.suspects.list(rd, rd.suspectDue())
 		sent := con.credit.count < before
-		switch yields := !suspect && con.pool.putBack(con, rd, why, sent); {
+		switch yields := con.pool.putBack(con, rd, why, sent); {
 		case why == stopLimit:
 			return stopLimit
 		case why == stopShort:
@@ -220,6 +243,14 @@ func (d *Loop) fillShared(con *consumer, p *pull, budget *int) stop {
 		case why == stopTurn || sent && con.credit.count > 0 && d.turn.Len() > 0:
 			return stopTurn
 		}
+	}
+}
+
+// tellFault tells one streaming member of a shared group, once per fault, why a partition cannot be read.
+func (d *Loop) tellFault(con *consumer, rd *reader) {
+	if rd.fault != "" && !rd.told && con.sub.Stream {
+		rd.told = true
+		d.pushErr(con, protocol.CodeInternal, rd.fault)
 	}
 }
 
@@ -237,7 +268,7 @@ func (rd *reader) share() uint32 {
 	if rd.group.opts.ByKey {
 		backlog += uint64(rd.cur.Waiting())
 	}
-	return uint32(min(backlog/uint64(p.members)+1, math.MaxUint32))
+	return uint32(min(backlog/uint64(p.suspects.members)+1, math.MaxUint32))
 }
 
 // selectMember has the cursor of a shared group act for a member.
@@ -267,7 +298,9 @@ func (con *consumer) takesAnySize() bool {
 func (s *Service) joinPool(con *consumer) {
 	g := con.group
 	con.pool, con.credit, g.owners[con.sharedEpoch()] = g.pool, credit{}, con
-	if g.pool.members++; g.pool.members == 1 {
+	con.suspects = &g.pool.suspects
+	if con.suspects.members++; con.suspects.members == 1 {
+		g.pool.widest = 0
 		for rd := range g.readers() {
 			rd.loop.wake(rd)
 		}
@@ -278,11 +311,10 @@ func (s *Service) joinPool(con *consumer) {
 func (s *Service) leavePool(con *consumer, graceful bool) {
 	g := con.group
 	g.pool.leaveLine(con)
-	g.pool.suspects.spare(con)
-	g.pool.members--
+	con.suspects.leave(con)
 	delete(g.owners, con.sharedEpoch())
 	for rd := range g.readers() {
-		if g.pool.members == 0 {
+		if con.suspects.members == 0 {
 			rd.dropCold()
 		}
 		if rd.cur.InFlight() == 0 {
@@ -302,4 +334,5 @@ func (s *Service) leavePool(con *consumer, graceful bool) {
 			rd.cur.Lost(rd.loop.now)
 		}
 	}
+	s.loops[0].rouse(g.pool) // another member may take its place at the suspects
 }

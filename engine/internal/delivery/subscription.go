@@ -70,6 +70,7 @@ func (s *Service) OpenSub(sub *Subscription) {
 	subs[sub.ID-1], s.clients[sub.Client.ID()] = sub, subs
 	g := s.groups[sub.Group]
 	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes), windows: 1}
+	sub.consumer.suspects = &suspects{members: 1}
 	if g == nil {
 		return
 	}
@@ -125,6 +126,7 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 	}
 	rd.group.owners[ownershipEpoch] = con
 	rd.cur.Own(ledger.Owner{Member: sub.Member, Epoch: ownershipEpoch})
+	ledger.WaitlistOf(rd.cur).Resequence(rd.loop.now)
 	rd.loop.wake(rd)
 }
 
@@ -134,6 +136,7 @@ func (s *Service) Drain(group uint16, member uint64, partition uint16, ownership
 		rd.draining = true
 		rd.cur.Drain(rd.loop.now + rd.group.handover + s.cfg.DrainTime)
 		rd.con.unready(rd)
+		rd.con.suspects.list(rd, false)
 		rd.loop.enqueue(rd.con) // the others may have waited for it
 	}
 }
@@ -163,6 +166,7 @@ func (d *Loop) detach(rd *reader, graceful bool) {
 	con.readers[len(con.readers)-1] = nil
 	con.readers = con.readers[:len(con.readers)-1]
 	con.unready(rd)
+	con.suspects.list(rd, false)
 	d.enqueue(con)
 	if rd.fault != "" {
 		con.faults--
@@ -183,7 +187,7 @@ func (s *Service) excuses(rd *reader) bool {
 // wake notes that a partition may have something to deliver.
 func (d *Loop) wake(rd *reader) {
 	if p := rd.group.pool; p != nil {
-		if news := p.listSuspect(rd, rd.suspectDue()); p.add(rd) || news {
+		if news := p.suspects.list(rd, rd.suspectDue()); p.add(rd) || news {
 			d.rouse(p)
 		}
 	}
@@ -193,6 +197,7 @@ func (d *Loop) wake(rd *reader) {
 	rd.con.mu.Lock()
 	defer rd.con.mu.Unlock()
 	rd.con.makeReady(rd)
+	rd.con.suspects.list(rd, rd.suspectDue())
 	d.enqueue(rd.con)
 }
 
@@ -203,6 +208,8 @@ func (d *Loop) enqueue(con *consumer) {
 	}
 	to := d
 	switch next := con.nextReader(); {
+	case con.nextLoop != nil:
+		to, con.nextLoop = con.nextLoop, nil
 	case con.pool != nil:
 		to = con.pool.loopFor(d, con)
 	case next == nil || next.loop == d:

@@ -41,19 +41,21 @@ func (w worker) wantAttempt(attempt uint16) protocol.Msg {
 	return m
 }
 
-func TestSuspects_EachIdleMemberTakesOneAndNothingElse(t *testing.T) {
+func TestSuspects_HalfOfTheMembersTakeOneAndNothingElse(t *testing.T) {
 	for _, partitions := range []uint16{1, 4} {
 		r := suspectsRig(t, partitions, 4)
 		w := r.workers(3, 4)
 		r.pass(2 * time.Second)
 		first, second := w[0].wantAttempt(2), w[1].wantAttempt(2)
-		w[2].wantAttempt(2)
+		w[2].want(0)
+		r.publishN(0, 4, 1)
+		w[2].want(4)
+		w[0].finish(first)
+		w[0].wantAttempt(2)
 		r.publishN(0, 1, 1)
 		for _, w := range w {
 			w.want(0)
 		}
-		w[0].finish(first)
-		w[0].wantAttempt(2)
 		w[1].finish(second)
 		w[1].wantAttempt(1)
 	}

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"math"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
@@ -51,6 +52,46 @@ func (d *Loop) skipUnwanted(rd *reader, seq ledger.Sequence) int {
 	n := min(rd.cur.FilterRoom(seq), int(sequence(rec.Last())-seq+1))
 	d.skip(rd, seq, n)
 	return n
+}
+
+// reviewRetries skips the failed messages that an ordered group no longer wants, because of their age or its tags, so
+// that those after them need not wait for the retry. It returns stopNone when no review is due.
+func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
+	list, g := ledger.WaitlistOf(rd.cur), rd.group
+	for seq, ok := list.NextReview(d.now); ok; seq, ok = list.NextReview(d.now) {
+		if *budget -= deferCost; *budget <= 0 {
+			return stopTurn
+		}
+		kind, _ := rd.part.Gap(wal.Sequence(seq))
+		if kind != logread.Removed && kind != logread.Compacted {
+			kind, _ = rd.seek(seq, &d.hit)
+		}
+		switch d.reviewed = true; {
+		case kind == logread.Pending:
+			return stopReading
+		case kind == logread.Removed:
+			rd.cur.Discard(seq)
+		case kind != logread.Record:
+			d.skip(rd, seq, 1)
+		case g.filter != nil && d.skipUnmatched(rd, seq) > 0, d.skipUnwanted(rd, seq) > 0:
+		case g.maxAgeMs == 0:
+			list.Reviewed(0, d.now)
+		default:
+			left := min(dueMs(&d.hit.Record)+g.maxAgeMs-d.wallMs, g.maxAgeMs) + 1
+			list.Reviewed(time.Duration(left)*time.Millisecond, d.now)
+		}
+	}
+	return stopNone
+}
+
+// abandonReview gives up the review of a message that cannot be read, and reports whether one was due.
+func (rd *reader) abandonReview(seq wal.Sequence) bool {
+	list := ledger.WaitlistOf(rd.cur)
+	if next, ok := list.NextReview(rd.loop.now); !ok || next != sequence(seq) {
+		return false
+	}
+	list.Reviewed(0, rd.loop.now)
+	return true
 }
 
 // mayRefer reports whether a consumer may get messages that the leader has not read. Once messages can be redriven for
