@@ -119,7 +119,9 @@ func TestConsumerProtocol_APatternFollowsTopicsAndGrants(t *testing.T) {
 	both(1)
 	root.create("orders2.eu", 2)
 	both(2)
-	root.expect(&kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "orders.eu", Count: 4}}})
+	root.expect(&kmsg.CreatePartitionsRequest{
+		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "orders.eu", Count: 4}},
+	})
 	both(3)
 	root.expect(&kmsg.DeleteTopicsRequest{TopicNames: []string{"orders2.eu"}})
 	both(2)
@@ -202,7 +204,8 @@ func TestGroupTypes_ExcludeEachOther(t *testing.T) {
 	connect.ProtocolType = "connect"
 	claim := func(want error) {
 		t.Helper()
-		if got := kerr.ErrorForCode(b.kafka.groups.ClaimShare(&api.Call{View: b.View()}, "billing")); !errors.Is(got, want) {
+		got := kerr.ErrorForCode(b.kafka.groups.ClaimShare(&api.Call{View: b.View()}, "billing"))
+		if !errors.Is(got, want) {
 			t.Fatalf("as a share group: got %v, want %v", got, want)
 		}
 	}

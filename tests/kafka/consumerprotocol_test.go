@@ -143,7 +143,8 @@ func TestConsumerProtocol_WithTLSAndGrantsThroughAFollower(t *testing.T) {
 	})
 	as := func(user string, opts ...kgo.Opt) *kgo.Client {
 		return newClient(t, strings.Split(c.KafkaAddrs(), ",")[follower], append(opts,
-			kgo.DialTLSConfig(&tls.Config{RootCAs: c.roots}), kgo.SASL(plain.Auth{User: user, Pass: user}.AsMechanism()))...)
+			kgo.DialTLSConfig(&tls.Config{RootCAs: c.roots}),
+			kgo.SASL(plain.Auth{User: user, Pass: user}.AsMechanism()))...)
 	}
 	admin := kadm.NewClient(as("admin"))
 	createTopic(ctx, t, admin, "orders", 1)

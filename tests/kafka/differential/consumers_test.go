@@ -179,7 +179,8 @@ func (g *consumerGroup) commit(m *consumer) {
 	p := kmsg.NewOffsetCommitRequestTopicPartition()
 	p.Partition, p.Offset = g.Int32N(2), g.Int64N(50)
 	req.Topics = []kmsg.OffsetCommitRequestTopic{{
-		Topic: pick(g.run, append(g.someTopics(), m.topics...)...), Partitions: []kmsg.OffsetCommitRequestTopicPartition{p},
+		Topic:      pick(g.run, append(g.someTopics(), m.topics...)...),
+		Partitions: []kmsg.OffsetCommitRequestTopicPartition{p},
 	}}
 	g.askIn("consumer protocol", req)
 }

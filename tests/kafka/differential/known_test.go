@@ -369,7 +369,10 @@ var known = []knownDifference{
 		ours:   "repeated in each response",
 		reason: "Clients ignore an assignment that they already have. One that missed a response still gets it.",
 		patterns: []pattern{
-			{api: "ConsumerGroupHeartbeat", situation: withoutReport, field: "Assignment", kafka: "null", ours: element},
+			{
+				api: "ConsumerGroupHeartbeat", situation: withoutReport, field: "Assignment",
+				kafka: "null", ours: element,
+			},
 		},
 	},
 	{

@@ -146,8 +146,8 @@ func diverges(api string, d difference) bool {
 }
 
 func (r *run) replay() string {
-	command := fmt.Sprint("go test -C tests/kafka -tags=interop ./differential -run Interop -trace -seeds 1 -seed ",
-		r.seed)
+	command := fmt.Sprint("go test -C tests/kafka -tags=interop ./differential -run Interop ",
+		"-args -trace -seeds 1 -seed ", r.seed) // go test has a -trace of its own
 	if *bothKafkaFlag {
 		command += " -both-kafka"
 	}

@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -35,7 +37,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		case s.kind != consumerType: // tools then try DescribeGroups
 			f = fail(codeGroupIDNotFound, "group %q is a %s group", name, s.kind)
 		default:
-			if s.describeConsumers(&out, topicsOf(&c.View).byID(s.topics)); req.IncludeAuthorizedOperations {
+			if s.describeConsumers(&out, s.heldTopics(c)); req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = Operations(c, name, s.topics)
 			}
 		}
@@ -43,6 +45,22 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		resp.Groups = append(resp.Groups, out)
 	}
 	return resp
+}
+
+// heldTopics returns the topics of the members' partitions by id. A member may still be giving up a topic that nobody
+// subscribes to, and only then are all topics searched.
+func (s *summary) heldTopics(c *api.Call) map[[16]byte]*coord.Topic {
+	source := topicsOf(&c.View)
+	topics := source.byID(s.topics)
+	unknown := func(p reconcile.Partition) bool { return topics[p.Topic] == nil }
+	if slices.ContainsFunc(s.consumers, func(m consumerMember) bool { return slices.ContainsFunc(m.held, unknown) }) {
+		for _, t := range source.registry.Topics() {
+			if c.SeesTopic(t.Name) {
+				topics[api.TopicID(source.origin, t)] = t
+			}
+		}
+	}
+	return topics
 }
 
 func (s *summary) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup, topics map[[16]byte]*coord.Topic) {

@@ -269,7 +269,8 @@ func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
 
 func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
 	withRig(t, func(r *rig) {
-		code := r.commit("g", committer{Identity: membership.Identity{MemberID: "m"}, epoch: 3}, map[partition]offset{first: {next: 5}})
+		from := committer{Identity: membership.Identity{MemberID: "m"}, epoch: 3}
+		code := r.commit("g", from, map[partition]offset{first: {next: 5}})
 		expect(r, membership.Code(code), membership.IllegalGeneration)
 		expect(r, len(r.table.rows), 0)
 	})
@@ -285,7 +286,8 @@ func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 		expect(r, r.commit("large", committer{epoch: -1}, large), 0)
 		counted := r.offsets.bytes
 		r.failOver()
-		expect(r, r.commit("more", committer{epoch: -1}, map[partition]offset{first: {metadata: text}}), codeInvalidCommitOffsetSize)
+		expect(r, r.commit("more", committer{epoch: -1}, map[partition]offset{first: {metadata: text}}),
+			codeInvalidCommitOffsetSize)
 		expect(r, r.offsets.bytes, counted)
 		expect(r, r.set("g", 2), 0)
 	})

@@ -214,7 +214,8 @@ func (m *model) owners() map[Partition]*process {
 			m.require(owners[partition] == nil, "two owners")
 			owners[partition] = p
 			member := m.group.Member(p.id)
-			m.require(member != nil && member.MayCommit(p.epoch, []Partition{partition}) == OK, "an owner's commit fails")
+			m.require(member != nil && member.MayCommit(p.epoch, []Partition{partition}) == OK,
+				"an owner's commit fails")
 		}
 	}
 	return owners

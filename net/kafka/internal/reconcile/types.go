@@ -89,7 +89,7 @@ type Topic struct {
 	Partitions int32
 }
 
-// Topics is an immutable set of topics. It must be comparable: a group looks its topics up again when the value changes.
+// Topics is an immutable set of topics. It must be comparable: a group looks them up again when the value changes.
 type Topics interface {
 	Find(name string) (Topic, bool)
 }
