@@ -124,6 +124,9 @@ func (d *Daemon) metricSums() ([]GroupSums, error) {
 		if !ok || !strings.HasPrefix(name, "mortarmq_group_") || name == "mortarmq_group_retention_held_bytes" {
 			continue
 		}
+		if name == "mortarmq_group_stalled" { // it also names Kafka groups, which have no sums
+			continue
+		}
 		key := [2]string{labels["topic"], labels["group"]}
 		g := groups[key]
 		if g == nil {
