@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -138,7 +140,8 @@ func TestInteropConsoleGroups(t *testing.T) {
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)
 	s := startGroupSite(t)
-	s.lagBehind("clicks", "analytics").Close()
+	s.lagBehind("clicks", "analytics", kgo.ServerSideBalancer()).Close()
+	s.shareBehind("photos")
 	s.api.ok("POST topics/clicks/kafka-groups/"+url.PathEscape(markup)+"/reset", `{"to":"391","create":true}`)
 	s.stickKey(markup, 30)
 

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -26,19 +28,25 @@ func startWithKafka(t *testing.T, config site.Config) *harness.Daemon {
 	return f.Broker()
 }
 
-// groupSite is a cluster with the Kafka listener and users, which an operator reaches through a follower.
+// groupSite is a cluster with the Kafka listener, TLS and users, which an operator reaches through a follower.
 type groupSite struct {
 	*site.Fixture
 	t                *testing.T
+	ca               *testca.Authority
 	leader, follower int
 	api              caller
 }
 
 func startGroupSite(t *testing.T) groupSite {
 	auth := authFile(t, map[string]grants{"root": allGrants, "operator": {"admin": {"*"}}, "reader": {"consume": {"*"}}})
-	f := site.Start(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"auth_file": auth}})
-	f.AwaitFeatures()
-	s := groupSite{Fixture: f, leader: f.Leader()}
+	f := site.Prepare(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"auth_file": auth, "peer_tls": true}})
+	ca := testca.New(t)
+	cert, key := ca.Issue("broker", f.Site.Host)
+	for _, n := range f.Nodes {
+		n.Config["tls_cert_file"], n.Config["tls_key_file"] = cert, key
+	}
+	f.Start().AwaitFeatures()
+	s := groupSite{Fixture: f, ca: ca, leader: f.Leader()}
 	s.follower = (s.leader + 1) % 3
 	return s.in(t)
 }
@@ -56,7 +64,7 @@ func (s groupSite) cli(user, line string, code int, want ...string) string {
 	check(s.t, os.WriteFile(token, []byte(user), 0o600))
 	admins := s.Node(s.follower).AdminAddr + "," + s.Node(s.leader).AdminAddr
 	args := append(strings.Fields(line),
-		"--server", s.Addrs(), "--admin", admins, "--token-file", token, "--timeout", "1m")
+		"--server", s.Addrs(), "--admin", admins, "--token-file", token, "--tls-ca", s.ca.File, "--timeout", "1m")
 	stdout, stderr, got := site.Run(s.t, "", site.Program(s.t, "mortarmq"), args...)
 	for _, part := range append(want, "") {
 		if got != code || !strings.Contains(stdout+stderr, part) {
@@ -66,9 +74,14 @@ func (s groupSite) cli(user, line string, code int, want ...string) string {
 	return stdout + stderr
 }
 
+func (s groupSite) dial() *client.Client {
+	return site.Dial(s.t, s.Addrs(), client.WithToken("root"), client.WithTLS(&tls.Config{RootCAs: s.ca.Pool}))
+}
+
 func (s groupSite) kafka(opts ...kgo.Opt) *kgo.Client {
 	login := kgo.SASL(plain.Auth{User: "root", Pass: "root"}.AsMechanism())
-	k, err := kgo.NewClient(append(opts, login, kgo.SeedBrokers(s.Node(s.follower).KafkaAddr))...)
+	secure := kgo.DialTLSConfig(&tls.Config{RootCAs: s.ca.Pool})
+	k, err := kgo.NewClient(append(opts, login, secure, kgo.SeedBrokers(s.Node(s.follower).KafkaAddr))...)
 	check(s.t, err)
 	s.t.Cleanup(k.Close)
 	return k
@@ -100,7 +113,7 @@ func (s groupSite) stickKey(key string, n int) {
 	s.api.ok("PUT topics/jobs", `{"partitions":1}`)
 	s.api.ok("PUT topics/jobs/groups/workers", `{"settings":{"shared":true,"ordered":true,"retry":[3600000]}}`)
 	s.fill("jobs", 0, n, key)
-	c := site.Dial(s.t, s.Addrs(), client.WithToken("root"))
+	c := s.dial()
 	k, err := c.NewConsumer(site.Context(s.t), "jobs", "workers", client.ConsumerOptions{})
 	check(s.t, err)
 	go k.Run(s.t.Context(), func(context.Context, *client.Message) error { return errors.New("card declined") })
@@ -115,6 +128,8 @@ func TestGroups_AsAnOperatorSeesThem(t *testing.T) {
 		"no members":       backlogShowsWithoutMembers,
 		"open transaction": openTransactionIsNamed,
 		"classic":          func(s groupSite) { kafkaGroupIsManaged(s, "classic") },
+		"consumer":         func(s groupSite) { kafkaGroupIsManaged(s, "consumer", kgo.ServerSideBalancer()) },
+		"share":            shareGroupIsManaged,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -163,7 +178,7 @@ func backlogShowsWithoutMembers(s groupSite) {
 func openTransactionIsNamed(s groupSite) {
 	s.api.ok("PUT topics/ledger", `{"partitions":1}`)
 	ctx := site.Context(s.t)
-	c := site.Dial(s.t, s.Addrs(), client.WithToken("root"))
+	c := s.dial()
 	_, err := c.NewConsumer(ctx, "ledger", "audit", client.ConsumerOptions{})
 	check(s.t, err)
 	k := s.kafka(kgo.TransactionalID("tx"), kgo.TransactionTimeout(await.Limit))
@@ -214,4 +229,39 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	s.api.ok("GET kafka-groups/"+kind+"?node=leader", "", "topics.#=1", "topics.0.topic="+kind+"2")
 	s.cli("operator", remove+" --kafka", 0, "deleted")
 	s.cli("operator", remove+" --kafka", 0, "not_found")
+}
+
+// shareBehind leaves the share group resizers without members, and with 7 messages due in each of its topics.
+func (s groupSite) shareBehind(topics ...string) {
+	for _, topic := range topics {
+		s.api.ok("PUT topics/"+topic, `{"partitions":1}`)
+	}
+	member := s.kafka(kgo.ShareGroup("resizers"), kgo.ConsumeTopics(topics...))
+	s.api.eventually("GET kafka-groups/resizers?node=leader", "members.#=1", fmt.Sprint("topics.#=", len(topics)))
+	s.api.refused("DELETE kafka-groups/resizers", "", http.StatusConflict, "stop its consumers")
+	for _, topic := range topics {
+		s.api.eventually("GET topics/"+topic+"/groups/resizers?node=leader", "type=share")
+	}
+	member.Close()
+	s.api.eventually("GET kafka-groups/resizers?node=leader", "members.#=0")
+	for _, topic := range topics {
+		s.fill(topic, 0, 7, "k")
+		s.api.eventually("GET groups?node=leader&topic="+topic,
+			"groups.0.type=share", "groups.0.due=7", "groups.0.member_count=0")
+	}
+}
+
+func shareGroupIsManaged(s groupSite) {
+	s.shareBehind("photos", "videos")
+	s.api.ok("GET kafka-groups?node=leader&topic=photos", "", "total=0")
+	s.cli("root", "groups list --json --topic photos", 0,
+		`[{"group":"resizers","topic":"photos","lag":7,"state":"empty","type":"share","stall":"no_members"}]`)
+	s.cli("root", "groups describe resizers --topic photos", 0, `Kafka share group "resizers"`, "no consumer")
+	s.cli("root", "groups describe resizers --kafka", 0, "total lag 14, type share", "videos\t0\t0\t7\t7")
+	s.cli("operator", "groups reset resizers --topic photos --to latest", 0, "0\t0\t7\n")
+	s.cli("operator", "groups reset resizers --topic photos --to 3 --kafka", 0, "0\t7\t2\n")
+	s.cli("operator", "groups delete resizers --kafka --topic photos", 0, "deleted")
+	s.api.ok("GET groups?node=leader&contains=resizers", "", "total=1", "groups.0.topic=videos")
+	s.cli("operator", "groups delete resizers --kafka", 0, "deleted")
+	s.cli("operator", "groups describe resizers", 4, "there is no group")
 }

@@ -38,7 +38,8 @@ async function resetALaggingKafkaGroup() {
   await look("kafka");
 
   await follow("clicks");
-  await see("Kafka classic", rowOf("analytics"));
+  await see("Kafka consumer", rowOf("analytics"));
+  await see("Kafka classic", rowOf(MARKUP));
   await look("topic");
   await press("Settings");
   await modal.getByLabel("Retention time").fill("1m");
@@ -78,6 +79,22 @@ async function deleteKafkaGroup(name) {
   await rowOf(name).waitFor({ state: "detached" });
 }
 
+async function manageAShareGroup() {
+  await see("Kafka share", rowOf("resizers"));
+  await follow("resizers");
+  await see("belongs to the Kafka share group");
+  await look("queue");
+  await press("Reset");
+  await modal.getByLabel("Continue from").selectOption("latest");
+  await see("skip up to 7 messages", modal);
+  await press("Reset group", modal);
+  await main.getByText("Not moving").waitFor({ state: "detached" });
+  await follow("resizers");
+  await see("Work queues");
+  await look("share");
+  await deleteKafkaGroup("resizers");
+}
+
 try {
   await page.goto(`http://${ADMIN}/ui/`);
   await page.getByLabel("Token").fill(TOKEN);
@@ -87,6 +104,7 @@ try {
   await follow("Groups", page.getByRole("navigation"));
   await follow(MARKUP);
   await deleteKafkaGroup(MARKUP);
+  await manageAShareGroup();
   assert.deepEqual(problems, []);
 } catch (error) {
   console.error(problems, await page.locator("body").innerText());
