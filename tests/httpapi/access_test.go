@@ -89,6 +89,7 @@ func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 	d := startWithKafka(t, site.Config{"auth_file": authFile(t, users), "admin_auth": true})
 	root := callerOf(t, d, "root")
 	names := strings.NewReplacer("{topic}", "secret", "{group}", "hidden", "{partition}", "0", "{sequence}", "1")
+	var log string // Log returns only the end, so it is read after each operation
 	for _, op := range operations {
 		request := names.Replace(op.route)
 		callerOf(t, d, "").refused(request, op.body, http.StatusUnauthorized, "token")
@@ -114,6 +115,7 @@ func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 				t.Errorf("%s reveals a name to a user without a grant: %s", request, r.body)
 			}
 		}
+		log += d.Log()
 	}
 
 	var spec struct{ Paths map[string]map[string]any }
@@ -129,8 +131,8 @@ func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
 			}
 		}
 	}
-	if log := d.Log(); !strings.Contains(log, "user=elsewhere") || !strings.Contains(log, "topic.delete") {
-		t.Errorf("refusals or changes are missing from the audit log:\n%s", log)
+	if !strings.Contains(log, "user=elsewhere") || !strings.Contains(log, "topic.delete") {
+		t.Errorf("refusals or changes are missing from the audit log:\n%s", d.Log())
 	}
 }
 

@@ -58,7 +58,7 @@ var usages = map[string]usage{
 	"purge-partition": {tagTopics, needsAdmin + " The body needs either `before` or `\"all\": true`."},
 
 	"publish": {tagMessages, "Needs `publish` on the topic. If one message is invalid, none is stored. " +
-		"After a status of 429, 503 or 504, some may be stored. A repeated request stores them again."},
+		"After a status of 503 or 504, some may be stored. A repeated request stores them again."},
 	"list-messages": {tagMessages, needsConsume + " A search is bounded: repeat it with `before` to go further back."},
 	"browse":        {tagMessages, needsConsume + " A page ends early at 4 MiB."},
 	"trace":         {tagMessages, needsEither},
