@@ -32,6 +32,12 @@ func (b *AckBatch) Ack(messages ...*Message) {
 // ackPartition sends ranges, and a single ACK for the last message. That tells the broker not to delay the commit.
 func (b *AckBatch) ackPartition(part *assigned, messages []*Message) {
 	mb := part.member
+	if mb == nil {
+		for _, m := range messages {
+			b.err = cmp.Or(b.err, m.recordAck(nil))
+		}
+		return
+	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	mb.acks.flush() // a frame has one result, which must not depend on other callers' messages

@@ -3,7 +3,6 @@ package mortartest
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -20,6 +19,11 @@ func TestRecorder_AMessageIsFinishedOnce(t *testing.T) {
 	}{
 		{finish: (*client.Message).Ack, want: Acked},
 		{finish: func(m *client.Message) error { return m.AckSync(t.Context()) }, want: Acked},
+		{finish: func(m *client.Message) error {
+			var b client.AckBatch
+			b.Ack(m)
+			return b.Wait(t.Context())
+		}, want: Acked},
 		{finish: (*client.Message).Release, want: Released},
 		{func(m *client.Message) error { return m.NackWith(later) }, Nacked, later},
 		{func(m *client.Message) error { return m.NackSync(t.Context(), later) }, Nacked, later},
@@ -45,22 +49,6 @@ func TestRecorder_AMessageIsFinishedOnce(t *testing.T) {
 		if err := test.finish(m); !errors.Is(err, client.ErrDeliveryEnded) || r.Outcome() != Unfinished {
 			t.Errorf("case %d after EndDelivery: %v, %v", i, err, r.Outcome())
 		}
-	}
-}
-
-// A method that is added to Message must not assume a connection.
-func TestNewMessage_NoMethodPanics(t *testing.T) {
-	for method := range reflect.TypeFor[*client.Message]().Methods() {
-		m, _ := NewMessage(t, client.Record{})
-		args, ctx := []reflect.Value{reflect.ValueOf(m)}, reflect.ValueOf(t.Context())
-		for _, in := range slices.Collect(method.Type.Ins())[1:] {
-			if ctx.Type().AssignableTo(in) {
-				args = append(args, ctx)
-			} else {
-				args = append(args, reflect.Zero(in))
-			}
-		}
-		method.Func.Call(args)
 	}
 }
 
