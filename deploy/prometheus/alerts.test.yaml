@@ -600,3 +600,27 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations: {summary: 'RocketMQ consumers of bad let over 5% of their messages time out'}
+
+  - name: MortarMQGatewayMemory fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_gateway_memory_refusals_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_gateway_memory_refusals_total{instance="good"}', values: '5x40'}
+    alert_rule_test:
+      - alertname: MortarMQGatewayMemory
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad keeps refusing requests at a memory limit of its gateways'}
+
+  - name: MortarMQKafkaShareLimit fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_kafka_share_refused_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarmq_kafka_share_refused_total{instance="good"}', values: '5x40'}
+    alert_rule_test:
+      - alertname: MortarMQKafkaShareLimit
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad refuses Kafka share consumers at a limit'}

@@ -238,6 +238,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'RocketMQ consumers of {{ $labels.instance }} let over 5% of their messages time out'
+      - alert: MortarMQGatewayMemory
+        expr: rate(mortarmq_gateway_memory_refusals_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps refusing requests at a memory limit of its gateways'
+      - alert: MortarMQKafkaShareLimit
+        expr: increase(mortarmq_kafka_share_refused_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} refuses Kafka share consumers at a limit'
       - alert: MortarMQTransactionPending
         expr: mortarmq_transactions_oldest_pending_seconds > 600
         labels: {severity: warning}

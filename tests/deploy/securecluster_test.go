@@ -73,6 +73,12 @@ func setUpASecureCluster(t *testing.T, deb string) {
 	if status := o.status(); strings.Contains(status, "; ") {
 		t.Errorf("health has notes:\n%s", status)
 	}
+	for _, name := range nodeNames { // the nodes' checks of each other must not look like failing clients
+		o.run(`curl -sS --cacert prod/ca.crt --oauth2-bearer "$(cat prod/prometheus.token)" \
+			https://` + name + `:7190/metrics
+			# => mortarmq_network_auth_failures_total 0
+			# => mortarmq_network_tls_failures_total 0`)
+	}
 
 	o.follow("Remove a user", nodeNames[:2]...)
 	o.awaitShop(http.StatusUnauthorized, nodeNames[:2]...)
