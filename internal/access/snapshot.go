@@ -63,8 +63,8 @@ func (rules *snapshot) add(p *principal) {
 // issuer's keys come from, and any order but that of OIDC rules. It depends on secrets, so do not publish it.
 func (c *Controller) RulesDigest() Digest { return c.current.Load().digest }
 
-// canonicalDigest hashes a canonical form of the rules. Nodes of different versions compare the result, so a new key of the
-// auth file must add a fact only where it is used.
+// canonicalDigest hashes a canonical form of the rules. Nodes of different versions compare the result, so a new key
+// of the auth file must add a fact only where it is used.
 func (c *Controller) canonicalDigest(rules *snapshot) Digest {
 	facts := map[Digest]bool{}
 	note := func(fact ...any) { facts[digestOfJSON(fact...)] = true }

@@ -112,7 +112,9 @@ func (r *rig) ports() []port {
 	n := r.follower
 	return []port{
 		{"client", "AUTH_FAILED", func(token string) error { return connect(r.dialTLS(n.ClientAddr, r.tls), token) }},
-		{"WebSocket", "AUTH_FAILED", func(token string) error { return connect(r.dialWebSocket(r.tls, origin), token) }},
+		{"WebSocket", "AUTH_FAILED", func(token string) error {
+			return connect(r.dialWebSocket(r.tls, origin), token)
+		}},
 		{"Kafka PLAIN", "SASL_AUTHENTICATION_FAILED", func(token string) error {
 			return r.pingKafka(n.KafkaAddr, plain.Auth{User: "any", Pass: token}.AsMechanism())
 		}},
