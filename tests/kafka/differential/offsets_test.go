@@ -45,9 +45,23 @@ func offsetCommit(r *run) {
 		req.Topics = append(req.Topics, t)
 	}
 	r.transmit(func() {
-		r.askIn(situation, req)
+		if r.askIn(situation, req); req.Generation < 0 && r.describe(r.kafka, g).State == "Dead" {
+			r.advanceOffsetsLog()
+		}
 		r.settle(g)
 	})
+}
+
+// advanceOffsetsLog commits for a group of no seed. A commit whose metadata is all too large creates its group without
+// a write, and Kafka shows that group only after the next one.
+func (r *run) advanceOffsetsLog() {
+	req := &kmsg.OffsetCommitRequest{Version: 8, Group: "barrier", Generation: -1}
+	req.Topics = []kmsg.OffsetCommitRequestTopic{{
+		Topic: "first", Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1),
+	}}
+	for _, s := range r.sides() {
+		r.look(s, req)
+	}
 }
 
 func offsetFetch(r *run) {
