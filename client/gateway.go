@@ -25,7 +25,7 @@ func WithGateway(limit MemoryLimit) Option {
 // until it is finished. Slices that were taken from it stay valid.
 func (m *Message) DropContent() {
 	m.Key, m.Value, m.properties = nil, nil, nil
-	if m.part != nil {
+	if m.part != nil && m.part.member != nil {
 		mb := m.part.member
 		mb.mu.Lock()
 		defer mb.mu.Unlock()

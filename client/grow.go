@@ -135,7 +135,7 @@ func (f *fetcher) addCursors() {
 	}
 }
 
-// Refresh makes the Producer use added partitions now, instead of within ten seconds. It costs a round trip, except on a
+// Refresh makes the Producer use added partitions now, not within ten seconds. It costs a round trip, except on a
 // spread topic, whose keys never move.
 func (p *Producer) Refresh(ctx context.Context) error {
 	if p.spread != nil {

@@ -124,7 +124,7 @@ func (h *hosting) tick() {
 	}
 }
 
-// startReturning releases the queued messages. It also follows the release of any message, which they must not overtake.
+// startReturning releases the queued messages. It follows the release of any message, which they must not overtake.
 func (h *hosting) startReturning() {
 	if h.onDemand() && !h.returning {
 		h.returning = true

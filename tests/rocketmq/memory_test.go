@@ -24,7 +24,8 @@ import (
 // fill publishes count messages of size bytes to partition 0 of "jobs".
 func fill(t *testing.T, c *client.Client, count, size int) {
 	t.Helper()
-	p, err := c.NewProducer(t.Context(), "jobs", client.ProducerOptions{Route: func([]byte, uint16) uint16 { return 0 }})
+	opts := client.ProducerOptions{Route: func([]byte, uint16) uint16 { return 0 }}
+	p, err := c.NewProducer(t.Context(), "jobs", opts)
 	check(t, err)
 	for range count {
 		p.SendAsync(t.Context(), client.Record{Value: bytes.Repeat([]byte("x"), size)})
@@ -32,14 +33,31 @@ func fill(t *testing.T, c *client.Client, count, size int) {
 	check(t, p.Close(t.Context()))
 }
 
-func TestMemory_HeldMessagesKeepNoBodies(t *testing.T) {
+func TestMemory_HeldMessagesKeepNoBodies(t *testing.T) { holdLargeMessages(t, 40, 1, 320<<20) }
+
+// The limit is one user's deliveries and responses and the leader's output, doubled for garbage.
+func TestSoakMemory_ConsumersThatAskAtOnceAreAllServed(t *testing.T) {
+	holdLargeMessages(t, 161, 161, 2*(64+128+512)<<20)
+}
+
+// holdLargeMessages has each consumer receive 15 MiB and acknowledge nothing.
+func holdLargeMessages(t *testing.T, consumers, atOnce int, limit int64) {
 	b := start(t, nil)
 	fill(t, native(t, b.Addrs(), "", "jobs"), 5, 3<<20)
-	defer watchMemory(t, b, 320<<20)() // the consumers hold 660 MiB
-	for i := range 40 {
-		p := dial(t, b.addr, "").on("jobs", fmt.Sprint("push", i)).pushing()
-		for held := 0; held < 5; {
-			held += len(p.await(p.receiveRequest(32)))
+	defer watchMemory(t, b, limit)()
+	var calls sync.WaitGroup
+	for i := range consumers {
+		receive := rocketMQReceives(dial(t, b.addr, "").on("jobs", fmt.Sprint("push", i)).pushing())
+		calls.Go(func() {
+			for held := 0; held < 5 && !t.Failed(); {
+				n, refusal := receive(32)
+				if held += n; refusal != "" {
+					time.Sleep(20 * time.Millisecond) // like Apache's clients
+				}
+			}
+		})
+		if (i+1)%atOnce == 0 {
+			calls.Wait()
 		}
 	}
 	// A page takes fewer messages than arrive for it. The rest return to the group, and keep their order.
@@ -61,7 +79,7 @@ func TestMemory_HeldMessagesKeepNoBodies(t *testing.T) {
 			return m.Sum("mortarmq_gateway_delivery_bytes") + m.Sum("mortarmq_gateway_response_bytes")
 		})
 	}
-	if got := b.Metrics(0).Sum("mortarmq_gateway_receipt_bytes"); got != 44*5<<10 {
+	if got := b.Metrics(0).Sum("mortarmq_gateway_receipt_bytes"); got != float64((consumers+4)*5*1024) {
 		t.Errorf("the receipts are charged %v bytes", got)
 	}
 }
@@ -142,7 +160,7 @@ func TestSoakMemory_EverySessionHoldsItsMost(t *testing.T) {
 	report := func(stage string) {
 		usage, err := b.Broker().Usage()
 		check(t, err)
-		t.Logf("%s: the peak is %d MiB", stage, usage.PeakRSS>>20)
+		t.Logf("%s: the peak is %d MiB, with %d receipts", stage, usage.PeakRSS>>20, b.metric("receipts"))
 	}
 	fill(t, admin, 1, 10)
 	group := func() string { return fmt.Sprint("g", len(all.receives)) }
@@ -157,19 +175,18 @@ func TestSoakMemory_EverySessionHoldsItsMost(t *testing.T) {
 		}
 	}
 	report("sessions")
-	fill(t, admin, 20, 10)
-	all.rush(1024)
-	report("receipts")
-	fill(t, admin, 5, 3<<20)
-	for range 2 {
+	fill(t, admin, 120_000/len(all.receives), 10) // the node's other receipts are for large messages
+	for range 4 {
 		all.rush(1024)
+	}
+	report("small messages")
+	fill(t, admin, 5, 3<<20)
+	refusals := int64(0)
+	for range 4 {
+		refusals += all.rush(1024)
 		report("large messages")
 	}
-	fill(t, admin, 200, 10)
-	all.rush(1024)
-	if all.rush(1024) == 0 {
+	if refusals == 0 {
 		t.Error("nothing was refused")
 	}
-	t.Logf("%d receipts", b.metric("receipts"))
-	report("end")
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"time"
 )
 
 // LimitError refuses a call because its user has used up its share of a Budget.
@@ -29,6 +30,7 @@ type Budget struct {
 	held    map[string]int
 	waiting map[string]*list.List // of *waiter, by user
 	refused uint64
+	waited  time.Time // when somebody last began to wait
 }
 
 type waiter struct {
@@ -41,6 +43,13 @@ func (b *Budget) Stats() (used int, refused uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.used, b.refused
+}
+
+// contended reports whether somebody is waiting, or had to within d.
+func (b *Budget) contended(d time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.waiting) > 0 || time.Since(b.waited) < d
 }
 
 // Take takes n bytes now, or returns a *LimitError.
@@ -70,6 +79,7 @@ func (b *Budget) Wait(ctx context.Context, user string, n int) error {
 		b.waiting[user] = line
 	}
 	w := &waiter{n, make(chan struct{})}
+	b.waited = time.Now()
 	place := line.PushBack(w)
 	b.mu.Unlock()
 	select {
@@ -106,6 +116,13 @@ func (b *Budget) add(user string, n int) {
 	if b.held[user] += n; b.held[user] == 0 {
 		delete(b.held, user)
 	}
+}
+
+// refusal is refuse for a caller without the lock.
+func (b *Budget) refusal(user string) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.refuse(user)
 }
 
 func (b *Budget) refuse(user string) error {

@@ -42,3 +42,18 @@ func TestBudget_AUserWaitsInOrderAndDelaysNoOther(t *testing.T) {
 		expect(41)
 	})
 }
+
+func TestAccount_ReceiptsAreLimitedAcrossSessions(t *testing.T) {
+	one, two, held := &Account{user: "ann"}, &Account{user: "ann"}, 0
+	for one.Hold(1) == 1 {
+		held++
+	}
+	if err := two.Ready(t.Context()); held != 65536 || !errors.As(err, new(*LimitError)) {
+		t.Errorf("after %d receipts another session gets %v", held, err)
+	}
+	one.close()
+	one.Unhold(1)
+	if used, _ := Memory.Receipts.Stats(); used != 0 || two.Ready(t.Context()) != nil {
+		t.Errorf("a closed session is charged %d bytes", used)
+	}
+}

@@ -26,6 +26,18 @@ const (
 	maxDeliveryWait = 20 * time.Second
 )
 
+// turns paces receives while Memory.Deliveries is contended. Nobody knows the size of what a receive will bring. If all
+// asked at once, the leader would queue more than it can hold, for calls that end before it is read.
+var turns = Budget{Limit: Memory.Deliveries.Limit}
+
+const (
+	// turnBytes is what a receive is assumed to bring. Its turn ends when it has messages, or after maxTurn.
+	turnBytes = 8 << 20
+	maxTurn   = 100 * time.Millisecond
+	// calmAfter is how long pacing outlasts the contention.
+	calmAfter = 2 * time.Second
+)
+
 // Account is one session's part of Memory. It implements client.MemoryLimit.
 type Account struct {
 	user string
@@ -33,6 +45,7 @@ type Account struct {
 	mu       sync.Mutex
 	receipts int
 	closed   bool
+	endTurn  func() // of the latest paced receive, or nil
 }
 
 // Wait implements client.MemoryLimit.
@@ -52,13 +65,27 @@ func (a *Account) Ready(ctx context.Context) error {
 		return err
 	}
 	Memory.Receipts.Add(a.user, -receiptBytes)
-	return Memory.Deliveries.Wait(ctx, a.user, 0)
+	if !Memory.Deliveries.contended(calmAfter) {
+		return nil
+	}
+	if err := turns.Wait(ctx, a.user, turnBytes); err != nil {
+		return Memory.Deliveries.refusal(a.user)
+	}
+	err := Memory.Deliveries.Wait(ctx, a.user, 0)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.endTurn = sync.OnceFunc(func() { turns.Add(a.user, -turnBytes) })
+	time.AfterFunc(maxTurn, a.endTurn)
+	return err
 }
 
 // Hold charges up to n receipts, and returns how many. They count until Unhold or the end of the session.
 func (a *Account) Hold(n int) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.endTurn != nil {
+		a.endTurn()
+	}
 	if a.closed {
 		return 0
 	}

@@ -33,8 +33,8 @@ func Publish(ctx context.Context, p *client.Producer, user string, records []cli
 	for {
 		send(ctx, p, user, records, todo, outcomes)
 		todo = slices.DeleteFunc(todo, func(i int) bool { return outcomes[i].Err == nil })
-		failed := slices.ContainsFunc(todo, func(i int) bool { return !errors.Is(outcomes[i].Err, client.ErrNotStored) })
-		if failed || len(todo) == 0 || len(todo) == len(records) {
+		failed := func(i int) bool { return !errors.Is(outcomes[i].Err, client.ErrNotStored) }
+		if slices.ContainsFunc(todo, failed) || len(todo) == 0 || len(todo) == len(records) {
 			return outcomes
 		}
 		select {

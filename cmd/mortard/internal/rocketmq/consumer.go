@@ -117,7 +117,7 @@ func (k *consumer) issue(m *client.Message, invisible time.Duration, attemptID s
 	return k.receipts.Issue(m, invisible, attemptID)
 }
 
-// takeBackLost takes back the messages of the last receive if attemptID repeats it. A push consumer does that when it has
+// takeBackLost returns the messages of the last receive if attemptID repeats it. A push consumer does that when it has
 // missed the response, and would never finish them.
 func (k *consumer) takeBackLost(attemptID string) {
 	k.mu.Lock()
