@@ -53,7 +53,8 @@ func (a *absentees) arrived(member uint64) {
 // handsOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
 func (r *Replica) handsOver() bool { return r != nil && r.HandingOver.Load() }
 
-// awaitsHandover reports whether a change of leader holds back a partition with order per key, and if so wakes it later.
+// awaitsHandover reports whether a change of leader holds back a partition with order per key. If so, it is woken
+// later.
 func (rd *reader) awaitsHandover() bool {
 	d, a := rd.loop, &rd.group.absent
 	if (d.real >= a.until || a.count.Load() == 0) && !d.s.cfg.Replica.handsOver() && !d.s.stopping.Load() {
@@ -72,6 +73,9 @@ func (rd *reader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
 	v := ledger.CustodyOf(rd.cur).Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
 	if v == ledger.Renewed {
 		con.held.Add(1)
+		if rd.cur.Suspect(seq) && !con.proxy {
+			con.suspects.resumed(con, rd.loop.real)
+		}
 	}
 	return v
 }

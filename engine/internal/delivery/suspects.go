@@ -157,6 +157,21 @@ func (s *suspects) started(con *consumer, rd *reader, now time.Duration) {
 	}
 }
 
+// resumed isolates a consumer that has kept a suspect through a change of leader. The caller holds no lock.
+func (s *suspects) resumed(con *consumer, now time.Duration) {
+	con.mu.Lock()
+	defer con.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !con.alone {
+		s.running++
+	}
+	con.alone, con.hadSuspect, con.suspectTurn.since = true, true, now
+	if !s.open() {
+		s.draining = nil // its CREDIT SET, which follows, rouses that member
+	}
+}
+
 // finished ends a consumer's isolation.
 func (s *suspects) finished(con *consumer, now time.Duration) {
 	s.mu.Lock()

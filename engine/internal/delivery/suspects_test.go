@@ -93,6 +93,21 @@ func TestSuspects_ExpiryAndResetEndTheIsolation(t *testing.T) {
 	}
 }
 
+func TestSuspects_AResumedOneStaysAlone(t *testing.T) {
+	r := suspectsRig(t, 1, 1)
+	r.pass(2 * time.Second)
+	m := r.workers(1, 4)[0].wantAttempt(2)
+	r.restart()
+	w := r.workers(1, 0)[0]
+	r.s.groups[jobsGroup].absent.members.Store(w.sub.Member, nil)
+	w.wantAnswer(w.ack(&m, protocol.AckFlagProgress|protocol.AckFlagResume), nil)
+	w.credit(w.sub, protocol.CreditSet, 4, 1000)
+	r.publishN(0, 1, 1)
+	w.want(0)
+	w.finish(m)
+	w.wantAttempt(1)
+}
+
 func TestSuspects_AProxyIsNotIsolated(t *testing.T) {
 	r := suspectsRig(t, 1, 2)
 	w, _ := r.subscribeShared(func(s *Subscription) { s.Proxy = true })
