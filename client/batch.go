@@ -9,9 +9,9 @@ import (
 )
 
 // BatchHandler processes a batch of messages. Returning nil acknowledges all of them, except those on which it has
-// called Fail. An error or a panic has all of them retried, each in a batch of its own, so that one bad message cannot
-// take the others to the dead-letter topic. For the same reason a returned ErrReject dead-letters only a batch of one;
-// for a larger batch it is an ordinary error.
+// called Fail. An error or a panic has all of them retried in batches of at most half the size, and alone on their last
+// attempt, so that one bad message cannot take the others to the dead-letter topic. For the same reason a returned
+// ErrReject dead-letters only a batch of one; for a larger batch it is an ordinary error.
 //
 // ctx is as for Handler. If the handler returns ctx.Err(), or any error after a revocation, the batch is given back
 // without using up an attempt. To keep what is finished, pass that error to Fail for the rest and return nil.

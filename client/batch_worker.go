@@ -17,7 +17,8 @@ const (
 
 // RunBatch is Run with a handler that takes many messages at a time and borrows their memory. It costs far less per
 // message. It never waits for a batch to fill: a batch is what has arrived for one partition, up to about 1,024
-// messages or 1 MiB, or one larger batch as its producer sent it. A message that is being retried comes alone.
+// messages or 1 MiB, or one larger batch as its producer sent it. The batches of retried messages shrink with
+// each failure, and a message on its last attempt comes alone.
 //
 // Order, Concurrency, ParallelKeys, leases, rebalancing and Close are as for Run, with MaxProcessing counted for the
 // whole batch. In an ordered group a batch has one message. In a shared group it has at most
@@ -31,8 +32,9 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	}
 	k.inbox.borrowers.Add(1)
 	defer k.inbox.borrowers.Add(-1)
+	retries := newRetrySizer()
 	return k.runWorkers(ctx, func(working context.Context) {
-		w := batchWorker{run: ctx, working: working, handler: h}
+		w := batchWorker{run: ctx, working: working, handler: h, retries: retries}
 		for l := k.inbox.next(ctx); l != nil; l = k.inbox.next(ctx) {
 			w.mb = l.part.member
 			if l = w.claim(l); l != nil {
@@ -46,6 +48,7 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 type batchWorker struct {
 	run, working context.Context // that of RunBatch, and the parent of the handlers'
 	handler      BatchHandler
+	retries      *retrySizer
 
 	// The current batch. The slices are reused.
 	mb       *member
@@ -71,8 +74,10 @@ func (w *batchWorker) claim(l *lane) *lane {
 	w.claimed = w.claimed[:0]
 	for count, size := 0, 0; count < most && size < gatherBytes && l.queue.Len() > 0; {
 		m := *l.queue.Front()
-		if m.Attempt > 1 && count > 0 {
-			break
+		if count > 0 && (m.Attempt > 1 || w.claimed[0].Attempt > 1) {
+			if most = min(most, w.retries.together(w.run, w.claimed[0], m)); count >= most {
+				break
+			}
 		}
 		if l.queue.Take(); m.Active() && m.lapsed != nil {
 			mb.splitFront(l, m, nil)
@@ -82,12 +87,15 @@ func (w *batchWorker) claim(l *lane) *lane {
 			continue
 		}
 		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.cost)
-		if m.Attempt > 1 {
-			break
-		}
 	}
 	if len(w.claimed) == 0 {
 		return nil
+	}
+	if w.claimed[0].Attempt > 1 {
+		w.retries.started(w.claimed)
+		if d := &mb.dispatch; d.inbox.widens && !d.shared && d.lanes == 1 {
+			mb.credit.widen() // expectRuns does so only for first attempts, and a new owner begins with the retries
+		}
 	}
 	l = mb.dispatch.occupy(l)
 	l.batch = w.claimed
@@ -223,6 +231,9 @@ func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[
 	mb.mu.Unlock()
 	if errors.Is(err, ErrReject) && len(singles) > 1 {
 		err = errors.New(err.Error())
+	}
+	if err != nil && !blameless(w.run, scope, err) {
+		w.retries.failed(singles)
 	}
 	var succeeded []*Message
 	logged := false

@@ -200,9 +200,12 @@ func TestRunBatch_AckedSendsOneRangeForMessagesThatWereStoredSingly(t *testing.T
 	})
 }
 
-func TestRunBatch_AFailedBatchIsRetriedOneByOneAndOnlyThenRejected(t *testing.T) {
+func TestRunBatch_WithoutTheAttemptLimitAFailedBatchIsRetriedOneByOne(t *testing.T) {
 	t.Parallel()
 	r := startBatchRun(t, ConsumerOptions{})
+	r.broker.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+		return protocol.AppendErr(nil, protocol.CodeUnknownOp, op, ""), op == protocol.OpStats, false
+	})
 	r.deliver(runFrame(1, 3, 1))
 	r.next(t, 1, 3)
 	r.results <- ErrReject

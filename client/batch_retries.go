@@ -1,0 +1,127 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// attemptLimitAge is how long a group's attempt limit is used before it is read again.
+	attemptLimitAge = 10 * time.Second
+	// maxRemembered bounds retrySizer.failedIn. Entries stay behind if their retries go to other members.
+	maxRemembered = 1 << 16
+	// narrowingShift is the log2 of how much larger the parts of a failed batch may be for each attempt they have left.
+	narrowingShift = 4
+)
+
+// retrySizer decides how many retried messages may share a batch. Most retries follow a crash or an outage and succeed,
+// so they stay in batches. A batch that fails is split, and a last attempt runs alone, so that a bad message takes no
+// other to the dead-letter topic. The workers of one RunBatch share it. Its lock may be taken under a member's.
+type retrySizer struct {
+	mu sync.Mutex
+	// failedIn has the size of the batch that a message was in when its handler last returned an error.
+	failedIn map[retryKey]int
+	limits   map[*member]attemptLimit
+}
+
+type retryKey struct {
+	partition uint16
+	sequence  uint64
+}
+
+// attemptLimit is a group's max_attempts, or 0 while that is unknown.
+type attemptLimit struct {
+	attempts int
+	asked    time.Time
+}
+
+func newRetrySizer() *retrySizer {
+	return &retrySizer{failedIn: map[retryKey]int{}, limits: map[*member]attemptLimit{}}
+}
+
+// failed records that a handler returned an error for a whole batch.
+func (s *retrySizer) failed(batch []*Message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.failedIn) >= maxRemembered {
+		clear(s.failedIn)
+	}
+	for _, m := range batch {
+		s.failedIn[retryKey{m.Partition, m.Sequence}] = len(batch)
+	}
+}
+
+// started forgets the earlier failures of a batch's messages.
+func (s *retrySizer) started(batch []*Message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, m := range batch {
+		delete(s.failedIn, retryKey{m.Partition, m.Sequence})
+	}
+}
+
+// together returns the size of the largest batch that may have both messages. Different attempts mix only while nothing
+// limits either, as after one crash: those retries arrive scattered among new messages.
+func (s *retrySizer) together(ctx context.Context, a, b *Message) int {
+	most := min(s.most(ctx, a), s.most(ctx, b))
+	if a.Attempt != b.Attempt && most < gatherCount {
+		return 0
+	}
+	return most
+}
+
+// most returns the size of the largest batch that a message may be in. For a retry it is 1 while the group's
+// attempt limit is being read, and with a broker that does not report it.
+func (s *retrySizer) most(ctx context.Context, m *Message) int {
+	if m.Attempt <= 1 {
+		return gatherCount
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	mb := m.part.member
+	if time.Since(s.limits[mb].asked) > attemptLimitAge {
+		s.limits[mb] = attemptLimit{asked: time.Now()}
+		go s.readLimit(ctx, mb, mb.topic.Name)
+	}
+	return retryBatchSize(int(m.Attempt), s.limits[mb].attempts, s.failedIn[retryKey{m.Partition, m.Sequence}])
+}
+
+// retryBatchSize is most for an attempt after the first. failedIn is 0 unless the message's batch failed here.
+func retryBatchSize(attempt, maxAttempts, failedIn int) int {
+	switch left := maxAttempts - attempt; {
+	case left <= 0:
+		return 1
+	case failedIn > 0:
+		return min((failedIn+1)/2, gatherCount/2, 1<<min(narrowingShift*left, 16))
+	default:
+		return max(gatherCount>>(attempt-2), 1)
+	}
+}
+
+// readLimit uses the statistics, because the group's own settings leave out the broker's default.
+func (s *retrySizer) readLimit(ctx context.Context, mb *member, topic string) {
+	ctx, cancel := context.WithTimeout(ctx, attemptLimitAge)
+	defer cancel()
+	var report struct {
+		Groups []struct {
+			Settings struct {
+				MaxAttempts int `json:"max_attempts"`
+			}
+		}
+	}
+	text, err := mb.client.ShareStats(ctx, protocol.Stats{Topic: topic, Group: mb.group})
+	if err == nil {
+		err = json.Unmarshal(text, &report)
+	}
+	if err != nil || len(report.Groups) != 1 {
+		mb.log.Debug("the group's attempt limit is unknown; retries are handled one by one", "error", err)
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limits[mb] = attemptLimit{report.Groups[0].Settings.MaxAttempts, time.Now()}
+}
