@@ -41,7 +41,8 @@ type Options[T any] struct {
 	Select func(*client.StoredMessage) *T
 	// Expected is about how many messages the caller will take.
 	Expected int
-	// No more is read after MaxBytes or Deadline, provided that the scan has made progress.
+	// No more is read after MaxBytes or Deadline. Both are extended by what the scan needed for its first progress:
+	// every scan has to read the newest message of each partition, which may take more than the whole budget.
 	MaxBytes int
 	Deadline time.Time
 }
@@ -74,11 +75,12 @@ type Scanner[T any] struct {
 	starved bool           // a lane may have a newer message than those
 	moved   bool           // Remaining has changed
 	bytes   int
+	began   time.Time
 }
 
 // New returns a Scanner of ranges, which must be sorted by partition and start at 1 or later.
 func New[T any](ranges []client.PartitionRange, opts Options[T]) *Scanner[T] {
-	s := &Scanner[T]{opts: opts}
+	s := &Scanner[T]{opts: opts, began: time.Now()}
 	for _, r := range ranges {
 		if r.Start <= r.Last {
 			s.lanes = append(s.lanes, &lane[T]{unread: r})
@@ -105,13 +107,23 @@ func (s *Scanner[T]) Next(ctx context.Context) (Entry[T], error) {
 	}
 	l := s.ready[0]
 	e := l.buffered[0]
-	if l.buffered, l.taken, s.moved = l.buffered[1:], true, true; len(l.buffered) > 0 {
+	s.progress()
+	if l.buffered, l.taken = l.buffered[1:], true; len(l.buffered) > 0 {
 		heap.Fix(&s.ready, 0)
 	} else {
 		heap.Pop(&s.ready)
 		s.starved = l.starved()
 	}
 	return e, nil
+}
+
+// progress notes that Remaining has changed. The budget counts from the first time.
+func (s *Scanner[T]) progress() {
+	if !s.moved {
+		s.moved = true
+		s.opts.MaxBytes += s.bytes
+		s.opts.Deadline = s.opts.Deadline.Add(time.Since(s.began))
+	}
 }
 
 // Remaining returns the ranges that may hold messages which Next has not returned.
@@ -175,7 +187,9 @@ func (s *Scanner[T]) refill(ctx context.Context) error {
 		if len(entries) < fullChunk && size < roundBytes/growth {
 			l.chunk *= growth
 		}
-		s.moved = s.moved || len(l.buffered) == 0 // it has crossed a gap
+		if len(l.buffered) == 0 { // it has crossed a gap
+			s.progress()
+		}
 	}
 	s.ready = slices.DeleteFunc(slices.Clone(s.lanes), func(l *lane[T]) bool { return len(l.buffered) == 0 })
 	heap.Init(&s.ready)

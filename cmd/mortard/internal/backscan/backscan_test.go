@@ -134,3 +134,28 @@ func TestScanner_ReadsLittleForAPageAndStopsAtItsBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestScanner_SearchesLargeMessagesOfManyPartitionsInFewRequests(t *testing.T) {
+	const partitions, each, size = 64, 3, 1_000_000
+	topic, value := &topic{oldest: slices.Repeat([]uint64{1}, partitions)}, make([]byte, size)
+	for p := range uint16(partitions) {
+		var messages []client.StoredMessage
+		for i := range uint64(each) {
+			at := time.UnixMilli(int64(i)*partitions + int64(p))
+			messages = append(messages, client.StoredMessage{Partition: p, Sequence: i + 1, StoredAt: at, Value: value})
+		}
+		topic.partitions = append(topic.partitions, messages)
+		topic.ranges = append(topic.ranges, client.PartitionRange{Partition: p, Start: 1, Last: each})
+	}
+	requests, found, read := 0, 0, 0
+	for ranges := topic.ranges; len(ranges) > 0; requests++ {
+		s := topic.scanner(ranges, 50, 64<<20)
+		for _, err := s.Next(t.Context()); err == nil; _, err = s.Next(t.Context()) {
+			found++
+		}
+		ranges, read = s.Remaining(), read+s.bytes
+	}
+	if found != partitions*each || requests > 3 || read > 2*found*size {
+		t.Errorf("%d messages took %d requests and %d bytes", found, requests, read)
+	}
+}
