@@ -21,6 +21,9 @@ type RedriveOptions struct {
 	OnlyThisGroup bool
 	// DryRun counts what would happen, and changes nothing.
 	DryRun bool
+	// OnWarning, if not nil, is called before a message is republished out of its key's order, or with a tag that the
+	// group skips. It is called once for each kind of warning, also in a dry run.
+	OnWarning func(text string)
 }
 
 // RedriveResult counts the dead letters that had not been redriven before the call.
@@ -70,7 +73,8 @@ func (a *Client) redrive(ctx context.Context, group string, opts *RedriveOptions
 	}
 	run := dlq.Redrive{
 		Topic: client.DeadLetterTopic(group), Limit: opts.Limit, Timeout: stepTimeout,
-		Match: func(l *dlq.Letter) bool { return conditions.MatchRedrive(l) && f.accepts(l) },
+		Warnings: dlq.NewWarnings(group, opts.OnWarning),
+		Match:    func(l *dlq.Letter) bool { return conditions.MatchRedrive(l) && f.accepts(l) },
 	}
 	if f.Sequence != 0 {
 		run.Limit = 1

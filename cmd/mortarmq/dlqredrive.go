@@ -39,6 +39,9 @@ With --only-this-group the other groups skip the new messages, except those of u
 Kafka consumers and readers without a group still see them, with the header mortarmq-only-group.
 On an upgraded broker it requires 'cluster finalize'.
 
+Dead letters are republished oldest first. The command warns, also with --dry-run, if the filters let
+one overtake another of its key, if GROUP is ordered, or if its tags exclude a message.
+
 The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
 rerunning it may duplicate up to 256 messages. None are lost.
 
@@ -79,16 +82,25 @@ or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`
 	return c
 }
 
+func redriveWarnings(inv *invocation.Invocation, group string) *dlq.Warnings {
+	return dlq.NewWarnings(group, func(text string) { inv.Note("warning: %s", text) })
+}
+
 // listRedrive lists what a redrive would republish.
 func listRedrive(ctx context.Context, inv *invocation.Invocation, group string, f *letterFilter, limit uint64) error {
 	var origins dlq.Origins
+	warnings := redriveWarnings(inv, group)
 	out, listed, stuck := invocation.NewRowWriter[letterRow](inv), uint64(0), 0
 	var why error // of the first dead letter that cannot be redriven
 	err := eachLetter(ctx, inv, group, f, 1, func(c *client.Client, l *dlq.Letter) error {
 		if c != origins.Client {
 			origins = dlq.Origins{Client: c, OnlyGroup: f.onlyGroup}
 		}
-		if l.Redriven || !f.matchRedrive(l) {
+		if l.Redriven {
+			return nil
+		}
+		if !f.matchRedrive(l) {
+			warnings.Skipped(l)
 			return nil
 		}
 		ctx, cancel := inv.RequestContext(ctx)
@@ -102,6 +114,7 @@ func listRedrive(ctx context.Context, inv *invocation.Invocation, group string, 
 		case err != nil:
 			return inv.BrokerError(err)
 		}
+		warnings.Selected(ctx, c, l)
 		if err := out.Row(rowOfLetter(l)); err != nil {
 			return err
 		}
@@ -130,7 +143,7 @@ func redrive(ctx context.Context, inv *invocation.Invocation, group string, f *l
 	}
 	r := dlq.Redrive{
 		Topic: topic, Match: f.matchRedrive, Limit: limit, Timeout: inv.Timeout, PublishTimeout: publishTimeout,
-		OnlyGroup: f.onlyGroup,
+		OnlyGroup: f.onlyGroup, Warnings: redriveWarnings(inv, group),
 		Backlog: func(ctx context.Context) (last, open uint64, err error) {
 			if last, open, err = openLetters(ctx, inv, group, topic); err == nil && f.replicaGroup != "" {
 				err = errNoReplicaGroups

@@ -8,8 +8,14 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
-// Preview counts what RunEach would do, and changes nothing. Dead letters below the sequence from are not read.
+// previewLookBack is how many earlier dead letters the preview of a single one searches for its key.
+const previewLookBack = 1000
+
+// Preview counts what RunEach would do, and changes nothing. No dead letter below the sequence from matches.
 func (d *Redrive) Preview(ctx context.Context, stores []*Store, from uint64) (r Result, err error) {
+	if d.Warnings != nil {
+		from -= min(from, previewLookBack)
+	}
 	var open uint64
 	for _, s := range stores {
 		if open += s.Open; err != nil {
@@ -17,7 +23,11 @@ func (d *Redrive) Preview(ctx context.Context, stores []*Store, from uint64) (r 
 		}
 		origins := Origins{Client: s.Client, OnlyGroup: d.OnlyGroup}
 		err = s.Each(ctx, max(from, s.Progress.AckFloor+1), d.Timeout, func(l *Letter) error {
-			if l.Redriven || !d.Match(l) {
+			if l.Redriven {
+				return nil
+			}
+			if !d.Match(l) {
+				d.Warnings.Skipped(l)
 				return nil
 			}
 			switch err := origins.Check(ctx, l); {
@@ -26,6 +36,7 @@ func (d *Redrive) Preview(ctx context.Context, stores []*Store, from uint64) (r 
 			case err != nil:
 				return err
 			default:
+				d.Warnings.Selected(ctx, s.Client, l)
 				r.Redriven++
 			}
 			if r.Redriven+r.Failed == d.Limit {

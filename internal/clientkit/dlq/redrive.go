@@ -30,7 +30,7 @@ const (
 // ErrUnconfirmed wraps the failure to leave RedriveGroup in order. Another run may then republish some letters again.
 var ErrUnconfirmed = errors.New("the redrive did not end cleanly")
 
-// Redrive republishes dead letters to their source partitions.
+// Redrive republishes dead letters to their source partitions, oldest first.
 type Redrive struct {
 	// Topic is the dead-letter topic.
 	Topic string
@@ -39,6 +39,8 @@ type Redrive struct {
 	Limit uint64
 	// OnlyGroup is the only group that is to get the messages, or "" for all.
 	OnlyGroup string
+	// Warnings may be nil.
+	Warnings *Warnings
 	// Backlog returns the topic's last sequence, and how many letters RedriveGroup has not finished.
 	Backlog func(context.Context) (last, open uint64, err error)
 	// Timeout bounds each request and the wait for the next letter. PublishTimeout is client.ProducerOptions.DeliveryTimeout.
@@ -78,11 +80,13 @@ type run struct {
 	producers  map[target]*client.Producer
 	last, open uint64 // from Backlog, at the start
 	selected   uint64
+	order      sequencer
 
 	pending sync.WaitGroup // publishes and acknowledgements in flight, which use the fields below
 	mu      sync.Mutex
-	seen    map[uint64]stage // by sequence; a letter can be delivered more than once
-	unacked int              // letters at stageStored
+	seen    map[uint64]stage   // by sequence; a letter can be delivered more than once
+	unacked int                // letters at stageStored
+	failed  map[sourceKey]bool // keys whose later letters must stay behind a failed one
 	result  Result
 }
 
@@ -102,14 +106,22 @@ func (d *Redrive) Run(ctx context.Context, dial func(context.Context) (*client.C
 
 func (r *run) redrive(ctx context.Context, last, open uint64) (Result, error) {
 	r.last, r.open = last, open
-	err := r.consume(ctx)
+	again, err := r.consume(ctx)
+	for again && err == nil {
+		if err = r.order.awaitRetries(ctx); err == nil {
+			again, err = r.consume(ctx)
+		}
+	}
 	r.countLeft()
 	return r.result, err
 }
 
 func (d *Redrive) newRun(c *client.Client) *run {
 	origins := Origins{Client: c, OnlyGroup: d.OnlyGroup}
-	return &run{Redrive: d, origins: origins, producers: map[target]*client.Producer{}, seen: map[uint64]stage{}}
+	return &run{
+		Redrive: d, origins: origins, producers: map[target]*client.Producer{},
+		seen: map[uint64]stage{}, failed: map[sourceKey]bool{},
+	}
 }
 
 func (r *run) atLimit() bool { return r.Limit > 0 && r.selected >= r.Limit }
@@ -126,16 +138,27 @@ func (r *run) countLeft() {
 	}
 }
 
-func (r *run) consume(ctx context.Context) error {
+// consume is one membership in RedriveGroup. again says that it ended at a gap; see sequencer.
+func (r *run) consume(ctx context.Context) (again bool, err error) {
 	joining, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
+	if err := r.order.refresh(joining, r.origins.Client, r.Topic); err != nil {
+		return false, err
+	}
+	if r.order.gaveUp() {
+		r.Warnings.warn("the broker does not deliver dead letter %d in its turn, so the rest is redriven in any order",
+			r.order.next)
+	}
 	k, err := r.origins.Client.NewConsumer(joining, r.Topic, RedriveGroup, client.ConsumerOptions{
 		GroupSettings: []byte(redriveSettings), CreditCount: window, CreditBytes: windowBytes,
 	})
 	if err != nil {
-		return err
+		return false, err
 	}
 	err = Consume(ctx, k, r.Timeout, func(m *client.Message) error { return r.take(ctx, m) })
+	if again = errors.Is(err, errOutOfOrder); again {
+		err = nil
+	}
 	ctx = context.WithoutCancel(ctx)
 	if late := r.settle(ctx, k); err == nil {
 		err = late
@@ -148,10 +171,12 @@ func (r *run) consume(ctx context.Context) error {
 	for _, p := range r.producers {
 		err = errors.Join(err, p.Close(ctx))
 	}
-	if closing := k.Close(ctx); closing != nil {
+	clear(r.producers)
+	// After settle, only NACKs can be unconfirmed, and their letters come again in the next membership.
+	if closing := k.Close(ctx); closing != nil && !again {
 		err = errors.Join(err, fmt.Errorf("%w: %w", ErrUnconfirmed, closing))
 	}
-	return err
+	return again, err
 }
 
 // settle waits until every republished letter is acknowledged, or the next run would duplicate it. After a lost connection that takes
@@ -194,6 +219,10 @@ func (r *run) take(ctx context.Context, m *client.Message) error {
 		leave(m)
 		return Skip
 	}
+	if !r.order.admit(m.Sequence) {
+		leave(m)
+		return errOutOfOrder
+	}
 	l, err := Decode(m.Topic, client.StoredMessage{Sequence: m.Sequence, Key: m.Key, Value: m.Value, Properties: m.Properties(), ProducerSeq: m.ProducerSeq})
 	if err != nil {
 		return err
@@ -206,6 +235,7 @@ func (r *run) take(ctx context.Context, m *client.Message) error {
 		}
 	} else {
 		r.setStage(m, stageLeft)
+		r.Warnings.Skipped(l)
 		leave(m)
 	}
 	r.mu.Lock()
@@ -238,13 +268,13 @@ func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error
 		return err
 	}
 	if err != nil {
-		r.fail(m, err)
+		r.fail(m, l, err)
 		return nil
 	}
 	future := p.SendAsync(ctx, l.record(r.origins.targetOf(l)))
 	r.pending.Go(func() {
 		if _, err := future.Wait(context.WithoutCancel(ctx)); err != nil { // bounded by PublishTimeout
-			r.fail(m, err)
+			r.fail(m, l, err)
 			return
 		}
 		r.mu.Lock()
@@ -281,10 +311,19 @@ func (r *run) ack(ctx context.Context, m *client.Message) {
 	}
 }
 
-func (r *run) fail(m *client.Message, err error) {
+func (r *run) keyFailed(l *Letter) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(l.Key) > 0 && r.failed[l.sourceKey()]
+}
+
+func (r *run) fail(m *client.Message, l *Letter, err error) {
 	leave(m)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if !errors.As(err, new(Refusal)) { // such as a letter of a deleted topic, which precedes nothing in the new one
+		r.failed[l.sourceKey()] = true
+	}
 	if errors.Is(err, client.ErrDeliveryTimeout) {
 		r.result.Unknown++
 	}
@@ -299,6 +338,10 @@ func (r *run) producer(ctx context.Context, l *Letter) (*client.Producer, error)
 	if err := r.origins.Check(ctx, l); err != nil {
 		return nil, err
 	}
+	if r.keyFailed(l) {
+		return nil, errKeyFailed
+	}
+	r.Warnings.Selected(ctx, r.origins.Client, l)
 	to := target{string(l.Envelope.Topic), l.Envelope.Partition}
 	if p := r.producers[to]; p != nil {
 		return p, nil

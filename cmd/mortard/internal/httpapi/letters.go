@@ -174,6 +174,8 @@ type redriveResult struct {
 	Failed   uint64 `json:"failed" doc:"Kept because they could not be republished"`
 	Unknown  uint64 `json:"unknown,omitempty" doc:"Of the failed ones, those that timed out and may have been republished"`
 	Error    string `json:"error,omitempty" doc:"The cause of the first failure"`
+
+	Warnings []string `json:"warnings,omitempty" doc:"Keys that lose their order, and tags that the group skips"`
 	Coverage
 }
 
@@ -203,9 +205,11 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 	if err != nil {
 		return out, err
 	}
+	var warnings []string
 	run := dlq.Redrive{
 		Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit,
 		Timeout: requestTimeout, PublishTimeout: requestTimeout,
+		Warnings: dlq.NewWarnings(in.Group, func(text string) { warnings = append(warnings, text) }),
 	}
 	if in.OnlyThisGroup {
 		run.OnlyGroup = in.Group
@@ -218,6 +222,7 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 			"repeat it to continue, unless another one is running: %w", r.Redriven, err)
 	}
 	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
+	out.Warnings = warnings
 	if r.FirstFailure != nil {
 		out.Error = r.FirstFailure.Error()
 	}
