@@ -2,7 +2,9 @@ package messages
 
 import (
 	"bytes"
+	"encoding/json"
 	"slices"
+	"unicode/utf8"
 )
 
 // keyedLine is a line that --key-separator has split.
@@ -16,6 +18,15 @@ func (l *keyedLine) table() bool {
 	return len(l.separator) == 1 && bytes.ContainsAny(l.separator, ",;\t")
 }
 
+// endsInQuotes reports whether a CSV reader would continue the row on the next line.
+func (l *keyedLine) endsInQuotes() bool {
+	quote := []byte(`"`)
+	if bytes.Count(l.value, quote)%2 == 0 || !utf8.Valid(l.value) || json.Valid(l.value) {
+		return false
+	}
+	return bytes.HasPrefix(l.value, quote) || bytes.Contains(l.value, slices.Concat(l.separator, quote))
+}
+
 // suspicion is a sign that a keyed line was written for a CSV reader or for people. Such a line is published as it is,
 // because its bytes may be meant, but pub says so.
 type suspicion struct {
@@ -27,6 +38,7 @@ var suspicions = []suspicion{
 	{"quotes are part of the key and do not protect a separator", func(l *keyedLine) bool {
 		return bytes.HasPrefix(bytes.TrimLeft(l.key, " "), []byte(`"`))
 	}},
+	{"a quote is left open, but quotes do not protect a line break", (*keyedLine).endsInQuotes},
 	{"quotes are part of the value", func(l *keyedLine) bool {
 		return l.table() && bytes.HasPrefix(l.value, []byte(`"`)) &&
 			(bytes.Contains(l.value, l.separator) || bytes.Contains(l.value, []byte(`""`)))
