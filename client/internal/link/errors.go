@@ -76,6 +76,17 @@ func leaderOf(err error) string {
 type Unreachable struct{ Problems []error }
 
 func (u *Unreachable) Error() string {
+	var addrs []string
+	var cause string
+	for _, err := range u.Problems {
+		var op *net.OpError
+		if errors.As(err, &op) && op.Op == "dial" && op.Addr != nil && (cause == "" || cause == op.Err.Error()) {
+			addrs, cause = append(addrs, op.Addr.String()), op.Err.Error()
+		}
+	}
+	if len(addrs) == len(u.Problems) {
+		return fmt.Sprintf("could not connect to any node (%s): %s", strings.Join(addrs, ", "), cause)
+	}
 	var b strings.Builder
 	b.WriteString("could not connect to any node")
 	for i, err := range u.Problems {

@@ -75,7 +75,7 @@ func (c Client) Fetch(ctx context.Context, path string, query url.Values, v any)
 			results <- result{host, r, err}
 		}()
 	}
-	var problems []string
+	var problems []error
 	all := new(noResponseError)
 	var fallback *result
 	take := func(r *result) error {
@@ -115,7 +115,7 @@ func (c Client) Fetch(ctx context.Context, path string, query url.Values, v any)
 			if exit.HasCode(r.err) {
 				return r.err
 			}
-			problems = append(problems, r.err.Error())
+			problems = append(problems, r.err)
 			if u := (*noResponseError)(nil); errors.As(r.err, &u) {
 				all.cause, all.leader = u.cause, cmp.Or(u.leader, all.leader)
 			}
@@ -125,7 +125,7 @@ func (c Client) Fetch(ctx context.Context, path string, query url.Values, v any)
 	if fallback != nil {
 		return take(fallback)
 	}
-	all.text = strings.Join(problems, "; ")
+	all.text = describeProblems(problems)
 	return exit.With(exit.Unreachable, all)
 }
 
