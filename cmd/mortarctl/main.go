@@ -37,11 +37,10 @@ func main() { os.Exit(run(endsignal.Context(), os.Args[1:], os.Stdout, os.Stderr
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	a := &app{stdout: stdout, stderr: stderr, terminal: cli.IsTerminal(stdout)}
 	root := a.root()
-	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	cli.InitBuiltins(root)
-	cmd, err := root.ExecuteContextC(ctx)
+	cmd, err := execute(ctx, root, args)
 	if err == nil {
 		return exit.OK
 	}
@@ -51,6 +50,19 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 	fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
 	return exit.Usage
+}
+
+var guard = cli.Guard{ReadOnly: []string{"groups list", "status", "topics list"}, LastWins: []string{"run"}}
+
+// execute runs the command that args name, and returns it.
+func execute(ctx context.Context, root *cobra.Command, args []string) (*cobra.Command, error) {
+	if cmd, rest, err := root.Find(args); err == nil {
+		if err := guard.Check(cmd, rest); err != nil {
+			return cmd, err
+		}
+	}
+	root.SetArgs(args)
+	return root.ExecuteContextC(ctx)
 }
 
 func (a *app) root() *cobra.Command {

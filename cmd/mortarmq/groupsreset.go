@@ -126,6 +126,7 @@ func resetGroup(ctx context.Context, inv *invocation.Invocation, topic, name str
 		if err := messages.CheckSequence(ctx, inv, c, topic, name, "to", target, opts); err != nil {
 			return err
 		}
+		warnResetOrder(ctx, inv, c, topic, name, target, opts)
 		moves, err := c.ResetGroupReport(ctx, topic, name, target, opts)
 		if err != nil {
 			if len(moves) > 0 && !opts.DryRun {

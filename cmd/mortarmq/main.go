@@ -58,7 +58,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 // execute runs the command that args name, and returns it.
 func execute(ctx context.Context, root *cobra.Command, args []string) (*cobra.Command, error) {
 	if cmd, rest, err := root.Find(args); err == nil {
-		if err := cli.CheckShortFlags(cmd, rest); err != nil {
+		if err := checkLine(cmd, rest); err != nil {
 			return cmd, err
 		}
 	}

@@ -74,6 +74,7 @@ Columns: result (purged or dry_run), messages.`,
 		stays := scope.whatStays(ctx, inv, broker)
 		inv.Note("purging permanently removes %s of topic %q on %s (now %d)%s; "+
 			"its groups and sequence numbers stay", scope.text, scope.topic, inv.Server, n, stays)
+		warnPurge(ctx, inv, scope)
 		if *dryRun {
 			return invocation.PrintRow(inv, purgeRow{"dry_run", n})
 		}

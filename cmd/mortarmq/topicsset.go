@@ -126,6 +126,7 @@ Columns: result (set).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
+		warnRetention(ctx, inv, args[0], wish)
 		return replaceSettings(ctx, inv, c.Flags(), topicSettings, args[0], "",
 			func(ctx context.Context, c *client.Client) error {
 				return changeTopic(ctx, inv, c, args[0], wish, settings.kafka, c.SetTopic)

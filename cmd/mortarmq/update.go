@@ -56,6 +56,7 @@ Columns: result (updated).`,
 		if err != nil {
 			return err
 		}
+		warnRetention(ctx, inv, args[0], patch)
 		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 			return updated(inv, changeTopic(ctx, inv, c, args[0], patch, settings.kafka, c.UpdateTopic))
 		})
@@ -99,6 +100,9 @@ Columns: result (updated).`,
 			return err
 		}
 		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
+			if string(named["ordered"]) == "false" || slices.Contains(*unset, "ordered") {
+				warnOrderEnds(ctx, inv, c, topic, args[0])
+			}
 			return updated(inv, settingsError(inv, c.UpdateGroup(ctx, topic, args[0], patch)))
 		})
 	})

@@ -52,9 +52,7 @@ func completeAlias(c *cobra.Command, args []string, prefix string) (found []stri
 // CheckShortFlags refuses a word such as -key, which pflag would read as -k with the value "ey". It is more likely a
 // long flag with one dash, or a message that needs "--" before it.
 func CheckShortFlags(cmd *cobra.Command, args []string) error {
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.AddFlagSet(cmd.LocalFlags())
-	flags.AddFlagSet(cmd.InheritedFlags())
+	flags := allFlags(cmd)
 	takesValue := func(f *pflag.Flag) bool { return f != nil && f.NoOptDefVal == "" }
 	for i := 0; i < len(args) && args[i] != "--"; i++ {
 		word := args[i]

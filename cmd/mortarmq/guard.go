@@ -1,0 +1,32 @@
+package main
+
+import (
+	"cmp"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+)
+
+var guard = cli.Guard{
+	ReadOnly: []string{
+		"auth check", "backup verify", "broker status", "cluster features", "cluster status", "connections",
+		"context list", "debug bundle", "dlq export", "dlq list", "dlq show", "doctor", "dump", "find",
+		"groups describe", "groups list", "hash-password", "hash-token", "leader get", "topics describe",
+		"topics list", "trace", "tx list", "version",
+	},
+	LastWins: []string{
+		"bench", "cluster dev", "groups create", "groups set", "groups update", "pub", "sub", "topics create",
+		"topics set", "topics update", "tx prepare",
+	},
+	OwnEmpty: []string{
+		"dlq redrive --key", // selects only the messages without a key
+		"pub --key", "tx prepare --key", "restore --cluster-name",
+		"groups create --tags", "groups set --tags", "groups update --tags", // refused, with advice
+	},
+}
+
+// checkLine refuses the arguments of cmd that cobra would accept in a sense that the user did not intend.
+func checkLine(cmd *cobra.Command, args []string) error {
+	return cmp.Or(cli.CheckShortFlags(cmd, args), guard.Check(cmd, args))
+}

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client"
+	clientadmin "github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// The warnings in this file precede a change. If what they need cannot be read, the change goes ahead without them.
+
+type groupOrder struct{ Ordered, Shared bool }
+
+func readGroupOrder(ctx context.Context, c *client.Client, topic, group string) (order groupOrder) {
+	if text, err := c.GroupSettings(ctx, topic, group); err == nil {
+		_ = json.Unmarshal(text, &order)
+	}
+	return order
+}
+
+// warnResetOrder warns if a reset replays messages to an ordered group, or forgets those that are being handled.
+func warnResetOrder(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic, group string,
+	target client.ResetTarget, opts client.ResetOptions) {
+	if (target != client.Latest() || opts.Force) && readGroupOrder(ctx, c, topic, group).Ordered {
+		inv.Note("warning: group %q is ordered, but a reset does not wait for running handlers, "+
+			"and moving back delivers a key's older messages after its newer ones", group)
+	}
+}
+
+// warnOrderEnds precedes a change that turns a group's order off. That of a shared group cannot be changed.
+func warnOrderEnds(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic, group string) {
+	if order := readGroupOrder(ctx, c, topic, group); order.Ordered && !order.Shared {
+		inv.Note("warning: group %q will no longer be ordered, so a key's later messages can overtake a retry", group)
+	}
+}
+
+// topicReport returns the groups of a topic, or an empty report.
+func topicReport(ctx context.Context, inv *invocation.Invocation, topic string) *admin.Report {
+	if admin.New(inv).CheckSameBroker(ctx, topic, "") == nil {
+		if report, err := admin.New(inv).QuickStats(ctx, topic, ""); err == nil {
+			return report
+		}
+	}
+	return new(admin.Report)
+}
+
+// warnPurge names the groups that lose unread messages or their order.
+func warnPurge(ctx context.Context, inv *invocation.Invocation, s purgeScope) {
+	report := topicReport(ctx, inv, s.topic)
+	for _, g := range report.Groups {
+		var order groupOrder
+		if g.InFlight > 0 && json.Unmarshal(g.Settings, &order) == nil && order.Ordered {
+			inv.Note("warning: group %q is ordered, but a key's next message may start while a purged one "+
+				"is still being handled; pause the group and let it finish first", g.Group)
+		}
+	}
+	warnKafkaUnread(inv, report, s, "the purge removes")
+}
+
+// warnRetention names the Kafka groups that lag, if settings limit the retention.
+func warnRetention(ctx context.Context, inv *invocation.Invocation, topic string, settings []byte) {
+	var named namedSettings
+	limits := func(key clientadmin.Setting) bool {
+		return !slices.Contains([]string{"", "0", "null"}, string(named[key]))
+	}
+	if json.Unmarshal(settings, &named) == nil &&
+		(limits(clientadmin.TopicRetention) || limits(clientadmin.TopicRetentionBytes)) {
+		warnKafkaUnread(inv, topicReport(ctx, inv, topic), purgeScope{topic: topic},
+			"retention does not wait for Kafka groups, and may remove up to")
+	}
+}
+
+func warnKafkaUnread(inv *invocation.Invocation, report *admin.Report, s purgeScope, effect string) {
+	for g, t := range stat.KafkaPositions(report.KafkaGroups) {
+		var unread uint64
+		for _, p := range t.Partitions {
+			var kept uint64
+			if end := uint64(p.End) + 1; s.before != nil {
+				kept = end - min(end, s.before[uint16(p.Partition)])
+			}
+			unread += p.Lag - min(p.Lag, kept)
+		}
+		if t.Topic == s.topic && unread > 0 {
+			inv.Note("warning: %s %s that Kafka group %q has not read",
+				effect, cli.Count(int(unread), "message"), g.Group)
+		}
+	}
+}
