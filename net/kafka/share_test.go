@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"reflect"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
@@ -67,7 +69,8 @@ func TestShareSessions_AreLimitedPerUserAndEndWithTheirConnection(t *testing.T) 
 	root.expectError(shareFetchRequest("no worker", 0, id), kerr.ShareSessionLimitReached)
 	root.expectError(shareJoinRequest(make([]string, 65)...), kerr.InvalidRequest)
 	c.Close()
-	await.Equal(t, "the counts", ShareStats{Sessions: 1, Refused: 2}, func() ShareStats { return b.kafka.Stats().Share })
+	want := ShareStats{Sessions: 1, Refused: 2}
+	await.Equal(t, "the counts", want, func() ShareStats { return b.kafka.Stats().Share })
 }
 
 func TestShareGroups_NeedGrantsOnTheirTopics(t *testing.T) {
@@ -100,6 +103,20 @@ func TestShareSessions_EndWithTheTerm(t *testing.T) {
 	beat := shareJoinRequest()
 	beat.MemberEpoch = 1
 	c.expectError(beat, kerr.UnknownMemberID)
+}
+
+func TestShareGroups_OnlyTheConsoleToolsQueueExpires(t *testing.T) {
+	b := startBroker(t, Options{})
+	c, join := b.dial(), shareJoinRequest("orders")
+	c.create("orders", 1)
+	for group, expiry := range map[string]time.Duration{"billing": 0, "console-share-consumer": time.Hour} {
+		join.GroupID = group
+		c.expectError(join, nil)
+		s := must(b.engine.Stats(t.Context(), coord.Query{Groups: true, Group: group})).Coord.Groups[0].Settings
+		if !s.Shared || !s.StartLatest || s.MaxAttempts != 5 || s.IdleExpiry != expiry {
+			t.Errorf("%s has the settings %+v", group, s)
+		}
+	}
 }
 
 func TestShareGroups_NeedFeatureLevel4(t *testing.T) {

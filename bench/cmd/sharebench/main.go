@@ -133,7 +133,9 @@ func (o *options) fill(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	earliest := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: "share.auto.offset.reset", Value: new("earliest")}
+	earliest := kmsg.IncrementalAlterConfigsRequestResourceConfig{
+		Name: "share.auto.offset.reset", Value: new("earliest"),
+	}
 	alter := kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{earliest},
@@ -141,7 +143,8 @@ func (o *options) fill(ctx context.Context, addr string) error {
 	altered, err := alter.RequestWith(ctx, c)
 	if err != nil {
 		return err
-	} else if err := kerr.ErrorForCode(cmp.Or(created.Topics[0].ErrorCode, altered.Resources[0].ErrorCode)); err != nil {
+	}
+	if err := kerr.ErrorForCode(cmp.Or(created.Topics[0].ErrorCode, altered.Resources[0].ErrorCode)); err != nil {
 		return err
 	}
 	value, first := make([]byte, o.size), kgo.AbortingFirstErrPromise(c)

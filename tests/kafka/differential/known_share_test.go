@@ -2,9 +2,10 @@ package differential
 
 // The situations of share groups that knownOfShareGroups refers to.
 const (
-	missingShareGroup = "missing share group"
-	neverAcquired     = "record that was never acquired"
-	finishedRecord    = "finished record"
+	missingShareGroup  = "missing share group"
+	neverAcquired      = "record that was never acquired"
+	finishedRecord     = "finished record"
+	afterAcknowledging = "after acknowledging"
 )
 
 func init() { known = append(known, knownOfShareGroups...) }
@@ -40,6 +41,35 @@ var knownOfShareGroups = []knownDifference{
 		patterns: []pattern{{
 			api: "ShareFetch", kafka: ".*", ours: ".*",
 			field: batchesField + ".(FirstOffset|LastOffset|LeaderEpoch|Attributes|Timestamp|Messages.*)",
+		}},
+	},
+	{
+		what: "ShareFetch, ShareAcknowledge: the current leader", kafka: "node 0 and epoch 0 without an error",
+		ours:   "always -1",
+		reason: "Clients read it only with an error about the leader, and ask for metadata if it is -1.",
+		patterns: []pattern{{
+			api: "Share(Fetch|Acknowledge)", field: "Topics.Partitions.CurrentLeader.Leader(ID|Epoch)",
+			kafka: "0|1000", ours: "-1",
+		}},
+	},
+	{
+		what:  "ShareAcknowledge of a record that the member does not hold",
+		kafka: "success below the start offset, INVALID_REQUEST above the acquired records",
+		ours:  "INVALID_RECORD_STATE",
+		reason: "Clients report the error to the application and continue. **Cost:** the partition's other " +
+			"acknowledgements in that request fail too, so their records are delivered again.",
+		patterns: []pattern{
+			{api: "ShareAcknowledge", situation: finishedRecord, field: partitionCode, kafka: "0", ours: "121"},
+			{api: "ShareAcknowledge", situation: neverAcquired, field: partitionCode, kafka: "42", ours: "121"},
+		},
+	},
+	{
+		what: "DescribeShareGroupOffsets", kafka: "the start offset before the latest acknowledgement",
+		ours:   "the first unfinished record",
+		reason: "Only tools show it, and the lag is the same.",
+		patterns: []pattern{{
+			api: "DescribeShareGroupOffsets", situation: afterAcknowledging,
+			field: "Groups.Topics.Partitions.StartOffset", kafka: number, ours: number,
 		}},
 	},
 }

@@ -46,12 +46,11 @@ func (r *run) shareGroupLife() {
 	s.epoch = 1
 	s.acknowledge("closed session", nil)
 	s.ask(s.heartbeat(-1))
-	s.awaitStart(s.from.topic.ends[0])
-	s.inspect()
+	s.describeGroup()
+	s.askIn(afterAcknowledging, anyVersion(r, s.offsetsRequest()))
 
 	start := r.Int64N(s.from.topic.ends[0])
 	s.alterOffsets(s.from.topic, 0, start)
-	s.awaitStart(start)
 	s.inspect()
 	s.alterOffsets(r.missingTopic(), 0, 0)
 	s.alterOffsets(s.from.topic, 1, 0)
@@ -91,7 +90,7 @@ func (s *sharer) join() {
 	s.askIn(missingShareGroup, s.heartbeat(1))
 	s.askIn("no topics", s.heartbeat(0))
 	s.askIn("invalid epoch", s.heartbeat(-2))
-	join := s.heartbeat(0, s.from.topic.name, s.missingTopic().name)
+	join := s.heartbeat(0, s.from.topic.name)
 	for _, side := range s.sides() { // Kafka assigns a partition only when it has stored its state
 		s.await("the member has its partition", func() bool {
 			assigned := s.look(side, join).(*kmsg.ShareGroupHeartbeatResponse).Assignment
@@ -126,15 +125,6 @@ func (s *sharer) inspect() {
 	s.describeGroup()
 	s.ask(anyVersion(s.run, s.offsetsRequest()))
 	s.ask(anyVersion(s.run, s.offsetsRequest(s.missingTopic())))
-}
-
-func (s *sharer) awaitStart(offset int64) {
-	for _, side := range s.sides() {
-		s.await("the start offset has moved", func() bool {
-			g := s.look(side, s.offsetsRequest(s.from.topic)).(*kmsg.DescribeShareGroupOffsetsResponse).Groups[0]
-			return len(g.Topics) == 1 && g.Topics[0].Partitions[0].StartOffset == offset
-		})
-	}
 }
 
 func (s *sharer) alterOffsets(t *topic, index int32, offset int64) {

@@ -179,6 +179,9 @@ func (l *locks) expire() {
 		verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: outcome})
 		delete(l.held, at)
 	}
+	if len(l.held) == 0 {
+		l.held = map[position]lock{} // a map never shrinks
+	}
 	l.worker.Settle(verdicts) // if this is not committed, the broker redelivers them anyway
 }
 

@@ -1,0 +1,49 @@
+package delivery
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
+
+func TestAckBatch_IsCommittedWhenWaitReturns(t *testing.T) {
+	t.Parallel()
+	const total = 200
+	ctx, f := site.Context(t), site.Start(t, site.Options{})
+	f.AwaitFeatures()
+	c := site.Dial(t, f.Addrs())
+	_, err := c.Declare(ctx, "jobs", client.DeclareOptions{Partitions: 1})
+	harness.Check(t, err)
+	p, err := c.NewProducer(ctx, "jobs", client.ProducerOptions{})
+	harness.Check(t, err)
+	_, err = p.SendBatch(ctx, make([]client.Record, total))
+	harness.Check(t, err)
+	k, err := c.NewConsumer(ctx, "jobs", "g", client.ConsumerOptions{})
+	harness.Check(t, err)
+	messages := make([]*client.Message, total)
+	for rest := messages; len(rest) > 0; {
+		n, err := k.Receive(ctx, rest)
+		harness.Check(t, err)
+		rest = rest[n:]
+	}
+
+	var b client.AckBatch
+	b.Ack(messages[1], messages[2], messages[1])
+	if err := b.Wait(ctx); !errors.Is(err, client.ErrDeliveryEnded) {
+		t.Errorf("acknowledging a message twice gave %v", err)
+	}
+	b.Nack(messages[0], client.NackOptions{Reason: client.NackReject})
+	slices.Reverse(messages[total/2:])
+	b.Ack(messages[3:]...)
+	harness.Check(t, b.Wait(ctx))
+	f.Kill()
+	f.Start()
+	moves, err := c.ResetGroup(ctx, "jobs", "g", client.Earliest(), client.ResetOptions{DryRun: true})
+	if harness.Check(t, err); moves[0].From != total {
+		t.Errorf("after a kill the group has finished %d messages, want %d", moves[0].From, total)
+	}
+}
