@@ -53,7 +53,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"tx-decided-twice":            {8, plotRuns},
 	"tx-forgotten":                {1, 1},
 	"tx-letter-written-twice":     {220, plotRuns},
-	"kafka-tx-closed-early":       {1469, kafkaRuns * uint64(len(logsBySeed))}, // needs several logs
+	"kafka-tx-closed-early":       {1385, kafkaRuns * uint64(len(logsBySeed))}, // needs several logs
 	"kafka-tx-no-gate":            {5, kafkaRuns},
 	"epoch-raised-late":           {35, kafkaRuns},
 	"kafka-tx-no-floor":           {41, kafkaRuns},
