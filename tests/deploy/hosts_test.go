@@ -48,7 +48,8 @@ func newNetwork(t *testing.T, names ...string) *network {
 		table += n.hosts[name].ip + " " + name + "\n"
 	}
 	check(t, os.WriteFile(filepath.Join(n.dir, "hosts"), []byte(table), 0o644))
-	check(t, os.CopyFS(filepath.Join(n.dir, "bin"), os.DirFS(filepath.Join(doctest.Root(t), "tests/deploy/testdata/host"))))
+	scripts := os.DirFS(filepath.Join(doctest.Root(t), "tests/deploy/testdata/host"))
+	check(t, os.CopyFS(filepath.Join(n.dir, "bin"), scripts))
 	n.first = n.hosts[names[0]]
 	for i, name := range names {
 		h := n.hosts[name]

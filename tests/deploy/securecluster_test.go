@@ -86,7 +86,8 @@ func setUpASecureCluster(t *testing.T, deb string) {
 		time.Sleep(time.Second) // each call starts several processes
 		return strings.Count(o.status(), "auth rules differ from those of node 2")
 	})
-	check(t, o.application(follower, "/dev/null").request(site.Context(t), http.MethodGet, "/readyz", "", http.StatusOK))
+	probe := o.application(follower, "/dev/null")
+	check(t, probe.request(site.Context(t), http.MethodGet, "/readyz", "", http.StatusOK))
 }
 
 // awaitShop waits until the nodes respond to the user shop with a status.

@@ -94,7 +94,8 @@ func TestMortartest_ExplainsFailuresAndEndsWithAKilledTest(t *testing.T) {
 		return cmd
 	}
 	for mortard, want := range map[string]string{"missing": "go install", site.Mortard(): "did you mean --shards"} {
-		if out, err := child(mortard, "--shard=1").CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+		out, err := child(mortard, "--shard=1").CombinedOutput()
+		if err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("want a failure with %q, got %v:\n%s", want, err, out)
 		}
 	}

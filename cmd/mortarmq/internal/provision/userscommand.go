@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 )
 
-const editHelp = `The file is validated and replaced atomically. It keeps its owner, mode and other contents, and is saved
-as UTF-8. A broker reloads it within a second; in a cluster, copy it to every node.`
+const editHelp = `The file is validated and replaced atomically. It keeps its owner, mode and other contents, and is
+saved as UTF-8. A broker reloads it within a second; in a cluster, copy it to every node.`
 
 type tokenRow struct {
 	Token string `json:"token"`
