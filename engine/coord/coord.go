@@ -237,7 +237,7 @@ func (c *Coordinator) newParts(journals Log) {
 	c.held = &heldDeliveries{status: status, meta: meta, loops: loops, members: c.members, confirmed: map[uint16]bool{}}
 	groups := &groupCatalog{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		topicChanges: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
-		changes: changeQueue[groupKey]{}, reused: map[uint16]bool{}}
+		do: do, changes: changeQueue[groupKey]{}, reused: map[uint16]bool{}}
 	c.members.expire, c.members.failLog = groups.expire, c.failLog
 
 	c.subscriber = &subscriber{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,

@@ -25,6 +25,7 @@ type groupCatalog struct {
 	shares       *shareRules
 	retention    *retention
 	members      *membership
+	do           func(func()) // runs a function on the coordinator's goroutine
 
 	changes changeQueue[groupKey]
 	// creating counts the groups whose creation is in flight. reused holds those of their ids that deleted groups had.

@@ -64,16 +64,28 @@ func (p *purger) check(d *declaration, t *metadata.Topic) error {
 
 // align settles the bounds, which may take reads from the disk.
 func (p *purger) align(d *declaration, t *metadata.Topic) {
+	resume := func(err error) {
+		p.do(func() { p.whenQuiet(d, t, func() { p.remove(d, t, err) }) })
+	}
+	align := func(err error) {
+		if err != nil {
+			resume(err)
+		} else {
+			p.do(func() { p.loops.paused().AlignBounds(t.ID, d.bounds, resume) })
+		}
+	}
 	if d.bounds != nil {
-		p.loops.paused().AlignBounds(t.ID, d.bounds, func(err error) {
-			p.do(func() { p.whenQuiet(d, t, func() { p.remove(d, t, err) }) })
-		})
+		if !p.loops.paused().AwaitAcknowledged(align) {
+			p.loops.paused().AlignBounds(t.ID, d.bounds, resume)
+		}
 		return
 	}
 	for i := range t.Partitions {
 		d.bounds = append(d.bounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
 	}
-	p.remove(d, t, nil)
+	if !p.loops.paused().AwaitAcknowledged(resume) {
+		p.remove(d, t, nil)
+	}
 }
 
 // remove plans the purge and commits it, unless err is set or the request has been refused meanwhile.

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 
@@ -9,6 +10,24 @@ import (
 
 // handleReset moves a group's cursors, or reports what a move would change.
 func (c *groupCatalog) handleReset(from caller, m *protocol.Declare) error {
+	request := &protocol.Declare{Topic: bytes.Clone(m.Topic), Group: bytes.Clone(m.Group), Reset: m.Reset}
+	resume := func(err error) {
+		c.do(func() {
+			if err == nil {
+				err = c.reset(from, request)
+			}
+			if err != nil {
+				c.sessions.refuse(from, err)
+			}
+		})
+	}
+	if c.loops.paused().AwaitAcknowledged(resume) {
+		return nil
+	}
+	return c.reset(from, request)
+}
+
+func (c *groupCatalog) reset(from caller, m *protocol.Declare) error {
 	moves := m.Reset.Options&protocol.ResetDryRun == 0
 	allowed := c.status.readable
 	if moves {

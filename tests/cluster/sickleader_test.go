@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
@@ -114,6 +115,41 @@ func TestSlowLeader_TheStableOffsetCoversAcknowledgedMessages(t *testing.T) {
 		}
 		return true
 	})
+}
+
+func TestSlowLeader_PurgeAndResetCoverAcknowledgedMessages(t *testing.T) {
+	s := startSickLeader(t, nil)
+	ctx, admin, c := site.Context(t), s.client(), s.conn(s.leader)
+	_, err := admin.DeclareGroup(ctx, "t", "g", client.GroupOptions{})
+	harness.Check(t, err)
+	harness.Check(t, s.disk.Slow(150*time.Millisecond))
+	var confirmed uint64
+	publish := func() {
+		for range 4 {
+			if code, err := answer(c, s.topic, "m"); code != 0 || err != nil {
+				return // it has stepped down
+			}
+			confirmed++
+		}
+	}
+	publish()
+	var moves []client.CursorMove
+	await.True(t, "the group is reset", func() bool {
+		moves, err = admin.ResetGroup(ctx, "t", "g", client.Latest(), client.ResetOptions{})
+		return err == nil
+	})
+	if moves[0].To < confirmed {
+		t.Errorf("the group moved to %d after %d acknowledged messages", moves[0].To, confirmed)
+	}
+	publish()
+	var purged client.PurgeResult
+	await.True(t, "the purge is planned", func() bool {
+		purged, err = admin.PurgeTopic(ctx, "t", client.PurgeOptions{DryRun: true})
+		return err == nil
+	})
+	if purged.Messages < confirmed {
+		t.Errorf("the purge covers %d of %d acknowledged messages", purged.Messages, confirmed)
+	}
 }
 
 // waitingRequest is a Kafka request that may wait for the leader's disk, or for another request that does.

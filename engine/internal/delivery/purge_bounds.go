@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -25,10 +24,7 @@ func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done f
 			alignBound(&d.scans, p, b, finish)
 			continue
 		}
-		// A leader can acknowledge a publish before its loop has the round. This write commits after every such round.
-		barrier := &port.Write{Essential: true}
-		barrier.Changes.Delete(parcelTable, make([]byte, parcelKeyLen))
-		d.parcels.writeThen(barrier, func(err error) {
+		barrier(&d.parcels, func(err error) {
 			switch {
 			case errors.Is(err, protocol.CodeFeatureNotEnabled):
 				finish(errEndUnconfirmed(p, b.Before))

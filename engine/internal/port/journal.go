@@ -44,6 +44,12 @@ type JournalLog interface {
 	FlushJournal(journal int)
 }
 
+// EarlyLog is an optional interface of a Log that can acknowledge a round before the loops receive it.
+type EarlyLog interface {
+	// AcknowledgedUnflushed reports whether a committed round still waits for this node's flush.
+	AcknowledgedUnflushed(journal int) bool
+}
+
 // WriteLog is an optional interface of a Log. Without it, every Write is refused.
 type WriteLog interface {
 	// ProposeWrite queues w, and reports false if the journal has stopped.

@@ -45,6 +45,8 @@ func (j *journals) ProposeWrite(journal int, w *port.Write) bool {
 	return j.set[journal].inbox.PushQuietly(message{kind: msgWrite, write: w})
 }
 
+func (j *journals) AcknowledgedUnflushed(journal int) bool { return j.set[journal].unflushed.Load() }
+
 func (j *journals) Flush() {
 	for journal := range j.set {
 		j.FlushJournal(journal)

@@ -320,6 +320,9 @@ func (r *replication) advance() {
 		e.repl.emitted = true
 		if r.leading {
 			r.latency.add(s.cfg.Now() - e.repl.sealed)
+			if !e.repl.flushed {
+				s.unflushed.Store(true)
+			}
 		}
 		s.timer.committed(&e.times)
 		s.markCommitted(e.repl.r)
@@ -343,6 +346,9 @@ func (r *replication) advance() {
 		urgent = s.publishRound(round) || urgent
 		r.keep(e.repl.point.Index, keptRound{round, e.repl.upTo, e.repl.sealed})
 		s.inFlight.Pop()
+	}
+	if s.unflushed.Load() && r.emitted() == 0 {
+		s.unflushed.Store(false)
 	}
 	if bytes > 0 {
 		s.flushClients()

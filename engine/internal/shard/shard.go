@@ -142,6 +142,7 @@ type Shard struct {
 
 	gathering roundResponses                  // of the round being filled
 	inFlight  container.Deque[roundResponses] // of the sealed rounds
+	unflushed atomic.Bool                     // one of them is acknowledged
 	hold      roundHold                       // of the gathering round
 	held      heldAppends                     // of committed rounds
 	nap       runloop.Nap                     // of a stepped engine

@@ -1,0 +1,46 @@
+package delivery
+
+import (
+	"errors"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// barrier calls then, once, when the loop has every round that was acknowledged before the call. A leader with a slow
+// disk acknowledges a publish before its loop has the round. The barrier is an empty write that commits after those.
+func barrier(parcels *timerStore, then func(error)) {
+	finish := func(err error) {
+		if f := then; f != nil {
+			then = nil
+			f(err)
+		}
+	}
+	w := &port.Write{Essential: true, Stalled: func(code protocol.ErrorCode, text string) {
+		finish(port.Refused(code, text))
+	}}
+	w.Changes.Delete(parcelTable, make([]byte, parcelKeyLen))
+	parcels.writeThen(w, finish)
+}
+
+// AwaitAcknowledged reports whether a loop lacks acknowledged messages. If so, it calls done once they have arrived,
+// during this pause or later on a loop. The error wraps a code. Feature level 1 has no barrier, so nothing waits there.
+func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
+	var lagging []*Loop
+	for journal, d := range s.loops {
+		if log, ok := d.tables.proposer.(port.EarlyLog); ok && log.AcknowledgedUnflushed(journal) {
+			lagging = append(lagging, d)
+		}
+	}
+	s.Pause() // takes the rounds that were flushed since this pause began
+	finish := afterAll(len(lagging), done)
+	for _, d := range lagging {
+		barrier(&d.parcels, func(err error) {
+			if errors.Is(err, protocol.CodeFeatureNotEnabled) {
+				err = nil
+			}
+			finish(err)
+		})
+	}
+	return len(lagging) > 0
+}
