@@ -181,7 +181,7 @@ ring-plain:
 
 # Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
 # minutes.
-ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|internal/(kafkatxn|deadletter)|protocol|sim|sim/cmd/sim)$$
+ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/(membership|reconcile)|internal/(kafkatxn|deadletter)|protocol|sim|sim/cmd/sim)$$
 
 RACE_UNITS = $$(go list ./... | grep -vE '/tests/|$(ALONE)')
 

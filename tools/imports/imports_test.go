@@ -95,9 +95,13 @@ var allowed = map[string]string{
 	"net/kafka/internal/membership": "",
 	"net/kafka/internal/record":     "wal",
 	"net/kafka/internal/api":        "engine engine/coord",
-	"net/kafka/internal/groups":     "engine engine/coord net/kafka/internal/api net/kafka/internal/membership",
+	"net/kafka/internal/groups": "engine engine/coord net/kafka/internal/api net/kafka/internal/membership " +
+		"net/kafka/internal/reconcile",
+	"net/kafka/internal/reconcile": "",
+	"net/kafka/internal/share": "engine engine/coord engine/metadata net/kafka/internal/api " +
+		"net/kafka/internal/groups net/kafka/internal/record",
 	"net/kafka": "engine engine/coord engine/metadata net/kafka/internal/api net/kafka/internal/groups " +
-		"net/kafka/internal/record net/kafka/internal/transactions",
+		"net/kafka/internal/record net/kafka/internal/share net/kafka/internal/transactions",
 	"net/kafka/internal/transactions": "engine/coord net/kafka/internal/api net/kafka/internal/groups",
 
 	"cmd/internal/cgroup":            "",
@@ -112,6 +116,7 @@ var allowed = map[string]string{
 var pure = []string{
 	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
 	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn", "internal/deadletter",
+	"net/kafka/internal/reconcile",
 }
 
 var impure = []string{
