@@ -6,7 +6,7 @@ import (
 )
 
 var compactedTopic = inProduction(func(p *Plan) bool {
-	return p.survivors != nil && p.hasKafkaTransactions() && p.killsTheLeaderOfThree() && len(p.steps) <= 3 &&
+	return p.survivors != nil && p.hasKafkaTransactions() && p.killsTheLeaderOfThree() &&
 		!p.mayTrim() && !p.suffers("restore an older backup") && !p.has(compaction) &&
 		slices.Contains(purges, p.steps[0].change)
 }, compactedAway, survivorJobs, kafkaAborted)

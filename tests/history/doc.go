@@ -3,7 +3,7 @@
 // extend it.
 //
 // A seed becomes a Plan (plan.go, traffic.go), drawn from the tables in drivers.go, faults.go, changes.go and
-// operations.go, without the combinations in exclusions.go. A run starts a deployment, and a driver process for each
+// operations.go. A run starts a deployment, and a driver process for each
 // producer and worker. Drivers only translate a line protocol into calls of their client library: every decision is
 // made and recorded here, on one clock.
 //

@@ -37,6 +37,8 @@ const (
 	offsets
 	// remoteLeases leaves its messages leased when its process dies, until longest_job_ms has passed.
 	remoteLeases
+	// dropsLeases does not keep its leases through a planned transfer.
+	dropsLeases
 	// needsAllNodes cannot find the leader through a follower.
 	needsAllNodes
 	// external needs more than Go.
@@ -71,6 +73,7 @@ var (
 	pipelining  = check.Producer{Once: true, Ordered: true, Persistent: true, RenumbersFirstBatches: true}
 	cautious    = check.Producer{Once: true, Ordered: true, Persistent: true, FailsWhenForgotten: true}
 	singleShot  = check.Producer{Once: true, Ordered: true}
+	viaGateway  = check.Producer{Once: true, Ordered: true, Reroutes: true}
 	mostlyTrue  = []string{"true", "true", "true", "true", "false"}
 	codecs      = []string{"none", "snappy", "zstd"}
 	concurrency = []string{"1", "4"}
@@ -101,11 +104,11 @@ var drivers = []*driver{
 	},
 	{
 		name: "http", port: adminPort, features: consumes | delays | rejects | spreads | remoteLeases,
-		promises: singleShot, command: goDriver,
+		promises: viaGateway, command: goDriver,
 	},
 	{
-		name: "js", port: webSocketPort, features: consumes | delays | needsAllNodes | external, promises: cautious,
-		consume: choices{"concurrency": concurrency},
+		name: "js", port: webSocketPort, features: consumes | delays | dropsLeases | needsAllNodes | external,
+		promises: cautious, consume: choices{"concurrency": concurrency},
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			// Before version 22, Node.js has a WebSocket only if asked.
 			args := []string{"--experimental-websocket", p.path("driver.mjs"), p.path("client.mjs")}

@@ -22,6 +22,8 @@ type fault struct {
 	victims func(p *Plan) []*groupPlan
 	// harmless faults cannot cost a message an attempt. Any other can cost one, and more while a process stalls.
 	harmless bool
+	// free faults interrupt deliveries, but must not cost an attempt either.
+	free bool
 	// alone rules out a change in the same step.
 	alone bool
 	// tolerated faults hit one node, so a cluster keeps serving.
@@ -45,8 +47,9 @@ func whenSpread(weight int) func(*Plan) int {
 }
 
 var (
-	noFault      = &fault{name: "nothing", weight: always(1), harmless: true, inject: nothing}
-	producerKill = &fault{name: "kill a producer", weight: always(1), inject: killProducer}
+	noFault         = &fault{name: "nothing", weight: always(1), harmless: true, inject: nothing}
+	plannedTransfer = &fault{name: "transfer leadership", weight: inCluster(5), free: true, inject: transfer}
+	producerKill    = &fault{name: "kill a producer", weight: always(1), inject: killProducer}
 )
 
 var faults = []*fault{
@@ -54,18 +57,18 @@ var faults = []*fault{
 	{name: "kill the leader", weight: always(4), tolerated: true, inject: onNodes(leader, kill)},
 	{name: "restart the leader", weight: always(1), tolerated: true, inject: onNodes(leader, restart)},
 	{name: "freeze the leader", weight: always(3), tolerated: true, inject: onNodes(leader, freeze)},
-	{name: "kill a follower", weight: inCluster(1), tolerated: true, inject: onNodes(aFollower, kill)},
+	{name: "kill a follower", weight: inCluster(2), free: true, tolerated: true, inject: onNodes(aFollower, kill)},
 	{name: "freeze a follower", weight: inCluster(1), tolerated: true, inject: onNodes(aFollower, freeze)},
 	{name: "kill both followers", weight: inCluster(1), inject: onNodes(followers, kill)},
-	{name: "transfer leadership", weight: inCluster(3), inject: transfer},
+	plannedTransfer,
 	{name: "kill the replica group", inject: onNodes(allNodes, kill), weight: func(p *Plan) int {
 		return inCluster(1)(p) + whenSpread(12)(p)
 	}},
 	{name: "kill etcd", weight: whenSpread(2), harmless: true, inject: killEtcd},
 	{name: "kill the controller", weight: whenSpread(2), harmless: true, inject: killController},
-	workerFault("kill a worker", 3, (*workers).kill, hogs),
-	workerFault("freeze a worker", 2, (*workers).freeze, hogs),
-	workerFault("stop a worker", 3, (*workers).stop),
+	workerFault("kill a worker", 3, (*workers).kill, true),
+	workerFault("freeze a worker", 2, (*workers).freeze, true),
+	workerFault("stop a worker", 3, (*workers).stop, false),
 	producerKill,
 	slowLeader, slowFollower, hungLeader, hungFollower, fullLeader, fullFollower,
 	{name: "move by a final backup", weight: always(2), alone: true, inject: move},
@@ -127,7 +130,16 @@ func nothing(_ context.Context, _ *run, _ *step, hold func()) error {
 func transfer(ctx context.Context, r *run, s *step, hold func()) error {
 	g := r.site.groups[s.replicaGroup]
 	target := aFollower(g.Nodes, g.lastLeader(), s.pick)[0]
-	_, _ = r.site.mortarmq(ctx, g, "leader", "transfer", fmt.Sprint(target.ID)) // a follower that lags may be refused
+	transferred := r.straddleTransfer(ctx)
+	request := func() error {
+		_, err := r.site.mortarmq(ctx, g, "leader", "transfer", fmt.Sprint(target.ID))
+		return err
+	}
+	err := request() // a follower that lags may be refused
+	if err != nil && r.plan.requires(straddled) {
+		err = retry(ctx, "transferring leadership", request)
+	}
+	transferred(err == nil)
 	hold()
 	return nil
 }
@@ -144,11 +156,12 @@ func killController(_ context.Context, r *run, _ *step, hold func()) error {
 	return r.site.Controller.Launch()
 }
 
-// workerFault hits a worker of a group that runs from the start and has no job with one of these behaviors.
-func workerFault(name string, weight int, hit func(w *workers, pick int, hold func()), except ...behavior) *fault {
+// workerFault hits a worker of a group that runs from the start. An abrupt one spares the groups in which
+// remote leases outlast the run, as they must for a job that hogs its worker.
+func workerFault(name string, weight int, hit func(w *workers, pick int, hold func()), abrupt bool) *fault {
 	victims := func(p *Plan) []*groupPlan {
 		return filter(p.groups, func(g *groupPlan) bool {
-			return len(g.workers) > 0 && !g.midway && !g.late && !slices.ContainsFunc(except, g.has)
+			return len(g.workers) > 0 && !g.midway && !g.late && !(abrupt && g.has(hogs) && g.leasesRemotely())
 		})
 	}
 	return &fault{

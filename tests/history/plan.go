@@ -153,14 +153,7 @@ func (p *Programs) NewPlan(seed uint64, basic bool) *Plan {
 }
 
 func newPlan(seed uint64, basic, released bool) *Plan {
-	for d := newDice(seed); ; {
-		if p := drawPlan(d, seed, basic, released); !p.excluded() {
-			return p
-		}
-	}
-}
-
-func drawPlan(d dice, seed uint64, basic, released bool) *Plan {
+	d := newDice(seed)
 	p := &Plan{Seed: seed, Basic: basic, released: released, topology: topologies[seed%uint64(len(topologies))]}
 	if basic {
 		p.replicaGroups = 1
@@ -196,6 +189,8 @@ func drawPlan(d dice, seed uint64, basic, released bool) *Plan {
 	p.addResizes()
 	p.addKafkaTransactions()
 	p.widen()
+	p.addKafkaGroupTypes()
+	p.addQuotas()
 	return p
 }
 
@@ -266,15 +261,17 @@ func (p *Plan) addGroup(d dice, first *driver) *groupPlan {
 	return g
 }
 
-// addBlockingJobs gives work queues a job that hogs its worker, or one that kills it.
+// addBlockingJobs gives groups a job that hogs its worker, one that kills it, or both.
 func (p *Plan) addBlockingJobs(d dice) {
 	for _, g := range p.groups {
-		remote := slices.ContainsFunc(g.workers, func(w clientPlan) bool { return w.driver.has(remoteLeases) })
-		switch {
-		case g.kind != sharedGroup:
-		case len(g.workers) > 1 && !p.spread() && d.chance(60): // a worker has credit in each share
+		if g.kind == sharedGroup && len(g.workers) > 1 && !p.spread() && d.chance(60) { // each share gives credit
 			g.special[messageID(p.producers[0].name, d.between(1, 20))] = hogs
-		case !remote && d.chance(60):
+		}
+		percent := when(g.kind == sharedGroup, 60) + when(g.kind == plainGroup && !p.released, 20)
+		if g.has(hogs) { // see workerFault
+			percent = when(!g.leasesRemotely() && !p.released, 40)
+		}
+		if d.chance(percent) {
 			g.special[messageID(p.producers[0].name, d.between(1, 20))] = crashes
 			g.jobTime = 15 * time.Millisecond // so that other jobs are running then
 			for _, w := range g.workers {
@@ -282,6 +279,10 @@ func (p *Plan) addBlockingJobs(d dice) {
 			}
 		}
 	}
+}
+
+func (g *groupPlan) leasesRemotely() bool {
+	return slices.ContainsFunc(g.workers, func(w clientPlan) bool { return w.driver.has(remoteLeases) })
 }
 
 func (g *groupPlan) has(b behavior) bool {
@@ -353,8 +354,8 @@ func (p *Plan) String() string {
 		fmt.Fprintf(&b, "TLS and users%s\n", when(p.leafOnly, ", without the CA in the certificate files"))
 	}
 	for _, producer := range p.producers {
-		fmt.Fprintf(&b, "producer %s: %s%s%s\n", producer.name, producer.clientPlan,
-			when(producer.oversizes, ", with oversized messages"),
+		fmt.Fprintf(&b, "producer %s: %s%s%s%s\n", producer.name, producer.clientPlan,
+			when(producer.oversizes, ", with oversized messages"), when(producer.quota > 0, ", with a quota"),
 			when(producer.hesitates, ", from the first fault on"))
 	}
 	for _, g := range p.groups {

@@ -37,6 +37,8 @@ func (p *producer) start() {
 	if p.driver.has(transactions) {
 		group = p.checkers.name
 	}
+	life.Started = p.rec.now()
+	life.AsksFollowers = p.driver.port == kafkaPort && len(p.sessions.site.groups[0].Nodes) > 1
 	p.session = p.sessions.start(p.name, "produce", group, p.clientPlan, func(s *session, fields []string) error {
 		switch fields[0] {
 		case "job":
@@ -81,6 +83,8 @@ func (p *producer) send(b burst) {
 	}
 }
 
+var failures = []check.Outcome{check.Refused, check.Declined, check.Failed, check.Leaderless}
+
 func (p *producer) answered(open map[string]*check.Message, fields []string) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,7 +98,7 @@ func (p *producer) answered(open map[string]*check.Message, fields []string) (er
 		case fields[0] == "ok" && len(fields) == 4:
 			m.Outcome = check.Confirmed
 			m.At, err = parsePosition(fields[2], fields[3])
-		case slices.Contains([]check.Outcome{check.Refused, check.Failed, check.Leaderless}, check.Outcome(fields[0])):
+		case slices.Contains(failures, check.Outcome(fields[0])):
 			m.Outcome, m.Error = check.Outcome(fields[0]), strings.Join(fields[2:], " ")
 		default:
 			err = errors.New("unknown outcome")

@@ -73,26 +73,6 @@ func TestPlan_CIRequiresEveryDiskFaultAndOperationToHit(t *testing.T) {
 	}
 }
 
-// An exclusion that matches no draw is obsolete, and one that matches many hides more than a combination.
-func TestPlan_ExclusionsAreNarrowAndEnforced(t *testing.T) {
-	const seeds = 1000
-	matches := map[string]int{}
-	for seed := range uint64(seeds) {
-		first, final := drawPlan(newDice(seed), seed, false, false), NewPlan(seed, false)
-		for _, e := range exclusions {
-			matches[e.behavior] += when(e.applies(first), 1)
-			if e.applies(final) {
-				t.Fatalf("seed %d has an excluded combination: %s", seed, e.behavior)
-			}
-		}
-	}
-	for behavior, n := range matches {
-		if n == 0 || n > seeds/4 {
-			t.Errorf("%d of %d draws are excluded for: %s", n, seeds, behavior)
-		}
-	}
-}
-
 func TestPlan_ThoseForAnEarlierCommitHaveNoLaterFeature(t *testing.T) {
 	for seed := range uint64(100) {
 		if p := newPlan(seed, false, true); p.production || p.has(compaction) || p.has(redrive) || p.has(rotation) {

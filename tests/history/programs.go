@@ -108,7 +108,10 @@ func (p *Programs) checkOut(ctx context.Context) (string, error) {
 	if _, missing := os.Stat(filepath.Join(tree, "client", "batch.go")); err == nil && missing != nil {
 		err = os.Remove(filepath.Join(driver, "batches.go")) // that client has no SendBatch and RunBatch
 	}
-	return tree, errors.Join(err, os.Remove(filepath.Join(driver, "rocketmq.go"))) // see Programs.NewPlan
+	for _, file := range []string{"rocketmq.go", "kafkagroups.go"} { // see Programs.NewPlan
+		err = errors.Join(err, os.Remove(filepath.Join(driver, file)))
+	}
+	return tree, err
 }
 
 // Close removes what Build made, except the cached tree of a commit.

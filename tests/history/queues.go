@@ -19,6 +19,7 @@ func (p *Plan) addQueueFeatures(d dice) {
 	failing := filter(p.groups, func(g *groupPlan) bool { return g.native() && (g.has(poisoned) || g.has(rejected)) })
 	if len(failing) > 0 && !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(50) {
 		p.redriven = oneOf(d, failing...)
+		p.rejectAKey(p.redriven, len(p.steps))
 	}
 }
 
@@ -39,10 +40,32 @@ func (p *Plan) planRedrive(d dice, step int) {
 	}
 	s := p.steps[step]
 	s.change, s.subject = redrive, oneOf(d, groups...)
+	p.rejectAKey(s.subject, step)
 	for range 5 {
 		if id := oneOf(d, earlier...); s.subject.special[id] == succeeds {
 			s.subject.special[id] = rejected
 		}
+	}
+}
+
+// rejectAKey has a group reject several messages that precede a step and have the same key.
+func (p *Plan) rejectAKey(g *groupPlan, step int) {
+	var most []string
+	for _, producer := range p.producers {
+		byKey := map[string][]string{}
+		for _, wave := range producer.waves[:2*step+1] {
+			for _, m := range slices.Concat(wave...) {
+				if m.Key == "" || g.special[m.ID()] != succeeds {
+					continue
+				}
+				if byKey[m.Key] = append(byKey[m.Key], m.ID()); len(byKey[m.Key]) > len(most) {
+					most = byKey[m.Key]
+				}
+			}
+		}
+	}
+	for _, id := range most[:min(len(most), 6)] {
+		g.special[id] = rejected
 	}
 }
 
@@ -60,13 +83,24 @@ func redriveMidway(ctx context.Context, r *run, s *step) error {
 	if s.pick%2 == 0 {
 		r.workers[s.subject].repair()
 	}
+	if s.pick >= 2 {
+		r.redriveOne(ctx, s.subject)
+	}
 	return r.redrive(ctx, s.subject)
+}
+
+// redriveOne redrives the oldest dead letter of one key. That leaves those before it waiting for a retry.
+func (r *run) redriveOne(ctx context.Context, g *groupPlan) {
+	_ = r.rec.redrive(g.name, true, func() error { // the outcome is recorded, and a complete redrive follows
+		return r.site.viaFollower(ctx, redriveUser(g),
+			"dlq", "redrive", g.name, "--only-this-group", "--key", "k0", "--limit", "1")
+	})
 }
 
 // redrive repeats the command until it succeeds.
 func (r *run) redrive(ctx context.Context, g *groupPlan) error {
 	return retry(ctx, "redriving "+g.name, func() error {
-		return r.rec.redrive(g.name, func() error {
+		return r.rec.redrive(g.name, false, func() error {
 			err := r.site.viaFollower(ctx, redriveUser(g), "dlq", "redrive", g.name, "--only-this-group")
 			// The user's grants hide the group, so this is how it learns that there has never been a dead letter.
 			// As after any success, the checker requires every earlier one to have been redriven.
@@ -91,6 +125,7 @@ func (r *run) redriveAtTheEnd(ctx context.Context, g *groupPlan) error {
 		return err
 	}
 	r.workers[g].repair()
+	r.redriveOne(ctx, g)
 	defer r.rec.disturbed(check.Disturbance{What: "kill the leader in a redrive", From: r.rec.now(), Attempts: 1})
 	return r.within(ctx, func(ctx context.Context) error { return r.redriveInAFailover(ctx, g) })
 }

@@ -46,8 +46,8 @@ func (r *recorder) disturbed(d check.Disturbance) {
 }
 
 // redrive records one run of a command that redrives the dead letters of a group to it alone.
-func (r *recorder) redrive(group string, command func() error) error {
-	request := check.RedriveRequest{Group: group, Sent: r.now()}
+func (r *recorder) redrive(group string, partial bool, command func() error) error {
+	request := check.RedriveRequest{Group: group, Partial: partial, Sent: r.now()}
 	err := command()
 	request.Ended = r.now()
 	request.Told = when(err == nil, request.Ended)
@@ -120,7 +120,7 @@ func (p *pulse) probed(ok bool, state string, _ error) {
 	if ok {
 		if p.healthy != 0 && state != p.role {
 			p.rec.disturbed(check.Disturbance{
-				What: p.name + " is " + state, From: p.healthy, ReplicaGroup: p.replicaGroup,
+				What: p.name + " is " + state, From: p.healthy, ReplicaGroup: p.replicaGroup, RoleChange: true,
 			})
 		}
 		p.healthy = p.rec.now()

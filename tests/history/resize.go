@@ -66,6 +66,11 @@ func grow(request func(*admin, context.Context, int) error) func(context.Context
 		r.count(grownInAFault, when(err == nil && s.fault != noFault, g.Partitions-r.plan.partitions))
 		g.Told = when(err == nil, r.rec.now())
 		r.rec.update(func(h *check.History) { h.Growths = append(h.Growths, g) })
+		for _, p := range r.plainProducers() {
+			if s.pick >= 2 && !p.driver.has(costly) { // a new producer must use the new count from the start
+				p.replace()
+			}
+		}
 		return err
 	}
 }

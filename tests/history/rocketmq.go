@@ -5,7 +5,7 @@ import "slices"
 // The drivers of the RocketMQ listener are not in the table, because they fit only work queues.
 var (
 	rocketProducer = &driver{
-		name: "rocketmq", port: rocketMQPort, features: delays | spreads, promises: singleShot, command: goDriver,
+		name: "rocketmq", port: rocketMQPort, features: delays | spreads, promises: viaGateway, command: goDriver,
 	}
 	rocketSimpleConsumer = &driver{
 		name: "rocketmq-simple", port: rocketMQPort, features: consumes | rejects | spreads | remoteLeases,
@@ -34,7 +34,7 @@ func (p *Plan) addRocketMQ(d dice) {
 	second := oneOf(d, rocketSimpleConsumer, rocketSimpleConsumer, rocketPushConsumer, goClient)
 	g.kind, g.byKey = sharedGroup, d.chance(75)
 	g.workers = append(g.workers[:1], p.newClient(d, second, second.consume))
-	if !second.has(remoteLeases) && d.chance(50) {
+	if d.chance(50) {
 		g.special[messageID(producer.name, d.between(1, 20))] = crashes
 	}
 	p.addFailures(d, g)

@@ -134,6 +134,7 @@ func (r *run) perform(ctx context.Context) error {
 	}
 	r.countWrittenOnce(ctx)
 	r.provokePipelining(ctx)
+	r.provokeRefusal(ctx)
 	if err := r.within(ctx, r.verifySecurity); err != nil {
 		return err
 	}
@@ -171,6 +172,11 @@ func (r *run) setUp(ctx context.Context) error {
 		r.workers[g] = newWorkers(r.plan, g, r.sessions)
 		if g.native() && !g.midway {
 			if err := r.admin.createGroup(ctx, g); err != nil {
+				return err
+			}
+		}
+		if g.assignsOnServer() {
+			if err := r.admin.shortenSessions(ctx, g); err != nil {
 				return err
 			}
 		}
@@ -232,7 +238,8 @@ func (r *run) step(ctx context.Context, s *step, wave int) error {
 	if err == nil {
 		err = r.site.awaitLeaders(ctx)
 	}
-	if d := (check.Disturbance{What: s.fault.name, From: from, Attempts: 1}); !s.fault.harmless {
+	if d := (check.Disturbance{What: s.fault.name, From: from}); !s.fault.harmless {
+		d.Attempts, d.Planned = when(!s.fault.free || r.plan.released, 1), s.fault == plannedTransfer
 		switch {
 		case s.victims != nil:
 			d.Group = s.victims.name

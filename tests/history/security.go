@@ -47,6 +47,9 @@ func secure(target *site.Site, p *Plan) (s *security, err error) {
 			"tls_cert_file": certFile, "tls_key_file": keyFile, "admin_tls": true,
 			"auth_file": authFile, "admin_auth": true,
 		})
+		if p.leafOnly {
+			n.Config["tls_ca_file"] = s.certificates.ca.File
+		}
 		if p.nodes > 1 {
 			n.Config["peer_tls"], n.Config["peer_secret_file"] = true, secretFile
 		}

@@ -33,6 +33,11 @@ const (
 	rocketSends event = "RocketMQ sends"
 	rocketJobs  event = "RocketMQ jobs"
 
+	straddled    event = "jobs across a transfer"
+	declined     event = "publishes declined"
+	shareJobs    event = "jobs of share workers"
+	assignedJobs event = "jobs in the consumer protocol"
+
 	leaderDelayed   event = "flushes delayed on a leader"
 	followerDelayed event = "flushes delayed on a follower"
 	leaderHeld      event = "disk requests hung on a leader"
@@ -71,6 +76,7 @@ func newTally(p *Plan, rec *recorder) tally {
 		confirmed, endsTransaction := m.Outcome == check.Confirmed, m.Transaction == m.ID()
 		t.count(kafkaCommitted, endsTransaction && confirmed && m.Decision == check.Commit)
 		t.count(kafkaAborted, endsTransaction && confirmed && m.Decision == check.Abort)
+		t.count(declined, m.Outcome == check.Declined)
 		t.count(kafkaInDoubt, endsTransaction && !confirmed)
 		t.count(rocketSends, confirmed && strings.HasSuffix(m.Producer.Name, rocketProducer.name))
 		published := confirmed && (m.Decision == check.NoTransaction || m.Decision == check.Commit)
@@ -79,6 +85,8 @@ func newTally(p *Plan, rec *recorder) tally {
 	for _, j := range h.Jobs {
 		g := p.groups[slices.IndexFunc(p.groups, func(g *groupPlan) bool { return g.name == j.Group })]
 		t.count(ackedInTransaction, g.commitsInTransactions() && j.Acknowledged != 0)
+		t.count(shareJobs, strings.HasSuffix(j.Worker, shareWorker.name))
+		t.count(assignedJobs, g.assignsOnServer())
 		t.count(wideJobs, g.runsWide())
 		t.count(survivorJobs, g == p.survivors)
 		t.count(keyedJobs, g.byKey && j.Key != "")

@@ -28,6 +28,8 @@ type producerPlan struct {
 	// A producer's first batches are special. One that oversizes begins with a refusal, and one that hesitates begins
 	// in the middle of the first fault.
 	oversizes, hesitates bool
+	// quota is its user's publish_bytes_per_second, if any.
+	quota int
 }
 
 // burst are messages that are sent at once.

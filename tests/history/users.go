@@ -20,6 +20,7 @@ type user struct {
 	Consume []string `json:"consume,omitzero"`
 	Admin   []string `json:"admin,omitzero"`
 	Groups  []string `json:"groups,omitzero"`
+	Quota   int      `json:"publish_bytes_per_second,omitzero"`
 }
 
 // users gives everyone only the grants that the manual requires for their job.
@@ -30,7 +31,7 @@ func (p *Plan) users() []*user {
 		{Name: auditorUser, Admin: all, Publish: []string{topic}, Consume: []string{topic, "$dlq.*"}},
 	}
 	for _, producer := range p.producers {
-		u := &user{Name: producer.name, Publish: theTopic, Groups: []string{}}
+		u := &user{Name: producer.name, Publish: theTopic, Groups: []string{}, Quota: producer.quota}
 		if producer.driver.has(transactions) {
 			u.Groups = []string{checkersName}
 		} else if producer.usesKafkaTransactions() {

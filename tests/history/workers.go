@@ -35,6 +35,8 @@ type workers struct {
 	hogged *check.Position
 	// repaired handlers succeed with every message.
 	repaired bool
+	// straddle, if set, takes the next job with its key.
+	straddle *straddle
 }
 
 func newWorkers(p *Plan, g *groupPlan, ss *sessions) *workers {
@@ -170,6 +172,7 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 	}
 	j := &check.Job{Group: w.name, Worker: s.name, WorkerStarted: s.started, Started: w.rec.now()}
 	j.Content = check.Content{Key: present(fields[5]), Header: present(fields[6]), Value: present(fields[7])}
+	j.Resumes = !s.driver.has(dropsLeases)
 	if j.At, err = parsePosition(fields[2], fields[3]); err != nil {
 		return err
 	}
@@ -183,6 +186,7 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 
 // handle is the handler. Its result is recorded first, so that the broker's reaction comes later in the history.
 func (w *workers) handle(s *session, token string, j *check.Job) {
+	w.awaitTransfer(j)
 	result := w.work(s, j.ID(), j.At)
 	if result == check.Rejected && w.kind != checkerGroup && !s.driver.has(rejects) {
 		result = check.Errored

@@ -148,7 +148,7 @@ func (c *checker) origin(content Content, where string) *Message {
 
 // publishable reports whether m may appear in the log.
 func (m *Message) publishable() bool {
-	return !m.Oversized && (m.Decision == NoTransaction || m.Decision == Commit)
+	return !m.Oversized && m.Outcome != Declined && (m.Decision == NoTransaction || m.Decision == Commit)
 }
 
 func (m *Message) String() string { return fmt.Sprintf("%s of %s", m.ID(), m.Producer.Name) }

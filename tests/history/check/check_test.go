@@ -269,6 +269,7 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"the fault was too late", Blameless, []edit{expired, fault(21*s, 22*s, "", 3)}},
 		{"the fault hit another group", Blameless, []edit{expired, fault(s, 22*s, "x", 3)}},
 		{"one fault uses three attempts", Blameless, []edit{expired, fault(s, 22*s, "", 1)}},
+		{"a plain group gives up a bystander", Blameless, []edit{deadLettered("connection"), crash("m1")}},
 		{"a work queue gives up a bystander", Blameless, []edit{shared, deadLettered("connection"), crash("m1")}},
 		{"attempts are used without a failure", Blameless, []edit{func(h *History) { h.Jobs[2].Attempt = 3 }}},
 		{"a slow checker's commits are ignored", Blameless, []edit{decided(Commit), abandoned, givenUp(Succeeded)}},
@@ -325,7 +326,6 @@ func TestCheck_AcceptsWhatIsAllowed(t *testing.T) {
 		"one lease expires unnoticed":               {deadLettered("nack", Errored, Errored)},
 		"a frozen worker's leases expire":           {deadLettered("expired", Succeeded), during(2, "")},
 		"a job kills its worker":                    {shared, deadLettered("connection", Crashed), during(3, "m3")},
-		"a plain group gives up a bystander":        {deadLettered("connection"), during(3, "m1")},
 		"an aborted message stays away":             {decided(Abort), unstored, unhandled},
 		"an undecided transaction is dead-lettered": {decided(Undecided), abandoned, givenUp(Errored)},
 	} {

@@ -33,13 +33,15 @@ func (g *groupChecker) mayHaveExpired(m *Message, at Position, until Time) bool 
 	})
 }
 
-// disturbances returns those that hit the group and the partition after m was due, and began before until.
+// hits reports whether d hit the group and the partition after m was due, and began before until.
+func (g *groupChecker) hits(d Disturbance, m *Message, partition int, until Time) bool {
+	return (d.Group == "" || d.Group == g.Name) && d.From <= until && d.To >= g.due(m) &&
+		(g.hosts(d.ReplicaGroup, partition) || d.ReplicaGroup == g.Gateway)
+}
+
+// disturbances returns those that hit m and can cost an attempt.
 func (g *groupChecker) disturbances(m *Message, partition int, until Time) []Disturbance {
-	since := g.due(m)
-	return filter(g.Disturbances, func(d Disturbance) bool {
-		return d.Attempts > 0 && (d.Group == "" || d.Group == g.Name) && d.From <= until && d.To >= since &&
-			(g.hosts(d.ReplicaGroup, partition) || d.ReplicaGroup == g.Gateway)
-	})
+	return filter(g.Disturbances, func(d Disturbance) bool { return d.Attempts > 0 && g.hits(d, m, partition, until) })
 }
 
 // chargeable returns how many attempts disturbances can have cost the message at a position.

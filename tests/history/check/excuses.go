@@ -29,6 +29,7 @@ const (
 	sharedRefusal   Excuse = "shared refusal"
 	renumbered      Excuse = "renumbered"
 	rehashed        Excuse = "key moved"
+	rerouted        Excuse = "rerouted"
 	undecided       Excuse = "transaction given up"
 
 	knownGap        Excuse = "gap of a known message"
@@ -41,6 +42,8 @@ const (
 	removedUnread Excuse = "removed unread"
 	staleDelivery Excuse = "stale delivery"
 	notYetOrdered Excuse = "not yet ordered"
+	leaseEnded    Excuse = "lease ended"
+	notResumed    Excuse = "lease not resumed"
 
 	faultAttempt       Excuse = "attempt lost in a fault"
 	unexplainedAttempt Excuse = "unexplained attempt"

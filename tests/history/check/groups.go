@@ -49,6 +49,8 @@ func (c *checker) checkGroup(group *Group) {
 		}
 	}
 	g.checkOrder()
+	g.checkStepsBack()
+	g.checkRedriveOrder(letters)
 }
 
 // jobsAt returns the group's jobs for m at a position, which need not be exact. Checks have no position.
@@ -69,7 +71,7 @@ func (g *groupChecker) checkDelivery(j *Job, m *Message) {
 	}
 	switch e, stored := g.entries[j.At]; {
 	case !m.publishable():
-		g.report(Phantom, "%s got %s, which was oversized or never committed", j.Worker, m)
+		g.report(Phantom, "%s got %s, which was refused or never committed", j.Worker, m)
 	case e.ID() == m.ID():
 		if e.RedrivenTo != "" && e.RedrivenTo != g.Name && !g.ByOffset &&
 			!g.excuse(restoredDelivery, g.deliveryUndone(j, m)) {

@@ -101,17 +101,25 @@ type Producer struct {
 	FailsWhenForgotten bool
 	// TransactionalID is shared by the lives of a producer of Kafka transactions, which has one open at a time.
 	TransactionalID string
+	// Reroutes sends a message without a key to any partition again, if only a part of its request was admitted.
+	Reroutes bool
+	// Started is when its process was launched.
+	Started Time
+	// AsksFollowers may learn the partition count from a node that lags.
+	AsksFollowers bool
 }
 
 // Outcome is what a producer was told.
 type Outcome string
 
-// The outcomes. Only Confirmed says whether the message is stored.
+// The outcomes. Only Confirmed and Declined say whether the message is stored.
 const (
 	Unknown   Outcome = ""
 	Confirmed Outcome = "confirmed"
 	Refused   Outcome = "refused" // as too large
 	Failed    Outcome = "failed"
+	// Declined is a refusal for a quota or a full disk, which promises that the message is not stored.
+	Declined Outcome = "declined"
 	// Leaderless is a failure that the library does not retry because it found no leader.
 	Leaderless Outcome = "leaderless"
 )
@@ -184,6 +192,8 @@ type Job struct {
 	// Attempt is the broker's count, from 1, or 0 if there is none.
 	Attempt int
 	Result  Result
+	// Resumes is set if the worker keeps its leases through a planned transfer.
+	Resumes bool
 	// Acknowledged is when the worker reported that the broker had confirmed its acknowledgement.
 	WorkerStarted, Started, Ended, Acknowledged Time
 }
@@ -220,6 +230,8 @@ type Disturbance struct {
 	Attempts int
 	// Culprit is the id of the message that killed its worker, if that is what happened.
 	Culprit string
+	// Planned marks a transfer of leadership, and RoleChange what a probe saw of a transfer or an election.
+	Planned, RoleChange bool
 }
 
 // Rollback is a restore that discarded what happened after a backup began, until the restored brokers served.

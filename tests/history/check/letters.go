@@ -64,7 +64,7 @@ func (g *groupChecker) checkSoleEnd(m *Message, at Position) {
 			g.report(Duplicate, "%s is both published and dead-lettered as undecided", m)
 		}
 	case !m.publishable():
-		g.report(Phantom, "%s has a dead letter for %s, which was oversized or never committed", g.Name, m)
+		g.report(Phantom, "%s has a dead letter for %s, which was refused or never committed", g.Name, m)
 	case places == 0 && len(known) > 0 && g.promisedOnce(m) && !ofCopy:
 		g.report(Misplaced, "%s gave up %s at sequence %d, but it was stored at %v", g.Name, m, at.Sequence, known)
 	case places <= 1 && slices.ContainsFunc(g.jobsAt(m, at), g.durable):
@@ -90,14 +90,14 @@ func (g *groupChecker) excuseAttempts(n, faults int, m *Message, at Position, un
 		g.excuse(unexplainedAttempt, n <= faults+unexplainedAttempts && g.mayHaveExpired(m, at, until))
 }
 
-// checkBystander requires more to have happened to m than the crashes of other jobs. A work queue runs a suspect alone
+// checkBystander requires more to have happened to m than the crashes of other jobs. A group runs a suspect alone
 // before it gives it up, but cannot keep the messages of another replica group away.
 func (g *groupChecker) checkBystander(m *Message, at Position, until Time) {
 	elsewhere := func(j *Job) bool {
 		home, known := g.Homes[at.Partition]
 		return g.Spread && (!known || home != g.Homes[j.At.Partition])
 	}
-	exposed := !g.Shared
+	exposed := false
 	for _, d := range g.disturbances(m, at.Partition, until) {
 		if d.Culprit == "" || d.Culprit == m.ID() {
 			return

@@ -16,7 +16,7 @@ func (c *checker) checkLog() {
 		}
 		last[p] = e.At.Sequence
 		if m := c.origin(e.Content, "the log at "+e.At.String()); m != nil && !m.publishable() {
-			c.report(Phantom, "%s is stored at %s, but it was oversized or never committed", m, e.At)
+			c.report(Phantom, "%s is stored at %s, but it was refused or never committed", m, e.At)
 		}
 	}
 }

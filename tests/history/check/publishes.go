@@ -152,13 +152,14 @@ func (c *checker) forgottenInDoubt(m *Message) bool {
 }
 
 // checkProducerOrder requires a producer's confirmed messages to be in order within each partition, and those with the
-// same key to be in one partition for each partition count.
+// same key to be in one partition for each partition count that it can have used.
 func (c *checker) checkProducerOrder() {
 	type stream struct {
 		producer *Producer
 		lane
 	}
 	previous, homes := map[stream]Position{}, map[stream][]int{}
+	keyless := map[stream][]*Message{} // of producers that reroute them
 	for _, m := range c.Messages {
 		places := c.positions.of[m.ID()]
 		if !m.Producer.Ordered || m.Outcome != Confirmed || len(places) != 1 {
@@ -172,12 +173,30 @@ func (c *checker) checkProducerOrder() {
 		if before := previous[partition]; before.Sequence > at.Sequence {
 			c.report(Reordered, "%s is at %s, but the earlier %s is at %s", m, at, c.positions.owner[before], before)
 		}
-		previous[partition] = at
-		if known := homes[key]; m.Key != "" && !slices.Contains(known, at.Partition) {
-			if len(known) > 0 && !c.excuse(rehashed, len(known) <= c.growthsBefore(m.Answered)) {
+		c.checkRerouted(m, keyless[partition])
+		if m.Key == "" && m.Producer.Reroutes && len(c.Removed) > 1 {
+			keyless[partition] = append(keyless[partition], m)
+		} else {
+			previous[partition] = at
+		}
+		known := homes[key]
+		if i := slices.Index(known, at.Partition); m.Key != "" && (i < 0 || i < len(known)-1) {
+			moves := i < 0 && len(known) <= c.growthsDuring(m.Producer, m.Answered)
+			if len(known) > 0 && !c.excuse(rehashed, moves || i >= 0 && m.Producer.AsksFollowers) {
 				c.report(Reordered, "%s is at %s, but its key was in the partitions %v", m, at, known)
 			}
-			homes[key] = append(known, at.Partition)
+			homes[key] = append(slices.DeleteFunc(known, func(p int) bool { return p == at.Partition }), at.Partition)
+		}
+	}
+}
+
+// checkRerouted lets m overtake an earlier message without a key only if both were in flight together.
+func (c *checker) checkRerouted(m *Message, earlier []*Message) {
+	at := c.positions.of[m.ID()][0]
+	for _, o := range earlier {
+		before := c.positions.of[o.ID()][0]
+		if before.Sequence > at.Sequence && !c.excuse(rerouted, m.Sent < o.Answered) {
+			c.report(Reordered, "%s is at %s, but the earlier %s is at %s", m, at, o.ID(), before)
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 // outcome is unknown.
 type RedriveRequest struct {
 	Group string
+	// Partial is set if it selects only the oldest dead letters of one key.
+	Partial bool
 	// Ended is when the command exited, with or without success.
 	Sent, Told, Ended Time
 }
@@ -104,7 +106,7 @@ func (g *groupChecker) redrivenCopies(m *Message) []Position {
 func (g *groupChecker) checkRedriven(m *Message, l Letter, copies []Position) {
 	partition := g.source(m, l).Partition
 	found := func(r RedriveRequest) bool {
-		return r.Group == g.Name && l.Seen != 0 && l.Seen <= r.Sent && g.lasts(partition, r.Sent, r.Told)
+		return r.Group == g.Name && !r.Partial && l.Seen != 0 && l.Seen <= r.Sent && g.lasts(partition, r.Sent, r.Told)
 	}
 	later := func(at Position) bool { return at.Sequence > l.Sequence }
 	ran := func(j *Job) bool { return later(j.At) && g.ofCopy[j] && (g.Compacted || g.removable(m, j.At)) }

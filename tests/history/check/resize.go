@@ -77,7 +77,9 @@ func (p Purge) covers(at Position) bool {
 	return at.Partition == p.Before.Partition && at.Sequence < p.Before.Sequence
 }
 
-// growthsBefore counts the requests for more partitions that were sent before t.
-func (c *checker) growthsBefore(t Time) int {
-	return len(filter(c.Growths, func(g Growth) bool { return g.Sent < t }))
+// growthsDuring counts the requests for more partitions that a producer can have noticed between its start and t.
+func (c *checker) growthsDuring(p *Producer, t Time) int {
+	return len(filter(c.Growths, func(g Growth) bool {
+		return g.Sent < t && (g.Told == 0 || g.Told > p.Started || p.AsksFollowers)
+	}))
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -40,6 +41,9 @@ func headerOf(headers []jsonHeader) string {
 	}
 	return ""
 }
+
+// errDeclined marks the responses that say that nothing was stored.
+var errDeclined = errors.New("declined")
 
 // api posts to one node, and turns to the next after a failure.
 type api struct {
@@ -92,6 +96,9 @@ func (a *api) post(path string, request, response any) (err error) {
 	if body, err = io.ReadAll(resp.Body); err != nil {
 		return err
 	}
+	if resp.StatusCode == http.StatusTooManyRequests || resp.StatusCode == http.StatusInsufficientStorage {
+		return fmt.Errorf("%s: %w: %s", url, errDeclined, body)
+	}
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s: %s", url, resp.Status, body)
 	}
@@ -115,7 +122,9 @@ func produceHTTP(s *session) error {
 			return fmt.Errorf("got %d positions for %d messages", len(response.Messages), len(batch))
 		}
 		for i, m := range batch {
-			if err != nil {
+			if errors.Is(err, errDeclined) {
+				s.fail("declined", m.id, err)
+			} else if err != nil {
 				s.fail("failed", m.id, err)
 			} else {
 				s.say("ok", m.id, response.Messages[i].Partition, response.Messages[i].Sequence)

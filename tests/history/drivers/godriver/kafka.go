@@ -14,6 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
+// groupProtocols has the values of the option protocol.
+var groupProtocols = map[string][]kgo.Opt{}
+
 // kafkaClient has shorter pauses and timeouts than the defaults, so that it reacts within a fault.
 func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	if age, err := time.ParseDuration(s.options["metadata_ms"] + "ms"); err == nil {
@@ -22,6 +25,7 @@ func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	if s.options["transaction_version"] == "1" {
 		opts = append(opts, kgo.MaxVersions(kversion.V3_9_0()))
 	}
+	opts = append(opts, groupProtocols[s.options["protocol"]]...)
 	if s.login.tls != nil {
 		opts = append(opts, kgo.DialTLSConfig(s.login.tls))
 	}
@@ -90,6 +94,16 @@ func produceKafka(s *session) error {
 	return nil
 }
 
+func kafkaJob(r *kgo.Record, attempt int) job {
+	j := job{int(r.Partition), int(r.Offset + 1), attempt, string(r.Key), "", string(r.Value)}
+	for _, h := range r.Headers {
+		if h.Key == headerName {
+			j.Header = string(h.Value)
+		}
+	}
+	return j
+}
+
 func consumeKafka(s *session) error {
 	balancers := map[string]kgo.GroupBalancer{
 		"range": kgo.RangeBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer(),
@@ -116,13 +130,7 @@ func consumeKafka(s *session) error {
 		fetches.EachError(func(_ string, _ int32, err error) { log.Print(err) })
 		var tokens []int
 		for _, r := range fetches.Records() {
-			j := job{int(r.Partition), int(r.Offset + 1), 0, string(r.Key), "", string(r.Value)}
-			for _, h := range r.Headers {
-				if h.Key == headerName {
-					j.Header = string(h.Value)
-				}
-			}
-			token, _ := s.handle(j)
+			token, _ := s.handle(kafkaJob(r, 0))
 			tokens = append(tokens, token)
 		}
 		if err := commit(context.Background(), fetches.Records()...); err != nil {

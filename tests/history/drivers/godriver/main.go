@@ -2,7 +2,7 @@
 // the RocketMQ listener. docs/internals/history-test.md describes its line protocol.
 //
 // It is also built against earlier commits, so it may use only what package client has had since 9e03f8e. The
-// exceptions are batches.go and rocketmq.go, which are then left out.
+// exceptions are batches.go, kafkagroups.go and rocketmq.go, which are then left out.
 package main
 
 import (

@@ -97,14 +97,21 @@ func produceRocketMQ(s *session) error {
 		}
 		for i, m := range batch {
 			if err != nil {
-				s.fail("failed", m.id, err)
+				s.fail(rocketOutcome(r.GetStatus()), m.id, err)
 			} else if e := r.Entries[i]; e.Status.Code != pb.Code_OK {
-				s.fail("failed", m.id, errors.New(e.Status.String()))
+				s.fail(rocketOutcome(e.Status), m.id, errors.New(e.Status.String()))
 			} else {
 				s.say("ok", m.id, -1, e.Offset+1)
 			}
 		}
 	}
+}
+
+func rocketOutcome(failure *pb.Status) string {
+	if failure.GetCode() == pb.Code_TOO_MANY_REQUESTS {
+		return "declined"
+	}
+	return "failed"
 }
 
 func (c *rocketClient) message(m *message) *pb.Message {

@@ -65,9 +65,7 @@ func (t *trial) soleJobs(g *check.Group) (jobs []*check.Job) {
 
 // inLine returns those of the jobs that stay intact, and that no later message can overtake.
 func (t *trial) inLine(g *check.Group, jobs []*check.Job) []*check.Job {
-	byKey := g.Shared && slices.ContainsFunc(t.Changes, func(c check.Change) bool {
-		return c.Group == g.Name && c.Name == check.Ordered && c.Value == "true"
-	})
+	byKey := t.byKey(g)
 	return slices.DeleteFunc(slices.Clone(jobs), func(j *check.Job) bool {
 		return t.victims[j.ID()] || t.messages[j.ID()].Delay > 0 || byKey && j.Key != ""
 	})

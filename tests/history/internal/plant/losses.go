@@ -104,3 +104,17 @@ func (t *trial) stored() map[string]bool {
 	}
 	return ids
 }
+
+// decline tells the producers of stored messages that those were refused.
+func (t *trial) decline() (faults []fault) {
+	stored := t.stored()
+	t.Messages = slices.Clone(t.Messages)
+	for i, m := range t.Messages {
+		if t.victims[m.ID()] && stored[m.ID()] {
+			declined := *m
+			declined.Outcome, t.Messages[i] = check.Declined, &declined
+			faults = append(faults, fault{rule: check.Phantom, words: m.String()})
+		}
+	}
+	return faults
+}

@@ -39,6 +39,10 @@ var kinds = []struct {
 	{"lost on a follower", (*trial).loseOnFollowers},
 	{"skipped", (*trial).skip},
 	{"dead-lettered", (*trial).deadLetter},
+	{"declined", (*trial).decline},
+	{"stepped back", (*trial).stepBack},
+	{"redriven backwards", (*trial).reverseLetters},
+	{"old partition count", (*trial).growEarlier},
 }
 
 // Count is the result for one kind of fault. Required are those that nothing can explain, and Reported those of them

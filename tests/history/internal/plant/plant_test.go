@@ -59,6 +59,8 @@ func TestRun_TheCheckerReportsEveryKind(t *testing.T) {
 		{"lost on a follower", 24, 24, 24},
 		{"skipped", 30, 24, 24},
 		{"dead-lettered", 30, 28, 28},
+		{"declined", 24, 24, 24},
+		{Kind: "stepped back"}, {Kind: "redriven backwards"}, {Kind: "old partition count"}, // these need keys
 	}
 	if len(missed) > 0 || !slices.Equal(counts, want) {
 		t.Errorf("got %v, want %v; missed: %v", counts, want, missed)
