@@ -72,7 +72,7 @@ func TestClusterInit_RefusesBadInputBeforeItWrites(t *testing.T) {
 	for flags, want := range map[string]string{
 		"--hosts a,b":                     "must name 3 hosts",
 		"--hosts a,b,A.":                  "names a twice",
-		"--hosts a,,c":                    `has ""`,
+		"--hosts a,,c":                    "an empty element",
 		"--hosts a,b,c:7188":              "without a scheme or port",
 		"--hosts a,b,../c":                `has "../c"`,
 		"--hosts a,b,0.0.0.0":             `has "0.0.0.0"`,
