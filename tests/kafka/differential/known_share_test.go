@@ -12,6 +12,14 @@ func init() { known = append(known, knownOfShareGroups...) }
 
 var knownOfShareGroups = []knownDifference{
 	{
+		what: "ApiVersions: `share.version`", kafka: "2", ours: "1",
+		reason: "Share consumers work with either. Dead letters go to `$dlq.<group>`, not to a configured topic.",
+		patterns: []pattern{{
+			api: "ApiVersions", field: `(Supported|Finalized)Features\[share.version\].M(in|ax)Version(Level)?`,
+			kafka: "2", ours: "1",
+		}},
+	},
+	{
 		what:   "ShareGroupHeartbeat, ShareGroupDescribe",
 		kafka:  "stored epochs; a heartbeat every 5 s",
 		ours:   "epochs that restart when the group is empty or the leader changes; a heartbeat every second",
