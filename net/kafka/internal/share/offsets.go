@@ -68,9 +68,10 @@ func (co *Coordinator) offsetsOf(c *api.Call, group string, asked []askedOffsets
 func describeTopic(c *api.Call, group string, a askedOffsets, parts []coord.GroupPartitionStats) describedOffsets {
 	out := describedOffsets{Topic: a.Topic}
 	topic, r := topicFor(c, access.DescribeGroup, a.Topic, group)
-	if r.code == 0 {
+	switch r.code {
+	case 0:
 		out.TopicID = topicID(c, topic)
-	} else if r.code == api.ErrUnknownTopicOrPartition {
+	case api.ErrUnknownTopicOrPartition:
 		r = refusal{} // it has no offsets
 	}
 	for _, index := range a.Partitions {
