@@ -2,12 +2,12 @@ package cli
 
 import "testing"
 
-func TestCLI_SaysHowToResetAndDeleteAKafkaGroup(t *testing.T) {
+func TestCLI_SaysWhatToDoAboutAnUnknownGroup(t *testing.T) {
 	t.Parallel()
 	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	for _, to := range []string{"earliest", "1"} {
-		wantError(t, d, 4, "kafka-consumer-groups.sh --reset-offsets", "groups", "reset", "g", "--topic", "t", "--to", to)
+		wantError(t, d, 4, "mortarmq groups list", "groups", "reset", "g", "--topic", "t", "--to", to)
 	}
-	wantOutput(t, wantNote(t, d, "kafka-consumer-groups.sh --delete", "groups", "delete", "g", "--topic", "t"), "not_found\n")
+	wantOutput(t, wantNote(t, d, "add --kafka", "groups", "delete", "g", "--topic", "t"), "not_found\n")
 }

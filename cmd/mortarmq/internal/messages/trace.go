@@ -64,7 +64,7 @@ sequence of a message. A broadcast group has a line for each member.
   compacted        a later message with its key replaced it before the group reached it
   aborted          its Kafka transaction was aborted
 
-For a waiting message, the detail says why its group is not moving in that partition. It names a stuck key
+For a waiting message, a note says why its group is not moving in that partition. It names a stuck key
 if you may consume the topic.
 
 Columns: group, state, detail. The detail is for people; --json has its parts as fields.`,
@@ -119,8 +119,11 @@ func printTrace(inv *invocation.Invocation, t *client.MessageTrace, stalls []*St
 	var rows []traceRow
 	for i := range t.Groups {
 		g := &t.Groups[i]
+		if stalls[i] != nil && !g.Paused {
+			inv.Note("group %q is not moving: %s", g.Group, stalls[i])
+		}
 		rows = append(rows, traceRow{
-			Group: g.Group, State: g.State.String(), Detail: traceDetail(g, stalls[i]), Stall: stalls[i],
+			Group: g.Group, State: g.State.String(), Detail: traceDetail(g), Stall: stalls[i],
 			Member: g.Member, Addr: g.Addr,
 			Failures: g.Failures, LastFailure: g.LastFailure, At: msgjson.Time(g.At), DeadLetter: g.DeadLetter,
 			Paused: g.Paused, Excluded: g.Excluded, Inferred: g.Inferred,
@@ -136,7 +139,7 @@ var traceTimes = map[client.TraceState]string{
 	protocol.TraceDeadLettered: "written at",
 }
 
-func traceDetail(g *client.GroupTrace, why *Stall) string {
+func traceDetail(g *client.GroupTrace) string {
 	var parts []string
 	add := func(applies bool, format string, args ...any) {
 		if applies {
@@ -153,7 +156,6 @@ func traceDetail(g *client.GroupTrace, why *Stall) string {
 	add(g.Behind, "an earlier message of its key is unfinished")
 	add(g.ForOthers, "it was redriven for another group only")
 	add(g.TooOld && g.State != protocol.TraceAcknowledged, "it is now beyond the group's maximum age")
-	add(why != nil && !g.Paused, "not moving: %s", why)
 	add(g.Redriven, "redriven")
 	add(g.Error != "", "error: %q", g.Error)
 	return cmp.Or(strings.Join(parts, ", "), "-")
