@@ -19,7 +19,10 @@ import (
 var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/rocketmq-python.md"}
 
 // needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
-var needKafkaTools = []string{"docs/guides/from-kafka.md", "docs/guides/kafka-transactions.md"}
+var needKafkaTools = []string{
+	"docs/guides/from-kafka.md", "docs/guides/kafka-transactions.md",
+	"docs/guides/kafka-consumer-protocol.md", "docs/guides/kafka-share-groups.md",
+}
 
 func TestMain(m *testing.M) {
 	if os.Getenv("BROKER_FLAG") != "" { // a child of the mortartest tests, which is given its broker
