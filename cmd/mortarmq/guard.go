@@ -16,7 +16,7 @@ var guard = cli.Guard{
 		"topics list", "trace", "tx list", "version",
 	},
 	LastWins: []string{
-		"bench", "cluster dev", "groups create", "groups set", "groups update", "pub", "sub", "topics create",
+		"restore", "bench", "cluster dev", "groups create", "groups set", "groups update", "pub", "sub", "topics create",
 		"topics set", "topics update", "tx prepare",
 	},
 	OwnEmpty: []string{
