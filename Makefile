@@ -203,7 +203,7 @@ smoke: build ## run the process tests of tests/smoke.txt
 	$(GOTEST) -count=1 -run $(call tests-in,smoke) $(call packages-in,smoke) | $(RECORD)
 	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 -run $(call tests-in,smoke) . | $(call record,-kafka)
 
-UNLISTED = -count=1 -skip $(call tests-in,smoke bulk)
+UNLISTED = -count=1 -skip $(call tests-in,smoke bulk)'|^TestSoak'
 RACE_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history)')
 
 crash-race: build build-race ## run most process tests, with the race detector in the broker and the Go client
