@@ -67,15 +67,20 @@ func TestEngine_TopicSizesMatchTheirFiles(t *testing.T) {
 	}
 	fill := func(topic string, partitions uint16, count, size int) {
 		id := p.declare(topic, partitions).TopicID
+		var sent []uint64
 		for i := range count {
 			m := protocol.Pub{TopicID: id, Partition: uint16(i) % partitions, Key: fmt.Append(nil, i)}
 			m.Value = make([]byte, size)
-			if req := p.send(m); i%500 == 499 {
-				flush(p.in)
+			if sent = append(sent, p.send(m)); len(sent) < 500 {
+				continue
+			}
+			flush(p.in)
+			for _, req := range sent[len(sent)-int(partitions):] { // each partition's last: shards commit independently
 				if _, err := p.result(req); err != nil {
 					t.Fatal(err)
 				}
 			}
+			sent = sent[:0]
 		}
 	}
 	matches := func(when string, counts map[string]uint64) {
