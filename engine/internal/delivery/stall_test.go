@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -77,4 +78,104 @@ func TestStall_APausedGroupCountsAllItsPartitions(t *testing.T) {
 	if s := r.wantStall(stat.StallPaused, 5); s.Partitions != 2 {
 		t.Errorf("got %+v", s)
 	}
+}
+
+// wantLastingStall is wantStall for a reason that shows only after stallAfter.
+func (r *rig) wantLastingStall(reason stat.StallReason, messages uint64) stat.Stall {
+	r.t.Helper()
+	r.wantStall("", 0)
+	r.pass(stallAfter)
+	return r.wantStall(reason, messages)
+}
+
+type withholdingHost struct{ *rig }
+
+func (withholdingHost) Withholds(*metadata.Group) bool { return true }
+
+func TestStall_AWithheldGroupIsUnconfirmed(t *testing.T) {
+	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true})
+	r.s.cfg.Host = withholdingHost{r}
+	r.s.GroupConfigured(jobsGroup)
+	w := r.workers(1, 1)[0]
+	r.publishN(0, 1, 1)
+	w.want(0)
+	r.wantStall(stat.StallUnconfirmed, 1)
+
+	r.s.cfg.Host = r
+	r.s.GroupConfigured(jobsGroup)
+	r.turn()
+	w.want(1)
+	r.wantStall("", 0)
+}
+
+func TestStall_AGroupIsReadOnlyWithoutAQuorum(t *testing.T) {
+	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true})
+	r.workers(1, 1)
+	r.publishN(0, 2, 1)
+	r.freeze("no quorum")
+	r.wantStall(stat.StallReadOnly, 2)
+	r.freeze("")
+	r.wantStall("", 0)
+}
+
+func TestStall_APartitionIsUnreadableUntilAReadSucceeds(t *testing.T) {
+	for members := range 2 {
+		r := newJobsRig(t, 2, metadata.GroupSettings{Shared: members > 0})
+		r.publishN(1, 2, 1)
+		r.restart()
+		r.store.err = errors.New("input/output error")
+		w := r.members(members, 16)[0]
+		r.reads()
+		if s := r.wantStall(stat.StallUnreadable, 2); s.Partition != 1 {
+			t.Errorf("got %+v", s)
+		}
+		r.store.err = nil
+		r.settle(2 * time.Second)
+		w.finish(w.want(2)[0])
+		r.wantStall("", 0)
+	}
+}
+
+func TestStall_APartitionIsRebalancingUntilItHasANewOwner(t *testing.T) {
+	r := newJobsRig(t, 2, metadata.GroupSettings{})
+	w := r.members(0, 1)[0]
+	r.publishN(1, 2, 1)
+	epoch := w.want(1)[0].OwnershipEpoch
+	r.s.Drain(jobsGroup, rigMember, 1, epoch)
+	r.wantLastingStall(stat.StallRebalancing, 2)
+	r.s.Disown(jobsGroup, rigMember, 1, epoch, true)
+	r.wantStall(stat.StallRebalancing, 2)
+	r.s.Own(w.sub, 1, epoch+1)
+	r.wantStall(stat.StallNoCredit, 2)
+}
+
+func TestStall_ADelayCountsOnlyIfItHoldsBackOthers(t *testing.T) {
+	r := newJobsRig(t, 2, metadata.GroupSettings{Ordered: true})
+	r.members(0, 16)
+	r.publishDelayed(0, "later", time.Minute)
+	r.commit()
+	r.wantLastingStall("", 0)
+	r.publishN(0, 2, 1)
+	if s := r.wantLastingStall(stat.StallDelayed, 2); s.Sequence != 1 {
+		t.Errorf("got %+v", s)
+	}
+}
+
+func TestStall_ADeadLetterThatCannotBeStored(t *testing.T) {
+	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true})
+	r.journal.refuse = "the disk is full"
+	w := r.workers(1, 16)[0]
+	r.publishN(0, 1, 1)
+	w.nack(new(w.wantAttempt(1)), protocol.NackReject)
+	r.settle(0)
+	r.wantLastingStall(stat.StallDeadLetters, 1)
+}
+
+func TestStall_TooManyOpenMessages(t *testing.T) {
+	r := newJobsRig(t, 2, metadata.GroupSettings{Shared: true})
+	r.s.groups[jobsGroup].opts.MaxOpen = 2
+	w := r.workers(1, 16)[0]
+	r.publishN(0, 3, 1)
+	w.want(2)
+	r.wantLastingStall(stat.StallOpenLimit, 3)
 }
