@@ -72,3 +72,14 @@ func TestSerialPercent_CountsTheCoordinatorsLoop(t *testing.T) {
 		t.Errorf("got %v%%, want 30%%", got)
 	}
 }
+
+// measuredGoals has those of the goals that were measured.
+func measuredGoals(list []*group, goals []goal) sheet {
+	s := sheet{columns: goalColumns}
+	for _, g := range goals {
+		if v, ok := g.spread(list); ok {
+			s.rows = append(s.rows, g.row(v))
+		}
+	}
+	return s
+}

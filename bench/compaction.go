@@ -29,6 +29,8 @@ const (
 
 	diskRatioKey    = "disk_over_allowance"
 	probeRatioKey   = "p99_during_over_before"
+	probeDuringKey  = "p99_during_ms"
+	probeBeforeKey  = "p99_before_ms"
 	compactionKey   = "compaction_s"
 	diskBytesKey    = "disk_mb"
 	uncompactedName = "mortarmq_topic_uncompacted_bytes"
@@ -130,8 +132,10 @@ func probeCompaction(ctx context.Context, m *mortardServer, t *goTopic, quiet ti
 			if during.TotalCount() == 0 {
 				return map[string]float64{compactionKey: seconds}, nil // it was too short to measure
 			}
-			ratio := quantiles(during).P99 / quantiles(before).P99
-			return map[string]float64{compactionKey: seconds, probeRatioKey: ratio}, nil
+			with, without := quantiles(during).P99/1000, quantiles(before).P99/1000
+			return map[string]float64{
+				compactionKey: seconds, probeDuringKey: with, probeBeforeKey: without, probeRatioKey: with / without,
+			}, nil
 		}
 		if now()-began > int64(10*time.Minute) {
 			return nil, errors.New("the topic was not compacted within ten minutes")

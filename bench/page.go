@@ -32,7 +32,7 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 	whole := wholePages.Lookup(name + ".tmpl")
 	if whole == nil && name != "README.md" {
 		return replaceSections(path, pageSection{"machine", machineSection(env)},
-			pageSection{"features", measuredGoals(list, featureGoals()).withoutVerdicts().markdown()})
+			pageSection{"features", featureSheet(list).markdown()})
 	}
 	c := &comparison{env: env, list: list}
 	needed := largeRow
@@ -117,24 +117,4 @@ func (s sheet) markdown() string {
 		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
 	}
 	return b.String()
-}
-
-// withoutVerdicts leaves only the figures of measuredGoals. Targets belong in the benchmark's own output.
-func (s sheet) withoutVerdicts() sheet {
-	figures := sheet{columns: []string{"Comparison", "Median (range)"}}
-	for _, row := range s.rows {
-		figures.rows = append(figures.rows, row[:len(figures.columns)])
-	}
-	return figures
-}
-
-// measuredGoals has those of the goals that were measured.
-func measuredGoals(list []*group, goals []goal) sheet {
-	s := sheet{columns: goalColumns}
-	for _, g := range goals {
-		if v, ok := g.spread(list); ok {
-			s.rows = append(s.rows, g.row(v))
-		}
-	}
-	return s
 }

@@ -107,13 +107,13 @@ func TestUpdatePage_MarksOnlyClearLeadsInTheReadme(t *testing.T) {
 
 func TestUpdatePage_FillsThePageAboutFeatures(t *testing.T) {
 	samples := []Sample{
-		{Workload: kafkaWorkload, Variant: "publish" + viaFranz, System: mortardName, Size: 100,
-			Round: 1, MsgsPerSec: 9},
-		{Workload: kafkaWorkload, Variant: "publish" + viaGoClient, System: mortardName, Size: 100,
-			Round: 1, MsgsPerSec: 10},
+		{Workload: "grants", Variant: withGrants, System: mortardName, Size: grantsSize, Round: 1, MsgsPerSec: 190e3},
+		{Workload: "grants", Variant: fullRights, System: mortardName, Size: grantsSize, Round: 1, MsgsPerSec: 200e3},
+		{Workload: "find", Variant: "index", System: mortardName, Size: findSize, Round: 1, MsgsPerSec: 1},
 	}
+	// The index has no row, because the run lacks the figure without it.
 	wantAll(t, updated(t, "perf-features.md", readText(t, "../docs/perf-features.md"), samples),
-		"Commit `abc`", "| publish 100B, franz-go / Go client | 0.90 |\n")
+		"Commit `abc`", "|---|\n| Grants | Publish 100 B, k/s | 190 | 200 |\n\n")
 }
 
 func TestUpdatePage_ChangesNothingWhenItFails(t *testing.T) {
