@@ -58,6 +58,9 @@ type NodeOptions struct {
 	OffloadBytes int64
 	// Rejoin, if set, is called when the node's Identity has changed.
 	Rejoin func()
+	// PrepareTransfer, if set, is called repeatedly before a planned transfer until it returns nil. Its error says what
+	// the transfer waits for. It must not block.
+	PrepareTransfer func() error
 	// Random is a source of random numbers that differs between nodes and starts; nil means the system's.
 	Random func() uint64
 }

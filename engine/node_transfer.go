@@ -20,6 +20,8 @@ import (
 const (
 	// nomineePatience is how long a transfer waits for its target to become ready. A former leader needs a moment to follow again.
 	nomineePatience = 2 * time.Second
+	// preparePatience is how long one request waits for NodeOptions.PrepareTransfer. Clients then repeat it.
+	preparePatience = 5 * time.Second
 	// maxEarlyRequests bounds the requests that a nominee holds. Further ones are refused as on any follower.
 	maxEarlyRequests = 1 << 14
 )
@@ -31,6 +33,8 @@ type leaderTransfer struct {
 	client   coord.Client
 	req      uint64
 	deadline time.Duration
+	// preparing: the nomination is withdrawn until NodeOptions.PrepareTransfer succeeds.
+	preparing bool
 	// draining is the engine once it takes no more requests.
 	draining *Engine
 
@@ -102,6 +106,11 @@ func (n *Node) stepTransfer() (urgent bool) {
 	switch _, epoch := n.machine.Leader(); {
 	case epoch != t.epoch || !n.machine.Serving(now) || n.shutdown.begun():
 		n.abortTransfer(notLeading(nil))
+	case t.preparing:
+		t.awaitPreparation(n, now)
+	case t.draining == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
+		t.preparing, t.deadline = true, now+preparePatience
+		n.machine.Nominate(now, 0) // a nominee holds up its clients
 	case t.draining == nil && err == nil:
 		n.redirectTo(n.nodes[t.to])
 		t.draining, t.deadline = n.serving.Swap(nil), now+resignFor
@@ -112,6 +121,16 @@ func (n *Node) stepTransfer() (urgent bool) {
 	}
 	n.carryOut()
 	return t.draining != nil
+}
+
+func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
+	switch err := n.opts.PrepareTransfer(); {
+	case err == nil:
+		t.preparing, t.deadline = false, now+nomineePatience
+		n.machine.Nominate(now, t.to)
+	case now >= t.deadline:
+		n.abortTransfer(port.Refused(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
+	}
 }
 
 func (n *Node) finishTransfer() {
@@ -134,7 +153,7 @@ func (n *Node) abortTransfer(why *port.Refusal) {
 	n.redirectTo(nil)
 	n.machine.Nominate(n.now(), 0)
 	refuseTransfer(t.client, t.req, why)
-	t.to, t.client, t.draining = 0, nil, nil
+	t.to, t.client, t.draining, t.preparing = 0, nil, nil, false
 }
 
 func (n *Node) unready(why error) *port.Refusal {

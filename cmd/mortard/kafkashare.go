@@ -24,6 +24,14 @@ func (b *broker) dialForShareGroup(
 		goclient.WithBackoff(50*time.Millisecond, time.Second), goclient.WithLogger(nil))...)
 }
 
+// recallShareWorkers implements engine.NodeOptions.PrepareTransfer.
+func (s *source) recallShareWorkers() error {
+	if srv := s.kafka.Load(); srv != nil {
+		return srv.PrepareTransfer()
+	}
+	return nil
+}
+
 func shareCounters(n kafka.ShareStats) []admin.Counter {
 	counter := func(name string, value uint64, help string) admin.Counter {
 		return admin.Counter{Name: name, Help: help, Value: float64(value)}

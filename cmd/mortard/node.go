@@ -60,6 +60,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, users *access.Co
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
 		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.NodeInfos(), DefaultShards: c.NewShards(),
+		PrepareTransfer: s.recallShareWorkers,
 	}
 	o.Engine.FixedCountUser, o.Engine.Latency = s.fixedCountUser, s.diagnostics.latency
 	n, err := engine.OpenNode(o)

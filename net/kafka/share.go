@@ -31,3 +31,7 @@ func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 	c.fetcher.held.budget = c.s.memory.fetch
 	return c.s.shares.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), c.fetcher.hold)
 }
+
+// PrepareTransfer withholds records with order per key from share consumers for the next few seconds. It returns an
+// error while they still hold some, because a change of leader could then reorder a key. It does not block.
+func (s *Server) PrepareTransfer() error { return s.shares.PrepareTransfer() }

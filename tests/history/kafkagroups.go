@@ -10,7 +10,7 @@ import (
 
 // shareWorker is not in the table of drivers, because it fits only work queues.
 var shareWorker = &driver{
-	name: "franz-go-share", port: kafkaPort, features: consumes | rejects | dropsLeases, command: goDriver,
+	name: "franz-go-share", port: kafkaPort, features: consumes | rejects, command: goDriver,
 }
 
 // addKafkaGroupTypes adds a share worker to some work queues, and has the broker assign the partitions of some Kafka

@@ -228,6 +228,32 @@ func TestShareGroup_KeepsOrderPerKeyBesideAGoWorker(t *testing.T) {
 	}
 }
 
+func TestShareGroup_ATransferWaitsForRecordsWithOrderPerKey(t *testing.T) {
+	t.Parallel()
+	f := site.Prepare(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"delivery_lease_ms": 3_600_000}})
+	f.Start().AwaitFeatures()
+	ctx, from := longContext(t), f.Leader()
+	to := (from + 1) % harness.ClusterSize
+	cli := func(args ...string) string { return runCLI(ctx, t, f.Node(from), args...) }
+	workerAt := func(node int) *wireWorker { return (&broker{f, t, ctx, f.Nodes[node].KafkaAddr}).wireWorker() }
+	cli("topics", "create", shareTopic, "--partitions", "1")
+	cli("groups", "create", shareGroup, "--topic", shareTopic, "--shared", "--ordered")
+	cli("pub", shareTopic, "--key", "alice", "first", "second")
+	busy, idle := workerAt(from), workerAt(from)
+	busy.acquire("0#1")
+	idle.equal(len(idle.fetchOnce(1, 1)), 0)
+	f.AwaitHealthy()
+
+	// With this backoff, the client returns the first refusal.
+	_, err := site.Dial(t, f.Node(from).ClientAddr, client.WithBackoff(time.Hour, time.Hour)).TransferLeader(ctx, to)
+	if err == nil || !strings.Contains(err.Error(), busy.id) {
+		t.Fatalf("the transfer returned %v, want a refusal that names %s", err, busy.id)
+	}
+	busy.acknowledge(nil, 0, kgo.AckAccept)
+	cli("leader", "transfer", strconv.Itoa(to))
+	workerAt(f.Leader()).acquire("1#1")
+}
+
 // seenRecords describes records by their positions.
 type seenRecords struct {
 	mu   sync.Mutex

@@ -101,6 +101,7 @@ type term struct {
 	end      context.CancelFunc
 	members  roster
 	sessions sessionTable
+	recall   recall
 }
 
 // New returns a coordinator that serves until ctx ends. Run must be called too.

@@ -22,6 +22,8 @@ type feed struct {
 	// wanted has the partitions that are in the session.
 	wanted []bool
 
+	// recall is nil unless the work queue has order per key.
+	recall *recall
 	// worker and locks are nil until it has joined the work queue.
 	worker workqueue.Worker
 	locks  *locks
@@ -59,6 +61,16 @@ func (f *feed) leave(lost bool) {
 		f.worker.Close()
 		f.worker, f.locks = nil, nil
 	}
+	if f.recall != nil {
+		f.recall.forget(f)
+	}
+}
+
+func (f *feed) recalled() bool { return f.recall != nil && f.recall.active() }
+
+// receives reports whether a fetch may get records from it.
+func (f *feed) receives() bool {
+	return f.worker != nil && f.complete() && f.held() < workqueue.MaxHeld && !f.recalled()
 }
 
 // refreshLease reads the work queue's lease, unless that was done recently. After a failure the last one stays.

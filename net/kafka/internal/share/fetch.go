@@ -185,7 +185,7 @@ func (f *fetch) acquire() refusal {
 			return r
 		case r.code != 0:
 			f.fail(from, r)
-		case from.complete() && from.held() < workqueue.MaxHeld:
+		case from.receives():
 			h := newHaul(from, limit)
 			defer h.recycle()
 			all = append(all, h)
@@ -211,6 +211,8 @@ func (f *fetch) patience() time.Duration {
 	for _, from := range f.session.feeds {
 		if from.held() > 0 {
 			wait = min(wait, time.Since(from.sentAt)/4, maxHoldingWait)
+		} else if from.recalled() { // the transfer may be given up
+			wait = min(wait, maxHoldingWait)
 		}
 	}
 	return max(wait, minFetchWait)
@@ -222,7 +224,7 @@ func (f *fetch) connect(to *feed) refusal {
 	if r.code != 0 {
 		return r
 	}
-	if to.topic = topic; to.worker != nil || !to.complete() {
+	if to.topic = topic; to.worker != nil || !to.complete() || to.recalled() {
 		return refusal{}
 	}
 	unlock := f.co.changes.lock(f.queues.group)
@@ -230,9 +232,14 @@ func (f *fetch) connect(to *feed) refusal {
 	if unlock(); r.code != 0 {
 		return f.unavailable(r.text)
 	}
+	if to.recall = nil; settings.ByKey() {
+		if to.recall = &f.session.term.recall; !to.recall.admit(to, f.session) {
+			return refusal{}
+		}
+	}
 	worker, err := f.co.opts.Queues.Join(f.queues.ctx, workqueue.Membership{
 		Session: f.call.Session, ClientID: f.call.ClientID, Topic: topic.Name, Group: f.queues.group,
-		Settings: settings,
+		Settings: settings.AppendJSON(nil),
 	})
 	if errors.Is(err, workqueue.ErrLimit) && f.req.ShareSessionEpoch == firstEpoch {
 		return refuse(codeSessionLimitReached, "%v", err)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -156,16 +157,16 @@ func assign(c *api.Call, group string, topics []string) (list []assigned, _ refu
 
 // prepare makes the group a share group with a work queue on each topic, and returns the last one's settings. The
 // caller holds the group's lock.
-func (co *Coordinator) prepare(q queues, topics ...assigned) (settings []byte, _ refusal) {
+func (co *Coordinator) prepare(q queues, topics ...assigned) (settings metadata.GroupSettings, _ refusal) {
 	for _, a := range topics { // first, so that a refused member leaves nothing behind
 		if _, err := q.settings(a.name); errors.Is(err, errNotShared) {
-			return nil, q.explain(err)
+			return settings, q.explain(err)
 		}
 	}
 	set, r := co.claim(q.call, q.group)
 	for i := 0; i < len(topics) && r.code == 0; i++ {
 		s, err := q.ensure(topics[i].name, set)
-		settings, r = s.AppendJSON(nil), q.explain(err)
+		settings, r = s, q.explain(err)
 	}
 	return settings, r
 }

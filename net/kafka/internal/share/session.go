@@ -102,9 +102,7 @@ func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
 	if s == nil {
 		return nil, errNoSession
 	}
-	if interrupt := s.interrupt.Load(); interrupt != nil {
-		(*interrupt)() // the client has given up on a fetch on another connection
-	}
+	s.endWait() // the client has given up on a fetch on another connection
 	s.mu.Lock()
 	switch {
 	case s.ctx.Err() != nil:
@@ -116,6 +114,12 @@ func (t *sessionTable) resume(key sessionKey, epoch int32) (*session, refusal) {
 	}
 	s.epoch = max(s.epoch+1, 1)
 	return s, refusal{}
+}
+
+func (s *session) endWait() {
+	if interrupt := s.interrupt.Load(); interrupt != nil {
+		(*interrupt)()
+	}
 }
 
 // unlock ends a request, and after the last one the session.
@@ -152,13 +156,23 @@ func (s *session) feed(id [16]byte) *feed {
 	return nil
 }
 
-// prune leaves the topics from which the client wants nothing and holds nothing.
+// prune leaves the work queues of which the client holds nothing, if it wants nothing or they are recalled.
 func (s *session) prune() {
 	s.feeds = slices.DeleteFunc(s.feeds, func(f *feed) bool {
 		unused := !slices.Contains(f.wanted, true) && f.held() == 0
-		if unused {
+		if unused || f.recalled() && f.held() == 0 {
 			f.leave(false)
 		}
 		return unused
 	})
+}
+
+// pruneSoon prunes in the background, or hurries the fetch that will. It does not block.
+func (s *session) pruneSoon() {
+	if s.endWait(); s.mu.TryLock() {
+		go func() {
+			defer s.mu.Unlock()
+			s.prune()
+		}()
+	}
 }
