@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -88,7 +89,11 @@ func (p *pool) splitRanges() {
 }
 
 func assignUniformly(members []*Member, pools []*pool) {
-	owners, load := map[Partition]int{}, make([]int, len(members))
+	assigned := 0
+	for _, m := range members {
+		assigned += len(m.Assigned)
+	}
+	owners, load := make(map[Partition]int, assigned), make([]int, len(members))
 	for i, m := range members {
 		for p := range m.Assigned {
 			owners[p] = i
@@ -99,16 +104,12 @@ func assignUniformly(members []*Member, pools []*pool) {
 		unowned[i] = p.keep(owners, load)
 	}
 	for i, p := range pools {
-		for _, partition := range unowned[i] {
-			p.give(p.lightest(load), partition, load)
-		}
+		p.deal(unowned[i], load)
 	}
 	for pass, moved := 0, true; moved && pass < maxPasses; pass++ {
 		moved = false
 		for _, p := range pools {
-			for p.moveOne(load) {
-				moved = true
-			}
+			moved = p.balance(load) || moved
 		}
 	}
 }
@@ -138,31 +139,49 @@ func (p *pool) give(i int, partition Partition, load []int) {
 	load[p.members[i]]++
 }
 
-func (p *pool) lightest(load []int) (best int) {
-	least := load[p.members[0]]
-	for i, member := range p.members {
-		if load[member] < least {
-			best, least = i, load[member]
-		}
+// deal gives each partition to the least loaded subscriber.
+func (p *pool) deal(partitions []Partition, load []int) {
+	if len(partitions) == 0 {
+		return
 	}
-	return best
+	takers := p.lightestFirst(load)
+	for _, partition := range partitions {
+		p.give(takers[0].index, partition, load)
+		takers.rescoreFirst(takers[0].score + 1)
+	}
 }
 
-// moveOne moves a partition from the most to the least loaded subscriber, if that improves the balance.
-func (p *pool) moveOne(load []int) bool {
-	from, to := -1, p.lightest(load)
-	most := load[p.members[to]] + 1
+// balance moves partitions from the most to the least loaded subscribers, and reports whether it moved any. No
+// subscriber both gives and takes, so a move changes only the first entry of each ranking.
+func (p *pool) balance(load []int) (moved bool) {
+	least, most := math.MaxInt, 0
 	for i, member := range p.members {
-		if load[member] > most && len(p.shares[i]) > 0 {
-			from, most = i, load[member]
-		}
+		least, most = min(least, load[member]), max(most, p.giverLoad(i, load))
 	}
-	if from < 0 {
+	if most <= least+1 {
 		return false
 	}
-	last := len(p.shares[from]) - 1
-	p.give(to, p.shares[from][last], load)
-	p.shares[from] = p.shares[from][:last]
-	load[p.members[from]]--
+	takers, givers := p.lightestFirst(load), rank(len(p.members), func(i int) int { return -p.giverLoad(i, load) })
+	for -givers[0].score > takers[0].score+1 {
+		from := givers[0].index
+		last := len(p.shares[from]) - 1
+		p.give(takers[0].index, p.shares[from][last], load)
+		p.shares[from] = p.shares[from][:last]
+		load[p.members[from]]--
+		takers.rescoreFirst(takers[0].score + 1)
+		givers.rescoreFirst(-p.giverLoad(from, load))
+	}
 	return true
+}
+
+func (p *pool) lightestFirst(load []int) ranking {
+	return rank(len(p.members), func(i int) int { return load[p.members[i]] })
+}
+
+// giverLoad returns a subscriber's load, or 0 if it has nothing of this pool to give.
+func (p *pool) giverLoad(i int, load []int) int {
+	if len(p.shares[i]) == 0 {
+		return 0
+	}
+	return load[p.members[i]]
 }

@@ -11,6 +11,8 @@ import (
 type Group struct {
 	// epoch rises with every change that needs a new target. targetEpoch is the one that the target was computed for.
 	epoch, targetEpoch int32
+	// nextTarget is the earliest time for a new target. Until then members move towards the old one.
+	nextTarget time.Duration
 
 	members map[string]*Member
 	// held has the partitions that some member has as assigned or revoking.

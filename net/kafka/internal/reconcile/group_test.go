@@ -70,6 +70,35 @@ func TestGroup_RemovesAMemberThatDoesNotRevokeInTime(t *testing.T) {
 	}
 }
 
+// Java reports an assignment when it has finished applying it, by which time it may have been sent the next.
+func TestGroup_TakesBackAPartitionThatTheMemberHasNotReportedYet(t *testing.T) {
+	g, c := New(&Budget{Limit: MaxBytes}, 0), Conditions{Topics: topicsOf(1), SessionTimeout: session}
+	first := g.Heartbeat(0, joining("slow", "a"), c)
+	c.Topics = topicsOf(2)
+	second := g.Heartbeat(0, &Heartbeat{MemberID: "slow", Epoch: first.Epoch}, c)
+	g.Heartbeat(0, joining("next", "a"), c)
+	report := &Heartbeat{MemberID: "slow", Epoch: second.Epoch, Owned: map[Partition]bool{first.Assignment[0]: true}}
+	for _, attempt := range []string{"at first", "after a lost reply"} {
+		if r := g.Heartbeat(0, report, c); len(second.Assignment) != 2 || len(r.Assignment) != 1 {
+			t.Errorf("%s: the assignment %v was followed by %+v", attempt, second.Assignment, r)
+		}
+	}
+}
+
+func TestGroup_JoinsOfALargeGroupShareOneTarget(t *testing.T) {
+	const partitions = largeBytes / partitionBytes
+	g, c := New(&Budget{Limit: MaxBytes}, 0), Conditions{Topics: topicsOf(partitions), SessionTimeout: session}
+	first := &Heartbeat{MemberID: "first", Epoch: g.Heartbeat(0, joining("first", "a"), c).Epoch}
+	for _, id := range []string{"x", "y", "z"} {
+		if r := g.Heartbeat(0, joining(id, "a"), c); r.Epoch != first.Epoch || g.State() != Assigning {
+			t.Fatalf("%s got epoch %d, and the group is %s", id, r.Epoch, g.State())
+		}
+	}
+	if kept := len(g.Heartbeat(largeTargetInterval, first, c).Assignment); kept != partitions/4 {
+		t.Errorf("one of four members keeps %d of %d partitions", kept, partitions)
+	}
+}
+
 func TestGroup_ARequestBeyondALimitChangesNothing(t *testing.T) {
 	long := strings.Repeat("x", MaxMemberBytes-2*memberOverhead)
 	for _, limit := range []struct {

@@ -25,16 +25,18 @@ func (g *Group) Heartbeat(now time.Duration, h *Heartbeat, c Conditions) Reply {
 	if code != OK {
 		return Reply{Code: code}
 	}
-	g.retarget()
+	// A report confirms only an assignment that the member can have seen, so none that advance is about to make.
+	if h.Owned != nil {
+		m.confirmed = h.Epoch == m.Epoch && len(h.Owned) == len(m.Assigned) &&
+			countOwned(m.Assigned, h.Owned) == len(m.Assigned)
+	}
+	g.retarget(now)
 	g.advance(now, m, h)
 	m.expires = now + c.SessionTimeout
 	g.due = min(g.due, m.deadline())
 
 	// The assignment is repeated until the member reports it, in case a reply is lost.
 	reply := Reply{Epoch: m.Epoch}
-	if h.Owned != nil {
-		m.confirmed = len(h.Owned) == len(m.Assigned) && countOwned(m.Assigned, h.Owned) == len(m.Assigned)
-	}
 	if !m.confirmed || h.complete() || h.Epoch == JoinEpoch {
 		reply.Assignment = Sorted(m.Assigned)
 	}
@@ -151,9 +153,12 @@ func (g *Group) survey(source Topics) (topics map[string]Topic, bytes int, fits 
 }
 
 // retarget computes the target if it is out of date. A restored group keeps its epoch unless a partition has to move.
-func (g *Group) retarget() {
-	if g.targetEpoch == g.epoch && !g.restored {
+func (g *Group) retarget(now time.Duration) {
+	if !g.restored && (g.targetEpoch == g.epoch || now < g.nextTarget) {
 		return
+	}
+	if g.bytes > largeBytes {
+		g.nextTarget = now + largeTargetInterval
 	}
 	members, topics := g.Members(), g.topics
 	if g.blocked {
@@ -182,8 +187,8 @@ func (g *Group) advance(now time.Duration, m *Member, h *Heartbeat) {
 		}
 		g.grant(m)
 	}
-	if m.Epoch != g.epoch {
-		m.Epoch, m.PreviousEpoch = g.epoch, h.Epoch
+	if m.Epoch != g.targetEpoch {
+		m.Epoch, m.PreviousEpoch = g.targetEpoch, h.Epoch
 		g.store(m)
 	}
 }
@@ -219,7 +224,7 @@ func (g *Group) grant(m *Member) {
 	before := len(m.Assigned)
 	for _, p := range m.target {
 		if !g.held[p] {
-			g.held[p], m.Assigned[p] = true, g.epoch
+			g.held[p], m.Assigned[p] = true, g.targetEpoch
 		}
 	}
 	if m.reached = len(m.Assigned) == len(m.target); len(m.Assigned) > before {

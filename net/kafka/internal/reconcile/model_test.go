@@ -186,8 +186,10 @@ func (m *model) step() {
 	switch p, n := m.processes[slot], m.IntN(100); {
 	case n < 60:
 		m.heartbeat(p, m.IntN(4) == 0, crash)
-	case n < 80:
+	case n < 78:
 		p.finishRevoking()
+	case n < 80: // as in a large group
+		m.group.nextTarget = m.now + largeTargetInterval
 	case n < 86:
 		m.pass(time.Duration(m.IntN(30))*time.Second, crash)
 	case n < 89:

@@ -1,7 +1,7 @@
 // Package reconcile is the state machine of one group under Kafka's consumer protocol (KIP-848).
 //
 // The group computes a target assignment, and each heartbeat moves one member towards it. A member first gives up what
-// the target takes from it. It then gets the group's epoch, and each of its new partitions once nobody else holds it.
+// the target takes from it. It then gets the target's epoch, and each of its new partitions once nobody else holds it.
 //
 // The package is pure: time and topics come from the caller. The caller must store Group.Changes, in their order,
 // before it sends any later reply.
@@ -31,6 +31,12 @@ const (
 	partitionBytes = 128
 )
 
+// A group above largeBytes gets at most one target per largeTargetInterval, so that a wave of joins costs few of them.
+const (
+	largeBytes          = 2 << 20
+	largeTargetInterval = time.Second
+)
+
 // The epochs with which a member joins and leaves. A static member leaves with AwayEpoch to keep its partitions.
 const (
 	JoinEpoch  int32 = 0
@@ -58,7 +64,7 @@ const (
 // State is Kafka's name for the phase of a group.
 type State string
 
-// A group is Assigning until the next heartbeat computes its target, and Reconciling until all members have reached it.
+// A group is Assigning until a heartbeat computes its target, and Reconciling until all members have reached it.
 const (
 	Empty       State = "Empty"
 	Assigning   State = "Assigning"
@@ -80,7 +86,10 @@ type Partition struct {
 
 // Compare orders partitions by topic, then by index.
 func (p Partition) Compare(q Partition) int {
-	return cmp.Or(bytes.Compare(p.Topic[:], q.Topic[:]), cmp.Compare(p.Index, q.Index))
+	if p.Topic == q.Topic {
+		return cmp.Compare(p.Index, q.Index)
+	}
+	return bytes.Compare(p.Topic[:], q.Topic[:])
 }
 
 // Topic is a topic that can be assigned.
