@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"crypto/sha256"
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/access"
@@ -56,6 +58,10 @@ func (c *testConn) tryLogIn(token string) int16 {
 type operation struct {
 	req     kmsg.Request
 	allowed string
+}
+
+func (op operation) allows(user string) bool {
+	return user == "root" || slices.Contains(strings.Fields(op.allowed), user)
 }
 
 const (
@@ -176,7 +182,7 @@ func TestAccess_EveryServedKeyAgainstEveryGrant(t *testing.T) {
 	for _, user := range slices.Sorted(maps.Keys(grants)) {
 		c := b.dial().logIn(user)
 		for _, op := range operations {
-			allowed := user == "root" || slices.Contains(strings.Fields(op.allowed), user)
+			allowed := op.allows(user)
 			if resp := c.receiveAfter(op.req); denied(resp) == allowed {
 				t.Errorf("%s by %s: allowed should be %v: %+v", kmsg.NameForKey(op.req.Key()), user, allowed, resp)
 			}
@@ -184,6 +190,39 @@ func TestAccess_EveryServedKeyAgainstEveryGrant(t *testing.T) {
 	}
 	if end := b.dial().logIn("root").offset("orders", latestOffset).Offset; end != 2 {
 		t.Errorf("%d messages were stored, but only root and producer may publish", end)
+	}
+}
+
+// referred reports whether a response sends the client to another node.
+func referred(resp kmsg.Response) bool {
+	return slices.ContainsFunc(errorCodes(reflect.ValueOf(resp)), func(code int16) bool {
+		return code == api.ErrNotCoordinator || code == api.ErrNotLeaderOrFollower ||
+			code == kerr.ShareSessionNotFound.Code
+	})
+}
+
+// A follower may answer a request, forward it or refer the client to the leader. The same grants decide each way.
+func TestAccess_EveryGrantWithTLSThroughAFollower(t *testing.T) {
+	o, config := optionalTLS(t)
+	o.Access, o.TLSOptional = withUsers().Access, false
+	f := startFollower(t, o)
+	dial := func(b *testBroker, user string) *testConn {
+		c := b.dial()
+		c.Conn = tls.Client(c.Conn, config)
+		return c.logIn(user)
+	}
+	dial(f.testBroker, "root").create("orders", 1)
+	for _, user := range slices.Sorted(maps.Keys(grants)) {
+		follower, leader := dial(f.testBroker, user), dial(f.leader, user)
+		for _, op := range operations {
+			resp := follower.receiveAfter(op.req)
+			if referred(resp) {
+				resp = leader.receiveAfter(op.req)
+			}
+			if allowed := op.allows(user); denied(resp) == allowed {
+				t.Errorf("%s by %s: allowed should be %v: %+v", kmsg.NameForKey(op.req.Key()), user, allowed, resp)
+			}
+		}
 	}
 }
 

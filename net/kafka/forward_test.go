@@ -55,6 +55,7 @@ func (f *fakeCluster) Forward(ctx context.Context, _ int, request []byte) ([]byt
 // follower is node 1, whose copy of the metadata stays empty. Node 0 leads, and node 2 is dead.
 type follower struct {
 	*testBroker
+	leader    *testBroker
 	cluster   *fakeCluster
 	refilling atomic.Bool
 	leaderID  atomic.Int32
@@ -70,6 +71,7 @@ func startFollower(t *testing.T, o Options) *follower {
 	f := &follower{cluster: &fakeCluster{[]Peer{{0, true, true}, {2, false, true}}, leader.kafka, make(chan error, 4)}}
 	o.Addr, o.Broker, o.Cluster, o.Logger = "127.0.0.1:0", f, f.cluster, slog.New(slog.DiscardHandler)
 	o.Access = leader.kafka.opts.Access
+	o.Queues, f.leader = fullQueues{}, leader
 	f.testBroker = &testBroker{t: t, kafka: must(Listen(o))}
 	t.Cleanup(func() { _ = f.kafka.Shutdown(context.Background()) })
 	return f
