@@ -9,7 +9,8 @@ var (
 	KafkaOffsetsCorrupt  = define("kafka.offsets_corrupt", "A stored Kafka offset cannot be decoded, so no offsets are served. Keep the data directory and report a bug.")
 
 	KafkaGroupsCorrupt = define("kafka.groups_corrupt", "The stored type, configs or members of a Kafka group cannot "+
-		"be decoded, so no Kafka groups are served. Keep the data directory and report a bug.")
+		"be decoded, so that group takes no members or commits. Keep a backup and report a bug. To use the group "+
+		"again, stop its consumers, note its offsets, delete it, and set its offsets and configs again.")
 
 	KafkaMembersNotStored = define("kafka.members_not_stored", "The members of a Kafka group could not be stored or read back, usually because they exceed a size limit. The group works, but rebalances when the leader changes.")
 )

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
@@ -178,6 +179,28 @@ func TestConsumerProtocol_NeedsFeatureLevel4(t *testing.T) {
 	if rows := must(b.engine.KafkaGroups().Rows(b.ctx())); len(rows) > 0 {
 		t.Errorf("stored %q", rows)
 	}
+}
+
+func TestGroupTypes_DeletingACorruptGroupFreesItsID(t *testing.T) {
+	b, written := startBroker(t, Options{}), make(chan error, 1)
+	b.dial().create("orders", 1)
+	rows := []coord.Row{{Key: "\x00\x07billing", Value: []byte("corrupt")}}
+	b.engine.KafkaGroups().Write(rows, func(err error) { written <- err })
+	must(0, <-written)
+	b.restart()
+	c, m := b.dial(), newConsumer("m", "orders")
+	for _, join := range []kmsg.Request{
+		m, joinRequest("billing", &kmsg.ConsumerMemberMetadata{}), shareJoinRequest("orders"),
+	} {
+		c.expect(join, kerr.CoordinatorNotAvailable)
+	}
+	c.expect(commitRequest("other", "orders"))
+	if stats := must(b.kafka.groups.Stats(b.ctx(), b.engine, coord.Query{})); len(stats) != 1 {
+		t.Errorf("the statistics must show the other group, but are %+v", stats)
+	}
+	c.expect(&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}})
+	b.restart()
+	b.dial().expectAssigned(m, 1)
 }
 
 func TestGroupTypes_AStaticMemberChangesItsProtocolWithoutATimeout(t *testing.T) {

@@ -173,7 +173,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		switch {
 		case !MayAccess(c, access.ManageGroup, name, s.topics):
 			code = api.ErrGroupAuthorizationFailed
-		case !s.exists:
+		case !s.exists && !t.catalog.isCorrupt(name):
 			code = codeGroupIDNotFound
 		case len(s.members) > 0 || t.catalog.occupied(name) != nil:
 			code = codeNonEmptyGroup
@@ -185,6 +185,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 				t.forget(g)
 			}
 			t.catalog.clearType(name)
+			t.catalog.deleteCorrupt(name)
 			written = t.catalog.written[name]
 		}
 		return nil

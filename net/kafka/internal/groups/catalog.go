@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"fmt"
 	"strconv"
 	"time"
 
@@ -32,6 +31,9 @@ type catalog struct {
 	consumers map[string]*consumerGroup
 	// written has each group's latest write, at least until it has committed.
 	written map[string]*rowBatch
+	// corrupt has the deletions of the rows of each group that could not be loaded. Such a group has no record, and
+	// takes no members, commits or configs until it is deleted.
+	corrupt map[string][]coord.Row
 	budget  reconcile.Budget
 }
 
@@ -77,44 +79,6 @@ func (g groupRecord) sessionTimeout() time.Duration {
 
 func (g groupRecord) heartbeatInterval() time.Duration {
 	return g.duration("consumer.heartbeat.interval.ms", min(defaultHeartbeatInterval, g.sessionTimeout()/3))
-}
-
-// newCatalog continues from a table's rows, and deletes the members of other clusters. The caller holds t.mu.
-func newCatalog(t *term, rows []coord.Row) (*catalog, error) {
-	records, err := decodeGroupRecords(rows)
-	if err != nil {
-		return nil, err
-	}
-	k := &catalog{
-		term: t, queue: rowQueue{ctx: t.ctx, table: t.store.table}, records: records,
-		consumers: map[string]*consumerGroup{}, written: map[string]*rowBatch{},
-		budget: reconcile.Budget{Limit: maxCatalogBytes},
-	}
-	for name, record := range records {
-		k.budget.Used += record.size(name)
-	}
-	var foreign []coord.Row
-	for _, row := range rows {
-		group, id := splitCatalogKey(row.Key)
-		if id == "" {
-			continue
-		}
-		switch cluster, m, ok := decodeMember(id, row.Value); {
-		case !ok || records[group].kind != consumerType:
-			return nil, malformed(row)
-		case cluster != t.store.cluster:
-			foreign = append(foreign, coord.Row{Key: row.Key})
-		case !k.open(group).Restore(time.Since(t.began), records[group].sessionTimeout(), m):
-			return nil, fmt.Errorf("member %q of group %q holds a partition of another member", id, group)
-		}
-	}
-	if len(foreign) > 0 {
-		k.queue.add(foreign...)
-	}
-	for _, g := range k.consumers {
-		k.arm(g)
-	}
-	return k, nil
 }
 
 // usable reports whether the catalog is loaded and still describes the table.
@@ -249,36 +213,12 @@ func (k *catalog) sweep(o *offsets) {
 	}
 }
 
-// loadCatalog reads the catalog unless it is usable. The caller checks the outcome under mu.
-func (t *term) loadCatalog() {
-	t.loadingCatalog.Lock()
-	defer t.loadingCatalog.Unlock()
-	if t.catalog.usable() || t.catalogCorrupt || t.ctx.Err() != nil {
-		return
-	}
-	var rows []coord.Row
-	var err error
-	if t.store.enabled() {
-		if rows, err = readSettled(t.ctx, t.store.table); err != nil {
-			t.log.Debug("cannot load the types and members of Kafka groups", "err", err)
-			return
-		}
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.catalog.stopTimers()
-	if t.catalog, err = newCatalog(t, rows); err != nil {
-		t.catalogCorrupt = true
-		t.log.Error("stored Kafka groups are corrupt", logevent.KafkaGroupsCorrupt.Attr(), "err", err)
-	}
-}
-
 // withCatalog runs f under mu, and returns 0 once the rows of a group have committed. With any other code, f's results
 // are void and its changes may or may not take effect.
 func (t *term) withCatalog(group string, f func(k *catalog)) int16 {
 	t.loadCatalog()
 	t.mu.Lock()
-	if !t.catalog.usable() {
+	if !t.catalog.usable() || t.catalog.isCorrupt(group) {
 		t.mu.Unlock()
 		return t.unavailable()
 	}

@@ -109,8 +109,8 @@ func malformed(row coord.Row) error {
 	return fmt.Errorf("malformed row with key %q and a value of %d bytes", row.Key, len(row.Value))
 }
 
-// decodeGroupRecords decodes the groups' rows and skips those of members.
-func decodeGroupRecords(rows []coord.Row) (map[string]groupRecord, error) {
+// decodeGroupRecords decodes the groups' rows. It skips malformed ones and those of members.
+func decodeGroupRecords(rows []coord.Row) map[string]groupRecord {
 	records := map[string]groupRecord{}
 	for _, row := range rows {
 		group, memberID := splitCatalogKey(row.Key)
@@ -124,12 +124,11 @@ func decodeGroupRecords(rows []coord.Row) (map[string]groupRecord, error) {
 			name := r.text()
 			g.configs[name] = r.text()
 		}
-		if r.bad || len(r.rest) > 0 || version != catalogVersion || g.kind > shareType || group == "" {
-			return nil, malformed(row)
+		if !r.bad && len(r.rest) == 0 && version == catalogVersion && g.kind <= shareType && group != "" {
+			records[group] = g
 		}
-		records[group] = g
 	}
-	return records, nil
+	return records
 }
 
 func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Member, ok bool) {

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"strings"
 	"testing"
@@ -120,14 +121,33 @@ func TestCatalog_LimitsTheGroups(t *testing.T) {
 	})
 }
 
-func TestCatalog_KeepsACorruptRowAndServesNothing(t *testing.T) {
-	withCatalogRig(t, func(r catalogRig) {
-		r.beat("g", "m", 0)
-		r.stored.rows[groupKey("g")+"m"] = []byte{catalogVersion}
-		r.newLeader()
-		expect(r.rig, r.beat("g", "next", 0), -int(api.ErrCoordinatorNotAvailable))
-		expect(r.rig, len(r.stored.rows), 2)
-	})
+func TestCatalog_ACorruptRowStopsOnlyItsGroup(t *testing.T) {
+	key := groupKey("g")
+	for name, damage := range map[string]func(rows map[string][]byte){
+		"member":     func(rows map[string][]byte) { rows[key+"m"] = []byte{catalogVersion} },
+		"group":      func(rows map[string][]byte) { rows[key] = []byte{catalogVersion} },
+		"key":        func(rows map[string][]byte) { rows["?"] = rows[key]; delete(rows, key) },
+		"two owners": func(rows map[string][]byte) { rows[key+"twin"] = rows[key+"m"] },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCatalogRig(t, func(r catalogRig) {
+				expect(r.rig, r.set("g", 7), 0)
+				r.beat("g", "m", 0)
+				damage(r.stored.rows)
+				damaged := maps.Clone(r.stored.rows)
+				r.beat("other", "m", 0)
+				r.newLeader()
+				expect(r.rig, r.beat("other", "m", 2), 1)
+				expect(r.rig, r.beat("g", "next", 0), -int(api.ErrCoordinatorNotAvailable))
+				expect(r.rig, int16(r.join("g").Code), codeLoadInProgress)
+				expect(r.rig, r.set("g", 8), api.ErrCoordinatorNotAvailable)
+				r.pass(retention+2*time.Hour, func() {})
+				expect(r.rig, r.get("g"), 7)
+				expect(r.rig, r.catalog.budget.Used, 0)
+				expect(r.rig, reflect.DeepEqual(r.stored.rows, damaged), true)
+			})
+		})
+	}
 }
 
 var sampleMember = reconcile.Change{ID: "m", Member: &reconcile.Member{
@@ -148,8 +168,8 @@ func TestCatalogRows_KeepTheirBytes(t *testing.T) {
 		decodes    func([]byte) (ok, same bool)
 	}{
 		{record.row("g"), "\x00\x01g", "01 02 00000005 00000001 00000001 6b 00000001 76", func(b []byte) (bool, bool) {
-			records, err := decodeGroupRecords([]coord.Row{{Key: "\x00\x01g", Value: b}})
-			return err == nil, reflect.DeepEqual(records["g"], record)
+			records := decodeGroupRecords([]coord.Row{{Key: "\x00\x01g", Value: b}})
+			return len(records) == 1, reflect.DeepEqual(records["g"], record)
 		}},
 		{memberRow([16]byte{7}, "g", sampleMember), "\x00\x01gm", `01 07000000000000000000000000000000
 			00000005 00000004 0000ea60 00000001 69 00000001 63 00000001 68 00000001 75 00000001 72 00000001 61
@@ -182,9 +202,9 @@ func FuzzDecodeCatalog(f *testing.F) {
 				t.Errorf("%+v became %+v", m, again)
 			}
 		}
-		records, _ := decodeGroupRecords([]coord.Row{{Key: key, Value: value}})
+		records := decodeGroupRecords([]coord.Row{{Key: key, Value: value}})
 		for name, record := range records {
-			again, _ := decodeGroupRecords([]coord.Row{record.row(name)})
+			again := decodeGroupRecords([]coord.Row{record.row(name)})
 			if !record.blank() && !reflect.DeepEqual(records, again) {
 				t.Errorf("%+v became %+v", records, again)
 			}

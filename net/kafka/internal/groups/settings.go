@@ -89,6 +89,8 @@ func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
 		k := t.catalog
 		switch next := (groupRecord{kind: shareType, configs: k.records[group].configs}); {
 		case t.typeOf(group) == shareType:
+		case k.isCorrupt(group):
+			code = t.unavailable()
 		case t.exists(group, o):
 			code = codeGroupIDNotFound
 		case !k.fits(group, next):
@@ -127,7 +129,7 @@ func storedRecords(ctx context.Context, e *engine.Engine) (map[string]groupRecor
 	if err != nil {
 		return nil, err
 	}
-	return decodeGroupRecords(rows)
+	return decodeGroupRecords(rows), nil
 }
 
 // deleteShare deletes a share group's work queues first, so that a failure leaves a group that can be deleted again.

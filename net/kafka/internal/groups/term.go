@@ -41,7 +41,6 @@ type term struct {
 	corrupt bool
 	// loadingCatalog is the same for the catalog. Replacing the catalog needs both it and mu.
 	loadingCatalog sync.Mutex
-	catalogCorrupt bool
 
 	// mu makes a commit's generation check and its place in the log one step.
 	mu         sync.Mutex
@@ -276,7 +275,8 @@ func (t *term) sweep(topics func() topicIndex) {
 		if index := topics(); index != nil {
 			staged := t.staged.byGroup("")
 			inUse := func(name string) bool {
-				return t.groups[name] != nil || t.catalog.consumers[name] != nil || staged[name] != nil
+				return t.groups[name] != nil || t.catalog.consumers[name] != nil || staged[name] != nil ||
+					t.catalog.isCorrupt(name)
 			}
 			expired = o.sweep(index, inUse, time.Since(t.began) > expiryGrace)
 			t.catalog.sweep(o)

@@ -68,7 +68,7 @@ func (t *term) prepareClassic(group string, j *membership.Join) int16 {
 func (t *term) classicMustWait(group string) bool {
 	k := t.catalog
 	return t.classicInUse(group) == nil &&
-		(!k.usable() || k.records[group].kind != classicType || !k.written[group].committed())
+		(!k.usable() || k.isCorrupt(group) || k.records[group].kind != classicType || !k.written[group].committed())
 }
 
 // prepareConsumer makes way for a member that joins with the consumer protocol, or refuses it.
@@ -108,6 +108,8 @@ func (t *term) admitCommit(
 	o *offsets, group string, from committer, commits map[partition]offset,
 ) (protocolType string, code int16) {
 	switch kind := t.typeOf(group); {
+	case t.catalog.isCorrupt(group):
+		return "", t.unavailable()
 	case kind == shareType:
 		return "", codeGroupIDNotFound
 	case kind == consumerType || t.catalog.member(group, from.MemberID) != nil:

@@ -1,0 +1,104 @@
+package groups
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
+)
+
+// loadCatalog reads the catalog unless it is usable. The caller checks the outcome under mu.
+func (t *term) loadCatalog() {
+	t.loadingCatalog.Lock()
+	defer t.loadingCatalog.Unlock()
+	if t.catalog.usable() || t.ctx.Err() != nil {
+		return
+	}
+	var rows []coord.Row
+	var err error
+	if t.store.enabled() {
+		if rows, err = readSettled(t.ctx, t.store.table); err != nil {
+			t.log.Debug("cannot load the types and members of Kafka groups", "err", err)
+			return
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.catalog.stopTimers()
+	t.catalog = newCatalog(t, rows)
+}
+
+// newCatalog continues from a table's rows. The caller holds t.mu.
+func newCatalog(t *term, rows []coord.Row) *catalog {
+	k := &catalog{
+		term: t, queue: rowQueue{ctx: t.ctx, table: t.store.table}, records: decodeGroupRecords(rows),
+		consumers: map[string]*consumerGroup{}, written: map[string]*rowBatch{}, corrupt: map[string][]coord.Row{},
+		budget: reconcile.Budget{Limit: maxCatalogBytes},
+	}
+	byGroup := map[string][]coord.Row{}
+	for _, row := range rows {
+		group, _ := splitCatalogKey(row.Key)
+		byGroup[group] = append(byGroup[group], row)
+	}
+	for group, rows := range byGroup {
+		used := k.budget.Used
+		if err := k.restore(group, rows); err != nil {
+			t.log.Error("a stored Kafka group is corrupt; stop its consumers, note its offsets and delete it",
+				logevent.KafkaGroupsCorrupt.Attr(), "group", group, "err", err)
+			k.budget.Used = used
+			k.markCorrupt(group, rows)
+		}
+	}
+	for _, g := range k.consumers {
+		k.arm(g)
+	}
+	return k
+}
+
+// restore loads the members in a group's rows, and deletes those of other clusters.
+func (k *catalog) restore(group string, rows []coord.Row) error {
+	record, ok := k.records[group]
+	if !ok {
+		return fmt.Errorf("the row with key %q is missing or malformed", groupKey(group))
+	}
+	k.budget.Used += record.size(group)
+	var foreign []coord.Row
+	for _, row := range rows {
+		_, id := splitCatalogKey(row.Key)
+		if id == "" {
+			continue
+		}
+		switch cluster, m, ok := decodeMember(id, row.Value); {
+		case !ok || record.kind != consumerType:
+			return malformed(row)
+		case cluster != k.term.store.cluster:
+			foreign = append(foreign, coord.Row{Key: row.Key})
+		case !k.open(group).Restore(time.Since(k.term.began), record.sessionTimeout(), m):
+			return fmt.Errorf("member %q holds a partition of another member", id)
+		}
+	}
+	if len(foreign) > 0 {
+		k.queue.add(foreign...)
+	}
+	return nil
+}
+
+func (k *catalog) markCorrupt(group string, rows []coord.Row) {
+	delete(k.records, group)
+	delete(k.consumers, group)
+	for _, row := range rows {
+		k.corrupt[group] = append(k.corrupt[group], coord.Row{Key: row.Key})
+	}
+}
+
+func (k *catalog) isCorrupt(group string) bool { return k.corrupt[group] != nil }
+
+// deleteCorrupt deletes a group's rows if they are corrupt.
+func (k *catalog) deleteCorrupt(group string) {
+	if k.isCorrupt(group) {
+		k.written[group] = k.queue.add(k.corrupt[group]...)
+		delete(k.corrupt, group)
+	}
+}
