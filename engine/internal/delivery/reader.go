@@ -75,6 +75,8 @@ type reader struct {
 	// warned is when the log last said, in real time, that too many of its messages are delayed; 0 = never.
 	warned time.Duration
 	watch  stallWatch
+	// inherited is the last message that an earlier leader can have delivered.
+	inherited ledger.Sequence
 }
 
 // sample is a delivery whose way from PUB to ACK is measured; one at a time per reader.

@@ -120,6 +120,7 @@ func (s *Service) Recovered() {
 	for _, g := range s.groups {
 		for rd := range g.readers() {
 			rd.loop.checkEnd(rd)
+			rd.inherited = sequence(rd.part.Last)
 			rd.cur.Committed(sequence(rd.part.Stable()))
 		}
 	}

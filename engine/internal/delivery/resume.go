@@ -70,6 +70,9 @@ func (rd *reader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
 		return ledger.UnknownDelivery
 	}
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
+	if seq > rd.inherited { // a restored backup has reused the sequence, so the member holds another message
+		return ledger.UnknownDelivery
+	}
 	v := ledger.CustodyOf(rd.cur).Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
 	if v == ledger.Renewed {
 		con.held.Add(1)

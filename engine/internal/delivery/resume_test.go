@@ -77,3 +77,16 @@ func TestResume_AMemberThatIsLateLosesItsLease(t *testing.T) {
 	other.want(2)
 	w.wantAnswer(w.ack(&held, resumeFlags), protocol.CodeUnknownDelivery)
 }
+
+// A restored backup reuses sequences, so a worker may hold another message with the sequence of a new one.
+func TestResume_RefusesAMessageThatThisLeaderStored(t *testing.T) {
+	r, w, held := transferredRig(t, true)
+	r.publishKey("c")
+	held.Sequence = 4
+	resume, ack := w.ack(&held, resumeFlags), w.ack(&held, 0)
+	w.credit(w.sub, protocol.CreditSet, 16, 1000)
+	r.settle(resumePoll)
+	w.want(3)
+	w.wantAnswer(resume, protocol.CodeUnknownDelivery)
+	w.wantAnswer(ack, protocol.CodeUnknownDelivery)
+}
