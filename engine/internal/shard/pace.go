@@ -40,8 +40,9 @@ func (p *pace) add(d time.Duration) {
 	p.recent.add(d)
 	sample, step := max(int64(d), 1), max(p.estimate/paceStep, 1)
 	switch {
-	case p.estimate == 0:
-		p.estimate = sample
+	case p.samples < len(p.recent): // starting from one outlier, it would still be far off after minSamples
+		_, _, median := p.recent.get()
+		p.estimate = int64(median)
 	case sample > p.estimate:
 		p.estimate = min(p.estimate+step, sample)
 	case sample < p.estimate:

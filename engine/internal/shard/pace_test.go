@@ -36,6 +36,23 @@ func TestPace_FollowsMostSamplesAndForgivesOne(t *testing.T) {
 	}
 }
 
+func TestPace_ForgivesAnEarlyOutlier(t *testing.T) {
+	for _, outlier := range []time.Duration{time.Microsecond, time.Minute} {
+		for at := range 4 {
+			var p pace
+			for i := range minSamples {
+				if i == at {
+					p.add(outlier)
+				}
+				p.add(time.Millisecond)
+			}
+			if d := p.get(); d != time.Millisecond {
+				t.Errorf("the estimate is %v when sample %d takes %v and all others 1ms", d, at, outlier)
+			}
+		}
+	}
+}
+
 // A follower comes back and has rounds to get first, while a new one is sealed every millisecond.
 func TestChase_NothingIsMeasuredBeforeAFollowerKeepsUp(t *testing.T) {
 	const ms = time.Millisecond
