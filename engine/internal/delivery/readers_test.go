@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -93,6 +94,36 @@ func TestReaders_AgreeOnEverySource(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// A group with order per key keeps the chunk in which a message waits for its key. It must not deliver from there what
+// retention has removed since.
+func TestReaders_ATrimOvertakesAKeptChunk(t *testing.T) {
+	r := newSourceRig(t, noAborts)
+	commit := r.prepareTrim(toTimers)
+	r.d.tailBudget = 0
+	r.d.written(r.journal.number)
+	settings := metadata.GroupSettings{Shared: true, Ordered: true}
+	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})
+	r.s.GroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
+	r.settle()
+	w := r.workers(1, 4)[0]
+	r.settle()
+	open := w.want(4) // 3 and 5 wait for 1, and lie within the range of a timer parcel
+	commit()
+	w.credit(w.sub, protocol.CreditSet, tableLast, 1000)
+	var got []uint64
+	for ; len(open) > 0; open = w.take() {
+		for _, m := range open {
+			got = append(got, m.Sequence)
+			w.ack(&m, 0)
+		}
+		r.settle()
+	}
+	slices.Sort(got)
+	if want := []uint64{1, 2, 4, 6, 8, 9, 10, 11, 12, 13, 14, 15, 16}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

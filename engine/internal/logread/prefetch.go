@@ -88,7 +88,7 @@ func (x *Prefetcher) find(seq wal.Sequence, hit *Hit) bool {
 		return true
 	}
 	for i := len(x.kept) - 1; i >= 0; i-- {
-		if x.kept[i].find(seq, hit) {
+		if b := &x.kept[i]; (seq >= first || b.parcel) && b.find(seq, hit) {
 			return true
 		}
 	}
@@ -212,7 +212,7 @@ func (x *Prefetcher) Keep(hit *Hit) {
 		x.releaseOldest()
 	}
 	x.kept, x.keptBytes, s.kept = append(x.kept, buffer{}), x.keptBytes+size, s.kept+size
-	x.hold(&x.kept[len(x.kept)-1], &Outcome{Chunk: c})
+	x.hold(&x.kept[len(x.kept)-1], &Outcome{Chunk: c, parcel: x.it.buf.parcel})
 }
 
 func (x *Prefetcher) releaseOldest() {
