@@ -61,6 +61,7 @@ func (w *shortage) enqueue(s *Store, retry func()) {
 // step tries again when it is time to, and ends a shortage that is over.
 func (w *shortage) step(s *Store) {
 	if len(w.list) > 0 && s.now >= w.retryAt {
+		w.last = max(w.last, s.now-retryEvery) // a late retry needs time to fail before the shortage can end
 		w.run()
 	}
 	if w.full && len(w.list) == 0 && s.now >= w.last+roomAfter {
