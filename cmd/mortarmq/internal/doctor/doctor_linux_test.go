@@ -73,6 +73,41 @@ func flushing(t *testing.T, times ...time.Duration) (m *measurement) {
 	return m
 }
 
+func TestJudgeFlushes_ReportsAStallWhileTheFileIsCreated(t *testing.T) {
+	m, err := timeFlushes(t.Context(), t.TempDir(), time.Nanosecond)
+	if err != nil || m.other <= 0 {
+		t.Fatalf("creating the file is not timed: %v", err)
+	}
+	m = flushing(t, ms)
+	m.other = 17 * time.Second
+	if f := judgeFlushes(m); f.Status != Warning || !strings.Contains(f.Detail, "took 17.0 s") {
+		t.Errorf("got %+v", f)
+	}
+}
+
+func TestUnlessHung_FailsWithoutWaitingForTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		found := unlessHung(time.Minute, func() []Finding {
+			<-t.Context().Done()
+			return nil
+		})
+		if len(found) != 1 || found[0].Status != Failed || !strings.Contains(found[0].Detail, "not responding") {
+			t.Errorf("got %+v", found)
+		}
+	})
+}
+
+func TestJudgeWriteError_FitsTheRemedyToTheCause(t *testing.T) {
+	for errno, want := range map[error]string{
+		unix.EACCES: "broker's user", unix.ENOSPC: "Free space", unix.EDQUOT: "quota", unix.EROFS: "read-write",
+		unix.EIO: "dmesg",
+	} {
+		if f := judgeWriteError(&os.PathError{Err: errno}); f.Status != Failed || !strings.Contains(f.Remedy, want) {
+			t.Errorf("%v: got %+v", errno, f)
+		}
+	}
+}
+
 func TestJudgeFlushes_TellsAStallingDiskFromAPausedHost(t *testing.T) {
 	m := flushing(t, append(slices.Repeat([]time.Duration{ms}, 1700), 300*ms)...)
 	if f := judgeFlushes(m); f.Status != Warning || !strings.Contains(f.Detail, "2 stalled in 5.0 s") {

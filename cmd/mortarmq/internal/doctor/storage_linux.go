@@ -22,6 +22,13 @@ const (
 
 	slowMedianFlush = 2 * time.Millisecond
 	slowestFlush    = 50 * time.Millisecond
+	// slowestOther is the limit for measurement.other, which includes more work than one flush.
+	slowestOther = time.Second
+	// hungAfter is how long the flush check may exceed its duration.
+	hungAfter = 30 * time.Second
+
+	stallRemedy  = "Some flushes stall. Give the broker its own device, and check the volume's IOPS limit."
+	deviceRemedy = "Check dmesg for device errors, and that the volume is attached."
 
 	// minSpace holds one shard's initial journal and the reserve; wantedSpace holds them with the journal at its default maximum.
 	minSpace    = 256 << 20
@@ -36,15 +43,45 @@ func checkStorage(ctx context.Context, dir string, d time.Duration, cpuLimited b
 		return []Finding{{"file_system", Failed, fmt.Sprintf("cannot inspect %s: %v", dir, err), "Check the mount, and run doctor as the broker's user."}}
 	}
 	found := []Finding{judgeFileSystem(uint32(st.Type)), judgeSpace(st.Bavail * uint64(st.Bsize))}
+	return append(found, unlessHung(d+hungAfter, func() []Finding { return checkFlushes(ctx, dir, d, cpuLimited) })...)
+}
+
+// unlessHung abandons check after limit, because a write to a hung disk cannot be interrupted.
+func unlessHung(limit time.Duration, check func() []Finding) []Finding {
+	done := make(chan []Finding, 1)
+	go func() { done <- check() }()
+	select {
+	case found := <-done:
+		return found
+	case <-time.After(limit):
+		return []Finding{{"flush_latency", Failed, fmt.Sprintf("the disk is not responding; gave up after %v", limit),
+			deviceRemedy + " This process may be unable to exit until the disk responds."}}
+	}
+}
+
+func checkFlushes(ctx context.Context, dir string, d time.Duration, cpuLimited bool) []Finding {
 	m, err := timeFlushes(ctx, dir, d)
 	// A hypervisor's limit shows only when it is used up. A cgroup's is known, and using it up would stall a broker.
 	if err == nil && !cpuLimited {
-		m.loadedPauses, err = provokePauses(ctx, dir, min(d/3, longestLoad))
+		err = m.provokePauses(ctx, dir, min(d/3, longestLoad))
 	}
 	if err != nil {
-		return append(found, Finding{"flush_latency", Failed, err.Error(), "Run doctor as the broker's user, who must be able to write to the directory."})
+		return []Finding{judgeWriteError(err)}
 	}
-	return append(found, judgeFlushes(m), judgePauses(m, cpuLimited))
+	return []Finding{judgeFlushes(m), judgePauses(m, cpuLimited)}
+}
+
+func judgeWriteError(err error) Finding {
+	remedy := "Run doctor as the broker's user, who must be able to write to the directory."
+	switch {
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
+		remedy = "Free space or inodes, or raise the user's disk quota."
+	case errors.Is(err, unix.EROFS):
+		remedy = "Mount the volume read-write. If it became read-only by itself, check dmesg for device errors."
+	case errors.Is(err, unix.EIO):
+		remedy = deviceRemedy
+	}
+	return Finding{"flush_latency", Failed, err.Error(), remedy}
 }
 
 func judgeFileSystem(magic uint32) Finding {
@@ -82,6 +119,7 @@ func judgeSpace(free uint64) Finding {
 
 // timeFlushes overwrites and flushes blocks of a temporary file, as the journal does.
 func timeFlushes(ctx context.Context, dir string, d time.Duration) (m *measurement, err error) {
+	start := time.Now()
 	f, err := os.CreateTemp(dir, ".mortarmq-doctor-*")
 	if err != nil {
 		return nil, err
@@ -97,7 +135,8 @@ func timeFlushes(ctx context.Context, dir string, d time.Duration) (m *measureme
 	if err := f.Sync(); err != nil {
 		return nil, err
 	}
-	return measure(ctx, d, func(n int64) error {
+	setup := time.Since(start)
+	m, err = measure(ctx, d, func(n int64) error {
 		if _, err := f.WriteAt(data[:flushBlock], n%flushCount*flushBlock); err != nil {
 			return err
 		}
@@ -106,15 +145,18 @@ func timeFlushes(ctx context.Context, dir string, d time.Duration) (m *measureme
 		}
 		return nil
 	})
+	m.other = setup
+	return m, err
 }
 
-func provokePauses(ctx context.Context, dir string, d time.Duration) ([]span, error) {
+// provokePauses adds a measurement with all CPUs busy.
+func (m *measurement) provokePauses(ctx context.Context, dir string, d time.Duration) error {
 	defer occupyCPUs()()
-	m, err := timeFlushes(ctx, dir, d)
-	if err != nil {
-		return nil, err
+	loaded, err := timeFlushes(ctx, dir, d)
+	if err == nil {
+		m.loadedPauses, m.other = loaded.pauses, max(m.other, loaded.other, time.Duration(loaded.flushes.Max()))
 	}
-	return m.pauses, nil
+	return err
 }
 
 // measurement is what was seen while flushing.
@@ -125,6 +167,8 @@ type measurement struct {
 	slow, pauses []span
 	// loadedPauses are from a further measurement with all CPUs busy.
 	loadedPauses []span
+	// other is the longest write that flushes leaves out: creating the file, or one of that further measurement.
+	other time.Duration
 }
 
 // measure calls flush with 0, 1, 2 and so on for d.
@@ -152,9 +196,13 @@ func judgeFlushes(m *measurement) Finding {
 	stalls := slices.DeleteFunc(slices.Clone(m.slow), func(s span) bool { return s.outside(m.pauses) <= slowestFlush })
 	if len(stalls) > 0 {
 		f.Status, f.Detail = Warning, fmt.Sprintf("%s; %d stalled in %.1f s", f.Detail, len(stalls), m.took.Seconds())
-		f.Remedy = "Some flushes stall. Give the broker its own device, and check the volume's IOPS limit."
+		f.Remedy = stallRemedy
 	} else if len(m.slow) > 0 {
 		f.Detail += "; the slowest were during host_pauses"
+	}
+	if m.other > slowestOther {
+		f.Status, f.Remedy = Warning, stallRemedy
+		f.Detail += fmt.Sprintf("; another write took %.1f s", m.other.Seconds())
 	}
 	if median > slowMedianFlush {
 		f.Status, f.Remedy = Warning, "Every durable publish waits for a flush. "+
