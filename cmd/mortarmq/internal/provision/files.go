@@ -27,10 +27,10 @@ type file struct {
 	content []byte
 }
 
-// create writes the file, and fails if it exists.
+// create writes the file durably, and fails if it exists.
 func (f file) create(dir string) error {
 	path := filepath.Join(dir, f.name)
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err
 	}
 	out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, f.mode)
@@ -40,8 +40,24 @@ func (f file) create(dir string) error {
 	_, err = out.Write(f.content)
 	if err = errors.Join(err, out.Sync(), out.Close()); err != nil {
 		_ = os.Remove(path)
+		return err
 	}
-	return err
+	return syncDir(filepath.Dir(path))
+}
+
+// makeDir durably creates a private directory and any missing parents.
+func makeDir(path string) error {
+	parent := filepath.Dir(path)
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || parent == path {
+		return err
+	}
+	if err := makeDir(parent); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(path, 0o700); err != nil {
+		return err
+	}
+	return syncDir(parent)
 }
 
 // replace writes the file atomically if it exists, keeping its owner and mode, and otherwise creates it. It follows a

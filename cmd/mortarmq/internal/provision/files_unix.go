@@ -14,7 +14,7 @@ func copyOwner(to *os.File, from fs.FileInfo) error {
 	return to.Chown(int(owner.Uid), int(owner.Gid))
 }
 
-// syncDir makes a rename durable, so that a power cut cannot bring back a removed user.
+// syncDir makes a new name durable, so that a power cut cannot lose a key or bring back a removed user.
 func syncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
