@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net/http"
 	"runtime"
@@ -79,6 +80,7 @@ func setUpASecureCluster(t *testing.T, deb string) {
 			# => mortarmq_network_auth_failures_total 0
 			# => mortarmq_network_tls_failures_total 0`)
 	}
+	o.replaceCA(follower)
 
 	o.follow("Remove a user", nodeNames[:2]...)
 	o.awaitShop(http.StatusUnauthorized, nodeNames[:2]...)
@@ -136,6 +138,21 @@ func (o operator) renew() {
 	}
 }
 
+// replaceCA follows the manual while clients publish. Afterward the old CA verifies nothing, and the new one suffices.
+func (o operator) replaceCA(follower string) {
+	steps := commands(o.t, "certificates.md", "Replace the CA")
+	hosts, outdated := "hosts=("+strings.Join(nodeNames, " ")+")\n", o.application(follower, "shop.token")
+	o.run(hosts + steps[0])
+	stop := keepPublishing(o.t, o.application(follower, "shop.token"))
+	o.run(hosts + steps[1] + steps[2])
+	stop()
+	keepPublishing(o.t, o.application(follower, "prod/admin.token"))() // another user needs new connections
+	err := outdated.request(site.Context(o.t), http.MethodGet, "/readyz", "", http.StatusOK)
+	if !errors.As(err, new(x509.UnknownAuthorityError)) {
+		o.t.Errorf("a client with only the old CA got %v", err)
+	}
+}
+
 // keepPublishing publishes with every kind of client, from before it returns until after stop is called. Any failure
 // fails the test. stop returns the values, sorted.
 func keepPublishing(t *testing.T, a application) (stop func() []string) {
@@ -152,7 +169,7 @@ func keepPublishing(t *testing.T, a application) (stop func() []string) {
 		slices.Sort(values)
 		return values
 	}
-	t.Cleanup(func() { t.Logf("%d messages were published during the renewal", len(stop())) })
+	t.Cleanup(func() { t.Logf("%d messages were published", len(stop())) })
 	for name, publish := range publishers {
 		send := func(n int) {
 			value := fmt.Sprint(name, n)
