@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
@@ -24,6 +25,15 @@ func (b *broker) startAccess(ctx context.Context) error {
 	running.Go(func() { b.access.Run(ctx, b.config.AuthFile) })
 	b.stopAccess = func() { cancel(); running.Wait() }
 	return nil
+}
+
+// httpAuthFailures accepts a nil api, because the admin port opens before that is set.
+func httpAuthFailures(api *httpapi.API) admin.Counter {
+	c := admin.Counter{Name: "mortarmq_http_auth_failures_total", Help: "HTTP requests with a wrong token."}
+	if api != nil {
+		c.Value = float64(api.AuthFailures())
+	}
+	return c
 }
 
 func accessCounters(s access.Stats) []admin.Counter {

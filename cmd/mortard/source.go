@@ -95,6 +95,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)
 	}
 	snap.Network = append(snap.Network, gatewayCounters()...)
+	snap.Network = append(snap.Network, httpAuthFailures(s.api.Load()))
 	if srv := s.rocketMQ.Load(); srv != nil {
 		snap.Network = append(snap.Network, rocketMQCounters(srv.Stats())...)
 	}

@@ -488,6 +488,7 @@ tests:
   - name: MortarMQLoginFailures fires only where it applies
     interval: 1m
     input_series:
+      - {series: 'mortarmq_http_auth_failures_total{instance="web"}', values: '0+60x40'}
       - {series: 'mortarmq_kafka_auth_failures_total{instance="bad"}', values: '5x40'}
       - {series: 'mortarmq_rocketmq_auth_failures_total{instance="bad"}', values: '0+60x40'}
       - {series: 'mortarmq_kafka_auth_failures_total{instance="good"}', values: '5x40'}
@@ -498,6 +499,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations: {summary: 'bad keeps refusing logins; see its audit log'}
+          - exp_labels: {severity: warning, instance: web}
+            exp_annotations: {summary: 'web keeps refusing logins; see its audit log'}
 
   - name: MortarMQConnectionLimit fires only where it applies
     interval: 1m

@@ -181,6 +181,7 @@ groups:
       - alert: MortarMQLoginFailures
         expr: >-
           rate(mortarmq_network_auth_failures_total[5m]) > 0.1
+          or rate(mortarmq_http_auth_failures_total[5m]) > 0.1
           or rate(mortarmq_kafka_auth_failures_total[5m]) > 0.1
           or rate(mortarmq_rocketmq_auth_failures_total[5m]) > 0.1
         for: 10m

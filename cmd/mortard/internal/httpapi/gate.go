@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -28,7 +29,12 @@ type Gate struct {
 	// ClientCertificates means that the client port requires a certificate, so a request from another host needs one too.
 	ClientCertificates bool
 	Slots              Slots
+
+	authFailures atomic.Uint64
 }
+
+// AuthFailures returns how many requests to the admin port had a token that was refused.
+func (a *API) AuthFailures() uint64 { return a.opts.Gate.authFailures.Load() }
 
 // caller is the authenticated sender of a request.
 type caller struct {
@@ -73,6 +79,7 @@ func (g *Gate) authenticate(r *http.Request) (*caller, *huma.ErrorModel) {
 	}
 	session, err := g.Access.AwaitLogin(r.Context(), []byte(token), from)
 	if err != nil {
+		g.authFailures.Add(1)
 		time.Sleep(wrongTokenDelay)
 		if errors.Is(err, access.ErrKeysPending) {
 			return nil, problem(http.StatusServiceUnavailable, "%v: retry later", err)
@@ -97,8 +104,11 @@ func (g *Gate) checkSender(r *http.Request) *huma.ErrorModel {
 	switch {
 	case !g.Access.Required():
 		return problem(http.StatusForbidden, "without tokens this route answers on loopback only: set auth_file or auth_token_digests")
-	case g.ClientCertificates && (r.TLS == nil || len(r.TLS.VerifiedChains) == 0):
+	case g.ClientCertificates && r.TLS == nil:
 		return problem(http.StatusForbidden, "a client certificate is required: set admin_tls and present one")
+	case g.ClientCertificates && len(r.TLS.VerifiedChains) == 0:
+		return problem(http.StatusForbidden, "a client certificate is required, because the broker has "+
+			"tls_client_ca_file: with mortarmq, use --tls-cert and --tls-key")
 	}
 	return nil
 }
