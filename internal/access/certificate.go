@@ -8,7 +8,11 @@ import (
 	"strings"
 )
 
-var errUnknownCertificate = errors.New("no token was given, and the client certificate belongs to no user")
+var (
+	errUnknownCertificate = errors.New("no token was given, and the client certificate belongs to no user")
+	errNoCertificate      = errors.New("no token was given; a login by certificate needs TLS, the broker's setting " +
+		"tls_client_ca_file, and for a web page its origin in ws_origins")
+)
 
 // CertificateNames returns the URI names and the subject (RFC 2253) of a verified client certificate, or nil.
 func CertificateNames(state tls.ConnectionState) (names []string) {
@@ -46,10 +50,14 @@ func (c *Controller) LoginCertificate(names []string, from Origin) (*Session, er
 	if s := c.CertificateSession(names, from); s != nil {
 		return s, nil
 	}
-	if len(names) == 0 || c.hasFullRights(emptyToken) {
+	if len(names) == 0 && !c.current.Load().hasCertificates || c.hasFullRights(emptyToken) {
 		return c.Login(nil, from)
 	}
+	reason := errUnknownCertificate
+	if len(names) == 0 {
+		reason = errNoCertificate
+	}
 	shown := Credential{Entry: Entry{Kind: KindCertificate}, Subject: strings.Join(names, " ")}
-	c.logRefusedLogin(from, shown, errUnknownCertificate)
-	return nil, errUnknownCertificate
+	c.logRefusedLogin(from, shown, reason)
+	return nil, reason
 }

@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"errors"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/access/issuer"
 )
 
 // Kind is a way to log in.
@@ -46,6 +48,13 @@ type Credential struct {
 // It gets no messages meanwhile, but can finish those that it has.
 const RenewalGrace = 10 * time.Minute
 
+// RecentlyExpired reports whether a login was refused for a token that expired less than RenewalGrace ago. Clients
+// present such tokens while their issuer is down.
+func RecentlyExpired(err error) bool {
+	expired, ok := errors.AsType[issuer.ExpiredError](err)
+	return ok && expired.Ago < RenewalGrace
+}
+
 var errOtherUser = errors.New("the new token belongs to another user: connect again to change users")
 
 // Lifetime returns the time until the session's token expires, which is negative afterward.
@@ -84,11 +93,11 @@ func loginKey(user string, c Credential) string {
 	return hex.EncodeToString(key[:])
 }
 
-// TokenSource returns nil unless the session has a JWT. Otherwise the function returns the newest one that any client
-// with the same LoginKey has presented to this node.
+// TokenSource returns nil unless the session has a JWT. Otherwise the function returns the newest valid one that any
+// client with the same LoginKey has presented to this node.
 func (s *Session) TokenSource() func(context.Context) (string, error) {
 	if newest := s.bound.Load().newest; newest != nil {
-		return newest.get
+		return func(context.Context) (string, error) { return newest.get(s.c.wallClock()), nil }
 	}
 	return nil
 }

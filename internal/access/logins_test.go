@@ -58,6 +58,12 @@ func TestOIDC_SessionsFollowTokensAndRules(t *testing.T) {
 		t.Error("a token of the same user, and no other, must renew the session")
 	}
 
+	login(id.Sign("shop", testissuer.Claims{"iat": now.Unix(), "exp": now.Unix() + 30}))
+	now = now.Add(time.Minute)
+	if newest, _ := s.TokenSource()(t.Context()); newest != second {
+		t.Error("another client's expired token has displaced a valid one")
+	}
+
 	var sent Identity
 	text, _ := json.Marshal(s.Identity())
 	json.Unmarshal(text, &sent)

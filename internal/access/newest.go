@@ -1,7 +1,6 @@
 package access
 
 import (
-	"context"
 	"runtime"
 	"sync"
 	"time"
@@ -12,22 +11,35 @@ import (
 
 // newestToken is the latest JWT of one login. The HTTP API and the RocketMQ listener renew their connections with it.
 type newestToken struct {
-	mu              sync.Mutex
+	mu sync.Mutex
+	// latest is preferred, because an older token's key may have been withdrawn. But several clients can share a
+	// subject, and the one with the longest token must still be served when the latest has expired.
+	latest, longest heldToken
+}
+
+type heldToken struct {
 	text            string
 	issued, expires time.Time
 }
 
-func (n *newestToken) get(context.Context) (string, error) {
+func (n *newestToken) get(now time.Time) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.text, nil
+	if now.Before(n.latest.expires) {
+		return n.latest.text
+	}
+	return n.longest.text
 }
 
 func (n *newestToken) offer(text string, t *issuer.Token) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if t.Expires.After(n.expires) || t.Issued.After(n.issued) {
-		n.text, n.issued, n.expires = text, t.Issued, t.Expires
+	offered := heldToken{text, t.Issued, t.Expires}
+	if t.Expires.After(n.latest.expires) || t.Issued.After(n.latest.issued) {
+		n.latest = offered
+	}
+	if t.Expires.After(n.longest.expires) {
+		n.longest = offered
 	}
 }
 

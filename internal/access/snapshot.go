@@ -17,8 +17,9 @@ type snapshot struct {
 	byName     map[string]*principal
 	issuers    map[string]*trustedIssuer
 	// firstVerifiers has the file's first verifier of each SCRAM mechanism.
-	firstVerifiers map[string]Verifier
-	replaced       chan struct{}
+	firstVerifiers  map[string]Verifier
+	hasCertificates bool
+	replaced        chan struct{}
 }
 
 // successor returns the next generation, without users yet. Unchanged issuers keep their keys.
@@ -44,7 +45,7 @@ func (rules *snapshot) add(p *principal) {
 		rules.byEntry[Entry{KindToken, d}] = p
 	}
 	for _, name := range p.Certificates {
-		rules.byEntry[certificateEntry(name)] = p
+		rules.byEntry[certificateEntry(name)], rules.hasCertificates = p, true
 	}
 	for _, v := range p.SCRAM {
 		rules.byEntry[v.entry(p.Name)] = p

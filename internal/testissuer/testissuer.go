@@ -158,6 +158,7 @@ func (i *Issuer) InvalidTokens(subject string) []Invalid {
 	const signature, algorithm = "not signed with a key of its issuer", "asymmetric algorithm"
 	return []Invalid{
 		{"expired", i.Token(subject, -time.Second), "has expired"},
+		{"expired long ago", i.Token(subject, -time.Hour), "has expired"},
 		{"no expiry", i.Sign(subject, Claims{"exp": nil}), "no exp claim"},
 		{"not yet valid", i.Sign(subject, Claims{"nbf": time.Now().Unix() + 3000}), "not before"},
 		{"unsigned", none + "." + parts[1] + ".", algorithm},

@@ -39,7 +39,7 @@ type conn struct {
 	external bool
 
 	// cancel ends Context. due is for waits other than those of the pipeline.
-	cancel  context.CancelFunc
+	cancel  context.CancelCauseFunc
 	due     dueTick
 	reading readAge
 
@@ -58,7 +58,7 @@ type conn struct {
 func newConn(s *Server, tcp *net.TCPConn) *conn {
 	c := &conn{s: s, tcp: tcp, nc: tcp}
 	c.Call = api.Call{Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
-	c.Context, c.cancel = context.WithCancel(s.ctx)
+	c.Context, c.cancel = context.WithCancelCause(s.ctx)
 	c.socket.init(tcp, c.flush)
 	c.Queues = &s.transactionQueues
 	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
@@ -77,7 +77,12 @@ func (c *conn) serve() {
 		c.s.counters.badRequests.Add(1)
 		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remote(), slog.Any("error", err))
 	}
-	if errors.Is(err, errNoData) {
+	if c.login.lapsing {
+		if c.cancel(api.ErrLoginLapsed); c.Session.Expired() {
+			c.Session.LogExpired()
+		}
+	}
+	if errors.Is(err, errNoData) || c.login.lapsing && c.login.step != rejected { // a refusal must reach the client
 		c.reset()
 	}
 	_ = c.nc.Close()
@@ -146,7 +151,7 @@ func (c *conn) nextSize() (int, error) {
 
 func (c *conn) readWithin(d time.Duration) {
 	deadline := c.login.deadline
-	if !c.mustLogIn() {
+	if !c.mustLogIn() && !c.login.lapsing {
 		deadline = time.Now().Add(d)
 	}
 	_ = c.nc.SetReadDeadline(deadline) // a closed connection fails the read

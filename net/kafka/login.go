@@ -39,6 +39,8 @@ type login struct {
 	step     loginStep
 	deadline time.Time
 	exchange exchange // in progress
+	// lapsing is set from the start of a renewal until it succeeds, and by a request after the token has expired.
+	lapsing bool
 	// certificate has the names of the client certificate.
 	certificate []string
 	// session is conn.Session for other goroutines.
@@ -89,14 +91,14 @@ func (c *conn) admit(h header, r route) error {
 	case c.Session != nil && c.Session.Revoked():
 		return errLoginFailed
 	case c.Session != nil && c.Session.Expired() && key != kmsg.SASLHandshake && key != kmsg.SASLAuthenticate:
-		c.Session.LogExpired()
+		c.login.lapsing = true
 		return errLoginFailed
 	case r.beforeLogin:
 		return nil
 	case c.Session == nil && !c.logInWithoutSASL():
 		return badRequest("%s came before login; use SASL PLAIN with a token as the password", key.Name())
 	}
-	c.login.step = loggedIn
+	c.login.step, c.login.lapsing = loggedIn, false
 	return nil
 }
 
@@ -134,7 +136,8 @@ func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest) kmsg.Response {
 	c.login.exchange = beginExchange(c.Context, c.s.opts.Access, req.Mechanism, c.auditOrigin())
 	switch {
 	case c.mayRenew() && c.login.exchange != nil && req.Version > 0:
-		c.login.step = awaitingToken
+		// The deadline frees the records of a client that is waiting for its issuer, before their locks expire.
+		c.login.step, c.login.lapsing, c.login.deadline = awaitingToken, true, time.Now().Add(c.s.opts.LoginTimeout)
 	case c.login.step != anonymous:
 		resp.ErrorCode, c.login.step = api.ErrIllegalSaslState, rejected
 	case c.login.exchange == nil: // the client may try another
@@ -158,8 +161,8 @@ func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest) kmsg.Response
 	}
 	var err error
 	switch resp.SASLAuthBytes, err = c.saslStep(req.SASLAuthBytes); {
-	case errors.Is(err, access.ErrKeysPending):
-		c.cancel() // Java retries after a lost connection, but after no error code
+	case errors.Is(err, access.ErrKeysPending), errors.Is(err, errStaleBearer):
+		c.cancel(api.ErrLoginLapsed) // Java retries after a lost connection, but after no error code
 		return nil
 	case err != nil:
 		resp.ErrorCode, resp.ErrorMessage = api.ErrSaslAuthenticationFailed, new("authentication failed: "+err.Error())
@@ -183,7 +186,7 @@ func (c *conn) saslStep(message []byte) ([]byte, error) {
 		return nil, err
 	}
 	if session != nil {
-		c.login.step, c.login.exchange = loggedIn, nil
+		c.login.step, c.login.exchange, c.login.lapsing = loggedIn, nil, false
 		c.setSession(session)
 	}
 	return response, nil

@@ -21,7 +21,7 @@ func (s *Server) Administer(ctx context.Context, session *access.Session, req km
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	c := &conn{s: s, cancel: cancel}
+	c := &conn{s: s, cancel: func(error) { cancel() }}
 	c.Context, c.Broker, c.Session, c.Key, c.Release = ctx, s.opts.Broker, session, req.Key(), func() {}
 	c.Refresh()
 	resp := s.routes[req.Key()].serve(c, req)

@@ -16,6 +16,8 @@ const (
 var (
 	errNoToken  = errors.New("the password must be a MortarMQ token")
 	errNoBearer = errors.New("the OAUTHBEARER message has no bearer token")
+	// errStaleBearer is refused in a way that clients retry, since they will get a new token by themselves.
+	errStaleBearer = errors.New("the OAUTHBEARER token has expired recently")
 )
 
 // exchange responds to a client's next SASL message. It ends with a session or an error.
@@ -49,6 +51,8 @@ func beginExchange(ctx context.Context, users *access.Controller, mechanism stri
 		session, err := users.AwaitLogin(ctx, token, from)
 		if mechanism == saslPlain && errors.Is(err, access.ErrUnknownToken) {
 			err = errNoToken
+		} else if mechanism == saslOAuthBearer && access.RecentlyExpired(err) {
+			err = errStaleBearer
 		}
 		return nil, session, err
 	}

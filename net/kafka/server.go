@@ -138,12 +138,12 @@ func (s *Server) accept(l *net.TCPListener) {
 		c := newConn(s, tcp)
 		c.external = l == s.external.listener
 		if s.opts.Broker.View().Refilling || !s.admit(c) {
-			c.cancel()
+			c.cancel(nil)
 			c.reset()
 			continue
 		}
 		s.running.Go(func() {
-			defer c.cancel()
+			defer c.cancel(nil)
 			c.serve()
 			_ = slot{c}.Close() // serve has closed the socket
 		})

@@ -84,7 +84,7 @@ func (s *Server) tickWatchdog() {
 	s.eachConn(func(c *conn) {
 		r := c.pipeline.oldest()
 		if c.Context.Err() == nil && (c.due.reached(now) || r != nil && r.due.reached(now)) {
-			c.cancel()
+			c.cancel(nil)
 			go c.timeOutPipeline()
 			w.abandoned = append(w.abandoned, c)
 		}

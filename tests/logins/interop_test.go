@@ -31,6 +31,14 @@ func TestInteropKafkaClients_LogInAndOutliveTheirTokens(t *testing.T) {
 		w.rotateThenHideKeys()
 		time.Sleep(testissuer.Lifetime + time.Second)
 		w.awaitFailingIssuers()
+		held, sent := w.sum("mortarmq_kafka_share_held_records"), w.sum("mortarmq_kafka_share_acquired_records_total")
+		if held != 2 || sent != 2 {
+			t.Errorf("after their renewals, the two workers hold %v records and were sent %v", held, sent)
+		}
+		w.reconnecting = []string{"java", "librdkafka"}
+		w.id.TokensDown.Store(true)
+		time.Sleep(testissuer.Lifetime + 6*time.Second) // every token expires, and a heartbeat follows
+		w.id.TokensDown.Store(false)
 	})
 	if renewed := w.sum("mortarmq_oidc_renewed_total"); renewed < 4 {
 		t.Errorf("only %v logins were renewed on an open connection", renewed)

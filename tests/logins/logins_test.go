@@ -51,16 +51,28 @@ func (r *rig) refused(what string, err error, wanted ...string) {
 
 func (r *rig) checkInvalidTokens() {
 	invalid := r.id.InvalidTokens("shop")
+	largest := r.id.Sign("shop", testissuer.Claims{"groups": strings.Repeat("x", 11_000)}) // about 15 KiB
 	var ports sync.WaitGroup
-	defer ports.Wait()
+	const httpFailures = "mortarmq_http_auth_failures_total"
+	before := r.sum(httpFailures)
 	for _, p := range r.ports() {
-		check(r.t, p.logIn(r.id.Sign("shop", nil)))
+		if err := errors.Join(p.logIn(r.id.Sign("shop", nil)), p.logIn(largest)); err != nil {
+			r.t.Errorf("%s refuses a valid token: %v", p.name, err)
+		}
 		ports.Go(func() {
 			for _, token := range invalid {
-				r.refused(p.name+", "+token.Defect, p.logIn(token.Token), p.refusal, token.Reason)
+				want := []string{p.refusal, token.Reason}
+				if strings.HasSuffix(p.name, "OAUTHBEARER") && token.Defect == "expired" {
+					want = []string{"EOF"} // an error code would end a client that is waiting for its issuer
+				}
+				r.refused(p.name+", "+token.Defect, p.logIn(token.Token), want...)
 			}
 		})
 	}
+	ports.Wait()
+	await.Equal(r.t, "the API and /metrics count each refusal", float64(2*len(invalid)), func() float64 {
+		return r.sum(httpFailures) - before
+	})
 }
 
 func (r *rig) checkCertificates() {
@@ -69,7 +81,8 @@ func (r *rig) checkCertificates() {
 	check(r.t, err)
 	r.awaitAudit("certificate", "native")
 	check(r.t, connect(r.dialWebSocket(shop, origin), ""))
-	r.refused("any site's page", connect(r.dialWebSocket(shop, "https://other.example"), ""), "AUTH_FAILED")
+	r.refused("any site's page", connect(r.dialWebSocket(shop, "https://other.example"), ""), "AUTH_FAILED",
+		"tls_client_ca_file", "ws_origins")
 	r.refused("a wrong token beside it", connect(r.dialTLS(addr, shop), "PLANTED"), "AUTH_FAILED")
 	r.refused("no user's certificate", connect(r.dialTLS(addr, r.tls), ""), "belongs to no user")
 	r.refused("the same over Kafka", askKafka(r.dialTLS(r.follower.KafkaAddr, r.tls), new(kmsg.MetadataRequest)), "")

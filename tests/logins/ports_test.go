@@ -121,7 +121,7 @@ func (r *rig) ports() []port {
 		{"Kafka OAUTHBEARER", "SASL_AUTHENTICATION_FAILED", func(token string) error {
 			return r.pingKafka(n.KafkaAddr, oauth.Auth{Token: token}.AsMechanism())
 		}},
-		{"external Kafka", "SASL_AUTHENTICATION_FAILED", func(token string) error {
+		{"external Kafka OAUTHBEARER", "SASL_AUTHENTICATION_FAILED", func(token string) error {
 			return r.pingKafka(r.external[n.ID], oauth.Auth{Token: token}.AsMechanism())
 		}},
 		{"HTTP API", "status 401", func(token string) error {

@@ -8,12 +8,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -29,11 +32,13 @@ type workers struct {
 	*rig
 	dir, release string
 	publishers   map[string]func(value string)
+	// reconnecting are the topics of Kafka workers. An outage ends their connections, so they may get a message again.
+	reconnecting []string
 }
 
 func newWorkers(r *rig) *workers {
 	dir := r.t.TempDir()
-	return &workers{r, dir, filepath.Join(dir, "release"), map[string]func(string){}}
+	return &workers{r, dir, filepath.Join(dir, "release"), map[string]func(string){}, nil}
 }
 
 // token is the workers' token source.
@@ -100,7 +105,11 @@ func (w *workers) deliver(value, want string) {
 	for topic := range w.publishers {
 		await.Until(w.t, "the worker on "+topic+" has "+want, func() error {
 			log, _ := os.ReadFile(filepath.Join(w.dir, topic))
-			got := strings.Join(regexp.MustCompile(`(?m)^got .*`).FindAllString(string(log), -1), ", ")
+			lines := regexp.MustCompile(`(?m)^got .*`).FindAllString(string(log), -1)
+			if slices.Contains(w.reconnecting, topic) {
+				lines = slices.Compact(lines)
+			}
+			got := strings.Join(lines, ", ")
 			switch err := fmt.Errorf("its log is:\n%s", log); {
 			case got == want:
 				return nil
@@ -172,6 +181,7 @@ func TestWorkers_OutliveTheirTokensAndAnOutageOfTheIssuer(t *testing.T) {
 	w.run("http", w.httpStep)
 	rocket := w.rocketMQ(w.tls)
 	w.run("rocketmq", func(handle handler) error { return w.rocketMQStep(rocket, handle) })
+	w.runKafka()
 	w.launchCommandLine()
 	w.launchJavaScript()
 	w.queue("out")
@@ -192,6 +202,22 @@ func TestWorkers_OutliveTheirTokensAndAnOutageOfTheIssuer(t *testing.T) {
 		}
 		w.id.TokensDown.Store(false)
 		check(t, <-sent)
+	})
+}
+
+func (w *workers) runKafka() {
+	bearer := oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
+		token, err := w.token(ctx)
+		return oauth.Auth{Token: token}, err
+	})
+	consumer := sync.OnceValue(func() *kgo.Client { // once the work queue exists
+		return w.kafka(w.follower.KafkaAddr, w.tls, kgo.SASL(bearer), kgo.ShareGroup(group), kgo.ConsumeTopics("kafka"))
+	})
+	w.reconnecting = []string{"kafka"}
+	w.run("kafka", func(handle handler) error {
+		fetched := consumer().PollFetches(w.ctx)
+		fetched.EachRecord(func(r *kgo.Record) { handle(string(r.Value), int(r.DeliveryCount())) })
+		return fetched.Err()
 	})
 }
 

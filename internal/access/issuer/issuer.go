@@ -38,6 +38,12 @@ var (
 	errSignature = errors.New("the token is not signed with a key of its issuer")
 )
 
+// ExpiredError is ErrExpired for a token whose signature, issuer and audience are right.
+type ExpiredError struct{ Ago time.Duration }
+
+func (ExpiredError) Error() string { return ErrExpired.Error() }
+func (ExpiredError) Unwrap() error { return ErrExpired }
+
 // algorithms are all asymmetric. With HMAC, a public key could serve as the secret.
 var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512,
@@ -91,7 +97,7 @@ func (i *Issuer) Verify(token string, now time.Time) (*Token, error) {
 	case expired && expiry.Expiry.IsZero():
 		return nil, errors.New("the token has no exp claim")
 	case expired:
-		return nil, ErrExpired
+		return nil, ExpiredError{now.Sub(expiry.Expiry)}
 	case err != nil:
 		return nil, fmt.Errorf("the token's claims are not valid: %.300s", strings.TrimPrefix(err.Error(), "oidc: "))
 	}

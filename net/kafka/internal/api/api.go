@@ -3,6 +3,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -28,6 +29,10 @@ func Handle[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R) k
 
 // Broker is an *engine.Engine or an *engine.Node.
 type Broker interface{ View() engine.View }
+
+// ErrLoginLapsed is the cause with which Call.Context ends if the client could not renew its token. Unlike a lost
+// connection, that is no sign that a record has made the client fail.
+var ErrLoginLapsed = errors.New("the login was not renewed")
 
 // Call is the context of one request. It is valid until the handler returns.
 type Call struct {

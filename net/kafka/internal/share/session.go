@@ -81,7 +81,9 @@ func (co *Coordinator) open(c *api.Call, t *term, key sessionKey) (*session, ref
 		rival.(*session).end(nil)
 	}
 	unwatch := context.AfterFunc(c.Context, func() {
-		if co.current() == t { // otherwise this node has closed the connection
+		if errors.Is(context.Cause(c.Context), api.ErrLoginLapsed) {
+			s.end(nil)
+		} else if co.current() == t { // otherwise this node has closed the connection
 			s.end(errLost)
 		}
 	})
