@@ -110,7 +110,26 @@ func fetchWaiting(r *run) {
 	addFetch(req, at, at.topic.ends[at.index])
 	waiting := r.send("consumer", "waiting", req)
 	r.produceOdd(at, oddBatch{edit: editDraft(func(d *draft) { d.Attributes = 0 })})
+	if resp, err := waiting.kafka.wait(); err == nil && endsPrecedeRecords(resp.(*kmsg.FetchResponse)) {
+		waiting.kafka, err = r.kafka.send("consumer", req)
+		r.check(err)
+	}
 	r.collect(waiting)
+}
+
+// endsPrecedeRecords recognizes a race in Kafka, which looks up a partition's ends before it reads the records. A batch
+// that is committed in between comes with the old ends.
+func endsPrecedeRecords(resp *kmsg.FetchResponse) bool {
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			for _, b := range decodeBatches(p.RecordBatches) {
+				if b.LastOffset >= min(p.HighWatermark, p.LastStableOffset) {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // fetchEverything compares the complete logs.
