@@ -3,6 +3,7 @@
 package differential
 
 import (
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -54,10 +55,13 @@ type conn struct {
 	last      *call
 }
 
-func dial(addr, clientID string) (*conn, error) {
+func dial(addr, clientID string, secure *tls.Config) (*conn, error) {
 	c, err := net.DialTimeout("tcp", addr, await.Limit)
 	if err != nil {
 		return nil, err
+	}
+	if secure != nil {
+		c = tls.Client(c, secure)
 	}
 	first := &call{done: make(chan struct{})}
 	close(first.done)

@@ -8,6 +8,8 @@
 // need no code: they are compared by reflection, after the values that each broker chooses for itself, such as topic
 // ids and member ids, have been replaced by aliases. Generators see only Kafka's responses.
 //
+// Share groups and the consumer protocol are also compared on three nodes with TLS, where a follower is asked first.
+//
 // A generator that sends through run.transmit has some of its requests delayed or repeated.
 //
 // A request that is meant to meet a listed difference names its situation (run.askIn), so that the entry excuses no

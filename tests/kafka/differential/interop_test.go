@@ -189,15 +189,22 @@ func TestInteropSameResponsesAsKafka(t *testing.T) {
 	if !t.Failed() && !*bothKafkaFlag && *onlyFlag == "" && first == 1 && *seedsFlag >= fullSeeds {
 		s.checkCoverage(t)
 	}
+	if !*bothKafkaFlag && *onlyFlag == "" {
+		t.Run("cluster", func(t *testing.T) { compareCluster(t, s.kafka, first) })
+	}
 }
 
-func (s *suite) runSeed(t *testing.T, seed uint64) {
+func (s *suite) newRun(t *testing.T, seed uint64) *run {
 	// The random part keeps runs apart that share a Kafka.
 	prefix := fmt.Sprintf("%08x-", rand.Uint32())
-	r := &run{
+	return &run{
 		Rand: rand.New(rand.NewPCG(seed, 0)), t: t, suite: s, seed: seed, prefix: prefix,
 		kafka: newSide(s.kafka, prefix), ours: newSide(s.ours, prefix), reported: map[string]bool{},
 	}
+}
+
+func (s *suite) runSeed(t *testing.T, seed uint64) {
+	r := s.newRun(t, seed)
 	defer r.cleanUp()
 	r.setUpTopics()
 	r.setUpProducers()
@@ -216,6 +223,7 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 		r.deleteLargestTimestamp()
 		r.scratchTopic(map[string]string{"preallocate": "FALSE"}) // a spelling that random configs seldom have
 		r.shareGroupLife()
+		r.commitToMissingGroup()
 	}
 }
 
@@ -290,7 +298,7 @@ func startMortard(t *testing.T) *broker {
 
 // meet learns a broker's versions, node id and leader epoch, and waits until its coordinators are ready.
 func meet(t *testing.T, b *broker) *broker {
-	c, err := dial(b.addr, admin)
+	c, err := dial(b.addr, admin, b.tls)
 	must(t, err)
 	defer c.Close()
 	ask := func(req kmsg.Request) kmsg.Response {

@@ -351,6 +351,7 @@ var known = []knownDifference{
 			"from a backup that is older than its group.",
 		patterns: []pattern{
 			{api: "ConsumerGroupHeartbeat", situation: missingGroup, field: "ErrorCode", kafka: "69", ours: "25"},
+			{api: "OffsetCommit", situation: missingGroup, field: partitionCode, kafka: "69", ours: "22"},
 		},
 	},
 	{

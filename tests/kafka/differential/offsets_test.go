@@ -45,11 +45,27 @@ func offsetCommit(r *run) {
 		req.Topics = append(req.Topics, t)
 	}
 	r.transmit(func() {
+		situation := situation
+		if req.Version >= memberEpochs && req.Generation >= 0 && r.describe(r.kafka, g).State == "Dead" {
+			situation = missingGroup
+		}
 		if r.askIn(situation, req); req.Generation < 0 && r.describe(r.kafka, g).State == "Dead" {
 			r.advanceOffsetsLog()
 		}
 		r.settle(g)
 	})
+}
+
+// commitToMissingGroup is what a member sends after its group was deleted, which few seeds do by chance.
+func (r *run) commitToMissingGroup() {
+	for _, version := range []int16{memberEpochs - 1, memberEpochs} {
+		r.askIn(missingGroup, &kmsg.OffsetCommitRequest{
+			Version: version, Group: r.prefix + "deleted", MemberID: "stranger", Generation: 1,
+			Topics: []kmsg.OffsetCommitRequestTopic{{
+				Topic: r.topics[0].name, Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1),
+			}},
+		})
+	}
 }
 
 // advanceOffsetsLog commits for a group of no seed. A commit whose metadata is all too large creates its group without

@@ -32,6 +32,8 @@ type run struct {
 	reported    map[string]bool
 	serial      int
 	barriers    int
+	// referred has the APIs for which a follower has sent the client to the leader.
+	referred []kmsg.Key
 
 	topics    []*topic
 	producers []*producer
@@ -94,7 +96,7 @@ func (r *run) send(client, situation string, req kmsg.Request) *exchange {
 	e := &exchange{req: sent, situation: situation}
 	e.kafka, err = r.kafka.send(client, req)
 	r.check(err)
-	e.ours, err = r.ours.send(client, req)
+	e.ours, err = r.ours.send(r.route(client, req), req)
 	r.check(err)
 	r.suite.noteSent(req)
 	return e

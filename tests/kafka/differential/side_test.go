@@ -3,6 +3,7 @@
 package differential
 
 import (
+	"crypto/tls"
 	"fmt"
 	"net"
 	"reflect"
@@ -29,6 +30,9 @@ type broker struct {
 	// epoch is the leader epoch of a new partition. Its alias is 0.
 	epoch    int32
 	versions map[int16]kmsg.ApiVersionsResponseApiKey
+	// For a cluster, addr is the leader's address and follower that of another node.
+	follower string
+	tls      *tls.Config
 }
 
 // side is a broker as one seed sees it. It translates between the broker's own ids and their aliases.
@@ -58,7 +62,11 @@ func (s *side) hangUp(client string) {
 func (s *side) send(client string, req kmsg.Request) (*call, error) {
 	if c := s.conns[client]; c == nil || c.broken() {
 		s.hangUp(client)
-		c, err := dial(s.addr, client)
+		addr := s.addr
+		if client == followerClient {
+			addr = s.follower
+		}
+		c, err := dial(addr, client, s.tls)
 		if err != nil {
 			return nil, err
 		}

@@ -72,9 +72,9 @@ func (r *run) create(t *topic, configs map[string]string) {
 	}
 	r.created = append(r.created, t.name)
 	req := &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{asked}, TimeoutMillis: timeoutMs}
-	r.ask(anyVersion(r, req))
+	r.askAboutReplicas(anyVersion(r, req))
 	r.awaitMetadata()
-	resp := r.ask(since(r, 10, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &t.name}}}))
+	resp := r.askAboutReplicas(since(r, 10, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &t.name}}}))
 	t.formerID, t.id, t.ends = t.id, resp.(*kmsg.MetadataResponse).Topics[0].TopicID, map[int32]int64{}
 	t.starts = map[int32]int64{}
 }
