@@ -29,6 +29,7 @@ var NACK_DETAILS = 1 << 16;
 var GROWS_TOPICS = 4096;
 var TAKES_NAMES = 1 << 18;
 var RENEWS_TOKENS = 1 << 22;
+var RESUMES_LEASES = 1 << 23;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
@@ -39,12 +40,14 @@ var REJOIN = 8;
 var PLAIN_BATCHES = 32 | 64;
 var SHARED = 256;
 var LEASES = 1024;
+var RESUME = 1 << 14;
 var RELEASE = 1;
 var Nack = { DELAY: 2, ERROR: 4 };
 var NackReason = { LATER: 0, NOW: 1 };
 var Credit = { SET: 0, ADD: 1, RESIZE: 2 };
 var REVOKE = 1;
 var PROGRESS = 1;
+var RESUME_LEASE = 4;
 var MAX_NAME = 128;
 var MAX_KEY = 255;
 var MAX_VALUE = 16 * 1024 * 1024 - 1024;
@@ -450,6 +453,55 @@ function nackFields(err, detailed) {
   return [[1, delay === 0 ? NackReason.NOW : NackReason.LATER], [2, flags], ...details];
 }
 
+// src/lease.js
+var Lease = class {
+  /**
+   * @param {Holder} holder
+   * @param {Delivery} d
+   */
+  constructor({ connection, id, open: open2 }, d) {
+    this.holder = { connection, id, open: open2 };
+    this.ids = [[2, d.topic], [2, d.message.partition], [8, d.message.sequence], [8, d.delivery], [8, d.ownership]];
+    this.renewed = performance.now();
+    this.resumable = false;
+    this.outcome = void 0;
+    open2.add(this);
+  }
+  /** @param {number} now */
+  renew(now, flags = 0) {
+    const { connection, id } = this.holder;
+    this.renewed = now;
+    return connection.request(Op.ACK, frame(Op.ACK, [2, id], ...this.ids, [2, PROGRESS | flags]));
+  }
+  /**
+   * Sends an ACK or NACK. Without a connection it is kept for resume.
+   * @param {number} op
+   * @param {Field[]} fields those after the ids
+   */
+  async finish(op, fields) {
+    const { connection, id, open: open2 } = this.holder;
+    this.outcome = { op, fields };
+    if (connection.over || !open2.has(this)) return;
+    if (op === Op.NACK) this.resumable = false;
+    await connection.tell(op, frame(op, [2, id], ...this.ids, ...fields));
+    if (!connection.over) open2.delete(this);
+  }
+  /**
+   * Asks a new leader for the lease, so that no other member gets the message or a later one of its key.
+   * After a refusal, the message is delivered again.
+   * @param {Holder} holder
+   */
+  async resume({ connection, id, open: open2 }) {
+    this.holder.open.delete(this);
+    this.holder = { connection, id, open: open2.add(this) };
+    const response = this.renew(performance.now(), RESUME_LEASE);
+    if (this.outcome) this.finish(this.outcome.op, this.outcome.fields);
+    await response.catch(() => {
+      if (!connection.over) open2.delete(this);
+    });
+  }
+};
+
 // src/timers.js
 var BEAT = 3e3;
 var GIVE_UP = 4e3;
@@ -520,19 +572,26 @@ var Subscription = class _Subscription {
     };
     this.partitions = /* @__PURE__ */ new Map();
     this.lost = /* @__PURE__ */ new Map();
-    this.open = /* @__PURE__ */ new Set();
+    this.open = options.rejoin instanceof _Subscription ? options.rejoin.open : /* @__PURE__ */ new Set();
+    this.resumed = void 0;
     this.begun = new Promise((resolve) => this.begin = resolve);
+  }
+  /** Returns the leases of handlers that started on a connection which has ended. */
+  resumable() {
+    return [...this.open].filter((lease) => lease.resumable && lease.holder.connection.over);
   }
   /**
    * Takes the result of SUB. Handlers of an earlier connection finish before their partitions continue.
    * @param {Connection} connection
    * @param {Reader} r
+   * @param {Lease[]} carried the leases to resume
    */
-  joined(connection, r) {
+  joined(connection, r, carried) {
     [this.connection, this.lost, this.open] = [connection, /* @__PURE__ */ new Map(), /* @__PURE__ */ new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
     this.negotiated = (connection.features & TELLS_LEASES) !== 0;
     if (!this.negotiated) this.follow(this.leaseOption ?? UNTOLD_LEASE);
+    this.resumed = carried.length > 0 ? Promise.all(carried.map((lease) => lease.resume(this))) : void 0;
   }
   /**
    * Takes the group's lease. Open messages have deadlines from the previous one, so they are renewed at once.
@@ -555,6 +614,7 @@ var Subscription = class _Subscription {
   /** Grants the credit, before which a shared group sends nothing. Handlers of a lost connection keep their share of it. */
   async openWindow() {
     const mq = this.connection;
+    if (this.resumed) await this.resumed;
     const running = [...this.partitions.values(), ...this.predecessor?.values() ?? []];
     let free = this.sharedCredit - running.length;
     const grant = (mode, count) => {
@@ -596,9 +656,7 @@ var Subscription = class _Subscription {
    */
   renew(now) {
     for (const o of this.open) {
-      if (now - o.renewed < this.lease / 4) continue;
-      o.renewed = now;
-      this.connection.request(Op.ACK, frame(Op.ACK, ...o.ids, [2, PROGRESS])).catch(() => {
+      if (now - o.renewed >= this.lease / 4) o.renew(now).catch(() => {
       });
     }
   }
@@ -608,28 +666,25 @@ var Subscription = class _Subscription {
   }
   /** @param {Delivery} d */
   handle(d) {
-    const { topic, delivery, ownership, size, message: m } = d;
+    const { ownership, size, message: m } = d;
     const { partition, sequence, attempt } = m;
-    const ids = [[2, this.id], [2, topic], [2, partition], [8, sequence], [8, delivery], [8, ownership]];
-    const o = { ids, renewed: performance.now() };
-    this.open.add(o);
+    const o = new Lease(this, d);
     const mq = this.connection;
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
       if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
+        if (this.shared && this.negotiated) o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
-        if (this.shared && this.negotiated) mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, RELEASE]));
       } else {
-        let end;
+        o.resumable = true;
         try {
           await this.handler(m);
-          end = mq.tell(Op.ACK, frame(Op.ACK, ...ids, [2, 0]));
+          o.finish(Op.ACK, [[2, 0]]);
         } catch (err) {
           queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err));
-          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, ...nackFields(err, (mq.features & NACK_DETAILS) !== 0)));
+          o.finish(Op.NACK, nackFields(err, (mq.features & NACK_DETAILS) !== 0));
         }
-        end.then(() => this.open.delete(o));
       }
       this.partitions.delete(o);
       if (!this.leaving) mq.tell(Op.CREDIT, this.creditFrame(Credit.ADD, 1, size));
@@ -809,7 +864,8 @@ var Connection = class {
     const known = this.topic(sub.topic);
     const t = await known;
     const ask = (...tail) => {
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) | (this.features & TELLS_LEASES ? LEASES : 0);
+      const carried = tail.length > 0 && sub.shared && this.features & RESUMES_LEASES ? sub.resumable() : [];
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) | (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0);
       const f = frame(
         Op.SUB,
         [2, sub.group.length],
@@ -823,7 +879,7 @@ var Connection = class {
         ...tail
       );
       return this.request(Op.SUB, f, (r) => {
-        sub.joined(this, r);
+        sub.joined(this, r, carried);
         const early = this.early.get(sub.member);
         if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
         this.subscriptions.set(sub.id, sub);
@@ -889,7 +945,7 @@ var Connection = class {
         await this.request(op, f);
         return;
       } catch (err) {
-        if (!BUSY.has(codeOf(err))) return;
+        if (this.over || !(BUSY.has(codeOf(err)) || codeOf(err) === NOT_LEADER)) return;
       }
       await sleep(RETRY);
     }

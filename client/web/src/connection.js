@@ -6,8 +6,9 @@ import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
 import {
   ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, GROWS_TOPICS,
-  LEASES, LOOKUP, MAX_KEY, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, REVOKE, Reader, SHARED, SHARED_GROUP, STREAM, TELLS_LEASES,
-  UNKNOWN_GROUP, UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  LEASES, LOOKUP, MAX_KEY, NOT_LEADER, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, RESUME, RESUMES_LEASES, REVOKE, Reader,
+  SHARED, SHARED_GROUP, STREAM, TELLS_LEASES, UNKNOWN_GROUP, UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes,
+  codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { Data, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
@@ -203,12 +204,13 @@ export class Connection {
      * @returns {Promise<unknown>}
      */
     const ask = (...tail) => {
+      const carried = tail.length > 0 && sub.shared && this.features & RESUMES_LEASES ? sub.resumable() : [];
       const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) |
-        (this.features & TELLS_LEASES ? LEASES : 0);
+        (this.features & TELLS_LEASES ? LEASES : 0) | (carried.length > 0 ? RESUME : 0);
       const f = frame(Op.SUB, [2, sub.group.length], sub.group, [2, t.id], [2, ANY_PARTITION], [1, sub.latest ? 1 : 0],
         [2, sub.credit], [4, CREDIT_BYTES], [2, flags], ...tail);
       return this.request(Op.SUB, f, (r) => { // at once: messages may follow in the same piece
-        sub.joined(this, r);
+        sub.joined(this, r, carried);
         const early = this.early.get(sub.member);
         if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
         this.subscriptions.set(sub.id, sub);
@@ -275,7 +277,8 @@ export class Connection {
         await this.request(op, f);
         return;
       } catch (err) {
-        if (!BUSY.has(codeOf(err))) return;
+        // A leader that calls off its transfer keeps the connection. Otherwise that ends soon.
+        if (this.over || !(BUSY.has(codeOf(err)) || codeOf(err) === NOT_LEADER)) return;
       }
       await sleep(RETRY);
     }

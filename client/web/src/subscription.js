@@ -1,14 +1,15 @@
 // A member of a group: runs handlers, acknowledges and renews leases.
 
 import { nackFields } from "./failure.js";
+import { Lease } from "./lease.js";
 import { soon } from "./timers.js";
 import {
-  BrokerError, CREDIT_BYTES, Credit, MAX_KEY, NACK_DETAILS, Op, PROGRESS, RELEASE, TELLS_LEASES, bytes, frame, within,
+  BrokerError, CREDIT_BYTES, Credit, MAX_KEY, NACK_DETAILS, Op, RELEASE, TELLS_LEASES, bytes, frame, within,
 } from "./wire.js";
 /** @import { Message, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { Delivery } from "./incoming.js" */
-/** @import { Field, Reader } from "./wire.js" */
+/** @import { Reader } from "./wire.js" */
 
 const UNTOLD_LEASE = 3000; // ms that a lease is taken to last if the broker does not tell it
 
@@ -47,21 +48,28 @@ export class Subscription {
     this.partitions = new Map(); // the end of what is being handled, of each partition; in a shared group, of each delivery
     /** @type {Map<number, bigint>} */
     this.lost = new Map(); // the ownership epochs up to which partitions went to others
-    /** @type {Set<{ ids: Field[], renewed: number }>} */
-    this.open = new Set(); // messages whose end the broker doesn't know yet
+    /** @type {Set<Lease>} */
+    this.open = options.rejoin instanceof Subscription ? options.rejoin.open : new Set();
+    /** @type {Promise<unknown> | undefined} the responses for the leases that it asks a new leader for */
+    this.resumed = undefined;
     this.begun = new Promise((resolve) => (this.begin = resolve)); // handlers may use what subscribe returns
   }
+
+  /** Returns the leases of handlers that started on a connection which has ended. */
+  resumable() { return [...this.open].filter((lease) => lease.resumable && lease.holder.connection.over); }
 
   /**
    * Takes the result of SUB. Handlers of an earlier connection finish before their partitions continue.
    * @param {Connection} connection
    * @param {Reader} r
+   * @param {Lease[]} carried the leases to resume
    */
-  joined(connection, r) {
+  joined(connection, r, carried) {
     [this.connection, this.lost, this.open] = [connection, new Map(), new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
     this.negotiated = (connection.features & TELLS_LEASES) !== 0;
     if (!this.negotiated) this.follow(this.leaseOption ?? UNTOLD_LEASE);
+    this.resumed = carried.length > 0 ? Promise.all(carried.map((lease) => lease.resume(this))) : undefined;
   }
 
   /**
@@ -87,6 +95,7 @@ export class Subscription {
   /** Grants the credit, before which a shared group sends nothing. Handlers of a lost connection keep their share of it. */
   async openWindow() {
     const mq = this.connection;
+    if (this.resumed) await this.resumed; // credit tells the leader that no more leases follow
     const running = [...this.partitions.values(), ...(this.predecessor?.values() ?? [])];
     let free = this.sharedCredit - running.length;
     /** @type {(mode: number, count: number) => Promise<void> | undefined} */
@@ -133,9 +142,7 @@ export class Subscription {
    */
   renew(now) {
     for (const o of this.open) {
-      if (now - o.renewed < this.lease / 4) continue;
-      o.renewed = now;
-      this.connection.request(Op.ACK, frame(Op.ACK, ...o.ids, [2, PROGRESS])).catch(() => {}); // the next one comes anyway
+      if (now - o.renewed >= this.lease / 4) o.renew(now).catch(() => {}); // the next one comes anyway
     }
   }
 
@@ -146,30 +153,26 @@ export class Subscription {
 
   /** @param {Delivery} d */
   handle(d) {
-    const { topic, delivery, ownership, size, message: m } = d;
+    const { ownership, size, message: m } = d;
     const { partition, sequence, attempt } = m; // the handler may change the message
-    /** @type {Field[]} */
-    const ids = [[2, this.id], [2, topic], [2, partition], [8, sequence], [8, delivery], [8, ownership]];
-    const o = { ids, renewed: performance.now() };
-    this.open.add(o);
+    const o = new Lease(this, d);
     const mq = this.connection;
     const lane = this.shared ? o : partition;
     const before = this.partitions.get(lane) ?? this.begun;
     this.partitions.set(lane, before.then(async () => {
       // What is skipped comes to another member, or to whoever connects next.
       if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
+        if (this.shared && this.negotiated) o.finish(Op.NACK, [[1, 0], [2, RELEASE]]);
         this.open.delete(o);
-        if (this.shared && this.negotiated) mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, RELEASE]));
       } else {
-        let end;
+        o.resumable = true;
         try {
           await this.handler(m);
-          end = mq.tell(Op.ACK, frame(Op.ACK, ...ids, [2, 0]));
+          o.finish(Op.ACK, [[2, 0]]);
         } catch (err) {
           queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err)); // which may throw, too
-          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, ...nackFields(err, (mq.features & NACK_DETAILS) !== 0)));
+          o.finish(Op.NACK, nackFields(err, (mq.features & NACK_DETAILS) !== 0));
         }
-        end.then(() => this.open.delete(o));
       }
       this.partitions.delete(o);
       if (!this.leaving) mq.tell(Op.CREDIT, this.creditFrame(Credit.ADD, 1, size));
