@@ -37,8 +37,6 @@ const (
 	offsets
 	// remoteLeases leaves its messages leased when its process dies, until longest_job_ms has passed.
 	remoteLeases
-	// dropsLeases does not keep its leases through a planned transfer.
-	dropsLeases
 	// needsAllNodes cannot find the leader through a follower.
 	needsAllNodes
 	// external needs more than Go.
@@ -107,7 +105,7 @@ var drivers = []*driver{
 		promises: viaGateway, command: goDriver,
 	},
 	{
-		name: "js", port: webSocketPort, features: consumes | delays | dropsLeases | needsAllNodes | external,
+		name: "js", port: webSocketPort, features: consumes | delays | needsAllNodes | external,
 		promises: cautious, consume: choices{"concurrency": concurrency},
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			// Before version 22, Node.js has a WebSocket only if asked.

@@ -27,8 +27,7 @@ func (p *Plan) addKafkaGroupTypes() {
 			w := p.newClient(d, shareWorker, nil)
 			w.options["metadata_ms"] = "1000"
 			g.workers = append(g.workers, w)
-		// The driver's transactions rely on a rebalance that rewinds every partition.
-		case g.kind == offsetGroup && g.workers[0].driver.name == "franz-go" && !g.commitsInTransactions():
+		case g.kind == offsetGroup && g.workers[0].driver.name == "franz-go":
 			g.workers[0].options["protocol"] = "consumer" // all have the same options
 		}
 	}

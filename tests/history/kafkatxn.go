@@ -47,7 +47,7 @@ func (p *Plan) addKafkaTransactions() {
 		w := g.workers[0]                         // all have the same options
 		w.options["isolation"] = "read_committed" // librdkafka's default
 		if w.driver.name == "franz-go" && d.chance(50) {
-			w.options["commit"], w.options["assignor"] = "transaction", "range"
+			w.options["commit"] = "transaction"
 		}
 	}
 	for _, c := range p.clients() {

@@ -30,7 +30,7 @@ var transactionsInAProducerKill = newScenario(func(p *Plan) bool {
 	return p.transactsAcrossShards() && slices.ContainsFunc(p.steps, func(s *step) bool {
 		return s.fault.name == "kill a producer" && p.producers[s.pick%len(p.producers)].transactsIn("1")
 	})
-}, kafkaCommitted, kafkaAborted, kafkaInDoubt)
+}, kafkaCommitted, kafkaAborted, kafkaInDoubt).tryFirst(28963)
 
 func TestHistory_KafkaTransactionsAreAtomicThroughAProducerKill(t *testing.T) {
 	transactionsInAProducerKill.run(t)

@@ -191,6 +191,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.widen()
 	p.addKafkaGroupTypes()
 	p.addQuotas()
+	p.combineBlockingJobs()
 	return p
 }
 

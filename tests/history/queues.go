@@ -14,7 +14,7 @@ import (
 // addQueueFeatures gives some work queues order per key, and has some plans end with a redrive to one group.
 func (p *Plan) addQueueFeatures(d dice) {
 	for _, g := range p.groups {
-		g.byKey = g.kind == sharedGroup && !g.has(hogs) && d.chance(60) // a hog would hold its key's other jobs back
+		g.byKey = g.kind == sharedGroup && !g.has(hogs) && d.chance(60) // see also combineBlockingJobs
 	}
 	failing := filter(p.groups, func(g *groupPlan) bool { return g.native() && (g.has(poisoned) || g.has(rejected)) })
 	if len(failing) > 0 && !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(50) {

@@ -10,7 +10,7 @@ var growthAndPurge = inProduction(func(p *Plan) bool {
 	purges := slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(purges, s.change) })
 	return grows && purges && p.killsTheLeaderOfThree() && p.groups[0].kind == offsetGroup && !p.mayTrim() &&
 		!p.suffers("restore an older backup") && p.steps[0].fault != noFault
-}, grownInAFault, inAddedPartition, purged)
+}, grownInAFault, inAddedPartition, purged).tryFirst(6443)
 
 func TestHistory_GrowthAndPurgesThroughAFollowerKeepEveryPromise(t *testing.T) {
 	growthAndPurge.run(t)

@@ -368,11 +368,15 @@ func (r *run) remaining(ctx context.Context) (left []string, views []check.View,
 	}
 	for _, g := range r.plan.groups {
 		n, w := s.unfinished[g.name], r.workers[g]
+		held, err := r.heldByHog(ctx, g)
+		if err != nil {
+			return nil, nil, err
+		}
 		if n > 0 {
-			busy := when(w.held() > 0, " and a busy worker")
+			busy := when(held > 0, " and a busy worker")
 			left = append(left, fmt.Sprintf("%s has %d unfinished messages%s", g.name, n, busy))
 		}
-		if published && n <= w.held() {
+		if published && n <= held {
 			w.release()
 		}
 	}

@@ -14,6 +14,7 @@ const maxScenarioSeed = 200_000
 type scenario struct {
 	wanted func(*Plan) bool
 	events []event
+	hint   uint64
 	found  *Plan
 }
 
@@ -34,22 +35,36 @@ func inProduction(wanted func(*Plan) bool, events ...event) *scenario {
 	return newScenario(func(p *Plan) bool { return p.production && wanted(p) }, events...)
 }
 
+// tryFirst saves the search for a rare plan, for as long as the seed has one.
+func (s *scenario) tryFirst(seed uint64) *scenario {
+	s.hint = seed
+	return s
+}
+
+// consider takes p if it is the first plan that fits.
+func (s *scenario) consider(p *Plan) {
+	isCostly := func(c clientPlan) bool { return c.driver.has(costly) }
+	if s.found == nil && !slices.ContainsFunc(p.clients(), isCostly) && s.wanted(p) {
+		s.found = p
+	}
+}
+
 func (s *scenario) plan(t *testing.T) *Plan {
 	t.Helper()
 	scenarios.Lock()
 	defer scenarios.Unlock()
+	for _, other := range scenarios.all {
+		if other.found == nil && other.hint != 0 {
+			other.consider(NewPlan(other.hint, true))
+		}
+	}
 	for ; s.found == nil; scenarios.next++ {
 		if scenarios.next == maxScenarioSeed {
 			t.Fatal("no seed has such a plan")
 		}
 		p := NewPlan(scenarios.next, true)
-		if slices.ContainsFunc(p.clients(), func(c clientPlan) bool { return c.driver.has(costly) }) {
-			continue
-		}
 		for _, other := range scenarios.all {
-			if other.found == nil && other.wanted(p) {
-				other.found = p
-			}
+			other.consider(p)
 		}
 	}
 	return s.found

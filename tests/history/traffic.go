@@ -51,7 +51,7 @@ const (
 	rejected  behavior = "is rejected"
 	// slow succeeds, after more than the group's lease.
 	slow behavior = "is slow"
-	// hogs succeeds only after all other messages, so none may wait behind it.
+	// hogs succeeds only after all other messages, so only order per key may hold any behind it.
 	hogs    behavior = "hogs its worker"
 	crashes behavior = "kills its worker"
 )

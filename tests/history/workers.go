@@ -31,8 +31,8 @@ type workers struct {
 	current []*session
 	runs    map[string]int // by message id
 	hog     *session
-	// hogged is the position of the hog's job, until that is delivered again. A duplicate of its message has another.
-	hogged *check.Position
+	// hogged is the hog's job, until its position is delivered again. A duplicate of its message has another.
+	hogged *check.Job
 	// repaired handlers succeed with every message.
 	repaired bool
 	// straddle, if set, takes the next job with its key.
@@ -150,11 +150,11 @@ func (w *workers) using(p port) []*session {
 	return filter(w.current, func(s *session) bool { return s.driver.port == p })
 }
 
-// held counts the messages that cannot finish before release.
-func (w *workers) held() uint64 {
+// hoggingJob returns the job that cannot finish before release, or nil.
+func (w *workers) hoggingJob() *check.Job {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return when(w.hogged != nil && w.hogging.Err() == nil, uint64(1))
+	return when(w.hogging.Err() == nil, w.hogged)
 }
 
 func (w *workers) listen(s *session, fields []string) (err error) {
@@ -172,7 +172,6 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 	}
 	j := &check.Job{Group: w.name, Worker: s.name, WorkerStarted: s.started, Started: w.rec.now()}
 	j.Content = check.Content{Key: present(fields[5]), Header: present(fields[6]), Value: present(fields[7])}
-	j.Resumes = !s.driver.has(dropsLeases)
 	if j.At, err = parsePosition(fields[2], fields[3]); err != nil {
 		return err
 	}
@@ -187,7 +186,7 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 // handle is the handler. Its result is recorded first, so that the broker's reaction comes later in the history.
 func (w *workers) handle(s *session, token string, j *check.Job) {
 	w.awaitTransfer(j)
-	result := w.work(s, j.ID(), j.At)
+	result := w.work(s, j)
 	if result == check.Rejected && w.kind != checkerGroup && !s.driver.has(rejects) {
 		result = check.Errored
 	}
@@ -206,13 +205,14 @@ func (w *workers) handle(s *session, token string, j *check.Job) {
 	w.replace(s)
 }
 
-func (w *workers) work(s *session, id string, at check.Position) check.Result {
+func (w *workers) work(s *session, j *check.Job) check.Result {
+	id := j.ID()
 	w.mu.Lock()
 	w.runs[id]++
 	first, b := w.runs[id] == 1, when(!w.repaired, w.special[id])
 	if b == hogs && first {
-		w.hog, w.hogged = s, &at
-	} else if b == hogs && w.hogged != nil && *w.hogged == at {
+		w.hog, w.hogged = s, j
+	} else if b == hogs && w.hogged != nil && w.hogged.At == j.At {
 		w.hogged = nil
 	}
 	w.mu.Unlock()

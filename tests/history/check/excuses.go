@@ -43,7 +43,6 @@ const (
 	staleDelivery Excuse = "stale delivery"
 	notYetOrdered Excuse = "not yet ordered"
 	leaseEnded    Excuse = "lease ended"
-	notResumed    Excuse = "lease not resumed"
 
 	faultAttempt       Excuse = "attempt lost in a fault"
 	unexplainedAttempt Excuse = "unexplained attempt"

@@ -192,8 +192,6 @@ type Job struct {
 	// Attempt is the broker's count, from 1, or 0 if there is none.
 	Attempt int
 	Result  Result
-	// Resumes is set if the worker keeps its leases through a planned transfer.
-	Resumes bool
 	// Acknowledged is when the worker reported that the broker had confirmed its acknowledgement.
 	WorkerStarted, Started, Ended, Acknowledged Time
 }

@@ -38,8 +38,7 @@ func (g *groupChecker) mayStepBack(j *Job, m *Message) bool {
 	failed := len(g.lettersAt(m, j.At)) > 0 ||
 		slices.ContainsFunc(g.jobsAt(m, j.At), func(o *Job) bool { return o.Attempt > j.Attempt })
 	return g.excuse(leaseEnded, failed || g.purged(m, j.At) || slices.ContainsFunc(meanwhile, g.unplanned)) ||
-		g.excuse(restoredDelivery, g.undone(j.At.Partition, m.Sent, j.Ended)) ||
-		g.excuse(notResumed, !j.Resumes && len(meanwhile) > 0)
+		g.excuse(restoredDelivery, g.undone(j.At.Partition, m.Sent, j.Ended))
 }
 
 // unplanned reports whether d is neither a transfer nor its effect.

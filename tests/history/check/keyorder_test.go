@@ -7,13 +7,12 @@ func TestCheck_AKeyStepsBackOnlyAfterAFault(t *testing.T) {
 	lingers := all(shared, func(h *History) {
 		j := *h.Jobs[1]
 		h.Jobs[0].Started, h.Jobs[0].Ended = 4*s, 4*s+1
-		j.Started, j.Ended, j.Acknowledged, j.Resumes = 5*s, 14*s, 0, true
+		j.Started, j.Ended, j.Acknowledged = 5*s, 14*s, 0
 		h.Jobs = append(h.Jobs, &j)
 	})
 	transfer := disturbed(Disturbance{From: 6 * s, To: 8 * s, Planned: true})
 	election := func(at Time) edit { return disturbed(Disturbance{From: at, To: at + 1, RoleChange: true}) }
 	kill := func(at Time, group string) edit { return disturbed(Disturbance{From: at, To: at + 1, Group: group}) }
-	forgets := func(h *History) { h.Jobs[3].Resumes = false }
 	requireVerdicts(t, []verdict{
 		{"no cause", "stepped-back", []edit{lingers}},
 		{"no order", "", []edit{lingers, unordered}},
@@ -25,8 +24,6 @@ func TestCheck_AKeyStepsBackOnlyAfterAFault(t *testing.T) {
 		{"a later kill", "stepped-back", []edit{lingers, kill(15*s, "")}},
 		{"a kill in another group", "stepped-back", []edit{lingers, kill(7*s, "other")}},
 		{"an expired lease", "lease ended", []edit{lingers, func(h *History) { h.Jobs[1].Attempt = 2 }}},
-		{"a client that cannot resume", "lease not resumed", []edit{lingers, forgets, transfer}},
-		{"the same without a transfer", "stepped-back", []edit{lingers, forgets}},
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
@@ -23,7 +24,9 @@ func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 		opts = append(opts, kgo.MetadataMaxAge(age))
 	}
 	if s.options["transaction_version"] == "1" {
-		opts = append(opts, kgo.MaxVersions(kversion.V3_9_0()))
+		versions := kversion.V3_9_0()
+		versions.SetMaxKeyVersion(kmsg.ConsumerGroupHeartbeat.Int16(), 1) // or it falls back to the classic protocol
+		opts = append(opts, kgo.MaxVersions(versions))
 	}
 	opts = append(opts, groupProtocols[s.options["protocol"]]...)
 	if s.login.tls != nil {

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"log"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -34,8 +35,7 @@ func (s *session) newOffsetCommitter(c *kgo.Client) *offsetCommitter {
 	}
 }
 
-// commit repeats the transaction until it commits or the group rebalances, which rewinds a consumer whose assignor is
-// not cooperative.
+// commit repeats the transaction until it commits or the group rebalances. The records are then fetched again.
 func (o *offsetCommitter) commit(ctx context.Context, records ...*kgo.Record) error {
 	next := map[int32]int64{}
 	for _, r := range records {
@@ -49,11 +49,21 @@ func (o *offsetCommitter) commit(ctx context.Context, records ...*kgo.Record) er
 		o.producer = nil
 		if errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID) ||
 			errors.Is(err, kerr.RebalanceInProgress) {
+			o.rewind(records)
 			return err
 		}
 		log.Print(err)
 	}
 	return nil
+}
+
+// rewind returns to the first of the records in each partition, since a member can keep it through a rebalance.
+func (o *offsetCommitter) rewind(records []*kgo.Record) {
+	first := map[int32]kgo.EpochOffset{}
+	for _, r := range slices.Backward(records) {
+		first[r.Partition] = kgo.EpochOffset{Epoch: -1, Offset: r.Offset}
+	}
+	o.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{o.topic: first})
 }
 
 func (o *offsetCommitter) transact(ctx context.Context, next map[int32]int64) error {

@@ -21,7 +21,7 @@ func keyed() *check.History {
 	}
 	store := func(e check.Entry, t check.Time, r check.Result) {
 		h.Log, h.Jobs = append(h.Log, e), append(h.Jobs, &check.Job{
-			Content: e.Content, At: e.At, Group: "g", Attempt: 1, Result: r, Resumes: true, Started: t, Ended: t + 1,
+			Content: e.Content, At: e.At, Group: "g", Attempt: 1, Result: r, Started: t, Ended: t + 1,
 		})
 	}
 	producer := &check.Producer{Name: "p", Once: true, Ordered: true, Started: 2}
