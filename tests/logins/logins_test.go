@@ -196,6 +196,9 @@ func logInToKafka(nc net.Conn, token string) error {
 // beginExpiringSessions returns a function that checks them once their token has expired.
 func (r *rig) beginExpiringSessions() func() {
 	idle := r.dialTLS(r.follower.KafkaAddr, r.tlsAs("shop"))
+	stalled := r.dialTLS(r.follower.KafkaAddr, r.tls)
+	check(r.t, logInToKafka(stalled, r.id.Sign("shop", nil)))
+	check(r.t, askKafka(stalled, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "OAUTHBEARER"}))
 	token, expired := r.id.Token("shop", testissuer.Lifetime), time.After(testissuer.Lifetime)
 	var kafka [3]net.Conn
 	for i := range kafka {
@@ -207,6 +210,8 @@ func (r *rig) beginExpiringSessions() func() {
 	check(r.t, heartbeat())
 	return func() {
 		<-expired
+		_, err := stalled.Read(make([]byte, 1))
+		r.refused("a renewal that is never completed", err, "connection reset")
 		r.refused("RocketMQ after the expiry", heartbeat(), "has expired")
 		r.refused("Kafka after the expiry", askKafka(kafka[0], new(kmsg.MetadataRequest)), "")
 		r.refused("renewal as root", logInToKafka(kafka[1], r.rootToken), "another user")

@@ -4,8 +4,10 @@ package rocketmq
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/testissuer"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/rocketclients"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -48,9 +51,11 @@ func TestInteropClients_DoEverythingAndSurviveAFailover(t *testing.T) {
 	if clients == nil {
 		return
 	}
-	c, addrs := startCluster(t, map[string]any{
-		"auth_file": writeAuthFile(t, filepath.Join(t.TempDir(), "auth.json"), users),
-	})
+	id, authFile := testissuer.New(t), filepath.Join(t.TempDir(), "auth.json")
+	root := testissuer.User("root", `"publish": ["*"], "consume": ["*"], "admin": ["*"], `+
+		fmt.Sprintf(`"token_digests": ["%x"]`, sha256.Sum256([]byte("root"))))
+	check(t, os.WriteFile(authFile, id.AuthFile(root), 0o600))
+	c, addrs := startCluster(t, map[string]any{"auth_file": authFile})
 	leader := c.Leader()
 	var programs []*rocketclients.Program
 	for _, language := range rocketclients.Languages {
@@ -58,7 +63,7 @@ func TestInteropClients_DoEverythingAndSurviveAFailover(t *testing.T) {
 		if language == "node" { // it takes only one address
 			endpoints = addrs[(leader+1)%3]
 		}
-		p, admin := startClient(t, clients, language, endpoints, "root"), native(t, c.Addrs(), "root")
+		p, admin := startClient(t, clients, language, endpoints, id.Sign("root", nil)), native(t, c.Addrs(), "root")
 		for topic := range rocketclients.Topics {
 			_, err := admin.Declare(ctx, p.Name(topic), client.DeclareOptions{Partitions: 1})
 			check(t, err)
