@@ -52,7 +52,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return exit.Usage
 }
 
-var guard = cli.Guard{ReadOnly: []string{"groups list", "status", "topics list"}, LastWins: []string{"run"}}
+var guard = cli.Guard{
+	ReadOnly: []string{"groups list", "status", "topics list"},
+	LastWins: []string{"groups add", "groups update", "run", "topics create", "topics extend"},
+}
 
 // execute runs the command that args name, and returns it.
 func execute(ctx context.Context, root *cobra.Command, args []string) (*cobra.Command, error) {

@@ -17,7 +17,7 @@ var guard = cli.Guard{
 	},
 	LastWins: []string{
 		"restore", "bench", "cluster dev", "groups create", "groups set", "groups update", "pub", "sub", "topics create",
-		"topics set", "topics update", "tx prepare",
+		"topics set", "topics update", "tx prepare", "groups reset --to",
 	},
 	OwnEmpty: []string{
 		"dlq redrive --key", // selects only the messages without a key

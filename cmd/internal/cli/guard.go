@@ -17,7 +17,7 @@ type Guard struct {
 	// ReadOnly commands change nothing.
 	ReadOnly []string
 	// LastWins commands have flags that give values, which scripts override by repeating them. That never holds for
-	// --topic and --group, which choose what is changed.
+	// --topic and --group, which choose what is changed. An entry can also name one flag, as in OwnEmpty.
 	LastWins []string
 	// OwnEmpty has entries such as "pub --key": flags whose empty value the command itself interprets or refuses.
 	OwnEmpty []string
@@ -60,10 +60,11 @@ func (g *Guard) Check(cmd *cobra.Command, args []string) (refusal error) {
 	return refusal
 }
 
-// MayRepeat reports whether a flag of cmd may be given again with another value.
+// MayRepeat reports whether a flag of cmd may be given again with another value. Lists and switches always may.
 func (g *Guard) MayRepeat(cmd *cobra.Command, f *pflag.Flag) bool {
 	_, list := f.Value.(pflag.SliceValue)
-	return list || slices.Contains(g.LastWins, Path(cmd)) && f.Name != "topic" && f.Name != "group"
+	return list || f.Value.Type() == "bool" || slices.Contains(g.LastWins, Path(cmd)+" --"+f.Name) ||
+		slices.Contains(g.LastWins, Path(cmd)) && f.Name != "topic" && f.Name != "group"
 }
 
 func allFlags(cmd *cobra.Command) *pflag.FlagSet {
