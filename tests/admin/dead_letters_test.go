@@ -76,6 +76,24 @@ func TestDeadLetters_AreListedAndRedrivenThroughAFollower(t *testing.T) {
 	r.wantKeys("g", admin.Filter{NotRedriven: true}, "k1")
 }
 
+func TestRedrive_WarnsBeforeADeadLetterOvertakesAnother(t *testing.T) {
+	t.Parallel()
+	r := dial(t, site.Start(t, site.Options{}).Addrs())
+	r.createTopic("t", 1)
+	r.deadLetter("t", "g", 0)
+	r.deadLetter("t", "g", 0)
+	for _, dryRun := range []bool{true, false} {
+		var warnings []string
+		r.wantRedrive("g", admin.RedriveOptions{
+			DryRun: dryRun, Filter: admin.Filter{Sequence: 2},
+			OnWarning: func(text string) { warnings = append(warnings, text) },
+		}, admin.RedriveResult{Redriven: 1, Left: 1})
+		if len(warnings) != 1 || !strings.Contains(warnings[0], "dead letter 2 overtakes dead letter 1") {
+			t.Errorf("dry run %t: got the warnings %q", dryRun, warnings)
+		}
+	}
+}
+
 func TestAdmin_CoversEveryReplicaGroupOfASpreadTopic(t *testing.T) {
 	const topic = spreadtest.Topic
 	spread := spreadtest.New(t, harness.GroupsOptions{Binary: site.Mortard()}, 2, 1)

@@ -197,6 +197,16 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 	s.cli("root", "groups list --json --topic "+kind, 0, `"lag":600`, `"type":"`+kind)
 	s.cli("root", "groups describe "+kind, 0, "total lag 600, type "+kind)
 	s.cli("root", "topics describe "+kind, 0, "group\t"+kind+"\tkafka:", "\t600\t1\n")
+	unread := ` messages that Kafka group "` + kind + `" has not read`
+	s.cli("root", "topics purge --dry-run "+kind, 0, "the purge removes 600"+unread)
+	s.cli("root", "topics purge --dry-run --partition 1 --before 151 "+kind, 0, "the purge removes 50"+unread)
+	s.cli("root", "topics update --retention 7d "+kind, 0, "may remove up to 600"+unread)
+	s.cli("root", "topics set --retention-bytes 10GiB "+kind, 0, "may remove up to 600"+unread)
+	for _, harmless := range []string{"topics purge --dry-run --partition 1 --before 101 ", "topics set "} {
+		if out := s.cli("root", harmless+kind, 0); strings.Contains(out, "has not read") {
+			s.t.Errorf("%s: %s", harmless, out)
+		}
+	}
 	s.cli("root", reset+"latest --force", refused, "stop its consumers")
 	s.cli("root", remove+" --kafka", refused, "stop its consumers")
 
