@@ -3,7 +3,6 @@ package rocketmq
 import (
 	"bytes"
 	"compress/zlib"
-	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -216,12 +215,19 @@ func TestSend_ANewClientUsesAddedPartitions(t *testing.T) {
 	}
 }
 
-func TestSend_OverAQuotaIsRefusedAndNeverStored(t *testing.T) {
+// startWithQuota starts a broker with the topic "jobs" and the user "u".
+func startWithQuota(t *testing.T, bytesPerSecond int) *broker {
 	path := filepath.Join(t.TempDir(), "auth.json")
 	check(t, os.WriteFile(path, fmt.Appendf(nil, `{"users":[{"name":"u","token_digests":["%x"],"publish":["*"],
-		"consume":["*"],"admin":["*"],"publish_bytes_per_second":100000}]}`, sha256.Sum256([]byte("u"))), 0o600))
+		"consume":["*"],"admin":["*"],"publish_bytes_per_second":%d}]}`,
+		sha256.Sum256([]byte("u")), bytesPerSecond), 0o600))
 	b := start(t, site.Config{"auth_file": path})
 	native(t, b.Addrs(), "u", "jobs")
+	return b
+}
+
+func TestSend_OverAQuotaIsRefusedAndNeverStored(t *testing.T) {
+	b := startWithQuota(t, 100_000)
 	p, body, stored := dial(t, b.addr, "u"), strings.Repeat("x", 100_000), int64(0)
 	for p.trySend(p.message(body, transactional)).Status.Code != pb.Code_TOO_MANY_REQUESTS {
 	}
@@ -233,13 +239,10 @@ func TestSend_OverAQuotaIsRefusedAndNeverStored(t *testing.T) {
 		want(t, r.Status, pb.Code_OK)
 		stored += 2
 	}
-	for ; ; stored++ {
+	for range 2 { // HTTP waits for the quota
 		r := post(t, b.Broker().AdminAddr, "u", "jobs/messages", `{"messages":[{"key":"k","value":"`+body+`"}]}`)
-		if r.status == http.StatusTooManyRequests {
-			break
-		}
-		if r.status != http.StatusOK || p.ctx.Err() != nil {
-			t.Fatalf("got %+v, %v", r, context.Cause(p.ctx))
+		if stored++; r.status != http.StatusOK {
+			t.Fatalf("got %+v", r)
 		}
 	}
 	// The quota admits only the start of this request. The rest must follow.

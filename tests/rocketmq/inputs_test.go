@@ -177,6 +177,7 @@ func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 	}
 	want(t, c.status(), pb.Code_TOO_MANY_REQUESTS)
 	dial(t, b.addr, "root").send("another user")
+	want(t, dial(t, b.addr, "publisher").route(), pb.Code_OK) // small calls other than sends go on
 	// The client is alive until its uploads time out.
 	for frame, err := c.frames.ReadFrame(); err == nil; frame, err = c.frames.ReadFrame() {
 		if ping, ok := frame.(*http2.PingFrame); ok {

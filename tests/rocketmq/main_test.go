@@ -44,7 +44,13 @@ func start(t *testing.T, config map[string]any) *broker {
 // startAnother is start for a test that is parallel already.
 func startAnother(t *testing.T, config map[string]any) *broker {
 	t.Helper()
-	f := site.Start(t, site.Options{RocketMQ: true, Config: config})
+	return startWith(t, site.Options{Config: config})
+}
+
+func startWith(t *testing.T, o site.Options) *broker {
+	t.Helper()
+	o.RocketMQ = true
+	f := site.Start(t, o)
 	f.CleanStop = true
 	return &broker{f, t, f.Nodes[0].RocketMQAddr}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,9 @@ import (
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -33,18 +37,23 @@ func fill(t *testing.T, c *client.Client, count, size int) {
 	check(t, p.Close(t.Context()))
 }
 
-func TestMemory_HeldMessagesKeepNoBodies(t *testing.T) { holdLargeMessages(t, 40, 1, 320<<20) }
+func TestMemory_HeldMessagesKeepNoBodies(t *testing.T) { holdLargeMessages(t, 40, 1, 96, 160) }
 
-// The limit is one user's deliveries and responses and the leader's output, doubled for garbage.
+// The heap has one user's deliveries and responses, and the leader's output.
 func TestSoakMemory_ConsumersThatAskAtOnceAreAllServed(t *testing.T) {
-	holdLargeMessages(t, 161, 161, 2*(64+128+512)<<20)
+	holdLargeMessages(t, 161, 161, 384, 64+128+512)
 }
 
-// holdLargeMessages has each consumer receive 15 MiB and acknowledge nothing.
-func holdLargeMessages(t *testing.T, consumers, atOnce int, limit int64) {
-	b := start(t, nil)
+// holdLargeMessages has each consumer receive 15 MiB and acknowledge nothing. It sets both limits that the manual
+// names: without them, the peak depends on when the collector runs and on how much the shard caches.
+func holdLargeMessages(t *testing.T, consumers, atOnce int, shardMiB, heapMiB int64) {
+	t.Parallel()
+	b := startWith(t, site.Options{
+		Config: site.Config{"shards": 1, "memory_bytes": shardMiB << 20},
+		Env:    []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", heapMiB)},
+	})
 	fill(t, native(t, b.Addrs(), "", "jobs"), 5, 3<<20)
-	defer watchMemory(t, b, limit)()
+	defer watchMemory(t, b, (shardMiB+heapMiB+64)<<20)()
 	var calls sync.WaitGroup
 	for i := range consumers {
 		receive := rocketMQReceives(dial(t, b.addr, "").on("jobs", fmt.Sprint("push", i)).pushing())
@@ -148,28 +157,129 @@ func httpReceives(b *broker, user, group string) func(int) (int, string) {
 	}
 }
 
+// shareReceives opens a Kafka share session.
+func shareReceives(b *broker, user, group string) func(int) (int, string) {
+	t := b.t
+	k, err := kgo.NewClient(kgo.SeedBrokers(b.Broker().KafkaAddr), kgo.ConnIdleTimeout(15*time.Minute),
+		kgo.RequestTimeoutOverhead(await.Limit), kgo.SASL(plain.Auth{User: user, Pass: user}.AsMechanism()))
+	check(t, err)
+	t.Cleanup(k.Close)
+	node := k.SeedBrokers()[0]
+	join := kmsg.ShareGroupHeartbeatRequest{GroupID: group, MemberID: group, SubscribedTopicNames: []string{"jobs"}}
+	joined, err := join.RequestWith(t.Context(), node)
+	if err != nil || joined.ErrorCode != 0 {
+		t.Fatalf("got %+v, %v", joined, err)
+	}
+	fetch := kmsg.ShareFetchRequest{GroupID: &group, MemberID: &group, MaxBytes: 16 << 20}
+	fetch.Topics = []kmsg.ShareFetchRequestTopic{{
+		TopicID:    joined.Assignment.TopicPartitions[0].TopicID,
+		Partitions: []kmsg.ShareFetchRequestTopicPartition{{Partition: 0}, {Partition: 1}},
+	}}
+	receive := func(most int) (n int, _ string) {
+		fetch.MaxRecords = int32(most)
+		r, err := fetch.RequestWith(t.Context(), node)
+		if fetch.ShareSessionEpoch++; err != nil || r.ErrorCode != 0 {
+			t.Errorf("got %+v, %v", r, err)
+			return 0, ""
+		}
+		for _, acquired := range r.Topics[0].Partitions[0].AcquiredRecords {
+			n += int(acquired.LastOffset-acquired.FirstOffset) + 1
+		}
+		return n, ""
+	}
+	receive(1)
+	fetch.MaxWaitMillis = 5000
+	repeat(t, func() {
+		beat := kmsg.ShareGroupHeartbeatRequest{GroupID: group, MemberID: group, MemberEpoch: joined.MemberEpoch}
+		_, _ = beat.RequestWith(t.Context(), node) // a fetch reports a lost session
+	})
+	return receive
+}
+
+// repeat calls f often enough to keep a session open, until the test ends.
+func repeat(t *testing.T, f func()) {
+	go func() {
+		for {
+			select {
+			case <-t.Context().Done():
+				return
+			case <-time.After(5 * time.Second):
+				f()
+			}
+		}
+	}()
+}
+
+// keepSession opens a producer's session and keeps it open.
+func keepSession(t *testing.T, p *peer) {
+	p.send("x")
+	repeat(t, func() { _, _ = p.SendMessage(p.ctx, &pb.SendMessageRequest{Messages: []*pb.Message{p.message("x")}}) })
+}
+
+// sendAtOnce has each producer send 48 MiB.
+func sendAtOnce(t *testing.T, producers []*peer) {
+	request := &pb.SendMessageRequest{Messages: []*pb.Message{producers[0].message(strings.Repeat("x", 4<<20))}}
+	var calls sync.WaitGroup
+	var stored atomic.Int64
+	for _, p := range slices.Repeat(producers, 12) {
+		calls.Go(func() {
+			switch r, err := p.SendMessage(p.ctx, request); r.GetStatus().GetCode() {
+			case pb.Code_OK:
+				stored.Add(1)
+			case pb.Code_TOO_MANY_REQUESTS, pb.Code_HA_NOT_AVAILABLE:
+			default:
+				t.Errorf("a send got %v, %v", r, err)
+			}
+		})
+	}
+	calls.Wait()
+	t.Logf("%d sends were stored", stored.Load())
+}
+
+// lasting returns a copy whose calls have no deadline.
+func (p *peer) lasting() *peer {
+	q := *p
+	headers, _ := metadata.FromOutgoingContext(p.ctx)
+	q.ctx = metadata.NewOutgoingContext(p.t.Context(), headers)
+	return &q
+}
+
 func TestSoakMemory_EverySessionHoldsItsMost(t *testing.T) {
 	tenants := map[string]grants{}
 	for i := range 8 { // together they get all but 1/256 of each limit
 		tenants[fmt.Sprint("user", i)] = users["root"]
 	}
-	t.Setenv("GOMEMLIMIT", "2200MiB") // as in the Kubernetes manifest
-	b := startAnother(t, site.Config{"auth_file": writeAuthFile(t, filepath.Join(t.TempDir(), "auth.json"), tenants)})
+	b := startWith(t, site.Options{
+		Kafka: true, Env: []string{"GOMEMLIMIT=2200MiB"}, // as in the Kubernetes manifest
+		Config: site.Config{
+			"auth_file": writeAuthFile(t, filepath.Join(t.TempDir(), "auth.json"), tenants),
+			"shards":    1, "delivery_lease_ms": 3_600_000,
+		},
+	})
 	admin, all := native(t, b.Addrs(), "user0", "jobs"), crowd{t: t}
 	defer watchMemory(t, b, 3<<30-256<<20)()
 	report := func(stage string) {
 		usage, err := b.Broker().Usage()
 		check(t, err)
-		t.Logf("%s: the peak is %d MiB, with %d receipts", stage, usage.PeakRSS>>20, b.metric("receipts"))
+		m := b.Metrics(0)
+		t.Logf("%s: the peak is %d MiB; sessions are charged %.0f MiB and receipts %.0f MiB", stage, usage.PeakRSS>>20,
+			m.Sum("mortarmq_gateway_session_bytes")/(1<<20), m.Sum("mortarmq_gateway_receipt_bytes")/(1<<20))
 	}
 	fill(t, admin, 1, 10)
 	group := func() string { return fmt.Sprint("g", len(all.receives)) }
+	native(t, b.Addrs(), "user0", "bulk")
+	var producers []*peer
+	for user := range tenants {
+		producers = append(producers, dial(t, b.addr, user).on("bulk", "").lasting())
+		keepSession(t, producers[len(producers)-1])
+		for range 50 {
+			all.receives = append(all.receives, shareReceives(b, user, group()))
+		}
+	}
 	for user := range tenants {
 		for more := true; more; {
 			p := dial(t, b.addr, user, grpc.WithStaticStreamWindowSize(1<<20)).on("jobs", group()).pushing()
-			headers, _ := metadata.FromOutgoingContext(p.ctx)
-			p.ctx = metadata.NewOutgoingContext(t.Context(), headers)
-			more = all.add(rocketMQReceives(p))
+			more = all.add(rocketMQReceives(p.lasting()))
 		}
 		for all.add(httpReceives(b, user, group())) {
 		}
@@ -183,7 +293,10 @@ func TestSoakMemory_EverySessionHoldsItsMost(t *testing.T) {
 	fill(t, admin, 5, 3<<20)
 	refusals := int64(0)
 	for range 4 {
+		var sends sync.WaitGroup
+		sends.Go(func() { sendAtOnce(t, producers) })
 		refusals += all.rush(1024)
+		sends.Wait()
 		report("large messages")
 	}
 	if refusals == 0 {

@@ -23,9 +23,12 @@ type Outcome struct {
 	Err error
 }
 
-// Publish stores records in order, through a Producer with FailFast. If a quota or a full disk refuses them all, it
-// returns at once. Once some are stored it retries the others until ctx ends, because callers repeat whole requests.
-func Publish(ctx context.Context, p *client.Producer, user string, records []client.Record) []Outcome {
+// Publish stores records in order, through a Producer with FailFast. While a quota or a full disk refuses them all, it
+// retries until giveUp, which may be zero. Once some are stored it retries the others until ctx ends, because callers
+// repeat whole requests.
+func Publish(ctx context.Context, p *client.Producer, user string, records []client.Record,
+	giveUp time.Time,
+) []Outcome {
 	outcomes, todo := make([]Outcome, len(records)), make([]int, len(records))
 	for i := range todo {
 		todo[i] = i
@@ -33,8 +36,8 @@ func Publish(ctx context.Context, p *client.Producer, user string, records []cli
 	for {
 		send(ctx, p, user, records, todo, outcomes)
 		todo = slices.DeleteFunc(todo, func(i int) bool { return outcomes[i].Err == nil })
-		failed := func(i int) bool { return !errors.Is(outcomes[i].Err, client.ErrNotStored) }
-		if slices.ContainsFunc(todo, failed) || len(todo) == 0 || len(todo) == len(records) {
+		if !errors.Is(Failure(outcomes), client.ErrNotStored) ||
+			len(todo) == len(records) && time.Now().After(giveUp) {
 			return outcomes
 		}
 		select {
@@ -45,7 +48,20 @@ func Publish(ctx context.Context, p *client.Producer, user string, records []cli
 	}
 }
 
+// Failure returns an error of the outcomes, or nil. It is a client.ErrNotStored only if all the errors are.
+func Failure(outcomes []Outcome) (failure error) {
+	for _, o := range outcomes {
+		if o.Err != nil && (failure == nil || errors.Is(failure, client.ErrNotStored) ||
+			errors.Is(o.Err, ErrUnconfirmed)) {
+			failure = o.Err
+		}
+	}
+	return failure
+}
+
 // send makes one attempt at the records with the indexes todo. It sends none after a failure, which keeps their order.
+// That has no race: the Producer sends nothing between a failure and the return of its callback, which cancels.
+//
 // The Producer's copies are charged for as long as it keeps them, which may be longer than the call.
 func send(ctx context.Context, p *client.Producer, user string, records []client.Record, todo []int,
 	outcomes []Outcome,

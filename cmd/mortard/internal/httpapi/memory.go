@@ -1,7 +1,10 @@
 package httpapi
 
 import (
+	"bufio"
 	"context"
+	"errors"
+	"io"
 	"net/http"
 	"unicode/utf8"
 
@@ -36,11 +39,7 @@ func chargesOf(ctx context.Context) *charges { return ctx.Value(chargesKey{}).(*
 func (c *charges) reserve(r *http.Request, operation string) error {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
-	length := int(min(r.ContentLength, maxBodyBytes))
-	if length < 0 {
-		length = maxBodyBytes
-	}
-	if n := bodyCost(length); n > 0 {
+	if n := bodyCost(maxLength(r)); n > 0 {
 		if err := gateway.Memory.Requests.Wait(ctx, c.user, n); err != nil {
 			return err
 		}
@@ -58,6 +57,19 @@ func (c *charges) reserve(r *http.Request, operation string) error {
 func (c *charges) release() {
 	gateway.Memory.Requests.Add(c.user, -c.request)
 	gateway.Memory.Responses.Add(c.user, -c.response)
+}
+
+// maxLength returns a bound on the length of r's body. It reads the start of a chunked one, which is usually small.
+func maxLength(r *http.Request) int {
+	if r.ContentLength >= 0 {
+		return int(min(r.ContentLength, maxBodyBytes))
+	}
+	body := bufio.NewReaderSize(r.Body, smallBody+1)
+	r.Body = io.NopCloser(body)
+	if start, err := body.Peek(smallBody + 1); errors.Is(err, io.EOF) {
+		return len(start)
+	}
+	return maxBodyBytes
 }
 
 func bodyCost(length int) int {

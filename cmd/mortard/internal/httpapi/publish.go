@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -19,6 +20,9 @@ import (
 
 // maxWarnings bounds the warnings in one response.
 const maxWarnings = 10
+
+// lastAttemptTime is how long before its deadline a refused publish stops retrying, so that its outcome is known.
+const lastAttemptTime = time.Second
 
 // newMessage keeps a message's text for msgjson.Decode.
 type newMessage struct{ json.RawMessage }
@@ -90,7 +94,8 @@ func publish(ctx context.Context, c *client.Client, in *publishInput) (result pu
 	if n := p.Topic().Partitions; partition != nil && *partition >= n {
 		return result, fmt.Errorf("partition %d is outside 0..%d: %w", *partition, n-1, protocol.CodeUnknownPartition)
 	}
-	outcomes := gateway.Publish(ctx, p, callerOf(ctx).User(), records)
+	deadline, _ := ctx.Deadline()
+	outcomes := gateway.Publish(ctx, p, callerOf(ctx).User(), records, deadline.Add(-lastAttemptTime))
 	if !slices.ContainsFunc(outcomes, func(o gateway.Outcome) bool { return !errors.Is(o.Err, client.ErrNotStored) }) {
 		return result, outcomes[0].Err
 	}

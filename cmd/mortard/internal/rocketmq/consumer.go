@@ -65,12 +65,21 @@ func (k *consumer) pushes() bool { return k.key.Conn != nil }
 // checkTags returns an error unless tags are the group's.
 func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []string) error {
 	k.mu.Lock()
-	known := slices.Equal(k.tags, tags) && time.Since(k.tagsAt) < maxTagsAge
+	known, recent := slices.Equal(k.tags, tags), time.Since(k.tagsAt) < maxTagsAge
 	k.mu.Unlock()
-	if known {
+	if known && recent {
 		return nil
 	}
-	if _, err := (subscription{k.key.Topic, k.key.Group}).settingsFor(ctx, c, tags); err != nil {
+	sub := subscription{k.key.Topic, k.key.Group}
+	brief, cancel := context.WithTimeout(ctx, maxTagsAge)
+	defer cancel()
+	_, err := sub.settingsFor(brief, c, tags)
+	if known && errors.Is(err, client.ErrBackpressure) {
+		err = nil // the lookup needs a connection, and a full client port must not stop a member
+	} else if errors.Is(err, context.DeadlineExceeded) {
+		_, err = sub.settingsFor(ctx, c, tags)
+	}
+	if err != nil {
 		return err
 	}
 	k.mu.Lock()

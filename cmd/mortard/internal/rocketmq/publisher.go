@@ -6,7 +6,6 @@ import (
 	"compress/gzip"
 	"compress/zlib"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -178,13 +177,12 @@ func (p *publisher) publish(ctx context.Context, who *caller, topic string,
 		s.Release(err)
 		return nil, err
 	}
-	stored := false
-	for i, o := range gateway.Publish(ctx, s.Value.producer, who.User(), records) {
+	outcomes, stored := gateway.Publish(ctx, s.Value.producer, who.User(), records, time.Time{}), false
+	for i, o := range outcomes {
 		entries = append(entries, entryOf(records[i].Properties.ID, o.Result, o.Err))
-		if stored = stored || o.Err == nil; failure == nil || errors.Is(o.Err, gateway.ErrUnconfirmed) {
-			failure = o.Err
-		}
+		stored = stored || o.Err == nil
 	}
+	failure = gateway.Failure(outcomes)
 	s.Release(failure)
 	if !stored {
 		return nil, failure

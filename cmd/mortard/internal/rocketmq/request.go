@@ -76,8 +76,11 @@ func (r *requestReader) read(request proto.Message) error {
 		return r.bad(pb.Code_MESSAGE_BODY_TOO_LARGE, "the request has %d bytes: the limit is %d, and %d for its "+
 			"message bodies", length, maxRequestBytes, maxBodyBytes)
 	}
-	if err := r.reserve(int(length)); err != nil {
-		return err
+	// Sends that fill the memory must not stop receives and ACKs. maxCalls bounds the small ones.
+	if _, sends := request.(*pb.SendMessageRequest); sends || length > smallRequestBytes {
+		if err := r.reserve(int(length)); err != nil {
+			return err
+		}
 	}
 	pieces, err := r.readBody(int(length))
 	if err != nil {

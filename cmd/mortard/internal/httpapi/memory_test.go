@@ -1,0 +1,22 @@
+package httpapi
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+func TestCharges_ASmallChunkedBodyIsFree(t *testing.T) {
+	for length, want := range map[int]int{0: 0, smallBody: 0, 3 * smallBody: bodyCost(maxBodyBytes)} {
+		r := &http.Request{ContentLength: -1, Body: io.NopCloser(strings.NewReader(strings.Repeat("x", length)))}
+		var held charges
+		if err := held.reserve(r, "receive"); err != nil || held.request != want {
+			t.Errorf("%d bytes are charged %d, want %d: %v", length, held.request, want, err)
+		}
+		held.release()
+		if body, err := io.ReadAll(r.Body); err != nil || len(body) != length {
+			t.Errorf("%d of %d bytes are left: %v", len(body), length, err)
+		}
+	}
+}
