@@ -35,6 +35,7 @@ async function resetALaggingKafkaGroup() {
   await look("overview");
   await follow("analytics");
   await see("That holds up 600 messages in 2 partitions");
+  await main.getByText("no members", { exact: true }).waitFor();
   await look("kafka");
 
   await follow("clicks");

@@ -8,13 +8,13 @@ import { stallBadge } from "../stall.js";
 /** @import { Group, GroupPage, ListedGroup, KafkaGroup, Visit } from "../types.js" */
 
 /** @param {string} state */
-export const stateBadge = (state) => badge(state, state === "stable" ? "good" : state === "empty" ? "" : "warn");
+const stateBadge = (state) => badge(state, state === "stable" ? "good" : state === "empty" ? "" : "warn");
 
-/** @param {ListedGroup} g */
+/** @param {Pick<ListedGroup, "state" | "stall">} g */
 export const groupState = (g) => (g.stall ? stallBadge(g.stall) : stateBadge(g.state));
 
 /** @param {{type?: string}} g */
-export const typeName = ({ type = "native" }) => (type === "native" ? type : `Kafka ${type}`);
+const typeName = ({ type = "native" }) => (type === "native" ? type : `Kafka ${type}`);
 
 /** @param {ListedGroup} g */
 export const groupLink = (g) => link("due" in g ? path`/groups/${g.topic}/${g.group}` : path`/kafka-groups/${g.group}`, g.group);

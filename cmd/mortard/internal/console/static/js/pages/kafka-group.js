@@ -4,7 +4,7 @@ import { count, plural } from "../format.js";
 import { confirmDeletion } from "../forms.js";
 import { leaderlessNotice, live } from "../live.js";
 import { stallNotice } from "../stall.js";
-import { stateBadge, typeName } from "./groups.js";
+import { groupState } from "./groups.js";
 import { resetDialog, resetEffect } from "./reset.js";
 import { maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -36,7 +36,8 @@ export function kafkaGroupPage({ path: { group }, signal }) {
       leaderlessNotice(g.stale),
       g.stall && stallNotice(g.stall),
       facts("tiles", {
-        State: stateBadge(g.state), Type: typeName(g), "Total lag": !share && count(lag(g.topics)), Members: count(g.members.length), Assignor: g.protocol,
+        State: groupState(g), Type: g.type, "Total lag": !share && count(lag(g.topics)),
+        Members: count(g.members.length), Assignor: g.protocol,
       }),
       ...(share ? [queues(g)] : g.topics.map((t) => offsets(g, t, () => reset(g, t.topic, content.refresh)))),
       card("Members", table(g.members, {
