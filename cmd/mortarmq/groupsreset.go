@@ -193,7 +193,9 @@ Columns: result (deleted or not_found; both exit with 0).`,
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		switch {
-		case topic == "" && (!kafka || c.Flags().Changed("topic")):
+		case topic == "" && !kafka:
+			return exit.Usagef("%v, or add --kafka for a Kafka group", missingTopic())
+		case topic == "" && c.Flags().Changed("topic"):
 			return missingTopic()
 		case kafka:
 			return deleteKafkaGroup(ctx, inv, topic, args[0], force)

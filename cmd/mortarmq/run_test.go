@@ -128,6 +128,7 @@ func TestRun_BadArgumentsExitWith2(t *testing.T) {
 		{"sub t --group g --format v%", "%"},
 		{"sub t --group g --format %é", "%é"},
 		{"groups reset g --to 1", "--topic is missing"},
+		{"groups delete g", "or add --kafka"},
 		{"groups reset g --topic t", "--to is missing"},
 		{`sub t --group g --format %v\x`, `\x`},
 		{"sub t --group g --count -1", "count"},
