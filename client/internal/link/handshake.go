@@ -47,7 +47,7 @@ func (ln *Link) open(caller context.Context, addr string, timeout time.Duration,
 	case caller.Err() != nil:
 		err = caller.Err()
 	case ctx.Err() != nil:
-		err = fmt.Errorf("no response within %v: %w", timeout, os.ErrDeadlineExceeded)
+		err = fmt.Errorf("no response within %v: %w", timeout.Round(time.Millisecond), os.ErrDeadlineExceeded)
 	}
 	return nil, fmt.Errorf("connect to %s: %w", addr, err)
 }
