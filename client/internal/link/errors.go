@@ -72,6 +72,24 @@ func leaderOf(err error) string {
 	return words[1]
 }
 
+// connectError is a failure to connect or log in to one node.
+type connectError struct {
+	addr string
+	err  error
+}
+
+func (e *connectError) Error() string { return fmt.Sprintf("connect to %s: %v", e.addr, e.err) }
+
+func (e *connectError) Unwrap() error { return e.err }
+
+// cause describes the failure without the node's address.
+func (e *connectError) cause() string {
+	if op, ok := errors.AsType[*net.OpError](e.err); ok && op.Op == "dial" {
+		return op.Err.Error()
+	}
+	return e.err.Error()
+}
+
 // Unreachable holds the errors of connecting to each of several nodes.
 type Unreachable struct{ Problems []error }
 
@@ -79,9 +97,8 @@ func (u *Unreachable) Error() string {
 	var addrs []string
 	var cause string
 	for _, err := range u.Problems {
-		var op *net.OpError
-		if errors.As(err, &op) && op.Op == "dial" && op.Addr != nil && (cause == "" || cause == op.Err.Error()) {
-			addrs, cause = append(addrs, op.Addr.String()), op.Err.Error()
+		if failed, ok := errors.AsType[*connectError](err); ok && (cause == "" || cause == failed.cause()) {
+			addrs, cause = append(addrs, failed.addr), failed.cause()
 		}
 	}
 	if len(addrs) == len(u.Problems) {

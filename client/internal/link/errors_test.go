@@ -62,3 +62,16 @@ func TestCallFailures_KeepTheRefusalOfTheLeaderThatFollowersName(t *testing.T) {
 		}
 	}
 }
+
+func TestUnreachable_GivesACommonCauseOnce(t *testing.T) {
+	denied := errors.New("wrong token")
+	for second, want := range map[error]string{
+		denied:               "could not connect to any node (a, b): wrong token",
+		errors.New("closed"): "could not connect to any node: connect to a: wrong token; connect to b: closed",
+	} {
+		err := &Unreachable{Problems: []error{&connectError{"a", denied}, &connectError{"b", second}}}
+		if err.Error() != want || !errors.Is(err, second) {
+			t.Errorf("got %q, want %q", err, want)
+		}
+	}
+}

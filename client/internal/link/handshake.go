@@ -49,7 +49,7 @@ func (ln *Link) open(caller context.Context, addr string, timeout time.Duration,
 	case ctx.Err() != nil:
 		err = fmt.Errorf("no response within %v: %w", timeout.Round(time.Millisecond), os.ErrDeadlineExceeded)
 	}
-	return nil, fmt.Errorf("connect to %s: %w", addr, err)
+	return nil, &connectError{addr, err}
 }
 
 // connect opens one connection with the given protocol version.
