@@ -23,12 +23,22 @@ func WithGateway(limit MemoryLimit) Option {
 
 // DropContent clears the key, value and properties of a message that has been passed on, so that it takes little memory
 // until it is finished. Slices that were taken from it stay valid.
-func (m *Message) DropContent() {
-	m.Key, m.Value, m.properties = nil, nil, nil
-	if m.part != nil && m.part.member != nil {
-		mb := m.part.member
-		mb.mu.Lock()
-		defer mb.mu.Unlock()
-		mb.hosting.discharge(m)
+func (m *Message) DropContent() { dropContents([]*Message{m}) }
+
+// dropContents is DropContent for at least one message. All have the same member.
+func dropContents(messages []*Message) {
+	var h *hosting
+	if part := messages[0].part; part != nil && part.member != nil {
+		part.member.mu.Lock()
+		defer part.member.mu.Unlock()
+		h = part.member.hosting
 	}
+	for _, m := range messages {
+		if h != nil && m.properties != nil {
+			m.properties.headers = nil // the properties are allocated with the message
+		}
+		m.Key, m.Value, m.properties = nil, nil, nil
+		h.discharge(m)
+	}
+	h.report()
 }

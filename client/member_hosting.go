@@ -20,7 +20,7 @@ const (
 type hosting struct {
 	mb         *member
 	memory     MemoryLimit
-	charged    map[*Message]struct{}
+	unreported int // bytes; see report
 	unfinished int
 	// returning: messages that nobody took are going back to the group. So must all that arrive until the broker has
 	// confirmed that, or they would overtake them.
@@ -55,28 +55,32 @@ func (h *hosting) unreserve(reserved int) {
 
 // newMessage returns a message that shares no memory with others, so that holding it retains nothing else.
 func (h *hosting) newMessage(borrowed *batch.Stored) *Message {
-	own, m := *borrowed, new(Message)
+	own, block := *borrowed, new(struct {
+		message    Message
+		properties [1]rawProperties
+	})
 	own.Key, own.Value, own.Headers = bytes.Clone(own.Key), bytes.Clone(own.Value), bytes.Clone(own.Headers)
-	arena := messageArena{properties: make([]rawProperties, 1)}
+	m, arena := &block.message, messageArena{properties: block.properties[:]}
 	arena.setContent(m, &own)
-	if h.charged == nil {
-		h.charged = map[*Message]struct{}{}
-	}
-	h.charged[m] = struct{}{}
+	m.charged = true
 	h.unfinished++
-	h.memory.Add(own.Size + messageOverhead)
+	h.unreported += own.Size + messageOverhead
 	return m
 }
 
+// discharge stops counting a message. report must follow.
 func (h *hosting) discharge(m *Message) {
-	if h == nil {
-		return
+	if m.charged {
+		m.charged = false
+		h.unreported -= int(m.cost) + messageOverhead
 	}
-	if _, ok := h.charged[m]; ok {
-		h.memory.Add(-int(m.cost) - messageOverhead)
-		if delete(h.charged, m); len(h.charged) == 0 {
-			h.charged = nil // a map never shrinks
-		}
+}
+
+// report tells the memory limit of many messages at once, because all sessions share its lock.
+func (h *hosting) report() {
+	if h != nil && h.unreported != 0 {
+		h.memory.Add(h.unreported)
+		h.unreported = 0
 	}
 }
 
@@ -84,6 +88,7 @@ func (h *hosting) ended(m *Message) {
 	if h != nil {
 		h.unfinished--
 		h.discharge(m)
+		h.report()
 	}
 }
 
@@ -133,9 +138,9 @@ func (h *hosting) startReturning() {
 	}
 }
 
-// advance continues or ends the returning of messages, after frames were handled.
+// advance follows the handling of frames. It reports their memory, and continues or ends the returning of messages.
 func (h *hosting) advance() {
-	if h == nil || !h.returning {
+	if h.report(); h == nil || !h.returning {
 		return
 	}
 	mb := h.mb

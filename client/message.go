@@ -35,6 +35,7 @@ type Message struct {
 	cut        bool // its connection was lost, and it has not been acknowledged since
 	timeType   batch.TimeType
 	more       uint16 // further messages, if this is a run; see member_runs.go
+	charged    bool   // it counts against the MemoryLimit
 	cost       uint32
 	ended      atomic.Bool
 

@@ -7,6 +7,7 @@ import (
 
 func init() {
 	clienthook.Stored = func(message any, to *batch.Stored) { message.(*Message).stored(to) }
+	clienthook.DropContents = func(messages any) { dropContents(messages.([]*Message)) }
 }
 
 // stored is the inverse of messageArena.setContent.

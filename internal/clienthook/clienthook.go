@@ -7,3 +7,6 @@ import "github.com/mortarmq/mortarmq/internal/batch"
 // Stored sets to to the stored form of a *client.Message, without copying bytes. Unlike Message.Properties, it keeps
 // the positions of the reserved headers, the excess headers and the timestamp type. Size, DelayMs and Batched are zero.
 var Stored func(message any, to *batch.Stored)
+
+// DropContents is Message.DropContent for a []*client.Message that is not empty, from one Consumer of a plain topic.
+var DropContents func(messages any)

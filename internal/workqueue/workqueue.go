@@ -41,6 +41,8 @@ type Worker interface {
 	// Receive waits for a record until ctx ends, and appends up to most of those that have arrived by then or just
 	// afterwards. An error means that the membership has ended.
 	Receive(ctx context.Context, dst []Record, most int) ([]Record, error)
+	// DropContent stops counting the bytes of one or more records against the node's memory.
+	DropContent(records []Record)
 	// Settle sends verdicts, which it does not keep. Its result waits until they are committed.
 	Settle(verdicts []Verdict) (wait func(context.Context) error)
 	// Close ends the membership. The unsettled records return to the queue without using an attempt.
@@ -58,8 +60,6 @@ type Record struct {
 type Delivery interface {
 	// Active reports whether it can still be settled.
 	Active() bool
-	// DropContent stops counting the record's bytes against the node's memory.
-	DropContent()
 }
 
 // Outcome is what becomes of a delivery.

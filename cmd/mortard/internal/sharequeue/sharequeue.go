@@ -122,6 +122,15 @@ func (w *worker) gather(ctx context.Context, most int) ([]*client.Message, error
 	return w.received[:n], nil
 }
 
+func (w *worker) DropContent(records []workqueue.Record) {
+	w.received = w.received[:0]
+	for i := range records {
+		w.received = append(w.received, records[i].Delivery.(*client.Message))
+	}
+	clienthook.DropContents(w.received)
+	clear(w.received)
+}
+
 // failures has the NACK of each outcome that needs one. Traces and dead letters show the texts.
 var failures = map[workqueue.Outcome]client.NackOptions{
 	workqueue.Released: {Error: "released by a share consumer"},

@@ -55,13 +55,6 @@ func checkRanges(ranges []ackRange, mayRenew bool) refusal {
 	return refusal{}
 }
 
-type position struct{ partition, offset int64 }
-
-type lock struct {
-	delivery workqueue.Delivery
-	deadline time.Duration // since locks.began
-}
-
 // locks has the acquisition locks of one share session on one topic. The worker renews its leases by itself, so the
 // client's deadlines are kept here. All locks share one timer.
 type locks struct {
@@ -70,13 +63,13 @@ type locks struct {
 	began    time.Time
 
 	mu    sync.Mutex
-	held  map[position]lock
+	held  lockTable
 	timer *time.Timer
 	due   time.Duration // when the timer fires, or 0
 }
 
 func newLocks(worker workqueue.Worker, n *Counters) *locks {
-	l := &locks{worker: worker, counters: n, began: time.Now(), held: map[position]lock{}}
+	l := &locks{worker: worker, counters: n, began: time.Now()}
 	l.timer = time.AfterFunc(time.Hour, l.expire)
 	l.timer.Stop()
 	return l
@@ -85,15 +78,15 @@ func newLocks(worker workqueue.Worker, n *Counters) *locks {
 func (l *locks) len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.held)
+	return l.held.len
 }
 
 // edit takes the mutex. Its result updates the gauge and releases the mutex.
 func (l *locks) edit() (done func()) {
 	l.mu.Lock()
-	before := len(l.held)
+	before := l.held.len
 	return func() {
-		l.counters.Held.Add(int64(len(l.held) - before))
+		l.counters.Held.Add(int64(l.held.len - before))
 		l.mu.Unlock()
 	}
 }
@@ -113,10 +106,9 @@ func (l *locks) acquire(records []workqueue.Record, d time.Duration) {
 	for i := range records {
 		r := &records[i]
 		at := position{int64(r.Partition), offsetOf(r)}
-		if ended, ok := l.held[at]; ok { // the broker has delivered it again, as after a reset
-			l.worker.Settle([]workqueue.Verdict{{Delivery: ended.delivery, Outcome: workqueue.Returned}})
+		if ended := l.held.put(at, lock{r.Delivery, deadline}); ended != nil { // delivered again, as after a reset
+			l.worker.Settle([]workqueue.Verdict{{Delivery: ended, Outcome: workqueue.Returned}})
 		}
-		l.held[at] = lock{r.Delivery, deadline}
 	}
 	l.wakeBy(deadline)
 	l.counters.Acquired.Add(uint64(len(records)))
@@ -131,14 +123,17 @@ var errNotHeld = refuse(codeInvalidRecordState, "the member does not hold every 
 // wait is nil if the member does not hold every offset.
 func (l *locks) acknowledge(partition int32, ranges []ackRange, d time.Duration) (wait func(context.Context) error) {
 	defer l.edit()()
-	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(len(l.held)))+1)
+	verdicts := make([]workqueue.Verdict, 0, min(ranges[0].last-ranges[0].first, int64(l.held.len))+1)
 	for _, r := range ranges {
 		for offset := r.first; offset <= r.last; offset++ { // a huge range ends at the first offset without a lock
-			k, ok := l.held[position{int64(partition), offset}]
-			if !ok || !k.delivery.Active() {
+			delivery := l.held.get(position{int64(partition), offset})
+			if delivery == nil {
+				return nil
+			} else if !delivery.Active() {
+				l.wakeBy(time.Since(l.began)) // the client will not try again, so forget the ended deliveries
 				return nil
 			}
-			verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: outcomes[r.typeAt(offset)]})
+			verdicts = append(verdicts, workqueue.Verdict{Delivery: delivery, Outcome: outcomes[r.typeAt(offset)]})
 		}
 	}
 	var counts [len(outcomes)]uint64
@@ -147,9 +142,9 @@ func (l *locks) acknowledge(partition int32, ranges []ackRange, d time.Duration)
 		for offset := r.first; offset <= r.last; offset++ {
 			at, t := position{int64(partition), offset}, r.typeAt(offset)
 			if counts[t]++; t == ackRenew {
-				l.held[at] = lock{l.held[at].delivery, deadline}
+				l.held.put(at, lock{l.held.get(at), deadline})
 			} else {
-				delete(l.held, at)
+				l.held.remove(at)
 			}
 		}
 	}
@@ -166,7 +161,7 @@ func (l *locks) expire() {
 	var verdicts []workqueue.Verdict
 	now := time.Since(l.began)
 	l.due = 0
-	for at, k := range l.held {
+	for at, k := range l.held.all() {
 		outcome := workqueue.Returned
 		if k.delivery.Active() {
 			if now < k.deadline {
@@ -177,10 +172,10 @@ func (l *locks) expire() {
 			l.counters.Expired.Add(1)
 		}
 		verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: outcome})
-		delete(l.held, at)
+		l.held.remove(at)
 	}
-	if len(l.held) == 0 {
-		l.held = map[position]lock{} // a map never shrinks
+	if l.held.len == 0 {
+		l.held = lockTable{} // a map never shrinks
 	}
 	l.worker.Settle(verdicts) // if this is not committed, the broker redelivers them anyway
 }
@@ -190,11 +185,11 @@ func (l *locks) drop(lost bool) {
 	defer l.edit()()
 	l.timer.Stop()
 	if lost {
-		verdicts := make([]workqueue.Verdict, 0, len(l.held))
-		for _, k := range l.held {
+		verdicts := make([]workqueue.Verdict, 0, l.held.len)
+		for _, k := range l.held.all() {
 			verdicts = append(verdicts, workqueue.Verdict{Delivery: k.delivery, Outcome: workqueue.Lost})
 		}
 		l.worker.Settle(verdicts)
 	}
-	clear(l.held)
+	l.held = lockTable{}
 }

@@ -82,11 +82,11 @@ func (b *response) addRecords(buf []byte, h *haul) []byte {
 		p := b.partition(partitionID{h.id, int32(index)})
 		for ; len(sorted) > 0 && sorted[0].Partition == index; sorted = sorted[1:] {
 			buf, p.AcquiredRecords = e.AppendAcquired(buf, &sorted[0].Stored), acquired(p.AcquiredRecords, sorted[0])
-			sorted[0].Delivery.DropContent()
 		}
 		p.Records = e.Flush(buf)
 		buf = p.Records[len(p.Records):]
 	}
+	h.worker.DropContent(h.records)
 	return buf
 }
 

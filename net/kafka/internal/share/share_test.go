@@ -20,7 +20,6 @@ import (
 type testDelivery int64
 
 func (testDelivery) Active() bool { return true }
-func (testDelivery) DropContent() {}
 
 type settled = map[workqueue.Delivery]workqueue.Outcome
 
