@@ -196,11 +196,11 @@ func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err err
 	defer k.inbox.workers.Done()
 	defer wakeAtEnd(ctx, &k.inbox.changed)()
 	s := k.slots
-	s.update(nil, func() { s.asked += len(into) })
+	s.addDemand(len(into), 0)
 	k.followDemand()
 	defer k.followDemand()
 	handed := 0
-	defer s.update(nil, func() { s.asked, s.handed = s.asked-len(into), s.handed+handed })
+	defer func() { s.addDemand(-len(into), handed) }()
 	for n == 0 {
 		l, taken := k.inbox.take(ctx, into)
 		if l == nil {

@@ -23,6 +23,7 @@ type slots struct {
 	mu     sync.Mutex
 	most   int // ConsumerOptions.SharedCreditCount
 	limit  int // see Consumer.Limit
+	floor  int // see clienthook.ReadAhead
 	closed bool
 	// streams counts the calls of Run and Messages, which want all slots. asked is what waiting Receive calls can take.
 	streams, asked int
@@ -51,7 +52,7 @@ func (s *slots) capacity() int {
 	case s.streams > 0:
 		return min(s.most, s.limit)
 	default:
-		return min(s.most, s.limit, s.asked+s.handed)
+		return min(s.most, s.limit, max(s.asked+s.handed, s.floor))
 	}
 }
 
@@ -60,6 +61,10 @@ func (s *slots) update(by *seat, change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
+	s.notify(by)
+}
+
+func (s *slots) notify(by *seat) {
 	for _, seat := range s.seats {
 		if seat != by {
 			seat.follow.Reset(0)
@@ -91,6 +96,18 @@ func (s *slots) free() {
 }
 
 func (s *slots) addStream(n int) { s.update(nil, func() { s.streams, s.streamed = s.streams+n, true }) }
+
+func (s *slots) setFloor(n int) { s.update(nil, func() { s.floor = n }) }
+
+// addDemand counts the beginning or the end of a Receive. It wakes the seats only if that changes the capacity.
+func (s *slots) addDemand(asked, handed int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := s.capacity()
+	if s.asked, s.handed = s.asked+asked, s.handed+handed; s.capacity() != before {
+		s.notify(nil)
+	}
+}
 
 func (s *slots) hand() {
 	s.mu.Lock()

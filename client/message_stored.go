@@ -7,6 +7,7 @@ import (
 
 func init() {
 	clienthook.Stored = func(message any, to *batch.Stored) { message.(*Message).stored(to) }
+	clienthook.ReadAhead = func(consumer any, window int) { consumer.(*Consumer).slots.setFloor(window) }
 	clienthook.DropContents = func(messages any) { dropContents(messages.([]*Message)) }
 }
 

@@ -10,3 +10,7 @@ var Stored func(message any, to *batch.Stored)
 
 // DropContents is Message.DropContent for a []*client.Message that is not empty, from one Consumer of a plain topic.
 var DropContents func(messages any)
+
+// ReadAhead lets a *client.Consumer of a work queue have this many unfinished messages even while no Receive waits.
+// When the number is lowered, those that nobody takes are released.
+var ReadAhead func(consumer any, window int)

@@ -50,6 +50,7 @@ type gathering struct {
 	bytes, limit int
 	held         charge
 	failed       bool
+	acquired     *[]byte // the records of a ShareFetch, or nil
 }
 
 // fetchPart is one partition of a Fetch.
@@ -438,6 +439,10 @@ func (g *gathering) release() {
 		if b := g.parts[i].batches; b != nil {
 			b.release()
 		}
+	}
+	if g.acquired != nil {
+		putBuffer(g.acquired)
+		g.acquired = nil
 	}
 	clear(g.parts)
 	g.held.release()

@@ -29,7 +29,13 @@ func (s *Server) startShareGroups() {
 // shareFetch charges its response to the same memory budget as Fetch.
 func (c *conn) shareFetch(req kmsg.Request) kmsg.Response {
 	c.fetcher.held.budget = c.s.memory.fetch
-	return c.s.shares.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), c.fetcher.hold)
+	return c.s.shares.Fetch(&c.Call, req.(*kmsg.ShareFetchRequest), func(bytes int) []byte {
+		if !c.fetcher.hold(2 * bytes) { // the response's frame is a second copy
+			return nil
+		}
+		c.fetcher.acquired = getBuffer(bytes)
+		return *c.fetcher.acquired
+	})
 }
 
 // PrepareTransfer withholds records with order per key from share consumers for the next few seconds. It returns an

@@ -73,6 +73,21 @@ func TestShareSessions_AreLimitedPerUserAndEndWithTheirConnection(t *testing.T) 
 	await.Equal(t, "the counts", want, func() ShareStats { return b.kafka.Stats().Share })
 }
 
+func TestShareGroupDescribe_BoundsItsResponse(t *testing.T) {
+	c, join := startBroker(t, Options{}).dial(), shareJoinRequest()
+	for i := range 64 {
+		join.SubscribedTopicNames = append(join.SubscribedTopicNames, fmt.Sprintf("%0249d", i))
+	}
+	describe := &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{join.GroupID}}
+	c.expectError(join, nil)
+	c.expectError(describe, nil)
+	for i := range 16 << 20 / (64 * 249) {
+		join.MemberID = fmt.Sprint(i)
+		c.expectError(join, nil)
+	}
+	c.expectError(describe, kerr.InvalidRequest)
+}
+
 func TestShareGroups_NeedGrantsOnTheirTopics(t *testing.T) {
 	b := startBroker(t, withUsers())
 	root, admin, c := b.dial().logIn("root"), b.dial().logIn("admin"), b.dial().logIn("consumer")

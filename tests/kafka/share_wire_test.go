@@ -53,8 +53,14 @@ func (w *wire) configureGroup(name, value string, want *kerr.Error) {
 	w.code(w.do(groupConfig(name, value)).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode, want)
 }
 
-// fetchOnce returns the acquired records as "offset#delivery".
-func (w *wireWorker) fetchOnce(records, bytes int) (got []string) {
+type acquiredRange = kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
+
+func (w *wireWorker) fetchOnce(records, bytes int) []string {
+	w.t.Helper()
+	return describeAcquired(w.acquireRanges(records, bytes)...)
+}
+
+func (w *wireWorker) acquireRanges(records, bytes int) []acquiredRange {
 	w.t.Helper()
 	resp := w.do(&kmsg.ShareFetchRequest{
 		Version: 2, GroupID: new(shareGroup), MemberID: &w.id, ShareSessionEpoch: w.epoch, MaxWaitMillis: 200,
@@ -66,7 +72,12 @@ func (w *wireWorker) fetchOnce(records, bytes int) (got []string) {
 	w.code(resp.ErrorCode, nil)
 	p := resp.Topics[0].Partitions[0]
 	w.code(p.ErrorCode, nil)
-	for _, r := range p.AcquiredRecords {
+	return p.AcquiredRecords
+}
+
+// describeAcquired returns records as "offset#delivery".
+func describeAcquired(ranges ...acquiredRange) (got []string) {
+	for _, r := range ranges {
 		for offset := r.FirstOffset; offset <= r.LastOffset; offset++ {
 			got = append(got, fmt.Sprintf("%d#%d", offset, r.DeliveryCount))
 		}
@@ -189,6 +200,28 @@ func TestShareGroup_AConfirmedAcknowledgementSurvivesAKill(t *testing.T) {
 	}
 	w.equal(first, []string{"4096#1"})
 	w.acquire("4097#1", "4098#1", "4099#1")
+}
+
+func TestShareGroup_AWorkerThatStopsKeepsNothingThatWasReadAhead(t *testing.T) {
+	const batch, taken, all = 64, 40 * 64, 45 * 64
+	b := startJobs(t)
+	fast, other := b.wireWorker(), b.wireWorker()
+	b.cli(append([]string{"pub", shareTopic}, slices.Repeat([]string{"job"}, all)...)...)
+	var got, want []string
+	for len(got) < taken {
+		for _, r := range fast.acquireRanges(batch, 1<<20) {
+			ones := describeAcquired(r)
+			got = append(got, ones...)
+			fast.acknowledge(nil, r.FirstOffset, slices.Repeat([]kgo.AckStatus{kgo.AckAccept}, len(ones))...)
+		}
+	}
+	got = append(got, other.acquireAny(all-len(got), 1<<20)...)
+	for offset := range all {
+		want = append(want, fmt.Sprint(offset, "#1"))
+	}
+	slices.Sort(got)
+	slices.Sort(want)
+	other.equal(got, want)
 }
 
 func TestShareGroup_RefusesWhatIsNotAWorkQueue(t *testing.T) {

@@ -75,13 +75,14 @@ func (q *Queues) Join(ctx context.Context, m workqueue.Membership) (workqueue.Wo
 	} else if err != nil {
 		return nil, err
 	}
-	return &worker{session: s}, nil
+	return &worker{session: s, ahead: newReadAhead(func(n int) { clienthook.ReadAhead(s.Value, n) })}, nil
 }
 
 // worker implements workqueue.Worker. Each unsettled record counts as a receipt of the gateway.
 type worker struct {
 	session  *gateway.Session[*client.Consumer]
 	received []*client.Message // reused
+	ahead    *readAhead
 }
 
 func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) ([]workqueue.Record, error) {
@@ -98,11 +99,14 @@ func (w *worker) Receive(ctx context.Context, dst []workqueue.Record, most int) 
 	n, start := w.session.Account.Hold(len(messages)), len(dst)
 	gateway.Release(messages[n:])
 	dst = slices.Grow(dst, n)[:start+n]
+	size := 0
 	for i, m := range messages[:n] {
 		r := &dst[start+i]
 		clienthook.Stored(m, &r.Stored)
 		r.Partition, r.Attempt, r.Delivery = m.Partition, m.Attempt, m
+		size += len(r.Key) + len(r.Value) + len(r.Headers)
 	}
+	w.ahead.received(n, size)
 	return dst, err
 }
 

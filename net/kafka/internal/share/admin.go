@@ -116,7 +116,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 	if len(req.GroupIDs) > maxAdminEntries {
 		return nil
 	}
-	resp := kmsg.NewPtrShareGroupDescribeResponse()
+	resp, room := kmsg.NewPtrShareGroupDescribeResponse(), maxDescribedBytes
 	for i, group := range req.GroupIDs {
 		if slices.Contains(req.GroupIDs[:i], group) {
 			continue
@@ -128,6 +128,12 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 			} else if !s.exists {
 				return notFound(group)
 			}
+			size := s.describedBytes()
+			if size > room {
+				return refuse(api.ErrInvalidRequest, "the members' assignments exceed %d MiB: name fewer groups, "+
+					"or use 'mortarmq groups describe'", maxDescribedBytes>>20)
+			}
+			room -= size
 			if s.describe(&out); req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = groups.Operations(c, group, s.topics)
 			}
@@ -137,6 +143,20 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 		resp.Groups = append(resp.Groups, out)
 	}
 	return resp
+}
+
+// describedBytes estimates the encoded size of the members' subscriptions and assignments.
+func (s *survey) describedBytes() (n int) {
+	const indexBytes = 4
+	for _, m := range s.members {
+		for _, name := range m.topics {
+			n += len(name)
+		}
+		for _, a := range m.assignment {
+			n += len(a.id) + len(a.name) + indexBytes*int(a.partitions)
+		}
+	}
+	return n
 }
 
 func (s *survey) describe(out *kmsg.ShareGroupDescribeResponseGroup) {

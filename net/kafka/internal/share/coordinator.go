@@ -32,6 +32,8 @@ const (
 	maxIDBytes = 255
 	// maxAdminEntries bounds the groups or topics that an administrative request names.
 	maxAdminEntries = 1024
+	// maxDescribedBytes bounds the members in one ShareGroupDescribe, each of which lists all of its partitions.
+	maxDescribedBytes = 16 << 20
 
 	// workTimeout bounds the commits of one request. It is below the clients' usual request timeout.
 	workTimeout = 25 * time.Second

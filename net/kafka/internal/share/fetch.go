@@ -15,7 +15,7 @@ import (
 const (
 	// maxFetchBytes bounds the records of a response, apart from an oversized first one.
 	maxFetchBytes = 4 << 20
-	// minFetchWait allows for the round trip to the work queue, because nothing is acquired ahead of a fetch.
+	// minFetchWait allows for the round trip to the work queue, which usually starts with the fetch.
 	minFetchWait = 2 * time.Millisecond
 	maxFetchWait = 20 * time.Second
 	// errorWait slows down clients that repeat a refused fetch at once.
@@ -30,11 +30,11 @@ type fetch struct {
 	req     *kmsg.ShareFetchRequest
 	queues  queues
 	out     *response
-	reserve func(bytes int) bool
+	reserve func(bytes int) []byte
 }
 
-// Fetch serves ShareFetch. reserve charges memory until the response is written, and reports whether there was enough.
-func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve func(bytes int) bool) kmsg.Response {
+// Fetch serves ShareFetch. reserve lends an empty buffer until the response is written, or returns nil if it cannot.
+func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve func(bytes int) []byte) kmsg.Response {
 	f := fetch{exchange: exchange{co: co, call: c}, req: req, out: newResponse(), reserve: reserve}
 	resp := kmsg.NewPtrShareFetchResponse()
 	r := f.begin()
@@ -281,14 +281,14 @@ func (f *fetch) deliver(all []*haul, limit budget) {
 		}
 		size += h.trim(&limit)
 	}
-	if !f.reserve(2 * size) { // the response's frame is a second copy
+	buf := f.reserve(size)
+	if buf == nil {
 		for _, h := range all {
 			h.trim(&budget{})
 		}
 		pause(f.session.ctx, min(f.maxWait(), errorWait))
 		return
 	}
-	buf := make([]byte, 0, size)
 	for _, h := range all {
 		if len(h.records) > 0 {
 			h.refreshLease(f.queues, f.co.opts.DefaultLease)

@@ -89,6 +89,25 @@ func TestLocks_ApplyAllOfAPartitionOrNothing(t *testing.T) {
 	w.expect(t, settled{testDelivery(0): workqueue.Lost, testDelivery(1): workqueue.Lost})
 }
 
+type endedDelivery struct{}
+
+func (endedDelivery) Active() bool { return false }
+
+func TestLocks_ForgetEndedDeliveriesWhenTheyAreAcknowledged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, w := holding(pageLen)
+		ended := workqueue.Record{Stored: batch.Stored{Sequence: pageLen + 1}, Delivery: endedDelivery{}}
+		l.acquire([]workqueue.Record{ended}, time.Minute)
+		if l.acknowledge(0, []ackRange{{pageLen, pageLen, []int8{ackAccept}}}, time.Minute) != nil {
+			t.Error("an ended delivery was accepted")
+		}
+		time.Sleep(time.Second)
+		if w.expect(t, settled{endedDelivery{}: workqueue.Returned}); l.len() != pageLen {
+			t.Errorf("%d locks are left, want %d", l.len(), pageLen)
+		}
+	})
+}
+
 func TestCheckRanges_RefusesMalformedOnes(t *testing.T) {
 	accept := []int8{ackAccept}
 	for _, ranges := range [][]ackRange{

@@ -1,0 +1,55 @@
+package sharequeue
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// A worker is draining a backlog after streakLen batches that are at most streakGap apart. A batch counts if it has
+	// at least minBatch records and at most maxBatchBytes.
+	streakLen     = 16
+	streakGap     = 50 * time.Millisecond
+	minBatch      = 64
+	maxBatchBytes = 1 << 20
+	// windowBatches is one batch with the client, one ready and one on its way.
+	windowBatches = 3
+)
+
+// readAhead takes the round trip to the queue out of the fetches of a worker that is draining a backlog. Other workers
+// get only what they ask for, so no record waits behind a slow one.
+type readAhead struct {
+	setWindow func(records int)
+	lapse     *time.Timer
+
+	mu             sync.Mutex
+	streak, window int
+}
+
+func newReadAhead(setWindow func(records int)) *readAhead {
+	a := &readAhead{setWindow: setWindow}
+	a.lapse = time.AfterFunc(streakGap, a.stop)
+	return a
+}
+
+func (a *readAhead) received(records, bytes int) {
+	if records < minBatch || bytes > maxBatchBytes {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.lapse.Reset(streakGap)
+	if a.streak++; a.streak >= streakLen && windowBatches*records > a.window {
+		a.window = windowBatches * records
+		a.setWindow(a.window)
+	}
+}
+
+func (a *readAhead) stop() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.window > 0 {
+		a.setWindow(0)
+	}
+	a.streak, a.window = 0, 0
+}

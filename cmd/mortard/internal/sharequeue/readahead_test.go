@@ -1,0 +1,37 @@
+package sharequeue
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestReadAhead_LastsOnlyWhileAWorkerDrainsABacklog(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		records, bytes int
+		gap            time.Duration
+		want           int64
+	}{
+		{"a backlog", 500, 50_000, streakGap - 1, 1500},
+		{"a slow worker", 500, 50_000, streakGap + 1, 0},
+		{"few records", minBatch - 1, 50_000, 0, 0},
+		{"large records", 500, maxBatchBytes + 1, 0, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var window atomic.Int64
+			a := newReadAhead(func(n int) { window.Store(int64(n)) })
+			for range streakLen {
+				time.Sleep(c.gap)
+				a.received(c.records, c.bytes)
+			}
+			if got := window.Load(); got != c.want {
+				t.Errorf("%s: the window is %d, want %d", c.name, got, c.want)
+			}
+			if time.Sleep(streakGap + 1); window.Load() != 0 {
+				t.Errorf("%s: the window outlasts the fetches", c.name)
+			}
+		})
+	}
+}
