@@ -224,6 +224,20 @@ func TestShareGroup_AWorkerThatStopsKeepsNothingThatWasReadAhead(t *testing.T) {
 	other.equal(got, want)
 }
 
+func TestShareGroup_AnAcknowledgementDoesNotUndoAReset(t *testing.T) {
+	b := startJobs(t)
+	w := b.wireWorker()
+	b.cli("pub", shareTopic, "done", "held")
+	w.acquire("0#1", "1#1")
+	w.acknowledge(nil, 0, kgo.AckAccept)
+	b.cli("groups", "reset", shareGroup, "--topic", shareTopic, "--to", "earliest", "--force")
+	w.acknowledge(kerr.InvalidRecordState, 1, kgo.AckAccept)
+	w.acquire("0#1", "1#1")
+	b.cli("topics", "purge", shareTopic, "--yes")
+	b.cli("pub", shareTopic, "new")
+	w.acquire("2#1")
+}
+
 func TestShareGroup_RefusesWhatIsNotAWorkQueue(t *testing.T) {
 	t.Parallel()
 	ctx, f := site.Context(t), site.Start(t, site.Options{Kafka: true})
