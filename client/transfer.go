@@ -25,6 +25,7 @@ type Leadership struct {
 
 // TransferLeader makes the cluster node with this node_id the leader and returns when it serves. It needs the admin grant, and calling it
 // again is harmless. Producers and consumers follow as after a failover, but sooner.
+// It first waits for the records that Kafka share consumers hold in work queues with order per key.
 //
 // The error is ErrTransferRefused if the node is unknown, down, not a voter, far behind or out of disk space, or if the broker is
 // standalone. It is ErrBrokerTooOld if the leader cannot transfer. After any other error the transfer may still have happened.
