@@ -269,7 +269,7 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 		c.win.trim()
 		if it.Kind == KindDrop || passing || c.opts.Ordered || c.keys != nil || len(c.retries.aside) > 0 {
 			if fx.ready(c); b.live {
-				c.rearm(now) // another message may be the first one, or the next suspect's turn has come
+				b.rearm(c, now) // another message may be the first one, or the next suspect's turn has come
 			}
 		}
 		c.release(fx)
@@ -280,7 +280,7 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		if b.live {
-			c.offerRetries(now, fx)
+			b.offerRetries(c, now, fx)
 		}
 	case KindExhausted:
 		return c.win.applyExhausted(it.Seq, it.Letters, spent)
@@ -306,10 +306,10 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	for b.timers.first() <= now {
 		c := b.timers.list[0].cursor
 		c.expire(now)
-		c.offerRetries(now, fx)
+		b.offerRetries(c, now, fx)
 	}
 	for b.nextDelay() <= now {
-		b.delays.list[0].cursor.offerRetries(now, fx)
+		b.offerRetries(b.delays.list[0].cursor, now, fx)
 	}
 	// Those that were offered room before may have left it: nobody reads them at present, say.
 	b.room.offer(fx)
@@ -321,6 +321,22 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 		return -1
 	}
 	return next
+}
+
+// offerRetries reports the cursor as ready if a retry is due, and sets the timer. The retry may have become due since
+// the last Tick, which would not look for it any more once the timer is set to something later.
+func (b *Book) offerRetries(c *Cursor, now time.Duration, fx *Effects) {
+	if c.retries.ready(now) != nil || c.SuspectDue(now) || c.retries.firstReview().at <= now {
+		fx.ready(c)
+	}
+	b.rearm(c, now)
+}
+
+// rearm sets a cursor's timers to the next lease deadline or retry, and to the next deferred message.
+func (b *Book) rearm(c *Cursor, now time.Duration) {
+	wake, delay := c.retries.deadlines(now)
+	b.timers.set(c, min(wake, max(c.lease, c.grace)))
+	b.delays.set(c, delay)
 }
 
 // NextTimer returns when Tick has to look at a lease, a retry or a review. That may have changed since it last ran.
@@ -358,7 +374,7 @@ func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	for _, c := range b.Cursors() {
 		c.retries.restore(now, wallMs, func(e *entry) { fx.spent(c, e) })
 		c.keys = unreadKeys(&c.win, &c.retries)
-		c.offerRetries(now, fx)
+		b.offerRetries(c, now, fx)
 	}
 	b.live = true
 }

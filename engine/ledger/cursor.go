@@ -257,7 +257,7 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 	e.at, e.delayMs, c.win.delays = at, ms, true
 	c.retries.awaitAs(pos, deferred)
 	c.events().defers = append(c.events().defers, deferral{seq, ms, wallMs + uint64(ms)})
-	c.rearm(now)
+	c.book.rearm(c, now)
 }
 
 // Take delivers seq, which Peek has just returned: the message is under a lease from now on, and its DELIVER is queued.
@@ -282,7 +282,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		}
 		e.delivery, e.at = delivery, until
 		c.win.set(pos, leased)
-		c.rearm(now)
+		c.book.rearm(c, now)
 	}
 	if c.opts.Shared {
 		c.win.hold(pos, c.win.owner.Member)
@@ -551,7 +551,7 @@ func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 	}
 	e.at = roundUp(until)
 	c.retries.awaitAs(pos, e.state)
-	c.rearm(now)
+	c.book.rearm(c, now)
 	return true
 }
 
@@ -599,7 +599,12 @@ func (c *Cursor) expire(now time.Duration) {
 	if c.win.counts[leased] > 0 && c.Recorded() {
 		l := c.win.leases(c.win.tail, math.MaxUint64, now)
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
-			CustodyOf(c).expire(pos, now)
+			if hosted := c.book.Hosted; hosted == nil || !hosted(c.key.Group, c.win.member(pos)) {
+				c.fail(pos, ReasonExpired, backoff, now)
+				continue
+			}
+			c.win.at(pos).at = 0 // a gateway renews leases for as long as it runs, so its worker is not to blame
+			c.retries.await(pos)
 		}
 		c.lease = c.win.earliest()
 	}
@@ -610,22 +615,6 @@ func (c *Cursor) expire(now time.Duration) {
 		c.keys = nil
 	}
 	c.win.shrink()
-}
-
-// offerRetries reports the cursor as ready if a retry is due, and sets the timer. The retry may have become due since
-// the last Tick, which would not look for it any more once the timer is set to something later.
-func (c *Cursor) offerRetries(now time.Duration, fx *Effects) {
-	if c.retries.ready(now) != nil || c.SuspectDue(now) || c.retries.firstReview().at <= now {
-		fx.ready(c)
-	}
-	c.rearm(now)
-}
-
-// rearm sets the timers to the next lease deadline or retry, and to the next deferred message.
-func (c *Cursor) rearm(now time.Duration) {
-	wake, delay := c.retries.deadlines(now)
-	c.book.timers.set(c, min(wake, max(c.lease, c.grace)))
-	c.book.delays.set(c, delay)
 }
 
 // events returns the queue for the next record.

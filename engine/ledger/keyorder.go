@@ -153,7 +153,7 @@ func (k *keyChains) firstUnread() (seq Sequence, ok bool) {
 // Learn tells the key of the message that Unread has just returned.
 func (c *Cursor) Learn(seq Sequence, key KeyHash, now time.Duration) {
 	if c.keys.learn(seq, key, now) {
-		c.rearm(now)
+		c.book.rearm(c, now)
 	}
 }
 

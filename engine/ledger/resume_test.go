@@ -13,7 +13,7 @@ func TestResume_HoldsTheKeyWhetherOrNotTheDeliveryWasRecorded(t *testing.T) {
 		b.c.Committed(4)
 		resume := func(seq Sequence, want Verdict) {
 			t.Helper()
-			if got := CustodyOf(b.c).Resume(seq, held.id, b.c.Owner().Epoch, b.now); got != want {
+			if got := b.c.Resume(seq, held.id, b.c.Owner().Epoch, b.now); got != want {
 				t.Fatalf("recorded %v: resuming %d gives %v, want %v", recorded, seq, got, want)
 			}
 		}

@@ -174,9 +174,10 @@ func (b *Book) Load(data []byte) error {
 		}
 		c := b.insert(k)
 		var err error
-		if data, err = c.load(data, version); err != nil {
+		if data, err = c.win.load(data, version, &c.total); err != nil {
 			return fmt.Errorf("%w: snapshot of %s: %w", ErrRecord, k, err)
 		}
+		c.begun, c.last = true, c.win.next-1
 	}
 	if version == NewestSnapshotVersion {
 		var err error
@@ -193,11 +194,10 @@ func (b *Book) Load(data []byte) error {
 	return nil
 }
 
-func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
-	c.begun = true
-	c.win.start = Sequence(binary.BigEndian.Uint64(data))
-	c.win.next = Sequence(binary.BigEndian.Uint64(data[8:]))
-	n := &c.total
+// load reads a cursor's positions and open messages, and its totals into n. It returns the rest of data.
+func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
+	w.start = Sequence(binary.BigEndian.Uint64(data))
+	w.next = Sequence(binary.BigEndian.Uint64(data[8:]))
 	n.Acked = binary.BigEndian.Uint64(data[16:])
 	n.Dropped = binary.BigEndian.Uint64(data[24:])
 	data = data[32:]
@@ -207,35 +207,34 @@ func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
 	}
 	open := binary.BigEndian.Uint32(data)
 	data = data[4:]
-	c.last = c.win.next - 1
-	c.win.delays = version >= snapshotDefers
+	w.delays = version >= snapshotDefers
 	switch {
-	case c.win.next == 0 || c.win.next > maxSequence || c.win.start >= c.win.next:
-		return nil, fmt.Errorf("positions %d and %d out of range", c.win.start, c.win.next)
+	case w.next == 0 || w.next > maxSequence || w.start >= w.next:
+		return nil, fmt.Errorf("positions %d and %d out of range", w.start, w.next)
 	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntry:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
-	case n.Acked > uint64(c.win.next) || n.Dropped > uint64(c.win.next) ||
-		version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(c.win.next-c.win.start-1):
+	case n.Acked > uint64(w.next) || n.Dropped > uint64(w.next) ||
+		version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.next-w.start-1):
 		// with sections, see checkTotals
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d",
-			n.Acked, n.Dropped, open, c.win.next-c.win.start-1)
+			n.Acked, n.Dropped, open, w.next-w.start-1)
 	case n.Buried > n.Dropped:
 		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.Buried, n.Dropped)
 	}
-	prev := c.win.start
+	prev := w.start
 	for range open {
 		e, letters, err := decodeEntry(data, version)
 		if err != nil {
 			return nil, err
 		}
-		if e.seq <= prev || e.seq >= c.win.next {
+		if e.seq <= prev || e.seq >= w.next {
 			return nil, fmt.Errorf("sequence %d out of order", e.seq)
 		}
 		prev = e.seq
 		if e.state == parked {
 			e.delivery = DeliveryID(letters)
 		}
-		c.win.add(e)
+		w.add(e)
 		data = data[snapshotEntry:]
 	}
 	return data, nil

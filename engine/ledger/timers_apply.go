@@ -32,7 +32,7 @@ func (c *Cursor) applyTimers(it *Item, now time.Duration, fx *Effects) (err erro
 	if err == nil && c.book.live {
 		c.release(fx)
 		fx.ready(c)
-		c.rearm(now)
+		c.book.rearm(c, now)
 	}
 	return err
 }

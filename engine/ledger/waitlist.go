@@ -10,30 +10,30 @@ import (
 const maxSetAside = 64
 
 // Waitlist lets the host rearrange the messages of a cursor that wait to be delivered. Nothing here is recorded.
-type Waitlist struct{ c *Cursor }
+type Waitlist struct{ r *retries }
 
 // WaitlistOf returns the waitlist of c.
-func WaitlistOf(c *Cursor) Waitlist { return Waitlist{c} }
+func WaitlistOf(c *Cursor) Waitlist { return Waitlist{&c.retries} }
 
 // Resequence has the messages that are due offered in the order of their sequences, as after Restore. The host calls
 // it for a new owner. At other times retries keep the order of their due times, so that none can starve.
 func (l Waitlist) Resequence(now time.Duration) {
-	w := &l.c.win
+	w := l.r.win
 	if w.counts[waiting] == 0 || mutant.Is("returned-first") {
 		return
 	}
 	for pos := w.head; pos != w.ringEnd(); pos++ {
 		if e := w.slot(pos); e.state == waiting && e.at != 0 && e.at <= now {
 			e.at = 0
-			l.c.retries.await(pos)
+			l.r.await(pos)
 		}
 	}
 }
 
 // SetAside has seq, which Peek of a shared cursor has just returned, wait among the suspects for its next delivery. It
 // reports false if too many wait there. A fresh message is opened under the delivery id, which nobody gets.
-func (l Waitlist) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
-	c, w := l.c, &l.c.win
+func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
+	w := &c.win
 	if len(c.retries.aside) >= maxSetAside {
 		return false
 	}
@@ -44,31 +44,31 @@ func (l Waitlist) SetAside(seq Sequence, delivery DeliveryID, now time.Duration)
 	w.set(pos, waiting)
 	w.at(pos).at = now
 	c.retries.aside.Push(retry{now, seq})
-	c.rearm(now)
+	c.book.rearm(c, now)
 	return true
 }
 
 // NextIsSetAside reports whether the first message among the suspects is there only because of SetAside.
 func (l Waitlist) NextIsSetAside() bool {
-	e := l.c.retries.firstSuspect()
-	return e != nil && !l.c.opts.suspect(e)
+	e := l.r.firstSuspect()
+	return e != nil && !l.r.win.opts.suspect(e)
 }
 
 // NextReview returns a failed message for which the host has to check whether the group still wants it; see
-// Options.Review. The host then calls Cursor.Filter or Reviewed.
+// Options.Review. If the cursor is Recorded, the host then calls Cursor.Filter or Cursor.Reviewed.
 func (l Waitlist) NextReview(now time.Duration) (seq Sequence, ok bool) {
-	next := l.c.retries.firstReview()
-	return next.seq, next.at <= now && l.c.Recorded()
+	next := l.r.firstReview()
+	return next.seq, next.at <= now
 }
 
 // Reviewed ends the review that NextReview has just returned. Unless again is 0, another one follows after that time
 // if the message is still waiting.
-func (l Waitlist) Reviewed(again, now time.Duration) {
-	r := &l.c.retries
+func (c *Cursor) Reviewed(again, now time.Duration) {
+	r := &c.retries
 	if seq := r.reviews.Pop().seq; again > 0 {
 		r.reviews.Push(retry{roundUp(now + again), seq})
 	}
-	l.c.rearm(now)
+	c.book.rearm(c, now)
 }
 
 // firstReview returns the earliest review of a waiting message. Its time is never if there is none.

@@ -13,7 +13,7 @@ import (
 func (rd *reader) fail(m *protocol.Nack, level feature.Level, now time.Duration) (v ledger.Verdict) {
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
 	if m.Flags&protocol.NackFlagLost != 0 {
-		v = ledger.CustodyOf(rd.cur).Lose(seq, id, m.OwnershipEpoch, m.Reason == protocol.NackRetryNow, now)
+		v = rd.cur.Lose(seq, id, m.OwnershipEpoch, m.Reason == protocol.NackRetryNow, now)
 	} else if m.DelayMs > 0 {
 		v = rd.cur.NackAfter(seq, id, m.OwnershipEpoch, time.Duration(m.DelayMs)*time.Millisecond, now)
 	} else {

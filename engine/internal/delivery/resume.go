@@ -73,7 +73,7 @@ func (rd *reader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
 	if seq > rd.inherited { // a restored backup has reused the sequence, so the member holds another message
 		return ledger.UnknownDelivery
 	}
-	v := ledger.CustodyOf(rd.cur).Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
+	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
 	if v == ledger.Renewed {
 		con.held.Add(1)
 		if rd.cur.Suspect(seq) && !con.proxy {

@@ -323,5 +323,5 @@ func (d *Loop) setAside(con *consumer, rd *reader) bool {
 	if con.idle() || con.credit.bytes == 0 || con.pool.fits(uint64(d.one.Size)) {
 		return false
 	}
-	return ledger.WaitlistOf(rd.cur).SetAside(rd.shortSeq, ledger.DeliveryID(d.ids.take(1)), d.now)
+	return rd.cur.SetAside(rd.shortSeq, ledger.DeliveryID(d.ids.take(1)), d.now)
 }

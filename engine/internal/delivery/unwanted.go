@@ -58,7 +58,7 @@ func (d *Loop) skipUnwanted(rd *reader, seq ledger.Sequence) int {
 // that those after them need not wait for the retry. It returns stopNone when no review is due.
 func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
 	list, g := ledger.WaitlistOf(rd.cur), rd.group
-	for seq, ok := list.NextReview(d.now); ok; seq, ok = list.NextReview(d.now) {
+	for seq, ok := list.NextReview(d.now); ok && rd.cur.Recorded(); seq, ok = list.NextReview(d.now) {
 		if *budget -= deferCost; *budget <= 0 {
 			return stopTurn
 		}
@@ -75,10 +75,10 @@ func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
 			d.skip(rd, seq, 1)
 		case g.filter != nil && d.skipUnmatched(rd, seq) > 0, d.skipUnwanted(rd, seq) > 0:
 		case g.maxAgeMs == 0:
-			list.Reviewed(0, d.now)
+			rd.cur.Reviewed(0, d.now)
 		default:
 			left := min(dueMs(&d.hit.Record)+g.maxAgeMs-d.wallMs, g.maxAgeMs) + 1
-			list.Reviewed(time.Duration(left)*time.Millisecond, d.now)
+			rd.cur.Reviewed(time.Duration(left)*time.Millisecond, d.now)
 		}
 	}
 	return stopNone
@@ -87,10 +87,10 @@ func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
 // abandonReview gives up the review of a message that cannot be read, and reports whether one was due.
 func (rd *reader) abandonReview(seq wal.Sequence) bool {
 	list := ledger.WaitlistOf(rd.cur)
-	if next, ok := list.NextReview(rd.loop.now); !ok || next != sequence(seq) {
+	if next, ok := list.NextReview(rd.loop.now); !ok || !rd.cur.Recorded() || next != sequence(seq) {
 		return false
 	}
-	list.Reviewed(0, rd.loop.now)
+	rd.cur.Reviewed(0, rd.loop.now)
 	return true
 }
 
