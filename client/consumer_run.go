@@ -176,7 +176,9 @@ func (k *Consumer) feed() {
 func (k *Consumer) followDemand() {
 	for _, mb := range k.members.sessions() {
 		if mb.hosting != nil {
+			mb.mu.Lock()
 			mb.hosting.followDemand()
+			mb.mu.Unlock()
 		}
 	}
 }

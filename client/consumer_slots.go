@@ -151,7 +151,6 @@ func (s *slots) awaitRoom(m *Message, stop <-chan struct{}) {
 
 // seat is one member's part in the slots. The member's lock guards it.
 type seat struct {
-	mb    *member
 	slots *slots
 	held  int // its unfinished messages
 	// follow brings the credit window up to date. shed releases the surplus, if shedding.
@@ -160,8 +159,8 @@ type seat struct {
 }
 
 func newSeat(mb *member) *seat {
-	t := &seat{mb: mb, slots: mb.slots}
-	t.shed = lockedTimer(&mb.mu, t.releaseSurplus)
+	t := &seat{slots: mb.slots}
+	t.shed = lockedTimer(&mb.mu, mb.releaseSurplus)
 	t.follow = lockedTimer(&mb.mu, func() {
 		if mb.sub.connected {
 			mb.credit.flushSoon()
@@ -235,8 +234,8 @@ func (t *seat) handlerReturned(m *Message) {
 }
 
 // releaseSurplus gives back the newest messages that have no slot and have not been started.
-func (t *seat) releaseSurplus() {
-	mb, s := t.mb, t.slots
+func (mb *member) releaseSurplus() {
+	t, s := mb.seat, mb.slots
 	if t.shedding = false; !mb.sub.leases || mb.sub.leaveSent {
 		return
 	}

@@ -88,7 +88,8 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *s
 	}
 	mb.acks = ackStream{log: log, out: &mb.sub.out, topicID: t.ID, lost: lostAcks{}}
 	mb.sub.acks, mb.changed.L, mb.callbacks.changed.L = &mb.acks, &mb.mu, &mb.mu
-	mb.hosting, mb.resume.mb = newHosting(mb), mb
+	mb.hosting = newHosting(mb)
+	mb.resume = resumption{acks: &mb.acks, credit: &mb.credit, send: mb.sendAck, end: mb.end}
 	mb.lease.assume(opts.Lease)
 	mb.markJoined = sync.OnceFunc(func() { close(mb.joined) })
 	mb.abandoned, mb.abandon = context.WithCancel(context.Background())

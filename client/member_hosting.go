@@ -18,7 +18,12 @@ const (
 // hosting is the state of a member whose Client has WithGateway. The member's lock guards it. The methods that the
 // member calls unconditionally accept a nil receiver.
 type hosting struct {
-	mb         *member
+	sub     *subscription
+	credit  *creditAccount
+	slots   *slots
+	parts   map[uint16]*assigned
+	release func(*Message)
+
 	memory     MemoryLimit
 	unreported int // bytes; see report
 	unfinished int
@@ -31,7 +36,10 @@ func newHosting(mb *member) *hosting {
 	if mb.client.options.gateway == nil {
 		return nil
 	}
-	return &hosting{mb: mb, memory: mb.client.options.gateway}
+	return &hosting{
+		sub: &mb.sub, credit: &mb.credit, slots: mb.slots, parts: mb.parts, release: mb.release,
+		memory: mb.client.options.gateway,
+	}
 }
 
 // reserve waits for the next frame, and for memory to read it and copy its messages. It must be called without the
@@ -93,19 +101,19 @@ func (h *hosting) ended(m *Message) {
 }
 
 // onDemand reports whether hosting sizes the credit window. In a shared group the seat does.
-func (h *hosting) onDemand() bool { return h != nil && h.mb.seat == nil && h.mb.sub.leases }
+func (h *hosting) onDemand() bool { return h != nil && h.credit.seat == nil && h.sub.leases }
 
 // window returns the credit window that covers what the application has and what it waits for.
 func (h *hosting) window() int {
 	count := h.unfinished - h.queued()
 	if !h.returning {
-		count += h.mb.slots.wanted()
+		count += h.slots.wanted()
 	}
-	return min(max(count, 0), h.mb.opts.CreditCount)
+	return min(max(count, 0), h.credit.opts.CreditCount)
 }
 
 func (h *hosting) queued() (n int) {
-	for _, part := range h.mb.parts {
+	for _, part := range h.parts {
 		for _, l := range part.lanes {
 			n += l.queue.Len()
 		}
@@ -113,18 +121,16 @@ func (h *hosting) queued() (n int) {
 	return n
 }
 
-// followDemand brings the credit window up to date. It takes the lock.
+// followDemand brings the credit window up to date.
 func (h *hosting) followDemand() {
-	h.mb.mu.Lock()
-	defer h.mb.mu.Unlock()
-	if h.onDemand() && h.mb.sub.connected {
-		h.mb.credit.flushSoon()
+	if h.onDemand() && h.sub.connected {
+		h.credit.flushSoon()
 	}
 }
 
 // tick starts to return the messages that arrived after their Receive had ended.
 func (h *hosting) tick() {
-	if h.onDemand() && h.mb.slots.wanted() == 0 && h.queued() > 0 {
+	if h.onDemand() && h.slots.wanted() == 0 && h.queued() > 0 {
 		h.startReturning()
 	}
 }
@@ -133,7 +139,7 @@ func (h *hosting) tick() {
 func (h *hosting) startReturning() {
 	if h.onDemand() && !h.returning {
 		h.returning = true
-		h.mb.credit.flush()
+		h.credit.flush()
 		h.advance()
 	}
 }
@@ -143,18 +149,17 @@ func (h *hosting) advance() {
 	if h.report(); h == nil || !h.returning {
 		return
 	}
-	mb := h.mb
-	for _, part := range mb.parts {
+	for _, part := range h.parts {
 		for _, l := range part.lanes {
 			for l.queue.Len() > 0 {
 				if m := l.queue.Take(); m.Active() {
-					mb.release(m)
+					h.release(m)
 				}
 			}
 		}
 	}
-	if !mb.acks.pending() && mb.credit.sent.Len() == 0 && !mb.credit.stale {
+	if !h.sub.acks.pending() && h.credit.sent.Len() == 0 && !h.credit.stale {
 		h.returning = false
-		mb.credit.flushSoon()
+		h.credit.flushSoon()
 	}
 }

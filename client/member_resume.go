@@ -13,7 +13,11 @@ const resumeTicks = 10
 // resumption carries the started deliveries of a shared group over to the next leader, so that no other member gets
 // them, or later messages of their keys, while they are being processed. The member's lock guards it.
 type resumption struct {
-	mb      *member
+	acks   *ackStream
+	credit *creditAccount
+	send   func(ackRequest)
+	end    func(m *Message, done bool)
+
 	offered bool // the latest connection has protocol.FeatureResume
 	// carried are the unfinished messages from earlier connections. They take slots, but no credit.
 	carried map[*Message]struct{}
@@ -22,18 +26,17 @@ type resumption struct {
 	pending int          // requests to resume that have no response yet
 }
 
-// follows reports whether deliveries are kept after l has ended with cause. A worker's own lost connection has used an
-// attempt, so it keeps them only if the leader has sent it away.
-func (r *resumption) follows(l *link.Conn, cause error) bool {
-	mb := r.mb
-	return r.offered && l.Broker.Features.Has(protocol.FeatureTransfer) && mb.seat != nil && mb.sub.memberID != 0 &&
-		!mb.sub.closing && !mb.sub.leaveSent && (mb.hosting != nil || link.IsRedirect(cause))
+// followsLeader reports whether deliveries are kept after l has ended with cause. A worker's own lost connection has
+// used an attempt, so it keeps them only if the leader has sent it away.
+func (mb *member) followsLeader(l *link.Conn, cause error) bool {
+	return mb.resume.offered && l.Broker.Features.Has(protocol.FeatureTransfer) && mb.seat != nil &&
+		mb.sub.memberID != 0 && !mb.sub.closing && !mb.sub.leaveSent && (mb.hosting != nil || link.IsRedirect(cause))
 }
 
-// suspend keeps the messages that the application has, and the ACKs without a response. A NACK in flight is not
+// carryOver keeps the messages that the application has, and the ACKs without a response. A NACK in flight is not
 // repeated, because it could use a second attempt.
-func (r *resumption) suspend() {
-	mb := r.mb
+func (mb *member) carryOver() {
+	r := &mb.resume
 	r.carried = map[*Message]struct{}{}
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; m = m.next {
@@ -77,7 +80,7 @@ func (r *resumption) parks(a *ackRequest) bool {
 		return false
 	}
 	if a.final() {
-		r.mb.acks.lost.add(a.m, a.count()) // until it is confirmed
+		r.acks.lost.add(a.m, a.count()) // until it is confirmed
 	}
 	if a.endsDelivery() {
 		r.parked = append(r.parked, *a)
@@ -93,7 +96,7 @@ func (r *resumption) abandon() {
 	r.expiry.Stop()
 	for m := range r.carried {
 		m.cut = true
-		r.mb.end(m, false)
+		r.end(m, false)
 	}
 	for _, a := range r.parked {
 		a.notify(ErrConnectionLost)
@@ -103,7 +106,7 @@ func (r *resumption) abandon() {
 
 // resume asks for the leases after a rejoin, and sends the parked requests. A refusal ends a delivery like that of any
 // renewal.
-func (r *resumption) resume() {
+func (r *resumption) resume(tick uint64) {
 	if !r.suspended() {
 		return
 	}
@@ -111,30 +114,30 @@ func (r *resumption) resume() {
 	parked := r.parked
 	r.expiry, r.parked = nil, nil
 	for m := range r.carried {
-		m.renewed = r.mb.tick
+		m.renewed = tick
 		r.request(m, m.Sequence)
 	}
 	for _, a := range parked {
 		for i := range a.count() {
 			r.request(a.m, a.m.Sequence+uint64(i))
 		}
-		r.mb.sendAck(a)
+		r.send(a)
 	}
 }
 
 func (r *resumption) request(m *Message, sequence uint64) {
 	const flags = protocol.AckFlagProgress | protocol.AckFlagResume
 	r.pending++
-	r.mb.sendAck(ackRequest{m: m, renewed: sequence, op: protocol.OpAck, flags: flags})
+	r.send(ackRequest{m: m, renewed: sequence, op: protocol.OpAck, flags: flags})
 }
 
 // onResponse opens the credit window after the last response, which tells the leader that the member is back.
 func (r *resumption) onResponse(a *ackRequest, refusal *protocol.Error) {
 	if refusal != nil {
-		r.mb.end(a.m, false)
+		r.end(a.m, false)
 	}
 	if r.pending--; r.pending == 0 {
-		r.mb.credit.sendWindow()
-		r.mb.credit.fit()
+		r.credit.sendWindow()
+		r.credit.fit()
 	}
 }

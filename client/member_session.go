@@ -43,7 +43,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	ticker.stop()
 	l.Close()
 	mb.stopPrefetching()
-	mb.disconnect(func() bool { return mb.resume.follows(l, err) })
+	mb.disconnect(func() bool { return mb.followsLeader(l, err) })
 	<-written
 	if errors.Is(err, link.ErrReconnect) {
 		mb.forgetMember()
@@ -130,7 +130,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 		if mb.hosting.onDemand() {
 			mb.credit.startOnDemand(int(m.CreditCount), int(m.CreditBytes))
 		}
-		mb.resume.resume()
+		mb.resume.resume(mb.tick)
 		mb.changed.Broadcast() // Close may wait for a connection
 		if mb.opts.Broadcast && !mb.sub.closing {
 			clear(mb.acks.lost) // the broker reports no floor for a broadcast member, so they would stay lost forever
@@ -227,7 +227,7 @@ func (mb *member) disconnect(resumable func() bool) {
 	mb.sub.connected = false
 	mb.sub.out.Halt()
 	if mb.resume.carried, mb.resume.pending = nil, 0; resumable() {
-		mb.resume.suspend()
+		mb.carryOver()
 	}
 	if mb.hosting != nil {
 		mb.hosting.returning = false

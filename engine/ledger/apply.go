@@ -15,7 +15,7 @@ var (
 )
 
 func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
-	c.empty()
+	c.book.empty(c)
 	c.skip = 0
 	c.lease = never
 	c.book.timers.set(c, never)

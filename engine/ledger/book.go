@@ -129,7 +129,7 @@ func (b *Book) insert(k Key) *Cursor {
 }
 
 func (b *Book) remove(c *Cursor) {
-	c.empty()
+	b.empty(c)
 	c.gone = true
 	for _, o := range []*order{&b.timers, &b.delays, &b.room.handed.waiting, &b.room.deferred.waiting} {
 		o.set(c, never)
@@ -166,7 +166,7 @@ func (b *Book) Pending() bool { return len(b.dirty) > 0 }
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.dirty {
-		if q.awaited() {
+		if len(q.acks) > 0 || q.cursor.awaits(q) {
 			return false
 		}
 		if runs += len(q.delivers); runs >= limit {
@@ -179,7 +179,8 @@ func (b *Book) OnlyDelivers(limit int) bool {
 // Deferrable reports whether only the responses to ACKs wait for the queued events: no delivery, retry, dead letter or
 // reset does.
 func (b *Book) Deferrable() bool {
-	return b.room.handed.waiting.first() == never && !slices.ContainsFunc(b.dirty, (*queue).urgent)
+	return b.room.handed.waiting.first() == never &&
+		!slices.ContainsFunc(b.dirty, func(q *queue) bool { return q.cursor.awaits(q) })
 }
 
 // AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes; it appends
@@ -321,6 +322,15 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 		return -1
 	}
 	return next
+}
+
+// empty closes all messages of a cursor, and forgets their error texts.
+func (b *Book) empty(c *Cursor) {
+	b.errorTexts().forgetAll(c.key, &c.win.window)
+	c.win.removeAll()
+	c.retries.reset()
+	c.timers.reset()
+	c.keys = nil
 }
 
 // offerRetries reports the cursor as ready if a retry is due, and sets the timer. The retry may have become due since

@@ -581,15 +581,6 @@ func (c *Cursor) fail(pos uint64, reason Reason, delay, now time.Duration) {
 	})
 }
 
-// empty closes all messages.
-func (c *Cursor) empty() {
-	c.book.errorTexts().forgetAll(c.key, &c.win.window)
-	c.win.removeAll()
-	c.retries.reset()
-	c.timers.reset()
-	c.keys = nil
-}
-
 // expire fails the deliveries whose leases have expired, and frees unused memory.
 func (c *Cursor) expire(now time.Duration) {
 	if now < max(c.lease, c.grace) {

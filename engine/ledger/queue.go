@@ -61,16 +61,13 @@ func (q *queue) reset() {
 	q.skips, q.explained, q.timers, q.kept, q.keptVersion = q.skips[:0], nil, nil, nil, 0
 }
 
-// awaited reports whether a client or the cursor waits for the commit of a queued event.
-func (q *queue) awaited() bool { return len(q.acks) > 0 || q.urgent() }
-
-// urgent reports whether more than the response to an ACK waits for the commit of a queued event.
-func (q *queue) urgent() bool {
+// awaits reports whether more than the response to an ACK waits for the commit of a queued event.
+func (c *Cursor) awaits(q *queue) bool {
 	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.explained)+len(q.parks) > 0 ||
-		q.cursor.skip != 0 && len(q.skips) > 0 ||
-		len(q.acks)+len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held || q.cursor.Behind() > 0) ||
-		len(q.acks) > 0 && len(q.cursor.retries.aside) > 0 ||
-		len(q.timers) > 0 && (q.cursor.held || slices.ContainsFunc(q.timers, timerEvent.urgent))
+		c.skip != 0 && len(q.skips) > 0 ||
+		len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.held || c.Behind() > 0) ||
+		len(q.acks) > 0 && len(c.retries.aside) > 0 ||
+		len(q.timers) > 0 && (c.held || slices.ContainsFunc(q.timers, timerEvent.urgent))
 }
 
 func (q *queue) deliver(seq Sequence, delivery DeliveryID, owner Owner) {

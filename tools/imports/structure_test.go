@@ -6,6 +6,8 @@ import (
 	"go/doc"
 	"go/parser"
 	"go/token"
+	"go/types"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,7 +16,8 @@ import (
 
 const maxMethods = 150
 
-// lowerLimits are for the types that every consumer feature would otherwise add to.
+// lowerLimits are for the types that every consumer feature would otherwise add to. They include the methods of
+// parts that reach back through a pointer.
 var lowerLimits = map[string]int{"engine/ledger.Cursor": 99, "client.member": 99}
 
 func TestStructure_TypesStaySmall(t *testing.T) {
@@ -29,12 +32,18 @@ func TestStructure_TypesStaySmall(t *testing.T) {
 			files = append(files, file)
 		}
 		// AllMethods includes those of the package's embedded types.
-		declared, err := doc.NewFromFiles(positions, files, p.ImportPath, doc.AllDecls|doc.AllMethods)
+		declared, err := doc.NewFromFiles(positions, files, p.ImportPath, doc.AllDecls|doc.AllMethods|doc.PreserveAST)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, each := range declared.Types {
-			counts[strings.TrimPrefix(p.ImportPath, module)+"."+each.Name] = len(each.Methods)
+			name := strings.TrimPrefix(p.ImportPath, module) + "." + each.Name
+			counts[name] = len(each.Methods)
+			for _, part := range declared.Types {
+				if lowerLimits[name] > 0 && reachesBack(part, each) {
+					counts[name] += len(part.Methods)
+				}
+			}
 		}
 	}
 	for name, n := range counts {
@@ -47,6 +56,37 @@ func TestStructure_TypesStaySmall(t *testing.T) {
 			t.Errorf("lowerLimits lists %s, which has no methods", name)
 		}
 	}
+}
+
+// reachesBack reports whether part is a field or a mere wrapper of parent, and has a method that uses a pointer to it.
+func reachesBack(part, parent *doc.Type) bool {
+	fields := fieldTypes(part)
+	if len(fields) > 1 && !slices.Contains(slices.Collect(maps.Values(fieldTypes(parent))), part.Name) {
+		return false
+	}
+	for _, method := range part.Methods {
+		for node := range ast.Preorder(method.Decl) {
+			if s, ok := node.(*ast.SelectorExpr); ok && fields[s.Sel.Name] == parent.Name {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// fieldTypes maps the named fields of a struct to their types, without a leading star.
+func fieldTypes(t *doc.Type) map[string]string {
+	fields := map[string]string{}
+	for node := range ast.Preorder(t.Decl) {
+		if s, ok := node.(*ast.StructType); ok {
+			for _, field := range s.Fields.List {
+				for _, name := range field.Names {
+					fields[name.Name] = strings.TrimPrefix(types.ExprString(field.Type), "*")
+				}
+			}
+		}
+	}
+	return fields
 }
 
 // public lists the packages that other modules can import. Their exported names can never change once released.
