@@ -12,8 +12,8 @@ type Book struct {
 	Hosted func(group uint16, member uint64) bool
 
 	clock
-	cursors map[Key]*Cursor
-	groups  map[uint16]int // how many there are of each group
+	cursors map[packedKey]*Cursor
+	groups  map[uint32]int // cursors per group; maps have no fast path for 16-bit keys
 	list    []*Cursor      // what is walked is walked in the order of the keys: see tidy
 	gone    int            // of list, those that were removed
 	mixed   bool           // list is out of order
@@ -53,16 +53,17 @@ func NewBook(source Source, room *Room) *Book {
 		room = NewRoom(DefaultMaxOpen)
 	}
 	return &Book{
-		cursors: make(map[Key]*Cursor), groups: make(map[uint16]int), source: source, room: room, def: DefaultOptions(),
+		cursors: make(map[packedKey]*Cursor), groups: make(map[uint32]int),
+		source: source, room: room, def: DefaultOptions(),
 		delays: order{of: byDelay},
 	}
 }
 
 // Cursor returns the cursor of k, nil if there is none.
-func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k] }
+func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k.packed()] }
 
 // Knows tells whether there are cursors of a group, deleted or not.
-func (b *Book) Knows(group uint16) bool { return b.groups[group] > 0 }
+func (b *Book) Knows(group uint16) bool { return b.groups[uint32(group)] > 0 }
 
 // Cursors returns all cursors in the order of their keys. The slice is the book's own: borrowed, until the next change.
 func (b *Book) Cursors() []*Cursor {
@@ -113,14 +114,14 @@ func (b *Book) Forget(c *Cursor) {
 }
 
 func (b *Book) insert(k Key) *Cursor {
-	if b.cursors[k] != nil {
+	if b.Cursor(k) != nil {
 		panic("ledger: a second cursor for " + k.String()) // a bug of the host: it asks Cursor first
 	}
 	c := &Cursor{key: k, book: b, opts: &b.def, lease: never}
 	c.win = openSet{next: 1, group: k.Group, opts: c.opts, clock: &b.clock, room: b.room, ended: &b.ended}
 	c.retries, c.timers = retries{win: &c.win}, timers{win: &c.win, totals: &b.spans}
-	b.cursors[k] = c
-	b.groups[k.Group]++
+	b.cursors[k.packed()] = c
+	b.groups[uint32(k.Group)]++
 	if n := len(b.list); n > 0 && b.list[n-1].key.Compare(k) >= 0 {
 		b.mixed = true
 	}
@@ -137,9 +138,9 @@ func (b *Book) remove(c *Cursor) {
 	if c.queue != nil {
 		c.queue.reset() // AppendRecord takes it from the list
 	}
-	delete(b.cursors, c.key)
-	if b.groups[c.key.Group]--; b.groups[c.key.Group] == 0 {
-		delete(b.groups, c.key.Group)
+	delete(b.cursors, c.key.packed())
+	if b.groups[uint32(c.key.Group)]--; b.groups[uint32(c.key.Group)] == 0 {
+		delete(b.groups, uint32(c.key.Group))
 	}
 	if b.gone++; b.gone > len(b.list)/2 {
 		b.tidy()
@@ -237,7 +238,7 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 		b.Table(it.Row.Table).apply(it.Kind, &it.Row)
 		return nil
 	}
-	c := b.cursors[it.Key]
+	c := b.Cursor(it.Key)
 	if it.Kind == KindStart {
 		if c == nil {
 			c = b.insert(it.Key)

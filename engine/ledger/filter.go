@@ -53,7 +53,7 @@ func (b *Book) loadSkipped(data []byte) error {
 	be := binary.BigEndian
 	for previous := (*Cursor)(nil); len(data) > 0; data = data[snapshotSkipped:] {
 		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
-		c, skipped := b.cursors[k], be.Uint64(data[14:])
+		c, skipped := b.Cursor(k), be.Uint64(data[14:])
 		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 || skipped > uint64(c.win.next) {
 			return fmt.Errorf("the count of skipped messages of %s has no cursor, or is out of order or range", k)
 		}

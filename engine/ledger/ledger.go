@@ -20,6 +20,13 @@ type Key struct {
 	Member uint64
 }
 
+// packedKey is a Key without padding, which a map hashes in one step.
+type packedKey [2]uint64
+
+func (k Key) packed() packedKey {
+	return packedKey{uint64(k.Group)<<32 | uint64(k.Topic)<<16 | uint64(k.Partition), k.Member}
+}
+
 func (k Key) String() string {
 	s := fmt.Sprintf("group %d topic %d partition %d", k.Group, k.Topic, k.Partition)
 	if k.Member != 0 {

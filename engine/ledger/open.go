@@ -61,12 +61,16 @@ func (w *openSet) leave(pos uint64) {
 
 // removeAll closes all messages.
 func (w *openSet) removeAll() {
-	l := w.allLeases()
-	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		w.noteEnded(w.member(pos), 1)
+	if w.counts[leased] > 0 {
+		l := w.allLeases()
+		for pos, ok := l.next(); ok; pos, ok = l.next() {
+			w.noteEnded(w.member(pos), 1)
+		}
 	}
 	for s, n := range w.counts {
-		w.count(state(s), -int(n))
+		if n != 0 {
+			w.count(state(s), -int(n))
+		}
 	}
 	w.window = window{}
 }

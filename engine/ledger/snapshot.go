@@ -169,7 +169,7 @@ func (b *Book) Load(data []byte) error {
 			return fmt.Errorf("%w: snapshot has %s out of order", ErrRecord, k)
 		}
 		prev = k
-		if b.cursors[k] != nil {
+		if b.Cursor(k) != nil {
 			return fmt.Errorf("%w: snapshot has a duplicate cursor for %s", ErrRecord, k)
 		}
 		c := b.insert(k)

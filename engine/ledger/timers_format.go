@@ -159,7 +159,7 @@ func (b *Book) loadTimers(data []byte) error {
 		}
 		be := binary.BigEndian
 		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
-		c, absent, spans := b.cursors[k], be.Uint64(data[14:]), be.Uint32(data[22:])
+		c, absent, spans := b.Cursor(k), be.Uint64(data[14:]), be.Uint32(data[22:])
 		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || absent == 0 && spans == 0 ||
 			absent >= uint64(c.win.next) {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
