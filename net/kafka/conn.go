@@ -284,7 +284,7 @@ func (c *conn) respond(h header, resp kmsg.Response) error {
 	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
 		return c.respondToFetch(h, fetched)
 	}
-	c.due.stop() // only the response to a Fetch still needs the disk
+	c.due.stop()                                         // only the response to a Fetch still needs the disk
 	buf := getBuffer(4096 + int(c.fetcher.held.bytes/2)) // see shareFetch
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
