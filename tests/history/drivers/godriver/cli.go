@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"syscall"
 	"time"
@@ -18,6 +19,11 @@ import (
 
 // exitUnreachable is the command line's exit code for a broker that does not respond.
 const exitUnreachable = 3
+
+// startedBeforeAdoption matches the refusal of a new consumer between a restore and "mortarctl groups update
+// --restored". The driver then starts it again, as persist does. A consumer that is already running must not end.
+var startedBeforeAdoption = regexp.MustCompile(
+	`(?m)^mortarmq: consumer: route of .* ROUTE_CONFLICT .* was restored from a backup`)
 
 func (s *session) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, s.options["mortarmq"], append(args, "--server", s.options["server"])...)
@@ -86,8 +92,11 @@ func consumeCLI(s *session) error {
 	for ; s.running.Err() == nil; time.Sleep(retryPause) {
 		cmd := s.command(s.running, "sub", s.options["topic"], "--group", s.options["group"],
 			"--concurrency", s.options["concurrency"], "--exec", `exec "$HISTORY_DRIVER" job `+l.Addr().String())
-		cmd.Env, cmd.Stderr = append(cmd.Env, "HISTORY_DRIVER="+self), os.Stderr
-		if err := cmd.Run(); s.running.Err() == nil && cmd.ProcessState.ExitCode() != exitUnreachable {
+		var stderr bytes.Buffer
+		cmd.Env, cmd.Stderr = append(cmd.Env, "HISTORY_DRIVER="+self), io.MultiWriter(os.Stderr, &stderr)
+		err := cmd.Run()
+		if s.running.Err() == nil && cmd.ProcessState.ExitCode() != exitUnreachable &&
+			!startedBeforeAdoption.Match(stderr.Bytes()) {
 			return errors.Join(errors.New("sub ended"), err)
 		}
 	}
