@@ -81,6 +81,11 @@ func (v *survivor) takeStock() {
 		// Another journal can have a topic's messages before journal 0 has its creation. Only custody applies then.
 		checked[topic] = topic != 0 && (s.w.logs == 1 || mentions(d, s.nameOf(topic)))
 	}
+	// Journal 0 can also end between the creation of the aging topic and that of its group. Retention then waits for
+	// nobody on this node.
+	if checked[s.short.topic] && s.w.logs > 1 {
+		checked[s.short.topic] = mentions(d, s.short.group.name)
+	}
 	maps.DeleteFunc(v.had, func(m place, _ bool) bool { return !checked[m.topic] })
 }
 
