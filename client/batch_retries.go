@@ -23,7 +23,7 @@ const (
 // other to the dead-letter topic. The workers of one RunBatch share it. Its lock may be taken under a member's.
 type retrySizer struct {
 	mu sync.Mutex
-	// failedIn has the size of the batch that a message was in when its handler last returned an error.
+	// failedIn has, for a message that failed here, the number of messages that failed in that call of the handler.
 	failedIn map[retryKey]int
 	limits   map[*member]attemptLimit
 }
@@ -43,7 +43,7 @@ func newRetrySizer() *retrySizer {
 	return &retrySizer{failedIn: map[retryKey]int{}, limits: map[*member]attemptLimit{}}
 }
 
-// failed records that a handler returned an error for a whole batch.
+// failed records the messages that failed in one call of the handler, by its result or by Fail.
 func (s *retrySizer) failed(batch []*Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +90,7 @@ func (s *retrySizer) most(ctx context.Context, m *Message) int {
 	return retryBatchSize(int(m.Attempt), s.limits[mb].attempts, s.failedIn[retryKey{m.Partition, m.Sequence}])
 }
 
-// retryBatchSize is most for an attempt after the first. failedIn is 0 unless the message's batch failed here.
+// retryBatchSize is most for an attempt after the first. failedIn is 0 unless the message failed here.
 func retryBatchSize(attempt, maxAttempts, failedIn int) int {
 	switch left := maxAttempts - attempt; {
 	case left <= 0:

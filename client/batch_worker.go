@@ -232,10 +232,13 @@ func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[
 	if errors.Is(err, ErrReject) && len(singles) > 1 {
 		err = errors.New(err.Error())
 	}
-	if err != nil && !blameless(w.run, scope, err) {
-		w.retries.failed(singles)
+	var blamed, succeeded []*Message
+	for i, m := range singles {
+		if cause := cmp.Or(failed[i], err); cause != nil && !blameless(w.run, scope, cause) {
+			blamed = append(blamed, m)
+		}
 	}
-	var succeeded []*Message
+	w.retries.failed(blamed) // before any NACK, because another worker may get the retry
 	logged := false
 	for i, m := range singles {
 		switch cause := cmp.Or(failed[i], err); {
