@@ -26,8 +26,13 @@ const (
 	maxProblems = 20   // that one error reports
 )
 
-// userName excludes parentheses, which mark the users that are not in the file.
-var userName = regexp.MustCompile(`^[\pL\pN][\pL\pM\pN._@-]{0,63}$`)
+// userName excludes parentheses, which mark the users that are not in the file. It does not bound the length,
+// because a counted repetition of these classes compiles to megabytes at the start of every program.
+var userName = regexp.MustCompile(`^[\pL\pN][\pL\pM\pN._@-]*$`)
+
+func validUserName(name string) bool {
+	return utf8.RuneCountInString(name) <= 64 && userName.MatchString(name)
+}
 
 // Load reads and parses an auth file. Every line of the error names the file.
 func Load(path string) (*Rules, error) {
@@ -247,7 +252,7 @@ func (p *parser) name(v value) string {
 	name, ok := p.string(v, `"name"`)
 	switch {
 	case !ok:
-	case !userName.MatchString(name):
+	case !validUserName(name):
 		p.problem(v.at, "invalid user name %.70q: use 1 to 64 letters, digits and . _ @ -, starting with a letter or digit", name)
 	case p.names[name]:
 		p.problem(v.at, "user %q appears twice: merge the entries", name)

@@ -115,9 +115,17 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		for _, u := range rules.Users {
-			if !userName.MatchString(u.Name) || u.PublishRate < 0 || u.ConsumeRate < 0 {
+			if !validUserName(u.Name) || u.PublishRate < 0 || u.ConsumeRate < 0 {
 				t.Fatalf("accepted %+v", u)
 			}
 		}
 	})
+}
+
+func TestValidUserName_CountsCharacters(t *testing.T) {
+	for length, want := range map[int]bool{0: false, 1: true, 64: true, 65: false} {
+		if got := validUserName(strings.Repeat("é", length)); got != want {
+			t.Errorf("%d characters: got %t", length, got)
+		}
+	}
 }
