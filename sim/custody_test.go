@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -104,5 +105,27 @@ func TestContinueAlone_NoticesAMessageThatIsNotServed(t *testing.T) {
 	h.custody.replaced[place{s.topic, 0, 1 << 20}] = true // a message that it cannot have
 	if s.continueAlone(h, noJournalLost); !strings.Contains(w.failed, "does not serve 1 messages") {
 		t.Errorf("the check says %q", w.failed)
+	}
+}
+
+func TestContinueAlone_ExcusesAnAgingTopicOnlyWithoutItsGroup(t *testing.T) {
+	for _, hasGroup := range []bool{true, false} {
+		w := &world{seed: writeOnceRuns, logs: 2, rng: rand.New(rand.NewPCG(1, 1)), seen: map[string]int{}}
+		s := started(t, w)
+		if !s.declare() {
+			t.Fatal(w.failed)
+		}
+		s.created = map[uint16]string{}
+		s.beginAging()
+		w.run(w.now+3*time.Second, nil)
+		if !hasGroup {
+			s.short.group.name = "on-no-disk"
+		}
+		h := w.hosts[w.leader().id%3]
+		h.custody.replaced[place{s.short.topic, 0, 1 << 20}] = true // a message that it cannot have
+		s.continueAlone(h, noJournalLost)
+		if hasGroup && !strings.Contains(w.failed, "does not serve 1 messages") || !hasGroup && w.failed != "" {
+			t.Errorf("group on the disk: %t; the check says %q", hasGroup, w.failed)
+		}
 	}
 }
