@@ -120,3 +120,27 @@ func TestRunBatch_DeadLettersABadMessageAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestRunBatch_RetriesASingleFailureApartFromNewMessages(t *testing.T) {
+	r := start(t, nil)
+	r.backlog(3000, `{"retry":[10],"shared":true}`)
+	retried := 0
+	r.drain(func(b *client.Batch) error {
+		time.Sleep(5 * time.Millisecond) // so that retries arrive among new messages
+		for _, m := range b.Messages {
+			switch {
+			case m.Sequence%200 != 0: // a batch has at most 64 messages, so at most one of them fails
+			case m.Attempt == 1:
+				m.Fail(errors.New("not yet"))
+			case len(b.Messages) > 1:
+				t.Errorf("message %d was retried in a batch of %d", m.Sequence, len(b.Messages))
+			default:
+				retried++
+			}
+		}
+		return nil
+	})
+	if retried != 15 {
+		t.Errorf("%d messages were retried alone, want 15", retried)
+	}
+}
