@@ -22,7 +22,7 @@ func TestRecord_ReadsWhatGoTestWrites(t *testing.T) {
 			func TestReport(t *testing.T) { t.Attr("report", "true"); t.Log("the tally") }
 			func TestShort(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Attr("shortened", "true") }) }
 			func TestSkip(t *testing.T) { t.Skip("no disk") }
-			func TestFail(t *testing.T) { t.Error("wrong value") }
+			func TestFail(t *testing.T) { t.Error("wrong value"); t.Log("broker logs") }
 			func TestExit(t *testing.T) { t.Log("last words"); os.Exit(3) }`)},
 	}); err != nil {
 		t.Fatal(err)
@@ -42,7 +42,10 @@ func TestRecord_ReadsWhatGoTestWrites(t *testing.T) {
 	}
 	results, err := load(file)
 	if err != nil || len(results) != 7 || !strings.HasSuffix(results[4].Reason, "no disk") || results[6].Outcome != "fail" {
-		t.Errorf("%#v, %v", results, err)
+		t.Fatalf("%#v, %v", results, err)
+	}
+	if reason := results[5].Reason; !strings.Contains(reason, "wrong value") {
+		t.Errorf("the reason for the failure is %q", reason)
 	}
 	out.Reset()
 	if err := run([]string{"shortened", file}, nil, &out); err != nil || out.String() != "-run=^(TestShort)$ ./a\n" {
@@ -96,9 +99,9 @@ func TestSummary_FailsUnlessEverythingPassed(t *testing.T) {
 	}
 }
 
-func TestLastMessage_SkipsContinuationLines(t *testing.T) {
+func TestLastMessages_SkipsContinuationLines(t *testing.T) {
 	lines := []string{"    a_test.go:1: started\n", "    a_test.go:2: lost\n", "        details\n", "--- FAIL: TestA\n"}
-	if got := lastMessage(lines); got != "a_test.go:2: lost" {
+	if got := lastMessages(lines); got != "a_test.go:1: started | a_test.go:2: lost" {
 		t.Errorf("got %q", got)
 	}
 }

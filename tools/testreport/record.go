@@ -116,19 +116,21 @@ func (r *recorder) finish(id testID, outcome string, seconds float64) {
 		fmt.Fprintf(r.out, "skip\t%v: %s\n", id, res.Reason)
 	}
 	if outcome == "fail" {
-		res.Reason = lastMessage(t.lines)
+		res.Reason = lastMessages(t.lines)
 	}
 	r.results = append(r.results, res)
 }
 
 var messageStart = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
 
-// lastMessage returns the start of a test's last log message, which usually says why it failed.
-func lastMessage(lines []string) string {
-	for _, line := range slices.Backward(lines) {
+// lastMessages returns the starts of a test's last three log messages, which usually say why it failed. One is too few,
+// because fixtures add the brokers' logs after a failure.
+func lastMessages(lines []string) string {
+	var starts []string
+	for _, line := range lines {
 		if messageStart.MatchString(line) {
-			return fmt.Sprintf("%.300s", strings.TrimSpace(line))
+			starts = append(starts, fmt.Sprintf("%.300s", strings.TrimSpace(line)))
 		}
 	}
-	return ""
+	return strings.Join(starts[max(len(starts)-3, 0):], " | ")
 }
