@@ -16,7 +16,7 @@ type MemoryLimit interface {
 //   - Connections keep only small buffers, and a Consumer fetches only what waiting Receive calls can take.
 //   - A message counts against limit from before it is read until it is finished or DropContent is called.
 //   - A lost connection or an expired lease uses no attempt. Report a lost worker with NackOptions.Lost.
-//   - TxProducer.Prepare does not retry when a quota or a full disk refuses it.
+//   - TxProducer.Prepare does not retry when a quota or a full disk refuses its first attempt.
 func WithGateway(limit MemoryLimit) Option {
 	return func(c *config) { c.gateway, c.link.Lean = limit, limit != nil }
 }

@@ -32,6 +32,8 @@ type txCall struct {
 	abandoned bool
 	// oneWay: nobody waits for the response, and the request belongs to one connection.
 	oneWay bool
+	// writes counts how often it was sent. txSession.mu guards it until done.
+	writes int
 	result txResult
 	err    error
 
@@ -49,7 +51,7 @@ var txCalls = sync.Pool{New: func() any { return &txCall{done: make(chan struct{
 
 func newTxCall(op protocol.Op) *txCall {
 	c := txCalls.Get().(*txCall)
-	c.op = op
+	c.op, c.writes = op, 0
 	return c
 }
 
@@ -190,9 +192,11 @@ func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 			return txResult{}, err
 		}
 		result, err := call.result, call.err
-		// The broker offers a feature level a moment before it has committed it.
 		code, _ := protocol.CodeOf(err)
-		final := s.client.options.gateway != nil && call.op == protocol.OpTxPrepare && refusesAdmission(code)
+		// Refusing a repetition says nothing about the earlier attempts, which may be stored.
+		final := s.client.options.gateway != nil && call.op == protocol.OpTxPrepare && refusesAdmission(code) &&
+			call.writes == 1
+		// The broker offers a feature level a moment before it has committed it.
 		if err == nil || final || !code.Retriable() && code != protocol.CodeFeatureNotEnabled {
 			if cap(call.frame) <= link.ChunkSize {
 				txCalls.Put(call)
@@ -246,8 +250,13 @@ func (s *txSession) abandon(ctx context.Context, call *txCall, last error) error
 // send queues a call, and writes it if there is a connection. The lock is held.
 func (s *txSession) send(call *txCall) {
 	if s.calls.Push(call); s.connected {
-		s.out.Send(call.frame)
+		s.write(call)
 	}
+}
+
+func (s *txSession) write(call *txCall) {
+	call.writes++
+	s.out.Send(call.frame)
 }
 
 func (s *txSession) isConnected() bool {
@@ -304,7 +313,7 @@ func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err e
 	s.dropUnwanted()
 	s.connected, s.answers = true, l.Broker.Features.Has(protocol.FeatureTxAnswers)
 	for i := range s.calls.Len() {
-		s.out.Send((*s.calls.At(i)).frame)
+		s.write(*s.calls.At(i))
 	}
 	if s.checks != nil {
 		s.listen()

@@ -159,3 +159,34 @@ func FuzzParseTxHandle(f *testing.F) {
 		}
 	})
 }
+
+// noMemoryLimit is for a gateway that receives nothing.
+type noMemoryLimit struct{ MemoryLimit }
+
+func TestTxProducer_AGatewayReportsOnlyTheRefusalOfAFirstAttempt(t *testing.T) {
+	t.Parallel()
+	b := newTxBroker(t)
+	c := dialFake(t, b, WithGateway(noMemoryLimit{}))
+	p, err := c.NewTxProducer(t.Context(), "orders", "checkout", TxProducerOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	prepare := func(refusals ...protocol.ErrorCode) error {
+		b.inspect(func() { b.v2.tx.refusals = refusals })
+		_, err := p.Prepare(t.Context(), Record{})
+		return err
+	}
+	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+		return nil, op == protocol.OpTxPrepare && b.seen[op] == 1, true
+	})
+	const quota = protocol.CodeQuotaExceeded
+	if err := prepare(quota); err != nil {
+		t.Errorf("after a lost response: %v", err)
+	}
+	if err := prepare(protocol.CodeReadOnlyDegraded, quota); err != nil {
+		t.Errorf("after a lost quorum: %v", err)
+	}
+	if err := prepare(quota); !errors.Is(err, quota) {
+		t.Errorf("on the first attempt: %v", err)
+	}
+}

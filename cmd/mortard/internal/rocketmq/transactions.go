@@ -2,6 +2,7 @@ package rocketmq
 
 import (
 	"context"
+	"errors"
 	"math"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
@@ -48,9 +49,18 @@ func (t *transactions) prepare(ctx context.Context, who *caller, topic string,
 	var handle client.TxHandle
 	if err = s.Value.refresh(ctx, who.clientID, r); err == nil {
 		handle, err = s.Value.producer.Prepare(ctx, r)
+		err = explainPrepare(err)
 	}
 	s.Release(err)
 	return []*pb.SendResultEntry{{Status: statusOK, MessageId: r.Properties.ID, TransactionId: handle.String()}}, err
+}
+
+// explainPrepare keeps a timeout from taking the status of its last refusal, if that promises that nothing is stored.
+func explainPrepare(err error) error {
+	if errors.Is(err, context.DeadlineExceeded) && codeOf(err) == pb.Code_TOO_MANY_REQUESTS {
+		return gateway.ErrUnconfirmed
+	}
+	return err
 }
 
 func (t *transactions) end(ctx context.Context, c *call,
