@@ -149,6 +149,8 @@ func TestRun_BadArgumentsExitWith2(t *testing.T) {
 		{"bench --messages 0", "--messages"},
 		{"dlq list g --state gone", "use open or redriven"},
 		{"dlq redrive g --state open", "unknown flag"},
+		{"groups pasue g --topic t", "did you mean pause"},
+		{"users list --file auth.json", "mortarmq auth check FILE"},
 		{"dump", "is missing: mortarmq "},
 		{"dump /does/not/exist", "/does/not/exist"},
 		{"dump " + pipe, "not a regular file"},

@@ -69,6 +69,11 @@ func FlagError(cmd *cobra.Command, err error) error {
 		}
 		return fmt.Errorf("--%s is %q: %w", value.GetFlag().Name, value.GetValue(), errors.Unwrap(value))
 	case errors.As(err, &unknown):
+		if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
+			if err := cmd.ValidateArgs(args); err != nil {
+				return err // the flag belongs to a command that does not exist
+			}
+		}
 		if near := nearFlags(cmd, unknown.GetSpecifiedName()); len(near) > 0 {
 			return fmt.Errorf("%w (did you mean %s?)", err, strings.Join(near, " or "))
 		}

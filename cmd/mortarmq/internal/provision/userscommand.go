@@ -25,7 +25,14 @@ type resultRow struct {
 
 // UsersCommand returns the command users.
 func UsersCommand(inv *invocation.Invocation) *cobra.Command {
-	return cli.Group("users", "Add and remove the users of an auth file", usersAdd(inv), usersRemove(inv))
+	c := cli.Group("users", "Add and remove the users of an auth file", usersAdd(inv), usersRemove(inv))
+	c.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 && (args[0] == "list" || args[0] == "ls") {
+			return exit.Usagef("unknown command %q: 'mortarmq auth check FILE' lists a file's users", args[0])
+		}
+		return cli.KnownCommand(cmd, args)
+	}
+	return c
 }
 
 func fileFlag(c *cobra.Command) *string {
