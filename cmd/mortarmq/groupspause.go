@@ -47,7 +47,7 @@ func pauseCommand(inv *invocation.Invocation, result string,
 		}
 		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 			if err := change(c, ctx, *topic, args[0]); err != nil {
-				return settingsError(inv, err)
+				return groupChangeError(ctx, inv, *topic, args[0], err)
 			}
 			return invocation.PrintRow(inv, settingRow{result})
 		})

@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -263,6 +264,20 @@ func settingsError(inv *invocation.Invocation, err error) error {
 	return inv.BrokerError(err)
 }
 
+// groupChangeError is settingsError, but does not call a Kafka group missing.
+func groupChangeError(ctx context.Context, inv *invocation.Invocation, topic, name string, err error) error {
+	if errors.Is(err, client.ErrUnknownGroup) {
+		ctx, cancel := context.WithTimeout(ctx, inv.Timeout/3)
+		defer cancel()
+		s, statsErr := admin.New(inv).NewestStats(ctx, topic, name)
+		if statsErr == nil && len(s.KafkaGroups) > 0 && s.KafkaGroups[0].Type != stat.TypeShare {
+			return exit.Refusedf("%q is a Kafka group, which has no settings and cannot be paused: "+
+				"stop or configure its consumers instead", name)
+		}
+	}
+	return settingsError(inv, err)
+}
+
 // groupExists helps to tell a settings mismatch from invalid settings.
 func groupExists(ctx context.Context, inv *invocation.Invocation, topic, name string) (bool, error) {
 	list, err := admin.New(inv).Groups(ctx, topic)
@@ -309,7 +324,7 @@ Columns: result (set).`,
 		}
 		return replaceSettings(ctx, inv, c.Flags(), groupSettings, topic, args[0],
 			func(ctx context.Context, c *client.Client) error {
-				return settingsError(inv, c.SetGroup(ctx, topic, args[0], wish))
+				return groupChangeError(ctx, inv, topic, args[0], c.SetGroup(ctx, topic, args[0], wish))
 			})
 	})
 	return c

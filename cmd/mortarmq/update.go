@@ -103,7 +103,7 @@ Columns: result (updated).`,
 			if string(named["ordered"]) == "false" || slices.Contains(*unset, "ordered") {
 				warnOrderEnds(ctx, inv, c, topic, args[0])
 			}
-			return updated(inv, settingsError(inv, c.UpdateGroup(ctx, topic, args[0], patch)))
+			return updated(inv, groupChangeError(ctx, inv, topic, args[0], c.UpdateGroup(ctx, topic, args[0], patch)))
 		})
 	})
 	return c

@@ -207,6 +207,9 @@ func kafkaGroupIsManaged(s groupSite, kind string, opts ...kgo.Opt) {
 			s.t.Errorf("%s: %s", harmless, out)
 		}
 	}
+	for _, change := range []string{"pause", "set", "update --lease 1m"} {
+		s.cli("root", "groups "+change+" "+kind+" --topic "+kind, refused, "is a Kafka group")
+	}
 	s.cli("root", reset+"latest --force", refused, "stop its consumers")
 	s.cli("root", remove+" --kafka", refused, "stop its consumers")
 
