@@ -23,8 +23,6 @@ type fetch struct {
 	// when to repeat the request, or 0.
 	id, first    uint32
 	heard, again time.Duration
-	// adopting: everything has arrived, and is being written.
-	adopting bool
 	// opened is when the engine began to reopen after a catch-up, or 0 if it is open.
 	opened time.Duration
 }
@@ -59,7 +57,7 @@ func (n *Node) fetch(o replica.FetchLog) {
 // askRounds requests the rounds after those that the log shares with the peer's.
 func (n *Node) askRounds(f *fetch) {
 	n.lastFetch++
-	f.id, f.again, f.adopting, f.opened = n.lastFetch, n.now()+fetchRetry, false, 0
+	f.id, f.again, f.opened = n.lastFetch, n.now()+fetchRetry, 0
 	if s := n.shard(f.out.Log); s != nil {
 		s.RequestRounds(f.out.From, f.id, f.out.Upto, n.adopted(f))
 	}
@@ -105,7 +103,7 @@ func (n *Node) rounds(ev *nodeEvent) {
 			n.failFetch(f, errors.New(frame.Reason))
 			return
 		}
-		f.adopting, f.again = true, 0
+		f.again = 0
 		s.AwaitAdopted(f.out.Upto, n.adopted(f))
 	case *peerwire.Behind:
 		f.again = 0

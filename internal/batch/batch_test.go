@@ -103,8 +103,11 @@ func TestBatch_RoundTripsWithEveryCodec(t *testing.T) {
 		if got, err := scan(record(1, flagBatch, "", value)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%v: got %+v, %v", codec, got, err)
 		}
-		if body, _ := Inflate(value, nil); !bytes.Equal(AppendPlain(nil, value, h, body), build(t, None, want...)) {
-			t.Errorf("%v: AppendPlain differs from an uncompressed batch", codec)
+		body, _ := Inflate(value, nil)
+		plain := append(bytes.Clone(value[:HeaderLen+h.TagsLen]), body...)
+		h.Codec = None
+		if h.seal(plain); !bytes.Equal(plain, build(t, None, want...)) {
+			t.Errorf("%v: the inflated batch differs from an uncompressed one", codec)
 		}
 		if h, err := Validate(build(t, codec, Message{}), nil); err != nil || h.Codec != None {
 			t.Errorf("%v: an incompressible batch has codec %v, %v", codec, h.Codec, err)

@@ -98,12 +98,3 @@ func (b *Builder) Finish(dst []byte, codec Codec) []byte {
 	h.seal(dst[start:])
 	return dst
 }
-
-// AppendPlain appends value, a valid batch whose decompressed body is body, to dst as an uncompressed batch.
-func AppendPlain(dst, value []byte, h Header, body []byte) []byte {
-	start := len(dst)
-	dst = append(append(dst, value[:HeaderLen+h.TagsLen]...), body...)
-	h.Codec = None
-	h.seal(dst[start:])
-	return dst
-}

@@ -55,7 +55,6 @@ type API struct {
 	opts      Options
 	mux       *http.ServeMux
 	spec      huma.API
-	waiting   chan struct{}
 	receivers *receivers
 	relay     relay
 	scans     chan struct{}
@@ -76,7 +75,7 @@ func New(opts Options) *API {
 	config.Servers = []*huma.Server{{URL: Prefix}}
 	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
 	config.Security = []map[string][]string{{"token": {}}}
-	a := &API{opts: opts, mux: http.NewServeMux(), waiting: make(chan struct{}, maxWaiting)}
+	a := &API{opts: opts, mux: http.NewServeMux()}
 	a.relay = relay{Peers: opts.Peers, nodes: opts.Nodes}
 	a.receivers = newReceivers(opts.Dial)
 	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}

@@ -30,7 +30,6 @@ const (
 	ErrInvalidRequest                     int16 = 42
 	ErrPolicyViolation                    int16 = 44
 	ErrOutOfOrderSequenceNumber           int16 = 45
-	ErrDuplicateSequenceNumber            int16 = 46
 	ErrInvalidProducerEpoch               int16 = 47
 	ErrTransactionalIDAuthorizationFailed int16 = 53
 	ErrSecurityDisabled                   int16 = 54
