@@ -38,10 +38,7 @@ func (b *Book) appendSkipped(dst []byte) []byte {
 		if c.total.Skipped == 0 {
 			continue
 		}
-		for _, field := range [...]uint16{c.key.Group, c.key.Topic, c.key.Partition} {
-			dst = binary.BigEndian.AppendUint16(dst, field)
-		}
-		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, c.key.Member), c.total.Skipped)
+		dst = binary.BigEndian.AppendUint64(appendKey(dst, c.key), c.total.Skipped)
 	}
 	return dst
 }
@@ -52,7 +49,7 @@ func (b *Book) loadSkipped(data []byte) error {
 	}
 	be := binary.BigEndian
 	for previous := (*Cursor)(nil); len(data) > 0; data = data[snapshotSkipped:] {
-		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
+		k := decodeKey(data)
 		c, skipped := b.Cursor(k), be.Uint64(data[14:])
 		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 || skipped > uint64(c.win.next) {
 			return fmt.Errorf("the count of skipped messages of %s has no cursor, or is out of order or range", k)

@@ -276,3 +276,19 @@ func decodeEntry(b []byte, version byte) (e entry, letters uint64, err error) {
 func (e *entry) delayed() bool {
 	return e.state != done && e.failures == 0 && e.delayMs > 0
 }
+
+// appendKey writes a cursor's key as the sections of a snapshot have it:
+//
+//	group u16 | topic u16 | partition u16 | member u64
+func appendKey(dst []byte, k Key) []byte {
+	for _, id := range [...]uint16{k.Group, k.Topic, k.Partition} {
+		dst = binary.BigEndian.AppendUint16(dst, id)
+	}
+	return binary.BigEndian.AppendUint64(dst, k.Member)
+}
+
+// decodeKey is the reverse of appendKey. The caller has checked the length of b.
+func decodeKey(b []byte) Key {
+	be := binary.BigEndian
+	return Key{Group: be.Uint16(b), Topic: be.Uint16(b[2:]), Partition: be.Uint16(b[4:]), Member: be.Uint64(b[6:])}
+}

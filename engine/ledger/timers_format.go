@@ -139,10 +139,7 @@ func (b *Book) appendTimers(dst []byte) []byte {
 		if len(t.spans) == 0 && t.absent == 0 {
 			continue
 		}
-		for _, id := range [...]uint16{c.key.Group, c.key.Topic, c.key.Partition} {
-			dst = binary.BigEndian.AppendUint16(dst, id)
-		}
-		dst = binary.BigEndian.AppendUint64(dst, c.key.Member)
+		dst = appendKey(dst, c.key)
 		dst = binary.BigEndian.AppendUint64(dst, t.absent)
 		dst = binary.BigEndian.AppendUint32(dst, uint32(len(t.spans)))
 		for _, s := range t.spans {
@@ -158,7 +155,7 @@ func (b *Book) loadTimers(data []byte) error {
 			return errors.New("a cursor's header is truncated")
 		}
 		be := binary.BigEndian
-		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
+		k := decodeKey(data)
 		c, absent, spans := b.Cursor(k), be.Uint64(data[14:]), be.Uint32(data[22:])
 		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || absent == 0 && spans == 0 ||
 			absent >= uint64(c.win.next) {
