@@ -218,20 +218,6 @@ func (s *Store) endTask() {
 
 func (s *Store) freeRows() int { return s.limits.parcels - s.cfg.Ledger.Table(table).Len() }
 
-// propose calls then with the outcome of w.
-func (s *Store) propose(w *port.Write, then func(error)) {
-	w.Done = func(r *port.Refusal) {
-		if r != nil {
-			then(r)
-		} else {
-			then(nil)
-		}
-	}
-	if r := s.cfg.Ledger.Propose(w); r != nil {
-		then(r)
-	}
-}
-
 // write deletes the rows of old, and commits pc with its records unless it is nil. It keeps records until then.
 func (s *Store) write(pc *parcel, records []byte, old []*parcel, reclaims bool, then func(error)) {
 	w := &port.Write{Essential: pc == nil, Reclaims: reclaims}
@@ -239,7 +225,7 @@ func (s *Store) write(pc *parcel, records []byte, old []*parcel, reclaims bool, 
 		w.Changes.Delete(table, gone.key())
 	}
 	if pc == nil {
-		s.propose(w, then)
+		port.WriteThen(s.cfg.Ledger.Propose, w, then)
 		return
 	}
 	row := *pc
@@ -262,7 +248,7 @@ func (s *Store) appendRecord(w *port.Write, pc *parcel, rec *wal.Record, then fu
 			w.Changes.Put(table, lost.key(), lost.value())
 		}
 	}
-	s.propose(w, func(err error) {
+	port.WriteThen(s.cfg.Ledger.Propose, w, func(err error) {
 		if err == nil {
 			pc.at, pc.offset = wal.Sequence(be.Uint64(w.Changes.Bytes()[sequenceAt:])), s.offset
 			s.offset, s.unmarked = s.offset+uint64(pc.bytes), s.unmarked[marked:]

@@ -9,7 +9,7 @@ import (
 
 // barrier calls then, once, when the loop has every round that was acknowledged before the call. A leader with a slow
 // disk acknowledges a publish before its loop has the round. The barrier is an empty write that commits after those.
-func barrier(parcels *timerStore, then func(error)) {
+func barrier(tables *tableWriter, then func(error)) {
 	finish := func(err error) {
 		if f := then; f != nil {
 			then = nil
@@ -20,7 +20,7 @@ func barrier(parcels *timerStore, then func(error)) {
 		finish(port.Refused(code, text))
 	}}
 	w.Changes.Delete(parcelTable, make([]byte, parcelKeyLen))
-	parcels.writeThen(w, finish)
+	port.WriteThen(tables.Propose, w, finish)
 }
 
 // AwaitAcknowledged reports whether a loop lacks acknowledged messages. If so, it calls done once they have arrived,
@@ -35,7 +35,7 @@ func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
 	s.Pause() // takes the rounds that were flushed since this pause began
 	finish := afterAll(len(lagging), done)
 	for _, d := range lagging {
-		barrier(&d.parcels, func(err error) {
+		barrier(&d.tables, func(err error) {
 			if errors.Is(err, protocol.CodeFeatureNotEnabled) {
 				err = nil
 			}

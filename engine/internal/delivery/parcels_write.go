@@ -98,20 +98,6 @@ func (ts *timerStore) drop(p *partition, matches func(*parcel) bool) bool {
 	return len(p.parcels) < before
 }
 
-// writeThen calls then with the outcome of w.
-func (ts *timerStore) writeThen(w *port.Write, then func(error)) {
-	w.Done = func(r *port.Refusal) {
-		if r != nil {
-			then(r)
-		} else {
-			then(nil)
-		}
-	}
-	if r := ts.tables.Propose(w); r != nil {
-		then(r)
-	}
-}
-
 // deleteGarbage deletes the rows of dropped parcels.
 func (ts *timerStore) deleteGarbage(then func(error)) {
 	n := min(len(ts.garbage), maxDeletes)
@@ -124,7 +110,7 @@ func (ts *timerStore) deleteGarbage(then func(error)) {
 	for _, key := range ts.garbage[:n] {
 		w.Changes.Delete(parcelTable, []byte(key))
 	}
-	ts.writeThen(w, func(err error) {
+	port.WriteThen(ts.tables.Propose, w, func(err error) {
 		if err != nil {
 			then(err)
 			return
@@ -148,7 +134,7 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, the
 		Topic: ts.part.topic, Partition: ts.part.id, Incarnation: ts.incarnation,
 		Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
 	}}
-	ts.writeThen(w, func(err error) {
+	port.WriteThen(ts.tables.Propose, w, func(err error) {
 		if err == nil {
 			value, _ := ts.tables.Table(parcelTable).Get(key)
 			stored, _ := decodeParcel(string(key), value)

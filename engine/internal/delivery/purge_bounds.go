@@ -24,7 +24,7 @@ func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done f
 			alignBound(&d.scans, p, b, finish)
 			continue
 		}
-		barrier(&d.parcels, func(err error) {
+		barrier(&d.tables, func(err error) {
 			switch {
 			case errors.Is(err, protocol.CodeFeatureNotEnabled):
 				finish(errEndUnconfirmed(p, b.Before))

@@ -31,6 +31,20 @@ type Write struct {
 	refused  func(*Write, *Refusal)
 }
 
+// WriteThen proposes w and calls then with the outcome, at once if propose refuses it. It sets w.Done.
+func WriteThen(propose func(*Write) *Refusal, w *Write, then func(error)) {
+	w.Done = func(r *Refusal) {
+		if r != nil {
+			then(r)
+		} else {
+			then(nil) // a nil *Refusal is not a nil error
+		}
+	}
+	if r := propose(w); r != nil {
+		then(r)
+	}
+}
+
 // WriteMessage is a record for a partition. The journal sets its sequence, timestamp and epoch, and does not
 // deduplicate it.
 type WriteMessage struct {
