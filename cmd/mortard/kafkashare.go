@@ -33,12 +33,6 @@ func (s *source) recallShareWorkers() error {
 }
 
 func shareCounters(n kafka.ShareStats) []admin.Counter {
-	counter := func(name string, value uint64, help string) admin.Counter {
-		return admin.Counter{Name: name, Help: help, Value: float64(value)}
-	}
-	gauge := func(name string, value int64, help string) admin.Counter {
-		return admin.Counter{Name: name, Help: help, Gauge: true, Value: float64(value)}
-	}
 	return []admin.Counter{
 		gauge("mortarmq_kafka_share_sessions", n.Sessions, "Open share sessions: at most 2,000."),
 		gauge("mortarmq_kafka_share_held_records", n.Held, "Records that share consumers hold."),

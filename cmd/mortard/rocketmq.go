@@ -103,12 +103,6 @@ func (b *broker) stopRocketMQ() {
 }
 
 func rocketMQCounters(n rocketmq.Stats) []admin.Counter {
-	gauge := func(name string, value int64, help string) admin.Counter {
-		return admin.Counter{Name: name, Help: help, Gauge: true, Value: float64(value)}
-	}
-	counter := func(name string, value uint64, help string) admin.Counter {
-		return admin.Counter{Name: name, Help: help, Value: float64(value)}
-	}
 	return []admin.Counter{
 		gauge("mortarmq_rocketmq_connections", n.Connections, "Open connections to the RocketMQ port."),
 		gauge("mortarmq_rocketmq_sessions", n.Sessions,

@@ -214,3 +214,11 @@ func ringCounters(name string, r *ring.Stats) []admin.Counter {
 		{Name: prefix + "written_bytes_total", Help: "Bytes written.", Value: float64(r.BytesWritten)},
 	}
 }
+
+func counter(name string, value uint64, help string) admin.Counter {
+	return admin.Counter{Name: name, Help: help, Value: float64(value)}
+}
+
+func gauge(name string, value int64, help string) admin.Counter {
+	return admin.Counter{Name: name, Help: help, Gauge: true, Value: float64(value)}
+}
