@@ -396,12 +396,7 @@ func (t *Transport) Missing() (list []string) {
 
 // Stats returns the state of every lane, ordered by peer and lane, and how many connections were refused.
 func (t *Transport) Stats() (lanes []LaneStats, refused uint64) {
-	ids := make([]replica.NodeID, 0, len(t.links))
-	for id := range t.links {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	for _, id := range ids {
+	for _, id := range slices.Sorted(maps.Keys(t.links)) {
 		for _, l := range t.links[id] {
 			s := &l.stats
 			lanes = append(lanes, LaneStats{

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -186,7 +187,7 @@ func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetRes
 		if err != nil {
 			return resetResult{}, err
 		}
-		if !reaches(moves, seq) {
+		if !slices.ContainsFunc(moves, func(m client.CursorMove) bool { return m.To+1 >= seq }) {
 			return resetResult{}, beyondEveryPartition(seq)
 		}
 	}
@@ -200,15 +201,6 @@ func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetRes
 
 func beyondEveryPartition(seq uint64) error {
 	return invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
-}
-
-func reaches(moves []client.CursorMove, seq uint64) bool {
-	for _, m := range moves {
-		if m.To+1 >= seq {
-			return true
-		}
-	}
-	return false
 }
 
 func parsePosition(name, text string) (client.ResetTarget, error) {
