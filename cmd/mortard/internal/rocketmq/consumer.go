@@ -71,16 +71,16 @@ func (k *consumer) checkTags(ctx context.Context, c *client.Client, tags []strin
 		return nil
 	}
 	sub := subscription{k.key.Topic, k.key.Group}
-	brief, cancel := context.WithTimeout(ctx, maxTagsAge)
-	defer cancel()
-	_, err := sub.settingsFor(brief, c, tags)
-	if known && errors.Is(err, client.ErrBackpressure) {
-		err = nil // the lookup needs a connection, and a full client port must not stop a member
-	} else if errors.Is(err, context.DeadlineExceeded) {
-		_, err = sub.settingsFor(ctx, c, tags)
-	}
-	if err != nil {
-		return err
+	for limit := maxTagsAge; ; limit *= 2 { // a lookup reports a full port only when its time is up
+		brief, cancel := context.WithTimeout(ctx, limit)
+		_, err := sub.settingsFor(brief, c, tags)
+		cancel()
+		if err == nil || known && errors.Is(err, client.ErrBackpressure) {
+			break // the lookup needs a connection, and a full client port must not stop a member
+		}
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return err
+		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
