@@ -133,8 +133,9 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	c.commitAll(topic, 11, many, bytes)
 	c.commitAll(other, 1, 10, 1000)
 	tries := func() {
-		c.nodes[small].do(func() {
-			if catching := c.nodes[small].logs.at(0).catchup; catching != nil {
+		n := c.nodes[small] // the callback may run after the cleanup has emptied the map
+		n.do(func() {
+			if catching := n.logs.at(0).catchup; catching != nil {
 				catching.trialAt, catching.again = 0, 1 // not only once a minute
 			}
 		})
