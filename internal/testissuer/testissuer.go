@@ -24,7 +24,7 @@ import (
 const (
 	// Audience is that of all valid tokens.
 	Audience = "mq"
-	// Lifetime is that of the tokens from the token endpoint.
+	// Lifetime is that of the tokens from the token endpoint, unless SetLifetime changes it.
 	Lifetime = 10 * time.Second
 )
 
@@ -37,6 +37,8 @@ type Issuer struct {
 	// KeysDown and TokensDown make those endpoints respond with status 503.
 	KeysDown, TokensDown atomic.Bool
 
+	lifetime atomic.Int64
+
 	mu     sync.Mutex
 	keys   []jose.JSONWebKey // the last one signs
 	signed []string
@@ -45,6 +47,7 @@ type Issuer struct {
 // New starts an issuer that ends with the test.
 func New(t testing.TB) *Issuer {
 	i := new(Issuer)
+	i.SetLifetime(Lifetime)
 	i.Rotate()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(i.serve))
 	i.URL = "http://" + server.Listener.Addr().String()
@@ -68,13 +71,16 @@ func (i *Issuer) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	case path == "/token":
 		client, _, _ := r.BasicAuth()
-		body = Claims{"access_token": i.Token(client, Lifetime), "token_type": "Bearer"}
+		body = Claims{"access_token": i.Token(client, time.Duration(i.lifetime.Load())), "token_type": "Bearer"}
 	case path == "/keys":
 		body = i.PublicKeys()
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(body)
 }
+
+// SetLifetime sets the lifetime of the tokens from the token endpoint.
+func (i *Issuer) SetLifetime(d time.Duration) { i.lifetime.Store(int64(d)) }
 
 // PublicKeys returns what /keys serves.
 func (i *Issuer) PublicKeys() (set jose.JSONWebKeySet) {

@@ -79,6 +79,9 @@ func TestShareGroupDescribe_BoundsItsResponse(t *testing.T) {
 		join.SubscribedTopicNames = append(join.SubscribedTopicNames, fmt.Sprintf("%0249d", i))
 	}
 	describe := &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{join.GroupID}}
+	lasting := editRequest(join.GroupID, kmsg.IncrementalAlterConfigOpSet, "share.session.timeout.ms", "3600000")
+	lasting.Resources[0].ResourceType = kmsg.ConfigResourceTypeGroupConfig
+	c.expectError(lasting, nil) // the members send no further heartbeat
 	c.expectError(join, nil)
 	c.expectError(describe, nil)
 	for i := range 16 << 20 / (64 * 249) {

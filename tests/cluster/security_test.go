@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
@@ -75,9 +76,10 @@ func TestSecurity_HealthNamesMisconfiguredNodesUntilTheyAreRepaired(t *testing.T
 	awaitRemark(f, 0, "auth rules differ from those of node 1", false)
 	awaitRemark(f, 2, "auth rules differ from those of node 0; auth rules differ from those of node 1", true)
 	awaitRemark(f, 2, "cannot forward", false)
-	if m := f.Metrics(0); m.Sum("mortarmq_access_rules_differ") != 1 || m.Sum("mortarmq_tls_forwarding_failing") == 0 {
-		t.Errorf("the metrics do not show both problems:\n%s", m)
-	}
+	await.True(t, "the metrics show both problems", func() bool { // a node that stalls is checked afresh
+		m := f.Metrics(0)
+		return m.Sum("mortarmq_access_rules_differ") == 1 && m.Sum("mortarmq_tls_forwarding_failing") > 0
+	})
 
 	copyOver(t, servers.File, file(0, "tls_ca_file"))
 	clients.Issue(f.Nodes[1].Name)

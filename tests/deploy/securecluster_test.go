@@ -71,9 +71,16 @@ func setUpASecureCluster(t *testing.T, deb string) {
 	if slices.Sort(stored); !slices.Equal(stored, published) {
 		t.Errorf("stored %q, published %q", stored, published)
 	}
-	if status := o.status(); strings.Contains(status, "; ") {
-		t.Errorf("health has notes:\n%s", status)
-	}
+	await.Until(t, "health has no notes", func() error { // a node that stalls loses its links for a moment
+		switch status := o.status(); {
+		case strings.Contains(status, "cannot forward"), strings.Contains(status, "certificate"),
+			strings.Contains(status, "auth rules"):
+			return await.Permanent(errors.New(status))
+		case strings.Contains(status, "; "):
+			return errors.New(status)
+		}
+		return nil
+	})
 	for _, name := range nodeNames { // the nodes' checks of each other must not look like failing clients
 		o.run(`curl -sS --cacert prod/ca.crt --oauth2-bearer "$(cat prod/prometheus.token)" \
 			https://` + name + `:7190/metrics

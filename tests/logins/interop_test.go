@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/testissuer"
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 )
 
@@ -19,6 +18,9 @@ func TestInteropKafkaClients_LogInAndOutliveTheirTokens(t *testing.T) {
 	java, err := jvm.Compile(t.Context(), "testdata/Worker.java")
 	check(t, err)
 	w := newWorkers(start(t, true))
+	// librdkafka fetches a token when a fifth of the last one's lifetime is left. That must outlast a stall.
+	const lifetime = 20 * time.Second
+	w.id.SetLifetime(lifetime)
 	w.queue("out")
 	cert, key := w.ca.Issue("shop")
 	passwordFile := filepath.Join(w.dir, "password")
@@ -29,7 +31,7 @@ func TestInteropKafkaClients_LogInAndOutliveTheirTokens(t *testing.T) {
 		exec.Command("../../.bin/librdkafka/bin/python", "testdata/worker.py", w.follower.KafkaAddr), env...)
 	w.holdThrough(func() {
 		w.rotateThenHideKeys()
-		time.Sleep(testissuer.Lifetime + time.Second)
+		time.Sleep(lifetime + time.Second)
 		w.awaitFailingIssuers()
 		held, sent := w.sum("mortarmq_kafka_share_held_records"), w.sum("mortarmq_kafka_share_acquired_records_total")
 		if held != 2 || sent != 2 {
@@ -37,7 +39,7 @@ func TestInteropKafkaClients_LogInAndOutliveTheirTokens(t *testing.T) {
 		}
 		w.reconnecting = []string{"java", "librdkafka"}
 		w.id.TokensDown.Store(true)
-		time.Sleep(testissuer.Lifetime + 6*time.Second) // every token expires, and a heartbeat follows
+		time.Sleep(lifetime + 6*time.Second) // every token expires, and a heartbeat follows
 		w.id.TokensDown.Store(false)
 	})
 	if renewed := w.sum("mortarmq_oidc_renewed_total"); renewed < 4 {

@@ -40,7 +40,7 @@ public class Worker {
         config.put("sasl.oauthbearer.token.endpoint.url", endpoint);
         config.put("sasl.oauthbearer.client.credentials.client.id", "shop");
         config.put("sasl.oauthbearer.client.credentials.client.secret", "any");
-        config.put("sasl.login.refresh.window.factor", "0.5"); // leaves a busy machine 5 s
+        config.put("sasl.login.refresh.window.factor", "0.5"); // leaves a busy machine 10 s
         var producer = publish(config);
         config.put("group.id", "workers");
         try (var consumer = new KafkaShareConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {

@@ -1,10 +1,23 @@
 // Arguments: a URL that transfers the leadership when it is fetched, and those of the nodes.
 // The topic "jobs" has the group "workers", with order per key.
 import assert from "node:assert/strict";
-import { args, connect, until } from "./support.mjs";
+import { ConnectionError, args, connect, until } from "./support.mjs";
 
 const [transfer, ...urls] = args;
-const [automatic, manual, idle] = await Promise.all([true, false, true].map((reconnect) => connect(urls, { reconnect })));
+const NOT_LEADER = 0x6005;
+
+/** connect gives each node about 3 s, which a Node.js that is still starting may need itself on a busy machine. */
+async function findLeader(reconnect) {
+  for (;;) {
+    try {
+      return await connect(urls, { reconnect });
+    } catch (err) {
+      if (!(err instanceof ConnectionError) && err.code !== NOT_LEADER) throw err;
+    }
+  }
+}
+
+const [automatic, manual, idle] = await Promise.all([true, false, true].map(findLeader));
 const started = [];
 const held = {};
 
