@@ -106,6 +106,7 @@ type Node struct {
 	device   runloop.DeviceRef
 	identity identity
 	turned   atomic.Int64 // when the control loop last ran
+	leaseEnd atomic.Int64 // until when it may serve without another turn
 	ages     *coord.AgeClock
 	levels   levelReports
 	reads    nodeReads
@@ -598,6 +599,7 @@ func (n *Node) publish() {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isInFlux))
+	n.leaseEnd.Store(int64(n.machine.LeaseEnd()))
 	n.publishReads(&st)
 	was := n.status.Load()
 	st.Behind = st.Behind || n.doubtAhead(was) // after publishReads: reads need not stop any sooner

@@ -142,6 +142,7 @@ const (
 )
 
 func (n *Node) stopServing(o replica.StopServing) {
+	n.leaseEnd.Store(0)
 	e := n.engine.Load()
 	if o.Why == replica.SteppedDown {
 		// Its clients are disconnected, which must not count as a failed attempt for the messages in flight. This

@@ -43,7 +43,8 @@ func (n *Node) View() View {
 	v.Refilling, v.FeatureLevel = st.Refilling, id.FeatureLevel
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
-		v.Writable = st.Serving && !st.Frozen && v.Registry.FeatureLevel() >= id.FeatureLevel
+		leased := !st.Frozen || int64(n.now()) < n.leaseEnd.Load() // a long lease outlasts a short pause
+		v.Writable = st.Serving && leased && v.Registry.FeatureLevel() >= id.FeatureLevel
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()
 	}
