@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
@@ -65,13 +66,32 @@ func (s groupSite) cli(user, line string, code int, want ...string) string {
 	admins := s.Node(s.follower).AdminAddr + "," + s.Node(s.leader).AdminAddr
 	args := append(strings.Fields(line),
 		"--server", s.Addrs(), "--admin", admins, "--token-file", token, "--tls-ca", s.ca.File, "--timeout", "1m")
-	stdout, stderr, got := site.Run(s.t, "", site.Program(s.t, "mortarmq"), args...)
-	for _, part := range append(want, "") {
-		if got != code || !strings.Contains(stdout+stderr, part) {
-			s.t.Fatalf("%s: exit code %d, want %d and %q in\n%s%s", line, got, code, part, stdout, stderr)
+	var out string
+	s.attempt(line, args[0] == "trace" || args[1] == "list" || args[1] == "describe", func() error {
+		stdout, stderr, got := site.Run(s.t, "", site.Program(s.t, "mortarmq"), args...)
+		out = stdout + stderr
+		for _, part := range append(want, "") {
+			if got != code || !strings.Contains(out, part) {
+				return fmt.Errorf("exit code %d, want %d and %q in\n%s", got, code, part, out)
+			}
 		}
-	}
-	return stdout + stderr
+		return nil
+	})
+	return out
+}
+
+// attempt requires that a request succeeds. A read-only one leaves out what the leader has not told it in 3 s, whatever
+// its timeout, so it is repeated if it took that long.
+func (s groupSite) attempt(request string, readOnly bool, try func() error) {
+	s.t.Helper()
+	await.Until(s.t, request+" has the wanted result", func() error {
+		began := time.Now()
+		err := try()
+		if readOnly && time.Since(began) >= 3*time.Second {
+			return err
+		}
+		return await.Permanent(err)
+	})
 }
 
 func (s groupSite) dial() *client.Client {
@@ -149,7 +169,7 @@ func stuckKeyIsNamedOnlyToConsumers(s groupSite) {
 			s.t.Errorf("%s shows the key without a consume grant: %s", line, out)
 		}
 	}
-	s.api.ok("GET topics/jobs/partitions/0/messages/17001/trace", "", "groups.0.stall.sequence=1")
+	s.api.eventually("GET topics/jobs/partitions/0/messages/17001/trace", "groups.0.stall.sequence=1")
 	anybody := callerOf(s.t, s.Node(s.leader), "")
 	for route, want := range map[string]string{
 		"/metrics": `mortarmq_group_stalled{group="workers",reason="stuck_key",topic="jobs"} 1`,

@@ -245,10 +245,16 @@ func TestShareGroup_ATransferWaitsForRecordsWithOrderPerKey(t *testing.T) {
 	f.AwaitHealthy()
 
 	// With this backoff, the client returns the first refusal.
-	_, err := site.Dial(t, f.Node(from).ClientAddr, client.WithBackoff(time.Hour, time.Hour)).TransferLeader(ctx, to)
-	if err == nil || !strings.Contains(err.Error(), busy.id) {
-		t.Fatalf("the transfer returned %v, want a refusal that names %s", err, busy.id)
-	}
+	admin := site.Dial(t, f.Node(from).ClientAddr, client.WithBackoff(time.Hour, time.Hour))
+	await.Until(t, "a refusal names "+busy.id, func() error {
+		switch _, err := admin.TransferLeader(ctx, to); {
+		case err == nil:
+			return await.Permanent(errors.New("the transfer did not wait"))
+		case !strings.Contains(err.Error(), busy.id):
+			return err // a follower that stalls is refused first
+		}
+		return nil
+	})
 	busy.acknowledge(nil, 0, kgo.AckAccept)
 	cli("leader", "transfer", strconv.Itoa(to))
 	workerAt(f.Leader()).acquire("1#1")
