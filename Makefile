@@ -98,7 +98,7 @@ $(TESTREPORT): $(wildcard tools/testreport/*.go)
 define install
 @mkdir -p $(TOOLS)
 @for try in 1 2 3 4 5; do \
-	GOFLAGS='$(filter -gcflags=%,$(GOFLAGS))' GOGC=400 GOBIN=$(CURDIR)/$(TOOLS) go install $(1)@$(2) && exit 0; \
+	GOFLAGS='$(filter -trimpath -gcflags=%,$(GOFLAGS))' GOGC=400 GOBIN=$(CURDIR)/$(TOOLS) go install $(1)@$(2) && exit 0; \
 	echo "$(notdir $(1)) could not be installed (try $$try of 5)"; sleep 5; \
 done; exit 1
 @mv $(TOOLS)/$(notdir $(1)) $@
@@ -270,7 +270,7 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console 
 
 cross: ## build the CLI for macOS and Windows
 	for target in darwin/arm64 windows/amd64; do \
-		GOFLAGS='$(PLAIN_GOFLAGS)' GOOS=$${target%/*} GOARCH=$${target#*/} go build -o $(BIN)/$$target/ ./cmd/mortarmq || exit 1; \
+		GOFLAGS='$(PLAIN_GOFLAGS)' GOOS=$${target%/*} GOARCH=$${target#*/} go build $(ARGS) -o $(BIN)/$$target/ ./cmd/mortarmq || exit 1; \
 	done
 
 dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']

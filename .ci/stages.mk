@@ -3,7 +3,7 @@
 
 # Tests that depend on the real clock run in this order, one stage at a time. Those that leave the CPU idle come early,
 # while there is background work to fill it.
-TIMED := unit-long unit-plain bulk crash interop-kafka interop-heavy kafka compat crash-race race interop-go examples fuzz
+TIMED := unit-long unit-plain bulk interop-kafka interop-heavy race kafka compat interop-go crash crash-race examples fuzz
 # Downloads run beside them.
 DOWNLOADS := interop-deps client-deps
 # Work that needs no clock runs at low priority, in two queues. Each begins with what the tests need first.
@@ -19,14 +19,15 @@ $(foreach queue,TIMED DOWNLOADS BUILDS SIMULATIONS,$(call in-order,$($(queue))))
 ci/unit-plain ci/client-builds: ci/client-deps
 ci/bulk: ci/releases
 ci/interop-kafka: ci/client-builds
-ci/kafka: ci/build-race
-ci/crash-race: ci/race-packages
+ci/race: ci/race-packages
 ci/interop-go: ci/dist-packages
 ci/fuzz: ci/fuzz-build
 
 # At nice 19, a compiler beside dozens of brokers waits seconds for the CPU, and may hold a file system lock meanwhile.
 $(addprefix ci/,$(BUILDS) $(SIMULATIONS)): private PRIORITY := nice -n 10
 ci/fuzz-build: private OPTIONS := FUZZ_COVERAGE=module
+# These programs are never run, so they need no optimization.
+ci/cross: private OPTIONS := ARGS='-gcflags="all=-N -l -dwarf=false"'
 ci/compat: private OPTIONS := ARGS='-skip "^TestGoAPI|"$$(call tests-in,bulk)'
 
 .PHONY: ci $(STAGES) $(addprefix ci/,$(STAGES))
