@@ -64,6 +64,8 @@ type deployment struct {
 	t        *testing.T
 	release  *version // the release under comparison, whose command line drives the deployment
 	launched *version // of the node that was launched last
+	// repairing is set if the leader may begin a repair, during which it resets Kafka connections.
+	repairing bool
 }
 
 // deploy starts version v, for a comparison with this release.

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"io"
 	"net"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,16 +17,29 @@ import (
 
 // askKafka sends a request to the leader.
 func askKafka[R kmsg.Response](d *deployment, req kmsg.Request) R {
+	d.t.Helper()
+	r, err := tryKafka[R](d, req)
+	check(d.t, err)
+	return r
+}
+
+// tryKafka is askKafka, but returns the error if the connection fails before the response begins.
+func tryKafka[R kmsg.Response](d *deployment, req kmsg.Request) (none R, err error) {
 	t := d.t
 	t.Helper()
 	conn, err := net.DialTimeout("tcp", d.Nodes[d.leader()].KafkaAddr, await.Limit)
-	check(t, err)
+	if err != nil {
+		return none, err
+	}
 	defer conn.Close()
 	check(t, conn.SetDeadline(time.Now().Add(await.Limit)))
-	_, err = conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 1))
-	check(t, err)
+	if _, err := conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 1)); err != nil {
+		return none, err
+	}
 	var header struct{ Size, CorrelationID int32 }
-	check(t, binary.Read(conn, binary.BigEndian, &header))
+	if err := binary.Read(conn, binary.BigEndian, &header); err != nil {
+		return none, err
+	}
 	body := make([]byte, header.Size-4)
 	_, err = io.ReadFull(conn, body)
 	check(t, err)
@@ -34,15 +48,18 @@ func askKafka[R kmsg.Response](d *deployment, req kmsg.Request) R {
 	}
 	resp := req.ResponseKind()
 	check(t, resp.ReadFrom(body))
-	return resp.(R)
+	return resp.(R), nil
 }
 
 // callKafka is askKafka for a request that must succeed. Like a Kafka client, it repeats it after a retriable error.
 func callKafka[R kmsg.Response](d *deployment, req kmsg.Request, code func(R) int16) (r R) {
 	d.t.Helper()
-	await.Until(d.t, kmsg.NameForKey(req.Key())+" succeeds", func() error {
-		r = askKafka[R](d, req)
-		err := kerr.ErrorForCode(code(r))
+	await.Until(d.t, kmsg.NameForKey(req.Key())+" succeeds", func() (err error) {
+		if r, err = tryKafka[R](d, req); d.repairing && errors.Is(err, syscall.ECONNRESET) {
+			return err
+		}
+		check(d.t, err)
+		err = kerr.ErrorForCode(code(r))
 		if kerr.IsRetriable(err) || errors.Is(err, kerr.ConcurrentTransactions) {
 			return err
 		}

@@ -195,6 +195,7 @@ func TestRepair_EveryClientContinuesAtAnIntactNode(t *testing.T) {
 			damaged := s.leader()
 			_, before, _ := s.Node(damaged).Health()
 			s.invert(1, damaged)
+			s.repairing = true
 			read(s)
 			if _, after, _ := s.Node(damaged).Health(); after == before && harness.Leads(true, after) {
 				t.Errorf("the read has not met the damage: the node is still %q", after)
