@@ -30,7 +30,7 @@ func (e *OpError) Error() string {
 	if e.Path != "" {
 		subject = e.Path
 	}
-	if e.Path2 != "" {
+	if e.Path2 != "" && e.Kind != Mkdir {
 		subject += " to " + e.Path2
 	}
 	if e.Kind.ranged() {

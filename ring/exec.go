@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -134,7 +135,7 @@ func fileOp(op *Op, refused func(path string)) {
 	case Remove:
 		err = remove(op.Path)
 	case Mkdir:
-		err = os.MkdirAll(op.Path, dirMode)
+		err = mkdir(op.Path, op.Path2)
 	case SyncDir:
 		err = syncDir(op.Path)
 	case ReadDir:
@@ -285,6 +286,28 @@ func repeat(f func() error) error {
 	err := f()
 	for i := 0; i < maxTries && errors.Is(err, unix.EINTR); i++ {
 		err = f()
+	}
+	return err
+}
+
+// mkdir creates path and its missing parents, except for base, even if base disappears meanwhile.
+func mkdir(path, base string) error {
+	if base == "" {
+		return os.MkdirAll(path, dirMode)
+	}
+	parent := filepath.Dir(path)
+	if path == filepath.Clean(base) || path == parent {
+		_, err := os.Stat(path)
+		return err
+	}
+	if err := mkdir(parent, base); err != nil {
+		return err
+	}
+	err := os.Mkdir(path, dirMode)
+	if err != nil {
+		if info, statErr := os.Stat(path); statErr == nil && info.IsDir() {
+			return nil
+		}
 	}
 	return err
 }

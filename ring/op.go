@@ -27,7 +27,7 @@ const (
 	Rename
 	// Remove unlinks Path (a file or an empty directory). A missing path is an error (fs.ErrNotExist).
 	Remove
-	// Mkdir creates Path and its missing parents (mode 0o750).
+	// Mkdir creates Path and its missing parents (mode 0o750). If Path2 names one of the parents, that one must exist.
 	Mkdir
 	// SyncDir makes the directory entries of Path durable.
 	SyncDir

@@ -214,6 +214,24 @@ func TestRing_ErrorsNameOperationAndCause(t *testing.T) {
 	})
 }
 
+func TestRing_MkdirNeverCreatesItsBase(t *testing.T) {
+	eachBackend(t, Options{}, func(t *testing.T, r *Ring) {
+		base := filepath.Join(t.TempDir(), "base")
+		sub := filepath.Join(base, "a", "b")
+		if op := do(t, r, &Op{Kind: Mkdir, Path: sub, Path2: base + "/"}); !errors.Is(op.Err, unix.ENOENT) {
+			t.Errorf("without the base: %v", op.Err)
+		}
+		if do(t, r, &Op{Kind: Stat, Path: base}).Err == nil {
+			t.Error("the base was created")
+		}
+		must(t, r, &Op{Kind: Mkdir, Path: base})
+		for range 2 {
+			must(t, r, &Op{Kind: Mkdir, Path: sub, Path2: base})
+		}
+		must(t, r, &Op{Kind: SyncDir, Path: sub})
+	})
+}
+
 func TestRing_FileOperations(t *testing.T) {
 	eachBackend(t, Options{}, func(t *testing.T, r *Ring) {
 		dir := t.TempDir()

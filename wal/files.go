@@ -216,14 +216,14 @@ func (wb *writeback) endFile(st *stream) {
 	}
 }
 
-// makeStreamDir makes the directory of a stream.
+// makeStreamDir makes the directory of a stream. It never recreates a data directory that was removed or moved away.
 func (wb *writeback) makeStreamDir(st *stream, then func()) {
 	s := wb.s
 	if st.dirMade {
 		then()
 		return
 	}
-	wb.chain(st, "make directory", ring.Op{Kind: ring.Mkdir, Path: st.dir}, func(*ring.Op) {
+	wb.chain(st, "make directory", ring.Op{Kind: ring.Mkdir, Path: st.dir, Path2: s.o.Dir}, func(*ring.Op) {
 		st.dirMade = true
 		if st.id.Kind == Messages {
 			s.sweep.syncDirLater(filepath.Dir(st.dir))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -239,6 +240,19 @@ func TestStore_DeletionOfATopicWhoseFileIsBeingMade(t *testing.T) {
 		t.Errorf("round %d is committed, %d written out, %d durable", n.j.Flushed(), n.s.Written(), n.s.Durable())
 	}
 	n.close()
+}
+
+func TestStore_DoesNotRecreateAMovedDataDirectory(t *testing.T) {
+	n := openNode(t, simdisk.New(simdisk.Options{}), smallStore(waltest.Pool(t)))
+	n.settle()
+	n.publish(100, p2)
+	n.run(ring.Op{Kind: ring.Rename, Path: testDataDir, Path2: "away"})
+	n.now += DefaultWriteOutEvery
+	n.s.Step(n.now)
+	n.closeInTime()
+	if _, err := diskio.NewBlocking(n.d).Run(ring.Op{Kind: ring.Stat, Path: testDataDir}); !diskio.NotExist(err) {
+		t.Errorf("the data directory exists again: %v", err)
+	}
 }
 
 // TestStore_ReadsAPartitionWithoutANewestFile: a scan found a newest file without a record, and goes on without it. What is

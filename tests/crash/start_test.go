@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -346,11 +347,20 @@ func readPartitions(addr, group string, parts []uint16, n int) (map[uint16]int, 
 	return got, err
 }
 
+// removeBusyDir removes a directory to which a broker may add files until it sees that its lock file is gone.
+func removeBusyDir(dir string) error {
+	for deadline := time.Now().Add(await.Limit); ; {
+		if err := os.RemoveAll(dir); !errors.Is(err, syscall.ENOTEMPTY) || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
 // A broker whose directory is removed, or moved away, ends at once and makes nothing there: the next one starts.
 func TestStart_ABrokerWhoseDirectoryIsGoneEnds(t *testing.T) {
 	t.Parallel()
 	for name, harm := range map[string]func(dir string) error{
-		"removed": os.RemoveAll,
+		"removed": removeBusyDir,
 		"moved":   func(dir string) error { return os.Rename(dir, dir+".away") },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -83,6 +83,9 @@ func (d *Disk) applyName(f *flight) error {
 	case ring.Remove:
 		return d.remove(p)
 	case ring.Mkdir:
+		if !d.isDir(path.Clean(op.Path2)) {
+			return syscall.ENOENT
+		}
 		return d.mkdir(p)
 	case ring.SyncDir:
 		return d.syncDir(p, f.seq)

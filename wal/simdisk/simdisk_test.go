@@ -232,6 +232,7 @@ func TestDisk_ErrorsAreThoseOfTheSystem(t *testing.T) {
 		{"list missing", ring.Op{Kind: ring.ReadDir, Path: "b"}, fs.ErrNotExist},
 		{"sync missing directory", ring.Op{Kind: ring.SyncDir, Path: "b"}, fs.ErrNotExist},
 		{"read a closed file", ring.Op{Kind: ring.Read, FD: 99}, syscall.EBADF},
+		{"mkdir without its base", ring.Op{Kind: ring.Mkdir, Path: "gone/sub", Path2: "gone"}, fs.ErrNotExist},
 		{"mkdir over a file", ring.Op{Kind: ring.Mkdir, Path: "a"}, syscall.ENOTDIR},
 	}
 	for _, tt := range tests {
