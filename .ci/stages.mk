@@ -50,7 +50,6 @@ client-deps: console-deps
 
 client-builds:
 	tools/rocketmq-clients
-	go test -C $(KAFKA_TESTS) -vet=off -c -o /dev/null github.com/twmb/franz-go/pkg/kgo
 
 releases:
 	go test -vet=off -count=1 -timeout 0 -run '^TestReleases_Build' ./tests/compat

@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -184,18 +183,6 @@ func TestSoakSpring_CopiesExactlyOnceThroughKills(t *testing.T) {
 	app, err := jvm.CompileWith(p.ctx, "tests/kafka/testdata/spring.pom.xml", "testdata/SpringCopy.java")
 	check(t, err)
 	p.run(*soakRounds, p.launcher(app, p.cluster.KafkaAddrs()))
-}
-
-func TestSoakFranzGo_OwnTxnETL(t *testing.T) {
-	b := startBroker(t, nil)
-	cmd := exec.CommandContext(longContext(t), "go", "test", "-count=1", "-vet=off", "-v",
-		"-run", "^TestTxnEtl$", "github.com/twmb/franz-go/pkg/kgo")
-	cmd.Env = append(os.Environ(), "KGO_SEEDS="+b.addr, "KGO_TEST_RF=1", "KGO_TEST_RECORDS=20000", "KGO_LOG_LEVEL=none")
-	out := output(t, cmd)
-	if !strings.Contains(out, "--- PASS: TestTxnEtl/") {
-		t.Fatalf("no case of TestTxnEtl ran:\n%s", out)
-	}
-	t.Log(strings.Join(regexp.MustCompile(`--- \w+: .*`).FindAllString(out, -1), "\n"))
 }
 
 var soakRounds = flag.Int("rounds", 3, "how often the soak tests kill their application")

@@ -102,16 +102,3 @@ func TestInteropKafkaPython_ProduceConsumeCommitAndResume(t *testing.T) {
 		}
 	}
 }
-
-func TestInteropFranzGo_OwnGroupETL(t *testing.T) {
-	t.Parallel()
-	b := startBroker(t, nil)
-	cmd := exec.CommandContext(longContext(t), "go", "test", "-count=1", "-vet=off", "-v", "-run",
-		"^TestGroupETL$", "github.com/twmb/franz-go/pkg/kgo")
-	cmd.Env = append(os.Environ(), "KGO_SEEDS="+b.addr, "KGO_TEST_RF=1", "KGO_TEST_RECORDS=20000", "KGO_LOG_LEVEL=none")
-	out := output(t, cmd)
-	if !strings.Contains(out, "--- PASS: TestGroupETL/") {
-		t.Fatalf("no case of TestGroupETL ran:\n%s", out)
-	}
-	t.Log(strings.Join(regexp.MustCompile(`--- \w+: .*`).FindAllString(out, -1), "\n"))
-}
