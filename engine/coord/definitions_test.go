@@ -103,7 +103,7 @@ func (b *shareBench) ShareDefinition(_ context.Context, m protocol.Definition) (
 	}
 	b.commit()
 	var ok protocol.OKFrame
-	if text := render(c.frame); !strings.HasPrefix(text, "OK") {
+	if text := render(c.frame, 0); !strings.HasPrefix(text, "OK") {
 		return nil, errors.New(text)
 	}
 	err := ok.Decode(c.frame[protocol.HeaderSize:])

@@ -12,6 +12,36 @@ import (
 var coordinatorOps = []protocol.Op{protocol.OpDeclare, protocol.OpSub, protocol.OpAck, protocol.OpNack, protocol.OpPull,
 	protocol.OpHeartbeat, protocol.OpControlAck, protocol.OpCredit}
 
+// declareKinds has a request for each type of result that DECLARE returns. They need topic t and its group g.
+var declareKinds = []struct {
+	want  string
+	frame []byte
+}{
+	{"OK DECLARE", declare("t", 0, protocol.DeclareFlagLookup)},
+	{"OK *protocol.FinalizeResult", declare("", 0, protocol.DeclareFlagFinalize)},
+	{"OK *protocol.IncarnationResult", declare("t", 0, protocol.DeclareFlagIncarnation)},
+	{"OK *protocol.LocateResult", declare("t", 0, protocol.DeclareFlagLocate)},
+	{"OK *protocol.DescribeResult", declare("t", 0, protocol.DeclareFlagLookup|protocol.DeclareFlagDescribe)},
+	{"OK *protocol.GrowResult", declare("t", 2, protocol.DeclareFlagGrow)},
+	{"OK *protocol.PurgeResult", declare("t", 0, protocol.DeclareFlagPurge)},
+	{"OK *protocol.BoundedPurgeResult", (&protocol.Declare{
+		Topic: []byte("t"), Flags: protocol.DeclareFlagPurge | protocol.DeclareFlagBounds,
+		Bounds: []protocol.PurgeBound{{Before: 2}},
+	}).AppendFrame(nil)},
+	{"OK RESET", declareGroup("t", "g", "", protocol.DeclareFlagReset)},
+}
+
+func TestDeclare_ReturnsTheResultTypeOfItsFlags(t *testing.T) {
+	for _, kind := range declareKinds {
+		b, c := withTopic(t, 1)
+		b.enableFeatures()
+		b.deliver()
+		b.publish(1, 3)
+		b.want("group", b.do(c, declareGroup("t", "g", "", 0)), "OK DECLARE")
+		b.want("result", b.do(c, kind.frame), kind.want)
+	}
+}
+
 // FuzzRequests sends whatever it is given to a coordinator with the real delivery. Nothing may panic, and every request is
 // answered, or waits as a PULL, or shuts the connection.
 func FuzzRequests(f *testing.F) {
@@ -29,16 +59,26 @@ func FuzzRequests(f *testing.F) {
 		}
 		return all
 	}
+	seed := func(in []byte) {
+		f.Add(in, false)
+		f.Add(in, true)
+	}
 	stream := (&protocol.Sub{Group: []byte("g"), TopicID: 1, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream}).AppendFrame(nil)
-	f.Add(script(declare("u", 2, 0), sub("g", 1), heartbeat(1, firstMember, 1, 0, protocol.MemberLeave), sub("g", 1)))
-	f.Add(script(stream, (&protocol.ControlAck{NoticeID: 1<<32 + 1, GroupID: 1, MembershipEpoch: 1, AssignmentEpoch: 1, OwnershipEpoch: 1}).AppendFrame(nil),
+	seed(script(declare("u", 2, 0), sub("g", 1), heartbeat(1, firstMember, 1, 0, protocol.MemberLeave), sub("g", 1)))
+	seed(script(stream, (&protocol.ControlAck{NoticeID: 1<<32 + 1, GroupID: 1, MembershipEpoch: 1, AssignmentEpoch: 1, OwnershipEpoch: 1}).AppendFrame(nil),
 		(&protocol.Ack{SubscriptionID: 1, TopicID: 1, Sequence: 1, DeliveryID: 1<<40 + 1, OwnershipEpoch: 1}).AppendFrame(nil),
 		(&protocol.Nack{SubscriptionID: 1, TopicID: 1, Sequence: 2, DeliveryID: 1<<40 + 2, OwnershipEpoch: 1}).AppendFrame(nil),
 		(&protocol.Credit{SubscriptionID: 1, MembershipEpoch: 1, Mode: protocol.CreditAdd, Count: 3, Bytes: 100}).AppendFrame(nil)))
-	f.Add(script(sub("g", 1), (&protocol.Pull{SubscriptionID: 1, MemberID: firstMember, MembershipEpoch: 1, MaxMsgs: 5, MaxBytes: 1000, WaitMs: 9}).AppendFrame(nil),
+	seed(script(sub("g", 1), (&protocol.Pull{SubscriptionID: 1, MemberID: firstMember, MembershipEpoch: 1, MaxMsgs: 5, MaxBytes: 1000, WaitMs: 9}).AppendFrame(nil),
 		declare("t", 0, protocol.DeclareFlagDelete), declare("t", 1, 0), sub("h", 2)))
-	f.Fuzz(func(t *testing.T, in []byte) {
+	for _, kind := range declareKinds {
+		seed(script(declareGroup("t", "g", "", 0), kind.frame, stream, kind.frame))
+	}
+	f.Fuzz(func(t *testing.T, in []byte, newestLevel bool) {
 		b := newBench(t)
+		if newestLevel {
+			b.enableFeatures()
+		}
 		b.deliver()
 		c := b.client()
 		b.do(c, declare("t", 1, 0))
@@ -46,11 +86,8 @@ func FuzzRequests(f *testing.F) {
 		asked := map[uint64]protocol.Op{}
 		for len(in) >= 2 && c.shut == 0 {
 			op, n := coordinatorOps[int(in[0])%len(coordinatorOps)], min(int(in[1]), len(in)-2)
-			c.next++
+			b.c.Submit(c.request(op, in[2:2+n]))
 			asked[c.next] = op
-			batch := GetBatch()
-			batch.Add(c, c.next, op, in[2:2+n])
-			b.c.Submit(batch)
 			b.c.turn()
 			b.commit()
 			in = in[2+n:]

@@ -31,6 +31,23 @@ type stubClient struct {
 	pulls   atomic.Int32
 	next    uint64
 	follows bool
+
+	declareFlags map[uint64]uint16 // by request; they determine the type of a DECLARE's result
+}
+
+// request returns a batch that holds the client's next request.
+func (c *stubClient) request(op protocol.Op, payload []byte) *Batch {
+	c.next++
+	var m protocol.Declare
+	if op == protocol.OpDeclare && m.Decode(payload) == nil {
+		if c.declareFlags == nil {
+			c.declareFlags = map[uint64]uint16{}
+		}
+		c.declareFlags[c.next] = m.Flags
+	}
+	batch := GetBatch()
+	batch.Add(c, c.next, op, payload)
+	return batch
 }
 
 func (c *stubClient) FollowsRoutes() bool { return c.follows }
@@ -41,7 +58,7 @@ func (c *stubClient) Complete(req uint64, frame []byte) {
 	if old, twice := c.answers[req]; twice {
 		panic(fmt.Sprintf("request %d is answered twice: %s", req, old))
 	}
-	text := render(frame)
+	text := render(frame, c.declareFlags[req])
 	c.answers[req] = text
 	c.order = append(c.order, text)
 }
@@ -90,7 +107,7 @@ func (c *stubClient) CompleteLast(req uint64, frame []byte) {
 func (c *stubClient) Shut(code protocol.ErrorCode, _ protocol.Op, _ string) { c.shut = code }
 
 // render makes an answer frame readable.
-func render(frame []byte) string {
+func render(frame []byte, declareFlags uint16) string {
 	op, payload, n, err := protocol.ParseFrameV2(frame)
 	if err != nil || n != len(frame) {
 		panic(fmt.Sprintf("bad frame %x: %v", frame, err))
@@ -108,15 +125,7 @@ func render(frame []byte) string {
 	}
 	switch m.RequestOp {
 	case protocol.OpDeclare:
-		var r protocol.DeclareResult
-		if err := r.Decode(m.Result); err != nil {
-			var r protocol.ResetResult
-			if err := r.Decode(m.Result); err != nil {
-				panic(err)
-			}
-			return fmt.Sprintf("OK RESET %v", r.Positions)
-		}
-		return fmt.Sprintf("OK DECLARE id=%d parts=%d existed=%t", r.TopicID, r.Partitions, r.Existed)
+		return renderDeclare(m.Result, declareFlags)
 	case protocol.OpSub:
 		var r protocol.SubResult
 		if err := r.Decode(m.Result); err != nil {
@@ -125,6 +134,42 @@ func render(frame []byte) string {
 		return fmt.Sprintf("OK SUB sub=%d member=%x epochs=%d/%d", r.SubscriptionID, r.MemberID, r.MembershipEpoch, r.AssignmentEpoch)
 	default:
 		return "OK " + m.RequestOp.String()
+	}
+}
+
+// renderDeclare formats the result of a DECLARE. It panics unless the result has the type that the flags ask for.
+func renderDeclare(encoded []byte, flags uint16) string {
+	var result interface{ Decode([]byte) error }
+	switch {
+	case flags&protocol.DeclareFlagFinalize != 0:
+		result = &protocol.FinalizeResult{}
+	case flags&protocol.DeclareFlagIncarnation != 0:
+		result = &protocol.IncarnationResult{}
+	case flags&protocol.DeclareFlagLocate != 0:
+		result = &protocol.LocateResult{}
+	case flags&protocol.DeclareFlagReset != 0:
+		result = &protocol.ResetResult{}
+	case flags&protocol.DeclareFlagDescribe != 0:
+		result = &protocol.DescribeResult{}
+	case flags&protocol.DeclareFlagGrow != 0:
+		result = &protocol.GrowResult{}
+	case flags&protocol.DeclareFlagBounds != 0:
+		result = &protocol.BoundedPurgeResult{}
+	case flags&protocol.DeclareFlagPurge != 0:
+		result = &protocol.PurgeResult{}
+	default:
+		result = &protocol.DeclareResult{}
+	}
+	if err := result.Decode(encoded); err != nil {
+		panic(fmt.Sprintf("DECLARE with flags %#04x: %v", flags, err))
+	}
+	switch r := result.(type) {
+	case *protocol.DeclareResult:
+		return fmt.Sprintf("OK DECLARE id=%d parts=%d existed=%t", r.TopicID, r.Partitions, r.Existed)
+	case *protocol.ResetResult:
+		return fmt.Sprintf("OK RESET %v", r.Positions)
+	default:
+		return fmt.Sprintf("OK %T %+v", r, r)
 	}
 }
 
@@ -302,10 +347,7 @@ func (b *bench) send(c *stubClient, frame []byte) uint64 {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	c.next++
-	batch := GetBatch()
-	batch.Add(c, c.next, op, payload)
-	b.c.Submit(batch)
+	b.c.Submit(c.request(op, payload))
 	b.c.turn()
 	return c.next
 }
