@@ -73,6 +73,7 @@ func TestSim_SeveralLogs(t *testing.T) {
 // These seeds lie outside the range of make sim. A change to the simulator's random draws gives them other runs.
 func TestSim_RareFailuresStayFixed(t *testing.T) {
 	for seed, what := range map[uint64]string{
+		53005606: "a sweep that began with quarantined metadata waits forever once a catch-up starts",
 		9260:     "a leader whose clock is behind stamps a dead letter too early for TRACE to find it",
 		4401:     "a catch-up discards pending rounds whose records recovery has cut from the segments",
 		10554:    "the end of a transfer that a reopened engine ignores delays the next catch-up request",

@@ -36,6 +36,7 @@ type sweep struct {
 	phase    sweepPhase
 	upTo     format.JournalPoint
 	partial  bool // it stopped at a window of run files, before rounds that were taken
+	held     bool // it began while checkpoints were held, so it has no dedup snapshot and writes no table
 	files    []*segment
 	flushes  int // how many files there were
 	dirs     []string
@@ -90,8 +91,8 @@ func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
 	w.phase, w.upTo, w.partial = sweepWriting, upTo, upTo != s.added
-	w.began = s.now
-	if s.onSweepStart != nil && !s.closing.started && !s.held {
+	w.began, w.held = s.now, s.held
+	if s.onSweepStart != nil && !s.closing.started && !w.held {
 		s.onSweepStart(upTo.Round)
 	}
 }
@@ -145,7 +146,7 @@ func (w *sweep) step() {
 			}
 			w.phase = sweepSnapshot
 		case sweepSnapshot:
-			if s.held {
+			if w.held {
 				w.skipTable()
 				return
 			}
@@ -288,6 +289,14 @@ func (w *sweep) skipTable() {
 	w.s.writer.hurry = false
 	clear(w.rows)
 	w.s.writer.step()
+}
+
+// resumeCheckpoints ends the hold for quarantined metadata. It requests a sweep, because those that began during the
+// hold write no table.
+func (w *sweep) resumeCheckpoints() {
+	if w.s.held {
+		w.s.held, w.wanted = false, true
+	}
 }
 
 // tableRound returns the round that the sweep's table names: none that the dedup snapshot doesn't include.
