@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log"
+	"net"
 	"os"
 	"strings"
 	"time"
@@ -107,6 +108,20 @@ func kafkaJob(r *kgo.Record, attempt int) job {
 	return j
 }
 
+// retryingCommit repeats a commit while the broker is unreachable. No later commit covers a partition's last records.
+func (s *session) retryingCommit(c *kgo.Client) func(context.Context, ...*kgo.Record) error {
+	return func(ctx context.Context, records ...*kgo.Record) error {
+		for {
+			err := c.CommitRecords(ctx, records...)
+			if !errors.As(err, new(*net.OpError)) || s.running.Err() != nil {
+				return err
+			}
+			log.Printf("commit failed; retrying: %v", err)
+			time.Sleep(100 * time.Millisecond)
+		}
+	}
+}
+
 func consumeKafka(s *session) error {
 	balancers := map[string]kgo.GroupBalancer{
 		"range": kgo.RangeBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer(),
@@ -123,7 +138,7 @@ func consumeKafka(s *session) error {
 		return err
 	}
 	defer c.CloseAllowingRebalance()
-	commit := c.CommitRecords
+	commit := s.retryingCommit(c)
 	if s.options["commit"] == "transaction" {
 		commit = s.newOffsetCommitter(c).commit
 	}
