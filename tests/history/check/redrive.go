@@ -119,8 +119,13 @@ func (g *groupChecker) checkRedriven(m *Message, l Letter, copies []Position) {
 	}
 	purged := slices.ContainsFunc(g.Redrives, func(r RedriveRequest) bool {
 		unseen := &Message{Sent: max(r.Sent, l.Written-clockSlack), Outcome: Confirmed, At: Position{partition, 0}}
-		return r.Group == g.Name &&
-			slices.ContainsFunc(g.positions.candidates(unseen), func(at Position) bool { return g.purged(unseen, at) })
+		places := g.positions.candidates(unseen)
+		for _, j := range g.deliveries[m.ID()] { // a Kafka group gets the copy too, and so shows its position
+			if g.ofCopy[j] && later(j.At) && j.Started >= unseen.Sent {
+				places = append(places, j.At)
+			}
+		}
+		return r.Group == g.Name && slices.ContainsFunc(places, func(at Position) bool { return g.purged(unseen, at) })
 	})
 	if !g.excuse(purgedUnread, purged) {
 		g.report(Lost, "the dead letter of %s for %s was not redriven", g.Name, m)

@@ -44,6 +44,10 @@ func TestCheck_RedrivesInTheMiddleOfARun(t *testing.T) {
 	}
 	drop := func(i int) edit { return func(h *History) { h.Log = slices.Delete(h.Log, i, i+1) } }
 	empty := func(h *History) { h.Log, h.Removed[0] = nil, 4 }
+	unread := func(h *History) {
+		h.Jobs = slices.DeleteFunc(h.Jobs, func(j *Job) bool { return j.Group == "g" && j.At.Sequence == 4 })
+	}
+	onlyKafka := all(asked, first, otherGroup(true), unread, empty)
 	requireVerdicts(t, []verdict{
 		{"one copy", "", []edit{asked, first}},
 		{"no copy", "lost", []edit{asked}},
@@ -68,6 +72,9 @@ func TestCheck_RedrivesInTheMiddleOfARun(t *testing.T) {
 		{"a restore discards a copy", "delivery undone", []edit{asked, first, drop(3), rollback(29*s, 41*s)}},
 		{"retention removes a finished copy", "expired", []edit{retention("1000", 1), asked, first, empty}},
 		{"retention removes an unread copy", "lost", []edit{retention("1000", 1), asked, empty}},
+		{"a purge removes a copy that only a Kafka group read", "purged unread", []edit{onlyKafka, purge(5, 45*s)}},
+		{"that copy lies beyond the purge", "lost", []edit{onlyKafka, purge(4, 45*s)}},
+		{"that purge preceded the redrive", "lost", []edit{onlyKafka, purge(5, 25*s)}},
 		{"a purge removes an unread copy", "purged unread", []edit{asked, purge(5, 35*s), empty}},
 	})
 }
