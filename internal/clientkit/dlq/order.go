@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/clientkit/spread"
 )
 
 const (
@@ -43,13 +42,13 @@ func (s *sequencer) refresh(ctx context.Context, c *client.Client, topic string)
 	if s.store = nil; s.gaveUp() {
 		return nil
 	}
-	report, err := spread.Ask(ctx, c, Query(topic))
+	store, err := fetchStore(ctx, c, topic)
 	if errors.Is(err, client.ErrBrokerTooOld) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	s.store = NewStore(c, topic, report)
+	s.store = store
 	s.next = max(s.next, s.store.First, s.store.Progress.AckFloor+1)
 	return nil
 }

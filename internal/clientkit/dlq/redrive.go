@@ -25,6 +25,8 @@ const (
 	// maxSkipped is how many letters a run can leave before the group reaches ledger.Options.MaxOpen and gets no more.
 	maxSkipped   = 131072 - window
 	closeTimeout = 5 * time.Second
+	// confirmInterval is how often a run asks the broker about ACKs that got no response.
+	confirmInterval = 250 * time.Millisecond
 )
 
 // ErrUnconfirmed wraps the failure to leave RedriveGroup in order. Another run may then republish some letters again.
@@ -172,29 +174,63 @@ func (r *run) consume(ctx context.Context) (again bool, err error) {
 		err = errors.Join(err, p.Close(ctx))
 	}
 	clear(r.producers)
-	// After settle, only NACKs can be unconfirmed, and their letters come again in the next membership.
-	if closing := k.Close(ctx); closing != nil && !again {
+	// Close also reports lost ACKs that settle has found to be committed.
+	if closing := k.Close(ctx); closing != nil && r.unacked > 0 {
 		err = errors.Join(err, fmt.Errorf("%w: %w", ErrUnconfirmed, closing))
 	}
 	return again, err
 }
 
-// settle waits until every republished letter is acknowledged, or the next run would duplicate it. After a lost connection that takes
-// another delivery of the letter.
+// settle waits until every republished letter is acknowledged, or the next run would duplicate it.
 func (r *run) settle(ctx context.Context, k *client.Consumer) error {
 	for r.pending.Wait(); r.unacked > 0; r.pending.Wait() {
-		err := Consume(ctx, k, r.Timeout, func(m *client.Message) error {
-			if r.ackAgain(ctx, m) {
-				return Stop
-			}
-			leave(m)
-			return Skip
-		})
-		if err != nil {
+		if err := r.recoverAck(ctx, k); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// recoverAck returns when it has repeated or confirmed a failed ACK. If the ACK was lost, its dead letter is delivered
+// again. If only the response was lost, nothing is delivered, so the broker has to be asked.
+func (r *run) recoverAck(ctx context.Context, k *client.Consumer) error {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	poll := time.NewTicker(confirmInterval)
+	defer poll.Stop()
+	for {
+		select {
+		case m, ok := <-k.Messages():
+			if !ok {
+				return k.Err()
+			}
+			if r.ackAgain(ctx, m) {
+				return nil
+			}
+			leave(m)
+		case <-poll.C:
+			// A failed request is repeated at the next tick.
+			if now, err := fetchStore(ctx, r.origins.Client, r.Topic); err == nil && r.confirmAcks(now) {
+				return nil
+			}
+		case <-ctx.Done():
+			return ErrSilence
+		}
+	}
+}
+
+// confirmAcks finishes the dead letters whose ACKs the broker has committed, and reports whether there were any.
+func (r *run) confirmAcks(now *Store) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before := r.unacked
+	for sequence, s := range r.seen {
+		if s == stageStored && now.redriven(sequence) {
+			r.seen[sequence] = stageDone
+			r.unacked--
+		}
+	}
+	return r.unacked < before
 }
 
 // explainSilence returns nil if the letters that never arrived were redriven by another run.
@@ -296,7 +332,7 @@ func (r *run) ackAgain(ctx context.Context, m *client.Message) bool {
 	return true
 }
 
-// ack acknowledges a letter. If that fails, the letter is delivered again.
+// ack acknowledges a letter. If that fails, settle finds out whether it was committed.
 func (r *run) ack(ctx context.Context, m *client.Message) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.Timeout)
 	defer cancel()

@@ -53,6 +53,15 @@ func NewStore(c *client.Client, topic string, r *stat.Report) *Store {
 	return s
 }
 
+// fetchStore asks c's own replica group for the current state of a dead-letter topic.
+func fetchStore(ctx context.Context, c *client.Client, topic string) (*Store, error) {
+	report, err := spread.Ask(ctx, c, Query(topic))
+	if err != nil {
+		return nil, err
+	}
+	return NewStore(c, topic, report), nil
+}
+
 // Stores are the parts of a dead-letter topic, in the order of client.DeadLetterShares.
 type Stores struct {
 	List []*Store
@@ -179,11 +188,10 @@ func (d *Redrive) RunEach(ctx context.Context, stores []*Store) (sum Result, err
 		one.Backlog = func(ctx context.Context) (last, open uint64, err error) {
 			ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 			defer cancel()
-			report, err := spread.Ask(ctx, s.Client, Query(s.Topic))
+			now, err := fetchStore(ctx, s.Client, s.Topic)
 			if err != nil {
 				return 0, 0, err
 			}
-			now := NewStore(s.Client, s.Topic, report)
 			return now.Last, now.Open, nil
 		}
 		r, err := one.runOn(ctx, s.Client)
