@@ -2,15 +2,10 @@ package coord
 
 import (
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
-
-// coordinatorOps are the operations that an event loop passes on to the coordinator.
-var coordinatorOps = []protocol.Op{protocol.OpDeclare, protocol.OpSub, protocol.OpAck, protocol.OpNack, protocol.OpPull,
-	protocol.OpHeartbeat, protocol.OpControlAck, protocol.OpCredit}
 
 // declareKinds has a request for each type of result that DECLARE returns. They need topic t and its group g.
 var declareKinds = []struct {
@@ -42,70 +37,6 @@ func TestDeclare_ReturnsTheResultTypeOfItsFlags(t *testing.T) {
 	}
 }
 
-// FuzzRequests sends whatever it is given to a coordinator with the real delivery. Nothing may panic, and every request is
-// answered, or waits as a PULL, or shuts the connection.
-func FuzzRequests(f *testing.F) {
-	script := func(frames ...[]byte) (all []byte) {
-		for _, frame := range frames {
-			op, payload, _, err := protocol.ParseFrame(frame)
-			if err != nil {
-				f.Fatal(err)
-			}
-			for i, o := range coordinatorOps {
-				if o == op {
-					all = append(append(all, byte(i), byte(len(payload))), payload...)
-				}
-			}
-		}
-		return all
-	}
-	seed := func(in []byte) {
-		f.Add(in, false)
-		f.Add(in, true)
-	}
-	stream := (&protocol.Sub{Group: []byte("g"), TopicID: 1, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream}).AppendFrame(nil)
-	seed(script(declare("u", 2, 0), sub("g", 1), heartbeat(1, firstMember, 1, 0, protocol.MemberLeave), sub("g", 1)))
-	seed(script(stream, (&protocol.ControlAck{NoticeID: 1<<32 + 1, GroupID: 1, MembershipEpoch: 1, AssignmentEpoch: 1, OwnershipEpoch: 1}).AppendFrame(nil),
-		(&protocol.Ack{SubscriptionID: 1, TopicID: 1, Sequence: 1, DeliveryID: 1<<40 + 1, OwnershipEpoch: 1}).AppendFrame(nil),
-		(&protocol.Nack{SubscriptionID: 1, TopicID: 1, Sequence: 2, DeliveryID: 1<<40 + 2, OwnershipEpoch: 1}).AppendFrame(nil),
-		(&protocol.Credit{SubscriptionID: 1, MembershipEpoch: 1, Mode: protocol.CreditAdd, Count: 3, Bytes: 100}).AppendFrame(nil)))
-	seed(script(sub("g", 1), (&protocol.Pull{SubscriptionID: 1, MemberID: firstMember, MembershipEpoch: 1, MaxMsgs: 5, MaxBytes: 1000, WaitMs: 9}).AppendFrame(nil),
-		declare("t", 0, protocol.DeclareFlagDelete), declare("t", 1, 0), sub("h", 2)))
-	for _, kind := range declareKinds {
-		seed(script(declareGroup("t", "g", "", 0), kind.frame, stream, kind.frame))
-	}
-	f.Fuzz(func(t *testing.T, in []byte, newestLevel bool) {
-		b := newBench(t)
-		if newestLevel {
-			b.enableFeatures()
-		}
-		b.deliver()
-		c := b.client()
-		b.do(c, declare("t", 1, 0))
-		b.publish(1, 3)
-		asked := map[uint64]protocol.Op{}
-		for len(in) >= 2 && c.shut == 0 {
-			op, n := coordinatorOps[int(in[0])%len(coordinatorOps)], min(int(in[1]), len(in)-2)
-			b.c.Submit(c.request(op, in[2:2+n]))
-			asked[c.next] = op
-			b.c.turn()
-			b.commit()
-			in = in[2+n:]
-		}
-		b.advance(6 * time.Second)
-		for req, op := range asked {
-			if _, answered := c.answers[req]; !answered && c.shut == 0 {
-				t.Fatalf("request %d (%v) has no answer", req, op)
-			}
-		}
-		b.closeClient(c)
-		b.advance(time.Minute)
-		if c.pulls.Load() != 0 {
-			t.Fatalf("%d PULLs wait for a connection that is gone", c.pulls.Load())
-		}
-	})
-}
-
 // deliver puts the real delivery in the stub's place.
 func (b *bench) deliver() {
 	b.c.pauser.deliverer = b.c.loops
@@ -114,13 +45,10 @@ func (b *bench) deliver() {
 
 // publish commits n messages to partition 0 of a topic, as a shard would.
 func (b *bench) publish(topic uint16, n int) {
-	records := make([]wal.Record, n)
-	for i := range records {
-		records[i] = wal.Record{Sequence: wal.Sequence(i + 1), LeaderEpoch: b.epoch, Value: []byte("value")}
+	for range n {
+		b.log.messages.add(topic, 0, wal.Record{Key: []byte("key"), Value: []byte("value")})
 	}
-	b.round++
-	b.c.CommitRound(0, wal.NewTestRound(b.pool, b.epoch, b.round, wal.TestRun{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, Records: records}))
-	b.c.turn()
+	b.commit()
 }
 
 // quietClient ignores responses, so that the broker's own allocations show.

@@ -54,8 +54,8 @@ func (w *twoLoops) ProposeLedger(journal int, proposal uint64, value []byte) err
 	return nil
 }
 
-func (w *twoLoops) ProposeMessage(topic, _ uint16, _ uint64, _, head, value []byte) error {
-	w.append(0, wal.StreamID{Kind: wal.Messages, Topic: topic}, wal.Record{Value: slices.Concat(head, value)})
+func (w *twoLoops) ProposeRecord(topic, _ uint16, _ uint64, rec *wal.Record) error {
+	w.append(0, wal.StreamID{Kind: wal.Messages, Topic: topic}, *rec)
 	return nil
 }
 

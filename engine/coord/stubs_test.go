@@ -2,6 +2,7 @@ package coord
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"reflect"
@@ -13,6 +14,7 @@ import (
 	"unsafe"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -179,6 +181,8 @@ type stubLog struct {
 	ledger  []wal.Record
 	fail    error
 	failAt  int // fail the n-th proposal from now on; 0: by fail alone
+
+	messages memoryLog
 }
 
 func (l *stubLog) ProposeMetadata(proposal uint64, value []byte) error {
@@ -196,7 +200,23 @@ func (l *stubLog) ProposeMetadata(proposal uint64, value []byte) error {
 
 func (l *stubLog) Flush() {}
 
-func (l *stubLog) ProposeMessage(uint16, uint16, uint64, []byte, []byte, []byte) error { return nil }
+func (l *stubLog) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {
+	return l.ProposeRecord(topic, partition, id, &wal.Record{Key: key, Value: slices.Concat(head, value)})
+}
+
+func (l *stubLog) ProposeRecord(topic, partition uint16, _ uint64, rec *wal.Record) error {
+	l.messages.add(topic, partition, *rec)
+	return nil
+}
+
+func (l *stubLog) ProposeWrite(journal int, w *port.Write) bool {
+	for _, m := range w.Messages {
+		if seq := l.messages.add(m.Topic, m.Partition, m.Record); m.SequenceAt != 0 {
+			binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(seq))
+		}
+	}
+	return l.ProposeLedger(journal, w.Proposal(), w.Changes.Bytes()) == nil
+}
 
 func (l *stubLog) ProposeLedger(_ int, proposal uint64, value []byte) error {
 	l.ledger = append(l.ledger, wal.Record{ProducerSeq: proposal, Value: append([]byte(nil), value...)})
@@ -317,7 +337,7 @@ func (b *bench) start(change ...func(*Options)) {
 	}
 	b.epoch++
 	b.anyStore = &swappedStore{b.store}
-	b.log.pending, b.log.fail = nil, nil
+	b.log.pending, b.log.messages.pending, b.log.fail = nil, nil, nil
 	b.c = New(opts, b.log, b.anyStore, func(uint16, uint16) int { return 0 }, 1)
 	b.d = &stubDelivery{}
 	b.c.pauser.deliverer = b.d
@@ -363,7 +383,7 @@ func (b *bench) do(c *stubClient, frame []byte) string {
 // commit commits what is proposed until nothing more is.
 func (b *bench) commit() {
 	b.t.Helper()
-	for len(b.log.pending)+len(b.log.ledger) > 0 {
+	for len(b.log.pending)+len(b.log.ledger)+len(b.log.messages.pending) > 0 {
 		records, events := b.log.pending, b.log.ledger
 		b.log.pending, b.log.ledger = nil, nil
 		for i := range records {
@@ -376,7 +396,7 @@ func (b *bench) commit() {
 			events[i].Sequence, events[i].LeaderEpoch = b.ledgerSeq, b.epoch
 		}
 		b.ledger = append(b.ledger, events...)
-		var runs []wal.TestRun
+		runs := b.log.messages.commit(b.epoch, b.c.opts.WallMs())
 		if len(events) > 0 {
 			runs = append(runs, wal.TestRun{Stream: wal.StreamID{Kind: wal.Ledger}, Records: events})
 		}
@@ -457,7 +477,7 @@ func newChunk(t testing.TB, pool *ring.Pool, stream wal.StreamID, records []wal.
 	for i := range records {
 		off += wal.PutRecord(data[off:], &records[i])
 	}
-	c := &wal.Chunk{Stream: stream, First: records[0].Sequence, Count: len(records)}
+	c := &wal.Chunk{Stream: stream, First: records[0].Sequence, Count: int(records[len(records)-1].Last() - records[0].Sequence + 1)}
 	v := reflect.ValueOf(c).Elem()
 	*(**ring.Slab)(unsafe.Pointer(v.FieldByName("slab").UnsafeAddr())) = slab
 	*(*[]byte)(unsafe.Pointer(v.FieldByName("data").UnsafeAddr())) = data

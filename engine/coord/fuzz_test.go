@@ -1,0 +1,161 @@
+package coord
+
+import (
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A script is a series of steps. Each has a kind, a length byte and a payload. The low bits of the kind are an index
+// into scriptOps, or one of the actions below. Its high bits are options.
+const (
+	stepWait      = 29 // the clock advances by a second for each byte of the payload
+	stepPublish   = 30
+	stepReconnect = 31
+	stepMask      = 31
+
+	stepOtherClient = 1 << 6
+	stepPipelined   = 1 << 7 // the next step does not wait for a commit
+
+	maxSteps = 64
+)
+
+// scriptOps are the operations that the coordinator and its delivery loops serve. Saved inputs depend on their order.
+var scriptOps = []protocol.Op{
+	protocol.OpDeclare, protocol.OpSub, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
+	protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpPrefetched, protocol.OpFetch,
+	protocol.OpQuery, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList,
+	protocol.OpDefinition, protocol.OpRoute, protocol.OpSetRoute, protocol.OpTrace,
+}
+
+// scriptRunner runs scripts against a coordinator with the real delivery. Topic t starts with three messages.
+type scriptRunner struct {
+	*bench
+	clients [2]*stubClient
+	sent    []sentRequest
+}
+
+type sentRequest struct {
+	client *stubClient
+	req    uint64
+	op     protocol.Op
+}
+
+func newScriptRunner(t *testing.T, newestLevel bool) *scriptRunner {
+	r := &scriptRunner{bench: &bench{}}
+	r.bench = newBench(t, func(o *Options) {
+		o.Logger = slog.New(slog.DiscardHandler)
+		o.WallMs = func() uint64 { return 1 + uint64(r.now.Milliseconds()) }
+		o.ClusterID = func() [16]byte { return [16]byte{1} }
+	})
+	r.anyStore.Store = &memoryStore{b: r.bench}
+	if newestLevel {
+		r.enableFeatures()
+	}
+	r.deliver()
+	r.clients = [2]*stubClient{r.client(), r.client()}
+	r.want("topic", r.do(r.clients[0], declare("t", 1, 0)), "OK")
+	r.publish(1, 3)
+	return r
+}
+
+// run fails the test unless every request gets a response or loses its connection.
+func (r *scriptRunner) run(script []byte) {
+	for steps := 0; len(script) >= 2 && steps < maxSteps; steps++ {
+		end := min(2+int(script[1]), len(script))
+		r.step(script[0], script[2:end])
+		script = script[end:]
+	}
+	r.wait(6) // longer than any PULL or FETCH may wait
+	for _, s := range r.sent {
+		open := s.client.shut == 0 && slices.Contains(r.clients[:], s.client)
+		if _, answered := s.client.answers[s.req]; open && !answered {
+			r.t.Fatalf("request %d (%v) of client %d has no response", s.req, s.op, s.client.id)
+		}
+	}
+	for _, c := range r.clients {
+		r.closeClient(c)
+	}
+	r.advance(time.Minute)
+	for _, s := range r.sent {
+		if n := s.client.pulls.Load(); n != 0 {
+			r.t.Fatalf("%d PULLs wait for client %d, which is gone", n, s.client.id)
+		}
+	}
+}
+
+func (r *scriptRunner) step(kind byte, payload []byte) {
+	slot := kind / stepOtherClient % 2
+	switch c, action := r.clients[slot], kind&stepMask; {
+	case action == stepWait:
+		r.wait(len(payload))
+	case action == stepPublish:
+		if r.commit(); r.c.meta.Topic(1) != nil {
+			r.publish(1, 1)
+		}
+	case action == stepReconnect || c.shut != 0:
+		r.c.Closed(c)
+		r.clients[slot] = r.client()
+	default:
+		op := scriptOps[int(action)%len(scriptOps)]
+		r.c.Submit(c.request(op, payload))
+		r.sent = append(r.sent, sentRequest{c, c.next, op})
+	}
+	if r.c.turn(); kind&stepPipelined == 0 {
+		r.settle()
+	}
+}
+
+// settle does all the work that needs no time to pass.
+func (r *scriptRunner) settle() {
+	for range 10_000 {
+		if r.commit(); !r.c.Queued() {
+			return
+		}
+		r.c.turn()
+	}
+	r.t.Fatal("the coordinator never becomes idle")
+}
+
+func (r *scriptRunner) wait(seconds int) {
+	for range seconds {
+		r.settle()
+		r.advance(time.Second)
+	}
+	r.settle()
+}
+
+func FuzzRequests(f *testing.F) {
+	for _, seed := range seedScripts() {
+		f.Add(seed.script, false)
+		f.Add(seed.script, true)
+	}
+	f.Fuzz(func(t *testing.T, script []byte, newestLevel bool) { newScriptRunner(t, newestLevel).run(script) })
+}
+
+// A seed whose requests are refused would keep the fuzzer from the code behind the validation.
+func TestSeedScripts_SucceedWithEveryOperation(t *testing.T) {
+	used := map[protocol.Op]bool{}
+	for _, seed := range seedScripts() {
+		r := newScriptRunner(t, true)
+		r.run(seed.script)
+		for i, s := range r.sent {
+			used[s.op] = true
+			if got := s.client.answers[s.req]; !strings.HasPrefix(got, "OK") {
+				t.Errorf("%s: request %d (%v): %q", seed.name, i+1, s.op, got)
+			}
+		}
+	}
+	for i := range 256 {
+		op := protocol.Op(i)
+		owner := port.OwnerOf(op)
+		if (owner == port.Loop || owner == port.PausedLoop || slices.Contains(scriptOps, op)) && !used[op] {
+			t.Errorf("no seed script sends %v", op)
+		}
+	}
+}
