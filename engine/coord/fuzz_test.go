@@ -1,7 +1,9 @@
 package coord
 
 import (
+	"flag"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -31,6 +33,14 @@ var scriptOps = []protocol.Op{
 	protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpPrefetched, protocol.OpFetch,
 	protocol.OpQuery, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList,
 	protocol.OpDefinition, protocol.OpRoute, protocol.OpSetRoute, protocol.OpTrace,
+}
+
+func stepsOf(script []byte) (steps [][]byte) {
+	for len(script) >= 2 && len(steps) < maxSteps {
+		end := min(2+int(script[1]), len(script))
+		steps, script = append(steps, script[:end]), script[end:]
+	}
+	return steps
 }
 
 // scriptRunner runs scripts against a coordinator with the real delivery. Topic t starts with three messages.
@@ -64,12 +74,10 @@ func newScriptRunner(t *testing.T, newestLevel bool) *scriptRunner {
 	return r
 }
 
-// run fails the test unless every request gets a response or loses its connection.
+// run fails the test unless every request gets a response or loses its connection, and nothing is left behind.
 func (r *scriptRunner) run(script []byte) {
-	for steps := 0; len(script) >= 2 && steps < maxSteps; steps++ {
-		end := min(2+int(script[1]), len(script))
-		r.step(script[0], script[2:end])
-		script = script[end:]
+	for _, step := range stepsOf(script) {
+		r.step(step[0], step[2:])
 	}
 	r.wait(6) // longer than any PULL or FETCH may wait
 	for _, s := range r.sent {
@@ -86,6 +94,10 @@ func (r *scriptRunner) run(script []byte) {
 		if n := s.client.pulls.Load(); n != 0 {
 			r.t.Fatalf("%d PULLs wait for client %d, which is gone", n, s.client.id)
 		}
+	}
+	r.c.End()
+	if r.pool.Retire(); r.pool.InUse() != 0 {
+		r.t.Fatalf("%d bytes of buffers were never released", r.pool.InUse())
 	}
 }
 
@@ -158,4 +170,39 @@ func TestSeedScripts_SucceedWithEveryOperation(t *testing.T) {
 			t.Errorf("no seed script sends %v", op)
 		}
 	}
+}
+
+var interleavings = flag.Uint64("interleavings", 2000, "the number of interleaved request scripts to run")
+
+// Mutating bytes seldom reorders whole requests, so this test does that.
+func TestSeedScripts_GetResponsesWhenInterleaved(t *testing.T) {
+	seeds := seedScripts()
+	var n uint64
+	defer func() { t.Logf("stopped at interleaving %d", n) }()
+	for ; n < *interleavings && !t.Failed(); n++ {
+		newScriptRunner(t, n%8 != 0).run(interleave(rand.New(rand.NewPCG(n, 0)), seeds))
+	}
+}
+
+// interleave merges a few seeds, and pipelines some of their steps.
+func interleave(rng *rand.Rand, seeds []seedScript) (script []byte) {
+	var sources [][][]byte
+	for range 2 + rng.IntN(5) {
+		sources = append(sources, stepsOf(seeds[rng.IntN(len(seeds))].script))
+	}
+	pipelined := rng.Float64()
+	for i := 0; len(sources) > 0; {
+		if i >= len(sources) || rng.IntN(2) == 0 {
+			i = rng.IntN(len(sources))
+		}
+		step := sources[i][0]
+		if rng.Float64() < pipelined {
+			step = withOptions(stepPipelined, step)
+		}
+		script = append(script, step...)
+		if sources[i] = sources[i][1:]; len(sources[i]) == 0 {
+			sources = slices.Delete(sources, i, i+1)
+		}
+	}
+	return script
 }
