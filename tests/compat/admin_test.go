@@ -30,7 +30,7 @@ var routes = [][]string{1: {
 	"/api/v1/groups?sort=due",
 	"/api/v1/topics/jobs/messages?limit=2", "/api/v1/topics/jobs/messages?partitions=0&contains=b&value_bytes=1",
 	"/api/v1/topics/jobs/find?key_base64=aw%3D%3D", "/api/v1/dead-letters/workers?contains=a",
-}}
+}, 4: {}}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
 var samplingRoutes = []string{"/debug/pprof/profile?seconds=1", "/debug/pprof/trace?seconds=1", "/debug/pprof/block?seconds=1", "/debug/pprof/mutex?seconds=1"}
@@ -46,7 +46,7 @@ var (
 )
 
 func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
-	forReleases(t, compared(), func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		for _, top := range []topology{standalone, threeNodes} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()

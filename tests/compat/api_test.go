@@ -23,7 +23,7 @@ func needAPIDiff(t *testing.T) string {
 func TestGoAPI_HasNoIncompatibleChanges(t *testing.T) {
 	t.Parallel()
 	apidiff := needAPIDiff(t)
-	for _, release := range compared() {
+	for _, release := range selected(releases) {
 		t.Run(release.name, func(t *testing.T) {
 			needSource(t, release)
 			facts := releasedFacts(t, release)

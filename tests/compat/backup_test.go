@@ -10,7 +10,7 @@ import (
 )
 
 func TestBackup_OfAReleaseIsRestoredAndExtended(t *testing.T) {
-	forReleases(t, with(feature.WriteFence, releases), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(feature.WriteFence)), func(t *testing.T, release *version) {
 		source, backup := release.deploy(t, standalone, release), t.TempDir()
 		before := writeDataset(source, "before")
 		source.cli(release, "backup "+backup).output(t)
@@ -48,7 +48,7 @@ func TestBackup_OfAReleaseIsRestoredAndExtended(t *testing.T) {
 
 // A backup job keeps its binary when the brokers are upgraded.
 func TestBackup_TheReleasesToolWorksWithAnUpgradedBroker(t *testing.T) {
-	forReleases(t, with(feature.WriteFence, releases), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(feature.WriteFence)), func(t *testing.T, release *version) {
 		d, backup := release.deploy(t, standalone, current), t.TempDir()
 		ds := writeDataset(d, "before")
 		d.cli(release, "backup "+backup).output(t)

@@ -26,6 +26,7 @@ var releases = []*version{
 	{name: "009a351", commit: "009a351e1f996e103895dd90eda58b42b26aa4ff", level: 1},
 	{name: "9e03f8e", commit: "9e03f8e1e8b3ed4a62a7fe9659199b67050716d2", level: 2},
 	{name: "29e8dd9", commit: "29e8dd95ec4eee9f5988a72694ec5a1bf99aeb96", level: 3},
+	{name: "022c80a9", commit: "022c80a96d21960534829266135ae9067f8b5539", level: 4},
 }
 
 var (
@@ -110,18 +111,21 @@ func (v *version) extract(out string) error {
 	return os.Remove(archive)
 }
 
-// compared returns the releases whose surfaces are compared with the working tree. The newest is enough for CI, because
-// it passed the same comparison with the older ones.
-func compared() []*version {
-	if os.Getenv("MORTARMQ_ALL_RELEASES") == "1" {
-		return releases
+// allReleases is the variable that, set to 1, runs each test with every release to which it applies.
+const allReleases = "MORTARMQ_ALL_RELEASES"
+
+// selected returns the newest release in list, or all of them if allReleases is set. CI therefore takes about the same
+// time however many releases there are.
+func selected(list []*version) []*version {
+	if os.Getenv(allReleases) == "1" || len(list) == 0 {
+		return list
 	}
-	return []*version{newest}
+	return list[len(list)-1:]
 }
 
-// with returns the releases in list that have a feature.
-func with(f feature.Feature, list []*version) []*version {
-	return slices.DeleteFunc(slices.Clone(list), func(v *version) bool { return v.level < f.Level })
+// with returns the releases that have a feature.
+func with(f feature.Feature) []*version {
+	return slices.DeleteFunc(slices.Clone(releases), func(v *version) bool { return v.level < f.Level })
 }
 
 // below returns the releases that do not support a level.

@@ -117,7 +117,7 @@ var scripts = [][]step{1: {
 	{command: "topics update prices --kafka-config segment.ms=600000"},
 	{command: "topics info prices"},
 	{command: "pub prices x --delay 1h", code: 4, volatile: []int{2}},
-}}
+}, 4: {}}
 
 // scriptAfterStop runs once the broker has stopped.
 var scriptAfterStop = []step{
@@ -138,7 +138,7 @@ func volatileField(name string) bool {
 }
 
 func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
-	forReleases(t, compared(), func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		for _, format := range []string{"text", "json"} {
 			t.Run(format, func(t *testing.T) {
 				t.Parallel()
@@ -214,7 +214,7 @@ func seedDeadLetters(d *deployment) {
 }
 
 func TestCLI_DumpPrintsReleasedDataAsTheReleaseDoes(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		seedDeadLetters(d)
 		d.stopAll()

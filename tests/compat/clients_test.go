@@ -61,7 +61,7 @@ func (l *load) finish() {
 }
 
 func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		for v, broker := range map[*version]*version{release: current, current: release} {
 			t.Run(v.name+" Go client", func(t *testing.T) {
 				t.Parallel()

@@ -61,6 +61,7 @@ type state interface {
 var stateWriters = [][]func(d *deployment, prefix string) state{
 	2: {writeLevel2},
 	3: {writeGrown, writeKeyedQueue, writeTransactions, writeCompacted},
+	4: {},
 }
 
 func writeDataset(d *deployment, topic string) *dataset {

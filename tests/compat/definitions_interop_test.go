@@ -17,7 +17,7 @@ import (
 
 // The controller is stopped while the copies are compared, because it would repair one that a broker had lost.
 func TestInteropSpreadDefinitions_SurviveUpgradeAndRollback(t *testing.T) {
-	forReleases(t, with(feature.SpreadDefinitions, releases), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(feature.SpreadDefinitions)), func(t *testing.T, release *version) {
 		for how, end := range endings {
 			t.Run(how, func(t *testing.T) {
 				t.Parallel()

@@ -5,7 +5,7 @@
 //   - Each version's clients work with the other version's broker.
 //   - Data that a release created opens whole, and can be rolled back until `mortarmq cluster finalize`.
 //
-// Data, clients and upgrades are tested with every release. Surfaces are compared with the newest, or with all if
+// The data of every release is opened. The other tests use the newest release to which they apply, or all of them if
 // MORTARMQ_ALL_RELEASES=1. Built releases are kept in .bin.
 //
 // Without a release's commit (a shallow clone or a source archive) its tests are skipped, and the output lists what was not checked.

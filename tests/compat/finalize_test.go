@@ -18,7 +18,7 @@ import (
 )
 
 func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
-	forReleases(t, below(feature.Newest), func(t *testing.T, release *version) {
+	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
@@ -59,7 +59,7 @@ func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
 }
 
 func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
-	forReleases(t, below(feature.Newest), func(t *testing.T, release *version) {
+	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		d.stopAll()
 		d.startAll(current)
@@ -77,7 +77,7 @@ func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
 }
 
 func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
-	forReleases(t, below(feature.Newest), func(t *testing.T, release *version) {
+	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
@@ -95,7 +95,12 @@ func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
 }
 
 func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+	// Finalizing refuses only a release of a lower level, which the newest one need not be.
+	list := selected(below(feature.Newest))
+	if newest.level == feature.Newest {
+		list = append(list, newest)
+	}
+	forReleases(t, list, func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		ds := writeDataset(d, "before")
 		d.stopAll()

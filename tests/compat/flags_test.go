@@ -27,7 +27,7 @@ func defaultIn(help string) string {
 }
 
 func TestFlags_CommandsKeepTheirFlagsAndDefaults(t *testing.T) {
-	forReleases(t, compared(), func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		released, next := surface{}, surface{}
 		addCommand(t, released, release.mortarmq, "")
 		addCommand(t, next, current.mortarmq, "")
@@ -59,7 +59,7 @@ func addCommand(t *testing.T, s surface, program, command string) {
 }
 
 func TestSettings_KeepTheirNamesAndDefaults(t *testing.T) {
-	forReleases(t, compared(), func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		defaults := daemonDefaults(t, release)
 		next := daemonDefaults(t, current)
 		next["event-loops"] = defaults["event-loops"] // this default follows the host's cores, and affects only speed

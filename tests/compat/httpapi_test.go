@@ -51,13 +51,13 @@ var httpScripts = [][]string{2: {
 	`POST /topics/tasks/partitions/1/purge {"before":2,"dry_run":true}`,
 	`POST /topics/tasks/partitions/1/purge {"all":true}`,
 	`DELETE /topics`,
-}}
+}, 4: {}}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
 
 func TestHTTPAPI_KeepsItsOperationsAndFields(t *testing.T) {
 	// The HTTP API came in the same release as the Kafka listener.
-	forReleases(t, with(feature.Kafka, compared()), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
 		released := httpSurface(release.deploy(t, standalone, release))
 		compare(t, released, httpSurface(release.deploy(t, standalone, current)), 150)
 	})

@@ -96,7 +96,7 @@ func (s *kafkaState) finish(d *deployment) {
 }
 
 func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
-	forReleases(t, with(feature.Kafka, compared()), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
 		versions := func(v *version) surface {
 			s, d := surface{}, release.deploy(t, standalone, v)
 			for _, key := range askKafka[*kmsg.ApiVersionsResponse](d, &kmsg.ApiVersionsRequest{}).ApiKeys {
@@ -112,7 +112,7 @@ func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
 
 // Clients stop at a topic whose id changes under them.
 func TestKafkaTopicIDs_SurviveAnUpgrade(t *testing.T) {
-	forReleases(t, with(feature.Kafka, releases), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.cli(release, "topics create events").output(t)
 		topicID := func() [16]byte {

@@ -59,7 +59,7 @@ func TestSoakGuard_ReportsPlantedBreaks(t *testing.T) {
 		t.Run(p.name, func(t *testing.T) {
 			tests := strings.ReplaceAll(p.tests, "NEWEST", newest.name)
 			guard := exec.CommandContext(t.Context(), os.Args[0], "-test.parallel=8", "-test.run="+tests)
-			guard.Env = append(os.Environ(), harness.BinariesVariable+"=",
+			guard.Env = append(os.Environ(), harness.BinariesVariable+"=", allReleases+"=1",
 				"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+writeOverlay(t, p.plants))
 			out, err := guard.CombinedOutput()
 			if err == nil {

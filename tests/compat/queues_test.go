@@ -28,7 +28,7 @@ func (d *deployment) failOnce(letters uint64) {
 }
 
 func TestQueues_NewFeaturesWaitForFinalizeAndOldToolsReadTheDeadLetters(t *testing.T) {
-	forReleases(t, below(feature.ErrorTexts.Level), func(t *testing.T, release *version) {
+	forReleases(t, selected(below(feature.ErrorTexts.Level)), func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.cli(release, "topics create jobs --partitions 1").output(t)
 		d.cli(release, "groups create workers --topic jobs --max-attempts 2 --retry 10ms").output(t)

@@ -110,7 +110,7 @@ func (s repairScene) readAll() {
 }
 
 func forRepairs(t *testing.T, test func(s repairScene)) {
-	forReleases(t, with(feature.Compaction, releases)[:1], func(t *testing.T, release *version) {
+	forReleases(t, with(feature.Compaction)[:1], func(t *testing.T, release *version) {
 		s := newRepairScene(t, release, 4000)
 		s.invert(1500, 2)
 		s.invert(3500, 0, 1)

@@ -83,7 +83,7 @@ var rocketReads = []rocketCall{
 }
 
 func TestRocketMQ_KeepsItsResponsesThroughUpgradeAndRollback(t *testing.T) {
-	forReleases(t, with(rocketMQListener, releases), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(rocketMQListener)), func(t *testing.T, release *version) {
 		run := func(writer, reader *version) surface {
 			c := &rocketClient{deployment: release.deploy(t, standalone, release), seen: surface{}}
 			defer c.killAll()

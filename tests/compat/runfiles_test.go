@@ -27,7 +27,7 @@ var writtenOnce = regexp.MustCompile(`(?m)^mortarmq_shard_written_once_bytes_tot
 
 // A broker uses run files only above 4 MiB/s, so this test and its cases do not run in parallel with others.
 func TestRunFiles_SurviveUpgradeAndRollback(t *testing.T) {
-	for _, release := range with(feature.WriteOnce, releases) {
+	for _, release := range selected(with(feature.WriteOnce)) {
 		for _, top := range topologies {
 			for how, end := range endings {
 				t.Run(release.name+"/"+top.name+" "+how, func(t *testing.T) {

@@ -25,7 +25,7 @@ type fleet struct {
 }
 
 func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
-	forReleases(t, with(feature.SpreadTopics, releases), func(t *testing.T, release *version) {
+	forReleases(t, selected(with(feature.SpreadTopics)), func(t *testing.T, release *version) {
 		f := startFleet(t, release, standalone, standalone)
 		f.ctl(release, `topics create orders --partitions 4 --settings {"retention_ms":2592000000}`)
 		first := f.groups[0]

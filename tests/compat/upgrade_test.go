@@ -2,8 +2,24 @@ package compat
 
 import "testing"
 
+// A release that selected leaves out of the other tests must still have its data opened.
+func TestData_OfEveryOlderReleaseOpensDirectly(t *testing.T) {
+	forReleases(t, releases[:len(releases)-1], func(t *testing.T, release *version) {
+		for top, how := range map[topology]string{threeNodes: "killed", standalone: "killed", fourShards: "stopped"} {
+			t.Run(top.name+" "+how, func(t *testing.T) {
+				t.Parallel()
+				d := release.deploy(t, top, release)
+				ds := writeDataset(d, "before")
+				endings[how](d)
+				d.startAll(current)
+				ds.verify()
+			})
+		}
+	})
+}
+
 func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		for _, top := range topologies {
 			for how, end := range endings {
 				t.Run(top.name+" "+how, func(t *testing.T) {
@@ -29,7 +45,7 @@ func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
 // Both versions' Go clients run throughout. With the leader last, the release leads upgraded followers on the way up, and this version leads
 // released followers on the way back.
 func TestRollingUpgradeAndRollback_LoseNothingUnderLoad(t *testing.T) {
-	forReleases(t, releases, func(t *testing.T, release *version) {
+	forReleases(t, selected(releases), func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
