@@ -113,6 +113,7 @@ type Node struct {
 	early    earlyRequests
 	transfer leaderTransfer
 	refusals refusalWatch
+	fitness  fitness
 
 	// The rest belongs to the control loop.
 	nodes   map[replica.NodeID]*hint
@@ -176,6 +177,8 @@ type NodeStatus struct {
 	// Failed: the disk has failed, or the engine cannot be opened or cannot serve the committed data. The node neither
 	// leads nor votes until it is restarted.
 	Failed bool
+	// Unfit is why the node leads only if no other can, or 0.
+	Unfit replica.Unfitness
 }
 
 type nodeEventKind uint8
@@ -307,6 +310,7 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	}
 	n.spare = events
 	n.look()
+	n.fitness.report(n.now(), n.machine)
 	n.refusals.check(n.now())
 	if now := n.now(); now >= n.machine.Deadline() {
 		n.machine.Tick(now)
@@ -594,6 +598,7 @@ func (n *Node) publish() {
 		Serving: n.serving.Load() != nil && n.machine.Serving(n.now()),
 		Behind:  n.reopener.active || n.logs.any((*logState).isLacking) || n.now() < n.doubtUntil,
 		Failed:  n.broken || n.err != nil || n.machine.Failed(),
+		Unfit:   n.fitness.reported,
 	}
 	if h := n.nodes[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr

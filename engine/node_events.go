@@ -38,6 +38,7 @@ var clusterEvents = map[replica.EventKind]struct {
 	replica.EventOutpaced:        {slog.LevelWarn, logevent.SlowLeaderTransfers},
 	replica.EventMuffled:         {slog.LevelWarn, logevent.CommitStalled},
 	replica.EventTransfer:        {slog.LevelInfo, logevent.LeaderTransfers},
+	replica.EventUnfit:           {slog.LevelWarn, logevent.UnfitLeaderTransfers},
 }
 
 // tell logs what an operator should know.
@@ -55,6 +56,9 @@ func (n *Node) tell(o replica.Event) {
 	}
 	if o.What == replica.EventDataLost {
 		attrs = append(attrs, "nodes", n.cluster.Names(slices.DeleteFunc(slices.Clone(n.cluster.Nodes), func(id replica.NodeID) bool { return id == n.opts.Self })))
+	}
+	if o.What == replica.EventUnfit {
+		attrs = append(attrs, "reason", n.fitness.reported.String())
 	}
 	if o.Log >= 0 {
 		attrs = append(attrs, "log", o.Log)

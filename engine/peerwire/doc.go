@@ -42,6 +42,8 @@
 //
 // Version 1 has neither bit2 nor room: the ends begin at 56. Version 5 adds level u16 and max_level u16 after room: the ends begin at 68.
 //
+// In the responses to INSTALL and heartbeats, and in RESIGN, logs holds the sender's replica.Unfitness instead.
+//
 // # Lane control: STATUS
 //
 // Since version 5 a node periodically reports its health and the peers that it is connected to: healthy u8, n u8, n times: node u16.

@@ -27,6 +27,12 @@ func fixed(version uint8) (length int, flags byte) {
 	return messageLen + spaceLen + levelsLen, flagGranted | flagConfirmed | flagFull | flagNominated
 }
 
+// carriesUnfitness reports whether a kind has Message.Unfit in the place of Logs. Releases up to 0.4.0 send 0 there and
+// ignore what they receive.
+func carriesUnfitness(k replica.Kind) bool {
+	return k == replica.KindInstallAck || k == replica.KindHeartbeatAck || k == replica.KindResign
+}
+
 // AppendMessage encodes the body of a MESSAGE behind b, as a version of the protocol has it: what that doesn't know is left out. m
 // is borrowed.
 func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
@@ -44,7 +50,11 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 		flags |= flagNominated
 	}
 	b = append(b, byte(m.Kind), byte(m.Stage), byte(m.Reason), byte(m.Standing), flags, 0)
-	b = binary.BigEndian.AppendUint16(b, m.Logs)
+	if carriesUnfitness(m.Kind) {
+		b = binary.BigEndian.AppendUint16(b, uint16(m.Unfit))
+	} else {
+		b = binary.BigEndian.AppendUint16(b, m.Logs)
+	}
 	b = binary.BigEndian.AppendUint32(b, uint32(m.Epoch))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(m.Ends)))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(m.Commits)))
@@ -102,6 +112,9 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 		return malformed(KindMessage, "its fields are out of range")
 	case b[4]&^flags != 0 || b[5] != 0:
 		return malformed(KindMessage, "reserved bytes are not zero")
+	}
+	if carriesUnfitness(m.Kind) {
+		m.Unfit, m.Logs = replica.Unfitness(m.Logs), 0
 	}
 	r := reader{b: b[messageLen:]}
 	if version >= spaceVersion {

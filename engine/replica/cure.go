@@ -151,7 +151,7 @@ func (n *Node) CaughtUp(now time.Duration, log int) {
 	n.begin(now)
 	if n.Catching(log) {
 		n.cure.catching[log], n.cure.given[log] = false, false
-		n.unfit = n.unfit && log != 0
+		n.lacksMetadata = n.lacksMetadata && log != 0
 		n.awaitFence = n.leader != 0
 		n.emit(FenceLogs{Epoch: n.state.Promised})
 		n.reborn()
@@ -191,7 +191,8 @@ func (n *Node) tellDataLost() {
 // and one that leads already may go on.
 func (n *Node) Unfit(now time.Duration) {
 	n.begin(now)
-	if n.unfit = true; n.role != leader || !n.lead.opened {
+	n.lacksMetadata = true
+	if n.role != leader || !n.lead.opened {
 		n.retire()
 	}
 	n.update()

@@ -35,7 +35,7 @@ const lastResortLeases = 3
 func (n *Node) eligible() bool {
 	waited := n.now >= max(n.leaseUntil, n.yieldUntil)+lastResortLeases*n.cfg.Lease
 	lastResort := waited && n.status == Voter && n.logs() > 1
-	return n.status != Learner && n.usable() && !n.resigned && !n.unfit && n.settled() &&
+	return n.status != Learner && n.usable() && !n.resigned && !n.lacksMetadata && n.settled() &&
 		(lastResort || !n.incomplete())
 }
 
@@ -108,7 +108,7 @@ func (n *Node) helps(id NodeID) (Reason, bool) {
 
 // bystands returns NoVote beside something granted where this node can't stand for election itself, for now: nobody leaves it to it then.
 func (n *Node) bystands() Reason {
-	if n.resigned || n.unfit || n.now < n.yieldUntil || n.incomplete() {
+	if n.resigned || n.lacksMetadata || n.now < n.yieldUntil || n.incomplete() {
 		return NoVote
 	}
 	return 0
@@ -135,6 +135,8 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 		n.tellLost(func(p *peerState) (Standing, bool) { return p.promise.standing, p.answered })
 	}
 	switch {
+	case n.enough() && n.fitness.defers(n.now, n.cfg.Lease):
+		n.role, n.electAt = follower, n.fitness.campaignAt
 	case n.enough():
 		n.stand()
 	case n.hopeless():

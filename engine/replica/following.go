@@ -45,7 +45,10 @@ func (n *Node) follow() {
 	}
 	if n.oweInstall && !n.awaitFence {
 		n.oweInstall = false
-		n.send(n.leader, Message{Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.session, Instance: n.instance, Standing: n.status, Space: n.space, Ends: slices.Clone(n.ends)})
+		n.send(n.leader, Message{
+			Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.session, Instance: n.instance, Standing: n.status,
+			Space: n.space, Unfit: n.fitness.reasons, Ends: slices.Clone(n.ends),
+		})
 	}
 }
 
@@ -66,10 +69,14 @@ func (n *Node) heartbeat(from NodeID, m Message) {
 		n.reliefAt, n.reliefIn = 0, 0
 	}
 	if len(m.Commits) > 0 {
+		n.fitness.campaignAt = 0 // not before: an elected node may yet fail to fetch what it lacks
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
 	reason := n.hearNomination(m.Nominated)
-	n.send(from, Message{Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.status, Space: n.space, Reason: reason})
+	n.send(from, Message{
+		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.status,
+		Space: n.space, Unfit: n.fitness.reasons, Reason: reason,
+	})
 	if m.Confirmed && m.Instance == n.instance {
 		n.cureTarget(m.Ends)
 	}
@@ -80,7 +87,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 	if m.Epoch != n.state.Promised || n.leaseTo != from || n.role != follower {
 		return
 	}
-	n.passedOn, n.passedAt = !m.Nominated, n.now
+	n.passedOn, n.passedAt = !m.Nominated || m.Unfit != 0, n.now
 	if m.Reason != 0 {
 		n.relieving, n.relievedAt = true, n.now
 	}
@@ -91,7 +98,11 @@ func (n *Node) onResign(from NodeID, m Message) {
 	}
 	n.claimant = 0
 	n.electAt = n.now + n.cfg.delay(0)
+	if m.Unfit != 0 {
+		n.fitness.noteHandover(n.now)
+		n.electAt += n.cfg.Lease // the nominee goes first
+	}
 	if n.hearNomination(m.Nominated); n.Nominated(n.now) {
-		n.electAt = n.now // no other node was told, so none competes
+		n.electAt = n.now // no other node competes
 	}
 }

@@ -77,13 +77,14 @@ type logState struct {
 
 // peerLog is what a leader's Node knows of a follower's log.
 type peerLog struct {
-	instance Instance
-	voter    bool
-	mark     Index // the log's end at markAt; the follower has not flushed it yet
-	markAt   time.Duration
-	behind   bool
-	met      bool // it has flushed all that there was of the log at some time since this node leads
-	bytes    uint64
+	instance     Instance
+	voter        bool
+	mark         Index // the log's end at markAt; the follower has not flushed it yet
+	markAt       time.Duration
+	behind       bool
+	hasCommitted bool // it has flushed everything that is committed
+	met          bool // it has flushed all that there was of the log at some time since this node leads
+	bytes        uint64
 }
 
 // beginLeading resets what belongs to a leadership; heartbeats begin with the election, before what is missing was fetched.
@@ -92,7 +93,7 @@ func (n *Node) beginLeading() {
 	for i := range n.peers {
 		p := &n.peers[i]
 		p.bound, p.instance, p.standing, p.hasAcked, p.marked, p.lagging = false, 0, Voter, false, nil, false
-		p.space = Space{}
+		p.space, p.unfit = Space{}, 0
 		p.session++
 		p.logs = make([]peerLog, n.logs())
 	}
@@ -102,7 +103,7 @@ func (n *Node) beginLeading() {
 // startLeading makes the elected node the leader.
 func (n *Node) startLeading() {
 	n.role = leader
-	n.attempt = 0
+	n.attempt, n.fitness.campaignAt = 0, 0
 	if n.status != Voter {
 		// It has what there is. Should it not live to put that on record, it is a suspect again.
 		n.state.Suspect, n.status = false, Voter
@@ -267,7 +268,7 @@ func (n *Node) onInstallAck(p *peerState, m Message) {
 		return
 	}
 	p.bound, p.marked, p.boundAt = true, nil, n.now
-	p.instance, p.standing = m.Instance, m.Standing
+	p.instance, p.standing, p.unfit = m.Instance, m.Standing, m.Unfit
 	n.heardSpace(p, m.Space)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
 }
@@ -277,6 +278,7 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 		return
 	}
 	n.heardSpace(p, m.Space)
+	p.unfit = m.Unfit
 	if p.id == n.lead.nominee.to {
 		n.lead.nominee.declined = m.Reason != 0
 	}
@@ -371,7 +373,7 @@ func (n *Node) leadingProgress(log int, p *Progress) {
 		if !peer.bound { // it has to flush all that there is when it returns
 			l.met, l.mark = q.Flushed >= p.Last, p.Last
 		}
-		l.behind = q.Flushed < p.Last
+		l.behind, l.hasCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
 	}
 }
 
@@ -405,6 +407,9 @@ func (n *Node) stop(why StopReason) {
 func (n *Node) update() {
 	if n.role == leader {
 		n.makeWay()
+	}
+	if n.role == leader {
+		n.handOverIfUnfit()
 	}
 	if n.role == leader {
 		n.updateServing()

@@ -120,9 +120,11 @@ type Message struct {
 	Confirmed bool
 	// Nominated, in a heartbeat or RESIGN, says that the receiver is the target of a planned transfer. Older versions never see it.
 	Nominated bool
-	Standing  Standing
-	Instance  Instance
-	Session   uint64
+	// Unfit, in the responses to INSTALL and heartbeats and in RESIGN, is why the sender should not lead.
+	Unfit    Unfitness
+	Standing Standing
+	Instance Instance
+	Session  uint64
 	// Sent is a time of the leader's clock; it means something to that leader only.
 	Sent    time.Duration
 	Space   Space

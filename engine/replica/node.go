@@ -70,8 +70,10 @@ type Node struct {
 	cure  cure
 	level levelTable
 
+	fitness fitness
+
 	stalled, failed, resigned bool
-	unfit                     bool          // it can't lead before it has caught up, see Unfit
+	lacksMetadata             bool          // it can't lead before it has caught up, see Unfit
 	yieldUntil                time.Duration // it was elected and couldn't get what it lacked: until then suspects don't leave it to this node to lead
 	silentUntil, silentAt     time.Duration // it leaves the others alone until then, and does so again from silentAt on at the earliest
 	silentIn                  time.Duration // how long after the last time that is; 0 once something was committed
@@ -119,6 +121,7 @@ type peerState struct {
 	markedAt  time.Duration
 	lagging   bool
 	space     Space
+	unfit     Unfitness
 	logs      []peerLog
 }
 

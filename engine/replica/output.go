@@ -247,6 +247,8 @@ const (
 	EventMuffled
 	// EventTransfer: this node steps down in favour of Peer on request.
 	EventTransfer
+	// EventUnfit: this node steps down in favor of Peer because it is unfit to lead.
+	EventUnfit
 )
 
 var eventNames = [...]string{
@@ -275,6 +277,7 @@ var eventNames = [...]string{
 	EventOutpaced:   "disk is much slower than the peers' disks; transferring leadership",
 	EventMuffled:    "peers respond but nothing commits; stepping down (check the network for loss of large packets)",
 	EventTransfer:   "transferring leadership on request",
+	EventUnfit:      "this node is unfit to lead; transferring leadership",
 }
 
 // String returns the event's text for logs.

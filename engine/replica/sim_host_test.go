@@ -17,6 +17,10 @@ type host struct {
 	rate        float64 // of its clock
 	offset      time.Duration
 
+	unfit    Unfitness
+	handedBy *Node // the process that last handed over because it was unfit, at handedAt
+	handedAt time.Duration
+
 	disk disk
 	lost [][]diskLog // what the disk had whenever it lost something
 
@@ -263,6 +267,9 @@ func (h *host) do(o Output) {
 	case SetQuorum, SetRoom, Serve, StopServing, LeaderLost:
 	case Event:
 		w.saw(o.What.String())
+		if o.What == EventUnfit {
+			h.checkUnfitHandover()
+		}
 		if o.What == EventTwoLeaders {
 			w.fail("node %d sees two leaders in epoch %d", h.id, o.Epoch)
 		}
@@ -540,7 +547,7 @@ func (h *host) housekeeping() {
 		if h.disk.fullUntil > h.w.now {
 			space = Space{Full: true}
 		}
-		h.input(func(now time.Duration) { h.node.SetSpace(now, space) })
+		h.input(func(now time.Duration) { h.node.SetSpace(now, space); h.node.SetUnfitness(now, h.unfit) })
 		h.housekeeping()
 	})
 }

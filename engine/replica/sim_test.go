@@ -41,6 +41,9 @@ func simulate(seed uint64, all bool) *world {
 	}
 	w.clients()
 	w.after(w.between(0, 4*time.Second), w.mischief)
+	if seed%5 == 3 {
+		w.changeFitness()
+	}
 	w.runUntil(w.opt.faults)
 	w.converge()
 	return w
@@ -100,4 +103,5 @@ var mustHappen = []string{
 	"disk failed", "resigned", "wiped", "suspect", "forgetful", "lonely", "overtaken", "rot while alone", "trap",
 	"catch-up", "fetch", "fetch in bulk", "replaced", "old round committed", EventVoter.String(), EventElectionLost.String(),
 	"full disk", EventHandsOver.String(), EventSteppedDown.String(), EventFollowerLag.String(), EventQuorumLost.String(), EventQuorumRecovered.String(),
+	"fitness changed", EventUnfit.String(),
 }

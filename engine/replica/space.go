@@ -100,7 +100,7 @@ func (n *Node) makeWay() {
 		if p.standing != Voter || !p.follows(n.now, &n.cfg) || p.space.Full || p.space.Room < n.cfg.MinRoom {
 			return
 		}
-		if to == nil || p.space.Room > to.space.Room {
+		if p.unfit == 0 && (to == nil || p.space.Room > to.space.Room) {
 			to = p
 		}
 	}
@@ -123,7 +123,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	lacking, pending := false, false // there is a node that lacks something; that may turn out
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case n.whole(p) && !p.space.Full:
+		case n.whole(p) && !p.space.Full && p.unfit == 0:
 			to = p
 		case p.standing == Voter && p.follows(n.now, &n.cfg): // it may have to be heard first
 			pending = true
@@ -153,7 +153,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 	n.begin(now)
 	if p := n.peer(fastest); p != nil && n.role == leader && n.lead.serving && n.complete(nil) && !p.space.Full &&
-		p.space.Room >= n.cfg.MinRoom && !(n.passedOn && n.now-n.passedAt < handOverEvery) {
+		p.unfit == 0 && p.space.Room >= n.cfg.MinRoom && !(n.passedOn && n.now-n.passedAt < handOverEvery) {
 		n.handOver(p, EventOutpaced, 0)
 	}
 	n.update()

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -28,6 +29,7 @@ type nomination struct {
 	to       NodeID
 	since    time.Duration
 	declined bool // in its latest response
+	unfit    bool // the leader chose it because it is unfit itself
 }
 
 // Nominate makes a leader ask a follower to prepare for taking over; 0 withdraws the nomination. It ends with the leadership.
@@ -55,6 +57,8 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 		return false, ErrNomineeSuspect
 	case !p.hasAcked || p.acked < n.lead.nominee.since:
 		return false, ErrNomineeDown
+	case p.unfit != 0:
+		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfit)
 	case p.space.Full:
 		return false, ErrNomineeFull
 	case !n.whole(p) || p.owed() > MaxTransferLag:
@@ -83,6 +87,9 @@ func (n *Node) hearNomination(nominated bool) Reason {
 	n.nominatedUntil = 0
 	if !nominated {
 		return 0
+	}
+	if n.fitness.reasons != 0 {
+		return NoVote
 	}
 	if !n.eligible() {
 		// The known ends date from the last fence, and the live stream may have completed the logs since.

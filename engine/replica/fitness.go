@@ -1,0 +1,177 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// An unfit node votes and stores rounds as usual, but leads only when no other node can. Fitness is a preference: the
+// safety of elections does not depend on anything in this file.
+
+// Unfitness is a set of reasons why a node should not lead. The zero value is a fit node. The bits are part of the peer
+// protocol, and a node that reports an unknown one counts as unfit.
+type Unfitness uint16
+
+const (
+	// StalledLoop means that a loop which clients need makes no progress.
+	StalledLoop Unfitness = 1 << iota
+	// WrongClock means that the node's wall clock is far from those of the other nodes.
+	WrongClock
+)
+
+// String lists the reasons for operators.
+func (u Unfitness) String() string {
+	var reasons []string
+	if u&StalledLoop != 0 {
+		reasons = append(reasons, "a loop is stalled")
+	}
+	if u&WrongClock != 0 {
+		reasons = append(reasons, "its clock is wrong")
+	}
+	if unknown := u &^ (StalledLoop | WrongClock); unknown != 0 {
+		reasons = append(reasons, fmt.Sprintf("reason %#x of a newer version", uint16(unknown)))
+	}
+	return strings.Join(reasons, " and ")
+}
+
+// ErrNomineeUnfit completes "node N ...", like the other errors of NomineeReady. It is wrapped with the reasons.
+var ErrNomineeUnfit = errors.New("is unfit to lead")
+
+const (
+	// unfitWaitLeases is for how many leases an unfit node that could be elected leaves the election to the others.
+	unfitWaitLeases = 3
+	// The pause between two handovers by unfit leaders doubles from minUnfitBackoff to maxUnfitBackoff, because the
+	// cause may be the workload, which follows the leadership. It starts over after unfitBackoffReset without one.
+	minUnfitBackoff   = 15 * time.Second
+	maxUnfitBackoff   = 10 * time.Minute
+	unfitBackoffReset = 30 * time.Minute
+)
+
+// fitness is a node's own reasons not to lead, and the timers that go with them.
+type fitness struct {
+	reasons Unfitness
+	// campaignAt is when an unfit node stops leaving the election to the others, or 0 if it has not begun to.
+	campaignAt time.Duration
+	// handedAt is when an unfit leader last handed over, on whichever node. backoff is 0 before the first time.
+	handedAt, backoff time.Duration
+	// tried is the last nominee that did not take over.
+	tried NodeID
+}
+
+// noteHandover starts the next pause.
+func (f *fitness) noteHandover(now time.Duration) {
+	if now-f.handedAt >= unfitBackoffReset {
+		f.backoff = 0
+	}
+	f.handedAt, f.backoff = now, min(max(2*f.backoff, minUnfitBackoff), maxUnfitBackoff)
+}
+
+func (f *fitness) handoverDue(now time.Duration) bool {
+	return f.reasons != 0 && now >= f.handedAt+f.backoff
+}
+
+// defers reports whether a node that has won a pre-vote must wait until campaignAt. The wait begins with that pre-vote
+// and not with the end of the lease, because before it the fit nodes may have had no majority either.
+func (f *fitness) defers(now, lease time.Duration) bool {
+	if f.reasons == 0 {
+		return false
+	}
+	if f.campaignAt == 0 {
+		f.campaignAt = now + unfitWaitLeases*lease
+	}
+	return now < f.campaignAt
+}
+
+// SetUnfitness replaces the reasons why this node should not lead. Its responses to heartbeats carry them.
+func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
+	n.begin(now)
+	if reasons == 0 && n.fitness.campaignAt != 0 {
+		n.electAt = min(n.electAt, max(n.now, n.leaseUntil)+n.cfg.delay(0))
+		n.fitness.campaignAt = 0
+	}
+	n.fitness.reasons = reasons
+	n.update()
+}
+
+// handOverIfUnfit makes an unfit leader nominate a successor, and resign once that node has confirmed that it can
+// stand. An operator's nomination goes first.
+func (n *Node) handOverIfUnfit() {
+	nominee := &n.lead.nominee
+	if nominee.to == 0 {
+		if to := n.chooseSuccessor(); to != 0 {
+			*nominee = nomination{to: to, since: n.now, unfit: true}
+			n.beat()
+		}
+		return
+	}
+	if !nominee.unfit {
+		return
+	}
+	switch p := n.peer(nominee.to); {
+	case n.fitness.reasons == 0 || !n.canSucceed(p):
+		*nominee = nomination{}
+	case p.hasAcked && p.acked >= nominee.since && !nominee.declined:
+		n.resignUnfit(p)
+	case n.now-nominee.since > n.cfg.Lease:
+		n.fitness.tried, *nominee = p.id, nomination{}
+	}
+}
+
+// chooseSuccessor returns the node that this leader should hand over to now, or 0.
+func (n *Node) chooseSuccessor() (to NodeID) {
+	if !n.fitness.handoverDue(n.now) {
+		return 0
+	}
+	for i := range n.peers {
+		if p := &n.peers[i]; n.canSucceed(p) && (to == 0 || to == n.fitness.tried) {
+			to = p.id
+		}
+	}
+	return to
+}
+
+// canSucceed reports whether p is fit and caught up, and would have a majority.
+func (n *Node) canSucceed(p *peerState) bool {
+	if p.unfit != 0 || !n.canCommit(p) || p.owed() > MaxTransferLag {
+		return false
+	}
+	// A stalled shard reports no progress, so a follower that has everything committed counts however old that news is.
+	lags := func(l peerLog) bool {
+		return !l.met || l.behind && !l.hasCommitted && n.now-l.markAt > n.cfg.QuorumTimeout
+	}
+	if n.lead.opened && slices.ContainsFunc(p.logs, lags) {
+		return false
+	}
+	if n.fitness.reasons&StalledLoop == 0 {
+		return true
+	}
+	// This node cannot follow before its loop returns, so the others must be a majority without it.
+	for i := range n.peers {
+		if !n.canCommit(&n.peers[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+// canCommit reports whether p is a connected voter with free space.
+func (n *Node) canCommit(p *peerState) bool {
+	return p.bound && p.standing == Voter && n.now-p.heard <= n.cfg.Lease && !p.space.Full
+}
+
+// resignUnfit steps down in favor of to. The third node is released from its lease too, because a node with a stalled
+// loop may be unable to vote.
+func (n *Node) resignUnfit(to *peerState) {
+	n.passedOn, n.passedAt = true, n.now
+	n.fitness.noteHandover(n.now)
+	n.event(EventUnfit, to.id, 0)
+	n.stepDown(false)
+	for i := range n.peers {
+		p := &n.peers[i]
+		n.send(p.id, Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: p == to, Unfit: n.fitness.reasons})
+	}
+	n.electAt = max(n.electAt, n.now+2*n.cfg.Lease)
+}
