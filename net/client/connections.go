@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/detach"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -54,6 +55,8 @@ type login struct {
 type roster struct {
 	mu  sync.Mutex
 	all map[*conn]struct{}
+	// joining are the local connections that wait for their event loop.
+	joining detach.Group
 }
 
 func (r *roster) add(c *conn) {
@@ -111,30 +114,36 @@ func (s *Server) KafkaDialer(session *access.Session) func(context.Context, stri
 	return s.localDialer(transportKafka, session.Identity().Addr, proof{session: session})
 }
 
+// localDialer returns a dialer that ends with its context, although the event loop that gets the connection may hang in
+// a disk write.
 func (s *Server) localDialer(
 	transport, remote string, shown proof,
 ) func(context.Context, string, string) (net.Conn, error) {
+	dial := func() (net.Conn, error) { return s.dialLocal(&conn{addr: remote, transport: transport, proof: shown}) }
 	return func(ctx context.Context, _, _ string) (net.Conn, error) {
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-		s.dialing.RLock()
-		defer s.dialing.RUnlock()
-		if s.stopping.Load() {
-			return nil, fmt.Errorf("the broker is shutting down: %w", net.ErrClosed)
-		}
-		if !s.room() {
-			return nil, &protocol.Error{Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.limit.reason()}
-		}
-		ours, theirs, err := socketPair()
-		if err != nil {
-			s.freeSlot()
-			return nil, err
-		}
-		c := &conn{addr: remote, transport: transport, proof: shown}
-		if s.enroll(theirs, c); c.loop == nil {
-			return nil, errors.Join(errors.New("cannot add the connection to an event loop"), ours.Close())
-		}
-		return ours, nil
+		return detach.Call(ctx, &s.roster.joining, dial, func(nc net.Conn) { _ = nc.Close() })
 	}
+}
+
+// dialLocal waits until an event loop serves c, and returns the other end of its socket pair.
+func (s *Server) dialLocal(c *conn) (net.Conn, error) {
+	s.dialing.RLock()
+	defer s.dialing.RUnlock()
+	if s.stopping.Load() {
+		return nil, fmt.Errorf("the broker is shutting down: %w", net.ErrClosed)
+	}
+	if !s.room() {
+		return nil, &protocol.Error{
+			Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.limit.reason(),
+		}
+	}
+	ours, theirs, err := socketPair()
+	if err != nil {
+		s.freeSlot()
+		return nil, err
+	}
+	if s.enroll(theirs, c); c.loop == nil {
+		return nil, errors.Join(errors.New("cannot add the connection to an event loop"), ours.Close())
+	}
+	return ours, nil
 }
