@@ -20,6 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -114,6 +115,7 @@ type Node struct {
 	transfer leaderTransfer
 	refusals refusalWatch
 	fitness  fitness
+	pulse    loopwatch.Pulse
 
 	// The rest belongs to the control loop.
 	nodes   map[replica.NodeID]*hint
@@ -302,9 +304,11 @@ func (n *Node) now() time.Duration {
 
 // turn does everything that can be done without blocking, and returns when the next turn is due.
 func (n *Node) turn() (progress bool, next time.Duration) {
+	n.pulse.Beat()
 	n.thaw()
 	events := n.inbox.Drain(n.spare)
 	for i := range events {
+		n.pulse.Beat()
 		n.handle(&events[i])
 		n.carryOut()
 	}

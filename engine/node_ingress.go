@@ -25,7 +25,12 @@ type NodeIngress = *nodeIngress
 func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{n: n} }
 
 // current returns the intake of the engine that serves, nil if none does.
-func (i *nodeIngress) current() *Ingress { return i.of(i.n.serving.Load()) }
+func (i *nodeIngress) current() *Ingress {
+	if i.n.Sidelined() {
+		return i.of(nil)
+	}
+	return i.of(i.n.serving.Load())
+}
 
 // of returns the intake of e, nil if e is.
 func (i *nodeIngress) of(e *Engine) *Ingress {
@@ -42,7 +47,11 @@ func (i *nodeIngress) of(e *Engine) *Ingress {
 }
 
 func (i *nodeIngress) refuse(c coord.Client, req uint64, op protocol.Op) {
-	f := notLeading(i.n.leaderHint())
+	leader := i.n.leaderHint()
+	if i.n.Sidelined() && i.n.frozen() {
+		leader = nil // the hint is stale, and may name this node
+	}
+	f := notLeading(leader)
 	i.scratch = protocol.AppendErr(i.scratch[:0], f.Code, op, f.Text)
 	c.Complete(req, i.scratch)
 	if k := len(i.touched); k == 0 || i.touched[k-1] != c {
@@ -90,6 +99,10 @@ func (i *nodeIngress) Backdate(waited time.Duration) {
 
 // Request takes any other request, see Ingress.Request.
 func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+	if i.n.Sidelined() {
+		i.refuse(c, req, op)
+		return
+	}
 	if i.n.early.add(c, req, op, payload) {
 		return
 	}

@@ -52,7 +52,7 @@ func (l *logState) isInFlux() bool { return l.catchup != nil || l.unfinished || 
 
 // readEngine returns the engine if reads may be passed to it, or nil. Any goroutine.
 func (n *Node) readEngine() *Engine {
-	if _, readable := n.reads.shared.Role(); !readable {
+	if _, readable := n.reads.shared.Role(); !readable || n.Sidelined() {
 		return nil
 	}
 	return n.engine.Load()

@@ -143,6 +143,12 @@ func quorum(q replica.QuorumState) admin.QuorumState { return admin.QuorumState(
 func (n *node) count(snap *admin.Snapshot) {
 	lanes, refused := n.transport.Stats()
 	snap.Peers = slices.Concat(peerCounters(lanes, refused), diskCounters(n.Disks()), n.mesh().counters(), readCounters(n.ReadStats()))
+	unfit := gauge("mortarmq_unfit_to_lead", 0, "1 while this node has a stalled loop or a wrong clock, "+
+		"and so leads only if no other node can.")
+	if n.Status().Unfit != 0 {
+		unfit.Value = 1
+	}
+	snap.Peers = append(snap.Peers, unfit)
 }
 
 // complete adds what only a cluster has to the picture.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/rocketmq"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/detach"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -39,6 +41,9 @@ type source struct {
 
 	diagnostics diagnostics
 	security    securityHealth
+	loops       loopHealth
+	// kafkaCalls may wait for a lock, or write to the disk, without regard to their context.
+	kafkaCalls detach.Group
 }
 
 func newSource(c *config.Config) *source {
@@ -55,6 +60,9 @@ func (s *source) currentPeers() []config.Peer { return *s.peers.Load() }
 // Healthy implements admin.Source.
 func (s *source) Healthy() (ok bool, state string) {
 	ok, state = s.serviceHealth()
+	if problem := s.loops.problem(); problem != "" {
+		ok, state = false, problem+"; "+state
+	}
 	return ok, withRemarks(state, s.security.remarks())
 }
 
@@ -95,6 +103,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)
 	}
 	snap.Network = append(snap.Network, gatewayCounters()...)
+	snap.Network = append(snap.Network, s.loops.counters()...)
 	snap.Network = append(snap.Network, httpAuthFailures(s.api.Load()))
 	if srv := s.rocketMQ.Load(); srv != nil {
 		snap.Network = append(snap.Network, rocketMQCounters(srv.Stats())...)
@@ -107,15 +116,13 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		_, state := s.Healthy() // what it waits for
 		return snap, errors.New(state)
 	}
-	st, err := e.Stats(ctx, q)
+	st, err := s.askLoops(ctx, e, q, snap)
 	if err != nil {
-		return nil, err
-	}
-	e.MeasureTopics(ctx, st.Coord.Topics)
-	if srv := s.kafka.Load(); srv != nil && q.Groups {
-		if snap.Kafka, err = srv.Groups(ctx, e, q); err != nil {
-			return nil, err
+		if n != nil {
+			n.count(snap)
+			snap.Quorum = quorum(n.Status().Quorum)
 		}
+		return snap, err // /metrics shows what needs no loop
 	}
 	snap.IOBackend, snap.IOReason, snap.Coord = st.Backend, st.Reason, st.Coord
 	snap.ClusterID = e.Handshake().ClusterID
@@ -146,6 +153,32 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		}
 	}
 	return snap, nil
+}
+
+// stalledStatsWait is how long statistics wait for the loops while one of them is known to be stalled.
+const stalledStatsWait = 2 * time.Second
+
+// askLoops returns the engine's statistics, and adds the Kafka groups to snap.
+func (s *source) askLoops(ctx context.Context, e *engine.Engine, q coord.Query,
+	snap *admin.Snapshot,
+) (*engine.Stats, error) {
+	problem := s.loops.problem()
+	if problem != "" {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, stalledStatsWait)
+		defer cancel()
+	}
+	st, err := e.Stats(ctx, q)
+	if err == nil {
+		snap.Kafka, err = s.kafkaGroups(ctx, e, q)
+	}
+	if err != nil && problem != "" {
+		return nil, fmt.Errorf("%s: %w", problem, err)
+	} else if err != nil {
+		return nil, err
+	}
+	e.MeasureTopics(ctx, st.Coord.Topics)
+	return st, nil
 }
 
 func networkCounters(n *client.Stats) []admin.Counter {

@@ -90,7 +90,12 @@ func (c *Coordinator) Refused(proposal uint64, reason string) {
 // Stats returns a snapshot of the state that q asks for.
 func (c *Coordinator) Stats(ctx context.Context, q Query) (*Stats, error) {
 	result := make(chan *Stats, 1)
-	if !c.mailbox.queue.Push(event{kind: evDo, do: func() { result <- c.stats.build(q) }}) { // not a barrier
+	build := func() {
+		if ctx.Err() == nil { // requests pile up while the coordinator is stalled
+			result <- c.stats.build(q)
+		}
+	}
+	if !c.mailbox.queue.Push(event{kind: evDo, do: build}) { // not a barrier
 		return nil, ErrClosed
 	}
 	select {

@@ -156,6 +156,7 @@ func (c *Coordinator) turn() (next time.Duration, due bool) {
 func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
 	defer c.sessions.flush()
 	defer c.resumeLoops()
+	c.loops.HostPulse.Beat()
 	c.readClocks()
 	c.receive()
 	if !c.status.isLeader() {
@@ -185,6 +186,7 @@ func (c *Coordinator) receive() {
 	for range maxPasses {
 		c.events, c.pauser.caughtUp = c.mailbox.queue.Drain(c.events), false
 		for i := range c.events {
+			c.loops.HostPulse.Beat()
 			if c.handle(&c.events[i]); c.events[i].barrier {
 				c.mailbox.barriers.Add(-1)
 			}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -43,6 +44,7 @@ type loop struct {
 	generation uint64 // of the access rules that all connections were last checked against
 
 	// Of any goroutine.
+	pulse    loopwatch.Pulse
 	waking   atomic.Int32 // calls of wake in progress
 	mu       sync.Mutex
 	list     []*conn // connections to look at
@@ -131,6 +133,7 @@ func (l *loop) detach() {
 
 // Run implements gnet.Runnable: it serves what was posted. After turnBytes of writes it lets gnet poll before it continues.
 func (l *loop) Run(context.Context) error {
+	l.pulse.Beat()
 	if l.written >= turnBytes {
 		l.written = 0
 		if l.bell.ring() {
@@ -202,6 +205,7 @@ func (l *loop) flush() {
 
 // open takes a connection in.
 func (l *loop) open(c *conn) {
+	l.pulse.Beat()
 	l.now = l.srv.now()
 	l.conns++
 	l.srv.served.Add(1)
@@ -221,6 +225,7 @@ func (l *loop) open(c *conn) {
 
 // traffic serves a readable event.
 func (l *loop) traffic(c *conn, b []byte) gnet.Action {
+	l.pulse.Beat()
 	l.now = l.srv.now()
 	listed := c.queued.Swap(true) // answers that come meanwhile need no wake-up
 	c.followRules()

@@ -109,7 +109,9 @@ func Discard(req *wal.ReadRequest) { logread.Discard(req) }
 func (d *Loop) receive() {
 	d.spare = d.inbox.Drain(d.spare)
 	d.readClock()
+	d.pulse.Beat()
 	for i := range d.spare {
+		d.pulse.Beat()
 		switch ev := &d.spare[i]; ev.kind {
 		case evWake:
 		case evRequests:

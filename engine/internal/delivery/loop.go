@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -114,6 +116,7 @@ type driver struct {
 	// watching: there are subscriptions or fetches, so new messages matter at once.
 	watching  atomic.Bool
 	unflushed unflushed
+	pulse     loopwatch.Pulse
 }
 
 // unflushed says which journals have proposals that are not flushed yet.
@@ -195,7 +198,9 @@ func (d *Loop) Run(ctx context.Context) {
 
 // Step runs one turn, outside a pause, and returns the monotonic time at which the next one is due, or wal.Never.
 func (d *Loop) Step() time.Duration {
-	d.s.gate.RLock()
+	if !d.s.gate.TryRLock() {
+		d.pulse.WaitFor(d.s.gate.RLock)
+	}
 	next, proposed := d.takeTurn()
 	d.s.gate.RUnlock()
 	// A flush may write to the disk on this thread, which a pause must not wait for.
@@ -226,6 +231,13 @@ func (d *Loop) Lend() {
 		d.inbox.Rouse() // to sleep less long
 	} else {
 		d.inbox.Nudge()
+	}
+}
+
+// Watched describes the loop to a watcher of its progress. Any goroutine may call it.
+func (d *Loop) Watched() loopwatch.Loop {
+	return loopwatch.Loop{
+		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Rouse, Frame: "delivery.(*Loop)",
 	}
 }
 

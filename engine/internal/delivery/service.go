@@ -24,6 +24,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/engine/internal/txnrange"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -72,6 +73,9 @@ func (st *State) serving() bool { return !st.Standby && !st.Detached }
 
 // Service is the delivery loops of a broker and what they share.
 type Service struct {
+	// HostPulse shows the progress of the coordinator, which waits here for the loops to pause.
+	HostPulse loopwatch.Pulse
+
 	cfg    Config
 	layout port.Layout
 	loops  []*Loop
@@ -133,10 +137,11 @@ func (s *Service) loopOf(topic, partition uint16) *Loop {
 // does not wait for a disk. Only the coordinator calls it, and may repeat it before Resume.
 func (s *Service) Pause() {
 	if !s.paused {
-		s.gate.Lock()
+		s.HostPulse.WaitFor(s.gate.Lock)
 		s.paused = true
 	}
 	for _, d := range s.loops {
+		s.HostPulse.Beat()
 		d.receive()
 	}
 }

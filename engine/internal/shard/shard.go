@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -100,6 +101,7 @@ type Shard struct {
 	failure  atomic.Pointer[port.Refusal] // why nothing more is acknowledged
 	stats    shardStats
 	device   runloop.DeviceRef
+	pulse    loopwatch.Pulse
 
 	// driving guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
 	// that runs them inline.
@@ -362,6 +364,7 @@ func (s *Shard) take() {
 	if s.repl != nil {
 		s.repl.releaseAcks()
 	}
+	s.pulse.Beat()
 	items := s.inbox.Drain(s.spare)
 	for i := range items {
 		m := &items[i]
@@ -381,6 +384,7 @@ func (s *Shard) take() {
 		case msgDo:
 			s.hold.release() // a backup or a change of role may wait for the round
 			m.do()
+			s.pulse.Beat()
 		case msgQuarantine:
 			if !s.gone.has(m.topic) {
 				s.partitionOf(m.topic, m.index).refusal = quarantinedText

@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -67,6 +68,7 @@ type storeLoop struct {
 	linked   atomic.Uint64 // bytes that were written only once
 	scrubbed atomic.Pointer[wal.ScrubStats]
 	usage    diskUsage
+	pulse    loopwatch.Pulse
 	// sweepBytes is the least number of committed bytes between sweep requests; see sweepDivisor.
 	sweepBytes      atomic.Int64
 	sweepRequested  atomic.Bool // a sweep was requested and has not begun
@@ -266,8 +268,10 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 }
 
 func (l *storeLoop) take() {
+	l.pulse.Beat()
 	items := l.inbox.Drain(l.spare)
 	for i := range items {
+		l.pulse.Beat()
 		m := &items[i]
 		switch m.kind {
 		case storeAdd:

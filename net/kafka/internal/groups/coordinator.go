@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
@@ -42,6 +43,9 @@ const (
 
 // Coordinator serves Kafka groups while this node leads. Its methods are safe for concurrent use.
 type Coordinator struct {
+	// Pulse shows that the locks which all groups share are released.
+	Pulse loopwatch.Pulse
+
 	view    func() engine.View
 	log     *slog.Logger
 	stop    chan struct{}
@@ -65,7 +69,7 @@ type leadership struct {
 // New returns a running coordinator. view reports the node's current role.
 func New(view func() engine.View, log *slog.Logger) *Coordinator {
 	co := &Coordinator{view: view, log: log, stop: make(chan struct{})}
-	co.every(watchEvery, func() { co.current() })
+	co.every(watchEvery, co.watch)
 	co.every(sweepEvery, func() {
 		if t := co.current(); t != nil {
 			t.sweep(co.topics)
@@ -117,6 +121,15 @@ func (co *Coordinator) every(interval time.Duration, f func()) {
 	})
 }
 
+// watch ends a term that is over, and takes the shared locks so that an idle coordinator has a pulse too.
+func (co *Coordinator) watch() {
+	if t := co.current(); t != nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+	}
+	co.Pulse.Beat()
+}
+
 // current returns the term of the present leadership, or nil. It ends an earlier one.
 func (co *Coordinator) current() *term {
 	co.mu.Lock()
@@ -132,6 +145,7 @@ func (co *Coordinator) current() *term {
 		}
 		if co.leadership, co.term = now, nil; now.engine != nil {
 			t := newTerm(now.engine, co.log)
+			t.mu.Pulse = &co.Pulse
 			t.staged = now.engine.KafkaTransactions
 			t.roster = newRoster(v.Engine.KafkaMembers(), v.ClusterID, enabled(v.Engine, feature.KafkaMembers), co.log)
 			t.store = catalogStore{v.Engine.KafkaGroups(), v.ClusterID, enabled(v.Engine, feature.KafkaGroupTypes)}

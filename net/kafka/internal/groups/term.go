@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
@@ -43,7 +44,7 @@ type term struct {
 	loadingCatalog sync.Mutex
 
 	// mu makes a commit's generation check and its place in the log one step.
-	mu         sync.Mutex
+	mu         loopwatch.Mutex
 	groups     map[string]*liveGroup
 	budget     membership.Budget
 	waiting    map[membership.Ticket]chan<- membership.Reply

@@ -15,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
@@ -86,6 +87,8 @@ type Options struct {
 // Coordinator serves share groups while this node leads. Its methods are safe for concurrent use.
 type Coordinator struct {
 	Counters Counters
+	// Pulse shows that Run gets the locks which all share groups need.
+	Pulse loopwatch.Pulse
 
 	opts    Options
 	ctx     context.Context
@@ -122,6 +125,7 @@ func (co *Coordinator) Routes() []api.Route {
 // Run ends terms and removes silent members, until the coordinator's context ends.
 func (co *Coordinator) Run() {
 	for pause(co.ctx, watchEvery) {
+		co.Pulse.Beat()
 		if t := co.current(); t != nil {
 			t.members.expire(time.Now())
 		}

@@ -1,0 +1,20 @@
+package shard
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
+)
+
+// Loops lists the shards and their stores, so that their progress can be watched. Any goroutine may call it.
+func (set Set) Loops() (loops []loopwatch.Loop) {
+	for _, s := range set {
+		loops = append(loops, loopwatch.Loop{
+			Name: fmt.Sprintf("shard %d", s.id), Pulse: &s.pulse, Wake: s.inbox.Rouse, Frame: "shard.(*Shard)",
+		}, loopwatch.Loop{
+			Name: fmt.Sprintf("store %d", s.id), Pulse: &s.store.pulse, Wake: s.store.inbox.Rouse,
+			Frame: "shard.(*storeLoop)",
+		})
+	}
+	return loops
+}

@@ -1,0 +1,29 @@
+package engine
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/loopwatch"
+)
+
+// Loops lists the engine's loops, so that their progress can be watched. Any goroutine may call it.
+func (e *Engine) Loops() []loopwatch.Loop { return slices.Concat(e.coord.Loops(), e.shards.Loops()) }
+
+// Loops lists the control loop and the loops of the current engine. Any goroutine may call it.
+func (n *Node) Loops() []loopwatch.Loop {
+	loops := []loopwatch.Loop{{Name: "node control loop", Pulse: &n.pulse, Frame: "engine.(*Node).run"}}
+	if e := n.engine.Load(); e != nil {
+		loops = append(loops, e.Loops()...)
+	}
+	return loops
+}
+
+// SetLoopStalled says whether a loop that clients need is stalled, in the node or in a listener. While one is, the node
+// is unfit to lead, and refers its clients to the other nodes unless it still leads. Any goroutine may call it.
+func (n *Node) SetLoopStalled(stalled bool) { n.fitness.set(reasonStalledLoop, stalled) }
+
+// Sidelined reports whether the node has a stalled loop and holds no lease. The requests that it has accepted may never
+// get a response then. It does not depend on the control loop, which may be the stalled one. Any goroutine may call it.
+func (n *Node) Sidelined() bool {
+	return n.fitness.reasons()&reasonStalledLoop != 0 && int64(n.now()) >= n.leaseEnd.Load()
+}
