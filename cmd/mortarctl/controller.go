@@ -7,12 +7,15 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -71,8 +74,14 @@ func (a *app) runController(ctx context.Context, listen string) error {
 	if _, err := a.brokers.options(); err != nil {
 		return err
 	}
-	host, _ := os.Hostname() // the name is only for display
-	c := &candidate{app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()), log: slog.New(slog.NewTextHandler(a.stderr, nil)), monitor: newMonitor()}
+	host, _ := os.Hostname()       // the name is only for display
+	signal.Ignore(syscall.SIGPIPE) // the controller outlives whoever reads its log
+	a.logs = logqueue.New(a.stderr)
+	c := &candidate{
+		app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()),
+		log: a.logs.Logger(slog.LevelInfo), monitor: newMonitor(a.logs.Stats),
+	}
+	logqueue.CaptureLibraries(c.log)
 	c.definitions = control.NewDefinitions(func(ctx context.Context, g control.Group) (control.DefinitionConn, error) {
 		// A new leader holds deliveries back until it is reached, so the pauses are short.
 		return c.brokers.dial(ctx, g, client.WithBackoff(100*time.Millisecond, 500*time.Millisecond))

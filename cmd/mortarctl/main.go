@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/internal/version"
 )
 
@@ -24,6 +26,8 @@ const defaultTimeout = 30 * time.Second
 type app struct {
 	stdout, stderr io.Writer
 	terminal       bool // stdout is a terminal
+	// logs takes the place of stderr once the controller runs.
+	logs *logqueue.Queue
 
 	etcd    etcdFlags
 	brokers brokerFlags
@@ -41,6 +45,11 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	root.SetErr(stderr)
 	cli.InitBuiltins(root)
 	cmd, err := execute(ctx, root, args)
+	if a.logs != nil {
+		var fatal strings.Builder
+		a.stderr = &fatal
+		defer func() { a.logs.Close(fatal.String()) }()
+	}
 	if err == nil {
 		return exit.OK
 	}
@@ -48,7 +57,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if exit.HasCode(err) {
 		return exit.Code(err)
 	}
-	fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
+	fmt.Fprintf(a.stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
 	return exit.Usage
 }
 

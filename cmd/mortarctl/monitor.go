@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 )
 
@@ -22,6 +23,8 @@ var (
 	electedDesc      = describe("elected", "1 while this controller is the elected one.")
 	etcdUpDesc       = describe("etcd_up", "1 while this controller holds a lease in etcd, elected or on standby.")
 	etcdFailuresDesc = describe("etcd_failures_total", "Times that this controller could not join the election or had to leave it.")
+	logDroppedDesc   = describe("log_dropped_records_total",
+		"Log records lost because standard error was blocked or failed.")
 )
 
 // Only the elected controller reports these.
@@ -36,7 +39,8 @@ var (
 
 // monitor holds what /healthz and /metrics report. A scrape never waits for etcd or a broker.
 type monitor struct {
-	now func() time.Time
+	now      func() time.Time
+	logStats func() logqueue.Stats
 
 	mu            sync.Mutex
 	state         string
@@ -46,8 +50,8 @@ type monitor struct {
 	groupFailures map[string]int
 }
 
-func newMonitor() *monitor {
-	return &monitor{now: time.Now, state: stateNoEtcd, groupFailures: map[string]int{}}
+func newMonitor(logStats func() logqueue.Stats) *monitor {
+	return &monitor{now: time.Now, logStats: logStats, state: stateNoEtcd, groupFailures: map[string]int{}}
 }
 
 func (m *monitor) currentState() string {
@@ -116,6 +120,7 @@ func (m *monitor) Collect(ch chan<- prometheus.Metric) {
 	gauge(electedDesc, oneIf(m.state == stateElected))
 	gauge(etcdUpDesc, oneIf(m.state != stateNoEtcd))
 	counter(etcdFailuresDesc, m.etcdFailures)
+	counter(logDroppedDesc, int(m.logStats().Dropped))
 	if m.registry == nil {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
@@ -20,8 +21,10 @@ func get(m *monitor, path string) *httptest.ResponseRecorder {
 	return w
 }
 
+func sevenDropped() logqueue.Stats { return logqueue.Stats{Dropped: 7} }
+
 func TestMonitor_FollowsTheElectionAndTheRegistry(t *testing.T) {
-	m, now := newMonitor(), time.Unix(0, 0)
+	m, now := newMonitor(sevenDropped), time.Unix(0, 0)
 	m.now = func() time.Time { return now }
 	want := func(health int, series string) {
 		t.Helper()
@@ -33,9 +36,9 @@ func TestMonitor_FollowsTheElectionAndTheRegistry(t *testing.T) {
 			t.Errorf("got %d, %s\nwant %d, %s", code, strings.Join(got, ", "), health, series)
 		}
 	}
-	want(503, "elected 0, etcd_failures_total 0, etcd_up 0")
+	want(503, "elected 0, etcd_failures_total 0, etcd_up 0, log_dropped_records_total 7")
 	m.setState(stateStandby)
-	want(200, "elected 0, etcd_failures_total 0, etcd_up 1")
+	want(200, "elected 0, etcd_failures_total 0, etcd_up 1, log_dropped_records_total 7")
 
 	m.setState(stateElected)
 	m.RegistryChanged(&control.Registry{
@@ -44,7 +47,8 @@ func TestMonitor_FollowsTheElectionAndTheRegistry(t *testing.T) {
 	})
 	m.GroupFailed("a")
 	now = now.Add(time.Minute)
-	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, placement_oldest_seconds 60, placements_failed 1, placements_pending 1, `+
+	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, log_dropped_records_total 7, `+
+		`placement_oldest_seconds 60, placements_failed 1, placements_pending 1, `+
 		`replica_group_failures_total{replica_group="a"} 1, replica_group_refusing{replica_group="a"} 0, replica_group_up{replica_group="a"} 0`)
 
 	m.RegistryChanged(&control.Registry{
@@ -52,16 +56,17 @@ func TestMonitor_FollowsTheElectionAndTheRegistry(t *testing.T) {
 		Topics: map[string]control.Topic{"old": {}, "new": {}},
 	})
 	now = now.Add(time.Second)
-	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, placement_oldest_seconds 61, placements_failed 0, placements_pending 2, `+
+	want(200, `elected 1, etcd_failures_total 0, etcd_up 1, log_dropped_records_total 7, `+
+		`placement_oldest_seconds 61, placements_failed 0, placements_pending 2, `+
 		`replica_group_failures_total{replica_group="b"} 0, replica_group_refusing{replica_group="b"} 1, replica_group_up{replica_group="b"} 1`)
 
 	m.campaignFailed()
-	want(503, "elected 0, etcd_failures_total 1, etcd_up 0")
+	want(503, "elected 0, etcd_failures_total 1, etcd_up 0, log_dropped_records_total 7")
 }
 
 // electedMetrics returns a scrape that has every metric.
 func electedMetrics() string {
-	m := newMonitor()
+	m := newMonitor(sevenDropped)
 	m.RegistryChanged(&control.Registry{Groups: map[string]control.Group{"g": {}}})
 	return get(m, "/metrics").Body.String()
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/stalls"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -20,6 +21,7 @@ type diagnostics struct {
 	peers    func() []config.Peer // as last reloaded
 	latency  *stat.Latency
 	recorder stalls.Recorder
+	logs     *logqueue.Queue
 }
 
 // watch reports slow commits until ctx ends.
@@ -49,7 +51,7 @@ func (d *diagnostics) Settings() map[string]any {
 
 func (d *diagnostics) Counters() []admin.Counter {
 	t := cpuThrottling()
-	return []admin.Counter{
+	return append(logCounters(d.logs.Stats()), []admin.Counter{
 		{Name: "mortarmq_cpu_quota_cores", Value: t.Processors, Gauge: true,
 			Help: "The strictest CPU quota of the broker's control groups; 0 without one."},
 		{Name: "mortarmq_cpu_periods_total", Value: float64(t.Periods),
@@ -58,5 +60,5 @@ func (d *diagnostics) Counters() []admin.Counter {
 			Help: "Periods in which the kernel stopped the broker because the CPU quota was used up."},
 		{Name: "mortarmq_cpu_throttled_seconds_total", Value: t.Time.Seconds(),
 			Help: "Time for which the CPU quota stopped the broker, summed over CPUs."},
-	}
+	}...)
 }

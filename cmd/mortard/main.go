@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 )
 
@@ -28,7 +29,6 @@ const (
 func main() {
 	signal.Ignore(syscall.SIGPIPE) // the broker outlives whoever reads its log
 	if err := run(endsignal.Context(), os.Args[1:], os.Stdout, os.Stderr); err != nil {
-		fmt.Fprintf(os.Stderr, "mortard: %s\n", strings.ReplaceAll(err.Error(), "\n", "\nmortard: "))
 		var usage *config.UsageError
 		if errors.As(err, &usage) {
 			os.Exit(exitUsage)
@@ -37,8 +37,11 @@ func main() {
 	}
 }
 
-// run is the whole program; it returns when the context has ended and everything is closed.
-func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+// run is the whole program; it returns when the context has ended and everything is closed. It has written its error
+// to stderr by then, unless that is blocked.
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
+	logs := logqueue.New(stderr)
+	defer func() { logs.Close(fatalText(err)) }()
 	inv, err := config.Parse(args, os.Environ(), stdout)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -56,7 +59,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			describeNode(&inv.Config), inv.Config.ListenClient, inv.Config.ListenAdmin, inv.Config.DataDir)
 		return err
 	}
-	return serve(ctx, inv, stdout, stderr)
+	return serve(ctx, inv, stdout, logs)
+}
+
+// fatalText returns the lines that report the error with which the program exits, or "" for nil.
+func fatalText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return "mortard: " + strings.ReplaceAll(err.Error(), "\n", "\nmortard: ") + "\n"
 }
 
 // certificateWarnings returns the warnings about the dates of a valid configuration's certificates.

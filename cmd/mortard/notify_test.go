@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/internal/await"
 )
 
@@ -30,7 +31,8 @@ func TestUnit_FitsTheBroker(t *testing.T) {
 		t.Fatal("the unit has no TimeoutStopSec")
 	}
 	seconds, err := strconv.Atoi(stop[1])
-	if least := drainTimeout + closeTimeout + adminTimeout; err != nil || time.Duration(seconds)*time.Second <= least {
+	least := outputTimeout + drainTimeout + closeTimeout + adminTimeout + logqueue.CloseTimeout
+	if err != nil || time.Duration(seconds)*time.Second <= least {
 		t.Errorf("TimeoutStopSec is %s, an orderly end may take %v", stop[1], least)
 	}
 }

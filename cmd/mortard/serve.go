@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
+	"github.com/mortarmq/mortarmq/cmd/internal/logqueue"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
@@ -50,18 +51,21 @@ type broker struct {
 }
 
 // serve runs the broker until the context ends.
-func serve(ctx context.Context, inv *config.Invocation, stdout, stderr io.Writer) error {
+func serve(ctx context.Context, inv *config.Invocation, stdout io.Writer, logs *logqueue.Queue) error {
 	level, err := config.ParseLevel(inv.Config.LogLevel)
 	if err != nil {
 		return err
 	}
-	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level}))
+	log := logs.Logger(level)
+	logqueue.CaptureLibraries(log)
 	for _, text := range inv.Warnings {
 		log.Warn(text, logevent.ConfigWarning.Attr())
 	}
 	b := &broker{config: &inv.Config, log: log, source: newSource(&inv.Config)}
+	b.source.diagnostics.logs = logs
 	err = b.start(ctx)
 	if err == nil {
+		logs.Flush(outputTimeout) // whoever waits for the announcement finds the start in the log
 		err = b.announce(stdout, inv.ReadyFile)
 	}
 	if err == nil {
@@ -264,8 +268,12 @@ func (b *broker) announce(stdout io.Writer, path string) error {
 	if r.RocketMQ = b.rocketMQAddr(); r.RocketMQ != "" {
 		line += " rocketmq=" + r.RocketMQ
 	}
-	if _, err := fmt.Fprintln(stdout, line); err != nil {
+	printLine := func() error {
+		_, err := fmt.Fprintln(stdout, line)
 		return err
+	}
+	if err := writeOrDetach(printLine); err != nil {
+		b.log.Warn("cannot write the ready line", logevent.BrokerReadyLineFailed.Attr(), "error", err)
 	}
 	b.notify(stateReady)
 	if path == "" {
@@ -292,7 +300,7 @@ func (b *broker) announce(stdout io.Writer, path string) error {
 
 // notify is notify whose failure does not matter to the broker.
 func (b *broker) notify(state string) {
-	if err := notify(state); err != nil {
+	if err := writeOrDetach(func() error { return notify(state) }); err != nil {
 		b.log.Warn("cannot notify the service manager", logevent.BrokerNotifyFailed.Attr(), "error", err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -25,9 +26,7 @@ func TestCLI_PurgedMessagesAreGoneForGroupsAndReaders(t *testing.T) {
 	wantOutput(t, run(t, d, 0, "", "topics", "purge", "t"), "purged\t3101\n")
 	wantOutput(t, run(t, d, 0, "", "topics", "purge", "t"), "purged\t0\n")
 	run(t, d, 0, "", "pub", "t", "new") // it shares a segment with the purged messages
-	if log := d.Log(); strings.Count(log, "topic.purge") != 2 {
-		t.Errorf("want two audit events:\n%s", log)
-	}
+	await.Equal(t, "the number of audit events", 2, func() int { return strings.Count(d.Log(), "topic.purge") })
 	onlyNew := func(args ...string) {
 		t.Helper()
 		wantOutput(t, run(t, d, 0, "", append([]string{"sub", "t", "--exit-empty", "--format", `%s %v\n`}, args...)...), "3102 new\n")

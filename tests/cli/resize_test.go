@@ -41,6 +41,7 @@ func TestCLI_AddedPartitionsAreReadByEarlierGroups(t *testing.T) {
 	for range 2 {
 		run(t, d, 0, "", update("--partitions 4 --yes")...)
 	}
+	awaitLog(t, d, "topic.grow")
 	if log := d.Log(); strings.Count(log, "topic.grow") != 1 {
 		t.Errorf("want one audit event:\n%s", log)
 	}

@@ -301,9 +301,9 @@ func TestWipedNode_LearnsAndThenCounts(t *testing.T) {
 		}
 		return harness.Follows(ok, state)
 	})
-	if log := r.Node(wiped).Log(); !strings.Contains(log, "counts as voter") {
-		t.Errorf("nothing in its log says that it counts again:\n%s", log)
-	}
+	await.True(t, "it logs that it votes again", func() bool {
+		return strings.Contains(r.Node(wiped).Log(), "counts as voter")
+	})
 	// With one of those that had everything gone, it is half of the majority.
 	r.Stop(other)
 	r.publish(c, "t", "after", 100, 1000)

@@ -153,9 +153,9 @@ func TestGrants_EveryCallNeedsItsOwn(t *testing.T) {
 	want(t, dial(t, b.addr, "root//Rocketmq").route(), pb.Code_OK) // as the Go client sends it
 	want(t, dial(t, b.addr, "wrong").route(), pb.Code_UNAUTHORIZED)
 	want(t, dial(t, b.addr, "nothing").route(), pb.Code_FORBIDDEN)
-	if log := b.Broker().Log(); !strings.Contains(log, `transport=rocketmq op="RocketMQ QueryRoute" topic=jobs`) {
-		t.Errorf("the audit log lacks the denial:\n%s", log)
-	}
+	await.True(t, "the audit log has the denial", func() bool {
+		return strings.Contains(b.Broker().Log(), `transport=rocketmq op="RocketMQ QueryRoute" topic=jobs`)
+	})
 }
 
 func TestGrants_CoverReceiptsSettingsAndChecks(t *testing.T) {

@@ -314,7 +314,8 @@ func TestInput_ARemotingClientIsNamedInTheLog(t *testing.T) {
 	check(t, conn.SetDeadline(time.Now().Add(await.Limit)))
 	_, err = conn.Write([]byte("\x00\x00\x00\x10\x00\x00\x00\x0c{\"code\":105}"))
 	check(t, err)
-	if awaitClose(t, conn); !strings.Contains(b.Broker().Log(), "remoting protocol") {
-		t.Errorf("the log says:\n%s", b.Broker().Log())
-	}
+	awaitClose(t, conn)
+	await.True(t, "the log has the reason", func() bool {
+		return strings.Contains(b.Broker().Log(), "remoting protocol")
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -116,9 +117,10 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 	if topics := adminTopics(t, groups[1].Broker); len(topics) != 2 || topics[0].Spread == nil || *topics[0].Spread != want || topics[1].Spread != nil {
 		t.Errorf("the admin port lists %+v", topics)
 	}
-	if log := groups[1].Broker.Log(); !strings.Contains(log, "route.set") || !strings.Contains(log, "epoch=3 state=active shares=g0:2@") {
-		t.Errorf("the change is not in the audit log:\n%s", log)
-	}
+	await.True(t, "the change is in the audit log", func() bool {
+		log := groups[1].Broker.Log()
+		return strings.Contains(log, "route.set") && strings.Contains(log, "epoch=3 state=active shares=g0:2@")
+	})
 }
 
 func adminTopics(t *testing.T, d *harness.Daemon) (topics []admin.Topic) {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -53,34 +54,55 @@ func (c *Config) TLSConfig(log *slog.Logger) (*tls.Config, error) {
 // recheckInterval is how often the certificate files are checked for changes.
 const recheckInterval = 10 * time.Second
 
+// recheckTimeout is how long the handshake that starts a check waits for it. No other handshake waits, so a file system
+// that hangs does not keep clients out.
+const recheckTimeout = time.Second
+
 // certificate is the broker's certificate. It reloads changed files, so that a renewal needs no restart.
 type certificate struct {
 	certFile, keyFile string
 	log               *slog.Logger
+	current           atomic.Pointer[tls.Certificate]
 
-	mu      sync.Mutex
-	current *tls.Certificate
-	checked time.Time
-	changed [2]time.Time // the files' modification times when they were read
+	// checking is held during a check, and guards the fields below.
+	checking sync.Mutex
+	checked  time.Time
+	changed  [2]time.Time // the files' modification times when they were read
 }
 
 // get implements tls.Config.GetCertificate.
 func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	if !c.checking.TryLock() {
+		return c.current.Load(), nil
+	}
 	if time.Since(c.checked) < recheckInterval {
-		return c.current, nil
+		c.checking.Unlock()
+		return c.current.Load(), nil
 	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer c.checking.Unlock()
+		c.reloadIfChanged()
+	}()
+	select {
+	case <-done:
+	case <-time.After(recheckTimeout):
+	}
+	return c.current.Load(), nil
+}
+
+func (c *certificate) reloadIfChanged() {
 	c.checked = time.Now()
-	if c.times() != c.changed {
-		if err := c.load(); err != nil {
-			c.log.Error("TLS certificate reload failed; keeping the previous certificate",
-				logevent.CertificateReloadFailed.Attr(), "error", err)
-		} else {
-			c.log.Info("TLS certificate reloaded", logevent.CertificateReloaded.Attr(), "tls_cert_file", c.certFile)
-		}
+	if c.times() == c.changed {
+		return
 	}
-	return c.current, nil
+	if err := c.load(); err != nil {
+		c.log.Error("TLS certificate reload failed; keeping the previous certificate",
+			logevent.CertificateReloadFailed.Attr(), "error", err)
+		return
+	}
+	c.log.Info("TLS certificate reloaded", logevent.CertificateReloaded.Attr(), "tls_cert_file", c.certFile)
 }
 
 func (c *certificate) load() error {
@@ -91,7 +113,8 @@ func (c *certificate) load() error {
 			"tls_cert_file is %s and tls_key_file %s: expected a PEM certificate and its matching private key: %w",
 			c.certFile, c.keyFile, err)
 	}
-	c.current, c.changed, c.checked = &pair, times, time.Now()
+	c.current.Store(&pair)
+	c.changed, c.checked = times, time.Now()
 	return nil
 }
 

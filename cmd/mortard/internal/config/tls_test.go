@@ -2,10 +2,13 @@ package config
 
 import (
 	"bytes"
+	"crypto/tls"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -47,7 +50,7 @@ func TestCertificate_HalfARenewalChangesNothing(t *testing.T) {
 	if err := c.load(); err != nil {
 		t.Fatal(err)
 	}
-	first := c.current
+	first := c.current.Load()
 	newCert, newKey := ca.Issue("renewed")
 	for i, from := range []string{newKey, newCert} {
 		to := []string{key, cert}[i]
@@ -59,12 +62,45 @@ func TestCertificate_HalfARenewalChangesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.checked = time.Time{}
-		got, err := c.get(nil)
+		_, err := c.get(nil)
+		got := c.afterCheck()
 		if err != nil || (got == first) != (i == 0) {
 			t.Errorf("after %d files: %v, the one from before: %v", i+1, err, got == first)
 		}
 	}
 	if !strings.Contains(logs.String(), "reload failed") || !strings.Contains(logs.String(), "certificate reloaded") {
 		t.Errorf("the log says\n%s", logs.String())
+	}
+}
+
+// afterCheck waits for a check that is running, and returns the certificate.
+func (c *certificate) afterCheck() *tls.Certificate {
+	c.checking.Lock()
+	defer c.checking.Unlock()
+	return c.current.Load()
+}
+
+func TestCertificate_AReadThatHangsDoesNotBlockHandshakes(t *testing.T) {
+	t.Parallel()
+	ca := testca.New(t)
+	cert, key := ca.Issue("broker")
+	c := certificate{certFile: cert, keyFile: key, log: slog.New(slog.DiscardHandler)}
+	text, err := os.ReadFile(cert)
+	// Opening a named pipe blocks until it has a writer.
+	if err := errors.Join(err, c.load(), os.Remove(cert), syscall.Mkfifo(cert, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	first := c.current.Load()
+	c.checked, c.changed = time.Time{}, [2]time.Time{}
+	for range 3 {
+		if got, err := c.get(nil); got != first || err != nil {
+			t.Fatalf("the previous certificate is not served: %v", err)
+		}
+	}
+	if err := os.WriteFile(cert, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if c.afterCheck() == first {
+		t.Error("the certificate was not reloaded when the read ended")
 	}
 }

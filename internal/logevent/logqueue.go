@@ -1,0 +1,16 @@
+package logevent
+
+import "strings"
+
+// Events of a program's own output.
+var (
+	LogDropped = define("log.dropped", "Log records were lost because standard error was not read fast enough, or "+
+		"writes to it failed. The record counts them, and the audit records among them. Check the log collector.")
+	BrokerReadyLineFailed = define("broker.ready_line_failed", "The ready line could not be written because standard "+
+		"output is blocked or closed. The broker serves anyway.")
+)
+
+// IsAudit reports whether the event belongs to the audit log.
+func (id ID) IsAudit() bool {
+	return strings.HasPrefix(string(id), "audit.") || id == ClientAuthFailed || id == AccessReloaded
+}
