@@ -1,0 +1,235 @@
+// Package wallclock keeps the broker's time, which stamps messages and decides when they are due or old. It follows the
+// host's wall clock only while there is no reason to doubt that clock.
+//
+// The time is the monotonic clock plus an offset, so a step of the host's clock does not move it. These rules, in
+// order, change the offset:
+//
+//  1. Two connected nodes whose host clocks agree set the time for all. The time is then confirmed. So is the
+//     median of three clocks that only nearly agree.
+//  2. Otherwise a node with peers keeps the time that was confirmed last, on any of them. Nothing ages meanwhile.
+//  3. If none has a confirmed time, they choose the earliest clock that is not before the stored time.
+//  4. A broker without peers that report their clocks adopts a step of its host's clock after Grace.
+//
+// All of these can be wrong together, so a forward step never makes data old at once; see Steps.
+//
+// The package does no I/O, apart from System. docs/internals/time.md lists every use of the time.
+package wallclock
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
+)
+
+const (
+	// Tolerance is how far two clocks may differ and still agree. Smaller steps of the host's clock are followed.
+	Tolerance = time.Second
+	// Grace is how long a step of the host's clock must last before a broker adopts it without confirmation.
+	Grace = time.Hour
+	// MaxLeaderSkew is how wrong a node's clock may be before it leaves the leadership to another.
+	MaxLeaderSkew = time.Minute
+	// Interval is how often a cluster node calls Tick, and sends each peer a Report.
+	Interval = 500 * time.Millisecond
+
+	// doubtFor is how long a forward step may be taken back without waiting for Grace.
+	doubtFor = 24 * time.Hour
+	// never is a monotonic time before any other. Subtracting it does not overflow.
+	never = time.Duration(-1 << 62)
+)
+
+// Source reads a host's clocks: a monotonic time, and the wall clock as the time since the Unix epoch. Any goroutine
+// may call it.
+type Source func() (monotonic, wall time.Duration)
+
+// Clock is the broker's time. Any goroutine may call its methods.
+type Clock struct {
+	source Source
+	bootID string
+	// published is what readers need, so that they take no lock.
+	published atomic.Pointer[reading]
+
+	mu sync.Mutex
+	// offset is the broker's time minus the monotonic time. All clocks are compared by such offsets.
+	offset time.Duration
+	// stored is the time of the Record that the clock began with, or 0.
+	stored time.Duration
+	// guessed: the host's clock was before the stored time at the start, so offset is only a lower bound.
+	guessed bool
+	// confirmedAt is when two nodes last agreed on the time, or never.
+	confirmedAt time.Duration
+	// pending is the step of the host's clock that waits for Grace. Its since is never if there is none.
+	pending struct{ offset, since time.Duration }
+	steps   Steps
+	// settled is a copy of steps without the provisional ones. Those were taken before the first confirmation, while no
+	// leader used the time. It is nil once all steps count.
+	settled *Steps
+	peers   []peer
+	// paused: there are peers, but no two clocks agree.
+	paused bool
+}
+
+// reading is an immutable copy of a Clock's state.
+type reading struct {
+	offset time.Duration
+	steps  Steps
+	// confirmed: two nodes have agreed on the time at some point.
+	confirmed bool
+	// While paused, ages count only up to the time agedUntil.
+	paused    bool
+	agedUntil time.Duration
+}
+
+// New returns a clock that continues from last, which is nil if nothing was stored. bootID names the current boot of
+// the host; it is empty if the monotonic clock does not outlive the process.
+func New(source Source, bootID string, last *Record) *Clock {
+	now, wall := source()
+	c := &Clock{source: source, bootID: bootID, offset: wall - now, confirmedAt: never, settled: new(Steps)}
+	c.pending.since = never
+	if last != nil {
+		c.resume(now, last)
+	}
+	c.decide(now, wall-now)
+	return c
+}
+
+// Ms returns the time in Unix milliseconds.
+func (c *Clock) Ms() uint64 { return millis(c.read(c.published.Load())) }
+
+// Now returns the time. The result has no monotonic reading.
+func (c *Clock) Now() time.Time { return time.Unix(0, int64(c.read(c.published.Load()))) }
+
+// Confirmed returns the time if two nodes have confirmed it, and otherwise the host's. It is for checks against another
+// system's clock that must follow a correction of the host's at once.
+func (c *Clock) Confirmed() time.Time {
+	if c.published.Load().confirmed {
+		return c.Now()
+	}
+	_, wall := c.source()
+	return time.Unix(0, int64(wall))
+}
+
+// AgeLag returns by how much the time that ages data lags the broker's time, for data that is kept for the given time.
+// It is 0 unless the time has recently stepped forward, or the nodes disagree about it.
+func (c *Clock) AgeLag(kept time.Duration) time.Duration {
+	r := c.published.Load()
+	if r.steps.Empty() && !r.paused {
+		return 0
+	}
+	now, _ := c.source()
+	lag := r.steps.Within(now, kept)
+	if r.paused {
+		lag += max(now+r.offset-r.agedUntil, 0)
+	}
+	return lag
+}
+
+func (c *Clock) read(r *reading) time.Duration {
+	now, wall := c.source()
+	if (wall-now-r.offset).Abs() <= Tolerance || mutant.Is("stamp-host-clock") {
+		return wall
+	}
+	return now + r.offset
+}
+
+func millis(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }
+
+// Tick applies the rules to the host's clock and the peers' latest reports, and returns the result.
+func (c *Clock) Tick() Status {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now, wall := c.source()
+	c.decide(now, wall-now)
+	return c.status(now, wall-now)
+}
+
+// MarkInUse records that this node has a leader, which may stamp messages with a time that is not confirmed yet. A
+// later correction then counts as a step, so that those messages do not age early.
+func (c *Clock) MarkInUse() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.paused {
+		c.settled = nil
+	}
+}
+
+// decide chooses the offset and publishes it. host is the offset of the host's clock.
+func (c *Clock) decide(now, host time.Duration) {
+	peers, reporting := c.measured(now), len(c.peers) > 0
+	if mutant.Is("trust-own-clock") {
+		peers, reporting = nil, false
+	}
+	if len(peers) == 0 {
+		c.followHost(now, host)
+	} else {
+		c.pending.since = never
+		c.followPeers(now, host, peers)
+	}
+	c.paused = reporting && now-c.confirmedAt > confirmedFor
+
+	r := &reading{offset: c.offset, steps: c.steps, confirmed: c.confirmedAt != never, paused: c.paused}
+	r.agedUntil = c.stored
+	if r.confirmed {
+		r.agedUntil = c.confirmedAt + c.offset
+	}
+	c.published.Store(r)
+}
+
+// followHost applies rule 4.
+func (c *Clock) followHost(now, host time.Duration) {
+	step := host - c.offset
+	if c.pending.since == never || (host-c.pending.offset).Abs() > Tolerance {
+		c.pending.since = now
+	}
+	c.pending.offset = host
+	switch {
+	case step.Abs() <= Tolerance:
+	case now-c.pending.since >= Grace:
+		c.confirmedAt = never
+	case c.guessed && step > 0:
+		// The host has learned the time after its boot. The step is the length of the stop.
+		c.guessed, c.offset, c.pending.since = false, host, never
+		c.countStop(now, step)
+		return
+	case step < 0 && -step <= c.steps.Within(now, doubtFor)+Tolerance:
+		// The host takes back a step that the broker adopted. Waiting would stamp more messages in the future.
+		c.confirmedAt = never
+	default:
+		return
+	}
+	c.pending.since = never
+	c.moveTo(now, host)
+}
+
+// followPeers applies rules 1 to 3.
+func (c *Clock) followPeers(now, host time.Duration, peers []*peer) {
+	if agreed, ok := majority(host, peers); ok {
+		c.confirm(now, agreed, now)
+		return
+	}
+	for _, p := range peers {
+		if p.confirmedAt > c.confirmedAt {
+			c.confirm(now, p.broker, p.confirmedAt)
+		}
+	}
+	if c.confirmedAt == never {
+		c.moveTo(now, earliestPlausible(host, peers, c.stored-now))
+	}
+}
+
+// confirm adopts an offset on which two nodes agreed at the given time.
+func (c *Clock) confirm(now, offset, at time.Duration) {
+	c.moveTo(now, offset)
+	if c.confirmedAt == never && c.settled != nil {
+		c.steps = *c.settled // the agreement also shows how long this node was stopped
+	}
+	c.confirmedAt, c.settled = at, nil
+}
+
+func (c *Clock) moveTo(now, offset time.Duration) {
+	if step := offset - c.offset; step.Abs() > Tolerance {
+		c.steps, c.guessed = c.steps.With(now, step), false
+	}
+	c.offset = offset
+}

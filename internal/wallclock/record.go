@@ -1,0 +1,124 @@
+package wallclock
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// MaxTrustedStop is the longest stop that counts toward the age of data if nothing confirms it. After a reboot, a
+// longer one cannot be told from a wrong clock.
+const MaxTrustedStop = 15 * time.Minute
+
+// Record is the state that a Clock keeps across restarts. Durations are in nanoseconds.
+type Record struct {
+	// Time is the broker's time, since the Unix epoch.
+	Time time.Duration `json:"time_ns"`
+	// Monotonic is the monotonic time at that moment. It is meaningful only during the boot that BootID names.
+	Monotonic time.Duration `json:"monotonic_ns"`
+	BootID    string        `json:"boot_id"`
+	// Guessed: Time is only a lower bound.
+	Guessed bool `json:"guessed,omitempty"`
+	// ConfirmedAt is the monotonic time at which two nodes last agreed on the time.
+	ConfirmedAt *time.Duration `json:"confirmed_at_ns,omitempty"`
+	Steps       []RecordedStep `json:"steps,omitempty"`
+}
+
+// RecordedStep is a forward step of the broker's time.
+type RecordedStep struct {
+	Ago  time.Duration `json:"ago_ns"`
+	Size time.Duration `json:"size_ns"`
+}
+
+// Record returns the state to store.
+func (c *Clock) Record() *Record {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now, _ := c.source()
+	r := &Record{Time: now + c.offset, Monotonic: now, BootID: c.bootID, Guessed: c.guessed}
+	if c.confirmedAt != never {
+		r.ConfirmedAt = new(c.confirmedAt)
+	}
+	for _, s := range c.steps.list {
+		r.Steps = append(r.Steps, RecordedStep{now - s.at, s.size})
+	}
+	return r
+}
+
+// resume continues from a stored state. c.offset is the host's.
+func (c *Clock) resume(now time.Duration, r *Record) {
+	sameBoot := c.bootID != "" && c.bootID == r.BootID && now >= r.Monotonic
+	recordedAt := now // a stop of unknown length does not count toward the age of a step
+	if sameBoot {
+		recordedAt = r.Monotonic
+	}
+	for _, s := range r.Steps {
+		c.steps = c.steps.With(recordedAt-s.Ago, s.Size)
+	}
+	c.stored, *c.settled = r.Time, c.steps
+
+	stopped := now + c.offset - r.Time
+	switch {
+	case sameBoot:
+		// The monotonic clock has kept running, so the host's clock is checked as if the broker had too.
+		c.offset, c.guessed = r.Time-r.Monotonic, r.Guessed
+		if r.ConfirmedAt != nil {
+			c.confirmedAt = *r.ConfirmedAt
+		}
+	case stopped < -Tolerance:
+		c.offset, c.guessed = r.Time-now, true
+	default:
+		c.countStop(now, stopped)
+	}
+}
+
+// countStop treats a stop that only the host's clock attests as a step, unless it was short.
+func (c *Clock) countStop(now, stopped time.Duration) {
+	if stopped > MaxTrustedStop {
+		c.steps = c.steps.With(now, stopped)
+	}
+}
+
+// envelope is the stored form of a Record.
+type envelope struct {
+	Format int             `json:"format"`
+	Clock  json.RawMessage `json:"clock"`
+	// Checksum is the xxHash64 of Clock, in hexadecimal.
+	Checksum string `json:"checksum"`
+}
+
+const recordFormat = 1
+
+func checksum(b []byte) string { return fmt.Sprintf("%016x", xxhash.Sum64(b)) }
+
+// Encode returns the stored form of r.
+func (r *Record) Encode() ([]byte, error) {
+	clock, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	b, err := json.Marshal(envelope{recordFormat, clock, checksum(clock)})
+	return append(b, '\n'), err
+}
+
+// DecodeRecord is the inverse of Encode.
+func DecodeRecord(b []byte) (*Record, error) {
+	var e envelope
+	if err := json.Unmarshal(b, &e); err != nil {
+		return nil, err
+	}
+	if e.Format != recordFormat {
+		return nil, fmt.Errorf("format %d is unknown", e.Format)
+	}
+	if e.Checksum != checksum(e.Clock) {
+		return nil, errors.New("the checksum does not match")
+	}
+	r := new(Record)
+	if err := json.Unmarshal(e.Clock, r); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
