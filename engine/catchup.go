@@ -243,7 +243,7 @@ const noteRetry = time.Second
 
 func (n *Node) shardDir(log int) string { return (&Engine{opts: n.opts.Engine}).shardDir(log) }
 
-func (n *Node) wallMs() uint64 { return (&Engine{opts: n.opts.Engine}).wallMs() }
+func (n *Node) wallMs() uint64 { return n.time.clock.Ms() }
 
 // ask requests what the log lacks.
 func (n *Node) ask(log int, c *catching) {

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
 // Peers sends to the other nodes of the cluster; *peer.Transport is one.
@@ -34,8 +34,8 @@ type clusterOptions struct {
 	logsKnown
 	// raiseLevel is Node.raiseLevel.
 	raiseLevel func() error
-	// ages and reads belong to the node, because they outlive an engine.
-	ages  *coord.AgeClock
+	// clock and reads belong to the node, because they outlive an engine.
+	clock *wallclock.Clock
 	reads *delivery.Replica
 	// history is NodeOptions.HistoryBytes, or its default.
 	history int64

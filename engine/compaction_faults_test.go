@@ -259,7 +259,7 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 	if mustClose(t, e); !editSegments(t, dir, []byte("delayed for a"), flipValue) {
 		t.Fatal("no segment has the parcel")
 	}
-	o.Clock = clockAhead(31 * 24 * time.Hour)
+	setTrueTime(t, &o, 31*24*time.Hour)
 	e = mustOpen(t, o)
 	receive := func(group string) {
 		b := openKeyed(t, e, "b")

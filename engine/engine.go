@@ -28,6 +28,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -52,6 +53,9 @@ type Engine struct {
 	pools  []*ring.Pool
 	shards shard.Set
 	coord  *coord.Coordinator
+	// clock is the broker's time. timekeeper maintains it on a standalone broker; in a cluster the node does.
+	clock      *wallclock.Clock
+	timekeeper *timekeeper
 	// backups serves BACKUP.
 	backups *backups
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
@@ -90,15 +94,16 @@ func Open(opts Options) (*Engine, error) {
 	e := &Engine{opts: opts, log: opts.Logger, started: time.Now(), coordDone: make(chan struct{})}
 	e.backups = newBackups(e)
 	var journals int
-	var ages *coord.AgeClock
 	var reads *delivery.Replica
 	if c := opts.cluster; c != nil {
-		journals, ages, reads = c.logs, c.ages, c.reads // the cluster has agreed on the number
+		journals, e.clock, reads = c.logs, c.clock, c.reads // the cluster has agreed on the number
 	} else {
 		if err := e.openStandalone(); err != nil {
 			return nil, err
 		}
 		journals = e.layout.Journals
+		e.timekeeper = newTimekeeper(&e.opts, e.log)
+		e.clock = e.timekeeper.clock
 	}
 	sleeper, loopSleepers, err := e.openSleepers(journals)
 	if err != nil {
@@ -112,7 +117,7 @@ func Open(opts Options) (*Engine, error) {
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
 		FixedCountUser:          opts.FixedCountUser,
-		Ages:                    ages,
+		AgeLag:                  e.clock.AgeLag,
 		Replica:                 reads,
 		Sleeper:                 sleeper,
 		LoopSleepers:            loopSleepers,
@@ -153,6 +158,9 @@ func Open(opts Options) (*Engine, error) {
 	if err := e.start(); err != nil {
 		e.abandon()
 		return nil, err
+	}
+	if e.timekeeper != nil {
+		e.timekeeper.start(func() *Engine { return e })
 	}
 	return e, nil
 }
@@ -199,6 +207,9 @@ func (e *Engine) Close(ctx context.Context) error {
 	e.mu.Unlock()
 	if e.opts.Stepped {
 		return e.closeStepped()
+	}
+	if e.timekeeper != nil {
+		defer e.timekeeper.stop(ctx)
 	}
 	e.stopCoord()
 	if err := runloop.Await(ctx, e.coordDone, "the coordinator"); err != nil {
@@ -256,7 +267,7 @@ func (e *Engine) Err() error {
 	return e.failure
 }
 
-// now is the monotonic time since the engine was opened; wallMs the wall clock in Unix milliseconds.
+// now is the monotonic time since the engine was opened; wallMs the broker's time in Unix milliseconds.
 func (e *Engine) now() time.Duration {
 	if c := e.opts.Clock; c != nil {
 		return c.Now()
@@ -264,14 +275,7 @@ func (e *Engine) now() time.Duration {
 	return time.Since(e.started)
 }
 
-func (e *Engine) wallMs() uint64 { return e.opts.wallMs() }
-
-func (o *Options) wallMs() uint64 {
-	if c := o.Clock; c != nil {
-		return c.WallMs()
-	}
-	return uint64(time.Now().UnixMilli())
-}
+func (e *Engine) wallMs() uint64 { return e.clock.Ms() }
 
 // place says which journal a partition lives in. It never changes for a data directory.
 func (e *Engine) place(topic, partition uint16) int {

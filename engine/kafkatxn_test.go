@@ -192,7 +192,7 @@ func TestKafkaTxn_ReadsStopAtOpenTransactionsAndLeaveOutAbortedOnes(t *testing.T
 	b.wantVisible(0, "value q1 value", 4)
 	b.wantVisible(1, "value q1 value", 4)
 
-	b.restart(func() { b.o.Clock = clockAhead(20 * time.Minute) })
+	b.restart(func() { setTrueTime(t, &b.o, 20*time.Minute) })
 	b.wantVisible(0, "value q1 value", 4)
 	if age := b.e.KafkaTxStats().OldestOpen; age < 20*time.Minute {
 		t.Errorf("the open transaction is %v old, want at least 20 minutes", age)

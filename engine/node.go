@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
@@ -108,7 +107,7 @@ type Node struct {
 	identity identity
 	turned   atomic.Int64 // when the control loop last ran
 	leaseEnd atomic.Int64 // until when it may serve without another turn
-	ages     *coord.AgeClock
+	time     *clusterTime
 	levels   levelReports
 	reads    nodeReads
 	early    earlyRequests
@@ -240,7 +239,6 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		return nil, fmt.Errorf("DefaultShards is %d: use 0 to %d", o.DefaultShards, maxShards)
 	}
 	n := &Node{opts: o, log: o.Engine.Logger, done: make(chan struct{})}
-	n.ages = coord.NewAgeClock(n.now, n.opts.Engine.wallMs)
 	n.cluster = port.Cluster{Self: o.Self, Peers: o.Peers, Name: o.Name}
 	for _, info := range o.Nodes {
 		n.cluster.Nodes = append(n.cluster.Nodes, info.ID)
@@ -249,6 +247,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	n.reads.init(&o, n.now())
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
+	n.time = newClusterTime(&n.opts, &n.cluster, n.log)
 	n.inbox = mpsc.New[nodeEvent](n.device.Wake)
 	n.reopener = reopener{log: n.log, stepped: o.Engine.Stepped, deliver: n.deliverEngine}
 	n.status.Store(&NodeStatus{Role: "starting"})
@@ -261,6 +260,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		<-n.done
 		return nil, err
 	}
+	n.time.start(n.Engine)
 	return n, nil
 }
 
@@ -313,7 +313,9 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 		n.carryOut()
 	}
 	n.spare = events
+	n.time.step(n.now(), n.engine.Load(), n.status.Load().LeaderName != "")
 	n.look()
+	n.fitness.set(reasonWrongClock, n.time.latest.Load().Wrong)
 	n.fitness.report(n.now(), n.machine)
 	n.refusals.check(n.now())
 	if now := n.now(); now >= n.machine.Deadline() {

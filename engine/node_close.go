@@ -47,6 +47,7 @@ func (n *Node) Close(ctx context.Context) error {
 	if n.opts.Engine.Stepped {
 		return n.closeStepped()
 	}
+	defer n.time.stop(ctx)
 	n.inbox.Push(nodeEvent{kind: nodeClose})
 	if err := runloop.Await(ctx, n.done, "the control loop"); err != nil {
 		return err

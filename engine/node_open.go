@@ -203,7 +203,7 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 	o.cluster = &clusterOptions{
 		Cluster: &n.cluster, logs: logs,
 		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel,
-		ages: n.ages, reads: &n.reads.shared,
+		clock: n.time.clock, reads: &n.reads.shared,
 		damaged: func(log int) { n.do(func() { n.damaged(log) }) },
 		history: n.opts.historyBytes(), logsKnown: known,
 	}
@@ -220,7 +220,7 @@ func (n *Node) setAside(reason error) error {
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
-		return wal.SetAside(waiter(d), n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK"})
+		return wal.SetAside(waiter(d), n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK", clockFileName, clockTempName})
 	})
 }
 

@@ -16,6 +16,7 @@ func (n *Node) Speaks(replica.NodeID, uint8) {}
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
+		n.time.send(from) // before any message, so that a node knows the time before it can be elected
 		n.inbox.Push(nodeEvent{kind: nodeConnected, from: from})
 	case peerwire.Log:
 		for _, s := range n.shards() {
@@ -29,6 +30,7 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
+		n.time.clock.Disconnected(uint16(from))
 		n.inbox.Push(nodeEvent{kind: nodeDisconnected, from: from})
 	case peerwire.Bulk:
 		n.do(func() { n.source.drop(func(s *sender) bool { return s.peer == from }) })
@@ -51,6 +53,9 @@ func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 func (n *Node) Message(from replica.NodeID, m *replica.Message) {
 	n.inbox.Push(nodeEvent{kind: nodeMessage, from: from, message: m})
 }
+
+// Clock takes another node's report of its clocks.
+func (n *Node) Clock(from replica.NodeID, c peerwire.Clock) { n.time.receive(from, c) }
 
 // Append takes a round, or a probe if payload is nil. a is borrowed, payload is handed over.
 func (n *Node) Append(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) {

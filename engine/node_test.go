@@ -201,6 +201,14 @@ func (p meshPeers) Message(to replica.NodeID, msg *replica.Message) bool {
 	})
 }
 
+func (p meshPeers) Clock(to replica.NodeID, c peerwire.Clock) {
+	p.m.deliver(p.self, to, func(n *Node) {
+		if n != nil {
+			n.Clock(p.self, c)
+		}
+	})
+}
+
 func (p meshPeers) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool {
 	frame, b := *a, copied(payload)
 	ok := p.m.deliver(p.self, to, func(n *Node) {

@@ -101,7 +101,8 @@ type Options struct {
 type Clock interface {
 	// Now is a monotonic time since some moment in the past.
 	Now() time.Duration
-	// WallMs is the wall clock in Unix milliseconds.
+	// WallMs is the host's wall clock in Unix milliseconds. The engine does not follow its steps at once; see
+	// docs/operating/clocks.md.
 	WallMs() uint64
 }
 

@@ -54,7 +54,7 @@ func TestEngine_PurgeCutsABatchUnlessItIsDelayed(t *testing.T) {
 		t.Fatalf("a purge before 15 removed %d messages, up to %d", messages, start)
 	}
 	mustClose(t, e)
-	o.Clock = clockAhead(31 * 24 * time.Hour)
+	setTrueTime(t, &o, 31*24*time.Hour)
 	e = mustOpen(t, o)
 	wantSequences(t, newPeer(t, e).subscribe("late", topic), 11, 20)
 }
@@ -88,7 +88,7 @@ func TestEngine_PurgeRemovesOnlyTheParcelsBelowItsBound(t *testing.T) {
 		t.Fatalf("a purge before 13 removed %d messages", removed)
 	}
 	mustClose(t, e)
-	o.Clock = clockAhead(31 * 24 * time.Hour)
+	setTrueTime(t, &o, 31*24*time.Hour)
 	e = mustOpen(t, o)
 	wantSequences(t, newPeer(t, e).subscribe("g", topic), removed+1, 40)
 }

@@ -79,7 +79,7 @@ func TestEngine_PurgeEmptiesTheTimerStoreAndFreesTheDisk(t *testing.T) {
 		t.Errorf("purged %d messages, want 40", n)
 	}
 	mustClose(t, e)
-	o.Clock = clockAhead(31 * 24 * time.Hour)
+	setTrueTime(t, &o, 31*24*time.Hour)
 	e = mustOpen(t, o)
 	if n := timerStored(t, e, "t"); n != 0 {
 		t.Errorf("%d delayed messages are back after a restart", n)

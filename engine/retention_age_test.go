@@ -2,6 +2,7 @@ package engine
 
 import (
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -22,6 +23,15 @@ func clockAhead(shift time.Duration) Clock { return shiftedClock{time.Now().Add(
 
 func (c shiftedClock) Now() time.Duration { return time.Since(c.start) }
 func (c shiftedClock) WallMs() uint64     { return uint64(time.Now().Add(c.shift).UnixMilli()) }
+
+// setTrueTime makes a stopped broker believe that its clock is right, however far it is shifted, as an operator can.
+func setTrueTime(t *testing.T, o *Options, shift time.Duration) {
+	t.Helper()
+	o.Clock = clockAhead(shift)
+	if err := os.RemoveAll(filepath.Join(o.DataDir, clockFileName)); err != nil {
+		t.Fatal(err)
+	}
+}
 
 // settingsFrame returns a DECLARE that replaces a topic's settings.
 func settingsFrame(topic, settings string) []byte {
@@ -61,7 +71,7 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 			p := newPeer(t, e)
 			restartAt := func(shift time.Duration) {
 				mustClose(t, e)
-				o.Clock = clockAhead(shift)
+				setTrueTime(t, &o, shift)
 				e = mustOpen(t, o)
 				p = newPeer(t, e)
 			}

@@ -15,6 +15,9 @@ import (
 // otherwise when there will be, on the engine's clock, or wal.Never.
 func (e *Engine) Step() (progress bool, next time.Duration) {
 	now := e.now()
+	if e.timekeeper != nil {
+		e.timekeeper.tickIfDue(now, e)
+	}
 	progress, next = e.shards.Step(now)
 	if e.coordBegun {
 		if in := e.coord.Inbox(); e.coordNap.Ends(now, in, nil) {

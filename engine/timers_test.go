@@ -91,7 +91,7 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	// A group that is created now gets it too, and the dead letter has its contents.
 	late := newPeer(t, e).subscribe("late", topic)
 	mustClose(t, e)
-	o.Clock = clockAhead(31 * 24 * time.Hour)
+	setTrueTime(t, &o, 31*24*time.Hour)
 	e = mustOpen(t, o)
 	r = newPeer(t, e).rejoin("g", topic, r.sub.MemberID)
 	m := r.next()

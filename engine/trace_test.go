@@ -28,7 +28,7 @@ func (p *peer) traceState(topic uint16, seq uint64) protocol.TraceState {
 func TestTrace_FindsADeadLetterWrittenAfterTheClockWasSetBack(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
-	o.Clock = clockAhead(time.Hour)
+	setTrueTime(t, &o, time.Hour)
 	e := mustOpen(t, o)
 	p := newPeer(t, e)
 	topic := p.declare("orders", 1).TopicID
@@ -37,7 +37,7 @@ func TestTrace_FindsADeadLetterWrittenAfterTheClockWasSetBack(t *testing.T) {
 	}
 	mustClose(t, e)
 
-	o.Clock = nil
+	setTrueTime(t, &o, 0)
 	e = mustOpen(t, o)
 	defer mustClose(t, e)
 	r := newPeer(t, e).subscribe("billing", topic)
@@ -59,7 +59,7 @@ func TestTrace_FindsADeadLetterWrittenAfterTheClockWasSetBack(t *testing.T) {
 func TestTrace_FollowsTheGroupsTimerAfterTheClockWasSetBack(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
-	o.Clock = clockAhead(24 * time.Hour)
+	setTrueTime(t, &o, 24*time.Hour)
 	e := mustOpen(t, o)
 	p := newPeer(t, e)
 	topic := p.declare("orders", 1).TopicID
@@ -72,7 +72,7 @@ func TestTrace_FollowsTheGroupsTimerAfterTheClockWasSetBack(t *testing.T) {
 	}
 	mustClose(t, e)
 
-	o.Clock = nil
+	setTrueTime(t, &o, 0)
 	e = mustOpen(t, o)
 	defer mustClose(t, e)
 	r := newPeer(t, e).subscribe("billing", topic)

@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -25,6 +26,8 @@ type View struct {
 	ClusterID [16]byte
 	// FeatureLevel is that of the handshake. Unlike Registry, a node has it as soon as it starts.
 	FeatureLevel uint16
+	// Clock is the broker's time.
+	Clock *wallclock.Clock
 }
 
 // View returns the current state. Any goroutine may call it.
@@ -32,7 +35,7 @@ func (e *Engine) View() View {
 	id, registry := e.Handshake(), e.coord.Registry()
 	return View{
 		Engine: e, Writable: registry.FeatureLevel() >= id.FeatureLevel, Registry: registry,
-		Epoch: e.epoch.Load(), ClusterID: id.ClusterID, FeatureLevel: id.FeatureLevel,
+		Epoch: e.epoch.Load(), ClusterID: id.ClusterID, FeatureLevel: id.FeatureLevel, Clock: e.clock,
 	}
 }
 
@@ -40,7 +43,7 @@ func (e *Engine) View() View {
 func (n *Node) View() View {
 	st, id := n.Status(), n.Handshake()
 	v := View{Engine: n.serving.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
-	v.Refilling, v.FeatureLevel = st.Refilling, id.FeatureLevel
+	v.Refilling, v.FeatureLevel, v.Clock = st.Refilling, id.FeatureLevel, n.time.clock
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
 		leased := !st.Frozen || int64(n.now()) < n.leaseEnd.Load() // a long lease outlasts a short pause

@@ -26,6 +26,8 @@ type conn struct {
 	// life numbers the connections; what an ended one had under way is lost.
 	life int
 	last time.Duration // arrival of the newest frame
+	// clockAt is the arrival of the newest clock report.
+	clockAt time.Duration
 }
 
 // What happens to messages of the control lane, as counted.
@@ -137,9 +139,9 @@ func (n *network) send(from, to replica.NodeID, lane peerwire.Lane, do func(h *h
 		}
 		if w.chance(n.loss) {
 			w.count(messageDoubled)
-			n.arrive(c, to, w.between(20*time.Microsecond, 20*n.jitter), do)
+			n.arrive(c, to, max(w.between(20*time.Microsecond, 20*n.jitter), c.clockAt+1-w.now), do)
 		}
-		d := w.between(20*time.Microsecond, n.jitter)
+		d := max(w.between(20*time.Microsecond, n.jitter), c.clockAt+1-w.now)
 		if w.now+d < c.last {
 			w.count(messageOvertakes)
 		}
@@ -199,6 +201,17 @@ func (l link) Message(to replica.NodeID, m *replica.Message) bool {
 		}
 		h.node.Message(l.h.id, &c)
 	})
+}
+
+// Clock implements engine.ClockPeers. As over TCP, a report is not lost, and no later message overtakes it.
+func (l link) Clock(to replica.NodeID, report peerwire.Clock) {
+	n, w := l.n, l.n.w
+	c := n.conn(l.h.id, to, peerwire.Control)
+	if !c.up || n.blocked[[2]replica.NodeID{l.h.id, to}] {
+		return
+	}
+	c.clockAt = max(c.clockAt+1, w.now+w.between(20*time.Microsecond, n.jitter))
+	n.arrive(c, to, c.clockAt-w.now, func(h *host) { h.node.Clock(l.h.id, report) })
 }
 
 // Append implements engine.Peers.

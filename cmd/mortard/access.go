@@ -19,7 +19,7 @@ func (b *broker) startAccess(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.access = access.New(access.Options{TokenDigests: digests, Rules: rules, Logger: b.log})
+	b.access = access.New(access.Options{TokenDigests: digests, Rules: rules, Logger: b.log, Now: b.source.confirmedNow})
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the audit log outlives the listeners
 	var running sync.WaitGroup
 	running.Go(func() { b.access.Run(ctx, b.config.AuthFile) })

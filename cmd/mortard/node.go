@@ -121,6 +121,9 @@ func (in *inbound) Writable(to replica.NodeID, lane peerwire.Lane) { in.node.Loa
 // Message implements peer.Handler.
 func (in *inbound) Message(from replica.NodeID, m *replica.Message) { in.node.Load().Message(from, m) }
 
+// Clock implements peer.ClockHandler.
+func (in *inbound) Clock(from replica.NodeID, c peerwire.Clock) { in.node.Load().Clock(from, c) }
+
 // Append implements peer.Handler.
 func (in *inbound) Append(from replica.NodeID, a *peerwire.Append, p peerwire.Payload) {
 	in.node.Load().Append(from, a, p)

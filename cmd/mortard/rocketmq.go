@@ -44,7 +44,7 @@ func (b *broker) startRocketMQ(secure *tls.Config) error {
 	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).RocketMQDialer}
 	dialer.options = []goclient.Option{goclient.WithBackoff(50*time.Millisecond, time.Second)} // calls have seconds
 	o := rocketmq.Options{
-		Addr: c.ListenRocketMQ, Dial: dialer.dial, Access: b.access, Usable: b.rocketMQUsable,
+		Addr: c.ListenRocketMQ, Dial: dialer.dial, Access: b.access, Usable: b.rocketMQUsable, Now: b.source.now,
 		MaxAttempts: c.DeliveryMaxAttempts, TLS: secure, TLSOptional: c.TLSOptional, Logger: b.log,
 	}
 	if auto {

@@ -63,6 +63,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	if problem := s.loops.problem(); problem != "" {
 		ok, state = false, problem+"; "+state
 	}
+	state = withRemarks(state, clockRemarks(s.clockStatus(), s.privateNames))
 	return ok, withRemarks(state, s.security.remarks())
 }
 
@@ -104,6 +105,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	}
 	snap.Network = append(snap.Network, gatewayCounters()...)
 	snap.Network = append(snap.Network, s.loops.counters()...)
+	snap.Network = append(snap.Network, clockCounters(s.clockStatus())...)
 	snap.Network = append(snap.Network, httpAuthFailures(s.api.Load()))
 	if srv := s.rocketMQ.Load(); srv != nil {
 		snap.Network = append(snap.Network, rocketMQCounters(srv.Stats())...)

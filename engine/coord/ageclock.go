@@ -3,56 +3,45 @@ package coord
 import (
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
-// AgeClock says by which time messages are old enough to be removed. The wall clock alone must not: where it jumps ahead, because it is wrong
-// now or was before, all messages would be old at once. So of what is to be kept for a day nothing goes in the day behind a jump, but for what
-// was old by the clock from before it, as that would have gone on. It outlives the coordinators of a process.
+// AgeClock gives the time by which messages age, for a coordinator that reads the wall clock directly. Messages that
+// are kept for a day ignore each forward step of that clock for a day. An engine sets Options.AgeLag instead.
 type AgeClock struct {
 	now  func() time.Duration
 	wall func() uint64
 
-	mu    sync.Mutex
-	last  int64 // the wall clock's lead over the other one in milliseconds, when it was looked at last
-	jumps []jump
+	mu     sync.Mutex
+	offset time.Duration // the wall clock minus the monotonic one, at the last reading
+	steps  wallclock.Steps
 }
 
-// jump is a moment at which the wall clock jumped ahead.
-type jump struct {
-	at     time.Duration // when it was noticed
-	before int64         // the lead until then
-}
-
-const (
-	// steady is by how many milliseconds the lead may grow between two looks and not have jumped.
-	steady = 1000
-	// maxJumps bounds those that are remembered; beyond that the oldest two count as one.
-	maxJumps = 64
-)
-
-// NewAgeClock returns a clock that looks at now, a monotonic time, and wall, Unix milliseconds. Any goroutine may call them.
+// NewAgeClock returns a clock that reads now, a monotonic time, and wall, Unix milliseconds. Any goroutine may call them.
 func NewAgeClock(now func() time.Duration, wall func() uint64) *AgeClock {
-	return &AgeClock{now: now, wall: wall, last: int64(wall()) - now().Milliseconds()}
+	return &AgeClock{now: now, wall: wall, offset: time.Duration(wall())*time.Millisecond - now()}
 }
 
-// Ms returns the time in Unix milliseconds that counts for messages that are kept for so long. Any goroutine may call it.
-func (a *AgeClock) Ms(kept time.Duration) uint64 {
+// Ms returns the time in Unix milliseconds that ages messages which are kept for so long. Any goroutine may call it.
+func (a *AgeClock) Ms(kept time.Duration) uint64 { return before(a.wall(), a.lag(kept)) }
+
+func (a *AgeClock) lag(kept time.Duration) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now, wall := a.now(), int64(a.wall())
-	lead := wall - now.Milliseconds()
-	if lead > a.last+steady {
-		if len(a.jumps) == maxJumps {
-			a.jumps[1].before = min(a.jumps[0].before, a.jumps[1].before)
-			a.jumps = append(a.jumps[:0], a.jumps[1:]...)
-		}
-		a.jumps = append(a.jumps, jump{now, a.last})
+	now := a.now()
+	offset := time.Duration(a.wall())*time.Millisecond - now
+	if step := offset - a.offset; step.Abs() > wallclock.Tolerance {
+		a.steps = a.steps.With(now, step)
 	}
-	a.last = lead
-	for _, j := range a.jumps {
-		if now-j.at < kept {
-			wall = min(wall, j.before+now.Milliseconds())
-		}
-	}
-	return uint64(max(wall, 0))
+	a.offset = offset
+	return a.steps.Within(now, kept)
 }
+
+// agingMs returns the time in Unix milliseconds that ages data which is kept for keptMs.
+func (o *Options) agingMs(keptMs uint64) uint64 {
+	// The time is read first, so that a step in between counts as lag.
+	return before(o.WallMs(), o.AgeLag(time.Duration(keptMs)*time.Millisecond))
+}
+
+func before(ms uint64, d time.Duration) uint64 { return ms - min(uint64(d.Milliseconds()), ms) }

@@ -16,6 +16,7 @@ func TestAgeClock_NothingIsOldBecauseOfAJump(t *testing.T) {
 			t.Errorf("%s: for what is kept for %v it is %v off the wall clock, not %v", what, kept, time.Duration(got-wall)*time.Millisecond, lead)
 		}
 	}
+	const manySteps = 200
 	const day = 24 * time.Hour
 	want("at first", day, 0)
 	pass(time.Minute)
@@ -36,14 +37,11 @@ func TestAgeClock_NothingIsOldBecauseOfAJump(t *testing.T) {
 	want("set back", day, 0)
 	wall += (10 * day).Milliseconds()
 	want("and right again", day, -10*day)
-	for range 3 * maxJumps {
+	for range manySteps {
 		wall += day.Milliseconds()
 		a.Ms(day)
 	}
-	if len(a.jumps) > maxJumps {
-		t.Errorf("%d jumps are remembered", len(a.jumps))
-	}
-	if got := int64(a.Ms(day)); got > wall-((10+3*maxJumps)*day).Milliseconds() {
+	if got := int64(a.Ms(day)); got > wall-((10+manySteps)*day).Milliseconds() {
 		t.Errorf("behind many jumps it is %v off the wall clock", time.Duration(got-wall)*time.Millisecond)
 	}
 }

@@ -193,7 +193,7 @@ func (c *compaction) checkTopic(t *metadata.Topic, parts []*compact.Partition) C
 func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 	times := t.Settings.CompactionTimes()
 	ago := func(ms uint64) uint64 {
-		now := c.opts.Ages.Ms(time.Duration(ms) * time.Millisecond)
+		now := c.opts.agingMs(ms)
 		return now - min(ms, now)
 	}
 	return compact.Policy{

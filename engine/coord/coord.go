@@ -60,8 +60,11 @@ type Options struct {
 	ClusterID func() [16]byte
 	// FixedCountUser is engine.Options.FixedCountUser.
 	FixedCountUser func(id uint16, name string) string
-	// Ages measures the age of messages (a new clock over Now and WallMs).
+	// Ages measures the age of messages (a new clock over Now and WallMs), unless AgeLag is set.
 	Ages *AgeClock
+	// AgeLag returns by how much the time that ages data lags WallMs, for data that is kept for the given time. Any
+	// goroutine calls it.
+	AgeLag func(kept time.Duration) time.Duration
 	// TailBytes is how much of the committed rounds delivery may keep in memory once they are written (64 MiB).
 	TailBytes int64
 	// Standby starts the coordinator as a follower; see Lead.
@@ -120,8 +123,11 @@ func (o *Options) setDefaults() {
 	if o.WallMs == nil {
 		o.WallMs = func() uint64 { return uint64(time.Now().UnixMilli()) }
 	}
-	if o.Ages == nil {
-		o.Ages = NewAgeClock(o.Now, o.WallMs)
+	if o.AgeLag == nil {
+		if o.Ages == nil {
+			o.Ages = NewAgeClock(o.Now, o.WallMs)
+		}
+		o.AgeLag = o.Ages.lag
 	}
 	setDefault(&o.Seed, o.WallMs())
 	if o.Logger == nil {
@@ -193,7 +199,7 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 	c := &Coordinator{
 		opts: opts, layout: port.Layout{Journals: journals, Place: place}, store: store,
 		mailbox: &mailbox{queue: mpsc.New[event](opts.Sleeper.Wake)},
-		clock:   &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Logger: opts.Logger},
+		clock:   &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, AgeLag: opts.AgeLag, Logger: opts.Logger},
 		noRoom:  make([]atomic.Bool, journals),
 		status:  &status{standby: opts.Standby, silenced: make([]bool, journals)},
 		meta:    metadata.NewState(),

@@ -48,6 +48,11 @@
 //
 // Since version 5 a node periodically reports its health and the peers that it is connected to: healthy u8, n u8, n times: node u16.
 //
+// # Lane control: CLOCK
+//
+// Since version 7 every node sends every other its clocks, on a new connection and then twice a second: sent i64, echo
+// i64, host i64, broker i64, confirmed_ago i64, all in nanoseconds. See Clock.
+//
 // # Lane log
 //
 // APPEND. The payload is the round's entries as they stand in the leader's journal; it is checked by the journal that takes

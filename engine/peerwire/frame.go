@@ -20,7 +20,7 @@ const (
 const CurrentVersion = 5
 
 // NewestVersion is the highest version that this build speaks. It is a function because an exported constant cannot change.
-func NewestVersion() uint8 { return 6 }
+func NewestVersion() uint8 { return 7 }
 
 // FeatureVersion is the first version whose messages carry feature levels.
 const FeatureVersion = 5
@@ -70,6 +70,7 @@ const (
 
 	KindMessage Kind = 16 // lane control: a message of replica.Node
 	KindStatus  Kind = 17 // since FeatureVersion
+	KindClock   Kind = 18 // since ClockVersion
 
 	KindAppend  Kind = 32 // lane log
 	KindFlushed Kind = 33
@@ -97,7 +98,7 @@ var kindNames = map[Kind]string{
 	KindReject: "REJECT", KindFetch: "FETCH", KindFetched: "FETCHED", KindFetchEnd: "FETCH_END", KindCatchup: "CATCHUP",
 	KindRecords: "RECORDS", KindSkip: "SKIP", KindSnapshot: "SNAPSHOT", KindCatchupDone: "CATCHUP_DONE",
 	KindCatchupAck: "CATCHUP_ACK", KindCatchupCancel: "CATCHUP_CANCEL", KindBehind: "BEHIND", KindTrimmed: "TRIMMED",
-	KindStatus: "STATUS", KindCall: "CALL", KindReply: "REPLY",
+	KindStatus: "STATUS", KindClock: "CLOCK", KindCall: "CALL", KindReply: "REPLY",
 }
 
 // String returns the kind's name.
@@ -214,7 +215,7 @@ func (l Lane) Carries(k Kind) bool {
 	case k == KindPing || k == KindPong:
 		return true
 	case l == Control:
-		return k == KindMessage || k == KindStatus
+		return k == KindMessage || k == KindStatus || k == KindClock
 	case l == Log:
 		return k >= KindAppend && k <= KindReject
 	default:

@@ -60,6 +60,8 @@ type Host interface {
 	// Now is monotonic, and stands still while nothing can be committed.
 	Now() time.Duration
 	WallMs() uint64
+	// AgingMs is WallMs without the steps of the clock that must not expire what is kept for the given time.
+	AgingMs(kept time.Duration) uint64
 	// AllowsV2 reports whether the feature level has version 2 of the protocol and of the rows. It never turns false.
 	AllowsV2() bool
 	// Write stores w after the writes of earlier calls.

@@ -51,8 +51,9 @@ func newRig(t *testing.T) *rig {
 	return r
 }
 
-func (r *rig) Now() time.Duration { return r.now }
-func (r *rig) WallMs() uint64     { return uint64((r.now + r.wallOffset).Milliseconds()) }
+func (r *rig) Now() time.Duration           { return r.now }
+func (r *rig) AgingMs(time.Duration) uint64 { return r.WallMs() }
+func (r *rig) WallMs() uint64               { return uint64((r.now + r.wallOffset).Milliseconds()) }
 
 func (r *rig) AllowsV2() bool { return r.v2 }
 

@@ -90,7 +90,7 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 			m.finishClosing(e, r.Txn)
 		}
 	}
-	now, wallMs := h.Now(), h.WallMs()
+	now, wallMs := h.Now(), h.AgingMs(IDRetention)
 	for _, e := range entries {
 		age := time.Duration(min(wallMs-min(e.activeMs, wallMs), uint64(IDRetention.Milliseconds()))) * time.Millisecond
 		if e.due = now + IDRetention - age; e.open {

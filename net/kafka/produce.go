@@ -235,7 +235,7 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	if *inflatable -= p.RawLen; err != nil {
 		return err
 	}
-	if err := checkTimeAhead(t, p.MaxTimeMs); err != nil {
+	if err := checkTimeAhead(t, p.MaxTimeMs, c.View.Clock); err != nil {
 		return err
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
 // maxTimeAhead is the topic config that limits how far a producer's timestamps may be ahead of the broker's clock.
@@ -21,12 +21,12 @@ func usesAppendTime(t *coord.Topic) bool {
 
 // checkTimeAhead applies maxTimeAhead to a batch's largest timestamp. One message from the future closes the windows of
 // a stream processor, which then drops the following messages as late.
-func checkTimeAhead(t *coord.Topic, latestMs int64) error {
+func checkTimeAhead(t *coord.Topic, latestMs int64, clock *wallclock.Clock) error {
 	text := t.Settings.Kafka.Get(maxTimeAhead)
 	if text == "" || usesAppendTime(t) {
 		return nil
 	}
-	now := time.Now().UnixMilli()
+	now := clock.Confirmed().UnixMilli()
 	if limit, err := strconv.ParseInt(text, 10, 64); err == nil && latestMs > now && latestMs-now > limit {
 		return fmt.Errorf("%w: it is %d ms ahead, and the topic's %s is %d; check the producer's clock",
 			errFutureTimestamp, latestMs-now, maxTimeAhead, limit)

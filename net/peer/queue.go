@@ -145,15 +145,15 @@ func (q *queue) putMessage(m *replica.Message) bool {
 	return true
 }
 
-// putStatus queues a STATUS if the connection's version has that frame. body must not change afterwards.
-func (q *queue) putStatus(body []byte) {
+// putSince queues a frame unless the connection's version is older than since. body must not change afterwards.
+func (q *queue) putSince(since uint8, k peerwire.Kind, body []byte) {
 	q.mu.Lock()
-	if q.version < peerwire.FeatureVersion {
+	if q.version < since {
 		q.mu.Unlock()
 		return
 	}
 	if f := q.reserveLocked(int64(peerwire.HeaderLen + len(body))); f != nil {
-		f.set(q.version, peerwire.KindStatus, 0, body, nil)
+		f.set(q.version, k, 0, body, nil)
 		q.commit()
 	}
 }

@@ -285,6 +285,8 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 			return err
 		}
 		s.status.Store(status)
+	case peerwire.KindClock:
+		return s.receiveClock(body)
 	case peerwire.KindCall, peerwire.KindReply:
 		return s.receiveCall(k, body)
 	case peerwire.KindAppend:

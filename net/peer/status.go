@@ -69,7 +69,7 @@ func (t *Transport) reportStatus() {
 		}
 		body := peerwire.AppendStatus(nil, &status)
 		for _, lanes := range t.links {
-			lanes[peerwire.Control].queue.putStatus(body)
+			lanes[peerwire.Control].queue.putSince(peerwire.FeatureVersion, peerwire.KindStatus, body)
 		}
 	}
 }

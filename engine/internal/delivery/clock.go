@@ -22,7 +22,9 @@ const (
 type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
-	Logger    *slog.Logger
+	// AgeLag is coord.Options.AgeLag. nil means no lag.
+	AgeLag func(kept time.Duration) time.Duration
+	Logger *slog.Logger
 
 	resting   atomic.Int32 // the readers that will read again within MaxRest
 	mu        sync.Mutex
@@ -52,6 +54,15 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 		c.Logger.Warn("the process was paused; lease, session and retry timers were extended", logevent.ProcessPaused.Attr(), "time", lost)
 	}
 	return real, now, c.WallMs()
+}
+
+// AgingMs returns the time that ages data at wallMs, if the data is kept for keptMs.
+func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
+	if c.AgeLag == nil {
+		return wallMs
+	}
+	lag := c.AgeLag(time.Duration(keptMs) * time.Millisecond)
+	return wallMs - min(uint64(lag.Milliseconds()), wallMs)
 }
 
 // Rest records whether a reader will read again within MaxRest. promised is that reader's own record of it.

@@ -17,7 +17,7 @@ func (t *trace) addDetails(row *traceRow, rd *reader, p ledger.Progress) {
 	if g.forOthers(t.onlyGroup) {
 		row.Flags |= protocol.TraceFlagForOthers
 	}
-	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs) {
+	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.s.cfg.Clock) {
 		row.Flags |= protocol.TraceFlagTooOld
 	}
 	if t.Errors {

@@ -23,8 +23,9 @@ func (g *groupDelivery) forOthers(only []byte) bool {
 }
 
 // tooOld reports whether a message that became deliverable at dueMs is beyond the group's maximum age.
-func (g *groupDelivery) tooOld(dueMs, wallMs uint64) bool {
-	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs
+func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
+	// The first comparison spares young messages the second.
+	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgingMs(wallMs, g.maxAgeMs)
 }
 
 // examines reports whether the group decides about each message by its record, which must therefore be in memory.
@@ -46,7 +47,7 @@ func (d *Loop) skipUnwanted(rd *reader, seq ledger.Sequence) int {
 	if mutant.Is("age-ignores-delay") {
 		since = rec.TimestampMs
 	}
-	if !g.tooOld(since, d.wallMs) && !g.forOthers(logread.OnlyGroup(rec)) {
+	if !g.tooOld(since, d.wallMs, d.s.cfg.Clock) && !g.forOthers(logread.OnlyGroup(rec)) {
 		return 0
 	}
 	n := min(rd.cur.FilterRoom(seq), int(sequence(rec.Last())-seq+1))
@@ -77,7 +78,10 @@ func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
 		case g.maxAgeMs == 0:
 			rd.cur.Reviewed(0, d.now)
 		default:
-			left := min(dueMs(&d.hit.Record)+g.maxAgeMs-d.wallMs, g.maxAgeMs) + 1
+			left := g.maxAgeMs + 1 // if it is overdue, aging is held back, and another review follows
+			if end := dueMs(&d.hit.Record) + g.maxAgeMs; end >= d.wallMs {
+				left = min(end-d.wallMs+1, left)
+			}
 			rd.cur.Reviewed(time.Duration(left)*time.Millisecond, d.now)
 		}
 	}

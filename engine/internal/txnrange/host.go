@@ -25,6 +25,10 @@ func (h host) WallMs() uint64 {
 	return wallMs
 }
 
+func (h host) AgingMs(kept time.Duration) uint64 {
+	return h.s.clock.AgingMs(h.WallMs(), uint64(kept.Milliseconds()))
+}
+
 func (h host) AllowsV2() bool { return h.s.topics.FeatureLevel() >= feature.KafkaTransactionsV2.Level }
 
 func (h host) Write(change kafkatxn.Write) {

@@ -20,6 +20,8 @@ type Clock interface {
 	// Read returns the monotonic time, the time without the periods in which nothing could be committed, and the wall
 	// clock.
 	Read() (real, now time.Duration, wallMs uint64)
+	// AgingMs returns the time that ages data at wallMs, if the data is kept for keptMs.
+	AgingMs(wallMs, keptMs uint64) uint64
 }
 
 // Service is the Kafka transactions of a broker: the ranges of all journals and, on a leader, the coordinator.

@@ -46,6 +46,8 @@ type Options struct {
 	// Nodes returns the client address of each node of a cluster, by id.
 	Nodes func() map[int]string
 	Peers Peers
+	// Now returns the broker's time, from which ages in requests count back. nil means the host's.
+	Now func() time.Time
 	// Latency, if set, adds the publish latency to the history.
 	Latency *stat.Latency
 }
@@ -160,6 +162,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
+	if a.opts.Now != nil {
+		r = withReceivedAt(r, a.opts.Now())
+	}
 	if refusal := normalizeQuery(r.URL); refusal != nil {
 		writeProblem(w, refusal)
 		return

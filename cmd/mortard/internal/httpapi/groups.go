@@ -171,7 +171,7 @@ type cursorMove struct {
 }
 
 func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetResult, error) {
-	target, err := parsePosition("to", in.Body.To)
+	target, err := parsePosition("to", in.Body.To, receivedAt(ctx))
 	if err != nil {
 		return resetResult{}, err
 	}
@@ -203,7 +203,7 @@ func beyondEveryPartition(seq uint64) error {
 	return invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
 }
 
-func parsePosition(name, text string) (client.ResetTarget, error) {
+func parsePosition(name, text string, now time.Time) (client.ResetTarget, error) {
 	switch text {
 	case "earliest":
 		return client.Earliest(), nil
@@ -213,7 +213,7 @@ func parsePosition(name, text string) (client.ResetTarget, error) {
 	if seq, err := strconv.ParseUint(text, 10, 63); err == nil {
 		return client.AtSequence(max(seq, 1)), nil
 	}
-	t, err := parseTime(name, text)
+	t, err := parseTime(name, text, now)
 	if err != nil || t.IsZero() {
 		return client.ResetTarget{}, invalid("%s is %.64q: use earliest, latest, a sequence, a time such as 2026-01-31T12:00:00Z, or an age such as 90m", name, text)
 	}
@@ -221,11 +221,11 @@ func parsePosition(name, text string) (client.ResetTarget, error) {
 }
 
 // parseTime reads a time or an age; "" is the zero time. It refuses a time without a zone, because the caller's zone is not known.
-func parseTime(name, text string) (time.Time, error) {
+func parseTime(name, text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	t, local, err := parse.Time(text, time.Now())
+	t, local, err := parse.Time(text, now)
 	if err != nil || local {
 		return t, invalid("%s is %.64q: use a time with a zone, such as 2026-01-31T12:00:00Z, or an age such as 90m", name, text)
 	}
@@ -233,9 +233,9 @@ func parseTime(name, text string) (time.Time, error) {
 }
 
 // parseRange reads the parameters since and until.
-func parseRange(since, until string) (from, to time.Time, err error) {
-	if from, err = parseTime("since", since); err == nil {
-		to, err = parseTime("until", until)
+func parseRange(since, until string, now time.Time) (from, to time.Time, err error) {
+	if from, err = parseTime("since", since, now); err == nil {
+		to, err = parseTime("until", until, now)
 	}
 	return from, to, err
 }

@@ -85,7 +85,7 @@ func publishLatencyOf(p monitor.PublishLatency) *publishLatency {
 }
 
 func (a *API) getHistory(ctx context.Context, in *historyInput) (history, error) {
-	after, err := parseTime("after", in.After)
+	after, err := parseTime("after", in.After, time.Now())
 	if err != nil {
 		return history{}, err
 	}

@@ -42,7 +42,7 @@ type offsetMove struct {
 }
 
 func (a *API) resetKafkaGroup(ctx context.Context, in *kafkaResetInput) (out kafkaResetResult, err error) {
-	target, err := parsePosition("to", in.Body.To)
+	target, err := parsePosition("to", in.Body.To, receivedAt(ctx))
 	if err != nil {
 		return out, err
 	}
@@ -100,7 +100,7 @@ func (r *kafkaReset) plan(ctx context.Context, target client.ResetTarget) error 
 	case bySequence || target == client.Earliest():
 		found, err = r.offsetsAt(ctx, kafkaEarliest)
 	case target != client.Latest():
-		at, _ := parseTime("to", r.in.Body.To) // parsePosition has accepted it
+		at, _ := parseTime("to", r.in.Body.To, receivedAt(ctx)) // parsePosition has accepted it
 		found, err = r.offsetsAt(ctx, max(at.UnixMilli(), 0))
 	}
 	for i, offset := range found {

@@ -53,7 +53,7 @@ func (f *letterFilter) MatchRedrive(l *dlq.Letter) bool {
 }
 func (f *letterFilter) found(l *dlq.Letter) bool { return f.text.in(l.Key, l.Value, []byte(l.Error)) }
 
-func (q *LetterQuery) filter(state string) (f letterFilter, err error) {
+func (q *LetterQuery) filter(state string, now time.Time) (f letterFilter, err error) {
 	f = letterFilter{dlq.Filter{Sequence: q.Sequence, Topic: q.Topic, State: state}, searchText(q.Contains)}
 	if q.Key != "" {
 		f.Key = &q.Key
@@ -63,7 +63,7 @@ func (q *LetterQuery) filter(state string) (f letterFilter, err error) {
 			return f, invalid("%v", err)
 		}
 	}
-	f.Since, f.Until, err = parseRange(q.Since, q.Until)
+	f.Since, f.Until, err = parseRange(q.Since, q.Until, now)
 	return f, err
 }
 
@@ -114,7 +114,7 @@ type letterPage struct {
 }
 
 func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLettersInput) (letterPage, error) {
-	f, err := in.filter(in.State)
+	f, err := in.filter(in.State, receivedAt(ctx))
 	if err != nil {
 		return letterPage{}, err
 	}
@@ -180,7 +180,7 @@ type redriveResult struct {
 }
 
 func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult, err error) {
-	f, err := in.filter(dlq.StateOpen)
+	f, err := in.filter(dlq.StateOpen, receivedAt(ctx))
 	if err != nil {
 		return out, err
 	}

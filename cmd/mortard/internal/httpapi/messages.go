@@ -81,7 +81,7 @@ type messagePage struct {
 }
 
 func browse(ctx context.Context, c *client.Client, in *browseInput) (messagePage, error) {
-	from, err := parsePosition("from", in.From)
+	from, err := parsePosition("from", in.From, receivedAt(ctx))
 	if err != nil {
 		return messagePage{}, err
 	}
@@ -139,7 +139,7 @@ func find(ctx context.Context, c *client.Client, in *findInput) (out findResult,
 			return out, invalid("key_base64: %v", err)
 		}
 	}
-	if opts.Since, opts.Until, err = parseRange(in.Since, in.Until); err != nil {
+	if opts.Since, opts.Until, err = parseRange(in.Since, in.Until, receivedAt(ctx)); err != nil {
 		return out, err
 	}
 	found, err := c.Find(ctx, in.Topic, opts)

@@ -60,7 +60,7 @@ type listedMessage struct {
 }
 
 func (a *API) listRecent(ctx context.Context, c *client.Client, in *recentInput) (out recentPage, err error) {
-	since, until, err := parseRange(in.Since, in.Until)
+	since, until, err := parseRange(in.Since, in.Until, receivedAt(ctx))
 	if err != nil {
 		return out, err
 	}

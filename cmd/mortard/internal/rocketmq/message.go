@@ -16,6 +16,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -31,10 +32,10 @@ var reservedHeaders = []string{
 	keysHeader, traceHeader, deliverAtHeader, batch.TagHeader, batch.IDHeader, batch.GroupHeader,
 }
 
-// recordOf converts a message whose body is not compressed.
-func recordOf(m *pb.Message) (r client.Record, err error) {
+// recordOf converts a message whose body is not compressed. now is the broker's time.
+func recordOf(m *pb.Message, now time.Time) (r client.Record, err error) {
 	sys := m.GetSystemProperties()
-	if err := checkSystemProperties(sys); err != nil {
+	if err := checkSystemProperties(sys, now); err != nil {
 		return r, err
 	}
 	r.Key, r.Value = []byte(sys.GetMessageGroup()), m.Body
@@ -59,13 +60,18 @@ func recordOf(m *pb.Message) (r client.Record, err error) {
 		add(traceHeader, trace)
 	}
 	if at := sys.GetDeliveryTimestamp(); at != nil {
-		r.DeliverAt = at.AsTime()
-		add(deliverAtHeader, strconv.FormatInt(r.DeliverAt.UnixMilli(), 10))
+		due := at.AsTime()
+		if time.Since(now).Abs() <= wallclock.Tolerance {
+			r.DeliverAt = due
+		} else {
+			r.Delay = max(due.Sub(now), 0) // the Go client would read DeliverAt by the host's clock, which is wrong
+		}
+		add(deliverAtHeader, strconv.FormatInt(due.UnixMilli(), 10))
 	}
 	return r, nil
 }
 
-func checkSystemProperties(sys *pb.SystemProperties) error {
+func checkSystemProperties(sys *pb.SystemProperties, now time.Time) error {
 	tooLong := func(code pb.Code, what, value string, limit int) error {
 		return refuse(code, "the %s has %d bytes: the limit is %d", what, len(value), limit)
 	}
@@ -81,7 +87,7 @@ func checkSystemProperties(sys *pb.SystemProperties) error {
 	case sys.GetOrphanedTransactionRecoveryDuration().AsDuration() > 0:
 		return refuse(pb.Code_UNSUPPORTED, "a message cannot set the time of its first transaction check")
 	case at == nil:
-	case !at.IsValid() || time.Until(at.AsTime()) > protocol.MaxDelayMs*time.Millisecond:
+	case !at.IsValid() || at.AsTime().Sub(now) > protocol.MaxDelayMs*time.Millisecond:
 		return refuse(pb.Code_ILLEGAL_DELIVERY_TIME, "the delivery time is not valid, or more than 40 days ahead")
 	case sys.GetMessageGroup() != "":
 		return refuse(pb.Code_MESSAGE_PROPERTY_CONFLICT_WITH_TYPE,

@@ -35,6 +35,7 @@ type publisher struct {
 	producers    *gateway.Pool[*producer]
 	transactions *transactions
 	counters     *counters
+	now          func() time.Time
 }
 
 func (p *publisher) send(ctx context.Context, c *call, in *pb.SendMessageRequest) (*pb.SendMessageResponse, error) {
@@ -49,7 +50,7 @@ func (p *publisher) send(ctx context.Context, c *call, in *pb.SendMessageRequest
 	if err := c.Check("RocketMQ SendMessage", need); err != nil {
 		return nil, err
 	}
-	records, err := recordsOf(in.Messages, &c.requests)
+	records, err := recordsOf(in.Messages, &c.requests, p.now())
 	if err != nil {
 		return nil, err
 	}
@@ -96,12 +97,12 @@ func destination(messages []*pb.Message) (topic string, transactional bool, err 
 }
 
 // recordsOf converts and checks all messages before any is sent, so that an invalid one stores nothing.
-func recordsOf(messages []*pb.Message, memory *requestReader) ([]client.Record, error) {
+func recordsOf(messages []*pb.Message, memory *requestReader, now time.Time) ([]client.Record, error) {
 	records, space := make([]client.Record, len(messages)), maxBodyBytes
 	for i, m := range messages {
 		err := decodeBody(m, space, memory)
 		if err == nil {
-			records[i], err = recordOf(m)
+			records[i], err = recordOf(m, now)
 		}
 		if len(messages) > 1 { // the Producer checks a single one before it sends anything
 			if err = cmp.Or(err, records[i].Validate()); err != nil {

@@ -125,7 +125,7 @@ func FuzzSendRequest(f *testing.F) {
 		}
 		for _, m := range in.Messages {
 			fields -= 1 + len(m.UserProperties) + len(m.GetSystemProperties().GetKeys())
-			r, err := recordOf(m)
+			r, err := recordOf(m, time.Now())
 			if err != nil {
 				continue
 			}

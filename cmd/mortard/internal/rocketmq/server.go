@@ -54,6 +54,8 @@ type Options struct {
 	Access *access.Controller
 	// Usable returns an error while the feature level is too low. Calls are refused with it.
 	Usable func() error
+	// Now returns the broker's time.
+	Now func() time.Time
 	// MaxAttempts is the broker's delivery_max_attempts.
 	MaxAttempts int
 	// TLS is required of clients, unless TLSOptional is set. If it is nil, clients may use plain text or TLS with a
@@ -112,7 +114,7 @@ func (s *Server) handlers(stopping context.Context, o *Options) map[string]handl
 	routes := &routes{lookups}
 	checks := newChecks(s.gateway)
 	transactions := &transactions{gateway.NewPool[*txProducer](s.gateway), checks}
-	publisher := &publisher{gateway.NewPool[*producer](s.gateway), transactions, &s.counters}
+	publisher := &publisher{gateway.NewPool[*producer](s.gateway), transactions, &s.counters, o.Now}
 	receiver := newReceiver(stopping, s.gateway, &s.counters)
 	telemetry := &telemetry{stopping, o.Access, lookups, checks, o.MaxAttempts}
 	return map[string]handler{

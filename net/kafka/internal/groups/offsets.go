@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 )
 
 const (
@@ -28,6 +29,7 @@ const (
 type table interface {
 	WriteKafkaRows(rows []coord.Row, done func(error))
 	KafkaRows(ctx context.Context) ([]coord.Row, error)
+	WallClock() *wallclock.Clock
 }
 
 // offsets is the table as it will be once all submitted writes have committed. A change takes effect here at once, and whoever changed or read
@@ -48,7 +50,7 @@ type offsets struct {
 
 type groupOffsets struct {
 	protocolType string
-	// active is the stored time of the last member or commit. It carries a monotonic reading, so a step of the wall clock expires nothing.
+	// active is the stored time of the last member or commit, by the broker's clock.
 	active     time.Time
 	partitions map[partition]offset
 }
@@ -57,7 +59,7 @@ type groupOffsets struct {
 func decodeOffsets(t table, rows []coord.Row) (*offsets, error) {
 	settled := make(chan struct{})
 	close(settled)
-	o, now := &offsets{table: t, groups: map[string]*groupOffsets{}, settled: settled}, time.Now()
+	o, now := &offsets{table: t, groups: map[string]*groupOffsets{}, settled: settled}, t.WallClock().Now()
 	for _, r := range rows {
 		d, err := decodeRow(r)
 		if err != nil {
@@ -68,7 +70,10 @@ func decodeOffsets(t table, rows []coord.Row) (*offsets, error) {
 			g.partitions[d.partition] = d.offset
 			o.bytes += cost(d.group, d.offset.metadata)
 		} else {
-			g.protocolType, g.active = d.protocolType, now.Add(-max(now.Sub(d.active), 0))
+			g.protocolType, g.active = d.protocolType, now
+			if d.active.Before(now) {
+				g.active = d.active
+			}
 			o.bytes += len(d.protocolType)
 		}
 	}
@@ -137,7 +142,7 @@ func (o *offsets) touch(group, protocolType string) {
 	if protocolType == "" {
 		protocolType = g.protocolType
 	}
-	if now := time.Now(); now.Sub(g.active) >= activeRefresh || protocolType != g.protocolType {
+	if now := o.table.WallClock().Now(); now.Sub(g.active).Abs() >= activeRefresh || protocolType != g.protocolType {
 		o.bytes += len(protocolType) - len(g.protocolType)
 		g.active, g.protocolType = now, protocolType
 		o.unsent = append(o.unsent, groupRow(group, now, protocolType))
@@ -171,14 +176,17 @@ func (o *offsets) removeGroup(group string) {
 
 // sweep deletes the offsets of deleted topics and, if expire is set, of idle groups, whose names it returns.
 func (o *offsets) sweep(index topicIndex, inUse func(group string) bool, expire bool) (expired []string) {
+	clock := o.table.WallClock()
+	now := clock.Now()
+	aging := now.Add(-clock.AgeLag(retention))
 	for name, g := range o.groups {
 		o.remove(name, func(p partition) bool { return p.in(index) == nil })
 		switch {
 		case inUse(name):
 			o.touch(name, "")
-		case len(g.partitions) == 0 && time.Since(g.active) >= activeRefresh:
+		case len(g.partitions) == 0 && now.Sub(g.active) >= activeRefresh:
 			o.removeGroup(name)
-		case expire && time.Since(g.active) > retention+activeRefresh+sweepEvery: // active lags by as much
+		case expire && aging.Sub(g.active) > retention+activeRefresh+sweepEvery: // active lags by as much
 			o.removeGroup(name)
 			expired = append(expired, name)
 		}

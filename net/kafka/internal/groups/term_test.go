@@ -7,11 +7,13 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
@@ -22,6 +24,21 @@ type fakeTable struct {
 	rows map[string][]byte
 	hold bool
 	held []heldWrite
+	// clock is made at its first use, inside the test's bubble. shift is added to the host's wall clock.
+	clock *wallclock.Clock
+	shift atomic.Int64
+}
+
+func (f *fakeTable) WallClock() *wallclock.Clock {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.clock == nil {
+		start := time.Now()
+		f.clock = wallclock.New(func() (monotonic, wall time.Duration) {
+			return time.Since(start), time.Duration(time.Now().UnixNano() + f.shift.Load())
+		}, "", nil)
+	}
+	return f.clock
 }
 
 type heldWrite struct {
@@ -225,6 +242,20 @@ func TestOffsets_SurviveALongOutageUntilMembersCanReturn(t *testing.T) {
 		r.failOver()
 		r.pass(expiryGrace, func() {})
 		expect(r, r.get("g"), 5)
+	})
+}
+
+func TestOffsets_DoNotExpireBecauseTheClockStepped(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.set("g", 5)
+		r.table.shift.Store(int64(4 * retention))
+		tick := func() { r.table.WallClock().Tick() }
+		r.pass(2*wallclock.Grace, tick)
+		r.failOver()
+		r.pass(retention-3*wallclock.Grace, tick)
+		expect(r, r.get("g"), 5)
+		r.pass(3*wallclock.Grace, tick)
+		expect(r, r.get("g"), -1)
 	})
 }
 

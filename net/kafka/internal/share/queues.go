@@ -136,7 +136,7 @@ func (q queues) ensure(topic string, set configs) (metadata.GroupSettings, error
 	}
 	err = q.change("group.create", topic, string(m.Settings), m)
 	if age, ok := resetAge(set.get(offsetReset)); ok && err == nil {
-		from := uint64(max(time.Now().Add(-age).UnixMilli(), 0))
+		from := uint64(max(q.call.View.Clock.Now().Add(-age).UnixMilli(), 0))
 		err = q.reset(topic, fmt.Sprint("time_ms=", from),
 			protocol.Reset{To: protocol.ResetTime, Value: from, Partition: protocol.AnyPartition})
 	}

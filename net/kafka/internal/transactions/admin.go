@@ -31,7 +31,7 @@ func inspect(c *api.Call, f func(*kafkatxn.Machine)) int16 {
 
 func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Response {
 	resp := kmsg.NewPtrListTransactionsResponse()
-	keep, valid := listFilter(req)
+	keep, valid := listFilter(req, c.View.Clock.Now())
 	if !valid {
 		resp.ErrorCode = codeInvalidRegexp
 		return resp
@@ -62,7 +62,7 @@ func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Respo
 	return resp
 }
 
-func listFilter(req *kmsg.ListTransactionsRequest) (keep func(kafkatxn.Description) bool, valid bool) {
+func listFilter(req *kmsg.ListTransactionsRequest, now time.Time) (keep func(kafkatxn.Description) bool, valid bool) {
 	var pattern *regexp.Regexp
 	if text := req.TransactionalIDPattern; text != nil && *text != "" {
 		if len(*text) > maxPatternBytes {
@@ -76,7 +76,7 @@ func listFilter(req *kmsg.ListTransactionsRequest) (keep func(kafkatxn.Descripti
 	}
 	states := slices.Sorted(slices.Values(req.StateFilters))
 	producers := slices.Sorted(slices.Values(req.ProducerIDFilters))
-	nowMs, longerMs := time.Now().UnixMilli(), req.DurationFilterMillis
+	nowMs, longerMs := now.UnixMilli(), req.DurationFilterMillis
 	return func(d kafkatxn.Description) bool {
 		return passes(states, d.State.String()) && passes(producers, d.Producer.ID) &&
 			(longerMs < 0 || d.State == kafkatxn.Ongoing && nowMs-int64(d.StartedMs) > longerMs) &&

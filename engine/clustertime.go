@@ -1,0 +1,105 @@
+package engine
+
+import (
+	"cmp"
+	"log/slog"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/wallclock"
+)
+
+// ClockPeers are Peers that also carry clock reports; *peer.Transport is one. With other Peers, a node keeps its time
+// as a standalone broker does.
+type ClockPeers interface {
+	// Clock sends a report, in order with the messages. Any goroutine calls it.
+	Clock(to replica.NodeID, c peerwire.Clock)
+}
+
+// roundTripBeats is the longest round trip that a cluster can rely on, in heartbeats. A pre-vote fails after three.
+const roundTripBeats = 2
+
+// clusterTime is a node's timekeeper, with the exchange of clock reports that feeds it. The reports also measure the
+// round trip to each peer.
+type clusterTime struct {
+	*timekeeper
+	cluster      *port.Cluster
+	peers        ClockPeers // nil if the transport has none
+	maxRoundTrip time.Duration
+
+	// Owned by the node's control loop.
+	sendAt  time.Duration
+	distant map[uint16]bool // the peers whose round trip was logged as too long
+}
+
+func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTime {
+	peers, _ := o.Peers.(ClockPeers)
+	k := newTimekeeper(&o.Engine, log)
+	k.clustered = !cluster.Alone()
+	return &clusterTime{
+		timekeeper: k, cluster: cluster, peers: peers, distant: map[uint16]bool{},
+		maxRoundTrip: roundTripBeats * cmp.Or(o.Heartbeat, replica.DefaultHeartbeat),
+	}
+}
+
+// ClockStatus returns the state of the node's time. Any goroutine may call it.
+func (n *Node) ClockStatus() ClockStatus {
+	st := n.time.status()
+	st.MaxRoundTrip = n.time.maxRoundTrip
+	return st
+}
+
+// WallClock returns the broker's time.
+func (n *Node) WallClock() *wallclock.Clock { return n.time.clock }
+
+// step sends the reports that are due. It runs in every turn of the control loop; e may be nil.
+func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
+	if t.file == nil {
+		t.tickIfDue(now, e)
+	}
+	if hasLeader && !t.latest.Load().Confirmed {
+		t.clock.MarkInUse()
+	}
+	if now < t.sendAt {
+		return
+	}
+	t.sendAt = now + wallclock.Interval
+	for _, id := range t.cluster.Nodes {
+		if id != t.cluster.Self {
+			t.send(id)
+		}
+	}
+	t.checkRoundTrips()
+}
+
+// send sends one peer a report. Any goroutine may call it.
+func (t *clusterTime) send(to replica.NodeID) {
+	if t.peers != nil {
+		t.peers.Clock(to, peerwire.Clock(t.clock.Report(uint16(to))))
+	}
+}
+
+// receive takes a peer's report. Any goroutine may call it.
+func (t *clusterTime) receive(from replica.NodeID, c peerwire.Clock) {
+	if t.clock.Receive(uint16(from), wallclock.Report(c)) {
+		t.send(from)
+	}
+}
+
+func (t *clusterTime) checkRoundTrips() {
+	for _, p := range t.latest.Load().Peers {
+		switch {
+		case p.RoundTrip > t.maxRoundTrip && !t.distant[p.ID]:
+			t.distant[p.ID] = true
+			t.log.Warn("the round trip to a node is too long for the lease settings, so an election may never finish; "+
+				"on every node, raise lease_heartbeat_ms to the round trip and lease_ms to ten times that",
+				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.Name(replica.NodeID(p.ID)),
+				"round_trip", p.RoundTrip.Round(time.Millisecond), "limit", t.maxRoundTrip)
+		case p.RoundTrip != 0 && p.RoundTrip < t.maxRoundTrip/2:
+			delete(t.distant, p.ID)
+		}
+	}
+}

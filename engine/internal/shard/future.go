@@ -1,0 +1,24 @@
+package shard
+
+// FuturePartition is a partition whose newest timestamp is in the future. Timestamps never decrease, so every new
+// message gets that timestamp too.
+type FuturePartition struct {
+	Topic, Partition uint16
+	NewestMs         uint64
+}
+
+// FindFuture calls found, on the shard's goroutine, with the partitions whose newest timestamp is after limitMs. It is
+// never called if the shard has closed. Any goroutine may call FindFuture.
+func (s *Shard) FindFuture(limitMs uint64, found func([]FuturePartition)) {
+	s.do(func() {
+		var list []FuturePartition
+		for _, partitions := range s.topics {
+			for _, p := range partitions {
+				if p != nil && p.lastMs > limitMs {
+					list = append(list, FuturePartition{p.stream.Topic, p.stream.Partition, p.lastMs})
+				}
+			}
+		}
+		found(list)
+	})
+}
