@@ -19,15 +19,13 @@ type ClockPeers interface {
 	Clock(to replica.NodeID, c peerwire.Clock)
 }
 
-// roundTripBeats is the longest round trip that a cluster can rely on, in heartbeats. A pre-vote fails after three.
-const roundTripBeats = 2
-
 // clusterTime is a node's timekeeper, with the exchange of clock reports that feeds it. The reports also measure the
 // round trip to each peer.
 type clusterTime struct {
 	*timekeeper
-	cluster      *port.Cluster
-	peers        ClockPeers // nil if the transport has none
+	cluster *port.Cluster
+	peers   ClockPeers // nil if the transport has none
+	// maxRoundTrip is one heartbeat. Above it elections can fail repeatedly, and above three every pre-vote does.
 	maxRoundTrip time.Duration
 
 	// Owned by the node's control loop.
@@ -41,7 +39,7 @@ func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *cl
 	k.clustered = !cluster.Alone()
 	return &clusterTime{
 		timekeeper: k, cluster: cluster, peers: peers, distant: map[uint16]bool{},
-		maxRoundTrip: roundTripBeats * cmp.Or(o.Heartbeat, replica.DefaultHeartbeat),
+		maxRoundTrip: cmp.Or(o.Heartbeat, replica.DefaultHeartbeat),
 	}
 }
 
@@ -95,7 +93,7 @@ func (t *clusterTime) checkRoundTrips() {
 		case p.RoundTrip > t.maxRoundTrip && !t.distant[p.ID]:
 			t.distant[p.ID] = true
 			t.log.Warn("the round trip to a node is too long for the lease settings, so an election may never finish; "+
-				"on every node, raise lease_heartbeat_ms to the round trip and lease_ms to ten times that",
+				"stop all nodes, raise lease_heartbeat_ms above the round trip, and lease_ms by the same factor",
 				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.Name(replica.NodeID(p.ID)),
 				"round_trip", p.RoundTrip.Round(time.Millisecond), "limit", t.maxRoundTrip)
 		case p.RoundTrip != 0 && p.RoundTrip < t.maxRoundTrip/2:

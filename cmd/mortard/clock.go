@@ -106,7 +106,7 @@ func clockCounters(st engine.ClockStatus) []admin.Counter {
 			{Name: "mortarmq_peer_clock_offset_seconds", Gauge: true, Value: p.Ahead.Seconds(),
 				Help: "The peer's host clock minus this node's."},
 			boolGauge("mortarmq_peer_round_trip_too_long", p.RoundTrip > st.MaxRoundTrip,
-				"1 while the round trip to the peer is over twice lease_heartbeat_ms, so that an election may fail."),
+				"1 while the round trip to the peer is over lease_heartbeat_ms, so that an election may fail."),
 		} {
 			c.Peer = config.NodeName(replica.NodeID(p.ID))
 			list = append(list, c)

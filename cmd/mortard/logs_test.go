@@ -95,6 +95,9 @@ func TestRun_AClosedPipeIsReported(t *testing.T) {
 	await.True(t, "the lost audit record is counted", func() bool {
 		return strings.Contains(fetch(t, d, "/metrics"), "\nmortarmq_log_dropped_audit_records_total 1\n")
 	})
+	if health := fetch(t, d, "/healthz"); !strings.Contains(health, "serving; log records are being dropped") {
+		t.Errorf("/healthz says %s", health)
+	}
 }
 
 func TestRun_AServiceManagerThatDoesNotReadDoesNotMatter(t *testing.T) {

@@ -151,7 +151,6 @@ func (b *broker) start(ctx context.Context) error {
 	b.client = srv
 	b.source.client.Store(srv)
 	go b.source.loops.watch(ctx, b.source, b.log)
-	go b.source.loops.watch(ctx, b.source, b.log)
 	if !c.HasTokens() && !c.RequiresClientCerts() {
 		b.log.Warn("no tokens are configured: any local client has full access", logevent.ConfigNoTokens.Attr(), "key", "auth_token_digests")
 	}

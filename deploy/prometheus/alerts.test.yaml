@@ -627,3 +627,103 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations: {summary: 'bad refuses Kafka share consumers at a limit'}
+
+  - name: MortarMQClockSkew fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_clock_skew_seconds{instance="bad"}', values: '-2x10'}
+      - {series: 'mortarmq_clock_skew_seconds{instance="good"}', values: '0.5x10'}
+    alert_rule_test:
+      - alertname: MortarMQClockSkew
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: 'the clock of bad differs from the time of the broker; check its synchronization'
+
+  - name: MortarMQClockDisputed fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_clock_disputed{instance="bad"}', values: '1x10'}
+      - {series: 'mortarmq_clock_disputed{instance="good"}', values: '0x10'}
+    alert_rule_test:
+      - alertname: MortarMQClockDisputed
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: bad}
+            exp_annotations:
+              summary: 'bad has paused removal by age, because no two connected nodes agree on the time'
+
+  - name: MortarMQFutureTimestamps fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_topics_with_future_timestamps{instance="bad"}', values: '1x10'}
+      - {series: 'mortarmq_topics_with_future_timestamps{instance="good"}', values: '0x10'}
+    alert_rule_test:
+      - alertname: MortarMQFutureTimestamps
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: 'bad has topics with timestamps in the future, which retention by age keeps'
+
+  - name: MortarMQRoundTripTooLong fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_peer_round_trip_too_long{instance="bad"}', values: '1x10'}
+      - {series: 'mortarmq_peer_round_trip_too_long{instance="good"}', values: '0x10'}
+    alert_rule_test:
+      - alertname: MortarMQRoundTripTooLong
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: 'bad is too far from a node to finish an election; raise lease_heartbeat_ms and lease_ms'
+
+  - name: a stalled loop alerts even if it has recovered, and an unfit node after five minutes
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_stalled_loops{instance="mq0:7190"}', values: '0x10'}
+      - {series: 'mortarmq_loop_stalls_total{instance="mq0:7190"}', values: '0 0 0 1x7'}
+      - {series: 'mortarmq_loop_stalls_total{instance="mq1:7190"}', values: '0x10'}
+      - {series: 'mortarmq_unfit_to_lead{instance="mq2:7190"}', values: '1x10'}
+    alert_rule_test:
+      - {alertname: MortarMQLoopStalled, eval_time: 2m, exp_alerts: []}
+      - alertname: MortarMQLoopStalled
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "mq0:7190"}
+            exp_annotations: {summary: 'mq0:7190 has had a stalled loop; see event=broker.loop_stalled in its log'}
+      - {alertname: MortarMQUnfitToLead, eval_time: 4m, exp_alerts: []}
+      - alertname: MortarMQUnfitToLead
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "mq2:7190"}
+            exp_annotations: {summary: 'mq2:7190 leads only if no other node can; check its /healthz'}
+
+  - name: MortarMQLogDropped fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_log_dropped_records_total{instance="bad"}', values: '0+60x40'}
+      - {series: 'mortarctl_log_dropped_records_total{instance="controller"}', values: '0+1x40'}
+      - {series: 'mortarmq_log_dropped_records_total{instance="good"}', values: '5x40'}
+    alert_rule_test:
+      - alertname: MortarMQLogDropped
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad drops log records because its standard error is blocked or closed'}
+          - exp_labels: {severity: warning, instance: controller}
+            exp_annotations: {summary: 'controller drops log records because its standard error is blocked or closed'}
+
+  - name: MortarMQAuditRecordsDropped fires only where it applies
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_log_dropped_audit_records_total{instance="bad"}', values: '0+1x40'}
+      - {series: 'mortarmq_log_dropped_audit_records_total{instance="good"}', values: '5x40'}
+    alert_rule_test:
+      - alertname: MortarMQAuditRecordsDropped
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: bad}
+            exp_annotations: {summary: 'bad has lost audit records because its standard error is blocked or closed'}

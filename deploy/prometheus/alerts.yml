@@ -25,6 +25,52 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} reports that link {{ $labels.link }} is down; stopping the third node would halt writes'
+      - alert: MortarMQClockSkew
+        expr: abs(mortarmq_clock_skew_seconds) > 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the clock of {{ $labels.instance }} differs from the time of the broker; check its synchronization'
+      - alert: MortarMQClockDisputed
+        expr: mortarmq_clock_disputed > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has paused removal by age, because no two connected nodes agree on the time'
+      - alert: MortarMQFutureTimestamps
+        expr: mortarmq_topics_with_future_timestamps > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has topics with timestamps in the future, which retention by age keeps'
+      - alert: MortarMQRoundTripTooLong
+        expr: mortarmq_peer_round_trip_too_long > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is too far from a node to finish an election; raise lease_heartbeat_ms and lease_ms'
+      # The counter also catches a stall that ended between two scrapes.
+      - alert: MortarMQLoopStalled
+        expr: mortarmq_stalled_loops > 0 or increase(mortarmq_loop_stalls_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has had a stalled loop; see event=broker.loop_stalled in its log'
+      - alert: MortarMQUnfitToLead
+        expr: mortarmq_unfit_to_lead > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} leads only if no other node can; check its /healthz'
+      - alert: MortarMQLogDropped
+        expr: increase(mortarmq_log_dropped_records_total[10m]) > 0 or increase(mortarctl_log_dropped_records_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} drops log records because its standard error is blocked or closed'
+      - alert: MortarMQAuditRecordsDropped
+        expr: increase(mortarmq_log_dropped_audit_records_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has lost audit records because its standard error is blocked or closed'
       # A fenced broker stays healthy. During a planned move, the old broker is stopped before this fires.
       - alert: MortarMQWritesFenced
         expr: mortarmq_writes_fenced > 0

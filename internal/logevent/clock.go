@@ -16,6 +16,6 @@ var (
 	ClockFileFailed = define("clock.file_failed",
 		"clock.json in the data directory cannot be read or written. The broker continues without it.")
 	RoundTripTooLong = define("peer.round_trip_too_long",
-		"The round trip to a node is over two heartbeats, so an election may never finish. "+
+		"The round trip to a node is over one heartbeat, so an election may never finish. "+
 			"Raise lease_heartbeat_ms and lease_ms on every node.")
 )
