@@ -30,7 +30,10 @@ var routes = [][]string{1: {
 	"/api/v1/groups?sort=due",
 	"/api/v1/topics/jobs/messages?limit=2", "/api/v1/topics/jobs/messages?partitions=0&contains=b&value_bytes=1",
 	"/api/v1/topics/jobs/find?key_base64=aw%3D%3D", "/api/v1/dead-letters/workers?contains=a",
-}, 4: {}}
+}, 4: {
+	"/debug/settings", "/debug/stall-trace", "/groups/analytics",
+	"/api/v1/kafka-groups?topic=jobs&sort=lag", "/api/v1/kafka-groups/analytics", "/api/v1/kafka-groups/missing",
+}}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
 var samplingRoutes = []string{"/debug/pprof/profile?seconds=1", "/debug/pprof/trace?seconds=1", "/debug/pprof/block?seconds=1", "/debug/pprof/mutex?seconds=1"}
@@ -60,6 +63,7 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 	s, d := surface{}, release.deploy(t, top, v)
 	defer d.killAll()
 	seedDeadLetters(d)
+	seedKafkaGroup(d)
 	routes := upTo(release, routes)
 	s.addRoutes(t, "leader", d.Node(d.leader()).AdminAddr, routes)
 	if top == standalone {

@@ -59,6 +59,23 @@ func TestBackup_TheReleasesToolWorksWithAnUpgradedBroker(t *testing.T) {
 	})
 }
 
+// After a rollback, the newest backup may be one that this version made.
+func TestBackup_OfThisVersionIsRestoredByTheRelease(t *testing.T) {
+	forReleases(t, selected(with(feature.WriteFence)), func(t *testing.T, release *version) {
+		d, backup := release.deploy(t, fourShards, release), t.TempDir()
+		d.restart(0, current)
+		ds := writeDataset(d, "before")
+		d.cli(current, "backup "+backup).output(t)
+		d.cli(release, "backup verify "+backup).output(t)
+		d.restore(release, backup)
+		d.startAll(release)
+		ds.rewind()
+		ds.verifyMessages()
+		d.restart(0, current)
+		ds.verify()
+	})
+}
+
 // restore stops the nodes and replaces their data with a backup, using v's command line.
 func (d *deployment) restore(v *version, backup string) {
 	d.t.Helper()

@@ -20,7 +20,8 @@ type step struct {
 	volatile []int
 }
 
-// scripts has the commands that came with each feature level. They run in turn, after seedDeadLetters.
+// scripts has the commands that came with each feature level. They run in turn, after seedDeadLetters and
+// seedKafkaGroup. TEMP is an empty directory.
 var scripts = [][]step{1: {
 	{command: "version", volatile: []int{0, 1, 2}},
 	{command: "hash-token example"},
@@ -117,7 +118,28 @@ var scripts = [][]step{1: {
 	{command: "topics update prices --kafka-config segment.ms=600000"},
 	{command: "topics info prices"},
 	{command: "pub prices x --delay 1h", code: 4, volatile: []int{2}},
-}, 4: {}}
+}, 4: {
+	{command: "groups list"},
+	{command: "topics describe jobs"},
+	{command: "groups describe analytics"},
+	{command: "groups reset analytics --topic jobs --to earliest --dry-run"},
+	{command: "groups reset analytics --topic jobs --kafka --to 3"},
+	{command: "groups describe analytics --kafka"},
+	{command: "groups pause analytics --topic jobs", code: 4},
+	{command: "groups delete analytics --kafka --topic jobs"},
+	{command: "groups delete analytics --kafka"},
+	{command: "topics purge prices --partition 0 --before 1 --dry-run"},
+	{command: "dlq redrive workers --limit=", code: 2},
+	{command: "hash-password < secret", volatile: []int{0}},
+	{command: "hash-password --mechanism MD5 < secret", code: 2},
+	{command: "users add shop --file TEMP/users.json --publish orders.* --monitor", volatile: []int{0}},
+	{command: "users add billing --file TEMP/users.json --consume orders.* --groups billing", volatile: []int{0}},
+	{command: "users add shop --file TEMP/users.json --publish *", code: 2},
+	{command: "users remove shop --file TEMP/users.json"},
+	{command: "auth check TEMP/users.json"},
+	{command: "cluster init --hosts 127.0.0.1,127.0.0.2,127.0.0.3 --out TEMP/prod"},
+	{command: "bench --rate 100 --duration 100ms", volatile: []int{2, 3, 4, 6, 7, 8, 9}},
+}}
 
 // scriptAfterStop runs once the broker has stopped.
 var scriptAfterStop = []step{
@@ -133,7 +155,7 @@ var (
 func volatileField(name string) bool {
 	return slices.Contains([]string{
 		"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s",
-		"member", "handle", "disk_bytes",
+		"member", "handle", "disk_bytes", "token", "verifier", "p50_ms", "p99_ms", "p999_ms", "max_ms",
 	}, name)
 }
 
@@ -158,7 +180,8 @@ func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
 func runScript(t *testing.T, release, cli, broker *version, format string) surface {
 	s, d := surface{}, release.deploy(t, standalone, broker)
 	seedDeadLetters(d)
-	steps := upTo(release, scripts)
+	seedKafkaGroup(d)
+	steps, temp := upTo(release, scripts), t.TempDir()
 	for i, st := range slices.Concat(steps, scriptAfterStop) {
 		if i == len(steps) {
 			d.stopAll()
@@ -167,11 +190,11 @@ func runScript(t *testing.T, release, cli, broker *version, format string) surfa
 			st.command = "--json " + st.command
 		}
 		name := "step " + strconv.Itoa(i) + " " + strconv.Quote(st.command)
-		r := d.cli(cli, st.command)
+		r := d.cli(cli, strings.ReplaceAll(st.command, "TEMP", temp))
 		if r.code != st.code {
 			t.Errorf("%s: exit code %d, want %d\n%s", name, r.code, st.code, r.stderr)
 		}
-		s.addOutput(name, r.stdout, st.volatile)
+		s.addOutput(name, strings.ReplaceAll(r.stdout, temp, "TEMP"), st.volatile)
 	}
 	return s
 }

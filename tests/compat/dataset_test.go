@@ -56,12 +56,12 @@ type state interface {
 	finish(d *deployment)
 }
 
-// stateWriters lists the states by feature level. Run files and spread definitions need special deployments, so they
-// have their own tests.
+// stateWriters lists the states by feature level. Run files, spread definitions and aborted ranges on disk need
+// special deployments, so they have their own tests.
 var stateWriters = [][]func(d *deployment, prefix string) state{
 	2: {writeLevel2},
 	3: {writeGrown, writeKeyedQueue, writeTransactions, writeCompacted},
-	4: {},
+	4: {writeShareGroup, writeConsumerGroup, writeTransactionsV2},
 }
 
 func writeDataset(d *deployment, topic string) *dataset {

@@ -76,8 +76,17 @@ func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
 	})
 }
 
+// belowAndAtNewestLevel returns releases that finalized data refuses, and the newest one if it accepts such data.
+func belowAndAtNewestLevel() []*version {
+	list := selected(below(feature.Newest))
+	if newest.level == feature.Newest {
+		list = append(list, newest)
+	}
+	return list
+}
+
 func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
-	forReleases(t, selected(below(feature.Newest)), func(t *testing.T, release *version) {
+	forReleases(t, belowAndAtNewestLevel(), func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
@@ -85,7 +94,13 @@ func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
 				d.cli(current, "topics create jobs").output(t)
 				check(t, errors.Join(d.useNewFeatures("jobs")...))
 				d.awaitLevel(feature.Newest)
+				d.cli(current, "pub jobs job").output(t)
 				d.stopAll()
+				if release.level == feature.Newest {
+					d.startAll(release)
+					shell{}.want(d, "sub jobs --exit-empty", "job\n")
+					return
+				}
 				for i := range d.Nodes {
 					d.wantReleaseRefused(i)
 				}
@@ -95,12 +110,7 @@ func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
 }
 
 func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
-	// Finalizing refuses only a release of a lower level, which the newest one need not be.
-	list := selected(below(feature.Newest))
-	if newest.level == feature.Newest {
-		list = append(list, newest)
-	}
-	forReleases(t, list, func(t *testing.T, release *version) {
+	forReleases(t, belowAndAtNewestLevel(), func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		ds := writeDataset(d, "before")
 		d.stopAll()

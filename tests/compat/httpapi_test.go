@@ -51,7 +51,16 @@ var httpScripts = [][]string{2: {
 	`POST /topics/tasks/partitions/1/purge {"before":2,"dry_run":true}`,
 	`POST /topics/tasks/partitions/1/purge {"all":true}`,
 	`DELETE /topics`,
-}, 4: {}}
+}, 4: {
+	`POST /topics/jobs/kafka-groups/analytics/reset {"to":"earliest","dry_run":true}`,
+	`POST /topics/jobs/kafka-groups/analytics/reset {"to":"latest","partition":0}`,
+	`POST /topics/jobs/kafka-groups/reports/reset {"to":"earliest"}`,
+	`POST /topics/jobs/kafka-groups/reports/reset {"to":"earliest","create":true}`,
+	`GET /kafka-groups/reports`,
+	`DELETE /topics/jobs/kafka-groups/reports`,
+	`DELETE /kafka-groups/analytics`,
+	`DELETE /kafka-groups/analytics`,
+}}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
 
@@ -66,6 +75,7 @@ func TestHTTPAPI_KeepsItsOperationsAndFields(t *testing.T) {
 func httpSurface(d *deployment) surface {
 	s, lastReceipt := surface{}, ""
 	seedDeadLetters(d)
+	seedKafkaGroup(d)
 	for i, line := range upTo(d.release, httpScripts) {
 		status, body := d.callAPI(strings.ReplaceAll(line, "RECEIPT", lastReceipt))
 		if status == http.StatusUnprocessableEntity {

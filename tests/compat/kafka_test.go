@@ -115,13 +115,10 @@ func TestKafkaTopicIDs_SurviveAnUpgrade(t *testing.T) {
 	forReleases(t, selected(with(feature.Kafka)), func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.cli(release, "topics create events").output(t)
-		topicID := func() [16]byte {
-			return askKafka[*kmsg.MetadataResponse](d, &kmsg.MetadataRequest{Version: 10}).Topics[0].TopicID
-		}
-		want := topicID()
+		want := kafkaTopicID(d, "events")
 		d.restart(0, current)
 		d.cli(current, "cluster finalize").output(t)
-		if got := topicID(); got != want || got == [16]byte{} {
+		if got := kafkaTopicID(d, "events"); got != want || got == [16]byte{} {
 			t.Errorf("the topic's id changed from %x to %x", want, got)
 		}
 	})

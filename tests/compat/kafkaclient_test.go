@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,13 +26,30 @@ func askKafka[R kmsg.Response](d *deployment, req kmsg.Request) R {
 
 // tryKafka is askKafka, but returns the error if the connection fails before the response begins.
 func tryKafka[R kmsg.Response](d *deployment, req kmsg.Request) (none R, err error) {
-	t := d.t
-	t.Helper()
-	conn, err := net.DialTimeout("tcp", d.Nodes[d.leader()].KafkaAddr, await.Limit)
+	d.t.Helper()
+	conn, err := dialKafka(d)
 	if err != nil {
 		return none, err
 	}
 	defer conn.Close()
+	return exchange[R](conn, req)
+}
+
+// A kafkaConn is a connection to the leader's Kafka port.
+type kafkaConn struct {
+	net.Conn
+	t *testing.T
+}
+
+func dialKafka(d *deployment) (kafkaConn, error) {
+	conn, err := net.DialTimeout("tcp", d.Nodes[d.leader()].KafkaAddr, await.Limit)
+	return kafkaConn{conn, d.t}, err
+}
+
+// exchange is tryKafka on an open connection.
+func exchange[R kmsg.Response](conn kafkaConn, req kmsg.Request) (none R, err error) {
+	t := conn.t
+	t.Helper()
 	check(t, conn.SetDeadline(time.Now().Add(await.Limit)))
 	if _, err := conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 1)); err != nil {
 		return none, err
@@ -84,11 +102,22 @@ func encodeBatch(b kmsg.RecordBatch, values ...string) []byte {
 	return b.AppendTo(nil)
 }
 
-// produceKafka sends a batch and returns its offset.
-func produceKafka(d *deployment, transactionalID *string, topic string, partition int32, batch []byte) int64 {
+func kafkaTopicID(d *deployment, topic string) [16]byte {
 	d.t.Helper()
+	return callKafka(d, &kmsg.MetadataRequest{Version: 10, Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}},
+		func(r *kmsg.MetadataResponse) int16 { return r.Topics[0].ErrorCode }).Topics[0].TopicID
+}
+
+// produceKafka sends a batch, as part of x unless that is nil, and returns its offset.
+func produceKafka(d *deployment, x *transaction, topic string, partition int32, batch []byte) int64 {
+	d.t.Helper()
+	var transactionalID *string
+	version := int16(8)
+	if x != nil {
+		transactionalID, version = &x.id, x.version(8, 12)
+	}
 	r := callKafka(d, &kmsg.ProduceRequest{
-		Version: 8, TransactionID: transactionalID, Acks: -1, TimeoutMillis: 60_000,
+		Version: version, TransactionID: transactionalID, Acks: -1, TimeoutMillis: 60_000,
 		Topics: []kmsg.ProduceRequestTopic{{
 			Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch}},
 		}},

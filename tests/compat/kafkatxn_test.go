@@ -28,16 +28,34 @@ type transaction struct {
 	epoch            int16
 	offset           int64 // of its messages
 	fenced           bool
+	// v2 selects version 2 of the protocol, in which ending a transaction raises the epoch.
+	v2 bool
+}
+
+// version returns the version of a request for the transaction's protocol.
+func (x *transaction) version(original, v2 int16) int16 {
+	if x.v2 {
+		return v2
+	}
+	return original
 }
 
 // kafkaTransactions is a topic with an aborted transaction, a committed one and two open ones, in that order.
 type kafkaTransactions struct {
 	shell
+	v2  bool
 	all []*transaction
 }
 
 func writeTransactions(d *deployment, prefix string) state {
-	s := &kafkaTransactions{shell: shell{prefix}}
+	return (&kafkaTransactions{shell: shell{prefix}}).write(d)
+}
+
+func writeTransactionsV2(d *deployment, prefix string) state {
+	return (&kafkaTransactions{shell: shell{prefix + "-v2"}, v2: true}).write(d)
+}
+
+func (s *kafkaTransactions) write(d *deployment) state {
 	s.run(d, "topics create @-txn --partitions 4")
 	s.begin(d, "aborted").end(d, txnAborted)
 	s.begin(d, "committed").end(d, txnCommitted)
@@ -47,22 +65,24 @@ func writeTransactions(d *deployment, prefix string) state {
 }
 
 func (s *kafkaTransactions) begin(d *deployment, name string) *transaction {
-	x := &transaction{id: s.prefix + "-" + name, topic: s.prefix + "-txn", state: txnOpen, offset: int64(len(s.all))}
+	x := &transaction{
+		id: s.prefix + "-" + name, topic: s.prefix + "-txn", state: txnOpen, offset: int64(len(s.all)), v2: s.v2,
+	}
 	s.all = append(s.all, x)
-	r := callKafka(d, &kmsg.InitProducerIDRequest{
-		Version: 1, TransactionalID: &x.id, TransactionTimeoutMillis: 3_600_000,
-	}, func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode })
-	x.producer, x.epoch = r.ProducerID, r.ProducerEpoch
-	callKafka(d, &kmsg.AddPartitionsToTxnRequest{
-		Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch,
-		Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: x.topic, Partitions: []int32{0, 1, 2, 3}}},
-	}, func(r *kmsg.AddPartitionsToTxnResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+	x.initProducer(d)
+	if !x.v2 {
+		callKafka(d, &kmsg.AddPartitionsToTxnRequest{
+			Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch,
+			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: x.topic, Partitions: []int32{0, 1, 2, 3}}},
+		}, func(r *kmsg.AddPartitionsToTxnResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+		callKafka(d, &kmsg.AddOffsetsToTxnRequest{
+			Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch, Group: x.id,
+		}, func(r *kmsg.AddOffsetsToTxnResponse) int16 { return r.ErrorCode })
+	}
 	x.produce(d)
-	callKafka(d, &kmsg.AddOffsetsToTxnRequest{
-		Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch, Group: x.id,
-	}, func(r *kmsg.AddOffsetsToTxnResponse) int16 { return r.ErrorCode })
 	callKafka(d, &kmsg.TxnOffsetCommitRequest{
-		Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch, Group: x.id,
+		Version: x.version(2, 5), TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch,
+		Group: x.id, Generation: -1,
 		Topics: []kmsg.TxnOffsetCommitRequestTopic{{
 			Topic: x.topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: stagedOffset}},
 		}},
@@ -70,12 +90,24 @@ func (s *kafkaTransactions) begin(d *deployment, name string) *transaction {
 	return x
 }
 
+func (x *transaction) initProducer(d *deployment) {
+	r := callKafka(d, &kmsg.InitProducerIDRequest{
+		Version: x.version(1, 5), TransactionalID: &x.id, TransactionTimeoutMillis: 3_600_000,
+		ProducerID: -1, ProducerEpoch: -1,
+	}, func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode })
+	x.producer, x.epoch = r.ProducerID, r.ProducerEpoch
+}
+
+// batch returns the first batch of the producer's epoch in a partition.
+func (x *transaction) batch(value string) []byte {
+	const transactional = 0x10
+	return encodeBatch(kmsg.RecordBatch{Attributes: transactional, ProducerID: x.producer, ProducerEpoch: x.epoch}, value)
+}
+
 // produce sends the transaction's messages, which must get the same offsets however often they are sent.
 func (x *transaction) produce(d *deployment) {
-	const transactional = 0x10
-	header := kmsg.RecordBatch{Attributes: transactional, ProducerID: x.producer, ProducerEpoch: x.epoch}
 	for p := range int32(partitions) {
-		if got := produceKafka(d, &x.id, x.topic, p, encodeBatch(header, x.id)); got != x.offset {
+		if got := produceKafka(d, x, x.topic, p, x.batch(x.id)); got != x.offset {
 			d.t.Fatalf("transaction %s got offset %d in partition %d, want %d", x.id, got, p, x.offset)
 		}
 	}
@@ -83,14 +115,20 @@ func (x *transaction) produce(d *deployment) {
 
 func (x *transaction) endRequest(outcome string) kmsg.Request {
 	return &kmsg.EndTxnRequest{
-		Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch,
+		Version: x.version(2, 5), TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch,
 		Commit: outcome == txnCommitted,
 	}
 }
 
 func (x *transaction) end(d *deployment, outcome string) {
-	callKafka(d, x.endRequest(outcome), func(r *kmsg.EndTxnResponse) int16 { return r.ErrorCode })
+	r := callKafka(d, x.endRequest(outcome), func(r *kmsg.EndTxnResponse) int16 { return r.ErrorCode })
 	x.state = outcome
+	if x.v2 {
+		x.epoch++
+		if r.ProducerID != x.producer || r.ProducerEpoch != x.epoch {
+			d.t.Fatalf("ending transaction %s: got %+v, want producer %d with epoch %d", x.id, r, x.producer, x.epoch)
+		}
+	}
 }
 
 // verify checks the coordinator's record of the transaction, and its group's offset.
@@ -105,6 +143,12 @@ func (x *transaction) verify(d *deployment) {
 			got := askKafka[*kmsg.DescribeTransactionsResponse](d, request).TransactionStates[0]
 			return fmt.Sprint(got.State, got.ProducerID, got.ProducerEpoch)
 		})
+	}
+	if x.v2 && !x.fenced && x.state != txnOpen {
+		// The coordinator must still recognize a repeated EndTxn, which has the previous epoch.
+		repeated := *x
+		repeated.epoch--
+		repeated.end(d, x.state)
 	}
 	type position struct {
 		offset int64

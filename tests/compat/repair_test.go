@@ -109,8 +109,8 @@ func (s repairScene) readAll() {
 	}
 }
 
-func forRepairs(t *testing.T, test func(s repairScene)) {
-	forReleases(t, with(feature.Compaction)[:1], func(t *testing.T, release *version) {
+func forRepairs(t *testing.T, list []*version, test func(s repairScene)) {
+	forReleases(t, list, func(t *testing.T, release *version) {
 		s := newRepairScene(t, release, 4000)
 		s.invert(1500, 2)
 		s.invert(3500, 0, 1)
@@ -119,7 +119,7 @@ func forRepairs(t *testing.T, test func(s repairScene)) {
 }
 
 func TestRepair_IsSalvageableWhenStuckAndSurvivesARollback(t *testing.T) {
-	forRepairs(t, func(s repairScene) {
+	forRepairs(t, selected(with(feature.Compaction)), func(s repairScene) {
 		for _, index := range s.files(2, "0/*.mqi") {
 			check(s.t, os.Remove(index)) // without block checksums, the node cannot use its own copy
 		}
@@ -141,7 +141,7 @@ func TestRepair_IsSalvageableWhenStuckAndSurvivesARollback(t *testing.T) {
 }
 
 func TestRepair_CompletesFromDamagedNodesOfTheRelease(t *testing.T) {
-	forRepairs(t, func(s repairScene) {
+	forRepairs(t, selected(with(feature.Compaction)), func(s repairScene) {
 		s.beginRepair(current, s.release)
 		s.AwaitHealthy(2)
 		await.Equal(s.t, "every message is served", s.messages, func() int { // damaged nodes of the release refuse
@@ -150,8 +150,9 @@ func TestRepair_CompletesFromDamagedNodesOfTheRelease(t *testing.T) {
 	})
 }
 
+// Only 0.3.0 deletes its damaged files before it has their replacement.
 func TestRepair_DoesNotLetTheReleaseDiscardTheLastCopy(t *testing.T) {
-	forRepairs(t, func(s repairScene) {
+	forRepairs(t, with(feature.Compaction)[:1], func(s repairScene) {
 		s.beginRepair(s.release, current)
 		s.salvage()
 	})

@@ -36,6 +36,11 @@ func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
 					d.startAll(release)
 					before.verifyMessages()
 					after.verify()
+					end(d)
+
+					// The release has changed the data, but not the files that only this version knows.
+					d.startAll(current)
+					after.verifyMessages()
 				})
 			}
 		}
@@ -62,6 +67,7 @@ func TestRollingUpgradeAndRollback_LoseNothingUnderLoad(t *testing.T) {
 				for _, l := range loads {
 					l.finish()
 				}
+				d.wantNoRejectedFrames()
 			})
 		}
 	})
