@@ -66,7 +66,8 @@ func abortUntilPaged(d *deployment, producers []*transaction) {
 func produceToAll(d *deployment, x *transaction, value string) {
 	topic := kmsg.ProduceRequestTopic{Topic: "aborts"}
 	for p := range int32(abortedPartitions) {
-		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: p, Records: x.batch(value)})
+		topic.Partitions = append(topic.Partitions,
+			kmsg.ProduceRequestTopicPartition{Partition: p, Records: x.batch(value)})
 	}
 	callKafka(d, &kmsg.ProduceRequest{
 		Version: 12, TransactionID: &x.id, Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{topic},

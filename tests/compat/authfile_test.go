@@ -74,7 +74,8 @@ func writeAuthFile(t *testing.T, release *version) *authFile {
 		"SCRAM_512": run(release, scramPassword, "hash-password"),
 		"SCRAM_256": run(current, scramPassword, "hash-password --mechanism SCRAM-SHA-256"),
 	}
-	check(t, os.WriteFile(f.path, []byte(os.Expand(authFileText, func(name string) string { return values[name] })), 0o600))
+	text := os.Expand(authFileText, func(name string) string { return values[name] })
+	check(t, os.WriteFile(f.path, []byte(text), 0o600))
 	add := func(v *version, user, flags string) {
 		f.tokens[user] = run(v, "", "users add "+user+" --file "+f.path+" "+flags)
 	}

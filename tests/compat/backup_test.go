@@ -80,6 +80,7 @@ func TestBackup_OfThisVersionIsRestoredByTheRelease(t *testing.T) {
 func (d *deployment) restore(v *version, backup string) {
 	d.t.Helper()
 	d.killAll()
+	d.restores++
 	for i, n := range d.Nodes {
 		check(d.t, os.RemoveAll(n.DataDir))
 		command := "restore " + backup + " --journal-file-bytes 4MiB --data-dir " + n.DataDir

@@ -66,6 +66,8 @@ type deployment struct {
 	launched *version // of the node that was launched last
 	// repairing is set if the leader may begin a repair, during which it resets Kafka connections.
 	repairing bool
+	// restores counts how often a backup has replaced the data.
+	restores int
 }
 
 // deploy starts version v, for a comparison with this release.

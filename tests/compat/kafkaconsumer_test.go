@@ -20,8 +20,8 @@ type consumerGroup struct {
 	first, second consumerMember
 	offset        int64 // committed in partition 0
 	described     surface
-	// dropped is set from the restore of a backup until the members have joined again.
-	dropped bool
+	// restores is the deployment's count when the members joined. Every restore drops them, also a final one.
+	restores int
 }
 
 type consumerMember struct {
@@ -33,7 +33,6 @@ type consumerMember struct {
 func writeConsumerGroup(d *deployment, prefix string) state {
 	g := &consumerGroup{name: prefix + "-consumers"}
 	shell{prefix}.run(d, "topics create @-consumers --partitions 4")
-	g.topic = kafkaTopicID(d, g.name)
 	setGroupConfigs(d, g.name, consumerConfigs)
 	g.beginRebalance(d)
 	g.commit(d)
@@ -44,6 +43,7 @@ func writeConsumerGroup(d *deployment, prefix string) state {
 // beginRebalance has a static member join by name, and then a dynamic one by pattern.
 func (g *consumerGroup) beginRebalance(d *deployment) {
 	g.first, g.second = consumerMember{id: "first"}, consumerMember{id: "second"}
+	g.topic, g.restores = kafkaTopicID(d, g.name), d.restores
 	g.heartbeat(d, &g.first, kmsg.ConsumerGroupHeartbeatRequest{
 		InstanceID: new("static"), RackID: new("rack"), SubscribedTopicNames: []string{g.name},
 	})
@@ -59,7 +59,8 @@ func (g *consumerGroup) heartbeat(d *deployment, m *consumerMember, req kmsg.Con
 	req.Version, req.Group, req.MemberID, req.MemberEpoch = 1, g.name, m.id, m.epoch
 	req.RebalanceTimeoutMillis, req.Topics = 3_600_000, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 	if len(m.assigned) > 0 {
-		req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: g.topic, Partitions: m.assigned})
+		req.Topics = append(req.Topics,
+			kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: g.topic, Partitions: m.assigned})
 	}
 	r := callKafka(d, &req, func(r *kmsg.ConsumerGroupHeartbeatResponse) int16 { return r.ErrorCode })
 	m.epoch = r.MemberEpoch
@@ -111,7 +112,7 @@ func (g *consumerGroup) verify(d *deployment) {
 	if got := offsets.Topics[0].Partitions[0].Offset; got != g.offset {
 		t.Errorf("group %s has offset %d, want %d", g.name, got, g.offset)
 	}
-	if members := g.describe(d); !g.dropped {
+	if members := g.describe(d); g.restores == d.restores {
 		compare(t, g.described, members, 20)
 	} else if len(members) > 0 {
 		t.Errorf("group %s has members after a restore: %v", g.name, members)
@@ -120,8 +121,7 @@ func (g *consumerGroup) verify(d *deployment) {
 
 // finish completes the rebalance. Unless they were dropped, the members continue without joining again.
 func (g *consumerGroup) finish(d *deployment) {
-	if g.dropped {
-		g.topic, g.dropped = kafkaTopicID(d, g.name), false
+	if g.restores != d.restores {
 		g.beginRebalance(d)
 	}
 	if g.heartbeat(d, &g.second, kmsg.ConsumerGroupHeartbeatRequest{}); len(g.second.assigned) > 0 {
@@ -136,5 +136,3 @@ func (g *consumerGroup) finish(d *deployment) {
 	g.commit(d)
 	g.described = g.describe(d)
 }
-
-func (g *consumerGroup) rewind() { g.dropped = true }

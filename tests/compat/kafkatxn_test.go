@@ -101,7 +101,8 @@ func (x *transaction) initProducer(d *deployment) {
 // batch returns the first batch of the producer's epoch in a partition.
 func (x *transaction) batch(value string) []byte {
 	const transactional = 0x10
-	return encodeBatch(kmsg.RecordBatch{Attributes: transactional, ProducerID: x.producer, ProducerEpoch: x.epoch}, value)
+	header := kmsg.RecordBatch{Attributes: transactional, ProducerID: x.producer, ProducerEpoch: x.epoch}
+	return encodeBatch(header, value)
 }
 
 // produce sends the transaction's messages, which must get the same offsets however often they are sent.

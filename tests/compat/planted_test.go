@@ -46,6 +46,12 @@ var plantings = []struct {
 		{"wal/internal/format", "CheckpointVersion = 1", "CheckpointVersion = 2", `checkpoint.mqc has format version 2`},
 		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
 	}},
+	// The working tree agrees with itself on these, so only a comparison with the release finds them.
+	{"level 4", "TestData_Survives/022c80a9/standalone_stopped|TestAuthFile/022c80a9", []plant{
+		{"net/kafka/internal/groups", "&m.InstanceID, &m.ClientID, &m.Host, &m.User, &m.Rack,",
+			"&m.Rack, &m.ClientID, &m.Host, &m.User, &m.InstanceID,", `member first #0.RackID: is "string static"`},
+		{"cmd/mortard", "append([]byte(rulesRequest), digest[:]...)", "digest[:]", `for different rules`},
+	}},
 	{"wire", "Clients_Work/009a351/Go", []plant{
 		{"net/client", "version == protocol.WireVersion ||", "false ||", `the 009a351 client's load failed`},
 		{"client/internal/link", "protocol.WireVersion)", "protocol.WireVersion2)", `the current client's load failed`},
