@@ -45,31 +45,29 @@ func TestAbortedRanges_OnDiskSurviveUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-// abortUntilPaged aborts transactions until memory holds fewer new ranges than they have left.
+// abortUntilPaged aborts transactions until the broker has written a page of ranges, which takes an offset.
 func abortUntilPaged(d *deployment, producers []*transaction) {
-	var before float64
+	var previous int64
 	for n := range maxAborts {
 		x := producers[n%len(producers)]
-		produceToAll(d, x, "aborted")
+		sum := produceToAll(d, x, "aborted")
 		x.end(d, txnAborted)
-		if n%16 == 0 {
-			ranges := d.Metrics(0).Sum("mortarmq_kafka_transaction_ranges")
-			if ranges < before+16*abortedPartitions && before > 0 {
-				return
-			}
-			before = ranges
+		if n > 0 && sum > previous+abortedPartitions {
+			return
 		}
+		previous = sum
 	}
 	d.t.Fatalf("%s has all ranges of %d aborted transactions in memory", d.launched.name, maxAborts)
 }
 
-func produceToAll(d *deployment, x *transaction, value string) {
+// produceToAll sends a message to each partition, and returns the sum of their offsets.
+func produceToAll(d *deployment, x *transaction, value string) (sum int64) {
 	topic := kmsg.ProduceRequestTopic{Topic: "aborts"}
 	for p := range int32(abortedPartitions) {
 		topic.Partitions = append(topic.Partitions,
 			kmsg.ProduceRequestTopicPartition{Partition: p, Records: x.batch(value)})
 	}
-	callKafka(d, &kmsg.ProduceRequest{
+	r := callKafka(d, &kmsg.ProduceRequest{
 		Version: 12, TransactionID: &x.id, Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{topic},
 	}, func(r *kmsg.ProduceResponse) (code int16) {
 		for _, p := range r.Topics[0].Partitions {
@@ -77,4 +75,8 @@ func produceToAll(d *deployment, x *transaction, value string) {
 		}
 		return code
 	})
+	for _, p := range r.Topics[0].Partitions {
+		sum += p.BaseOffset
+	}
+	return sum
 }

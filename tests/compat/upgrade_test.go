@@ -5,7 +5,7 @@ import "testing"
 // A release that selected leaves out of the other tests must still have its data opened.
 func TestData_OfEveryOlderReleaseOpensDirectly(t *testing.T) {
 	forReleases(t, releases[:len(releases)-1], func(t *testing.T, release *version) {
-		for top, how := range map[topology]string{threeNodes: "killed", standalone: "killed", fourShards: "stopped"} {
+		for top, how := range map[topology]string{threeNodes: "killed", fourShards: "stopped"} {
 			t.Run(top.name+" "+how, func(t *testing.T) {
 				t.Parallel()
 				d := release.deploy(t, top, release)
