@@ -46,7 +46,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS), Latency: b.source.diagnostics.latency, Now: b.source.now,
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
-	o.Connections, o.Diagnostics = gate.Slots.Connections, &b.source.diagnostics
+	o.Connections, o.Diagnostics = gate.Slots.Connections, withHandshakes{&b.source.diagnostics}
 	if c.AdminAuth {
 		o.Authorizer = gate
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
@@ -26,6 +27,9 @@ const (
 
 var errForwardingFiles = errors.New("tls_ca_file or tls_forward_cert_file is unusable")
 
+// forwardingHandshakes paces this node's own crowd: after a failover, all its gateway sessions dial the new leader.
+var forwardingHandshakes = handshake.Shared.NewQueue()
+
 // dialBroker connects to another broker's client port, with TLS if this node's own port has it.
 func dialBroker(ctx context.Context, c *config.Config, secure *tls.Config, addr string) (net.Conn, error) {
 	if secure == nil {
@@ -35,7 +39,7 @@ func dialBroker(ctx context.Context, c *config.Config, secure *tls.Config, addr 
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errForwardingFiles, err)
 	}
-	return (&tls.Dialer{Config: forwarding}).DialContext(ctx, "tcp", addr)
+	return forwardingHandshakes.Dial(ctx, addr, forwarding)
 }
 
 // newForwardingCheck tests the TLS connections that this node needs to forward requests. It tests those to followers

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access/issuer"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -93,6 +94,7 @@ func New(o Options) *Controller {
 	if c.wallClock = o.Now; o.Now == nil {
 		c.wallClock = time.Now
 	}
+	c.oidc.verifying = make(chan struct{}, handshake.Shared.Stats().Places)
 	for _, d := range o.TokenDigests {
 		c.static[d] = true
 	}
@@ -151,6 +153,15 @@ func (c *Controller) Login(token []byte, from Origin) (*Session, error) {
 		return s, nil
 	}
 	return c.LoginJWT(token, from)
+}
+
+// LoginInTurn is Login for callers that have a goroutine for each client. Only a few of them check a JWT's signature at
+// once, and the others wait. Event loops use Login instead: they are few, and must not wait.
+func (c *Controller) LoginInTurn(token []byte, from Origin) (*Session, error) {
+	if s := c.tokenSession(sha256.Sum256(token), from); s != nil {
+		return s, nil
+	}
+	return c.loginJWT(token, from, c.oidc.verifyInTurn)
 }
 
 // Authenticate is Login for callers that need no reason.

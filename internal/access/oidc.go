@@ -39,6 +39,8 @@ type matcher struct {
 // oidcState outlives reloads.
 type oidcState struct {
 	newest newestTokens
+	// verifying is a semaphore for the signature checks of LoginInTurn.
+	verifying chan struct{}
 
 	refused, renewed, expired, failedFetches atomic.Uint64
 }
@@ -65,13 +67,29 @@ func (c *Controller) HasIssuers() bool { return len(c.current.Load().issuers) > 
 
 // LoginJWT is Login for a token that must be a JWT.
 func (c *Controller) LoginJWT(token []byte, from Origin) (*Session, error) {
+	return c.loginJWT(token, from, func(verify func()) { verify() })
+}
+
+func (o *oidcState) verifyInTurn(verify func()) {
+	o.verifying <- struct{}{}
+	defer func() { <-o.verifying }()
+	verify()
+}
+
+// loginJWT passes the expensive part of a login to run.
+func (c *Controller) loginJWT(token []byte, from Origin, run func(verify func())) (*Session, error) {
 	rules, text := c.current.Load(), string(token)
 	name, isJWT := issuer.Claimed(text)
 	if !isJWT || len(rules.issuers) == 0 {
 		c.logUnknownToken(from)
 		return nil, ErrUnknownToken
 	}
-	proved, verified, err := rules.verify(name, text, c.wallClock())
+	var (
+		proved   Credential
+		verified *issuer.Token
+		err      error
+	)
+	run(func() { proved, verified, err = rules.verify(name, text, c.wallClock()) })
 	if err != nil {
 		c.oidc.refused.Add(1)
 		c.logRefusedLogin(from, proved, err)
@@ -105,18 +123,18 @@ func (rules *snapshot) verify(name, token string, now time.Time) (Credential, *i
 	return proved, nil, errors.New("the token's claims match no user in the broker's auth_file")
 }
 
-// AwaitLogin is Login for callers that may block. After a key rotation it waits briefly for the new keys.
+// AwaitLogin is LoginInTurn for callers that may wait longer. After a key rotation it waits briefly for the new keys.
 func (c *Controller) AwaitLogin(ctx context.Context, token []byte, from Origin) (*Session, error) {
 	name, _ := issuer.Claimed(string(token))
 	trusted := c.current.Load().issuers[name]
 	if trusted == nil {
-		return c.Login(token, from)
+		return c.LoginInTurn(token, from)
 	}
 	ctx, cancel := context.WithTimeout(ctx, keysWait)
 	defer cancel()
 	for {
 		failing, fetched := trusted.Status()
-		s, err := c.Login(token, from)
+		s, err := c.LoginInTurn(token, from)
 		if failing || !errors.Is(err, ErrKeysPending) {
 			return s, err
 		}

@@ -42,8 +42,8 @@ func TestEvictable_ClosesTheOldestOfTheLargestSource(t *testing.T) {
 	want := []string{
 		"[2001:db8::1]:1", "192.0.2.2:1", "[2001:db8::2]:1", "192.0.2.1:1", "[2001:db8::3]:1", "[::ffff:192.0.2.2]:2",
 	}
-	if !slices.Equal(closed, want) || len(e.bySource) != 0 {
-		t.Errorf("closed %q, want %q; %d sources are left", closed, want, len(e.bySource))
+	if !slices.Equal(closed, want) || len(e.active.sources) != 0 {
+		t.Errorf("closed %q, want %q; %d sources are left", closed, want, len(e.active.sources))
 	}
 }
 

@@ -5,35 +5,25 @@
 package connlimit
 
 import (
-	"container/list"
 	"io"
-	"net/netip"
 	"sync"
 	"time"
+)
+
+const (
+	// Grace is how long a new connection is safe from eviction. Without it, a burst of connections could push one out
+	// before its first bytes were read.
+	Grace = 50 * time.Millisecond
+	// stalledAfter is the age at which a connection is no longer presumed to be in the middle of its login.
+	stalledAfter = time.Second
 )
 
 // Evictable is a set of connections that may be closed to make space for new ones. The zero value is empty. It is safe
 // for concurrent use.
 type Evictable struct {
-	mu       sync.Mutex
-	entries  map[io.Closer]*list.Element
-	bySource map[netip.Prefix]*list.List // of *entry, oldest first; never empty
-	added    uint64
-}
-
-type entry struct {
-	conn   io.Closer
-	source netip.Prefix
-	order  uint64
-	opened time.Time
-}
-
-// sourceOf returns an IPv4 address, or an IPv6 network, because a single host can use all addresses of one.
-func sourceOf(remote string) netip.Prefix {
-	addrPort, _ := netip.ParseAddrPort(remote) // all other kinds of address count as one source
-	addr := addrPort.Addr().Unmap().WithZone("")
-	source, _ := addr.Prefix(min(addr.BitLen(), 64))
-	return source
+	mu sync.Mutex
+	// waiting has the connections that wait for the broker, and active those that the broker waits for.
+	active, waiting bySource
 }
 
 // Add adds a new connection from remote, which is host:port. conn must be comparable.
@@ -43,15 +33,23 @@ func (e *Evictable) add(conn io.Closer, remote string, opened time.Time) {
 	source := sourceOf(remote)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.entries == nil {
-		e.entries, e.bySource = map[io.Closer]*list.Element{}, map[netip.Prefix]*list.List{}
-	}
 	e.remove(conn)
-	if e.bySource[source] == nil {
-		e.bySource[source] = list.New()
+	e.active.add(&entry{conn: conn, source: source, since: opened})
+}
+
+// SetWaiting says whether conn waits for the broker to compute its handshake. The wait is not held against it: after
+// that it counts as new. SetWaiting does nothing if conn is not in the set.
+func (e *Evictable) SetWaiting(conn io.Closer, waiting bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	from, to := &e.waiting, &e.active
+	if waiting {
+		from, to = to, from
 	}
-	e.added++
-	e.entries[conn] = e.bySource[source].PushBack(&entry{conn, source, e.added, opened})
+	if moved := from.remove(conn); moved != nil {
+		moved.since = time.Now()
+		to.add(moved)
+	}
 }
 
 // Remove takes out a connection that has authenticated or closed. It does nothing if conn is not in the set.
@@ -62,33 +60,48 @@ func (e *Evictable) Remove(conn io.Closer) {
 }
 
 func (e *Evictable) remove(conn io.Closer) {
-	element := e.entries[conn]
-	if element == nil {
-		return
-	}
-	delete(e.entries, conn)
-	source := element.Value.(*entry).source
-	if e.bySource[source].Remove(element); e.bySource[source].Len() == 0 {
-		delete(e.bySource, source)
-	}
+	e.active.remove(conn)
+	e.waiting.remove(conn)
 }
 
 // Len returns the number of connections in the set.
 func (e *Evictable) Len() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return len(e.entries)
+	return e.active.len() + e.waiting.len()
 }
 
-// Grace is how long a new connection is safe from eviction. Without it, a burst of connections could push one out
-// before its first bytes were read.
-const Grace = 50 * time.Millisecond
-
-// Evict closes the oldest connection of the source that has the most, and reports whether there was one. If that
-// connection is younger than Grace, Evict waits. Meanwhile new connections queue in the kernel.
+// Evict makes space in a full listener, and reports whether it could. It closes the oldest connection of the source
+// that has the most. If that connection is younger than Grace, Evict waits. Meanwhile new connections queue in the
+// kernel.
+//
+// A waiting connection is the last resort, when such connections fill most of the set and the other candidate is not
+// stalled. Sparing it would close a login that is about to succeed, or let a crowd lock out health probes.
 func (e *Evictable) Evict() bool {
+	return e.evict(func() *entry {
+		victim := e.active.victim()
+		if e.waiting.len() > e.active.len() && (victim == nil || time.Since(victim.since) < stalledAfter) {
+			return e.waiting.victim()
+		}
+		return victim
+	})
+}
+
+// Trim is Evict for a limit on the connections that are not waiting. It closes one of those if there are more than
+// limit.
+func (e *Evictable) Trim(limit int) {
+	e.evict(func() *entry {
+		if e.active.len() <= limit {
+			return nil
+		}
+		return e.active.victim()
+	})
+}
+
+// evict closes the connection that choose returns, if any. It calls choose under the lock.
+func (e *Evictable) evict(choose func() *entry) bool {
 	for {
-		conn, wait := e.takeVictim()
+		conn, wait := e.takeVictim(choose)
 		if wait <= 0 {
 			if conn != nil {
 				_ = conn.Close() // it is unusable whatever Close returns
@@ -100,20 +113,14 @@ func (e *Evictable) Evict() bool {
 }
 
 // takeVictim removes and returns the connection to evict, or returns how long it is still safe.
-func (e *Evictable) takeVictim() (conn io.Closer, wait time.Duration) {
+func (e *Evictable) takeVictim(choose func() *entry) (conn io.Closer, wait time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	var victim *entry
-	most := 0
-	for _, conns := range e.bySource {
-		if oldest := conns.Front().Value.(*entry); conns.Len() > most || conns.Len() == most && oldest.order < victim.order {
-			victim, most = oldest, conns.Len()
-		}
-	}
+	victim := choose()
 	if victim == nil {
 		return nil, 0
 	}
-	if wait = Grace - time.Since(victim.opened); wait > 0 {
+	if wait = Grace - time.Since(victim.since); wait > 0 {
 		return nil, wait
 	}
 	e.remove(victim.conn)

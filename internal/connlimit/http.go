@@ -2,10 +2,11 @@ package connlimit
 
 import (
 	"context"
-	"crypto/tls"
+	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -70,6 +71,17 @@ func (c *conn) protect(change int) {
 	}
 }
 
+// SetWaiting is Evictable.SetWaiting for this connection.
+func (c *conn) SetWaiting(waiting bool) { c.listener.evictable.SetWaiting(c, waiting) }
+
+// SyscallConn implements syscall.Conn, if the inner listener's connections do.
+func (c *conn) SyscallConn() (syscall.RawConn, error) {
+	if socket, ok := c.Conn.(syscall.Conn); ok {
+		return socket.SyscallConn()
+	}
+	return nil, errors.ErrUnsupported
+}
+
 // Write implements net.Conn.
 func (c *conn) Write(b []byte) (written int, err error) {
 	for written < len(b) && err == nil {
@@ -98,10 +110,13 @@ type connKey struct{}
 
 // ConnContext is for http.Server.ConnContext. Protect needs it.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
-	if secured, ok := c.(*tls.Conn); ok {
-		c = secured.NetConn()
+	for {
+		layer, ok := c.(interface{ NetConn() net.Conn }) // such as TLS
+		if !ok {
+			return context.WithValue(ctx, connKey{}, c)
+		}
+		c = layer.NetConn()
 	}
-	return context.WithValue(ctx, connKey{}, c)
 }
 
 // Protect exempts a request's connection from eviction until release is called. The caller must protect fewer

@@ -2,6 +2,7 @@
 package testca
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -20,7 +21,7 @@ import (
 type Signer struct {
 	dir  string
 	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+	key  crypto.Signer
 	last int64
 	// File has the authority's own certificate, Pool too.
 	File string
@@ -29,12 +30,15 @@ type Signer struct {
 	NotAfter time.Time
 	// Usage is what they allow, at first both server and client use.
 	Usage []x509.ExtKeyUsage
+	// NewKey generates their keys, at first on the curve P-256.
+	NewKey func() (crypto.Signer, error)
 }
 
 // Open creates a certificate authority that writes its files to the existing directory dir.
 func Open(dir string) (s *Signer, err error) {
 	s = &Signer{dir: dir, Pool: x509.NewCertPool(), NotAfter: time.Now().AddDate(1, 0, 0)}
 	s.Usage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+	s.NewKey = func() (crypto.Signer, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 	template := s.template("test authority")
 	template.IsCA, template.BasicConstraintsValid, template.KeyUsage = true, true, x509.KeyUsageCertSign
 	if s.File, _, err = s.sign("ca", template); err != nil {
@@ -66,7 +70,7 @@ func (s *Signer) Issue(name string, addrs ...string) (certFile, keyFile string, 
 
 // sign writes a certificate and its key. The first one is the authority's own.
 func (s *Signer) sign(name string, template *x509.Certificate) (certFile, keyFile string, err error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := s.NewKey()
 	if err != nil {
 		return "", "", err
 	}
@@ -74,7 +78,7 @@ func (s *Signer) sign(name string, template *x509.Certificate) (certFile, keyFil
 	if parent == nil {
 		parent, signer = template, key
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
 	if err != nil {
 		return "", "", err
 	}

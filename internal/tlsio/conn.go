@@ -23,27 +23,32 @@ type Conn struct {
 
 // Client performs the client's handshake on nc. If that fails, the caller closes nc.
 func Client(ctx context.Context, nc net.Conn, config *tls.Config) (*Conn, error) {
-	return handshake(ctx, tls.Client, nc, config, nil)
+	return handshake(ctx, tls.Client, nc, nc, config, nil)
 }
 
 // Server performs the server's handshake on nc, from which the caller has already read the bytes in first. If the
 // handshake fails, the caller closes nc.
 func Server(nc net.Conn, config *tls.Config, first []byte) (*Conn, error) {
-	return handshake(context.Background(), tls.Server, nc, config, first)
+	return ServerVia(nc, nc, config, first)
+}
+
+// ServerVia is Server with a wrapper of nc that carries the handshake, and is not used afterward.
+func ServerVia(nc, via net.Conn, config *tls.Config, first []byte) (*Conn, error) {
+	return handshake(context.Background(), tls.Server, nc, via, config, first)
 }
 
 type side func(net.Conn, *tls.Config) *tls.Conn
 
-func handshake(ctx context.Context, as side, nc net.Conn, config *tls.Config, first []byte) (*Conn, error) {
+func handshake(ctx context.Context, as side, nc, via net.Conn, config *tls.Config, first []byte) (*Conn, error) {
 	c := &Conn{Conn: nc}
 	c.socket.init(nc)
 	s := &c.session
-	s.wire = wire{Conn: nc, in: first, source: &c.socket}
+	s.wire = wire{Conn: via, in: first, source: via}
 	s.tls = as(&s.wire, config)
 	if err := s.tls.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	s.wire.established = true
+	s.wire.established, s.wire.Conn, s.wire.source = true, nc, &c.socket
 	return c, nil
 }
 

@@ -19,11 +19,15 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // snapshotTimeout bounds how long a request waits for the broker's state.
 const snapshotTimeout = 5 * time.Second
+
+// readTimeout bounds a TLS handshake, and the reading of a request.
+const readTimeout = 10 * time.Second
 
 // MaxConnections is the default for Options.Connections.
 const MaxConnections = 1024
@@ -42,6 +46,8 @@ type Options struct {
 	Logger *slog.Logger
 	// TLS, if set, makes the port speak HTTPS only.
 	TLS *tls.Config
+	// Handshakes bounds the TLS handshakes that compute at once. It defaults to handshake.Shared.
+	Handshakes *handshake.Gate
 	// Authorizer, if set, protects the built-in routes.
 	Authorizer Authorizer
 	// API serves /api/ and Console /ui/, if they are set. They do their own checks.
@@ -68,7 +74,7 @@ func New(opts Options) *Server {
 		Handler: s.routes(),
 		// Profiles and long polls take as long as they are asked to, so the listener bounds each write instead.
 		ConnContext:    connlimit.ConnContext,
-		ReadTimeout:    10 * time.Second,
+		ReadTimeout:    readTimeout,
 		IdleTimeout:    time.Minute,
 		MaxHeaderBytes: 64 << 10, // a list of messages takes two cursors of up to 16 KiB each
 		ErrorLog:       slog.NewLogLogger(opts.Logger.Handler(), slog.LevelDebug),
@@ -85,7 +91,7 @@ func (s *Server) Start(ctx context.Context) error {
 	s.listener = listener
 	listener = connlimit.NewListener(strayListener{listener}, cmp.Or(s.opts.Connections, MaxConnections))
 	if s.opts.TLS != nil {
-		listener = tls.NewListener(listener, s.opts.TLS)
+		listener = cmp.Or(s.opts.Handshakes, handshake.Shared).NewQueue().NewListener(listener, s.opts.TLS, readTimeout)
 	}
 	go func() { s.served <- s.http.Serve(listener) }()
 	return nil

@@ -3,6 +3,7 @@ package admin
 import (
 	"io"
 	"net"
+	"syscall"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -26,6 +27,11 @@ func (l strayListener) Accept() (net.Conn, error) {
 type strayConn struct {
 	net.Conn
 	known bool // it speaks HTTP
+}
+
+// SyscallConn implements syscall.Conn.
+func (c *strayConn) SyscallConn() (syscall.RawConn, error) {
+	return c.Conn.(syscall.Conn).SyscallConn()
 }
 
 // Read implements net.Conn. A frame begins with the zero of its length, a request in HTTP with a letter.

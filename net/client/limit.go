@@ -106,7 +106,8 @@ func (s *Server) freeSlot() {
 // turnAway answers the CONNECT of a connection over the limit with a retriable error, and closes it. It does not block.
 func (s *Server) turnAway(nc *net.TCPConn) {
 	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, s.limit.reason())
-	_ = nc.SetDeadline(time.Now().Add(s.opts.AuthTimeout))
+	deadline := time.Now().Add(s.opts.AuthTimeout)
+	_ = nc.SetDeadline(deadline)
 	if s.opts.TLS == nil {
 		_, _ = nc.Write(frame) // fits the empty socket buffer, so it needs no slot
 	}
@@ -121,7 +122,11 @@ func (s *Server) turnAway(nc *net.TCPConn) {
 		if s.opts.TLS != nil {
 			var out net.Conn = nc
 			if first, _ := peek(nc); first == helloByte {
-				out = tls.Server(nc, s.opts.TLS)
+				gated := s.handshakes.Begin(nc, deadline, nil)
+				secured := tls.Server(gated, s.opts.TLS)
+				_ = secured.Handshake() // if it fails, so does the write
+				gated.Finish()
+				out = secured
 			}
 			_, _ = out.Write(frame)
 		}

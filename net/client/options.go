@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -54,6 +55,8 @@ type Options struct {
 	TLS *tls.Config
 	// TLSOptional has the port serve clients without TLS, too.
 	TLSOptional bool
+	// Handshakes bounds the TLS handshakes that compute at once. It defaults to handshake.Shared.
+	Handshakes *handshake.Gate
 	// WSAddr is the TCP address to listen on for WebSocket, which speaks TLS where TLS is set; empty: there is none.
 	// Such a connection takes two goroutines, 50 KiB and three file descriptors.
 	WSAddr string
@@ -68,7 +71,7 @@ type Options struct {
 	Keepalive time.Duration
 	// HalfFrame is how long a frame may stay incomplete, default 10 s.
 	HalfFrame time.Duration
-	// AuthTimeout is the time from accept to a valid CONNECT, default 5 s.
+	// AuthTimeout is the time from accept to a valid CONNECT, default 5 s. Waits for Handshakes do not count.
 	AuthTimeout time.Duration
 	// AuthDelay is the pause before the answer to a wrong token, default 100 ms.
 	AuthDelay time.Duration
@@ -149,6 +152,7 @@ const (
 
 func (o Options) withDefaults() Options {
 	setDefault(&o.Loops, 1)
+	setDefault(&o.Handshakes, handshake.Shared)
 	setDefault(&o.Keepalive, 45*time.Second)
 	setDefault(&o.HalfFrame, 10*time.Second)
 	setDefault(&o.AuthTimeout, 5*time.Second)

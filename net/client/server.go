@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -36,6 +37,8 @@ type Server struct {
 	statsRequests atomic.Int32 // in progress
 	dialing       sync.RWMutex // read-locked while LocalDialer adds a connection
 	enrolling     sync.Mutex   // see Server.admit
+
+	handshakes, wsHandshakes *handshake.Queue
 
 	guests   guests
 	limit    connLimit
@@ -117,6 +120,7 @@ func New(opts Options) (*Server, error) {
 	s.topics, _ = opts.Handler.(TopicResolver)
 	s.noSendfile.Store(opts.NoSendfile)
 	s.limit.max.Store(int64(opts.MaxConnections))
+	s.handshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
 	s.limit.freed = make(chan struct{}, 1)
 	s.frames.partial.limit, s.frames.stranger.limit, s.frames.owned.limit = opts.PartialBytes, strangerBytes, opts.OwnedBytes
 	return s, nil

@@ -39,13 +39,14 @@ func (s *Server) welcome(nc *net.TCPConn) {
 // receive finds out whether a connection speaks TLS. It returns true where an event loop has taken the connection itself, and false when it is
 // closed.
 func (s *Server) receive(v *guest) bool {
-	_ = v.nc.SetDeadline(time.Now().Add(s.opts.AuthTimeout))
+	deadline := time.Now().Add(s.opts.AuthTimeout)
+	_ = v.nc.SetDeadline(deadline)
 	first, err := peek(v.nc)
 	switch {
 	case err != nil: // it is gone, or says nothing
 		_ = v.nc.Close()
 	case first == helloByte:
-		return s.serveTLS(v)
+		return s.serveTLS(v, deadline)
 	case !s.opts.TLSOptional:
 		s.refusePlain(v.nc)
 	default:
@@ -109,8 +110,10 @@ func (s *Server) handshakeFailed(addr string, err error) {
 }
 
 // serveTLS performs the handshake, which is too slow for an event loop, and reports whether one has the connection now.
-func (s *Server) serveTLS(v *guest) bool {
-	session, err := tlsio.Accept(v.nc, s.opts.TLS)
+func (s *Server) serveTLS(v *guest, deadline time.Time) bool {
+	gated := s.handshakes.Begin(v.nc, deadline, func(waiting bool) { s.limit.unauthenticated.SetWaiting(v.nc, waiting) })
+	session, err := tlsio.Accept(gated, s.opts.TLS)
+	gated.Finish()
 	if err != nil {
 		s.handshakeFailed(v.nc.RemoteAddr().String(), err)
 		s.dismiss(v.nc)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -103,7 +104,8 @@ func (l wsListener) Accept() (net.Conn, error) {
 		if l.srv.opts.TLS == nil {
 			return c, nil
 		}
-		return &securedConn{Conn: tls.Server(c, l.srv.opts.TLS), socket: c}, nil
+		gated := l.srv.wsHandshakes.Begin(c, time.Now().Add(l.srv.opts.AuthTimeout), c.setWaiting)
+		return &securedConn{Conn: tls.Server(gated, l.srv.opts.TLS), gated: gated, socket: c}, nil
 	}
 }
 
@@ -124,6 +126,10 @@ func (c *countedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+func (c *countedConn) setWaiting(waiting bool) {
+	c.srv.limit.unauthenticated.SetWaiting(c.TCPConn, waiting)
+}
+
 // Close implements net.Conn.
 func (c *countedConn) Close() error {
 	c.once.Do(func() {
@@ -140,6 +146,7 @@ func (c *countedConn) Close() error {
 // securedConn makes its TLS handshake when it is read, and says if that fails: package http, for which it is like any other connection, doesn't.
 type securedConn struct {
 	*tls.Conn
+	gated  *handshake.Conn
 	socket *countedConn
 	greets sync.Once
 }
@@ -147,7 +154,9 @@ type securedConn struct {
 // Read implements net.Conn.
 func (c *securedConn) Read(b []byte) (int, error) {
 	c.greets.Do(func() {
-		if err := c.Handshake(); err != nil && c.socket.spoke.Load() { // who only looks whether somebody listens has not failed
+		err := c.Handshake()
+		c.gated.Finish()
+		if err != nil && c.socket.spoke.Load() { // who only looks whether somebody listens has not failed
 			c.socket.srv.handshakeFailed(c.RemoteAddr().String(), err)
 		}
 	})
@@ -184,7 +193,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	outer := r.Context().Value(socketKey{}).(net.Conn)
 	nc := outer
 	if t, ok := nc.(*securedConn); ok {
-		nc = t.NetConn()
+		nc = t.socket
 	}
 	socket := nc.(*countedConn)
 	v := &guest{nc: socket.TCPConn}

@@ -59,7 +59,11 @@ func (c *conn) startTLS() error {
 			return err
 		}
 		if first == tlsHello {
-			secure, err := tlsio.Server(c.tcp, o.TLS, nil)
+			gated := c.s.handshakes.Begin(c.tcp, c.login.deadline, func(waiting bool) {
+				c.s.unauthenticated.SetWaiting(slot{c}, waiting)
+			})
+			secure, err := tlsio.ServerVia(c.tcp, gated, o.TLS, nil)
+			c.login.deadline = c.login.deadline.Add(gated.Finish())
 			if err != nil {
 				c.s.counters.tlsFailures.Add(1)
 				c.s.warn(logevent.ClientTLSFailed, "TLS handshake on the Kafka port failed", c.remote(), slog.Any("error", err))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/workqueue"
 )
 
@@ -55,8 +56,10 @@ type Options struct {
 	Queues workqueue.Queues
 	// DefaultLease is the lease of a work queue that sets none. The default is 30 s.
 	DefaultLease time.Duration
-	// LoginTimeout is the time for the TLS and SASL handshakes. The default is 5 s.
+	// LoginTimeout is the time for the TLS and SASL handshakes, apart from waits for Handshakes. The default is 5 s.
 	LoginTimeout time.Duration
+	// Handshakes bounds the TLS handshakes that compute at once. It defaults to handshake.Shared.
+	Handshakes *handshake.Gate
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 }
@@ -107,6 +110,7 @@ func (o *Options) prepare() ([]endpoint, error) {
 	if o.Broker == nil || o.Access == nil {
 		return nil, errors.New("kafka: Broker and Access are required")
 	}
+	o.Handshakes = cmp.Or(o.Handshakes, handshake.Shared)
 	o.DefaultPartitions, o.LoginTimeout = cmp.Or(o.DefaultPartitions, 4), cmp.Or(o.LoginTimeout, 5*time.Second)
 	o.Logger, o.DefaultLease = cmp.Or(o.Logger, slog.Default()), cmp.Or(o.DefaultLease, 30*time.Second)
 	nodes := make([]endpoint, max(len(o.Nodes), 1))

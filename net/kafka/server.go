@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
@@ -33,6 +34,7 @@ type Server struct {
 	maxConns int
 
 	unauthenticated connlimit.Evictable
+	handshakes      *handshake.Queue
 
 	watchdog watchdog
 
@@ -66,6 +68,7 @@ func Listen(o Options) (*Server, error) {
 	if err := s.external.open(o); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+	s.handshakes = o.Handshakes.NewQueue()
 	s.sendfile.Store(o.Sendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())

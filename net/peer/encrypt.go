@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
@@ -37,6 +38,21 @@ type encrypted struct {
 
 // Close closes the connection without a word to the other end, which might not read it.
 func (c *encrypted) Close() error { return c.NetConn().Close() }
+
+// tlsHandshakes lets a crowd on the peer port use one processor. It has a gate of its own, so that nothing that happens
+// on a client-facing port can delay a node.
+var tlsHandshakes = handshake.NewGate(1).NewQueue()
+
+// acceptTLS performs the server's handshake on a connection whose first bytes were read already.
+func (t *Transport) acceptTLS(raw net.Conn, first []byte, deadline time.Time) (*tlsio.Conn, error) {
+	socket, ok := raw.(handshake.Socket)
+	if !ok { // Options.Listener may return any connection
+		return tlsio.Server(raw, t.tls, first)
+	}
+	gated := tlsHandshakes.Begin(socket, deadline, nil)
+	defer gated.Finish()
+	return tlsio.ServerVia(raw, gated, t.tls, first)
+}
 
 // encrypt takes the result of a TLS handshake, and derives the connection's secret.
 func (t *Transport) encrypt(conn *tlsio.Conn, err error) (*encrypted, error) {

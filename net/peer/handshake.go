@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
-	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
 // Layout of the handshake, which no version may change; drawn in the package documentation. A later version may append
@@ -219,13 +219,14 @@ func (t *Transport) compatible(me Identity, other *hello) error {
 
 // acceptHandshake is the other side of dialHandshake. A refusal has been told to the other node when it returns.
 func (t *Transport) acceptHandshake(raw net.Conn) (*accepted, error) {
+	deadline := time.Now().Add(t.opt.HandshakeTimeout)
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(raw, first); err != nil {
 		return nil, err
 	}
 	conn := net.Conn(&begun{raw, first})
 	if first[0] == helloByte {
-		c, err := t.encrypt(tlsio.Server(raw, t.tls, first))
+		c, err := t.encrypt(t.acceptTLS(raw, first, deadline))
 		if err != nil {
 			return nil, err
 		}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/access"
@@ -53,7 +54,8 @@ func (l *listener) Accept() (net.Conn, error) {
 			time.Sleep(acceptRetryPause)
 			continue
 		}
-		if l.full() || l.unauthenticated.Len() >= maxUnauthenticated {
+		l.unauthenticated.Trim(maxUnauthenticated - 1)
+		if l.full() {
 			l.unauthenticated.Evict()
 		}
 		if l.full() {
@@ -109,6 +111,17 @@ func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.received += n
 	return n, err
+}
+
+// SyscallConn implements syscall.Conn.
+func (c *conn) SyscallConn() (syscall.RawConn, error) { return c.Conn.(syscall.Conn).SyscallConn() }
+
+// setWaiting exempts the connection from maxUnauthenticated while its handshake waits, because it reads nothing then.
+func (c *conn) setWaiting(waiting bool) {
+	c.listener.unauthenticated.SetWaiting(c, waiting)
+	if !waiting {
+		c.listener.unauthenticated.Trim(maxUnauthenticated)
+	}
 }
 
 // drop closes the connection of a client that has exceeded a limit.

@@ -1,6 +1,7 @@
 package rocketmq
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -36,14 +38,16 @@ type handshaker struct {
 	credentials.TransportCredentials // for the methods that a server does not use
 
 	config    *tls.Config
+	queue     *handshake.Queue
 	plainText bool
 	counters  *counters
 	log       *warnings
 }
 
-func newHandshaker(config *tls.Config, optional bool, n *counters, log *warnings) *handshaker {
-	h := &handshaker{insecure.NewCredentials(), config.Clone(), optional || config == nil, n, log}
-	if config == nil {
+func newHandshaker(o *Options, n *counters, log *warnings) *handshaker {
+	queue := cmp.Or(o.Handshakes, handshake.Shared).NewQueue()
+	h := &handshaker{insecure.NewCredentials(), o.TLS.Clone(), queue, o.TLSOptional || o.TLS == nil, n, log}
+	if o.TLS == nil {
 		certificate := sync.OnceValues(selfSigned)
 		h.config = &tls.Config{
 			MinVersion:     tls.VersionTLS12,
@@ -56,14 +60,18 @@ func newHandshaker(config *tls.Config, optional bool, n *counters, log *warnings
 
 // ServerHandshake implements credentials.TransportCredentials. gRPC has set a deadline, and closes raw after an error.
 func (h *handshaker) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	deadline := time.Now().Add(handshakeTimeout)
 	c, first := raw.(*conn), make([]byte, 1)
 	if _, err := io.ReadFull(c, first); err != nil {
 		return nil, nil, err
 	}
 	switch c.peeked = first; {
 	case first[0] == firstByteTLS:
-		secured := tls.Server(c, h.config)
-		if err := secured.Handshake(); err != nil {
+		gated := h.queue.Begin(c, deadline, c.setWaiting)
+		secured := tls.Server(gated, h.config)
+		err := secured.Handshake()
+		gated.Finish()
+		if err != nil {
 			h.counters.tlsFailures.Add(1)
 			h.log.warn(logevent.ClientTLSFailed, "TLS handshake with a RocketMQ client failed", "remote", c.remote,
 				"error", err)

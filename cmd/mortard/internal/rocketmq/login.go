@@ -43,7 +43,7 @@ type gate struct {
 }
 
 // identify adds the caller to a new call's context. gRPC runs it on the goroutine that reads the connection, before any
-// of the request has been read, so it must not block.
+// of the request has been read, so it must not wait for the network.
 func (g *gate) identify(ctx context.Context, info *tap.Info) (context.Context, error) {
 	from, _ := peer.FromContext(ctx)
 	c, h := from.AuthInfo.(*conn), info.Header
@@ -70,7 +70,7 @@ func (g *gate) authenticate(c *conn, token string) (*access.Session, error) {
 		_ = c.Close() // gRPC may have read further calls already; their tokens are not looked at
 		return nil, access.ErrUnknownToken
 	}
-	session, err := g.access.Login([]byte(token), c.origin())
+	session, err := g.access.LoginInTurn([]byte(token), c.origin())
 	if err != nil {
 		// An outage of the issuer must not cost a consumer its connection.
 		if !c.authenticated || !errors.Is(err, access.ErrExpired) && !errors.Is(err, access.ErrKeysPending) {

@@ -25,6 +25,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -62,7 +63,9 @@ type Options struct {
 	// self-signed certificate.
 	TLS         *tls.Config
 	TLSOptional bool
-	Logger      *slog.Logger
+	// Handshakes bounds the TLS handshakes that compute at once. It defaults to handshake.Shared.
+	Handshakes *handshake.Gate
+	Logger     *slog.Logger
 }
 
 // Server is the RocketMQ listener. Its methods may be called from any goroutine.
@@ -86,7 +89,7 @@ func Listen(o Options) (*Server, error) {
 	log := &warnings{log: o.Logger}
 	s.listener = newListener(tcp, &s.counters, log)
 	s.grpc = grpc.NewServer(
-		grpc.Creds(newHandshaker(o.TLS, o.TLSOptional, &s.counters, log)),
+		grpc.Creds(newHandshaker(&o, &s.counters, log)),
 		grpc.InTapHandle((&gate{o.Access, &s.counters}).identify),
 		grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(protocodec.Name)}),
 		grpc.ConnectionTimeout(handshakeTimeout),
