@@ -1,0 +1,37 @@
+package rocketmq
+
+import (
+	"log/slog"
+	"net"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/handshake"
+	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
+)
+
+func TestListener_WaitingHandshakesDoNotCountAsUnauthenticated(t *testing.T) {
+	gate := handshake.NewGate(1)
+	s, err := Listen(Options{Addr: "127.0.0.1:0", Handshakes: gate, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Shutdown(t.Context()) })
+	release, hello := handshaketest.Occupy(t, gate), handshaketest.Hello()
+	var crowd []net.Conn
+	for len(crowd) <= maxUnauthenticated {
+		for range 64 { // in steps, because a connection does count until its hello has been read
+			conn := handshaketest.Dial(t, s.Addr().String())
+			conn.Write(hello)
+			crowd = append(crowd, conn)
+		}
+		handshaketest.AwaitWaiting(t, gate, len(crowd))
+	}
+
+	// These clients never finish their handshakes, so the limit applies once they have been served.
+	release()
+	await.Equal(t, "the gate is idle", 0, func() int { return gate.Stats().Computing })
+	if n := s.listener.unauthenticated.Len(); n > maxUnauthenticated {
+		t.Errorf("%d unauthenticated connections are open", n)
+	}
+}
