@@ -1,7 +1,7 @@
 package engine
 
 import (
-	"math/rand/v2"
+	"hash/crc64"
 	"os"
 	"path/filepath"
 	"slices"
@@ -118,8 +118,9 @@ type txnProducer struct {
 func (b *txnBroker) producer(id string, timeout time.Duration) *txnProducer {
 	b.t.Helper()
 	p := &txnProducer{b: b, caller: kafkatxn.Caller{ID: id, Producer: kafkatxn.NoProducer}}
+	producerID := int64(crc64.Checksum([]byte(id), crc64.MakeTable(crc64.ECMA)) >> 1)
 	p.must(b.ask(func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
-		m.Init(p.caller, timeout, rand.Int64(), func(got kafkatxn.Producer, code kafkatxn.Code) {
+		m.Init(p.caller, timeout, producerID, func(got kafkatxn.Producer, code kafkatxn.Code) {
 			p.caller.Producer = got
 			done(code)
 		})

@@ -4,10 +4,10 @@ package tlsio
 
 import (
 	"bytes"
-	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"net"
 	"os"
 	"slices"
@@ -26,9 +26,10 @@ func must[T any](v T, err error) T {
 	return v
 }
 
+// random returns bytes that depend only on their number.
 func random(n int) []byte {
 	b := make([]byte, n)
-	rand.Read(b)
+	rand.NewChaCha8([32]byte{byte(n), byte(n >> 8), byte(n >> 16)}).Read(b)
 	return b
 }
 
