@@ -1,0 +1,87 @@
+package imports
+
+import (
+	"bytes"
+	"encoding/json"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Checking types takes seconds, where a cross-build compiles the standard library again for each system.
+func TestPortable_TheCLITypeChecksOnMacOSAndWindows(t *testing.T) {
+	for system, arch := range map[string]string{"darwin": "arm64", "windows": "amd64"} {
+		t.Run(system, func(t *testing.T) {
+			for _, err := range typeErrors(t, system, arch, module+"cmd/mortarmq") {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestPortable_LinuxOnlyCodeIsReported(t *testing.T) {
+	if len(typeErrors(t, "darwin", "arm64", "./testdata/linuxonly")) != 1 {
+		t.Error("want exactly one error, for the call that only Linux has")
+	}
+}
+
+// typeErrors checks a package and its dependencies for another system. It skips function bodies outside this module.
+func typeErrors(t *testing.T, system, arch, target string) (errs []error) {
+	t.Helper()
+	cmd := exec.Command("go", "list", "-deps", "-tags=", "-json=ImportPath,Dir,GoFiles,ImportMap", target)
+	cmd.Env = append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0")
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	positions := token.NewFileSet()
+	checked := map[string]*types.Package{"unsafe": types.Unsafe}
+	for packages := json.NewDecoder(bytes.NewReader(out)); packages.More(); { // dependencies come first
+		var p struct {
+			pkg
+			ImportMap map[string]string
+		}
+		if err := packages.Decode(&p); err != nil {
+			t.Fatal(err)
+		}
+		if checked[p.ImportPath] != nil {
+			continue
+		}
+		var files []*ast.File
+		for _, name := range p.GoFiles {
+			file, err := parser.ParseFile(positions, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			files = append(files, file)
+		}
+		config := types.Config{
+			Importer:         checkedImporter{checked, p.ImportMap},
+			Sizes:            types.SizesFor("gc", arch),
+			IgnoreFuncBodies: !strings.HasPrefix(p.ImportPath, module),
+			Error:            func(err error) { errs = append(errs, err) },
+		}
+		checked[p.ImportPath], _ = config.Check(p.ImportPath, positions, files, nil)
+	}
+	return errs
+}
+
+// checkedImporter resolves imports to packages that are already checked.
+type checkedImporter struct {
+	checked  map[string]*types.Package
+	vendored map[string]string
+}
+
+func (i checkedImporter) Import(path string) (*types.Package, error) {
+	if actual, ok := i.vendored[path]; ok {
+		path = actual
+	}
+	return i.checked[path], nil
+}
