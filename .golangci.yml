@@ -1,7 +1,6 @@
 version: "2"
 run:
   build-tags: [uring, interop]
-  timeout: 10m
 linters:
   default: none
   enable:

@@ -24,21 +24,50 @@ DIST_TARGETS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 # A module of its own, which keeps sarama and kafka-go out of go.mod.
 KAFKA_TESTS := tests/kafka
 
-FUZZTIME ?= 2s
+FUZZTIME ?= 10s
 TEST_TIMEOUT := 40m
 ARGS ?=
 
 .PHONY: all build build-race build-model build-plain run check test test-long lint docs etcd cross dist tidy clean clear-results help
-.PHONY: unit unit-short unit-long unit-plain ring-plain race fuzz fuzz-build
-.PHONY: smoke process crash crash-race kafka bulk compat compat-api examples
+.PHONY: unit unit-short unit-long unit-plain ring-plain race bench-tests sim-tests fuzz
+.PHONY: smoke process commands crash crash-race kafka bulk compat compat-api examples
 .PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
-.PHONY: soak soak-interop sim sim-short sim-long sim-mutants model-long
+.PHONY: soak soak-long soak-frameworks soak-variants soak-seeds soak-interop sim sim-long sim-mutants model-long
 .PHONY: bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare
 
 all: build
 
-help: ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
+help:
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} \
+		/^[a-z-]+:.*## / {printf "  %-18s%s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+# An inner make adds the io_uring flags itself.
+INNER_MAKE = env GOFLAGS='$(PLAIN_GOFLAGS)' MAKEFLAGS= make --no-print-directory
+
+$(TESTREPORT): $(wildcard tools/testreport/*.go)
+	go build -o $@ ./tools/testreport
+	@touch $@
+
+# $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
+define install
+@mkdir -p $(TOOLS)
+@for try in 1 2 3 4 5; do \
+	GOFLAGS='$(filter -trimpath -gcflags=%,$(GOFLAGS))' GOGC=400 GOBIN=$(CURDIR)/$(TOOLS) go install $(1)@$(2) && exit 0; \
+	echo "$(notdir $(1)) could not be installed (try $$try of 5)"; sleep 5; \
+done; exit 1
+@mv $(TOOLS)/$(notdir $(1)) $@
+endef
+
+$(GOLANGCI):
+	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_VERSION))
+
+$(APIDIFF):
+	$(call install,golang.org/x/exp/cmd/apidiff,$(APIDIFF_VERSION))
+
+$(NFPM):
+	$(call install,github.com/goreleaser/nfpm/v2/cmd/nfpm,$(NFPM_VERSION))
+
+##@ Build and run
 
 build: ## build mortard, mortarmq and mortarctl with io_uring
 	@mkdir -p $(BIN)
@@ -75,56 +104,69 @@ run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092, RocketMQ cl
 	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(CONFIGURED),,--listen-kafka auto) \
 		$(if $(MORTAR_LISTEN_ROCKETMQ)$(CONFIGURED),,--listen-rocketmq auto) $(ARGS)
 
-check: build build-plain lint unit-short ## build, lint and run the short unit tests
+cross: ## build the CLI for macOS and Windows
+	for target in darwin/arm64 windows/amd64; do \
+		GOFLAGS='$(PLAIN_GOFLAGS)' GOOS=$${target%/*} GOARCH=$${target#*/} go build $(ARGS) -o $(BIN)/$$target/ ./cmd/mortarmq || exit 1; \
+	done
 
-# The inner make adds the io_uring flags itself.
-BESIDE = GOFLAGS='$(PLAIN_GOFLAGS)' tools/beside
+dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']
+	tools/dist $(NFPM) $(DIST) $(DIST_TARGETS)
 
-test: clear-results build build-plain lint $(TESTREPORT) ## run the quick test suite
-	$(BESIDE) 'sim-short compat-api' unit-short ring-plain smoke
+docs: build ## regenerate the reference pages from the code
+	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
+	MORTARMQ_UPDATE_DOCS=1 go test -C $(KAFKA_TESTS) -count=1 -run '^TestReference' ./...
+
+tidy: ## tidy the go.mod of every module
+	go mod tidy
+	go -C $(KAFKA_TESTS) mod tidy
+	go -C examples/orders mod tidy
+	go -C tools/etcd mod tidy
+	go -C tests/harness/rocketclients/programs/goclient mod tidy
+
+clean: ## remove build output and cached tools
+	rm -rf $(BIN) $(TOOLS) dist bench/.cache
+
+##@ Test and lint
+
+test: clear-results build unit-short ring-plain smoke ## run the quick tests; needs only the README's prerequisites
 	@touch $(REPORTS)/test.passed
 	@echo "make test: everything passed"
+
+check: build build-plain lint unit-short ## build, lint and run the short unit tests
 
 clear-results:
 	@rm -f $(REPORTS)/*.json $(REPORTS)/test.passed
 
-test-long: sim sim-mutants unit-long unit-plain race fuzz process compat ## run the long tests that need no Java or browser
+test-long: sim sim-tests sim-mutants unit-long bench-tests unit-plain race process compat ## run the long tests that need no Java or browser
 
-$(TESTREPORT): $(wildcard tools/testreport/*.go)
-	go build -o $@ ./tools/testreport
-	@touch $@
+include .ci/stages.mk
 
-# $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
-define install
-@mkdir -p $(TOOLS)
-@for try in 1 2 3 4 5; do \
-	GOFLAGS='$(filter -trimpath -gcflags=%,$(GOFLAGS))' GOGC=400 GOBIN=$(CURDIR)/$(TOOLS) go install $(1)@$(2) && exit 0; \
-	echo "$(notdir $(1)) could not be installed (try $$try of 5)"; sleep 5; \
-done; exit 1
-@mv $(TOOLS)/$(notdir $(1)) $@
-endef
+ci: build $(TESTREPORT) ## after make test, run lint and all other tests and print each stage's time (installs packages; needs root or sudo)
+	@[ -f $(REPORTS)/test.passed ] || { echo "make ci needs a passed make test; run that first" >&2; exit 1; }
+	@rm -f $(STAGES:%=$(REPORTS)/%.*) $(REPORTS)/unit.json
+	@$(INNER_MAKE) -s -j $(addprefix ci/,$(STAGES))
+	@$(TESTREPORT) summary $(REPORTS) $(if $(wildcard $(REPORTS)/test.time),test) $(STAGES)
 
-$(GOLANGCI):
-	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_VERSION))
+# golangci-lint includes go vet, so vet runs only on what it does not see: the packages with files for these build tags.
+VET_TAGS := mutants modeldisk clockshift
 
-$(APIDIFF):
-	$(call install,golang.org/x/exp/cmd/apidiff,$(APIDIFF_VERSION))
-
-$(NFPM):
-	$(call install,github.com/goreleaser/nfpm/v2/cmd/nfpm,$(NFPM_VERSION))
-
-# golangci-lint includes go vet, so vet runs only on what it does not see.
 lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
-	go vet -tags=uring,mutants ./engine/replica ./wal/... ./sim/...
-	go vet -tags=uring,modeldisk ./ring
+	for tag in $(VET_TAGS); do \
+		packages=$$(git grep -lE "^//go:build .*\b$$tag\b" -- '*.go' | sed -E 's|(.*)/.*|./\1|' | sort -u); \
+		[ -z "$$packages" ] || go vet -tags=uring,$$tag $$packages || exit 1; \
+	done
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./... ./tests/compat/testdata/load
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
+##@ Single test suites
+
 # Process tests start mortard. They live under tests/, or under cmd/PROGRAM/tests/ if they need that program's internal
 # packages.
 UNIT = $$(go list ./... | grep -v /tests/)
+# `make test` leaves out the slow tests of two development tools, which have the targets sim-tests and bench-tests.
+PRODUCT_UNITS = $$(go list ./... | grep -vE '/tests/|/mortarmq/(sim|bench)(/|$$)')
 PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # The lists tests/NAME.txt have lines of a package and a test. $(call tests-in,NAMES) is a pattern for their tests, and
@@ -133,17 +175,21 @@ column = $(sort $(shell awk '/^[a-z]/ {print $$$(1)}' $(2:%=tests/%.txt)))
 tests-in = '^($(shell echo $(call column,2,$(1)) | tr ' ' '|'))$$'
 packages-in = $(addprefix ./,$(filter-out $(KAFKA_TESTS)%,$(call column,1,$(1))))
 
+# $(call packages-with,PREFIX) lists this module's packages that have a test whose name starts with PREFIX.
+packages-with = $(filter-out ./$(KAFKA_TESTS)/%,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
+
 INTEROP_TESTS := interop-go interop-kafka interop-heavy
-TESTS := unit unit-short unit-long race smoke crash crash-race kafka bulk compat compat-api examples $(INTEROP_TESTS)
-$(TESTS) unit-plain ring-plain sim-mutants: $(TESTREPORT)
+TESTS := unit unit-short unit-long bench-tests race smoke commands crash crash-race kafka bulk compat compat-api \
+	examples $(INTEROP_TESTS)
+$(TESTS) unit-plain ring-plain sim-tests sim-mutants: $(TESTREPORT)
 
 # Tests that need programs take those that were just built.
-$(TESTS) soak-interop soak-long docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+$(TESTS) soak-interop soak-long soak-frameworks soak-variants docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # With Go's default goal, the collector takes half of the unit tests' time. Brokers in process tests keep the default.
-unit unit-short unit-long unit-plain race sim sim-short sim-long sim-mutants: export GOGC = 400
+unit unit-short unit-long unit-plain bench-tests race sim sim-tests sim-long sim-mutants: export GOGC = 400
 # It also saves the compiler a fifth of its time.
-build build-race build-plain lint fuzz fuzz-build cross compat-api: export GOGC = 400
+build build-race build-plain lint fuzz cross compat-api: export GOGC = 400
 
 # Most tests wait for leases, elections and retries, so many run together.
 PARALLEL := -parallel 8 -p 2
@@ -152,59 +198,60 @@ unit unit-long: PARALLEL := -parallel 16 -p 3
 unit-plain race: PARALLEL := -parallel 8 -p 2
 unit-short: PARALLEL := -parallel 16 -p 5
 crash-race interop-go: PARALLEL := -parallel 3 -p 6
+commands: PARALLEL := -parallel 4 -p 3
 bulk: PARALLEL := -parallel 1 -p 1
 interop-heavy interop-kafka: PARALLEL := -parallel 3 -p 1
 
-# `make lint` has run vet. Pipe GOTEST into $(RECORD), or into $(call record,-SUFFIX) for a target's further commands.
+# `make lint` runs vet. Pipe GOTEST into $(RECORD), or into $(call record,-SUFFIX) for a target's further commands.
 GOTEST = go test -json -vet=off $(PARALLEL) -timeout $(TEST_TIMEOUT)
 record = $(abspath $(TESTREPORT)) record $(abspath $(REPORTS))/$@$(1).json
 RECORD = $(call record,)
 
+# Only `make soak` runs the tests named TestSoak. $(call skip,LISTS) skips them and the tests in those lists.
+skip = -skip '^TestSoak'$(if $(1),'|'$(call tests-in,$(1)))
+
 unit: build ## run the unit tests with their full seed counts
-	$(GOTEST) $(UNIT) | $(RECORD)
+	$(GOTEST) $(call skip) $(UNIT) | $(RECORD)
 
 unit-short: build
-	$(GOTEST) -short $(UNIT) | $(RECORD)
+	$(GOTEST) -short $(call skip) $(PRODUCT_UNITS) | $(RECORD)
 
 # Repeats in full the tests that reported a reduced size; see internal/testsize.
 unit-long: build unit-short
 	shortened=$$($(TESTREPORT) shortened $(REPORTS)/unit-short.json) && \
-		$(GOTEST) -skip $(call tests-in,bulk) $$shortened | $(RECORD)
+		$(GOTEST) $(call skip,bulk) $$shortened | $(RECORD)
 
-# The build tag decides about package ring only, and so about those that do their disk operations with its backends.
-unit-plain: ring-plain ## run the disk-related unit tests without io_uring
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) -skip $(call tests-in,bulk) \
-		./engine $$(go list ./cmd/... | grep -v /tests/) | $(RECORD)
+bench-tests: build
+	$(GOTEST) $(call skip) ./bench/... | $(RECORD)
+
+unit-plain: ring-plain ## test the disk backends and the broker as built without io_uring
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) $(call skip) ./cmd/mortard | $(RECORD)
 
 ring-plain:
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(RECORD)
 
-# Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
-# minutes.
-ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/(membership|reconcile)|internal/(kafkatxn|deadletter)|protocol|sim|sim/cmd/sim)$$
+# The product's packages whose code or tests start a goroutine. Elsewhere the race detector only slows the tests down.
+RACE_UNITS = $$(git grep --untracked -lE '^\s*go |\.Go\(' -- '*.go' | \
+	grep -vE '^(bench|examples|sim)/|(^|/)(tests|testdata)/' | sed -E 's|(.*)/.*|./\1|' | sort -u)
 
-RACE_UNITS = $$(go list ./... | grep -vE '/tests/|$(ALONE)')
-
-# Package bench writes in bulk, so it runs after the others.
-race: build ## run the unit tests with the race detector
-	$(GOTEST) -race -short $$(grep -v '/bench$$' <<<"$(RACE_UNITS)") | $(RECORD)
-	$(GOTEST) -race -short ./bench | $(call record,-bench)
-
-fuzz-build:
-	tools/fuzz build $(BIN)/fuzz $(FUZZ_COVERAGE)
-
-fuzz: fuzz-build ## run every fuzz target for FUZZTIME (default 2s)
-	tools/fuzz run $(BIN)/fuzz $(FUZZTIME)
+race: build ## run the unit tests of concurrent packages with the race detector
+	$(GOTEST) -race -short $(call skip) $(RACE_UNITS) | $(RECORD)
 
 # Each process test is in exactly one of these targets. The release guard and the interop tests have their own.
-process: smoke crash-race kafka crash bulk ## test real broker processes
+process: smoke commands crash-race kafka crash bulk ## test real broker processes
 
 smoke: build ## run the process tests of tests/smoke.txt
 	$(GOTEST) -count=1 -run $(call tests-in,smoke) $(call packages-in,smoke) | $(RECORD)
 	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 -run $(call tests-in,smoke) . | $(call record,-kafka)
 
-UNLISTED = -count=1 -skip $(call tests-in,smoke bulk)'|^TestSoak'
-RACE_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history)')
+UNLISTED = -count=1 $(call skip,smoke bulk)
+# These packages test commands and fixtures, and put little concurrent load on a broker.
+COMMANDS := cli|deploy|docs|harness|internal/sickdisk|restore|scaleout
+COMMAND_PROCESSES = $$(go list $(PROCESSES) | grep -E '/tests/($(COMMANDS))(/|$$)')
+RACE_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history|$(COMMANDS))(/|$$)')
+
+commands: build ## test the command line, restores and the manual's examples
+	$(GOTEST) $(UNLISTED) $(COMMAND_PROCESSES) | $(RECORD)
 
 crash-race: build build-race ## run most process tests, with the race detector in the broker and the Go client
 	$(GOTEST) -race $(UNLISTED) $(RACE_PROCESSES) | $(RECORD)
@@ -217,29 +264,21 @@ crash: build ## run the crash and history tests against the normal broker
 
 bulk: build ## run the tests of tests/bulk.txt, one at a time
 	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) -count=1 -run $(call tests-in,bulk) ./engine | $(call record,-plain)
 
 compat compat-api soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
 compat: build $(APIDIFF) ## check APIs, data, clients and upgrades against the releases: make compat [ARGS='-run Data']
-	$(GOTEST) -count=1 ./tests/compat $(ARGS) | $(RECORD)
+	$(GOTEST) -count=1 $(call skip) ./tests/compat $(ARGS) | $(RECORD)
 
 compat-api: $(APIDIFF)
 	$(GOTEST) -count=1 -run '^TestGoAPI' ./tests/compat | $(RECORD)
-
-# $(call packages-with,PREFIX) lists this module's packages that have a test whose name starts with PREFIX.
-packages-with = $(filter-out ./$(KAFKA_TESTS)/%,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
-
-docs: build ## regenerate the reference pages from the code
-	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
-	MORTARMQ_UPDATE_DOCS=1 go test -C $(KAFKA_TESTS) -count=1 -run '^TestReference' ./...
 
 # Each example is a module of its own. Linking the system's SQLite, where there is one, saves compiling it.
 examples: build ## vet and test the example programs (needs a C compiler)
 	cd examples/orders && export GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
 		go vet . && $(GOTEST) -count=1 . | $(RECORD)
 
-interop: cross $(INTEROP_TESTS) examples lint-js ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
+interop: $(INTEROP_TESTS) examples lint-js ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
 
 interop-deps:
 	tools/interop-deps $(TOOLS)
@@ -248,11 +287,11 @@ console-deps: interop-deps
 	npm --prefix cmd/mortard/internal/console ci
 	npm --prefix client/web ci
 
-INTEROP_GOTEST = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))" $(GOTEST) -tags=uring,interop -count=1
+INTEROP_PATH = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))"
+INTEROP_GOTEST = $(INTEROP_PATH) $(GOTEST) -tags=uring,interop -count=1
 
-interop-go: build build-race interop-deps $(NFPM)
-	MORTARMQ_TEST_RACE=1 $(INTEROP_GOTEST) -run '^TestInterop' -skip $(call tests-in,heavy) \
-		$(call packages-with,TestInterop) | $(RECORD)
+interop-go: build interop-deps $(NFPM)
+	$(INTEROP_GOTEST) -run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop) | $(RECORD)
 
 interop-kafka: build interop-deps
 	cd $(KAFKA_TESTS) && $(INTEROP_GOTEST) -run '^TestInterop' ./... | $(RECORD)
@@ -268,39 +307,15 @@ lint-js: console-deps ## lint and type-check the JavaScript client, the console 
 	npm --prefix cmd/mortard/internal/console run lint
 	npm --prefix cmd/mortard/internal/console run typecheck
 
-cross: ## build the CLI for macOS and Windows
-	for target in darwin/arm64 windows/amd64; do \
-		GOFLAGS='$(PLAIN_GOFLAGS)' GOOS=$${target%/*} GOARCH=$${target#*/} go build $(ARGS) -o $(BIN)/$$target/ ./cmd/mortarmq || exit 1; \
-	done
-
-dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']
-	tools/dist $(NFPM) $(DIST) $(DIST_TARGETS)
-
-soak: ## stress-test failover, crashes, groups and histories with random seeds (report in bin/failover.json): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
-	@mkdir -p $(BIN)
-	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
-	$(if $(ARGS),,$(MAKE) soak-long soak-frameworks)
-
-.PHONY: soak-long soak-frameworks
-soak-long: build $(APIDIFF) ## compare with every release, plant breaks for the guard, use up all topic ids and cut more connections (make soak without ARGS includes it)
-	MORTARMQ_ALL_RELEASES=1 go test -vet=off -parallel 16 -count=1 -timeout 1h ./tests/compat
-	go test -vet=off -v -tags=uring,interop -count=1 -timeout 1h -run '^TestSoak' $(call packages-with,TestSoak)
-
-soak-frameworks: build ## run Flink and Spring exactly once through kills; needs a JDK and Maven (make soak without ARGS includes it)
-	go test -C $(KAFKA_TESTS) -vet=off -v -tags=uring,interop -count=1 -timeout 1h -run '^TestSoak' .
-
-soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
-	PATH="$(CURDIR)/$(TOOLS):$$PATH" go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
-	go test -C $(KAFKA_TESTS) -tags=uring,interop -count=1 -timeout 0 -run '^TestInterop' ./differential -seed 0 -seeds $(or $(SEEDS),200)
-	go test -v -tags=uring,interop -count=1 -timeout 0 -run '^TestInteropSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
+##@ Simulate
 
 SIM := go run ./sim/cmd/sim
 
-sim-short:
-	$(SIM) --seeds 200
+sim: ## simulate cluster runs; fail on a violation or insufficient fault coverage: make sim [SEEDS=2000]
+	$(SIM) --seeds $(or $(SEEDS),2000)
 
-sim: ## simulate 2000 cluster runs; fail on a violation or insufficient fault coverage
-	$(SIM) --seeds 2000
+sim-tests:
+	$(GOTEST) $(call skip) ./sim/... | $(RECORD)
 
 sim-long: model-long ## run model-long, then a long simulation: make sim-long SEEDS=200000 [FIRST=n] [ARGS='--workers 4']
 	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
@@ -314,6 +329,48 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 	go test -count=1 -timeout 0 -run Model ./net/kafka/internal/membership -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run RandomRuns ./engine/ledger -args -model.steps 10000 -model.seeds $(or $(MODEL_SEEDS),1000) -model.first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/internal/delivery -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
+
+##@ Soak: fresh seeds, and tests that are too slow for CI
+
+SOAK_PARTS := fuzz soak-seeds soak-interop soak-long soak-frameworks soak-variants
+
+soak: ## stress-test real brokers with fresh seeds, then without ARGS make every target below: make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
+	@mkdir -p $(BIN)
+	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
+	$(if $(ARGS),,$(INNER_MAKE) -k $(SOAK_PARTS) SEEDS=$(or $(SEEDS),50))
+
+fuzz: ## give every fuzz target random inputs: make fuzz [FUZZTIME=5m]
+	tools/fuzz build $(BIN)/fuzz
+	tools/fuzz run $(BIN)/fuzz $(FUZZTIME)
+
+soak-seeds: ## run the simulator, the models and the cut connections with fresh seeds: make soak-seeds [FIRST=n]
+	first=$(or $(FIRST),$$(shuf -i 10000-1000000000 -n 1)) && echo "soak-seeds: FIRST=$$first" && \
+		$(INNER_MAKE) sim-long FIRST=$$first SEEDS=5000 MODEL_SEEDS=100 && \
+		go test -vet=off -count=1 -run Cut ./tests/transport -seed $$first
+
+soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
+	$(INTEROP_PATH) go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
+	go test -C $(KAFKA_TESTS) -tags=uring,interop -count=1 -timeout 0 -run '^TestInterop' ./differential -seed 0 -seeds $(or $(SEEDS),200)
+	go test -v -tags=uring,interop -count=1 -timeout 0 -run '^TestInteropSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
+
+SOAK_FLAGS = -vet=off -count=1 -timeout 2h
+
+soak-long: build interop-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak
+	MORTARMQ_ALL_RELEASES=1 go test $(SOAK_FLAGS) -parallel 16 $(call skip) ./tests/compat
+	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=uring,interop -run '^TestSoak' $(call packages-with,TestSoak)
+
+soak-frameworks: build interop-deps ## run the TestSoak tests of tests/kafka, such as Flink, Spring and Connect through kills
+	$(INTEROP_PATH) go test -C $(KAFKA_TESTS) $(SOAK_FLAGS) -v -tags=uring,interop -run '^TestSoak' ./...
+
+soak-variants: build build-race cross interop-deps $(NFPM) ## repeat tests without io_uring and with the race detector where CI does not
+	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -parallel 8 $(call skip,bulk) ./engine $$(go list ./cmd/... | grep -v /tests/)
+	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(SOAK_FLAGS) -run $(call tests-in,bulk) ./engine
+	go test $(SOAK_FLAGS) -race -short -parallel 8 $(call skip) $$(go list ./... | grep -vE '/tests/|/mortarmq/sim(/|$$)')
+	go test $(SOAK_FLAGS) -race -parallel 3 $(call skip,bulk) $(COMMAND_PROCESSES)
+	MORTARMQ_TEST_RACE=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -parallel 3 -tags=uring,interop \
+		-run '^TestInterop' -skip $(call tests-in,heavy) $(call packages-with,TestInterop)
+
+##@ Benchmark
 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
@@ -338,21 +395,3 @@ bench-peers-test: ## test the benchmark drivers against the installed brokers
 
 bench-compare: ## compare performance with another commit: make bench-compare [BASE=ref] [ARGS='--count 20']
 	go run ./bench/cmd/benchcompare --base $(or $(BASE),HEAD) $(ARGS)
-
-tidy:
-	go mod tidy
-	go -C $(KAFKA_TESTS) mod tidy
-	go -C examples/orders mod tidy
-	go -C tools/etcd mod tidy
-	go -C tests/harness/rocketclients/programs/goclient mod tidy
-
-clean: ## remove build output and cached tools
-	rm -rf $(BIN) $(TOOLS) dist bench/.cache
-
-include .ci/stages.mk
-
-ci: build $(TESTREPORT) ## after make test, run all other tests and print each stage's time (installs packages; needs root or sudo)
-	@[ -f $(REPORTS)/test.passed ] || { echo "make ci needs a passed make test; run that first" >&2; exit 1; }
-	@rm -f $(STAGES:%=$(REPORTS)/%.*) $(addprefix $(REPORTS)/,unit.json race-bench.json bulk-plain.json)
-	@$(INNER_MAKE) -s -j $(addprefix ci/,$(STAGES))
-	@$(TESTREPORT) summary $(REPORTS) $(if $(wildcard $(REPORTS)/test.time),test) $(STAGES)

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-func TestInteropRun_SpreadWorkloadOnRealBrokers(t *testing.T) {
+func TestSoakRun_SpreadWorkloadOnRealBrokers(t *testing.T) {
 	binary, err := harness.BuildMortard(t.TempDir(), false)
 	if err != nil {
 		t.Fatal(err)

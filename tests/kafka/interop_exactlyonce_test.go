@@ -119,7 +119,7 @@ func countThroughKills(t *testing.T, p *pipeline, addrs string) {
 	}
 }
 
-func TestInteropConnect_CopiesAFileExactlyOnceThroughKills(t *testing.T) {
+func TestSoakConnect_CopiesAFileExactlyOnceThroughKills(t *testing.T) {
 	t.Parallel()
 	withBothProtocols(t, copyFileThroughKills)
 }
@@ -163,8 +163,6 @@ func TestInteropTransactionsTool_ListsDescribesAndAborts(t *testing.T) {
 		}
 	}
 }
-
-// The tests below take too long for CI, so only "make soak" runs them.
 
 func TestSoakFlink_SinksExactlyOnceThroughKills(t *testing.T) {
 	// They find the transactions of a killed job by probing ids and by listing them.

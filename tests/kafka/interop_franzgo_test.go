@@ -13,7 +13,7 @@ import (
 
 const franzGoModule = "github.com/twmb/franz-go"
 
-func TestInteropFranzGo_OwnGroupETL(t *testing.T) {
+func TestSoakFranzGo_OwnGroupETL(t *testing.T) {
 	t.Parallel()
 	source, modfile := editableFranzGo(t)
 	commitBeforeRebalancing(t, filepath.Join(source, "pkg/kgo/group_test.go"))

@@ -19,7 +19,7 @@ import (
 
 // The application runs twice, each time beginning at a follower. The first run creates its internal topics. The second
 // has to restore its counts from the changelog.
-func TestInteropStreams_CountsWordsOnThreeNodes(t *testing.T) {
+func TestSoakStreams_CountsWordsOnThreeNodes(t *testing.T) {
 	t.Parallel()
 	ctx := longContext(t)
 	app, err := jvm.Compile(ctx, "testdata/WordCount.java")

@@ -18,7 +18,7 @@ import (
 // python is the interpreter that sees Debian's packages.
 const python = "/usr/bin/python3"
 
-func TestInteropFailover_TwentyLeaderKills(t *testing.T) {
+func TestSoakFailover_TwentyLeaderKills(t *testing.T) {
 	t.Parallel()
 	surviveLeaderKills(t, 20)
 }
