@@ -78,6 +78,8 @@ type opener struct {
 	found bool
 	scan  bool
 	read  bool // the files were looked at
+	// journalLost says that the scanned files were written from an earlier journal than the present one.
+	journalLost bool
 	// removed is the round up to which the journal may lack records, because their run files are gone.
 	removed RoundNumber
 	// newest is the highest leader epoch of all that was read of the files.
@@ -104,6 +106,7 @@ type scannedStream struct {
 	st   *stream
 	next Sequence
 	err  error
+	torn bool // err says only that the newest file ends in an incomplete write
 }
 
 func (o *opener) open() (*Journal, error) {
@@ -205,9 +208,9 @@ func (o *opener) anew() (RoundNumber, error) {
 	}
 	o.s.log.Warn("journal is missing; starting a new one, and records not yet written to segments are lost", logevent.JournalMissing.Attr(),
 		"epoch", o.newest+1)
-	o.rec.JournalLost = true
+	o.rec.JournalLost, o.journalLost = true, true
 	o.needDedup(1)
-	return max(1, o.purgedRound()), nil // skipPurged must not apply to the new rounds
+	return max(1, o.purgedRound()), o.skipToSnapshots() // skipPurged must not apply to the new rounds
 }
 
 // anewCounted is anew for a node that others count on: it refuses files without a journal. That comes before anything is written: behind a
@@ -228,7 +231,7 @@ func (st *stream) hasFiles() bool {
 // readFiles finds out where every stream's files end.
 func (o *opener) readFiles() error {
 	o.read = true
-	for _, step := range []func() error{o.readPartitions, o.readLedger, o.readMetadata} {
+	for _, step := range []func() error{o.readPartitions, o.readLedger, o.readMetadata, o.repeatSkips} {
 		if err := step(); err != nil {
 			return err
 		}
@@ -434,6 +437,7 @@ func (o *opener) committed(r *Round) error {
 	o.given = r.Number
 	if !o.read {
 		o.scan = r.Number > 1 || o.purgedRound() > 0 || o.removed > 0
+		o.journalLost = r.Number == 2 // see anew; the start that began it ended before its first checkpoint
 		if o.scan && o.counted() {
 			return &CorruptionError{Path: filepath.Join(o.s.journalDir, format.TableFile), Round: r.Number, Cause: errNoTable}
 		}

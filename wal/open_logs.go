@@ -26,8 +26,10 @@ type logState struct {
 	reaches Sequence
 	// handed is the last record that was given to the handler, or position.
 	handed Sequence
-	// end is why the files can't be read further than the stream's next, where they have no checkpoint.
-	end error
+	// end is why files without a checkpoint cannot be read from endsAt on. torn says that it is an incomplete write.
+	end    error
+	endsAt Sequence
+	torn   bool
 }
 
 // rejectedError wraps why the handler didn't take a metadata record.
@@ -287,6 +289,9 @@ func (o *opener) readLogFiles(l *logState) error {
 			return &CorruptionError{Path: st.path(seg), Offset: c.off, Stream: st.id, Sequence: c.next,
 				Cause: fmt.Errorf("the file ends here, the checkpoint names sequence %d", cp.Next)}
 		}
+		if !listed && i > 0 && c.next == seg.base && (err == nil || incompleteWrite(err)) {
+			return o.resumeInPreviousFile(l)
+		}
 		o.resumeLog(l, seg, c, err)
 	}
 	if !listed {
@@ -294,6 +299,36 @@ func (o *opener) readLogFiles(l *logState) error {
 		return o.reaches(st)
 	}
 	return nil
+}
+
+// resumeInPreviousFile gives up a log's newest file, which has no whole record, and continues in the one before.
+// Otherwise the next checkpoint would name no file of the log.
+func (o *opener) resumeInPreviousFile(l *logState) error {
+	st := l.st
+	o.s.files.closeStream(st)
+	empty := st.active
+	st.segs = st.segs[:len(st.segs)-1]
+	st.active = st.segs[len(st.segs)-1]
+	if st.id.Kind != Ledger {
+		st.stale = append(st.stale, empty.base)
+	} else if err := o.reactivateLedger(st, st.active.base); err != nil {
+		return err
+	}
+	c, err := o.scanLog(st.active, 0)
+	if err != nil && !errors.Is(err, ErrCorrupt) {
+		return err
+	}
+	o.resumeLog(l, st.active, c, err)
+	o.s.distrust(st)
+	return o.reaches(st)
+}
+
+// reactivateLedger moves the ledger's newest file aside, and gives its name to the file that begins with base.
+func (o *opener) reactivateLedger(st *stream, base Sequence) error {
+	if err := o.rename(st.dir, format.LedgerActive, format.LedgerTorn); err != nil {
+		return err
+	}
+	return o.rename(st.dir, format.LogName(Ledger, base, false), format.LedgerActive)
 }
 
 // forgetFiles makes all files of a log stale.
@@ -312,7 +347,7 @@ func (st *stream) forgetFiles() {
 // can't be read.
 func (o *opener) resumeLog(l *logState, seg *segment, c *scanner, err error) {
 	st := l.st
-	l.end = err
+	l.end, l.endsAt, l.torn = err, c.next, incompleteWrite(err)
 	if c.next == seg.base {
 		// A file without a whole record is no file: it is made again when there is one.
 		if st.id.Kind == Ledger {
@@ -444,10 +479,7 @@ func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp form
 			return bases, nil
 		}
 		// The one before it is the newest, then.
-		if err := o.rename(st.dir, format.LedgerActive, format.LedgerTorn); err != nil {
-			return nil, err
-		}
-		return bases, o.rename(st.dir, format.LogName(Ledger, bases[len(bases)-1], false), format.LedgerActive)
+		return bases, o.reactivateLedger(st, bases[len(bases)-1])
 	}
 	if err != nil {
 		return nil, err
@@ -543,7 +575,7 @@ func (o *opener) checkLogs() error {
 			return err
 		}
 		err := l.end
-		if err != nil && l.st.next > l.st.sealed.Next {
+		if err != nil && l.st.next > l.endsAt {
 			err = nil // the journal had it
 		}
 		if err == nil && l.st.bad != nil {

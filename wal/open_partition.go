@@ -322,11 +322,11 @@ func (p *partition) scanAll() {
 		p.st.segs = append(p.st.segs, newSegment(p.st, base))
 	}
 	p.o.s.log.Warn("partition has no checkpoint; scanning its segments", logevent.PartitionScanned.Attr(), "stream", p.st.id, "segments", len(p.bases))
-	p.scan(first)
+	p.scan(first, nil)
 }
 
-// scan reads the i-th segment.
-func (p *partition) scan(i int) {
+// scan reads the i-th segment. previous has read the one before, unless the scan begins here.
+func (p *partition) scan(i int, previous *scanner) {
 	seg := p.st.segs[i]
 	p.openSegment(seg, func(size int64, err error) {
 		if err != nil {
@@ -334,7 +334,7 @@ func (p *partition) scan(i int) {
 				p.then(err)
 				return
 			}
-			p.end(i, nil, err)
+			p.end(i, &scanner{next: seg.base}, previous, err)
 			return
 		}
 		s := p.o.s
@@ -352,20 +352,19 @@ func (p *partition) scan(i int) {
 					p.then(err)
 				case err == nil && i+1 < len(p.st.segs) && p.st.segs[i+1].base == c.next:
 					seg.end = size
-					p.scan(i + 1)
+					p.scan(i+1, c)
 				default:
-					p.end(i, c, err)
+					p.end(i, c, previous, err)
 				}
 			})
 		})
 	})
 }
 
-// end ends the scan of a partition in its i-th segment, which c has read as far as it goes; c is nil where not even the
-// header can be read.
-func (p *partition) end(i int, c *scanner, err error) {
+// end ends the scan of a partition in its i-th segment, which c has read as far as it goes.
+func (p *partition) end(i int, c, previous *scanner, err error) {
 	st := p.st
-	if p.floor.Next > 0 && (c == nil || c.next < p.floor.Next) {
+	if c.next < p.floor.Next {
 		if err == nil {
 			err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Sequence: c.next, Cause: fmt.Errorf(
 				"the segment ends before checkpointed sequence %d", p.floor.Next)}
@@ -381,25 +380,26 @@ func (p *partition) end(i int, c *scanner, err error) {
 		err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Stream: st.id, Sequence: c.next,
 			Cause: fmt.Errorf("the segment ends here, the next one begins with sequence %d", st.segs[i+1].base)}
 	}
-	if c == nil || c.next == st.segs[i].base {
-		// A file without a whole record is no file: it is made again when there is one.
+	torn := i+1 == len(st.segs) && incompleteWrite(err)
+	if c.next == st.segs[i].base {
+		// A file without a whole record is given up. The partition ends in the one before, which the checkpoint names.
 		st.stale = append(st.stale, st.segs[i].base)
-		st.segs = st.segs[:i]
-		st.next = p.bases[i]
-		if i == 0 {
-			st.next = st.first
-		}
-		st.wnext = st.next
-		if i > 0 {
-			st.readSeg, st.readOff, st.readNext = st.segs[i-1], st.segs[i-1].end, st.next
-		}
-		p.o.s.distrust(st)
-		p.o.scanned = append(p.o.scanned, scannedStream{st, st.next, err})
-		p.then(nil)
-		return
+		i, c = i-1, previous
 	}
-	seg := st.segs[i]
 	st.segs = st.segs[:i+1]
+	st.next, st.wnext = st.first, st.first
+	if c != nil {
+		p.resumeAfter(c)
+	}
+	p.o.s.distrust(st)
+	p.o.scanned = append(p.o.scanned, scannedStream{st: st, next: st.next, err: err, torn: torn})
+	p.then(nil)
+}
+
+// resumeAfter lets the partition continue after the last record that c has read.
+func (p *partition) resumeAfter(c *scanner) {
+	st, seg := p.st, c.seg
+	seg.end = 0
 	st.active, st.wnext, st.next, st.lastMs = seg, c.next, c.next, c.lastMs
 	st.off = c.off + int64(format.PadLen(c.off))
 	st.cut, st.cutAt = true, c.off
@@ -407,7 +407,4 @@ func (p *partition) end(i int, c *scanner, err error) {
 	st.index.Start(st.id, seg.base, st.off)
 	st.readSeg, st.readOff, st.readNext, st.readFrom = seg, c.off, c.next, st.off
 	st.sealed = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off), LastMs: c.lastMs}
-	p.o.s.distrust(st)
-	p.o.scanned = append(p.o.scanned, scannedStream{st, c.next, err})
-	p.then(nil)
 }

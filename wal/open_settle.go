@@ -17,6 +17,7 @@ import (
 // settle ends the recovery once the journal is known to be good.
 func (o *opener) settle(found *journal.Recovery) error {
 	s := o.s
+	o.cutTornEnds()
 	if err := o.checkLogs(); err != nil {
 		return err
 	}

@@ -25,9 +25,9 @@ func (o *opener) keepEndsUnknown() {
 		}
 		result, ok := results[st]
 		if !ok { // the scan did not reach an earlier checkpoint
-			result = scannedStream{st, st.wnext, st.bad}
+			result = scannedStream{st: st, next: st.wnext, err: st.bad}
 		}
-		if result.err == nil || st.next > result.next || st.resumed > 0 || ok && st.endsTorn(result.err) {
+		if result.err == nil || st.next > result.next || st.resumed > 0 {
 			// Only a sweep can write the partition's row.
 			o.s.table.rebuilt = o.s.table.rebuilt && st.saved.Next > 0
 			continue
@@ -43,9 +43,9 @@ func (o *opener) keepEndsUnknown() {
 	}
 }
 
-// endsTorn reports whether a scan failed with err only because the newest file ends in an incomplete write.
-func (st *stream) endsTorn(err error) bool {
-	return (errors.Is(err, ErrShort) || errors.Is(err, format.ErrHeaderShort)) && len(st.filesFrom(st.next+1)) == 0
+// incompleteWrite reports whether a scan failed only because the file ends inside its header or inside a record.
+func incompleteWrite(err error) bool {
+	return errors.Is(err, ErrShort) || errors.Is(err, format.ErrHeaderShort)
 }
 
 // filesFrom returns the files, found at the start and not in use, that begin at or after a sequence.

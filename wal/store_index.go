@@ -302,6 +302,9 @@ func (c *scanner) parse(buf []byte, from int64) {
 			}
 			continue
 		}
+		if errors.Is(err, ErrShort) && len(b) >= format.RecordHeaderLen && !beginsRecord(b, c.next) {
+			err = format.ErrRecordLen // not an incomplete write: intact records may follow
+		}
 		if err == nil && r.Sequence != c.next {
 			err = fmt.Errorf("found sequence %d, expected %d", r.Sequence, c.next)
 		}
@@ -323,6 +326,11 @@ func (c *scanner) parse(buf []byte, from int64) {
 	}
 	c.hash(buf, from)
 	c.window()
+}
+
+// beginsRecord reports whether b, which has a whole header, looks like the start of the record seq.
+func beginsRecord(b []byte, seq Sequence) bool {
+	return claimedSize(b) > 0 && Sequence(binary.BigEndian.Uint64(b[16:])) == seq
 }
 
 // hash adds what is new in buf to the sums, up to the next record.

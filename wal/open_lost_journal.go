@@ -1,0 +1,83 @@
+package wal
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// A crash can leave two things that only the journal puts right: a file that ends inside a record, and a snapshot that
+// is ahead of its log. This file accepts both when the journal is lost.
+
+// skippedFormat names an empty file in the journal's directory. It says that a log lacks records up to a position
+// because a journal was lost, and continues after the snapshot that covers them. Earlier releases ignore it.
+const skippedFormat = "log-skipped-%d-%d" // stream kind, position
+
+// cutTornEnds clears the errors of the scans that stopped at an incomplete last record, so that those files are cut
+// there. While the journal exists such a record means that a durable file was truncated. It is then cut only after the
+// operator has deleted the quarantine report.
+func (o *opener) cutTornEnds() {
+	for i := range o.scanned {
+		c := &o.scanned[i]
+		reportDeleted := o.floors[c.st.id].Offset == unknownEnd
+		if c.torn && c.st.next == c.next && c.st.bad == nil && (o.journalLost || reportDeleted) {
+			o.logTornEnd(c.st, c.err)
+			c.err = nil
+		}
+	}
+	for _, l := range o.logs {
+		if l != nil && l.torn && o.journalLost {
+			o.logTornEnd(l.st, l.end)
+			l.end = nil
+		}
+	}
+}
+
+func (o *opener) logTornEnd(st *stream, err error) {
+	o.s.log.Warn("a file ends in an incomplete record; cutting it off", logevent.TornEndCut.Attr(),
+		"stream", st.id, "err", err)
+}
+
+// skipToSnapshots lets the logs that end before their snapshots continue after them. It records that before the new
+// journal gets a round, because later starts would take the gap for missing files.
+func (o *opener) skipToSnapshots() error {
+	for _, l := range o.logs {
+		if l == nil || uint64(l.st.next) > l.position || l.end != nil && !l.torn { // damage may hide later records
+			continue
+		}
+		path := filepath.Join(o.s.journalDir, fmt.Sprintf(skippedFormat, l.st.id.Kind, l.position))
+		op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
+		if err != nil {
+			return err
+		}
+		for _, op := range []ring.Op{{Kind: ring.Close, FD: op.FD}, {Kind: ring.SyncDir, Path: o.s.journalDir}} {
+			if _, err := o.io.Run(op); err != nil {
+				return err
+			}
+		}
+		l.st.jump(l.position)
+	}
+	return nil
+}
+
+// repeatSkips applies what skipToSnapshots has recorded to the logs whose files still end before the gap.
+func (o *opener) repeatSkips() error {
+	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: o.s.journalDir})
+	if err != nil {
+		return err
+	}
+	for _, name := range op.Names {
+		var kind format.StreamKind
+		var position uint64
+		if _, err := fmt.Sscanf(name, skippedFormat, &kind, &position); err != nil || int(kind) >= len(o.logs) {
+			continue
+		}
+		if l := o.logs[kind]; l != nil && position <= l.position && (l.end == nil || l.torn) {
+			l.st.jump(position)
+		}
+	}
+	return nil
+}
