@@ -203,6 +203,25 @@ func TestOpen_DamageNearTheEndIsQuarantinedUntilTheFileIsTruncated(t *testing.T)
 	}
 }
 
+func TestOpen_APartitionCanBeCutBeforeItsFirstRecord(t *testing.T) {
+	o := smallStore(waltest.Pool(t))
+	n := openNode(t, simdisk.New(simdisk.Options{}), o)
+	n.publish(100, p0, p0, p1, le, md)
+	n.sweep()
+	n.kill()
+	d := loseJournal(n.d.Clone())
+	d.Damage(segmentPath(p0, 1), format.SegmentHeaderLen+80, 0xFF)
+	m := openNode(t, d, o)
+	m.settle()
+	if m.close(); len(m.rec.Quarantined) != 1 {
+		t.Fatalf("quarantined: %+v", m.rec.Quarantined)
+	}
+	report := m.rec.Quarantined[0]
+	d.RemoveFile(report.Report)
+	truncateFile(t, d, report.Path, report.Offset)
+	n.wantRecovered(d, o, map[StreamID]int{p1: 1})
+}
+
 // The journal shows that the record was durable, or the partition's checkpoint does.
 func TestOpen_ATruncatedSegmentIsNotATornEnd(t *testing.T) {
 	for _, journalLost := range []bool{false, true} {

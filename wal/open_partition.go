@@ -364,7 +364,7 @@ func (p *partition) scan(i int, previous *scanner) {
 // end ends the scan of a partition in its i-th segment, which c has read as far as it goes.
 func (p *partition) end(i int, c, previous *scanner, err error) {
 	st := p.st
-	if c.next < p.floor.Next {
+	if c.next < p.floor.Next && !p.emptiedAtDamage(c, err) {
 		if err == nil {
 			err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Sequence: c.next, Cause: fmt.Errorf(
 				"the segment ends before checkpointed sequence %d", p.floor.Next)}

@@ -43,6 +43,13 @@ func (o *opener) keepEndsUnknown() {
 	}
 }
 
+// emptiedAtDamage reports whether the operator has cut a partition's only file before its damaged first record. A
+// checkpoint cannot name an empty file, so keepEndsUnknown has counted that record.
+func (p *partition) emptiedAtDamage(c *scanner, err error) bool {
+	return p.floor.Offset == unknownEnd && len(p.bases) == 1 && c.next == p.floor.Base && c.next+1 == p.floor.Next &&
+		(err == nil || errors.Is(err, format.ErrHeaderShort))
+}
+
 // incompleteWrite reports whether a scan failed only because the file ends inside its header or inside a record.
 func incompleteWrite(err error) bool {
 	return errors.Is(err, ErrShort) || errors.Is(err, format.ErrHeaderShort)
