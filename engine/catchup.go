@@ -275,10 +275,12 @@ func (n *Node) ask(log int, c *catching) {
 	c.heard = n.now()
 	c.again = c.heard + catchupRetry
 	leader, transfer := c.out.Leader, c.transfer
+	// A fragment counts as data. It must neither make an intact log discard rounds nor keep an election alive.
+	repair := n.logs.at(log).unfinished && c.fetch == nil && !c.trial
 	positions := func(list []peerwire.Position) {
 		for {
 			k := min(len(list), peerwire.MaxPositions)
-			f := &peerwire.Catchup{Transfer: transfer, More: k < len(list), Positions: list[:k]}
+			f := &peerwire.Catchup{Transfer: transfer, Repair: repair, More: k < len(list), Positions: list[:k]}
 			n.opts.Peers.Bulk(leader, f, nil, nil)
 			if list = list[k:]; len(list) == 0 {
 				return

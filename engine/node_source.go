@@ -54,6 +54,9 @@ type sender struct {
 	// have holds the follower's next sequences. plan holds their targets, and next is the entry being sent.
 	have map[wal.StreamID]uint64
 	more bool
+	// takesFragments is Catchup.Repair. stuck: what waits in out is the last that can be sent before damage.
+	takesFragments, stuck bool
+
 	plan []peerwire.Position
 	next int
 	cut  shard.Cut
@@ -139,6 +142,7 @@ func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legi
 			src.suspectUntil = src.now() + announceFor
 		}
 	}
+	s.takesFragments = c.Repair
 	if s.more = c.More; !s.more {
 		s.begin()
 	}
@@ -290,6 +294,8 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 		case s.done:
 		case s.more:
 			return wal.Never
+		case s.stuck:
+			s.stuck, s.again = false, now+corruptRetry
 		case !s.hasCut():
 			s.takeCut()
 		case !s.checked:
@@ -559,8 +565,7 @@ func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk
 	case errors.Is(err, wal.ErrCorrupt) && (s.rebuilds(id) || oldest > from) && s.src.keepsFiles(s.peer):
 		s.skip(id, max(from, oldest)) // starts the follower's repair, which can then use its own copy of these records
 	case errors.Is(err, wal.ErrCorrupt):
-		s.foundCorrupt(err)
-		s.again = s.src.now() + corruptRetry
+		s.readFragment(id, from, err)
 	case err != nil:
 		s.readFailed(id, err)
 	case chunk == nil && oldest > from: // the earlier records are trimmed
@@ -575,6 +580,39 @@ func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk
 		}
 		s.part()
 		s.chunk = chunk
+	}
+}
+
+// readFragment continues after a read has failed with damage. The record may be intact although its block is not.
+// Otherwise the follower gets the intact parts, to combine them with those of other copies.
+func (s *sender) readFragment(id wal.StreamID, from uint64, damage error) {
+	s.busy = true
+	accepted := s.shards[s.log].ReadFragment(id, wal.Sequence(from), func(f *wal.Fragment) {
+		s.then(func() { s.sendFragment(id, from, f, damage) })
+	})
+	if !accepted {
+		s.cancel("the engine is being reopened")
+	}
+}
+
+func (s *sender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, damage error) {
+	stream := s.plan[s.next].Stream
+	if record := f.Record(); record != nil {
+		var rec wal.Record
+		wal.PeekRecord(record, &rec)
+		s.queue(&peerwire.Records{Part: s.part(), Stream: stream, First: from, Count: uint32(rec.Count())}, record)
+		s.have[id] = uint64(rec.Last()) + 1
+		return
+	}
+	s.foundCorrupt(damage)
+	s.stuck = true
+	switch {
+	case !s.takesFragments:
+	case f == nil:
+		s.skip(id, from) // a follower that has restarted turns to its own copy only after a frame
+	default:
+		stream.Kind = peerwire.FragmentStream
+		s.queue(&peerwire.Records{Part: s.part(), Stream: stream, First: from, Count: 1}, f.Encode())
 	}
 }
 

@@ -30,13 +30,17 @@ func (s *Store) Kept() (ids []StreamID) {
 // ReadKept reads the segments kept by Replace. It passes done, possibly at once, about DefaultReadBytes of verified
 // records that begin with the one that holds from, or nil if no kept segment can supply that record now.
 func (s *Store) ReadKept(id StreamID, from Sequence, done func(records []byte)) {
-	var files []*keptFile
-	for _, f := range s.kept.files {
-		if f.id == id && f.trusted() && f.first <= from && (from <= f.last || f.last == 0) {
+	s.kept.read(s.kept.holding(id, from), from, done)
+}
+
+// holding returns the kept segments that may have a record.
+func (k *keeper) holding(id StreamID, seq Sequence) (files []*keptFile) {
+	for _, f := range k.files {
+		if f.id == id && f.trusted() && f.first <= seq && (seq <= f.last || f.last == 0) {
 			files = append(files, f)
 		}
 	}
-	s.kept.read(files, from, done)
+	return files
 }
 
 // read tries the files in turn. Repeated repairs can leave several copies of a record.

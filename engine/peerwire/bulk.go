@@ -75,7 +75,7 @@ type FetchEnd struct {
 // Catchup asks for everything of a log that the streams named don't have yet, and for snapshots of the state beside them.
 type Catchup struct {
 	Transfer
-	// Repair asks for the streams named only, and for no snapshots.
+	// Repair says that the node takes Records of FragmentStream. Releases up to 0.4.0 neither set nor read it.
 	Repair bool
 	// More says that another CATCHUP of the same transfer names further streams.
 	More      bool
@@ -103,6 +103,10 @@ type Records struct {
 	First  uint64
 	Count  uint32
 }
+
+// FragmentStream is the Stream.Kind of Records whose payload is a wal.Fragment of the partition's record First. Its
+// Count is 1. It is sent only if Catchup.Repair is set.
+const FragmentStream = 0x80
 
 // Skip says that the sender doesn't have what a stream had before Next: it goes on there.
 type Skip struct {

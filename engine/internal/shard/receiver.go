@@ -27,6 +27,7 @@ type receiver struct {
 	waiting bool
 	resets  int
 	refill  *refill // precedes the transfer, or nil
+	splice  splice  // outlasts transfers
 	// gathered counts the bytes of payloads that end in the gathering round, and sealed those of each round at the
 	// disk.
 	gathered int64
@@ -375,11 +376,30 @@ func (f *receiver) agree(first *queuedFrame) (ok bool, err error) {
 func (f *receiver) records(frame *peerwire.Records, b []byte) (bool, error) {
 	s := f.r.s
 	id := streamID(frame.Stream)
+	if frame.Stream.Kind == peerwire.FragmentStream {
+		return f.fragment(frame, b)
+	}
 	if id.Kind != wal.Messages {
 		return false, fmt.Errorf("%w: received records of %v, expected a snapshot", errTransferOrder, id)
 	}
 	if !s.gone.has(id.Topic) {
 		if taken, err := f.append(id, b); !taken {
+			return false, err
+		}
+	}
+	f.gathered += int64(len(b))
+	return true, nil
+}
+
+// fragment takes the source's damaged copy of a record, and appends the record if that completes it.
+func (f *receiver) fragment(frame *peerwire.Records, b []byte) (bool, error) {
+	id := wal.StreamID{Kind: wal.Messages, Topic: frame.Stream.Topic, Partition: frame.Stream.Partition}
+	fragment, err := wal.DecodeFragment(wal.Sequence(frame.First), b)
+	if err != nil {
+		return false, fmt.Errorf("sequence %d of %v from the leader: %w", frame.First, id, err)
+	}
+	if !f.r.s.gone.has(id.Topic) {
+		if taken, err := f.append(id, f.splice.add(id, fragment)); !taken {
 			return false, err
 		}
 	}

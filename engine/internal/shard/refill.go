@@ -64,8 +64,12 @@ func (r *refill) read(id wal.StreamID) {
 	if r.busy = true; r.from == 0 {
 		r.from = next
 	}
-	reply := func(records []byte) {
-		if r.records, r.busy = records, false; records != nil || r.f.refill != r {
+	reply := func(records []byte, fragment *wal.Fragment) {
+		if fragment != nil {
+			records = r.f.splice.add(id, fragment)
+		}
+		r.records, r.busy = records, false
+		if records != nil || r.f.refill != r {
 			return
 		}
 		if next > r.from {
@@ -75,7 +79,13 @@ func (r *refill) read(id wal.StreamID) {
 		r.next()
 	}
 	s.store.do(func() {
-		s.store.store.ReadKept(id, next, func(records []byte) { s.do(func() { reply(records) }) })
+		s.store.store.ReadKept(id, next, func(records []byte) {
+			if records != nil {
+				s.do(func() { reply(records, nil) })
+				return
+			}
+			s.store.store.ReadKeptFragment(id, next, func(f *wal.Fragment) { s.do(func() { reply(nil, f) }) })
+		})
 	})
 }
 
