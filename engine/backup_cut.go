@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -24,6 +25,7 @@ type backupCut struct {
 
 // takeCut returns a cut with everything that was acknowledged before the call, at any durability.
 func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
+	e.awaitHiddenQuarantines(ctx)
 	fenced := e.coord.Fenced()
 	for _, s := range e.shards {
 		if err := e.awaitCommit(ctx, s); err != nil {
@@ -81,12 +83,34 @@ func (e *Engine) checkIntact() error {
 	if unserved == nil {
 		return nil
 	}
+	var hidden error
 	for id := range *unserved {
-		if t, ok := e.coord.Registry().Topic(id.Topic); ok {
-			return fmt.Errorf("topic %q partition %d is quarantined: repair or delete it first: %w", t.Name, id.Partition, protocol.CodeBackupSourceDamaged)
+		switch t, ok := e.coord.Registry().Topic(id.Topic); {
+		case !ok:
+		case delivery.IsHidden(t.Name):
+			hidden = fmt.Errorf("topic %q partition %d %w: %w", t.Name, id.Partition, errHiddenQuarantine,
+				protocol.CodeBackupSourceDamaged)
+		default:
+			return fmt.Errorf("topic %q partition %d is quarantined: repair or delete it first: %w", t.Name, id.Partition,
+				protocol.CodeBackupSourceDamaged)
 		}
 	}
-	return nil
+	return hidden
+}
+
+var errHiddenQuarantine = errors.New("is quarantined: it holds messages of other topics, so purge or delete the " +
+	"damaged ones, which the broker's log names; if you have just done that, try again in a minute")
+
+// hiddenQuarantineWait is how long a backup waits for a hidden topic's quarantine, which ends shortly after the
+// deletion of the damaged topics.
+const hiddenQuarantineWait = backupTimeout / 2
+
+func (e *Engine) awaitHiddenQuarantines(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, hiddenQuarantineWait)
+	defer cancel()
+	for errors.Is(e.checkIntact(), errHiddenQuarantine) && ctx.Err() == nil {
+		time.Sleep(backupPoll)
+	}
 }
 
 func (e *Engine) hasTopic(t *coord.Topic) bool {

@@ -240,20 +240,7 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 	e := mustOpen(t, o)
 	defer func() { mustClose(t, e) }()
 	for _, name := range []string{"a", "b"} {
-		k := openKeyed(t, e, name)
-		k.send(delayedPub(k.id, "delayed for "+name, monthMs))
-		for range 6 { // a segment ends only between rounds
-			k.fill(100, 1)
-		}
-		k.set(`{"retention_bytes":1}`)
-		await.True(t, "the message is copied", func() bool { return timerStored(t, e, name) == 1 })
-		original := filepath.Join(o.DataDir, "topics", fmt.Sprint(k.id), "0", fmt.Sprintf("%020d.mqs", 1))
-		await.True(t, "the trim has put the copy to use", func() bool {
-			shard.Hooks(e.shards[0]).Sweep()
-			_, err := os.Stat(original)
-			return os.IsNotExist(err)
-		})
-		k.set(`{"retention_bytes":0}`)
+		storeDelayed(t, e, name)
 	}
 	dir := hiddenDir(e, port.TimerTopic)
 	if mustClose(t, e); !editSegments(t, dir, []byte("delayed for a"), flipValue) {

@@ -14,10 +14,15 @@ type containment struct {
 	// before, unless 0, is the first record of the files that were begun after Store.Contain.
 	before  Sequence
 	lifting bool
+	// sweeps counts those that were requested for the trim that ends the quarantine.
+	sweeps int
 	// found has the segments that recovery saw before it quarantined the partition.
 	found   []Sequence
 	surveys map[*segment]*survey
 }
+
+// maxContainSweeps keeps a trim that is blocked for another reason from causing one sweep after another.
+const maxContainSweeps = 4
 
 // frozen reports whether a quarantine keeps the partition from being trimmed.
 func (st *stream) frozen() bool { return st.bad != nil && st.contained.before == 0 }
@@ -40,6 +45,11 @@ func (s *Store) Contain(id StreamID) (suspectBefore Sequence, quarantined bool) 
 		st.adoptFound()
 	case c.before != 0 && st.first >= c.before && st.jobs == 0:
 		s.liftQuarantine(st)
+	case c.before != 0 && s.trims.firsts[id] >= c.before && c.sweeps < maxContainSweeps &&
+		s.sweep.phase == sweepIdle && !s.sweep.wanted:
+		// The trim waits for a checkpoint of the new files.
+		c.sweeps++
+		s.sweep.wanted = true
 	}
 	return st.contained.before, true
 }

@@ -114,6 +114,7 @@ func (c *catalog) declare(d *declaration) error {
 	case d.has(protocol.DeclareFlagDelete):
 		return c.deleteTopic(d, t)
 	case d.has(protocol.DeclareFlagPurge):
+		c.compaction.quick.begin(c.status.now)
 		return c.purger.purge(d, t)
 	case d.has(protocol.DeclareFlagGrow):
 		return c.growTopic(d, t)
@@ -248,6 +249,7 @@ func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
 			c.members.removeTopic(t.ID)
 			c.loops.control().TopicDeleted(t.ID)
 			c.retention.forget(t.ID)
+			c.compaction.quick.begin(c.status.now)
 			c.held.forget(t.ID)
 			c.store.DropTopic(t.ID)
 			c.retention.recheckHolds(t.Name)

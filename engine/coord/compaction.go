@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/trim"
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -62,6 +63,7 @@ type compaction struct {
 	all    atomic.Pointer[[]CompactionStall]
 	// inert has the topics whose cleanup.policy has been logged as having no effect.
 	inert map[string]bool
+	quick quickTidy
 }
 
 // CompactionStalls returns the topics whose compaction was stalled at the last check. Only the leader knows them. Any
@@ -99,6 +101,37 @@ func (c *compaction) checkSettings(d *declaration, t *metadata.Topic, s *metadat
 
 // tick runs a check if one is due, and returns when the next one will be.
 func (c *compaction) tick() (next time.Duration, due bool) {
+	next, due = c.tickChecks()
+	if at, tidying := c.quick.tick(c.status.now, c.tidyQuarantined); tidying && (!due || at < next) {
+		return at, true
+	}
+	return next, due
+}
+
+// tidyQuarantined moves the intact parcels out of the quarantined hidden topics and trims those. It reports whether
+// there is a hidden topic at all.
+func (c *compaction) tidyQuarantined() (exists bool) {
+	for _, name := range []string{compact.Topic, delivery.TimerTopic} {
+		t := c.meta.TopicByName(name)
+		if t == nil {
+			continue
+		}
+		exists = true // its store may be about to contain a quarantine
+		switch {
+		case !c.loops.service.Contained(t.ID) || c.retention.trimming[t.ID] > 0 || c.status.writable() != nil:
+		case name == compact.Topic:
+			loops := c.loops.paused().Compaction()
+			loops.UseTopic(t.ID)
+			loops.Forget()
+			c.retention.proposeTrim(t, loops.Tidy())
+		default:
+			c.retention.proposeTrim(t, c.loops.paused().TidyParcels())
+		}
+	}
+	return exists
+}
+
+func (c *compaction) tickChecks() (next time.Duration, due bool) {
 	if c.idle == c.topics.Registry() || c.features.level() < feature.Compaction.Level || c.status.writable() != nil {
 		return 0, false
 	}

@@ -1,0 +1,113 @@
+package engine
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// storeDelayed leaves a topic with one delayed message that only the timer store has.
+func storeDelayed(t *testing.T, e *Engine, name string) {
+	k := openKeyed(t, e, name)
+	k.send(delayedPub(k.id, "delayed for "+name, monthMs))
+	for range 6 { // a segment ends only between rounds
+		k.fill(100, 1)
+	}
+	k.set(`{"retention_bytes":1}`)
+	await.True(t, "the message is copied", func() bool { return timerStored(t, e, name) == 1 })
+	original := filepath.Join(e.opts.DataDir, "topics", fmt.Sprint(k.id), "0", fmt.Sprintf("%020d.mqs", 1))
+	await.True(t, "the trim has put the copy to use", func() bool {
+		shard.Hooks(e.shards[0]).Sweep()
+		_, err := os.Stat(original)
+		return os.IsNotExist(err)
+	})
+	k.set(`{"retention_bytes":0}`)
+}
+
+func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T) {
+	t.Parallel()
+	const keys = 5
+	stores := map[string]struct {
+		fill    func(t *testing.T, e *Engine, topic string)
+		valueOf []byte                        // in topic a
+		check   func(t *testing.T, e *Engine) // topic b
+	}{
+		port.CompactedTopic: {
+			fill: func(t *testing.T, e *Engine, topic string) {
+				openKeyed(t, e, topic).fill(2*keys, keys).set(compactEagerly).awaitSurvivors(keys)
+			},
+			valueOf: namedValue("a", 0),
+			check: func(t *testing.T, e *Engine) {
+				if err := readKeyed(e, "b", keys); err != nil {
+					t.Error(err)
+				}
+			},
+		},
+		port.TimerTopic: {
+			fill: storeDelayed, valueOf: []byte("delayed for a"),
+			check: func(t *testing.T, e *Engine) {
+				if n := timerStored(t, e, "b"); n != 1 {
+					t.Errorf("topic b has %d delayed messages", n)
+				}
+			},
+		},
+	}
+	for hidden, c := range stores {
+		for _, action := range []string{"delete", "purge"} {
+			t.Run(hidden[1:]+"/"+action, func(t *testing.T) {
+				t.Parallel()
+				o := testOptions(t.TempDir())
+				o.Shards, o.SegmentMaxBytes, o.RetentionEvery = 1, 256<<10, 20*time.Millisecond
+				e := mustOpen(t, o)
+				defer func() { mustClose(t, e) }()
+				c.fill(t, e, "a")
+				c.fill(t, e, "b")
+				dir := hiddenDir(e, hidden)
+				mustClose(t, e)
+				if !editSegments(t, dir, c.valueOf, flipValue) {
+					t.Fatal("no segment has the parcel")
+				}
+				dirs, _ := filepath.Glob(dir)
+				report := filepath.Join(dirs[0], "quarantine-1.json")
+				if err := os.WriteFile(report, []byte(`{"cause":"a scrub","end_known":true}`), 0o600); err != nil {
+					t.Fatal(err)
+				}
+
+				o.RetentionEvery = 24 * time.Hour // no regular check comes to help
+				e = mustOpen(t, o)
+				if err := e.checkIntact(); err == nil || !strings.Contains(err.Error(), "purge or delete") {
+					t.Fatalf("a backup of the damaged topic: %v", err)
+				}
+				p := newPeer(t, e)
+				if action == "purge" {
+					mustPurge(t, p, "a")
+				} else {
+					p.remove("a")
+				}
+				await.Until(t, "a backup succeeds", func() error {
+					_, err := backup.Take(t.Context(), t.TempDir(), backupPeer{peer: p}, backup.Options{})
+					if err != nil && code(err) != protocol.CodeBackupSourceDamaged {
+						t.Fatal(err)
+					}
+					return err
+				})
+				c.check(t, e)
+				mustClose(t, e)
+				e = mustOpen(t, o)
+				if err := e.checkIntact(); err != nil {
+					t.Errorf("after a restart: %v", err)
+				}
+				c.check(t, e)
+			})
+		}
+	}
+}
