@@ -22,8 +22,11 @@ func (o *opener) settle(found *journal.Recovery) error {
 		return err
 	}
 	o.forgetTopics()
+	readToEnd := map[*stream]bool{} // their stale files have no records
 	for i := range o.scanned {
-		if c := &o.scanned[i]; c.err != nil && c.st.next == c.next && !c.st.dropped {
+		c := &o.scanned[i]
+		readToEnd[c.st] = c.err == nil
+		if c.err != nil && c.st.next == c.next && !c.st.dropped {
 			// Nothing in the journal takes the place of what can't be read.
 			c.st.abandonActive()
 			c.st.endLost = true
@@ -32,7 +35,7 @@ func (o *opener) settle(found *journal.Recovery) error {
 	}
 	o.keepEndsUnknown()
 	for _, st := range slices.Clone(s.order) {
-		if err := o.unaccounted(st, 0); err != nil && st.id.Kind == Messages {
+		if err := o.unaccounted(st, 0); err != nil && st.id.Kind == Messages && !readToEnd[st] {
 			st.stale = nil
 			s.quarantine(st, err)
 		}
