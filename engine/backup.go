@@ -110,6 +110,7 @@ func (b *backups) serve(ctx context.Context, m *protocol.Backup) ([]byte, error)
 }
 
 func (b *backups) begin(ctx context.Context) ([]byte, error) {
+	b.e.awaitHiddenQuarantines(ctx) // before the lease, which holds back the trim that ends them
 	id, lease := b.reserve()
 	if lease == nil {
 		return nil, fmt.Errorf("%d backups are in progress, which is the limit: try again later: %w", maxBackupCuts, protocol.CodeBackpressure)

@@ -25,7 +25,6 @@ type backupCut struct {
 
 // takeCut returns a cut with everything that was acknowledged before the call, at any durability.
 func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
-	e.awaitHiddenQuarantines(ctx)
 	fenced := e.coord.Fenced()
 	for _, s := range e.shards {
 		if err := e.awaitCommit(ctx, s); err != nil {
@@ -91,8 +90,8 @@ func (e *Engine) checkIntact() error {
 			hidden = fmt.Errorf("topic %q partition %d %w: %w", t.Name, id.Partition, errHiddenQuarantine,
 				protocol.CodeBackupSourceDamaged)
 		default:
-			return fmt.Errorf("topic %q partition %d is quarantined: repair or delete it first: %w", t.Name, id.Partition,
-				protocol.CodeBackupSourceDamaged)
+			return fmt.Errorf("topic %q partition %d is quarantined: repair or delete it first: %w",
+				t.Name, id.Partition, protocol.CodeBackupSourceDamaged)
 		}
 	}
 	return hidden

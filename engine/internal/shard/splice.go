@@ -18,7 +18,7 @@ func (p *splice) add(id wal.StreamID, f *wal.Fragment) []byte {
 	return p.sum.Record()
 }
 
-// ReadFragment is wal.Store.ReadFragment; done runs on the store's goroutine. It returns false if the store has stopped.
+// ReadFragment is wal.Store.ReadFragment; done runs on the store's goroutine. It returns false after a shutdown.
 func (s *Shard) ReadFragment(id wal.StreamID, seq wal.Sequence, done func(*wal.Fragment)) bool {
 	return s.store.inbox.Push(storeMessage{kind: storeDo, done: func() { s.store.store.ReadFragment(id, seq, done) }})
 }
