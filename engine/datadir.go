@@ -24,10 +24,17 @@ func (e *Engine) openStandalone() (err error) {
 	if err := o.checkVersions(); err != nil {
 		return err
 	}
+	// The number of shards is in the root directory, which may be the wrong one, and a missing layout is written.
+	if err := e.withVolumes(func(v volumes) error { return v.check(0) }); err != nil {
+		return err
+	}
 	if e.layout, err = openLayout(o.DataDir, o.Shards, o.maxLevel()); err != nil {
 		return err
 	}
 	if err := o.checkLevel(filepath.Join(o.DataDir, layoutFile), e.layout.level()); err != nil {
+		return err
+	}
+	if err := e.withVolumes(func(v volumes) error { return v.check(e.layout.Journals) }); err != nil {
 		return err
 	}
 	o.removeCopyOnWrite(e.log)

@@ -11,6 +11,19 @@ type Device = runloop.Device
 // waiter lets synchronous code block on a device.
 func waiter(d Device) runloop.Waiter { return runloop.Waiter{Device: d} }
 
+// runOp submits an operation and waits for it.
+func runOp(d Device, op ring.Op) (*ring.Op, error) {
+	done := false
+	op.Done = func(*ring.Op) { done = true }
+	d.Submit(&op)
+	for !done {
+		if err := waiter(d).WaitOne(); err != nil {
+			return &ring.Op{}, err
+		}
+	}
+	return &op, op.Err
+}
+
 // openDevice opens a device for the goroutine that calls it.
 func (e *Engine) openDevice() (Device, error) {
 	open := e.opts.OpenDevice

@@ -18,7 +18,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,6 +27,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -151,7 +151,7 @@ func Open(opts Options) (*Engine, error) {
 		e.pools = append(e.pools, opts.newPool(journals))
 		e.shards[i] = shard.New(i, cfg)
 	}
-	if err := e.recover(); err != nil {
+	if err := e.withVolumes(func(v volumes) error { return v.around(journals, e.recover) }); err != nil {
 		e.abandon()
 		return nil, err
 	}
@@ -167,12 +167,7 @@ func Open(opts Options) (*Engine, error) {
 
 // shardDir returns a shard's directory: the data directory for the first, and for the others a subdirectory, which can
 // be a mount point.
-func (e *Engine) shardDir(i int) string {
-	if i == 0 {
-		return e.opts.DataDir
-	}
-	return filepath.Join(e.opts.DataDir, fmt.Sprintf("shard-%d", i))
-}
+func (e *Engine) shardDir(i int) string { return volume.Dir(e.opts.DataDir, i) }
 
 func (e *Engine) start() error {
 	if err := e.shards.Start(); err != nil {

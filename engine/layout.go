@@ -142,18 +142,11 @@ func foreignData(d Device, dir string) error {
 
 // exists tells whether there is a file or a directory.
 func exists(d Device, path string) (bool, error) {
-	done := false
-	op := ring.Op{Kind: ring.Stat, Path: path, Done: func(*ring.Op) { done = true }}
-	d.Submit(&op)
-	for !done {
-		if err := waiter(d).WaitOne(); err != nil {
-			return false, err
-		}
+	_, err := runOp(d, ring.Op{Kind: ring.Stat, Path: path})
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		return err == nil, nil
 	}
-	if op.Err == nil || errors.Is(op.Err, fs.ErrNotExist) {
-		return op.Err == nil, nil
-	}
-	return false, fmt.Errorf("inspecting data directory %s: %w", filepath.Dir(path), op.Err)
+	return false, fmt.Errorf("inspecting data directory %s: %w", filepath.Dir(path), err)
 }
 
 // writeLayout publishes the file atomically and durably.

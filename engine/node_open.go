@@ -27,6 +27,9 @@ func (n *Node) open() error {
 	}
 	n.disk = d
 	n.device.Set(d)
+	if err := n.volumes(d).check(0); err != nil {
+		return errors.Join(err, n.closeDevice())
+	}
 	if err := foreignData(d, n.opts.Engine.DataDir); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
@@ -220,8 +223,18 @@ func (n *Node) setAside(reason error) error {
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
-		return wal.SetAside(waiter(d), n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK", clockFileName, clockTempName})
+		// The stamps stay, so that the directories belong together wherever this is interrupted.
+		set, err := n.volumes(d).read(0)
+		if err != nil {
+			return err
+		}
+		keep := append(set.StampNames(), wal.ReplicaStateName, "LOCK", clockFileName, clockTempName)
+		return wal.SetAside(waiter(d), n.opts.Engine.DataDir, to, keep)
 	})
+}
+
+func (n *Node) volumes(d Device) volumes {
+	return volumes{&n.opts.Engine, n.log, d, !n.cluster.Alone()}
 }
 
 // withDevice runs f with a disk of its own.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -130,7 +131,7 @@ func DefaultOptions(dir string) Options {
 
 // Bounds of the options.
 const (
-	maxShards             = 64
+	maxShards             = volume.MaxShards
 	maxCommitInterval     = time.Millisecond // as long as an inline write may keep an event loop from its sockets
 	minJournalFileBytes   = 2 << 20          // a round of many messages, and the file's header
 	maxJournalFileBytes   = 1 << 30

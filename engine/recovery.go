@@ -3,8 +3,6 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -56,9 +54,6 @@ func (e *Engine) recover() (err error) {
 	}()
 	var epoch wal.Epoch
 	for i, s := range e.shards {
-		if err := e.checkMounted(i); err != nil {
-			return err
-		}
 		r, err := s.Open(e.openOptions(i), versionGuard{recovery{e.coord, i}})
 		if err != nil {
 			return err
@@ -126,25 +121,6 @@ func (e *Engine) recover() (err error) {
 	}
 	e.restoreTails(recoveries)
 	return nil
-}
-
-// checkMounted refuses an empty shard directory once the metadata has had topics. It is the mount point of a missing
-// device, and what is published there would vanish when the device returns. A cluster node resyncs instead; see
-// wal.Open.
-func (e *Engine) checkMounted(i int) error {
-	if c := e.opts.cluster; i == 0 || e.opts.Stepped || c != nil && !c.Alone() || e.coord.LastTopic() == 0 {
-		return nil
-	}
-	dir := e.shardDir(i)
-	list, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if slices.ContainsFunc(list, func(f os.DirEntry) bool { return f.Name() != "lost+found" }) {
-		return nil
-	}
-	return fmt.Errorf("%s is empty, but this broker has had topics: if a device belongs there, mount it; "+
-		"if its data is lost, create a file in that directory to start with empty partitions", dir)
 }
 
 // checkParcels looks for lost parcels. With intact journals they mean that a catch-up has delivered its snapshots but

@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -36,8 +38,7 @@ type RestoredIdentity struct {
 
 // Shard returns the image of the i-th shard.
 func (d RestoreDir) Shard(i int) wal.Image {
-	e := Engine{opts: Options{DataDir: string(d)}}
-	return wal.Image{Dir: e.shardDir(i), Journal: i}
+	return wal.Image{Dir: volume.Dir(string(d), i), Journal: i}
 }
 
 // Begin durably marks the directory as incomplete, so that no broker opens it before Finish.
@@ -53,6 +54,13 @@ func (d RestoreDir) Incomplete() bool {
 // Finish gives the directory its identity and lets brokers open it. Everything else must be durable.
 func (d RestoreDir) Finish(id RestoredIdentity) error {
 	dir := string(d)
+	set, err := volume.Read(volume.OS{}, dir, id.Shards)
+	if err != nil {
+		return err
+	}
+	if err := set.Reset(rand.Uint64); err != nil {
+		return err
+	}
 	if id.Node == 0 {
 		if err := os.Remove(filepath.Join(dir, wal.ReplicaStateName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -31,6 +31,7 @@ func TestOrphans_TheNextTopicDoesNotInheritTheMessagesOfAReusedID(t *testing.T) 
 	mustClose(t, e)
 	removeAll(t, filepath.Join(saved, "shard-1")) // only shard 0 goes back to before the topic
 	copyTree(t, filepath.Join(o.DataDir, "shard-1"), filepath.Join(saved, "shard-1"))
+	removeStamps(t, saved) // an operator accepts the mixture
 	o.DataDir = saved
 	for life := range uint64(2) {
 		e = mustOpen(t, o)

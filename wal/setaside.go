@@ -14,8 +14,8 @@ const lostFound = "lost+found"
 
 // SetAside moves everything in the data directory dir to a new directory to inside it, except the entries named in keep,
 // and makes that durable: a node of a cluster whose files can't be trusted begins without them, and they stay for whoever
-// wants to look. What is mounted in dir keeps its content, in a directory of the same name there. Interrupted, it can be done again with
-// the same or another name. It drives w.
+// wants to look. What is mounted in dir keeps its content, in a directory of the same name there; keep applies
+// there too. Interrupted, it can be done again with the same or another name. It drives w.
 func SetAside(w Waiter, dir, to string, keep []string) error {
 	io := diskio.NewBlocking(w)
 	target := filepath.Join(dir, to)
@@ -33,7 +33,7 @@ func SetAside(w Waiter, dir, to string, keep []string) error {
 		}
 		_, err := io.Run(ring.Op{Kind: ring.Rename, Path: filepath.Join(dir, name), Path2: filepath.Join(target, name)})
 		if immovable(err) {
-			err = SetAside(w, filepath.Join(dir, name), to, nil)
+			err = SetAside(w, filepath.Join(dir, name), to, keep)
 		}
 		if err != nil {
 			return err

@@ -1,0 +1,143 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"path/filepath"
+	"runtime"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/volume"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// volumes checks and stamps the shard directories of a broker that is opening; see package volume.
+type volumes struct {
+	opts *Options
+	log  *slog.Logger
+	disk Device
+	// resyncs means that the broker has peers.
+	resyncs bool
+}
+
+// withVolumes runs f with a disk of its own.
+func (e *Engine) withVolumes(f func(volumes) error) error {
+	runtime.LockOSThread() // a ring belongs to one thread
+	defer runtime.UnlockOSThread()
+	d, err := e.openDevice()
+	if err != nil {
+		return err
+	}
+	c := e.opts.cluster
+	return errors.Join(f(volumes{&e.opts, e.log, d, c != nil && !c.Alone()}), d.Close())
+}
+
+func (v volumes) read(shards int) (*volume.Set, error) {
+	return volume.Read(deviceFS{v.disk, v.opts.Stepped}, v.opts.DataDir, shards)
+}
+
+func (v volumes) readChecked(shards int) (*volume.Set, error) {
+	set, err := v.read(shards)
+	if err != nil {
+		return nil, err
+	}
+	return set, set.Check(volume.Policy{Resyncs: v.resyncs, Served: v.hasRecords})
+}
+
+// check refuses directories that do not belong together, and writes nothing. shards is 0 if it is not known yet.
+func (v volumes) check(shards int) error {
+	_, err := v.readChecked(shards)
+	return err
+}
+
+// around runs recovery between the check of the directories and their new stamps.
+func (v volumes) around(shards int, recovery func() error) error {
+	set, err := v.readChecked(shards)
+	if err != nil {
+		return err
+	}
+	for _, dir := range set.Unused() {
+		v.log.Warn("a shard directory is not used, because the number of shards cannot change",
+			logevent.ShardDirectoryUnused.Attr(), "dir", dir, "shards", shards)
+	}
+	adopted, err := set.Adopt()
+	if err != nil {
+		return fmt.Errorf("stamping a new shard directory: %w", err)
+	}
+	for _, dir := range adopted {
+		v.log.Warn("a shard's directory has no data; if a device belongs there, check that it is mounted",
+			logevent.ShardDirectoryBlank.Attr(), "dir", dir)
+	}
+	if err := recovery(); err != nil {
+		return err
+	}
+	switch err := set.Renew(v.random()); {
+	case wal.NoSpace(err): // consumers must be able to drain a full disk
+		v.log.Warn("the disk is too full to stamp the shard directories", logevent.StampsNotRenewed.Attr(), "err", err)
+	case err != nil:
+		return fmt.Errorf("stamping the shard directories: %w", err)
+	}
+	return nil
+}
+
+func (v volumes) random() func() uint64 {
+	if v.opts.Stepped {
+		return rand.New(rand.NewPCG(v.opts.Seed, 0)).Uint64
+	}
+	return rand.Uint64
+}
+
+// hasRecords reports whether the first shard has stored anything, which it does only once all shards have been opened.
+func (v volumes) hasRecords() bool {
+	errFound := errors.New("found")
+	for _, path := range v.opts.dataFiles(filepath.Join("metadata", "mm*"), "journal/0/*.mmj") {
+		err := wal.Inspect(path, func(f wal.Finding) error {
+			switch f.(type) {
+			case *wal.RecordFound, *wal.SnapshotFound:
+				return errFound
+			}
+			return nil
+		})
+		if err != nil { // an unreadable file may have records too
+			return true
+		}
+	}
+	return false
+}
+
+// deviceFS implements volume.FS with a device, so that a simulation can cut the power at any step.
+type deviceFS struct {
+	disk      Device
+	simulated bool
+}
+
+func (f deviceFS) List(dir string) ([]string, error) {
+	op, err := runOp(f.disk, ring.Op{Kind: ring.ReadDir, Path: dir})
+	return op.Names, err
+}
+
+func (f deviceFS) Same(a, b string) bool { return !f.simulated && volume.OS{}.Same(a, b) }
+
+func (f deviceFS) Create(path string) error {
+	op, err := runOp(f.disk, ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
+	if err != nil {
+		return err
+	}
+	return f.do(ring.Op{Kind: ring.Close, FD: op.FD})
+}
+
+func (f deviceFS) Rename(from, to string) error {
+	return f.do(ring.Op{Kind: ring.Rename, Path: from, Path2: to})
+}
+
+func (f deviceFS) Mkdir(dir string) error   { return f.do(ring.Op{Kind: ring.Mkdir, Path: dir}) }
+func (f deviceFS) Remove(path string) error { return f.do(ring.Op{Kind: ring.Remove, Path: path}) }
+func (f deviceFS) SyncDir(dir string) error { return f.do(ring.Op{Kind: ring.SyncDir, Path: dir}) }
+
+func (f deviceFS) do(op ring.Op) error {
+	_, err := runOp(f.disk, op)
+	return err
+}

@@ -1,0 +1,52 @@
+package volume
+
+import (
+	"errors"
+	"os"
+)
+
+// FS is the file system of a data directory. Changes to a directory are durable after SyncDir.
+type FS interface {
+	// List returns the sorted names in a directory.
+	List(dir string) ([]string, error)
+	// Same reports whether two paths lead to the same directory.
+	Same(a, b string) bool
+	// Mkdir creates a directory unless it exists.
+	Mkdir(dir string) error
+	// Create creates an empty file.
+	Create(path string) error
+	Rename(from, to string) error
+	Remove(path string) error
+	SyncDir(dir string) error
+}
+
+// OS is the FS of tools that work without a broker.
+type OS struct{}
+
+func (OS) List(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	names := make([]string, len(entries))
+	for i, e := range entries {
+		names[i] = e.Name()
+	}
+	return names, err
+}
+
+func (OS) Same(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+func (OS) Mkdir(dir string) error       { return os.MkdirAll(dir, 0o750) }
+func (OS) Create(path string) error     { return os.WriteFile(path, nil, 0o640) }
+func (OS) Rename(from, to string) error { return os.Rename(from, to) }
+func (OS) Remove(path string) error     { return os.Remove(path) }
+
+func (OS) SyncDir(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
