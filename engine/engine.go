@@ -27,6 +27,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
 	"github.com/mortarmq/mortarmq/ring"
@@ -56,6 +57,8 @@ type Engine struct {
 	// clock is the broker's time. timekeeper maintains it on a standalone broker; in a cluster the node does.
 	clock      *wallclock.Clock
 	timekeeper *timekeeper
+	// budgets limit the background work of each shard.
+	budgets []*throttle.Device
 	// backups serves BACKUP.
 	backups *backups
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
@@ -141,11 +144,12 @@ func Open(opts Options) (*Engine, error) {
 		Now:                     e.now,
 		WallMs:                  e.wallMs,
 	}, log, store, e.place, journals)
+	e.budgets = opts.deviceBudgets(journals)
 	cfg := &shard.Config{
 		Env: runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Stepped: opts.Stepped},
 		Pin: opts.PinShards, SpaceReserve: opts.spaceReserve(), MaxPending: opts.maxStorePending(), Epoch: &e.epoch,
 		Coordinator: e.coord, Failed: e.failed, Quarantined: e.foundDamage, Dropped: e.liftQuarantine,
-		Latency: opts.Latency, Paced: opts.CommitInterval > 0,
+		Latency: opts.Latency, Paced: opts.CommitInterval > 0, Budgets: e.budgets,
 	}
 	for i := range journals {
 		e.pools = append(e.pools, opts.newPool(journals))

@@ -43,7 +43,7 @@ type Options struct {
 	// MaxOpenFiles is how many file descriptors all stores together may keep open without using them; 0 means
 	// wal.DefaultMaxOpenFiles for each. Files that were written stay open until they are flushed, and don't count.
 	MaxOpenFiles int
-	// ScrubBytes is how many bytes each shard reads in a second, in the background, to find rot; 0: none. The
+	// ScrubBytes is how many bytes are read from each device in a second to find corruption; 0: none. The
 	// first time ScrubAfter after the start, then each ScrubEvery; 0 means the defaults of package wal.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration

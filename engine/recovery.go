@@ -214,6 +214,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 			SweepMost:    e.opts.journalBytes() / 2,
 			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs, MaxOpenFiles: e.openFiles(),
 			ScrubBytes: e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
+			Budgets:  e.budgets[i],
 			FindGaps: true, ScrubJournal: true, Renew: func(kind wal.SnapshotKind) { e.coord.Renew(i, kind) },
 		},
 		Now: e.now,

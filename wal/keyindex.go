@@ -29,7 +29,7 @@ const (
 	// inlineInflateBytes bounds what writeback decompresses for one stretch of records, and backfillInflateBytes one step of a backfill.
 	inlineInflateBytes   = 8 << 20
 	backfillInflateBytes = 2 << 20
-	// Bytes a second that a backfill reads, while the store has other work and while it has none.
+	// Bytes a second that the backfills of a device read, while the store has other work and while it has none.
 	busyBackfillRate = 64 << 20
 	idleBackfillRate = 512 << 20
 	// keyPause separates two surveys, and two attempts at something that has to wait. keyFaultPause follows an I/O error.
@@ -411,7 +411,7 @@ func (x *keyIndexer) backfill() {
 
 // backfilled ends a step that has processed so many bytes, and paces the next.
 func (x *keyIndexer) backfilled(k *keyIndex, bytes int, err error) {
-	s, rate := x.s, time.Duration(idleBackfillRate)
+	s, rate := x.s, int64(idleBackfillRate)
 	switch x.busy = false; {
 	case err != nil && !temporary(err) && k.current():
 		s.log.Warn("cannot read a segment to index its keys; retrying", logevent.KeyIndexReadFailed.Attr(), "path", k.seg.st.path(k.seg), "err", err)
@@ -422,7 +422,7 @@ func (x *keyIndexer) backfilled(k *keyIndex, bytes int, err error) {
 		if s.writer.pending > 0 || s.occupied() {
 			rate = busyBackfillRate
 		}
-		x.backfillAt = s.now + time.Duration(bytes)*time.Second/rate
+		x.backfillAt = s.o.Budgets.KeyIndex.Spend(s.now, int64(bytes), rate)
 	}
 }
 

@@ -265,7 +265,7 @@ func (c *scrubber) verify(b []byte, from int64) {
 
 // pace delays the next step for a read of n bytes.
 func (c *scrubber) pace(n int64) {
-	c.at = max(c.at, c.s.now+time.Duration(max(n, scrubLeast))*time.Second/time.Duration(c.s.o.ScrubBytes))
+	c.at = max(c.at, c.s.o.Budgets.Scrub.Spend(c.s.now, max(n, scrubLeast), c.s.o.ScrubBytes))
 }
 
 // failed ends the job if there is an error, and reports whether it did.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
@@ -121,6 +122,8 @@ type StoreOptions struct {
 	// begins ScrubAfter after the start, and ScrubEvery after the last one began.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration
+	// Budgets are shared with the other stores on the device, which must use the same clock. nil means its own.
+	Budgets *throttle.Device
 	// FindGaps has the scrubber look for missing segments right after the start, before its first pass.
 	FindGaps bool
 	// ScrubJournal includes the journal's files in each pass.
@@ -152,6 +155,9 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	setDefault(&o.ScrubBytes, DefaultScrubBytes)
 	setDefault((*int64)(&o.ScrubAfter), int64(DefaultScrubAfter))
 	setDefault((*int64)(&o.ScrubEvery), int64(DefaultScrubEvery))
+	if o.Budgets == nil {
+		o.Budgets = &throttle.Device{}
+	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}

@@ -515,6 +515,29 @@ func TestKubernetes_AMajorityStaysWhileOneNodeGoes(t *testing.T) {
 	}
 }
 
+// The rule is that of docs/operating/sizing.md.
+func TestKubernetes_MemoryFitsOnAnyHost(t *testing.T) {
+	m := readManifests(t)
+	mortard := m.set.Spec.Template.Spec.Containers[0]
+	var limitGiB, heapMiB int64
+	if _, err := fmt.Sscanf(mortard.Resources.Limits["memory"], "%dGi", &limitGiB); err != nil {
+		t.Fatal(err)
+	}
+	for _, env := range mortard.Env {
+		if env.Name == "GOMEMLIMIT" {
+			fmt.Sscanf(env.Value, "%dMiB", &heapMiB)
+		}
+	}
+	for i, c := range m.settings(t) {
+		if c.Shards == 0 {
+			t.Errorf("pod %d: the number of shards depends on the host's cores", i)
+		}
+		if need := heapMiB + int64(c.Shards)*c.MemoryBytes>>20 + 500; heapMiB == 0 || need > limitGiB<<10 {
+			t.Errorf("pod %d needs %d MiB of %d GiB with a GOMEMLIMIT of %d MiB", i, need, limitGiB, heapMiB)
+		}
+	}
+}
+
 func secretFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "secret")

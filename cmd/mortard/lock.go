@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/volume"
 )
 
 // lockName is the file in the data directory that a running broker holds a lock on. It stays when the broker ends; only
@@ -61,10 +63,18 @@ func lockDir(dir string) (*dirLock, error) {
 	return &dirLock{f, path}, nil
 }
 
-// holdsNothing tells whether nothing was ever stored in the directory.
-func (l *dirLock) holdsNothing() bool {
-	entries, err := os.ReadDir(filepath.Dir(l.path))
-	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != lockName && e.Name() != "lost+found" })
+// holdsNothing reports whether nothing was ever stored in the directory. Devices may be mounted in it.
+func (l *dirLock) holdsNothing() bool { return onlyMountPoints(filepath.Dir(l.path)) }
+
+func onlyMountPoints(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		name := e.Name()
+		if _, isShard := volume.ParseDir(name); isShard || name == "journal" {
+			return !onlyMountPoints(filepath.Join(dir, name))
+		}
+		return name != lockName && name != "lost+found" && name != "layout.json.tmp"
+	})
 }
 
 func writePID(f *os.File) error {

@@ -1,5 +1,6 @@
 # One configuration per pod, selected by pod name. They differ only in node_id. In another namespace, replace ".mortarmq.svc".
 # Clients outside Kubernetes need a client_addr for each pod that they can reach.
+# The memory limit in statefulset.yaml is for one shard. The number cannot change after the first start.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -22,6 +23,7 @@ data:
       "listen_admin": "0.0.0.0:7190",
       "listen_kafka": "0.0.0.0:9092",
       "listen_rocketmq": "0.0.0.0:8081",
+      "shards": 1,
       "data_dir": "/var/lib/mortarmq",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }
@@ -42,6 +44,7 @@ data:
       "listen_admin": "0.0.0.0:7190",
       "listen_kafka": "0.0.0.0:9092",
       "listen_rocketmq": "0.0.0.0:8081",
+      "shards": 1,
       "data_dir": "/var/lib/mortarmq",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }
@@ -62,6 +65,7 @@ data:
       "listen_admin": "0.0.0.0:7190",
       "listen_kafka": "0.0.0.0:9092",
       "listen_rocketmq": "0.0.0.0:8081",
+      "shards": 1,
       "data_dir": "/var/lib/mortarmq",
       "auth_token_digests": ["REPLACE-THIS-BY-WHAT-mortarmq-hash-token-PRINTS"]
     }

@@ -68,9 +68,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Keeps garbage within the memory limit below; see docs/operating/sizing.md.
+            # The memory limit below, less 500 MiB and 384 MiB per shard; see docs/operating/sizing.md.
             - name: GOMEMLIMIT
-              value: 2200MiB
+              value: 2188MiB
           ports:
             - name: client
               containerPort: 7188

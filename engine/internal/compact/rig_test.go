@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -56,7 +57,9 @@ func (r *rig) setRoom(room, reserve int64) { r.space = port.Space{Room: room, Sp
 
 // restart forgets everything that is not stored.
 func (r *rig) restart() {
+	budget := &throttle.Budget{}
 	r.store = NewStore(Config{
+		Budget: func() *throttle.Budget { return budget },
 		Ledger: r, Read: r.serve, Now: func() time.Duration { return r.now },
 		Space: func() port.Space { return r.space }, SuspectBefore: func(uint16) wal.Sequence { return 0 },
 	})

@@ -11,13 +11,14 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
 	// turnBytes is how much a task examines before other events have their turn. One batch may exceed it.
 	turnBytes = 256 << 10
-	// bytesPerSecond bounds what the tasks of a journal read or decompress.
+	// bytesPerSecond bounds what the tasks of all journals on a device read or decompress.
 	bytesPerSecond = 64 << 20
 	// maxDeletes is the most rows that one write deletes.
 	maxDeletes = 4096
@@ -55,6 +56,8 @@ type Config struct {
 	// Space and SuspectBefore are those of port.Disks.
 	Space         func() port.Space
 	SuspectBefore func(topic uint16) wal.Sequence
+	// Budget returns the device's budget for compaction.
+	Budget func() *throttle.Budget
 	// Now returns the monotonic time of the turn.
 	Now func() time.Duration
 	// Tiny is for tests; see tinyLimits.
@@ -192,7 +195,7 @@ func (s *Store) Next() time.Duration {
 
 // spend charges the running task for bytes that it has examined.
 func (s *Store) spend(bytes int) {
-	s.paidAt = max(s.paidAt, s.cfg.Now()) + time.Duration(bytes)*time.Second/bytesPerSecond
+	s.paidAt = max(s.paidAt, s.cfg.Budget().Spend(s.cfg.Now(), int64(bytes), bytesPerSecond))
 }
 
 // later continues the running task in a later turn, when it has paid.

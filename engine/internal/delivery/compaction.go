@@ -3,11 +3,13 @@ package delivery
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -19,8 +21,10 @@ const leaderOnlyText = "only the leader serves a compacted topic: use the leader
 
 func newCompactor(d *Loop) *compact.Store {
 	cfg, disks := &d.s.cfg, port.DisksOf(d.s.cfg.Log)
+	// The shards do not exist yet.
+	budget := sync.OnceValue(func() *throttle.Budget { return &disks.Budgets(d.journal).Compaction })
 	return compact.NewStore(compact.Config{
-		Ledger: &d.tables, Tiny: cfg.TinyTimers,
+		Ledger: &d.tables, Tiny: cfg.TinyTimers, Budget: budget,
 		Read:          d.s.submitRead,
 		Now:           func() time.Duration { return d.real },
 		Space:         func() port.Space { return disks.Space(d.journal) },

@@ -1,6 +1,9 @@
 package port
 
-import "github.com/mortarmq/mortarmq/wal"
+import (
+	"github.com/mortarmq/mortarmq/internal/throttle"
+	"github.com/mortarmq/mortarmq/wal"
+)
 
 // The hidden topics whose records hold the messages of other topics. Each has one partition for each journal.
 const (
@@ -21,6 +24,8 @@ type Space struct {
 // Disks is an optional interface of a Log. Any goroutine may call it.
 type Disks interface {
 	Space(journal int) Space
+	// Budgets returns those of the journal's device.
+	Budgets(journal int) *throttle.Device
 	// SuspectBefore returns 0 unless the journal's partition of a hidden topic is quarantined and no other node will
 	// repair it. Trimming the records before the result then ends the quarantine; see wal.Store.Contain.
 	SuspectBefore(journal int, topic uint16) wal.Sequence
@@ -40,4 +45,5 @@ func DisksOf(log Log) Disks {
 type idealDisks struct{}
 
 func (idealDisks) Space(int) Space                        { return Space{Room: AmpleSpace, Spare: AmpleSpace} }
+func (idealDisks) Budgets(int) *throttle.Device           { return &throttle.Device{} }
 func (idealDisks) SuspectBefore(int, uint16) wal.Sequence { return 0 }

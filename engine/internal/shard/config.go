@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -31,6 +32,8 @@ type Config struct {
 	MaxPending int64
 	// Epoch is the wal.Epoch that snapshots are saved with.
 	Epoch *atomic.Uint32
+	// Budgets limit the background work of each shard.
+	Budgets []*throttle.Device
 	// Latency may be nil.
 	Latency *stat.Latency
 

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/internal/throttle"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -83,6 +84,9 @@ func (j *journals) Space(journal int) port.Space {
 	}
 	return port.Space{Room: room, Spare: room + half}
 }
+
+// Budgets implements port.Disks.
+func (j *journals) Budgets(journal int) *throttle.Device { return j.set[journal].cfg.Budgets[journal] }
 
 // watchSpace publishes the journal's use, and keeps the journal from growing into the reserve.
 func (s *Shard) watchSpace(now time.Duration) {

@@ -95,7 +95,7 @@ type Config struct {
 	JournalQueueDepth int
 	CommitIntervalUs  int64
 	PinShards         bool
-	// ScrubBytesPerSecond is the rate at which each shard verifies its files. 0 disables that.
+	// ScrubBytesPerSecond is the rate at which the files of each device are verified. 0 disables that.
 	ScrubBytesPerSecond int64
 	MemoryBytes         int64
 	TailBytes           int64

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/volume"
 )
 
 // host is what the process may use of its machine. The defaults that depend on size are derived from it.
@@ -32,12 +34,13 @@ func (h host) eventLoops(withTLS bool) int {
 	return min((h.cores+2)/3, 16)
 }
 
-// newShards chooses the shards of a new broker or cluster: one for every four cores. Fully grown, they must fit
-// into half of the memory and a quarter of the free disk space, and leave most descriptors to clients.
+// newShards chooses the shards of a new broker or cluster on one device: one for every eight cores, and at most four,
+// because each adds flushes. Fully grown, they must fit into half of the memory and a quarter of the free disk space,
+// and leave most descriptors to clients.
 func (h host) newShards(c *Config, freeDisk int64) int {
 	byMemory := h.memory / 2 / c.MemoryBytes
 	byDisk := freeDisk / 4 / (c.JournalFileBytes * int64(c.JournalMaxFiles))
-	return max(min((h.cores+3)/4, h.files/1024, int(min(byMemory, byDisk, 16))), 1)
+	return max(min((h.cores+7)/8, h.files/1024, int(min(byMemory, byDisk, 4))), 1)
 }
 
 // tailBytes sizes the cache of recent messages, which is part of memory_bytes.
@@ -82,4 +85,21 @@ func memoryLimit(root fs.FS) int64 {
 func Cores() int { return thisHost.cores }
 
 // NewShards returns the number of shards that this host suggests for a new broker or cluster.
-func (c *Config) NewShards() int { return thisHost.newShards(c, freeDisk(c.DataDir)) }
+func (c *Config) NewShards() int {
+	if n := preparedShards(c.DataDir); n > 1 {
+		return n
+	}
+	return thisHost.newShards(c, freeDisk(c.DataDir))
+}
+
+// preparedShards returns how many shards it takes to use every shard directory in dir.
+func preparedShards(dir string) int {
+	n := 1
+	entries, _ := os.ReadDir(dir) // opening the engine reports the error
+	for _, e := range entries {
+		if shard, ok := volume.ParseDir(e.Name()); ok {
+			n = max(n, shard+1)
+		}
+	}
+	return n
+}

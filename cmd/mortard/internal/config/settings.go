@@ -130,7 +130,8 @@ var settings = []setting{
 		"retention of dead-letter topics that set none; 0 keeps their messages forever"},
 	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },
 		"number of journals, fixed when the data directory is created; 0 keeps the existing number, " +
-			"and gives a new standalone broker one for every four cores, as far as memory, " +
+			"and gives a new standalone broker one for the data directory and one for each shard-N directory in it. " +
+			"Without those it gets one for every eight cores, at most four, as far as memory, " +
 			"disk and descriptors allow. A new cluster takes that default from its lowest node id, " +
 			"unless nodes set a number, on which they must agree"},
 	{"io_backend", "auto, uring or pread", func(c *Config) any { return &c.IOBackend },
@@ -157,7 +158,7 @@ var settings = []setting{
 		"pin the thread of each shard to one of the process's CPUs, in order; " +
 			"choose the CPUs with taskset or a cpuset"},
 	{"scrub_bytes_per_second", "64KiB to 16GiB, or 0", func(c *Config) any { return &c.ScrubBytesPerSecond },
-		"rate at which each shard reads its files in the background to detect corruption; 0 disables scrubbing"},
+		"rate at which each device is read in the background to detect corruption; 0 disables scrubbing"},
 	{"memory_bytes", "at least 96MiB", func(c *Config) any { return &c.MemoryBytes },
 		"maximum off-heap memory per shard"},
 	{"tail_bytes", "at least 1MiB and at most half of memory_bytes, or 0", func(c *Config) any { return &c.TailBytes },

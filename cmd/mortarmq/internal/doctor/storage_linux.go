@@ -43,7 +43,9 @@ func checkStorage(ctx context.Context, dir string, d time.Duration, cpuLimited b
 		return []Finding{{"file_system", Failed, fmt.Sprintf("cannot inspect %s: %v", dir, err), "Check the mount, and run doctor as the broker's user."}}
 	}
 	found := []Finding{judgeFileSystem(uint32(st.Type)), judgeSpace(st.Bavail * uint64(st.Bsize))}
-	return append(found, unlessHung(d+hungAfter, func() []Finding { return checkFlushes(ctx, dir, d, cpuLimited) })...)
+	return append(found, unlessHung(d+hungAfter, func() []Finding {
+		return append(checkShardDirectories(dir), checkFlushes(ctx, dir, d, cpuLimited)...)
+	})...)
 }
 
 // unlessHung abandons check after limit, because a write to a hung disk cannot be interrupted.

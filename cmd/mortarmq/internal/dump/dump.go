@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -28,6 +29,8 @@ func run(ctx context.Context, inv *invocation.Invocation, o *options, paths []st
 	}
 	switch {
 	case err != nil:
+	case d.mismatched:
+		err = fmt.Errorf("%w; see docs/operating/devices.md", volume.ErrMismatch)
 	case d.damaged > 0:
 		err = fmt.Errorf("%d of %d files are damaged", d.damaged, d.files)
 	case d.incomplete:
@@ -47,6 +50,7 @@ type dumper struct {
 
 	files, damaged int
 	incomplete     bool // something is missing
+	mismatched     bool // shard directories do not belong together
 	// brokerFiles counts the files that a broker wrote. unrelated means that the current file is not one of them.
 	brokerFiles int
 	unrelated   bool
@@ -108,10 +112,29 @@ func (d *dumper) tree(ctx context.Context, dir string) error {
 	if err == nil {
 		err = d.printMissing(ctx, files)
 	}
+	if err == nil {
+		err = d.checkShardDirectories(dir)
+	}
 	if err == nil && d.brokerFiles == brokerFiles {
 		err = fmt.Errorf("no broker files found in %s: check that it is the data directory and is mounted", dir)
 	}
 	return err
+}
+
+// checkShardDirectories reports those that a broker would refuse, except empty ones, which lack their journal.
+func (d *dumper) checkShardDirectories(dir string) error {
+	if journalCount(dir) == 0 && !has(dir, "shard-*") {
+		return nil // not a whole data directory
+	}
+	set, err := volume.Read(volume.OS{}, dir, 0)
+	if err != nil {
+		return err
+	}
+	if err := set.Check(volume.Policy{Resyncs: true}); err != nil {
+		d.path, d.mismatched = dir, true
+		return d.line(0, "damage", fieldList{}.with("reason", err.Error()))
+	}
+	return nil
 }
 
 func (d *dumper) printMissing(ctx context.Context, files *inventory) error {

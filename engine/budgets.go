@@ -1,0 +1,25 @@
+package engine
+
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/throttle"
+	"github.com/mortarmq/mortarmq/internal/volume"
+)
+
+// deviceBudgets returns each shard's budgets for background work. Shards on one file system share them.
+func (o *Options) deviceBudgets(shards int) []*throttle.Device {
+	budgets, byDevice := make([]*throttle.Device, shards), map[uint64]*throttle.Device{}
+	for i := range budgets {
+		var st unix.Stat_t
+		// A simulation has one disk. A missing directory will be created on the root's device.
+		if !o.Stepped && unix.Stat(volume.Dir(o.DataDir, i), &st) != nil {
+			_ = unix.Stat(o.DataDir, &st) // recovery reports the error
+		}
+		if byDevice[st.Dev] == nil {
+			byDevice[st.Dev] = &throttle.Device{}
+		}
+		budgets[i] = byDevice[st.Dev]
+	}
+	return budgets
+}

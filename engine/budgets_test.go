@@ -1,0 +1,43 @@
+package engine
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/volume"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/simdisk"
+)
+
+func TestBudgets_AreSharedByTheShardsOfADevice(t *testing.T) {
+	t.Parallel()
+	o := testOptions(t.TempDir())
+	mustSucceed(t, os.Mkdir(volume.Dir(o.DataDir, 1), 0o750), os.Symlink("/proc", volume.Dir(o.DataDir, 2)))
+	if b := o.deviceBudgets(4); b[0] != b[1] || b[0] == b[2] || b[0] != b[3] {
+		t.Errorf("got %v, want only the third to differ", b)
+	}
+}
+
+func TestBudgets_ShardsOfOneDeviceScrubAtOneRate(t *testing.T) {
+	t.Parallel()
+	const shards, seconds = 4, 8
+	o, clock, disk := testOptions(t.TempDir()), &cellarTime{}, simdisk.New(simdisk.Options{})
+	o.Shards, o.JournalFileBytes, o.MaxRoundBytes = shards, 512<<10, 64<<10
+	// Each read counts as a second's worth, and passes follow one another.
+	o.ScrubBytes, o.ScrubAfter, o.ScrubEvery = minScrubBytes, time.Millisecond, time.Millisecond
+	o.Clock, o.Stepped, o.Seed = clock, true, 1
+	o.OpenDevice = func() (Device, error) { return cellarDevice{disk.NewQueue()}, nil }
+	e := mustOpen(t, o)
+	defer mustClose(t, e)
+	reads := 0
+	disk.Inject(simdisk.Fault{Kind: ring.Read, Delay: 1, Hit: func() { reads++ }})
+	for ; clock.now < seconds*time.Second; clock.now += 10 * time.Millisecond {
+		for range 10 {
+			e.Step()
+		}
+	}
+	if reads < seconds || reads > seconds+shards {
+		t.Errorf("%d reads in %d s", reads, seconds)
+	}
+}
