@@ -38,6 +38,7 @@ func TestAlone_AnUnknownTopicKeepsItsIDAndItsMessages(t *testing.T) {
 		must(os.RemoveAll(filepath.Join(c.dirs[id], dir)))
 		must(os.Rename(filepath.Join(saved, dir), filepath.Join(c.dirs[id], dir)))
 	}
+	removeStamps(t, c.dirs[id]) // an operator accepts the mixture
 	for range 2 {
 		x = start()
 		p := newPeer(t, x.e)

@@ -223,6 +223,7 @@ func loseNewestWrites(t *testing.T, keys, more int) Options {
 			t.Fatal(err)
 		}
 	}
+	removeStamps(t, o.DataDir) // an operator accepts the old copy
 	return o
 }
 
