@@ -13,7 +13,7 @@ import (
 // GOMAXPROCS stands in for the hosts' cores. The small sizes keep memory and disk from limiting the default.
 func TestShards_ANewClusterFollowsTheCoresOfItsLowestNode(t *testing.T) {
 	t.Parallel()
-	cores := [harness.ClusterSize]int{8, 2, 12}
+	cores := [harness.ClusterSize]int{16, 2, 24}
 	r := prepare(t, site.Options{Config: site.Config{
 		"shards": 0, "memory_bytes": 128 << 20, "journal_max_files": 4, "event_loops": 1,
 	}})
@@ -40,7 +40,7 @@ func TestShards_ANewClusterFollowsTheCoresOfItsLowestNode(t *testing.T) {
 	if err := os.RemoveAll(r.Nodes[0].DataDir); err != nil {
 		t.Fatal(err)
 	}
-	r.Nodes[0].Env = []string{"GOMAXPROCS=16"}
+	r.Nodes[0].Env = []string{"GOMAXPROCS=32"}
 	r.Launch(0)
 	expectTwo("after replacing the lowest node")
 	if conflict(0) || conflict(1) || conflict(2) {
