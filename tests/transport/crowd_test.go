@@ -13,6 +13,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/handshake/handshaketest"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -98,6 +100,10 @@ func TestSoakCrowd_TenThousandClientsReconnectWithoutAnElection(t *testing.T) {
 	}
 }
 
+// clientHandshakes keeps this process responsive. It stands in for thousands of machines, and would otherwise fill its
+// own run queues and miss the brokers' deadlines. A hello costs far less than its response, so a crowd still forms.
+var clientHandshakes = handshake.NewGate(runtime.GOMAXPROCS(0)).NewQueue()
+
 // member is a Go client with the default timeouts and backoff. It starts without TLS, which keeps the setup cheap.
 type member struct {
 	producer *client.Producer
@@ -111,7 +117,7 @@ func (m *member) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	m.mu.Lock()
 	if config := m.secure.Load(); config != nil {
 		m.mu.Unlock()
-		return (&tls.Dialer{Config: config}).DialContext(ctx, network, addr)
+		return clientHandshakes.Dial(ctx, addr, config)
 	}
 	defer m.mu.Unlock()
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
