@@ -36,7 +36,7 @@ func (e *Engine) withVolumes(f func(volumes) error) error {
 }
 
 func (v volumes) read(shards int) (*volume.Set, error) {
-	return volume.Read(deviceFS{v.disk, v.opts.Stepped}, v.opts.DataDir, shards)
+	return volume.Read(deviceFS{v.disk, v.opts.Heap, v.opts.Stepped}, v.opts.DataDir, shards)
 }
 
 func (v volumes) readChecked(shards int) (*volume.Set, error) {
@@ -111,6 +111,7 @@ func (v volumes) hasRecords() bool {
 // deviceFS implements volume.FS with a device, so that a simulation can cut the power at any step.
 type deviceFS struct {
 	disk      Device
+	heap      *ring.Heap
 	simulated bool
 }
 
@@ -126,7 +127,22 @@ func (f deviceFS) Create(path string) error {
 	if err != nil {
 		return err
 	}
-	return f.do(ring.Op{Kind: ring.Close, FD: op.FD})
+	if err = f.writeNote(op.FD); wal.NoSpace(err) {
+		err = nil // only the name counts
+	}
+	return errors.Join(err, f.do(ring.Op{Kind: ring.Close, FD: op.FD}))
+}
+
+func (f deviceFS) writeNote(fd int) error {
+	pool := ring.NewPoolFrom(f.heap, statePoolBytes)
+	defer pool.Retire()
+	slab := pool.Get(ring.BlockSize)
+	if slab == nil {
+		return wal.ErrNoMemory
+	}
+	defer slab.Release()
+	n := copy(slab.Bytes(), volume.Note)
+	return f.do(ring.Op{Kind: ring.WriteSync, FD: fd, Buf: slab.Bytes()[:n]})
 }
 
 func (f deviceFS) Rename(from, to string) error {

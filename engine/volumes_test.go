@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -162,6 +163,23 @@ func TestVolumes_OldAndForeignDirectoriesAreRefused(t *testing.T) {
 	publishRound(t, o, 4)
 }
 
+// The dump command of release 0.4.0 reports every other kind of unknown file as damage.
+func TestVolumes_StampsAreOfAnUnknownFormat(t *testing.T) {
+	t.Parallel()
+	o := threeShards(t.TempDir())
+	mustSucceed(t, opener(t, o)())
+	stamps := o.dataFiles("volume-*", "journal/*/volume-*")
+	if len(stamps) != 6 {
+		t.Fatalf("stamps: %v", stamps)
+	}
+	for _, path := range stamps {
+		err := wal.Inspect(path, func(f wal.Finding) error { return f.(*wal.Damage).Err })
+		if !errors.Is(err, wal.ErrUnknownFormat) {
+			t.Error(err)
+		}
+	}
+}
+
 func TestVolumes_OneDeviceAtTwoDirectoriesIsRefusedAtTheFirstStart(t *testing.T) {
 	t.Parallel()
 	o, device := threeShards(t.TempDir()), t.TempDir()
@@ -236,7 +254,7 @@ func (d stampedDisk) on(disk *simdisk.Disk) stampedDisk { return stampedDisk{dis
 // create durably creates an empty file and its directories.
 func (d stampedDisk) create(path string) {
 	fsys := deviceFS{disk: cellarDevice{d.NewQueue()}}
-	mustSucceed(d.t, fsys.Mkdir(filepath.Dir(path)), fsys.Create(path))
+	mustSucceed(d.t, fsys.Mkdir(filepath.Dir(path)), fsys.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}))
 	for range strings.Count(path, "/") {
 		path = filepath.Dir(path)
 		mustSucceed(d.t, fsys.SyncDir(path))

@@ -3,6 +3,7 @@ package volume
 import (
 	"errors"
 	"os"
+	"syscall"
 )
 
 // FS is the file system of a data directory. Changes to a directory are durable after SyncDir.
@@ -13,7 +14,7 @@ type FS interface {
 	Same(a, b string) bool
 	// Mkdir creates a directory unless it exists.
 	Mkdir(dir string) error
-	// Create creates an empty file.
+	// Create creates a file that holds Note, or is empty if the disk is full.
 	Create(path string) error
 	Rename(from, to string) error
 	Remove(path string) error
@@ -39,9 +40,20 @@ func (OS) Same(a, b string) bool {
 }
 
 func (OS) Mkdir(dir string) error       { return os.MkdirAll(dir, 0o750) }
-func (OS) Create(path string) error     { return os.WriteFile(path, nil, 0o640) }
 func (OS) Rename(from, to string) error { return os.Rename(from, to) }
 func (OS) Remove(path string) error     { return os.Remove(path) }
+
+func (OS) Create(path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o640)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(Note)
+	if err = errors.Join(err, f.Sync(), f.Close()); errors.Is(err, syscall.ENOSPC) {
+		return nil
+	}
+	return err
+}
 
 func (OS) SyncDir(dir string) error {
 	f, err := os.Open(dir)

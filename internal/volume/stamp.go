@@ -9,6 +9,12 @@ import (
 // never leaves data without its stamp.
 const stampPrefix = "volume-"
 
+// Note is the content of a stamp. The dump command of release 0.4.0 would report an empty file as damage.
+const Note = "The name of this file identifies a shard directory of MortarMQ. Do not rename or remove it.\n"
+
+// IsStamp reports whether a file name is that of a stamp.
+func IsStamp(name string) bool { return parseStamp(name) != nil }
+
 // start identifies one start of a broker. The zero value is the time before the first stamp.
 type start struct{ number, nonce uint64 }
 
