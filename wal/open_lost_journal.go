@@ -1,7 +1,6 @@
 package wal
 
 import (
-	"fmt"
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -11,10 +10,6 @@ import (
 
 // A crash can leave two things that only the journal puts right: a file that ends inside a record, and a snapshot that
 // is ahead of its log. This file accepts both when the journal is lost.
-
-// skippedFormat names an empty file in the journal's directory. It says that a log lacks records up to a position
-// because a journal was lost, and continues after the snapshot that covers them. Earlier releases ignore it.
-const skippedFormat = "log-skipped-%d-%d" // stream kind, position
 
 // cutTornEnds clears the errors of the scans that stopped at an incomplete last record, so that those files are cut
 // there. While the journal exists such a record means that a durable file was truncated. It is then cut only after the
@@ -48,7 +43,7 @@ func (o *opener) skipToSnapshots() error {
 		if l == nil || uint64(l.st.next) > l.position || l.end != nil && !l.torn { // damage may hide later records
 			continue
 		}
-		path := filepath.Join(o.s.journalDir, fmt.Sprintf(skippedFormat, l.st.id.Kind, l.position))
+		path := filepath.Join(o.s.journalDir, format.SkippedName(l.st.id.Kind, l.position))
 		op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
 		if err != nil {
 			return err
@@ -70,9 +65,8 @@ func (o *opener) repeatSkips() error {
 		return err
 	}
 	for _, name := range op.Names {
-		var kind format.StreamKind
-		var position uint64
-		if _, err := fmt.Sscanf(name, skippedFormat, &kind, &position); err != nil || int(kind) >= len(o.logs) {
+		kind, position, ok := format.ParseSkippedName(name)
+		if !ok {
 			continue
 		}
 		if l := o.logs[kind]; l != nil && position <= l.position && (l.end == nil || l.torn) {

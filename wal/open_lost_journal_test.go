@@ -3,6 +3,7 @@ package wal
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -265,5 +266,15 @@ func TestOpen_ADamagedFirstRecordOfTheLedgerIsNotATornEnd(t *testing.T) {
 	}
 	if !bytes.Equal(n.d.ReadFile(ledgerTestPath), before) {
 		t.Error("the ledger has changed")
+	}
+}
+
+func TestInspect_TheRecordOfASkippedLogIsNotDamage(t *testing.T) {
+	path := filepath.Join(t.TempDir(), format.SkippedName(Ledger, 7))
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := Inspect(path, func(f Finding) error { return fmt.Errorf("found %+v", f) }); err != nil {
+		t.Error(err)
 	}
 }

@@ -214,6 +214,9 @@ func (in *inspector) run() error {
 	if _, ok := journal.ParseRemovedName(filepath.Base(in.path)); ok {
 		return nil // its name is all that it says
 	}
+	if _, _, ok := format.ParseSkippedName(filepath.Base(in.path)); ok {
+		return nil
+	}
 	if _, ok := journal.ParseRunFileName(filepath.Base(in.path)); ok {
 		return in.runFile()
 	}
