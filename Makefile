@@ -356,7 +356,7 @@ soak-interop: build interop-deps ## run fresh seeds of the history test with eve
 SOAK_FLAGS = -vet=off -count=1 -timeout 2h
 
 soak-long: build interop-deps $(APIDIFF) ## run the release guard with every release, and the tests named TestSoak
-	MORTARMQ_ALL_RELEASES=1 go test $(SOAK_FLAGS) -parallel 16 $(call skip) ./tests/compat
+	MORTARMQ_ALL_RELEASES=1 $(INTEROP_PATH) go test $(SOAK_FLAGS) -tags=uring,interop -parallel 16 $(call skip) ./tests/compat
 	$(INTEROP_PATH) go test $(SOAK_FLAGS) -v -tags=uring,interop -run '^TestSoak' $(call packages-with,TestSoak)
 
 soak-frameworks: build interop-deps ## run the TestSoak tests of tests/kafka, such as Flink, Spring and Connect through kills

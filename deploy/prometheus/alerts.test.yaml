@@ -727,3 +727,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: bad}
             exp_annotations: {summary: 'bad has lost audit records because its standard error is blocked or closed'}
+
+  - name: MortarMQHandshakeQueue ignores a storm that passes
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_tls_handshakes_waiting{instance="bad"}', values: '5000x10'}
+      - {series: 'mortarmq_tls_handshakes_waiting{instance="good"}', values: '5000 0x9'}
+    alert_rule_test:
+      - alertname: MortarMQHandshakeQueue
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations: {summary: 'bad gets TLS connections faster than it can complete their handshakes'}

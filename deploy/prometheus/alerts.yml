@@ -71,6 +71,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has lost audit records because its standard error is blocked or closed'
+      - alert: MortarMQHandshakeQueue
+        expr: mortarmq_tls_handshakes_waiting > 100
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} gets TLS connections faster than it can complete their handshakes'
       # A fenced broker stays healthy. During a planned move, the old broker is stopped before this fires.
       - alert: MortarMQWritesFenced
         expr: mortarmq_writes_fenced > 0

@@ -100,6 +100,8 @@
 // acknowledges in between with CATCHUP_ACK; see Flow. CATCHUP_CANCEL in their place ends it early. A connection that breaks
 // ends all transfers on it.
 //
+// If CATCHUP has repair set, RECORDS may have the stream kind 0x80. Its payload is then a wal.Fragment.
+//
 // # Lane bulk: CALL and REPLY
 //
 // Since version 6 a node can send another an opaque request, such as a forwarded Kafka request. Both frames are id u64,
