@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestDevices_AreUsedAndReportedWhenExchanged(t *testing.T) {
@@ -19,7 +20,8 @@ func TestDevices_AreUsedAndReportedWhenExchanged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	d := startWith(t, dir, nil)
+	d := startWith(t, dir, site.Config{"shards": 0})
+	run(t, d, 0, "", "topics", "create", "t")
 	run(t, d, 0, "a\n", "pub", "t")
 	if err := d.Stop(harness.DefaultStopTimeout); err != nil {
 		t.Fatal(err)
