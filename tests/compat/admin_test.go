@@ -32,7 +32,7 @@ var routes = [][]string{1: {
 	"/api/v1/topics/jobs/find?key_base64=aw%3D%3D", "/api/v1/dead-letters/workers?contains=a",
 }, 4: {
 	"/debug/settings", "/debug/stall-trace", "/groups/analytics",
-	"/api/v1/kafka-groups?topic=jobs&sort=lag", "/api/v1/kafka-groups/analytics", "/api/v1/kafka-groups/missing",
+	"/api/v1/kafka-groups?topic=clicks&sort=lag", "/api/v1/kafka-groups/analytics", "/api/v1/kafka-groups/missing",
 }}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.

@@ -119,14 +119,17 @@ var scripts = [][]step{1: {
 	{command: "topics info prices"},
 	{command: "pub prices x --delay 1h", code: 4, volatile: []int{2}},
 }, 4: {
-	{command: "groups list"},
-	{command: "topics describe jobs"},
+	// Whether the group workers counts as stalled by now depends on the time, so it is not listed.
+	{command: "groups create idle --topic clicks"},
+	{command: "groups describe idle"},
+	{command: "groups list --topic clicks"},
+	{command: "topics describe clicks"},
 	{command: "groups describe analytics"},
-	{command: "groups reset analytics --topic jobs --to earliest --dry-run"},
-	{command: "groups reset analytics --topic jobs --kafka --to 3"},
+	{command: "groups reset analytics --topic clicks --to earliest --dry-run"},
+	{command: "groups reset analytics --topic clicks --kafka --to 3"},
 	{command: "groups describe analytics --kafka"},
-	{command: "groups pause analytics --topic jobs", code: 4},
-	{command: "groups delete analytics --kafka --topic jobs"},
+	{command: "groups pause analytics --topic clicks", code: 4},
+	{command: "groups delete analytics --kafka --topic clicks"},
 	{command: "groups delete analytics --kafka"},
 	{command: "topics purge prices --partition 0 --before 1 --dry-run"},
 	{command: "dlq redrive workers --limit=", code: 2},
@@ -156,6 +159,7 @@ func volatileField(name string) bool {
 	return slices.Contains([]string{
 		"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s",
 		"member", "handle", "disk_bytes", "token", "verifier", "p50_ms", "p99_ms", "p999_ms", "max_ms",
+		"detail", "remedy", // their wording may change
 	}, name)
 }
 

@@ -52,12 +52,12 @@ var httpScripts = [][]string{2: {
 	`POST /topics/tasks/partitions/1/purge {"all":true}`,
 	`DELETE /topics`,
 }, 4: {
-	`POST /topics/jobs/kafka-groups/analytics/reset {"to":"earliest","dry_run":true}`,
-	`POST /topics/jobs/kafka-groups/analytics/reset {"to":"latest","partition":0}`,
-	`POST /topics/jobs/kafka-groups/reports/reset {"to":"earliest"}`,
-	`POST /topics/jobs/kafka-groups/reports/reset {"to":"earliest","create":true}`,
+	`POST /topics/clicks/kafka-groups/analytics/reset {"to":"earliest","dry_run":true}`,
+	`POST /topics/clicks/kafka-groups/analytics/reset {"to":"latest","partition":0}`,
+	`POST /topics/clicks/kafka-groups/reports/reset {"to":"earliest"}`,
+	`POST /topics/clicks/kafka-groups/reports/reset {"to":"earliest","create":true}`,
 	`GET /kafka-groups/reports`,
-	`DELETE /topics/jobs/kafka-groups/reports`,
+	`DELETE /topics/clicks/kafka-groups/reports`,
 	`DELETE /kafka-groups/analytics`,
 	`DELETE /kafka-groups/analytics`,
 }}

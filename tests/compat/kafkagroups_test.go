@@ -9,11 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// seedKafkaGroup gives the Kafka group analytics an offset in the topic of seedDeadLetters, if the release can manage
-// such groups.
+// seedKafkaGroup creates topic clicks and the Kafka group analytics, which has read one of its three messages, if the
+// release can manage such groups.
 func seedKafkaGroup(d *deployment) {
 	if d.release.level >= feature.KafkaGroupTypes.Level {
-		commitOffset(d, &kmsg.OffsetCommitRequest{Group: "analytics", Generation: -1}, "jobs", 0, 1)
+		d.cli(d.release, "topics create clicks --partitions 1").output(d.t)
+		d.cli(d.release, "pub clicks a b c").output(d.t)
+		commitOffset(d, &kmsg.OffsetCommitRequest{Group: "analytics", Generation: -1}, "clicks", 0, 1)
 	}
 }
 
