@@ -42,6 +42,8 @@ type Options struct {
 	Env  []string
 	// LogPath is the file to which the process's output is appended; DataDir + ".log" by default.
 	LogPath string
+	// Output, if set, gets the process's output instead. The caller appends it to the file at LogPath.
+	Output *os.File
 	// ReadyTimeout replaces DefaultReadyTimeout.
 	ReadyTimeout time.Duration
 	// ClientAddr and AdminAddr are where to listen; free ports of the loopback interface if they are empty.
@@ -166,7 +168,8 @@ func Launch(o Options) (*Daemon, error) {
 		return nil, err
 	}
 	d.cmd = exec.Command(o.Binary, append([]string{"--config", config}, o.Args...)...)
-	d.cmd.Stdout, d.cmd.Stderr = log, log
+	output := cmp.Or(o.Output, log)
+	d.cmd.Stdout, d.cmd.Stderr = output, output
 	d.cmd.Env = append(os.Environ(), o.Env...)
 	d.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := d.cmd.Start(); err != nil {

@@ -47,7 +47,8 @@ func (a *admin) record(group string, values map[string]string, told bool) {
 }
 
 func (a *admin) createTopic(ctx context.Context, p *Plan) error {
-	values, configs := map[string]string{check.RetentionMs: millis(p.retention)}, map[string]string{}
+	retention := p.firstRetention()
+	values, configs := map[string]string{check.RetentionMs: millis(retention)}, map[string]string{}
 	if p.compacted && !p.has(compaction) {
 		configs[check.CleanupPolicy] = "compact" // not among the values: a native retention may add "delete"
 		configs["max.compaction.lag.ms"] = "1000"
@@ -60,15 +61,15 @@ func (a *admin) createTopic(ctx context.Context, p *Plan) error {
 	return retry(ctx, "creating the topic", func() (err error) {
 		switch {
 		case p.spread():
-			settings := "{" + when(p.retention > 0, `"retention_ms":`+millis(p.retention)) + "}"
+			settings := "{" + when(retention > 0, `"retention_ms":`+millis(retention)) + "}"
 			_, err = a.site.Controller.Run(ctx, append(create, "--groups", "g0,g1", "--settings", settings)...)
 		case len(configs) > 0:
-			if p.retention > 0 {
-				configs["retention.ms"] = millis(p.retention)
+			if retention > 0 {
+				configs["retention.ms"] = millis(retention)
 			}
 			err = a.createKafkaTopic(ctx, p.partitions, configs)
 		default:
-			_, err = a.site.mortarmq(ctx, a.site.groups[0], append(create, "--retention", p.retention.String())...)
+			_, err = a.site.mortarmq(ctx, a.site.groups[0], append(create, "--retention", retention.String())...)
 		}
 		return err
 	})

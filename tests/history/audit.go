@@ -144,9 +144,10 @@ func (a *auditor) read(ctx context.Context) (final check.Final, err error) {
 		final.Letters = append(final.Letters, letters...)
 	}
 	final.Removed, err = readAll(ctx, c, topic, func(m client.StoredMessage) error {
-		final.Log = append(final.Log, entryOf(m))
+		final.Log = append(final.Log, a.entryOf(m))
 		return nil
 	})
+	final.Read = a.rec.now()
 	return final, err
 }
 
@@ -198,12 +199,13 @@ func readAll(
 	return removed, when(!errors.Is(err, io.EOF), err)
 }
 
-func entryOf(m client.StoredMessage) check.Entry {
+func (a *auditor) entryOf(m client.StoredMessage) check.Entry {
 	group, _ := m.Properties.Header(batch.GroupHeader)
 	return check.Entry{
 		Content:    contentOf(m.Key, m.Value, m.Properties),
 		At:         check.Position{Partition: int(m.Partition), Sequence: m.Sequence},
 		RedrivenTo: when(m.Redriven, string(group)),
+		Stored:     m.StoredAt.Sub(a.rec.start),
 	}
 }
 

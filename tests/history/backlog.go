@@ -153,14 +153,20 @@ func (s *deployment) sum(metric string) (total uint64) {
 }
 
 // readMetric adds up a metric over its labels. It is 0 if the node does not respond.
-func readMetric(n *node, metric string) (total uint64) {
+func readMetric(n *node, metric string) uint64 {
+	total, _ := scrape(n, metric)
+	return uint64(total)
+}
+
+// scrape is readMetric for a metric that may be negative, or whose absence matters.
+func scrape(n *node, metric string) (total float64, found bool) {
 	var text strings.Builder
 	_ = n.Daemon().Fetch("/metrics", &text)
 	for line := range strings.Lines(text.String()) {
 		if strings.HasPrefix(line, metric+" ") || strings.HasPrefix(line, metric+"{") {
 			v, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
-			total += uint64(v)
+			total, found = total+v, true
 		}
 	}
-	return total
+	return total, found
 }

@@ -31,6 +31,8 @@ type deployment struct {
 	groups   []*replicaGroup
 	security *security
 	disks    disks
+	// logReaders are those of the nodes whose log reader will stall.
+	logReaders map[*node]*logReader
 }
 
 // replicaGroup remembers who led at the last probe, because a fault may leave nobody to ask.
@@ -55,7 +57,7 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 	if p.offloads() {
 		config["follower_offload_bytes"] = 1
 	}
-	s = &deployment{programs: programs, log: log}
+	s = &deployment{programs: programs, log: log, logReaders: map[*node]*logReader{}}
 	s.Site, err = site.New(site.Options{
 		Nodes: p.nodes, Groups: p.replicaGroups, Controller: p.spread(), Config: config, Env: p.brokerEnv(),
 		Kafka: true, WebSocket: true, RocketMQ: p.production || p.usesRocketMQ(),
@@ -78,6 +80,11 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 			return nil, err
 		}
 	}
+	for _, e := range p.episodes {
+		if err := e.fault.prepare(s, s.groups[e.replicaGroup]); err != nil {
+			return nil, err
+		}
+	}
 	s.disks, err = mountDisks(s.Site, p)
 	return s, err
 }
@@ -89,9 +96,12 @@ func (s *deployment) start(ctx context.Context) error {
 	return s.awaitLeaders(ctx)
 }
 
-func (s *deployment) close() error {
+func (s *deployment) close() (err error) {
 	s.Close()
-	return errors.Join(s.disks.save(s.Dir), s.disks.close())
+	for _, reader := range s.logReaders {
+		err = errors.Join(err, reader.close())
+	}
+	return errors.Join(err, s.disks.save(s.Dir), s.disks.close())
 }
 
 // dial connects as the auditor.

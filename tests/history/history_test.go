@@ -24,16 +24,25 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// runSeed runs a seed, which must keep every promise and make each of the events happen.
-func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
-	t.Attr("report", "true")
+func sharedPrograms(t *testing.T) *Programs {
 	built.once.Do(func() { built.programs, built.err = Build(t.Context(), *commit) })
 	if built.err != nil {
 		t.Fatal(built.err)
 	}
-	plan := built.programs.NewPlan(seed, basic)
+	return built.programs
+}
+
+// runSeed runs a seed, which must keep every promise and make each of the events happen. Host faults take time, so it
+// has them only if an event needs them.
+func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
+	t.Attr("report", "true")
+	programs := sharedPrograms(t)
+	plan := programs.NewPlan(seed, basic)
+	if !slices.ContainsFunc(events, func(e event) bool { return slices.Contains(hostEvents, e) }) {
+		plan.DropHostFaults()
+	}
 	plan.require(when(*commit == "", events))
-	r, err := built.programs.Run(t.Context(), plan, 0)
+	r, err := programs.Run(t.Context(), plan, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

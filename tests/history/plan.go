@@ -57,6 +57,9 @@ type Plan struct {
 	producers []*producerPlan
 	groups    []*groupPlan
 	steps     []*step
+	// episodes are the host faults; see hostfaults.go. droppedHostFaults is set if the seed had some.
+	episodes          []episode
+	droppedHostFaults bool
 }
 
 // clientPlan describes a driver process.
@@ -192,6 +195,7 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	p.addKafkaGroupTypes()
 	p.addQuotas()
 	p.combineBlockingJobs()
+	p.addHostFaults()
 	return p
 }
 
@@ -349,7 +353,7 @@ func (p *Plan) clients() (all []clientPlan) {
 func (p *Plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d replica groups of %d nodes, %d shards, %d partitions, retention %v%s%s%s\n",
-		p.replicaGroups, p.nodes, p.shards, p.partitions, p.retention,
+		p.replicaGroups, p.nodes, p.shards, p.partitions, p.firstRetention(),
 		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"), when(p.backlog, ", with a backlog"))
 	if p.production {
 		fmt.Fprintf(&b, "TLS and users%s\n", when(p.leafOnly, ", without the CA in the certificate files"))
@@ -367,6 +371,9 @@ func (p *Plan) String() string {
 	}
 	for i, s := range p.steps {
 		fmt.Fprintf(&b, "step %d: %s\n", i, s)
+	}
+	for _, e := range p.episodes {
+		fmt.Fprintln(&b, e)
 	}
 	return b.String()
 }

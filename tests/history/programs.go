@@ -17,6 +17,9 @@ import (
 
 const goDriverPackage = "./tests/history/drivers/godriver"
 
+// shiftableBroker is mortard with the hook that shifts its clock.
+const shiftableBroker = "mortard-" + clockTag
+
 // Programs are the brokers, tools and drivers under test. They are a copy, so the tree may change during a long run.
 type Programs struct {
 	// Broker is the path of mortard. A caller may replace it, for example by one with the race detector.
@@ -79,6 +82,24 @@ func (p *Programs) build(ctx context.Context) (err error) {
 		}
 	}
 	_, err = output(ctx, tree, "go", args...)
+	return err
+}
+
+// buildShiftableBroker builds that program from the working tree, unless it exists.
+func (p *Programs) buildShiftableBroker(ctx context.Context) error {
+	p.compiling.Lock()
+	defer p.compiling.Unlock()
+	if _, err := os.Stat(p.path(shiftableBroker)); err == nil {
+		return nil
+	}
+	// The flag -tags replaces the tags in GOFLAGS, which choose the disk backend.
+	tags, err := output(ctx, p.root, "go", "list", "-f", `{{join context.BuildTags ","}}`, "./cmd/mortard")
+	if err != nil {
+		return err
+	}
+	tags = strings.TrimPrefix(strings.TrimSpace(tags)+","+clockTag, ",")
+	_, err = output(ctx, p.root, "go", "build", "-buildvcs=false", "-tags", tags, "-o", p.path(shiftableBroker),
+		"./cmd/mortard")
 	return err
 }
 

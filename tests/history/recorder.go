@@ -2,6 +2,8 @@ package history
 
 import (
 	"log"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -117,6 +119,7 @@ func (p *pulse) beat() {
 // probed takes the result of a broker's health check, and records the elections that no fault has caused. They cost no
 // attempt, but a client may find no leader.
 func (p *pulse) probed(ok bool, state string, _ error) {
+	state = withoutHostNotes(state)
 	if ok {
 		if p.healthy != 0 && state != p.role {
 			p.rec.disturbed(check.Disturbance{
@@ -126,4 +129,10 @@ func (p *pulse) probed(ok bool, state string, _ error) {
 		p.healthy = p.rec.now()
 	}
 	p.role = when(ok, state)
+}
+
+// withoutHostNotes removes the notes on clocks and the log from a health text, so that they excuse nothing.
+func withoutHostNotes(state string) string {
+	isHostNote := func(s string) bool { return strings.Contains(s, "clock") || strings.HasPrefix(s, "log records") }
+	return strings.Join(slices.DeleteFunc(strings.Split(state, "; "), isHostNote), "; ")
 }

@@ -99,7 +99,7 @@ func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, fir
 	r = check.Replica{Node: n.Name, Removed: map[int]uint64{}}
 	removed, err := readAll(ctx, c, topic, func(m client.StoredMessage) error {
 		m.Partition += uint16(first)
-		r.Log = append(r.Log, entryOf(m))
+		r.Log = append(r.Log, a.entryOf(m))
 		return nil
 	})
 	for partition, count := range removed {

@@ -110,11 +110,18 @@ func (r *run) perform(ctx context.Context) error {
 	if err := r.within(ctx, r.sendBacklogs); err != nil {
 		return err
 	}
+	hosts := hostFaults{r, map[int][]func(context.Context) error{}}
 	for i, s := range r.plan.steps {
 		r.sendWave(ctx, 2*i, 0, burstPause)
+		if err := hosts.beforeStep(ctx, i); err != nil {
+			return err
+		}
 		limit := 3*r.patience + 3*maxWait // waiting in vain for a change or a fault to hit is no failure
 		if err := bounded(ctx, limit, func(ctx context.Context) error { return r.step(ctx, s, 2*i+1) }); err != nil {
 			return fmt.Errorf("step %d: %w", i, err)
+		}
+		if err := hosts.afterStep(ctx, i); err != nil {
+			return err
 		}
 	}
 	r.sendWave(ctx, 2*len(r.plan.steps), 0, burstPause)

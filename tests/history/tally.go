@@ -56,6 +56,13 @@ const (
 	compactedInAFault event = "compactions in a fault"
 	reloaded          event = "certificates reloaded without a restart"
 	securedPorts      event = "ports with TLS"
+
+	loggedToAFullPipe     event = "log bytes queued behind a full pipe"
+	stormHandshakes       event = "handshakes in a storm"
+	clocksShifted         event = "clocks shifted"
+	clocksCorrected       event = "clocks corrected"
+	wrongClocksPassedOver event = "nodes kept from leading by their clock"
+	delayedThroughAShift  event = "delayed jobs around a clock shift"
 )
 
 // tally counts the events of a run, so that a test can tell a feature that worked from one that was never reached.
@@ -87,6 +94,7 @@ func newTally(p *Plan, rec *recorder) tally {
 		t.count(ackedInTransaction, g.commitsInTransactions() && j.Acknowledged != 0)
 		t.count(shareJobs, strings.HasSuffix(j.Worker, shareWorker.name))
 		t.count(assignedJobs, g.assignsOnServer())
+		t.count(delayedThroughAShift, g.native() && j.Key == delayedKey)
 		t.count(wideJobs, g.runsWide())
 		t.count(survivorJobs, g == p.survivors)
 		t.count(keyedJobs, g.byKey && j.Key != "")

@@ -47,6 +47,7 @@ func Explain(h *History) ([]Violation, Excuses) {
 	c := newChecker(h)
 	c.checkPositions()
 	c.checkLog()
+	c.checkTimestamps()
 	c.checkPublishes()
 	c.checkTransactions()
 	c.checkProducerOrder()

@@ -48,6 +48,8 @@ const (
 	unexplainedAttempt Excuse = "unexplained attempt"
 	bystander          Excuse = "bystander"
 
+	shiftedClock Excuse = "clock shifted"
+
 	redrivenAgain Excuse = "redriven again"
 	readLater     Excuse = "follower read later"
 )

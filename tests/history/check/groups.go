@@ -66,7 +66,7 @@ func (g *groupChecker) lettersAt(m *Message, at Position) []Letter {
 
 // checkDelivery requires a handler to see only what is stored, where it is stored, and not before it is due.
 func (g *groupChecker) checkDelivery(j *Job, m *Message) {
-	if !g.ByOffset && j.Started+clockSlack < m.Sent+m.Delay {
+	if !g.ByOffset && g.mistimed(m.Sent+m.Delay-j.Started, j.At.Partition, m.Sent, j.Started) {
 		g.report(Early, "%s got %s after %v of its delay of %v", j.Worker, m, j.Started-m.Sent, m.Delay)
 	}
 	switch e, stored := g.entries[j.At]; {

@@ -31,6 +31,7 @@ type History struct {
 	Purges       []Purge
 	Disturbances []Disturbance
 	Rollbacks    []Rollback
+	Shifts       []Shift
 	Redrives     []RedriveRequest
 	// Sendfile counts the bytes of a backlog that groups got from files. It is reported, not checked.
 	Sendfile struct{ Native, Kafka uint64 }
@@ -57,6 +58,8 @@ type Final struct {
 	Removed map[int]uint64
 	Letters []Letter
 	Views   []View
+	// Read is when the log had been read.
+	Read Time
 }
 
 // Replica is the log of one follower. Removed has the partitions of its replica group.
@@ -202,6 +205,8 @@ type Entry struct {
 	At Position
 	// RedrivenTo is the group for which a redrive stored this copy. It is empty for a producer's message.
 	RedrivenTo string
+	// Stored is the broker's timestamp, or 0 if it was not recorded.
+	Stored Time
 }
 
 // Letter is a dead letter.

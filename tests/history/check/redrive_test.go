@@ -20,7 +20,7 @@ func redriveAt(t Time, confirmed bool) edit {
 func copied(sequence uint64, r Result) edit {
 	return func(h *History) {
 		c, at, t := h.Messages[2].Content, Position{0, sequence}, Time(sequence)*10*s
-		h.Log = append(h.Log, Entry{c, at, "g"})
+		h.Log = append(h.Log, Entry{Content: c, At: at, RedrivenTo: "g"})
 		h.Jobs = append(h.Jobs, &Job{Content: c, At: at, Group: "g", Attempt: 1, Result: r, Started: t, Ended: t + 1})
 		if r == Rejected {
 			h.Letters = append(h.Letters, Letter{c, "g", reasonRejected, sequence, 1, t + s, t + 2*s})

@@ -7,7 +7,7 @@ import (
 )
 
 // longRetention outlasts any run.
-const longRetention = 24 * time.Hour
+const longRetention = time.Hour
 
 // lane is the messages of one key in one partition.
 type lane struct {

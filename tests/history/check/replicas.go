@@ -24,7 +24,9 @@ func (c *checker) checkReplica(r Replica) {
 		if stored && leaders == e {
 			continue
 		}
-		if stored || !c.excuse(readLater, c.mayBeExtra(e, end[e.At.Partition])) {
+		if stored && leaders.Content == e.Content && leaders.Stored != e.Stored {
+			c.report(Diverged, "%s stamps %s with %v, and the leader with %v", r.Node, e.At, e.Stored, leaders.Stored)
+		} else if stored || !c.excuse(readLater, c.mayBeExtra(e, end[e.At.Partition])) {
 			c.report(Diverged, "%s has %.60q at %s, and the leader %.60q", r.Node, e.Content, e.At, leaders.Content)
 		}
 	}

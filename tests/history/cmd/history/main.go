@@ -29,6 +29,7 @@ type options struct {
 	repeat, parallel int
 	commit           string
 	basic, plans     bool
+	noHostFaults     bool
 	patience         time.Duration
 }
 
@@ -40,6 +41,7 @@ func main() {
 	flag.IntVar(&o.parallel, "parallel", 4, "how many seeds run at once")
 	flag.StringVar(&o.commit, "commit", "", "test the programs and clients of this commit instead of the working tree")
 	flag.BoolVar(&o.basic, "basic", false, "do without Java, Node.js, Python and etcd; seeds then have other plans")
+	flag.BoolVar(&o.noHostFaults, "no-host-faults", false, "leave out wrong clocks, stalled logs and handshake storms")
 	flag.BoolVar(&o.plans, "plans", false, "print the plans and run nothing")
 	flag.DurationVar(&o.patience, "patience", history.DefaultPatience, "how long a run may go without progress")
 	flag.Parse()
@@ -69,10 +71,17 @@ func usage(format string, args ...any) {
 	os.Exit(2)
 }
 
+func (o *options) adjust(p *history.Plan) *history.Plan {
+	if o.noHostFaults {
+		p.DropHostFaults()
+	}
+	return p
+}
+
 func run(ctx context.Context, o *options, out io.Writer) error {
 	if o.plans {
 		for _, seed := range o.seeds {
-			fmt.Fprintf(out, "seed %d: %s\n", seed, history.NewPlan(seed, o.basic))
+			fmt.Fprintf(out, "seed %d: %s\n", seed, o.adjust(history.NewPlan(seed, o.basic)))
 		}
 		return nil
 	}
@@ -88,7 +97,7 @@ func run(ctx context.Context, o *options, out io.Writer) error {
 	total := len(o.seeds) * o.repeat
 	for i := 0; i < total && running.Err() == nil; i++ {
 		runs.Go(func() error {
-			r, err := programs.Run(running, programs.NewPlan(o.seeds[i/o.repeat], o.basic), o.patience)
+			r, err := programs.Run(running, o.adjust(programs.NewPlan(o.seeds[i/o.repeat], o.basic)), o.patience)
 			if err != nil {
 				return err
 			}

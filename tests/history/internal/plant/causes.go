@@ -61,13 +61,13 @@ func (t *trial) purgeable(m *check.Message, at *check.Position) bool {
 	})
 }
 
-// expirable reports whether a retention of less than a day was asked for, and not replaced before m was sent.
+// expirable reports whether a retention of less than an hour was asked for, and not replaced before m was sent.
 func (t *trial) expirable(m *check.Message) (short bool) {
 	for _, c := range t.Changes {
 		if c.Name != check.RetentionMs {
 			continue
 		}
-		if ms, _ := strconv.ParseInt(c.Value, 10, 64); ms > 0 && ms < (24*time.Hour).Milliseconds() {
+		if ms, _ := strconv.ParseInt(c.Value, 10, 64); ms > 0 && ms < time.Hour.Milliseconds() {
 			if short = true; c.Told == 0 {
 				return true
 			}

@@ -47,7 +47,7 @@ func TestRun_TheCheckerReportsEveryBreachOfAKeysOrder(t *testing.T) {
 	}
 	counts, missed := Run(keyed(), check.Check)
 	want := Counts{{"stepped back", 2, 2, 2}, {"redriven backwards", 2, 2, 2}, {"old partition count", 1, 1, 1}}
-	if len(missed) > 0 || !slices.Equal(counts[len(counts)-len(want):], want) {
+	if len(missed) > 0 || slices.ContainsFunc(want, func(c Count) bool { return !slices.Contains(counts, c) }) {
 		t.Errorf("got %v; missed: %v", counts, missed)
 	}
 	lenient := ignoring(func(h *check.History) { h.Disturbances = []check.Disturbance{{From: s, To: 9 * s}} })

@@ -43,6 +43,9 @@ var kinds = []struct {
 	{"stepped back", (*trial).stepBack},
 	{"redriven backwards", (*trial).reverseLetters},
 	{"old partition count", (*trial).growEarlier},
+	{"stamped ahead", (*trial).stampAhead},
+	{"stamped behind", (*trial).stampBehind},
+	{"delivered early", (*trial).deliverEarly},
 }
 
 // Count is the result for one kind of fault. Required are those that nothing can explain, and Reported those of them

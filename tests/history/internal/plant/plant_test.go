@@ -23,8 +23,9 @@ func recorded() *check.History {
 		Rollbacks: []check.Rollback{
 			{From: 20 * s, To: 25 * s, ReplicaGroup: "g1"}, {From: 200 * s, To: 201 * s, ReplicaGroup: "g0"},
 		},
-		Final: check.Final{Removed: map[int]uint64{0: 6}},
-		Homes: map[int]string{0: "g0", 1: "g1"},
+		Final:  check.Final{Removed: map[int]uint64{0: 6}, Read: 300 * s},
+		Shifts: []check.Shift{{From: 1, To: 200 * s, ReplicaGroup: "g0"}},
+		Homes:  map[int]string{0: "g0", 1: "g1"},
 	}
 	producer := &check.Producer{Name: "p", Once: true}
 	for n := uint64(1); n <= 30; n++ {
@@ -35,9 +36,9 @@ func recorded() *check.History {
 		} else if n%2 == 1 {
 			m.At = check.Position{Partition: -1}
 		}
-		h.Messages, h.Log = append(h.Messages, m), append(h.Log, check.Entry{Content: c, At: at})
+		h.Messages, h.Log = append(h.Messages, m), append(h.Log, check.Entry{Content: c, At: at, Stored: t})
 		h.Jobs = append(h.Jobs, &check.Job{
-			Content: c, At: at, Group: "g", Attempt: 1, Result: check.Succeeded,
+			Content: c, At: at, Group: "g", Worker: "w", Attempt: 1, Result: check.Succeeded,
 			Started: 100*s + t, Ended: 100*s + t + 1,
 		})
 	}
@@ -61,12 +62,24 @@ func TestRun_TheCheckerReportsEveryKind(t *testing.T) {
 		{"dead-lettered", 30, 28, 28},
 		{"declined", 24, 24, 24},
 		{Kind: "stepped back"}, {Kind: "redriven backwards"}, {Kind: "old partition count"}, // these need keys
+		{"stamped ahead", 24, 24, 24},
+		{"stamped behind", 24, 24, 24},
+		{Kind: "delivered early"}, // this needs delays
 	}
 	if len(missed) > 0 || !slices.Equal(counts, want) {
 		t.Errorf("got %v, want %v; missed: %v", counts, want, missed)
 	}
 	if !reflect.DeepEqual(h, recorded()) {
 		t.Error("planting has changed the history")
+	}
+}
+
+func TestRun_TheCheckerReportsADelayThatIsCut(t *testing.T) {
+	h := recorded()
+	h.Messages[28].Delay, h.Messages[29].Delay = s, 6*s // the wrong clock may cost the first
+	counts, missed := Run(h, check.Check)
+	if !slices.Contains(counts, Count{"delivered early", 2, 1, 1}) || len(missed) > 0 {
+		t.Errorf("got %v; missed: %v", counts, missed)
 	}
 }
 
@@ -97,6 +110,7 @@ func TestRun_NoticesALoophole(t *testing.T) {
 		"an unknown position matches every purge":  excusing(func(m *check.Message) bool { return m.At.Partition < 0 }),
 		"a restore excuses abandoned transactions": excusing(func(m *check.Message) bool { return m.Abandoned }),
 		"a restore excuses every replica group":    ignoring(func(h *check.History) { h.Homes = nil }),
+		"timestamps may be in the future":          ignoring(func(h *check.History) { h.Read = 1000 * s }),
 		"followers are not compared":               ignoring(func(h *check.History) { h.Replicas = nil }),
 		"a fault is charged to the backlog": ignoring(func(h *check.History) {
 			h.Groups = []*check.Group{{Name: "g", Shared: true, Created: 1, Started: 1}}
