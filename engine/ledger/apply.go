@@ -5,43 +5,45 @@ import (
 	"time"
 )
 
-// What a record can get wrong about the history before it.
+// Errors for a record that contradicts the records before it.
 var (
-	errNoStart   = errors.New("its START is missing")
-	errGap       = errors.New("it skips messages that were never delivered or dropped")
-	errUnknown   = errors.New("the message was never delivered")
-	errTooMany   = errors.New("more open messages than the ledger allows")
-	errNoFailure = errors.New("the message has no failed attempt")
+	errNoStart        = errors.New("its START is missing")
+	errSequenceGap    = errors.New("it skips messages that were never delivered or dropped")
+	errNeverDelivered = errors.New("the message was never delivered")
+	errTooManyOpen    = errors.New("more open messages than the ledger allows")
+	errNoFailure      = errors.New("the message has no failed attempt")
 )
 
+// applyStart applies a START: it discards the cursor's open messages and totals, and positions it after floor.
 func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
-	c.book.empty(c)
-	c.skip = 0
-	c.lease = never
-	c.book.timers.set(c, never)
-	c.book.delays.set(c, never)
-	c.win.start, c.win.next, c.win.known = floor, floor+1, floor+1
-	if c.last = max(c.last, floor); !c.book.live {
-		c.last = floor // where the partition ended before may be gone: that is why the cursor was moved
+	c.book.clearCursor(c)
+	c.skipTo = 0
+	c.nextExpiry = never
+	c.book.wakeHeap.set(c, never)
+	c.book.deferralHeap.set(c, never)
+	c.win.start, c.win.next, c.win.nextUncommitted = floor, floor+1, floor+1
+	if c.lastCommitted = max(c.lastCommitted, floor); !c.book.restored {
+		c.lastCommitted = floor // the partition may have been truncated, so its previous end cannot be trusted
 	}
 	c.total = Counts{}
-	c.begun = true
-	if c.book.live && c.moves > 0 {
-		c.moves--
+	c.started = true
+	if c.book.restored && c.pendingResets > 0 {
+		c.pendingResets--
 	}
 	if c.Recorded() {
-		fx.ready(c)
+		fx.markReady(c)
 	}
 }
 
-// applyDeliver opens the messages of a run that are not open yet. The leader opened them when it sent them.
-func (r *retries) applyDeliver(first Sequence, count uint32) error {
+// applyDeliver opens the messages of one run of a DELIVER, unless they are open already. On the leader they are, since
+// it opened them when it queued the item.
+func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	w, last := r.win, first+Sequence(count)-1
-	w.known = max(w.known, last+1)
-	if !w.clock.live && w.counts[deferred] > 0 {
+	w.nextUncommitted = max(w.nextUncommitted, last+1)
+	if !w.clock.restored && w.counts[deferred] > 0 {
 		for pos, _ := w.find(first); pos != w.tail && w.at(pos).seq <= last; pos++ {
-			if e := w.at(pos); e.state == deferred { // its time had come, whatever the clock says by now
-				e.at = 0
+			if e := w.at(pos); e.state == deferred { // the leader found it due, whatever this node's clock says
+				e.dueAt = 0
 			}
 		}
 	}
@@ -49,33 +51,36 @@ func (r *retries) applyDeliver(first Sequence, count uint32) error {
 		return nil
 	}
 	if first > w.next {
-		return errGap
+		return errSequenceGap
 	}
-	if uint64(w.live)+uint64(last-w.next) >= maxOpen {
-		return errTooMany
+	if uint64(w.openCount)+uint64(last-w.next) >= maxOpen {
+		return errTooManyOpen
 	}
-	if !w.clock.live {
+	if !w.clock.restored {
+		// While replaying, store the messages as one run, which advances w.next past the loop below.
 		w.addRun(waiting, leaseRun{count: uint64(last - w.next + 1)})
 	}
 	for ; w.next <= last; w.next++ {
 		w.add(entry{seq: w.next, state: waiting})
-		r.opened(w.next)
+		r.enqueueOpened(w.next)
 	}
 	return nil
 }
 
-// applyDone ends the messages of a run of an ACK, FILTER or DROP.
-func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
+// applyFinished finishes the messages of run i of an ACK, FILTER or DROP.
+func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
+	// A DROP or FILTER may extend into the fresh messages if it leaves no gap. An ACK may not.
 	if last >= c.win.next && (it.Kind == KindAck || first > c.win.next) {
-		return errUnknown
+		return errNeverDelivered
 	}
 	var n Counts
 	if it.Kind == KindAck && c.keys == nil {
+		// Fast path: ACKs in order remove messages from the front of the ring and of the runs in bulk.
 		n.Acked = uint64(c.win.finishAcked(first, last)) + c.win.finishRuns(first, last)
 	}
-	for pos, _ := c.win.find(first); pos != c.win.tail && c.win.seq(pos) <= last; pos++ {
+	for pos, _ := c.win.find(first); pos != c.win.tail && c.win.seqAt(pos) <= last; pos++ {
 		e := c.win.at(pos)
 		if e.state == done {
 			continue
@@ -85,7 +90,7 @@ func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
 			n.Acked++
 		case it.Kind == KindFilter:
 			n.Skipped++
-		case e.state == parked || e.state == burying:
+		case e.state == parked || e.state == droppingParked:
 			n.Buried++
 			n.Dropped++
 		default:
@@ -93,88 +98,94 @@ func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
 		}
 		c.win.remove(pos)
 		if e.failures > 0 {
-			c.book.errorTexts().forget(c.key, e.seq)
+			c.book.errorTexts().deleteText(c.key, e.seq)
 		}
 		if c.keys != nil {
-			c.keys.finish(e.seq, now)
+			c.keys.finishAndUnblockNext(e.seq, now)
 		}
 	}
 	if last >= c.win.next {
+		// The rest of the run was never opened; see Skip and Pass.
 		if passed := uint64(last - c.win.next + 1); it.Kind == KindFilter {
 			n.Skipped += passed
 		} else {
 			n.Dropped += passed
 		}
-		c.passTo(last + 1)
+		c.advanceTo(last + 1)
 	}
 	c.total.add(n)
-	if c.book.live {
-		c.run.add(n)
+	if c.book.restored {
+		c.processTotal.add(n)
 	}
 	return nil
 }
 
-// passTo moves the cursor over the fresh messages before next.
-func (c *Cursor) passTo(next Sequence) {
-	c.win.next, c.win.known, c.last = next, next, max(c.last, next-1)
-	if next >= c.skip {
-		c.skip = 0
+// advanceTo moves the cursor past the fresh messages before next, and ends a pending skip that this completes.
+func (c *Cursor) advanceTo(next Sequence) {
+	c.win.next, c.win.nextUncommitted, c.lastCommitted = next, next, max(c.lastCommitted, next-1)
+	if next >= c.skipTo {
+		c.skipTo = 0
 	}
 }
 
-// applyFailure counts a failed attempt. The message waits for its retry, or goes to spent if it has none left.
-func (r *retries) applyFailure(f Failure, now time.Duration, spent func(*entry)) error {
+// applyFailure counts a failed attempt. The message then waits for its retry, or is passed to onExhausted if it has no
+// attempt left.
+func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted func(*entry)) error {
 	if f.Sequence >= r.win.next {
-		return errUnknown
+		return errNeverDelivered
 	}
-	pos, ok := r.win.open(f.Sequence)
+	pos, ok := r.win.findOpen(f.Sequence)
 	if !ok {
+		// The message is finished already.
 		return nil
 	}
 	e := r.win.at(pos)
 	if f.Failures < e.failures || f.Failures == e.failures && e.state != failing {
-		return nil // applied before: a snapshot may be ahead of the record
+		return nil // already applied: a snapshot may be newer than the record
 	}
 	e.failures, e.reason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
-	case !r.win.clock.live:
-		r.win.set(pos, waiting)
-		e.at = time.Duration(f.DueMs)
+	case !r.win.clock.restored:
+		// Keep the wall-clock time. restore converts it, and checks the attempts once the options are known.
+		r.win.setState(pos, waiting)
+		e.dueAt = time.Duration(f.DueMs)
 		return nil
 	case e.state != failing:
-		e.at = roundUp(now + time.Duration(f.DelayMs)*time.Millisecond)
+		// This book did not queue the failure, so queueFailure has not set the due time.
+		e.dueAt = roundUpDeadline(now + time.Duration(f.DelayMs)*time.Millisecond)
 	}
-	if r.win.opts.spent(e) {
-		r.win.set(pos, exhausted)
-		spent(e)
+	if r.win.opts.outOfAttempts(e) {
+		r.win.setState(pos, exhausted)
+		onExhausted(e)
 		return nil
 	}
-	r.await(pos)
+	r.enqueue(pos)
 	return nil
 }
 
-// applyDefer lets a message wait that was opened without having been handed out. A live book did so itself.
+// applyDefer applies one element of a DEFER. It changes nothing in a restored book, where Cursor.Defer has done the
+// work.
 func (w *openSet) applyDefer(f Deferral) error {
 	if f.Sequence >= w.next {
-		return errUnknown
+		return errNeverDelivered
 	}
-	pos, ok := w.open(f.Sequence)
-	if !ok || w.clock.live || w.at(pos).failures > 0 {
+	pos, ok := w.findOpen(f.Sequence)
+	if !ok || w.clock.restored || w.at(pos).failures > 0 {
 		return nil
 	}
-	w.set(pos, deferred)
-	w.delays = true
+	w.setState(pos, deferred)
+	w.mayHaveDeferred = true
 	e := w.at(pos)
-	e.delayMs, e.at = f.DelayMs, time.Duration(f.DueMs)
+	e.delayMs, e.dueAt = f.DelayMs, time.Duration(f.DueMs)
 	return nil
 }
 
-// applyExhausted parks a message. A live book passes it to spent.
-func (w *openSet) applyExhausted(seq, letters Sequence, spent func(*entry)) error {
+// applyExhausted parks a message. A restored book also passes it to onExhausted.
+func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*entry)) error {
 	if seq >= w.next {
-		return errUnknown
+		return errNeverDelivered
 	}
-	pos, ok := w.open(seq)
+	pos, ok := w.findOpen(seq)
 	if !ok {
 		return nil
 	}
@@ -182,44 +193,46 @@ func (w *openSet) applyExhausted(seq, letters Sequence, spent func(*entry)) erro
 	if e.failures == 0 {
 		return errNoFailure
 	}
-	w.set(pos, parked)
-	e.delivery = DeliveryID(letters)
-	if w.clock.live {
-		spent(e)
+	w.setState(pos, parked)
+	e.delivery = DeliveryID(deadLetterEnd)
+	if w.clock.restored {
+		onExhausted(e)
 	}
 	return nil
 }
 
-// restore turns recorded wall-clock times into monotonic ones, and passes exhausted and parked messages to spent.
-func (r *retries) restore(now time.Duration, wallMs uint64, spent func(*entry)) {
-	r.win.known = r.win.next
+// restore converts the recorded wall-clock times to monotonic ones, rebuilds the heaps, and passes exhausted and parked
+// messages to onExhausted.
+func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
+	r.win.nextUncommitted = r.win.next
 	r.win.shrink()
 	r.reset()
 	for p := r.win.head; p != r.win.tail; p++ {
 		e := r.win.at(p)
 		switch e.state {
 		case waiting, deferred:
-			remaining := min(max(int64(e.at)-int64(wallMs), 0), int64(e.delayMs))
-			e.at = 0
+			// The wall clock may have been stepped, so never wait longer than the original delay.
+			remaining := min(max(int64(e.dueAt)-int64(wallMs), 0), int64(e.delayMs))
+			e.dueAt = 0
 			if remaining > 0 {
-				e.at = roundUp(now + time.Duration(remaining)*time.Millisecond)
+				e.dueAt = roundUpDeadline(now + time.Duration(remaining)*time.Millisecond)
 			}
-			if e.failures > 0 && r.win.opts.spent(e) {
-				r.win.set(p, exhausted)
-				spent(e)
+			if e.failures > 0 && r.win.opts.outOfAttempts(e) {
+				r.win.setState(p, exhausted)
+				onExhausted(e)
 				continue
 			}
-			if remaining == 0 { // its time has come, and it may have been handed out since
+			if remaining == 0 { // due, and possibly delivered since, so it no longer counts as deferred
 				if e.failures > 0 {
 					e.delayMs = 0
 				}
-				r.win.set(p, waiting)
+				r.win.setState(p, waiting)
 			}
-			r.awaitAs(p, e.state)
+			r.enqueueAs(p, e.state)
 		case parked:
-			spent(e)
-		case done, leased, acking, failing, dropping, behind, scheduling, exhausted, parking, burying:
-			// only a live book has them
+			onExhausted(e)
+		case done, leased, acking, failing, dropping, keyBlocked, scheduling, exhausted, parking, droppingParked:
+			// Holes need nothing, and the other states occur only in a restored book.
 		}
 	}
 }

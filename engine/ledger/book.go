@@ -12,162 +12,163 @@ type Book struct {
 	Hosted func(group uint16, member uint64) bool
 
 	clock
-	cursors map[packedKey]*Cursor
-	groups  map[uint32]int // cursors per group; maps have no fast path for 16-bit keys
-	list    []*Cursor      // what is walked is walked in the order of the keys: see tidy
-	gone    int            // of list, those that were removed
-	mixed   bool           // list is out of order
-	source  Source
-	room    *Room
-	timers  order    // of the cursors, byWake
-	delays  order    // byDelay
-	dirty   []*queue // with events for the next record, in the order in which they became so
-	spare   []*queue
-	def     Options
-	spans   spanTotals
-	tables  [MaxTableID]Table
+	cursors         map[packedKey]*Cursor
+	cursorsPerGroup map[uint32]int // maps have no fast path for 16-bit keys
+	cursorList      []*Cursor      // for iteration; sorted by key after compactAndSort
+	removedCount    int            // removed cursors that are still in cursorList
+	unsorted        bool           // cursorList is out of order
+	jitterSource    Source
+	room            *Room
+	wakeHeap        cursorHeap    // cursors by their next lease expiry, retry or review
+	deferralHeap    cursorHeap    // cursors by their next deferred message
+	pendingQueues   []*eventQueue // queues with events for the next record, oldest first
+	freeQueues      []*eventQueue
+	defaultOpts     Options
+	spanTotals      spanTotals
+	tables          [MaxTableID]Table
 	// sectionBytes is the expected size of the next snapshot's sections.
 	sectionBytes int
 
-	ended []EndedLeases // see TakeEnded
+	endedLeases []EndedLeases // see TakeEnded
 }
 
-// clock says how to read the times in a book's entries.
+// clock says how to interpret the times in a book's entries.
 type clock struct {
-	live   bool          // Restore has run, so they are monotonic
-	behind time.Duration // how far the time of leases and retries lags real time
+	restored  bool          // Restore has run, so the times are monotonic instead of wall-clock
+	pausedFor time.Duration // how far the clock of leases and retries lags real time; see LeftOut
 }
 
-// due returns when a waiting message is offered. Deferred ones wait by real time.
-func (k *clock) due(e *entry) time.Duration {
+// dueTime returns when a waiting or deferred message is due, on the clock of leases and retries. Deferred messages
+// store their due time in real time.
+func (k *clock) dueTime(e *entry) time.Duration {
 	if e.state == deferred {
-		return e.at - k.behind
+		return e.dueAt - k.pausedFor
 	}
-	return e.at
+	return e.dueAt
 }
 
-// NewBook makes an empty book, to be filled by Load and Apply and brought to life by Restore. The books of one
-// goroutine share room; nil gives the book room for DefaultMaxOpen messages of its own.
+// NewBook returns an empty book. Fill it with Load and Apply, and call Restore before delivering from it. The books of
+// one goroutine share room. If room is nil, the book gets its own, for DefaultMaxOpen messages.
 func NewBook(source Source, room *Room) *Book {
 	if room == nil {
 		room = NewRoom(DefaultMaxOpen)
 	}
 	return &Book{
-		cursors: make(map[packedKey]*Cursor), groups: make(map[uint32]int),
-		source: source, room: room, def: DefaultOptions(),
-		delays: order{of: byDelay},
+		cursors: make(map[packedKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
+		jitterSource: source, room: room, defaultOpts: DefaultOptions(),
+		deferralHeap: cursorHeap{kind: byDeferralTime},
 	}
 }
 
 // Cursor returns the cursor of k, nil if there is none.
 func (b *Book) Cursor(k Key) *Cursor { return b.cursors[k.packed()] }
 
-// Knows tells whether there are cursors of a group, deleted or not.
-func (b *Book) Knows(group uint16) bool { return b.groups[uint32(group)] > 0 }
+// Knows reports whether the book has cursors of a group, even if the group has been deleted.
+func (b *Book) Knows(group uint16) bool { return b.cursorsPerGroup[uint32(group)] > 0 }
 
-// Cursors returns all cursors in the order of their keys. The slice is the book's own: borrowed, until the next change.
+// Cursors returns all cursors, sorted by key. The caller borrows the slice until the next change.
 func (b *Book) Cursors() []*Cursor {
-	b.tidy()
-	return b.list
+	b.compactAndSort()
+	return b.cursorList
 }
 
-// tidy puts the list of cursors in order. It is left to those who walk all of it anyway: cursors come in the order of
-// their keys as a rule, and a group of many partitions goes as quickly as it has come.
-func (b *Book) tidy() {
-	if b.gone > 0 {
-		b.list = slices.DeleteFunc(b.list, func(c *Cursor) bool { return c.gone })
-		b.gone = 0
+// compactAndSort drops removed cursors from cursorList and sorts it. This is done lazily, so that adding or removing
+// the cursors of a large group does not cost a pass over the list for each. Cursors are usually added in key order,
+// which needs no sort.
+func (b *Book) compactAndSort() {
+	if b.removedCount > 0 {
+		b.cursorList = slices.DeleteFunc(b.cursorList, func(c *Cursor) bool { return c.removed })
+		b.removedCount = 0
 	}
-	if b.mixed {
-		slices.SortFunc(b.list, func(x, y *Cursor) int { return x.key.Compare(y.key) })
-		b.mixed = false
+	if b.unsorted {
+		slices.SortFunc(b.cursorList, func(x, y *Cursor) int { return x.key.Compare(y.key) })
+		b.unsorted = false
 	}
 }
 
-// Open makes the cursor of k, which must not exist, with the group starting after floor; its START is queued. opts is
-// kept.
+// Open creates the cursor of k, which must not exist, and queues its START. The group begins after floor. The cursor
+// keeps opts.
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
-	c := b.insert(k)
+	c := b.insertCursor(k)
 	c.opts, c.win.opts = opts, opts
-	c.win.start, c.win.next, c.last = floor, floor+1, floor
+	c.win.start, c.win.next, c.lastCommitted = floor, floor+1, floor
 	c.Seek(floor)
 	return c
 }
 
-// Configure gives a cursor its group's options, which are kept: before Restore to one that recovery has made, later
-// where the group's settings have changed. Failures so far count towards another maximum of attempts from the next one
-// on.
+// Configure sets a cursor's options, and keeps opts. Call it for each recovered cursor before Restore, and whenever the
+// group's settings change. A new MaxAttempts is compared with a message's failures when it next fails.
 func (c *Cursor) Configure(opts *Options) {
-	if c.opts, c.win.opts = opts, opts; c.book.live {
-		c.retries.reconsider()
-		c.book.timers.set(c, 0) // the next Tick finds out what it has to wait for now
+	if c.opts, c.win.opts = opts, opts; c.book.restored {
+		c.retries.applyNewOptions()
+		c.book.wakeHeap.set(c, 0) // the next Tick recomputes the cursor's timers
 	}
 }
 
-// Forget queues the end of a cursor: its group or topic is deleted. Nothing is delivered from it any more.
+// Forget queues the removal of a cursor whose group or topic is deleted. The cursor delivers nothing more.
 func (b *Book) Forget(c *Cursor) {
-	c.moves++
-	q := c.events()
-	seek, floor := q.seek && !c.begun, q.floor // a FORGET needs a START before it
+	c.pendingResets++
+	q := c.pendingEvents()
+	seek, floor := q.seek && !c.started, q.floor // a FORGET needs a START before it
 	q.reset()
 	q.seek, q.floor, q.forget = seek, floor, true
 }
 
-func (b *Book) insert(k Key) *Cursor {
+func (b *Book) insertCursor(k Key) *Cursor {
 	if b.Cursor(k) != nil {
-		panic("ledger: a second cursor for " + k.String()) // a bug of the host: it asks Cursor first
+		panic("ledger: a second cursor for " + k.String()) // a bug in the host, which must check Cursor first
 	}
-	c := &Cursor{key: k, book: b, opts: &b.def, lease: never}
-	c.win = openSet{next: 1, group: k.Group, opts: c.opts, clock: &b.clock, room: b.room, ended: &b.ended}
-	c.retries, c.timers = retries{win: &c.win}, timers{win: &c.win, totals: &b.spans}
+	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextExpiry: never}
+	c.win = openSet{next: 1, group: k.Group, opts: c.opts, clock: &b.clock, room: b.room, endedLeases: &b.endedLeases}
+	c.retries, c.spanSet = retryQueues{win: &c.win}, spanSet{win: &c.win, totals: &b.spanTotals}
 	b.cursors[k.packed()] = c
-	b.groups[uint32(k.Group)]++
-	if n := len(b.list); n > 0 && b.list[n-1].key.Compare(k) >= 0 {
-		b.mixed = true
+	b.cursorsPerGroup[uint32(k.Group)]++
+	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
+		b.unsorted = true
 	}
-	b.list = append(b.list, c)
+	b.cursorList = append(b.cursorList, c)
 	return c
 }
 
-func (b *Book) remove(c *Cursor) {
-	b.empty(c)
-	c.gone = true
-	for _, o := range []*order{&b.timers, &b.delays, &b.room.handed.waiting, &b.room.deferred.waiting} {
+func (b *Book) removeCursor(c *Cursor) {
+	b.clearCursor(c)
+	c.removed = true
+	for _, o := range []*cursorHeap{&b.wakeHeap, &b.deferralHeap, &b.room.active.waiters, &b.room.deferred.waiters} {
 		o.set(c, never)
 	}
 	if c.queue != nil {
-		c.queue.reset() // AppendRecord takes it from the list
+		c.queue.reset() // AppendRecord removes it from pendingQueues
 	}
 	delete(b.cursors, c.key.packed())
-	if b.groups[uint32(c.key.Group)]--; b.groups[uint32(c.key.Group)] == 0 {
-		delete(b.groups, uint32(c.key.Group))
+	if b.cursorsPerGroup[uint32(c.key.Group)]--; b.cursorsPerGroup[uint32(c.key.Group)] == 0 {
+		delete(b.cursorsPerGroup, uint32(c.key.Group))
 	}
-	if b.gone++; b.gone > len(b.list)/2 {
-		b.tidy()
+	if b.removedCount++; b.removedCount > len(b.cursorList)/2 {
+		b.compactAndSort()
 	}
 }
 
-func (b *Book) takeQueue(c *Cursor) *queue {
-	var q *queue
-	if n := len(b.spare); n > 0 {
-		q, b.spare = b.spare[n-1], b.spare[:n-1]
+func (b *Book) allocQueue(c *Cursor) *eventQueue {
+	var q *eventQueue
+	if n := len(b.freeQueues); n > 0 {
+		q, b.freeQueues = b.freeQueues[n-1], b.freeQueues[:n-1]
 	} else {
-		q = new(queue)
+		q = new(eventQueue)
 	}
 	q.cursor = c
-	b.dirty = append(b.dirty, q)
+	b.pendingQueues = append(b.pendingQueues, q)
 	return q
 }
 
-// Pending tells whether events are queued that no record has taken yet.
-func (b *Book) Pending() bool { return len(b.dirty) > 0 }
+// Pending reports whether any queued events have yet to be written to a record.
+func (b *Book) Pending() bool { return len(b.pendingQueues) > 0 }
 
-// OnlyDelivers tells whether nothing but deliveries and skips is queued, in fewer than limit runs: nobody waits for
-// their record, so it may be put off until something else is queued.
+// OnlyDelivers reports whether the queued events are only deliveries and skips, in fewer than limit runs. Nothing waits
+// for their commit, so the host may postpone the record until something else is queued.
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
-	for _, q := range b.dirty {
-		if len(q.acks) > 0 || q.cursor.awaits(q) {
+	for _, q := range b.pendingQueues {
+		if len(q.acks) > 0 || q.cursor.needsPromptCommit(q) {
 			return false
 		}
 		if runs += len(q.delivers); runs >= limit {
@@ -177,39 +178,40 @@ func (b *Book) OnlyDelivers(limit int) bool {
 	return true
 }
 
-// Deferrable reports whether only the responses to ACKs wait for the queued events: no delivery, retry, dead letter or
-// reset does.
+// Deferrable reports whether the commit of the queued events holds up nothing but responses to ACKs: no delivery,
+// retry, dead letter or reset.
 func (b *Book) Deferrable() bool {
-	return b.room.handed.waiting.first() == never &&
-		!slices.ContainsFunc(b.dirty, func(q *queue) bool { return q.cursor.awaits(q) })
+	return b.room.active.waiters.minKey() == never &&
+		!slices.ContainsFunc(b.pendingQueues, func(q *eventQueue) bool { return q.cursor.needsPromptCommit(q) })
 }
 
-// AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes; it appends
-// nothing if there are none. The host proposes it, and hands it to Apply when it has committed. Call it until Pending
-// is false.
+// AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes, or nothing if
+// there are none. The host proposes the record, and passes it to Apply once it is committed. Call AppendRecord until
+// Pending is false.
 func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
-	w := writer{buf: append(dst, recordVersion1), start: len(dst), limit: len(dst) + MaxRecord, wallMs: wallMs}
+	w := recordWriter{buf: append(dst, recordVersion1), start: len(dst), limit: len(dst) + MaxRecord, wallMs: wallMs}
 	taken := 0
-	for _, q := range b.dirty {
-		if !w.take(q) {
+	for _, q := range b.pendingQueues {
+		if !w.drainQueue(q) {
 			break
 		}
 		taken++
 		q.cursor.queue, q.cursor = nil, nil
 		q.reset()
-		b.spare = append(b.spare, q)
+		b.freeQueues = append(b.freeQueues, q)
 	}
-	b.dirty = shift(b.dirty, taken)
+	b.pendingQueues = dropFront(b.pendingQueues, taken)
 	if len(w.buf) == len(dst)+1 {
 		return dst
 	}
 	return w.buf
 }
 
-// Apply folds a committed record. While the book is being recovered, before Restore, now is ignored and there are no
-// effects. An error means that the record can't be the ledger's; none of it was applied unless the error is about its
-// place in the history (an ACK of what was never delivered, a cursor without a START).
+// Apply applies a committed record. Before Restore, now is ignored and the effects need no action. If the record is
+// malformed, Apply returns an error and applies none of it. If an item contradicts earlier records (an ACK of a message
+// that was never delivered, a cursor without a START), the items before it stay applied.
 func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
+	// Decode the whole record first, so that a malformed one changes nothing.
 	var it Item
 	d := NewDecoder(value)
 	for d.Next(&it) {
@@ -219,17 +221,17 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 	}
 	d = NewDecoder(value)
 	for d.Next(&it) {
-		if err := b.apply(&it, now, fx); err != nil {
+		if err := b.applyItem(&it, now, fx); err != nil {
 			return fmt.Errorf("%w: %s item of %s: %w", ErrRecord, it.Kind, it.Key, err)
 		}
 	}
-	if b.live {
-		b.room.offer(fx)
+	if b.restored {
+		b.room.wakeWaiters(fx)
 	}
 	return nil
 }
 
-func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
+func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 	if it.Kind == KindPut && it.Row.Table == ErrorTable {
 		b.errorTexts().add(it.Row.Key, it.Row.Value)
 		return nil
@@ -241,7 +243,7 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 	c := b.Cursor(it.Key)
 	if it.Kind == KindStart {
 		if c == nil {
-			c = b.insert(it.Key)
+			c = b.insertCursor(it.Key)
 		}
 		c.applyStart(it.Floor, fx)
 		return nil
@@ -249,11 +251,11 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 	switch {
 	case c != nil:
 	case it.Kind == KindForget:
-		return nil // it is gone already, which is no reason to give up all the others
+		return nil // already removed; a repeated FORGET must not fail the whole book
 	default:
 		return errNoStart
 	}
-	spent := func(e *entry) { fx.spent(c, e) }
+	onExhausted := func(e *entry) { fx.reportExhausted(c, e) }
 	switch it.Kind {
 	case KindDeliver:
 		for i := range it.Len {
@@ -262,30 +264,30 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 	case KindAck, KindDrop, KindFilter:
-		passing := c.skip != 0
+		wasSkipping := c.skipTo != 0
 		for i := range it.Len {
-			if err := c.applyDone(it, i, now); err != nil {
+			if err := c.applyFinished(it, i, now); err != nil {
 				return err
 			}
 		}
-		c.win.trim()
-		if it.Kind == KindDrop || passing || c.opts.Ordered || c.keys != nil || len(c.retries.aside) > 0 {
-			if fx.ready(c); b.live {
-				b.rearm(c, now) // another message may be the first one, or the next suspect's turn has come
+		c.win.trimHoles()
+		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keys != nil || len(c.retries.suspectHeap) > 0 {
+			if fx.markReady(c); b.restored {
+				b.rearmTimers(c, now) // a different message may now be first, or the next suspect may go
 			}
 		}
-		c.release(fx)
+		c.wakeIfUnblocked(fx)
 	case KindFail:
 		for i := range it.Len {
-			if err := c.retries.applyFailure(it.Failure(i), now, spent); err != nil {
+			if err := c.retries.applyFailure(it.Failure(i), now, onExhausted); err != nil {
 				return err
 			}
 		}
-		if b.live {
+		if b.restored {
 			b.offerRetries(c, now, fx)
 		}
 	case KindExhausted:
-		return c.win.applyExhausted(it.Seq, it.Letters, spent)
+		return c.win.applyExhausted(it.Seq, it.Letters, onExhausted)
 	case KindDefer:
 		for i := range it.Len {
 			if err := c.win.applyDefer(it.Deferral(i)); err != nil {
@@ -293,29 +295,30 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 	case KindSchedule, KindFire, KindAdopt:
-		return c.applyTimers(it, now, fx)
+		return c.applySpanItem(it, now, fx)
 	case KindForget:
-		b.remove(c)
+		b.removeCursor(c)
 		fx.Forgotten = append(fx.Forgotten, it.Key)
 	case KindStart, KindPut, KindDelete, KindTrim: // above
 	}
 	return nil
 }
 
-// Tick ends the leases that have run out and finds the retries that are due. It returns the time of the next deadline,
-// or a negative one if there is none.
+// Tick expires leases, and reports the cursors that have a retry or a deferred message due. It returns the time of the
+// next deadline, or a negative value if there is none.
 func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
-	for b.timers.first() <= now {
-		c := b.timers.list[0].cursor
-		c.expire(now)
+	for b.wakeHeap.minKey() <= now {
+		c := b.wakeHeap.items[0].cursor
+		c.expireLeases(now)
 		b.offerRetries(c, now, fx)
 	}
-	for b.nextDelay() <= now {
-		b.offerRetries(b.delays.list[0].cursor, now, fx)
+	for b.nextDeferralTime() <= now {
+		b.offerRetries(b.deferralHeap.items[0].cursor, now, fx)
 	}
-	// Those that were offered room before may have left it: nobody reads them at present, say.
-	b.room.offer(fx)
-	next := b.timers.first()
+	// A cursor that was woken earlier may not have used the free capacity, for example because it has no consumer. Wake
+	// the next ones.
+	b.room.wakeWaiters(fx)
+	next := b.wakeHeap.minKey()
 	if at, ok := b.NextReal(now); ok {
 		next = min(next, at)
 	}
@@ -325,67 +328,70 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	return next
 }
 
-// empty closes all messages of a cursor, and forgets their error texts.
-func (b *Book) empty(c *Cursor) {
-	b.errorTexts().forgetAll(c.key, &c.win.window)
+// clearCursor discards a cursor's open messages, their error texts, and its spans.
+func (b *Book) clearCursor(c *Cursor) {
+	b.errorTexts().deleteCursorTexts(c.key, &c.win.window)
 	c.win.removeAll()
 	c.retries.reset()
-	c.timers.reset()
+	c.spanSet.reset()
 	c.keys = nil
 }
 
-// offerRetries reports the cursor as ready if a retry is due, and sets the timer. The retry may have become due since
-// the last Tick, which would not look for it any more once the timer is set to something later.
+// offerRetries reports the cursor as ready if a retry, suspect or review is due, and rearms its timers. The check is
+// needed because the timers cover only future times: a retry that became due since the last Tick would otherwise never
+// be reported.
 func (b *Book) offerRetries(c *Cursor, now time.Duration, fx *Effects) {
-	if c.retries.ready(now) != nil || c.SuspectDue(now) || c.retries.firstReview().at <= now {
-		fx.ready(c)
+	if c.retries.nextDue(now) != nil || c.SuspectDue(now) || c.retries.firstReview().dueAt <= now {
+		fx.markReady(c)
 	}
-	b.rearm(c, now)
+	b.rearmTimers(c, now)
 }
 
-// rearm sets a cursor's timers to the next lease deadline or retry, and to the next deferred message.
-func (b *Book) rearm(c *Cursor, now time.Duration) {
-	wake, delay := c.retries.deadlines(now)
-	b.timers.set(c, min(wake, max(c.lease, c.grace)))
-	b.delays.set(c, delay)
+// rearmTimers sets a cursor's timers to its next lease expiry, retry or review, and to its next deferred message.
+func (b *Book) rearmTimers(c *Cursor, now time.Duration) {
+	wake, delay := c.retries.nextDeadlines(now)
+	b.wakeHeap.set(c, min(wake, max(c.nextExpiry, c.drainUntil)))
+	b.deferralHeap.set(c, delay)
 }
 
-// NextTimer returns when Tick has to look at a lease, a retry or a review. That may have changed since it last ran.
+// NextTimer returns when Tick next has to check a lease, a retry or a review. That may have changed since the last
+// Tick.
 func (b *Book) NextTimer() (at time.Duration, ok bool) {
-	at = b.timers.first()
+	at = b.wakeHeap.minKey()
 	return at, at != never
 }
 
-// LeftOut tells that a time has passed that is missing from now. Leases and retries take no notice, but deferred
-// messages, which wait by real time, become due that much earlier.
-func (b *Book) LeftOut(missed time.Duration) { b.behind += missed }
+// LeftOut reports real time that has passed without advancing now, as during a pause of the process. Leases and retries
+// are unaffected. Deferred messages wait by real time, so they become due that much earlier.
+func (b *Book) LeftOut(missed time.Duration) { b.pausedFor += missed }
 
-// NextReal returns when Tick is to be called although the clock of leases and retries stands still: when the next
-// deferred message is due, or there is room to offer.
+// NextReal returns when Tick must be called even if the clock of leases and retries is stopped: when the next deferred
+// message is due, or a waiting cursor can be given free capacity.
 func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
-	at = b.nextDelay()
-	if b.room.wanted() {
-		at = min(at, now+quantum)
+	at = b.nextDeferralTime()
+	if b.room.canWakeWaiter() {
+		at = min(at, now+deadlineQuantum)
 	}
 	return at, at != never
 }
 
-func (b *Book) nextDelay() time.Duration {
-	if at := b.delays.first(); at != never {
-		return at - b.behind
+// nextDeferralTime returns when the next deferred message is due, on the clock of leases and retries.
+func (b *Book) nextDeferralTime() time.Duration {
+	if at := b.deferralHeap.minKey(); at != never {
+		return at - b.pausedFor
 	}
 	return never
 }
 
-// Restore ends recovery: deliveries that were in flight are available again, retries wait for what remains of their
-// recorded delay, by the wall clock but at least 0 and at most the whole delay. Exhausted and parked messages are
-// reported.
+// Restore ends recovery. Messages that were in flight become available again. Retries wait for the rest of their
+// recorded delay, measured by the wall clock but never longer than the whole delay. Exhausted and parked messages are
+// reported in fx.
 func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
-	b.behind = 0
+	b.pausedFor = 0
 	for _, c := range b.Cursors() {
-		c.retries.restore(now, wallMs, func(e *entry) { fx.spent(c, e) })
-		c.keys = unreadKeys(&c.win, &c.retries)
+		c.retries.restore(now, wallMs, func(e *entry) { fx.reportExhausted(c, e) })
+		c.keys = blockUntilKeysKnown(&c.win, &c.retries)
 		b.offerRetries(c, now, fx)
 	}
-	b.live = true
+	b.restored = true
 }

@@ -14,34 +14,34 @@ type Cursor struct {
 	opts *Options
 
 	win     openSet
-	retries retries
-	timers  timers
-	keys    *keyChains // nil unless a ByKey cursor has had open messages
-	queue   *queue     // events for the next record, nil if none
+	retries retryQueues
+	spanSet spanSet
+	keys    *keyChains  // nil unless a ByKey cursor has had open messages
+	queue   *eventQueue // events for the next record, nil if none
 
-	last Sequence // the partition's last committed message, as the host reported it
-	skip Sequence // the fresh messages below it are being skipped; 0 if none
+	lastCommitted Sequence // the partition's last committed message, as the host reported it
+	skipTo        Sequence // the fresh messages below it are being skipped; 0 if none
 
-	total     Counts // committed since the start
-	run       Counts // the part of them that this process committed
-	delivered uint64 // deliveries made by this process
-	retried   uint64 // of them, second and later attempts
+	total        Counts // messages finished since the last START
+	processTotal Counts // messages finished by this process; never reset
+	delivered    uint64 // deliveries made by this process
+	retried      uint64 // of those, the second and later attempts
 
-	lease time.Duration // no lease ends before it; never if there is none
-	grace time.Duration // nor before this, see Drain
-	begun bool          // a START is committed
-	gone  bool          // a FORGET is committed, and the book has removed the cursor
-	held  bool          // a fresh message waits because too many are open
-	full  bool          // a fresh message waits because too many are deferred
-	moves int           // STARTs and FORGETs that are queued or proposed
+	nextExpiry    time.Duration // no lease expires before it; never if there is none
+	drainUntil    time.Duration // nor before this; see Drain
+	started       bool          // a START is committed
+	removed       bool          // a FORGET is committed, and the book has removed the cursor
+	openLimitHit  bool          // a fresh message waits because too many are open
+	deferLimitHit bool          // a fresh message waits because too many are deferred
+	pendingResets int           // STARTs and FORGETs that are queued or proposed
 
-	places [agendas]place
+	heapSlots [numHeapKinds]heapSlot
 }
 
-// Counts are numbers of messages that are done.
+// Counts are numbers of finished messages.
 type Counts struct {
 	Acked   uint64
-	Dropped uint64 // done without having been acknowledged
+	Dropped uint64 // finished without an acknowledgement
 	Buried  uint64 // of Dropped, those whose EXHAUSTED was committed: they have a dead letter
 	Skipped uint64 // did not match the group's filter
 }
@@ -53,81 +53,81 @@ func (n *Counts) add(m Counts) {
 	n.Skipped += m.Skipped
 }
 
-// Stats are a cursor's numbers. Acked + Dropped + Skipped + Unsettled = Last - Start at any moment, whatever happened
-// in between: both sides are committed. A move of the cursor (Seek) resets them.
+// Stats are a cursor's statistics. Acked + Dropped + Skipped + Unsettled = Last - Start always holds, because both
+// sides count only committed state. Seek resets them.
 type Stats struct {
 	Start, Floor, Last Sequence
 	Counts                    // since Start
-	Run                Counts // since this process has begun; it only grows
+	Run                Counts // since this process started; never decreases
 	Depth              uint64 // Last - Floor
-	Unsettled          uint64 // Depth less what is done above the floor
+	Unsettled          uint64 // Depth minus the finished messages above the floor
 	InFlight           uint64 // delivered and not committed as acknowledged, failed or dropped
-	Retrying           uint64 // passed, and waiting for a consumer or a retry, or out of attempts
-	Deferred           uint64 // wait for their time, and were not delivered yet
+	Retrying           uint64 // open, and waiting for a consumer or a retry, or out of attempts
+	Deferred           uint64 // delayed and not delivered yet
 	Delivered, Retried uint64 // deliveries of this process and, of them, second and later attempts
 }
 
-// Key returns the cursor's name.
+// Key returns the cursor's key.
 func (c *Cursor) Key() Key { return c.key }
 
-// Owner returns the member that is served, the zero Owner if none.
+// Owner returns the member that the cursor delivers to, or the zero Owner.
 func (c *Cursor) Owner() Owner { return c.win.owner }
 
 // Floor returns the highest sequence up to which every ACK or drop is committed.
 func (c *Cursor) Floor() Sequence {
 	oldest := c.win.oldest()
 	if c.HasSpans() {
-		oldest = min(oldest, c.timers.spans[0].Oldest)
+		oldest = min(oldest, c.spanSet.spans[0].Oldest)
 	}
 	return oldest - 1
 }
 
-// Next is the lowest sequence that was never handed out.
+// Next returns the first fresh sequence: the lowest that the cursor has not reached.
 func (c *Cursor) Next() Sequence { return c.win.next }
 
 // Last returns the last committed sequence that the host reported.
-func (c *Cursor) Last() Sequence { return c.last }
+func (c *Cursor) Last() Sequence { return c.lastCommitted }
 
-// Recorded reports whether the cursor's START is committed and no move or removal is pending. Otherwise nothing is
+// Recorded reports whether the cursor's START is committed and no Seek or Forget is pending. Otherwise nothing is
 // delivered, and events about deliveries have no effect.
-func (c *Cursor) Recorded() bool { return c.begun && c.moves == 0 }
+func (c *Cursor) Recorded() bool { return c.started && c.pendingResets == 0 }
 
 // InFlight is the number of deliveries under a lease or with their ACK not yet committed.
 func (c *Cursor) InFlight() int { return int(c.win.counts[leased] + c.win.counts[acking]) }
 
-// Stats returns the cursor's numbers.
+// Stats returns the cursor's statistics.
 func (c *Cursor) Stats() Stats {
 	s := Stats{
-		Start: c.win.start, Floor: c.Floor(), Last: max(c.last, c.win.next-1),
-		Counts: c.total, Run: c.run,
+		Start: c.win.start, Floor: c.Floor(), Last: max(c.lastCommitted, c.win.next-1),
+		Counts: c.total, Run: c.processTotal,
 		InFlight: uint64(c.InFlight()), Delivered: c.delivered, Retried: c.retried,
 	}
 	s.Depth = uint64(s.Last - s.Floor)
-	s.Unsettled = uint64(s.Last-c.win.next+1) + uint64(c.win.live)
+	s.Unsettled = uint64(s.Last-c.win.next+1) + uint64(c.win.openCount)
 	s.Deferred = uint64(c.win.counts[deferred] + c.win.counts[scheduling])
-	s.Retrying = uint64(c.win.live-c.Behind()) - s.InFlight - s.Deferred
-	c.timers.addTo(&s)
+	s.Retrying = uint64(c.win.openCount-c.Behind()) - s.InFlight - s.Deferred
+	c.spanSet.addToStats(&s)
 	return s
 }
 
-// NotDue returns how many deferred messages are still ahead of their time. Unlike Stats.Deferred it leaves out those
-// that only lack a consumer. If any message is deferred, it costs a pass over the open ones.
+// NotDue returns how many delayed messages are not due yet. Unlike Stats.Deferred, it excludes those that are due and
+// only lack a consumer. If any message is deferred, it costs a pass over the open ones.
 func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
-	present := now + c.book.behind
-	if !c.book.live {
+	present := now + c.book.pausedFor
+	if !c.book.restored {
 		present = time.Duration(wallMs) // until Restore, entries hold the recorded wall-clock time
 	}
 	for pos, left := c.win.head, c.win.counts[deferred]; left > 0; pos++ {
 		if e := c.win.at(pos); e.state == deferred {
-			if left--; e.at > present {
+			if left--; e.dueAt > present {
 				n++
 			}
 		}
 	}
-	return n + uint64(c.win.counts[scheduling]) + c.timers.notDue(wallMs)
+	return n + uint64(c.win.counts[scheduling]) + c.spanSet.estimateNotDue(wallMs)
 }
 
-// Range is messages that follow each other.
+// Range is the consecutive messages from First to Last, inclusive.
 type Range struct{ First, Last Sequence }
 
 // Unsettled returns the messages up to last, the end of the partition, that are not committed as acknowledged or
@@ -149,158 +149,160 @@ func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 	default:
 		list = append(list, Range{c.win.next, last})
 	}
-	return c.timers.cover(list)
+	return c.spanSet.unionRanges(list)
 }
 
 // Committed records that the partition's messages up to last are committed, and reports whether an idle cursor now has
 // something to deliver.
 func (c *Cursor) Committed(last Sequence) bool {
-	if last <= c.last {
+	if last <= c.lastCommitted {
 		return false
 	}
-	idle := c.win.next > c.last
-	c.last = last
+	idle := c.win.next > c.lastCommitted
+	c.lastCommitted = last
 	return idle && c.win.next <= last
 }
 
-// Own makes o the partition's owner. What an earlier owner still had in flight is available at once.
+// Own makes o the partition's owner. Messages in flight to the previous owner become available at once.
 func (c *Cursor) Own(o Owner) {
 	if c.win.owner == o {
 		return
 	}
 	c.Return()
-	if c.win.owner = o; c.grace != 0 { // that was for the one before
-		c.grace = 0
-		c.book.timers.set(c, 0)
+	if c.win.owner = o; c.drainUntil != 0 { // the drain applied to the previous owner
+		c.drainUntil = 0
+		c.book.wakeHeap.set(c, 0)
 	}
 }
 
-// Disown leaves the partition without an owner if epoch is the present one's. The host calls Return or Lost before.
+// Disown removes the partition's owner if epoch is the current ownership epoch. The host calls Return or Lost first.
 func (c *Cursor) Disown(epoch uint64) {
 	if c.win.owner.Epoch == epoch {
 		c.win.owner = Owner{}
 	}
 }
 
-// Peek returns the message to deliver next and its attempt: a retry that is due, else the first fresh one. It reports
-// false if there is none, or nobody to give it to.
+// Peek returns the next message to deliver and its attempt number: a waiting message that is due, or else the first
+// fresh one. It returns false if there is none, or if the cursor has no owner.
 func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool) {
-	if !c.Recorded() || c.win.owner == (Owner{}) || c.timers.blocking() {
+	if !c.Recorded() || c.win.owner == (Owner{}) || c.spanSet.blocksOrderedGroup() {
 		return 0, 0, false
 	}
 	if c.retries.suspectsOnly {
-		if e := c.retries.firstSuspect(); e != nil && e.at <= now {
+		if e := c.retries.firstSuspect(); e != nil && e.dueAt <= now {
 			return e.seq, e.failures + 1, true
 		}
 		return 0, 0, false
 	}
-	if e := c.retries.ready(now); e != nil {
+	if e := c.retries.nextDue(now); e != nil {
 		return e.seq, e.failures + 1, true
 	}
-	if c.win.next > c.last || c.skip != 0 || c.opts.Ordered && c.win.live > 0 || c.keys.holdsFresh() {
+	if c.win.next > c.lastCommitted || c.skipTo != 0 || c.opts.Ordered && c.win.openCount > 0 || c.keys.blocksFresh() {
 		return 0, 0, false
 	}
-	if c.hasRoom(leased) {
+	if c.checkCapacityOrWait(leased) {
 		return c.win.next, 1, true
 	}
-	c.held = true
+	c.openLimitHit = true
 	return 0, 0, false
 }
 
-// release reports the cursor as ready if a fresh message was held back and need not be any more.
-func (c *Cursor) release(fx *Effects) {
-	if c.held && c.hasRoom(leased) || c.full && c.hasRoom(deferred) {
-		c.held, c.full = false, false
-		fx.ready(c)
+// wakeIfUnblocked reports the cursor as ready if a limit had blocked a fresh message and no longer does.
+func (c *Cursor) wakeIfUnblocked(fx *Effects) {
+	if c.openLimitHit && c.checkCapacityOrWait(leased) || c.deferLimitHit && c.checkCapacityOrWait(deferred) {
+		c.openLimitHit, c.deferLimitHit = false, false
+		fx.markReady(c)
 	}
 }
 
-// hasRoom reports whether a fresh message may be opened as leased or deferred. If only other cursors prevent that, the
-// cursor waits for them.
-func (c *Cursor) hasRoom(s state) bool {
-	q, has, most := c.book.room.of(s), c.win.handedOut(), c.opts.MaxOpen
+// checkCapacityOrWait reports whether a fresh message may be opened in state s, which is leased or deferred. If the
+// shared Room forbids it and the cursor's own limit does not, it registers the cursor to be woken when capacity is
+// free.
+func (c *Cursor) checkCapacityOrWait(s entryState) bool {
+	q, count, limit := c.book.room.quotaFor(s), c.win.activeCount(), c.opts.MaxOpen
 	if s == deferred {
-		has, most = int(c.win.counts[deferred]), MaxDeferred
+		count, limit = int(c.win.counts[deferred]), MaxDeferred
 	}
-	ok := has < q.share(most)
-	if !ok && has < most {
-		q.wait(c, has)
+	ok := count < q.cursorLimit(limit)
+	if !ok && count < limit {
+		q.addWaiter(c, count)
 	}
 	return ok
 }
 
-// Deferrable reports whether seq, which Peek has just returned, may still have a delay to wait for: it was neither
-// handed out nor deferred. After a restart that includes messages that were in flight, or whose DEFER was lost.
+// Deferrable reports whether seq, which Peek has just returned, may still have a delay to wait for: as far as the
+// cursor knows, it was neither delivered nor deferred. After a restart that includes messages that were in flight, or
+// whose DEFER was lost.
 func (c *Cursor) Deferrable(seq Sequence) bool {
 	e := c.win.get(seq)
 	return e == nil || e.failures == 0 && e.delayMs == 0 && e.delivery == 0
 }
 
-// MayDefer reports whether there is room to defer seq, which is Deferrable. If not, the cursor has nothing to offer
-// until it is reported as ready.
+// MayDefer reports whether there is capacity to defer seq, which is Deferrable. If not, the host must wait until the
+// cursor is reported as ready.
 func (c *Cursor) MayDefer(seq Sequence) bool {
-	c.full = seq >= c.win.next && !c.hasRoom(deferred)
-	return !c.full
+	c.deferLimitHit = seq >= c.win.next && !c.checkCapacityOrWait(deferred)
+	return !c.deferLimitHit
 }
 
-// Defer makes seq, which passed MayDefer, wait for left. Other messages overtake it, except in an ordered group. In the
-// ledger it is delivered under an id that nobody gets, and then deferred.
+// Defer makes seq, which passed MayDefer, wait for the duration left. Other messages overtake it, except in an ordered
+// group. It queues a DEFER, after a placeholder DELIVER if the message is fresh.
 func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duration, wallMs uint64) {
 	ms := uint32(min(max(left.Milliseconds(), 1), maxDelayMs))
-	at := roundUp(now + c.book.behind + left)
-	pos, ok := c.win.open(seq)
+	at := roundUpDeadline(now + c.book.pausedFor + left)
+	pos, ok := c.win.findOpen(seq)
 	if !ok {
-		c.win.addUnsent(c.events(), deferred, 1, delivery)
+		c.win.addUnsent(c.pendingEvents(), deferred, 1, delivery)
 		pos = c.win.tail - 1
 	}
 	e := c.win.at(pos)
-	e.at, e.delayMs, c.win.delays = at, ms, true
-	c.retries.awaitAs(pos, deferred)
-	c.events().defers = append(c.events().defers, deferral{seq, ms, wallMs + uint64(ms)})
-	c.book.rearm(c, now)
+	e.dueAt, e.delayMs, c.win.mayHaveDeferred = at, ms, true
+	c.retries.enqueueAs(pos, deferred)
+	c.pendingEvents().defers = append(c.pendingEvents().defers, deferral{seq, ms, wallMs + uint64(ms)})
+	c.book.rearmTimers(c, now)
 }
 
-// Take delivers seq, which Peek has just returned: the message is under a lease from now on, and its DELIVER is queued.
+// Take delivers seq, which Peek has just returned: it starts the message's lease and queues its DELIVER.
 func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
-	until := roundUp(now + c.opts.Lease)
+	until := roundUpDeadline(now + c.opts.Lease)
 	var pos uint64
 	if seq == c.win.next {
 		c.win.next++
-		c.win.add(entry{seq: seq, delivery: delivery, at: until, state: leased})
+		c.win.add(entry{seq: seq, delivery: delivery, dueAt: until, state: leased})
 		pos = c.win.tail - 1
-		c.win.lease(pos)
+		c.win.indexLease(pos)
 	} else {
-		pos = c.retries.claim(seq)
+		pos = c.retries.dequeue(seq)
 		e := c.win.at(pos)
 		if e.failures > 0 {
 			c.retried++
 		}
-		if c.opts.suspect(e) {
-			c.retries.trial = seq
-		} else if c.retries.trial == seq {
-			c.retries.trial = 0 // the group's settings have changed
+		if c.opts.isSuspect(e) {
+			c.retries.lastSuspect = seq
+		} else if c.retries.lastSuspect == seq {
+			c.retries.lastSuspect = 0 // no longer a suspect, because the group's settings have changed
 		}
-		e.delivery, e.at = delivery, until
-		c.win.set(pos, leased)
-		c.book.rearm(c, now)
+		e.delivery, e.dueAt = delivery, until
+		c.win.setState(pos, leased)
+		c.book.rearmTimers(c, now)
 	}
 	if c.opts.Shared {
-		c.win.hold(pos, c.win.owner.Member)
+		c.win.setHolder(pos, c.win.owner.Member)
 	}
 	c.delivered++
-	if until < c.lease {
-		c.lease = until
-		c.book.timers.advance(c, until)
+	if until < c.nextExpiry {
+		c.nextExpiry = until
+		c.book.wakeHeap.lowerKey(c, until)
 	}
-	c.events().deliver(seq, delivery, c.win.owner)
+	c.pendingEvents().addDeliver(seq, delivery, c.win.owner)
 }
 
-// Ack takes an acknowledgement. With progress it renews the lease instead; with cumulative it means every delivery to
-// the present owner up to seq, of those made no later than delivery. A shared cursor takes no cumulative ones.
+// Ack acknowledges a delivery or, with progress, renews its lease. With cumulative, it covers every lease of the
+// current owner up to seq whose delivery id is at most delivery. A shared cursor refuses cumulative ACKs.
 func (c *Cursor) Ack(
 	seq Sequence, delivery DeliveryID, epoch uint64, progress, cumulative bool, now time.Duration,
 ) Verdict {
-	if v := c.fence(epoch); v != Settling {
+	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
 	if cumulative && c.opts.Shared {
@@ -312,78 +314,81 @@ func (c *Cursor) Ack(
 			end++
 		}
 		if progress {
-			return c.win.renewUpTo(end, delivery, roundUp(now+c.opts.Lease))
+			return c.win.renewUpTo(end, delivery, roundUpDeadline(now+c.opts.Lease))
 		}
-		return c.win.ackUpTo(end, delivery, c.events)
+		return c.win.ackUpTo(end, delivery, c.pendingEvents)
 	}
-	pos, ok := c.win.leasedAt(seq, delivery)
+	pos, ok := c.win.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
 	if progress {
 		e := c.win.at(pos)
-		e.at = max(e.at, roundUp(now+c.opts.Lease)) // the group's lease may have become shorter
+		e.dueAt = max(e.dueAt, roundUpDeadline(now+c.opts.Lease)) // the group's lease may have become shorter
 		return Renewed
 	}
-	c.win.set(pos, acking)
-	c.events().ack(seq)
+	c.win.setState(pos, acking)
+	c.pendingEvents().addAck(seq)
 	if c.keys != nil && mutant.Is("key-released-early") {
-		c.keys.finish(seq, now)
-		c.book.timers.set(c, 0)
+		c.keys.finishAndUnblockNext(seq, now)
+		c.book.wakeHeap.set(c, 0)
 	}
 	return Settling
 }
 
-// Nack fails a delivery: permanently with rejected, otherwise for a retry, at once with soon or after the backoff.
+// Nack fails a delivery. With rejected the failure is permanent. Otherwise the message is retried after the backoff or,
+// with immediate, as soon as the failure is committed.
 func (c *Cursor) Nack(
-	seq Sequence, delivery DeliveryID, epoch uint64, rejected, soon bool, now time.Duration,
+	seq Sequence, delivery DeliveryID, epoch uint64, rejected, immediate bool, now time.Duration,
 ) Verdict {
-	if v := c.fence(epoch); v != Settling {
+	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	pos, ok := c.win.leasedAt(seq, delivery)
+	pos, ok := c.win.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
 	switch {
 	case rejected:
-		c.fail(pos, ReasonRejected, 0, now)
-	case soon:
-		c.fail(pos, ReasonNack, 0, now)
+		c.queueFailure(pos, ReasonRejected, 0, now)
+	case immediate:
+		c.queueFailure(pos, ReasonNack, 0, now)
 	default:
-		c.fail(pos, ReasonNack, backoff, now)
+		c.queueFailure(pos, ReasonNack, useBackoff, now)
 	}
 	return Settling
 }
 
 // NackAfter is Nack for a retry after a delay of the consumer's choice.
 func (c *Cursor) NackAfter(seq Sequence, delivery DeliveryID, epoch uint64, delay, now time.Duration) Verdict {
-	if v := c.fence(epoch); v != Settling {
+	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	pos, ok := c.win.leasedAt(seq, delivery)
+	pos, ok := c.win.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
-	c.fail(pos, ReasonNack, delay, now)
+	c.queueFailure(pos, ReasonNack, delay, now)
 	return Settling
 }
 
 // Release ends one lease without using up an attempt: the owner will not start the message.
 func (c *Cursor) Release(seq Sequence, delivery DeliveryID, epoch uint64) Verdict {
-	if v := c.fence(epoch); v != Settling {
+	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	pos, ok := c.win.leasedAt(seq, delivery)
+	pos, ok := c.win.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
-	c.win.at(pos).at = 0
-	c.retries.await(pos)
+	c.win.at(pos).dueAt = 0
+	c.retries.enqueue(pos)
 	return Released
 }
 
-func (c *Cursor) fence(epoch uint64) Verdict {
+// checkOwnerEpoch returns Settling if a request with the given ownership epoch may proceed, and otherwise the verdict
+// that refuses it.
+func (c *Cursor) checkOwnerEpoch(epoch uint64) Verdict {
 	switch {
 	case !c.Recorded():
 		return UnknownDelivery
@@ -394,19 +399,19 @@ func (c *Cursor) fence(epoch uint64) Verdict {
 	}
 }
 
-// Drain keeps leases from expiring before until. The owner is giving the partition back and need not renew the messages
-// that it has not started; they return without using an attempt.
-func (c *Cursor) Drain(until time.Duration) { c.grace = until }
+// Drain keeps leases from expiring before until. The owner is handing the partition over and need not renew the
+// messages that it has not started; they return without using an attempt.
+func (c *Cursor) Drain(until time.Duration) { c.drainUntil = until }
 
 // Lost ends every lease of the owner as a failed attempt: the connection was lost with the messages in flight.
 func (c *Cursor) Lost(now time.Duration) {
 	if c.win.counts[leased] == 0 || !c.Recorded() {
 		return
 	}
-	l := c.win.allLeases()
+	l := c.win.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		if c.win.holds(pos) {
-			c.fail(pos, ReasonConnection, backoff, now)
+		if c.win.heldByOwner(pos) {
+			c.queueFailure(pos, ReasonConnection, useBackoff, now)
 		}
 	}
 }
@@ -416,43 +421,44 @@ func (c *Cursor) Return() {
 	if c.win.counts[leased] == 0 {
 		return
 	}
-	l := c.win.allLeases()
+	l := c.win.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		if c.win.holds(pos) {
-			c.win.at(pos).at = 0
-			c.retries.await(pos)
+		if c.win.heldByOwner(pos) {
+			c.win.at(pos).dueAt = 0
+			c.retries.enqueue(pos)
 		}
 	}
 }
 
-// Park queues the EXHAUSTED of an exhausted message, with the last sequence of the dead-letter topic before its letter
-// is written there. The effect Parked follows when it is committed. It reports whether the message was exhausted.
-func (c *Cursor) Park(seq, letters Sequence) bool {
-	pos, ok := c.win.in(seq, exhausted)
+// Park queues the EXHAUSTED of an exhausted message. deadLetterEnd is the last sequence of the dead-letter topic before
+// the message is written there. Effects.Parked reports the commit. Park returns false if the message is not exhausted
+// or the cursor is not Recorded.
+func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
+	pos, ok := c.win.findInState(seq, exhausted)
 	if !ok || !c.Recorded() {
 		return false
 	}
-	c.win.set(pos, parking)
-	c.win.at(pos).delivery = DeliveryID(letters)
-	c.events().parks = append(c.events().parks, park{seq, letters})
+	c.win.setState(pos, parking)
+	c.win.at(pos).delivery = DeliveryID(deadLetterEnd)
+	c.pendingEvents().parks = append(c.pendingEvents().parks, parkEvent{seq, deadLetterEnd})
 	return true
 }
 
-// Drop queues the DROP of an exhausted or parked message: it is done without having been acknowledged. It reports
-// whether the message was one.
+// Drop queues the DROP of an exhausted or parked message, which finishes it without an acknowledgement. It returns
+// false if the message is in another state or the cursor is not Recorded.
 func (c *Cursor) Drop(seq Sequence) bool {
-	if pos, ok := c.win.in(seq, exhausted); ok && c.Recorded() {
-		c.win.set(pos, dropping)
-	} else if pos, ok = c.win.in(seq, parked); ok && c.Recorded() {
-		c.win.set(pos, burying)
+	if pos, ok := c.win.findInState(seq, exhausted); ok && c.Recorded() {
+		c.win.setState(pos, dropping)
+	} else if pos, ok = c.win.findInState(seq, parked); ok && c.Recorded() {
+		c.win.setState(pos, droppingParked)
 	} else {
 		return false
 	}
-	c.events().drop(seq, 1)
+	c.pendingEvents().addDrop(seq, 1)
 	return true
 }
 
-// Ended reports whether seq, which was handed out, will not be delivered again by itself: it is done or out of
+// Ended reports whether seq, which the cursor has opened, will not be retried: it is finished, being dropped or out of
 // attempts.
 func (c *Cursor) Ended(seq Sequence) bool {
 	e := c.win.get(seq)
@@ -460,9 +466,9 @@ func (c *Cursor) Ended(seq Sequence) bool {
 		return true
 	}
 	switch e.state {
-	case done, dropping, exhausted, parking, parked, burying:
+	case done, dropping, exhausted, parking, parked, droppingParked:
 		return true
-	case leased, acking, failing, waiting, deferred, behind, scheduling:
+	case leased, acking, failing, waiting, deferred, keyBlocked, scheduling:
 		return false
 	default:
 		return false
@@ -471,21 +477,21 @@ func (c *Cursor) Ended(seq Sequence) bool {
 
 // Parked reports whether the EXHAUSTED of seq is committed and its DROP is not queued.
 func (c *Cursor) Parked(seq Sequence) bool {
-	_, ok := c.win.in(seq, parked)
+	_, ok := c.win.findInState(seq, parked)
 	return ok && c.Recorded()
 }
 
-// Skip queues the DROP of all messages below first that were never delivered, because they are not stored any more.
-// Nothing fresh is delivered until it is committed.
+// Skip queues the DROP of the fresh messages before first, which are no longer stored. Nothing fresh is delivered until
+// it is committed.
 func (c *Cursor) Skip(first Sequence) {
-	if first <= c.win.next || c.skip != 0 || !c.Recorded() {
+	if first <= c.win.next || c.skipTo != 0 || !c.Recorded() {
 		return
 	}
 	c.CloseSpan()
-	c.skip = first
+	c.skipTo = first
 	for from := c.win.next; from < first; {
 		n := min(uint64(first-from), 1<<32-1)
-		c.events().drop(from, uint32(n))
+		c.pendingEvents().addDrop(from, uint32(n))
 		from += Sequence(n)
 	}
 }
@@ -496,9 +502,9 @@ func (c *Cursor) Discard(seq Sequence) bool {
 	if !ok || !c.Recorded() || !c.win.at(pos).state.idle() {
 		return false
 	}
-	c.win.set(pos, dropping)
-	c.events().drop(seq, 1)
-	c.book.timers.set(c, 0) // it may have been what the next Tick has to look at
+	c.win.setState(pos, dropping)
+	c.pendingEvents().addDrop(seq, 1)
+	c.book.wakeHeap.set(c, 0) // the cursor's timer may have been set for this message
 	return true
 }
 
@@ -510,8 +516,9 @@ func (c *Cursor) Expire(first Sequence) {
 			c.Discard(c.win.at(pos).seq)
 		}
 	}
-	// A span that is busy or reaches further finds out what is left when it fires.
-	for _, s := range c.timers.spans[:c.timers.from(first)] {
+	// Drop the spans that end before first. A span that is still growing, is firing, or extends further is corrected
+	// when it next fires.
+	for _, s := range c.spanSet.spans[:c.spanSet.searchIndex(first)] {
 		if c.Seal(&s.Span) {
 			c.Fire(&s.Span, nil, 0, 0)
 		}
@@ -519,22 +526,22 @@ func (c *Cursor) Expire(first Sequence) {
 	c.Skip(first)
 }
 
-// Seek queues a move of the group to floor: nothing is delivered until it is committed, everything in flight is
-// forgotten.
+// Seek queues a reset of the cursor to floor, and discards its other queued events. Nothing is delivered until the
+// reset is committed, which also discards all open messages.
 func (c *Cursor) Seek(floor Sequence) {
-	q := c.events()
+	q := c.pendingEvents()
 	if !q.seek {
-		c.moves++
+		c.pendingResets++
 	}
 	q.reset()
 	q.seek, q.floor = true, floor
 }
 
-// Truncate tells a restored cursor that the partition ends with last, earlier than the cursor knew. The group moves
-// there, or to its floor if that is lower, so acknowledged messages above the floor are delivered again.
+// Truncate reports to a restored cursor that the partition ends at last, earlier than the cursor knew. The cursor is
+// reset to last, or to its floor if that is lower, so acknowledged messages above the floor are delivered again.
 func (c *Cursor) Truncate(last Sequence) {
 	last = min(last, c.Floor())
-	c.last = last
+	c.lastCommitted = last
 	c.Seek(last)
 }
 
@@ -542,76 +549,77 @@ func (c *Cursor) Truncate(last Sequence) {
 // ordered group, and for a message whose DELIVER is not committed and may have to precede theirs.
 func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 	pos, ok := c.win.find(seq)
-	if !ok || !c.win.at(pos).state.waits() || !c.Recorded() || c.opts.Ordered || seq >= c.win.known {
+	if !ok || !c.win.at(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered || seq >= c.win.nextUncommitted {
 		return false
 	}
 	e := c.win.at(pos)
 	if e.state == deferred {
-		until += c.book.behind
+		until += c.book.pausedFor
 	}
-	e.at = roundUp(until)
-	c.retries.awaitAs(pos, e.state)
-	c.book.rearm(c, now)
+	e.dueAt = roundUpDeadline(until)
+	c.retries.enqueueAs(pos, e.state)
+	c.book.rearmTimers(c, now)
 	return true
 }
 
-// Burying reports whether a message is in the dead-letter topic, and that isn't committed yet.
-func (c *Cursor) Burying() bool { return c.win.counts[burying] > 0 }
+// Burying reports whether any dead-lettered message has a DROP that is not committed yet.
+func (c *Cursor) Burying() bool { return c.win.counts[droppingParked] > 0 }
 
-// backoff stands for the delay that the group's settings give a failure.
-const backoff time.Duration = math.MinInt64
+// useBackoff is a delay argument that stands for the backoff in the group's settings.
+const useBackoff time.Duration = math.MinInt64
 
-// fail queues a failed attempt. The retry waits until it is committed.
-func (c *Cursor) fail(pos uint64, reason Reason, delay, now time.Duration) {
-	if delay == backoff {
-		delay = c.opts.delay(int(c.win.at(pos).failures)+1, c.book.source)
+// queueFailure ends the lease at pos and queues its FAIL. The delay starts now, but the retry also waits for the
+// commit.
+func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duration) {
+	if delay == useBackoff {
+		delay = c.opts.retryDelay(int(c.win.at(pos).failures)+1, c.book.jitterSource)
 	}
 	if c.opts.MaxAge > 0 {
 		delay = min(delay, c.opts.MaxAge+time.Millisecond)
 	}
-	c.win.set(pos, failing)
+	c.win.setState(pos, failing)
 	e := c.win.at(pos)
-	e.at = roundUp(now + delay)
+	e.dueAt = roundUpDeadline(now + delay)
 	if delay == 0 {
-		e.at = 0
+		e.dueAt = 0
 	}
 	e.delivery = 0
-	c.events().fails = append(c.events().fails, failure{
+	c.pendingEvents().fails = append(c.pendingEvents().fails, failure{
 		seq: e.seq, failures: min(e.failures+1, maxFailures), reason: reason, delayMs: uint32(delay.Milliseconds()),
 	})
 }
 
-// expire fails the deliveries whose leases have expired, and frees unused memory.
-func (c *Cursor) expire(now time.Duration) {
-	if now < max(c.lease, c.grace) {
+// expireLeases fails the deliveries whose leases have expired, and frees unused memory.
+func (c *Cursor) expireLeases(now time.Duration) {
+	if now < max(c.nextExpiry, c.drainUntil) {
 		return
 	}
-	c.lease = never
+	c.nextExpiry = never
 	if c.win.counts[leased] > 0 && c.Recorded() {
-		l := c.win.leases(c.win.tail, math.MaxUint64, now)
+		l := c.win.iterLeases(c.win.tail, math.MaxUint64, now)
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
-			if hosted := c.book.Hosted; hosted == nil || !hosted(c.key.Group, c.win.member(pos)) {
-				c.fail(pos, ReasonExpired, backoff, now)
+			if hosted := c.book.Hosted; hosted == nil || !hosted(c.key.Group, c.win.leaseHolder(pos)) {
+				c.queueFailure(pos, ReasonExpired, useBackoff, now)
 				continue
 			}
-			c.win.at(pos).at = 0 // a gateway renews leases for as long as it runs, so its worker is not to blame
-			c.retries.await(pos)
+			c.win.at(pos).dueAt = 0 // a running gateway renews its leases, so the worker did not cause this
+			c.retries.enqueue(pos)
 		}
-		c.lease = c.win.earliest()
+		c.nextExpiry = c.win.earliestDeadline()
 	}
-	if c.retries.count() == 0 {
+	if c.retries.waitingCount() == 0 {
 		c.retries.reset()
 	}
-	if c.win.live == 0 {
+	if c.win.openCount == 0 {
 		c.keys = nil
 	}
 	c.win.shrink()
 }
 
-// events returns the queue for the next record.
-func (c *Cursor) events() *queue {
+// pendingEvents returns the cursor's queue for the next record, and allocates it if there is none.
+func (c *Cursor) pendingEvents() *eventQueue {
 	if c.queue == nil {
-		c.queue = c.book.takeQueue(c)
+		c.queue = c.book.allocQueue(c)
 	}
 	return c.queue
 }

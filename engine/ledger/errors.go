@@ -2,13 +2,13 @@ package ledger
 
 import "encoding/binary"
 
-// A consumer may say why an attempt failed. The last such text of each open message is a row of ErrorTable:
+// A consumer may attach an error text to a NACK. The latest text of each open message is a row of ErrorTable:
 //
 //	key    group u16 | topic u16 | partition u16 | seq u64
 //	value  the text
 //
-// Its PUT is in the same record as the FAIL. No item deletes it: Apply does when the message is finished, its cursor is
-// moved or removed, or newer rows fill the table.
+// Its PUT is in the same record as the FAIL. There is no DELETE item: Apply removes the row when the message is
+// finished, its cursor is reset or removed, or newer rows fill the table.
 
 // ErrorTable holds the error texts of failed messages. Only the ledger changes it.
 const ErrorTable TableID = 10
@@ -29,18 +29,18 @@ func errorKeyOf(k Key, seq Sequence) (key errorKey) {
 	return key
 }
 
-// explained is a queued failure with its text.
-type explained struct {
+// failureWithText is a queued failure with its error text.
+type failureWithText struct {
 	failure
 	text string
 }
 
-// Explain adds a text of at most a few KiB to the failure that Nack or NackAfter has just queued. The cursors of a
-// broadcast group keep none.
+// Explain attaches an error text of at most a few KiB to the failure that Nack or NackAfter has just queued. The
+// cursors of a broadcast group ignore it.
 func (c *Cursor) Explain(text string) {
 	if q := c.queue; text != "" && c.key.Member == 0 {
 		last := len(q.fails) - 1
-		q.explained, q.fails = append(q.explained, explained{q.fails[last], text}), q.fails[:last]
+		q.failsWithText, q.fails = append(q.failsWithText, failureWithText{q.fails[last], text}), q.fails[:last]
 	}
 }
 
@@ -51,13 +51,13 @@ func (c *Cursor) LastError(seq Sequence) []byte {
 	return text
 }
 
-// explained writes each failure followed by its text, and reports whether all of them found room.
-func (w *writer) explained(k Key, list *[]explained) bool {
+// putFailuresWithText writes each failure followed by its text, and reports whether all of them fit.
+func (w *recordWriter) putFailuresWithText(k Key, list *[]failureWithText) bool {
 	const fixed = maxItemHeader + 4 + failBytes + 2 + 2 + len(errorKey{}) + 4
 	n := 0
-	for ; n < len(*list) && w.room(fixed+len((*list)[n].text), 0) > 0; n++ {
+	for ; n < len(*list) && w.countThatFit(fixed+len((*list)[n].text), 0) > 0; n++ {
 		f := &(*list)[n]
-		w.failures(k, &[]failure{f.failure})
+		w.putFailures(k, &[]failure{f.failure})
 		key := errorKeyOf(k, f.seq)
 		w.buf = binary.BigEndian.AppendUint16(append(w.buf, byte(KindPut), byte(ErrorTable)), uint16(len(key)))
 		w.buf = append(w.buf, key[:]...)
@@ -65,10 +65,10 @@ func (w *writer) explained(k Key, list *[]explained) bool {
 		w.buf = append(w.buf, f.text...)
 		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
 	}
-	if *list = shift(*list, n); len(*list) > 0 {
+	if *list = dropFront(*list, n); len(*list) > 0 {
 		return false
 	}
-	*list = nil // texts are not worth keeping for reuse
+	*list = nil // rare, so the slice is not kept for reuse
 	return true
 }
 
@@ -86,17 +86,17 @@ func (t errorTexts) add(key, text []byte) {
 	}
 }
 
-// forget removes the text of a message that has failed.
-func (t errorTexts) forget(k Key, seq Sequence) {
+// deleteText removes the text of a message, if it has one.
+func (t errorTexts) deleteText(k Key, seq Sequence) {
 	key := errorKeyOf(k, seq)
 	t.delete(key[:])
 }
 
-// forgetAll removes the texts of a cursor's open messages.
-func (t errorTexts) forgetAll(k Key, w *window) {
+// deleteCursorTexts removes the texts of a cursor's open messages.
+func (t errorTexts) deleteCursorTexts(k Key, w *window) {
 	for pos := w.head; pos != w.tail && t.Len() > 0; pos++ {
 		if e := w.at(pos); e.state != done && e.failures > 0 {
-			t.forget(k, e.seq)
+			t.deleteText(k, e.seq)
 		}
 	}
 }

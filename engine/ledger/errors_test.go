@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-func (b *bench) failWith(d delivery, text string) {
+func (b *cursorRig) failWith(d delivery, text string) {
 	b.c.Nack(d.seq, d.id, owner.Epoch, false, true, b.now)
 	b.c.Explain(text)
 }
 
-func (b *bench) wantError(seq Sequence, want string) {
+func (b *cursorRig) wantError(seq Sequence, want string) {
 	b.t.Helper()
 	if got := string(b.c.LastError(seq)); got != want {
 		b.t.Fatalf("message %d has the error %.20q, want %.20q", seq, got, want)
@@ -20,7 +20,7 @@ func (b *bench) wantError(seq Sequence, want string) {
 }
 
 func TestErrors_TheLastTextLastsAsLongAsItsMessage(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(2)
 	b.failWith(b.take(), "first")
 	b.wantError(1, "")
@@ -50,10 +50,10 @@ func TestErrors_TheLastTextLastsAsLongAsItsMessage(t *testing.T) {
 	}
 }
 
-func TestErrors_TheOldestTextsMakeRoom(t *testing.T) {
+func TestErrors_FullTableEvictsOldestTexts(t *testing.T) {
 	text := strings.Repeat("x", 1024)
 	const count = MaxErrorBytes / 1024
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(count)
 	var all []delivery
 	for range count {
@@ -71,30 +71,30 @@ func TestErrors_TheOldestTextsMakeRoom(t *testing.T) {
 }
 
 func TestNackAfter_TheDelayUsesAnAttemptAndSurvivesARestart(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(1)
 	d := b.take()
 	b.c.NackAfter(d.seq, d.id, owner.Epoch, time.Hour, b.now)
 	b.commit()
-	b.pass(30 * time.Minute)
+	b.advance(30 * time.Minute)
 	b.restart()
-	b.pass(29 * time.Minute)
+	b.advance(29 * time.Minute)
 	b.wantNothing()
-	b.pass(time.Minute + second)
+	b.advance(time.Minute + second)
 	if d := b.take(); d.attempt != 2 {
 		t.Fatalf("attempt %d", d.attempt)
 	}
 }
 
 func TestNackAfter_NoRetryWaitsBeyondTheMaximumAge(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.MaxAge = time.Minute })
+	b := newCursorRig(t, func(o *Options) { o.MaxAge = time.Minute })
 	b.c.Committed(1)
 	d := b.take()
 	b.c.NackAfter(d.seq, d.id, owner.Epoch, time.Hour, b.now)
 	b.commit()
-	b.pass(time.Minute)
+	b.advance(time.Minute)
 	b.wantNothing()
-	b.pass(second)
+	b.advance(second)
 	if seq, _, ok := b.c.Peek(b.now); !ok || seq != 1 {
 		t.Fatal("the message is not offered to be skipped, so it would hold back those after it")
 	}

@@ -6,31 +6,31 @@ import (
 	"fmt"
 )
 
-// FilterRoom returns how many messages in a row Filter may take, after Peek has returned seq.
+// FilterRoom returns how many consecutive messages Filter may skip, after Peek has returned seq.
 func (c *Cursor) FilterRoom(seq Sequence) int {
 	if seq != c.win.next {
 		return 1
 	}
-	return c.win.roomInRow(c.last) // in an ordered group too, since none of them is delivered
+	return c.win.freshBudget(c.lastCommitted) // in an ordered group too, since none of them is delivered
 }
 
 // Filter skips count messages that do not match the group's filter, beginning with the one that Peek has just returned.
-// In the ledger, fresh ones are delivered under ids that nobody gets, and then filtered. The cursor therefore goes on
-// without waiting for the commit, and a crash between the two items only has the messages examined again.
+// Fresh ones get a placeholder DELIVER and then a FILTER, so the cursor continues without waiting for the commit. After
+// a crash between the two items, the messages are simply examined again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
-	q := c.events()
-	q.skips = extend(q.skips, run{first, uint32(count)})
+	q := c.pendingEvents()
+	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})
 	if first != c.win.next {
-		c.win.set(c.retries.claim(first), dropping)
-		c.book.timers.set(c, 0) // the next retry may need a timer
+		c.win.setState(c.retries.dequeue(first), dropping)
+		c.book.wakeHeap.set(c, 0) // the next retry may need a timer
 		return
 	}
 	c.win.addUnsent(q, dropping, count, delivery)
 }
 
-const snapshotSkipped = 3*2 + 8 + 8
+const skippedRowBytes = 3*2 + 8 + 8
 
-// appendSkipped writes, by key, the cursors that have skipped messages:
+// appendSkipped writes a row for each cursor that has skipped messages, in key order:
 //
 //	group u16 | topic u16 | partition u16 | member u64 | skipped u64
 func (b *Book) appendSkipped(dst []byte) []byte {
@@ -44,11 +44,11 @@ func (b *Book) appendSkipped(dst []byte) []byte {
 }
 
 func (b *Book) loadSkipped(data []byte) error {
-	if len(data)%snapshotSkipped != 0 {
+	if len(data)%skippedRowBytes != 0 {
 		return errors.New("a count of skipped messages is truncated")
 	}
 	be := binary.BigEndian
-	for previous := (*Cursor)(nil); len(data) > 0; data = data[snapshotSkipped:] {
+	for previous := (*Cursor)(nil); len(data) > 0; data = data[skippedRowBytes:] {
 		k := decodeKey(data)
 		c, skipped := b.Cursor(k), be.Uint64(data[14:])
 		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 || skipped > uint64(c.win.next) {

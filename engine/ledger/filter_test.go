@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func (b *bench) filter(count int) {
+func (b *cursorRig) filter(count int) {
 	b.t.Helper()
 	seq, _, ok := b.c.Peek(b.now)
 	if !ok || b.c.FilterRoom(seq) < count {
@@ -15,8 +15,8 @@ func (b *bench) filter(count int) {
 	b.id += DeliveryID(count)
 }
 
-func TestFilter_SkippedMessagesCountApartAndSurvive(t *testing.T) {
-	b := newBench(t, nil)
+func TestFilter_SkippedCountIsSeparateAndSurvivesRecovery(t *testing.T) {
+	b := newCursorRig(t, nil)
 	b.c.Committed(10)
 	b.filter(3)
 	failed := b.take()
@@ -56,8 +56,8 @@ func TestFilter_SkippedMessagesCountApartAndSurvive(t *testing.T) {
 	}
 }
 
-func TestFilter_AnOrderedCursorGoesOnAfterTheCommit(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.Ordered = true })
+func TestFilter_OrderedCursorContinuesAfterCommit(t *testing.T) {
+	b := newCursorRig(t, func(o *Options) { o.Ordered = true })
 	b.c.Committed(5)
 	b.filter(4)
 	if b.book.OnlyDelivers(32) {

@@ -6,79 +6,82 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// retry is a message that waits for its next attempt.
-type retry struct {
-	at  time.Duration
-	seq Sequence
+// retryItem is a waiting message and its due time, as an element of a retryHeap.
+type retryItem struct {
+	dueAt time.Duration
+	seq   Sequence
 }
 
-func (r retry) Before(o retry) bool { return r.at < o.at || r.at == o.at && r.seq < o.seq }
-func (retry) Moved(int)             {}
+func (r retryItem) Before(o retryItem) bool {
+	return r.dueAt < o.dueAt || r.dueAt == o.dueAt && r.seq < o.seq
+}
+func (retryItem) Moved(int) {}
 
-// retryHeap is a binary heap of retries: the earliest first, of equally early ones the lowest sequence. A message that
-// ends in another way leaves its retry behind, see retries.firstOf.
-type retryHeap = container.Heap[retry]
+// retryHeap is a min-heap by due time, then by sequence. Deletion is lazy: a message that stops waiting may leave a
+// stale item, which retryQueues.pruneAndPeek discards.
+type retryHeap = container.Heap[retryItem]
 
-// agenda names an order in which a cursor can be.
-type agenda uint8
+// heapKind identifies one of the cursorHeaps that a cursor can be in.
+type heapKind uint8
 
 const (
-	byWake     agenda = iota // by when Tick has to look at it, on the book's clock
-	byDelay                  // by when its next deferred message is due, in real time
-	byHanded                 // by how many messages of it were handed out, while it waits for room for more
-	byDeferred               // the same of deferred ones
-	agendas
+	byWakeTime      heapKind = iota // next lease expiry, retry or review, on the book's clock
+	byDeferralTime                  // due time of the next deferred message, in real time
+	byActiveCount                   // number of active messages, while waiting for capacity
+	byDeferredCount                 // number of deferred messages, while waiting for capacity
+	numHeapKinds
 )
 
-// place is where a cursor is in an order.
-type place struct {
-	key   time.Duration // or a number of messages
-	index int           // + 1; 0: it isn't there
+// heapSlot is a cursor's key and position in one cursorHeap.
+type heapSlot struct {
+	key   time.Duration // a time or a number of messages, depending on the heapKind
+	index int           // 1-based; 0 if the cursor is not in the heap
 }
 
-// order is a binary heap of cursors, the one with the least key first; a cursor knows its place.
-type order struct {
-	of   agenda
-	list container.Heap[placed]
+// cursorHeap is a min-heap of cursors. Each cursor stores its position, so it can be updated or removed without a
+// search.
+type cursorHeap struct {
+	kind  heapKind
+	items container.Heap[cursorHeapItem]
 }
 
-// placed is a cursor with its place in one order.
-type placed struct {
+// cursorHeapItem is a cursor with its slot for one heap.
+type cursorHeapItem struct {
 	cursor *Cursor
-	*place
+	*heapSlot
 }
 
-func (p placed) Before(o placed) bool { return p.key < o.key }
-func (p placed) Moved(index int)      { p.index = index }
+func (p cursorHeapItem) Before(o cursorHeapItem) bool { return p.key < o.key }
+func (p cursorHeapItem) Moved(index int)              { p.index = index }
 
-// first returns the least key, never if the order is empty.
-func (o *order) first() time.Duration {
-	if len(o.list) == 0 {
+// minKey returns the smallest key, or never if the heap is empty.
+func (o *cursorHeap) minKey() time.Duration {
+	if len(o.items) == 0 {
 		return never
 	}
-	return o.list[0].key
+	return o.items[0].key
 }
 
-// set moves c to its new key; never takes it out.
-func (o *order) set(c *Cursor, key time.Duration) {
-	p := &c.places[o.of]
+// set inserts c or updates its key. If key equals the constant never, it removes c instead.
+func (o *cursorHeap) set(c *Cursor, key time.Duration) {
+	p := &c.heapSlots[o.kind]
 	switch {
 	case key == never && p.index == 0, key == p.key && p.index > 0:
 	case key == never:
-		o.list.Remove(p.index - 1)
-		*p = place{}
+		o.items.Remove(p.index - 1)
+		*p = heapSlot{}
 	case p.index == 0:
 		p.key = key
-		o.list.Push(placed{c, p})
+		o.items.Push(cursorHeapItem{c, p})
 	default:
 		p.key = key
-		o.list.Fix(p.index - 1)
+		o.items.Fix(p.index - 1)
 	}
 }
 
-// advance moves c to a key that is less than its present one; another one changes nothing.
-func (o *order) advance(c *Cursor, key time.Duration) {
-	if p := c.places[o.of]; p.index == 0 || key < p.key {
+// lowerKey inserts c or lowers its key. Unlike set, it leaves a smaller key unchanged.
+func (o *cursorHeap) lowerKey(c *Cursor, key time.Duration) {
+	if p := c.heapSlots[o.kind]; p.index == 0 || key < p.key {
 		o.set(c, key)
 	}
 }

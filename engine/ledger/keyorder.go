@@ -7,31 +7,31 @@ import (
 )
 
 // With Options.ByKey, a message is delivered only when every earlier message with its key is finished and that is
-// committed. The host tells the keys:
+// committed. The host supplies the keys:
 //
-//	Admit  opens a fresh message without delivering it. It waits like a retry that is due, or is behind another.
-//	Learn  names the key of a message that Restore found open. Until then that message is behind as well.
+//	Admit  opens a fresh message without delivering it. It waits like a retry that is due, or is keyBlocked.
+//	Learn  supplies the key of a message that Restore found open. Until then that message is keyBlocked too.
 //
-// Keys are never recorded. In the ledger an admitted message is delivered to nobody, so the records and snapshots are
-// those of any shared group.
+// Keys are never persisted. An admitted message gets a placeholder DELIVER, so the records and snapshots are the same
+// as for any work queue.
 
 // MaxBehind is how many messages of a partition may wait for an earlier one of their key. At the bound fresh ones wait.
 const MaxBehind = 1 << 14
 
-// KeyHash stands for a message's key. Keys with the same hash share one order.
+// KeyHash identifies a message's key. Keys with the same hash are ordered as one key.
 type KeyHash uint64
 
-// NoKey marks a message that has no order.
+// NoKey marks a message that is exempt from ordering.
 const NoKey KeyHash = 0
 
-// keyChains links the open messages of each key in the order of their sequences.
+// keyChains keeps, for each key, a doubly linked list (a chain) of its open messages in sequence order.
 type keyChains struct {
 	win     *openSet
-	retries *retries
-	last    map[KeyHash]Sequence
+	retries *retryQueues
+	newest  map[KeyHash]Sequence
 	links   map[Sequence]keyLink
-	// The keys of the open messages from unread up to, but excluding, unreadEnd are unknown.
-	unread, unreadEnd Sequence
+	// The keys of the open messages in [unknownFrom, unknownEnd) are not known yet.
+	unknownFrom, unknownEnd Sequence
 }
 
 // keyLink is a message's place in its chain. A neighbour is 0 if there is none.
@@ -40,26 +40,26 @@ type keyLink struct {
 	prev, next Sequence
 }
 
-// join adds a message, which is the newest of its key, and reports whether it is also the oldest.
-func (k *keyChains) join(seq Sequence, key KeyHash) (first bool) {
+// appendToChain adds a message as the newest of its key, and reports whether it is also the oldest.
+func (k *keyChains) appendToChain(seq Sequence, key KeyHash) (first bool) {
 	if key == NoKey {
 		return true
 	}
 	if k.links == nil {
-		k.last, k.links = make(map[KeyHash]Sequence), make(map[Sequence]keyLink)
+		k.newest, k.links = make(map[KeyHash]Sequence), make(map[Sequence]keyLink)
 	}
-	prev := k.last[key]
+	prev := k.newest[key]
 	if prev != 0 {
 		before := k.links[prev]
 		before.next = seq
 		k.links[prev] = before
 	}
-	k.last[key], k.links[seq] = seq, keyLink{key: key, prev: prev}
+	k.newest[key], k.links[seq] = seq, keyLink{key: key, prev: prev}
 	return prev == 0
 }
 
-// leave removes a message. It returns the one that has thereby become the oldest of its key, or 0.
-func (k *keyChains) leave(seq Sequence) (first Sequence) {
+// removeFromChain unlinks a message. It returns the message that thereby becomes the oldest of its key, or 0.
+func (k *keyChains) removeFromChain(seq Sequence) (first Sequence) {
 	l, ok := k.links[seq]
 	if !ok {
 		return 0
@@ -71,9 +71,9 @@ func (k *keyChains) leave(seq Sequence) (first Sequence) {
 		after.prev = l.prev
 		k.links[l.next] = after
 	case l.prev != 0:
-		k.last[l.key] = l.prev
+		k.newest[l.key] = l.prev
 	default:
-		delete(k.last, l.key)
+		delete(k.newest, l.key)
 	}
 	if l.prev == 0 {
 		return l.next
@@ -84,97 +84,101 @@ func (k *keyChains) leave(seq Sequence) (first Sequence) {
 	return 0
 }
 
-// AdmitRoom returns how many fresh messages Admit may take in a row, after Peek has returned the first of them.
+// AdmitRoom returns how many consecutive fresh messages Admit may open, after Peek has returned the first of them.
 func (c *Cursor) AdmitRoom() int {
-	return min(c.win.roomInRow(c.last), MaxBehind-int(c.win.counts[behind]))
+	return min(c.win.freshBudget(c.lastCommitted), MaxBehind-int(c.win.counts[keyBlocked]))
 }
 
-// Admit opens the next fresh message, under a delivery id that nobody gets, and reports whether Peek may return it.
+// Admit opens the next fresh message with a placeholder DELIVER, and reports whether it is deliverable, that is, not
+// blocked by an earlier message of its key.
 func (c *Cursor) Admit(key KeyHash, delivery DeliveryID, now time.Duration) (free bool) {
 	if c.keys == nil {
 		c.keys = &keyChains{win: &c.win, retries: &c.retries}
 	}
-	c.win.addUnsent(c.events(), behind, 1, delivery)
-	return c.keys.join(c.win.next-1, key) && c.keys.free(c.win.tail-1, now)
+	c.win.addUnsent(c.pendingEvents(), keyBlocked, 1, delivery)
+	return c.keys.appendToChain(c.win.next-1, key) && c.keys.unblock(c.win.tail-1, now)
 }
 
-// free offers the message at pos if it was behind, and reports that. It comes after the retries that were due before.
-func (k *keyChains) free(pos uint64, now time.Duration) bool {
+// unblock makes the message at pos deliverable if it is keyBlocked, and reports whether it was. The message queues up
+// after the retries that were due earlier.
+func (k *keyChains) unblock(pos uint64, now time.Duration) bool {
 	e := k.win.at(pos)
-	if e.state != behind {
+	if e.state != keyBlocked {
 		return false
 	}
-	e.at = max(e.at, now&^(quantum-1))
-	k.retries.await(pos)
+	e.dueAt = max(e.dueAt, now&^(deadlineQuantum-1))
+	k.retries.enqueue(pos)
 	return true
 }
 
-// finish takes a message out of its key's order, and offers the next one if its turn has come.
-func (k *keyChains) finish(seq Sequence, now time.Duration) {
-	if pos, ok := k.win.find(k.leave(seq)); ok {
-		k.free(pos, now)
+// finishAndUnblockNext removes a message from its chain. If it was the oldest, the next one is unblocked.
+func (k *keyChains) finishAndUnblockNext(seq Sequence, now time.Duration) {
+	if pos, ok := k.win.find(k.removeFromChain(seq)); ok {
+		k.unblock(pos, now)
 	}
 }
 
-// unreadKeys holds back the waiting messages of a restored window until their keys are known. It returns nil if no keys
-// are needed.
-func unreadKeys(w *openSet, r *retries) *keyChains {
-	if !w.opts.ByKey || w.live == 0 || mutant.Is("keys-not-rebuilt") {
+// blockUntilKeysKnown blocks the waiting messages of a restored window until the host has supplied their keys. It
+// returns nil if no keys are needed.
+func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
+	if !w.opts.ByKey || w.openCount == 0 || mutant.Is("keys-not-rebuilt") {
 		return nil
 	}
 	for pos := w.head; pos != w.tail; pos++ {
 		if w.at(pos).state == waiting {
-			w.set(pos, behind)
+			w.setState(pos, keyBlocked)
 		}
 	}
-	r.failed = r.failed[:0]
-	return &keyChains{win: w, retries: r, unread: w.oldest(), unreadEnd: w.next}
+	r.waitingHeap = r.waitingHeap[:0]
+	return &keyChains{win: w, retries: r, unknownFrom: w.oldest(), unknownEnd: w.next}
 }
 
-// Unread returns the oldest open message whose key the host has yet to tell with Learn. Messages on their way to the
-// dead letters are among them; deferred ones are not, since they have no order.
-func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keys.firstUnread() }
+// Unread returns the oldest open message whose key the host has yet to supply with Learn. That includes messages that
+// are being dead-lettered, but not deferred ones, which are exempt from ordering.
+func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keys.seekUnknownKey() }
 
-// firstUnread implements Unread. k may be nil.
-func (k *keyChains) firstUnread() (seq Sequence, ok bool) {
-	if k == nil || k.unread >= k.unreadEnd {
+// seekUnknownKey implements Unread, and advances unknownFrom to its result. k may be nil.
+func (k *keyChains) seekUnknownKey() (seq Sequence, ok bool) {
+	if k == nil || k.unknownFrom >= k.unknownEnd {
 		return 0, false
 	}
-	for pos, _ := k.win.find(k.unread); pos != k.win.tail && k.win.at(pos).seq < k.unreadEnd; pos++ {
+	for pos, _ := k.win.find(k.unknownFrom); pos != k.win.tail && k.win.at(pos).seq < k.unknownEnd; pos++ {
 		if e := k.win.at(pos); e.state != done && e.state != deferred {
-			k.unread = e.seq
+			k.unknownFrom = e.seq
 			return e.seq, true
 		}
 	}
-	k.unread = k.unreadEnd
+	k.unknownFrom = k.unknownEnd
 	return 0, false
 }
 
-// Learn tells the key of the message that Unread has just returned.
+// Learn supplies the key of the message that Unread has just returned.
 func (c *Cursor) Learn(seq Sequence, key KeyHash, now time.Duration) {
-	if c.keys.learn(seq, key, now) {
-		c.book.rearm(c, now)
+	if c.keys.learnKey(seq, key, now) {
+		c.book.rearmTimers(c, now)
 	}
 }
 
-// learn chains an unread message, and reports whether that freed it.
-func (k *keyChains) learn(seq Sequence, key KeyHash, now time.Duration) bool {
-	k.unread = seq + 1
+// learnKey adds a message whose key was unknown to its chain, and reports whether that unblocked it.
+func (k *keyChains) learnKey(seq Sequence, key KeyHash, now time.Duration) bool {
+	k.unknownFrom = seq + 1
 	pos, _ := k.win.find(seq)
-	return k.join(seq, key) && k.free(pos, now)
+	return k.appendToChain(seq, key) && k.unblock(pos, now)
 }
 
-// holdsFresh reports whether fresh messages must wait, because keys are unknown or too many messages are behind.
-func (k *keyChains) holdsFresh() bool {
+// blocksFresh reports whether fresh messages must wait, because keys are unknown or too many messages are keyBlocked.
+// k may be nil.
+func (k *keyChains) blocksFresh() bool {
 	if k == nil {
 		return false
 	}
-	_, unread := k.firstUnread()
-	return unread || k.win.counts[behind] >= MaxBehind || k.win.counts[behind] > 0 && mutant.Is("key-blocks-partition")
+	_, unread := k.seekUnknownKey()
+	return unread || k.win.counts[keyBlocked] >= MaxBehind ||
+		k.win.counts[keyBlocked] > 0 && mutant.Is("key-blocks-partition")
 }
 
 // Behind returns how many messages wait for an earlier one of their key.
-func (c *Cursor) Behind() int { return int(c.win.counts[behind]) }
+func (c *Cursor) Behind() int { return int(c.win.counts[keyBlocked]) }
 
 // Waiting returns how many messages wait only for a consumer or for the time of their retry.
 func (c *Cursor) Waiting() int { return int(c.win.counts[waiting]) }
@@ -190,17 +194,17 @@ func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 	return max(n, 1)
 }
 
-// takeFree leases n messages of a FreeRun. A Take must follow, which sets the timers.
-func (r *retries) takeFree(q *queue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
+// leaseUnblocked leases n messages of a FreeRun. The caller must follow it with Take, which sets the timers.
+func (r *retryQueues) leaseUnblocked(q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
 	pos, _ := r.win.find(first)
 	for i := range uint64(n) {
 		e := r.win.at(pos + i)
-		if len(r.failed) > 0 && r.failed[0].seq == e.seq {
-			r.failed.Pop()
+		if len(r.waitingHeap) > 0 && r.waitingHeap[0].seq == e.seq {
+			r.waitingHeap.Pop()
 		}
-		e.delivery, e.at = delivery+DeliveryID(i), until
-		r.win.set(pos+i, leased)
-		r.win.hold(pos+i, r.win.owner.Member)
-		q.deliver(e.seq, e.delivery, r.win.owner)
+		e.delivery, e.dueAt = delivery+DeliveryID(i), until
+		r.win.setState(pos+i, leased)
+		r.win.setHolder(pos+i, r.win.owner.Member)
+		q.addDeliver(e.seq, e.delivery, r.win.owner)
 	}
 }

@@ -8,28 +8,28 @@ import (
 	"time"
 )
 
-// keyedBench is a bench that tells a ByKey cursor its keys, as the delivery loop does.
-type keyedBench struct {
-	*bench
+// keyedRig is a cursorRig that supplies the keys to a ByKey cursor, as the delivery loop does.
+type keyedRig struct {
+	*cursorRig
 	keyOf func(Sequence) KeyHash
 }
 
-func newKeyedBench(t testing.TB, last Sequence, keyOf func(Sequence) KeyHash) *keyedBench {
-	b := newBench(t, func(o *Options) {
+func newKeyedRig(t testing.TB, last Sequence, keyOf func(Sequence) KeyHash) *keyedRig {
+	b := newCursorRig(t, func(o *Options) {
 		o.Shared, o.ByKey, o.MaxAttempts = true, true, 3
 		o.Fixed([]time.Duration{second})
 	})
 	b.c.Committed(last)
-	return &keyedBench{b, keyOf}
+	return &keyedRig{b, keyOf}
 }
 
-// spelled gives message n the nth letter as its key, and none for a dash.
-func spelled(t testing.TB, keys string) *keyedBench {
-	return newKeyedBench(t, Sequence(len(keys)), func(seq Sequence) KeyHash { return KeyHash(keys[seq-1] - '-') })
+// rigWithKeys gives message n the nth character of keys as its key, and no key for a dash.
+func rigWithKeys(t testing.TB, keys string) *keyedRig {
+	return newKeyedRig(t, Sequence(len(keys)), func(seq Sequence) KeyHash { return KeyHash(keys[seq-1] - '-') })
 }
 
-// takeAll delivers everything that can be, in runs.
-func (b *keyedBench) takeAll() (got []delivery) {
+// takeAll delivers every deliverable message, in runs.
+func (b *keyedRig) takeAll() (got []delivery) {
 	for seq, ok := b.c.Unread(); ok; seq, ok = b.c.Unread() {
 		b.c.Learn(seq, b.keyOf(seq), b.now)
 	}
@@ -51,7 +51,7 @@ func (b *keyedBench) takeAll() (got []delivery) {
 	return got
 }
 
-func (b *keyedBench) want(seqs ...Sequence) []delivery {
+func (b *keyedRig) want(seqs ...Sequence) []delivery {
 	b.t.Helper()
 	got := b.takeAll()
 	if !slices.EqualFunc(got, seqs, func(d delivery, seq Sequence) bool { return d.seq == seq }) {
@@ -61,7 +61,7 @@ func (b *keyedBench) want(seqs ...Sequence) []delivery {
 }
 
 func TestKeyOrder_ASuccessorWaitsForTheCommit(t *testing.T) {
-	b := spelled(t, "aab--a")
+	b := rigWithKeys(t, "aab--a")
 	got := b.want(1, 3, 4, 5)
 	if s := b.c.Stats(); s.InFlight != 4 || s.Unsettled != 6 || !b.c.Progress(2).Behind {
 		t.Fatalf("stats %+v, message 2 %+v", s, b.c.Progress(2))
@@ -78,7 +78,7 @@ func TestKeyOrder_ASuccessorWaitsForTheCommit(t *testing.T) {
 }
 
 func TestKeyOrder_ADeadLetterReleasesItsKeyOnlyWhenDropped(t *testing.T) {
-	b := spelled(t, "aa")
+	b := rigWithKeys(t, "aa")
 	d := b.want(1)[0]
 	b.c.Nack(d.seq, d.id, owner.Epoch, true, false, b.now)
 	b.commit()
@@ -94,7 +94,7 @@ func TestKeyOrder_ADeadLetterReleasesItsKeyOnlyWhenDropped(t *testing.T) {
 }
 
 func TestKeyOrder_NothingIsOfferedAfterARestartUntilItsKeyIsKnown(t *testing.T) {
-	b := spelled(t, "aab")
+	b := rigWithKeys(t, "aab")
 	b.nack(b.want(1, 3)[0])
 	b.commit()
 	b.restart()
@@ -108,14 +108,14 @@ func TestKeyOrder_NothingIsOfferedAfterARestartUntilItsKeyIsKnown(t *testing.T) 
 	b.reopen(book)
 	b.keyOf = func(seq Sequence) KeyHash { return KeyHash("aaba"[seq-1]) }
 	b.want(3)
-	b.pass(second + 2*quantum)
+	b.advance(second + 2*deadlineQuantum)
 	if d := b.want(1)[0]; d.attempt != 2 {
 		t.Fatalf("attempt %d", d.attempt)
 	}
 }
 
-func TestKeyOrder_AMessageThatEndsInMidChainReleasesNobody(t *testing.T) {
-	b := spelled(t, "aaaa")
+func TestKeyOrder_DroppingMidChainUnblocksNothing(t *testing.T) {
+	b := rigWithKeys(t, "aaaa")
 	d := b.want(1)[0]
 	b.c.Discard(2)
 	b.c.Discard(4)
@@ -125,13 +125,13 @@ func TestKeyOrder_AMessageThatEndsInMidChainReleasesNobody(t *testing.T) {
 	b.commit()
 	b.ack(b.want(3)[0])
 	b.commit()
-	if b.wantFloor(4); len(b.c.keys.last)+len(b.c.keys.links) != 0 {
+	if b.wantFloor(4); len(b.c.keys.newest)+len(b.c.keys.links) != 0 {
 		t.Fatalf("chains are left: %+v", b.c.keys)
 	}
 }
 
 func TestKeyOrder_RetentionAndAResetFreeTheKeys(t *testing.T) {
-	b := spelled(t, "aaaa")
+	b := rigWithKeys(t, "aaaa")
 	b.nack(b.want(1)[0])
 	b.commit()
 	b.c.Expire(3)
@@ -143,7 +143,7 @@ func TestKeyOrder_RetentionAndAResetFreeTheKeys(t *testing.T) {
 }
 
 func TestKeyOrder_FreshMessagesWaitAtTheBound(t *testing.T) {
-	b := spelled(t, strings.Repeat("a", MaxBehind+1)+"b")
+	b := rigWithKeys(t, strings.Repeat("a", MaxBehind+1)+"b")
 	d := b.want(1)[0]
 	if b.c.Behind() != MaxBehind {
 		t.Fatalf("%d are behind", b.c.Behind())
@@ -157,7 +157,7 @@ func TestKeyOrder_RandomRunsOfferExactlyTheOldestOfEachKey(t *testing.T) {
 	const last = 400
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		b := newKeyedBench(t, last, func(seq Sequence) KeyHash { return KeyHash((uint64(seq*seq)/7 + seed) % 9) })
+		b := newKeyedRig(t, last, func(seq Sequence) KeyHash { return KeyHash((uint64(seq*seq)/7 + seed) % 9) })
 		b.opts.MaxAttempts = 0
 		finished, held := map[Sequence]bool{}, []delivery(nil)
 		for len(finished) < last {
@@ -177,7 +177,7 @@ func TestKeyOrder_RandomRunsOfferExactlyTheOldestOfEachKey(t *testing.T) {
 			d := held[i]
 			switch held = slices.Delete(held, i, i+1); rng.IntN(20) {
 			case 0:
-				b.ack(d) // it is lost
+				b.ack(d) // never committed
 				b.restart()
 				held = nil
 			case 1, 2:
@@ -195,7 +195,7 @@ func TestKeyOrder_RandomRunsOfferExactlyTheOldestOfEachKey(t *testing.T) {
 }
 
 // cycle delivers and acknowledges one message of each free key.
-func (b *keyedBench) cycle(buf []byte) []byte {
+func (b *keyedRig) cycle(buf []byte) []byte {
 	for seq, _, ok := b.c.Peek(b.now); ok; seq, _, ok = b.c.Peek(b.now) {
 		if b.id++; seq == b.c.Next() {
 			b.c.Admit(b.keyOf(seq), b.id, b.now)
@@ -219,7 +219,7 @@ func (b *keyedBench) cycle(buf []byte) []byte {
 
 func TestKeyOrder_AllocatesNothingPerMessage(t *testing.T) {
 	const keys = 1000
-	b := newKeyedBench(t, 1<<40, func(seq Sequence) KeyHash { return KeyHash(seq%keys + 1) })
+	b := newKeyedRig(t, 1<<40, func(seq Sequence) KeyHash { return KeyHash(seq%keys + 1) })
 	var buf []byte
 	for range 50 {
 		buf = b.cycle(buf)

@@ -6,94 +6,95 @@ import (
 	"time"
 )
 
-// markPlaces is how many places of the ring a mark sums up.
-const markPlaces = 64
+// leaseBlockSize is how many ring slots a leaseBlock covers.
+const leaseBlockSize = 64
 
-// mark sums up neighbouring places of the ring, so that a few leases are found among many open messages without a look at
-// each of those. A client can ask for that as often as it likes.
-type mark struct {
-	leased uint64 // bit i: the entry at the mark's place i is leased
-	// Lower bounds over the leased ones; exact again after tighten.
-	delivery DeliveryID
-	until    time.Duration
+// leaseBlock summarizes the leases in adjacent ring slots, so that a few leases can be found among many open messages
+// without visiting each. That must be cheap, because a client can trigger the search as often as it likes.
+type leaseBlock struct {
+	leasedBits uint64 // bit i is set if the block's slot i is leased
+	// Lower bounds over the leased entries. recomputeBounds makes them exact.
+	minDelivery DeliveryID
+	minDeadline time.Duration
 }
 
-// lease notes that the entry at pos, whose delivery and deadline are set, is leased.
-func (w *window) lease(pos uint64) {
+// indexLease adds the entry at pos, whose delivery id and deadline must be set, to its leaseBlock.
+func (w *window) indexLease(pos uint64) {
 	slot := pos & uint64(len(w.ring)-1)
-	e, m := &w.ring[slot], &w.marks[slot/markPlaces]
-	if m.leased == 0 {
-		m.delivery, m.until = e.delivery, e.at
+	e, m := &w.ring[slot], &w.leaseBlocks[slot/leaseBlockSize]
+	if m.leasedBits == 0 {
+		m.minDelivery, m.minDeadline = e.delivery, e.dueAt
 	} else {
-		m.delivery, m.until = min(m.delivery, e.delivery), min(m.until, e.at)
+		m.minDelivery, m.minDeadline = min(m.minDelivery, e.delivery), min(m.minDeadline, e.dueAt)
 	}
-	m.leased |= 1 << (slot % markPlaces)
-	w.first = min(w.first, pos)
+	m.leasedBits |= 1 << (slot % leaseBlockSize)
+	w.leaseSearchStart = min(w.leaseSearchStart, pos)
 }
 
-// unlease notes that the entry at pos is not leased any more.
-func (w *window) unlease(pos uint64) {
+// unindexLease removes the entry at pos from its leaseBlock. The block's bounds stay as they are.
+func (w *window) unindexLease(pos uint64) {
 	slot := pos & uint64(len(w.ring)-1)
-	w.marks[slot/markPlaces].leased &^= 1 << (slot % markPlaces)
+	w.leaseBlocks[slot/leaseBlockSize].leasedBits &^= 1 << (slot % leaseBlockSize)
 }
 
-// tighten makes the bounds of mark i exact.
-func (w *window) tighten(i uint64) {
-	m := &w.marks[i]
-	m.delivery, m.until = math.MaxUint64, never
-	for set := m.leased; set != 0; set &= set - 1 {
-		e := &w.ring[i*markPlaces+uint64(bits.TrailingZeros64(set))]
-		m.delivery, m.until = min(m.delivery, e.delivery), min(m.until, e.at)
+// recomputeBounds makes the bounds of block i exact.
+func (w *window) recomputeBounds(i uint64) {
+	m := &w.leaseBlocks[i]
+	m.minDelivery, m.minDeadline = math.MaxUint64, never
+	for set := m.leasedBits; set != 0; set &= set - 1 {
+		e := &w.ring[i*leaseBlockSize+uint64(bits.TrailingZeros64(set))]
+		m.minDelivery, m.minDeadline = min(m.minDelivery, e.delivery), min(m.minDeadline, e.dueAt)
 	}
 }
 
-// earliest is the earliest deadline of a lease, or earlier; never if nothing is leased.
-func (w *window) earliest() time.Duration {
-	w.expand(w.tail)
+// earliestDeadline returns a lower bound of the lease deadlines, or never if nothing is leased.
+func (w *window) earliestDeadline() time.Duration {
+	w.expandRuns(w.tail)
 	at := never
-	for i := range w.marks {
-		if m := &w.marks[i]; m.leased != 0 {
-			at = min(at, m.until)
+	for i := range w.leaseBlocks {
+		if m := &w.leaseBlocks[i]; m.leasedBits != 0 {
+			at = min(at, m.minDeadline)
 		}
 	}
 	return at
 }
 
-// leases walks over leased entries by sequence: those before position end that were delivered no later than delivery and
-// whose leases end no later than until. Its cost is what it finds, and a look at the marks in between: a mark that was looked
-// into in vain has exact bounds afterwards. The entry that next has returned may change its state, nothing else may happen.
-type leases struct {
-	w        *window
-	pos, end uint64
-	delivery DeliveryID
-	until    time.Duration
-	set      uint64 // the candidates that are left of the present mark
-	base     uint64 // position of the mark's place 0
+// leaseIter iterates, in sequence order, over the leased entries before position end whose delivery id and deadline are
+// at most maxDelivery and maxDeadline. It costs one step per result and one per block. A block that it has searched
+// gets exact bounds, so that a fruitless search is not repeated. During the iteration the caller may change the entry
+// that next has returned, and nothing else in the window.
+type leaseIter struct {
+	w           *window
+	pos, end    uint64
+	maxDelivery DeliveryID
+	maxDeadline time.Duration
+	candidates  uint64 // slots of the current block that are still to be checked
+	base        uint64 // position of the current block's slot 0
 }
 
-// leases starts a walk; end is w.tail for all.
-func (w *window) leases(end uint64, delivery DeliveryID, until time.Duration) leases {
+// iterLeases returns an iterator over the leases before position end, and expands the runs up to there.
+func (w *window) iterLeases(end uint64, delivery DeliveryID, until time.Duration) leaseIter {
 	if end > w.ringEnd() {
-		w.expand(end - 1)
+		w.expandRuns(end - 1)
 	}
-	return w.ringLeases(end, delivery, until)
+	return w.iterRingLeases(end, delivery, until)
 }
 
-// ringLeases is leases for an end that is not beyond the ring.
-func (w *window) ringLeases(end uint64, delivery DeliveryID, until time.Duration) leases {
-	return leases{w: w, pos: max(w.head, w.first), end: end, delivery: delivery, until: until}
+// iterRingLeases is iterLeases for an end that is at most ringEnd.
+func (w *window) iterRingLeases(end uint64, delivery DeliveryID, until time.Duration) leaseIter {
+	return leaseIter{w: w, pos: max(w.head, w.leaseSearchStart), end: end, maxDelivery: delivery, maxDeadline: until}
 }
 
-// allLeases starts a walk over every leased entry.
-func (w *window) allLeases() leases { return w.leases(w.tail, math.MaxUint64, never) }
+// iterAllLeases returns an iterator over all leases.
+func (w *window) iterAllLeases() leaseIter { return w.iterLeases(w.tail, math.MaxUint64, never) }
 
-func (l *leases) next() (pos uint64, ok bool) {
+func (l *leaseIter) next() (pos uint64, ok bool) {
 	w := l.w
 	for {
-		for l.set != 0 {
-			pos := l.base + uint64(bits.TrailingZeros64(l.set))
-			l.set &= l.set - 1
-			if e := w.slot(pos); e.delivery <= l.delivery && e.at <= l.until {
+		for l.candidates != 0 {
+			pos := l.base + uint64(bits.TrailingZeros64(l.candidates))
+			l.candidates &= l.candidates - 1
+			if e := w.ringEntry(pos); e.delivery <= l.maxDelivery && e.dueAt <= l.maxDeadline {
 				return pos, true
 			}
 		}
@@ -101,25 +102,29 @@ func (l *leases) next() (pos uint64, ok bool) {
 			return 0, false
 		}
 		slot := l.pos & uint64(len(w.ring)-1)
-		first := slot % markPlaces // of the mark's places; those before are at the other end of the window
+		first := slot % leaseBlockSize // the block's earlier slots may belong to the other end of the window
 		l.base = l.pos - first
-		l.pos = l.base + uint64(min(markPlaces, len(w.ring)))
-		i := slot / markPlaces
-		m := &w.marks[i]
-		if m.leased == 0 && l.base <= w.first { // all places up to here were looked at: the next walk can spare that
-			w.first = max(w.first, l.pos)
+		l.pos = l.base + uint64(min(leaseBlockSize, len(w.ring)))
+		i := slot / leaseBlockSize
+		m := &w.leaseBlocks[i]
+		if m.leasedBits == 0 && l.base <= w.leaseSearchStart {
+			// There is no lease up to here, so later searches can start after this block.
+			w.leaseSearchStart = max(w.leaseSearchStart, l.pos)
 		}
-		if m.leased == 0 || !l.fits(m) {
+		if m.leasedBits == 0 || !l.mayMatch(m) {
 			continue
 		}
-		if w.tighten(i); !l.fits(&w.marks[i]) {
+		if w.recomputeBounds(i); !l.mayMatch(&w.leaseBlocks[i]) {
 			continue
 		}
-		l.set = w.marks[i].leased >> first << first
-		if left := l.end - l.base; left < markPlaces {
-			l.set &= 1<<left - 1
+		l.candidates = w.leaseBlocks[i].leasedBits >> first << first
+		if left := l.end - l.base; left < leaseBlockSize {
+			l.candidates &= 1<<left - 1
 		}
 	}
 }
 
-func (l *leases) fits(m *mark) bool { return m.delivery <= l.delivery && m.until <= l.until }
+// mayMatch reports whether the block's bounds allow it to contain a lease that the iterator looks for.
+func (l *leaseIter) mayMatch(m *leaseBlock) bool {
+	return m.minDelivery <= l.maxDelivery && m.minDeadline <= l.maxDeadline
+}

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// full is a bench with n messages in flight.
-func full(t testing.TB, n int) (*bench, []delivery) {
-	b := newBench(t, nil)
+// rigWithLeases returns a rig with n messages in flight.
+func rigWithLeases(t testing.TB, n int) (*cursorRig, []delivery) {
+	b := newCursorRig(t, nil)
 	b.c.Committed(Sequence(n))
 	ds := make([]delivery, n)
 	for i := range ds {
@@ -21,11 +21,11 @@ func full(t testing.TB, n int) (*bench, []delivery) {
 	return b, ds
 }
 
-// A client may repeat what changes nothing as often as it likes, however many messages are open: this test ends soon or,
-// if each of them is looked at, never.
-func TestLedger_RequestsThatFitNothingAreCheapInAWideWindow(t *testing.T) {
+// A client may repeat a request that changes nothing as often as it likes. If each request visited every open message,
+// this test would time out.
+func TestLedger_RequestsThatChangeNothingAreCheapInALargeWindow(t *testing.T) {
 	const n = 1 << 17
-	b, ds := full(t, n)
+	b, ds := rigWithLeases(t, n)
 	times := 1 << 16
 	if raceBuild {
 		times >>= 7
@@ -47,22 +47,22 @@ func TestLedger_RequestsThatFitNothingAreCheapInAWideWindow(t *testing.T) {
 
 func TestLedger_LeasesThatEndOneByOneAreCheapInAWideWindow(t *testing.T) {
 	const n = 1 << 17
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(n)
 	for range n {
 		b.take()
-		b.now += quantum / 64 // 64 leases end in each quantum
+		b.now += deadlineQuantum / 64 // 64 leases end in each quantum
 	}
 	b.commit()
 	for b.c.InFlight() > 0 {
-		b.now += quantum
+		b.now += deadlineQuantum
 		b.book.Tick(b.now, &b.fx)
 	}
 }
 
-func TestLedger_RetriesThatAreStoredNoMoreAreCheapToDrop(t *testing.T) {
+func TestLedger_RetriesRemovedByRetentionAreCheapToDrop(t *testing.T) {
 	const n = 1 << 17
-	b, _ := full(t, n)
+	b, _ := rigWithLeases(t, n)
 	b.c.Return()
 	for seq := Sequence(n); seq > 0; seq-- {
 		if !b.c.Discard(seq) {
@@ -74,8 +74,8 @@ func TestLedger_RetriesThatAreStoredNoMoreAreCheapToDrop(t *testing.T) {
 	b.wantFloor(n)
 }
 
-// The walk finds what a look at each entry finds, in the order of the sequences, wherever the window lies in its ring.
-func TestLeases_WalkEqualsASearchEntryByEntry(t *testing.T) {
+// The iterator returns what a linear scan finds, in sequence order, wherever the window lies in its ring.
+func TestLeases_IteratorMatchesLinearScan(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(5, 5))
 	for round := range 3000 {
 		var w window
@@ -83,22 +83,22 @@ func TestLeases_WalkEqualsASearchEntryByEntry(t *testing.T) {
 		w.head = rnd.Uint64N(1000)
 		w.tail = w.head
 		for range rnd.IntN(len(w.ring) + 1) {
-			w.push(entry{seq: Sequence(w.tail), delivery: DeliveryID(rnd.IntN(100)), at: time.Duration(rnd.IntN(100)), state: state(rnd.IntN(2))})
+			w.push(entry{seq: Sequence(w.tail), delivery: DeliveryID(rnd.IntN(100)), dueAt: time.Duration(rnd.IntN(100)), state: entryState(rnd.IntN(2))})
 			if p := w.tail - 1; w.at(p).state == leased {
-				w.lease(p)
+				w.indexLease(p)
 			}
 		}
-		for p := w.head; p != w.tail; p++ { // some end again, so that the marks' bounds are not exact
+		for p := w.head; p != w.tail; p++ { // end some leases, so that the blocks' bounds are not exact
 			if e := w.at(p); e.state == leased && rnd.IntN(3) == 0 {
-				w.unlease(p)
+				w.unindexLease(p)
 				e.state = done
 			}
 		}
 		end := w.head + rnd.Uint64N(w.tail-w.head+1)
 		delivery, until := DeliveryID(rnd.IntN(110)), time.Duration(rnd.IntN(110))
-		want := walked(&w, end, delivery, until)
+		want := scanLeases(&w, end, delivery, until)
 		var got []uint64
-		l := w.leases(end, delivery, until)
+		l := w.iterLeases(end, delivery, until)
 		for p, ok := l.next(); ok; p, ok = l.next() {
 			got = append(got, p)
 		}
@@ -108,17 +108,17 @@ func TestLeases_WalkEqualsASearchEntryByEntry(t *testing.T) {
 	}
 }
 
-// walked is what a walk over leases has to find, by a look at every entry.
-func walked(w *window, end uint64, delivery DeliveryID, until time.Duration) (all []uint64) {
+// scanLeases finds, by a linear scan, what leaseIter must return.
+func scanLeases(w *window, end uint64, delivery DeliveryID, until time.Duration) (all []uint64) {
 	for p := w.head; p < end; p++ {
-		if e := w.at(p); e.state == leased && e.delivery <= delivery && e.at <= until {
+		if e := w.at(p); e.state == leased && e.delivery <= delivery && e.dueAt <= until {
 			all = append(all, p)
 		}
 	}
 	return all
 }
 
-func TestLeases_AreFoundWhateverBecomesOfTheWindow(t *testing.T) {
+func TestLeases_IndexSurvivesResizeAndCompaction(t *testing.T) {
 	for seed := range uint64(30) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		var w window
@@ -126,8 +126,8 @@ func TestLeases_AreFoundWhateverBecomesOfTheWindow(t *testing.T) {
 		lease := func(p uint64) {
 			id++
 			e := w.at(p)
-			e.delivery, e.at, e.state = id, time.Duration(rnd.IntN(1000)), leased
-			w.lease(p)
+			e.delivery, e.dueAt, e.state = id, time.Duration(rnd.IntN(1000)), leased
+			w.indexLease(p)
 		}
 		for step := range 3000 {
 			some := w.tail
@@ -149,13 +149,13 @@ func TestLeases_AreFoundWhateverBecomesOfTheWindow(t *testing.T) {
 				}
 				for p := some; p < min(w.tail, some+uint64(rnd.IntN(100))); p++ {
 					if w.at(p).state == leased {
-						w.unlease(p)
+						w.unindexLease(p)
 					}
 					if w.at(p).state != done {
-						w.finish(p)
+						w.markDone(p)
 					}
 				}
-				w.trim()
+				w.trimHoles()
 			case k < 16:
 				w.shrink()
 			case k < 17:
@@ -173,12 +173,12 @@ func TestLeases_AreFoundWhateverBecomesOfTheWindow(t *testing.T) {
 				if rnd.IntN(2) == 0 {
 					until = time.Duration(rnd.IntN(1000))
 				}
-				want, ends := walked(&w, end, delivery, until), rnd.IntN(2) == 0
+				want, ends := scanLeases(&w, end, delivery, until), rnd.IntN(2) == 0
 				var got []uint64
-				l := w.leases(end, delivery, until)
+				l := w.iterLeases(end, delivery, until)
 				for p, ok := l.next(); ok; p, ok = l.next() {
 					if got = append(got, p); ends {
-						w.unlease(p)
+						w.unindexLease(p)
 						w.at(p).state = waiting
 					}
 				}
@@ -190,33 +190,33 @@ func TestLeases_AreFoundWhateverBecomesOfTheWindow(t *testing.T) {
 	}
 }
 
-// A walk doesn't look again at what waits before the first lease, also when the window has moved on since.
-func TestLeases_WhatIsNotLeasedIsLookedAtOnce(t *testing.T) {
+// An iterator does not rescan the entries before the first lease, even after the window's head has advanced.
+func TestLeases_UnleasedPrefixIsScannedOnlyOnce(t *testing.T) {
 	var w window
 	for seq := range Sequence(100_000) {
 		w.push(entry{seq: seq + 1, state: waiting})
 	}
 	for p := range uint64(5000) {
-		w.finish(p)
+		w.markDone(p)
 	}
-	w.trim()
+	w.trimHoles()
 	w.push(entry{seq: 100_001, delivery: 1, state: leased})
-	w.lease(w.tail - 1)
+	w.indexLease(w.tail - 1)
 	for range 2 {
-		l := w.allLeases()
+		l := w.iterAllLeases()
 		if p, ok := l.next(); !ok || p != w.tail-1 {
 			t.Fatalf("a lease is found at %d: %t", p, ok)
 		}
 	}
-	if w.first < w.tail-markPlaces {
-		t.Errorf("the next walk begins at %d of %d", w.first, w.tail)
+	if w.leaseSearchStart < w.tail-leaseBlockSize {
+		t.Errorf("the next walk begins at %d of %d", w.leaseSearchStart, w.tail)
 	}
 }
 
 func BenchmarkLedger_CumulativeAckThatFitsNothing(b *testing.B) {
 	for _, open := range []int{1 << 10, 1 << 14, 1 << 17} {
 		b.Run(fmt.Sprintf("open=%d", open), func(b *testing.B) {
-			h, ds := full(b, open)
+			h, ds := rigWithLeases(b, open)
 			for b.Loop() {
 				h.c.Ack(Sequence(open), ds[0].id-1, owner.Epoch, false, true, h.now)
 			}

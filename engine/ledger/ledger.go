@@ -10,13 +10,13 @@ import (
 // Sequence is a message's position in its partition, from 1.
 type Sequence uint64
 
-// DeliveryID names one delivery of one message; the host draws it from a counter that never goes back.
+// DeliveryID identifies one delivery of one message. The host takes it from a counter that never decreases.
 type DeliveryID uint64
 
 // Key names a cursor.
 type Key struct {
 	Group, Topic, Partition uint16
-	// Member is whom a cursor of a broadcast group belongs to; 0 in other groups, whose members share the cursors.
+	// Member owns the cursor in a broadcast group. It is 0 in other groups, whose members share the cursors.
 	Member uint64
 }
 
@@ -41,24 +41,24 @@ func (k Key) Compare(o Key) int {
 		cmp.Compare(k.Partition, o.Partition))
 }
 
-// Owner is the member that a partition is assigned to. The zero Owner is nobody.
+// Owner is the member that a partition is assigned to. The zero Owner means that it is unassigned.
 type Owner struct {
 	Member uint64
-	Epoch  uint64 // ownership epoch; fences what an earlier owner still sends
+	Epoch  uint64 // ownership epoch; fences requests from earlier owners
 }
 
-// Source is where jitter comes from: a seeded generator, such as math/rand/v2's *PCG.
+// Source supplies the randomness for jitter. It is a seeded generator, such as math/rand/v2's *PCG.
 type Source interface{ Uint64() uint64 }
 
-// Reason tells why an attempt failed.
+// Reason is why an attempt failed.
 type Reason uint8
 
-// The reasons, as they are recorded; never renumbered.
+// The reasons. Their values are persisted and must never change.
 const (
-	ReasonNack       Reason = iota + 1 // the consumer refused it for now
-	ReasonExpired                      // the lease ran out
+	ReasonNack       Reason = iota + 1 // the consumer asked for a retry
+	ReasonExpired                      // the lease expired
 	ReasonConnection                   // the connection was lost with the message in flight
-	ReasonRejected                     // the consumer refused it for good
+	ReasonRejected                     // the consumer rejected the message permanently
 )
 
 func (r Reason) String() string {
@@ -76,15 +76,16 @@ func (r Reason) String() string {
 	}
 }
 
-// Verdict is what became of an ACK or a NACK.
+// Verdict is the outcome of an ACK or a NACK.
 type Verdict uint8
 
 const (
-	// Settling means that the event is queued: the client is answered when its record has committed.
+	// Settling means that the event is queued. The host responds to the client once its record is committed.
 	Settling Verdict = iota
-	// Renewed means that the lease was renewed; nothing goes on record.
+	// Renewed means that the lease was renewed. Nothing is persisted.
 	Renewed
-	// UnknownDelivery means that no such delivery is in flight: it is finished, or was delivered anew. Nothing changed.
+	// UnknownDelivery means that no such delivery is in flight, for example because the message is finished or was
+	// redelivered. Nothing changed.
 	UnknownDelivery
 	// StaleOwner means that the ownership epoch is not the partition's. Nothing changed.
 	StaleOwner
@@ -96,50 +97,51 @@ const (
 const (
 	// maxOpen bounds Options.MaxOpen and what recovery accepts.
 	maxOpen = 1 << 20
-	// MaxDeferred is how many messages of a partition may wait for their time for one group; at the bound fresh ones wait, too. Room bounds those
-	// of all partitions together.
+	// MaxDeferred is how many messages of one cursor may be deferred, that is, wait in its window for their delay. At
+	// the limit, the next delayed message blocks the fresh ones. Room limits the total over all cursors.
 	MaxDeferred = maxOpen / 2
-	// maxFailures is where the count of failed attempts stops; the wire's attempt field has 16 bits.
+	// maxFailures is where the count of failed attempts saturates. The protocol's attempt field has 16 bits.
 	maxFailures = 1<<16 - 2
-	// MaxAttempts is the largest maximum of attempts.
+	// MaxAttempts is the largest valid Options.MaxAttempts.
 	MaxAttempts = maxFailures
-	// quantum is the granularity of deadlines. They are rounded up to it, which bounds the number of scans for expired
-	// leases to one per quantum whatever the clients do.
-	quantum = 1 << 24 * time.Nanosecond
+	// deadlineQuantum, about 17 ms, is the granularity of deadlines. Rounding them up to it limits a cursor to one scan
+	// for expired leases per quantum, whatever the clients do.
+	deadlineQuantum = 1 << 24 * time.Nanosecond
 	// never is later than every deadline.
 	never = time.Duration(1<<63 - 1)
 )
 
 // Options are a group's delivery settings. They are shared by its cursors and not changed once in use.
 type Options struct {
-	Lease time.Duration // how long a delivery may stay unanswered
+	Lease time.Duration // how long a consumer has to acknowledge a delivery
 	// MaxAttempts is the number of deliveries after which a message is exhausted; 0 means no maximum.
 	MaxAttempts int
 	// Backoff holds the delays before the second, third, ... attempt; the last one repeats.
 	Backoff []time.Duration
-	// JitterPercent of a delay, at most, are added to it; MaxDelay caps the sum.
+	// JitterPercent is the largest random addition to a delay, in percent of it. MaxDelay caps the sum.
 	JitterPercent int
 	MaxDelay      time.Duration
-	// MaxAge, unless 0, is the age at which the host skips a message. No retry waits for longer, whoever chose its delay,
-	// since a message that will be skipped must not hold back younger ones.
+	// MaxAge, unless 0, is the age at which the host skips a message. It also caps every retry delay, even one that the
+	// consumer chose, since a message that will be skipped must not block younger ones.
 	MaxAge time.Duration
-	// Ordered holds a message back until the one before it is done.
+	// Ordered holds a message back until the previous one is finished.
 	Ordered bool
 	// Shared lets several members hold leases at once; see Cursor.Select.
 	Shared bool
 	// ByKey, with Shared and without Ordered, orders the messages of each key; see Cursor.Admit.
 	ByKey bool
-	// SuspectsApart has a cursor with an owner offer its suspects as a shared one does; see Cursor.SelectForSuspects.
+	// SuspectsApart makes a cursor that has an owner offer suspects only on request, as a shared cursor does; see
+	// Cursor.SelectForSuspects.
 	SuspectsApart bool
-	// Review has the host check each failed message while it waits, so that one that the group will never get stops
-	// holding back others before its retry is due; see Waitlist.NextReview.
+	// Review makes the host check each failed message that waits for a retry. One that the group no longer wants can
+	// then be skipped at once, instead of blocking others until its retry is due. See Waitlist.NextReview.
 	Review bool
-	// MaxOpen bounds the messages per partition that are in flight, settling or waiting for a retry; at the bound fresh
-	// ones wait. Each needs about 50 bytes of memory. Room bounds those of all partitions together.
+	// MaxOpen limits the messages per partition that are in flight, settling or waiting for a retry. At the limit,
+	// fresh ones wait. Each needs about 50 bytes of memory. Room limits the total over all cursors.
 	MaxOpen int
 }
 
-// DefaultOptions are the specification's: 30 s lease, five attempts, 1-2-4-8 s backoff with jitter, at most 30 s.
+// DefaultOptions returns a 30 s lease, five attempts, and a backoff with jitter that doubles from 1 s up to 30 s.
 func DefaultOptions() Options {
 	return Options{
 		Lease:         30 * time.Second,
@@ -151,7 +153,7 @@ func DefaultOptions() Options {
 	}
 }
 
-// Validate reports every setting that the ledger can't work with.
+// Validate returns an error that lists every invalid setting.
 func (o *Options) Validate() error {
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
@@ -160,20 +162,25 @@ func (o *Options) Validate() error {
 		}
 	}
 	check(o.Lease > 0, "ledger: lease %v is not positive", o.Lease)
-	check(o.MaxAttempts >= 0 && o.MaxAttempts <= maxFailures, "ledger: maximum of attempts %d is not within 0..%d", o.MaxAttempts, maxFailures)
+	check(o.MaxAttempts >= 0 && o.MaxAttempts <= maxFailures, "ledger: maximum of attempts %d is not within 0..%d",
+		o.MaxAttempts, maxFailures)
 	check(len(o.Backoff) > 0, "ledger: no backoff delays")
 	for _, d := range o.Backoff {
-		check(d >= 0 && d.Milliseconds() <= maxDelayMs, "ledger: backoff delay %v is not within 0..%d ms", d, int64(maxDelayMs))
+		check(d >= 0 && d.Milliseconds() <= maxDelayMs, "ledger: backoff delay %v is not within 0..%d ms", d,
+			int64(maxDelayMs))
 	}
-	check(o.JitterPercent >= 0 && o.JitterPercent <= 100, "ledger: jitter of %d %% is not within 0..100", o.JitterPercent)
-	check(o.MaxDelay > 0 && o.MaxDelay.Milliseconds() <= maxDelayMs, "ledger: maximum delay %v is not within 1..%d ms", o.MaxDelay, int64(maxDelayMs))
+	check(o.JitterPercent >= 0 && o.JitterPercent <= 100, "ledger: jitter of %d %% is not within 0..100",
+		o.JitterPercent)
+	check(o.MaxDelay > 0 && o.MaxDelay.Milliseconds() <= maxDelayMs, "ledger: maximum delay %v is not within 1..%d ms",
+		o.MaxDelay, int64(maxDelayMs))
 	check(o.MaxOpen > 0 && o.MaxOpen <= maxOpen, "ledger: open messages %d are not within 1..%d", o.MaxOpen, maxOpen)
 	return errors.Join(errs...)
 }
 
-// Fixed has failed messages wait exactly as delays say, the last one again and again. The slice, which is not empty, is kept.
+// Fixed makes failed messages wait exactly the given delays, without jitter; the last one repeats. It keeps the slice,
+// which must not be empty.
 func (o *Options) Fixed(delays []time.Duration) {
-	o.Backoff, o.JitterPercent, o.MaxDelay = delays, 0, quantum
+	o.Backoff, o.JitterPercent, o.MaxDelay = delays, 0, deadlineQuantum
 	for _, d := range delays {
 		o.MaxDelay = max(o.MaxDelay, d)
 	}
@@ -182,8 +189,8 @@ func (o *Options) Fixed(delays []time.Duration) {
 // maxDelayMs is the largest delay that a FAIL or a DEFER can carry.
 const maxDelayMs = 1<<32 - 1
 
-// delay returns the time before the attempt that follows the given number of failures, with jitter.
-func (o *Options) delay(failures int, src Source) time.Duration {
+// retryDelay returns the delay, with jitter, before the attempt that follows the given number of failures.
+func (o *Options) retryDelay(failures int, src Source) time.Duration {
 	d := o.Backoff[min(failures-1, len(o.Backoff)-1)]
 	if span := uint64(d) / 100 * uint64(o.JitterPercent); span > 0 {
 		d += time.Duration(src.Uint64() % (span + 1))
@@ -191,16 +198,18 @@ func (o *Options) delay(failures int, src Source) time.Duration {
 	return min(d, o.MaxDelay)
 }
 
-// spent reports whether e is out of attempts.
-func (o *Options) spent(e *entry) bool {
+// outOfAttempts reports whether e was rejected or has used all its attempts.
+func (o *Options) outOfAttempts(e *entry) bool {
 	return e.reason == ReasonRejected || o.MaxAttempts > 0 && int(e.failures) >= o.MaxAttempts
 }
 
-// roundUp rounds a deadline up to the granularity of deadlines.
-func roundUp(t time.Duration) time.Duration { return (t + quantum - 1) &^ (quantum - 1) }
+// roundUpDeadline rounds t up to a multiple of deadlineQuantum.
+func roundUpDeadline(t time.Duration) time.Duration {
+	return (t + deadlineQuantum - 1) &^ (deadlineQuantum - 1)
+}
 
-// Exhausted is a message that will not be delivered again by itself: it failed the maximum of attempts or was rejected.
-// It stays open, and counts into the depth, until the host calls Drop for it, or Park and later Drop.
+// Exhausted is a message that will not be retried, because it used all its attempts or was rejected. It stays open, and
+// counts toward Stats.Depth, until the host calls Drop for it, or Park and later Drop.
 type Exhausted struct {
 	Cursor   *Cursor
 	Sequence Sequence
@@ -208,8 +217,8 @@ type Exhausted struct {
 	Reason   Reason // of the last failure
 }
 
-// Parked is a message whose EXHAUSTED is on record: the host may now write its dead letter, unless it finds it above
-// Letters in the dead-letter topic, and then calls Drop.
+// Parked is a message whose EXHAUSTED is committed. The host may now write its dead letter, unless the dead-letter
+// topic already has it after sequence Letters, and then calls Drop.
 type Parked struct {
 	Cursor   *Cursor
 	Sequence Sequence
@@ -218,9 +227,9 @@ type Parked struct {
 	Reason   Reason // of the last failure
 }
 
-// Effects are what the host has to do after Apply, Tick or Restore. It empties them itself (Reset) before the next call.
+// Effects are what the host has to do after Apply, Tick or Restore. The host calls Reset before it reuses them.
 type Effects struct {
-	// Ready are cursors that may have something to deliver now that they had not before. One may appear twice.
+	// Ready lists cursors that may have gained something to deliver. A cursor may appear more than once.
 	Ready     []*Cursor
 	Exhausted []Exhausted
 	Parked    []Parked
@@ -236,8 +245,8 @@ func (fx *Effects) Reset() {
 	fx.Forgotten = fx.Forgotten[:0]
 }
 
-// spent reports a message of c that has become exhausted or parked.
-func (fx *Effects) spent(c *Cursor, e *entry) {
+// reportExhausted adds a message of c to Parked or Exhausted, according to its state.
+func (fx *Effects) reportExhausted(c *Cursor, e *entry) {
 	if e.state == parked {
 		fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failures), e.reason})
 	} else {
@@ -245,7 +254,7 @@ func (fx *Effects) spent(c *Cursor, e *entry) {
 	}
 }
 
-func (fx *Effects) ready(c *Cursor) {
+func (fx *Effects) markReady(c *Cursor) {
 	if n := len(fx.Ready); n == 0 || fx.Ready[n-1] != c {
 		fx.Ready = append(fx.Ready, c)
 	}

@@ -19,8 +19,8 @@ var (
 	owner = Owner{Member: 11, Epoch: 4}
 )
 
-// bench is a book with one cursor and the host's part of the protocol: it carries records from the queue to Apply.
-type bench struct {
+// cursorRig is a book with one cursor. It acts as the host, and carries records from the queue to Apply.
+type cursorRig struct {
 	t      testing.TB
 	book   *Book
 	c      *Cursor
@@ -32,8 +32,8 @@ type bench struct {
 	log    [][]byte // committed records
 }
 
-func newBench(t testing.TB, adjust func(*Options)) *bench {
-	b := &bench{t: t, opts: DefaultOptions(), wallMs: 1_700_000_000_000, now: 5 * second}
+func newCursorRig(t testing.TB, adjust func(*Options)) *cursorRig {
+	b := &cursorRig{t: t, opts: DefaultOptions(), wallMs: 1_700_000_000_000, now: 5 * second}
 	if adjust != nil {
 		adjust(&b.opts)
 	}
@@ -49,7 +49,7 @@ func newBench(t testing.TB, adjust func(*Options)) *bench {
 }
 
 // commit proposes what is queued and applies it.
-func (b *bench) commit() {
+func (b *cursorRig) commit() {
 	b.t.Helper()
 	for b.book.Pending() {
 		rec := b.book.AppendRecord(nil, b.wallMs)
@@ -63,8 +63,8 @@ func (b *bench) commit() {
 	}
 }
 
-// pass lets time go by, on both clocks.
-func (b *bench) pass(d time.Duration) {
+// advance moves both clocks forward and calls Tick.
+func (b *cursorRig) advance(d time.Duration) {
 	b.now += d
 	b.wallMs += uint64(d.Milliseconds())
 	b.book.Tick(b.now, &b.fx)
@@ -77,7 +77,7 @@ type delivery struct {
 }
 
 // take delivers the next message, which must exist.
-func (b *bench) take() delivery {
+func (b *cursorRig) take() delivery {
 	b.t.Helper()
 	d, ok := b.tryTake()
 	if !ok {
@@ -86,7 +86,7 @@ func (b *bench) take() delivery {
 	return d
 }
 
-func (b *bench) tryTake() (delivery, bool) {
+func (b *cursorRig) tryTake() (delivery, bool) {
 	seq, attempt, ok := b.c.Peek(b.now)
 	if !ok {
 		return delivery{}, false
@@ -96,16 +96,16 @@ func (b *bench) tryTake() (delivery, bool) {
 	return delivery{seq, b.id, attempt}, true
 }
 
-func (b *bench) ack(d delivery) Verdict {
+func (b *cursorRig) ack(d delivery) Verdict {
 	return b.c.Ack(d.seq, d.id, owner.Epoch, false, false, b.now)
 }
 
-func (b *bench) nack(d delivery) Verdict {
+func (b *cursorRig) nack(d delivery) Verdict {
 	return b.c.Nack(d.seq, d.id, owner.Epoch, false, false, b.now)
 }
 
-// restart throws the book away and builds it anew from the log, as after kill -9.
-func (b *bench) restart() {
+// restart discards the book and rebuilds it from the log, as after kill -9.
+func (b *cursorRig) restart() {
 	b.t.Helper()
 	book := NewBook(rand.NewPCG(3, 4), nil)
 	for _, rec := range b.log {
@@ -116,7 +116,7 @@ func (b *bench) restart() {
 	b.reopen(book)
 }
 
-func (b *bench) reopen(book *Book) {
+func (b *cursorRig) reopen(book *Book) {
 	b.t.Helper()
 	last := b.c.Last()
 	b.book, b.c = book, book.Cursor(key)
@@ -131,14 +131,14 @@ func (b *bench) reopen(book *Book) {
 	b.c.Own(owner)
 }
 
-func (b *bench) wantFloor(want Sequence) {
+func (b *cursorRig) wantFloor(want Sequence) {
 	b.t.Helper()
 	if got := b.c.Floor(); got != want {
 		b.t.Fatalf("floor %d, want %d", got, want)
 	}
 }
 
-func (b *bench) wantNothing() {
+func (b *cursorRig) wantNothing() {
 	b.t.Helper()
 	if seq, attempt, ok := b.c.Peek(b.now); ok {
 		b.t.Fatalf("message %d is offered (attempt %d), want none", seq, attempt)
@@ -146,7 +146,7 @@ func (b *bench) wantNothing() {
 }
 
 func TestLedger_FloorWaitsForTheGapAndJumpsWhenItIsFilled(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(5)
 	var ds [6]delivery
 	for i := 1; i <= 5; i++ {
@@ -158,13 +158,13 @@ func TestLedger_FloorWaitsForTheGapAndJumpsWhenItIsFilled(t *testing.T) {
 			t.Fatalf("ACK %d: verdict %d", i, v)
 		}
 	}
-	b.wantFloor(0) // not on record yet
+	b.wantFloor(0) // not committed yet
 	b.commit()
 	b.wantFloor(2)
 	if s := b.c.Stats(); s.Depth != 3 || s.Unsettled != 1 || s.Acked != 4 || s.Retrying != 1 {
 		t.Fatalf("stats %+v", s)
 	}
-	b.pass(2 * second)
+	b.advance(2 * second)
 	d := b.take()
 	if d.seq != 3 || d.attempt != 2 {
 		t.Fatalf("redelivered %+v, want message 3, attempt 2", d)
@@ -175,7 +175,7 @@ func TestLedger_FloorWaitsForTheGapAndJumpsWhenItIsFilled(t *testing.T) {
 }
 
 func TestLedger_ConsumersDyingInTurnUseUpTheAttempts(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(1)
 	for attempt := uint16(1); attempt <= 5; attempt++ {
 		d := b.take()
@@ -186,7 +186,7 @@ func TestLedger_ConsumersDyingInTurnUseUpTheAttempts(t *testing.T) {
 		b.wantNothing()
 		b.commit()
 		b.wantNothing() // the backoff
-		b.pass(31 * second)
+		b.advance(31 * second)
 	}
 	b.wantNothing()
 	if len(b.fx.Exhausted) != 1 || b.fx.Exhausted[0].Sequence != 1 || b.fx.Exhausted[0].Failures != 5 {
@@ -204,10 +204,10 @@ func TestLedger_ConsumersDyingInTurnUseUpTheAttempts(t *testing.T) {
 }
 
 // A consumer is sent a window of messages and dies whenever it gets to one of them.
-func TestLedger_MessageThatKillsItsConsumersGoesAlone(t *testing.T) {
+func TestLedger_OnlyThePoisonMessageIsExhausted(t *testing.T) {
 	const messages, poison = 50, 17
 	for _, attempts := range []int{2, 5} {
-		b := newBench(t, func(o *Options) { o.MaxAttempts = attempts })
+		b := newCursorRig(t, func(o *Options) { o.MaxAttempts = attempts })
 		b.c.Committed(messages)
 		var buried []Sequence
 		deaths := 0
@@ -242,7 +242,7 @@ func TestLedger_MessageThatKillsItsConsumersGoesAlone(t *testing.T) {
 				break
 			}
 			if len(got) == 0 {
-				b.pass(31 * second)
+				b.advance(31 * second)
 			}
 		}
 		if !slices.Equal(buried, []Sequence{poison}) || deaths != attempts {
@@ -261,7 +261,7 @@ func TestLedger_MaximumOfAttemptsIsObeyed(t *testing.T) {
 		{"one", 1, false}, {"five", 5, false}, {"one, ordered", 1, true}, {"five, ordered", 5, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			b := newBench(t, func(o *Options) { o.MaxAttempts, o.Ordered = tc.max, tc.ordered })
+			b := newCursorRig(t, func(o *Options) { o.MaxAttempts, o.Ordered = tc.max, tc.ordered })
 			b.c.Committed(1)
 			n := 0
 			for {
@@ -272,7 +272,7 @@ func TestLedger_MaximumOfAttemptsIsObeyed(t *testing.T) {
 				n++
 				b.nack(d)
 				b.commit()
-				b.pass(60 * second)
+				b.advance(60 * second)
 			}
 			if n != tc.max || len(b.fx.Exhausted) != 1 {
 				t.Fatalf("%d deliveries and %d exhausted, want %d and 1", n, len(b.fx.Exhausted), tc.max)
@@ -280,12 +280,12 @@ func TestLedger_MaximumOfAttemptsIsObeyed(t *testing.T) {
 		})
 	}
 	t.Run("no maximum", func(t *testing.T) {
-		b := newBench(t, func(o *Options) { o.MaxAttempts = 0 })
+		b := newCursorRig(t, func(o *Options) { o.MaxAttempts = 0 })
 		b.c.Committed(1)
 		for range 100 {
 			b.nack(b.take())
 			b.commit()
-			b.pass(60 * second)
+			b.advance(60 * second)
 		}
 	})
 	bad := DefaultOptions()
@@ -296,7 +296,7 @@ func TestLedger_MaximumOfAttemptsIsObeyed(t *testing.T) {
 }
 
 func TestLedger_RejectedMessageIsExhaustedAtOnce(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(2)
 	d := b.take()
 	if v := b.c.Nack(d.seq, d.id, owner.Epoch, true, false, b.now); v != Settling {
@@ -306,7 +306,7 @@ func TestLedger_RejectedMessageIsExhaustedAtOnce(t *testing.T) {
 	if len(b.fx.Exhausted) != 1 || b.fx.Exhausted[0].Reason != ReasonRejected {
 		t.Fatalf("exhausted %+v", b.fx.Exhausted)
 	}
-	b.pass(100 * second)
+	b.advance(100 * second)
 	if d := b.take(); d.seq != 2 {
 		t.Fatalf("message %d is delivered, want 2", d.seq)
 	}
@@ -314,7 +314,7 @@ func TestLedger_RejectedMessageIsExhaustedAtOnce(t *testing.T) {
 }
 
 func TestLedger_ParkedMessageSurvivesRestartsUntilDropped(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.MaxAttempts = 1 })
+	b := newCursorRig(t, func(o *Options) { o.MaxAttempts = 1 })
 	b.c.Committed(2)
 	b.nack(b.take())
 	b.commit()
@@ -334,7 +334,7 @@ func TestLedger_ParkedMessageSurvivesRestartsUntilDropped(t *testing.T) {
 	if !b.c.Drop(1) {
 		t.Fatal("DROP refused")
 	}
-	// The DROP is queued, a snapshot is taken, and the broker dies before it is on record.
+	// The DROP is queued, a snapshot is taken, and the broker dies before the DROP is committed.
 	snap := b.book.AppendSnapshot(nil, b.now, b.wallMs)
 	book := NewBook(rand.NewPCG(0, 0), nil)
 	if err := book.Load(snap); err != nil {
@@ -355,7 +355,7 @@ func TestLedger_ParkedMessageSurvivesRestartsUntilDropped(t *testing.T) {
 }
 
 func TestLedger_RestartRedeliversUnacknowledgedOnlyAndUsesNoAttempt(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(100)
 	var ds []delivery
 	for range 50 {
@@ -367,7 +367,7 @@ func TestLedger_RestartRedeliversUnacknowledgedOnlyAndUsesNoAttempt(t *testing.T
 		}
 	}
 	b.commit()
-	b.ack(ds[0]) // never gets on record
+	b.ack(ds[0]) // never committed
 	b.restart()
 	want := map[Sequence]bool{}
 	for i, d := range ds {
@@ -393,12 +393,12 @@ func TestLedger_RestartRedeliversUnacknowledgedOnlyAndUsesNoAttempt(t *testing.T
 }
 
 func TestLedger_AttemptsSurviveARestart(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(1)
 	for range 3 {
 		b.nack(b.take())
 		b.commit()
-		b.pass(31 * second)
+		b.advance(31 * second)
 	}
 	b.restart()
 	n := 0
@@ -413,7 +413,7 @@ func TestLedger_AttemptsSurviveARestart(t *testing.T) {
 		}
 		b.nack(d)
 		b.commit()
-		b.pass(31 * second)
+		b.advance(31 * second)
 	}
 	if n != 2 || len(b.fx.Exhausted) != 1 {
 		t.Fatalf("%d more deliveries, %d exhausted; want 2 and 1", n, len(b.fx.Exhausted))
@@ -422,7 +422,7 @@ func TestLedger_AttemptsSurviveARestart(t *testing.T) {
 
 func TestLedger_OneGapAmongManyIsOneRedelivery(t *testing.T) {
 	const n = 100_000
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(n)
 	for range n {
 		if d := b.take(); d.seq != 777 {
@@ -452,7 +452,7 @@ func TestLedger_OneGapAmongManyIsOneRedelivery(t *testing.T) {
 
 func TestLedger_WallClockStepsDisturbNothing(t *testing.T) {
 	for _, step := range []int64{-3_600_000, 3_600_000} {
-		b := newBench(t, nil)
+		b := newCursorRig(t, nil)
 		b.c.Committed(2)
 		d := b.take()
 		b.nack(b.take())
@@ -473,7 +473,7 @@ func TestLedger_WallClockStepsDisturbNothing(t *testing.T) {
 			continue
 		}
 		b.wantNothing()
-		b.pass(2 * second)
+		b.advance(2 * second)
 		if d := b.take(); d.seq != 2 || d.attempt != 2 {
 			t.Fatalf("delivered %+v, want message 2, attempt 2", d)
 		}
@@ -481,29 +481,29 @@ func TestLedger_WallClockStepsDisturbNothing(t *testing.T) {
 }
 
 func TestLedger_RestartWaitsForTheRestOfTheDelay(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.Backoff = []time.Duration{20 * second}; o.JitterPercent = 0 })
+	b := newCursorRig(t, func(o *Options) { o.Backoff = []time.Duration{20 * second}; o.JitterPercent = 0 })
 	b.c.Committed(1)
 	b.nack(b.take())
 	b.commit()
-	b.pass(12 * second)
+	b.advance(12 * second)
 	b.restart()
-	b.pass(7 * second)
+	b.advance(7 * second)
 	b.wantNothing()
-	b.pass(2 * second)
+	b.advance(2 * second)
 	b.take()
 }
 
-func TestLedger_LateAckIsRefusedAndTheNewDeliveryStands(t *testing.T) {
-	b := newBench(t, nil)
+func TestLedger_LateAckIsRefusedAndRedeliveryStaysValid(t *testing.T) {
+	b := newCursorRig(t, nil)
 	b.c.Committed(1)
 	old := b.take()
-	b.pass(31 * second)
+	b.advance(31 * second)
 	if v := b.ack(old); v != UnknownDelivery {
 		t.Fatalf("before the redelivery: verdict %d", v)
 	}
-	b.wantNothing() // the failure is not on record
+	b.wantNothing() // the failure is not committed
 	b.commit()
-	b.pass(2 * second)
+	b.advance(2 * second)
 	d := b.take()
 	if d.attempt != 2 {
 		t.Fatalf("attempt %d, want 2", d.attempt)
@@ -522,11 +522,11 @@ func TestLedger_LateAckIsRefusedAndTheNewDeliveryStands(t *testing.T) {
 }
 
 func TestLedger_ProgressRenewsTheLease(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(2)
 	d, other := b.take(), b.take()
 	for range 5 {
-		b.pass(20 * second)
+		b.advance(20 * second)
 		if v := b.c.Ack(d.seq, d.id, owner.Epoch, true, false, b.now); v != Renewed {
 			t.Fatalf("verdict %d", v)
 		}
@@ -541,7 +541,7 @@ func TestLedger_ProgressRenewsTheLease(t *testing.T) {
 }
 
 func TestLedger_CumulativeAckCoversEarlierDeliveriesOnly(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(10)
 	first := b.take()
 	b.nack(first)
@@ -550,7 +550,7 @@ func TestLedger_CumulativeAckCoversEarlierDeliveriesOnly(t *testing.T) {
 	for range 5 {
 		d = b.take()
 	} // 2..6
-	b.pass(2 * second)
+	b.advance(2 * second)
 	again := b.take()
 	if again.seq != 1 {
 		t.Fatalf("redelivered %d, want 1", again.seq)
@@ -559,7 +559,7 @@ func TestLedger_CumulativeAckCoversEarlierDeliveriesOnly(t *testing.T) {
 		t.Fatalf("verdict %d", v)
 	}
 	b.commit()
-	b.wantFloor(0) // message 1 was delivered again behind message 6
+	b.wantFloor(0) // message 1 was redelivered after message 6
 	if v := b.c.Ack(d.seq, d.id, owner.Epoch, false, true, b.now); v != UnknownDelivery {
 		t.Fatalf("with nothing left: verdict %d", v)
 	}
@@ -569,7 +569,7 @@ func TestLedger_CumulativeAckCoversEarlierDeliveriesOnly(t *testing.T) {
 }
 
 func TestLedger_StaleOwnersAreRefusedByEpoch(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(3)
 	d := b.take()
 	b.c.Return()
@@ -600,7 +600,7 @@ func TestLedger_StaleOwnersAreRefusedByEpoch(t *testing.T) {
 }
 
 func TestLedger_FailuresStopCountingAtTheirMaximum(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.MaxAttempts = 0 })
+	b := newCursorRig(t, func(o *Options) { o.MaxAttempts = 0 })
 	b.c.Committed(1)
 	for range maxFailures + 3 {
 		d := b.take()
@@ -614,23 +614,23 @@ func TestLedger_FailuresStopCountingAtTheirMaximum(t *testing.T) {
 }
 
 func TestLedger_CumulativeProgressRenewsAllLeases(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(3)
 	b.take()
 	b.take()
 	d := b.take()
-	b.pass(20 * second)
+	b.advance(20 * second)
 	if v := b.c.Ack(d.seq, d.id, owner.Epoch, true, true, b.now); v != Renewed {
 		t.Fatalf("verdict %d", v)
 	}
-	b.pass(20 * second)
+	b.advance(20 * second)
 	if n := b.c.InFlight(); n != 3 {
 		t.Fatalf("%d in flight", n)
 	}
 }
 
 func TestLedger_DiscardedRetryCountsAsDropped(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(2)
 	d := b.take()
 	if b.c.Discard(d.seq) {
@@ -641,7 +641,7 @@ func TestLedger_DiscardedRetryCountsAsDropped(t *testing.T) {
 	if !b.c.Discard(d.seq) || b.c.Discard(d.seq) {
 		t.Fatal("the DROP was not queued exactly once")
 	}
-	b.pass(60 * second)
+	b.advance(60 * second)
 	b.commit()
 	b.wantFloor(1)
 	if s := b.c.Stats(); s.Dropped != 1 || s.Retrying != 0 {
@@ -678,7 +678,7 @@ func TestBook_DeadlinesOfManyCursorsComeInTheirOrder(t *testing.T) {
 		case until[c] == 0 && ok:
 			id++
 			c.Take(seq, id, now)
-			until[c] = roundUp(now + opts.Lease)
+			until[c] = roundUpDeadline(now + opts.Lease)
 		case until[c] != 0 && rnd.IntN(2) == 0:
 			if c.Ack(c.Next()-1, id, owner.Epoch, false, true, now) == Settling {
 				until[c] = 0
@@ -704,18 +704,18 @@ func TestBook_DeadlinesOfManyCursorsComeInTheirOrder(t *testing.T) {
 		}
 		commit()
 	}
-	// Those that are forgotten leave no deadline behind.
+	// Removed cursors leave no deadline.
 	for _, c := range cursors {
 		book.Forget(c)
 	}
 	commit()
-	if next := book.Tick(now+time.Hour, &fx); next >= 0 || len(book.timers.list) != 0 {
+	if next := book.Tick(now+time.Hour, &fx); next >= 0 || len(book.wakeHeap.items) != 0 {
 		t.Fatalf("next deadline %v", next)
 	}
 }
 
-func TestLedger_RetryNowWaitsForItsRecordOnly(t *testing.T) {
-	b := newBench(t, nil)
+func TestLedger_ImmediateRetryWaitsOnlyForCommit(t *testing.T) {
+	b := newCursorRig(t, nil)
 	b.c.Committed(2)
 	d := b.take()
 	b.c.Nack(d.seq, d.id, owner.Epoch, false, true, b.now)
@@ -729,14 +729,15 @@ func TestLedger_RetryNowWaitsForItsRecordOnly(t *testing.T) {
 	}
 }
 
-// The host reads its clock, folds what has committed, and calls Tick: a retry may be due by then that no Tick has seen yet.
+// The host reads its clock, applies committed records, and then calls Tick. During Apply, a retry may therefore be due
+// that no Tick has seen yet.
 func TestLedger_RetryThatIsDueIsOfferedThoughAnotherFailsMeanwhile(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.Fixed([]time.Duration{second, 10 * second}) })
+	b := newCursorRig(t, func(o *Options) { o.Fixed([]time.Duration{second, 10 * second}) })
 	b.c.Committed(2)
 	one, two := b.take(), b.take()
 	b.nack(one)
 	b.commit() // message 1 waits for a second
-	b.pass(second / 2)
+	b.advance(second / 2)
 	b.nack(two)
 	rec := b.book.AppendRecord(nil, b.wallMs)
 	b.now += second // it is due, and the record comes back before the Tick
@@ -759,7 +760,7 @@ func TestLedger_BackoffGrowsUpToTheCap(t *testing.T) {
 	for i, base := range []time.Duration{1, 2, 4, 8, 16, 30, 30, 30} {
 		base *= second
 		for range 1000 {
-			if d := o.delay(i+1, src); d < base || d > min(base+base/4, 30*second) {
+			if d := o.retryDelay(i+1, src); d < base || d > min(base+base/4, 30*second) {
 				t.Fatalf("after %d failures the delay is %v, want %v and up to a quarter more, at most 30 s", i+1, d, base)
 			}
 		}
@@ -767,14 +768,14 @@ func TestLedger_BackoffGrowsUpToTheCap(t *testing.T) {
 }
 
 func TestLedger_OrderedGroupHoldsBackUntilTheMessageBeforeIsDone(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.Ordered = true })
+	b := newCursorRig(t, func(o *Options) { o.Ordered = true })
 	b.c.Committed(3)
 	d := b.take()
 	b.wantNothing()
 	b.nack(d)
 	b.commit()
 	b.wantNothing()
-	b.pass(2 * second)
+	b.advance(2 * second)
 	d = b.take()
 	if d.seq != 1 || d.attempt != 2 {
 		t.Fatalf("delivered %+v, want message 1, attempt 2", d)
@@ -792,7 +793,7 @@ func TestLedger_OrderedGroupHoldsBackUntilTheMessageBeforeIsDone(t *testing.T) {
 }
 
 func TestLedger_OpenMessagesAreBounded(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.MaxOpen = 4 })
+	b := newCursorRig(t, func(o *Options) { o.MaxOpen = 4 })
 	b.c.Committed(10)
 	var ds []delivery
 	for range 4 {
@@ -812,7 +813,7 @@ func TestLedger_OpenMessagesAreBounded(t *testing.T) {
 }
 
 func TestLedger_SkippedMessagesCountAsDropped(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(100)
 	d := b.take()
 	b.c.Skip(41)
@@ -834,7 +835,7 @@ func TestLedger_SkippedMessagesCountAsDropped(t *testing.T) {
 }
 
 func TestLedger_SeekForgetsWhatWasInFlight(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(10)
 	d := b.take()
 	for range 5 {
@@ -846,7 +847,7 @@ func TestLedger_SeekForgetsWhatWasInFlight(t *testing.T) {
 		t.Fatalf("verdict %d", v)
 	}
 	b.c.Lost(b.now) // without effect
-	b.pass(60 * second)
+	b.advance(60 * second)
 	b.commit()
 	b.wantFloor(2)
 	if n := b.take(); n.seq != 3 || n.attempt != 1 {
@@ -858,7 +859,7 @@ func TestLedger_SeekForgetsWhatWasInFlight(t *testing.T) {
 }
 
 func TestLedger_ForgottenCursorIsGone(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(10)
 	b.ack(b.take())
 	b.take()
@@ -870,7 +871,7 @@ func TestLedger_ForgottenCursorIsGone(t *testing.T) {
 	if len(b.fx.Forgotten) != 1 || b.book.Cursor(key) != nil || len(b.book.Cursors()) != 0 || b.book.Pending() {
 		t.Fatalf("the cursor is still there: %+v", b.fx.Forgotten)
 	}
-	// One that never got its START on record needs no special case.
+	// A cursor whose START was never committed needs no special case.
 	b.book.Forget(b.book.Open(key, &b.opts, 9))
 	b.commit()
 	if b.book.Cursor(key) != nil {
@@ -879,7 +880,7 @@ func TestLedger_ForgottenCursorIsGone(t *testing.T) {
 }
 
 func TestLedger_SecondForgetChangesNothing(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	other := b.book.Open(Key{Group: 1, Topic: 1}, &b.opts, 9)
 	for range 2 {
 		b.book.Forget(b.c)
@@ -890,19 +891,19 @@ func TestLedger_SecondForgetChangesNothing(t *testing.T) {
 	}
 }
 
-func TestLedger_RecordsOutOfPlaceAreErrors(t *testing.T) {
-	rec := func(kind Kind, body func(*writer)) []byte {
-		w := writer{buf: []byte{recordVersion1}, limit: 1 << 20}
-		w.header(kind, key)
+func TestLedger_RecordsThatContradictHistoryAreErrors(t *testing.T) {
+	rec := func(kind Kind, body func(*recordWriter)) []byte {
+		w := recordWriter{buf: []byte{recordVersion1}, limit: 1 << 20}
+		w.putHeader(kind, key)
 		body(&w)
 		return w.buf
 	}
-	runs := func(first uint64, count uint32) func(*writer) {
-		return func(w *writer) { w.u32(1); w.u64(first); w.u32(count) }
+	runs := func(first uint64, count uint32) func(*recordWriter) {
+		return func(w *recordWriter) { w.u32(1); w.u64(first); w.u32(count) }
 	}
-	start := rec(KindStart, func(w *writer) { w.u64(0) })
+	start := rec(KindStart, func(w *recordWriter) { w.u64(0) })
 	deliver := func(first uint64, count uint32) []byte {
-		return rec(KindDeliver, func(w *writer) {
+		return rec(KindDeliver, func(w *recordWriter) {
 			w.u64(1)
 			w.u64(1)
 			w.u64(1)
@@ -919,7 +920,7 @@ func TestLedger_RecordsOutOfPlaceAreErrors(t *testing.T) {
 		"DELIVER with a gap":    {start, deliver(2, 1)},
 		"too many open":         {start, deliver(1, maxOpen+1)},
 		"DROP with a gap":       {start, rec(KindDrop, runs(3, 1))},
-		"EXHAUSTED without one": {start, deliver(1, 1), rec(KindExhausted, func(w *writer) { w.u64(1); w.u64(0) })},
+		"EXHAUSTED without one": {start, deliver(1, 1), rec(KindExhausted, func(w *recordWriter) { w.u64(1); w.u64(0) })},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, fx := NewBook(rand.NewPCG(0, 0), nil), Effects{}
@@ -934,7 +935,7 @@ func TestLedger_RecordsOutOfPlaceAreErrors(t *testing.T) {
 }
 
 func TestLedger_LargeQueueTakesSeveralRecords(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	const n = 60_000
 	b.c.Committed(n)
 	var ds []delivery
@@ -963,8 +964,8 @@ func TestLedger_LargeQueueTakesSeveralRecords(t *testing.T) {
 	}
 }
 
-// steady runs one round of deliveries and acknowledgements in order.
-func (b *bench) steady(batch int, buf []byte) []byte {
+// deliverAndAck delivers, acknowledges and commits one batch in order.
+func (b *cursorRig) deliverAndAck(batch int, buf []byte) []byte {
 	b.c.Committed(b.c.Last() + Sequence(batch))
 	first := b.c.Next()
 	id := b.id + 1
@@ -987,12 +988,12 @@ func (b *bench) steady(batch int, buf []byte) []byte {
 }
 
 func TestLedger_DeliverAndAckDoNotAllocate(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	var buf []byte
 	for range 100 {
-		buf = b.steady(256, buf)
+		buf = b.deliverAndAck(256, buf)
 	}
-	if n := testing.AllocsPerRun(1000, func() { buf = b.steady(256, buf) }); n != 0 {
+	if n := testing.AllocsPerRun(1000, func() { buf = b.deliverAndAck(256, buf) }); n != 0 {
 		t.Fatalf("%v allocations per round", n)
 	}
 	if b.c.Floor() != b.c.Last() {
@@ -1001,21 +1002,21 @@ func TestLedger_DeliverAndAckDoNotAllocate(t *testing.T) {
 }
 
 func BenchmarkDeliverAck(b *testing.B) {
-	h := newBench(b, nil)
+	h := newCursorRig(b, nil)
 	var buf []byte
 	const batch = 256
 	b.ReportAllocs()
 	n := 0
 	for b.Loop() {
-		buf = h.steady(batch, buf)
+		buf = h.deliverAndAck(batch, buf)
 		n += batch
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(n), "ns/msg")
 }
 
-// TestLedger_TruncatedCursorGoesOnAtTheEnd recovers a cursor that knows of 10 messages where 4 are left.
-func TestLedger_TruncatedCursorGoesOnAtTheEnd(t *testing.T) {
-	b := newBench(t, nil)
+// TestLedger_TruncatedCursorResumesAtPartitionEnd recovers a cursor that knows of 10 messages where 4 are left.
+func TestLedger_TruncatedCursorResumesAtPartitionEnd(t *testing.T) {
+	b := newCursorRig(t, nil)
 	b.c.Committed(10)
 	for range 10 {
 		seq, _, ok := b.c.Peek(b.now)
@@ -1055,7 +1056,7 @@ func TestLedger_TruncatedCursorGoesOnAtTheEnd(t *testing.T) {
 	if s := b.c.Stats(); s.Start != 4 || s.Last != 5 || s.Unsettled != 1 {
 		t.Errorf("%+v", s)
 	}
-	// The next start has a snapshot from before, and this record.
+	// The next restart loads the older snapshot and replays this record.
 	later := NewBook(rand.NewPCG(1, 2), nil)
 	if err := errors.Join(later.Load(old), later.Apply(b.log[len(b.log)-1], 0, new(Effects))); err != nil {
 		t.Fatal(err)
@@ -1065,9 +1066,9 @@ func TestLedger_TruncatedCursorGoesOnAtTheEnd(t *testing.T) {
 	}
 }
 
-// Of ten messages three were acknowledged, the fifth as well, and eight are left: nothing of these is lost.
+// Of ten messages, 1 to 3 and 5 are acknowledged, and the partition is truncated to eight. No open message is lost.
 func TestLedger_ATruncatedCursorKeepsWhatIsOpen(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(10)
 	for range 10 {
 		if d := b.take(); d.seq <= 3 || d.seq == 5 {
@@ -1090,9 +1091,9 @@ func TestLedger_ATruncatedCursorKeepsWhatIsOpen(t *testing.T) {
 	}
 }
 
-// A deferred message that can't be read when it is due lets others pass, for a while by real time.
+// A deferred message that cannot be read when it is due lets others pass. It is postponed by real time.
 func TestCursor_ADeferredMessageCanBePostponed(t *testing.T) {
-	h := newHall(t, 1, 100)
+	h := newRoomRig(t, 1, 100)
 	c := h.cursors[0]
 	c.Defer(1, 1, time.Minute, 0, 0)
 	now := 2 * time.Minute
@@ -1106,7 +1107,7 @@ func TestCursor_ADeferredMessageCanBePostponed(t *testing.T) {
 	if seq, _, _ := c.Peek(now); seq != 2 {
 		t.Fatalf("message %d comes behind the one that can't be read", seq)
 	}
-	h.book.LeftOut(time.Minute + quantum) // the clock has stood still
+	h.book.LeftOut(time.Minute + deadlineQuantum) // the clock has stood still
 	if seq, attempt, _ := c.Peek(now); seq != 1 || attempt != 1 {
 		t.Errorf("message %d comes, attempt %d, when it is time for message 1 again", seq, attempt)
 	}
@@ -1143,7 +1144,7 @@ func TestCursor_DeferredMessagesLetOthersPassUpToABound(t *testing.T) {
 	commit()
 	late := second + 41*24*time.Hour
 	b.Tick(late, &fx)
-	for want := range Sequence(3) { // those come whatever else is open
+	for want := range Sequence(3) { // due messages are offered even beyond MaxOpen
 		seq, attempt, ok := c.Peek(late)
 		if !ok || seq != want+1 || attempt != 1 || c.Deferrable(seq) {
 			t.Fatalf("%d, attempt %d, %t", seq, attempt, ok)
@@ -1155,8 +1156,9 @@ func TestCursor_DeferredMessagesLetOthersPassUpToABound(t *testing.T) {
 	}
 }
 
-// A message may be deferred, come due and be handed out before any of that is on record. Who takes over must know that it was.
-func TestCursor_ADelayThatIsOverBeforeItsRecordStaysSo(t *testing.T) {
+// A message may be deferred, become due and be delivered before any of that is committed. A new leader must not make it
+// wait again.
+func TestCursor_DelayThatEndsBeforeItsCommitStaysEndedAfterFailover(t *testing.T) {
 	const wallMs, hourMs = 1_700_000_000_000, 3_600_000
 	var fx Effects
 	leader, follower := NewBook(rand.NewPCG(1, 2), nil), NewBook(nil, nil)

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// An ordered group without a maximum: the first message is tried for ever, every interval, and nothing passes it.
+// In an ordered group with unlimited attempts, the first message is retried at every interval and nothing overtakes it.
 func TestLedger_OrderedGroupRetriesAtItsIntervalAndNothingPasses(t *testing.T) {
-	b := newBench(t, func(o *Options) {
+	b := newCursorRig(t, func(o *Options) {
 		o.MaxAttempts, o.Ordered = 0, true
 		o.Fixed([]time.Duration{100 * time.Millisecond})
 	})
@@ -20,12 +20,12 @@ func TestLedger_OrderedGroupRetriesAtItsIntervalAndNothingPasses(t *testing.T) {
 		b.wantNothing()
 		b.nack(d)
 		b.commit()
-		b.pass(50 * time.Millisecond)
+		b.advance(50 * time.Millisecond)
 		b.wantNothing()
-		b.pass(50*time.Millisecond + quantum)
+		b.advance(50*time.Millisecond + deadlineQuantum)
 	}
 	b.ack(b.take())
-	b.wantNothing() // until the ACK is on record
+	b.wantNothing() // until the ACK is committed
 	b.commit()
 	for want := Sequence(2); want <= 3; want++ {
 		d := b.take()
@@ -40,7 +40,7 @@ func TestLedger_OrderedGroupRetriesAtItsIntervalAndNothingPasses(t *testing.T) {
 
 // Settings that change while messages are in flight lose none of them and let none pass in an ordered group.
 func TestLedger_SettingsMayChangeAtAnyTime(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(4)
 	one, two := b.take(), b.take()
 	ordered := DefaultOptions()
@@ -51,7 +51,7 @@ func TestLedger_SettingsMayChangeAtAnyTime(t *testing.T) {
 	b.ack(two)
 	b.nack(one)
 	b.commit()
-	b.pass(2 * second)
+	b.advance(2 * second)
 	one = b.take()
 	b.wantNothing()
 	free := DefaultOptions()

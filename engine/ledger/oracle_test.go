@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// status is what has become of a message, as the oracle sees it.
+// status is the state of a message in the oracle.
 type status uint8
 
 const (
@@ -19,62 +19,62 @@ const (
 	sExhausted
 	sParking
 	sParked
-	sDropping // an exhausted one, or one that is not stored any more
-	sBurying
+	sDropping // exhausted, or removed by retention
+	sDroppingParked
 	sAcked
 	sDropped
-	sBuried // dropped, and in a dead letter
-	statuses
+	sDeadLettered // dropped, with a dead letter
+	numStatuses
 )
 
-// over tells whether that is the end.
-func (s status) over() bool { return s >= sAcked }
+// finished reports whether s is a final status.
+func (s status) finished() bool { return s >= sAcked }
 
 var statusNames = [...]string{"leased", "acking", "failing", "waiting", "deferred", "exhausted", "parking", "parked", "dropping", "burying", "acknowledged", "dropped", "buried"}
 
 func (s status) String() string { return statusNames[s] }
 
-// oracle is a cursor as one would write it without a thought for speed: a map of what became of every message.
+// oracle is a naive cursor: a map with the status of every message.
 type oracle struct {
 	opts  *Options
 	start Sequence
 	last  Sequence
 	next  Sequence
 	msgs  map[Sequence]*oracleMsg
-	done  Sequence // everything up to it is over: where floor goes on
-	count [statuses]int
+	done  Sequence // everything up to it is finished; floor resumes its scan here
+	count [numStatuses]int
 	owner Owner
-	// moving: a move is queued or proposed, to the places in moves.
-	moves []Sequence
+	// pendingSeeks has the floors of the resets that are queued or proposed.
+	pendingSeeks []Sequence
 	// skipTo: the fresh messages below are being dropped.
 	skipTo Sequence
 }
 
 type oracleMsg struct {
-	status   status
-	id, old  DeliveryID // of the last delivery and the one before
-	failures int        // on record
-	reason   Reason     // of the last one
-	attempt  uint16     // of the last delivery
-	until    time.Duration
-	notBefo  time.Duration // waiting: no earlier than
-	notAfter time.Duration // waiting: due by then
-	letters  Sequence
-	deferred bool // it was, at some time
-	trial    bool // the last delivery was its last one after its consumer was lost
+	status         status
+	id, previousID DeliveryID // of the last delivery and the one before
+	failures       int        // committed ones
+	reason         Reason     // of the last one
+	attempt        uint16     // of the last delivery
+	until          time.Duration
+	notBefore      time.Duration // waiting: no earlier than
+	notAfter       time.Duration // waiting: due by then
+	deadLetterEnd  Sequence
+	deferred       bool // it was deferred at some time
+	suspect        bool // its last delivery was that of a suspect
 }
 
 func newOracle(opts *Options) *oracle {
 	return &oracle{opts: opts, next: 1, msgs: map[Sequence]*oracleMsg{}}
 }
 
-func (o *oracle) to(m *oracleMsg, s status) {
+func (o *oracle) setStatus(m *oracleMsg, s status) {
 	o.count[m.status]--
 	m.status = s
 	o.count[s]++
 }
 
-// add takes a message in that was fresh.
+// add opens a fresh message.
 func (o *oracle) add(seq Sequence, s status) *oracleMsg {
 	m := &oracleMsg{status: s}
 	o.msgs[seq] = m
@@ -84,27 +84,27 @@ func (o *oracle) add(seq Sequence, s status) *oracleMsg {
 }
 
 func (o *oracle) floor() Sequence {
-	for o.done+1 < o.next && o.msgs[o.done+1].status.over() {
+	for o.done+1 < o.next && o.msgs[o.done+1].status.finished() {
 		o.done++
 	}
 	return o.done
 }
 
-// open is the number of messages that were handed out and are not over.
+// open returns the number of open messages.
 func (o *oracle) open() (n int) {
-	for s := status(0); !s.over(); s++ {
+	for s := status(0); !s.finished(); s++ {
 		n += o.count[s]
 	}
 	return n
 }
 
-// handedOut is open without those that wait for their time.
-func (o *oracle) handedOut() int { return o.open() - o.count[sDeferred] }
+// activeCount returns the number of open messages that are not deferred.
+func (o *oracle) activeCount() int { return o.open() - o.count[sDeferred] }
 
-// trial returns the message on trial whose delivery has not ended on record.
-func (o *oracle) trial() *oracleMsg {
+// suspectInFlight returns a suspect whose delivery has no committed outcome yet, or nil.
+func (o *oracle) suspectInFlight() *oracleMsg {
 	for _, m := range o.msgs {
-		if m.trial && (m.status == sLeased || m.status == sAcking || m.status == sFailing) {
+		if m.suspect && (m.status == sLeased || m.status == sAcking || m.status == sFailing) {
 			return m
 		}
 	}
@@ -133,26 +133,26 @@ func (o *oracle) pick(rnd *rand.Rand, s status) (Sequence, *oracleMsg) {
 	return seq, o.msgs[seq]
 }
 
-// endLeases is what happens to what is in flight.
+// endLeases moves every leased message to status to.
 func (o *oracle) endLeases(to status, now time.Duration) {
 	for _, m := range o.msgs {
 		if m.status == sLeased {
-			o.to(m, to)
-			m.notBefo, m.notAfter = 0, now
+			o.setStatus(m, to)
+			m.notBefore, m.notAfter = 0, now
 		}
 	}
 }
 
-// apply folds an item on record.
+// apply applies a committed item.
 func (o *oracle) apply(it *Item, now time.Duration) {
 	switch it.Kind {
 	case KindFilter, KindPut, KindDelete, KindTrim, KindSchedule, KindFire, KindAdopt:
 		panic("the oracle does not model " + it.Kind.String())
 	case KindStart:
 		*o = oracle{opts: o.opts, start: it.Floor, done: it.Floor, next: it.Floor + 1, last: max(o.last, it.Floor),
-			msgs: map[Sequence]*oracleMsg{}, owner: o.owner, moves: o.moves}
-		if len(o.moves) > 0 {
-			o.moves = o.moves[1:]
+			msgs: map[Sequence]*oracleMsg{}, owner: o.owner, pendingSeeks: o.pendingSeeks}
+		if len(o.pendingSeeks) > 0 {
+			o.pendingSeeks = o.pendingSeeks[1:]
 		}
 	case KindAck, KindDrop:
 		for i := range it.Len {
@@ -170,8 +170,8 @@ func (o *oracle) apply(it *Item, now time.Duration) {
 		}
 	case KindExhausted:
 		m := o.msgs[it.Seq]
-		o.to(m, sParked)
-		m.letters = it.Letters
+		o.setStatus(m, sParked)
+		m.deadLetterEnd = it.Letters
 	case KindDeliver, KindForget, KindDefer:
 	}
 }
@@ -183,11 +183,11 @@ func (o *oracle) end(seq Sequence, kind Kind) {
 	}
 	switch {
 	case kind == KindAck:
-		o.to(m, sAcked)
-	case m.status == sBurying || m.status == sParked:
-		o.to(m, sBuried)
+		o.setStatus(m, sAcked)
+	case m.status == sDroppingParked || m.status == sParked:
+		o.setStatus(m, sDeadLettered)
 	default:
-		o.to(m, sDropped)
+		o.setStatus(m, sDropped)
 	}
 }
 
@@ -195,40 +195,40 @@ func (o *oracle) fail(f Failure, now time.Duration) {
 	m := o.msgs[f.Sequence]
 	m.failures++
 	m.reason = f.Reason
-	m.notBefo, m.notAfter = now, now+o.opts.MaxDelay+2*quantum
+	m.notBefore, m.notAfter = now, now+o.opts.MaxDelay+2*deadlineQuantum
 	if f.DelayMs > 0 {
-		m.notBefo = 0 // its delay began at the failure, before the record
+		m.notBefore = 0 // its delay began at the failure, before the record
 	}
-	if o.spent(m) {
-		o.to(m, sExhausted)
+	if o.outOfAttempts(m) {
+		o.setStatus(m, sExhausted)
 		return
 	}
-	o.to(m, sWaiting)
+	o.setStatus(m, sWaiting)
 }
 
-func (o *oracle) spent(m *oracleMsg) bool {
+func (o *oracle) outOfAttempts(m *oracleMsg) bool {
 	return m.failures > 0 && (m.reason == ReasonRejected || o.opts.MaxAttempts > 0 && m.failures >= o.opts.MaxAttempts)
 }
 
-// crash is what a restart makes of everything that is not on record: next is where the new cursor stands.
+// crash discards all uncommitted state, as a restart does. next is the recovered cursor's first fresh sequence.
 func (o *oracle) crash(next Sequence, now time.Duration) {
-	o.moves, o.skipTo, o.owner = nil, 0, Owner{}
+	o.pendingSeeks, o.skipTo, o.owner = nil, 0, Owner{}
 	for _, seq := range slices.Sorted(maps.Keys(o.msgs)) {
 		m := o.msgs[seq]
-		if seq >= next { // was delivered, but not on record as that: it is fresh again
+		if seq >= next { // its DELIVER was not committed, so it is fresh again
 			o.count[m.status]--
 			delete(o.msgs, seq)
 			continue
 		}
 		switch {
-		case m.status.over():
-		case m.status == sParked || m.status == sBurying:
-			o.to(m, sParked)
-		case o.spent(m):
-			o.to(m, sExhausted)
+		case m.status.finished():
+		case m.status == sParked || m.status == sDroppingParked:
+			o.setStatus(m, sParked)
+		case o.outOfAttempts(m):
+			o.setStatus(m, sExhausted)
 		default:
-			o.to(m, sWaiting)
-			m.notBefo, m.notAfter = 0, now+o.opts.MaxDelay+2*quantum
+			o.setStatus(m, sWaiting)
+			m.notBefore, m.notAfter = 0, now+o.opts.MaxDelay+2*deadlineQuantum
 		}
 	}
 	o.next = next

@@ -5,21 +5,22 @@ import (
 	"slices"
 )
 
-// run is a number of consecutive sequences.
-type run struct {
+// seqRun is a range of consecutive sequences.
+type seqRun struct {
 	first Sequence
 	count uint32
 }
 
-func (r run) last() Sequence { return r.first + Sequence(r.count) - 1 }
+func (r seqRun) last() Sequence { return r.first + Sequence(r.count) - 1 }
 
-// deliverRun is a run that was delivered with consecutive delivery ids to one owner.
+// deliverRun is a range of sequences that was delivered to one owner under consecutive delivery ids.
 type deliverRun struct {
-	run
+	seqRun
 	delivery DeliveryID
 	owner    Owner
 }
 
+// failure is a queued element of a FAIL.
 type failure struct {
 	seq      Sequence
 	failures uint16
@@ -27,50 +28,53 @@ type failure struct {
 	delayMs  uint32
 }
 
+// deferral is a queued element of a DEFER.
 type deferral struct {
 	seq     Sequence
 	delayMs uint32
-	dueMs   uint64 // when that ends, however late the record is written
+	dueMs   uint64 // wall-clock due time, independent of when the record is written
 }
 
-type park struct{ seq, letters Sequence }
+// parkEvent is a queued EXHAUSTED.
+type parkEvent struct{ seq, deadLetterEnd Sequence }
 
-// queue holds a cursor's events until a record takes them. Their number is bounded: each concerns an open message.
-type queue struct {
-	cursor    *Cursor
-	seek      bool
-	forget    bool
-	floor     Sequence
-	delivers  []deliverRun
-	defers    []deferral // of what is in delivers, here or on record
-	acks      []run
-	skips     []run
-	drops     []run
-	fails     []failure
-	explained []explained // failures with a text
-	parks     []park
-	timers    []timerEvent
-	// kept are encoded items that follow the START in its record; see SeekKeeping.
-	kept        []byte
+// eventQueue holds a cursor's events until they are written to a record. Their number is bounded, because each concerns
+// an open message.
+type eventQueue struct {
+	cursor        *Cursor
+	seek          bool
+	forget        bool
+	floor         Sequence
+	delivers      []deliverRun
+	defers        []deferral // their DELIVER is in delivers or in an earlier record
+	acks          []seqRun
+	skips         []seqRun
+	drops         []seqRun
+	fails         []failure
+	failsWithText []failureWithText
+	parks         []parkEvent
+	spanEvents    []spanEvent
+	// keptItems are encoded items that follow the START in its record; see SeekKeeping.
+	keptItems   []byte
 	keptVersion byte
 }
 
-func (q *queue) reset() {
+func (q *eventQueue) reset() {
 	q.seek, q.forget, q.floor = false, false, 0
 	q.delivers, q.defers, q.acks, q.drops, q.fails, q.parks = q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.parks[:0]
-	q.skips, q.explained, q.timers, q.kept, q.keptVersion = q.skips[:0], nil, nil, nil, 0
+	q.skips, q.failsWithText, q.spanEvents, q.keptItems, q.keptVersion = q.skips[:0], nil, nil, nil, 0
 }
 
-// awaits reports whether more than the response to an ACK waits for the commit of a queued event.
-func (c *Cursor) awaits(q *queue) bool {
-	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.explained)+len(q.parks) > 0 ||
-		c.skip != 0 && len(q.skips) > 0 ||
-		len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.held || c.Behind() > 0) ||
-		len(q.acks) > 0 && len(c.retries.aside) > 0 ||
-		len(q.timers) > 0 && (c.held || slices.ContainsFunc(q.timers, timerEvent.urgent))
+// needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
+func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
+	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.parks) > 0 ||
+		c.skipTo != 0 && len(q.skips) > 0 ||
+		len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0) ||
+		len(q.acks) > 0 && len(c.retries.suspectHeap) > 0 ||
+		len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.urgent))
 }
 
-func (q *queue) deliver(seq Sequence, delivery DeliveryID, owner Owner) {
+func (q *eventQueue) addDeliver(seq Sequence, delivery DeliveryID, owner Owner) {
 	if n := len(q.delivers); n > 0 {
 		d := &q.delivers[n-1]
 		if d.last()+1 == seq && d.delivery+DeliveryID(d.count) == delivery && d.owner == owner {
@@ -78,15 +82,17 @@ func (q *queue) deliver(seq Sequence, delivery DeliveryID, owner Owner) {
 			return
 		}
 	}
-	q.delivers = append(q.delivers, deliverRun{run{seq, 1}, delivery, owner})
+	q.delivers = append(q.delivers, deliverRun{seqRun{seq, 1}, delivery, owner})
 }
 
-func (q *queue) ack(seq Sequence) { q.acks = extend(q.acks, run{seq, 1}) }
+func (q *eventQueue) addAck(seq Sequence) { q.acks = appendRun(q.acks, seqRun{seq, 1}) }
 
-func (q *queue) drop(first Sequence, count uint32) { q.drops = extend(q.drops, run{first, count}) }
+func (q *eventQueue) addDrop(first Sequence, count uint32) {
+	q.drops = appendRun(q.drops, seqRun{first, count})
+}
 
-// extend adds r to the runs, to the last one if it follows that.
-func extend(runs []run, r run) []run {
+// appendRun appends r to runs, or extends the last run if r directly follows it.
+func appendRun(runs []seqRun, r seqRun) []seqRun {
 	if n := len(runs); n > 0 && runs[n-1].last()+1 == r.first && uint64(runs[n-1].count)+uint64(r.count) < 1<<32 {
 		runs[n-1].count += r.count
 		return runs
@@ -94,16 +100,16 @@ func extend(runs []run, r run) []run {
 	return append(runs, r)
 }
 
-// merge sorts runs and joins adjacent ones. They are disjoint: every message is settled once.
-func merge(runs []run) []run {
-	byFirst := func(a, b run) int { return cmp.Compare(a.first, b.first) }
+// mergeRuns sorts runs and joins adjacent ones. They are disjoint, because each message is finished only once.
+func mergeRuns(runs []seqRun) []seqRun {
+	byFirst := func(a, b seqRun) int { return cmp.Compare(a.first, b.first) }
 	if slices.IsSortedFunc(runs, byFirst) {
 		return runs
 	}
 	slices.SortFunc(runs, byFirst)
 	merged := runs[:0]
 	for _, r := range runs {
-		merged = extend(merged, r)
+		merged = appendRun(merged, r)
 	}
 	return merged
 }

@@ -8,7 +8,8 @@ import (
 	"slices"
 )
 
-// NewestRecordVersion is the newest format version of a ledger record's value. A record has the lowest version that has all its items.
+// NewestRecordVersion is the newest format version of a ledger record's value. A record is written in the lowest
+// version that has all its items.
 const (
 	NewestRecordVersion = recordVersion4
 	recordVersion4      = 4
@@ -20,16 +21,16 @@ const (
 // MaxRecord is the largest value that AppendRecord makes, in bytes.
 const MaxRecord = 256 << 10
 
-// ErrRecord is matched by every error about a ledger record or snapshot that can't be what the ledger has written.
+// ErrRecord is matched by every error about a malformed or inconsistent ledger record or snapshot.
 var ErrRecord = errors.New("damaged ledger record")
 
-// ofMember is set in the kind of an item whose cursor belongs to a member.
-const ofMember = 0x80
+// memberKindFlag is set in the kind of an item whose cursor belongs to a member of a broadcast group.
+const memberKindFlag = 0x80
 
 // Kind is the kind of a record's item.
 type Kind uint8
 
-// The kinds, as they are recorded; never renumbered.
+// The item kinds. Their values are persisted and must never change.
 const (
 	KindStart Kind = iota + 1
 	KindDeliver
@@ -52,7 +53,8 @@ func (k Kind) String() string {
 var kindNames = [...]string{
 	KindStart: "START", KindDeliver: "DELIVER", KindAck: "ACK", KindFail: "FAIL",
 	KindExhausted: "EXHAUSTED", KindDrop: "DROP", KindForget: "FORGET", KindDefer: "DEFER", KindFilter: "FILTER",
-	KindPut: "PUT", KindDelete: "DELETE", KindTrim: "TRIM", KindSchedule: "SCHEDULE", KindFire: "FIRE", KindAdopt: "ADOPT",
+	KindPut: "PUT", KindDelete: "DELETE", KindTrim: "TRIM", KindSchedule: "SCHEDULE", KindFire: "FIRE",
+	KindAdopt: "ADOPT",
 }
 
 const (
@@ -119,14 +121,15 @@ func (it *Item) Failure(i int) Failure {
 // Deferral is an element of a DEFER.
 type Deferral struct {
 	Sequence Sequence
-	DelayMs  uint32 // what was left of the delay when the group came to the message
+	DelayMs  uint32 // the remaining delay when the cursor reached the message
 	DueMs    uint64 // the wall-clock time at which that ends
 }
 
 // Deferral returns element i of a DEFER.
 func (it *Item) Deferral(i int) Deferral {
 	b := it.elements[i*deferBytes:]
-	return Deferral{Sequence(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint64(b[12:])}
+	return Deferral{Sequence(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint32(b[8:]),
+		binary.BigEndian.Uint64(b[12:])}
 }
 
 // Decoder reads the items of one record. It allocates nothing.
@@ -142,14 +145,15 @@ func NewDecoder(value []byte) Decoder {
 	case len(value) == 0:
 		return Decoder{err: fmt.Errorf("%w: empty", ErrRecord)}
 	case value[0] < recordVersion1 || value[0] > NewestRecordVersion:
-		return Decoder{err: fmt.Errorf("%w: format version %d, but this program supports up to %d", ErrRecord, value[0], NewestRecordVersion)}
+		return Decoder{err: fmt.Errorf("%w: format version %d, but this program supports up to %d", ErrRecord, value[0],
+			NewestRecordVersion)}
 	case len(value) == 1:
 		return Decoder{err: fmt.Errorf("%w: no items", ErrRecord)}
 	}
 	return Decoder{rest: value[1:], version: value[0]}
 }
 
-// Err returns what is wrong with the record, nil at its regular end.
+// Err returns the decoding error, or nil if there was none.
 func (d *Decoder) Err() error { return d.err }
 
 func (d *Decoder) fail(it *Item, what string) bool {
@@ -163,7 +167,7 @@ func (d *Decoder) Next(it *Item) bool {
 		return false
 	}
 	if d.version >= recordVersion4 && Kind(d.rest[0]).OfTable() {
-		return d.rowChange(it)
+		return d.readRowChange(it)
 	}
 	if len(d.rest) < itemHeader {
 		d.err = fmt.Errorf("%w: ends within an item's header", ErrRecord)
@@ -171,11 +175,12 @@ func (d *Decoder) Next(it *Item) bool {
 	}
 	b := d.rest
 	*it = Item{Kind: Kind(b[0]), Key: Key{
-		Group: binary.BigEndian.Uint16(b[1:]), Topic: binary.BigEndian.Uint16(b[3:]), Partition: binary.BigEndian.Uint16(b[5:]),
+		Group: binary.BigEndian.Uint16(b[1:]), Topic: binary.BigEndian.Uint16(b[3:]),
+		Partition: binary.BigEndian.Uint16(b[5:]),
 	}}
 	b = b[itemHeader:]
-	if d.version >= recordVersion2 && it.Kind&ofMember != 0 {
-		it.Kind &^= ofMember
+	if d.version >= recordVersion2 && it.Kind&memberKindFlag != 0 {
+		it.Kind &^= memberKindFlag
 		if len(b) < 8 {
 			return d.fail(it, "ends within its header")
 		}
@@ -184,11 +189,11 @@ func (d *Decoder) Next(it *Item) bool {
 		}
 		b = b[8:]
 	}
-	return d.body(it, b)
+	return d.readBody(it, b)
 }
 
-// body reads what follows an item's header.
-func (d *Decoder) body(it *Item, b []byte) bool {
+// readBody reads what follows an item's header.
+func (d *Decoder) readBody(it *Item, b []byte) bool {
 	switch it.Kind {
 	case KindStart:
 		if len(b) < 8 {
@@ -206,18 +211,18 @@ func (d *Decoder) body(it *Item, b []byte) bool {
 		}
 		it.Owner = Owner{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}
 		it.LeaseUntilMs = binary.BigEndian.Uint64(b[16:])
-		return d.elements(it, b[24:], deliverBytes)
+		return d.readElements(it, b[24:], deliverBytes)
 	case KindAck, KindDrop:
-		return d.elements(it, b, runBytes)
+		return d.readElements(it, b, runBytes)
 	case KindSchedule, KindFire, KindAdopt:
-		return d.timers(it, b)
+		return d.readSpanItem(it, b)
 	case KindFilter:
 		if d.version < recordVersion4 {
 			return d.fail(it, "is of a newer format version than its record")
 		}
-		return d.elements(it, b, runBytes)
+		return d.readElements(it, b, runBytes)
 	case KindFail:
-		return d.elements(it, b, failBytes)
+		return d.readElements(it, b, failBytes)
 	case KindExhausted:
 		if len(b) < 16 {
 			return d.fail(it, "ends early")
@@ -233,16 +238,17 @@ func (d *Decoder) body(it *Item, b []byte) bool {
 		if d.version < recordVersion3 {
 			return d.fail(it, "is of a newer format version than its record")
 		}
-		return d.elements(it, b, deferBytes)
+		return d.readElements(it, b, deferBytes)
 	default:
 		return d.fail(it, "unknown kind")
 	}
 }
 
-// maxSequence leaves room for arithmetic on sequences.
+// maxSequence is the largest valid sequence. It is low enough that arithmetic on sequences cannot overflow.
 const maxSequence = 1<<63 - 1
 
-func (d *Decoder) elements(it *Item, b []byte, size int) bool {
+// readElements reads a count and that many elements of the given size, and validates them.
+func (d *Decoder) readElements(it *Item, b []byte, size int) bool {
 	if len(b) < 4 {
 		return d.fail(it, "ends early")
 	}
@@ -311,16 +317,18 @@ func (d *Decoder) checkDeferrals(it *Item) bool {
 	return true
 }
 
-// writer appends items to a record, whose version is the byte at start, until it is full.
-type writer struct {
+// recordWriter appends items to a record until buf reaches limit bytes. The record begins with its version byte at
+// buf[start], which is raised when an item needs a newer format.
+type recordWriter struct {
 	buf    []byte
 	start  int
 	limit  int
 	wallMs uint64
 }
 
-// room returns how many elements of size, after a fixed part, still fit.
-func (w *writer) room(fixed, size int) int {
+// countThatFit returns how many elements of the given size still fit after fixed bytes. For size 0, it returns 1 if the
+// fixed bytes fit.
+func (w *recordWriter) countThatFit(fixed, size int) int {
 	left := w.limit - len(w.buf) - fixed
 	if left < 0 {
 		return 0
@@ -331,9 +339,9 @@ func (w *writer) room(fixed, size int) int {
 	return left / size
 }
 
-func (w *writer) header(kind Kind, k Key) {
+func (w *recordWriter) putHeader(kind Kind, k Key) {
 	if k.Member != 0 {
-		kind |= ofMember
+		kind |= memberKindFlag
 		w.buf[w.start] = max(w.buf[w.start], recordVersion2)
 	}
 	w.buf = append(w.buf, byte(kind))
@@ -345,71 +353,72 @@ func (w *writer) header(kind Kind, k Key) {
 	}
 }
 
-func (w *writer) u64(v uint64) { w.buf = binary.BigEndian.AppendUint64(w.buf, v) }
-func (w *writer) u32(v uint32) { w.buf = binary.BigEndian.AppendUint32(w.buf, v) }
+func (w *recordWriter) u64(v uint64) { w.buf = binary.BigEndian.AppendUint64(w.buf, v) }
+func (w *recordWriter) u32(v uint32) { w.buf = binary.BigEndian.AppendUint32(w.buf, v) }
 
-// take moves the events of q into the record, in the order in which they have to be applied, and reports whether all of
-// them found room.
-func (w *writer) take(q *queue) bool {
+// drainQueue moves the events of q into the record, in the order in which they must be applied, and reports whether all
+// of them fit. The rest stay queued for the next record.
+func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	k, opts := q.cursor.key, q.cursor.opts
 	if q.seek {
-		if w.room(maxItemHeader+8+len(q.kept), 0) == 0 {
+		if w.countThatFit(maxItemHeader+8+len(q.keptItems), 0) == 0 {
 			return false
 		}
-		w.header(KindStart, k)
+		w.putHeader(KindStart, k)
 		w.u64(uint64(q.floor))
-		w.buf = append(w.buf, q.kept...)
+		w.buf = append(w.buf, q.keptItems...)
 		w.buf[w.start] = max(w.buf[w.start], q.keptVersion)
 		q.seek = false
 	}
 	for len(q.delivers) > 0 {
-		n := w.room(maxItemHeader+28, deliverBytes)
+		n := w.countThatFit(maxItemHeader+28, deliverBytes)
 		if n == 0 {
 			return false
 		}
-		w.delivers(k, &q.delivers, n, w.wallMs+uint64(opts.Lease.Milliseconds()))
+		w.putDelivers(k, &q.delivers, n, w.wallMs+uint64(opts.Lease.Milliseconds()))
 	}
-	if !w.deferrals(q.cursor, &q.defers) || !w.timers(k, &q.timers) {
+	if !w.putDeferrals(q.cursor, &q.defers) || !w.putSpanEvents(k, &q.spanEvents) {
 		return false
 	}
-	if q.acks = merge(q.acks); !w.runs(KindAck, k, &q.acks) {
+	if q.acks = mergeRuns(q.acks); !w.putRuns(KindAck, k, &q.acks) {
 		return false
 	}
-	if q.skips = merge(q.skips); !w.runs(KindFilter, k, &q.skips) {
+	if q.skips = mergeRuns(q.skips); !w.putRuns(KindFilter, k, &q.skips) {
 		return false
 	}
-	if !w.failures(k, &q.fails) || !w.explained(k, &q.explained) {
+	if !w.putFailures(k, &q.fails) || !w.putFailuresWithText(k, &q.failsWithText) {
 		return false
 	}
 	for len(q.parks) > 0 {
-		if w.room(maxItemHeader+16, 0) == 0 {
+		if w.countThatFit(maxItemHeader+16, 0) == 0 {
 			return false
 		}
-		w.header(KindExhausted, k)
+		w.putHeader(KindExhausted, k)
 		w.u64(uint64(q.parks[0].seq))
-		w.u64(uint64(q.parks[0].letters))
-		q.parks = shift(q.parks, 1)
+		w.u64(uint64(q.parks[0].deadLetterEnd))
+		q.parks = dropFront(q.parks, 1)
 	}
-	if q.drops = merge(q.drops); !w.runs(KindDrop, k, &q.drops) {
+	if q.drops = mergeRuns(q.drops); !w.putRuns(KindDrop, k, &q.drops) {
 		return false
 	}
 	if q.forget {
-		if w.room(maxItemHeader, 0) == 0 {
+		if w.countThatFit(maxItemHeader, 0) == 0 {
 			return false
 		}
-		w.header(KindForget, k)
+		w.putHeader(KindForget, k)
 		q.forget = false
 	}
 	return true
 }
 
-// delivers writes an item with the first runs that were delivered to the same owner, at most limit.
-func (w *writer) delivers(k Key, list *[]deliverRun, limit int, until uint64) {
+// putDelivers writes one DELIVER with up to limit leading runs of list that have the same owner, and removes them from
+// list.
+func (w *recordWriter) putDelivers(k Key, list *[]deliverRun, limit int, until uint64) {
 	owner, n := (*list)[0].owner, 1
 	for n < len(*list) && n < limit && (*list)[n].owner == owner {
 		n++
 	}
-	w.header(KindDeliver, k)
+	w.putHeader(KindDeliver, k)
 	w.u64(owner.Member)
 	w.u64(owner.Epoch)
 	w.u64(until)
@@ -419,18 +428,20 @@ func (w *writer) delivers(k Key, list *[]deliverRun, limit int, until uint64) {
 		w.u32(d.count)
 		w.u64(uint64(d.delivery))
 	}
-	*list = shift(*list, n)
+	*list = dropFront(*list, n)
 }
 
-func (w *writer) runs(kind Kind, k Key, list *[]run) bool {
+// putRuns moves as many runs as fit from list into one item, and reports whether list is now empty. putFailures and
+// putDeferrals work in the same way.
+func (w *recordWriter) putRuns(kind Kind, k Key, list *[]seqRun) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.room(maxItemHeader+4, runBytes))
+	n := min(len(*list), w.countThatFit(maxItemHeader+4, runBytes))
 	if n == 0 {
 		return false
 	}
-	w.header(kind, k)
+	w.putHeader(kind, k)
 	if kind == KindFilter {
 		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
 	}
@@ -439,20 +450,20 @@ func (w *writer) runs(kind Kind, k Key, list *[]run) bool {
 		w.u64(uint64(r.first))
 		w.u32(r.count)
 	}
-	*list = shift(*list, n)
+	*list = dropFront(*list, n)
 	return len(*list) == 0
 }
 
-func (w *writer) failures(k Key, list *[]failure) bool {
+func (w *recordWriter) putFailures(k Key, list *[]failure) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.room(maxItemHeader+4, failBytes))
+	n := min(len(*list), w.countThatFit(maxItemHeader+4, failBytes))
 	if n == 0 {
 		return false
 	}
 	slices.SortFunc(*list, func(a, b failure) int { return cmp.Compare(a.seq, b.seq) })
-	w.header(KindFail, k)
+	w.putHeader(KindFail, k)
 	w.u32(uint32(n))
 	for _, f := range (*list)[:n] {
 		w.u64(uint64(f.seq))
@@ -461,33 +472,33 @@ func (w *writer) failures(k Key, list *[]failure) bool {
 		w.u32(f.delayMs)
 		w.u64(w.wallMs + uint64(f.delayMs))
 	}
-	*list = shift(*list, n)
+	*list = dropFront(*list, n)
 	return len(*list) == 0
 }
 
-func (w *writer) deferrals(c *Cursor, list *[]deferral) bool {
+func (w *recordWriter) putDeferrals(c *Cursor, list *[]deferral) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.room(maxItemHeader+4, deferBytes))
+	n := min(len(*list), w.countThatFit(maxItemHeader+4, deferBytes))
 	if n == 0 {
 		return false
 	}
 	slices.SortFunc(*list, func(a, b deferral) int { return cmp.Compare(a.seq, b.seq) })
-	w.header(KindDefer, c.key)
+	w.putHeader(KindDefer, c.key)
 	w.buf[w.start] = max(w.buf[w.start], recordVersion3)
 	w.u32(uint32(n))
 	for _, f := range (*list)[:n] {
 		w.u64(uint64(f.seq))
 		w.u32(f.delayMs)
 		if e := c.win.get(f.seq); e != nil && e.state != deferred {
-			f.dueMs = 0 // it was handed out meanwhile, and the DELIVER that says so stands before this
+			f.dueMs = 0 // it was delivered meanwhile; that DELIVER precedes this item, which must not defer it again
 		}
 		w.u64(f.dueMs)
 	}
-	*list = shift(*list, n)
+	*list = dropFront(*list, n)
 	return len(*list) == 0
 }
 
-// shift removes the first n elements and keeps the memory.
-func shift[T any](s []T, n int) []T { return s[:copy(s, s[n:])] }
+// dropFront removes the first n elements and keeps the slice's memory.
+func dropFront[T any](s []T, n int) []T { return s[:copy(s, s[n:])] }

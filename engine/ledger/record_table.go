@@ -25,25 +25,25 @@ type RowChange struct {
 	Keep       int // TRIM
 }
 
-// Changes builds one ledger record of changes to keyed tables. They are applied together and in order. The zero value is empty.
-// Its methods panic for a table id or a key length that is out of range.
+// Changes builds one ledger record of changes to keyed tables. They are applied together and in order. The zero value
+// is empty. Its methods panic if a table id or a key length is out of range.
 type Changes struct {
 	buf      []byte
-	reserved [MaxTableID]growth
+	reserved [MaxTableID]tableGrowth
 }
 
-// Put sets the value of a key. Both are copied; the value ends at Len.
+// Put sets the value of a key, and copies both. Afterwards the value is at the very end of Bytes.
 func (c *Changes) Put(table TableID, key, value []byte) {
-	c.keyed(KindPut, table, key)
+	c.beginKeyedItem(KindPut, table, key)
 	c.buf = append(binary.BigEndian.AppendUint32(c.buf, uint32(len(value))), value...)
 }
 
 // Delete removes a key, if the table has it.
-func (c *Changes) Delete(table TableID, key []byte) { c.keyed(KindDelete, table, key) }
+func (c *Changes) Delete(table TableID, key []byte) { c.beginKeyedItem(KindDelete, table, key) }
 
 // Trim removes the oldest rows until at most keep are left.
 func (c *Changes) Trim(table TableID, keep int) {
-	c.begin(KindTrim, table)
+	c.beginItem(KindTrim, table)
 	c.buf = binary.BigEndian.AppendUint32(c.buf, uint32(keep))
 }
 
@@ -56,7 +56,7 @@ func (c *Changes) Bytes() []byte { return c.buf }
 // Reset empties c and keeps its memory.
 func (c *Changes) Reset() { c.buf = c.buf[:0] }
 
-func (c *Changes) begin(kind Kind, table TableID) {
+func (c *Changes) beginItem(kind Kind, table TableID) {
 	if table == 0 || table > MaxTableID {
 		panic(fmt.Sprintf("ledger: table id %d is out of range", table))
 	}
@@ -66,16 +66,16 @@ func (c *Changes) begin(kind Kind, table TableID) {
 	c.buf = append(c.buf, byte(kind), byte(table))
 }
 
-func (c *Changes) keyed(kind Kind, table TableID, key []byte) {
+func (c *Changes) beginKeyedItem(kind Kind, table TableID, key []byte) {
 	if len(key) == 0 || len(key) > MaxRowKey {
 		panic(fmt.Sprintf("ledger: row key of %d bytes is out of range", len(key)))
 	}
-	c.begin(kind, table)
+	c.beginItem(kind, table)
 	c.buf = append(binary.BigEndian.AppendUint16(c.buf, uint16(len(key))), key...)
 }
 
-// rowChange reads an item of a keyed table.
-func (d *Decoder) rowChange(it *Item) bool {
+// readRowChange reads a PUT, DELETE or TRIM.
+func (d *Decoder) readRowChange(it *Item) bool {
 	*it = Item{Kind: Kind(d.rest[0])}
 	b, r := d.rest[1:], &it.Row
 	ok := len(b) > 0 && b[0] != 0 && b[0] <= MaxTableID

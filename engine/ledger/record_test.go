@@ -12,22 +12,23 @@ import (
 	"time"
 )
 
-// everyKind is a queue with an event of every kind, of a cursor that belongs to member (0: to a group).
-func everyKind(member uint64) *Book {
+// bookWithEveryKind returns a book with a queued event of every kind of format version 1. Its cursor belongs to member,
+// or to the group if that is 0.
+func bookWithEveryKind(member uint64) *Book {
 	opts := DefaultOptions()
 	b := NewBook(rand.NewPCG(0, 0), nil)
 	c := b.Open(Key{Group: 1, Topic: 2, Partition: 3, Member: member}, &opts, 10)
-	q := c.events()
-	q.deliver(11, 0x0000_0100_0000_0001, Owner{7, 9})
-	q.deliver(12, 0x0000_0100_0000_0002, Owner{7, 9})
-	q.deliver(20, 0x0000_0100_0000_0003, Owner{7, 9})
-	q.deliver(13, 0x0000_0100_0000_0004, Owner{8, 10})
-	q.ack(15)
-	q.ack(16)
-	q.ack(12)
+	q := c.pendingEvents()
+	q.addDeliver(11, 0x0000_0100_0000_0001, Owner{7, 9})
+	q.addDeliver(12, 0x0000_0100_0000_0002, Owner{7, 9})
+	q.addDeliver(20, 0x0000_0100_0000_0003, Owner{7, 9})
+	q.addDeliver(13, 0x0000_0100_0000_0004, Owner{8, 10})
+	q.addAck(15)
+	q.addAck(16)
+	q.addAck(12)
 	q.fails = append(q.fails, failure{14, 2, ReasonExpired, 2500}, failure{13, 1, ReasonConnection, 1000})
-	q.parks = append(q.parks, park{17, 99})
-	q.drop(18, 2)
+	q.parks = append(q.parks, parkEvent{17, 99})
+	q.addDrop(18, 2)
 	q.forget = true
 	return b
 }
@@ -54,20 +55,20 @@ func goldenBytes(t *testing.T, name string) []byte {
 }
 
 func TestRecord_BytesAreFrozen(t *testing.T) {
-	golden(t, "record-v1.hex", everyKind(0).AppendRecord(nil, 0x0000_0190_0000_0000))
-	golden(t, "record-v2.hex", everyKind(1<<48+5).AppendRecord(nil, 0x0000_0190_0000_0000))
-	golden(t, "record-v3.hex", deferring(0).AppendRecord(nil, 0x0000_0190_0000_0000))
+	golden(t, "record-v1.hex", bookWithEveryKind(0).AppendRecord(nil, 0x0000_0190_0000_0000))
+	golden(t, "record-v2.hex", bookWithEveryKind(1<<48+5).AppendRecord(nil, 0x0000_0190_0000_0000))
+	golden(t, "record-v3.hex", bookWithDeferrals(0).AppendRecord(nil, 0x0000_0190_0000_0000))
 }
 
-// deferring is everyKind with deferred messages.
-func deferring(member uint64) *Book {
-	b := everyKind(member)
-	b.dirty[0].defers = []deferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
+// bookWithDeferrals is bookWithEveryKind with deferred messages.
+func bookWithDeferrals(member uint64) *Book {
+	b := bookWithEveryKind(member)
+	b.pendingQueues[0].defers = []deferral{{10, 3_456_000_000, 0x0000_0190_0000_0000 + 3_456_000_000}, {12, 1, 0x0000_0190_0000_0000 + 1}}
 	return b
 }
 
 func TestSnapshot_BytesAreFrozen(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.JitterPercent = 0; o.MaxAttempts = 2 })
+	b := newCursorRig(t, func(o *Options) { o.JitterPercent = 0; o.MaxAttempts = 2 })
 	b.c.Committed(9)
 	var ds []delivery
 	for range 5 {
@@ -103,7 +104,7 @@ func TestSnapshot_OfEveryVersionIsRead(t *testing.T) {
 
 // encodeItems writes decoded items again.
 func encodeItems(t *testing.T, value []byte) []byte {
-	w := writer{buf: []byte{value[0]}, limit: 1 << 30}
+	w := recordWriter{buf: []byte{value[0]}, limit: 1 << 30}
 	var it Item
 	d := NewDecoder(value)
 	for d.Next(&it) {
@@ -111,7 +112,7 @@ func encodeItems(t *testing.T, value []byte) []byte {
 			w.buf = append(w.buf, encodeRowChange(&it)...)
 			continue
 		}
-		w.header(it.Kind, it.Key)
+		w.putHeader(it.Kind, it.Key)
 		switch it.Kind {
 		case KindPut, KindDelete, KindTrim: // above
 		case KindStart:
@@ -169,7 +170,7 @@ func encodeItems(t *testing.T, value []byte) []byte {
 
 func TestRecord_DecodesWhatWasEncoded(t *testing.T) {
 	for _, member := range []uint64{0, 1, 1<<64 - 1} {
-		value := deferring(member).AppendRecord(nil, 1_700_000_000_000)
+		value := bookWithDeferrals(member).AppendRecord(nil, 1_700_000_000_000)
 		if got := encodeItems(t, value); !bytes.Equal(got, value) {
 			t.Fatalf("got\n%x\nwant\n%x", got, value)
 		}
@@ -184,8 +185,8 @@ func TestRecord_DecodesWhatWasEncoded(t *testing.T) {
 
 func TestRecord_EveryTruncationIsAnError(t *testing.T) {
 	for _, member := range []uint64{0, 5} {
-		everyTruncation(t, everyKind(member).AppendRecord(nil, 1_700_000_000_000))
-		everyTruncation(t, deferring(member).AppendRecord(nil, 1_700_000_000_000))
+		everyTruncation(t, bookWithEveryKind(member).AppendRecord(nil, 1_700_000_000_000))
+		everyTruncation(t, bookWithDeferrals(member).AppendRecord(nil, 1_700_000_000_000))
 	}
 }
 
@@ -239,13 +240,13 @@ func TestRecord_HostileOnesAreRefused(t *testing.T) {
 }
 
 func FuzzRecord(f *testing.F) {
-	f.Add(everyKind(0).AppendRecord(nil, 1_700_000_000_000))
-	f.Add(everyKind(9).AppendRecord(nil, 1_700_000_000_000))
+	f.Add(bookWithEveryKind(0).AppendRecord(nil, 1_700_000_000_000))
+	f.Add(bookWithEveryKind(9).AppendRecord(nil, 1_700_000_000_000))
 	f.Add([]byte{NewestRecordVersion})
 	f.Add(everyRowChange().Bytes())
 	f.Fuzz(func(t *testing.T, value []byte) {
-		// Invariants: no panic, and a record that decodes is encoded to the same bytes. Applying it is safe on any book.
-		b := newBench(t, nil)
+		// Invariants: applying a record to any book does not panic, and one that decodes re-encodes to the same bytes.
+		b := newCursorRig(t, nil)
 		b.c.Committed(40)
 		for range 20 {
 			b.take()
@@ -267,7 +268,7 @@ func FuzzRecord(f *testing.F) {
 }
 
 func FuzzSnapshot(f *testing.F) {
-	b := newBench(f, nil)
+	b := newCursorRig(f, nil)
 	b.c.Committed(9)
 	for range 4 {
 		b.nack(b.take())
@@ -292,7 +293,7 @@ func FuzzSnapshot(f *testing.F) {
 }
 
 func TestSnapshot_EveryTruncationAndChangedCountIsAnError(t *testing.T) {
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(9)
 	for range 4 {
 		b.nack(b.take())

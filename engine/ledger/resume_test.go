@@ -4,7 +4,7 @@ import "testing"
 
 func TestResume_HoldsTheKeyWhetherOrNotTheDeliveryWasRecorded(t *testing.T) {
 	for _, recorded := range []bool{true, false} {
-		b := spelled(t, "abab")
+		b := rigWithKeys(t, "abab")
 		held := b.want(1, 2)[1]
 		if recorded {
 			b.commit()
@@ -30,10 +30,10 @@ func TestResume_HoldsTheKeyWhetherOrNotTheDeliveryWasRecorded(t *testing.T) {
 }
 
 func TestHosted_AnExpiredLeaseUsesNoAttempt(t *testing.T) {
-	b := spelled(t, "a")
+	b := rigWithKeys(t, "a")
 	b.book.Hosted = func(uint16, uint64) bool { return true }
 	b.want(1)
-	b.pass(b.c.opts.Lease + 2*quantum)
+	b.advance(b.c.opts.Lease + 2*deadlineQuantum)
 	if d := b.want(1)[0]; d.attempt != 1 {
 		t.Fatalf("attempt %d", d.attempt)
 	}

@@ -6,72 +6,77 @@ import (
 	"time"
 )
 
-// retries orders the open messages that wait to be offered. A message that stops waiting may leave its retry in a heap;
-// firstOf and sweep drop those.
-type retries struct {
-	win    *openSet
-	failed retryHeap // failed, returned or freed messages
-	aside  retryHeap // suspects, once they have reached the front of failed
-	late   retryHeap // deferred messages, which wait by real time
-	trial  Sequence  // the last suspect that was handed out
-	// reviews says when the host looks at failed messages; see Options.Review.
-	reviews retryHeap
+// retryQueues orders a cursor's waiting and deferred messages by due time. A message that stops waiting may leave a
+// stale item in a heap, which pruneAndPeek and dropStale discard.
+type retryQueues struct {
+	win          *openSet
+	waitingHeap  retryHeap // failed, returned, unblocked or fired messages
+	suspectHeap  retryHeap // suspects that reached the front of waitingHeap; see also SetAside
+	deferredHeap retryHeap // deferred messages, which wait by real time
+	lastSuspect  Sequence  // the suspect that was delivered last
+	// reviewHeap holds the times at which the host checks failed messages; see Options.Review.
+	reviewHeap retryHeap
 	// suspectsOnly is set from SelectForSuspects to the next Select.
 	suspectsOnly bool
 }
 
-// count returns how many messages wait.
-func (r *retries) count() int { return int(r.win.counts[waiting] + r.win.counts[deferred]) }
+// waitingCount returns the number of waiting and deferred messages.
+func (r *retryQueues) waitingCount() int { return int(r.win.counts[waiting] + r.win.counts[deferred]) }
 
-func (r *retries) reset() { r.failed, r.aside, r.late, r.reviews = nil, nil, nil, nil }
+func (r *retryQueues) reset() {
+	r.waitingHeap, r.suspectHeap, r.deferredHeap, r.reviewHeap = nil, nil, nil, nil
+}
 
-// ready returns the next entry if it is due, or nil.
-func (r *retries) ready(now time.Duration) *entry {
-	if e := r.next(); e != nil && r.win.clock.due(e) <= now {
+// nextDue returns the result of nextCandidate if it is due, or nil.
+func (r *retryQueues) nextDue(now time.Duration) *entry {
+	if e := r.nextCandidate(); e != nil && r.win.clock.dueTime(e) <= now {
 		return e
 	}
 	return nil
 }
 
-// next returns the entry to offer next, or nil. In an ordered group only the oldest open message qualifies.
-func (r *retries) next() *entry {
+// nextCandidate returns the entry to offer next, due or not, or nil. In an ordered group only the oldest open message
+// qualifies.
+func (r *retryQueues) nextCandidate() *entry {
 	w := r.win
-	if r.count() == 0 {
+	if r.waitingCount() == 0 {
 		return nil
 	}
 	if w.opts.Ordered {
-		if e := w.at(w.head); e.state.waits() && !(w.opts.keepsApart() && w.opts.suspect(e)) {
+		if e := w.at(w.head); e.state.awaitsDueTime() && !(w.opts.separatesSuspects() && w.opts.isSuspect(e)) {
 			return e
 		}
 		return nil
 	}
-	e, l := r.firstFailed(), r.firstOf(&r.late)
-	if e == nil || l != nil && (retry{w.clock.due(l), l.seq}).Before(retry{e.at, e.seq}) {
+	e, l := r.firstWaiting(), r.pruneAndPeek(&r.deferredHeap)
+	if e == nil || l != nil && (retryItem{w.clock.dueTime(l), l.seq}).Before(retryItem{e.dueAt, e.seq}) {
 		return l
 	}
 	return e
 }
 
-// firstFailed returns the first entry that is not deferred, or nil. Suspects wait while another is on trial.
-func (r *retries) firstFailed() *entry {
-	e := r.firstOf(&r.failed)
-	for ; e != nil && r.win.opts.suspect(e); e = r.firstOf(&r.failed) {
-		r.aside.Push(r.failed[0])
-		r.failed.Pop()
+// firstWaiting returns the earliest waiting entry, or nil, and moves suspects at the front of waitingHeap to
+// suspectHeap. It returns a suspect only if suspects are not separated and no other one is in flight.
+func (r *retryQueues) firstWaiting() *entry {
+	e := r.pruneAndPeek(&r.waitingHeap)
+	for ; e != nil && r.win.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
+		r.suspectHeap.Push(r.waitingHeap[0])
+		r.waitingHeap.Pop()
 	}
-	if len(r.aside) > 0 && !r.win.opts.keepsApart() && !r.onTrial() {
-		if s := r.firstOf(&r.aside); s != nil && (e == nil || r.aside[0].Before(r.failed[0])) {
+	if len(r.suspectHeap) > 0 && !r.win.opts.separatesSuspects() && !r.suspectInFlight() {
+		if s := r.pruneAndPeek(&r.suspectHeap); s != nil && (e == nil || r.suspectHeap[0].Before(r.waitingHeap[0])) {
 			return s
 		}
 	}
 	return e
 }
 
-// firstOf returns the entry of a heap's first retry, and drops outdated retries before it.
-func (r *retries) firstOf(h *retryHeap) *entry {
+// pruneAndPeek discards the stale items at the front of h, and returns the entry of the first valid one, or nil.
+func (r *retryQueues) pruneAndPeek(h *retryHeap) *entry {
 	for len(*h) > 0 {
 		e := r.win.get((*h)[0].seq)
-		if e != nil && e.state.waits() && e.at == (*h)[0].at && (e.state == deferred) == (h == &r.late) {
+		if e != nil && e.state.awaitsDueTime() && e.dueAt == (*h)[0].dueAt &&
+			(e.state == deferred) == (h == &r.deferredHeap) {
 			return e
 		}
 		h.Pop()
@@ -79,42 +84,44 @@ func (r *retries) firstOf(h *retryHeap) *entry {
 	return nil
 }
 
-// await makes the entry at pos wait for its next attempt. Its due time must be set.
-func (r *retries) await(pos uint64) { r.awaitAs(pos, waiting) }
+// enqueue makes the entry at pos wait for its next attempt. Its due time must be set.
+func (r *retryQueues) enqueue(pos uint64) { r.enqueueAs(pos, waiting) }
 
-func (r *retries) awaitAs(pos uint64, s state) {
-	r.win.set(pos, s)
+// enqueueAs is enqueue for state s, which is waiting or deferred. It prunes the heaps once about half of their items
+// are stale, which bounds their size.
+func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
+	r.win.setState(pos, s)
 	e := r.win.at(pos)
-	h := &r.failed
+	h := &r.waitingHeap
 	if s == deferred {
-		h = &r.late
+		h = &r.deferredHeap
 	}
 	if e.failures > 0 && r.win.opts.Review {
-		r.review(e.seq)
+		r.scheduleReview(e.seq)
 	}
-	if h.Push(retry{e.at, e.seq}); len(r.failed)+len(r.aside)+len(r.late) >= 2*r.count()+markPlaces {
-		r.sweep(&r.failed)
-		r.sweep(&r.aside)
-		r.sweep(&r.late)
+	if h.Push(retryItem{e.dueAt, e.seq}); len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
+		r.dropStale(&r.waitingHeap)
+		r.dropStale(&r.suspectHeap)
+		r.dropStale(&r.deferredHeap)
 	}
 }
 
-// sweep drops outdated and repeated retries.
-func (r *retries) sweep(h *retryHeap) {
-	slices.SortFunc(*h, func(a, b retry) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.seq, b.seq)) })
-	*h = slices.DeleteFunc(slices.Compact(*h), func(x retry) bool {
+// dropStale removes stale and duplicate items from h. It leaves h sorted, which is a valid heap.
+func (r *retryQueues) dropStale(h *retryHeap) {
+	slices.SortFunc(*h, func(a, b retryItem) int { return cmp.Or(cmp.Compare(a.dueAt, b.dueAt), cmp.Compare(a.seq, b.seq)) })
+	*h = slices.DeleteFunc(slices.Compact(*h), func(x retryItem) bool {
 		e := r.win.get(x.seq)
-		return e == nil || !e.state.waits() || e.at != x.at
+		return e == nil || !e.state.awaitsDueTime() || e.dueAt != x.dueAt
 	})
 }
 
-// claim takes a waiting message, which Peek has just returned, off its heap and returns its position.
-func (r *retries) claim(seq Sequence) uint64 {
-	pos, ok := r.win.open(seq)
-	if !ok || !r.win.at(pos).state.waits() {
-		panic("ledger: Take of a message that Peek did not return") // a bug of the host, whatever clients send
+// dequeue removes a waiting message, which Peek has just returned, from its heap and returns its position.
+func (r *retryQueues) dequeue(seq Sequence) uint64 {
+	pos, ok := r.win.findOpen(seq)
+	if !ok || !r.win.at(pos).state.awaitsDueTime() {
+		panic("ledger: Take of a message that Peek did not return") // a bug in the host; no client can cause it
 	}
-	for _, h := range [3]*retryHeap{&r.failed, &r.aside, &r.late} {
+	for _, h := range [3]*retryHeap{&r.waitingHeap, &r.suspectHeap, &r.deferredHeap} {
 		if len(*h) > 0 && (*h)[0].seq == seq {
 			h.Pop()
 		}
@@ -122,36 +129,38 @@ func (r *retries) claim(seq Sequence) uint64 {
 	return pos
 }
 
-// opened offers at once a waiting message that a record has opened. In a book that is not live, restore does.
-func (r *retries) opened(seq Sequence) {
-	if r.win.clock.live {
-		r.failed.Push(retry{0, seq})
+// enqueueOpened makes a waiting message that a record has opened due at once. Before Restore it does nothing, since
+// restore rebuilds the heaps.
+func (r *retryQueues) enqueueOpened(seq Sequence) {
+	if r.win.clock.restored {
+		r.waitingHeap.Push(retryItem{0, seq})
 	}
 }
 
-// deadlines returns the next retry after now, and in real time the next deferred message. Either may be never.
-func (r *retries) deadlines(now time.Duration) (wake, delay time.Duration) {
+// nextDeadlines returns the time of the next retry or review, and the real time of the next deferred message. A heap
+// whose first message is due already sets no deadline. Either result may be never.
+func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duration) {
 	wake, delay = never, never
-	var failed, late *entry
-	switch e := r.next(); {
+	var nextRetry, nextDeferred *entry
+	switch e := r.nextCandidate(); {
 	case !r.win.opts.Ordered && e != nil:
-		failed, late = r.firstFailed(), r.firstOf(&r.late)
+		nextRetry, nextDeferred = r.firstWaiting(), r.pruneAndPeek(&r.deferredHeap)
 	case e != nil && e.state == deferred:
-		late = e
+		nextDeferred = e
 	default:
-		failed = e
+		nextRetry = e
 	}
-	if failed != nil && failed.at > now {
-		wake = failed.at
+	if nextRetry != nil && nextRetry.dueAt > now {
+		wake = nextRetry.dueAt
 	}
-	if e := r.firstSuspect(); e != nil && e.at > now {
-		wake = min(wake, e.at)
+	if e := r.firstSuspect(); e != nil && e.dueAt > now {
+		wake = min(wake, e.dueAt)
 	}
-	if at := r.firstReview().at; at > now {
+	if at := r.firstReview().dueAt; at > now {
 		wake = min(wake, at)
 	}
-	if late != nil && r.win.clock.due(late) > now {
-		delay = late.at
+	if nextDeferred != nil && r.win.clock.dueTime(nextDeferred) > now {
+		delay = nextDeferred.dueAt
 	}
 	return wake, delay
 }

@@ -2,64 +2,72 @@ package ledger
 
 import "time"
 
-// DefaultMaxOpen is the number of messages that may be open in all cursors together, unless the host says otherwise.
+// DefaultMaxOpen is the default limit on the open messages of all cursors together.
 const DefaultMaxOpen = 4 << 20
 
-// openShare is how many messages a cursor may have open in any case: others that hold on to all of the room must not bring it to a
-// standstill.
-const openShare = 16
+// minOpenPerCursor is how many messages a cursor may have open even if the Room is full, so that other cursors cannot
+// starve it.
+const minOpenPerCursor = 16
 
-// Room bounds the messages that are open in all the cursors of the books that share it, and with them the ledger's memory:
-// those that were handed out, and as many again that are deferred. Of each kind a cursor gets a fresh message only while it has
-// fewer than there is room left for, or fewer than openShare: however many cursors have all they may, there is as much left for
-// the next one. (The dynamic thresholds of Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998, with a factor of
-// 1.) It belongs to the goroutine of its books.
-type Room struct{ handed, deferred quota }
+// Room limits the open messages of all cursors of the books that share it, and thereby the ledger's memory. It has two
+// quotas of the same size: one for deferred messages, and one for all others, the "active" ones.
+//
+// A cursor may open a fresh message only while it has fewer of that kind than the quota has free, or fewer than
+// minOpenPerCursor. However many cursors are at their limit, capacity therefore remains for the next one. (These are
+// the dynamic thresholds of Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998, with a factor of 1.)
+//
+// A Room belongs to the goroutine of its books.
+type Room struct{ active, deferred quota }
 
-// quota is for one kind of open messages.
+// quota counts and limits one kind of open messages.
 type quota struct {
-	most, open int
-	waiting    order // the cursors that had a fresh message to offer and no room for it
+	limit, open int
+	waiters     cursorHeap // cursors that have a fresh message and no capacity for it
 }
 
-// NewRoom makes room for a number of open messages; what recovery finds open beyond it stays.
-func NewRoom(most int) *Room {
-	return &Room{quota{most: most, waiting: order{of: byHanded}}, quota{most: most, waiting: order{of: byDeferred}}}
+// NewRoom returns a Room for limit messages of each kind. Recovery keeps all open messages, even beyond the limit.
+func NewRoom(limit int) *Room {
+	return &Room{quota{limit: limit, waiters: cursorHeap{kind: byActiveCount}},
+		quota{limit: limit, waiters: cursorHeap{kind: byDeferredCount}}}
 }
 
 // Open is the number of messages that are open now.
-func (r *Room) Open() int { return r.handed.open + r.deferred.open }
+func (r *Room) Open() int { return r.active.open + r.deferred.open }
 
-// of returns where open messages in state s count.
-func (r *Room) of(s state) *quota {
+// quotaFor returns the quota that open messages in state s count toward.
+func (r *Room) quotaFor(s entryState) *quota {
 	if s == deferred {
 		return &r.deferred
 	}
-	return &r.handed
+	return &r.active
 }
 
-// wanted tells whether there is room that cursors wait for: more of them wait than could be offered it at once.
-func (r *Room) wanted() bool { return r.handed.wanted() || r.deferred.wanted() }
+// canWakeWaiter reports whether a cursor still waits although there is capacity for it. That happens when more cursors
+// wait than one call of wakeWaiters wakes.
+func (r *Room) canWakeWaiter() bool { return r.active.canWakeWaiter() || r.deferred.canWakeWaiter() }
 
-// offer reports as many of the waiting cursors as there is room for.
-func (r *Room) offer(fx *Effects) {
-	r.handed.offer(fx)
-	r.deferred.offer(fx)
+// wakeWaiters reports as many waiting cursors as ready as there is capacity for.
+func (r *Room) wakeWaiters(fx *Effects) {
+	r.active.wakeWaiters(fx)
+	r.deferred.wakeWaiters(fx)
 }
 
-// share returns how many of such messages a cursor may have that may have n as long as there is room.
-func (q *quota) share(n int) int { return min(n, max(openShare, q.most-q.open)) }
+// cursorLimit returns how many messages a cursor whose own limit is n may have open at present.
+func (q *quota) cursorLimit(n int) int { return min(n, max(minOpenPerCursor, q.limit-q.open)) }
 
-// wait has the cursor, which has a number of such messages, reported as ready when there is room for more.
-func (q *quota) wait(c *Cursor, has int) { q.waiting.set(c, time.Duration(has)) }
+// addWaiter registers c, which has count messages in this quota, to be woken when it may open more.
+func (q *quota) addWaiter(c *Cursor, count int) { q.waiters.set(c, time.Duration(count)) }
 
-func (q *quota) wanted() bool { return int(q.waiting.first()) < max(openShare, q.most-q.open) }
+func (q *quota) canWakeWaiter() bool {
+	return int(q.waiters.minKey()) < max(minOpenPerCursor, q.limit-q.open)
+}
 
-// offer reports as many of the waiting cursors as there is room for if each takes one message. Who has fewest comes first.
-func (q *quota) offer(fx *Effects) {
-	for left := q.most - q.open; int(q.waiting.first()) < max(openShare, left); left-- {
-		c := q.waiting.list[0].cursor
-		q.waiting.set(c, never)
-		fx.ready(c)
+// wakeWaiters reports as many waiting cursors as ready as there is capacity for if each opens one message. Those with
+// the fewest open messages come first.
+func (q *quota) wakeWaiters(fx *Effects) {
+	for left := q.limit - q.open; int(q.waiters.minKey()) < max(minOpenPerCursor, left); left-- {
+		c := q.waiters.items[0].cursor
+		q.waiters.set(c, never)
+		fx.markReady(c)
 	}
 }

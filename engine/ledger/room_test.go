@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// hall is a book with many cursors that share little room.
-type hall struct {
+// roomRig is a book with many cursors that share a small Room.
+type roomRig struct {
 	t       testing.TB
 	book    *Book
 	room    *Room
@@ -19,8 +19,8 @@ type hall struct {
 	fx      Effects
 }
 
-func newHall(t testing.TB, cursors, most int) *hall {
-	h := &hall{t: t, room: NewRoom(most), opts: DefaultOptions()}
+func newRoomRig(t testing.TB, cursors, limit int) *roomRig {
+	h := &roomRig{t: t, room: NewRoom(limit), opts: DefaultOptions()}
 	h.book = NewBook(rand.NewPCG(1, 1), h.room)
 	h.book.Restore(0, 0, &h.fx)
 	for i := range cursors {
@@ -34,7 +34,7 @@ func newHall(t testing.TB, cursors, most int) *hall {
 	return h
 }
 
-func (h *hall) commit() {
+func (h *roomRig) commit() {
 	h.t.Helper()
 	for h.book.Pending() {
 		if err := h.book.Apply(h.book.AppendRecord(nil, 0), 0, &h.fx); err != nil {
@@ -43,8 +43,8 @@ func (h *hall) commit() {
 	}
 }
 
-// fill delivers from a cursor until it offers nothing, and returns how many messages came.
-func (h *hall) fill(c *Cursor) (n int) {
+// takeAll delivers from a cursor until it offers nothing, and returns the number of messages.
+func (h *roomRig) takeAll(c *Cursor) (n int) {
 	for {
 		seq, _, ok := c.Peek(0)
 		if !ok {
@@ -57,7 +57,7 @@ func (h *hall) fill(c *Cursor) (n int) {
 }
 
 // ack acknowledges the first n messages of a cursor.
-func (h *hall) ack(c *Cursor, n Sequence) {
+func (h *roomRig) ack(c *Cursor, n Sequence) {
 	h.t.Helper()
 	if v := c.Ack(n, h.id, owner.Epoch, false, true, 0); v != Settling {
 		h.t.Fatalf("verdict %d", v)
@@ -65,20 +65,20 @@ func (h *hall) ack(c *Cursor, n Sequence) {
 	h.commit()
 }
 
-func TestRoom_HoweverManyHaveAllTheyMayTheNextOneGetsSome(t *testing.T) {
-	h := newHall(t, 8, 1000)
-	for i, want := range []int{500, 250, 125, 63, 31, openShare, openShare, openShare} {
-		if n := h.fill(h.cursors[i]); n != want {
+func TestRoom_SaturatedCursorsCannotStarveAnother(t *testing.T) {
+	h := newRoomRig(t, 8, 1000)
+	for i, want := range []int{500, 250, 125, 63, 31, minOpenPerCursor, minOpenPerCursor, minOpenPerCursor} {
+		if n := h.takeAll(h.cursors[i]); n != want {
 			t.Errorf("cursor %d of %d gets %d messages, want %d", i+1, len(h.cursors), n, want)
 		}
 	}
 }
 
-func TestRoom_FreshMessagesComeWhenThereIsMore(t *testing.T) {
-	h := newHall(t, 3, 100)
+func TestRoom_FreedCapacityWakesWaitingCursors(t *testing.T) {
+	h := newRoomRig(t, 3, 100)
 	a, b, c := h.cursors[0], h.cursors[1], h.cursors[2]
-	for i, want := range []int{50, 25, openShare} {
-		if n := h.fill(h.cursors[i]); n != want {
+	for i, want := range []int{50, 25, minOpenPerCursor} {
+		if n := h.takeAll(h.cursors[i]); n != want {
 			t.Fatalf("cursor %d gets %d messages, want %d", i+1, n, want)
 		}
 	}
@@ -87,38 +87,38 @@ func TestRoom_FreshMessagesComeWhenThereIsMore(t *testing.T) {
 	if want := []*Cursor{b, c}; !slices.Equal(h.fx.Ready, want) {
 		t.Fatalf("ready are %v, want %v: who made room, and who has fewer than there is left", h.fx.Ready, want)
 	}
-	if n, m, o := h.fill(a), h.fill(b), h.fill(c); n != 0 || m != 2 || o != 1 {
+	if n, m, o := h.takeAll(a), h.takeAll(b), h.takeAll(c); n != 0 || m != 2 || o != 1 {
 		t.Fatalf("%d, %d and %d more messages came, want 0, 2 and 1", n, m, o)
 	}
 	h.fx.Reset()
-	if wake := h.book.Tick(0, &h.fx); len(h.fx.Ready) > 0 || wake == quantum {
+	if wake := h.book.Tick(0, &h.fx); len(h.fx.Ready) > 0 || wake == deadlineQuantum {
 		t.Fatalf("ready are %v, though there is no more room than before, and again after %v", h.fx.Ready, wake)
 	}
 }
 
-// Messages that wait for their time don't take the room of those that are delivered, and are bounded like them.
-func TestRoom_DeferredMessagesHaveTheirOwn(t *testing.T) {
-	h := newHall(t, 3, 100)
+// Deferred messages use no capacity of active ones, and are limited in the same way.
+func TestRoom_DeferredMessagesHaveASeparateQuota(t *testing.T) {
+	h := newRoomRig(t, 3, 100)
 	a, b, c := h.cursors[0], h.cursors[1], h.cursors[2]
 	for i, want := range []int{50, 25} {
-		if n := h.postpone(h.cursors[i], time.Hour); n != want {
+		if n := h.deferAll(h.cursors[i], time.Hour); n != want {
 			t.Fatalf("%d messages were deferred, want %d", n, want)
 		}
 	}
-	if n := h.fill(c); n != 50 {
+	if n := h.takeAll(c); n != 50 {
 		t.Fatalf("%d messages came beside deferred ones, want 50", n)
 	}
 	h.commit()
 	h.fx.Reset()
 	a.Seek(0)
 	h.commit()
-	if !slices.Contains(h.fx.Ready, b) || h.postpone(b, time.Hour) != 25 {
+	if !slices.Contains(h.fx.Ready, b) || h.deferAll(b, time.Hour) != 25 {
 		t.Fatalf("ready are %v, want who waited for room for deferred ones", h.fx.Ready)
 	}
 }
 
-// postpone defers messages of a cursor until there is no more room for them, and returns how many came.
-func (h *hall) postpone(c *Cursor, left time.Duration) (n int) {
+// deferAll defers messages of a cursor until it has no capacity left, and returns their number.
+func (h *roomRig) deferAll(c *Cursor, left time.Duration) (n int) {
 	for {
 		seq, _, ok := c.Peek(0)
 		if !ok || !c.MayDefer(seq) {
@@ -130,27 +130,28 @@ func (h *hall) postpone(c *Cursor, left time.Duration) (n int) {
 	}
 }
 
-// A group that is away for longer than its messages were to wait leaves room for others, also when a restart counts them as handed out.
-func TestRoom_OverdueMessagesLeaveRoomForOthers(t *testing.T) {
-	h := newHall(t, 3, 1000)
+// A group that stays offline until its deferred messages are overdue leaves capacity for others, even after a restart
+// has counted them as active.
+func TestRoom_OverdueMessagesLeaveCapacityForOthers(t *testing.T) {
+	h := newRoomRig(t, 3, 1000)
 	a := h.cursors[0]
-	h.postpone(a, time.Minute)
+	h.deferAll(a, time.Minute)
 	h.commit()
 	a.Disown(owner.Epoch)
 	h.book.Tick(time.Hour, &h.fx)
-	if n := h.postpone(h.cursors[1], time.Hour); n != 250 {
+	if n := h.deferAll(h.cursors[1], time.Hour); n != 250 {
 		t.Errorf("%d messages of another cursor can wait, want 250", n)
 	}
 	h.reload(1000, 3_600_000)
-	if n := h.fill(h.cursors[2]); n != 250 {
+	if n := h.takeAll(h.cursors[2]); n != 250 {
 		t.Errorf("after a restart another cursor gets %d messages, want 250", n)
 	}
 }
 
-// reload has a restart at a wall-clock time, with room for a number of messages.
-func (h *hall) reload(most int, wallMs uint64) {
+// reload restarts from a snapshot at a wall-clock time, with a Room of the given limit.
+func (h *roomRig) reload(limit int, wallMs uint64) {
 	h.t.Helper()
-	h.room = NewRoom(most)
+	h.room = NewRoom(limit)
 	book := NewBook(rand.NewPCG(1, 1), h.room)
 	if err := book.Load(h.book.AppendSnapshot(nil, 0, 0)); err != nil {
 		h.t.Fatal(err)
@@ -165,27 +166,27 @@ func (h *hall) reload(most int, wallMs uint64) {
 	}
 }
 
-func TestRoom_MembersThatCameAndWentAreForgotten(t *testing.T) {
-	h := newHall(t, 1, 100)
-	h.fill(h.cursors[0])
+func TestRoom_RemovedCursorsLeaveTheWaiterHeap(t *testing.T) {
+	h := newRoomRig(t, 1, 100)
+	h.takeAll(h.cursors[0])
 	for i := range 1000 {
 		c := h.book.Open(Key{Group: 2, Topic: 1, Member: uint64(i + 1)}, &h.opts, 0)
 		c.Committed(1000)
 		c.Own(owner)
 		h.commit()
-		h.fill(c)
+		h.takeAll(c)
 		h.book.Forget(c)
 		h.commit()
 	}
-	if n := len(h.room.handed.waiting.list); n > 1 {
+	if n := len(h.room.active.waiters.items); n > 1 {
 		t.Errorf("%d cursors that are gone are kept", n)
 	}
 }
 
-func TestRoom_IsGivenBackByMovesAndDeletions(t *testing.T) {
-	h := newHall(t, 3, 100)
-	h.fill(h.cursors[0])
-	h.fill(h.cursors[1])
+func TestRoom_SeekAndForgetFreeCapacity(t *testing.T) {
+	h := newRoomRig(t, 3, 100)
+	h.takeAll(h.cursors[0])
+	h.takeAll(h.cursors[1])
 	h.cursors[0].Seek(500)
 	h.commit()
 	if h.room.Open() != 25 || !slices.Contains(h.fx.Ready, h.cursors[1]) {
@@ -196,9 +197,9 @@ func TestRoom_IsGivenBackByMovesAndDeletions(t *testing.T) {
 	if h.room.Open() != 0 {
 		t.Fatalf("%d messages are open after a deletion", h.room.Open())
 	}
-	h.fill(h.cursors[0])
-	h.fill(h.cursors[2])
-	h.book.Forget(h.cursors[2]) // while it waits for room
+	h.takeAll(h.cursors[0])
+	h.takeAll(h.cursors[2])
+	h.book.Forget(h.cursors[2]) // while it waits for capacity
 	h.commit()
 	h.fx.Reset()
 	h.ack(h.cursors[0], 550)
@@ -207,23 +208,23 @@ func TestRoom_IsGivenBackByMovesAndDeletions(t *testing.T) {
 	}
 }
 
-func TestRoom_WhatRecoveryFindsOpenStays(t *testing.T) {
-	h := newHall(t, 1, 200)
-	h.fill(h.cursors[0])
+func TestRoom_RecoveryKeepsOpenMessagesBeyondTheLimit(t *testing.T) {
+	h := newRoomRig(t, 1, 200)
+	h.takeAll(h.cursors[0])
 	h.commit()
 	h.reload(10, 0)
-	if n := h.fill(h.cursors[0]); n != 100 || h.room.Open() != 100 {
+	if n := h.takeAll(h.cursors[0]); n != 100 || h.room.Open() != 100 {
 		t.Fatalf("%d messages are delivered again, %d are open", n, h.room.Open())
 	}
 }
 
-// A group of many partitions among many goes, one by one or all together, in time that grows with their number.
+// Removing many cursors takes time linear in their number.
 func BenchmarkBook_ForgetAllCursors(b *testing.B) {
 	for _, cursors := range []int{10_000, 100_000} {
 		b.Run(fmt.Sprintf("cursors=%d", cursors), func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
-				h := newHall(b, 0, 1000)
+				h := newRoomRig(b, 0, 1000)
 				for i := range cursors {
 					h.cursors = append(h.cursors, h.book.Open(Key{Group: uint16(i/100) + 1, Topic: 1, Partition: uint16(i % 100)}, &h.opts, 0))
 				}
@@ -239,9 +240,10 @@ func BenchmarkBook_ForgetAllCursors(b *testing.B) {
 	}
 }
 
-// One ACK makes room for one message, however many cursors wait. If nobody takes it the next one gets it.
-func TestRoom_IsOfferedToOneAfterTheOther(t *testing.T) {
-	h := newHall(t, 19, 1000)
+// One ACK frees capacity for one message, however many cursors wait. If the woken cursor does not use it, the next Tick
+// wakes another.
+func TestRoom_WaitersAreWokenOneAtATime(t *testing.T) {
+	h := newRoomRig(t, 19, 1000)
 	for _, c := range h.cursors {
 		for range 50 {
 			seq, _, _ := c.Peek(0)
@@ -250,7 +252,7 @@ func TestRoom_IsOfferedToOneAfterTheOther(t *testing.T) {
 		}
 	}
 	for _, c := range h.cursors {
-		if n := h.fill(c); n != 0 {
+		if n := h.takeAll(c); n != 0 {
 			t.Fatalf("%d more messages come, 50 are open and as much is left", n)
 		}
 	}

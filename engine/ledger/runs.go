@@ -2,31 +2,34 @@ package ledger
 
 import "time"
 
-// FreshRoom returns how many fresh messages may be taken in a row, after Peek has returned the first of them.
+// FreshRoom returns how many consecutive fresh messages may be taken, after Peek has returned the first of them.
 func (c *Cursor) FreshRoom() int {
 	if c.opts.Ordered {
 		return 1
 	}
-	return c.win.roomInRow(c.last)
+	return c.win.freshBudget(c.lastCommitted)
 }
 
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
 	if first == c.win.next && !c.opts.Shared && (count > 1 || count == 1 && c.win.runs.count > 0) {
-		until, q := roundUp(now+c.opts.Lease), c.events()
+		// Fresh messages share one lease and need no entries. A single message joins existing runs, since an entry for
+		// it would expand them.
+		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
 		c.win.addRun(leased, leaseRun{uint64(count), delivery, until})
 		c.delivered += uint64(count)
-		if until < c.lease {
-			c.lease = until
-			c.book.timers.advance(c, until)
+		if until < c.nextExpiry {
+			c.nextExpiry = until
+			c.book.wakeHeap.lowerKey(c, until)
 		}
-		q.deliver(first, delivery, c.win.owner)
+		q.addDeliver(first, delivery, c.win.owner)
 		q.delivers[len(q.delivers)-1].count += uint32(count - 1)
 		return
 	}
 	if first < c.win.next && count > 1 {
-		c.retries.takeFree(c.events(), first, count-1, delivery, roundUp(now+c.opts.Lease))
+		// Admitted messages have entries already. The last one goes through Take, which sets the timers.
+		c.retries.leaseUnblocked(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
 		c.delivered += uint64(count - 1)
 		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return
@@ -36,26 +39,27 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	}
 }
 
-// underMark returns the entries from pos that share its mark, but none from end on, with that mark and their bits.
-func (w *window) underMark(pos, end uint64) (entries []entry, m *mark, places uint64) {
+// blockEntries returns the entries from pos to the end of its leaseBlock, but none from end on. It also returns that
+// block and the mask of their bits in it.
+func (w *window) blockEntries(pos, end uint64) (entries []entry, m *leaseBlock, mask uint64) {
 	slot := pos & uint64(len(w.ring)-1)
-	n := min(end-pos, markPlaces-slot%markPlaces, uint64(len(w.ring))-slot)
-	return w.ring[slot : slot+n], &w.marks[slot/markPlaces], (1<<n - 1) << (slot % markPlaces)
+	n := min(end-pos, leaseBlockSize-slot%leaseBlockSize, uint64(len(w.ring))-slot)
+	return w.ring[slot : slot+n], &w.leaseBlocks[slot/leaseBlockSize], (1<<n - 1) << (slot % leaseBlockSize)
 }
 
-// ackLeading marks the messages of a run as acking, up to the first that is not under its lease. It returns their
-// number, which the caller passes to acked.
+// ackLeading marks consecutive messages as acking, up to the first that is not leased under the expected delivery id.
+// It returns their number, which the caller must pass to queueAcked.
 func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n int) {
 	start, ok := w.find(first)
 	if !ok || w.opts.Shared {
 		return 0
 	}
-	if start > w.leaseStart() { // out of order
-		w.expand(start - 1)
+	if start > w.leaseStart() { // out of order: runs can only be acknowledged from the front
+		w.expandRuns(start - 1)
 	}
 
 	for end := min(start+uint64(count), w.ringEnd()); start+uint64(n) < end; {
-		entries, m, _ := w.underMark(start+uint64(n), end)
+		entries, m, _ := w.blockEntries(start+uint64(n), end)
 		i := 0
 		for ; i < len(entries); i++ {
 			e := &entries[i]
@@ -65,12 +69,12 @@ func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n 
 			}
 			e.state = acking
 		}
-		_, _, places := w.underMark(start+uint64(n), start+uint64(n+i))
-		m.leased &^= places
+		_, _, mask := w.blockEntries(start+uint64(n), start+uint64(n+i))
+		m.leasedBits &^= mask
 		n += i
 	}
 	for t := &w.runs; n < count && t.leases.Len() > 0; n += int(t.ack(uint64(count - n))) {
-		if w.seq(w.leaseStart()) != first+Sequence(n) || t.leases.Front().delivery != delivery+DeliveryID(n) {
+		if w.seqAt(w.leaseStart()) != first+Sequence(n) || t.leases.Front().delivery != delivery+DeliveryID(n) {
 			break
 		}
 	}
@@ -78,14 +82,14 @@ func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n 
 }
 
 // finishAcked removes the acknowledged messages from first to last at the front of the window, and returns their
-// number. It stops at one that has failed, which may have an error text to remove.
+// number. It stops at one that has ever failed, which may have an error text to remove.
 func (w *openSet) finishAcked(first, last Sequence) int {
 	start, end := w.head, w.ringEnd()
-	if start == end || w.slot(start).seq < first {
+	if start == end || w.ringEntry(start).seq < first {
 		return 0
 	}
 	for w.head < end {
-		entries, _, _ := w.underMark(w.head, end)
+		entries, _, _ := w.blockEntries(w.head, end)
 		i := 0
 		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last && entries[i].failures == 0 {
 			i++
@@ -95,24 +99,24 @@ func (w *openSet) finishAcked(first, last Sequence) int {
 		}
 	}
 	n := int(w.head - start)
-	w.first, w.live = max(w.first, w.head), w.live-n
-	w.count(acking, -n)
+	w.leaseSearchStart, w.openCount = max(w.leaseSearchStart, w.head), w.openCount-n
+	w.addCount(acking, -n)
 	return n
 }
 
 // AckRun is Ack for count messages with consecutive sequences and delivery ids. It returns how many of them were in
 // flight.
 func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch uint64) (acked int) {
-	if c.fence(epoch) != Settling {
+	if c.checkOwnerEpoch(epoch) != Settling {
 		return 0
 	}
 	if acked = c.win.ackLeading(first, count, delivery); acked > 0 {
-		c.win.acked(c.events(), first, acked)
+		c.win.queueAcked(c.pendingEvents(), first, acked)
 	}
 	for i := acked; i < count && first+Sequence(i) < c.win.next && c.win.counts[leased] > 0; i++ {
-		if pos, ok := c.win.leasedAt(first+Sequence(i), delivery+DeliveryID(i)); ok {
-			c.win.set(pos, acking)
-			c.events().ack(first + Sequence(i))
+		if pos, ok := c.win.findOwnedLease(first+Sequence(i), delivery+DeliveryID(i)); ok {
+			c.win.setState(pos, acking)
+			c.pendingEvents().addAck(first + Sequence(i))
 			acked++
 		}
 	}

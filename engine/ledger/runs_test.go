@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// leasedSequences walks the marks, which must agree with the entries.
+// leasedSequences lists the leases through the lease blocks, which must agree with the entries.
 func leasedSequences(c *Cursor) (list []Sequence) {
-	l := c.win.allLeases()
+	l := c.win.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		list = append(list, c.win.at(pos).seq)
 	}
@@ -19,8 +19,8 @@ func leasedSequences(c *Cursor) (list []Sequence) {
 
 func TestRuns_MatchTakingAndAcknowledgingOneByOne(t *testing.T) {
 	for seed := range uint64(20) {
-		rng, bulk, single := rand.New(rand.NewPCG(seed, 0)), newBench(t, nil), newBench(t, nil)
-		both := []*bench{bulk, single}
+		rng, bulk, single := rand.New(rand.NewPCG(seed, 0)), newCursorRig(t, nil), newCursorRig(t, nil)
+		both := []*cursorRig{bulk, single}
 		var taken []delivery
 		for _, b := range both {
 			b.c.Committed(1 << 20)
@@ -59,10 +59,10 @@ func TestRuns_MatchTakingAndAcknowledgingOneByOne(t *testing.T) {
 				pause := time.Duration(rng.IntN(2000)) * time.Millisecond
 				for _, b := range both {
 					b.commit()
-					b.pass(pause)
+					b.advance(pause)
 				}
 			}
-			if bulk.c.Stats() != single.c.Stats() || bulk.book.room.handed.open != single.book.room.handed.open ||
+			if bulk.c.Stats() != single.c.Stats() || bulk.book.room.active.open != single.book.room.active.open ||
 				!slices.Equal(bulk.book.TakeEnded(), single.book.TakeEnded()) ||
 				!slices.Equal(leasedSequences(bulk.c), leasedSequences(single.c)) {
 				t.Fatalf("seed %d, step %d: %+v, want %+v", seed, step, bulk.c.Stats(), single.c.Stats())

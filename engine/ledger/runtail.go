@@ -8,7 +8,7 @@ import (
 
 // runTail holds a window's newest messages as runs, so a batch that is delivered, acknowledged and committed in order
 // costs the same whatever its size. These messages are consecutive and on their first attempt. They have positions, but
-// no entries until window.at or window.leases needs them.
+// no entries until window.at or window.iterLeases needs them.
 //
 //	head            ringEnd       leaseStart                   tail
 //	| ring entries  | unleased    | lease run | lease run | ... |
@@ -17,7 +17,7 @@ type runTail struct {
 	count uint64
 	// unleased counts the leading messages without a lease. Their state is acking, or waiting before Restore.
 	unleased uint64
-	state    state
+	state    entryState
 	leases   container.Deque[leaseRun]
 }
 
@@ -34,16 +34,16 @@ func (w *window) ringEnd() uint64 { return w.tail - w.runs.count }
 // leaseStart returns the position of the first lease run.
 func (w *window) leaseStart() uint64 { return w.ringEnd() + w.runs.unleased }
 
-// seq returns the sequence at pos without expanding a run.
-func (w *window) seq(pos uint64) Sequence {
+// seqAt returns the sequence at pos without expanding a run.
+func (w *window) seqAt(pos uint64) Sequence {
 	if end := w.ringEnd(); pos >= end {
 		return w.runs.first + Sequence(pos-end)
 	}
-	return w.slot(pos).seq
+	return w.ringEntry(pos).seq
 }
 
-// expand gives entries to the runs that begin at or before pos.
-func (w *window) expand(pos uint64) {
+// expandRuns converts the runs that begin at or before pos into ring entries.
+func (w *window) expandRuns(pos uint64) {
 	for t := &w.runs; t.count > 0 && w.ringEnd() <= pos; {
 		r, s, step := leaseRun{count: t.unleased}, t.state, DeliveryID(0)
 		if t.unleased == 0 {
@@ -55,14 +55,14 @@ func (w *window) expand(pos uint64) {
 		w.reserve(int(r.count))
 		seq := t.first
 		for from, end := w.ringEnd(), w.ringEnd()+r.count; from < end; {
-			entries, m, places := w.underMark(from, end)
+			entries, m, mask := w.blockEntries(from, end)
 			for i := range entries {
-				entries[i] = entry{seq: seq, delivery: r.delivery, at: r.until, state: s}
+				entries[i] = entry{seq: seq, delivery: r.delivery, dueAt: r.until, state: s}
 				seq, r.delivery = seq+1, r.delivery+step
 			}
 			if s == leased {
-				w.lease(from) // the first has the lowest bounds
-				m.leased |= places
+				w.indexLease(from) // the first entry has the lowest delivery id, so it sets the block's bounds
+				m.leasedBits |= mask
 			}
 			from += uint64(len(entries))
 		}
@@ -71,10 +71,10 @@ func (w *window) expand(pos uint64) {
 }
 
 // addRun opens the next r.count fresh messages as leased or, before Restore, as waiting.
-func (w *openSet) addRun(s state, r leaseRun) {
+func (w *openSet) addRun(s entryState, r leaseRun) {
 	t := &w.runs
-	if t.first+Sequence(t.count) != w.next { // messages were skipped, or got entries
-		w.expand(w.tail)
+	if t.first+Sequence(t.count) != w.next { // the new run does not directly follow the existing ones
+		w.expandRuns(w.tail)
 		t.first = w.next
 	}
 	if s == leased {
@@ -83,14 +83,14 @@ func (w *openSet) addRun(s state, r leaseRun) {
 		t.unleased, t.state = t.unleased+r.count, s
 	}
 	t.count, w.tail, w.next = t.count+r.count, w.tail+r.count, w.next+Sequence(r.count)
-	w.live += int(r.count)
-	w.count(s, int(r.count))
+	w.openCount += int(r.count)
+	w.addCount(s, int(r.count))
 }
 
-// ack acknowledges up to most messages of the first lease run, and returns their number.
-func (t *runTail) ack(most uint64) uint64 {
+// ack acknowledges up to limit messages of the first lease run, and returns their number.
+func (t *runTail) ack(limit uint64) uint64 {
 	r := t.leases.Front()
-	n := min(most, r.count)
+	n := min(limit, r.count)
 	if r.count, r.delivery = r.count-n, r.delivery+DeliveryID(n); r.count == 0 {
 		t.leases.Take()
 	}
@@ -106,7 +106,7 @@ func (w *openSet) finishRuns(first, last Sequence) uint64 {
 	}
 	n := min(t.unleased, uint64(last-t.first)+1)
 	t.first, t.count, t.unleased = t.first+Sequence(n), t.count-n, t.unleased-n
-	w.tail, w.live = w.tail-n, w.live-int(n)
-	w.count(t.state, -int(n))
+	w.tail, w.openCount = w.tail-n, w.openCount-int(n)
+	w.addCount(t.state, -int(n))
 	return n
 }

@@ -14,14 +14,14 @@ import (
 // openEntries lists a cursor's open messages. It expands a copy, so that the cursor keeps its runs.
 func openEntries(c *Cursor) (list []entry) {
 	w := c.win.window
-	w.ring, w.marks, w.runs.leases = slices.Clone(w.ring), slices.Clone(w.marks), container.Deque[leaseRun]{}
+	w.ring, w.leaseBlocks, w.runs.leases = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
 	for i := range c.win.runs.leases.Len() {
 		w.runs.leases.Push(*c.win.runs.leases.At(i))
 	}
 	for pos := w.head; pos != w.tail; pos++ {
 		e := *w.at(pos)
 		if e.state == acking {
-			e.delivery, e.at = 0, 0 // a lease that has ended is never read
+			e.delivery, e.dueAt = 0, 0 // a lease that has ended is never read
 		}
 		if e.state != done {
 			list = append(list, e)
@@ -30,37 +30,37 @@ func openEntries(c *Cursor) (list []entry) {
 	return list
 }
 
-// twins are two leaders with a follower each. One pair uses runs, and the other has an entry for every message.
-type twins struct {
+// pairedRigs are two leaders with a follower each. One pair uses runs, and the other has an entry for every message.
+type pairedRigs struct {
 	t            *testing.T
 	rng          *rand.Rand
-	bulk, single *bench
+	bulk, single *cursorRig
 	followers    [2]*Book
 	held         []delivery // oldest first; some may be stale
 	proposed     [][]byte
 }
 
-// both makes the same call on each leader, and compares the results.
-func (w *twins) both(what string, call func(*bench) any) {
+// compareCall makes the same call on each leader, and compares the results.
+func (w *pairedRigs) compareCall(what string, call func(*cursorRig) any) {
 	if got, want := call(w.bulk), call(w.single); !reflect.DeepEqual(got, want) {
 		w.t.Fatalf("%s: %+v with runs, %+v without", what, got, want)
 	}
 }
 
-func (w *twins) each(call func(*bench)) {
+func (w *pairedRigs) each(call func(*cursorRig)) {
 	call(w.bulk)
 	call(w.single)
 }
 
-func (w *twins) peek() (seq Sequence) {
-	w.both("Peek", func(b *bench) any {
+func (w *pairedRigs) peek() (seq Sequence) {
+	w.compareCall("Peek", func(b *cursorRig) any {
 		seq, _, _ = b.c.Peek(b.now)
 		return seq
 	})
 	return seq
 }
 
-func (w *twins) take(count int) {
+func (w *pairedRigs) take(count int) {
 	w.single.id += DeliveryID(w.rng.IntN(2)) // another partition took one
 	for seq := w.peek(); seq != 0 && count > 0; seq = w.peek() {
 		n := min(count, w.bulk.c.FilterRoom(seq))
@@ -73,7 +73,7 @@ func (w *twins) take(count int) {
 }
 
 // ack acknowledges a run that begins with d.
-func (w *twins) ack(d delivery, count int) {
+func (w *pairedRigs) ack(d delivery, count int) {
 	want := 0
 	for i := range count {
 		if w.single.ack(delivery{seq: d.seq + Sequence(i), id: d.id + DeliveryID(i)}) == Settling {
@@ -86,7 +86,7 @@ func (w *twins) ack(d delivery, count int) {
 }
 
 // ackOldest acknowledges up to count messages in order, as runs or cumulatively.
-func (w *twins) ackOldest(count int) {
+func (w *pairedRigs) ackOldest(count int) {
 	acked := w.held[:min(count, len(w.held))]
 	w.held = w.held[len(acked):]
 	for n := 1; len(acked) > 0; acked, n = acked[n:], 1 {
@@ -94,16 +94,16 @@ func (w *twins) ackOldest(count int) {
 			n++
 		}
 		if d := acked[n-1]; count%3 == 0 {
-			w.both("cumulative", func(b *bench) any { return b.c.Ack(d.seq, d.id, owner.Epoch, false, true, b.now) })
+			w.compareCall("cumulative", func(b *cursorRig) any { return b.c.Ack(d.seq, d.id, owner.Epoch, false, true, b.now) })
 		} else {
 			w.ack(acked[0], n)
 		}
 	}
 }
 
-func (w *twins) propose() {
+func (w *pairedRigs) propose() {
 	var record []byte
-	w.both("record", func(b *bench) any {
+	w.compareCall("record", func(b *cursorRig) any {
 		record = b.book.AppendRecord(nil, b.wallMs)
 		return record
 	})
@@ -112,9 +112,9 @@ func (w *twins) propose() {
 	}
 }
 
-func (w *twins) commit(n int) {
+func (w *pairedRigs) commit(n int) {
 	for _, record := range w.proposed[:n] {
-		for i, b := range []*bench{w.bulk, w.single} {
+		for i, b := range []*cursorRig{w.bulk, w.single} {
 			b.log = append(b.log, record)
 			if err := b.book.Apply(record, b.now, &b.fx); err != nil {
 				w.t.Fatal(err)
@@ -125,20 +125,20 @@ func (w *twins) commit(n int) {
 	w.proposed = w.proposed[n:]
 }
 
-func (w *twins) follow(i int, record []byte) {
+func (w *pairedRigs) follow(i int, record []byte) {
 	var it Item
 	for d := NewDecoder(record); d.Next(&it); {
-		if err := w.followers[i].apply(&it, 0, new(Effects)); err != nil {
+		if err := w.followers[i].applyItem(&it, 0, new(Effects)); err != nil {
 			w.t.Fatal(err)
 		}
 		if win := &w.followers[i].Cursor(key).win; i == 1 {
-			win.expand(win.tail)
+			win.expandRuns(win.tail)
 		}
 	}
 }
 
-// disturb does something other than delivering and acknowledging in order.
-func (w *twins) disturb(count int) {
+// irregularStep does something other than delivering and acknowledging in order.
+func (w *pairedRigs) irregularStep(count int) {
 	d, other := w.held[w.rng.IntN(len(w.held))], w.held[w.rng.IntN(len(w.held))]
 	switch w.rng.IntN(16) {
 	case 0, 1:
@@ -147,35 +147,35 @@ func (w *twins) disturb(count int) {
 		w.ack(delivery{seq: w.held[0].seq, id: d.id}, count)
 		w.ack(delivery{seq: w.held[0].seq - 1, id: w.held[0].id}, count)
 	case 3, 4, 5:
-		w.both("ACK", func(b *bench) any { return b.c.Ack(d.seq, other.id, owner.Epoch, count%3 == 0, true, b.now) })
+		w.compareCall("ACK", func(b *cursorRig) any { return b.c.Ack(d.seq, other.id, owner.Epoch, count%3 == 0, true, b.now) })
 	case 6:
-		w.both("NACK", func(b *bench) any { return b.nack(d) })
+		w.compareCall("NACK", func(b *cursorRig) any { return b.nack(d) })
 	case 7:
-		w.both("Release", func(b *bench) any { return b.c.Release(d.seq, d.id, owner.Epoch) })
+		w.compareCall("Release", func(b *cursorRig) any { return b.c.Release(d.seq, d.id, owner.Epoch) })
 	case 8:
-		w.each(func(b *bench) { b.pass(time.Duration(count) * second) })
+		w.each(func(b *cursorRig) { b.advance(time.Duration(count) * second) })
 	case 9:
-		w.each(func(b *bench) { b.c.Lost(b.now) })
+		w.each(func(b *cursorRig) { b.c.Lost(b.now) })
 	case 10:
-		w.each(func(b *bench) { b.c.Skip(b.c.Next() + Sequence(count)) })
+		w.each(func(b *cursorRig) { b.c.Skip(b.c.Next() + Sequence(count)) })
 	case 11:
-		w.both("snapshot", func(b *bench) any { return b.book.AppendSnapshot(nil, b.now, b.wallMs) })
+		w.compareCall("snapshot", func(b *cursorRig) any { return b.book.AppendSnapshot(nil, b.now, b.wallMs) })
 	case 12:
-		w.both("queries", func(b *bench) any { return []any{b.c.Progress(d.seq), b.c.Needs(other.seq)} })
+		w.compareCall("queries", func(b *cursorRig) any { return []any{b.c.Progress(d.seq), b.c.Needs(other.seq)} })
 	case 13:
-		w.each(func(b *bench) { b.c.Seek(d.seq) })
+		w.each(func(b *cursorRig) { b.c.Seek(d.seq) })
 	case 14:
 		w.proposed = nil
-		w.each((*bench).restart)
+		w.each((*cursorRig).restart)
 	default:
 		w.delay()
 	}
 }
 
 // delay fires a span's message, or else schedules a fresh one.
-func (w *twins) delay() {
+func (w *pairedRigs) delay() {
 	seq := w.peek()
-	w.each(func(b *bench) {
+	w.each(func(b *cursorRig) {
 		if s, ok := b.c.DueSpan(0); ok && b.c.Seal(&s) {
 			b.c.Fire(&s, []Sequence{s.First}, 0, 0)
 		} else if seq == b.c.Next() && b.c.OpenSpan(seq, 0) {
@@ -184,8 +184,8 @@ func (w *twins) delay() {
 	})
 }
 
-func (w *twins) compare() {
-	w.both("totals", func(b *bench) any {
+func (w *pairedRigs) compare() {
+	w.compareCall("totals", func(b *cursorRig) any {
 		defer b.fx.Reset()
 		return []any{b.c.Stats(), b.c.win.counts, b.book.room.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
 	})
@@ -199,8 +199,8 @@ func (w *twins) compare() {
 func TestRunTail_MatchesAnEntryPerMessage(t *testing.T) {
 	for seed := range uint64(*modelSeeds / 20) {
 		t.Log("seed", seed)
-		w := twins{t: t, rng: rand.New(rand.NewPCG(seed, 1)), bulk: newBench(t, nil), single: newBench(t, nil)}
-		w.each(func(b *bench) { b.c.Committed(1 << 20) })
+		w := pairedRigs{t: t, rng: rand.New(rand.NewPCG(seed, 1)), bulk: newCursorRig(t, nil), single: newCursorRig(t, nil)}
+		w.each(func(b *cursorRig) { b.c.Committed(1 << 20) })
 		for i := range w.followers {
 			w.followers[i] = NewBook(nil, nil)
 			w.follow(i, w.bulk.log[0])
@@ -216,9 +216,9 @@ func TestRunTail_MatchesAnEntryPerMessage(t *testing.T) {
 			case k < 18:
 				w.commit(min(count, len(w.proposed)))
 			case k < 20:
-				w.each(func(b *bench) { b.pass(time.Duration(count) * quantum) })
+				w.each(func(b *cursorRig) { b.advance(time.Duration(count) * deadlineQuantum) })
 			case len(w.held) > 0:
-				w.disturb(count)
+				w.irregularStep(count)
 			}
 			w.compare()
 		}
@@ -230,7 +230,7 @@ func TestRunTail_MatchesAnEntryPerMessage(t *testing.T) {
 
 func TestRunTail_BacklogNeedsNoEntries(t *testing.T) {
 	const batch, batches = 1000, 50
-	b := newBench(t, nil)
+	b := newCursorRig(t, nil)
 	b.c.Committed(1 << 20)
 	b.c.Nack(1, b.take().id, owner.Epoch, true, false, b.now) // it stays open before all others
 	b.c.TakeRun(2, batch, 2, b.now)

@@ -2,18 +2,19 @@ package ledger
 
 import "iter"
 
-// A shared cursor has no fixed owner. Each lease belongs to the member that was selected when it was taken. Holders are
-// soft state like the leases themselves, so a shared cursor has the same records and snapshots as any other.
+// A shared cursor, that of a work queue, has no fixed owner. Each lease belongs to the member that was selected when it
+// was taken. Like leases, their holders are kept only in memory, so a shared cursor has the same records and snapshots
+// as any other.
 
 // Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it
 // ends no lease.
 func (c *Cursor) Select(o Owner) { c.win.owner, c.retries.suspectsOnly = o, false }
 
-// holds reports whether the lease at pos belongs to the present owner.
-func (w *openSet) holds(pos uint64) bool { return w.member(pos) == w.owner.Member }
+// heldByOwner reports whether the lease at pos belongs to the current owner.
+func (w *openSet) heldByOwner(pos uint64) bool { return w.leaseHolder(pos) == w.owner.Member }
 
-// member returns who has the lease at pos.
-func (w *openSet) member(pos uint64) uint64 {
+// leaseHolder returns the member that holds the lease at pos.
+func (w *openSet) leaseHolder(pos uint64) uint64 {
 	if w.opts.Shared {
 		return w.holder(pos)
 	}
@@ -23,7 +24,7 @@ func (w *openSet) member(pos uint64) uint64 {
 // Holder returns the member that has a message in flight.
 func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
 	if pos, ok := c.win.find(seq); ok && (c.win.at(pos).state == leased || c.win.at(pos).state == acking) {
-		return c.win.member(pos), true
+		return c.win.leaseHolder(pos), true
 	}
 	return 0, false
 }
@@ -31,15 +32,15 @@ func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
 // Holders yields the member of each lease of a shared cursor, which must not change meanwhile.
 func (c *Cursor) Holders() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
-		l := c.win.allLeases()
+		l := c.win.iterAllLeases()
 		for pos, ok := l.next(); ok && yield(c.win.holder(pos)); {
 			pos, ok = l.next()
 		}
 	}
 }
 
-// hold records the member that the entry at pos is leased to.
-func (w *window) hold(pos, member uint64) {
+// setHolder records the member that the entry at pos is leased to.
+func (w *window) setHolder(pos, member uint64) {
 	if w.holders == nil {
 		w.holders = make([]uint64, len(w.ring))
 	}

@@ -10,7 +10,7 @@ import (
 func member(id uint64) Owner { return Owner{Member: id, Epoch: 100 + id} }
 
 func TestShared_OnlyTheHolderSettlesALease(t *testing.T) {
-	b := newBench(t, func(o *Options) { o.Shared = true })
+	b := newCursorRig(t, func(o *Options) { o.Shared = true })
 	b.c.Committed(2)
 	b.c.Select(member(1))
 	d := b.take()
@@ -36,7 +36,7 @@ func TestShared_OnlyTheHolderSettlesALease(t *testing.T) {
 
 // The window grows and is compacted on the way, and holders must move with their entries.
 func TestShared_LeasesFollowAModel(t *testing.T) {
-	b := newBench(t, func(o *Options) {
+	b := newCursorRig(t, func(o *Options) {
 		o.Shared, o.MaxAttempts = true, 0
 		o.Fixed([]time.Duration{0})
 	})

@@ -17,7 +17,7 @@ type section struct {
 var sections = []section{
 	{1, (*Book).appendTables, (*Book).loadTables},
 	{2, (*Book).appendSkipped, (*Book).loadSkipped},
-	{4, (*Book).appendTimers, (*Book).loadTimers},
+	{4, (*Book).appendSpans, (*Book).loadSpans},
 }
 
 const sectionHeader = 1 + 4
@@ -35,7 +35,7 @@ func (b *Book) appendSections(dst []byte) []byte {
 	return dst
 }
 
-// loadSections returns what follows the last section that it knows.
+// loadSections loads the known sections, and returns the bytes that follow them.
 func (b *Book) loadSections(data []byte) ([]byte, error) {
 	if len(data) == 0 {
 		return nil, fmt.Errorf("%w: snapshot ends before its sections", ErrRecord)

@@ -1,7 +1,7 @@
 package ledger
 
-// Turn orders the delayed messages of a span by due time and then by sequence. It follows from the record alone, so the order is the same on
-// every node whatever the clocks do.
+// Turn orders the delayed messages of a span by due time and then by sequence. It is derived from the message's record
+// alone, so the order is the same on every node, whatever their clocks say.
 type Turn uint64
 
 const (
@@ -17,17 +17,18 @@ const (
 // DueMs returns the due time in Unix milliseconds.
 func (t Turn) DueMs() uint64 { return uint64(t >> offsetBits) }
 
-// Span stands for the delayed messages in a range of a partition that a group has passed and not been handed. It does not list them: they
-// are the delayed records from Oldest to Last whose turn is Next or later.
+// Span represents the delayed messages in a range of a partition that a cursor has passed without delivering them. It
+// does not list them: they are the delayed records from Oldest to Last whose turn is Next or later.
 type Span struct {
 	First, Last Sequence
-	// Oldest is the lowest sequence among them, and Next the earliest turn. Either may be too low until the range has been read.
+	// Oldest is the lowest sequence among them, and Next the earliest turn. Either may be too low until the range has
+	// been read.
 	Oldest Sequence
 	Next   Turn
 	// LastDueMs is the latest due time and StoredMs the latest timestamp, in Unix milliseconds.
 	LastDueMs, StoredMs uint64
 	Count               uint32
-	// Adopted says that the group never read the range (see Cursor.Adopt), so that Count is an upper bound.
+	// Adopted means that the cursor never read the range (see Cursor.Adopt), so Count is only an upper bound.
 	Adopted bool
 }
 
@@ -40,11 +41,12 @@ func NewSpan(first, last Sequence, storedMs, dueMs uint64) Span {
 
 // Add extends the span by the messages from first to last, which belong to one record and follow the others.
 func (s *Span) Add(first, last Sequence, storedMs, dueMs uint64) {
-	s.join(&Span{Last: last, Next: s.Turn(first, dueMs), LastDueMs: dueMs, StoredMs: storedMs, Count: uint32(last - first + 1)})
+	s.merge(&Span{Last: last, Next: s.Turn(first, dueMs), LastDueMs: dueMs, StoredMs: storedMs,
+		Count: uint32(last - first + 1)})
 }
 
-// join extends the span by a later part of itself.
-func (s *Span) join(part *Span) {
+// merge extends the span by part, which continues it.
+func (s *Span) merge(part *Span) {
 	s.Last, s.Next, s.Count = part.Last, min(s.Next, part.Next), s.Count+part.Count
 	s.LastDueMs, s.StoredMs = max(s.LastDueMs, part.LastDueMs), max(s.StoredMs, part.StoredMs)
 }
@@ -54,7 +56,7 @@ func (s *Span) Turn(seq Sequence, dueMs uint64) Turn {
 	return Turn(min(dueMs, maxDueMs)<<offsetBits) | Turn(seq-s.First)
 }
 
-// Sequence returns the message that has a turn.
+// Sequence returns the sequence of the message whose turn is t.
 func (s *Span) Sequence(t Turn) Sequence { return s.First + Sequence(t&(MaxSpanWidth-1)) }
 
 // Holds reports whether a delayed message is one of the span's.
@@ -62,7 +64,7 @@ func (s *Span) Holds(seq Sequence, dueMs uint64) bool {
 	return s.Oldest <= seq && seq <= s.Last && s.Turn(seq, dueMs) >= s.Next
 }
 
-// From returns the adopted span of those messages that have seq or a higher sequence.
+// From returns a copy of the span that is marked as adopted and excludes the messages before seq.
 func (s Span) From(seq Sequence) Span {
 	if s.Adopted = true; seq > s.First {
 		s.First, s.Oldest, s.Count = seq, seq, min(s.Count, uint32(s.Last-seq+1))
@@ -71,8 +73,9 @@ func (s Span) From(seq Sequence) Span {
 	return s
 }
 
-// notDue estimates how many of the messages are not due. Between the first and the last due time it assumes an even spread.
-func (s *Span) notDue(wallMs uint64) uint64 {
+// estimateNotDue estimates how many of the messages are not due. It assumes that their due times are spread evenly
+// between the first and the last.
+func (s *Span) estimateNotDue(wallMs uint64) uint64 {
 	switch first := s.Next.DueMs(); {
 	case wallMs < first:
 		return uint64(s.Count)
@@ -84,6 +87,7 @@ func (s *Span) notDue(wallMs uint64) uint64 {
 }
 
 func (s *Span) valid() bool {
-	return 0 < s.First && s.First <= s.Oldest && s.Oldest <= s.Last && s.Last <= maxSequence && s.Last-s.First < MaxSpanWidth &&
+	return 0 < s.First && s.First <= s.Oldest && s.Oldest <= s.Last && s.Last <= maxSequence &&
+		s.Last-s.First < MaxSpanWidth &&
 		Sequence(s.Count) <= s.Last-s.First+1
 }

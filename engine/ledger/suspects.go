@@ -2,16 +2,16 @@ package ledger
 
 import "time"
 
-// A lost consumer uses up an attempt of everything that it held, although it may have died of one message. A message
-// whose last attempt follows such a loss is a suspect. The host delivers it alone, so that a consumer that dies again
-// takes only the guilty message to the dead letters.
+// When a consumer is lost, every message that it held uses an attempt, although a single one may have crashed it. A
+// message whose final attempt follows a lost connection or an expired lease is a suspect. The host delivers it alone,
+// so that another crash dead-letters only the message that caused it.
 //
-// A shared cursor, or one with Options.SuspectsApart, offers suspects only after SelectForSuspects, so the host decides
-// when. Any other cursor offers one suspect at a time among its other messages.
+// A shared cursor, or one with Options.SuspectsApart, separates suspects: it offers them only after SelectForSuspects,
+// so the host decides when. Any other cursor offers one suspect at a time among its other messages.
 
-func (o *Options) keepsApart() bool { return o.Shared || o.SuspectsApart }
+func (o *Options) separatesSuspects() bool { return o.Shared || o.SuspectsApart }
 
-func (o *Options) suspect(e *entry) bool {
+func (o *Options) isSuspect(e *entry) bool {
 	return e.failures > 0 && o.MaxAttempts > 0 && int(e.failures)+1 >= o.MaxAttempts &&
 		(e.reason == ReasonConnection || e.reason == ReasonExpired)
 }
@@ -19,38 +19,38 @@ func (o *Options) suspect(e *entry) bool {
 // Suspect reports whether seq, which Peek has just returned, is a suspect.
 func (c *Cursor) Suspect(seq Sequence) bool {
 	e := c.win.get(seq)
-	return e != nil && c.opts.suspect(e)
+	return e != nil && c.opts.isSuspect(e)
 }
 
-// onTrial reports whether a suspect is with its consumer, or its outcome is not committed yet.
-func (r *retries) onTrial() bool {
-	e := r.win.get(r.trial)
+// suspectInFlight reports whether the last suspect is still leased, or its outcome is not committed yet.
+func (r *retryQueues) suspectInFlight() bool {
+	e := r.win.get(r.lastSuspect)
 	return e != nil && (e.state == leased || e.state == acking || e.state == failing)
 }
 
 // SelectForSuspects is Select, except that Peek returns only suspects until the next Select.
 func (c *Cursor) SelectForSuspects(o Owner) { c.win.owner, c.retries.suspectsOnly = o, true }
 
-// SuspectDue reports whether a cursor that keeps suspects apart has one to deliver.
+// SuspectDue reports whether a cursor that separates suspects has one to deliver.
 func (c *Cursor) SuspectDue(now time.Duration) bool {
 	e := c.retries.firstSuspect()
-	return e != nil && e.at <= now && c.Recorded()
+	return e != nil && e.dueAt <= now && c.Recorded()
 }
 
-// firstSuspect returns the suspect whose retry comes first, or nil. It is nil unless suspects are kept apart.
-func (r *retries) firstSuspect() *entry {
+// firstSuspect returns the suspect whose retry comes first, or nil. It is always nil unless suspects are separated.
+func (r *retryQueues) firstSuspect() *entry {
 	w := r.win
-	if w.counts[waiting] == 0 || !w.opts.keepsApart() {
+	if w.counts[waiting] == 0 || !w.opts.separatesSuspects() {
 		return nil
 	}
 	if w.opts.Ordered {
-		if e := w.at(w.head); e.state == waiting && w.opts.suspect(e) {
+		if e := w.at(w.head); e.state == waiting && w.opts.isSuspect(e) {
 			return e
 		}
 		return nil
 	}
-	r.firstFailed() // moves suspects aside
-	return r.firstOf(&r.aside)
+	r.firstWaiting() // moves suspects to suspectHeap
+	return r.pruneAndPeek(&r.suspectHeap)
 }
 
 // EndedLeases counts leases of one member that have ended, for any reason.
@@ -62,17 +62,17 @@ type EndedLeases struct {
 
 // TakeEnded returns the leases that have ended since the last call. The slice is valid until the next lease ends.
 func (b *Book) TakeEnded() []EndedLeases {
-	ended := b.ended
-	b.ended = ended[:0]
+	ended := b.endedLeases
+	b.endedLeases = ended[:0]
 	return ended
 }
 
-// noteEnded records the end of n leases of a member for TakeEnded.
-func (w *openSet) noteEnded(member uint64, n int) {
-	ended := *w.ended
+// noteEndedLeases records the end of n leases of a member for TakeEnded.
+func (w *openSet) noteEndedLeases(member uint64, n int) {
+	ended := *w.endedLeases
 	if i := len(ended) - 1; i >= 0 && ended[i].Member == member && ended[i].Group == w.group {
 		ended[i].Count += int32(n)
 		return
 	}
-	*w.ended = append(ended, EndedLeases{w.group, member, int32(n)})
+	*w.endedLeases = append(ended, EndedLeases{w.group, member, int32(n)})
 }

@@ -21,13 +21,13 @@ const (
 // ErrTableFull is matched by the error of Book.Reserve.
 var ErrTableFull = errors.New("ledger table is full")
 
-// Table maps keys to values. It holds committed state only: the items of a Changes record alter it in Book.Apply. Rows keep the order in
-// which their keys were inserted, which is the same on every node.
+// Table maps keys to values. It holds only committed state: Book.Apply modifies it with the items of a Changes record.
+// Rows keep the order in which their keys were inserted, which is the same on every node.
 type Table struct {
 	rows           map[string]*row
 	oldest, newest *row
 	bytes          int
-	reserved       growth
+	reserved       tableGrowth
 	watcher        func(key string, value []byte)
 }
 
@@ -37,13 +37,14 @@ type row struct {
 	older, newer *row
 }
 
-// growth is an upper bound of what uncommitted changes add to a table.
-type growth struct{ rows, bytes int }
+// tableGrowth is an upper bound of what uncommitted changes add to a table.
+type tableGrowth struct{ rows, bytes int }
 
 // Table returns a table of the book. It is empty until something is put into it.
 func (b *Book) Table(id TableID) *Table { return &b.tables[id-1] }
 
-// Watch has f called after every change of a row, also while a snapshot is loaded. value is nil for a deletion.
+// Watch registers f to be called after every change of a row, including those that Load makes. value is nil for a
+// deletion.
 func (t *Table) Watch(f func(key string, value []byte)) { t.watcher = f }
 
 // Len returns the number of rows.
@@ -127,8 +128,8 @@ func (t *Table) apply(kind Kind, c *RowChange) {
 	}
 }
 
-// Reserve sets aside room for c before it is proposed, or reports which table it could take beyond its bounds. Deletions make room only
-// once they are applied. Call Release when c has been applied or refused.
+// Reserve reserves table space for c before it is proposed, or returns an error that names a table whose limits c could
+// exceed. Deletions free space only once they are applied. Call Release when c has been applied or refused.
 func (b *Book) Reserve(c *Changes) error {
 	var it Item
 	for d := NewDecoder(c.buf); d.Next(&it); {
@@ -148,8 +149,10 @@ func (b *Book) Reserve(c *Changes) error {
 		t := &b.tables[i]
 		t.reserved.rows += g.rows
 		t.reserved.bytes += g.bytes
-		if g != (growth{}) && (t.Len()+t.reserved.rows > MaxTableRows || t.bytes+t.reserved.bytes > MaxTableBytes) {
-			err = fmt.Errorf("%w: table %d is limited to %d rows and %d bytes", ErrTableFull, i+1, MaxTableRows, MaxTableBytes)
+		if g != (tableGrowth{}) && (t.Len()+t.reserved.rows > MaxTableRows ||
+			t.bytes+t.reserved.bytes > MaxTableBytes) {
+			err = fmt.Errorf("%w: table %d is limited to %d rows and %d bytes", ErrTableFull, i+1, MaxTableRows,
+				MaxTableBytes)
 		}
 	}
 	if err != nil {

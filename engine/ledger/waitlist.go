@@ -10,99 +10,100 @@ import (
 const maxSetAside = 64
 
 // Waitlist lets the host rearrange the messages of a cursor that wait to be delivered. Nothing here is recorded.
-type Waitlist struct{ r *retries }
+type Waitlist struct{ r *retryQueues }
 
 // WaitlistOf returns the waitlist of c.
 func WaitlistOf(c *Cursor) Waitlist { return Waitlist{&c.retries} }
 
-// Resequence has the messages that are due offered in the order of their sequences, as after Restore. The host calls
-// it for a new owner. At other times retries keep the order of their due times, so that none can starve.
+// Resequence puts the waiting messages that are due in sequence order, as after Restore. The host calls it for a new
+// owner. At other times retries are ordered by due time, so that none can starve.
 func (l Waitlist) Resequence(now time.Duration) {
 	w := l.r.win
 	if w.counts[waiting] == 0 || mutant.Is("returned-first") {
 		return
 	}
 	for pos := w.head; pos != w.ringEnd(); pos++ {
-		if e := w.slot(pos); e.state == waiting && e.at != 0 && e.at <= now {
-			e.at = 0
-			l.r.await(pos)
+		if e := w.ringEntry(pos); e.state == waiting && e.dueAt != 0 && e.dueAt <= now {
+			e.dueAt = 0
+			l.r.enqueue(pos)
 		}
 	}
 }
 
-// SetAside has seq, which Peek of a shared cursor has just returned, wait among the suspects for its next delivery. It
-// reports false if too many wait there. A fresh message is opened under the delivery id, which nobody gets.
+// SetAside makes seq, which Peek of a shared cursor has just returned, wait among the suspects for its next delivery.
+// It returns false if too many wait there. A fresh message is opened with a placeholder DELIVER.
 func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
 	w := &c.win
-	if len(c.retries.aside) >= maxSetAside {
+	if len(c.retries.suspectHeap) >= maxSetAside {
 		return false
 	}
 	if seq == w.next {
-		w.addUnsent(c.events(), waiting, 1, delivery)
+		w.addUnsent(c.pendingEvents(), waiting, 1, delivery)
 	}
-	pos := c.retries.claim(seq)
-	w.set(pos, waiting)
-	w.at(pos).at = now
-	c.retries.aside.Push(retry{now, seq})
-	c.book.rearm(c, now)
+	pos := c.retries.dequeue(seq)
+	w.setState(pos, waiting)
+	w.at(pos).dueAt = now
+	c.retries.suspectHeap.Push(retryItem{now, seq})
+	c.book.rearmTimers(c, now)
 	return true
 }
 
 // NextIsSetAside reports whether the first message among the suspects is there only because of SetAside.
 func (l Waitlist) NextIsSetAside() bool {
 	e := l.r.firstSuspect()
-	return e != nil && !l.r.win.opts.suspect(e)
+	return e != nil && !l.r.win.opts.isSuspect(e)
 }
 
 // NextReview returns a failed message for which the host has to check whether the group still wants it; see
 // Options.Review. If the cursor is Recorded, the host then calls Cursor.Filter or Cursor.Reviewed.
 func (l Waitlist) NextReview(now time.Duration) (seq Sequence, ok bool) {
 	next := l.r.firstReview()
-	return next.seq, next.at <= now
+	return next.seq, next.dueAt <= now
 }
 
-// Reviewed ends the review that NextReview has just returned. Unless again is 0, another one follows after that time
-// if the message is still waiting.
+// Reviewed ends the review that NextReview has just returned. If again is positive, another review follows after that
+// time, provided that the message is still waiting.
 func (c *Cursor) Reviewed(again, now time.Duration) {
 	r := &c.retries
-	if seq := r.reviews.Pop().seq; again > 0 {
-		r.reviews.Push(retry{roundUp(now + again), seq})
+	if seq := r.reviewHeap.Pop().seq; again > 0 {
+		r.reviewHeap.Push(retryItem{roundUpDeadline(now + again), seq})
 	}
-	c.book.rearm(c, now)
+	c.book.rearmTimers(c, now)
 }
 
-// firstReview returns the earliest review of a waiting message. Its time is never if there is none.
-func (r *retries) firstReview() retry {
-	for ; len(r.reviews) > 0; r.reviews.Pop() {
-		if _, ok := r.win.in(r.reviews[0].seq, waiting); ok {
-			return r.reviews[0]
+// firstReview discards stale reviews and returns the earliest remaining one. Its time is never if there is none.
+func (r *retryQueues) firstReview() retryItem {
+	for ; len(r.reviewHeap) > 0; r.reviewHeap.Pop() {
+		if _, ok := r.win.findInState(r.reviewHeap[0].seq, waiting); ok {
+			return r.reviewHeap[0]
 		}
 	}
-	return retry{at: never}
+	return retryItem{dueAt: never}
 }
 
-// review asks for a review of seq. Earlier attempts leave theirs behind, so it starts afresh when there are too many.
-func (r *retries) review(seq Sequence) {
-	if r.reviews.Push(retry{0, seq}); len(r.reviews) > 4*r.win.live+markPlaces {
-		r.reviewAll()
+// scheduleReview requests an immediate review of seq. Earlier attempts leave their reviews in the heap, so it is
+// rebuilt when it grows too large.
+func (r *retryQueues) scheduleReview(seq Sequence) {
+	if r.reviewHeap.Push(retryItem{0, seq}); len(r.reviewHeap) > 4*r.win.openCount+leaseBlockSize {
+		r.resetReviews()
 	}
 }
 
-// reviewAll replaces the reviews by an immediate one for each failed message that waits.
-func (r *retries) reviewAll() {
-	r.reviews = nil
+// resetReviews replaces all reviews by an immediate one for each failed message that waits.
+func (r *retryQueues) resetReviews() {
+	r.reviewHeap = nil
 	for pos := r.win.head; r.win.opts.Review && pos != r.win.ringEnd(); pos++ {
-		if e := r.win.slot(pos); e.state == waiting && e.failures > 0 {
-			r.reviews.Push(retry{0, e.seq})
+		if e := r.win.ringEntry(pos); e.state == waiting && e.failures > 0 {
+			r.reviewHeap.Push(retryItem{0, e.seq})
 		}
 	}
 }
 
-// reconsider applies new options, under which other messages may be suspects or unwanted.
-func (r *retries) reconsider() {
-	for _, x := range r.aside {
-		r.failed.Push(x)
+// applyNewOptions reclassifies the waiting messages, since new options can change which are suspects or unwanted.
+func (r *retryQueues) applyNewOptions() {
+	for _, x := range r.suspectHeap {
+		r.waitingHeap.Push(x)
 	}
-	r.aside = nil
-	r.reviewAll()
+	r.suspectHeap = nil
+	r.resetReviews()
 }

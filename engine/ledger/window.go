@@ -5,67 +5,68 @@ import (
 	"time"
 )
 
-// state is where an open message stands.
-type state uint8
+// entryState is the state of an open message.
+type entryState uint8
 
 const (
-	done       state = iota // the entry is a hole in the window
-	leased                  // in flight; at = the lease's deadline
-	acking                  // its ACK is queued or proposed
-	failing                 // its FAIL is queued or proposed; at = when the retry will be due
-	dropping                // its DROP is queued or proposed
-	waiting                 // in the retry heap; at = when it is due (0: at once)
-	deferred                // the same, but it was never handed out: its time had not come
-	behind                  // an earlier message of its key is open, or its key is unknown; at = as for waiting
-	scheduling              // fresh and delayed; its SCHEDULE is queued or proposed
-	exhausted               // out of attempts, the host decides
-	parking                 // its EXHAUSTED is queued or proposed; delivery = the dead-letter topic's end
-	parked                  // EXHAUSTED is committed; delivery = the dead-letter topic's end
-	burying                 // parked, and its DROP is queued or proposed
+	done           entryState = iota // finished; the entry is a hole in the window
+	leased                           // in flight; dueAt is the lease's deadline
+	acking                           // its ACK is queued or proposed
+	failing                          // its FAIL is queued or proposed; dueAt is the time of the retry
+	dropping                         // its DROP or FILTER is queued or proposed
+	waiting                          // in a retry heap until dueAt (0: due at once)
+	deferred                         // as waiting, but never delivered: it waits for its delay
+	keyBlocked                       // an earlier message of its key is open, or its key is unknown; keeps dueAt
+	scheduling                       // delayed; its SCHEDULE is queued or proposed
+	exhausted                        // out of attempts; the host must call Park or Drop
+	parking                          // its EXHAUSTED is queued or proposed; delivery holds the dead-letter topic's end
+	parked                           // its EXHAUSTED is committed; delivery holds the dead-letter topic's end
+	droppingParked                   // parked, and its DROP is queued or proposed
 )
 
-// waits tells whether a message in that state is offered once it is due.
-func (s state) waits() bool { return s == waiting || s == deferred }
+// awaitsDueTime reports whether a message in state s is offered once it is due.
+func (s entryState) awaitsDueTime() bool { return s == waiting || s == deferred }
 
-// idle tells whether a message in that state is with no consumer and has no change under way.
-func (s state) idle() bool { return s.waits() || s == behind }
+// idle reports whether a message in state s is waiting, deferred or keyBlocked: no consumer has it, and no outcome is
+// pending.
+func (s entryState) idle() bool { return s.awaitsDueTime() || s == keyBlocked }
 
-// entry is an open message. While records are replayed, at of one that waits is its due time on the wall clock in
-// milliseconds: only Restore knows the monotonic time that it stands for.
+// entry is an open message. Before Restore, dueAt of a waiting or deferred message is a wall-clock time in
+// milliseconds, which Restore converts to monotonic time.
 type entry struct {
 	seq      Sequence
 	delivery DeliveryID
-	at       time.Duration
+	dueAt    time.Duration
 	delayMs  uint32
-	failures uint16 // on record
-	state    state
+	failures uint16 // committed failed attempts
+	state    entryState
 	reason   Reason
 }
 
 // window is the ring of open messages, sorted by sequence, with holes for those that finished out of order.
 type window struct {
-	ring       []entry  // its length is a power of two
-	marks      []mark   // one for each markPlaces of the ring
-	holders    []uint64 // by place of the ring, the member of a lease; nil unless the cursor is shared
-	head, tail uint64   // positions count up; position p lies at p % len(ring)
-	live       int      // messages that are not done
-	first      uint64   // no entry before this position is leased
-	runs       runTail  // the newest messages, which have no entries yet
+	ring             []entry      // its length is a power of two
+	leaseBlocks      []leaseBlock // one for each leaseBlockSize slots of the ring
+	holders          []uint64     // the lease holder of each slot; nil unless the cursor is shared
+	head, tail       uint64       // position p is in slot p % len(ring)
+	openCount        int          // messages that are not done, including those in runs
+	leaseSearchStart uint64       // no entry before this position is leased
+	runs             runTail      // the newest messages, which have no entries yet
 }
 
 // at returns the entry at pos, and expands its run if it has none. That may move the ring: positions stay valid, but
 // earlier pointers must no longer be written through.
 func (w *window) at(pos uint64) *entry {
 	if w.runs.count > 0 {
-		w.expand(pos)
+		w.expandRuns(pos)
 	}
 	return &w.ring[pos&uint64(len(w.ring)-1)]
 }
 
-// slot is at for a position that is in no run.
-func (w *window) slot(pos uint64) *entry { return &w.ring[pos&uint64(len(w.ring)-1)] }
+// ringEntry is like at, for a position before ringEnd. It expands nothing.
+func (w *window) ringEntry(pos uint64) *entry { return &w.ring[pos&uint64(len(w.ring)-1)] }
 
-// reserve makes room in the ring for n more entries.
+// reserve grows the ring, if needed, to hold n more entries.
 func (w *window) reserve(n int) {
 	if need := int(w.ringEnd()-w.head) + n; need > len(w.ring) {
 		w.resize(max(16, 1<<bits.Len(uint(need-1))))
@@ -75,12 +76,12 @@ func (w *window) reserve(n int) {
 // push appends an entry; its sequence must be the highest.
 func (w *window) push(e entry) {
 	if w.runs.count > 0 || w.tail-w.head == uint64(len(w.ring)) {
-		w.expand(w.tail)
+		w.expandRuns(w.tail)
 		w.reserve(1)
 	}
-	*w.slot(w.tail) = e
+	*w.ringEntry(w.tail) = e
 	w.tail++
-	w.live++
+	w.openCount++
 }
 
 // find returns the position of seq, or of the first higher one, and whether it was found.
@@ -93,31 +94,31 @@ func (w *window) find(seq Sequence) (pos uint64, ok bool) {
 	if w.head == end {
 		return end, false
 	}
-	front := w.slot(w.head).seq
+	front := w.ringEntry(w.head).seq
 	if seq < front {
 		return w.head, false
 	}
-	// Without finished stretches in between, which is the rule, the distance is the position.
+	// Usually the sequences in the ring have no gaps, so the distance from the front gives the position.
 	lo, hi := w.head, end
 	if d := uint64(seq - front); d < hi-lo {
-		if w.slot(lo+d).seq == seq {
+		if w.ringEntry(lo+d).seq == seq {
 			return lo + d, true
 		}
 		hi = lo + d // sequences grow at least as quickly as positions
 	}
 	for lo < hi {
 		mid := lo + (hi-lo)/2
-		if w.slot(mid).seq < seq {
+		if w.ringEntry(mid).seq < seq {
 			lo = mid + 1
 		} else {
 			hi = mid
 		}
 	}
-	return lo, lo < end && w.slot(lo).seq == seq
+	return lo, lo < end && w.ringEntry(lo).seq == seq
 }
 
-// open returns the position of the open entry of seq, if there is one.
-func (w *window) open(seq Sequence) (pos uint64, ok bool) {
+// findOpen returns the position of seq if it is open.
+func (w *window) findOpen(seq Sequence) (pos uint64, ok bool) {
 	if pos, ok = w.find(seq); ok {
 		ok = w.at(pos).state != done
 	}
@@ -126,31 +127,32 @@ func (w *window) open(seq Sequence) (pos uint64, ok bool) {
 
 // get returns the open entry of seq, or nil.
 func (w *window) get(seq Sequence) *entry {
-	if pos, ok := w.open(seq); ok {
+	if pos, ok := w.findOpen(seq); ok {
 		return w.at(pos)
 	}
 	return nil
 }
 
-// finish marks the entry at pos, which is not leased any more, done.
-func (w *window) finish(pos uint64) {
-	w.slot(pos).state = done
-	w.live--
+// markDone turns the entry at pos, which must not be in the lease index, into a hole.
+func (w *window) markDone(pos uint64) {
+	w.ringEntry(pos).state = done
+	w.openCount--
 }
 
-// trim removes the holes at the front, and all of them when they are the majority. No pointer to an entry survives it.
-func (w *window) trim() {
+// trimHoles removes the holes at the front, and all holes once they are the majority. It invalidates pointers to
+// entries, and may change their positions.
+func (w *window) trimHoles() {
 	end := w.ringEnd()
-	for w.head != end && w.slot(w.head).state == done {
+	for w.head != end && w.ringEntry(w.head).state == done {
 		w.head++
 	}
-	w.first = max(w.first, w.head)
-	if n := int(end - w.head); n >= 64 && w.live-int(w.runs.count) < n/2 {
-		clear(w.marks)
+	w.leaseSearchStart = max(w.leaseSearchStart, w.head)
+	if n := int(end - w.head); n >= 64 && w.openCount-int(w.runs.count) < n/2 {
+		clear(w.leaseBlocks)
 		to := w.head
 		for p := w.head; p != end; p++ {
-			if w.slot(p).state != done {
-				w.put(to, w, p)
+			if w.ringEntry(p).state != done {
+				w.copyEntry(to, w, p)
 				to++
 			}
 		}
@@ -158,36 +160,36 @@ func (w *window) trim() {
 	}
 }
 
-// shrink gives memory back after a burst.
+// shrink releases memory after a burst.
 func (w *window) shrink() {
 	if w.runs.count == 0 {
 		w.runs = runTail{}
 	}
 	switch n := int(w.ringEnd() - w.head); {
 	case n == 0:
-		w.ring, w.marks, w.holders = nil, nil, nil
+		w.ring, w.leaseBlocks, w.holders = nil, nil, nil
 	case len(w.ring) > 256 && n < len(w.ring)/8:
 		w.resize(len(w.ring) / 4)
 	}
 }
 
-// resize moves the entries to a ring of n, a power of two that holds them. They keep their positions.
+// resize moves the entries to a ring of n slots, a power of two that is large enough. They keep their positions.
 func (w *window) resize(n int) {
 	old := *w
-	w.ring, w.marks, w.holders = make([]entry, n), make([]mark, max(1, n/markPlaces)), nil
+	w.ring, w.leaseBlocks, w.holders = make([]entry, n), make([]leaseBlock, max(1, n/leaseBlockSize)), nil
 	for p := w.head; p != w.ringEnd(); p++ {
-		w.put(p, &old, p)
+		w.copyEntry(p, &old, p)
 	}
 }
 
-// put copies the entry at position from of src to a place of the ring.
-func (w *window) put(pos uint64, src *window, from uint64) {
-	e := src.slot(from)
-	*w.slot(pos) = *e
+// copyEntry copies the entry at position from of src, with its lease and holder, to position pos.
+func (w *window) copyEntry(pos uint64, src *window, from uint64) {
+	e := src.ringEntry(from)
+	*w.ringEntry(pos) = *e
 	if src.holders != nil {
-		w.hold(pos, src.holder(from))
+		w.setHolder(pos, src.holder(from))
 	}
 	if e.state == leased {
-		w.lease(pos)
+		w.indexLease(pos)
 	}
 }

@@ -9,9 +9,10 @@ import (
 // The items of spans, in records of version 4:
 //
 //	span         first u64 | last u64 | oldest u64 | next u64 | last_due_ms u64 | stored_ms u64 | count u32 | adopted u8
-//	SCHEDULE 14  span, n u32, n x (first u64, count u32)    the span describes these messages; it extends the newest span if first is the same
-//	FIRE     15  span, n u32, n x (first u64, count u32)    the span is what remains; count 0 ends it. n may be 0
-//	ADOPT    16  span, from u64, to u64                     the cursor moves from from to to
+//	SCHEDULE 14  span, n u32, n x (first u64, count u32)    span describes these messages; it extends the newest span
+//	                                                        if first is the same
+//	FIRE     15  span, n u32, n x (first u64, count u32)    span is what remains; count 0 ends it. n may be 0
+//	ADOPT    16  span, from u64, to u64                     the first fresh sequence, which was from, becomes to
 const (
 	KindSchedule Kind = 14 + iota
 	KindFire
@@ -27,15 +28,15 @@ type TimerChange struct {
 	From, To Sequence // ADOPT
 }
 
-// timerEvent is a queued item.
-type timerEvent struct {
+// spanEvent is a queued SCHEDULE, FIRE or ADOPT.
+type spanEvent struct {
 	kind Kind
 	TimerChange
-	runs []run
+	runs []seqRun
 }
 
-// urgent reports whether the item's record should not wait for company.
-func (ev timerEvent) urgent() bool { return ev.kind != KindSchedule || ev.Span.Count >= MaxFired }
+// urgent reports whether the item should be proposed at once, instead of waiting to share a record.
+func (ev spanEvent) urgent() bool { return ev.kind != KindSchedule || ev.Span.Count >= MaxFired }
 
 // Append appends the encoded span.
 func (s *Span) Append(dst []byte) []byte {
@@ -56,22 +57,23 @@ func (s *Span) Decode(b []byte) bool {
 	}
 	u64 := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	*s = Span{
-		First: Sequence(u64(0)), Last: Sequence(u64(1)), Oldest: Sequence(u64(2)), Next: Turn(u64(3)), LastDueMs: u64(4), StoredMs: u64(5),
+		First: Sequence(u64(0)), Last: Sequence(u64(1)), Oldest: Sequence(u64(2)), Next: Turn(u64(3)),
+		LastDueMs: u64(4), StoredMs: u64(5),
 		Count: binary.BigEndian.Uint32(b[48:]), Adopted: b[52] == 1,
 	}
 	return b[52] <= 1 && s.valid()
 }
 
-// timers writes whole items and reports whether all of them found room.
-func (w *writer) timers(k Key, list *[]timerEvent) bool {
+// putSpanEvents writes whole items, and reports whether all of them fit.
+func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 	written := 0
 	for i := range *list {
 		ev := &(*list)[i]
-		if w.room(maxItemHeader+SpanBytes+16+len(ev.runs)*runBytes, 0) == 0 {
+		if w.countThatFit(maxItemHeader+SpanBytes+16+len(ev.runs)*runBytes, 0) == 0 {
 			break
 		}
 		written++
-		w.header(ev.kind, k)
+		w.putHeader(ev.kind, k)
 		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
 		if w.buf = ev.Span.Append(w.buf); ev.kind == KindAdopt {
 			w.u64(uint64(ev.From))
@@ -90,8 +92,8 @@ func (w *writer) timers(k Key, list *[]timerEvent) bool {
 	return *list == nil
 }
 
-// timers reads the body of a SCHEDULE, FIRE or ADOPT.
-func (d *Decoder) timers(it *Item, b []byte) bool {
+// readSpanItem reads the body of a SCHEDULE, FIRE or ADOPT.
+func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	ch := &it.Timers
 	if d.version < recordVersion4 {
 		return d.fail(it, "is of a newer format version than its record")
@@ -106,11 +108,12 @@ func (d *Decoder) timers(it *Item, b []byte) bool {
 	switch {
 	case it.Kind == KindAdopt:
 		ch.From, ch.To, d.rest = Sequence(binary.BigEndian.Uint64(b)), Sequence(binary.BigEndian.Uint64(b[8:])), b[16:]
-		return ch.From <= ch.Span.First && ch.Span.Last < ch.To && ch.To <= maxSequence || d.fail(it, "span outside its range")
+		return ch.From <= ch.Span.First && ch.Span.Last < ch.To && ch.To <= maxSequence ||
+			d.fail(it, "span outside its range")
 	case it.Kind == KindFire && binary.BigEndian.Uint32(b) == 0:
 		d.rest = b[4:]
 		return true
-	case !d.elements(it, b, runBytes):
+	case !d.readElements(it, b, runBytes):
 		return false
 	}
 	first, _ := it.Run(0)
@@ -118,8 +121,8 @@ func (d *Decoder) timers(it *Item, b []byte) bool {
 	return ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last || d.fail(it, "messages outside its span")
 }
 
-// messages returns the number of messages in the item's runs.
-func (it *Item) messages() (n uint64) {
+// messageCount returns the number of messages in the item's runs.
+func (it *Item) messageCount() (n uint64) {
 	for i := range it.Len {
 		_, count := it.Run(i)
 		n += uint64(count)
@@ -127,15 +130,15 @@ func (it *Item) messages() (n uint64) {
 	return n
 }
 
-const timersHeader = 3*2 + 8 + 8 + 4
+const spansHeaderBytes = 3*2 + 8 + 8 + 4
 
-// appendTimers writes a snapshot's section of spans. For each cursor that has spans or has passed over removed messages, by key:
+// appendSpans writes a snapshot's section of spans. For each cursor that has spans or absent messages, in key order:
 //
 //	group u16 | topic u16 | partition u16 | member u64 | absent u64 | spans u32, then the spans by sequence
-func (b *Book) appendTimers(dst []byte) []byte {
-	b.spans.scheduled = 0
+func (b *Book) appendSpans(dst []byte) []byte {
+	b.spanTotals.scheduled = 0
 	for _, c := range b.Cursors() {
-		t := &c.timers
+		t := &c.spanSet
 		if len(t.spans) == 0 && t.absent == 0 {
 			continue
 		}
@@ -149,9 +152,9 @@ func (b *Book) appendTimers(dst []byte) []byte {
 	return dst
 }
 
-func (b *Book) loadTimers(data []byte) error {
+func (b *Book) loadSpans(data []byte) error {
 	for previous := (*Cursor)(nil); len(data) > 0; {
-		if len(data) < timersHeader {
+		if len(data) < spansHeaderBytes {
 			return errors.New("a cursor's header is truncated")
 		}
 		be := binary.BigEndian
@@ -161,11 +164,11 @@ func (b *Book) loadTimers(data []byte) error {
 			absent >= uint64(c.win.next) {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
-		previous, data = c, data[timersHeader:]
-		c.timers.absent = absent
+		previous, data = c, data[spansHeaderBytes:]
+		c.spanSet.absent = absent
 		for i := range spans {
 			var s Span
-			if !s.Decode(data) || s.Last >= c.win.next || c.timers.add(&s) != nil {
+			if !s.Decode(data) || s.Last >= c.win.next || c.spanSet.appendSpan(&s) != nil {
 				return fmt.Errorf("span %d of %s is truncated or out of range", i+1, k)
 			}
 			data = data[SpanBytes:]

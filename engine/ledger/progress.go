@@ -2,13 +2,13 @@ package ledger
 
 import "time"
 
-// Stage is how far a cursor has come with a message.
+// Stage is the state of a message in a cursor, as reports show it.
 type Stage uint8
 
 // The stages of a message.
 const (
 	StageBefore    Stage = iota // the cursor was started or moved past it
-	StagePending                // it has no failed attempt and is with nobody; its delay may not have expired
+	StagePending                // not leased and never failed; its delay may not have expired
 	StageLeased                 // it is in flight, or its ACK is not committed yet
 	StageRetrying               // an attempt has failed
 	StageExhausted              // it is out of attempts and not finished yet
@@ -22,13 +22,14 @@ type Progress struct {
 	// Failures counts the committed failed attempts, and Reason is the latest failure's.
 	Failures int
 	Reason   Reason
-	// At is when the lease or the deferral expires or the retry is due, on the book's clock; 0 if none applies or the retry is due at once.
+	// At is when the lease or the deferral expires or the retry is due, on the book's clock. It is 0 if none applies or
+	// the retry is due at once.
 	At time.Duration
-	// Behind says that it waits for an earlier message of its key.
+	// Behind means that the message waits for an earlier one of its key.
 	Behind bool
 }
 
-// Progress looks up a message in a live book. It changes nothing.
+// Progress looks up a message in a restored book. It changes no message's state.
 func (c *Cursor) Progress(seq Sequence) Progress {
 	e := c.win.get(seq)
 	switch {
@@ -42,28 +43,28 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 	p := Progress{Stage: StagePending, Failures: int(e.failures), Reason: e.reason}
 	switch e.state {
 	case leased:
-		p.Stage, p.At = StageLeased, e.at
+		p.Stage, p.At = StageLeased, e.dueAt
 	case acking:
 		p.Stage = StageLeased
 	case failing, waiting:
 		if e.state == failing || e.failures > 0 {
-			p.Stage, p.At = StageRetrying, e.at
+			p.Stage, p.At = StageRetrying, e.dueAt
 		}
-	case exhausted, parking, parked, burying:
+	case exhausted, parking, parked, droppingParked:
 		p.Stage = StageExhausted
 	case dropping:
 		p.Stage = StageDropping
 	case deferred:
-		p.At = c.book.due(e)
-	case behind:
-		if p.Behind = seq < c.keys.unread || seq >= c.keys.unreadEnd; e.failures > 0 {
-			p.Stage, p.At = StageRetrying, e.at
+		p.At = c.book.dueTime(e)
+	case keyBlocked:
+		if p.Behind = seq < c.keys.unknownFrom || seq >= c.keys.unknownEnd; e.failures > 0 {
+			p.Stage, p.At = StageRetrying, e.dueAt
 		}
 	case scheduling, done:
 	}
 	return p
 }
 
-// Absent counts the sequences since the cursor's start that it has passed because retention had removed them (Adopt) or a reset skipped
-// them (SeekKeeping). Their stage is StageDone, but they are in none of the totals.
-func (c *Cursor) Absent() uint64 { return c.timers.absent }
+// Absent counts the sequences since the cursor's start that it has passed because retention had removed them (Adopt) or
+// a reset skipped them (SeekKeeping). Their stage is StageDone, but they are in none of the totals.
+func (c *Cursor) Absent() uint64 { return c.spanSet.absent }

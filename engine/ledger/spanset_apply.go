@@ -7,42 +7,43 @@ import (
 )
 
 var (
-	errSpanOrder = errors.New("its span is missing or overlaps another")
-	errSpanCount = errors.New("its messages do not fit its span")
-	errNotOpen   = errors.New("the message is not open")
-	errOpen      = errors.New("the message is open already")
+	errSpanOrder   = errors.New("its span is missing or overlaps another")
+	errSpanCount   = errors.New("its messages do not fit its span")
+	errNotOpen     = errors.New("the message is not open")
+	errAlreadyOpen = errors.New("the message is open already")
 )
 
-// applyTimers applies a SCHEDULE, FIRE or ADOPT.
-func (c *Cursor) applyTimers(it *Item, now time.Duration, fx *Effects) (err error) {
+// applySpanItem applies a SCHEDULE, FIRE or ADOPT.
+func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err error) {
 	switch it.Kind {
 	case KindSchedule:
-		err = c.timers.applySchedule(it)
+		err = c.spanSet.applySchedule(it)
 	case KindFire:
 		var dropped uint64
-		dropped, err = c.timers.applyFire(it, &c.retries)
-		if c.total.Dropped += dropped; c.book.live {
-			c.run.Dropped += dropped
+		dropped, err = c.spanSet.applyFire(it, &c.retries)
+		if c.total.Dropped += dropped; c.book.restored {
+			c.processTotal.Dropped += dropped
 		}
 	default:
-		if err = c.timers.applyAdopt(&it.Timers); err == nil {
-			c.passTo(it.Timers.To)
+		if err = c.spanSet.applyAdopt(&it.Timers); err == nil {
+			c.advanceTo(it.Timers.To)
 		}
 	}
-	if err == nil && c.book.live {
-		c.release(fx)
-		fx.ready(c)
-		c.book.rearm(c, now)
+	if err == nil && c.book.restored {
+		c.wakeIfUnblocked(fx)
+		fx.markReady(c)
+		c.book.rearmTimers(c, now)
 	}
 	return err
 }
 
-func (t *timers) applySchedule(it *Item) error {
+// applySchedule removes the item's messages from the window, and adds them to the newest span or to a new one.
+func (t *spanSet) applySchedule(it *Item) error {
 	part := &it.Timers.Span
 	if part.Last >= t.win.next {
-		return errUnknown
+		return errNeverDelivered
 	}
-	if it.messages() != uint64(part.Count) {
+	if it.messageCount() != uint64(part.Count) {
 		return errSpanCount
 	}
 	for i := range it.Len {
@@ -55,102 +56,104 @@ func (t *timers) applySchedule(it *Item) error {
 			t.win.remove(pos)
 		}
 	}
-	t.win.trim()
+	t.win.trimHoles()
 	t.totals.scheduled += int(part.Count)
 	n := len(t.spans)
 	if n == 0 || t.spans[n-1].First != part.First {
-		return t.add(part)
+		return t.appendSpan(part)
 	}
 	s := t.spans[n-1]
-	if part.Oldest <= s.Last || s.place == 0 {
+	if part.Oldest <= s.Last || s.heapIndex == 0 {
 		return errSpanOrder
 	}
-	s.join(part)
-	t.count += uint64(part.Count)
-	t.byDue.Fix(s.place - 1)
+	s.merge(part)
+	t.messageCount += uint64(part.Count)
+	t.byDue.Fix(s.heapIndex - 1)
 	return nil
 }
 
-// add appends a span that follows all others.
-func (t *timers) add(added *Span) error {
+// appendSpan adds a span, which must follow all others.
+func (t *spanSet) appendSpan(added *Span) error {
 	if n := len(t.spans); added.Count == 0 || added.First <= t.win.start || n > 0 && t.spans[n-1].Last >= added.First {
 		return errSpanOrder
 	}
-	s := &span{Span: *added}
+	s := &spanEntry{Span: *added}
 	t.spans = append(t.spans, s)
 	t.byDue.Push(s)
-	t.count += uint64(s.Count)
+	t.messageCount += uint64(s.Count)
 	t.totals.count++
 	return nil
 }
 
-// applyFire moves messages from a span to r. It returns how many more the span had counted that are no longer stored.
-func (t *timers) applyFire(it *Item, r *retries) (dropped uint64, err error) {
-	rest, fired := &it.Timers.Span, it.messages()
-	s := t.at(rest.First)
+// applyFire moves messages from a span into the window and r. It returns how many further messages the span had counted
+// that are dropped because they are no longer stored.
+func (t *spanSet) applyFire(it *Item, r *retryQueues) (dropped uint64, err error) {
+	rest, fired := &it.Timers.Span, it.messageCount()
+	s := t.spanAt(rest.First)
 	switch {
 	case s == nil || s.First != rest.First || s.Last != rest.Last:
 		return 0, errSpanOrder
 	case fired > MaxFired || fired > uint64(s.Count) || rest.Count != 0 && uint64(rest.Count) != uint64(s.Count)-fired:
 		return 0, errSpanCount
-	case t.win.live+int(fired) > maxOpen:
-		return 0, errTooMany
+	case t.win.openCount+int(fired) > maxOpen:
+		return 0, errTooManyOpen
 	}
 	if err := t.reopen(it, r); err != nil {
 		return 0, err
 	}
-	t.count -= uint64(s.Count - rest.Count)
+	t.messageCount -= uint64(s.Count - rest.Count)
 	if dropped = uint64(s.Count-rest.Count) - fired; s.Adopted {
+		// An adopted span's count was only an upper bound, so the difference is not a loss.
 		t.absent, dropped = t.absent+dropped, 0
 	}
-	if s.place == 0 {
-		t.firing--
+	if s.heapIndex == 0 {
+		t.pendingFires--
 	} else {
-		t.byDue.Remove(s.place - 1)
+		t.byDue.Remove(s.heapIndex - 1)
 	}
 	if rest.Count > 0 {
 		s.Oldest, s.Next, s.Count = rest.Oldest, rest.Next, rest.Count
 		t.byDue.Push(s)
 		return dropped, nil
 	}
-	i := t.from(s.First)
+	i := t.searchIndex(s.First)
 	t.spans = slices.Delete(t.spans, i, i+1)
 	t.totals.count--
 	return dropped, nil
 }
 
 // reopen puts the messages of a FIRE into the window, to be delivered at once.
-func (t *timers) reopen(it *Item, r *retries) error {
-	missing := t.totals.reopened[:0]
+func (t *spanSet) reopen(it *Item, r *retryQueues) error {
+	missing := t.totals.reopenScratch[:0]
 	for i := range it.Len {
 		first, count := it.Run(i)
 		for seq := first; seq < first+Sequence(count); seq++ {
 			if pos, found := t.win.find(seq); !found {
 				missing = append(missing, seq)
 			} else if t.win.at(pos).state != done {
-				return errOpen
+				return errAlreadyOpen
 			}
 		}
 	}
-	t.totals.reopened = missing
+	t.totals.reopenScratch = missing
 	t.win.insertHoles(missing)
 	for i := range it.Len {
 		first, count := it.Run(i)
 		pos, _ := t.win.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
 			*t.win.at(pos) = entry{seq: seq, state: waiting}
-			t.win.live++
-			t.win.count(waiting, 1)
-			r.opened(seq)
+			t.win.openCount++
+			t.win.addCount(waiting, 1)
+			r.enqueueOpened(seq)
 		}
 	}
 	return nil
 }
 
-// insertHoles gives each of seqs, which ascend and are not in the window, a place there. It costs the entries above the
+// insertHoles inserts a hole for each of seqs, which ascend and are not in the window. It moves every entry above the
 // lowest of them.
 func (w *window) insertHoles(seqs []Sequence) {
-	w.expand(w.tail)
+	w.expandRuns(w.tail)
 	w.reserve(len(seqs))
 	from := w.tail
 	w.tail += uint64(len(seqs))
@@ -161,16 +164,16 @@ func (w *window) insertHoles(seqs []Sequence) {
 			continue
 		}
 		from--
-		w.unlease(from)
-		w.put(to, w, from)
+		w.unindexLease(from)
+		w.copyEntry(to, w, from)
 	}
 }
 
-func (t *timers) applyAdopt(ch *TimerChange) error {
+func (t *spanSet) applyAdopt(ch *TimerChange) error {
 	if ch.From != t.win.next {
-		return errGap
+		return errSequenceGap
 	}
-	if err := t.add(&ch.Span); err != nil {
+	if err := t.appendSpan(&ch.Span); err != nil {
 		return err
 	}
 	t.absent += uint64(ch.To-ch.From) - uint64(ch.Span.Count)

@@ -48,7 +48,8 @@ func (r *spanRig) commit() {
 	}
 }
 
-// alternate schedules the odd messages up to last, message n for time 1000+n, and leases the even ones by delivery id n.
+// alternate schedules the odd messages up to last, message n for time 1000+n, and leases the even ones by delivery
+// id n.
 func (r *spanRig) alternate(last Sequence) {
 	r.cur.OpenSpan(last, 1000)
 	for seq := r.cur.Next(); seq <= last; seq++ {
@@ -133,12 +134,13 @@ func TestSpans_RemovedMessagesAreNotCountedForAGroupThatAdoptsTheRest(t *testing
 	}
 	r.cur.Seek(1000)
 	r.commit()
-	if r.cur.HasSpans() || r.leader.spans.count != 0 {
+	if r.cur.HasSpans() || r.leader.spanTotals.count != 0 {
 		t.Error("a span has outlived the reset")
 	}
 }
 
-// FuzzSpans applies a record to a book that has spans. Whatever is accepted must leave a state that can be saved and loaded.
+// FuzzSpans applies a record to a book that has spans. Whatever is accepted must leave a state that can be saved and
+// loaded.
 func FuzzSpans(f *testing.F) {
 	r := newSpanRig(f, 100)
 	r.alternate(20)

@@ -17,34 +17,35 @@ const (
 )
 
 // FindObstacle returns what a cursor with unfinished messages waits for, and the message concerned or 0. known is the
-// message of an earlier ObstacleKey or 0, and saves the search for it. A call can cost a pass over the open messages.
+// message that an earlier call returned with ObstacleKey, or 0; passing it can save a search. A call can cost a pass
+// over the open messages.
 func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Sequence) {
 	w := &c.win
-	fresh := w.next <= c.last
-	if _, unread := c.keys.firstUnread(); unread { // keys are read when a consumer asks for messages
+	fresh := w.next <= c.lastCommitted
+	if _, unread := c.keys.seekUnknownKey(); unread { // keys are read when a consumer asks for messages
 		return ObstacleNone, 0
 	}
 	switch {
-	case c.timers.blocking():
+	case c.spanSet.blocksOrderedGroup():
 		return ObstacleDelay, 0
-	case c.opts.Ordered && w.live > 0:
+	case c.opts.Ordered && w.openCount > 0:
 		e := w.at(w.head)
 		return obstacleOf(w, e, now), e.seq
-	case fresh && !c.held && !c.full && !c.keys.holdsFresh():
+	case fresh && !c.openLimitHit && !c.deferLimitHit && !c.keys.blocksFresh():
 		return ObstacleNone, 0
 	}
-	first, failedKey := surveyOpen(c, now)
+	first, failedKey := scanObstacles(c, now)
 	switch {
 	case first[ObstacleNone] != 0:
 		return ObstacleNone, 0
 	case first[ObstacleDeadLetter] != 0 && first[ObstacleLease] == 0 && first[ObstacleRetry] == 0:
 		return ObstacleDeadLetter, first[ObstacleDeadLetter]
-	case fresh && c.keys.holdsFresh():
-		if !c.keys.leads(known) {
-			known = c.keys.longest()
+	case fresh && c.keys.blocksFresh():
+		if !c.keys.blocksOthers(known) {
+			known = c.keys.longestChainHead()
 		}
 		return ObstacleKey, known
-	case fresh && c.held:
+	case fresh && c.openLimitHit:
 		return ObstacleRoom, 0
 	case fresh:
 		return ObstacleDelay, 0
@@ -60,7 +61,7 @@ func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Seque
 
 // obstacleOf returns what one open message waits for.
 func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
-	if e.state.waits() && w.clock.due(e) <= now {
+	if e.state.awaitsDueTime() && w.clock.dueTime(e) <= now {
 		return ObstacleNone
 	}
 	switch e.state {
@@ -68,28 +69,28 @@ func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
 		return ObstacleRetry
 	case deferred, scheduling:
 		return ObstacleDelay
-	case behind:
+	case keyBlocked:
 		return ObstacleKey
-	case exhausted, parking, parked, burying:
+	case exhausted, parking, parked, droppingParked:
 		return ObstacleDeadLetter
 	default:
 		return ObstacleLease
 	}
 }
 
-// surveyOpen returns the oldest open message with each obstacle, and the oldest failed one that holds back its key.
-// It stops at a message that is ready.
-func surveyOpen(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Sequence, failedKey Sequence) {
+// scanObstacles returns the oldest open message with each obstacle, and the oldest failed one that blocks its key. It
+// stops at a message that is ready.
+func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Sequence, failedKey Sequence) {
 	w := &c.win
 	for pos, end := w.head, w.ringEnd(); pos != end && first[ObstacleNone] == 0; pos++ {
-		e := w.slot(pos)
-		if e.state == done || e.state == behind {
+		e := w.ringEntry(pos)
+		if e.state == done || e.state == keyBlocked {
 			continue
 		}
 		if o := obstacleOf(w, e, now); first[o] == 0 {
 			first[o] = e.seq
 		}
-		if failedKey == 0 && e.failures > 0 && c.Behind() > 0 && c.keys.leads(e.seq) {
+		if failedKey == 0 && e.failures > 0 && c.Behind() > 0 && c.keys.blocksOthers(e.seq) {
 			failedKey = e.seq
 		}
 	}
@@ -99,18 +100,18 @@ func surveyOpen(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Sequence
 	return first, failedKey
 }
 
-// leads reports whether seq is the oldest of several open messages of its key.
-func (k *keyChains) leads(seq Sequence) bool {
+// blocksOthers reports whether seq is the oldest of several open messages of its key.
+func (k *keyChains) blocksOthers(seq Sequence) bool {
 	l := k.links[seq]
 	return l.prev == 0 && l.next != 0
 }
 
-// longest returns the oldest message of the key that has the most open ones.
-func (k *keyChains) longest() (head Sequence) {
+// longestChainHead returns the oldest message of the key that has the most open ones.
+func (k *keyChains) longestChainHead() (head Sequence) {
 	most := 0
 	for pos, end := k.win.head, k.win.ringEnd(); pos != end; pos++ {
-		e := k.win.slot(pos)
-		if e.state == done || e.state == behind || !k.leads(e.seq) {
+		e := k.win.ringEntry(pos)
+		if e.state == done || e.state == keyBlocked || !k.blocksOthers(e.seq) {
 			continue
 		}
 		n := 0
