@@ -1,19 +1,21 @@
 package group
 
-// Strategy says how partitions are spread over members. Whatever it is, no two members differ by more than one.
+// Strategy says how partitions are spread over members. With every strategy, the members' numbers of partitions differ
+// by at most one.
 type Strategy uint8
 
 const (
 	// Sticky moves as few partitions as possible.
 	Sticky Strategy = iota
-	// Averagely gives each member a run of neighbouring partitions, the first members one more where they don't come out
-	// even: 8 partitions and 3 members are 012|345|67. It is RocketMQ's AllocateMessageQueueAveragely.
+	// Averagely gives each member a contiguous range of partitions, and the remainder to the first members: 8
+	// partitions and 3 members are 012|345|67. It is RocketMQ's AllocateMessageQueueAveragely.
 	Averagely
-	// Circle deals the partitions out one by one: 036|147|25. It is RocketMQ's AllocateMessageQueueAveragelyByCircle.
+	// Circle assigns the partitions round-robin: 036|147|25. It is RocketMQ's AllocateMessageQueueAveragelyByCircle.
 	Circle
 )
 
-// assign computes the target of a strategy. members and previous are as in Assign; only Sticky looks at previous.
+// assign returns the target member of each partition. members and previous are as in Assign; only Sticky uses the ids
+// in previous.
 func (s Strategy) assign(members, previous []uint64) []uint64 {
 	if s == Sticky || len(members) == 0 {
 		return Assign(members, previous)
@@ -33,19 +35,21 @@ func (s Strategy) assign(members, previous []uint64) []uint64 {
 	return result
 }
 
-// Assign spreads partitions over members so that no two members differ by more than one, moving as few as possible.
+// Assign spreads partitions over members so that their counts differ by at most one, and moves as few as possible.
 //
-// members are distinct and ascending; previous says for each partition who has (or was promised) it, 0 or an id that is
-// not among members where nobody has. The result has one member id per partition, 0 everywhere if there are no members.
-// Equal arguments give equal results.
+// members are distinct and ascending. previous has each partition's current target or owner; 0, or an id that is not in
+// members, means none. The result has one member id per partition, and is all 0 if there are no members. It is
+// deterministic.
 //
-// With n partitions and m members everybody is due n/m, and n%m of them one more. Of the members that hold more than
-// n/m, as many as possible are let keep the extra one; what exceeds a member's due is given up from its highest
-// partition down. So exactly sum(max(0, held-due)) partitions leave a living owner: no balanced assignment needs fewer.
-func Assign(members []uint64, previous []uint64) []uint64 { return fill(members, previous, dues) }
+// With n partitions and m members, each member's quota is n/m, and n%m of them get one more. The larger quotas go first
+// to members that already hold more than n/m. A member above its quota gives up its highest partitions. So exactly
+// sum(max(0, held-quota)) partitions are taken from remaining members, and no balanced assignment takes fewer.
+func Assign(members []uint64, previous []uint64) []uint64 {
+	return assignByQuota(members, previous, stickyQuotas)
+}
 
-// fill gives each member the number of partitions that quota says, and leaves as many as possible where they are.
-func fill(members, previous []uint64, quota func(held []int, partitions int) []int) []uint64 {
+// assignByQuota gives each member the number of partitions that quota returns, and moves as few as possible.
+func assignByQuota(members, previous []uint64, quota func(held []int, partitions int) []int) []uint64 {
 	result := make([]uint64, len(previous))
 	if len(members) == 0 {
 		return result
@@ -61,9 +65,9 @@ func fill(members, previous []uint64, quota func(held []int, partitions int) []i
 			result[p] = id
 		}
 	}
-	due := quota(held, len(previous))
+	quotas := quota(held, len(previous))
 	for p := len(result) - 1; p >= 0; p-- {
-		if i, ok := index[result[p]]; ok && held[i] > due[i] {
+		if i, ok := index[result[p]]; ok && held[i] > quotas[i] {
 			held[i]--
 			result[p] = 0
 		}
@@ -73,7 +77,7 @@ func fill(members, previous []uint64, quota func(held []int, partitions int) []i
 		if result[p] != 0 {
 			continue
 		}
-		for held[next] >= due[next] {
+		for held[next] >= quotas[next] {
 			next++
 		}
 		result[p] = members[next]
@@ -82,22 +86,23 @@ func fill(members, previous []uint64, quota func(held []int, partitions int) []i
 	return result
 }
 
-// dues says how many partitions each member shall have, given how many it holds.
-func dues(held []int, partitions int) []int {
+// stickyQuotas returns how many partitions each member should have, given how many it holds. The remainder goes first
+// to members that would otherwise have to give one up.
+func stickyQuotas(held []int, partitions int) []int {
 	base, extra := partitions/len(held), partitions%len(held)
-	due := make([]int, len(held))
-	for i := range due {
-		due[i] = base
+	quotas := make([]int, len(held))
+	for i := range quotas {
+		quotas[i] = base
 		if held[i] > base && extra > 0 {
-			due[i]++
+			quotas[i]++
 			extra--
 		}
 	}
-	for i := range due {
-		if extra > 0 && due[i] == base {
-			due[i]++
+	for i := range quotas {
+		if extra > 0 && quotas[i] == base {
+			quotas[i]++
 			extra--
 		}
 	}
-	return due
+	return quotas
 }

@@ -29,8 +29,8 @@ func TestAssign(t *testing.T) {
 	}
 }
 
-// fewestMoves is the naive bound: of what each member holds it can keep at most its due, and the larger dues go to whom
-// they help.
+// fewestMoves returns the lower bound on moved partitions: each member keeps at most its quota, and the larger quotas
+// go to members that they save a move.
 func fewestMoves(held map[uint64]int, members, partitions int) int {
 	base, extra := partitions/members, partitions%members
 	moves := 0
@@ -87,7 +87,7 @@ func TestAssign_IsBalancedAndMovesNoMoreThanItMust(t *testing.T) {
 	}
 }
 
-func TestStrategy_DealsOutAsRocketMQDoes(t *testing.T) {
+func TestStrategy_MatchesRocketMQ(t *testing.T) {
 	three := []uint64{1, 2, 3}
 	for name, c := range map[string]struct {
 		s       Strategy
@@ -116,7 +116,7 @@ func TestStrategy_DealsOutAsRocketMQDoes(t *testing.T) {
 		}
 		for parts := range 70 {
 			for _, s := range []Strategy{Averagely, Circle} {
-				if got, want := s.assign(ids, make([]uint64, parts)), naive(s, ids, parts); !slices.Equal(got, want) {
+				if got, want := s.assign(ids, make([]uint64, parts)), naiveAssign(s, ids, parts); !slices.Equal(got, want) {
 					t.Fatalf("strategy %d, %d members, %d partitions: %v, want %v", s, members, parts, got, want)
 				}
 			}

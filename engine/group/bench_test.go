@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// crew drives a machine whose members confirm everything and whose log commits at once.
-type crew struct {
+// autoGroup drives a machine whose members confirm everything and whose log commits at once.
+type autoGroup struct {
 	m   *Machine
 	now time.Duration
 	ref uint64
@@ -18,12 +18,12 @@ type crew struct {
 	steps   int
 }
 
-func newCrew(partitions int) *crew {
-	return &crew{m: New(0, Options{}, State{Parts: make([]PartState, partitions)}), members: []uint64{0}}
+func newAutoGroup(partitions int) *autoGroup {
+	return &autoGroup{m: New(0, Options{}, State{Parts: make([]PartState, partitions)}), members: []uint64{0}}
 }
 
 // step handles an event and everything that follows from it.
-func (c *crew) step(ev Event) {
+func (c *autoGroup) step(ev Event) {
 	c.steps++
 	var fx Effects
 	c.m.Step(c.now, &ev, &fx)
@@ -44,7 +44,7 @@ func (c *crew) step(ev Event) {
 	}
 }
 
-func (c *crew) join() (session uint64) {
+func (c *autoGroup) join() (session uint64) {
 	c.ref++
 	session = uint64(len(c.members))
 	c.members = append(c.members, 0)
@@ -52,13 +52,13 @@ func (c *crew) join() (session uint64) {
 	return session
 }
 
-func (c *crew) leave(session uint64) {
+func (c *autoGroup) leave(session uint64) {
 	c.ref++
 	c.step(Event{Kind: Leave, Ref: c.ref, Session: session, Member: c.members[session]})
 	c.members[session] = 0
 }
 
-func (c *crew) heartbeat(session uint64) {
+func (c *autoGroup) heartbeat(session uint64) {
 	c.ref++
 	mEpoch, aEpoch := c.m.Epochs()
 	c.step(Event{Kind: Heartbeat, Ref: c.ref, Session: session, Member: c.members[session], MembershipEpoch: mEpoch, AssignmentEpoch: aEpoch})
@@ -66,12 +66,12 @@ func (c *crew) heartbeat(session uint64) {
 
 var groupSizes = []struct{ members, partitions int }{{10, 100}, {100, 1000}, {1000, 10_000}}
 
-// BenchmarkGroup_OneMoreJoinsAndLeaves is what a member more costs a group, with every partition that moves: it grows with
-// the number of partitions and not faster.
+// BenchmarkGroup_OneMoreJoinsAndLeaves measures one member's join and leave, including all handovers. The cost should
+// grow at most linearly with the number of partitions.
 func BenchmarkGroup_OneMoreJoinsAndLeaves(b *testing.B) {
 	for _, size := range groupSizes {
 		b.Run(fmt.Sprintf("members=%d/partitions=%d", size.members, size.partitions), func(b *testing.B) {
-			c := newCrew(size.partitions)
+			c := newAutoGroup(size.partitions)
 			for range size.members {
 				c.join()
 			}
@@ -88,7 +88,7 @@ func BenchmarkGroup_EverybodyJoins(b *testing.B) {
 	for _, size := range groupSizes {
 		b.Run(fmt.Sprintf("members=%d/partitions=%d", size.members, size.partitions), func(b *testing.B) {
 			for b.Loop() {
-				c := newCrew(size.partitions)
+				c := newAutoGroup(size.partitions)
 				for range size.members {
 					c.join()
 				}
@@ -102,7 +102,7 @@ func BenchmarkGroup_EverybodyJoins(b *testing.B) {
 func BenchmarkGroup_Heartbeat(b *testing.B) {
 	for _, size := range groupSizes {
 		b.Run(fmt.Sprintf("members=%d/partitions=%d", size.members, size.partitions), func(b *testing.B) {
-			c := newCrew(size.partitions)
+			c := newAutoGroup(size.partitions)
 			for range size.members {
 				c.join()
 			}
@@ -115,13 +115,13 @@ func BenchmarkGroup_Heartbeat(b *testing.B) {
 	}
 }
 
-// BenchmarkGroup_SilentMembersGo is the end of members that all fell silent together.
+// BenchmarkGroup_SilentMembersGo measures the removal of members that all time out together.
 func BenchmarkGroup_SilentMembersGo(b *testing.B) {
 	for _, size := range groupSizes {
 		b.Run(fmt.Sprintf("members=%d/partitions=%d", size.members, size.partitions), func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
-				c := newCrew(size.partitions)
+				c := newAutoGroup(size.partitions)
 				for range size.members {
 					c.join()
 				}
@@ -137,10 +137,10 @@ func BenchmarkGroup_SilentMembersGo(b *testing.B) {
 	}
 }
 
-// The number of steps that a change of members takes is that of the partitions that move, not that of all.
-func TestGroup_JoiningAndLeavingTakesStepsForWhatMoves(t *testing.T) {
+// The number of steps for a membership change depends on the partitions that move, not on their total.
+func TestGroup_JoinAndLeaveCostIsProportionalToMovedPartitions(t *testing.T) {
 	const members, partitions = 100, 1000
-	c := newCrew(partitions)
+	c := newAutoGroup(partitions)
 	for range members {
 		c.join()
 	}

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// grow adds partitions up to count. They are free, so a rebalance assigns them. Every member of a broadcast group gets
-// all of them.
+// grow adds partitions up to count. They have no owner, so a rebalance assigns them. In a broadcast group every member
+// gets all of them.
 func (m *Machine) grow(now time.Duration, count int, fx *Effects) {
 	from := m.partitions
 	m.partitions = count
@@ -19,19 +19,20 @@ func (m *Machine) grow(now time.Duration, count int, fx *Effects) {
 				p := mb.broadcastPart(i)
 				mb.parts = append(mb.parts, p)
 				m.newNotice(now, p, protocol.NoticeAssign)
-				m.send(now, p, fx)
+				m.sendNotice(now, p, fx)
 			}
 		}
 	default:
 		for i := from; i < count; i++ {
-			m.parts = append(m.parts, &part{partition: uint16(i)})
+			m.parts = append(m.parts, &partitionState{partition: uint16(i)})
 		}
-		m.reassign = true
-		m.prepare(fx)
+		m.needsReassign = true
+		m.maybePropose(fx)
 	}
 }
 
-// broadcastPart returns a partition as a member of a broadcast group owns it.
-func (mb *member) broadcastPart(i int) *part {
-	return &part{partition: uint16(i), owner: mb.id, at: i, target: mb.id, epoch: uint64(mb.joinEpoch)}
+// broadcastPart returns the state of partition i for this member of a broadcast group.
+func (mb *member) broadcastPart(i int) *partitionState {
+	return &partitionState{partition: uint16(i), owner: mb.id, ownerIndex: i, target: mb.id,
+		ownershipEpoch: uint64(mb.joinEpoch)}
 }

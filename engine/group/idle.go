@@ -2,8 +2,9 @@ package group
 
 import "time"
 
-// idleClock measures how long a group has been unused. It is not persisted: a new machine starts at zero, so a restart or a failover can
-// postpone an expiry but never hasten it, and time in which no consumer could have connected does not count.
+// idleClock measures how long a group has been unused. It is not persisted, and a new machine starts at zero. A restart
+// or a failover can therefore postpone an expiry but never hasten it, and time in which no consumer could have
+// connected does not count.
 type idleClock struct {
 	running bool
 	since   time.Duration
@@ -12,7 +13,7 @@ type idleClock struct {
 
 // trackIdle starts or stops the idle clock after the membership may have changed.
 func (m *Machine) trackIdle(now time.Duration) {
-	if idle := len(m.members) == 0 && len(m.waiting) == 0 && m.flight.left == 0; idle != m.idle.running {
+	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlight.uncommitted == 0; idle != m.idle.running {
 		m.idle = idleClock{running: idle, since: now}
 	}
 	if at, ok := m.expiresAt(); ok {

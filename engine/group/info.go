@@ -1,18 +1,19 @@
 package group
 
-// MemberInfo is a member as reports show it.
+// MemberInfo describes a member for reports.
 type MemberInfo struct {
 	ID        uint64
 	Connected bool
-	// JoinEpoch is the membership epoch of its joining; in a broadcast group, the ownership epoch of all that it has.
+	// JoinEpoch is the membership epoch at which it joined. In a broadcast group it is also the ownership epoch of all
+	// its partitions.
 	JoinEpoch uint32
 	// InstalledEpoch is the assignment epoch that it has confirmed.
 	InstalledEpoch uint32
 }
 
-// PartInfo is a partition as reports show it.
+// PartInfo describes a partition for reports.
 type PartInfo struct {
-	Owner          uint64 // 0: nobody
+	Owner          uint64 // 0 if unassigned
 	OwnershipEpoch uint64
 	Installed      bool
 }
@@ -22,12 +23,13 @@ func (m *Machine) Epochs() (membership, assignment uint32) {
 	return m.membershipEpoch, m.assignmentEpoch
 }
 
-// Members returns the members that are not about to go, in the order of their ids.
+// Members returns the members that are not leaving, sorted by id.
 func (m *Machine) Members() []MemberInfo {
 	all := make([]MemberInfo, 0, len(m.members))
 	for _, mb := range m.members {
 		if !mb.leaving {
-			all = append(all, MemberInfo{ID: mb.id, Connected: mb.session != 0, JoinEpoch: mb.joinEpoch, InstalledEpoch: mb.installed})
+			all = append(all, MemberInfo{ID: mb.id, Connected: mb.session != 0, JoinEpoch: mb.joinEpoch,
+				InstalledEpoch: mb.confirmedEpoch})
 		}
 	}
 	return all
@@ -37,12 +39,12 @@ func (m *Machine) Members() []MemberInfo {
 func (m *Machine) Parts() []PartInfo {
 	all := make([]PartInfo, m.partitions)
 	for i, p := range m.parts {
-		all[i] = PartInfo{Owner: p.owner, OwnershipEpoch: p.epoch, Installed: p.installed}
+		all[i] = PartInfo{Owner: p.owner, OwnershipEpoch: p.ownershipEpoch, Installed: p.installed}
 	}
 	return all
 }
 
 // Settled reports whether every change is committed and every notice confirmed.
 func (m *Machine) Settled() bool {
-	return m.flight.left == 0 && len(m.waiting) == 0 && len(m.notices) == 0 && m.retryAt == 0
+	return m.inFlight.uncommitted == 0 && len(m.pendingJoins) == 0 && len(m.notices) == 0 && m.retryAt == 0
 }

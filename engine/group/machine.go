@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Machine is one consumer group. It belongs to one goroutine.
+// Machine is the membership state machine of one consumer group. It belongs to one goroutine.
 type Machine struct {
 	opts Options
 
@@ -22,101 +22,108 @@ type Machine struct {
 
 	members   []*member // ascending by id
 	bySession map[uint64]*member
-	// staying counts the members that are not leaving, lost those of them that have no connection.
-	staying, lost int
-	// parts are the partitions, in order; in a broadcast group there are none and each member has parts of its own. A shared group has none at all.
-	parts      []*part
+	// activeCount counts the members that are not leaving, and disconnectedCount those of them without a session.
+	activeCount, disconnectedCount int
+	// parts are the partitions, in order. It is empty in a broadcast group, where each member has its own, and in a
+	// work queue, which assigns none.
+	parts      []*partitionState
 	partitions int
-	// notices finds the part that an unconfirmed notice is about; due has the parts in the order in which something is to be
-	// done about them.
-	notices map[uint64]*part
-	due     partHeap
+	// notices maps the id of each unconfirmed notice to its partition. noticeTimers orders the same partitions by their
+	// next resend or timeout.
+	notices      map[uint64]*partitionState
+	noticeTimers noticeHeap
 
-	waiting []joiner
-	flight  flight
-	// wake is not later than the first moment at which tick has something to do; hasWake is false if there is none.
-	// Deadlines that move away, as a member's does with all that it sends, are not followed.
-	wake    time.Duration
+	pendingJoins []joinRequest
+	inFlight     changeBatch
+	// wakeAt is at or before the first time at which tick has work; hasWake is false if there is no such time. It is
+	// not updated when a deadline moves later, as a member's does with every request.
+	wakeAt  time.Duration
 	hasWake bool
-	// retryAt is when a refused batch is proposed again; 0: nothing was refused.
+	// retryAt is when to propose again after a refused batch, or for the first time after a restart; 0 if neither is
+	// pending.
 	retryAt time.Duration
-	// reassign: the target must be computed anew even if no member changes.
-	reassign bool
-	// going counts the members whose removal is decided and not proposed, loose are partitions that were released since the
-	// last batch.
-	going  int
-	loose  []*part
-	idle   idleClock
-	closed bool
+	// needsReassign makes the next batch recompute the targets even if the members do not change.
+	needsReassign bool
+	// unproposedLeaves counts the members whose removal is decided but not proposed yet. releasedParts are the
+	// partitions that were released since the last batch.
+	unproposedLeaves int
+	releasedParts    []*partitionState
+	idle             idleClock
+	closed           bool
 }
 
-// member is one member, from the commit of its joining to that of its leaving.
+// member is one member, from the commit of its join to the commit of its removal.
 type member struct {
 	id        uint64
 	joinEpoch uint32
-	// consumer is Event.Consumer. It is not in the metadata log, so it is unknown while the member is restored.
-	consumer uint64
-	// installed is the assignment epoch of the last notice that it confirmed.
-	installed uint32
-	// session is 0 while it has no connection; it then keeps its place until lostUntil.
-	session   uint64
-	lostUntil time.Duration
-	lastOp    time.Duration
-	// restored: it comes from the metadata log and has not come back since. What it had confirmed is not in the log.
-	restored bool
-	// leaving: its removal is decided, and proposed with the next batch. What it owns is not delivered to it any more.
+	// consumerID is Event.Consumer. It is not in the metadata log, so it is unknown while awaitingRejoin is set.
+	consumerID uint64
+	// confirmedEpoch is the highest assignment epoch that the member has confirmed, or the one that it started with.
+	confirmedEpoch uint32
+	// session is 0 while the member has no connection. Unless it rejoins, it is removed at rejoinDeadline.
+	session        uint64
+	rejoinDeadline time.Duration
+	lastHeard      time.Duration
+	// awaitingRejoin means that the member was loaded from the metadata log and has not rejoined since. The log does
+	// not say which notices it had confirmed.
+	awaitingRejoin bool
+	// leaving means that its removal is decided but not committed. It gets no more deliveries.
 	leaving bool
-	// leaveRefs are answered when the removal is committed.
+	// leaveRefs are the Leave requests that get their response when the removal is committed.
 	leaveRefs []uint64
-	// parts are those that it owns, in no order.
-	parts []*part
-	// missed are partitions that were taken from it and whose REVOKE it has not confirmed, by number.
-	missed map[uint16]*part
+	// parts are the partitions that it owns, in no particular order.
+	parts []*partitionState
+	// forcedRevokes has, by partition, the REVOKEs that timed out and that the member has still not confirmed.
+	forcedRevokes map[uint16]*partitionState
 }
 
-// part is one partition; in a broadcast group, one for each member. One in member.missed stands for what a member had.
-type part struct {
+// partitionState is the ownership of one partition. A broadcast group has one for each member and partition. One in
+// member.forcedRevokes is only a stand-in that carries the former owner's REVOKE.
+type partitionState struct {
 	partition uint16
 
-	owner  uint64
-	at     int // in its owner's parts
-	epoch  uint64
+	owner          uint64
+	ownerIndex     int // index in its owner's parts
+	ownershipEpoch uint64
+	// target is the member that should own the partition. If it differs from owner, a handover is in progress.
 	target uint64
-	// installed: the owner has confirmed it, and delivery runs.
+	// installed means that the owner has confirmed the ASSIGN, so delivery may run.
 	installed bool
-	// released: the owner has given it up (or was not asked any longer); the target gets it with the next batch.
+	// released means that the owner has given the partition up, timed out or is leaving. The next batch gives it a new
+	// owner.
 	released bool
-	// missed: it is in member.missed.
-	missed bool
-	// notice is the unconfirmed notice about it; NoticeID 0: none.
-	notice   protocol.Notice
-	deadline time.Duration
-	repeatAt time.Duration
-	place    int // in Machine.due + 1, 0 = not there
+	// forcedRevoke marks a stand-in in member.forcedRevokes.
+	forcedRevoke bool
+	// notice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
+	notice    protocol.Notice
+	deadline  time.Duration
+	repeatAt  time.Duration
+	heapIndex int // 1-based position in Machine.noticeTimers; 0 if absent
 }
 
-// joiner waits to become a member.
-type joiner struct {
-	ref      uint64
-	session  uint64 // 0: the connection closed meanwhile
-	member   uint64
-	consumer uint64
+// joinRequest is a Join that is not committed yet.
+type joinRequest struct {
+	ref        uint64
+	session    uint64 // 0 if the connection has closed meanwhile
+	member     uint64
+	consumerID uint64
 }
 
-// flight is the batch of changes that the metadata log has not committed yet.
-type flight struct {
-	left    int // changes not yet committed
-	joins   []joiner
-	leaves  []*member
-	assign  []PartChange
-	mEpoch  uint32
-	aEpoch  uint32
-	ownEp   uint64
-	lastMem uint64
+// changeBatch is a set of changes that are proposed together, with the epochs and counters that hold once they are
+// committed.
+type changeBatch struct {
+	uncommitted     int // changes still to be committed; 0 if no batch is in flight
+	joins           []joinRequest
+	leaves          []*member
+	partChanges     []PartChange
+	membershipEpoch uint32
+	assignmentEpoch uint32
+	lastOwnership   uint64
+	lastMember      uint64
 }
 
-// New returns the machine of a group as the metadata log knows it. Members found there have no connection yet; their
-// session timers start at now.
+// New returns the machine of a group whose committed state is st. The members in st have no connection yet, and get
+// SessionTimeout from now to rejoin.
 func New(now time.Duration, opts Options, st State) *Machine {
 	m := &Machine{
 		opts:            opts,
@@ -127,27 +134,28 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		lastNotice:      opts.NoticeBase,
 		bySession:       make(map[uint64]*member),
 		partitions:      len(st.Parts),
-		notices:         make(map[uint64]*part),
+		notices:         make(map[uint64]*partitionState),
 	}
 	for _, s := range st.Members {
 		m.members = append(m.members, &member{
-			id: s.ID, joinEpoch: s.JoinEpoch, installed: st.AssignmentEpoch, lastOp: now, lostUntil: now + SessionTimeout, restored: true,
+			id: s.ID, joinEpoch: s.JoinEpoch, confirmedEpoch: st.AssignmentEpoch, lastHeard: now,
+			rejoinDeadline: now + SessionTimeout, awaitingRejoin: true,
 		})
 	}
-	m.staying, m.lost = len(m.members), len(m.members)
+	m.activeCount, m.disconnectedCount = len(m.members), len(m.members)
 	if opts.Broadcast {
 		for _, mb := range m.members {
-			m.giveAll(mb)
+			m.ownAllParts(mb)
 		}
 	} else if !opts.Shared {
 		for i, s := range st.Parts {
-			p := &part{partition: uint16(i), epoch: s.OwnershipEpoch, target: s.Target}
+			p := &partitionState{partition: uint16(i), ownershipEpoch: s.OwnershipEpoch, target: s.Target}
 			m.parts = append(m.parts, p)
-			m.give(p, s.Owner)
+			m.setOwner(p, s.Owner)
 		}
 	}
-	// The old notices are forgotten with the old machine; these wait for their members to come back.
-	for p := range m.all() {
+	// Notices are not persisted, so create one for every owned partition. It is sent when its member rejoins.
+	for p := range m.allParts() {
 		if p.owner != 0 {
 			if p.target != 0 && p.target != p.owner {
 				m.newNotice(now, p, protocol.NoticeRevoke)
@@ -157,40 +165,40 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		}
 	}
 	if len(m.members) > 0 {
-		// The log may have ended between a change of the members and the assignment that belongs to it.
-		m.reassign = true
+		// The log may end between a membership change and the assignment that follows it, so the first Tick rebalances.
+		m.needsReassign = true
 		m.retryAt = max(now, 1)
 	}
-	m.reckon()
+	m.recomputeWake()
 	m.trackIdle(now)
 	return m
 }
 
-// giveAll makes a member of a broadcast group the owner of every partition.
-func (m *Machine) giveAll(mb *member) {
-	mb.parts = make([]*part, m.partitions)
+// ownAllParts makes a member of a broadcast group the owner of every partition.
+func (m *Machine) ownAllParts(mb *member) {
+	mb.parts = make([]*partitionState, m.partitions)
 	for i := range mb.parts {
 		mb.parts[i] = mb.broadcastPart(i)
 	}
 }
 
-// give makes the member with the id the owner of a partition; 0 or an id that is no member's: nobody.
-func (m *Machine) give(p *part, id uint64) {
+// setOwner makes id the owner of p, and moves p from the old owner's list to the new one's. 0 means no owner.
+func (m *Machine) setOwner(p *partitionState, id uint64) {
 	if mb := m.member(p.owner); mb != nil {
 		last := mb.parts[len(mb.parts)-1]
-		mb.parts[p.at], last.at = last, p.at
+		mb.parts[p.ownerIndex], last.ownerIndex = last, p.ownerIndex
 		mb.parts = mb.parts[:len(mb.parts)-1]
 	}
 	p.owner = id
 	if mb := m.member(id); mb != nil {
-		p.at = len(mb.parts)
+		p.ownerIndex = len(mb.parts)
 		mb.parts = append(mb.parts, p)
 	}
 }
 
-// all goes through every part there is, those that members have missed included.
-func (m *Machine) all() iter.Seq[*part] {
-	return func(yield func(*part) bool) {
+// allParts yields every partitionState, including those of broadcast members and the stand-ins of forced REVOKEs.
+func (m *Machine) allParts() iter.Seq[*partitionState] {
+	return func(yield func(*partitionState) bool) {
 		for _, p := range m.parts {
 			if !yield(p) {
 				return
@@ -204,8 +212,8 @@ func (m *Machine) all() iter.Seq[*part] {
 					}
 				}
 			}
-			for _, number := range slices.Sorted(maps.Keys(mb.missed)) {
-				if !yield(mb.missed[number]) {
+			for _, number := range slices.Sorted(maps.Keys(mb.forcedRevokes)) {
+				if !yield(mb.forcedRevokes[number]) {
 					return
 				}
 			}
@@ -213,12 +221,13 @@ func (m *Machine) all() iter.Seq[*part] {
 	}
 }
 
-// owned returns the parts that a member owns, by partition.
-func (mb *member) owned() []*part {
-	return slices.SortedFunc(slices.Values(mb.parts), func(a, b *part) int { return cmp.Compare(a.partition, b.partition) })
+// sortedParts returns the partitions that the member owns, in ascending order.
+func (mb *member) sortedParts() []*partitionState {
+	return slices.SortedFunc(slices.Values(mb.parts), func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
 }
 
-// Step handles one event. now never goes back. Effects are appended to fx in the order in which they must be done.
+// Step handles one event. now must never decrease. Effects are appended to fx in the order in which they must be
+// carried out.
 func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	if m.closed {
 		m.stepClosed(ev, fx)
@@ -235,20 +244,20 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 		m.leave(ev, fx)
 	case Touch:
 		if mb := m.member(ev.Member); mb != nil {
-			mb.lastOp = max(mb.lastOp, ev.At)
+			mb.lastHeard = max(mb.lastHeard, ev.At)
 		}
 	case SessionClosed:
 		m.sessionClosed(now, ev.Session)
 	case Confirm:
-		m.confirm(now, ev, fx)
+		m.handleControlAck(now, ev, fx)
 	case Committed:
-		m.committed(now, fx)
+		m.handleCommitted(now, fx)
 	case Refused:
-		m.refused(now, fx)
+		m.handleRefused(now, fx)
 	case Configure:
-		m.opts.Strategy, m.opts.MaxMembers, m.reassign = ev.Strategy, ev.MaxMembers, true
+		m.opts.Strategy, m.opts.MaxMembers, m.needsReassign = ev.Strategy, ev.MaxMembers, true
 		m.opts.Handover, m.opts.IdleExpiry, m.idle.since = ev.Handover, ev.IdleExpiry, now
-		m.prepare(fx)
+		m.maybePropose(fx)
 	case Close:
 		m.close(ev, fx)
 	case Tick:
@@ -261,29 +270,31 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	m.trackIdle(now)
 }
 
-// stepClosed answers what still comes for a group that is gone.
+// stepClosed rejects the requests that still arrive for a deleted group, and ignores other events.
 func (m *Machine) stepClosed(ev *Event, fx *Effects) {
 	switch ev.Kind {
 	case Join, Rejoin, Heartbeat, Leave:
-		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownGroup, Text: "the group was deleted: SUB again"})
+		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownGroup,
+			Text: "the group was deleted: SUB again"})
 	case Touch, SessionClosed, Confirm, Committed, Refused, Configure, Close, Tick, Used, Grow:
 	}
 }
 
-// Deadline returns when the machine wants its next Tick, and false if nothing is due. It may turn out to be early.
-func (m *Machine) Deadline() (time.Duration, bool) { return m.wake, m.hasWake && !m.closed }
+// Deadline returns when the machine needs its next Tick, or false if it needs none. The time may be earlier than
+// necessary.
+func (m *Machine) Deadline() (time.Duration, bool) { return m.wakeAt, m.hasWake && !m.closed }
 
-// wakeBy sees to a tick at t or earlier.
+// wakeBy ensures that Deadline is no later than t.
 func (m *Machine) wakeBy(t time.Duration) {
-	if !m.hasWake || t < m.wake {
-		m.wake, m.hasWake = t, true
+	if !m.hasWake || t < m.wakeAt {
+		m.wakeAt, m.hasWake = t, true
 	}
 }
 
-// reckon computes wake from everything that has a deadline.
-func (m *Machine) reckon() {
+// recomputeWake sets wakeAt from the proposal retry, the members and the notices. trackIdle adds the idle expiry.
+func (m *Machine) recomputeWake() {
 	m.hasWake = false
-	if m.retryAt != 0 && m.flight.left == 0 {
+	if m.retryAt != 0 && m.inFlight.uncommitted == 0 {
 		m.wakeBy(m.retryAt)
 	}
 	for _, mb := range m.members {
@@ -291,44 +302,46 @@ func (m *Machine) reckon() {
 			m.wakeBy(mb.expiry())
 		}
 	}
-	if len(m.due) > 0 {
-		m.wakeBy(m.due[0].when())
+	if len(m.noticeTimers) > 0 {
+		m.wakeBy(m.noticeTimers[0].nextNoticeTime())
 	}
 }
 
-// expiry is when the member is removed if nothing is heard of it.
+// expiry returns when the member is removed unless it sends something or rejoins.
 func (mb *member) expiry() time.Duration {
 	if mb.session == 0 {
-		return mb.lostUntil
+		return mb.rejoinDeadline
 	}
-	return mb.lastOp + SessionTimeout
+	return mb.lastHeard + SessionTimeout
 }
 
 func (m *Machine) tick(now time.Duration, fx *Effects) {
 	for _, mb := range m.members {
 		if !mb.leaving && mb.expiry() <= now {
-			m.remove(mb, protocol.CodeUnknownMember, "the member sent nothing for 10 s (or had no connection for 3 s) and was removed: SUB again", false, fx)
+			m.removeMember(mb, protocol.CodeUnknownMember,
+				"the member sent nothing for 10 s (or had no connection for 3 s) and was removed: SUB again", false, fx)
 		}
 	}
-	for len(m.due) > 0 && m.due[0].when() <= now {
-		m.tickNotice(now, m.due[0], fx)
+	for len(m.noticeTimers) > 0 && m.noticeTimers[0].nextNoticeTime() <= now {
+		m.tickNotice(now, m.noticeTimers[0], fx)
 	}
 	if m.retryAt <= now {
-		m.prepare(fx)
+		m.maybePropose(fx)
 	}
 	m.tickIdle(now, fx)
-	m.reckon()
+	m.recomputeWake()
 }
 
-// close ends everything; what the machine had asked the log for no longer matters, the group is gone from it.
+// close ends all sessions and responds to all pending requests. The batch in flight no longer matters, because the
+// group is deleted from the log.
 func (m *Machine) close(ev *Event, fx *Effects) {
 	for _, mb := range m.members {
-		m.remove(mb, ev.Code, ev.Text, true, fx)
+		m.removeMember(mb, ev.Code, ev.Text, true, fx)
 		for _, ref := range mb.leaveRefs {
 			fx.add(Effect{Kind: Answer, Ref: ref})
 		}
 	}
-	for _, j := range slices.Concat(m.flight.joins, m.waiting) {
+	for _, j := range slices.Concat(m.inFlight.joins, m.pendingJoins) {
 		fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: ev.Code, Text: ev.Text})
 	}
 	*m = Machine{opts: m.opts, closed: true}
@@ -343,8 +356,8 @@ func (m *Machine) member(id uint64) *member {
 	return m.members[at]
 }
 
-// limit is the most members that the group may have.
-func (m *Machine) limit() int {
+// memberLimit returns the configured maximum number of members, or the default for the kind of group.
+func (m *Machine) memberLimit() int {
 	switch {
 	case m.opts.MaxMembers > 0:
 		return m.opts.MaxMembers
@@ -357,10 +370,10 @@ func (m *Machine) limit() int {
 	}
 }
 
-// room is how many members fit into the group, by all of its limits.
-func (m *Machine) room() int {
+// memberCapacity is memberLimit, lowered for a broadcast group to what MaxBroadcastAssignments allows.
+func (m *Machine) memberCapacity() int {
 	if m.opts.Broadcast && m.partitions > 0 {
-		return min(m.limit(), MaxBroadcastAssignments/m.partitions)
+		return min(m.memberLimit(), MaxBroadcastAssignments/m.partitions)
 	}
-	return m.limit()
+	return m.memberLimit()
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// harness runs a machine whose log commits when told to, and keeps what came out.
+// harness runs a machine whose log commits on request, and records its effects.
 type harness struct {
 	t       *testing.T
 	now     time.Duration
@@ -65,7 +65,7 @@ func (h *harness) commit() {
 	}
 }
 
-// join subscribes on a session and returns the answer, once committed.
+// join subscribes on a session, commits, and returns the response.
 func (h *harness) join(session uint64) Effect {
 	h.t.Helper()
 	ref := h.ref()
@@ -76,7 +76,7 @@ func (h *harness) join(session uint64) Effect {
 
 func (h *harness) ref() uint64 { h.nextRef++; return h.nextRef }
 
-// confirm answers every notice of a session that it has got so far.
+// confirm responds to every notice that a session has received so far.
 func (h *harness) confirm(session uint64, result protocol.ControlResult) {
 	h.t.Helper()
 	all := h.notices[session]
@@ -108,7 +108,7 @@ func (h *harness) advance(d time.Duration) {
 	h.now = end
 }
 
-func TestMachine_NothingIsSaidBeforeItIsCommitted(t *testing.T) {
+func TestMachine_NoResponseOrNoticePrecedesTheCommit(t *testing.T) {
 	h := newHarness(t, 2, 1)
 	h.step(Event{Kind: Join, Ref: 1, Session: 7})
 	if len(h.pending) != 1 || h.pending[0].Kind != Joined || len(h.answers) != 0 {
@@ -204,7 +204,7 @@ func TestMachine_RejoinTakesOverFromAConnectionThatStillSeemsOpen(t *testing.T) 
 	}
 }
 
-func TestMachine_LostConnectionGivesUpItsPlaceAfterThreeSeconds(t *testing.T) {
+func TestMachine_DisconnectedMemberIsRemovedAfterThreeSeconds(t *testing.T) {
 	h := newHarness(t, 2, 0)
 	h.join(1)
 	h.confirm(1, protocol.ControlOK)
@@ -348,7 +348,7 @@ func TestMachine_RevokeComesBeforeAssignElsewhere(t *testing.T) {
 	}
 }
 
-func TestMachine_UnconfirmedRevokeIsCarriedOut(t *testing.T) {
+func TestMachine_UnconfirmedRevokeIsForced(t *testing.T) {
 	h := newHarness(t, 2, 0)
 	a := h.join(1)
 	h.confirm(1, protocol.ControlOK)
@@ -372,8 +372,8 @@ func TestMachine_UnconfirmedRevokeIsCarriedOut(t *testing.T) {
 	}
 }
 
-// A member that was away while a REVOKE was carried out still believes to own the partition when it comes back.
-func TestMachine_RejoinedMemberLearnsWhatWasTakenFromIt(t *testing.T) {
+// A member that was disconnected while a REVOKE was forced rejoins believing that it still owns the partition.
+func TestMachine_RejoinedMemberLearnsOfForcedRevoke(t *testing.T) {
 	h := newHarness(t, 2, 0)
 	a := h.join(1)
 	h.confirm(1, protocol.ControlOK)
@@ -435,7 +435,7 @@ func TestMachine_AssignAnsweredWithErrorRemovesTheMember(t *testing.T) {
 	}
 }
 
-func TestMachine_ConfirmationsThatFitNothingAreHarmless(t *testing.T) {
+func TestMachine_MismatchedConfirmationsAreIgnored(t *testing.T) {
 	h := newHarness(t, 1, 0)
 	h.join(1)
 	good := echo(h.notices[1][0], protocol.ControlOK)
@@ -531,7 +531,7 @@ func TestMachine_RestartKeepsMembersUntilTheirSessionTimeout(t *testing.T) {
 	if a := h.answers[1]; a.Code != 0 || a.MembershipEpoch != 3 || a.AssignmentEpoch != 3 {
 		t.Fatalf("answer %+v", a)
 	}
-	// Delivery goes on, behind the notice; its confirmation changes nothing more.
+	// Delivery resumes right after the notice, without waiting for its confirmation.
 	if !h.owned["1/0/8"] || len(h.notices[1]) != 1 {
 		t.Fatalf("owned %v, notices %v", h.owned, h.notices)
 	}
@@ -558,7 +558,7 @@ func TestMachine_RestartFinishesAnInterruptedMove(t *testing.T) {
 	}
 }
 
-func TestMachine_RestartAssignsWhatNobodyHas(t *testing.T) {
+func TestMachine_RestartAssignsUnownedPartitions(t *testing.T) {
 	h := newHarness(t, 0, 0)
 	h.m = New(h.now, Options{Group: 3, Topic: 9}, State{MembershipEpoch: 1, LastMember: 1, Members: []MemberState{{1, 1}}, Parts: make([]PartState, 2)})
 	h.step(Event{Kind: Rejoin, Ref: 1, Session: 11, Member: 1})
@@ -569,7 +569,7 @@ func TestMachine_RestartAssignsWhatNobodyHas(t *testing.T) {
 	}
 }
 
-func TestMachine_CloseEndsAndAnswersEverything(t *testing.T) {
+func TestMachine_CloseEndsAllSessionsAndRequests(t *testing.T) {
 	h := newHarness(t, 2, 0)
 	a := h.join(1)
 	h.confirm(1, protocol.ControlOK)

@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// model drives a machine with clients that come, go, crash, lose and repeat frames, and with a log that commits late,
-// refuses, or restarts the broker. It folds the committed changes itself, naively, and checks after each step.
+// model drives a machine with clients that join, leave, crash, lose and repeat frames, and with a log that commits
+// late, refuses, or restarts the broker. It applies the committed changes itself, naively, and checks after each step.
 type model struct {
 	rng *rand.Rand
 	now time.Duration
@@ -21,36 +21,37 @@ type model struct {
 	fx  Effects
 
 	opts    Options
-	state   State // fold of what is committed
+	state   State // the result of the committed changes
 	log     []Change
 	refused bool
 	timers  timerModel
 
-	clients   []*modelClient
-	refs      map[uint64]bool // asked, true once answered
-	last      uint64          // of refs, sessions
-	notices   uint64
-	calm      bool // no more faults: everything must settle
-	crowd     int  // how many of 100 steps are joins
-	delivered map[place]delivery
-	everOwned map[[2]uint64]uint64 // (partition, ownership epoch) -> member
-	// believes is what a member believes to own, by partition: the ownership epoch. A member that was away while the broker
-	// started again is not in it: nobody can tell it what it missed before. Nor is a partition whose REVOKE was carried out and
-	// not confirmed when the broker started again.
-	believes map[uint64]map[uint16]uint64
+	clients     []*modelClient
+	refs        map[uint64]bool // requests; true once they have a response
+	last        uint64          // the last ref or session that was issued
+	notices     uint64
+	faultsOff   bool // no more faults: everything must settle
+	joinPercent int  // percentage of steps that are joins
+	delivered   map[deliverySlot]delivery
+	everOwned   map[[2]uint64]uint64 // (partition, ownership epoch) -> member
+	// believedOwned has, by member and partition, the ownership epoch that the member believes it holds. It omits
+	// members that were disconnected during a restart, and partitions with an unconfirmed forced REVOKE at a restart,
+	// since the new machine cannot report those losses.
+	believedOwned map[uint64]map[uint16]uint64
 }
 
-// place is where one member at a time may receive: a partition; in a broadcast group, a partition and a member.
-type place struct {
+// deliverySlot is what only one member at a time may consume: a partition or, in a broadcast group, a member's copy of
+// it.
+type deliverySlot struct {
 	partition uint16
 	member    uint64 // 0 unless the group is a broadcast one
 }
 
-func (m *model) place(partition uint16, member uint64) place {
+func (m *model) slotOf(partition uint16, member uint64) deliverySlot {
 	if m.opts.Broadcast {
-		return place{partition, member}
+		return deliverySlot{partition, member}
 	}
-	return place{partition, 0}
+	return deliverySlot{partition, 0}
 }
 
 type delivery struct{ session, epoch, member uint64 }
@@ -63,7 +64,7 @@ type modelClient struct {
 	aEpoch  uint32
 	open    bool
 	ended   bool
-	// rejoined: it came back for a member.
+	// rejoined means that the client sent Rejoin instead of Join.
 	rejoined bool
 	inbox    []protocol.Notice
 	old      []protocol.Notice
@@ -75,12 +76,12 @@ func newModel(seed uint64) *model {
 	m := &model{
 		rng: rng, now: time.Duration(rng.IntN(3)) * time.Second,
 		opts: Options{Group: 1, Topic: 1, MaxMembers: rng.IntN(6), MemberBase: 1 << 48, Strategy: Strategy(rng.IntN(3)), Broadcast: rng.IntN(6) == 0},
-		refs: make(map[uint64]bool), delivered: make(map[place]delivery), everOwned: make(map[[2]uint64]uint64), crowd: 6,
-		believes: make(map[uint64]map[uint16]uint64),
+		refs: make(map[uint64]bool), delivered: make(map[deliverySlot]delivery), everOwned: make(map[[2]uint64]uint64), joinPercent: 6,
+		believedOwned: make(map[uint64]map[uint16]uint64),
 	}
 	parts := 1 + rng.IntN(14)
 	if rng.IntN(5) == 0 { // many members
-		parts, m.opts.MaxMembers, m.crowd = parts*4, 0, 25
+		parts, m.opts.MaxMembers, m.joinPercent = parts*4, 0, 25
 	}
 	m.state.Parts = make([]PartState, parts)
 	m.drawTimers()
@@ -138,7 +139,7 @@ func (m *model) effect(e *Effect) {
 		if m.opts.Strategy == Sticky && !m.opts.Broadcast {
 			m.checkMoves(e.Changes)
 		}
-		if !m.calm && m.rng.IntN(20) == 0 {
+		if !m.faultsOff && m.rng.IntN(20) == 0 {
 			m.refused = true
 			return
 		}
@@ -156,8 +157,8 @@ func (m *model) effect(e *Effect) {
 				if !m.isMember(e.Member) {
 					m.fail("%d is told that it is a member", e.Member)
 				}
-				if _, known := m.believes[e.Member]; !known && !c.rejoined {
-					m.believes[e.Member] = make(map[uint16]uint64)
+				if _, known := m.believedOwned[e.Member]; !known && !c.rejoined {
+					m.believedOwned[e.Member] = make(map[uint16]uint64)
 				}
 			} else {
 				c.ended = true
@@ -171,11 +172,11 @@ func (m *model) effect(e *Effect) {
 		if c == nil || c.member != n.MemberID {
 			m.fail("notice %+v to a session that is not its member's", n)
 		}
-		if m.calm || m.rng.IntN(4) > 0 {
+		if m.faultsOff || m.rng.IntN(4) > 0 {
 			c.inbox = append(c.inbox, n)
 		}
 	case Install:
-		at := m.place(e.Partition, e.Member)
+		at := m.slotOf(e.Partition, e.Member)
 		if d, ok := m.delivered[at]; ok {
 			m.fail("partition %d is installed twice: %+v and %+v", e.Partition, d, e)
 		}
@@ -184,7 +185,7 @@ func (m *model) effect(e *Effect) {
 		}
 		m.delivered[at] = delivery{e.Session, e.OwnershipEpoch, e.Member}
 	case Remove, Drain:
-		at := m.place(e.Partition, e.Member)
+		at := m.slotOf(e.Partition, e.Member)
 		if d := m.delivered[at]; d.session != e.Session || d.epoch != e.OwnershipEpoch {
 			m.fail("%+v, but delivered is %+v", e, d)
 		}
@@ -210,7 +211,7 @@ func (m *model) effect(e *Effect) {
 	}
 }
 
-// owner says who owns a partition; in a broadcast group member does, if it is one.
+// owner returns a partition's committed ownership. In a broadcast group the owner is member, if that exists.
 func (m *model) owner(partition uint16, member uint64) PartState {
 	if !m.opts.Broadcast {
 		return m.state.Parts[partition]
@@ -223,7 +224,7 @@ func (m *model) owner(partition uint16, member uint64) PartState {
 	return PartState{}
 }
 
-// commit folds the oldest change, checking what the metadata log would check.
+// commit applies the oldest change, checking what the metadata log would check.
 func (m *model) commit() {
 	c := m.log[0]
 	m.log = m.log[1:]
@@ -253,12 +254,12 @@ func (m *model) commit() {
 			}
 		}
 	case Assigned:
-		m.foldAssigned(c)
+		m.applyAssigned(c)
 	}
 	m.step(Event{Kind: Committed})
 }
 
-func (m *model) foldAssigned(c Change) {
+func (m *model) applyAssigned(c Change) {
 	st := &m.state
 	if m.opts.Broadcast || c.MembershipEpoch != st.MembershipEpoch || c.AssignmentEpoch-st.AssignmentEpoch > 1 || len(c.Parts) == 0 {
 		m.fail("assigned %+v after %+v", c, st)
@@ -277,7 +278,7 @@ func (m *model) foldAssigned(c Change) {
 				m.fail("two owners of partition %d under ownership epoch %d", p.Partition, p.OwnershipEpoch)
 			}
 			m.everOwned[key] = p.Member
-			if _, delivering := m.delivered[m.place(p.Partition, p.Member)]; delivering {
+			if _, delivering := m.delivered[m.slotOf(p.Partition, p.Member)]; delivering {
 				m.fail("partition %d gets a new owner while the old one still receives", p.Partition)
 			}
 			st.Parts[p.Partition].Owner, st.Parts[p.Partition].OwnershipEpoch = p.Member, p.OwnershipEpoch
@@ -287,17 +288,17 @@ func (m *model) foldAssigned(c Change) {
 		st.Parts[p.Partition].Target = p.Member
 	}
 	st.AssignmentEpoch = c.AssignmentEpoch
-	if !m.m.reassign { // else somebody has come back meanwhile, who is seen to next
+	if !m.m.needsReassign { // otherwise a member has rejoined meanwhile, and the next batch includes it
 		m.checkBalance()
 	}
 }
 
-// checkMoves counts, naively, how many partitions a proposed batch takes from whom they were promised to (or, where that
-// member is gone, from whom still has them), and compares with the fewest that a balanced assignment needs.
+// checkMoves naively counts the partitions that a proposed batch takes from their target (or, if that is gone, from
+// their owner), and compares that with the fewest that a balanced assignment needs.
 func (m *model) checkMoves(changes []Change) {
 	var live []uint64
 	for _, x := range m.state.Members {
-		if !m.leftOut(x.ID) {
+		if !m.mayGetNothing(x.ID) {
 			live = append(live, x.ID)
 		}
 	}
@@ -336,10 +337,11 @@ func (m *model) checkMoves(changes []Change) {
 	}
 }
 
-// leftOut reports whether a member has nothing and need not get anything: it has just joined, or hasn't come back since the broker started.
-func (m *model) leftOut(id uint64) bool {
+// mayGetNothing reports whether a member has no partition and need not get one: it has just joined, or has not rejoined
+// since the restart.
+func (m *model) mayGetNothing(id uint64) bool {
 	mb := m.m.member(id)
-	return (mb == nil || mb.restored) && !slices.ContainsFunc(m.state.Parts, func(p PartState) bool { return p.Owner == id || p.Target == id })
+	return (mb == nil || mb.awaitingRejoin) && !slices.ContainsFunc(m.state.Parts, func(p PartState) bool { return p.Owner == id || p.Target == id })
 }
 
 func (m *model) checkBalance() {
@@ -349,7 +351,7 @@ func (m *model) checkBalance() {
 	}
 	lo, hi := len(m.state.Parts), 0
 	for _, mb := range m.state.Members {
-		if m.leftOut(mb.ID) {
+		if m.mayGetNothing(mb.ID) {
 			continue
 		}
 		lo, hi = min(lo, count[mb.ID]), max(hi, count[mb.ID])
@@ -363,7 +365,7 @@ func (m *model) isMember(id uint64) bool {
 	return slices.ContainsFunc(m.state.Members, func(x MemberState) bool { return x.ID == id })
 }
 
-func (m *model) ask() uint64 {
+func (m *model) newRequest() uint64 {
 	ref := m.id()
 	m.refs[ref] = false
 	return ref
@@ -381,7 +383,7 @@ func (m *model) disconnect(c *modelClient) {
 
 func (m *model) subscribe(rejoin uint64) {
 	c := &modelClient{session: m.id(), open: true, heard: m.now, rejoined: rejoin != 0}
-	c.joining = m.ask()
+	c.joining = m.newRequest()
 	m.clients = append(m.clients, c)
 	if rejoin != 0 {
 		m.step(Event{Kind: Rejoin, Ref: c.joining, Session: c.session, Member: rejoin})
@@ -412,11 +414,11 @@ func (m *model) answerNotice(c *modelClient) {
 	c.inbox = c.inbox[1:]
 	c.old = append(c.old, n)
 	result := protocol.ControlOK
-	if !m.calm && m.rng.IntN(60) == 0 {
+	if !m.faultsOff && m.rng.IntN(60) == 0 {
 		result = protocol.ControlResult(1 + m.rng.IntN(2))
 	}
 	c.aEpoch = max(c.aEpoch, n.AssignmentEpoch)
-	if b := m.believes[c.member]; b != nil && n.OwnershipEpoch >= b[n.Partition] {
+	if b := m.believedOwned[c.member]; b != nil && n.OwnershipEpoch >= b[n.Partition] {
 		if n.Kind == protocol.NoticeRevoke {
 			delete(b, n.Partition)
 		} else {
@@ -426,9 +428,9 @@ func (m *model) answerNotice(c *modelClient) {
 	m.step(Event{Kind: Confirm, Session: c.session, Ack: echo(n, result)})
 }
 
-func (m *model) random() {
+func (m *model) randomStep() {
 	switch r := m.rng.IntN(100); {
-	case m.rng.IntN(100) < m.crowd:
+	case m.rng.IntN(100) < m.joinPercent:
 		m.subscribe(0)
 	case r < 6:
 		if m.rng.IntN(2) == 0 {
@@ -436,7 +438,7 @@ func (m *model) random() {
 			m.drawTimers()
 			m.step(Event{Kind: Configure, Strategy: m.opts.Strategy, MaxMembers: m.opts.MaxMembers, Handover: m.opts.Handover, IdleExpiry: m.opts.IdleExpiry})
 		}
-	case r < 10: // come back for somebody whose connection was lost, or is not (yet)
+	case r < 10: // rejoin as a member, whether or not its connection was lost
 		if n := len(m.state.Members); n > 0 && m.rng.IntN(2) == 0 {
 			m.subscribe(m.state.Members[m.rng.IntN(n)].ID)
 		} else if len(m.clients) > 0 {
@@ -456,7 +458,7 @@ func (m *model) random() {
 		}
 	case r < 18:
 		if c := m.pick(); c != nil {
-			m.step(Event{Kind: Leave, Ref: m.ask(), Session: c.session, Member: c.member})
+			m.step(Event{Kind: Leave, Ref: m.newRequest(), Session: c.session, Member: c.member})
 		}
 	case r < 40:
 		if c := m.pick(); c != nil {
@@ -469,7 +471,7 @@ func (m *model) random() {
 	case r < 56:
 		if c := m.pick(); c != nil {
 			c.heard = m.now
-			m.step(Event{Kind: Heartbeat, Ref: m.ask(), Session: c.session, Member: c.member, MembershipEpoch: c.mEpoch, AssignmentEpoch: c.aEpoch})
+			m.step(Event{Kind: Heartbeat, Ref: m.newRequest(), Session: c.session, Member: c.member, MembershipEpoch: c.mEpoch, AssignmentEpoch: c.aEpoch})
 		}
 	case r < 60:
 		if c := m.pick(); c != nil {
@@ -489,7 +491,7 @@ func (m *model) random() {
 	}
 }
 
-// restart drops a suffix of what is proposed, all connections and every answer that is owed.
+// restart drops a suffix of the proposed changes, all connections and all outstanding responses.
 func (m *model) restart() {
 	for len(m.log) > 0 && m.rng.IntN(2) == 0 {
 		m.commit()
@@ -497,13 +499,13 @@ func (m *model) restart() {
 	m.log = nil
 	for _, c := range m.clients {
 		if !c.open {
-			delete(m.believes, c.member)
+			delete(m.believedOwned, c.member)
 		}
 		c.open = false
 	}
 	for _, mb := range m.m.members {
-		for partition := range mb.missed {
-			delete(m.believes[mb.id], partition)
+		for partition := range mb.forcedRevokes {
+			delete(m.believedOwned[mb.id], partition)
 		}
 	}
 	clear(m.delivered)
@@ -523,7 +525,7 @@ func (m *model) advance(d time.Duration) {
 		}
 		m.now = max(m.now, at)
 		m.step(Event{Kind: Tick})
-		if !m.calm {
+		if !m.faultsOff {
 			continue
 		}
 		m.serve()
@@ -550,10 +552,10 @@ func (m *model) serve() {
 	}
 }
 
-// settle ends all faults: within the longest timeout every partition of a group with members is delivered to one of them
-// and every request is answered.
+// settle ends all faults: within the longest timeout every partition of a group with members is delivered to one of
+// them, and every request has its response.
 func (m *model) settle() {
-	m.calm = true
+	m.faultsOff = true
 	m.serve()
 	for range 40 {
 		m.advance(time.Second)
@@ -577,12 +579,12 @@ func (m *model) settle() {
 	for _, mb := range m.state.Members {
 		for i := range m.state.Parts {
 			p := m.owner(uint16(i), mb.ID)
-			d, ok := m.delivered[m.place(uint16(i), mb.ID)]
+			d, ok := m.delivered[m.slotOf(uint16(i), mb.ID)]
 			c := m.client(d.session)
 			if !ok || d.member != p.Owner || p.Owner != p.Target || c == nil || !c.open || c.ended {
 				m.fail("partition %d is not delivered to its owner %+v: %+v", i, p, d)
 			}
-			if b, known := m.believes[mb.ID]; known && (b[uint16(i)] != 0) != (p.Owner == mb.ID) {
+			if b, known := m.believedOwned[mb.ID]; known && (b[uint16(i)] != 0) != (p.Owner == mb.ID) {
 				m.fail("member %d believes to own partition %d: %t, it is %+v", mb.ID, i, b[uint16(i)] != 0, p)
 			}
 		}
@@ -598,13 +600,14 @@ func (m *model) checkStrategy() {
 	for _, p := range m.state.Parts {
 		owners = append(owners, p.Owner)
 	}
-	if want := naive(m.opts.Strategy, members, len(owners)); want != nil && !slices.Equal(owners, want) {
+	if want := naiveAssign(m.opts.Strategy, members, len(owners)); want != nil && !slices.Equal(owners, want) {
 		m.fail("strategy %d gives %v, want %v", m.opts.Strategy, owners, want)
 	}
 }
 
-// naive deals the partitions out to the members one after the other; nil for Sticky, whose result has a history.
-func naive(s Strategy, members []uint64, partitions int) []uint64 {
+// naiveAssign computes a strategy's assignment in the simplest way. It returns nil for Sticky, which depends on
+// history.
+func naiveAssign(s Strategy, members []uint64, partitions int) []uint64 {
 	var owners []uint64
 	switch s {
 	case Averagely:
@@ -627,7 +630,7 @@ func (m *model) checkMachine() {
 	if mEpoch > m.state.MembershipEpoch || aEpoch > m.state.AssignmentEpoch {
 		m.fail("the machine is at %d/%d, the log at %d/%d", mEpoch, aEpoch, m.state.MembershipEpoch, m.state.AssignmentEpoch)
 	}
-	if at, ok := m.m.Deadline(); ok != m.m.hasWake || !exactlyDue(m.m, at, ok) {
+	if at, ok := m.m.Deadline(); ok != m.m.hasWake || !nothingDueBefore(m.m, at, ok) {
 		m.fail("the machine wants a tick at %v (%t), but something is due earlier", at, ok)
 	}
 	limit := m.opts.MaxMembers
@@ -642,7 +645,7 @@ func (m *model) checkMachine() {
 	m.checkIndexes()
 }
 
-// checkIndexes compares what the machine finds by indexes with what a look at everything finds.
+// checkIndexes compares the machine's counters and indexes with a full scan.
 func (m *model) checkIndexes() {
 	x := m.m
 	staying, lost, owned := 0, 0, 0
@@ -657,41 +660,41 @@ func (m *model) checkIndexes() {
 			m.fail("session %d does not find member %d", mb.session, mb.id)
 		}
 		for i, p := range mb.parts {
-			if owned++; p.owner != mb.id || p.at != i {
+			if owned++; p.owner != mb.id || p.ownerIndex != i {
 				m.fail("partition %+v is number %d of member %d", p, i, mb.id)
 			}
 		}
 	}
-	if staying != x.staying || lost != x.lost {
-		m.fail("%d members stay, %d have no connection; the machine counts %d and %d", staying, lost, x.staying, x.lost)
+	if staying != x.activeCount || lost != x.disconnectedCount {
+		m.fail("%d members stay, %d have no connection; the machine counts %d and %d", staying, lost, x.activeCount, x.disconnectedCount)
 	}
 	noticed := 0
-	for p := range x.all() {
-		if p.owner != 0 && !p.missed {
+	for p := range x.allParts() {
+		if p.owner != 0 && !p.forcedRevoke {
 			owned--
 		}
-		if (p.notice.NoticeID != 0) != (p.place != 0) || p.place != 0 && (x.due[p.place-1] != p || x.notices[p.notice.NoticeID] != p) {
+		if (p.notice.NoticeID != 0) != (p.heapIndex != 0) || p.heapIndex != 0 && (x.noticeTimers[p.heapIndex-1] != p || x.notices[p.notice.NoticeID] != p) {
 			m.fail("the notice of %+v is not where it should be", p)
 		}
-		noticed += min(p.place, 1)
+		noticed += min(p.heapIndex, 1)
 	}
-	if owned != 0 || noticed != len(x.due) || noticed != len(x.notices) {
-		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.due), len(x.notices))
+	if owned != 0 || noticed != len(x.noticeTimers) || noticed != len(x.notices) {
+		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.noticeTimers), len(x.notices))
 	}
-	for i := 1; i < len(x.due); i++ {
-		if x.due[i].Before(x.due[(i-1)/2]) {
+	for i := 1; i < len(x.noticeTimers); i++ {
+		if x.noticeTimers[i].Before(x.noticeTimers[(i-1)/2]) {
 			m.fail("the notices are no heap")
 		}
 	}
 }
 
-// exactlyDue reports whether nothing is due before at.
-func exactlyDue(m *Machine, at time.Duration, some bool) bool {
+// nothingDueBefore reports whether no deadline is before at or, if some is false, whether there is none at all.
+func nothingDueBefore(m *Machine, at time.Duration, some bool) bool {
 	early := func(t time.Duration) bool { return !some || t < at }
 	if t, expires := m.expiresAt(); expires && early(t) {
 		return false
 	}
-	if m.retryAt != 0 && m.flight.left == 0 && early(m.retryAt) {
+	if m.retryAt != 0 && m.inFlight.uncommitted == 0 && early(m.retryAt) {
 		return false
 	}
 	for _, mb := range m.members {
@@ -699,7 +702,7 @@ func exactlyDue(m *Machine, at time.Duration, some bool) bool {
 			return false
 		}
 	}
-	for p := range m.all() {
+	for p := range m.allParts() {
 		if p.notice.NoticeID != 0 && early(min(p.deadline, p.repeatAt)) {
 			return false
 		}
@@ -717,17 +720,17 @@ func runModel(t *testing.T, seed uint64, steps int) {
 	}()
 	m := newModel(seed)
 	for step = range steps {
-		m.random()
+		m.randomStep()
 		m.checkMachine()
 		if m.rng.IntN(200) == 0 {
 			m.settle()
-			m.calm = false
+			m.faultsOff = false
 		}
 	}
 	m.settle()
 }
 
-// A failing seed prints itself; -first N -seeds 1 runs it alone, and -steps makes the lives longer:
+// A failure prints its seed. -first N -seeds 1 runs that seed alone, and -steps makes each run longer:
 //
 //	go test -run Model ./engine/group -args -first 17 -seeds 1
 var (

@@ -8,7 +8,7 @@ import (
 
 // timerModel is what the model knows about handovers and idle time. A restart clears it.
 type timerModel struct {
-	// deadlines has, by notice id, when each REVOKE that has not been carried out runs out.
+	// deadlines has, by notice id, the timeout of each REVOKE in progress.
 	deadlines map[uint64]revocation
 	used      time.Duration // when the group last had a member or new settings
 }
@@ -23,8 +23,8 @@ func (m *model) drawTimers() {
 	m.opts.IdleExpiry = time.Duration(m.rng.IntN(3)) * time.Second
 }
 
-// checkTimers checks the effects of a step: a member that stays loses a partition only by confirming or exactly at the deadline that held
-// when the REVOKE began, each timeout is reported once, and the group never expires early.
+// checkTimers checks the effects of a step. A remaining member loses a partition only by confirming, or exactly at the
+// deadline that was set when the REVOKE began. Each timeout is reported once, and the group never expires early.
 func (m *model) checkTimers(ev *Event) {
 	if len(m.state.Members) > 0 || ev.Kind == Configure || ev.Kind == Committed {
 		m.timers.used = m.now

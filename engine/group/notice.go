@@ -6,14 +6,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// newNotice makes the notice about a partition for its present owner, in place of an older one. Whoever has a connection
-// gets it with the next send.
-func (m *Machine) newNotice(now time.Duration, p *part, kind protocol.NoticeKind) {
+// newNotice creates a notice for the partition's current owner, replacing any older one, and starts its timers. It does
+// not send it; see sendNotice.
+func (m *Machine) newNotice(now time.Duration, p *partitionState, kind protocol.NoticeKind) {
 	m.dropNotice(p)
 	m.lastNotice++
 	p.notice = protocol.Notice{
 		NoticeID: m.lastNotice, Kind: kind, GroupID: m.opts.Group, TopicID: m.opts.Topic, Partition: p.partition,
-		MembershipEpoch: m.membershipEpoch, AssignmentEpoch: m.assignmentEpoch, OwnershipEpoch: p.epoch, MemberID: p.owner,
+		MembershipEpoch: m.membershipEpoch, AssignmentEpoch: m.assignmentEpoch, OwnershipEpoch: p.ownershipEpoch,
+		MemberID: p.owner,
 	}
 	m.notices[p.notice.NoticeID] = p
 	p.deadline = now + AssignTimeout
@@ -21,12 +22,12 @@ func (m *Machine) newNotice(now time.Duration, p *part, kind protocol.NoticeKind
 		p.deadline = now + m.opts.Handover + RevokeTimeout
 	}
 	p.repeatAt = now + NoticeRepeat
-	m.due.set(p)
-	m.wakeBy(p.when())
+	m.noticeTimers.set(p)
+	m.wakeBy(p.nextNoticeTime())
 }
 
-// Noticed returns the session of the member whom an unconfirmed notice is for, 0 if there is no such notice or the member has
-// no connection.
+// Noticed returns the session of the member that an unconfirmed notice is addressed to. It returns 0 if there is no
+// such notice or the member has no connection.
 func (m *Machine) Noticed(id uint64) (session uint64) {
 	if p := m.notices[id]; p != nil {
 		if mb := m.member(p.owner); mb != nil {
@@ -36,86 +37,92 @@ func (m *Machine) Noticed(id uint64) (session uint64) {
 	return session
 }
 
-func (m *Machine) dropNotice(p *part) {
+func (m *Machine) dropNotice(p *partitionState) {
 	if p.notice.NoticeID != 0 {
 		delete(m.notices, p.notice.NoticeID)
 		p.notice = protocol.Notice{}
-		m.due.remove(p)
+		m.noticeTimers.remove(p)
 	}
 }
 
-// send sends the notice about a partition if its owner has a connection.
-func (m *Machine) send(now time.Duration, p *part, fx *Effects) {
+// sendNotice sends the partition's notice if its owner has a connection, and in any case schedules the next resend.
+func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) {
 	p.repeatAt = now + NoticeRepeat
-	m.due.set(p)
-	m.wakeBy(p.when())
+	m.noticeTimers.set(p)
+	m.wakeBy(p.nextNoticeTime())
 	if mb := m.member(p.owner); mb != nil && mb.session != 0 {
 		fx.add(Effect{Kind: Send, Session: mb.session, Member: mb.id, Notice: p.notice})
 	}
 }
 
-// tickNotice repeats the notice about a partition, or does what its silence means.
-func (m *Machine) tickNotice(now time.Duration, p *part, fx *Effects) {
+// tickNotice resends the partition's notice, or handles its timeout: a REVOKE is forced, and a member that has not
+// confirmed an ASSIGN is removed.
+func (m *Machine) tickNotice(now time.Duration, p *partitionState, fx *Effects) {
 	mb := m.member(p.owner)
 	switch {
 	case p.deadline > now:
-		m.send(now, p, fx)
+		m.sendNotice(now, p, fx)
 	case p.notice.Kind == protocol.NoticeRevoke:
-		m.carryOut(now, p, fx)
+		m.forceRevoke(now, p, fx)
 	case mb != nil && !mb.leaving:
-		m.remove(mb, protocol.CodeUnknownMember, "the member did not confirm an ASSIGN within 10 s and was removed: SUB again", false, fx)
+		m.removeMember(mb, protocol.CodeUnknownMember,
+			"the member did not confirm an ASSIGN within 10 s and was removed: SUB again", false, fx)
 	default:
 		m.dropNotice(p)
 	}
 }
 
-// release takes a partition from its owner, who confirmed the REVOKE or was given enough time to.
-func (m *Machine) release(p *part, fx *Effects) {
+// releasePart takes a partition from its owner, which has confirmed the REVOKE or timed out.
+func (m *Machine) releasePart(p *partitionState, fx *Effects) {
 	m.dropNotice(p)
 	mb := m.member(p.owner)
-	if p.missed {
-		delete(mb.missed, p.partition)
+	if p.forcedRevoke {
+		// A late confirmation: the partition itself was released when the REVOKE was forced.
+		delete(mb.forcedRevokes, p.partition)
 		return
 	}
 	if mb != nil && mb.session != 0 && p.installed {
-		fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition, OwnershipEpoch: p.epoch, Graceful: true})
+		fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition,
+			OwnershipEpoch: p.ownershipEpoch, Graceful: true})
 	}
 	p.installed, p.released = false, true
-	m.loose = append(m.loose, p)
+	m.releasedParts = append(m.releasedParts, p)
 }
 
-// carryOut takes a partition from its owner, who has not confirmed the REVOKE in time. The notice is repeated until it does:
-// it may have no connection, and then believes to own the partition when it comes back.
-func (m *Machine) carryOut(now time.Duration, p *part, fx *Effects) {
-	notice, epoch, mb := p.notice, p.epoch, m.member(p.owner)
-	m.release(p, fx)
+// forceRevoke takes a partition from an owner that has not confirmed the REVOKE in time. A stand-in keeps resending the
+// notice until it does, because a disconnected member would otherwise rejoin believing that it still owns the
+// partition.
+func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects) {
+	notice, epoch, mb := p.notice, p.ownershipEpoch, m.member(p.owner)
+	m.releasePart(p, fx)
 	if mb == nil {
 		return
 	}
 	fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
-	if mb.missed == nil {
-		mb.missed = make(map[uint16]*part)
+	if mb.forcedRevokes == nil {
+		mb.forcedRevokes = make(map[uint16]*partitionState)
 	}
-	if old := mb.missed[p.partition]; old != nil {
+	if old := mb.forcedRevokes[p.partition]; old != nil {
 		m.dropNotice(old)
 	}
-	q := &part{partition: p.partition, owner: mb.id, epoch: epoch, missed: true, notice: notice, deadline: forever, repeatAt: now + NoticeRepeat}
-	mb.missed[p.partition] = q
+	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, forcedRevoke: true,
+		notice: notice, deadline: noDeadline, repeatAt: now + NoticeRepeat}
+	mb.forcedRevokes[p.partition] = q
 	m.notices[notice.NoticeID] = q
-	m.due.set(q)
+	m.noticeTimers.set(q)
 }
 
-// forever is later than every deadline.
-const forever = time.Duration(1<<63 - 1)
+// noDeadline is later than every deadline.
+const noDeadline = time.Duration(1<<63 - 1)
 
-// confirm handles a CONTROL_ACK. Whatever does not echo an unconfirmed notice of the sender's own exactly (a repetition,
-// a notice that was replaced) changes nothing.
-func (m *Machine) confirm(now time.Duration, ev *Event, fx *Effects) {
+// handleControlAck handles a CONTROL_ACK. Unless it exactly echoes an unconfirmed notice to its sender, it only keeps
+// the member alive. Duplicates and confirmations of replaced notices are therefore harmless.
+func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	mb := m.bySession[ev.Session]
 	if mb == nil || mb.leaving {
 		return
 	}
-	mb.lastOp = now
+	mb.lastHeard = now
 	p := m.notices[ev.Ack.NoticeID]
 	if p == nil {
 		return
@@ -127,36 +134,40 @@ func (m *Machine) confirm(now time.Duration, ev *Event, fx *Effects) {
 	}
 	epoch := n.AssignmentEpoch
 	if n.Kind == protocol.NoticeRevoke {
-		// Whatever the result says, the member does not hold on to it, and the ownership epoch moves on.
-		if a.Result == protocol.ControlError && !p.missed {
+		// Whatever the result, the member loses the partition, and the next ownership epoch fences it.
+		if a.Result == protocol.ControlError && !p.forcedRevoke {
 			fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
 		}
-		m.raise(mb, epoch, fx)
-		m.release(p, fx)
-		m.prepare(fx)
+		m.raiseConfirmedEpoch(mb, epoch, fx)
+		m.releasePart(p, fx)
+		m.maybePropose(fx)
 		return
 	}
 	switch a.Result {
 	case protocol.ControlOK:
 		m.dropNotice(p)
-		m.raise(mb, epoch, fx)
+		m.raiseConfirmedEpoch(mb, epoch, fx)
 		if !p.installed {
 			p.installed = true
-			fx.add(Effect{Kind: Install, Session: mb.session, Member: mb.id, Partition: p.partition, OwnershipEpoch: p.epoch})
+			fx.add(Effect{Kind: Install, Session: mb.session, Member: mb.id, Partition: p.partition,
+				OwnershipEpoch: p.ownershipEpoch})
 		}
 	case protocol.ControlError:
-		m.remove(mb, protocol.CodeUnknownMember, "the member answered an ASSIGN with ERROR and was removed: SUB again", false, fx)
-		m.prepare(fx)
+		m.removeMember(mb, protocol.CodeUnknownMember,
+			"the member answered an ASSIGN with ERROR and was removed: SUB again", false, fx)
+		m.maybePropose(fx)
 	case protocol.ControlStale:
-		// The member knows better epochs than the notice has, which can't be: it is asked again until its time is up.
+		// The member claims to know newer epochs than the notice, which is impossible. Keep resending until the ASSIGN
+		// times out.
 	default:
 	}
 }
 
-// raise records what the member has confirmed; older epochs of it are stale from now on.
-func (m *Machine) raise(mb *member, epoch uint32, fx *Effects) {
-	if epoch > mb.installed {
-		mb.installed = epoch
+// raiseConfirmedEpoch records an assignment epoch that the member has confirmed. Its heartbeats with older ones are
+// stale from now on.
+func (m *Machine) raiseConfirmedEpoch(mb *member, epoch uint32, fx *Effects) {
+	if epoch > mb.confirmedEpoch {
+		mb.confirmedEpoch = epoch
 		fx.add(Effect{Kind: Confirmed, Session: mb.session, Member: mb.id, AssignmentEpoch: epoch})
 	}
 }

@@ -9,233 +9,250 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// prepare puts everything that has been decided into one batch of changes, unless one is in flight.
-func (m *Machine) prepare(fx *Effects) {
-	if m.flight.left > 0 || m.closed {
+// maybePropose proposes all pending joins, removals and ownership changes as one batch. It does nothing while another
+// batch is in flight; handleCommitted calls it again.
+func (m *Machine) maybePropose(fx *Effects) {
+	if m.inFlight.uncommitted > 0 || m.closed {
 		return
 	}
 	m.retryAt = 0
-	f := flight{mEpoch: m.membershipEpoch, aEpoch: m.assignmentEpoch, ownEp: m.lastOwnership, lastMem: m.lastMember}
-	m.admit(&f, fx)
-	if len(f.joins) == 0 && m.going == 0 && len(m.loose) == 0 && !m.reassign {
+	f := changeBatch{membershipEpoch: m.membershipEpoch, assignmentEpoch: m.assignmentEpoch,
+		lastOwnership: m.lastOwnership, lastMember: m.lastMember}
+	m.admitJoins(&f, fx)
+	if len(f.joins) == 0 && m.unproposedLeaves == 0 && len(m.releasedParts) == 0 && !m.needsReassign {
 		return
 	}
-	changes := m.memberChanges(&f)
-	if len(changes) > 0 || m.reassign || !m.handOn(&f) {
-		m.assignment(&f, len(changes) > 0 || m.reassign)
+	changes := m.addMemberChanges(&f)
+	// If only handovers are pending, tryHandOver completes them without a pass over all partitions.
+	if len(changes) > 0 || m.needsReassign || !m.tryHandOver(&f) {
+		m.addAssignment(&f, len(changes) > 0 || m.needsReassign)
 	}
-	m.reassign, m.going = false, 0
-	clear(m.loose)
-	m.loose = m.loose[:0]
-	if len(f.assign) > 0 {
-		changes = append(changes, Change{Kind: Assigned, MembershipEpoch: f.mEpoch, AssignmentEpoch: f.aEpoch, Parts: f.assign})
+	m.needsReassign, m.unproposedLeaves = false, 0
+	clear(m.releasedParts)
+	m.releasedParts = m.releasedParts[:0]
+	if len(f.partChanges) > 0 {
+		changes = append(changes, Change{Kind: Assigned, MembershipEpoch: f.membershipEpoch,
+			AssignmentEpoch: f.assignmentEpoch, Parts: f.partChanges})
 	}
 	if len(changes) == 0 {
 		return
 	}
-	f.left = len(changes)
-	m.flight = f
+	f.uncommitted = len(changes)
+	m.inFlight = f
 	fx.add(Effect{Kind: Propose, Changes: changes})
 }
 
-// memberChanges are the batch's changes of members: those that leave first.
-func (m *Machine) memberChanges(f *flight) (changes []Change) {
-	if m.going > 0 || m.reassign {
+// addMemberChanges adds the leaving members to the batch, and gives the joining ones their ids. It returns the changes
+// for both, removals first.
+func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
+	// After a refused batch, members are still leaving although unproposedLeaves is 0, but needsReassign is set.
+	if m.unproposedLeaves > 0 || m.needsReassign {
 		for _, mb := range m.members {
 			if mb.leaving {
 				f.leaves = append(f.leaves, mb)
-				f.mEpoch++
-				changes = append(changes, Change{Kind: Left, Member: mb.id, MembershipEpoch: f.mEpoch})
+				f.membershipEpoch++
+				changes = append(changes, Change{Kind: Left, Member: mb.id, MembershipEpoch: f.membershipEpoch})
 			}
 		}
 	}
 	for i := range f.joins {
-		f.mEpoch++
-		f.lastMem++
-		f.joins[i].member = f.lastMem
-		changes = append(changes, Change{Kind: Joined, Member: f.lastMem, Session: f.joins[i].session, MembershipEpoch: f.mEpoch})
+		f.membershipEpoch++
+		f.lastMember++
+		f.joins[i].member = f.lastMember
+		changes = append(changes, Change{Kind: Joined, Member: f.lastMember, Session: f.joins[i].session,
+			MembershipEpoch: f.membershipEpoch})
 	}
 	return changes
 }
 
-// handOn gives the partitions that were released to those that they are promised to. It reports false, and does nothing, if
-// one of these is not there any more.
-func (m *Machine) handOn(f *flight) bool {
-	for _, p := range m.loose {
+// tryHandOver adds to the batch a new ownership epoch that gives each released partition to its target. If any of the
+// targets is gone or leaving, it adds nothing and returns false.
+func (m *Machine) tryHandOver(f *changeBatch) bool {
+	for _, p := range m.releasedParts {
 		if mb := m.member(p.target); mb == nil || mb.leaving {
 			return false
 		}
 	}
-	slices.SortFunc(m.loose, func(a, b *part) int { return cmp.Compare(a.partition, b.partition) })
-	for _, p := range m.loose {
+	slices.SortFunc(m.releasedParts, func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
+	for _, p := range m.releasedParts {
 		if p.released {
-			f.ownEp++
-			f.assign = append(f.assign, PartChange{Partition: p.partition, Member: p.target, OwnershipEpoch: f.ownEp})
+			f.lastOwnership++
+			f.partChanges = append(f.partChanges,
+				PartChange{Partition: p.partition, Member: p.target, OwnershipEpoch: f.lastOwnership})
 		}
 	}
 	return true
 }
 
-// admit lets waiting joiners in as far as the limits allow. Where they do not, members without a connection give way.
-func (m *Machine) admit(f *flight, fx *Effects) {
-	for _, j := range m.waiting {
+// admitJoins moves pending joins into the batch as far as the limits allow, and rejects the rest. In a full group it
+// evicts disconnected members, provided that this frees enough capacity.
+func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
+	for _, j := range m.pendingJoins {
 		if j.session == 0 {
-			// Nobody is there to become a member; the answer goes nowhere, but each request has one.
+			// The connection has closed, so nobody receives this response, but every request must get exactly one.
 			fx.add(Effect{Kind: Answer, Ref: j.ref, Code: protocol.CodeUnknownMember, Text: "the connection closed"})
 			continue
 		}
-		if over := m.staying + len(f.joins) + 1 - m.room(); over <= m.lost {
+		if over := m.activeCount + len(f.joins) + 1 - m.memberCapacity(); over <= m.disconnectedCount {
 			for range over {
-				m.giveWay(fx)
+				m.evictDisconnected(fx)
 			}
 		}
-		members := m.staying + len(f.joins)
+		members := m.activeCount + len(f.joins)
 		if m.opts.Broadcast && (members+1)*m.partitions > MaxBroadcastAssignments {
 			fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeGroupAssignmentLimit,
 				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first", members, m.partitions)})
 			continue
 		}
-		if members >= m.limit() {
+		if members >= m.memberLimit() {
 			fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeGroupMemberLimit,
-				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.limit())})
+				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.memberLimit())})
 			continue
 		}
 		f.joins = append(f.joins, j)
 	}
-	clear(m.waiting)
-	m.waiting = m.waiting[:0]
+	clear(m.pendingJoins)
+	m.pendingJoins = m.pendingJoins[:0]
 }
 
-// giveWay removes the member whose connection was lost first. There is one.
-func (m *Machine) giveWay(fx *Effects) {
+// evictDisconnected removes the disconnected member with the earliest rejoinDeadline. There must be one.
+func (m *Machine) evictDisconnected(fx *Effects) {
 	var first *member
 	for _, mb := range m.members {
-		if !mb.leaving && mb.session == 0 && (first == nil || mb.lostUntil < first.lostUntil) {
+		if !mb.leaving && mb.session == 0 && (first == nil || mb.rejoinDeadline < first.rejoinDeadline) {
 			first = mb
 		}
 	}
-	m.remove(first, protocol.CodeUnknownMember, "", false, fx)
+	m.removeMember(first, protocol.CodeUnknownMember, "", false, fx)
 }
 
-// assignment computes what the batch gives to whom: a new target if the members change or a partition has none, and new
-// ownership epochs for every partition that is free or released.
+// addAssignment adds the partition changes to the batch. It computes new targets if rebalance is set or a partition has
+// no eligible member, and a new ownership epoch for every partition that is unowned or released.
 //
-// Who joins gets partitions with the batch behind, when the joining is committed and its answer on the way: the leader may change before, and
-// the next one would know a member that nobody is. One from the log that has nothing gets nothing before it has come back, for the same reason.
-func (m *Machine) assignment(f *flight, membersChange bool) {
+// A joining member gets partitions only in the next batch, once its join is committed and its response is sent. If the
+// leader changed before that, the new one would find partitions owned by a member that no client knows of. For the same
+// reason, a member loaded from the log that is neither an owner nor a target gets nothing until it rejoins.
+func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 	if len(m.parts) == 0 {
 		return
 	}
-	promised := make(map[uint64]bool, len(m.members))
+	isTarget := make(map[uint64]bool, len(m.members))
 	for _, p := range m.parts {
-		promised[p.target] = true
+		isTarget[p.target] = true
 	}
-	live := make([]uint64, 0, len(m.members))
+	eligible := make([]uint64, 0, len(m.members))
 	for _, mb := range m.members {
-		if !mb.leaving && (!mb.restored || len(mb.parts) > 0 || promised[mb.id]) {
-			live = append(live, mb.id)
+		if !mb.leaving && (!mb.awaitingRejoin || len(mb.parts) > 0 || isTarget[mb.id]) {
+			eligible = append(eligible, mb.id)
 		}
 	}
-	if len(live) == 0 {
+	if len(eligible) == 0 {
 		return
 	}
-	isLive := func(id uint64) bool { _, ok := slices.BinarySearch(live, id); return ok }
+	isEligible := func(id uint64) bool { _, ok := slices.BinarySearch(eligible, id); return ok }
 	target := make([]uint64, len(m.parts))
 	for i, p := range m.parts {
-		// A partition that is being moved counts as the one's that it was promised to.
+		// A partition that is being handed over counts as its target's.
 		switch {
-		case isLive(p.target):
+		case isEligible(p.target):
 			target[i] = p.target
-		case isLive(p.owner) && !p.released:
+		case isEligible(p.owner) && !p.released:
 			target[i] = p.owner
 		default:
-			membersChange = true
+			rebalance = true
 		}
 	}
-	if membersChange {
-		target = m.targets(live, target)
+	if rebalance {
+		target = m.computeTargets(eligible, target)
 	}
-	next := false
+	targetsChanged := false
 	for i, to := range target {
 		p := m.parts[i]
 		change := PartChange{Partition: p.partition, Member: to}
-		if !isLive(p.owner) || p.released {
-			f.ownEp++
-			change.OwnershipEpoch = f.ownEp
+		if !isEligible(p.owner) || p.released {
+			// Nobody consumes the partition, so it gets its new owner in this batch. For one that is in use, only the
+			// target changes, and the owner gets a REVOKE after the commit.
+			f.lastOwnership++
+			change.OwnershipEpoch = f.lastOwnership
 		} else if p.target == to {
 			continue
 		}
-		next = next || p.target != to
-		f.assign = append(f.assign, change)
+		targetsChanged = targetsChanged || p.target != to
+		f.partChanges = append(f.partChanges, change)
 	}
-	if next {
-		f.aEpoch++
+	if targetsChanged {
+		f.assignmentEpoch++
 	}
 }
 
-// committed counts the batch's changes; with the last one the machine takes its new state.
-func (m *Machine) committed(now time.Duration, fx *Effects) {
-	if m.flight.left == 0 {
+// handleCommitted counts one committed change of the batch in flight. After the last one it applies the whole batch,
+// sends its responses and notices, and proposes the next.
+func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
+	if m.inFlight.uncommitted == 0 {
 		return
 	}
-	if m.flight.left--; m.flight.left > 0 {
+	if m.inFlight.uncommitted--; m.inFlight.uncommitted > 0 {
 		return
 	}
-	f := m.flight
-	m.flight = flight{}
+	f := m.inFlight
+	m.inFlight = changeBatch{}
 	before := m.assignmentEpoch
-	m.membershipEpoch, m.assignmentEpoch, m.lastOwnership, m.lastMember = f.mEpoch, f.aEpoch, f.ownEp, f.lastMem
-	m.forget(f.leaves, fx)
-	joinEpoch := f.mEpoch - uint32(len(f.joins))
+	m.membershipEpoch, m.assignmentEpoch, m.lastOwnership, m.lastMember = f.membershipEpoch, f.assignmentEpoch, f.lastOwnership, f.lastMember
+	m.deleteMembers(f.leaves, fx)
+	joinEpoch := f.membershipEpoch - uint32(len(f.joins))
 	for _, j := range f.joins {
 		joinEpoch++
-		m.admitted(now, j, joinEpoch, before, fx)
-		m.reassign = true
+		m.addMember(now, j, joinEpoch, before, fx)
+		// The new member gets its partitions in the next batch; see addAssignment.
+		m.needsReassign = true
 	}
-	for _, c := range f.assign {
+	for _, c := range f.partChanges {
 		p := m.parts[c.Partition]
 		p.target = c.Member
 		if c.OwnershipEpoch != 0 {
-			m.give(p, c.Member)
-			p.epoch, p.installed, p.released = c.OwnershipEpoch, false, false
+			m.setOwner(p, c.Member)
+			p.ownershipEpoch, p.installed, p.released = c.OwnershipEpoch, false, false
 			if m.member(c.Member).leaving {
 				// Its removal was decided while the batch was in flight.
 				p.released = true
 				continue
 			}
 			m.newNotice(now, p, protocol.NoticeAssign)
-			m.send(now, p, fx)
+			m.sendNotice(now, p, fx)
 		}
 	}
-	m.revoke(now, f.assign, fx)
-	m.prepare(fx)
+	m.sendRevokes(now, f.partChanges, fx)
+	m.maybePropose(fx)
 }
 
-// admitted makes a member of a joiner whose joining is committed. Its own assignment epoch is the one before the batch's
-// new target: that one it learns of by its notices.
-func (m *Machine) admitted(now time.Duration, j joiner, joinEpoch, assignmentEpoch uint32, fx *Effects) {
-	mb := &member{id: j.member, joinEpoch: joinEpoch, consumer: j.consumer, installed: assignmentEpoch, lastOp: now, lostUntil: now + LostTimeout}
+// addMember creates the member for a committed join and responds to it. The member starts at the assignment epoch from
+// before the batch, and learns of later ones from its notices.
+func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignmentEpoch uint32, fx *Effects) {
+	mb := &member{id: j.member, joinEpoch: joinEpoch, consumerID: j.consumerID, confirmedEpoch: assignmentEpoch,
+		lastHeard: now, rejoinDeadline: now + LostTimeout}
 	m.members = append(m.members, mb)
-	m.staying++
-	m.lost++
-	m.bind(mb, j.session)
+	m.activeCount++
+	m.disconnectedCount++
+	m.bindSession(mb, j.session)
 	m.wakeBy(mb.expiry())
-	fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Member: mb.id, MembershipEpoch: joinEpoch, AssignmentEpoch: assignmentEpoch})
-	if j.session == 0 { // the connection is gone, and nobody was told which member it is
-		m.remove(mb, protocol.CodeUnknownMember, "", true, fx)
+	fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Member: mb.id, MembershipEpoch: joinEpoch,
+		AssignmentEpoch: assignmentEpoch})
+	if j.session == 0 { // the connection has closed, so no client will ever learn this member's id
+		m.removeMember(mb, protocol.CodeUnknownMember, "", true, fx)
 		return
 	}
 	if m.opts.Broadcast {
-		m.giveAll(mb)
+		m.ownAllParts(mb)
 		for _, p := range mb.parts {
 			m.newNotice(now, p, protocol.NoticeAssign)
-			m.send(now, p, fx)
+			m.sendNotice(now, p, fx)
 		}
 	}
 }
 
-// forget drops the members whose leaving is committed, and frees what they owned or were promised.
-func (m *Machine) forget(leaves []*member, fx *Effects) {
+// deleteMembers deletes the members whose removal is committed, responds to their Leave requests, and clears them as
+// owners and targets.
+func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 	if len(leaves) == 0 {
 		return
 	}
@@ -251,7 +268,7 @@ func (m *Machine) forget(leaves []*member, fx *Effects) {
 	}
 	for _, p := range m.parts {
 		if gone[p.owner] {
-			m.give(p, 0)
+			m.setOwner(p, 0)
 			p.released = false
 		}
 		if gone[p.target] {
@@ -261,9 +278,9 @@ func (m *Machine) forget(leaves []*member, fx *Effects) {
 	m.members = slices.DeleteFunc(m.members, func(mb *member) bool { return gone[mb.id] })
 }
 
-// revoke asks the owners that are not the targets any more to give their partitions up. Once asked it must, even if it
-// becomes the target again: it may have let go already.
-func (m *Machine) revoke(now time.Duration, changes []PartChange, fx *Effects) {
+// sendRevokes sends a REVOKE to each owner that is no longer its partition's target. A REVOKE is never withdrawn, even
+// if the owner becomes the target again, because it may have stopped consuming already.
+func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effects) {
 	for _, c := range changes {
 		p := m.parts[c.Partition]
 		if p.owner == 0 || p.released || p.target == 0 || p.target == p.owner {
@@ -274,27 +291,29 @@ func (m *Machine) revoke(now time.Duration, changes []PartChange, fx *Effects) {
 		}
 		m.newNotice(now, p, protocol.NoticeRevoke)
 		if mb := m.member(p.owner); p.installed && mb != nil && mb.session != 0 {
-			fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition, OwnershipEpoch: p.epoch})
+			fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition,
+				OwnershipEpoch: p.ownershipEpoch})
 		}
-		m.send(now, p, fx)
+		m.sendNotice(now, p, fx)
 	}
 }
 
-// refused takes back a batch that the log did not accept. Joiners are told; removals stand and are proposed again.
-func (m *Machine) refused(now time.Duration, fx *Effects) {
-	if m.flight.left == 0 {
+// handleRefused discards a batch that the log did not accept. Its joins and Leave requests get an error. The removals
+// remain decided, and are proposed again after ProposeRetry.
+func (m *Machine) handleRefused(now time.Duration, fx *Effects) {
+	if m.inFlight.uncommitted == 0 {
 		return
 	}
-	for _, j := range m.flight.joins {
+	for _, j := range m.inFlight.joins {
 		fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeMetadataReadOnly})
 	}
-	for _, mb := range m.flight.leaves {
+	for _, mb := range m.inFlight.leaves {
 		for _, ref := range mb.leaveRefs {
 			fx.add(Effect{Kind: Answer, Ref: ref, Code: protocol.CodeMetadataReadOnly})
 		}
 		mb.leaveRefs = nil
 	}
-	m.flight, m.reassign = flight{}, true // which sees to the members that leave, too
+	m.inFlight, m.needsReassign = changeBatch{}, true // needsReassign also proposes the removals again
 	m.retryAt = now + ProposeRetry
 	m.wakeBy(m.retryAt)
 }

@@ -5,41 +5,45 @@ import (
 	"slices"
 )
 
-// Share places a group's partitions within a spread topic.
+// Share locates a group's partitions within a spread topic; it describes one placement.
 //
-// Every replica group assigns its own share, so left alone they would all give their remainders to the same members. Instead, each orders
-// the members by consumer id and starts with the one whose turn it would be if the whole topic were dealt out in a circle. Replica groups
-// that see the same consumers thereby balance the whole topic, without talking to each other.
+// Each replica group assigns its own partitions, so uncoordinated they would all give their remainders to the same
+// members. Instead, each sorts the members by consumer id, and starts with the one that would get FirstPartition if the
+// whole topic were assigned round-robin. Replica groups that see the same consumers thereby balance the whole topic
+// without communicating.
 type Share struct {
 	// FirstPartition is the global number of local partition 0.
 	FirstPartition int
-	// TopicPartitions counts the partitions of all shares.
+	// TopicPartitions counts the partitions of all placements.
 	TopicPartitions int
 }
 
-func (s Share) spread() bool { return s.TopicPartitions > 0 }
+func (s Share) isSpread() bool { return s.TopicPartitions > 0 }
 
-// SetShare follows the growth of a spread topic, which raises the default member limit.
+// SetShare updates the Share after a spread topic has grown, which raises the default member limit.
 func (m *Machine) SetShare(s Share) { m.opts.Share = s }
 
-// targets computes who shall own each partition. live and previous are as in Assign.
-func (m *Machine) targets(live, previous []uint64) []uint64 {
-	if !m.opts.Share.spread() {
-		return m.opts.Strategy.assign(live, previous)
+// computeTargets returns the member that should own each partition. eligible and previous are the arguments of Assign.
+func (m *Machine) computeTargets(eligible, previous []uint64) []uint64 {
+	if !m.opts.Share.isSpread() {
+		return m.opts.Strategy.assign(eligible, previous)
 	}
-	if slices.ContainsFunc(m.members, func(mb *member) bool { return mb.restored && !mb.leaving }) {
-		// The order is unknown until all members are back. A failover alone must move nothing.
-		return Assign(live, previous)
+	if slices.ContainsFunc(m.members, func(mb *member) bool { return mb.awaitingRejoin && !mb.leaving }) {
+		// Consumer ids, and thus the order, are unknown until all members have rejoined. A failover alone must move
+		// nothing, so assign stickily.
+		return Assign(eligible, previous)
 	}
-	order := slices.Clone(live)
-	slices.SortStableFunc(order, func(a, b uint64) int { return cmp.Compare(m.member(a).consumer, m.member(b).consumer) })
-	turn := m.opts.Share.FirstPartition % len(order)
-	order = slices.Concat(order[turn:], order[:turn])
+	order := slices.Clone(eligible)
+	slices.SortStableFunc(order, func(a, b uint64) int { return cmp.Compare(m.member(a).consumerID, m.member(b).consumerID) })
+	offset := m.opts.Share.FirstPartition % len(order)
+	order = slices.Concat(order[offset:], order[:offset])
 	if m.opts.Strategy == Sticky {
-		return fill(order, previous, duesInOrder)
+		return assignByQuota(order, previous, quotasInOrder)
 	}
 	return m.opts.Strategy.assign(order, previous)
 }
 
-// duesInOrder gives the remainder to the first members, whatever they hold.
-func duesInOrder(held []int, partitions int) []int { return dues(make([]int, len(held)), partitions) }
+// quotasInOrder gives the remainder to the first members, whatever they hold.
+func quotasInOrder(held []int, partitions int) []int {
+	return stickyQuotas(make([]int, len(held)), partitions)
+}

@@ -17,7 +17,7 @@ func (h *harness) owners() []uint64 {
 	return all
 }
 
-// settle has sessions confirm until nothing more is asked of them.
+// settle confirms the sessions' notices until the machine is settled.
 func (h *harness) settle(sessions ...uint64) {
 	h.t.Helper()
 	for range 100 {
@@ -67,7 +67,7 @@ func TestMachine_BroadcastGivesEveryMemberEverything(t *testing.T) {
 	h := newBroadcast(t, 2, 0)
 	a, b := h.join(1), h.join(2)
 	h.settle(1, 2)
-	for _, want := range []string{"1/0/1", "1/1/1", "2/0/2", "2/1/2"} { // the ownership epoch is that of the joining
+	for _, want := range []string{"1/0/1", "1/1/1", "2/0/2", "2/1/2"} { // the ownership epoch is the join epoch
 		if !h.owned[want] {
 			t.Errorf("%s is not delivered: %v", want, h.owned)
 		}
@@ -153,7 +153,7 @@ func benchmarkHeartbeat(b *testing.B, members int) {
 	var fx Effects
 	for s := range uint64(members) {
 		m.Step(0, &Event{Kind: Join, Session: s + 1}, &fx)
-		for m.flight.left > 0 {
+		for m.inFlight.uncommitted > 0 {
 			m.Step(0, &Event{Kind: Committed}, &fx)
 		}
 		fx.Reset()

@@ -1,10 +1,12 @@
 // Package group decides who is a member of a consumer group and who owns which partition.
 //
-// It is pure: a Machine is stepped with the time and one event and answers with effects; it does no I/O, has no clock, no
-// goroutine and no lock. Its owner proposes the changes it asks for to the metadata log, tells it when they are
-// committed, sends its notices and answers, and starts and stops delivery.
+// The package is pure: a Machine is stepped with the time and one event, and returns effects. It has no I/O, clock,
+// goroutine or lock. Its caller, the coordinator, proposes the requested changes to the metadata log, reports their
+// commit, sends the notices (ASSIGN and REVOKE) and responses, and starts and stops delivery.
 //
-// # How a partition changes hands
+// # How a partition changes owner
+//
+// A partition has an owner, which consumes it now, and a target, which the latest assignment chose for it.
 //
 //	free --------- Assigned(owner, new ownership epoch) committed --> assigned: ASSIGN is repeated
 //	assigned ----- CONTROL_ACK -----------------------------------> installed: Install, delivery runs
@@ -13,19 +15,21 @@
 //	released ----- Assigned(target, new ownership epoch) committed -> assigned (to the other member)
 //	any ---------- its owner leaves or is removed ----------------> free
 //
-// The REVOKE of a partition that was taken from a member without its confirmation is repeated until that comes: it may have
-// had no connection, and learns of the loss when it rejoins. That is not on record: a member that does so when the broker has
-// started again meanwhile goes on believing, and what it asks of the partition is refused by the ownership epoch.
+// If a REVOKE times out, the partition is taken anyway, but the REVOKE is repeated until the member confirms it. A
+// member that was disconnected thus learns of the loss when it rejoins. This is not persisted: if the broker restarts
+// meanwhile, the member still believes that it owns the partition, and the ownership epoch fences its requests.
 //
-// In a broadcast group every member owns every partition by being a member: there is no target and no REVOKE, and the
-// ownership epoch of all that a member owns is the membership epoch of its joining.
+// In a broadcast group every member owns every partition. There are no handovers and no REVOKEs, and the ownership
+// epoch of a member's partitions is the membership epoch at which it joined.
 //
-// In a shared group nobody owns a partition, so there are members but no assignments and no notices.
+// In a work queue (Options.Shared) partitions have no owner, so there are members but no assignments and no notices.
 //
-// At most one batch of changes (leaves, joins, one assignment) is in flight; what happens meanwhile waits for it. So the
-// machine's state is always the committed one, and no answer or notice can tell of an epoch that is not (invariant 9).
+// At most one batch of changes (removals, joins, one assignment) is in flight, and later changes wait for it. The
+// machine's epochs and owners are therefore always the committed ones, and no response or notice can reveal an
+// uncommitted epoch.
 //
-// A batch that changes the members costs one pass over members and partitions, every other one what it hands on.
+// A batch that changes the members costs one pass over members and partitions. One that only completes handovers costs
+// time proportional to their number.
 package group
 
 import (
@@ -34,26 +38,27 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// The times that decide liveness. Safety rests on the epochs alone.
+// Timeouts. They affect only liveness; safety depends on the epochs alone.
 const (
 	// SessionTimeout is how long a member may send nothing.
 	SessionTimeout = 10 * time.Second
-	// LostTimeout is how long a member whose connection closed keeps its place.
+	// LostTimeout is how long a member whose connection closed has to rejoin.
 	LostTimeout = 3 * time.Second
 	// AssignTimeout is how long a member may take to confirm ASSIGN.
 	AssignTimeout = 10 * time.Second
-	// RevokeTimeout is how long a member may take to confirm REVOKE before it is carried out without it.
+	// RevokeTimeout is how long a member may take to confirm REVOKE before the partition is taken from it anyway.
 	RevokeTimeout = 5 * time.Second
-	// NoticeRepeat is the time between two sendings of a notice that is not confirmed.
+	// NoticeRepeat is the interval at which an unconfirmed notice is resent.
 	NoticeRepeat = time.Second
 	// ProposeRetry is the time until a change that the metadata log refused is proposed again.
 	ProposeRetry = time.Second
 )
 
-// MaxWaiting is the most joins that may wait for the batch in flight; more get 0x4001.
+// MaxWaiting limits the joins that wait for the batch in flight. Further ones get protocol.CodeBackpressure.
 const MaxWaiting = 1024
 
-// MaxBroadcastAssignments is the most members times partitions of a broadcast group; more get 0x0025.
+// MaxBroadcastAssignments limits a broadcast group's members times partitions. A join beyond it gets
+// protocol.CodeGroupAssignmentLimit.
 const MaxBroadcastAssignments = 1 << 16
 
 // The default member limits. A group that assigns partitions may have a member for each, and at least minMemberLimit.
@@ -70,23 +75,23 @@ type Options struct {
 	Strategy Strategy
 	// Broadcast gives every member every partition.
 	Broadcast bool
-	// Shared assigns no partitions.
+	// Shared makes the group a work queue, which assigns no partitions.
 	Shared bool
-	// MaxMembers is the most members; 0 means the default for the kind of group.
+	// MaxMembers limits the number of members; 0 means the default for the kind of group.
 	MaxMembers int
-	// MemberBase and NoticeBase are where ids of members and notices start: bases that no other group and no earlier
-	// machine of this group uses make the ids unmistakable.
+	// MemberBase and NoticeBase are where the ids of members and notices start. The ids are unique if no other group
+	// and no earlier machine of this group uses the same bases.
 	MemberBase uint64
 	NoticeBase uint64
 	// Handover is how long an owner's handlers may keep running after a REVOKE. RevokeTimeout starts after it.
 	Handover time.Duration
 	// IdleExpiry is how long the group may be without members before Expire; 0: forever.
 	IdleExpiry time.Duration
-	// Share is the zero value unless the topic is a share of a spread topic.
+	// Share is the zero value unless the topic is a placement of a spread topic.
 	Share Share
 }
 
-// State is what the metadata log knows of the group; a Machine starts from it.
+// State is the group's committed state in the metadata log. A Machine starts from it.
 type State struct {
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
@@ -94,7 +99,7 @@ type State struct {
 	LastMember      uint64
 	// Members ascend by id.
 	Members []MemberState
-	// Parts has one element per partition of the topic. What it says does not matter in a broadcast group.
+	// Parts has one element per partition of the topic. A broadcast group or a work queue uses only its length.
 	Parts []PartState
 }
 
@@ -104,54 +109,54 @@ type MemberState struct {
 	JoinEpoch uint32
 }
 
-// PartState is one partition in the metadata log: its owner and the member that shall own it (0: nobody).
+// PartState is one partition in the metadata log: its owner and the member that should own it. 0 means none.
 type PartState struct {
 	Owner          uint64
 	OwnershipEpoch uint64
 	Target         uint64
 }
 
-// EventKind says what happened.
+// EventKind says what happened. The comment of each kind ends with the fields of Event that it uses.
 type EventKind uint8
 
 const (
 	// Join asks for a new member. Ref, Session, Consumer.
 	Join EventKind = iota + 1
-	// Rejoin asks for a member's place after its connection was lost. Ref, Session, Member, Consumer.
+	// Rejoin binds an existing member to a new session after a lost connection. Ref, Session, Member, Consumer.
 	Rejoin
-	// Heartbeat checks a member's epochs and keeps it. Ref, Session, Member, MembershipEpoch, AssignmentEpoch.
+	// Heartbeat checks a member's epochs and keeps it alive. Ref, Session, Member, MembershipEpoch, AssignmentEpoch.
 	Heartbeat
-	// Leave removes a member at its own wish. Ref, Session, Member.
+	// Leave removes a member at its own request. Ref, Session, Member.
 	Leave
-	// Touch tells when a member's client was last heard. Member, At.
+	// Touch reports when a member's client last sent something. Member, At.
 	Touch
-	// SessionClosed tells that a connection is gone. Session.
+	// SessionClosed reports that a connection has closed. Session.
 	SessionClosed
-	// Confirm is a CONTROL_ACK; it is harmless if it fits no notice. Session, Ack.
+	// Confirm is a CONTROL_ACK; it is harmless if it matches no notice. Session, Ack.
 	Confirm
-	// Committed tells that the oldest change of the batch in flight is committed.
+	// Committed reports that the oldest uncommitted change of the batch in flight is committed.
 	Committed
-	// Refused tells that the batch in flight was not accepted, none of it.
+	// Refused reports that the log accepted none of the batch in flight.
 	Refused
-	// Configure changes the settings; a REVOKE in progress keeps its deadline. Strategy, MaxMembers, Handover, IdleExpiry.
-	// A lower MaxMembers removes nobody.
+	// Configure changes the settings. A REVOKE in progress keeps its deadline, and a lower MaxMembers removes nobody.
+	// Strategy, MaxMembers, Handover, IdleExpiry.
 	Configure
-	// Close ends the group: it was deleted. Code and Text are what its members are told.
+	// Close ends a group that was deleted, and gives its members an error. Code, Text.
 	Close
 	// Tick lets time pass; see Machine.Deadline.
 	Tick
 	// Used restarts the idle time of a group without members.
 	Used
-	// Grow tells that the topic has more partitions. Partitions.
+	// Grow reports that the topic has more partitions. Partitions.
 	Grow
 )
 
-// Event is one input of a Machine; which fields count depends on Kind.
+// Event is one input of a Machine. Which fields are used depends on Kind.
 type Event struct {
 	Kind EventKind
-	// Ref is the owner's name for a request that gets exactly one Answer.
+	// Ref is the caller's id for a request, which gets exactly one Answer.
 	Ref uint64
-	// Session is the owner's name for one subscription of one connection, never 0 and never used twice.
+	// Session is the caller's id for one subscription of one connection. It is never 0 and never reused.
 	Session uint64
 	Member  uint64
 	// Consumer is the id that a consumer of a spread topic gives in every replica group; 0 if it gave none.
@@ -170,14 +175,14 @@ type Event struct {
 	Partitions      int
 }
 
-// EffectKind says what the owner has to do.
+// EffectKind says what the caller has to do.
 type EffectKind uint8
 
 const (
 	// Propose puts Changes into the metadata log, in this order, and reports each with Committed (or all with Refused).
 	Propose EffectKind = iota + 1
-	// Answer answers the request Ref: with Code and Text, or, where Code is 0, positively. After a join Member,
-	// MembershipEpoch and AssignmentEpoch are those of the member, and it is bound to Session.
+	// Answer responds to the request Ref: with the error Code and Text, or with success if Code is 0. After a join,
+	// Member, MembershipEpoch and AssignmentEpoch are those of the member, which is now bound to Session.
 	Answer
 	// Send sends Notice to Session.
 	Send
@@ -187,20 +192,23 @@ const (
 	Install
 	// Drain stops new deliveries of Partition; what is in flight may still be acknowledged.
 	Drain
-	// Remove ends delivery of Partition under OwnershipEpoch; Graceful returns what is in flight without using an attempt.
+	// Remove ends delivery of Partition under OwnershipEpoch. With Graceful, messages in flight return without using an
+	// attempt.
 	Remove
-	// End ends Session: its member is gone (or has another session). Code and Text answer what it still sends; Code is
-	// 0 after Leave.
+	// End ends Session, whose member was removed or has another session. Code and Text are the error for its further
+	// requests; Code is 0 after Leave.
 	End
-	// Forget tells that Member of a broadcast group is gone for good, and its cursors with it.
+	// Forget reports that the removal of Member from a broadcast group is committed, so its cursors must be deleted.
 	Forget
-	// Overdue reports that Partition moves before Member has finished with it: the REVOKE timed out or was confirmed with ERROR.
+	// Overdue reports that Partition moves before Member has finished with it: the REVOKE timed out or was confirmed
+	// with ERROR.
 	Overdue
-	// Expire asks for the deletion of a group that has been idle for IdleExpiry. It is repeated until the group is closed or used.
+	// Expire asks for the deletion of a group that has been idle for IdleExpiry. It is repeated until the group is
+	// closed or used.
 	Expire
 )
 
-// Effect is one output of a Machine; which fields count depends on Kind.
+// Effect is one output of a Machine. Which fields are used depends on Kind.
 type Effect struct {
 	Kind    EffectKind
 	Ref     uint64
@@ -218,7 +226,8 @@ type Effect struct {
 	Changes         []Change
 }
 
-// Effects collects what a Step asks for, in the order in which it is to be done. The owner empties it between steps.
+// Effects collects the outputs of a Step, in the order in which they must be carried out. The caller resets it between
+// steps.
 type Effects struct{ List []Effect }
 
 func (fx *Effects) add(e Effect) { fx.List = append(fx.List, e) }
@@ -245,7 +254,7 @@ const (
 type Change struct {
 	Kind   ChangeKind
 	Member uint64
-	// Session is whose member it will be, of a Joined; it is not for the log. 0: the connection closed meanwhile.
+	// Session is the joining member's session, in a Joined, or 0 if its connection has closed. It is not persisted.
 	Session         uint64
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
@@ -253,7 +262,7 @@ type Change struct {
 	Parts []PartChange
 }
 
-// PartChange gives a partition to Member: as its target only where OwnershipEpoch is 0.
+// PartChange makes Member the target of a partition and, unless OwnershipEpoch is 0, also its owner.
 type PartChange struct {
 	Partition      uint16
 	Member         uint64

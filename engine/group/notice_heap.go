@@ -1,0 +1,35 @@
+package group
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+)
+
+// nextNoticeTime returns when the partition's notice must be resent or times out, whichever is first.
+func (p *partitionState) nextNoticeTime() time.Duration { return min(p.deadline, p.repeatAt) }
+
+// noticeHeap is a min-heap of the partitions with an unconfirmed notice, by nextNoticeTime and then by notice id. Each
+// partition stores its position in heapIndex.
+type noticeHeap container.Heap[*partitionState]
+
+// set inserts p, or restores the heap order after its time has changed.
+func (h *noticeHeap) set(p *partitionState) {
+	if heap := (*container.Heap[*partitionState])(h); p.heapIndex == 0 {
+		heap.Push(p)
+	} else {
+		heap.Fix(p.heapIndex - 1)
+	}
+}
+
+func (h *noticeHeap) remove(p *partitionState) {
+	(*container.Heap[*partitionState])(h).Remove(p.heapIndex - 1)
+}
+
+func (p *partitionState) Before(o *partitionState) bool {
+	return cmp.Or(cmp.Compare(p.nextNoticeTime(), o.nextNoticeTime()),
+		cmp.Compare(p.notice.NoticeID, o.notice.NoticeID)) < 0
+}
+
+func (p *partitionState) Moved(index int) { p.heapIndex = index }
