@@ -2,19 +2,19 @@ package delivery
 
 import "time"
 
-// Clients that wait for a confirmation send ACK, so ACK_RANGES may gather for one flush where flushes would otherwise
-// be a large part of the cost: in a fan-out and in a fast backlog. Each rule limits the harm to a client that waits
-// nevertheless.
+// A client that waits for each confirmation sends ACK rather than ACK_RANGES. ACK_RANGES can therefore be delayed to
+// share one flush where flushes would dominate the cost: in a fan-out and in a fast backlog. The limits below bound the
+// harm to a client that does wait for them.
 
 const (
-	// fanOutAckDelay is how long the ACK of a consumer with a steady cadence waits.
+	// fanOutAckDelay is how long an ACK_RANGES may wait if its consumer gets frequent deliveries.
 	fanOutAckDelay = 15 * time.Millisecond
-	// After a record, ACKs wait restPerAck for each message that it acknowledged, up to maxAckRest. Below 2.5 million
-	// messages per second, the rest shrinks from each record to the next.
-	restPerAck = 400 * time.Nanosecond
-	minAckRest = time.Millisecond // a shorter one is not worth a timer
-	maxAckRest = 8 * time.Millisecond
-	// maxDelayedAcks is how many requests may wait.
+	// After a ledger record, ACK_RANGES wait ackDelayPerMessage for each message that the record acknowledged, up to
+	// maxBacklogAckDelay. Below 2.5 million messages per second, the delay shrinks from each record to the next.
+	ackDelayPerMessage = 400 * time.Nanosecond
+	minBacklogAckDelay = time.Millisecond // a shorter one is not worth a timer
+	maxBacklogAckDelay = 8 * time.Millisecond
+	// maxDelayedAcks is the number of waiting requests at which they are proposed without further delay.
 	maxDelayedAcks = 512
 )
 
@@ -22,15 +22,15 @@ const (
 // that those responses would queue after a delayed one.
 type mixedClient interface{ Mixed() bool }
 
-// ackDelay decides when the gathered ACKs are proposed. Its times are on the clock of leases.
+// ackDelay decides when queued ACKs are proposed. Its times are on the lease clock.
 type ackDelay struct {
-	due       time.Duration // the earliest limit among the gathered requests
-	acked     int           // the messages of the gathered ACK_RANGES
-	restUntil time.Duration
+	due             time.Duration // the earliest deadline among the queued requests
+	acked           int           // the number of messages in the queued ACK_RANGES
+	backlogDeadline time.Duration
 }
 
-// limit counts an ACK_RANGES for n messages, and returns until when it may wait.
-func (k *ackDelay) limit(con *consumer, client Client, n int, clock *turnTime) time.Duration {
+// addAcks counts an ACK_RANGES for n messages, and returns the time by which it must be proposed.
+func (k *ackDelay) addAcks(con *consumer, client Client, n int, clock *turnTime) time.Duration {
 	k.acked += n
 	if c, ok := client.(mixedClient); ok && c.Mixed() {
 		return 0
@@ -38,13 +38,13 @@ func (k *ackDelay) limit(con *consumer, client Client, n int, clock *turnTime) t
 	if _, ok := con.expectsDelivery(n, clock.real); ok {
 		return clock.now + fanOutAckDelay
 	}
-	return k.restUntil
+	return k.backlogDeadline
 }
 
-// proposed notes that a record has taken the gathered ACKs.
-func (k *ackDelay) proposed(now time.Duration) {
-	rest := time.Duration(k.acked) * restPerAck
-	if *k = (ackDelay{}); rest >= minAckRest {
-		k.restUntil = now + min(rest, maxAckRest)
+// onProposed starts a new delay after the queued ACKs have gone into a ledger record.
+func (k *ackDelay) onProposed(now time.Duration) {
+	delay := time.Duration(k.acked) * ackDelayPerMessage
+	if *k = (ackDelay{}); delay >= minBacklogAckDelay {
+		k.backlogDeadline = now + min(delay, maxBacklogAckDelay)
 	}
 }

@@ -42,13 +42,14 @@ func (c *batchClient) ackOldest() (req uint64) {
 		Runs: []protocol.AckRun{{Sequence: m.Sequence, DeliveryID: m.DeliveryID, Count: m.Count}},
 	}
 	c.held, c.req = c.held[1:], c.req+1
-	c.rig.d.request(&Request{Client: c, Req: c.req, Op: protocol.OpAckRanges}, a.AppendFrame(nil)[protocol.HeaderSize:])
+	c.rig.d.handleRequest(&Request{Client: c, Req: c.req, Op: protocol.OpAckRanges}, a.AppendFrame(nil)[protocol.HeaderSize:])
 	c.rig.turn()
 	c.rig.commit()
 	return c.req
 }
 
-// steadyConsumer returns a consumer among so many groups that has had frequent messages, and holds the latest.
+// steadyConsumer returns a consumer of a partition with the given number of groups. It has had frequent messages, and
+// still holds the latest.
 func steadyConsumer(t *testing.T, groups uint16) *batchClient {
 	r, c := newRig(t, 1, nil), new(batchClient)
 	for i := range groups - 1 {
@@ -57,12 +58,12 @@ func steadyConsumer(t *testing.T, groups uint16) *batchClient {
 	r.subscribe(rigGroup, true, func(s *Subscription) {
 		c.fakeClient, s.Client, s.Batches = s.Client.(*fakeClient), c, true
 	})
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	r.commit()
 	for range steadyAfter / fanOutGap {
 		c.receive()
-		c.wantAnswer(c.ackOldest(), nil)
-		r.pass(fanOutGap)
+		c.wantResponse(c.ackOldest(), nil)
+		r.advanceTime(fanOutGap)
 	}
 	c.receive()
 	return c
@@ -71,19 +72,19 @@ func steadyConsumer(t *testing.T, groups uint16) *batchClient {
 func TestFanOut_AcksShareARecordAndResponsesAWrite(t *testing.T) {
 	c := steadyConsumer(t, fanOutReaders)
 	r, first := c.rig, c.ackOldest()
-	r.pass(fanOutGap)
+	r.advanceTime(fanOutGap)
 	c.receive()
 	second, flushes := c.ackOldest(), c.flushes
-	if r.pass(fanOutAckDelay - fanOutGap); len(r.journal.proposals) != 1 {
+	if r.advanceTime(fanOutAckDelay - fanOutGap); len(r.journal.proposals) != 1 {
 		t.Fatalf("%d records are proposed, want 1", len(r.journal.proposals))
 	}
-	c.wantAnswer(first, errNoAnswer)
+	c.wantResponse(first, errNoResponse)
 	r.commit()
-	c.wantAnswer(first, nil)
-	c.wantAnswer(second, nil)
-	r.pass(time.Millisecond)
+	c.wantResponse(first, nil)
+	c.wantResponse(second, nil)
+	r.advanceTime(time.Millisecond)
 	c.receive()
-	if r.pass(time.Second); c.flushes != flushes+1 {
+	if r.advanceTime(time.Second); c.flushes != flushes+1 {
 		t.Fatalf("%d flushes for two responses and a message", c.flushes-flushes)
 	}
 }
@@ -93,25 +94,25 @@ func TestFanOut_ResponseLeavesWithoutAnotherMessage(t *testing.T) {
 	r, began, flushes := c.rig, c.rig.now, c.flushes
 	req := c.ackOldest()
 	for range 2 { // only the loop's own deadlines: one for the record, one for the flush
-		r.pass(r.step())
+		r.advanceTime(r.step())
 		r.commit()
 	}
-	if c.wantAnswer(req, nil); c.flushes != flushes+1 || r.now-began != maxPiggyback {
+	if c.wantResponse(req, nil); c.flushes != flushes+1 || r.now-began != maxPiggybackDelay {
 		t.Fatalf("%d flushes after %v", c.flushes-flushes, r.now-began)
 	}
 	c.receive()
-	c.wantAnswer(c.ackOldest(), nil) // the wait was in vain, so it is not repeated
+	c.wantResponse(c.ackOldest(), nil) // the wait timed out, so it is not repeated
 }
 
 func TestFanOut_AckIsNotDelayed(t *testing.T) {
 	t.Run("with few groups", func(t *testing.T) {
 		c := steadyConsumer(t, fanOutReaders-1)
-		c.wantAnswer(c.ackOldest(), nil)
+		c.wantResponse(c.ackOldest(), nil)
 	})
 	t.Run("on a connection that publishes", func(t *testing.T) {
 		c := steadyConsumer(t, fanOutReaders)
 		c.mixed = true
-		c.wantAnswer(c.ackOldest(), nil)
+		c.wantResponse(c.ackOldest(), nil)
 	})
 	t.Run("for a consumer that lags", func(t *testing.T) {
 		c := steadyConsumer(t, fanOutReaders)
@@ -119,14 +120,14 @@ func TestFanOut_AckIsNotDelayed(t *testing.T) {
 			c.receive()
 		}
 		flushes := c.flushes
-		if c.wantAnswer(c.ackOldest(), nil); c.flushes == flushes {
+		if c.wantResponse(c.ackOldest(), nil); c.flushes == flushes {
 			t.Fatal("the response was not flushed")
 		}
 	})
 	t.Run("in an ordered group", func(t *testing.T) {
 		c := steadyConsumer(t, fanOutReaders)
 		c.rig.s.groups[rigGroup].opts.Ordered = true
-		c.wantAnswer(c.ackOldest(), nil)
+		c.wantResponse(c.ackOldest(), nil)
 	})
 	t.Run("before a plain ACK", func(t *testing.T) {
 		c := steadyConsumer(t, fanOutReaders)
@@ -139,18 +140,18 @@ func TestFanOut_AckIsNotDelayed(t *testing.T) {
 		}, 0)
 		c.rig.turn()
 		c.rig.commit()
-		c.wantAnswer(delayed, nil)
-		c.wantAnswer(plain, nil)
+		c.wantResponse(delayed, nil)
+		c.wantResponse(plain, nil)
 	})
 }
 
-func TestAckDelay_RestFollowsTheSizeOfTheLastRecord(t *testing.T) {
+func TestAckDelay_BacklogDelayFollowsTheSizeOfTheLastRecord(t *testing.T) {
 	clock, con := turnTime{now: time.Second}, new(consumer)
-	for acked, want := range map[int]time.Duration{1: 0, 256: 0, 10_000: 4 * time.Millisecond, 1 << 17: maxAckRest} {
+	for acked, want := range map[int]time.Duration{1: 0, 256: 0, 10_000: 4 * time.Millisecond, 1 << 17: maxBacklogAckDelay} {
 		var k ackDelay
-		k.limit(con, nil, acked, &clock)
-		k.proposed(clock.now)
-		if got := max(k.limit(con, nil, 1, &clock)-clock.now, 0); got != want {
+		k.addAcks(con, nil, acked, &clock)
+		k.onProposed(clock.now)
+		if got := max(k.addAcks(con, nil, 1, &clock)-clock.now, 0); got != want {
 			t.Errorf("a rest of %v after %d messages, want %v", got, acked, want)
 		}
 	}

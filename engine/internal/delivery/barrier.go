@@ -7,9 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// barrier calls then, once, when the loop has every round that was acknowledged before the call. A leader with a slow
-// disk acknowledges a publish before its loop has the round. The barrier is an empty write that commits after those.
-func barrier(tables *tableWriter, then func(error)) {
+// commitBarrier calls the function then exactly once: when the loop has every round that was acknowledged before the
+// call, or with an error. A leader with a slow disk can acknowledge a publish before its loop has the round. The
+// barrier is a table write without effect, which commits after those rounds.
+func commitBarrier(tables *tableWriter, then func(error)) {
 	finish := func(err error) {
 		if f := then; f != nil {
 			then = nil
@@ -35,7 +36,7 @@ func (s *Service) AwaitAcknowledged(done func(error)) (waits bool) {
 	s.Pause() // takes the rounds that were flushed since this pause began
 	finish := afterAll(len(lagging), done)
 	for _, d := range lagging {
-		barrier(&d.tables, func(err error) {
+		commitBarrier(&d.tables, func(err error) {
 			if errors.Is(err, protocol.CodeFeatureNotEnabled) {
 				err = nil
 			}

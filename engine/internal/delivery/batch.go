@@ -16,8 +16,8 @@ import (
 // A subscription with SubFlagBatches gets stored records as they lie in memory. Only where it cannot take a whole batch
 // (a retry, an ordered group, a small window) are some of the batch's messages encoded again.
 
-// frameBytes is the size at which a MSG_BATCH takes no further record.
-const frameBytes = 256 << 10
+// maxFrameBytes is the size beyond which no further record is added to a MSG_BATCH.
+const maxFrameBytes = 256 << 10
 
 // amount is a number of messages and their cost in credit bytes.
 type amount struct {
@@ -31,61 +31,63 @@ func (a amount) plus(count, bytes int) amount {
 
 func (a amount) within(limit amount) bool { return a.count <= limit.count && a.bytes <= limit.bytes }
 
-// offer is the next message of a partition, whose record is Loop.hit, and the limits on the frame that begins with it.
-type offer struct {
+// frameOffer describes the next message of a partition, whose record is Loop.hit, and the limits on the frame that
+// begins with it.
+type frameOffer struct {
 	seq     ledger.Sequence
 	attempt uint16
-	// most is what the ledger and a PULL allow, credit what the subscription can pay for.
-	most, credit amount
+	// limit is what the ledger and the PULL allow, and credit is the subscription's available credit.
+	limit, credit amount
 	// overdraft is the size in bytes of the largest batch that may exceed the credit.
 	overdraft uint64
 }
 
-func newOffer(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) offer {
+func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) frameOffer {
 	k := &con.credit
-	o := offer{seq: seq, attempt: attempt, most: amount{1, math.MaxUint64}, credit: amount{k.count, k.bytes}}
+	o := frameOffer{seq: seq, attempt: attempt, limit: amount{1, math.MaxUint64}, credit: amount{k.count, k.bytes}}
 	if seq == rd.cur.Next() {
-		o.most.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
+		o.limit.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
 	} else if rd.group.opts.ByKey {
-		o.most.count = uint32(rd.cur.FreeRun(seq, int(min(k.count, rd.share(), admitRun))))
+		o.limit.count = uint32(rd.cur.FreeRun(seq, int(min(k.count, rd.fairShare(), maxAdmittedPerStep))))
 	}
 	if p != nil && p.maxMsgs > 0 {
-		o.most.count = min(o.most.count, p.maxMsgs-p.msgs)
+		o.limit.count = min(o.limit.count, p.maxMsgs-p.msgs)
 	}
 	if p != nil && p.maxBytes > 0 {
-		o.most.bytes = p.maxBytes - min(p.bytes, p.maxBytes)
+		o.limit.bytes = p.maxBytes - min(p.bytes, p.maxBytes)
 	}
-	if con.sub.Stream && con.pool == nil && k.windowCount >= protocol.MinOverdraftWindow {
+	if con.sub.Stream && con.workQueue == nil && k.windowCount >= protocol.MinOverdraftWindow {
 		o.overdraft = k.windowBytes
 	}
 	return o
 }
 
-// admits reports whether a frame that carries sent may take a whole record with header h too.
-func (o *offer) admits(sent amount, h *batch.Header, plain bool) bool {
+// allowsRecord reports whether a frame that already carries sent may also take the whole record with header h. If plain
+// is set, the consumer accepts no compressed records.
+func (o *frameOffer) allowsRecord(sent amount, h *batch.Header, plain bool) bool {
 	if h.Count == 0 || plain && h.Codec != batch.None {
 		return false
 	}
 	total := sent.plus(h.Count, h.RawLen)
 	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.overdraft && sent.plus(1, 1).within(o.credit)
-	return total.within(o.most) && (total.within(o.credit) || overdraws)
+	return total.within(o.limit) && (total.within(o.credit) || overdraws)
 }
 
-// sendStored sends whole records, beginning with d.hit, as far as the offer allows. It sends nothing if the first does
-// not qualify.
-func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
+// sendWholeRecords sends stored records unchanged, beginning with d.hit, as far as the offer allows. It sends nothing
+// if the first record cannot be sent whole.
+func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (sent amount) {
 	hit := &d.hit
-	if sequence(hit.Record.Sequence) != o.seq {
+	if ledgerSeq(hit.Record.Sequence) != o.seq {
 		return amount{}
 	}
 	records, length, since := hit.Data, 0, dueMs(&hit.Record)
 	for {
 		h := logread.Describe(&hit.Record)
-		if !o.admits(sent, &h, con.sub.Plain) {
+		if !o.allowsRecord(sent, &h, con.sub.Plain) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
-		if !hit.Advance() || beginsRow(&hit.Record) || length+hit.Size > frameBytes ||
+		if !hit.Advance() || needsOwnCheck(&hit.Record) || length+hit.Size > maxFrameBytes ||
 			!rd.part.Continues(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
 			break
 		}
@@ -96,22 +98,24 @@ func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
 	return sent
 }
 
-// sendPart sends d.one, a message of d.hit, and as many following messages of the same batch as the offer allows.
-func (d *Loop) sendPart(con *consumer, rd *reader, o *offer) (sent amount) {
+// sendPartialBatch sends d.message, which is part of d.hit, and as many following messages of the same batch as the
+// offer allows. It encodes them as a new, uncompressed batch.
+func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (sent amount) {
 	stored := &d.hit.Record
 	if stored.Flags&wal.FlagBatch == 0 {
 		d.sendRecords(con, rd, o, 1, dueMs(stored), d.hit.Data[:d.hit.Size], d.hit.Owner)
-		return sent.plus(1, d.one.Size)
+		return sent.plus(1, d.message.Size)
 	}
 	rec := *stored
-	rec.Sequence, rec.ProducerSeq = wal.Sequence(o.seq), d.one.ProducerSeq
+	rec.Sequence, rec.ProducerSeq = wal.Sequence(o.seq), d.message.ProducerSeq
 	d.builder.Reset()
-	for next := rec.Sequence; d.builder.Add(&d.one.Message); {
-		sent = sent.plus(1, d.one.Size)
-		if next++; next > stored.Last() || sent.bytes >= frameBytes || d.expander.Read(&rd.part.Partition, stored, next, &d.one) != nil {
+	for next := rec.Sequence; d.builder.Add(&d.message.Message); {
+		sent = sent.plus(1, d.message.Size)
+		if next++; next > stored.Last() || sent.bytes >= maxFrameBytes ||
+			d.expander.Read(&rd.part.Partition, stored, next, &d.message) != nil {
 			break
 		}
-		if total := sent.plus(1, d.one.Size); !total.within(o.most) || !total.within(o.credit) {
+		if total := sent.plus(1, d.message.Size); !total.within(o.limit) || !total.within(o.credit) {
 			break
 		}
 	}
@@ -126,18 +130,19 @@ func (d *Loop) sendPart(con *consumer, rd *reader, o *offer) (sent amount) {
 }
 
 // sendRecords leases count messages and sends their records in one MSG_BATCH.
-func (d *Loop) sendRecords(con *consumer, rd *reader, o *offer, count uint32, since uint64, records []byte, owner logread.Owner) {
-	d.sendFrame(con, d.batchHead(con, rd, o, count, since, len(records)), records, owner)
+func (d *Loop) sendRecords(con *consumer, rd *groupReader, o *frameOffer, count uint32, since uint64, records []byte, owner logread.Owner) {
+	d.sendFrame(con, d.leaseBatch(con, rd, o, count, since, len(records)), records, owner)
 }
 
-// batchHead leases count messages and returns the start of their MSG_BATCH, whose records have length bytes.
-func (d *Loop) batchHead(con *consumer, rd *reader, o *offer, count uint32, since uint64, length int) []byte {
+// leaseBatch leases count messages and returns the header of their MSG_BATCH, whose records take length bytes.
+func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count uint32, since uint64, length int) []byte {
 	m := protocol.MsgBatch{
-		SubscriptionID: con.sub.ID, TopicID: uint32(rd.part.topic), Partition: rd.part.id, Sequence: uint64(o.seq), Count: count,
-		DeliveryID: d.lease(rd, o.seq, count, o.attempt, since), Attempt: o.attempt, OwnershipEpoch: rd.epoch,
+		SubscriptionID: con.sub.ID, TopicID: uint32(rd.part.topic), Partition: rd.part.id, Sequence: uint64(o.seq),
+		Count:      count,
+		DeliveryID: d.leaseMessages(rd, o.seq, count, o.attempt, since), Attempt: o.attempt, OwnershipEpoch: rd.epoch,
 	}
-	if len(rd.part.readers) >= fanOutReaders && con.sub.Stream && con.pool == nil {
-		con.cadence.delivered(d.real)
+	if len(rd.part.readers) >= fanOutReaders && con.sub.Stream && con.workQueue == nil {
+		con.cadence.noteDelivery(d.real)
 	}
 	d.head = m.AppendHeader(d.head[:0], length)
 	return d.head
@@ -148,32 +153,32 @@ func dueMs(rec *wal.Record) uint64 { return rec.TimestampMs + uint64(rec.DelayMs
 
 func (d *Loop) onAckRanges(r *Request) {
 	m := &d.ranges
-	con := d.consumerOf(r, m.SubscriptionID)
+	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return
 	}
-	rd := d.readerFor(r, con, m.TopicID, m.Partition)
+	rd := d.readerOrRefuse(r, con, m.TopicID, m.Partition)
 	if rd == nil {
 		return
 	}
-	if !rd.serves(con) || rd.epoch != m.OwnershipEpoch {
-		d.answerVerdict(r, rd, ledger.StaleOwner, answer{})
+	if !rd.authorizeConsumer(con) || rd.epoch != m.OwnershipEpoch {
+		d.respondWithVerdict(r, rd, ledger.StaleOwner, pendingResponse{})
 		return
 	}
-	a, settling := answer{client: r.Client, req: r.Req, op: r.Op, con: con}, 0
+	a, settling := pendingResponse{client: r.Client, req: r.Req, op: r.Op, con: con}, 0
 	for _, run := range m.Runs {
 		first := ledger.Sequence(run.Sequence)
 		acked := rd.cur.AckRun(first, int(run.Count), ledger.DeliveryID(run.DeliveryID), m.OwnershipEpoch)
 		a.unknown += run.Count - uint32(acked)
 		settling += acked
 		if s := &rd.sample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
-			a.since, *s = s.since, sample{}
+			a.since, *s = s.since, latencySample{}
 		}
 	}
 	if settling > 0 {
-		a.limit = rd.loop.ledger.acks.limit(con, r.Client, settling, &d.turnTime)
-		rd.loop.ledger.later(a)
+		a.proposeBy = rd.loop.ledger.acks.addAcks(con, r.Client, settling, &d.turnTime)
+		rd.loop.ledger.respondAfterCommit(a)
 	} else {
-		d.answerNow(&a, 0, "")
+		d.respondNow(&a, 0, "")
 	}
 }

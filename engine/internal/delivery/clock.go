@@ -11,14 +11,16 @@ import (
 
 // Bounds of the time between two turns.
 const (
-	// MaxRest is how long a loop or the coordinator sleeps while something is due later.
+	// MaxRest is the longest that a loop or the coordinator sleeps while it has a timer pending.
 	MaxRest = time.Second
-	// maxLate is how much longer it may take. Beyond that the process did not run: it, or the whole machine, was stopped.
-	maxLate = time.Second
+	// maxTurnLateness is how much later than MaxRest the next turn may come. A longer gap means that the process or the
+	// whole machine was suspended.
+	maxTurnLateness = time.Second
 )
 
-// Clock is the time of leases, sessions and retries, shared by the loops and the coordinator. It leaves out the time in which nothing could
-// be committed or the process did not run, since consumers could not be heard then. Any goroutine may use it.
+// Clock is the lease clock: the time base of leases, sessions and retries, shared by the loops and the coordinator. It
+// stops while nothing can be committed or the process is suspended, since consumers cannot reach the broker then. Any
+// goroutine may use it.
 type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
@@ -26,12 +28,12 @@ type Clock struct {
 	AgeLag func(kept time.Duration) time.Duration
 	Logger *slog.Logger
 
-	resting   atomic.Int32 // the readers that will read again within MaxRest
-	mu        sync.Mutex
-	real, now time.Duration
-	frozen    bool
-	// blindUntil is the monotonic time until which stoodStill reports true.
-	blindUntil time.Duration
+	timedSleepers atomic.Int32 // the number of goroutines that will call Read again within MaxRest
+	mu            sync.Mutex
+	real, now     time.Duration
+	frozen        bool
+	// graceUntil is the monotonic time until which recentlyStopped reports true.
+	graceUntil time.Duration
 }
 
 // Read returns the monotonic time, the clock's own time and the wall clock in Unix milliseconds.
@@ -39,24 +41,26 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	c.mu.Lock()
 	real = c.Monotonic()
 	step, lost := real-c.real, time.Duration(0)
-	if step > MaxRest+maxLate && c.resting.Load() > 0 {
+	// A long gap proves a suspension only if some goroutine had promised to read the clock sooner.
+	if step > MaxRest+maxTurnLateness && c.timedSleepers.Load() > 0 {
 		lost = step - MaxRest
 	}
 	if !c.frozen {
 		c.now += step - lost
 	}
 	if c.frozen || lost > 0 {
-		c.blindUntil = real + maxLate
+		c.graceUntil = real + maxTurnLateness
 	}
 	c.real, now = real, c.now
 	c.mu.Unlock()
 	if lost > 0 {
-		c.Logger.Warn("the process was paused; lease, session and retry timers were extended", logevent.ProcessPaused.Attr(), "time", lost)
+		c.Logger.Warn("the process was paused; lease, session and retry timers were extended",
+			logevent.ProcessPaused.Attr(), "time", lost)
 	}
 	return real, now, c.WallMs()
 }
 
-// AgingMs returns the time that ages data at wallMs, if the data is kept for keptMs.
+// AgingMs returns the time against which the age of data is measured at wallMs, if the data is retained for keptMs.
 func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
 	if c.AgeLag == nil {
 		return wallMs
@@ -65,26 +69,27 @@ func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
 	return wallMs - min(uint64(lag.Milliseconds()), wallMs)
 }
 
-// Rest records whether a reader will read again within MaxRest. promised is that reader's own record of it.
+// Rest records whether the caller will call Read again within MaxRest. promised holds the caller's previous value of
+// will, and is updated.
 func (c *Clock) Rest(promised *bool, will bool) {
 	switch {
 	case will && !*promised:
-		c.resting.Add(1)
+		c.timedSleepers.Add(1)
 	case !will && *promised:
-		c.resting.Add(-1)
+		c.timedSleepers.Add(-1)
 	}
 	*promised = will
 }
 
-// stoodStill reports whether the clock stands still, or did so recently that the broker may still be learning what
-// happened meanwhile.
-func (c *Clock) stoodStill() bool {
+// recentlyStopped reports whether the clock is stopped, or was so recently that the broker may still be discovering
+// connections that closed in the meantime.
+func (c *Clock) recentlyStopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.frozen || c.real < c.blindUntil
+	return c.frozen || c.real < c.graceUntil
 }
 
-func (c *Clock) freeze(frozen bool) {
+func (c *Clock) setFrozen(frozen bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.frozen = frozen

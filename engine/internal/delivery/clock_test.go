@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// g10: the wall clock steps back and forth by an hour; leases, retries and waiting PULLs go by the other clock.
+// The wall clock steps back and forth by an hour. Leases, retries and waiting PULLs do not depend on it.
 func TestDelivery_WallClockStepsDisturbNothing(t *testing.T) {
 	for name, step := range map[string]int64{"back": -3_600_000, "forth": 3_600_000} {
 		r := newRig(t, 1, nil)
@@ -20,10 +20,10 @@ func TestDelivery_WallClockStepsDisturbNothing(t *testing.T) {
 		wait := func(p *protocol.Pull) { p.WaitMs, p.MinBytes = 4000, 1 }
 		req := cl.pull(s, wait)
 		jump()
-		r.pass(3 * time.Second)
-		cl.wantAnswer(req, errNoAnswer)
-		r.pass(time.Second)
-		cl.wantAnswer(req, nil)
+		r.advanceTime(3 * time.Second)
+		cl.wantResponse(req, errNoResponse)
+		r.advanceTime(time.Second)
+		cl.wantResponse(req, nil)
 
 		r.publish(0, []byte("x"))
 		cl.pull(s, wait)
@@ -31,20 +31,20 @@ func TestDelivery_WallClockStepsDisturbNothing(t *testing.T) {
 		m := cl.want(1)[0]
 		r.commit()
 		jump()
-		r.pass(29 * time.Second)
+		r.advanceTime(29 * time.Second)
 		r.commit()
 		cl.pull(s, nil)
 		r.turn()
 		cl.want(0)
 		jump()
-		r.pass(2 * time.Second) // the lease is over
+		r.advanceTime(2 * time.Second) // the lease is over
 		r.commit()
 		jump()
-		r.pass(900 * time.Millisecond)
+		r.advanceTime(900 * time.Millisecond)
 		cl.pull(s, nil)
 		r.turn()
 		cl.want(0) // the retry is not due
-		r.pass(time.Second)
+		r.advanceTime(time.Second)
 		cl.pull(s, nil)
 		r.turn()
 		if again := cl.want(1)[0]; again.Sequence != m.Sequence || again.Attempt != 2 {
@@ -53,8 +53,8 @@ func TestDelivery_WallClockStepsDisturbNothing(t *testing.T) {
 	}
 }
 
-// A process that was stopped, or starved, has not heard its members: what it was not there for is not their silence.
-func TestClock_TimeWithoutTheProcessIsLeftOut(t *testing.T) {
+// A process that was suspended or starved could not hear its members, so that time does not count against them.
+func TestClock_ExcludesProcessPauses(t *testing.T) {
 	now := time.Duration(0)
 	c := Clock{Monotonic: func() time.Duration { return now }, WallMs: func() uint64 { return 0 }, Logger: slog.New(slog.DiscardHandler)}
 	resting := false

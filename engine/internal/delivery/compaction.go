@@ -32,9 +32,10 @@ func newCompactor(d *Loop) *compact.Store {
 	})
 }
 
-// compactedAhead reports whether a pass has moved a follower's partition before its metadata says so. A catch-up or the
-// floor of aborted ranges can do that, and a reader would skip the survivors.
-func (d *Loop) compactedAhead(p *partition, incarnation uint64) bool {
+// compactedAheadOfMetadata reports whether compaction has moved the start of a follower's partition before its metadata
+// says so. A catch-up or the floor of the aborted ranges can cause that. A read would then miss the messages that
+// compaction has kept.
+func (d *Loop) compactedAheadOfMetadata(p *partition, incarnation uint64) bool {
 	if p.First <= max(p.Trimmed, 1) {
 		return false
 	}
@@ -46,30 +47,30 @@ func (d *Loop) compactedAhead(p *partition, incarnation uint64) bool {
 	return false
 }
 
-// groupsOf implements compact.Groups.
-type groupsOf struct{ *partition }
+// partitionGroups implements compact.Groups.
+type partitionGroups struct{ *partition }
 
-func (g groupsOf) Unfinished() (seq wal.Sequence, group uint16) {
+func (g partitionGroups) Unfinished() (seq wal.Sequence, group uint16) {
 	seq = g.Last + 1
 	for _, rd := range g.readers {
 		next := wal.Sequence(rd.cur.Floor()) + 1
-		if !rd.cur.Recorded() { // it may be on its way back
+		if !rd.cur.Recorded() { // a pending reset may move it backward
 			next = 1
 		}
-		if next < seq && !rd.group.looks {
+		if next < seq && !rd.group.temporary {
 			seq, group = next, rd.group.id
 		}
 	}
 	return seq, group
 }
 
-func (g groupsOf) Expire() {
+func (g partitionGroups) Expire() {
 	for _, rd := range g.readers {
-		rd.loop.delays.expire(rd)
+		rd.loop.delays.expireRemoved(rd)
 	}
 }
 
-// Compaction is the compacted topics of a leader. Its methods require a pause.
+// Compaction gives access to the compacted topics of a leader. Its methods require a pause.
 type Compaction struct{ s *Service }
 
 // Compaction returns the compacted topics.
@@ -86,12 +87,12 @@ func (c Compaction) load(meta *metadata.State) {
 	}
 	for _, d := range c.s.loops {
 		if err := d.compactor.Load(); err != nil {
-			d.distrust(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
+			d.failLedger(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}
 }
 
-// UseTopic names compact.Topic.
+// UseTopic gives the loops the id of compact.Topic.
 func (c Compaction) UseTopic(id uint16) {
 	t, _ := c.s.cfg.Topics.Topic(id)
 	for i := range t.Partitions {
@@ -100,15 +101,14 @@ func (c Compaction) UseTopic(id uint16) {
 	}
 }
 
-// Partitions returns the partitions of a compacted topic, by number. Forget must have followed the latest deletion of a
-// topic.
+// Partitions returns the partitions of a compacted topic, by number. If a topic was deleted, call Forget first.
 func (c Compaction) Partitions(topic uint16) []*compact.Partition {
 	t, _ := c.s.cfg.Topics.Topic(topic)
 	list := make([]*compact.Partition, t.Partitions)
 	for i := range t.Partitions {
 		p := c.s.partition(topic, i)
 		if p.compacted == nil {
-			p.compacted = c.s.loops[p.journal].compactor.Add(&t, i, &p.Partition, groupsOf{p})
+			p.compacted = c.s.loops[p.journal].compactor.Add(&t, i, &p.Partition, partitionGroups{p})
 		}
 		list[i] = p.compacted
 	}
@@ -122,7 +122,7 @@ func (c Compaction) Forget() {
 	}
 }
 
-// Tidy returns where the partitions of compact.Topic may begin. It follows UseTopic.
+// Tidy returns the sequences to which the partitions of compact.Topic may be trimmed. Call UseTopic first.
 func (c Compaction) Tidy() (found []wal.Beginning) {
 	for _, d := range c.s.loops {
 		if d.ledger.err == nil {
@@ -135,12 +135,12 @@ func (c Compaction) Tidy() (found []wal.Beginning) {
 // CheckDelays returns an error if a topic has delayed messages that are not due, not finished, or in the timer store.
 func (c Compaction) CheckDelays(t *metadata.Topic) error {
 	for i := range t.Partitions {
-		p := c.s.known(t.ID, i)
+		p := c.s.knownPartition(t.ID, i)
 		if p == nil {
 			continue
 		}
-		deferred := func(rd *reader) bool { return rd.cur.Stats().Deferred > 0 }
-		if len(p.parcels) > 0 || p.delays.notDue(p.begin(), c.s.loops[p.journal].wallMs) > 0 ||
+		deferred := func(rd *groupReader) bool { return rd.cur.Stats().Deferred > 0 }
+		if len(p.parcels) > 0 || p.delays.countNotDue(p.effectiveFirst(), c.s.loops[p.journal].wallMs) > 0 ||
 			slices.ContainsFunc(p.readers, deferred) {
 			return fmt.Errorf("topic %.64q has delayed messages in partition %d, so it cannot be compacted: "+
 				"wait until they are delivered and have expired, or purge the topic: %w", t.Name, i, protocol.CodeInvalidTopic)
@@ -149,18 +149,19 @@ func (c Compaction) CheckDelays(t *metadata.Topic) error {
 	return nil
 }
 
-// purge drops the parcels of the partitions that lose their whole compacted part. A lower bound only moves the start.
-// done is called when their deletion has ended and the result has been called too, with the first error.
+// purge drops the parcels of each partition whose bound covers its whole compacted part. A lower bound only moves the
+// start. The caller must call the returned function once; done gets the first error after that call and all deletions
+// have finished.
 func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) func(error) {
 	if !t.Settings.Compacted() {
 		return done
 	}
 	finish := afterAll(len(bounds)+len(c.s.loops)+1, done)
 	for _, b := range bounds {
-		p, before := c.s.known(t.ID, b.Partition), wal.Sequence(b.Before)
+		p, before := c.s.knownPartition(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p != nil && p.compacted != nil && before >= p.First && before > max(p.Start, 1) {
 			p.compacted.Purge(func(err error) {
-				groupsOf{p}.Expire()
+				partitionGroups{p}.Expire()
 				finish(err)
 			})
 		} else {
@@ -173,8 +174,8 @@ func (c Compaction) purge(t *metadata.Topic, bounds []protocol.PurgeBound, done 
 	return finish
 }
 
-// prepareTrim is KeepDelayed for a compacted topic. Its parcels are older than anything that retention has found, so
-// their deletion commits first. A delayed message holds its segment back.
+// prepareTrim is KeepDelayed for a compacted topic. Its parcels are older than any segment that retention has found, so
+// their deletion commits first. Delayed messages are not copied here, so one that has not expired keeps its segment.
 func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 	var found []wal.Beginning
 	for _, b := range e.Found {
@@ -184,7 +185,8 @@ func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 			}
 		}
 		p := c.s.partition(e.Topic, b.Partition)
-		if unfinished, _ := (groupsOf{p}).Unfinished(); b.First <= p.First || e.KeepDelayed && unfinished < b.First {
+		if unfinished, _ := (partitionGroups{p}).Unfinished(); b.First <= p.First || e.KeepDelayed &&
+			unfinished < b.First {
 			continue
 		}
 		if p.compacted != nil {
@@ -197,7 +199,7 @@ func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 	}
 	c.s.loopOf(e.Topic, e.Found[0].Partition).compactor.Sweep(func(err error) {
 		if err != nil {
-			found = nil
+			found = nil // the parcels may still exist, so newer messages must not be removed before them
 		}
 		done(found)
 	})

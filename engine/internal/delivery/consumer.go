@@ -8,96 +8,99 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxWaitingPulls is how many PULLs of a subscription may be unanswered; one more gets 0x0027.
+// maxWaitingPulls is how many PULLs of a subscription may wait at once. Another is refused with CodeMaxWaitingPulls.
 const maxWaitingPulls = 2
 
-// consumer is the delivery's own state of one subscription; OpenSub creates it.
+// consumer is the delivery state of one subscription. OpenSub creates it.
 type consumer struct {
-	sub   *Subscription // nil once it is closed
-	group *groupDelivery
-	set   *readerSet // those that its member may own
-	pool  *pool      // nil unless the group is shared; the member then owns no partition
-	seat  seat
-	lease time.Duration // the last one that it was told
-	proxy bool          // sub.Proxy, which other loops may read without the lock
-	// held counts its leases. Those that ended count until the end of their loop's turn.
-	held    atomic.Int32
-	cadence cadence
-	// suspects is its pool's, or else its own.
-	suspects    *suspects
+	sub           *Subscription // nil once it is closed
+	group         *groupDelivery
+	set           *readerSet // the readers that its member may own
+	workQueue     *workQueue // nil unless the group is a work queue, whose members own no partitions
+	waitEntry     waitListEntry
+	reportedLease time.Duration // the lease time last sent in a LEASE frame
+	proxy         bool          // sub.Proxy, which other loops may read without the lock
+	// heldLeases counts the consumer's leases. One that has ended is included until its loop calls countEndedLeases.
+	heldLeases atomic.Int32
+	cadence    deliveryCadence
+	// suspects is the scheduler of its work queue, or else its own.
+	suspects    *suspectScheduler
 	suspectTurn suspectTurn
 
-	// mu guards the rest, and the fields of its readers that say where they wait.
+	// mu guards the fields below, and the fields that link its readers into ready and creditWaiters.
 	mu     sync.Mutex
 	credit credit
-	// readers are the partitions it owns; ready are those of them that may have something to deliver, short those whose next
-	// message is larger than the available credit.
-	readers []*reader
-	ready   readyList
-	short   shortHeap
-	// hungry is the reader that has waited longest in short for a message that fits the window; passed are the bytes that others got
-	// since, and once they have got so many windows as given up says they wait, see saves. shorts counts those that began to wait.
-	hungry  *reader
-	passed  uint64
-	windows uint64
-	shorts  uint64
-	saving  bool // in Loop.saving
-	// savedAt is when the others began to wait, 0 if they don't; creditAt when credit came back last.
-	savedAt, creditAt time.Duration
-	faults            int                    // how many of readers have a fault
-	awaited           int                    // how many of readers are awaited
-	pulls             [maxWaitingPulls]*pull // the oldest first
-	pullSlots         [maxWaitingPulls]pull  // their memory
-	queued            bool                   // in a Loop.turn, or on its way there
-	paused            bool                   // its connection has enough to send; Writable wakes it
-	alone             bool                   // it holds a suspect; see isolated
-	hadSuspect        bool                   // its latest message was a suspect
-	nextLoop          *Loop                  // if set, the loop that has a suspect for it
+	// readers are the partitions that it owns. Of those, ready may have something to deliver, and creditWaiters have a
+	// next message that is larger than the available credit.
+	readers       []*groupReader
+	ready         readyList
+	creditWaiters creditWaitHeap
+	// starved is the reader that has waited longest in creditWaiters with a message that fits the window. bypassedBytes
+	// counts what the other readers have sent since it was chosen. Once that reaches bypassWindows credit windows, they
+	// wait for it; see updateStarved. waitCounter numbers the readers in the order in which they began to wait.
+	starved         *groupReader
+	bypassedBytes   uint64
+	bypassWindows   uint64
+	waitCounter     uint64
+	hasReserveTimer bool // it is in Loop.reserveTimers
+	// reservingSince is when the other readers began to wait for starved, or 0. lastCreditAt is the time of the latest
+	// CREDIT.
+	reservingSince, lastCreditAt time.Duration
+	faultyReaders                int                    // how many of its readers have a read fault
+	loadingReaders               int                    // how many of its readers wait for the disk
+	pulls                        [maxWaitingPulls]*pull // the oldest first
+	pullSlots                    [maxWaitingPulls]pull  // the storage that pulls points into
+	queued                       bool                   // in a Loop.sendQueue, or in the inbox of that loop
+	congested                    bool                   // its connection has too much unsent data; Writable clears this
+	holdsSuspect                 bool                   // it gets no other message meanwhile; see updateIsolation
+	hadSuspect                   bool                   // its latest message was a suspect
+	nextLoop                     *Loop                  // if set, the loop that has a suspect for it
 }
 
-// wants tells whether anything may be sent to it now.
-func (con *consumer) wants() bool {
-	return con.sub != nil && !con.paused && (con.sub.Stream || con.pulls[0] != nil)
+// acceptsMessages reports whether the subscription is open, not congested, and either streaming or waiting in a PULL.
+func (con *consumer) acceptsMessages() bool {
+	return con.sub != nil && !con.congested && (con.sub.Stream || con.pulls[0] != nil)
 }
 
-// nextReader returns the partition to attend to next: the first ready one, or else one whose message exceeds the whole window.
-func (con *consumer) nextReader() *reader {
-	if con.ready.n == 0 && len(con.short) > 0 && con.short[0].need > con.credit.windowBytes {
-		return con.short[0]
+// nextReader returns the partition to serve next: the first ready one, or else one whose message exceeds the whole
+// window. It returns nil if there is neither.
+func (con *consumer) nextReader() *groupReader {
+	if con.ready.n == 0 && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes > con.credit.windowBytes {
+		return con.creditWaiters[0]
 	}
 	return con.ready.head
 }
 
-// pull is an unanswered PULL.
+// pull is a PULL that waits for its response.
 type pull struct {
 	con     *consumer
 	req     uint64
-	maxMsgs uint32 // 0: no limit of its own
-	// maxBytes, minBytes and bytes count keys and values; maxBytes 0: no limit of its own.
+	maxMsgs uint32 // 0 means that only credit limits the count
+	// maxBytes, minBytes and bytes count keys and values. A maxBytes of 0 means that only credit limits the size.
 	maxBytes, minBytes, bytes uint64
 	msgs                      uint32
 	deadline                  time.Duration // when it stops waiting
-	latest                    time.Duration // the same for one that has got nothing because a read from disk is under way
+	diskDeadline              time.Duration // replaces deadline if it has no message yet and a disk read is in progress
 	expired                   bool
-	overdue                   bool        // it waits until latest, for the first message only
-	hurried                   bool        // another request arrived behind it: it is answered with what there is
-	at                        int         // its place in timers + 1
+	extended                  bool        // it waits until diskDeadline, but only for its first message
+	interrupted               bool        // a later request has arrived, so it stops waiting
+	heapIndex                 int         // its index in timers, plus 1
 	timers                    *pullTimers // nil unless it waits for its deadline
 }
 
-// credit is what a subscription may still receive (rule 5 of the protocol): it counts down with every MSG and rises only
-// by CREDIT. It is never above the window. A batch may overdraw it; the debt is repaid first.
+// credit is what a subscription may still receive. Each message reduces it, and only CREDIT raises it, never above the
+// window. A batch may overdraw it; returned credit repays that debt first.
 type credit struct {
 	windowCount, count uint32
 	windowBytes, bytes uint64
 	debt               amount
-	epoch              uint64 // SETs so far
+	epoch              uint64 // the number of CREDIT SETs so far
 }
 
 // maxCreditBytes bounds the window in bytes.
 const maxCreditBytes = 64 << 20
 
-// newCredit is a window that is wholly available.
+// newCredit returns a window that is fully available.
 func newCredit(count uint32, bytes uint64) credit {
 	return credit{windowCount: count, count: count, windowBytes: bytes, bytes: bytes}
 }
@@ -111,13 +114,13 @@ func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 	return count, uint32(k.windowBytes)
 }
 
-// add returns credit, up to the window, and tells how much of it fitted.
+// add gives credit back, up to the window, and returns how much of it was accepted.
 func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
 	n := min(uint32(count), k.windowCount-k.count+k.debt.count)
 	b := min(uint64(bytes), k.windowBytes-k.bytes+k.debt.bytes)
 	k.count += n
 	k.bytes += b
-	k.take(amount{})
+	k.charge(amount{})
 	return uint16(n), uint32(b)
 }
 
@@ -125,11 +128,11 @@ func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 func (k *credit) resize(count uint16) {
 	outstanding := k.windowCount - k.count + k.debt.count
 	k.windowCount, k.count, k.debt.count = uint32(count), uint32(count), 0
-	k.take(amount{count: outstanding})
+	k.charge(amount{count: outstanding})
 }
 
-// take pays for messages, and for earlier debt, as far as the credit goes.
-func (k *credit) take(cost amount) {
+// charge deducts cost and any earlier debt from the credit. What the credit does not cover becomes debt.
+func (k *credit) charge(cost amount) {
 	owed := amount{k.debt.count + cost.count, k.debt.bytes + cost.bytes}
 	paid := amount{min(owed.count, k.count), min(owed.bytes, k.bytes)}
 	k.count, k.bytes = k.count-paid.count, k.bytes-paid.bytes
@@ -146,4 +149,4 @@ func (k *credit) result(grantedCount uint16, grantedBytes uint32) protocol.Credi
 }
 
 func (p *pull) Before(o *pull) bool { return p.deadline < o.deadline }
-func (p *pull) Moved(place int)     { p.at = place }
+func (p *pull) Moved(place int)     { p.heapIndex = place }

@@ -27,45 +27,45 @@ type messageName struct {
 	seq       uint64
 }
 
-// letterRun is a seeded life of a group with poison messages: refusals, expired leases, lost connections, a dead-letter
-// topic that can't be written or created for a while, a disk that can't be read, journals that commit apart from each
-// other, and crashes at any moment. What must hold is looked at after each step.
-type letterRun struct {
+// deadLetterRun is a seeded run of a group with poison messages: rejections, expired leases, lost connections, a
+// dead-letter topic that cannot be written or created for a while, an unreadable disk, journals that commit
+// independently, and crashes at any moment. The invariants are checked after each step.
+type deadLetterRun struct {
 	*rig
 	seed uint64
 	step int
 	rnd  *rand.Rand
 	max  int // attempts, 0: no maximum
 
-	cl      *fakeClient
-	sub     *Subscription
-	got     []protocol.Msg
-	pending map[uint64]messageName // ACKs without an answer
-	rejects map[uint64]messageName // rejections without an answer
-	down    map[uint64]messageName // rejections that were answered with 0x0031
+	cl          *fakeClient
+	sub         *Subscription
+	got         []protocol.Msg
+	pending     map[uint64]messageName // ACKs without a response
+	rejects     map[uint64]messageName // rejections without a response
+	unavailable map[uint64]messageName // rejections that got CodeDLQUnavailable
 
-	acked    map[messageName]bool // an ACK was answered with OK
-	lettered map[messageName]int
-	counted  int // letters in lettered
-	attempts map[messageName]uint16
-	floors   [2]uint64
-	trace    uint64
+	acked        map[messageName]bool // an ACK got OK
+	deadLettered map[messageName]int
+	counted      int // the total of deadLettered
+	attempts     map[messageName]uint16
+	floors       [2]uint64
+	trace        uint64
 }
 
-func (w *letterRun) fatalf(format string, args ...any) {
+func (w *deadLetterRun) fatalf(format string, args ...any) {
 	w.t.Helper()
 	w.t.Fatalf("seed %d step %d: %s (reproduce with -letters.seed=%d)", w.seed, w.step, fmt.Sprintf(format, args...), w.seed)
 }
 
-func (w *letterRun) note(v ...uint64) {
+func (w *deadLetterRun) addToTrace(v ...uint64) {
 	for _, x := range v {
 		w.trace = (w.trace ^ x) * 0x100000001b3
 	}
 }
 
-func newLetterRun(t *testing.T, seed uint64) *letterRun {
-	w := &letterRun{seed: seed, rnd: rand.New(rand.NewPCG(seed, 11)), acked: map[messageName]bool{}, lettered: map[messageName]int{},
-		attempts: map[messageName]uint16{}, down: map[uint64]messageName{}}
+func newDeadLetterRun(t *testing.T, seed uint64) *deadLetterRun {
+	w := &deadLetterRun{seed: seed, rnd: rand.New(rand.NewPCG(seed, 11)), acked: map[messageName]bool{}, deadLettered: map[messageName]int{},
+		attempts: map[messageName]uint16{}, unavailable: map[uint64]messageName{}}
 	set := metadata.GroupSettings{MaxAttempts: uint16(1 + w.rnd.IntN(4)), Ordered: w.rnd.IntN(4) == 0}
 	if w.rnd.IntN(4) == 0 {
 		set.Retry, set.Delays = metadata.RetryList, []time.Duration{100 * time.Millisecond, 3 * time.Second}
@@ -83,34 +83,35 @@ func newLetterRun(t *testing.T, seed uint64) *letterRun {
 	return w
 }
 
-func (w *letterRun) connect() {
+func (w *deadLetterRun) connect() {
 	w.cl, w.sub = w.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
 	w.got, w.pending, w.rejects = nil, map[uint64]messageName{}, map[uint64]messageName{}
 }
 
-func (w *letterRun) disconnect(graceful bool) {
-	w.look()
+func (w *deadLetterRun) disconnect(graceful bool) {
+	w.check()
 	w.sub.Ended = protocol.CodeUnknownMember
 	w.s.CloseSub(w.sub, graceful)
 	w.s.ForgetClient(w.cl)
 	w.turn()
-	w.look()
+	w.check()
 }
 
-func (w *letterRun) crash() {
-	w.look()
+func (w *deadLetterRun) crash() {
+	w.check()
 	w.s.Close() // for its memory only
 	w.store.dropReads()
 	if w.rnd.IntN(2) == 0 {
 		w.store.snapshots = nil
 	}
-	w.down = map[uint64]messageName{} // the requests are numbered anew
+	w.unavailable = map[uint64]messageName{} // request numbers start again
 	w.restart()
 	w.connect()
 }
 
-// commitSome commits what is proposed, or only what is for the ledger, or only the letters: they may be in two journals.
-func (w *letterRun) commitSome() {
+// commitSome commits all proposals, or only the ledger records, or only the dead letters, which may be in another
+// journal.
+func (w *deadLetterRun) commitSome() {
 	j := w.journal
 	letters, proposals := j.letters, j.proposals
 	switch w.rnd.IntN(3) {
@@ -125,11 +126,11 @@ func (w *letterRun) commitSome() {
 	default:
 		w.round()
 	}
-	w.refusals()
+	w.reportRefusals()
 	w.turn()
 }
 
-func (w *letterRun) refusals() {
+func (w *deadLetterRun) reportRefusals() {
 	refused := w.journal.refused
 	w.journal.refused = nil
 	for _, id := range refused {
@@ -137,8 +138,8 @@ func (w *letterRun) refusals() {
 	}
 }
 
-// act ends a random delivery in some way.
-func (w *letterRun) act() {
+// endRandomDelivery ends a random delivery in some way.
+func (w *deadLetterRun) endRandomDelivery() {
 	if len(w.got) == 0 {
 		return
 	}
@@ -159,12 +160,12 @@ func (w *letterRun) act() {
 	}
 }
 
-// look takes what has come and checks it.
-func (w *letterRun) look() {
-	w.letters()
+// check takes the new messages and responses, and verifies the invariants.
+func (w *deadLetterRun) check() {
+	w.countDeadLetters()
 	for _, m := range w.cl.take() {
 		name := messageName{m.Partition, m.Sequence}
-		w.note(uint64(m.Partition), m.Sequence, uint64(m.Attempt))
+		w.addToTrace(uint64(m.Partition), m.Sequence, uint64(m.Attempt))
 		switch {
 		case w.acked[name]:
 			w.fatalf("%v was acknowledged and is delivered again", name)
@@ -177,31 +178,31 @@ func (w *letterRun) look() {
 		w.got = append(w.got, m)
 	}
 	for req, name := range w.pending {
-		if w.cl.answers[req] == nil {
+		if w.cl.responses[req] == nil {
 			continue
 		}
-		if w.cl.answer(req) == nil {
+		if w.cl.response(req) == nil {
 			w.acked[name] = true
 		}
 		delete(w.pending, req)
 	}
 	for req, name := range w.rejects {
-		if w.cl.answers[req] == nil {
+		if w.cl.responses[req] == nil {
 			continue
 		}
-		switch err := w.cl.answer(req); {
-		case err == nil && w.lettered[name] != 1:
-			w.fatalf("the rejection of %v was answered with OK, it has %d letters", name, w.lettered[name])
+		switch err := w.cl.response(req); {
+		case err == nil && w.deadLettered[name] != 1:
+			w.fatalf("the rejection of %v was answered with OK, it has %d letters", name, w.deadLettered[name])
 		case errors.Is(err, protocol.CodeDLQUnavailable):
-			w.down[req] = name
+			w.unavailable[req] = name
 		}
 		delete(w.rejects, req)
 	}
-	w.sums()
+	w.checkCounters()
 }
 
-// letters counts the letters that are stored.
-func (w *letterRun) letters() {
+// countDeadLetters counts the dead letters that are stored.
+func (w *deadLetterRun) countDeadLetters() {
 	for _, stored := range w.store.letters {
 		for ; w.counted < len(stored); w.counted++ {
 			var e deadletter.Envelope
@@ -210,8 +211,8 @@ func (w *letterRun) letters() {
 				w.fatalf("%v", err)
 			}
 			name := messageName{e.Partition, e.Sequence}
-			w.note(e.Sequence, uint64(e.Attempts))
-			if w.lettered[name]++; w.lettered[name] > 1 {
+			w.addToTrace(e.Sequence, uint64(e.Attempts))
+			if w.deadLettered[name]++; w.deadLettered[name] > 1 {
 				w.fatalf("%v has two letters", name)
 			}
 			if w.acked[name] {
@@ -227,7 +228,7 @@ func (w *letterRun) letters() {
 	}
 }
 
-func (w *letterRun) sums() {
+func (w *deadLetterRun) checkCounters() {
 	g := w.stats()
 	if g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting || g.DLQ > g.Dropped || int(g.Dropped) > w.counted {
 		w.fatalf("%+v with %d letters", g, w.counted)
@@ -239,24 +240,24 @@ func (w *letterRun) sums() {
 		}
 		w.floors[i] = floor
 	}
-	if n := w.d.letters.active; n < 0 || n > maxActiveLetters {
+	if n := w.d.deadLetters.active; n < 0 || n > maxActiveDeadLetters {
 		w.fatalf("%d letters under way", n)
 	}
 }
 
-func (w *letterRun) run(steps int) {
+func (w *deadLetterRun) run(steps int) {
 	for w.step = range steps {
 		switch k := w.rnd.IntN(100); {
 		case k < 12:
 			w.publish(uint16(w.rnd.IntN(2)), []byte(fmt.Sprint(w.seed, w.step)))
 		case k < 15:
-			w.d.written(w.journal.number)
+			w.d.onRoundsWritten(w.journal.number)
 		case k < 40:
 			w.commitSome()
 		case k < 46:
-			w.reads()
+			w.completeReads()
 		case k < 54:
-			w.pass(time.Duration(w.rnd.IntN(3000)) * time.Millisecond)
+			w.advanceTime(time.Duration(w.rnd.IntN(3000)) * time.Millisecond)
 		case k < 55:
 			w.disconnect(w.rnd.IntN(2) == 0)
 			w.connect()
@@ -265,33 +266,33 @@ func (w *letterRun) run(steps int) {
 		case k < 58:
 			w.d.checkpoint(w.d.ledger)
 		case k < 60:
-			w.trouble(w.rnd.IntN(6))
+			w.toggleFault(w.rnd.IntN(6))
 		default:
-			w.act()
+			w.endRandomDelivery()
 			w.turn()
 		}
-		w.look()
+		w.check()
 	}
 	w.drain()
 }
 
-// trouble begins or ends one of the troubles; both are as likely.
-func (w *letterRun) trouble(k int) {
+// toggleFault starts one of three faults if k is below 3, and otherwise ends them all.
+func (w *deadLetterRun) toggleFault(k int) {
 	switch k {
 	case 0:
 		w.journal.refuse = "no space"
 	case 1:
-		w.noTopics = protocol.CodeMetadataReadOnly
+		w.createTopicErr = protocol.CodeMetadataReadOnly
 	case 2:
 		w.store.err = errors.New("bad sector")
 	default:
-		w.journal.refuse, w.noTopics, w.store.err = "", nil, nil
+		w.journal.refuse, w.createTopicErr, w.store.err = "", nil, nil
 	}
 }
 
-// drain is the liveness phase: all troubles end and the consumer acknowledges everything.
-func (w *letterRun) drain() {
-	w.trouble(5)
+// drain is the liveness phase: all faults end and the consumer acknowledges everything.
+func (w *deadLetterRun) drain() {
+	w.toggleFault(5)
 	// An ordered group is served one message at a time.
 	for range 400 + 2*(len(w.store.records[0])+len(w.store.records[1])) {
 		w.step++
@@ -301,20 +302,20 @@ func (w *letterRun) drain() {
 		}
 		w.got = w.got[:0]
 		w.turn()
-		w.reads()
+		w.completeReads()
 		w.commit()
-		w.look()
+		w.check()
 		if g := w.stats(); g.Lag == 0 && g.Waiting == 0 && g.InFlight == 0 {
-			w.finished()
+			w.checkEnd()
 			return
 		}
-		w.pass(time.Second)
+		w.advanceTime(time.Second)
 	}
-	w.fatalf("not at the end: %+v, dead letters %+v", w.stats(), w.d.letters)
+	w.fatalf("not at the end: %+v, dead letters %+v", w.stats(), w.d.deadLetters)
 }
 
-// finished checks the end: each message is either acknowledged or in a letter.
-func (w *letterRun) finished() {
+// checkEnd checks that each message is either acknowledged or dead-lettered.
+func (w *deadLetterRun) checkEnd() {
 	total := 0
 	for _, records := range w.store.records {
 		total += len(records)
@@ -323,17 +324,17 @@ func (w *letterRun) finished() {
 	if int(g.Published) != total || int(g.Dropped) != w.counted || g.DLQ != g.Dropped || int(g.Acknowledged) != total-w.counted {
 		w.fatalf("at the end %+v of %d messages with %d letters", g, total, w.counted)
 	}
-	for req, name := range w.down {
-		if w.lettered[name] != 1 {
-			w.fatalf("the rejection %d of %v was answered with 0x0031, and it has %d letters in the end", req, name, w.lettered[name])
+	for req, name := range w.unavailable {
+		if w.deadLettered[name] != 1 {
+			w.fatalf("the rejection %d of %v was answered with 0x0031, and it has %d letters in the end", req, name, w.deadLettered[name])
 		}
 	}
-	if o := &w.d.letters; o.open+len(o.proposed)+o.active+len(o.unreadable) != 0 || o.bytes != 0 {
+	if o := &w.d.deadLetters; o.unfinished+len(o.proposed)+o.active+len(o.unreadable) != 0 || o.proposedBytes != 0 {
 		w.fatalf("something is left: %+v", o)
 	}
 	w.disconnect(true)
 	w.s.Close()
-	w.reads()
+	w.completeReads()
 	if n := w.pool.InUse(); n != 0 {
 		w.fatalf("%d bytes are still in use", n)
 	}
@@ -341,7 +342,7 @@ func (w *letterRun) finished() {
 
 func TestLetters_RandomLivesEndWithEachMessageAcknowledgedOrInOneLetter(t *testing.T) {
 	if *letterSeed != 0 {
-		newLetterRun(t, *letterSeed).run(*letterSteps)
+		newDeadLetterRun(t, *letterSeed).run(*letterSteps)
 		return
 	}
 	n := *letterSeeds
@@ -349,12 +350,12 @@ func TestLetters_RandomLivesEndWithEachMessageAcknowledgedOrInOneLetter(t *testi
 		n /= 20
 	}
 	for seed := range n {
-		newLetterRun(t, uint64(*letterFirst+seed)+1).run(*letterSteps)
+		newDeadLetterRun(t, uint64(*letterFirst+seed)+1).run(*letterSteps)
 	}
 }
 
 func TestLetters_RandomLivesReproduceBitForBit(t *testing.T) {
-	a, b := newLetterRun(t, 42), newLetterRun(t, 42)
+	a, b := newDeadLetterRun(t, 42), newDeadLetterRun(t, 42)
 	a.run(1500)
 	b.run(1500)
 	if a.trace != b.trace {

@@ -11,29 +11,29 @@ import (
 
 // search looks in a group's dead-letter topic for what an earlier leader may have written, after the sequence that
 // each EXHAUSTED names. The group's writes wait until it ends. It needs a pause.
-func (x *deadLetters) search(g *groupDelivery, q *letterQueue) {
+func (x *deadLetterWriter) search(g *groupDelivery, q *deadLetterQueue) {
 	p := q.target
 	if q.next == 0 {
-		q.next, q.last = q.recovered[0].after+1, p.Last
+		q.next, q.last = q.recovered[0].searchAfter+1, p.Last
 		for _, l := range q.recovered {
-			q.next = min(q.next, l.after+1)
+			q.next = min(q.next, l.searchAfter+1)
 		}
 	}
 	switch q.next = max(q.next, p.First); { // what retention has removed cannot be found
 	case q.next > q.last:
 		for _, l := range q.recovered {
-			l.search = false
+			l.needsSearch = false
 		}
 		q.recovered, q.next = nil, 0
 	default:
 		q.searching = true
 		x.active++
-		x.reads.Get(&p.Partition, q.next, wal.DefaultReadBytes, func(o logread.Outcome) { x.searchRead(g, o) })
+		x.reads.Get(&p.Partition, q.next, wal.DefaultReadBytes, func(o logread.Outcome) { x.onSearchRead(g, o) })
 	}
 }
 
-// searchRead takes the result of reading a group's dead-letter topic.
-func (x *deadLetters) searchRead(g *groupDelivery, o logread.Outcome) {
+// onSearchRead handles the result of reading a group's dead-letter topic.
+func (x *deadLetterWriter) onSearchRead(g *groupDelivery, o logread.Outcome) {
 	q := x.queueOf(g)
 	q.searching = false
 	x.active--
@@ -41,7 +41,7 @@ func (x *deadLetters) searchRead(g *groupDelivery, o logread.Outcome) {
 	case o.Err == nil:
 		x.finishFound(g, q, o.Records)
 	case errors.Is(o.Err, wal.ErrNoMemory):
-		q.retryAt = x.clock.now + readPause
+		q.retryAt = x.clock.now + noMemoryRetryDelay
 	default:
 		x.backOff(g, "the topic can't be read: "+o.Err.Error())
 		x.log.Debug("searching for dead letters", slog.Uint64("from", uint64(q.next)), slog.Any("err", o.Err))
@@ -49,7 +49,7 @@ func (x *deadLetters) searchRead(g *groupDelivery, o logread.Outcome) {
 }
 
 // finishFound moves the search past some records, and finishes the recovered messages whose dead letters they are.
-func (x *deadLetters) finishFound(g *groupDelivery, q *letterQueue, data []byte) {
+func (x *deadLetterWriter) finishFound(g *groupDelivery, q *deadLetterQueue, data []byte) {
 	var rec wal.Record
 	for len(data) > 0 {
 		data = data[wal.PeekRecord(data, &rec):]
@@ -62,7 +62,8 @@ func (x *deadLetters) finishFound(g *groupDelivery, q *letterQueue, data []byte)
 		if rd == nil || rd.part.journal != x.journal || rd.part.topic != key.topic {
 			continue
 		}
-		if l := rd.letters[ledger.Sequence(key.seq)]; l != nil && l.search && rec.Sequence > l.after {
+		// A record at or before searchAfter is from an earlier failure of the same message, before a reset.
+		if l := rd.deadLetters[ledger.Sequence(key.seq)]; l != nil && l.needsSearch && rec.Sequence > l.searchAfter {
 			l.rd.cur.Drop(l.seq)
 			x.finish(l, 0)
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// letterTexts describes the stored dead letters of all topics: "sequence reason xAttempts", with the partition if it is
-// not 0.
-func (r *rig) letterTexts() (texts []string) {
+// deadLetterTexts describes the stored dead letters of all topics: "sequence reason xAttempts", with the partition if
+// it is not 0.
+func (r *rig) deadLetterTexts() (texts []string) {
 	r.t.Helper()
 	for topic, stored := range r.store.letters {
 		for i := range stored {
@@ -40,9 +40,9 @@ func (r *rig) letterTexts() (texts []string) {
 	return texts
 }
 
-func (r *rig) wantLetters(want ...string) {
+func (r *rig) wantDeadLetters(want ...string) {
 	r.t.Helper()
-	if got := r.letterTexts(); !slices.Equal(got, want) {
+	if got := r.deadLetterTexts(); !slices.Equal(got, want) {
 		r.t.Fatalf("dead letters %q, want %q", got, want)
 	}
 }
@@ -78,19 +78,19 @@ func TestLetters_FifthFailureMovesTheMessageOnce(t *testing.T) {
 			req := cl.nack(&m, protocol.NackRetryLater)
 			r.turn()
 			r.commit()
-			cl.wantAnswer(req, nil)
+			cl.wantResponse(req, nil)
 		}
 		r.wantSums()
-		r.pass(31 * time.Second)
+		r.advanceTime(31 * time.Second)
 		r.commit()
 	}
 	cl.want(0)
-	r.wantLetters("1 nack x5")
+	r.wantDeadLetters("1 nack x5")
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 || g.Waiting != 0 || g.Lag != 0 {
 		t.Fatalf("%+v", g)
 	}
-	if r.d.letters.open+len(r.d.letters.proposed)+r.d.letters.active != 0 || r.d.letters.bytes != 0 {
-		t.Fatalf("something is left: %+v", r.d.letters)
+	if r.d.deadLetters.unfinished+len(r.d.deadLetters.proposed)+r.d.deadLetters.active != 0 || r.d.deadLetters.proposedBytes != 0 {
+		t.Fatalf("something is left: %+v", r.d.deadLetters)
 	}
 	r.restart()
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 {
@@ -98,7 +98,7 @@ func TestLetters_FifthFailureMovesTheMessageOnce(t *testing.T) {
 	}
 }
 
-func TestLetters_RejectIsAnsweredWhenTheLetterIsStored(t *testing.T) {
+func TestLetters_RejectGetsItsResponseOnceTheDeadLetterIsStored(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
@@ -106,54 +106,54 @@ func TestLetters_RejectIsAnsweredWhenTheLetterIsStored(t *testing.T) {
 	r.commit()
 	req := cl.nack(&m, protocol.NackReject)
 	for steps := 0; len(r.store.letters) == 0; steps++ {
-		cl.wantAnswer(req, errNoAnswer)
+		cl.wantResponse(req, errNoResponse)
 		if steps > 5 {
 			t.Fatal("no letter comes")
 		}
 		r.turn()
 		r.round()
 	}
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	r.turn()
 	r.commit()
-	r.wantLetters("1 rejected x1")
+	r.wantDeadLetters("1 rejected x1")
 }
 
 func TestLetters_MessageNoLongerInMemoryIsReadFromDisk(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
 	r.publish(0, values(3)...)
-	r.d.written(r.journal.number)
+	r.d.onRoundsWritten(r.journal.number)
 	cl, _ := r.subscribe(rigGroup, true, nil)
-	r.reads()
+	r.completeReads()
 	m := cl.want(3)[1]
 	r.commit()
 	cl.nack(&m, protocol.NackReject)
 	r.turn()
 	r.commit()
-	r.wantLetters()
-	r.reads()
+	r.wantDeadLetters()
+	r.completeReads()
 	r.commit()
-	r.wantLetters("2 rejected x1")
+	r.wantDeadLetters("2 rejected x1")
 }
 
 func TestLetters_UnreadableMessageIsKeptAndTriedAgain(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
 	r.publish(0, values(1)...)
-	r.d.written(r.journal.number)
+	r.d.onRoundsWritten(r.journal.number)
 	cl, _ := r.subscribe(rigGroup, true, nil)
-	r.reads()
+	r.completeReads()
 	m := cl.want(1)[0]
 	req := cl.nack(&m, protocol.NackReject)
 	r.turn()
 	r.commit()
 	r.store.err = errors.New("bad sector")
-	r.reads()
-	cl.wantAnswer(req, protocol.CodeDLQUnavailable)
+	r.completeReads()
+	cl.wantResponse(req, protocol.CodeDLQUnavailable)
 	r.store.err = nil
-	r.pass(maxLetterBackoff + time.Second)
-	r.reads()
+	r.advanceTime(maxDeadLetterBackoff + time.Second)
+	r.completeReads()
 	r.commit()
-	r.wantLetters("1 rejected x1")
+	r.wantDeadLetters("1 rejected x1")
 	cl.want(0)
 }
 
@@ -166,9 +166,9 @@ func TestLetters_UnwritableTopicKeepsTheMessageAndOnlyTheWritingIsRetried(t *tes
 			}
 		},
 		"the topic can't be created": func(r *rig, on bool) {
-			r.noTopics = nil
+			r.createTopicErr = nil
 			if on {
-				r.noTopics = protocol.CodeMetadataReadOnly
+				r.createTopicErr = protocol.CodeMetadataReadOnly
 			}
 		},
 	} {
@@ -183,11 +183,11 @@ func TestLetters_UnwritableTopicKeepsTheMessageAndOnlyTheWritingIsRetried(t *tes
 				req := cl.nack(&ms[i], protocol.NackReject)
 				r.turn()
 				r.commit()
-				cl.wantAnswer(req, protocol.CodeDLQUnavailable)
+				cl.wantResponse(req, protocol.CodeDLQUnavailable)
 			}
 			tries := 0
 			for range 600 {
-				r.pass(100 * time.Millisecond)
+				r.advanceTime(100 * time.Millisecond)
 				tries += len(r.journal.refused)
 				r.commit()
 			}
@@ -197,16 +197,16 @@ func TestLetters_UnwritableTopicKeepsTheMessageAndOnlyTheWritingIsRetried(t *tes
 			}
 			r.restart()
 			cl, _ = r.subscribe(rigGroup, true, nil)
-			r.pass(time.Minute)
+			r.advanceTime(time.Minute)
 			r.commit()
 			cl.want(0)
 			broken(r, false)
-			r.pass(maxLetterBackoff)
+			r.advanceTime(maxDeadLetterBackoff)
 			for range 3 {
 				r.commit()
-				r.reads()
+				r.completeReads()
 			}
-			r.wantLetters("1 rejected x1", "2 rejected x1", "3 rejected x1")
+			r.wantDeadLetters("1 rejected x1", "2 rejected x1", "3 rejected x1")
 			r.wantSums()
 		})
 	}
@@ -238,21 +238,21 @@ func TestLetters_ExactlyOneWhereverTheBrokerDies(t *testing.T) {
 				r.restart()
 				cl, _ = r.subscribe(rigGroup, true, nil)
 				r.turn()
-				r.reads()
+				r.completeReads()
 				r.commit()
 			}
 			for range 10 {
 				for _, m := range cl.take() {
-					if len(r.letterTexts()) == 41 {
+					if len(r.deadLetterTexts()) == 41 {
 						t.Fatalf("dead after %d rounds: %d is delivered although it has a letter", dies, m.Sequence)
 					}
 					cl.nack(&m, protocol.NackReject) // its rejection was lost
 				}
 				r.turn()
-				r.reads()
+				r.completeReads()
 				r.commit()
 			}
-			if n := len(r.letterTexts()); n != 41 {
+			if n := len(r.deadLetterTexts()); n != 41 {
 				t.Fatalf("dead after %d rounds (snapshot %v): %d letters, want 41", dies, snapshot, n)
 			}
 			if g := r.stats(); g.Dropped != 41 || g.DLQ != 41 || g.Lag != 0 {
@@ -262,8 +262,9 @@ func TestLetters_ExactlyOneWhereverTheBrokerDies(t *testing.T) {
 	}
 }
 
-// diesWithLetter restarts the broker between a rejected message's letter and its DROP, and publishes another message.
-func (r *rig) diesWithLetter() *fakeClient {
+// crashBeforeDrop restarts the broker between a rejected message's dead letter and its DROP, and publishes another
+// message.
+func (r *rig) crashBeforeDrop() *fakeClient {
 	r.t.Helper()
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
@@ -279,33 +280,33 @@ func (r *rig) diesWithLetter() *fakeClient {
 	return cl
 }
 
-func TestLetters_FailedSearchRestsAndIsReported(t *testing.T) {
+func TestLetters_FailedSearchBacksOffAndIsReported(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.store.err = errors.New("bad sector")
-	cl := r.diesWithLetter()
+	cl := r.crashBeforeDrop()
 	req := cl.nack(&cl.want(1)[0], protocol.NackReject)
 	r.turn()
 	r.commit()
-	r.reads()
-	cl.wantAnswer(req, protocol.CodeDLQUnavailable)
+	r.completeReads()
+	cl.wantResponse(req, protocol.CodeDLQUnavailable)
 	for range 600 {
-		r.pass(100 * time.Millisecond)
-		r.reads()
+		r.advanceTime(100 * time.Millisecond)
+		r.completeReads()
 	}
 	if r.store.done > 10 {
 		t.Errorf("the topic was read %d times in a minute", r.store.done)
 	}
 	r.store.err = nil
-	r.pass(maxLetterBackoff)
-	r.reads()
+	r.advanceTime(maxDeadLetterBackoff)
+	r.completeReads()
 	r.commit()
-	r.wantLetters("1 rejected x1", "2 rejected x1")
+	r.wantDeadLetters("1 rejected x1", "2 rejected x1")
 }
 
-func TestLetters_SearchFindsThoseThatAreOnlyInMemory(t *testing.T) {
+func TestLetters_SearchFindsDeadLettersInTheTail(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.store.oldest = 1 << 60 // nothing is on disk
-	cl := r.diesWithLetter()
+	cl := r.crashBeforeDrop()
 	for topic, stored := range r.store.letters {
 		round := wal.NewTestRound(r.pool, r.epoch, 1, wal.TestRun{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, Records: stored})
 		r.s.RestoreTail(0, round)
@@ -313,14 +314,14 @@ func TestLetters_SearchFindsThoseThatAreOnlyInMemory(t *testing.T) {
 	}
 	cl.nack(&cl.want(1)[0], protocol.NackReject)
 	for range 3 {
-		r.pass(time.Second)
-		r.reads()
+		r.advanceTime(time.Second)
+		r.completeReads()
 		r.commit()
 	}
-	r.wantLetters("1 rejected x1", "2 rejected x1")
+	r.wantDeadLetters("1 rejected x1", "2 rejected x1")
 }
 
-func TestLetters_NoLetterOfALetter(t *testing.T) {
+func TestLetters_DeadLetterIsNotDeadLetteredAgain(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
@@ -328,42 +329,43 @@ func TestLetters_NoLetterOfALetter(t *testing.T) {
 	cl.nack(&m, protocol.NackReject)
 	r.turn()
 	r.commit()
-	r.wantLetters("1 rejected x1")
+	r.wantDeadLetters("1 rejected x1")
 	// The group reads its own dead letters and rejects them.
 	topic := r.meta.TopicByName("$dlq.g").ID
 	second := r.addReader(topic)
 	dl, s := r.subscribe(second, true, func(s *Subscription) { s.Topic = topic })
 	for range 3 {
-		r.reads()
+		r.completeReads()
 		letter := dl.want(1)[0]
 		req := dl.nack(&letter, protocol.NackReject)
 		r.turn()
 		r.commit()
-		dl.wantAnswer(req, protocol.CodeDLQPathOverflow)
-		r.wantLetters("1 rejected x1")
+		dl.wantResponse(req, protocol.CodeDLQPathOverflow)
+		r.wantDeadLetters("1 rejected x1")
 		g := GroupStats{ID: second}
 		r.s.GroupStats(&g)
 		if g.Dropped != 1 || g.DLQ != 0 || g.Lag != 0 {
 			t.Fatalf("%+v", g)
 		}
-		// Another look at the same letter: the record is still there.
+		// Another group reads the same dead letter: the record is still there.
 		r.s.CloseSub(s, true)
 		second = r.addReader(topic)
 		dl, s = r.subscribe(second, true, func(s *Subscription) { s.Topic = topic })
 	}
 }
 
-// A dead-letter topic may go unless a message is on its way there, and is made anew for the next one.
-func TestLetters_TopicMayGoWhileNothingIsOnItsWay(t *testing.T) {
+// A dead-letter topic can be deleted unless a write to it is in progress, and is created again for the next dead
+// letter.
+func TestLetters_TopicCanBeDeletedOnlyWithoutWritesInProgress(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(2)...)
 	got := cl.want(2)
 	cl.nack(&got[0], protocol.NackReject)
 	r.turn()
-	for { // EXHAUSTED is proposed, then the letter, then DROP
+	for { // EXHAUSTED is proposed, then the dead letter, then DROP
 		letters := r.meta.TopicByName("$dlq.g")
-		if letters != nil && len(r.s.groups[rigGroup].reader0().letters) > 0 && r.s.LetGo(letters) {
+		if letters != nil && len(r.s.groups[rigGroup].reader0().deadLetters) > 0 && r.s.LetGo(letters) {
 			t.Fatal("the topic may go though a letter is on its way there")
 		}
 		if len(r.journal.proposals)+len(r.journal.letters) == 0 {
@@ -372,7 +374,7 @@ func TestLetters_TopicMayGoWhileNothingIsOnItsWay(t *testing.T) {
 		r.round()
 		r.turn()
 	}
-	r.wantLetters("1 rejected x1")
+	r.wantDeadLetters("1 rejected x1")
 	old := r.meta.TopicByName("$dlq.g")
 	if !r.s.LetGo(old) {
 		t.Fatal("nothing is on its way, and the topic can't go")
@@ -383,24 +385,24 @@ func TestLetters_TopicMayGoWhileNothingIsOnItsWay(t *testing.T) {
 	cl.nack(&got[1], protocol.NackReject)
 	r.turn()
 	r.commit()
-	anew := r.meta.TopicByName("$dlq.g")
-	if anew == nil || anew.ID == old.ID {
-		t.Fatalf("the topic after a deletion: %+v", anew)
+	recreated := r.meta.TopicByName("$dlq.g")
+	if recreated == nil || recreated.ID == old.ID {
+		t.Fatalf("the topic after a deletion: %+v", recreated)
 	}
-	if p := r.d.partition(anew.ID, 0); p == nil || p.Last != 1 {
+	if p := r.d.partition(recreated.ID, 0); p == nil || p.Last != 1 {
 		t.Fatalf("%+v", p)
 	}
 	r.restart()
 	r.turn()
 	r.commit()
-	if p := r.d.partition(anew.ID, 0); p.Last != 1 {
+	if p := r.d.partition(recreated.ID, 0); p.Last != 1 {
 		t.Fatalf("%d letters of one message", p.Last)
 	}
 	r.wantSums()
 }
 
 // reader0 is the group's reader of partition 0.
-func (g *groupDelivery) reader0() *reader {
+func (g *groupDelivery) reader0() *groupReader {
 	for rd := range g.readers() {
 		return rd
 	}
@@ -430,13 +432,13 @@ func TestLetters_WorkIsBounded(t *testing.T) {
 	}
 	r.turn()
 	for len(r.journal.proposals)+len(r.journal.letters) > 0 {
-		if n := len(r.journal.letters); n > maxActiveLetters || r.d.letters.active > maxActiveLetters {
-			t.Fatalf("%d letters are proposed, %d under way", n, r.d.letters.active)
+		if n := len(r.journal.letters); n > maxActiveDeadLetters || r.d.deadLetters.active > maxActiveDeadLetters {
+			t.Fatalf("%d letters are proposed, %d under way", n, r.d.deadLetters.active)
 		}
 		r.round()
 		r.turn()
 	}
-	if n := len(r.letterTexts()); n != 2000 {
+	if n := len(r.deadLetterTexts()); n != 2000 {
 		t.Fatalf("%d letters of 2000", n)
 	}
 	if c := r.s.groups[rigGroup].sets[0].readers[0].cur; c.Floor() != ledger.Sequence(2000) {
@@ -464,23 +466,23 @@ func TestLetters_DeletedGroupLeavesNothing(t *testing.T) {
 	r.turn()
 	r.commit()
 	for _, q := range reqs {
-		cl.wantAnswer(q, nil)
+		cl.wantResponse(q, nil)
 	}
-	if o := &r.d.letters; o.open+len(o.proposed)+o.active+len(o.queued) != 0 || o.bytes != 0 {
+	if o := &r.d.deadLetters; o.unfinished+len(o.proposed)+o.active+len(o.queuedGroups) != 0 || o.proposedBytes != 0 {
 		t.Fatalf("something is left: %+v", o)
 	}
 }
 
-// searching restarts the broker behind two letters whose messages are not on record as done, so that it looks for them. It returns
-// their topic.
-func (r *rig) searching() (letters uint16) {
+// restartIntoSearch restarts the broker after two dead letters whose DROPs are not committed, so that it searches for
+// them. It returns their topic.
+func (r *rig) restartIntoSearch() (letters uint16) {
 	r.t.Helper()
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(2)...)
 	for _, m := range cl.want(2) {
 		cl.nack(&m, protocol.NackReject)
 	}
-	for len(r.letterTexts()) < 2 {
+	for len(r.deadLetterTexts()) < 2 {
 		r.turn()
 		r.round()
 	}
@@ -502,14 +504,14 @@ func (r *rig) deleteTopic(id uint16) {
 
 func TestLetters_SearchEndsWithItsGroup(t *testing.T) {
 	r := newRig(t, 1, nil)
-	letters := r.searching()
+	letters := r.restartIntoSearch()
 	r.s.GroupDeleted(rigGroup)
 	r.deleteTopic(letters)
-	r.reads()
+	r.completeReads()
 	for range 100 {
-		r.pass(time.Second)
-		if n := r.reads(); n > 0 || len(r.d.letters.queued) > 0 {
-			t.Fatalf("%d more reads, %d groups with letters", n, len(r.d.letters.queued))
+		r.advanceTime(time.Second)
+		if n := r.completeReads(); n > 0 || len(r.d.deadLetters.queuedGroups) > 0 {
+			t.Fatalf("%d more reads, %d groups with letters", n, len(r.d.deadLetters.queuedGroups))
 		}
 	}
 	if r.meta.TopicByName("$dlq.g") != nil {
@@ -517,12 +519,12 @@ func TestLetters_SearchEndsWithItsGroup(t *testing.T) {
 	}
 }
 
-// The messages of letters that are looked for are moved away from, and the topic deleted: the next letter goes to a new one.
+// During a search, the group is reset and the dead-letter topic deleted. The next dead letter goes to a new topic.
 func TestLetters_SearchEndsWithItsTopic(t *testing.T) {
 	r := newRig(t, 1, nil)
-	letters := r.searching()
+	letters := r.restartIntoSearch()
 	r.store.err = wal.ErrNoMemory
-	r.reads()
+	r.completeReads()
 	r.store.err = nil
 	if _, err := r.resetTo(protocol.Reset{To: protocol.ResetEarliest}); err != nil {
 		t.Fatal(err)
@@ -532,18 +534,18 @@ func TestLetters_SearchEndsWithItsTopic(t *testing.T) {
 	}
 	r.deleteTopic(letters)
 	cl, _ := r.subscribe(rigGroup, true, nil)
-	r.reads()
+	r.completeReads()
 	m := cl.want(2)[0]
 	cl.nack(&m, protocol.NackReject)
 	for range 10 {
-		r.pass(time.Second)
-		r.reads()
+		r.advanceTime(time.Second)
+		r.completeReads()
 		r.commit()
 	}
-	r.wantLetters("1 rejected x1")
+	r.wantDeadLetters("1 rejected x1")
 }
 
-func TestDelivery_ChangedSettingsApplyToWhatIsUnderWay(t *testing.T) {
+func TestDelivery_ChangedSettingsApplyToMessagesInFlight(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.MaxAttempts = 3 })
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
@@ -558,10 +560,10 @@ func TestDelivery_ChangedSettingsApplyToWhatIsUnderWay(t *testing.T) {
 	r.turn()
 	r.commit()
 	cl.want(0)
-	r.wantLetters("1 nack x2")
+	r.wantDeadLetters("1 nack x2")
 }
 
-func TestDelivery_RetryScheduleIsTheGroups(t *testing.T) {
+func TestDelivery_RetriesFollowTheGroupSchedule(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.meta.Group(rigGroup).Settings = metadata.GroupSettings{Retry: metadata.RetryList, Delays: []time.Duration{5 * time.Second, 10 * time.Second}, MaxAttempts: 3}
 	r.s.GroupConfigured(rigGroup)
@@ -572,19 +574,19 @@ func TestDelivery_RetryScheduleIsTheGroups(t *testing.T) {
 		cl.nack(&m, protocol.NackRetryLater)
 		r.turn()
 		r.commit()
-		r.pass(delay - 100*time.Millisecond)
+		r.advanceTime(delay - 100*time.Millisecond)
 		cl.want(0)
-		r.pass(200 * time.Millisecond)
+		r.advanceTime(200 * time.Millisecond)
 	}
 	m := cl.want(1)[0]
 	cl.nack(&m, protocol.NackRetryLater)
 	r.turn()
 	r.commit()
-	r.wantLetters("1 nack x3")
+	r.wantDeadLetters("1 nack x3")
 }
 
-// g4: a set maximum is obeyed in ordered groups too, and the partition goes on behind the dead letter.
-func TestDelivery_OrderedGroupGoesOnBehindADeadLetter(t *testing.T) {
+// An explicit maximum of attempts applies to ordered groups too, and the partition continues after the dead letter.
+func TestDelivery_OrderedGroupContinuesAfterADeadLetter(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.meta.Group(rigGroup).Settings = metadata.GroupSettings{Ordered: true, MaxAttempts: 2}
 	r.s.GroupConfigured(rigGroup)
@@ -598,7 +600,7 @@ func TestDelivery_OrderedGroupGoesOnBehindADeadLetter(t *testing.T) {
 		cl.nack(&m, protocol.NackRetryLater)
 		r.turn()
 		r.commit()
-		r.pass(1100 * time.Millisecond)
+		r.advanceTime(1100 * time.Millisecond)
 	}
 	r.commit()
 	for want := uint64(2); want <= 3; want++ {
@@ -610,12 +612,12 @@ func TestDelivery_OrderedGroupGoesOnBehindADeadLetter(t *testing.T) {
 		r.turn()
 		r.commit()
 	}
-	r.wantLetters("1 nack x2")
+	r.wantDeadLetters("1 nack x2")
 	r.wantSums()
 }
 
-// Letters that are refused together are all told at once.
-func TestLetters_RefusedTogetherAreAllAnswered(t *testing.T) {
+// When several dead letters are refused together, all their NACKs fail at once.
+func TestLetters_WritesRefusedTogetherFailAllTheirNACKs(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(5)...)
@@ -629,11 +631,11 @@ func TestLetters_RefusedTogetherAreAllAnswered(t *testing.T) {
 	r.turn()
 	r.commit()
 	for _, q := range reqs {
-		cl.wantAnswer(q, protocol.CodeDLQUnavailable)
+		cl.wantResponse(q, protocol.CodeDLQUnavailable)
 	}
 }
 
-// A group with very many letters does not keep those of another one waiting.
+// A group with very many dead letters does not keep those of another one waiting.
 func TestLetters_GroupsTakeTurns(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.addGroup(2, protocol.StartEarliest)
@@ -667,8 +669,8 @@ func TestLetters_GroupsTakeTurns(t *testing.T) {
 	r.commit()
 }
 
-// Letters that are proposed stand in the way of ledger and metadata records, so few large ones may be at a time.
-func TestLetters_LargeOnesAreFewAtATime(t *testing.T) {
+// Proposed dead letters delay ledger and metadata records, so only a few large ones are proposed at a time.
+func TestLetters_ProposedBytesAreBounded(t *testing.T) {
 	const messages = 30
 	r := newRig(t, 1, nil)
 	r.publishN(0, messages, 1<<20)
@@ -679,11 +681,11 @@ func TestLetters_LargeOnesAreFewAtATime(t *testing.T) {
 	r.turn()
 	for j := r.journal; len(j.proposals)+len(j.letters) > 0; r.turn() {
 		r.round()
-		if got := r.d.letters.bytes; got >= letterBudget+2<<20 {
+		if got := r.d.deadLetters.proposedBytes; got >= maxProposedDeadLetterBytes+2<<20 {
 			t.Fatalf("%d bytes of letters are proposed", got)
 		}
 	}
-	if got := len(r.letterTexts()); got != messages {
+	if got := len(r.deadLetterTexts()); got != messages {
 		t.Errorf("%d letters are stored, want %d", got, messages)
 	}
 }

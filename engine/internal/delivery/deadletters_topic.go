@@ -8,21 +8,21 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func isLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }
+func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }
 
 // createTopic sets q.target, creating the group's dead-letter topic unless it exists.
-func (x *deadLetters) createTopic(g *groupDelivery, q *letterQueue) {
+func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
 	if q.creating || !x.pause.Exclusive() {
 		return
 	}
 	q.creating = true
-	x.topics.EnsureTopic(g.letterTopic, 1, func(topic uint16, err error) {
+	x.topics.EnsureTopic(g.deadLetterTopic, 1, func(topic uint16, err error) {
 		if q.creating = false; err != nil {
 			x.backOff(g, err.Error())
 		} else if q.target = x.partition(topic, 0); q.target == nil {
 			x.backOff(g, "its topic was deleted")
 		} else {
-			q.target.lettersEnd.Store(uint64(q.target.Last))
+			q.target.deadLettersEnd.Store(uint64(q.target.Last))
 		}
 	})
 }
@@ -31,38 +31,38 @@ func (x *deadLetters) createTopic(g *groupDelivery, q *letterQueue) {
 // a message is between two steps, because recovery would search for its dead letter after a sequence of this topic.
 func (s *Service) LetGo(t *metadata.Topic) bool {
 	for _, d := range s.loops {
-		for key := range d.letters.proposed { // including those of deleted groups
+		for key := range d.deadLetters.proposed { // including those of deleted groups
 			if key.target == t.ID {
 				return false
 			}
 		}
 	}
 	for _, g := range s.groups {
-		if g.letterTopic == t.Name && g.lettersBegun() {
+		if g.deadLetterTopic == t.Name && g.hasActiveDeadLetters() {
 			return false
 		}
 	}
 	for _, g := range s.groups {
-		for _, q := range g.letterQueues {
-			if q != nil && g.letterTopic == t.Name {
-				q.target, q.recovered, q.next = nil, nil, 0 // any recovered letters have been abandoned
+		for _, q := range g.deadLetterQueues {
+			if q != nil && g.deadLetterTopic == t.Name {
+				q.target, q.recovered, q.next = nil, nil, 0 // any recovered dead letters have been abandoned
 			}
 		}
 	}
 	return true
 }
 
-// lettersBegun reports whether a message of the group is between two steps to the dead-letter topic.
-func (g *groupDelivery) lettersBegun() bool {
-	if slices.ContainsFunc(g.letterQueues, func(q *letterQueue) bool { return q != nil && q.searching }) {
+// hasActiveDeadLetters reports whether a message of the group is between two steps to the dead-letter topic.
+func (g *groupDelivery) hasActiveDeadLetters() bool {
+	if slices.ContainsFunc(g.deadLetterQueues, func(q *deadLetterQueue) bool { return q != nil && q.searching }) {
 		return true
 	}
 	for rd := range g.readers() {
 		if rd.cur.Burying() {
 			return true // until the DROP commits, recovery would search for the dead letter and write it again
 		}
-		for _, l := range rd.letters {
-			if l.state != letterQueued || l.rd.cur.Parked(l.seq) {
+		for _, l := range rd.deadLetters {
+			if l.state != deadLetterQueued || l.rd.cur.Parked(l.seq) {
 				return true
 			}
 		}

@@ -16,20 +16,20 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// write reads the message of an active letter whose EXHAUSTED is committed, and proposes the dead letter.
-func (x *deadLetters) write(l *deadLetter) {
-	l.state = letterReading
+// readAndPropose reads the message of an active dead letter whose EXHAUSTED is committed, and proposes the dead letter.
+func (x *deadLetterWriter) readAndPropose(l *deadLetter) {
+	l.state = deadLetterReading
 	if p, seq := l.rd.part, wal.Sequence(l.seq); p.Removed(seq) {
-		x.messageRead(l, logread.Outcome{})
+		x.onMessageRead(l, logread.Outcome{})
 	} else {
-		x.reads.Get(&p.Partition, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.messageRead(l, o) })
+		x.reads.Get(&p.Partition, seq, logread.RetryReadBytes, func(o logread.Outcome) { x.onMessageRead(l, o) })
 	}
 }
 
-// messageRead takes the result of reading a letter's message.
-func (x *deadLetters) messageRead(l *deadLetter, o logread.Outcome) {
+// onMessageRead handles the result of reading a dead letter's original message.
+func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 	switch topic, partition, sequence := l.logAttrs(); {
-	case l.state == letterFinished:
+	case l.state == deadLetterFinished:
 	case l.rd.part.Removed(wal.Sequence(l.seq)), o.Next > o.From:
 		x.log.Warn("retention removed a message before it could be dead-lettered",
 			logevent.DeadLetterSourceRemoved.Attr(), topic, partition, sequence)
@@ -37,10 +37,10 @@ func (x *deadLetters) messageRead(l *deadLetter, o logread.Outcome) {
 		x.finish(l, 0)
 	case o.Err != nil:
 		x.active--
-		l.state = letterQueued
-		pause := readPause
+		l.state = deadLetterQueued
+		pause := noMemoryRetryDelay
 		if !errors.Is(o.Err, wal.ErrNoMemory) {
-			pause = maxLetterBackoff
+			pause = maxDeadLetterBackoff
 			x.log.Error("cannot read a message to dead-letter it; keeping the message",
 				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", o.Err))
 			x.respond(l, protocol.CodeDLQUnavailable, textUnwritable)
@@ -52,12 +52,12 @@ func (x *deadLetters) messageRead(l *deadLetter, o logread.Outcome) {
 	}
 }
 
-func (x *deadLetters) keyOf(l *deadLetter) letterKey {
-	return letterKey{x.queueOf(l.rd.group).target.topic, l.rd.part.topic, l.rd.part.id, uint64(l.seq)}
+func (x *deadLetterWriter) keyOf(l *deadLetter) deadLetterKey {
+	return deadLetterKey{x.queueOf(l.rd.group).target.topic, l.rd.part.topic, l.rd.part.id, uint64(l.seq)}
 }
 
 // propose sends the dead letter of a message in rec, which is borrowed, to the journal.
-func (x *deadLetters) propose(l *deadLetter, rec *wal.Record) {
+func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 	p, m := l.rd.part, &x.message
 	topic, ok := x.topics.Topic(p.topic)
 	if !ok || !l.rd.cur.Parked(l.seq) {
@@ -65,7 +65,7 @@ func (x *deadLetters) propose(l *deadLetter, rec *wal.Record) {
 		return
 	}
 	if err := x.expander.Read(&p.Partition, rec, wal.Sequence(l.seq), m); err != nil {
-		x.messageRead(l, logread.Outcome{Err: err})
+		x.onMessageRead(l, logread.Outcome{Err: err})
 		return
 	}
 	e := deadletter.Envelope{
@@ -78,26 +78,26 @@ func (x *deadLetters) propose(l *deadLetter, rec *wal.Record) {
 		e.Flags |= deadletter.FlagTombstone
 	}
 	if x.topics.FeatureLevel() >= feature.ErrorTexts.Level {
-		m.Headers = letterHeaders(&m.Message, l.rd.cur.LastError(l.seq))
+		m.Headers = deadLetterHeaders(&m.Message, l.rd.cur.LastError(l.seq))
 	}
 	x.envelope = e.AppendHeader(x.envelope[:0])
-	x.proposal += uint64(x.journals)
-	l.state, l.proposal = letterProposed, x.proposal
+	x.lastProposal += uint64(x.journals)
+	l.state, l.proposal = deadLetterProposed, x.lastProposal
 	l.bytes = int64(wal.RecordSize(len(m.Key), len(x.envelope)+len(m.Value)+len(m.Headers)))
-	x.bytes += l.bytes
+	x.proposedBytes += l.bytes
 	key := x.keyOf(l)
 	if old := x.proposed[key]; old != nil && old != l {
-		x.finish(old, 0) // it is of a deleted group of the same name; either commit will do for l
+		x.finish(old, 0) // old belongs to a deleted group of the same name; either commit finishes l
 	}
 	x.proposed[key], x.unflushed.others = l, true
 	if err := x.proposeRecord(l.proposal, key.target, topic, m.Message, rec); err != nil {
-		x.refused(l, err.Error())
+		x.onRefused(l, err.Error())
 	}
 }
 
 // proposeRecord proposes x.envelope followed by m. A message from a batch stays a batch, to keep its properties. The
 // record is never older than the original, whatever this node's clock says; TRACE relies on that.
-func (x *deadLetters) proposeRecord(id uint64, target uint16, source Topic, m batch.Message, orig *wal.Record) error {
+func (x *deadLetterWriter) proposeRecord(id uint64, target uint16, source Topic, m batch.Message, orig *wal.Record) error {
 	log, ok := x.proposer.(port.RecordLog)
 	if !ok {
 		return x.proposer.ProposeMessage(target, 0, id, m.Key, x.envelope, m.Value)
@@ -127,17 +127,17 @@ func (x *deadLetters) proposeRecord(id uint64, target uint16, source Topic, m ba
 }
 
 // decode returns the key of the dead letter in rec, a record of the dead-letter topic p.
-func (x *deadLetters) decode(p *partition, rec *wal.Record) (key letterKey, ok bool) {
+func (x *deadLetterWriter) decode(p *partition, rec *wal.Record) (key deadLetterKey, ok bool) {
 	if x.expander.Read(&p.Partition, rec, rec.Sequence, &x.message) != nil {
 		return key, false
 	}
 	var e deadletter.Envelope
 	_, err := e.Decode(x.message.Value)
-	return letterKey{p.topic, e.TopicID, e.Partition, e.Sequence}, err == nil
+	return deadLetterKey{p.topic, e.TopicID, e.Partition, e.Sequence}, err == nil
 }
 
-// committed finishes the message whose dead letter is committed.
-func (x *deadLetters) committed(key letterKey) {
+// onCommitted queues the DROP of the message whose dead letter is committed.
+func (x *deadLetterWriter) onCommitted(key deadLetterKey) {
 	if l := x.proposed[key]; l != nil {
 		q := x.queueOf(l.rd.group)
 		q.failing, q.backoff = false, 0
@@ -148,26 +148,26 @@ func (x *deadLetters) committed(key letterKey) {
 
 // Refused reports that a proposed dead letter was not stored.
 func (s *Service) Refused(proposal uint64, reason string) {
-	x := &s.loops[proposal%uint64(len(s.loops))].letters
+	x := &s.loops[proposal%uint64(len(s.loops))].deadLetters
 	for _, l := range x.proposed {
 		if l.proposal == proposal {
-			x.refused(l, reason)
+			x.onRefused(l, reason)
 			return
 		}
 	}
 }
 
-// refused queues a letter again that the journal did not take.
-func (x *deadLetters) refused(l *deadLetter, reason string) {
+// onRefused requeues a dead letter that the journal has refused, and makes its group back off.
+func (x *deadLetterWriter) onRefused(l *deadLetter, reason string) {
 	x.endProposal(l)
 	x.respond(l, protocol.CodeDLQUnavailable, textUnwritable)
 	x.enqueue(l)
 	x.backOff(l.rd.group, reason)
 }
 
-func (x *deadLetters) endProposal(l *deadLetter) {
+func (x *deadLetterWriter) endProposal(l *deadLetter) {
 	delete(x.proposed, x.keyOf(l))
 	x.active--
-	x.bytes -= l.bytes
+	x.proposedBytes -= l.bytes
 	l.bytes = 0
 }

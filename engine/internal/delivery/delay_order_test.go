@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// The wall clock has whole milliseconds and the loop's clock has not, and the first messages wait in the window while the others
-// wait in spans.
+// The wall clock has whole milliseconds and the loop's clock has not, and the first messages wait in the window while
+// the others wait in spans.
 func TestDelay_MessagesDueTogetherComeInOrder(t *testing.T) {
 	for phase := range 40 {
 		r := newTimerRig(t)
-		r.d.delays.limits.resident, r.d.delays.limits.crowded = 8, 8
+		r.d.delays.limits.deferredSoftLimit, r.d.delays.limits.deferredHardLimit = 8, 8
 		base := r.now + time.Duration(phase)*time.Millisecond/2
 		due := r.wallMs + 2000
 		for i := range 16 {
@@ -18,12 +18,12 @@ func TestDelay_MessagesDueTogetherComeInOrder(t *testing.T) {
 			r.publish(time.Duration(due-r.wallMs) * time.Millisecond)
 			r.commit()
 		}
-		r.groups[0].ordered = true // only has consume check the order
-		for r.pass(1950 * time.Millisecond); r.wallMs < due+100; r.pass(time.Millisecond) {
+		r.groups[0].ordered = true // only makes consume check the order
+		for r.advanceTime(1950 * time.Millisecond); r.wallMs < due+100; r.advanceTime(time.Millisecond) {
 			r.commit()
 			r.consume()
 		}
-		if left := len(r.groups[0].owed); left != 0 {
+		if left := len(r.groups[0].expected); left != 0 {
 			t.Fatalf("%d messages have not come", left)
 		}
 	}

@@ -33,7 +33,7 @@ func wantValues(t *testing.T, ms []protocol.Msg, want ...string) {
 	}
 }
 
-func TestDelivery_ADelayedMessageComesInItsTimeAndKeepsNobody(t *testing.T) {
+func TestDelivery_DelayedMessageArrivesOnTimeAndBlocksNoOthers(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publishDelayed(0, "in a minute", time.Minute)
@@ -45,28 +45,28 @@ func TestDelivery_ADelayedMessageComesInItsTimeAndKeepsNobody(t *testing.T) {
 	if s := r.s.groups[rigGroup].sets[0].readers[0].cur.Stats(); s.Deferred != 2 || s.InFlight != 1 || s.Floor != 0 {
 		t.Errorf("%+v", s)
 	}
-	r.pass(990 * time.Millisecond)
+	r.advanceTime(990 * time.Millisecond)
 	wantValues(t, cl.take())
-	r.pass(50 * time.Millisecond)
+	r.advanceTime(50 * time.Millisecond)
 	ms := cl.take()
 	wantValues(t, ms, "in a second")
 	cl.ack(&ms[0], 0)
 	cl.ack(&now[0], 0)
 	r.turn()
 	r.commit()
-	r.pass(58 * time.Second)
+	r.advanceTime(58 * time.Second)
 	wantValues(t, cl.take())
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	ms = cl.take()
 	wantValues(t, ms, "in a minute")
 	cl.ack(&ms[0], protocol.AckFlagCumulative)
 	r.turn()
 	r.commit()
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	wantValues(t, cl.take())
 }
 
-// What was deferred is on record: a restart doesn't deliver it early, nor late, whether or not that had been committed.
+// A restart delivers a deferred message neither early nor late, whether or not its DEFER was committed.
 func TestDelivery_ADelayOutlastsARestart(t *testing.T) {
 	for _, recorded := range []bool{true, false} {
 		t.Run(fmt.Sprintf("recorded %t", recorded), func(t *testing.T) {
@@ -75,34 +75,34 @@ func TestDelivery_ADelayOutlastsARestart(t *testing.T) {
 			r.publishDelayed(0, "in a minute", time.Minute)
 			wantValues(t, cl.take())
 			if recorded {
-				r.pass(100 * time.Millisecond) // the record of deliveries alone is put off
+				r.advanceTime(100 * time.Millisecond) // a record with only deliveries is postponed
 				r.commit()
 			}
-			r.pass(20 * time.Second)
+			r.advanceTime(20 * time.Second)
 			r.restart()
 			cl, _ = r.subscribe(rigGroup, true, nil)
-			r.reads()
+			r.completeReads()
 			wantValues(t, cl.take())
-			r.pass(39 * time.Second)
-			r.reads()
+			r.advanceTime(39 * time.Second)
+			r.completeReads()
 			wantValues(t, cl.take())
-			r.pass(2 * time.Second)
-			r.reads()
+			r.advanceTime(2 * time.Second)
+			r.completeReads()
 			wantValues(t, cl.take(), "in a minute")
 		})
 	}
 }
 
 // A clock that is set back makes a delay no longer than it is.
-func TestDelivery_AWallClockThatIsSetBackDelaysNoLonger(t *testing.T) {
+func TestDelivery_SettingTheWallClockBackDoesNotExtendADelay(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.publishDelayed(0, "in a minute", time.Minute)
 	r.wallMs -= 3_600_000
 	cl, _ := r.subscribe(rigGroup, true, nil)
-	r.reads()
+	r.completeReads()
 	wantValues(t, cl.take())
-	r.pass(61 * time.Second)
-	r.reads()
+	r.advanceTime(61 * time.Second)
+	r.completeReads()
 	wantValues(t, cl.take(), "in a minute")
 }
 
@@ -115,7 +115,7 @@ func TestDelivery_AnOrderedGroupWaitsForADelayedMessage(t *testing.T) {
 	r.publishDelayed(0, "first", time.Minute)
 	r.publish(0, []byte("second"))
 	wantValues(t, cl.take())
-	r.pass(61 * time.Second)
+	r.advanceTime(61 * time.Second)
 	ms := cl.take()
 	wantValues(t, ms, "first")
 	cl.ack(&ms[0], 0)
@@ -124,58 +124,60 @@ func TestDelivery_AnOrderedGroupWaitsForADelayedMessage(t *testing.T) {
 	wantValues(t, cl.take(), "second")
 }
 
-// Leases and retries wait while nothing can be committed, but a message is not kept back for longer than it was to be.
-func TestDelivery_ADelayGoesOnWhileTheClockStandsStill(t *testing.T) {
+// Leases and retries stop while nothing can be committed, but delays keep running.
+func TestDelivery_DelayElapsesWhileTheLeaseClockIsStopped(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publishDelayed(0, "in a minute", time.Minute)
 	r.publishDelayed(0, "in ten seconds", 10*time.Second)
 	r.commit()
 	r.freeze("no quorum")
-	r.pass(9 * time.Second)
+	r.advanceTime(9 * time.Second)
 	wantValues(t, cl.take())
-	r.pass(1100 * time.Millisecond)
+	r.advanceTime(1100 * time.Millisecond)
 	wantValues(t, cl.take(), "in ten seconds") // what is committed is delivered all the same
-	r.pass(10 * time.Second)
-	r.publishDelayed(0, "in half a minute", 30*time.Second) // committed at last, and deferred by a clock that is 20 s behind
-	r.pass(20 * time.Second)
+	r.advanceTime(10 * time.Second)
+	// Committed at last, and deferred by a clock that is 20 s behind.
+	r.publishDelayed(0, "in half a minute", 30*time.Second)
+	r.advanceTime(20 * time.Second)
 	r.freeze("")
 	wantValues(t, cl.take())
-	r.pass(9 * time.Second)
+	r.advanceTime(9 * time.Second)
 	wantValues(t, cl.take())
-	r.pass(1100 * time.Millisecond)
+	r.advanceTime(1100 * time.Millisecond)
 	wantValues(t, cl.take(), "in half a minute")
-	r.pass(9700 * time.Millisecond)
+	r.advanceTime(9700 * time.Millisecond)
 	wantValues(t, cl.take())
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	wantValues(t, cl.take(), "in a minute")
 }
 
-// The next leader knows of delays from records and snapshots, which are written when they can be.
-func TestDelivery_WhatIsWrittenLateMakesNoDelayLonger(t *testing.T) {
+// The next leader learns of delays from records and snapshots, which may be written long after the message was
+// deferred.
+func TestDelivery_LateRecordOrSnapshotDoesNotExtendADelay(t *testing.T) {
 	for name, while := range map[string]func(r *rig){
 		"a snapshot": func(r *rig) {
 			r.publishDelayed(0, "in a minute", time.Minute)
-			r.pass(100 * time.Millisecond)
+			r.advanceTime(100 * time.Millisecond)
 			r.commit()
 			r.freeze("no quorum")
-			r.pass(50 * time.Second)
+			r.advanceTime(50 * time.Second)
 			r.s.Close()
 		},
 		"a record": func(r *rig) {
 			for range maxProposals { // the records before it
-				r.proposed(func() { r.publish(0, []byte("other")) })
-				r.pass(30 * time.Millisecond)
+				r.withoutCommitting(func() { r.publish(0, []byte("other")) })
+				r.advanceTime(30 * time.Millisecond)
 			}
 			if len(r.journal.proposals) != maxProposals {
 				t.Fatalf("%d proposals are under way", len(r.journal.proposals))
 			}
-			r.proposed(func() { r.publishDelayed(0, "in a minute", time.Minute) })
+			r.withoutCommitting(func() { r.publishDelayed(0, "in a minute", time.Minute) })
 			r.freeze("no quorum")
-			r.pass(50 * time.Second)
+			r.advanceTime(50 * time.Second)
 			r.freeze("")
 			r.commit()
-			r.pass(100 * time.Millisecond)
+			r.advanceTime(100 * time.Millisecond)
 			r.commit()
 		},
 	} {
@@ -185,70 +187,70 @@ func TestDelivery_WhatIsWrittenLateMakesNoDelayLonger(t *testing.T) {
 			while(r)
 			r.restart()
 			cl, _ := r.subscribe(rigGroup, true, nil)
-			r.reads()
+			r.completeReads()
 			for _, m := range cl.take() { // the others: nobody has acknowledged them
 				if string(m.Value) != "other" {
 					t.Errorf("%q came after 50 s", m.Value)
 				}
 			}
-			r.pass(11 * time.Second)
-			r.reads()
+			r.advanceTime(11 * time.Second)
+			r.completeReads()
 			wantValues(t, cl.take(), "in a minute")
 		})
 	}
 }
 
-// proposed does something, and commits none of what the ledger has proposed.
-func (r *rig) proposed(do func()) {
+// withoutCommitting calls do, and keeps it from committing the ledger records that are already proposed.
+func (r *rig) withoutCommitting(do func()) {
 	kept := r.journal.proposals
 	r.journal.proposals = nil
 	do()
 	r.journal.proposals = append(kept, r.journal.proposals...)
 }
 
-// A partition whose clock was ahead for a moment has time stamps that are: they never decrease. What was handed out once doesn't wait again for that,
-// whoever takes over.
-func TestDelivery_ADelayThatIsOverStaysSo(t *testing.T) {
+// Timestamps never decrease, so they stay in the future after the clock was briefly ahead. A message that was delivered
+// once does not wait for its delay again, even under a new leader.
+func TestDelivery_ElapsedDelayIsNotRepeatedAfterARestart(t *testing.T) {
 	const year = 365 * 24 * 3_600_000
 	r := newRig(t, 1, nil)
 	r.wallMs += year
 	r.publishDelayed(0, "in an hour", time.Hour)
 	r.wallMs -= year
 	cl, _ := r.subscribe(rigGroup, true, nil)
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	r.commit()
-	r.pass(time.Hour)
+	r.advanceTime(time.Hour)
 	wantValues(t, cl.take(), "in an hour")
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	r.commit()
 	for range 3 {
 		r.wallMs -= 3_600_000
 		r.restart()
 		cl, _ = r.subscribe(rigGroup, true, nil)
-		r.reads()
+		r.completeReads()
 		wantValues(t, cl.take(), "in an hour")
 	}
 }
 
-// The same of a member that leaves with a message that it got long after its time.
+// A message that a leaving member returns does not wait for its delay again either.
 func TestDelivery_AnOverdueMessageThatIsReturnedComesAtOnce(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.publishDelayed(0, "in an hour", time.Hour)
-	r.pass(2 * time.Hour)
+	r.advanceTime(2 * time.Hour)
 	cl, s := r.subscribe(rigGroup, true, nil)
-	r.reads()
+	r.completeReads()
 	wantValues(t, cl.take(), "in an hour")
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	r.commit()
 	r.wallMs -= 90 * 60_000
 	r.s.CloseSub(s, true)
 	cl, _ = r.subscribe(rigGroup, true, nil)
-	r.reads()
+	r.completeReads()
 	wantValues(t, cl.take(), "in an hour")
 }
 
-// Where other groups' delayed messages leave no room for one's own, it goes on with those that have no delay.
-func TestDelivery_DelaysOfOthersKeepNobodyFromTheRest(t *testing.T) {
+// If other groups' delayed messages leave no space to defer more, a group still gets the messages without a delay.
+func TestDelivery_DelaysOfOtherGroupsDoNotBlockUndelayedMessages(t *testing.T) {
 	r := newRig(t, 25, func(o *Config) { o.MaxOpen = 4000 })
 	r.addGroup(2, protocol.StartEarliest)
 	cl, s := r.subscribe(rigGroup, true, nil)
@@ -258,7 +260,7 @@ func TestDelivery_DelaysOfOthersKeepNobodyFromTheRest(t *testing.T) {
 	for range 300 {
 		r.publishDelayed(0, "in a week", 7*24*time.Hour)
 	}
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	r.commit()
 	for p := range uint16(24) {
 		for range 200 {
@@ -266,44 +268,44 @@ func TestDelivery_DelaysOfOthersKeepNobodyFromTheRest(t *testing.T) {
 		}
 	}
 	r.subscribe(2, true, nil)
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	r.commit()
 	r.publish(0, []byte("now"))
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	wantValues(t, cl.take(), "now")
-	r.publishDelayed(0, "in a minute", time.Minute) // there is no room for it
+	r.publishDelayed(0, "in a minute", time.Minute) // there is no space to defer it
 	r.publish(0, []byte("behind"))
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	wantValues(t, cl.take())
-	r.pass(time.Minute)
+	r.advanceTime(time.Minute)
 	wantValues(t, cl.take(), "in a minute", "behind")
-	r.pass(7 * 24 * time.Hour)
+	r.advanceTime(7 * 24 * time.Hour)
 	r.commit()
-	r.reads()
+	r.completeReads()
 	if n := len(cl.take()); n == 0 {
 		t.Error("nothing comes when the delayed messages are due")
 	}
 }
 
-// A message may be due in 40 days: until then nothing is kept of groups that had no room to defer it, and are gone.
-func TestDelivery_GroupsThatAreGoneDontWaitForDelays(t *testing.T) {
+// A message may be due in 40 days. A deleted group that had no space to defer it must not stay in memory until then.
+func TestDelivery_DeletedGroupsLeaveNoDelayTimers(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.MaxOpen = 100 })
 	r.subscribe(rigGroup, true, nil)
 	for range 200 {
 		r.publishDelayed(0, "in 30 days", 30*24*time.Hour)
 	}
-	r.pass(time.Second)
+	r.advanceTime(time.Second)
 	r.commit()
 	for id := range uint16(20) {
 		r.addGroup(id+2, protocol.StartEarliest)
 		_, s := r.subscribe(id+2, true, nil)
-		r.pass(time.Second)
+		r.advanceTime(time.Second)
 		r.commit()
 		r.s.CloseSub(s, true)
 		r.s.GroupDeleted(id + 2)
 	}
-	r.pass(time.Hour)
-	if n := len(r.d.stalled); n > 1 {
-		t.Errorf("%d readers wait for %v", n, r.d.stalled.next()-r.d.real)
+	r.advanceTime(time.Hour)
+	if n := len(r.d.readerWakeups); n > 1 {
+		t.Errorf("%d readers wait for %v", n, r.d.readerWakeups.nextDeadline()-r.d.real)
 	}
 }

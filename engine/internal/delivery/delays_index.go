@@ -9,34 +9,38 @@ import (
 )
 
 const (
-	// indexSweepEvery is how often indexes that no group can use are dropped.
-	indexSweepEvery = 5 * time.Second
-	// indexOverhead is an index's fixed cost, in keys. Each index may keep 1/minIndexShare of the budget.
+	// indexSweepInterval is how often indexes that no group can use are dropped.
+	indexSweepInterval = 5 * time.Second
+	// indexOverhead is an index's fixed cost, in keys. Shrinking leaves each index at least 1/minIndexShare of the
+	// budget.
 	indexOverhead = 32
 	minIndexShare = 1 << 17
-	// maxUnsorted is how many keys an index collects before it discards the later half.
-	maxUnsorted = 1 << 17
+	// maxUnsortedKeys is how many keys an index collects before it discards the later half.
+	maxUnsortedKeys = 1 << 17
 )
 
-// dueIndex lists the delayed messages of a range in the order of their turns. It is a cache: all groups with a span of
-// that range share it, and when memory is short it keeps only the earliest turns, after which the range is read again.
+// dueIndex lists the delayed messages of a range by ledger.Turn, which orders them by due time and then by sequence. It
+// is a cache that all groups with a span of that range share. When memory is short it keeps only the earliest keys, and
+// the range is read again once those have fired.
 type dueIndex struct {
 	indexRange
-	// keys are all turns from from up to, and excluding, until.
+	// keys holds every ledger.Turn of the range in [from, until).
 	keys        []ledger.Turn
 	from, until ledger.Turn
-	// oldestLater is the lowest sequence whose turn is until or later, 0 if there is none.
-	oldestLater ledger.Sequence
+	// oldestOmitted is the lowest sequence whose key is until or later, or 0 if there is none.
+	oldestOmitted ledger.Sequence
 
-	// scan is nil once the range has been read. waiting is empty while it is suspended after an error.
-	scan    *scan
-	waiting []*reader
+	// scan is nil once the range has been read. waiting has the readers to resume then; it is empty while the scan is
+	// suspended after an error.
+	scan    *delayedScan
+	waiting []*groupReader
 }
 
 type indexRange struct {
 	part        *partition
 	first, last ledger.Sequence
-	// adopted spans must not use an index that was read from segments, which had more delayed messages than the parcel.
+	// adopted is set for a span over a parcel. It must not use an index that was read from the segments, which had more
+	// delayed messages than the parcel.
 	adopted bool
 }
 
@@ -50,41 +54,41 @@ func (x *dueIndex) sequence(turn ledger.Turn) ledger.Sequence {
 
 func (x *dueIndex) add(rec *wal.Record) bool {
 	s := ledger.Span{First: x.first}
-	for seq := max(sequence(rec.Sequence), x.first); seq <= min(sequence(rec.Last()), x.last); seq++ {
+	for seq := max(ledgerSeq(rec.Sequence), x.first); seq <= min(ledgerSeq(rec.Last()), x.last); seq++ {
 		switch turn := s.Turn(seq, dueMs(rec)); {
 		case turn < x.from:
 		case turn >= x.until:
-			x.leaveOut(seq)
+			x.omit(seq)
 		default:
-			if x.keys = append(x.keys, turn); len(x.keys) == maxUnsorted {
+			if x.keys = append(x.keys, turn); len(x.keys) == maxUnsortedKeys {
 				slices.Sort(x.keys)
-				x.cut(maxUnsorted / 2)
+				x.truncate(maxUnsortedKeys / 2)
 			}
 		}
 	}
 	return true
 }
 
-func (x *dueIndex) leaveOut(seq ledger.Sequence) {
-	if x.oldestLater == 0 || seq < x.oldestLater {
-		x.oldestLater = seq
+func (x *dueIndex) omit(seq ledger.Sequence) {
+	if x.oldestOmitted == 0 || seq < x.oldestOmitted {
+		x.oldestOmitted = seq
 	}
 }
 
-// cut keeps the first n keys, which are sorted.
-func (x *dueIndex) cut(n int) {
+// truncate keeps the first n keys. The keys must be sorted.
+func (x *dueIndex) truncate(n int) {
 	if n >= len(x.keys) {
 		return
 	}
 	for _, turn := range x.keys[n:] {
-		x.leaveOut(x.sequence(turn))
+		x.omit(x.sequence(turn))
 	}
 	x.until, x.keys = x.keys[n], slices.Clone(x.keys[:n])
 }
 
-// due appends to fired, by sequence, the span's earliest messages that were due before wallMs, up to most. oldest and
-// next describe the others, for Cursor.Fire.
-func (x *dueIndex) due(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
+// appendDue appends to fired the span's earliest messages that were due before wallMs, up to the limit most, and
+// sorts the result by sequence. oldest and next describe the remaining messages, for Cursor.Fire.
+func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
 	_ []ledger.Sequence, oldest ledger.Sequence, next ledger.Turn,
 ) {
 	i, _ := slices.BinarySearch(x.keys, s.Next)
@@ -103,8 +107,8 @@ func (x *dueIndex) due(s *ledger.Span, wallMs uint64, most int, fired []ledger.S
 	if next = x.until; len(rest) > 0 {
 		next = rest[0]
 	}
-	if x.oldestLater != 0 {
-		oldest = max(x.oldestLater, s.Oldest)
+	if x.oldestOmitted != 0 {
+		oldest = max(x.oldestOmitted, s.Oldest)
 	}
 	for ; len(rest) > 0 && oldest != s.Oldest; rest = rest[1:] {
 		if seq := x.sequence(rest[0]); seq >= s.Oldest && (oldest == 0 || seq < oldest) {
@@ -114,8 +118,9 @@ func (x *dueIndex) due(s *ledger.Span, wallMs uint64, most int, fired []ledger.S
 	return fired, oldest, next
 }
 
-// lowestUse returns the earliest turn that a group may still look up, or false if the index covers no group's span.
-func (x *dueIndex) lowestUse() (lowest ledger.Turn, used bool) {
+// lowestNeededTurn returns the earliest key that a group may still look up, or false if the index covers no group's
+// span.
+func (x *dueIndex) lowestNeededTurn() (lowest ledger.Turn, used bool) {
 	lowest = ledger.LastTurn
 	for _, rd := range x.part.readers {
 		if s, ok := rd.cur.SpanAt(x.first); ok && x.covers(&s) {
@@ -136,7 +141,7 @@ type dueIndexes struct {
 }
 
 // indexOf returns the index for a sealed span, or nil and wakes the reader once the index is built.
-func (t *delays) indexOf(rd *reader, s *ledger.Span) *dueIndex {
+func (t *delayScheduler) indexOf(rd *groupReader, s *ledger.Span) *dueIndex {
 	xs, key := &t.indexes, indexRange{rd.part, s.First, s.Last, s.Adopted}
 	var x *dueIndex
 	if i := slices.IndexFunc(xs.byRange[key], func(x *dueIndex) bool { return x.covers(s) }); i >= 0 {
@@ -156,9 +161,9 @@ func (t *delays) indexOf(rd *reader, s *ledger.Span) *dueIndex {
 	return nil
 }
 
-func (t *delays) newIndex(key indexRange, from ledger.Turn) *dueIndex {
+func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 	xs, x := &t.indexes, &dueIndex{indexRange: key, from: from, until: ledger.LastTurn}
-	x.scan = &scan{part: key.part, next: wal.Sequence(key.first), last: wal.Sequence(key.last), visit: x.add}
+	x.scan = &delayedScan{part: key.part, next: wal.Sequence(key.first), last: wal.Sequence(key.last), visit: x.add}
 	x.scan.done = func(err error) {
 		waiting, at := x.waiting, x.scan.next
 		if x.waiting = nil; err == nil {
@@ -173,7 +178,7 @@ func (t *delays) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 		}
 	}
 	if xs.byRange == nil {
-		xs.byRange, xs.sweepAt = make(map[indexRange][]*dueIndex), t.clock.real+indexSweepEvery
+		xs.byRange, xs.sweepAt = make(map[indexRange][]*dueIndex), t.clock.real+indexSweepInterval
 	}
 	xs.all, xs.byRange[key] = append(xs.all, x), append(xs.byRange[key], x)
 	return x
@@ -183,7 +188,7 @@ func (xs *dueIndexes) tick(real time.Duration) {
 	if xs.sweepAt == 0 || real < xs.sweepAt {
 		return
 	}
-	xs.sweepAt = real + indexSweepEvery
+	xs.sweepAt = real + indexSweepInterval
 	if xs.sweep(); len(xs.all) == 0 {
 		*xs = dueIndexes{budget: xs.budget}
 	}
@@ -193,7 +198,7 @@ func (xs *dueIndexes) tick(real time.Duration) {
 func (xs *dueIndexes) sweep() {
 	xs.cost = 0
 	xs.all = slices.DeleteFunc(xs.all, func(x *dueIndex) bool {
-		lowest, used := x.lowestUse()
+		lowest, used := x.lowestNeededTurn()
 		switch {
 		case !used && len(x.waiting) == 0:
 			others := slices.DeleteFunc(xs.byRange[x.indexRange], func(o *dueIndex) bool { return o == x })
@@ -211,14 +216,14 @@ func (xs *dueIndexes) sweep() {
 	})
 }
 
-// shrink gets the indexes to three quarters of the budget by giving each an equal share.
+// shrink reduces the indexes to three quarters of the budget by giving each an equal share.
 func (xs *dueIndexes) shrink() {
 	if xs.sweep(); xs.cost > xs.budget/4*3 {
 		share := max(xs.budget/4*3/len(xs.all), xs.budget/minIndexShare, 2)
 		for _, x := range xs.all {
 			if x.scan == nil {
 				xs.cost -= cap(x.keys)
-				x.cut(share)
+				x.truncate(share)
 				xs.cost += cap(x.keys)
 			}
 		}

@@ -29,38 +29,39 @@ func (j parcelJournal) ProposeWrite(_ int, w *port.Write) bool {
 	return true
 }
 
-// timerRig is a rig with tiny timers whose groups acknowledge everything. It checks each delivery against what the group is owed.
+// timerRig is a rig with tiny timers whose groups acknowledge everything. It checks each delivery against the messages
+// that the group expects.
 type timerRig struct {
 	*rig
-	groups []*owedGroup
+	groups []*expectedGroup
 }
 
-type owedGroup struct {
-	id      uint16
-	ordered bool
-	client  *fakeClient
-	owed    map[uint64]bool
-	// unsure were acknowledged, but a crash may have lost that.
-	unsure map[uint64]bool
-	last   uint64
+type expectedGroup struct {
+	id       uint16
+	ordered  bool
+	client   *fakeClient
+	expected map[uint64]bool
+	// mayRepeat were acknowledged, but a crash may have lost that.
+	mayRepeat map[uint64]bool
+	last      uint64
 }
 
 func newTimerRig(t testing.TB) *timerRig {
 	r := &timerRig{rig: newRig(t, 1, func(c *Config) {
 		c.Log, c.TinyTimers, c.TailBytes = parcelJournal{c.Log.(*fakeJournal), c.Store.(*fakeStore)}, true, 8<<10
 	})}
-	r.follow(rigGroup, false)
+	r.trackGroup(rigGroup, false)
 	return r
 }
 
-func (r *timerRig) follow(id uint16, ordered bool) {
-	g := &owedGroup{id: id, ordered: ordered}
+func (r *timerRig) trackGroup(id uint16, ordered bool) {
+	g := &expectedGroup{id: id, ordered: ordered}
 	r.groups = append(r.groups, g)
-	r.owe(g, 1)
+	r.expectFrom(g, 1)
 	r.connect(g)
 }
 
-func (r *timerRig) connect(g *owedGroup) {
+func (r *timerRig) connect(g *expectedGroup) {
 	g.client, _ = r.subscribe(g.id, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 60_000, 64<<20 })
 }
 
@@ -68,20 +69,20 @@ func (r *timerRig) join(ordered bool) {
 	id := uint16(len(r.groups) + 1)
 	r.apply(&metadata.GroupCreated{Group: id, Topic: rigTopic, Name: fmt.Sprint("g", id), Settings: metadata.GroupSettings{Ordered: ordered}})
 	r.s.GroupCreated(id, rigTopic, protocol.StartEarliest)
-	r.follow(id, ordered)
+	r.trackGroup(id, ordered)
 }
 
-// owe starts a group over with the messages from a sequence on that are stored, in segments or parcels.
-func (r *timerRig) owe(g *owedGroup, from uint64) {
-	g.owed, g.unsure, g.last = map[uint64]bool{}, map[uint64]bool{}, 0
+// expectFrom resets a group's expectation to the messages from a sequence on that are stored, in segments or parcels.
+func (r *timerRig) expectFrom(g *expectedGroup, from uint64) {
+	g.expected, g.mayRepeat, g.last = map[uint64]bool{}, map[uint64]bool{}, 0
 	for seq := max(from, uint64(r.store.oldest)); seq <= uint64(len(r.store.records[0])); seq++ {
-		g.owed[seq] = true
+		g.expected[seq] = true
 	}
 	for _, pc := range r.d.partition(rigTopic, 0).parcelsBetween(0, r.store.oldest) {
 		var rec wal.Record
-		for it := wal.Records(r.store.letters[r.d.parcels.part.topic][pc.at-1].Value); it.Next(&rec); {
+		for it := wal.Records(r.store.letters[r.d.timerStore.part.topic][pc.recordSeq-1].Value); it.Next(&rec); {
 			if uint64(rec.Sequence) >= from {
-				g.owed[uint64(rec.Sequence)] = true
+				g.expected[uint64(rec.Sequence)] = true
 			}
 		}
 	}
@@ -90,7 +91,7 @@ func (r *timerRig) owe(g *owedGroup, from uint64) {
 func (r *timerRig) publish(delay time.Duration) {
 	seq := uint64(len(r.store.records[0]) + 1)
 	for _, g := range r.groups {
-		g.owed[seq] = true
+		g.expected[seq] = true
 	}
 	r.publishDelayed(0, fmt.Sprintf("%100d", seq), delay)
 }
@@ -106,13 +107,13 @@ func (r *timerRig) consume() (n int) {
 				r.t.Fatalf("message %d is %q", m.Sequence, m.Value)
 			case rec.DelayMs > 0 && r.wallMs <= dueMs(rec):
 				r.t.Fatalf("group %d got %d %d ms early", g.id, m.Sequence, dueMs(rec)-r.wallMs)
-			case !g.owed[m.Sequence] && !g.unsure[m.Sequence]:
+			case !g.expected[m.Sequence] && !g.mayRepeat[m.Sequence]:
 				r.t.Fatalf("group %d got %d, which it is not owed", g.id, m.Sequence)
 			case g.ordered && m.Sequence < g.last:
 				r.t.Fatalf("ordered group %d got %d after %d", g.id, m.Sequence, g.last)
 			}
-			delete(g.owed, m.Sequence)
-			g.unsure[m.Sequence], g.last = true, m.Sequence
+			delete(g.expected, m.Sequence)
+			g.mayRepeat[m.Sequence], g.last = true, m.Sequence
 			g.client.ack(&m, 0)
 		}
 	}
@@ -127,19 +128,19 @@ func (r *timerRig) settle() {
 		if r.now-start > 10*time.Minute {
 			r.t.Fatal("delivery does not come to rest")
 		}
-		r.pass(readPause)
-		r.d.written(r.journal.number)
-		for r.commit(); r.reads()+r.consume()+len(r.journal.proposals) > 0; r.commit() {
+		r.advanceTime(noMemoryRetryDelay)
+		r.d.onRoundsWritten(r.journal.number)
+		for r.commit(); r.completeReads()+r.consume()+len(r.journal.proposals) > 0; r.commit() {
 			idle = 0
 		}
 	}
 	for _, g := range r.groups {
-		clear(g.unsure)
+		clear(g.mayRepeat)
 		floor := uint64(len(r.store.records[0]))
-		for seq := range g.owed {
+		for seq := range g.expected {
 			floor = min(floor, seq-1)
 		}
-		for seq := range g.owed {
+		for seq := range g.expected {
 			if due := dueMs(&r.store.records[0][seq-1]); due+50 < r.wallMs && (!g.ordered || seq == floor+1) {
 				r.t.Fatalf("group %d has not got %d, due %d ms ago", g.id, seq, r.wallMs-due)
 			}
@@ -150,8 +151,8 @@ func (r *timerRig) settle() {
 		if span, ok := cur.SpanAt(s.Floor + 1); ok {
 			inexact = span.Adopted
 		}
-		if s.Dropped != 0 || s.Unsettled < uint64(len(g.owed)) || uint64(s.Floor) > floor || !inexact && uint64(s.Floor) != floor {
-			r.t.Fatalf("group %d is owed %d messages after %d, but has %+v", g.id, len(g.owed), floor, s)
+		if s.Dropped != 0 || s.Unsettled < uint64(len(g.expected)) || uint64(s.Floor) > floor || !inexact && uint64(s.Floor) != floor {
+			r.t.Fatalf("group %d is owed %d messages after %d, but has %+v", g.id, len(g.expected), floor, s)
 		}
 	}
 	if r.trouble != "" {
@@ -159,19 +160,20 @@ func (r *timerRig) settle() {
 	}
 }
 
-// retain is a retention check for a topic that keeps nothing by itself. With abandon, the trim is prepared but not made.
-func (r *timerRig) retain(abandon bool) {
+// runRetention is a retention check for a topic that keeps nothing by itself. With abandon, the trim is prepared but
+// not made.
+func (r *timerRig) runRetention(abandon bool) {
 	topic, p := r.meta.Topic(rigTopic), r.d.partition(rigTopic, 0)
 	e := &wal.Expiry{Topic: rigTopic, Bytes: 1, NowMs: r.wallMs, KeepDelayed: true}
 	r.s.ExpireParcels(topic, e)
 	for _, b := range r.s.TidyParcels() {
-		clear(r.store.letters[r.d.parcels.part.topic][:b.First-1])
+		clear(r.store.letters[r.d.timerStore.part.topic][:b.First-1])
 	}
 	needed := r.s.Needed(topic, false)
-	if needed == nil || needed[0] <= p.begin() {
+	if needed == nil || needed[0] <= p.effectiveFirst() {
 		return
 	}
-	all := wal.DelayedRange{First: p.begin(), Next: needed[0], CutoffMs: r.wallMs, BySize: true}
+	all := wal.DelayedRange{First: p.effectiveFirst(), Next: needed[0], CutoffMs: r.wallMs, BySize: true}
 	for _, rec := range r.store.records[0][all.First-1 : all.Next-1] {
 		all.DueMs = max(all.DueMs, dueMs(&rec))
 	}
@@ -200,7 +202,7 @@ func (r *timerRig) crash() {
 func (r *timerRig) reset(to uint64) {
 	g := r.groups[0]
 	r.settle()
-	r.owe(g, to)
+	r.expectFrom(g, to)
 	if _, err := r.resetTo(protocol.Reset{To: protocol.ResetSequence, Value: to, Options: protocol.ResetDropDelayed}); err != nil {
 		r.t.Fatal(err)
 	}
@@ -218,18 +220,18 @@ func TestTimers_EveryGroupGetsWhatIsDueAndNothingElse(t *testing.T) {
 						r.publish(time.Duration(rng.IntN(3)*rng.IntN(1<<(8+seed%8))) * time.Millisecond)
 					}
 				case n < 55:
-					r.pass(time.Duration(rng.IntN(600)) * time.Millisecond)
+					r.advanceTime(time.Duration(rng.IntN(600)) * time.Millisecond)
 				case n < 62:
 					r.round()
 					r.turn()
 				case n < 68:
-					r.reads()
+					r.completeReads()
 				case n < 76:
 					r.consume()
 				case n < 84:
 					r.settle()
 				case n < 92:
-					r.retain(n == 84)
+					r.runRetention(n == 84)
 				case n < 94:
 					r.d.checkpoint(r.d.ledger)
 				case n < 97:
@@ -245,18 +247,18 @@ func TestTimers_EveryGroupGetsWhatIsDueAndNothingElse(t *testing.T) {
 				spans, stored = spans+now.Spans, stored+now.Stored
 			}
 			r.settle()
-			r.pass(2 * time.Minute)
+			r.advanceTime(2 * time.Minute)
 			r.settle()
-			r.retain(false)
-			r.retain(false)
-			r.pass(indexSweepEvery)
+			r.runRetention(false)
+			r.runRetention(false)
+			r.advanceTime(indexSweepInterval)
 			r.settle()
 			if rows, indexes := r.d.Table(parcelTable).Len(), len(r.d.delays.indexes.all); rows != 0 || indexes != 0 {
 				t.Errorf("%d parcels and %d indexes are left", rows, indexes)
 			}
 			for _, g := range r.groups {
-				if s := r.s.groups.reader(g.id, 0, 0).cur.Stats(); len(g.owed) != 0 || s.Depth != 0 || s.Acked != uint64(s.Last-s.Start) {
-					t.Errorf("group %d is owed %d messages and has %+v", g.id, len(g.owed), s)
+				if s := r.s.groups.reader(g.id, 0, 0).cur.Stats(); len(g.expected) != 0 || s.Depth != 0 || s.Acked != uint64(s.Last-s.Start) {
+					t.Errorf("group %d is owed %d messages and has %+v", g.id, len(g.expected), s)
 				}
 			}
 		})
@@ -277,15 +279,15 @@ func TestTimers_AGroupThatBecomesOrderedWaitsForItsSpans(t *testing.T) {
 	r.groups[0].ordered = true
 	r.publish(0)
 	for range 11 {
-		r.pass(10 * time.Second)
+		r.advanceTime(10 * time.Second)
 		r.settle()
 	}
-	if g := r.groups[0]; len(g.owed) != 0 || g.last != 101 {
-		t.Errorf("%d messages are missing, and the last one was %d", len(g.owed), g.last)
+	if g := r.groups[0]; len(g.expected) != 0 || g.last != 101 {
+		t.Errorf("%d messages are missing, and the last one was %d", len(g.expected), g.last)
 	}
 }
 
-func TestTimers_AClockThatIsSetBackDelaysNoLonger(t *testing.T) {
+func TestTimers_SettingTheClockBackDoesNotExtendDelays(t *testing.T) {
 	r := newTimerRig(t)
 	for range 100 {
 		r.publish(time.Minute)
@@ -293,7 +295,7 @@ func TestTimers_AClockThatIsSetBackDelaysNoLonger(t *testing.T) {
 	r.settle()
 	r.wallMs -= 365 * 86_400_000
 	wait := func(d time.Duration) int {
-		for r.pass(d); r.reads()+len(r.journal.proposals) > 0; {
+		for r.advanceTime(d); r.completeReads()+len(r.journal.proposals) > 0; {
 			r.commit()
 		}
 		return len(r.groups[0].client.take())
@@ -312,19 +314,19 @@ func TestTimers_OneLongDelayDoesNotPinTheTimerStore(t *testing.T) {
 	for range 20 {
 		r.publish(time.Minute)
 		r.settle()
-		r.retain(false)
-		r.pass(2 * time.Minute)
+		r.runRetention(false)
+		r.advanceTime(2 * time.Minute)
 		r.settle()
 	}
-	r.retain(false)
+	r.runRetention(false)
 	r.settle()
-	if store, first := r.d.parcels.part, r.s.TidyParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
+	if store, first := r.d.timerStore.part, r.s.TidyParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
 		t.Errorf("the timer store has to keep %d to %d", first, store.Last)
 	}
 	r.crash()
-	r.pass(30 * 24 * time.Hour)
-	if r.settle(); len(r.groups[0].owed) != 0 {
-		t.Errorf("%v are missing", r.groups[0].owed)
+	r.advanceTime(30 * 24 * time.Hour)
+	if r.settle(); len(r.groups[0].expected) != 0 {
+		t.Errorf("%v are missing", r.groups[0].expected)
 	}
 }
 
@@ -340,7 +342,7 @@ func TestTimers_GroupsShareTheReadsOfASpan(t *testing.T) {
 		r.settle()
 		r.crash() // empties the tail
 		r.store.done = 0
-		r.pass(57 * time.Second)
+		r.advanceTime(57 * time.Second)
 		r.settle()
 		return r.store.done
 	}
@@ -350,7 +352,7 @@ func TestTimers_GroupsShareTheReadsOfASpan(t *testing.T) {
 }
 
 func FuzzDecodeParcel(f *testing.F) {
-	pc := parcel{topic: 1, partition: 2, incarnation: 3, at: 4, bySize: true}
+	pc := parcel{topic: 1, partition: 2, incarnation: 3, recordSeq: 4, bySize: true}
 	pc.span.First, pc.span.Oldest, pc.span.Last, pc.span.Count = 5, 5, 9, 2
 	f.Add(string(pc.key()), pc.value())
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
@@ -378,7 +380,7 @@ func BenchmarkTimers_Schedule(b *testing.B) {
 		}
 		r.round(run)
 		r.turn()
-		r.d.written(r.journal.number)
+		r.d.onRoundsWritten(r.journal.number)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(10*seq), "ns/message/group")
 }

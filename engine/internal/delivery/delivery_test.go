@@ -23,7 +23,7 @@ func values(n int) [][]byte {
 	return vs
 }
 
-func TestDelivery_StreamBringsMessagesInOrderAndAckIsAnsweredWhenDurable(t *testing.T) {
+func TestDelivery_StreamDeliversInOrderAndAckIsConfirmedWhenDurable(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, s := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(3)...)
@@ -37,23 +37,23 @@ func TestDelivery_StreamBringsMessagesInOrderAndAckIsAnsweredWhenDurable(t *test
 	r.commit() // the DELIVER record
 	first, third := cl.ack(&ms[0], 0), cl.ack(&ms[2], 0)
 	r.turn()
-	cl.wantAnswer(first, errNoAnswer)
+	cl.wantResponse(first, errNoResponse)
 	if n := len(r.journal.proposals); n != 1 {
 		t.Fatalf("%d records for two ACKs of one turn", n)
 	}
 	r.commit()
-	cl.wantAnswer(first, nil)
-	cl.wantAnswer(third, nil)
+	cl.wantResponse(first, nil)
+	cl.wantResponse(third, nil)
 	cur := r.s.groups[rigGroup].sets[0].readers[0].cur
 	if cur.Floor() != 1 {
 		t.Fatalf("floor %d, want 1", cur.Floor())
 	}
 	again := cl.ack(&ms[0], 0)
-	cl.wantAnswer(again, protocol.CodeUnknownDelivery)
+	cl.wantResponse(again, protocol.CodeUnknownDelivery)
 	second := cl.ack(&ms[1], 0)
 	r.turn()
 	r.commit()
-	cl.wantAnswer(second, nil)
+	cl.wantResponse(second, nil)
 	if cur.Floor() != 3 {
 		t.Fatalf("floor %d, want 3", cur.Floor())
 	}
@@ -66,20 +66,20 @@ func TestDelivery_RequestsAreCheckedByTheirEpochs(t *testing.T) {
 	m := cl.want(1)[0]
 	stale := m
 	stale.OwnershipEpoch++
-	cl.wantAnswer(cl.ack(&stale, 0), protocol.CodeStaleOwner)
-	cl.wantAnswer(cl.nack(&stale, protocol.NackRetryLater), protocol.CodeStaleOwner)
+	cl.wantResponse(cl.ack(&stale, 0), protocol.CodeStaleOwner)
+	cl.wantResponse(cl.nack(&stale, protocol.NackRetryLater), protocol.CodeStaleOwner)
 	other := m
 	other.DeliveryID++
-	cl.wantAnswer(cl.ack(&other, 0), protocol.CodeUnknownDelivery)
+	cl.wantResponse(cl.ack(&other, 0), protocol.CodeUnknownDelivery)
 	other = m
 	other.Partition = 2
-	cl.wantAnswer(cl.ack(&other, 0), protocol.CodeUnknownPartition)
+	cl.wantResponse(cl.ack(&other, 0), protocol.CodeUnknownPartition)
 	other = m
 	other.SubscriptionID++
-	cl.wantAnswer(cl.ack(&other, 0), protocol.CodeUnknownMember)
+	cl.wantResponse(cl.ack(&other, 0), protocol.CodeUnknownMember)
 	other = m
 	other.TopicID++
-	cl.wantAnswer(cl.ack(&other, 0), protocol.CodeUnknownDelivery)
+	cl.wantResponse(cl.ack(&other, 0), protocol.CodeUnknownDelivery)
 
 	pull := func(adjust func(*protocol.Pull)) uint64 {
 		return cl.pull(s, func(p *protocol.Pull) {
@@ -87,14 +87,14 @@ func TestDelivery_RequestsAreCheckedByTheirEpochs(t *testing.T) {
 			adjust(p)
 		})
 	}
-	cl.wantAnswer(pull(func(p *protocol.Pull) { p.MembershipEpoch = 2 }), protocol.CodeStaleGeneration)
-	cl.wantAnswer(pull(func(p *protocol.Pull) { p.AssignmentEpoch = 3 }), protocol.CodeStaleGeneration)
-	cl.wantAnswer(pull(func(p *protocol.Pull) { p.MemberID++ }), protocol.CodeUnknownMember)
-	cl.wantAnswer(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{100, 99} }), protocol.CodeStaleGeneration)
+	cl.wantResponse(pull(func(p *protocol.Pull) { p.MembershipEpoch = 2 }), protocol.CodeStaleGeneration)
+	cl.wantResponse(pull(func(p *protocol.Pull) { p.AssignmentEpoch = 3 }), protocol.CodeStaleGeneration)
+	cl.wantResponse(pull(func(p *protocol.Pull) { p.MemberID++ }), protocol.CodeUnknownMember)
+	cl.wantResponse(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{100, 99} }), protocol.CodeStaleGeneration)
 	for _, epochs := range [][]uint64{nil, {100}, {101, 100}} {
 		req := pull(func(p *protocol.Pull) { p.OwnershipEpochs = epochs })
 		r.turn()
-		cl.wantAnswer(req, nil)
+		cl.wantResponse(req, nil)
 	}
 
 	// The partition moves to another member: its epoch is not ours.
@@ -103,14 +103,14 @@ func TestDelivery_RequestsAreCheckedByTheirEpochs(t *testing.T) {
 	r.s.Disown(rigGroup, 0, 0, 200, true)
 	r.s.Own(s, 0, 300)
 	_ = s2
-	cl.wantAnswer(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{201} }), protocol.CodeNotOwner)
-	cl.wantAnswer(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{100} }), protocol.CodeStaleGeneration)
-	cl.wantAnswer(cl.ack(&m, 0), protocol.CodeStaleOwner)
+	cl.wantResponse(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{201} }), protocol.CodeNotOwner)
+	cl.wantResponse(pull(func(p *protocol.Pull) { p.OwnershipEpochs = []uint64{100} }), protocol.CodeStaleGeneration)
+	cl.wantResponse(cl.ack(&m, 0), protocol.CodeStaleOwner)
 
 	s.Ended, s.EndedText = protocol.CodeUnknownMember, "removed"
-	cl.wantAnswer(cl.ack(&m, 0), protocol.CodeUnknownMember)
+	cl.wantResponse(cl.ack(&m, 0), protocol.CodeUnknownMember)
 	bad := cl.send(protocol.OpAck, make([]byte, protocol.HeaderSize+3))
-	cl.wantAnswer(bad, protocol.CodeMalformedPayload)
+	cl.wantResponse(bad, protocol.CodeMalformedPayload)
 	if cl.last != bad {
 		t.Fatal("a malformed ACK does not end the connection")
 	}
@@ -136,7 +136,7 @@ func TestDelivery_PullTakesWhatItAsksFor(t *testing.T) {
 	} {
 		req := cl.pull(s, tc.pull)
 		r.turn()
-		cl.wantAnswer(req, nil)
+		cl.wantResponse(req, nil)
 		if n := len(cl.take()); n != tc.want {
 			t.Fatalf("%s: %d messages, want %d", tc.name, n, tc.want)
 		}
@@ -146,9 +146,8 @@ func TestDelivery_PullTakesWhatItAsksFor(t *testing.T) {
 	}
 }
 
-// While nothing can be committed, the clock of leases, sessions and retries stands still: waiting for what comes due by it would
-// be to wait no time at all, again and again.
-func TestCoordinator_RestsWhileItsClockStandsStill(t *testing.T) {
+// While nothing can be committed, the lease clock is stopped. Waiting for its deadlines would make the loop spin.
+func TestCoordinator_SleepsWhileTheLeaseClockIsStopped(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, s := r.subscribe(rigGroup, false, nil)
 	r.publish(0, make([]byte, 100))
@@ -167,10 +166,10 @@ func TestCoordinator_RestsWhileItsClockStandsStill(t *testing.T) {
 	turn(2 * time.Second)
 	r.now += 1500 * time.Millisecond
 	turn(500 * time.Millisecond)
-	cl.wantAnswer(req, errNoAnswer)
+	cl.wantResponse(req, errNoResponse)
 	r.now += 500 * time.Millisecond
 	turn(-1)
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	r.now += time.Hour
 	turn(-1)
 	r.freeze("")
@@ -179,16 +178,16 @@ func TestCoordinator_RestsWhileItsClockStandsStill(t *testing.T) {
 	}
 }
 
-// A node that stands by may hear of a partition's messages before it hears of the topic, which is in another log: they count all
-// the same once it leads, unless the topic is gone by then.
-func TestDelivery_KeepsMessagesOfTopicsThatItHasNotHeardOfWhileStandingBy(t *testing.T) {
+// A follower may get a partition's messages before the topic's metadata, which is in another log. It has those messages
+// once it leads, unless the topic was deleted by then.
+func TestDelivery_FollowerKeepsMessagesOfTopicsNotYetInItsMetadata(t *testing.T) {
 	r := newRig(t, 1, nil)
 	round := func(topic uint16) {
 		rec := wal.Record{Sequence: 1, ProducerID: 9, ProducerSeq: 1, LeaderEpoch: r.epoch, Value: []byte("early")}
 		r.journal.number++
 		rd := wal.NewTestRound(r.pool, r.epoch, r.journal.number,
 			wal.TestRun{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, Records: []wal.Record{rec}})
-		r.d.follow(rd)
+		r.d.applyFollowerRound(rd)
 		rd.Release()
 	}
 	const later, deleted = 7, 8
@@ -205,7 +204,7 @@ func TestDelivery_KeepsMessagesOfTopicsThatItHasNotHeardOfWhileStandingBy(t *tes
 	r.s.state.Standby = false
 	r.publishTopics()
 	r.s.Recovered()
-	if p := r.d.parts.get(later, 0); p == nil || p.First != 1 || p.Last != 1 || p.letters {
+	if p := r.d.parts.get(later, 0); p == nil || p.First != 1 || p.Last != 1 || p.holdsDeadLetters {
 		t.Errorf("the partition of a topic that was heard of later is %+v", p)
 	}
 	if r.d.parts.get(deleted, 0) != nil {
@@ -221,52 +220,52 @@ func TestDelivery_PullWaits(t *testing.T) {
 	t.Run("for min_bytes", func(t *testing.T) {
 		req := cl.pull(s, wait)
 		r.publish(0, make([]byte, 100))
-		cl.wantAnswer(req, errNoAnswer)
+		cl.wantResponse(req, errNoResponse)
 		if cl.pulls.Load() != 1 {
 			t.Fatal("the waiting PULL is not counted")
 		}
 		r.publish(0, make([]byte, 100))
-		cl.wantAnswer(req, nil)
+		cl.wantResponse(req, nil)
 		cl.want(2)
 	})
 	t.Run("at most poll_max_wait", func(t *testing.T) {
 		req := cl.pull(s, wait)
-		r.pass(1900 * time.Millisecond)
-		cl.wantAnswer(req, errNoAnswer)
-		r.pass(200 * time.Millisecond)
-		cl.wantAnswer(req, nil)
+		r.advanceTime(1900 * time.Millisecond)
+		cl.wantResponse(req, errNoResponse)
+		r.advanceTime(200 * time.Millisecond)
+		cl.wantResponse(req, nil)
 		cl.want(0)
 	})
 	t.Run("until another request arrives", func(t *testing.T) {
 		req := cl.pull(s, wait)
 		r.publish(0, make([]byte, 100))
-		cl.wantAnswer(req, errNoAnswer)
-		r.d.interrupt(cl)
+		cl.wantResponse(req, errNoResponse)
+		r.d.interruptPulls(cl)
 		r.turn()
-		cl.wantAnswer(req, nil)
+		cl.wantResponse(req, nil)
 		cl.want(1)
 	})
 	t.Run("two of them, not three", func(t *testing.T) {
 		a, b := cl.pull(s, wait), cl.pull(s, wait)
 		third := cl.pull(s, wait)
-		cl.wantAnswer(third, protocol.CodeMaxWaitingPulls)
+		cl.wantResponse(third, protocol.CodeMaxWaitingPulls)
 		r.publish(0, make([]byte, 200))
-		cl.wantAnswer(a, nil)
-		cl.wantAnswer(b, errNoAnswer)
-		r.d.interrupt(cl)
+		cl.wantResponse(a, nil)
+		cl.wantResponse(b, errNoResponse)
+		r.d.interruptPulls(cl)
 		r.turn()
-		cl.wantAnswer(b, nil)
+		cl.wantResponse(b, nil)
 		cl.want(1)
 	})
 	t.Run("until the subscription ends", func(t *testing.T) {
 		req := cl.pull(s, wait)
 		s.Ended, s.EndedText = protocol.CodeUnknownMember, "removed"
 		r.s.CloseSub(s, true)
-		cl.wantAnswer(req, protocol.CodeUnknownMember)
-		if len(r.d.waiting.heap) != 0 || cl.pulls.Load() != 0 {
+		cl.wantResponse(req, protocol.CodeUnknownMember)
+		if len(r.d.pullTimers.heap) != 0 || cl.pulls.Load() != 0 {
 			t.Fatal("the PULL is still there")
 		}
-		r.pass(10 * time.Second)
+		r.advanceTime(10 * time.Second)
 	})
 }
 
@@ -313,16 +312,16 @@ func TestDelivery_PullWithoutCreditIsRefused(t *testing.T) {
 	r.publishN(0, 3, 100)
 	req := cl.pull(s, func(p *protocol.Pull) { p.WaitMs = 1000 })
 	r.turn()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	cl.want(2)
-	cl.wantAnswer(cl.pull(s, nil), protocol.CodeNoCredit)
+	cl.wantResponse(cl.pull(s, nil), protocol.CodeNoCredit)
 	cl.credit(s, protocol.CreditAdd, 1, 0)
 	req = cl.pull(s, func(p *protocol.Pull) { p.WaitMs = 1000 })
 	r.turn()
-	cl.wantAnswer(req, protocol.CodeNoCredit) // 50 bytes are left
+	cl.wantResponse(req, protocol.CodeNoCredit) // 50 bytes are left
 }
 
-// Case g13: a message larger than the credit window in the middle of small ones.
+// A message larger than the credit window lies between small ones.
 func TestDelivery_MessageLargerThanTheWindowIsNamedAndNotLost(t *testing.T) {
 	for _, stream := range []bool{true, false} {
 		t.Run(fmt.Sprintf("stream=%v", stream), func(t *testing.T) {
@@ -346,7 +345,7 @@ func TestDelivery_MessageLargerThanTheWindowIsNamedAndNotLost(t *testing.T) {
 				t.Fatalf("%d messages came before the large one and from the other partition, want 2", n)
 			}
 			if !stream {
-				cl.wantAnswer(req, nil)
+				cl.wantResponse(req, nil)
 			}
 			req = pull()
 			var err error
@@ -356,7 +355,7 @@ func TestDelivery_MessageLargerThanTheWindowIsNamedAndNotLost(t *testing.T) {
 				}
 				err = cl.errs[0].Err()
 			} else {
-				err = cl.answer(req)
+				err = cl.response(req)
 			}
 			for _, part := range []string{"topic 1 ", "partition 0 ", "sequence 2 ", "5000 bytes"} {
 				if !errors.Is(err, protocol.CodeMessageExceedsCredit) || !strings.Contains(err.Error(), part) {
@@ -380,7 +379,7 @@ func TestDelivery_MessageLargerThanTheWindowIsNamedAndNotLost(t *testing.T) {
 	}
 }
 
-// Case g16: a reader that never reads. (The connection closes itself when nothing has left it for 30 s.)
+// One consumer never reads. (A real connection closes itself when it has sent nothing for 30 s.)
 func TestDelivery_ReaderThatDoesNotReadIsPausedAndOthersAreNot(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.addGroup(2, protocol.StartEarliest)
@@ -421,7 +420,7 @@ func TestDelivery_ConnectionThatDrainsMeanwhileIsNotPaused(t *testing.T) {
 	cl.credit(s, protocol.CreditSet, 100, 100_000)
 	r.turn()
 	cl.want(40)
-	if s.consumer.paused {
+	if s.consumer.congested {
 		t.Fatal("the consumer is paused for good")
 	}
 }
@@ -433,7 +432,7 @@ func TestDelivery_LargeValuesAreNotCopiedAndKeepTheirRound(t *testing.T) {
 	before := r.pool.InUse()
 	big := bytes.Repeat([]byte("x"), port.ZeroCopyMin)
 	rd := r.publish(0, big)
-	r.d.written(rd.Number)
+	r.d.onRoundsWritten(rd.Number)
 	if r.d.tail.Bytes() != 0 {
 		t.Fatalf("the tail keeps %d bytes", r.d.tail.Bytes())
 	}
@@ -468,9 +467,9 @@ func TestDelivery_LostConnectionIsAFailedAttemptAndLeavingIsNot(t *testing.T) {
 		}
 		next.want(0)
 		r.commit()
-		r.pass(900 * time.Millisecond)
+		r.advanceTime(900 * time.Millisecond)
 		next.want(0)
-		r.pass(time.Second)
+		r.advanceTime(time.Second)
 		if m := next.want(1)[0]; m.Attempt != 2 {
 			t.Fatalf("after the connection was lost: attempt %d", m.Attempt)
 		}
@@ -492,27 +491,27 @@ func TestDelivery_ConnectionsLostWhileTheBrokerStopsUseUpNoAttempt(t *testing.T)
 	}
 }
 
-func TestDelivery_ExpiredLeaseRedeliversOnceTheFailureIsOnRecord(t *testing.T) {
+func TestDelivery_ExpiredLeaseRedeliversOnceTheFailureIsCommitted(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.Lease = 10 * time.Second })
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(2)...)
 	ms := cl.want(2)
-	r.pass(deliverDelay)
+	r.advanceTime(deliverRecordDelay)
 	r.commit()
-	r.pass(9 * time.Second)
-	cl.wantAnswer(cl.ack(&ms[1], protocol.AckFlagProgress), nil) // at once
-	r.pass(2 * time.Second)
+	r.advanceTime(9 * time.Second)
+	cl.wantResponse(cl.ack(&ms[1], protocol.AckFlagProgress), nil) // at once
+	r.advanceTime(2 * time.Second)
 	if len(r.journal.proposals) != 1 {
 		t.Fatalf("%d records are proposed, want the failure of message 1", len(r.journal.proposals))
 	}
-	r.pass(5 * time.Second)
+	r.advanceTime(5 * time.Second)
 	cl.want(0)
 	r.commit()
 	if m := cl.want(1)[0]; m.Sequence != 1 || m.Attempt != 2 {
 		t.Fatalf("redelivered %d, attempt %d", m.Sequence, m.Attempt)
 	}
 	late := cl.ack(&ms[0], 0)
-	cl.wantAnswer(late, protocol.CodeUnknownDelivery)
+	cl.wantResponse(late, protocol.CodeUnknownDelivery)
 }
 
 func TestDelivery_NackReasons(t *testing.T) {
@@ -524,37 +523,37 @@ func TestDelivery_NackReasons(t *testing.T) {
 	reqs := []uint64{cl.nack(&ms[0], protocol.NackRetryLater), cl.nack(&ms[1], protocol.NackRetryNow), cl.nack(&ms[2], protocol.NackReject)}
 	r.turn()
 	for _, q := range reqs {
-		cl.wantAnswer(q, errNoAnswer)
+		cl.wantResponse(q, errNoResponse)
 	}
 	r.commit()
 	for _, q := range reqs {
-		cl.wantAnswer(q, nil)
+		cl.wantResponse(q, nil)
 	}
 	if m := cl.want(1)[0]; m.Sequence != 2 || m.Attempt != 2 {
 		t.Fatalf("retried at once: %d, attempt %d", m.Sequence, m.Attempt)
 	}
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	if m := cl.want(1)[0]; m.Sequence != 1 || m.Attempt != 2 {
 		t.Fatalf("retried later: %d, attempt %d", m.Sequence, m.Attempt)
 	}
-	r.pass(40 * time.Second) // expires the two
+	r.advanceTime(40 * time.Second) // expires the two
 	r.commit()
 	for _, m := range cl.take() {
 		if m.Sequence == 3 {
 			t.Fatal("the rejected message is delivered again")
 		}
 	}
-	if got := r.letterTexts(); len(got) != 1 || got[0] != "3 rejected x1" {
+	if got := r.deadLetterTexts(); len(got) != 1 || got[0] != "3 rejected x1" {
 		t.Fatalf("dead letters %q, want message 3", got)
 	}
 }
 
-func TestDelivery_CumulativeAckIsOneRangeOnRecord(t *testing.T) {
+func TestDelivery_CumulativeAckIsRecordedAsOneRange(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(200)...)
 	ms := cl.want(200)
-	r.pass(deliverDelay)
+	r.advanceTime(deliverRecordDelay)
 	r.commit()
 	req := cl.ack(&ms[199], protocol.AckFlagCumulative)
 	r.turn()
@@ -562,13 +561,13 @@ func TestDelivery_CumulativeAckIsOneRangeOnRecord(t *testing.T) {
 		t.Fatalf("the record has %d bytes", n)
 	}
 	r.commit()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	if f := r.s.groups[rigGroup].sets[0].readers[0].cur.Floor(); f != 200 {
 		t.Fatalf("floor %d", f)
 	}
 }
 
-func TestDelivery_DeliveriesWaitForCompanyOnTheirWayToTheRecord(t *testing.T) {
+func TestDelivery_DeliveriesWaitToShareALedgerRecord(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.commit()
@@ -584,11 +583,11 @@ func TestDelivery_DeliveriesWaitForCompanyOnTheirWayToTheRecord(t *testing.T) {
 		t.Fatalf("%d records are proposed for an ACK", n)
 	}
 	r.commit()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 
 	r.publish(0, values(1)...)
 	cl.want(1)
-	r.pass(deliverDelay)
+	r.advanceTime(deliverRecordDelay)
 	if n := len(r.journal.proposals); n != 1 {
 		t.Fatalf("%d records are proposed when the delivery is old enough", n)
 	}
@@ -610,12 +609,12 @@ func TestDelivery_AtMostTwoProposalsAreOutstanding(t *testing.T) {
 		t.Fatalf("%d proposals are outstanding", n)
 	}
 	r.round()
-	cl.wantAnswer(reqs[1], nil)
-	cl.wantAnswer(reqs[2], errNoAnswer)
+	cl.wantResponse(reqs[1], nil)
+	cl.wantResponse(reqs[2], errNoResponse)
 	r.turn()
 	r.commit()
 	for _, q := range reqs {
-		cl.wantAnswer(q, nil)
+		cl.wantResponse(q, nil)
 	}
 }
 
@@ -630,10 +629,10 @@ func TestDelivery_RefusedProposalIsKept(t *testing.T) {
 	r.turn()
 	r.journal.fail = nil
 	r.turn()
-	cl.wantAnswer(req, errNoAnswer)
-	r.pass(proposePause)
+	cl.wantResponse(req, errNoResponse)
+	r.advanceTime(proposeRetryDelay)
 	r.commit()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 }
 
 func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
@@ -645,11 +644,11 @@ func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
 	if n := r.d.tail.Rounds(); n != 100 {
 		t.Fatalf("%d rounds are kept, want all 100", n)
 	}
-	r.d.written(last.Number - 50)
+	r.d.onRoundsWritten(last.Number - 50)
 	if n := r.d.tail.Rounds(); n != 50 {
 		t.Fatalf("%d rounds are kept, want 50", n)
 	}
-	r.d.written(last.Number)
+	r.d.onRoundsWritten(last.Number)
 	if r.d.tail.Bytes() > 64<<10 || r.d.tail.Bytes() < 32<<10 {
 		t.Fatalf("%d bytes are kept", r.d.tail.Bytes())
 	}
@@ -660,21 +659,21 @@ func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
 	}
 }
 
-// cold publishes messages and lets all but the last of them go to disk.
-func (r *rig) toDisk(partition uint16, n, size int) {
+// publishToDisk publishes messages and reports their rounds as written, so that the tail may evict them.
+func (r *rig) publishToDisk(partition uint16, n, size int) {
 	for range n {
 		rd := r.publish(partition, make([]byte, size))
-		r.d.written(rd.Number)
+		r.d.onRoundsWritten(rd.Number)
 	}
 }
 
 func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 32 << 10 })
 	const n = 2000
-	r.toDisk(0, n, 1000)
+	r.publishToDisk(0, n, 1000)
 	tail := r.d.tail.Bytes()
 	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
-	for r.reads() > 0 {
+	for r.completeReads() > 0 {
 		if len(r.store.reads) > 1 {
 			t.Fatalf("%d reads of one partition are under way", len(r.store.reads))
 		}
@@ -699,7 +698,7 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	cl.nack(&ms[10], protocol.NackRetryNow)
 	r.turn()
 	r.commit()
-	r.reads()
+	r.completeReads()
 	if m := cl.want(1)[0]; m.Sequence != 11 || m.Attempt != 2 {
 		t.Fatalf("redelivered %d, attempt %d", m.Sequence, m.Attempt)
 	}
@@ -710,57 +709,57 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 
 func TestDelivery_PullWithoutWaitGetsColdMessages(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
-	r.toDisk(0, 5, 100)
+	r.publishToDisk(0, 5, 100)
 	cl, s := r.subscribe(rigGroup, false, nil)
 	req := cl.pull(s, func(p *protocol.Pull) { p.MinBytes = 1000 })
 	r.turn()
-	cl.wantAnswer(req, errNoAnswer)
-	r.reads()
-	cl.wantAnswer(req, nil) // there is less, which it does not wait for
+	cl.wantResponse(req, errNoResponse)
+	r.completeReads()
+	cl.wantResponse(req, nil) // there is less, which it does not wait for
 	cl.want(5)
-	// But it does not wait longer than it may.
-	cl.nackAll(r, cl, s)
+	// The wait for the disk is bounded.
+	cl.wantEmptyPullFromStuckDisk(r, cl, s)
 }
 
-// nackAll has everything delivered again, from a disk that does not answer.
-func (c *fakeClient) nackAll(r *rig, cl *fakeClient, s *Subscription) {
+// wantEmptyPullFromStuckDisk lets all leases expire, and checks that a PULL ends empty if the disk does not respond.
+func (c *fakeClient) wantEmptyPullFromStuckDisk(r *rig, cl *fakeClient, s *Subscription) {
 	r.commit()
-	r.pass(31 * time.Second)
+	r.advanceTime(31 * time.Second)
 	r.commit()
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	req := cl.pull(s, nil)
 	r.turn()
-	cl.wantAnswer(req, errNoAnswer)
-	r.pass(6 * time.Second)
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, errNoResponse)
+	r.advanceTime(6 * time.Second)
+	cl.wantResponse(req, nil)
 	cl.want(0)
 }
 
 func TestDelivery_FailedReadIsTriedAgain(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
-	r.toDisk(0, 5, 100)
+	r.publishToDisk(0, 5, 100)
 	for _, fault := range []error{wal.ErrNoMemory, errors.New("input/output error")} {
 		r.store.err = fault
 		cl, s := r.subscribe(rigGroup, true, nil)
-		if r.reads() != 1 {
+		if r.completeReads() != 1 {
 			t.Fatal("no read")
 		}
 		cl.want(0)
 		r.store.err = nil
-		r.pass(2 * time.Second)
-		r.reads()
+		r.advanceTime(2 * time.Second)
+		r.completeReads()
 		cl.want(5)
 		s.Ended = protocol.CodeUnknownMember
 		r.s.CloseSub(s, true)
 	}
 }
 
-// A message that can't be read again waits alone: its sector may be bad for good.
+// An unreadable retry does not block other messages, because its sector may be bad permanently.
 func TestDelivery_ARetryThatCannotBeReadLetsOthersPass(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
-	r.toDisk(0, 5, wal.DefaultReadBytes) // each is read alone
+	r.publishToDisk(0, 5, wal.DefaultReadBytes) // each is read alone
 	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 3, 64<<20 })
-	r.reads()
+	r.completeReads()
 	ms := cl.want(3)
 	r.commit()
 	r.store.err = errors.New("input/output error")
@@ -776,19 +775,19 @@ func TestDelivery_ARetryThatCannotBeReadLetsOthersPass(t *testing.T) {
 	r.store.reads, r.store.err = nil, nil
 	r.turn()
 	for _, want := range []uint64{4, 1} {
-		r.pass(readPause)
-		r.reads()
+		r.advanceTime(noMemoryRetryDelay)
+		r.completeReads()
 		if m := cl.want(1)[0]; m.Sequence != want {
 			t.Fatalf("message %d comes, want %d", m.Sequence, want)
 		}
-		r.pass(2 * retryFault)
+		r.advanceTime(2 * unreadableRetryDelay)
 		cl.credit(s, protocol.CreditAdd, 1, 1<<20)
 		r.turn()
 	}
 }
 
-// A consumer hears that what it waits for can't be read: a PULL whose wait brought nothing else, a stream once per fault.
-func TestDelivery_AFaultIsToldToConsumers(t *testing.T) {
+// A read fault is reported to a PULL that ends without messages, and to a streaming consumer once per fault.
+func TestDelivery_ReadFaultIsReportedToConsumers(t *testing.T) {
 	for _, fault := range []struct {
 		err  error
 		want string
@@ -799,7 +798,7 @@ func TestDelivery_AFaultIsToldToConsumers(t *testing.T) {
 		for _, stream := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v/stream=%v", fault.err, stream), func(t *testing.T) {
 				r := newRig(t, 2, func(o *Config) { o.TailBytes = 1 })
-				r.toDisk(0, 5, 100)
+				r.publishToDisk(0, 5, 100)
 				r.store.err = fault.err
 				cl, s := r.subscribe(rigGroup, stream, nil)
 				told := func(err error) {
@@ -814,9 +813,9 @@ func TestDelivery_AFaultIsToldToConsumers(t *testing.T) {
 					return req
 				}
 				if stream {
-					for range 3 { // it is tried again, and told no second time
-						r.reads()
-						r.pass(2 * time.Second)
+					for range 3 { // the read is retried, but the fault is reported only once
+						r.completeReads()
+						r.advanceTime(2 * time.Second)
 					}
 					if len(cl.errs) != 1 || cl.errs[0].RequestOp != protocol.OpMsg {
 						t.Fatalf("pushed errors: %+v", cl.errs)
@@ -824,20 +823,20 @@ func TestDelivery_AFaultIsToldToConsumers(t *testing.T) {
 					told(cl.errs[0].Err())
 				} else {
 					req := pull(3 * time.Second)
-					r.reads()
-					cl.wantAnswer(req, errNoAnswer) // another partition may have something
-					r.pass(3 * time.Second)
-					told(cl.answer(req))
+					r.completeReads()
+					cl.wantResponse(req, errNoResponse) // another partition may have something
+					r.advanceTime(3 * time.Second)
+					told(cl.response(req))
 					req = pull(3 * time.Second)
 					r.publish(1, make([]byte, 10))
-					cl.wantAnswer(req, nil)
+					cl.wantResponse(req, nil)
 					cl.want(1)
 				}
 				r.store.err = nil
-				r.pass(2 * time.Second)
-				r.reads()
+				r.advanceTime(2 * time.Second)
+				r.completeReads()
 				if !stream {
-					cl.wantAnswer(pull(0), nil)
+					cl.wantResponse(pull(0), nil)
 				}
 				cl.want(5)
 			})
@@ -845,9 +844,9 @@ func TestDelivery_AFaultIsToldToConsumers(t *testing.T) {
 	}
 }
 
-func TestDelivery_ReadForNobodyGivesItsMemoryBack(t *testing.T) {
+func TestDelivery_AbandonedReadReleasesItsMemory(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
-	r.toDisk(0, 5, 100)
+	r.publishToDisk(0, 5, 100)
 	before := r.pool.InUse()
 	_, s := r.subscribe(rigGroup, true, nil)
 	if len(r.store.reads) != 1 {
@@ -855,7 +854,7 @@ func TestDelivery_ReadForNobodyGivesItsMemoryBack(t *testing.T) {
 	}
 	s.Ended = protocol.CodeUnknownMember
 	r.s.CloseSub(s, true)
-	r.reads()
+	r.completeReads()
 	if r.pool.InUse() != before || r.d.reads.Prefetched() != 0 || r.d.reads.InFlight() != 0 {
 		t.Fatal("memory is kept")
 	}
@@ -863,13 +862,13 @@ func TestDelivery_ReadForNobodyGivesItsMemoryBack(t *testing.T) {
 
 func TestDelivery_MessagesThatAreGoneAreSkippedAndCounted(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
-	r.toDisk(0, 10, 100)
+	r.publishToDisk(0, 10, 100)
 	r.store.oldest = 8
 	cl, _ := r.subscribe(rigGroup, true, nil)
-	r.reads()
-	cl.want(0) // the gap goes on record first
+	r.completeReads()
+	cl.want(0) // the gap is committed first
 	r.commit()
-	r.reads()
+	r.completeReads()
 	if ms := cl.want(3); ms[0].Sequence != 8 {
 		t.Fatalf("the first message is %d", ms[0].Sequence)
 	}
@@ -908,7 +907,7 @@ func TestDelivery_RestartBringsBackUnacknowledgedOnly(t *testing.T) {
 		r.restart()
 		next, _ := r.subscribe(rigGroup, true, nil)
 		r.commit()
-		r.reads()
+		r.completeReads()
 		attempts := map[uint64]uint16{}
 		for _, m := range next.take() {
 			attempts[m.Sequence] = m.Attempt
@@ -919,7 +918,7 @@ func TestDelivery_RestartBringsBackUnacknowledgedOnly(t *testing.T) {
 		if want := map[uint64]uint16{2: 1, 4: 2, 6: 1, 8: 1, 10: 1}; fmt.Sprint(attempts) != fmt.Sprint(want) {
 			t.Fatalf("snapshot=%v: after the restart %v were delivered, want %v", snapshot, attempts, want)
 		}
-		next.wantAnswer(next.ack(&ms[1], 0), protocol.CodeStaleOwner)
+		next.wantResponse(next.ack(&ms[1], 0), protocol.CodeStaleOwner)
 	}
 }
 
@@ -938,7 +937,7 @@ func TestDelivery_StartPolicies(t *testing.T) {
 	}
 }
 
-func TestDelivery_NothingIsDeliveredBeforeTheCursorIsOnRecord(t *testing.T) {
+func TestDelivery_NothingIsDeliveredBeforeTheCursorIsCommitted(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.publish(0, values(1)...)
 	r.apply(&metadata.GroupCreated{Group: 2, Topic: rigTopic, Name: "g2"})
@@ -963,7 +962,7 @@ func TestDelivery_DeletedGroupAndTopicLeaveNothingBehind(t *testing.T) {
 	r.publishTopics(&metadata.TopicDeleted{Topic: rigTopic})
 	r.turn()
 	r.commit()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	if n := len(r.d.ledger.book.Cursors()); n != 0 {
 		t.Fatalf("%d cursors are left", n)
 	}
@@ -973,7 +972,7 @@ func TestDelivery_DeletedGroupAndTopicLeaveNothingBehind(t *testing.T) {
 	}
 	tailEnd := r.journal.number
 	r.d.tailBudget = 0
-	r.d.written(tailEnd)
+	r.d.onRoundsWritten(tailEnd)
 	if r.d.tail.Bytes() != 0 {
 		t.Fatalf("%d bytes are kept", r.d.tail.Bytes())
 	}
@@ -1026,9 +1025,9 @@ func TestDelivery_DamagedLedgerRecordsAreErrors(t *testing.T) {
 	r.turn()
 	r.journal.proposals[0].Value = []byte{9}
 	r.round()
-	cl.wantAnswer(req, protocol.CodeInternal)
+	cl.wantResponse(req, protocol.CodeInternal)
 	r.turn()
-	cl.wantAnswer(cl.ack(&ms[1], 0), protocol.CodeInternal)
+	cl.wantResponse(cl.ack(&ms[1], 0), protocol.CodeInternal)
 	if !strings.Contains(r.trouble, "ledger") {
 		t.Errorf("operators are told %q", r.trouble)
 	}
@@ -1049,7 +1048,7 @@ func TestDelivery_DrainedPartitionDeliversNothingNewButTakesAcks(t *testing.T) {
 	req := cl.ack(&m, 0)
 	r.turn()
 	r.commit()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	r.s.Disown(rigGroup, 0, 0, 100, true)
 	next, _ := r.subscribe(rigGroup, true, nil)
 	if ms := next.want(2); ms[0].Sequence != 2 || ms[0].Attempt != 1 {
@@ -1057,16 +1056,17 @@ func TestDelivery_DrainedPartitionDeliversNothingNewButTakesAcks(t *testing.T) {
 	}
 }
 
-// A member that gives a partition back renews nothing that it hasn't begun: that must not fail for it, however short the lease is.
-func TestDelivery_LeasesDoNotRunOutWhileAPartitionIsGivenBack(t *testing.T) {
+// A member that gives up a partition does not renew the messages that it has not started. They must not fail, however
+// short the lease is.
+func TestDelivery_LeasesDoNotExpireWhileAPartitionIsRevoked(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.Lease = 3 * time.Second })
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(2)...)
 	cl.want(2)
 	r.commit()
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	r.s.Drain(rigGroup, 0, 0, 100)
-	r.pass(drainTime - time.Second)
+	r.advanceTime(drainTime - time.Second)
 	r.s.Disown(rigGroup, 0, 0, 100, true)
 	next, _ := r.subscribe(rigGroup, true, nil)
 	for _, m := range next.want(2) {
@@ -1076,7 +1076,7 @@ func TestDelivery_LeasesDoNotRunOutWhileAPartitionIsGivenBack(t *testing.T) {
 	}
 	r.commit()
 	r.s.Drain(rigGroup, 0, 0, 100)
-	r.pass(drainTime + time.Second) // it was never confirmed
+	r.advanceTime(drainTime + time.Second) // it was never confirmed
 	if len(r.journal.proposals) != 1 {
 		t.Errorf("%d records are proposed, want one with the failures", len(r.journal.proposals))
 	}
@@ -1098,17 +1098,17 @@ func TestDelivery_PartitionsAndConsumersTakeTurns(t *testing.T) {
 		t.Fatalf("of the first 20 messages partition 0 has %d and 1 has %d", seen[0], seen[1])
 	}
 	// No consumer gets more than its turn before the other one.
-	budget := turnBytes
+	budget := consumerTurnBytes
 	_, s := r.subscribe(2, false, nil)
 	s.Stream = true
-	why, _ := r.d.fill(s.consumer, nil, &budget)
-	if why != stopEmpty && why != stopTurn {
+	why, _ := r.d.sendAvailable(s.consumer, nil, &budget)
+	if why != stopEmpty && why != stopTurnOver {
 		t.Fatalf("stopped by %d", why)
 	}
-	if sent := turnBytes - budget; sent > turnBytes+11_000 {
+	if sent := consumerTurnBytes - budget; sent > consumerTurnBytes+11_000 {
 		t.Fatalf("%d bytes in one turn", sent)
 	}
-	r.d.flushOut(s.consumer)
+	r.d.pushBufferedFrames(s.consumer)
 }
 
 func TestDelivery_LargePullGoesOnOverManyTurns(t *testing.T) {
@@ -1126,7 +1126,7 @@ func TestDelivery_LargePullGoesOnOverManyTurns(t *testing.T) {
 		t.Fatalf("%d messages in the first turn", n)
 	}
 	r.turn()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	cl.want(200)
 }
 
@@ -1139,17 +1139,17 @@ func TestDelivery_PullOfAConnectionThatDoesNotReadIsAnsweredInTime(t *testing.T)
 	}
 	req := cl.pull(s, func(p *protocol.Pull) { p.WaitMs = 500 })
 	r.turn()
-	cl.wantAnswer(req, errNoAnswer)
+	cl.wantResponse(req, errNoResponse)
 	if cl.outstanding > port.OutboundPause+100_000 {
 		t.Fatalf("%d bytes are outstanding", cl.outstanding)
 	}
-	r.pass(time.Second)
-	cl.wantAnswer(req, nil)
+	r.advanceTime(time.Second)
+	cl.wantResponse(req, nil)
 	some := len(cl.take())
 	req = cl.pull(s, func(p *protocol.Pull) { p.WaitMs = 500 })
 	r.turn()
-	cl.wantAnswer(req, errNoAnswer)
-	for cl.answer(req) != nil {
+	cl.wantResponse(req, errNoResponse)
+	for cl.response(req) != nil {
 		cl.unstick()
 	}
 	cl.want(300 - some)
@@ -1168,7 +1168,7 @@ func TestDelivery_GroupsHaveTheirOwnMaximumOfAttempts(t *testing.T) {
 	r.turn()
 	r.commit()
 	cl.want(0)
-	r.wantLetters("1 nack x1")
+	r.wantDeadLetters("1 nack x1")
 }
 
 func TestDelivery_StatsAddUp(t *testing.T) {
@@ -1204,7 +1204,7 @@ func TestDelivery_StatsAddUp(t *testing.T) {
 	}
 	next, s := r.subscribe(rigGroup, true, nil)
 	r.commit()
-	r.reads()
+	r.completeReads()
 	m := next.take()[0]
 	next.ack(&m, 0)
 	r.turn()
@@ -1231,7 +1231,7 @@ func TestDelivery_LatencyIsSampledOverAMinute(t *testing.T) {
 	if q := r.s.EndToEnd(); q.Count == 0 || q.P50Ms < 39 || q.P50Ms > 42 {
 		t.Fatalf("latency %+v", q)
 	}
-	r.pass(2 * time.Minute)
+	r.advanceTime(2 * time.Minute)
 	if q := r.s.EndToEnd(); q.Count != 0 {
 		t.Fatalf("latency after two minutes %+v", q)
 	}
@@ -1258,17 +1258,17 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 			sequence++
 			run.Records[i].Sequence = wal.Sequence(sequence)
 		}
-		r.d.written(r.round(run).Number - 1)
+		r.d.onRoundsWritten(r.round(run).Number - 1)
 		r.turn()
 		r.round()
 		for i := range uint64(n) {
 			req.Req, req.Op = i, protocol.OpAck
 			ack.Sequence, ack.DeliveryID = sequence-n+1+i, uint64(rigEpoch)<<40|(r.d.ids.last-n+1+i)
 			frame = ack.AppendFrame(frame[:0])
-			r.d.request(&req, frame[protocol.HeaderSize:])
+			r.d.handleRequest(&req, frame[protocol.HeaderSize:])
 		}
 		req.Op = protocol.OpCredit
-		r.d.request(&req, credit)
+		r.d.handleRequest(&req, credit)
 		r.turn()
 		r.round()
 		r.now += time.Millisecond
@@ -1281,12 +1281,12 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 	if f := uint64(rd.cur.Floor()); f != sequence || r.d.ids.last != sequence {
 		t.Fatalf("floor %d and %d deliveries of %d", f, r.d.ids.last, sequence)
 	}
-	if allocs > n/10 { // the fake journal makes its rounds and records anew
+	if allocs > n/10 { // the fake journal allocates its rounds and records
 		t.Fatalf("%v allocations for %d deliveries and ACKs", allocs, n)
 	}
 }
 
-func TestDelivery_GroupHasStartedWithItsRecord(t *testing.T) {
+func TestDelivery_GroupStartsWhenItsStartIsCommitted(t *testing.T) {
 	r := newRig(t, 2, nil)
 	r.apply(&metadata.GroupCreated{Group: 9, Topic: rigTopic, Policy: protocol.StartLatest, Name: "g9"})
 	r.s.GroupCreated(9, rigTopic, protocol.StartLatest)

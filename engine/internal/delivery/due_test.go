@@ -23,7 +23,7 @@ func TestDue_FollowsDelaysWithoutAConsumer(t *testing.T) {
 	r.publish(0, values(3)...)
 	r.publishDelayed(0, "soon", time.Second)
 	wantDue(t, r.s.GroupStats, 3)
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	wantDue(t, r.s.GroupStats, 4)
 }
 
@@ -50,18 +50,18 @@ func TestDue_LeavesOutWhatWasAcknowledgedAfterADelayedMessage(t *testing.T) {
 		follower.loops[0].wallMs = r.wallMs
 		wantDue(t, r.s.GroupStats, want)
 		wantDue(t, follower.StandbyStats, want)
-		r.pass(61 * time.Second)
+		r.advanceTime(61 * time.Second)
 	}
 }
 
 func TestDelayIndex_StaysBoundedAndNeverHidesADueMessage(t *testing.T) {
 	const total, earliest, spread = 20_000, 1000, 86_400_000
 	rng := rand.New(rand.NewPCG(1, 2))
-	var x delayIndex
+	var x delaySummary
 	due := make([]uint64, total)
 	for seq := 1; seq < total; seq += 1 + rng.IntN(3) {
 		due[seq] = earliest + rng.Uint64N(spread)
-		if x.add(wal.Sequence(seq), due[seq], 0); len(x) > maxDelaySpans {
+		if x.add(wal.Sequence(seq), due[seq], 0); len(x) > maxDelayBuckets {
 			t.Fatalf("%d spans", len(x))
 		}
 	}
@@ -73,12 +73,12 @@ func TestDelayIndex_StaysBoundedAndNeverHidesADueMessage(t *testing.T) {
 		}
 		return n
 	}
-	if got, want := x.notDue(1, 0), exact(1, 0); got != want {
+	if got, want := x.countNotDue(1, 0), exact(1, 0); got != want {
 		t.Errorf("before anything is due: %d, want %d", got, want)
 	}
 	for range 200 {
 		from, now := rng.IntN(total), rng.Uint64N(spread)>>rng.IntN(20)
-		if got, most := x.notDue(wal.Sequence(from), now), exact(from, now); got > most {
+		if got, most := x.countNotDue(wal.Sequence(from), now), exact(from, now); got > most {
 			t.Fatalf("from %d at %d: %d count as not due, but only %d are", from, now, got, most)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-func TestDelivery_FailedJournalAnswersWhoWaitsAndDeliversOn(t *testing.T) {
+func TestDelivery_FailedJournalRefusesWaitersAndKeepsDelivering(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 2 })
 	r.publish(0, values(4)...)
@@ -17,9 +17,9 @@ func TestDelivery_FailedJournalAnswersWhoWaitsAndDeliversOn(t *testing.T) {
 	r.turn()
 	proposed := len(r.journal.proposals)
 	r.s.Failed(protocol.CodeReadOnlyDegraded, "the journal has failed")
-	cl.wantAnswer(ack, protocol.CodeReadOnlyDegraded)
-	cl.wantAnswer(nack, protocol.CodeReadOnlyDegraded)
-	r.pass(time.Hour) // every lease is over; none of it can be put on record
+	cl.wantResponse(ack, protocol.CodeReadOnlyDegraded)
+	cl.wantResponse(nack, protocol.CodeReadOnlyDegraded)
+	r.advanceTime(time.Hour) // every lease expires, but no failure can be committed
 	if n := len(r.journal.proposals); n != proposed {
 		t.Errorf("%d records were proposed to a failed journal", n-proposed)
 	}

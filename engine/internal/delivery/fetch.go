@@ -10,7 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Refusals of a node that does not lead. They come with 0x6007, which sends the client to another node.
+// Refusals of a node that does not lead. They come with CodeCatchupRequired, which sends the client to another
+// node.
 const (
 	NotReadableText = "this node serves no reads while it catches up or is repaired: use another node"
 	UnknownHereText = "this node does not know the topic, but it is not the leader and may be behind: retry, or use the leader"
@@ -19,7 +20,7 @@ const (
 	partitionUnknownHereText = "this node does not know the partition, but it may be behind: retry, or use the leader"
 )
 
-// onRead starts a FETCH that was given as values. Only a leader serves those.
+// onRead starts a FETCH that arrives as a port.Read instead of a frame. Only a leader serves those.
 func (d *Loop) onRead(r *port.Read) {
 	if !d.s.state.serving() {
 		r.Sink.Fail(0, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
@@ -28,9 +29,9 @@ func (d *Loop) onRead(r *port.Read) {
 	}
 }
 
-// startFetch hands a FETCH to the fetcher, or returns why not. client is nil unless the FETCH came as a frame.
+// startFetch hands a FETCH to the fetcher, or returns the refusal. client is nil unless the FETCH came as a frame.
 func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *protocol.Fetch) *port.Refusal {
-	p, refusal := d.readable(client, m.TopicID, m.Incarnation, m.Partition, m.Accept)
+	p, refusal := d.readablePartition(client, m.TopicID, m.Incarnation, m.Partition, m.Accept)
 	if refusal != nil {
 		return refusal
 	}
@@ -44,9 +45,9 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 	return nil
 }
 
-// readable returns the partition that a read without a group names, or why it cannot be read. accept is the least
-// current role that the client takes.
-func (d *Loop) readable(
+// readablePartition returns the partition for a FETCH, QUERY or TRACE, or the reason why it cannot be read. accept is
+// the node role with the stalest data that the client accepts.
+func (d *Loop) readablePartition(
 	client Client, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole,
 ) (*partition, *port.Refusal) {
 	st := &d.s.state
@@ -87,9 +88,9 @@ func (d *Loop) readable(
 	}
 	p := d.partition(t.ID, id)
 	if p.damaged {
-		return nil, port.Refused(d.s.cfg.Replica.quarantineCode(), faultText(p, p.begin(), wal.ErrCorrupt))
+		return nil, port.Refused(d.s.cfg.Replica.quarantineCode(), faultText(p, p.effectiveFirst(), wal.ErrCorrupt))
 	}
-	if st.Standby && d.compactedAhead(p, t.Incarnation) {
+	if st.Standby && d.compactedAheadOfMetadata(p, t.Incarnation) {
 		return nil, port.Refused(protocol.CodeCatchupRequired, leaderOnlyText)
 	}
 	return p, nil
@@ -105,8 +106,8 @@ func (d *Loop) servesReads() bool {
 	return readable && !st.Detached && !st.Quarantined && !d.ledger.silenced && d.ledger.err == nil
 }
 
-// standbyReads takes the place of tick while another node leads. It returns when the next turn is due, on the clock of d.now.
-func (d *Loop) standbyReads() (next time.Duration, due bool) {
+// tickStandby replaces tick while another node leads. It returns when the next turn is due, on the lease clock.
+func (d *Loop) tickStandby() (next time.Duration, due bool) {
 	if !d.servesReads() {
 		d.refuseReads()
 	}
@@ -115,7 +116,7 @@ func (d *Loop) standbyReads() (next time.Duration, due bool) {
 	return next - d.real + d.now, next != 0
 }
 
-// refuseReads ends the reads in progress. Their connections outlive the engine, and would wait for ever.
+// refuseReads fails the reads in progress. Their connections outlive the engine, and would otherwise wait forever.
 func (d *Loop) refuseReads() {
 	d.fetcher.Refuse(protocol.CodeCatchupRequired, NotReadableText)
 	d.searches.Refuse()

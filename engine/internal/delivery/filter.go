@@ -10,21 +10,23 @@ import (
 )
 
 const (
-	// skipCost is what a skipped message takes of a turn, in bytes.
+	// skipCost is charged to the turn's byte budget for each skipped message.
 	skipCost = 16
 	// maxSkipRun is how many messages are skipped in one step.
-	maxSkipRun = turnBytes / skipCost
+	maxSkipRun = consumerTurnBytes / skipCost
 )
 
 // tagFilter selects a group's messages by tag. It reads only the tags section of a batch, so it never decompresses.
 type tagFilter struct {
 	tags map[string]bool
-	// recent has, by journal, the verdicts of the batch that was examined last. Each belongs to that journal's loop.
-	recent []verdicts
+	// recent caches, by journal, the matches of the batch that was examined last. Each element belongs to that
+	// journal's loop.
+	recent []tagMatches
 }
 
-// verdicts says, by number, which tags of one batch match. A batch with mixed tags is examined once for each run of them.
-type verdicts struct {
+// tagMatches records which tags of one batch match, by tag number. It is cached because a batch with mixed tags is
+// examined once for each series of matching or unmatched messages.
+type tagMatches struct {
 	part    *partition
 	first   wal.Sequence
 	matches [batch.MaxTags + 1]bool
@@ -35,17 +37,17 @@ func newTagFilter(tags []string, loops int) *tagFilter {
 	if len(tags) == 0 {
 		return nil
 	}
-	f := &tagFilter{tags: make(map[string]bool, len(tags)), recent: make([]verdicts, loops)}
+	f := &tagFilter{tags: make(map[string]bool, len(tags)), recent: make([]tagMatches, loops)}
 	for _, tag := range tags {
 		f.tags[tag] = true
 	}
 	return f
 }
 
-func (f *tagFilter) verdictsOf(p *partition, first wal.Sequence, entries []byte) *verdicts {
+func (f *tagFilter) matchesOf(p *partition, first wal.Sequence, entries []byte) *tagMatches {
 	v := &f.recent[p.journal]
 	if v.part != p || v.first != first {
-		*v = verdicts{part: p, first: first}
+		*v = tagMatches{part: p, first: first}
 		for number := 1; len(entries) > 0 && number < len(v.matches); number++ {
 			var tag []byte
 			tag, entries = batch.NextTag(entries)
@@ -55,8 +57,9 @@ func (f *tagFilter) verdictsOf(p *partition, first wal.Sequence, entries []byte)
 	return v
 }
 
-// within counts the messages of a record, from seq on and up to limit, whose verdict is want.
-func (f *tagFilter) within(p *partition, rec *wal.Record, seq wal.Sequence, want bool, limit int) int {
+// countInRecord counts the consecutive messages of a record, from seq on and up to limit, that match the filter, or
+// that do not if want is false.
+func (f *tagFilter) countInRecord(p *partition, rec *wal.Record, seq wal.Sequence, want bool, limit int) int {
 	h := logread.Describe(rec)
 	numbers, entries := batch.TagSection(rec.Value, &h)
 	if numbers == nil {
@@ -65,7 +68,7 @@ func (f *tagFilter) within(p *partition, rec *wal.Record, seq wal.Sequence, want
 		}
 		return min(int(rec.Last()-seq)+1, limit)
 	}
-	v := f.verdictsOf(p, rec.Sequence, entries)
+	v := f.matchesOf(p, rec.Sequence, entries)
 	numbers = numbers[seq-rec.Sequence:]
 	numbers = numbers[:min(len(numbers), limit)]
 	for n, number := range numbers {
@@ -76,12 +79,12 @@ func (f *tagFilter) within(p *partition, rec *wal.Record, seq wal.Sequence, want
 	return len(numbers)
 }
 
-// span counts the messages in a row, from seq on and up to limit, whose verdict is want. It goes on into the records that follow hit in memory
-// until it has enough. A delayed record or a gap ends the row.
-func (f *tagFilter) span(p *partition, hit *logread.Hit, seq wal.Sequence, want bool, limit, enough int) (n int) {
+// countConsecutive is countInRecord continued through the records that follow hit in memory. It reads no further record
+// once it has counted enough messages. A delayed record or a gap ends the count.
+func (f *tagFilter) countConsecutive(p *partition, hit *logread.Hit, seq wal.Sequence, want bool, limit, enough int) (n int) {
 	rec, rest := hit.Record, hit.Data[hit.Size:]
 	for {
-		n += f.within(p, &rec, seq+wal.Sequence(n), want, limit-n)
+		n += f.countInRecord(p, &rec, seq+wal.Sequence(n), want, limit-n)
 		if n >= min(limit, enough) || seq+wal.Sequence(n) <= rec.Last() || len(rest) == 0 {
 			return n
 		}
@@ -91,29 +94,31 @@ func (f *tagFilter) span(p *partition, hit *logread.Hit, seq wal.Sequence, want 
 	}
 }
 
-// skipUnmatched skips the messages in a row from seq on, whose record is d.hit, that do not match the group's filter. It returns their number.
-func (d *Loop) skipUnmatched(rd *reader, seq ledger.Sequence) int {
+// skipUnmatched skips the consecutive messages from seq on that do not match the group's filter, and returns their
+// number. The record of seq is d.hit.
+func (d *Loop) skipUnmatched(rd *groupReader, seq ledger.Sequence) int {
 	limit := min(rd.cur.FilterRoom(seq), maxSkipRun)
-	n := rd.group.filter.span(rd.part, &d.hit, wal.Sequence(seq), false, limit, limit)
+	n := rd.group.filter.countConsecutive(rd.part, &d.hit, wal.Sequence(seq), false, limit, limit)
 	if n > 0 {
-		d.skip(rd, seq, n)
+		d.skipMessages(rd, seq, n)
 	}
 	return n
 }
 
-// skip finishes n messages from seq on without delivering them.
-func (d *Loop) skip(rd *reader, seq ledger.Sequence, n int) {
+// skipMessages finishes n messages from seq on without delivering them.
+func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
 	rd.cur.Filter(seq, n, ledger.DeliveryID(d.ids.take(uint32(n))))
 	if rd.sample.seq == seq {
-		rd.sample = sample{}
+		rd.sample = latencySample{}
 	}
 }
 
-// keepMatching shortens an offer, whose first message matches the group's filter, to the messages that do.
-func (d *Loop) keepMatching(rd *reader, o *offer) {
-	limit := min(o.most.count, protocol.MaxBatchCount)
+// limitToMatching shortens an offer, whose first message matches the group's filter, to the messages that do.
+func (d *Loop) limitToMatching(rd *groupReader, o *frameOffer) {
+	limit := min(o.limit.count, protocol.MaxBatchCount)
 	if o.overdraft == 0 {
 		limit = min(limit, o.credit.count)
 	}
-	o.most.count = uint32(rd.group.filter.span(rd.part, &d.hit, wal.Sequence(o.seq), true, int(limit), int(o.credit.count)))
+	o.limit.count = uint32(rd.group.filter.countConsecutive(rd.part, &d.hit, wal.Sequence(o.seq), true, int(limit),
+		int(o.credit.count)))
 }

@@ -16,7 +16,7 @@ func (r *rig) freeze(text string) {
 	r.step()
 }
 
-func TestFreeze_AnswersACKsThatWaitForACommit(t *testing.T) {
+func TestFreeze_RefusesACKsThatWaitForACommit(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(4)...)
@@ -27,22 +27,22 @@ func TestFreeze_AnswersACKsThatWaitForACommit(t *testing.T) {
 	reqs = append(reqs, cl.ack(&ms[2], 0)) // for the next record
 	r.freeze("no quorum")
 	for _, req := range reqs {
-		cl.wantAnswer(req, protocol.CodeReadOnlyDegraded)
+		cl.wantResponse(req, protocol.CodeReadOnlyDegraded)
 	}
 	r.freeze("")
 	last := cl.ack(&ms[3], 0)
 	r.turn()
-	cl.wantAnswer(last, errNoAnswer)
-	r.commit() // a second answer would end the test
-	cl.wantAnswer(last, nil)
+	cl.wantResponse(last, errNoResponse)
+	r.commit() // a second response would fail the test
+	cl.wantResponse(last, nil)
 	if g := r.stats(); g.Acknowledged != 3 {
 		t.Errorf("%d messages are acknowledged, want 3", g.Acknowledged)
 	}
 	again := cl.ack(&ms[0], 0)
-	cl.wantAnswer(again, protocol.CodeUnknownDelivery)
+	cl.wantResponse(again, protocol.CodeUnknownDelivery)
 }
 
-func TestFreeze_AnswersNACKsThatWaitForALetter(t *testing.T) {
+func TestFreeze_RefusesNACKsThatWaitForADeadLetter(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
@@ -52,18 +52,18 @@ func TestFreeze_AnswersNACKsThatWaitForALetter(t *testing.T) {
 	r.turn()
 	r.round()
 	r.turn()
-	cl.wantAnswer(req, errNoAnswer)
+	cl.wantResponse(req, errNoResponse)
 	r.freeze("no quorum")
-	cl.wantAnswer(req, protocol.CodeReadOnlyDegraded)
+	cl.wantResponse(req, protocol.CodeReadOnlyDegraded)
 	r.freeze("")
 	r.commit()
-	r.wantLetters("1 rejected x1")
+	r.wantDeadLetters("1 rejected x1")
 }
 
 func TestFreeze_FailedReadsAreTriedAgain(t *testing.T) {
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
 	r.publish(0, values(1)...)
-	r.d.written(r.journal.number)
+	r.d.onRoundsWritten(r.journal.number)
 	r.freeze("no quorum")
 	cl, s := r.subscribe(rigGroup, false, nil)
 	req := cl.pull(s, func(p *protocol.Pull) { p.WaitMs, p.MinBytes = 5000, 1 })
@@ -71,22 +71,23 @@ func TestFreeze_FailedReadsAreTriedAgain(t *testing.T) {
 	r.store.err = wal.ErrNoMemory
 	r.complete(r.store.reads[0])
 	r.store.reads, r.store.err = nil, nil
-	if due := r.step(); due != readPause {
-		t.Errorf("the next turn is due in %v, want %v", due, readPause)
+	if due := r.step(); due != noMemoryRetryDelay {
+		t.Errorf("the next turn is due in %v, want %v", due, noMemoryRetryDelay)
 	}
-	r.now += readPause
+	r.now += noMemoryRetryDelay
 	r.step()
 	if len(r.store.reads) != 1 {
 		t.Fatalf("%d reads were started after the pause", len(r.store.reads))
 	}
 	r.complete(r.store.reads[0])
 	r.step()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	cl.want(1)
 }
 
-// What is withdrawn is answered in its turn: an ACK before it whose record is on its way is not on record yet.
-func TestDelivery_WithdrawnEventsDoNotAnswerEarlierACKs(t *testing.T) {
+// The response to a withdrawn event keeps its place in the order, and does not confirm an earlier ACK whose record is
+// uncommitted.
+func TestDelivery_WithdrawnEventsDoNotConfirmEarlierACKs(t *testing.T) {
 	r := newRig(t, 1, nil)
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	r.publish(0, values(1)...)
@@ -95,10 +96,10 @@ func TestDelivery_WithdrawnEventsDoNotAnswerEarlierACKs(t *testing.T) {
 	req := cl.ack(&m, 0)
 	r.turn()
 	cl.req++
-	r.d.ledger.later(answer{client: cl, req: cl.req, op: protocol.OpAck})
+	r.d.ledger.respondAfterCommit(pendingResponse{client: cl, req: cl.req, op: protocol.OpAck})
 	r.turn()
-	cl.wantAnswer(req, errNoAnswer)
+	cl.wantResponse(req, errNoResponse)
 	r.commit()
-	cl.wantAnswer(req, nil)
-	cl.wantAnswer(cl.req, nil)
+	cl.wantResponse(req, nil)
+	cl.wantResponse(cl.req, nil)
 }

@@ -5,30 +5,30 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxFilteredGap is the longest gap for which a cursor opens an entry per sequence. It passes a longer one at once, but
-// then has to wait for the commit.
+// maxFilteredGap is the longest gap for which a cursor opens an entry per sequence. It passes a longer one in a single
+// step, but then has to wait for the commit.
 const maxFilteredGap = 4096
 
-// stableMoved wakes the cursors and fetches that wait for p's stable end. It follows new messages, and any change of
-// p.Transactions.
-func (d *Loop) stableMoved(p *partition) {
+// onStableEndMoved wakes the cursors and fetches that wait for p's stable end. Call it after new messages, and after
+// any change of p.Transactions.
+func (d *Loop) onStableEndMoved(p *partition) {
 	d.fetcher.Committed(&p.Partition)
-	stable := sequence(p.Stable())
+	stable := ledgerSeq(p.Stable())
 	for _, rd := range p.readers {
 		if rd.cur.Committed(stable) {
-			d.wake(rd)
+			d.wakeReader(rd)
 		}
 	}
 }
 
-// passGap has the cursor skip the aborted or compacted messages from seq, which Peek has just returned, up to end. It
-// may skip only some, and returns what that takes of a turn.
-func (rd *reader) passGap(seq ledger.Sequence, end wal.Sequence) (cost int) {
+// skipGap makes the cursor skip the aborted or compacted messages from seq, which Peek has just returned, up to end. It
+// may skip only some of them. It returns the cost to the turn's budget.
+func (rd *groupReader) skipGap(seq ledger.Sequence, end wal.Sequence) (cost int) {
 	cur := rd.cur
 	if rd.sample.seq == seq {
-		rd.sample = sample{}
+		rd.sample = latencySample{}
 	}
-	to := min(sequence(end), cur.Last()+1)
+	to := min(ledgerSeq(end), cur.Last()+1)
 	if seq == cur.Next() && to-seq > maxFilteredGap {
 		cur.Pass(to)
 		return deferCost

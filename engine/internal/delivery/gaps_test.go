@@ -32,7 +32,7 @@ func TestGaps_GroupsSkipAbortedMessagesAndStopAtTheStableEnd(t *testing.T) {
 		c, _ := r.subscribe(rigGroup, true, nil)
 		want := func(sequences ...wal.Sequence) {
 			t.Helper()
-			r.pass(time.Second)
+			r.advanceTime(time.Second)
 			r.commit()
 			same := func(m protocol.Msg, seq wal.Sequence) bool { return m.Sequence == uint64(seq) }
 			if got := c.take(); !slices.EqualFunc(got, sequences, same) {
@@ -41,9 +41,9 @@ func TestGaps_GroupsSkipAbortedMessagesAndStopAtTheStableEnd(t *testing.T) {
 		}
 		want(1, gap+2)
 		txns.open = 0
-		r.d.stableMoved(p)
+		r.d.onStableEndMoved(p)
 		want(gap+3, gap+4)
-		r.pass(time.Second)
+		r.advanceTime(time.Second)
 		r.commit()
 		r.restart()
 		if s := r.s.groups.reader(rigGroup, 0, 0).cur.Stats(); s.Skipped != uint64(gap) || s.Dropped != 0 || s.Unsettled != 4 {

@@ -14,58 +14,61 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// groupDelivery is what delivery knows of a group.
+// groupDelivery is the delivery state of a consumer group.
 type groupDelivery struct {
 	id, topic uint16
 	name      string
 	broadcast bool
-	looks     bool // see looks
-	// tracksRedrive: it is the group whose position says which dead letters were redriven. It has no backlog.
+	temporary bool // see isTemporaryGroup
+	// tracksRedrive marks the group whose position records which dead letters were redriven. It reports no backlog.
 	tracksRedrive bool
 	opts          *ledger.Options
 	handover      time.Duration
 	paused        bool
 	filter        *tagFilter // nil if the group gets every message
 	maxAgeMs      uint64     // 0 if no message is too old
-	pool          *pool      // nil unless the group is shared
-	// sets is the group's one set of readers; in a broadcast group, one for each member, by member.
+	workQueue     *workQueue // nil unless the group is a work queue
+	// sets has a single set of readers, except in a broadcast group, which has one for each member, sorted by member
+	// id.
 	sets []*readerSet
-	// letterTopic names its dead-letter topic. letterQueues are by journal, each that loop's and nil until first used.
-	letterTopic  string
-	letterQueues []*letterQueue
+	// deadLetterTopic names its dead-letter topic. deadLetterQueues is indexed by journal. Each queue belongs to that
+	// journal's loop, and is nil until first used.
+	deadLetterTopic  string
+	deadLetterQueues []*deadLetterQueue
 	// owners are the consumers that have partitions, by ownership epoch.
 	owners map[uint64]*consumer
 	// members are the open subscriptions, by member.
-	members map[uint64]*consumer
-	absent  absentees
+	members      map[uint64]*consumer
+	disconnected disconnectedMembers
 }
 
-// readerSet are the readers, one for each partition of the topic, that the members of a group share; in a broadcast group,
-// those of one member.
+// readerSet has one reader for each partition of the topic. The members of a group share one set, except in a broadcast
+// group, where each has its own.
 type readerSet struct {
-	member  uint64 // 0: shared
-	readers []*reader
-	started int // how many readers at the start were found to have their START on record
+	member  uint64 // 0 unless it belongs to a member of a broadcast group
+	readers []*groupReader
+	started int // how many leading readers are known to have a committed START
 }
 
-// set returns the readers that a member of the group reads with, nil if there are none.
-func (g *groupDelivery) set(member uint64) *readerSet {
+// readerSetOf returns the readers that a member of the group uses, or nil.
+func (g *groupDelivery) readerSetOf(member uint64) *readerSet {
 	if !g.broadcast {
 		return g.sets[0]
 	}
-	if at, ok := g.find(member); ok {
+	if at, ok := g.findSet(member); ok {
 		return g.sets[at]
 	}
 	return nil
 }
 
-func (g *groupDelivery) find(member uint64) (at int, ok bool) {
-	return slices.BinarySearchFunc(g.sets, member, func(s *readerSet, id uint64) int { return cmp.Compare(s.member, id) })
+func (g *groupDelivery) findSet(member uint64) (at int, ok bool) {
+	return slices.BinarySearchFunc(g.sets, member,
+		func(s *readerSet, id uint64) int { return cmp.Compare(s.member, id) })
 }
 
-// readers goes through all readers of the group.
-func (g *groupDelivery) readers() iter.Seq[*reader] {
-	return func(yield func(*reader) bool) {
+// readers yields all readers of the group.
+func (g *groupDelivery) readers() iter.Seq[*groupReader] {
+	return func(yield func(*groupReader) bool) {
 		for _, s := range g.sets {
 			for _, rd := range s.readers {
 				if !yield(rd) {
@@ -76,7 +79,7 @@ func (g *groupDelivery) readers() iter.Seq[*reader] {
 	}
 }
 
-// hasStarted tells whether it is on record where each of the readers starts.
+// hasStarted reports whether the start position of every reader is committed.
 func (s *readerSet) hasStarted() bool {
 	for ; s.started < len(s.readers); s.started++ {
 		if !s.readers[s.started].cur.Recorded() {
@@ -90,19 +93,19 @@ func (s *readerSet) hasStarted() bool {
 type groupTable map[uint16]*groupDelivery
 
 // reader returns the reader of a partition for a member of a group, nil if the group or member is gone.
-func (t groupTable) reader(group uint16, member uint64, partition uint16) *reader {
+func (t groupTable) reader(group uint16, member uint64, partition uint16) *groupReader {
 	g := t[group]
 	if g == nil {
 		return nil
 	}
-	if set := g.set(member); set != nil && int(partition) < len(set.readers) {
+	if set := g.readerSetOf(member); set != nil && int(partition) < len(set.readers) {
 		return set.readers[partition]
 	}
 	return nil
 }
 
 // readerOf returns the reader that a cursor belongs to, nil if its group or member is gone.
-func (t groupTable) readerOf(k ledger.Key) *reader {
+func (t groupTable) readerOf(k ledger.Key) *groupReader {
 	if rd := t.reader(k.Group, k.Member, k.Partition); rd != nil && rd.cur.Key() == k {
 		return rd
 	}
@@ -119,60 +122,62 @@ func (s *Service) GroupCreated(group, topic uint16, policy protocol.StartPolicy)
 	}
 }
 
-// openGroup makes a group's readers: a broadcast group's are those of its members.
+// openGroup creates the delivery state of a group, with its readers.
 func (s *Service) openGroup(m *metadata.Group) {
 	t, ok := s.cfg.Topics.Topic(m.Topic)
 	if !ok {
-		s.cfg.Logger.Error("the group's topic is missing; not serving the group", logevent.GroupTopicMissing.Attr(), slog.Int("group", int(m.ID)), slog.Int("topic", int(m.Topic)))
+		s.cfg.Logger.Error("the group's topic is missing; not serving the group", logevent.GroupTopicMissing.Attr(),
+			slog.Int("group", int(m.ID)), slog.Int("topic", int(m.Topic)))
 		return
 	}
 	g := &groupDelivery{
-		id: m.ID, topic: m.Topic, name: m.Name, broadcast: m.Settings.Broadcast, looks: looks(m.Name),
-		letterTopic: protocol.DLQPrefix + m.Name, letterQueues: make([]*letterQueue, len(s.loops)),
+		id: m.ID, topic: m.Topic, name: m.Name, broadcast: m.Settings.Broadcast, temporary: isTemporaryGroup(m.Name),
+		deadLetterTopic: protocol.DLQPrefix + m.Name, deadLetterQueues: make([]*deadLetterQueue, len(s.loops)),
 		owners: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
 	}
 	g.tracksRedrive = protocol.TracksRedrive(t.Name, m.Name)
-	s.configure(g, &m.Settings)
+	s.applySettings(g, &m.Settings)
 	if mutant.Is("pause-forgotten") {
 		g.paused = false
 	}
 	if m.Settings.Shared {
-		g.pool = &pool{ready: make([]readyList, len(s.loops))}
+		g.workQueue = &workQueue{ready: make([]readyList, len(s.loops))}
 	}
-	g.absent.expect(m, s.cfg.Replica, s.loops[0].real)
+	g.disconnected.expect(m, s.cfg.Replica, s.loops[0].real)
 	s.groups[m.ID] = g
 	if !g.broadcast {
-		s.openSet(g, 0, m.Policy, m.Added)
+		s.openReaderSet(g, 0, m.Policy, m.Added)
 		return
 	}
 	for _, mb := range m.Members {
-		s.openSet(g, mb.ID, m.Policy, mb.Added)
+		s.openReaderSet(g, mb.ID, m.Policy, mb.Added)
 	}
 }
 
-// openSet makes readers. A cursor that the ledger does not have starts where the policy says: it is new, or the broker died
-// before its START was on record, when nothing can have been delivered yet and no member has been let in.
-// The last added partitions are younger than the set, which gets all their messages.
-func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.StartPolicy, added uint16) {
+// openReaderSet creates a reader for each partition. A cursor that is missing from the ledger starts where the policy
+// says. Either it is new, or the broker crashed before its START was committed, in which case no member was admitted
+// and nothing was delivered. added counts the partitions that were added after the set was created; those are read from
+// their first message.
+func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol.StartPolicy, added uint16) {
 	t, ok := s.cfg.Topics.Topic(g.topic)
 	if !ok {
 		return
 	}
-	set := &readerSet{member: member, readers: make([]*reader, 0, t.Partitions)}
+	set := &readerSet{member: member, readers: make([]*groupReader, 0, t.Partitions)}
 	for i := range t.Partitions {
 		if i == t.Partitions-added && !mutant.Is("added-partition-skipped") {
 			policy = protocol.StartEarliest
 		}
 		s.openReader(g, set, policy)
 	}
-	at, _ := g.find(member)
+	at, _ := g.findSet(member)
 	g.sets = slices.Insert(g.sets, at, set)
 }
 
-// openReader gives a set the reader of its next partition.
-func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *reader {
+// openReader adds the reader of the next partition to a set.
+func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *groupReader {
 	p := s.partition(g.topic, uint16(len(set.readers)))
-	rd := &reader{part: p, loop: s.loops[p.journal], group: g}
+	rd := &groupReader{part: p, loop: s.loops[p.journal], group: g}
 	rd.it = rd.loop.reads.Prefetcher(&p.Partition, rd)
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
 	if rd.cur = rd.loop.ledger.book.Cursor(k); rd.cur != nil {
@@ -182,26 +187,26 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 		if policy == protocol.StartLatest {
 			floor = p.Stable()
 		}
-		rd.cur = rd.loop.ledger.book.Open(k, g.opts, sequence(floor))
-		rd.cur.Committed(sequence(p.Stable()))
+		rd.cur = rd.loop.ledger.book.Open(k, g.opts, ledgerSeq(floor))
+		rd.cur.Committed(ledgerSeq(p.Stable()))
 	}
 	set.readers = append(set.readers, rd)
 	p.addReader(rd)
 	return rd
 }
 
-// closeSet ends what readers do, and forgets their cursors.
-func (s *Service) closeSet(set *readerSet) {
+// closeReaderSet stops a set's readers and removes their cursors.
+func (s *Service) closeReaderSet(set *readerSet) {
 	for _, rd := range set.readers {
-		rd.loop.detach(rd, true)
-		rd.loop.letters.abandon(rd)
-		rd.part.settled = add(rd.part.settled, rd.cur.Stats().Run)
+		rd.loop.detachOwner(rd, true)
+		rd.loop.deadLetters.abandon(rd)
+		rd.part.deletedGroupCounts = addCounts(rd.part.deletedGroupCounts, rd.cur.Stats().Run)
 		rd.loop.ledger.book.Forget(rd.cur)
 		rd.part.removeReader(rd)
 	}
 }
 
-// ledgerOptions are a group's delivery settings; what they leave open is the broker's.
+// ledgerOptions converts a group's settings to cursor options, with the broker's defaults for those that are unset.
 func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 	o := ledger.DefaultOptions()
 	o.Lease, o.MaxAttempts = s.cfg.Lease, min(gs.Attempts(s.cfg.MaxAttempts), ledger.MaxAttempts)
@@ -223,28 +228,29 @@ func (s *Service) GroupConfigured(group uint16) {
 	if g == nil || m == nil {
 		return
 	}
-	s.configure(g, &m.Settings)
+	s.applySettings(g, &m.Settings)
 	for rd := range g.readers() {
 		if g.paused {
-			rd.dropCold()
+			rd.releaseColdReads()
 		}
 		rd.cur.Configure(g.opts)
-		rd.loop.wake(rd)
+		rd.loop.wakeReader(rd)
 	}
 }
 
-// configure takes the settings that can change.
-func (s *Service) configure(g *groupDelivery, gs *metadata.GroupSettings) {
-	opts := s.ledgerOptions(gs) // new ones, because the cursors keep theirs
+// applySettings copies the settings that can change during a group's life.
+func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
+	opts := s.ledgerOptions(gs) // a new value, because the cursors point to the old one
 	g.opts, g.handover, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
 	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())
-	g.paused = g.paused || s.withheld(g.id)
+	g.paused = g.paused || s.isWithheld(g.id)
 }
 
-// GroupStarted reports whether it is committed where the group starts in each partition. The members of a broadcast group start one by one.
+// GroupStarted reports whether the group's start in each partition is committed. For a broadcast group, see
+// MemberStarted.
 func (s *Service) GroupStarted(group uint16) bool {
 	g := s.groups[group]
-	// One that is not served at all, which is logged, has nothing to wait for.
+	// A group that is not served, which openGroup has logged, has nothing to wait for.
 	return g == nil || g.broadcast || g.sets[0].hasStarted()
 }
 
@@ -256,19 +262,21 @@ func (s *Service) GroupDeleted(group uint16) {
 	}
 	delete(s.groups, group)
 	for _, set := range g.sets {
-		s.closeSet(set)
+		s.closeReaderSet(set)
 	}
 }
 
-// KnowsGroup reports whether a ledger has cursors of a group, even a deleted one. Its id must not be reused until then.
+// KnowsGroup reports whether a group is open or a ledger still has cursors of it. Its id must not be reused while that
+// is so.
 func (s *Service) KnowsGroup(group uint16) bool {
-	return s.groups[group] != nil || slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.ledger.book.Knows(group) })
+	return s.groups[group] != nil || slices.ContainsFunc(s.loops,
+		func(d *Loop) bool { return d.ledger.book.Knows(group) })
 }
 
 // MemberJoined starts the cursors of a new member of a broadcast group.
 func (s *Service) MemberJoined(group uint16, member uint64, policy protocol.StartPolicy) {
-	if g := s.groups[group]; g != nil && g.set(member) == nil {
-		s.openSet(g, member, policy, 0)
+	if g := s.groups[group]; g != nil && g.readerSetOf(member) == nil {
+		s.openReaderSet(g, member, policy, 0)
 	}
 }
 
@@ -278,7 +286,7 @@ func (s *Service) MemberStarted(group uint16, member uint64) bool {
 	if g == nil {
 		return true
 	}
-	set := g.set(member)
+	set := g.readerSetOf(member)
 	return set == nil || set.hasStarted()
 }
 
@@ -288,9 +296,9 @@ func (s *Service) MemberGone(group uint16, member uint64) {
 	if g == nil || !g.broadcast {
 		return
 	}
-	if at, ok := g.find(member); ok {
+	if at, ok := g.findSet(member); ok {
 		set := g.sets[at]
 		g.sets = slices.Delete(g.sets, at, at+1)
-		s.closeSet(set)
+		s.closeReaderSet(set)
 	}
 }

@@ -12,7 +12,7 @@ func (s *Service) GroupGrown(group uint16) {
 	for _, set := range g.sets {
 		for len(set.readers) < int(t.Partitions) {
 			rd := s.openReader(g, set, protocol.StartEarliest)
-			rd.loop.wake(rd)
+			rd.loop.wakeReader(rd)
 		}
 	}
 }

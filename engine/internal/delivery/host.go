@@ -20,11 +20,11 @@ type Host interface {
 	// JournalIncarnation returns the incarnation of a topic id that a journal's records belong to. It changes only
 	// during a pause.
 	JournalIncarnation(journal int, topic uint16) uint64
-	// Summon has the coordinator pause the loops and call Service.Attend.
+	// Summon asks the coordinator to pause the loops and call Service.Attend.
 	Summon()
-	// ReadDone has the coordinator pause the loops and call Service.ReadDone.
+	// ReadDone asks the coordinator to pause the loops and call Service.ReadDone.
 	ReadDone(*wal.ReadRequest)
-	// Troubled and CannotFollow report what only an operator can repair.
+	// Troubled and CannotFollow report failures that only an operator can repair.
 	Troubled(text string)
 	CannotFollow(journal int, err error)
 

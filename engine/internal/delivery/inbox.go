@@ -11,13 +11,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// intake is a loop's inbox. Any goroutine may call the exported methods of Loop in this file.
-type intake struct {
+// loopInbox is a loop's inbox. Any goroutine may call the exported methods of Loop in this file.
+type loopInbox struct {
 	inbox   *mpsc.Queue[event]
-	spare   []event
+	events  []event
 	backlog port.Backlog
-	// freeing: an evFreeMemory is queued.
-	freeing atomic.Bool
+	// freeMemoryQueued is set while an evFreeMemory is in the inbox.
+	freeMemoryQueued atomic.Bool
 }
 
 type eventKind uint8
@@ -32,21 +32,21 @@ const (
 	evWritable
 	evInterrupt
 	evServe
-	evLetterStored
+	evDeadLetterStored
 	evDo
 )
 
 type event struct {
-	kind     eventKind
-	requests *port.Batch
-	round    *wal.Round
-	stamp    time.Duration // of round, see deliveryTimer
-	number   wal.RoundNumber
-	read     *wal.ReadRequest
-	client   Client
-	con      *consumer
-	letter   letterKey
-	do       func()
+	kind       eventKind
+	requests   *port.Batch
+	round      *wal.Round
+	stamp      time.Duration // when round was committed; see deliveryTimer
+	number     wal.RoundNumber
+	read       *wal.ReadRequest
+	client     Client
+	con        *consumer
+	deadLetter deadLetterKey
+	do         func()
 }
 
 // Inbox is how the driver of a loop waits for it and wakes it; see mpsc.Queue.
@@ -68,13 +68,14 @@ func (d *Loop) Submit(b *port.Batch) (lend bool) {
 	return lend
 }
 
-// CommitRound queues a committed round, with one reference, without waking the loop. It reports whether somebody waits for the round.
+// CommitRound queues a committed round without waking the loop, and takes over one reference to it. It reports whether
+// the caller should wake the loop, because a request or a consumer may be waiting for the round.
 func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	urgent = slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind != wal.Messages })
-	if !d.inbox.PushQuietly(event{kind: evRound, round: r, stamp: d.timer.stamp(d.watching.Load())}) {
+	if !d.inbox.PushQuietly(event{kind: evRound, round: r, stamp: d.deliveryTimer.stamp(d.hasListeners.Load())}) {
 		r.Release()
 	}
-	return urgent || d.watching.Load() // after the push: a loop that starts to watch later finds the round
+	return urgent || d.hasListeners.Load() // read after the push, so a loop that gets a listener later finds the round
 }
 
 // Do runs f in the loop's next turn, or in a pause before that. It reports false if the loop has stopped.
@@ -83,9 +84,9 @@ func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evDo, do: f})
 // Written reports that the rounds up to n are in their segments.
 func (d *Loop) Written(n wal.RoundNumber) { d.inbox.Push(event{kind: evWritten, number: n}) }
 
-// FreeMemory has the loop give back some of its journal's memory.
+// FreeMemory asks the loop to release some of its journal's memory.
 func (d *Loop) FreeMemory() {
-	if !d.freeing.Swap(true) {
+	if !d.freeMemoryQueued.Swap(true) {
 		d.inbox.Push(event{kind: evFreeMemory})
 	}
 }
@@ -105,26 +106,26 @@ func (d *Loop) queueRead(req *wal.ReadRequest) {
 // Discard releases what a finished read holds.
 func Discard(req *wal.ReadRequest) { logread.Discard(req) }
 
-// receive handles the queued events.
-func (d *Loop) receive() {
-	d.spare = d.inbox.Drain(d.spare)
+// drainInbox handles the queued events.
+func (d *Loop) drainInbox() {
+	d.events = d.inbox.Drain(d.events)
 	d.readClock()
 	d.pulse.Beat()
-	for i := range d.spare {
+	for i := range d.events {
 		d.pulse.Beat()
-		switch ev := &d.spare[i]; ev.kind {
+		switch ev := &d.events[i]; ev.kind {
 		case evWake:
 		case evRequests:
-			d.requests(ev.requests)
+			d.handleRequests(ev.requests)
 		case evRound:
 			d.noteLoad(roundLoad(ev.round))
-			d.timer.arrived(ev.round.Entries, ev.stamp)
-			d.round(ev.round)
+			d.deliveryTimer.onRound(ev.round.Entries, ev.stamp)
+			d.applyRound(ev.round)
 			ev.round.Release()
 		case evWritten:
-			d.written(ev.number)
+			d.onRoundsWritten(ev.number)
 		case evFreeMemory:
-			d.freeing.Store(false)
+			d.freeMemoryQueued.Store(false)
 			d.freeMemory()
 		case evRead:
 			if c := ev.read.Chunk; c != nil {
@@ -132,49 +133,49 @@ func (d *Loop) receive() {
 			}
 			d.readDone(ev.read)
 		case evWritable:
-			d.writable(ev.client)
+			d.onWritable(ev.client)
 		case evInterrupt:
-			d.interrupt(ev.client)
+			d.interruptPulls(ev.client)
 		case evServe:
-			d.turn.Push(ev.con)
-		case evLetterStored:
-			d.letters.committed(ev.letter)
+			d.sendQueue.Push(ev.con)
+		case evDeadLetterStored:
+			d.deadLetters.onCommitted(ev.deadLetter)
 		case evDo:
 			ev.do()
 		}
 	}
 }
 
-// round applies a committed round, which is borrowed.
-func (d *Loop) round(r *wal.Round) {
+// applyRound applies a committed round, which is borrowed.
+func (d *Loop) applyRound(r *wal.Round) {
 	switch st := &d.s.state; {
 	case st.Detached:
 	case st.Standby:
-		d.follow(r)
+		d.applyFollowerRound(r)
 	default:
-		d.fold(r)
+		d.applyLedgerEntries(r)
 		d.addTail(r)
 	}
 }
 
-func (d *Loop) written(n wal.RoundNumber) {
+func (d *Loop) onRoundsWritten(n wal.RoundNumber) {
 	d.tail.Written = max(d.tail.Written, n)
 	d.trimTail()
 }
 
 // Round is Loop.CommitRound for a round that came through the coordinator. It is borrowed.
-func (s *Service) Round(journal int, r *wal.Round) { s.loops[journal].round(r) }
+func (s *Service) Round(journal int, r *wal.Round) { s.loops[journal].applyRound(r) }
 
 // Request handles a request that came through the coordinator. payload is borrowed.
 func (s *Service) Request(r *Request, payload []byte) {
-	s.loops[s.layout.LoopOf(r.Client, r.Op, payload)].request(r, payload)
+	s.loops[s.layout.LoopOf(r.Client, r.Op, payload)].handleRequest(r, payload)
 }
 
 // Read starts a read that came through the coordinator.
 func (s *Service) Read(r *port.Read) { s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onRead(r) }
 
 // Interrupt is Loop.Interrupt for PULLs that came through the coordinator.
-func (s *Service) Interrupt(c Client) { s.Home(c).interrupt(c) }
+func (s *Service) Interrupt(c Client) { s.Home(c).interruptPulls(c) }
 
 // ReadDone takes a finished read that came through the coordinator.
 func (s *Service) ReadDone(req *wal.ReadRequest) {

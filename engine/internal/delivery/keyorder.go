@@ -8,18 +8,18 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A group with order per key never sends a fresh message directly. The loop reads its key and admits it to the cursor
-// (see ledger.Cursor.Admit), which offers it when no earlier message of that key is open. So no path can lease a
-// message whose key was not read.
+// A group with order per key never sends a new message directly. The loop reads its key and admits it to the cursor
+// (see ledger.Cursor.Admit), which offers it once all earlier messages of that key are finished. No path can therefore
+// lease a message whose key was not read.
 
 const (
-	// admitRun is the most messages that are admitted in a row.
-	admitRun = 1024
-	// admitCost is what admitting a message takes of a turn, in bytes.
+	// maxAdmittedPerStep bounds how many messages one call of admit admits.
+	maxAdmittedPerStep = 1024
+	// admitCost is charged to the turn's byte budget for each admitted message.
 	admitCost = 16
 )
 
-// keyReader tells the cursors of one loop the keys of their messages.
+// keyReader reads the keys of messages for the cursors of one loop.
 type keyReader struct {
 	clock    *turnTime
 	ids      *deliveryIDs
@@ -27,7 +27,8 @@ type keyReader struct {
 	message  logread.Message
 }
 
-// keyOf returns what orders message seq of rec. Delayed messages and those without a key have no order.
+// keyOf returns the hash of the key that orders message seq of rec. Delayed messages and those without a key are
+// unordered, and get ledger.NoKey.
 func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (ledger.KeyHash, error) {
 	if rec.DelayMs > 0 {
 		return ledger.NoKey, nil
@@ -39,21 +40,21 @@ func (k *keyReader) keyOf(p *partition, rec *wal.Record, seq ledger.Sequence) (l
 	return max(ledger.KeyHash(xxhash.Sum64(k.message.Key)), ledger.NoKey+1), nil
 }
 
-// admit admits fresh messages, beginning with the one in hit, until want of them can be delivered. It returns their
-// number, and stops before a record that sendFrom has to look at.
-func (k *keyReader) admit(rd *reader, hit *logread.Hit, want int) (n int, err error) {
+// admit admits new messages, beginning with the one in hit, until want of them can be delivered. It returns how many it
+// admitted. It stops before a record that sendFrom has to check.
+func (k *keyReader) admit(rd *groupReader, hit *logread.Hit, want int) (n int, err error) {
 	cur, rec, rest := rd.cur, hit.Record, hit.Data[hit.Size:]
-	room := min(cur.AdmitRoom(), admitRun)
+	room := min(cur.AdmitRoom(), maxAdmittedPerStep)
 	if f := rd.group.filter; f != nil {
-		room = f.span(rd.part, hit, wal.Sequence(cur.Next()), true, room, room)
+		room = f.countConsecutive(rd.part, hit, wal.Sequence(cur.Next()), true, room, room)
 	}
 	for ; n < room && want > 0; n++ {
-		if cur.Next() > sequence(rec.Last()) {
+		if cur.Next() > ledgerSeq(rec.Last()) {
 			if len(rest) == 0 {
 				break
 			}
 			rest = rest[wal.PeekRecord(rest, &rec):]
-			if beginsRow(&rec) || !rd.part.Continues(&rec, wal.Sequence(cur.Next())) {
+			if needsOwnCheck(&rec) || !rd.part.Continues(&rec, wal.Sequence(cur.Next())) {
 				break
 			}
 		}
@@ -68,30 +69,32 @@ func (k *keyReader) admit(rd *reader, hit *logread.Hit, want int) (n int, err er
 	return n, nil
 }
 
-// admitFresh admits messages from d.hit on for a member. It reports false if the partition cannot be read.
-func (d *Loop) admitFresh(con *consumer, rd *reader, budget *int) bool {
+// admitNewMessages admits messages from d.hit on, for a member's credit. It reports false if the partition cannot be
+// read.
+func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) bool {
 	n, err := d.keys.admit(rd, &d.hit, int(con.credit.count))
 	*budget -= n*admitCost + d.expander.TakeWork()
 	if err != nil && n == 0 {
-		d.unreadable(rd, wal.Sequence(rd.cur.Next()), err)
+		d.reportUnreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
 	}
 	if rd.cur.Behind() > 0 {
 		rd.it.Keep(&d.hit)
 	}
-	d.delays.serve(rd) // Peek may never come up empty, which is when spans fire otherwise
+	d.delays.advance(rd) // sendFrom fires spans when Peek finds nothing, which may never happen here
 	return true
 }
 
-// learnKeys reads the keys of the messages that were open when this node began to lead. It returns stopNone when all
-// are known.
-func (d *Loop) learnKeys(rd *reader, budget *int) stop {
+// recoverKeys reads the keys of the messages that were unfinished when this node began to lead, since the ledger does
+// not record keys. It returns stopNone when all are known.
+func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 	for seq, ok := rd.cur.Unread(); ok; seq, ok = rd.cur.Unread() {
 		key, at := ledger.NoKey, wal.Sequence(seq)
 		if *budget <= 0 {
-			return stopTurn
+			return stopTurnOver
 		}
-		kind := logread.Removed // such a message is delayed, or ends when the cursor offers it
+		// A removed message needs no key: it is delayed, or is dropped when the cursor offers it.
+		kind := logread.Removed
 		if !rd.part.Removed(at) && rd.part.NextStored(at) == at {
 			kind, _ = rd.seek(seq, &d.hit)
 		}
@@ -101,7 +104,7 @@ func (d *Loop) learnKeys(rd *reader, budget *int) stop {
 		if kind == logread.Record {
 			var err error
 			if key, err = d.keys.keyOf(rd.part, &d.hit.Record, seq); err != nil {
-				d.unreadable(rd, at, err)
+				d.reportUnreadable(rd, at, err)
 				return stopReading
 			}
 		}

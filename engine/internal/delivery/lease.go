@@ -6,23 +6,25 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TellLease sends a LEASE if the subscription asked for them and has not been told its group's present lease.
-// It needs a pause.
+// TellLease sends a LEASE frame if the subscription has asked for those and its group's lease time differs from the
+// last one sent. It needs a pause.
 func (s *Service) TellLease(sub *Subscription) {
 	con := sub.consumer
-	if !sub.Leases || con == nil || con.sub == nil || con.group == nil || con.lease == con.group.opts.Lease {
+	if !sub.Leases || con == nil || con.sub == nil || con.group == nil || con.reportedLease == con.group.opts.Lease {
 		return
 	}
-	con.lease = con.group.opts.Lease
+	con.reportedLease = con.group.opts.Lease
 	d := s.Home(sub.Client)
-	m := protocol.Lease{SubscriptionID: sub.ID, LeaseMs: uint32(min(max(con.lease.Milliseconds(), 1), math.MaxUint32))}
+	m := protocol.Lease{SubscriptionID: sub.ID,
+		LeaseMs: uint32(min(max(con.reportedLease.Milliseconds(), 1), math.MaxUint32))}
 	d.frame = m.AppendFrame(d.frame[:0])
 	sub.Client.Push(d.frame)
 	d.flushLater(sub.Client)
 }
 
-// refusesExtension refuses a request that uses a field which only SubFlagLeases allows, and reports whether it did.
-func (d *Loop) refusesExtension(r *Request, con *consumer, field string) bool {
+// refuseUnlessNegotiated refuses a request that uses a field which only SubFlagLeases allows, unless the subscription
+// has that flag. It reports whether it refused.
+func (d *Loop) refuseUnlessNegotiated(r *Request, con *consumer, field string) bool {
 	if con.sub.Leases {
 		return false
 	}

@@ -16,175 +16,182 @@ import (
 )
 
 const (
-	// maxProposals is how many ledger records of a journal may be proposed and not committed; what happens meanwhile
-	// gathers for the next one, so the batches grow with the load.
+	// maxProposals is how many ledger records of a journal may be proposed and not committed. Events that occur
+	// meanwhile accumulate for the next record, so records grow with the load.
 	maxProposals = 2
-	// proposePause is how long a record waits that the journal did not take.
-	proposePause = 10 * time.Millisecond
-	// Deliveries alone are put on record when they are deliverDelay old or deliverRuns runs: nobody waits for that, and a
-	// round of their own would delay the publishes and ACKs that come next. They go with the next ACK or NACK.
-	deliverDelay = 20 * time.Millisecond
-	deliverRuns  = 128
-	// A cursor checkpoint is written when this many bytes, or records, have been folded since the last one; later where the
-	// checkpoint is large, so that writing it costs no more than what it saves: see checkpointDue.
+	// proposeRetryDelay is the wait before a record that the journal has refused is proposed again.
+	proposeRetryDelay = 10 * time.Millisecond
+	// Deliveries are normally recorded together with the next ACK or NACK. They get a record of their own only after
+	// deliverRecordDelay, or at maxUnrecordedRuns runs of sequences. No client waits for that record, and an extra
+	// round would delay the publishes and ACKs that follow.
+	deliverRecordDelay = 20 * time.Millisecond
+	maxUnrecordedRuns  = 128
+	// A cursor checkpoint is written when this many bytes or records have been applied since the last one. A large
+	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
 	checkpointBytes   = 16 << 20
 	checkpointRecords = 1 << 16
 	// checkpointScheduled is the same for messages that were added to spans.
 	checkpointScheduled = 1 << 21
-	// checkpointPerRecord is the bytes of a checkpoint for which one record more is waited.
-	checkpointPerRecord = 256
+	// checkpointBytesPerRecord is how many bytes of checkpoint are considered to cost as much as replaying one record.
+	checkpointBytesPerRecord = 256
 )
 
-// ledgerLog is the ledger of one journal's partitions: the pure book, and the way of its records through the journal.
+// ledgerLog connects the ledger state machine of one journal's partitions to that journal: it tracks the proposed
+// records and the responses that wait for them.
 type ledgerLog struct {
 	journal int
 	book    *ledger.Book
-	fx      ledger.Effects
-	// err is the reason why the ledger can't be trusted any more: a committed record that it can't fold.
+	effects ledger.Effects
+	// err is set once the ledger cannot be trusted, for example because a committed record could not be applied.
 	err      error
 	silenced bool // see Service.Silence
 
-	buf      []byte // the record that is being proposed
-	held     bool   // buf was not taken and is proposed again
-	refused  bool   // and that was logged
-	again    time.Duration
-	proposal uint64
-	// lazyUntil is when the events that were put off are proposed, or 0.
-	lazyUntil time.Duration
-	acks      ackDelay
-	// awaited: a client may be waiting for the response to a queued event. deferred: the last record may wait for a
-	// publish.
-	awaited, deferred bool
-	// answers wait for their records, in the order of the events: first those of the records in proposed, each with its
-	// number of answers, then gathered ones that have no record yet.
-	answers  container.Deque[answer]
-	proposed container.Deque[proposed]
-	gathered int
+	buf           []byte // the record that is being proposed
+	awaitsRetry   bool   // the journal has refused buf, which is proposed again at retryAt
+	refusalLogged bool   // that refusal has been logged
+	retryAt       time.Duration
+	lastProposal  uint64
+	// postponedUntil is when the queued events must be proposed, or 0 if they are not being postponed.
+	postponedUntil time.Duration
+	acks           ackDelay
+	// clientWaits is set if a client may be blocked on the response to a queued event. lastDeferrable is set if the
+	// journal may hold the latest record until a publish needs a flush.
+	clientWaits, lastDeferrable bool
+	// responses wait for their records to commit, in the order of their events. First come those of the records in
+	// proposed, each of which has their count. unproposed counts the rest, which have no record yet.
+	responses  container.Deque[pendingResponse]
+	proposed   container.Deque[proposedRecord]
+	unproposed int
 
-	position     wal.Sequence // the last record folded
-	sinceBytes   int          // folded since the last checkpoint
-	sinceRecords int
-	snapshotSize int
+	position               wal.Sequence // the last record applied
+	bytesSinceCheckpoint   int
+	recordsSinceCheckpoint int
+	snapshotSize           int
 }
 
-// proposed is a record on its way.
-type proposed struct {
-	id      uint64
-	answers int
+// proposedRecord is a ledger record that is proposed and not yet committed.
+type proposedRecord struct {
+	id        uint64
+	responses int
 }
 
-// answer is an ACK or NACK that is answered when its record has committed.
-type answer struct {
-	client  Client
-	req     uint64
-	op      protocol.Op
-	unknown uint32        // of ACK_RANGES: the messages that were not in flight
-	con     *consumer     // of ACK_RANGES
-	limit   time.Duration // until when its record may wait, see ackDelay
-	// since is, for an ACK, a sample: when the message was published, in Unix milliseconds; 0 = none. For a NACK of nacked's
-	// partition it is the sequence.
+// pendingResponse is the response to an ACK or NACK, which is sent when its record has committed.
+type pendingResponse struct {
+	client    Client
+	req       uint64
+	op        protocol.Op
+	unknown   uint32        // of ACK_RANGES: the messages that were not in flight
+	con       *consumer     // of ACK_RANGES
+	proposeBy time.Duration // the latest time at which to propose its record; see ackDelay
+	// since has two meanings. For an ACK it is latencySample.since, or 0 if the message was not sampled. For a NACK it
+	// is the message's sequence, and nacked is its reader.
 	since  uint64
-	nacked *reader
+	nacked *groupReader
 }
 
 func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
 	return &ledgerLog{journal: journal, book: ledger.NewBook(rand.NewPCG(seed, uint64(journal)), room)}
 }
 
-// later has the client answered when everything that is queued now has committed.
-func (l *ledgerLog) later(a answer) {
-	l.answers.Push(a)
-	if l.gathered == 0 || a.limit < l.acks.due {
-		l.acks.due = a.limit
+// respondAfterCommit queues a response that is sent when all events queued so far have committed.
+func (l *ledgerLog) respondAfterCommit(a pendingResponse) {
+	l.responses.Push(a)
+	if l.unproposed == 0 || a.proposeBy < l.acks.due {
+		l.acks.due = a.proposeBy
 	}
-	l.gathered++
-	l.awaited = l.awaited || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
+	l.unproposed++
+	l.clientWaits = l.clientWaits || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
 }
 
-// propose sends what has gathered to the journal.
-func (d *Loop) propose(l *ledgerLog) {
+// proposeLedgerRecords encodes the queued events and proposes them to the journal, unless they may wait.
+func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 	for l.err == nil && l.mayPropose() {
-		if !l.held {
-			if l.putOff(d.now) {
+		if !l.awaitsRetry {
+			if l.maybePostpone(d.now) {
 				return
 			}
 			deferrable := l.deferrable()
 			l.buf = l.book.AppendRecord(l.buf[:0], d.wallMs)
-			l.awaited = l.awaited && l.book.Pending()
+			l.clientWaits = l.clientWaits && l.book.Pending()
 			if len(l.buf) == 0 {
-				d.withdrawn(l)
+				d.respondToWithdrawn(l)
 				return
 			}
-			l.deferred = deferrable
-			l.acks.proposed(d.now)
+			l.lastDeferrable = deferrable
+			l.acks.onProposed(d.now)
 		}
-		if l.held = false; l.again > d.now {
-			l.held = true
+		if l.awaitsRetry = false; l.retryAt > d.now {
+			l.awaitsRetry = true
 			return
 		}
 		d.unflushed.own = true
 		if err := l.submit(d.s.cfg.Log); err != nil {
-			// The events are in the record now, so it is kept. A journal that has failed for good ends the broker.
-			if !l.refused {
-				d.log.Warn("the journal refused a ledger record; retrying", logevent.LedgerWriteRefused.Attr(), slog.Int("journal", l.journal), slog.Any("err", err))
+			// The ledger no longer queues these events, so buf must be kept and retried. Service.Failed handles a
+			// permanent failure of the journal.
+			if !l.refusalLogged {
+				d.log.Warn("the journal refused a ledger record; retrying", logevent.LedgerWriteRefused.Attr(),
+					slog.Int("journal", l.journal), slog.Any("err", err))
 			}
-			l.held, l.refused, l.again = true, true, d.now+proposePause
+			l.awaitsRetry, l.refusalLogged, l.retryAt = true, true, d.now+proposeRetryDelay
 			return
 		}
-		l.refused = false
-		l.proposal++
-		p := proposed{id: l.proposal}
+		l.refusalLogged = false
+		l.lastProposal++
+		p := proposedRecord{id: l.lastProposal}
+		// If the events need several records, the responses wait for the last one.
 		if !l.book.Pending() {
-			p.answers, l.gathered = l.gathered, 0
+			p.responses, l.unproposed = l.unproposed, 0
 		}
 		l.proposed.Push(p)
 	}
 }
 
 // deferrable reports whether the queued events may wait to share the flush of a publish.
-func (l *ledgerLog) deferrable() bool { return !l.awaited && l.book.Deferrable() }
+func (l *ledgerLog) deferrable() bool { return !l.clientWaits && l.book.Deferrable() }
 
 // mayPropose reports whether another record may be proposed. One that cannot wait may exceed maxProposals, because the
 // journal may be holding those before it.
 func (l *ledgerLog) mayPropose() bool {
 	n := l.proposed.Len()
-	return n < maxProposals || n == maxProposals && l.deferred && l.book.Pending() && !l.deferrable()
+	return n < maxProposals || n == maxProposals && l.lastDeferrable && l.book.Pending() && !l.deferrable()
 }
 
 // submit hands buf to the journal.
 func (l *ledgerLog) submit(log port.Log) error {
-	if deferring, ok := log.(port.DeferringLog); ok && l.deferred {
-		return deferring.ProposeDeferrable(l.journal, l.proposal+1, l.buf)
+	if deferring, ok := log.(port.DeferringLog); ok && l.lastDeferrable {
+		return deferring.ProposeDeferrable(l.journal, l.lastProposal+1, l.buf)
 	}
-	return log.ProposeLedger(l.journal, l.proposal+1, l.buf)
+	return log.ProposeLedger(l.journal, l.lastProposal+1, l.buf)
 }
 
-// withdrawn answers those whose events were withdrawn by a move of the cursor, behind those who wait for records on their way.
-func (d *Loop) withdrawn(l *ledgerLog) {
+// respondToWithdrawn handles the responses whose events a cursor reset has withdrawn, so that they get no record. To
+// keep the order, they follow the responses that wait for proposed records.
+func (d *Loop) respondToWithdrawn(l *ledgerLog) {
 	if l.proposed.Len() > 0 {
-		l.proposed.Back().answers += l.gathered
+		l.proposed.Back().responses += l.unproposed
 	} else {
-		d.settle(l, l.gathered, 0)
+		d.respondToOldest(l, l.unproposed, 0)
 	}
-	l.gathered = 0
+	l.unproposed = 0
 }
 
-// putOff reports whether the queued events wait for more; see deliverDelay and ackDelay.
-func (l *ledgerLog) putOff(now time.Duration) bool {
-	until := cmp.Or(l.lazyUntil, now+deliverDelay)
-	if l.gathered > 0 {
+// maybePostpone reports whether the queued events should wait to share a record with later ones, and sets
+// postponedUntil; see deliverRecordDelay and ackDelay.
+func (l *ledgerLog) maybePostpone(now time.Duration) bool {
+	until := cmp.Or(l.postponedUntil, now+deliverRecordDelay)
+	if l.unproposed > 0 {
 		until = min(until, l.acks.due)
 	}
-	l.lazyUntil = 0
-	if now < until && l.book.Pending() && (l.gathered == 0 && l.book.OnlyDelivers(deliverRuns) ||
-		l.gathered > 0 && l.gathered < maxDelayedAcks && l.deferrable()) {
-		l.lazyUntil = until
+	l.postponedUntil = 0
+	if now < until && l.book.Pending() && (l.unproposed == 0 && l.book.OnlyDelivers(maxUnrecordedRuns) ||
+		l.unproposed > 0 && l.unproposed < maxDelayedAcks && l.deferrable()) {
+		l.postponedUntil = until
 	}
-	return l.lazyUntil != 0
+	return l.postponedUntil != 0
 }
 
-// fold applies the ledger entries of a committed round and answers what waited for them.
-func (d *Loop) fold(r *wal.Round) {
+// applyLedgerEntries applies the ledger records of a committed round and sends the responses that waited for them.
+func (d *Loop) applyLedgerEntries(r *wal.Round) {
 	l := d.ledger
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -194,57 +201,59 @@ func (d *Loop) fold(r *wal.Round) {
 		var rec wal.Record
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			d.foldRecord(l, &rec)
+			d.applyLedgerRecord(l, &rec)
 		}
-		if d.s.awaited {
+		if d.s.hostAwaitsRecord {
 			d.host.Summon()
 		}
 	}
 }
 
-func (d *Loop) foldRecord(l *ledgerLog, rec *wal.Record) {
+func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	if l.err != nil {
 		return
 	}
 	l.position = rec.Sequence
-	l.sinceRecords++
-	l.sinceBytes += len(rec.Value)
-	if err := l.book.Apply(rec.Value, d.now, &l.fx); err != nil {
-		d.distrust(l, fmt.Errorf("ledger record %d of journal %d: %w", rec.Sequence, l.journal, err))
+	l.recordsSinceCheckpoint++
+	l.bytesSinceCheckpoint += len(rec.Value)
+	if err := l.book.Apply(rec.Value, d.now, &l.effects); err != nil {
+		d.failLedger(l, fmt.Errorf("ledger record %d of journal %d: %w", rec.Sequence, l.journal, err))
 		return
 	}
-	d.effects(l)
+	d.applyEffects(l)
+	// ProducerSeq carries the proposal id, which cursor records and table writes take from one counter.
 	if l.proposed.Len() > 0 && l.proposed.Front().id == rec.ProducerSeq {
-		d.settle(l, l.proposed.Pop().answers, 0)
+		d.respondToOldest(l, l.proposed.Pop().responses, 0)
 	} else if len(d.tables.writes) > 0 {
-		d.tables.committed(rec.ProducerSeq)
+		d.tables.onCommitted(rec.ProducerSeq)
 	}
 }
 
-// distrust stops the deliveries of a journal's partitions: going on could acknowledge what is not on record.
-func (d *Loop) distrust(l *ledgerLog, err error) {
+// failLedger stops delivery on a journal's partitions, because continuing could confirm ACKs that the ledger does not
+// hold.
+func (d *Loop) failLedger(l *ledgerLog, err error) {
 	l.err = err
 	d.host.Troubled("the delivery ledger is inconsistent and delivery has stopped on its partitions: see the log and restart the broker")
 	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
-	d.settle(l, l.answers.Len(), protocol.CodeInternal)
-	l.gathered, l.lazyUntil = 0, 0
-	d.tables.stall(protocol.CodeInternal, "")
+	d.respondToOldest(l, l.responses.Len(), protocol.CodeInternal)
+	l.unproposed, l.postponedUntil = 0, 0
+	d.tables.notifyStalled(protocol.CodeInternal, "")
 }
 
-// settle answers the n oldest: with OK, or with code.
-func (d *Loop) settle(l *ledgerLog, n int, code protocol.ErrorCode) {
+// respondToOldest sends the n oldest pending responses with code, where 0 is OK.
+func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 	for range n {
-		a := l.answers.Pop()
+		a := l.responses.Pop()
 		switch {
 		case code == 0 && a.nacked != nil:
-			d.letters.nackCommitted(&a)
+			d.deadLetters.onNackCommitted(&a)
 			continue
 		case code == 0 && a.con != nil:
 			d.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(d.frame[:0])
-			d.riders.reply(a.con, a.client, a.req, d.frame, d.real)
+			d.piggyback.respond(a.con, a.client, a.req, d.frame, d.real)
 		default:
-			d.answerNow(&a, code, "")
+			d.respondNow(&a, code, "")
 		}
 		if a.since != 0 && code == 0 {
 			d.latency.record(d.wallMs, a.since)
@@ -252,32 +261,33 @@ func (d *Loop) settle(l *ledgerLog, n int, code protocol.ErrorCode) {
 	}
 }
 
-// effects carries out what the ledger asks for.
-func (d *Loop) effects(l *ledgerLog) {
-	for _, cur := range l.fx.Ready {
+// applyEffects wakes the cursors that the ledger reports as ready, and passes failed messages to the dead-letter
+// writer.
+func (d *Loop) applyEffects(l *ledgerLog) {
+	for _, cur := range l.effects.Ready {
 		if rd := d.s.groups.readerOf(cur.Key()); rd != nil {
-			rd.adopt()
-			d.wake(rd)
+			rd.adoptParcels()
+			d.wakeReader(rd)
 		}
 	}
-	for i := range l.fx.Exhausted {
-		d.letters.exhausted(&l.fx.Exhausted[i])
+	for i := range l.effects.Exhausted {
+		d.deadLetters.onExhausted(&l.effects.Exhausted[i])
 	}
-	for i := range l.fx.Parked {
-		d.letters.parked(&l.fx.Parked[i])
+	for i := range l.effects.Parked {
+		d.deadLetters.onParked(&l.effects.Parked[i])
 	}
-	l.fx.Reset()
+	l.effects.Reset()
 }
 
-// checkpointDue bounds what a start has to replay: the records since the last checkpoint have at most as many bytes as that
-// had, or checkpointBytes.
+// checkpointDue reports whether it is time for a checkpoint. It bounds what recovery has to replay: about
+// checkpointBytes, or the size of the last checkpoint if that is larger.
 func (l *ledgerLog) checkpointDue() bool {
-	return l.sinceBytes >= max(checkpointBytes, l.snapshotSize) ||
-		l.sinceRecords >= max(checkpointRecords, l.snapshotSize/checkpointPerRecord) ||
+	return l.bytesSinceCheckpoint >= max(checkpointBytes, l.snapshotSize) ||
+		l.recordsSinceCheckpoint >= max(checkpointRecords, l.snapshotSize/checkpointBytesPerRecord) ||
 		l.book.ScheduledSinceSnapshot() >= max(checkpointScheduled, l.snapshotSize)
 }
 
-// checkpoint writes the cursors down, so that the records before need not be read again.
+// checkpoint saves a snapshot of the cursors, so that recovery need not replay the records before it.
 func (d *Loop) checkpoint(l *ledgerLog) {
 	if l.err != nil || d.s.state.Quarantined || l.silenced {
 		return
@@ -285,5 +295,5 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 	data := l.book.AppendSnapshot(make([]byte, 0, l.snapshotSize+l.snapshotSize/8), d.now, d.wallMs)
 	l.snapshotSize = len(data)
 	d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(l.position), data)
-	l.sinceBytes, l.sinceRecords = 0, 0
+	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
 }

@@ -31,24 +31,24 @@ type Loop struct {
 	topics  *port.Topics
 	log     *slog.Logger
 	journal int
-	intake
+	loopInbox
 	responder
 	driver
 
 	turnTime
 	pause pauseRequest
 
-	ledger  *ledgerLog
-	tables  tableWriter
-	letters deadLetters
-	keys    keyReader
-	delays  delays
-	parcels timerStore
-	txns    *txn.Manager
-	latency latency
-	timer   deliveryTimer
-	// censuses are those of compact.Topic and TimerTopic.
-	censuses [2]census
+	ledger        *ledgerLog
+	tables        tableWriter
+	deadLetters   deadLetterWriter
+	keys          keyReader
+	delays        delayScheduler
+	timerStore    timerStore
+	txns          *txn.Manager
+	latency       latencyWindow
+	deliveryTimer deliveryTimer
+	// parcelUsages are those of compact.Topic and TimerTopic.
+	parcelUsages [2]parcelUsage
 
 	parts      partitionTable
 	compactor  *compact.Store
@@ -60,22 +60,24 @@ type Loop struct {
 	reads      *logread.Store
 	scans      scanner
 
-	stalled     agenda[*reader]
-	fileHolders agenda[*reader] // see releaseIdleFiles
+	readerWakeups timerHeap[*groupReader]
+	fileHolders   timerHeap[*groupReader] // see releaseIdleFiles
 
-	turn    container.Deque[*consumer] // consumers that may be sent something
-	saving  agenda[*consumer]          // see consumer.saves
-	drains  agenda[*suspects]          // see endDrains
-	waiting pullTimers
-	riders  piggyback
-	ids     deliveryIDs
-	// reviewed: a review in this turn may have set a timer, and no record follows that would cause another turn.
+	sendQueue     container.Deque[*consumer]   // consumers that may be sent something
+	reserveTimers timerHeap[*consumer]         // see reserveCredit
+	drainTimers   timerHeap[*suspectScheduler] // see expireDrains
+	pullTimers    pullTimers
+	piggyback     piggybackQueue
+	ids           deliveryIDs
+	// reviewed is set if reviewRetries ran in this turn. It may have set a ledger timer, and no record follows that
+	// would cause another turn.
 	reviewed bool
 
 	scratch
 }
 
-// turnTime is what the Clock read at the start of the turn. It implements txn.Clock.
+// turnTime is what the Clock read at the start of the turn: real is the monotonic time, and now is the lease clock. It
+// implements txn.Clock.
 type turnTime struct {
 	real, now time.Duration
 	wallMs    uint64
@@ -92,45 +94,45 @@ type topicSource struct {
 
 // scratch is memory that is reused from message to message.
 type scratch struct {
-	expander logread.Expander
-	builder  batch.Builder
-	out      *sendBuffer
-	head     []byte
-	hit      logread.Hit     // the record of the message that is being sent
-	one      logread.Message // and that message, where it is sent by itself
-	msg      protocol.Msg
-	ranges   protocol.AckRanges
-	ack      protocol.Ack
-	nack     protocol.Nack
-	pullMsg  protocol.Pull
-	creditM  protocol.Credit
+	expander  logread.Expander
+	builder   batch.Builder
+	out       *sendBuffer
+	head      []byte
+	hit       logread.Hit     // the record of the message that is being sent
+	message   logread.Message // that message, if it has to be decoded
+	msg       protocol.Msg
+	ranges    protocol.AckRanges
+	ack       protocol.Ack
+	nack      protocol.Nack
+	pullMsg   protocol.Pull
+	creditMsg protocol.Credit
 }
 
 // driver decides which thread runs a loop's turns.
 type driver struct {
 	// driving is held by Run's goroutine unless it sleeps, and by a caller of Lend.
 	driving sync.Mutex
-	// lendable: Run's goroutine sleeps, until wakeAt unless it is woken.
-	lendable bool
-	wakeAt   time.Duration
-	// watching: there are subscriptions or fetches, so new messages matter at once.
-	watching  atomic.Bool
-	unflushed unflushed
-	pulse     loopwatch.Pulse
+	// canRunInline is set while Run's goroutine sleeps, which is until wakeAt unless it is woken.
+	canRunInline bool
+	wakeAt       time.Duration
+	// hasListeners is set while there are subscriptions or fetches, so that new messages must wake the loop.
+	hasListeners atomic.Bool
+	unflushed    unflushedJournals
+	pulse        loopwatch.Pulse
 }
 
-// unflushed says which journals have proposals that are not flushed yet.
-type unflushed struct{ own, others bool }
+// unflushedJournals says which journals have proposals that are not flushed yet.
+type unflushedJournals struct{ own, others bool }
 
 func newLoop(s *Service, journal int) *Loop {
 	cfg, n := &s.cfg, len(s.cfg.Sleepers)
-	// However many loops there are, one partition can still reach ledger.MaxDeferred.
+	// However many loops share MaxOpen, one partition can still reach ledger.MaxDeferred.
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
 		tailBudget: cfg.TailBytes / int64(n),
 		ledger:     newLedgerLog(journal, cfg.Seed, room),
-		pause:      pauseRequest{paused: &s.paused, summon: cfg.Host.Summon},
+		pause:      pauseRequest{paused: &s.paused, requestPause: cfg.Host.Summon},
 		ids:        deliveryIDs{shared: &s.deliveryIDs, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
@@ -141,23 +143,24 @@ func newLoop(s *Service, journal int) *Loop {
 		refused: d.tables.onRefusal,
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
-	d.letters = deadLetters{
+	d.deadLetters = deadLetterWriter{
 		journal: journal, journals: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
 		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushed: &d.unflushed, reads: d.reads,
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
-		proposed: make(map[letterKey]*deadLetter), proposal: uint64(journal),
+		proposed: make(map[deadLetterKey]*deadLetter), lastProposal: uint64(journal),
 	}
 	d.keys = keyReader{clock: &d.turnTime, ids: &d.ids, expander: &d.expander}
-	limits := usualTimers
+	limits := defaultTimerLimits
 	if cfg.TinyTimers {
-		limits = tinyTimers
+		limits = tinyTimerLimits
 	}
-	d.delays = delays{
-		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.ids, scans: &d.scans, stalled: &d.stalled,
-		spansEnabled: s.TimersEnabled, resume: (*reader).spanRead,
+	d.delays = delayScheduler{
+		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.ids, scans: &d.scans,
+		readerWakeups: &d.readerWakeups,
+		spansEnabled:  s.TimersEnabled, resume: (*groupReader).onSpanRead,
 		indexes: dueIndexes{budget: max(limits.indexKeys/n, limits.indexKeys/4)},
 	}
-	d.parcels = timerStore{
+	d.timerStore = timerStore{
 		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
 		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
 		scans: &d.scans,
@@ -165,7 +168,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
 	d.fetcher.Store, d.fetcher.Refusal = d.reads, d.s.cfg.Replica.readRefusal
 	d.searches.Store = logread.NewStore(s.submitRead, d.Do)
-	d.riders.replies = &d.responder
+	d.piggyback.replies = &d.responder
 	d.compactor = newCompactor(d)
 	return d
 }
@@ -187,48 +190,48 @@ func (d *Loop) Run(ctx context.Context) {
 		if timeout == 0 || !d.inbox.Sleep() {
 			continue
 		}
-		d.lendable = true
+		d.canRunInline = true
 		d.driving.Unlock()
 		sleeper.Sleep(timeout)
 		d.driving.Lock()
-		d.lendable = false
+		d.canRunInline = false
 		d.inbox.Awake()
 	}
 }
 
 // Step runs one turn, outside a pause, and returns the monotonic time at which the next one is due, or wal.Never.
 func (d *Loop) Step() time.Duration {
-	if !d.s.gate.TryRLock() {
-		d.pulse.WaitFor(d.s.gate.RLock)
+	if !d.s.pauseLock.TryRLock() {
+		d.pulse.WaitFor(d.s.pauseLock.RLock)
 	}
 	next, proposed := d.takeTurn()
-	d.s.gate.RUnlock()
+	d.s.pauseLock.RUnlock()
 	// A flush may write to the disk on this thread, which a pause must not wait for.
-	if one, ok := d.s.cfg.Log.(port.JournalLog); ok && proposed == (unflushed{own: true}) {
+	if one, ok := d.s.cfg.Log.(port.JournalLog); ok && proposed == (unflushedJournals{own: true}) {
 		one.FlushJournal(d.journal)
-	} else if proposed != (unflushed{}) {
+	} else if proposed != (unflushedJournals{}) {
 		d.s.cfg.Log.Flush()
 	}
 	return next
 }
 
-// Lend runs a turn on the caller's thread if something is queued and Run's goroutine sleeps: waking it takes longer
-// than a few requests do. Flushing the journals is left to the caller. Any goroutine may call it.
+// Lend runs a turn inline, on the caller's thread, if something is queued and Run's goroutine sleeps. Waking that
+// goroutine takes longer than handling a few requests. The caller must flush the journals. Any goroutine may call it.
 func (d *Loop) Lend() {
 	if d.inbox.Empty() {
 		return
 	}
 	early := false
 	if d.driving.TryLock() {
-		if d.lendable && d.s.gate.TryRLock() {
+		if d.canRunInline && d.s.pauseLock.TryRLock() {
 			next, _ := d.takeTurn()
-			d.s.gate.RUnlock()
+			d.s.pauseLock.RUnlock()
 			early = next < d.wakeAt
 		}
 		d.driving.Unlock()
 	}
 	if early {
-		d.inbox.Rouse() // to sleep less long
+		d.inbox.Rouse() // a timer is now due before its sleep would end
 	} else {
 		d.inbox.Nudge()
 	}
@@ -237,30 +240,31 @@ func (d *Loop) Lend() {
 // Watched describes the loop to a watcher of its progress. Any goroutine may call it.
 func (d *Loop) Watched() loopwatch.Loop {
 	return loopwatch.Loop{
-		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Rouse, Frame: "delivery.(*Loop)",
+		Name: fmt.Sprintf("delivery loop %d", d.journal), Pulse: &d.pulse, Wake: d.inbox.Rouse,
+		Frame: "delivery.(*Loop)",
 	}
 }
 
 // takeTurn handles everything that is queued and due.
-func (d *Loop) takeTurn() (next time.Duration, proposed unflushed) {
-	d.receive()
+func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
+	d.drainInbox()
 	at, due := time.Duration(0), false
 	if d.s.state.serving() {
 		at = d.tick(d.now)
 		if due = at != 0 && at != wal.Never; d.s.state.Frozen != "" {
-			at, due = d.dueFrozen()
+			at, due = d.nextDueWhileFrozen()
 		}
 	} else {
 		if d.ledger.checkpointDue() {
 			d.checkpoint(d.ledger)
 		}
-		d.riders.expire(wal.Never)
-		at, due = d.standbyReads()
+		d.piggyback.flushExpired(wal.Never)
+		at, due = d.tickStandby()
 	}
 	d.flush()
-	d.timer.endTurn()
-	d.watching.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)
-	proposed, d.unflushed = d.unflushed, unflushed{}
+	d.deliveryTimer.endTurn()
+	d.hasListeners.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)
+	proposed, d.unflushed = d.unflushed, unflushedJournals{}
 	if !due {
 		return wal.Never, proposed
 	}
@@ -270,69 +274,73 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushed) {
 func (d *Loop) readClock() {
 	behind := d.real - d.now
 	d.real, d.now, d.wallMs = d.s.cfg.Clock.Read()
+	// Delays follow real time, so the ledger has to know how long the lease clock was stopped.
 	if missed := d.real - d.now - behind; missed > 0 && !d.s.state.Standby { // a new leader starts from the wall clock
 		d.ledger.book.LeftOut(missed)
 	}
 }
 
-// tick does what is due and returns when it wants to be called next: now if there is more to do at once, 0 if never.
+// tick does the work that is due and returns when to call it again: now if more work is ready, and 0 if no timer is
+// pending.
 func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	l := d.ledger
-	next = max(l.book.Tick(now, &l.fx), 0)
-	d.effects(l)
-	d.countEnded()
+	next = max(l.book.Tick(now, &l.effects), 0)
+	d.applyEffects(l)
+	d.countEndedLeases()
 	d.scans.tick()
 	d.compactor.Tick()
 	d.delays.tick()
-	d.resume()
+	d.wakeDueReaders()
 	d.releaseIdleFiles()
-	d.spend()
-	d.endDrains()
+	d.expireReservations()
+	d.expireDrains()
 	d.expirePulls()
-	d.serveTurn()
+	d.serveConsumers()
 	if at, ok := l.book.NextTimer(); ok && d.reviewed {
 		next = earliest(next, max(at, now, 1))
 	}
 	d.reviewed = false
-	d.riders.expire(d.real)
+	d.piggyback.flushExpired(d.real)
 	d.fetcher.Step(d.real, d.wallMs)
-	next = earliest(next, d.letters.tick(now))
+	next = earliest(next, d.deadLetters.tick(now))
 	next = earliest(next, d.txns.Tick(now))
 	next = earliest(next, d.s.kafkaTxns.Tick(d.journal, now))
-	next = earliest(next, d.dueReal())
-	d.propose(l)
+	next = earliest(next, d.nextRealTimeDeadline())
+	d.proposeLedgerRecords(l)
 	if l.checkpointDue() {
 		d.checkpoint(l)
 	}
-	if l.held {
-		next = earliest(next, max(l.again, now+1))
+	if l.awaitsRetry {
+		next = earliest(next, max(l.retryAt, now+1))
 	}
 	d.latency.rotate(now)
-	if d.turn.Len() > 0 {
+	if d.sendQueue.Len() > 0 {
 		return max(now, 1)
 	}
-	return earliest(next, l.lazyUntil)
+	return earliest(next, l.postponedUntil)
 }
 
-// dueFrozen returns when something is due while the clock of leases and retries stands still.
-func (d *Loop) dueFrozen() (next time.Duration, due bool) {
-	if d.turn.Len() > 0 {
+// nextDueWhileFrozen returns when the next turn is due while the lease clock is stopped.
+func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
+	if d.sendQueue.Len() > 0 {
 		return d.now, true
 	}
-	next = d.dueReal()
-	if at, ok := d.ledger.book.NextReal(d.now); ok { // delays go on
+	next = d.nextRealTimeDeadline()
+	if at, ok := d.ledger.book.NextReal(d.now); ok { // delays keep running
 		next = earliest(next, at)
 	}
 	return next, next != 0
 }
 
-// dueReal returns when a PULL, a fetch or a stalled reader is due, or 0. They use real time, which never stops.
-func (d *Loop) dueReal() time.Duration {
-	_, pull := d.waiting.first()
-	pull = earliest(pull, earliest(d.compactor.Next(), d.riders.next()))
-	pull = earliest(pull, d.drains.next())
-	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
-	if at = earliest(at, earliest(d.delays.next(), d.fileHolders.next())); at == 0 {
+// nextRealTimeDeadline returns the earliest of the timers that use real time, which never stops, such as those of
+// PULLs, fetches and read retries. The result is converted to the lease clock, or is 0 if there is none.
+func (d *Loop) nextRealTimeDeadline() time.Duration {
+	_, pull := d.pullTimers.first()
+	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))
+	pull = earliest(pull, d.drainTimers.nextDeadline())
+	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.reserveTimers.nextDeadline()),
+		earliest(d.fetcher.Next(), pull))
+	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileHolders.nextDeadline())); at == 0 {
 		return 0
 	}
 	return max(at-d.real+d.now, d.now, 1)

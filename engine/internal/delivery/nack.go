@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// fail ends a delivery as a NACK says. Its error text is kept only from the feature level that has such texts.
-func (rd *reader) fail(m *protocol.Nack, level feature.Level, now time.Duration) (v ledger.Verdict) {
+// applyNack fails a delivery as the NACK requests. It keeps the error text only if the feature level allows that.
+func (rd *groupReader) applyNack(m *protocol.Nack, level feature.Level, now time.Duration) (v ledger.Verdict) {
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
 	if m.Flags&protocol.NackFlagLost != 0 {
 		v = rd.cur.Lose(seq, id, m.OwnershipEpoch, m.Reason == protocol.NackRetryNow, now)
@@ -26,9 +26,9 @@ func (rd *reader) fail(m *protocol.Nack, level feature.Level, now time.Duration)
 	return v
 }
 
-// letterHeaders returns the headers of a message's dead letter: its own without those that earlier failures have left,
-// and the error text, unless that would take the message beyond its limits.
-func letterHeaders(m *batch.Message, text []byte) batch.Headers {
+// deadLetterHeaders returns the headers for a message's dead letter. It removes the headers that an earlier
+// dead-lettering or redrive has left, and adds the error text unless the message would then exceed its limits.
+func deadLetterHeaders(m *batch.Message, text []byte) batch.Headers {
 	own := m.Headers.Without(batch.ErrorHeader).Without(batch.GroupHeader)
 	if len(text) == 0 {
 		return own

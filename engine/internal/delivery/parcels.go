@@ -33,8 +33,8 @@ const (
 	parcelValueLen                = ledger.SpanBytes + 8 + 1 + 8
 )
 
-// maxAdopted is how many parcels a cursor adopts at once.
-const maxAdopted = 4096
+// maxAdoptedParcels is how many parcels a cursor adopts at once.
+const maxAdoptedParcels = 4096
 
 // parcel describes the delayed records of a range of a partition that were copied to TimerTopic.
 type parcel struct {
@@ -42,8 +42,8 @@ type parcel struct {
 	incarnation      uint64
 	span             ledger.Span
 	// bySize says that the range was removed by the size limit, so that the messages are kept only until they are due.
-	bySize bool
-	at     wal.Sequence
+	bySize    bool
+	recordSeq wal.Sequence
 }
 
 func (pc *parcel) key() []byte {
@@ -56,7 +56,7 @@ func (pc *parcel) value() []byte {
 	if pc.bySize {
 		b[len(b)-1] = 1
 	}
-	return binary.BigEndian.AppendUint64(b, uint64(pc.at))
+	return binary.BigEndian.AppendUint64(b, uint64(pc.recordSeq))
 }
 
 func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
@@ -65,8 +65,8 @@ func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
 	}
 	be, k, v := binary.BigEndian, []byte(key), value[ledger.SpanBytes:]
 	pc.topic, pc.partition = be.Uint16(k), be.Uint16(k[2:])
-	pc.incarnation, pc.bySize, pc.at = be.Uint64(v), v[8] == 1, wal.Sequence(be.Uint64(v[9:]))
-	return pc, be.Uint64(k[4:]) == uint64(pc.span.First) && v[8] <= 1 && pc.span.Count > 0 && pc.at > 0
+	pc.incarnation, pc.bySize, pc.recordSeq = be.Uint64(v), v[8] == 1, wal.Sequence(be.Uint64(v[9:]))
+	return pc, be.Uint64(k[4:]) == uint64(pc.span.First) && v[8] <= 1 && pc.span.Count > 0 && pc.recordSeq > 0
 }
 
 // load gives the partitions their parcels when the node begins to lead.
@@ -97,11 +97,11 @@ func (ts *timerStore) load(meta *metadata.State) {
 	}
 }
 
-// parcelsBetween returns the parcels that reach from and begin before to.
+// parcelsBetween returns the parcels that overlap the sequences [from, to).
 func (p *partition) parcelsBetween(from, to wal.Sequence) []*parcel {
 	list := p.parcels
-	list = list[sort.Search(len(list), func(i int) bool { return list[i].span.Last >= sequence(from) }):]
-	return list[:sort.Search(len(list), func(i int) bool { return list[i].span.First >= sequence(to) })]
+	list = list[sort.Search(len(list), func(i int) bool { return list[i].span.Last >= ledgerSeq(from) }):]
+	return list[:sort.Search(len(list), func(i int) bool { return list[i].span.First >= ledgerSeq(to) })]
 }
 
 // ParcelFrom implements logread.Delayed.
@@ -111,12 +111,12 @@ func (p *partition) ParcelFrom(seq wal.Sequence) (logread.Parcel, bool) {
 		return logread.Parcel{}, false
 	}
 	first, last := wal.Sequence(list[0].span.First), wal.Sequence(list[0].span.Last)
-	return logread.Parcel{Topic: TimerTopic, At: list[0].at, First: first, Last: last}, true
+	return logread.Parcel{Topic: TimerTopic, At: list[0].recordSeq, First: first, Last: last}, true
 }
 
-// mayHave reports whether parcels may have messages of p from a sequence and a time on. A follower knows only whether
-// its journal has any.
-func (ts *timerStore) mayHave(p *partition, from wal.Sequence, sinceMs uint64) bool {
+// mayHaveMessages reports whether parcels may hold messages of p at or after the given sequence and time. A follower
+// knows only whether its journal has any parcels.
+func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs uint64) bool {
 	if from >= p.First || p.compacted != nil {
 		return false
 	}
@@ -127,15 +127,15 @@ func (ts *timerStore) mayHave(p *partition, from wal.Sequence, sinceMs uint64) b
 	return len(list) > 0 && list[len(list)-1].span.StoredMs >= sinceMs
 }
 
-// startAt returns where a group starts that wants everything from seq on.
+// startAt returns the first sequence at or after seq at which a group may start, including messages in parcels.
 func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
-		return p.NextStored(max(seq, p.going))
+		return p.NextStored(max(seq, p.pendingTrim))
 	}
-	if list := p.parcelsBetween(seq, p.begin()); len(list) > 0 {
+	if list := p.parcelsBetween(seq, p.effectiveFirst()); len(list) > 0 {
 		return max(seq, wal.Sequence(list[0].span.First))
 	}
-	return max(seq, p.begin())
+	return max(seq, p.effectiveFirst())
 }
 
 // startSince returns where a group starts that wants everything stored at or after a time. found is the first such
@@ -144,28 +144,28 @@ func (p *partition) startSince(ms uint64, found wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
 		return p.compacted.Since(ms, found)
 	}
-	for _, pc := range p.parcelsBetween(0, p.begin()) {
+	for _, pc := range p.parcelsBetween(0, p.effectiveFirst()) {
 		if pc.span.StoredMs >= ms {
 			return wal.Sequence(pc.span.First)
 		}
 	}
-	return max(found, p.begin())
+	return max(found, p.effectiveFirst())
 }
 
-// adopt takes a cursor that is before the start of its partition past the removed messages, with a span for each
-// parcel.
-func (rd *reader) adopt() {
+// adoptParcels moves a cursor that is before the start of its partition past the removed messages. The cursor gets a
+// span for each parcel among them, so their delayed messages are still delivered.
+func (rd *groupReader) adoptParcels() {
 	p, next := rd.part, wal.Sequence(rd.cur.Next())
 	if len(p.parcels) == 0 || next >= p.First || rd.cur.Skipping() {
 		return
 	}
-	list, to := p.parcelsBetween(next, p.First), sequence(p.First)
+	list, to := p.parcelsBetween(next, p.First), ledgerSeq(p.First)
 	if len(list) == 0 {
 		rd.cur.Skip(to)
 		return
 	}
-	if len(list) > maxAdopted {
-		list, to = list[:maxAdopted], list[maxAdopted].span.First
+	if len(list) > maxAdoptedParcels {
+		list, to = list[:maxAdoptedParcels], list[maxAdoptedParcels].span.First
 	}
 	spans := make([]ledger.Span, len(list))
 	for i, pc := range list {

@@ -13,15 +13,15 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxMoved is the most parcels that one retention check moves to the end of TimerTopic.
-const maxMoved = 1024
+// maxMovedParcels is the most parcels that one retention check moves to the end of TimerTopic.
+const maxMovedParcels = 1024
 
-// ExpireParcels applies a topic's retention to its parcels. One stays until all its messages have expired and every
-// group has finished them. Without e.KeepDelayed none stays. For a compacted topic it returns the starts that the
-// caller has to commit.
+// ExpireParcels applies a topic's retention to its parcels. A parcel stays until all its messages have expired and
+// every group has finished them. Without e.KeepDelayed, all are dropped. For a compacted topic it returns the starts
+// that the caller has to commit.
 func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.Beginning) {
 	for i := range t.Partitions {
-		p := s.known(t.ID, i)
+		p := s.knownPartition(t.ID, i)
 		if p != nil && p.compacted != nil {
 			if start := p.compacted.Expired(e); start > p.Start {
 				starts = append(starts, wal.Beginning{Partition: i, First: start})
@@ -30,12 +30,12 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 		if p == nil || len(p.parcels) == 0 {
 			continue
 		}
-		dropped := s.loops[p.journal].parcels.drop(p, func(pc *parcel) bool {
+		dropped := s.loops[p.journal].timerStore.dropParcels(p, func(pc *parcel) bool {
 			cutoffMs := e.BeforeMs
 			if e.Bytes > 0 && (pc.bySize || e.BeforeMs == 0) {
 				cutoffMs = e.NowMs
 			}
-			return !e.KeepDelayed || pc.span.LastDueMs < cutoffMs && !p.needs(pc)
+			return !e.KeepDelayed || pc.span.LastDueMs < cutoffMs && !p.parcelNeeded(pc)
 		})
 		if dropped {
 			s.Expire(t.ID, i)
@@ -44,33 +44,36 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 	return starts
 }
 
-// needs reports whether a group that retention waits for may still get a message of the parcel.
-func (p *partition) needs(pc *parcel) bool {
-	return slices.ContainsFunc(p.readers, func(rd *reader) bool {
-		return !rd.group.looks &&
+// parcelNeeded reports whether a group that retention waits for may still get a message of the parcel.
+func (p *partition) parcelNeeded(pc *parcel) bool {
+	return slices.ContainsFunc(p.readers, func(rd *groupReader) bool {
+		return !rd.group.temporary &&
 			(!rd.cur.Recorded() || rd.cur.Next() <= pc.span.Last || rd.cur.MayHold(pc.span.First, pc.span.Last))
 	})
 }
 
-// TidyParcels deletes the rows of unused parcels, and returns where the partitions of TimerTopic may begin.
+// TidyParcels deletes the rows of unused parcels, and returns the sequences to which the partitions of TimerTopic may
+// be trimmed.
 func (s *Service) TidyParcels() (found []wal.Beginning) {
 	for _, d := range s.loops {
-		if ts := &d.parcels; ts.part != nil && d.ledger.err == nil {
-			found = append(found, wal.Beginning{Partition: ts.part.id, First: ts.tidy()})
+		if ts := &d.timerStore; ts.part != nil && d.ledger.err == nil {
+			found = append(found, wal.Beginning{Partition: ts.part.id, First: ts.collectGarbage()})
 		}
 	}
 	return found
 }
 
-// tidy returns the oldest record of the timer store that a committed row refers to.
-func (ts *timerStore) tidy() wal.Sequence {
+// collectGarbage returns the oldest record of the timer store that a committed row refers to. Unless a task is running,
+// it also starts to delete unused rows and to move the parcels that keep old records from being trimmed.
+func (ts *timerStore) collectGarbage() wal.Sequence {
 	first := ts.part.Last + 1
 	var live []*parcel
 	var garbage []string
 	for key, value := range ts.tables.Table(parcelTable).All() {
 		row, _ := decodeParcel(key, value)
-		first = min(first, row.at)
-		if pc := ts.inUse(&row); pc != nil {
+		// Unused rows count too: until their deletion commits, recovery would load them.
+		first = min(first, row.recordSeq)
+		if pc := ts.liveParcel(&row); pc != nil {
 			live = append(live, pc)
 		} else {
 			garbage = append(garbage, key) // also those of deleted topics
@@ -78,21 +81,21 @@ func (ts *timerStore) tidy() wal.Sequence {
 	}
 	if ts.tasks.Len() == 0 {
 		ts.garbage = garbage
-		ts.run(func() {
+		ts.enqueueTask(func() {
 			ts.deleteGarbage(func(err error) {
 				if err != nil {
 					live = nil
 				}
 				suspectBefore := port.DisksOf(ts.tables.proposer).SuspectBefore(ts.journal, ts.part.topic)
-				ts.move(stragglers(live, ts.part.Last, suspectBefore))
+				ts.moveParcels(parcelsToMove(live, ts.part.Last, suspectBefore))
 			})
 		})
 	}
 	return first
 }
 
-// inUse returns the parcel that a partition has for a row, or nil.
-func (ts *timerStore) inUse(row *parcel) *parcel {
+// liveParcel returns the parcel that a row describes, or nil if no partition uses it.
+func (ts *timerStore) liveParcel(row *parcel) *parcel {
 	if p := ts.parts.get(row.topic, row.partition); p != nil {
 		first := wal.Sequence(row.span.First)
 		if list := p.parcelsBetween(first, first+1); len(list) > 0 && *list[0] == *row {
@@ -102,32 +105,33 @@ func (ts *timerStore) inUse(row *parcel) *parcel {
 	return nil
 }
 
-// stragglers returns the oldest parcels, as far as they keep more expired records in the timer store than there are
-// parcels in use, or lie in quarantined files.
-func stragglers(live []*parcel, last, suspectBefore wal.Sequence) []*parcel {
-	slices.SortFunc(live, func(a, b *parcel) int { return cmp.Compare(a.at, b.at) })
+// parcelsToMove returns the oldest live parcels that should be rewritten at the end of the timer store: those in
+// quarantined files, and those that are followed by more expired records than there are live parcels.
+func parcelsToMove(live []*parcel, last, suspectBefore wal.Sequence) []*parcel {
+	slices.SortFunc(live, func(a, b *parcel) int { return cmp.Compare(a.recordSeq, b.recordSeq) })
 	n := 0
-	for n < min(len(live), maxMoved) &&
-		(live[n].at < suspectBefore || int(last-live[n].at+1)-(len(live)-n) > len(live)) {
+	for n < min(len(live), maxMovedParcels) &&
+		(live[n].recordSeq < suspectBefore || int(last-live[n].recordSeq+1)-(len(live)-n) > len(live)) {
 		n++
 	}
 	return live[:n]
 }
 
-// move rewrites parcels at the end of the timer store, and ends the task. The next retention check retries a failure.
-func (ts *timerStore) move(list []*parcel) {
+// moveParcels rewrites parcels at the end of the timer store, and then ends the task. After a failure, the next
+// retention check tries again.
+func (ts *timerStore) moveParcels(list []*parcel) {
 	if len(list) == 0 || ts.tasks.Len() > 1 { // a trim is waiting
 		ts.endTask()
 		return
 	}
 	pc := list[0]
-	ts.reads.Read(&ts.part.Partition, wal.ReadRequest{From: pc.at, MaxBytes: 1}, func(o logread.Outcome) {
-		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.mayWarn() {
+	ts.reads.Read(&ts.part.Partition, wal.ReadRequest{From: pc.recordSeq, MaxBytes: 1}, func(o logread.Outcome) {
+		if t, ok := ts.topics.Topic(pc.topic); ok && errors.Is(o.Err, wal.ErrCorrupt) && ts.allowWarning() {
 			ts.log.Warn("cannot move corrupt delayed messages within the timer store; purge or delete their topic",
 				logevent.TimerCopyFailed.Attr(), "topic", t.Name, "partition", pc.partition,
 				"sequence", uint64(pc.span.First), "err", o.Err)
 		}
-		if o.Err != nil || o.Next != pc.at || ts.inUse(pc) != pc {
+		if o.Err != nil || o.Next != pc.recordSeq || ts.liveParcel(pc) != pc {
 			ts.endTask()
 			return
 		}
@@ -138,12 +142,12 @@ func (ts *timerStore) move(list []*parcel) {
 				ts.endTask()
 				return
 			}
-			ts.move(list[1:])
+			ts.moveParcels(list[1:])
 		})
 	})
 }
 
-// TimerStats are a topic's numbers for delays at scale. Only the leader has them.
+// TimerStats counts a topic's spans and the messages that it has in the timer store. Only the leader has these numbers.
 type TimerStats struct {
 	// Spans counts the spans of all groups, and Stored the messages in parcels.
 	Spans, Stored uint64

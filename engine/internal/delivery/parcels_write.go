@@ -17,12 +17,13 @@ import (
 )
 
 const (
-	// maxParcels bounds the parcels of a journal. At the limit delayed messages hold back their segments.
+	// maxParcels bounds the parcels of a journal. At the limit, segments with delayed messages are kept instead of
+	// copied.
 	maxParcels = 1 << 18
 	// maxCopyTime bounds a copy. The trim then removes only what has been copied.
 	maxCopyTime = 20 * time.Second
-	// maxDeletes is the most rows that one write deletes.
-	maxDeletes = 4096
+	// maxDeletesPerWrite is the most rows that one write deletes.
+	maxDeletesPerWrite = 4096
 )
 
 var (
@@ -48,12 +49,12 @@ type timerStore struct {
 	part        *partition // of TimerTopic; nil until that exists
 	incarnation uint64
 	// garbage has the row keys of unused parcels. Those rows are deleted before anything else is written.
-	garbage []string
-	tasks   container.Deque[func()] // the first one is running
-	warned  time.Duration
+	garbage  []string
+	tasks    container.Deque[func()] // the first one is running
+	warnedAt time.Duration
 }
 
-func (ts *timerStore) run(task func()) {
+func (ts *timerStore) enqueueTask(task func()) {
 	if ts.tasks.Push(task); ts.tasks.Len() == 1 {
 		task()
 	}
@@ -65,12 +66,12 @@ func (ts *timerStore) endTask() {
 	}
 }
 
-// mayWarn reports true at most once an hour.
-func (ts *timerStore) mayWarn() bool {
-	if ts.warned != 0 && ts.clock.real-ts.warned < time.Hour {
+// allowWarning rate-limits the log: it reports true at most once an hour.
+func (ts *timerStore) allowWarning() bool {
+	if ts.warnedAt != 0 && ts.clock.real-ts.warnedAt < time.Hour {
 		return false
 	}
-	ts.warned = max(ts.clock.real, 1)
+	ts.warnedAt = max(ts.clock.real, 1)
 	return true
 }
 
@@ -85,8 +86,8 @@ func (ts *timerStore) useTopic(id uint16) {
 	}
 }
 
-// drop takes the matching parcels out of use, and reports whether there were any.
-func (ts *timerStore) drop(p *partition, matches func(*parcel) bool) bool {
+// dropParcels takes the matching parcels out of use, and reports whether there were any.
+func (ts *timerStore) dropParcels(p *partition, matches func(*parcel) bool) bool {
 	before := len(p.parcels)
 	p.parcels = slices.DeleteFunc(p.parcels, func(pc *parcel) bool {
 		if !matches(pc) {
@@ -100,7 +101,7 @@ func (ts *timerStore) drop(p *partition, matches func(*parcel) bool) bool {
 
 // deleteGarbage deletes the rows of dropped parcels.
 func (ts *timerStore) deleteGarbage(then func(error)) {
-	n := min(len(ts.garbage), maxDeletes)
+	n := min(len(ts.garbage), maxDeletesPerWrite)
 	if n == 0 {
 		ts.garbage = nil
 		then(nil)
@@ -120,8 +121,8 @@ func (ts *timerStore) deleteGarbage(then func(error)) {
 	})
 }
 
-// writeParcel commits a parcel's records and its row, and then sets pc.at. If it reclaims more space than it takes, it
-// may use the reserve of a full disk.
+// writeParcel commits a parcel's records and its row, and then sets pc.recordSeq. reclaims says that the write will
+// free more space than it takes, which lets it use the reserve of a full disk.
 func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, then func(error)) {
 	key := pc.key()
 	if ts.part == nil {
@@ -138,7 +139,7 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, the
 		if err == nil {
 			value, _ := ts.tables.Table(parcelTable).Get(key)
 			stored, _ := decodeParcel(string(key), value)
-			pc.at = stored.at
+			pc.recordSeq = stored.recordSeq
 		}
 		then(err)
 	})
@@ -161,20 +162,22 @@ type copyJob struct {
 	records []byte
 }
 
-// KeepDelayed prepares the trim that a store has found: it copies the delayed messages that have to stay. done gets the
-// beginnings that are safe then, which may be fewer or earlier. It is called during this pause or later on a loop.
+// KeepDelayed prepares a trim that retention has found, by copying the delayed messages that must outlive it into
+// parcels. done gets the trims that are then safe, which may be fewer or shorter than e.Found. It is called during this
+// pause or later on a loop.
 func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	t, _ := s.cfg.Topics.Topic(e.Topic)
 	if t.Settings.Compacted() {
 		s.Compaction().prepareTrim(e, done)
 		return
 	}
-	ts := &s.loopOf(e.Topic, e.Found[0].Partition).parcels
+	ts := &s.loopOf(e.Topic, e.Found[0].Partition).timerStore
 	job := &copyJob{store: ts, topic: t, found: e.Found, done: done}
 	for _, b := range e.Found {
-		if p := ts.parts.get(e.Topic, b.Partition); p != nil { // these are left from a trim that was abandoned
-			ts.drop(p, func(pc *parcel) bool { return pc.span.First >= sequence(p.begin()) })
-			job.trimmed += uint64(b.First - min(p.begin(), b.First))
+		// Parcels at or after the start are left from an abandoned trim.
+		if p := ts.parts.get(e.Topic, b.Partition); p != nil {
+			ts.dropParcels(p, func(pc *parcel) bool { return pc.span.First >= ledgerSeq(p.effectiveFirst()) })
+			job.trimmed += uint64(b.First - min(p.effectiveFirst(), b.First))
 		}
 	}
 	for _, r := range e.Delayed {
@@ -182,8 +185,8 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 		if p == nil || mutant.Is("delayed-not-copied") {
 			continue
 		}
-		r.First = max(r.First, p.begin())
-		if r.First < r.Next && (r.DueMs >= r.CutoffMs || p.mayBeHeld(r.First, r.Next-1)) {
+		r.First = max(r.First, p.effectiveFirst())
+		if r.First < r.Next && (r.DueMs >= r.CutoffMs || p.mayHaveUnfinished(r.First, r.Next-1)) {
 			job.ranges = append(job.ranges, r)
 		}
 	}
@@ -191,7 +194,7 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	case len(job.ranges) == 0 && len(ts.garbage) == 0:
 		done(e.Found)
 	case len(job.ranges) == 0 || ts.part != nil:
-		ts.run(job.start)
+		ts.enqueueTask(job.start)
 	default:
 		s.cfg.Host.EnsureTopic(TimerTopic, uint16(len(s.loops)), func(id uint16, err error) {
 			if err != nil {
@@ -200,23 +203,25 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 				return
 			}
 			ts.useTopic(id)
-			ts.run(job.start)
+			ts.enqueueTask(job.start)
 		})
 	}
 }
 
-// mayBeHeld reports whether a group that retention waits for may have passed, but not finished, a message in the range.
-func (p *partition) mayBeHeld(first, last wal.Sequence) bool {
-	return slices.ContainsFunc(p.readers, func(rd *reader) bool {
-		return !rd.group.looks && rd.cur.MayHold(sequence(first), sequence(last))
+// mayHaveUnfinished reports whether a group that retention waits for may have passed, but not finished, a message in
+// the range.
+func (p *partition) mayHaveUnfinished(first, last wal.Sequence) bool {
+	return slices.ContainsFunc(p.readers, func(rd *groupReader) bool {
+		return !rd.group.temporary && rd.cur.MayHold(ledgerSeq(first), ledgerSeq(last))
 	})
 }
 
-// held reports whether such a group has passed a message of a delayed record and not finished it.
-func (p *partition) held(rec *wal.Record) bool {
+// hasUnfinished reports whether a group that retention waits for has passed a message of a delayed record and not
+// finished it.
+func (p *partition) hasUnfinished(rec *wal.Record) bool {
 	for _, rd := range p.readers {
-		for seq := rec.Sequence; seq <= rec.Last() && !rd.group.looks; seq++ {
-			if rd.cur.Holds(sequence(seq), dueMs(rec)) {
+		for seq := rec.Sequence; seq <= rec.Last() && !rd.group.temporary; seq++ {
+			if rd.cur.Holds(ledgerSeq(seq), dueMs(rec)) {
 				return true
 			}
 		}
@@ -228,14 +233,15 @@ func (j *copyJob) start() {
 	j.deadline = j.store.clock.real + maxCopyTime
 	j.store.deleteGarbage(func(err error) {
 		if err != nil {
+			// Trim nothing. A trim could bring the undeleted rows of an abandoned trim into use after a restart.
 			j.found, j.ranges = nil, nil
 		}
-		j.fill()
+		j.fillParcel()
 	})
 }
 
-// fill collects the records of the next parcel.
-func (j *copyJob) fill() {
+// fillParcel collects the records of the next parcel.
+func (j *copyJob) fillParcel() {
 	ts := j.store
 	var p *partition
 	if len(j.ranges) > 0 {
@@ -254,17 +260,19 @@ func (j *copyJob) fill() {
 		return
 	}
 	r := &j.ranges[0]
-	s := &scan{part: p, next: r.First, last: r.Next - 1}
-	s.visit = func(rec *wal.Record) bool { return dueMs(rec) < r.CutoffMs && !p.held(rec) || j.add(r, rec) }
-	s.done = func(err error) { j.filled(p, s.next, err) }
+	s := &delayedScan{part: p, next: r.First, last: r.Next - 1}
+	s.visit = func(rec *wal.Record) bool {
+		return dueMs(rec) < r.CutoffMs && !p.hasUnfinished(rec) || j.addRecord(r, rec)
+	}
+	s.done = func(err error) { j.onParcelFilled(p, s.next, err) }
 	j.parcel, j.records = nil, j.records[:0]
 	ts.scans.start(s)
 }
 
-// add reports whether the record fits the parcel.
-func (j *copyJob) add(r *wal.DelayedRange, rec *wal.Record) bool {
+// addRecord adds a record to the parcel that is being filled. It reports false if the record does not fit.
+func (j *copyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
 	at, size := len(j.records), wal.RecordSize(len(rec.Key), len(rec.Value))
-	first, last := sequence(rec.Sequence), sequence(rec.Last())
+	first, last := ledgerSeq(rec.Sequence), ledgerSeq(rec.Last())
 	switch {
 	case size > wal.MaxValueLen || last-first >= ledger.MaxSpanWidth:
 		return false
@@ -283,8 +291,9 @@ func (j *copyJob) add(r *wal.DelayedRange, rec *wal.Record) bool {
 	return true
 }
 
-// filled writes the parcel, which has what is to be kept of the first range before next.
-func (j *copyJob) filled(p *partition, next wal.Sequence, err error) {
+// onParcelFilled writes the parcel, which holds the records to keep from the first range up to next, and continues the
+// job. If that fails, the trim stops before the parcel's first message.
+func (j *copyJob) onParcelFilled(p *partition, next wal.Sequence, err error) {
 	r, pc := &j.ranges[0], j.parcel
 	safe := next
 	if pc != nil {
@@ -302,11 +311,11 @@ func (j *copyJob) filled(p *partition, next wal.Sequence, err error) {
 		if err == nil && pc != nil {
 			p.parcels = append(p.parcels, pc)
 		}
-		j.fill()
+		j.fillParcel()
 	}
 	switch {
 	case !j.store.parts.has(p): // the topic was deleted
-		j.fill()
+		j.fillParcel()
 	case err != nil:
 		written(err)
 	case pc == nil && next < r.Next:
@@ -321,11 +330,12 @@ func (j *copyJob) filled(p *partition, next wal.Sequence, err error) {
 	}
 }
 
-// giveUp ends the job. The trims stop before what has not been copied, which begins at safe in the first range.
+// giveUp stops copying, and shortens the trims so that they remove nothing that has yet to be copied. In the first
+// range, that begins at safe.
 func (j *copyJob) giveUp(safe wal.Sequence, err error) {
 	ts := j.store
 	j.ranges[0].First = safe
-	if err != nil && !errors.Is(err, wal.ErrNoMemory) && ts.mayWarn() {
+	if err != nil && !errors.Is(err, wal.ErrNoMemory) && ts.allowWarning() {
 		ts.log.Warn("cannot copy delayed messages to the timer store; keeping their segments",
 			logevent.TimerCopyFailed.Attr(), slog.String("topic", j.topic.Name),
 			slog.Int("partition", int(j.ranges[0].Partition)), slog.Uint64("sequence", uint64(safe)),

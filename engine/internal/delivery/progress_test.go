@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// members adds n members to a shared group, or an owner to a partitioned one if n is 0.
+// members adds n members to a work queue, or an owner to a partitioned one if n is 0.
 func (r *rig) members(n int, credit uint16) []worker {
 	if n > 0 {
 		return r.workers(n, credit)
@@ -53,7 +53,7 @@ func (r *rig) runJobs(workers []worker, period, takes time.Duration, n int) (lon
 			for ; len(running[i]) > 0 && running[i][0].ends <= now; running[i] = running[i][1:] {
 				w.finish(running[i][0].Msg)
 			}
-			r.reads()
+			r.completeReads()
 			for _, m := range w.take() {
 				running[i], n = append(running[i], job{m, now + takes}), n-int(m.Attempt-1)
 				delete(waiting, m.Sequence)
@@ -65,7 +65,7 @@ func (r *rig) runJobs(workers []worker, period, takes time.Duration, n int) (lon
 		for _, since := range waiting {
 			longest = max(longest, now-since)
 		}
-		r.pass(step)
+		r.advanceTime(step)
 	}
 	return longest
 }
@@ -95,10 +95,10 @@ func TestProgress_ALongJobDoesNotKeepItsMemberDrained(t *testing.T) {
 		w := workers[0]
 		r.publishN(0, 1, 1)
 		long := w.wantAttempt(1)
-		r.pass(2 * time.Second)
+		r.advanceTime(2 * time.Second)
 		r.publishN(0, 1, 1)
 		w.want(0)
-		r.pass(firstDrain)
+		r.advanceTime(firstDrainTimeout)
 		w.finish(w.wantAttempt(1), long)
 		w.wantAttempt(2)
 	}
@@ -111,7 +111,7 @@ func TestProgress_AnotherMemberTakesOverTheSuspects(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, w := crashedRig(t, 2, 2)
-			r.pass(2 * time.Second)
+			r.advanceTime(2 * time.Second)
 			got := w[0].take()
 			if len(got) == 0 {
 				w[0], w[1] = w[1], w[0]
@@ -127,7 +127,7 @@ func TestProgress_AnotherMemberTakesOverTheSuspects(t *testing.T) {
 
 func TestProgress_AProxyGetsOtherMessagesBetweenSuspects(t *testing.T) {
 	r := suspectsRig(t, 1, 10)
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	r.publishN(0, 1, 1)
 	w, _ := r.subscribeShared(func(s *Subscription) { s.Proxy = true })
 	if got := w.want(4); got[0].Attempt != 2 || got[1].Attempt != 1 {
@@ -142,7 +142,7 @@ func TestProgress_MessagesPassOneThatNeedsAnIdleMember(t *testing.T) {
 	long := w.wantAttempt(1)
 	r.publishN(0, 1, 5000)
 	r.publishN(0, 1, 10)
-	r.pass(firstDrain)
+	r.advanceTime(firstDrainTimeout)
 	w.finish(w.wantAttempt(1), long)
 	if m := w.wantAttempt(1); m.Sequence != 2 {
 		t.Errorf("got sequence %d, want the large message", m.Sequence)
@@ -156,11 +156,11 @@ func TestProgress_ASuspectThatExceedsTheWindowIsReported(t *testing.T) {
 	r.s.CloseSub(sub, false)
 	r.turn()
 	r.commit()
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	c, sub := r.subscribe(jobsGroup, false, func(s *Subscription) { s.WindowBytes = 1000 })
 	req := c.pull(sub, nil)
 	r.turn()
-	c.wantAnswer(req, protocol.CodeMessageExceedsCredit)
+	c.wantResponse(req, protocol.CodeMessageExceedsCredit)
 	c.credit(sub, protocol.CreditSet, 1, 5000)
 	c.pull(sub, nil)
 	r.turn()
@@ -180,8 +180,8 @@ func (r *rig) publishKey(key string) {
 // settle lets time pass, and completes all reads and commits before and after.
 func (r *rig) settle(d time.Duration) {
 	for _, d := range []time.Duration{0, d, 0} {
-		r.pass(d)
-		r.reads()
+		r.advanceTime(d)
+		r.completeReads()
 		r.commit()
 	}
 }
@@ -227,7 +227,7 @@ func TestProgress_AnExpiredMessageHoldsBackNothing(t *testing.T) {
 				w.want(0)
 				r.settle(200 * time.Millisecond)
 				for range 10 {
-					r.reads()
+					r.completeReads()
 					w.finish(w.wantAttempt(1))
 				}
 			})
@@ -250,14 +250,14 @@ func TestProgress_AMessageThatNewTagsExcludeHoldsBackNothing(t *testing.T) {
 
 func TestProgress_MoreAttemptsEndTheIsolation(t *testing.T) {
 	r := suspectsRig(t, 1, 4)
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	r.reconfigure(metadata.GroupSettings{Shared: true, MaxAttempts: 5})
 	r.workers(1, 4)[0].want(4)
 }
 
 func TestProgress_FewerAttemptsKeepTheIsolation(t *testing.T) {
 	r := suspectsRig(t, 1, 4)
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	r.reconfigure(metadata.GroupSettings{Shared: true, MaxAttempts: 1})
 	r.workers(1, 4)[0].want(1)
 }
@@ -291,7 +291,7 @@ func BenchmarkShared_DeliverAck(b *testing.B) {
 		r.publish(0, make([][]byte, len(workers))...)
 		for _, w := range workers {
 			w.finish(w.take()...)
-			clear(w.answers)
+			clear(w.responses)
 		}
 		r.journal.committed = r.journal.committed[:0]
 	}

@@ -7,13 +7,13 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// pullTimers holds the deadlines of the PULLs that a loop has put to wait. It has a lock because any loop may complete them.
+// pullTimers holds the deadlines of a loop's waiting PULLs. It has a lock because any loop may complete them.
 type pullTimers struct {
 	mu   sync.Mutex
 	heap container.Heap[*pull]
 }
 
-// add starts p's timer. The caller holds the lock of p's consumer, as for stopTimer.
+// add starts p's timer. The caller holds the lock of p's consumer, which stopTimer requires too.
 func (t *pullTimers) add(p *pull) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -25,7 +25,7 @@ func (p *pull) stopTimer() {
 	if t := p.timers; t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.heap.Remove(p.at - 1)
+		t.heap.Remove(p.heapIndex - 1)
 		p.timers = nil
 	}
 }
@@ -40,17 +40,18 @@ func (t *pullTimers) first() (*consumer, time.Duration) {
 	return t.heap[0].con, t.heap[0].deadline
 }
 
-// expirePulls has the PULLs whose time is up served with what there is.
+// expirePulls marks the PULLs whose deadline has passed and queues their consumers, so that they end with the messages
+// that are available.
 func (d *Loop) expirePulls() {
-	for con, at := d.waiting.first(); con != nil && at <= d.real; con, at = d.waiting.first() {
+	for con, at := d.pullTimers.first(); con != nil && at <= d.real; con, at = d.pullTimers.first() {
 		con.mu.Lock()
 		for _, p := range con.pulls {
 			if p != nil && p.timers != nil && p.deadline <= d.real {
 				p.stopTimer()
-				p.expired, con.paused = true, false
+				p.expired, con.congested = true, false
 			}
 		}
-		d.enqueue(con)
+		d.enqueueConsumer(con)
 		con.mu.Unlock()
 	}
 }

@@ -17,7 +17,7 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 ) {
 	for i := range bounds {
 		b := &bounds[i]
-		p := s.known(t.ID, b.Partition)
+		p := s.knownPartition(t.ID, b.Partition)
 		if p == nil {
 			b.Before = 1
 			continue
@@ -29,7 +29,7 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 		b.Before = min(b.Before, uint64(p.purgeEnd()))
 		before := wal.Sequence(b.Before)
 		if p.compacted != nil {
-			if err := s.checkSplit(p, before); err != nil {
+			if err := s.checkCompactedBound(p, before); err != nil {
 				return nil, 0, err
 			}
 			messages += p.compacted.SurvivorsBefore(before)
@@ -45,9 +45,9 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 	return parts, messages, nil
 }
 
-// checkSplit refuses a bound among the survivors of compaction while an earlier release, which would serve them again,
-// may still open the data.
-func (s *Service) checkSplit(p *partition, before wal.Sequence) error {
+// checkCompactedBound refuses a purge bound among the messages that compaction has kept, as long as an earlier release
+// may still open the data. That release would serve the purged messages again.
+func (s *Service) checkCompactedBound(p *partition, before wal.Sequence) error {
 	if before >= p.First || before <= p.compacted.Next(max(p.Start, 1)) {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (s *Service) checkSplit(p *partition, before wal.Sequence) error {
 
 // Retained returns the first sequence that retention and purges have left, apart from delayed messages.
 func (s *Service) Retained(t *metadata.Topic, partition uint16) wal.Sequence {
-	switch p := s.known(t.ID, partition); {
+	switch p := s.knownPartition(t.ID, partition); {
 	case p == nil:
 		return 1
 	case t.Settings.Compacted():
@@ -79,28 +79,28 @@ func (p *partition) purgeEnd() wal.Sequence { return p.Stable() + 1 }
 func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
 	done = s.Compaction().purge(t, bounds, done)
 	for _, b := range bounds {
-		p, before := s.known(t.ID, b.Partition), wal.Sequence(b.Before)
+		p, before := s.knownPartition(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p == nil {
 			continue
 		}
-		// A span can only be dropped whole, so messages that stay must not join one that goes.
-		p.purged = max(p.purged+1, before) - 1
+		// A span can only be dropped whole, so messages that survive the purge must not join a span that it removes.
+		p.lastPurged = max(p.lastPurged+1, before) - 1
 		for _, rd := range p.readers {
 			rd.cur.CloseSpan()
 		}
-		goes := func(pc *parcel) bool { return pc.span.Last < sequence(before) || pc.span.First >= sequence(p.First) }
-		if s.loops[p.journal].parcels.drop(p, goes) {
+		goes := func(pc *parcel) bool { return pc.span.Last < ledgerSeq(before) || pc.span.First >= ledgerSeq(p.First) }
+		if s.loops[p.journal].timerStore.dropParcels(p, goes) {
 			s.Expire(t.ID, p.id)
 		}
 	}
 	finish := afterAll(len(s.loops), done)
 	for _, d := range s.loops {
-		ts := &d.parcels
-		if len(ts.garbage) == 0 { // which also holds the rows that an earlier attempt failed to delete
+		ts := &d.timerStore
+		if len(ts.garbage) == 0 { // garbage also holds the rows that an earlier attempt failed to delete
 			finish(nil)
 			continue
 		}
-		ts.run(func() {
+		ts.enqueueTask(func() {
 			ts.deleteGarbage(func(err error) {
 				finish(err)
 				ts.endTask()
@@ -109,13 +109,13 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 	}
 }
 
-// dropRemoved ends a removed message that a cursor offers, such as one that was with a consumer at the time of the trim. It reports whether
-// the cursor may have another message right away.
-func (d *Loop) dropRemoved(rd *reader, seq ledger.Sequence, end wal.Sequence) bool {
+// dropRemoved drops a message that the cursor offers although it is no longer stored, such as one that a consumer held
+// during the trim. It reports whether the cursor may have another message right away.
+func (d *Loop) dropRemoved(rd *groupReader, seq ledger.Sequence, end wal.Sequence) bool {
 	if seq < rd.cur.Next() {
 		return rd.cur.Discard(seq)
 	}
-	rd.adopt()
-	rd.cur.Skip(sequence(end))
+	rd.adoptParcels()
+	rd.cur.Skip(ledgerSeq(end))
 	return false
 }

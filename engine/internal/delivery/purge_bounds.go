@@ -24,7 +24,7 @@ func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done f
 			alignBound(&d.scans, p, b, finish)
 			continue
 		}
-		barrier(&d.tables, func(err error) {
+		commitBarrier(&d.tables, func(err error) {
 			switch {
 			case errors.Is(err, protocol.CodeFeatureNotEnabled):
 				finish(errEndUnconfirmed(p, b.Before))
@@ -41,11 +41,11 @@ func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done f
 
 func alignBound(scans *scanner, p *partition, b *protocol.PurgeBound, done func(error)) {
 	at := wal.Sequence(b.Before)
-	if at <= p.begin() || at > p.Last || p.damaged {
+	if at <= p.effectiveFirst() || at > p.Last || p.damaged {
 		done(nil)
 		return
 	}
-	scans.start(&scan{
+	scans.start(&delayedScan{
 		part: p, next: at, last: at,
 		visit: func(delayed *wal.Record) bool {
 			b.Before = uint64(delayed.Sequence)

@@ -26,7 +26,7 @@ func (r *timerRig) wantLag(want uint64) {
 	r.t.Helper()
 	for range 3 {
 		r.commit()
-		r.pass(expireAgain)
+		r.advanceTime(expireRetryInterval)
 	}
 	r.wantSums()
 	if g := r.stats(); g.Lag != want || g.Waiting != want {
@@ -55,7 +55,7 @@ func TestPurge_KeepsOnlyTheDelayedMessagesPublishedMeanwhile(t *testing.T) {
 			r.s.GroupConfigured(rigGroup) // resumes it
 			r.publish(24 * time.Hour)
 			r.publish(24 * time.Hour)
-			r.reads()
+			r.completeReads()
 		})
 		r.wantLag(2)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// queryBudget is how many bytes one QUERY reads or decompresses before it is answered with a place to continue.
+// queryBudget is how many bytes one QUERY reads or decompresses before it responds with a position to continue from.
 const queryBudget = 64 << 20
 
 // searches is a loop's state for QUERY and TRACE.
@@ -64,7 +64,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if q.To != 0 {
 		q.search.To = min(q.search.To, wal.Sequence(q.To))
 	}
-	if d.parcels.mayHave(p, wal.Sequence(max(q.From, 1)), q.SinceMs) {
+	if d.timerStore.mayHaveMessages(p, wal.Sequence(max(q.From, 1)), q.SinceMs) {
 		q.flags |= protocol.QueryFlagTimerStore
 	}
 	if t, _ := d.topics.Topic(p.topic); t.Index {
@@ -81,18 +81,19 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 func (q *query) partition() *partition {
 	d, r := q.d, &q.request
 	if r.Client.Outstanding() > port.OutboundPause {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeBackpressure, "the connection has unread data; read it before the next QUERY")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeBackpressure,
+			"the connection has unread data; read it before the next QUERY")
 		return nil
 	}
 	if st := &d.s.state; st.Standby || st.Frozen != "" {
 		q.flags |= protocol.QueryFlagStale
 	}
-	p, refusal := d.readable(r.Client, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
+	p, refusal := d.readablePartition(r.Client, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
 	d.refuseRead(r, refusal)
 	return p
 }
 
-// visit compares a message itself: the index only has hashes.
+// visit adds a message to the result if it matches. It compares the full key or id, because the index has only hashes.
 func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool {
 	property := m.Key
 	if q.By == protocol.QueryByID {
@@ -131,7 +132,7 @@ func (q *query) respond(err error) {
 	}
 	if err != nil {
 		code, text := searchRefusal(err, d.s.cfg.Replica)
-		d.answerErr(r.Client, r.Req, r.Op, code, text)
+		d.respondErr(r.Client, r.Req, r.Op, code, text)
 		return
 	}
 	if q.partition() == nil {
@@ -140,7 +141,7 @@ func (q *query) respond(err error) {
 	if q.count > 0 {
 		m := protocol.Records{TopicID: q.TopicID, Partition: q.Partition}
 		d.frame = m.AppendHeader(d.frame[:0], len(q.records))
-		r.Client.PushValue(d.frame, q.records, collected{})
+		r.Client.PushValue(d.frame, q.records, gcOwned{})
 	}
 	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.Scanned}
 	d.frame = result.AppendOK(d.frame[:0])
@@ -148,10 +149,10 @@ func (q *query) respond(err error) {
 	d.flushLater(r.Client)
 }
 
-// collected owns memory that the garbage collector frees.
-type collected struct{}
+// gcOwned owns memory that the garbage collector frees.
+type gcOwned struct{}
 
-func (collected) Release() {}
+func (gcOwned) Release() {}
 
 // searchRefusal returns the response to a request whose search has failed.
 func searchRefusal(err error, node *Replica) (protocol.ErrorCode, string) {

@@ -16,7 +16,7 @@ type deliveryRun struct {
 	step    int
 	rnd     *rand.Rand
 	clients []*runClient
-	acked   map[[2]uint64]bool // by partition and sequence: the ACK was answered with OK
+	acked   map[[2]uint64]bool // by partition and sequence: the ACK got OK
 	attempt map[[2]uint64]uint16
 }
 
@@ -24,7 +24,7 @@ type runClient struct {
 	*fakeClient
 	sub     *Subscription
 	got     []protocol.Msg
-	pending map[uint64]protocol.Msg // ACKs that are not answered
+	pending map[uint64]protocol.Msg // ACKs without a response
 	used    uint32                  // credit
 }
 
@@ -47,11 +47,11 @@ func (w *deliveryRun) disconnect(graceful bool) {
 	w.s.ForgetClient(c)
 	w.clients = w.clients[:0]
 	w.turn()
-	w.settle(c)
+	w.checkReceived(c)
 }
 
-// settle looks at what has come.
-func (w *deliveryRun) settle(c *runClient) {
+// checkReceived takes the client's new messages and responses, and verifies the invariants.
+func (w *deliveryRun) checkReceived(c *runClient) {
 	for _, m := range c.take() {
 		k := [2]uint64{uint64(m.Partition), m.Sequence}
 		if w.acked[k] {
@@ -68,11 +68,11 @@ func (w *deliveryRun) settle(c *runClient) {
 		c.used++
 	}
 	for req, m := range c.pending {
-		switch err := c.answer(req); {
+		switch err := c.response(req); {
 		case err == nil:
 			w.acked[[2]uint64{uint64(m.Partition), m.Sequence}] = true
 			delete(c.pending, req)
-		case c.answers[req] != nil:
+		case c.responses[req] != nil:
 			delete(c.pending, req)
 		}
 	}
@@ -122,14 +122,14 @@ func (w *deliveryRun) run(steps int) {
 			}
 			w.publish(uint16(w.rnd.IntN(3)), make([]byte, size))
 		case k < 30:
-			w.d.written(w.journal.number)
+			w.d.onRoundsWritten(w.journal.number)
 		case k < 40:
 			w.round()
 			w.turn()
 		case k < 50:
-			w.reads()
+			w.completeReads()
 		case k < 54:
-			w.pass(time.Duration(w.rnd.IntN(9000)) * time.Millisecond)
+			w.advanceTime(time.Duration(w.rnd.IntN(9000)) * time.Millisecond)
 		case k < 55:
 			w.connect()
 		case k < 56:
@@ -137,13 +137,13 @@ func (w *deliveryRun) run(steps int) {
 		case k < 58:
 			w.d.checkpoint(w.d.ledger)
 		case k < 60:
-			w.d.interrupt(w.clients[0].fakeClient)
+			w.d.interruptPulls(w.clients[0].fakeClient)
 			w.turn()
 		default:
 			w.act(w.clients[0])
 			w.turn()
 		}
-		w.settle(w.clients[0])
+		w.checkReceived(w.clients[0])
 	}
 	w.drain()
 }
@@ -151,7 +151,7 @@ func (w *deliveryRun) run(steps int) {
 // crash is kill -9: what was proposed is lost.
 func (w *deliveryRun) crash() {
 	c := w.clients[0]
-	w.settle(c)
+	w.checkReceived(c)
 	for _, o := range c.owned {
 		o.Release()
 	}
@@ -175,15 +175,15 @@ func (w *deliveryRun) drain() {
 		w.step++
 		c.credit(c.sub, protocol.CreditSet, 65535, maxCreditBytes)
 		w.turn()
-		w.reads()
-		w.settle(c)
+		w.completeReads()
+		w.checkReceived(c)
 		for i := range c.got {
 			c.pending[c.ack(&c.got[i], 0)] = c.got[i]
 		}
 		c.got = c.got[:0]
 		w.turn()
 		w.commit()
-		w.settle(c)
+		w.checkReceived(c)
 		left := 0
 		for p, records := range w.store.records {
 			left += len(records) - int(w.s.groups[rigGroup].sets[0].readers[p].cur.Floor())
@@ -191,7 +191,7 @@ func (w *deliveryRun) drain() {
 		if left == 0 {
 			return
 		}
-		w.pass(time.Second)
+		w.advanceTime(time.Second)
 	}
 	w.t.Fatalf("seed %d: messages are left", w.seed)
 }
@@ -205,7 +205,7 @@ func TestDelivery_RandomTrafficLosesNothingAndRepeatsNothingAcknowledged(t *test
 			w.disconnect(true)
 		}
 		w.s.Close()
-		w.reads()
+		w.completeReads()
 		if n := r.pool.InUse(); n != 0 {
 			t.Fatalf("seed %d: %d bytes are still in use", seed, n)
 		}

@@ -15,95 +15,97 @@ import (
 )
 
 const (
-	// readPause is how long a reader waits after a read that failed for want of memory, readFault after another
-	// failure.
-	readPause = 20 * time.Millisecond
-	readFault = time.Second
-	// retryFault is how long one message waits that can't be read for another attempt.
-	retryFault = 30 * time.Second
+	// noMemoryRetryDelay is how long a reader waits after a read that failed for lack of memory, and
+	// readErrorRetryDelay after any other failure.
+	noMemoryRetryDelay  = 20 * time.Millisecond
+	readErrorRetryDelay = time.Second
+	// unreadableRetryDelay is how long a redelivery is postponed if its message cannot be read.
+	unreadableRetryDelay = 30 * time.Second
 )
 
-// reader brings one partition to one group.
-type reader struct {
-	cur   *ledger.Cursor
-	loop  *Loop
-	part  *partition
-	group *groupDelivery
-	place int // in part.readers
-	// letters are its messages on their way to the dead-letter topic, until they are stored there; nil if there are
-	// none.
-	letters map[ledger.Sequence]*deadLetter
+// groupReader delivers one partition to one consumer group, or to one member of a broadcast group. It combines the
+// ledger's cursor with the reading of records and the link to the owner.
+type groupReader struct {
+	cur            *ledger.Cursor
+	loop           *Loop
+	part           *partition
+	group          *groupDelivery
+	partitionIndex int // its index in part.readers
+	// deadLetters are its messages whose dead letters are not stored yet. It is nil until first used.
+	deadLetters map[ledger.Sequence]*deadLetter
 
-	// The owner, while it is connected.
-	con      *consumer
-	epoch    uint64 // ownership epoch
-	at       int    // place in con.readers
-	draining bool   // being revoked: nothing new is delivered
+	// con is the partition's owner, or nil if none is connected.
+	con           *consumer
+	epoch         uint64 // ownership epoch
+	consumerIndex int    // its index in con.readers
+	draining      bool   // being revoked: nothing new is delivered
 
-	suspected bool            // in the suspects of its pool or owner
-	oversize  atomic.Bool     // its next suspect is merely large; see setAside
-	shortSeq  ledger.Sequence // the message that credit was last too small for
+	hasSuspectListed bool            // it is listed in the suspectScheduler of its work queue or owner
+	oversize         atomic.Bool     // its next suspect is only an oversize message; see setAsideOversize
+	creditWaitSeq    ledger.Sequence // the latest message that the credit was too small for
 
-	listed     bool // in con.ready, between prev and next
-	prev, next *reader
-	short      int    // its place in con.short + 1, 0 = not there
-	need       uint64 // the credit in bytes that its next message takes
-	shortSince uint64 // consumer.shorts when credit was too small for that first; 0: it was not
-	awaited    bool   // its next message comes from the disk, as far as is known
+	inReadyList     bool // in con.ready, between prev and next
+	prev, next      *groupReader
+	creditWaitIndex int    // its index in con.creditWaiters plus 1, or 0
+	neededBytes     uint64 // the credit that its next message needs
+	creditWaitOrder uint64 // consumer.waitCounter when it began to wait for credit, or 0
+	loading         bool   // it waits for a disk read of its next message
 
 	it    logread.Prefetcher
 	files fileBacklog
 	// referral is nil unless its backlog was ever referred to a follower.
-	referral *referral
-	paused   bool // in Loop.stalled: no read for a while
-	// blocked is when to look again, in real time, at its spans or at a message that there is no room to defer; 0, or
-	// over: no need.
-	blocked  time.Duration
-	firing   *scan // see fireInOrder
-	expiring bool  // in delays.expiring
-	// needed is what retention was last told. Whatever is unfinished before it is a delayed message, even if it has
-	// become due since.
-	needed wal.Sequence
-	// fault tells why the last read failed, as consumers are told; empty if it didn't. told: the streaming one was.
-	fault string
-	told  bool
+	referral   *referral
+	backingOff bool // it starts no read until Loop.readerWakeups wakes it
+	// wakeAt is the real time of the wake-up that wakeAfter has scheduled, for example to fire a span. If it is 0 or in
+	// the past, none is pending.
+	wakeAt   time.Duration
+	firing   *delayedScan // see fireInOrder
+	expiring bool         // in delayScheduler.expiring
+	// retentionFloor is the oldest needed sequence that was last reported to retention. Any unfinished message before
+	// it is a delayed one, even if it has become due since.
+	retentionFloor wal.Sequence
+	// fault is the error text for consumers if the last read failed, and otherwise empty. faultReported is set once a
+	// streaming consumer has been sent it.
+	fault         string
+	faultReported bool
 
-	// reported was named in a pushed 0x4005 when the credit had the epoch reportedAt.
-	reported   wal.Sequence
-	reportedAt uint64
-	sample     sample
-	// warned is when the log last said, in real time, that too many of its messages are delayed; 0 = never.
-	warned time.Duration
-	watch  stallWatch
-	// inherited is the last message that an earlier leader can have delivered.
-	inherited ledger.Sequence
+	// oversizeSeq is the last message named in a pushed CodeMessageExceedsCredit, and oversizeEpoch the credit's epoch
+	// at that time.
+	oversizeSeq   wal.Sequence
+	oversizeEpoch uint64
+	sample        latencySample
+	// delayWarnedAt is the real time of the last warning about too many delayed messages, or 0.
+	delayWarnedAt time.Duration
+	watch         stallWatch
+	// lastInherited is the last message that an earlier leader can have delivered.
+	lastInherited ledger.Sequence
 }
 
-// sample is a delivery whose way from PUB to ACK is measured; one at a time per reader.
-type sample struct {
+// latencySample is a delivery whose time from publish to ACK is being measured. A reader has one at a time.
+type latencySample struct {
 	seq   ledger.Sequence
-	since uint64 // the record's timestamp in Unix milliseconds
+	since uint64 // when the message became deliverable, in Unix milliseconds
 }
 
-func sequence(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
+func ledgerSeq(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
 // seek sets hit to the record of seq, or starts to read it; see logread.Prefetcher.Seek.
-func (rd *reader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.Kind, wal.Sequence) {
+func (rd *groupReader) seek(seq ledger.Sequence, hit *logread.Hit) (logread.Kind, wal.Sequence) {
 	kind, next := rd.it.Seek(wal.Sequence(seq), hit)
-	if kind == logread.Pending && !rd.paused {
+	if kind == logread.Pending && !rd.backingOff {
 		rd.it.Load(wal.Sequence(seq), seq != rd.cur.Next())
 	}
 	return kind, next
 }
 
-// dropCold releases what a reader has read from disk, and cancels its read.
-func (rd *reader) dropCold() {
+// releaseColdReads releases what a reader has read from disk, and cancels its read.
+func (rd *groupReader) releaseColdReads() {
 	rd.it.Close()
 	rd.files.resumeAt = 0
 }
 
 // Loaded implements logread.Receiver.
-func (rd *reader) Loaded(o logread.Outcome, retry bool) {
+func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 	d := rd.loop
 	if o.Err != nil {
 		rd.readFailed(o.From, retry, o.Err)
@@ -114,56 +116,59 @@ func (rd *reader) Loaded(o logread.Outcome, retry bool) {
 	}
 	if o.Chunk != nil || o.File != nil || o.Ranges {
 		rd.clearFault()
-		rd.told = false
+		rd.faultReported = false
 	}
 	switch {
 	case o.File != nil:
 		rd.watchFiles()
 	case o.Next > o.From && retry:
-		rd.cur.Discard(sequence(o.From))
+		// The message was removed, so it cannot be redelivered.
+		rd.cur.Discard(ledgerSeq(o.From))
 	case o.Next > o.From:
-		rd.adopt()
-		rd.cur.Skip(sequence(o.Next))
+		// The next messages were removed. Adopt those that parcels still hold, and skip the rest.
+		rd.adoptParcels()
+		rd.cur.Skip(ledgerSeq(o.Next))
 	}
-	d.wake(rd)
+	d.wakeReader(rd)
 }
 
-// readFailed has a reader try again later.
-func (rd *reader) readFailed(from wal.Sequence, retry bool, err error) {
+// readFailed schedules another attempt after a failed read. retry says that the read was for a redelivery.
+func (rd *groupReader) readFailed(from wal.Sequence, retry bool, err error) {
 	switch d := rd.loop; {
 	case errors.Is(err, wal.ErrNoMemory), retry && rd.abandonReview(from):
-		d.stall(rd, readPause)
-	case retry && !errors.Is(err, wal.ErrCorrupt) && rd.cur.Postpone(sequence(from), d.now+retryFault, d.now):
+		d.backOffReader(rd, noMemoryRetryDelay)
+	case retry && !errors.Is(err, wal.ErrCorrupt) &&
+		rd.cur.Postpone(ledgerSeq(from), d.now+unreadableRetryDelay, d.now):
 		// A sector may be bad permanently, and the other messages need not wait for this one.
 		d.log.Error("cannot read a message for redelivery; retrying later", logevent.RedeliveryReadFailed.Attr(),
 			slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
-			slog.Uint64("sequence", uint64(from)), slog.Duration("in", retryFault), slog.Any("err", err))
-		d.stall(rd, readPause)
+			slog.Uint64("sequence", uint64(from)), slog.Duration("in", unreadableRetryDelay), slog.Any("err", err))
+		d.backOffReader(rd, noMemoryRetryDelay)
 	default:
-		rd.withOwner(func() { d.unreadable(rd, from, err) })
+		rd.withOwner(func() { d.reportUnreadable(rd, from, err) })
 	}
 }
 
-func (rd *reader) clearFault() {
+func (rd *groupReader) clearFault() {
 	if rd.fault != "" {
 		rd.withOwner(func() { rd.setFault("") })
 	}
 }
 
-// spanRead resumes a reader that has waited for a span's range to be read.
-func (rd *reader) spanRead(at wal.Sequence, err error) {
+// onSpanRead resumes a reader that has waited for a span's range to be read.
+func (rd *groupReader) onSpanRead(at wal.Sequence, err error) {
 	switch d := rd.loop; {
 	case d.s.groups.readerOf(rd.cur.Key()) != rd:
 	case err == nil:
 		rd.clearFault()
-		d.wake(rd)
+		d.wakeReader(rd)
 	default:
 		rd.readFailed(at, false, err)
 	}
 }
 
 // withOwner calls do with the reader's consumer locked, if it has one.
-func (rd *reader) withOwner(do func()) {
+func (rd *groupReader) withOwner(do func()) {
 	if rd.con != nil {
 		rd.con.mu.Lock()
 		defer rd.con.mu.Unlock()
@@ -171,22 +176,23 @@ func (rd *reader) withOwner(do func()) {
 	do()
 }
 
-// unreadable reports that a partition cannot be read from a sequence on, and has its reader try again later.
-func (d *Loop) unreadable(rd *reader, from wal.Sequence, err error) {
+// reportUnreadable logs that a partition cannot be read from a sequence on, notifies a streaming owner, and schedules
+// another attempt.
+func (d *Loop) reportUnreadable(rd *groupReader, from wal.Sequence, err error) {
 	if rd.fault == "" {
 		d.log.Error("cannot read a partition; its consumers are waiting", logevent.PartitionReadFailed.Attr(),
 			slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
 			slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
 	}
 	rd.setFault(faultText(rd.part, from, err))
-	if rd.con != nil && !rd.told && rd.con.sub.Stream { // a streaming consumer is told once per fault
-		rd.told = true
+	if rd.con != nil && !rd.faultReported && rd.con.sub.Stream { // a streaming consumer is notified once per fault
+		rd.faultReported = true
 		d.pushErr(rd.con, protocol.CodeInternal, rd.fault)
 	}
-	d.stall(rd, readFault)
+	d.backOffReader(rd, readErrorRetryDelay)
 }
 
-// faultText says to a consumer why nothing of a partition comes.
+// faultText returns the error text that consumers get for an unreadable partition.
 func faultText(p *partition, from wal.Sequence, err error) string {
 	why := "disk read failed; the broker is retrying"
 	if errors.Is(err, wal.ErrCorrupt) {
@@ -195,20 +201,20 @@ func faultText(p *partition, from wal.Sequence, err error) string {
 	return fmt.Sprintf("topic %d partition %d can't be read from sequence %d on: %s", p.topic, p.id, from, why)
 }
 
-// setFault notes why the partition can't be read; empty: it can.
-func (rd *reader) setFault(text string) {
+// setFault records why the partition cannot be read. An empty text clears the fault.
+func (rd *groupReader) setFault(text string) {
 	if con := rd.con; con != nil && rd.fault == "" && text != "" {
-		con.faults++
-		con.await(rd, false)
+		con.faultyReaders++
+		con.setLoading(rd, false)
 	} else if con != nil && rd.fault != "" && text == "" {
-		con.faults--
+		con.faultyReaders--
 	}
 	rd.fault = text
 }
 
-// fault returns why one of the consumer's partitions can't be read, empty if there is none.
-func (con *consumer) fault() string {
-	if con.faults == 0 {
+// firstFault returns the error text of one of the consumer's unreadable partitions, or "" if there is none.
+func (con *consumer) firstFault() string {
+	if con.faultyReaders == 0 {
 		return ""
 	}
 	for _, rd := range con.readers {
@@ -219,23 +225,23 @@ func (con *consumer) fault() string {
 	return ""
 }
 
-// stall lets a reader try again later.
-func (d *Loop) stall(rd *reader, pause time.Duration) {
-	if !rd.paused {
-		rd.paused = true
-		d.stalled.add(d.real+pause, rd)
+// backOffReader keeps a reader from starting reads for the given time, and wakes it afterwards.
+func (d *Loop) backOffReader(rd *groupReader, pause time.Duration) {
+	if !rd.backingOff {
+		rd.backingOff = true
+		d.readerWakeups.add(d.real+pause, rd)
 	}
 }
 
-// resume wakes the readers whose pause is over.
-func (d *Loop) resume() {
-	for rd, ok := d.stalled.due(d.real); ok; rd, ok = d.stalled.due(d.real) {
-		rd.paused = false
-		d.wake(rd)
+// wakeDueReaders wakes the readers whose timers are due, and ends their back-off.
+func (d *Loop) wakeDueReaders() {
+	for rd, ok := d.readerWakeups.popDue(d.real); ok; rd, ok = d.readerWakeups.popDue(d.real) {
+		rd.backingOff = false
+		d.wakeReader(rd)
 	}
 }
 
-// earliest returns the earlier of two times of which 0 means none.
+// earliest returns the earlier of two times, where 0 means none.
 func earliest(a, b time.Duration) time.Duration {
 	if a == 0 || b != 0 && b < a {
 		return b

@@ -103,7 +103,7 @@ func TestReaders_ATrimOvertakesAKeptChunk(t *testing.T) {
 	r := newSourceRig(t, noAborts)
 	commit := r.prepareTrim(toTimers)
 	r.d.tailBudget = 0
-	r.d.written(r.journal.number)
+	r.d.onRoundsWritten(r.journal.number)
 	settings := metadata.GroupSettings{Shared: true, Ordered: true}
 	r.apply(&metadata.GroupCreated{Group: jobsGroup, Topic: rigTopic, Name: "jobs", Settings: settings})
 	r.s.GroupCreated(jobsGroup, rigTopic, protocol.StartEarliest)
@@ -133,9 +133,9 @@ func (reader tableReader) check(t *testing.T, trim, place, aborts string) {
 	switch r.d.tailBudget = 0; place {
 	case inTail:
 	case inBoth:
-		r.d.written(r.thirdRound)
+		r.d.onRoundsWritten(r.thirdRound)
 	default:
-		r.d.written(r.journal.number)
+		r.d.onRoundsWritten(r.journal.number)
 	}
 	overtaken := place == staleRead || place == missedRead
 	if !overtaken {
@@ -198,7 +198,7 @@ func newSourceRig(t *testing.T, aborts string) *sourceRig {
 		}
 		if r.store.records[0] = append(r.store.records[0], rec); seq%4 == 0 {
 			r.round(wal.TestRun{Stream: r.p.Stream, Records: r.store.records[0][seq-4:]})
-			r.pass(readPause)
+			r.advanceTime(noMemoryRetryDelay)
 		}
 		if seq == 3*4 {
 			r.thirdRound = r.journal.number
@@ -210,9 +210,9 @@ func newSourceRig(t *testing.T, aborts string) *sourceRig {
 // settle gives every reader enough turns for one read per message, several times over.
 func (r *sourceRig) settle() {
 	for range 6 * tableLast {
-		r.pass(readPause)
+		r.advanceTime(noMemoryRetryDelay)
 		r.commit()
-		r.reads()
+		r.completeReads()
 	}
 }
 
@@ -248,7 +248,7 @@ func (r *sourceRig) trim(first wal.Sequence) {
 
 // startPass begins to compact the messages up to last.
 func (r *sourceRig) startPass(last wal.Sequence) {
-	r.s.groups[rigGroup].looks = true // so that the pass does not wait for it
+	r.s.groups[rigGroup].temporary = true // so that the pass does not wait for it
 	r.EnsureTopic(compact.Topic, 1, func(id uint16, _ error) { r.s.Compaction().UseTopic(id) })
 	policy := compact.Policy{NowMs: r.wallMs, OverdueMs: r.wallMs, HorizonMs: r.store.records[0][last-1].TimestampMs}
 	r.s.Compaction().Partitions(rigTopic)[0].Check(policy, func() {})
@@ -261,13 +261,13 @@ func (r *sourceRig) commitPass() {
 	}
 	r.trim(first)
 	r.p.compacted.Proposed(nil)
-	r.s.groups[rigGroup].looks = false
+	r.s.groups[rigGroup].temporary = false
 }
 
 // overtake commits a trim while the first reads are in flight.
 func (r *sourceRig) overtake(commit func(), stale bool) {
 	for turns := 0; len(r.store.reads) == 0; turns++ {
-		if r.pass(readPause); turns == tableLast {
+		if r.advanceTime(noMemoryRetryDelay); turns == tableLast {
 			r.t.Fatal("nothing is read from disk")
 		}
 		r.commit()
@@ -302,7 +302,7 @@ func (r *sourceRig) deadLetters() func() []wal.Sequence {
 		c.nack(&m, protocol.NackReject)
 	}
 	return func() (got []wal.Sequence) {
-		for _, rec := range r.store.letters[r.meta.TopicByName(r.s.groups[rigGroup].letterTopic).ID] {
+		for _, rec := range r.store.letters[r.meta.TopicByName(r.s.groups[rigGroup].deadLetterTopic).ID] {
 			var e deadletter.Envelope
 			_, err := e.Decode(rec.Value)
 			if err != nil || !slices.Equal(rec.Key, r.store.records[0][e.Sequence-1].Key) {
@@ -325,7 +325,7 @@ func (r *sourceRig) search() func() []wal.Sequence {
 
 func (r *sourceRig) scan() func() []wal.Sequence {
 	var got []wal.Sequence
-	s, done := &scan{part: r.p, next: 1, last: tableLast}, r.succeeds()
+	s, done := &delayedScan{part: r.p, next: 1, last: tableLast}, r.succeeds()
 	s.visit = func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true }
 	s.done = func(err error) {
 		if errors.Is(err, wal.ErrNoMemory) {

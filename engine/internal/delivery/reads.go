@@ -16,8 +16,8 @@ const (
 	minPrefetchBudget = 16 << 20
 )
 
-// newReads returns the store of a loop's readers. Unlike those of searches and compaction, its reads count as load,
-// and make room if they lack memory.
+// newReads returns the store through which a loop's readers read. Unlike the reads of searches and compaction, these
+// count as load, and free cached memory if they run out of it.
 func newReads(d *Loop) *logread.Store {
 	s := logread.NewStore(d.s.submitRead, d.Do)
 	s.Done, s.Clock = d.queueRead, func() (time.Duration, uint64) { return d.real, d.wallMs }
@@ -29,7 +29,7 @@ func (s *Service) submitRead(req *wal.ReadRequest) {
 	s.cfg.Store.Read(s.loopOf(req.Stream.Topic, req.Stream.Partition).journal, req)
 }
 
-// readDone takes a finished read of d.reads.
+// readDone handles a finished read of d.reads.
 func (d *Loop) readDone(req *wal.ReadRequest) {
 	if errors.Is(req.Err, wal.ErrNoMemory) {
 		if owner := d.s.loopOf(req.Stream.Topic, req.Stream.Partition); owner == d {

@@ -6,15 +6,15 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// readyList holds the readers of a consumer that may have something to deliver, the next one first. A reader is in at most
-// one; it is taken out wherever it stands, since a member may lose any of its partitions.
+// readyList is a queue of the readers that may have something to deliver. A reader is in at most one. The list is
+// doubly linked because a member may lose any of its partitions.
 type readyList struct {
-	head, tail *reader
+	head, tail *groupReader
 	n          int
 }
 
-func (l *readyList) push(rd *reader) {
-	rd.listed, rd.prev, rd.next = true, l.tail, nil
+func (l *readyList) push(rd *groupReader) {
+	rd.inReadyList, rd.prev, rd.next = true, l.tail, nil
 	if l.tail == nil {
 		l.head = rd
 	} else {
@@ -24,25 +24,25 @@ func (l *readyList) push(rd *reader) {
 	l.n++
 }
 
-// pushFirst makes rd the next one.
-func (l *readyList) pushFirst(rd *reader) {
+// pushFirst puts rd at the front.
+func (l *readyList) pushFirst(rd *groupReader) {
 	if l.n == 0 {
 		l.push(rd)
 		return
 	}
-	rd.listed, rd.prev, rd.next = true, nil, l.head
+	rd.inReadyList, rd.prev, rd.next = true, nil, l.head
 	l.head.prev = rd
 	l.head = rd
 	l.n++
 }
 
-func (l *readyList) pop() *reader {
+func (l *readyList) pop() *groupReader {
 	rd := l.head
 	l.remove(rd)
 	return rd
 }
 
-func (l *readyList) remove(rd *reader) {
+func (l *readyList) remove(rd *groupReader) {
 	if rd.prev == nil {
 		l.head = rd.next
 	} else {
@@ -53,151 +53,157 @@ func (l *readyList) remove(rd *reader) {
 	} else {
 		rd.next.prev = rd.prev
 	}
-	rd.listed, rd.prev, rd.next = false, nil, nil
+	rd.inReadyList, rd.prev, rd.next = false, nil, nil
 	l.n--
 }
 
-// shortHeap holds the readers of a consumer whose next messages are larger than its credit, the smallest first, so that
-// neither a PULL nor a CREDIT has to try them all.
-type shortHeap = container.Heap[*reader]
+// creditWaitHeap holds the readers of a consumer whose next messages are larger than its credit, the smallest first, so
+// that neither a PULL nor a CREDIT has to try them all.
+type creditWaitHeap = container.Heap[*groupReader]
 
-func (rd *reader) Before(o *reader) bool { return rd.need < o.need }
-func (rd *reader) Moved(place int)       { rd.short = place }
+func (rd *groupReader) Before(o *groupReader) bool { return rd.neededBytes < o.neededBytes }
+func (rd *groupReader) Moved(place int)            { rd.creditWaitIndex = place }
 
-// ready puts a reader among those that may have something to deliver.
-func (con *consumer) makeReady(rd *reader) {
+// makeReady moves a reader to con.ready unless it is there already.
+func (con *consumer) makeReady(rd *groupReader) {
 	switch {
-	case rd.listed:
+	case rd.inReadyList:
 		return
-	case rd.short > 0:
-		con.short.Remove(rd.short - 1) // its next message may be another one
+	case rd.creditWaitIndex > 0:
+		con.creditWaiters.Remove(rd.creditWaitIndex - 1) // its next message may have changed
 	}
-	con.await(rd, false)
-	con.list(rd)
+	con.setLoading(rd, false)
+	con.pushReady(rd)
 }
 
-// list puts a reader into con.ready.
-func (con *consumer) list(rd *reader) {
-	if rd == con.hungry {
+// pushReady adds a reader to con.ready. The starved reader goes first.
+func (con *consumer) pushReady(rd *groupReader) {
+	if rd == con.starved {
 		con.ready.pushFirst(rd)
 		return
 	}
 	con.ready.push(rd)
 }
 
-// tooShort has a reader wait until the available credit is large enough for its next message.
-func (con *consumer) tooShort(rd *reader, need uint64) {
-	if rd.shortSince == 0 {
-		con.shorts++
-		rd.shortSince = con.shorts
+// waitForCredit makes a reader wait until need bytes of credit are available.
+func (con *consumer) waitForCredit(rd *groupReader, need uint64) {
+	if rd.creditWaitOrder == 0 {
+		con.waitCounter++
+		rd.creditWaitOrder = con.waitCounter
 	}
-	rd.need = need
-	con.short.Push(rd)
+	rd.neededBytes = need
+	con.creditWaiters.Push(rd)
 }
 
-// fed notes that a reader has delivered bytes, or has nothing to deliver.
-func (con *consumer) fed(rd *reader, bytes uint64) {
-	rd.shortSince = 0
+// noteServed updates the starvation state after a reader has delivered bytes, or with 0 if it has nothing to deliver.
+func (con *consumer) noteServed(rd *groupReader, bytes uint64) {
+	rd.creditWaitOrder = 0
 	switch {
-	case rd != con.hungry:
-		con.passed += bytes
+	case rd != con.starved:
+		con.bypassedBytes += bytes
 	case bytes > 0:
-		con.hungry, con.savedAt, con.windows = nil, 0, 1
+		con.starved, con.reservingSince, con.bypassWindows = nil, 0, 1
 	default:
-		con.hungry, con.savedAt = nil, 0
+		con.starved, con.reservingSince = nil, 0
 	}
 }
 
-// saves tells whether the others have to wait until the credit that comes back is large enough for the next message of one that has
-// waited for as long as it took them to get a window. Else a large message would wait for the end of everybody's backlog.
-func (con *consumer) saves() bool {
-	if h := con.hungry; h != nil && h.short > 0 && h.need > con.credit.windowBytes {
-		con.hungry = nil // the window is a smaller one now
+// updateStarved chooses the starved reader if there is none, and reports whether returning credit must be reserved for
+// it. That is so once the other readers have sent bypassWindows windows while it waited. Without the reservation, a
+// large message would wait until every other partition had finished its backlog.
+func (con *consumer) updateStarved() bool {
+	if h := con.starved; h != nil && h.creditWaitIndex > 0 && h.neededBytes > con.credit.windowBytes {
+		con.starved = nil // the window has shrunk, so the message can never fit
 	}
-	if con.hungry == nil && len(con.short) > 0 && con.short[0].need <= con.credit.windowBytes {
-		for _, rd := range con.short {
-			if rd.need <= con.credit.windowBytes && (con.hungry == nil || rd.shortSince < con.hungry.shortSince) {
-				con.hungry = rd
+	if con.starved == nil && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes {
+		for _, rd := range con.creditWaiters {
+			if rd.neededBytes <= con.credit.windowBytes &&
+				(con.starved == nil || rd.creditWaitOrder < con.starved.creditWaitOrder) {
+				con.starved = rd
 			}
 		}
-		con.passed = 0
+		con.bypassedBytes = 0
 	}
-	return con.hungry != nil && con.hungry.short > 0 && con.passed >= con.windows*con.credit.windowBytes
+	return con.starved != nil && con.starved.creditWaitIndex > 0 &&
+		con.bypassedBytes >= con.bypassWindows*con.credit.windowBytes
 }
 
-// The others wait for savePatience while no credit comes back, and the next time for longer, up to savePatienceMost: a member may hold back
-// messages until more have come, or take long for each.
+// A reservation ends after reserveTimeout without returning credit, and each further one lasts longer, up to
+// maxReserveTimeout. The member may be holding its messages until more arrive, or may just be slow.
 const (
-	savePatience     = 5 * time.Second
-	savePatienceMost = time.Minute
+	reserveTimeout    = 5 * time.Second
+	maxReserveTimeout = time.Minute
 )
 
-func (con *consumer) savesUntil() time.Duration {
-	return max(con.savedAt, con.creditAt) + min(time.Duration(con.windows)*savePatience, savePatienceMost)
+func (con *consumer) reserveDeadline() time.Duration {
+	return max(con.reservingSince, con.lastCreditAt) + min(time.Duration(con.bypassWindows)*reserveTimeout,
+		maxReserveTimeout)
 }
 
-// saves is consumer.saves, for so long.
-func (d *Loop) saves(con *consumer) bool {
-	if !con.saves() {
+// reserveCredit reports whether the consumer's other readers must wait for the starved one. If so, it starts the
+// reservation's timer.
+func (d *Loop) reserveCredit(con *consumer) bool {
+	if !con.updateStarved() {
 		return false
 	}
-	if con.savedAt == 0 {
-		con.savedAt = max(d.real, 1)
+	if con.reservingSince == 0 {
+		con.reservingSince = max(d.real, 1)
 	}
-	if !con.saving {
-		con.saving = true
-		d.saving.add(con.savesUntil(), con)
+	if !con.hasReserveTimer {
+		con.hasReserveTimer = true
+		d.reserveTimers.add(con.reserveDeadline(), con)
 	}
 	return true
 }
 
-// spend has those go on that have waited long enough for a large message, which gets another try ever more rarely.
-func (d *Loop) spend() {
-	for con, ok := d.saving.due(d.real); ok; con, ok = d.saving.due(d.real) {
+// expireReservations resumes the consumers whose reservation has timed out. The starved reader goes to the back of the
+// waiters, and the next reservation begins only after twice as many windows.
+func (d *Loop) expireReservations() {
+	for con, ok := d.reserveTimers.popDue(d.real); ok; con, ok = d.reserveTimers.popDue(d.real) {
 		con.mu.Lock()
-		switch con.saving = false; {
-		case con.savedAt == 0 || !con.saves():
-		case con.savesUntil() > d.real:
-			con.saving = true
-			d.saving.add(con.savesUntil(), con)
+		switch con.hasReserveTimer = false; {
+		case con.reservingSince == 0 || !con.updateStarved():
+		case con.reserveDeadline() > d.real:
+			con.hasReserveTimer = true
+			d.reserveTimers.add(con.reserveDeadline(), con)
 		default:
-			con.shorts++
-			con.hungry.shortSince = con.shorts
-			con.hungry, con.savedAt, con.windows = nil, 0, min(2*con.windows, 1024)
-			d.enqueue(con)
+			con.waitCounter++
+			con.starved.creditWaitOrder = con.waitCounter
+			con.starved, con.reservingSince, con.bypassWindows = nil, 0, min(2*con.bypassWindows, 1024)
+			d.enqueueConsumer(con)
 		}
 		con.mu.Unlock()
 	}
 }
 
-// unready takes a reader out of wherever it waits.
-func (con *consumer) unready(rd *reader) {
+// removeFromQueues takes a reader out of con.ready or con.creditWaiters, and clears its waiting state.
+func (con *consumer) removeFromQueues(rd *groupReader) {
 	switch {
-	case rd.listed:
+	case rd.inReadyList:
 		con.ready.remove(rd)
-	case rd.short > 0:
-		con.short.Remove(rd.short - 1)
+	case rd.creditWaitIndex > 0:
+		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
 	}
-	con.fed(rd, 0)
-	con.await(rd, false)
+	con.noteServed(rd, 0)
+	con.setLoading(rd, false)
 }
 
-// await notes whether a reader that is not ready will be when the disk has its next message.
-func (con *consumer) await(rd *reader, is bool) {
+// setLoading records whether a reader is waiting for a disk read, after which it will be ready.
+func (con *consumer) setLoading(rd *groupReader, is bool) {
 	switch {
-	case is && !rd.awaited:
-		con.awaited++
-	case !is && rd.awaited:
-		con.awaited--
+	case is && !rd.loading:
+		con.loadingReaders++
+	case !is && rd.loading:
+		con.loadingReaders--
 	}
-	rd.awaited = is
+	rd.loading = is
 }
 
-// credited makes those ready whose next messages the available credit is large enough for now.
-func (con *consumer) credited() {
-	for len(con.short) > 0 && con.short[0].need <= con.credit.bytes {
-		rd := con.short[0]
-		con.short.Remove(rd.short - 1)
-		con.list(rd)
+// wakeCreditWaiters moves the readers whose next message now fits the credit to con.ready.
+func (con *consumer) wakeCreditWaiters() {
+	for len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.bytes {
+		rd := con.creditWaiters[0]
+		con.creditWaiters.Remove(rd.creditWaitIndex - 1)
+		con.pushReady(rd)
 	}
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Partitions whose next messages the credit does not allow are not tried again by each PULL: this test ends soon, or takes
-// minutes if they are.
+// A PULL does not retry the partitions whose next messages exceed the credit. If it did, this test would take minutes.
 func TestDelivery_PullsWithoutEnoughCreditAreCheapHoweverManyPartitionsWait(t *testing.T) {
 	const partitions = 4096
 	pulls := 1 << 15
@@ -28,26 +27,26 @@ func TestDelivery_PullsWithoutEnoughCreditAreCheapHoweverManyPartitionsWait(t *t
 	for range pulls {
 		req := cl.pull(s, nil)
 		r.turn()
-		cl.wantAnswer(req, protocol.CodeMessageExceedsCredit)
+		cl.wantResponse(req, protocol.CodeMessageExceedsCredit)
 	}
 	cl.credit(s, protocol.CreditSet, 100, 250)
 	req := cl.pull(s, nil)
 	r.turn()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	cl.want(2)
 	for range pulls {
 		req := cl.pull(s, nil)
 		r.turn()
-		cl.wantAnswer(req, protocol.CodeNoCredit)
+		cl.wantResponse(req, protocol.CodeNoCredit)
 	}
 	cl.credit(s, protocol.CreditAdd, 3, 150)
 	req = cl.pull(s, nil)
 	r.turn()
-	cl.wantAnswer(req, nil)
+	cl.wantResponse(req, nil)
 	cl.want(2)
 }
 
-// The same of a PULL that finds nothing and does not wait.
+// A PULL that finds nothing and does not wait must not visit every partition either.
 func TestDelivery_EmptyPullsAreCheapHoweverManyPartitionsThereAre(t *testing.T) {
 	fastest := func(partitions uint16) time.Duration {
 		r := newRig(t, partitions, nil)
@@ -58,7 +57,7 @@ func TestDelivery_EmptyPullsAreCheapHoweverManyPartitionsThereAre(t *testing.T) 
 			for range 50 {
 				req := cl.pull(s, nil)
 				r.turn()
-				cl.wantAnswer(req, nil)
+				cl.wantResponse(req, nil)
 			}
 			best = min(best, time.Since(start))
 		}
@@ -93,8 +92,8 @@ func TestDelivery_SmallMessagesOfOtherPartitionsPassALargeOne(t *testing.T) {
 		t.Fatalf("got %+v, pushed %+v", m, cl.errs)
 	}
 	// One that is taken away meanwhile is not waited for.
-	r.s.Disown(rigGroup, 0, 1, s.consumer.readers[slices.IndexFunc(s.consumer.readers, func(rd *reader) bool { return rd.part.id == 1 })].epoch, true)
-	if n := len(s.consumer.short); n != 0 {
+	r.s.Disown(rigGroup, 0, 1, s.consumer.readers[slices.IndexFunc(s.consumer.readers, func(rd *groupReader) bool { return rd.part.id == 1 })].epoch, true)
+	if n := len(s.consumer.creditWaiters); n != 0 {
 		t.Fatalf("%d partitions wait for credit", n)
 	}
 }
@@ -130,7 +129,7 @@ func TestDelivery_ALargeMessageGetsItsTurn(t *testing.T) {
 }
 
 // A member that waits for more messages before it is done with the first gets them.
-func TestDelivery_SavingForALargeMessageEndsWhereNoCreditComesBack(t *testing.T) {
+func TestDelivery_CreditReservationTimesOutIfNoCreditReturns(t *testing.T) {
 	r := newRig(t, 2, nil)
 	const small, window = 100, 1000
 	for range 100 {
@@ -154,7 +153,7 @@ func TestDelivery_SavingForALargeMessageEndsWhereNoCreditComesBack(t *testing.T)
 	if got < window/small || got == 100 {
 		t.Fatalf("%d messages came before the others had to wait", got)
 	}
-	r.now += savePatience - time.Millisecond
+	r.now += reserveTimeout - time.Millisecond
 	r.turn()
 	cl.want(0)
 	r.now += time.Second
@@ -166,18 +165,18 @@ func TestDelivery_SavingForALargeMessageEndsWhereNoCreditComesBack(t *testing.T)
 
 func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 	r := newRig(t, 2, func(o *Config) { o.TailBytes = 1 })
-	r.toDisk(1, 3, 10)
+	r.publishToDisk(1, 3, 10)
 	r.publish(0, make([]byte, 500))
 	for name, credit := range map[string]struct{ window, used uint64 }{"beyond the window": {100, 0}, "beyond the credit": {600, 200}} {
 		cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowBytes = credit.window })
-		s.consumer.credit.take(amount{1, credit.used})
+		s.consumer.credit.charge(amount{1, credit.used})
 		req := cl.pull(s, nil)
 		r.turn()
-		if err := cl.answer(req); !errors.Is(err, errNoAnswer) {
+		if err := cl.response(req); !errors.Is(err, errNoResponse) {
 			t.Fatalf("%s: answered with %v while the others are being read", name, err)
 		}
-		r.reads()
-		cl.wantAnswer(req, nil)
+		r.completeReads()
+		cl.wantResponse(req, nil)
 		cl.want(3)
 		s.Ended = protocol.CodeUnknownMember
 		r.s.CloseSub(s, true)
@@ -186,10 +185,10 @@ func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 	}
 }
 
-func TestAgenda_EarliestFirst(t *testing.T) {
+func TestAgenda_TimerHeapPopsEarliestFirst(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
-	var a agenda[time.Duration]
-	if _, ok := a.due(1 << 40); ok || a.next() != 0 {
+	var a timerHeap[time.Duration]
+	if _, ok := a.popDue(1 << 40); ok || a.nextDeadline() != 0 {
 		t.Fatal("something is due in an empty agenda")
 	}
 	for now := time.Duration(1); now < 2000; now++ {
@@ -197,18 +196,18 @@ func TestAgenda_EarliestFirst(t *testing.T) {
 			at := now + time.Duration(rnd.IntN(50))
 			a.add(at, at)
 		}
-		for at, ok := a.due(now); ok; at, ok = a.due(now) {
+		for at, ok := a.popDue(now); ok; at, ok = a.popDue(now) {
 			if at != now {
 				t.Fatalf("at %d what is due at %d comes", now, at)
 			}
 		}
-		if next := a.next(); next != 0 && next <= now {
+		if next := a.nextDeadline(); next != 0 && next <= now {
 			t.Fatalf("at %d the next thing is due at %d", now, next)
 		}
 	}
 }
 
-func TestReset_OnlySoManyAtOnce(t *testing.T) {
+func TestReset_ConcurrentResetsAreLimited(t *testing.T) {
 	r := newRig(t, 2, nil)
 	answered := map[string]int{}
 	for range maxResets + 10 {
@@ -222,7 +221,7 @@ func TestReset_OnlySoManyAtOnce(t *testing.T) {
 	}
 	r.turn()
 	r.commit()
-	if r.s.resetting != 0 || len(answered) != 2 {
-		t.Fatalf("%d resets are under way, answered %v", r.s.resetting, answered)
+	if r.s.activeResets != 0 || len(answered) != 2 {
+		t.Fatalf("%d resets are under way, answered %v", r.s.activeResets, answered)
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Recovery comes before the first turn, in this order: Restore for each journal that has a checkpoint, Replay in log order, Bounds for each
-// partition with records, and Recovered. Until Recovered the ledger may name groups and topics that the metadata does not have. On a
-// follower recovery continues with every round until the node leads.
+// Recovery precedes the first turn, in this order: Restore for each journal that has a checkpoint, Replay in log order,
+// Bounds for each partition with records, and Recovered. Until Recovered, the ledger may name groups and topics that
+// the metadata does not have. On a follower, recovery continues with every round until the node leads.
 
 // Restore loads a journal's cursor checkpoint, which is borrowed.
 func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
@@ -33,34 +33,35 @@ func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 func (s *Service) Replay(journal int, r *wal.Record) error {
 	l := s.loops[journal].ledger
 	if r.Sequence <= l.position {
-		return nil
+		return nil // already applied, or included in the checkpoint
 	}
-	if err := l.book.Apply(r.Value, 0, &l.fx); err != nil {
+	if err := l.book.Apply(r.Value, 0, &l.effects); err != nil {
 		return fmt.Errorf("ledger record %d of journal %d: %w", r.Sequence, journal, err)
 	}
-	l.fx.Reset()
+	l.effects.Reset()
 	l.position = r.Sequence
-	l.sinceRecords++
-	l.sinceBytes += len(r.Value)
+	l.recordsSinceCheckpoint++
+	l.bytesSinceCheckpoint += len(r.Value)
 	return nil
 }
 
 // Bounds reports the committed records that recovery found in a partition.
 func (s *Service) Bounds(topic, id uint16, first, last wal.Sequence) {
 	d := s.loopOf(topic, id)
-	d.parts.add(&partition{topic: topic, id: id, journal: d.journal, Partition: logread.Partition{First: first, Last: last}})
+	d.parts.add(&partition{topic: topic, id: id, journal: d.journal,
+		Partition: logread.Partition{First: first, Last: last}})
 }
 
 // Damaged reports, after Bounds, that a partition is quarantined.
 func (s *Service) Damaged(topic, id uint16) {
-	if s.known(topic, id) == nil {
+	if s.knownPartition(topic, id) == nil {
 		s.Bounds(topic, id, 0, 0)
 	}
-	s.known(topic, id).damaged = true
+	s.knownPartition(topic, id).damaged = true
 }
 
-// KeepOrphans precedes Recovered, which then keeps the matching partitions that have messages, although the metadata
-// lacks their topics. It returns how many partitions each topic needs.
+// KeepOrphans makes Recovered keep the matching partitions that have messages, although the metadata lacks their
+// topics. It returns how many partitions each topic needs.
 func (s *Service) KeepOrphans(matches func(topic, partition uint16) bool) map[uint16]uint16 {
 	counts := map[uint16]uint16{}
 	for _, d := range s.loops {
@@ -88,15 +89,16 @@ func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
 	}
 }
 
-// Recovered ends recovery. The metadata is complete: what it does not have is forgotten, and groups without cursors start by their policy.
+// Recovered ends recovery, once the metadata is complete. Partitions and cursors that the metadata does not have are
+// forgotten, and groups without cursors start according to their policy.
 func (s *Service) Recovered() {
 	if s.state.Quarantined {
-		return // nobody knows which groups there are: the cursors stay as they are
+		return // the set of groups is unknown, so no cursor may be removed or created
 	}
 	for _, d := range s.loops {
 		d.readClock()
 		d.matchTopics()
-		d.parcels.load(d.host.Meta())
+		d.timerStore.load(d.host.Meta())
 	}
 	s.leadKafkaTransactions()
 	s.Compaction().load(s.cfg.Host.Meta())
@@ -107,21 +109,21 @@ func (s *Service) Recovered() {
 		l := d.ledger
 		for _, cur := range slices.Clone(l.book.Cursors()) {
 			if s.groups.readerOf(cur.Key()) == nil {
-				l.book.Forget(cur) // its group or member is gone, and the broker died before the ledger knew
+				l.book.Forget(cur) // its group or member was deleted, but the ledger had not recorded that yet
 			}
 		}
 		l.book.Hosted = s.groups.hosted
-		l.book.Restore(d.now, d.wallMs, &l.fx)
-		d.effects(l)
+		l.book.Restore(d.now, d.wallMs, &l.effects)
+		d.applyEffects(l)
 		if err := d.txns.Restore(); err != nil {
-			d.distrust(l, fmt.Errorf("journal %d: %w", d.journal, err))
+			d.failLedger(l, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}
 	for _, g := range s.groups {
 		for rd := range g.readers() {
-			rd.loop.checkEnd(rd)
-			rd.inherited = sequence(rd.part.Last)
-			rd.cur.Committed(sequence(rd.part.Stable()))
+			rd.loop.checkCursorEnd(rd)
+			rd.lastInherited = ledgerSeq(rd.part.Last)
+			rd.cur.Committed(ledgerSeq(rd.part.Stable()))
 		}
 	}
 }
@@ -138,22 +140,24 @@ func (d *Loop) matchTopics() {
 		}
 		for _, p := range parts {
 			if p != nil {
-				p.letters = isLetterTopic(t.Name)
+				p.holdsDeadLetters = isDeadLetterTopic(t.Name)
 			}
 		}
 	}
 }
 
-// checkEnd looks for a cursor beyond the end of its partition. Messages are missing there, and their sequences will be given out
-// again: so the cursor goes back to the end, or to its floor, or the group would never get what has them then. Not where the files are only
-// unreadable and may be restored; nor where what is missing comes from other nodes.
-func (d *Loop) checkEnd(rd *reader) {
-	last := sequence(rd.part.Last)
+// checkCursorEnd handles a cursor that is beyond the end of its partition, which means that messages were lost. Their
+// sequences will be reused, so the cursor is rewound to the end or to its ack floor; otherwise the group would skip the
+// new messages. It is left alone if the messages may return: when the partition is quarantined, or other nodes have
+// them.
+func (d *Loop) checkCursorEnd(rd *groupReader) {
+	last := ledgerSeq(rd.part.Last)
 	cursor := rd.cur.Stats().Last
 	if cursor <= last {
 		return
 	}
-	log := d.log.With(slog.Int("group", int(rd.group.id)), slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
+	log := d.log.With(slog.Int("group", int(rd.group.id)), slog.Int("topic", int(rd.part.topic)),
+		slog.Int("partition", int(rd.part.id)),
 		slog.Uint64("cursor", uint64(cursor)), slog.Uint64("last", uint64(last)))
 	if rd.part.damaged || d.s.cfg.Replicated {
 		log.Error("group cursor is beyond the end of its partition: messages are missing; delivery resumes at the cursor",
@@ -162,12 +166,12 @@ func (d *Loop) checkEnd(rd *reader) {
 	}
 	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
 		logevent.CursorRewound.Attr())
-	d.letters.abandon(rd)
+	d.deadLetters.abandon(rd)
 	rd.cur.Truncate(last)
 }
 
-// follow applies a round while another node leads.
-func (d *Loop) follow(r *wal.Round) {
+// applyFollowerRound applies a committed round while another node leads.
+func (d *Loop) applyFollowerRound(r *wal.Round) {
 	l := d.ledger
 	if l.silenced || l.err != nil {
 		return
@@ -197,10 +201,12 @@ func (s *Service) Err() (err error) {
 	return err
 }
 
-// Silence reports that a journal is being copied from another node: its rounds are ignored and its cursors are not saved.
+// Silence reports that a journal is being copied from another node: its rounds are ignored and its cursors are not
+// saved.
 func (s *Service) Silence(journal int) { s.loops[journal].ledger.silenced = true }
 
-// Snapshot returns a journal's cursors and the last ledger record that they include. ok is false if they cannot be trusted.
+// Snapshot returns a journal's cursors and the last ledger record that they include. ok is false if they cannot be
+// trusted.
 func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok bool) {
 	d := s.loops[journal]
 	if d.ledger.silenced || d.ledger.err != nil {
@@ -209,16 +215,16 @@ func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok boo
 	return d.ledger.book.AppendSnapshot(nil, d.now, d.wallMs), uint64(d.ledger.position), true
 }
 
-// Close follows the last turn. It releases all memory and saves the cursors, so that the next start has little to read. Ledger records that
-// are not committed are lost, as in a crash; their requests got no response.
+// Close is called after the last turn. It releases all memory and saves the cursors, so that the next start has little
+// to replay. Uncommitted ledger records are lost, as in a crash; their requests got no response.
 func (s *Service) Close() {
 	for _, g := range s.groups {
 		for rd := range g.readers() {
-			rd.dropCold()
+			rd.releaseColdReads()
 		}
 	}
 	for _, d := range s.loops {
-		if d.ledger.sinceRecords > 0 {
+		if d.ledger.recordsSinceCheckpoint > 0 {
 			d.checkpoint(d.ledger)
 		}
 		d.refuseReads()

@@ -20,7 +20,7 @@ type loadWindow struct {
 // backlogLoad is one consumer's part of loadWindow.bytes.
 type backlogLoad struct {
 	bytes  int64
-	latest *reader // the consumer counts as gone once it has lost this partition
+	latest *groupReader // the consumer counts as gone once it has lost this partition
 }
 
 func (m *loadMeter) add(now time.Duration, bytes int) {
@@ -31,7 +31,7 @@ func (m *loadMeter) add(now time.Duration, bytes int) {
 }
 
 // attribute records that bytes, which were just added, are the backlog of rd's owner.
-func (m *loadMeter) attribute(rd *reader, bytes int) {
+func (m *loadMeter) attribute(rd *groupReader, bytes int) {
 	w := &m.current
 	if w.bytes == 0 || rd.con == nil { // nothing is added where referrals are off
 		return
@@ -42,8 +42,8 @@ func (m *loadMeter) attribute(rd *reader, bytes int) {
 	w.backlogs[rd.con] = backlogLoad{w.backlogs[rd.con].bytes + int64(bytes), rd}
 }
 
-// busy reports whether this second or the one before had limit bytes, apart from the backlogs of con and of consumers
-// that have gone.
+// busy reports whether the current or the previous second had at least limit bytes of traffic, not counting the
+// backlogs of con and of consumers that have left.
 func (m *loadMeter) busy(now time.Duration, con *consumer, limit int64) bool {
 	return m.current.busy(now, con, limit) || m.previous.busy(now, con, limit)
 }
@@ -61,12 +61,14 @@ func (w *loadWindow) busy(now time.Duration, con *consumer, limit int64) bool {
 	return others >= limit
 }
 
-// offloads reports whether the loop ever refers backlogs.
-func (d *Loop) offloads() bool { return d.s.cfg.Replica != nil && d.s.cfg.Replica.OffloadBytes != 0 }
+// referralsEnabled reports whether the loop ever refers backlogs.
+func (d *Loop) referralsEnabled() bool {
+	return d.s.cfg.Replica != nil && d.s.cfg.Replica.OffloadBytes != 0
+}
 
-// noteLoad counts traffic.
+// noteLoad counts traffic if referrals are enabled.
 func (d *Loop) noteLoad(bytes int) {
-	if d.offloads() {
+	if d.referralsEnabled() {
 		d.load.add(d.real, bytes)
 	}
 }

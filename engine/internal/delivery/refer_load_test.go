@@ -18,7 +18,7 @@ func TestLoadMeter_CountsOnlyTheTrafficOfOthers(t *testing.T) {
 			t.Errorf("%s: busy for the first consumer: %t, for the second: %t", when, a, b)
 		}
 	}
-	rd := &reader{con: first}
+	rd := &groupReader{con: first}
 	m.add(now, 50*limit)
 	m.attribute(rd, 50*limit)
 	want("the first reads a backlog", false, true)

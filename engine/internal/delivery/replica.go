@@ -8,20 +8,23 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Replica is what a cluster node shares with its delivery loops about reads on followers. It outlives a reopening of the engine. Any goroutine
-// may use it. A standalone broker has none; Role accepts that.
+// Replica is the state that a cluster node shares with its delivery loops, mainly for reads on followers. It outlives a
+// reopening of the engine. Any goroutine may use it. It is nil on a standalone broker, which Role accepts.
 type Replica struct {
 	// Addrs are the nodes' advertised client addresses, this one's first. The slice is immutable.
 	Addrs atomic.Pointer[[]string]
-	// OffloadBytes is the traffic of a loop per second from which it refers backlogs to followers; 0 means never. Immutable.
+	// OffloadBytes is the traffic per second at which a loop starts to refer backlogs to followers; 0 means never. It
+	// is immutable.
 	OffloadBytes int64
 
-	// FetchedBytes counts the records sent for FETCH while standing by, Detached the SUBs with SubFlagFollower that were served.
+	// FetchedBytes counts the bytes sent for FETCH as a follower. Detached counts the SUBs with SubFlagFollower that
+	// were served.
 	FetchedBytes, Detached atomic.Uint64
-	// Referred counts the messages delivered with MSG_REF, Timeouts the referrals that ended because the client reported nothing in time.
+	// Referred counts the messages delivered with MSG_REF, Timeouts the referrals that ended because the client
+	// reported nothing in time.
 	Referred, Timeouts atomic.Uint64
 
-	// Replaceable: another node can be expected to serve what is damaged here.
+	// Replaceable is set while another node can be expected to serve what is damaged here.
 	Replaceable atomic.Bool
 	// HandingOver and TakingOver are the two sides of a planned leadership transfer.
 	HandingOver, TakingOver atomic.Bool

@@ -9,14 +9,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// requests handles a batch from the inbox.
-func (d *Loop) requests(b *port.Batch) {
+// handleRequests handles a batch from the inbox.
+func (d *Loop) handleRequests(b *port.Batch) {
 	for i := range b.Requests {
 		r := &b.Requests[i]
 		if payload := b.Payload(r); d.s.state.serving() || port.IsRead(r.Op, payload) {
-			d.request(r, payload)
+			d.handleRequest(r, payload)
 		} else {
-			d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+			d.respondErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 		}
 	}
 	for i := range b.Reads {
@@ -25,15 +25,15 @@ func (d *Loop) requests(b *port.Batch) {
 	d.backlog.Done(b)
 }
 
-// settles reports whether requests with op need a commit.
-func settles(op protocol.Op) bool {
+// needsCommit reports whether requests with op need a commit.
+func needsCommit(op protocol.Op) bool {
 	return op == protocol.OpAck || op == protocol.OpNack || op == protocol.OpAckRanges
 }
 
-// request handles one request. payload is borrowed.
-func (d *Loop) request(r *Request, payload []byte) {
-	if st := &d.s.state; (st.Failed != "" || st.Frozen != "") && settles(r.Op) {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.Failed, st.Frozen))
+// handleRequest handles one request. payload is borrowed.
+func (d *Loop) handleRequest(r *Request, payload []byte) {
+	if st := &d.s.state; (st.Failed != "" || st.Frozen != "") && needsCommit(r.Op) {
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.Failed, st.Frozen))
 		return
 	}
 	var err error
@@ -46,7 +46,7 @@ func (d *Loop) request(r *Request, payload []byte) {
 		if err = d.ranges.Decode(payload); err == nil {
 			d.onAckRanges(r)
 			if s := d.s.subscription(r.Client, d.ranges.SubscriptionID); s != nil && !s.Stream {
-				d.ledger.awaited = true // the response to its next PULL cannot overtake this one
+				d.ledger.clientWaits = true // the response to its next PULL cannot overtake this one
 			}
 		}
 	case protocol.OpFetch:
@@ -70,7 +70,7 @@ func (d *Loop) request(r *Request, payload []byte) {
 			d.onPull(r)
 		}
 	case protocol.OpCredit:
-		if err = d.creditM.Decode(payload); err == nil {
+		if err = d.creditMsg.Decode(payload); err == nil {
 			d.onCredit(r)
 		}
 	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
@@ -83,16 +83,17 @@ func (d *Loop) request(r *Request, payload []byte) {
 	}
 }
 
-// consumerOf finds the subscription that a request names, or answers the request.
-func (d *Loop) consumerOf(r *Request, id uint16) *consumer {
+// consumerOrRefuse returns the consumer that a request names. If there is none, it responds with an error and returns
+// nil.
+func (d *Loop) consumerOrRefuse(r *Request, id uint16) *consumer {
 	s := d.s.subscription(r.Client, id)
 	switch {
 	case s == nil:
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
 	case s.Ended != 0:
-		d.answerErr(r.Client, r.Req, r.Op, s.Ended, s.EndedText)
+		d.respondErr(r.Client, r.Req, r.Op, s.Ended, s.EndedText)
 	case s.consumer == nil || s.consumer.sub == nil:
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
 	default:
 		s.Touch(d.now)
 		return s.consumer
@@ -100,19 +101,21 @@ func (d *Loop) consumerOf(r *Request, id uint16) *consumer {
 	return nil
 }
 
-// readerFor finds the partition that an ACK or NACK names, or answers the request.
-func (d *Loop) readerFor(r *Request, con *consumer, topic uint32, partition uint16) *reader {
+// readerOrRefuse returns the reader of the partition that a request names. If there is none, or its ledger has failed,
+// it responds with an error and returns nil.
+func (d *Loop) readerOrRefuse(r *Request, con *consumer, topic uint32, partition uint16) *groupReader {
 	if topic != uint32(con.sub.Topic) {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "the subscription is for another topic: nothing was changed")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery,
+			"the subscription is for another topic: nothing was changed")
 		return nil
 	}
 	if con.set == nil || int(partition) >= len(con.set.readers) {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownPartition, "")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownPartition, "")
 		return nil
 	}
 	rd := con.set.readers[partition]
 	if rd.loop.ledger.err != nil {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeInternal, "")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeInternal, "")
 		return nil
 	}
 	return rd
@@ -120,82 +123,85 @@ func (d *Loop) readerFor(r *Request, con *consumer, topic uint32, partition uint
 
 func (d *Loop) onAck(r *Request) {
 	m := &d.ack
-	con := d.consumerOf(r, m.SubscriptionID)
+	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return
 	}
-	rd := d.readerFor(r, con, uint32(m.TopicID), m.Partition)
+	rd := d.readerOrRefuse(r, con, uint32(m.TopicID), m.Partition)
 	if rd == nil {
 		return
 	}
 	verdict := ledger.StaleOwner
 	progress, cumulative := m.Flags&protocol.AckFlagProgress != 0, m.Flags&protocol.AckFlagCumulative != 0
-	if cumulative && con.pool != nil {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "a shared group takes no cumulative ACK, and nothing was changed: use ACK_RANGES")
+	if cumulative && con.workQueue != nil {
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery,
+			"a shared group takes no cumulative ACK, and nothing was changed: use ACK_RANGES")
 		return
 	}
 	if m.Flags&protocol.AckFlagResume != 0 {
 		verdict = rd.resumeLease(con, m)
-	} else if rd.serves(con) {
-		verdict = rd.cur.Ack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, progress, cumulative, d.now)
+	} else if rd.authorizeConsumer(con) {
+		verdict = rd.cur.Ack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, progress,
+			cumulative, d.now)
 	}
 	since := uint64(0)
 	if s := &rd.sample; verdict == ledger.Settling && s.seq != 0 &&
 		(s.seq == ledger.Sequence(m.Sequence) || cumulative && s.seq < ledger.Sequence(m.Sequence)) {
 		since = s.since
-		*s = sample{}
+		*s = latencySample{}
 	}
-	d.answerVerdict(r, rd, verdict, answer{since: since})
+	d.respondWithVerdict(r, rd, verdict, pendingResponse{since: since})
 }
 
 func (d *Loop) onNack(r *Request) {
 	m := &d.nack
-	con, release := d.consumerOf(r, m.SubscriptionID), m.Flags&protocol.NackFlagRelease != 0
-	if con == nil || release && d.refusesExtension(r, con, "flag RELEASE") {
+	con, release := d.consumerOrRefuse(r, m.SubscriptionID), m.Flags&protocol.NackFlagRelease != 0
+	if con == nil || release && d.refuseUnlessNegotiated(r, con, "flag RELEASE") {
 		return
 	}
-	rd := d.readerFor(r, con, uint32(m.TopicID), m.Partition)
+	rd := d.readerOrRefuse(r, con, uint32(m.TopicID), m.Partition)
 	if rd == nil {
 		return
 	}
 	verdict := ledger.StaleOwner
 	switch {
-	case !rd.serves(con):
+	case !rd.authorizeConsumer(con):
 	case release:
 		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
-		rd.loop.wake(rd)
+		rd.loop.wakeReader(rd)
 	default:
-		verdict = rd.fail(m, d.topics.FeatureLevel(), d.now)
+		verdict = rd.applyNack(m, d.topics.FeatureLevel(), d.now)
 	}
 	if rd.sample.seq == ledger.Sequence(m.Sequence) {
-		rd.sample = sample{}
+		rd.sample = latencySample{}
 	}
-	d.answerVerdict(r, rd, verdict, answer{since: m.Sequence, nacked: rd})
+	d.respondWithVerdict(r, rd, verdict, pendingResponse{since: m.Sequence, nacked: rd})
 }
 
-// answerVerdict answers an ACK or NACK. a says what belongs to the answer where it has to wait for its record.
-func (d *Loop) answerVerdict(r *Request, rd *reader, v ledger.Verdict, a answer) {
+// respondWithVerdict responds to an ACK or NACK. If the verdict needs a commit, it fills in the pending response
+// a and queues that instead.
+func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict, a pendingResponse) {
 	switch v {
 	case ledger.Settling:
 		a.client, a.req, a.op = r.Client, r.Req, r.Op
-		rd.loop.ledger.later(a)
+		rd.loop.ledger.respondAfterCommit(a)
 	case ledger.Renewed, ledger.Released:
-		d.answerOK(r.Client, r.Req, r.Op)
+		d.respondOK(r.Client, r.Req, r.Op)
 	case ledger.StaleOwner:
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleOwner, "")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeStaleOwner, "")
 	case ledger.UnknownDelivery:
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "")
 	}
 }
 
 func (d *Loop) onCredit(r *Request) {
-	m := &d.creditM
-	con := d.consumerOf(r, m.SubscriptionID)
-	if con == nil || m.Mode == protocol.CreditResize && d.refusesExtension(r, con, "mode RESIZE") {
+	m := &d.creditMsg
+	con := d.consumerOrRefuse(r, m.SubscriptionID)
+	if con == nil || m.Mode == protocol.CreditResize && d.refuseUnlessNegotiated(r, con, "mode RESIZE") {
 		return
 	}
 	if m.MembershipEpoch < con.sub.MembershipEpoch {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleGeneration, "")
+		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeStaleGeneration, "")
 		return
 	}
 	con.mu.Lock()
@@ -205,8 +211,8 @@ func (d *Loop) onCredit(r *Request) {
 	switch m.Mode {
 	case protocol.CreditSet:
 		count, bytes = con.credit.set(m.Count, m.Bytes)
-		if con.pool != nil {
-			con.group.absent.arrived(con.sub.Member)
+		if con.workQueue != nil {
+			con.group.disconnected.markResumed(con.sub.Member)
 		}
 	case protocol.CreditAdd:
 		count, bytes = con.credit.add(m.Count, m.Bytes)
@@ -214,37 +220,37 @@ func (d *Loop) onCredit(r *Request) {
 		count = m.Count
 		con.credit.resize(count)
 	}
-	if con.pool != nil && con.credit.count == 0 {
-		con.suspects.spare(con)
+	if con.workQueue != nil && con.credit.count == 0 {
+		con.suspects.cancelDrain(con)
 	}
-	if con.pool != nil && m.Mode == protocol.CreditSet {
-		con.pool.widen(con.credit.windowBytes)
+	if con.workQueue != nil && m.Mode == protocol.CreditSet {
+		con.workQueue.noteWindow(con.credit.windowBytes)
 	}
 	res := con.credit.result(count, bytes)
 	d.frame = res.AppendOK(d.frame[:0])
 	if m.Mode == protocol.CreditAdd {
-		d.riders.reply(con, r.Client, r.Req, d.frame, d.real)
+		d.piggyback.respond(con, r.Client, r.Req, d.frame, d.real)
 	} else {
 		d.Reply(r.Client, r.Req, d.frame)
 	}
-	con.creditAt = d.real
-	con.credited()
-	// Another window may have another answer to what is too large for it.
-	if con.ready.n > 0 || con.pool != nil || con.suspects.due.Load() || m.Mode == protocol.CreditSet {
-		d.enqueue(con)
+	con.lastCreditAt = d.real
+	con.wakeCreditWaiters()
+	// A SET always queues the consumer, because a new window changes which messages are oversize.
+	if con.ready.n > 0 || con.workQueue != nil || con.suspects.due.Load() || m.Mode == protocol.CreditSet {
+		d.enqueueConsumer(con)
 	}
 }
 
 func (d *Loop) onPull(r *Request) {
 	m := &d.pullMsg
-	con := d.consumerOf(r, m.SubscriptionID)
+	con := d.consumerOrRefuse(r, m.SubscriptionID)
 	if con == nil {
 		return
 	}
 	con.mu.Lock()
 	defer con.mu.Unlock()
 	if code := d.checkPull(con, m); code != 0 {
-		d.answerErr(r.Client, r.Req, r.Op, code, "")
+		d.respondErr(r.Client, r.Req, r.Op, code, "")
 		return
 	}
 	maxWait := d.s.cfg.PollMaxWait
@@ -254,7 +260,7 @@ func (d *Loop) onPull(r *Request) {
 	}
 	*p = pull{
 		con: con, req: r.Req, maxMsgs: uint32(m.MaxMsgs), maxBytes: uint64(m.MaxBytes), minBytes: uint64(m.MinBytes),
-		deadline: d.real + min(time.Duration(m.WaitMs)*time.Millisecond, maxWait), latest: d.real + maxWait,
+		deadline: d.real + min(time.Duration(m.WaitMs)*time.Millisecond, maxWait), diskDeadline: d.real + maxWait,
 	}
 	r.Client.Pulls().Add(1)
 	if con.pulls[0] == nil {
@@ -263,14 +269,14 @@ func (d *Loop) onPull(r *Request) {
 		con.pulls[1] = p
 	}
 	if p.deadline > d.real {
-		d.waiting.add(p)
+		d.pullTimers.add(p)
 	} else {
 		p.expired = true
 	}
-	d.enqueue(con)
+	d.enqueueConsumer(con)
 }
 
-// checkPull returns the code that a PULL is refused with, 0 if it is in order.
+// checkPull returns the code with which to refuse a PULL, or 0 if it is valid.
 func (d *Loop) checkPull(con *consumer, m *protocol.Pull) protocol.ErrorCode {
 	s := con.sub
 	switch {
@@ -282,7 +288,7 @@ func (d *Loop) checkPull(con *consumer, m *protocol.Pull) protocol.ErrorCode {
 		return protocol.CodeMaxWaitingPulls
 	}
 	for _, epoch := range m.OwnershipEpochs {
-		switch owner := con.owner(epoch); {
+		switch owner := con.ownerOfEpoch(epoch); {
 		case owner == nil:
 			return protocol.CodeStaleGeneration
 		case owner != con:
@@ -295,23 +301,23 @@ func (d *Loop) checkPull(con *consumer, m *protocol.Pull) protocol.ErrorCode {
 	return 0
 }
 
-// owner returns who of the consumer's group has a partition under an ownership epoch, nil if nobody does.
-func (con *consumer) owner(epoch uint64) *consumer {
+// ownerOfEpoch returns the member of the consumer's group that holds an ownership epoch, or nil.
+func (con *consumer) ownerOfEpoch(epoch uint64) *consumer {
 	if con.group == nil {
 		return nil
 	}
 	return con.group.owners[epoch]
 }
 
-// finish answers the consumer's oldest PULL: with OK, or with code.
-func (d *Loop) finish(p *pull, code protocol.ErrorCode, text string) {
+// finishPull responds to p, the consumer's oldest PULL, with code, where 0 is OK.
+func (d *Loop) finishPull(p *pull, code protocol.ErrorCode, text string) {
 	con := p.con
 	client := con.sub.Client
-	d.flushOut(con)
+	d.pushBufferedFrames(con)
 	if code == 0 {
-		d.answerOK(client, p.req, protocol.OpPull)
+		d.respondOK(client, p.req, protocol.OpPull)
 	} else {
-		d.answerErr(client, p.req, protocol.OpPull, code, text)
+		d.respondErr(client, p.req, protocol.OpPull, code, text)
 	}
 	client.Pulls().Add(-1)
 	p.stopTimer()

@@ -10,29 +10,29 @@ import (
 )
 
 const (
-	// maxResetReads is how many partitions of a reset look for a time at once.
+	// maxResetReads is how many lookups by time one reset has in flight.
 	maxResetReads = 8
-	// maxResets is how many resets may be under way.
+	// maxResets is how many resets may be in progress.
 	maxResets = 64
 )
 
-// reset is a move of a group's cursors that is under way: first every new floor is found, then the delayed messages before
-// it, then all cursors are moved. It is answered when all moves are committed.
-type reset struct {
-	g         *groupDelivery
-	to        protocol.Reset
-	readers   []*reader
-	positions []protocol.ResetPosition // as readers
-	next      int                      // the first reader without a new floor, or a read for one
-	reading   int
-	moved     int // of readers, how many at their start are known to have their moves on record
-	survey    *delaySurvey
-	err       error
-	done      func([]protocol.ResetPosition, error)
+// groupReset is a reset of a group's cursors in progress. It finds every new ack floor, then scans for the delayed
+// messages before it, and then moves all cursors. The response follows when all moves are committed.
+type groupReset struct {
+	g            *groupDelivery
+	to           protocol.Reset
+	readers      []*groupReader
+	positions    []protocol.ResetPosition // parallel to readers
+	next         int                      // the first reader whose new floor has not been looked up
+	pendingReads int
+	moved        int // how many leading readers are known to have their move committed
+	delayScan    *resetScan
+	err          error
+	done         func([]protocol.ResetPosition, error)
 }
 
-// Reset moves a group's cursors, unless it is a dry run. done is called once, during this pause or a later one: when the moves are
-// committed, or with an error that wraps a code.
+// Reset moves a group's cursors, unless it is a dry run. done is called once, during this pause or a later one: when
+// the moves are committed, or with an error that wraps a code.
 func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.ResetPosition, error)) {
 	g := s.groups[group]
 	switch {
@@ -46,24 +46,26 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 	readers := g.sets[0].readers
 	if to.Partition != protocol.AnyPartition {
 		if int(to.Partition) >= len(readers) {
-			done(nil, fmt.Errorf("the topic has %d partitions; partition %d does not exist: %w", len(readers), to.Partition, protocol.CodeUnknownPartition))
+			done(nil, fmt.Errorf("the topic has %d partitions; partition %d does not exist: %w", len(readers),
+				to.Partition, protocol.CodeUnknownPartition))
 			return
 		}
 		readers = readers[to.Partition : to.Partition+1]
 	}
-	if s.resetting >= maxResets {
+	if s.activeResets >= maxResets {
 		done(nil, fmt.Errorf("%d resets are in progress: try again later: %w", maxResets, protocol.CodeBackpressure))
 		return
 	}
-	s.resetting++
-	rs := &reset{g: g, to: to, readers: readers, done: func(p []protocol.ResetPosition, err error) {
-		s.resetting--
+	s.activeResets++
+	rs := &groupReset{g: g, to: to, readers: readers, done: func(p []protocol.ResetPosition, err error) {
+		s.activeResets--
 		done(p, err)
 	}}
 	rs.positions = make([]protocol.ResetPosition, len(rs.readers))
 	for i, rd := range rs.readers {
 		if rd.loop.ledger.err != nil {
-			rs.done(nil, fmt.Errorf("the ledger of partition %d is inconsistent; see the broker's log: %w", rd.part.id, protocol.CodeInternal))
+			rs.done(nil, fmt.Errorf("the ledger of partition %d is inconsistent; see the broker's log: %w", rd.part.id,
+				protocol.CodeInternal))
 			return
 		}
 		rs.positions[i] = protocol.ResetPosition{Partition: rd.part.id, From: uint64(rd.cur.Floor())}
@@ -71,12 +73,12 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 	s.findFloors(rs)
 }
 
-// findFloors finds what is still missing of the new floors, and goes on when nothing is.
-func (s *Service) findFloors(rs *reset) {
+// findFloors looks up the remaining new floors. Once all are known, it starts the reset's next step.
+func (s *Service) findFloors(rs *groupReset) {
 	if s.groups[rs.g.id] != rs.g {
 		rs.err = errGroupGone
 	}
-	for rs.err == nil && rs.next < len(rs.readers) && rs.reading < maxResetReads {
+	for rs.err == nil && rs.next < len(rs.readers) && rs.pendingReads < maxResetReads {
 		i := rs.next
 		rs.next++
 		p := rs.readers[i].part
@@ -89,18 +91,20 @@ func (s *Service) findFloors(rs *reset) {
 		case protocol.ResetSequence:
 			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.Stable())
 		case protocol.ResetTime:
-			rs.reading++
+			rs.pendingReads++
 			req := wal.ReadRequest{MaxBytes: 1, ByTime: true, TimeMs: rs.to.Value, Done: s.cfg.Host.ReadDone}
-			s.loops[p.journal].reads.Read(&p.Partition, req, func(o logread.Outcome) { s.timeFound(rs, i, o) })
-			// This stands if the segments have nothing so late. By the time they say so, these rounds may have left the tail.
+			s.loops[p.journal].reads.Read(&p.Partition, req, func(o logread.Outcome) { s.onTimeFound(rs, i, o) })
+			// This result applies if the segments have no message that late. It is taken now because these rounds may
+			// have left the tail by the time the read returns.
 			floor = p.FirstSince(rs.to.Value) - 1
 		}
 		rs.positions[i].To = uint64(floor)
 	}
-	if rs.reading > 0 {
+	if rs.pendingReads > 0 {
 		return
 	}
-	for i, rd := range rs.readers { // what a partition has left before that may go, or be on this node only
+	// Start no earlier than startAt: older messages may be about to be trimmed, or exist only on this node.
+	for i, rd := range rs.readers {
 		first := wal.Sequence(rs.positions[i].To + 1)
 		if rs.to.To == protocol.ResetTime {
 			first = rd.part.startSince(rs.to.Value, first)
@@ -108,37 +112,37 @@ func (s *Service) findFloors(rs *reset) {
 		rs.positions[i].To = uint64(rd.part.startAt(min(first, rd.part.Stable()+1)) - 1)
 	}
 	if rs.err == nil {
-		rs.survey = s.startSurvey(rs)
+		rs.delayScan = s.startResetScan(rs)
 	}
-	if rs.survey != nil {
-		s.surveying = append(s.surveying, rs)
+	if rs.delayScan != nil {
+		s.scanningResets = append(s.scanningResets, rs)
 		return
 	}
-	s.conclude(rs)
+	s.applyReset(rs)
 }
 
-// finishSurveys continues the resets whose surveys have finished.
-func (s *Service) finishSurveys() {
-	all := s.surveying
-	s.surveying = nil
+// finishResetScans continues the resets whose scans for delayed messages have finished.
+func (s *Service) finishResetScans() {
+	all := s.scanningResets
+	s.scanningResets = nil
 	for _, rs := range all {
 		switch {
 		case s.groups[rs.g.id] != rs.g:
-			rs.survey.abandoned = true
+			rs.delayScan.abandoned = true
 			rs.done(nil, errGroupGone)
-		case rs.survey.finished():
-			s.conclude(rs)
+		case rs.delayScan.finished():
+			s.applyReset(rs)
 		default:
-			s.surveying = append(s.surveying, rs)
+			s.scanningResets = append(s.scanningResets, rs)
 		}
 	}
 }
 
-// conclude answers a dry run, and starts the moves of any other reset.
-func (s *Service) conclude(rs *reset) {
+// applyReset starts to move the cursors, or responds at once to a dry run or a failed reset.
+func (s *Service) applyReset(rs *groupReset) {
 	kept := make([]ledger.Kept, len(rs.readers))
-	if rs.survey != nil {
-		kept, rs.err = rs.survey.report(rs.positions)
+	if rs.delayScan != nil {
+		kept, rs.err = rs.delayScan.collectResults(rs.positions)
 	}
 	switch {
 	case rs.err != nil:
@@ -148,15 +152,15 @@ func (s *Service) conclude(rs *reset) {
 	case s.cfg.Host.Writable() != nil:
 		rs.done(nil, s.cfg.Host.Writable())
 	default:
-		s.move(rs, kept)
+		s.moveCursors(rs, kept)
 	}
 }
 
 var errGroupGone = fmt.Errorf("the group was deleted during the reset: %w", protocol.CodeUnknownGroup)
 
-// timeFound takes the answer of the disk to where a time begins in a partition.
-func (s *Service) timeFound(rs *reset, i int, o logread.Outcome) {
-	rs.reading--
+// onTimeFound handles the result of looking up a time in the segments of reader i.
+func (s *Service) onTimeFound(rs *groupReset, i int, o logread.Outcome) {
+	rs.pendingReads--
 	p := rs.readers[i].part
 	switch {
 	case o.Err != nil:
@@ -168,29 +172,29 @@ func (s *Service) timeFound(rs *reset, i int, o logread.Outcome) {
 	s.findFloors(rs)
 }
 
-// move queues the moves of all cursors.
-func (s *Service) move(rs *reset, kept []ledger.Kept) {
+// moveCursors queues the moves of all cursors.
+func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
-		rd.loop.letters.abandon(rd)
-		rd.dropCold()
-		rd.reported, rd.sample, rd.needed = 0, sample{}, 0
+		rd.loop.deadLetters.abandon(rd)
+		rd.releaseColdReads()
+		rd.oversizeSeq, rd.sample, rd.retentionFloor = 0, latencySample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {
-			rd.loop.delays.expire(rd) // a purge may have overtaken the survey
+			rd.loop.delays.expireRemoved(rd) // a purge may have removed kept messages since the scan
 		}
 	}
 	s.resets = append(s.resets, rs)
 }
 
-// finishResets answers the resets whose moves are on record.
+// finishResets responds to the resets whose moves are committed.
 func (s *Service) finishResets() {
-	s.finishSurveys()
+	s.finishResetScans()
 	kept := s.resets[:0]
 	for _, rs := range s.resets {
 		switch {
 		case s.groups[rs.g.id] != rs.g:
 			rs.done(nil, errGroupGone)
-		case rs.recorded():
+		case rs.movesCommitted():
 			rs.done(rs.positions, nil)
 		default:
 			kept = append(kept, rs)
@@ -200,7 +204,7 @@ func (s *Service) finishResets() {
 	s.resets = kept
 }
 
-func (rs *reset) recorded() bool {
+func (rs *groupReset) movesCommitted() bool {
 	for ; rs.moved < len(rs.readers); rs.moved++ {
 		if !rs.readers[rs.moved].cur.Recorded() {
 			return false

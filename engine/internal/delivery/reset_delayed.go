@@ -11,44 +11,44 @@ import (
 )
 
 const (
-	// maxCountTime bounds a survey that only counts, so that skipping a huge backlog stays quick.
+	// maxCountTime bounds a scan that only counts, so that skipping a huge backlog stays quick.
 	maxCountTime = 2 * time.Second
-	// maxSurveyRetries is how often a partition's scan is resumed after a temporary error.
-	maxSurveyRetries = 1000
+	// maxResetScanRetries is how often a partition's scan is resumed after a temporary error.
+	maxResetScanRetries = 1000
 )
 
-var errSurveyAbandoned = errors.New("the reset has ended")
+var errResetScanAbandoned = errors.New("the reset has ended")
 
-// delaySurvey finds the delayed messages that a reset passes over and that the group is still waiting for. The reset
+// resetScan finds the delayed messages that a reset passes over and that the group is still waiting for. The reset
 // keeps them or reports how many it drops. Each loop scans its own partitions, one after the other, outside a pause.
-type delaySurvey struct {
+type resetScan struct {
 	keep bool
 	// sinceMs is the due time from which an unfinished message counts. With untried, so does one that has become due
 	// since the group passed it and was never attempted.
 	sinceMs uint64
 	untried bool
 	// deadline is in real time; 0 means none.
-	deadline  time.Duration
-	abandoned bool
-	parts     []*surveyPart
-	summon    func() // Host.Summon
+	deadline     time.Duration
+	abandoned    bool
+	parts        []*resetPartitionScan
+	requestPause func() // Host.Summon
 }
 
-// surveyPart is the survey of one partition. It belongs to the reader's loop until done is set.
-type surveyPart struct {
-	*delaySurvey
-	rd          *reader
+// resetPartitionScan is one partition's part of a resetScan. It belongs to the reader's loop until done is set.
+type resetPartitionScan struct {
+	*resetScan
+	rd          *groupReader
 	scans       *scanner // of the reader's loop
 	clock       *turnTime
 	index       int // in the reset's positions
 	first, last ledger.Sequence
-	next        *surveyPart // of the same loop
+	next        *resetPartitionScan // of the same loop
 	retries     int
 
-	// block aligns spans; it is 0 at a feature level without them.
-	block ledger.Sequence
-	kept  ledger.Kept
-	count uint64
+	// spanAlignment aligns spans; it is 0 at a feature level without them.
+	spanAlignment ledger.Sequence
+	kept          ledger.Kept
+	count         uint64
 	// leftOutMs is the latest due time among the other delayed messages since the newest span began.
 	leftOutMs uint64
 
@@ -57,15 +57,15 @@ type surveyPart struct {
 	err error
 }
 
-// startSurvey returns nil if the reset needs none.
-func (s *Service) startSurvey(rs *reset) *delaySurvey {
+// startResetScan starts the scan for delayed messages, or returns nil if the reset needs none.
+func (s *Service) startResetScan(rs *groupReset) *resetScan {
 	to, d := &rs.to, s.loops[0]
-	v := &delaySurvey{
+	v := &resetScan{
 		keep:    to.To != protocol.ResetLatest && to.Options&protocol.ResetDropDelayed == 0,
-		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence, summon: s.cfg.Host.Summon,
+		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.Summon,
 	}
 	moves := to.Options&protocol.ResetDryRun == 0
-	if rs.g.looks || to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves) {
+	if rs.g.temporary || to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves) {
 		return nil
 	}
 	if to.To == protocol.ResetTime {
@@ -74,19 +74,19 @@ func (s *Service) startSurvey(rs *reset) *delaySurvey {
 	if !v.keep {
 		v.deadline = d.real + maxCountTime
 	}
-	heads := make([]*surveyPart, len(s.loops))
+	heads := make([]*resetPartitionScan, len(s.loops))
 	for i, rd := range rs.readers {
-		p := &surveyPart{
-			delaySurvey: v, rd: rd, scans: &rd.loop.scans, clock: &rd.loop.turnTime,
+		p := &resetPartitionScan{
+			resetScan: v, rd: rd, scans: &rd.loop.scans, clock: &rd.loop.turnTime,
 			index: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To),
 		}
 		if p.first > p.last {
 			continue
 		}
 		if s.TimersEnabled() {
-			p.block = rd.loop.delays.limits.block
-			for p.block < ledger.MaxSpanWidth && (p.last-p.first)/p.block > ledger.MaxKeptParts/4 {
-				p.block *= 2
+			p.spanAlignment = rd.loop.delays.limits.spanAlignment
+			for p.spanAlignment < ledger.MaxSpanWidth && (p.last-p.first)/p.spanAlignment > ledger.MaxKeptParts/4 {
+				p.spanAlignment *= 2
 			}
 		}
 		p.next, heads[rd.part.journal] = heads[rd.part.journal], p
@@ -94,7 +94,7 @@ func (s *Service) startSurvey(rs *reset) *delaySurvey {
 	}
 	for _, p := range heads {
 		if p != nil {
-			p.scan(p.first)
+			p.startScan(p.first)
 		}
 	}
 	if len(v.parts) == 0 {
@@ -103,50 +103,52 @@ func (s *Service) startSurvey(rs *reset) *delaySurvey {
 	return v
 }
 
-// scan resumes at a sequence. It yields to other scans after each step, because the range can be long.
-func (p *surveyPart) scan(from ledger.Sequence) {
-	s := &scan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit, oneStep: true}
+// startScan scans from a sequence on. It yields to other scans after each step, because the range can be long.
+func (p *resetPartitionScan) startScan(from ledger.Sequence) {
+	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit,
+		oneStep: true}
 	if s.dueMs = max(p.sinceMs, 1); p.untried {
 		s.dueMs = 1
 	}
 	s.done = func(err error) {
-		if errors.Is(err, wal.ErrNoMemory) && p.retries < maxSurveyRetries {
+		if errors.Is(err, wal.ErrNoMemory) && p.retries < maxResetScanRetries {
 			p.retries++
 		} else if err != nil {
 			p.err = err
 		}
-		if p.err == nil && s.next <= s.last && !p.over() && p.scans.parts.has(s.part) {
+		if p.err == nil && s.next <= s.last && !p.shouldStop() && p.scans.parts.has(s.part) {
 			p.scans.start(s)
 			return
 		}
 		if p.err == nil && s.next <= s.last {
-			p.err = errSurveyAbandoned
+			p.err = errResetScanAbandoned
 		}
 		p.finish()
 	}
 	p.scans.start(s)
 }
 
-func (p *surveyPart) over() bool {
+func (p *resetPartitionScan) shouldStop() bool {
 	return p.abandoned || p.deadline != 0 && p.clock.real >= p.deadline
 }
 
-// finish starts the loop's next partition, or asks for the pause in which the reset goes on.
-func (p *surveyPart) finish() {
+// finish starts the scan of the loop's next partition. After the last one it requests a pause, in which the reset
+// continues.
+func (p *resetPartitionScan) finish() {
 	p.done = true
 	for next := p.next; next != nil; next = next.next {
-		if !p.over() {
-			next.scan(next.first)
+		if !p.shouldStop() {
+			next.startScan(next.first)
 			return
 		}
-		next.done, next.err = true, errSurveyAbandoned
+		next.done, next.err = true, errResetScanAbandoned
 	}
-	p.summon()
+	p.requestPause()
 }
 
-func (p *surveyPart) visit(rec *wal.Record) bool {
+func (p *resetPartitionScan) visit(rec *wal.Record) bool {
 	cur, due := p.rd.cur, dueMs(rec)
-	for seq := max(sequence(rec.Sequence), p.first); seq <= min(sequence(rec.Last()), p.last); seq++ {
+	for seq := max(ledgerSeq(rec.Sequence), p.first); seq <= min(ledgerSeq(rec.Last()), p.last); seq++ {
 		awaited := due >= p.sinceMs && (seq >= cur.Next() || cur.Holds(seq, due)) || p.untried && cur.Untried(seq, due)
 		if !awaited {
 			p.leftOutMs = max(p.leftOutMs, due)
@@ -154,7 +156,7 @@ func (p *surveyPart) visit(rec *wal.Record) bool {
 		}
 		switch p.count++; {
 		case !p.keep:
-		case p.block == 0:
+		case p.spanAlignment == 0:
 			p.err = p.addToRange(seq)
 		default:
 			p.err = p.addToSpan(seq, rec.TimestampMs, due)
@@ -166,7 +168,7 @@ func (p *surveyPart) visit(rec *wal.Record) bool {
 	return true
 }
 
-func (p *surveyPart) addToRange(seq ledger.Sequence) error {
+func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 	ranges := p.kept.Ranges
 	if n := len(ranges); n > 0 && ranges[n-1].Last+1 == seq {
 		ranges[n-1].Last = seq
@@ -180,12 +182,13 @@ func (p *surveyPart) addToRange(seq ledger.Sequence) error {
 	return nil
 }
 
-// addToSpan begins a new span where the newest one would also stand for a message that is left out.
-func (p *surveyPart) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
-	inParcel := seq < sequence(p.rd.part.First) // see indexRange.adopted
+// addToSpan adds a kept message to the newest span. It begins a new span if extending that one would also cover a
+// message that is not kept.
+func (p *resetPartitionScan) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
+	inParcel := seq < ledgerSeq(p.rd.part.First) // see indexRange.adopted
 	if n := len(p.kept.Spans); n > 0 {
 		s := &p.kept.Spans[n-1]
-		if seq <= s.First|(p.block-1) && s.Adopted == inParcel && p.leftOutMs < min(s.Next.DueMs(), dueMs) {
+		if seq <= s.First|(p.spanAlignment-1) && s.Adopted == inParcel && p.leftOutMs < min(s.Next.DueMs(), dueMs) {
 			s.Add(seq, seq, storedMs, dueMs)
 			return nil
 		}
@@ -203,7 +206,7 @@ func (p *surveyPart) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) erro
 
 const dropAdvice = "skip them with --drop-delayed"
 
-func (v *delaySurvey) finished() bool {
+func (v *resetScan) finished() bool {
 	for _, p := range v.parts {
 		if !p.done {
 			return false
@@ -212,8 +215,8 @@ func (v *delaySurvey) finished() bool {
 	return true
 }
 
-// report adds the counts to the positions and returns what each cursor keeps.
-func (v *delaySurvey) report(positions []protocol.ResetPosition) ([]ledger.Kept, error) {
+// collectResults adds the counts to the positions and returns what each cursor keeps.
+func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger.Kept, error) {
 	kept := make([]ledger.Kept, len(positions))
 	for _, p := range v.parts {
 		pos := &positions[p.index]

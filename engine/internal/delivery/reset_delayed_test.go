@@ -33,7 +33,7 @@ func (r *timerRig) resetCounting(to protocol.Reset) (got protocol.ResetPosition,
 			r.t.Fatal("the reset is not answered")
 		}
 		r.turn()
-		r.reads()
+		r.completeReads()
 		r.s.Attend()
 		r.turn()
 		r.commit()
@@ -41,8 +41,8 @@ func (r *timerRig) resetCounting(to protocol.Reset) (got protocol.ResetPosition,
 	return got, err
 }
 
-// replay resets the first group and checks that it keeps exactly the delayed messages that it is owed and that are due
-// from sinceMs on.
+// replay resets the first group and checks that it keeps exactly the expected delayed messages that are due from
+// sinceMs on.
 func (r *timerRig) replay(to protocol.Reset, sinceMs uint64) (kept uint64) {
 	r.t.Helper()
 	g, preview := r.groups[0], to
@@ -51,11 +51,11 @@ func (r *timerRig) replay(to protocol.Reset, sinceMs uint64) (kept uint64) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	before := g.owed
-	r.owe(g, want.To+1)
+	before := g.expected
+	r.expectFrom(g, want.To+1)
 	for seq := range before {
 		if rec := &r.store.records[0][seq-1]; seq <= want.To && rec.DelayMs > 0 && dueMs(rec) >= sinceMs {
-			g.owed[seq] = true
+			g.expected[seq] = true
 			kept++
 		}
 	}
@@ -65,19 +65,19 @@ func (r *timerRig) replay(to protocol.Reset, sinceMs uint64) (kept uint64) {
 	return kept
 }
 
-// drain lets all delays pass, and checks that the first group gets what it is owed and nothing else.
+// drain lets all delays pass, and checks that the first group gets the expected messages and nothing else.
 func (r *timerRig) drain() {
 	r.t.Helper()
-	r.pass(48 * time.Hour)
+	r.advanceTime(48 * time.Hour)
 	for idle := 0; idle < 3; idle++ {
-		if r.pass(readPause); r.reads()+r.consume()+len(r.journal.proposals) > 0 {
+		if r.advanceTime(noMemoryRetryDelay); r.completeReads()+r.consume()+len(r.journal.proposals) > 0 {
 			idle = 0
 		}
 		r.commit()
 	}
 	r.wantSums()
-	if g := r.stats(); len(r.groups[0].owed) != 0 || g.Lag != 0 || g.Waiting != 0 || r.trouble != "" {
-		r.t.Fatalf("the group is owed %v and has %+v; ledger: %v", r.groups[0].owed, g, r.d.ledger.err)
+	if g := r.stats(); len(r.groups[0].expected) != 0 || g.Lag != 0 || g.Waiting != 0 || r.trouble != "" {
+		r.t.Fatalf("the group is owed %v and has %+v; ledger: %v", r.groups[0].expected, g, r.d.ledger.err)
 	}
 }
 
@@ -92,13 +92,13 @@ func TestReset_ReplayKeepsDelayedMessages(t *testing.T) {
 				for i := range 100 {
 					r.publish(time.Duration(i%3) * time.Hour)
 				}
-				r.pass(time.Minute)
+				r.advanceTime(time.Minute)
 				since := r.wallMs
 				r.publish(0)
 				r.consume()
 				r.commit()
 				if r.s.groups[rigGroup].paused = true; history == "due meanwhile" {
-					r.pass(90 * time.Minute)
+					r.advanceTime(90 * time.Minute)
 				}
 				if kept := r.replay(protocol.Reset{To: protocol.ResetTime, Value: since}, since); kept != 66 {
 					t.Fatalf("%d messages are kept, want 66", kept)
@@ -111,7 +111,7 @@ func TestReset_ReplayKeepsDelayedMessages(t *testing.T) {
 				}
 				r.s.GroupConfigured(rigGroup) // resumes it
 				r.turn()
-				r.reads()
+				r.completeReads()
 				r.consume()
 				r.drain()
 			})
@@ -126,7 +126,7 @@ func TestReset_ToASequenceKeepsWhatBecameDueWithoutAConsumer(t *testing.T) {
 	}
 	r.settle()
 	r.s.groups[rigGroup].paused = true
-	r.pass(time.Hour)
+	r.advanceTime(time.Hour)
 	if kept := r.replay(protocol.Reset{To: protocol.ResetSequence, Value: 9}, 0); kept != 4 {
 		t.Fatalf("%d messages are kept, want 4", kept)
 	}
@@ -143,7 +143,7 @@ func TestReset_CountsTheDelayedMessagesThatItDrops(t *testing.T) {
 		for i := range 200 {
 			if r.publish(time.Duration(i%2) * time.Hour); i == 100 {
 				r.settle()
-				r.retain(false)
+				r.runRetention(false)
 				r.s.groups[rigGroup].paused = true
 			}
 		}
@@ -154,7 +154,7 @@ func TestReset_CountsTheDelayedMessagesThatItDrops(t *testing.T) {
 				t.Fatalf("%+v gave %+v, %v; want 100 dropped", to, got, err)
 			}
 		}
-		clear(r.groups[0].owed)
+		clear(r.groups[0].expected)
 		r.s.GroupConfigured(rigGroup)
 		r.drain()
 	}
@@ -203,10 +203,10 @@ func TestReset_RandomReplaysLoseAndRepeatNoDelayedMessage(t *testing.T) {
 						r.publish(time.Duration(rng.IntN(3)*rng.IntN(1<<(10+seed%6))) * time.Millisecond)
 					}
 				case n < 13:
-					r.pass(time.Duration(rng.IntN(600)) * time.Millisecond)
+					r.advanceTime(time.Duration(rng.IntN(600)) * time.Millisecond)
 					r.settle()
 				case n < 16:
-					r.retain(false)
+					r.runRetention(false)
 				case n < 17:
 					r.crash()
 				default:

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// resetTo moves the rig's group and returns the positions, once they are on record.
+// resetTo resets the rig's group and returns the positions, once they are committed.
 func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err error) {
 	r.t.Helper()
 	answered := 0
@@ -21,7 +21,7 @@ func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err erro
 		}
 	}
 	r.turn()
-	r.reads()
+	r.completeReads()
 	r.s.Attend()
 	r.turn()
 	r.commit()
@@ -31,7 +31,7 @@ func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err erro
 	return got, err
 }
 
-func TestReset_GoesOnWhereItIsTold(t *testing.T) {
+func TestReset_DeliveryContinuesAtTheRequestedPosition(t *testing.T) {
 	times := [2]uint64{}
 	for name, tc := range map[string]struct {
 		to   func() protocol.Reset
@@ -64,10 +64,10 @@ func TestReset_GoesOnWhereItIsTold(t *testing.T) {
 			cl, s := r.subscribe(rigGroup, true, nil)
 			r.publish(1, values(1)...)
 			r.publish(0, values(2)...)
-			r.pass(time.Minute)
+			r.advanceTime(time.Minute)
 			times[0] = r.wallMs
 			r.publish(0, values(2)...)
-			r.pass(time.Minute)
+			r.advanceTime(time.Minute)
 			times[1] = r.wallMs
 			r.publish(0, values(2)...)
 			if name == "a time in memory" {
@@ -80,7 +80,7 @@ func TestReset_GoesOnWhereItIsTold(t *testing.T) {
 			}
 			r.turn()
 			r.commit()
-			// A look changes nothing.
+			// A dry run changes nothing.
 			to := tc.to()
 			to.Options = protocol.ResetDryRun
 			got, err := r.resetTo(to)
@@ -146,7 +146,7 @@ func TestReset_Refusals(t *testing.T) {
 	}
 }
 
-// The disk answers where a time begins when the topic is gone, and the memory of its messages with it.
+// The lookup by time returns after the topic was deleted and the memory of its messages released.
 func TestReset_ToATimeOfATopicThatIsDeletedMeanwhile(t *testing.T) {
 	for name, broken := range map[string]error{"it finds nothing": nil, "its files are gone": errors.New("no such partition")} {
 		r := newRig(t, 1, func(o *Config) { o.TailBytes = 1 })
@@ -155,7 +155,7 @@ func TestReset_ToATimeOfATopicThatIsDeletedMeanwhile(t *testing.T) {
 		r.s.Reset(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs + 1}, func(_ []protocol.ResetPosition, e error) { err = e })
 		r.s.GroupDeleted(rigGroup)
 		r.s.TopicDeleted(rigTopic)
-		r.d.written(r.journal.number)
+		r.d.onRoundsWritten(r.journal.number)
 		if n := r.pool.InUse(); n != 0 {
 			t.Fatalf("%d bytes are still in use", n)
 		}
@@ -164,15 +164,15 @@ func TestReset_ToATimeOfATopicThatIsDeletedMeanwhile(t *testing.T) {
 			slab.Bytes()[i] = 0xff
 		}
 		r.store.err = broken
-		r.reads()
-		if !errors.Is(err, protocol.CodeUnknownGroup) || r.s.resetting != 0 {
+		r.completeReads()
+		if !errors.Is(err, protocol.CodeUnknownGroup) || r.s.activeResets != 0 {
 			t.Errorf("%s: %v", name, err)
 		}
 		slab.Release()
 	}
 }
 
-func TestReset_FailedJournalAnswers(t *testing.T) {
+func TestReset_FailedJournalEndsItWithAnError(t *testing.T) {
 	r := newRig(t, 1, nil)
 	var err error
 	r.s.Reset(rigGroup, protocol.Reset{}, func(_ []protocol.ResetPosition, e error) { err = e })
@@ -182,8 +182,9 @@ func TestReset_FailedJournalAnswers(t *testing.T) {
 	}
 }
 
-// A reset comes between the steps of a dead letter: nothing hangs, nothing is lost, and what fails again gets a letter again.
-func TestReset_BetweenTheStepsOfALetter(t *testing.T) {
+// A reset comes between the steps of a dead letter. Nothing hangs or is lost, and a message that fails again is
+// dead-lettered again.
+func TestReset_BetweenTheStepsOfADeadLetter(t *testing.T) {
 	for step := range 5 {
 		r := newRig(t, 1, nil)
 		cl, _ := r.subscribe(rigGroup, true, nil)
@@ -199,18 +200,18 @@ func TestReset_BetweenTheStepsOfALetter(t *testing.T) {
 		if _, err := r.resetTo(protocol.Reset{To: protocol.ResetEarliest}); err != nil {
 			t.Fatal(err)
 		}
-		cl.wantAnswer(req, nil)
+		cl.wantResponse(req, nil)
 		again := cl.want(1)[0]
 		cl.nack(&again, protocol.NackReject)
 		r.turn()
 		r.commit()
-		if n := len(r.letterTexts()); n < 1 || n > 2 {
+		if n := len(r.deadLetterTexts()); n < 1 || n > 2 {
 			t.Fatalf("reset after %d rounds: %d letters", step, n)
 		}
 		if g := r.stats(); g.Waiting != 0 || g.InFlight != 0 || g.Dropped != 1 {
 			t.Fatalf("reset after %d rounds: %+v", step, g)
 		}
-		if o := &r.d.letters; o.open+len(o.proposed)+o.active != 0 || o.bytes != 0 {
+		if o := &r.d.deadLetters; o.unfinished+len(o.proposed)+o.active != 0 || o.proposedBytes != 0 {
 			t.Fatalf("reset after %d rounds: something is left: %+v", step, o)
 		}
 	}
@@ -219,14 +220,14 @@ func TestReset_BetweenTheStepsOfALetter(t *testing.T) {
 func TestReset_FindsATimeWhoseRoundLeavesTheTailDuringTheRead(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.publish(0, values(2)...)
-	r.pass(time.Minute)
+	r.advanceTime(time.Minute)
 	r.publish(0, values(2)...)
 	r.store.until = 2 // when the store looks
 	var got []protocol.ResetPosition
 	r.s.Reset(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs, Options: protocol.ResetDryRun}, func(p []protocol.ResetPosition, _ error) { got = p })
 	r.d.tailBudget = 0
-	r.d.written(r.journal.number)
-	r.reads()
+	r.d.onRoundsWritten(r.journal.number)
+	r.completeReads()
 	if len(got) != 1 || got[0].To != 2 {
 		t.Errorf("positions %+v, want the floor at 2", got)
 	}

@@ -7,25 +7,25 @@ import (
 
 // responder completes requests and flushes each connection once per turn. It implements txn.Replies.
 type responder struct {
-	dirty  []Client
-	listed map[uint64]bool // the ids in dirty
-	frame  []byte          // scratch for one response
+	dirty    []Client
+	dirtyIDs map[uint64]bool // the ids in dirty
+	frame    []byte          // scratch for one response
 }
 
-// flushLater has client flushed at the end of the turn. It follows every Complete and Push.
+// flushLater schedules a flush of client for the end of the turn. Call it after every Complete and Push.
 func (x *responder) flushLater(client Client) {
-	if n := len(x.dirty); n > 0 && x.dirty[n-1] == client || x.listed[client.ID()] {
+	if n := len(x.dirty); n > 0 && x.dirty[n-1] == client || x.dirtyIDs[client.ID()] {
 		return
 	}
-	if x.listed == nil {
-		x.listed = make(map[uint64]bool)
+	if x.dirtyIDs == nil {
+		x.dirtyIDs = make(map[uint64]bool)
 	}
-	x.dirty, x.listed[client.ID()] = append(x.dirty, client), true
+	x.dirty, x.dirtyIDs[client.ID()] = append(x.dirty, client), true
 }
 
 func (x *responder) flush() {
 	for _, client := range x.dirty {
-		delete(x.listed, client.ID())
+		delete(x.dirtyIDs, client.ID())
 	}
 	port.FlushAll(x.dirty)
 	clear(x.dirty)
@@ -42,13 +42,13 @@ func (x *responder) Push(client Client, frame []byte) {
 	x.flushLater(client)
 }
 
-func (x *responder) answerOK(client Client, req uint64, op protocol.Op) {
+func (x *responder) respondOK(client Client, req uint64, op protocol.Op) {
 	x.frame = protocol.AppendOKEmpty(x.frame[:0], op)
 	x.Reply(client, req, x.frame)
 }
 
-// answerErr responds with an ERR. An empty text stands for the code's default.
-func (x *responder) answerErr(client Client, req uint64, op protocol.Op, code protocol.ErrorCode, text string) {
+// respondErr responds with an ERR. An empty text stands for the code's default.
+func (x *responder) respondErr(client Client, req uint64, op protocol.Op, code protocol.ErrorCode, text string) {
 	x.frame = protocol.AppendErr(x.frame[:0], code, op, text)
 	x.Reply(client, req, x.frame)
 }
@@ -61,10 +61,10 @@ func (x *responder) refuseMalformed(r *Request, err error) {
 	x.flushLater(r.Client)
 }
 
-// answerNow responds to an ACK or NACK with code, where 0 is OK.
-func (x *responder) answerNow(a *answer, code protocol.ErrorCode, text string) {
+// respondNow responds to an ACK or NACK with code, where 0 is OK.
+func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text string) {
 	if code != 0 {
-		x.answerErr(a.client, a.req, a.op, code, text)
+		x.respondErr(a.client, a.req, a.op, code, text)
 		return
 	}
 	if a.op == protocol.OpAckRanges {
@@ -72,7 +72,7 @@ func (x *responder) answerNow(a *answer, code protocol.ErrorCode, text string) {
 		x.Reply(a.client, a.req, x.frame)
 		return
 	}
-	x.answerOK(a.client, a.req, a.op)
+	x.respondOK(a.client, a.req, a.op)
 }
 
 // refuseRead responds with refusal unless it is nil. A stale topic id closes the connection; see Topic.RefuseStale.
@@ -84,6 +84,6 @@ func (x *responder) refuseRead(r *Request, refusal *port.Refusal) {
 		r.Client.CompleteLast(r.Req, x.frame)
 		r.Client.Flush()
 	default:
-		x.answerErr(r.Client, r.Req, r.Op, refusal.Code, refusal.Text)
+		x.respondErr(r.Client, r.Req, r.Op, refusal.Code, refusal.Text)
 	}
 }

@@ -11,26 +11,27 @@ import (
 )
 
 // Leases are not replicated, but workers keep working through a change of leader. If the new leader gave their messages
-// to others, a key's later messages could finish first. So members of a shared group resume their leases, and a group
-// with order per key delivers nothing from the start of the handover until its members are back.
+// to others, a key's later messages could finish first. Members of a work queue therefore resume their leases, and a
+// group with order per key delivers nothing from the start of the handover until its members are back.
 
 const (
 	// How long a new leader waits for the members. After a failure some of them may have died with the old one.
 	resumeAfterTransfer = 5 * time.Second
 	resumeAfterFailure  = time.Second
-	// resumePoll is how often a partition checks whether the wait is over.
-	resumePoll = 10 * time.Millisecond
+	// resumePollInterval is how often a partition checks whether the wait is over.
+	resumePollInterval = 10 * time.Millisecond
 )
 
-// absentees are the members of a shared group that may still resume leases. Any loop may use it.
-type absentees struct {
+// disconnectedMembers are the members of a work queue that may still resume leases after a change of leader. Any loop
+// may use it.
+type disconnectedMembers struct {
 	until   time.Duration // in real time; set during a pause
 	count   atomic.Int32
 	members sync.Map
 }
 
 // expect starts the wait for the members that a new leader finds in the metadata.
-func (a *absentees) expect(g *metadata.Group, node *Replica, now time.Duration) {
+func (a *disconnectedMembers) expect(g *metadata.Group, node *Replica, now time.Duration) {
 	if node == nil || !g.Settings.Shared {
 		return
 	}
@@ -43,41 +44,41 @@ func (a *absentees) expect(g *metadata.Group, node *Replica, now time.Duration) 
 	}
 }
 
-// arrived notes that a member has nothing more to resume.
-func (a *absentees) arrived(member uint64) {
+// markResumed notes that a member has nothing more to resume.
+func (a *disconnectedMembers) markResumed(member uint64) {
 	if _, was := a.members.LoadAndDelete(member); was {
 		a.count.Add(-1)
 	}
 }
 
-// handsOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
-func (r *Replica) handsOver() bool { return r != nil && r.HandingOver.Load() }
+// isHandingOver reports whether the node is giving up its leadership in a planned transfer. r may be nil.
+func (r *Replica) isHandingOver() bool { return r != nil && r.HandingOver.Load() }
 
-// awaitsHandover reports whether a change of leader holds back a partition with order per key. If so, it is woken
-// later.
-func (rd *reader) awaitsHandover() bool {
-	d, a := rd.loop, &rd.group.absent
-	if (d.real >= a.until || a.count.Load() == 0) && !d.s.cfg.Replica.handsOver() && !d.s.stopping.Load() {
+// waitForHandover reports whether a change of leader holds back a partition with order per key. If so, it schedules a
+// wake-up to check again.
+func (rd *groupReader) waitForHandover() bool {
+	d, a := rd.loop, &rd.group.disconnected
+	if (d.real >= a.until || a.count.Load() == 0) && !d.s.cfg.Replica.isHandingOver() && !d.s.stopping.Load() {
 		return false
 	}
-	d.delays.wakeAfter(rd, resumePoll)
+	d.delays.wakeAfter(rd, resumePollInterval)
 	return true
 }
 
 // resumeLease serves an ACK with the flag RESUME.
-func (rd *reader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
-	if _, absent := rd.group.absent.members.Load(con.sub.Member); !absent || !rd.serves(con) {
+func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdict {
+	if _, absent := rd.group.disconnected.members.Load(con.sub.Member); !absent || !rd.authorizeConsumer(con) {
 		return ledger.UnknownDelivery
 	}
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
-	if seq > rd.inherited { // a restored backup has reused the sequence, so the member holds another message
+	if seq > rd.lastInherited { // a restored backup has reused the sequence, so the member holds another message
 		return ledger.UnknownDelivery
 	}
 	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
 	if v == ledger.Renewed {
-		con.held.Add(1)
+		con.heldLeases.Add(1)
 		if rd.cur.Suspect(seq) && !con.proxy {
-			con.suspects.resumed(con, rd.loop.real)
+			con.suspects.onResumed(con, rd.loop.real)
 		}
 	}
 	return v

@@ -26,7 +26,7 @@ func transferredRig(t *testing.T, recorded bool) (*rig, worker, protocol.Msg) {
 	var node Replica
 	node.TakingOver.Store(true)
 	group := metadata.Group{Settings: settings, Members: []metadata.Member{{ID: w.sub.Member}}}
-	r.s.groups[jobsGroup].absent.expect(&group, &node, r.d.real)
+	r.s.groups[jobsGroup].disconnected.expect(&group, &node, r.d.real)
 	w.sub.Resume = true
 	r.s.OpenSub(w.sub)
 	return r, w, held
@@ -43,9 +43,9 @@ func TestResume_TheKeyStaysHeldUnderAnyDeliveryID(t *testing.T) {
 			other.want(0)
 
 			held.DeliveryID = id
-			w.wantAnswer(w.ack(&held, resumeFlags), nil)
+			w.wantResponse(w.ack(&held, resumeFlags), nil)
 			w.credit(w.sub, protocol.CreditSet, 0, 0)
-			r.settle(resumePoll)
+			r.settle(resumePollInterval)
 			if m := other.wantAttempt(1); m.Sequence != 3 {
 				t.Fatalf("got sequence %d, want the other key's", m.Sequence)
 			}
@@ -64,18 +64,18 @@ func TestResume_TheKeyStaysHeldUnderAnyDeliveryID(t *testing.T) {
 func TestResume_RefusesMessagesThatDoNotExist(t *testing.T) {
 	_, w, held := transferredRig(t, false)
 	for _, held.Sequence = range []uint64{0, 4, math.MaxUint64} {
-		w.wantAnswer(w.ack(&held, resumeFlags), protocol.CodeUnknownDelivery)
+		w.wantResponse(w.ack(&held, resumeFlags), protocol.CodeUnknownDelivery)
 	}
 }
 
 func TestResume_AMemberThatIsLateLosesItsLease(t *testing.T) {
 	r, w, held := transferredRig(t, true)
 	other := r.workers(1, 16)[0]
-	r.settle(resumeAfterTransfer - resumePoll)
+	r.settle(resumeAfterTransfer - resumePollInterval)
 	other.want(0)
-	r.settle(resumePoll)
+	r.settle(resumePollInterval)
 	other.want(2)
-	w.wantAnswer(w.ack(&held, resumeFlags), protocol.CodeUnknownDelivery)
+	w.wantResponse(w.ack(&held, resumeFlags), protocol.CodeUnknownDelivery)
 }
 
 // A restored backup reuses sequences, so a worker may hold another message with the sequence of a new one.
@@ -85,8 +85,8 @@ func TestResume_RefusesAMessageThatThisLeaderStored(t *testing.T) {
 	held.Sequence = 4
 	resume, ack := w.ack(&held, resumeFlags), w.ack(&held, 0)
 	w.credit(w.sub, protocol.CreditSet, 16, 1000)
-	r.settle(resumePoll)
+	r.settle(resumePollInterval)
 	w.want(3)
-	w.wantAnswer(resume, protocol.CodeUnknownDelivery)
-	w.wantAnswer(ack, protocol.CodeUnknownDelivery)
+	w.wantResponse(resume, protocol.CodeUnknownDelivery)
+	w.wantResponse(ack, protocol.CodeUnknownDelivery)
 }

@@ -9,15 +9,16 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// looks tells whether a group is one of those that a tool reads with and leaves behind: nothing is kept for it.
-func looks(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
+// isTemporaryGroup reports whether a group is one that a tool creates to read briefly. Retention does not wait for
+// those.
+func isTemporaryGroup(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
 
-// Needed returns, by partition, the oldest message that a group needs, or 0. It returns nil if that is not known at the moment. With
-// unread, groups need nothing. What follows the stable end is always needed.
+// Needed returns, by partition, the oldest message that a group needs, or 0. It returns nil if that is not known at the
+// moment. If unread is set, the groups are ignored. Messages after the stable end are always needed.
 func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 	list := make([]wal.Sequence, t.Partitions)
 	for i := range list {
-		p := s.known(t.ID, uint16(i))
+		p := s.knownPartition(t.ID, uint16(i))
 		if p == nil {
 			continue
 		}
@@ -26,11 +27,11 @@ func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 		}
 		for _, rd := range p.readers {
 			switch {
-			case rd.group.looks, rd.group.tracksRedrive, unread, mutant.Is("unread-removed"):
-			case !rd.cur.Recorded(): // it may be on its way back
+			case rd.group.temporary, rd.group.tracksRedrive, unread, mutant.Is("unread-removed"):
+			case !rd.cur.Recorded(): // a pending reset may move it backward
 				return nil
 			default:
-				if from := s.needs(rd); list[i] == 0 || from < list[i] {
+				if from := s.oldestNeeded(rd); list[i] == 0 || from < list[i] {
 					list[i] = from
 				}
 			}
@@ -39,15 +40,16 @@ func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 	return list
 }
 
-// needs returns the oldest message that has to stay in the partition for a reader. Delayed messages need not, if they can go into parcels.
-func (s *Service) needs(rd *reader) wal.Sequence {
+// oldestNeeded returns the oldest message that has to stay in the partition for a reader. Delayed messages do not count
+// if they can be copied into parcels.
+func (s *Service) oldestNeeded(rd *groupReader) wal.Sequence {
 	if !s.TimersEnabled() || rd.part.compacted != nil {
 		return wal.Sequence(rd.cur.Floor()) + 1
 	}
-	rd.adopt()
-	from := wal.Sequence(rd.cur.Needs(sequence(max(rd.part.First, rd.needed))))
+	rd.adoptParcels()
+	from := wal.Sequence(rd.cur.Needs(ledgerSeq(max(rd.part.First, rd.retentionFloor))))
 	if rd.cur.Recorded() {
-		rd.needed = from
+		rd.retentionFloor = from
 	}
 	return from
 }
@@ -66,35 +68,35 @@ func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
 // Goes reports that the messages before first are about to be removed, so no group may start there.
 func (s *Service) Goes(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
-		p.going = max(p.going, first)
+		p.pendingTrim = max(p.pendingTrim, first)
 	}
 }
 
 // Stays undoes Goes after the trim has failed.
 func (s *Service) Stays(topic, partition uint16, first wal.Sequence) {
-	if p := s.known(topic, partition); p != nil && p.going == first {
-		p.going = 0
+	if p := s.knownPartition(topic, partition); p != nil && p.pendingTrim == first {
+		p.pendingTrim = 0
 	}
 }
 
-// Expire drops what groups have yet to finish of the messages that a partition no longer has.
+// Expire drops the groups' unfinished messages that a partition no longer has.
 func (s *Service) Expire(topic, partition uint16) {
-	p := s.known(topic, partition)
+	p := s.knownPartition(topic, partition)
 	if p == nil {
 		return
 	}
 	for _, rd := range p.readers {
-		rd.loop.delays.expire(rd)
+		rd.loop.delays.expireRemoved(rd)
 	}
 }
 
 // Holders returns, by group, the oldest message of a partition that the group needs.
 func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
 	needed := make(map[uint16]wal.Sequence)
-	if p := s.known(topic, partition); p != nil {
+	if p := s.knownPartition(topic, partition); p != nil {
 		for _, rd := range p.readers { // a broadcast group has one for each member
-			from, id := s.needs(rd), rd.group.id
-			if rd.group.looks || rd.group.tracksRedrive ||
+			from, id := s.oldestNeeded(rd), rd.group.id
+			if rd.group.temporary || rd.group.tracksRedrive ||
 				from > p.Stable() && p.Stable() < p.Last { // an open transaction is the cause
 				continue
 			}

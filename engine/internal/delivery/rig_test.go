@@ -30,22 +30,22 @@ const (
 
 // rig is a delivery with everything around it faked: the journal commits when the test says so.
 type rig struct {
-	t       testing.TB
-	opts    Config
-	s       *Service
-	d       *Loop
-	level   feature.Level
-	trouble string
-	meta    *metadata.State
-	pool    *ring.Pool
-	journal *fakeJournal
-	store   *fakeStore
-	now     time.Duration
-	wallMs  uint64
-	epoch   wal.Epoch
-	handle  uint64
-	// noTopics is why no dead-letter topic can be created.
-	noTopics error
+	t            testing.TB
+	opts         Config
+	s            *Service
+	d            *Loop
+	level        feature.Level
+	trouble      string
+	meta         *metadata.State
+	pool         *ring.Pool
+	journal      *fakeJournal
+	store        *fakeStore
+	now          time.Duration
+	wallMs       uint64
+	epoch        wal.Epoch
+	lastClientID uint64
+	// createTopicErr is why no dead-letter topic can be created.
+	createTopicErr error
 }
 
 // fakeJournal takes proposals and commits them in rounds.
@@ -59,7 +59,7 @@ type fakeJournal struct {
 
 	letterTopic uint16
 	letters     []wal.Record // proposed
-	refuse      string       // why letters are refused
+	refuse      string       // why dead letters are refused
 	refused     []uint64
 }
 
@@ -184,8 +184,8 @@ func (r *rig) Sleep(time.Duration)                 {}
 
 // EnsureTopic creates dead-letter topics at once.
 func (r *rig) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
-	if r.noTopics != nil {
-		done(0, r.noTopics)
+	if r.createTopicErr != nil {
+		done(0, r.createTopicErr)
 		return
 	}
 	t := r.meta.TopicByName(name)
@@ -258,7 +258,7 @@ func (r *rig) commit() {
 	}
 }
 
-func (r *rig) pass(d time.Duration) {
+func (r *rig) advanceTime(d time.Duration) {
 	r.now += d
 	r.wallMs += uint64(d.Milliseconds())
 	r.turn()
@@ -288,7 +288,7 @@ func (r *rig) round(runs ...wal.TestRun) *wal.Round {
 	j.number++
 	rd := wal.NewTestRound(r.pool, r.epoch, j.number, runs...)
 	r.d.readClock()
-	r.d.round(rd)
+	r.d.applyRound(rd)
 	r.s.Attend()
 	rd.Release()
 	return rd
@@ -316,8 +316,8 @@ func (r *rig) publishN(partition uint16, n, size int) {
 	}
 }
 
-// reads completes the reads from disk.
-func (r *rig) reads() int {
+// completeReads completes the reads from disk.
+func (r *rig) completeReads() int {
 	n := 0
 	for len(r.store.reads) > 0 {
 		reqs := r.store.reads
@@ -372,15 +372,15 @@ func (r *rig) serve(req *wal.ReadRequest) {
 
 // subscribe makes a connection with a subscription that owns every partition.
 func (r *rig) subscribe(group uint16, stream bool, adjust func(*Subscription)) (*fakeClient, *Subscription) {
-	r.handle++
-	cl := &fakeClient{rig: r, id: r.handle, answers: map[uint64][]byte{}}
+	r.lastClientID++
+	cl := &fakeClient{rig: r, id: r.lastClientID, responses: map[uint64][]byte{}}
 	s := &Subscription{Client: cl, ID: 1, Group: group, Topic: rigTopic, Member: rigMember, Stream: stream, WindowCount: 256, WindowBytes: 2 << 20}
 	if adjust != nil {
 		adjust(s)
 	}
 	r.s.OpenSub(s)
 	for i := range s.consumer.set.readers {
-		r.s.Own(s, uint16(i), r.handle*100+uint64(i))
+		r.s.Own(s, uint16(i), r.lastClientID*100+uint64(i))
 	}
 	r.turn()
 	return cl, s
@@ -406,7 +406,7 @@ type fakeClient struct {
 	port.Client // for the methods that delivery does not call
 	rig         *rig
 	id          uint64
-	answers     map[uint64][]byte // by request
+	responses   map[uint64][]byte // by request
 	req         uint64
 	in          []byte // pushed
 	msgs        []protocol.Msg
@@ -415,7 +415,7 @@ type fakeClient struct {
 	pushes      int
 	bytes       int
 	pulls       atomic.Int32
-	last        uint64 // the request whose answer closes the connection
+	last        uint64 // the request whose response closes the connection
 	// stuck: the socket takes nothing; what is pushed stays outstanding, with the memory that it lies in.
 	stuck       bool
 	outstanding int
@@ -435,10 +435,10 @@ func (c *fakeClient) Complete(req uint64, frame []byte) {
 		c.flushes++
 		return
 	}
-	if c.answers[req] != nil {
+	if c.responses[req] != nil {
 		c.rig.t.Fatalf("request %d is answered twice", req)
 	}
-	c.answers[req] = bytes.Clone(frame)
+	c.responses[req] = bytes.Clone(frame)
 }
 
 func (c *fakeClient) CompleteLast(req uint64, frame []byte) {
@@ -487,7 +487,7 @@ func (c *fakeClient) unstick() {
 		o.Release()
 	}
 	c.owned = nil
-	c.rig.d.writable(c)
+	c.rig.d.onWritable(c)
 	c.rig.turn()
 }
 
@@ -542,7 +542,7 @@ func (c *fakeClient) want(n int) []protocol.Msg {
 func (c *fakeClient) send(op protocol.Op, frame []byte) uint64 {
 	c.req++
 	c.rig.d.readClock()
-	c.rig.d.request(&Request{Client: c, Req: c.req, Op: op}, frame[protocol.HeaderSize:])
+	c.rig.d.handleRequest(&Request{Client: c, Req: c.req, Op: op}, frame[protocol.HeaderSize:])
 	return c.req
 }
 
@@ -564,7 +564,7 @@ func (c *fakeClient) credit(s *Subscription, mode protocol.CreditMode, count uin
 	req := c.send(protocol.OpCredit, m.AppendFrame(nil))
 	var ok protocol.OKFrame
 	var res protocol.CreditResult
-	_, payload, _, err := protocol.ParseFrame(c.answers[req])
+	_, payload, _, err := protocol.ParseFrame(c.responses[req])
 	if err == nil {
 		err = ok.Decode(payload)
 	}
@@ -585,13 +585,13 @@ func (c *fakeClient) pull(s *Subscription, adjust func(*protocol.Pull)) uint64 {
 	return c.send(protocol.OpPull, p.AppendFrame(nil))
 }
 
-var errNoAnswer = errors.New("not answered")
+var errNoResponse = errors.New("not answered")
 
-// answer returns what a request was answered with: nil for OK.
-func (c *fakeClient) answer(req uint64) error {
-	frame := c.answers[req]
+// response returns the error in a request's response: nil for OK, and errNoResponse if there is none yet.
+func (c *fakeClient) response(req uint64) error {
+	frame := c.responses[req]
 	if frame == nil {
-		return errNoAnswer
+		return errNoResponse
 	}
 	op, payload, _, err := protocol.ParseFrame(frame)
 	if err != nil {
@@ -607,9 +607,9 @@ func (c *fakeClient) answer(req uint64) error {
 	return nil
 }
 
-func (c *fakeClient) wantAnswer(req uint64, want error) {
+func (c *fakeClient) wantResponse(req uint64, want error) {
 	c.rig.t.Helper()
-	if got := c.answer(req); !errors.Is(got, want) || (want == nil) != (got == nil) {
+	if got := c.response(req); !errors.Is(got, want) || (want == nil) != (got == nil) {
 		c.rig.t.Fatalf("request %d was answered with %v, want %v", req, got, want)
 	}
 }

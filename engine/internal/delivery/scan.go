@@ -15,8 +15,8 @@ const (
 	scanBytes = 512 << 10
 )
 
-// scan visits the delayed records in a range of a partition. It leaves out aborted ones.
-type scan struct {
+// delayedScan visits the delayed records in a range of a partition. It leaves out aborted ones.
+type delayedScan struct {
 	part       *partition
 	next, last wal.Sequence
 	// visit borrows a record, which may reach beyond the range if it is a batch. If it returns false the scan ends with
@@ -27,7 +27,7 @@ type scan struct {
 	done func(error)
 	// dueMs, if set, lets the scan leave out records that are due earlier.
 	dueMs uint64
-	// oneStep ends the scan after one read, or as much of the tail. done can start it again, at the end of the queue.
+	// oneStep ends the scan after one read, or scanBytes of the tail. done can start it again, at the end of the queue.
 	oneStep bool
 
 	started bool
@@ -38,17 +38,17 @@ type scan struct {
 type scanner struct {
 	parts  *partitionTable
 	reads  *logread.Store
-	active []*scan
-	queued container.Deque[*scan]
+	active []*delayedScan
+	queued container.Deque[*delayedScan]
 	hit    logread.Hit
 }
 
 func (q *scanner) runnable() bool {
 	return q.queued.Len() > 0 && len(q.active) < maxScans ||
-		slices.ContainsFunc(q.active, func(s *scan) bool { return !s.it.Loading() })
+		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.it.Loading() })
 }
 
-func (q *scanner) start(s *scan) {
+func (q *scanner) start(s *delayedScan) {
 	if !s.started {
 		s.started, s.it = true, q.reads.Iterator(&s.part.Partition, logread.Options{OnlyDelayed: true})
 	}
@@ -68,11 +68,11 @@ func (q *scanner) tick() {
 }
 
 // step visits what is in memory, or else starts a read.
-func (q *scanner) step(s *scan) {
+func (q *scanner) step(s *delayedScan) {
 	switch s.next = s.it.NextStored(s.next); {
 	case s.next > s.last || !q.parts.has(s.part):
 		q.end(s, nil)
-	case !q.visit(s, scanBytes):
+	case !q.visitInMemory(s, scanBytes):
 		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.dueMs}
 		s.it.Load(req, func(o logread.Outcome) {
 			switch {
@@ -84,19 +84,19 @@ func (q *scanner) step(s *scan) {
 				q.step(s)
 			default:
 				s.next = o.Next
-				q.visit(s, 1)
+				q.visitInMemory(s, 1)
 			}
 		})
 	}
 }
 
-// visit passes runs of records that are in memory to the scan, until it has seen limit bytes. It reports whether there
-// were any.
-func (q *scanner) visit(s *scan, limit int) bool {
+// visitInMemory passes the records that are in memory to the scan, until it has seen limit bytes. It reports whether
+// there were any.
+func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 	seen, more := 0, true
 	for more && seen < limit && !s.it.Undecided(s.next) && s.it.Peek(s.next, &q.hit) {
 		seen += len(q.hit.Data)
-		more = s.take(&q.hit)
+		more = s.visitRecords(&q.hit)
 	}
 	if s.it.Close(); !more || seen > 0 && s.oneStep && !s.it.Undecided(s.next) {
 		q.end(s, nil)
@@ -104,8 +104,8 @@ func (q *scanner) visit(s *scan, limit int) bool {
 	return seen > 0
 }
 
-// take visits the records of hit and reports whether the scan wants more.
-func (s *scan) take(hit *logread.Hit) bool {
+// visitRecords visits the records of hit and reports whether the scan wants more.
+func (s *delayedScan) visitRecords(hit *logread.Hit) bool {
 	for s.next <= s.last {
 		kind, next := s.it.Next(s.next, hit)
 		if kind == logread.Pending || kind == logread.End {
@@ -119,7 +119,7 @@ func (s *scan) take(hit *logread.Hit) bool {
 	return false
 }
 
-func (q *scanner) end(s *scan, err error) {
-	q.active = slices.DeleteFunc(q.active, func(o *scan) bool { return o == s })
+func (q *scanner) end(s *delayedScan, err error) {
+	q.active = slices.DeleteFunc(q.active, func(o *delayedScan) bool { return o == s })
 	s.done(err)
 }

@@ -10,67 +10,69 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A backlog in the page cache is sent from its files. The store reads only the heads of the records, which say enough
-// for leases and credit. The frames are like those of sendStored.
+// A backlog in the page cache is sent from its files. The store reads only the record headers, which suffice for leases
+// and credit. The frames are like those of sendWholeRecords.
 //
-// Only fresh messages go this way, and their consumer verifies the checksums. If the file was damaged after the store
-// verified it, the consumer disconnects. The redelivery is an ordinary read, which finds the damage.
+// Only first deliveries take this path, and their consumer verifies the checksums. If the file was damaged after the
+// store verified it, the consumer disconnects. The redelivery is an ordinary read, which finds the damage.
 
 const (
-	// fileFrameBytes replaces frameBytes, since each frame from a file costs four system calls.
+	// fileFrameBytes replaces maxFrameBytes, since each frame from a file costs four system calls.
 	fileFrameBytes = 512 << 10
-	// fileHold is how long a reader keeps ranges that it does not use. They hold a descriptor, and the disk space of a
-	// segment that has been removed.
-	fileHold = time.Second
-	// declinedRanges is for about how many ranges a reader uses ordinary reads after it had to decline one.
+	// fileIdleTimeout is how long a reader keeps ranges that it does not use. They hold a descriptor, and the disk
+	// space of a segment that has been removed.
+	fileIdleTimeout = time.Second
+	// After a reader could not use a file range, it uses ordinary reads for declinedRanges times that many messages.
 	declinedRanges = 8
 )
 
 // fileBacklog is a reader's state of sending from files.
 type fileBacklog struct {
-	// resumeAt is the first sequence for which a range may be asked.
+	// resumeAt is the first sequence for which a file range may be requested.
 	resumeAt wal.Sequence
-	// usedAt is when a range was last received or sent from. watched is set while the reader is in Loop.fileHolders.
-	usedAt  time.Duration
-	watched bool
+	// usedAt is when a range was last received or sent from. hasIdleTimer is set while the reader is in
+	// Loop.fileHolders.
+	usedAt       time.Duration
+	hasIdleTimer bool
 }
 
-// TakesFiles reports whether a reader's fresh messages from seq on may be read as a file range. They must be going to
+// TakesFiles reports whether a reader's new messages from seq on may be read as a file range. They must be going to
 // an owner that can take whole records, and the group must have an attempt to spare for a damaged one.
-func (rd *reader) TakesFiles(seq wal.Sequence) bool {
+func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 	con, g := rd.con, rd.group
 	if con == nil || con.sub == nil || seq < rd.files.resumeAt || !rd.part.InFiles(seq) {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
-	return ok && sender.SendsFiles() && con.sub.Batches && !g.examines() && !g.opts.Ordered && g.opts.MaxAttempts != 1
+	return ok && sender.SendsFiles() && con.sub.Batches && !g.inspectsRecords() && !g.opts.Ordered &&
+		g.opts.MaxAttempts != 1
 }
 
-// watchFiles notes that a reader has received a range.
-func (rd *reader) watchFiles() {
+// watchFiles starts the idle timer of a reader that has received a file range.
+func (rd *groupReader) watchFiles() {
 	d, f := rd.loop, &rd.files
-	if f.usedAt = d.real; !f.watched {
-		f.watched = true
-		d.fileHolders.add(d.real+fileHold, rd)
+	if f.usedAt = d.real; !f.hasIdleTimer {
+		f.hasIdleTimer = true
+		d.fileHolders.add(d.real+fileIdleTimeout, rd)
 	}
 }
 
-// releaseIdleFiles takes the ranges from readers that have not used them for fileHold.
+// releaseIdleFiles takes the ranges from readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
-	for rd, ok := d.fileHolders.due(d.real); ok; rd, ok = d.fileHolders.due(d.real) {
-		if f := &rd.files; !rd.it.Files.Empty() && d.real < f.usedAt+fileHold {
-			d.fileHolders.add(f.usedAt+fileHold, rd)
+	for rd, ok := d.fileHolders.popDue(d.real); ok; rd, ok = d.fileHolders.popDue(d.real) {
+		if f := &rd.files; !rd.it.Files.Empty() && d.real < f.usedAt+fileIdleTimeout {
+			d.fileHolders.add(f.usedAt+fileIdleTimeout, rd)
 		} else {
 			rd.it.Files.Drop()
-			f.watched = false
+			f.hasIdleTimer = false
 		}
 	}
 }
 
-// sendFile tries to send a frame that begins with message seq from a file. If it does not report handled, the caller
-// goes on with the records in memory.
-func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) (
-	sent amount, why stop, handled bool,
+// sendFile tries to send a frame that begins with message seq from a file. Unless handled is true, the caller continues
+// with an ordinary read.
+func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
+	sent amount, why stopReason, handled bool,
 ) {
 	if seq != rd.cur.Next() {
 		return amount{}, stopNone, false
@@ -79,21 +81,21 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 	if file == nil {
 		return amount{}, stopNone, false
 	}
-	if rd.paused {
+	if rd.backingOff {
 		return amount{}, stopReading, true
 	}
 	first := &heads[0]
 	if rd.TakesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
-		!beginsRow(&first.Record) {
-		o := newOffer(con, rd, p, seq, attempt)
-		if sent, length := o.takeHeads(rd.part, heads, con.sub.Plain); sent.count > 0 {
-			head := d.batchHead(con, rd, &o, sent.count, dueMs(&first.Record), length)
+		!needsOwnCheck(&first.Record) {
+		o := newFrameOffer(con, rd, p, seq, attempt)
+		if sent, length := o.fitRecordHeads(rd.part, heads, con.sub.Plain); sent.count > 0 {
+			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)
 			d.pushFile(con, rd, head, file, first.Offset, length)
 			return sent, stopNone, true
 		}
-		if need := o.lacks(first); need > 0 {
-			d.one.Size = need
-			return amount{}, stopShort, true
+		if need := o.creditNeeded(first); need > 0 {
+			d.message.Size = need
+			return amount{}, stopTooFewBytes, true
 		}
 	}
 	rd.files.resumeAt = file.Last + 1 + declinedRanges*(file.Last+1-file.First)
@@ -101,13 +103,14 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 	return amount{}, stopNone, false
 }
 
-// takeHeads returns what one frame may carry of the records, and its length in bytes.
-func (o *offer) takeHeads(p *partition, heads []wal.RecordHead, plain bool) (sent amount, length int) {
+// fitRecordHeads returns how many of the records' messages one frame may carry, and the length of those records in
+// bytes.
+func (o *frameOffer) fitRecordHeads(p *partition, heads []wal.RecordHead, plain bool) (sent amount, length int) {
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)
-		if i > 0 && (beginsRow(&head.Record) || length+head.Size > fileFrameBytes ||
-			!p.Continues(&head.Record, heads[i-1].Last()+1)) || !o.admits(sent, &h, plain) {
+		if i > 0 && (needsOwnCheck(&head.Record) || length+head.Size > fileFrameBytes ||
+			!p.Continues(&head.Record, heads[i-1].Last()+1)) || !o.allowsRecord(sent, &h, plain) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+head.Size
@@ -115,11 +118,11 @@ func (o *offer) takeHeads(p *partition, heads []wal.RecordHead, plain bool) (sen
 	return sent, length
 }
 
-// lacks returns the credit in bytes that a record waits for, or 0 if that is not why it cannot be sent whole.
+// creditNeeded returns the credit in bytes that a record waits for, or 0 if credit is not why it cannot be sent whole.
 //
 // Nothing confirms the size of a compressed batch with tags. A damaged one could ask for more than the whole window,
 // and would then never be read, so such a batch is left to an ordinary read.
-func (o *offer) lacks(head *wal.RecordHead) int {
+func (o *frameOffer) creditNeeded(head *wal.RecordHead) int {
 	switch h := logread.DescribeHead(head); {
 	case h.Count > 1 && o.overdraft > 0 && o.credit.bytes == 0:
 		return 1 // any credit will do
@@ -129,10 +132,10 @@ func (o *offer) lacks(head *wal.RecordHead) int {
 	return 0
 }
 
-// pushFile queues a frame with length bytes of file from off on, pays for it, and reads ahead.
-func (d *Loop) pushFile(con *consumer, rd *reader, head []byte, file *wal.FileRange, off int64, length int) {
+// pushFile queues a frame with length bytes of file from off on, reads ahead, and charges the bytes to the read budget.
+func (d *Loop) pushFile(con *consumer, rd *groupReader, head []byte, file *wal.FileRange, off int64, length int) {
 	client := con.sub.Client
-	d.flushOut(con)
+	d.pushBufferedFrames(con)
 	file.Retain()
 	client.(port.FileSender).PushFile(head, file.FD, off, int64(length), file)
 	d.flushLater(client)
@@ -142,6 +145,6 @@ func (d *Loop) pushFile(con *consumer, rd *reader, head []byte, file *wal.FileRa
 	rd.files.usedAt = d.real
 	rd.it.FileSent(file)
 	if wait := d.reads.Budget.Spend(d.real, int64(length)); wait > 0 {
-		d.stall(rd, wait)
+		d.backOffReader(rd, wait)
 	}
 }

@@ -1,6 +1,9 @@
 // Package delivery sends messages to consumers and keeps the delivery ledger, with one Loop for each journal. A loop
 // owns the journal's cursors, tail cache, cold reads and fetches. It takes committed rounds, ACK, NACK, ACK_RANGES,
 // FETCH, CREDIT and PULL through its own inbox, so the message path does not involve the coordinator.
+// In this package a reader (groupReader) delivers one partition to one consumer group, and a consumer is the state of
+// one subscription. The tail is the recent rounds that a loop keeps in memory. Leases and retries are timed by the
+// lease clock (Clock), which stops while the broker cannot serve consumers; real time is the monotonic clock.
 //
 // State is guarded in one of three ways:
 //
@@ -12,7 +15,7 @@
 //     handles what the loops have queued, so a LEAVE, a CONTROL_ACK or a disconnect never overtakes an earlier ACK.
 //
 // Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.driving,
-// Service.gate, consumer.mu, and then either pool.mu or pullTimers.mu.
+// Service.pauseLock, consumer.mu, and then either workQueue.mu or pullTimers.mu.
 package delivery
 
 import (
@@ -50,20 +53,20 @@ type Config struct {
 	MaxOpen   int
 	TailBytes int64
 	Seed      uint64
-	// Replicated: other nodes have the messages that are missing here.
+	// Replicated is set in a cluster, where other nodes have the messages that are missing here.
 	Replicated bool
 	// Replica is nil on a standalone broker.
 	Replica *Replica
-	// TinyTimers is for tests; see tinyTimers.
+	// TinyTimers is for tests; see tinyTimerLimits.
 	TinyTimers bool
 }
 
 // State is what the loops need to know about the node.
 type State struct {
 	Epoch wal.Epoch
-	// Standby: another node leads, and rounds are only applied. Detached: not even that.
+	// Standby is set while another node leads, so that rounds are only applied. With Detached they are ignored.
 	Standby, Detached bool
-	// Quarantined: the metadata cannot be trusted.
+	// Quarantined is set if the metadata cannot be trusted.
 	Quarantined bool
 	// Frozen and Failed say why nothing can be committed, temporarily or permanently.
 	Frozen, Failed string
@@ -71,7 +74,7 @@ type State struct {
 
 func (st *State) serving() bool { return !st.Standby && !st.Detached }
 
-// Service is the delivery loops of a broker and what they share.
+// Service holds the delivery loops of a broker and the state that they share.
 type Service struct {
 	// HostPulse shows the progress of the coordinator, which waits here for the loops to pause.
 	HostPulse loopwatch.Pulse
@@ -82,21 +85,21 @@ type Service struct {
 
 	kafkaTxns *txnrange.Service
 
-	// gate is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
-	gate    sync.RWMutex
-	paused  bool
-	state   State
-	groups  groupTable
-	clients map[uint64][]*Subscription // by client id, then by subscription id - 1
-	txns    *txn.Service
-	// awaited: the coordinator waits for a ledger record.
-	awaited bool
-	// resets are those whose moves are not committed, and surveying those that look for delayed messages first.
-	// resetting counts all that are in progress.
-	resets    []*reset
-	surveying []*reset
-	resetting int
-	refuseAt  time.Duration // when RefuseACKs may walk through all groups again
+	// pauseLock is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
+	pauseLock sync.RWMutex
+	paused    bool
+	state     State
+	groups    groupTable
+	clients   map[uint64][]*Subscription // by client id, then by subscription id - 1
+	txns      *txn.Service
+	// hostAwaitsRecord is set while the coordinator waits for a ledger record to commit.
+	hostAwaitsRecord bool
+	// resets wait for their moves to commit, and scanningResets are still scanning for delayed messages. activeResets
+	// counts all resets in progress, including those that are looking up their floors.
+	resets          []*groupReset
+	scanningResets  []*groupReset
+	activeResets    int
+	nextRefusalWalk time.Duration // when RefuseACKs may walk through all groups again
 
 	deliveryIDs    atomic.Uint64 // the end of the last block, see deliveryIDs
 	stopping       atomic.Bool
@@ -115,7 +118,7 @@ func New(cfg Config) *Service {
 	for journal := range cfg.Sleepers {
 		d := newLoop(s, journal)
 		s.loops = append(s.loops, d)
-		s.kafkaTxns.Add(&d.tables, rangedPartitions{d})
+		s.kafkaTxns.Add(&d.tables, txnPartitions{d})
 	}
 	return s
 }
@@ -137,25 +140,25 @@ func (s *Service) loopOf(topic, partition uint16) *Loop {
 // does not wait for a disk. Only the coordinator calls it, and may repeat it before Resume.
 func (s *Service) Pause() {
 	if !s.paused {
-		s.HostPulse.WaitFor(s.gate.Lock)
+		s.HostPulse.WaitFor(s.pauseLock.Lock)
 		s.paused = true
 	}
 	for _, d := range s.loops {
 		s.HostPulse.Beat()
-		d.receive()
+		d.drainInbox()
 	}
 }
 
 // Paused reports whether Resume is still to be called. Only the coordinator calls it, at any time.
 func (s *Service) Paused() bool { return s.paused }
 
-// Attend does the work for which loops have called Host.Summon.
+// Attend does the work for which loops have requested a pause with Host.Summon.
 func (s *Service) Attend() {
 	s.finishResets()
 	for _, d := range s.loops {
 		if d.pause.requested {
 			d.pause.requested = false
-			d.letters.tick(d.now)
+			d.deadLetters.tick(d.now)
 			d.txns.MoveLetters(d.now)
 		}
 	}
@@ -163,8 +166,8 @@ func (s *Service) Attend() {
 
 // Resume ends a pause. With awaited, the loops call Host.Summon after each ledger record until the next pause.
 func (s *Service) Resume(awaited bool) {
-	s.paused, s.awaited = false, awaited || len(s.resets) > 0
-	s.gate.Unlock()
+	s.paused, s.hostAwaitsRecord = false, awaited || len(s.resets) > 0
+	s.pauseLock.Unlock()
 	for _, d := range s.loops {
 		d.inbox.Push(event{kind: evWake})
 	}
@@ -172,9 +175,9 @@ func (s *Service) Resume(awaited bool) {
 
 // pauseRequest lets a loop's parts ask for a pause. It implements txn.Pause.
 type pauseRequest struct {
-	paused    *bool
-	summon    func() // Host.Summon
-	requested bool   // until Service.Attend
+	paused       *bool
+	requestPause func() // Host.Summon
+	requested    bool   // until Service.Attend
 }
 
 // Exclusive reports whether the caller may touch the metadata and other loops' state. If not, it requests a pause in
@@ -182,7 +185,7 @@ type pauseRequest struct {
 func (p *pauseRequest) Exclusive() bool {
 	if !*p.paused && !p.requested {
 		p.requested = true
-		p.summon()
+		p.requestPause()
 	}
 	return *p.paused
 }
@@ -195,7 +198,7 @@ func (s *Service) SetState(st State) {
 	for _, d := range s.loops {
 		d.configureFetcher()
 	}
-	s.cfg.Clock.freeze(st.Frozen != "")
+	s.cfg.Clock.setFrozen(st.Frozen != "")
 }
 
 // Stopping reports that connections are about to close because the broker stops, which costs their messages no attempt.
@@ -203,12 +206,12 @@ func (s *Service) SetState(st State) {
 func (s *Service) Stopping() { s.stopping.Store(true) }
 
 const (
-	// A turn that sends streamBytes makes Streaming report true for streamRest.
-	streamBytes = 64 << 10
-	streamRest  = 10 * time.Millisecond
+	// A turn that sends at least streamingMinBytes makes Streaming report true for streamingDuration.
+	streamingMinBytes = 64 << 10
+	streamingDuration = 10 * time.Millisecond
 )
 
-// Streaming reports whether consumers are being sent much at the moment. Any goroutine may call it.
+// Streaming reports whether a loop has just sent a large amount of data to consumers. Any goroutine may call it.
 func (s *Service) Streaming() bool {
 	return s.cfg.Clock.Monotonic() < time.Duration(s.streamingUntil.Load())
 }

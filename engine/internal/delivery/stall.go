@@ -7,59 +7,59 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// At any instant a busy group is out of credit, or waits for a key or a transaction. Such a reason counts only once a
-// partition has had work and no ACK for stallAfter. That is found by comparing successive statistics, so deliveries and
-// ACKs pay nothing for it.
+// stallAfter is how long a partition must have had work and no ACK before a transient reason counts as a stall. At any
+// instant a busy group may be out of credit, or wait for a key or a transaction. Stalls are found by comparing
+// successive statistics, so deliveries and ACKs pay nothing for this.
 const stallAfter = 2 * time.Second
 
-// stallWatch is what earlier statistics have seen of a reader.
+// stallWatch holds what earlier statistics have observed of a reader.
 type stallWatch struct {
 	// waiting counts its unfinished messages that are due, and finished the acknowledged and skipped ones.
 	waiting, finished uint64
-	// It counts as moving until movingUntil, and cannot count as stalled before stillAt.
-	movingUntil, stillAt time.Duration
+	// The reader counts as moving until movingUntil, and cannot count as stalled before stalledFrom.
+	movingUntil, stalledFrom time.Duration
 	// keyHead is the message on which a key was found to be stuck, or 0.
 	keyHead ledger.Sequence
 }
 
-// observe takes a reader's current figures. due includes the messages in flight.
-func (rd *reader) observe(cs *ledger.Stats, due uint64) {
+// observeProgress updates the reader's stallWatch with its current counters. due includes the messages in flight.
+func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 	w, later := &rd.watch, rd.loop.now+stallAfter
 	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finished {
 		*w = stallWatch{finished: finished, movingUntil: later}
 	}
 	if w.waiting == 0 {
-		w.stillAt = later
+		w.stalledFrom = later
 	}
-	w.waiting = due + rd.uncommitted()
+	w.waiting = due + rd.countUncommitted()
 }
 
-// uncommitted counts the messages that an open Kafka transaction holds back.
-func (rd *reader) uncommitted() uint64 { return uint64(rd.part.Last - rd.part.Stable()) }
+// countUncommitted counts the messages that an open Kafka transaction holds back.
+func (rd *groupReader) countUncommitted() uint64 { return uint64(rd.part.Last - rd.part.Stable()) }
 
 // stallFinder explains why the partitions of one group are not moving. It needs a pause.
 type stallFinder struct {
-	// whole is the reason that applies to every partition, if there is one.
-	whole stat.StallReason
-	// moving has the owners with a recent ACK. nil stands for all members of a shared group.
+	// groupReason is the reason that applies to every partition, if there is one.
+	groupReason stat.StallReason
+	// moving has the owners with a recent ACK. nil stands for all members of a work queue.
 	moving map[*consumer]bool
-	// poolTakes reports that some member of a shared group can take a message.
-	poolTakes bool
+	// workQueueCanTake is set if some member of a work queue can take a message.
+	workQueueCanTake bool
 }
 
 // findStalls sets the stalls of g, whose readers have just been observed.
 func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
-	if gd.tracksRedrive || gd.looks {
+	if gd.tracksRedrive || gd.temporary {
 		return
 	}
-	f := stallFinder{whole: s.wholeStall(gd), moving: map[*consumer]bool{}}
+	f := stallFinder{groupReason: s.groupStallReason(gd), moving: map[*consumer]bool{}}
 	for rd := range gd.readers() {
 		if rd.loop.now < rd.watch.movingUntil {
 			f.moving[rd.con] = true
 		}
 	}
 	for _, con := range gd.members {
-		f.poolTakes = f.poolTakes || con.pool != nil && con.takesMore()
+		f.workQueueCanTake = f.workQueueCanTake || con.workQueue != nil && con.canTakeMore()
 	}
 	for i := range g.Parts {
 		var part stat.Stall
@@ -75,9 +75,9 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	}
 }
 
-func (s *Service) wholeStall(g *groupDelivery) stat.StallReason {
+func (s *Service) groupStallReason(g *groupDelivery) stat.StallReason {
 	switch {
-	case g.paused && s.withheld(g.id):
+	case g.paused && s.isWithheld(g.id):
 		return stat.StallUnconfirmed
 	case g.paused:
 		return stat.StallPaused
@@ -89,12 +89,12 @@ func (s *Service) wholeStall(g *groupDelivery) stat.StallReason {
 	return ""
 }
 
-// takesMore reports whether the consumer asks for messages and has credit for the next one.
-func (con *consumer) takesMore() bool {
-	return con.wants() && con.credit.count > 0 && con.credit.bytes > 0 && len(con.short) == 0
+// canTakeMore reports whether the consumer asks for messages and has credit for the next one.
+func (con *consumer) canTakeMore() bool {
+	return con.acceptsMessages() && con.credit.count > 0 && con.credit.bytes > 0 && len(con.creditWaiters) == 0
 }
 
-func (f *stallFinder) stallOf(rd *reader) stat.Stall {
+func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	reason, seq := f.reasonOf(rd)
 	s := stat.Stall{Reason: reason, Messages: rd.watch.waiting, Sequence: uint64(seq)}
 	if seq != 0 {
@@ -106,28 +106,28 @@ func (f *stallFinder) stallOf(rd *reader) stat.Stall {
 	return s
 }
 
-func (f *stallFinder) reasonOf(rd *reader) (stat.StallReason, ledger.Sequence) {
+func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
 	switch w := &rd.watch; {
 	case w.waiting == 0:
 		return "", 0
-	case f.whole != "":
-		return f.whole, 0
+	case f.groupReason != "":
+		return f.groupReason, 0
 	case rd.loop.ledger.err != nil:
 		return stat.StallReadOnly, 0
 	case rd.fault != "":
 		return stat.StallUnreadable, 0
-	case rd.loop.now < w.stillAt:
+	case rd.loop.now < w.stalledFrom:
 		return "", 0
-	case w.waiting == rd.uncommitted():
+	case w.waiting == rd.countUncommitted():
 		return stat.StallTransaction, 0
-	case rd.group.pool == nil && (rd.con == nil || rd.draining):
+	case rd.group.workQueue == nil && (rd.con == nil || rd.draining):
 		return stat.StallRebalancing, 0
 	}
 	return f.cursorReason(rd)
 }
 
-// cursorReason explains a partition that has consumers and stands still.
-func (f *stallFinder) cursorReason(rd *reader) (stat.StallReason, ledger.Sequence) {
+// cursorReason explains why a partition that has consumers makes no progress.
+func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Sequence) {
 	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.now, rd.watch.keyHead); {
 	case obstacle == ledger.ObstacleKey:
 		rd.watch.keyHead = seq
@@ -138,7 +138,7 @@ func (f *stallFinder) cursorReason(rd *reader) (stat.StallReason, ledger.Sequenc
 		return stat.StallOpenLimit, 0
 	case obstacle == ledger.ObstacleDelay:
 		return stat.StallDelayed, seq
-	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.uncommitted() > 0:
+	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.countUncommitted() > 0:
 		return stat.StallTransaction, 0
 	case f.moving[rd.con] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
 		return "", 0 // nothing is blocked, and its consumers are at work in other partitions
@@ -146,7 +146,7 @@ func (f *stallFinder) cursorReason(rd *reader) (stat.StallReason, ledger.Sequenc
 		return stat.StallRetries, seq
 	case obstacle == ledger.ObstacleLease:
 		return stat.StallInFlight, seq
-	case !f.poolTakes && (rd.con == nil || !rd.con.takesMore()):
+	case !f.workQueueCanTake && (rd.con == nil || !rd.con.canTakeMore()):
 		return stat.StallNoCredit, 0
 	case rd.cur.InFlight() > 0: // the next message needs more bytes of credit, or an idle member
 		return stat.StallInFlight, 0

@@ -28,7 +28,7 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	w := r.workers(1, 1)[0]
 	first := w.want(1)[0]
 	r.wantStall("", 0)
-	r.pass(stallAfter)
+	r.advanceTime(stallAfter)
 	r.wantStall(stat.StallNoCredit, 2)
 
 	w.credit(w.sub, protocol.CreditSet, 10, 1000)
@@ -41,18 +41,18 @@ func TestStall_FollowsAGroupFromNoMembersToDone(t *testing.T) {
 	r.turn()
 	r.commit()
 	r.wantStall("", 0)
-	r.pass(stallAfter)
+	r.advanceTime(stallAfter)
 	s := r.wantStall(stat.StallRetries, 1)
 	if s.Partition != 1 || s.Sequence != 2 || s.Failures != 1 || s.RetryInMs == 0 {
 		t.Errorf("got %+v", s)
 	}
 
-	r.pass(10 * time.Second)
+	r.advanceTime(10 * time.Second)
 	w.ack(&w.want(1)[0], 0)
 	r.turn()
 	r.commit()
 	r.wantStall("", 0)
-	r.pass(stallAfter)
+	r.advanceTime(stallAfter)
 	r.wantStall("", 0)
 }
 
@@ -62,7 +62,7 @@ func TestStall_ABusyGroupIsMovingAlthoughItHasNoCredit(t *testing.T) {
 	r.publishN(1, 20, 1)
 	w := r.workers(1, 1)[0]
 	for range 10 {
-		r.pass(2 * stallAfter)
+		r.advanceTime(2 * stallAfter)
 		w.ack(&w.want(1)[0], 0)
 		w.credit(w.sub, protocol.CreditSet, 1, 1000)
 		r.turn()
@@ -84,7 +84,7 @@ func TestStall_APausedGroupCountsAllItsPartitions(t *testing.T) {
 func (r *rig) wantLastingStall(reason stat.StallReason, messages uint64) stat.Stall {
 	r.t.Helper()
 	r.wantStall("", 0)
-	r.pass(stallAfter)
+	r.advanceTime(stallAfter)
 	return r.wantStall(reason, messages)
 }
 
@@ -125,7 +125,7 @@ func TestStall_APartitionIsUnreadableUntilAReadSucceeds(t *testing.T) {
 		r.restart()
 		r.store.err = errors.New("input/output error")
 		w := r.members(members, 16)[0]
-		r.reads()
+		r.completeReads()
 		if s := r.wantStall(stat.StallUnreadable, 2); s.Partition != 1 {
 			t.Errorf("got %+v", s)
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// What a coordinator that stands by tells of a group is what the leader tells, as far as it is on record.
-func TestStandbyStats_TellWhatTheLeaderTells(t *testing.T) {
+// A follower reports the same statistics of a group as the leader, as far as they are committed.
+func TestStandbyStats_MatchThoseOfTheLeader(t *testing.T) {
 	r := newRig(t, 2, nil)
 	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 6 })
 	r.publish(0, values(5)...)
@@ -35,7 +35,7 @@ func TestStandbyStats_TellWhatTheLeaderTells(t *testing.T) {
 	if !reflect.DeepEqual(led, stoodBy) {
 		t.Errorf("leading:     %+v\nstanding by: %+v", led, stoodBy)
 	}
-	// Nobody tells the cursors of what comes while standing by.
+	// A follower does not report new messages to its cursors.
 	r.d.parts.get(rigTopic, 0).Last += 7
 	late := picture(r.s.StandbyStats)
 	if late.Published != led.Published+7 || late.Waiting != led.Waiting+7 || late.Parts[0].Lag != led.Parts[0].Lag+7 {
@@ -46,7 +46,7 @@ func TestStandbyStats_TellWhatTheLeaderTells(t *testing.T) {
 	}
 }
 
-// A redrive acknowledges letters in any order: which ones, only the ranges tell.
+// A redrive acknowledges dead letters in any order, so only the ranges show which ones remain.
 func TestStats_NameTheMessagesThatAreNotDone(t *testing.T) {
 	r := newRig(t, 2, nil)
 	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 5 })

@@ -9,13 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxVacant is the most ranges that Vacant returns.
-const maxVacant = 8
+// maxVacantRanges is the most ranges that Vacant returns.
+const maxVacantRanges = 8
 
 // Start has the fields Start, Earliest and Lost of a logread.Partition.
 type Start struct{ Removed, Earliest, Lost wal.Sequence }
 
-// Starts raises the start of a partition. It follows Begins.
+// Starts raises the start of a partition. Call it after Begins.
 func (s *Service) Starts(topic, partition uint16, to Start) {
 	p := s.partition(topic, partition)
 	if p == nil {
@@ -30,18 +30,18 @@ func (s *Service) Starts(topic, partition uint16, to Start) {
 // Range is the sequences from From up to, but excluding, To.
 type Range struct{ From, To wal.Sequence }
 
-// Vacant returns ranges before first of which a leader's timer store has nothing. The first one begins at 1 and may be
-// empty. The others are the widest between its parcels.
+// Vacant returns ranges before first in which a leader's timer store holds no message. The first one begins at 1 and
+// may be empty. The others are the widest gaps between its parcels.
 func (s *Service) Vacant(topic, partition uint16, first wal.Sequence) []Range {
 	list := []Range{{1, first}}
-	if p := s.known(topic, partition); p != nil {
+	if p := s.knownPartition(topic, partition); p != nil {
 		for _, pc := range p.parcelsBetween(0, first) {
 			list[len(list)-1].To = wal.Sequence(pc.span.First)
 			list = append(list, Range{min(wal.Sequence(pc.span.Last)+1, first), first})
 		}
 	}
 	slices.SortStableFunc(list[1:], func(a, b Range) int { return cmp.Compare(b.To-b.From, a.To-a.From) })
-	return list[:min(len(list), maxVacant)]
+	return list[:min(len(list), maxVacantRanges)]
 }
 
 // ParcelRows yields a journal's rows for the parcels in a hidden topic. Followers have them too.
@@ -56,7 +56,7 @@ func (s *Service) ParcelRows(journal int, hidden string) iter.Seq[compact.Row] {
 // quarantined partition, whose end is uncertain.
 func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
 	for _, hidden := range []string{compact.Topic, TimerTopic} {
-		p := s.loops[journal].partitionOf(hidden)
+		p := s.loops[journal].hiddenPartition(hidden)
 		for row := range s.ParcelRows(journal, hidden) {
 			if p == nil || p.damaged && s.state.Standby || !p.damaged && row.At > p.Last {
 				missing = append(missing, row)
@@ -71,8 +71,8 @@ func (s *Service) LostParcels(journal int) []compact.Row {
 	return slices.AppendSeq(s.MissingParcels(journal), compact.LostRows(&s.loops[journal].tables))
 }
 
-// partitionOf returns the journal's partition of a hidden topic, or nil. It requires a pause.
-func (d *Loop) partitionOf(hidden string) *partition {
+// hiddenPartition returns the journal's partition of a hidden topic, or nil. It requires a pause.
+func (d *Loop) hiddenPartition(hidden string) *partition {
 	if t := d.host.Meta().TopicByName(hidden); t != nil {
 		for i := range t.Partitions {
 			if p := d.parts.get(t.ID, i); p != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// These types are delivery's part of those with the same names in package coord, which documents the fields. The caller sets the ids and
-// Broadcast and makes the slices.
+// These types are delivery's part of those with the same names in package coord, which documents the fields. The caller
+// sets the ids and Broadcast, and allocates the slices.
 type (
 	GroupStats struct {
 		ID, TopicID                                    uint16
@@ -47,11 +47,11 @@ type (
 	}
 )
 
-// latency holds the time from PUB to a durable ACK, sampled, over the last minute.
-type latency struct {
-	// window is nil before the first sample: it takes a hundred KiB, and most coordinators of a cluster stand by.
+// latencyWindow holds the time from PUB to a durable ACK, sampled, over the last minute.
+type latencyWindow struct {
+	// window is allocated by the first sample, because it takes about 100 KiB and followers never need it.
 	window *hdrhistogram.WindowedHistogram
-	next   time.Duration // when the oldest part of the window goes
+	next   time.Duration // when the oldest part of the window is dropped
 }
 
 const (
@@ -60,8 +60,9 @@ const (
 	maxLatencyMs    = 3_600_000
 )
 
-// record takes a sample: the wall clock now and at the publish, in milliseconds. The clock may have stepped in between.
-func (l *latency) record(nowMs, sinceMs uint64) {
+// record adds a sample from the wall clock now and at the publish, in milliseconds. The clock may have stepped in
+// between.
+func (l *latencyWindow) record(nowMs, sinceMs uint64) {
 	ms := int64(1)
 	if nowMs > sinceMs {
 		ms = min(int64(nowMs-sinceMs), maxLatencyMs)
@@ -72,7 +73,7 @@ func (l *latency) record(nowMs, sinceMs uint64) {
 	_ = l.window.Current.RecordValue(ms) // it is within the histogram's range
 }
 
-func (l *latency) rotate(now time.Duration) {
+func (l *latencyWindow) rotate(now time.Duration) {
 	for l.next <= now {
 		if l.next == 0 {
 			l.next = now
@@ -99,18 +100,20 @@ func (s *Service) EndToEnd() Quantiles {
 		return Quantiles{}
 	}
 	return Quantiles{
-		P50Ms: float64(h.ValueAtQuantile(50)), P90Ms: float64(h.ValueAtQuantile(90)), P99Ms: float64(h.ValueAtQuantile(99)),
+		P50Ms: float64(h.ValueAtQuantile(50)), P90Ms: float64(h.ValueAtQuantile(90)),
+		P99Ms: float64(h.ValueAtQuantile(99)),
 		Count: uint64(h.TotalCount()),
 	}
 }
 
-func add(a, b ledger.Counts) ledger.Counts {
-	return ledger.Counts{Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped, Buried: a.Buried + b.Buried, Skipped: a.Skipped + b.Skipped}
+func addCounts(a, b ledger.Counts) ledger.Counts {
+	return ledger.Counts{Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped, Buried: a.Buried + b.Buried,
+		Skipped: a.Skipped + b.Skipped}
 }
 
 // GroupStats fills in the counters of g.
 func (s *Service) GroupStats(g *GroupStats) {
-	s.ends(g)
+	s.fillPartitionEnds(g)
 	gd := s.groups[g.ID]
 	if gd == nil {
 		return
@@ -119,24 +122,25 @@ func (s *Service) GroupStats(g *GroupStats) {
 		lag := uint64(0)
 		for i, rd := range set.readers {
 			cs := rd.cur.Stats()
-			due := rd.loop.due(rd.cur, rd.part, cs.Unsettled)
+			due := rd.loop.countDue(rd.cur, rd.part, cs.Unsettled)
 			g.Due += due
-			rd.observe(&cs, due)
+			rd.observeProgress(&cs, due)
 			lag = max(lag, cs.Depth)
-			g.count(i, n == 0, &cs)
-			if gd.pool != nil {
+			g.addCursor(i, n == 0, &cs)
+			if gd.workQueue != nil {
 				g.countLeases(rd.cur)
 			}
 		}
-		g.memberLag(set.member, lag)
+		g.setMemberLag(set.member, lag)
 	}
 	s.findStalls(g, gd)
 }
 
-// ends notes where the partitions end, also for a group that has no cursor on them: a broadcast group without members.
-func (s *Service) ends(g *GroupStats) {
+// fillPartitionEnds sets the last sequence of each partition. It uses no cursors, since a broadcast group without
+// members has none.
+func (s *Service) fillPartitionEnds(g *GroupStats) {
 	for i := range g.Parts {
-		if p := s.known(g.TopicID, uint16(i)); p != nil {
+		if p := s.knownPartition(g.TopicID, uint16(i)); p != nil {
 			g.Parts[i].LastSeq = uint64(p.Last)
 		}
 	}
@@ -146,15 +150,16 @@ func (s *Service) ends(g *GroupStats) {
 func (s *Service) Unsettled(g *GroupStats) {
 	for i := range g.Parts {
 		part := uint16(i)
-		if cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID, Partition: part}); cur != nil {
+		if cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID,
+			Partition: part}); cur != nil {
 			g.Parts[i].Unsettled = cur.Unsettled(ledger.Sequence(g.Parts[i].LastSeq))
 		}
 	}
 }
 
-// StandbyStats is GroupStats on a follower: while standing by there are no readers, but the ledgers have the cursors.
+// StandbyStats is GroupStats on a follower, which has no readers and takes the cursors from the ledgers.
 func (s *Service) StandbyStats(g *GroupStats) {
-	s.ends(g)
+	s.fillPartitionEnds(g)
 	members := []uint64{0}
 	if g.Broadcast {
 		members = members[:0]
@@ -166,26 +171,27 @@ func (s *Service) StandbyStats(g *GroupStats) {
 		lag := uint64(0)
 		for i := range g.Parts {
 			part := uint16(i)
-			cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID, Partition: part, Member: member})
+			cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID,
+				Partition: part, Member: member})
 			if cur == nil {
 				continue
 			}
 			cs := cur.Stats()
-			p := s.known(g.TopicID, part)
-			if p != nil && sequence(p.Last) > cs.Last { // nobody tells cursors meanwhile
-				more := uint64(sequence(p.Last) - cs.Last)
+			p := s.knownPartition(g.TopicID, part)
+			if p != nil && ledgerSeq(p.Last) > cs.Last { // a follower does not report new messages to its cursors
+				more := uint64(ledgerSeq(p.Last) - cs.Last)
 				cs.Last, cs.Depth, cs.Unsettled = cs.Last+ledger.Sequence(more), cs.Depth+more, cs.Unsettled+more
 			}
-			g.Due += s.loopOf(g.TopicID, part).due(cur, p, cs.Unsettled)
+			g.Due += s.loopOf(g.TopicID, part).countDue(cur, p, cs.Unsettled)
 			lag = max(lag, cs.Depth)
-			g.count(i, n == 0, &cs)
+			g.addCursor(i, n == 0, &cs)
 		}
-		g.memberLag(member, lag)
+		g.setMemberLag(member, lag)
 	}
 }
 
-// count adds what a cursor of partition i knows; first: it is the partition's first one.
-func (g *GroupStats) count(i int, first bool, s *ledger.Stats) {
+// addCursor adds the counters of a cursor of partition i. first says that it is the partition's first cursor.
+func (g *GroupStats) addCursor(i int, first bool, s *ledger.Stats) {
 	g.Lag = max(g.Lag, s.Depth)
 	g.InFlight += s.InFlight
 	g.Waiting += s.Unsettled - s.InFlight
@@ -204,7 +210,8 @@ func (g *GroupStats) count(i int, first bool, s *ledger.Stats) {
 	}
 }
 
-// ClearLag is for the group that tracks redrives: dead letters that nobody redrives are not a backlog.
+// ClearLag zeroes the lag. It is for the group that tracks redrives: dead letters that nobody redrives are not a
+// backlog.
 func (g *GroupStats) ClearLag() {
 	g.Lag, g.Due = 0, 0
 	for i := range g.Parts {
@@ -212,31 +219,32 @@ func (g *GroupStats) ClearLag() {
 	}
 }
 
-// memberLag notes the lag of a member of a broadcast group; 0 is none.
-func (g *GroupStats) memberLag(member, lag uint64) {
-	if at, ok := g.find(member); ok {
+// setMemberLag sets the lag of a member of a broadcast group. Other groups pass member 0, which matches nobody.
+func (g *GroupStats) setMemberLag(member, lag uint64) {
+	if at, ok := g.findMember(member); ok {
 		g.Members[at].Lag = lag
 	}
 }
 
-// countLeases adds the leases of a shared cursor to their members.
+// countLeases adds the leases of a work queue's cursor to their members.
 func (g *GroupStats) countLeases(cur *ledger.Cursor) {
 	for member := range cur.Holders() {
-		if at, ok := g.find(member); ok {
+		if at, ok := g.findMember(member); ok {
 			g.Members[at].InFlight++
 		}
 	}
 }
 
-func (g *GroupStats) find(member uint64) (at int, ok bool) {
-	return slices.BinarySearchFunc(g.Members, member, func(m MemberStats, id uint64) int { return cmp.Compare(m.ID, id) })
+func (g *GroupStats) findMember(member uint64) (at int, ok bool) {
+	return slices.BinarySearchFunc(g.Members, member,
+		func(m MemberStats, id uint64) int { return cmp.Compare(m.ID, id) })
 }
 
 // TopicStats fills in the counters of t.
 func (s *Service) TopicStats(t *TopicStats) {
-	s.addParcels(t)
+	s.addParcelUsage(t)
 	for i := range t.Parts {
-		p := s.known(t.ID, uint16(i))
+		p := s.knownPartition(t.ID, uint16(i))
 		if p == nil {
 			continue
 		}
@@ -251,10 +259,10 @@ func (s *Service) TopicStats(t *TopicStats) {
 		t.Timers.add(p)
 		t.Produced += p.produced
 		t.ProducedBytes += p.producedBytes
-		n := p.settled
+		n := p.deletedGroupCounts
 		for _, rd := range p.readers {
 			cs := rd.cur.Stats()
-			if n = add(n, cs.Run); !rd.group.tracksRedrive {
+			if n = addCounts(n, cs.Run); !rd.group.tracksRedrive {
 				t.Parts[i].Depth = max(t.Parts[i].Depth, cs.Depth)
 			}
 		}

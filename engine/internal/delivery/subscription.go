@@ -14,18 +14,20 @@ type Subscription struct {
 	// ID is the wire's subscription_id, which belongs to the connection.
 	ID, Group, Topic uint16
 	Member           uint64
-	// Stream: messages are sent whenever there is credit, without PULL. Batches: as MSG_BATCH. Plain: but never compressed.
+	// With Stream, messages are sent whenever there is credit, without PULL. With Batches they are sent as MSG_BATCH,
+	// and with Plain those are never compressed.
 	Stream, Batches, Plain bool
-	// Refs: a backlog may be referred to a follower.
+	// Refs allows a backlog to be referred to a follower.
 	Refs bool
-	// RefsSkipRedriven: the consumer leaves redriven messages of such a backlog to the leader.
+	// RefsSkipRedriven says that the consumer leaves the redriven messages of a referred backlog to the leader.
 	RefsSkipRedriven bool
 	// Leases, Proxy, Hosted and Resume are the SUB flags of those names.
 	Leases, Proxy, Hosted, Resume bool
 	// WindowCount and WindowBytes are the initial credit window.
 	WindowCount uint32
 	WindowBytes uint64
-	// MembershipEpoch and AssignmentEpoch are those of the member's last join and last confirmed assignment. Older ones are stale (0x0020).
+	// MembershipEpoch and AssignmentEpoch are those of the member's last join and last confirmed assignment. Requests
+	// with older ones get CodeStaleGeneration.
 	MembershipEpoch, AssignmentEpoch uint32
 	// Ended is 0 while the subscription lives; afterwards it and EndedText are the response to every request.
 	Ended     protocol.ErrorCode
@@ -35,7 +37,7 @@ type Subscription struct {
 	consumer *consumer
 }
 
-// Touch records a sign of life of the member. Any goroutine may call it, and LastOp.
+// Touch records that the member is alive. Any goroutine may call it, and LastOp too.
 func (sub *Subscription) Touch(now time.Duration) {
 	if now > sub.LastOp() {
 		sub.lastOp.Store(int64(now))
@@ -69,39 +71,40 @@ func (s *Service) OpenSub(sub *Subscription) {
 	subs = append(subs, make([]*Subscription, max(int(sub.ID)-len(subs), 0))...)
 	subs[sub.ID-1], s.clients[sub.Client.ID()] = sub, subs
 	g := s.groups[sub.Group]
-	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes), windows: 1}
-	sub.consumer.suspects = &suspects{members: 1}
+	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes), bypassWindows: 1}
+	sub.consumer.suspects = &suspectScheduler{members: 1}
 	if g == nil {
 		return
 	}
 	g.members[sub.Member], sub.consumer.proxy = sub.consumer, sub.Proxy
 	if !sub.Resume {
-		g.absent.arrived(sub.Member)
+		g.disconnected.markResumed(sub.Member)
 	}
-	if sub.consumer.set = g.set(sub.Member); g.pool != nil {
-		s.joinPool(sub.consumer)
+	if sub.consumer.set = g.readerSetOf(sub.Member); g.workQueue != nil {
+		s.joinWorkQueue(sub.consumer)
 	}
 }
 
-// CloseSub ends a subscription. Waiting PULLs get sub.Ended, and what is in flight returns: as a failed attempt unless graceful.
+// CloseSub ends a subscription. Waiting PULLs get sub.Ended. Messages in flight become available again, and count as
+// failed attempts unless graceful is set.
 func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	con := sub.consumer
 	if con == nil || con.sub == nil {
 		return
 	}
 	for p := con.pulls[0]; p != nil; p = con.pulls[0] {
-		s.Home(sub.Client).finish(p, sub.Ended, sub.EndedText)
+		s.Home(sub.Client).finishPull(p, sub.Ended, sub.EndedText)
 	}
 	for len(con.readers) > 0 {
 		rd := con.readers[len(con.readers)-1]
-		rd.loop.detach(rd, graceful)
+		rd.loop.detachOwner(rd, graceful)
 	}
-	if con.pool != nil {
-		s.leavePool(con, graceful || sub.Hosted)
+	if con.workQueue != nil {
+		s.leaveWorkQueue(con, graceful || sub.Hosted)
 	}
 	con.sub = nil
 	for _, d := range s.loops {
-		d.countEnded() // now, so that these do not count for the member's next subscription
+		d.countEndedLeases() // now, so that these do not count for the member's next subscription
 	}
 	if g := con.group; g != nil && g.members[sub.Member] == con {
 		delete(g.members, sub.Member)
@@ -116,18 +119,18 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 	}
 	rd := con.set.readers[partition]
 	if rd.con != nil {
-		rd.loop.detach(rd, true)
+		rd.loop.detachOwner(rd, true)
 	}
 	rd.con, rd.epoch, rd.draining = con, ownershipEpoch, false
-	rd.at = len(con.readers)
+	rd.consumerIndex = len(con.readers)
 	con.readers = append(con.readers, rd)
 	if rd.fault != "" {
-		con.faults++
+		con.faultyReaders++
 	}
 	rd.group.owners[ownershipEpoch] = con
 	rd.cur.Own(ledger.Owner{Member: sub.Member, Epoch: ownershipEpoch})
 	ledger.WaitlistOf(rd.cur).Resequence(rd.loop.now)
-	rd.loop.wake(rd)
+	rd.loop.wakeReader(rd)
 }
 
 // Drain stops new deliveries of a partition that is being revoked; what is in flight may still be acknowledged.
@@ -135,60 +138,63 @@ func (s *Service) Drain(group uint16, member uint64, partition uint16, ownership
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
 		rd.draining = true
 		rd.cur.Drain(rd.loop.now + rd.group.handover + s.cfg.DrainTime)
-		rd.con.unready(rd)
-		rd.con.suspects.list(rd, false)
-		rd.loop.enqueue(rd.con) // the others may have waited for it
+		rd.con.removeFromQueues(rd)
+		rd.con.suspects.setReady(rd, false)
+		rd.loop.enqueueConsumer(rd.con) // its other partitions may have been waiting for this one
 	}
 }
 
-// Disown ends an ownership. What is in flight returns: as a failed attempt unless graceful.
+// Disown ends an ownership. Messages in flight become available again, and count as failed attempts unless graceful is
+// set.
 func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
-		rd.loop.detach(rd, graceful)
+		rd.loop.detachOwner(rd, graceful)
 	}
 }
 
-// detach takes a partition from its owner. A member of a broadcast group that has lost its connection has not failed at
-// what it had in flight: with one attempt for each message it would lose that, although it may come back.
-func (d *Loop) detach(rd *reader, graceful bool) {
+// detachOwner takes a partition from its owner and ends its leases. In a broadcast group a lost connection never counts
+// as a failed attempt: with a single attempt per message, a member that reconnects would have lost what it had in
+// flight.
+func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	con := rd.con
 	if con == nil {
 		return
 	}
-	if graceful || con.sub.Hosted || rd.group.broadcast || d.s.excuses(rd) {
+	if graceful || con.sub.Hosted || rd.group.broadcast || d.s.excusesLostConnection(rd) {
 		rd.cur.Return()
 	} else {
 		rd.cur.Lost(d.now)
 	}
 	rd.cur.Disown(rd.epoch)
 	last := con.readers[len(con.readers)-1]
-	con.readers[rd.at], last.at = last, rd.at
+	con.readers[rd.consumerIndex], last.consumerIndex = last, rd.consumerIndex
 	con.readers[len(con.readers)-1] = nil
 	con.readers = con.readers[:len(con.readers)-1]
-	con.unready(rd)
-	con.suspects.list(rd, false)
-	d.enqueue(con)
+	con.removeFromQueues(rd)
+	con.suspects.setReady(rd, false)
+	d.enqueueConsumer(con)
 	if rd.fault != "" {
-		con.faults--
+		con.faultyReaders--
 	}
 	if rd.group.owners[rd.epoch] == con { // the partitions of a member of a broadcast group have one epoch
 		delete(rd.group.owners, rd.epoch)
 	}
-	rd.con, rd.draining, rd.reported, rd.told, rd.sample = nil, false, 0, false, sample{}
-	rd.dropCold()
+	rd.con, rd.draining, rd.oversizeSeq, rd.faultReported, rd.sample = nil, false, 0, false, latencySample{}
+	rd.releaseColdReads()
 }
 
-// excuses reports whether a lost connection costs a reader's messages no attempt. A broker that stops, has no quorum or
-// has just been paused is the likely cause, and a cursor that is being moved records nothing.
-func (s *Service) excuses(rd *reader) bool {
-	return s.stopping.Load() || s.cfg.Replica.handsOver() || s.cfg.Clock.stoodStill() || !rd.cur.Recorded()
+// excusesLostConnection reports whether a lost connection costs a reader's messages no attempt. The broker is the
+// likely cause if it is stopping, is handing over leadership, has no quorum or was just suspended. A cursor that is
+// being reset cannot record a failure.
+func (s *Service) excusesLostConnection(rd *groupReader) bool {
+	return s.stopping.Load() || s.cfg.Replica.isHandingOver() || s.cfg.Clock.recentlyStopped() || !rd.cur.Recorded()
 }
 
-// wake notes that a partition may have something to deliver.
-func (d *Loop) wake(rd *reader) {
-	if p := rd.group.pool; p != nil {
-		if news := p.suspects.list(rd, rd.suspectDue()); p.add(rd) || news {
-			d.rouse(p)
+// wakeReader marks a partition as possibly having something to deliver, and queues a consumer for it.
+func (d *Loop) wakeReader(rd *groupReader) {
+	if p := rd.group.workQueue; p != nil {
+		if news := p.suspects.setReady(rd, rd.suspectDue()); p.markReady(rd) || news {
+			d.wakeNextMember(p)
 		}
 	}
 	if rd.con == nil || rd.draining {
@@ -197,56 +203,58 @@ func (d *Loop) wake(rd *reader) {
 	rd.con.mu.Lock()
 	defer rd.con.mu.Unlock()
 	rd.con.makeReady(rd)
-	rd.con.suspects.list(rd, rd.suspectDue())
-	d.enqueue(rd.con)
+	rd.con.suspects.setReady(rd, rd.suspectDue())
+	d.enqueueConsumer(rd.con)
 }
 
-// enqueue queues a consumer, if something may be sent to it, with the loop that has to serve it next. It needs con.mu or a pause.
-func (d *Loop) enqueue(con *consumer) {
-	if con.queued || !con.wants() {
+// enqueueConsumer queues a consumer with the loop that has to serve it next, unless it is queued or accepts no
+// messages. It needs con.mu or a pause.
+func (d *Loop) enqueueConsumer(con *consumer) {
+	if con.queued || !con.acceptsMessages() {
 		return
 	}
 	to := d
 	switch next := con.nextReader(); {
 	case con.nextLoop != nil:
 		to, con.nextLoop = con.nextLoop, nil
-	case con.pool != nil:
-		to = con.pool.loopFor(d, con)
+	case con.workQueue != nil:
+		to = con.workQueue.loopFor(d, con)
 	case next == nil || next.loop == d:
-	case next.listed && con.credit.count == 0 && con.pulls[0] == nil:
+	case next.inReadyList && con.credit.count == 0 && con.pulls[0] == nil:
 		return // not worth waking a thread: CREDIT queues it again
 	default:
 		to = next.loop
 	}
 	if con.queued = true; to == d {
-		d.turn.Push(con)
+		d.sendQueue.Push(con)
 	} else {
 		to.inbox.Push(event{kind: evServe, con: con})
 	}
 }
 
-// writable resumes the consumers of a connection that has drained.
-func (d *Loop) writable(client Client) {
+// onWritable resumes the consumers of a connection that has drained.
+func (d *Loop) onWritable(client Client) {
 	d.eachConsumer(client, func(con *consumer) {
-		con.paused = false
-		d.enqueue(con)
+		con.congested = false
+		d.enqueueConsumer(con)
 	})
 }
 
-// interrupt ends a client's waiting PULLs.
-func (d *Loop) interrupt(client Client) {
-	d.eachConsumer(client, d.hurry)
+// interruptPulls ends a client's waiting PULLs.
+func (d *Loop) interruptPulls(client Client) {
+	d.eachConsumer(client, d.interruptConsumer)
 }
 
-// hurry has the waiting PULLs answered with what there is. That is sent in tick, as usual.
-func (d *Loop) hurry(con *consumer) {
+// interruptConsumer makes the consumer's waiting PULLs end with the messages that are available. tick sends those, as
+// usual.
+func (d *Loop) interruptConsumer(con *consumer) {
 	for _, p := range con.pulls {
 		if p != nil {
-			p.hurried = true
-			con.paused = false
+			p.interrupted = true
+			con.congested = false
 		}
 	}
-	d.enqueue(con)
+	d.enqueueConsumer(con)
 }
 
 // eachConsumer calls do with each consumer of a connection, locked.

@@ -10,31 +10,33 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// A suspect (see package ledger) goes to a consumer that holds nothing else, which then gets nothing else until that
-// lease has ended. Three rules keep this from holding up other messages:
+// A suspect is a message that may have crashed its consumer (see package ledger). It goes to a consumer that holds
+// nothing else, which then gets nothing else until that lease has ended. Three rules keep this from holding up other
+// messages:
 //
-//   - At most half of a shared group's members, rounded up, hold a suspect.
-//   - After a turn at suspects a consumer rests from them for as long as the turn took, unless it has nothing else.
-//   - One busy consumer at a time is drained, for a limited time. The limit doubles whenever it was too short, so that
-//     suspects get their turn among long jobs too.
+//   - At most half of a work queue's members, rounded up, hold a suspect.
+//   - After handling suspects, a consumer takes no more for as long as they took, unless it has nothing else.
+//   - One busy consumer at a time is drained: it gets no messages until it is idle, for a limited time. The limit
+//     doubles whenever it was too short, so that suspects are also delivered among long jobs.
 
 const (
-	// firstDrain is the first limit on draining a consumer.
-	firstDrain = time.Second
-	// restPerDrain is how many times as long as a drain that failed the consumer then rests.
-	restPerDrain = 4
+	// firstDrainTimeout is the first limit on draining a consumer.
+	firstDrainTimeout = time.Second
+	// After a drain has timed out, the consumer is not drained again for drainCooldownFactor times as long.
+	drainCooldownFactor = 4
 	// maxSuspectTurn bounds the time in which a drained consumer starts further suspects. They share the drain's cost.
 	maxSuspectTurn = 500 * time.Millisecond
 )
 
-// suspects schedules the suspects of a shared group, or those of the partitions of one owner. Its times are monotonic.
-type suspects struct {
-	// due reports whether readers has any, so that ordinary deliveries need no lock.
+// suspectScheduler schedules the suspects of a work queue, or those of the partitions of one owner. Its times are
+// monotonic.
+type suspectScheduler struct {
+	// due is set while readers is not empty, so that ordinary deliveries need no lock.
 	due atomic.Bool
 
 	// mu comes last in the lock order.
 	mu      sync.Mutex
-	readers []*reader
+	readers []*groupReader
 	// running counts the consumers that hold a suspect, out of members.
 	running, members int
 	// draining gets no other messages, so that it becomes idle. It is nil unless a suspect could start.
@@ -43,102 +45,108 @@ type suspects struct {
 	failedDrains int
 }
 
-// suspectTurn is a consumer's latest turn at suspects, guarded by suspects.mu.
+// suspectTurn is the latest period in which a consumer handled suspects. It is guarded by suspectScheduler.mu.
 type suspectTurn struct {
-	since, until time.Duration // since includes the drain
-	restUntil    time.Duration
+	since, until  time.Duration // since includes the drain
+	cooldownUntil time.Duration
 }
 
-// idle reports whether the consumer may get a suspect now. Any loop may call it.
-func (con *consumer) idle() bool {
-	return con.proxy || con.held.Load() <= 0 || mutant.Is("suspect-not-alone")
+// isIdle reports whether the consumer holds no lease, so that it may get a suspect. A proxy always counts as idle. Any
+// loop may call it.
+func (con *consumer) isIdle() bool {
+	return con.proxy || con.heldLeases.Load() <= 0 || mutant.Is("suspect-not-alone")
 }
 
-// isolated reports whether the consumer still holds a suspect. It needs con.mu.
-func (con *consumer) isolated(now time.Duration) bool {
-	if con.alone && con.idle() {
-		con.suspects.finished(con, now)
+// updateIsolation ends the consumer's isolation if its suspect's lease has ended, and reports whether it is still
+// isolated. It needs con.mu.
+func (con *consumer) updateIsolation(now time.Duration) bool {
+	if con.holdsSuspect && con.isIdle() {
+		con.suspects.onFinished(con, now)
 	}
-	return con.alone
+	return con.holdsSuspect
 }
 
-// open reports whether a suspect may start. It needs s.mu.
-func (s *suspects) open() bool {
+// canStart reports whether a suspect may start. It needs s.mu.
+func (s *suspectScheduler) canStart() bool {
 	return len(s.readers) > 0 && (2*s.running < s.members || mutant.Is("suspects-first"))
 }
 
-// wanted reports whether an idle consumer would get a suspect, and returns the one that is being drained.
-func (s *suspects) wanted() (open bool, draining *consumer) {
+// status reports whether an idle consumer would get a suspect, and returns the consumer that is being drained.
+func (s *suspectScheduler) status() (open bool, draining *consumer) {
 	if !s.due.Load() {
 		return false, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.open(), s.draining
+	return s.canStart(), s.draining
 }
 
-// claim returns a reader of d whose suspect the consumer is to get, and then started or unclaim follows. Otherwise it
-// returns why the consumer has to wait, or stopNone if it may get other messages. others says whether there may be any.
-func (s *suspects) claim(d *Loop, con *consumer, others bool) (*reader, stop) {
+// claim returns a reader of d whose suspect the consumer should get; the caller must then call onStarted or unclaim.
+// Otherwise it returns why the consumer has to wait, or stopNone if it may get other messages. others says whether
+// there may be any.
+func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupReader, stopReason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.open() {
+	if !s.canStart() {
 		return nil, stopNone
 	}
 	rd, turn := s.readers[0], &con.suspectTurn
-	able := con.idle() || rd.oversize.Load() && con.takesAnySize()
-	rests := (con.hadSuspect || d.real < turn.restUntil) && !(able && d.real < turn.until)
+	able := con.isIdle() || rd.oversize.Load() && con.takesAnySize()
+	coolingDown := (con.hadSuspect || d.real < turn.cooldownUntil) && !(able && d.real < turn.until)
 	switch {
-	case others && rests && !mutant.Is("suspects-first"):
+	case others && coolingDown && !mutant.Is("suspects-first"):
 		return nil, stopNone
 	case able && rd.loop != d:
 		con.nextLoop = rd.loop
-		return nil, stopElsewhere
+		return nil, stopOtherLoop
 	case able:
 		s.running++
 		return rd, stopNone
-	case others && s.drains(d, con):
-		return nil, stopBusy
+	case others && s.chooseToDrain(d, con):
+		return nil, stopNotIdle
 	}
 	return nil, stopNone
 }
 
-// drains reports whether a busy consumer is the one to drain. It replaces one that holds more, and needs s.mu.
-func (s *suspects) drains(d *Loop, con *consumer) bool {
+// chooseToDrain reports whether a busy consumer is the one to drain. It is chosen if none is being drained, or if it
+// holds fewer leases than that one. It needs s.mu.
+func (s *suspectScheduler) chooseToDrain(d *Loop, con *consumer) bool {
 	if s.draining == nil {
 		s.draining, s.drainSince = con, d.real
-		d.drains.add(s.drainDeadline(), s)
-	} else if con.held.Load() < s.draining.held.Load() {
+		d.drainTimers.add(s.drainDeadline(), s)
+	} else if con.heldLeases.Load() < s.draining.heldLeases.Load() {
 		s.draining = con
 	}
 	return s.draining == con
 }
 
-func (s *suspects) drainDeadline() time.Duration { return s.drainSince + firstDrain<<s.failedDrains }
+func (s *suspectScheduler) drainDeadline() time.Duration {
+	return s.drainSince + firstDrainTimeout<<s.failedDrains
+}
 
-// giveUp ends a drain that has reached its limit, and returns its consumer or nil.
-func (s *suspects) giveUp(now time.Duration) *consumer {
+// expireDrain ends a drain that has reached its limit, and returns its consumer or nil.
+func (s *suspectScheduler) expireDrain(now time.Duration) *consumer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	con := s.draining
 	if con == nil || now < s.drainDeadline() {
 		return nil
 	}
-	con.suspectTurn.restUntil = now + restPerDrain*firstDrain<<s.failedDrains
+	con.suspectTurn.cooldownUntil = now + drainCooldownFactor*firstDrainTimeout<<s.failedDrains
 	s.draining = nil
 	s.failedDrains++
 	return con
 }
 
 // unclaim ends a claim for which nothing was sent.
-func (s *suspects) unclaim() {
+func (s *suspectScheduler) unclaim() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
 }
 
-// started ends a claim for which the consumer got a message of rd. The other partitions' suspects come next.
-func (s *suspects) started(con *consumer, rd *reader, now time.Duration) {
+// onStarted ends a claim for which the consumer got a message of rd. The other partitions' suspects come next.
+func (s *suspectScheduler) onStarted(con *consumer, rd *groupReader, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if turn := &con.suspectTurn; s.draining == con {
@@ -146,10 +154,10 @@ func (s *suspects) started(con *consumer, rd *reader, now time.Duration) {
 	} else if now >= turn.until {
 		turn.since = now
 	}
-	if con.hadSuspect = true; !con.alone { // it is a proxy, or the message was merely large
+	if con.hadSuspect = true; !con.holdsSuspect { // it is a proxy, or the message was merely large
 		s.running--
 	}
-	if s.draining == con || !s.open() {
+	if s.draining == con || !s.canStart() {
 		s.draining = nil
 	}
 	if s.readers[0] == rd {
@@ -157,31 +165,31 @@ func (s *suspects) started(con *consumer, rd *reader, now time.Duration) {
 	}
 }
 
-// resumed isolates a consumer that has kept a suspect through a change of leader. The caller holds no lock.
-func (s *suspects) resumed(con *consumer, now time.Duration) {
+// onResumed isolates a consumer that has kept a suspect through a change of leader. The caller holds no lock.
+func (s *suspectScheduler) onResumed(con *consumer, now time.Duration) {
 	con.mu.Lock()
 	defer con.mu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !con.alone {
+	if !con.holdsSuspect {
 		s.running++
 	}
-	con.alone, con.hadSuspect, con.suspectTurn.since = true, true, now
-	if !s.open() {
-		s.draining = nil // its CREDIT SET, which follows, rouses that member
+	con.holdsSuspect, con.hadSuspect, con.suspectTurn.since = true, true, now
+	if !s.canStart() {
+		s.draining = nil // the CREDIT SET that follows from con wakes the member that was being drained
 	}
 }
 
-// finished ends a consumer's isolation.
-func (s *suspects) finished(con *consumer, now time.Duration) {
+// onFinished ends a consumer's isolation.
+func (s *suspectScheduler) onFinished(con *consumer, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
-	con.alone, con.suspectTurn.restUntil = false, now+(now-con.suspectTurn.since)
+	con.holdsSuspect, con.suspectTurn.cooldownUntil = false, now+(now-con.suspectTurn.since)
 }
 
-// spare ends the draining of a consumer that takes no more messages.
-func (s *suspects) spare(con *consumer) {
+// cancelDrain ends the draining of a consumer that takes no more messages.
+func (s *suspectScheduler) cancelDrain(con *consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.draining == con {
@@ -189,35 +197,35 @@ func (s *suspects) spare(con *consumer) {
 	}
 }
 
-// leave removes a member of a shared group, during a pause.
-func (s *suspects) leave(con *consumer) {
-	if s.members--; con.alone {
-		s.finished(con, 0)
+// removeMember removes a member of a work queue, during a pause.
+func (s *suspectScheduler) removeMember(con *consumer) {
+	if s.members--; con.holdsSuspect {
+		s.onFinished(con, 0)
 	}
-	if s.draining == con || !s.open() {
+	if s.draining == con || !s.canStart() {
 		s.draining = nil
 	}
 }
 
 // suspectDue reports whether the reader has a suspect to deliver.
-func (rd *reader) suspectDue() bool {
+func (rd *groupReader) suspectDue() bool {
 	return rd.cur.SuspectDue(rd.loop.now) && !rd.group.paused && !rd.draining
 }
 
-// list records whether a reader has a suspect ready, and reports whether that is news. It needs the reader's loop or a
-// pause.
-func (s *suspects) list(rd *reader, ready bool) bool {
+// setReady records whether a reader has a suspect ready, and reports whether that has changed. Call it on the reader's
+// loop or during a pause.
+func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
 	if ready {
 		rd.oversize.Store(ledger.WaitlistOf(rd.cur).NextIsSetAside())
 	}
-	if rd.suspected == ready {
+	if rd.hasSuspectListed == ready {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if rd.suspected = ready; ready {
+	if rd.hasSuspectListed = ready; ready {
 		s.readers = append(s.readers, rd)
-	} else if s.readers = slices.DeleteFunc(s.readers, func(o *reader) bool { return o == rd }); len(s.readers) == 0 {
+	} else if s.readers = slices.DeleteFunc(s.readers, func(o *groupReader) bool { return o == rd }); len(s.readers) == 0 {
 		if s.draining = nil; !rd.suspectDue() {
 			s.failedDrains = 0
 		}
@@ -226,37 +234,37 @@ func (s *suspects) list(rd *reader, ready bool) bool {
 	return true
 }
 
-// countEnded subtracts the leases that have ended from their holders, and queues those that waited to become idle.
-// The caller holds no consumer's lock.
-func (d *Loop) countEnded() {
+// countEndedLeases subtracts the leases that have ended from their holders, and queues those that waited to become
+// idle. The caller holds no consumer's lock.
+func (d *Loop) countEndedLeases() {
 	for _, ended := range d.ledger.book.TakeEnded() {
 		g := d.s.groups[ended.Group]
 		if g == nil {
 			continue
 		}
 		con := g.members[ended.Member]
-		if con == nil || con.held.Add(-ended.Count) > 0 {
+		if con == nil || con.heldLeases.Add(-ended.Count) > 0 {
 			continue
 		}
 		con.mu.Lock()
-		freed := con.alone && !con.isolated(d.real)
+		freed := con.holdsSuspect && !con.updateIsolation(d.real)
 		if freed || con.suspects.due.Load() {
-			d.enqueue(con)
+			d.enqueueConsumer(con)
 		}
 		queued := con.queued
 		con.mu.Unlock()
-		if freed && !queued && con.pool != nil {
-			d.rouse(con.pool) // another member may take its place
+		if freed && !queued && con.workQueue != nil {
+			d.wakeNextMember(con.workQueue) // another member may take its place
 		}
 	}
 }
 
-// endDrains resumes the consumers that did not become idle in time.
-func (d *Loop) endDrains() {
-	for s, ok := d.drains.due(d.real); ok; s, ok = d.drains.due(d.real) {
-		if con := s.giveUp(d.real); con != nil {
+// expireDrains resumes the consumers that did not become idle in time.
+func (d *Loop) expireDrains() {
+	for s, ok := d.drainTimers.popDue(d.real); ok; s, ok = d.drainTimers.popDue(d.real) {
+		if con := s.expireDrain(d.real); con != nil {
 			con.mu.Lock()
-			d.enqueue(con)
+			d.enqueueConsumer(con)
 			con.mu.Unlock()
 		}
 	}
@@ -264,44 +272,44 @@ func (d *Loop) endDrains() {
 
 // othersReady reports whether messages other than suspects may be waiting for the consumer.
 func (con *consumer) othersReady() bool {
-	if con.pool != nil {
-		return con.pool.hasReady(con)
+	if con.workQueue != nil {
+		return con.workQueue.stopWaitingAndCheckReady(con)
 	}
-	return con.ready.n > 0 || len(con.short) > 0 && con.short[0].need <= con.credit.windowBytes
+	return con.ready.n > 0 || len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes
 }
 
-// fillSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,
-// and stopBusy if the consumer is being drained.
-func (d *Loop) fillSuspects(con *consumer, p *pull, budget *int) stop {
-	for !con.isolated(d.real) {
-		if d.full(con) {
-			return stopPaused
+// sendSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,
+// and stopNotIdle if the consumer is being drained.
+func (d *Loop) sendSuspects(con *consumer, p *pull, budget *int) stopReason {
+	for !con.updateIsolation(d.real) {
+		if d.checkCongested(con) {
+			return stopCongested
 		}
 		rd, why := con.suspects.claim(d, con, con.othersReady())
 		if rd == nil {
 			return why
 		}
 		switch why = d.sendSuspect(con, rd, p, budget); {
-		case why == stopShort && con.pool == nil && uint64(d.one.Size) > con.credit.windowBytes:
-			con.suspects.list(rd, false) // until the window is wider
-			con.unready(rd)
-			con.tooShort(rd, uint64(d.one.Size))
-		case why == stopShort:
-			return stopCredit
-		case why == stopCredit || why == stopLimit || why == stopTurn:
+		case why == stopTooFewBytes && con.workQueue == nil && uint64(d.message.Size) > con.credit.windowBytes:
+			con.suspects.setReady(rd, false) // until the window is wider
+			con.removeFromQueues(rd)
+			con.waitForCredit(rd, uint64(d.message.Size))
+		case why == stopTooFewBytes:
+			return stopNoCredit
+		case why == stopNoCredit || why == stopPullLimit || why == stopTurnOver:
 			return why
-		case why == stopReading && con.pool != nil:
-			d.tellFault(con, rd)
-		case why == stopReading && !rd.listed && rd.short == 0:
-			con.await(rd, rd.fault == "")
+		case why == stopReading && con.workQueue != nil:
+			d.reportFaultOnce(con, rd)
+		case why == stopReading && !rd.inReadyList && rd.creditWaitIndex == 0:
+			con.setLoading(rd, rd.fault == "")
 		}
 	}
 	return stopEmpty
 }
 
 // sendSuspect sends at most one suspect of a reader that the consumer has claimed.
-func (d *Loop) sendSuspect(con *consumer, rd *reader, p *pull, budget *int) stop {
-	if con.pool != nil {
+func (d *Loop) sendSuspect(con *consumer, rd *groupReader, p *pull, budget *int) stopReason {
+	if con.workQueue != nil {
 		rd.selectMember(con)
 	}
 	before, owner := con.credit.count, rd.cur.Owner()
@@ -309,19 +317,20 @@ func (d *Loop) sendSuspect(con *consumer, rd *reader, p *pull, budget *int) stop
 	why := d.sendFrom(con, rd, p, 1, budget)
 	rd.cur.Select(owner)
 	if con.credit.count < before {
-		con.suspects.started(con, rd, d.real)
+		con.suspects.onStarted(con, rd, d.real)
 	} else {
 		con.suspects.unclaim()
 	}
-	con.suspects.list(rd, why != stopEmpty && why != stopReading && rd.suspectDue())
+	con.suspects.setReady(rd, why != stopEmpty && why != stopReading && rd.suspectDue())
 	return why
 }
 
-// setAside has the next message of a shared group, which is d.one and too large for the member's credit, wait like a
-// suspect if it needs an idle member. It reports whether it did, so that the messages after it can go on.
-func (d *Loop) setAside(con *consumer, rd *reader) bool {
-	if con.idle() || con.credit.bytes == 0 || con.pool.fits(uint64(d.one.Size)) {
+// setAsideOversize handles the next message of a work queue, d.message, when it exceeds the member's credit. If it also
+// exceeds every member's window, only an idle member can take it, so it is queued like a suspect and later messages can
+// pass. It reports whether the message was set aside.
+func (d *Loop) setAsideOversize(con *consumer, rd *groupReader) bool {
+	if con.isIdle() || con.credit.bytes == 0 || con.workQueue.fits(uint64(d.message.Size)) {
 		return false
 	}
-	return rd.cur.SetAside(rd.shortSeq, ledger.DeliveryID(d.ids.take(1)), d.now)
+	return rd.cur.SetAside(rd.creditWaitSeq, ledger.DeliveryID(d.ids.take(1)), d.now)
 }

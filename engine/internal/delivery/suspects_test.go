@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// suspectsRig has n suspects that are due in a second, from a member of a shared group that died.
+// suspectsRig has n suspects that are due in a second, from a member of a work queue that died.
 func suspectsRig(t *testing.T, partitions uint16, n int) *rig {
 	r := newJobsRig(t, partitions, metadata.GroupSettings{Shared: true, MaxAttempts: 2})
 	dead := r.workers(1, 100)[0]
@@ -45,7 +45,7 @@ func TestSuspects_HalfOfTheMembersTakeOneAndNothingElse(t *testing.T) {
 	for _, partitions := range []uint16{1, 4} {
 		r := suspectsRig(t, partitions, 4)
 		w := r.workers(3, 4)
-		r.pass(2 * time.Second)
+		r.advanceTime(2 * time.Second)
 		first, second := w[0].wantAttempt(2), w[1].wantAttempt(2)
 		w[2].want(0)
 		r.publishN(0, 4, 1)
@@ -66,7 +66,7 @@ func TestSuspects_OneMemberIsDrainedWhileTheOthersGoOn(t *testing.T) {
 	w := r.workers(2, 2)
 	r.publishN(0, 100, 1)
 	drained, other := w[0].want(2), w[1].want(2)
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	w[0].finish(drained[0])
 	w[0].want(0)
 	w[1].finish(other[0])
@@ -79,28 +79,28 @@ func TestSuspects_OneMemberIsDrainedWhileTheOthersGoOn(t *testing.T) {
 func TestSuspects_ExpiryAndResetEndTheIsolation(t *testing.T) {
 	r := suspectsRig(t, 1, 1)
 	w := r.workers(1, 4)[0]
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	w.wantAttempt(2)
 	r.publishN(0, 1, 1)
 	w.want(0)
-	r.pass(time.Minute)
+	r.advanceTime(time.Minute)
 	w.wantAttempt(1)
 	r.s.groups.reader(jobsGroup, 0, 0).cur.Seek(2)
 	r.turn()
 	r.commit()
-	if n := w.sub.consumer.held.Load(); n != 0 {
+	if n := w.sub.consumer.heldLeases.Load(); n != 0 {
 		t.Errorf("the member counts as holding %d messages after a reset", n)
 	}
 }
 
 func TestSuspects_AResumedOneStaysAlone(t *testing.T) {
 	r := suspectsRig(t, 1, 1)
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	m := r.workers(1, 4)[0].wantAttempt(2)
 	r.restart()
 	w := r.workers(1, 0)[0]
-	r.s.groups[jobsGroup].absent.members.Store(w.sub.Member, nil)
-	w.wantAnswer(w.ack(&m, protocol.AckFlagProgress|protocol.AckFlagResume), nil)
+	r.s.groups[jobsGroup].disconnected.members.Store(w.sub.Member, nil)
+	w.wantResponse(w.ack(&m, protocol.AckFlagProgress|protocol.AckFlagResume), nil)
 	w.credit(w.sub, protocol.CreditSet, 4, 1000)
 	r.publishN(0, 1, 1)
 	w.want(0)
@@ -111,7 +111,7 @@ func TestSuspects_AResumedOneStaysAlone(t *testing.T) {
 func TestSuspects_AProxyIsNotIsolated(t *testing.T) {
 	r := suspectsRig(t, 1, 2)
 	w, _ := r.subscribeShared(func(s *Subscription) { s.Proxy = true })
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	r.publishN(0, 1, 1)
 	w.want(3)
 }
@@ -129,7 +129,7 @@ func TestSuspects_TheOwnerOfSeveralPartitionsGetsOneAtATime(t *testing.T) {
 	w := worker{c, sub}
 	r.publishN(2, 1, 1)
 	fresh := w.wantAttempt(1)
-	r.pass(2 * time.Second)
+	r.advanceTime(2 * time.Second)
 	r.publishN(2, 1, 1)
 	w.want(0)
 	w.finish(fresh)
@@ -141,11 +141,11 @@ func TestSuspects_TheOwnerOfSeveralPartitionsGetsOneAtATime(t *testing.T) {
 	}
 }
 
-// subscribeShared adds a member with credit for 4 to the shared group.
+// subscribeShared adds a member with credit for 4 to the work queue.
 func (r *rig) subscribeShared(adjust func(*Subscription)) (*fakeClient, *Subscription) {
-	r.handle++
-	c := &fakeClient{rig: r, id: r.handle, answers: map[uint64][]byte{}}
-	sub := &Subscription{Client: c, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.handle, Stream: true}
+	r.lastClientID++
+	c := &fakeClient{rig: r, id: r.lastClientID, responses: map[uint64][]byte{}}
+	sub := &Subscription{Client: c, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.lastClientID, Stream: true}
 	adjust(sub)
 	r.s.OpenSub(sub)
 	c.credit(sub, protocol.CreditSet, 4, 1000)
@@ -165,7 +165,7 @@ func TestShared_ResizingKeepsWhatIsOutstandingAndReleasingCostsNoAttempt(t *test
 	held := c.want(3)
 	c.credit(sub, protocol.CreditResize, 1, 0)
 	other := r.workers(1, 1)[0]
-	c.wantAnswer(c.send(protocol.OpNack, releaseOf(&held[2])), nil)
+	c.wantResponse(c.send(protocol.OpNack, releaseOf(&held[2])), nil)
 	c.credit(sub, protocol.CreditAdd, 1, 1)
 	r.turn()
 	if m := other.wantAttempt(1); m.Sequence != held[2].Sequence {
@@ -182,9 +182,9 @@ func TestShared_ReleaseAndResizeMustBeNegotiated(t *testing.T) {
 	r := newJobsRig(t, 1, metadata.GroupSettings{Shared: true})
 	w := r.workers(2, 1)
 	r.publishN(0, 1, 1)
-	w[0].wantAnswer(w[0].send(protocol.OpNack, releaseOf(&w[0].want(1)[0])), protocol.CodeMalformedPayload)
+	w[0].wantResponse(w[0].send(protocol.OpNack, releaseOf(&w[0].want(1)[0])), protocol.CodeMalformedPayload)
 	resize := protocol.Credit{SubscriptionID: 1, Mode: protocol.CreditResize}
-	w[1].wantAnswer(w[1].send(protocol.OpCredit, resize.AppendFrame(nil)), protocol.CodeMalformedPayload)
+	w[1].wantResponse(w[1].send(protocol.OpCredit, resize.AppendFrame(nil)), protocol.CodeMalformedPayload)
 }
 
 func TestShared_AConnectionLostWithoutAQuorumCostsNoAttempt(t *testing.T) {

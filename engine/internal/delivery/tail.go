@@ -9,44 +9,46 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// partition is what delivery knows of a partition, whatever group reads it.
+// partition is the delivery state of a partition that all its groups share.
 type partition struct {
 	topic, id uint16
 	journal   int
 	logread.Partition
-	// going: what comes before it may be removed at any time.
-	going wal.Sequence
-	// purged is the last message that the latest purge removes. No span reaches across it.
-	purged  wal.Sequence
-	delays  delayIndex
-	parcels []*parcel // by sequence; only a leader has them
+	// pendingTrim is the target of a trim in progress. Messages before it may be removed at any time.
+	pendingTrim wal.Sequence
+	// lastPurged is the last message that the latest purge removes. No span reaches across it.
+	lastPurged wal.Sequence
+	delays     delaySummary
+	parcels    []*parcel // by sequence; only a leader has them
 	// compacted is nil unless the topic is compacted and this node leads.
-	compacted *compact.Partition
-	readers   []*reader
-	letters   bool // it holds dead letters
-	// lettersEnd is Last for the loops that write dead letters here.
-	lettersEnd atomic.Uint64
-	damaged    bool // it is quarantined since the start: it may have more than is known
-	// Since the broker's start.
+	compacted        *compact.Partition
+	readers          []*groupReader
+	holdsDeadLetters bool // it belongs to a dead-letter topic
+	// deadLettersEnd is a copy of Last that other loops may read when they write dead letters here.
+	deadLettersEnd atomic.Uint64
+	damaged        bool // recovery has quarantined it, so it may have messages after Last
+	// These counters begin at the broker's start.
 	produced, producedBytes uint64
-	settled                 ledger.Counts // by groups that are deleted
-	// orphan: see Service.KeepOrphans.
+	deletedGroupCounts      ledger.Counts // the totals of the cursors that were removed
+	// orphan is set by Service.KeepOrphans.
 	orphan bool
 }
 
-// addTail takes in the messages of a committed round and wakes who waits for them.
+// addTail adds the messages of a committed round to the tail, and wakes the cursors and fetches that wait for them.
 func (d *Loop) addTail(r *wal.Round) {
-	d.keepRound(r, true, d.stableMoved)
+	d.keepRound(r, true, d.onStableEndMoved)
 	d.trimTail()
 }
 
-// RestoreTail takes in the messages of a round that was committed before this start and isn't written out.
+// RestoreTail adds to the tail the messages of a round that was committed before this start and is not in the segments
+// yet.
 func (s *Service) RestoreTail(journal int, r *wal.Round) {
 	s.loops[journal].keepRound(r, false, func(*partition) {})
 }
 
-// keepRound makes the messages of a round the newest that are in memory, and calls added behind each of its entries. With
-// fresh those that the partition has already are left out: a catch-up may have brought what the live stream brings again.
+// keepRound adds the messages of a round to the tail, and calls added after each entry. fresh means that the round has
+// just committed. Messages that the partition already has are then left out, since a catch-up may have delivered them
+// before the live stream.
 func (d *Loop) keepRound(r *wal.Round, fresh bool, added func(*partition)) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -68,7 +70,8 @@ func (d *Loop) keepRound(r *wal.Round, fresh bool, added func(*partition)) {
 	}
 }
 
-// account notes the delays of records that were added to the tail. If they are fresh it also counts them and settles dead letters.
+// account notes the delays of records that were added to the tail. If they have just committed (fresh), it also counts
+// them and finishes the messages whose dead letters they are.
 func (d *Loop) account(p *partition, data []byte, fresh bool) {
 	if fresh {
 		d.reads.Budget.Live(d.real, len(data))
@@ -92,31 +95,31 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 		h := logread.Describe(&rec)
 		p.produced += uint64(h.Count)
 		p.producedBytes += uint64(h.PayloadLen)
-		if p.letters && !d.s.state.Standby {
-			p.lettersEnd.Store(uint64(p.Last))
-			d.letterCommitted(p, &rec)
+		if p.holdsDeadLetters && !d.s.state.Standby {
+			p.deadLettersEnd.Store(uint64(p.Last))
+			d.onDeadLetterCommitted(p, &rec)
 		}
 	}
 }
 
-// letterCommitted passes a committed record of the dead-letter topic p to the loop of the original message.
-func (d *Loop) letterCommitted(p *partition, rec *wal.Record) {
-	key, ok := d.letters.decode(p, rec)
+// onDeadLetterCommitted passes a committed record of the dead-letter topic p to the loop of the original message.
+func (d *Loop) onDeadLetterCommitted(p *partition, rec *wal.Record) {
+	key, ok := d.deadLetters.decode(p, rec)
 	if !ok {
 		return
 	}
 	if source := d.s.loopOf(key.topic, key.partition); source != d {
-		source.inbox.Push(event{kind: evLetterStored, letter: key})
+		source.inbox.Push(event{kind: evDeadLetterStored, deadLetter: key})
 		return
 	}
-	d.letters.committed(key)
+	d.deadLetters.onCommitted(key)
 }
 
-// begin returns the sequence with which those begin that want everything.
-func (p *partition) begin() wal.Sequence { return max(p.First, p.going, 1) }
+// effectiveFirst returns the oldest sequence in the segments that no pending trim removes. It is at least 1.
+func (p *partition) effectiveFirst() wal.Sequence { return max(p.First, p.pendingTrim, 1) }
 
-// trimTail drops the oldest rounds that are written out while more is kept than the budget allows. Others are kept beyond it: they are
-// nowhere else to be read.
+// trimTail evicts the oldest rounds while the tail exceeds its budget. Rounds that are not in the segments yet stay
+// regardless, because they cannot be read from anywhere else.
 func (d *Loop) trimTail() {
 	for d.tail.Bytes() > d.tailBudget {
 		if !d.tail.Evict() {
@@ -125,9 +128,9 @@ func (d *Loop) trimTail() {
 	}
 }
 
-// freeMemory gives back an eighth of the rounds that are kept of a journal, as far as they are written out. They hold more memory than
-// their own, since rounds lie together in slabs. Where none is kept, it is what was read from the disk for consumers without credit: that is
-// read again.
+// freeMemory evicts an eighth of the tail's rounds, as far as they are in the segments. Rounds share slabs, so each can
+// pin more memory than its own size. If none can be evicted, it releases the chunks that were read for consumers which
+// cannot take them now; those are read again later.
 func (d *Loop) freeMemory() {
 	t, dropped := &d.tail, false
 	for n := t.Rounds()/8 + 1; n > 0 && t.Evict(); n-- {
@@ -144,7 +147,8 @@ func (d *Loop) freeMemory() {
 			for _, rd := range p.readers {
 				rd.it.ReleaseKept(logread.All)
 				rd.withOwner(func() {
-					if rd.short != 0 || rd.listed && rd.group.pool != nil || rd.con != nil && (!rd.con.wants() || rd.con.credit.count == 0) {
+					if rd.creditWaitIndex != 0 || rd.inReadyList && rd.group.workQueue != nil || rd.con != nil &&
+						(!rd.con.acceptsMessages() || rd.con.credit.count == 0) {
 						rd.it.ReleaseBefore(logread.All)
 						rd.it.ReleaseRetries()
 					}
@@ -154,8 +158,8 @@ func (d *Loop) freeMemory() {
 	}
 }
 
-// partitionTable has partitions by topic and number; nil where nothing is known of one. It is looked at for each entry of each
-// round, so it is no map.
+// partitionTable indexes partitions by topic and number, with nil for unknown ones. It is a slice rather than a map
+// because it is consulted for each entry of each round.
 type partitionTable [][]*partition
 
 // add makes a new partition known and readable.
@@ -172,8 +176,8 @@ func (t *partitionTable) add(p *partition) {
 	parts[p.id] = p
 }
 
-// forget drops the partitions of a topic. Who still has one of them finds nothing of it in memory: that is given back without
-// the partition hearing of it.
+// forget drops the partitions of a topic. Anyone who still holds one finds none of its messages in the tail, because
+// the rounds are later released without updating the partition.
 func (t partitionTable) forget(topic uint16) {
 	if int(topic) >= len(t) {
 		return
@@ -186,7 +190,7 @@ func (t partitionTable) forget(topic uint16) {
 	t[topic] = nil
 }
 
-// get returns the partition if anything is known of it, nil otherwise.
+// get returns the partition, or nil if it is unknown.
 func (t partitionTable) get(topic, id uint16) *partition {
 	if int(topic) < len(t) {
 		if parts := t[topic]; int(id) < len(parts) {
@@ -199,21 +203,22 @@ func (t partitionTable) get(topic, id uint16) *partition {
 // has reports whether p is still in the table, which ends when its topic is deleted.
 func (t partitionTable) has(p *partition) bool { return t.get(p.topic, p.id) == p }
 
-func (p *partition) addReader(rd *reader) {
-	rd.place = len(p.readers)
+func (p *partition) addReader(rd *groupReader) {
+	rd.partitionIndex = len(p.readers)
 	p.readers = append(p.readers, rd)
 }
 
-func (p *partition) removeReader(rd *reader) {
+func (p *partition) removeReader(rd *groupReader) {
 	last := len(p.readers) - 1
-	p.readers[rd.place] = p.readers[last]
-	p.readers[rd.place].place = rd.place
+	p.readers[rd.partitionIndex] = p.readers[last]
+	p.readers[rd.partitionIndex].partitionIndex = rd.partitionIndex
 	p.readers[last] = nil
 	p.readers = p.readers[:last]
 }
 
-// partition returns the partition, which is made on first use; nil if there is no such topic. While this node stands by it may
-// not have heard of the topic yet: the metadata is in another log than the messages of some partitions. Then recovered decides.
+// partition returns a partition, creating it on first use, or nil if the topic has no such partition. A follower
+// creates it in any case: the metadata may be in another journal and arrive after the messages. Recovered drops those
+// of topics that do not exist.
 func (d *Loop) partition(topic, id uint16) *partition {
 	p := d.parts.get(topic, id)
 	if p == nil {
@@ -221,18 +226,20 @@ func (d *Loop) partition(topic, id uint16) *partition {
 		if (!ok || id >= t.Partitions) && !d.s.state.Standby {
 			return nil
 		}
-		p = &partition{topic: topic, id: id, journal: d.journal, letters: ok && isLetterTopic(t.Name)}
+		p = &partition{topic: topic, id: id, journal: d.journal, holdsDeadLetters: ok && isDeadLetterTopic(t.Name)}
 		d.parts.add(p)
 	}
 	return p
 }
 
-func (s *Service) known(topic, id uint16) *partition { return s.loopOf(topic, id).parts.get(topic, id) }
+func (s *Service) knownPartition(topic, id uint16) *partition {
+	return s.loopOf(topic, id).parts.get(topic, id)
+}
 func (s *Service) partition(topic, id uint16) *partition {
 	return s.loopOf(topic, id).partition(topic, id)
 }
 
-// TopicDropped forgets a topic's partitions in one journal. Its rounds leave the tail in their turn.
+// TopicDropped forgets a topic's partitions in one journal. Their rounds stay in the tail until they are evicted.
 func (s *Service) TopicDropped(journal int, topic uint16) { s.loops[journal].parts.forget(topic) }
 
 // TopicDeleted is TopicDropped for every journal. The topic's groups were deleted before.

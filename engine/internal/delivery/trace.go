@@ -15,16 +15,16 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A TRACE reads the message, then all cursors of its partition at one moment. A cursor knows every open message, but only totals of the
-// finished ones. The outcome of a finished message is therefore found by elimination: from those totals, the group's dead-letter topic and
-// its tag filter. If several outcomes remain, the state is "finished".
+// A TRACE reads the message, then all cursors of its partition at one moment. A cursor knows every open message, but
+// only totals of the finished ones. The outcome of a finished message is therefore found by elimination: from those
+// totals, the group's dead-letter topic and its tag filter. If several outcomes remain, the state is "finished".
 
 const (
 	// traceBudget is how many bytes of dead-letter topics one TRACE reads.
 	traceBudget = 256 << 20
-	// letterSkewMs is how much older than its message a dead letter may look. Only the first release wrote such letters, when a clock was
-	// set back or differed between leaders.
-	letterSkewMs = 10 * 60 * 1000
+	// deadLetterSkewMs is how much older than its message a dead letter may look. Only the first release wrote such
+	// dead letters, when a clock was set back or differed between leaders.
+	deadLetterSkewMs = 10 * 60 * 1000
 )
 
 // trace is a TRACE in progress. It passes between pauses and the loops that run its searches, one at a time.
@@ -32,10 +32,10 @@ type trace struct {
 	s       *Service
 	request Request
 	protocol.Trace
-	// later runs a function during a later pause.
-	later func(func())
-	part  *partition
-	tag   []byte
+	// inLaterPause runs a function during a later pause.
+	inLaterPause func(func())
+	part         *partition
+	tag          []byte
 	// onlyGroup is the group that the message was redriven for, if any.
 	onlyGroup []byte
 	// cause is TraceCompacted or TraceAborted if that is why the message cannot be read.
@@ -50,18 +50,18 @@ type traceRow struct {
 	protocol.TraceGroup
 	// outcomes are the final states that have not been ruled out; nil unless the message is finished.
 	outcomes []protocol.TraceState
-	// buried is how many dead letters the cursor has written.
-	buried uint64
+	// deadLettered is how many dead letters the cursor has written.
+	deadLettered uint64
 }
 
 // Trace starts a TRACE. later must run its argument during a later pause; any goroutine calls it. payload is borrowed.
 func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
-	t := &trace{s: s, request: *r, later: later, budget: traceBudget}
+	t := &trace{s: s, request: *r, inLaterPause: later, budget: traceBudget}
 	if err := t.Decode(bytes.Clone(payload)); err != nil {
 		s.loops[0].refuseMalformed(r, err)
 		return
 	}
-	if !t.check() {
+	if !t.resolvePartition() {
 		return
 	}
 	d, seq := s.loops[t.part.journal], wal.Sequence(t.Sequence)
@@ -85,17 +85,17 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 				t.cause = protocol.TraceCompacted
 			}
 			if err == nil && t.result.StoredAtMs == 0 && t.part.NextDelayed(seq) < t.part.First {
-				d.reads.Read(&t.part.Partition, wal.ReadRequest{From: seq, MaxBytes: 1}, t.parcelRead)
+				d.reads.Read(&t.part.Partition, wal.ReadRequest{From: seq, MaxBytes: 1}, t.onParcelRead)
 				return
 			}
-			later(func() { t.messageRead(err) })
+			later(func() { t.onMessageRead(err) })
 		},
 	}
 	d.searches.Start(&search)
 }
 
-// parcelRead looks for a message that retention has removed among the delayed ones that it has kept.
-func (t *trace) parcelRead(o logread.Outcome) {
+// onParcelRead looks for the message in a timer parcel, after retention has removed its segment.
+func (t *trace) onParcelRead(o logread.Outcome) {
 	var s batch.Scanner
 	for s.Reset(o.Records); s.Next() && s.Sequence <= t.Sequence; {
 		if s.Sequence == t.Sequence {
@@ -103,11 +103,11 @@ func (t *trace) parcelRead(o logread.Outcome) {
 			t.tag = bytes.Clone(s.Headers.Get(batch.TagHeader))
 		}
 	}
-	t.later(func() { t.messageRead(o.Err) })
+	t.inLaterPause(func() { t.onMessageRead(o.Err) })
 }
 
-// check finds the partition, or responds with an error and returns false.
-func (t *trace) check() bool {
+// resolvePartition finds the partition, or responds with an error and returns false.
+func (t *trace) resolvePartition() bool {
 	switch st := &t.s.state; {
 	case !st.serving():
 		t.refuse(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
@@ -115,7 +115,7 @@ func (t *trace) check() bool {
 		t.refuse(protocol.CodeReadOnlyDegraded, st.Frozen)
 	default:
 		d := t.s.loopOf(uint16(t.TopicID), t.Partition)
-		p, refusal := d.readable(t.request.Client, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
+		p, refusal := d.readablePartition(t.request.Client, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
 		d.refuseRead(&t.request, refusal)
 		t.part = p
 		return t.part != nil
@@ -124,21 +124,21 @@ func (t *trace) check() bool {
 }
 
 func (t *trace) refuse(code protocol.ErrorCode, text string) {
-	t.s.loops[0].answerErr(t.request.Client, t.request.Req, t.request.Op, code, text)
+	t.s.loops[0].respondErr(t.request.Client, t.request.Req, t.request.Op, code, text)
 }
 
-// messageRead reads the cursors.
-func (t *trace) messageRead(err error) {
+// onMessageRead continues the trace during a pause: it builds a row from each cursor, then searches for dead letters.
+func (t *trace) onMessageRead(err error) {
 	if err != nil {
 		t.refuse(searchRefusal(err, t.s.cfg.Replica))
 		return
 	}
-	if !t.check() {
+	if !t.resolvePartition() {
 		return
 	}
 	for _, rd := range t.part.readers {
 		g := t.s.cfg.Host.Meta().Group(rd.group.id)
-		if g != nil && (g.Name == string(t.Group) || len(t.Group) == 0 && !rd.group.looks) {
+		if g != nil && (g.Name == string(t.Group) || len(t.Group) == 0 && !rd.group.temporary) {
 			t.rows = append(t.rows, t.rowOf(rd, g))
 		}
 	}
@@ -146,22 +146,27 @@ func (t *trace) messageRead(err error) {
 		t.refuse(protocol.CodeUnknownGroup, "the topic has no such group")
 		return
 	}
-	slices.SortFunc(t.rows, func(a, b traceRow) int { return cmp.Or(bytes.Compare(a.Name, b.Name), cmp.Compare(a.Member, b.Member)) })
+	slices.SortFunc(t.rows, func(a, b traceRow) int {
+		return cmp.Or(bytes.Compare(a.Name, b.Name),
+			cmp.Compare(a.Member, b.Member))
+	})
 	if extra := len(t.rows) - protocol.MaxTraceGroups; extra > 0 {
 		t.rows, t.result.Omitted = t.rows[:protocol.MaxTraceGroups], uint32(extra)
 	}
 	t.addAddresses()
-	t.findLetters(0)
+	t.findDeadLetters(0)
 }
 
-func (t *trace) rowOf(rd *reader, g *metadata.Group) traceRow {
+func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 	d, seq := rd.loop, ledger.Sequence(t.Sequence)
 	p := rd.cur.Progress(seq)
-	if p.Stage == ledger.StageDone && t.result.DelayMs > 0 && rd.cur.Scheduled(seq, t.result.StoredAtMs+uint64(t.result.DelayMs)) {
+	if p.Stage == ledger.StageDone && t.result.DelayMs > 0 &&
+		rd.cur.Scheduled(seq, t.result.StoredAtMs+uint64(t.result.DelayMs)) {
 		p.Stage = ledger.StagePending
 	}
 	row := traceRow{TraceGroup: protocol.TraceGroup{
-		Name: []byte(g.Name), Member: rd.cur.Key().Member, Failures: uint16(p.Failures), LastFailure: protocol.TraceFailure(p.Reason),
+		Name: []byte(g.Name), Member: rd.cur.Key().Member, Failures: uint16(p.Failures),
+		LastFailure: protocol.TraceFailure(p.Reason),
 	}}
 	if g.Settings.Paused {
 		row.Flags |= protocol.TraceFlagPaused
@@ -177,7 +182,7 @@ func (t *trace) rowOf(rd *reader, g *metadata.Group) traceRow {
 	case ledger.StageBefore:
 		row.State = protocol.TraceSkipped
 	case ledger.StagePending:
-		if t.result.DelayMs > 0 && rd.cur.Deferrable(seq) { // the group has no timer for it; see leftOfDelay
+		if t.result.DelayMs > 0 && rd.cur.Deferrable(seq) { // the group has no timer for it; see remainingDelay
 			row.AtMs = min(t.result.StoredAtMs, d.wallMs) + uint64(t.result.DelayMs)
 		}
 		if row.State = protocol.TraceDelayed; row.AtMs <= d.wallMs {
@@ -202,24 +207,26 @@ func (t *trace) rowOf(rd *reader, g *metadata.Group) traceRow {
 }
 
 // listOutcomes notes which outcomes the cursor's totals allow.
-func (t *trace) listOutcomes(rd *reader, row *traceRow) {
+func (t *trace) listOutcomes(rd *groupReader, row *traceRow) {
 	n := rd.cur.Stats()
 	allow := func(s protocol.TraceState, possible bool) {
 		if possible {
 			row.outcomes = append(row.outcomes, s)
 		}
 	}
-	row.State, row.buried = protocol.TraceFinished, n.Buried
+	row.State, row.deadLettered = protocol.TraceFinished, n.Buried
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
 	allow(protocol.TraceDeadLettered, n.Buried > 0)
 	allow(protocol.TraceFiltered, n.Skipped > 0)
 	// Absent messages that retention cannot account for were passed over by a reset that kept delayed ones.
-	allow(protocol.TraceSkipped, rd.cur.Absent() > 0 && (t.result.StoredAtMs == 0 || n.Start >= sequence(rd.part.First)))
+	allow(protocol.TraceSkipped, rd.cur.Absent() > 0 &&
+		(t.result.StoredAtMs == 0 || n.Start >= ledgerSeq(rd.part.First)))
 	// Other groups give up a message without a dead letter only when it is no longer stored.
-	allow(protocol.TraceDropped, n.Dropped > n.Buried && (rd.group.broadcast || t.part.letters || t.result.StoredAtMs == 0))
+	allow(protocol.TraceDropped, n.Dropped > n.Buried &&
+		(rd.group.broadcast || t.part.holdsDeadLetters || t.result.StoredAtMs == 0))
 }
 
-// addAddresses says where the rows' members are connected from.
+// addAddresses adds each member's client address to its row.
 func (t *trace) addAddresses() {
 	type member struct {
 		group string
@@ -243,8 +250,8 @@ func (t *trace) addAddresses() {
 	}
 }
 
-// findLetters searches the dead-letter topics for the rows from i on, one after the other, and then responds.
-func (t *trace) findLetters(i int) {
+// findDeadLetters searches the dead-letter topics for the rows from i on, one after the other, and then responds.
+func (t *trace) findDeadLetters(i int) {
 	for ; i < len(t.rows) && t.budget > 0; i++ {
 		row := &t.rows[i]
 		if !slices.Contains(row.outcomes, protocol.TraceDeadLettered) {
@@ -254,10 +261,10 @@ func (t *trace) findLetters(i int) {
 		if topic == nil {
 			continue
 		}
-		if p := t.s.known(topic.ID, 0); p != nil {
-			t.searchLetters(row, p, func() {
+		if p := t.s.knownPartition(topic.ID, 0); p != nil {
+			t.searchDeadLetterTopic(row, p, func() {
 				noteRedrive(row, p)
-				t.findLetters(i + 1)
+				t.findDeadLetters(i + 1)
 			})
 			return
 		}
@@ -265,18 +272,20 @@ func (t *trace) findLetters(i int) {
 	t.respond()
 }
 
-// searchLetters looks for the message's dead letter in p. Not finding it proves that there is none only if p has lost no letter since the
-// message was stored: it still has an older letter, or as many of this partition as the cursor has written.
-func (t *trace) searchLetters(row *traceRow, p *partition, then func()) {
+// searchDeadLetterTopic looks for the message's dead letter in p. Not finding it proves that there is none only if p
+// has lost nothing since the message was stored: it still has an older dead letter, or as many from this partition as
+// the cursor has written.
+func (t *trace) searchDeadLetterTopic(row *traceRow, p *partition, then func()) {
 	var letters uint64
 	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
 	s := &logread.Search{Partition: &p.Partition, To: p.Last, Budget: t.budget}
-	if at := t.result.StoredAtMs; at > letterSkewMs {
-		s.SinceMs = at - letterSkewMs
+	if at := t.result.StoredAtMs; at > deadLetterSkewMs {
+		s.SinceMs = at - deadLetterSkewMs
 	}
 	s.Visit = func(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool {
 		var e deadletter.Envelope
-		if _, err := e.Decode(m.Value); err != nil || e.TopicID != source.ID || rec.ProducerSeq != source.Incarnation || e.Partition != t.Partition {
+		if _, err := e.Decode(m.Value); err != nil || e.TopicID != source.ID || rec.ProducerSeq != source.Incarnation ||
+			e.Partition != t.Partition {
 			return true
 		}
 		if e.Reason == deadletter.ReasonUndecided { // from a producer group of the same name
@@ -286,17 +295,17 @@ func (t *trace) searchLetters(row *traceRow, p *partition, then func()) {
 			return true
 		}
 		row.DeadLetter, row.AtMs, row.Failures, row.LastFailure = uint64(seq), rec.TimestampMs, e.Attempts, protocol.TraceFailure(e.Reason)
-		t.noteLetterError(row, m)
+		t.noteDeadLetterError(row, m)
 		return false
 	}
 	s.Done = func(err error) {
 		switch t.budget = s.Budget; {
 		case row.DeadLetter != 0:
 			row.outcomes = []protocol.TraceState{protocol.TraceDeadLettered}
-		case err == nil && s.Complete() && (s.Older || letters >= row.buried):
+		case err == nil && s.Complete() && (s.Older || letters >= row.deadLettered):
 			row.ruleOut(protocol.TraceDeadLettered)
 		}
-		t.later(then)
+		t.inLaterPause(then)
 	}
 	t.s.loops[p.journal].searches.Start(s)
 }
@@ -305,8 +314,9 @@ func (row *traceRow) ruleOut(outcome protocol.TraceState) {
 	row.outcomes = slices.DeleteFunc(row.outcomes, func(s protocol.TraceState) bool { return s == outcome })
 }
 
-// conclude sets the state of a finished message. The tag filter is the weakest evidence, since it may have changed.
-func (t *trace) conclude(row *traceRow) {
+// resolveOutcome sets the state of a finished message. The tag filter is the weakest evidence, since it may have
+// changed.
+func (t *trace) resolveOutcome(row *traceRow) {
 	switch {
 	case t.cause == protocol.TraceAborted, t.cause != 0 && row.State == protocol.TraceWaiting:
 		row.State = t.cause
@@ -330,7 +340,7 @@ func (t *trace) conclude(row *traceRow) {
 
 func (t *trace) respond() {
 	for i := range t.rows {
-		t.conclude(&t.rows[i])
+		t.resolveOutcome(&t.rows[i])
 		t.result.Groups = append(t.result.Groups, t.rows[i].TraceGroup)
 	}
 	if t.Cause {

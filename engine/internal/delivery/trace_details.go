@@ -8,13 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// addDetails adds to a row what keeps the message from its group, and why it failed.
-func (t *trace) addDetails(row *traceRow, rd *reader, p ledger.Progress) {
+// addDetails adds to a row why the message is withheld from its group, and why it failed.
+func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	g, r := rd.group, &t.result
 	if p.Behind {
 		row.Flags |= protocol.TraceFlagBehind
 	}
-	if g.forOthers(t.onlyGroup) {
+	if g.redrivenForOther(t.onlyGroup) {
 		row.Flags |= protocol.TraceFlagForOthers
 	}
 	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.s.cfg.Clock) {
@@ -26,7 +26,7 @@ func (t *trace) addDetails(row *traceRow, rd *reader, p ledger.Progress) {
 	switch {
 	case g.tracksRedrive && p.Stage == ledger.StageDone:
 		row.Flags |= protocol.TraceFlagRedriven
-	case g.tracksRedrive && p.Stage == ledger.StageRetrying: // a redrive has left it for another
+	case g.tracksRedrive && p.Stage == ledger.StageRetrying: // a redrive has skipped it, and a later one may take it
 		row.State, row.Failures, row.LastFailure, row.AtMs = protocol.TraceWaiting, 0, 0, 0
 	case p.Stage == ledger.StageDropping && row.Flags&(protocol.TraceFlagForOthers|protocol.TraceFlagTooOld) != 0:
 		row.State = protocol.TraceFiltered
@@ -36,8 +36,8 @@ func (t *trace) addDetails(row *traceRow, rd *reader, p ledger.Progress) {
 	}
 }
 
-// noteLetterError takes the error text from a row's dead letter.
-func (t *trace) noteLetterError(row *traceRow, letter *batch.Message) {
+// noteDeadLetterError takes the error text from a row's dead letter.
+func (t *trace) noteDeadLetterError(row *traceRow, letter *batch.Message) {
 	if text := letter.Headers.Get(batch.ErrorHeader); t.Errors {
 		row.Error = []byte(protocol.CleanNackError(string(text)))
 	}

@@ -5,23 +5,26 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// UnsettledRanges returns the committed messages of a topic that a group has not finished. member is 0 except in a broadcast group. Partitions
-// without a cursor are left out. If there are too many gaps to list, a partition's last range also covers finished messages.
+// UnsettledRanges returns the committed messages of a topic that a group has not finished. member is 0 except in a
+// broadcast group. Partitions without a cursor are left out. If there are too many gaps to list, a partition's last
+// range also covers finished messages.
 func (s *Service) UnsettledRanges(group uint16, member uint64, t Topic) (all []protocol.UnsettledRange) {
 	each := protocol.MaxUnsettledRanges / int(t.Partitions)
 	for id := range t.Partitions {
 		d := s.loopOf(t.ID, id)
-		cur, p := d.ledger.book.Cursor(ledger.Key{Group: group, Topic: t.ID, Partition: id, Member: member}), d.parts.get(t.ID, id)
+		cur, p := d.ledger.book.Cursor(ledger.Key{Group: group, Topic: t.ID, Partition: id,
+			Member: member}), d.parts.get(t.ID, id)
 		if cur == nil || p == nil || !cur.Recorded() {
 			continue
 		}
-		list := cur.Unsettled(sequence(p.Stable()))
+		list := cur.Unsettled(ledgerSeq(p.Stable()))
 		if len(list) > each {
 			list[each-1].Last = list[len(list)-1].Last
 			list = list[:each]
 		}
 		for _, r := range list {
-			if first, last := max(r.First, sequence(p.begin())), min(r.Last, sequence(p.Stable())); first <= last {
+			if first, last := max(r.First, ledgerSeq(p.effectiveFirst())), min(r.Last,
+				ledgerSeq(p.Stable())); first <= last {
 				all = append(all, protocol.UnsettledRange{Partition: id, First: uint64(first), Last: uint64(last)})
 			}
 		}

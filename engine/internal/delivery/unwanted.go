@@ -14,54 +14,60 @@ import (
 // Besides what its tag filter rejects, a group skips whole records: those beyond its maximum age, and those that were
 // redriven for another group. The ledger counts them all as skipped.
 
-// beginsRow reports whether sendFrom has to look at a record itself, so that it may not follow others in a frame.
-func beginsRow(rec *wal.Record) bool { return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0 }
+// needsOwnCheck reports whether sendFrom has to examine a record individually, so that it cannot be appended to a frame
+// after other records.
+func needsOwnCheck(rec *wal.Record) bool { return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0 }
 
-// forOthers reports whether a message with that result of logread.OnlyGroup is not for g.
-func (g *groupDelivery) forOthers(only []byte) bool {
+// redrivenForOther reports whether a message was redriven for a group other than g. only is the result of
+// logread.OnlyGroup.
+func (g *groupDelivery) redrivenForOther(only []byte) bool {
 	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
 }
 
 // tooOld reports whether a message that became deliverable at dueMs is beyond the group's maximum age.
 func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
-	// The first comparison spares young messages the second.
+	// Comparing with wallMs first avoids the call of AgingMs for young messages.
 	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgingMs(wallMs, g.maxAgeMs)
 }
 
-// examines reports whether the group decides about each message by its record, which must therefore be in memory.
-func (g *groupDelivery) examines() bool { return g.filter != nil || g.maxAgeMs > 0 || g.opts.ByKey }
+// inspectsRecords reports whether the group decides about each message by its record, which must therefore be in
+// memory.
+func (g *groupDelivery) inspectsRecords() bool {
+	return g.filter != nil || g.maxAgeMs > 0 || g.opts.ByKey
+}
 
-// rowLimit returns how many messages from seq of rec on are as young as that one. Timestamps never decrease, so that is
-// all of them unless a delay has made it younger than its successors.
-func (g *groupDelivery) rowLimit(rec *wal.Record, seq ledger.Sequence) uint32 {
+// sameAgeLimit returns how many messages from seq on are known to be no older than seq, whose record is rec. Timestamps
+// never decrease, so there is no limit unless rec is delayed. Its age then counts from its due time, and the records
+// after it may be older.
+func (g *groupDelivery) sameAgeLimit(rec *wal.Record, seq ledger.Sequence) uint32 {
 	if g.maxAgeMs == 0 || rec.DelayMs == 0 {
 		return math.MaxUint32
 	}
-	return uint32(sequence(rec.Last()) - seq + 1)
+	return uint32(ledgerSeq(rec.Last()) - seq + 1)
 }
 
 // skipUnwanted skips the messages of d.hit from seq on if the group does not get that record. It returns their number.
-func (d *Loop) skipUnwanted(rd *reader, seq ledger.Sequence) int {
+func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 	rec, g := &d.hit.Record, rd.group
 	since := dueMs(rec)
 	if mutant.Is("age-ignores-delay") {
 		since = rec.TimestampMs
 	}
-	if !g.tooOld(since, d.wallMs, d.s.cfg.Clock) && !g.forOthers(logread.OnlyGroup(rec)) {
+	if !g.tooOld(since, d.wallMs, d.s.cfg.Clock) && !g.redrivenForOther(logread.OnlyGroup(rec)) {
 		return 0
 	}
-	n := min(rd.cur.FilterRoom(seq), int(sequence(rec.Last())-seq+1))
-	d.skip(rd, seq, n)
+	n := min(rd.cur.FilterRoom(seq), int(ledgerSeq(rec.Last())-seq+1))
+	d.skipMessages(rd, seq, n)
 	return n
 }
 
 // reviewRetries skips the failed messages that an ordered group no longer wants, because of their age or its tags, so
 // that those after them need not wait for the retry. It returns stopNone when no review is due.
-func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
+func (d *Loop) reviewRetries(rd *groupReader, budget *int) stopReason {
 	list, g := ledger.WaitlistOf(rd.cur), rd.group
 	for seq, ok := list.NextReview(d.now); ok && rd.cur.Recorded(); seq, ok = list.NextReview(d.now) {
 		if *budget -= deferCost; *budget <= 0 {
-			return stopTurn
+			return stopTurnOver
 		}
 		kind, _ := rd.part.Gap(wal.Sequence(seq))
 		if kind != logread.Removed && kind != logread.Compacted {
@@ -73,12 +79,12 @@ func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
 		case kind == logread.Removed:
 			rd.cur.Discard(seq)
 		case kind != logread.Record:
-			d.skip(rd, seq, 1)
+			d.skipMessages(rd, seq, 1)
 		case g.filter != nil && d.skipUnmatched(rd, seq) > 0, d.skipUnwanted(rd, seq) > 0:
 		case g.maxAgeMs == 0:
 			rd.cur.Reviewed(0, d.now)
 		default:
-			left := g.maxAgeMs + 1 // if it is overdue, aging is held back, and another review follows
+			left := g.maxAgeMs + 1 // if it is too old by the wall clock but not by AgingMs, it is reviewed again then
 			if end := dueMs(&d.hit.Record) + g.maxAgeMs; end >= d.wallMs {
 				left = min(end-d.wallMs+1, left)
 			}
@@ -89,31 +95,31 @@ func (d *Loop) reviewRetries(rd *reader, budget *int) stop {
 }
 
 // abandonReview gives up the review of a message that cannot be read, and reports whether one was due.
-func (rd *reader) abandonReview(seq wal.Sequence) bool {
+func (rd *groupReader) abandonReview(seq wal.Sequence) bool {
 	list := ledger.WaitlistOf(rd.cur)
-	if next, ok := list.NextReview(rd.loop.now); !ok || !rd.cur.Recorded() || next != sequence(seq) {
+	if next, ok := list.NextReview(rd.loop.now); !ok || !rd.cur.Recorded() || next != ledgerSeq(seq) {
 		return false
 	}
 	rd.cur.Reviewed(0, rd.loop.now)
 	return true
 }
 
-// mayRefer reports whether a consumer may get messages that the leader has not read. Once messages can be redriven for
-// one group, that takes a client which leaves redriven ones to the leader.
+// mayRefer reports whether a consumer may get messages that the leader has not read. Once the feature level allows a
+// redrive to one group, that requires a client which leaves redriven messages to the leader.
 func (d *Loop) mayRefer(con *consumer, g *groupDelivery) bool {
-	return !g.examines() && (con.sub.RefsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
+	return !g.inspectsRecords() && (con.sub.RefsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
 }
 
-// skipOnArrival has the groups that have reached a newly committed record skip it if it was redriven for another. A
-// group without members would otherwise show it as lag.
+// skipOnArrival makes the groups that have reached a newly committed record skip it if it was redriven for another
+// group. A group without members would otherwise show it as lag.
 func (d *Loop) skipOnArrival(p *partition, rec *wal.Record) {
-	only, seq := logread.OnlyGroup(rec), sequence(rec.Sequence)
+	only, seq := logread.OnlyGroup(rec), ledgerSeq(rec.Sequence)
 	if rec.DelayMs > 0 || !d.s.state.serving() || d.ledger.err != nil {
 		return
 	}
 	for _, rd := range p.readers {
-		if cur := rd.cur; rd.group.forOthers(only) && cur.Next() == seq && cur.Recorded() && !cur.Skipping() {
-			d.skip(rd, seq, 1)
+		if cur := rd.cur; rd.group.redrivenForOther(only) && cur.Next() == seq && cur.Recorded() && !cur.Skipping() {
+			d.skipMessages(rd, seq, 1)
 		}
 	}
 }

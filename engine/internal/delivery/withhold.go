@@ -3,12 +3,12 @@ package delivery
 import "github.com/mortarmq/mortarmq/engine/metadata"
 
 // Withholder is an optional interface of a Host that stops a group's deliveries as if the group were paused. The Host
-// calls Service.GroupConfigured when its answer changes.
+// calls Service.GroupConfigured when the result of Withholds changes.
 type Withholder interface {
 	Withholds(g *metadata.Group) bool
 }
 
-func (s *Service) withheld(group uint16) bool {
+func (s *Service) isWithheld(group uint16) bool {
 	w, ok := s.cfg.Host.(Withholder)
 	if !ok {
 		return false

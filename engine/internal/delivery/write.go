@@ -33,10 +33,10 @@ type tableWriter struct {
 	state     *State
 	topics    *port.Topics
 	proposer  port.Log
-	unflushed *unflushed
+	unflushed *unflushedJournals
 	post      func(func()) bool                // Loop.Do
 	refused   func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
-	// writes are proposed and neither committed nor refused, in order. They are numbered by ledger.proposal.
+	// writes are proposed and neither committed nor refused, in order. They are numbered by ledgerLog.lastProposal.
 	writes []*port.Write
 }
 
@@ -56,8 +56,8 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 	if err := l.book.Reserve(&w.Changes); err != nil {
 		return port.Refused(protocol.CodeQuotaExceeded, err.Error())
 	}
-	l.proposal++
-	w.Prepare(l.proposal, x.refused)
+	l.lastProposal++
+	w.Prepare(l.lastProposal, x.refused)
 	if log, ok := x.proposer.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
 		l.book.Release(&w.Changes)
 		return port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
@@ -82,27 +82,28 @@ func (x *tableWriter) Unwritable() *port.Refusal {
 	return nil
 }
 
-// committed follows a ledger record that has been applied. Refusals of earlier writes may still be queued.
-func (x *tableWriter) committed(proposal uint64) {
+// onCommitted finishes the write with that proposal id, if any, after its ledger record was applied. It need not be the
+// first, because refusals of earlier writes may still be queued.
+func (x *tableWriter) onCommitted(proposal uint64) {
 	if i := slices.IndexFunc(x.writes, func(w *port.Write) bool { return w.Proposal() == proposal }); i >= 0 {
-		x.end(i, nil)
+		x.finishWrite(i, nil)
 	}
 }
 
-// onRefusal takes back a write that the journal did not store. Any goroutine may call it.
+// onRefusal fails a write that the journal did not store. Any goroutine may call it.
 func (x *tableWriter) onRefusal(w *port.Write, r *port.Refusal) {
-	x.post(func() { x.end(slices.Index(x.writes, w), r) })
+	x.post(func() { x.finishWrite(slices.Index(x.writes, w), r) })
 }
 
-func (x *tableWriter) end(i int, r *port.Refusal) {
+func (x *tableWriter) finishWrite(i int, r *port.Refusal) {
 	w := x.writes[i]
 	x.writes = slices.Delete(x.writes, i, i+1)
 	x.ledger.book.Release(&w.Changes)
 	w.Done(r)
 }
 
-// stall tells the writes in flight that they cannot commit for now.
-func (x *tableWriter) stall(code protocol.ErrorCode, text string) {
+// notifyStalled notifies the writes in flight that they cannot commit for now.
+func (x *tableWriter) notifyStalled(code protocol.ErrorCode, text string) {
 	for _, w := range x.writes {
 		if w.Stalled != nil {
 			w.Stalled(code, text)

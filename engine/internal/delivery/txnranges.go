@@ -14,20 +14,21 @@ import (
 // KafkaTransactions returns the broker's Kafka transactions. Any goroutine may call it.
 func (s *Service) KafkaTransactions() *txnrange.Service { return s.kafkaTxns }
 
-// leadKafkaTransactions starts their coordinator. Where the ranges are in doubt, nothing may be delivered.
+// leadKafkaTransactions starts the coordinator of Kafka transactions. If a journal's transaction ranges cannot be
+// loaded, delivery stops there, since it could expose aborted messages.
 func (s *Service) leadKafkaTransactions() {
 	errs := s.kafkaTxns.Lead()
 	for _, d := range s.loops {
 		if err := errs[d.journal]; err != nil {
-			d.distrust(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
+			d.failLedger(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}
 }
 
-// rangedPartitions connects the ranges of Kafka transactions to a loop's partitions. It implements txnrange.Partitions.
-type rangedPartitions struct{ d *Loop }
+// txnPartitions connects the ranges of Kafka transactions to a loop's partitions. It implements txnrange.Partitions.
+type txnPartitions struct{ d *Loop }
 
-func (x rangedPartitions) Show(rows *txnrange.Partition) {
+func (x txnPartitions) Show(rows *txnrange.Partition) {
 	d, id := x.d, rows.ID
 	if d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation {
 		return
@@ -40,25 +41,25 @@ func (x rangedPartitions) Show(rows *txnrange.Partition) {
 		p.Transactions = rows
 	}
 	p.First = max(p.First, rows.Floor)
-	d.stableMoved(p)
+	d.onStableEndMoved(p)
 }
 
-func (x rangedPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
+func (x txnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	if p := x.d.parts.get(id.Topic, id.Partition); p != nil {
 		return txnrange.Extent{Start: p.Trimmed, Last: p.Last, Damaged: p.damaged, Orphan: p.orphan}
 	}
 	return txnrange.Extent{}
 }
 
-func (x rangedPartitions) OpenGates(gates []port.Gate) {
+func (x txnPartitions) OpenGates(gates []port.Gate) {
 	if log, ok := x.d.s.cfg.Log.(port.GateLog); ok {
 		log.OpenGates(x.d.journal, gates)
 	}
 }
 
-func (x rangedPartitions) Tiny() bool { return x.d.s.cfg.TinyTimers }
+func (x txnPartitions) Tiny() bool { return x.d.s.cfg.TinyTimers }
 
-func (x rangedPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
+func (x txnPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, then func([]byte, error)) {
 	d := x.d
 	switch p := d.parts.get(id.Topic, id.Partition); {
 	case p == nil || d.host.JournalIncarnation(d.journal, id.Topic) != id.Incarnation:
@@ -67,7 +68,8 @@ func (x rangedPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, th
 		then(nil, nil)
 	default:
 		d.reads.Get(&p.Partition, at, 1, func(o logread.Outcome) {
-			if o.Err != nil || at < o.Oldest { // a trim may be on its way here
+			// The store may have applied a trim that this loop has not seen yet; the caller retries.
+			if o.Err != nil || at < o.Oldest {
 				then(nil, cmp.Or(o.Err, wal.ErrNoMemory))
 			} else {
 				then(controlValue(o.Records, at), nil)
@@ -76,7 +78,8 @@ func (x rangedPartitions) ReadControl(id kafkatxn.Partition, at wal.Sequence, th
 	}
 }
 
-// controlValue returns the value of the first of some records if that is the control record at a sequence, or nil.
+// controlValue returns the value of the first record in records if it is a control record with sequence at, and
+// otherwise nil.
 func controlValue(records []byte, at wal.Sequence) []byte {
 	var rec wal.Record
 	if wal.PeekRecord(records, &rec); rec.Sequence != at || rec.Flags&wal.FlagControl == 0 {

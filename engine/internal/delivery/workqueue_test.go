@@ -27,12 +27,12 @@ type worker struct {
 	sub *Subscription
 }
 
-// workers adds members to the shared group, all before the next turn.
+// workers adds members to the work queue, all before the next turn.
 func (r *rig) workers(n int, credit uint16) (all []worker) {
 	for range n {
-		r.handle++
-		w := worker{fakeClient: &fakeClient{rig: r, id: r.handle, answers: map[uint64][]byte{}}}
-		w.sub = &Subscription{Client: w.fakeClient, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.handle, Stream: true}
+		r.lastClientID++
+		w := worker{fakeClient: &fakeClient{rig: r, id: r.lastClientID, responses: map[uint64][]byte{}}}
+		w.sub = &Subscription{Client: w.fakeClient, ID: 1, Group: jobsGroup, Topic: rigTopic, Member: r.lastClientID, Stream: true}
 		r.s.OpenSub(w.sub)
 		w.credit(w.sub, protocol.CreditSet, credit, 1000)
 		all = append(all, w)
@@ -63,20 +63,20 @@ func TestShared_AMemberThatGoesReleasesOnlyItsOwnLeases(t *testing.T) {
 		w := r.workers(3, 1)
 		gone, kept := w[0].want(1)[0], w[1].want(1)[0]
 		stolen := w[2].ack(&kept, 0)
-		w[2].wantAnswer(stolen, protocol.CodeUnknownDelivery)
-		w[1].wantAnswer(w[1].ack(&kept, protocol.AckFlagCumulative), protocol.CodeUnknownDelivery)
+		w[2].wantResponse(stolen, protocol.CodeUnknownDelivery)
+		w[1].wantResponse(w[1].ack(&kept, protocol.AckFlagCumulative), protocol.CodeUnknownDelivery)
 
 		r.s.CloseSub(w[0].sub, graceful)
 		r.turn()
 		r.commit()
-		r.pass(2 * time.Second)
+		r.advanceTime(2 * time.Second)
 		if m := w[2].want(1)[0]; m.Sequence != gone.Sequence || m.Attempt != attempt {
 			t.Errorf("graceful %t: sequence %d, attempt %d", graceful, m.Sequence, m.Attempt)
 		}
 		req := w[1].ack(&kept, 0)
 		r.turn()
 		r.commit()
-		w[1].wantAnswer(req, nil)
+		w[1].wantResponse(req, nil)
 	}
 }
 
@@ -107,8 +107,8 @@ func TestShared_DeliveryAllocatesNothing(t *testing.T) {
 	before := w.pushes
 	request := Request{Client: w.fakeClient, Op: protocol.OpCredit}
 	allocs := testing.AllocsPerRun(200, func() {
-		r.d.request(&request, payload[protocol.HeaderSize:])
-		r.d.serveTurn()
+		r.d.handleRequest(&request, payload[protocol.HeaderSize:])
+		r.d.serveConsumers()
 	})
 	if allocs != 0 || w.pushes-before != 201 {
 		t.Errorf("%v allocations for each of %d deliveries", allocs, w.pushes-before)
@@ -144,7 +144,7 @@ func TestFilter_DeliversExactlyTheMatchingMessages(t *testing.T) {
 				got = append(got, m.Sequence)
 				c.ack(&m, 0)
 			}
-			r.pass(deliverDelay)
+			r.advanceTime(deliverRecordDelay)
 			r.commit()
 		}
 		s := r.s.groups.reader(jobsGroup, 0, 0).cur.Stats()
@@ -169,7 +169,7 @@ func TestPause_StopsDeliveriesButNotAcknowledgements(t *testing.T) {
 	req := w.ack(&m, 0)
 	r.turn()
 	r.commit()
-	w.wantAnswer(req, nil)
+	w.wantResponse(req, nil)
 	w.want(0)
 	pause(false)
 	w.want(2)

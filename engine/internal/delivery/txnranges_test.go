@@ -28,7 +28,7 @@ func (p *pagedRange) Load(seq wal.Sequence, then func(error)) {
 	})
 }
 
-func TestRanges_AGroupSkipsNothingWhileTheyCannotBeRead(t *testing.T) {
+func TestRanges_AGroupSkipsNothingWhileAbortedRangesAreUnreadable(t *testing.T) {
 	for _, err := range []error{wal.ErrNoMemory, wal.ErrCorrupt} {
 		r := newRig(t, 1, nil)
 		txns := &pagedRange{abortedRange: abortedRange{first: 2, last: 3}, loop: r.d, err: err}
@@ -38,7 +38,7 @@ func TestRanges_AGroupSkipsNothingWhileTheyCannotBeRead(t *testing.T) {
 		for _, want := range [][]uint64{nil, {1, 4}} {
 			var got []uint64
 			for range 10 {
-				r.pass(readFault / 4)
+				r.advanceTime(readErrorRetryDelay / 4)
 				r.commit()
 				for _, m := range c.take() {
 					got = append(got, m.Sequence)
@@ -52,7 +52,7 @@ func TestRanges_AGroupSkipsNothingWhileTheyCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestRanges_AScanWaitsForThemAtEachDelayedMessage(t *testing.T) {
+func TestRanges_AScanLoadsAbortedRangesForEachDelayedMessage(t *testing.T) {
 	r := newTimerRig(t)
 	for range 4 {
 		r.publish(time.Hour)
@@ -62,13 +62,13 @@ func TestRanges_AScanWaitsForThemAtEachDelayedMessage(t *testing.T) {
 	p.Transactions = &pagedRange{abortedRange: abortedRange{first: 2, last: 3}, loop: r.d}
 	var got []wal.Sequence
 	var results []error
-	r.d.scans.start(&scan{
+	r.d.scans.start(&delayedScan{
 		part: p, next: 1, last: 4, oneStep: true,
 		visit: func(rec *wal.Record) bool { got = append(got, rec.Sequence); return true },
 		done:  func(err error) { results = append(results, err) },
 	})
 	for range 20 {
-		r.pass(time.Millisecond)
+		r.advanceTime(time.Millisecond)
 	}
 	if !slices.Equal(got, []wal.Sequence{1, 4}) || !slices.Equal(results, []error{nil}) {
 		t.Errorf("visited %v and ended with %v, want 1 and 4 and no error", got, results)

@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Three million messages, enough for two checkpoints, are delivered and acknowledged, out of order and with a few left open. What a start has to read is
-// bounded by what is open, not by that history.
-func TestDelivery_LedgerIsBoundedByWhatIsOpen(t *testing.T) {
+// Three million messages, enough for two checkpoints, are delivered and acknowledged, out of order and with a few left
+// unfinished. What recovery has to read is bounded by the unfinished messages, not by that history.
+func TestDelivery_LedgerIsBoundedByUnfinishedMessages(t *testing.T) {
 	const batch = 1000
 	batches, leaveOpen, checkpoints := 3000, 20_000, 2
 	if testsize.Short(t) {
@@ -46,7 +46,7 @@ func TestDelivery_LedgerIsBoundedByWhatIsOpen(t *testing.T) {
 			r.turn()
 			r.commit()
 		}
-		r.d.written(r.journal.number)
+		r.d.onRoundsWritten(r.journal.number)
 		// The store removes what a checkpoint replaces.
 		kept := r.journal.committed[:0]
 		bytes := 0

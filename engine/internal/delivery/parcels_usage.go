@@ -9,10 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A census of more than censusRows parcels is reused for censusAge, because delivery pauses while it is taken.
+// Delivery pauses while parcels are counted, so a count of more than cachedUsageRows parcels is reused for
+// cachedUsageAge.
 const (
-	censusRows = 4096
-	censusAge  = 10 * time.Second
+	cachedUsageRows = 4096
+	cachedUsageAge  = 10 * time.Second
 )
 
 // ParcelShare is a topic's part of one journal's partition of a hidden topic.
@@ -24,31 +25,31 @@ type ParcelShare struct {
 	Fraction float64
 }
 
-// census says which topics the parcels of one hidden topic belong to, in one journal. It is taken from the ledger's
-// rows, which followers have too.
-type census struct {
-	hidden   uint16
-	byTopic  map[uint16]holding
-	weight   uint64
-	reusable time.Duration // until then
+// parcelUsage divides the parcels of one hidden topic in one journal among the topics whose messages they hold. It is
+// computed from the ledger's rows, which followers have too.
+type parcelUsage struct {
+	hiddenTopic uint16
+	byTopic     map[uint16]topicUsage
+	weight      uint64
+	validUntil  time.Duration // the time until which the count is reused
 }
 
-type holding struct{ messages, weight uint64 }
+type topicUsage struct{ messages, weight uint64 }
 
 // CountParcels prepares TopicStats for counting the messages that compaction and the timer store keep. It requires a
 // pause.
 func (s *Service) CountParcels(meta *metadata.State, now time.Duration) {
 	for _, d := range s.loops {
 		if t := meta.TopicByName(compact.Topic); t != nil {
-			d.censuses[0].take(t.ID, compact.RowCount(&d.tables), compact.Rows(&d.tables), d, now)
+			d.parcelUsages[0].refresh(t.ID, compact.RowCount(&d.tables), compact.Rows(&d.tables), d, now)
 		}
 		if t := meta.TopicByName(TimerTopic); t != nil {
-			d.censuses[1].take(t.ID, d.Table(parcelTable).Len(), timerRows(d), d, now)
+			d.parcelUsages[1].refresh(t.ID, d.Table(parcelTable).Len(), timerRows(d), d, now)
 		}
 	}
 }
 
-// timerRows yields the parcels of the timer store. Their rows lack the size, so each weighs the same.
+// timerRows yields the parcels of the timer store. Their rows do not record a size, so each gets the same weight.
 func timerRows(d *Loop) iter.Seq[compact.Row] {
 	return func(yield func(compact.Row) bool) {
 		for key, value := range d.Table(parcelTable).All() {
@@ -56,7 +57,7 @@ func timerRows(d *Loop) iter.Seq[compact.Row] {
 			row := compact.Row{
 				Topic: pc.topic, Partition: pc.partition, Incarnation: pc.incarnation,
 				First: wal.Sequence(pc.span.First),
-				Last:  wal.Sequence(pc.span.Last), Messages: int(pc.span.Count), Bytes: 1, At: pc.at,
+				Last:  wal.Sequence(pc.span.Last), Messages: int(pc.span.Count), Bytes: 1, At: pc.recordSeq,
 			}
 			if ok && !yield(row) {
 				return
@@ -65,13 +66,13 @@ func timerRows(d *Loop) iter.Seq[compact.Row] {
 	}
 }
 
-func (c *census) take(hidden uint16, count int, rows iter.Seq[compact.Row], d *Loop, now time.Duration) {
-	if count > censusRows && now < c.reusable {
+func (c *parcelUsage) refresh(hidden uint16, count int, rows iter.Seq[compact.Row], d *Loop, now time.Duration) {
+	if count > cachedUsageRows && now < c.validUntil {
 		return
 	}
-	*c = census{hidden: hidden, byTopic: map[uint16]holding{}}
-	if count > censusRows {
-		c.reusable = now + censusAge
+	*c = parcelUsage{hiddenTopic: hidden, byTopic: map[uint16]topicUsage{}}
+	if count > cachedUsageRows {
+		c.validUntil = now + cachedUsageAge
 	}
 	for row := range rows {
 		c.weight += uint64(row.Bytes)
@@ -87,14 +88,15 @@ func (c *census) take(hidden uint16, count int, rows iter.Seq[compact.Row], d *L
 	}
 }
 
-// addParcels adds a topic's part of the latest censuses.
-func (s *Service) addParcels(t *TopicStats) {
+// addParcelUsage adds a topic's part of the latest parcel counts to t.
+func (s *Service) addParcelUsage(t *TopicStats) {
 	for _, d := range s.loops {
-		for i := range d.censuses {
-			c := &d.censuses[i]
+		for i := range d.parcelUsages {
+			c := &d.parcelUsages[i]
 			if h := c.byTopic[t.ID]; h.weight > 0 {
 				t.Messages += h.messages
-				t.Parcels = append(t.Parcels, ParcelShare{c.hidden, d.journal, float64(h.weight) / float64(c.weight)})
+				t.Parcels = append(t.Parcels,
+					ParcelShare{c.hiddenTopic, d.journal, float64(h.weight) / float64(c.weight)})
 			}
 		}
 	}

@@ -29,8 +29,8 @@ type arrival struct {
 // TimeDeliveries makes the loops record their deliveries in l, which may be nil. Call it before they start.
 func (s *Service) TimeDeliveries(l *stat.Latency) {
 	for _, d := range s.loops {
-		d.timer = deliveryTimer{now: s.cfg.Clock.Monotonic, times: &l.Shard(d.journal).Delivery}
-		d.fetcher.Delivered = d.timer.sent
+		d.deliveryTimer = deliveryTimer{now: s.cfg.Clock.Monotonic, times: &l.Shard(d.journal).Delivery}
+		d.fetcher.Delivered = d.deliveryTimer.onSent
 	}
 }
 
@@ -42,8 +42,8 @@ func (t *deliveryTimer) stamp(watched bool) time.Duration {
 	return t.now()
 }
 
-// arrived takes the entries of a round, with its stamp.
-func (t *deliveryTimer) arrived(entries []wal.Entry, stamp time.Duration) {
+// onRound notes the messages of a round that has arrived. stamp is its commit time.
+func (t *deliveryTimer) onRound(entries []wal.Entry, stamp time.Duration) {
 	if stamp == 0 {
 		return
 	}
@@ -71,8 +71,8 @@ func (t *deliveryTimer) arrival(topic, partition uint16) *arrival {
 	return &t.arrivals[topic][partition]
 }
 
-// sent notes that count messages, beginning with first, were sent to a consumer.
-func (t *deliveryTimer) sent(topic, partition uint16, first wal.Sequence, count uint32) {
+// onSent notes that count messages, beginning with first, were sent to a consumer.
+func (t *deliveryTimer) onSent(topic, partition uint16, first wal.Sequence, count uint32) {
 	if t.committed == 0 {
 		return
 	}

@@ -14,19 +14,19 @@ func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	timer := deliveryTimer{now: func() time.Duration { return now }, times: new(stat.Histogram)}
 	commit := func(partition uint16, first wal.Sequence) {
 		stream := wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: partition}
-		timer.arrived([]wal.Entry{{Stream: stream, First: first}}, timer.stamp(true))
+		timer.onRound([]wal.Entry{{Stream: stream, First: first}}, timer.stamp(true))
 		now += time.Millisecond
 	}
 	commit(0, 10)
 	commit(0, 12)
-	timer.sent(3, 0, 2, 1) // a retry
-	timer.sent(3, 0, 8, 5) // two of a backlog, and three new ones
-	timer.sent(4, 9, 50, 1)
+	timer.onSent(3, 0, 2, 1) // a retry
+	timer.onSent(3, 0, 8, 5) // two of a backlog, and three new ones
+	timer.onSent(4, 9, 50, 1)
 	timer.endTurn()
-	timer.sent(3, 0, 13, 1) // it had to wait for credit
+	timer.onSent(3, 0, 13, 1) // it had to wait for credit
 	timer.endTurn()
 	commit(1, 1)
-	timer.sent(3, 0, 14, 1)
+	timer.onSent(3, 0, 14, 1)
 	timer.endTurn()
 	if d := timer.times.Load(); d.Count() != 3 || d.Micros != 6000 {
 		t.Errorf("%d deliveries in %d µs, want 3 of 2 ms each", d.Count(), d.Micros)

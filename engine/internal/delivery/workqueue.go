@@ -1,0 +1,348 @@
+package delivery
+
+import (
+	"math"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// workQueue matches the ready partitions of a work queue with its members. It keeps no state per pair of them.
+//
+// A member is served like any consumer, but takes its readers from here. If none is ready, it joins the wait list.
+// Whenever a reader is ready and a member waits, some member is queued with a loop: Loop.wakeReader queues one, and
+// every member that was served queues the next (Loop.wakeNextMember).
+type workQueue struct {
+	// suspects.members counts the open subscriptions. It changes only during a pause.
+	suspects suspectScheduler
+
+	// mu follows consumer.mu in the lock order.
+	mu sync.Mutex
+	// ready has, by journal, the readers that may have something to deliver. Only that journal's loop changes a list.
+	ready []readyList
+	// first and last are the ends of the wait list.
+	first, last *consumer
+	// maxWindowBytes is the largest byte window that a member has had since the group last had no members.
+	maxWindowBytes uint64
+}
+
+// waitListEntry links a member into the wait list of its work queue. It is guarded by workQueue.mu.
+type waitListEntry struct {
+	waiting    bool
+	prev, next *consumer
+	// journal is where the member looks for messages first. It rotates, so that one loop's backlog does not starve the
+	// others.
+	journal int
+}
+
+func (p *workQueue) addWaiter(con *consumer) {
+	con.waitEntry.waiting, con.waitEntry.prev = true, p.last
+	if p.last == nil {
+		p.first = con
+	} else {
+		p.last.waitEntry.next = con
+	}
+	p.last = con
+}
+
+func (p *workQueue) removeWaiter(con *consumer) {
+	s := &con.waitEntry
+	if !s.waiting {
+		return
+	}
+	if s.prev == nil {
+		p.first = s.next
+	} else {
+		s.prev.waitEntry.next = s.next
+	}
+	if s.next == nil {
+		p.last = s.prev
+	} else {
+		s.next.waitEntry.prev = s.prev
+	}
+	*s = waitListEntry{journal: s.journal}
+}
+
+// nextReadyJournal returns the next journal in the member's rotation that has a ready reader.
+func (p *workQueue) nextReadyJournal(con *consumer) (journal int, ok bool) {
+	for i := range p.ready {
+		if journal = (con.waitEntry.journal + i) % len(p.ready); p.ready[journal].n > 0 {
+			return journal, true
+		}
+	}
+	return 0, false
+}
+
+// loopFor returns the loop that has messages for a member, or d if none does.
+func (p *workQueue) loopFor(d *Loop, con *consumer) *Loop {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if journal, ok := p.nextReadyJournal(con); ok {
+		return d.s.loops[journal]
+	}
+	return d
+}
+
+// stopWaitingAndCheckReady removes a member from the wait list, and reports whether a reader is ready.
+func (p *workQueue) stopWaitingAndCheckReady(con *consumer) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.removeWaiter(con)
+	_, ok := p.nextReadyJournal(con)
+	return ok
+}
+
+// addDrainingWaiter puts a member that is being drained on the wait list, so that it is woken if the drain is
+// cancelled.
+func (p *workQueue) addDrainingWaiter(con *consumer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.addWaiter(con)
+}
+
+// noteWindow notes a member's byte window.
+func (p *workQueue) noteWindow(window uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.maxWindowBytes = max(p.maxWindowBytes, window)
+}
+
+// fits reports whether a message may fit some member's byte window.
+func (p *workQueue) fits(size uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return size <= p.maxWindowBytes
+}
+
+// takeReader removes and returns a ready reader of d for a member; the caller must then call returnReader. If there is
+// none, it returns the reason. With stopEmpty the member has joined the wait list.
+func (p *workQueue) takeReader(d *Loop, con *consumer) (*groupReader, stopReason) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.removeWaiter(con)
+	switch journal, ok := p.nextReadyJournal(con); {
+	case !ok:
+		p.addWaiter(con)
+		return nil, stopEmpty
+	case journal != d.journal:
+		con.waitEntry.journal = journal
+		return nil, stopOtherLoop
+	default:
+		return p.ready[journal].pop(), stopNone
+	}
+}
+
+// returnReader undoes takeReader after sendFrom has stopped for the reason why. It reports whether the member must
+// yield to waiting members, and if so puts it on the wait list. A message that the member had too little credit for
+// stays first; otherwise smaller ones could pass it forever.
+func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason, sent bool) (yields bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	journal := rd.loop.journal
+	if why == stopTooFewBytes {
+		p.ready[journal].pushFirst(rd)
+		return false
+	}
+	if why != stopEmpty && why != stopReading {
+		p.ready[journal].push(rd)
+	}
+	con.waitEntry.journal = journal + 1
+	if yields = sent && p.first != nil && con.credit.count > 0; yields {
+		p.addWaiter(con)
+	}
+	return yields
+}
+
+// markReady lists a reader as ready, and reports false if it already was.
+func (p *workQueue) markReady(rd *groupReader) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if rd.inReadyList {
+		return false
+	}
+	p.ready[rd.loop.journal].push(rd)
+	return true
+}
+
+// popWaiter removes and returns the first waiting member for which there may be a message, or nil. While a suspect can
+// start, it prefers an idle member.
+func (p *workQueue) popWaiter() *consumer {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	open, draining := p.suspects.status()
+	for con := p.first; con != nil && open; con = con.waitEntry.next {
+		if con.isIdle() {
+			p.removeWaiter(con)
+			return con
+		}
+	}
+	con := p.first
+	if con != nil && con == draining {
+		con = con.waitEntry.next
+	}
+	if con == nil {
+		return nil
+	}
+	if _, ok := p.nextReadyJournal(con); !ok {
+		return nil
+	}
+	p.removeWaiter(con)
+	return con
+}
+
+// wakeNextMember queues the longest-waiting member that can take a message, if there may be one. The caller holds no
+// consumer's lock. A member that is passed over is queued again by its next CREDIT or PULL, or when its connection
+// drains.
+func (d *Loop) wakeNextMember(p *workQueue) {
+	for con := p.popWaiter(); con != nil; con = p.popWaiter() {
+		con.mu.Lock()
+		able := con.acceptsMessages() && con.credit.count > 0
+		if able {
+			d.enqueueConsumer(con)
+		}
+		con.mu.Unlock()
+		if able {
+			return
+		}
+	}
+}
+
+// sendFromWorkQueue is sendAvailable for a member of a work queue. While others wait, the member gets one fair share at
+// a time.
+func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason {
+	for {
+		if d.checkCongested(con) {
+			return stopCongested
+		}
+		if con.credit.count > 0 && (con.holdsSuspect || con.suspects.due.Load()) {
+			if why := d.sendSuspects(con, p, budget); why == stopNotIdle {
+				con.workQueue.addDrainingWaiter(con)
+				return stopEmpty
+			} else if why != stopNone {
+				return why
+			}
+		}
+		before := con.credit.count
+		if before == 0 {
+			return stopNoCredit
+		}
+		rd, why := con.workQueue.takeReader(d, con)
+		if rd == nil {
+			return why
+		}
+		rd.selectMember(con)
+		if why = d.sendFrom(con, rd, p, math.MaxUint32, budget); why == stopReading {
+			d.reportFaultOnce(con, rd)
+		} else if why == stopTooFewBytes && d.setAsideOversize(con, rd) {
+			why = stopNone
+		}
+		con.suspects.setReady(rd, rd.suspectDue())
+		sent := con.credit.count < before
+		switch yields := con.workQueue.returnReader(con, rd, why, sent); {
+		case why == stopPullLimit:
+			return stopPullLimit
+		case why == stopTooFewBytes:
+			return stopNoCredit
+		case yields:
+			return stopEmpty
+		case why == stopTurnOver || sent && con.credit.count > 0 && d.sendQueue.Len() > 0:
+			return stopTurnOver
+		}
+	}
+}
+
+// reportFaultOnce notifies one streaming member of a work queue, once per fault, that a partition cannot be read.
+func (d *Loop) reportFaultOnce(con *consumer, rd *groupReader) {
+	if rd.fault != "" && !rd.faultReported && con.sub.Stream {
+		rd.faultReported = true
+		d.pushErr(con, protocol.CodeInternal, rd.fault)
+	}
+}
+
+// fairShare returns how many consecutive messages a member may take from a partition. In a work queue the backlog is
+// divided among the members, so that a burst is spread even if one of them has credit for all of it.
+func (rd *groupReader) fairShare() uint32 {
+	p := rd.group.workQueue
+	if p == nil {
+		return math.MaxUint32
+	}
+	backlog := uint64(max(rd.cur.Last(), rd.cur.Next()) - rd.cur.Next())
+	if rd.cur.Behind() > 0 { // messages wait for their keys, so only one message per key can be divided
+		backlog = uint64(rd.cur.InFlight())
+	}
+	if rd.group.opts.ByKey {
+		backlog += uint64(rd.cur.Waiting())
+	}
+	return uint32(min(backlog/uint64(p.suspects.members)+1, math.MaxUint32))
+}
+
+// selectMember makes the cursor of a work queue act for a member.
+func (rd *groupReader) selectMember(con *consumer) {
+	rd.epoch = con.sharedEpoch()
+	rd.cur.Select(ledger.Owner{Member: con.sub.Member, Epoch: rd.epoch})
+}
+
+// authorizeConsumer reports whether a consumer may acknowledge or fail messages of the partition. In a work queue every
+// member may, and it is selected in the cursor.
+func (rd *groupReader) authorizeConsumer(con *consumer) bool {
+	if con.workQueue == nil {
+		return rd.con == con
+	}
+	rd.selectMember(con)
+	return true
+}
+
+// sharedEpoch is the ownership epoch of all deliveries to a member of a work queue.
+func (con *consumer) sharedEpoch() uint64 { return uint64(con.sub.MembershipEpoch) }
+
+// takesAnySize reports whether the next message may exceed the byte window. That holds for a member of a work queue
+// with no credit outstanding, so that no partition depends on the members with large windows.
+func (con *consumer) takesAnySize() bool {
+	return con.workQueue != nil && con.credit.count == con.credit.windowCount
+}
+
+// joinWorkQueue adds a member. Its window stays empty until CREDIT SET, so that no message can overtake the response to
+// its SUB.
+func (s *Service) joinWorkQueue(con *consumer) {
+	g := con.group
+	con.workQueue, con.credit, g.owners[con.sharedEpoch()] = g.workQueue, credit{}, con
+	con.suspects = &g.workQueue.suspects
+	if con.suspects.members++; con.suspects.members == 1 {
+		g.workQueue.maxWindowBytes = 0
+		for rd := range g.readers() {
+			rd.loop.wakeReader(rd)
+		}
+	}
+}
+
+// leaveWorkQueue removes a member and ends its leases, which count as failed attempts unless graceful is set.
+func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
+	g := con.group
+	g.workQueue.removeWaiter(con)
+	con.suspects.removeMember(con)
+	delete(g.owners, con.sharedEpoch())
+	for rd := range g.readers() {
+		if con.suspects.members == 0 {
+			rd.releaseColdReads()
+		}
+		if rd.cur.InFlight() == 0 {
+			continue
+		}
+		rd.selectMember(con)
+		if mutant.Is("shared-leases-released") {
+			for member := range rd.cur.Holders() {
+				rd.cur.Select(ledger.Owner{Member: member, Epoch: rd.epoch})
+			}
+			graceful = true
+		}
+		if graceful || s.excusesLostConnection(rd) {
+			rd.cur.Return()
+			rd.loop.wakeReader(rd)
+		} else {
+			rd.cur.Lost(rd.loop.now)
+		}
+	}
+	s.loops[0].wakeNextMember(g.workQueue) // another member may now be allowed to take a suspect
+}
