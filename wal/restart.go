@@ -151,7 +151,7 @@ func (s *Store) Skip(id StreamID, next Sequence, done func()) {
 // partition may also be what it was up to an earlier record.
 func (s *Store) Reset(id StreamID, first Sequence, done func()) {
 	if id.Kind != Messages || first == 0 {
-		panic("wal: only a partition can begin anew, with a record from 1 on")
+		panic("wal: only a partition can be restarted, at a sequence of at least 1")
 	}
 	if _, gone := s.dropped[id.Topic]; gone || s.err != nil {
 		if done != nil && s.err == nil {

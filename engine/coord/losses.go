@@ -72,7 +72,7 @@ func (r *lossReport) find() (holes map[trim.Key]wal.Sequence) {
 		}
 		if before > s.Start {
 			all = append(all, Loss{t.Name, partition, uint64(before)})
-			l.opts.Logger.Error("messages are lost: this node has neither their segments nor their parcels",
+			l.opts.Logger.Error("messages are lost: this node has neither their segments nor their compacted or delayed copies",
 				logevent.MessagesLost.Attr(), "topic", t.Name, "partition", partition, "before", uint64(before))
 		}
 	})

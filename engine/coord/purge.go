@@ -106,7 +106,7 @@ func (p *purger) remove(d *declaration, t *metadata.Topic, err error) {
 	p.loops.paused().DropParcels(t, d.bounds, func(err error) {
 		p.do(func() {
 			if err != nil {
-				done(fmt.Errorf("deleting the topic's parcels failed (%s); try again: %w",
+				done(fmt.Errorf("deleting the topic's compacted or delayed messages failed (%s); try again: %w",
 					err.Error(), protocol.CodeMetadataReadOnly))
 				return
 			}

@@ -38,7 +38,7 @@ var (
 )
 
 // ErrFull reports that a journal has as many parcels as it may.
-var ErrFull = fmt.Errorf("the shard has reached its limit of %d parcels of compacted messages", usualLimits.parcels)
+var ErrFull = fmt.Errorf("the shard has reached its limit of %d blocks of compacted messages", usualLimits.parcels)
 
 // Ledger is the keyed tables of a journal, and its loop.
 type Ledger interface {

@@ -89,8 +89,8 @@ func (ts *timerStore) load(meta *metadata.State) {
 		}
 	}
 	if len(ts.garbage) > 0 {
-		ts.log.Error("the ledger names parcels that the timer store does not have; their delayed messages are lost",
-			logevent.TimerParcelsLost.Attr(), slog.Int("journal", ts.journal), slog.Int("parcels", len(ts.garbage)))
+		ts.log.Error("the timer store lacks delayed messages that the ledger names; they are lost",
+			logevent.TimerParcelsLost.Attr(), slog.Int("journal", ts.journal), slog.Int("blocks", len(ts.garbage)))
 	}
 	for _, p := range owners {
 		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.span.First, b.span.First) })

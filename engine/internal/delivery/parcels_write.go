@@ -27,7 +27,7 @@ const (
 )
 
 var (
-	errTooManyParcels = fmt.Errorf("the shard's timer store has reached its limit of %d parcels", maxParcels)
+	errTooManyParcels = fmt.Errorf("the shard's timer store has reached its limit of %d blocks of delayed messages", maxParcels)
 	errTooLarge       = errors.New("a delayed batch is too large to be copied")
 	errNoTimerTopic   = errors.New("topic " + TimerTopic + " does not exist yet")
 )
