@@ -305,7 +305,10 @@ func TestSnapshot_EveryTruncationAndChangedCountIsAnError(t *testing.T) {
 			t.Fatalf("%d of %d bytes: error %v", n, len(snap), err)
 		}
 	}
-	for i, what := range map[int]string{0: "version", 4: "cursors", 5 + 6 + 15: "next", 5 + 6 + 31: "dropped", 5 + 6 + 35: "open"} {
+	for i, what := range map[int]string{
+		0: "version", 4: "cursors", 5 + 6 + 15: "next", 5 + 6 + 31: "dropped",
+		5 + 6 + 35: "dead-lettered", 5 + 6 + 43: "open",
+	} {
 		bad := bytes.Clone(snap)
 		bad[i]++
 		if err := NewBook(rand.NewPCG(0, 0), nil).Load(bad); !errors.Is(err, ErrRecord) {

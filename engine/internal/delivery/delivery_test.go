@@ -1075,7 +1075,7 @@ func TestDelivery_LeasesDoNotExpireWhileAPartitionIsRevoked(t *testing.T) {
 		}
 	}
 	r.commit()
-	r.s.Drain(rigGroup, 0, 0, 100)
+	r.s.Drain(rigGroup, 0, 0, 200)
 	r.advanceTime(drainTime + time.Second) // it was never confirmed
 	if len(r.journal.proposals) != 1 {
 		t.Errorf("%d records are proposed, want one with the failures", len(r.journal.proposals))
