@@ -91,3 +91,37 @@ func TestNode_ALeaderWithAStalledLoopIsReplaced(t *testing.T) {
 		})
 	}
 }
+
+// A turn may take far longer than the limit, as long as the loop gets through its events.
+func TestNode_ABusyLoopIsNotStalled(t *testing.T) {
+	t.Parallel()
+	cluster := newTrio(t, func(o *NodeOptions) { o.Lease = steadyLease })
+	cluster.declare("orders", 1)
+	n := cluster.nodes[cluster.leader()]
+	for name, post := range map[string]func(func()){
+		"node control loop": n.do,
+		"shard 0":           n.shard(0).AfterResponses,
+		"coordinator":       func(f func()) { n.Engine().coord.Beginnings(func([]coord.Beginning) { f() }) },
+	} {
+		loops := slices.DeleteFunc(n.Loops(), func(l loopwatch.Loop) bool { return l.Name != name })
+		if len(loops) != 1 {
+			t.Fatalf("%d loops are called %q", len(loops), name)
+		}
+		b := newBlocker(t)
+		post(b.block) // so that all the events below are in one turn
+		<-b.entered
+		var watcher loopwatch.Watcher
+		var events sync.WaitGroup
+		for range 3 * loopwatch.StallAfter / loopwatch.CheckEvery {
+			events.Add(1)
+			post(func() {
+				defer events.Done()
+				if stalled, _ := watcher.Check(loops); stalled != nil {
+					t.Errorf("%s is stalled", name)
+				}
+			})
+		}
+		b.release()
+		events.Wait()
+	}
+}
