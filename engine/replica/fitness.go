@@ -3,7 +3,6 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 )
@@ -100,8 +99,9 @@ func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 // stand. An operator's nomination goes first.
 func (n *Node) handOverIfUnfit() {
 	nominee := &n.lead.nominee
-	if nominee.to == 0 {
-		if to := n.chooseSuccessor(); to != 0 {
+	candidates := successors{peers: n.peers, cfg: &n.cfg, now: n.now, opened: n.lead.opened, why: n.fitness.reasons}
+	if nominee.to == 0 && n.fitness.handoverDue(n.now) {
+		if to := candidates.choose(n.fitness.tried); to != 0 {
 			*nominee = nomination{to: to, since: n.now, unfit: true}
 			n.beat()
 		}
@@ -111,55 +111,13 @@ func (n *Node) handOverIfUnfit() {
 		return
 	}
 	switch p := n.peer(nominee.to); {
-	case n.fitness.reasons == 0 || !n.canSucceed(p):
+	case n.fitness.reasons == 0 || !candidates.qualifies(p):
 		*nominee = nomination{}
 	case p.hasAcked && p.acked >= nominee.since && !nominee.declined:
 		n.resignUnfit(p)
 	case n.now-nominee.since > n.cfg.Lease:
 		n.fitness.tried, *nominee = p.id, nomination{}
 	}
-}
-
-// chooseSuccessor returns the node that this leader should hand over to now, or 0.
-func (n *Node) chooseSuccessor() (to NodeID) {
-	if !n.fitness.handoverDue(n.now) {
-		return 0
-	}
-	for i := range n.peers {
-		if p := &n.peers[i]; n.canSucceed(p) && (to == 0 || to == n.fitness.tried) {
-			to = p.id
-		}
-	}
-	return to
-}
-
-// canSucceed reports whether p is fit and caught up, and would have a majority.
-func (n *Node) canSucceed(p *peerState) bool {
-	if p.unfit != 0 || !n.canCommit(p) || p.owed() > MaxTransferLag {
-		return false
-	}
-	// A stalled shard reports no progress, so a follower that has everything committed counts however old that news is.
-	lags := func(l peerLog) bool {
-		return !l.met || l.behind && !l.hasCommitted && n.now-l.markAt > n.cfg.QuorumTimeout
-	}
-	if n.lead.opened && slices.ContainsFunc(p.logs, lags) {
-		return false
-	}
-	if n.fitness.reasons&StalledLoop == 0 {
-		return true
-	}
-	// This node cannot follow before its loop returns, so the others must be a majority without it.
-	for i := range n.peers {
-		if !n.canCommit(&n.peers[i]) {
-			return false
-		}
-	}
-	return true
-}
-
-// canCommit reports whether p is a connected voter with free space.
-func (n *Node) canCommit(p *peerState) bool {
-	return p.bound && p.standing == Voter && n.now-p.heard <= n.cfg.Lease && !p.space.Full
 }
 
 // resignUnfit steps down in favor of to. The third node is released from its lease too, because a node with a stalled

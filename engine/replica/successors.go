@@ -1,0 +1,54 @@
+package replica
+
+import (
+	"slices"
+	"time"
+)
+
+// successors is an unfit leader's view of its followers at one moment.
+type successors struct {
+	peers  []peerState
+	cfg    *Config
+	now    time.Duration
+	opened bool      // the leader's opening rounds are committed, so it knows how far its followers are
+	why    Unfitness // of the leader
+}
+
+// choose returns the node to hand over to, or 0. It returns avoid only if no other node qualifies.
+func (s *successors) choose(avoid NodeID) (to NodeID) {
+	for i := range s.peers {
+		if p := &s.peers[i]; s.qualifies(p) && (to == 0 || to == avoid) {
+			to = p.id
+		}
+	}
+	return to
+}
+
+// qualifies reports whether p is fit and caught up, and would have a majority.
+func (s *successors) qualifies(p *peerState) bool {
+	if p.unfit != 0 || !s.canCommit(p) || p.owed() > MaxTransferLag {
+		return false
+	}
+	// A stalled shard reports no progress, so a follower that has everything committed counts however old that news is.
+	lags := func(l peerLog) bool {
+		return !l.met || l.behind && !l.hasCommitted && s.now-l.markAt > s.cfg.QuorumTimeout
+	}
+	if s.opened && slices.ContainsFunc(p.logs, lags) {
+		return false
+	}
+	if s.why&StalledLoop == 0 {
+		return true
+	}
+	// The leader cannot follow before its loop returns, so the others must be a majority without it.
+	for i := range s.peers {
+		if !s.canCommit(&s.peers[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+// canCommit reports whether p is a connected voter with free space.
+func (s *successors) canCommit(p *peerState) bool {
+	return p.bound && p.standing == Voter && s.now-p.heard <= s.cfg.Lease && !p.space.Full
+}
