@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 // transactionPause keeps a transaction open, so that faults and consumers meet it.
@@ -54,7 +55,7 @@ func (s *session) transact(c *kgo.Client) error {
 	}
 	if err == nil {
 		time.Sleep(transactionPause)
-		err = endTransaction(ctx, c, s.options["group"], m.decision == "commit")
+		err = s.endTransaction(ctx, c, m.decision == "commit")
 	}
 	for i, id := range ids {
 		switch {
@@ -78,14 +79,24 @@ func lostCoordinator(err error) bool {
 
 // endTransaction repeats the request itself where franz-go gives up, which is when it happens to ask a dead node for
 // the coordinator twice in a row.
-func endTransaction(ctx context.Context, c *kgo.Client, name string, commit bool) error {
+func (s *session) endTransaction(ctx context.Context, c *kgo.Client, commit bool) error {
 	id, epoch, _ := c.ProducerID(ctx) // EndTransaction reports the error
 	err := c.EndTransaction(ctx, kgo.TransactionEndTry(commit))
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		return err
 	}
-	req := &kmsg.EndTxnRequest{TransactionalID: name, ProducerID: id, ProducerEpoch: epoch, Commit: commit}
+	req := &kmsg.EndTxnRequest{TransactionalID: s.options["group"], ProducerID: id, ProducerEpoch: epoch, Commit: commit}
 	resp := persist(func(ctx context.Context) (*kmsg.EndTxnResponse, error) { return req.RequestWith(ctx, c) })
+	if resp.ErrorCode == kerr.InvalidTxnState.Code && resp.Version >= 5 {
+		// franz-go may have sent version 4, as it does for a client's first transaction. That keeps the epoch, so
+		// version 5 takes the repetition for the end of another transaction.
+		older, err := s.kafkaClient(kgo.MaxVersions(kversion.V3_9_0()))
+		if err != nil {
+			return err
+		}
+		defer older.Close()
+		resp = persist(func(ctx context.Context) (*kmsg.EndTxnResponse, error) { return req.RequestWith(ctx, older) })
+	}
 	// This only resets the client.
 	persist(func(ctx context.Context) (any, error) { return nil, c.EndTransaction(ctx, kgo.TryAbort) })
 	return kerr.ErrorForCode(resp.ErrorCode)
