@@ -163,7 +163,8 @@ func (c *Clock) decide(now, host time.Duration) {
 	if len(peers) == 0 {
 		c.followHost(now, host)
 	} else {
-		c.pending.since = never
+		// With a peer's clock to go by, the time is no longer a guess that the host's next step may replace.
+		c.pending.since, c.guessed = never, false
 		c.followPeers(now, host, peers)
 	}
 	c.paused = reporting && now-c.confirmedAt > confirmedFor
@@ -184,6 +185,10 @@ func (c *Clock) followHost(now, host time.Duration) {
 	}
 	c.pending.offset = host
 	switch {
+	case step.Abs() <= Tolerance && c.confirmedAt != never:
+		// Small steps add up. A node that has lost its peers would pass their sum on as a confirmed time.
+		c.pending.since = never
+		return
 	case step.Abs() <= Tolerance:
 	case now-c.pending.since >= Grace:
 		c.confirmedAt = never
@@ -192,9 +197,8 @@ func (c *Clock) followHost(now, host time.Duration) {
 		c.guessed, c.offset, c.pending.since = false, host, never
 		c.countStop(now, step)
 		return
-	case step < 0 && -step <= c.steps.Within(now, doubtFor)+Tolerance:
+	case c.confirmedAt == never && step < 0 && -step <= c.steps.Within(now, doubtFor)+Tolerance:
 		// The host takes back a step that the broker adopted. Waiting would stamp more messages in the future.
-		c.confirmedAt = never
 	default:
 		return
 	}

@@ -295,6 +295,31 @@ func TestCluster_TwoRebootedNodesChooseTheEarliestPlausibleClock(t *testing.T) {
 	}
 }
 
+func TestCluster_ANodeWithoutPeersDoesNotFollowADriftingClock(t *testing.T) {
+	w := newWorld(t, 2)
+	w.pass(time.Second)
+	h := w.hosts[0]
+	w.hosts[1].stop()
+	for range 10 {
+		h.shift += Tolerance / 2
+		w.pass(Interval)
+	}
+	h.wantTime(0)
+}
+
+func TestCluster_ANodeThatBootedBehindIgnoresALaterJump(t *testing.T) {
+	w := newWorld(t, 3)
+	w.pass(time.Second)
+	h := w.hosts[0]
+	h.reboot(0, -day)
+	w.pass(time.Second)
+	w.hosts[1].stop()
+	w.hosts[2].stop()
+	h.shift = year
+	w.pass(time.Second)
+	h.wantTime(0)
+}
+
 func TestCluster_AStepOfAllClocksAgesNothing(t *testing.T) {
 	w := newWorld(t, 3)
 	w.pass(time.Second)
