@@ -19,6 +19,43 @@ const (
 	maxClockFileBytes = 16 << 10
 )
 
+// ClockStore is a Clock that also keeps the broker's time across restarts, for a stepped engine. The simulator has one.
+type ClockStore interface {
+	Clock
+	// BootID names the current boot of the host. Now must not go back while it stays the same.
+	BootID() string
+	// LoadTime returns the record that SaveTime got last, or nil. Neither side modifies a record.
+	LoadTime() []byte
+	SaveTime(record []byte)
+}
+
+// timeStore keeps the broker's time across restarts.
+type timeStore interface {
+	// load returns the stored record, or nil if there is none that can be used.
+	load() *wallclock.Record
+	save(*wallclock.Record)
+}
+
+// steppedStore is the timeStore of a stepped engine. It keeps nothing if its ClockStore is nil.
+type steppedStore struct{ to ClockStore }
+
+func (s steppedStore) load() *wallclock.Record {
+	if s.to == nil {
+		return nil
+	}
+	r, _ := wallclock.DecodeRecord(s.to.LoadTime()) // nil if nothing was stored
+	return r
+}
+
+func (s steppedStore) save(r *wallclock.Record) {
+	if s.to == nil {
+		return
+	}
+	if b, err := r.Encode(); err == nil {
+		s.to.SaveTime(b)
+	}
+}
+
 // clockFile stores the broker's time in the data directory. A failure never stops the broker: an old record only makes
 // the next stop look longer, which delays removal by age.
 type clockFile struct {
@@ -27,7 +64,6 @@ type clockFile struct {
 	failing bool
 }
 
-// load returns the stored record, or nil if there is none that can be used.
 func (f *clockFile) load() *wallclock.Record {
 	path := filepath.Join(f.dir, clockFileName)
 	r, err := readClockFile(path)

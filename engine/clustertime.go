@@ -55,7 +55,8 @@ func (n *Node) WallClock() *wallclock.Clock { return n.time.clock }
 
 // step sends the reports that are due. It runs in every turn of the control loop; e may be nil.
 func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
-	if t.file == nil {
+	t.hasLeader.Store(hasLeader)
+	if t.stepped {
 		t.tickIfDue(now, e)
 	}
 	if hasLeader && !t.latest.Load().Confirmed {

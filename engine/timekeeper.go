@@ -37,36 +37,44 @@ func (e *Engine) ClockStatus() ClockStatus {
 func (e *Engine) WallClock() *wallclock.Clock { return e.clock }
 
 // timekeeper maintains the broker's time for the life of a process: it ticks the clock, logs what changes, and stores
-// it. A stepped engine has no goroutine for that, so its owner calls tickIfDue, and nothing is stored.
+// it. A stepped engine has no goroutine for that, so its owner calls tickIfDue.
 type timekeeper struct {
 	clock  *wallclock.Clock
 	log    *slog.Logger
-	file   *clockFile // nil if stepped
+	store  timeStore
 	future futureTopics
 	latest atomic.Pointer[wallclock.Status]
 	// clustered: the broker has peers.
 	clustered bool
+	stepped   bool
+	// hasLeader is set by a node's control loop.
+	hasLeader atomic.Bool
 
 	// Owned by the goroutine that ticks.
-	tickAt, scanAt time.Duration
-	loggedSteps    time.Duration // Status.Stepped as far as it was logged
+	tickAt, scanAt, saveAt time.Duration
+	saved                  wallclock.Status // at the last save
+	loggedSteps            time.Duration    // Status.Stepped as far as it was logged
 
 	cancel context.CancelFunc // nil until start
 	done   chan struct{}
 }
 
 func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
-	k := &timekeeper{log: log, future: futureTopics{log: log}}
+	k := &timekeeper{log: log, future: futureTopics{log: log}, stepped: o.Stepped}
 	source, bootID := wallclock.System()
 	if c := o.Clock; c != nil {
 		bootID = ""
 		source = func() (monotonic, wall time.Duration) { return c.Now(), time.Duration(c.WallMs()) * time.Millisecond }
 	}
-	var last *wallclock.Record
-	if !o.Stepped {
-		k.file = &clockFile{dir: o.DataDir, log: log}
-		last = k.file.load()
+	k.store = &clockFile{dir: o.DataDir, log: log}
+	if o.Stepped {
+		to, ok := o.Clock.(ClockStore)
+		if ok {
+			bootID = to.BootID()
+		}
+		k.store = steppedStore{to}
 	}
+	last := k.store.load()
 	if last != nil {
 		for _, s := range last.Steps {
 			k.loggedSteps += s.Size // by an earlier process
@@ -79,7 +87,7 @@ func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
 
 // start begins to tick and to store the time. engine returns the open engine, or nil.
 func (k *timekeeper) start(engine func() *Engine) {
-	if k.file == nil {
+	if k.stepped {
 		return
 	}
 	began := time.Now()
@@ -90,21 +98,34 @@ func (k *timekeeper) start(engine func() *Engine) {
 		defer close(k.done)
 		ticker := time.NewTicker(wallclock.Interval)
 		defer ticker.Stop()
-		var saved wallclock.Status
-		for saveAt := time.Duration(0); ctx.Err() == nil; {
+		for ctx.Err() == nil {
 			now := time.Since(began)
-			st := k.tick(now, engine())
-			if now >= saveAt || st.Stepped != saved.Stepped || st.Confirmed != saved.Confirmed || skewChanged(st, saved) {
-				k.file.save(k.clock.Record())
-				saved, saveAt = st, now+saveTimeEvery
-			}
+			k.saveIfDue(now, k.tick(now, engine()))
 			select {
 			case <-ticker.C:
 			case <-ctx.Done():
 			}
 		}
-		k.file.save(k.clock.Record())
+		if k.worthSaving(*k.latest.Load()) {
+			k.store.save(k.clock.Record())
+		}
 	}()
+}
+
+// saveIfDue stores the time regularly, and whenever its state has changed.
+func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
+	changed := st.Stepped != k.saved.Stepped || st.Confirmed != k.saved.Confirmed || skewChanged(st, k.saved)
+	if (changed || now >= k.saveAt) && k.worthSaving(st) {
+		k.store.save(k.clock.Record())
+		k.saved, k.saveAt = st, now+saveTimeEvery
+	}
+}
+
+// worthSaving reports whether the time is confirmed, or in use for want of a better one. Until then a node has only its
+// host's word for it. If that were stored and ahead, it would rule out the right clock at the next start.
+func (k *timekeeper) worthSaving(st wallclock.Status) bool {
+	measuring := st.Paused && len(st.Peers) == 0
+	return !k.clustered || st.Confirmed || k.hasLeader.Load() && !measuring
 }
 
 // stop stores the time once more, and waits for that unless ctx ends first.
@@ -123,7 +144,7 @@ func (k *timekeeper) stop(ctx context.Context) {
 func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
 	if now >= k.tickAt {
 		k.tickAt = now + wallclock.Interval
-		k.tick(now, e)
+		k.saveIfDue(now, k.tick(now, e))
 	}
 }
 
