@@ -362,6 +362,18 @@ func TestCluster_ADelayedReportIsNotASkew(t *testing.T) {
 	}
 }
 
+func TestCluster_ADelayedReportConfirmsNoWrongClock(t *testing.T) {
+	w := newWorld(t, 2)
+	w.pass(time.Second)
+	a, b := w.hosts[0], w.hosts[1]
+	a.shift = 2500 * time.Millisecond
+	r := a.clock.Report(b.id)
+	w.now += 1900 * time.Millisecond
+	b.clock.Receive(a.id, r)
+	a.clock.Receive(b.id, b.clock.Report(a.id))
+	a.wantTime(0)
+}
+
 func TestCluster_OneWrongHostNeverMovesTheTime(t *testing.T) {
 	for seed := range uint64(50) {
 		rng, w := rand.New(rand.NewPCG(seed, 0)), newWorld(t, 3)

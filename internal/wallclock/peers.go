@@ -124,8 +124,16 @@ func (p *peer) differs(offset, limit time.Duration) bool {
 	return (p.host - offset).Abs() > limit+p.margin
 }
 
+// delayed reports whether the measurement took much longer than the network needs, as when the peer was paused. Its
+// margin would let a wrong clock pass as agreeing.
+func (p *peer) delayed() bool {
+	slowNetwork := len(p.roundTrips) == roundTrips && p.margin <= slices.Min(p.roundTrips)
+	return p.margin > Tolerance/2 && !slowNetwork
+}
+
 // majority returns an offset on which two host clocks agree. It prefers this node's own, which is exact.
 func majority(host time.Duration, peers []*peer) (offset time.Duration, ok bool) {
+	peers = slices.DeleteFunc(slices.Clone(peers), (*peer).delayed)
 	if slices.ContainsFunc(peers, func(p *peer) bool { return !p.differs(host, Tolerance) }) {
 		return host, true
 	}
