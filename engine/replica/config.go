@@ -18,11 +18,11 @@ const (
 	DefaultMinRoom       = 64 << 20
 )
 
-// MaxNodes is the most nodes of a cluster. Two things are argued for three nodes only: that a learner with a quorum of the
-// others behind its leader can't have forgotten a promise that still matters, and that there is one candidate beside a leader.
+// MaxNodes is the largest cluster size. Two arguments hold for three nodes only: that a renewed lease rules out a
+// learner's forgotten promise (see Node.preparePromotion), and that there is one candidate besides a leader.
 const MaxNodes = 3
 
-// MaxLogs is the most logs of a cluster.
+// MaxLogs is the largest number of logs in a cluster.
 const MaxLogs = 1024
 
 // Config configures a Node. It doesn't change.
@@ -30,8 +30,8 @@ type Config struct {
 	Self NodeID
 	// Nodes are all nodes of the cluster, this one included, ascending: one or three.
 	Nodes []NodeID
-	// Rank is this node's place in the order of preferred leaders, from 0; it shortens the random delay before an election
-	// and decides nothing else.
+	// Rank is this node's place in the order of preferred leaders, from 0; it shortens the random delay before an
+	// election and decides nothing else.
 	Rank int
 	// Logs is the number of logs of a cluster that this node forms, unless another node requires a number. An existing
 	// cluster keeps its own.
@@ -43,19 +43,19 @@ type Config struct {
 
 	// Heartbeat is the time between two renewals of the lease.
 	Heartbeat time.Duration
-	// Lease is how long a follower helps nobody else to leadership after a renewal. A leader counts nine tenths of it, from
-	// the sending, so clocks may run 10 % apart.
+	// Lease is how long a follower votes for no other node after a renewal. The leader counts nine tenths of it, from
+	// when it sent the renewal, so clock rates may differ by 10%.
 	Lease time.Duration
 	// QuorumTimeout is how long a round may wait for a majority before the cluster is read-only.
 	QuorumTimeout time.Duration
 	// SoftGap and SoftGapBytes are how far a follower may be behind before it is said to lag.
 	SoftGap      time.Duration
 	SoftGapBytes uint64
-	// HardGap is how long no follower may be heard before writes get 0x6003 instead of 0x6002.
+	// HardGap is how long all followers must be silent before writes get 0x6003 instead of 0x6002.
 	HardGap time.Duration
-	// FetchTimeout is how long an elected node may take to fetch what it lacks.
+	// FetchTimeout is how long an elected node's fetch may go without progress.
 	FetchTimeout time.Duration
-	// MinRoom is how many bytes the disks of the others must have for messages before a leader whose own is full hands over.
+	// MinRoom is how many free bytes each follower needs before a leader with a full disk hands over.
 	MinRoom uint64
 
 	// Rand is the source of random delays, instances and of the cluster's id. It must differ between nodes and starts.
@@ -112,8 +112,8 @@ func (c *Config) leaderLease() time.Duration {
 	return c.Lease / 10 * 9
 }
 
-// delay returns a random time to wait before standing for election, longer the more attempts failed.
-func (c *Config) delay(attempt int) time.Duration {
+// electionDelay returns a random time to wait before a pre-vote. Its range grows with the rank and the failed attempts.
+func (c *Config) electionDelay(attempt int) time.Duration {
 	spread := 2 * c.Heartbeat << min(attempt, 3)
 	width := spread * time.Duration(c.Rank+1) / time.Duration(len(c.Nodes))
 	return time.Duration(c.Rand() % uint64(width))

@@ -8,453 +8,518 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// election is what a node keeps while it stands for election.
+// election is a node's state from its pre-vote until it has fetched the rounds that it lacks.
 type election struct {
-	round    uint64 // numbers pre-votes, so that late answers to an earlier one don't count
-	epoch    Epoch
-	deadline time.Duration
-	resendAt time.Duration
-	prepared bool    // the promise to itself is durable and PREPARE was sent
-	own      promise // this node's own
-	best     []End   // per log the highest end
-	from     []NodeID
-	missing  []bool // per log whether it is still being fetched
-	// discarded marks the logs whose catch-up was unfinished when the node stood. They must come from a peer.
+	preVoteID   uint64 // numbers pre-votes, so that late responses to an earlier one are ignored
+	epoch       Epoch
+	deadline    time.Duration
+	resendAt    time.Duration
+	prepared    bool     // the promise to itself is durable and PREPARE was sent
+	own         promise  // this node's promise to itself
+	highestEnds []End    // per log, the highest end among the promises
+	sources     []NodeID // per log, the node that has that end
+	missing     []bool   // per log, whether it is still being fetched
+	// discarded marks the logs whose catch-up was unfinished when the campaign began. They must come from a peer.
 	discarded []bool
-	// late is not sent PREPARE before lateAt; see Node.failedSource.
-	late   NodeID
-	lateAt time.Duration
+	// delayedPeer is not sent PREPARE before delayedUntil; see Node.failedSource.
+	delayedPeer  NodeID
+	delayedUntil time.Duration
 }
 
 // lastResortLeases is how many leases a voter with an incomplete log leaves the election to the other nodes.
 const lastResortLeases = 3
 
-// eligible reports whether this node may stand for election: its logs' ends are known and its disk works. A suspect is
-// elected only if all promise and no voter can stand; see enough. A voter with an incomplete log stands as a last
-// resort, because two voters may each hold the log that the other lacks.
-func (n *Node) eligible() bool {
+// canCampaign reports whether this node may start an election. A suspect may, but wins only if all nodes promise and no
+// voter can campaign; see hasElectionQuorum. A voter with an incomplete log campaigns as a last resort, because two
+// voters may each hold the log that the other lacks.
+func (n *Node) canCampaign() bool {
+	// A voter with an incomplete log gives the others time to elect a node that needs no catch-up. With a single log it
+	// never campaigns, because a node that holds that log can.
 	waited := n.now >= max(n.leaseUntil, n.yieldUntil)+lastResortLeases*n.cfg.Lease
-	lastResort := waited && n.status == Voter && n.logs() > 1
-	return n.status != Learner && n.usable() && !n.resigned && !n.lacksMetadata && n.settled() &&
-		(lastResort || !n.incomplete())
+	lastResort := waited && n.standing == Voter && n.logCount() > 1
+	// A learner may have forgotten promising the next epoch to another node. Until the promise is in force, this node
+	// may not know its own ends.
+	return n.standing != Learner && n.canParticipate() && !n.resigned && !n.lacksMetadata && n.promiseInForce() &&
+		(lastResort || !n.hasIncompleteLog())
 }
 
-// incomplete reports whether a log lacks what it has given up, or knows to be committed.
-func (n *Node) incomplete() bool {
-	for k, e := range n.ends {
-		if n.cure.given[k] || e.Last.Less(e.Floor) {
+// hasIncompleteLog reports whether a log has discarded rounds for an unfinished catch-up, or ends below its floor.
+func (n *Node) hasIncompleteLog() bool {
+	for k, e := range n.latestEnds {
+		if n.promotion.discarded[k] || e.Last.Less(e.Floor) {
 			return true
 		}
 	}
 	return false
 }
 
-// followerTick stands for election when the leader's lease ran out.
+// followerTick starts a pre-vote once the leader's lease and the random election delay have passed.
 func (n *Node) followerTick() {
+	// Campaigning is a vote for oneself, so it must honor the lease like any other vote.
 	if n.now < n.leaseUntil || n.now < n.electAt {
 		return
 	}
 	if n.leader != 0 {
-		n.leader, n.claimant = 0, 0
+		n.leader, n.claimedLeader = 0, 0
 		n.emit(LeaderLost{})
 	}
-	if !n.eligible() {
+	if !n.canCampaign() {
 		n.electAt = n.now + n.cfg.Heartbeat
-		if n.settled() && n.incomplete() {
-			n.emit(FenceLogs{Epoch: n.state.Promised}) // it may hold more by now
+		if n.promiseInForce() && n.hasIncompleteLog() {
+			// Refresh the known ends: the log may have reached its floor since the last fence.
+			n.emit(FenceLogs{Epoch: n.state.Promised})
 		}
 		return
 	}
-	n.ask()
+	n.startPreVote()
 }
 
-// ask asks the others whether they agree that there is no leader. Nothing is persisted, so that a node that nobody hears, or
-// that hears nobody, can't drive the epoch up.
-func (n *Node) ask() {
-	n.role = asking
-	n.elec = election{round: n.elec.round + 1, deadline: n.now + 3*n.cfg.Heartbeat}
+// startPreVote asks the peers whether they would vote for this node. Nothing is persisted, so a node that is cut off in
+// either direction cannot drive the epoch up.
+func (n *Node) startPreVote() {
+	n.role = preCandidate
+	n.election = election{preVoteID: n.election.preVoteID + 1, deadline: n.now + 3*n.cfg.Heartbeat}
 	for i := range n.peers {
-		n.peers[i].answered, n.peers[i].granted = false, false
+		n.peers[i].responded, n.peers[i].granted = false, false
 	}
-	if n.enough() {
-		n.stand()
+	// A single node is its own quorum.
+	if n.hasElectionQuorum() {
+		n.campaign()
 		return
 	}
 	n.sendPreVotes()
 }
 
 func (n *Node) sendPreVotes() {
-	n.elec.resendAt = n.now + n.cfg.Heartbeat
+	n.election.resendAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.answered {
-			n.send(p.id, Message{Kind: KindPreVote, Epoch: max(n.seen, n.state.Promised) + 1, Session: n.elec.round})
+		if p := &n.peers[i]; !p.responded {
+			n.send(p.id, Message{Kind: KindPreVote, Epoch: max(n.highestEpoch, n.state.Promised) + 1, Session: n.election.preVoteID})
 		}
 	}
 }
 
-// helps reports whether this node may help another one to leadership.
-func (n *Node) helps(id NodeID) (Reason, bool) {
+// canVoteFor reports whether this node may grant id a pre-vote or a promise, and the reason if not.
+func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 	switch {
-	case n.status == Learner || !n.usable():
+	case n.standing == Learner || !n.canParticipate():
+		// A learner may have promised this epoch already and forgotten it. For the other cases, see canParticipate.
 		return NoVote, false
 	case n.now < n.leaseUntil && n.leaseTo != id && !mutant.Is("promise-under-lease"):
-		// A leader that asks has stopped serving under its lease.
+		// Another node may still be serving under this lease. The holder itself is exempt, because it stops serving
+		// before it campaigns.
 		return LeaseRuns, false
 	case (n.role == leader || n.role == elected) && n.now < n.LeaseEnd():
+		// This node is part of the majority behind its own lease.
 		return LeaseRuns, false
 	}
 	return 0, true
 }
 
-// bystands returns NoVote beside something granted where this node can't stand for election itself, for now: nobody leaves it to it then.
-func (n *Node) bystands() Reason {
-	if n.resigned || n.lacksMetadata || n.now < n.yieldUntil || n.incomplete() {
+// abstainReason returns NoVote if this node cannot campaign now, and otherwise 0. It accompanies a granted vote, so
+// that the candidate does not defer to this node.
+func (n *Node) abstainReason() Reason {
+	if n.resigned || n.lacksMetadata || n.now < n.yieldUntil || n.hasIncompleteLog() {
 		return NoVote
 	}
 	return 0
 }
 
+// onPreVote tells a peer whether this node would vote for it. The response binds this node to nothing.
 func (n *Node) onPreVote(from NodeID, m Message) {
-	reason, ok := n.helps(from)
+	reason, ok := n.canVoteFor(from)
 	if n.role == candidate || n.role == elected {
-		ok = false // it has promised itself an epoch a moment ago
+		// This node's own election is under way, and a higher epoch would only disrupt it.
+		ok = false
 	}
 	if ok {
-		reason = n.bystands()
+		reason = n.abstainReason()
 	}
-	n.send(from, Message{Kind: KindPreVoteAck, Epoch: n.state.Promised, Session: m.Session, Granted: ok, Reason: reason, Standing: n.status})
+	n.send(from, Message{Kind: KindPreVoteAck, Epoch: n.state.Promised, Session: m.Session, Granted: ok, Reason: reason, Standing: n.standing})
 }
 
+// onPreVoteAck counts a pre-vote, and starts the campaign once a quorum has granted one.
 func (n *Node) onPreVoteAck(p *peerState, m Message) {
-	n.seen = max(n.seen, m.Epoch)
-	if n.role != asking || m.Session != n.elec.round || p.answered {
+	// Even a late or negative response shows an epoch that the next campaign must exceed.
+	n.highestEpoch = max(n.highestEpoch, m.Epoch)
+	// Ignore duplicates and responses to an earlier pre-vote.
+	if n.role != preCandidate || m.Session != n.election.preVoteID || p.responded {
 		return
 	}
-	p.answered, p.granted, p.promise = true, m.Granted, promise{standing: m.Standing, bystands: m.Reason != 0}
-	if n.attempt > 0 { // at the first one somebody may be about to count again
-		n.tellLost(func(p *peerState) (Standing, bool) { return p.promise.standing, p.answered })
+	p.responded, p.granted, p.promise = true, m.Granted, promise{standing: m.Standing, abstains: m.Reason != 0}
+	// Do not report on the first attempt, when a peer may be about to become a voter again.
+	if n.failedAttempts > 0 {
+		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.promise.standing, p.responded })
 	}
 	switch {
-	case n.enough() && n.fitness.defers(n.now, n.cfg.Lease):
+	case n.hasElectionQuorum() && n.fitness.deferCampaign(n.now, n.cfg.Lease):
+		// This node could win but is unfit to lead, so the fit nodes go first.
 		n.role, n.electAt = follower, n.fitness.campaignAt
-	case n.enough():
-		n.stand()
-	case n.hopeless():
-		n.giveUp()
+	case n.hasElectionQuorum():
+		n.campaign()
+	case n.cannotWin():
+		n.abandonElection()
 	}
 }
 
-// enough reports whether those who granted suffice: a majority, so that no other node can have one in the same epoch; and so
-// many voters among them that every majority which may have committed something has one of them. Where all have granted, suspects'
-// ends count, too: whatever there is of the logs, one of them has it. A suspect leaves it to a voter that can stand if there is one.
-func (n *Node) enough() bool {
-	granted, sound, better := n.grants()
+// hasElectionQuorum reports whether the pre-votes or promises granted so far are enough to win.
+func (n *Node) hasElectionQuorum() bool {
+	granted, voters, betterCandidate := n.countVotes()
 	all := len(n.cfg.Nodes)
-	if better {
+	if betterCandidate {
+		// A voter with complete logs can campaign, so leave the election to it.
 		return false
 	}
-	return granted == all || granted >= majority(all) && sound > all-majority(all)
+	// A majority keeps any other node from winning this epoch. In addition, the voters among it must intersect every
+	// majority that may have committed a round, because a suspect's end proves nothing. If all nodes have granted,
+	// suspects will do: any copy that is left is on one of them.
+	return granted == all || granted >= majority(all) && voters > all-majority(all)
 }
 
-// grants returns how many nodes have granted what this one asks for, itself included, how many of them are voters, and whether one
-// of those should stand in place of this one, which is a suspect or has an incomplete log.
-func (n *Node) grants() (granted, sound int, better bool) {
+// countVotes returns how many nodes have granted the request, this one included, and how many of them are voters.
+// betterCandidate reports that this node is a suspect or has an incomplete log, while one of those voters can campaign.
+func (n *Node) countVotes() (granted, voters int, betterCandidate bool) {
 	granted = 1
-	if n.status == Voter {
-		sound = 1
+	if n.standing == Voter {
+		voters = 1
 	}
 	for i := range n.peers {
-		if p := &n.peers[i]; p.answered && p.granted {
+		if p := &n.peers[i]; p.responded && p.granted {
 			granted++
 			if p.promise.standing == Voter || mutant.Is("suspect-votes") {
-				sound++
-				better = better || (n.status != Voter || n.incomplete()) && !p.promise.bystands
+				voters++
+				betterCandidate = betterCandidate ||
+					(n.standing != Voter || n.hasIncompleteLog()) && !p.promise.abstains
 			}
 		}
 	}
-	return granted, sound, better
+	return granted, voters, betterCandidate
 }
 
-// hopeless reports whether those who haven't answered can't make it enough.
-func (n *Node) hopeless() bool {
-	if _, _, better := n.grants(); better {
+// cannotWin reports whether the attempt fails even if every peer that has not responded grants its vote.
+func (n *Node) cannotWin() bool {
+	if _, _, betterCandidate := n.countVotes(); betterCandidate {
 		return true
 	}
 	granted := 1
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.answered || p.granted {
+		if p := &n.peers[i]; !p.responded || p.granted {
 			granted++
 		}
 	}
 	return granted < majority(len(n.cfg.Nodes))
 }
 
-// giveUp ends an attempt; the next one comes after a random delay.
-func (n *Node) giveUp() {
-	if n.role != asking {
-		n.event(EventElectionLost, 0, 0)
+// abandonElection ends the current attempt and schedules the next one after a random delay. A promise that this node
+// made to itself stays in force.
+func (n *Node) abandonElection() {
+	if n.role != preCandidate {
+		n.emitEvent(EventElectionLost, 0, 0)
 	}
 	was := n.role
-	n.attempt++
+	n.failedAttempts++
 	n.role = follower
-	n.electAt = n.now + n.cfg.Heartbeat/4 + n.cfg.delay(n.attempt)
+	n.electAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedAttempts)
 	if n.leader != 0 {
 		n.leader = 0
 		n.emit(LeaderLost{})
 	}
 	if was == elected {
-		// It can't get what it lacks: whoever has that goes first, and need not wait.
+		// This node won but could not fetch what it lacks. Let a node that has those rounds go first, and release the
+		// peers from the lease that this node's heartbeats have started.
 		n.electAt += 2 * n.cfg.Lease
 		n.yieldUntil = n.electAt + n.cfg.Lease
-		n.resign()
+		n.broadcastResign()
 	}
 }
 
-// resign tells the others that they need not wait for this node's lease.
-func (n *Node) resign() {
+// broadcastResign tells the peers that they need not wait for this node's lease to expire.
+func (n *Node) broadcastResign() {
 	for i := range n.peers {
 		n.send(n.peers[i].id, Message{Kind: KindResign, Epoch: n.state.Promised})
 	}
 }
 
-// stand makes this node a candidate for the next epoch, which it promises to itself first.
-func (n *Node) stand() {
-	if n.incomplete() {
-		if !n.eligible() {
-			n.giveUp() // a catch-up has begun to take the place of its rounds since it asked
+// campaign makes this node a candidate for the next epoch. It promises that epoch to itself first, and startPrepare
+// continues once the promise is in force.
+func (n *Node) campaign() {
+	if n.hasIncompleteLog() {
+		if !n.canCampaign() {
+			// For example, a catch-up has begun to discard rounds since the pre-vote started.
+			n.abandonElection()
 			return
 		}
 		n.yieldUntil = n.now + 2*n.cfg.Lease // if this attempt fails, the other incomplete voter goes first
 	}
-	n.elec.discarded = slices.Clone(n.cure.given)
-	e := max(n.seen, n.state.Promised) + 1
+	// becomeElected must not trust this node's end of these logs.
+	n.election.discarded = slices.Clone(n.promotion.discarded)
+	// A peer would refuse any epoch that it has already promised.
+	e := max(n.highestEpoch, n.state.Promised) + 1
 	if e == 0 {
-		n.giveUp() // there is none left
+		n.abandonElection() // the epoch number has overflowed
 		return
 	}
-	n.promise(e, n.cfg.Self)
+	n.promiseEpoch(e, n.cfg.Self)
 	n.role = candidate
-	n.elec.epoch, n.elec.prepared = e, false
-	n.elec.deadline = n.now + n.patience()
-	n.elec.resendAt = n.elec.deadline
+	n.election.epoch, n.election.prepared = e, false
+	n.election.deadline = n.now + n.promiseTimeout()
+	// Nothing is sent, and so nothing is resent, before startPrepare.
+	n.election.resendAt = n.election.deadline
+	// Pre-votes bind nobody and carry no ends, so they must not count as promises.
 	for i := range n.peers {
-		n.peers[i].answered, n.peers[i].granted = false, false
+		n.peers[i].responded, n.peers[i].granted = false, false
 	}
-	n.event(EventElection, 0, 0)
+	n.emitEvent(EventElection, 0, 0)
 }
 
-// patience is how long a candidate waits for its own promise, and then for those of others. Slow disks take longer than the first attempt
-// allows.
-func (n *Node) patience() time.Duration { return n.cfg.Lease << min(n.attempt, 3) }
+// promiseTimeout is how long a candidate waits for its own promise, and then again for those of its peers. It doubles
+// with each of the first three failures, so that nodes with slow disks can elect a leader too.
+func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.failedAttempts, 3) }
 
-// prepare goes on when the promise to itself is durable and the logs are fenced.
-func (n *Node) prepare() {
-	n.elec.prepared = true
-	n.elec.deadline = n.now + n.patience()
-	n.elec.own = promise{standing: n.status, ends: n.fenceEnds}
-	n.elec.late, n.elec.lateAt, n.failedSource = n.failedSource, n.now+n.patience()/2, 0
-	if n.enough() {
-		n.win()
+// startPrepare asks the peers for their promises. The candidate's own promise is durable by now, so it cannot give this
+// epoch to another node after a crash. Its logs are fenced, so its own ends are valid for the election.
+func (n *Node) startPrepare() {
+	n.election.prepared = true
+	n.election.deadline = n.now + n.promiseTimeout()
+	n.election.own = promise{standing: n.standing, ends: n.endsAtFence}
+	n.election.delayedPeer, n.election.delayedUntil, n.failedSource = n.failedSource, n.now+n.promiseTimeout()/2, 0
+	// A single node is its own quorum.
+	if n.hasElectionQuorum() {
+		n.becomeElected()
 		return
 	}
 	n.sendPrepares()
 }
 
+// sendPrepares sends PREPARE to the peers that have not responded, except one that is still delayed.
 func (n *Node) sendPrepares() {
-	n.elec.resendAt = n.now + n.cfg.Heartbeat
+	n.election.resendAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.answered && (p.id != n.elec.late || n.now >= n.elec.lateAt) {
-			n.send(p.id, Message{Kind: KindPrepare, Epoch: n.elec.epoch})
+		if p := &n.peers[i]; !p.responded && (p.id != n.election.delayedPeer || n.now >= n.election.delayedUntil) {
+			n.send(p.id, Message{Kind: KindPrepare, Epoch: n.election.epoch})
 		}
 	}
 }
 
+// electionTick repeats the requests that have no response yet, and abandons the attempt at its deadline.
 func (n *Node) electionTick() {
 	switch {
-	case n.now >= n.elec.deadline:
-		n.giveUp()
-	case n.now < n.elec.resendAt:
-	case n.role == asking:
+	case n.now >= n.election.deadline:
+		n.abandonElection()
+	case n.now < n.election.resendAt:
+	case n.role == preCandidate:
 		n.sendPreVotes()
-	case n.elec.prepared:
+	case n.election.prepared:
 		n.sendPrepares()
 	}
 }
 
+// refuse rejects a request for the epoch asked. The response carries the epoch that this node has promised.
 func (n *Node) refuse(to NodeID, asked Epoch, why Reason) {
 	n.send(to, Message{Kind: KindRefuse, Epoch: n.state.Promised, Session: uint64(asked), Reason: why})
 }
 
+// onPrepare handles a candidate's request for a promise. Unlike in Raft, the candidate's logs are not compared with
+// this node's: the promise reports the ends, and the winner fetches what it lacks.
 func (n *Node) onPrepare(from NodeID, m Message) {
 	promised := m.Epoch == n.state.Promised && n.state.Candidate == from
 	if mutant.Is("two-promises-one-epoch") && m.Epoch == n.state.Promised && n.role == follower {
 		n.state.Candidate, n.owePromise = from, true
-		n.settle()
+		n.continueAfterPromise()
 		return
 	}
+	// Promises never go back, and an epoch goes to one candidate only. That is why it has at most one leader.
 	if m.Epoch < n.state.Promised || m.Epoch == n.state.Promised && !promised {
 		n.refuse(from, m.Epoch, StaleEpoch)
 		return
 	}
 	if n.leader == from && promised {
-		return // it leads already: this is an old request
+		return // the sender already leads this epoch, so the request is a late duplicate
 	}
-	if why, ok := n.helps(from); !ok {
+	if why, ok := n.canVoteFor(from); !ok {
 		n.refuse(from, m.Epoch, why)
 		return
 	}
+	// A repeated request needs only another response.
 	if !promised {
-		n.promise(m.Epoch, from)
+		n.promiseEpoch(m.Epoch, from)
 	}
+	// The response waits until the promise is durable and the logs are fenced.
 	n.owePromise = true
-	n.settle()
+	n.continueAfterPromise()
 }
 
+// onPromise counts a peer's promise for this node's current campaign.
 func (n *Node) onPromise(p *peerState, m Message) {
-	if n.role != candidate || !n.elec.prepared || m.Epoch != n.elec.epoch || p.granted {
+	// A promise of another epoch is useless: the peer may have acknowledged more rounds since it reported those ends.
+	if n.role != candidate || !n.election.prepared || m.Epoch != n.election.epoch || p.granted {
 		return
 	}
-	p.answered, p.granted, p.promise = true, true, promise{standing: m.Standing, bystands: m.Reason != 0, ends: m.Ends}
+	p.responded, p.granted, p.promise = true, true, promise{standing: m.Standing, abstains: m.Reason != 0, ends: m.Ends}
 	switch {
-	case n.enough():
-		n.win()
-	case n.hopeless():
-		n.giveUp()
+	case n.hasElectionQuorum():
+		n.becomeElected()
+	case n.cannotWin():
+		n.abandonElection()
 	}
 }
 
+// onRefuse handles a peer's refusal of PREPARE, INSTALL or a heartbeat.
 func (n *Node) onRefuse(p *peerState, m Message) {
-	n.seen = max(n.seen, m.Epoch)
+	n.highestEpoch = max(n.highestEpoch, m.Epoch)
 	if m.Session != uint64(n.state.Promised) {
-		return // about an earlier epoch of this node
+		return // it refuses a request from an earlier epoch of this node
 	}
 	switch n.role {
 	case candidate:
+		// Messages may be reordered. A promise holds even if the peer refused another copy of the request.
 		if p.granted {
 			return
 		}
-		p.answered = true
-		if n.hopeless() || m.Epoch > n.elec.epoch {
-			n.giveUp()
+		p.responded = true
+		// A higher epoch means that a later election has begun, which would depose this node anyway.
+		if n.cannotWin() || m.Epoch > n.election.epoch {
+			n.abandonElection()
 		}
 	case elected, leader:
+		// The peer has promised a later epoch and can never follow this one again. Step down, so that a new election
+		// brings all nodes into one epoch.
 		if m.Reason == StaleEpoch && m.Epoch > n.state.Promised {
-			n.abandon()
-			n.attempt = 0
-			n.electAt = n.now + n.cfg.delay(0)
+			n.becomeFollower()
+			n.failedAttempts = 0
+			n.electAt = n.now + n.cfg.electionDelay(0)
 		}
 	default:
 	}
 }
 
-// win is what follows a majority of promises: per log the highest end is what the new epoch goes on from.
-func (n *Node) win() {
-	logs := n.logs()
-	n.elec.best, n.elec.from, n.elec.missing = make([]End, logs), make([]NodeID, logs), make([]bool, logs)
-	copy(n.elec.best, n.elec.own.ends)
+// becomeElected runs once a quorum has promised. For each log it picks the highest end among the promises, since that
+// log holds every committed round (see the package comment). It abandons the election if the promises show that rounds
+// would be lost all the same.
+func (n *Node) becomeElected() {
+	logs := n.logCount()
+	n.election.highestEnds, n.election.sources, n.election.missing = make([]End, logs), make([]NodeID, logs), make([]bool, logs)
+	copy(n.election.highestEnds, n.election.own.ends)
 	for k := range logs {
-		best, floor := &n.elec.best[k], n.elec.own.ends[k].Floor
-		n.elec.from[k] = n.cfg.Self
+		best, floor := &n.election.highestEnds[k], n.election.own.ends[k].Floor
+		n.election.sources[k] = n.cfg.Self
 		for i := range n.peers {
 			p := &n.peers[i]
+			// A peer that has not promised has reported no ends for this epoch.
 			if !p.granted {
 				continue
 			}
 			end := p.promise.ends[k]
-			if best.Last.Less(end.Last) || n.elec.discarded[k] && best.Last == end.Last {
-				*best, n.elec.from[k] = end, p.id
+			// The epoch is compared first: a longer log of an older epoch may end in rounds that a later leader has
+			// replaced. On a tie the peer's copy is preferred only if this node's is unfinished.
+			if best.Last.Less(end.Last) || n.election.discarded[k] && best.Last == end.Last {
+				*best, n.election.sources[k] = end, p.id
 			}
+			// A node that is catching up knows of committed rounds that its end does not show.
 			if floor.Less(end.Floor) {
 				floor = end.Floor
 			}
 		}
-		if n.status != Voter && best.Last == (Point{}) {
-			// Where a cluster has led anything was flushed: all have lost it, or set it aside, which is for an operator to decide.
-			n.tellDataLost()
-			n.giveUp()
+		if n.standing != Voter && best.Last == (Point{}) {
+			// Every leader flushes an opening round, so an empty log on all nodes suggests that the data was lost or
+			// quarantined. An operator must decide whether to continue without it.
+			n.reportDataLost()
+			n.abandonElection()
 			return
 		}
-		// A log that ends behind a committed round, by epoch and index, has that round.
-		// The end of an unfinished log does not show what it lacks, so a peer must have at least as much.
-		if best.Last.Less(floor) || n.elec.discarded[k] && n.elec.from[k] == n.cfg.Self {
-			n.emit(Event{What: EventLosingElection, Peer: n.elec.from[k], Epoch: n.elec.epoch, Log: k, Code: protocol.CodeUncleanElectionRejected})
-			n.giveUp()
+		// If the highest end is below a floor, a committed round is in none of these logs. A later attempt may reach
+		// the node that has it. The end of an unfinished log does not show what it lacks, so a peer must have at least
+		// as much.
+		if best.Last.Less(floor) || n.election.discarded[k] && n.election.sources[k] == n.cfg.Self {
+			n.emit(Event{What: EventLosingElection, Peer: n.election.sources[k], Epoch: n.election.epoch, Log: k, Code: protocol.CodeUncleanElectionRejected})
+			n.abandonElection()
 			return
 		}
 	}
+	// The node may lack committed rounds until it has fetched them, so it sends heartbeats but does not lead yet.
 	n.role, n.leader = elected, n.cfg.Self
-	n.event(EventElected, 0, 0)
-	if n.status != Voter {
-		n.event(EventAllSuspect, 0, 0)
+	n.emitEvent(EventElected, 0, 0)
+	// A suspect wins only when no voter could campaign. Acknowledged rounds may be missing, so warn the operator.
+	if n.standing != Voter {
+		n.emitEvent(EventAllSuspect, 0, 0)
 	}
-	n.beginLeading()
-	n.fetch()
+	n.initLeadership()
+	n.fetchMissingRounds()
 }
 
-// fetch asks for what this node lacks; heartbeats meanwhile keep the others from electing someone else.
-func (n *Node) fetch() {
-	n.elec.deadline = n.now + n.cfg.FetchTimeout
-	for k, best := range n.elec.best {
-		own := n.elec.own.ends[k]
-		if n.elec.from[k] == n.cfg.Self || mutant.Is("candidate-skips-fetch") {
+// fetchMissingRounds requests each log whose highest end is on a peer. Heartbeats keep the peers from electing another
+// node meanwhile.
+func (n *Node) fetchMissingRounds() {
+	n.election.deadline = n.now + n.cfg.FetchTimeout
+	for k, best := range n.election.highestEnds {
+		own := n.election.own.ends[k]
+		if n.election.sources[k] == n.cfg.Self || mutant.Is("candidate-skips-fetch") {
 			continue
 		}
+		// Local rounds after the commit index may conflict with the source's, so fetch those again.
 		after := min(own.Commit, own.Last.Index)
 		if own.Last.Epoch == best.Last.Epoch {
-			after = own.Last.Index // both have it from the same leader: nothing to replace
+			// Both ends are from the same leader, so this log is a prefix of the source's.
+			after = own.Last.Index
 		}
-		n.elec.missing[k] = true
-		n.emit(FetchLog{Epoch: n.elec.epoch, Log: k, From: n.elec.from[k], After: after, Upto: best.Last})
+		n.election.missing[k] = true
+		n.emit(FetchLog{Epoch: n.election.epoch, Log: k, From: n.election.sources[k], After: after, Upto: best.Last})
 	}
-	n.fetchedAll()
+	n.leadIfFetched()
 }
 
-func (n *Node) fetchedAll() {
-	for _, m := range n.elec.missing {
+// leadIfFetched starts leading once no log is missing rounds. An opening round sealed any earlier could take the index
+// of a committed round.
+func (n *Node) leadIfFetched() {
+	for _, m := range n.election.missing {
 		if m {
 			return
 		}
 	}
-	n.startLeading()
+	n.becomeLeader()
 }
 
-// Fetches reports whether this node was elected in epoch and still waits for what it fetches.
-func (n *Node) Fetches(epoch Epoch) bool { return n.role == elected && epoch == n.elec.epoch }
+// Fetches reports whether this node was elected in epoch and is still fetching rounds.
+func (n *Node) Fetches(epoch Epoch) bool { return n.role == elected && epoch == n.election.epoch }
 
-// Fetching says that a fetch goes on: it may take another FetchTimeout.
+// Fetching reports that a fetch is making progress, which gives it another FetchTimeout.
 func (n *Node) Fetching(now time.Duration, epoch Epoch) {
-	n.begin(now)
-	if n.role == elected && epoch == n.elec.epoch {
-		n.elec.deadline = n.now + n.cfg.FetchTimeout
+	n.advanceClock(now)
+	if n.role == elected && epoch == n.election.epoch {
+		n.election.deadline = n.now + n.cfg.FetchTimeout
 	}
 	n.update()
 }
 
-// Fetched says that what FetchLog asked for is durable on this node; end is where the log ends now.
+// Fetched reports that the rounds which FetchLog requested are durable on this node. end is the log's new end.
 func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
-	n.begin(now)
-	if n.role == elected && epoch == n.elec.epoch && log >= 0 && log < len(n.elec.missing) && n.elec.missing[log] {
-		if end.Last.Less(n.elec.best[log].Last) {
+	n.advanceClock(now)
+	// Ignore the result of an abandoned election, whose chosen end no longer applies.
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.missing) &&
+		n.election.missing[log] {
+		// Anything short of the chosen end may lack a committed round.
+		if end.Last.Less(n.election.highestEnds[log].Last) {
 			n.fetchFailed(log)
 		} else {
-			n.elec.missing[log] = false
-			n.fetchedAll()
+			n.election.missing[log] = false
+			n.leadIfFetched()
 		}
 	}
 	n.update()
 }
 
-// FetchFailed says that a fetch can't be completed: the election is given up.
+// FetchFailed reports that a fetch cannot be completed. The node abandons the election.
 func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
-	n.begin(now)
-	if n.role == elected && epoch == n.elec.epoch && log >= 0 && log < len(n.elec.missing) {
+	n.advanceClock(now)
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.missing) {
 		n.fetchFailed(log)
 	}
 	n.update()
 }
 
+// fetchFailed abandons the election. Leading with the local log instead could lose committed rounds.
 func (n *Node) fetchFailed(log int) {
-	n.emit(Event{What: EventFetchFailed, Peer: n.elec.from[log], Epoch: n.elec.epoch, Log: log})
-	n.failedSource = n.elec.from[log]
-	n.giveUp()
+	n.emit(Event{What: EventFetchFailed, Peer: n.election.sources[log], Epoch: n.election.epoch, Log: log})
+	n.failedSource = n.election.sources[log]
+	n.abandonElection()
 }

@@ -56,8 +56,8 @@ type fitness struct {
 	campaignAt time.Duration
 	// handedAt is when an unfit leader last handed over, on whichever node. backoff is 0 before the first time.
 	handedAt, backoff time.Duration
-	// tried is the last nominee that did not take over.
-	tried NodeID
+	// failedNominee is the last nominee that did not take over.
+	failedNominee NodeID
 }
 
 // noteHandover starts the next pause.
@@ -72,9 +72,10 @@ func (f *fitness) handoverDue(now time.Duration) bool {
 	return f.reasons != 0 && now >= f.handedAt+f.backoff
 }
 
-// defers reports whether a node that has won a pre-vote must wait until campaignAt. The wait begins with that pre-vote
-// and not with the end of the lease, because before it the fit nodes may have had no majority either.
-func (f *fitness) defers(now, lease time.Duration) bool {
+// deferCampaign reports whether a node that has won a pre-vote must wait until campaignAt, and starts that wait. It
+// begins with the pre-vote and not with the end of the lease, because until then the fit nodes may have had no majority
+// either.
+func (f *fitness) deferCampaign(now, lease time.Duration) bool {
 	if f.reasons == 0 {
 		return false
 	}
@@ -86,9 +87,9 @@ func (f *fitness) defers(now, lease time.Duration) bool {
 
 // SetUnfitness replaces the reasons why this node should not lead. Its responses to heartbeats carry them.
 func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
-	n.begin(now)
+	n.advanceClock(now)
 	if reasons == 0 && n.fitness.campaignAt != 0 {
-		n.electAt = min(n.electAt, max(n.now, n.leaseUntil)+n.cfg.delay(0))
+		n.electAt = min(n.electAt, max(n.now, n.leaseUntil)+n.cfg.electionDelay(0))
 		n.fitness.campaignAt = 0
 	}
 	n.fitness.reasons = reasons
@@ -101,9 +102,9 @@ func (n *Node) handOverIfUnfit() {
 	nominee := &n.lead.nominee
 	candidates := successors{peers: n.peers, cfg: &n.cfg, now: n.now, opened: n.lead.opened, why: n.fitness.reasons}
 	if nominee.to == 0 && n.fitness.handoverDue(n.now) {
-		if to := candidates.choose(n.fitness.tried); to != 0 {
+		if to := candidates.choose(n.fitness.failedNominee); to != 0 {
 			*nominee = nomination{to: to, since: n.now, unfit: true}
-			n.beat()
+			n.sendHeartbeats()
 		}
 		return
 	}
@@ -113,19 +114,19 @@ func (n *Node) handOverIfUnfit() {
 	switch p := n.peer(nominee.to); {
 	case n.fitness.reasons == 0 || !candidates.qualifies(p):
 		*nominee = nomination{}
-	case p.hasAcked && p.acked >= nominee.since && !nominee.declined:
+	case p.hasRenewed && p.renewedAt >= nominee.since && !nominee.declined:
 		n.resignUnfit(p)
 	case n.now-nominee.since > n.cfg.Lease:
-		n.fitness.tried, *nominee = p.id, nomination{}
+		n.fitness.failedNominee, *nominee = p.id, nomination{}
 	}
 }
 
 // resignUnfit steps down in favor of to. The third node is released from its lease too, because a node with a stalled
 // loop may be unable to vote.
 func (n *Node) resignUnfit(to *peerState) {
-	n.passedOn, n.passedAt = true, n.now
+	n.sawResignation, n.resignationAt = true, n.now
 	n.fitness.noteHandover(n.now)
-	n.event(EventUnfit, to.id, 0)
+	n.emitEvent(EventUnfit, to.id, 0)
 	n.stepDown(false)
 	for i := range n.peers {
 		p := &n.peers[i]

@@ -40,15 +40,15 @@ func (w *world) awaitServer(t *testing.T, limit time.Duration, want *host) {
 
 func TestFitness_UnfitLeaderHandsOverToTheFitNode(t *testing.T) {
 	for _, reason := range []Unfitness{StalledLoop, WrongClock} {
-		each(t, func(t *testing.T, w *world) {
+		forEachSeed(t, func(t *testing.T, w *world) {
 			old := w.server()
 			unfit, fit := w.others(old)
 			epoch := old.node.state.Promised
 			unfit.unfit = WrongClock
-			w.runs(t, time.Second)
+			w.runFor(t, time.Second)
 			old.unfit = reason
 			w.awaitServer(t, DefaultLease, fit)
-			w.runs(t, 5*time.Second)
+			w.runFor(t, 5*time.Second)
 			if got := fit.node.state.Promised; got != epoch+1 {
 				t.Errorf("epoch %d, want %d", got, epoch+1)
 			}
@@ -70,9 +70,9 @@ func TestFitness_UnfitLeaderStaysWithoutASuccessor(t *testing.T) {
 			epoch := lead.node.state.Promised
 			a, b := w.others(lead)
 			prepare(w, a, b)
-			w.runs(t, 2*DefaultQuorumTimeout)
+			w.runFor(t, 2*DefaultQuorumTimeout)
 			lead.unfit = StalledLoop
-			w.runs(t, 10*time.Second)
+			w.runFor(t, 10*time.Second)
 			if w.server() != lead || lead.node.state.Promised != epoch {
 				t.Errorf("it is %s in epoch %d", lead.node.Role(), lead.node.state.Promised)
 			}
@@ -81,7 +81,7 @@ func TestFitness_UnfitLeaderStaysWithoutASuccessor(t *testing.T) {
 }
 
 func TestFitness_UnfitLeaderSkipsANomineeThatDeclines(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		a, b := w.others(old)
 		if a.id > b.id {
@@ -94,20 +94,20 @@ func TestFitness_UnfitLeaderSkipsANomineeThatDeclines(t *testing.T) {
 }
 
 func TestFitness_FitNodeWinsTheElection(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		fit, unfit := w.others(old)
 		if fit.id < unfit.id {
 			fit, unfit = unfit, fit // the unfit node has the better rank
 		}
 		unfit.unfit = WrongClock
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		epoch := old.node.state.Promised
 		// However long there was no majority, the fit node goes first once there is one.
-		w.between2(fit, unfit, true)
+		w.setPartition(fit, unfit, true)
 		old.crash()
-		w.runs(t, 10*time.Second)
-		w.between2(fit, unfit, false)
+		w.runFor(t, 10*time.Second)
+		w.setPartition(fit, unfit, false)
 		w.awaitServer(t, 3*time.Second, fit)
 		if got := fit.node.state.Promised; got != epoch+1 {
 			t.Errorf("epoch %d, want %d", got, epoch+1)
@@ -116,12 +116,12 @@ func TestFitness_FitNodeWinsTheElection(t *testing.T) {
 }
 
 func TestFitness_UnfitNodeLeadsIfNoOtherCan(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		unfit, other := w.others(old)
 		unfit.unfit = WrongClock
 		other.input(other.node.Resign) // it votes, but does not campaign
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		old.crash()
 		w.awaitServer(t, (unfitWaitLeases+2)*DefaultLease, unfit)
 	})
@@ -138,7 +138,7 @@ func TestFitness_HandoversBackOffWhenTheCauseFollowsTheLeader(t *testing.T) {
 				h.unfit = StalledLoop
 			}
 		}
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 	}
 	// At once, and after 15, 30, 60 and 120 s.
 	if got := w.server().node.state.Promised - first; got != 5 {
@@ -147,16 +147,16 @@ func TestFitness_HandoversBackOffWhenTheCauseFollowsTheLeader(t *testing.T) {
 }
 
 func TestFitness_FullLeaderAvoidsAnUnfitNode(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	s.join(2, roomy)
 	s.join(3, Space{Room: DefaultMinRoom})
 	s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
-	for end := s.now + 2*fullFor; s.now < end && s.n.role == leader; s.pass(DefaultHeartbeat) {
+	for end := s.now + 2*fullHandoverDelay; s.now < end && s.n.role == leader; s.advanceTime(DefaultHeartbeat) {
 		s.recv(2, Message{
 			Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: 2, Space: roomy, Unfit: WrongClock,
 		})
-		s.beat(map[NodeID]Space{3: {Room: DefaultMinRoom}})
+		s.ackHeartbeats(map[NodeID]Space{3: {Room: DefaultMinRoom}})
 	}
 	if to := s.only(KindResign).To; to != 3 {
 		t.Errorf("it hands over to node %d", to)
@@ -174,7 +174,7 @@ func TestFitness_TransferToAnUnfitNodeIsRefusedWithTheReason(t *testing.T) {
 
 // A leader of an older release ignores Message.Unfit.
 func TestFitness_UnfitNomineeDeclines(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.follow(2)
 	s.do(func(now time.Duration) { s.n.SetUnfitness(now, StalledLoop) })
 	s.clear()

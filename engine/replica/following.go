@@ -2,107 +2,119 @@ package replica
 
 import "slices"
 
-// onLeader takes a heartbeat or INSTALL.
-func (n *Node) onLeader(from NodeID, m Message) {
+// onLeaderMessage handles a heartbeat or INSTALL, which only the winner of an epoch sends.
+func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	if m.Epoch < n.state.Promised {
+		// The refusal carries the later epoch, which makes the old leader step down.
 		n.refuse(from, m.Epoch, StaleEpoch)
 		return
 	}
 	if m.Epoch > n.state.Promised {
-		n.promise(m.Epoch, from)
+		// This node missed the election. It must still persist the epoch and fence its logs before it follows.
+		n.promiseEpoch(m.Epoch, from)
 	} else if n.leader != 0 && n.leader != from {
-		n.event(EventTwoLeaders, from, 0)
+		// This can happen only if some node has lost its promises. Keep following the first leader.
+		n.emitEvent(EventTwoLeaders, from, 0)
 		n.refuse(from, m.Epoch, StaleEpoch)
 		return
 	}
-	n.role = follower // an election of its own is over
-	if n.claimant != from {
-		n.claimant, n.oweInstall = from, false
+	// The sender has won this epoch, so any pre-vote or campaign of this node is over.
+	n.role = follower
+	if n.claimedLeader != from {
+		n.claimedLeader, n.oweInstallAck = from, false
 	}
 	following := n.leader == from
 	if m.Kind == KindInstall {
-		n.session, n.oweInstall = m.Session, true
+		n.installSession, n.oweInstallAck = m.Session, true
 		n.failedSource = 0 // the sender has completed its logs
+		// The logs may have grown since the last fence, so read their ends again before responding.
 		if following && !n.awaitFence {
 			n.awaitFence = true
 			n.emit(FenceLogs{Epoch: m.Epoch})
 		}
 	}
-	n.settle()
+	n.continueAfterPromise()
 	if m.Kind == KindHeartbeat {
-		n.heartbeat(from, m)
+		n.onHeartbeat(from, m)
 	}
 }
 
-// follow goes on when the leader's epoch is durable here and the logs are fenced.
-func (n *Node) follow() {
-	if n.leader != n.claimant {
-		n.leader = n.claimant
-		n.attempt = 0
+// followClaimedLeader starts following, and responds to a pending INSTALL. The leader's epoch is durable here and the
+// logs are fenced.
+func (n *Node) followClaimedLeader() {
+	if n.leader != n.claimedLeader {
+		n.leader = n.claimedLeader
+		n.failedAttempts = 0
 		n.emitFollow()
-		n.event(EventFollows, n.leader, 0)
+		n.emitEvent(EventFollows, n.leader, 0)
 		n.startCatchup()
 	}
-	if n.oweInstall && !n.awaitFence {
-		n.oweInstall = false
+	if n.oweInstallAck && !n.awaitFence {
+		n.oweInstallAck = false
 		n.send(n.leader, Message{
-			Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.session, Instance: n.instance, Standing: n.status,
-			Space: n.space, Unfit: n.fitness.reasons, Ends: slices.Clone(n.ends),
+			Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.installSession, Instance: n.instance,
+			Standing: n.standing,
+			Space:    n.space, Unfit: n.fitness.reasons, Ends: slices.Clone(n.latestEnds),
 		})
 	}
 }
 
 func (n *Node) emitFollow() {
-	n.emit(FollowLeader{Leader: n.leader, Epoch: n.state.Promised, Instance: n.instance, Voter: n.status == Voter})
+	n.emit(FollowLeader{Leader: n.leader, Epoch: n.state.Promised, Instance: n.instance, Voter: n.standing == Voter})
 }
 
-// heartbeat renews the lease that this node grants. While the epoch isn't durable here, nothing is granted; but no election
-// is begun either.
-func (n *Node) heartbeat(from NodeID, m Message) {
+// onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.
+func (n *Node) onHeartbeat(from NodeID, m Message) {
 	n.leaseUntil, n.leaseTo = max(n.leaseUntil, n.now+n.cfg.Lease), from
-	n.electAt = n.leaseUntil + n.cfg.delay(0)
+	n.electAt = n.leaseUntil + n.cfg.electionDelay(0)
+	// Until the epoch is in force here, the lease above holds off elections, but the leader must not count on it.
 	if n.leader != from {
 		return
 	}
-	n.spared = m.Granted
+	n.dispensable = m.Granted
 	if m.Granted {
-		n.reliefAt, n.reliefIn = 0, 0
+		n.nextDamageHandoverAt, n.damageHandoverBackoff = 0, 0
 	}
 	if len(m.Commits) > 0 {
-		n.fitness.campaignAt = 0 // not before: an elected node may yet fail to fetch what it lacks
+		// Commit indexes show that the sender really leads. An elected node may yet fail to fetch what it lacks.
+		n.fitness.campaignAt = 0
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
-	reason := n.hearNomination(m.Nominated)
+	reason := n.onNomination(m.Nominated)
 	n.send(from, Message{
-		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.status,
+		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
 		Space: n.space, Unfit: n.fitness.reasons, Reason: reason,
 	})
+	// A target for an earlier instance may predate commits that relied on data this node has since lost.
 	if m.Confirmed && m.Instance == n.instance {
-		n.cureTarget(m.Ends)
+		n.setPromotionTarget(m.Ends)
 	}
 }
 
-// onResign ends the lease of a leader that has stopped.
+// onResign ends the lease of a leader that has stepped down.
 func (n *Node) onResign(from NodeID, m Message) {
+	// Only the holder can release a lease, and a late RESIGN must not release that of a later epoch.
 	if m.Epoch != n.state.Promised || n.leaseTo != from || n.role != follower {
 		return
 	}
-	n.passedOn, n.passedAt = !m.Nominated || m.Unfit != 0, n.now
+	n.sawResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now
+	// A reason means that the leader's files are damaged; see Relieve.
 	if m.Reason != 0 {
-		n.relieving, n.relievedAt = true, n.now
+		n.replacedDamaged, n.replacedDamagedAt = true, n.now
 	}
+	// The leader stops serving before it sends RESIGN, so the rest of its lease protects nothing.
 	n.leaseUntil = n.now
 	if n.leader == from {
 		n.leader = 0
 		n.emit(LeaderLost{})
 	}
-	n.claimant = 0
-	n.electAt = n.now + n.cfg.delay(0)
+	n.claimedLeader = 0
+	n.electAt = n.now + n.cfg.electionDelay(0)
 	if m.Unfit != 0 {
 		n.fitness.noteHandover(n.now)
 		n.electAt += n.cfg.Lease // the nominee goes first
 	}
-	if n.hearNomination(m.Nominated); n.Nominated(n.now) {
+	if n.onNomination(m.Nominated); n.Nominated(n.now) {
 		n.electAt = n.now // no other node competes
 	}
 }

@@ -7,32 +7,33 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// formation is what a node keeps until it belongs to a formed cluster.
+// formation is a node's state until it belongs to a formed cluster.
 //
-// The node with the lowest id forms the cluster: it asks all others what they are; when all are empty, or have persisted
-// the same unfinished cluster, it persists an id, has all others persist it, and then declares the cluster formed. A node
-// that finds a formed cluster and has the same id persisted completes it; one that knows none is a learner there.
+// The node with the lowest id is the founder. It probes the others. When all are empty or hold the same unfinished
+// cluster, it persists a cluster id, has the others persist it, and then declares the cluster formed. A node that finds
+// a formed cluster joins as a voter if it has persisted that id, and as a learner if it is empty.
 //
-// What arrives late must not pass for news: a node whose disk was emptied after the cluster was formed would count as one that
-// took part in forming it. So an answer names the instance that asked, and KindForm the one that said it was empty.
+// A late message must not make a node that was wiped after the formation look like an original member. A response
+// therefore names the instance that asked, and KindForm names the instance that responded to the probe.
 type formation struct {
-	at    time.Duration
-	seen  []formSeen // as peers
-	token uint64     // of the state that is being persisted
-	// Who is told when it is durable.
+	nextProbeAt time.Duration
+	reports     []formationReport // in the order of Node.peers
+	token       uint64            // of the state that is being persisted
+	// The node and instance to send KindFormAck to once that state is durable.
 	ackTo       NodeID
 	ackInstance Instance
 }
 
-type formSeen struct {
-	known    bool
-	stage    Stage
-	cluster  ClusterID
-	logs     uint16
-	instance Instance
-	acked    bool // it has persisted this node's Cluster
-	required bool // it is empty, and a new cluster must have its number of logs
-	told     bool // the conflict with that number has been reported
+// formationReport is what a peer last reported about its stage.
+type formationReport struct {
+	known            bool
+	stage            Stage
+	cluster          ClusterID
+	logs             uint16
+	instance         Instance
+	acked            bool // it has persisted this node's Cluster
+	logsRequired     bool // it is empty, and a new cluster must have its number of logs
+	conflictReported bool // the conflict with that number has been reported
 }
 
 // formMessage returns a message about this node's stage; to is the other node's instance, if that is known.
@@ -48,105 +49,105 @@ func (n *Node) formMessage(k Kind, to Instance) Message {
 	return m
 }
 
-// saving reports whether a stage of the formation is still on its way to the disk.
-func (n *Node) saving() bool { return n.form.token > n.saved }
+// stagePending reports whether a formation stage is still being persisted.
+func (n *Node) stagePending() bool { return n.form.token > n.durableToken }
 
 func (n *Node) formTick() {
-	if n.now < n.form.at {
+	if n.now < n.form.nextProbeAt {
 		return
 	}
-	n.form.at = n.now + 2*n.cfg.Heartbeat
+	n.form.nextProbeAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
 		n.send(n.peers[i].id, n.formMessage(KindProbe, 0))
-		if s := &n.form.seen[i]; n.forms() && n.stage() == Forming && !n.saving() && s.known && !s.acked {
+		if s := &n.form.reports[i]; n.isFounder() && n.stage() == Forming && !n.stagePending() && s.known && !s.acked {
 			n.send(n.peers[i].id, n.formMessage(KindForm, s.instance))
 		}
 	}
-	n.considerForming()
+	n.advanceFormation()
 }
 
-// forms reports whether this node is the one that forms the cluster.
-func (n *Node) forms() bool { return n.cfg.Self == n.cfg.Nodes[0] }
+// isFounder reports whether this node is the one that forms the cluster.
+func (n *Node) isFounder() bool { return n.cfg.Self == n.cfg.Nodes[0] }
 
 func (n *Node) receiveForming(p *peerState, m Message) {
-	seen := n.seenOf(p.id)
+	report := n.reportOf(p.id)
 	switch m.Kind {
 	case KindProbe:
-		if !n.saving() { // what isn't durable isn't told
+		if !n.stagePending() { // report only a stage that is durable
 			n.send(p.id, n.formMessage(KindProbeAck, m.Instance))
 		}
 	case KindProbeAck:
 		if m.Session == uint64(n.instance) {
-			same := seen.instance == m.Instance
-			*seen = formSeen{
+			same := report.instance == m.Instance
+			*report = formationReport{
 				known: true, stage: m.Stage, cluster: m.Cluster, logs: m.Logs, instance: m.Instance,
-				required: m.Stage == Empty && m.Logs >= 1 && m.Logs <= MaxLogs && (m.Confirmed || m.Logs > 1),
-				acked:    seen.acked && same, told: seen.told && same,
+				logsRequired: m.Stage == Empty && m.Logs >= 1 && m.Logs <= MaxLogs && (m.Confirmed || m.Logs > 1),
+				acked:        report.acked && same, conflictReported: report.conflictReported && same,
 			}
-			n.considerForming()
+			n.advanceFormation()
 		}
 	case KindForm:
 		if m.Session == uint64(n.instance) {
 			n.onForm(p.id, m)
 		}
 	case KindFormAck:
-		if m.Cluster == n.state.Cluster && n.stage() == Forming && !n.saving() && m.Instance == seen.instance {
-			seen.acked = true
-			n.considerForming()
+		if m.Cluster == n.state.Cluster && n.stage() == Forming && !n.stagePending() && m.Instance == report.instance {
+			report.acked = true
+			n.advanceFormation()
 		}
 	default:
 	}
 }
 
-func (n *Node) seenOf(id NodeID) *formSeen {
+func (n *Node) reportOf(id NodeID) *formationReport {
 	for i := range n.peers {
 		if n.peers[i].id == id {
-			return &n.form.seen[i]
+			return &n.form.reports[i]
 		}
 	}
 	return nil
 }
 
-// onForm takes the id of a cluster that is being formed.
+// onForm handles the founder's request to persist the id of a new cluster.
 func (n *Node) onForm(from NodeID, m Message) {
 	switch {
-	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.saving():
+	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.stagePending():
 	case n.stage() == Empty && m.Stage == Forming:
-		n.become(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
+		n.persistStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
 		n.form.ackTo, n.form.ackInstance = from, m.Instance
 	case n.state.Cluster != m.Cluster:
-		n.event(EventForeignCluster, from, 0)
+		n.emitEvent(EventForeignCluster, from, 0)
 	default:
 		n.send(from, n.formMessage(KindFormAck, m.Instance))
 	}
 }
 
-// become persists the next stage.
-func (n *Node) become(s Persistent) {
+// persistStage moves to the next formation stage and persists it.
+func (n *Node) persistStage(s Persistent) {
 	s.Level = max(s.Level, n.state.Level)
 	n.state = s
 	n.form.token = n.persist()
 	n.level.token = n.form.token
 }
 
-// considerForming goes as far with forming as what the others said allows.
-func (n *Node) considerForming() {
-	if n.stage() == Formed || n.saving() {
+// advanceFormation takes the next step of the formation that the peers' reports allow.
+func (n *Node) advanceFormation() {
+	if n.stage() == Formed || n.stagePending() {
 		return
 	}
-	if n.joinFormed() || !n.forms() {
+	if n.maybeJoinFormed() || !n.isFounder() {
 		return
 	}
 	cluster, logs, acks := n.state.Cluster, n.state.Logs, 0
-	for i := range n.form.seen {
-		s := &n.form.seen[i]
+	for i := range n.form.reports {
+		s := &n.form.reports[i]
 		switch {
 		case !s.known:
 			return
 		case s.stage == Forming && cluster == ClusterID{}:
-			cluster, logs = s.cluster, s.logs // this node began before, and lost its disk
+			cluster, logs = s.cluster, s.logs // this node began forming that cluster and then lost its disk
 		case s.stage == Forming && s.cluster != cluster:
-			n.event(EventForeignCluster, n.peers[i].id, 0)
+			n.emitEvent(EventForeignCluster, n.peers[i].id, 0)
 			return
 		}
 		if s.acked {
@@ -162,9 +163,9 @@ func (n *Node) considerForming() {
 			binary.BigEndian.PutUint64(cluster[:], n.cfg.Rand()|1)
 			binary.BigEndian.PutUint64(cluster[8:], n.cfg.Rand())
 		}
-		n.become(Persistent{Cluster: cluster, Logs: logs, Forming: true, Level: n.level.common(n.cfg.MaxLevel)})
+		n.persistStage(Persistent{Cluster: cluster, Logs: logs, Forming: true, Level: n.level.commonSupported(n.cfg.MaxLevel)})
 	case acks == len(n.peers):
-		n.become(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
+		n.persistStage(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
 	}
 }
 
@@ -172,21 +173,21 @@ func (n *Node) considerForming() {
 // require different numbers it returns 0, because the choice is permanent.
 func (n *Node) agreedLogs() uint16 {
 	logs, required := uint16(n.cfg.Logs), n.cfg.LogsRequired
-	for i := range n.form.seen {
-		switch s := &n.form.seen[i]; {
-		case !s.required:
+	for i := range n.form.reports {
+		switch s := &n.form.reports[i]; {
+		case !s.logsRequired:
 		case !required || s.logs == logs:
 			logs, required = s.logs, true
 		default:
-			if !s.told {
-				s.told = true
-				n.event(EventLogsDiffer, n.peers[i].id, 0)
+			if !s.conflictReported {
+				s.conflictReported = true
+				n.emitEvent(EventLogsDiffer, n.peers[i].id, 0)
 			}
 			return 0
 		}
 	}
-	if !required && n.level.common(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, requiredLogsLevel) {
-		return 1 // an older node may have set it, and older clusters have it by default
+	if !required && n.level.commonSupported(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, requiredLogsLevel) {
+		return 1 // an older node may have set 1, and older clusters default to it
 	}
 	return logs
 }
@@ -194,21 +195,23 @@ func (n *Node) agreedLogs() uint16 {
 // requiredLogsLevel is the lowest MaxLevel of the versions that say whether they require one log or nothing.
 const requiredLogsLevel = 3
 
-// joinFormed makes this node part of a cluster that another node says is formed: all had persisted its id then.
-func (n *Node) joinFormed() bool {
-	for i := range n.form.seen {
-		s := &n.form.seen[i]
+// maybeJoinFormed joins a cluster that a peer reports as formed, and reports whether it did.
+func (n *Node) maybeJoinFormed() bool {
+	for i := range n.form.reports {
+		s := &n.form.reports[i]
 		if !s.known || s.stage != Formed || s.logs < 1 || s.logs > MaxLogs {
 			continue
 		}
 		switch {
 		case n.stage() == Empty:
-			// It may have been part of the cluster before and forgotten what it promised and flushed.
-			n.become(Persistent{Cluster: s.cluster, Logs: s.logs, Learner: !mutant.Is("empty-disk-votes")})
+			// Every node had persisted the id before the cluster was formed, so this one has lost its disk, and with it
+			// any promises and rounds.
+			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.logs, Learner: !mutant.Is("empty-disk-votes")})
 		case s.cluster == n.state.Cluster:
-			n.become(Persistent{Cluster: s.cluster, Logs: s.logs, Promised: 1})
+			// This node took part in the formation and missed only its end. It has not voted or flushed anything yet.
+			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.logs, Promised: 1})
 		default:
-			n.event(EventForeignCluster, n.peers[i].id, 0)
+			n.emitEvent(EventForeignCluster, n.peers[i].id, 0)
 			continue
 		}
 		return true
@@ -216,9 +219,9 @@ func (n *Node) joinFormed() bool {
 	return false
 }
 
-// formSaved goes on when a stage of the formation is durable.
-func (n *Node) formSaved() {
-	if n.form.token == 0 || n.saving() {
+// onStagePersisted continues the formation once a stage is durable.
+func (n *Node) onStagePersisted() {
+	if n.form.token == 0 || n.stagePending() {
 		return
 	}
 	n.form.token = 0
@@ -227,16 +230,17 @@ func (n *Node) formSaved() {
 		n.send(to, n.formMessage(KindFormAck, n.form.ackInstance))
 	}
 	if n.stage() != Formed {
-		n.form.at = n.now // go on at once
+		n.form.nextProbeAt = n.now // take the next step at once
 		return
 	}
-	n.status = standingOf(n.state)
-	n.seen = max(n.seen, n.state.Promised)
+	n.standing = standingOf(n.state)
+	n.highestEpoch = max(n.highestEpoch, n.state.Promised)
 	if !n.state.Learner || n.leaseUntil < n.now {
-		n.leaseUntil = n.now // only one that has lost its data may have granted a lease before its start
+		// Only a node that lost its data can have granted a lease before it started, so only a learner waits.
+		n.leaseUntil = n.now
 	}
-	n.electAt = n.leaseUntil + n.cfg.delay(0)
-	n.dropTarget()
+	n.electAt = n.leaseUntil + n.cfg.electionDelay(0)
+	n.resetPromotion()
 	n.emit(FormedCluster{Cluster: n.state.Cluster, Logs: n.state.Logs})
 	n.emit(FenceLogs{Epoch: n.state.Promised})
 }

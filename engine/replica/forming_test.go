@@ -6,36 +6,36 @@ import (
 )
 
 // unformed returns a node that belongs to no cluster.
-func unformed(t *testing.T, id NodeID, state Persistent) *solo {
+func unformed(t *testing.T, id NodeID, state Persistent) *nodeRig {
 	t.Helper()
-	s := startSolo(t, id, three, state)
-	s.pass(10 * time.Millisecond)
+	s := startNodeRig(t, id, three, state)
+	s.advanceTime(10 * time.Millisecond)
 	return s
 }
 
-// tells answers a probe for another node.
-func (s *solo) tells(from NodeID, stage Stage, cluster ClusterID, instance Instance) {
+// recvProbeAck delivers another node's response to a probe.
+func (s *nodeRig) recvProbeAck(from NodeID, stage Stage, cluster ClusterID, instance Instance) {
 	s.recv(from, Message{Kind: KindProbeAck, Stage: stage, Cluster: cluster, Logs: 2, Instance: instance, Session: uint64(s.n.Instance())})
 }
 
-func (s *solo) acks(from NodeID, instance Instance) {
+func (s *nodeRig) recvFormAck(from NodeID, instance Instance) {
 	s.recv(from, Message{Kind: KindFormAck, Stage: Forming, Cluster: s.n.state.Cluster, Logs: 2, Instance: instance})
 }
 
 func TestForming_NeedsAllNodesAndTheirAcknowledgement(t *testing.T) {
 	s := unformed(t, 1, Persistent{})
-	s.tells(2, Empty, ClusterID{}, 22)
-	if s.pass(5 * time.Second); has[Persist](s) {
+	s.recvProbeAck(2, Empty, ClusterID{}, 22)
+	if s.advanceTime(5 * time.Second); has[Persist](s) {
 		t.Fatal("a cluster is formed without node 3")
 	}
-	s.tells(3, Empty, ClusterID{}, 33)
+	s.recvProbeAck(3, Empty, ClusterID{}, 33)
 	if st := s.n.State(); !st.Forming || st.Cluster == (ClusterID{}) || st.Logs != 2 {
 		t.Fatalf("%+v", st)
 	}
-	s.pass(time.Second)
-	s.acks(2, 22)
-	s.acks(2, 22)
-	s.acks(3, 99) // an earlier instance
+	s.advanceTime(time.Second)
+	s.recvFormAck(2, 22)
+	s.recvFormAck(2, 22)
+	s.recvFormAck(3, 99) // an earlier instance
 	if !s.n.State().Forming || has[FormedCluster](s) {
 		t.Error("formed without node 3's acknowledgement")
 	}
@@ -44,7 +44,7 @@ func TestForming_NeedsAllNodesAndTheirAcknowledgement(t *testing.T) {
 			t.Fatalf("%+v", m)
 		}
 	}
-	s.acks(3, 33)
+	s.recvFormAck(3, 33)
 	if st := s.n.State(); st.Forming || st.Promised != 1 || st.Learner || len(outputs[FormedCluster](s)) != 1 {
 		t.Errorf("%+v", st)
 	}
@@ -77,14 +77,14 @@ func TestForming_ANewClusterElectsAtOnce(t *testing.T) {
 			if tt.stage == Formed {
 				x = ClusterID{1}
 			}
-			s.tells(2, tt.stage, x, 22)
-			s.tells(3, tt.stage, x, 33)
-			s.acks(2, 22)
-			s.acks(3, 33)
+			s.recvProbeAck(2, tt.stage, x, 22)
+			s.recvProbeAck(3, tt.stage, x, 33)
+			s.recvFormAck(2, 22)
+			s.recvFormAck(3, 33)
 			if !has[FormedCluster](s) {
 				t.Fatalf("%+v", s.n.State())
 			}
-			s.pass(s.n.cfg.Lease / 2)
+			s.advanceTime(s.n.cfg.Lease / 2)
 			if elects := len(s.sent(KindPreVote)) > 0; elects != tt.elect {
 				t.Errorf("half a lease later it stands for election: %t", elects)
 			}
@@ -94,9 +94,9 @@ func TestForming_ANewClusterElectsAtOnce(t *testing.T) {
 
 func TestForming_OnlyTheLowestIDForms(t *testing.T) {
 	s := unformed(t, 2, Persistent{})
-	s.tells(1, Empty, ClusterID{}, 11)
-	s.tells(3, Empty, ClusterID{}, 33)
-	if s.pass(5 * time.Second); has[Persist](s) {
+	s.recvProbeAck(1, Empty, ClusterID{}, 11)
+	s.recvProbeAck(3, Empty, ClusterID{}, 33)
+	if s.advanceTime(5 * time.Second); has[Persist](s) {
 		t.Error("node 2 forms a cluster")
 	}
 }
@@ -105,26 +105,26 @@ func TestForming_APersistedIDIsNeverDropped(t *testing.T) {
 	x, y := ClusterID{1}, ClusterID{2}
 	// The node that forms lost its disk when some had persisted x.
 	s := unformed(t, 1, Persistent{})
-	s.tells(2, Forming, x, 22)
-	s.tells(3, Empty, ClusterID{}, 33)
+	s.recvProbeAck(2, Forming, x, 22)
+	s.recvProbeAck(3, Empty, ClusterID{}, 33)
 	if st := s.n.State(); st.Cluster != x || !st.Forming {
 		t.Errorf("%+v", st)
 	}
 	// It was restarted before all had.
 	s = unformed(t, 1, Persistent{Cluster: x, Logs: 2, Forming: true})
-	s.tells(2, Empty, ClusterID{}, 22)
-	s.tells(3, Forming, x, 33)
-	s.acks(2, 22)
-	s.acks(3, 33)
+	s.recvProbeAck(2, Empty, ClusterID{}, 22)
+	s.recvProbeAck(3, Forming, x, 33)
+	s.recvFormAck(2, 22)
+	s.recvFormAck(3, 33)
 	if st := s.n.State(); st.Cluster != x || st.Forming {
 		t.Errorf("%+v", st)
 	}
 	// Two ids.
 	s = unformed(t, 1, Persistent{Cluster: x, Logs: 2, Forming: true})
-	s.tells(2, Forming, y, 22)
-	s.tells(3, Empty, ClusterID{}, 33)
-	s.acks(2, 22)
-	s.acks(3, 33)
+	s.recvProbeAck(2, Forming, y, 22)
+	s.recvProbeAck(3, Empty, ClusterID{}, 33)
+	s.recvFormAck(2, 22)
+	s.recvFormAck(3, 33)
 	if !s.n.State().Forming || !s.saw(EventForeignCluster) {
 		t.Errorf("%+v", s.n.State())
 	}
@@ -163,12 +163,12 @@ func TestForming_FormIsForTheInstanceThatSaidItIsEmpty(t *testing.T) {
 func TestForming_AnEmptyNodeIsALearnerWhereAClusterIs(t *testing.T) {
 	x := ClusterID{1}
 	s := unformed(t, 1, Persistent{})
-	s.tells(2, Empty, ClusterID{}, 22)
+	s.recvProbeAck(2, Empty, ClusterID{}, 22)
 	s.recv(3, Message{Kind: KindProbeAck, Stage: Formed, Cluster: x, Logs: 2, Instance: 33, Session: 12345})
 	if has[Persist](s) {
 		t.Fatal("an answer to an earlier instance is believed")
 	}
-	s.tells(3, Formed, x, 33)
+	s.recvProbeAck(3, Formed, x, 33)
 	if st := s.n.State(); st.Cluster != x || !st.Learner || s.n.Standing() != Learner || st.Promised != 0 {
 		t.Errorf("%+v", st)
 	}
@@ -180,11 +180,11 @@ func TestForming_AnEmptyNodeIsALearnerWhereAClusterIs(t *testing.T) {
 func TestForming_ANodeThatTookPartCompletes(t *testing.T) {
 	x := ClusterID{1}
 	s := unformed(t, 2, Persistent{Cluster: x, Logs: 2, Forming: true})
-	s.tells(1, Formed, ClusterID{9}, 11)
+	s.recvProbeAck(1, Formed, ClusterID{9}, 11)
 	if !s.n.State().Forming || !s.saw(EventForeignCluster) {
 		t.Fatalf("%+v", s.n.State())
 	}
-	s.tells(3, Formed, x, 33)
+	s.recvProbeAck(3, Formed, x, 33)
 	if st := s.n.State(); st.Forming || st.Learner || st.Promised != 1 || s.n.Standing() != Voter {
 		t.Errorf("%+v", st)
 	}
@@ -260,11 +260,11 @@ func TestForming_AnOlderPeerMayHaveSetOneLog(t *testing.T) {
 func TestForming_ResumesOnceTheSettingsAgree(t *testing.T) {
 	s := unformed(t, 1, Persistent{})
 	s.recv(2, Message{Kind: KindProbeAck, Logs: 5, Instance: 22, Session: uint64(s.n.Instance())})
-	s.tells(3, Empty, ClusterID{}, 33)
-	if s.pass(5 * time.Second); has[Persist](s) {
+	s.recvProbeAck(3, Empty, ClusterID{}, 33)
+	if s.advanceTime(5 * time.Second); has[Persist](s) {
 		t.Fatalf("formed despite the conflict: %+v", s.n.State())
 	}
-	if s.tells(2, Empty, ClusterID{}, 23); s.n.State().Logs != 2 {
+	if s.recvProbeAck(2, Empty, ClusterID{}, 23); s.n.State().Logs != 2 {
 		t.Errorf("after node 2 was corrected: %+v", s.n.State())
 	}
 }
@@ -272,8 +272,8 @@ func TestForming_ResumesOnceTheSettingsAgree(t *testing.T) {
 func TestForming_KeepsThePersistedNumberOfLogsAfterACrash(t *testing.T) {
 	s := unformed(t, 1, Persistent{Cluster: ClusterID{1}, Logs: 7, Forming: true})
 	for _, id := range []NodeID{2, 3} {
-		s.tells(id, Empty, ClusterID{}, Instance(id))
-		s.acks(id, Instance(id))
+		s.recvProbeAck(id, Empty, ClusterID{}, Instance(id))
+		s.recvFormAck(id, Instance(id))
 	}
 	if f := outputs[FormedCluster](s); len(f) != 1 || f[0].Logs != 7 {
 		t.Errorf("formed %+v, want 7 logs", f)
@@ -291,8 +291,8 @@ func TestForming_ReportsOnlyARequiredNumberOfLogs(t *testing.T) {
 }
 
 func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
-	s := startSolo(t, 1, []NodeID{1}, Persistent{})
-	s.pass(3 * time.Second)
+	s := startNodeRig(t, 1, []NodeID{1}, Persistent{})
+	s.advanceTime(3 * time.Second)
 	if !has[FormedCluster](s) || len(outputs[Lead](s)) != 1 {
 		t.Fatalf("%s, %+v", s.n.Role(), s.n.State())
 	}
@@ -301,12 +301,12 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 	if !s.n.Serving(s.now) || s.n.quorum.State != Healthy {
 		t.Errorf("%+v", s.n.quorum)
 	}
-	if s.pass(time.Minute); !s.n.Serving(s.now) {
+	if s.advanceTime(time.Minute); !s.n.Serving(s.now) {
 		t.Error("it does not go on serving")
 	}
 	// Each start is an epoch of its own.
-	again := startSolo(t, 1, []NodeID{1}, s.n.State())
-	again.pass(3 * time.Second)
+	again := startNodeRig(t, 1, []NodeID{1}, s.n.State())
+	again.advanceTime(3 * time.Second)
 	if l := outputs[Lead](again); len(l) != 1 || l[0].Epoch != s.n.state.Promised+1 {
 		t.Errorf("%+v", l)
 	}

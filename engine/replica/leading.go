@@ -8,22 +8,23 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Progress is what a log's goroutine reports to the Node, with Log.Progress, whenever it changed; a newer one may take the
-// place of one that wasn't handed on yet.
+// Progress is a log's report to the Node. The log's goroutine fills it in with Log.Progress after each change. A newer
+// report may replace one that has not been delivered yet.
 type Progress struct {
 	Epoch                 Epoch
 	Leading               bool
 	Last, Flushed, Commit Index
-	Acked                 Index // what a follower vouches for
-	// Complete: the log is a leader's, or had everything that its leader had committed and didn't fall behind what the leader has
-	// in memory since.
+	Acked                 Index // what a follower acknowledges; see Log.Ack
+	// Complete means that the log leads, or that it reached its leader's commit index and has not since been Behind,
+	// suspended or in Doubt.
 	Complete bool
-	// Diverged: a leader's log differed from this one where it is committed. Either is wrong, for good.
+	// Diverged means that a leader's log conflicts with a committed round of this one. That is permanent.
 	Diverged bool
 	Peers    []PeerProgress
 }
 
-// PeerProgress is what a leader's log knows of a follower. LagBytes is filled in by the host: bytes of rounds behind Flushed.
+// PeerProgress is what a leader's log knows of a follower. The host fills in LagBytes, the size of the rounds after
+// Flushed.
 type PeerProgress struct {
 	Node     NodeID
 	Instance Instance
@@ -32,7 +33,7 @@ type PeerProgress struct {
 	LagBytes uint64
 }
 
-// Progress fills in p, whose slice is used again.
+// Progress fills in p, reusing its slice.
 func (l *Log) Progress(p *Progress) {
 	_, acked := l.Ack()
 	*p = Progress{Epoch: l.epoch, Leading: l.leading, Last: l.runs.last, Flushed: l.flushed, Commit: l.commit, Acked: acked, Complete: l.leading || l.complete, Diverged: l.diverged, Peers: p.Peers[:0]}
@@ -42,8 +43,9 @@ func (l *Log) Progress(p *Progress) {
 	for i := range l.peers {
 		q := &l.peers[i]
 		pp := PeerProgress{Node: q.node, Instance: q.instance, Voter: q.voter, Flushed: q.flushed}
-		if q.differs {
-			pp.Instance = 0 // it is not told what would make it count
+		if q.diverged {
+			// This matches no instance, so a diverged follower is never sent a promotion target.
+			pp.Instance = 0
 		}
 		p.Peers = append(p.Peers, pp)
 	}
@@ -51,18 +53,18 @@ func (l *Log) Progress(p *Progress) {
 
 // leadership is what a node keeps while it is elected or leads.
 type leadership struct {
-	since   time.Duration // the election
-	beatAt  time.Duration
-	opened  bool // the opening rounds are committed and folded
-	serving bool
-	served  bool // it has served in this epoch before
-	lost    bool // nothing is served until the barrier is committed
-	probing bool // ProbeLogs was asked for
-	barrier []Index
-	logs    []logState
-	nominee nomination
+	since       time.Duration // when this node was elected
+	heartbeatAt time.Duration
+	opened      bool // the opening rounds are committed and applied
+	serving     bool
+	hasServed   bool    // it has served in this epoch before
+	readOnly    bool    // serving has not begun, or has stopped until the barrier is committed
+	probing     bool    // ProbeLogs was emitted and Probed is outstanding
+	barrier     []Index // per log, the round that must commit before serving resumes
+	logs        []logState
+	nominee     nomination
 
-	// What SetRoom has said last, see updateRoom.
+	// The contents of the last SetRoom; see updateRoom.
 	roomKnown, room bool
 	full, scratch   []NodeID
 }
@@ -71,150 +73,157 @@ type leadership struct {
 type logState struct {
 	known        bool
 	last, commit Index
-	waiting      bool // something isn't committed, and nothing was since waitsSince
-	waitsSince   time.Duration
+	waiting      bool // rounds are uncommitted, and the commit index has not moved since waitingSince
+	waitingSince time.Duration
 }
 
 // peerLog is what a leader's Node knows of a follower's log.
 type peerLog struct {
 	instance     Instance
 	voter        bool
-	mark         Index // the log's end at markAt; the follower has not flushed it yet
+	mark         Index // the leader's last index at markAt, which measures how long the follower takes to flush
 	markAt       time.Duration
-	behind       bool
+	behind       bool // it has not flushed the leader's last round
 	hasCommitted bool // it has flushed everything that is committed
-	met          bool // it has flushed all that there was of the log at some time since this node leads
-	bytes        uint64
+	caughtUp     bool // under this leader, it has flushed up to the leader's last round or to mark
+	lagBytes     uint64
 }
 
-// beginLeading resets what belongs to a leadership; heartbeats begin with the election, before what is missing was fetched.
-func (n *Node) beginLeading() {
-	n.lead = leadership{since: n.now, lost: true, logs: make([]logState, n.logs())}
+// initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
+func (n *Node) initLeadership() {
+	n.lead = leadership{since: n.now, readOnly: true, logs: make([]logState, n.logCount())}
 	for i := range n.peers {
 		p := &n.peers[i]
-		p.bound, p.instance, p.standing, p.hasAcked, p.marked, p.lagging = false, 0, Voter, false, nil, false
+		p.joined, p.instance, p.standing, p.hasRenewed, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
 		p.space, p.unfit = Space{}, 0
 		p.session++
-		p.logs = make([]peerLog, n.logs())
+		p.logs = make([]peerLog, n.logCount())
 	}
-	n.beat()
+	n.sendHeartbeats()
 }
 
-// startLeading makes the elected node the leader.
-func (n *Node) startLeading() {
+// becomeLeader makes an elected node the leader, once it holds the highest end of every log.
+func (n *Node) becomeLeader() {
 	n.role = leader
-	n.attempt, n.fitness.campaignAt = 0, 0
-	if n.status != Voter {
-		// It has what there is. Should it not live to put that on record, it is a suspect again.
-		n.state.Suspect, n.status = false, Voter
+	n.failedAttempts, n.fitness.campaignAt = 0, 0
+	if n.standing != Voter {
+		// All nodes promised, so this one now has everything that is left. It need not wait for the write: if it
+		// crashes first, it restarts as a suspect.
+		n.state.Suspect, n.standing = false, Voter
 		n.persist()
 	}
-	clear(n.cure.catching) // its logs are what others catch up with
-	clear(n.cure.given)
+	clear(n.promotion.catchingUp) // its logs are now the source for catch-ups
+	clear(n.promotion.discarded)
 	n.emit(Lead{Epoch: n.state.Promised})
 	for i := range n.peers {
-		n.install(&n.peers[i])
+		n.sendInstall(&n.peers[i])
 	}
 }
 
-func (n *Node) install(p *peerState) {
+// sendInstall asks a peer to follow this epoch and to report where its logs end.
+func (n *Node) sendInstall(p *peerState) {
 	n.send(p.id, Message{Kind: KindInstall, Epoch: n.state.Promised, Session: p.session})
 }
 
-// unbind begins a new session with a peer: what its logs hold has to be asked again.
-func (n *Node) unbind(p *peerState) {
-	if p.bound {
+// resetSession ends the session with a peer. The peer must report its ends again before it gets more rounds.
+func (n *Node) resetSession(p *peerState) {
+	if p.joined {
 		n.emit(PeerLeft{Peer: p.id})
-		p.unboundAt = n.now
+		p.leftAt = n.now
 	}
-	p.bound, p.marked = false, nil
+	p.joined, p.promotionTarget = false, nil
 	p.session++
 }
 
-// leaderTick renews the lease, unless this node's own disk doesn't answer: then another one shall lead.
+// leaderTick times out an elected node's fetch, steps down if commits have stalled, and sends heartbeats when due.
 func (n *Node) leaderTick() {
-	if n.role == elected && n.now >= n.elec.deadline {
-		n.fetchFailed(slices.Index(n.elec.missing, true)) // it would lead if no log were missing
+	if n.role == elected && n.now >= n.election.deadline {
+		n.fetchFailed(slices.Index(n.election.missing, true)) // it would lead if no log were missing
 		return
 	}
-	if n.muffled() {
-		n.event(EventMuffled, 0, 0)
-		n.silentIn = min(max(2*n.silentIn, handOverEvery), 30*handOverEvery)
-		n.silentUntil, n.silentAt = n.now+silentLeases*n.cfg.Lease, n.now+n.silentIn
-		n.abandon()
-		n.resign()
-		n.electAt = max(n.electAt, n.silentUntil)
+	if n.commitsStalled() {
+		n.emitEvent(EventMuffled, 0, 0)
+		n.withdrawalBackoff = min(max(2*n.withdrawalBackoff, handoverInterval), 30*handoverInterval)
+		n.withdrawnUntil, n.nextWithdrawalAt = n.now+withdrawalLeases*n.cfg.Lease, n.now+n.withdrawalBackoff
+		n.becomeFollower()
+		n.broadcastResign()
+		n.electAt = max(n.electAt, n.withdrawnUntil)
 		return
 	}
-	if n.now >= n.lead.beatAt {
-		n.beat()
+	if n.now >= n.lead.heartbeatAt {
+		n.sendHeartbeats()
 	}
 }
 
 const (
-	// muffledFor is for how many QuorumTimeouts a leader tries in vain to have something committed.
-	muffledFor = 5
-	// silentLeases is for how many leases it leaves the others alone then.
-	silentLeases = 5
+	// stalledCommitTimeouts is for how many QuorumTimeouts commits must stall before the leader steps down.
+	stalledCommitTimeouts = 5
+	// withdrawalLeases is for how many leases it then stays out of elections.
+	withdrawalLeases = 5
 )
 
-// muffled reports whether nothing that this leader sends gets committed, though both others answer its heartbeats and have room: large packets
-// are lost on the way, say. They would renew its lease for ever, and may well be able to commit without it.
-func (n *Node) muffled() bool {
-	if n.role != leader || len(n.peers) == 0 || n.now < n.silentAt || n.space.Full {
+// commitsStalled reports whether a log has long committed nothing although both followers respond and have free space,
+// as when the network drops large packets. They would renew this leader's lease forever, yet might be able to commit
+// without it.
+func (n *Node) commitsStalled() bool {
+	if n.role != leader || len(n.peers) == 0 || n.now < n.nextWithdrawalAt || n.space.Full {
 		return false
 	}
-	since := time.Duration(0) // when both were there
+	since := time.Duration(0) // when the later of the two joined
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.bound || p.standing != Voter || p.space.Full || n.now-p.heard > n.cfg.Lease {
+		if !p.joined || p.standing != Voter || p.space.Full || n.now-p.heardAt > n.cfg.Lease {
 			return false
 		}
-		since = max(since, p.boundAt)
-		if n.lead.opened && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.met }) {
-			return false // it has yet to catch up, and couldn't lead
+		since = max(since, p.joinedAt)
+		if n.lead.opened && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp }) {
+			return false // it is still catching up, and could not lead
 		}
 	}
 	return slices.ContainsFunc(n.lead.logs, func(s logState) bool {
-		return s.waiting && n.now-max(s.waitsSince, since) >= muffledFor*n.cfg.QuorumTimeout
+		return s.waiting && n.now-max(s.waitingSince, since) >= stalledCommitTimeouts*n.cfg.QuorumTimeout
 	})
 }
 
-func (n *Node) beat() {
-	n.lead.beatAt = n.now + n.cfg.Heartbeat
-	if !n.usable() {
+// sendHeartbeats renews the lease, and repeats INSTALL to the peers that have not joined.
+func (n *Node) sendHeartbeats() {
+	n.lead.heartbeatAt = n.now + n.cfg.Heartbeat
+	// A leader that cannot do its work lets the lease expire, so that another node can lead.
+	if !n.canParticipate() {
 		return
 	}
 	for i := range n.peers {
 		p := &n.peers[i]
 		m := Message{
-			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.lead.commits(), Granted: n.spares(i),
+			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.lead.commits(),
+			Granted:   n.canSpare(i),
 			Nominated: p.id == n.lead.nominee.to,
 		}
-		if p.bound {
+		if p.joined {
 			m.Instance = p.instance
-			if n.confirms(p) {
-				m.Confirmed, m.Ends = true, slices.Clone(p.marked)
+			if n.preparePromotion(p) {
+				m.Confirmed, m.Ends = true, slices.Clone(p.promotionTarget)
 			}
 		}
 		n.send(p.id, m)
-		if n.role == leader && !p.bound {
-			n.install(p)
+		if n.role == leader && !p.joined {
+			n.sendInstall(p)
 		}
 	}
 	if n.role == leader && n.now >= n.LeaseEnd() {
-		n.tellLost(func(p *peerState) (Standing, bool) { return p.standing, p.bound })
+		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.standing, p.joined })
 	}
 }
 
-// spares reports whether a follower may stop counting for a while, as the others are complete. They take turns of a lease, with a pause
-// between them in which the leader hears whether one has: else two damaged followers would do so at once.
-func (n *Node) spares(i int) bool {
+// canSpare reports whether follower i may become non-voting for a repair, because the other one is in sync. The
+// followers take turns of one lease. Permission is given only in the first half of a turn, so that the leader learns
+// whether it was used. Otherwise two damaged followers could stop voting at once.
+func (n *Node) canSpare(i int) bool {
 	turn, at := int64(n.now/n.cfg.Lease), n.now%n.cfg.Lease
-	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.complete(&n.peers[i])
+	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.peersInSync(&n.peers[i])
 }
 
-// commits returns the commit index per log, nothing before all are known.
+// commits returns the commit index of each log, or nil until every log has reported.
 func (l *leadership) commits() []Index {
 	c := make([]Index, len(l.logs))
 	for k := range l.logs {
@@ -226,7 +235,7 @@ func (l *leadership) commits() []Index {
 	return c
 }
 
-// LeaseEnd returns until when this node may serve as the leader; 0 if it isn't one.
+// LeaseEnd returns when this leader's lease expires, or 0 if it has none.
 func (n *Node) LeaseEnd() time.Duration {
 	start, ok := n.leaseStart()
 	if !ok {
@@ -235,7 +244,7 @@ func (n *Node) LeaseEnd() time.Duration {
 	return start + n.cfg.leaderLease()
 }
 
-// leaseStart returns the time since when a majority, this node included, has helped nobody else.
+// leaseStart returns the latest sending time at which a majority, including this node, has renewed the lease.
 func (n *Node) leaseStart() (time.Duration, bool) {
 	if n.role != leader && n.role != elected {
 		return 0, false
@@ -247,8 +256,8 @@ func (n *Node) leaseStart() (time.Duration, bool) {
 	var times [MaxNodes]time.Duration
 	acked := times[:0]
 	for i := range n.peers {
-		if n.peers[i].hasAcked {
-			acked = append(acked, n.peers[i].acked)
+		if n.peers[i].hasRenewed {
+			acked = append(acked, n.peers[i].renewedAt)
 		}
 	}
 	if len(acked) < need {
@@ -263,92 +272,106 @@ func (n *Node) Serving(now time.Duration) bool {
 	return n.lead.serving && now < n.LeaseEnd()
 }
 
+// onInstallAck joins a peer to the logs, with the instance, standing and ends that it reports.
 func (n *Node) onInstallAck(p *peerState, m Message) {
-	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.session || p.bound || m.Instance == 0 {
+	// A response from an earlier session may describe data that the peer has since lost.
+	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.session || p.joined || m.Instance == 0 {
 		return
 	}
-	p.bound, p.marked, p.boundAt = true, nil, n.now
+	p.joined, p.promotionTarget, p.joinedAt = true, nil, n.now
 	p.instance, p.standing, p.unfit = m.Instance, m.Standing, m.Unfit
-	n.heardSpace(p, m.Space)
+	n.recordSpace(p, m.Space)
 	n.emit(PeerJoined{Epoch: m.Epoch, Peer: p.id, Instance: m.Instance, Voter: m.Standing == Voter, Ends: m.Ends})
 }
 
+// onHeartbeatAck extends the lease, and notices a follower's new instance or its promotion to voter.
 func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 	if n.role != leader && n.role != elected || m.Epoch != n.state.Promised {
 		return
 	}
-	n.heardSpace(p, m.Space)
+	n.recordSpace(p, m.Space)
 	p.unfit = m.Unfit
 	if p.id == n.lead.nominee.to {
 		n.lead.nominee.declined = m.Reason != 0
 	}
-	// A learner may have forgotten whom it promised what.
+	// A learner may have forgotten that it promised a later epoch, so it cannot renew the lease. A suspect can.
 	if m.Standing != Learner {
+		// The follower counts from receipt, so counting from the sending makes the leader's lease end first.
 		sent := min(m.Sent, n.now)
 		if mutant.Is("lease-from-receipt") {
 			sent = n.now
 		}
-		p.acked, p.hasAcked = max(p.acked, sent), true
+		p.renewedAt, p.hasRenewed = max(p.renewedAt, sent), true
 	}
 	switch {
-	case n.role != leader || !p.bound:
+	case n.role != leader || !p.joined:
 	case m.Instance != p.instance:
-		n.unbind(p)
-		n.install(p)
+		// The peer has restarted, caught up or found damage, so what was known of its logs no longer holds.
+		n.resetSession(p)
+		n.sendInstall(p)
 	case m.Standing == Voter && p.standing != Voter:
+		// The follower has persisted its promotion. The logs learn of it from its FLUSHED frames.
 		p.standing = Voter
-		n.event(EventVoter, p.id, 0)
+		n.emitEvent(EventVoter, p.id, 0)
 	}
 }
 
-// confirms reports whether a follower that doesn't count may be told what makes it count again: the ends of the leader's logs
-// at a time when all of them counted that instance as no voter. Whatever was committed before lies below them; what is
-// committed later is committed without it. So a follower that has all of that misses nothing that was ever answered. And a
-// lease that was renewed since, for which a learner's own answers don't count, means that a majority has not gone over to a
-// higher epoch through a promise which the learner has forgotten.
-func (n *Node) confirms(p *peerState) bool {
+// preparePromotion chooses the promotion target of a non-voting follower, and reports whether it may be sent.
+//
+// The target is where the leader's logs ended at a time when all of them treated that instance as non-voting. Any round
+// whose commit relied on data that the follower has lost is at or below the target, and later commits do not rely on
+// the follower while it is non-voting. Once it has flushed the target, its ends can be trusted again.
+func (n *Node) preparePromotion(p *peerState) bool {
 	if p.standing == Voter || n.role != leader {
 		return false
 	}
 	for k := range p.logs {
+		// Logs run on their own goroutines. One that has not seen the new instance may still commit with the old one's
+		// flushes.
 		if !n.lead.logs[k].known || p.logs[k].instance != p.instance || p.logs[k].voter {
-			p.marked = nil
+			p.promotionTarget = nil
 			return false
 		}
 	}
-	if p.marked == nil {
-		p.marked, p.markedAt = make([]End, len(p.logs)), n.now
+	// Use the last round, not the commit index: an uncommitted round may already have been counted for this follower.
+	if p.promotionTarget == nil {
+		p.promotionTarget, p.promotionTargetAt = make([]End, len(p.logs)), n.now
 		for k := range p.logs {
-			p.marked[k].Last = Point{Epoch: n.state.Promised, Index: n.lead.logs[k].last}
+			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.lead.logs[k].last}
 		}
 	}
+	// A learner may have promised a later epoch and forgotten it, and must not then help this leader to commit. With
+	// three nodes, that promise went to the third node, which had persisted the epoch first and would refuse this
+	// leader's heartbeats. A learner cannot renew the lease, so a renewal since the target was chosen rules that out.
 	start, ok := n.leaseStart()
-	return ok && start >= p.markedAt && n.now < start+n.cfg.leaderLease()
+	return ok && start >= p.promotionTargetAt && n.now < start+n.cfg.leaderLease()
 }
 
 // Progress takes a log's report. p is borrowed.
 func (n *Node) Progress(now time.Duration, log int, p *Progress) {
-	n.begin(now)
+	n.advanceClock(now)
+	// Divergence is permanent, so it counts whichever epoch the report is from.
 	if p.Diverged && !n.diverged {
 		n.diverged, n.state.Diverged = true, true
 		n.Damaged(now)
 	}
-	if log < 0 || log >= n.logs() || p.Epoch != n.state.Promised {
+	if log < 0 || log >= n.logCount() || p.Epoch != n.state.Promised {
 		return
 	}
 	if !p.Leading {
-		n.cureProgress(log, p)
+		n.onFollowerProgress(log, p)
 	} else if n.role == leader {
-		n.leadingProgress(log, p)
+		n.onLeaderProgress(log, p)
 	}
 	n.update()
 }
 
-func (n *Node) leadingProgress(log int, p *Progress) {
+// onLeaderProgress records a leading log's commit index and how far each follower lags.
+func (n *Node) onLeaderProgress(log int, p *Progress) {
 	s := &n.lead.logs[log]
 	moved := p.Commit > s.commit || !s.known
 	if s.known && moved {
-		n.silentIn = 0
+		n.withdrawalBackoff = 0
 	}
 	s.known = true
 	s.last, s.commit = p.Last, max(s.commit, p.Commit)
@@ -356,7 +379,7 @@ func (n *Node) leadingProgress(log int, p *Progress) {
 	case s.commit >= s.last:
 		s.waiting = false
 	case moved || !s.waiting:
-		s.waiting, s.waitsSince = true, n.now
+		s.waiting, s.waitingSince = true, n.now
 	}
 	for i := range p.Peers {
 		q := &p.Peers[i]
@@ -365,21 +388,22 @@ func (n *Node) leadingProgress(log int, p *Progress) {
 			continue
 		}
 		l := &peer.logs[log]
-		l.met = l.instance == q.Instance && l.met || q.Flushed >= p.Last || l.mark > 0 && q.Flushed >= l.mark
-		l.instance, l.voter, l.bytes = q.Instance, q.Voter, q.LagBytes
+		l.caughtUp = l.instance == q.Instance && l.caughtUp || q.Flushed >= p.Last || l.mark > 0 && q.Flushed >= l.mark
+		l.instance, l.voter, l.lagBytes = q.Instance, q.Voter, q.LagBytes
 		if q.Flushed >= l.mark {
 			l.mark, l.markAt = p.Last, n.now
 		}
-		if !peer.bound { // it has to flush all that there is when it returns
-			l.met, l.mark = q.Flushed >= p.Last, p.Last
+		// A follower that has left must flush the whole log again before it counts as caught up.
+		if !peer.joined {
+			l.caughtUp, l.mark = q.Flushed >= p.Last, p.Last
 		}
 		l.behind, l.hasCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
 	}
 }
 
-// Opened says that the opening rounds of all logs are committed and folded: clients can be served.
+// Opened reports that the opening rounds of all logs are committed and applied, so clients can be served.
 func (n *Node) Opened(now time.Duration, epoch Epoch) {
-	n.begin(now)
+	n.advanceClock(now)
 	if n.role == leader && epoch == n.state.Promised {
 		n.lead.opened = true
 	}
@@ -388,25 +412,26 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 
 // Probed reports the indexes of the rounds that ProbeLogs asked for, per log. lasts is handed over.
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
-	n.begin(now)
-	if n.role == leader && epoch == n.state.Promised && n.lead.probing && len(lasts) == n.logs() {
+	n.advanceClock(now)
+	if n.role == leader && epoch == n.state.Promised && n.lead.probing && len(lasts) == n.logCount() {
 		n.lead.probing, n.lead.barrier = false, lasts
 	}
 	n.update()
 }
 
-// stop ends serving.
-func (n *Node) stop(why StopReason) {
+// stopServing emits StopServing if this node is serving.
+func (n *Node) stopServing(why StopReason) {
 	if n.lead.serving {
 		n.lead.serving = false
 		n.emit(StopServing{Epoch: n.state.Promised, Why: why})
 	}
 }
 
-// update brings what is served and what is reported in line with the state; it ends every input.
+// update hands over the leadership if that is due, and emits any change in serving, free space or quorum state. Inputs
+// call it last. A handover changes the role, hence the repeated checks.
 func (n *Node) update() {
 	if n.role == leader {
-		n.makeWay()
+		n.handOverIfFull()
 	}
 	if n.role == leader {
 		n.handOverIfUnfit()
@@ -418,37 +443,38 @@ func (n *Node) update() {
 	n.updateQuorum()
 }
 
-// updateServing stops serving when the lease is gone or nothing gets committed, and begins again, once something was
-// committed since.
+// updateServing stops serving when the lease expires or commits time out. It resumes once the lease is valid and a new
+// round has committed in every log.
 func (n *Node) updateServing() {
 	l := &n.lead
 	lease := n.now < n.LeaseEnd()
 	switch {
-	case !l.opened:
-	case !lease || l.stuck(n.now, n.cfg.QuorumTimeout):
-		if !l.lost {
-			l.lost, l.barrier = true, nil
+	case !l.opened: // until then, rounds committed by earlier leaders may not be applied here
+	case !lease || l.commitOverdue(n.now, n.cfg.QuorumTimeout):
+		if !l.readOnly {
+			l.readOnly, l.barrier = true, nil
 			if lease {
-				n.stop(NoQuorum)
+				n.stopServing(NoQuorum)
 			} else {
-				n.stop(LeaseLost)
+				n.stopServing(LeaseLost)
 			}
 		}
-	case !l.lost:
+	case !l.readOnly: // already serving
 	case !n.lead.barrierNeeded():
-		n.serve()
+		n.startServing()
 	case l.barrier == nil && !l.probing:
+		// A lease shows only that heartbeats get through. Commit an empty round in each log to show that writes do.
 		l.probing = true
 		n.emit(ProbeLogs{Epoch: n.state.Promised})
-	case l.barrier != nil && l.reached():
-		n.serve()
+	case l.barrier != nil && l.barrierCommitted():
+		n.startServing()
 	}
 }
 
-// barrierNeeded reports whether this leader has served before: the opening rounds are barrier enough for the first time.
-func (l *leadership) barrierNeeded() bool { return l.served }
+// barrierNeeded reports whether this leader has served before. The first time, the opening rounds are the barrier.
+func (l *leadership) barrierNeeded() bool { return l.hasServed }
 
-func (l *leadership) reached() bool {
+func (l *leadership) barrierCommitted() bool {
 	for k, b := range l.barrier {
 		if l.logs[k].commit < b {
 			return false
@@ -457,16 +483,16 @@ func (l *leadership) reached() bool {
 	return true
 }
 
-func (n *Node) serve() {
-	n.lead.lost, n.lead.serving, n.lead.served, n.lead.barrier = false, true, true, nil
+func (n *Node) startServing() {
+	n.lead.readOnly, n.lead.serving, n.lead.hasServed, n.lead.barrier = false, true, true, nil
 	n.nominatedUntil = 0
 	n.emit(Serve{Epoch: n.state.Promised})
 }
 
-// stuck reports whether a log's oldest round waits for a majority for too long.
-func (l *leadership) stuck(now, timeout time.Duration) bool {
+// commitOverdue reports whether a log has had uncommitted rounds for timeout without committing any.
+func (l *leadership) commitOverdue(now, timeout time.Duration) bool {
 	for k := range l.logs {
-		if s := &l.logs[k]; s.waiting && now-s.waitsSince >= timeout {
+		if s := &l.logs[k]; s.waiting && now-s.waitingSince >= timeout {
 			return true
 		}
 	}
@@ -475,31 +501,32 @@ func (l *leadership) stuck(now, timeout time.Duration) bool {
 
 // lags reports whether a follower is beyond the soft gap.
 func (p *peerState) lags(now time.Duration, cfg *Config) bool {
-	if now-p.heard > cfg.SoftGap {
+	if now-p.heardAt > cfg.SoftGap {
 		return true
 	}
 	for k := range p.logs {
 		l := &p.logs[k]
-		if l.bytes > cfg.SoftGapBytes || l.behind && now-l.markAt > cfg.SoftGap {
+		if l.lagBytes > cfg.SoftGapBytes || l.behind && now-l.markAt > cfg.SoftGap {
 			return true
 		}
 	}
 	return false
 }
 
+// updateQuorum emits SetQuorum and its events when the quorum state changes.
 func (n *Node) updateQuorum() {
 	q := SetQuorum{State: Healthy}
 	switch {
-	case n.role == leader && !n.lead.lost:
+	case n.role == leader && !n.lead.readOnly:
 		for i := range n.peers {
 			p := &n.peers[i]
 			lags := p.lags(n.now, &n.cfg)
 			if lags != p.lagging {
 				p.lagging = lags
 				if lags {
-					n.event(EventFollowerLag, p.id, protocol.CodeFollowerLag)
+					n.emitEvent(EventFollowerLag, p.id, protocol.CodeFollowerLag)
 				} else {
-					n.event(EventFollowerOK, p.id, 0)
+					n.emitEvent(EventFollowerOK, p.id, 0)
 				}
 			}
 			if lags {
@@ -507,7 +534,7 @@ func (n *Node) updateQuorum() {
 			}
 		}
 	case n.role != follower || n.leader == 0:
-		q = SetQuorum{State: ReadOnly, Code: n.lostCode()}
+		q = SetQuorum{State: ReadOnly, Code: n.readOnlyCode()}
 	}
 	if n.quorumKnown && q == n.quorum {
 		return
@@ -519,16 +546,17 @@ func (n *Node) updateQuorum() {
 	case n.role != leader:
 	case q.State == ReadOnly && was == ReadOnly: // a new leader that doesn't serve yet
 	case q.State == ReadOnly:
-		n.event(EventQuorumLost, 0, q.Code)
+		n.emitEvent(EventQuorumLost, 0, q.Code)
 	case was == ReadOnly:
-		n.event(EventQuorumRecovered, 0, protocol.CodeQuorumRecovered)
+		n.emitEvent(EventQuorumRecovered, 0, protocol.CodeQuorumRecovered)
 	}
 }
 
-// lostCode is what writes are refused with: 0x6003 if a leader has heard no follower for the hard gap.
-func (n *Node) lostCode() protocol.ErrorCode {
+// readOnlyCode returns the error for refused writes: 0x6003 if a leader has heard from no follower for HardGap, and
+// otherwise 0x6002.
+func (n *Node) readOnlyCode() protocol.ErrorCode {
 	for i := range n.peers {
-		if n.now-n.peers[i].heard <= n.cfg.HardGap {
+		if n.now-n.peers[i].heardAt <= n.cfg.HardGap {
 			return protocol.CodeReadOnlyDegraded
 		}
 	}

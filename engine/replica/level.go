@@ -24,8 +24,8 @@ type levelTable struct {
 	peers []LevelReport
 }
 
-// hear records the levels in a peer's message and returns them.
-func (t *levelTable) hear(from NodeID, m *Message) LevelReport {
+// record stores the levels in a peer's message and returns them.
+func (t *levelTable) record(from NodeID, m *Message) LevelReport {
 	i := slices.IndexFunc(t.peers, func(r LevelReport) bool { return r.Node == from })
 	t.peers[i].Persisted, t.peers[i].Supported = atLeastBase(m.Level), atLeastBase(m.MaxLevel)
 	return t.peers[i]
@@ -38,8 +38,8 @@ func (t *levelTable) persisted(token uint64, level uint16) {
 	}
 }
 
-// common returns the highest level that every node is known to support, given this node's.
-func (t *levelTable) common(own uint16) uint16 {
+// commonSupported returns the highest level that every node is known to support, given this node's.
+func (t *levelTable) commonSupported(own uint16) uint16 {
 	level := own
 	for _, p := range t.peers {
 		level = min(level, p.Supported)
@@ -47,8 +47,8 @@ func (t *levelTable) common(own uint16) uint16 {
 	return level
 }
 
-// cluster returns the highest level that every node is known to have persisted.
-func (t *levelTable) cluster() uint16 {
+// commonPersisted returns the highest level that every node is known to have persisted.
+func (t *levelTable) commonPersisted() uint16 {
 	level := t.durable
 	for _, p := range t.peers {
 		level = min(level, p.Persisted)
@@ -69,9 +69,10 @@ type LevelReport struct {
 // atLeastBase maps the zero of the first release, which has no levels, to the base level.
 func atLeastBase(level uint16) uint16 { return max(level, uint16(feature.Base)) }
 
-// hearLevel records the levels in a message and reports whether the message may be processed.
-func (n *Node) hearLevel(p *peerState, m *Message) bool {
-	heard := n.level.hear(p.id, m)
+// acceptLevels records the levels in a message, adopts a higher persisted level, and reports whether the message may be
+// processed.
+func (n *Node) acceptLevels(p *peerState, m *Message) bool {
+	heard := n.level.record(p.id, m)
 	if heard.Supported < n.state.Level || heard.Persisted > atLeastBase(n.cfg.MaxLevel) {
 		return false
 	}
@@ -97,21 +98,21 @@ func (n *Node) persistLevel(level uint16) {
 // RaiseLevel starts moving the cluster to the highest level that this node supports. It does nothing unless this node
 // leads and every other node supports that level.
 func (n *Node) RaiseLevel(now time.Duration) {
-	n.begin(now)
-	if n.role == leader && n.level.common(n.cfg.MaxLevel) == n.cfg.MaxLevel {
+	n.advanceClock(now)
+	if n.role == leader && n.level.commonSupported(n.cfg.MaxLevel) == n.cfg.MaxLevel {
 		n.persistLevel(n.cfg.MaxLevel)
 	}
 }
 
 // ClusterLevel returns the highest level that every node is known to have persisted.
-func (n *Node) ClusterLevel() uint16 { return n.level.cluster() }
+func (n *Node) ClusterLevel() uint16 { return n.level.commonPersisted() }
 
 // Levels returns a report for each node, this one first. Unused elements are zero.
 func (n *Node) Levels(now time.Duration) (reports [MaxNodes]LevelReport) {
 	reports[0] = LevelReport{n.cfg.Self, atLeastBase(n.level.durable), atLeastBase(n.cfg.MaxLevel), true}
 	copy(reports[1:], n.level.peers)
 	for i := range n.peers {
-		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].heard < n.cfg.Lease
+		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].heardAt < n.cfg.Lease
 	}
 	return reports
 }

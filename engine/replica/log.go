@@ -7,42 +7,39 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// Log is one log's part of replication: which rounds this node has, which of them are flushed here and elsewhere, and how
-// far the log is committed. It belongs to the goroutine of its shard. It knows indexes and epochs only; the host keeps the
-// rounds.
+// Log is the replication state of one log: which rounds this node has, which of them are flushed here and on the peers,
+// and how far the log is committed. It belongs to its shard's goroutine. It knows only indexes and epochs, and the host
+// keeps the rounds.
 //
-// A Log is idle, follows a leader or leads:
+// A Log is idle after Fence with a new epoch. After Follow, Append accepts the leader's rounds and Ack says what to
+// acknowledge. After Lead, Seal numbers this node's rounds and Next says what to send to each follower.
 //
-//	Fence(e)   idle: nothing below e is taken any more; End tells where the log ends
-//	Follow(e)  Append takes the rounds of e's leader; Ack says what to vouch for
-//	Lead(e)    Seal numbers this node's own rounds; Next says what to send to whom
-//
-// Rounds are numbered in the order in which the host writes them to its disk, by tickets, because an index may be written
-// more than once. Flushed takes a ticket.
+// An index is written again when a new leader replaces its round. Each write therefore gets a ticket, in the order in
+// which the host writes to its disk, and Flushed takes a ticket instead of an index.
 type Log struct {
 	self     NodeID
 	majority int
 
-	runs    runs
+	runs    epochRuns
 	flushed Index // everything up to here is durable on this node
 	commit  Index
-	floor   Point // committed, or may be, in this log or not
+	floor   Point // see SetFloor
 
-	fence   Epoch // nothing of a lower epoch is taken
+	fence   Epoch // requests of lower epochs are refused
 	epoch   Epoch // the epoch that is followed or led; 0 if idle
 	leading bool
 
-	ticket uint64    // the newest round written
-	writes []stretch // where the tickets that are not flushed yet lie, ascending
+	ticket uint64        // of the newest write
+	writes []ticketRange // maps the unflushed tickets to indexes, ascending
 
 	// Following.
-	matched      Index // up to here this log is the leader's
+	matched      Index // the log is known to equal the leader's up to here
 	leaderCommit Index
-	lapsed       bool // it is behind: nothing is taken or vouched for until it has caught up
+	lacksBase    bool // see Behind: nothing is accepted or acknowledged
 	suspended    bool // likewise, see Suspend
-	diverged     bool // the leader has another round where this log has a committed one
-	complete     bool // it had everything that the leader had committed, and was never behind since
-	rejected     bool // the leader was told where this log ends and has sent nothing that fits since
+	diverged     bool // a round that must not change conflicts with the leader's
+	complete     bool // see Progress.Complete
+	rejected     bool // a gap was reported, and no round has matched since
 
 	// Leading.
 	opening Index // the first round of epoch
@@ -50,31 +47,32 @@ type Log struct {
 	votes   []Index // scratch
 }
 
-// stretch says that the rounds from ticket on have the indexes from first on, until the next stretch.
-type stretch struct {
+// ticketRange maps consecutive tickets, from ticket up to the next range, to consecutive indexes from first.
+type ticketRange struct {
 	ticket uint64
 	first  Index
 }
 
 // logPeer is what a leader knows of a follower's log.
 type logPeer struct {
-	node     NodeID
-	instance Instance
-	joined   bool // where its log ends is known, and rounds are sent
-	voter    bool // its flushes count; never taken back within an instance and epoch
-	flushed  Index
-	agreed   Index // where the logs were found to agree when it joined, flushed there or not
-	epoch    Epoch // of the round at agreed; 0 if unknown
-	next     Index // the next round to send
-	base     Index // it was asked whether it has that round, because the next one isn't in memory any more; 0 if not
-	again    Index // rounds up to here are being sent again since a REJECT
-	probe    bool  // nothing was sent yet that tells the follower how far it agrees
-	heard    bool  // it has sent FLUSHED since it joined
-	differs  bool  // it has committed something else
+	node          NodeID
+	instance      Instance
+	joined        bool // its end is known, and rounds are sent to it
+	voter         bool // its flushes count; only divergence revokes that within an instance and epoch
+	flushed       Index
+	agreed        Index // how far the logs were found to agree, whether or not it has flushed that
+	agreedEpoch   Epoch // of the round at agreed; 0 if unknown
+	next          Index // the next round to send
+	awaitedBase   Index // the base that it must acknowledge to get rounds again, or 0; see Skip
+	resendingUpTo Index // rounds up to here are being resent after a REJECT
+	needsProbe    bool  // nothing has been sent yet that shows it how far the logs agree
+	responded     bool  // it has responded since agreed was set
+	diverged      bool  // it has committed a round that this log does not have
 }
 
-// NewLog returns the log of a node after recovery. nodes are all nodes, self included. committed is the newest round known
-// to be committed, pending are the ones behind it, ascending without gaps; all of them are durable. Both are borrowed.
+// NewLog returns a node's log after recovery. nodes lists all nodes, including self. committed is the newest round
+// known to be committed, and pending are the rounds after it, ascending without gaps. All of them must be durable. Both
+// slices are borrowed.
 func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log, error) {
 	l := &Log{self: self, majority: majority(len(nodes)), votes: make([]Index, 0, len(nodes))}
 	for _, n := range nodes {
@@ -84,7 +82,7 @@ func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log
 	}
 	l.runs.last = committed.Index
 	if committed.Index > 0 {
-		l.runs.list = append(l.runs.list, run{first: committed.Index, epoch: committed.Epoch})
+		l.runs.list = append(l.runs.list, epochRun{first: committed.Index, epoch: committed.Epoch})
 	}
 	for _, p := range pending {
 		if p.Index != l.runs.last+1 || p.Epoch < l.runs.lastEpoch() {
@@ -93,7 +91,7 @@ func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log
 		l.runs.append(p.Epoch)
 	}
 	l.commit, l.flushed, l.fence = committed.Index, l.runs.last, l.runs.lastEpoch()
-	l.writes = append(l.writes, stretch{ticket: 1, first: l.runs.last + 1})
+	l.writes = append(l.writes, ticketRange{ticket: 1, first: l.runs.last + 1})
 	return l, nil
 }
 
@@ -124,15 +122,16 @@ func (l *Log) End() End {
 	return end
 }
 
-// SetFloor notes that p is committed in this log, or may be, whether or not this node has it: what it gives up while it catches
-// up lies at or below. It is durable here before anything is given up, and is set again after a restart.
+// SetFloor records that p is, or may be, committed in this log, whether or not this node holds it. Every committed
+// round that a catch-up discards must be at or below p. The host persists p before it discards anything, and sets it
+// again after a restart.
 func (l *Log) SetFloor(p Point) {
 	if l.floor.Less(p) {
 		l.floor = p
 	}
 }
 
-// EpochAt returns the epoch of the round at an index; false if it isn't known (any more).
+// EpochAt returns the epoch of the round at i, or false if i is beyond the end or its epoch has been forgotten.
 func (l *Log) EpochAt(i Index) (Epoch, bool) { return l.runs.epochAt(i) }
 
 // Has reports whether the log holds that round, or has committed beyond it and forgotten its epoch.
@@ -141,23 +140,27 @@ func (l *Log) Has(p Point) bool {
 	return known && e == p.Epoch || !known && p.Index <= l.commit
 }
 
-// Fence makes the log refuse everything of epochs below epoch, from now on and before it returns: a leader of a lower epoch
-// leads no more, a follower of one takes and vouches for nothing. It returns where the log ends; rounds that are still on
-// their way to the disk are not in it and are vouched for under no lower epoch any more. Fencing at the epoch that is in
-// force changes nothing.
+// Fence makes the log refuse everything from epochs below epoch, with immediate effect. A leader of a lower epoch stops
+// leading, and a follower of one stops accepting and acknowledging rounds. Fencing at the current epoch changes
+// nothing.
+//
+// It returns the log's end. That excludes rounds which are still being written, which is safe because they can no
+// longer be acknowledged under a lower epoch.
 func (l *Log) Fence(epoch Epoch) End {
 	if epoch > l.fence {
 		l.fence = epoch
 	}
+	// An idle log acknowledges nothing and counts no flushes, so the old epoch gains nothing more from this node.
 	if l.epoch < l.fence && !mutant.Is("stale-epoch-taken") {
 		l.epoch, l.leading = 0, false
 	}
 	return l.End()
 }
 
-// Follow makes the log take rounds of the leader of epoch. The node must have persisted that it follows that epoch. Following
-// the epoch that is followed already changes nothing.
+// Follow makes the log accept rounds from the leader of epoch. The node must have persisted that epoch. Following the
+// same epoch again changes nothing.
 func (l *Log) Follow(epoch Epoch) error {
+	// Following a fenced epoch would break the promise made for a later one.
 	if epoch < l.fence || epoch == 0 || (epoch == l.epoch && l.leading) {
 		return fmt.Errorf("%w: follow epoch %d (fenced at %d, leading %t)", ErrLogState, epoch, l.fence, l.leading)
 	}
@@ -165,32 +168,34 @@ func (l *Log) Follow(epoch Epoch) error {
 		return nil
 	}
 	l.fence, l.epoch, l.leading = epoch, epoch, false
-	// What is committed is in every later leader's log.
+	// Every later leader has the committed rounds. The rest must be matched against this leader's before they count.
 	l.matched, l.leaderCommit, l.rejected = l.commit, 0, false
 	return nil
 }
 
-// wrote accounts for a round that the host writes now and returns its ticket.
-func (l *Log) wrote(e Epoch) uint64 {
+// recordWrite appends a round of epoch e, which the host is about to write, and returns its ticket.
+func (l *Log) recordWrite(e Epoch) uint64 {
 	l.runs.append(e)
 	l.ticket++
 	return l.ticket
 }
 
-// replace forgets the rounds from index from on; the next round written has that index.
-func (l *Log) replace(from Index) {
-	l.runs.cut(from)
+// truncateFrom forgets the rounds at and after from. The next round written gets that index.
+func (l *Log) truncateFrom(from Index) {
+	l.runs.truncateFrom(from)
+	// What is on disk at these indexes is no longer part of the log, so it must not be acknowledged.
 	l.flushed = min(l.flushed, from-1)
+	// Drop a range in which nothing has been written.
 	if n := len(l.writes); l.writes[n-1].ticket == l.ticket+1 {
 		l.writes = l.writes[:n-1]
 	}
-	l.writes = append(l.writes, stretch{ticket: l.ticket + 1, first: from})
+	l.writes = append(l.writes, ticketRange{ticket: l.ticket + 1, first: from})
 }
 
-// Flushed says that the round with that ticket and all before it are durable on this node's disk.
+// Flushed reports that the write with this ticket and all earlier ones are durable on this node.
 func (l *Log) Flushed(ticket uint64) {
 	if ticket > l.ticket {
-		return // not one of ours
+		return // this Log never issued that ticket
 	}
 	at := -1
 	for k := range l.writes {
@@ -198,6 +203,7 @@ func (l *Log) Flushed(ticket uint64) {
 			at = k
 		}
 	}
+	// No range covers the ticket if a later one has been reported already.
 	if at < 0 {
 		return
 	}
@@ -207,29 +213,33 @@ func (l *Log) Flushed(ticket uint64) {
 		if mutant.Is("replaced-flush-counts") {
 			break
 		}
-		index = min(index, later.first-1) // replaced since
+		// The rounds from later.first on were replaced after this write, and their replacements are not durable yet.
+		index = min(index, later.first-1)
 	}
 	l.flushed = max(l.flushed, min(index, l.runs.last))
-	l.advance()
+	l.advanceCommit()
 }
 
-// advance moves the commit index as far as it goes.
-func (l *Log) advance() {
+// advanceCommit raises the commit index as far as the log's role allows.
+func (l *Log) advanceCommit() {
 	switch {
-	case l.epoch == 0:
+	case l.epoch == 0: // an idle log has no leader to commit under
 	case l.leading:
-		l.advanceLeading()
+		l.advanceLeaderCommit()
 	default:
+		// The leader's commit index refers to the leader's rounds. Beyond matched, this log may hold different ones at
+		// the same indexes, and beyond flushed it could lose them in a crash.
 		l.setCommit(min(l.leaderCommit, l.matched, l.flushed))
-		l.complete = l.complete || l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.lapsed && !l.suspended
+		l.complete = l.complete || l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.lacksBase && !l.suspended
 	}
 }
 
-// advanceLeading commits what a majority of all nodes has flushed, with or before a round of the leader's own epoch: a round
-// of an earlier one that a majority has flushed may still be outvoted, unless one of this epoch lies on top of it.
-func (l *Log) advanceLeading() {
+// advanceLeaderCommit commits up to the highest round of this epoch that a majority of all nodes has flushed.
+func (l *Log) advanceLeaderCommit() {
+	// The leader counts only for what it has flushed itself, like any other node.
 	votes := append(l.votes[:0], l.flushed)
 	for i := range l.peers {
+		// An election does not rely on a suspect's or learner's end, so a commit must not rely on its copy.
 		if p := &l.peers[i]; p.voter || mutant.Is("learner-votes") {
 			votes = append(votes, p.flushed)
 		}
@@ -238,16 +248,21 @@ func (l *Log) advanceLeading() {
 	if mutant.Is("commit-on-one-vote") {
 		need = 1
 	}
+	// The majority is of all nodes, and does not shrink when some are non-voting.
 	if len(votes) < need {
 		return
 	}
 	slices.SortFunc(votes, func(a, b Index) int { return int(int64(b) - int64(a)) })
+	// A round of an earlier epoch is not safe just because a majority has it: a log that lacks it but ends in a higher
+	// epoch could still be chosen by an election. Once a majority has a round of this epoch after it, no such log can
+	// have the highest end (figure 8 of the Raft paper).
 	if n := votes[need-1]; n >= l.opening || mutant.Is("commit-old-epoch-by-count") {
 		l.setCommit(n)
 	}
 }
 
 func (l *Log) setCommit(i Index) {
+	// A new leader or a late message may report a lower index, but a commit is never undone.
 	if i > l.commit {
 		l.commit = i
 		l.runs.trim(i)

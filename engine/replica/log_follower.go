@@ -10,22 +10,22 @@ import (
 type VerdictKind uint8
 
 const (
-	// Accept: write the round behind the last one.
+	// Accept: write the round after the last one.
 	Accept VerdictKind = iota + 1
 	// Replace: forget the rounds from Verdict.From on, none of which is committed, and write this one.
 	Replace
 	// Duplicate: the round is there already; write nothing.
 	Duplicate
-	// Matched: a probe agrees.
+	// Matched: the log has the round that a probe names.
 	Matched
-	// Gap: the round before is missing or another one. Answer REJECT with the log's end if Verdict.Reject.
+	// Gap: the preceding round is missing or different. If Verdict.Reject is set, respond REJECT with the log's end.
 	Gap
 	// Stale: the sender's epoch is over (0x6005).
 	Stale
 	// NotFollowing: this node doesn't follow that epoch (yet); drop the round.
 	NotFollowing
-	// Divergent: the sender has another round where this node has a committed one (0x6009). Nothing may be written; the log
-	// is to be quarantined.
+	// Divergent: the sender's round conflicts with one that is committed here (0x6009). Nothing may be written, and the
+	// log must be quarantined.
 	Divergent
 	// Invalid: no leader sends such a round.
 	Invalid
@@ -41,37 +41,43 @@ func (k VerdictKind) String() string {
 	return fmt.Sprintf("verdict %d", uint8(k))
 }
 
-// Verdict is the answer to a round from another node.
+// Verdict tells the host what to do with a round from another node.
 type Verdict struct {
 	Kind VerdictKind
 	// From is the first round to forget, with Replace.
 	From Index
 	// Ticket is to be handed to Flushed when the round is durable, with Accept and Replace.
 	Ticket uint64
-	// Reject is set with Gap where the sender is to be told; not for every round behind the first that didn't fit. With Divergent it says
-	// that this is new.
+	// Reject, with Gap, means that the sender must be told. Of consecutive rounds that do not match, only the first
+	// sets it. With Divergent it means that the divergence was just discovered.
 	Reject bool
 }
 
-// Append takes a round of the leader of epoch, which follows prev, or a probe if point is zero. commit is the leader's
-// commit index. Nothing of it is trusted. The host writes the round if told so, then looks at Commit and Ack.
+// Append handles the round at point, which follows prev, from the leader of epoch. A zero point is a probe, which only
+// checks prev. commit is the leader's commit index. The arguments may be invalid. The host writes the round if the
+// verdict says so, and then checks Commit and Ack.
 func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	switch {
 	case epoch < l.fence && !(mutant.Is("stale-epoch-taken") && epoch == l.epoch):
+		// This node has promised a later epoch, whose leader relies on the end that it reported.
 		return Verdict{Kind: Stale}
-	case epoch != l.epoch || l.leading || l.lapsed || l.suspended:
+	case epoch != l.epoch || l.leading || l.lacksBase || l.suspended:
+		// Rounds are accepted only once the node has persisted their leader's epoch, and not while the log may be
+		// discarded for a catch-up.
 		return Verdict{Kind: NotFollowing}
 	}
 	if l.diverged {
 		return Verdict{Kind: Divergent}
 	}
 	probe := point == Point{}
+	// Log matching relies on gapless indexes and on epochs that never decrease or exceed the leader's.
 	if !probe && (point.Index != prev.Index+1 || point.Epoch < prev.Epoch || point.Epoch > epoch || point.Epoch == 0) {
 		return Verdict{Kind: Invalid}
 	}
-	v := l.take(prev, point, probe)
+	v := l.matchRound(prev, point, probe)
 	switch v.Kind {
 	case Gap:
+		// The rounds in flight after a gap all fail too, so report only the first. A probe always gets a response.
 		v.Reject, l.rejected = !l.rejected || probe, true
 		return v
 	case Divergent:
@@ -80,40 +86,50 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	default:
 	}
 	l.rejected = false
+	// A match at one round implies a match at all earlier ones.
 	l.matched = max(l.matched, prev.Index, point.Index)
 	l.leaderCommit = max(l.leaderCommit, commit)
-	l.advance()
+	l.advanceCommit()
 	return v
 }
 
-// Adopt takes a round that a candidate fetched from the node with the highest log end. It is as Append, without a leader.
+// Adopt is Append for a round that an elected node has fetched from the peer with the highest end.
 func (l *Log) Adopt(prev, point Point) Verdict {
-	if l.epoch != 0 && !mutant.Is("stale-epoch-taken") || point.Index != prev.Index+1 || point.Epoch < prev.Epoch || point.Epoch >= l.fence || point.Epoch == 0 {
+	// The log must be idle, and the round must predate the epoch that this node is about to lead.
+	if l.epoch != 0 && !mutant.Is("stale-epoch-taken") || point.Index != prev.Index+1 || point.Epoch < prev.Epoch ||
+		point.Epoch >= l.fence || point.Epoch == 0 {
 		return Verdict{Kind: Invalid}
 	}
-	v := l.take(prev, point, false)
+	v := l.matchRound(prev, point, false)
 	v.Reject = v.Kind == Gap
 	return v
 }
 
-// LearnCommit applies the commit index stamped in the round after prev without taking that round. The stamp holds whoever sent it, because a
-// log that has prev agrees with the sealing leader's up to there. It reports false, and does nothing, if this log cannot take the round.
+// LearnCommit applies the commit index stamped in the round after prev, without accepting that round. The stamp is
+// valid whoever sent it, because a log that has prev agrees with the sealing leader's up to there. It returns false and
+// does nothing if this log could not accept the round.
 func (l *Log) LearnCommit(prev Point, commit Index) bool {
 	matches := l.Has(prev) || prev.Epoch == 0 && prev.Index <= max(l.commit, l.matchedInEpoch())
 	if !matches || prev.Index > l.runs.last || l.leading || l.suspended {
 		return false
 	}
+	// The logs are known to agree only up to prev, and a follower commits only what it has flushed.
 	l.setCommit(min(commit, prev.Index, l.flushed))
 	return true
 }
 
-// take is log matching: a round fits where its predecessor is the one that is there, and then everything below agrees too.
-func (l *Log) take(prev, point Point, probe bool) Verdict {
+// matchRound implements log matching. It accepts a round only if this log has its predecessor, in which case all
+// earlier rounds agree too.
+func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
 	if prev.Index > l.runs.last {
 		return Verdict{Kind: Gap}
 	}
-	// The sender may have forgotten the epoch of a round that is committed, or was taken from it.
-	if e, known := l.runs.epochAt(prev.Index); known && e != prev.Epoch && (prev.Epoch != 0 || prev.Index > max(l.commit, l.matchedInEpoch())) {
+	// prev.Epoch is 0 if the sender has forgotten it. That matches only where this log is known to agree: up to the
+	// commit index, or up to what this leader has already matched.
+	if e, known := l.runs.epochAt(prev.Index); known && e != prev.Epoch &&
+		(prev.Epoch != 0 || prev.Index > max(l.commit, l.matchedInEpoch())) {
+		// A conflict at an uncommitted round is normal, and the leader retries from an earlier one. A conflict at a
+		// committed round means that one of the two logs is wrong.
 		if prev.Index <= l.commit {
 			return Verdict{Kind: Divergent}
 		}
@@ -123,18 +139,21 @@ func (l *Log) take(prev, point Point, probe bool) Verdict {
 		return Verdict{Kind: Matched}
 	}
 	if point.Index > l.runs.last {
-		return Verdict{Kind: Accept, Ticket: l.wrote(point.Epoch)}
+		return Verdict{Kind: Accept, Ticket: l.recordWrite(point.Epoch)}
 	}
 	e, known := l.runs.epochAt(point.Index)
 	switch {
 	case known && e == point.Epoch, !known, mutant.Is("no-truncation"):
+		// Keep the later rounds, which may have been acknowledged already. Only committed rounds have forgotten epochs.
 		return Verdict{Kind: Duplicate}
 	case point.Index <= max(l.commit, l.matchedInEpoch()):
-		// Committed, or taken from this very leader, whose log only grows.
+		// The local round is committed, or was matched with this same leader, whose log only grows.
 		return Verdict{Kind: Divergent}
 	}
-	l.replace(point.Index)
-	return Verdict{Kind: Replace, From: point.Index, Ticket: l.wrote(point.Epoch)}
+	// The sender's log holds every round committed in earlier epochs, so the conflicting round and those after it were
+	// never committed.
+	l.truncateFrom(point.Index)
+	return Verdict{Kind: Replace, From: point.Index, Ticket: l.recordWrite(point.Epoch)}
 }
 
 // matchedInEpoch returns matched while a leader is followed.
@@ -149,52 +168,62 @@ func (l *Log) matchedInEpoch() Index {
 func (l *Log) LeaderCommit(epoch Epoch, commit Index) {
 	if epoch == l.epoch && !l.leading && epoch != 0 {
 		l.leaderCommit = max(l.leaderCommit, commit)
-		l.advance()
+		l.advanceCommit()
 	}
 }
 
-// LeaderCommitted returns up to where the leader that is followed says that rounds are committed.
+// LeaderCommitted returns the highest commit index that the current leader has reported.
 func (l *Log) LeaderCommitted() Index { return l.leaderCommit }
 
-// Doubt says that this follower has heard nothing for a while: it isn't complete until it has what the leader names from now on.
+// Doubt reports that this follower has heard nothing for a while. It clears Progress.Complete until the log is next
+// found to have reached the leader's commit index.
 func (l *Log) Doubt() { l.complete = false }
 
-// Behind reports whether this log lacks base, the round before the oldest one that the leader of epoch has in memory: then the
-// leader can't go on with it, and Node.Behind is to be called. From then on the log takes nothing and vouches for nothing, also
-// under a later leader, until it is opened anew or resumed: whatever is committed of what this node may now give up lies before
-// base, which a majority of others has. If the log has base, Ack may have moved, which is to be told to the leader.
+// Behind reports whether this log lacks base, the round before the oldest one that the leader of epoch has in memory.
+// If so, the leader cannot continue the log, and the host must call Node.Behind. The log then accepts and acknowledges
+// nothing, even under a later leader, until it is reopened, resumed or found to have a leader's base. Any committed
+// round that it may now discard precedes base, which a majority has without this node.
+//
+// If the log has base, Ack may have advanced, and the host must tell the leader.
 func (l *Log) Behind(epoch Epoch, base Point) bool {
+	// Only the current leader's base is relevant.
 	if epoch != l.epoch || epoch == 0 || l.leading {
-		return l.lapsed
+		return l.lacksBase
 	}
-	l.lapsed = !l.Has(base) || l.suspended
-	l.complete = l.complete && !l.lapsed
+	// Check the log itself, because the notice may be late. Discarding a log that has reached base since then would
+	// drop rounds that the leader has counted.
+	l.lacksBase = !l.Has(base) || l.suspended
+	l.complete = l.complete && !l.lacksBase
 	if mutant.Is("old-notice-believed") {
 		return true
 	}
-	if !l.lapsed {
+	if !l.lacksBase {
+		// base is one of the leader's rounds, so having it is a match like any other.
 		l.matched = max(l.matched, base.Index)
-		l.advance()
+		l.advanceCommit()
 	}
-	return l.lapsed
+	return l.lacksBase
 }
 
-// Suspend has a follower's log take nothing and vouch for nothing until Resume, whatever the leader has: what it gave up before a
-// restart is not there again.
+// Suspend makes a follower's log accept and acknowledge nothing until Resume, whatever the leader has. It is for a log
+// that discarded rounds before a restart and has not got them back.
 func (l *Log) Suspend() { l.suspended, l.complete = true, false }
 
-// Resume ends what Behind has found, for a host that has given up nothing of the log and won't for that leader any more, and what
-// Suspend has begun.
-func (l *Log) Resume() { l.lapsed, l.suspended = false, false }
+// Resume undoes Suspend and Behind. After Behind, the host may call it only if it has discarded nothing from the log
+// and will discard nothing for that leader.
+func (l *Log) Resume() { l.lacksBase, l.suspended = false, false }
 
-// Ack returns what a follower vouches for with FLUSHED: up to there the log is the leader's and durable. epoch is 0 if no
-// leader is followed: then nothing may be sent.
+// Ack returns what a follower acknowledges with FLUSHED: up to index, the log equals the leader's and is durable. If
+// epoch is 0, nothing may be sent.
 func (l *Log) Ack() (epoch Epoch, index Index) {
-	if l.epoch == 0 || l.leading || l.lapsed || l.suspended || l.diverged {
+	// A fenced log must not help the old leader to commit, and no commit may rely on rounds that are about to be
+	// discarded or that conflict with the leader's.
+	if l.epoch == 0 || l.leading || l.lacksBase || l.suspended || l.diverged {
 		return 0, 0
 	}
 	if mutant.Is("ack-before-flush") {
 		return l.epoch, l.matched
 	}
+	// The leader may commit on this, so the rounds must be its own and must survive a crash.
 	return l.epoch, min(l.matched, l.flushed)
 }

@@ -5,7 +5,7 @@ import "fmt"
 // Stamp is what a leader writes into a round that it seals.
 type Stamp struct {
 	Point  Point
-	Prev   Point // the round before
+	Prev   Point // the preceding round
 	Commit Index // committed when the round was sealed
 	// Opening is set in the first round of an epoch.
 	Opening bool
@@ -16,28 +16,30 @@ type Stamp struct {
 // Send is a round or a probe to be sent to a follower.
 type Send struct {
 	Epoch Epoch
-	// Prev is the round before: a follower that has another one there refuses.
+	// Prev is the preceding round. A follower that lacks it rejects the send.
 	Prev Point
-	// Index is the round to send, 0 for a probe, which carries no round: it tells the follower how far it agrees.
+	// Index is the round to send, or 0 for a probe, which carries no round and shows the follower how far it agrees.
 	Index  Index
 	Commit Index
 }
 
-// Lead makes this node the log's leader in epoch. The log holds everything durable that the election found. The caller seals
-// the opening round next; followers get rounds once Join was called for them.
+// Lead makes this node the log's leader in epoch. The log must durably hold everything up to the end that the election
+// chose. The caller seals the opening round next. A follower gets rounds after Join.
 func (l *Log) Lead(epoch Epoch) error {
+	// Sealing rounds in an epoch that already has some could give two different rounds the same Point.
 	if epoch < l.fence || epoch == l.epoch || epoch <= l.runs.lastEpoch() {
 		return fmt.Errorf("%w: lead epoch %d (fenced at %d, in epoch %d, last round %s)", ErrLogState, epoch, l.fence, l.epoch, l.Last())
 	}
-	l.fence, l.epoch, l.leading, l.lapsed = epoch, epoch, true, false
+	l.fence, l.epoch, l.leading, l.lacksBase = epoch, epoch, true, false
 	l.opening = l.runs.last + 1
+	// Flushes acknowledged in an earlier epoch may be of rounds that have since been replaced.
 	for i := range l.peers {
 		l.peers[i] = logPeer{node: l.peers[i].node}
 	}
 	return nil
 }
 
-// Opening returns the index of the leader's opening round: while Commit is below it, nothing may be answered.
+// Opening returns the index of the leader's opening round. Clients must get no response while Commit is below it.
 func (l *Log) Opening() Index { return l.opening }
 
 // Seal numbers the round that the leader writes next.
@@ -46,7 +48,7 @@ func (l *Log) Seal() (Stamp, error) {
 		return Stamp{}, fmt.Errorf("%w: seal without leading", ErrLogState)
 	}
 	prev := l.Last()
-	ticket := l.wrote(l.epoch)
+	ticket := l.recordWrite(l.epoch)
 	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commit, Opening: l.runs.last == l.opening, Ticket: ticket}, nil
 }
 
@@ -59,109 +61,117 @@ func (l *Log) peer(n NodeID) *logPeer {
 	return nil
 }
 
-// Join tells a leader where a follower's log ends (Node's PeerJoined): rounds go there from now on. A new instance counts
-// from nothing again, whatever the one before had flushed. It returns ErrDivergent if the follower knows rounds as committed
-// that this log does not have or has otherwise.
+// Join tells a leader where a follower's log ends (see PeerJoined), and starts sending rounds to it. It returns
+// ErrDivergent if the follower has committed a round that this log lacks.
 func (l *Log) Join(peer NodeID, epoch Epoch, instance Instance, voter bool, end End) error {
 	p := l.peer(peer)
 	if p == nil || !l.leading || epoch != l.epoch {
 		return fmt.Errorf("%w: node %d joins epoch %d (in epoch %d, leading %t)", ErrLogState, peer, epoch, l.epoch, l.leading)
 	}
+	// A new instance may have lost what the previous one flushed.
 	if p.instance != instance {
 		*p = logPeer{node: peer, instance: instance}
 	}
-	p.voter, p.again = p.voter || voter, 0
-	if err := l.position(p, end); err != nil {
+	// A node is demoted only with a new instance, so a non-voting report after a voting one is just late.
+	p.voter, p.resendingUpTo = p.voter || voter, 0
+	if err := l.findAgreement(p, end); err != nil {
 		return err
 	}
-	l.advance()
+	l.advanceCommit()
 	return nil
 }
 
-// position finds out where a follower's log leaves this one.
-func (l *Log) position(p *logPeer, end End) error {
-	p.joined, p.differs = false, false
+// findAgreement finds a round up to which a follower's log equals this one, and resumes sending after it.
+func (l *Log) findAgreement(p *logPeer, end End) error {
+	p.joined, p.diverged = false, false
 	last, commit := end.Last, min(end.Commit, end.Last.Index)
+	// If the follower has had a later leader, this one is out of date, and a difference is not divergence.
 	if last.Epoch > l.epoch {
 		return fmt.Errorf("%w: epoch %d is over, a follower has rounds of epoch %d", ErrLogState, l.epoch, last.Epoch)
 	}
+	// A leader has every round committed up to its epoch, so a conflict with the follower's committed rounds, here or
+	// below, means that one of the logs is wrong.
 	if commit > l.runs.last {
-		p.differ(commit)
+		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %d, this log ends at %s", ErrDivergent, commit, l.Last())
 	}
 	committed := end.Floor
 	if last.Index == commit {
 		committed = last
 	}
-	if e, known := l.runs.epochAt(commit); known && committed.Index == commit && committed.Epoch != 0 && committed.Epoch != e {
-		p.differ(commit)
+	if e, known := l.runs.epochAt(commit); known && committed.Index == commit && committed.Epoch != 0 &&
+		committed.Epoch != e {
+		p.markDiverged(commit)
 		return fmt.Errorf("%w: it has committed round %s, this log has %s", ErrDivergent, committed, Point{Epoch: e, Index: commit})
 	}
+	// The logs agree at least up to the follower's commit index.
 	agree, epoch := commit, Epoch(0)
 	switch e, known := l.runs.epochAt(last.Index); {
 	case known && e == last.Epoch:
+		// This log has the follower's last flushed round, so the follower's log is a durable prefix of it.
 		agree = last.Index
 		p.flushed = max(p.flushed, agree)
 	default:
-		// Logs that have a round of one epoch each agree up to the older of the newest two.
-		if i, found := l.runs.lastOf(last.Epoch); found {
+		// Rounds of one epoch come from one leader. If both logs have some, they agree as far as both have them.
+		if i, found := l.runs.lastIndexOf(last.Epoch); found {
 			if i = min(i, last.Index); i > agree {
 				agree, epoch = i, last.Epoch
 			}
 		}
 	}
 	if agree < p.flushed {
-		agree, epoch = p.flushed, 0 // what it vouched for stays, and this was said before
+		// The report is older than an acknowledgment from the same instance, which still stands.
+		agree, epoch = p.flushed, 0
 	}
-	p.epoch, p.base = epoch, 0
-	p.joined, p.agreed, p.next, p.probe, p.heard = true, agree, agree+1, true, false
+	p.agreedEpoch, p.awaitedBase = epoch, 0
+	p.joined, p.agreed, p.next, p.needsProbe, p.responded = true, agree, agree+1, true, false
 	return nil
 }
 
-// differ has a follower that has committed something else up to index count for nothing. All that it is sent is a probe behind that, as soon as
-// this log goes so far, so that it finds out itself.
-func (p *logPeer) differ(index Index) {
-	p.differs, p.flushed, p.voter = true, 0, false
-	p.epoch, p.base = 0, 0
-	p.joined, p.agreed, p.next, p.probe, p.heard = true, index, index+1, true, false
+// markDiverged stops counting a follower whose committed rounds up to index conflict with this log. It is sent only a
+// probe at index, once this log is that long, so that it discovers the divergence itself.
+func (p *logPeer) markDiverged(index Index) {
+	p.diverged, p.flushed, p.voter = true, 0, false
+	p.agreedEpoch, p.awaitedBase = 0, 0
+	p.joined, p.agreed, p.next, p.needsProbe, p.responded = true, index, index+1, true, false
 }
 
-// Rejected tells a leader that a follower refused a round or probe because its log ends at end, or isn't the leader's there; verdict is the
-// follower's.
-// While what was sent is being sent again, further refusals say nothing: they come from rounds that were on their way. What
-// gets lost a second time is for Resend.
+// Rejected tells a leader that a follower whose log ends at end has refused a round or probe with verdict. While rounds
+// are being resent, further gaps are ignored, because they come from rounds that were already in flight. Resend
+// recovers from a second loss.
 func (l *Log) Rejected(peer NodeID, epoch Epoch, instance Instance, verdict VerdictKind, end End) error {
 	p := l.peer(peer)
 	if p == nil || !l.leading || epoch != l.epoch || !p.joined || p.instance != instance {
-		return nil // of another epoch or life
+		return nil // from another epoch or instance
 	}
 	if verdict == Divergent {
-		p.differ(min(end.Commit, end.Last.Index))
+		p.markDiverged(min(end.Commit, end.Last.Index))
 	}
-	if p.differs {
-		p.probe, p.heard = false, true // it has found out
+	if p.diverged {
+		p.needsProbe, p.responded = false, true // the follower has seen the conflict, so stop probing
 		return nil
 	}
-	if p.flushed < p.again {
+	// This refusal may be of a round that was in flight before the resend began.
+	if p.flushed < p.resendingUpTo {
 		return nil
 	}
-	p.again = p.next - 1
-	return l.position(p, end)
+	p.resendingUpTo = p.next - 1
+	return l.findAgreement(p, end)
 }
 
-// Left tells a leader that nothing can be sent to a follower. What it has flushed still counts. It gets rounds again after
-// Join.
+// Left tells a leader that a follower is unreachable. Its flushes still count, and sending resumes after Join.
 func (l *Log) Left(peer NodeID) {
 	if p := l.peer(peer); p != nil {
-		p.joined, p.base = false, 0
+		p.joined, p.awaitedBase = false, 0
 	}
 }
 
-// Skip tells a leader that the round which Next named isn't in memory any more; base is the one before the oldest that is. The
-// host tells the follower so until it answers or begins to catch up. It gets rounds again when it vouches for base.
+// Skip tells a leader that the round which Next named is no longer in memory. base is the round before the oldest one
+// that is. The host keeps notifying the follower until it responds or starts a catch-up. Sending resumes once the
+// follower acknowledges base.
 func (l *Log) Skip(peer NodeID, base Point) {
 	if p := l.peer(peer); p != nil && p.joined {
-		p.joined, p.base = false, base.Index
+		p.joined, p.awaitedBase = false, base.Index
 	}
 }
 
@@ -171,73 +181,77 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 	if p == nil || !l.leading || !p.joined {
 		return Send{}, false
 	}
-	if p.differs && p.agreed > l.runs.last {
+	if p.diverged && p.agreed > l.runs.last {
 		return Send{}, false
 	}
 	e, known := l.runs.epochAt(p.next - 1)
 	switch {
 	case known:
 	case p.next-1 == p.agreed:
-		e = p.epoch
+		e = p.agreedEpoch
 	default:
 		e = 0 // forgotten; the follower knows the round as committed, or has it from this leader
 	}
 	s := Send{Epoch: l.epoch, Prev: Point{Epoch: e, Index: p.next - 1}, Commit: l.commit}
-	if p.next <= l.runs.last && !p.differs {
+	if p.next <= l.runs.last && !p.diverged {
 		s.Index = p.next
 		return s, true
 	}
-	return s, p.probe
+	return s, p.needsProbe
 }
 
-// Sent says that what Next returned was handed to the transport.
+// Sent reports that the result of Next was handed to the transport.
 func (l *Log) Sent(peer NodeID, s Send) {
 	p := l.peer(peer)
 	if p == nil || s.Epoch != l.epoch || !p.joined || s.Prev.Index+1 != p.next {
 		return
 	}
-	p.probe = false
+	p.needsProbe = false
 	if s.Index > 0 {
 		p.next = s.Index + 1
 	}
 }
 
-// Unanswered reports whether a follower that has joined owes FLUSHED for something that was sent; for how long is the host's
-// to know, which then calls Resend.
+// Unanswered reports whether a joined follower has yet to respond to something that was sent. The host times that, and
+// calls Resend when it has lasted too long.
 func (l *Log) Unanswered(peer NodeID) bool {
 	p := l.peer(peer)
-	return p != nil && l.leading && p.joined && (!p.heard || !p.differs && max(p.flushed, p.agreed)+1 < p.next)
+	return p != nil && l.leading && p.joined && (!p.responded || !p.diverged && max(p.flushed, p.agreed)+1 < p.next)
 }
 
-// Resend makes the leader send everything that a follower hasn't flushed once more: for a transport that had to drop rounds,
-// and for a follower that hasn't answered for long.
+// Resend makes the leader send a follower's unacknowledged rounds again. It is for a transport that has dropped rounds,
+// or a follower that has been silent for too long.
 func (l *Log) Resend(peer NodeID) {
 	if p := l.peer(peer); p != nil && p.joined {
-		p.next, p.probe, p.again = min(p.next, max(p.flushed, p.agreed)+1), true, 0
+		p.next, p.needsProbe, p.resendingUpTo = min(p.next, max(p.flushed, p.agreed)+1), true, 0
 	}
 }
 
-// PeerFlushed takes a follower's FLUSHED: its log agrees with the leader's and is durable up to index. voter is whether it
-// counts itself as one. Those of another epoch or instance say nothing. It reports whether Commit moved.
+// PeerFlushed handles a follower's FLUSHED: its log equals the leader's and is durable up to index. voter is whether
+// the follower says that it is one. It reports whether Commit advanced.
 func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter bool, index Index) bool {
 	p := l.peer(peer)
-	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.runs.last || p.differs {
+	// In another epoch the index may name a different round, and another instance's rounds may since have been lost.
+	if p == nil || !l.leading || epoch != l.epoch || p.instance != instance || instance == 0 || index > l.runs.last ||
+		p.diverged {
 		return false
 	}
+	// The follower says so only once its promotion is durable, so its flushes can count at once.
 	p.voter = p.voter || voter
-	p.heard = true
+	p.responded = true
+	// FLUSHED frames may arrive out of order, and each covers all earlier rounds.
 	p.flushed = max(p.flushed, index)
 	p.next = max(p.next, p.flushed+1)
-	if p.base > 0 && p.flushed >= p.base {
-		p.joined, p.base = true, 0
+	if p.awaitedBase > 0 && p.flushed >= p.awaitedBase {
+		p.joined, p.awaitedBase = true, 0
 	}
 	before := l.commit
-	l.advance()
+	l.advanceCommit()
 	return l.commit > before
 }
 
-// PeerWindow returns up to where a follower is known to have this log's rounds, and the next one to be sent there; the host
-// bounds the bytes between them.
+// PeerWindow returns how far a follower is known to have this log's rounds, and the next round to send to it. The host
+// limits the bytes between the two.
 func (l *Log) PeerWindow(peer NodeID) (has, next Index) {
 	if p := l.peer(peer); p != nil {
 		return max(p.flushed, p.agreed), p.next

@@ -29,8 +29,8 @@ func following(t testing.TB, epoch Epoch, committed Point, pending ...Point) *Lo
 	return l
 }
 
-// leading returns a log that leads epoch and has sealed and flushed its opening round, with both followers joined at its end
-// before.
+// leading returns a log that leads epoch and has sealed and flushed its opening round, with both followers joined at
+// its end before.
 func leading(t testing.TB, epoch Epoch, committed Point, pending ...Point) *Log {
 	t.Helper()
 	l := openLog(t, committed, pending...)
@@ -73,7 +73,7 @@ func TestNewLog_RefusesWhatNoJournalHolds(t *testing.T) {
 	}
 }
 
-func TestLog_AppendJudgesEveryRound(t *testing.T) {
+func TestLog_AppendClassifiesEveryRound(t *testing.T) {
 	// The log: 1..4 of epoch 1 (4 committed), 5 and 6 of epoch 2, 7 of epoch 3. It follows epoch 5.
 	pending := []Point{{2, 5}, {2, 6}, {3, 7}}
 	for _, c := range []struct {
@@ -344,7 +344,8 @@ func TestLog_JoinFindsWhereTheLogsPart(t *testing.T) {
 	}
 }
 
-// findsOutThatItDiffers has node 2, which has joined leader as instance 5, be told what it has committed otherwise. Its flushes count for nothing.
+// findsOutThatItDiffers checks that node 2, joined as instance 5, discovers its divergence and that its flushes never
+// count.
 func findsOutThatItDiffers(t *testing.T, leader *Log, end End) {
 	t.Helper()
 	committed := end.Last
@@ -474,7 +475,7 @@ func TestLog_AFollowerIsBehindWhenItLacksTheLeadersBase(t *testing.T) {
 		}
 	}
 
-	// Once behind, it vouches for nothing that it may give up, whatever still arrives and whoever leads.
+	// Once it lacks the base, it acknowledges nothing that it may discard, whatever arrives and whoever leads.
 	l := following(t, 5, Point{1, 4}, Point{2, 5}, Point{3, 6})
 	l.Behind(5, Point{5, 9})
 	if v := l.Append(5, Point{3, 6}, Point{5, 7}, 0); v.Kind != NotFollowing {
@@ -491,7 +492,7 @@ func TestLog_AFollowerIsBehindWhenItLacksTheLeadersBase(t *testing.T) {
 		t.Error("behind a leader whose base it has")
 	}
 
-	// A host that gives nothing up has it go on. One that has, before a restart, lets nothing but the end of the catch-up do so.
+	// A host that has discarded nothing resumes the log. A suspended log stays behind even if it has the base.
 	l.Behind(6, Point{5, 9})
 	l.Resume()
 	if _, acked := l.Ack(); acked != 6 {
@@ -525,7 +526,7 @@ func TestLog_AFollowerIsBehindWhenItLacksTheLeadersBase(t *testing.T) {
 	}
 }
 
-func TestLog_AFloorIsToldUntilTheLogIsBehindIt(t *testing.T) {
+func TestLog_FloorIsReportedUntilTheCommitPassesIt(t *testing.T) {
 	l := openLog(t, Point{1, 4})
 	l.SetFloor(Point{3, 9})
 	l.SetFloor(Point{2, 20})
@@ -575,12 +576,12 @@ func TestLog_EpochsNeverGoBack(t *testing.T) {
 func TestRuns_AgreeWithAList(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		var r runs
+		var r epochRuns
 		var list []Epoch
 		for range 60 {
 			if len(list) > 0 && rng.IntN(4) == 0 {
 				from := 1 + rng.IntN(len(list))
-				r.cut(Index(from))
+				r.truncateFrom(Index(from))
 				list = list[:from-1]
 				continue
 			}
@@ -604,7 +605,7 @@ func TestRuns_AgreeWithAList(t *testing.T) {
 					want = Index(i + 1)
 				}
 			}
-			if got, ok := r.lastOf(e); ok != (want > 0) || got != want {
+			if got, ok := r.lastIndexOf(e); ok != (want > 0) || got != want {
 				t.Fatalf("%v: lastOf(%d) = %d, %t", list, e, got, ok)
 			}
 		}

@@ -9,40 +9,43 @@ import (
 type Kind uint8
 
 const (
-	// KindProbe asks a node what it is, while the cluster isn't formed or the sender doesn't belong to it yet: Cluster,
-	// Stage, Logs and Instance of the sender.
+	// KindProbe asks for a node's stage, while the sender belongs to no formed cluster. It carries the sender's
+	// Cluster, Stage, Logs and Instance.
 	KindProbe Kind = iota + 1
-	// KindProbeAck answers with the same of the answering node; Session is the instance that asked. From an empty
-	// node, Confirmed or a Logs above 1 says that a new cluster must have that many logs.
+	// KindProbeAck responds with the same fields, and with the asking instance in Session. From an empty node,
+	// Confirmed or a Logs above 1 means that a new cluster must have that many logs.
 	KindProbeAck
-	// KindForm asks a node to persist Cluster and Logs; Session is its instance when it said that it is empty.
+	// KindForm asks a node to persist Cluster and Logs. Session is the receiver's instance from its KindProbeAck.
 	KindForm
-	// KindFormAck says that it is persisted: Instance, Session as in KindProbeAck.
+	// KindFormAck confirms that they are persisted. Instance and Session are as in KindProbeAck.
 	KindFormAck
-	// KindPreVote asks whether the receiver agrees that the leader's lease ran out. Epoch is the one that would be next;
-	// nothing is persisted.
+	// KindPreVote asks whether the receiver would vote for the sender. Epoch is the proposed epoch, and Session numbers
+	// the pre-vote. Nothing is persisted.
 	KindPreVote
-	// KindPreVoteAck answers: Granted, and the epoch that the receiver has promised. Reason is NoVote beside Granted where the receiver
-	// can't stand for election itself, in Promise as well.
+	// KindPreVoteAck responds with Granted, Standing and the sender's promised Epoch. With a granted vote, here and in
+	// KindPromise, Reason is NoVote if the sender cannot campaign itself.
 	KindPreVoteAck
 	// KindPrepare asks for a promise for Epoch.
 	KindPrepare
-	// KindPromise gives it: persisted, with Standing and Ends.
+	// KindPromise grants a promise that has been persisted, with the sender's Standing and Ends.
 	KindPromise
-	// KindRefuse answers Prepare, Install or Heartbeat: Epoch is the one that the receiver has promised, Reason says why.
+	// KindRefuse rejects KindPrepare, KindInstall or KindHeartbeat for Reason. Epoch is the sender's promised epoch,
+	// and Session the rejected one.
 	KindRefuse
-	// KindInstall tells a follower to follow Epoch and to say where its logs end. Session numbers the leader's requests.
+	// KindInstall asks a follower to follow Epoch and report its ends. Session numbers the leader's requests.
 	KindInstall
-	// KindInstallAck answers with Session, Instance, Standing, Space and Ends.
+	// KindInstallAck responds with Session, Instance, Standing, Space and Ends.
 	KindInstallAck
-	// KindHeartbeat renews the lease: Sent is the leader's time of sending, Commits its commit index per log. Instance is the
-	// receiver's as the leader knows it; Confirmed says that all the leader's logs count that instance as no voter, and Ends
-	// where they ended when they did. Granted says that the others are all there and count, so that the receiver isn't needed.
+	// KindHeartbeat renews the lease. Sent is the time of sending, Commits the commit index per log, and Instance the
+	// receiver's as the leader knows it. Confirmed means that all the leader's logs treat that instance as non-voting,
+	// and Ends is then its promotion target. Granted means that the other follower is an in-sync voter, so the receiver
+	// may become non-voting for a repair.
 	KindHeartbeat
-	// KindHeartbeatAck answers with Sent as it came, Instance, Standing and Space. Reason is NoVote if the sender is nominated and cannot stand.
+	// KindHeartbeatAck echoes Sent, with Instance, Standing and Space. Reason is NoVote if the sender is nominated but
+	// cannot campaign.
 	KindHeartbeatAck
-	// KindResign says that the leader of Epoch has stopped on its own: its lease need not be waited for. Reason is NoVote where it gives way to
-	// the receiver because its own files are damaged.
+	// KindResign announces that the leader of Epoch has stepped down, which ends its lease. Reason is NoVote if it
+	// hands over to the receiver because its own files are damaged.
 	KindResign
 
 	kindEnd
@@ -88,11 +91,12 @@ func (s Stage) String() string {
 type Reason uint8
 
 const (
-	// StaleEpoch: the receiver has promised a higher epoch, or this one to another node (0x6005).
+	// StaleEpoch: the refusing node has promised a higher epoch, or this one to another node (0x6005).
 	StaleEpoch Reason = iota + 1
-	// LeaseRuns: the receiver follows a leader whose lease has not run out, or it may have granted one before its restart.
+	// LeaseRuns: the refusing node holds or has granted an unexpired lease, or may have granted one before it
+	// restarted.
 	LeaseRuns
-	// NoVote: the receiver is a learner, or its disk does not answer.
+	// NoVote: the refusing node is a learner, has diverged or withdrawn, or its disk is stalled or has failed.
 	NoVote
 )
 
@@ -106,9 +110,9 @@ func (r Reason) String() string {
 	return fmt.Sprintf("reason %d", uint8(r))
 }
 
-// Message is one message between the Nodes of a cluster. Which fields mean something depends on Kind; the others are zero.
-// Messages may be lost, delayed, duplicated and reordered. The slices have one element per log and belong to the message: a
-// receiver may keep them, a sender that hands them to a transport in its own process copies them first.
+// Message is a message between the Nodes of a cluster. Kind determines which fields are used, and the others are zero.
+// Messages may be lost, delayed, duplicated and reordered. The slices have one element per log and belong to the
+// message: a receiver may keep them, so an in-process transport must copy them.
 type Message struct {
 	Kind      Kind
 	Epoch     Epoch
@@ -118,7 +122,8 @@ type Message struct {
 	Reason    Reason
 	Granted   bool
 	Confirmed bool
-	// Nominated, in a heartbeat or RESIGN, says that the receiver is the target of a planned transfer. Older versions never see it.
+	// Nominated, in a heartbeat or RESIGN, means that the receiver is the leader's chosen successor. Older versions
+	// never see it.
 	Nominated bool
 	// Unfit, in the responses to INSTALL and heartbeats and in RESIGN, is why the sender should not lead.
 	Unfit    Unfitness
@@ -130,6 +135,7 @@ type Message struct {
 	Space   Space
 	Ends    []End
 	Commits []Index
-	// Level is the feature level that the sender has persisted and MaxLevel the highest that it supports; 0 stands for the base level.
+	// Level is the feature level that the sender has persisted, and MaxLevel the highest that it supports. 0 stands for
+	// the base level.
 	Level, MaxLevel uint16
 }

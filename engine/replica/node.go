@@ -9,87 +9,97 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// role is what a node is doing.
+// role is a node's current part in elections and replication.
 type role uint8
 
 const (
-	follower  role = iota // follows a leader, or waits for one
-	asking                // asks for pre-votes
-	candidate             // has promised itself an epoch and asks for promises
-	elected               // has a majority of promises and fetches what it lacks
-	leader                // leads
+	follower     role = iota // follows a leader, or waits for one
+	preCandidate             // asks for pre-votes
+	candidate                // has promised itself an epoch and asks for promises
+	elected                  // has a majority of promises and fetches what it lacks
+	leader                   // leads
 )
 
 var roleNames = [...]string{"follower", "asking", "candidate", "elected", "leader"}
 
-// Node is one broker's part in the cluster: formation, elections, leases, promises, who counts. It belongs to the broker's
-// control goroutine. Every input is a method that takes the time; what is to be done is then in Take.
+// Node is one broker's part in the cluster: formation, elections, leases and the standing of nodes. It belongs to the
+// broker's control goroutine. Inputs are method calls, and Take returns the resulting outputs.
 //
-// Time is a monotonic clock's that goes on while the machine is suspended (CLOCK_BOOTTIME). A message's time is read after
-// the message was received: a time from before would end the lease that it grants too early. One that is read too long ago
-// otherwise does no harm.
+// Times come from a monotonic clock that keeps running while the machine is suspended (CLOCK_BOOTTIME). A message's
+// time must be read after it was received, or the lease that it grants would end too early. Otherwise a stale time does
+// no harm.
 type Node struct {
 	cfg      Config
 	now      time.Duration
 	out      []Output
 	instance Instance
 
-	state  Persistent // as it is to be
-	token  uint64     // of the newest Persist
-	saved  uint64     // the newest that is durable
-	status Standing   // what is durable of Learner and Suspect
+	state        Persistent // the newest state, which may not be durable yet
+	lastToken    uint64     // of the newest Persist
+	durableToken uint64     // of the newest Persist that is durable
+	standing     Standing   // in effect: a promotion once it is durable, a demotion at once
 
 	role   role
 	leader NodeID // in epoch state.Promised; 0 if unknown
 
-	// The epoch that was promised last, until it is persisted and the logs are fenced.
-	promiseToken uint64
-	fenced       Epoch
-	fenceEnds    []End // when the logs were fenced at that epoch
-	ends         []End // newest
-	owePromise   bool  // to state.Candidate
-	claimant     NodeID
-	oweInstall   bool // to claimant, with session
-	session      uint64
-	awaitFence   bool
+	// The newest promise, and the responses that wait until it is durable and the logs are fenced.
+	promiseToken   uint64
+	fencedEpoch    Epoch
+	endsAtFence    []End  // the ends first reported at fencedEpoch, which promises carry
+	latestEnds     []End  // the ends reported by the most recent fence
+	owePromise     bool   // a promise is due to state.Candidate
+	claimedLeader  NodeID // the sender of heartbeats or INSTALL in the promised epoch
+	oweInstallAck  bool   // a response to INSTALL is due to claimedLeader
+	installSession uint64 // of that INSTALL
+	awaitFence     bool   // that response waits for fresh ends
 
-	leaseUntil time.Duration // granted to leaseTo; nobody else is helped before
-	leaseTo    NodeID
-	electAt    time.Duration
-	attempt    int
-	seen       Epoch         // the highest epoch heard of
-	lostAt     time.Duration // when EventDataLost may be told next
+	leaseUntil     time.Duration // until then this node votes for nobody but leaseTo
+	leaseTo        NodeID
+	electAt        time.Duration // the earliest time for the next pre-vote
+	failedAttempts int
+	highestEpoch   Epoch         // the highest epoch promised, or learned from a response
+	nextDataLostAt time.Duration // the earliest time for the next EventDataLost
 	// failedSource is the peer that the last fetch failed with, or 0. The next candidacy asks it late, so that it does
 	// not become the source again just by responding first. Any majority of voters holds everything committed.
 	failedSource NodeID
 
-	peers []peerState
-	elec  election
-	lead  leadership
-	form  formation
-	cure  cure
-	level levelTable
+	peers     []peerState
+	election  election
+	lead      leadership
+	form      formation
+	promotion voterPromotion
+	level     levelTable
 
 	fitness fitness
 
-	stalled, failed, resigned bool
-	lacksMetadata             bool          // it can't lead before it has caught up, see Unfit
-	yieldUntil                time.Duration // it was elected and couldn't get what it lacked: until then suspects don't leave it to this node to lead
-	silentUntil, silentAt     time.Duration // it leaves the others alone until then, and does so again from silentAt on at the earliest
-	silentIn                  time.Duration // how long after the last time that is; 0 once something was committed
-	diverged                  bool          // a log differs from a leader's where it is committed: this node helps nobody to leadership, for good
+	diskStalled, diskFailed, resigned bool
+	// lacksMetadata keeps this node from campaigning until log 0 has caught up; see Unfit.
+	lacksMetadata bool
+	// Until yieldUntil, this node's votes tell other candidates not to defer to it. It is set after a failed fetch and
+	// by a last-resort campaign.
+	yieldUntil time.Duration
+	// A leader whose commits stalled stays out of elections until withdrawnUntil, and does not step down for that
+	// reason again before nextWithdrawalAt.
+	withdrawnUntil, nextWithdrawalAt time.Duration
+	// withdrawalBackoff is the least time between two withdrawals. A commit resets it.
+	withdrawalBackoff time.Duration
+	// diverged means that a committed round differs from a leader's. This node never votes again.
+	diverged bool
 
-	space      Space         // of this node's disk
-	fullSince  time.Duration // since when that is full, if it is
-	handedOver bool          // at handedAt, because it was
-	handedAt   time.Duration
-	passedOn   bool // at passedAt this node or its leader resigned, other than for a planned transfer
-	passedAt   time.Duration
-	relieving  bool // at relievedAt a leader with damaged files gave way to this one
-	relievedAt time.Duration
-	reliefAt   time.Duration // when Relieve may hand over again, reliefIn after it has; 0 once a leader has spared this node
-	reliefIn   time.Duration
-	spared     bool // the leader that it follows has said last that all others are there and count
+	space             Space         // of this node's disk
+	fullSince         time.Duration // when the disk became full, if it is
+	fullHandover      bool          // at fullHandoverAt this node handed over because its disk was full
+	fullHandoverAt    time.Duration
+	sawResignation    bool // at resignationAt this node or its leader resigned, except in a planned transfer
+	resignationAt     time.Duration
+	replacedDamaged   bool // at replacedDamagedAt a leader with damaged files resigned to this node
+	replacedDamagedAt time.Duration
+	// nextDamageHandoverAt is when Relieve may hand over again. It and the backoff are reset when a leader reports that
+	// this node is dispensable.
+	nextDamageHandoverAt  time.Duration
+	damageHandoverBackoff time.Duration
+	// dispensable means that the last heartbeat said that the cluster can do without this node's vote.
+	dispensable bool
 
 	nominatedUntil time.Duration // see Nominated
 
@@ -100,39 +110,40 @@ type Node struct {
 // peerState is what this node knows of another one.
 type peerState struct {
 	id NodeID
-	// connected: a message has arrived since the connection was last lost.
+	// connected means that a message has arrived since the connection was last lost.
 	connected bool
 
-	// As a candidate.
-	answered, granted bool
-	promise           promise
+	// Used while this node campaigns.
+	responded, granted bool
+	promise            promise
 
-	// As a leader.
-	session   uint64
-	bound     bool          // the session was answered
-	boundAt   time.Duration // when it began
-	unboundAt time.Duration // when the one before ended, if there was one
-	instance  Instance
-	standing  Standing
-	acked     time.Duration // sending time of the newest renewal that it answered
-	hasAcked  bool
-	heard     time.Duration
-	marked    []End // where the leader's logs ended when all counted the instance as no voter, at markedAt; nil before
-	markedAt  time.Duration
-	lagging   bool
-	space     Space
-	unfit     Unfitness
-	logs      []peerLog
+	// Used while this node leads. A session is one exchange of INSTALL and its response, and what follows from it.
+	session           uint64
+	joined            bool          // the peer has responded to this session's INSTALL
+	joinedAt          time.Duration // when it did
+	leftAt            time.Duration // when its previous session ended, if there was one
+	instance          Instance
+	standing          Standing
+	renewedAt         time.Duration // when the newest heartbeat that it acknowledged was sent
+	hasRenewed        bool
+	heardAt           time.Duration
+	promotionTarget   []End // see Node.preparePromotion; nil until it is chosen
+	promotionTargetAt time.Duration
+	lagging           bool
+	space             Space
+	unfit             Unfitness
+	logs              []peerLog
 }
 
+// promise is what a node reports with its vote. A pre-vote has no ends.
 type promise struct {
 	standing Standing
-	bystands bool // it can't stand for election itself
+	abstains bool // the node cannot campaign itself
 	ends     []End
 }
 
-// New returns a node. state is what was persisted last, or zero for a node that never was part of a cluster and has no data:
-// data without a cluster's id must have been moved aside. Nothing is done before the first Tick.
+// New returns a node. state is the last one persisted, or zero for a node that has no cluster and no data. The host
+// must have quarantined any data that has no cluster id. Formation and elections begin with the first Tick.
 func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -149,19 +160,19 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 			n.level.peers = append(n.level.peers, LevelReport{Node: id})
 		}
 	}
-	n.form.seen = make([]formSeen, len(n.peers))
-	n.status = Learner
+	n.form.reports = make([]formationReport, len(n.peers))
+	n.standing = Learner
 	if n.stage() == Formed {
-		n.status = standingOf(state)
+		n.standing = standingOf(state)
 	}
-	// It may have granted a lease just before it stopped.
+	// Leases are not persisted, so assume that this node granted one just before it stopped.
 	n.leaseUntil = now + cfg.Lease
 	if mutant.Is("restart-forgets-lease") {
 		n.leaseUntil = now
 	}
-	n.electAt = n.leaseUntil + cfg.delay(0)
-	n.form.at = now
-	n.dropTarget()
+	n.electAt = n.leaseUntil + cfg.electionDelay(0)
+	n.form.nextProbeAt = now
+	n.resetPromotion()
 	if n.stage() == Formed {
 		n.emit(FenceLogs{Epoch: state.Promised})
 	}
@@ -186,7 +197,7 @@ func standingOf(s Persistent) Standing {
 	return Voter
 }
 
-// Take returns the outputs since the last call, oldest first. They are the caller's.
+// Take returns the outputs since the last call, oldest first. The caller owns them.
 func (n *Node) Take() []Output {
 	out := n.out
 	n.out = nil
@@ -200,15 +211,15 @@ func (n *Node) send(to NodeID, m Message) {
 	n.emit(SendMessage{To: to, Message: m})
 }
 
-func (n *Node) event(e EventKind, peer NodeID, code protocol.ErrorCode) {
+func (n *Node) emitEvent(e EventKind, peer NodeID, code protocol.ErrorCode) {
 	n.emit(Event{What: e, Peer: peer, Epoch: n.state.Promised, Log: -1, Code: code})
 }
 
-// begin notes the time at the start of an input; time never goes back.
-func (n *Node) begin(now time.Duration) { n.now = max(n.now, now) }
+// advanceClock records the time at the start of an input. Time never goes back.
+func (n *Node) advanceClock(now time.Duration) { n.now = max(n.now, now) }
 
-// logs is the number of logs; 0 while no cluster is known.
-func (n *Node) logs() int { return int(n.state.Logs) }
+// logCount returns the number of logs, or 0 while no cluster is known.
+func (n *Node) logCount() int { return int(n.state.Logs) }
 
 func (n *Node) stage() Stage {
 	switch {
@@ -234,105 +245,115 @@ func (n *Node) peer(id NodeID) *peerState {
 
 // persist asks for the state to be made durable and returns the token.
 func (n *Node) persist() uint64 {
-	n.token++
-	n.emit(Persist{Token: n.token, State: n.state})
-	return n.token
+	n.lastToken++
+	n.emit(Persist{Token: n.lastToken, State: n.state})
+	return n.lastToken
 }
 
-// Persisted says that the states up to token are durable.
+// Persisted reports that the states up to token are durable.
 func (n *Node) Persisted(now time.Duration, token uint64) {
-	n.begin(now)
-	n.saved = max(n.saved, min(token, n.token))
-	n.level.persisted(n.saved, n.state.Level)
-	n.formSaved()
-	n.cureSaved()
-	n.settle()
+	n.advanceClock(now)
+	n.durableToken = max(n.durableToken, min(token, n.lastToken))
+	n.level.persisted(n.durableToken, n.state.Level)
+	n.onStagePersisted()
+	n.onStandingPersisted()
+	n.continueAfterPromise()
 	n.update()
 }
 
 // Fenced reports the ends of all logs, fenced at epoch. ends is handed over.
 func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
-	n.begin(now)
-	if epoch != n.state.Promised || len(ends) != n.logs() {
+	n.advanceClock(now)
+	if epoch != n.state.Promised || len(ends) != n.logCount() {
 		return // a higher epoch was promised since
 	}
-	if n.fenced != epoch || n.fenceEnds == nil {
-		n.fenced, n.fenceEnds = epoch, slices.Clone(ends)
+	if n.fencedEpoch != epoch || n.endsAtFence == nil {
+		// Keep the first ends of an epoch, so that a repeated promise reports the same ones.
+		n.fencedEpoch, n.endsAtFence = epoch, slices.Clone(ends)
 	}
-	n.ends, n.awaitFence = ends, false
+	n.latestEnds, n.awaitFence = ends, false
 	newest := n.state.Promised
 	for _, e := range ends {
 		newest = max(newest, e.Last.Epoch)
 	}
 	if newest > n.state.Promised {
-		// The state was rolled back: a round is never flushed before its epoch is persisted.
-		n.promise(newest, 0)
+		// A round is never flushed before its epoch is persisted, so the state file was rolled back. The candidate of
+		// that epoch is unknown, so promise it to nobody.
+		n.promiseEpoch(newest, 0)
 	}
-	n.settle()
+	n.continueAfterPromise()
 	n.update()
 }
 
-// promise binds this node to an epoch: nothing lower counts any more, and nobody else gets this one.
-func (n *Node) promise(e Epoch, to NodeID) {
-	n.abandon()
+// promiseEpoch binds this node to epoch e, in which it votes for no candidate but to. Nothing may be sent in reliance
+// on the promise before promiseInForce is true.
+func (n *Node) promiseEpoch(e Epoch, to NodeID) {
+	// StopServing must precede the fence.
+	n.becomeFollower()
 	n.state.Promised, n.state.Candidate = e, to
-	n.seen = max(n.seen, e)
-	n.owePromise, n.oweInstall, n.awaitFence, n.claimant, n.spared = false, false, false, 0, false
-	n.fenceEnds = nil
-	n.dropTarget()
+	n.highestEpoch = max(n.highestEpoch, e)
+	n.owePromise, n.oweInstallAck, n.awaitFence, n.claimedLeader, n.dispensable = false, false, false, 0, false
+	n.endsAtFence = nil
+	n.resetPromotion()
 	if mutant.Is("promise-not-persisted") {
-		n.promiseToken = n.saved
+		n.promiseToken = n.durableToken
 	} else {
 		n.promiseToken = n.persist()
 	}
+	// After the fence, this node's flushes cannot help an old leader to commit beyond the ends that it reports.
 	n.emit(FenceLogs{Epoch: e})
 }
 
-// settled reports whether the promised epoch and the feature level are durable and the logs are fenced at that epoch.
-func (n *Node) settled() bool {
-	return n.saved >= max(n.promiseToken, n.level.token) && n.fenced == n.state.Promised && n.fenceEnds != nil
+// promiseInForce reports whether the promised epoch and the feature level are durable, and the logs are fenced at that
+// epoch.
+func (n *Node) promiseInForce() bool {
+	return n.durableToken >= max(n.promiseToken, n.level.token) && n.fencedEpoch == n.state.Promised &&
+		n.endsAtFence != nil
 }
 
-// settle goes on with what waits for the promised epoch to be durable and the logs to be fenced.
-func (n *Node) settle() {
-	if !n.formed() || !n.settled() {
+// continueAfterPromise does what was waiting for the promise to be in force: sending PREPARE, responding to a
+// candidate, or following a leader.
+func (n *Node) continueAfterPromise() {
+	// A crash could undo a promise that is not durable, and ends read before the fence could miss a committed round.
+	if !n.formed() || !n.promiseInForce() {
 		return
 	}
-	if n.role == candidate && !n.elec.prepared {
-		n.prepare()
+	if n.role == candidate && !n.election.prepared {
+		n.startPrepare()
 	}
 	if n.owePromise && n.role == follower {
 		n.owePromise = false
 		n.send(n.state.Candidate, Message{
-			Kind: KindPromise, Epoch: n.state.Promised, Standing: n.status, Reason: n.bystands(), Ends: slices.Clone(n.fenceEnds),
+			Kind: KindPromise, Epoch: n.state.Promised, Standing: n.standing, Reason: n.abstainReason(),
+			Ends: slices.Clone(n.endsAtFence),
 		})
-		n.grace(n.state.Candidate)
+		n.waitForCandidate(n.state.Candidate)
 	}
-	if n.claimant != 0 && n.role == follower {
-		n.follow()
+	if n.claimedLeader != 0 && n.role == follower {
+		n.followClaimedLeader()
 	}
 }
 
-// grace leaves a candidate time to be elected before another one is helped.
-func (n *Node) grace(to NodeID) {
+// waitForCandidate gives a candidate half a lease to win before this node votes for another or campaigns.
+func (n *Node) waitForCandidate(to NodeID) {
 	if until := n.now + n.cfg.Lease/2; until > n.leaseUntil {
 		n.leaseUntil, n.leaseTo = until, to
 	}
-	n.electAt = max(n.electAt, n.leaseUntil+n.cfg.delay(n.attempt))
+	n.electAt = max(n.electAt, n.leaseUntil+n.cfg.electionDelay(n.failedAttempts))
 }
 
-// abandon ends whatever this node does of its own: standing for election, leading, following.
-func (n *Node) abandon() { n.stepDown(n.resigned) }
+// becomeFollower ends any campaign or leadership of this node, and forgets the current leader.
+func (n *Node) becomeFollower() { n.stepDown(n.resigned) }
 
-// stepDown is abandon for a caller that knows whether the host requested it. That affects only the event.
+// stepDown is becomeFollower for a caller that knows whether the host requested it. That affects only the event.
 func (n *Node) stepDown(requested bool) {
 	if n.role == leader || n.role == elected {
-		n.stop(SteppedDown)
+		n.stopServing(SteppedDown)
 		code := protocol.CodeStaleLeaderEpoch
 		if requested {
 			code = 0
 		}
-		n.event(EventSteppedDown, 0, code)
+		n.emitEvent(EventSteppedDown, 0, code)
 	}
 	n.role = follower
 	if n.leader != 0 {
@@ -341,19 +362,20 @@ func (n *Node) stepDown(requested bool) {
 	}
 }
 
-// usable reports whether this node's disk answers, and has what others may go on from, and whether its rounds get through.
-func (n *Node) usable() bool {
-	return !n.stalled && !n.failed && !n.diverged && n.now >= n.silentUntil
+// canParticipate reports whether this node may vote, campaign and send heartbeats: its disk works, its logs have not
+// diverged, and it has not withdrawn because its commits stalled.
+func (n *Node) canParticipate() bool {
+	return !n.diskStalled && !n.diskFailed && !n.diverged && n.now >= n.withdrawnUntil
 }
 
-// Receive takes a message from another node. now was read after the message arrived.
+// Receive handles a message from another node. now must have been read after the message arrived.
 func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
-	n.begin(now)
+	n.advanceClock(now)
 	p := n.peer(from)
-	if p == nil || !n.wellFormed(&m) || !n.hearLevel(p, &m) {
+	if p == nil || !n.wellFormed(&m) || !n.acceptLevels(p, &m) {
 		return
 	}
-	p.heard, p.connected = n.now, true
+	p.heardAt, p.connected = n.now, true
 	switch m.Kind {
 	case KindProbe, KindProbeAck, KindForm, KindFormAck:
 		n.receiveForming(p, m)
@@ -379,7 +401,7 @@ func (n *Node) receiveFormed(p *peerState, m Message) {
 	case KindRefuse:
 		n.onRefuse(p, m)
 	case KindInstall, KindHeartbeat:
-		n.onLeader(p.id, m)
+		n.onLeaderMessage(p.id, m)
 	case KindInstallAck:
 		n.onInstallAck(p, m)
 	case KindHeartbeatAck:
@@ -390,19 +412,20 @@ func (n *Node) receiveFormed(p *peerState, m Message) {
 	}
 }
 
-// maxEpochJump is how far beyond its own a node believes an epoch: the numbers must not be used up by one bad message.
+// maxEpochJump is how far a message's epoch may exceed the promised one, so that one bad message cannot use up the
+// epoch numbers.
 const maxEpochJump = 1 << 24
 
-// wellFormed reports whether a message can be used; other versions' and hostile ones may not be.
+// wellFormed reports whether a message is safe to process. One from another version or a hostile peer may not be.
 func (n *Node) wellFormed(m *Message) bool {
 	if m.Epoch > n.state.Promised && m.Epoch-n.state.Promised > maxEpochJump {
 		return false
 	}
 	switch m.Kind {
 	case KindPromise, KindInstallAck:
-		return len(m.Ends) == n.logs() && m.Standing <= Learner
+		return len(m.Ends) == n.logCount() && m.Standing <= Learner
 	case KindHeartbeat:
-		return (len(m.Commits) == 0 || len(m.Commits) == n.logs()) && (!m.Confirmed || len(m.Ends) == n.logs())
+		return (len(m.Commits) == 0 || len(m.Commits) == n.logCount()) && (!m.Confirmed || len(m.Ends) == n.logCount())
 	case KindHeartbeatAck, KindPreVoteAck:
 		return m.Standing <= Learner
 	default:
@@ -410,15 +433,15 @@ func (n *Node) wellFormed(m *Message) bool {
 	}
 }
 
-// Tick lets time pass. It is due at Deadline at the latest; calling it more often does no harm.
+// Tick advances the timers. It must be called by Deadline, and may be called more often.
 func (n *Node) Tick(now time.Duration) {
-	n.begin(now)
+	n.advanceClock(now)
 	switch {
 	case !n.formed():
 		n.formTick()
 	case n.role == follower:
 		n.followerTick()
-	case n.role == asking, n.role == candidate:
+	case n.role == preCandidate, n.role == candidate:
 		n.electionTick()
 	default:
 		n.leaderTick()
@@ -430,100 +453,102 @@ func (n *Node) Tick(now time.Duration) {
 func (n *Node) Deadline() time.Duration {
 	switch {
 	case !n.formed():
-		return n.form.at
+		return n.form.nextProbeAt
 	case n.role == follower:
 		return max(n.electAt, n.leaseUntil)
-	case n.role == asking, n.role == candidate:
-		return min(n.elec.deadline, n.elec.resendAt)
+	case n.role == preCandidate, n.role == candidate:
+		return min(n.election.deadline, n.election.resendAt)
 	}
-	d := n.lead.beatAt
+	d := n.lead.heartbeatAt
 	if end := n.LeaseEnd(); end > n.now {
 		d = min(d, end)
 	}
 	return d
 }
 
-// DiskStalled says whether a flush of this node is outstanding for too long: meanwhile it renews no lease and isn't elected.
+// DiskStalled tells the node whether one of its flushes is overdue. While one is, it sends no heartbeats, and neither
+// votes nor campaigns.
 func (n *Node) DiskStalled(now time.Duration, stalled bool) {
-	n.begin(now)
-	n.stalled = stalled
+	n.advanceClock(now)
+	n.diskStalled = stalled
 	n.update()
 }
 
-// DiskFailed says that this node's disk failed for good: until a restart it neither leads nor promises.
+// DiskFailed reports that this node's disk has failed permanently. Until a restart it neither leads nor votes.
 func (n *Node) DiskFailed(now time.Duration) {
-	n.begin(now)
-	n.failed = true
-	n.retire()
+	n.advanceClock(now)
+	n.diskFailed = true
+	n.stepDownAndResign()
 }
 
 // Failed reports whether DiskFailed was called.
-func (n *Node) Failed() bool { return n.failed }
+func (n *Node) Failed() bool { return n.diskFailed }
 
-// Resign makes a leader stop and tell the others, so that they need not wait for its lease; this node isn't elected again
-// before a restart. A host that ends calls it and goes on serving peers for a moment.
+// Resign makes a leader step down and tell its peers, so that they need not wait for its lease. The node does not
+// campaign again before a restart. A host that shuts down calls it, and keeps responding to peers for a moment.
 func (n *Node) Resign(now time.Duration) {
-	n.begin(now)
+	n.advanceClock(now)
 	n.resigned = true
-	n.retire()
+	n.stepDownAndResign()
 }
 
-// retire gives up any leadership and says so.
-func (n *Node) retire() {
+// stepDownAndResign ends any campaign or leadership. If this node held the lease, it releases the peers from it.
+func (n *Node) stepDownAndResign() {
 	if was := n.role; was != follower {
-		n.abandon()
+		n.becomeFollower()
 		if was == leader || was == elected {
-			n.resign()
+			n.broadcastResign()
 		}
 	}
 	n.update()
 }
 
-// Needed reports whether another node isn't there, or doesn't count, or whether that isn't known: then those that are left might be
-// unable to elect anybody, or to commit, if this one stopped counting, too.
+// Needed reports whether the cluster may depend on this node's vote, because another node is absent, lagging or
+// non-voting, or because that is unknown. If this node became non-voting too, the rest might be unable to elect or
+// commit.
 func (n *Node) Needed() bool {
 	if n.role == leader {
-		return !n.complete(nil)
+		return !n.peersInSync(nil)
 	}
-	return n.leader == 0 || !n.spared
+	return n.leader == 0 || !n.dispensable
 }
 
-// Backed reports whether this node leads, and the third one beside id has all that it has.
-func (n *Node) Backed(id NodeID) bool { return n.role == leader && n.complete(n.peer(id)) }
+// Backed reports whether this node leads and the peer other than id is a voter that has caught up.
+func (n *Node) Backed(id NodeID) bool { return n.role == leader && n.peersInSync(n.peer(id)) }
 
-// complete reports whether all other nodes but except are whole.
-func (n *Node) complete(except *peerState) bool {
+// peersInSync reports whether peerInSync holds for every peer other than except.
+func (n *Node) peersInSync(except *peerState) bool {
 	for i := range n.peers {
-		if p := &n.peers[i]; p != except && !n.whole(p) {
+		if p := &n.peers[i]; p != except && !n.peerInSync(p) {
 			return false
 		}
 	}
 	return true
 }
 
-// whole reports whether a node follows this leader, counts, and has caught up with it.
-func (n *Node) whole(p *peerState) bool {
-	return p.standing == Voter && p.follows(n.now, &n.cfg) &&
-		!slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.met })
+// peerInSync reports whether p is a voter that has caught up with this leader in every log and keeps up.
+func (n *Node) peerInSync(p *peerState) bool {
+	return p.standing == Voter && p.keepsUp(n.now, &n.cfg) &&
+		!slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp })
 }
 
-// Connected says that messages reach a peer again: a leader asks where its logs end.
+// Connected reports that a peer is reachable again. A leader asks where the peer's logs end.
 func (n *Node) Connected(now time.Duration, id NodeID) {
-	n.begin(now)
+	n.advanceClock(now)
 	if p := n.peer(id); p != nil && n.role == leader {
-		n.unbind(p)
-		n.install(p)
+		n.resetSession(p)
+		n.sendInstall(p)
 	}
 	n.update()
 }
 
-// Disconnected says that the connection to a peer is lost.
+// Disconnected reports that the connection to a peer is lost.
 func (n *Node) Disconnected(now time.Duration, id NodeID) {
-	n.begin(now)
+	n.advanceClock(now)
 	if p := n.peer(id); p != nil {
 		p.connected = false
 		if n.role == leader {
-			n.unbind(p)
+			n.resetSession(p)
 		}
 	}
 	n.update()
@@ -532,13 +557,13 @@ func (n *Node) Disconnected(now time.Duration, id NodeID) {
 // Leader returns the leader that this node knows of, itself included; 0 if none.
 func (n *Node) Leader() (NodeID, Epoch) { return n.leader, n.state.Promised }
 
-// Standing returns how much this node's word is worth.
-func (n *Node) Standing() Standing { return n.status }
+// Standing returns whether this node is a voter, a suspect or a learner.
+func (n *Node) Standing() Standing { return n.standing }
 
 // Instance returns this node's instance, for FLUSHED.
 func (n *Node) Instance() Instance { return n.instance }
 
-// State returns what was last asked to be persisted.
+// State returns the newest persistent state, which may not be durable yet.
 func (n *Node) State() Persistent { return n.state }
 
 // Role returns what the node is doing, for the admin port: follower, asking, candidate, elected, leader.

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// solo is one Node under test: the other nodes are what the test says for them.
-type solo struct {
+// nodeRig is one Node under test. The test plays the other nodes.
+type nodeRig struct {
 	t   *testing.T
 	n   *Node
 	now time.Duration
@@ -22,22 +22,22 @@ type solo struct {
 
 var testCluster = ClusterID{1: 7}
 
-// newSolo returns node 1 of a formed cluster of three with two logs, after its first lease time.
-func newSolo(t *testing.T, state Persistent, ends ...End) *solo {
+// newNodeRig returns node 1 of three, with two logs, after the lease that it assumes at startup has expired.
+func newNodeRig(t *testing.T, state Persistent, ends ...End) *nodeRig {
 	t.Helper()
-	s := startSolo(t, 1, three, state, ends...)
+	s := startNodeRig(t, 1, three, state, ends...)
 	s.now += DefaultLease
 	return s
 }
 
-func startSolo(t *testing.T, id NodeID, nodes []NodeID, state Persistent, ends ...End) *solo {
+func startNodeRig(t *testing.T, id NodeID, nodes []NodeID, state Persistent, ends ...End) *nodeRig {
 	t.Helper()
 	rand := uint64(0)
 	n, err := New(Config{Self: id, Nodes: nodes, Logs: 2, Rand: func() uint64 { rand += 1 << 32; return rand }}, state, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &solo{t: t, n: n, ends: ends}
+	s := &nodeRig{t: t, n: n, ends: ends}
 	for len(s.ends) < 2 {
 		s.ends = append(s.ends, End{})
 	}
@@ -50,7 +50,7 @@ func formed(promised Epoch) Persistent {
 }
 
 // drain carries out what the node wants, as far as that isn't held back.
-func (s *solo) drain() {
+func (s *nodeRig) drain() {
 	for {
 		out := s.n.Take()
 		if len(out) == 0 {
@@ -70,7 +70,7 @@ func (s *solo) drain() {
 	}
 }
 
-func (s *solo) release() {
+func (s *nodeRig) release() {
 	for !s.holdPersist && len(s.persists) > 0 {
 		p := s.persists[0]
 		s.persists = s.persists[1:]
@@ -83,29 +83,29 @@ func (s *solo) release() {
 	}
 }
 
-func (s *solo) recv(from NodeID, m Message) {
+func (s *nodeRig) recv(from NodeID, m Message) {
 	s.n.Receive(s.now, from, m)
 	s.drain()
 }
 
 // do calls an input.
-func (s *solo) do(f func(now time.Duration)) {
+func (s *nodeRig) do(f func(now time.Duration)) {
 	f(s.now)
 	s.drain()
 }
 
-// pass lets time pass in small steps.
-func (s *solo) pass(d time.Duration) {
+// advanceTime ticks the node in small steps for d.
+func (s *nodeRig) advanceTime(d time.Duration) {
 	for end := s.now + d; s.now < end; {
 		s.now = min(s.now+10*time.Millisecond, end)
 		s.do(s.n.Tick)
 	}
 }
 
-func (s *solo) clear() { s.out = nil }
+func (s *nodeRig) clear() { s.out = nil }
 
 // sent returns the messages of a kind since the last clear.
-func (s *solo) sent(k Kind) []SendMessage {
+func (s *nodeRig) sent(k Kind) []SendMessage {
 	var list []SendMessage
 	for _, m := range outputs[SendMessage](s) {
 		if m.Message.Kind == k {
@@ -116,7 +116,7 @@ func (s *solo) sent(k Kind) []SendMessage {
 }
 
 // only returns the one message of a kind since the last clear.
-func (s *solo) only(k Kind) SendMessage {
+func (s *nodeRig) only(k Kind) SendMessage {
 	s.t.Helper()
 	list := s.sent(k)
 	if len(list) != 1 {
@@ -126,7 +126,7 @@ func (s *solo) only(k Kind) SendMessage {
 }
 
 // outputs returns the outputs of a type since the last clear.
-func outputs[T Output](s *solo) []T {
+func outputs[T Output](s *nodeRig) []T {
 	var list []T
 	for _, o := range s.out {
 		if o, ok := o.(T); ok {
@@ -136,25 +136,25 @@ func outputs[T Output](s *solo) []T {
 	return list
 }
 
-func has[T Output](s *solo) bool { return len(outputs[T](s)) > 0 }
+func has[T Output](s *nodeRig) bool { return len(outputs[T](s)) > 0 }
 
-// saw reports whether an event was told since the last clear.
-func (s *solo) saw(k EventKind) bool {
+// saw reports whether an event was emitted since the last clear.
+func (s *nodeRig) saw(k EventKind) bool {
 	return slices.ContainsFunc(outputs[Event](s), func(e Event) bool { return e.What == k })
 }
 
-// stand makes the node a candidate with the pre-votes of the others.
-func (s *solo) stand() {
+// campaign makes the node a candidate with the pre-votes of the others.
+func (s *nodeRig) campaign() {
 	s.t.Helper()
 	for range 200 {
 		if s.n.role == candidate {
 			return
 		}
-		s.pass(10 * time.Millisecond)
+		s.advanceTime(10 * time.Millisecond)
 		for _, m := range s.sent(KindPreVote) {
 			s.recv(m.To, Message{Kind: KindPreVoteAck, Session: m.Message.Session, Granted: true})
 		}
-		if s.n.role == asking {
+		if s.n.role == preCandidate {
 			s.clear()
 		}
 	}
@@ -162,9 +162,9 @@ func (s *solo) stand() {
 }
 
 // lead makes the node lead with the promise of node 2, whose logs end where its own do, and open.
-func (s *solo) lead() {
+func (s *nodeRig) lead() {
 	s.t.Helper()
-	s.stand()
+	s.campaign()
 	s.recv(2, Message{Kind: KindPromise, Epoch: s.n.state.Promised, Ends: slices.Clone(s.ends)})
 	if s.n.role != leader {
 		s.t.Fatalf("the node is %s", s.n.Role())
@@ -175,7 +175,7 @@ func (s *solo) lead() {
 }
 
 // progress reports where both logs of a leader are.
-func (s *solo) progress(last, commit Index, peers ...PeerProgress) {
+func (s *nodeRig) progress(last, commit Index, peers ...PeerProgress) {
 	for k := range 2 {
 		s.do(func(now time.Duration) {
 			s.n.Progress(now, k, &Progress{Epoch: s.n.state.Promised, Leading: true, Last: last, Commit: commit, Peers: peers})
@@ -183,13 +183,13 @@ func (s *solo) progress(last, commit Index, peers ...PeerProgress) {
 	}
 }
 
-// ack answers a leader's newest heartbeat to a node.
-func (s *solo) ack(from NodeID, standing Standing) {
+// ack acknowledges a heartbeat on behalf of a follower.
+func (s *nodeRig) ack(from NodeID, standing Standing) {
 	s.recv(from, Message{Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: Instance(from), Standing: standing})
 }
 
 // follow makes the node follow node 2 in an epoch, with a lease from now.
-func (s *solo) follow(epoch Epoch) {
+func (s *nodeRig) follow(epoch Epoch) {
 	s.t.Helper()
 	s.recv(2, Message{Kind: KindHeartbeat, Epoch: epoch, Sent: 5})
 	if l, e := s.n.Leader(); l != 2 || e != epoch {

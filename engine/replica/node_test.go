@@ -39,7 +39,7 @@ func TestNew_RefusesWhatCannotWork(t *testing.T) {
 
 func TestNode_AnswersAPromiseOnlyWhenItIsDurableAndTheLogsAreFenced(t *testing.T) {
 	for _, last := range []string{"persisted", "fenced"} {
-		s := newSolo(t, formed(4), End{Last: Point{4, 9}}, End{Last: Point{3, 8}})
+		s := newNodeRig(t, formed(4), End{Last: Point{4, 9}}, End{Last: Point{3, 8}})
 		s.holdPersist, s.holdFence = true, true
 		s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
 		if last == "persisted" {
@@ -74,7 +74,7 @@ func TestNode_PromisesAnEpochToOneCandidate(t *testing.T) {
 		{"the same epoch to the same one", 2, 5, true},
 		{"a higher epoch", 3, 6, true},
 	} {
-		s := newSolo(t, formed(4))
+		s := newNodeRig(t, formed(4))
 		s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
 		s.only(KindPromise)
 		s.now += DefaultLease
@@ -98,9 +98,9 @@ func TestNode_PromisesAnEpochToOneCandidate(t *testing.T) {
 }
 
 func TestNode_APromiseSurvivesARestart(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
-	again := newSolo(t, s.n.State())
+	again := newNodeRig(t, s.n.State())
 	again.recv(3, Message{Kind: KindPrepare, Epoch: 5})
 	if m := again.only(KindRefuse).Message; m.Reason != StaleEpoch {
 		t.Errorf("%+v", m)
@@ -108,7 +108,7 @@ func TestNode_APromiseSurvivesARestart(t *testing.T) {
 }
 
 func TestNode_PromisesNothingWhileALeaseRuns(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.follow(5)
 	s.now += DefaultLease - 1
 	s.recv(3, Message{Kind: KindPrepare, Epoch: 6})
@@ -132,7 +132,7 @@ func TestNode_PromisesNothingWhileALeaseRuns(t *testing.T) {
 }
 
 func TestNode_PromisesNothingForALeaseTimeAfterAStart(t *testing.T) {
-	s := startSolo(t, 1, three, formed(4))
+	s := startNodeRig(t, 1, three, formed(4))
 	s.now = DefaultLease - 1
 	s.recv(2, Message{Kind: KindPreVote, Epoch: 5})
 	s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
@@ -144,22 +144,22 @@ func TestNode_PromisesNothingForALeaseTimeAfterAStart(t *testing.T) {
 	s.only(KindPromise)
 }
 
-func TestNode_HelpsNobodyWhenItsWordIsWorthNothing(t *testing.T) {
+func TestNode_LearnerOrBrokenDiskDoesNotVote(t *testing.T) {
 	learner := formed(4)
 	learner.Learner = true
 	suspect := formed(4)
 	suspect.Suspect = true
 	for name, c := range map[string]struct {
 		state   Persistent
-		spoil   func(s *solo)
+		spoil   func(s *nodeRig)
 		promise bool
 	}{
-		"learner":      {learner, func(*solo) {}, false},
-		"suspect":      {suspect, func(*solo) {}, true},
-		"stalled disk": {formed(4), func(s *solo) { s.do(func(now time.Duration) { s.n.DiskStalled(now, true) }) }, false},
-		"failed disk":  {formed(4), func(s *solo) { s.do(s.n.DiskFailed) }, false},
+		"learner":      {learner, func(*nodeRig) {}, false},
+		"suspect":      {suspect, func(*nodeRig) {}, true},
+		"stalled disk": {formed(4), func(s *nodeRig) { s.do(func(now time.Duration) { s.n.DiskStalled(now, true) }) }, false},
+		"failed disk":  {formed(4), func(s *nodeRig) { s.do(s.n.DiskFailed) }, false},
 	} {
-		s := newSolo(t, c.state)
+		s := newNodeRig(t, c.state)
 		c.spoil(s)
 		s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
 		if c.promise {
@@ -172,16 +172,16 @@ func TestNode_HelpsNobodyWhenItsWordIsWorthNothing(t *testing.T) {
 			t.Errorf("%s: %+v", name, m)
 		}
 		s.clear()
-		s.pass(5 * time.Second)
+		s.advanceTime(5 * time.Second)
 		if len(s.sent(KindPreVote)) > 0 {
 			t.Errorf("%s: stands for election", name)
 		}
 	}
 }
 
-func TestNode_AsksBeforeItPersistsAnything(t *testing.T) {
-	s := newSolo(t, formed(4))
-	s.pass(10 * time.Second)
+func TestNode_PreVotePersistsNothing(t *testing.T) {
+	s := newNodeRig(t, formed(4))
+	s.advanceTime(10 * time.Second)
 	if len(s.sent(KindPreVote)) == 0 || has[Persist](s) || s.n.State().Promised != 4 {
 		t.Error("a node that hears nobody persists an epoch")
 	}
@@ -192,7 +192,7 @@ func TestNode_AsksBeforeItPersistsAnything(t *testing.T) {
 	}
 	s.clear()
 	for range 300 { // a majority says that there is a leader
-		s.pass(10 * time.Millisecond)
+		s.advanceTime(10 * time.Millisecond)
 		for _, m := range s.sent(KindPreVote) {
 			s.recv(m.To, Message{Kind: KindPreVoteAck, Session: m.Message.Session, Reason: LeaseRuns})
 		}
@@ -204,10 +204,10 @@ func TestNode_AsksBeforeItPersistsAnything(t *testing.T) {
 }
 
 func TestNode_CandidateSendsPrepareWhenItsOwnPromiseIsDurable(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.holdPersist = true
-	s.stand()
-	if s.pass(50 * time.Millisecond); len(s.sent(KindPrepare)) > 0 {
+	s.campaign()
+	if s.advanceTime(50 * time.Millisecond); len(s.sent(KindPrepare)) > 0 {
 		t.Error("PREPARE before the promise to itself is durable")
 	}
 	s.holdPersist = false
@@ -221,7 +221,7 @@ func TestNode_CandidateSendsPrepareWhenItsOwnPromiseIsDurable(t *testing.T) {
 	}
 }
 
-func TestNode_ElectionNeedsAMajorityAndSoundVoters(t *testing.T) {
+func TestNode_ElectionNeedsTwoVotersOrAllNodes(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		two  *Standing
@@ -234,8 +234,8 @@ func TestNode_ElectionNeedsAMajorityAndSoundVoters(t *testing.T) {
 		{"a suspect and a voter", ptr(Suspect), ptr(Voter), true},
 		{"two suspects, which are all there are", ptr(Suspect), ptr(Suspect), true},
 	} {
-		s := newSolo(t, formed(4))
-		s.stand()
+		s := newNodeRig(t, formed(4))
+		s.campaign()
 		for i, st := range []*Standing{c.two, c.tree} {
 			if st != nil {
 				s.recv(NodeID(i+2), Message{Kind: KindPromise, Epoch: 5, Standing: *st, Ends: make([]End, 2)})
@@ -247,19 +247,19 @@ func TestNode_ElectionNeedsAMajorityAndSoundVoters(t *testing.T) {
 	}
 }
 
-// A suspect leaves it to a voter to lead, unless that one can't: because it has begun to replace its rounds, for example.
+// A suspect defers to a voter unless that voter cannot campaign, for example because it has discarded rounds.
 func TestNode_ASuspectLeadsWhereTheOnlyVoterCannot(t *testing.T) {
 	for _, able := range []bool{false, true} {
 		state := formed(4)
 		state.Suspect = true
 		end := End{Last: Point{4, 7}, Commit: 7}
-		s := newSolo(t, state, end, end)
+		s := newNodeRig(t, state, end, end)
 		reason := NoVote
 		if able {
 			reason = 0
 		}
 		for range 300 {
-			s.pass(10 * time.Millisecond)
+			s.advanceTime(10 * time.Millisecond)
 			for _, m := range s.sent(KindPreVote) {
 				standing, why := Voter, reason
 				if m.To == 3 {
@@ -285,8 +285,8 @@ func TestNode_ASuspectLeadsWhereTheOnlyVoterCannot(t *testing.T) {
 func ptr[T any](v T) *T { return &v }
 
 func TestNode_GoesOnFromTheHighestEndOfEachLog(t *testing.T) {
-	s := newSolo(t, formed(8), End{Last: Point{5, 50}, Commit: 40}, End{Last: Point{7, 30}, Commit: 30})
-	s.stand()
+	s := newNodeRig(t, formed(8), End{Last: Point{5, 50}, Commit: 40}, End{Last: Point{7, 30}, Commit: 30})
+	s.campaign()
 	// Node 2 is ahead in log 0, in a lower index of a higher epoch; this node is in log 1.
 	s.recv(2, Message{Kind: KindPromise, Epoch: 9, Ends: []End{{Last: Point{6, 45}, Commit: 42}, {Last: Point{7, 29}, Commit: 20}}})
 	f := outputs[FetchLog](s)
@@ -302,9 +302,9 @@ func TestNode_GoesOnFromTheHighestEndOfEachLog(t *testing.T) {
 	}
 }
 
-func TestNode_FetchesBehindItsEndWhereBothHaveTheSameEpoch(t *testing.T) {
-	s := newSolo(t, formed(8), End{Last: Point{5, 50}, Commit: 40}, End{})
-	s.stand()
+func TestNode_FetchesAfterItsEndIfTheEpochsMatch(t *testing.T) {
+	s := newNodeRig(t, formed(8), End{Last: Point{5, 50}, Commit: 40}, End{})
+	s.campaign()
 	s.recv(2, Message{Kind: KindPromise, Epoch: 9, Ends: []End{{Last: Point{5, 60}, Commit: 42}, {}}})
 	if f := outputs[FetchLog](s); len(f) != 1 || f[0].After != 50 {
 		t.Errorf("fetches %+v", f)
@@ -313,8 +313,8 @@ func TestNode_FetchesBehindItsEndWhereBothHaveTheSameEpoch(t *testing.T) {
 
 func TestNode_AnElectionThatLosesCommittedRoundsIsRefused(t *testing.T) {
 	for name, floor := range map[string]Point{"a higher index": {5, 51}, "a higher epoch": {6, 20}} {
-		s := newSolo(t, formed(8), End{Last: Point{5, 50}, Commit: 40, Floor: Point{5, 40}}, End{})
-		s.stand()
+		s := newNodeRig(t, formed(8), End{Last: Point{5, 50}, Commit: 40, Floor: Point{5, 40}}, End{})
+		s.campaign()
 		s.recv(2, Message{Kind: KindPromise, Epoch: 9, Ends: []End{{Last: Point{4, 60}, Commit: 30, Floor: floor}, {}}})
 		e := outputs[Event](s)
 		if has[Lead](s) || len(e) == 0 || !slices.ContainsFunc(e, func(e Event) bool {
@@ -323,22 +323,22 @@ func TestNode_AnElectionThatLosesCommittedRoundsIsRefused(t *testing.T) {
 			t.Errorf("%s: %+v", name, e)
 		}
 		s.clear()
-		if s.stand(); s.n.State().Promised != 10 {
+		if s.campaign(); s.n.State().Promised != 10 {
 			t.Errorf("%s: it is not tried again", name)
 		}
 	}
 }
 
 func TestNode_AnElectedNodeThatCannotFetchLetsOthersGoFirst(t *testing.T) {
-	s := newSolo(t, formed(8))
-	s.stand()
+	s := newNodeRig(t, formed(8))
+	s.campaign()
 	s.recv(2, Message{Kind: KindPromise, Epoch: 9, Ends: []End{{Last: Point{5, 60}}, {}}})
 	s.do(func(now time.Duration) { s.n.FetchFailed(now, 9, 0) })
 	if len(s.sent(KindResign)) != 2 || has[Lead](s) {
 		t.Error("the others are left waiting for its lease")
 	}
 	s.clear()
-	if s.pass(DefaultLease); len(s.sent(KindPreVote)) > 0 {
+	if s.advanceTime(DefaultLease); len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands again at once")
 	}
 	// It may be the only voter: a suspect that has what this one lacks must not leave it to it again.
@@ -351,31 +351,31 @@ func TestNode_AnElectedNodeThatCannotFetchLetsOthersGoFirst(t *testing.T) {
 // Two nodes may each lag in a different log behind a third that cannot supply them. They must elect one of themselves,
 // even if the third always responds first.
 func TestNode_APeerThatFailedAFetchIsAskedLate(t *testing.T) {
-	asked := func(s *solo, id NodeID) bool {
+	asked := func(s *nodeRig, id NodeID) bool {
 		return slices.ContainsFunc(s.sent(KindPrepare), func(m SendMessage) bool { return m.To == id })
 	}
-	for name, fail := range map[string]func(*solo){
-		"refusal": func(s *solo) { s.do(func(now time.Duration) { s.n.FetchFailed(now, 9, 0) }) },
-		"silence": func(s *solo) { s.pass(DefaultFetchTimeout + DefaultHeartbeat) },
+	for name, fail := range map[string]func(*nodeRig){
+		"refusal": func(s *nodeRig) { s.do(func(now time.Duration) { s.n.FetchFailed(now, 9, 0) }) },
+		"silence": func(s *nodeRig) { s.advanceTime(DefaultFetchTimeout + DefaultHeartbeat) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSolo(t, formed(8))
-			s.stand()
+			s := newNodeRig(t, formed(8))
+			s.campaign()
 			s.recv(2, Message{Kind: KindPromise, Epoch: 9, Ends: []End{{Last: Point{5, 60}}, {}}})
 			fail(s)
-			s.pass(2 * DefaultLease)
+			s.advanceTime(2 * DefaultLease)
 			s.clear()
-			if s.stand(); asked(s, 2) || !asked(s, 3) {
+			if s.campaign(); asked(s, 2) || !asked(s, 3) {
 				t.Fatalf("want PREPARE for node 3 only, got %+v", s.sent(KindPrepare))
 			}
 			for s.n.role == candidate {
-				s.pass(10 * time.Millisecond)
+				s.advanceTime(10 * time.Millisecond)
 			}
 			if !asked(s, 2) {
 				t.Error("node 2 is not asked although node 3 does not respond")
 			}
 			s.clear()
-			if s.stand(); !asked(s, 2) {
+			if s.campaign(); !asked(s, 2) {
 				t.Error("node 2 is asked late in more than one election")
 			}
 		})
@@ -384,14 +384,14 @@ func TestNode_APeerThatFailedAFetchIsAskedLate(t *testing.T) {
 
 func TestNode_AVoterWithAnUnfinishedLogStandsAsALastResort(t *testing.T) {
 	own := End{Last: Point{5, 50}, Floor: Point{5, 45}}
-	asks := func(t *testing.T, own End, peer Reason) *solo {
-		s := newSolo(t, formed(8), own)
+	asks := func(t *testing.T, own End, peer Reason) *nodeRig {
+		s := newNodeRig(t, formed(8), own)
 		s.n.GivesUp(0)
-		if s.pass(lastResortLeases*DefaultLease - DefaultHeartbeat); len(s.sent(KindPreVote)) > 0 {
+		if s.advanceTime(lastResortLeases*DefaultLease - DefaultHeartbeat); len(s.sent(KindPreVote)) > 0 {
 			t.Fatal("it does not let the others go first")
 		}
-		s.pass(2 * DefaultHeartbeat)
-		s.recv(2, Message{Kind: KindPreVoteAck, Session: s.n.elec.round, Granted: true, Reason: peer})
+		s.advanceTime(2 * DefaultHeartbeat)
+		s.recv(2, Message{Kind: KindPreVoteAck, Session: s.n.election.preVoteID, Granted: true, Reason: peer})
 		return s
 	}
 	if s := asks(t, own, 0); s.n.role != follower {
@@ -421,23 +421,23 @@ func TestNode_AVoterWithAnUnfinishedLogStandsAsALastResort(t *testing.T) {
 }
 
 func TestNode_FetchesMayTakeAsLongAsTheyGoOn(t *testing.T) {
-	s := newSolo(t, formed(8))
-	s.stand()
+	s := newNodeRig(t, formed(8))
+	s.campaign()
 	s.recv(2, Message{Kind: KindPromise, Epoch: 9, Ends: []End{{Last: Point{5, 60}}, {}}})
 	for range 5 {
-		s.pass(DefaultFetchTimeout - time.Second)
+		s.advanceTime(DefaultFetchTimeout - time.Second)
 		s.do(func(now time.Duration) { s.n.Fetching(now, 9) })
 	}
 	if s.n.role != elected {
 		t.Fatalf("the node is %s", s.n.Role())
 	}
-	if s.pass(DefaultFetchTimeout); s.n.role == elected {
+	if s.advanceTime(DefaultFetchTimeout); s.n.role == elected {
 		t.Error("a fetch that stopped is waited for")
 	}
 }
 
 func TestNode_ALeadersLeaseCountsFromTheSending(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	if s.n.LeaseEnd() != 0 || s.n.Serving(s.now) {
 		t.Error("a lease without any answer")
@@ -461,14 +461,14 @@ func TestNode_ALeadersLeaseCountsFromTheSending(t *testing.T) {
 }
 
 func TestNode_StopsServingWithoutALeaseAndProbesBeforeItServesAgain(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	s.ack(2, Voter)
 	if !has[Serve](s) {
 		t.Fatal("it does not serve")
 	}
 	s.clear()
-	s.pass(DefaultLease)
+	s.advanceTime(DefaultLease)
 	if st := outputs[StopServing](s); len(st) != 1 || st[0].Why != LeaseLost {
 		t.Fatalf("%+v", st)
 	}
@@ -494,11 +494,11 @@ func TestNode_StopsServingWithoutALeaseAndProbesBeforeItServesAgain(t *testing.T
 }
 
 func TestNode_WritesStopWhenNothingIsCommittedInTime(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	keep := func(d time.Duration) {
 		for end := s.now + d; s.now < end; {
-			s.pass(50 * time.Millisecond)
+			s.advanceTime(50 * time.Millisecond)
 			s.ack(2, Voter)
 		}
 	}
@@ -528,14 +528,14 @@ func TestNode_WritesStopWhenNothingIsCommittedInTime(t *testing.T) {
 	}
 }
 
-// A leader whose rounds nobody commits resigns, but not for the time in which one of the others was away, or for what that one has yet to take.
+// A leader whose commits stall resigns, but the time in which a follower was away does not count.
 func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
-	s := newSolo(t, formed(4))
-	s.stand()
+	s := newNodeRig(t, formed(4))
+	s.campaign()
 	s.recv(2, Message{Kind: KindPromise, Epoch: 5, Ends: slices.Clone(s.ends)})
 	s.progress(1, 0) // the opening rounds
 	join := func(id NodeID) {
-		s.pass(DefaultHeartbeat)
+		s.advanceTime(DefaultHeartbeat)
 		for _, m := range s.sent(KindInstall) {
 			if m.To == id {
 				s.recv(id, Message{Kind: KindInstallAck, Epoch: 5, Session: m.Message.Session, Instance: Instance(id), Standing: Voter, Ends: make([]End, 2)})
@@ -548,10 +548,10 @@ func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
 			for _, id := range others {
 				s.ack(id, Voter)
 			}
-			s.pass(50 * time.Millisecond)
+			s.advanceTime(50 * time.Millisecond)
 		}
 	}
-	const patience = muffledFor * DefaultQuorumTimeout
+	const patience = stalledCommitTimeouts * DefaultQuorumTimeout
 	join(2)
 	keep(2*patience, 2)
 	join(3)
@@ -565,12 +565,12 @@ func TestNode_BlamesTheNetworkOnlyForWhenBothOthersWereThere(t *testing.T) {
 }
 
 func TestNode_QuorumStatesFollowTheTable(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	both := func() { s.ack(2, Voter); s.ack(3, Voter) }
 	keep := func(d time.Duration, who ...NodeID) {
 		for end := s.now + d; s.now < end; {
-			s.pass(50 * time.Millisecond)
+			s.advanceTime(50 * time.Millisecond)
 			for _, id := range who {
 				s.ack(id, Voter)
 			}
@@ -613,16 +613,16 @@ func TestNode_QuorumStatesFollowTheTable(t *testing.T) {
 }
 
 func TestNode_ALeaderWhoseDiskStallsRenewsNothing(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	s.ack(2, Voter)
 	s.do(func(now time.Duration) { s.n.DiskStalled(now, true) })
 	s.clear()
-	if s.pass(3 * time.Second); len(s.sent(KindHeartbeat)) > 0 || !has[StopServing](s) {
+	if s.advanceTime(3 * time.Second); len(s.sent(KindHeartbeat)) > 0 || !has[StopServing](s) {
 		t.Error("it goes on")
 	}
 	s.do(func(now time.Duration) { s.n.DiskStalled(now, false) })
-	if s.pass(200 * time.Millisecond); len(s.sent(KindHeartbeat)) == 0 {
+	if s.advanceTime(200 * time.Millisecond); len(s.sent(KindHeartbeat)) == 0 {
 		t.Error("it does not go on when its disk answers")
 	}
 }
@@ -633,7 +633,7 @@ func TestNode_StepsDownForAHigherEpoch(t *testing.T) {
 		"install":   {Kind: KindInstall, Epoch: 6, Session: 1},
 		"refusal":   {Kind: KindRefuse, Epoch: 6, Session: 5, Reason: StaleEpoch},
 	} {
-		s := newSolo(t, formed(4))
+		s := newNodeRig(t, formed(4))
 		s.lead()
 		s.ack(2, Voter)
 		s.clear()
@@ -650,7 +650,7 @@ func TestNode_StepsDownForAHigherEpoch(t *testing.T) {
 }
 
 func TestNode_ALeaderKeepsItsPlaceWhileItsLeaseRuns(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	s.ack(2, Voter)
 	s.clear()
@@ -669,8 +669,8 @@ func TestNode_ALeaderKeepsItsPlaceWhileItsLeaseRuns(t *testing.T) {
 	}
 }
 
-func TestNode_TellsOfTwoLeadersInOneEpoch(t *testing.T) {
-	s := newSolo(t, formed(4))
+func TestNode_ReportsTwoLeadersInOneEpoch(t *testing.T) {
+	s := newNodeRig(t, formed(4))
 	s.follow(5)
 	s.recv(3, Message{Kind: KindHeartbeat, Epoch: 5})
 	if l, _ := s.n.Leader(); l != 2 || !s.saw(EventTwoLeaders) {
@@ -680,8 +680,8 @@ func TestNode_TellsOfTwoLeadersInOneEpoch(t *testing.T) {
 }
 
 func TestNode_FollowsWhoeverWonTheEpochThatItStoodFor(t *testing.T) {
-	s := newSolo(t, formed(4))
-	s.stand() // epoch 5 is promised to itself
+	s := newNodeRig(t, formed(4))
+	s.campaign() // epoch 5 is promised to itself
 	s.recv(3, Message{Kind: KindRefuse, Epoch: 5, Session: 5, Reason: StaleEpoch})
 	s.recv(2, Message{Kind: KindHeartbeat, Epoch: 5})
 	if f := outputs[FollowLeader](s); len(f) != 1 || f[0].Leader != 2 || f[0].Epoch != 5 {
@@ -693,7 +693,7 @@ func TestNode_FollowsWhoeverWonTheEpochThatItStoodFor(t *testing.T) {
 }
 
 func TestNode_RenewsALeaseOnlyWhenTheEpochIsDurable(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.holdPersist = true
 	s.recv(2, Message{Kind: KindHeartbeat, Epoch: 5, Sent: 77})
 	s.recv(2, Message{Kind: KindInstall, Epoch: 5, Session: 3})
@@ -716,7 +716,7 @@ func TestNode_RenewsALeaseOnlyWhenTheEpochIsDurable(t *testing.T) {
 }
 
 func TestNode_TheOldLeaderHearsTheEpochThatItMissed(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.follow(9)
 	s.recv(3, Message{Kind: KindHeartbeat, Epoch: 7})
 	if m := s.only(KindRefuse); m.To != 3 || m.Message.Epoch != 9 || m.Message.Session != 7 || m.Message.Reason != StaleEpoch {
@@ -725,7 +725,7 @@ func TestNode_TheOldLeaderHearsTheEpochThatItMissed(t *testing.T) {
 }
 
 func TestNode_AResignedLeadersLeaseIsNotWaitedFor(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.follow(5)
 	s.recv(3, Message{Kind: KindResign, Epoch: 5}) // not its leader
 	s.recv(2, Message{Kind: KindResign, Epoch: 4})
@@ -735,7 +735,7 @@ func TestNode_AResignedLeadersLeaseIsNotWaitedFor(t *testing.T) {
 	s.recv(3, Message{Kind: KindPrepare, Epoch: 6})
 	s.only(KindPromise)
 
-	l := newSolo(t, formed(4))
+	l := newNodeRig(t, formed(4))
 	l.lead()
 	l.ack(2, Voter)
 	l.clear()
@@ -746,13 +746,13 @@ func TestNode_AResignedLeadersLeaseIsNotWaitedFor(t *testing.T) {
 		t.Error("the others are told before it has stopped serving")
 	}
 	l.clear()
-	if l.pass(10 * time.Second); len(l.sent(KindPreVote)) > 0 {
+	if l.advanceTime(10 * time.Second); len(l.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election again")
 	}
 }
 
 func TestNode_AStateThatWasRolledBackIsNotBelieved(t *testing.T) {
-	s := newSolo(t, formed(4), End{Last: Point{7, 3}}, End{})
+	s := newNodeRig(t, formed(4), End{Last: Point{7, 3}}, End{})
 	if s.n.State().Promised != 7 || s.n.State().Candidate != 0 {
 		t.Errorf("%+v", s.n.State())
 	}
@@ -761,7 +761,7 @@ func TestNode_AStateThatWasRolledBackIsNotBelieved(t *testing.T) {
 }
 
 func TestNode_IgnoresWhatItCannotUse(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	before := s.n.State()
 	for _, m := range []Message{
 		{}, {Kind: 200}, {Kind: KindPrepare, Epoch: math.MaxUint32}, {Kind: KindPreVoteAck, Epoch: math.MaxUint32},
@@ -774,24 +774,24 @@ func TestNode_IgnoresWhatItCannotUse(t *testing.T) {
 	}
 	s.recv(9, Message{Kind: KindPrepare, Epoch: 5})
 	s.recv(1, Message{Kind: KindPrepare, Epoch: 5})
-	if s.n.State() != before || s.n.seen > 4 || has[Persist](s) {
+	if s.n.State() != before || s.n.highestEpoch > 4 || has[Persist](s) {
 		t.Errorf("%+v", s.n.State())
 	}
 }
 
 // Each promise takes longer to get to a disk than the first attempt waits.
 func TestElection_SlowDisksGetALeader(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	const slow = DefaultLease + DefaultLease/4
 	for range 4 {
-		s.stand()
+		s.campaign()
 		s.clear()
 		s.holdPersist = true
-		s.pass(slow)
+		s.advanceTime(slow)
 		s.holdPersist = false
 		s.release()
 		s.drain()
-		s.pass(slow)
+		s.advanceTime(slow)
 		for _, m := range s.sent(KindPrepare) {
 			if m.To == 2 && m.Message.Epoch == s.n.state.Promised {
 				s.recv(2, Message{Kind: KindPromise, Epoch: m.Message.Epoch, Ends: slices.Clone(s.ends)})

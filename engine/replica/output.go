@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Output is something that a Node wants done. The host takes outputs with Node.Take and carries them out in order: an output
-// may rely on those before it. The types are Send, Persist and so on, below.
+// Output is an action that a Node asks of its host. The host collects outputs with Node.Take and carries them out in
+// order, because each may rely on the earlier ones.
 type Output interface{ output() }
 
 // Persistent is what a Node must find again after a restart.
@@ -21,12 +21,13 @@ type Persistent struct {
 	// Promised is the highest epoch promised or followed, Candidate the node it was promised to (0: to nobody).
 	Promised  Epoch
 	Candidate NodeID
-	// Learner says that this node joined a formed cluster with an empty disk: it may have forgotten promises and rounds.
+	// Learner means that this node joined a formed cluster with an empty disk. It may have lost promises and rounds.
 	Learner bool
-	// Suspect says that this node may have lost rounds that it had flushed. The host sets it before it opens a journal whose
-	// end is damaged for writing.
+	// Suspect means that this node may have lost flushed rounds. The host sets it before it opens a journal with a
+	// damaged tail for writing.
 	Suspect bool
-	// Diverged says that this node and a leader have committed different things. It is out for good: its data has to be made again.
+	// Diverged means that this node and a leader have committed different rounds. The node never votes again, and its
+	// data must be replaced.
 	Diverged bool
 	// Level is the feature level; 0 stands for the base level.
 	Level uint16
@@ -38,26 +39,25 @@ type SendMessage struct {
 	Message Message
 }
 
-// Persist asks to make State durable, then to call Node.Persisted with Token. States are written in order; a newer one may
-// take the place of those before it that are not written yet, its token stands for theirs.
+// Persist asks the host to make State durable and then call Node.Persisted with Token. States are written in order. A
+// newer one may replace those not yet written, and its token then covers theirs.
 type Persist struct {
 	Token uint64
 	State Persistent
 }
 
-// FenceLogs asks to call Fence(Epoch) on every log and to report all their ends with Node.Fenced, on the same goroutine or
-// later. Once a log has been fenced nothing leaves this node for it any more under a lower epoch: neither rounds nor FLUSHED,
-// nor answers to clients. It is asked for again with the same epoch to learn the ends anew.
+// FenceLogs asks the host to call Fence(Epoch) on every log and report all their ends with Node.Fenced, at once or
+// later. After a log is fenced, nothing may be sent for it under a lower epoch: no rounds, FLUSHED or responses to
+// clients. The Node repeats it with the same epoch to get fresh ends.
 type FenceLogs struct{ Epoch Epoch }
 
-// FetchLog asks to fetch the rounds of a log behind index After up to Upto from another node, which has the latter, to
-// Adopt them and, when they are durable here, to call Node.Fetched; or Node.FetchFailed. An epoch's fetches run together. The
-// peer serves them only while its round at Upto.Index is Upto.
+// FetchLog asks the host to fetch a log's rounds after index After, up to Upto, from node From, and to Adopt them. It
+// then calls Node.Fetched once they are durable, or Node.FetchFailed. An epoch's fetches run concurrently. The peer
+// serves them only while its round at Upto.Index is Upto.
 //
-// If the peer has not all of these rounds in memory any more, it names the round before its oldest. If this log has that one
-// (Log.Has), the fetch goes on from there. Otherwise the log catches up from the peer in bulk first, up to a cut that is
-// committed, which is durable and noted with Log.SetFloor before anything is given up. Node.Fetching is called as long as that
-// takes.
+// If the peer no longer has them all in memory, it names its base. If this log has that round (Log.Has), the fetch
+// continues from there. Otherwise the log first catches up from the peer to a committed round, which the host persists
+// and passes to Log.SetFloor before it discards anything. The host keeps calling Node.Fetching meanwhile.
 type FetchLog struct {
 	Epoch Epoch
 	Log   int
@@ -66,8 +66,8 @@ type FetchLog struct {
 	Upto  Point
 }
 
-// Lead says that this node was elected: every log is to Lead(Epoch) and to seal its opening round. When all of these are
-// committed and folded the host calls Node.Opened.
+// Lead asks the host to call Lead(Epoch) on every log and seal its opening round. When all of those are committed and
+// applied, the host calls Node.Opened.
 type Lead struct{ Epoch Epoch }
 
 // PeerJoined tells the leader's logs where a follower's logs end: each calls Join.
@@ -82,8 +82,8 @@ type PeerJoined struct {
 // PeerLeft says that a peer is not connected: each log calls Left.
 type PeerLeft struct{ Peer NodeID }
 
-// FollowLeader says that this node follows Leader in Epoch, which it has persisted: every log is to Follow(Epoch). FLUSHED
-// frames carry Instance and Voter.
+// FollowLeader asks the host to call Follow(Epoch) on every log. This node has persisted Epoch, and follows Leader in
+// it. Its FLUSHED frames must carry Instance and Voter.
 type FollowLeader struct {
 	Leader   NodeID
 	Epoch    Epoch
@@ -100,12 +100,13 @@ type LeaderCommits struct {
 	Commits []Index
 }
 
-// Serve says that clients may be served until StopServing. A process that was stopped in between may go on for a moment behind
-// its lease's end: what it takes is never committed, and what it delivers another leader may deliver, too.
+// Serve allows clients to be served until StopServing. A process that was paused may continue briefly after its lease
+// has expired. Its writes cannot commit once a majority has promised a later epoch, but another leader may deliver the
+// same messages.
 type Serve struct{ Epoch Epoch }
 
-// StopServing says that clients may not be served: writes are refused, leases and sessions freeze. It is in force when the
-// host has carried it out, which it does before the outputs behind it.
+// StopServing forbids serving clients: writes are refused, and consumers' leases and sessions freeze. It must take
+// effect before the host carries out any later output.
 type StopServing struct {
 	Epoch Epoch
 	Why   StopReason
@@ -133,8 +134,8 @@ func (r StopReason) String() string {
 	return fmt.Sprintf("stop reason %d", uint8(r))
 }
 
-// ProbeLogs asks a leader that does not serve to seal an empty round in every log, to see whether a majority flushes it, and
-// to report their indexes with Node.Probed.
+// ProbeLogs asks a leader that does not serve to seal an empty round in every log, to see whether a majority flushes
+// it, and to report their indexes with Node.Probed.
 type ProbeLogs struct{ Epoch Epoch }
 
 // QuorumState is how well the cluster can commit, as the metric mortarmq_quorum_state shows it.
@@ -149,43 +150,43 @@ const (
 	ReadOnly
 )
 
-// SetQuorum reports a change of the quorum state. Code is what writes are refused with in state ReadOnly: 0x6002, or 0x6003
-// if no follower was heard for the hard gap.
+// SetQuorum reports a change of the quorum state. Code is what writes are refused with in state ReadOnly: 0x6002, or
+// 0x6003 if no follower was heard for the hard gap.
 type SetQuorum struct {
 	State QuorumState
 	Code  protocol.ErrorCode
 }
 
-// SetRoom says whether a majority of the nodes has room for what clients publish. While it has not, a leader refuses publishes with
-// 0x4004 before anything of them is stored, and everything else goes on. Full are the followers without room. What this
-// node's own disk has no room for the host refuses by itself.
+// SetRoom reports whether a majority of the nodes has free space for publishes. While it does not, the leader refuses
+// publishes with 0x4004 before it stores anything, and other requests continue. Full lists the followers without free
+// space. The host checks this node's own disk itself.
 type SetRoom struct {
 	Room bool
 	Full []NodeID
 }
 
-// StartCatchup asks a follower's host to catch up a log in bulk from Leader, then to call Node.CaughtUp. Before it gives up any
-// round of that log, it calls Node.GivesUp, makes a round durable that the leader said is committed and that is not before the
-// leader's base, and calls Log.SetFloor with it; so it does again after a restart, until the log ends behind it. It gives up
-// nothing of other logs, and nothing at all before the leader has sent something.
+// StartCatchup asks a follower's host to catch up a log from Leader and then call Node.CaughtUp. Before it discards any
+// round of that log, the host calls Node.GivesUp, persists a floor and passes it to Log.SetFloor. The floor is a round
+// that the leader reported as committed, at or after the leader's base. The host sets it again after each restart until
+// the log has passed it. It discards nothing from other logs, and nothing before the leader has sent data.
 //
-// A catch-up that has given up something begins again from the next leader, with another StartCatchup. One that has not ends
-// with FenceLogs of a higher epoch: the host calls Log.Resume, and if the log is behind that leader, too, it will be told.
+// A catch-up that has discarded rounds restarts under the next leader, with another StartCatchup. Any other ends with
+// FenceLogs of a higher epoch. The host then calls Log.Resume, and the next leader reports it if the log still lags.
 type StartCatchup struct {
 	Leader NodeID
 	Epoch  Epoch
 	Log    int
 }
 
-// FormedCluster says that the cluster is formed, or that this node learned which one it belongs to, and that it is persisted:
-// the host creates Logs logs if there are none. It comes before anything that needs a log.
+// FormedCluster reports that this node durably belongs to a formed cluster. The host creates Logs logs if there are
+// none. It precedes every output that needs a log.
 type FormedCluster struct {
 	Cluster ClusterID
 	Logs    uint16
 }
 
-// Event is something an operator should know. Peer and Epoch are 0 where they mean nothing; Code is the wire's code for it,
-// if there is one.
+// Event is something that an operator should know. Peer and Epoch are 0 where they do not apply. Code is the protocol's
+// error code, if there is one.
 type Event struct {
 	What  EventKind
 	Peer  NodeID
@@ -232,18 +233,19 @@ const (
 	EventDiskFull
 	// EventDiskRoom: Peer's disk has room again.
 	EventDiskRoom
-	// EventHandsOver: this node leads no more because its disk is full; Peer is to.
+	// EventHandsOver: this node steps down in favor of Peer because its disk is full.
 	EventHandsOver
-	// EventDataLost: all other nodes have lost data, so that no leader can be elected, or make them count again. It is told again
-	// as long as that is so.
+	// EventDataLost: all other nodes have lost data, so no leader can be elected or promote them. It is repeated while
+	// that lasts.
 	EventDataLost
-	// EventAllSuspect: this node was elected although all nodes may have lost rounds that they had flushed.
+	// EventAllSuspect: this node was elected as a suspect because no voter could campaign. Flushed rounds may be lost.
 	EventAllSuspect
-	// EventGivesWay: this node leads no more because files of it are damaged, which a node that catches up needs; Peer is to.
+	// EventGivesWay: this node steps down in favor of Peer because its files are damaged and the third node needs them
+	// or is down.
 	EventGivesWay
-	// EventOutpaced: this node leads no more because its disk is much slower than the others'; Peer is to.
+	// EventOutpaced: this node steps down in favor of Peer because its disk is much slower than the others'.
 	EventOutpaced
-	// EventMuffled: this node leads no more because nothing that it sends gets committed, though the others answer.
+	// EventMuffled: this node steps down because nothing commits although its followers respond.
 	EventMuffled
 	// EventTransfer: this node steps down in favour of Peer on request.
 	EventTransfer

@@ -1,23 +1,24 @@
 package replica
 
-// maxOldRuns is how many runs of committed rounds are remembered: enough to find where a follower that was away for a while
-// agrees with this log. Runs of uncommitted rounds are all remembered; each has a round in the host's memory.
+// maxOldRuns is how many runs of committed rounds are remembered: enough to find where a follower that was briefly away
+// agrees with this log. All runs of uncommitted rounds are remembered, since the host has those rounds in memory
+// anyway.
 const maxOldRuns = 256
 
-// run is a stretch of rounds of one epoch; it ends where the next one begins.
-type run struct {
+// epochRun is a range of consecutive rounds of one epoch. It ends where the next run begins.
+type epochRun struct {
 	first Index
 	epoch Epoch
 }
 
-// runs knows the epoch of every index from the first run's on.
-type runs struct {
-	list []run // ascending in first and epoch
+// epochRuns maps each index, from the first remembered run on, to its epoch.
+type epochRuns struct {
+	list []epochRun // ascending in first and epoch
 	last Index
 }
 
 // epochAt returns the epoch of the round at i, and false if i is beyond the end or too long ago.
-func (r *runs) epochAt(i Index) (Epoch, bool) {
+func (r *epochRuns) epochAt(i Index) (Epoch, bool) {
 	if i == 0 {
 		return 0, true
 	}
@@ -32,8 +33,8 @@ func (r *runs) epochAt(i Index) (Epoch, bool) {
 	return 0, false
 }
 
-// lastOf returns the newest index of an epoch's run, and false if no run of that epoch is known.
-func (r *runs) lastOf(e Epoch) (Index, bool) {
+// lastIndexOf returns the last index of epoch e, or false if no run of e is known.
+func (r *epochRuns) lastIndexOf(e Epoch) (Index, bool) {
 	end := r.last
 	for k := len(r.list) - 1; k >= 0 && r.list[k].epoch >= e; k-- {
 		if r.list[k].epoch == e {
@@ -45,31 +46,31 @@ func (r *runs) lastOf(e Epoch) (Index, bool) {
 }
 
 // lastEpoch returns the newest round's epoch; 0 if the log is empty.
-func (r *runs) lastEpoch() Epoch {
+func (r *epochRuns) lastEpoch() Epoch {
 	if len(r.list) == 0 {
 		return 0
 	}
 	return r.list[len(r.list)-1].epoch
 }
 
-// append adds the round behind the last one.
-func (r *runs) append(e Epoch) {
+// append adds a round of epoch e after the last one.
+func (r *epochRuns) append(e Epoch) {
 	r.last++
 	if len(r.list) == 0 || r.list[len(r.list)-1].epoch != e {
-		r.list = append(r.list, run{first: r.last, epoch: e})
+		r.list = append(r.list, epochRun{first: r.last, epoch: e})
 	}
 }
 
-// cut forgets the rounds from index from on.
-func (r *runs) cut(from Index) {
+// truncateFrom forgets the rounds at and after from.
+func (r *epochRuns) truncateFrom(from Index) {
 	r.last = from - 1
 	for len(r.list) > 0 && r.list[len(r.list)-1].first >= from {
 		r.list = r.list[:len(r.list)-1]
 	}
 }
 
-// trim forgets old runs of committed rounds; the newest committed round's stays.
-func (r *runs) trim(commit Index) {
+// trim forgets the oldest committed runs beyond maxOldRuns. It always keeps the run that holds commit.
+func (r *epochRuns) trim(commit Index) {
 	old := 0
 	for old+1 < len(r.list) && r.list[old+1].first <= commit {
 		old++

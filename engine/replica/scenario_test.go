@@ -53,7 +53,7 @@ func (w *world) settle(t *testing.T) {
 	w.quiet = false
 }
 
-func (w *world) runs(t *testing.T, d time.Duration) {
+func (w *world) runFor(t *testing.T, d time.Duration) {
 	t.Helper()
 	w.runUntil(w.now + d)
 	if w.err != nil {
@@ -61,13 +61,13 @@ func (w *world) runs(t *testing.T, d time.Duration) {
 	}
 }
 
-// others returns the nodes beside h.
+// others returns the two nodes other than h.
 func (w *world) others(h *host) (a, b *host) {
 	i := int(h.id)
 	return w.hosts[i%3], w.hosts[(i+1)%3]
 }
 
-func (w *world) between2(a, b *host, cut bool) {
+func (w *world) setPartition(a, b *host, cut bool) {
 	w.net.cut[a.id-1][b.id-1], w.net.cut[b.id-1][a.id-1] = cut, cut
 }
 
@@ -78,7 +78,7 @@ func (w *world) total() (n int) {
 	return n
 }
 
-func each(t *testing.T, f func(t *testing.T, w *world)) {
+func forEachSeed(t *testing.T, f func(t *testing.T, w *world)) {
 	t.Helper()
 	for seed := uint64(1); seed <= 10; seed++ {
 		f(t, calmWorld(t, seed))
@@ -89,7 +89,7 @@ func each(t *testing.T, f func(t *testing.T, w *world)) {
 }
 
 func TestScenario_AKilledLeaderIsReplacedSoon(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		old.crash()
 		killed := w.now
@@ -98,13 +98,13 @@ func TestScenario_AKilledLeaderIsReplacedSoon(t *testing.T) {
 			t.Errorf("it took %v", took)
 		}
 		old.start()
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		w.settle(t)
 	})
 }
 
 func TestScenario_AResignedLeaderIsReplacedAtOnce(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		old.input(old.node.Resign)
 		left := w.now
@@ -117,7 +117,7 @@ func TestScenario_AResignedLeaderIsReplacedAtOnce(t *testing.T) {
 
 // A leader that hears its followers and isn't heard by them stops within its lease.
 func TestScenario_OneWayPartitionOfTheLeader(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		a, b := w.others(old)
 		w.net.cut[old.id-1][a.id-1], w.net.cut[old.id-1][b.id-1] = true, true
@@ -128,19 +128,19 @@ func TestScenario_OneWayPartitionOfTheLeader(t *testing.T) {
 		}
 		w.until(t, 3*time.Second, "another node serves", func() bool { return w.server() != nil })
 		w.net.heal()
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		w.settle(t)
 	})
 }
 
 // What a leader in the minority has sealed is cut when it comes back, and was never visible.
 func TestScenario_TheTailOfALeaderInTheMinorityIsCut(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		a, b := w.others(old)
-		w.between2(old, a, true)
-		w.between2(old, b, true)
-		w.runs(t, 3*time.Second)
+		w.setPartition(old, a, true)
+		w.setPartition(old, b, true)
+		w.runFor(t, 3*time.Second)
 		tail := false
 		for _, l := range old.logs {
 			tail = tail || l.log.Last().Index > l.applied
@@ -149,23 +149,23 @@ func TestScenario_TheTailOfALeaderInTheMinorityIsCut(t *testing.T) {
 			t.Error("the old leader has no tail")
 		}
 		w.net.heal()
-		w.runs(t, 2*time.Second)
+		w.runFor(t, 2*time.Second)
 		w.settle(t)
 	})
 }
 
 // A follower that comes and goes costs no epoch.
 func TestScenario_AFlappingFollowerChangesNoEpoch(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		epoch := lead.node.state.Promised
 		a, b := w.others(lead)
 		for range 10 {
-			w.between2(a, lead, true)
-			w.between2(a, b, true)
-			w.runs(t, time.Second)
+			w.setPartition(a, lead, true)
+			w.setPartition(a, b, true)
+			w.runFor(t, time.Second)
 			w.net.heal()
-			w.runs(t, 300*time.Millisecond)
+			w.runFor(t, 300*time.Millisecond)
 		}
 		w.settle(t)
 		if e := w.server().node.state.Promised; e != epoch || w.server() != lead {
@@ -176,29 +176,29 @@ func TestScenario_AFlappingFollowerChangesNoEpoch(t *testing.T) {
 
 // A follower that the leader doesn't reach, but that the other one hears, can't drive the epoch up either.
 func TestScenario_AHalfConnectedFollowerChangesNoEpoch(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		a, _ := w.others(lead)
 		epoch := lead.node.state.Promised
 		w.net.cut[lead.id-1][a.id-1] = true
-		w.runs(t, 20*time.Second)
+		w.runFor(t, 20*time.Second)
 		if w.server() != lead || lead.node.state.Promised != epoch {
 			t.Errorf("epoch %d became %d", epoch, lead.node.state.Promised)
 		}
 		w.net.heal()
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		w.settle(t)
 	})
 }
 
 // A leader that was stopped for a minute commits nothing of its old epoch when it goes on.
 func TestScenario_AStoppedLeaderComesBackToAnotherEpoch(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		old.pausedUntil = w.now + time.Minute
 		w.until(t, 3*time.Second, "another node serves", func() bool { return w.server() != nil })
 		w.runUntil(old.pausedUntil)
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		if old.node.role == leader {
 			t.Error("it still leads")
 		}
@@ -214,7 +214,7 @@ func TestScenario_SimultaneousCandidates(t *testing.T) {
 		a, b := w.others(old)
 		a.rate, b.rate = 1, 1
 		old.crash()
-		w.runs(t, 900*time.Millisecond)
+		w.runFor(t, 900*time.Millisecond)
 		for _, h := range []*host{a, b} {
 			h.node.leaseUntil, h.node.electAt = h.clockAt(w.now+200*time.Millisecond), h.clockAt(w.now+200*time.Millisecond)
 			h.schedule()
@@ -229,7 +229,7 @@ func TestScenario_SimultaneousCandidates(t *testing.T) {
 
 // An emptied node is a learner until it has everything, and then counts again.
 func TestScenario_AnEmptiedNodeJoinsAsALearner(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		a, b := w.others(lead)
 		a.crash()
@@ -247,10 +247,10 @@ func TestScenario_AnEmptiedNodeJoinsAsALearner(t *testing.T) {
 	})
 }
 
-// Two that were emptied never count again, whether the third one goes on or is started anew. It says so.
-func TestScenario_TwoEmptiedNodesAreTold(t *testing.T) {
+// Two wiped nodes never become voters, whether or not the third restarts. The third reports it.
+func TestScenario_TwoWipedNodesAreReported(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
-		each(t, func(t *testing.T, w *world) {
+		forEachSeed(t, func(t *testing.T, w *world) {
 			lead := w.server()
 			a, b := w.others(lead)
 			for _, h := range []*host{a, b} {
@@ -271,125 +271,125 @@ func TestScenario_TwoEmptiedNodesAreTold(t *testing.T) {
 	}
 }
 
-// While one node is empty and the leader gone, nothing that was acknowledged is voted away: the cluster waits.
+// While one node is empty and the leader is down, the cluster waits rather than lose acknowledged rounds.
 func TestScenario_AnEmptiedNodeCannotReplaceALeader(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		a, b := w.others(lead)
 		b.crash()
-		w.runs(t, 500*time.Millisecond)
+		w.runFor(t, 500*time.Millisecond)
 		a.crash()
 		a.wipe()
 		lead.crash()
 		a.start()
 		b.start()
-		w.runs(t, 10*time.Second)
+		w.runFor(t, 10*time.Second)
 		if w.server() != nil {
 			t.Fatal("they elected a leader without what the old one had")
 		}
 		lead.start()
 		w.until(t, 10*time.Second, "a leader serves", func() bool { return w.server() != nil })
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		w.settle(t)
 	})
 }
 
-// A node that lost the last round that it vouched for can't outvote it.
-func TestScenario_ASuspectEndVotesNothingAway(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+// A node that lost rounds it had acknowledged cannot help to elect a leader that lacks them.
+func TestScenario_SuspectLogCannotDiscardCommittedRounds(t *testing.T) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		a, b := w.others(lead)
 		b.crash()
-		w.runs(t, 500*time.Millisecond)
+		w.runFor(t, 500*time.Millisecond)
 		for a.crash(); w.seen["suspect"] == 0; {
-			a.rot()
+			a.loseJournalTails()
 		}
 		lead.crash()
 		a.start()
 		b.start()
-		w.runs(t, 10*time.Second)
+		w.runFor(t, 10*time.Second)
 		if w.server() != nil {
 			t.Fatal("they elected a leader without what the old one had")
 		}
 		lead.start()
 		w.until(t, 10*time.Second, "a leader serves", func() bool { return w.server() != nil })
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		w.settle(t)
 	})
 }
 
 // Power fails on one node while the other two are stopped: nobody leads alone, and nobody believes an old quorum.
 func TestScenario_PowerLossOnOneWhileTwoAreStopped(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		a, b := w.others(lead)
 		a.pausedUntil, b.pausedUntil = w.now+5*time.Second, w.now+5*time.Second
-		w.runs(t, 500*time.Millisecond)
+		w.runFor(t, 500*time.Millisecond)
 		lead.crash()
 		lead.start()
-		w.runs(t, 4*time.Second)
+		w.runFor(t, 4*time.Second)
 		if w.server() != nil {
 			t.Error("somebody serves alone")
 		}
-		w.runs(t, 3*time.Second)
+		w.runFor(t, 3*time.Second)
 		w.settle(t)
 	})
 }
 
-// A leader whose disk hangs gives way, and comes back as a follower.
-func TestScenario_AHangingDiskGivesWay(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+// A leader whose disk hangs is replaced, and returns as a follower.
+func TestScenario_LeaderWithHungDiskIsReplaced(t *testing.T) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		old.disk.hungFrom, old.disk.hungUntil = w.now, w.now+30*time.Second
 		w.until(t, 10*time.Second, "another node serves", func() bool { s := w.server(); return s != nil && s != old })
 		before := w.total()
-		w.runs(t, 2*time.Second)
+		w.runFor(t, 2*time.Second)
 		if w.total() < before+10 {
 			t.Error("nothing is committed without the disk that hangs")
 		}
-		w.runs(t, 30*time.Second)
+		w.runFor(t, 30*time.Second)
 		w.settle(t)
 	})
 }
 
 // A leader whose heartbeats get through, but no rounds, leaves it to the others to elect one that can commit.
-func TestScenario_ALeaderThatCanCommitNothingGivesWay(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+func TestScenario_LeaderThatCannotCommitStepsDown(t *testing.T) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		old := w.server()
 		w.jamFor(old, time.Hour)
 		w.until(t, 30*time.Second, "another node serves", func() bool { s := w.server(); return s != nil && s != old })
 		before := w.total()
-		w.runs(t, 2*time.Second)
+		w.runFor(t, 2*time.Second)
 		if w.total() < before+10 {
 			t.Error("nothing is committed without the leader that can't")
 		}
 		w.net.heal()
-		w.runs(t, 10*time.Second)
+		w.runFor(t, 10*time.Second)
 		w.settle(t)
 	})
 }
 
 // Both followers gone: the leader stops, consumers keep what is committed, and writes resume by themselves.
 func TestScenario_WritesResumeWhenAFollowerReturns(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		lead := w.server()
 		a, b := w.others(lead)
 		a.crash()
 		b.crash()
 		w.until(t, 2*time.Second, "the leader stops", func() bool { return w.server() == nil })
-		w.runs(t, 40*time.Second)
+		w.runFor(t, 40*time.Second)
 		if w.server() != nil {
 			t.Error("somebody serves alone")
 		}
 		a.start()
 		w.until(t, 10*time.Second, "somebody serves", func() bool { return w.server() != nil })
 		before := w.total()
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		if w.total() == before {
 			t.Error("nothing is committed")
 		}
 		b.start()
-		w.runs(t, time.Second)
+		w.runFor(t, time.Second)
 		w.settle(t)
 	})
 }
@@ -405,14 +405,14 @@ func TestSim_RunsReproduceBitForBit(t *testing.T) {
 
 // Where all nodes have lost the ends of their journals, nobody else is left to say what was committed.
 func TestScenario_NodesThatAreAllSuspectGoOn(t *testing.T) {
-	each(t, func(t *testing.T, w *world) {
+	forEachSeed(t, func(t *testing.T, w *world) {
 		for _, h := range w.hosts {
 			h.crash()
 			h.disk.state.Suspect = true
 		}
 		w.hosts[0].start()
 		w.hosts[1].start()
-		w.runs(t, 5*time.Second)
+		w.runFor(t, 5*time.Second)
 		if w.server() != nil {
 			t.Error("two of them elect a leader: the third may be the one that has what they lack")
 		}

@@ -29,8 +29,7 @@ func (h *host) serveCatchUp(to NodeID, o StartCatchup, attempt int) {
 	h.w.net.send(h.id, to, func(f *host) { f.takeCatchUp(o, cut, base, attempt) })
 }
 
-// takeCatchUp makes the cut durable as a floor, gives up what this node has above its store, perhaps, and takes the
-// leader's store.
+// takeCatchUp persists the cut as the floor, may discard this node's journal, and installs the leader's store.
 func (h *host) takeCatchUp(o StartCatchup, cut, base Point, attempt int) {
 	if h.catching[o.Log] != attempt {
 		return
@@ -40,7 +39,7 @@ func (h *host) takeCatchUp(o StartCatchup, cut, base Point, attempt int) {
 		h.caughtUp(Point{}, o.Log, attempt) // it isn't behind any more
 		return
 	}
-	h.given[o.Log] = true
+	h.discarded[o.Log] = true
 	h.node.GivesUp(o.Log)
 	h.at(h.diskTime(&h.stateAt), func() {
 		if d.floor.Less(cut) {
@@ -62,7 +61,7 @@ func (h *host) caughtUp(cut Point, k, attempt int) {
 	if h.catching[k] != attempt {
 		return
 	}
-	h.catching[k], h.given[k] = 0, false
+	h.catching[k], h.discarded[k] = 0, false
 	if d := &h.disk.logs[k]; cut.Index > d.base.Index {
 		*d = diskLog{base: cut, floor: d.floor}
 		h.reopen(k)
@@ -138,7 +137,7 @@ func (h *host) fetch(o FetchLog) {
 	h.after(600*time.Millisecond, func() { take(Point{}, Point{}, nil, false) })
 }
 
-// fetchBulk takes another node's store in the place of this one's log, before the rounds behind it are fetched.
+// fetchBulk replaces this node's log with another node's store, before the later rounds are adopted.
 func (h *host) fetchBulk(o FetchLog, cut Point, done *bool, then func()) {
 	l, d := h.logs[o.Log], &h.disk.logs[o.Log]
 	if *done || l.log.Epoch() != 0 || l.log.fence != o.Epoch || cut.Index <= l.log.Commit() {

@@ -17,7 +17,7 @@ func (w *world) checkServing() {
 	}
 }
 
-// holds reports whether a log on a disk has a round for good.
+// holds reports whether a log has round p durably.
 func (d *diskLog) holds(p Point) bool {
 	if p.Index <= d.base.Index {
 		return true
@@ -30,8 +30,7 @@ func (d *diskLog) holds(p Point) bool {
 	return false
 }
 
-// checkFlushed is that a round is visible only when a majority of nodes that count has flushed it. What a disk lost counts:
-// it was flushed.
+// checkFlushed checks that a majority of voters has flushed a committed round. Copies that a disk lost later count.
 func (w *world) checkFlushed(l *simLog, r *simRound) {
 	n := 0
 	for _, h := range w.hosts {
@@ -49,8 +48,8 @@ func (w *world) checkFlushed(l *simLog, r *simRound) {
 	}
 }
 
-// checkComplete is that a node that begins to lead has everything that was committed in lower epochs. It may do so late, when
-// there is a leader in a higher one.
+// checkComplete checks that a new leader has everything committed in lower epochs. It may start leading late, when a
+// higher epoch already has a leader.
 func (l *simLog) checkComplete(epoch Epoch) {
 	for k, c := range l.h.w.committed[l.k] {
 		i := Index(k + 1)
@@ -103,7 +102,7 @@ func (w *world) converge() {
 		h.disk.slow, h.disk.hungUntil = 1, 0
 		h.diskAt, h.stateAt = min(h.diskAt, w.now), min(h.stateAt, w.now)
 		h.pausedUntil = min(h.pausedUntil, w.now)
-		if h.alive && h.node.failed || h.node != nil && h.node.resigned {
+		if h.alive && h.node.diskFailed || h.node != nil && h.node.resigned {
 			h.crash()
 		}
 		if !h.alive {
@@ -131,7 +130,7 @@ func (w *world) converge() {
 	if w.err == nil {
 		w.fail("the cluster does not come to rest: %s", why)
 		for _, h := range w.hosts {
-			w.logf("%d: alive %t role %v leader %d standing %v state %+v", h.id, h.alive, h.node.Role(), h.node.leader, h.node.status, h.node.state)
+			w.logf("%d: alive %t role %v leader %d standing %v state %+v", h.id, h.alive, h.node.Role(), h.node.leader, h.node.standing, h.node.state)
 			for _, l := range h.logs {
 				w.logf("   log %d: last %v flushed %d commit %d applied %d epoch %d leading %t peers %+v", l.k, l.log.Last(), l.log.flushed, l.log.commit, l.applied, l.log.epoch, l.log.leading, l.log.peers)
 			}

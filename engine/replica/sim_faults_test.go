@@ -9,7 +9,7 @@ const (
 	mixed     theme = iota
 	forgetful       // followers restart between a lease and the next
 	muted           // leaders that nobody hears go on
-	lonely          // leaders end whose rounds are on one slow disk, not for good
+	lonely          // leaders crash while their newest rounds are unflushed on one slow follower
 	overtaken       // leaders end in turn, each with rounds that only it has
 	rotten          // what is on two disks rots on one
 	trapped         // logs part so far that they can't be completed from memory
@@ -44,7 +44,7 @@ func (w *world) clients() {
 					h.queue(l.k, func() {
 						if l.log.Leading() && l.log.Last().Index < l.log.Commit()+50 {
 							l.seal()
-							l.moved()
+							l.onChange()
 						}
 					})
 				}
@@ -54,8 +54,8 @@ func (w *world) clients() {
 	})
 }
 
-// mischief lets something go wrong now and then.
-func (w *world) mischief() {
+// scheduleFaults injects a fault at random intervals.
+func (w *world) scheduleFaults() {
 	d := w.between(20*time.Millisecond, 900*time.Millisecond)
 	if w.theme != mixed {
 		d = w.between(w.lease(), 6*w.lease()) // for each to take its course
@@ -65,7 +65,7 @@ func (w *world) mischief() {
 			return
 		}
 		w.fault()
-		w.mischief()
+		w.scheduleFaults()
 	})
 }
 
@@ -181,13 +181,13 @@ func (w *world) muteLeader() {
 			w.after(3*w.lease(), func() { w.net.mute[i][lead.id-1] = false })
 		}
 		w.after(w.lease()*19/20, func() { w.jamFor(two, w.lease()) })
-		w.after(w.lease()*9/10, func() { w.press(lead, w.now+w.lease()) })
+		w.after(w.lease()*9/10, func() { w.keepSealing(lead, w.now+w.lease()) })
 		one.disk.slow, two.disk.slow, lead.disk.slow = time.Duration(1+w.rng.IntN(60)), 1, 1
 	}
 }
 
-// press makes a leader go on sealing, whether or not it may serve.
-func (w *world) press(h *host, until time.Duration) {
+// keepSealing makes a leader seal rounds whether or not it may serve.
+func (w *world) keepSealing(h *host, until time.Duration) {
 	if w.now > until || w.calm || !h.alive {
 		return
 	}
@@ -196,12 +196,12 @@ func (w *world) press(h *host, until time.Duration) {
 			h.queue(l.k, func() {
 				if l.log.Leading() {
 					l.seal()
-					l.moved()
+					l.onChange()
 				}
 			})
 		}
 	}
-	w.after(w.between(time.Millisecond, 10*time.Millisecond), func() { w.press(h, until) })
+	w.after(w.between(time.Millisecond, 10*time.Millisecond), func() { w.keepSealing(h, until) })
 }
 
 // forget is a follower that restarts just after it has renewed a lease, while the other one can't hear the leader.
@@ -222,7 +222,7 @@ func (w *world) forget() {
 	})
 }
 
-// leaveAlone is a leader that ends when its newest rounds have reached one slow disk only, and not yet for good.
+// leaveAlone crashes a leader whose newest rounds have reached only one slow follower, which has not flushed them.
 func (w *world) leaveAlone() {
 	lead, one, two := w.roles()
 	if lead == nil {
@@ -239,8 +239,8 @@ func (w *world) leaveAlone() {
 	w.after(4*w.lease(), func() { one.disk.slow = 1 })
 }
 
-// overtake ends leaders in turn: the first has rounds that nobody else has, the second one too, the third leader is the first
-// one again and ends, with its follower, while its old rounds reach a majority and its own don't.
+// overtake crashes leaders in turn. The first two each have rounds that no other node has. The first then leads again,
+// and crashes with its follower while its old rounds reach a majority and its new ones do not.
 func (w *world) overtake() {
 	a, b, c := w.roles()
 	if a == nil {
@@ -355,8 +355,8 @@ func (w *world) jamFor(h *host, d time.Duration) {
 	}
 }
 
-// trap lets one node fall behind, another miss a leadership that commits nothing, and the leader crash twice: what the second
-// one has is committed, and it lacks what the leader's log goes on with.
+// trap lets one node fall behind, another miss a leadership that commits nothing, and the leader crash twice. The
+// second node's rounds are committed, but it lacks the leader's later ones.
 func (w *world) trap() {
 	lead, other, behind := w.roles()
 	if lead == nil {
@@ -392,7 +392,8 @@ func (w *world) onBulk(h *host, from NodeID) {
 	})
 }
 
-// rotWhileAlone lets the disk of one of the two nodes that have the newest rounds lose them, and the other one stop soon.
+// rotWhileAlone lets the disk of one of the two nodes that have the newest rounds lose them, and the other one stop
+// soon.
 func (w *world) rotWhileAlone() {
 	if w.faulty < 1 || int(w.faulty) > len(w.hosts) {
 		return
@@ -406,7 +407,7 @@ func (w *world) rotWhileAlone() {
 		}
 		w.saw("rot while alone")
 		h.crash()
-		h.rot()
+		h.loseJournalTails()
 		if w.chance(0.7) {
 			w.jamFor(h, w.between(100*time.Millisecond, 2*time.Second))
 		}
@@ -460,7 +461,7 @@ func (w *world) crashed(h *host, down time.Duration) {
 		if w.chance(0.5) {
 			h.wipe()
 		} else {
-			h.rot()
+			h.loseJournalTails()
 		}
 	}
 	boot := h.boot

@@ -40,8 +40,8 @@ type host struct {
 	epoch    Epoch  // followed
 	fetches  int
 	catching []int // per log the attempt to catch up that runs, 0 if none does
-	// given are the logs that may have given up rounds for it.
-	given []bool
+	// discarded marks the logs whose catch-up may have discarded rounds.
+	discarded []bool
 	// fenced is the highest epoch that the logs were fenced at.
 	fenced  Epoch
 	catches int
@@ -127,19 +127,19 @@ func (h *host) queue(k int, f func()) {
 	h.at(h.queues[k], f)
 }
 
-// input runs an input of the Node at the present time and carries out what it wants. The process may be stopped anywhere
-// between: after the clock was read, and between any two outputs.
+// input calls an input of the Node at the current time and carries out its outputs. The process may be paused after the
+// clock was read, and between any two outputs.
 func (h *host) input(f func(now time.Duration)) {
 	now := h.clock()
 	if h.w.pauses(h) {
-		h.after(0, func() { f(now); h.carry() })
+		h.after(0, func() { f(now); h.carryOutOutputs() })
 		return
 	}
 	f(now)
-	h.carry()
+	h.carryOutOutputs()
 }
 
-func (h *host) carry() {
+func (h *host) carryOutOutputs() {
 	h.outputs = append(h.outputs, h.node.Take()...)
 	if h.carrying {
 		return
@@ -147,7 +147,7 @@ func (h *host) carry() {
 	h.carrying = true
 	for len(h.outputs) > 0 {
 		if h.w.pauses(h) {
-			h.after(0, func() { h.carrying = false; h.carry() })
+			h.after(0, func() { h.carrying = false; h.carryOutOutputs() })
 			return
 		}
 		o := h.outputs[0]
@@ -174,7 +174,7 @@ func (h *host) schedule() {
 	})
 }
 
-// diskTime returns when something written now is durable, behind what is on its way in the same file.
+// diskTime returns when a write issued now is durable, after the pending writes to the same file.
 func (h *host) diskTime(busy *time.Duration) time.Duration {
 	*busy = max(*busy, h.w.now) + h.w.between(50*time.Microsecond, 800*time.Microsecond)*h.disk.slow
 	if h.disk.hungUntil > h.w.now {
@@ -228,12 +228,12 @@ func (h *host) do(o Output) {
 					return
 				}
 				l.acknowledge()
-				l.moved()
+				l.onChange()
 			})
 		}
 	case LeaderCommits:
 		for k, c := range o.Commits {
-			h.queue(k, func() { h.logs[k].log.LeaderCommit(o.Epoch, c); h.logs[k].moved() })
+			h.queue(k, func() { h.logs[k].log.LeaderCommit(o.Epoch, c); h.logs[k].onChange() })
 		}
 	case FetchLog:
 		h.fetch(o)
@@ -251,7 +251,7 @@ func (h *host) do(o Output) {
 				}
 				l.behind[o.Peer-1] = 0
 				l.pump()
-				l.moved()
+				l.onChange()
 			})
 		}
 	case PeerLeft:
@@ -286,7 +286,7 @@ func (h *host) fence(epoch Epoch) {
 	}
 	ends, left := make([]End, len(h.logs)), len(h.logs)
 	for k := range h.logs {
-		resume := !h.given[k] && epoch > h.fenced
+		resume := !h.discarded[k] && epoch > h.fenced
 		if resume {
 			h.catching[k] = 0
 		}
@@ -321,7 +321,7 @@ func (h *host) lead(epoch Epoch) {
 				return
 			}
 			l.seal()
-			l.moved()
+			l.onChange()
 		})
 	}
 	h.openWhenCommitted(epoch)
@@ -373,7 +373,7 @@ func (h *host) openLogs(n int) {
 	}
 }
 
-// recoverLog is the gate: a round replaces those of the same index and above, and what is committed is handed over.
+// recoverLog replays a journal. A round replaces those at and after its index, and committed rounds are applied.
 func (h *host) recoverLog(k int) *simLog {
 	d := &h.disk.logs[k]
 	var kept []simRound
@@ -437,7 +437,7 @@ func (h *host) start() {
 	h.outputs, h.carrying, h.states, h.tickAt, h.diskAt, h.stateAt = nil, false, nil, 0, 0, 0
 	h.logs, h.leader, h.epoch, h.instance, h.voter, h.catching, h.stalled = nil, 0, 0, 0, false, nil, false
 	h.fenced = 0
-	h.catching, h.given = make([]int, h.w.opt.logs), make([]bool, h.w.opt.logs)
+	h.catching, h.discarded = make([]int, h.w.opt.logs), make([]bool, h.w.opt.logs)
 	h.queues = make([]time.Duration, 1)
 	s := h.disk.state
 	if s.Cluster != (ClusterID{}) && !s.Forming {
@@ -465,7 +465,7 @@ func (h *host) start() {
 	}
 	h.node = node
 	h.w.logf("%d: starts with %+v", h.id, s)
-	h.carry()
+	h.carryOutOutputs()
 	h.housekeeping()
 }
 
@@ -491,8 +491,8 @@ func (h *host) crash() {
 	h.w.logf("%d: crashed, keeps %+v", h.id, h.disk.state)
 }
 
-// rot takes durable rounds from the end of a crashed node's logs; the node notices.
-func (h *host) rot() {
+// loseJournalTails removes durable rounds from the ends of a crashed node's logs, and marks the node as suspect.
+func (h *host) loseJournalTails() {
 	h.remember()
 	found := false
 	for k := range h.disk.logs {
@@ -563,5 +563,5 @@ func (h *host) reopen(k int) {
 		_ = l.log.Follow(old.epoch)
 	}
 	h.logs[k] = l
-	l.moved()
+	l.onChange()
 }

@@ -18,7 +18,7 @@ type simLog struct {
 	report  bool  // a Progress is on its way
 	stalls  []Index
 	stallAt []time.Duration
-	behind  []time.Duration // per peer when it was told last that it has to catch up; 0 if it needn't
+	behind  []time.Duration // per peer, when it was last told to catch up; 0 if it need not
 }
 
 // round returns a round in memory.
@@ -66,12 +66,12 @@ func (l *simLog) put(ticket uint64, r simRound) {
 		d.durable = max(d.durable, l.first+int(ticket))
 		l.log.Flushed(ticket)
 		l.acknowledge()
-		l.moved()
+		l.onChange()
 	})
 }
 
-// moved looks at what changed in the log: what is committed now, what can be sent, what the Node should know.
-func (l *simLog) moved() {
+// onChange applies newly committed rounds and reports the log's progress to the Node.
+func (l *simLog) onChange() {
 	l.apply(l.log.Commit())
 	if l.report {
 		return
@@ -138,7 +138,7 @@ func (l *simLog) pump() {
 			if s.Index > 0 {
 				if s.Index < l.retain || l.round(s.Index) == nil {
 					l.log.Skip(to, l.base())
-					l.tellBehind(to)
+					l.notifyBehind(to)
 					break
 				}
 				r = *l.round(s.Index)
@@ -168,7 +168,7 @@ func (l *simLog) base() Point {
 	return l.log.Last()
 }
 
-func (l *simLog) tellBehind(to NodeID) {
+func (l *simLog) notifyBehind(to NodeID) {
 	h, k, epoch, base := l.h, l.k, l.log.Epoch(), l.base()
 	l.behind[to-1] = h.w.now
 	h.w.net.send(h.id, to, func(f *host) {
@@ -187,7 +187,7 @@ func (l *simLog) tellBehind(to NodeID) {
 				})
 			default:
 				l.acknowledge()
-				l.moved()
+				l.onChange()
 			}
 		})
 	})
@@ -202,10 +202,10 @@ func (h *host) onAppend(k int, from NodeID, epoch Epoch, prev Point, r simRound,
 		switch v := l.log.Append(epoch, prev, r.point, commit); v.Kind {
 		case Accept, Replace:
 			l.write(v, r)
-			l.moved()
+			l.onChange()
 		case Duplicate, Matched:
 			l.acknowledge()
-			l.moved()
+			l.onChange()
 		case Gap:
 			if v.Reject {
 				l.reject(from, epoch)
@@ -248,7 +248,7 @@ func (l *simLog) acknowledge() {
 		to.queue(k, func() {
 			to.logs[k].log.PeerFlushed(h.id, epoch, inst, voter, index)
 			to.logs[k].pump()
-			to.logs[k].moved()
+			to.logs[k].onChange()
 		})
 	})
 }
@@ -263,10 +263,10 @@ func (l *simLog) housekeeping() {
 			if p := l.log.peer(to); p.joined {
 				l.behind[to-1] = 0
 			} else if at := l.behind[to-1]; at != 0 && h.w.now-at > 300*time.Millisecond {
-				l.tellBehind(to)
+				l.notifyBehind(to)
 			}
 			if h.w.chance(0.01) {
-				l.tellBehind(to) // out of the blue
+				l.notifyBehind(to) // out of the blue
 			}
 			flushed, _ := l.log.PeerWindow(to)
 			if !l.log.Unanswered(to) || flushed != l.stalls[to-1] {

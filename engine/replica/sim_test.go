@@ -40,7 +40,7 @@ func simulate(seed uint64, all bool) *world {
 		w.after(w.between(0, 200*time.Millisecond), h.start)
 	}
 	w.clients()
-	w.after(w.between(0, 4*time.Second), w.mischief)
+	w.after(w.between(0, 4*time.Second), w.scheduleFaults)
 	if seed%5 == 3 {
 		w.changeFitness()
 	}

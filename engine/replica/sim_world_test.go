@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// The abstract simulator: three hosts that run the real Node and Log on abstract disks, over a network that loses, delays,
-// repeats and reorders, with crashes, pauses, partitions, slow disks and drifting clocks. A round's content is one number.
-// All chance comes from one seed.
+// The abstract simulator: three hosts that run the real Node and Log on abstract disks, over a network that loses,
+// delays, repeats and reorders, with crashes, pauses, partitions, slow disks and drifting clocks. A round's content is
+// one number. All chance comes from one seed.
 
 // world is one simulated cluster.
 type world struct {
@@ -179,7 +179,8 @@ func (n *network) send(from, to NodeID, f func(h *host)) {
 	}
 }
 
-// stream delivers as a connection does, in order for the most part: what is lost or late is so because of a reconnection.
+// stream delivers as a connection does, in order for the most part: what is lost or late is so because of a
+// reconnection.
 func (n *network) stream(from, to NodeID, f func(h *host)) {
 	w := n.w
 	if n.cut[from-1][to-1] || n.jam[from-1][to-1] || w.chance(w.opt.loss/4) {

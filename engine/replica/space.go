@@ -7,45 +7,45 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Space is how much room a node's disk has for messages. The zero value is that of a node that doesn't tell: it counts as having
-// room, but nobody knows how much.
+// Space is a disk's free space for messages. The zero value is from a node that does not report it, and counts as an
+// unknown amount of free space.
 type Space struct {
-	// Full says that the disk is above its high watermark: less is free than messages have to leave.
+	// Full means that the disk is above its high watermark.
 	Full bool
-	// Room is how many bytes it takes until then.
+	// Room is how many more bytes fit below the watermark.
 	Room uint64
 }
 
-// SetSpace says how much room this node's disk has. The followers' answers to heartbeats tell the leader.
+// SetSpace reports this node's free space. A follower passes it on in its responses to heartbeats.
 func (n *Node) SetSpace(now time.Duration, s Space) {
-	n.begin(now)
+	n.advanceClock(now)
 	if s.Full && !n.space.Full {
 		n.fullSince = n.now
 	}
 	if !s.Full && s.Room >= n.cfg.MinRoom {
 		// The disk has recovered, so filling it again is a new incident. Leadership still cannot circulate among
 		// nearly full disks: each turn uses up MinRoom.
-		n.handedOver = false
+		n.fullHandover = false
 	}
 	n.space = s
 	n.update()
 }
 
-// heardSpace takes from a follower how much room it has.
-func (n *Node) heardSpace(p *peerState, s Space) {
+// recordSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
+func (n *Node) recordSpace(p *peerState, s Space) {
 	if s.Full != p.space.Full {
 		what := EventDiskRoom
 		if s.Full {
 			what = EventDiskFull
 		}
-		n.event(what, p.id, 0)
+		n.emitEvent(what, p.id, 0)
 	}
 	p.space = s
 }
 
-// follows reports whether a follower is connected and flushes what it is sent, so that new rounds can count on it.
-func (p *peerState) follows(now time.Duration, cfg *Config) bool {
-	if !p.bound || now-p.heard > cfg.Lease {
+// keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
+func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
+	if !p.joined || now-p.heardAt > cfg.Lease {
 		return false
 	}
 	for k := range p.logs {
@@ -58,27 +58,27 @@ func (p *peerState) follows(now time.Duration, cfg *Config) bool {
 
 // full reports whether a follower's disk is full, or will be once it has flushed what it was sent.
 func (p *peerState) full() bool {
-	return p.space.Full || p.space.Room > 0 && p.owed() > p.space.Room
+	return p.space.Full || p.space.Room > 0 && p.unflushedBytes() > p.space.Room
 }
 
-// updateRoom finds out whether a majority has room for what is published. Where a disk is full, a follower that is away or behind
-// is none of it: what is published meanwhile would have to fit that disk.
+// updateRoom emits SetRoom when the followers' free space changes what can be published. If one follower is full, the
+// other counts only while it keeps up, since otherwise new rounds would have to fit on the full disk.
 func (n *Node) updateRoom() {
 	if !n.lead.serving {
-		return // the others may have yet to say that they are there
+		return // the followers may not have joined yet
 	}
-	l, with := &n.lead, 1 // the host refuses by itself what this node's own disk has no room for
+	l, withSpace := &n.lead, 1 // the host checks this node's own disk
 	full := l.scratch[:0]
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
 		case p.full():
 			full = append(full, p.id)
-		case p.follows(n.now, &n.cfg):
-			with++
+		case p.keepsUp(n.now, &n.cfg):
+			withSpace++
 		}
 	}
 	l.scratch = full
-	room := len(full) == 0 || with >= majority(len(n.cfg.Nodes))
+	room := len(full) == 0 || withSpace >= majority(len(n.cfg.Nodes))
 	if l.roomKnown && room == l.room && slices.Equal(full, l.full) {
 		return
 	}
@@ -86,18 +86,18 @@ func (n *Node) updateRoom() {
 	n.emit(SetRoom{Room: room, Full: l.full})
 }
 
-// makeWay has a leader whose disk is full hand over to the node with the most room, where all others have enough. That follower
-// alone is told to stand: the third node helps it only once its lease has run out, but this one does at once, and the two are a
-// majority. Should it fail, anybody is elected a lease later. Whoever leads then has MinRoom to use up before it is full itself, and
-// this node has none, so that leadership doesn't go round among disks that are nearly full.
-func (n *Node) makeWay() {
-	if !n.space.Full || !n.lead.serving || n.now-n.fullSince < fullFor || n.handedOver && n.now-n.handedAt < handOverEvery {
+// handOverIfFull makes a leader with a full disk hand over to the fit follower with the most free space, provided that
+// both followers keep up and have MinRoom. The new leader must use up that much before it is full in turn, so
+// leadership does not circulate among nearly full disks.
+func (n *Node) handOverIfFull() {
+	if !n.space.Full || !n.lead.serving || n.now-n.fullSince < fullHandoverDelay ||
+		n.fullHandover && n.now-n.fullHandoverAt < handoverInterval {
 		return
 	}
 	var to *peerState
 	for i := range n.peers {
 		p := &n.peers[i]
-		if p.standing != Voter || !p.follows(n.now, &n.cfg) || p.space.Full || p.space.Room < n.cfg.MinRoom {
+		if p.standing != Voter || !p.keepsUp(n.now, &n.cfg) || p.space.Full || p.space.Room < n.cfg.MinRoom {
 			return
 		}
 		if p.unfit == 0 && (to == nil || p.space.Room > to.space.Room) {
@@ -105,41 +105,43 @@ func (n *Node) makeWay() {
 		}
 	}
 	if to != nil {
-		n.handedOver, n.handedAt = true, n.now
+		n.fullHandover, n.fullHandoverAt = true, n.now
 		n.handOver(to, EventHandsOver, protocol.CodeStorageHighWatermark)
 	}
 }
 
-// Relieve has a leader whose files are damaged hand over where it is Needed because a node lacks something: that one can't be completed
-// from damaged files, and this leader would be needed for ever. So it does where a node stays away, once: what is damaged would not be served
-// until then, unless the next leader turns out damaged as well: that one stays. The third node has to be there, and to have everything. This
-// one is Needed on as a follower until the other one is complete. If the next leader is damaged as well, and the third one there, it comes
-// back to this one, and goes to and fro ever more rarely.
+// Relieve makes a leader with damaged files hand over to an in-sync follower if the third node needs data. Damaged
+// files cannot complete that node, so this leader would stay Needed forever and never be repaired. As a follower it
+// remains Needed until the third node is complete. If the next leader is damaged too, leadership moves back and forth
+// at growing intervals.
 //
-// It reports whether that is so, or will be soon: whether it is worth waiting for another leader.
+// It also hands over if the third node stays away, because the damaged data could not be served until it returns. That
+// happens only once: a damaged leader that took over from another during the absence stays.
+//
+// It reports whether a handover has happened or may soon, and so whether another leader is worth waiting for.
 func (n *Node) Relieve(now time.Duration) (soon bool) {
-	n.begin(now)
+	n.advanceClock(now)
 	var to *peerState
-	lacking, pending := false, false // there is a node that lacks something; that may turn out
+	lacking, pending := false, false // a node needs data or stays away; that is not known yet
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case n.whole(p) && !p.space.Full && p.unfit == 0:
+		case n.peerInSync(p) && !p.space.Full && p.unfit == 0:
 			to = p
-		case p.standing == Voter && p.follows(n.now, &n.cfg): // it may have to be heard first
+		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet
 			pending = true
-		case p.bound && n.now-p.heard <= n.cfg.Lease:
+		case p.joined && n.now-p.heardAt <= n.cfg.Lease:
 			lacking = true
-		case n.relieving && n.relievedAt > p.heard: // the other one gave way for its own files, since this one went away
-		case n.now-max(p.missedSince(), n.lead.since) > awayFor:
+		case n.replacedDamaged && n.replacedDamagedAt > p.heardAt: // already handed over once in this absence
+		case n.now-max(p.absentSince(), n.lead.since) > absenceTimeout:
 			lacking = true
 		default:
 			pending = true
 		}
 	}
-	soon = n.role == leader && to != nil && (lacking || pending) && n.reliefAt-n.now < awayFor
-	if soon && n.lead.serving && n.now >= n.reliefAt && lacking {
-		n.reliefIn = min(max(2*n.reliefIn, 5*n.cfg.Lease), 10*handOverEvery)
-		n.reliefAt = n.now + n.reliefIn
+	soon = n.role == leader && to != nil && (lacking || pending) && n.nextDamageHandoverAt-n.now < absenceTimeout
+	if soon && n.lead.serving && n.now >= n.nextDamageHandoverAt && lacking {
+		n.damageHandoverBackoff = min(max(2*n.damageHandoverBackoff, 5*n.cfg.Lease), 10*handoverInterval)
+		n.nextDamageHandoverAt = n.now + n.damageHandoverBackoff
 		n.handOver(to, EventGivesWay, 0)
 	}
 	n.update()
@@ -151,26 +153,29 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 // a node keeps the leadership for a minute after a resignation. A planned transfer does not count: it cannot recur by
 // itself.
 func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
-	n.begin(now)
-	if p := n.peer(fastest); p != nil && n.role == leader && n.lead.serving && n.complete(nil) && !p.space.Full &&
-		p.unfit == 0 && p.space.Room >= n.cfg.MinRoom && !(n.passedOn && n.now-n.passedAt < handOverEvery) {
+	n.advanceClock(now)
+	if p := n.peer(fastest); p != nil && n.role == leader && n.lead.serving && n.peersInSync(nil) && !p.space.Full &&
+		p.unfit == 0 && p.space.Room >= n.cfg.MinRoom &&
+		!(n.sawResignation && n.now-n.resignationAt < handoverInterval) {
 		n.handOver(p, EventOutpaced, 0)
 	}
 	n.update()
 }
 
-// missedSince returns since when a follower that isn't there has been missed.
-func (p *peerState) missedSince() time.Duration {
-	if p.bound {
-		return p.heard
+// absentSince returns when an absent follower was last heard from, or when its session ended.
+func (p *peerState) absentSince() time.Duration {
+	if p.joined {
+		return p.heardAt
 	}
-	return p.unboundAt
+	return p.leftAt
 }
 
-// handOver has a leader step down in favour of another node.
+// handOver steps down and sends RESIGN to one follower only. The third node still honors the lease, but this node votes
+// at once, and with the successor that is a majority. If the successor fails, an ordinary election follows once the
+// lease has expired.
 func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
-	n.passedOn, n.passedAt = what != EventTransfer, n.now
-	n.event(what, to.id, why)
+	n.sawResignation, n.resignationAt = what != EventTransfer, n.now
+	n.emitEvent(what, to.id, why)
 	n.stepDown(what == EventTransfer)
 	resign := Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: what == EventTransfer}
 	if what == EventGivesWay {
@@ -181,10 +186,11 @@ func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 }
 
 const (
-	// fullFor is how long a leader's disk is full before it hands over: a burst may be on its way from the journal to the segments.
-	fullFor = 2 * time.Second
-	// awayFor is how long a node hasn't been heard of when it counts as away: longer than a restart takes.
-	awayFor = 15 * time.Second
-	// handOverEvery is how often a leader hands over at most while its disk stays full or slow.
-	handOverEvery = time.Minute
+	// fullHandoverDelay is how long a leader's disk must be full before it hands over, because a burst may just be
+	// moving from the journal to the segments.
+	fullHandoverDelay = 2 * time.Second
+	// absenceTimeout is how long a node must be silent to count as away. It is longer than a restart takes.
+	absenceTimeout = 15 * time.Second
+	// handoverInterval is the least time between a leader's handovers while its disk stays full or slow.
+	handoverInterval = time.Minute
 )

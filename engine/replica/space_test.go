@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// join has a follower of a leader answer where its logs end, and how much room it has.
-func (s *solo) join(from NodeID, space Space) {
+// join delivers a follower's response to INSTALL, with its ends and free space.
+func (s *nodeRig) join(from NodeID, space Space) {
 	s.t.Helper()
 	s.recv(from, Message{
 		Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(from).session, Instance: Instance(from), Space: space, Ends: slices.Clone(s.ends),
 	})
 }
 
-// beat has followers answer a heartbeat.
-func (s *solo) beat(spaces map[NodeID]Space) {
+// ackHeartbeats delivers a heartbeat response from each follower in spaces.
+func (s *nodeRig) ackHeartbeats(spaces map[NodeID]Space) {
 	for id := NodeID(2); id <= 3; id++ {
 		if space, there := spaces[id]; there {
 			s.recv(id, Message{Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: Instance(id), Space: space})
@@ -23,11 +23,11 @@ func (s *solo) beat(spaces map[NodeID]Space) {
 	}
 }
 
-// goOn lets time pass with heartbeats that these followers answer.
-func (s *solo) goOn(d time.Duration, spaces map[NodeID]Space) {
+// runHeartbeats advances time by d while the followers in spaces respond to heartbeats.
+func (s *nodeRig) runHeartbeats(d time.Duration, spaces map[NodeID]Space) {
 	for end := s.now + d; s.now < end && s.n.role == leader; {
-		s.pass(DefaultHeartbeat)
-		s.beat(spaces)
+		s.advanceTime(DefaultHeartbeat)
+		s.ackHeartbeats(spaces)
 	}
 }
 
@@ -37,7 +37,7 @@ var (
 )
 
 func TestSpace_AMajorityMustHaveRoomForWhatIsPublished(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	s.join(2, roomy)
 	s.join(3, roomy)
@@ -50,15 +50,15 @@ func TestSpace_AMajorityMustHaveRoomForWhatIsPublished(t *testing.T) {
 		s.clear()
 		return list[len(list)-1].Room
 	}
-	s.beat(map[NodeID]Space{2: full, 3: roomy})
+	s.ackHeartbeats(map[NodeID]Space{2: full, 3: roomy})
 	if !room() {
 		t.Error("one full disk of three has publishes refused")
 	}
-	s.beat(map[NodeID]Space{2: full, 3: full})
+	s.ackHeartbeats(map[NodeID]Space{2: full, 3: full})
 	if room() {
 		t.Error("publishes are taken that only the leader has room for")
 	}
-	s.beat(map[NodeID]Space{2: full, 3: {}}) // as a node of the older version
+	s.ackHeartbeats(map[NodeID]Space{2: full, 3: {}}) // as a node of the older version
 	if !room() {
 		t.Error("a node that doesn't tell counts as having no room")
 	}
@@ -72,42 +72,42 @@ func TestSpace_AMajorityMustHaveRoomForWhatIsPublished(t *testing.T) {
 	}
 	s.do(func(now time.Duration) { s.n.Disconnected(now, 3) })
 	s.clear()
-	s.beat(map[NodeID]Space{2: roomy})
+	s.ackHeartbeats(map[NodeID]Space{2: roomy})
 	if !room() {
 		t.Error("publishes don't go on when the second node has room again")
 	}
 }
 
 func TestSpace_AFollowerThatIsBehindCountsForNoMajorityWithRoom(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	s.join(2, full)
 	s.join(3, roomy)
 	lags := []PeerProgress{{Node: 2, Instance: 2, Voter: true, Flushed: 9}, {Node: 3, Instance: 3, Voter: true, Flushed: 1}}
 	s.progress(9, 9, lags...)
 	spaces := map[NodeID]Space{2: full, 3: roomy}
-	s.goOn(DefaultQuorumTimeout/2, spaces)
+	s.runHeartbeats(DefaultQuorumTimeout/2, spaces)
 	if list := outputs[SetRoom](s); !list[len(list)-1].Room {
 		t.Error("publishes are refused although the follower may flush them any moment")
 	}
-	s.goOn(DefaultQuorumTimeout, spaces)
+	s.runHeartbeats(DefaultQuorumTimeout, spaces)
 	if list := outputs[SetRoom](s); list[len(list)-1].Room {
 		t.Error("publishes go on to a disk that is full, since the other follower lags")
 	}
 }
 
 func TestSpace_AFullLeaderHandsOverToTheNodeWithTheMostRoom(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	s.join(2, Space{Room: DefaultMinRoom})
 	s.join(3, Space{Room: DefaultMinRoom + 1})
 	spaces := map[NodeID]Space{2: {Room: DefaultMinRoom}, 3: {Room: DefaultMinRoom + 1}}
 	s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
-	s.goOn(fullFor/2, spaces)
+	s.runHeartbeats(fullHandoverDelay/2, spaces)
 	if s.n.role != leader {
 		t.Fatal("it hands over at once")
 	}
-	s.goOn(fullFor, spaces)
+	s.runHeartbeats(fullHandoverDelay, spaces)
 	if s.n.role != follower || !has[StopServing](s) {
 		t.Fatalf("it is still %s", s.n.Role())
 	}
@@ -120,11 +120,11 @@ func TestSpace_AFullLeaderHandsOverToTheNodeWithTheMostRoom(t *testing.T) {
 	if !s.only(KindPreVoteAck).Message.Granted {
 		t.Error("it doesn't help the node that it hands over to")
 	}
-	s.pass(DefaultLease)
+	s.advanceTime(DefaultLease)
 	if s.n.role != follower {
 		t.Error("it stands for election against the node that it hands over to")
 	}
-	s.pass(3 * DefaultLease)
+	s.advanceTime(3 * DefaultLease)
 	if s.n.role == follower {
 		t.Error("it never stands again although nobody leads")
 	}
@@ -140,13 +140,13 @@ func TestSpace_AFullLeaderStaysWhereTheOthersHaveNoRoom(t *testing.T) {
 		"all are of version 1": {2: {}, 3: {}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSolo(t, formed(1))
+			s := newNodeRig(t, formed(1))
 			s.lead()
 			for id, space := range spaces {
 				s.join(id, space)
 			}
 			s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
-			s.goOn(2*handOverEvery, spaces)
+			s.runHeartbeats(2*handoverInterval, spaces)
 			if s.n.role != leader || !s.n.Serving(s.now) {
 				t.Errorf("it is %s", s.n.Role())
 			}
@@ -155,13 +155,13 @@ func TestSpace_AFullLeaderStaysWhereTheOthersHaveNoRoom(t *testing.T) {
 }
 
 // What is on its way to a follower has to fit its disk, too.
-func TestSpace_WhatFollowersAreOwedTakesRoom(t *testing.T) {
-	s := newSolo(t, formed(1))
+func TestSpace_UnflushedRoundsCountAgainstFreeSpace(t *testing.T) {
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	little := Space{Room: 1000}
 	s.join(2, little)
 	s.join(3, little)
-	s.beat(map[NodeID]Space{2: little, 3: little})
+	s.ackHeartbeats(map[NodeID]Space{2: little, 3: little})
 	owed := func(bytes uint64) bool {
 		s.progress(9, 8, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 8, LagBytes: bytes / 2}, PeerProgress{Node: 3, Instance: 3, Voter: true, Flushed: 8, LagBytes: bytes / 2})
 		return s.n.lead.room
@@ -179,7 +179,7 @@ func TestSpace_WhatFollowersAreOwedTakesRoom(t *testing.T) {
 
 // Whatever comes of handing over, it is not done again soon.
 func TestSpace_AFullLeaderHandsOverOnceInAWhile(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
 	spaces := map[NodeID]Space{2: roomy, 3: roomy}
 	lead := func() {
@@ -188,37 +188,37 @@ func TestSpace_AFullLeaderHandsOverOnceInAWhile(t *testing.T) {
 		s.join(3, roomy)
 	}
 	lead()
-	s.goOn(2*fullFor, spaces)
+	s.runHeartbeats(2*fullHandoverDelay, spaces)
 	if s.n.role != follower {
 		t.Fatal("it doesn't hand over")
 	}
 	s.clear()
 	lead()
-	s.goOn(handOverEvery/2, spaces)
+	s.runHeartbeats(handoverInterval/2, spaces)
 	if s.n.role != leader {
 		t.Error("it hands over again, half a minute later")
 	}
-	s.goOn(handOverEvery, spaces)
+	s.runHeartbeats(handoverInterval, spaces)
 	if s.n.role != follower {
 		t.Error("it never hands over again")
 	}
 }
 
-func TestSpace_TheLeaderTellsWhoseDiskIsFull(t *testing.T) {
-	s := newSolo(t, formed(1))
+func TestSpace_LeaderReportsFullFollowers(t *testing.T) {
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	s.join(2, full)
 	s.join(3, roomy)
 	if e := outputs[Event](s); len(e) != 1 || e[0].What != EventDiskFull || e[0].Peer != 2 || e[0].Code != 0 {
 		t.Errorf("it tells %+v", e)
 	}
-	s.beat(map[NodeID]Space{2: full, 3: roomy}) // with which it serves
+	s.ackHeartbeats(map[NodeID]Space{2: full, 3: roomy}) // with which it serves
 	s.clear()
-	s.beat(map[NodeID]Space{2: full, 3: roomy})
+	s.ackHeartbeats(map[NodeID]Space{2: full, 3: roomy})
 	if has[Event](s) || has[SetRoom](s) {
 		t.Errorf("it tells again: %+v", s.out)
 	}
-	s.beat(map[NodeID]Space{2: roomy, 3: roomy})
+	s.ackHeartbeats(map[NodeID]Space{2: roomy, 3: roomy})
 	if !s.saw(EventDiskRoom) || len(outputs[SetRoom](s)[0].Full) > 0 {
 		t.Errorf("it doesn't tell that there is room: %+v", s.out)
 	}
@@ -237,16 +237,16 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 		{"the third has lost its data", ptr(Learner), false, 0, true, true},
 		{"the third is damaged, too", ptr(Suspect), false, 0, true, true},
 		{"the third catches up", ptr(Voter), true, 0, true, true},
-		{"the third restarts", nil, false, awayFor, false, true},
-		{"the third stays away", nil, false, awayFor + 1, true, true},
-		{"the third stays away, and another damaged leader has given way to this one", nil, false, 2 * awayFor, false, false},
+		{"the third restarts", nil, false, absenceTimeout, false, true},
+		{"the third stays away", nil, false, absenceTimeout + 1, true, true},
+		{"the third stays away, and another damaged leader has given way to this one", nil, false, 2 * absenceTimeout, false, false},
 		{"all count", ptr(Voter), false, 0, false, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newSolo(t, formed(1))
+			s := newNodeRig(t, formed(1))
 			s.lead()
 			s.join(2, roomy)
-			s.beat(map[NodeID]Space{2: roomy})
+			s.ackHeartbeats(map[NodeID]Space{2: roomy})
 			s.progress(1, 1, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 1})
 			if tt.third != nil {
 				s.recv(3, Message{
@@ -258,10 +258,10 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 				l.behind, l.markAt = true, s.now-DefaultQuorumTimeout-1
 			}
 			if tt.gone > 0 {
-				s.n.peer(3).heard, s.n.peer(3).unboundAt, s.n.lead.since = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
+				s.n.peer(3).heardAt, s.n.peer(3).leftAt, s.n.lead.since = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
 			}
 			if !tt.soon {
-				s.n.relieving, s.n.relievedAt = true, s.now-1
+				s.n.replacedDamaged, s.n.replacedDamagedAt = true, s.now-1
 			}
 			s.clear()
 			soon := false
@@ -291,7 +291,7 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 
 // Two damaged followers must not stop counting at once, and neither while the other one has yet to catch up.
 func TestHeartbeats_SpareOneFollowerAtATime(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	s.join(2, roomy)
 	s.join(3, roomy)
@@ -300,13 +300,13 @@ func TestHeartbeats_SpareOneFollowerAtATime(t *testing.T) {
 		for end := s.now + 6*DefaultLease; s.now < end; {
 			s.clear()
 			s.progress(9, 9, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 9}, PeerProgress{Node: 3, Instance: 3, Voter: true, Flushed: behind})
-			s.pass(DefaultHeartbeat)
+			s.advanceTime(DefaultHeartbeat)
 			for _, m := range s.sent(KindHeartbeat) {
 				if m.Message.Granted {
 					at[m.To] = append(at[m.To], s.now)
 				}
 			}
-			s.beat(map[NodeID]Space{2: roomy, 3: roomy})
+			s.ackHeartbeats(map[NodeID]Space{2: roomy, 3: roomy})
 		}
 		return at
 	}
@@ -339,7 +339,7 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 		{"just handed over to", roomy, true, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newSolo(t, formed(1))
+			s := newNodeRig(t, formed(1))
 			if c.handed {
 				s.follow(s.n.state.Promised + 1)
 				s.recv(2, Message{Kind: KindResign, Epoch: s.n.state.Promised})
@@ -348,7 +348,8 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 			s.join(2, c.space)
 			s.join(3, roomy)
 			s.progress(9, 9, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 9}, PeerProgress{Node: 3, Instance: 3, Voter: true, Flushed: 9})
-			s.goOn(DefaultHeartbeat, map[NodeID]Space{2: c.space, 3: roomy}) // it serves when the others have answered
+			// It serves once the others have responded.
+			s.runHeartbeats(DefaultHeartbeat, map[NodeID]Space{2: c.space, 3: roomy})
 			outpaced := func() bool {
 				s.do(func(now time.Duration) { s.n.Outpaced(now, 2) })
 				return s.n.role != leader
@@ -357,7 +358,7 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 				t.Fatalf("it is %s", s.n.Role())
 			}
 			if c.handed {
-				if s.goOn(handOverEvery, map[NodeID]Space{2: roomy, 3: roomy}); !outpaced() {
+				if s.runHeartbeats(handoverInterval, map[NodeID]Space{2: roomy, 3: roomy}); !outpaced() {
 					t.Errorf("it is %s a minute later", s.n.Role())
 				}
 			}
@@ -367,21 +368,21 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 
 func TestSpace_OnlyAnUnresolvedFullDiskDelaysTheNextHandOver(t *testing.T) {
 	spaces := map[NodeID]Space{2: roomy, 3: roomy}
-	setSpace := func(s *solo, space Space) { s.do(func(now time.Duration) { s.n.SetSpace(now, space) }) }
-	fillAndFree := func(free uint64) func(*solo) {
-		return func(s *solo) {
+	setSpace := func(s *nodeRig, space Space) { s.do(func(now time.Duration) { s.n.SetSpace(now, space) }) }
+	fillAndFree := func(free uint64) func(*nodeRig) {
+		return func(s *nodeRig) {
 			s.do(func(now time.Duration) { s.n.Nominate(now, 0) })
 			setSpace(s, full)
-			s.goOn(2*fullFor, spaces)
+			s.runHeartbeats(2*fullHandoverDelay, spaces)
 			setSpace(s, Space{Room: free})
 		}
 	}
 	for name, c := range map[string]struct {
-		stepDown func(*solo)
+		stepDown func(*nodeRig)
 		want     bool
 	}{
-		"planned transfer":        {func(s *solo) { s.ack(2, Voter); _ = s.transfer() }, true},
-		"slow disk":               {func(s *solo) { s.do(func(now time.Duration) { s.n.Outpaced(now, 2) }) }, true},
+		"planned transfer":        {func(s *nodeRig) { s.ack(2, Voter); _ = s.transfer() }, true},
+		"slow disk":               {func(s *nodeRig) { s.do(func(now time.Duration) { s.n.Outpaced(now, 2) }) }, true},
 		"full disk, then freed":   {fillAndFree(DefaultMinRoom), true},
 		"full disk, barely freed": {fillAndFree(DefaultMinRoom - 1), false},
 	} {
@@ -391,14 +392,14 @@ func TestSpace_OnlyAnUnresolvedFullDiskDelaysTheNextHandOver(t *testing.T) {
 				t.Fatal("the leader did not step down the first time")
 			}
 			s.clear()
-			s.pass(2 * DefaultLease)
+			s.advanceTime(2 * DefaultLease)
 			s.lead()
 			s.join(2, roomy)
 			s.join(3, roomy)
 			setSpace(s, full)
-			s.goOn(2*fullFor, spaces)
+			s.runHeartbeats(2*fullHandoverDelay, spaces)
 			if got := s.n.role == follower; got != c.want {
-				t.Errorf("handed over within %v: %v, want %v", 2*fullFor, got, c.want)
+				t.Errorf("handed over within %v: %v, want %v", 2*fullHandoverDelay, got, c.want)
 			}
 		})
 	}

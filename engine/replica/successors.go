@@ -26,12 +26,12 @@ func (s *successors) choose(avoid NodeID) (to NodeID) {
 
 // qualifies reports whether p is fit and caught up, and would have a majority.
 func (s *successors) qualifies(p *peerState) bool {
-	if p.unfit != 0 || !s.canCommit(p) || p.owed() > MaxTransferLag {
+	if p.unfit != 0 || !s.canCommit(p) || p.unflushedBytes() > MaxTransferLag {
 		return false
 	}
 	// A stalled shard reports no progress, so a follower that has everything committed counts however old that news is.
 	lags := func(l peerLog) bool {
-		return !l.met || l.behind && !l.hasCommitted && s.now-l.markAt > s.cfg.QuorumTimeout
+		return !l.caughtUp || l.behind && !l.hasCommitted && s.now-l.markAt > s.cfg.QuorumTimeout
 	}
 	if s.opened && slices.ContainsFunc(p.logs, lags) {
 		return false
@@ -50,5 +50,5 @@ func (s *successors) qualifies(p *peerState) bool {
 
 // canCommit reports whether p is a connected voter with free space.
 func (s *successors) canCommit(p *peerState) bool {
-	return p.bound && p.standing == Voter && s.now-p.heard <= s.cfg.Lease && !p.space.Full
+	return p.joined && p.standing == Voter && s.now-p.heardAt <= s.cfg.Lease && !p.space.Full
 }

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// A planned leadership transfer. The leader nominates a follower in its heartbeats. Once the nominee has confirmed and the host has drained
-// its writes, the leader resigns to it alone, and it stands without the usual delay. The election itself is an ordinary one, so safety does
-// not depend on anything in this file.
+// Planned leadership transfer. The leader nominates a follower in its heartbeats. Once the nominee has confirmed and
+// the host has drained its writes, the leader resigns to the nominee alone, which campaigns without the usual delay.
+// The election is an ordinary one, so safety does not depend on anything in this file.
 
 // MaxTransferLag is how many bytes a nominee may be behind. Writes pause until it has flushed them.
 const MaxTransferLag = 16 << 20
@@ -32,36 +32,37 @@ type nomination struct {
 	unfit    bool // the leader chose it because it is unfit itself
 }
 
-// Nominate makes a leader ask a follower to prepare for taking over; 0 withdraws the nomination. It ends with the leadership.
+// Nominate makes a leader ask a follower to prepare for taking over. An id of 0 withdraws the nomination, which
+// otherwise ends with the leadership.
 func (n *Node) Nominate(now time.Duration, id NodeID) {
-	n.begin(now)
+	n.advanceClock(now)
 	n.lead.nominee = nomination{}
 	if n.role == leader && n.peer(id) != nil {
 		n.lead.nominee = nomination{to: id, since: n.now}
-		n.beat()
+		n.sendHeartbeats()
 	}
 	n.update()
 }
 
-// NomineeReady returns nil if the nominee has responded since its nomination and could take over now. flushed reports that it also has
-// every round of this leader.
+// NomineeReady returns nil if the nominee has responded since its nomination and could take over now. flushed reports
+// that it also has every round of this leader.
 func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
-	n.begin(now)
+	n.advanceClock(now)
 	p := n.peer(n.lead.nominee.to)
 	switch {
-	case n.role != leader || p == nil || !p.bound || n.now-p.heard > n.cfg.Lease:
+	case n.role != leader || p == nil || !p.joined || n.now-p.heardAt > n.cfg.Lease:
 		return false, ErrNomineeDown
 	case p.standing == Learner:
 		return false, ErrNomineeLearner
 	case p.standing == Suspect:
 		return false, ErrNomineeSuspect
-	case !p.hasAcked || p.acked < n.lead.nominee.since:
+	case !p.hasRenewed || p.renewedAt < n.lead.nominee.since:
 		return false, ErrNomineeDown
 	case p.unfit != 0:
 		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfit)
 	case p.space.Full:
 		return false, ErrNomineeFull
-	case !n.whole(p) || p.owed() > MaxTransferLag:
+	case !n.peerInSync(p) || p.unflushedBytes() > MaxTransferLag:
 		return false, ErrNomineeBehind
 	case n.lead.nominee.declined:
 		return false, ErrNomineeDeclines
@@ -82,8 +83,8 @@ func (n *Node) Transfer(now time.Duration) error {
 // Nominated reports whether this node expects to serve as the leader shortly because of a transfer.
 func (n *Node) Nominated(now time.Duration) bool { return now < n.nominatedUntil }
 
-// hearNomination takes the flag of a heartbeat and returns the Reason for the response.
-func (n *Node) hearNomination(nominated bool) Reason {
+// onNomination handles the Nominated flag of a heartbeat or RESIGN. It returns NoVote if this node declines.
+func (n *Node) onNomination(nominated bool) Reason {
 	n.nominatedUntil = 0
 	if !nominated {
 		return 0
@@ -91,9 +92,10 @@ func (n *Node) hearNomination(nominated bool) Reason {
 	if n.fitness.reasons != 0 {
 		return NoVote
 	}
-	if !n.eligible() {
+	if !n.canCampaign() {
 		// The known ends date from the last fence, and the live stream may have completed the logs since.
-		if n.settled() && n.incomplete() && !n.awaitFence && !slices.Contains(n.cure.catching, true) {
+		if n.promiseInForce() && n.hasIncompleteLog() && !n.awaitFence &&
+			!slices.Contains(n.promotion.catchingUp, true) {
 			n.emit(FenceLogs{Epoch: n.state.Promised})
 		}
 		return NoVote
@@ -102,10 +104,10 @@ func (n *Node) hearNomination(nominated bool) Reason {
 	return 0
 }
 
-// owed returns how many bytes a follower has yet to flush.
-func (p *peerState) owed() (bytes uint64) {
+// unflushedBytes returns how many bytes a follower has yet to flush.
+func (p *peerState) unflushedBytes() (bytes uint64) {
 	for k := range p.logs {
-		bytes += p.logs[k].bytes
+		bytes += p.logs[k].lagBytes
 	}
 	return bytes
 }

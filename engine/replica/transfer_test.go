@@ -10,21 +10,21 @@ import (
 )
 
 // nominating returns a leader of two current followers that has just nominated node 2.
-func nominating(t *testing.T) *solo {
+func nominating(t *testing.T) *nodeRig {
 	t.Helper()
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.lead()
 	s.join(2, roomy)
 	s.join(3, roomy)
 	s.progress(9, 9, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 9}, PeerProgress{Node: 3, Instance: 3, Voter: true, Flushed: 9})
-	s.goOn(DefaultHeartbeat, map[NodeID]Space{2: roomy, 3: roomy})
-	s.pass(time.Millisecond)
+	s.runHeartbeats(DefaultHeartbeat, map[NodeID]Space{2: roomy, 3: roomy})
+	s.advanceTime(time.Millisecond)
 	s.clear()
 	s.do(func(now time.Duration) { s.n.Nominate(now, 2) })
 	return s
 }
 
-func (s *solo) transfer() (err error) {
+func (s *nodeRig) transfer() (err error) {
 	s.do(func(now time.Duration) { err = s.n.Transfer(now) })
 	return err
 }
@@ -48,28 +48,28 @@ func TestTransfer_ResignsToTheNomineeAlone(t *testing.T) {
 }
 
 func TestTransfer_RefusesAnUnfitNominee(t *testing.T) {
-	respond := func(s *solo, m Message) {
+	respond := func(s *nodeRig, m Message) {
 		m.Kind, m.Epoch, m.Sent, m.Instance = KindHeartbeatAck, s.n.state.Promised, s.now, 2
 		s.recv(2, m)
 	}
-	rejoin := func(as Standing) func(*solo) {
-		return func(s *solo) {
+	rejoin := func(as Standing) func(*nodeRig) {
+		return func(s *nodeRig) {
 			s.do(func(now time.Duration) { s.n.Connected(now, 2) })
 			s.recv(2, Message{Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(2).session, Instance: 2, Standing: as, Ends: s.ends})
 			s.ack(2, as)
 		}
 	}
 	for name, c := range map[string]struct {
-		happens func(*solo)
+		happens func(*nodeRig)
 		want    error
 	}{
-		"silent since the nomination": {func(*solo) {}, ErrNomineeDown},
-		"disconnected":                {func(s *solo) { s.ack(2, Voter); s.n.Disconnected(s.now, 2) }, ErrNomineeDown},
+		"silent since the nomination": {func(*nodeRig) {}, ErrNomineeDown},
+		"disconnected":                {func(s *nodeRig) { s.ack(2, Voter); s.n.Disconnected(s.now, 2) }, ErrNomineeDown},
 		"learner":                     {rejoin(Learner), ErrNomineeLearner},
 		"suspect":                     {rejoin(Suspect), ErrNomineeSuspect},
-		"full":                        {func(s *solo) { respond(s, Message{Space: full}) }, ErrNomineeFull},
-		"declines":                    {func(s *solo) { respond(s, Message{Reason: NoVote}) }, ErrNomineeDeclines},
-		"far behind": {func(s *solo) {
+		"full":                        {func(s *nodeRig) { respond(s, Message{Space: full}) }, ErrNomineeFull},
+		"declines":                    {func(s *nodeRig) { respond(s, Message{Reason: NoVote}) }, ErrNomineeDeclines},
+		"far behind": {func(s *nodeRig) {
 			s.ack(2, Voter)
 			s.progress(99, 99, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 9, LagBytes: MaxTransferLag})
 		}, ErrNomineeBehind},
@@ -85,7 +85,7 @@ func TestTransfer_RefusesAnUnfitNominee(t *testing.T) {
 }
 
 func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.follow(2)
 	for _, nominated := range []bool{true, false, true} {
 		if s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: nominated}); s.n.Nominated(s.now) != nominated {
@@ -102,7 +102,7 @@ func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
 }
 
 func TestNominee_DeclinesWithAStalledDisk(t *testing.T) {
-	s := newSolo(t, formed(1))
+	s := newNodeRig(t, formed(1))
 	s.follow(2)
 	s.do(func(now time.Duration) { s.n.DiskStalled(now, true) })
 	s.clear()
@@ -114,13 +114,13 @@ func TestNominee_DeclinesWithAStalledDisk(t *testing.T) {
 
 func TestStepDown_HasAnErrorCodeUnlessRequested(t *testing.T) {
 	for name, c := range map[string]struct {
-		happens func(*solo)
+		happens func(*nodeRig)
 		want    protocol.ErrorCode
 	}{
-		"transfer":     {func(s *solo) { _ = s.transfer() }, 0},
-		"shutdown":     {func(s *solo) { s.do(s.n.Resign) }, 0},
-		"failed disk":  {func(s *solo) { s.do(s.n.DiskFailed) }, protocol.CodeStaleLeaderEpoch},
-		"higher epoch": {func(s *solo) { s.recv(3, Message{Kind: KindHeartbeat, Epoch: 6}) }, protocol.CodeStaleLeaderEpoch},
+		"transfer":     {func(s *nodeRig) { _ = s.transfer() }, 0},
+		"shutdown":     {func(s *nodeRig) { s.do(s.n.Resign) }, 0},
+		"failed disk":  {func(s *nodeRig) { s.do(s.n.DiskFailed) }, protocol.CodeStaleLeaderEpoch},
+		"higher epoch": {func(s *nodeRig) { s.recv(3, Message{Kind: KindHeartbeat, Epoch: 6}) }, protocol.CodeStaleLeaderEpoch},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := nominating(t)
@@ -136,7 +136,7 @@ func TestStepDown_HasAnErrorCodeUnlessRequested(t *testing.T) {
 
 // A bulk catch-up can end below the log's floor. The live stream then brings the rest, without another fence.
 func TestNominee_AcceptsOnceItsLogHasReachedItsFloor(t *testing.T) {
-	s := newSolo(t, formed(1), End{Last: Point{1, 10}, Floor: Point{1, 90}})
+	s := newNodeRig(t, formed(1), End{Last: Point{1, 10}, Floor: Point{1, 90}})
 	s.follow(2)
 	respond := func() Reason {
 		for range 2 {

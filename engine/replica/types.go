@@ -14,14 +14,14 @@ type Epoch uint32
 // Index numbers the rounds of one log: 1, 2, 3 and so on without gaps; 0 is before the first.
 type Index uint64
 
-// Instance names one life of a node: the time in which everything that it said it had flushed stays flushed. It is drawn at
-// random at each start and whenever the node gives up rounds; only equality means something.
+// Instance identifies a period in which a leader may rely on what a node has acknowledged as flushed. It is drawn at
+// random at each start, after a catch-up and when damage is found. Instances are compared only for equality.
 type Instance uint64
 
 // ClusterID names a cluster; the zero value is none.
 type ClusterID [16]byte
 
-// Point names a round of a log: no two rounds of one log with the same Point ever differ, on whatever node.
+// Point identifies a round of a log. Rounds of one log with the same Point are identical on all nodes.
 type Point struct {
 	Epoch Epoch
 	Index Index
@@ -40,26 +40,26 @@ func (p Point) String() string { return fmt.Sprintf("%d/%d", p.Epoch, p.Index) }
 
 // End is where a log ends on one node.
 type End struct {
-	// Last is the newest round that is durable there and has everything durable below it; zero if the log is empty.
+	// Last is the newest round up to which the log is durable, or zero if the log is empty.
 	Last Point
-	// Commit is the highest index up to which this log is known to hold what is committed; the cluster's may be higher.
+	// Commit is the highest index that this node knows to be committed. The cluster's may be higher.
 	Commit Index
-	// Floor is the newest round that this node knows to be committed, or gave up although it may be: a node that catches up
-	// knows of more than it holds. No log that ends before it may be gone on from.
+	// Floor is the round at Commit, or the one given to Log.SetFloor if that is higher. It can be after Last, as during
+	// a catch-up. An election fails if the highest end is below it.
 	Floor Point
 }
 
-// Standing says how much a node's word is worth.
+// Standing is how far elections and commits may rely on a node.
 type Standing uint8
 
 const (
 	// Voter is a node whose flushes, promises and log ends all count.
 	Voter Standing = iota
-	// Suspect is a node that may have lost rounds that it had flushed, because its journal's end was damaged. It keeps its
-	// promises, but its flushes don't count and its log end proves nothing.
+	// Suspect is a node that may have lost flushed rounds, for example from a damaged journal. It remembers its
+	// promises, but its flushes do not count and its ends may be too low.
 	Suspect
-	// Learner is a node that may have forgotten its promises too: its disk was empty. It promises nothing and counts for
-	// nothing.
+	// Learner is a node that joined with an empty disk, so it may have forgotten its promises too. It counts toward no
+	// election, commit or lease.
 	Learner
 )
 
@@ -77,7 +77,7 @@ func (s Standing) String() string {
 }
 
 var (
-	// ErrLogState says that a Log or a Node was asked for something that its state does not allow: an error of the host.
+	// ErrLogState means that the host asked a Log or a Node for something that its state does not allow.
 	ErrLogState = errors.New("replica: not possible in this state")
 	// ErrDivergent says that two nodes have committed different rounds at one index (0x6009).
 	ErrDivergent = errors.New("replica: committed rounds differ between nodes")

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// confirmed returns a leader's heartbeat that tells this node from where on it counts again.
-func confirmed(s *solo, ends ...Index) Message {
+// confirmed returns a heartbeat that gives this node a promotion target.
+func confirmed(s *nodeRig, ends ...Index) Message {
 	m := Message{Kind: KindHeartbeat, Epoch: s.n.state.Promised, Confirmed: true, Instance: s.n.Instance()}
 	for _, i := range ends {
 		m.Ends = append(m.Ends, End{Last: Point{Epoch: m.Epoch, Index: i}})
@@ -15,17 +15,17 @@ func confirmed(s *solo, ends ...Index) Message {
 	return m
 }
 
-func (s *solo) acked(log int, index Index) {
+func (s *nodeRig) acked(log int, index Index) {
 	s.do(func(now time.Duration) {
 		s.n.Progress(now, log, &Progress{Epoch: s.n.state.Promised, Last: index, Flushed: index, Acked: index})
 	})
 }
 
-func TestNode_CountsAgainWhenItHasWhatTheLeaderConfirmed(t *testing.T) {
+func TestNode_BecomesVoterAtThePromotionTarget(t *testing.T) {
 	for _, standing := range []Standing{Learner, Suspect} {
 		state := formed(4)
 		state.Learner, state.Suspect = standing == Learner, standing == Suspect
-		s := newSolo(t, state)
+		s := newNodeRig(t, state)
 		s.follow(5)
 		if f := outputs[FollowLeader](s); len(f) != 1 || f[0].Voter {
 			t.Fatalf("%v: %+v", standing, f)
@@ -61,10 +61,10 @@ func TestNode_CountsAgainWhenItHasWhatTheLeaderConfirmed(t *testing.T) {
 	}
 }
 
-func TestNode_WhatWasConfirmedInAnEarlierEpochCountsNoMore(t *testing.T) {
+func TestNode_PromotionTargetExpiresWithItsEpoch(t *testing.T) {
 	state := formed(4)
 	state.Suspect = true
-	s := newSolo(t, state)
+	s := newNodeRig(t, state)
 	s.follow(5)
 	s.recv(2, confirmed(s, 110, 120))
 	s.follow(6)
@@ -75,8 +75,8 @@ func TestNode_WhatWasConfirmedInAnEarlierEpochCountsNoMore(t *testing.T) {
 	}
 }
 
-func TestNode_ConfirmsOnlyWhatItsLogsKnow(t *testing.T) {
-	s := newSolo(t, formed(4))
+func TestNode_SendsPromotionTargetOnlyWhenAllLogsExcludeThePeer(t *testing.T) {
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	install := func() Message {
 		s.clear()
@@ -85,7 +85,7 @@ func TestNode_ConfirmsOnlyWhatItsLogsKnow(t *testing.T) {
 	}
 	heartbeat := func() Message {
 		s.clear()
-		s.pass(DefaultHeartbeat)
+		s.advanceTime(DefaultHeartbeat)
 		for _, m := range s.sent(KindHeartbeat) {
 			if m.To == 3 {
 				return m.Message
@@ -134,7 +134,7 @@ func TestNode_ConfirmsOnlyWhatItsLogsKnow(t *testing.T) {
 }
 
 func TestNode_ADamagedNodeStopsCountingAndLeading(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	s.ack(2, Voter)
 	s.clear()
@@ -145,7 +145,7 @@ func TestNode_ADamagedNodeStopsCountingAndLeading(t *testing.T) {
 	}
 	for _, third := range []Standing{Voter, Suspect} {
 		for range 500 {
-			s.pass(10 * time.Millisecond)
+			s.advanceTime(10 * time.Millisecond)
 			for _, m := range s.sent(KindPreVote) {
 				s.recv(m.To, Message{Kind: KindPreVoteAck, Session: m.Message.Session, Granted: true, Standing: map[NodeID]Standing{2: third, 3: Suspect}[m.To]})
 			}
@@ -157,15 +157,15 @@ func TestNode_ADamagedNodeStopsCountingAndLeading(t *testing.T) {
 	}
 }
 
-// Where everything is gone on all nodes, as on devices that aren't mounted, an empty cluster must not take its place.
+// If all nodes have lost everything, as when their devices are not mounted, an empty cluster must not start.
 func TestNode_SuspectsWithoutAnythingElectNobody(t *testing.T) {
 	for _, last := range []Point{{}, {Epoch: 3, Index: 9}} {
 		state := formed(4)
 		state.Suspect = true
-		s := newSolo(t, state)
+		s := newNodeRig(t, state)
 		s.ends = []End{{Last: last}, {Last: last}}
 		for range 300 {
-			s.pass(10 * time.Millisecond)
+			s.advanceTime(10 * time.Millisecond)
 			for _, m := range s.sent(KindPreVote) {
 				s.recv(m.To, Message{Kind: KindPreVoteAck, Session: m.Message.Session, Granted: true, Standing: Suspect})
 			}
@@ -182,7 +182,7 @@ func TestNode_SuspectsWithoutAnythingElectNobody(t *testing.T) {
 	}
 }
 
-func TestNode_TellsThatTheOthersHaveLostTheirData(t *testing.T) {
+func TestNode_ReportsThatPeersLostTheirData(t *testing.T) {
 	for _, c := range []struct {
 		others [2]Standing
 		tells  bool
@@ -191,11 +191,11 @@ func TestNode_TellsThatTheOthersHaveLostTheirData(t *testing.T) {
 		{[2]Standing{Suspect, Learner}, true}, // the learner may be the one that has what the suspect lacks
 		{[2]Standing{Voter, Learner}, false},
 	} {
-		s := newSolo(t, formed(4))
+		s := newNodeRig(t, formed(4))
 		told := 0
-		for end := s.now + lostEvery + time.Minute; s.now < end; {
+		for end := s.now + dataLostInterval + time.Minute; s.now < end; {
 			s.clear()
-			s.pass(100 * time.Millisecond)
+			s.advanceTime(100 * time.Millisecond)
 			for _, m := range s.sent(KindPreVote) {
 				standing := c.others[m.To-2]
 				s.recv(m.To, Message{Kind: KindPreVoteAck, Session: m.Message.Session, Standing: standing, Granted: standing == Suspect})
@@ -205,13 +205,13 @@ func TestNode_TellsThatTheOthersHaveLostTheirData(t *testing.T) {
 			}
 		}
 		if want := map[bool]int{true: 2}[c.tells]; told != want {
-			t.Errorf("%v: told %d times in %v, want %d", c.others, told, lostEvery+time.Minute, want)
+			t.Errorf("%v: told %d times in %v, want %d", c.others, told, dataLostInterval+time.Minute, want)
 		}
 	}
 }
 
-func TestNode_ALeaderTellsThatTheOthersHaveLostTheirData(t *testing.T) {
-	s := newSolo(t, formed(4))
+func TestNode_LeaderReportsThatPeersLostTheirData(t *testing.T) {
+	s := newNodeRig(t, formed(4))
 	s.lead()
 	join := func(id NodeID) {
 		s.clear()
@@ -220,21 +220,21 @@ func TestNode_ALeaderTellsThatTheOthersHaveLostTheirData(t *testing.T) {
 	}
 	s.ack(2, Voter)
 	join(3)
-	if s.pass(2 * DefaultLease); s.saw(EventDataLost) {
+	if s.advanceTime(2 * DefaultLease); s.saw(EventDataLost) {
 		t.Error("it takes the node that it doesn't hear for one without data")
 	}
 	s.ack(2, Voter)
 	join(2)
-	if s.pass(DefaultLease / 2); s.saw(EventDataLost) {
+	if s.advanceTime(DefaultLease / 2); s.saw(EventDataLost) {
 		t.Error("it tells while a majority renews its lease")
 	}
-	if s.pass(DefaultLease); !s.saw(EventDataLost) {
+	if s.advanceTime(DefaultLease); !s.saw(EventDataLost) {
 		t.Error("it doesn't tell")
 	}
 }
 
 func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.do(func(now time.Duration) { s.n.Behind(now, 1) })
 	if has[StartCatchup](s) {
 		t.Error("catch-up without a leader")
@@ -270,7 +270,7 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 	}
 	s.do(func(now time.Duration) { s.n.Behind(now, 1) })
 	s.n.GivesUp(1)
-	if s.n.CallOff(1); !s.n.Catching(1) || !s.n.incomplete() {
+	if s.n.CallOff(1); !s.n.Catching(1) || !s.n.hasIncompleteLog() {
 		t.Error("what has given up rounds was called off, or counts as complete")
 	}
 	s.clear()
@@ -290,8 +290,8 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 
 func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
 	const beforeLastResort = lastResortLeases*DefaultLease - DefaultHeartbeat
-	s := newSolo(t, formed(4), End{Last: Point{3, 10}, Floor: Point{4, 90}}, End{})
-	if s.pass(beforeLastResort); len(s.sent(KindPreVote)) > 0 {
+	s := newNodeRig(t, formed(4), End{Last: Point{3, 10}, Floor: Point{4, 90}}, End{})
+	if s.advanceTime(beforeLastResort); len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election with a log that lacks what it knows to be committed")
 	}
 	s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
@@ -299,7 +299,7 @@ func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
 		t.Errorf("its promise does not tell: %+v", m)
 	}
 	s.ends[0] = End{Last: Point{4, 90}, Floor: Point{4, 90}}
-	if s.pass(beforeLastResort); len(s.sent(KindPreVote)) == 0 {
+	if s.advanceTime(beforeLastResort); len(s.sent(KindPreVote)) == 0 {
 		t.Error("it does not notice that the log is complete")
 	}
 }
@@ -308,18 +308,18 @@ func TestNode_NoLastResortForASuspectOrASingleLog(t *testing.T) {
 	suspect, single := formed(4), formed(4)
 	suspect.Suspect, single.Logs = true, 1
 	for _, state := range []Persistent{suspect, single} {
-		s := newSolo(t, state, End{Last: Point{3, 10}, Floor: Point{4, 90}})
+		s := newNodeRig(t, state, End{Last: Point{3, 10}, Floor: Point{4, 90}})
 		s.ends = s.ends[:state.Logs]
 		s.do(func(now time.Duration) { s.n.Fenced(now, 4, s.ends) })
-		if s.pass(3 * lastResortLeases * DefaultLease); !s.n.settled() || len(s.sent(KindPreVote)) > 0 {
+		if s.advanceTime(3 * lastResortLeases * DefaultLease); !s.n.promiseInForce() || len(s.sent(KindPreVote)) > 0 {
 			t.Errorf("%+v: it stands for election with an incomplete log, or its logs are not fenced", state)
 		}
 	}
 }
 
-// What a node has committed and its leader has not is for an operator to look at: neither its flushes nor its vote count.
+// A node that has committed rounds which its leader lacks needs an operator. Neither its flushes nor its vote count.
 func TestNode_ADivergedNodeCountsForNothing(t *testing.T) {
-	s := newSolo(t, formed(4))
+	s := newNodeRig(t, formed(4))
 	s.follow(5)
 	s.do(func(now time.Duration) { s.n.Progress(now, 1, &Progress{Epoch: 5, Diverged: true}) })
 	if s.n.Standing() != Suspect || !s.n.State().Suspect {
@@ -332,7 +332,7 @@ func TestNode_ADivergedNodeCountsForNothing(t *testing.T) {
 	if s.only(KindPreVoteAck).Message.Granted || len(s.sent(KindPromise)) > 0 {
 		t.Error("it helps another node to leadership")
 	}
-	if s.pass(5 * time.Second); len(s.sent(KindPreVote)) > 0 {
+	if s.advanceTime(5 * time.Second); len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election")
 	}
 	if s.do(func(now time.Duration) { s.n.Behind(now, 1) }); s.n.Catching(1) {

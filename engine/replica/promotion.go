@@ -1,0 +1,234 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
+)
+
+// voterPromotion tracks a learner or suspect until it may vote, and the catch-ups of any follower.
+//
+// The leader sends a target in a heartbeat with Confirmed: where its logs ended when all of them treated this instance
+// as non-voting (see Node.preparePromotion). Once the node has flushed every log up to the target, it persists that it
+// is a voter, and only then says so in its messages.
+type voterPromotion struct {
+	catchingUp     []bool // per log: a catch-up is running or due
+	discarded      []bool // per log: the catch-up has discarded rounds; see GivesUp
+	catchupStarted []bool // per log: StartCatchup was emitted in this epoch
+	suspectToken   uint64 // of the Persist that marks this node as suspect
+
+	target     []End   // the ends to reach; nil until the leader has sent them
+	acked      []Index // per log: flushed and matching the leader of the promised epoch
+	persisting bool    // the promotion is being persisted
+	voterToken uint64  // of that Persist
+}
+
+// resetPromotion forgets the target and the progress toward it, which are valid for one epoch only.
+func (n *Node) resetPromotion() {
+	n.promotion.target = nil
+	n.promotion.acked = make([]Index, n.logCount())
+	n.promotion.catchupStarted = make([]bool, n.logCount())
+	if len(n.promotion.catchingUp) != n.logCount() {
+		n.promotion.catchingUp, n.promotion.discarded = make([]bool, n.logCount()), make([]bool, n.logCount())
+	}
+	// A catch-up that has discarded rounds must finish. Any other is dropped, because the next leader may be able to
+	// continue that log from memory.
+	copy(n.promotion.catchingUp, n.promotion.discarded)
+}
+
+// setPromotionTarget keeps the first target of this epoch and instance. Any one is enough, and a target that kept
+// moving might never be reached.
+func (n *Node) setPromotionTarget(ends []End) {
+	if n.standing != Voter && n.promotion.target == nil && !n.promotion.persisting {
+		n.promotion.target = slices.Clone(ends)
+		n.maybePromote()
+	}
+}
+
+// Unannounced reports whether this node is non-voting and its leader has not yet confirmed that it knows.
+func (n *Node) Unannounced() bool { return n.standing != Voter && n.promotion.target == nil }
+
+// Repairs reports whether this node leads, id is suspect, and both other nodes are present with their data. Their
+// copies may then complete each other.
+func (n *Node) Repairs(id NodeID) bool {
+	for i := range n.peers {
+		p := &n.peers[i]
+		if !p.connected || n.now-p.heardAt > n.cfg.Lease || p.standing == Learner || p.id == id && p.standing == Voter {
+			return false
+		}
+	}
+	return n.role == leader
+}
+
+// onFollowerProgress records how far a log is flushed and matches the leader's.
+func (n *Node) onFollowerProgress(log int, p *Progress) {
+	n.promotion.acked[log] = p.Acked
+	n.maybePromote()
+}
+
+// maybePromote starts persisting this node's promotion to voter if every log has reached the target.
+func (n *Node) maybePromote() {
+	// A diverged node never votes again. A log that is catching up may still discard rounds, and progress means
+	// something only while this node follows the leader that set the target.
+	if n.diverged || n.promotion.target == nil || n.promotion.persisting ||
+		slices.Contains(n.promotion.catchingUp, true) || n.role != follower || n.leader == 0 || n.standing == Voter {
+		return
+	}
+	for k, t := range n.promotion.target {
+		// A round up to the target may have been committed with a copy that this node has since lost. As a voter
+		// without it, this node could form a quorum with a peer that never had it.
+		if n.promotion.acked[k] < t.Last.Index && !mutant.Is("learner-cured-early") {
+			return
+		}
+	}
+	// n.standing changes only once this is durable. Otherwise a commit could rely on a node that restarts as
+	// non-voting.
+	n.state.Learner, n.state.Suspect = false, false
+	n.promotion.persisting, n.promotion.voterToken = true, n.persist()
+}
+
+// onStandingPersisted completes a promotion that has become durable, and starts any catch-up that was waiting for the
+// suspect mark to be durable.
+func (n *Node) onStandingPersisted() {
+	if c := &n.promotion; c.persisting && n.durableToken >= c.voterToken {
+		c.persisting, c.target = false, nil
+		n.standing = Voter
+		n.emitEvent(EventVoter, n.cfg.Self, 0)
+		if n.leader != 0 && n.role == follower {
+			// From now on the logs' FLUSHED frames say that this node is a voter.
+			n.emitFollow()
+		}
+	}
+	n.startCatchup()
+}
+
+// startCatchup emits StartCatchup for each log that needs one, if a leader is known.
+func (n *Node) startCatchup() {
+	c := &n.promotion
+	// A damaged node must be durably suspect before its data is replaced. Otherwise it could restart as a voter that
+	// lacks rounds.
+	if n.leader == 0 || n.role != follower || n.durableToken < c.suspectToken {
+		return
+	}
+	for k, catching := range c.catchingUp {
+		if catching && !c.catchupStarted[k] {
+			c.catchupStarted[k] = true
+			n.emit(StartCatchup{Leader: n.leader, Epoch: n.state.Promised, Log: k})
+		}
+	}
+}
+
+// startNewInstance draws a new instance. The leader then forgets what this node had flushed and asks for its ends
+// again. A promotion target of the old instance no longer applies.
+func (n *Node) startNewInstance() {
+	n.instance = newInstance(n.cfg.Rand)
+	n.promotion.target = nil
+	clear(n.promotion.acked)
+	if n.leader != 0 && n.role == follower {
+		n.emitFollow()
+	}
+}
+
+// Behind reports that a log of this follower cannot continue from the rounds in its leader's memory (Log.Behind).
+// StartCatchup follows, and further calls do nothing while the catch-up runs. The next epoch cancels it (Log.Resume)
+// unless GivesUp was called.
+func (n *Node) Behind(now time.Duration, log int) {
+	n.advanceClock(now)
+	if n.role != leader && !n.diverged && log >= 0 && log < len(n.promotion.catchingUp) &&
+		!n.promotion.catchingUp[log] {
+		n.promotion.catchingUp[log], n.promotion.catchupStarted[log] = true, false
+		n.startCatchup()
+	}
+	n.update()
+}
+
+// GivesUp reports that a catch-up is about to discard rounds of a log. From then on the catch-up cannot be cancelled,
+// and until it ends this node campaigns only as a last resort.
+func (n *Node) GivesUp(log int) {
+	if n.role != leader && log >= 0 && log < len(n.promotion.discarded) {
+		n.promotion.discarded[log] = true
+	}
+}
+
+// CallOff cancels a catch-up that has discarded nothing. If the log still lags, the leader will say so again.
+func (n *Node) CallOff(log int) {
+	if n.Catching(log) && !n.promotion.discarded[log] {
+		n.promotion.catchingUp[log] = false
+	}
+}
+
+// Catching reports whether a log's catch-up is running or due, and so whether a delayed StartCatchup is still wanted.
+func (n *Node) Catching(log int) bool {
+	return log >= 0 && log < len(n.promotion.catchingUp) && n.promotion.catchingUp[log]
+}
+
+// CaughtUp reports that a log's catch-up is complete. The host may have reopened the log, so FenceLogs and, if there is
+// a leader, FollowLeader are emitted again before live replication resumes.
+func (n *Node) CaughtUp(now time.Duration, log int) {
+	n.advanceClock(now)
+	if n.Catching(log) {
+		n.promotion.catchingUp[log], n.promotion.discarded[log] = false, false
+		// The metadata arrives with log 0.
+		n.lacksMetadata = n.lacksMetadata && log != 0
+		n.awaitFence = n.leader != 0
+		n.emit(FenceLogs{Epoch: n.state.Promised})
+		n.startNewInstance()
+	}
+	n.update()
+}
+
+// dataLostInterval is the least time between two EventDataLost.
+const dataLostInterval = 10 * time.Minute
+
+// reportIfPeersLostData emits EventDataLost if no peer is a voter and at least one is a learner. The cluster cannot
+// recover from that by itself: promotion needs a leader, and a learner does not help to elect one. standing returns a
+// peer's standing and whether it is known.
+func (n *Node) reportIfPeersLostData(standing func(*peerState) (Standing, bool)) {
+	learners := 0
+	for i := range n.peers {
+		switch s, known := standing(&n.peers[i]); {
+		case !known || s == Voter:
+			return
+		case s == Learner:
+			learners++
+		}
+	}
+	if learners > 0 {
+		n.reportDataLost()
+	}
+}
+
+func (n *Node) reportDataLost() {
+	if n.now >= n.nextDataLostAt {
+		n.nextDataLostAt = n.now + dataLostInterval
+		n.emitEvent(EventDataLost, 0, 0)
+	}
+}
+
+// Unfit reports that this node lacks the metadata to serve with, so it cannot lead until log 0 has caught up. Its
+// journal is intact, so it still votes, and a leader that has already opened continues. This is unrelated to Unfitness.
+func (n *Node) Unfit(now time.Duration) {
+	n.advanceClock(now)
+	n.lacksMetadata = true
+	if n.role != leader || !n.lead.opened {
+		n.stepDownAndResign()
+	}
+	n.update()
+}
+
+// Damaged reports that this node has found its own data corrupt. It steps down and is a suspect until it is promoted.
+func (n *Node) Damaged(now time.Duration) {
+	n.advanceClock(now)
+	n.stepDownAndResign()
+	n.state.Suspect = true
+	// Unlike a promotion, a demotion takes effect before it is durable. It also cancels a pending promotion.
+	n.standing = standingOf(n.state)
+	n.promotion.persisting = false
+	n.promotion.suspectToken = n.persist()
+	n.endsAtFence = nil // the logs may end earlier now
+	n.emit(FenceLogs{Epoch: n.state.Promised})
+	// Once the leader learns of the new instance, it stops counting the flushes that this node reported earlier.
+	n.startNewInstance()
+	n.update()
+}
