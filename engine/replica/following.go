@@ -101,6 +101,11 @@ func (n *Node) onResign(from NodeID, m Message) {
 	// A reason means that the leader's files are damaged; see Relieve.
 	if m.Reason != 0 {
 		n.replacedDamaged, n.replacedDamagedAt = true, n.now
+		if n.fitness.reasons != 0 {
+			// No other node can lead, so this one neither defers nor hands the leadership straight back.
+			n.fitness.campaignAt = n.now
+			n.fitness.noteHandover(n.now)
+		}
 	}
 	// The leader stops serving before it sends RESIGN, so the rest of its lease protects nothing.
 	n.leaseUntil = n.now

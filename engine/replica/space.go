@@ -125,7 +125,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	lacking, pending := false, false // a node needs data or stays away; that is not known yet
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case n.peerInSync(p) && !p.space.Full && p.unfit == 0:
+		case n.peerInSync(p) && !p.space.Full && p.unfit&^WrongClock == 0: // a wrong clock is better than damaged files
 			to = p
 		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet
 			pending = true
