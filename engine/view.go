@@ -26,7 +26,7 @@ type View struct {
 	ClusterID [16]byte
 	// FeatureLevel is that of the handshake. Unlike Registry, a node has it as soon as it starts.
 	FeatureLevel uint16
-	// Clock is the broker's time.
+	// Clock is the broker's time. In a View that no broker has made it may be nil, which stands for the host's clock.
 	Clock *wallclock.Clock
 }
 

@@ -360,7 +360,7 @@ func TestHasher_EveryBitAndTheSeedCount(t *testing.T) {
 
 func TestLane_CarriesItsOwnKindsOnly(t *testing.T) {
 	lanes := map[Kind]Lane{KindMessage: Control, KindStatus: Control, KindAppend: Log, KindFlushed: Log, KindReject: Log}
-	lanes[KindCall], lanes[KindReply] = Bulk, Bulk
+	lanes[KindCall], lanes[KindReply], lanes[KindClock] = Bulk, Bulk, Control
 	for _, c := range bulkCases() {
 		lanes[c.frame.Kind()] = Bulk
 	}

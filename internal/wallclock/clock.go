@@ -97,13 +97,18 @@ func New(source Source, bootID string, last *Record) *Clock {
 // Ms returns the time in Unix milliseconds.
 func (c *Clock) Ms() uint64 { return millis(c.read(c.published.Load())) }
 
-// Now returns the time. The result has no monotonic reading.
-func (c *Clock) Now() time.Time { return time.Unix(0, int64(c.read(c.published.Load()))) }
+// Now returns the time, without a monotonic reading. A nil Clock returns the host's.
+func (c *Clock) Now() time.Time {
+	if c == nil {
+		return time.Now().Round(0)
+	}
+	return time.Unix(0, int64(c.read(c.published.Load())))
+}
 
 // Confirmed returns the time if two nodes have confirmed it, and otherwise the host's. It is for checks against another
 // system's clock that must follow a correction of the host's at once.
 func (c *Clock) Confirmed() time.Time {
-	if c.published.Load().confirmed {
+	if c == nil || c.published.Load().confirmed {
 		return c.Now()
 	}
 	_, wall := c.source()
