@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -17,15 +18,29 @@ type aging struct {
 
 const (
 	agingTopic    = "short-lived"
-	agingSettings = `{"retention_bytes":32768,"retention_ms":1000}`
 	agingProducer = 900
+	agingLife     = time.Second
+	agingBytes    = 32 << 10
+	// agingBurst is the fewest messages that can fill agingBytes, if each is padded and has a segment of its own.
+	agingBurst = 2
 )
+
+// agingSettings returns the settings of a topic that keeps its messages for agingLife.
+func (w *world) agingSettings() []byte {
+	size := agingBytes
+	if w.agesOnly {
+		size = 0
+	}
+	return fmt.Appendf(nil, `{"retention_bytes":%d,"retention_ms":%d}`, size, agingLife.Milliseconds())
+}
 
 // beginAging declares the topic while there are faults, has a member join, and begins to publish once it owns something: before there is a
 // group nothing is kept for it.
 func (s *scenario) beginAging() {
 	w, a := s.w, &s.short
-	d := protocol.Declare{Topic: []byte(agingTopic), Partitions: 1, Flags: protocol.DeclareFlagSettings, Settings: []byte(agingSettings)}
+	d := protocol.Declare{
+		Topic: []byte(agingTopic), Partitions: 1, Flags: protocol.DeclareFlagSettings, Settings: w.agingSettings(),
+	}
 	s.insist(d.AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult
 		if err := res.Decode(b); err != nil {

@@ -21,11 +21,14 @@ import (
 const (
 	continuedAlone      = "node continues alone"
 	aloneWithoutJournal = "node continues alone without a journal"
+	aloneWithWrongClock = "node continues alone with a wrong clock"
 	aloneRefused        = "node refuses to continue alone"
 
 	noJournalLost = -1
 	// aloneBound exceeds the longest delay of a message.
 	aloneBound = 10 * time.Second
+	// aloneLateness is how far a node's time may be behind before it stops trusting stored due times.
+	aloneLateness = 5 * time.Second
 )
 
 // survivor is a node that continues alone, in a branch of the run.
@@ -53,12 +56,21 @@ func (s *scenario) continueAlone(h *host, shard int) {
 		if b.w.chance(0.5) {
 			v.h.disk = v.h.disk.Worst()
 		}
+		if b.w.chance(0.5) {
+			v.h.clock.boots++
+		}
 		if shard != noJournalLost {
 			v.h.victim = true
 			v.h.loseJournal(shard)
 		}
 		if v.takeStock(); v.start() {
 			b.w.count(what)
+			if v.h.clock.wrong() {
+				b.w.count(aloneWithWrongClock)
+				b.w.run(b.w.now+2*retentionEvery, nil) // so that it removes what it takes for old
+				// Delayed messages would never become due by a clock that keeps running backward.
+				v.h.setClock(v.h.clock.errorAt(b.w.now), 0)
+			}
 			v.check()
 		}
 	})
@@ -145,7 +157,11 @@ func (v *survivor) check() {
 		g := newGroup(w, "survivors", s.short.topic, false)
 		g.check = func(m *protocol.Msg) { v.served[place{m.TopicID, m.Partition, m.Sequence}] = true }
 		g.join(newRecord(w))
-		for end := w.now + aloneBound; w.now < end && w.failed == "" && len(v.missing()) > 0; {
+		end := w.now + aloneBound
+		if w.tolerance(0) > 0 {
+			end += aloneLateness
+		}
+		for w.now < end && w.failed == "" && len(v.missing()) > 0 {
 			w.run(w.now+time.Second, nil)
 		}
 	}

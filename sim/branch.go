@@ -18,14 +18,15 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 	}
 	w := &world{
 		seed: trunk.seed, logs: trunk.logs, topicIDs: trunk.topicIDs, now: trunk.now, seen: trunk.seen,
-		delays: trunk.delays, stepped: trunk.stepped, timers: trunk.timers, tiny: trunk.tiny, log: trunk.log,
+		delays: trunk.delays, timers: trunk.timers, tiny: trunk.tiny, log: trunk.log,
+		clocks: trunk.clocks, longLimits: trunk.longLimits, agesOnly: trunk.agesOnly,
 		rng: rand.New(rand.NewPCG(trunk.rng.Uint64(), 2)),
 	}
 	b := *s
 	b.w, b.compacted.s = w, &b
 	for _, from := range trunk.hosts {
 		h := newHost(w, from.id, w.log)
-		h.disk, h.skew, h.victim = from.disk.Clone(), from.skew, from.victim
+		h.disk, h.clock, h.victim = from.disk.Clone(), from.clock, from.victim
 		h.old, h.previous = from.old, from.previous
 		h.disk.SetTiming(simdisk.Options{Now: h.Now, Latency: h.latency})
 		h.full(0)

@@ -20,7 +20,6 @@ const (
 	compactedTopic    = "accounts"
 	compactedProducer = 750
 	compactedKeys     = 90
-	tombstoneLife     = 1500 * time.Millisecond
 )
 
 // The situations of compaction.
@@ -50,6 +49,18 @@ type compactedGroup struct {
 	*group
 	started bool
 	from    uint64
+}
+
+func (w *world) tombstoneLife() time.Duration {
+	if w.longLimits {
+		return longLife
+	}
+	return 1500 * time.Millisecond
+}
+
+// tombstoneYoung reports whether a tombstone must still exist that was stored at since or later.
+func (w *world) tombstoneYoung(since time.Duration) bool {
+	return w.early(w.now, since, w.tombstoneLife())
 }
 
 // accountOf returns the key of message n, or -1, and whether the message deletes it.
@@ -83,7 +94,7 @@ func (x *compacted) begin(s *scenario) {
 	d := protocol.Declare{
 		Topic: []byte(compactedTopic), Partitions: 1, Flags: protocol.DeclareFlagSettings,
 		Settings: fmt.Appendf(nil, `{"compact":true,"compact_max_lag_ms":%d,"compact_tombstone_ms":%d}`,
-			lagMs, tombstoneLife.Milliseconds()),
+			lagMs, w.tombstoneLife().Milliseconds()),
 	}
 	s.insist(d.AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult
@@ -288,14 +299,14 @@ func (r *compactedRead) compare(end uint64) {
 	for n := end; n >= max(r.purgeAsked, 1); n-- {
 		key, tombstone := accountOf(n)
 		switch newest := key < 0 || !decided[key]; {
-		case !newest && r.seen[n] && !tombstone && missing[key] != 0 && w.now-r.began < tombstoneLife && !w.stepped:
+		case !newest && r.seen[n] && !tombstone && missing[key] != 0 && w.tombstoneYoung(r.began):
 			w.fail("key %d of the compacted topic was deleted at %d, and is back with message %d", key, missing[key], n)
 		case !newest && r.seen[n]:
 			delete(missing, key)
 		case !newest || r.seen[n]:
 		case !tombstone:
 			w.fail("the compacted topic has lost message %d, the newest of key %d", n, key)
-		case w.now-r.sentAt[n-1] < tombstoneLife && !w.stepped:
+		case w.tombstoneYoung(r.sentAt[n-1]):
 			w.fail("the compacted topic has lost the tombstone at %d after only %v", n, w.now-r.sentAt[n-1])
 		default:
 			missing[key] = n
@@ -311,7 +322,7 @@ func (x *compacted) replaced(have func(place) bool) *[compactedKeys]uint64 {
 	w, upTo := x.s.w, new([compactedKeys]uint64)
 	for n := uint64(len(x.sentAt)); n > 0; n-- {
 		key, tombstone := accountOf(n)
-		expired := tombstone && (w.stepped || w.now-x.sentAt[n-1] >= tombstoneLife)
+		expired := tombstone && !w.tombstoneYoung(x.sentAt[n-1])
 		if key >= 0 && upTo[key] == 0 && (expired || have(place{x.topic, 0, n})) {
 			upTo[key] = n
 		}

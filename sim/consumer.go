@@ -299,9 +299,9 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 		c.w.fail("partition %d delivers message %v at %d, which was acknowledged as %v", p.partition, id, p.seq, was)
 	}
 	if delay := c.w.delayOf(id); delay > 0 {
-		// The leader that stores a message and the one that delivers it have clocks of their own.
-		if due := c.r.first[id] + delay; sent.at < due && !c.w.stepped {
-			c.w.fail("partition %d delivers message %v at %d after %v, although its delay is %v", p.partition, id, p.seq, sent.at-c.r.first[id], delay)
+		if c.w.early(sent.at, c.r.first[id], delay) {
+			c.w.fail("partition %d delivers message %v at %d after %v of true time, although its delay is %v",
+				p.partition, id, p.seq, sent.at-c.r.first[id], delay)
 		}
 		c.w.count(delayedMessage)
 	}

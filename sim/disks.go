@@ -19,6 +19,7 @@ type contents struct {
 	host *host
 	// sums are the checksums of the records, messages and letters what some of them are.
 	sums     map[place]uint64
+	stamps   map[place]uint64 // the records' timestamps
 	messages map[place][2]uint64
 	letters  []letter
 	churned  map[place]uint64
@@ -39,6 +40,7 @@ var errFull = errors.New("seen enough")
 // contents reads a disk. The node is down.
 func (s *scenario) contents(h *host) *contents {
 	c := &contents{host: h, churned: map[place]uint64{}, sums: map[place]uint64{}, messages: map[place][2]uint64{}}
+	c.stamps = map[place]uint64{}
 	var b []byte
 	for _, p := range h.disk.Paths() {
 		if path.Ext(p) != ".mqs" || quarantined(p) || kept(p) {
@@ -88,7 +90,7 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 	if _, ok := c.sums[at]; ok {
 		return
 	}
-	c.sums[at] = sum
+	c.sums[at], c.stamps[at] = sum, f.Record.TimestampMs
 	if f.Record.Flags&wal.FlagControl != 0 && name == keptTopic {
 		s.w.count(kafkaPaged)
 		return

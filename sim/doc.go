@@ -9,8 +9,8 @@
 // the other, and stood still for a while. Disks: power is cut, which keeps any part of what was not flushed; flushes
 // fail, take long or hang; space runs out, for a while or, on disks of different sizes, until somebody makes room. Of
 // one node in a run, the victim: bits flip at rest, reads return another block or older content, a journal or the disk
-// is lost. Clocks: the wall clock of a node jumps. Members of groups come, leave, vanish, and don't give up what is
-// taken from them; topics are declared, published to and deleted.
+// is lost. Clocks: a node's wall clock is off, jumps, runs fast or runs backward. Members of groups come, leave,
+// vanish, and don't give up what is taken from them; topics are declared, published to and deleted.
 //
 // # The checks
 //
@@ -30,6 +30,8 @@
 // on all nodes and, in some runs, whichever node leads; all nodes have made the same of the metadata log and of the ledgers; each
 // message of a group was acknowledged or is in exactly one dead letter after exactly as many attempts as allowed; the groups'
 // counters add up; and what clients saw of a partition is linearizable.
+//
+// Nothing is removed, skipped or delivered early by true time, and timestamps are true (clock.go, ages.go).
 //
 // Some runs then check that crashed workers and failing messages delay no others (progress.go).
 //

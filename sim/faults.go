@@ -33,7 +33,7 @@ var faultKinds = []faultKind{
 	{"connection reset", 1, (*scenario).connectionReset},
 	{"message loss", 1, (*scenario).messageLoss},
 	{"slow network", 1, (*scenario).slowNetwork},
-	{"clock step", 1, (*scenario).clockStep},
+	{"wrong clock", 1, (*scenario).clockFault},
 	{"slow disk", 1, (*scenario).slowDisk},
 	{"hanging disk", 2, (*scenario).hangingDisk},
 	{"failed flush", 1, (*scenario).failedFlush},
@@ -198,13 +198,6 @@ func (s *scenario) slowNetwork(*host) bool {
 	w.net.jitter = w.between(time.Millisecond, 80*time.Millisecond)
 	w.note("network latency is up to %v", w.net.jitter)
 	w.after(w.between(500*time.Millisecond, 2*time.Second), func() { w.net.jitter = usualJitter })
-	return true
-}
-
-func (s *scenario) clockStep(h *host) bool {
-	h.skew += s.w.between(-time.Hour, time.Hour)
-	s.w.stepped = true
-	s.w.note("the wall clock of node %d is off by %v", h.id, h.skew)
 	return true
 }
 

@@ -233,11 +233,13 @@ func (s *scenario) readDetached(c *session, backlog *detached.Backlog, seen map[
 		MaxBytes: 1 + w.rng.Uint32N(4000), Accept: protocol.NodeIsolated,
 	}
 	check := func(payload []byte, sent sending) { s.checkRecords(&f, payload, sent) }
+	blind := c.host.blindError()
 	c.fetchMessages(&f, check, func(result *protocol.FetchResult, messages []batch.Stored, err error) {
 		if err != nil {
 			c.close()
 			return
 		}
+		blind = max(blind, c.host.blindError())
 		for _, m := range backlog.Take(result, messages) {
 			at, id := place{s.topic, r.Partition, m.Sequence}, idOf(m.Value)
 			if seen[at] {
@@ -245,7 +247,7 @@ func (s *scenario) readDetached(c *session, backlog *detached.Backlog, seen map[
 			}
 			seen[at] = true
 			w.count(detachedDelivery)
-			if delay := w.delayOf(id); w.now < s.r.first[id]+delay && !w.stepped {
+			if delay := w.delayOf(id); delay > 0 && w.early(w.now+blind, s.r.first[id], delay) {
 				w.fail("a consumer without a leader gets message %v after %v, although its delay is %v", id, w.now-s.r.first[id], delay)
 			}
 		}

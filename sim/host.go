@@ -31,7 +31,7 @@ type host struct {
 	paused bool
 	next   time.Duration // when the process wants to run next
 	wakes  time.Duration // when it has something to do, as of the last look
-	skew   time.Duration // of the wall clock
+	clock  wallClock
 	// slow multiplies the time that the disk takes.
 	slow time.Duration
 	// flushDelay is added to each flush. blockingFlushes counts the delayed ones that would have blocked a thread.
@@ -74,14 +74,8 @@ type host struct {
 	heap *ring.Heap
 }
 
-// Now and WallMs implement engine.Clock.
+// Now implements engine.Clock.
 func (h *host) Now() time.Duration { return h.w.now }
-
-// epochMs is when the simulation begins, in Unix milliseconds.
-const epochMs = 1_800_000_000_000
-
-// WallMs implements engine.Clock.
-func (h *host) WallMs() uint64 { return uint64(epochMs + (h.w.now + h.skew).Milliseconds()) }
 
 // heaps keeps memory from one run for the next.
 var heaps = sync.Pool{New: func() any { return new(ring.Heap) }}
@@ -182,6 +176,7 @@ func (h *host) start() {
 	if h.node != nil {
 		return
 	}
+	h.w.correctSecondClock()
 	h.life++
 	h.heap.Reclaim() // nothing of the process before is left
 	life := h.life
@@ -189,7 +184,7 @@ func (h *host) start() {
 	o.JournalFileBytes, o.JournalMaxFiles, o.MaxRoundBytes = 512<<10, 4, 64<<10
 	o.SegmentMaxBytes, o.Shards = 64<<10, h.w.logs
 	o.MemoryBytes, o.TailBytes = 128<<20, 1<<20
-	o.MetadataSnapshotRecords, o.RetentionEvery = 64, 500*time.Millisecond
+	o.MetadataSnapshotRecords, o.RetentionEvery = 64, retentionEvery
 	o.SpaceReserve, o.TopicIDs = max(spaceReserve, h.w.reserve), h.w.topicIDs
 	o.TinyTimers, o.FileLender = h.w.timers || h.w.tiny, lender{h.disk}
 	o.TinyRuns = h.w.writesOnce()
@@ -232,6 +227,7 @@ func (h *host) start() {
 	}
 	h.w.note("node %d starts", h.id)
 	h.node, h.paused, h.next = n, false, h.w.now
+	h.w.clocks.started(h)
 	h.w.net.connectAll()
 }
 
@@ -246,6 +242,7 @@ func (h *host) kill() {
 // cutPower ends the process, and the disk keeps any part of what was not flushed.
 func (h *host) cutPower() {
 	if h.end("loses power") {
+		h.clock.boots++
 		fates := simdisk.RandomFates(h.w.rng)
 		h.disk = h.disk.Crash(func(i int, it simdisk.Item) simdisk.Fate {
 			fate := fates(i, it)
@@ -261,7 +258,7 @@ func (h *host) cutPower() {
 // wipe ends the process and puts an empty disk in the place of its own.
 func (h *host) wipe() {
 	h.end("loses its disk")
-	h.wiped = true
+	h.wiped, h.clock.stored = true, nil
 	h.custody.s.guard(h)
 	h.newDisk()
 }
@@ -287,6 +284,9 @@ func (h *host) gone() {
 	h.arrived = nil
 	h.w.net.down(h)
 }
+
+// retentionEvery is how often a leader looks for messages to remove.
+const retentionEvery = 500 * time.Millisecond
 
 // spaceReserve is what messages leave free on a disk.
 const spaceReserve = 32 << 10

@@ -35,7 +35,7 @@ func (p *kafkaProducer) endRequest(commit bool, next *kafkatxn.Producer) request
 
 // abortAfterTimeout handles a commit that was refused because the broker has aborted the transaction.
 func (p *kafkaProducer) abortAfterTimeout() {
-	if p.w.now-p.began < p.timeout-time.Millisecond && !p.w.stepped {
+	if p.w.early(p.w.now+time.Millisecond, p.began, p.timeout) {
 		p.w.fail("Kafka transaction %d was aborted before its timeout, but its producer is not fenced", p.tx.number)
 	}
 	p.w.count(kafkaWentOn)

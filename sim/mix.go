@@ -10,6 +10,8 @@ type mix struct {
 	victim, smallDisks, scrubs                            bool
 	jobs, aging, search, transactions, compaction, resize bool
 	kafka, steady, queues, workers                        bool
+	// clocks: clock faults are frequent, and some limits outlast the run.
+	clocks bool
 }
 
 // drawMix chooses the mix of a seed. What depends on the seed's remainders can be searched for by a stride.
@@ -22,5 +24,6 @@ func (w *world) drawMix() mix {
 		compaction: w.seed%compactionRuns == compactionSeed, resize: resizes(w.seed),
 		kafka: w.seed%kafkaRuns == kafkaSeed, steady: w.seed%steadyRuns == steadyRuns-1,
 		queues: w.seed%queueRuns == queueSeed, workers: w.seed%workerRuns == workerSeed,
+		clocks: w.chance(0.15),
 	}
 }

@@ -37,6 +37,7 @@ func newMonitor(w *world) *monitor {
 }
 
 func (m *monitor) run() {
+	m.w.clocks.observe(m.w)
 	for _, h := range m.w.hosts {
 		m.look(h)
 	}
@@ -68,6 +69,7 @@ func (m *monitor) ask(h *host) {
 	}
 	m.grows(h, figure{what: "groups"}, uint64(len(s.Groups)))
 	m.w.addUp(s)
+	m.w.checkSkips(s)
 	m.w.lookAtTimers(s)
 	for i := range s.Groups {
 		g := &s.Groups[i]

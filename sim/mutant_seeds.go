@@ -61,5 +61,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"kafka-tx-page-forgotten":     {5, kafkaRuns},
 	"follower-serves-uncommitted": {4, plotRuns},
 	"detached-ignores-delay":      {32, timerRuns},
+	"trust-own-clock":             {332, plotRuns},
+	"stamp-host-clock":            {15, plotRuns},
 	"record-checksum-ignored":     {3, plotRuns},
 }

@@ -93,6 +93,9 @@ var Mutants = []Mutant{
 	{"kafka-tx-page-forgotten", "an aborted range is left out when ranges move to the disk", "which is open or aborted"},
 	{"follower-serves-uncommitted", "a follower serves rounds that it has flushed, before they are committed", "later truncated|FETCH returned message .* but the log has|which is durable on only"},
 	{"detached-ignores-delay", "a consumer without a leader gets delayed messages at once", "without a leader .* although its delay"},
+	{"trust-own-clock", "a node believes its host clock at start, whatever its peers say",
+		"early by true time|of true time, although"},
+	{"stamp-host-clock", "timestamps follow a jump of the host clock", `the timestamp of .* in the future`},
 	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|has a corrupt batch|" + otherRecords},
 }
 

@@ -50,6 +50,13 @@ func (n *network) conn(from, to replica.NodeID, lane peerwire.Lane) *conn {
 
 func (n *network) host(id replica.NodeID) *host { return n.w.hosts[id-1] }
 
+// inContact reports whether two nodes run and hear each other promptly.
+func (n *network) inContact(a, b *host) bool {
+	const tolerableLoss = 0.05
+	return n.conn(a.id, b.id, peerwire.Control).up && !a.paused && !b.paused && n.loss < tolerableLoss &&
+		!n.blocked[[2]replica.NodeID{a.id, b.id}] && !n.blocked[[2]replica.NodeID{b.id, a.id}]
+}
+
 // down ends the connections of a process that is gone.
 func (n *network) down(h *host) {
 	for _, o := range n.w.hosts {

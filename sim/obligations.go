@@ -58,12 +58,23 @@ func (s *scenario) needed(m place) bool {
 	case s.compacted.topic:
 		return m.seq >= s.compacted.purgeAsked
 	case s.short.topic:
-		return awaits(s.short.group)
+		return awaits(s.short.group) || s.withinLimits(s.short.r, s.short.group.messages[m].id)
 	case s.resized.topic:
 		x := &s.resized
-		return m.seq >= x.asked[m.partition] && (!x.ages || slices.ContainsFunc(x.groups, awaits))
+		if m.seq < x.asked[m.partition] {
+			return false
+		}
+		return !x.ages || slices.ContainsFunc(x.groups, awaits) ||
+			len(x.groups) > 0 && s.withinLimits(x.r, x.groups[0].messages[m].id)
 	}
 	return s.created[m.topic] != "" && s.created[m.topic] != purgedTopic
+}
+
+// withinLimits reports whether a message is too young, by true time, and has too few successors for agingSettings to
+// remove it.
+func (s *scenario) withinLimits(r *record, id [2]uint64) bool {
+	crowded := !s.w.agesOnly && r.sent([2]uint64{id[0], id[1] + agingBurst})
+	return !crowded && s.w.early(s.w.now, r.first[id], agingLife)
 }
 
 // missing returns the messages of had that are needed, and that have neither contains nor replaces.

@@ -141,6 +141,7 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 			h.w.fail("node %d, whose disk is intact, reports: %s: %v", h.id, r.Message, cause)
 		}
 	}
+	h.checkExpiry(id, r)
 	if o.life == h.life {
 		if h.said[id] = true; h.w.triggers[id] != nil {
 			h.w.triggers[id](h)

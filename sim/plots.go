@@ -35,6 +35,8 @@ const (
 	plotAbsence
 	plotSickLeaderCrash
 	plotSickLeader
+	plotWrongClockLeads
+	plotClockJump
 )
 
 const fullDuringCompaction = "full follower during compaction"
@@ -53,6 +55,8 @@ var plots = map[uint64]plot{
 	plotAbsence:          {func(_ *world, m *mix) { m.reuse = true }, (*scenario).stayAway, 5 * time.Second},
 	plotSickLeaderCrash:  {nil, (*scenario).crashSickLeader, 3 * time.Second},
 	plotSickLeader:       {withoutPowerCuts, (*scenario).outlastSickLeader, 5500 * time.Millisecond},
+	plotWrongClockLeads:  {withClockFaults, (*scenario).leadWithWrongClock, 3 * time.Second},
+	plotClockJump:        {withClockFaults, (*scenario).jumpLeaderClock, 2 * time.Second},
 }
 
 func (w *world) follows(plot uint64) bool { return w.seed%plotRuns == plot }
@@ -61,6 +65,8 @@ func withParcels(w *world, m *mix) {
 	w.timers, w.reserve = w.chance(0.5), ampleReserve
 	m.compaction, m.aging = true, w.timers
 }
+
+func withClockFaults(_ *world, m *mix) { m.clocks = true }
 
 // roles returns the leader and its followers, the preferred one first. Without a leader, node 1 stands in for it.
 func (s *scenario) roles() (leader *host, followers []*host) {

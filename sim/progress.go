@@ -69,7 +69,12 @@ type progressRule struct {
 
 // expired reports whether the broker may have skipped a task for its age.
 func (r *progressRule) expired(t *taskState) bool {
-	return r.maxAge > 0 && t.stage != taskRunning && r.w.now >= t.sentAt+r.maxAge-time.Millisecond
+	return r.maxAge > 0 && t.stage != taskRunning && !r.w.early(r.w.now+time.Millisecond, t.sentAt, r.maxAge)
+}
+
+// mayHold reports whether a task that counts as expired may not be so by a broker whose time is behind.
+func (r *progressRule) mayHold(t *taskState) bool {
+	return t.stored && t.stage < taskBuried && r.w.now < t.sentAt+r.maxAge+r.w.tolerance(t.sentAt)-time.Millisecond
 }
 
 // order returns what a task shares with those that it may hold back.
@@ -94,6 +99,7 @@ func (r *progressRule) check(staffed bool) {
 		}
 		if !t.stored || t.stage >= taskBuried || r.expired(t) {
 			t.readySince = 0
+			held[r.order(t)] = held[r.order(t)] || r.mayHold(t)
 			continue
 		}
 		switch {
@@ -138,6 +144,7 @@ func (r *progressRule) sawEpoch(epoch replica.Epoch) {
 			if t.stage == taskRunning || t.stage == taskBuried {
 				t.stage = taskInDoubt
 			}
+			t.dueAt += r.w.tolerance(t.sentAt) // a retry is now due by another node's time
 		}
 		if r.restartedAt = 0; r.shared && r.ordered {
 			r.excusedUntil = r.w.now + handoverBound

@@ -266,7 +266,8 @@ func (q *queues) finish(c *consumer, m *protocol.Msg, sent sending) {
 func (q *queues) youngDelivery(c *consumer, m protocol.Msg, sent sending) {
 	const slack = 100 * time.Millisecond
 	w, seq := c.w, m.ProducerSeq
-	if by := q.storedBy[seq]; by != 0 && sent.at > by+q.delay(seq)+queueMaxAge+slack && !w.stepped {
+	latest := q.delay(seq) + queueMaxAge + slack + w.tolerance(q.r.first[[2]uint64{queueProducer, seq}])
+	if by := q.storedBy[seq]; by != 0 && sent.at > by+latest {
 		w.fail("group %s gets message %d, %v after it was due", youngGroup, seq, sent.at-by-q.delay(seq))
 	}
 	if q.forYoungOnly(seq) {
@@ -294,7 +295,7 @@ func (q *queues) watch() {
 	s.w.after(250*time.Millisecond, q.watch)
 	q.heal()
 	h := s.serving()
-	if h == nil || h.paused || s.w.stepped {
+	if h == nil || h.paused {
 		return
 	}
 	if stats := h.stats(); stats != nil {
@@ -308,7 +309,7 @@ func (q *queues) watch() {
 func (q *queues) checkSkipped(skipped uint64) {
 	w, old := q.s.w, uint64(0)
 	for id, sent := range q.r.first {
-		if !q.youngAcked[id[1]] && sent+q.delay(id[1])+queueMaxAge <= w.now+time.Millisecond {
+		if !q.youngAcked[id[1]] && !w.early(w.now+time.Millisecond, sent, q.delay(id[1])+queueMaxAge) {
 			old++
 		}
 	}

@@ -51,6 +51,10 @@ func newRecord(w *world) *record {
 
 // delayOf is for how long a message is kept from groups.
 func (w *world) delayOf(id [2]uint64) time.Duration {
+	if id[0] == archiveProducer {
+		delay, _ := archiveWaits(id[1])
+		return delay
+	}
 	if w.timers {
 		return denseDelay(id)
 	}

@@ -61,7 +61,7 @@ func (x *resizing) begin(s *scenario) {
 	x.r.fades = true
 	d := protocol.Declare{Topic: []byte(resizedTopic), Partitions: 1}
 	if x.ages = w.chance(0.5); x.ages { // so that purges meet retention's trims and parcels
-		d.Flags, d.Settings = protocol.DeclareFlagSettings, []byte(agingSettings)
+		d.Flags, d.Settings = protocol.DeclareFlagSettings, w.agingSettings()
 	}
 	s.insist(d.AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult

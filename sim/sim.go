@@ -110,6 +110,7 @@ type scenario struct {
 	txs      txLoad
 	queues   *queues     // nil in most runs
 	workers  *workerLoad // nil in most runs
+	archive  *archive    // nil in most runs
 	kafka    *kafkaLoad  // nil in most runs
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
@@ -134,6 +135,7 @@ func (s *scenario) run(o Options) {
 	p, plotted := plots[w.seed%plotRuns]
 	if plotted { // these would get in its way
 		m.baseLevel, m.reuse, m.victim, m.smallDisks, w.files = false, false, false, false, false
+		m.clocks = false
 	}
 	if p.needs != nil {
 		p.needs(w, &m)
@@ -144,6 +146,11 @@ func (s *scenario) run(o Options) {
 	w.tiny = (m.kafka || m.compaction) && w.chance(0.5)
 	if w.scrubs = m.scrubs; m.reuse {
 		w.topicIDs = fewTopicIDs
+	}
+	w.longLimits, w.agesOnly = m.clocks, w.chance(0.5)
+	if m.clocks && !plotted && w.chance(0.3) {
+		w.hosts[w.rng.IntN(len(w.hosts))].setClock(w.drawOffset(time.Second), 0)
+		w.count(clockWrongAtFirst)
 	}
 	for _, h := range w.hosts {
 		s.guard(h)
@@ -166,6 +173,9 @@ func (s *scenario) run(o Options) {
 	} else {
 		w.after(w.between(0, time.Second), s.fault)
 	}
+	if m.clocks {
+		s.beginClockFaults(p.lasts, o.Faults)
+	}
 	if m.compaction || w.timers {
 		s.soon(o.Faults/4, o.Faults, func() { s.continueAlone(w.hosts[w.rng.IntN(len(w.hosts))], noJournalLost) })
 	}
@@ -175,6 +185,7 @@ func (s *scenario) run(o Options) {
 	}
 	s.calm()
 	s.settle(o.Settle)
+	w.correctClocks()
 	s.kafka.conclude(o.Settle)
 	if w.failed == "" && w.chance(0.25) {
 		s.verify(o.Settle)
@@ -253,6 +264,9 @@ func (s *scenario) beginLoad(m mix) {
 	if m.workers && !s.upgrade.fromBase && w.topicIDs == 0 {
 		s.workers = &workerLoad{s: s}
 	}
+	if m.clocks && !s.upgrade.fromBase && w.topicIDs == 0 {
+		s.beginArchive()
+	}
 	s.fetch()
 	s.detach()
 	for _, h := range w.hosts {
@@ -330,6 +344,7 @@ func (s *scenario) calm() {
 	s.quiet, w.calmed = true, true
 	w.net.loss, w.net.jitter = 0, usualJitter
 	w.net.heal()
+	w.calmClocks()
 	for _, h := range w.hosts {
 		h.slow, h.flushDelay = 1, 0
 		h.size = 0

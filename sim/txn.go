@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -22,11 +23,12 @@ const (
 
 // The situations of transactions.
 const (
-	txCommitted    = "transaction committed"
-	txChecked      = "transaction decided by a check"
-	txContradicted = "contradicting decision refused"
-	txLettered     = "transaction dead-lettered"
-	txLotResumed   = "dead-lettering of transactions resumed"
+	txCommitted        = "transaction committed"
+	txChecked          = "transaction decided by a check"
+	txContradicted     = "contradicting decision refused"
+	txLettered         = "transaction dead-lettered"
+	patientTxCommitted = "transaction outlasts the clock faults"
+	txLotResumed       = "dead-lettering of transactions resumed"
 )
 
 // txPlan is what the producers do with a transaction once it is prepared.
@@ -39,7 +41,8 @@ const (
 	planDie  // nothing; a checker decides
 	planLate // a commit at about the time when the broker gives up
 	planNever
-	txPlans
+	txPlans     // how many are drawn at random
+	planPatient // a commit after the faults, long before its timeout
 )
 
 // simTx is a transaction as its producers know it.
@@ -80,6 +83,9 @@ func (s *scenario) beginTransactions() {
 			s.txs.risk = 0.3
 		}
 		s.strikeAfter(logevent.TxDeadLetterStored, 0.3, s.txs.within)
+		if s.w.longLimits {
+			s.txs.preparePatient()
+		}
 		s.txs.burst()
 		for range s.w.rng.IntN(3) {
 			s.txs.listen()
@@ -154,6 +160,16 @@ func (l *txLoad) burst() {
 	}
 }
 
+// preparePatient prepares a transaction whose timeout and checks outlast the run.
+func (l *txLoad) preparePatient() {
+	tx := &simTx{number: uint64(len(l.all)), plan: planPatient, schedule: protocol.TxSchedule{
+		CheckAfterMs: 500, CheckIntervalMs: 500, MaxChecks: math.MaxUint16, TimeoutMs: uint32(longLife.Milliseconds()),
+	}}
+	tx.value = binary.BigEndian.AppendUint64(nil, tx.number)
+	l.all = append(l.all, tx)
+	l.prepare(tx)
+}
+
 func (l *txLoad) prepare(tx *simTx) {
 	var b batch.Builder
 	b.Add(&batch.Message{Value: tx.value})
@@ -162,7 +178,9 @@ func (l *txLoad) prepare(tx *simTx) {
 	}
 	binary.BigEndian.PutUint64(m.Token[4:], tx.number)
 	began, until := false, l.s.w.now+2*time.Second
-	l.repeat(protocol.OpTxPrepare, m.AppendFrame(nil), func() bool { return l.s.w.now < until }, func(result []byte, err error) bool {
+	// No timeout ends a patient transaction whose response was lost, so its producer keeps asking.
+	wanted := func() bool { return l.s.w.now < until || tx.plan == planPatient }
+	l.repeat(protocol.OpTxPrepare, m.AppendFrame(nil), wanted, func(result []byte, err error) bool {
 		var id protocol.TxID
 		if err != nil || id.Decode(result) != nil {
 			return false
@@ -202,6 +220,8 @@ func (l *txLoad) follow(tx *simTx) {
 		later(0, time.Millisecond, protocol.TxRollback)
 	case planLate:
 		later(timeout-3*time.Millisecond, timeout+3*time.Millisecond, protocol.TxCommit)
+	case planPatient:
+		later(10*time.Second, 12*time.Second, protocol.TxCommit)
 	case planDie, planNever, txPlans:
 	}
 }
@@ -254,6 +274,11 @@ func (l *txLoad) ended(tx *simTx, decision protocol.TxDecision, result []byte, e
 		}
 		outcome, tx.sequence = outcomeCommitted, res.Sequence
 		w.count(txCommitted)
+	}
+	if tx.plan == planPatient && outcome == outcomeDeadLettered {
+		w.fail("transaction %d times out early by true time", tx.number)
+	} else if tx.plan == planPatient {
+		w.count(patientTxCommitted)
 	}
 	if err != nil {
 		w.count(txContradicted)

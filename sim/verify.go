@@ -86,13 +86,15 @@ func (s *scenario) drain(bound time.Duration) {
 		if stats = h.stats(); stats == nil {
 			return false
 		}
-		drained = s.txs.drained(stats) && s.workers.done()
+		drained = s.txs.drained(stats) && s.workers.done() && s.archive.done()
 		for i := range stats.Groups {
-			g := &stats.Groups[i]
-			drained = drained && g.Lag == 0 && g.InFlight == 0 && g.Waiting == 0
+			if g := &stats.Groups[i]; g.Topic != archiveTopic { // some of its messages wait for longer than a run
+				drained = drained && g.Lag == 0 && g.InFlight == 0 && g.Waiting == 0
+			}
 		}
 		w.addUp(stats)
-		return drained
+		w.checkSkips(stats)
+		return drained && overdue(stats) == "" && !h.farOff()
 	})
 	if w.failed != "" {
 		return
@@ -107,6 +109,17 @@ func (s *scenario) drain(bound time.Duration) {
 		}
 		w.fail("the groups aren't done within %v%s", bound, text)
 		return
+	}
+	if name := overdue(stats); name != "" {
+		w.fail("removal by age does not resume: %s has messages %v after the cluster has settled", name, bound)
+		return
+	}
+	if h := s.serving(); h != nil && h.farOff() {
+		w.fail("node %d still leads although its clock is off by %v", h.id, h.clock.errorAt(w.now))
+		return
+	}
+	if s.short.producer != nil && w.tolerance(0) > 0 {
+		w.count(removalResumed)
 	}
 	s.noteSkipped(stats)
 	s.topics = map[uint16]string{}
@@ -165,6 +178,7 @@ func (s *scenario) finish() {
 		return
 	}
 	s.check(c.host, c.messages)
+	s.checkTimestamps(c)
 	s.checkLetters(c, s.topics)
 	s.checkFetched(c.messages)
 	s.search.check()
@@ -186,6 +200,7 @@ func (s *scenario) stopGroups() {
 	}
 	s.compacted.stopGroups()
 	s.queues.stop()
+	s.archive.stop()
 	s.workers.stop()
 	s.resized.stop()
 	if s.short.group != nil {

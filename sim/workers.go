@@ -106,7 +106,7 @@ func (l *workerLoad) declare() {
 		l.addCrew("queue-workers", true, w.chance(0.6), 1+w.rng.IntN(3))
 		l.addCrew("partition-workers", false, w.chance(0.25), 1)
 		w.after(200*time.Millisecond, l.publish)
-		if !w.stepped && w.chance(0.2) {
+		if w.chance(0.2) {
 			w.after(w.between(0, 3*time.Second), func() { l.s.transferLeadership(w.hosts[w.rng.IntN(len(w.hosts))]) })
 		}
 	})
@@ -117,7 +117,7 @@ func (l *workerLoad) addCrew(name string, shared, ordered bool, workers int) {
 	rule := &progressRule{w: w, name: name, shared: shared, ordered: ordered, attempts: uint16(2 + w.rng.IntN(2))}
 	settings := fmt.Appendf(nil, `{"shared":%t,"ordered":%t,"max_attempts":%d,"retry":[%d]`,
 		shared, ordered, rule.attempts, taskRetry.Milliseconds())
-	if !w.stepped && w.chance(0.7) {
+	if w.chance(0.7) {
 		rule.maxAge, settings = taskMaxAge, fmt.Appendf(settings, `,"max_age_ms":%d`, taskMaxAge.Milliseconds())
 	}
 	c := &crew{progressRule: rule, load: l, group: newGroup(w, name, l.topic, false)}

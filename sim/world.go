@@ -25,14 +25,19 @@ type world struct {
 	net      *network
 	trace    []string
 	failed   string
-	// delays: some messages have one, see delayOf. stepped: a wall clock was changed.
-	delays, stepped bool
-	timers          bool  // see timers.go
-	files           bool  // see sendfile.go
-	tiny            bool  // the nodes have the tiny limits of a run with timers, whatever the delays
-	calmed          bool  // the faults have ended
-	reserve         int64 // if set, it replaces spaceReserve
-	scrubs          bool  // the nodes scrub every few seconds
+	clocks   clockHistory
+	// secondClock is the host whose clock is wrong beside another's, or nil.
+	secondClock *host
+
+	delays     bool  // some messages have one, see delayOf
+	longLimits bool  // see archive.go
+	agesOnly   bool  // retention has no size limit, so only age excuses a removal
+	timers     bool  // see timers.go
+	files      bool  // see sendfile.go
+	tiny       bool  // the nodes have the tiny limits of a run with timers, whatever the delays
+	calmed     bool  // the faults have ended
+	reserve    int64 // if set, it replaces spaceReserve
+	scrubs     bool  // the nodes scrub every few seconds
 	// moments is a checksum of when anything happened.
 	moments uint64
 	// seen counts the faults and situations that occurred.
