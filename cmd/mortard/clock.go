@@ -55,7 +55,11 @@ func (s *source) clockStatus() (st engine.ClockStatus) {
 // coarse. With privateNames it counts topics instead of naming them.
 func clockRemarks(st engine.ClockStatus, privateNames bool) (remarks []string) {
 	if st.Skewed() {
-		remarks = append(remarks, fmt.Sprintf("this host's clock is %s the broker's time", aheadOf(st.Skew)))
+		remark := fmt.Sprintf("this host's clock is %s the broker's time", aheadOf(st.Skew))
+		if st.AdoptIn > 0 {
+			remark += ", and is adopted if that lasts for an hour: see docs/operating/clocks.md"
+		}
+		remarks = append(remarks, remark)
 	}
 	for _, p := range st.Peers {
 		name := config.NodeName(replica.NodeID(p.ID))
