@@ -122,6 +122,8 @@ func (f deviceFS) List(dir string) ([]string, error) {
 
 func (f deviceFS) Same(a, b string) bool { return !f.simulated && volume.OS{}.Same(a, b) }
 
+func (f deviceFS) Older(a, b string) bool { return !f.simulated && volume.OS{}.Older(a, b) }
+
 func (f deviceFS) Create(path string) error {
 	op, err := runOp(f.disk, ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
 	if err != nil {

@@ -36,7 +36,7 @@ func (s *Set) Check(p Policy) error {
 		{s.mismatched, "mount the devices that this broker used last, or restore all directories from one copy"},
 		{s.miscounted, "restore the layout.json or replica.mmrs that belongs to them"},
 		{func() []string { return s.omitted(p) }, "if a device belongs there, mount it; if its data is lost, " +
-			"create a file in the otherwise empty directory to start with empty partitions"},
+			"create a new file in the otherwise empty directory to start with empty partitions"},
 	} {
 		if found := c.find(); len(found) > 0 {
 			return fmt.Errorf("%w: %s: %s (see docs/operating/devices.md)",
@@ -172,19 +172,28 @@ func (s *Set) omitted(p Policy) (found []string) {
 	return found
 }
 
-// strangers returns what others have put in a blank directory. A file is the operator's word that the data is lost.
+// strangers returns what others have put in a blank directory. A file is the operator's word that the data is lost,
+// unless it is from before the last start: then it has lain under the mount point.
 // A subdirectory suggests an unrelated device.
 func (s *Set) strangers(d *shardDir) (files int, dirs []string) {
 	for _, name := range d.names {
 		if slices.Contains([]string{lostFound, "journal", "ledger", "topics"}, name) {
 			continue
 		}
-		switch _, err := s.fs.List(filepath.Join(d.path, name)); {
+		path := filepath.Join(d.path, name)
+		switch _, err := s.fs.List(path); {
 		case noDirectory(err):
-			files++
+			if !s.predatesLastStart(path) {
+				files++
+			}
 		case !strings.HasPrefix(name, ".") && !strings.HasPrefix(name, "quarantine-"): // such as .snapshot
 			dirs = append(dirs, name)
 		}
 	}
 	return files, dirs
+}
+
+func (s *Set) predatesLastStart(path string) bool {
+	root := s.shards[0]
+	return len(root.stamps) > 0 && s.fs.Older(path, filepath.Join(root.path, root.stamps[0].name()))
 }

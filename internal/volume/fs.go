@@ -12,6 +12,8 @@ type FS interface {
 	List(dir string) ([]string, error)
 	// Same reports whether two paths lead to the same directory.
 	Same(a, b string) bool
+	// Older reports whether the file a is known to have last changed before b did. A rename counts as a change.
+	Older(a, b string) bool
 	// Mkdir creates a directory unless it exists.
 	Mkdir(dir string) error
 	// Create creates a file that holds Note, or is empty if the disk is full.

@@ -46,6 +46,7 @@ func (m memFS) Remove(p string) error {
 
 func (m memFS) Rename(from, to string) error { return errors.Join(m.Remove(from), m.Create(to)) }
 func (m memFS) Same(a, b string) bool        { return false }
+func (m memFS) Older(a, b string) bool       { return false }
 func (m memFS) SyncDir(string) error         { return nil }
 
 const (
