@@ -1,12 +1,15 @@
 package engine
 
 import (
+	"encoding/json"
 	"errors"
 	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"syscall"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/wallclock"
@@ -68,14 +71,14 @@ func (f *clockFile) load() *wallclock.Record {
 	path := filepath.Join(f.dir, clockFileName)
 	r, err := readClockFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		f.log.Warn("cannot read the stored time; the host's clock is not checked against it",
+		f.log.Warn("cannot read the stored time; using the times of the journal's files instead",
 			logevent.ClockFileFailed.Attr(), "path", path, "err", err)
 	}
 	return r
 }
 
 func readClockFile(path string) (*wallclock.Record, error) {
-	file, err := os.Open(path)
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO must not block the start
 	if err != nil {
 		return nil, err
 	}
@@ -96,4 +99,29 @@ func (f *clockFile) save(r *wallclock.Record) {
 		f.log.Warn("cannot store the time; retrying every minute", logevent.ClockFileFailed.Attr(), "err", err)
 	}
 	f.failing = err != nil
+}
+
+// estimateLastTime stands in for the clock file after an upgrade, a restore or damage. It returns when the data was
+// last written, or nil for a new directory.
+func (o *Options) estimateLastTime() *wallclock.Record {
+	var last time.Time
+	for _, path := range o.dataFiles("journal/*/*") {
+		if info, err := os.Stat(path); err == nil && info.ModTime().After(last) {
+			last = info.ModTime()
+		}
+	}
+	// A restore writes the layout last. If no broker has written since, the data is as old as the backup.
+	if layout, err := os.Stat(filepath.Join(o.DataDir, layoutFile)); err == nil && !last.After(layout.ModTime()) {
+		var receipt struct {
+			Created time.Time `json:"backup_created"`
+		}
+		b, _ := os.ReadFile(filepath.Join(o.DataDir, RestoreReceipt)) // missing unless the data was restored
+		if json.Unmarshal(b, &receipt) == nil {
+			last = receipt.Created
+		}
+	}
+	if last.IsZero() {
+		return nil
+	}
+	return &wallclock.Record{Time: time.Duration(last.UnixNano()), Estimated: true}
 }

@@ -30,7 +30,7 @@ type clusterTime struct {
 
 	// Owned by the node's control loop.
 	sendAt  time.Duration
-	distant map[uint16]bool // the peers whose round trip was logged as too long
+	distant map[uint16]time.Duration // by peer, the round trip that was logged as too long
 }
 
 func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTime {
@@ -38,7 +38,7 @@ func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *cl
 	k := newTimekeeper(&o.Engine, log)
 	k.clustered = !cluster.Alone()
 	return &clusterTime{
-		timekeeper: k, cluster: cluster, peers: peers, distant: map[uint16]bool{},
+		timekeeper: k, cluster: cluster, peers: peers, distant: map[uint16]time.Duration{},
 		maxRoundTrip: cmp.Or(o.Heartbeat, replica.DefaultHeartbeat),
 	}
 }
@@ -91,8 +91,8 @@ func (t *clusterTime) receive(from replica.NodeID, c peerwire.Clock) {
 func (t *clusterTime) checkRoundTrips() {
 	for _, p := range t.latest.Load().Peers {
 		switch {
-		case p.RoundTrip > t.maxRoundTrip && !t.distant[p.ID]:
-			t.distant[p.ID] = true
+		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.distant[p.ID]*5/4: // the advice must follow a rise
+			t.distant[p.ID] = p.RoundTrip
 			t.log.Warn("the round trip to a node is too long for the lease settings, so an election may never finish; "+
 				"stop all nodes, raise lease_heartbeat_ms above the round trip, and lease_ms by the same factor",
 				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.Name(replica.NodeID(p.ID)),

@@ -75,6 +75,9 @@ func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
 		k.store = steppedStore{to}
 	}
 	last := k.store.load()
+	if last == nil && o.Clock == nil { // the times of files say nothing about another clock
+		last = o.estimateLastTime()
+	}
 	if last != nil {
 		for _, s := range last.Steps {
 			k.loggedSteps += s.Size // by an earlier process

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -226,4 +227,38 @@ func TestNode_ReportsARoundTripThatIsTooLongForTheLease(t *testing.T) {
 		st := c.nodes[1].ClockStatus()
 		return len(st.Peers) == 2 && st.Peers[0].RoundTrip > st.MaxRoundTrip && st.Peers[1].RoundTrip > st.MaxRoundTrip
 	})
+}
+
+func TestEngine_WithoutAStoredTimeALongStopDoesNotAgeData(t *testing.T) {
+	t.Parallel()
+	const stop = 30 * 24 * time.Hour
+	then := time.Now().Add(-stop)
+	for name, prepare := range map[string]func(o *Options) error{
+		"upgrade": func(o *Options) (err error) {
+			for _, path := range o.dataFiles("journal/*/*") {
+				err = errors.Join(err, os.Chtimes(path, then, then))
+			}
+			return err
+		},
+		"restore": func(o *Options) error {
+			receipt := fmt.Appendf(nil, `{"backup_created":%q}`, then.Format(time.RFC3339))
+			later := time.Now().Add(time.Second)
+			return errors.Join(os.WriteFile(filepath.Join(o.DataDir, RestoreReceipt), receipt, 0o600),
+				os.Chtimes(filepath.Join(o.DataDir, layoutFile), later, later))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := testOptions(t.TempDir())
+			mustClose(t, mustOpen(t, o))
+			if err := errors.Join(os.Remove(filepath.Join(o.DataDir, clockFileName)), prepare(&o)); err != nil {
+				t.Fatal(err)
+			}
+			e := mustOpen(t, o)
+			defer mustClose(t, e)
+			if lag := e.WallClock().AgeLag(7 * 24 * time.Hour); (lag - stop).Abs() > time.Hour {
+				t.Errorf("data ages by a time that lags %v, want %v", lag, stop)
+			}
+		})
+	}
 }

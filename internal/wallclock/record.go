@@ -22,6 +22,9 @@ type Record struct {
 	BootID    string        `json:"boot_id"`
 	// Guessed: Time is only a lower bound.
 	Guessed bool `json:"guessed,omitempty"`
+	// Estimated: no Clock made the record, and Time is when the data was last written, by whatever clock. It shows
+	// only whether there may have been a long stop.
+	Estimated bool `json:"-"`
 	// ConfirmedAt is the monotonic time at which two nodes last agreed on the time.
 	ConfirmedAt *time.Duration `json:"confirmed_at_ns,omitempty"`
 	Steps       []RecordedStep `json:"steps,omitempty"`
@@ -50,6 +53,10 @@ func (c *Clock) Record() *Record {
 
 // resume continues from a stored state. c.offset is the host's.
 func (c *Clock) resume(now time.Duration, r *Record) {
+	if r.Estimated {
+		c.countStop(now, now+c.offset-r.Time)
+		return
+	}
 	sameBoot := c.bootID != "" && c.bootID == r.BootID && now >= r.Monotonic
 	recordedAt := now // a stop of unknown length does not count toward the age of a step
 	if sameBoot {
