@@ -72,7 +72,10 @@ type sender struct {
 	// parts counts the transfer's frames so far. chunk has the last number.
 	parts uint32
 	again time.Duration // when to step again
-	done  bool
+	// stuckUntil ends the pause after a corrupt record. Unlike again, it outlasts acknowledgements: the receiver asks
+	// for a new transfer, and so refills from its own files, only when this one is silent.
+	stuckUntil time.Duration
+	done       bool
 	// behind is how many bytes followed the cut at the end of the last pass.
 	behind int64
 	// joining: everything was sent. The rate limits stay until the follower is in the live stream, or joinDeadline.
@@ -279,8 +282,8 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 		return now + adjustEvery
 	}
 	for !s.busy && !s.done {
-		if s.again > now {
-			return s.again
+		if until := max(s.again, s.stuckUntil); until > now {
+			return until
 		}
 		s.again = 0
 		if now-s.adjustedAt >= adjustEvery {
@@ -295,7 +298,7 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 		case s.more:
 			return wal.Never
 		case s.stuck:
-			s.stuck, s.again = false, now+corruptRetry
+			s.stuck, s.stuckUntil = false, now+corruptRetry
 		case !s.hasCut():
 			s.takeCut()
 		case !s.checked:

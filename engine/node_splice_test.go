@@ -41,6 +41,9 @@ func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T)
 		"both neighbors of a message": {damage: map[replica.NodeID][]place{
 			1: {{5, start}}, 2: {{3, end}}, 3: {{3, end}, {5, start}},
 		}},
+		"alternating between the node and its sources": {damage: map[replica.NodeID][]place{
+			1: {{3, middle}, {7, middle}}, 2: {{3, middle}, {7, middle}}, 3: {{1, middle}, {5, middle}},
+		}},
 		"one message on every node": {restart: true, damage: map[replica.NodeID][]place{
 			1: {{4, start}}, 2: {{4, start}}, 3: {{4, middle}, {4, end}},
 		}},

@@ -1,21 +1,35 @@
 package shard
 
-import "github.com/mortarmq/mortarmq/wal"
+import (
+	"slices"
 
-// splice puts together a record of which no node has an intact copy, from the fragments of this node and of successive
-// sources. It holds one record: the one at which the catch-up is stuck.
-type splice struct {
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// maxSplices bounds the partitions whose fragments are kept. Each may hold a record of the largest size.
+const maxSplices = 4
+
+// splice puts together records of which no node has an intact copy, from the fragments of this node and of successive
+// sources. For each partition it holds one record: the one at which the catch-up is stuck.
+type splice struct{ partial []partialRecord } // the oldest first
+
+type partialRecord struct {
 	id  wal.StreamID
 	sum *wal.Fragment
 }
 
 // add takes a fragment of a partition's next record, and returns the record once it is complete.
 func (p *splice) add(id wal.StreamID, f *wal.Fragment) []byte {
-	if id != p.id {
-		*p = splice{id: id}
+	i := slices.IndexFunc(p.partial, func(r partialRecord) bool { return r.id == id })
+	if i < 0 {
+		if len(p.partial) == maxSplices {
+			p.partial = slices.Delete(p.partial, 0, 1)
+		}
+		i, p.partial = len(p.partial), append(p.partial, partialRecord{id: id})
 	}
-	p.sum = p.sum.Combine(f)
-	return p.sum.Record()
+	r := &p.partial[i]
+	r.sum = r.sum.Combine(f)
+	return r.sum.Record()
 }
 
 // ReadFragment is wal.Store.ReadFragment; done runs on the store's goroutine. It returns false after a shutdown.
