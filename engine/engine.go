@@ -120,7 +120,7 @@ func Open(opts Options) (*Engine, error) {
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
 		FixedCountUser:          opts.FixedCountUser,
-		AgeLag:                  e.clock.AgeLag,
+		AgingMs:                 e.clock.AgingMs,
 		Replica:                 reads,
 		Sleeper:                 sleeper,
 		LoopSleepers:            loopSleepers,

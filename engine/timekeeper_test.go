@@ -256,7 +256,8 @@ func TestEngine_WithoutAStoredTimeALongStopDoesNotAgeData(t *testing.T) {
 			}
 			e := mustOpen(t, o)
 			defer mustClose(t, e)
-			if lag := e.WallClock().AgeLag(7 * 24 * time.Hour); (lag - stop).Abs() > time.Hour {
+			lag := time.Since(time.UnixMilli(int64(e.WallClock().AgingMs(7 * 24 * time.Hour))))
+			if (lag - stop).Abs() > time.Hour {
 				t.Errorf("data ages by a time that lags %v, want %v", lag, stop)
 			}
 		})

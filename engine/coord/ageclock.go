@@ -8,7 +8,7 @@ import (
 )
 
 // AgeClock gives the time by which messages age, for a coordinator that reads the wall clock directly. Messages that
-// are kept for a day ignore each forward step of that clock for a day. An engine sets Options.AgeLag instead.
+// are kept for a day ignore each forward step of that clock for a day. An engine sets Options.AgingMs instead.
 type AgeClock struct {
 	now  func() time.Duration
 	wall func() uint64
@@ -24,24 +24,13 @@ func NewAgeClock(now func() time.Duration, wall func() uint64) *AgeClock {
 }
 
 // Ms returns the time in Unix milliseconds that ages messages which are kept for so long. Any goroutine may call it.
-func (a *AgeClock) Ms(kept time.Duration) uint64 { return before(a.wall(), a.lag(kept)) }
-
-func (a *AgeClock) lag(kept time.Duration) time.Duration {
+func (a *AgeClock) Ms(kept time.Duration) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now := a.now()
-	offset := time.Duration(a.wall())*time.Millisecond - now
-	if step := offset - a.offset; step.Abs() > wallclock.Tolerance {
+	now, wall := a.now(), time.Duration(a.wall())*time.Millisecond
+	if step := wall - now - a.offset; step.Abs() > wallclock.Tolerance {
 		a.steps = a.steps.With(now, step)
 	}
-	a.offset = offset
-	return a.steps.Within(now, kept)
+	a.offset = wall - now
+	return uint64(max((wall - a.steps.Within(now, kept)).Milliseconds(), 0))
 }
-
-// agingMs returns the time in Unix milliseconds that ages data which is kept for keptMs.
-func (o *Options) agingMs(keptMs uint64) uint64 {
-	// The time is read first, so that a step in between counts as lag.
-	return before(o.WallMs(), o.AgeLag(time.Duration(keptMs)*time.Millisecond))
-}
-
-func before(ms uint64, d time.Duration) uint64 { return ms - min(uint64(d.Milliseconds()), ms) }

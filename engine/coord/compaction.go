@@ -226,7 +226,7 @@ func (c *compaction) checkTopic(t *metadata.Topic, parts []*compact.Partition) C
 func (c *compaction) policyOf(t *metadata.Topic) compact.Policy {
 	times := t.Settings.CompactionTimes()
 	ago := func(ms uint64) uint64 {
-		now := c.opts.agingMs(ms)
+		now := c.opts.AgingMs(time.Duration(ms) * time.Millisecond)
 		return now - min(ms, now)
 	}
 	return compact.Policy{

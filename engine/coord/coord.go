@@ -60,11 +60,11 @@ type Options struct {
 	ClusterID func() [16]byte
 	// FixedCountUser is engine.Options.FixedCountUser.
 	FixedCountUser func(id uint16, name string) string
-	// Ages measures the age of messages (a new clock over Now and WallMs), unless AgeLag is set.
+	// Ages measures the age of messages (a new clock over Now and WallMs), unless AgingMs is set.
 	Ages *AgeClock
-	// AgeLag returns by how much the time that ages data lags WallMs, for data that is kept for the given time. Any
-	// goroutine calls it.
-	AgeLag func(kept time.Duration) time.Duration
+	// AgingMs returns the time in Unix milliseconds by which data ages that is kept for the given time. Any goroutine
+	// calls it.
+	AgingMs func(kept time.Duration) uint64
 	// TailBytes is how much of the committed rounds delivery may keep in memory once they are written (64 MiB).
 	TailBytes int64
 	// Standby starts the coordinator as a follower; see Lead.
@@ -123,11 +123,11 @@ func (o *Options) setDefaults() {
 	if o.WallMs == nil {
 		o.WallMs = func() uint64 { return uint64(time.Now().UnixMilli()) }
 	}
-	if o.AgeLag == nil {
+	if o.AgingMs == nil {
 		if o.Ages == nil {
 			o.Ages = NewAgeClock(o.Now, o.WallMs)
 		}
-		o.AgeLag = o.Ages.lag
+		o.AgingMs = o.Ages.Ms
 	}
 	setDefault(&o.Seed, o.WallMs())
 	if o.Logger == nil {
@@ -199,7 +199,7 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 	c := &Coordinator{
 		opts: opts, layout: port.Layout{Journals: journals, Place: place}, store: store,
 		mailbox: &mailbox{queue: mpsc.New[event](opts.Sleeper.Wake)},
-		clock:   &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, AgeLag: opts.AgeLag, Logger: opts.Logger},
+		clock:   &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Aging: opts.AgingMs, Logger: opts.Logger},
 		noRoom:  make([]atomic.Bool, journals),
 		status:  &status{standby: opts.Standby, silenced: make([]bool, journals)},
 		meta:    metadata.NewState(),

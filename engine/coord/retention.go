@@ -130,7 +130,7 @@ func (r *retention) askStores(t *metadata.Topic, limits metadata.Retention) {
 		return
 	}
 	r.limits[t.ID] = limits
-	now := r.opts.agingMs(limits.Ms)
+	now := r.opts.AgingMs(time.Duration(limits.Ms) * time.Millisecond)
 	ask := wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now, KeepDelayed: !limits.Unread}
 	ask.Done = func(e *wal.Expiry) { r.do(func() { r.storeResponded(e) }) }
 	if limits.Ms > 0 && limits.Ms < now {

@@ -95,14 +95,18 @@ func New(source Source, bootID string, last *Record) *Clock {
 }
 
 // Ms returns the time in Unix milliseconds.
-func (c *Clock) Ms() uint64 { return millis(c.read(c.published.Load())) }
+func (c *Clock) Ms() uint64 {
+	_, t := c.read(c.published.Load())
+	return millis(t)
+}
 
 // Now returns the time, without a monotonic reading. A nil Clock returns the host's.
 func (c *Clock) Now() time.Time {
 	if c == nil {
 		return time.Now().Round(0)
 	}
-	return time.Unix(0, int64(c.read(c.published.Load())))
+	_, t := c.read(c.published.Load())
+	return time.Unix(0, int64(t))
 }
 
 // Confirmed returns the time if two nodes have confirmed it, and otherwise the host's. It is for checks against another
@@ -115,27 +119,25 @@ func (c *Clock) Confirmed() time.Time {
 	return time.Unix(0, int64(wall))
 }
 
-// AgeLag returns by how much the time that ages data lags the broker's time, for data that is kept for the given time.
-// It is 0 unless the time has recently stepped forward, or the nodes disagree about it.
-func (c *Clock) AgeLag(kept time.Duration) time.Duration {
+// AgingMs returns the time in Unix milliseconds by which data ages that is kept for the given time. It equals Ms unless
+// the time has recently stepped forward, or the nodes disagree about it.
+func (c *Clock) AgingMs(kept time.Duration) uint64 {
+	// The time and its steps come from one reading. A correction cancels a step and the time that it led to together.
 	r := c.published.Load()
-	if r.steps.Empty() && !r.paused {
-		return 0
-	}
-	now, _ := c.source()
-	lag := r.steps.Within(now, kept)
+	now, t := c.read(r)
 	if r.paused {
-		lag += max(now+r.offset-r.agedUntil, 0)
+		t = min(t, r.agedUntil)
 	}
-	return lag
+	return millis(t - r.steps.Within(now, kept))
 }
 
-func (c *Clock) read(r *reading) time.Duration {
+// read returns the monotonic time and the broker's time.
+func (c *Clock) read(r *reading) (now, t time.Duration) {
 	now, wall := c.source()
 	if (wall-now-r.offset).Abs() <= Tolerance || mutant.Is("stamp-host-clock") {
-		return wall
+		return now, wall
 	}
-	return now + r.offset
+	return now, now + r.offset
 }
 
 func millis(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }

@@ -115,9 +115,13 @@ func (h *host) wantTime(ahead time.Duration) {
 	}
 }
 
+func (h *host) lag(kept time.Duration) time.Duration {
+	return time.Duration(h.clock.Ms()-h.clock.AgingMs(kept)) * time.Millisecond
+}
+
 func (h *host) wantLag(kept, lag time.Duration) {
 	h.w.Helper()
-	if got := h.clock.AgeLag(kept); (got - lag).Abs() > Tolerance {
+	if got := h.lag(kept); (got - lag).Abs() > Tolerance {
 		h.w.Fatalf("on node %d, data that is kept for %v ages by a time that lags %v, want %v", h.id, kept, got, lag)
 	}
 }
@@ -171,6 +175,21 @@ func TestStandalone_AdoptsALastingStepWithoutAgingData(t *testing.T) {
 	w.pass(time.Hour)
 	h.wantLag(2*time.Hour, 0)
 	h.wantLag(day, 31*day)
+}
+
+func TestStandalone_ACorrectionDuringAReadAgesNothing(t *testing.T) {
+	w := newWorld(t, 1)
+	h := w.hosts[0]
+	h.reboot(0, year)
+	h.clock.source = func() (monotonic, wall time.Duration) {
+		monotonic, wall = h.read()
+		h.shift, h.clock.source = 0, h.read
+		h.clock.Tick()
+		return monotonic, wall
+	}
+	if got, want := h.clock.AgingMs(day), millis(epoch+w.now); got != want {
+		t.Errorf("data ages by the time %d, want %d", got, want)
+	}
 }
 
 func TestStandalone_RestartWithinOneBootKeepsTheTime(t *testing.T) {
@@ -288,7 +307,7 @@ func TestCluster_TwoRebootedNodesChooseTheEarliestPlausibleClock(t *testing.T) {
 			c.start()
 			w.pass(time.Second)
 			a.wantTime(0)
-			if lag := a.clock.AgeLag(day); lag < -tc.ahead {
+			if lag := a.lag(day); lag < -tc.ahead {
 				t.Errorf("messages that were stamped %v early age by a time that lags only %v", -tc.ahead, lag)
 			}
 		})
@@ -414,7 +433,7 @@ func TestSteps_AreBoundedAndCancel(t *testing.T) {
 	if got := s.With(now, -90*time.Minute).Within(now, 2500*time.Millisecond); got != 30*time.Minute {
 		t.Errorf("%v are left of the newest steps, want 30m", got)
 	}
-	if !s.With(now, -year).Empty() || s.Within(now, day) != 3*maxSteps*time.Hour {
+	if len(s.With(now, -year).list) > 0 || s.Within(now, day) != 3*maxSteps*time.Hour {
 		t.Error("a backward step left something, or changed the original")
 	}
 }
@@ -445,7 +464,7 @@ func TestSystem_ContinuesAcrossProcesses(t *testing.T) {
 	if now := second.Now(); bootID == "" || now.Before(before.Round(0)) || now.After(time.Now().Round(0)) {
 		t.Errorf("with the boot id %q, the time is %v; the test began at %v", bootID, now, before)
 	}
-	if allocs := testing.AllocsPerRun(100, func() { second.Ms(); second.AgeLag(day) }); allocs != 0 {
+	if allocs := testing.AllocsPerRun(100, func() { second.Ms(); second.AgingMs(day) }); allocs != 0 {
 		t.Errorf("reading the time allocates %v times", allocs)
 	}
 }

@@ -18,9 +18,6 @@ type step struct {
 	size time.Duration // positive
 }
 
-// Empty reports whether no step is remembered.
-func (s Steps) Empty() bool { return len(s.list) == 0 }
-
 // With returns the history with another step. A backward step cancels as much of the newest forward steps.
 func (s Steps) With(now, size time.Duration) Steps {
 	list := slices.Clone(s.list)

@@ -24,8 +24,8 @@ const (
 type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64
-	// AgeLag is coord.Options.AgeLag. nil means no lag.
-	AgeLag func(kept time.Duration) time.Duration
+	// Aging is coord.Options.AgingMs. If it is nil, data ages by WallMs.
+	Aging  func(kept time.Duration) uint64
 	Logger *slog.Logger
 
 	timedSleepers atomic.Int32 // the number of goroutines that will call Read again within MaxRest
@@ -62,11 +62,10 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 
 // AgingMs returns the time against which the age of data is measured at wallMs, if the data is retained for keptMs.
 func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
-	if c.AgeLag == nil {
+	if c.Aging == nil {
 		return wallMs
 	}
-	lag := c.AgeLag(time.Duration(keptMs) * time.Millisecond)
-	return wallMs - min(uint64(lag.Milliseconds()), wallMs)
+	return min(wallMs, c.Aging(time.Duration(keptMs)*time.Millisecond))
 }
 
 // Rest records whether the caller will call Read again within MaxRest. promised holds the caller's previous value of

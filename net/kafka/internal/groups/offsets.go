@@ -178,7 +178,7 @@ func (o *offsets) removeGroup(group string) {
 func (o *offsets) sweep(index topicIndex, inUse func(group string) bool, expire bool) (expired []string) {
 	clock := o.table.WallClock()
 	now := clock.Now()
-	aging := now.Add(-clock.AgeLag(retention))
+	aging := time.UnixMilli(int64(clock.AgingMs(retention)))
 	for name, g := range o.groups {
 		o.remove(name, func(p partition) bool { return p.in(index) == nil })
 		switch {
