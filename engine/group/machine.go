@@ -85,12 +85,12 @@ type partitionState struct {
 	owner          uint64
 	ownerIndex     int // index in its owner's parts
 	ownershipEpoch uint64
-	// target is the member that should own the partition. If it differs from owner, a handover is in progress.
+	// target is the member that should own the partition. If owner is another member, a handover is in progress.
 	target uint64
 	// installed means that the owner has confirmed the ASSIGN, so delivery may run.
 	installed bool
-	// released means that the owner has given the partition up, timed out or is leaving. The next batch gives it a new
-	// owner.
+	// released means that the owner has given the partition up, timed out or is leaving. The next batch assigns it
+	// under a new ownership epoch, if any member is eligible.
 	released bool
 	// forcedRevoke marks a stand-in in member.forcedRevokes.
 	forcedRevoke bool

@@ -65,8 +65,8 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 	return changes
 }
 
-// tryHandOver adds to the batch a new ownership epoch that gives each released partition to its target. If any of the
-// targets is gone or leaving, it adds nothing and returns false.
+// tryHandOver adds changes to the batch that give each released partition to its target, under a new ownership epoch.
+// If any of the targets is gone or leaving, it adds nothing and returns false.
 func (m *Machine) tryHandOver(f *changeBatch) bool {
 	for _, p := range m.releasedParts {
 		if mb := m.member(p.target); mb == nil || mb.leaving {
@@ -299,7 +299,7 @@ func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effec
 }
 
 // handleRefused discards a batch that the log did not accept. Its joins and Leave requests get an error. The removals
-// remain decided, and are proposed again after ProposeRetry.
+// remain decided, and are proposed again with the next batch, after ProposeRetry at the latest.
 func (m *Machine) handleRefused(now time.Duration, fx *Effects) {
 	if m.inFlight.uncommitted == 0 {
 		return

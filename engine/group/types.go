@@ -79,8 +79,9 @@ type Options struct {
 	Shared bool
 	// MaxMembers limits the number of members; 0 means the default for the kind of group.
 	MaxMembers int
-	// MemberBase and NoticeBase are where the ids of members and notices start. The ids are unique if no other group
-	// and no earlier machine of this group uses the same bases.
+	// MemberBase and NoticeBase are where the ids of members and notices start. Member ids continue after
+	// State.LastMember, so MemberBase need only differ between groups. Notice ids are not persisted, so they can repeat
+	// those of an earlier machine with the same NoticeBase.
 	MemberBase uint64
 	NoticeBase uint64
 	// Handover is how long an owner's handlers may keep running after a REVOKE. RevokeTimeout starts after it.
@@ -138,8 +139,8 @@ const (
 	Committed
 	// Refused reports that the log accepted none of the batch in flight.
 	Refused
-	// Configure changes the settings. A REVOKE in progress keeps its deadline, and a lower MaxMembers removes nobody.
-	// Strategy, MaxMembers, Handover, IdleExpiry.
+	// Configure changes the settings and restarts the idle time. A REVOKE in progress keeps its deadline, and a lower
+	// MaxMembers removes nobody. Strategy, MaxMembers, Handover, IdleExpiry.
 	Configure
 	// Close ends a group that was deleted, and gives its members an error. Code, Text.
 	Close
@@ -250,7 +251,8 @@ const (
 	Assigned
 )
 
-// Change is one mutation of the group for the metadata log. The epochs are those after it.
+// Change is one mutation of the group for the metadata log. The epochs are those after it, but only Assigned sets
+// AssignmentEpoch.
 type Change struct {
 	Kind   ChangeKind
 	Member uint64

@@ -18,8 +18,9 @@ const (
 	DefaultMinRoom       = 64 << 20
 )
 
-// MaxNodes is the largest cluster size. Two arguments hold for three nodes only: that a renewed lease rules out a
-// learner's forgotten promise (see Node.preparePromotion), and that there is one candidate besides a leader.
+// MaxNodes is the largest cluster size. The argument for promoting a learner holds for three nodes only: there is just
+// one possible candidate besides the leader and the learner, so a renewed lease rules out a forgotten promise (see
+// Node.preparePromotion). Node.handOver also relies on two nodes being a majority.
 const MaxNodes = 3
 
 // MaxLogs is the largest number of logs in a cluster.
@@ -30,8 +31,8 @@ type Config struct {
 	Self NodeID
 	// Nodes are all nodes of the cluster, this one included, ascending: one or three.
 	Nodes []NodeID
-	// Rank is this node's place in the order of preferred leaders, from 0; it shortens the random delay before an
-	// election and decides nothing else.
+	// Rank is this node's place in the order of preferred leaders, from 0. A lower rank shortens the random delay
+	// before an election, and decides nothing else.
 	Rank int
 	// Logs is the number of logs of a cluster that this node forms, unless another node requires a number. An existing
 	// cluster keeps its own.
@@ -46,7 +47,7 @@ type Config struct {
 	// Lease is how long a follower votes for no other node after a renewal. The leader counts nine tenths of it, from
 	// when it sent the renewal, so clock rates may differ by 10%.
 	Lease time.Duration
-	// QuorumTimeout is how long a round may wait for a majority before the cluster is read-only.
+	// QuorumTimeout is how long a log may have uncommitted rounds and commit none before the cluster is read-only.
 	QuorumTimeout time.Duration
 	// SoftGap and SoftGapBytes are how far a follower may be behind before it is said to lag.
 	SoftGap      time.Duration

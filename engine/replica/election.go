@@ -116,8 +116,8 @@ func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 	return 0, true
 }
 
-// abstainReason returns NoVote if this node cannot campaign now, and otherwise 0. It accompanies a granted vote, so
-// that the candidate does not defer to this node.
+// abstainReason returns NoVote if this node cannot campaign now or is letting others go first, and otherwise 0. It
+// accompanies a granted vote, so that the candidate does not defer to this node.
 func (n *Node) abstainReason() Reason {
 	if n.resigned || n.lacksMetadata || n.now < n.yieldUntil || n.hasIncompleteLog() {
 		return NoVote
@@ -147,7 +147,7 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 		return
 	}
 	p.responded, p.granted, p.promise = true, m.Granted, promise{standing: m.Standing, abstains: m.Reason != 0}
-	// Do not report on the first attempt, when a peer may be about to become a voter again.
+	// Do not report lost data on the first attempt, when a peer may be about to become a voter again.
 	if n.failedAttempts > 0 {
 		n.reportIfPeersLostData(func(p *peerState) (Standing, bool) { return p.promise.standing, p.responded })
 	}
@@ -196,7 +196,8 @@ func (n *Node) countVotes() (granted, voters int, betterCandidate bool) {
 	return granted, voters, betterCandidate
 }
 
-// cannotWin reports whether the attempt fails even if every peer that has not responded grants its vote.
+// cannotWin reports whether the attempt fails even if every peer that has not responded grants its vote. It does not
+// detect a majority with too few voters; such an attempt ends at its deadline.
 func (n *Node) cannotWin() bool {
 	if _, _, betterCandidate := n.countVotes(); betterCandidate {
 		return true
@@ -263,7 +264,7 @@ func (n *Node) campaign() {
 	n.role = candidate
 	n.election.epoch, n.election.prepared = e, false
 	n.election.deadline = n.now + n.promiseTimeout()
-	// Nothing is sent, and so nothing is resent, before startPrepare.
+	// Turn the resend timer off until startPrepare has sent the first PREPARE.
 	n.election.resendAt = n.election.deadline
 	// Pre-votes bind nobody and carry no ends, so they must not count as promises.
 	for i := range n.peers {
@@ -427,9 +428,9 @@ func (n *Node) becomeElected() {
 			n.abandonElection()
 			return
 		}
-		// If the highest end is below a floor, a committed round is in none of these logs. A later attempt may reach
-		// the node that has it. The end of an unfinished log does not show what it lacks, so a peer must have at least
-		// as much.
+		// If the highest end is below a floor, these logs may all lack a committed round. A later attempt may reach a
+		// node that has it. The end of an unfinished log does not show what it lacks, so a peer must have at least as
+		// much.
 		if best.Last.Less(floor) || n.election.discarded[k] && n.election.sources[k] == n.cfg.Self {
 			n.emit(Event{What: EventLosingElection, Peer: n.election.sources[k], Epoch: n.election.epoch, Log: k, Code: protocol.CodeUncleanElectionRejected})
 			n.abandonElection()

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// An unfit node votes and stores rounds as usual, but leads only when no other node can. Fitness is a preference: the
-// safety of elections does not depend on anything in this file.
+// An unfit node votes and stores rounds as usual, but lets fit nodes campaign first, and as a leader hands over to one.
+// Fitness is a preference: the safety of elections does not depend on anything in this file.
 
 // Unfitness is a set of reasons why a node should not lead. The zero value is a fit node. The bits are part of the peer
 // protocol, and a node that reports an unknown one counts as unfit.
@@ -60,7 +60,7 @@ type fitness struct {
 	failedNominee NodeID
 }
 
-// noteHandover starts the next pause.
+// noteHandover records a handover, and starts the pause before this node may hand over for being unfit.
 func (f *fitness) noteHandover(now time.Duration) {
 	if now-f.handedAt >= unfitBackoffReset {
 		f.backoff = 0
@@ -72,9 +72,9 @@ func (f *fitness) handoverDue(now time.Duration) bool {
 	return f.reasons != 0 && now >= f.handedAt+f.backoff
 }
 
-// deferCampaign reports whether a node that has won a pre-vote must wait until campaignAt, and starts that wait. It
-// begins with the pre-vote and not with the end of the lease, because until then the fit nodes may have had no majority
-// either.
+// deferCampaign reports whether a node that has won a pre-vote must wait until campaignAt, and starts that wait. The
+// wait begins with the pre-vote and not with the end of the lease, because until then the fit nodes may have had no
+// majority either.
 func (f *fitness) deferCampaign(now, lease time.Duration) bool {
 	if f.reasons == 0 {
 		return false
@@ -97,7 +97,7 @@ func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 }
 
 // handOverIfUnfit makes an unfit leader nominate a successor, and resign once that node has confirmed that it can
-// stand. An operator's nomination goes first.
+// campaign. An operator's nomination takes precedence.
 func (n *Node) handOverIfUnfit() {
 	nominee := &n.lead.nominee
 	candidates := successors{peers: n.peers, cfg: &n.cfg, now: n.now, opened: n.lead.opened, why: n.fitness.reasons}
@@ -121,8 +121,8 @@ func (n *Node) handOverIfUnfit() {
 	}
 }
 
-// resignUnfit steps down in favor of to. The third node is released from its lease too, because a node with a stalled
-// loop may be unable to vote.
+// resignUnfit steps down in favor of to. The third node is released from its lease too, because this node may be unable
+// to vote if it has a stalled loop.
 func (n *Node) resignUnfit(to *peerState) {
 	n.sawResignation, n.resignationAt = true, n.now
 	n.fitness.noteHandover(n.now)

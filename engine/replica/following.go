@@ -26,7 +26,7 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	following := n.leader == from
 	if m.Kind == KindInstall {
 		n.installSession, n.oweInstallAck = m.Session, true
-		n.failedSource = 0 // the sender has completed its logs
+		n.failedSource = 0 // another node has fetched everything and leads, so the failure no longer matters
 		// The logs may have grown since the last fence, so read their ends again before responding.
 		if following && !n.awaitFence {
 			n.awaitFence = true
@@ -102,7 +102,8 @@ func (n *Node) onResign(from NodeID, m Message) {
 	if m.Reason != 0 {
 		n.replacedDamaged, n.replacedDamagedAt = true, n.now
 		if n.fitness.reasons != 0 {
-			// No other node can lead, so this one neither defers nor hands the leadership straight back.
+			// This node is unfit but is the only in-sync follower, so it campaigns without waiting for the others, and
+			// does not hand the leadership straight back.
 			n.fitness.campaignAt = n.now
 			n.fitness.noteHandover(n.now)
 		}

@@ -187,7 +187,7 @@ func (n *Node) agreedLogs() uint16 {
 		}
 	}
 	if !required && n.level.commonSupported(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, requiredLogsLevel) {
-		return 1 // an older node may have set 1, and older clusters default to it
+		return 1 // an older node reports 1 whether or not its operator chose that, so 1 may be required
 	}
 	return logs
 }

@@ -58,7 +58,7 @@ type leadership struct {
 	opened      bool // the opening rounds are committed and applied
 	serving     bool
 	hasServed   bool    // it has served in this epoch before
-	readOnly    bool    // serving has not begun, or has stopped until the barrier is committed
+	readOnly    bool    // serving has not begun, or has stopped; see updateServing
 	probing     bool    // ProbeLogs was emitted and Probed is outstanding
 	barrier     []Index // per log, the round that must commit before serving resumes
 	logs        []logState
@@ -341,8 +341,9 @@ func (n *Node) preparePromotion(p *peerState) bool {
 		}
 	}
 	// A learner may have promised a later epoch and forgotten it, and must not then help this leader to commit. With
-	// three nodes, that promise went to the third node, which had persisted the epoch first and would refuse this
-	// leader's heartbeats. A learner cannot renew the lease, so a renewal since the target was chosen rules that out.
+	// three nodes, only the third node could still win with that promise. It would have persisted the epoch first, and
+	// would refuse this leader's heartbeats. A learner cannot renew the lease, so a renewal sent since the target was
+	// chosen came from the third node, and rules that out.
 	start, ok := n.leaseStart()
 	return ok && start >= p.promotionTargetAt && n.now < start+n.cfg.leaderLease()
 }
@@ -393,7 +394,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 		if q.Flushed >= l.mark {
 			l.mark, l.markAt = p.Last, n.now
 		}
-		// A follower that has left must flush the whole log again before it counts as caught up.
+		// A follower that has left counts as caught up again only once it reaches the leader's current last round.
 		if !peer.joined {
 			l.caughtUp, l.mark = q.Flushed >= p.Last, p.Last
 		}
@@ -444,7 +445,7 @@ func (n *Node) update() {
 }
 
 // updateServing stops serving when the lease expires or commits time out. It resumes once the lease is valid and a new
-// round has committed in every log.
+// round has committed in every log. Those rounds are called the barrier.
 func (n *Node) updateServing() {
 	l := &n.lead
 	lease := n.now < n.LeaseEnd()

@@ -203,7 +203,7 @@ func (l *Log) Flushed(ticket uint64) {
 			at = k
 		}
 	}
-	// No range covers the ticket if a later one has been reported already.
+	// The ticket's range was dropped when a later ticket was reported, so this report adds nothing.
 	if at < 0 {
 		return
 	}

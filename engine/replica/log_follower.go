@@ -54,8 +54,8 @@ type Verdict struct {
 }
 
 // Append handles the round at point, which follows prev, from the leader of epoch. A zero point is a probe, which only
-// checks prev. commit is the leader's commit index. The arguments may be invalid. The host writes the round if the
-// verdict says so, and then checks Commit and Ack.
+// checks prev. commit is the leader's commit index. The arguments come from the network, and Append validates them. The
+// host writes the round if the verdict says so, and then checks Commit and Ack.
 func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	switch {
 	case epoch < l.fence && !(mutant.Is("stale-epoch-taken") && epoch == l.epoch):
@@ -107,7 +107,7 @@ func (l *Log) Adopt(prev, point Point) Verdict {
 
 // LearnCommit applies the commit index stamped in the round after prev, without accepting that round. The stamp is
 // valid whoever sent it, because a log that has prev agrees with the sealing leader's up to there. It returns false and
-// does nothing if this log could not accept the round.
+// does nothing if this log lacks prev, leads or is suspended.
 func (l *Log) LearnCommit(prev Point, commit Index) bool {
 	matches := l.Has(prev) || prev.Epoch == 0 && prev.Index <= max(l.commit, l.matchedInEpoch())
 	if !matches || prev.Index > l.runs.last || l.leading || l.suspended {
@@ -150,13 +150,13 @@ func (l *Log) matchRound(prev, point Point, probe bool) Verdict {
 		// The local round is committed, or was matched with this same leader, whose log only grows.
 		return Verdict{Kind: Divergent}
 	}
-	// The sender's log holds every round committed in earlier epochs, so the conflicting round and those after it were
-	// never committed.
+	// The sender's log holds every round committed in earlier epochs, so the conflicting round and those after it are
+	// not committed.
 	l.truncateFrom(point.Index)
 	return Verdict{Kind: Replace, From: point.Index, Ticket: l.recordWrite(point.Epoch)}
 }
 
-// matchedInEpoch returns matched while a leader is followed.
+// matchedInEpoch returns how far the log is known to equal its current leader's, or 0 if it follows none.
 func (l *Log) matchedInEpoch() Index {
 	if l.epoch == 0 || l.leading {
 		return 0
@@ -175,8 +175,8 @@ func (l *Log) LeaderCommit(epoch Epoch, commit Index) {
 // LeaderCommitted returns the highest commit index that the current leader has reported.
 func (l *Log) LeaderCommitted() Index { return l.leaderCommit }
 
-// Doubt reports that this follower has heard nothing for a while. It clears Progress.Complete until the log is next
-// found to have reached the leader's commit index.
+// Doubt reports that this follower may have missed commits, as after a silence or while its disk is full. It clears
+// Progress.Complete until the log is next found to have reached the leader's commit index.
 func (l *Log) Doubt() { l.complete = false }
 
 // Behind reports whether this log lacks base, the round before the oldest one that the leader of epoch has in memory.
@@ -184,7 +184,8 @@ func (l *Log) Doubt() { l.complete = false }
 // nothing, even under a later leader, until it is reopened, resumed or found to have a leader's base. Any committed
 // round that it may now discard precedes base, which a majority has without this node.
 //
-// If the log has base, Ack may have advanced, and the host must tell the leader.
+// A suspended log counts as lacking base. If the log has base, Ack may have advanced, and the host must tell the
+// leader.
 func (l *Log) Behind(epoch Epoch, base Point) bool {
 	// Only the current leader's base is relevant.
 	if epoch != l.epoch || epoch == 0 || l.leading {

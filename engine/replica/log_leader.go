@@ -39,7 +39,7 @@ func (l *Log) Lead(epoch Epoch) error {
 	return nil
 }
 
-// Opening returns the index of the leader's opening round. Clients must get no response while Commit is below it.
+// Opening returns the index of the leader's opening round. Clients must not be served while Commit is below it.
 func (l *Log) Opening() Index { return l.opening }
 
 // Seal numbers the round that the leader writes next.
@@ -120,7 +120,7 @@ func (l *Log) findAgreement(p *logPeer, end End) error {
 		}
 	}
 	if agree < p.flushed {
-		// The report is older than an acknowledgment from the same instance, which still stands.
+		// This end is older than an acknowledgment from the same instance, which still stands.
 		agree, epoch = p.flushed, 0
 	}
 	p.agreedEpoch, p.awaitedBase = epoch, 0

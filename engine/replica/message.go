@@ -30,7 +30,7 @@ const (
 	// KindPromise grants a promise that has been persisted, with the sender's Standing and Ends.
 	KindPromise
 	// KindRefuse rejects KindPrepare, KindInstall or KindHeartbeat for Reason. Epoch is the sender's promised epoch,
-	// and Session the rejected one.
+	// and Session is the epoch of the rejected request.
 	KindRefuse
 	// KindInstall asks a follower to follow Epoch and report its ends. Session numbers the leader's requests.
 	KindInstall
@@ -94,9 +94,10 @@ const (
 	// StaleEpoch: the refusing node has promised a higher epoch, or this one to another node (0x6005).
 	StaleEpoch Reason = iota + 1
 	// LeaseRuns: the refusing node holds or has granted an unexpired lease, or may have granted one before it
-	// restarted.
+	// restarted. A promise to another candidate counts as half a lease.
 	LeaseRuns
-	// NoVote: the refusing node is a learner, has diverged or withdrawn, or its disk is stalled or has failed.
+	// NoVote: the refusing node is a learner, has diverged, has a stalled or failed disk, or is staying out of
+	// elections because its commits stalled while it led.
 	NoVote
 )
 

@@ -37,7 +37,7 @@ type Node struct {
 	state        Persistent // the newest state, which may not be durable yet
 	lastToken    uint64     // of the newest Persist
 	durableToken uint64     // of the newest Persist that is durable
-	standing     Standing   // in effect: a promotion once it is durable, a demotion at once
+	standing     Standing   // in effect: a follower's promotion once it is durable, a demotion at once
 
 	role   role
 	leader NodeID // in epoch state.Promised; 0 if unknown
@@ -57,7 +57,7 @@ type Node struct {
 	leaseTo        NodeID
 	electAt        time.Duration // the earliest time for the next pre-vote
 	failedAttempts int
-	highestEpoch   Epoch         // the highest epoch promised, or learned from a response
+	highestEpoch   Epoch         // the highest epoch promised or seen in a response since the start
 	nextDataLostAt time.Duration // the earliest time for the next EventDataLost
 	// failedSource is the peer that the last fetch failed with, or 0. The next candidacy asks it late, so that it does
 	// not become the source again just by responding first. Any majority of voters holds everything committed.
@@ -78,8 +78,8 @@ type Node struct {
 	// Until yieldUntil, this node's votes tell other candidates not to defer to it. It is set after a failed fetch and
 	// by a last-resort campaign.
 	yieldUntil time.Duration
-	// A leader whose commits stalled stays out of elections until withdrawnUntil, and does not step down for that
-	// reason again before nextWithdrawalAt.
+	// A leader whose commits stalled withdraws: it steps down and stays out of elections until withdrawnUntil, and does
+	// not step down for that reason again before nextWithdrawalAt.
 	withdrawnUntil, nextWithdrawalAt time.Duration
 	// withdrawalBackoff is the least time between two withdrawals. A commit resets it.
 	withdrawalBackoff time.Duration
@@ -416,7 +416,8 @@ func (n *Node) receiveFormed(p *peerState, m Message) {
 // epoch numbers.
 const maxEpochJump = 1 << 24
 
-// wellFormed reports whether a message is safe to process. One from another version or a hostile peer may not be.
+// wellFormed reports whether a message's kind, epoch, standing and slice lengths are in range. Those from another
+// version or a hostile peer may not be.
 func (n *Node) wellFormed(m *Message) bool {
 	if m.Epoch > n.state.Promised && m.Epoch-n.state.Promised > maxEpochJump {
 		return false

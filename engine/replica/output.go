@@ -79,7 +79,7 @@ type PeerJoined struct {
 	Ends     []End
 }
 
-// PeerLeft says that a peer is not connected: each log calls Left.
+// PeerLeft asks the host to call Left on every log, because the peer has disconnected or must report its ends again.
 type PeerLeft struct{ Peer NodeID }
 
 // FollowLeader asks the host to call Follow(Epoch) on every log. This node has persisted Epoch, and follows Leader in
@@ -142,11 +142,11 @@ type ProbeLogs struct{ Epoch Epoch }
 type QuorumState uint8
 
 const (
-	// Healthy: all nodes keep up.
+	// Healthy: all nodes keep up. A follower reports it whenever it knows a leader.
 	Healthy QuorumState = iota
 	// Soft: a majority keeps up, at least one node lags beyond the soft gap.
 	Soft
-	// ReadOnly: nothing can be committed.
+	// ReadOnly: this node knows no leader, or is the leader and does not serve.
 	ReadOnly
 )
 
@@ -157,9 +157,10 @@ type SetQuorum struct {
 	Code  protocol.ErrorCode
 }
 
-// SetRoom reports whether a majority of the nodes has free space for publishes. While it does not, the leader refuses
-// publishes with 0x4004 before it stores anything, and other requests continue. Full lists the followers without free
-// space. The host checks this node's own disk itself.
+// SetRoom reports whether a majority of the nodes has free space for publishes. Room is false only if a follower is
+// full and the other is full, absent or slow. While it is false, the leader refuses publishes with 0x4004 before it
+// stores anything, and other requests continue. Full lists the followers without free space. The host checks this
+// node's own disk itself.
 type SetRoom struct {
 	Room bool
 	Full []NodeID
@@ -185,8 +186,8 @@ type FormedCluster struct {
 	Logs    uint16
 }
 
-// Event is something that an operator should know. Peer and Epoch are 0 where they do not apply. Code is the protocol's
-// error code, if there is one.
+// Event is something that an operator should know. Epoch is the one that this node has promised. Peer is 0 and Log is
+// -1 where they do not apply. Code is the protocol's error code, if there is one.
 type Event struct {
 	What  EventKind
 	Peer  NodeID
@@ -201,7 +202,7 @@ type EventKind uint8
 const (
 	// EventForeignCluster: a peer belongs to another cluster, or another one is being formed.
 	EventForeignCluster EventKind = iota + 1
-	// EventElection: this node stands for election.
+	// EventElection: this node has become a candidate.
 	EventElection
 	// EventElectionLost: the election was given up; this node tries again after a delay.
 	EventElectionLost
@@ -209,7 +210,7 @@ const (
 	EventElected
 	// EventLosingElection: the election would lose committed rounds and was given up (0x600B).
 	EventLosingElection
-	// EventSteppedDown: this node led and does no longer. Code is 0 if the host requested it, by Transfer or Resign.
+	// EventSteppedDown: this node is no longer the leader. Code is 0 if the host requested it, by Transfer or Resign.
 	EventSteppedDown
 	// EventFollows: this node follows Peer.
 	EventFollows
@@ -235,8 +236,8 @@ const (
 	EventDiskRoom
 	// EventHandsOver: this node steps down in favor of Peer because its disk is full.
 	EventHandsOver
-	// EventDataLost: all other nodes have lost data, so no leader can be elected or promote them. It is repeated while
-	// that lasts.
+	// EventDataLost: all other nodes have lost data, so no leader can be elected or promote them; or a suspect's
+	// election found a log empty on all nodes. It is repeated while that lasts.
 	EventDataLost
 	// EventAllSuspect: this node was elected as a suspect because no voter could campaign. Flushed rounds may be lost.
 	EventAllSuspect

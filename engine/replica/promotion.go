@@ -49,7 +49,7 @@ func (n *Node) setPromotionTarget(ends []End) {
 // Unannounced reports whether this node is non-voting and its leader has not yet confirmed that it knows.
 func (n *Node) Unannounced() bool { return n.standing != Voter && n.promotion.target == nil }
 
-// Repairs reports whether this node leads, id is suspect, and both other nodes are present with their data. Their
+// Repairs reports whether this node leads, id is suspect, and both followers are reachable and not learners. Their
 // copies may then complete each other.
 func (n *Node) Repairs(id NodeID) bool {
 	for i := range n.peers {

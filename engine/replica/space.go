@@ -110,10 +110,10 @@ func (n *Node) handOverIfFull() {
 	}
 }
 
-// Relieve makes a leader with damaged files hand over to an in-sync follower if the third node needs data. Damaged
-// files cannot complete that node, so this leader would stay Needed forever and never be repaired. As a follower it
-// remains Needed until the third node is complete. If the next leader is damaged too, leadership moves back and forth
-// at growing intervals.
+// Relieve makes a leader with damaged files hand over to an in-sync follower if the third node must catch up. That node
+// cannot catch up from damaged files, and this one is not repaired while the cluster needs its vote (see Needed), so
+// each would wait for the other forever. After the handover, the repair still waits for that catch-up. If the next
+// leader is damaged too, leadership moves back and forth at growing intervals.
 //
 // It also hands over if the third node stays away, because the damaged data could not be served until it returns. That
 // happens only once: a damaged leader that took over from another during the absence stays.
@@ -122,7 +122,7 @@ func (n *Node) handOverIfFull() {
 func (n *Node) Relieve(now time.Duration) (soon bool) {
 	n.advanceClock(now)
 	var to *peerState
-	lacking, pending := false, false // a node needs data or stays away; that is not known yet
+	lacking, pending := false, false // a node must catch up or stays away; it is too early to tell
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
 		case n.peerInSync(p) && !p.space.Full && p.unfit&^WrongClock == 0: // a wrong clock is better than damaged files

@@ -10,7 +10,7 @@ type successors struct {
 	peers  []peerState
 	cfg    *Config
 	now    time.Duration
-	opened bool      // the leader's opening rounds are committed, so it knows how far its followers are
+	opened bool      // Node.Opened was called, so the leader knows its followers' progress
 	why    Unfitness // of the leader
 }
 
@@ -29,7 +29,8 @@ func (s *successors) qualifies(p *peerState) bool {
 	if p.unfit != 0 || !s.canCommit(p) || p.unflushedBytes() > MaxTransferLag {
 		return false
 	}
-	// A stalled shard reports no progress, so a follower that has everything committed counts however old that news is.
+	// A stalled shard of the leader reports no progress. So a follower that had flushed every committed round at the
+	// last report qualifies, however old that report is.
 	lags := func(l peerLog) bool {
 		return !l.caughtUp || l.behind && !l.hasCommitted && s.now-l.markAt > s.cfg.QuorumTimeout
 	}

@@ -29,7 +29,7 @@ type nomination struct {
 	to       NodeID
 	since    time.Duration
 	declined bool // in its latest response
-	unfit    bool // the leader chose it because it is unfit itself
+	unfit    bool // the leader is unfit and made this nomination itself
 }
 
 // Nominate makes a leader ask a follower to prepare for taking over. An id of 0 withdraws the nomination, which
@@ -80,7 +80,7 @@ func (n *Node) Transfer(now time.Duration) error {
 	return nil
 }
 
-// Nominated reports whether this node expects to serve as the leader shortly because of a transfer.
+// Nominated reports whether this node expects to serve as the leader shortly, because its leader has nominated it.
 func (n *Node) Nominated(now time.Duration) bool { return now < n.nominatedUntil }
 
 // onNomination handles the Nominated flag of a heartbeat or RESIGN. It returns NoVote if this node declines.

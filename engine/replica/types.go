@@ -44,8 +44,9 @@ type End struct {
 	Last Point
 	// Commit is the highest index that this node knows to be committed. The cluster's may be higher.
 	Commit Index
-	// Floor is the round at Commit, or the one given to Log.SetFloor if that is higher. It can be after Last, as during
-	// a catch-up. An election fails if the highest end is below it.
+	// Floor is the newest round that a new leader must reach, as far as this node knows: an election fails if the
+	// highest end is below it. It is the round at Commit, or the one given to Log.SetFloor if that is higher. It can be
+	// after Last, as during a catch-up.
 	Floor Point
 }
 
