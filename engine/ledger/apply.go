@@ -14,7 +14,7 @@ var (
 	errNoFailure      = errors.New("the message has no failed attempt")
 )
 
-// applyStart applies a START: it discards the cursor's open messages and totals, and positions it after floor.
+// applyStart applies a START: it discards the cursor's open messages, spans and totals, and positions it after floor.
 func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.book.clearCursor(c)
 	c.skipTo = 0
@@ -232,7 +232,7 @@ func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func
 		case parked:
 			onExhausted(e)
 		case done, leased, acking, failing, dropping, keyBlocked, scheduling, exhausted, parking, droppingParked:
-			// Holes need nothing, and the other states occur only in a restored book.
+			// A done entry is already finished, and the other states cannot occur before Restore.
 		}
 	}
 }

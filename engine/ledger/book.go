@@ -97,7 +97,7 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 }
 
 // Configure sets a cursor's options, and keeps opts. Call it for each recovered cursor before Restore, and whenever the
-// group's settings change. A new MaxAttempts is compared with a message's failures when it next fails.
+// group's settings change. A new MaxAttempts is compared with a message's failures when it next fails, or at Restore.
 func (c *Cursor) Configure(opts *Options) {
 	if c.opts, c.win.opts = opts, opts; c.book.restored {
 		c.retries.applyNewOptions()
@@ -105,7 +105,8 @@ func (c *Cursor) Configure(opts *Options) {
 	}
 }
 
-// Forget queues the removal of a cursor whose group or topic is deleted. The cursor delivers nothing more.
+// Forget queues the removal of a cursor whose group, broadcast member or topic is deleted. The cursor delivers nothing
+// more.
 func (b *Book) Forget(c *Cursor) {
 	c.pendingResets++
 	q := c.pendingEvents()
@@ -163,8 +164,9 @@ func (b *Book) allocQueue(c *Cursor) *eventQueue {
 // Pending reports whether any queued events have yet to be written to a record.
 func (b *Book) Pending() bool { return len(b.pendingQueues) > 0 }
 
-// OnlyDelivers reports whether the queued events are only deliveries and skips, in fewer than limit runs. Nothing waits
-// for their commit, so the host may postpone the record until something else is queued.
+// OnlyDelivers reports whether the queued events include no ACK and nothing else whose commit is awaited, and have
+// fewer than limit runs of deliveries. That leaves deliveries, deferrals, and most skips and SCHEDULEs, for which the
+// host may postpone the record until something else is queued.
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.pendingQueues {

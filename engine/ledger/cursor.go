@@ -43,7 +43,7 @@ type Counts struct {
 	Acked   uint64
 	Dropped uint64 // finished without an acknowledgement
 	Buried  uint64 // of Dropped, those whose EXHAUSTED was committed: they have a dead letter
-	Skipped uint64 // did not match the group's filter
+	Skipped uint64 // not for this group (see Filter), or aborted or compacted
 }
 
 func (n *Counts) add(m Counts) {
@@ -54,15 +54,15 @@ func (n *Counts) add(m Counts) {
 }
 
 // Stats are a cursor's statistics. Acked + Dropped + Skipped + Unsettled = Last - Start always holds, because both
-// sides count only committed state. Seek resets them.
+// sides count only committed state. A Seek resets all but the counters of this process.
 type Stats struct {
 	Start, Floor, Last Sequence
 	Counts                    // since Start
 	Run                Counts // since this process started; never decreases
 	Depth              uint64 // Last - Floor
 	Unsettled          uint64 // Depth minus the finished messages above the floor
-	InFlight           uint64 // delivered and not committed as acknowledged, failed or dropped
-	Retrying           uint64 // open, and waiting for a consumer or a retry, or out of attempts
+	InFlight           uint64 // leased, or acknowledged by an ACK that is not committed yet
+	Retrying           uint64 // open, and not in flight, deferred or waiting for an earlier message of its key
 	Deferred           uint64 // delayed and not delivered yet
 	Delivered, Retried uint64 // deliveries of this process and, of them, second and later attempts
 }
@@ -496,7 +496,7 @@ func (c *Cursor) Skip(first Sequence) {
 	}
 }
 
-// Discard drops an open message that retention has removed while it waits for a retry or for its key.
+// Discard drops an open message that retention has removed while it waits for a retry, its delay or its key.
 func (c *Cursor) Discard(seq Sequence) bool {
 	pos, ok := c.win.find(seq)
 	if !ok || !c.Recorded() || !c.win.at(pos).state.idle() {
@@ -508,8 +508,8 @@ func (c *Cursor) Discard(seq Sequence) bool {
 	return true
 }
 
-// Expire drops the unfinished messages before first, which are no longer stored. One that is in flight is dropped when
-// it returns.
+// Expire drops the unfinished messages before first, which are no longer stored. Those that are in flight, settling or
+// being dead-lettered stay open, so the host repeats the call until Expired reports true.
 func (c *Cursor) Expire(first Sequence) {
 	for pos := c.win.head; pos != c.win.tail && c.win.at(pos).seq < first; pos++ {
 		if c.win.at(pos).state.idle() {

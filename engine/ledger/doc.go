@@ -22,19 +22,22 @@
 // # The window
 //
 // A message is "fresh" until the cursor reaches it. It is then "open", whether it is in flight or waiting, until a
-// committed record finishes it. Each open message has an entry in the cursor's window, a ring sorted by sequence. Fresh
-// messages are appended at its end, a retry reuses its entry, and entries leave at the front. Spans (see below) aside,
-// the ack floor is therefore the first entry's sequence - 1, and everything between two neighbouring entries is
-// finished. Memory and snapshots are bounded by the number of open messages (Options.MaxOpen, Room), not by history.
+// committed record finishes it or moves it to a span. Each open message has an entry in the cursor's window, a ring
+// sorted by sequence. Fresh messages are appended at its end, a retry reuses its entry, and entries leave at the front.
+// Spans (see below) aside, the ack floor is therefore the first entry's sequence - 1, and everything between two
+// neighbouring entries is finished. A message that finishes out of order leaves a "hole", which is removed later. A
+// window's memory and snapshot are bounded by the number of open messages (Options.MaxOpen, MaxDeferred, Room), not by
+// history.
 //
-//	     floor        next-1            last
+//	   floor                   next-1        last
 //	done ... | [5] done [9] [10] done | fresh ... | not committed yet
 //
-// The newest messages are stored as runs of consecutive sequences (runTail). They get entries only when something other
-// than an in-order ACK affects them.
+// As an optimization, the newest messages may be stored as runs of consecutive sequences (runTail). In-order ACKs work
+// on the runs directly; most other operations first expand them into entries.
 //
-// The cost of a client's request is proportional to what it changes, plus one search of the window (window.find). A
-// request that covers all leases also checks one leaseBlock per 64 open messages (leaseIter).
+// The cost of a client's request is proportional to the messages that it names or changes, plus a search of the window
+// (window.find) for each at worst, and the one-time expansion of runs. A request that covers all leases also checks one
+// leaseBlock per 64 open messages (leaseIter).
 //
 // # Keyed tables
 //
@@ -56,7 +59,7 @@
 //	DROP      6  n u32, n x (first u64, count u32)   as ACK, but finished without an acknowledgement
 //	FORGET    7                                      removes the cursor
 //	DEFER     8  n u32, n x (seq u64, delay_ms u32, due_ms u64)   ascending; unsent messages wait for their delay
-//	FILTER    9  n u32, n x (first u64, count u32)   as ACK, but never sent: they do not match the group's tags,
+//	FILTER    9  n u32, n x (first u64, count u32)   as ACK, but never sent: they are not for this group,
 //	                                                 or are a gap in the partition, which needs no DELIVER
 //
 //	item      kind u8 | table u8 | body              for a keyed table
@@ -64,12 +67,12 @@
 //	DELETE    12 key_len u16, key
 //	TRIM      13 keep u32                            deletes the oldest rows until keep are left
 //
-// When there are many delayed messages, most wait outside the window, in spans. spanset.go describes spans, and
-// spanset_format.go their items.
+// A delayed message that waits in the window is "deferred". When there are many delayed messages, most wait outside the
+// window, in spans. spanset.go describes spans, and spanset_format.go their items.
 //
-// A DELIVER opens its messages. One that is opened without being sent, to be deferred, filtered, scheduled or ordered
-// by key, gets a "placeholder DELIVER", with a delivery id that no consumer receives. The delivery ids of a run count
-// up from delivery_id.
+// A DELIVER opens its messages. One that is opened without being sent, to be deferred, filtered, scheduled, set aside,
+// kept by a reset or ordered by key, gets a "placeholder DELIVER", with a delivery id that no consumer receives. The
+// delivery ids of a run count up from delivery_id.
 //
 // In a FAIL, failures is the total including this one, so applying it twice does no harm. Attempt numbers are not
 // recorded: a delivery's attempt is 1 + the committed failures.

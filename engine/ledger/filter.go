@@ -14,9 +14,10 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 	return c.win.freshBudget(c.lastCommitted) // in an ordered group too, since none of them is delivered
 }
 
-// Filter skips count messages that do not match the group's filter, beginning with the one that Peek has just returned.
-// Fresh ones get a placeholder DELIVER and then a FILTER, so the cursor continues without waiting for the commit. After
-// a crash between the two items, the messages are simply examined again.
+// Filter skips count messages that the group must not get, for example because of their tags or age, beginning with the
+// one that Peek or NextReview has just returned. Fresh ones get a placeholder DELIVER and then a FILTER, so the cursor
+// continues without waiting for the commit. After a crash between the two items, the messages are simply examined
+// again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.pendingEvents()
 	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})

@@ -184,7 +184,7 @@ func (c *Cursor) Behind() int { return int(c.win.counts[keyBlocked]) }
 func (c *Cursor) Waiting() int { return int(c.win.counts[waiting]) }
 
 // FreeRun returns how many admitted messages, up to limit, TakeRun may take from seq on, which Peek has just returned.
-// They are all on their first attempt.
+// The result is at least 1. If it is more, they are all on their first attempt.
 func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 	for pos, _ := c.win.find(seq); pos != c.win.tail && n < limit; pos, n = pos+1, n+1 {
 		if e := c.win.at(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failures > 0 || e.delayMs > 0 {

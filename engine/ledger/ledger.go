@@ -136,8 +136,8 @@ type Options struct {
 	// Review makes the host check each failed message that waits for a retry. One that the group no longer wants can
 	// then be skipped at once, instead of blocking others until its retry is due. See Waitlist.NextReview.
 	Review bool
-	// MaxOpen limits the messages per partition that are in flight, settling or waiting for a retry. At the limit,
-	// fresh ones wait. Each needs about 50 bytes of memory. Room limits the total over all cursors.
+	// MaxOpen limits the messages per partition that are open and not deferred. At the limit, fresh ones wait. Each
+	// needs about 50 bytes of memory. Room limits the total over all cursors.
 	MaxOpen int
 }
 

@@ -2,9 +2,9 @@ package ledger
 
 import "math"
 
-// Pass skips the fresh messages before first, which are aborted or compacted, after Peek has returned the first of
-// them. Unlike Filter it opens no entries: its FILTER covers messages without a DELIVER, which needs feature level 3.
-// Nothing fresh is delivered until it is committed.
+// Pass skips a gap of aborted or compacted messages, from the fresh one that Peek has just returned up to, but
+// excluding, first. Unlike Filter it opens no entries and queues a FILTER without a DELIVER, which needs feature
+// level 3. No fresh message is delivered until that FILTER is committed.
 func (c *Cursor) Pass(first Sequence) {
 	c.CloseSpan()
 	c.skipTo = first

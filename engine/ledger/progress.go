@@ -29,7 +29,8 @@ type Progress struct {
 	Behind bool
 }
 
-// Progress looks up a message in a restored book. It changes no message's state.
+// Progress looks up a message in a restored book. It changes no message's state. A message that waits in a span is
+// reported as StageDone; use Scheduled to tell the two apart.
 func (c *Cursor) Progress(seq Sequence) Progress {
 	e := c.win.get(seq)
 	switch {

@@ -39,7 +39,7 @@ type deferral struct {
 type parkEvent struct{ seq, deadLetterEnd Sequence }
 
 // eventQueue holds a cursor's events until they are written to a record. Their number is bounded, because each concerns
-// an open message.
+// an open message, a span or the one pending skip.
 type eventQueue struct {
 	cursor        *Cursor
 	seek          bool

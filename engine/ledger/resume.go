@@ -38,8 +38,8 @@ func (k *keyChains) openUpTo(seq Sequence, q *eventQueue) {
 	k.unknownEnd = k.win.next
 }
 
-// Lose fails a delivery whose worker has vanished. With timedOut it counts as an expired lease and the retry is due at
-// once; otherwise it counts as a lost connection.
+// Lose fails one delivery that a member, such as a gateway, had passed on to a worker that has vanished. With timedOut
+// it counts as an expired lease and the retry is due at once; otherwise it counts as a lost connection.
 func (c *Cursor) Lose(seq Sequence, delivery DeliveryID, epoch uint64, timedOut bool, now time.Duration) Verdict {
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v

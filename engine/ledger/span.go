@@ -1,7 +1,8 @@
 package ledger
 
-// Turn orders the delayed messages of a span by due time and then by sequence. It is derived from the message's record
-// alone, so the order is the same on every node, whatever their clocks say.
+// Turn is the sort key of a delayed message in a span: its due time, then its sequence. It is derived from the
+// message's record alone, so the order is the same on every node, whatever their clocks say. It is unrelated to a
+// loop's turns.
 type Turn uint64
 
 const (
@@ -21,8 +22,8 @@ func (t Turn) DueMs() uint64 { return uint64(t >> offsetBits) }
 // does not list them: they are the delayed records from Oldest to Last whose turn is Next or later.
 type Span struct {
 	First, Last Sequence
-	// Oldest is the lowest sequence among them, and Next the earliest turn. Either may be too low until the range has
-	// been read.
+	// Oldest is the lowest sequence and Next the lowest Turn among the span's messages. Both are only lower bounds
+	// until the host has read the range.
 	Oldest Sequence
 	Next   Turn
 	// LastDueMs is the latest due time and StoredMs the latest timestamp, in Unix milliseconds.

@@ -226,8 +226,9 @@ func (c *Cursor) Seal(s *Span) bool {
 	return !c.Growing(s)
 }
 
-// FireRoom returns how many messages may be fired now. It is 0 while earlier ones are uncommitted or wait to be
-// delivered, and while the window is full.
+// FireRoom returns how many messages may be fired now. It is 0 while a FIRE is uncommitted. An ordered group may fire
+// only the span that it waits for. Any other group may not fire while an open message is due for delivery or the window
+// is full.
 func (c *Cursor) FireRoom(now time.Duration) int {
 	switch {
 	case !c.Recorded() || c.spanSet.pendingFires > 0:

@@ -31,7 +31,8 @@ func (l Waitlist) Resequence(now time.Duration) {
 }
 
 // SetAside makes seq, which Peek of a shared cursor has just returned, wait among the suspects for its next delivery.
-// It returns false if too many wait there. A fresh message is opened with a placeholder DELIVER.
+// The host uses it for a message that only an idle member can take. It returns false if too many wait there. A fresh
+// message is opened with a placeholder DELIVER.
 func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
 	w := &c.win
 	if len(c.retries.suspectHeap) >= maxSetAside {
@@ -99,7 +100,8 @@ func (r *retryQueues) resetReviews() {
 	}
 }
 
-// applyNewOptions reclassifies the waiting messages, since new options can change which are suspects or unwanted.
+// applyNewOptions reclassifies the waiting messages, since new options can change which are suspects and which need a
+// review (see Options.Review).
 func (r *retryQueues) applyNewOptions() {
 	for _, x := range r.suspectHeap {
 		r.waitingHeap.Push(x)

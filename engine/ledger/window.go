@@ -19,8 +19,8 @@ const (
 	keyBlocked                       // an earlier message of its key is open, or its key is unknown; keeps dueAt
 	scheduling                       // delayed; its SCHEDULE is queued or proposed
 	exhausted                        // out of attempts; the host must call Park or Drop
-	parking                          // its EXHAUSTED is queued or proposed; delivery holds the dead-letter topic's end
-	parked                           // its EXHAUSTED is committed; delivery holds the dead-letter topic's end
+	parking                          // its EXHAUSTED is queued or proposed; entry.delivery is as for parked
+	parked                           // its EXHAUSTED is committed; entry.delivery holds the item's letters_last
 	droppingParked                   // parked, and its DROP is queued or proposed
 )
 

@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// commitBarrier calls the function then exactly once: when the loop has every round that was acknowledged before the
-// call, or with an error. A leader with a slow disk can acknowledge a publish before its loop has the round. The
-// barrier is a table write without effect, which commits after those rounds.
+// commitBarrier calls its callback exactly once: when the loop has every round that was acknowledged before the call,
+// or with an error. A leader with a slow disk can acknowledge a publish before its loop has the round. The barrier is a
+// table write without effect, which commits after those rounds.
 func commitBarrier(tables *tableWriter, then func(error)) {
 	finish := func(err error) {
 		if f := then; f != nil {

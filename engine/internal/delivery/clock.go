@@ -19,8 +19,8 @@ const (
 )
 
 // Clock is the lease clock: the time base of leases, sessions and retries, shared by the loops and the coordinator. It
-// stops while nothing can be committed or the process is suspended, since consumers cannot reach the broker then. Any
-// goroutine may use it.
+// stops while commits are temporarily impossible (State.Frozen) or the process is suspended, since consumers cannot
+// reach the broker then. Any goroutine may use it.
 type Clock struct {
 	Monotonic func() time.Duration
 	WallMs    func() uint64

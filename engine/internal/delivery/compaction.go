@@ -132,7 +132,11 @@ func (c Compaction) Tidy() (found []wal.Beginning) {
 	return found
 }
 
-// CheckDelays returns an error if a topic has delayed messages that are not due, not finished, or in the timer store.
+// CheckDelays returns an error if a topic is known to have delayed messages: in the timer store, deferred or scheduled
+// by a cursor, or not due according to the partition's delaySummary.
+//
+// It can miss one that no cursor has reached, because the summary is approximate and does not survive a restart. That
+// is safe: a compaction pass reads each record itself, and ends before the first one that is not due.
 func (c Compaction) CheckDelays(t *metadata.Topic) error {
 	for i := range t.Partitions {
 		p := c.s.knownPartition(t.ID, i)

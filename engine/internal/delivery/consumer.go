@@ -51,7 +51,7 @@ type consumer struct {
 	pulls                        [maxWaitingPulls]*pull // the oldest first
 	pullSlots                    [maxWaitingPulls]pull  // the storage that pulls points into
 	queued                       bool                   // in a Loop.sendQueue, or in the inbox of that loop
-	congested                    bool                   // its connection has too much unsent data; Writable clears this
+	congested                    bool                   // too much unsent data; cleared by Writable, or to end a PULL
 	holdsSuspect                 bool                   // it gets no other message meanwhile; see updateIsolation
 	hadSuspect                   bool                   // its latest message was a suspect
 	nextLoop                     *Loop                  // if set, the loop that has a suspect for it

@@ -24,8 +24,8 @@ import (
 //	DROP         in the ledger: the message is finished
 //
 // After a crash the ledger says which steps remain. For an EXHAUSTED message, recovery searches the topic after that
-// sequence before it writes, so there is exactly one dead letter. If the write fails, the message stays
-// unacknowledged and is not redelivered; only the write is retried.
+// sequence before it writes, so the dead letter is not written twice, unless the first copy has been removed meanwhile.
+// If the write fails, the message stays unacknowledged and is not redelivered; only the write is retried.
 
 // Limits of one loop's dead letters.
 const (

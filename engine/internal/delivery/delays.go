@@ -21,8 +21,8 @@ const (
 	// clockSlackMs is how far a timestamp may be ahead of the wall clock before the clock is taken to have been set
 	// back.
 	clockSlackMs = 5000
-	// A reader looks at its spans at least every maxTimerWait, because the wall clock may be changed, and at most every
-	// minTimerWait.
+	// A reader that waits for a span sets its timer to at least minTimerWait, and to at most maxTimerWait because the
+	// wall clock may be changed.
 	minTimerWait = 10 * time.Millisecond
 	maxTimerWait = 10 * time.Second
 	// spanLagMs is how long spans wait for deferred messages with the same due time, whose deadlines the ledger rounds
@@ -48,7 +48,7 @@ type timerLimits struct {
 	spanAlignment ledger.Sequence
 	// maxFired is the most messages that a cursor fires at once.
 	maxFired int
-	// indexKeys bounds the indexes of all loops together, at 8 bytes per key.
+	// indexKeys is the budget for indexes, at 8 bytes per key. The loops divide it, but each gets at least a quarter.
 	indexKeys   int
 	parcelBytes int
 }

@@ -86,8 +86,9 @@ func (x *dueIndex) truncate(n int) {
 	x.until, x.keys = x.keys[n], slices.Clone(x.keys[:n])
 }
 
-// appendDue appends to fired the span's earliest messages that were due before wallMs, up to the limit most, and
-// sorts the result by sequence. oldest and next describe the remaining messages, for Cursor.Fire.
+// appendDue selects the span's messages to move into the window: the earliest that were due before wallMs, up to the
+// limit most. It appends them to fired and sorts the result by sequence. oldest and next describe the remaining
+// messages, for Cursor.Fire.
 func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
 	_ []ledger.Sequence, oldest ledger.Sequence, next ledger.Turn,
 ) {

@@ -16,8 +16,8 @@ const (
 
 // delaySummary summarizes, in sequence order, the delayed messages that were committed to a partition since this
 // process started. A cursor learns of a delay only when it reaches the message, which never happens in a group without
-// consumers. Delivery does not depend on the summary. Where it is imprecise it counts a message as due, so it cannot
-// hide a backlog in the statistics.
+// consumers. Only statistics and Compaction.CheckDelays use the summary; delivery does not. Where it is imprecise it
+// counts a message as due, so it cannot hide a backlog in the statistics.
 type delaySummary []delayBucket
 
 // delayBucket says that count of the messages from first to last are not due before dueMs, in Unix milliseconds.

@@ -9,8 +9,9 @@ import (
 )
 
 // A group with order per key never sends a new message directly. The loop reads its key and admits it to the cursor
-// (see ledger.Cursor.Admit), which offers it once all earlier messages of that key are finished. No path can therefore
-// lease a message whose key was not read.
+// (see ledger.Cursor.Admit), which offers it once all earlier messages of that key are finished. A message whose key
+// was not read is therefore never sent, unless it is delayed and thus unordered. (A member can still resume its lease
+// of one after a change of leader.)
 
 const (
 	// maxAdmittedPerStep bounds how many messages one call of admit admits.

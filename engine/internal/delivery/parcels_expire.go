@@ -17,8 +17,8 @@ import (
 const maxMovedParcels = 1024
 
 // ExpireParcels applies a topic's retention to its parcels. A parcel stays until all its messages have expired and
-// every group has finished them. Without e.KeepDelayed, all are dropped. For a compacted topic it returns the starts
-// that the caller has to commit.
+// every group that is not temporary has finished them. Without e.KeepDelayed, all are dropped. For a compacted topic it
+// returns the starts that the caller has to commit.
 func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.Beginning) {
 	for i := range t.Partitions {
 		p := s.knownPartition(t.ID, i)
@@ -120,7 +120,7 @@ func parcelsToMove(live []*parcel, last, suspectBefore wal.Sequence) []*parcel {
 // moveParcels rewrites parcels at the end of the timer store, and then ends the task. After a failure, the next
 // retention check tries again.
 func (ts *timerStore) moveParcels(list []*parcel) {
-	if len(list) == 0 || ts.tasks.Len() > 1 { // a trim is waiting
+	if len(list) == 0 || ts.tasks.Len() > 1 { // done, or a trim or purge is waiting
 		ts.endTask()
 		return
 	}

@@ -34,7 +34,7 @@ type groupReader struct {
 	// deadLetters are its messages whose dead letters are not stored yet. It is nil until first used.
 	deadLetters map[ledger.Sequence]*deadLetter
 
-	// con is the partition's owner, or nil if none is connected.
+	// con is the partition's owner, or nil if none is connected. It is always nil in a work queue.
 	con           *consumer
 	epoch         uint64 // ownership epoch
 	consumerIndex int    // its index in con.readers
@@ -42,9 +42,9 @@ type groupReader struct {
 
 	hasSuspectListed bool            // it is listed in the suspectScheduler of its work queue or owner
 	oversize         atomic.Bool     // its next suspect is only an oversize message; see setAsideOversize
-	creditWaitSeq    ledger.Sequence // the latest message that the credit was too small for
+	creditWaitSeq    ledger.Sequence // the latest message that could not be sent, usually for lack of credit
 
-	inReadyList     bool // in con.ready, between prev and next
+	inReadyList     bool // in con.ready or workQueue.ready, between prev and next
 	prev, next      *groupReader
 	creditWaitIndex int    // its index in con.creditWaiters plus 1, or 0
 	neededBytes     uint64 // the credit that its next message needs
@@ -225,7 +225,8 @@ func (con *consumer) firstFault() string {
 	return ""
 }
 
-// backOffReader keeps a reader from starting reads for the given time, and wakes it afterwards.
+// backOffReader keeps a reader from starting reads for the given time, and wakes it afterwards. It does not extend a
+// back-off in progress, and an earlier entry in Loop.readerWakeups ends the back-off early.
 func (d *Loop) backOffReader(rd *groupReader, pause time.Duration) {
 	if !rd.backingOff {
 		rd.backingOff = true

@@ -13,7 +13,8 @@ import (
 // A busy leader refers a backlog to a follower. It asks the consumer to fetch the records there, the consumer reports
 // each run of messages that it holds, and the leader leases them with MSG_REF without reading them. The data arrives
 // before the lease, so a slow or dead follower costs no attempt and needs no recovery: the leader stops waiting and
-// sends the records itself. Retries, delayed messages and redriven messages always come from the leader.
+// sends the records itself. Retries and delayed messages always come from the leader, and so does a message that was
+// redriven for one group (see mayRefer).
 
 const (
 	// referralTimeout is how long a partition waits for the consumer's next run.

@@ -49,7 +49,8 @@ type resetPartitionScan struct {
 	spanAlignment ledger.Sequence
 	kept          ledger.Kept
 	count         uint64
-	// leftOutMs is the latest due time among the other delayed messages since the newest span began.
+	// leftOutMs is the latest due time among the delayed messages that were scanned but not kept since the newest span
+	// began. That span may grow only while all its messages are due later, or it would include one of those.
 	leftOutMs uint64
 
 	done bool

@@ -1,6 +1,7 @@
 // Package delivery sends messages to consumers and keeps the delivery ledger, with one Loop for each journal. A loop
 // owns the journal's cursors, tail cache, cold reads and fetches. It takes committed rounds, ACK, NACK, ACK_RANGES,
 // FETCH, CREDIT and PULL through its own inbox, so the message path does not involve the coordinator.
+//
 // In this package a reader (groupReader) delivers one partition to one consumer group, and a consumer is the state of
 // one subscription. The tail is the recent rounds that a loop keeps in memory. Leases and retries are timed by the
 // lease clock (Clock), which stops while the broker cannot serve consumers; real time is the monotonic clock.
@@ -9,13 +10,13 @@
 //
 //   - Partitions, readers, dead letters, delays and transactions belong to their loop.
 //   - A consumer's credit, PULLs and ready partitions span loops and are guarded by consumer.mu. The loop of its next
-//     ready partition serves it and then passes it on, so partitions share credit in strict rotation and a PULL's OK
+//     ready partition serves it and then passes it on, so partitions share credit in rotation and a PULL's OK
 //     follows the messages of all loops.
 //   - Groups, subscriptions, ownership and State change only while the coordinator has paused all loops. Pause first
 //     handles what the loops have queued, so a LEAVE, a CONTROL_ACK or a disconnect never overtakes an earlier ACK.
 //
 // Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.driving,
-// Service.pauseLock, consumer.mu, and then either workQueue.mu or pullTimers.mu.
+// Service.pauseLock, consumer.mu, either workQueue.mu or pullTimers.mu, and last suspectScheduler.mu.
 package delivery
 
 import (
@@ -31,7 +32,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Config configures a Service. Every field but Replica is required.
+// Config configures a Service. Every field but Replicated, Replica and TinyTimers is required.
 type Config struct {
 	Host   Host
 	Topics *port.Topics
@@ -49,7 +50,7 @@ type Config struct {
 	// DrainTime is how long leases outlast a group's handover time while their partition is being revoked.
 	DrainTime   time.Duration
 	PollMaxWait time.Duration
-	// MaxOpen and TailBytes are divided among the loops.
+	// MaxOpen and TailBytes are divided among the loops. A loop's part of MaxOpen has a minimum; see newLoop.
 	MaxOpen   int
 	TailBytes int64
 	Seed      uint64

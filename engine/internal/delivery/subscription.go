@@ -21,7 +21,8 @@ type Subscription struct {
 	Refs bool
 	// RefsSkipRedriven says that the consumer leaves the redriven messages of a referred backlog to the leader.
 	RefsSkipRedriven bool
-	// Leases, Proxy, Hosted and Resume are the SUB flags of those names.
+	// Leases, Proxy, Hosted and Resume are the SUB flags of those names. A proxy passes messages on to workers that
+	// fail independently, so it is never isolated for a suspect.
 	Leases, Proxy, Hosted, Resume bool
 	// WindowCount and WindowBytes are the initial credit window.
 	WindowCount uint32
@@ -85,8 +86,8 @@ func (s *Service) OpenSub(sub *Subscription) {
 	}
 }
 
-// CloseSub ends a subscription. Waiting PULLs get sub.Ended. Messages in flight become available again, and count as
-// failed attempts unless graceful is set.
+// CloseSub ends a subscription. Waiting PULLs get sub.Ended. Messages in flight become available again. Unless graceful
+// is set they count as failed attempts, with the exceptions in detachOwner.
 func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	con := sub.consumer
 	if con == nil || con.sub == nil {
@@ -144,17 +145,18 @@ func (s *Service) Drain(group uint16, member uint64, partition uint16, ownership
 	}
 }
 
-// Disown ends an ownership. Messages in flight become available again, and count as failed attempts unless graceful is
-// set.
+// Disown ends an ownership. Messages in flight become available again. Unless graceful is set they count as failed
+// attempts, with the exceptions in detachOwner.
 func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
 		rd.loop.detachOwner(rd, graceful)
 	}
 }
 
-// detachOwner takes a partition from its owner and ends its leases. In a broadcast group a lost connection never counts
-// as a failed attempt: with a single attempt per message, a member that reconnects would have lost what it had in
-// flight.
+// detachOwner takes a partition from its owner and ends its leases. They count as failed attempts unless graceful is
+// set, the owner is a gateway (Hosted) or excusesLostConnection applies. In a broadcast group a lost connection never
+// counts as a failed attempt: with a single attempt per message, a member that reconnects would have lost what it had
+// in flight.
 func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	con := rd.con
 	if con == nil {

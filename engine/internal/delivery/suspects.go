@@ -11,8 +11,8 @@ import (
 )
 
 // A suspect is a message that may have crashed its consumer (see package ledger). It goes to a consumer that holds
-// nothing else, which then gets nothing else until that lease has ended. Three rules keep this from holding up other
-// messages:
+// nothing else, which is then "isolated": it gets nothing else until that lease has ended. Proxies are exempt. Three
+// rules keep this from holding up other messages:
 //
 //   - At most half of a work queue's members, rounded up, hold a suspect.
 //   - After handling suspects, a consumer takes no more for as long as they took, unless it has nothing else.
@@ -180,7 +180,7 @@ func (s *suspectScheduler) onResumed(con *consumer, now time.Duration) {
 	}
 }
 
-// onFinished ends a consumer's isolation.
+// onFinished lets a consumer get other messages again after its suspect's lease has ended, and starts its cooldown.
 func (s *suspectScheduler) onFinished(con *consumer, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -176,8 +176,8 @@ func (t *partitionTable) add(p *partition) {
 	parts[p.id] = p
 }
 
-// forget drops the partitions of a topic. Anyone who still holds one finds none of its messages in the tail, because
-// the rounds are later released without updating the partition.
+// forget drops the partitions of a topic. It also clears their references to the tail, since a caller may still hold
+// such a partition and the rounds are later released without updating it.
 func (t partitionTable) forget(topic uint16) {
 	if int(topic) >= len(t) {
 		return

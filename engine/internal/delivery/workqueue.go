@@ -317,7 +317,8 @@ func (s *Service) joinWorkQueue(con *consumer) {
 	}
 }
 
-// leaveWorkQueue removes a member and ends its leases, which count as failed attempts unless graceful is set.
+// leaveWorkQueue removes a member and ends its leases, which count as failed attempts unless graceful is set or
+// excusesLostConnection applies.
 func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 	g := con.group
 	g.workQueue.removeWaiter(con)
