@@ -1,4 +1,4 @@
-// Package handshake bounds the processor time that TLS handshakes take at once.
+// Package handshake bounds the CPU time that TLS handshakes take at once.
 //
 // A handshake computes for a millisecond or more. Thousands of them on as many goroutines fill the scheduler's run
 // queues for seconds, so that a leader misses its heartbeats and steps down. A Gate therefore has a few places, and a
