@@ -197,7 +197,9 @@ unit unit-long: PARALLEL := -parallel 16 -p 3
 # These are bound by the CPU, so more tests at once would only bring each closer to its time limit.
 unit-plain race: PARALLEL := -parallel 8 -p 2
 unit-short: PARALLEL := -parallel 16 -p 5
-crash-race interop-go: PARALLEL := -parallel 3 -p 6
+interop-go: PARALLEL := -parallel 3 -p 6
+# Brokers with the race detector fill two cores. More packages at once only make their tests miss deadlines.
+crash-race: PARALLEL := -parallel 3 -p 2
 commands: PARALLEL := -parallel 4 -p 3
 bulk: PARALLEL := -parallel 1 -p 1
 interop-heavy interop-kafka: PARALLEL := -parallel 3 -p 1
