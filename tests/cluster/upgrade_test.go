@@ -56,7 +56,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	}
 	if next != site.Mortard() {
 		first := others(last)[0]
-		for _, version := range []string{"version=6", "version=7"} {
+		for _, version := range []string{"version=7", "version=8"} {
 			if !logged(t, r, first, "peer connected", version) {
 				t.Errorf("node %d, which was the first, has never spoken the peer protocol's %s", first, version)
 			}
