@@ -82,7 +82,7 @@ func TestCrowd_NoPortComputesForAClientThatGaveUp(t *testing.T) {
 
 func TestCrowd_ReconnectsWithoutAnElection(t *testing.T) {
 	t.Parallel()
-	reconnectAtOnce(t, 200, rsa2048, nil)
+	storm{clients: 200, knownNodes: 3, newKey: rsa2048}.run(t)
 }
 
 // The test and each broker need an open-file limit of 16,384.
@@ -90,10 +90,13 @@ func TestSoakCrowd_TenThousandClientsReconnectWithoutAnElection(t *testing.T) {
 	const clients = 10_000
 	// This covers a TLS session for each client, the waiting handshakes and garbage.
 	const maxGrowth = clients * 64 << 10
-	for name, newKey := range map[string]func() (crypto.Signer, error){"RSA-2048": rsa2048, "P-384": p384} {
+	defaults := site.Config{"lease_ms": nil, "quorum_timeout_ms": nil}
+	for name, s := range map[string]storm{
+		"RSA-2048 on every node": {clients: clients, knownNodes: 3, newKey: rsa2048, config: defaults},
+		"P-384 on the leader":    {clients: clients, knownNodes: 1, newKey: p384, config: defaults},
+	} {
 		t.Run(name, func(t *testing.T) {
-			defaults := site.Config{"lease_ms": nil, "quorum_timeout_ms": nil}
-			if growth := reconnectAtOnce(t, clients, newKey, defaults); growth > maxGrowth {
+			if growth := s.run(t); growth > maxGrowth {
 				t.Errorf("a node's memory grew by %d MiB, and the limit is %d MiB", growth>>20, maxGrowth>>20)
 			}
 		})
@@ -170,13 +173,24 @@ func probe(t *testing.T, addr string, trust *tls.Config) time.Duration {
 	return time.Since(start)
 }
 
-// reconnectAtOnce cuts the connections of n clients of three nodes. It checks that all of them reconnect with TLS and
-// publish, while health probes succeed and the leader stays. It returns the most that a node's memory grew.
-func reconnectAtOnce(t *testing.T, n int, newKey func() (crypto.Signer, error), config site.Config) (growth int64) {
-	f, trust := startSecure(t, site.Options{Nodes: 3, Config: config}, newKey)
+// storm describes clients of three nodes that all reconnect at once.
+type storm struct {
+	clients int
+	// knownNodes is how many addresses each client has, beginning with the leader's. A client that times out tries the
+	// next one, so with one address the leader takes every attempt.
+	knownNodes int
+	newKey     func() (crypto.Signer, error)
+	config     site.Config
+}
+
+// run cuts the clients' connections. It checks that all of them reconnect with TLS and publish, while health probes
+// succeed and the leader stays. It returns the most that a node's memory grew.
+func (s storm) run(t *testing.T) (growth int64) {
+	n := s.clients
+	f, trust := startSecure(t, site.Options{Nodes: 3, Config: s.config}, s.newKey)
 	f.AwaitFeatures()
 	var list []string
-	for i, leader := 0, f.Leader(); i < len(f.Nodes); i++ {
+	for i, leader := 0, f.Leader(); i < s.knownNodes; i++ {
 		list = append(list, f.Nodes[(leader+i)%len(f.Nodes)].ClientAddr)
 	}
 	addrs := strings.Join(list, ",")
