@@ -5,12 +5,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Barrier returns a function that asks whether the records that the shard had accepted at its first call have reached
-// the coordinator and the store. The reply has an error if the node cannot commit.
+// Barrier returns a function to poll with. It replies whether every round that was sealed or gathering at its first
+// call has reached the coordinator and the store. The reply has an error if the node cannot commit.
 func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {
-		s.do(func() {
+		s.post(func() {
 			if s.repl != nil && s.repl.refusal() != nil {
 				reply(false, errorOf(s.repl.refusal()))
 				return
@@ -18,7 +18,7 @@ func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 			if last == 0 {
 				last = s.recycler.lastRound()
 			}
-			pending := s.journal.NextRound() <= last || s.inFlight.Len() > 0 && s.inFlight.Front().round <= last
+			pending := s.journal.NextRound() <= last || s.inFlight.Len() > 0 && s.inFlight.Front().number <= last
 			reply(!pending || s.failure.Load() != nil, nil) // a failed journal commits nothing more
 		})
 	}
@@ -27,7 +27,7 @@ func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 // Producers replies with the deduplication snapshot as of the given ends of the partitions. It fails if topic ids were
 // reused after the metadata's mutationID.
 func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool)) {
-	s.do(func() {
+	s.post(func() {
 		ids := dedupsnap.TopicIDs{Incarnations: s.recycler.saved.Incarnations}
 		if ids.Incarnations.Newest() > mutationID {
 			reply(nil, false)
@@ -40,17 +40,17 @@ func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 // HoldTrims adds delta to the number of backups for which the stores delay trims and topic deletions.
 func (set Set) HoldTrims(delta int) {
 	for _, s := range set {
-		s.store.do(func() { s.store.trims.holds += delta })
+		s.store.post(func() { s.store.trims.activeBackups += delta })
 	}
 }
 
-// ReadHeld is Read for a backup. done replaces req.Done. It learns the topic's incarnation in the store, and whether
-// the topic's deletion is being held. If it reports that it must try again, writeback starts at once.
+// ReadHeld is Read for a backup. done replaces req.Done, and receives the topic's incarnation in the store and whether
+// the topic's deletion is being delayed. If done returns true, the caller will read again, so writeback starts at once.
 func (s *Shard) ReadHeld(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
 	l, topic := s.store, req.Stream.Topic
 	req.Done = func(*wal.ReadRequest) {
 		if _, held := l.trims.deleted[topic]; done(l.incarnations.Of(topic), held) {
-			l.freeMemory()
+			l.requestWriteback()
 		}
 	}
 	s.Read(req)

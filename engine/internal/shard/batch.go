@@ -9,33 +9,34 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Bounds on what waits between the event loops and a shard.
+// Limits on the publishes that are queued between the event loops and a shard.
 const (
-	// maxQueuedBytes is how many bytes of publishes may wait for one shard. Further ones get 0x4001.
+	// maxQueuedBytes is how many bytes of publishes may wait for one shard. Further ones get CodeBackpressure.
 	maxQueuedBytes = 64 << 20
-	// A batch with batchBytes or batchRequests is handed over before its event ends.
-	batchBytes    = 256 << 10
-	batchRequests = 4096
-	// requestCost is what a request counts against maxQueuedBytes beside its key and value.
+	// A batch that reaches maxBatchBytes or maxBatchRequests goes to the shard without waiting for the end of the read.
+	maxBatchBytes    = 256 << 10
+	maxBatchRequests = 4096
+	// requestCost is the overhead in bytes that a request counts against maxQueuedBytes, in addition to its key and
+	// value.
 	requestCost = 96
 )
 
 // Batch gathers one event loop's publishes for one shard. The zero value is empty.
 type Batch struct {
-	pubs *pubBatch
-	read time.Duration // when its oldest publish was read, or 0
+	pubs   *pubBatch
+	readAt time.Duration // when its oldest publish was read, or 0
 }
 
 // Backdate notes that the next publish was read at an earlier time.
 func (b *Batch) Backdate(read time.Duration) {
-	if b.read == 0 || read < b.read {
-		b.read = read
+	if b.readAt == 0 || read < b.readAt {
+		b.readAt = read
 	}
 }
 
-func (b *Batch) open() *pubBatch {
+func (b *Batch) ensurePubs() *pubBatch {
 	if b.pubs == nil {
-		b.pubs = pubBatches.Get().(*pubBatch)
+		b.pubs = pubBatchPool.Get().(*pubBatch)
 	}
 	return b.pubs
 }
@@ -46,11 +47,11 @@ func (s *Shard) Publish(
 	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub,
 	own port.Releaser,
 ) {
-	pubs := b.open()
+	pubs := b.ensurePubs()
 	r := pubRequest{
 		client: c, req: req, op: op, count: 1, topic: p.TopicID, incarnation: t.Incarnation, partition: partition,
 		producerID: p.ProducerID, producerSeq: p.ProducerSeq, dueMs: p.DueMs, delayMs: p.DelayMs,
-		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)), owned: -1,
+		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)), ownedIndex: -1,
 		durability: protocol.Durability(p.Flags & protocol.PubFlagDurability),
 		redriven:   p.Flags&protocol.PubFlagRedriven != 0,
 	}
@@ -61,10 +62,10 @@ func (s *Shard) Publish(
 		r.count = uint32(batch.Count(p.Value))
 	}
 	if own != nil {
-		r.owned = int32(len(pubs.owned))
+		r.ownedIndex = int32(len(pubs.owned))
 		pubs.owned = append(pubs.owned, ownedPub{key: p.Key, value: p.Value, owner: own})
 	} else {
-		r.off = uint32(len(pubs.data))
+		r.keyOffset = uint32(len(pubs.data))
 		pubs.data = append(pubs.data, p.Key...)
 		pubs.data = append(pubs.data, p.Value...)
 	}
@@ -73,13 +74,13 @@ func (s *Shard) Publish(
 
 // Append adds a to b, or refuses it if the shard takes no writes. It ignores the bound on the queue; see Congested.
 func (s *Shard) Append(b *Batch, a *port.Append) {
-	if code, text := s.writable(); code != 0 {
+	if code, text := s.writeRefusal(); code != 0 {
 		refuseAppend(a, code, text, false)
 		return
 	}
 	r := pubRequest{
-		typed: a, op: protocol.OpPubBatch, topic: a.Topic.ID, incarnation: a.Topic.Incarnation, partition: a.Partition,
-		producerID: a.Producer.ID, durability: a.Durability, owned: -1,
+		appendReq: a, op: protocol.OpPubBatch, topic: a.Topic.ID, incarnation: a.Topic.Incarnation,
+		partition: a.Partition, producerID: a.Producer.ID, durability: a.Durability, ownedIndex: -1,
 	}
 	if r.durability == protocol.DurabilityTopic {
 		r.durability = a.Topic.Durability
@@ -92,13 +93,13 @@ func (s *Shard) Append(b *Batch, a *port.Append) {
 
 // enqueue adds r, whose key and value have size bytes.
 func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
-	pubs := b.open()
-	if b.read == 0 {
-		b.read = s.cfg.Now()
+	pubs := b.ensurePubs()
+	if b.readAt == 0 {
+		b.readAt = s.cfg.Now()
 	}
 	pubs.requests = append(pubs.requests, *r)
 	pubs.bytes += requestCost + int64(size)
-	if pubs.bytes >= batchBytes || len(pubs.requests) >= batchRequests {
+	if pubs.bytes >= maxBatchBytes || len(pubs.requests) >= maxBatchRequests {
 		s.Flush(b) // too large to run inline
 	}
 }
@@ -106,15 +107,15 @@ func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 // Flush hands b's publishes to the shard. If it reports inline, the shard was not woken, and the caller must call
 // Set.RunInline soon.
 func (s *Shard) Flush(b *Batch) (inline bool) {
-	pubs, read := b.pubs, b.read
+	pubs, read := b.pubs, b.readAt
 	*b = Batch{}
 	if pubs == nil {
 		return false
 	}
-	pubs.read = read
-	s.queued.Add(pubs.bytes)
-	small := len(pubs.requests) <= inlineRequests && pubs.bytes <= inlineBytes
-	ok, inline := s.offer(message{kind: msgPublish, batch: pubs}, small)
+	pubs.readAt = read
+	s.queuedBytes.Add(pubs.bytes)
+	small := len(pubs.requests) <= maxInlineRequests && pubs.bytes <= maxInlineBytes
+	ok, inline := s.offerMessage(message{kind: msgPublish, batch: pubs}, small)
 	if !ok {
 		s.refuseBatch(pubs, protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
@@ -122,11 +123,11 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 }
 
 // Congested reports whether the shard's queue is full.
-func (s *Shard) Congested() bool { return s.queued.Load() > maxQueuedBytes }
+func (s *Shard) Congested() bool { return s.queuedBytes.Load() > maxQueuedBytes }
 
 // Admit returns why a publish may not be queued now, or 0.
 func (s *Shard) Admit() (protocol.ErrorCode, string) {
-	code, text := s.writable()
+	code, text := s.writeRefusal()
 	if code == 0 && s.Congested() {
 		s.stats.Refused.Add(1)
 		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
@@ -134,8 +135,8 @@ func (s *Shard) Admit() (protocol.ErrorCode, string) {
 	return code, text
 }
 
-// writable is Admit without the bound on the queue.
-func (s *Shard) writable() (protocol.ErrorCode, string) {
+// writeRefusal is Admit without the limit on the queue. It counts each refusal in the statistics.
+func (s *Shard) writeRefusal() (protocol.ErrorCode, string) {
 	f := s.failure.Load()
 	if f == nil {
 		f = s.ReadOnly()
@@ -158,13 +159,13 @@ func (s *Shard) ReadOnly() *port.Refusal {
 // pubRequest is one publish on its way to its shard. Key and value are in the batch's data or in an ownedPub.
 type pubRequest struct {
 	client      port.Client
-	typed       *port.Append // instead of client, key and value
+	appendReq   *port.Append // set by Shard.Append; replaces client, key and value
 	req         uint64
 	producerID  uint64
 	producerSeq uint64
 	incarnation uint64 // of the topic
-	dueMs       uint64 // what delayMs was computed for, or 0
-	off         uint32 // of the key in data; the value follows it
+	dueMs       uint64 // the due time from which delayMs was computed, or 0
+	keyOffset   uint32 // of the key in data; the value follows it
 	valueLen    uint32
 	keyLen      uint16
 	topic       uint16
@@ -174,7 +175,7 @@ type pubRequest struct {
 	op          protocol.Op // OpPub, or OpPubBatch with the batch as the value
 	count       uint32      // of messages
 	delayMs     uint32
-	owned       int32 // index in pubBatch.owned, or -1
+	ownedIndex  int32 // index in pubBatch.owned, or -1
 }
 
 // ownedPub is a large publish whose bytes were handed over instead of copied.
@@ -189,10 +190,10 @@ type pubBatch struct {
 	data     []byte
 	owned    []ownedPub
 	bytes    int64
-	read     time.Duration // see Batch
+	readAt   time.Duration // see Batch
 }
 
-var pubBatches = sync.Pool{New: func() any { return new(pubBatch) }}
+var pubBatchPool = sync.Pool{New: func() any { return new(pubBatch) }}
 
 func (b *pubBatch) recycle() {
 	clear(b.requests) // clients must not be kept alive
@@ -201,28 +202,28 @@ func (b *pubBatch) recycle() {
 	clear(b.owned)
 	b.owned = b.owned[:0]
 	b.bytes = 0
-	pubBatches.Put(b)
+	pubBatchPool.Put(b)
 }
 
 // payload returns the key and the value of r. They stay valid until release or recycle.
 func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
-	if r.typed != nil {
-		return nil, r.typed.Batch
+	if r.appendReq != nil {
+		return nil, r.appendReq.Batch
 	}
-	if r.owned >= 0 {
-		o := &b.owned[r.owned]
+	if r.ownedIndex >= 0 {
+		o := &b.owned[r.ownedIndex]
 		return o.key, o.value
 	}
-	mid := r.off + uint32(r.keyLen)
-	return b.data[r.off:mid:mid], b.data[mid : mid+r.valueLen]
+	mid := r.keyOffset + uint32(r.keyLen)
+	return b.data[r.keyOffset:mid:mid], b.data[mid : mid+r.valueLen]
 }
 
 // release frees the memory that was handed over with r.
 func (b *pubBatch) release(r *pubRequest) {
-	if r.owned >= 0 {
-		o := &b.owned[r.owned]
+	if r.ownedIndex >= 0 {
+		o := &b.owned[r.ownedIndex]
 		o.owner.Release()
 		*o = ownedPub{}
-		r.owned = -1
+		r.ownedIndex = -1
 	}
 }

@@ -12,23 +12,24 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// response is the OK owed to n consecutive requests of one client whose first messages got consecutive sequences.
-type response struct {
+// pendingResponse holds the OKs for count consecutive requests of one client, starting at req, whose first messages got
+// consecutive sequences, starting at seq.
+type pendingResponse struct {
 	client     port.Client
-	typed      *port.Append // instead of client
+	appendReq  *port.Append // set by Shard.Append; replaces client
 	part       *partition
 	req        uint64
 	seq        wal.Sequence
-	n          uint32
+	count      uint32
 	op         protocol.Op
 	flags      uint8
 	durability protocol.Durability
 }
 
-// roundResponses is what is owed when one round commits.
-type roundResponses struct {
-	round     wal.RoundNumber
-	responses []response
+// pendingRound is a round that is gathering or in flight, with the responses to send when it commits.
+type pendingRound struct {
+	number    wal.RoundNumber
+	responses []pendingResponse
 	times     roundTimes
 	repl      replicaRound // in a cluster
 }
@@ -39,26 +40,28 @@ func (s *Shard) submitRounds() {
 		s.repl.turn()
 		return
 	}
-	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.holdRound(records) {
+	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.maybeHoldRound(records) {
 		s.seal()
 	}
 }
 
-// holdRound decides whether the gathering round, which has records and could be sealed, waits for the next publish.
-func (s *Shard) holdRound(records int) bool {
+// maybeHoldRound decides whether the gathering round, which has records and could be sealed, waits for the next
+// publish.
+func (s *Shard) maybeHoldRound(records int) bool {
 	h := &s.hold
 	began := !h.active
-	h.active = h.deferrable == records && len(s.gathering.responses) == 0 && !s.mustPoll() && h.expects(s.cfg.Now())
+	h.active = h.deferrableRecords == records && len(s.gathering.responses) == 0 && !s.mustPoll() &&
+		h.expectsPublish(s.cfg.Now())
 	if h.active && began && s.stats.Held.Add(1) == 1 {
 		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
 	}
 	return h.active
 }
 
-// submitNext submits the gathering round as soon as the previous one is flushed, before that one's responses go out.
-// Otherwise the disk would idle for a sixth of the time under load. A small round waits, because the shard writes it
-// synchronously.
-func (s *Shard) submitNext() {
+// submitNextIfLarge submits the gathering round as soon as the previous one is flushed, before that one's responses go
+// out. Otherwise the disk would idle for a sixth of the time under load. A small round waits, because the shard writes
+// it synchronously.
+func (s *Shard) submitNextIfLarge() {
 	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes {
 		s.submitRounds()
 		s.disk.Flush()
@@ -67,35 +70,35 @@ func (s *Shard) submitNext() {
 
 func (s *Shard) seal() {
 	if s.inFlight.Len() == 0 {
-		s.flushing.Store(int64(s.cfg.Now()))
+		s.flushingSince.Store(int64(s.cfg.Now()))
 	}
-	s.hold.sealed()
-	s.gathering.times = s.timer.sealed(s.gathering.times)
-	s.gathering.round = s.journal.Seal()
+	s.hold.onSealed()
+	s.gathering.times = s.timer.onSealed(s.gathering.times)
+	s.gathering.number = s.journal.Seal()
 	s.inFlight.Push(s.gathering)
-	s.gathering = roundResponses{}
-	if n := len(s.freeLists); n > 0 {
-		s.gathering.responses = s.freeLists[n-1]
-		s.freeLists = s.freeLists[:n-1]
+	s.gathering = pendingRound{}
+	if n := len(s.freeResponseLists); n > 0 {
+		s.gathering.responses = s.freeResponseLists[n-1]
+		s.freeResponseLists = s.freeResponseLists[:n-1]
 	}
 }
 
-// appendFailed fails the shard, unless the append only has to wait for space or memory.
-func (s *Shard) appendFailed(err error) {
+// handleAppendError fails the shard, unless the append only has to wait for space or memory.
+func (s *Shard) handleAppendError(err error) {
 	if errors.Is(err, wal.ErrRoundFull) || errors.Is(err, wal.ErrJournalFull) || errors.Is(err, wal.ErrNoMemory) {
-		s.appendRefused(err)
+		s.requestCapacity(err)
 		return
 	}
 	s.fail(err)
 }
 
-// appendRefused asks for the journal space or the memory that an append lacked.
-func (s *Shard) appendRefused(err error) {
+// requestCapacity asks for journal space or memory to be freed, if err says that an append lacked it.
+func (s *Shard) requestCapacity(err error) {
 	switch {
 	case errors.Is(err, wal.ErrJournalFull):
-		s.store.journalFull()
+		s.store.requestUrgentSweep()
 	case errors.Is(err, wal.ErrNoMemory):
-		s.store.freeMemory()
+		s.store.requestWriteback()
 		s.coord.FreeMemory(s.id)
 		if s.repl != nil {
 			s.repl.freeMemory()
@@ -103,29 +106,29 @@ func (s *Shard) appendRefused(err error) {
 	}
 }
 
-// timeWrite measures the write of a flushed round. Rounds that went to the disk together count once.
-func (s *Shard) timeWrite(r *wal.Round) {
+// recordWriteTime measures the write of a flushed round. Rounds that went to the disk together count once.
+func (s *Shard) recordWriteTime(r *wal.Round) {
 	began, bytes := r.Submitted()
-	if began == s.timed {
+	if began == s.lastTimedWrite {
 		return
 	}
-	s.timed = began
+	s.lastTimedWrite = began
 	now, several := s.cfg.Now(), bytes > r.Bytes()
-	s.cfg.slow.add(began, now)
+	s.cfg.slowDisk.add(began, now)
 	if !s.inline.active.Load() { // inlineTurn measures itself
 		s.cfg.contention.add(s.id, began, now, false)
-		s.inline.backlog.addOwn(several)
+		s.inline.backlog.addShardThreadWrite(several)
 	}
 	if s.repl != nil && s.repl.receiver == nil {
-		s.repl.measureOwn(now-began, several && bytes > wal.DefaultMaxRoundBytes)
+		s.repl.sampleLocalWrite(now-began, several && bytes > wal.DefaultMaxRoundBytes)
 	}
 }
 
-// flushed is called in round order when a round has reached the disk. It takes over the reference to r.
-func (s *Shard) flushed(r *wal.Round, err error) {
-	s.timeWrite(r)
+// onRoundFlushed is called in round order when a round has reached the disk. It takes over the reference to r.
+func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
+	s.recordWriteTime(r)
 	if s.repl != nil {
-		s.repl.flushed(r, err)
+		s.repl.onRoundFlushed(r, err)
 		return
 	}
 	owed := *s.inFlight.Front()
@@ -134,96 +137,98 @@ func (s *Shard) flushed(r *wal.Round, err error) {
 	if s.inFlight.Len() > 0 {
 		since = s.cfg.Now()
 	}
-	s.flushing.Store(int64(since))
+	s.flushingSince.Store(int64(since))
 	if err != nil {
 		s.fail(err)
-		s.refuseOwed(&owed, s.failure.Load())
+		s.refuseResponses(&owed, s.failure.Load())
 		r.Release()
 		return
 	}
-	s.timer.flushed(&owed.times)
-	s.timer.committed(&owed.times)
-	s.submitNext()
+	s.timer.onFlushed(&owed.times)
+	s.timer.onCommitted(&owed.times)
+	s.submitNextIfLarge()
 	s.commit(r, &owed)
 }
 
 // commit makes a flushed round visible on a standalone broker. It queues the round for the coordinator and the store,
 // responds to the producers, and only then wakes the other threads, because a wake-up costs more than encoding a small
 // round.
-func (s *Shard) commit(r *wal.Round, owed *roundResponses) {
+func (s *Shard) commit(r *wal.Round, owed *pendingRound) {
 	bytes := r.Bytes()
 	s.markCommitted(r)
-	urgent := s.publishRound(r)
+	urgent := s.handOverRound(r)
 	for i := range owed.responses {
-		s.emit(&owed.responses[i])
+		s.respondOK(&owed.responses[i])
 	}
-	s.keep(owed)
+	s.recycleResponses(owed)
 	s.flushClients()
-	s.announce(bytes, urgent)
+	s.scheduleWakeups(bytes, urgent)
 }
 
 func (s *Shard) markCommitted(r *wal.Round) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		if e.Stream.Kind == wal.Messages && !s.gone.has(e.Stream.Topic) {
+		if e.Stream.Kind == wal.Messages && !s.deletedTopics.has(e.Stream.Topic) {
 			p := s.partitionOf(e.Stream.Topic, e.Stream.Partition)
 			p.committed = max(p.committed, e.Last()) // a catch-up may have brought more already
 		}
 	}
 }
 
-// publishRound hands a committed and flushed round, with its reference, to the coordinator and the store. It reports
+// handOverRound hands a committed and flushed round, with its reference, to the coordinator and the store. It reports
 // whether the coordinator must be woken at once, because someone waits for the round.
-func (s *Shard) publishRound(r *wal.Round) (urgent bool) {
+func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
 	r.Retain()
 	urgent = s.coord.CommitRound(s.id, r)
-	s.storeRound(r)
+	s.sendToStore(r)
 	return urgent
 }
 
-// storeRound hands a committed and flushed round, with its reference, to the store.
-func (s *Shard) storeRound(r *wal.Round) {
+// sendToStore hands a committed and flushed round, with its reference, to the store.
+func (s *Shard) sendToStore(r *wal.Round) {
 	s.stats.Rounds.Add(1)
 	s.stats.Records.Add(uint64(r.Records()))
 	s.stats.RoundBytes.Add(uint64(r.Bytes()))
 	s.stats.Evicted.Store(s.dedup.Evicted)
 	s.journal.SetCommitted(r.Number)
-	s.published = r.Number
-	s.sweepBytes += int64(r.Bytes())
-	if _, capacity := s.journal.Usage(); s.sweepBytes >= max(capacity/sweepDivisor, s.store.sweepBytes.Load()) {
-		s.sweepBytes = 0
+	s.lastHandedOver = r.Number
+	s.bytesSinceSweep += int64(r.Bytes())
+	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >= max(capacity/sweepDivisor, s.store.minSweepBytes.Load()) {
+		s.bytesSinceSweep = 0
 		s.store.requestSweep()
 	}
-	s.store.add(r)
+	s.store.addRound(r)
 }
 
-// announce wakes the coordinator for urgent rounds. Other wake-ups wait for nudgeBytes or nudgeAfter.
-func (s *Shard) announce(bytes int, urgent bool) {
+// scheduleWakeups follows the handover of committed rounds. It wakes the coordinator at once if they are urgent. Other
+// wake-ups are batched until wakeAfterBytes have been handed over or maxWakeDelay has passed.
+func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
 	switch {
 	case urgent && s.inline.active.Load():
-		s.inline.urgent = true
+		s.inline.urgentCommit = true
 	case urgent:
 		s.coord.NudgeJournal(s.id)
 	}
-	s.quietBytes += bytes
-	if s.quietBytes >= nudgeBytes {
-		s.nudge()
-	} else if s.nudgeAt == 0 {
-		s.nudgeAt = s.cfg.Now() + nudgeAfter
+	s.bytesSinceWake += bytes
+	if s.bytesSinceWake >= wakeAfterBytes {
+		s.wakeCoordAndStore()
+	} else if s.wakeAt == 0 {
+		s.wakeAt = s.cfg.Now() + maxWakeDelay
 	}
 }
 
-// nudge wakes the coordinator and the store for the rounds that were handed over quietly.
-func (s *Shard) nudge() {
-	s.quietBytes, s.nudgeAt = 0, 0
+// wakeCoordAndStore wakes the coordinator and the store for the rounds that were queued without a wake-up.
+func (s *Shard) wakeCoordAndStore() {
+	s.bytesSinceWake, s.wakeAt = 0, 0
 	s.coord.NudgeJournal(s.id)
 	s.store.inbox.Nudge()
 }
 
-func (s *Shard) keep(owed *roundResponses) {
+// recycleResponses empties a round's list of responses and keeps its memory for a later round.
+func (s *Shard) recycleResponses(owed *pendingRound) {
 	clear(owed.responses)
-	if len(s.freeLists) < 4 {
-		s.freeLists = append(s.freeLists, owed.responses[:0])
+	if len(s.freeResponseLists) < 4 {
+		s.freeResponseLists = append(s.freeResponseLists, owed.responses[:0])
 	}
 	owed.responses = nil
 }
@@ -235,20 +240,20 @@ type responseRun struct {
 	frames     []byte
 }
 
-// maxResponseRun is the size in bytes at which a run is delivered.
+// maxResponseRun is the size in bytes at which a responseRun is passed to its client.
 const maxResponseRun = 16 << 10
 
-// emitLocal responds to the publishes of a flushed round that asked only for local durability.
-func (s *Shard) emitLocal(e *roundResponses) {
-	local := func(a response) bool { return a.durability == protocol.DurabilityLocal }
+// respondLocalDurability responds to the publishes of a flushed round that asked only for local durability.
+func (s *Shard) respondLocalDurability(e *pendingRound) {
+	local := func(a pendingResponse) bool { return a.durability == protocol.DurabilityLocal }
 	if !slices.ContainsFunc(e.responses, local) {
 		return
 	}
-	s.timer.releasedLocal(&e.times)
+	s.timer.onLocalDurable(&e.times)
 	rest := e.responses[:0]
 	for i := range e.responses {
 		if a := &e.responses[i]; a.durability == protocol.DurabilityLocal {
-			s.emit(a)
+			s.respondOK(a)
 		} else {
 			rest = append(rest, *a)
 		}
@@ -257,22 +262,22 @@ func (s *Shard) emitLocal(e *roundResponses) {
 	e.responses = rest
 }
 
-// emit sends the OKs of a, at the latest with the next flushClients.
-func (s *Shard) emit(a *response) {
-	if a.typed != nil {
-		if !s.held.hold(s, a) {
-			finishAppend(a.typed, a.part, uint64(a.seq))
+// respondOK sends the OKs of a, at the latest with the next flushClients.
+func (s *Shard) respondOK(a *pendingResponse) {
+	if a.appendReq != nil {
+		if !s.heldAppends.maybeHold(s, a) {
+			finishAppend(a.appendReq, a.part, uint64(a.seq))
 		}
 		return
 	}
-	r := &s.oks
+	r := &s.okRun
 	res := protocol.PubResult{
-		Durability: reached(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed),
+		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed),
 		Flags: a.flags,
 	}
-	for i := uint64(0); i < uint64(a.n); i++ {
+	for i := uint64(0); i < uint64(a.count); i++ {
 		if r.client != a.client || r.end != a.req+i || len(r.frames) >= maxResponseRun {
-			s.deliverRun()
+			s.deliverResponseRun()
 			r.client, r.first, r.end = a.client, a.req+i, a.req+i
 		}
 		res.Sequence = uint64(a.seq) + i
@@ -285,44 +290,46 @@ func (s *Shard) emit(a *response) {
 	}
 }
 
-func (s *Shard) deliverRun() {
-	r := &s.oks
+func (s *Shard) deliverResponseRun() {
+	r := &s.okRun
 	if r.client == nil {
 		return
 	}
 	r.client.CompleteRun(r.first, r.frames, len(r.frames)/int(r.end-r.first))
-	s.touch(r.client)
+	s.markForFlush(r.client)
 	r.client, r.frames = nil, r.frames[:0]
 }
 
-// reached returns the durability to report. A flush on a standalone broker counts as a quorum's.
-func reached(asked protocol.Durability) protocol.Durability {
+// reportedDurability returns the durability to put in an OK. A flush on a standalone broker counts as quorum
+// durability.
+func reportedDurability(asked protocol.Durability) protocol.Durability {
 	if asked == protocol.DurabilityTopic {
 		return protocol.DurabilityQuorum
 	}
 	return asked
 }
 
-// touch remembers a client that has responses to flush. Runs of one client are the common case.
-func (s *Shard) touch(c port.Client) {
-	if n := len(s.touched); n > 0 && s.touched[n-1] == c {
+// markForFlush adds a client to those that flushClients flushes. It skips only an immediate repetition, which is the
+// common case.
+func (s *Shard) markForFlush(c port.Client) {
+	if n := len(s.clientsToFlush); n > 0 && s.clientsToFlush[n-1] == c {
 		return
 	}
-	s.touched = append(s.touched, c)
+	s.clientsToFlush = append(s.clientsToFlush, c)
 }
 
 // flushClients flushes each connection that got responses.
 func (s *Shard) flushClients() {
-	s.held.release(s)
-	s.deliverRun()
-	port.FlushAll(s.touched)
-	clear(s.touched)
-	s.touched = s.touched[:0]
-	s.timer.responded()
+	s.heldAppends.releaseReady(s)
+	s.deliverResponseRun()
+	port.FlushAll(s.clientsToFlush)
+	clear(s.clientsToFlush)
+	s.clientsToFlush = s.clientsToFlush[:0]
+	s.timer.onResponded()
 }
 
-// stop refuses all further writes and reports whether err is the first failure. Any goroutine may call it.
-func (s *Shard) stop(err error) bool {
+// stopWrites refuses all further writes and reports whether err is the first failure. Any goroutine may call it.
+func (s *Shard) stopWrites(err error) bool {
 	text := "the broker's disk failed; writes are refused until it is restarted: see its log"
 	if !s.failure.CompareAndSwap(nil, port.Refused(protocol.CodeReadOnlyDegraded, text)) {
 		return false
@@ -333,41 +340,41 @@ func (s *Shard) stop(err error) bool {
 
 // fail stops the shard permanently.
 func (s *Shard) fail(err error) {
-	if s.stop(fmt.Errorf("shard %d: %w", s.id, err)) {
+	if s.stopWrites(fmt.Errorf("shard %d: %w", s.id, err)) {
 		s.log.Error("the journal failed; writes are refused until a restart; check the disk",
 			logevent.ShardFailed.Attr(), "err", err)
 	}
 	s.refuseUncommitted(s.failure.Load())
 	s.hold.release()
 	if s.journal.Err() != nil {
-		s.journal.Discard() // it is never written, and a shutdown would wait for it
+		s.journal.Discard() // the gathering round can never be written, and a shutdown would wait for it
 	}
 }
 
 // refuseUncommitted refuses every publish that waits for a commit. Its message may still be committed.
 func (s *Shard) refuseUncommitted(f *port.Refusal) {
-	s.refuseOwed(&s.gathering, f)
+	s.refuseResponses(&s.gathering, f)
 	for i := range s.inFlight.Len() {
-		s.refuseOwed(s.inFlight.At(i), f)
+		s.refuseResponses(s.inFlight.At(i), f)
 	}
 }
 
-func (s *Shard) refuseOwed(owed *roundResponses, f *port.Refusal) {
+func (s *Shard) refuseResponses(owed *pendingRound, f *port.Refusal) {
 	for i := range owed.responses {
 		a := &owed.responses[i]
-		if a.typed != nil {
-			refuseAppend(a.typed, f.Code, f.Text, true)
+		if a.appendReq != nil {
+			refuseAppend(a.appendReq, f.Code, f.Text, true)
 			continue
 		}
-		s.frame = protocol.AppendErr(s.frame[:0], f.Code, a.op, f.Text)
-		for j := uint32(0); j < a.n; j++ {
-			a.client.Complete(a.req+uint64(j), s.frame)
+		s.scratchFrame = protocol.AppendErr(s.scratchFrame[:0], f.Code, a.op, f.Text)
+		for j := uint32(0); j < a.count; j++ {
+			a.client.Complete(a.req+uint64(j), s.scratchFrame)
 		}
-		s.touch(a.client)
+		s.markForFlush(a.client)
 	}
 	clear(owed.responses)
 	owed.responses = owed.responses[:0]
-	owed.times.refused()
+	owed.times.clearWaiting()
 }
 
 func finishAppend(a *port.Append, part *partition, first uint64) {

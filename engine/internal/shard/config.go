@@ -24,7 +24,7 @@ type Config struct {
 	runloop.Env
 	// Pin binds each shard's thread to a CPU.
 	Pin bool
-	// Paced says that there is a commit interval, which takes effect only in Set.RunInline.
+	// Paced is set if a commit interval is configured. The interval takes effect only in Set.RunInline.
 	Paced bool
 	// SpaceReserve is how many bytes messages leave free on the disk.
 	SpaceReserve int64
@@ -46,7 +46,7 @@ type Config struct {
 	Dropped func(journal int, deleted func(topic uint16) bool)
 
 	contention contention
-	slow       slowDisk
+	slowDisk   slowDisk
 }
 
 // Coordinator is what the shards need of the coordinator; package coord documents the methods. None is called for each

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// An inline write blocks a thread that also feeds other shards, so their work waits in its sockets. Load does not end
-// that by itself, because shards that run inline stay asleep. The types here move writes to the shards' own threads
-// when that is faster.
+// An inline write blocks an event loop that also feeds other shards, so their requests wait in its sockets. More load
+// does not end that, because a shard whose turns run inline stays asleep. The types here detect when it is faster to
+// write on the shards' own threads.
 
 const (
-	// An inline turn that begins within backToBack of the end of the previous one has probably waited for it.
-	backToBack = 25 * time.Microsecond
-	// wakeCost is about what an inline write saves.
+	// An inline turn that begins within backToBackGap of the end of the previous one has probably waited for it.
+	backToBackGap = 25 * time.Microsecond
+	// wakeCost is the approximate cost of the thread wake-up that an inline write saves.
 	wakeCost = 25 * time.Microsecond
 	// collisionWindow is about how many writes the average delay covers.
 	collisionWindow = 16
@@ -24,24 +24,24 @@ const (
 //
 // The shards share it. Concurrent updates may lose a sample, which does no harm.
 type contention struct {
-	shard, ended atomic.Int64 // of the latest write
-	delay        atomic.Int64
-	// high: the delay has exceeded wakeCost, and has not fallen to half of that since.
+	lastShard, lastEnded atomic.Int64 // of the latest write
+	averageDelay         atomic.Int64
+	// high is set when averageDelay exceeds wakeCost, and cleared when it falls below half of that.
 	high atomic.Bool
 }
 
-// add takes a finished write, or the inline turn that made it. It reports whether that began before the previous one
-// was out of the way.
+// add records a finished write, or the inline turn that made it. It reports whether the write overlapped the previous
+// one or, if it ran inline, was queued behind it.
 func (c *contention) add(shard int, began, ended time.Duration, inline bool) (collided bool) {
-	gap := began - time.Duration(c.ended.Swap(int64(ended)))
-	collided = gap < 0 || inline && gap < backToBack
+	gap := began - time.Duration(c.lastEnded.Swap(int64(ended)))
+	collided = gap < 0 || inline && gap < backToBackGap
 	sample := time.Duration(0)
-	if other := c.shard.Swap(int64(shard)) != int64(shard); other && collided {
-		sample = min(ended-began, slowWrite) / 2
+	if other := c.lastShard.Swap(int64(shard)) != int64(shard); other && collided {
+		sample = min(ended-began, slowInlineWrite) / 2
 	}
-	delay := time.Duration(c.delay.Load())
+	delay := time.Duration(c.averageDelay.Load())
 	delay += (sample - delay) / collisionWindow
-	c.delay.Store(int64(delay))
+	c.averageDelay.Store(int64(delay))
 	if high := c.high.Load(); high && delay < wakeCost/2 || !high && delay > wakeCost {
 		c.high.Store(!high)
 	}
@@ -49,36 +49,36 @@ func (c *contention) add(shard int, began, ended time.Duration, inline bool) (co
 }
 
 const (
-	// After backlogStreak inline writes in a row that had to wait, a follower writes on its own thread until
-	// backlogWrites in a row had only one round.
-	backlogStreak = 8
-	backlogWrites = 32
+	// After backlogEnterWrites consecutive inline writes that had to wait, a follower writes on the shard's thread. It
+	// returns to inline writes after backlogExitWrites consecutive writes of a single round.
+	backlogEnterWrites = 8
+	backlogExitWrites  = 32
 )
 
-// socketBacklog notices that a follower writes more slowly than its leader. Inline, each round that queues in the
-// socket takes a flush of its own, and the queue grows. On the shard's thread they share one.
+// socketBacklog detects that a follower writes more slowly than its leader. When turns run inline, each round that
+// queues in the socket needs a separate flush, so the queue grows. On the shard's thread, queued rounds share a flush.
 type socketBacklog struct {
-	streak int
-	left   int // writes until inline execution resumes
+	waitStreak int
+	writesLeft int // writes until inline execution resumes
 }
 
-func (b *socketBacklog) exists() bool { return b.left > 0 }
+func (b *socketBacklog) active() bool { return b.writesLeft > 0 }
 
-func (b *socketBacklog) addInline(waited bool) {
-	if b.streak++; !waited {
-		b.streak = 0
-	} else if b.streak == backlogStreak {
-		b.streak, b.left = 0, backlogWrites
+func (b *socketBacklog) addInlineWrite(waited bool) {
+	if b.waitStreak++; !waited {
+		b.waitStreak = 0
+	} else if b.waitStreak == backlogEnterWrites {
+		b.waitStreak, b.writesLeft = 0, backlogExitWrites
 	}
 }
 
-// addOwn takes a write of the shard's thread, which may have had several rounds.
-func (b *socketBacklog) addOwn(several bool) {
+// addShardThreadWrite records a write by the shard's thread. several means that it held more than one round.
+func (b *socketBacklog) addShardThreadWrite(several bool) {
 	switch {
-	case b.left == 0:
+	case b.writesLeft == 0:
 	case several:
-		b.left = backlogWrites
+		b.writesLeft = backlogExitWrites
 	default:
-		b.left--
+		b.writesLeft--
 	}
 }

@@ -40,19 +40,19 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 
 func TestSocketBacklog_LastsWhileRoundsShareWrites(t *testing.T) {
 	var b socketBacklog
-	for i := range 10 * backlogStreak {
-		b.addInline(i%backlogStreak != 0)
+	for i := range 10 * backlogEnterWrites {
+		b.addInlineWrite(i%backlogEnterWrites != 0)
 	}
-	if b.addOwn(true); b.exists() {
+	if b.addShardThreadWrite(true); b.active() {
 		t.Fatal("short bursts count as a backlog")
 	}
-	b.addInline(true)
-	for i := range 10 * backlogWrites {
-		if b.addOwn(i%backlogWrites == 0); !b.exists() {
+	b.addInlineWrite(true)
+	for i := range 10 * backlogExitWrites {
+		if b.addShardThreadWrite(i%backlogExitWrites == 0); !b.active() {
 			t.Fatalf("no backlog at write %d", i)
 		}
 	}
-	if b.addOwn(false); b.exists() {
+	if b.addShardThreadWrite(false); b.active() {
 		t.Error("the backlog does not end")
 	}
 }

@@ -27,27 +27,27 @@ type Cut struct {
 }
 
 // Cut passes done the cut at an index, or with 0 the newest one, and keeps the rounds after it in memory for a while.
-func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.do(func() { done(s.repl.cutOf(at)) }) }
+func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.post(func() { done(s.repl.pinCut(at)) }) }
 
-// KeepFor keeps the rounds that a follower lacks in memory for a while, although it takes none.
+// KeepFor keeps the rounds that a follower lacks in memory for pinDuration, while the follower is not accepting rounds.
 func (s *Shard) KeepFor(peer replica.NodeID) {
-	s.do(func() {
+	s.post(func() {
 		r, lacks, now := s.repl, s.PeerFlushed(peer)+1, s.cfg.Now()
-		if now < r.pinUntil {
-			lacks = min(lacks, r.pin)
+		if now < r.pinnedUntil {
+			lacks = min(lacks, r.pinnedFrom)
 		}
-		r.pin, r.pinUntil = lacks, now+pinFor
+		r.pinnedFrom, r.pinnedUntil = lacks, now+pinDuration
 	})
 }
 
-// Throttle limits publishes to so many bytes per second while a follower catches up; 0 lifts the limit.
-func (s *Shard) Throttle(limit uint64) { s.do(func() { s.repl.limit = limit }) }
+// Throttle limits publishes to limit bytes per second while a follower catches up; 0 lifts the limit.
+func (s *Shard) Throttle(limit uint64) { s.post(func() { s.repl.throttleRate = limit }) }
 
-// lostEnds reports whether damaged files hide where a partition's committed records end.
-func (s *Shard) lostEnds() bool {
+// hasUnknownEnds reports whether damaged files hide where a partition's committed records end.
+func (s *Shard) hasUnknownEnds() bool {
 	for _, parts := range s.topics {
 		for _, p := range parts {
-			if p != nil && p.endLost {
+			if p != nil && p.endUnknown {
 				return true
 			}
 		}
@@ -55,67 +55,70 @@ func (s *Shard) lostEnds() bool {
 	return false
 }
 
-func (r *replication) cutOf(at replica.Index) Cut {
+// pinCut returns the cut at an index, or the newest cut if at is 0, and pins the later rounds in memory.
+func (r *replication) pinCut(at replica.Index) Cut {
 	s := r.s
-	if r.receiver != nil || s.recycler.adopting || s.lostEnds() {
+	if r.receiver != nil || s.recycler.adopting || s.hasUnknownEnds() {
 		return Cut{} // some committed data is missing here
 	}
 	again := at > 0
 	if !again {
-		written := wal.RoundNumber(s.store.written.Load())
+		written := wal.RoundNumber(s.store.lastWritten.Load())
 		for i := r.history.Len() - 1; i >= 0; i-- {
-			if r.history.At(i).r.Number <= written {
-				at = r.oldest + replica.Index(i)
+			if r.history.At(i).round.Number <= written {
+				at = r.historyStart + replica.Index(i)
 				break
 			}
 		}
-		if at == 0 && r.history.Len() == 0 && written >= s.unwritten {
-			at = r.lowest() - 1 // all rounds predate the start, and recovery has written them to segments
+		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwritten {
+			at = r.firstInMemory() - 1 // all rounds predate the start, and recovery has written them to segments
 		}
 	}
-	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 && (r.pin < r.oldest || now >= r.pinUntil) {
-		r.pin, r.pinUntil = r.oldest+replica.Index(n)-1, now+pinFor // it becomes a cut once it is written
+	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 && (r.pinnedFrom < r.historyStart || now >= r.pinnedUntil) {
+		// There is no cut yet. Keep the newest round, which becomes one once it is written back.
+		r.pinnedFrom, r.pinnedUntil = r.historyStart+replica.Index(n)-1, now+pinDuration
 	}
+	// The follower continues with the rounds after the cut, so all of those must be sealed and in memory.
 	e, ok := r.log.EpochAt(at)
-	if at == 0 || !ok || at+1 < r.lowest() || r.log.Last().Index < r.droppedIn {
+	if at == 0 || !ok || at+1 < r.firstInMemory() || r.log.Last().Index < r.topicDropRound {
 		return Cut{}
 	}
-	r.pin, r.pinUntil = at+1, s.cfg.Now()+pinFor
+	r.pinnedFrom, r.pinnedUntil = at+1, s.cfg.Now()+pinDuration
 	c := Cut{Point: replica.Point{Epoch: e, Index: at}, Bytes: r.bytesUpTo(at), Commit: r.log.Commit()}
 	for _, parts := range s.topics {
 		for _, p := range parts {
 			if p != nil && p.committed > 0 {
 				c.Partitions = append(c.Partitions, positionOf(p.stream, p.committed+1))
-				if p.refusal != "" {
+				if p.quarantineText != "" {
 					c.Damaged = append(c.Damaged, p.stream)
 				}
 			}
 		}
 	}
 	if again {
-		if c.Dropped, ok = r.droppedBehind(at); !ok {
+		if c.Dropped, ok = r.droppedAfter(at); !ok {
 			return Cut{}
 		}
 	}
-	c.Windows, c.Incarnations = s.dedup.Snapshot(s.committed), s.recycler.saved.Incarnations
+	c.Windows, c.Incarnations = s.dedup.Snapshot(s.committedSequence), s.recycler.saved.Incarnations
 	return c
 }
 
-// droppedBehind returns Cut.Dropped for the cut at an index, and fails if a later round is not in memory. Deleting a
+// droppedAfter returns Cut.Dropped for the cut at an index, and fails if a later round is not in memory. Deleting a
 // topic removes its files, but a follower that catches up to an earlier point still gets every later round.
-func (r *replication) droppedBehind(at replica.Index) (list []peerwire.Position, ok bool) {
-	if r.s.dropped == (topicSet{}) {
+func (r *replication) droppedAfter(at replica.Index) (list []peerwire.Position, ok bool) {
+	if r.s.topicsWithoutFiles == (topicSet{}) {
 		return nil, true
 	}
 	seen := map[wal.StreamID]struct{}{}
 	for i := at + 1; i <= r.log.Last().Index; i++ {
-		round := r.round(i)
+		round := r.roundAt(i)
 		if round == nil {
 			return nil, false
 		}
 		for k := range round.Entries {
 			e := &round.Entries[k]
-			if e.Stream.Kind != wal.Messages || !r.s.dropped.has(e.Stream.Topic) {
+			if e.Stream.Kind != wal.Messages || !r.s.topicsWithoutFiles.has(e.Stream.Topic) {
 				continue
 			}
 			if _, ok := seen[e.Stream]; ok {
@@ -128,9 +131,10 @@ func (r *replication) droppedBehind(at replica.Index) (list []peerwire.Position,
 	return list, true
 }
 
-// forgot notes that a topic was dropped. The gathering round may hold its records, which a cut could not list.
-func (r *replication) forgot() {
+// onTopicDropped prevents cuts until the gathering round is sealed. That round may hold records of the dropped topic,
+// which droppedAfter would not see.
+func (r *replication) onTopicDropped() {
 	if records, _ := r.s.journal.Gathered(); records > 0 {
-		r.droppedIn = r.log.Last().Index + 1
+		r.topicDropRound = r.log.Last().Index + 1
 	}
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A follower is sent what segments hold. With a full disk recovery leaves rounds in the journal: they are not there yet.
+// A catch-up sends what the segments hold. On a full disk, recovery leaves some rounds only in the journal, so there is
+// no cut until they are written back.
 func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 	last := replica.Point{Epoch: 2, Index: 40}
 	log, err := replica.NewLog(1, []replica.NodeID{1, 2, 3}, last, nil)
@@ -18,7 +19,7 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	r := &replication{s: s, self: 1, others: []replica.NodeID{2, 3}, log: log}
+	r := &replication{s: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log}
 	for _, tt := range []struct {
 		name               string
 		unwritten, written wal.RoundNumber
@@ -30,18 +31,18 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		{"all has been written since", 17, 17, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s.unwritten = tt.unwritten
-			s.store.written.Store(uint64(tt.written))
-			if c := r.cutOf(0); (c.Point.Index != 0) != tt.ok || tt.ok && c.Point != last {
+			s.lastUnwritten = tt.unwritten
+			s.store.lastWritten.Store(uint64(tt.written))
+			if c := r.pinCut(0); (c.Point.Index != 0) != tt.ok || tt.ok && c.Point != last {
 				t.Errorf("the cut is %+v", c)
 			}
 		})
 	}
 }
 
-// A topic's files may be gone although a follower is yet to get rounds of before its deletion: the leader has crashed since and
-// leads with the commit index of before, or the topic was deleted while the follower's transfer was under way.
-func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
+// A topic's files may be gone while a follower still needs rounds from before the deletion. Either the leader has
+// crashed and restarted with an older commit index, or the topic was deleted during the follower's transfer.
+func TestCut_ListsDroppedPartitionsWithRecordsInLaterRounds(t *testing.T) {
 	const kept, dropped = 3, 4
 	log, err := replica.NewLog(1, []replica.NodeID{1, 2, 3}, replica.Point{Epoch: 2, Index: 38}, nil)
 	if err != nil {
@@ -51,7 +52,7 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bareShard(new(time.Duration))
-	r := &replication{s: s, self: 1, others: []replica.NodeID{2, 3}, log: log, oldest: 39}
+	r := &replication{s: s, self: 1, peerIDs: []replica.NodeID{2, 3}, log: log, historyStart: 39}
 	entry := func(topic, partition uint16, first wal.Sequence) wal.Entry {
 		return wal.Entry{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}, First: first, Count: 5}
 	}
@@ -62,12 +63,12 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 		if _, err := log.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		r.history.Push(keptRound{r: &wal.Round{Entries: entries}})
+		r.history.Push(historyRound{round: &wal.Round{Entries: entries}})
 	}
-	if c := r.cutOf(39); c.Point.Index == 0 || len(c.Dropped) > 0 {
+	if c := r.pinCut(39); c.Point.Index == 0 || len(c.Dropped) > 0 {
 		t.Errorf("before anything is deleted the cut is %+v", c)
 	}
-	s.dropped.add(dropped)
+	s.topicsWithoutFiles.add(dropped)
 	want := func(topic, partition uint16, next uint64) peerwire.Position {
 		return peerwire.Position{Stream: peerwire.Stream{Kind: uint8(wal.Messages), Topic: topic, Partition: partition}, Next: next}
 	}
@@ -79,12 +80,12 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 		{39, []peerwire.Position{want(dropped, 0, 26), want(dropped, 2, 41)}},
 		{40, nil},
 	} {
-		if c := r.cutOf(tt.at); c.Point.Index == 0 || !slices.Equal(c.Dropped, tt.want) {
+		if c := r.pinCut(tt.at); c.Point.Index == 0 || !slices.Equal(c.Dropped, tt.want) {
 			t.Errorf("the cut at %d is %+v", tt.at, c)
 		}
 	}
-	r.droppedIn = 41
-	if c := r.cutOf(39); c.Point.Index != 0 {
+	r.topicDropRound = 41
+	if c := r.pinCut(39); c.Point.Index != 0 {
 		t.Error("there is a cut while the round that is gathering may have records of the deleted topic")
 	}
 }

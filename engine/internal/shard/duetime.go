@@ -8,28 +8,29 @@ import (
 // dueTimes turns requested due times into the timestamps and delays of one partition's records, so that messages for
 // the same time become due in sequence order.
 type dueTimes struct {
-	// askedMs is the last due time requested, and givenMs the due time that its last record got.
-	askedMs, givenMs uint64
+	// requestedMs is the last due time that a publish asked for, and assignedMs the due time that its record got.
+	requestedMs, assignedMs uint64
 }
 
-// place returns a record's timestamp and delay. lastMs is the partition's latest timestamp; dueMs is 0 for a plain
-// delay.
+// timestampAndDelay returns a record's timestamp and delay. lastMs is the partition's latest timestamp; dueMs is 0 for
+// a plain delay.
 //
 // A record stores a long delay rounded up, so its timestamp is moved back by the excess. If an earlier record prevents
 // that, the message is due a little later, and so are those that follow for the same time.
-func (d *dueTimes) place(nowMs, lastMs uint64, delayMs uint32, dueMs uint64) (timestampMs uint64, delay uint32) {
+func (d *dueTimes) timestampAndDelay(nowMs, lastMs uint64, delayMs uint32,
+	dueMs uint64) (timestampMs uint64, delay uint32) {
 	nowMs = max(nowMs, lastMs)
 	if plain := nowMs + uint64(delayMs); dueMs == 0 || max(plain, dueMs)-min(plain, dueMs) > protocol.MaxDueSkewMs {
 		return nowMs, delayMs
 	}
-	if dueMs != d.askedMs {
-		d.askedMs, d.givenMs = dueMs, dueMs
+	if dueMs != d.requestedMs {
+		d.requestedMs, d.assignedMs = dueMs, dueMs
 	}
-	if d.givenMs <= nowMs {
+	if d.assignedMs <= nowMs {
 		return nowMs, 1 // still a delay, so that it does not overtake the messages that are just becoming due
 	}
-	delay = wal.RoundDelay(uint32(d.givenMs - nowMs))
-	timestampMs = max(lastMs, d.givenMs-uint64(delay))
-	d.givenMs = timestampMs + uint64(delay)
+	delay = wal.RoundDelay(uint32(d.assignedMs - nowMs))
+	timestampMs = max(lastMs, d.assignedMs-uint64(delay))
+	d.assignedMs = timestampMs + uint64(delay)
 	return timestampMs, delay
 }

@@ -9,14 +9,14 @@ import (
 
 // A newly elected node completes its log with rounds that another node has in memory. This file has both sides.
 
-// RequestRounds asks a peer for the rounds up to upTo that the log lacks, and reports to complete at once if there are
-// none; see AwaitAdopted. The caller repeats a request that gets no response.
+// RequestRounds asks a peer for the rounds up to upTo that the log lacks. If it lacks none, RequestRounds acts like
+// AwaitAdopted with complete as the callback. The caller repeats a request that gets no response.
 func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point, complete func(replica.End)) {
-	s.do(func() {
+	s.post(func() {
 		r := s.repl
-		after := r.fetchAfter(upTo)
+		after := r.matchingIndex(upTo)
 		if after >= upTo.Index {
-			r.awaitAdopted(upTo, complete)
+			r.awaitFetched(upTo, complete)
 			return
 		}
 		transfer := peerwire.Transfer{Log: uint16(s.id), ID: id}
@@ -24,13 +24,13 @@ func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point
 	})
 }
 
-// Agree tells done whether the log has the round base. If so, the next RequestRounds asks only for later ones.
+// Agree calls done with whether the log has the round base. If so, the next RequestRounds asks only for later rounds.
 func (s *Shard) Agree(base replica.Point, done func(has bool)) {
-	s.do(func() {
+	s.post(func() {
 		r := s.repl
 		has := r.log.Has(base)
 		if has {
-			r.agreed = max(r.agreed, base.Index)
+			r.fetchMatchIndex = max(r.fetchMatchIndex, base.Index)
 		}
 		done(has)
 	})
@@ -38,39 +38,40 @@ func (s *Shard) Agree(base replica.Point, done func(has bool)) {
 
 // AwaitAdopted passes done the log's end once the fetched rounds up to upTo are flushed here, or cannot be.
 func (s *Shard) AwaitAdopted(upTo replica.Point, done func(replica.End)) {
-	s.do(func() { s.repl.awaitAdopted(upTo, done) })
+	s.post(func() { s.repl.awaitFetched(upTo, done) })
 }
 
-// adoption is a pending AwaitAdopted.
-type adoption struct {
+// fetchWaiter is a pending AwaitAdopted.
+type fetchWaiter struct {
 	upTo replica.Index
 	done func(replica.End)
 }
 
-func (r *replication) awaitAdopted(upTo replica.Point, done func(replica.End)) {
-	r.adopting = &adoption{upTo.Index, done}
-	r.adopted()
+func (r *replication) awaitFetched(upTo replica.Point, done func(replica.End)) {
+	r.fetchWaiter = &fetchWaiter{upTo.Index, done}
+	r.maybeFinishFetch()
 }
 
-// adopted completes the pending adoption once the fetched rounds are flushed. If they cannot be, it reports a shorter
-// log, and another node has to lead.
-func (r *replication) adopted() {
-	a := r.adopting
-	if r.s.journal.Err() == nil && !r.held &&
+// maybeFinishFetch completes the pending adoption once the fetched rounds are flushed. If they cannot be, it reports a
+// shorter log, and another node has to lead.
+func (r *replication) maybeFinishFetch() {
+	a := r.fetchWaiter
+	if r.s.journal.Err() == nil && !r.awaitsSpace &&
 		(r.incoming.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
 		return
 	}
-	r.adopting = nil
+	r.fetchWaiter = nil
 	a.done(r.log.End())
 }
 
-// fetchAfter returns the index up to which this log matches a peer's log that ends at upto.
-func (r *replication) fetchAfter(upto replica.Point) replica.Index {
+// matchingIndex returns the index up to which this log matches a peer's log that ends at upto.
+func (r *replication) matchingIndex(upto replica.Point) replica.Index {
 	last := r.log.Last()
 	if last.Epoch == upto.Epoch {
 		return min(last.Index, upto.Index) // both have it from the same leader
 	}
-	return max(r.agreed, min(r.log.Commit(), last.Index))
+	// Committed rounds are the same on every node. Later ones match only as far as this fetch has confirmed.
+	return max(r.fetchMatchIndex, min(r.log.Commit(), last.Index))
 }
 
 // fetchRequest is a peer's request for rounds.
@@ -90,13 +91,14 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		end(false, fmt.Sprintf("node has not flushed round %s", req.UpTo))
 		return
 	}
-	if req.After+1 < r.lowest() {
-		f := &peerwire.Behind{Transfer: req.Transfer, Epoch: r.fenced, Base: r.base(), Committed: r.committed()}
+	if req.After+1 < r.firstInMemory() {
+		f := &peerwire.Behind{Transfer: req.Transfer, Epoch: r.fencedEpoch, Base: r.pointBeforeMemory(),
+			Committed: r.commitPoint()}
 		r.peers.Bulk(req.peer, f, nil, nil)
 		return
 	}
 	for i := req.After + 1; i <= req.UpTo.Index; i++ {
-		round := r.round(i)
+		round := r.roundAt(i)
 		if round == nil {
 			end(false, fmt.Sprintf("round %d is not in memory", i))
 			return
@@ -109,7 +111,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		round.Retain()
 		if !r.peers.Bulk(req.peer, &f, round.Payload(), round) {
 			round.Release()
-			rest := *req // without a Writable, the peer repeats its request from where it is then
+			rest := *req // Writable resumes it; failing that, the peer repeats its request
 			rest.After = i - 1
 			r.pendingFetch = &rest
 			return

@@ -11,18 +11,19 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// queue adds a peer's round to the backlog for the journal. A round that it drops is sent again.
-func (r *replication) queue(pf *peerFrame) {
+// enqueueIncoming adds a peer's round to the backlog for the journal. It may drop the round, which is then sent again.
+func (r *replication) enqueueIncoming(pf *peerFrame) {
 	if pf.kind == frameAppend && pf.append.Epoch == r.epoch {
-		r.offered = max(r.offered, pf.append.Prev.Index, pf.append.Point.Index)
-		if r.held { // otherwise take applies the commit index
+		r.highestOffered = max(r.highestOffered, pf.append.Prev.Index, pf.append.Point.Index)
+		if r.awaitsSpace { // otherwise tryAppendFrame applies the commit index
 			r.log.LeaderCommit(pf.append.Epoch, pf.append.Commit)
-			r.advance()
+			r.advanceCommit()
 		}
 	}
-	// A leader takes no rounds, and a catch-up ends by reopening the engine. A long backlog behind a round that waits
-	// for disk space would hold up the other logs.
-	if r.incoming.Len() >= maxIncoming || r.leading || r.receiver != nil || r.held && r.incoming.Len() >= maxHeld {
+	// A leader accepts no rounds, and neither does a node in a catch-up, which ends by reopening the engine. While the
+	// first round waits for disk space the backlog stays short, because a long one would hold up the other logs.
+	if r.incoming.Len() >= maxIncoming || r.leading || r.receiver != nil ||
+		r.awaitsSpace && r.incoming.Len() >= maxIncomingWhileFull {
 		pf.drop()
 		return
 	}
@@ -35,14 +36,14 @@ func (r *replication) dropIncoming() {
 		r.incoming.Pop()
 		pf.drop()
 	}
-	r.held, r.neededTo = false, 0
+	r.awaitsSpace, r.quorumNeedsUpTo = false, 0
 }
 
-// receive appends the leader's rounds, and those that this node has fetched, to the journal.
-func (r *replication) receive() {
+// appendIncoming appends the leader's rounds, and those that this node has fetched, to the journal.
+func (r *replication) appendIncoming() {
 	s := r.s
-	if r.adopting != nil {
-		defer r.advance()
+	if r.fetchWaiter != nil {
+		defer r.advanceCommit()
 	}
 	s.journal.Couple() // write the rounds that arrived while the disk was busy together
 	defer s.journal.Uncouple()
@@ -51,21 +52,22 @@ func (r *replication) receive() {
 		if len(pf.bytes()) > 0 && s.journal.Busy() {
 			return
 		}
-		if r.held && r.waits(pf) {
-			r.log.Doubt() // as in hold
+		if r.awaitsSpace && r.decideSpaceWait(pf) {
+			r.log.Doubt() // as in maybeHoldForSpace
 			return
 		}
-		if !r.take(pf) {
+		if !r.tryAppendFrame(pf) {
 			return
 		}
 		r.incoming.Pop()
-		r.held = false
+		r.awaitsSpace = false
 		pf.drop()
 	}
 }
 
-// take handles a peer's round or probe. It returns false if the round has to wait.
-func (r *replication) take(pf *peerFrame) bool {
+// tryAppendFrame handles a peer's round or probe. It returns false if the round has to wait, and true if the frame is
+// finished with, whether it was accepted or not.
+func (r *replication) tryAppendFrame(pf *peerFrame) bool {
 	s, a := r.s, &pf.append
 	payload := pf.bytes()
 	if len(payload) > 0 {
@@ -76,7 +78,7 @@ func (r *replication) take(pf *peerFrame) bool {
 				"peer", r.nameOf(pf.peer), "point", a.Point, "err", err)
 			return true
 		default:
-			s.appendFailed(err)
+			s.handleAppendError(err)
 			return false
 		}
 		if p := s.journal.GatheredPosition(); p.Point != logPoint(a.Point) || p.Prev != wal.Epoch(a.Prev.Epoch) {
@@ -85,36 +87,37 @@ func (r *replication) take(pf *peerFrame) bool {
 				logevent.RoundMismatched.Attr(), "peer", r.nameOf(pf.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
-		if r.hold(pf) || s.recycler.holdsBack(a.Prev) {
+		if r.maybeHoldForSpace(pf) || s.recycler.adoptBeforeRound(a.Prev) {
 			s.journal.Discard()
 			return false
 		}
 	}
 	var v replica.Verdict
-	if pf.kind == frameAdopt {
+	if pf.kind == frameFetched {
 		if v = r.log.Adopt(a.Prev, a.Point); v.Kind == replica.Accept || v.Kind == replica.Replace ||
 			v.Kind == replica.Duplicate {
-			r.agreed = max(r.agreed, a.Point.Index)
+			r.fetchMatchIndex = max(r.fetchMatchIndex, a.Point.Index)
 		}
 	} else {
 		v = r.log.Append(a.Epoch, a.Prev, a.Point, a.Commit)
 	}
 	switch v.Kind {
 	case replica.Replace:
-		r.cut(v.From)
-		r.sealed(a.Point, v.Ticket, nil)
+		// The round conflicts with uncommitted rounds of another epoch, which must never be handed over.
+		r.truncateFrom(v.From)
+		r.submitRound(a.Point, v.Ticket, nil)
 	case replica.Accept:
-		r.sealed(a.Point, v.Ticket, nil)
+		r.submitRound(a.Point, v.Ticket, nil)
 	default:
 		s.journal.Discard()
-		r.refused(pf, v)
+		r.onRoundNotAccepted(pf, v)
 	}
-	r.advance()
+	r.advanceCommit()
 	return true
 }
 
-// refused handles a round that is not written.
-func (r *replication) refused(pf *peerFrame, v replica.Verdict) {
+// onRoundNotAccepted handles a round that is not written, and sends the leader a rejection if the verdict needs one.
+func (r *replication) onRoundNotAccepted(pf *peerFrame, v replica.Verdict) {
 	switch v.Kind {
 	case replica.Gap, replica.Stale, replica.Divergent:
 		if v.Kind == replica.Divergent && v.Reject {
@@ -133,41 +136,41 @@ func (r *replication) refused(pf *peerFrame, v replica.Verdict) {
 	}
 }
 
-// cut discards the uncommitted rounds from an index on, because another leader has replaced them.
-func (r *replication) cut(from replica.Index) {
+// truncateFrom discards the uncommitted rounds from an index on, because another leader has replaced them.
+func (r *replication) truncateFrom(from replica.Index) {
 	f := &r.s.inFlight
 	if f.Len() > 0 && f.Back().repl.point.Index >= from {
 		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from,
 			"last", f.Back().repl.point)
 	}
 	for f.Len() > 0 && f.Back().repl.point.Index >= from {
-		f.Back().repl.r.Release()
+		f.Back().repl.round.Release()
 		f.PopBack()
 	}
 }
 
-// acknowledge tells the leader what is flushed here.
-func (r *replication) acknowledge() {
+// sendFlushed reports to the leader how far the log is flushed here, unless it has already reported that.
+func (r *replication) sendFlushed() {
 	epoch, index := r.log.Ack()
 	if epoch == 0 || r.leader == 0 || r.receiver != nil {
 		return
 	}
 	f := peerwire.Flushed{Log: uint16(r.s.id), Voter: r.voter, Epoch: epoch, Index: index, Instance: r.instance}
-	if f == r.acked {
+	if f == r.lastAckSent {
 		return
 	}
 	if sent := f; r.peers.Flushed(r.leader, &sent) { // the copy keeps f off the heap: this runs every turn
-		r.acked = f
+		r.lastAckSent = f
 	}
 }
 
-// apply advances the sequences and producer windows by a round that another node sealed: a committed one, or an earlier
-// leader's that precedes this node's own. It is idempotent.
-func (s *Shard) apply(r *wal.Round) {
+// applyPeerRound advances the sequences and producer windows by a round that another node sealed: a committed one, or
+// an earlier leader's that precedes this node's own. It is idempotent.
+func (s *Shard) applyPeerRound(r *wal.Round) {
 	var rec wal.Record
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		if e.Stream.Kind == wal.Messages && s.gone.has(e.Stream.Topic) {
+		if e.Stream.Kind == wal.Messages && s.deletedTopics.has(e.Stream.Topic) {
 			continue
 		}
 		switch e.Stream.Kind {

@@ -10,7 +10,7 @@ type FuturePartition struct {
 // FindFuture calls found, on the shard's goroutine, with the partitions whose newest timestamp is after limitMs. It is
 // never called if the shard has closed. Any goroutine may call FindFuture.
 func (s *Shard) FindFuture(limitMs uint64, found func([]FuturePartition)) {
-	s.do(func() {
+	s.post(func() {
 		var list []FuturePartition
 		for _, partitions := range s.topics {
 			for _, p := range partitions {

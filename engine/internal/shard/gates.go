@@ -10,29 +10,31 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// gates has the epoch of each Kafka producer with an open transaction in a partition. It is nil if there is none. It
-// follows the journal's end, not its commit point: a batch commits only after the write that opened its gate.
-type gates map[uint64]uint16
+// txnGates maps each Kafka producer with an open transaction in a partition to its epoch. Such an entry is a gate: only
+// while it is open may the producer append transactional batches. The map is nil if it is empty. Gates change when a
+// write is appended, not when it commits. That is safe because a batch commits only after the write that opened its
+// gate.
+type txnGates map[uint64]uint16
 
-// check returns why a publish may not pass, or 0. A publish outside the transaction of its producer may not, because an
-// abort would hide it.
-func (g gates) check(r *pubRequest) (protocol.ErrorCode, string) {
+// check returns why the gates refuse a publish, or 0. A producer with an open transaction may not publish outside it,
+// because an abort would hide that message too.
+func (g txnGates) check(r *pubRequest) (protocol.ErrorCode, string) {
 	epoch, open := g[r.producerID]
-	switch transactional := r.typed != nil && r.typed.Transactional; {
+	switch transactional := r.appendReq != nil && r.appendReq.Transactional; {
 	case mutant.Is("kafka-tx-no-gate"):
 	case !transactional && open:
 		return protocol.CodeTxUnknown, "this producer id has an open Kafka transaction here: use another id"
 	case !transactional:
-	case open && epoch > r.typed.Producer.Epoch:
+	case open && epoch > r.appendReq.Producer.Epoch:
 		return protocol.CodeProducerEpochStale, "a newer epoch of the producer has a transaction in the partition"
-	case !open || epoch < r.typed.Producer.Epoch:
+	case !open || epoch < r.appendReq.Producer.Epoch:
 		return protocol.CodeTxUnknown, "the producer has no open transaction that includes the partition"
 	}
 	return 0, ""
 }
 
-// passGate refuses a publish that may not pass, and reports whether it may.
-func (s *Shard) passGate(p *partition, r *pubRequest) bool {
+// enforceGate reports whether the partition's gates admit a publish, and sends the refusal if they do not.
+func (s *Shard) enforceGate(p *partition, r *pubRequest) bool {
 	code, text := p.gates.check(r)
 	if code != 0 {
 		s.refuse(r, code, text)
@@ -40,26 +42,27 @@ func (s *Shard) passGate(p *partition, r *pubRequest) bool {
 	return code == 0
 }
 
-// gated returns the partition of a gate, or nil if its topic was deleted.
-func (s *Shard) gated(g *port.Gate) *partition {
-	if s.gone.has(g.Topic) || g.Incarnation != s.recycler.of(g.Topic) {
+// partitionOfGate returns the partition of a gate, or nil if its topic was deleted.
+func (s *Shard) partitionOfGate(g *port.Gate) *partition {
+	if s.deletedTopics.has(g.Topic) || g.Incarnation != s.recycler.incarnationOf(g.Topic) {
 		return nil
 	}
 	return s.partitionOf(g.Topic, g.Partition)
 }
 
-// stamp puts the partitions' present ends into w.
-func (s *Shard) stamp(w *port.Write) {
+// fillPartitionEnds writes into w's ledger record, for each stamp, the partition's next sequence if the stamp opens a
+// gate, and otherwise its last sequence.
+func (s *Shard) fillPartitionEnds(w *port.Write) {
 	for i := range w.Stamps {
 		st := &w.Stamps[i]
 		var seq wal.Sequence
-		switch p := s.gated(&st.Gate); {
+		switch p := s.partitionOfGate(&st.Gate); {
 		case st.At == 0:
 			continue
 		case p == nil:
 		case st.Opens:
 			seq = p.last + 1
-		case p.endLost:
+		case p.endUnknown:
 			seq = port.UnknownEnd
 		default:
 			seq = p.last
@@ -69,23 +72,23 @@ func (s *Shard) stamp(w *port.Write) {
 }
 
 func (s *Shard) setGate(g *port.Gate, open bool) {
-	switch p := s.gated(g); {
+	switch p := s.partitionOfGate(g); {
 	case p == nil:
 	case !open:
 		if delete(p.gates, g.Producer); len(p.gates) == 0 {
 			p.gates = nil
 		}
 	case p.gates == nil:
-		p.gates = gates{g.Producer: g.Epoch}
+		p.gates = txnGates{g.Producer: g.Epoch}
 	default:
 		p.gates[g.Producer] = g.Epoch
 	}
 }
 
 // OpenGates implements port.GateLog.
-func (j *journals) OpenGates(journal int, list []port.Gate) {
+func (j *journalPort) OpenGates(journal int, list []port.Gate) {
 	s := j.set[journal]
-	s.do(func() {
+	s.post(func() {
 		for i := range list {
 			s.setGate(&list[i], true)
 		}
@@ -99,27 +102,27 @@ func (j *journals) OpenGates(journal int, list []port.Gate) {
 type heldAppends struct{ container.Deque[heldAppend] }
 
 type heldAppend struct {
-	response
+	pendingResponse
 	round wal.RoundNumber
 }
 
-// hold takes a successful append unless its outcome can be reported now.
-func (h *heldAppends) hold(s *Shard, a *response) bool {
-	if !a.typed.Transactional || s.id == 0 || s.repl == nil {
+// maybeHold queues the outcome of a successful append if it must not be reported yet, and reports whether it did.
+func (h *heldAppends) maybeHold(s *Shard, a *pendingResponse) bool {
+	if !a.appendReq.Transactional || s.id == 0 || s.repl == nil {
 		return false
 	}
-	n := s.repl.emitted()
+	n := s.repl.respondedCount()
 	if n > 0 {
-		h.Push(heldAppend{*a, s.inFlight.At(n - 1).round})
+		h.Push(heldAppend{*a, s.inFlight.At(n - 1).number})
 	}
 	return n > 0
 }
 
-// release reports the outcomes that need not wait any longer. Once this node stops leading, it takes no cut and accepts
-// no commit.
-func (h *heldAppends) release(s *Shard) {
-	for h.Len() > 0 && (h.Front().round <= s.published || !s.repl.leading || s.failure.Load() != nil) {
+// releaseReady reports the outcomes whose rounds have been handed over. It reports all of them once this node has
+// failed or stopped leading, because it then takes no backup cut and accepts no transaction commit.
+func (h *heldAppends) releaseReady(s *Shard) {
+	for h.Len() > 0 && (h.Front().round <= s.lastHandedOver || !s.repl.leading || s.failure.Load() != nil) {
 		a := h.Pop()
-		finishAppend(a.typed, a.part, uint64(a.seq))
+		finishAppend(a.appendReq, a.part, uint64(a.seq))
 	}
 }

@@ -13,16 +13,16 @@ func (c *appendCounter) Appended(*port.Append) { *c++ }
 
 func TestHeldAppends_WaitUntilTheLoopHasTheirRound(t *testing.T) {
 	for name, release := range map[string]func(*Shard){
-		"the leader has flushed the round": func(s *Shard) { s.published = 7 },
+		"the leader has flushed the round": func(s *Shard) { s.lastHandedOver = 7 },
 		"the leader is deposed":            func(s *Shard) { s.repl.leading = false },
 	} {
 		s := bareShard(new(time.Duration))
-		s.id, s.repl, s.published = 1, &replication{s: s, leading: true}, 6
-		s.inFlight.Push(roundResponses{round: 7, repl: replicaRound{emitted: true}})
-		s.inFlight.Push(roundResponses{round: 8})
+		s.id, s.repl, s.lastHandedOver = 1, &replication{s: s, leading: true}, 6
+		s.inFlight.Push(pendingRound{number: 7, repl: replicaRound{responded: true}})
+		s.inFlight.Push(pendingRound{number: 8})
 		var plain, transactional appendCounter
-		s.emit(&response{typed: &port.Append{Sink: &plain}, part: s.partitionOf(1, 0)})
-		s.emit(&response{typed: &port.Append{Sink: &transactional, Transactional: true}, part: s.partitionOf(1, 0)})
+		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &plain}, part: s.partitionOf(1, 0)})
+		s.respondOK(&pendingResponse{appendReq: &port.Append{Sink: &transactional, Transactional: true}, part: s.partitionOf(1, 0)})
 		if s.flushClients(); plain != 1 || transactional != 0 {
 			t.Fatalf("%d plain and %d transactional appends are reported, want 1 and 0", plain, transactional)
 		}

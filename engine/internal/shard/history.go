@@ -7,87 +7,89 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// keptRound is a committed round that is kept for followers; upTo and sealed are as in replicaRound.
-type keptRound struct {
-	r      *wal.Round
-	upTo   int64
-	sealed time.Duration
+// historyRound is a committed round that stays in memory for lagging followers. Its fields are as in replicaRound.
+type historyRound struct {
+	round           *wal.Round
+	cumulativeBytes int64
+	sealedAt        time.Duration
 }
 
-// round returns the round at an index, if it is in memory.
-func (r *replication) round(i replica.Index) *wal.Round {
-	if n := r.history.Len(); n > 0 && i >= r.oldest && i < r.oldest+replica.Index(n) {
-		return r.history.At(int(i - r.oldest)).r
+// roundAt returns the round at an index, if it is in memory.
+func (r *replication) roundAt(i replica.Index) *wal.Round {
+	if n := r.history.Len(); n > 0 && i >= r.historyStart && i < r.historyStart+replica.Index(n) {
+		return r.history.At(int(i - r.historyStart)).round
 	}
 	if f := &r.s.inFlight; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
-			return f.At(int(i - first)).repl.r
+			return f.At(int(i - first)).repl.round
 		}
 	}
 	return nil
 }
 
-// lowest returns the lowest index in memory, or the next index if there is none.
-func (r *replication) lowest() replica.Index {
+// firstInMemory returns the lowest index in memory, or the next index if there is none.
+func (r *replication) firstInMemory() replica.Index {
 	switch {
 	case r.history.Len() > 0:
-		return r.oldest
+		return r.historyStart
 	case r.s.inFlight.Len() > 0:
 		return r.s.inFlight.Front().repl.point.Index
 	}
 	return r.log.Last().Index + 1
 }
 
-// base returns the round before the lowest one in memory.
-func (r *replication) base() replica.Point {
-	lowest := r.lowest()
-	round := r.round(lowest)
+// pointBeforeMemory returns the round before the lowest one in memory.
+func (r *replication) pointBeforeMemory() replica.Point {
+	lowest := r.firstInMemory()
+	round := r.roundAt(lowest)
 	if round == nil {
 		return r.log.Last()
 	}
 	return replica.Point{Epoch: replica.Epoch(round.LogPrev()), Index: lowest - 1}
 }
 
-// The rounds after a cut are kept for pinFor, even if the history grows to pinTimes its usual size.
+// The rounds after a cut stay in memory for pinDuration, unless the history reaches pinnedHistoryFactor times its usual
+// limit.
 const (
-	pinFor   = 10 * time.Second
-	pinTimes = 3
+	pinDuration         = 10 * time.Second
+	pinnedHistoryFactor = 3
 )
 
-// keep adds a committed round to the history and takes over its reference.
-func (r *replication) keep(i replica.Index, round keptRound) {
+// addToHistory adds a committed round to the history and takes over its reference.
+func (r *replication) addToHistory(i replica.Index, round historyRound) {
 	if r.history.Len() == 0 {
-		r.oldest = i
+		r.historyStart = i
 	}
 	r.history.Push(round)
-	r.kept += int64(round.r.Bytes())
-	for r.kept > r.keepBytes && r.history.Len() > 1 && !r.pinned() {
-		r.forget()
+	r.historyBytes += int64(round.round.Bytes())
+	for r.historyBytes > r.maxHistoryBytes && r.history.Len() > 1 && !r.oldestIsPinned() {
+		r.evictOldest()
 	}
 }
 
-// forget releases the oldest round of the history.
-func (r *replication) forget() {
-	old := r.history.Front().r
+// evictOldest releases the oldest round of the history.
+func (r *replication) evictOldest() {
+	old := r.history.Front().round
 	r.history.Pop()
-	r.kept -= int64(old.Bytes())
+	r.historyBytes -= int64(old.Bytes())
 	old.Release()
-	r.oldest++
+	r.historyStart++
 }
 
-// freeMemory releases an eighth of the history, pinned or not, but no round that the store still holds. A follower that
-// needs those rounds catches up in bulk.
+// requestWriteback releases an eighth of the history, pinned or not, but no round that the store still holds. A
+// follower that needs those rounds catches up in bulk.
 func (r *replication) freeMemory() {
-	written := wal.RoundNumber(r.s.store.written.Load())
-	least := r.kept - r.keepBytes/8
-	for r.history.Len() > 1 && r.kept > least && r.history.Front().r.Number <= written {
-		r.forget()
+	written := wal.RoundNumber(r.s.store.lastWritten.Load())
+	least := r.historyBytes - r.maxHistoryBytes/8
+	for r.history.Len() > 1 && r.historyBytes > least && r.history.Front().round.Number <= written {
+		r.evictOldest()
 	}
 }
 
-// pinned reports whether a follower that is catching up needs the oldest round of the history.
-func (r *replication) pinned() bool {
-	return r.oldest >= r.pin && r.kept < pinTimes*r.keepBytes && r.s.cfg.Now() < r.pinUntil
+// oldestIsPinned reports whether a follower that is catching up needs the oldest round of the history.
+func (r *replication) oldestIsPinned() bool {
+	return r.historyStart >= r.pinnedFrom && r.historyBytes < pinnedHistoryFactor*r.maxHistoryBytes &&
+		r.s.cfg.Now() < r.pinnedUntil
 }
 
 // bytesUpTo returns sealedBytes as of the round at an index. For a round that is no longer in memory, it returns the
@@ -95,31 +97,33 @@ func (r *replication) pinned() bool {
 func (r *replication) bytesUpTo(i replica.Index) int64 {
 	if f := &r.s.inFlight; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
-			return f.At(int(i - first)).repl.upTo
+			return f.At(int(i - first)).repl.cumulativeBytes
 		}
 	}
 	n := r.history.Len()
 	switch {
 	case n == 0:
 		return r.sealedBytes
-	case i < r.oldest:
-		return r.history.Front().upTo - int64(r.history.Front().r.Bytes())
+	case i < r.historyStart:
+		return r.history.Front().cumulativeBytes - int64(r.history.Front().round.Bytes())
 	}
-	return r.history.At(min(int(i-r.oldest), n-1)).upTo
+	return r.history.At(min(int(i-r.historyStart), n-1)).cumulativeBytes
 }
 
-// lagOf returns the size of the rounds after an index. Those no longer in memory count with the history's average size.
-func (r *replication) lagOf(i replica.Index) uint64 {
+// bytesAfter returns the size of the rounds after an index. Those no longer in memory count with the history's average
+// size.
+func (r *replication) bytesAfter(i replica.Index) uint64 {
 	lag := r.sealedBytes - r.bytesUpTo(i)
-	if n := r.history.Len(); n > 0 && i > 0 && i < r.oldest { // 0 means unknown
-		kept := r.history.Back().upTo - r.history.Front().upTo + int64(r.history.Front().r.Bytes())
-		lag += kept / int64(n) * int64(r.oldest-1-i)
+	if n := r.history.Len(); n > 0 && i > 0 && i < r.historyStart { // 0 means unknown
+		kept := r.history.Back().cumulativeBytes - r.history.Front().cumulativeBytes +
+			int64(r.history.Front().round.Bytes())
+		lag += kept / int64(n) * int64(r.historyStart-1-i)
 	}
 	return uint64(lag)
 }
 
-// committed returns the newest round that is known to be committed.
-func (r *replication) committed() replica.Point {
+// commitPoint returns the newest round that is known to be committed.
+func (r *replication) commitPoint() replica.Point {
 	commit := r.log.Commit()
 	e, _ := r.log.EpochAt(commit)
 	return replica.Point{Epoch: e, Index: commit}

@@ -18,18 +18,19 @@ import (
 // contention.go covers the loads under which they would.
 
 const (
-	// inlineRequests and inlineBytes bound a batch that may run inline.
-	inlineRequests = 32
-	inlineBytes    = 32 << 10
-	// inlineTurns bounds a shard's consecutive inline turns. inlinePasses bounds the alternations between coordinator
-	// and shards; an ACK takes delivery, shard, delivery. The loops' own goroutines do the rest.
-	inlineTurns  = 4
-	inlinePasses = 3
-	// If inline writes average more than slowWrite, inline execution pauses for inlinePause. One write counts for at
-	// most worstWrite.
-	slowWrite   = time.Millisecond
-	worstWrite  = 4 * time.Millisecond
-	inlinePause = 200 * time.Millisecond
+	// maxInlineRequests and maxInlineBytes bound a batch that may run inline.
+	maxInlineRequests = 32
+	maxInlineBytes    = 32 << 10
+	// maxInlineTurns limits a shard's consecutive inline turns. maxInlinePasses limits how often one call alternates
+	// between the coordinator and the shards; an ACK needs three steps: delivery loop, shard, delivery loop. Remaining
+	// work is left to the loops' own goroutines.
+	maxInlineTurns  = 4
+	maxInlinePasses = 3
+	// If inline writes average more than slowInlineWrite, inline execution pauses for inlinePause. One write counts for
+	// at most maxWriteSample.
+	slowInlineWrite = time.Millisecond
+	maxWriteSample  = 4 * time.Millisecond
+	inlinePause     = 200 * time.Millisecond
 )
 
 // executor is a Device that can run an operation on any thread, see ring.Ring.Execute.
@@ -39,41 +40,42 @@ type executor interface {
 
 // inlineDisk is the journal's wal.Disk during inline turns, and holds their state.
 type inlineDisk struct {
-	// on runs the operations. It is nil if the device cannot run them on other threads.
-	on  executor
-	ops []*ring.Op
-	// available: the shard's goroutine sleeps, and has nothing at the disk.
-	available bool
-	// stepAt is when that goroutine must step the journal. wrote: an inline turn has written since it last did.
-	stepAt time.Duration
-	wrote  bool
-	alarm  alarm
-	// average is the recent duration of inline writes. No turn runs inline before pausedUntil.
-	average, pausedUntil time.Duration
-	backlog              socketBacklog
-	// urgent: an inline turn has committed something that the coordinator must see at once.
-	urgent bool
-	// active: an inline turn is running, and its thread checks the inbox again afterwards. It is set under driving.
+	// executor runs the operations. It is nil if the device cannot run them on other threads.
+	executor executor
+	ops      []*ring.Op
+	// shardAsleep is set while the shard's goroutine sleeps with no I/O in flight, so that other threads may run turns.
+	shardAsleep bool
+	// journalStepAt is when that goroutine must next call Journal.Step. wroteSinceStep is set if an inline turn has
+	// written since the last such call.
+	journalStepAt  time.Duration
+	wroteSinceStep bool
+	alarm          alarm
+	// averageWrite is the recent duration of inline writes. No turn runs inline before pausedUntil.
+	averageWrite, pausedUntil time.Duration
+	backlog                   socketBacklog
+	// urgentCommit is set if an inline turn has committed something that the coordinator must see at once.
+	urgentCommit bool
+	// active is set while an inline turn runs; its thread checks the inbox again afterwards. It changes under turnMu.
 	active atomic.Bool
 }
 
 // alarm is a sleeping goroutine's deadline, which other threads move without a lock. Moving it later costs no wake-up:
 // the sleeper finds out when its timer expires, and sleeps on.
 type alarm struct {
-	due   atomic.Int64
-	timer atomic.Int64 // when the sleeper looks at due next, at the latest
+	due      atomic.Int64
+	armedFor atomic.Int64 // when the sleeper looks at due next, at the latest
 }
 
 // move sets the deadline, and reports whether the sleeper must be woken to meet it.
 func (a *alarm) move(due time.Duration) (wake bool) {
 	a.due.Store(int64(due))
-	return int64(due) < a.timer.Load()
+	return int64(due) < a.armedFor.Load()
 }
 
 // arm returns when the sleeper must wake. It reads due again in case a concurrent move saw the previous timer.
 func (a *alarm) arm() time.Duration {
 	due := a.due.Load()
-	a.timer.Store(due)
+	a.armedFor.Store(due)
 	return time.Duration(min(due, a.due.Load()))
 }
 
@@ -83,7 +85,7 @@ func (d *inlineDisk) Poll() (n int) {
 	for ; len(d.ops) > 0; n++ {
 		op := d.ops[0]
 		d.ops = append(d.ops[:0], d.ops[1:]...)
-		d.on.Execute(op)
+		d.executor.Execute(op)
 	}
 	return n
 }
@@ -92,24 +94,25 @@ func (d *inlineDisk) Poll() (n int) {
 // turns meanwhile.
 func (s *Shard) wait(next time.Duration) error {
 	due := min(next, s.hold.deadline(s.cfg.Now()))
-	timeout := s.timeout(due)
-	share := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() && (s.repl == nil || s.repl.steady())
+	timeout := s.sleepTimeout(due)
+	share := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
+		(s.repl == nil || s.repl.inSteadyState())
 	if !share {
 		_, err := s.disk.Wait(timeout)
 		return err
 	}
 	l := &s.inline
-	l.available, l.stepAt, l.wrote = true, next, false
+	l.shardAsleep, l.journalStepAt, l.wroteSinceStep = true, next, false
 	l.alarm.move(due)
-	s.driving.Unlock()
+	s.turnMu.Unlock()
 	err := s.sleep()
-	s.driving.Lock()
-	l.available = false
+	s.turnMu.Lock()
+	l.shardAsleep = false
 	return err
 }
 
-// sleep waits for a wake-up or the alarm, without driving. Taking that lock only to learn that the deadline has moved
-// would send a publish that arrives meanwhile through the shard's goroutine.
+// sleep waits for a wake-up or the alarm, without holding turnMu. If it took that lock only to learn that the deadline
+// has moved, a publish that arrived at that moment could not run inline.
 func (s *Shard) sleep() error {
 	for {
 		timeout := s.cfg.Until(s.inline.alarm.arm())
@@ -122,7 +125,7 @@ func (s *Shard) sleep() error {
 	}
 }
 
-func (s *Shard) canInline() bool { return s.inline.on != nil }
+func (s *Shard) canInline() bool { return s.inline.executor != nil }
 
 // runInline runs turns on the caller's thread if the shard sleeps and has something queued, and leaves the rest to the
 // shard's goroutine. It reports whether the coordinator must see what was committed at once.
@@ -131,20 +134,20 @@ func (s *Shard) runInline() (urgent bool) {
 		s.inbox.Nudge()
 		return false
 	}
-	for range inlineTurns {
+	for range maxInlineTurns {
 		if s.inbox.Empty() {
 			return urgent
 		}
-		if !s.driving.TryLock() {
+		if !s.turnMu.TryLock() {
 			if !s.inline.active.Load() {
 				s.inbox.Nudge()
 			}
 			return urgent
 		}
 		rouse := s.inlineTurn()
-		urgent = urgent || s.inline.urgent
-		s.inline.urgent = false
-		s.driving.Unlock()
+		urgent = urgent || s.inline.urgentCommit
+		s.inline.urgentCommit = false
+		s.turnMu.Unlock()
 		if rouse {
 			s.inbox.Rouse()
 			return urgent
@@ -159,13 +162,13 @@ func (s *Shard) runInline() (urgent bool) {
 func (s *Shard) inlineTurn() (rouse bool) {
 	l := &s.inline
 	now := s.cfg.Now()
-	if !l.available || now < l.pausedUntil || s.cfg.slow.on.Load() {
+	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDisk.active.Load() {
 		return true
 	}
 	l.active.Store(true)
 	defer l.active.Store(false)
-	s.take()
-	s.gather()
+	s.drainInbox()
+	s.fillRound()
 	if !s.mayWriteInline() {
 		return true
 	}
@@ -177,23 +180,23 @@ func (s *Shard) inlineTurn() (rouse bool) {
 	began := now
 	now = s.cfg.Now()
 	if wrote {
-		l.account(now, now-began)
-		l.scheduleStep(now, s.journal.Growing())
+		l.recordWrite(now, now-began)
+		l.scheduleJournalStep(now, s.journal.Growing())
 	}
-	next := min(l.stepAt, s.hold.deadline(now))
+	next := min(l.journalStepAt, s.hold.deadline(now))
 	if s.repl != nil {
 		next = min(next, s.repl.afterPoll(now))
 	}
 	s.flushClients()
-	if s.nudgeAt != 0 && now >= s.nudgeAt {
-		s.nudge()
+	if s.wakeAt != 0 && now >= s.wakeAt {
+		s.wakeCoordAndStore()
 	}
-	if s.nudgeAt != 0 {
-		next = min(next, s.nudgeAt)
+	if s.wakeAt != 0 {
+		next = min(next, s.wakeAt)
 	}
 	if wrote {
 		waited := s.cfg.contention.add(s.id, began, s.cfg.Now(), true)
-		l.backlog.addInline(waited && s.repl != nil && !s.repl.leading)
+		l.backlog.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
 	}
 	return l.alarm.move(next) || !s.idle() && !s.hold.active || s.mustPoll()
 }
@@ -202,35 +205,36 @@ func (s *Shard) inlineTurn() (rouse bool) {
 func (s *Shard) mayWriteInline() bool {
 	_, bytes := s.journal.Gathered()
 	switch {
-	case bytes > wal.DefaultInlineRoundBytes || s.repl != nil && !s.repl.steady():
+	case bytes > wal.DefaultInlineRoundBytes || s.repl != nil && !s.repl.inSteadyState():
 		return false
 	case bytes == 0 && (s.repl == nil || s.repl.incoming.Len() == 0):
 		return true // only a follower's acknowledgement, for example
 	}
-	return !s.cfg.contention.high.Load() && !s.inline.backlog.exists()
+	return !s.cfg.contention.high.Load() && !s.inline.backlog.active()
 }
 
-// scheduleStep follows an inline write, after which the shard's goroutine must step the journal within nudgeAfter. An
-// earlier step is needed only by a journal that grows: the write has put off the mark of a quiet journal.
-func (l *inlineDisk) scheduleStep(now time.Duration, growing bool) {
-	if l.wrote || growing {
-		l.stepAt = min(l.stepAt, now+nudgeAfter)
+// scheduleJournalStep follows an inline write, after which the shard's goroutine must step the journal within
+// maxWakeDelay. The first write may postpone a step that was due earlier, because the journal is no longer idle and
+// need not be marked as such yet. A growing journal keeps the earlier step.
+func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
+	if l.wroteSinceStep || growing {
+		l.journalStepAt = min(l.journalStepAt, now+maxWakeDelay)
 	} else {
-		l.stepAt = now + nudgeAfter
+		l.journalStepAt = now + maxWakeDelay
 	}
-	l.wrote = true
+	l.wroteSinceStep = true
 }
 
-// account adds a write's duration to the average.
-func (l *inlineDisk) account(now, took time.Duration) {
-	l.average += (min(took, worstWrite) - l.average) / 8
-	if l.average > slowWrite {
-		l.average, l.pausedUntil = 0, now+inlinePause
+// recordWrite adds a write's duration to the average.
+func (l *inlineDisk) recordWrite(now, took time.Duration) {
+	l.averageWrite += (min(took, maxWriteSample) - l.averageWrite) / 8
+	if l.averageWrite > slowInlineWrite {
+		l.averageWrite, l.pausedUntil = 0, now+inlinePause
 	}
 }
 
-// RunInline handles, on the caller's thread, work that was queued without a wake-up. control says that the coordinator
-// got some too.
+// RunInline handles, on the caller's thread, work that was queued without a wake-up. control means that work was queued
+// for the coordinator too.
 //
 // If that commits a round, or would have but for contention, it pauses for the rest of interval. Requests gather in the
 // sockets meanwhile and share the next flush. Holding the round open instead would wake a thread for each of them.
@@ -240,11 +244,11 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 		set.runInline(control)
 		return
 	}
-	began, before := cfg.Now(), set.rounds()
+	began, before := cfg.Now(), set.committedRounds()
 	set.runInline(control)
 	// Only writes lower the contention, so it is out of date once they have stopped.
-	writing := began-time.Duration(cfg.contention.ended.Load()) < 2*interval+slowFlush
-	if set.rounds() == before && !(writing && cfg.contention.high.Load()) {
+	writing := began-time.Duration(cfg.contention.lastEnded.Load()) < 2*interval+slowFlush
+	if set.committedRounds() == before && !(writing && cfg.contention.high.Load()) {
 		return
 	}
 	// time.Sleep would round up to a millisecond.
@@ -263,7 +267,7 @@ func (set Set) runInline(control bool) {
 		}
 		return
 	}
-	for range inlinePasses {
+	for range maxInlinePasses {
 		if control {
 			c.Lend()
 		}
@@ -278,17 +282,17 @@ func (set Set) runInline(control bool) {
 	c.Nudge()
 }
 
-// rounds returns the number of rounds that all shards have committed.
-func (set Set) rounds() (n uint64) {
+// committedRounds returns the number of rounds that all shards have committed.
+func (set Set) committedRounds() (n uint64) {
 	for _, s := range set {
 		n += s.stats.Rounds.Load()
 	}
 	return n
 }
 
-// offer queues a small message without waking a sleeping shard, if turns can run inline. It then reports inline, and
-// the caller must call Set.RunInline soon.
-func (s *Shard) offer(m message, small bool) (ok, inline bool) {
+// offerMessage queues a small message without waking a sleeping shard, if turns can run inline. It then reports inline,
+// and the caller must call Set.RunInline soon.
+func (s *Shard) offerMessage(m message, small bool) (ok, inline bool) {
 	// Under contention, the shard's thread writes anyway. Only a follower's acknowledgement needs no write.
 	wake := s.cfg.contention.high.Load() && !s.cfg.Paced && (m.frame == nil || m.frame.kind != frameFlushed)
 	if small && s.canInline() && !wake {

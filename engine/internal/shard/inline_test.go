@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-func TestLend_OneSlowWriteIsForgiven(t *testing.T) {
+func TestLend_OneSlowWriteDoesNotPauseInlineTurns(t *testing.T) {
 	var d inlineDisk
 	for range 10 {
-		d.account(0, 100*time.Microsecond)
+		d.recordWrite(0, 100*time.Microsecond)
 	}
-	d.account(0, time.Minute)
+	d.recordWrite(0, time.Minute)
 	if d.pausedUntil != 0 {
 		t.Error("the lending rests after one slow write")
 	}
 	for range 3 {
-		d.account(time.Second, 2*time.Millisecond)
+		d.recordWrite(time.Second, 2*time.Millisecond)
 	}
 	if d.pausedUntil == 0 {
 		t.Error("it does not after several")
@@ -41,12 +41,12 @@ func TestAlarm_WakesOnlyForAnEarlierDeadline(t *testing.T) {
 
 func TestInline_WritesPostponeTheJournalsStepOnce(t *testing.T) {
 	const soon = 10 * time.Millisecond
-	for growing, want := range map[bool]time.Duration{false: nudgeAfter, true: soon} {
-		d := inlineDisk{stepAt: soon}
-		d.scheduleStep(0, growing)
-		d.scheduleStep(time.Millisecond, growing)
-		if d.stepAt != want {
-			t.Errorf("growing %v: the step is due at %v, want %v", growing, d.stepAt, want)
+	for growing, want := range map[bool]time.Duration{false: maxWakeDelay, true: soon} {
+		d := inlineDisk{journalStepAt: soon}
+		d.scheduleJournalStep(0, growing)
+		d.scheduleJournalStep(time.Millisecond, growing)
+		if d.journalStepAt != want {
+			t.Errorf("growing %v: the step is due at %v, want %v", growing, d.journalStepAt, want)
 		}
 	}
 }

@@ -36,77 +36,80 @@ func (l *commitLatency) get() time.Duration { return time.Duration(l.ns.Load()) 
 
 // followerState is what a leading shard remembers of a follower.
 type followerState struct {
-	// unacked: it has not acknowledged all that it was sent. at is when that began, or when acked last advanced.
-	unacked bool
-	at      time.Duration
-	acked   replica.Index
-	// behind: it needs rounds that are no longer in memory. told is when it was last told so.
-	behind bool
-	told   time.Duration
-	// measured is the newest round that was sampled for its pace. None is while it is catching up.
-	measured       replica.Index
+	// unacked is set while the follower has not acknowledged all that it was sent. waitingSince is when that began,
+	// when acked last advanced, or when the rounds were last resent.
+	unacked      bool
+	waitingSince time.Duration
+	acked        replica.Index
+	// behind is set if it needs rounds that are no longer in memory. notifiedAt is when it was last notified of that.
+	behind     bool
+	notifiedAt time.Duration
+	// lastSampled is the newest round that was sampled for its flush latency. No round is sampled while it catches up.
+	lastSampled    replica.Index
 	catchupTracker catchupTracker
 }
 
-// depose ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
+// stepDown ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
 // producer windows back to what is committed. The engine is then reopened, unless its disk has failed.
-func (r *replication) depose(f *port.Refusal) {
-	r.leading, r.opening, r.probing, r.opened, r.probed = false, false, false, nil, nil
-	r.deposed = f
+func (r *replication) stepDown(f *port.Refusal) {
+	r.leading, r.needsOpeningRound, r.needsProbeRound, r.onOpened, r.onProbed = false, false, false, nil, nil
+	r.notLeaderRefusal = f
 	r.s.journal.SetSlow(false)
 	r.s.refuseUncommitted(f)
 	r.s.journal.Discard()
 	r.s.hold.release()
-	r.s.forgetUncommitted()
+	r.s.rollBackDedup()
 }
 
-// lead starts an epoch. The uncommitted rounds of earlier epochs precede its opening round.
-func (r *replication) lead(epoch replica.Epoch, opened func(replica.End)) error {
+// becomeLeader starts an epoch. The uncommitted rounds of earlier epochs precede its opening round.
+func (r *replication) becomeLeader(epoch replica.Epoch, opened func(replica.End)) error {
 	if err := r.log.Lead(epoch); err != nil {
 		return err
 	}
 	r.dropIncoming()
 	r.s.journal.Discard()
-	r.droppedIn = 0
+	r.topicDropRound = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {
 		r.logger.Debug("log has rounds from earlier epochs that may be uncommitted", logevent.UncommittedTail.Attr(),
 			"log", r.s.id, "last", last, "committed", commit)
 	}
-	r.epoch, r.leader, r.leading, r.opening = epoch, 0, true, true
-	r.opened = func() { opened(r.log.End()) }
+	r.epoch, r.leader, r.leading, r.needsOpeningRound = epoch, 0, true, true
+	r.onOpened = func() { opened(r.log.End()) }
 	r.s.epoch = wal.Epoch(epoch)
+	// Rounds from earlier epochs commit with the opening round, so new messages must continue after their sequences.
 	for i := range r.s.inFlight.Len() {
 		if mutant.Is("sequence-reused") {
 			break
 		}
-		r.s.apply(r.s.inFlight.At(i).repl.r)
+		r.s.applyPeerRound(r.s.inFlight.At(i).repl.round)
 	}
 	for i := range r.followers {
-		r.followers[i] = followerState{at: r.s.cfg.Now()}
+		r.followers[i] = followerState{waitingSince: r.s.cfg.Now()}
 	}
 	return nil
 }
 
-// seal submits the gathering round and ships it at once, so that the disks of all nodes work at the same time. The
-// round waits for this node's previous write. If the disk is slow, it is enough that the followers have committed it.
-func (r *replication) seal() {
+// maybeSealRound submits the gathering round and sends it to the followers at once, so that the disks of all nodes work
+// at the same time. Normally the round waits for this node's previous write. If the local disk is slow, it waits only
+// until the previous round is committed.
+func (r *replication) maybeSealRound() {
 	s := r.s
-	s.journal.SetSlow(s.cfg.slow.on.Load())
+	s.journal.SetSlow(s.cfg.slowDisk.active.Load())
 	records, _ := s.journal.Gathered()
-	if s.journal.Busy() || s.journal.Err() != nil || records == 0 && !r.opening && !r.probing {
+	if s.journal.Busy() || s.journal.Err() != nil || records == 0 && !r.needsOpeningRound && !r.needsProbeRound {
 		return
 	}
 	prev, ahead := r.log.Last(), s.journal.DeviceFull()
-	if ahead && r.log.Commit() < prev.Index || records > 0 && s.holdRound(records) {
+	if ahead && r.log.Commit() < prev.Index || records > 0 && s.maybeHoldRound(records) {
 		return
 	}
 	point := replica.Point{Epoch: r.epoch, Index: prev.Index + 1}
 	var flags wal.RoundFlags
-	if r.opening {
+	if r.needsOpeningRound {
 		flags = wal.OpeningRound
 	}
 	if err := s.journal.Stamp(logPoint(point), wal.Epoch(prev.Epoch), wal.LogIndex(r.log.Commit()), flags); err != nil {
-		s.appendFailed(err)
+		s.handleAppendError(err)
 		return
 	}
 	stamp, err := r.log.Seal()
@@ -115,20 +118,20 @@ func (r *replication) seal() {
 			errors.Join(err, replica.ErrLogState)))
 		return
 	}
-	if r.probing && r.probed != nil {
-		r.probed(point.Index)
+	if r.needsProbeRound && r.onProbed != nil {
+		r.onProbed(point.Index)
 	}
-	r.opening, r.probing, r.probed = false, false, nil
-	s.hold.sealed()
-	r.sealed(stamp.Point, stamp.Ticket, s.gathering.responses)
-	s.gathering = roundResponses{}
-	if n := len(s.freeLists); n > 0 {
-		s.gathering.responses = s.freeLists[n-1]
-		s.freeLists = s.freeLists[:n-1]
+	r.needsOpeningRound, r.needsProbeRound, r.onProbed = false, false, nil
+	s.hold.onSealed()
+	r.submitRound(stamp.Point, stamp.Ticket, s.gathering.responses)
+	s.gathering = pendingRound{}
+	if n := len(s.freeResponseLists); n > 0 {
+		s.gathering.responses = s.freeResponseLists[n-1]
+		s.freeResponseLists = s.freeResponseLists[:n-1]
 	}
-	r.ship()
-	if ahead && !r.ranAhead {
-		r.ranAhead = true
+	r.sendToFollowers()
+	if ahead && !r.loggedSlowDisk {
+		r.loggedSlowDisk = true
 		r.logger.Debug("the leader's disk is slow; rounds no longer wait for it", logevent.AheadOfDisk.Attr())
 	}
 	if ahead && mutant.Is("waiting-round-votes") {
@@ -138,11 +141,11 @@ func (r *replication) seal() {
 
 // throttled reports whether publishes must wait so that a follower can catch up.
 func (r *replication) throttled() bool {
-	return r.limit > 0 && r.allowed.Fill(r.s.cfg.Now(), r.limit) <= 0
+	return r.throttleRate > 0 && r.throttleBucket.Fill(r.s.cfg.Now(), r.throttleRate) <= 0
 }
 
-// sealed seals the stamped gathering round and tracks it as in flight.
-func (r *replication) sealed(p replica.Point, ticket uint64, responses []response) {
+// submitRound seals the stamped gathering round and tracks it as in flight.
+func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pendingResponse) {
 	s := r.s
 	round := s.journal.SealRound()
 	if round == nil {
@@ -150,17 +153,17 @@ func (r *replication) sealed(p replica.Point, ticket uint64, responses []respons
 		return
 	}
 	round.Retain()
-	r.flight.Push(ticket)
+	r.writeTickets.Push(ticket)
 	r.sealedBytes += int64(round.Bytes())
-	s.inFlight.Push(roundResponses{round: round.Number, responses: responses, repl: replicaRound{
-		r: round, point: p, ticket: ticket, upTo: r.sealedBytes, sealed: s.cfg.Now(),
+	s.inFlight.Push(pendingRound{number: round.Number, responses: responses, repl: replicaRound{
+		round: round, point: p, ticket: ticket, cumulativeBytes: r.sealedBytes, sealedAt: s.cfg.Now(),
 	}})
-	s.inFlight.Back().times = s.timer.sealed(s.gathering.times)
+	s.inFlight.Back().times = s.timer.onSealed(s.gathering.times)
 }
 
-// ship sends each follower the rounds that it lacks, as far as the transport accepts them.
-func (r *replication) ship() {
-	for i, peer := range r.others {
+// sendToFollowers sends each follower the rounds that it lacks, as far as the transport accepts them.
+func (r *replication) sendToFollowers() {
+	for i, peer := range r.peerIDs {
 		for {
 			send, ok := r.log.Next(peer)
 			if !ok {
@@ -168,6 +171,7 @@ func (r *replication) ship() {
 				break
 			}
 			a := peerwire.Append{Log: uint16(r.s.id), Epoch: send.Epoch, Prev: send.Prev, Commit: send.Commit}
+			// Index 0 stands for a probe, which carries no round.
 			if send.Index == 0 {
 				if !r.peers.Append(peer, &a, nil, nil) {
 					break
@@ -175,9 +179,9 @@ func (r *replication) ship() {
 				r.log.Sent(peer, send)
 				continue
 			}
-			round := r.round(send.Index)
+			round := r.roundAt(send.Index)
 			if round == nil {
-				r.tellBehind(i)
+				r.notifyBehind(i)
 				break
 			}
 			r.followers[i].behind = false
@@ -196,25 +200,26 @@ func (r *replication) ship() {
 	}
 }
 
-// tellBehind periodically tells a follower that it needs rounds that are no longer in memory.
-func (r *replication) tellBehind(i int) {
+// notifyBehind periodically tells a follower that it needs rounds that are no longer in memory.
+func (r *replication) notifyBehind(i int) {
 	h, now := &r.followers[i], r.s.cfg.Now()
-	if h.behind && now-h.told < resendAfter {
+	if h.behind && now-h.notifiedAt < resendAfter {
 		return
 	}
-	h.behind, h.told = true, now
-	r.peers.Bulk(r.others[i], &peerwire.Behind{
-		Transfer: peerwire.Transfer{Log: uint16(r.s.id)}, Epoch: r.epoch, Base: r.base(), Committed: r.committed(),
+	h.behind, h.notifiedAt = true, now
+	r.peers.Bulk(r.peerIDs[i], &peerwire.Behind{
+		Transfer: peerwire.Transfer{Log: uint16(r.s.id)}, Epoch: r.epoch, Base: r.pointBeforeMemory(),
+		Committed: r.commitPoint(),
 	}, nil, nil)
 }
 
-// resend repeats what a follower has not acknowledged for resendAfter, because the transport may have lost it.
-func (r *replication) resend(now time.Duration) (next time.Duration) {
+// resendUnacked repeats what a follower has not acknowledged for resendAfter, because the transport may have lost it.
+func (r *replication) resendUnacked(now time.Duration) (next time.Duration) {
 	next = wal.Never
-	for i, peer := range r.others {
+	for i, peer := range r.peerIDs {
 		h := &r.followers[i]
 		if h.behind {
-			next = min(next, h.told+resendAfter)
+			next = min(next, h.notifiedAt+resendAfter)
 		}
 		has, _ := r.log.PeerWindow(peer)
 		if !r.log.Unanswered(peer) {
@@ -222,14 +227,14 @@ func (r *replication) resend(now time.Duration) (next time.Duration) {
 			continue
 		}
 		if !h.unacked || has != h.acked {
-			h.unacked, h.acked, h.at = true, has, now
+			h.unacked, h.acked, h.waitingSince = true, has, now
 		}
-		if now-h.at >= resendAfter {
-			h.at = now
+		if now-h.waitingSince >= resendAfter {
+			h.waitingSince = now
 			r.log.Resend(peer)
-			r.ship()
+			r.sendToFollowers()
 		}
-		next = min(next, h.at+resendAfter)
+		next = min(next, h.waitingSince+resendAfter)
 	}
 	return next
 }

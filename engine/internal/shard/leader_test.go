@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// The estimate stands where one of fifty rounds takes longer, and follows when more of them do.
+// The estimate settles where one round in fifty takes longer, and rises when more of them do.
 func TestCommitLatency_FollowsTheSlowRounds(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var l commitLatency
@@ -40,9 +40,9 @@ func TestCommitLatency_FollowsTheSlowRounds(t *testing.T) {
 	}
 }
 
-// A message that was not committed when its leader was deposed may never be, and another one gets its sequence. A node whose disk has
-// failed goes on with the windows that it has, and saves them.
-func TestReplication_ADeposedLeaderForgetsWhatIsNotCommitted(t *testing.T) {
+// A message that was uncommitted when its leader stepped down may never commit, and another one may get its sequence. A
+// node whose disk has failed is not reopened, so it would otherwise keep and save the outdated producer windows.
+func TestReplication_StepDownRollsBackUncommittedDedupState(t *testing.T) {
 	s := bareShard(new(time.Duration))
 	r := &replication{s: s, leading: true}
 	key := producer.Key{Stream: partitionStream(1, 0), Producer: 7}
@@ -51,7 +51,7 @@ func TestReplication_ADeposedLeaderForgetsWhatIsNotCommitted(t *testing.T) {
 		w = s.dedup.Record(w, key, pseq, wal.Sequence(90+pseq))
 	}
 	s.partitionOf(1, 0).committed = 99
-	r.depose(&port.Refusal{})
+	r.stepDown(&port.Refusal{})
 	if _, v, seq := s.dedup.Check(nil, key, 9); v != producer.Duplicate || seq != 99 {
 		t.Errorf("the last committed message again: verdict %d, sequence %d", v, seq)
 	}

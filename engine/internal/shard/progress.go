@@ -9,23 +9,24 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// progress is the state of a log that other goroutines read.
-type progress struct {
-	mu        sync.Mutex
-	log       replica.Progress
-	changed   bool
-	published int64 // replication.sealedBytes
-	// stalled is when the oldest round that is not flushed here was submitted, or 0.
-	stalled time.Duration
-	// gathering: accepted records are not in a sealed round yet. It is set without mu, and cleared under it.
-	gathering atomic.Bool
-	// doubts counts the doubted heartbeats that log does not reflect yet.
-	doubts atomic.Int32
+// sharedProgress is the state of a log that other goroutines read.
+type sharedProgress struct {
+	mu          sync.Mutex
+	log         replica.Progress
+	changed     bool
+	sealedBytes int64 // replication.sealedBytes
+	// writingSince is when the oldest round that is not flushed here was submitted, or 0.
+	writingSince time.Duration
+	// hasUnsealed is set while accepted records are not in a sealed round yet. It is set without mu, and cleared under
+	// it.
+	hasUnsealed atomic.Bool
+	// queuedDoubts counts the calls of LeaderCommit with doubt set that log does not reflect yet.
+	queuedDoubts atomic.Int32
 }
 
-// Doubting reports whether a doubted heartbeat is still queued, which may make the log incomplete. Call it before
-// Progress.
-func (s *Shard) Doubting() bool { return s.repl.progress.doubts.Load() > 0 }
+// Doubting reports whether a heartbeat that may be outdated is still queued; it may mark the log as incomplete. Call it
+// before Progress.
+func (s *Shard) Doubting() bool { return s.repl.progress.queuedDoubts.Load() > 0 }
 
 // Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when
 // the oldest round that is not flushed here was submitted, or 0.
@@ -39,7 +40,7 @@ func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Durati
 		p.Peers = peers
 		g.changed = false
 	}
-	return changed, g.stalled
+	return changed, g.writingSince
 }
 
 // Traffic returns the bytes of all rounds of the log since the start, and about the 98th percentile of their commit
@@ -48,7 +49,7 @@ func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
 	g := &s.repl.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.published, s.repl.latency.get()
+	return g.sealedBytes, s.repl.commitLatency.get()
 }
 
 // PeerFlushed returns up to where a follower has the log on its disk.
@@ -64,26 +65,26 @@ func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
 	return 0
 }
 
-// report updates progress.
-func (r *replication) report() {
-	p := &r.scratch
+// publishProgress copies the log's state to r.progress, where other goroutines read it.
+func (r *replication) publishProgress() {
+	p := &r.scratchProgress
 	r.log.Progress(p)
 	for i := range p.Peers {
 		q := &p.Peers[i]
-		q.LagBytes = r.lagOf(q.Flushed)
+		q.LagBytes = r.bytesAfter(q.Flushed)
 	}
 	stalled := time.Duration(0)
 	if f := &r.s.inFlight; f.Len() > 0 && !f.Back().repl.flushed {
 		stalled = r.s.journal.WritingSince()
-		r.s.timer.stats.Flushing.Store(int64(stalled)) // a backlog goes to the disk without a seal
+		r.s.timer.stats.Flushing.Store(int64(stalled)) // queued rounds start their write later than their seal
 	}
 	gathered, _ := r.s.journal.Gathered()
 	g := &r.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.stalled, g.published = stalled, r.sealedBytes
-	g.gathering.Store(gathered > 0)
-	if same(p, &g.log) {
+	g.writingSince, g.sealedBytes = stalled, r.sealedBytes
+	g.hasUnsealed.Store(gathered > 0)
+	if sameProgress(p, &g.log) {
 		return
 	}
 	peers := append(g.log.Peers[:0], p.Peers...)
@@ -91,7 +92,7 @@ func (r *replication) report() {
 	g.log.Peers, g.changed = peers, true
 }
 
-func same(a, b *replica.Progress) bool {
+func sameProgress(a, b *replica.Progress) bool {
 	return a.Epoch == b.Epoch && a.Leading == b.Leading && a.Last == b.Last && a.Flushed == b.Flushed &&
 		a.Commit == b.Commit && a.Acked == b.Acked && a.Complete == b.Complete && a.Diverged == b.Diverged &&
 		slices.Equal(a.Peers, b.Peers)

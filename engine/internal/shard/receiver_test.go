@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// ackedPeers takes note of what a catch-up acknowledges.
+// ackedPeers passes a catch-up's acknowledgements to flow.
 type ackedPeers struct {
 	port.Peers
 	flow *peerwire.Flow
@@ -25,19 +25,19 @@ type bytesPayload []byte
 func (p bytesPayload) Bytes() []byte { return p }
 func (p bytesPayload) Release()      {}
 
-// Behind the last record come snapshots, of which no round of the journal speaks. They may be larger than what the leader sends without an
-// acknowledgement.
+// Snapshots follow the last record and are in no round, so no flush acknowledges them. They may be larger than the
+// leader's flow-control window.
 func TestFill_AcknowledgesSnapshots(t *testing.T) {
 	const piece, pieces = 1 << 20, 3 * peerwire.FlowWindow >> 20
 	flow := &peerwire.Flow{}
 	s := bareShard(new(time.Duration))
-	f := &receiver{r: &replication{s: s, peers: ackedPeers{flow: flow}}, pieces: map[uint8][]byte{}}
+	f := &catchupReceiver{r: &replication{s: s, peers: ackedPeers{flow: flow}}, partialSnapshots: map[uint8][]byte{}}
 	for i := range uint64(pieces) {
 		if flow.Unacknowledged() >= peerwire.FlowWindow {
 			t.Fatalf("the leader waits for an acknowledgement of %d bytes after %d pieces", flow.Unacknowledged(), i)
 		}
 		flow.Sent(piece)
-		f.take(&peerFrame{
+		f.enqueueFrame(&peerFrame{
 			bulk: &peerwire.Snapshot{
 				Part: peerwire.Part{Number: uint32(i) + 1}, What: peerwire.SnapshotWindows, Offset: i * piece, Total: (pieces + 1) * piece,
 			},

@@ -14,8 +14,8 @@ import (
 // Open recovers the journal and its store. The shard takes the producer windows and message records; other snapshots
 // and records go to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
-	s.dir, s.fileBytes, s.runFileBytes = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
-	o.Deleted = s.recycler.deleted
+	s.dir, s.journalFileBytes, s.runFileBytes = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
+	o.Deleted = s.recycler.isDeleted
 	open := func() (err error) {
 		s.journal, rec, err = s.store.open(o, replayer{s, h})
 		return err
@@ -60,13 +60,13 @@ func (h replayer) PurgedRound() wal.RoundNumber {
 	return wal.RoundNumber(h.s.recycler.saved.PurgedRound)
 }
 
-func (h replayer) Purged(topic uint16) bool { return h.s.recycler.of(topic) != 0 }
+func (h replayer) Purged(topic uint16) bool { return h.s.recycler.incarnationOf(topic) != 0 }
 
 // Restore takes over the positions that Open found, once all journals are open. epoch is the highest of all journals.
 func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
-	s.epoch, s.published = epoch, rec.Committed
+	s.epoch, s.lastHandedOver = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
-		s.unwritten = rec.Unwritten[n-1].Number
+		s.lastUnwritten = rec.Unwritten[n-1].Number
 	}
 	for id, last := range rec.LastSequences {
 		switch id.Kind {
@@ -83,13 +83,13 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 	for _, q := range rec.Quarantined {
 		if q.Stream.Kind == wal.Messages {
 			p := s.partitionOf(q.Stream.Topic, q.Stream.Partition)
-			p.refusal, p.endLost = quarantinedText, !q.EndKnown
+			p.quarantineText, p.endUnknown = quarantinedText, !q.EndKnown
 		}
 	}
 	for _, topic := range rec.Dropped {
-		s.dropped.add(topic)
+		s.topicsWithoutFiles.add(topic)
 	}
-	s.dedup.Committed = s.committed // until now, everything in the windows counted as committed
+	s.dedup.Committed = s.committedSequence // until now, everything in the windows counted as committed
 	table := s.coord.RestoreIncarnations(s.id, s.recycler.saved.Incarnations)
 	s.recycler.saved.Incarnations, s.store.incarnations = table, table
 }
@@ -97,18 +97,18 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 // DropDeleted marks the topics up to lastTopic that the metadata has deleted. In a cluster their records may still
 // arrive, in rounds from before the deletion that follow the snapshot with the deletion.
 func (s *Shard) DropDeleted(lastTopic uint16) {
-	s.dedup.DropTopics(s.recycler.deleted)
+	s.dedup.DropTopics(s.recycler.isDeleted)
 	for topic := range int(lastTopic) {
-		if id := uint16(topic + 1); s.recycler.deleted(id) {
-			s.gone.add(id)
-			s.dropped.add(id)
+		if id := uint16(topic + 1); s.recycler.isDeleted(id) {
+			s.deletedTopics.add(id)
+			s.topicsWithoutFiles.add(id)
 			s.store.store.KnowDeleted(id)
 		}
 	}
 }
 
-// Raise makes a partition that ends before first continue at first, and reports whether it did. With keep, its
-// segments stay until they are trimmed.
+// Raise advances a partition whose next sequence is below first, so that it continues at first, and reports whether it
+// did. With keep, its segments stay until they are trimmed.
 func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
 	p := s.partitionOf(topic, partition)
 	if p.last+1 >= first {
@@ -143,23 +143,25 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 	}
 	r := &replication{
 		s: s, self: c.Self, log: log, peers: c.Peers, nameOf: c.Name, logger: s.log,
-		deposed: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), keepBytes: history,
+		notLeaderRefusal: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), maxHistoryBytes: history,
 	}
 	r.keepsLeading.Store(c.Alone())
-	r.others = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
-	r.followers, r.paces = make([]followerState, len(r.others)), make([]pace, len(c.Nodes))
-	for _, id := range r.others {
-		r.acks = append(r.acks, ackTimer{times: s.timer.stats.Follower(r.nameOf(id))})
+	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
+	r.followers, r.flushLatencies = make([]followerState, len(r.peerIDs)), make([]flushLatency, len(c.Nodes))
+	for _, id := range r.peerIDs {
+		r.ackTimers = append(r.ackTimers, ackTimer{times: s.timer.stats.Follower(r.nameOf(id))})
 	}
+	// These rounds are on disk but not known to be committed. They stay in flight until a leader commits or replaces
+	// them.
 	for i, round := range rec.Pending {
 		r.sealedBytes += int64(round.Bytes())
-		s.inFlight.Push(roundResponses{round: round.Number, repl: replicaRound{
-			r: round, point: points[i], upTo: r.sealedBytes, flushed: true, recovered: true,
+		s.inFlight.Push(pendingRound{number: round.Number, repl: replicaRound{
+			round: round, point: points[i], cumulativeBytes: r.sealedBytes, flushed: true, recovered: true,
 		}})
 	}
 	rec.Pending = nil
 	s.repl = r
-	r.report()
+	r.publishProgress()
 	return nil
 }
 

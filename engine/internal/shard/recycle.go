@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// recycler lets a shard reuse the ids of deleted topics. It belongs to the shard's goroutine.
+// topicIDRecycler lets a shard reuse the ids of deleted topics. It belongs to the shard's goroutine.
 //
 // Records carry only a topic's id, so each journal keeps, in its dedup snapshot, a table of the incarnations that its
 // records belong to. To adopt another table, it purges the ids that differ, saves the table, and only then accepts
@@ -21,16 +21,16 @@ import (
 //   - A follower that catches up in bulk adopts its source's table before it takes anything else.
 //
 // Each journal therefore switches at one place in its own log, however far the metadata is ahead of it or behind it.
-type recycler struct {
+type topicIDRecycler struct {
 	s     *Shard
 	saved dedupsnap.TopicIDs
-	// adopting: the store is purging or saving.
+	// adopting is set while the store purges the old topics or saves the new table.
 	adopting bool
 
 	// On the leader: the table to announce, how far that has come, and the round that the present phase waits for.
-	target incarnation.Table
-	phase  announcePhase
-	round  wal.RoundNumber
+	target       incarnation.Table
+	phase        announcePhase
+	awaitedRound wal.RoundNumber
 }
 
 type announcePhase uint8
@@ -42,96 +42,97 @@ const (
 	announceCommitting               // until it is committed
 )
 
-// of returns the incarnation that the journal's records under an id belong to.
-func (r *recycler) of(topic uint16) uint64 { return r.saved.Incarnations.Of(topic) }
+// incarnationOf returns the incarnation that the journal's records under an id belong to.
+func (r *topicIDRecycler) incarnationOf(topic uint16) uint64 { return r.saved.Incarnations.Of(topic) }
 
-// adopt moves the journal to a table and reports whether it is there; call it again until it is. The store must have
-// every record of the old topics by then.
-func (r *recycler) adopt(table incarnation.Table) bool {
+// tryAdopt starts to switch the journal to a table, and reports whether the switch is complete; call it until it is.
+// The store must have every record of the old topics before the first call.
+func (r *topicIDRecycler) tryAdopt(table incarnation.Table) bool {
 	if r.adopting || r.saved.Incarnations.Equal(table) {
 		return !r.adopting
 	}
 	s, ids := r.s, r.saved.Incarnations.Diff(table)
 	r.adopting = true
-	s.forget(ids...)
-	s.store.do(func() {
+	s.dropTopicState(ids...)
+	s.store.post(func() {
 		s.store.store.Purge(ids, func(round wal.RoundNumber) {
-			s.do(func() { r.save(table, ids, round) })
+			s.post(func() { r.saveTable(table, ids, round) })
 		})
 	})
 	return false
 }
 
-// save makes the table durable once its ids are purged, and then opens them to new records.
-func (r *recycler) save(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
+// saveTable makes the table durable once its ids are purged, and then opens them to new records.
+func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
 	s := r.s
 	r.saved = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
-	s.snapshot(max(s.published, purged))
-	s.store.do(func() {
+	s.saveDedupSnapshot(max(s.lastHandedOver, purged))
+	s.store.post(func() {
 		s.store.store.Revive(func() {
 			s.store.incarnations = table
-			s.do(func() { r.revive(ids) })
+			s.post(func() { r.reopenIDs(ids) })
 		})
 	})
 }
 
-func (r *recycler) revive(ids []uint16) {
+func (r *topicIDRecycler) reopenIDs(ids []uint16) {
 	s := r.s
 	for _, id := range ids {
-		s.gone.remove(id)
-		s.dropped.remove(id)
+		s.deletedTopics.remove(id)
+		s.topicsWithoutFiles.remove(id)
 	}
 	r.adopting = false
 	s.coord.IncarnationsAdopted(s.id, r.saved.Incarnations)
 	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
 }
 
-// announce starts the leader's part. The shard has already been told of the deletions, so later rounds hold no record
-// of the old topics.
-func (r *recycler) announce(table incarnation.Table) {
-	r.target, r.phase, r.round = table, announceDraining, r.lastRound()
+// startAnnouncement starts the leader's part. The shard has already been told of the deletions, so later rounds hold no
+// record of the old topics.
+func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
+	r.target, r.phase, r.awaitedRound = table, announceDraining, r.lastRound()
 }
 
-func (r *recycler) step() {
+func (r *topicIDRecycler) step() {
 	s := r.s
 	if r.phase == announceIdle || s.failure.Load() != nil || s.repl != nil && !s.repl.leading {
 		r.phase = announceIdle
 		return
 	}
-	if r.phase == announceDraining && r.committed() {
+	if r.phase == announceDraining && r.awaitedRoundCommitted() {
 		r.phase = announceAdopting
 	}
-	if r.phase == announceAdopting && r.adopt(r.target) {
+	if r.phase == announceAdopting && r.tryAdopt(r.target) {
 		rec := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch, Value: r.target.Append(nil)}
 		if err := s.journal.Append(wal.ControlStream(), &rec); err != nil {
-			s.appendFailed(err)
+			s.handleAppendError(err)
 			return
 		}
-		r.phase, r.round = announceCommitting, r.lastRound()
+		r.phase, r.awaitedRound = announceCommitting, r.lastRound()
 	}
-	if r.phase == announceCommitting && r.committed() {
+	if r.phase == announceCommitting && r.awaitedRoundCommitted() {
 		r.phase = announceIdle
 		s.coord.IncarnationsCommitted()
 	}
 }
 
 // lastRound returns the number of the newest round, counting the one that is gathering.
-func (r *recycler) lastRound() wal.RoundNumber {
+func (r *topicIDRecycler) lastRound() wal.RoundNumber {
 	if records, _ := r.s.journal.Gathered(); records > 0 {
 		return r.s.journal.NextRound()
 	}
 	return r.s.journal.NextRound() - 1
 }
 
-// committed reports whether the rounds up to r.round have gone to the store.
-func (r *recycler) committed() bool {
+// awaitedRoundCommitted reports whether the rounds up to r.awaitedRound have gone to the store.
+func (r *topicIDRecycler) awaitedRoundCommitted() bool {
 	s := r.s
-	return s.journal.NextRound() > r.round && (s.inFlight.Len() == 0 || s.inFlight.Front().round > r.round)
+	return s.journal.NextRound() > r.awaitedRound &&
+		(s.inFlight.Len() == 0 || s.inFlight.Front().number > r.awaitedRound)
 }
 
-// holdsBack reports whether the gathered round, which another node sealed after prev, announces a table that this
-// journal has yet to adopt.
-func (r *recycler) holdsBack(prev replica.Point) bool {
+// adoptBeforeRound starts to adopt the table that the gathered round announces, if it is newer than the journal's. It
+// reports whether the round must wait for that. Another node sealed the round after prev.
+func (r *topicIDRecycler) adoptBeforeRound(prev replica.Point) bool {
 	s := r.s
 	data := s.journal.GatheredRecords(wal.ControlStream())
 	if data == nil || mutant.Is("announcement-ignored") {
@@ -152,11 +153,11 @@ func (r *recycler) holdsBack(prev replica.Point) bool {
 	if !s.repl.log.LearnCommit(prev, commit) {
 		return false // the log will refuse the round
 	}
-	s.repl.advance()
-	return s.inFlight.Len() > 0 && s.inFlight.Front().repl.point.Index <= commit || !r.adopt(table)
+	s.repl.advanceCommit()
+	return s.inFlight.Len() > 0 && s.inFlight.Front().repl.point.Index <= commit || !r.tryAdopt(table)
 }
 
-// deleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.
-func (r *recycler) deleted(topic uint16) bool {
-	return r.s.coord.IncarnationDeleted(topic, r.of(topic))
+// isDeleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.
+func (r *topicIDRecycler) isDeleted(topic uint16) bool {
+	return r.s.coord.IncarnationDeleted(topic, r.incarnationOf(topic))
 }

@@ -22,8 +22,8 @@ import (
 const (
 	// maxIncoming bounds the rounds from the leader that wait for the journal. The transport bounds their bytes.
 	maxIncoming = 1 << 14
-	// maxHeld bounds them while the first one waits for disk space.
-	maxHeld = 16
+	// maxIncomingWhileFull replaces maxIncoming while the first round waits for disk space.
+	maxIncomingWhileFull = 16
 	// resendAfter is how long a leader waits for an acknowledgement before it sends the rounds again.
 	resendAfter = time.Second
 	// spacePollInterval is how often a follower that waits for disk space checks for it.
@@ -32,15 +32,16 @@ const (
 
 // replicaRound is the replication state of a round in flight.
 type replicaRound struct {
-	r      *wal.Round // with one reference
-	point  replica.Point
-	ticket uint64
-	sealed time.Duration
-	// upTo is replication.sealedBytes including this round.
-	upTo int64
-	// flushed: it is on this node's disk. emitted: it is committed, and its producers have their responses.
-	flushed, emitted bool
-	// recovered: it was pending in the journal when the engine was opened.
+	round    *wal.Round // with one reference
+	point    replica.Point
+	ticket   uint64
+	sealedAt time.Duration
+	// cumulativeBytes is replication.sealedBytes including this round.
+	cumulativeBytes int64
+	// flushed is set once the round is on this node's disk. responded is set once it is committed and its producers
+	// have their responses.
+	flushed, responded bool
+	// recovered is set if recovery found the round in the journal and did not know it to be committed.
 	recovered bool
 }
 
@@ -48,7 +49,7 @@ type frameKind uint8
 
 const (
 	frameAppend  frameKind = iota // a round or probe from the leader
-	frameAdopt                    // a round that this node has fetched in order to lead
+	frameFetched                  // a round that this node has fetched in order to lead
 	frameFlushed                  // a follower's acknowledgement
 	frameReject                   // a follower's refusal
 	frameCatchup                  // a part of a bulk catch-up
@@ -99,24 +100,26 @@ func (pf *peerFrame) bytes() []byte {
 // Rounds stay in Shard.inFlight, in log order, until they are both committed and flushed here. Then the newest are kept
 // in history, so that a follower that was briefly away gets them from memory.
 type replication struct {
-	s        *Shard
-	self     replica.NodeID
-	log      *replica.Log
-	fenced   replica.Epoch // lower epochs are refused
-	receiver *receiver     // set during a bulk catch-up
-	peers    port.Peers
-	nameOf   func(replica.NodeID) string
-	others   []replica.NodeID
-	logger   *slog.Logger
+	s           *Shard
+	self        replica.NodeID
+	log         *replica.Log
+	fencedEpoch replica.Epoch    // lower epochs are refused
+	receiver    *catchupReceiver // set during a bulk catch-up
+	peers       port.Peers
+	nameOf      func(replica.NodeID) string
+	peerIDs     []replica.NodeID
+	logger      *slog.Logger
 
-	latency commitLatency
-	// paces has this node's pace and then, while it leads, those of others.
-	paces []pace
-	// readOnly refuses publishes while nothing can be committed, and noRoom while no majority has disk space.
-	readOnly atomic.Pointer[port.Refusal]
-	noRoom   atomic.Pointer[port.Refusal]
-	progress progress
-	// keepsLeading: the node leads without its damaged partitions. Otherwise another node is about to take over.
+	commitLatency commitLatency
+	// flushLatencies has this node's estimate first and then, while it leads, those of peerIDs.
+	flushLatencies []flushLatency
+	// readOnly refuses publishes while nothing can be committed, and quorumFullRefusal while no majority has disk
+	// space.
+	readOnly          atomic.Pointer[port.Refusal]
+	quorumFullRefusal atomic.Pointer[port.Refusal]
+	progress          sharedProgress
+	// keepsLeading is set if this node goes on leading despite damaged partitions. Otherwise damage means that another
+	// node is about to take over.
 	keepsLeading atomic.Bool
 
 	leading  bool
@@ -124,79 +127,82 @@ type replication struct {
 	leader   replica.NodeID // that this node follows
 	instance replica.Instance
 	voter    bool
-	// deposed refuses publishes while this node does not lead.
-	deposed *port.Refusal
-	// opening and probing: the epoch's opening round, or a probe's round, must be sealed even if it is empty.
-	opening, probing bool
-	// ranAhead: it has sealed a round without waiting for its slow disk.
-	ranAhead bool
-	early    earlyAcks
-	// opened and probed are the callbacks of Lead and Probe.
-	opened func()
-	probed func(replica.Index)
+	// notLeaderRefusal refuses publishes while this node does not lead.
+	notLeaderRefusal *port.Refusal
+	// These are set while the epoch's opening round, or a probe's round, must be sealed even if it is empty.
+	needsOpeningRound, needsProbeRound bool
+	// loggedSlowDisk is set once the leader has logged that rounds no longer wait for its slow disk.
+	loggedSlowDisk bool
+	heldAcks       heldFollowerAcks
+	// onOpened and onProbed are the callbacks of Lead and Probe.
+	onOpened func()
+	onProbed func(replica.Index)
 
-	// pendingFetch is the rest of a request that waits for room on the bulk lane.
+	// pendingFetch is the rest of a peer's request for rounds, while the bulk connection to that peer is full.
 	pendingFetch *fetchRequest
 
-	flight  container.Deque[uint64] // tickets of the rounds at the disk; 0 for a catch-up's
-	history container.Deque[keptRound]
-	// keepBytes bounds history.
-	keepBytes int64
-	oldest    replica.Index // of history's front, if it has one
-	kept      int64         // bytes of history
-	// pin is the lowest round that is kept for a follower that catches up, until pinUntil.
-	pin      replica.Index
-	pinUntil time.Duration
-	// droppedIn is the index of a round that was gathering when a topic was dropped, and so may hold its records.
-	droppedIn replica.Index
+	writeTickets container.Deque[uint64] // of the rounds being written; 0 for a catch-up round
+	history      container.Deque[historyRound]
+	// maxHistoryBytes bounds history.
+	maxHistoryBytes int64
+	historyStart    replica.Index // of history's front, if it has one
+	historyBytes    int64         // bytes of history
+	// The rounds from pinnedFrom on stay in history until pinnedUntil, for a follower that catches up.
+	pinnedFrom  replica.Index
+	pinnedUntil time.Duration
+	// topicDropRound is the index of a round that was gathering when a topic was dropped, and so may hold its records.
+	topicDropRound replica.Index
 	// sealedBytes adds up the bytes of all rounds of the log since the start.
 	sealedBytes int64
-	// limit throttles publishes, in bytes per second, unless it is 0. allowed is its token bucket.
-	limit    uint64
-	allowed  peerwire.Bucket
-	incoming container.Deque[*peerFrame]
-	// held: the first incoming round waits for disk space. The leader's commit index has been heldFor since heldAt.
-	// Rounds up to neededTo do not wait; see waits. offered is the newest round that the leader has sent.
-	held     bool
-	heldAt   time.Duration
-	heldFor  replica.Index
-	neededTo replica.Index
-	offered  replica.Index
-	acked    peerwire.Flushed // the last FLUSHED that was sent
-	// asked holds the positions in the last catch-up request.
-	asked    []peerwire.Position
-	adopting *adoption
-	// agreed is the index up to which the log has matched the node that it fetches from, since the last fence.
-	agreed    replica.Index
-	followers []followerState // in the order of others
-	acks      []ackTimer      // likewise
-	scratch   replica.Progress
+	// throttleRate limits publishes, in bytes per second, unless it is 0. throttleBucket is its token bucket.
+	throttleRate   uint64
+	throttleBucket peerwire.Bucket
+	incoming       container.Deque[*peerFrame]
+	// awaitsSpace is set while the first incoming round waits for disk space. The leader's commit index has been
+	// commitSeen since commitSeenAt. Rounds up to quorumNeedsUpTo do not wait; see decideSpaceWait. highestOffered is
+	// the newest round that the leader has sent.
+	awaitsSpace     bool
+	commitSeenAt    time.Duration
+	commitSeen      replica.Index
+	quorumNeedsUpTo replica.Index
+	highestOffered  replica.Index
+	lastAckSent     peerwire.Flushed // the last FLUSHED that was sent
+	// requestedPositions holds the positions in the last catch-up request.
+	requestedPositions []peerwire.Position
+	fetchWaiter        *fetchWaiter
+	// fetchMatchIndex is the index up to which the log has matched the node that it fetches from, since the last fence.
+	fetchMatchIndex replica.Index
+	followers       []followerState // in the order of peerIDs
+	ackTimers       []ackTimer      // likewise
+	scratchProgress replica.Progress
 }
 
 // refusal returns why the cluster takes no publishes here now, or nil.
 func (r *replication) refusal() *port.Refusal {
 	if !r.leading {
-		return r.deposed
+		return r.notLeaderRefusal
 	}
 	return r.readOnly.Load()
 }
 
-// handle takes a frame over.
-func (r *replication) handle(pf *peerFrame) {
+// handleFrame dispatches a peer's frame and takes ownership of it.
+func (r *replication) handleFrame(pf *peerFrame) {
 	switch pf.kind {
-	case frameAppend, frameAdopt:
-		r.queue(pf)
+	case frameAppend, frameFetched:
+		r.enqueueIncoming(pf)
 		return
 	case frameFlushed:
 		f := &pf.flushed
-		if i := slices.Index(r.others, pf.peer); i >= 0 && r.leading && f.Epoch == r.epoch {
-			r.acks[i].acknowledged(f.Index, pf.arrived, r.sealedAt)
+		if i := slices.Index(r.peerIDs, pf.peer); i >= 0 && r.leading && f.Epoch == r.epoch {
+			r.ackTimers[i].onAck(f.Index, pf.arrived, r.sealedAt)
 		}
-		r.measure(pf.peer, f.Epoch, f.Index, pf.arrived)
-		if r.s.cfg.slow.on.Load() && !r.paces[0].mostlySlow() && r.early.hold(pf, r.s.journal.WritingSince()) {
+		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrived)
+		// After an isolated stall, give the local write a moment to finish first; see heldFollowerAcks.
+		if r.s.cfg.slowDisk.active.Load() && !r.flushLatencies[0].mostlySlow() &&
+			r.heldAcks.maybeHold(pf, r.s.journal.WritingSince()) {
 			return
 		}
-		r.peerFlushed(pf)
+		r.applyFollowerAck(pf)
 	case frameReject:
 		f := &pf.reject
 		r.logDivergence(pf.peer, r.log.Rejected(pf.peer, f.Epoch, f.Instance, f.Verdict, f.End))
@@ -205,21 +211,21 @@ func (r *replication) handle(pf *peerFrame) {
 			pf.drop()
 			return
 		}
-		r.receiver.take(pf)
+		r.receiver.enqueueFrame(pf)
 	}
 	pf.recycle()
 }
 
-func (r *replication) peerFlushed(pf *peerFrame) {
+func (r *replication) applyFollowerAck(pf *peerFrame) {
 	if f := &pf.flushed; r.log.PeerFlushed(pf.peer, f.Epoch, f.Instance, f.Voter, f.Index) {
-		r.advance()
+		r.advanceCommit()
 	}
 }
 
 // releaseAcks counts the acknowledgements that have waited long enough for this node's write.
 func (r *replication) releaseAcks() {
-	for _, pf := range r.early.release(r.s.cfg.Now, r.s.journal.WritingSince()) {
-		r.peerFlushed(pf)
+	for _, pf := range r.heldAcks.release(r.s.cfg.Now, r.s.journal.WritingSince()) {
+		r.applyFollowerAck(pf)
 		pf.recycle()
 	}
 }
@@ -237,44 +243,46 @@ func (r *replication) logDivergence(peer replica.NodeID, err error) {
 	}
 }
 
-// waiting reports whether something waits for journal capacity, which no message announces.
-func (r *replication) waiting() bool {
-	return r.incoming.Len() > 0 && !r.held || r.opening || r.probing || r.receiver != nil && r.receiver.stalled()
+// awaitsJournal reports whether something waits for journal capacity, for which the shard must poll.
+func (r *replication) awaitsJournal() bool {
+	return r.incoming.Len() > 0 && !r.awaitsSpace || r.needsOpeningRound || r.needsProbeRound ||
+		r.receiver != nil && r.receiver.awaitsCapacity()
 }
 
-// steady reports whether only ordinary replication is going on.
-func (r *replication) steady() bool {
-	return r.receiver == nil && r.adopting == nil && !r.opening && !r.probing
+// inSteadyState reports whether no catch-up, fetch, opening round or probe is under way.
+func (r *replication) inSteadyState() bool {
+	return r.receiver == nil && r.fetchWaiter == nil && !r.needsOpeningRound && !r.needsProbeRound
 }
 
 // turn seals and sends, or receives, rounds before the disk is polled. It reports progress before that too, because the
 // poll may be a write that hangs.
 func (r *replication) turn() {
-	defer r.report()
+	defer r.publishProgress()
 	switch {
 	case r.receiver != nil:
 		r.receiver.step()
 	case r.leading:
-		r.seal()
+		r.maybeSealRound()
 	default:
-		r.receive()
+		r.appendIncoming()
 	}
 }
 
-// flushed is Shard.flushed in a cluster.
-func (r *replication) flushed(round *wal.Round, err error) {
+// onRoundFlushed is Shard.onRoundFlushed in a cluster.
+func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	defer round.Release()
-	ticket := *r.flight.Front()
-	r.flight.Pop()
+	ticket := *r.writeTickets.Front()
+	r.writeTickets.Pop()
 	if err != nil {
 		r.s.fail(err)
 		return
 	}
+	// The round is not in inFlight if it belongs to a catch-up, or was truncated during its write.
 	f, at := &r.s.inFlight, -1
 	for i := range f.Len() {
 		if e := f.At(i); e.repl.ticket == ticket {
 			e.repl.flushed, at = true, i
-			r.s.timer.flushed(&e.times)
+			r.s.timer.onFlushed(&e.times)
 			break
 		}
 	}
@@ -282,85 +290,88 @@ func (r *replication) flushed(round *wal.Round, err error) {
 	case ticket != 0:
 		r.log.Flushed(ticket)
 	case r.receiver != nil:
-		r.receiver.flushed(round)
+		r.receiver.onRoundFlushed(round)
 	}
 	if mutant.Is("follower-serves-uncommitted") && !r.leading && at == 0 &&
 		!slices.ContainsFunc(round.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }) {
 		round.Retain()
-		r.s.announce(0, r.s.coord.CommitRound(r.s.id, round))
+		r.s.scheduleWakeups(0, r.s.coord.CommitRound(r.s.id, round))
 	}
 	if r.leading {
-		r.s.submitNext() // which appends to f
+		r.s.submitNextIfLarge() // which appends to f
 		// While this node cannot commit, another may already lead without this round.
-		if at >= 0 && !f.At(at).repl.emitted && r.readOnly.Load() == nil {
-			r.s.emitLocal(f.At(at))
+		if at >= 0 && !f.At(at).repl.responded && r.readOnly.Load() == nil {
+			r.s.respondLocalDurability(f.At(at))
 		}
 	}
-	r.advance()
+	r.advanceCommit()
 }
 
-// emitted returns how many rounds at the front of Shard.inFlight are committed. A slow disk can leave thousands there.
-func (r *replication) emitted() int {
+// respondedCount returns how many rounds at the front of Shard.inFlight are committed. A slow disk can leave thousands
+// there.
+func (r *replication) respondedCount() int {
 	f := &r.s.inFlight
-	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.emitted })
+	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.responded })
 }
 
-// advance responds to the producers of committed rounds, and hands those that are also flushed here to the coordinator
-// and the store.
-func (r *replication) advance() {
+// advanceCommit responds to the producers of committed rounds, and hands those that are also flushed here to the
+// coordinator and the store.
+func (r *replication) advanceCommit() {
 	s, commit := r.s, r.log.Commit()
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
 	}
-	for i := r.emitted(); i < s.inFlight.Len(); i++ {
+	for i := r.respondedCount(); i < s.inFlight.Len(); i++ {
 		e := s.inFlight.At(i)
 		if e.repl.point.Index > commit {
 			break
 		}
-		e.repl.emitted = true
+		e.repl.responded = true
 		if r.leading {
-			r.latency.add(s.cfg.Now() - e.repl.sealed)
+			r.commitLatency.add(s.cfg.Now() - e.repl.sealedAt)
 			if !e.repl.flushed {
-				s.unflushed.Store(true)
+				s.ackedUnflushed.Store(true)
 			}
 		}
-		s.timer.committed(&e.times)
-		s.markCommitted(e.repl.r)
+		s.timer.onCommitted(&e.times)
+		s.markCommitted(e.repl.round)
 		for k := range e.responses {
-			s.emit(&e.responses[k])
+			s.respondOK(&e.responses[k])
 		}
-		s.keep(e)
+		s.recycleResponses(e)
 	}
 	bytes, urgent := 0, false
 	for s.inFlight.Len() > 0 {
 		e := s.inFlight.Front()
-		if !e.repl.emitted || !e.repl.flushed {
+		if !e.repl.responded || !e.repl.flushed {
 			break
 		}
+		// A leader updated its sequences and producer windows when it appended the records, or in becomeLeader.
 		if !r.leading {
-			s.apply(e.repl.r)
+			s.applyPeerRound(e.repl.round)
 		}
-		round := e.repl.r
+		round := e.repl.round
 		bytes += round.Bytes()
-		round.Retain() // publishRound takes one, history keeps the other
-		urgent = s.publishRound(round) || urgent
-		r.keep(e.repl.point.Index, keptRound{round, e.repl.upTo, e.repl.sealed})
+		round.Retain() // handOverRound takes one, history keeps the other
+		urgent = s.handOverRound(round) || urgent
+		r.addToHistory(e.repl.point.Index, historyRound{round, e.repl.cumulativeBytes, e.repl.sealedAt})
 		s.inFlight.Pop()
 	}
-	if s.unflushed.Load() && r.emitted() == 0 {
-		s.unflushed.Store(false)
+	if s.ackedUnflushed.Load() && r.respondedCount() == 0 {
+		s.ackedUnflushed.Store(false)
 	}
 	if bytes > 0 {
 		s.flushClients()
-		s.announce(bytes, urgent)
+		s.scheduleWakeups(bytes, urgent)
 	}
-	if r.leading && r.opened != nil && commit >= r.log.Opening() && r.log.FlushedIndex() >= r.log.Opening() {
-		opened := r.opened
-		r.opened = nil
+	// Once the opening round is committed and flushed here, the coordinator has every round of earlier epochs.
+	if r.leading && r.onOpened != nil && commit >= r.log.Opening() && r.log.FlushedIndex() >= r.log.Opening() {
+		opened := r.onOpened
+		r.onOpened = nil
 		opened()
 	}
-	if r.adopting != nil {
-		r.adopted()
+	if r.fetchWaiter != nil {
+		r.maybeFinishFetch()
 	}
 }
 
@@ -368,15 +379,15 @@ func (r *replication) advance() {
 func (r *replication) afterPoll(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	if r.leading {
-		r.ship()
-		next = min(r.resend(now), r.early.deadline())
+		r.sendToFollowers()
+		next = min(r.resendUnacked(now), r.heldAcks.deadline())
 	} else {
-		r.acknowledge()
-		if r.held || r.receiver != nil && r.receiver.held {
+		r.sendFlushed()
+		if r.awaitsSpace || r.receiver != nil && r.receiver.awaitsSpace {
 			next = now + spacePollInterval
 		}
 	}
-	r.report()
+	r.publishProgress()
 	return next
 }
 
@@ -384,16 +395,16 @@ func logPoint(p replica.Point) wal.LogPoint {
 	return wal.LogPoint{Epoch: wal.Epoch(p.Epoch), Index: wal.LogIndex(p.Index)}
 }
 
-// release frees all rounds when the shard ends.
-func (r *replication) release() {
+// releaseRounds frees all rounds when the shard ends.
+func (r *replication) releaseRounds() {
 	r.dropIncoming()
 	if r.receiver != nil {
-		r.receiver.drop()
+		r.receiver.dropFrames()
 	}
 	for f := &r.s.inFlight; f.Len() > 0; f.Pop() {
-		f.Front().repl.r.Release()
+		f.Front().repl.round.Release()
 	}
 	for ; r.history.Len() > 0; r.history.Pop() {
-		r.history.Front().r.Release()
+		r.history.Front().round.Release()
 	}
 }

@@ -15,9 +15,9 @@ type Set []*Shard
 
 // Start starts the loops once every shard is recovered. Close must follow, even if it fails.
 func (set Set) Start() error {
-	set.shareDisks()
+	set.shareDeviceCounters()
 	for _, s := range set {
-		if s.unwritten != 0 {
+		if s.lastUnwritten != 0 {
 			s.coord.Written(s.id, s.store.store.Written())
 		}
 	}
@@ -35,7 +35,7 @@ func (set Set) Start() error {
 
 func (s *Shard) start() error {
 	if s.cfg.Stepped {
-		return s.begin()
+		return s.openDevice()
 	}
 	ready := make(chan error, 1)
 	go s.run(ready)
@@ -59,7 +59,7 @@ func (set Set) Close(ctx context.Context) error {
 		if err := runloop.Await(ctx, s.done, fmt.Sprintf("shard %d", s.id)); err != nil {
 			return err
 		}
-		s.refuseLate()
+		s.refuseLateMessages()
 	}
 	for _, s := range set {
 		s.store.start()
@@ -92,8 +92,8 @@ func (set Set) closeStepped() error {
 				}
 			}
 		}
-		s.end()
-		s.refuseLate()
+		s.closeJournalAndDevice()
+		s.refuseLateMessages()
 	}
 	for _, s := range set {
 		l := s.store
@@ -108,7 +108,7 @@ func (set Set) closeStepped() error {
 				}
 			}
 		}
-		l.end()
+		l.closeDevice()
 		l.inbox.Close()
 	}
 	return nil
@@ -158,9 +158,9 @@ func (set Set) Queued() bool {
 // publish advances: queued, gathering, in the log.
 func (set Set) Settled() bool {
 	for _, s := range set {
-		queued, g := s.queued.Load() > 0, &s.repl.progress
+		queued, g := s.queuedBytes.Load() > 0, &s.repl.progress
 		g.mu.Lock()
-		open := g.gathering.Load() || g.log.Commit < g.log.Last
+		open := g.hasUnsealed.Load() || g.log.Commit < g.log.Last
 		g.mu.Unlock()
 		if queued || open {
 			return false

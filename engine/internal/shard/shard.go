@@ -36,15 +36,15 @@ const (
 )
 
 type message struct {
-	kind     messageKind
-	topic    uint16
-	index    uint16 // of the partition
-	batch    *pubBatch
-	proposal *proposal
-	write    *port.Write
-	round    wal.RoundNumber
-	frame    *peerFrame
-	do       func()
+	kind      messageKind
+	topic     uint16
+	partition uint16 // of the partition
+	batch     *pubBatch
+	proposal  *proposal
+	write     *port.Write
+	round     wal.RoundNumber
+	frame     *peerFrame
+	fn        func()
 }
 
 // partition is a shard's state of one partition.
@@ -53,16 +53,16 @@ type partition struct {
 	// last is the highest sequence appended, committed the highest that is durable and visible.
 	last, committed wal.Sequence
 	// lastMs is the timestamp of the last record; timestamps never decrease.
-	lastMs uint64
-	due    dueTimes
+	lastMs   uint64
+	dueTimes dueTimes
 	// window caches the last producer window used, because the next publish is usually from the same producer.
 	window *producer.Window
-	// refusal is the error text for publishes if the partition is quarantined: its sequences cannot be continued
+	// quarantineText is the error text for publishes if the partition is quarantined: its sequences cannot be continued
 	// without knowing where they end.
-	refusal string
-	// endLost: the end is unknown, so last and committed may be too low.
-	endLost bool
-	gates   gates
+	quarantineText string
+	// endUnknown is set if damage hides where the partition ends, so last and committed may be too low.
+	endUnknown bool
+	gates      txnGates
 }
 
 // damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one turns out to be
@@ -85,94 +85,97 @@ type Shard struct {
 	inbox *mpsc.Queue[message]
 	store *storeLoop
 	done  chan struct{}
-	// started: the shard has opened its device.
+	// started is set once the shard has opened its device.
 	started bool
-	// dir holds the shard's files. fileBytes is the size of one journal file, runFileBytes that of a run file.
-	dir                     string
-	fileBytes, runFileBytes int64
+	// dir holds the shard's files. journalFileBytes is the size of one journal file, and runFileBytes that of a run
+	// file, which holds records that are written only once.
+	dir                            string
+	journalFileBytes, runFileBytes int64
 
 	// Read by other goroutines.
-	queued atomic.Int64 // bytes of publishes that wait in the inbox and the backlog
-	used   atomic.Int64 // bytes of the journal in use
-	// journaled is the sum of used over all journals on the same device.
-	journaled *atomic.Int64
-	// flushing is when the oldest round in flight was submitted, or 0. A cluster uses progress.stalled instead.
-	flushing atomic.Int64
-	failure  atomic.Pointer[port.Refusal] // why nothing more is acknowledged
-	stats    shardStats
-	device   runloop.DeviceRef
-	pulse    loopwatch.Pulse
+	queuedBytes  atomic.Int64 // bytes of publishes that wait in the inbox and the backlog
+	journalBytes atomic.Int64 // bytes of the journal in use
+	// deviceJournalBytes is the sum of journalBytes over all shards on the same device.
+	deviceJournalBytes *atomic.Int64
+	// flushingSince is when the oldest round in flight was submitted, or 0. A cluster uses sharedProgress.writingSince.
+	flushingSince atomic.Int64
+	failure       atomic.Pointer[port.Refusal] // why nothing more is acknowledged
+	stats         shardStats
+	device        runloop.DeviceRef
+	pulse         loopwatch.Pulse
 
-	// driving guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
+	// turnMu guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
 	// that runs them inline.
-	driving sync.Mutex
-	inline  inlineDisk
+	turnMu sync.Mutex
+	inline inlineDisk
 
 	// repl is nil on a standalone broker.
 	repl *replication
 
-	disk      runloop.Device
-	journal   *wal.Journal
-	dedup     *producer.Dedup
-	recycler  recycler
-	topics    [][]*partition // by topic id, by partition
-	gone      topicSet       // deleted topics, whose publishes and records may still arrive
-	dropped   topicSet       // topics without files: gone, or deleted with a commit that is no longer known
-	ledgerSeq wal.Sequence   // last appended of the ledger stream
-	metaSeq   wal.Sequence   // last appended of the metadata stream
-	epoch     wal.Epoch
-	// closing: finish what is queued; ended: that is done.
+	disk               runloop.Device
+	journal            *wal.Journal
+	dedup              *producer.Dedup
+	recycler           topicIDRecycler
+	topics             [][]*partition // by topic id, by partition
+	deletedTopics      topicSet       // deleted topics, whose publishes and records may still arrive
+	topicsWithoutFiles topicSet       // deletedTopics, plus those whose deletion is no longer known to be committed
+	ledgerSeq          wal.Sequence   // last appended of the ledger stream
+	metaSeq            wal.Sequence   // last appended of the metadata stream
+	epoch              wal.Epoch
+	// closing is set when the shard must finish what is queued and stop, and ended when it has.
 	closing, ended bool
-	// published is the newest round that the coordinator and the store were given.
-	published wal.RoundNumber
-	// timed is when the last write that timeWrite saw was submitted.
-	timed time.Duration
-	// unwritten is the newest round that recovery could not write to segments because the disk was full, or 0.
-	unwritten wal.RoundNumber
-	// sweepBytes were committed since the last sweep request.
-	sweepBytes int64
-	// quietBytes were handed over without a wake-up; at nudgeAt, if it is not 0, the wake-up is due.
-	quietBytes int
-	nudgeAt    time.Duration
+	// lastHandedOver is the newest round that the coordinator and the store were given.
+	lastHandedOver wal.RoundNumber
+	// lastTimedWrite is when the last write that recordWriteTime saw was submitted.
+	lastTimedWrite time.Duration
+	// lastUnwritten is the newest round that recovery could not write to segments because the disk was full, or 0.
+	lastUnwritten wal.RoundNumber
+	// bytesSinceSweep were committed since the last sweep request.
+	bytesSinceSweep int64
+	// bytesSinceWake were handed to the coordinator and the store without waking them. wakeAt is when they must be
+	// woken, or 0.
+	bytesSinceWake int
+	wakeAt         time.Duration
 
-	publishes container.Deque[*pubBatch] // backlog
-	next      int                        // the first batch's next request
-	proposals container.Deque[*proposal] // backlog; served before publishes
-	fullSince time.Duration              // since when the first proposal has found the journal full, or 0
-	writes    writeQueue                 // backlog
-	spare     []message
+	publishes        container.Deque[*pubBatch] // backlog
+	nextRequest      int                        // the first batch's next request
+	proposals        container.Deque[*proposal] // backlog; served before publishes
+	journalFullSince time.Duration              // since when the first proposal has found the journal full, or 0
+	writes           writeQueue                 // backlog
+	spareMessages    []message
 
-	gathering roundResponses                  // of the round being filled
-	inFlight  container.Deque[roundResponses] // of the sealed rounds
-	unflushed atomic.Bool                     // one of them is acknowledged
-	hold      roundHold                       // of the gathering round
-	held      heldAppends                     // of committed rounds
-	nap       runloop.Nap                     // of a stepped engine
-	timer     publishTimer
-	// missedRound: the next publish did not fit the round, and goes first in the next one.
-	missedRound bool
-	freeLists   [][]response  // emptied slices for reuse
-	oks         responseRun   // not yet passed to their client
-	touched     []port.Client // clients with responses to flush
-	frame       []byte
-	record      wal.Record
-	nowMs       uint64
+	gathering      pendingRound                  // of the round being filled
+	inFlight       container.Deque[pendingRound] // of the sealed rounds
+	ackedUnflushed atomic.Bool                   // a round in inFlight is acknowledged but not flushed here
+	hold           roundHold                     // of the gathering round
+	heldAppends    heldAppends                   // of committed rounds
+	nap            runloop.Nap                   // of a stepped engine
+	timer          publishTimer
+	// publishMissedRound is set if the next publish did not fit the round. It goes first in the next one.
+	publishMissedRound bool
+	freeResponseLists  [][]pendingResponse // emptied slices for reuse
+	okRun              responseRun         // not yet passed to their client
+	clientsToFlush     []port.Client       // clients with responses to flush
+	scratchFrame       []byte
+	scratchRecord      wal.Record
+	nowMs              uint64
 }
 
 // New returns the shard of journal id. Open comes next.
 func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
-		done: make(chan struct{}), journaled: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
+		done: make(chan struct{}), deviceJournalBytes: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
 		hold: newRoundHold(), timer: newPublishTimer(cfg.Now, cfg.Latency.Shard(id)),
 	}
 	s.recycler.s, s.store = s, newStoreLoop(s)
-	s.gone.add(wal.ControlStream().Topic) // it has no partitions
+	s.deletedTopics.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[message](s.device.Wake)
 	return s
 }
 
-func (s *Shard) do(f func()) { s.inbox.Push(message{kind: msgDo, do: f}) }
+// post queues f to run in the shard's next turn.
+func (s *Shard) post(f func()) { s.inbox.Push(message{kind: msgDo, fn: f}) }
 
 // partitionOf returns the state of a partition, created on first use.
 func (s *Shard) partitionOf(topic, index uint16) *partition {
@@ -196,35 +199,35 @@ func (s *Shard) partitionOf(topic, index uint16) *partition {
 func (s *Shard) run(ready chan<- error) {
 	runloop.Dedicate("shard")
 	defer close(s.done)
-	s.driving.Lock()
-	defer s.driving.Unlock()
+	s.turnMu.Lock()
+	defer s.turnMu.Unlock()
 	if s.cfg.Pin {
 		if err := ring.PinThread(s.id); err != nil {
 			ready <- fmt.Errorf("shard %d: %w; turn pin_shards off", s.id, err)
 			return
 		}
 	}
-	err := s.begin()
+	err := s.openDevice()
 	ready <- err
 	if err != nil {
 		return
 	}
 	s.loop()
-	s.end()
+	s.closeJournalAndDevice()
 }
 
-// begin opens the shard's device. From then until end, the shard belongs to the calling goroutine.
-func (s *Shard) begin() error {
+// openDevice opens the shard's device. From then until end, the shard belongs to the calling goroutine.
+func (s *Shard) openDevice() error {
 	d, err := s.cfg.OpenDevice()
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", s.id, err)
 	}
 	s.disk = d
-	s.inline.on, _ = d.(executor)
+	s.inline.executor, _ = d.(executor)
 	s.device.Set(d)
 	s.journal.SetDisk(d)
 	s.journal.SetClock(s.cfg.Now)
-	s.journal.OnFlushed(s.flushed)
+	s.journal.OnFlushed(s.onRoundFlushed)
 	return nil
 }
 
@@ -235,18 +238,18 @@ func (s *Shard) closeUnstarted() {
 	}
 	runtime.LockOSThread() // for the ring
 	defer runtime.UnlockOSThread()
-	if err := s.begin(); err != nil {
+	if err := s.openDevice(); err != nil {
 		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
 		return
 	}
-	s.end()
+	s.closeJournalAndDevice()
 }
 
-// end closes the journal and the device.
-func (s *Shard) end() {
+// closeJournalAndDevice closes the journal and the device.
+func (s *Shard) closeJournalAndDevice() {
 	d := s.disk
 	if s.repl != nil {
-		s.repl.release()
+		s.repl.releaseRounds()
 	}
 	if err := s.journal.Close(runloop.Waiter{Device: d}); err != nil && s.failure.Load() == nil {
 		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
@@ -257,8 +260,8 @@ func (s *Shard) end() {
 	}
 }
 
-// refuseLate refuses what arrived after the shard's last turn. Connections may outlive the engine.
-func (s *Shard) refuseLate() {
+// refuseLateMessages refuses what arrived after the shard's last turn. Connections may outlive the engine.
+func (s *Shard) refuseLateMessages() {
 	s.inbox.Close()
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
@@ -299,19 +302,19 @@ func (s *Shard) loop() {
 // turn does everything that can be done without blocking. It reports whether something completed, so that there may be
 // more to do at once, and otherwise when there will be, apart from the hold's deadline. The last turn sets ended.
 func (s *Shard) turn() (progress bool, next time.Duration) {
-	s.take()
+	s.drainInbox()
 	s.recycler.step()
-	s.gather()
+	s.fillRound()
 	s.submitRounds()
 	s.flushClients() // for publishes that do not wait for the disk: Poll may do the write
 	now := s.cfg.Now()
-	s.watchSpace(now)
+	s.updateSpaceLimits(now)
 	next = s.journal.Step(now)
-	if s.nudgeAt != 0 {
-		if now >= s.nudgeAt {
-			s.nudge()
+	if s.wakeAt != 0 {
+		if now >= s.wakeAt {
+			s.wakeCoordAndStore()
 		} else {
-			next = min(next, s.nudgeAt)
+			next = min(next, s.wakeAt)
 		}
 	}
 	progress = s.disk.Poll() > 0
@@ -323,20 +326,20 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	}
 	s.flushClients()
 	if !progress && s.closing && s.idle() {
-		s.nudge()
+		s.wakeCoordAndStore()
 		if s.repl == nil && s.journal.Err() == nil {
 			// Nothing is in flight, so the snapshot covers START rounds too. A round whose write failed may still be on
 			// the disk but is not in the windows, so the next start must replay it.
-			s.published = s.journal.NextRound() - 1
+			s.lastHandedOver = s.journal.NextRound() - 1
 		}
-		s.snapshot(s.published)
+		s.saveDedupSnapshot(s.lastHandedOver)
 		s.ended = true
 	}
 	return progress, next
 }
 
-// timeout returns how long the shard may sleep.
-func (s *Shard) timeout(next time.Duration) time.Duration {
+// sleepTimeout returns how long the shard may sleep.
+func (s *Shard) sleepTimeout(next time.Duration) time.Duration {
 	d := s.cfg.Until(next)
 	if s.mustPoll() && (d < 0 || d > pollInterval) {
 		d = pollInterval
@@ -347,10 +350,10 @@ func (s *Shard) timeout(next time.Duration) time.Duration {
 // pollInterval is how often a shard checks whether what waits can proceed.
 const pollInterval = 2 * time.Millisecond
 
-// mustPoll reports whether something waits for a condition that no message announces, such as disk space or writeback.
+// mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
 	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 ||
-		s.writes.Len() > 0 || s.repl != nil && s.repl.waiting()
+		s.writes.Len() > 0 || s.repl != nil && s.repl.awaitsJournal()
 }
 
 func (s *Shard) idle() bool {
@@ -359,13 +362,13 @@ func (s *Shard) idle() bool {
 		s.journal.InFlight() == 0
 }
 
-// take moves the inbox into the backlogs.
-func (s *Shard) take() {
+// drainInbox moves the inbox into the backlogs.
+func (s *Shard) drainInbox() {
 	if s.repl != nil {
 		s.repl.releaseAcks()
 	}
 	s.pulse.Beat()
-	items := s.inbox.Drain(s.spare)
+	items := s.inbox.Drain(s.spareMessages)
 	for i := range items {
 		m := &items[i]
 		switch m.kind {
@@ -380,66 +383,66 @@ func (s *Shard) take() {
 		case msgReleaseRuns:
 			s.journal.ReleaseRunFiles(m.round)
 		case msgSnapshot:
-			s.snapshot(m.round)
+			s.saveDedupSnapshot(m.round)
 		case msgDo:
 			s.hold.release() // a backup or a change of role may wait for the round
-			m.do()
+			m.fn()
 			s.pulse.Beat()
 		case msgQuarantine:
-			if !s.gone.has(m.topic) {
-				s.partitionOf(m.topic, m.index).refusal = quarantinedText
+			if !s.deletedTopics.has(m.topic) {
+				s.partitionOf(m.topic, m.partition).quarantineText = quarantinedText
 			}
 		case msgPeer:
-			s.repl.handle(m.frame)
+			s.repl.handleFrame(m.frame)
 		case msgClose:
 			s.closing = true
 		}
 	}
-	s.spare = items
+	s.spareMessages = items
 }
 
-// forget drops the state of deleted topics and refuses their publishes from now on. Their records in flight are
+// dropTopicState drops the state of deleted topics and refuses their publishes from now on. Their records in flight are
 // committed, and removed with the files.
-func (s *Shard) forget(topics ...uint16) {
+func (s *Shard) dropTopicState(topics ...uint16) {
 	for _, topic := range topics {
-		s.gone.add(topic)
-		s.dropped.add(topic)
+		s.deletedTopics.add(topic)
+		s.topicsWithoutFiles.add(topic)
 		if int(topic) < len(s.topics) {
 			s.topics[topic] = nil
 		}
 	}
 	if s.repl != nil {
-		s.repl.forgot()
+		s.repl.onTopicDropped()
 	}
-	s.dedup.DropTopics(s.gone.has)
-	s.cfg.Dropped(s.id, s.gone.has)
+	s.dedup.DropTopics(s.deletedTopics.has)
+	s.cfg.Dropped(s.id, s.deletedTopics.has)
 }
 
-// forgetUncommitted rolls the producer windows back to the commit points: other messages may get the later sequences.
-func (s *Shard) forgetUncommitted() {
-	windows := s.newWindows()
-	if err := windows.Restore(s.dedup.Snapshot(s.committed)); err != nil {
+// rollBackDedup removes uncommitted messages from the producer windows, because other messages may get their sequences.
+func (s *Shard) rollBackDedup() {
+	windows := s.newDedup()
+	if err := windows.Restore(s.dedup.Snapshot(s.committedSequence)); err != nil {
 		s.fail(err)
 		return
 	}
 	s.dedup = windows
 }
 
-func (s *Shard) newWindows() *producer.Dedup {
+func (s *Shard) newDedup() *producer.Dedup {
 	d := producer.NewDedup(producer.MaxBytes)
-	d.Committed = s.committed
+	d.Committed = s.committedSequence
 	return d
 }
 
-// committed returns a partition's commit point.
-func (s *Shard) committed(id wal.StreamID) wal.Sequence {
+// committedSequence returns a partition's commit point.
+func (s *Shard) committedSequence(id wal.StreamID) wal.Sequence {
 	return s.partitionOf(id.Topic, id.Partition).committed
 }
 
-// snapshot gives the store the producer windows as of the last committed round. That is at least round, because a sweep
-// covers only committed rounds.
-func (s *Shard) snapshot(round wal.RoundNumber) {
-	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round), s.recycler.saved.Wrap(s.dedup.Snapshot(s.committed)))
+// saveDedupSnapshot gives the store the producer windows as of the last committed round. That is at least round,
+// because a sweep covers only committed rounds.
+func (s *Shard) saveDedupSnapshot(round wal.RoundNumber) {
+	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round), s.recycler.saved.Wrap(s.dedup.Snapshot(s.committedSequence)))
 }
 
 func partitionStream(topic, partition uint16) wal.StreamID {

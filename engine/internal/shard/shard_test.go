@@ -17,13 +17,14 @@ func bareShard(now *time.Duration) *Shard {
 	return s
 }
 
-// A journal that is full only because the store is a moment behind is no reason to refuse ACKs, however little space there is.
+// A journal that is full only because the store lags briefly must not cause ACKs to be refused, even on a nearly full
+// disk.
 func TestShard_AFullJournalIsGivenTimeToBeEmptied(t *testing.T) {
 	t.Parallel()
 	now := time.Hour
 	s := bareShard(&now)
 	for i, want := range []bool{true, true, false, false} {
-		if got := s.mayFreeSpace(); got != want {
+		if got := s.keepWaitingForTrim(); got != want {
 			t.Errorf("after %d halves of the time: %v", i, got)
 		}
 		now += freeSpaceWait / 2

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestSlowDisk_ForgivesOnlyAnIsolatedStallEarly(t *testing.T) {
+func TestSlowDisk_RecoversEarlyOnlyFromAnIsolatedStall(t *testing.T) {
 	var d slowDisk
 	now := time.Second
 	write := func(what string, n int, takes time.Duration, want bool) {
@@ -14,7 +14,7 @@ func TestSlowDisk_ForgivesOnlyAnIsolatedStallEarly(t *testing.T) {
 			now += takes
 			d.add(now-takes, now)
 		}
-		if d.on.Load() != want {
+		if d.active.Load() != want {
 			t.Fatalf("%s: slow is %t", what, !want)
 		}
 	}
@@ -22,9 +22,9 @@ func TestSlowDisk_ForgivesOnlyAnIsolatedStallEarly(t *testing.T) {
 	write("a stall", 1, 2*slowFlush, true)
 	now -= slowFlush
 	write("the same stall in another shard", 1, 2*slowFlush, true)
-	write("some fast writes", forgivenAfter-1, time.Millisecond, true)
+	write("some fast writes", fastWritesToRecover-1, time.Millisecond, true)
 	write("enough of them", 1, time.Millisecond, false)
 	write("a second stall", 1, 2*slowFlush, true)
-	write("many fast writes", int(slowFor/time.Millisecond)-1, time.Millisecond, true)
+	write("many fast writes", int(slowDiskPeriod/time.Millisecond)-1, time.Millisecond, true)
 	write("for long enough", 1, time.Millisecond, false)
 }

@@ -6,30 +6,30 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxSplices bounds the partitions whose fragments are kept. Each may hold a record of the largest size.
-const maxSplices = 4
+// maxPartialRecords bounds the partitions whose fragments are kept. Each may hold a record of the largest size.
+const maxPartialRecords = 4
 
-// splice puts together records of which no node has an intact copy, from the fragments of this node and of successive
-// sources. For each partition it holds one record: the one at which the catch-up is stuck.
-type splice struct{ partial []partialRecord } // the oldest first
+// recordSplicer puts together records of which no node has an intact copy, from the fragments of this node and of
+// successive sources. For each partition it holds one record: the one at which the catch-up is stuck.
+type recordSplicer struct{ partial []partialRecord } // the oldest first
 
 type partialRecord struct {
-	id  wal.StreamID
-	sum *wal.Fragment
+	id       wal.StreamID
+	combined *wal.Fragment
 }
 
-// add takes a fragment of a partition's next record, and returns the record once it is complete.
-func (p *splice) add(id wal.StreamID, f *wal.Fragment) []byte {
+// add merges a fragment of a partition's next record, and returns the record once it is complete.
+func (p *recordSplicer) add(id wal.StreamID, f *wal.Fragment) []byte {
 	i := slices.IndexFunc(p.partial, func(r partialRecord) bool { return r.id == id })
 	if i < 0 {
-		if len(p.partial) == maxSplices {
+		if len(p.partial) == maxPartialRecords {
 			p.partial = slices.Delete(p.partial, 0, 1)
 		}
 		i, p.partial = len(p.partial), append(p.partial, partialRecord{id: id})
 	}
 	r := &p.partial[i]
-	r.sum = r.sum.Combine(f)
-	return r.sum.Record()
+	r.combined = r.combined.Combine(f)
+	return r.combined.Record()
 }
 
 // ReadFragment is wal.Store.ReadFragment; done runs on the store's goroutine. It returns false after a shutdown.

@@ -18,12 +18,12 @@ func (s *Shard) Stats() port.ShardStats {
 	st := port.ShardStats{
 		Rounds: c.Rounds.Load(), Records: c.Records.Load(), RoundBytes: c.RoundBytes.Load(), HeldRounds: c.Held.Load(),
 		Duplicates: c.Duplicates.Load(), Refused: c.Refused.Load(), Evicted: c.Evicted.Load(),
-		QueuedBytes: s.queued.Load(), PendingBytes: l.pending.Load(), FreeBytes: l.free.Load(),
-		Scrub: *l.scrubbed.Load(), Keys: l.store.KeyStats(), WrittenOnceBytes: l.linked.Load(),
+		QueuedBytes: s.queuedBytes.Load(), PendingBytes: l.pendingBytes.Load(), FreeBytes: l.freeBytes.Load(),
+		Scrub: *l.scrubStats.Load(), Keys: l.store.KeyStats(), WrittenOnceBytes: l.writtenOnceBytes.Load(),
 		CommitRing: s.device.Stats(), StoreRing: l.device.Stats(),
 	}
 	if s.repl != nil {
-		st.Replicas = s.repl.replicas()
+		st.Replicas = s.repl.replicaStats()
 	}
 	return st
 }
@@ -31,8 +31,8 @@ func (s *Shard) Stats() port.ShardStats {
 // Health returns how long a standalone shard's oldest write has been at the disk, and whether a cluster's shard refuses
 // publishes because no majority has free space.
 func (s *Shard) Health() (flushing time.Duration, noRoom bool) {
-	if since := time.Duration(s.flushing.Load()); since != 0 {
+	if since := time.Duration(s.flushingSince.Load()); since != 0 {
 		flushing = s.cfg.Now() - since
 	}
-	return flushing, s.repl != nil && s.repl.noRoom.Load() != nil
+	return flushing, s.repl != nil && s.repl.quorumFullRefusal.Load() != nil
 }

@@ -25,12 +25,12 @@ const (
 	storeSnapshot
 	storeDo // run done
 	storeSweep
-	storeHurry
+	storeUrgentSweep
 	storeFreeMemory
 	storeSkip
 	storeReset
 	storeInstall
-	storeGiveUp
+	storeGiveUpMetadata
 	storeExpire
 	storeClose
 )
@@ -62,33 +62,33 @@ type storeLoop struct {
 	done      chan struct{}
 
 	// Read by the shard.
-	written  atomic.Uint64 // the newest round that is in the segments
-	pending  atomic.Int64  // bytes committed and not yet written to segments
-	free     atomic.Int64  // bytes free on the file system, -1 if unknown
-	linked   atomic.Uint64 // bytes that were written only once
-	scrubbed atomic.Pointer[wal.ScrubStats]
-	usage    diskUsage
-	pulse    loopwatch.Pulse
-	// sweepBytes is the least number of committed bytes between sweep requests; see sweepDivisor.
-	sweepBytes      atomic.Int64
-	sweepRequested  atomic.Bool // a sweep was requested and has not begun
-	memoryRequested atomic.Bool // a storeFreeMemory is in the inbox
-	hurryRequested  atomic.Bool // the journal was reported full, and no sweep has ended since
+	lastWritten      atomic.Uint64 // the newest round that is in the segments
+	pendingBytes     atomic.Int64  // bytes committed and not yet written to segments
+	freeBytes        atomic.Int64  // bytes free on the file system, -1 if unknown
+	writtenOnceBytes atomic.Uint64 // bytes that were written only once
+	scrubStats       atomic.Pointer[wal.ScrubStats]
+	usage            diskUsage
+	pulse            loopwatch.Pulse
+	// minSweepBytes is the least number of committed bytes between sweep requests; see sweepDivisor.
+	minSweepBytes        atomic.Int64
+	sweepRequested       atomic.Bool // a sweep was requested and has not begun
+	memoryRequested      atomic.Bool // a storeFreeMemory is in the inbox
+	urgentSweepRequested atomic.Bool // the journal was reported full, and no sweep has ended since
 
-	device runloop.DeviceRef
-	disk   runloop.Device
-	store  *wal.Store
-	spare  []storeMessage
-	failed bool
+	device        runloop.DeviceRef
+	disk          runloop.Device
+	store         *wal.Store
+	spareMessages []storeMessage
+	failed        bool
 	// registry is the one that the store's key indexes were last reviewed against.
 	registry *port.Registry
-	// incarnations are those of the topics in the store, see recycler.
+	// incarnations are those of the topics in the store, see topicIDRecycler.
 	incarnations incarnation.Table
 	trims        heldTrims
-	shared       sharedDamage
-	// installed are the positions of snapshots from another node, by kind.
-	installed map[wal.SnapshotKind]uint64
-	// closing: write back and checkpoint; ended: that is done.
+	hiddenDamage hiddenTopicDamage
+	// installedSnapshots are the positions of snapshots from another node, by kind.
+	installedSnapshots map[wal.SnapshotKind]uint64
+	// closing is set when the store must write everything back and checkpoint, and ended when it has.
 	closing, ended bool
 	nap            runloop.Nap // of a stepped engine
 }
@@ -96,20 +96,20 @@ type storeLoop struct {
 func newStoreLoop(s *Shard) *storeLoop {
 	l := &storeLoop{
 		shard: s, cfg: s.cfg, log: s.cfg.Log.With("store", s.id),
-		recovered: make(chan struct{}), done: make(chan struct{}), installed: map[wal.SnapshotKind]uint64{},
+		recovered: make(chan struct{}), done: make(chan struct{}), installedSnapshots: map[wal.SnapshotKind]uint64{},
 	}
 	l.start = sync.OnceFunc(func() { close(l.recovered) })
-	l.free.Store(-1)
-	l.scrubbed.Store(&wal.ScrubStats{})
+	l.freeBytes.Store(-1)
+	l.scrubStats.Store(&wal.ScrubStats{})
 	l.inbox = mpsc.New[storeMessage](l.device.Wake)
 	return l
 }
 
-func (l *storeLoop) do(f func()) { l.inbox.Push(storeMessage{kind: storeDo, done: f}) }
+func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeDo, done: f}) }
 
-// add hands over a committed round with one reference, without waking the store; see Shard.announce.
-func (l *storeLoop) add(r *wal.Round) {
-	l.pending.Add(int64(r.Bytes()))
+// addRound hands over a committed round with one reference, without waking the store; see Shard.scheduleWakeups.
+func (l *storeLoop) addRound(r *wal.Round) {
+	l.pendingBytes.Add(int64(r.Bytes()))
 	if !l.inbox.PushQuietly(storeMessage{kind: storeAdd, round: r}) {
 		r.Release()
 	}
@@ -127,16 +127,16 @@ func (l *storeLoop) requestSweep() {
 	}
 }
 
-// journalFull asks for a sweep that publishers wait for.
-func (l *storeLoop) journalFull() {
+// requestUrgentSweep asks for a sweep, with writeback at full speed, because publishes wait for journal space.
+func (l *storeLoop) requestUrgentSweep() {
 	l.requestSweep()
-	if l.hurryRequested.CompareAndSwap(false, true) {
-		l.inbox.Push(storeMessage{kind: storeHurry})
+	if l.urgentSweepRequested.CompareAndSwap(false, true) {
+		l.inbox.Push(storeMessage{kind: storeUrgentSweep})
 	}
 }
 
-// freeMemory asks for a writeback that publishers wait for.
-func (l *storeLoop) freeMemory() {
+// requestWriteback asks for writeback at once, which frees the memory of committed rounds.
+func (l *storeLoop) requestWriteback() {
 	if l.memoryRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeFreeMemory})
 	}
@@ -153,7 +153,7 @@ func (l *storeLoop) run(open func() error, opened chan<- error) {
 	}
 	<-l.recovered
 	l.loop()
-	l.end()
+	l.closeDevice()
 }
 
 // open recovers the journal and its store, on a device that the store keeps.
@@ -167,14 +167,14 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	o.Store.Keys = l.keyOptions()
 	journal, store, recovery, err := wal.Open(o, runloop.Waiter{Device: d}, h)
 	if err != nil {
-		l.end()
+		l.closeDevice()
 		return nil, nil, err
 	}
 	l.store = store
-	l.pending.Store(store.PendingBytes())
-	l.free.Store(store.FreeBytes())
-	l.shared.note(recovery.Quarantined...)
-	l.hook()
+	l.pendingBytes.Store(store.PendingBytes())
+	l.freeBytes.Store(store.FreeBytes())
+	l.hiddenDamage.addReports(recovery.Quarantined...)
+	l.registerCallbacks()
 	return journal, recovery, nil
 }
 
@@ -185,21 +185,21 @@ func (l *storeLoop) keyOptions() wal.KeyOptions {
 			t, ok := l.cfg.Coordinator.Registry().Topic(topic)
 			return ok && t.Index, ok
 		},
-		Room: l.shard.lastRoom,
+		Room: l.shard.lastFreeSpace,
 	}
 }
 
-func (l *storeLoop) end() {
+func (l *storeLoop) closeDevice() {
 	l.device.Clear()
 	if err := l.disk.Close(); err != nil {
 		l.log.Error("closing the store's I/O ring failed", logevent.StorageCloseFailed.Attr(), "err", err)
 	}
 }
 
-func (l *storeLoop) hook() {
+func (l *storeLoop) registerCallbacks() {
 	sh := l.shard
 	l.store.OnWritten(func(n wal.RoundNumber) {
-		l.written.Store(uint64(n))
+		l.lastWritten.Store(uint64(n))
 		l.cfg.Coordinator.Written(l.shard.id, n)
 	})
 	l.store.OnDurable(func(n wal.RoundNumber) {
@@ -210,9 +210,9 @@ func (l *storeLoop) hook() {
 	})
 	l.store.OnQuarantine(func(r wal.QuarantineReport) {
 		if id := r.Stream; id.Kind == wal.Messages {
-			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, index: id.Partition})
+			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, partition: id.Partition})
 		}
-		l.shared.note(r)
+		l.hiddenDamage.addReports(r)
 		l.cfg.Quarantined(sh.id, r)
 	})
 	l.store.OnSweepStart(func(n wal.RoundNumber) {
@@ -242,34 +242,34 @@ func (l *storeLoop) loop() {
 
 // turn is like Shard.turn.
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
-	l.take()
+	l.drainInbox()
 	l.resumeTrims()
-	l.shared.step(l.store, l.shard)
+	l.hiddenDamage.step(l.store, l.shard)
 	if r := l.cfg.Coordinator.Registry(); r != l.registry {
 		l.registry = r
 		l.store.ReviewKeys()
 	}
 	next = l.store.Step(l.cfg.Now())
-	l.pending.Store(l.store.PendingBytes())
-	l.free.Store(l.store.FreeBytes())
-	l.linked.Store(l.store.LinkedBytes())
-	l.sweepBytes.Store(l.store.SweepBytes())
-	if st := l.store.Scrubbed(); st != *l.scrubbed.Load() {
+	l.pendingBytes.Store(l.store.PendingBytes())
+	l.freeBytes.Store(l.store.FreeBytes())
+	l.writtenOnceBytes.Store(l.store.LinkedBytes())
+	l.minSweepBytes.Store(l.store.SweepBytes())
+	if st := l.store.Scrubbed(); st != *l.scrubStats.Load() {
 		changed := st // st itself stays off the heap
-		l.scrubbed.Store(&changed)
+		l.scrubStats.Store(&changed)
 	}
-	l.check()
+	l.failOnStoreError()
 	progress = l.disk.Poll() > 0
-	if l.hurryRequested.Load() && !l.store.Hurries() { // a sweep has ended, or the request is unread and repeats
-		l.hurryRequested.Store(false)
+	if l.urgentSweepRequested.Load() && !l.store.Hurries() { // a sweep has ended, or the request is unread and repeats
+		l.urgentSweepRequested.Store(false)
 	}
 	l.ended = l.closing && (l.store.Closed() || l.failed)
 	return progress, next
 }
 
-func (l *storeLoop) take() {
+func (l *storeLoop) drainInbox() {
 	l.pulse.Beat()
-	items := l.inbox.Drain(l.spare)
+	items := l.inbox.Drain(l.spareMessages)
 	for i := range items {
 		l.pulse.Beat()
 		m := &items[i]
@@ -285,8 +285,8 @@ func (l *storeLoop) take() {
 		case storeRead:
 			l.store.Read(m.read)
 		case storeSnapshot:
-			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installed[m.snapshotKind] {
-				continue // from a coordinator that does not know of the catch-up
+			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installedSnapshots[m.snapshotKind] {
+				continue // older than the snapshot that a catch-up has installed
 			}
 			l.store.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
 		case storeDo:
@@ -296,15 +296,15 @@ func (l *storeLoop) take() {
 		case storeReset:
 			l.store.Replace(m.stream, wal.Sequence(m.position), m.done)
 		case storeInstall:
-			l.installed[m.snapshotKind] = max(l.installed[m.snapshotKind], m.position)
+			l.installedSnapshots[m.snapshotKind] = max(l.installedSnapshots[m.snapshotKind], m.position)
 			l.store.Install(m.snapshotKind, m.position, m.epoch, m.data, m.done)
-		case storeGiveUp:
+		case storeGiveUpMetadata:
 			l.store.GiveUpMetadata()
 		case storeExpire:
 			l.store.Expire(m.expiry)
 		case storeSweep:
 			l.store.RequestSweep()
-		case storeHurry:
+		case storeUrgentSweep:
 			l.store.Hurry()
 		case storeFreeMemory:
 			l.memoryRequested.Store(false)
@@ -314,11 +314,11 @@ func (l *storeLoop) take() {
 			l.store.StartClose()
 		}
 	}
-	l.spare = items
+	l.spareMessages = items
 }
 
-// check reports a failure of the store. The journal's data is safe, but the journal can no longer be trimmed.
-func (l *storeLoop) check() {
+// failOnStoreError stops writes if the store has failed. The journal's data is safe, but it can no longer be trimmed.
+func (l *storeLoop) failOnStoreError() {
 	if err := l.store.Err(); err != nil {
 		l.fail(err)
 	}
@@ -331,5 +331,5 @@ func (l *storeLoop) fail(err error) {
 	l.failed = true
 	l.log.Error("segment writeback failed; refusing writes until restart, check the disk", logevent.StoreFailed.Attr(),
 		"err", err)
-	l.shard.stop(fmt.Errorf("store %d: %w", l.shard.id, err))
+	l.shard.stopWrites(fmt.Errorf("store %d: %w", l.shard.id, err))
 }

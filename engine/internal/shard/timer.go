@@ -8,16 +8,16 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// waiters counts publishes and remembers when the oldest was read. All are timed as that one, so a round is recorded
-// once, and the histograms are upper bounds.
-type waiters struct {
-	count uint32
-	read  time.Duration
+// waitingPublishes counts publishes and remembers when the oldest was read. All are timed as that one, so a round is
+// recorded once, and the histograms are upper bounds.
+type waitingPublishes struct {
+	count        uint32
+	oldestReadAt time.Duration
 }
 
-func (w *waiters) add(read time.Duration) {
-	if w.count == 0 || read < w.read {
-		w.read = read
+func (w *waitingPublishes) add(read time.Duration) {
+	if w.count == 0 || read < w.oldestReadAt {
+		w.oldestReadAt = read
 	}
 	w.count++
 }
@@ -25,29 +25,29 @@ func (w *waiters) add(read time.Duration) {
 // roundTimes is the timing of one round.
 type roundTimes struct {
 	// local and quorum are the publishes that still wait for the round's flush and for its commit.
-	local, quorum waiters
+	local, quorum waitingPublishes
 	publishes     uint32 // at the seal
-	sealed        time.Duration
-	flush         time.Duration // how long it took, or 0 until then
+	sealedAt      time.Duration
+	flushTook     time.Duration // how long it took, or 0 until then
 }
 
-// refused forgets the waiting publishes, which will get no OK.
-func (r *roundTimes) refused() { r.local, r.quorum = waiters{}, waiters{} }
+// clearWaiting forgets the waiting publishes, which will get no OK.
+func (r *roundTimes) clearWaiting() { r.local, r.quorum = waitingPublishes{}, waitingPublishes{} }
 
 // publishTimer records how long a shard's publishes take, and in which stage.
 type publishTimer struct {
 	now   func() time.Duration
 	stats *stat.ShardLatency
 	// The OKs of these publishes are about to be handed to their connections.
-	memory  waiters
-	durable []durableWaiters
+	memory  waitingPublishes
+	durable []durablePublishes
 }
 
-// durableWaiters are publishes that became as durable as they asked for, at a given time.
-type durableWaiters struct {
-	waiters
-	at     time.Duration
-	stages [stat.Stages]time.Duration
+// durablePublishes are publishes that became as durable as they asked for, at a given time.
+type durablePublishes struct {
+	waitingPublishes
+	durableAt time.Duration
+	stages    [stat.Stages]time.Duration
 }
 
 func newPublishTimer(now func() time.Duration, stats *stat.ShardLatency) publishTimer {
@@ -55,8 +55,8 @@ func newPublishTimer(now func() time.Duration, stats *stat.ShardLatency) publish
 	return publishTimer{now: now, stats: stats}
 }
 
-// appended adds a publish to the gathering round r.
-func (t *publishTimer) appended(r *roundTimes, read time.Duration, durability protocol.Durability) {
+// onAppended adds a publish to the gathering round r.
+func (t *publishTimer) onAppended(r *roundTimes, read time.Duration, durability protocol.Durability) {
 	switch durability {
 	case protocol.DurabilityMemory:
 		t.memory.add(read)
@@ -67,68 +67,72 @@ func (t *publishTimer) appended(r *roundTimes, read time.Duration, durability pr
 	}
 }
 
-// sealed returns the times of the gathering round r, which is on its way to the disk from now on.
-func (t *publishTimer) sealed(r roundTimes) roundTimes {
-	r.sealed, r.publishes = t.now(), r.local.count+r.quorum.count
-	t.stats.Flushing.CompareAndSwap(0, int64(r.sealed))
+// onSealed returns the times of the gathering round r, which is on its way to the disk from now on.
+func (t *publishTimer) onSealed(r roundTimes) roundTimes {
+	r.sealedAt, r.publishes = t.now(), r.local.count+r.quorum.count
+	t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
 	return r
 }
 
-// flushed notes that r is on this node's disk.
-func (t *publishTimer) flushed(r *roundTimes) {
+// onFlushed notes that r is on this node's disk.
+func (t *publishTimer) onFlushed(r *roundTimes) {
 	now := t.now()
-	r.flush = now - r.sealed
+	r.flushTook = now - r.sealedAt
 	t.stats.Flushing.Store(0)
-	t.stats.Flush.Add(r.flush, 1)
-	t.stats.Stages[stat.StageFlush].Add(r.flush, r.publishes)
+	t.stats.Flush.Add(r.flushTook, 1)
+	t.stats.Stages[stat.StageFlush].Add(r.flushTook, r.publishes)
 	if r.local.count+r.quorum.count == 0 { // no response will report it
-		t.stats.Check(&stat.SlowCommit{Took: r.flush, Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flush}})
+		t.stats.Check(&stat.SlowCommit{Took: r.flushTook,
+			Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flushTook}})
 	}
 }
 
-// releasedLocal notes that the publishes with local durability get their OKs ahead of r's commit.
-func (t *publishTimer) releasedLocal(r *roundTimes) { t.release(r, &r.local, r.sealed+r.flush, 0) }
+// onLocalDurable notes that the publishes with local durability get their OKs ahead of r's commit.
+func (t *publishTimer) onLocalDurable(r *roundTimes) {
+	t.markDurable(r, &r.local, r.sealedAt+r.flushTook, 0)
+}
 
-// committed notes that r is committed. In a cluster that may precede the local flush.
-func (t *publishTimer) committed(r *roundTimes) {
+// onCommitted notes that r is committed. In a cluster that may precede the local flush.
+func (t *publishTimer) onCommitted(r *roundTimes) {
 	waiting := r.local.count + r.quorum.count
 	if waiting == 0 {
 		return
 	}
 	now := t.now()
-	t.stats.Stages[stat.StageQuorum].Add(now-r.sealed, waiting)
-	t.release(r, &r.local, now, now-r.sealed)
-	t.release(r, &r.quorum, now, now-r.sealed)
+	t.stats.Stages[stat.StageQuorum].Add(now-r.sealedAt, waiting)
+	t.markDurable(r, &r.local, now, now-r.sealedAt)
+	t.markDurable(r, &r.quorum, now, now-r.sealedAt)
 }
 
-func (t *publishTimer) release(r *roundTimes, w *waiters, now, quorum time.Duration) {
+func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quorum time.Duration) {
 	if w.count == 0 {
 		return
 	}
-	t.durable = append(t.durable, durableWaiters{*w, now, [stat.Stages]time.Duration{
-		stat.StageQueue: r.sealed - w.read, stat.StageFlush: r.flush, stat.StageQuorum: quorum,
+	t.durable = append(t.durable, durablePublishes{*w, now, [stat.Stages]time.Duration{
+		stat.StageQueue: r.sealedAt - w.oldestReadAt, stat.StageFlush: r.flushTook, stat.StageQuorum: quorum,
 	}})
-	*w = waiters{}
+	*w = waitingPublishes{}
 }
 
-// responded notes that every OK so far has been handed to its connection.
-func (t *publishTimer) responded() {
+// onResponded notes that every OK so far has been handed to its connection.
+func (t *publishTimer) onResponded() {
 	if len(t.durable) == 0 && t.memory.count == 0 {
 		return
 	}
 	now := t.now()
 	if m := t.memory; m.count > 0 { // all of their time is queueing
-		t.durable = append(t.durable, durableWaiters{m, now, [stat.Stages]time.Duration{stat.StageQueue: now - m.read}})
+		t.durable = append(t.durable,
+			durablePublishes{m, now, [stat.Stages]time.Duration{stat.StageQueue: now - m.oldestReadAt}})
 	}
 	for i := range t.durable {
 		w := &t.durable[i]
-		w.stages[stat.StageResponse] = now - w.at
+		w.stages[stat.StageResponse] = now - w.durableAt
 		t.stats.Stages[stat.StageQueue].Add(w.stages[stat.StageQueue], w.count)
-		t.stats.Stages[stat.StageResponse].Add(now-w.at, w.count)
-		t.stats.Publish.Add(now-w.read, w.count)
-		t.stats.Check(&stat.SlowCommit{Publishes: w.count, Took: now - w.read, Stages: w.stages})
+		t.stats.Stages[stat.StageResponse].Add(now-w.durableAt, w.count)
+		t.stats.Publish.Add(now-w.oldestReadAt, w.count)
+		t.stats.Check(&stat.SlowCommit{Publishes: w.count, Took: now - w.oldestReadAt, Stages: w.stages})
 	}
-	t.durable, t.memory = t.durable[:0], waiters{}
+	t.durable, t.memory = t.durable[:0], waitingPublishes{}
 }
 
 // ackTimer records how long one follower takes to acknowledge rounds.
@@ -140,9 +144,9 @@ type ackTimer struct {
 // maxTimedAcks bounds the work for one acknowledgement. Beyond that many rounds, each sample stands for several.
 const maxTimedAcks = 16
 
-// acknowledged times every round up to index that is newly acknowledged. Timing only the last one would hide a
+// onAck times every round up to index that is newly acknowledged. Timing only the last one would hide a
 // follower that stalls and then acknowledges many at once. sealedAt returns 0 for a round that has left memory.
-func (t *ackTimer) acknowledged(index replica.Index, now time.Duration, sealedAt func(replica.Index) time.Duration) {
+func (t *ackTimer) onAck(index replica.Index, now time.Duration, sealedAt func(replica.Index) time.Duration) {
 	if index <= t.acked {
 		return
 	}

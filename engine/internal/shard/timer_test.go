@@ -35,15 +35,15 @@ func TestPublishTimer_BlamesTheRightStage(t *testing.T) {
 		timer := newPublishTimer(func() time.Duration { return now }, l.Shard(0))
 		var r roundTimes
 		steps := map[rune]func(){
-			'p': func() { timer.appended(&r, now, protocol.DurabilityQuorum) },
-			'l': func() { timer.appended(&r, now, protocol.DurabilityLocal) },
-			'm': func() { timer.appended(&r, now, protocol.DurabilityMemory) },
-			'S': func() { r = timer.sealed(r) },
-			'F': func() { timer.flushed(&r) },
-			'L': func() { timer.releasedLocal(&r) },
-			'C': func() { timer.committed(&r) },
+			'p': func() { timer.onAppended(&r, now, protocol.DurabilityQuorum) },
+			'l': func() { timer.onAppended(&r, now, protocol.DurabilityLocal) },
+			'm': func() { timer.onAppended(&r, now, protocol.DurabilityMemory) },
+			'S': func() { r = timer.onSealed(r) },
+			'F': func() { timer.onFlushed(&r) },
+			'L': func() { timer.onLocalDurable(&r) },
+			'C': func() { timer.onCommitted(&r) },
 			'.': func() { now += time.Second },
-			'X': r.refused, 'R': timer.responded,
+			'X': r.clearWaiting, 'R': timer.onResponded,
 		}
 		for _, step := range c.script {
 			steps[step]()
@@ -65,11 +65,11 @@ func timedRound() func() {
 	timer := newPublishTimer(func() time.Duration { return time.Since(began) }, stat.NewLatency(time.Second).Shard(0))
 	return func() {
 		var r roundTimes
-		timer.appended(&r, timer.now(), protocol.DurabilityQuorum)
-		r = timer.sealed(r)
-		timer.flushed(&r)
-		timer.committed(&r)
-		timer.responded()
+		timer.onAppended(&r, timer.now(), protocol.DurabilityQuorum)
+		r = timer.onSealed(r)
+		timer.onFlushed(&r)
+		timer.onCommitted(&r)
+		timer.onResponded()
 	}
 }
 
@@ -91,7 +91,7 @@ func TestAckTimer_SeesEveryRoundOfAStall(t *testing.T) {
 	timer := ackTimer{times: new(stat.Histogram)}
 	sealedAt := func(i replica.Index) time.Duration { return time.Duration(i) * time.Millisecond }
 	for _, index := range []replica.Index{100, 400, 400, 399} {
-		timer.acknowledged(index, sealedAt(index+1), sealedAt)
+		timer.onAck(index, sealedAt(index+1), sealedAt)
 	}
 	if d := timer.times.Load(); d.Count() != 300 || d.Quantile(0.5).Round(50*time.Millisecond) != 150*time.Millisecond {
 		t.Errorf("%d rounds with a median of %v, want 300 with about 150ms", d.Count(), d.Quantile(0.5))

@@ -2,15 +2,15 @@ package shard
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// heldTrimsRoom is the free space below which trims are not held back: publishes matter more than a backup, which takes
-// a new cut.
-const heldTrimsRoom = 256 << 20
+// minSpaceToHoldTrims is the free space below which trims are not delayed. Publishes matter more than a backup, which
+// can start again from a new cut.
+const minSpaceToHoldTrims = 256 << 20
 
 // heldTrims delays the removal of segments and of deleted topics while backups read them. It belongs to the store's
 // goroutine.
 type heldTrims struct {
-	holds   int
-	waiting map[wal.StreamID]heldTrim
+	activeBackups int
+	waiting       map[wal.StreamID]heldTrim
 	// deleted has the incarnations of deleted topics, by id.
 	deleted map[uint16]uint64
 }
@@ -23,6 +23,7 @@ type heldTrim struct {
 // trim removes a partition's segments before first, as soon as no backup needs them.
 func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence) {
 	switch was := l.trims.waiting[id]; {
+	// The trim is for another incarnation of this topic id, so it must not touch these segments.
 	case incarnation != l.incarnations.Of(id.Topic):
 	case !l.holdsTrims():
 		l.store.Trim(id, first)
@@ -37,6 +38,7 @@ func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence
 // Reusing the id does not wait: it purges the files by itself.
 func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 	switch {
+	// The id has been reused since, and the files belong to the new topic.
 	case incarnation < l.incarnations.Of(topic):
 	case !l.holdsTrims():
 		l.store.DropTopic(topic)
@@ -48,7 +50,7 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 }
 
 func (l *storeLoop) holdsTrims() bool {
-	return l.trims.holds > 0 && l.shard.lastRoom() >= heldTrimsRoom
+	return l.trims.activeBackups > 0 && l.shard.lastFreeSpace() >= minSpaceToHoldTrims
 }
 
 // resumeTrims carries out the removals that need not wait any longer.

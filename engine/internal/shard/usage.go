@@ -45,7 +45,7 @@ func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
 func (u *diskUsage) refresh(ctx context.Context, l *storeLoop, topics []uint16) []wal.Unmeasured {
 	var files []wal.Unmeasured
 	sizes, done := make([]int64, len(topics)), make(chan struct{})
-	l.do(func() {
+	l.post(func() {
 		for i, topic := range topics {
 			sizes[i] = l.store.TopicBytes(topic, &files)
 		}

@@ -15,26 +15,26 @@ import (
 // refused like publishes, so they never hold up acknowledgements.
 type writeQueue struct {
 	container.Deque[*port.Write]
-	// missed: the first write did not fit the last round, and opens the next one.
-	missed  bool
-	appends []wal.Append // scratch
+	// publishMissedRound is set if the first write did not fit the last round. It goes first in the next one.
+	missedRound bool
+	appends     []wal.Append // scratch
 }
 
-// gather fills the gathering round from all backlogs.
-func (s *Shard) gather() {
-	if s.writes.missed {
+// fillRound fills the gathering round from all backlogs.
+func (s *Shard) fillRound() {
+	if s.writes.missedRound {
 		if records, _ := s.journal.Gathered(); records == 0 {
-			s.writes.missed = false
-			s.encodeWrites()
+			s.writes.missedRound = false
+			s.appendWrites()
 		}
 	}
-	s.encode()
-	s.encodeWrites()
+	s.appendBacklogs()
+	s.appendWrites()
 }
 
-// encodeWrites appends or refuses writes until one has to wait.
-func (s *Shard) encodeWrites() {
-	for s.writes.Len() > 0 && !(s.writes.missed && mutant.Is("write-split")) {
+// appendWrites appends or refuses writes until one has to wait.
+func (s *Shard) appendWrites() {
+	for s.writes.Len() > 0 && !(s.writes.missedRound && mutant.Is("write-split")) {
 		w := *s.writes.Front()
 		refusal, wait := s.appendWrite(w)
 		if wait {
@@ -47,7 +47,8 @@ func (s *Shard) encodeWrites() {
 	}
 }
 
-// appendWrite returns neither a refusal nor wait if w is in the gathering round.
+// appendWrite tries to add w to the gathering round. It returns a refusal, or wait if w must be retried, or neither on
+// success.
 func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	if r := s.checkWrite(w); r != nil {
 		return r, false
@@ -56,28 +57,28 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	switch {
 	case w.Essential:
 	case full != nil && w.Reclaims:
-		if !s.reserveTakes(w) {
+		if !s.fitsInReserve(w) {
 			s.store.requestSweep() // until then, what is in both the journal and the segments counts twice
 			return full, false
 		}
 	case full != nil:
 		return full, false
-	case s.store.pending.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.throttled():
+	case s.store.pendingBytes.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.throttled():
 		return nil, true
 	}
 	_, before := s.journal.Gathered()
-	err := s.appendAll(w)
+	err := s.appendWriteRecords(w)
 	switch {
 	case err == nil:
-		if _, after := s.journal.Gathered(); s.repl != nil && s.repl.limit > 0 {
-			s.repl.allowed.Take(after - before)
+		if _, after := s.journal.Gathered(); s.repl != nil && s.repl.throttleRate > 0 {
+			s.repl.throttleBucket.Take(after - before)
 		}
 		return nil, false
 	case errors.Is(err, wal.ErrRecordTooLarge):
 		return port.Refused(protocol.CodeInternal, err.Error()), false
 	}
-	s.writes.missed = errors.Is(err, wal.ErrRoundFull)
-	s.appendFailed(err)
+	s.writes.missedRound = errors.Is(err, wal.ErrRoundFull)
+	s.handleAppendError(err)
 	if full != nil && errors.Is(err, wal.ErrJournalFull) {
 		return full, false
 	}
@@ -86,7 +87,7 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 
 // checkWrite returns why the shard or one of w's partitions takes no records, or nil.
 func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
-	if f := s.refusal(); f != nil {
+	if f := s.publishRefusal(); f != nil {
 		return f
 	}
 	for i := range w.Messages {
@@ -105,11 +106,11 @@ func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 
 // checkPartition returns why a partition takes no records, or 0.
 func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
-	if s.gone.has(topic) || incarnation != s.recycler.of(topic) {
+	if s.deletedTopics.has(topic) || incarnation != s.recycler.incarnationOf(topic) {
 		return protocol.CodeUnknownTopic, port.DeletedText
 	}
-	switch text := s.partitionOf(topic, partition).refusal; {
-	case text == "", s.store.shared.suspectBefore(topic) != 0:
+	switch text := s.partitionOf(topic, partition).quarantineText; {
+	case text == "", s.store.hiddenDamage.suspectBefore(topic) != 0:
 		return 0, ""
 	case s.repl != nil && !s.repl.keepsLeading.Load():
 		return protocol.CodeReadOnlyDegraded, damagedLeaderText
@@ -118,8 +119,8 @@ func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (pro
 	}
 }
 
-// appendAll assigns sequences to the records of w and appends them. On an error it takes the sequences back.
-func (s *Shard) appendAll(w *port.Write) error {
+// appendWriteRecords assigns sequences to the records of w and appends them. On an error it rolls the sequences back.
+func (s *Shard) appendWriteRecords(w *port.Write) error {
 	list, value, nowMs := s.writes.appends[:0], w.Changes.Bytes(), s.cfg.WallMs()
 	for i := range w.Messages {
 		m := &w.Messages[i]
@@ -132,7 +133,7 @@ func (s *Shard) appendAll(w *port.Write) error {
 		}
 		list = append(list, wal.Append{Stream: part.stream, Record: rec})
 	}
-	s.stamp(w)
+	s.fillPartitionEnds(w)
 	list = append(list, wal.Append{Stream: wal.StreamID{Kind: wal.Ledger}, Record: wal.Record{
 		Sequence: s.ledgerSeq + 1, ProducerSeq: w.Proposal(), TimestampMs: nowMs, LeaderEpoch: s.epoch, Value: value,
 	}})

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-func TestPace_FollowsMostSamplesAndForgivesOne(t *testing.T) {
-	var p pace
+func TestPace_FollowsTheMedianAndIgnoresOneOutlier(t *testing.T) {
+	var p flushLatency
 	if p.add(time.Minute); p.get() != 0 {
 		t.Error("something is known from a single sample")
 	}
@@ -36,10 +36,10 @@ func TestPace_FollowsMostSamplesAndForgivesOne(t *testing.T) {
 	}
 }
 
-func TestPace_ForgivesAnEarlyOutlier(t *testing.T) {
+func TestPace_IgnoresAnEarlyOutlier(t *testing.T) {
 	for _, outlier := range []time.Duration{time.Microsecond, time.Minute} {
 		for at := range 4 {
-			var p pace
+			var p flushLatency
 			for i := range minSamples {
 				if i == at {
 					p.add(outlier)
@@ -53,15 +53,15 @@ func TestPace_ForgivesAnEarlyOutlier(t *testing.T) {
 	}
 }
 
-// A follower comes back and has rounds to get first, while a new one is sealed every millisecond.
+// A follower rejoins with a backlog of rounds, while a new one is sealed every millisecond.
 func TestChase_NothingIsMeasuredBeforeAFollowerKeepsUp(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		name          string
 		lacks         int
-		latency, each time.Duration // of a round that waits for nothing; between two that are written one behind the other
-		most          time.Duration // that any sample may be
-		within        time.Duration // the first one comes
+		latency, each time.Duration // of a round that does not queue; between two queued rounds
+		most          time.Duration // upper limit for any sample
+		within        time.Duration // deadline for the first sample
 	}{
 		{"nothing to get", 0, ms, ms / 5, ms, 10 * ms},
 		{"much to get", 3000, ms, ms / 5, ms, time.Second},

@@ -1,0 +1,193 @@
+package shard
+
+import (
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/replica"
+)
+
+// flushLatency estimates the median time that rounds take to reach one node's disk. Each sample moves it up or down by
+// a fraction, so a single stall has little effect. One goroutine adds, and any may read.
+type flushLatency struct {
+	estimate       int64 // nanoseconds
+	samples        int
+	usableEstimate atomic.Int64 // the estimate, once there are minSamples
+	recent         recentSamples
+}
+
+const (
+	// A sample moves the estimate by 1/latencyStepDivisor. Following a disk that becomes 20 times slower takes 50
+	// samples.
+	latencyStepDivisor = 16
+	// minSamples is how many samples a usable estimate needs.
+	minSamples = 32
+)
+
+// recentSamples has the last three samples, newest first; 0 is none. One goroutine adds, and any may read.
+type recentSamples [3]atomic.Int64
+
+func (r *recentSamples) add(d time.Duration) { r[2].Store(r[1].Swap(r[0].Swap(max(int64(d), 1)))) }
+
+func (r *recentSamples) get() (newest, fastest, median time.Duration) {
+	a, b, c := time.Duration(r[0].Load()), time.Duration(r[1].Load()), time.Duration(r[2].Load())
+	return a, min(a, b, c), max(min(a, b), min(max(a, b), c))
+}
+
+func (p *flushLatency) add(d time.Duration) {
+	p.recent.add(d)
+	sample, step := max(int64(d), 1), max(p.estimate/latencyStepDivisor, 1)
+	switch {
+	case p.samples < len(p.recent): // starting from one outlier, it would still be far off after minSamples
+		_, _, median := p.recent.get()
+		p.estimate = int64(median)
+	case sample > p.estimate:
+		p.estimate = min(p.estimate+step, sample)
+	case sample < p.estimate:
+		p.estimate = max(p.estimate-step, sample)
+	}
+	if p.samples++; p.samples >= minSamples {
+		p.usableEstimate.Store(p.estimate)
+	}
+}
+
+// mostlySlow reports whether two of the last three samples were slow.
+func (p *flushLatency) mostlySlow() bool {
+	_, _, median := p.recent.get()
+	return median > slowFlush
+}
+
+// get returns the estimate, or 0 if there is none yet.
+func (p *flushLatency) get() time.Duration { return time.Duration(p.usableEstimate.Load()) }
+
+// catchupTracker detects when a lagging follower has caught up. Until then new rounds queue behind old ones, so their
+// latency says nothing about its disk. It times passes: each lasts until the follower has the round that was the log's
+// last when the pass began. Passes get shorter while the follower gains; once they do not, it is as close as it will
+// get.
+type catchupTracker struct {
+	active                  bool
+	passEnd                 replica.Index
+	passBegan, lastPassTook time.Duration // of the current pass and the previous one
+}
+
+// begin starts the first pass, which ends at last.
+func (c *catchupTracker) begin(now time.Duration, last replica.Index) {
+	*c = catchupTracker{active: true, passEnd: last, passBegan: now, lastPassTook: math.MaxInt64}
+}
+
+// update takes a follower's flushed index and the log's last index, and reports whether the follower is still catching
+// up.
+func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bool {
+	if !c.active || index < c.passEnd {
+		return c.active
+	}
+	took := now - c.passBegan
+	c.active = index < last && took < c.lastPassTook
+	c.passEnd, c.passBegan, c.lastPassTook = last, now, took
+	return true // this round still had to queue
+}
+
+// replicaStats returns ShardStats.Replicas. Any goroutine may call it.
+func (r *replication) replicaStats() []port.ReplicaStats {
+	r.progress.mu.Lock()
+	defer r.progress.mu.Unlock()
+	paces := currentLatencies(r.flushLatencies)
+	list := []port.ReplicaStats{{Node: r.self, Pace: paces[0]}}
+	if !r.progress.log.Leading {
+		return list
+	}
+	for i, id := range r.peerIDs {
+		st := port.ReplicaStats{Node: id, Pace: paces[i+1]}
+		for _, p := range r.progress.log.Peers {
+			if p.Node == id {
+				st.LagBytes = p.LagBytes
+			}
+		}
+		list = append(list, st)
+	}
+	return list
+}
+
+// sampleLocalWrite records a write as a sample of this node's flush latency. A leader's large backlog takes longer than
+// the followers' single rounds even on an equal disk, so it stays out of the estimate.
+func (r *replication) sampleLocalWrite(took time.Duration, backlog bool) {
+	if backlog && r.leading {
+		r.flushLatencies[0].recent.add(took)
+	} else {
+		r.flushLatencies[0].add(took)
+	}
+}
+
+// sampleFollowerAck records an acknowledgement as a sample of the follower's flush latency, unless the follower is
+// catching up. It uses the time of arrival, because the shard may have been blocked in its own write since.
+func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch, index replica.Index,
+	arrived time.Duration) {
+	i := slices.Index(r.peerIDs, peer)
+	if i < 0 || !r.leading || epoch != r.epoch || index <= r.followers[i].lastSampled {
+		return
+	}
+	h := &r.followers[i]
+	if h.catchupTracker.update(arrived, index, r.log.Last().Index) {
+		return
+	}
+	if sealed := r.sealedAt(index); sealed != 0 {
+		h.lastSampled = index
+		r.flushLatencies[i+1].add(arrived - sealed)
+	}
+}
+
+// sealedAt returns when the round at an index was sealed, or 0 if it is no longer in memory.
+func (r *replication) sealedAt(i replica.Index) time.Duration {
+	if f := &r.s.inFlight; f.Len() > 0 {
+		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
+			return f.At(int(i - first)).repl.sealedAt
+		}
+	}
+	if n := r.history.Len(); n > 0 && i >= r.historyStart && i < r.historyStart+replica.Index(n) {
+		return r.history.At(int(i - r.historyStart)).sealedAt
+	}
+	return 0
+}
+
+// suspendSampling suspends the measurement of a follower until it has caught up.
+func (r *replication) suspendSampling(peer replica.NodeID) {
+	if i := slices.Index(r.peerIDs, peer); i >= 0 && r.leading {
+		r.followers[i].catchupTracker.begin(r.s.cfg.Now(), r.log.Last().Index)
+	}
+}
+
+// Paces returns the nodes, this one first, and how long rounds take to reach each one's disk; 0 is unknown.
+func (s *Shard) Paces() (ids []replica.NodeID, paces []time.Duration) {
+	r := s.repl
+	return append([]replica.NodeID{r.self}, r.peerIDs...), currentLatencies(r.flushLatencies)
+}
+
+// currentLatencies returns the estimates, this node's first. They follow a very slow disk too late, because it yields
+// few samples. So if this node's last three writes were all slow, it returns the fastest of those, and the median of
+// the last three for the others, whose disks may have become slow at the same time.
+func currentLatencies(paces []flushLatency) []time.Duration {
+	list := make([]time.Duration, len(paces))
+	_, own, _ := paces[0].recent.get()
+	for i := range paces {
+		switch {
+		case own <= slowFlush:
+			list[i] = paces[i].get()
+		case i == 0:
+			list[i] = own
+		default:
+			_, _, list[i] = paces[i].recent.get()
+		}
+	}
+	return list
+}
+
+// Resample makes a leader seal a round, even an empty one, if its last write was slow but not all of the last three.
+// A slow disk is then recognized without further traffic.
+func (s *Shard) Resample() {
+	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlush && fastest <= slowFlush {
+		s.post(func() { s.repl.needsProbeRound = s.repl.leading })
+	}
+}

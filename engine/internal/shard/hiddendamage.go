@@ -1,0 +1,60 @@
+package shard
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// hiddenTopicDamage keeps the quarantined partitions of the hidden topics, which hold compacted and delayed messages,
+// in use while no other node can repair them. Every topic of the shard depends on them. Except for suspectBefore, it
+// belongs to the store's goroutine.
+type hiddenTopicDamage struct {
+	// quarantined has the partitions that are not known to be of ordinary topics.
+	quarantined   []wal.StreamID
+	suspectBounds sync.Map // the results of wal.Store.Contain, by topic id
+}
+
+func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
+	for i := range reports {
+		if id := reports[i].Stream; id.Kind == wal.Messages && !slices.Contains(d.quarantined, id) {
+			d.quarantined = append(d.quarantined, id)
+		}
+	}
+}
+
+// step has the store confine the damage in each hidden partition, and reopens the partitions whose quarantine has
+// ended. It does nothing while another node may take over.
+func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
+	if len(d.quarantined) == 0 || s.repl != nil && !s.repl.keepsLeading.Load() {
+		return
+	}
+	d.quarantined = slices.DeleteFunc(d.quarantined, func(id wal.StreamID) bool {
+		t, known := s.coord.Registry().Topic(id.Topic)
+		if !known || t.Name != port.CompactedTopic && t.Name != port.TimerTopic {
+			return known
+		}
+		before, quarantined := store.Contain(id)
+		if before != d.suspectBefore(id.Topic) {
+			d.suspectBounds.Store(id.Topic, before)
+		}
+		if !quarantined {
+			s.post(func() { s.partitionOf(id.Topic, id.Partition).quarantineText = "" })
+			s.cfg.Dropped(s.id, func(topic uint16) bool { return topic == id.Topic })
+		}
+		return !quarantined
+	})
+}
+
+func (d *hiddenTopicDamage) suspectBefore(topic uint16) wal.Sequence {
+	stored, _ := d.suspectBounds.Load(topic)
+	before, _ := stored.(wal.Sequence)
+	return before
+}
+
+// SuspectBefore implements port.Disks.
+func (j *journalPort) SuspectBefore(journal int, topic uint16) wal.Sequence {
+	return j.set[journal].store.hiddenDamage.suspectBefore(topic)
+}
