@@ -33,6 +33,6 @@ func (m *Machine) grow(now time.Duration, count int, fx *Effects) {
 
 // broadcastPart returns the state of partition i for this member of a broadcast group.
 func (mb *member) broadcastPart(i int) *partitionState {
-	return &partitionState{partition: uint16(i), owner: mb.id, ownerIndex: i, target: mb.id,
+	return &partitionState{partition: uint16(i), owner: mb.id, ownerIndex: i, targetOwner: mb.id,
 		ownershipEpoch: uint64(mb.joinEpoch)}
 }

@@ -13,7 +13,7 @@ type idleClock struct {
 
 // trackIdle starts or stops the idle clock after the membership may have changed.
 func (m *Machine) trackIdle(now time.Duration) {
-	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlight.uncommitted == 0; idle != m.idle.running {
+	if idle := len(m.members) == 0 && len(m.pendingJoins) == 0 && m.inFlight.uncommittedChanges == 0; idle != m.idle.running {
 		m.idle = idleClock{running: idle, since: now}
 	}
 	if at, ok := m.expiresAt(); ok {

@@ -39,12 +39,12 @@ func (m *Machine) Members() []MemberInfo {
 func (m *Machine) Parts() []PartInfo {
 	all := make([]PartInfo, m.partitions)
 	for i, p := range m.parts {
-		all[i] = PartInfo{Owner: p.owner, OwnershipEpoch: p.ownershipEpoch, Installed: p.installed}
+		all[i] = PartInfo{Owner: p.owner, OwnershipEpoch: p.ownershipEpoch, Installed: p.assignConfirmed}
 	}
 	return all
 }
 
 // Settled reports whether every change is committed and every notice confirmed.
 func (m *Machine) Settled() bool {
-	return m.inFlight.uncommitted == 0 && len(m.pendingJoins) == 0 && len(m.notices) == 0 && m.retryAt == 0
+	return m.inFlight.uncommittedChanges == 0 && len(m.pendingJoins) == 0 && len(m.notices) == 0 && m.retryAt == 0
 }

@@ -14,11 +14,11 @@ import (
 type Machine struct {
 	opts Options
 
-	membershipEpoch uint32
-	assignmentEpoch uint32
-	lastOwnership   uint64
-	lastMember      uint64
-	lastNotice      uint64
+	membershipEpoch    uint32
+	assignmentEpoch    uint32
+	lastOwnershipEpoch uint64
+	lastMemberID       uint64
+	lastNoticeID       uint64
 
 	members   []*member // ascending by id
 	bySession map[uint64]*member
@@ -85,20 +85,20 @@ type partitionState struct {
 	owner          uint64
 	ownerIndex     int // index in its owner's parts
 	ownershipEpoch uint64
-	// target is the member that should own the partition. If owner is another member, a handover is in progress.
-	target uint64
-	// installed means that the owner has confirmed the ASSIGN, so delivery may run.
-	installed bool
+	// targetOwner is the member that should own the partition. If owner is another member, a handover is in progress.
+	targetOwner uint64
+	// assignConfirmed means that the owner has confirmed the ASSIGN, so delivery may run.
+	assignConfirmed bool
 	// released means that the owner has given the partition up, timed out or is leaving. The next batch assigns it
 	// under a new ownership epoch, if any member is eligible.
 	released bool
 	// forcedRevoke marks a stand-in in member.forcedRevokes.
 	forcedRevoke bool
-	// notice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
-	notice    protocol.Notice
-	deadline  time.Duration
-	repeatAt  time.Duration
-	heapIndex int // 1-based position in Machine.noticeTimers; 0 if absent
+	// pendingNotice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
+	pendingNotice protocol.Notice
+	deadline      time.Duration
+	repeatAt      time.Duration
+	heapIndex     int // 1-based position in Machine.noticeTimers; 0 if absent
 }
 
 // joinRequest is a Join that is not committed yet.
@@ -112,29 +112,29 @@ type joinRequest struct {
 // changeBatch is a set of changes that are proposed together, with the epochs and counters that hold once they are
 // committed.
 type changeBatch struct {
-	uncommitted     int // changes still to be committed; 0 if no batch is in flight
-	joins           []joinRequest
-	leaves          []*member
-	partChanges     []PartChange
-	membershipEpoch uint32
-	assignmentEpoch uint32
-	lastOwnership   uint64
-	lastMember      uint64
+	uncommittedChanges int // changes still to be committed; 0 if no batch is in flight
+	joins              []joinRequest
+	leaves             []*member
+	partChanges        []PartChange
+	membershipEpoch    uint32
+	assignmentEpoch    uint32
+	lastOwnershipEpoch uint64
+	lastMemberID       uint64
 }
 
 // New returns the machine of a group whose committed state is st. The members in st have no connection yet, and get
 // SessionTimeout from now to rejoin.
 func New(now time.Duration, opts Options, st State) *Machine {
 	m := &Machine{
-		opts:            opts,
-		membershipEpoch: st.MembershipEpoch,
-		assignmentEpoch: st.AssignmentEpoch,
-		lastOwnership:   st.LastOwnership,
-		lastMember:      max(st.LastMember, opts.MemberBase),
-		lastNotice:      opts.NoticeBase,
-		bySession:       make(map[uint64]*member),
-		partitions:      len(st.Parts),
-		notices:         make(map[uint64]*partitionState),
+		opts:               opts,
+		membershipEpoch:    st.MembershipEpoch,
+		assignmentEpoch:    st.AssignmentEpoch,
+		lastOwnershipEpoch: st.LastOwnership,
+		lastMemberID:       max(st.LastMember, opts.MemberBase),
+		lastNoticeID:       opts.NoticeBase,
+		bySession:          make(map[uint64]*member),
+		partitions:         len(st.Parts),
+		notices:            make(map[uint64]*partitionState),
 	}
 	for _, s := range st.Members {
 		m.members = append(m.members, &member{
@@ -149,7 +149,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		}
 	} else if !opts.Shared {
 		for i, s := range st.Parts {
-			p := &partitionState{partition: uint16(i), ownershipEpoch: s.OwnershipEpoch, target: s.Target}
+			p := &partitionState{partition: uint16(i), ownershipEpoch: s.OwnershipEpoch, targetOwner: s.Target}
 			m.parts = append(m.parts, p)
 			m.setOwner(p, s.Owner)
 		}
@@ -157,7 +157,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 	// Notices are not persisted, so create one for every owned partition. It is sent when its member rejoins.
 	for p := range m.allParts() {
 		if p.owner != 0 {
-			if p.target != 0 && p.target != p.owner {
+			if p.targetOwner != 0 && p.targetOwner != p.owner {
 				m.newNotice(now, p, protocol.NoticeRevoke)
 			} else {
 				m.newNotice(now, p, protocol.NoticeAssign)
@@ -294,7 +294,7 @@ func (m *Machine) wakeBy(t time.Duration) {
 // recomputeWake sets wakeAt from the proposal retry, the members and the notices. trackIdle adds the idle expiry.
 func (m *Machine) recomputeWake() {
 	m.hasWake = false
-	if m.retryAt != 0 && m.inFlight.uncommitted == 0 {
+	if m.retryAt != 0 && m.inFlight.uncommittedChanges == 0 {
 		m.wakeBy(m.retryAt)
 	}
 	for _, mb := range m.members {

@@ -42,19 +42,19 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 		m.sendNotice(now, mb.forcedRevokes[number], fx)
 	}
 	for _, p := range mb.sortedParts() {
-		if p.notice.NoticeID != 0 {
-			if p.notice.Kind == protocol.NoticeAssign {
+		if p.pendingNotice.NoticeID != 0 {
+			if p.pendingNotice.Kind == protocol.NoticeAssign {
 				p.deadline = now + AssignTimeout
 				// The member may have confirmed this ASSIGN before the restart and be consuming already, so resume
 				// delivery at once. If it had not, the notice still reaches it before the first message.
-				p.installed = p.installed || mb.awaitingRejoin
+				p.assignConfirmed = p.assignConfirmed || mb.awaitingRejoin
 			}
 			m.sendNotice(now, p, fx)
 		}
-		if p.installed {
+		if p.assignConfirmed {
 			fx.add(Effect{Kind: Install, Session: mb.session, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
-			if p.notice.Kind == protocol.NoticeRevoke && p.notice.NoticeID != 0 {
+			if p.pendingNotice.Kind == protocol.NoticeRevoke && p.pendingNotice.NoticeID != 0 {
 				fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition,
 					OwnershipEpoch: p.ownershipEpoch})
 			}
@@ -139,7 +139,7 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 	m.stopDelivery(mb, graceful, fx)
 	for _, p := range mb.parts {
 		m.dropNotice(p)
-		p.installed, p.released = false, true
+		p.assignConfirmed, p.released = false, true
 	}
 	for _, p := range mb.forcedRevokes {
 		m.dropNotice(p)
@@ -170,7 +170,7 @@ func (m *Machine) stopDelivery(mb *member, graceful bool, fx *Effects) {
 		return
 	}
 	for _, p := range mb.sortedParts() {
-		if p.installed {
+		if p.assignConfirmed {
 			fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch, Graceful: graceful})
 		}

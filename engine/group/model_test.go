@@ -673,7 +673,7 @@ func (m *model) checkIndexes() {
 		if p.owner != 0 && !p.forcedRevoke {
 			owned--
 		}
-		if (p.notice.NoticeID != 0) != (p.heapIndex != 0) || p.heapIndex != 0 && (x.noticeTimers[p.heapIndex-1] != p || x.notices[p.notice.NoticeID] != p) {
+		if (p.pendingNotice.NoticeID != 0) != (p.heapIndex != 0) || p.heapIndex != 0 && (x.noticeTimers[p.heapIndex-1] != p || x.notices[p.pendingNotice.NoticeID] != p) {
 			m.fail("the notice of %+v is not where it should be", p)
 		}
 		noticed += min(p.heapIndex, 1)
@@ -694,7 +694,7 @@ func nothingDueBefore(m *Machine, at time.Duration, some bool) bool {
 	if t, expires := m.expiresAt(); expires && early(t) {
 		return false
 	}
-	if m.retryAt != 0 && m.inFlight.uncommitted == 0 && early(m.retryAt) {
+	if m.retryAt != 0 && m.inFlight.uncommittedChanges == 0 && early(m.retryAt) {
 		return false
 	}
 	for _, mb := range m.members {
@@ -703,7 +703,7 @@ func nothingDueBefore(m *Machine, at time.Duration, some bool) bool {
 		}
 	}
 	for p := range m.allParts() {
-		if p.notice.NoticeID != 0 && early(min(p.deadline, p.repeatAt)) {
+		if p.pendingNotice.NoticeID != 0 && early(min(p.deadline, p.repeatAt)) {
 			return false
 		}
 	}

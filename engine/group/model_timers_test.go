@@ -40,9 +40,9 @@ func (m *model) checkTimers(ev *Event) {
 	}
 	for id, r := range m.timers.deadlines {
 		switch p := m.m.parts[r.partition]; {
-		case p.notice.NoticeID == id && m.now <= r.deadline:
+		case p.pendingNotice.NoticeID == id && m.now <= r.deadline:
 			continue
-		case p.notice.NoticeID == id:
+		case p.pendingNotice.NoticeID == id:
 			m.fail("%+v is still waiting at %v", r, m.now)
 		case ev.Kind == Confirm && ev.Ack.NoticeID == id:
 			if ev.Ack.Result == protocol.ControlError {
@@ -65,11 +65,11 @@ func (m *model) checkTimers(ev *Event) {
 
 func (m *model) noteRevocations() {
 	for _, p := range m.m.parts {
-		if p.notice.Kind != protocol.NoticeRevoke {
+		if p.pendingNotice.Kind != protocol.NoticeRevoke {
 			continue
 		}
-		if _, known := m.timers.deadlines[p.notice.NoticeID]; !known {
-			m.timers.deadlines[p.notice.NoticeID] = revocation{p.partition, m.now + m.opts.Handover + RevokeTimeout}
+		if _, known := m.timers.deadlines[p.pendingNotice.NoticeID]; !known {
+			m.timers.deadlines[p.pendingNotice.NoticeID] = revocation{p.partition, m.now + m.opts.Handover + RevokeTimeout}
 		}
 	}
 }

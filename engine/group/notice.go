@@ -10,13 +10,13 @@ import (
 // not send it; see sendNotice.
 func (m *Machine) newNotice(now time.Duration, p *partitionState, kind protocol.NoticeKind) {
 	m.dropNotice(p)
-	m.lastNotice++
-	p.notice = protocol.Notice{
-		NoticeID: m.lastNotice, Kind: kind, GroupID: m.opts.Group, TopicID: m.opts.Topic, Partition: p.partition,
+	m.lastNoticeID++
+	p.pendingNotice = protocol.Notice{
+		NoticeID: m.lastNoticeID, Kind: kind, GroupID: m.opts.Group, TopicID: m.opts.Topic, Partition: p.partition,
 		MembershipEpoch: m.membershipEpoch, AssignmentEpoch: m.assignmentEpoch, OwnershipEpoch: p.ownershipEpoch,
 		MemberID: p.owner,
 	}
-	m.notices[p.notice.NoticeID] = p
+	m.notices[p.pendingNotice.NoticeID] = p
 	p.deadline = now + AssignTimeout
 	if kind == protocol.NoticeRevoke {
 		p.deadline = now + m.opts.Handover + RevokeTimeout
@@ -38,9 +38,9 @@ func (m *Machine) Noticed(id uint64) (session uint64) {
 }
 
 func (m *Machine) dropNotice(p *partitionState) {
-	if p.notice.NoticeID != 0 {
-		delete(m.notices, p.notice.NoticeID)
-		p.notice = protocol.Notice{}
+	if p.pendingNotice.NoticeID != 0 {
+		delete(m.notices, p.pendingNotice.NoticeID)
+		p.pendingNotice = protocol.Notice{}
 		m.noticeTimers.remove(p)
 	}
 }
@@ -51,7 +51,7 @@ func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) 
 	m.noticeTimers.set(p)
 	m.wakeBy(p.nextNoticeTime())
 	if mb := m.member(p.owner); mb != nil && mb.session != 0 {
-		fx.add(Effect{Kind: Send, Session: mb.session, Member: mb.id, Notice: p.notice})
+		fx.add(Effect{Kind: Send, Session: mb.session, Member: mb.id, Notice: p.pendingNotice})
 	}
 }
 
@@ -62,7 +62,7 @@ func (m *Machine) tickNotice(now time.Duration, p *partitionState, fx *Effects) 
 	switch {
 	case p.deadline > now:
 		m.sendNotice(now, p, fx)
-	case p.notice.Kind == protocol.NoticeRevoke:
+	case p.pendingNotice.Kind == protocol.NoticeRevoke:
 		m.forceRevoke(now, p, fx)
 	case mb != nil && !mb.leaving:
 		m.removeMember(mb, protocol.CodeUnknownMember,
@@ -81,11 +81,11 @@ func (m *Machine) releasePart(p *partitionState, fx *Effects) {
 		delete(mb.forcedRevokes, p.partition)
 		return
 	}
-	if mb != nil && mb.session != 0 && p.installed {
+	if mb != nil && mb.session != 0 && p.assignConfirmed {
 		fx.add(Effect{Kind: Remove, Session: mb.session, Member: mb.id, Partition: p.partition,
 			OwnershipEpoch: p.ownershipEpoch, Graceful: true})
 	}
-	p.installed, p.released = false, true
+	p.assignConfirmed, p.released = false, true
 	m.releasedParts = append(m.releasedParts, p)
 }
 
@@ -93,7 +93,7 @@ func (m *Machine) releasePart(p *partitionState, fx *Effects) {
 // notice until it does, because a disconnected member would otherwise rejoin believing that it still owns the
 // partition.
 func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects) {
-	notice, epoch, mb := p.notice, p.ownershipEpoch, m.member(p.owner)
+	notice, epoch, mb := p.pendingNotice, p.ownershipEpoch, m.member(p.owner)
 	m.releasePart(p, fx)
 	if mb == nil {
 		return
@@ -106,7 +106,7 @@ func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects)
 		m.dropNotice(old)
 	}
 	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, forcedRevoke: true,
-		notice: notice, deadline: noDeadline, repeatAt: now + NoticeRepeat}
+		pendingNotice: notice, deadline: noDeadline, repeatAt: now + NoticeRepeat}
 	mb.forcedRevokes[p.partition] = q
 	m.notices[notice.NoticeID] = q
 	m.noticeTimers.set(q)
@@ -127,7 +127,7 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	if p == nil {
 		return
 	}
-	n, a := &p.notice, &ev.Ack
+	n, a := &p.pendingNotice, &ev.Ack
 	if n.MemberID != mb.id || a.Kind != n.Kind || a.GroupID != n.GroupID || a.MembershipEpoch != n.MembershipEpoch ||
 		a.AssignmentEpoch != n.AssignmentEpoch || a.OwnershipEpoch != n.OwnershipEpoch {
 		return
@@ -147,8 +147,8 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	case protocol.ControlOK:
 		m.dropNotice(p)
 		m.raiseConfirmedEpoch(mb, epoch, fx)
-		if !p.installed {
-			p.installed = true
+		if !p.assignConfirmed {
+			p.assignConfirmed = true
 			fx.add(Effect{Kind: Install, Session: mb.session, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
 		}

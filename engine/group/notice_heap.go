@@ -29,7 +29,7 @@ func (h *noticeHeap) remove(p *partitionState) {
 
 func (p *partitionState) Before(o *partitionState) bool {
 	return cmp.Or(cmp.Compare(p.nextNoticeTime(), o.nextNoticeTime()),
-		cmp.Compare(p.notice.NoticeID, o.notice.NoticeID)) < 0
+		cmp.Compare(p.pendingNotice.NoticeID, o.pendingNotice.NoticeID)) < 0
 }
 
 func (p *partitionState) Moved(index int) { p.heapIndex = index }

@@ -12,12 +12,12 @@ import (
 // maybePropose proposes all pending joins, removals and ownership changes as one batch. It does nothing while another
 // batch is in flight; handleCommitted calls it again.
 func (m *Machine) maybePropose(fx *Effects) {
-	if m.inFlight.uncommitted > 0 || m.closed {
+	if m.inFlight.uncommittedChanges > 0 || m.closed {
 		return
 	}
 	m.retryAt = 0
 	f := changeBatch{membershipEpoch: m.membershipEpoch, assignmentEpoch: m.assignmentEpoch,
-		lastOwnership: m.lastOwnership, lastMember: m.lastMember}
+		lastOwnershipEpoch: m.lastOwnershipEpoch, lastMemberID: m.lastMemberID}
 	m.admitJoins(&f, fx)
 	if len(f.joins) == 0 && m.unproposedLeaves == 0 && len(m.releasedParts) == 0 && !m.needsReassign {
 		return
@@ -37,7 +37,7 @@ func (m *Machine) maybePropose(fx *Effects) {
 	if len(changes) == 0 {
 		return
 	}
-	f.uncommitted = len(changes)
+	f.uncommittedChanges = len(changes)
 	m.inFlight = f
 	fx.add(Effect{Kind: Propose, Changes: changes})
 }
@@ -57,9 +57,9 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 	}
 	for i := range f.joins {
 		f.membershipEpoch++
-		f.lastMember++
-		f.joins[i].member = f.lastMember
-		changes = append(changes, Change{Kind: Joined, Member: f.lastMember, Session: f.joins[i].session,
+		f.lastMemberID++
+		f.joins[i].member = f.lastMemberID
+		changes = append(changes, Change{Kind: Joined, Member: f.lastMemberID, Session: f.joins[i].session,
 			MembershipEpoch: f.membershipEpoch})
 	}
 	return changes
@@ -69,16 +69,16 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 // If any of the targets is gone or leaving, it adds nothing and returns false.
 func (m *Machine) tryHandOver(f *changeBatch) bool {
 	for _, p := range m.releasedParts {
-		if mb := m.member(p.target); mb == nil || mb.leaving {
+		if mb := m.member(p.targetOwner); mb == nil || mb.leaving {
 			return false
 		}
 	}
 	slices.SortFunc(m.releasedParts, func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
 	for _, p := range m.releasedParts {
 		if p.released {
-			f.lastOwnership++
+			f.lastOwnershipEpoch++
 			f.partChanges = append(f.partChanges,
-				PartChange{Partition: p.partition, Member: p.target, OwnershipEpoch: f.lastOwnership})
+				PartChange{Partition: p.partition, Member: p.targetOwner, OwnershipEpoch: f.lastOwnershipEpoch})
 		}
 	}
 	return true
@@ -138,7 +138,7 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 	}
 	isTarget := make(map[uint64]bool, len(m.members))
 	for _, p := range m.parts {
-		isTarget[p.target] = true
+		isTarget[p.targetOwner] = true
 	}
 	eligible := make([]uint64, 0, len(m.members))
 	for _, mb := range m.members {
@@ -154,8 +154,8 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 	for i, p := range m.parts {
 		// A partition that is being handed over counts as its target's.
 		switch {
-		case isEligible(p.target):
-			target[i] = p.target
+		case isEligible(p.targetOwner):
+			target[i] = p.targetOwner
 		case isEligible(p.owner) && !p.released:
 			target[i] = p.owner
 		default:
@@ -172,12 +172,12 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 		if !isEligible(p.owner) || p.released {
 			// Nobody consumes the partition, so it gets its new owner in this batch. For one that is in use, only the
 			// target changes, and the owner gets a REVOKE after the commit.
-			f.lastOwnership++
-			change.OwnershipEpoch = f.lastOwnership
-		} else if p.target == to {
+			f.lastOwnershipEpoch++
+			change.OwnershipEpoch = f.lastOwnershipEpoch
+		} else if p.targetOwner == to {
 			continue
 		}
-		targetsChanged = targetsChanged || p.target != to
+		targetsChanged = targetsChanged || p.targetOwner != to
 		f.partChanges = append(f.partChanges, change)
 	}
 	if targetsChanged {
@@ -188,16 +188,17 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 // handleCommitted counts one committed change of the batch in flight. After the last one it applies the whole batch,
 // sends its responses and notices, and proposes the next.
 func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
-	if m.inFlight.uncommitted == 0 {
+	if m.inFlight.uncommittedChanges == 0 {
 		return
 	}
-	if m.inFlight.uncommitted--; m.inFlight.uncommitted > 0 {
+	if m.inFlight.uncommittedChanges--; m.inFlight.uncommittedChanges > 0 {
 		return
 	}
 	f := m.inFlight
 	m.inFlight = changeBatch{}
 	before := m.assignmentEpoch
-	m.membershipEpoch, m.assignmentEpoch, m.lastOwnership, m.lastMember = f.membershipEpoch, f.assignmentEpoch, f.lastOwnership, f.lastMember
+	m.membershipEpoch, m.assignmentEpoch, m.lastOwnershipEpoch, m.lastMemberID =
+		f.membershipEpoch, f.assignmentEpoch, f.lastOwnershipEpoch, f.lastMemberID
 	m.deleteMembers(f.leaves, fx)
 	joinEpoch := f.membershipEpoch - uint32(len(f.joins))
 	for _, j := range f.joins {
@@ -208,10 +209,10 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 	}
 	for _, c := range f.partChanges {
 		p := m.parts[c.Partition]
-		p.target = c.Member
+		p.targetOwner = c.Member
 		if c.OwnershipEpoch != 0 {
 			m.setOwner(p, c.Member)
-			p.ownershipEpoch, p.installed, p.released = c.OwnershipEpoch, false, false
+			p.ownershipEpoch, p.assignConfirmed, p.released = c.OwnershipEpoch, false, false
 			if m.member(c.Member).leaving {
 				// Its removal was decided while the batch was in flight.
 				p.released = true
@@ -271,8 +272,8 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 			m.setOwner(p, 0)
 			p.released = false
 		}
-		if gone[p.target] {
-			p.target = 0
+		if gone[p.targetOwner] {
+			p.targetOwner = 0
 		}
 	}
 	m.members = slices.DeleteFunc(m.members, func(mb *member) bool { return gone[mb.id] })
@@ -283,14 +284,14 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effects) {
 	for _, c := range changes {
 		p := m.parts[c.Partition]
-		if p.owner == 0 || p.released || p.target == 0 || p.target == p.owner {
+		if p.owner == 0 || p.released || p.targetOwner == 0 || p.targetOwner == p.owner {
 			continue
 		}
-		if p.notice.NoticeID != 0 && p.notice.Kind == protocol.NoticeRevoke {
+		if p.pendingNotice.NoticeID != 0 && p.pendingNotice.Kind == protocol.NoticeRevoke {
 			continue
 		}
 		m.newNotice(now, p, protocol.NoticeRevoke)
-		if mb := m.member(p.owner); p.installed && mb != nil && mb.session != 0 {
+		if mb := m.member(p.owner); p.assignConfirmed && mb != nil && mb.session != 0 {
 			fx.add(Effect{Kind: Drain, Session: mb.session, Member: mb.id, Partition: p.partition,
 				OwnershipEpoch: p.ownershipEpoch})
 		}
@@ -301,7 +302,7 @@ func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effec
 // handleRefused discards a batch that the log did not accept. Its joins and Leave requests get an error. The removals
 // remain decided, and are proposed again with the next batch, after ProposeRetry at the latest.
 func (m *Machine) handleRefused(now time.Duration, fx *Effects) {
-	if m.inFlight.uncommitted == 0 {
+	if m.inFlight.uncommittedChanges == 0 {
 		return
 	}
 	for _, j := range m.inFlight.joins {

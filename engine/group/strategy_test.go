@@ -153,7 +153,7 @@ func benchmarkHeartbeat(b *testing.B, members int) {
 	var fx Effects
 	for s := range uint64(members) {
 		m.Step(0, &Event{Kind: Join, Session: s + 1}, &fx)
-		for m.inFlight.uncommitted > 0 {
+		for m.inFlight.uncommittedChanges > 0 {
 			m.Step(0, &Event{Kind: Committed}, &fx)
 		}
 		fx.Reset()

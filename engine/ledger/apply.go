@@ -21,11 +21,11 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.nextExpiry = never
 	c.book.wakeHeap.set(c, never)
 	c.book.deferralHeap.set(c, never)
-	c.win.start, c.win.next, c.win.nextUncommitted = floor, floor+1, floor+1
+	c.openSet.start, c.openSet.next, c.openSet.nextUncommitted = floor, floor+1, floor+1
 	if c.lastCommitted = max(c.lastCommitted, floor); !c.book.restored {
 		c.lastCommitted = floor // the partition may have been truncated, so its previous end cannot be trusted
 	}
-	c.total = Counts{}
+	c.finishedSinceStart = Counts{}
 	c.started = true
 	if c.book.restored && c.pendingResets > 0 {
 		c.pendingResets--
@@ -38,7 +38,7 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 // applyDeliver opens the messages of one run of a DELIVER, unless they are open already. On the leader they are, since
 // it opened them when it queued the item.
 func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
-	w, last := r.win, first+Sequence(count)-1
+	w, last := r.openSet, first+Sequence(count)-1
 	w.nextUncommitted = max(w.nextUncommitted, last+1)
 	if !w.clock.restored && w.counts[deferred] > 0 {
 		for pos, _ := w.find(first); pos != w.tail && w.at(pos).seq <= last; pos++ {
@@ -72,16 +72,16 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
 	// A DROP or FILTER may extend into the fresh messages if it leaves no gap. An ACK may not.
-	if last >= c.win.next && (it.Kind == KindAck || first > c.win.next) {
+	if last >= c.openSet.next && (it.Kind == KindAck || first > c.openSet.next) {
 		return errNeverDelivered
 	}
 	var n Counts
 	if it.Kind == KindAck && c.keys == nil {
 		// Fast path: ACKs in order remove messages from the front of the ring and of the runs in bulk.
-		n.Acked = uint64(c.win.finishAcked(first, last)) + c.win.finishRuns(first, last)
+		n.Acked = uint64(c.openSet.finishAcked(first, last)) + c.openSet.finishRuns(first, last)
 	}
-	for pos, _ := c.win.find(first); pos != c.win.tail && c.win.seqAt(pos) <= last; pos++ {
-		e := c.win.at(pos)
+	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.seqAt(pos) <= last; pos++ {
+		e := c.openSet.at(pos)
 		if e.state == done {
 			continue
 		}
@@ -96,7 +96,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		default:
 			n.Dropped++
 		}
-		c.win.remove(pos)
+		c.openSet.remove(pos)
 		if e.failures > 0 {
 			c.book.errorTexts().deleteText(c.key, e.seq)
 		}
@@ -104,25 +104,25 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 			c.keys.finishAndUnblockNext(e.seq, now)
 		}
 	}
-	if last >= c.win.next {
+	if last >= c.openSet.next {
 		// The rest of the run was never opened; see Skip and Pass.
-		if passed := uint64(last - c.win.next + 1); it.Kind == KindFilter {
+		if passed := uint64(last - c.openSet.next + 1); it.Kind == KindFilter {
 			n.Skipped += passed
 		} else {
 			n.Dropped += passed
 		}
 		c.advanceTo(last + 1)
 	}
-	c.total.add(n)
+	c.finishedSinceStart.add(n)
 	if c.book.restored {
-		c.processTotal.add(n)
+		c.finishedByProcess.add(n)
 	}
 	return nil
 }
 
 // advanceTo moves the cursor past the fresh messages before next, and ends a pending skip that this completes.
 func (c *Cursor) advanceTo(next Sequence) {
-	c.win.next, c.win.nextUncommitted, c.lastCommitted = next, next, max(c.lastCommitted, next-1)
+	c.openSet.next, c.openSet.nextUncommitted, c.lastCommitted = next, next, max(c.lastCommitted, next-1)
 	if next >= c.skipTo {
 		c.skipTo = 0
 	}
@@ -131,31 +131,31 @@ func (c *Cursor) advanceTo(next Sequence) {
 // applyFailure counts a failed attempt. The message then waits for its retry, or is passed to onExhausted if it has no
 // attempt left.
 func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted func(*entry)) error {
-	if f.Sequence >= r.win.next {
+	if f.Sequence >= r.openSet.next {
 		return errNeverDelivered
 	}
-	pos, ok := r.win.findOpen(f.Sequence)
+	pos, ok := r.openSet.findOpen(f.Sequence)
 	if !ok {
 		// The message is finished already.
 		return nil
 	}
-	e := r.win.at(pos)
+	e := r.openSet.at(pos)
 	if f.Failures < e.failures || f.Failures == e.failures && e.state != failing {
 		return nil // already applied: a snapshot may be newer than the record
 	}
 	e.failures, e.reason, e.delayMs = f.Failures, f.Reason, f.DelayMs
 	switch {
-	case !r.win.clock.restored:
+	case !r.openSet.clock.restored:
 		// Keep the wall-clock time. restore converts it, and checks the attempts once the options are known.
-		r.win.setState(pos, waiting)
+		r.openSet.setState(pos, waiting)
 		e.dueAt = time.Duration(f.DueMs)
 		return nil
 	case e.state != failing:
 		// This book did not queue the failure, so queueFailure has not set the due time.
 		e.dueAt = roundUpDeadline(now + time.Duration(f.DelayMs)*time.Millisecond)
 	}
-	if r.win.opts.outOfAttempts(e) {
-		r.win.setState(pos, exhausted)
+	if r.openSet.opts.outOfAttempts(e) {
+		r.openSet.setState(pos, exhausted)
 		onExhausted(e)
 		return nil
 	}
@@ -204,11 +204,11 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 // restore converts the recorded wall-clock times to monotonic ones, rebuilds the heaps, and passes exhausted and parked
 // messages to onExhausted.
 func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
-	r.win.nextUncommitted = r.win.next
-	r.win.shrink()
+	r.openSet.nextUncommitted = r.openSet.next
+	r.openSet.shrink()
 	r.reset()
-	for p := r.win.head; p != r.win.tail; p++ {
-		e := r.win.at(p)
+	for p := r.openSet.head; p != r.openSet.tail; p++ {
+		e := r.openSet.at(p)
 		switch e.state {
 		case waiting, deferred:
 			// The wall clock may have been stepped, so never wait longer than the original delay.
@@ -217,8 +217,8 @@ func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func
 			if remaining > 0 {
 				e.dueAt = roundUpDeadline(now + time.Duration(remaining)*time.Millisecond)
 			}
-			if e.failures > 0 && r.win.opts.outOfAttempts(e) {
-				r.win.setState(p, exhausted)
+			if e.failures > 0 && r.openSet.opts.outOfAttempts(e) {
+				r.openSet.setState(p, exhausted)
 				onExhausted(e)
 				continue
 			}
@@ -226,7 +226,7 @@ func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func
 				if e.failures > 0 {
 					e.delayMs = 0
 				}
-				r.win.setState(p, waiting)
+				r.openSet.setState(p, waiting)
 			}
 			r.enqueueAs(p, e.state)
 		case parked:

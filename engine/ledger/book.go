@@ -18,7 +18,7 @@ type Book struct {
 	removedCount    int            // removed cursors that are still in cursorList
 	unsorted        bool           // cursorList is out of order
 	jitterSource    Source
-	room            *Room
+	capacity        *Room
 	wakeHeap        cursorHeap    // cursors by their next lease expiry, retry or review
 	deferralHeap    cursorHeap    // cursors by their next deferred message
 	pendingQueues   []*eventQueue // queues with events for the next record, oldest first
@@ -55,7 +55,7 @@ func NewBook(source Source, room *Room) *Book {
 	}
 	return &Book{
 		cursors: make(map[packedKey]*Cursor), cursorsPerGroup: make(map[uint32]int),
-		jitterSource: source, room: room, defaultOpts: DefaultOptions(),
+		jitterSource: source, capacity: room, defaultOpts: DefaultOptions(),
 		deferralHeap: cursorHeap{kind: byDeferralTime},
 	}
 }
@@ -90,8 +90,8 @@ func (b *Book) compactAndSort() {
 // keeps opts.
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	c := b.insertCursor(k)
-	c.opts, c.win.opts = opts, opts
-	c.win.start, c.win.next, c.lastCommitted = floor, floor+1, floor
+	c.opts, c.openSet.opts = opts, opts
+	c.openSet.start, c.openSet.next, c.lastCommitted = floor, floor+1, floor
 	c.Seek(floor)
 	return c
 }
@@ -99,7 +99,7 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 // Configure sets a cursor's options, and keeps opts. Call it for each recovered cursor before Restore, and whenever the
 // group's settings change. A new MaxAttempts is compared with a message's failures when it next fails, or at Restore.
 func (c *Cursor) Configure(opts *Options) {
-	if c.opts, c.win.opts = opts, opts; c.book.restored {
+	if c.opts, c.openSet.opts = opts, opts; c.book.restored {
 		c.retries.applyNewOptions()
 		c.book.wakeHeap.set(c, 0) // the next Tick recomputes the cursor's timers
 	}
@@ -120,8 +120,9 @@ func (b *Book) insertCursor(k Key) *Cursor {
 		panic("ledger: a second cursor for " + k.String()) // a bug in the host, which must check Cursor first
 	}
 	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextExpiry: never}
-	c.win = openSet{next: 1, group: k.Group, opts: c.opts, clock: &b.clock, room: b.room, endedLeases: &b.endedLeases}
-	c.retries, c.spanSet = retryQueues{win: &c.win}, spanSet{win: &c.win, totals: &b.spanTotals}
+	c.openSet = openSet{next: 1, group: k.Group, opts: c.opts, clock: &b.clock, capacity: b.capacity,
+		endedLeases: &b.endedLeases}
+	c.retries, c.delayed = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, totals: &b.spanTotals}
 	b.cursors[k.packed()] = c
 	b.cursorsPerGroup[uint32(k.Group)]++
 	if n := len(b.cursorList); n > 0 && b.cursorList[n-1].key.Compare(k) >= 0 {
@@ -134,11 +135,12 @@ func (b *Book) insertCursor(k Key) *Cursor {
 func (b *Book) removeCursor(c *Cursor) {
 	b.clearCursor(c)
 	c.removed = true
-	for _, o := range []*cursorHeap{&b.wakeHeap, &b.deferralHeap, &b.room.active.waiters, &b.room.deferred.waiters} {
+	for _, o := range []*cursorHeap{&b.wakeHeap, &b.deferralHeap, &b.capacity.active.waiters,
+		&b.capacity.deferred.waiters} {
 		o.set(c, never)
 	}
-	if c.queue != nil {
-		c.queue.reset() // AppendRecord removes it from pendingQueues
+	if c.eventQueue != nil {
+		c.eventQueue.reset() // AppendRecord removes it from pendingQueues
 	}
 	delete(b.cursors, c.key.packed())
 	if b.cursorsPerGroup[uint32(c.key.Group)]--; b.cursorsPerGroup[uint32(c.key.Group)] == 0 {
@@ -183,7 +185,7 @@ func (b *Book) OnlyDelivers(limit int) bool {
 // Deferrable reports whether the commit of the queued events holds up nothing but responses to ACKs: no delivery,
 // retry, dead letter or reset.
 func (b *Book) Deferrable() bool {
-	return b.room.active.waiters.minKey() == never &&
+	return b.capacity.active.waiters.minKey() == never &&
 		!slices.ContainsFunc(b.pendingQueues, func(q *eventQueue) bool { return q.cursor.needsPromptCommit(q) })
 }
 
@@ -198,7 +200,7 @@ func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {
 			break
 		}
 		taken++
-		q.cursor.queue, q.cursor = nil, nil
+		q.cursor.eventQueue, q.cursor = nil, nil
 		q.reset()
 		b.freeQueues = append(b.freeQueues, q)
 	}
@@ -228,7 +230,7 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 		}
 	}
 	if b.restored {
-		b.room.wakeWaiters(fx)
+		b.capacity.wakeWaiters(fx)
 	}
 	return nil
 }
@@ -272,7 +274,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 				return err
 			}
 		}
-		c.win.trimHoles()
+		c.openSet.trimHoles()
 		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keys != nil || len(c.retries.suspectHeap) > 0 {
 			if fx.markReady(c); b.restored {
 				b.rearmTimers(c, now) // a different message may now be first, or the next suspect may go
@@ -289,10 +291,10 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			b.offerRetries(c, now, fx)
 		}
 	case KindExhausted:
-		return c.win.applyExhausted(it.Seq, it.Letters, onExhausted)
+		return c.openSet.applyExhausted(it.Seq, it.Letters, onExhausted)
 	case KindDefer:
 		for i := range it.Len {
-			if err := c.win.applyDefer(it.Deferral(i)); err != nil {
+			if err := c.openSet.applyDefer(it.Deferral(i)); err != nil {
 				return err
 			}
 		}
@@ -319,7 +321,7 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	}
 	// A cursor that was woken earlier may not have used the free capacity, for example because it has no consumer. Wake
 	// the next ones.
-	b.room.wakeWaiters(fx)
+	b.capacity.wakeWaiters(fx)
 	next := b.wakeHeap.minKey()
 	if at, ok := b.NextReal(now); ok {
 		next = min(next, at)
@@ -332,10 +334,10 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 
 // clearCursor discards a cursor's open messages, their error texts, and its spans.
 func (b *Book) clearCursor(c *Cursor) {
-	b.errorTexts().deleteCursorTexts(c.key, &c.win.window)
-	c.win.removeAll()
+	b.errorTexts().deleteCursorTexts(c.key, &c.openSet.window)
+	c.openSet.removeAll()
 	c.retries.reset()
-	c.spanSet.reset()
+	c.delayed.reset()
 	c.keys = nil
 }
 
@@ -371,7 +373,7 @@ func (b *Book) LeftOut(missed time.Duration) { b.pausedFor += missed }
 // message is due, or a waiting cursor can be given free capacity.
 func (b *Book) NextReal(now time.Duration) (at time.Duration, ok bool) {
 	at = b.nextDeferralTime()
-	if b.room.canWakeWaiter() {
+	if b.capacity.canWakeWaiter() {
 		at = min(at, now+deadlineQuantum)
 	}
 	return at, at != never
@@ -392,7 +394,7 @@ func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.pausedFor = 0
 	for _, c := range b.Cursors() {
 		c.retries.restore(now, wallMs, func(e *entry) { fx.reportExhausted(c, e) })
-		c.keys = blockUntilKeysKnown(&c.win, &c.retries)
+		c.keys = blockUntilKeysKnown(&c.openSet, &c.retries)
 		b.offerRetries(c, now, fx)
 	}
 	b.restored = true

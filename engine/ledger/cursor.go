@@ -13,19 +13,19 @@ type Cursor struct {
 	book *Book
 	opts *Options
 
-	win     openSet
-	retries retryQueues
-	spanSet spanSet
-	keys    *keyChains  // nil unless a ByKey cursor has had open messages
-	queue   *eventQueue // events for the next record, nil if none
+	openSet    openSet
+	retries    retryQueues
+	delayed    delayedSpans
+	keys       *keyChains  // nil unless a ByKey cursor has had open messages
+	eventQueue *eventQueue // events for the next record, nil if none
 
 	lastCommitted Sequence // the partition's last committed message, as the host reported it
 	skipTo        Sequence // the fresh messages below it are being skipped; 0 if none
 
-	total        Counts // messages finished since the last START
-	processTotal Counts // messages finished by this process; never reset
-	delivered    uint64 // deliveries made by this process
-	retried      uint64 // of those, the second and later attempts
+	finishedSinceStart Counts // messages finished since the last START
+	finishedByProcess  Counts // messages finished by this process; never reset
+	delivered          uint64 // deliveries made by this process
+	retried            uint64 // of those, the second and later attempts
 
 	nextExpiry    time.Duration // no lease expires before it; never if there is none
 	drainUntil    time.Duration // nor before this; see Drain
@@ -71,19 +71,19 @@ type Stats struct {
 func (c *Cursor) Key() Key { return c.key }
 
 // Owner returns the member that the cursor delivers to, or the zero Owner.
-func (c *Cursor) Owner() Owner { return c.win.owner }
+func (c *Cursor) Owner() Owner { return c.openSet.owner }
 
 // Floor returns the highest sequence up to which every ACK or drop is committed.
 func (c *Cursor) Floor() Sequence {
-	oldest := c.win.oldest()
+	oldest := c.openSet.oldest()
 	if c.HasSpans() {
-		oldest = min(oldest, c.spanSet.spans[0].Oldest)
+		oldest = min(oldest, c.delayed.spans[0].Oldest)
 	}
 	return oldest - 1
 }
 
 // Next returns the first fresh sequence: the lowest that the cursor has not reached.
-func (c *Cursor) Next() Sequence { return c.win.next }
+func (c *Cursor) Next() Sequence { return c.openSet.next }
 
 // Last returns the last committed sequence that the host reported.
 func (c *Cursor) Last() Sequence { return c.lastCommitted }
@@ -93,20 +93,20 @@ func (c *Cursor) Last() Sequence { return c.lastCommitted }
 func (c *Cursor) Recorded() bool { return c.started && c.pendingResets == 0 }
 
 // InFlight is the number of deliveries under a lease or with their ACK not yet committed.
-func (c *Cursor) InFlight() int { return int(c.win.counts[leased] + c.win.counts[acking]) }
+func (c *Cursor) InFlight() int { return int(c.openSet.counts[leased] + c.openSet.counts[acking]) }
 
 // Stats returns the cursor's statistics.
 func (c *Cursor) Stats() Stats {
 	s := Stats{
-		Start: c.win.start, Floor: c.Floor(), Last: max(c.lastCommitted, c.win.next-1),
-		Counts: c.total, Run: c.processTotal,
+		Start: c.openSet.start, Floor: c.Floor(), Last: max(c.lastCommitted, c.openSet.next-1),
+		Counts: c.finishedSinceStart, Run: c.finishedByProcess,
 		InFlight: uint64(c.InFlight()), Delivered: c.delivered, Retried: c.retried,
 	}
 	s.Depth = uint64(s.Last - s.Floor)
-	s.Unsettled = uint64(s.Last-c.win.next+1) + uint64(c.win.openCount)
-	s.Deferred = uint64(c.win.counts[deferred] + c.win.counts[scheduling])
-	s.Retrying = uint64(c.win.openCount-c.Behind()) - s.InFlight - s.Deferred
-	c.spanSet.addToStats(&s)
+	s.Unsettled = uint64(s.Last-c.openSet.next+1) + uint64(c.openSet.openCount)
+	s.Deferred = uint64(c.openSet.counts[deferred] + c.openSet.counts[scheduling])
+	s.Retrying = uint64(c.openSet.openCount-c.Behind()) - s.InFlight - s.Deferred
+	c.delayed.addToStats(&s)
 	return s
 }
 
@@ -117,14 +117,14 @@ func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
 	if !c.book.restored {
 		present = time.Duration(wallMs) // until Restore, entries hold the recorded wall-clock time
 	}
-	for pos, left := c.win.head, c.win.counts[deferred]; left > 0; pos++ {
-		if e := c.win.at(pos); e.state == deferred {
+	for pos, left := c.openSet.head, c.openSet.counts[deferred]; left > 0; pos++ {
+		if e := c.openSet.at(pos); e.state == deferred {
 			if left--; e.dueAt > present {
 				n++
 			}
 		}
 	}
-	return n + uint64(c.win.counts[scheduling]) + c.spanSet.estimateNotDue(wallMs)
+	return n + uint64(c.openSet.counts[scheduling]) + c.delayed.estimateNotDue(wallMs)
 }
 
 // Range is the consecutive messages from First to Last, inclusive.
@@ -133,8 +133,8 @@ type Range struct{ First, Last Sequence }
 // Unsettled returns the messages up to last, the end of the partition, that are not committed as acknowledged or
 // dropped, in order. A span counts with its whole range.
 func (c *Cursor) Unsettled(last Sequence) (list []Range) {
-	for pos := c.win.head; pos != c.win.tail; pos++ {
-		if e := c.win.at(pos); e.state == done {
+	for pos := c.openSet.head; pos != c.openSet.tail; pos++ {
+		if e := c.openSet.at(pos); e.state == done {
 			continue
 		} else if n := len(list); n > 0 && list[n-1].Last+1 == e.seq {
 			list[n-1].Last++
@@ -143,13 +143,13 @@ func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 		}
 	}
 	switch n := len(list); {
-	case last < c.win.next: // there are no fresh ones
-	case n > 0 && list[n-1].Last+1 == c.win.next:
+	case last < c.openSet.next: // there are no fresh ones
+	case n > 0 && list[n-1].Last+1 == c.openSet.next:
 		list[n-1].Last = last
 	default:
-		list = append(list, Range{c.win.next, last})
+		list = append(list, Range{c.openSet.next, last})
 	}
-	return c.spanSet.unionRanges(list)
+	return c.delayed.unionRanges(list)
 }
 
 // Committed records that the partition's messages up to last are committed, and reports whether an idle cursor now has
@@ -158,18 +158,18 @@ func (c *Cursor) Committed(last Sequence) bool {
 	if last <= c.lastCommitted {
 		return false
 	}
-	idle := c.win.next > c.lastCommitted
+	idle := c.openSet.next > c.lastCommitted
 	c.lastCommitted = last
-	return idle && c.win.next <= last
+	return idle && c.openSet.next <= last
 }
 
 // Own makes o the partition's owner. Messages in flight to the previous owner become available at once.
 func (c *Cursor) Own(o Owner) {
-	if c.win.owner == o {
+	if c.openSet.owner == o {
 		return
 	}
 	c.Return()
-	if c.win.owner = o; c.drainUntil != 0 { // the drain applied to the previous owner
+	if c.openSet.owner = o; c.drainUntil != 0 { // the drain applied to the previous owner
 		c.drainUntil = 0
 		c.book.wakeHeap.set(c, 0)
 	}
@@ -177,15 +177,15 @@ func (c *Cursor) Own(o Owner) {
 
 // Disown removes the partition's owner if epoch is the current ownership epoch. The host calls Return or Lost first.
 func (c *Cursor) Disown(epoch uint64) {
-	if c.win.owner.Epoch == epoch {
-		c.win.owner = Owner{}
+	if c.openSet.owner.Epoch == epoch {
+		c.openSet.owner = Owner{}
 	}
 }
 
 // Peek returns the next message to deliver and its attempt number: a waiting message that is due, or else the first
 // fresh one. It returns false if there is none, or if the cursor has no owner.
 func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool) {
-	if !c.Recorded() || c.win.owner == (Owner{}) || c.spanSet.blocksOrderedGroup() {
+	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayed.blocksOrderedGroup() {
 		return 0, 0, false
 	}
 	if c.retries.suspectsOnly {
@@ -197,11 +197,12 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if e := c.retries.nextDue(now); e != nil {
 		return e.seq, e.failures + 1, true
 	}
-	if c.win.next > c.lastCommitted || c.skipTo != 0 || c.opts.Ordered && c.win.openCount > 0 || c.keys.blocksFresh() {
+	if c.openSet.next > c.lastCommitted || c.skipTo != 0 || c.opts.Ordered && c.openSet.openCount > 0 ||
+		c.keys.blocksFresh() {
 		return 0, 0, false
 	}
 	if c.checkCapacityOrWait(leased) {
-		return c.win.next, 1, true
+		return c.openSet.next, 1, true
 	}
 	c.openLimitHit = true
 	return 0, 0, false
@@ -219,9 +220,9 @@ func (c *Cursor) wakeIfUnblocked(fx *Effects) {
 // shared Room forbids it and the cursor's own limit does not, it registers the cursor to be woken when capacity is
 // free.
 func (c *Cursor) checkCapacityOrWait(s entryState) bool {
-	q, count, limit := c.book.room.quotaFor(s), c.win.activeCount(), c.opts.MaxOpen
+	q, count, limit := c.book.capacity.quotaFor(s), c.openSet.activeCount(), c.opts.MaxOpen
 	if s == deferred {
-		count, limit = int(c.win.counts[deferred]), MaxDeferred
+		count, limit = int(c.openSet.counts[deferred]), MaxDeferred
 	}
 	ok := count < q.cursorLimit(limit)
 	if !ok && count < limit {
@@ -234,14 +235,14 @@ func (c *Cursor) checkCapacityOrWait(s entryState) bool {
 // cursor knows, it was neither delivered nor deferred. After a restart that includes messages that were in flight, or
 // whose DEFER was lost.
 func (c *Cursor) Deferrable(seq Sequence) bool {
-	e := c.win.get(seq)
+	e := c.openSet.get(seq)
 	return e == nil || e.failures == 0 && e.delayMs == 0 && e.delivery == 0
 }
 
 // MayDefer reports whether there is capacity to defer seq, which is Deferrable. If not, the host must wait until the
 // cursor is reported as ready.
 func (c *Cursor) MayDefer(seq Sequence) bool {
-	c.deferLimitHit = seq >= c.win.next && !c.checkCapacityOrWait(deferred)
+	c.deferLimitHit = seq >= c.openSet.next && !c.checkCapacityOrWait(deferred)
 	return !c.deferLimitHit
 }
 
@@ -250,13 +251,13 @@ func (c *Cursor) MayDefer(seq Sequence) bool {
 func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duration, wallMs uint64) {
 	ms := uint32(min(max(left.Milliseconds(), 1), maxDelayMs))
 	at := roundUpDeadline(now + c.book.pausedFor + left)
-	pos, ok := c.win.findOpen(seq)
+	pos, ok := c.openSet.findOpen(seq)
 	if !ok {
-		c.win.addUnsent(c.pendingEvents(), deferred, 1, delivery)
-		pos = c.win.tail - 1
+		c.openSet.addUnsent(c.pendingEvents(), deferred, 1, delivery)
+		pos = c.openSet.tail - 1
 	}
-	e := c.win.at(pos)
-	e.dueAt, e.delayMs, c.win.mayHaveDeferred = at, ms, true
+	e := c.openSet.at(pos)
+	e.dueAt, e.delayMs, c.openSet.mayHaveDeferred = at, ms, true
 	c.retries.enqueueAs(pos, deferred)
 	c.pendingEvents().defers = append(c.pendingEvents().defers, deferral{seq, ms, wallMs + uint64(ms)})
 	c.book.rearmTimers(c, now)
@@ -266,14 +267,14 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	until := roundUpDeadline(now + c.opts.Lease)
 	var pos uint64
-	if seq == c.win.next {
-		c.win.next++
-		c.win.add(entry{seq: seq, delivery: delivery, dueAt: until, state: leased})
-		pos = c.win.tail - 1
-		c.win.indexLease(pos)
+	if seq == c.openSet.next {
+		c.openSet.next++
+		c.openSet.add(entry{seq: seq, delivery: delivery, dueAt: until, state: leased})
+		pos = c.openSet.tail - 1
+		c.openSet.indexLease(pos)
 	} else {
 		pos = c.retries.dequeue(seq)
-		e := c.win.at(pos)
+		e := c.openSet.at(pos)
 		if e.failures > 0 {
 			c.retried++
 		}
@@ -283,18 +284,18 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 			c.retries.lastSuspect = 0 // no longer a suspect, because the group's settings have changed
 		}
 		e.delivery, e.dueAt = delivery, until
-		c.win.setState(pos, leased)
+		c.openSet.setState(pos, leased)
 		c.book.rearmTimers(c, now)
 	}
 	if c.opts.Shared {
-		c.win.setHolder(pos, c.win.owner.Member)
+		c.openSet.setHolder(pos, c.openSet.owner.Member)
 	}
 	c.delivered++
 	if until < c.nextExpiry {
 		c.nextExpiry = until
 		c.book.wakeHeap.lowerKey(c, until)
 	}
-	c.pendingEvents().addDeliver(seq, delivery, c.win.owner)
+	c.pendingEvents().addDeliver(seq, delivery, c.openSet.owner)
 }
 
 // Ack acknowledges a delivery or, with progress, renews its lease. With cumulative, it covers every lease of the
@@ -309,25 +310,25 @@ func (c *Cursor) Ack(
 		return UnknownDelivery
 	}
 	if cumulative {
-		end, found := c.win.find(seq)
+		end, found := c.openSet.find(seq)
 		if found {
 			end++
 		}
 		if progress {
-			return c.win.renewUpTo(end, delivery, roundUpDeadline(now+c.opts.Lease))
+			return c.openSet.renewUpTo(end, delivery, roundUpDeadline(now+c.opts.Lease))
 		}
-		return c.win.ackUpTo(end, delivery, c.pendingEvents)
+		return c.openSet.ackUpTo(end, delivery, c.pendingEvents)
 	}
-	pos, ok := c.win.findOwnedLease(seq, delivery)
+	pos, ok := c.openSet.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
 	if progress {
-		e := c.win.at(pos)
+		e := c.openSet.at(pos)
 		e.dueAt = max(e.dueAt, roundUpDeadline(now+c.opts.Lease)) // the group's lease may have become shorter
 		return Renewed
 	}
-	c.win.setState(pos, acking)
+	c.openSet.setState(pos, acking)
 	c.pendingEvents().addAck(seq)
 	if c.keys != nil && mutant.Is("key-released-early") {
 		c.keys.finishAndUnblockNext(seq, now)
@@ -344,7 +345,7 @@ func (c *Cursor) Nack(
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	pos, ok := c.win.findOwnedLease(seq, delivery)
+	pos, ok := c.openSet.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
@@ -364,7 +365,7 @@ func (c *Cursor) NackAfter(seq Sequence, delivery DeliveryID, epoch uint64, dela
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	pos, ok := c.win.findOwnedLease(seq, delivery)
+	pos, ok := c.openSet.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
@@ -377,11 +378,11 @@ func (c *Cursor) Release(seq Sequence, delivery DeliveryID, epoch uint64) Verdic
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	pos, ok := c.win.findOwnedLease(seq, delivery)
+	pos, ok := c.openSet.findOwnedLease(seq, delivery)
 	if !ok {
 		return UnknownDelivery
 	}
-	c.win.at(pos).dueAt = 0
+	c.openSet.at(pos).dueAt = 0
 	c.retries.enqueue(pos)
 	return Released
 }
@@ -392,7 +393,7 @@ func (c *Cursor) checkOwnerEpoch(epoch uint64) Verdict {
 	switch {
 	case !c.Recorded():
 		return UnknownDelivery
-	case c.win.owner == (Owner{}) || c.win.owner.Epoch != epoch:
+	case c.openSet.owner == (Owner{}) || c.openSet.owner.Epoch != epoch:
 		return StaleOwner
 	default:
 		return Settling
@@ -405,12 +406,12 @@ func (c *Cursor) Drain(until time.Duration) { c.drainUntil = until }
 
 // Lost ends every lease of the owner as a failed attempt: the connection was lost with the messages in flight.
 func (c *Cursor) Lost(now time.Duration) {
-	if c.win.counts[leased] == 0 || !c.Recorded() {
+	if c.openSet.counts[leased] == 0 || !c.Recorded() {
 		return
 	}
-	l := c.win.iterAllLeases()
+	l := c.openSet.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		if c.win.heldByOwner(pos) {
+		if c.openSet.heldByOwner(pos) {
 			c.queueFailure(pos, ReasonConnection, useBackoff, now)
 		}
 	}
@@ -418,13 +419,13 @@ func (c *Cursor) Lost(now time.Duration) {
 
 // Return ends every lease of the owner without using up an attempt: the member left or gave the partition back.
 func (c *Cursor) Return() {
-	if c.win.counts[leased] == 0 {
+	if c.openSet.counts[leased] == 0 {
 		return
 	}
-	l := c.win.iterAllLeases()
+	l := c.openSet.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		if c.win.heldByOwner(pos) {
-			c.win.at(pos).dueAt = 0
+		if c.openSet.heldByOwner(pos) {
+			c.openSet.at(pos).dueAt = 0
 			c.retries.enqueue(pos)
 		}
 	}
@@ -434,23 +435,23 @@ func (c *Cursor) Return() {
 // the message is written there. Effects.Parked reports the commit. Park returns false if the message is not exhausted
 // or the cursor is not Recorded.
 func (c *Cursor) Park(seq, deadLetterEnd Sequence) bool {
-	pos, ok := c.win.findInState(seq, exhausted)
+	pos, ok := c.openSet.findInState(seq, exhausted)
 	if !ok || !c.Recorded() {
 		return false
 	}
-	c.win.setState(pos, parking)
-	c.win.at(pos).delivery = DeliveryID(deadLetterEnd)
-	c.pendingEvents().parks = append(c.pendingEvents().parks, parkEvent{seq, deadLetterEnd})
+	c.openSet.setState(pos, parking)
+	c.openSet.at(pos).delivery = DeliveryID(deadLetterEnd)
+	c.pendingEvents().exhausted = append(c.pendingEvents().exhausted, exhaustedEvent{seq, deadLetterEnd})
 	return true
 }
 
 // Drop queues the DROP of an exhausted or parked message, which finishes it without an acknowledgement. It returns
 // false if the message is in another state or the cursor is not Recorded.
 func (c *Cursor) Drop(seq Sequence) bool {
-	if pos, ok := c.win.findInState(seq, exhausted); ok && c.Recorded() {
-		c.win.setState(pos, dropping)
-	} else if pos, ok = c.win.findInState(seq, parked); ok && c.Recorded() {
-		c.win.setState(pos, droppingParked)
+	if pos, ok := c.openSet.findInState(seq, exhausted); ok && c.Recorded() {
+		c.openSet.setState(pos, dropping)
+	} else if pos, ok = c.openSet.findInState(seq, parked); ok && c.Recorded() {
+		c.openSet.setState(pos, droppingParked)
 	} else {
 		return false
 	}
@@ -461,7 +462,7 @@ func (c *Cursor) Drop(seq Sequence) bool {
 // Ended reports whether seq, which the cursor has opened, will not be retried: it is finished, being dropped or out of
 // attempts.
 func (c *Cursor) Ended(seq Sequence) bool {
-	e := c.win.get(seq)
+	e := c.openSet.get(seq)
 	if e == nil {
 		return true
 	}
@@ -477,19 +478,19 @@ func (c *Cursor) Ended(seq Sequence) bool {
 
 // Parked reports whether the EXHAUSTED of seq is committed and its DROP is not queued.
 func (c *Cursor) Parked(seq Sequence) bool {
-	_, ok := c.win.findInState(seq, parked)
+	_, ok := c.openSet.findInState(seq, parked)
 	return ok && c.Recorded()
 }
 
 // Skip queues the DROP of the fresh messages before first, which are no longer stored. Nothing fresh is delivered until
 // it is committed.
 func (c *Cursor) Skip(first Sequence) {
-	if first <= c.win.next || c.skipTo != 0 || !c.Recorded() {
+	if first <= c.openSet.next || c.skipTo != 0 || !c.Recorded() {
 		return
 	}
 	c.CloseSpan()
 	c.skipTo = first
-	for from := c.win.next; from < first; {
+	for from := c.openSet.next; from < first; {
 		n := min(uint64(first-from), 1<<32-1)
 		c.pendingEvents().addDrop(from, uint32(n))
 		from += Sequence(n)
@@ -498,11 +499,11 @@ func (c *Cursor) Skip(first Sequence) {
 
 // Discard drops an open message that retention has removed while it waits for a retry, its delay or its key.
 func (c *Cursor) Discard(seq Sequence) bool {
-	pos, ok := c.win.find(seq)
-	if !ok || !c.Recorded() || !c.win.at(pos).state.idle() {
+	pos, ok := c.openSet.find(seq)
+	if !ok || !c.Recorded() || !c.openSet.at(pos).state.idle() {
 		return false
 	}
-	c.win.setState(pos, dropping)
+	c.openSet.setState(pos, dropping)
 	c.pendingEvents().addDrop(seq, 1)
 	c.book.wakeHeap.set(c, 0) // the cursor's timer may have been set for this message
 	return true
@@ -511,14 +512,14 @@ func (c *Cursor) Discard(seq Sequence) bool {
 // Expire drops the unfinished messages before first, which are no longer stored. Those that are in flight, settling or
 // being dead-lettered stay open, so the host repeats the call until Expired reports true.
 func (c *Cursor) Expire(first Sequence) {
-	for pos := c.win.head; pos != c.win.tail && c.win.at(pos).seq < first; pos++ {
-		if c.win.at(pos).state.idle() {
-			c.Discard(c.win.at(pos).seq)
+	for pos := c.openSet.head; pos != c.openSet.tail && c.openSet.at(pos).seq < first; pos++ {
+		if c.openSet.at(pos).state.idle() {
+			c.Discard(c.openSet.at(pos).seq)
 		}
 	}
 	// Drop the spans that end before first. A span that is still growing, is firing, or extends further is corrected
 	// when it next fires.
-	for _, s := range c.spanSet.spans[:c.spanSet.searchIndex(first)] {
+	for _, s := range c.delayed.spans[:c.delayed.searchIndex(first)] {
 		if c.Seal(&s.Span) {
 			c.Fire(&s.Span, nil, 0, 0)
 		}
@@ -548,11 +549,12 @@ func (c *Cursor) Truncate(last Sequence) {
 // Postpone delays a waiting message that cannot be read at the moment, so that others go first. It returns false in an
 // ordered group, and for a message whose DELIVER is not committed and may have to precede theirs.
 func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
-	pos, ok := c.win.find(seq)
-	if !ok || !c.win.at(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered || seq >= c.win.nextUncommitted {
+	pos, ok := c.openSet.find(seq)
+	if !ok || !c.openSet.at(pos).state.awaitsDueTime() || !c.Recorded() || c.opts.Ordered ||
+		seq >= c.openSet.nextUncommitted {
 		return false
 	}
-	e := c.win.at(pos)
+	e := c.openSet.at(pos)
 	if e.state == deferred {
 		until += c.book.pausedFor
 	}
@@ -563,7 +565,7 @@ func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 }
 
 // Burying reports whether any dead-lettered message has a DROP that is not committed yet.
-func (c *Cursor) Burying() bool { return c.win.counts[droppingParked] > 0 }
+func (c *Cursor) Burying() bool { return c.openSet.counts[droppingParked] > 0 }
 
 // useBackoff is a delay argument that stands for the backoff in the group's settings.
 const useBackoff time.Duration = math.MinInt64
@@ -572,13 +574,13 @@ const useBackoff time.Duration = math.MinInt64
 // commit.
 func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duration) {
 	if delay == useBackoff {
-		delay = c.opts.retryDelay(int(c.win.at(pos).failures)+1, c.book.jitterSource)
+		delay = c.opts.retryDelay(int(c.openSet.at(pos).failures)+1, c.book.jitterSource)
 	}
 	if c.opts.MaxAge > 0 {
 		delay = min(delay, c.opts.MaxAge+time.Millisecond)
 	}
-	c.win.setState(pos, failing)
-	e := c.win.at(pos)
+	c.openSet.setState(pos, failing)
+	e := c.openSet.at(pos)
 	e.dueAt = roundUpDeadline(now + delay)
 	if delay == 0 {
 		e.dueAt = 0
@@ -595,31 +597,31 @@ func (c *Cursor) expireLeases(now time.Duration) {
 		return
 	}
 	c.nextExpiry = never
-	if c.win.counts[leased] > 0 && c.Recorded() {
-		l := c.win.iterLeases(c.win.tail, math.MaxUint64, now)
+	if c.openSet.counts[leased] > 0 && c.Recorded() {
+		l := c.openSet.iterLeases(c.openSet.tail, math.MaxUint64, now)
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
-			if hosted := c.book.Hosted; hosted == nil || !hosted(c.key.Group, c.win.leaseHolder(pos)) {
+			if hosted := c.book.Hosted; hosted == nil || !hosted(c.key.Group, c.openSet.leaseHolder(pos)) {
 				c.queueFailure(pos, ReasonExpired, useBackoff, now)
 				continue
 			}
-			c.win.at(pos).dueAt = 0 // a running gateway renews its leases, so the worker did not cause this
+			c.openSet.at(pos).dueAt = 0 // a running gateway renews its leases, so the worker did not cause this
 			c.retries.enqueue(pos)
 		}
-		c.nextExpiry = c.win.earliestDeadline()
+		c.nextExpiry = c.openSet.earliestDeadline()
 	}
 	if c.retries.waitingCount() == 0 {
 		c.retries.reset()
 	}
-	if c.win.openCount == 0 {
+	if c.openSet.openCount == 0 {
 		c.keys = nil
 	}
-	c.win.shrink()
+	c.openSet.shrink()
 }
 
 // pendingEvents returns the cursor's queue for the next record, and allocates it if there is none.
 func (c *Cursor) pendingEvents() *eventQueue {
-	if c.queue == nil {
-		c.queue = c.book.allocQueue(c)
+	if c.eventQueue == nil {
+		c.eventQueue = c.book.allocQueue(c)
 	}
-	return c.queue
+	return c.eventQueue
 }

@@ -38,7 +38,7 @@ type failureWithText struct {
 // Explain attaches an error text of at most a few KiB to the failure that Nack or NackAfter has just queued. The
 // cursors of a broadcast group ignore it.
 func (c *Cursor) Explain(text string) {
-	if q := c.queue; text != "" && c.key.Member == 0 {
+	if q := c.eventQueue; text != "" && c.key.Member == 0 {
 		last := len(q.fails) - 1
 		q.failsWithText, q.fails = append(q.failsWithText, failureWithText{q.fails[last], text}), q.fails[:last]
 	}

@@ -8,10 +8,10 @@ import (
 
 // FilterRoom returns how many consecutive messages Filter may skip, after Peek has returned seq.
 func (c *Cursor) FilterRoom(seq Sequence) int {
-	if seq != c.win.next {
+	if seq != c.openSet.next {
 		return 1
 	}
-	return c.win.freshBudget(c.lastCommitted) // in an ordered group too, since none of them is delivered
+	return c.openSet.freshBudget(c.lastCommitted) // in an ordered group too, since none of them is delivered
 }
 
 // Filter skips count messages that the group must not get, for example because of their tags or age, beginning with the
@@ -21,12 +21,12 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.pendingEvents()
 	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})
-	if first != c.win.next {
-		c.win.setState(c.retries.dequeue(first), dropping)
+	if first != c.openSet.next {
+		c.openSet.setState(c.retries.dequeue(first), dropping)
 		c.book.wakeHeap.set(c, 0) // the next retry may need a timer
 		return
 	}
-	c.win.addUnsent(q, dropping, count, delivery)
+	c.openSet.addUnsent(q, dropping, count, delivery)
 }
 
 const skippedRowBytes = 3*2 + 8 + 8
@@ -36,10 +36,10 @@ const skippedRowBytes = 3*2 + 8 + 8
 //	group u16 | topic u16 | partition u16 | member u64 | skipped u64
 func (b *Book) appendSkipped(dst []byte) []byte {
 	for _, c := range b.Cursors() {
-		if c.total.Skipped == 0 {
+		if c.finishedSinceStart.Skipped == 0 {
 			continue
 		}
-		dst = binary.BigEndian.AppendUint64(appendKey(dst, c.key), c.total.Skipped)
+		dst = binary.BigEndian.AppendUint64(appendKey(dst, c.key), c.finishedSinceStart.Skipped)
 	}
 	return dst
 }
@@ -52,10 +52,11 @@ func (b *Book) loadSkipped(data []byte) error {
 	for previous := (*Cursor)(nil); len(data) > 0; data = data[skippedRowBytes:] {
 		k := decodeKey(data)
 		c, skipped := b.Cursor(k), be.Uint64(data[14:])
-		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 || skipped > uint64(c.win.next) {
+		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 ||
+			skipped > uint64(c.openSet.next) {
 			return fmt.Errorf("the count of skipped messages of %s has no cursor, or is out of order or range", k)
 		}
-		c.total.Skipped, previous = skipped, c
+		c.finishedSinceStart.Skipped, previous = skipped, c
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
 		w.putKeptRanges(c.key, kept.Ranges, floor+1)
 	}
 	c.Seek(start)
-	c.queue.keptItems, c.queue.keptVersion = w.buf[1:], w.buf[0]
+	c.eventQueue.keptItems, c.eventQueue.keptVersion = w.buf[1:], w.buf[0]
 }
 
 // putKeptSpans writes an ADOPT for each span. Each advances the cursor to the following span, and the last to next.
@@ -62,7 +62,7 @@ func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
 
 // Untried reports whether the cursor has reached a delayed message that still waits for its first attempt.
 func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
-	if e := c.win.get(seq); e != nil {
+	if e := c.openSet.get(seq); e != nil {
 		return e.failures == 0 && (e.state.idle() || e.state == scheduling)
 	}
 	return c.Scheduled(seq, dueMs)
@@ -70,5 +70,5 @@ func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
 
 // Expired reports whether Expire(first) has nothing left to do. A span that reaches beyond first does not count.
 func (c *Cursor) Expired(first Sequence) bool {
-	return c.Recorded() && c.win.oldest() >= first && (!c.HasSpans() || c.spanSet.spans[0].Last >= first)
+	return c.Recorded() && c.openSet.oldest() >= first && (!c.HasSpans() || c.delayed.spans[0].Last >= first)
 }

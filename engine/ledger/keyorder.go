@@ -26,7 +26,7 @@ const NoKey KeyHash = 0
 
 // keyChains keeps, for each key, a doubly linked list (a chain) of its open messages in sequence order.
 type keyChains struct {
-	win     *openSet
+	openSet *openSet
 	retries *retryQueues
 	newest  map[KeyHash]Sequence
 	links   map[Sequence]keyLink
@@ -86,23 +86,23 @@ func (k *keyChains) removeFromChain(seq Sequence) (first Sequence) {
 
 // AdmitRoom returns how many consecutive fresh messages Admit may open, after Peek has returned the first of them.
 func (c *Cursor) AdmitRoom() int {
-	return min(c.win.freshBudget(c.lastCommitted), MaxBehind-int(c.win.counts[keyBlocked]))
+	return min(c.openSet.freshBudget(c.lastCommitted), MaxBehind-int(c.openSet.counts[keyBlocked]))
 }
 
 // Admit opens the next fresh message with a placeholder DELIVER, and reports whether it is deliverable, that is, not
 // blocked by an earlier message of its key.
 func (c *Cursor) Admit(key KeyHash, delivery DeliveryID, now time.Duration) (free bool) {
 	if c.keys == nil {
-		c.keys = &keyChains{win: &c.win, retries: &c.retries}
+		c.keys = &keyChains{openSet: &c.openSet, retries: &c.retries}
 	}
-	c.win.addUnsent(c.pendingEvents(), keyBlocked, 1, delivery)
-	return c.keys.appendToChain(c.win.next-1, key) && c.keys.unblock(c.win.tail-1, now)
+	c.openSet.addUnsent(c.pendingEvents(), keyBlocked, 1, delivery)
+	return c.keys.appendToChain(c.openSet.next-1, key) && c.keys.unblock(c.openSet.tail-1, now)
 }
 
 // unblock makes the message at pos deliverable if it is keyBlocked, and reports whether it was. The message queues up
 // after the retries that were due earlier.
 func (k *keyChains) unblock(pos uint64, now time.Duration) bool {
-	e := k.win.at(pos)
+	e := k.openSet.at(pos)
 	if e.state != keyBlocked {
 		return false
 	}
@@ -113,7 +113,7 @@ func (k *keyChains) unblock(pos uint64, now time.Duration) bool {
 
 // finishAndUnblockNext removes a message from its chain. If it was the oldest, the next one is unblocked.
 func (k *keyChains) finishAndUnblockNext(seq Sequence, now time.Duration) {
-	if pos, ok := k.win.find(k.removeFromChain(seq)); ok {
+	if pos, ok := k.openSet.find(k.removeFromChain(seq)); ok {
 		k.unblock(pos, now)
 	}
 }
@@ -130,7 +130,7 @@ func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 		}
 	}
 	r.waitingHeap = r.waitingHeap[:0]
-	return &keyChains{win: w, retries: r, unknownFrom: w.oldest(), unknownEnd: w.next}
+	return &keyChains{openSet: w, retries: r, unknownFrom: w.oldest(), unknownEnd: w.next}
 }
 
 // Unread returns the oldest open message whose key the host has yet to supply with Learn. That includes messages that
@@ -142,8 +142,8 @@ func (k *keyChains) seekUnknownKey() (seq Sequence, ok bool) {
 	if k == nil || k.unknownFrom >= k.unknownEnd {
 		return 0, false
 	}
-	for pos, _ := k.win.find(k.unknownFrom); pos != k.win.tail && k.win.at(pos).seq < k.unknownEnd; pos++ {
-		if e := k.win.at(pos); e.state != done && e.state != deferred {
+	for pos, _ := k.openSet.find(k.unknownFrom); pos != k.openSet.tail && k.openSet.at(pos).seq < k.unknownEnd; pos++ {
+		if e := k.openSet.at(pos); e.state != done && e.state != deferred {
 			k.unknownFrom = e.seq
 			return e.seq, true
 		}
@@ -162,7 +162,7 @@ func (c *Cursor) Learn(seq Sequence, key KeyHash, now time.Duration) {
 // learnKey adds a message whose key was unknown to its chain, and reports whether that unblocked it.
 func (k *keyChains) learnKey(seq Sequence, key KeyHash, now time.Duration) bool {
 	k.unknownFrom = seq + 1
-	pos, _ := k.win.find(seq)
+	pos, _ := k.openSet.find(seq)
 	return k.appendToChain(seq, key) && k.unblock(pos, now)
 }
 
@@ -173,21 +173,21 @@ func (k *keyChains) blocksFresh() bool {
 		return false
 	}
 	_, unread := k.seekUnknownKey()
-	return unread || k.win.counts[keyBlocked] >= MaxBehind ||
-		k.win.counts[keyBlocked] > 0 && mutant.Is("key-blocks-partition")
+	return unread || k.openSet.counts[keyBlocked] >= MaxBehind ||
+		k.openSet.counts[keyBlocked] > 0 && mutant.Is("key-blocks-partition")
 }
 
 // Behind returns how many messages wait for an earlier one of their key.
-func (c *Cursor) Behind() int { return int(c.win.counts[keyBlocked]) }
+func (c *Cursor) Behind() int { return int(c.openSet.counts[keyBlocked]) }
 
 // Waiting returns how many messages wait only for a consumer or for the time of their retry.
-func (c *Cursor) Waiting() int { return int(c.win.counts[waiting]) }
+func (c *Cursor) Waiting() int { return int(c.openSet.counts[waiting]) }
 
 // FreeRun returns how many admitted messages, up to limit, TakeRun may take from seq on, which Peek has just returned.
 // The result is at least 1. If it is more, they are all on their first attempt.
 func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
-	for pos, _ := c.win.find(seq); pos != c.win.tail && n < limit; pos, n = pos+1, n+1 {
-		if e := c.win.at(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failures > 0 || e.delayMs > 0 {
+	for pos, _ := c.openSet.find(seq); pos != c.openSet.tail && n < limit; pos, n = pos+1, n+1 {
+		if e := c.openSet.at(pos); e.seq != seq+Sequence(n) || e.state != waiting || e.failures > 0 || e.delayMs > 0 {
 			break
 		}
 	}
@@ -196,15 +196,15 @@ func (c *Cursor) FreeRun(seq Sequence, limit int) (n int) {
 
 // leaseUnblocked leases n messages of a FreeRun. The caller must follow it with Take, which sets the timers.
 func (r *retryQueues) leaseUnblocked(q *eventQueue, first Sequence, n int, delivery DeliveryID, until time.Duration) {
-	pos, _ := r.win.find(first)
+	pos, _ := r.openSet.find(first)
 	for i := range uint64(n) {
-		e := r.win.at(pos + i)
+		e := r.openSet.at(pos + i)
 		if len(r.waitingHeap) > 0 && r.waitingHeap[0].seq == e.seq {
 			r.waitingHeap.Pop()
 		}
 		e.delivery, e.dueAt = delivery+DeliveryID(i), until
-		r.win.setState(pos+i, leased)
-		r.win.setHolder(pos+i, r.win.owner.Member)
-		q.addDeliver(e.seq, e.delivery, r.win.owner)
+		r.openSet.setState(pos+i, leased)
+		r.openSet.setHolder(pos+i, r.openSet.owner.Member)
+		q.addDeliver(e.seq, e.delivery, r.openSet.owner)
 	}
 }

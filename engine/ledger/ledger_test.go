@@ -431,7 +431,7 @@ func TestLedger_OneGapAmongManyIsOneRedelivery(t *testing.T) {
 		b.commit()
 	}
 	b.wantFloor(776)
-	if got := len(b.c.win.ring); got > 256 {
+	if got := len(b.c.openSet.ring); got > 256 {
 		t.Errorf("the window has room for %d entries with one open message", got)
 	}
 	b.log = b.log[len(b.log):]

@@ -401,7 +401,7 @@ func (w *simulation) tick(d time.Duration) {
 			if m.status != sLeased || len(s.o.pendingSeeks) > 0 {
 				continue
 			}
-			switch e := s.c.win.get(seq); {
+			switch e := s.c.openSet.get(seq); {
 			case e.state == failing && m.until <= w.now:
 				s.o.setStatus(m, sFailing)
 			case e.state == failing:
@@ -494,7 +494,7 @@ func (w *simulation) removeByRetention(s *cursorModel) {
 // seek resets a cursor to a random floor. Its earlier uncommitted events are discarded or have no effect.
 func (w *simulation) seek(s *cursorModel) {
 	floor := Sequence(w.rnd.Uint64N(uint64(s.o.last) + 1))
-	if s.c.queue == nil || !s.c.queue.seek {
+	if s.c.eventQueue == nil || !s.c.eventQueue.seek {
 		s.o.pendingSeeks = append(s.o.pendingSeeks, floor)
 	}
 	s.c.Seek(floor)
@@ -542,7 +542,7 @@ func (w *simulation) crash() {
 		s.c.Committed(s.o.last)
 		s.o.crash(s.c.Next(), w.now)
 		for seq, m := range s.o.msgs {
-			if e := s.c.win.get(seq); e != nil && e.state == deferred { // the crash may have lost a later DELIVER
+			if e := s.c.openSet.get(seq); e != nil && e.state == deferred { // the crash may have lost a later DELIVER
 				if m.status != sWaiting || !m.deferred || m.failures > 0 {
 					w.fatalf("%v: message %d is deferred, but %+v", s.key, seq, m)
 				}
@@ -570,7 +570,7 @@ func (w *simulation) check() {
 	for _, s := range w.models {
 		w.checkNumbers(s)
 		w.checkWindow(s)
-		open += s.c.win.openCount
+		open += s.c.openSet.openCount
 		if s.idle && wouldOffer(s.c, w.now) && !w.room.canWakeWaiter() {
 			w.fatalf("%v has something to offer and was not reported as ready", s.key)
 		}
@@ -586,14 +586,14 @@ func (w *simulation) check() {
 // wouldOffer is Peek without its side effect of registering the cursor as a waiter, which would hide a missing
 // registration.
 func wouldOffer(c *Cursor, now time.Duration) bool {
-	if !c.Recorded() || c.win.owner == (Owner{}) {
+	if !c.Recorded() || c.openSet.owner == (Owner{}) {
 		return false
 	}
 	if e := c.retries.nextCandidate(); e != nil && c.book.dueTime(e) <= now {
 		return true
 	}
-	return c.win.next <= c.lastCommitted && c.skipTo == 0 && (!c.opts.Ordered || c.win.openCount == 0) &&
-		c.win.activeCount() < min(c.opts.MaxOpen, c.book.room.active.cursorLimit(c.opts.MaxOpen))
+	return c.openSet.next <= c.lastCommitted && c.skipTo == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
+		c.openSet.activeCount() < min(c.opts.MaxOpen, c.book.capacity.active.cursorLimit(c.opts.MaxOpen))
 }
 
 func (w *simulation) checkNumbers(s *cursorModel) {
@@ -631,8 +631,8 @@ func (w *simulation) checkNumbers(s *cursorModel) {
 		w.fatalf("%v: the ranges of what is unsettled lack %d messages", s.key, int64(st.Unsettled))
 	}
 	late := len(o.sorted(func(m *oracleMsg) bool { return m.deferred && !m.status.finished() })) // exempt from MaxOpen
-	if s.c.win.openCount != o.open() || s.c.win.activeCount() > s.opts.MaxOpen+late {
-		w.fatalf("%v: %d open messages, want %d", s.key, s.c.win.openCount, o.open())
+	if s.c.openSet.openCount != o.open() || s.c.openSet.activeCount() > s.opts.MaxOpen+late {
+		w.fatalf("%v: %d open messages, want %d", s.key, s.c.openSet.openCount, o.open())
 	}
 }
 
@@ -641,7 +641,7 @@ var stateOfStatus = [...]entryState{sLeased: leased, sAcking: acking, sFailing: 
 	sParking: parking, sParked: parked, sDropping: dropping, sDroppingParked: droppingParked}
 
 func (w *simulation) checkWindow(s *cursorModel) {
-	c, win := s.c, &s.c.win
+	c, win := s.c, &s.c.openSet
 	var counts [droppingParked + 1]int32
 	retries := map[retryItem]bool{}
 	for _, h := range []retryHeap{c.retries.waitingHeap, c.retries.suspectHeap, c.retries.deferredHeap} {
@@ -678,8 +678,8 @@ func (w *simulation) checkWindow(s *cursorModel) {
 			w.fatalf("%v: mark %d has %b, want %b", s.key, i, m.leasedBits, marked[i])
 		}
 	}
-	if counts[done] = 0; counts != c.win.counts || len(c.retries.waitingHeap)+len(c.retries.suspectHeap)+len(c.retries.deferredHeap) > 2*int(c.win.counts[waiting]+c.win.counts[deferred])+int(c.win.counts[leased])+2*leaseBlockSize {
-		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.win.counts, counts, len(c.retries.waitingHeap))
+	if counts[done] = 0; counts != c.openSet.counts || len(c.retries.waitingHeap)+len(c.retries.suspectHeap)+len(c.retries.deferredHeap) > 2*int(c.openSet.counts[waiting]+c.openSet.counts[deferred])+int(c.openSet.counts[leased])+2*leaseBlockSize {
+		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.counts, counts, len(c.retries.waitingHeap))
 	}
 	for _, o := range []*cursorHeap{&w.book.wakeHeap, &w.book.deferralHeap, &w.room.active.waiters, &w.room.deferred.waiters} {
 		if p := c.heapSlots[o.kind]; p.index > 0 && (o.items[p.index-1].cursor != c || p.index > 1 && o.items[p.index-1].Before(o.items[p.index/2-1])) {

@@ -20,13 +20,13 @@ const (
 // message that an earlier call returned with ObstacleKey, or 0; passing it can save a search. A call can cost a pass
 // over the open messages.
 func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Sequence) {
-	w := &c.win
+	w := &c.openSet
 	fresh := w.next <= c.lastCommitted
 	if _, unread := c.keys.seekUnknownKey(); unread { // keys are read when a consumer asks for messages
 		return ObstacleNone, 0
 	}
 	switch {
-	case c.spanSet.blocksOrderedGroup():
+	case c.delayed.blocksOrderedGroup():
 		return ObstacleDelay, 0
 	case c.opts.Ordered && w.openCount > 0:
 		e := w.at(w.head)
@@ -81,7 +81,7 @@ func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
 // scanObstacles returns the oldest open message with each obstacle, and the oldest failed one that blocks its key. It
 // stops at a message that is ready.
 func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Sequence, failedKey Sequence) {
-	w := &c.win
+	w := &c.openSet
 	for pos, end := w.head, w.ringEnd(); pos != end && first[ObstacleNone] == 0; pos++ {
 		e := w.ringEntry(pos)
 		if e.state == done || e.state == keyBlocked {
@@ -109,8 +109,8 @@ func (k *keyChains) blocksOthers(seq Sequence) bool {
 // longestChainHead returns the oldest message of the key that has the most open ones.
 func (k *keyChains) longestChainHead() (head Sequence) {
 	most := 0
-	for pos, end := k.win.head, k.win.ringEnd(); pos != end; pos++ {
-		e := k.win.ringEntry(pos)
+	for pos, end := k.openSet.head, k.openSet.ringEnd(); pos != end; pos++ {
+		e := k.openSet.ringEntry(pos)
 		if e.state == done || e.state == keyBlocked || !k.blocksOthers(e.seq) {
 			continue
 		}

@@ -16,7 +16,7 @@ type openSet struct {
 
 	opts        *Options
 	clock       *clock
-	room        *Room
+	capacity    *Room
 	endedLeases *[]EndedLeases
 }
 
@@ -44,7 +44,7 @@ func (w *openSet) remove(pos uint64) {
 
 // addCount adds n, which may be negative, to the number of messages in state s, here and in the Room.
 func (w *openSet) addCount(s entryState, n int) {
-	w.room.quotaFor(s).open += n
+	w.capacity.quotaFor(s).open += n
 	if w.counts[s] += int32(n); w.counts[s] < 0 {
 		panic("ledger: more messages left a state than had entered it")
 	}
@@ -102,7 +102,7 @@ func (w *openSet) activeCount() int { return w.openCount - int(w.counts[deferred
 func (w *openSet) openBudget() int {
 	// Each opened message raises the cursor's count and lowers the free capacity, so only half the difference is
 	// usable.
-	active, q := w.activeCount(), &w.room.active
+	active, q := w.activeCount(), &w.capacity.active
 	return max(1, min(w.opts.MaxOpen-active, max(minOpenPerCursor-active, (q.limit-q.open-active)/2)))
 }
 

@@ -32,11 +32,11 @@ type Progress struct {
 // Progress looks up a message in a restored book. It changes no message's state. A message that waits in a span is
 // reported as StageDone; use Scheduled to tell the two apart.
 func (c *Cursor) Progress(seq Sequence) Progress {
-	e := c.win.get(seq)
+	e := c.openSet.get(seq)
 	switch {
-	case seq <= c.win.start:
+	case seq <= c.openSet.start:
 		return Progress{Stage: StageBefore}
-	case seq >= c.win.next:
+	case seq >= c.openSet.next:
 		return Progress{Stage: StagePending}
 	case e == nil:
 		return Progress{Stage: StageDone}
@@ -68,4 +68,4 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 
 // Absent counts the sequences since the cursor's start that it has passed because retention had removed them (Adopt) or
 // a reset skipped them (SeekKeeping). Their stage is StageDone, but they are in none of the totals.
-func (c *Cursor) Absent() uint64 { return c.spanSet.absent }
+func (c *Cursor) Absent() uint64 { return c.delayed.skippedByAdopt }

@@ -35,8 +35,8 @@ type deferral struct {
 	dueMs   uint64 // wall-clock due time, independent of when the record is written
 }
 
-// parkEvent is a queued EXHAUSTED.
-type parkEvent struct{ seq, deadLetterEnd Sequence }
+// exhaustedEvent is a queued EXHAUSTED.
+type exhaustedEvent struct{ seq, deadLetterEnd Sequence }
 
 // eventQueue holds a cursor's events until they are written to a record. Their number is bounded, because each concerns
 // an open message, a span or the one pending skip.
@@ -52,7 +52,7 @@ type eventQueue struct {
 	drops         []seqRun
 	fails         []failure
 	failsWithText []failureWithText
-	parks         []parkEvent
+	exhausted     []exhaustedEvent
 	spanEvents    []spanEvent
 	// keptItems are encoded items that follow the START in its record; see SeekKeeping.
 	keptItems   []byte
@@ -61,13 +61,14 @@ type eventQueue struct {
 
 func (q *eventQueue) reset() {
 	q.seek, q.forget, q.floor = false, false, 0
-	q.delivers, q.defers, q.acks, q.drops, q.fails, q.parks = q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.parks[:0]
+	q.delivers, q.defers, q.acks, q.drops, q.fails, q.exhausted =
+		q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.exhausted[:0]
 	q.skips, q.failsWithText, q.spanEvents, q.keptItems, q.keptVersion = q.skips[:0], nil, nil, nil, 0
 }
 
 // needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
-	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.parks) > 0 ||
+	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.exhausted) > 0 ||
 		c.skipTo != 0 && len(q.skips) > 0 ||
 		len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0) ||
 		len(q.acks) > 0 && len(c.retries.suspectHeap) > 0 ||

@@ -389,14 +389,14 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	if !w.putFailures(k, &q.fails) || !w.putFailuresWithText(k, &q.failsWithText) {
 		return false
 	}
-	for len(q.parks) > 0 {
+	for len(q.exhausted) > 0 {
 		if w.countThatFit(maxItemHeader+16, 0) == 0 {
 			return false
 		}
 		w.putHeader(KindExhausted, k)
-		w.u64(uint64(q.parks[0].seq))
-		w.u64(uint64(q.parks[0].deadLetterEnd))
-		q.parks = dropFront(q.parks, 1)
+		w.u64(uint64(q.exhausted[0].seq))
+		w.u64(uint64(q.exhausted[0].deadLetterEnd))
+		q.exhausted = dropFront(q.exhausted, 1)
 	}
 	if q.drops = mergeRuns(q.drops); !w.putRuns(KindDrop, k, &q.drops) {
 		return false
@@ -491,7 +491,7 @@ func (w *recordWriter) putDeferrals(c *Cursor, list *[]deferral) bool {
 	for _, f := range (*list)[:n] {
 		w.u64(uint64(f.seq))
 		w.u32(f.delayMs)
-		if e := c.win.get(f.seq); e != nil && e.state != deferred {
+		if e := c.openSet.get(f.seq); e != nil && e.state != deferred {
 			f.dueMs = 0 // it was delivered meanwhile; that DELIVER precedes this item, which must not defer it again
 		}
 		w.u64(f.dueMs)

@@ -27,7 +27,7 @@ func bookWithEveryKind(member uint64) *Book {
 	q.addAck(16)
 	q.addAck(12)
 	q.fails = append(q.fails, failure{14, 2, ReasonExpired, 2500}, failure{13, 1, ReasonConnection, 1000})
-	q.parks = append(q.parks, parkEvent{17, 99})
+	q.exhausted = append(q.exhausted, exhaustedEvent{17, 99})
 	q.addDrop(18, 2)
 	q.forget = true
 	return b

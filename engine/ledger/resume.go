@@ -8,22 +8,22 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	if c.opts.ByKey && c.win.next <= seq && seq <= c.lastCommitted && c.skipTo == 0 &&
-		!c.spanSet.blocksOrderedGroup() &&
-		c.checkCapacityOrWait(leased) && int(seq-c.win.next) < c.win.freshBudget(c.lastCommitted) {
+	if c.opts.ByKey && c.openSet.next <= seq && seq <= c.lastCommitted && c.skipTo == 0 &&
+		!c.delayed.blocksOrderedGroup() &&
+		c.checkCapacityOrWait(leased) && int(seq-c.openSet.next) < c.openSet.freshBudget(c.lastCommitted) {
 		if c.CloseSpan(); c.keys == nil {
-			c.keys = &keyChains{win: &c.win, retries: &c.retries}
+			c.keys = &keyChains{openSet: &c.openSet, retries: &c.retries}
 		}
 		c.keys.openUpTo(seq, c.pendingEvents())
 	}
-	pos, ok := c.win.findInState(seq, waiting)
+	pos, ok := c.openSet.findInState(seq, waiting)
 	if !ok && c.keys != nil && c.keys.unknownFrom <= seq && seq < c.keys.unknownEnd {
-		pos, ok = c.win.findInState(seq, keyBlocked) // it was delivered, so it is the oldest of its key
+		pos, ok = c.openSet.findInState(seq, keyBlocked) // it was delivered, so it is the oldest of its key
 	}
 	if !ok {
 		return UnknownDelivery
 	}
-	c.win.setState(pos, waiting)
+	c.openSet.setState(pos, waiting)
 	c.Take(seq, delivery, now)
 	return Renewed
 }
@@ -32,10 +32,10 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 // its record, so the earlier leader's last ones may be missing from the ledger.
 func (k *keyChains) openUpTo(seq Sequence, q *eventQueue) {
 	if _, unread := k.seekUnknownKey(); !unread {
-		k.unknownFrom = k.win.next
+		k.unknownFrom = k.openSet.next
 	}
-	k.win.addUnsent(q, keyBlocked, int(seq-k.win.next)+1, 0)
-	k.unknownEnd = k.win.next
+	k.openSet.addUnsent(q, keyBlocked, int(seq-k.openSet.next)+1, 0)
+	k.unknownEnd = k.openSet.next
 }
 
 // Lose fails one delivery that a member, such as a gateway, had passed on to a worker that has vanished. With timedOut
@@ -44,7 +44,7 @@ func (c *Cursor) Lose(seq Sequence, delivery DeliveryID, epoch uint64, timedOut 
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	switch pos, ok := c.win.findOwnedLease(seq, delivery); {
+	switch pos, ok := c.openSet.findOwnedLease(seq, delivery); {
 	case !ok:
 		return UnknownDelivery
 	case timedOut:

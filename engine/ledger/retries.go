@@ -9,7 +9,7 @@ import (
 // retryQueues orders a cursor's waiting and deferred messages by due time. A message that stops waiting may leave a
 // stale item in a heap, which pruneAndPeek and dropStale discard.
 type retryQueues struct {
-	win          *openSet
+	openSet      *openSet
 	waitingHeap  retryHeap // failed, returned, unblocked or fired messages
 	suspectHeap  retryHeap // suspects that reached the front of waitingHeap; see also SetAside
 	deferredHeap retryHeap // deferred messages, which wait by real time
@@ -21,7 +21,9 @@ type retryQueues struct {
 }
 
 // waitingCount returns the number of waiting and deferred messages.
-func (r *retryQueues) waitingCount() int { return int(r.win.counts[waiting] + r.win.counts[deferred]) }
+func (r *retryQueues) waitingCount() int {
+	return int(r.openSet.counts[waiting] + r.openSet.counts[deferred])
+}
 
 func (r *retryQueues) reset() {
 	r.waitingHeap, r.suspectHeap, r.deferredHeap, r.reviewHeap = nil, nil, nil, nil
@@ -29,7 +31,7 @@ func (r *retryQueues) reset() {
 
 // nextDue returns the result of nextCandidate if it is due, or nil.
 func (r *retryQueues) nextDue(now time.Duration) *entry {
-	if e := r.nextCandidate(); e != nil && r.win.clock.dueTime(e) <= now {
+	if e := r.nextCandidate(); e != nil && r.openSet.clock.dueTime(e) <= now {
 		return e
 	}
 	return nil
@@ -38,7 +40,7 @@ func (r *retryQueues) nextDue(now time.Duration) *entry {
 // nextCandidate returns the entry to offer next, due or not, or nil. In an ordered group only the oldest open message
 // qualifies.
 func (r *retryQueues) nextCandidate() *entry {
-	w := r.win
+	w := r.openSet
 	if r.waitingCount() == 0 {
 		return nil
 	}
@@ -59,11 +61,11 @@ func (r *retryQueues) nextCandidate() *entry {
 // suspectHeap. It returns a suspect only if suspects are not separated and no other one is in flight.
 func (r *retryQueues) firstWaiting() *entry {
 	e := r.pruneAndPeek(&r.waitingHeap)
-	for ; e != nil && r.win.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
+	for ; e != nil && r.openSet.opts.isSuspect(e); e = r.pruneAndPeek(&r.waitingHeap) {
 		r.suspectHeap.Push(r.waitingHeap[0])
 		r.waitingHeap.Pop()
 	}
-	if len(r.suspectHeap) > 0 && !r.win.opts.separatesSuspects() && !r.suspectInFlight() {
+	if len(r.suspectHeap) > 0 && !r.openSet.opts.separatesSuspects() && !r.suspectInFlight() {
 		if s := r.pruneAndPeek(&r.suspectHeap); s != nil && (e == nil || r.suspectHeap[0].Before(r.waitingHeap[0])) {
 			return s
 		}
@@ -74,7 +76,7 @@ func (r *retryQueues) firstWaiting() *entry {
 // pruneAndPeek discards the stale items at the front of h, and returns the entry of the first valid one, or nil.
 func (r *retryQueues) pruneAndPeek(h *retryHeap) *entry {
 	for len(*h) > 0 {
-		e := r.win.get((*h)[0].seq)
+		e := r.openSet.get((*h)[0].seq)
 		if e != nil && e.state.awaitsDueTime() && e.dueAt == (*h)[0].dueAt &&
 			(e.state == deferred) == (h == &r.deferredHeap) {
 			return e
@@ -90,13 +92,13 @@ func (r *retryQueues) enqueue(pos uint64) { r.enqueueAs(pos, waiting) }
 // enqueueAs is enqueue for state s, which is waiting or deferred. It prunes the heaps once about half of their items
 // are stale, which bounds their size.
 func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
-	r.win.setState(pos, s)
-	e := r.win.at(pos)
+	r.openSet.setState(pos, s)
+	e := r.openSet.at(pos)
 	h := &r.waitingHeap
 	if s == deferred {
 		h = &r.deferredHeap
 	}
-	if e.failures > 0 && r.win.opts.Review {
+	if e.failures > 0 && r.openSet.opts.Review {
 		r.scheduleReview(e.seq)
 	}
 	if h.Push(retryItem{e.dueAt, e.seq}); len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
@@ -110,15 +112,15 @@ func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 func (r *retryQueues) dropStale(h *retryHeap) {
 	slices.SortFunc(*h, func(a, b retryItem) int { return cmp.Or(cmp.Compare(a.dueAt, b.dueAt), cmp.Compare(a.seq, b.seq)) })
 	*h = slices.DeleteFunc(slices.Compact(*h), func(x retryItem) bool {
-		e := r.win.get(x.seq)
+		e := r.openSet.get(x.seq)
 		return e == nil || !e.state.awaitsDueTime() || e.dueAt != x.dueAt
 	})
 }
 
 // dequeue removes a waiting message, which Peek has just returned, from its heap and returns its position.
 func (r *retryQueues) dequeue(seq Sequence) uint64 {
-	pos, ok := r.win.findOpen(seq)
-	if !ok || !r.win.at(pos).state.awaitsDueTime() {
+	pos, ok := r.openSet.findOpen(seq)
+	if !ok || !r.openSet.at(pos).state.awaitsDueTime() {
 		panic("ledger: Take of a message that Peek did not return") // a bug in the host; no client can cause it
 	}
 	for _, h := range [3]*retryHeap{&r.waitingHeap, &r.suspectHeap, &r.deferredHeap} {
@@ -132,7 +134,7 @@ func (r *retryQueues) dequeue(seq Sequence) uint64 {
 // enqueueOpened makes a waiting message that a record has opened due at once. Before Restore it does nothing, since
 // restore rebuilds the heaps.
 func (r *retryQueues) enqueueOpened(seq Sequence) {
-	if r.win.clock.restored {
+	if r.openSet.clock.restored {
 		r.waitingHeap.Push(retryItem{0, seq})
 	}
 }
@@ -143,7 +145,7 @@ func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duratio
 	wake, delay = never, never
 	var nextRetry, nextDeferred *entry
 	switch e := r.nextCandidate(); {
-	case !r.win.opts.Ordered && e != nil:
+	case !r.openSet.opts.Ordered && e != nil:
 		nextRetry, nextDeferred = r.firstWaiting(), r.pruneAndPeek(&r.deferredHeap)
 	case e != nil && e.state == deferred:
 		nextDeferred = e
@@ -159,7 +161,7 @@ func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duratio
 	if at := r.firstReview().dueAt; at > now {
 		wake = min(wake, at)
 	}
-	if nextDeferred != nil && r.win.clock.dueTime(nextDeferred) > now {
+	if nextDeferred != nil && r.openSet.clock.dueTime(nextDeferred) > now {
 		delay = nextDeferred.dueAt
 	}
 	return wake, delay

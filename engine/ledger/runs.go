@@ -7,27 +7,27 @@ func (c *Cursor) FreshRoom() int {
 	if c.opts.Ordered {
 		return 1
 	}
-	return c.win.freshBudget(c.lastCommitted)
+	return c.openSet.freshBudget(c.lastCommitted)
 }
 
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.win.next && !c.opts.Shared && (count > 1 || count == 1 && c.win.runs.count > 0) {
+	if first == c.openSet.next && !c.opts.Shared && (count > 1 || count == 1 && c.openSet.runs.count > 0) {
 		// Fresh messages share one lease and need no entries. A single message joins existing runs, since an entry for
 		// it would expand them.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
-		c.win.addRun(leased, leaseRun{uint64(count), delivery, until})
+		c.openSet.addRun(leased, leaseRun{uint64(count), delivery, until})
 		c.delivered += uint64(count)
 		if until < c.nextExpiry {
 			c.nextExpiry = until
 			c.book.wakeHeap.lowerKey(c, until)
 		}
-		q.addDeliver(first, delivery, c.win.owner)
+		q.addDeliver(first, delivery, c.openSet.owner)
 		q.delivers[len(q.delivers)-1].count += uint32(count - 1)
 		return
 	}
-	if first < c.win.next && count > 1 {
+	if first < c.openSet.next && count > 1 {
 		// Admitted messages have entries already. The last one goes through Take, which sets the timers.
 		c.retries.leaseUnblocked(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
 		c.delivered += uint64(count - 1)
@@ -110,12 +110,12 @@ func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch ui
 	if c.checkOwnerEpoch(epoch) != Settling {
 		return 0
 	}
-	if acked = c.win.ackLeading(first, count, delivery); acked > 0 {
-		c.win.queueAcked(c.pendingEvents(), first, acked)
+	if acked = c.openSet.ackLeading(first, count, delivery); acked > 0 {
+		c.openSet.queueAcked(c.pendingEvents(), first, acked)
 	}
-	for i := acked; i < count && first+Sequence(i) < c.win.next && c.win.counts[leased] > 0; i++ {
-		if pos, ok := c.win.findOwnedLease(first+Sequence(i), delivery+DeliveryID(i)); ok {
-			c.win.setState(pos, acking)
+	for i := acked; i < count && first+Sequence(i) < c.openSet.next && c.openSet.counts[leased] > 0; i++ {
+		if pos, ok := c.openSet.findOwnedLease(first+Sequence(i), delivery+DeliveryID(i)); ok {
+			c.openSet.setState(pos, acking)
 			c.pendingEvents().addAck(first + Sequence(i))
 			acked++
 		}

@@ -10,9 +10,9 @@ import (
 
 // leasedSequences lists the leases through the lease blocks, which must agree with the entries.
 func leasedSequences(c *Cursor) (list []Sequence) {
-	l := c.win.iterAllLeases()
+	l := c.openSet.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		list = append(list, c.win.at(pos).seq)
+		list = append(list, c.openSet.at(pos).seq)
 	}
 	return list
 }
@@ -62,7 +62,7 @@ func TestRuns_MatchTakingAndAcknowledgingOneByOne(t *testing.T) {
 					b.advance(pause)
 				}
 			}
-			if bulk.c.Stats() != single.c.Stats() || bulk.book.room.active.open != single.book.room.active.open ||
+			if bulk.c.Stats() != single.c.Stats() || bulk.book.capacity.active.open != single.book.capacity.active.open ||
 				!slices.Equal(bulk.book.TakeEnded(), single.book.TakeEnded()) ||
 				!slices.Equal(leasedSequences(bulk.c), leasedSequences(single.c)) {
 				t.Fatalf("seed %d, step %d: %+v, want %+v", seed, step, bulk.c.Stats(), single.c.Stats())

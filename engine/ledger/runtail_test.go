@@ -13,10 +13,10 @@ import (
 
 // openEntries lists a cursor's open messages. It expands a copy, so that the cursor keeps its runs.
 func openEntries(c *Cursor) (list []entry) {
-	w := c.win.window
+	w := c.openSet.window
 	w.ring, w.leaseBlocks, w.runs.leases = slices.Clone(w.ring), slices.Clone(w.leaseBlocks), container.Deque[leaseRun]{}
-	for i := range c.win.runs.leases.Len() {
-		w.runs.leases.Push(*c.win.runs.leases.At(i))
+	for i := range c.openSet.runs.leases.Len() {
+		w.runs.leases.Push(*c.openSet.runs.leases.At(i))
 	}
 	for pos := w.head; pos != w.tail; pos++ {
 		e := *w.at(pos)
@@ -131,7 +131,7 @@ func (w *pairedRigs) follow(i int, record []byte) {
 		if err := w.followers[i].applyItem(&it, 0, new(Effects)); err != nil {
 			w.t.Fatal(err)
 		}
-		if win := &w.followers[i].Cursor(key).win; i == 1 {
+		if win := &w.followers[i].Cursor(key).openSet; i == 1 {
 			win.expandRuns(win.tail)
 		}
 	}
@@ -187,7 +187,7 @@ func (w *pairedRigs) delay() {
 func (w *pairedRigs) compare() {
 	w.compareCall("totals", func(b *cursorRig) any {
 		defer b.fx.Reset()
-		return []any{b.c.Stats(), b.c.win.counts, b.book.room.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
+		return []any{b.c.Stats(), b.c.openSet.counts, b.book.capacity.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
 	})
 	for _, c := range [][2]*Cursor{{w.bulk.c, w.single.c}, {w.followers[0].Cursor(key), w.followers[1].Cursor(key)}} {
 		if got, want := openEntries(c[0]), openEntries(c[1]); !slices.Equal(got, want) || c[0].Stats() != c[1].Stats() {
@@ -245,7 +245,7 @@ func TestRunTail_BacklogNeedsNoEntries(t *testing.T) {
 		}
 		b.commit()
 	}
-	if s := b.c.Stats(); s.Acked != batches*batch+batch/2 || s.InFlight != batch/2 || len(b.c.win.ring) > 16 {
-		t.Fatalf("%+v in a ring of %d entries", s, len(b.c.win.ring))
+	if s := b.c.Stats(); s.Acked != batches*batch+batch/2 || s.InFlight != batch/2 || len(b.c.openSet.ring) > 16 {
+		t.Fatalf("%+v in a ring of %d entries", s, len(b.c.openSet.ring))
 	}
 }

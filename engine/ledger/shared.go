@@ -8,7 +8,7 @@ import "iter"
 
 // Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it
 // ends no lease.
-func (c *Cursor) Select(o Owner) { c.win.owner, c.retries.suspectsOnly = o, false }
+func (c *Cursor) Select(o Owner) { c.openSet.owner, c.retries.suspectsOnly = o, false }
 
 // heldByOwner reports whether the lease at pos belongs to the current owner.
 func (w *openSet) heldByOwner(pos uint64) bool { return w.leaseHolder(pos) == w.owner.Member }
@@ -23,8 +23,8 @@ func (w *openSet) leaseHolder(pos uint64) uint64 {
 
 // Holder returns the member that has a message in flight.
 func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
-	if pos, ok := c.win.find(seq); ok && (c.win.at(pos).state == leased || c.win.at(pos).state == acking) {
-		return c.win.leaseHolder(pos), true
+	if pos, ok := c.openSet.find(seq); ok && (c.openSet.at(pos).state == leased || c.openSet.at(pos).state == acking) {
+		return c.openSet.leaseHolder(pos), true
 	}
 	return 0, false
 }
@@ -32,8 +32,8 @@ func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
 // Holders yields the member of each lease of a shared cursor, which must not change meanwhile.
 func (c *Cursor) Holders() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
-		l := c.win.iterAllLeases()
-		for pos, ok := l.next(); ok && yield(c.win.holder(pos)); {
+		l := c.openSet.iterAllLeases()
+		for pos, ok := l.next(); ok && yield(c.openSet.holder(pos)); {
 			pos, ok = l.next()
 		}
 	}

@@ -38,7 +38,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.key.Member != 0 }) {
 		version = 3
 	}
-	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.started && c.win.scanForDeferred() }) {
+	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.started && c.openSet.scanForDeferred() }) {
 		version = snapshotVersion4
 	}
 	sectionData := b.appendSections(make([]byte, 0, b.sectionBytes))
@@ -51,7 +51,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	n := uint32(0)
 	for _, c := range all {
 		if !b.restored {
-			c.win.shrink() // a restored book does this in expireLeases
+			c.openSet.shrink() // a restored book does this in expireLeases
 		}
 		if !c.started {
 			continue
@@ -63,16 +63,16 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		if version > 2 {
 			dst = binary.BigEndian.AppendUint64(dst, c.key.Member)
 		}
-		dst = binary.BigEndian.AppendUint64(dst, uint64(c.win.start))
-		next := c.win.committedNext()
+		dst = binary.BigEndian.AppendUint64(dst, uint64(c.openSet.start))
+		next := c.openSet.committedNext()
 		dst = binary.BigEndian.AppendUint64(dst, uint64(next))
-		dst = binary.BigEndian.AppendUint64(dst, c.total.Acked)
-		dst = binary.BigEndian.AppendUint64(dst, c.total.Dropped)
-		dst = binary.BigEndian.AppendUint64(dst, c.total.Buried)
+		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Acked)
+		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Dropped)
+		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Buried)
 		openCountOffset := len(dst)
 		dst = binary.BigEndian.AppendUint32(dst, 0)
-		for p := c.win.head; p != c.win.tail && c.win.at(p).seq < next; p++ {
-			if e := c.win.at(p); e.state != done {
+		for p := c.openSet.head; p != c.openSet.tail && c.openSet.at(p).seq < next; p++ {
+			if e := c.openSet.at(p); e.state != done {
 				dst = e.appendTo(dst, &b.clock, now, wallMs)
 			}
 		}
@@ -178,10 +178,10 @@ func (b *Book) Load(data []byte) error {
 		}
 		c := b.insertCursor(k)
 		var err error
-		if data, err = c.win.load(data, version, &c.total); err != nil {
+		if data, err = c.openSet.load(data, version, &c.finishedSinceStart); err != nil {
 			return fmt.Errorf("%w: snapshot of %s: %w", ErrRecord, k, err)
 		}
-		c.started, c.lastCommitted = true, c.win.next-1
+		c.started, c.lastCommitted = true, c.openSet.next-1
 	}
 	if version == NewestSnapshotVersion {
 		var err error

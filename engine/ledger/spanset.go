@@ -37,17 +37,17 @@ type spanTotals struct {
 // but replaying them costs time for each message.
 func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.scheduled }
 
-// spanSet holds the spans of one cursor.
-type spanSet struct {
-	win    *openSet
-	totals *spanTotals
+// delayedSpans holds one cursor's spans: ranges of delayed messages that are tracked without an entry for each.
+type delayedSpans struct {
+	openSet *openSet
+	totals  *spanTotals
 
 	spans        []*spanEntry               // disjoint, by sequence
 	byDue        container.Heap[*spanEntry] // the spans without a pending FIRE
 	messageCount uint64                     // messages in all spans
-	// absent counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
-	absent       uint64
-	pendingFires int // FIREs that are queued or proposed
+	// skippedByAdopt counts the sequences that ADOPTs have skipped since the cursor's start; see Cursor.Absent.
+	skippedByAdopt uint64
+	pendingFires   int // FIREs that are queued or proposed
 
 	// openFirst is the First of the open span, to which fresh messages are added, or 0. That span must get every
 	// delayed message up to openUntil that is due at openDueMs or later, which is why it needs no list of them.
@@ -55,7 +55,7 @@ type spanSet struct {
 	openDueMs            uint64
 }
 
-// spanEntry is a span with its position in spanSet.byDue.
+// spanEntry is a span with its position in delayedSpans.byDue.
 type spanEntry struct {
 	Span
 	heapIndex int // 1-based; 0 while a FIRE is pending
@@ -67,12 +67,12 @@ func (s *spanEntry) Before(o *spanEntry) bool {
 func (s *spanEntry) Moved(index int) { s.heapIndex = index }
 
 // searchIndex returns the index of the first span that ends at or after seq, or len(t.spans).
-func (t *spanSet) searchIndex(seq Sequence) int {
+func (t *delayedSpans) searchIndex(seq Sequence) int {
 	return sort.Search(len(t.spans), func(i int) bool { return t.spans[i].Last >= seq })
 }
 
 // spanAt returns the span whose range contains seq, or nil.
-func (t *spanSet) spanAt(seq Sequence) *spanEntry {
+func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
 	if i := t.searchIndex(seq); i < len(t.spans) && t.spans[i].First <= seq {
 		return t.spans[i]
 	}
@@ -80,20 +80,20 @@ func (t *spanSet) spanAt(seq Sequence) *spanEntry {
 }
 
 // reset drops all spans.
-func (t *spanSet) reset() {
+func (t *delayedSpans) reset() {
 	t.totals.count -= len(t.spans)
-	*t = spanSet{win: t.win, totals: t.totals}
+	*t = delayedSpans{openSet: t.openSet, totals: t.totals}
 }
 
 // HasSpans reports whether any message waits in a span.
-func (c *Cursor) HasSpans() bool { return len(c.spanSet.spans) > 0 }
+func (c *Cursor) HasSpans() bool { return len(c.delayed.spans) > 0 }
 
 // Spans returns the number of spans.
-func (c *Cursor) Spans() int { return len(c.spanSet.spans) }
+func (c *Cursor) Spans() int { return len(c.delayed.spans) }
 
 // SpanAt returns the span whose range contains seq.
 func (c *Cursor) SpanAt(seq Sequence) (Span, bool) {
-	if s := c.spanSet.spanAt(seq); s != nil {
+	if s := c.delayed.spanAt(seq); s != nil {
 		return s.Span, true
 	}
 	return Span{}, false
@@ -101,78 +101,78 @@ func (c *Cursor) SpanAt(seq Sequence) (Span, bool) {
 
 // Scheduled reports whether a delayed message waits in a span. dueMs is from its record.
 func (c *Cursor) Scheduled(seq Sequence, dueMs uint64) bool {
-	s := c.spanSet.spanAt(seq)
+	s := c.delayed.spanAt(seq)
 	return s != nil && s.Holds(seq, dueMs)
 }
 
 // Holds reports whether a delayed message is open or waits in a span. dueMs is from its record.
 func (c *Cursor) Holds(seq Sequence, dueMs uint64) bool {
-	return c.win.get(seq) != nil || c.Scheduled(seq, dueMs)
+	return c.openSet.get(seq) != nil || c.Scheduled(seq, dueMs)
 }
 
 // MayHold reports whether any message from first to last is open or may wait in a span.
 func (c *Cursor) MayHold(first, last Sequence) bool {
-	for pos, _ := c.win.find(first); pos != c.win.tail && c.win.at(pos).seq <= last; pos++ {
-		if c.win.at(pos).state != done {
+	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.at(pos).seq <= last; pos++ {
+		if c.openSet.at(pos).state != done {
 			return true
 		}
 	}
-	i := c.spanSet.searchIndex(first)
-	return i < len(c.spanSet.spans) && c.spanSet.spans[i].Oldest <= last
+	i := c.delayed.searchIndex(first)
+	return i < len(c.delayed.spans) && c.delayed.spans[i].Oldest <= last
 }
 
 // Needs returns the oldest unfinished message that retention must keep in the partition, which begins at first. It
 // ignores deferred messages and those in spans, which the host can move to the timer store.
 func (c *Cursor) Needs(first Sequence) Sequence {
-	for pos, _ := c.win.find(first); pos != c.win.tail; pos++ {
-		if e := c.win.at(pos); e.state != done && e.state != deferred {
+	for pos, _ := c.openSet.find(first); pos != c.openSet.tail; pos++ {
+		if e := c.openSet.at(pos); e.state != done && e.state != deferred {
 			return e.seq
 		}
 	}
-	return c.win.next
+	return c.openSet.next
 }
 
 // Resident returns how many deferred messages are in the cursor's window, and in all windows that share its Room.
 func (c *Cursor) Resident() (own, all int) {
-	return int(c.win.counts[deferred]), c.book.room.deferred.open
+	return int(c.openSet.counts[deferred]), c.book.capacity.deferred.open
 }
 
 // OpenSpan begins a span with the next fresh message. Until it is closed, the host has to Schedule every fresh delayed
 // message for which SpanTakes is true. The span ends with until at the latest. OpenSpan reports false if the cursor
 // cannot have another span.
 func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
-	return c.spanSet.openSpan(until, minDueMs)
+	return c.delayed.openSpan(until, minDueMs)
 }
 
-func (t *spanSet) openSpan(until Sequence, minDueMs uint64) bool {
-	if t.win.opts.Ordered || len(t.spans) >= MaxSpans || t.totals.count >= MaxBookSpans {
+func (t *delayedSpans) openSpan(until Sequence, minDueMs uint64) bool {
+	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.totals.count >= MaxBookSpans {
 		return false
 	}
-	t.openFirst, t.openUntil, t.openDueMs = t.win.next, min(until, t.win.next+MaxSpanWidth-1), minDueMs
+	t.openFirst, t.openUntil, t.openDueMs = t.openSet.next, min(until, t.openSet.next+MaxSpanWidth-1), minDueMs
 	return true
 }
 
 // CloseSpan ends the open span, if there is one.
-func (c *Cursor) CloseSpan() { c.spanSet.openFirst = 0 }
+func (c *Cursor) CloseSpan() { c.delayed.openFirst = 0 }
 
 // SpanTakes reports whether the next fresh message, which is delayed, belongs to the open span.
-func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.spanSet.openSpanAccepts(dueMs) }
+func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.delayed.openSpanAccepts(dueMs) }
 
-func (t *spanSet) openSpanAccepts(dueMs uint64) bool {
-	return t.openFirst != 0 && t.win.next <= t.openUntil && dueMs >= t.openDueMs
+func (t *delayedSpans) openSpanAccepts(dueMs uint64) bool {
+	return t.openFirst != 0 && t.openSet.next <= t.openUntil && dueMs >= t.openDueMs
 }
 
 // Schedule adds the next fresh message, for which SpanTakes is true, to the open span, with up to count-1 more of the
 // same record. Like TakeRun it must stay within FreshRoom. It returns how many it added, each of which uses a delivery
 // id for its placeholder DELIVER.
 func (c *Cursor) Schedule(count int, delivery DeliveryID, storedMs, dueMs uint64) int {
-	return c.spanSet.schedule(c.pendingEvents(), count, delivery, storedMs, dueMs)
+	return c.delayed.schedule(c.pendingEvents(), count, delivery, storedMs, dueMs)
 }
 
-func (t *spanSet) schedule(q *eventQueue, count int, delivery DeliveryID, storedMs, dueMs uint64) int {
-	count = min(count, int(t.openUntil-t.win.next+1))
-	first := t.win.next
-	t.win.addUnsent(q, scheduling, count, delivery)
+func (t *delayedSpans) schedule(q *eventQueue, count int, delivery DeliveryID, storedMs, dueMs uint64) int {
+	count = min(count, int(t.openUntil-t.openSet.next+1))
+	first := t.openSet.next
+	t.openSet.addUnsent(q, scheduling, count, delivery)
 	n := len(q.spanEvents)
 	if n == 0 || q.spanEvents[n-1].kind != KindSchedule || q.spanEvents[n-1].Span.First != t.openFirst ||
 		len(q.spanEvents[n-1].runs) == MaxFired {
@@ -180,7 +180,7 @@ func (t *spanSet) schedule(q *eventQueue, count int, delivery DeliveryID, stored
 		q.spanEvents = append(q.spanEvents, spanEvent{kind: KindSchedule, TimerChange: TimerChange{Span: s}})
 	}
 	ev := &q.spanEvents[len(q.spanEvents)-1]
-	ev.Span.Add(first, t.win.next-1, storedMs, dueMs)
+	ev.Span.Add(first, t.openSet.next-1, storedMs, dueMs)
 	ev.runs = appendRun(ev.runs, seqRun{first, uint32(count)})
 	return count
 }
@@ -188,39 +188,39 @@ func (t *spanSet) schedule(q *eventQueue, count int, delivery DeliveryID, stored
 // DueSpan returns element i of the heap of spans by due time. Element 0 is due first, and either 1 or 2 is due second.
 // Spans with a pending FIRE are not in the heap.
 func (c *Cursor) DueSpan(i int) (Span, bool) {
-	if i >= len(c.spanSet.byDue) {
+	if i >= len(c.delayed.byDue) {
 		return Span{}, false
 	}
-	return c.spanSet.byDue[i].Span, true
+	return c.delayed.byDue[i].Span, true
 }
 
 // NewestSpan returns the span with the highest sequences. The cursor must have one.
-func (c *Cursor) NewestSpan() Span { return c.spanSet.spans[len(c.spanSet.spans)-1].Span }
+func (c *Cursor) NewestSpan() Span { return c.delayed.spans[len(c.delayed.spans)-1].Span }
 
 // BlockingSpan returns the span that an ordered group waits for: it has the oldest unfinished message.
 func (c *Cursor) BlockingSpan() (Span, bool) {
-	if !c.spanSet.blocksOrderedGroup() {
+	if !c.delayed.blocksOrderedGroup() {
 		return Span{}, false
 	}
-	return c.spanSet.spans[0].Span, true
+	return c.delayed.spans[0].Span, true
 }
 
 // blocksOrderedGroup reports whether the group is ordered and its oldest unfinished message is in a span.
-func (t *spanSet) blocksOrderedGroup() bool {
-	return len(t.spans) > 0 && t.win.opts.Ordered && t.spans[0].Oldest < t.win.oldest()
+func (t *delayedSpans) blocksOrderedGroup() bool {
+	return len(t.spans) > 0 && t.openSet.opts.Ordered && t.spans[0].Oldest < t.openSet.oldest()
 }
 
 // Growing reports whether messages may still be added to a span.
-func (c *Cursor) Growing(s *Span) bool { return c.spanSet.isGrowing(s) }
+func (c *Cursor) Growing(s *Span) bool { return c.delayed.isGrowing(s) }
 
-func (t *spanSet) isGrowing(s *Span) bool {
-	return t.openFirst == s.First || t.win.counts[scheduling] > 0 && t.spans[len(t.spans)-1].First == s.First
+func (t *delayedSpans) isGrowing(s *Span) bool {
+	return t.openFirst == s.First || t.openSet.counts[scheduling] > 0 && t.spans[len(t.spans)-1].First == s.First
 }
 
 // Seal closes s if it is the open span, and reports whether its extent is final. If not, a SCHEDULE is pending, whose
 // commit reports the cursor as ready.
 func (c *Cursor) Seal(s *Span) bool {
-	if c.spanSet.openFirst == s.First {
+	if c.delayed.openFirst == s.First {
 		c.CloseSpan()
 	}
 	return !c.Growing(s)
@@ -231,24 +231,24 @@ func (c *Cursor) Seal(s *Span) bool {
 // is full.
 func (c *Cursor) FireRoom(now time.Duration) int {
 	switch {
-	case !c.Recorded() || c.spanSet.pendingFires > 0:
+	case !c.Recorded() || c.delayed.pendingFires > 0:
 		return 0
-	case c.spanSet.blocksOrderedGroup():
+	case c.delayed.blocksOrderedGroup():
 		return MaxFired
-	case c.opts.Ordered || c.win.openCount >= maxOpen/4*3 || c.retries.nextDue(now) != nil:
+	case c.opts.Ordered || c.openSet.openCount >= maxOpen/4*3 || c.retries.nextDue(now) != nil:
 		return 0
 	case !c.checkCapacityOrWait(leased):
 		c.openLimitHit = true
 		return 0
 	}
-	return min(MaxFired, c.win.openBudget())
+	return min(MaxFired, c.openSet.openBudget())
 }
 
 // Fire queues the move of up to MaxFired messages, in ascending order, from a sealed span into the window. oldest and
 // next describe the messages that remain. If oldest is 0 the span ends, and any further messages that it counted are
 // dropped. Fire returns false if the span has changed since the host read it.
 func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) bool {
-	if !c.Recorded() || !c.spanSet.beginFire(was) {
+	if !c.Recorded() || !c.delayed.beginFire(was) {
 		return false
 	}
 	q := c.pendingEvents()
@@ -257,7 +257,7 @@ func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) b
 }
 
 // beginFire marks a span as having a pending FIRE. It returns false if it has one already, or differs from was.
-func (t *spanSet) beginFire(was *Span) bool {
+func (t *delayedSpans) beginFire(was *Span) bool {
 	s := t.spanAt(was.First)
 	if s == nil || s.Span != *was || s.heapIndex == 0 {
 		return false
@@ -285,12 +285,12 @@ func (c *Cursor) Skipping() bool { return c.skipTo != 0 }
 // among them that are still stored, in order; the others count toward none of the cursor's totals. Nothing fresh is
 // delivered until the skip is committed.
 func (c *Cursor) Adopt(kept []Span, first Sequence) {
-	if first <= c.win.next || c.skipTo != 0 || !c.Recorded() || len(kept) == 0 {
+	if first <= c.openSet.next || c.skipTo != 0 || !c.Recorded() || len(kept) == 0 {
 		return
 	}
 	c.CloseSpan()
 	c.skipTo = first
-	from, q := c.win.next, c.pendingEvents()
+	from, q := c.openSet.next, c.pendingEvents()
 	for i, s := range kept {
 		to := s.Last + 1
 		if i == len(kept)-1 {
@@ -303,13 +303,13 @@ func (c *Cursor) Adopt(kept []Span, first Sequence) {
 }
 
 // addToStats adds the spans to a cursor's statistics.
-func (t *spanSet) addToStats(s *Stats) {
-	s.Start += Sequence(t.absent)
+func (t *delayedSpans) addToStats(s *Stats) {
+	s.Start += Sequence(t.skippedByAdopt)
 	s.Unsettled += t.messageCount
 	s.Deferred += t.messageCount
 }
 
-func (t *spanSet) estimateNotDue(wallMs uint64) (n uint64) {
+func (t *delayedSpans) estimateNotDue(wallMs uint64) (n uint64) {
 	for _, s := range t.spans {
 		n += s.estimateNotDue(wallMs)
 	}
@@ -317,7 +317,7 @@ func (t *spanSet) estimateNotDue(wallMs uint64) (n uint64) {
 }
 
 // unionRanges returns the union of list and the ranges of the spans.
-func (t *spanSet) unionRanges(list []Range) []Range {
+func (t *delayedSpans) unionRanges(list []Range) []Range {
 	for _, s := range t.spans {
 		list = append(list, Range{s.Oldest, s.Last})
 	}

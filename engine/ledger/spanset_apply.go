@@ -17,15 +17,15 @@ var (
 func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err error) {
 	switch it.Kind {
 	case KindSchedule:
-		err = c.spanSet.applySchedule(it)
+		err = c.delayed.applySchedule(it)
 	case KindFire:
 		var dropped uint64
-		dropped, err = c.spanSet.applyFire(it, &c.retries)
-		if c.total.Dropped += dropped; c.book.restored {
-			c.processTotal.Dropped += dropped
+		dropped, err = c.delayed.applyFire(it, &c.retries)
+		if c.finishedSinceStart.Dropped += dropped; c.book.restored {
+			c.finishedByProcess.Dropped += dropped
 		}
 	default:
-		if err = c.spanSet.applyAdopt(&it.Timers); err == nil {
+		if err = c.delayed.applyAdopt(&it.Timers); err == nil {
 			c.advanceTo(it.Timers.To)
 		}
 	}
@@ -38,9 +38,9 @@ func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err er
 }
 
 // applySchedule removes the item's messages from the window, and adds them to the newest span or to a new one.
-func (t *spanSet) applySchedule(it *Item) error {
+func (t *delayedSpans) applySchedule(it *Item) error {
 	part := &it.Timers.Span
-	if part.Last >= t.win.next {
+	if part.Last >= t.openSet.next {
 		return errNeverDelivered
 	}
 	if it.messageCount() != uint64(part.Count) {
@@ -48,15 +48,15 @@ func (t *spanSet) applySchedule(it *Item) error {
 	}
 	for i := range it.Len {
 		first, count := it.Run(i)
-		pos, _ := t.win.find(first)
+		pos, _ := t.openSet.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
-			if pos == t.win.tail || t.win.at(pos).seq != seq || t.win.at(pos).state == done {
+			if pos == t.openSet.tail || t.openSet.at(pos).seq != seq || t.openSet.at(pos).state == done {
 				return errNotOpen
 			}
-			t.win.remove(pos)
+			t.openSet.remove(pos)
 		}
 	}
-	t.win.trimHoles()
+	t.openSet.trimHoles()
 	t.totals.scheduled += int(part.Count)
 	n := len(t.spans)
 	if n == 0 || t.spans[n-1].First != part.First {
@@ -73,8 +73,9 @@ func (t *spanSet) applySchedule(it *Item) error {
 }
 
 // appendSpan adds a span, which must follow all others.
-func (t *spanSet) appendSpan(added *Span) error {
-	if n := len(t.spans); added.Count == 0 || added.First <= t.win.start || n > 0 && t.spans[n-1].Last >= added.First {
+func (t *delayedSpans) appendSpan(added *Span) error {
+	if n := len(t.spans); added.Count == 0 || added.First <= t.openSet.start ||
+		n > 0 && t.spans[n-1].Last >= added.First {
 		return errSpanOrder
 	}
 	s := &spanEntry{Span: *added}
@@ -87,7 +88,7 @@ func (t *spanSet) appendSpan(added *Span) error {
 
 // applyFire moves messages from a span into the window and r. It returns how many further messages the span had counted
 // that are dropped because they are no longer stored.
-func (t *spanSet) applyFire(it *Item, r *retryQueues) (dropped uint64, err error) {
+func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err error) {
 	rest, fired := &it.Timers.Span, it.messageCount()
 	s := t.spanAt(rest.First)
 	switch {
@@ -95,7 +96,7 @@ func (t *spanSet) applyFire(it *Item, r *retryQueues) (dropped uint64, err error
 		return 0, errSpanOrder
 	case fired > MaxFired || fired > uint64(s.Count) || rest.Count != 0 && uint64(rest.Count) != uint64(s.Count)-fired:
 		return 0, errSpanCount
-	case t.win.openCount+int(fired) > maxOpen:
+	case t.openSet.openCount+int(fired) > maxOpen:
 		return 0, errTooManyOpen
 	}
 	if err := t.reopen(it, r); err != nil {
@@ -104,7 +105,7 @@ func (t *spanSet) applyFire(it *Item, r *retryQueues) (dropped uint64, err error
 	t.messageCount -= uint64(s.Count - rest.Count)
 	if dropped = uint64(s.Count-rest.Count) - fired; s.Adopted {
 		// An adopted span's count was only an upper bound, so the difference is not a loss.
-		t.absent, dropped = t.absent+dropped, 0
+		t.skippedByAdopt, dropped = t.skippedByAdopt+dropped, 0
 	}
 	if s.heapIndex == 0 {
 		t.pendingFires--
@@ -123,27 +124,27 @@ func (t *spanSet) applyFire(it *Item, r *retryQueues) (dropped uint64, err error
 }
 
 // reopen puts the messages of a FIRE into the window, to be delivered at once.
-func (t *spanSet) reopen(it *Item, r *retryQueues) error {
+func (t *delayedSpans) reopen(it *Item, r *retryQueues) error {
 	missing := t.totals.reopenScratch[:0]
 	for i := range it.Len {
 		first, count := it.Run(i)
 		for seq := first; seq < first+Sequence(count); seq++ {
-			if pos, found := t.win.find(seq); !found {
+			if pos, found := t.openSet.find(seq); !found {
 				missing = append(missing, seq)
-			} else if t.win.at(pos).state != done {
+			} else if t.openSet.at(pos).state != done {
 				return errAlreadyOpen
 			}
 		}
 	}
 	t.totals.reopenScratch = missing
-	t.win.insertHoles(missing)
+	t.openSet.insertHoles(missing)
 	for i := range it.Len {
 		first, count := it.Run(i)
-		pos, _ := t.win.find(first)
+		pos, _ := t.openSet.find(first)
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
-			*t.win.at(pos) = entry{seq: seq, state: waiting}
-			t.win.openCount++
-			t.win.addCount(waiting, 1)
+			*t.openSet.at(pos) = entry{seq: seq, state: waiting}
+			t.openSet.openCount++
+			t.openSet.addCount(waiting, 1)
 			r.enqueueOpened(seq)
 		}
 	}
@@ -169,13 +170,13 @@ func (w *window) insertHoles(seqs []Sequence) {
 	}
 }
 
-func (t *spanSet) applyAdopt(ch *TimerChange) error {
-	if ch.From != t.win.next {
+func (t *delayedSpans) applyAdopt(ch *TimerChange) error {
+	if ch.From != t.openSet.next {
 		return errSequenceGap
 	}
 	if err := t.appendSpan(&ch.Span); err != nil {
 		return err
 	}
-	t.absent += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
+	t.skippedByAdopt += uint64(ch.To-ch.From) - uint64(ch.Span.Count)
 	return nil
 }

@@ -138,12 +138,12 @@ const spansHeaderBytes = 3*2 + 8 + 8 + 4
 func (b *Book) appendSpans(dst []byte) []byte {
 	b.spanTotals.scheduled = 0
 	for _, c := range b.Cursors() {
-		t := &c.spanSet
-		if len(t.spans) == 0 && t.absent == 0 {
+		t := &c.delayed
+		if len(t.spans) == 0 && t.skippedByAdopt == 0 {
 			continue
 		}
 		dst = appendKey(dst, c.key)
-		dst = binary.BigEndian.AppendUint64(dst, t.absent)
+		dst = binary.BigEndian.AppendUint64(dst, t.skippedByAdopt)
 		dst = binary.BigEndian.AppendUint32(dst, uint32(len(t.spans)))
 		for _, s := range t.spans {
 			dst = s.Append(dst)
@@ -161,14 +161,14 @@ func (b *Book) loadSpans(data []byte) error {
 		k := decodeKey(data)
 		c, absent, spans := b.Cursor(k), be.Uint64(data[14:]), be.Uint32(data[22:])
 		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || absent == 0 && spans == 0 ||
-			absent >= uint64(c.win.next) {
+			absent >= uint64(c.openSet.next) {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[spansHeaderBytes:]
-		c.spanSet.absent = absent
+		c.delayed.skippedByAdopt = absent
 		for i := range spans {
 			var s Span
-			if !s.Decode(data) || s.Last >= c.win.next || c.spanSet.appendSpan(&s) != nil {
+			if !s.Decode(data) || s.Last >= c.openSet.next || c.delayed.appendSpan(&s) != nil {
 				return fmt.Errorf("span %d of %s is truncated or out of range", i+1, k)
 			}
 			data = data[SpanBytes:]

@@ -18,18 +18,18 @@ func (o *Options) isSuspect(e *entry) bool {
 
 // Suspect reports whether seq, which Peek has just returned, is a suspect.
 func (c *Cursor) Suspect(seq Sequence) bool {
-	e := c.win.get(seq)
+	e := c.openSet.get(seq)
 	return e != nil && c.opts.isSuspect(e)
 }
 
 // suspectInFlight reports whether the last suspect is still leased, or its outcome is not committed yet.
 func (r *retryQueues) suspectInFlight() bool {
-	e := r.win.get(r.lastSuspect)
+	e := r.openSet.get(r.lastSuspect)
 	return e != nil && (e.state == leased || e.state == acking || e.state == failing)
 }
 
 // SelectForSuspects is Select, except that Peek returns only suspects until the next Select.
-func (c *Cursor) SelectForSuspects(o Owner) { c.win.owner, c.retries.suspectsOnly = o, true }
+func (c *Cursor) SelectForSuspects(o Owner) { c.openSet.owner, c.retries.suspectsOnly = o, true }
 
 // SuspectDue reports whether a cursor that separates suspects has one to deliver.
 func (c *Cursor) SuspectDue(now time.Duration) bool {
@@ -39,7 +39,7 @@ func (c *Cursor) SuspectDue(now time.Duration) bool {
 
 // firstSuspect returns the suspect whose retry comes first, or nil. It is always nil unless suspects are separated.
 func (r *retryQueues) firstSuspect() *entry {
-	w := r.win
+	w := r.openSet
 	if w.counts[waiting] == 0 || !w.opts.separatesSuspects() {
 		return nil
 	}

@@ -18,7 +18,7 @@ func WaitlistOf(c *Cursor) Waitlist { return Waitlist{&c.retries} }
 // Resequence puts the waiting messages that are due in sequence order, as after Restore. The host calls it for a new
 // owner. At other times retries are ordered by due time, so that none can starve.
 func (l Waitlist) Resequence(now time.Duration) {
-	w := l.r.win
+	w := l.r.openSet
 	if w.counts[waiting] == 0 || mutant.Is("returned-first") {
 		return
 	}
@@ -34,7 +34,7 @@ func (l Waitlist) Resequence(now time.Duration) {
 // The host uses it for a message that only an idle member can take. It returns false if too many wait there. A fresh
 // message is opened with a placeholder DELIVER.
 func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
-	w := &c.win
+	w := &c.openSet
 	if len(c.retries.suspectHeap) >= maxSetAside {
 		return false
 	}
@@ -52,7 +52,7 @@ func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) 
 // NextIsSetAside reports whether the first message among the suspects is there only because of SetAside.
 func (l Waitlist) NextIsSetAside() bool {
 	e := l.r.firstSuspect()
-	return e != nil && !l.r.win.opts.isSuspect(e)
+	return e != nil && !l.r.openSet.opts.isSuspect(e)
 }
 
 // NextReview returns a failed message for which the host has to check whether the group still wants it; see
@@ -75,7 +75,7 @@ func (c *Cursor) Reviewed(again, now time.Duration) {
 // firstReview discards stale reviews and returns the earliest remaining one. Its time is never if there is none.
 func (r *retryQueues) firstReview() retryItem {
 	for ; len(r.reviewHeap) > 0; r.reviewHeap.Pop() {
-		if _, ok := r.win.findInState(r.reviewHeap[0].seq, waiting); ok {
+		if _, ok := r.openSet.findInState(r.reviewHeap[0].seq, waiting); ok {
 			return r.reviewHeap[0]
 		}
 	}
@@ -85,7 +85,7 @@ func (r *retryQueues) firstReview() retryItem {
 // scheduleReview requests an immediate review of seq. Earlier attempts leave their reviews in the heap, so it is
 // rebuilt when it grows too large.
 func (r *retryQueues) scheduleReview(seq Sequence) {
-	if r.reviewHeap.Push(retryItem{0, seq}); len(r.reviewHeap) > 4*r.win.openCount+leaseBlockSize {
+	if r.reviewHeap.Push(retryItem{0, seq}); len(r.reviewHeap) > 4*r.openSet.openCount+leaseBlockSize {
 		r.resetReviews()
 	}
 }
@@ -93,8 +93,8 @@ func (r *retryQueues) scheduleReview(seq Sequence) {
 // resetReviews replaces all reviews by an immediate one for each failed message that waits.
 func (r *retryQueues) resetReviews() {
 	r.reviewHeap = nil
-	for pos := r.win.head; r.win.opts.Review && pos != r.win.ringEnd(); pos++ {
-		if e := r.win.ringEntry(pos); e.state == waiting && e.failures > 0 {
+	for pos := r.openSet.head; r.openSet.opts.Review && pos != r.openSet.ringEnd(); pos++ {
+		if e := r.openSet.ringEntry(pos); e.state == waiting && e.failures > 0 {
 			r.reviewHeap.Push(retryItem{0, e.seq})
 		}
 	}

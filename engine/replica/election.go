@@ -10,15 +10,15 @@ import (
 
 // election is a node's state from its pre-vote until it has fetched the rounds that it lacks.
 type election struct {
-	preVoteID   uint64 // numbers pre-votes, so that late responses to an earlier one are ignored
-	epoch       Epoch
-	deadline    time.Duration
-	resendAt    time.Duration
-	prepared    bool     // the promise to itself is durable and PREPARE was sent
-	own         promise  // this node's promise to itself
-	highestEnds []End    // per log, the highest end among the promises
-	sources     []NodeID // per log, the node that has that end
-	missing     []bool   // per log, whether it is still being fetched
+	preVoteID     uint64 // numbers pre-votes, so that late responses to an earlier one are ignored
+	epoch         Epoch
+	deadline      time.Duration
+	resendAt      time.Duration
+	prepareSent   bool     // the promise to itself is durable and PREPARE was sent
+	selfPromise   promise  // this node's promise to itself
+	highestEnds   []End    // per log, the highest end among the promises
+	fetchSources  []NodeID // per log, the node that has that end
+	stillFetching []bool   // per log, whether it is still being fetched
 	// discarded marks the logs whose catch-up was unfinished when the campaign began. They must come from a peer.
 	discarded []bool
 	// delayedPeer is not sent PREPARE before delayedUntil; see Node.failedSource.
@@ -105,7 +105,7 @@ func (n *Node) canVoteFor(id NodeID) (Reason, bool) {
 	case n.standing == Learner || !n.canParticipate():
 		// A learner may have promised this epoch already and forgotten it. For the other cases, see canParticipate.
 		return NoVote, false
-	case n.now < n.leaseUntil && n.leaseTo != id && !mutant.Is("promise-under-lease"):
+	case n.now < n.leaseUntil && n.leaseHolder != id && !mutant.Is("promise-under-lease"):
 		// Another node may still be serving under this lease. The holder itself is exempt, because it stops serving
 		// before it campaigns.
 		return LeaseRuns, false
@@ -262,7 +262,7 @@ func (n *Node) campaign() {
 	}
 	n.promiseEpoch(e, n.cfg.Self)
 	n.role = candidate
-	n.election.epoch, n.election.prepared = e, false
+	n.election.epoch, n.election.prepareSent = e, false
 	n.election.deadline = n.now + n.promiseTimeout()
 	// Turn the resend timer off until startPrepare has sent the first PREPARE.
 	n.election.resendAt = n.election.deadline
@@ -280,9 +280,9 @@ func (n *Node) promiseTimeout() time.Duration { return n.cfg.Lease << min(n.fail
 // startPrepare asks the peers for their promises. The candidate's own promise is durable by now, so it cannot give this
 // epoch to another node after a crash. Its logs are fenced, so its own ends are valid for the election.
 func (n *Node) startPrepare() {
-	n.election.prepared = true
+	n.election.prepareSent = true
 	n.election.deadline = n.now + n.promiseTimeout()
-	n.election.own = promise{standing: n.standing, ends: n.endsAtFence}
+	n.election.selfPromise = promise{standing: n.standing, ends: n.endsAtFence}
 	n.election.delayedPeer, n.election.delayedUntil, n.failedSource = n.failedSource, n.now+n.promiseTimeout()/2, 0
 	// A single node is its own quorum.
 	if n.hasElectionQuorum() {
@@ -310,7 +310,7 @@ func (n *Node) electionTick() {
 	case n.now < n.election.resendAt:
 	case n.role == preCandidate:
 		n.sendPreVotes()
-	case n.election.prepared:
+	case n.election.prepareSent:
 		n.sendPrepares()
 	}
 }
@@ -325,7 +325,7 @@ func (n *Node) refuse(to NodeID, asked Epoch, why Reason) {
 func (n *Node) onPrepare(from NodeID, m Message) {
 	promised := m.Epoch == n.state.Promised && n.state.Candidate == from
 	if mutant.Is("two-promises-one-epoch") && m.Epoch == n.state.Promised && n.role == follower {
-		n.state.Candidate, n.owePromise = from, true
+		n.state.Candidate, n.promiseReplyPending = from, true
 		n.continueAfterPromise()
 		return
 	}
@@ -346,14 +346,14 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 		n.promiseEpoch(m.Epoch, from)
 	}
 	// The response waits until the promise is durable and the logs are fenced.
-	n.owePromise = true
+	n.promiseReplyPending = true
 	n.continueAfterPromise()
 }
 
 // onPromise counts a peer's promise for this node's current campaign.
 func (n *Node) onPromise(p *peerState, m Message) {
 	// A promise of another epoch is useless: the peer may have acknowledged more rounds since it reported those ends.
-	if n.role != candidate || !n.election.prepared || m.Epoch != n.election.epoch || p.granted {
+	if n.role != candidate || !n.election.prepareSent || m.Epoch != n.election.epoch || p.granted {
 		return
 	}
 	p.responded, p.granted, p.promise = true, true, promise{standing: m.Standing, abstains: m.Reason != 0, ends: m.Ends}
@@ -399,11 +399,12 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 // would be lost all the same.
 func (n *Node) becomeElected() {
 	logs := n.logCount()
-	n.election.highestEnds, n.election.sources, n.election.missing = make([]End, logs), make([]NodeID, logs), make([]bool, logs)
-	copy(n.election.highestEnds, n.election.own.ends)
+	n.election.highestEnds, n.election.fetchSources, n.election.stillFetching =
+		make([]End, logs), make([]NodeID, logs), make([]bool, logs)
+	copy(n.election.highestEnds, n.election.selfPromise.ends)
 	for k := range logs {
-		best, floor := &n.election.highestEnds[k], n.election.own.ends[k].Floor
-		n.election.sources[k] = n.cfg.Self
+		best, floor := &n.election.highestEnds[k], n.election.selfPromise.ends[k].Floor
+		n.election.fetchSources[k] = n.cfg.Self
 		for i := range n.peers {
 			p := &n.peers[i]
 			// A peer that has not promised has reported no ends for this epoch.
@@ -414,7 +415,7 @@ func (n *Node) becomeElected() {
 			// The epoch is compared first: a longer log of an older epoch may end in rounds that a later leader has
 			// replaced. On a tie the peer's copy is preferred only if this node's is unfinished.
 			if best.Last.Less(end.Last) || n.election.discarded[k] && best.Last == end.Last {
-				*best, n.election.sources[k] = end, p.id
+				*best, n.election.fetchSources[k] = end, p.id
 			}
 			// A node that is catching up knows of committed rounds that its end does not show.
 			if floor.Less(end.Floor) {
@@ -431,8 +432,9 @@ func (n *Node) becomeElected() {
 		// If the highest end is below a floor, these logs may all lack a committed round. A later attempt may reach a
 		// node that has it. The end of an unfinished log does not show what it lacks, so a peer must have at least as
 		// much.
-		if best.Last.Less(floor) || n.election.discarded[k] && n.election.sources[k] == n.cfg.Self {
-			n.emit(Event{What: EventLosingElection, Peer: n.election.sources[k], Epoch: n.election.epoch, Log: k, Code: protocol.CodeUncleanElectionRejected})
+		if best.Last.Less(floor) || n.election.discarded[k] && n.election.fetchSources[k] == n.cfg.Self {
+			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSources[k], Epoch: n.election.epoch, Log: k,
+				Code: protocol.CodeUncleanElectionRejected})
 			n.abandonElection()
 			return
 		}
@@ -453,8 +455,8 @@ func (n *Node) becomeElected() {
 func (n *Node) fetchMissingRounds() {
 	n.election.deadline = n.now + n.cfg.FetchTimeout
 	for k, best := range n.election.highestEnds {
-		own := n.election.own.ends[k]
-		if n.election.sources[k] == n.cfg.Self || mutant.Is("candidate-skips-fetch") {
+		own := n.election.selfPromise.ends[k]
+		if n.election.fetchSources[k] == n.cfg.Self || mutant.Is("candidate-skips-fetch") {
 			continue
 		}
 		// Local rounds after the commit index may conflict with the source's, so fetch those again.
@@ -463,8 +465,9 @@ func (n *Node) fetchMissingRounds() {
 			// Both ends are from the same leader, so this log is a prefix of the source's.
 			after = own.Last.Index
 		}
-		n.election.missing[k] = true
-		n.emit(FetchLog{Epoch: n.election.epoch, Log: k, From: n.election.sources[k], After: after, Upto: best.Last})
+		n.election.stillFetching[k] = true
+		n.emit(FetchLog{Epoch: n.election.epoch, Log: k, From: n.election.fetchSources[k], After: after,
+			Upto: best.Last})
 	}
 	n.leadIfFetched()
 }
@@ -472,7 +475,7 @@ func (n *Node) fetchMissingRounds() {
 // leadIfFetched starts leading once no log is missing rounds. An opening round sealed any earlier could take the index
 // of a committed round.
 func (n *Node) leadIfFetched() {
-	for _, m := range n.election.missing {
+	for _, m := range n.election.stillFetching {
 		if m {
 			return
 		}
@@ -496,13 +499,13 @@ func (n *Node) Fetching(now time.Duration, epoch Epoch) {
 func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 	n.advanceClock(now)
 	// Ignore the result of an abandoned election, whose chosen end no longer applies.
-	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.missing) &&
-		n.election.missing[log] {
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.stillFetching) &&
+		n.election.stillFetching[log] {
 		// Anything short of the chosen end may lack a committed round.
 		if end.Last.Less(n.election.highestEnds[log].Last) {
 			n.fetchFailed(log)
 		} else {
-			n.election.missing[log] = false
+			n.election.stillFetching[log] = false
 			n.leadIfFetched()
 		}
 	}
@@ -512,7 +515,7 @@ func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 // FetchFailed reports that a fetch cannot be completed. The node abandons the election.
 func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 	n.advanceClock(now)
-	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.missing) {
+	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.stillFetching) {
 		n.fetchFailed(log)
 	}
 	n.update()
@@ -520,7 +523,7 @@ func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 
 // fetchFailed abandons the election. Leading with the local log instead could lose committed rounds.
 func (n *Node) fetchFailed(log int) {
-	n.emit(Event{What: EventFetchFailed, Peer: n.election.sources[log], Epoch: n.election.epoch, Log: log})
-	n.failedSource = n.election.sources[log]
+	n.emit(Event{What: EventFetchFailed, Peer: n.election.fetchSources[log], Epoch: n.election.epoch, Log: log})
+	n.failedSource = n.election.fetchSources[log]
 	n.abandonElection()
 }

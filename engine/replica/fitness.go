@@ -54,22 +54,23 @@ type fitness struct {
 	reasons Unfitness
 	// campaignAt is when an unfit node stops leaving the election to the others, or 0 if it has not begun to.
 	campaignAt time.Duration
-	// handedAt is when an unfit leader last handed over, on whichever node. backoff is 0 before the first time.
-	handedAt, backoff time.Duration
+	// lastHandoverAt is when an unfit leader last handed over, on whichever node. handoverBackoff is 0 before the first
+	// time.
+	lastHandoverAt, handoverBackoff time.Duration
 	// failedNominee is the last nominee that did not take over.
 	failedNominee NodeID
 }
 
 // noteHandover records a handover, and starts the pause before this node may hand over for being unfit.
 func (f *fitness) noteHandover(now time.Duration) {
-	if now-f.handedAt >= unfitBackoffReset {
-		f.backoff = 0
+	if now-f.lastHandoverAt >= unfitBackoffReset {
+		f.handoverBackoff = 0
 	}
-	f.handedAt, f.backoff = now, min(max(2*f.backoff, minUnfitBackoff), maxUnfitBackoff)
+	f.lastHandoverAt, f.handoverBackoff = now, min(max(2*f.handoverBackoff, minUnfitBackoff), maxUnfitBackoff)
 }
 
 func (f *fitness) handoverDue(now time.Duration) bool {
-	return f.reasons != 0 && now >= f.handedAt+f.backoff
+	return f.reasons != 0 && now >= f.lastHandoverAt+f.handoverBackoff
 }
 
 // deferCampaign reports whether a node that has won a pre-vote must wait until campaignAt, and starts that wait. The
@@ -99,8 +100,9 @@ func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 // handOverIfUnfit makes an unfit leader nominate a successor, and resign once that node has confirmed that it can
 // campaign. An operator's nomination takes precedence.
 func (n *Node) handOverIfUnfit() {
-	nominee := &n.lead.nominee
-	candidates := successors{peers: n.peers, cfg: &n.cfg, now: n.now, opened: n.lead.opened, why: n.fitness.reasons}
+	nominee := &n.leadership.nominee
+	candidates := successors{peers: n.peers, cfg: &n.cfg, now: n.now, opened: n.leadership.epochOpened,
+		leaderUnfitness: n.fitness.reasons}
 	if nominee.to == 0 && n.fitness.handoverDue(n.now) {
 		if to := candidates.choose(n.fitness.failedNominee); to != 0 {
 			*nominee = nomination{to: to, since: n.now, unfit: true}

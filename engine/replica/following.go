@@ -21,15 +21,15 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	// The sender has won this epoch, so any pre-vote or campaign of this node is over.
 	n.role = follower
 	if n.claimedLeader != from {
-		n.claimedLeader, n.oweInstallAck = from, false
+		n.claimedLeader, n.installAckPending = from, false
 	}
 	following := n.leader == from
 	if m.Kind == KindInstall {
-		n.installSession, n.oweInstallAck = m.Session, true
+		n.installSession, n.installAckPending = m.Session, true
 		n.failedSource = 0 // another node has fetched everything and leads, so the failure no longer matters
 		// The logs may have grown since the last fence, so read their ends again before responding.
-		if following && !n.awaitFence {
-			n.awaitFence = true
+		if following && !n.installAckAwaitsFence {
+			n.installAckAwaitsFence = true
 			n.emit(FenceLogs{Epoch: m.Epoch})
 		}
 	}
@@ -49,12 +49,12 @@ func (n *Node) followClaimedLeader() {
 		n.emitEvent(EventFollows, n.leader, 0)
 		n.startCatchup()
 	}
-	if n.oweInstallAck && !n.awaitFence {
-		n.oweInstallAck = false
+	if n.installAckPending && !n.installAckAwaitsFence {
+		n.installAckPending = false
 		n.send(n.leader, Message{
 			Kind: KindInstallAck, Epoch: n.state.Promised, Session: n.installSession, Instance: n.instance,
 			Standing: n.standing,
-			Space:    n.space, Unfit: n.fitness.reasons, Ends: slices.Clone(n.latestEnds),
+			Space:    n.diskSpace, Unfit: n.fitness.reasons, Ends: slices.Clone(n.latestEnds),
 		})
 	}
 }
@@ -65,7 +65,7 @@ func (n *Node) emitFollow() {
 
 // onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.
 func (n *Node) onHeartbeat(from NodeID, m Message) {
-	n.leaseUntil, n.leaseTo = max(n.leaseUntil, n.now+n.cfg.Lease), from
+	n.leaseUntil, n.leaseHolder = max(n.leaseUntil, n.now+n.cfg.Lease), from
 	n.electAt = n.leaseUntil + n.cfg.electionDelay(0)
 	// Until the epoch is in force here, the lease above holds off elections, but the leader must not count on it.
 	if n.leader != from {
@@ -83,7 +83,7 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 	reason := n.onNomination(m.Nominated)
 	n.send(from, Message{
 		Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.standing,
-		Space: n.space, Unfit: n.fitness.reasons, Reason: reason,
+		Space: n.diskSpace, Unfit: n.fitness.reasons, Reason: reason,
 	})
 	// A target for an earlier instance may predate commits that relied on data this node has since lost.
 	if m.Confirmed && m.Instance == n.instance {
@@ -94,7 +94,7 @@ func (n *Node) onHeartbeat(from NodeID, m Message) {
 // onResign ends the lease of a leader that has stepped down.
 func (n *Node) onResign(from NodeID, m Message) {
 	// Only the holder can release a lease, and a late RESIGN must not release that of a later epoch.
-	if m.Epoch != n.state.Promised || n.leaseTo != from || n.role != follower {
+	if m.Epoch != n.state.Promised || n.leaseHolder != from || n.role != follower {
 		return
 	}
 	n.sawResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now

@@ -16,9 +16,9 @@ import (
 // A late message must not make a node that was wiped after the formation look like an original member. A response
 // therefore names the instance that asked, and KindForm names the instance that responded to the probe.
 type formation struct {
-	nextProbeAt time.Duration
-	reports     []formationReport // in the order of Node.peers
-	token       uint64            // of the state that is being persisted
+	nextProbeAt  time.Duration
+	reports      []formationReport // in the order of Node.peers
+	persistToken uint64            // of the state that is being persisted
 	// The node and instance to send KindFormAck to once that state is durable.
 	ackTo       NodeID
 	ackInstance Instance
@@ -50,16 +50,16 @@ func (n *Node) formMessage(k Kind, to Instance) Message {
 }
 
 // stagePending reports whether a formation stage is still being persisted.
-func (n *Node) stagePending() bool { return n.form.token > n.durableToken }
+func (n *Node) stagePending() bool { return n.formation.persistToken > n.durableToken }
 
-func (n *Node) formTick() {
-	if n.now < n.form.nextProbeAt {
+func (n *Node) formationTick() {
+	if n.now < n.formation.nextProbeAt {
 		return
 	}
-	n.form.nextProbeAt = n.now + 2*n.cfg.Heartbeat
+	n.formation.nextProbeAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
 		n.send(n.peers[i].id, n.formMessage(KindProbe, 0))
-		if s := &n.form.reports[i]; n.isFounder() && n.stage() == Forming && !n.stagePending() && s.known && !s.acked {
+		if s := &n.formation.reports[i]; n.isFounder() && n.stage() == Forming && !n.stagePending() && s.known && !s.acked {
 			n.send(n.peers[i].id, n.formMessage(KindForm, s.instance))
 		}
 	}
@@ -102,7 +102,7 @@ func (n *Node) receiveForming(p *peerState, m Message) {
 func (n *Node) reportOf(id NodeID) *formationReport {
 	for i := range n.peers {
 		if n.peers[i].id == id {
-			return &n.form.reports[i]
+			return &n.formation.reports[i]
 		}
 	}
 	return nil
@@ -114,7 +114,7 @@ func (n *Node) onForm(from NodeID, m Message) {
 	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.stagePending():
 	case n.stage() == Empty && m.Stage == Forming:
 		n.persistStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
-		n.form.ackTo, n.form.ackInstance = from, m.Instance
+		n.formation.ackTo, n.formation.ackInstance = from, m.Instance
 	case n.state.Cluster != m.Cluster:
 		n.emitEvent(EventForeignCluster, from, 0)
 	default:
@@ -126,8 +126,8 @@ func (n *Node) onForm(from NodeID, m Message) {
 func (n *Node) persistStage(s Persistent) {
 	s.Level = max(s.Level, n.state.Level)
 	n.state = s
-	n.form.token = n.persist()
-	n.level.token = n.form.token
+	n.formation.persistToken = n.persist()
+	n.featureLevels.token = n.formation.persistToken
 }
 
 // advanceFormation takes the next step of the formation that the peers' reports allow.
@@ -139,8 +139,8 @@ func (n *Node) advanceFormation() {
 		return
 	}
 	cluster, logs, acks := n.state.Cluster, n.state.Logs, 0
-	for i := range n.form.reports {
-		s := &n.form.reports[i]
+	for i := range n.formation.reports {
+		s := &n.formation.reports[i]
 		switch {
 		case !s.known:
 			return
@@ -163,7 +163,8 @@ func (n *Node) advanceFormation() {
 			binary.BigEndian.PutUint64(cluster[:], n.cfg.Rand()|1)
 			binary.BigEndian.PutUint64(cluster[8:], n.cfg.Rand())
 		}
-		n.persistStage(Persistent{Cluster: cluster, Logs: logs, Forming: true, Level: n.level.commonSupported(n.cfg.MaxLevel)})
+		n.persistStage(Persistent{Cluster: cluster, Logs: logs, Forming: true,
+			Level: n.featureLevels.commonSupported(n.cfg.MaxLevel)})
 	case acks == len(n.peers):
 		n.persistStage(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
 	}
@@ -173,8 +174,8 @@ func (n *Node) advanceFormation() {
 // require different numbers it returns 0, because the choice is permanent.
 func (n *Node) agreedLogs() uint16 {
 	logs, required := uint16(n.cfg.Logs), n.cfg.LogsRequired
-	for i := range n.form.reports {
-		switch s := &n.form.reports[i]; {
+	for i := range n.formation.reports {
+		switch s := &n.formation.reports[i]; {
 		case !s.logsRequired:
 		case !required || s.logs == logs:
 			logs, required = s.logs, true
@@ -186,7 +187,7 @@ func (n *Node) agreedLogs() uint16 {
 			return 0
 		}
 	}
-	if !required && n.level.commonSupported(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, requiredLogsLevel) {
+	if !required && n.featureLevels.commonSupported(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, requiredLogsLevel) {
 		return 1 // an older node reports 1 whether or not its operator chose that, so 1 may be required
 	}
 	return logs
@@ -197,8 +198,8 @@ const requiredLogsLevel = 3
 
 // maybeJoinFormed joins a cluster that a peer reports as formed, and reports whether it did.
 func (n *Node) maybeJoinFormed() bool {
-	for i := range n.form.reports {
-		s := &n.form.reports[i]
+	for i := range n.formation.reports {
+		s := &n.formation.reports[i]
 		if !s.known || s.stage != Formed || s.logs < 1 || s.logs > MaxLogs {
 			continue
 		}
@@ -221,16 +222,16 @@ func (n *Node) maybeJoinFormed() bool {
 
 // onStagePersisted continues the formation once a stage is durable.
 func (n *Node) onStagePersisted() {
-	if n.form.token == 0 || n.stagePending() {
+	if n.formation.persistToken == 0 || n.stagePending() {
 		return
 	}
-	n.form.token = 0
-	if to := n.form.ackTo; to != 0 {
-		n.form.ackTo = 0
-		n.send(to, n.formMessage(KindFormAck, n.form.ackInstance))
+	n.formation.persistToken = 0
+	if to := n.formation.ackTo; to != 0 {
+		n.formation.ackTo = 0
+		n.send(to, n.formMessage(KindFormAck, n.formation.ackInstance))
 	}
 	if n.stage() != Formed {
-		n.form.nextProbeAt = n.now // take the next step at once
+		n.formation.nextProbeAt = n.now // take the next step at once
 		return
 	}
 	n.standing = standingOf(n.state)

@@ -298,8 +298,8 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 	}
 	s.progress(1, 1)
 	s.do(func(now time.Duration) { s.n.Opened(now, s.n.state.Promised) })
-	if !s.n.Serving(s.now) || s.n.quorum.State != Healthy {
-		t.Errorf("%+v", s.n.quorum)
+	if !s.n.Serving(s.now) || s.n.hasQuorum.State != Healthy {
+		t.Errorf("%+v", s.n.hasQuorum)
 	}
 	if s.advanceTime(time.Minute); !s.n.Serving(s.now) {
 		t.Error("it does not go on serving")

@@ -53,20 +53,20 @@ func (l *Log) Progress(p *Progress) {
 
 // leadership is what a node keeps while it is elected or leads.
 type leadership struct {
-	since       time.Duration // when this node was elected
-	heartbeatAt time.Duration
-	opened      bool // the opening rounds are committed and applied
-	serving     bool
-	hasServed   bool    // it has served in this epoch before
-	readOnly    bool    // serving has not begun, or has stopped; see updateServing
-	probing     bool    // ProbeLogs was emitted and Probed is outstanding
-	barrier     []Index // per log, the round that must commit before serving resumes
-	logs        []logState
-	nominee     nomination
+	since         time.Duration // when this node was elected
+	heartbeatAt   time.Duration
+	epochOpened   bool // the opening rounds are committed and applied
+	serving       bool
+	hasServed     bool    // it has served in this epoch before
+	readOnly      bool    // serving has not begun, or has stopped; see updateServing
+	probing       bool    // ProbeLogs was emitted and Probed is outstanding
+	resumeBarrier []Index // per log, the round that must commit before serving resumes
+	logs          []logState
+	nominee       nomination
 
-	// The contents of the last SetRoom; see updateRoom.
-	roomKnown, room bool
-	full, scratch   []NodeID
+	// The contents of the last SetRoom; see updateQuorumSpace.
+	spaceReported, quorumHasSpace bool
+	fullNodes, scratchNodes       []NodeID
 }
 
 // logState is what a leader's Node knows of a log.
@@ -81,21 +81,21 @@ type logState struct {
 type peerLog struct {
 	instance     Instance
 	voter        bool
-	mark         Index // the leader's last index at markAt, which measures how long the follower takes to flush
-	markAt       time.Duration
+	sampleIndex  Index // the leader's last index at sampledAt, which measures how long the follower takes to flush
+	sampledAt    time.Duration
 	behind       bool // it has not flushed the leader's last round
 	hasCommitted bool // it has flushed everything that is committed
-	caughtUp     bool // under this leader, it has flushed up to the leader's last round or to mark
+	caughtUp     bool // under this leader, it has flushed up to the leader's last round or to sampleIndex
 	lagBytes     uint64
 }
 
 // initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
 func (n *Node) initLeadership() {
-	n.lead = leadership{since: n.now, readOnly: true, logs: make([]logState, n.logCount())}
+	n.leadership = leadership{since: n.now, readOnly: true, logs: make([]logState, n.logCount())}
 	for i := range n.peers {
 		p := &n.peers[i]
 		p.joined, p.instance, p.standing, p.hasRenewed, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
-		p.space, p.unfit = Space{}, 0
+		p.diskSpace, p.unfit = Space{}, 0
 		p.session++
 		p.logs = make([]peerLog, n.logCount())
 	}
@@ -138,19 +138,19 @@ func (n *Node) resetSession(p *peerState) {
 // leaderTick times out an elected node's fetch, steps down if commits have stalled, and sends heartbeats when due.
 func (n *Node) leaderTick() {
 	if n.role == elected && n.now >= n.election.deadline {
-		n.fetchFailed(slices.Index(n.election.missing, true)) // it would lead if no log were missing
+		n.fetchFailed(slices.Index(n.election.stillFetching, true)) // it would lead if no log were missing
 		return
 	}
 	if n.commitsStalled() {
 		n.emitEvent(EventMuffled, 0, 0)
 		n.withdrawalBackoff = min(max(2*n.withdrawalBackoff, handoverInterval), 30*handoverInterval)
-		n.withdrawnUntil, n.nextWithdrawalAt = n.now+withdrawalLeases*n.cfg.Lease, n.now+n.withdrawalBackoff
+		n.withdrawnUntil, n.nextWithdrawalAt = n.now+withdrawalLengthInLeases*n.cfg.Lease, n.now+n.withdrawalBackoff
 		n.becomeFollower()
 		n.broadcastResign()
 		n.electAt = max(n.electAt, n.withdrawnUntil)
 		return
 	}
-	if n.now >= n.lead.heartbeatAt {
+	if n.now >= n.leadership.heartbeatAt {
 		n.sendHeartbeats()
 	}
 }
@@ -158,36 +158,36 @@ func (n *Node) leaderTick() {
 const (
 	// stalledCommitTimeouts is for how many QuorumTimeouts commits must stall before the leader steps down.
 	stalledCommitTimeouts = 5
-	// withdrawalLeases is for how many leases it then stays out of elections.
-	withdrawalLeases = 5
+	// withdrawalLengthInLeases is how long it then stays out of elections, as a multiple of Config.Lease.
+	withdrawalLengthInLeases = 5
 )
 
 // commitsStalled reports whether a log has long committed nothing although both followers respond and have free space,
 // as when the network drops large packets. They would renew this leader's lease forever, yet might be able to commit
 // without it.
 func (n *Node) commitsStalled() bool {
-	if n.role != leader || len(n.peers) == 0 || n.now < n.nextWithdrawalAt || n.space.Full {
+	if n.role != leader || len(n.peers) == 0 || n.now < n.nextWithdrawalAt || n.diskSpace.Full {
 		return false
 	}
 	since := time.Duration(0) // when the later of the two joined
 	for i := range n.peers {
 		p := &n.peers[i]
-		if !p.joined || p.standing != Voter || p.space.Full || n.now-p.heardAt > n.cfg.Lease {
+		if !p.joined || p.standing != Voter || p.diskSpace.Full || n.now-p.heardAt > n.cfg.Lease {
 			return false
 		}
 		since = max(since, p.joinedAt)
-		if n.lead.opened && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp }) {
+		if n.leadership.epochOpened && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp }) {
 			return false // it is still catching up, and could not lead
 		}
 	}
-	return slices.ContainsFunc(n.lead.logs, func(s logState) bool {
+	return slices.ContainsFunc(n.leadership.logs, func(s logState) bool {
 		return s.waiting && n.now-max(s.waitingSince, since) >= stalledCommitTimeouts*n.cfg.QuorumTimeout
 	})
 }
 
 // sendHeartbeats renews the lease, and repeats INSTALL to the peers that have not joined.
 func (n *Node) sendHeartbeats() {
-	n.lead.heartbeatAt = n.now + n.cfg.Heartbeat
+	n.leadership.heartbeatAt = n.now + n.cfg.Heartbeat
 	// A leader that cannot do its work lets the lease expire, so that another node can lead.
 	if !n.canParticipate() {
 		return
@@ -195,9 +195,9 @@ func (n *Node) sendHeartbeats() {
 	for i := range n.peers {
 		p := &n.peers[i]
 		m := Message{
-			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.lead.commits(),
+			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.leadership.commitIndexes(),
 			Granted:   n.canSpare(i),
-			Nominated: p.id == n.lead.nominee.to,
+			Nominated: p.id == n.leadership.nominee.to,
 		}
 		if p.joined {
 			m.Instance = p.instance
@@ -223,8 +223,8 @@ func (n *Node) canSpare(i int) bool {
 	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.peersInSync(&n.peers[i])
 }
 
-// commits returns the commit index of each log, or nil until every log has reported.
-func (l *leadership) commits() []Index {
+// commitIndexes returns the commit index of each log, or nil until every log has reported.
+func (l *leadership) commitIndexes() []Index {
 	c := make([]Index, len(l.logs))
 	for k := range l.logs {
 		if !l.logs[k].known {
@@ -269,7 +269,7 @@ func (n *Node) leaseStart() (time.Duration, bool) {
 
 // Serving reports whether this node may serve clients at that time.
 func (n *Node) Serving(now time.Duration) bool {
-	return n.lead.serving && now < n.LeaseEnd()
+	return n.leadership.serving && now < n.LeaseEnd()
 }
 
 // onInstallAck joins a peer to the logs, with the instance, standing and ends that it reports.
@@ -291,8 +291,8 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 	}
 	n.recordSpace(p, m.Space)
 	p.unfit = m.Unfit
-	if p.id == n.lead.nominee.to {
-		n.lead.nominee.declined = m.Reason != 0
+	if p.id == n.leadership.nominee.to {
+		n.leadership.nominee.declined = m.Reason != 0
 	}
 	// A learner may have forgotten that it promised a later epoch, so it cannot renew the lease. A suspect can.
 	if m.Standing != Learner {
@@ -328,7 +328,7 @@ func (n *Node) preparePromotion(p *peerState) bool {
 	for k := range p.logs {
 		// Logs run on their own goroutines. One that has not seen the new instance may still commit with the old one's
 		// flushes.
-		if !n.lead.logs[k].known || p.logs[k].instance != p.instance || p.logs[k].voter {
+		if !n.leadership.logs[k].known || p.logs[k].instance != p.instance || p.logs[k].voter {
 			p.promotionTarget = nil
 			return false
 		}
@@ -337,7 +337,7 @@ func (n *Node) preparePromotion(p *peerState) bool {
 	if p.promotionTarget == nil {
 		p.promotionTarget, p.promotionTargetAt = make([]End, len(p.logs)), n.now
 		for k := range p.logs {
-			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.lead.logs[k].last}
+			p.promotionTarget[k].Last = Point{Epoch: n.state.Promised, Index: n.leadership.logs[k].last}
 		}
 	}
 	// A learner may have promised a later epoch and forgotten it, and must not then help this leader to commit. With
@@ -369,7 +369,7 @@ func (n *Node) Progress(now time.Duration, log int, p *Progress) {
 
 // onLeaderProgress records a leading log's commit index and how far each follower lags.
 func (n *Node) onLeaderProgress(log int, p *Progress) {
-	s := &n.lead.logs[log]
+	s := &n.leadership.logs[log]
 	moved := p.Commit > s.commit || !s.known
 	if s.known && moved {
 		n.withdrawalBackoff = 0
@@ -389,14 +389,15 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 			continue
 		}
 		l := &peer.logs[log]
-		l.caughtUp = l.instance == q.Instance && l.caughtUp || q.Flushed >= p.Last || l.mark > 0 && q.Flushed >= l.mark
+		l.caughtUp = l.instance == q.Instance && l.caughtUp || q.Flushed >= p.Last ||
+			l.sampleIndex > 0 && q.Flushed >= l.sampleIndex
 		l.instance, l.voter, l.lagBytes = q.Instance, q.Voter, q.LagBytes
-		if q.Flushed >= l.mark {
-			l.mark, l.markAt = p.Last, n.now
+		if q.Flushed >= l.sampleIndex {
+			l.sampleIndex, l.sampledAt = p.Last, n.now
 		}
 		// A follower that has left counts as caught up again only once it reaches the leader's current last round.
 		if !peer.joined {
-			l.caughtUp, l.mark = q.Flushed >= p.Last, p.Last
+			l.caughtUp, l.sampleIndex = q.Flushed >= p.Last, p.Last
 		}
 		l.behind, l.hasCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
 	}
@@ -406,7 +407,7 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 func (n *Node) Opened(now time.Duration, epoch Epoch) {
 	n.advanceClock(now)
 	if n.role == leader && epoch == n.state.Promised {
-		n.lead.opened = true
+		n.leadership.epochOpened = true
 	}
 	n.update()
 }
@@ -414,16 +415,16 @@ func (n *Node) Opened(now time.Duration, epoch Epoch) {
 // Probed reports the indexes of the rounds that ProbeLogs asked for, per log. lasts is handed over.
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
-	if n.role == leader && epoch == n.state.Promised && n.lead.probing && len(lasts) == n.logCount() {
-		n.lead.probing, n.lead.barrier = false, lasts
+	if n.role == leader && epoch == n.state.Promised && n.leadership.probing && len(lasts) == n.logCount() {
+		n.leadership.probing, n.leadership.resumeBarrier = false, lasts
 	}
 	n.update()
 }
 
 // stopServing emits StopServing if this node is serving.
 func (n *Node) stopServing(why StopReason) {
-	if n.lead.serving {
-		n.lead.serving = false
+	if n.leadership.serving {
+		n.leadership.serving = false
 		n.emit(StopServing{Epoch: n.state.Promised, Why: why})
 	}
 }
@@ -439,7 +440,7 @@ func (n *Node) update() {
 	}
 	if n.role == leader {
 		n.updateServing()
-		n.updateRoom()
+		n.updateQuorumSpace()
 	}
 	n.updateQuorum()
 }
@@ -447,13 +448,13 @@ func (n *Node) update() {
 // updateServing stops serving when the lease expires or commits time out. It resumes once the lease is valid and a new
 // round has committed in every log. Those rounds are called the barrier.
 func (n *Node) updateServing() {
-	l := &n.lead
+	l := &n.leadership
 	lease := n.now < n.LeaseEnd()
 	switch {
-	case !l.opened: // until then, rounds committed by earlier leaders may not be applied here
+	case !l.epochOpened: // until then, rounds committed by earlier leaders may not be applied here
 	case !lease || l.commitOverdue(n.now, n.cfg.QuorumTimeout):
 		if !l.readOnly {
-			l.readOnly, l.barrier = true, nil
+			l.readOnly, l.resumeBarrier = true, nil
 			if lease {
 				n.stopServing(NoQuorum)
 			} else {
@@ -461,13 +462,13 @@ func (n *Node) updateServing() {
 			}
 		}
 	case !l.readOnly: // already serving
-	case !n.lead.barrierNeeded():
+	case !n.leadership.barrierNeeded():
 		n.startServing()
-	case l.barrier == nil && !l.probing:
+	case l.resumeBarrier == nil && !l.probing:
 		// A lease shows only that heartbeats get through. Commit an empty round in each log to show that writes do.
 		l.probing = true
 		n.emit(ProbeLogs{Epoch: n.state.Promised})
-	case l.barrier != nil && l.barrierCommitted():
+	case l.resumeBarrier != nil && l.barrierCommitted():
 		n.startServing()
 	}
 }
@@ -476,7 +477,7 @@ func (n *Node) updateServing() {
 func (l *leadership) barrierNeeded() bool { return l.hasServed }
 
 func (l *leadership) barrierCommitted() bool {
-	for k, b := range l.barrier {
+	for k, b := range l.resumeBarrier {
 		if l.logs[k].commit < b {
 			return false
 		}
@@ -485,7 +486,8 @@ func (l *leadership) barrierCommitted() bool {
 }
 
 func (n *Node) startServing() {
-	n.lead.readOnly, n.lead.serving, n.lead.hasServed, n.lead.barrier = false, true, true, nil
+	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.resumeBarrier =
+		false, true, true, nil
 	n.nominatedUntil = 0
 	n.emit(Serve{Epoch: n.state.Promised})
 }
@@ -507,7 +509,7 @@ func (p *peerState) lags(now time.Duration, cfg *Config) bool {
 	}
 	for k := range p.logs {
 		l := &p.logs[k]
-		if l.lagBytes > cfg.SoftGapBytes || l.behind && now-l.markAt > cfg.SoftGap {
+		if l.lagBytes > cfg.SoftGapBytes || l.behind && now-l.sampledAt > cfg.SoftGap {
 			return true
 		}
 	}
@@ -518,7 +520,7 @@ func (p *peerState) lags(now time.Duration, cfg *Config) bool {
 func (n *Node) updateQuorum() {
 	q := SetQuorum{State: Healthy}
 	switch {
-	case n.role == leader && !n.lead.readOnly:
+	case n.role == leader && !n.leadership.readOnly:
 		for i := range n.peers {
 			p := &n.peers[i]
 			lags := p.lags(n.now, &n.cfg)
@@ -537,11 +539,11 @@ func (n *Node) updateQuorum() {
 	case n.role != follower || n.leader == 0:
 		q = SetQuorum{State: ReadOnly, Code: n.readOnlyCode()}
 	}
-	if n.quorumKnown && q == n.quorum {
+	if n.quorumKnown && q == n.hasQuorum {
 		return
 	}
-	was := n.quorum.State
-	n.quorumKnown, n.quorum = true, q
+	was := n.hasQuorum.State
+	n.quorumKnown, n.hasQuorum = true, q
 	n.emit(q)
 	switch {
 	case n.role != leader:

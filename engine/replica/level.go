@@ -72,7 +72,7 @@ func atLeastBase(level uint16) uint16 { return max(level, uint16(feature.Base)) 
 // acceptLevels records the levels in a message, adopts a higher persisted level, and reports whether the message may be
 // processed.
 func (n *Node) acceptLevels(p *peerState, m *Message) bool {
-	heard := n.level.record(p.id, m)
+	heard := n.featureLevels.record(p.id, m)
 	if heard.Supported < n.state.Level || heard.Persisted > atLeastBase(n.cfg.MaxLevel) {
 		return false
 	}
@@ -88,29 +88,29 @@ func (n *Node) persistLevel(level uint16) {
 		return
 	}
 	if mutant.Is("level-not-persisted") && n.role != leader {
-		n.level.durable = level
+		n.featureLevels.durable = level
 		return
 	}
 	n.state.Level = level
-	n.level.token = n.persist()
+	n.featureLevels.token = n.persist()
 }
 
 // RaiseLevel starts moving the cluster to the highest level that this node supports. It does nothing unless this node
 // leads and every other node supports that level.
 func (n *Node) RaiseLevel(now time.Duration) {
 	n.advanceClock(now)
-	if n.role == leader && n.level.commonSupported(n.cfg.MaxLevel) == n.cfg.MaxLevel {
+	if n.role == leader && n.featureLevels.commonSupported(n.cfg.MaxLevel) == n.cfg.MaxLevel {
 		n.persistLevel(n.cfg.MaxLevel)
 	}
 }
 
 // ClusterLevel returns the highest level that every node is known to have persisted.
-func (n *Node) ClusterLevel() uint16 { return n.level.commonPersisted() }
+func (n *Node) ClusterLevel() uint16 { return n.featureLevels.commonPersisted() }
 
 // Levels returns a report for each node, this one first. Unused elements are zero.
 func (n *Node) Levels(now time.Duration) (reports [MaxNodes]LevelReport) {
-	reports[0] = LevelReport{n.cfg.Self, atLeastBase(n.level.durable), atLeastBase(n.cfg.MaxLevel), true}
-	copy(reports[1:], n.level.peers)
+	reports[0] = LevelReport{n.cfg.Self, atLeastBase(n.featureLevels.durable), atLeastBase(n.cfg.MaxLevel), true}
+	copy(reports[1:], n.featureLevels.peers)
 	for i := range n.peers {
 		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].heardAt < n.cfg.Lease
 	}

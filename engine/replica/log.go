@@ -25,26 +25,26 @@ type Log struct {
 	commit  Index
 	floor   Point // see SetFloor
 
-	fence   Epoch // requests of lower epochs are refused
-	epoch   Epoch // the epoch that is followed or led; 0 if idle
-	leading bool
+	fencedEpoch Epoch // requests of lower epochs are refused
+	epoch       Epoch // the epoch that is followed or led; 0 if idle
+	leading     bool
 
-	ticket uint64        // of the newest write
-	writes []ticketRange // maps the unflushed tickets to indexes, ascending
+	lastTicket      uint64        // of the newest write
+	unflushedWrites []ticketRange // maps the unflushed tickets to indexes, ascending
 
 	// Following.
-	matched      Index // the log is known to equal the leader's up to here
-	leaderCommit Index
-	lacksBase    bool // see Behind: nothing is accepted or acknowledged
-	suspended    bool // likewise, see Suspend
-	diverged     bool // a round that must not change conflicts with the leader's
-	complete     bool // see Progress.Complete
-	rejected     bool // a gap was reported, and no round has matched since
+	leaderMatchIndex Index // the log is known to equal the leader's up to here
+	leaderCommit     Index
+	lacksBase        bool // see Behind: nothing is accepted or acknowledged
+	suspended        bool // likewise, see Suspend
+	diverged         bool // a round that must not change conflicts with the leader's
+	complete         bool // see Progress.Complete
+	gapReported      bool // a gap was reported, and no round has matched since
 
 	// Leading.
-	opening Index // the first round of epoch
-	peers   []logPeer
-	votes   []Index // scratch
+	openingIndex Index // the first round of epoch
+	peers        []logPeer
+	votes        []Index // scratch
 }
 
 // ticketRange maps consecutive tickets, from ticket up to the next range, to consecutive indexes from first.
@@ -60,13 +60,13 @@ type logPeer struct {
 	joined        bool // its end is known, and rounds are sent to it
 	voter         bool // its flushes count; only divergence revokes that within an instance and epoch
 	flushed       Index
-	agreed        Index // how far the logs were found to agree, whether or not it has flushed that
-	agreedEpoch   Epoch // of the round at agreed; 0 if unknown
+	matchIndex    Index // how far the logs were found to agree, whether or not it has flushed that
+	matchEpoch    Epoch // of the round at matchIndex; 0 if unknown
 	next          Index // the next round to send
 	awaitedBase   Index // the base that it must acknowledge to get rounds again, or 0; see Skip
 	resendingUpTo Index // rounds up to here are being resent after a REJECT
 	needsProbe    bool  // nothing has been sent yet that shows it how far the logs agree
-	responded     bool  // it has responded since agreed was set
+	responded     bool  // it has responded since matchIndex was set
 	diverged      bool  // it has committed a round that this log does not have
 }
 
@@ -90,8 +90,8 @@ func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log
 		}
 		l.runs.append(p.Epoch)
 	}
-	l.commit, l.flushed, l.fence = committed.Index, l.runs.last, l.runs.lastEpoch()
-	l.writes = append(l.writes, ticketRange{ticket: 1, first: l.runs.last + 1})
+	l.commit, l.flushed, l.fencedEpoch = committed.Index, l.runs.last, l.runs.lastEpoch()
+	l.unflushedWrites = append(l.unflushedWrites, ticketRange{ticket: 1, first: l.runs.last + 1})
 	return l, nil
 }
 
@@ -147,11 +147,11 @@ func (l *Log) Has(p Point) bool {
 // It returns the log's end. That excludes rounds which are still being written, which is safe because they can no
 // longer be acknowledged under a lower epoch.
 func (l *Log) Fence(epoch Epoch) End {
-	if epoch > l.fence {
-		l.fence = epoch
+	if epoch > l.fencedEpoch {
+		l.fencedEpoch = epoch
 	}
 	// An idle log acknowledges nothing and counts no flushes, so the old epoch gains nothing more from this node.
-	if l.epoch < l.fence && !mutant.Is("stale-epoch-taken") {
+	if l.epoch < l.fencedEpoch && !mutant.Is("stale-epoch-taken") {
 		l.epoch, l.leading = 0, false
 	}
 	return l.End()
@@ -161,23 +161,24 @@ func (l *Log) Fence(epoch Epoch) End {
 // same epoch again changes nothing.
 func (l *Log) Follow(epoch Epoch) error {
 	// Following a fenced epoch would break the promise made for a later one.
-	if epoch < l.fence || epoch == 0 || (epoch == l.epoch && l.leading) {
-		return fmt.Errorf("%w: follow epoch %d (fenced at %d, leading %t)", ErrLogState, epoch, l.fence, l.leading)
+	if epoch < l.fencedEpoch || epoch == 0 || (epoch == l.epoch && l.leading) {
+		return fmt.Errorf("%w: follow epoch %d (fenced at %d, leading %t)", ErrLogState, epoch, l.fencedEpoch,
+			l.leading)
 	}
 	if epoch == l.epoch {
 		return nil
 	}
-	l.fence, l.epoch, l.leading = epoch, epoch, false
+	l.fencedEpoch, l.epoch, l.leading = epoch, epoch, false
 	// Every later leader has the committed rounds. The rest must be matched against this leader's before they count.
-	l.matched, l.leaderCommit, l.rejected = l.commit, 0, false
+	l.leaderMatchIndex, l.leaderCommit, l.gapReported = l.commit, 0, false
 	return nil
 }
 
 // recordWrite appends a round of epoch e, which the host is about to write, and returns its ticket.
 func (l *Log) recordWrite(e Epoch) uint64 {
 	l.runs.append(e)
-	l.ticket++
-	return l.ticket
+	l.lastTicket++
+	return l.lastTicket
 }
 
 // truncateFrom forgets the rounds at and after from. The next round written gets that index.
@@ -186,20 +187,20 @@ func (l *Log) truncateFrom(from Index) {
 	// What is on disk at these indexes is no longer part of the log, so it must not be acknowledged.
 	l.flushed = min(l.flushed, from-1)
 	// Drop a range in which nothing has been written.
-	if n := len(l.writes); l.writes[n-1].ticket == l.ticket+1 {
-		l.writes = l.writes[:n-1]
+	if n := len(l.unflushedWrites); l.unflushedWrites[n-1].ticket == l.lastTicket+1 {
+		l.unflushedWrites = l.unflushedWrites[:n-1]
 	}
-	l.writes = append(l.writes, ticketRange{ticket: l.ticket + 1, first: from})
+	l.unflushedWrites = append(l.unflushedWrites, ticketRange{ticket: l.lastTicket + 1, first: from})
 }
 
 // Flushed reports that the write with this ticket and all earlier ones are durable on this node.
 func (l *Log) Flushed(ticket uint64) {
-	if ticket > l.ticket {
+	if ticket > l.lastTicket {
 		return // this Log never issued that ticket
 	}
 	at := -1
-	for k := range l.writes {
-		if l.writes[k].ticket <= ticket {
+	for k := range l.unflushedWrites {
+		if l.unflushedWrites[k].ticket <= ticket {
 			at = k
 		}
 	}
@@ -207,9 +208,9 @@ func (l *Log) Flushed(ticket uint64) {
 	if at < 0 {
 		return
 	}
-	l.writes = append(l.writes[:0], l.writes[at:]...)
-	index := l.writes[0].first + Index(ticket-l.writes[0].ticket)
-	for _, later := range l.writes[1:] {
+	l.unflushedWrites = append(l.unflushedWrites[:0], l.unflushedWrites[at:]...)
+	index := l.unflushedWrites[0].first + Index(ticket-l.unflushedWrites[0].ticket)
+	for _, later := range l.unflushedWrites[1:] {
 		if mutant.Is("replaced-flush-counts") {
 			break
 		}
@@ -229,7 +230,7 @@ func (l *Log) advanceCommit() {
 	default:
 		// The leader's commit index refers to the leader's rounds. Beyond matched, this log may hold different ones at
 		// the same indexes, and beyond flushed it could lose them in a crash.
-		l.setCommit(min(l.leaderCommit, l.matched, l.flushed))
+		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushed))
 		l.complete = l.complete || l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.lacksBase && !l.suspended
 	}
 }
@@ -256,7 +257,7 @@ func (l *Log) advanceLeaderCommit() {
 	// A round of an earlier epoch is not safe just because a majority has it: a log that lacks it but ends in a higher
 	// epoch could still be chosen by an election. Once a majority has a round of this epoch after it, no such log can
 	// have the highest end (figure 8 of the Raft paper).
-	if n := votes[need-1]; n >= l.opening || mutant.Is("commit-old-epoch-by-count") {
+	if n := votes[need-1]; n >= l.openingIndex || mutant.Is("commit-old-epoch-by-count") {
 		l.setCommit(n)
 	}
 }

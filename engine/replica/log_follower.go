@@ -58,7 +58,7 @@ type Verdict struct {
 // host writes the round if the verdict says so, and then checks Commit and Ack.
 func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	switch {
-	case epoch < l.fence && !(mutant.Is("stale-epoch-taken") && epoch == l.epoch):
+	case epoch < l.fencedEpoch && !(mutant.Is("stale-epoch-taken") && epoch == l.epoch):
 		// This node has promised a later epoch, whose leader relies on the end that it reported.
 		return Verdict{Kind: Stale}
 	case epoch != l.epoch || l.leading || l.lacksBase || l.suspended:
@@ -78,16 +78,16 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	switch v.Kind {
 	case Gap:
 		// The rounds in flight after a gap all fail too, so report only the first. A probe always gets a response.
-		v.Reject, l.rejected = !l.rejected || probe, true
+		v.Reject, l.gapReported = !l.gapReported || probe, true
 		return v
 	case Divergent:
 		v.Reject, l.diverged = true, true
 		return v
 	default:
 	}
-	l.rejected = false
+	l.gapReported = false
 	// A match at one round implies a match at all earlier ones.
-	l.matched = max(l.matched, prev.Index, point.Index)
+	l.leaderMatchIndex = max(l.leaderMatchIndex, prev.Index, point.Index)
 	l.leaderCommit = max(l.leaderCommit, commit)
 	l.advanceCommit()
 	return v
@@ -97,7 +97,7 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 func (l *Log) Adopt(prev, point Point) Verdict {
 	// The log must be idle, and the round must predate the epoch that this node is about to lead.
 	if l.epoch != 0 && !mutant.Is("stale-epoch-taken") || point.Index != prev.Index+1 || point.Epoch < prev.Epoch ||
-		point.Epoch >= l.fence || point.Epoch == 0 {
+		point.Epoch >= l.fencedEpoch || point.Epoch == 0 {
 		return Verdict{Kind: Invalid}
 	}
 	v := l.matchRound(prev, point, false)
@@ -161,7 +161,7 @@ func (l *Log) matchedInEpoch() Index {
 	if l.epoch == 0 || l.leading {
 		return 0
 	}
-	return l.matched
+	return l.leaderMatchIndex
 }
 
 // LeaderCommit takes the leader's commit index from a heartbeat.
@@ -200,7 +200,7 @@ func (l *Log) Behind(epoch Epoch, base Point) bool {
 	}
 	if !l.lacksBase {
 		// base is one of the leader's rounds, so having it is a match like any other.
-		l.matched = max(l.matched, base.Index)
+		l.leaderMatchIndex = max(l.leaderMatchIndex, base.Index)
 		l.advanceCommit()
 	}
 	return l.lacksBase
@@ -223,8 +223,8 @@ func (l *Log) Ack() (epoch Epoch, index Index) {
 		return 0, 0
 	}
 	if mutant.Is("ack-before-flush") {
-		return l.epoch, l.matched
+		return l.epoch, l.leaderMatchIndex
 	}
 	// The leader may commit on this, so the rounds must be its own and must survive a crash.
-	return l.epoch, min(l.matched, l.flushed)
+	return l.epoch, min(l.leaderMatchIndex, l.flushed)
 }

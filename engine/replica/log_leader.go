@@ -27,11 +27,12 @@ type Send struct {
 // chose. The caller seals the opening round next. A follower gets rounds after Join.
 func (l *Log) Lead(epoch Epoch) error {
 	// Sealing rounds in an epoch that already has some could give two different rounds the same Point.
-	if epoch < l.fence || epoch == l.epoch || epoch <= l.runs.lastEpoch() {
-		return fmt.Errorf("%w: lead epoch %d (fenced at %d, in epoch %d, last round %s)", ErrLogState, epoch, l.fence, l.epoch, l.Last())
+	if epoch < l.fencedEpoch || epoch == l.epoch || epoch <= l.runs.lastEpoch() {
+		return fmt.Errorf("%w: lead epoch %d (fenced at %d, in epoch %d, last round %s)", ErrLogState, epoch,
+			l.fencedEpoch, l.epoch, l.Last())
 	}
-	l.fence, l.epoch, l.leading, l.lacksBase = epoch, epoch, true, false
-	l.opening = l.runs.last + 1
+	l.fencedEpoch, l.epoch, l.leading, l.lacksBase = epoch, epoch, true, false
+	l.openingIndex = l.runs.last + 1
 	// Flushes acknowledged in an earlier epoch may be of rounds that have since been replaced.
 	for i := range l.peers {
 		l.peers[i] = logPeer{node: l.peers[i].node}
@@ -40,7 +41,7 @@ func (l *Log) Lead(epoch Epoch) error {
 }
 
 // Opening returns the index of the leader's opening round. Clients must not be served while Commit is below it.
-func (l *Log) Opening() Index { return l.opening }
+func (l *Log) Opening() Index { return l.openingIndex }
 
 // Seal numbers the round that the leader writes next.
 func (l *Log) Seal() (Stamp, error) {
@@ -49,7 +50,8 @@ func (l *Log) Seal() (Stamp, error) {
 	}
 	prev := l.Last()
 	ticket := l.recordWrite(l.epoch)
-	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commit, Opening: l.runs.last == l.opening, Ticket: ticket}, nil
+	return Stamp{Point: l.Last(), Prev: prev, Commit: l.commit, Opening: l.runs.last == l.openingIndex,
+		Ticket: ticket}, nil
 }
 
 func (l *Log) peer(n NodeID) *logPeer {
@@ -123,8 +125,8 @@ func (l *Log) findAgreement(p *logPeer, end End) error {
 		// This end is older than an acknowledgment from the same instance, which still stands.
 		agree, epoch = p.flushed, 0
 	}
-	p.agreedEpoch, p.awaitedBase = epoch, 0
-	p.joined, p.agreed, p.next, p.needsProbe, p.responded = true, agree, agree+1, true, false
+	p.matchEpoch, p.awaitedBase = epoch, 0
+	p.joined, p.matchIndex, p.next, p.needsProbe, p.responded = true, agree, agree+1, true, false
 	return nil
 }
 
@@ -132,8 +134,8 @@ func (l *Log) findAgreement(p *logPeer, end End) error {
 // probe at index, once this log is that long, so that it discovers the divergence itself.
 func (p *logPeer) markDiverged(index Index) {
 	p.diverged, p.flushed, p.voter = true, 0, false
-	p.agreedEpoch, p.awaitedBase = 0, 0
-	p.joined, p.agreed, p.next, p.needsProbe, p.responded = true, index, index+1, true, false
+	p.matchEpoch, p.awaitedBase = 0, 0
+	p.joined, p.matchIndex, p.next, p.needsProbe, p.responded = true, index, index+1, true, false
 }
 
 // Rejected tells a leader that a follower whose log ends at end has refused a round or probe with verdict. While rounds
@@ -181,14 +183,14 @@ func (l *Log) Next(peer NodeID) (Send, bool) {
 	if p == nil || !l.leading || !p.joined {
 		return Send{}, false
 	}
-	if p.diverged && p.agreed > l.runs.last {
+	if p.diverged && p.matchIndex > l.runs.last {
 		return Send{}, false
 	}
 	e, known := l.runs.epochAt(p.next - 1)
 	switch {
 	case known:
-	case p.next-1 == p.agreed:
-		e = p.agreedEpoch
+	case p.next-1 == p.matchIndex:
+		e = p.matchEpoch
 	default:
 		e = 0 // forgotten; the follower knows the round as committed, or has it from this leader
 	}
@@ -216,14 +218,14 @@ func (l *Log) Sent(peer NodeID, s Send) {
 // calls Resend when it has lasted too long.
 func (l *Log) Unanswered(peer NodeID) bool {
 	p := l.peer(peer)
-	return p != nil && l.leading && p.joined && (!p.responded || !p.diverged && max(p.flushed, p.agreed)+1 < p.next)
+	return p != nil && l.leading && p.joined && (!p.responded || !p.diverged && max(p.flushed, p.matchIndex)+1 < p.next)
 }
 
 // Resend makes the leader send a follower's unacknowledged rounds again. It is for a transport that has dropped rounds,
 // or a follower that has been silent for too long.
 func (l *Log) Resend(peer NodeID) {
 	if p := l.peer(peer); p != nil && p.joined {
-		p.next, p.needsProbe, p.resendingUpTo = min(p.next, max(p.flushed, p.agreed)+1), true, 0
+		p.next, p.needsProbe, p.resendingUpTo = min(p.next, max(p.flushed, p.matchIndex)+1), true, 0
 	}
 }
 
@@ -254,7 +256,7 @@ func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter boo
 // limits the bytes between the two.
 func (l *Log) PeerWindow(peer NodeID) (has, next Index) {
 	if p := l.peer(peer); p != nil {
-		return max(p.flushed, p.agreed), p.next
+		return max(p.flushed, p.matchIndex), p.next
 	}
 	return 0, 0
 }

@@ -625,8 +625,8 @@ func TestLog_RemembersABoundedNumberOfOldEpochs(t *testing.T) {
 	if n := len(l.runs.list); n > maxOldRuns+1 {
 		t.Errorf("%d runs are remembered", n)
 	}
-	if l.Commit() != last.Index || l.End().Floor != last || len(l.writes) != 1 {
-		t.Errorf("commit %d, end %+v, %d stretches of writes", l.Commit(), l.End(), len(l.writes))
+	if l.Commit() != last.Index || l.End().Floor != last || len(l.unflushedWrites) != 1 {
+		t.Errorf("commit %d, end %+v, %d stretches of writes", l.Commit(), l.End(), len(l.unflushedWrites))
 	}
 }
 

@@ -43,18 +43,18 @@ type Node struct {
 	leader NodeID // in epoch state.Promised; 0 if unknown
 
 	// The newest promise, and the responses that wait until it is durable and the logs are fenced.
-	promiseToken   uint64
-	fencedEpoch    Epoch
-	endsAtFence    []End  // the ends first reported at fencedEpoch, which promises carry
-	latestEnds     []End  // the ends reported by the most recent fence
-	owePromise     bool   // a promise is due to state.Candidate
-	claimedLeader  NodeID // the sender of heartbeats or INSTALL in the promised epoch
-	oweInstallAck  bool   // a response to INSTALL is due to claimedLeader
-	installSession uint64 // of that INSTALL
-	awaitFence     bool   // that response waits for fresh ends
+	promiseToken          uint64
+	fencedEpoch           Epoch
+	endsAtFence           []End  // the ends first reported at fencedEpoch, which promises carry
+	latestEnds            []End  // the ends reported by the most recent fence
+	promiseReplyPending   bool   // a promise is due to state.Candidate
+	claimedLeader         NodeID // the sender of heartbeats or INSTALL in the promised epoch
+	installAckPending     bool   // a response to INSTALL is due to claimedLeader
+	installSession        uint64 // of that INSTALL
+	installAckAwaitsFence bool   // that response waits for fresh ends
 
-	leaseUntil     time.Duration // until then this node votes for nobody but leaseTo
-	leaseTo        NodeID
+	leaseUntil     time.Duration // until then this node votes for nobody but leaseHolder
+	leaseHolder    NodeID
 	electAt        time.Duration // the earliest time for the next pre-vote
 	failedAttempts int
 	highestEpoch   Epoch         // the highest epoch promised or seen in a response since the start
@@ -63,12 +63,12 @@ type Node struct {
 	// not become the source again just by responding first. Any majority of voters holds everything committed.
 	failedSource NodeID
 
-	peers     []peerState
-	election  election
-	lead      leadership
-	form      formation
-	promotion voterPromotion
-	level     levelTable
+	peers         []peerState
+	election      election
+	leadership    leadership
+	formation     formation
+	promotion     voterPromotion
+	featureLevels levelTable
 
 	fitness fitness
 
@@ -86,14 +86,14 @@ type Node struct {
 	// diverged means that a committed round differs from a leader's. This node never votes again.
 	diverged bool
 
-	space             Space         // of this node's disk
-	fullSince         time.Duration // when the disk became full, if it is
-	fullHandover      bool          // at fullHandoverAt this node handed over because its disk was full
-	fullHandoverAt    time.Duration
-	sawResignation    bool // at resignationAt this node or its leader resigned, except in a planned transfer
-	resignationAt     time.Duration
-	replacedDamaged   bool // at replacedDamagedAt a leader with damaged files resigned to this node
-	replacedDamagedAt time.Duration
+	diskSpace             Space         // of this node's disk
+	diskFullSince         time.Duration // when the disk became full, if it is
+	handedOverForFullDisk bool          // at fullDiskHandoverAt this node handed over because its disk was full
+	fullDiskHandoverAt    time.Duration
+	sawResignation        bool // at resignationAt this node or its leader resigned, except in a planned transfer
+	resignationAt         time.Duration
+	replacedDamaged       bool // at replacedDamagedAt a leader with damaged files resigned to this node
+	replacedDamagedAt     time.Duration
 	// nextDamageHandoverAt is when Relieve may hand over again. It and the backoff are reset when a leader reports that
 	// this node is dispensable.
 	nextDamageHandoverAt  time.Duration
@@ -104,7 +104,7 @@ type Node struct {
 	nominatedUntil time.Duration // see Nominated
 
 	quorumKnown bool
-	quorum      SetQuorum
+	hasQuorum   SetQuorum
 }
 
 // peerState is what this node knows of another one.
@@ -130,7 +130,7 @@ type peerState struct {
 	promotionTarget   []End // see Node.preparePromotion; nil until it is chosen
 	promotionTargetAt time.Duration
 	lagging           bool
-	space             Space
+	diskSpace         Space
 	unfit             Unfitness
 	logs              []peerLog
 }
@@ -153,14 +153,14 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 		return nil, fmt.Errorf("%w: the persisted state names %d logs", ErrConfig, state.Logs)
 	}
 	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged}
-	n.level.durable = state.Level
+	n.featureLevels.durable = state.Level
 	for _, id := range cfg.Nodes {
 		if id != cfg.Self {
 			n.peers = append(n.peers, peerState{id: id})
-			n.level.peers = append(n.level.peers, LevelReport{Node: id})
+			n.featureLevels.peers = append(n.featureLevels.peers, LevelReport{Node: id})
 		}
 	}
-	n.form.reports = make([]formationReport, len(n.peers))
+	n.formation.reports = make([]formationReport, len(n.peers))
 	n.standing = Learner
 	if n.stage() == Formed {
 		n.standing = standingOf(state)
@@ -171,7 +171,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 		n.leaseUntil = now
 	}
 	n.electAt = n.leaseUntil + cfg.electionDelay(0)
-	n.form.nextProbeAt = now
+	n.formation.nextProbeAt = now
 	n.resetPromotion()
 	if n.stage() == Formed {
 		n.emit(FenceLogs{Epoch: state.Promised})
@@ -207,7 +207,7 @@ func (n *Node) Take() []Output {
 func (n *Node) emit(o Output) { n.out = append(n.out, o) }
 
 func (n *Node) send(to NodeID, m Message) {
-	m.Level, m.MaxLevel = n.level.durable, n.cfg.MaxLevel
+	m.Level, m.MaxLevel = n.featureLevels.durable, n.cfg.MaxLevel
 	n.emit(SendMessage{To: to, Message: m})
 }
 
@@ -232,7 +232,7 @@ func (n *Node) stage() Stage {
 }
 
 // formed reports whether this node belongs to a formed cluster, durably.
-func (n *Node) formed() bool { return n.stage() == Formed && n.form.token == 0 }
+func (n *Node) formed() bool { return n.stage() == Formed && n.formation.persistToken == 0 }
 
 func (n *Node) peer(id NodeID) *peerState {
 	for i := range n.peers {
@@ -254,7 +254,7 @@ func (n *Node) persist() uint64 {
 func (n *Node) Persisted(now time.Duration, token uint64) {
 	n.advanceClock(now)
 	n.durableToken = max(n.durableToken, min(token, n.lastToken))
-	n.level.persisted(n.durableToken, n.state.Level)
+	n.featureLevels.persisted(n.durableToken, n.state.Level)
 	n.onStagePersisted()
 	n.onStandingPersisted()
 	n.continueAfterPromise()
@@ -271,7 +271,7 @@ func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 		// Keep the first ends of an epoch, so that a repeated promise reports the same ones.
 		n.fencedEpoch, n.endsAtFence = epoch, slices.Clone(ends)
 	}
-	n.latestEnds, n.awaitFence = ends, false
+	n.latestEnds, n.installAckAwaitsFence = ends, false
 	newest := n.state.Promised
 	for _, e := range ends {
 		newest = max(newest, e.Last.Epoch)
@@ -292,7 +292,8 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 	n.becomeFollower()
 	n.state.Promised, n.state.Candidate = e, to
 	n.highestEpoch = max(n.highestEpoch, e)
-	n.owePromise, n.oweInstallAck, n.awaitFence, n.claimedLeader, n.dispensable = false, false, false, 0, false
+	n.promiseReplyPending, n.installAckPending, n.installAckAwaitsFence, n.claimedLeader, n.dispensable =
+		false, false, false, 0, false
 	n.endsAtFence = nil
 	n.resetPromotion()
 	if mutant.Is("promise-not-persisted") {
@@ -307,7 +308,7 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 // promiseInForce reports whether the promised epoch and the feature level are durable, and the logs are fenced at that
 // epoch.
 func (n *Node) promiseInForce() bool {
-	return n.durableToken >= max(n.promiseToken, n.level.token) && n.fencedEpoch == n.state.Promised &&
+	return n.durableToken >= max(n.promiseToken, n.featureLevels.token) && n.fencedEpoch == n.state.Promised &&
 		n.endsAtFence != nil
 }
 
@@ -318,11 +319,11 @@ func (n *Node) continueAfterPromise() {
 	if !n.formed() || !n.promiseInForce() {
 		return
 	}
-	if n.role == candidate && !n.election.prepared {
+	if n.role == candidate && !n.election.prepareSent {
 		n.startPrepare()
 	}
-	if n.owePromise && n.role == follower {
-		n.owePromise = false
+	if n.promiseReplyPending && n.role == follower {
+		n.promiseReplyPending = false
 		n.send(n.state.Candidate, Message{
 			Kind: KindPromise, Epoch: n.state.Promised, Standing: n.standing, Reason: n.abstainReason(),
 			Ends: slices.Clone(n.endsAtFence),
@@ -337,7 +338,7 @@ func (n *Node) continueAfterPromise() {
 // waitForCandidate gives a candidate half a lease to win before this node votes for another or campaigns.
 func (n *Node) waitForCandidate(to NodeID) {
 	if until := n.now + n.cfg.Lease/2; until > n.leaseUntil {
-		n.leaseUntil, n.leaseTo = until, to
+		n.leaseUntil, n.leaseHolder = until, to
 	}
 	n.electAt = max(n.electAt, n.leaseUntil+n.cfg.electionDelay(n.failedAttempts))
 }
@@ -383,12 +384,12 @@ func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 		if !n.formed() {
 			return // formation goes first
 		}
-		n.receiveFormed(p, m)
+		n.dispatchClusterMessage(p, m)
 	}
 	n.update()
 }
 
-func (n *Node) receiveFormed(p *peerState, m Message) {
+func (n *Node) dispatchClusterMessage(p *peerState, m Message) {
 	switch m.Kind {
 	case KindPreVote:
 		n.onPreVote(p.id, m)
@@ -439,7 +440,7 @@ func (n *Node) Tick(now time.Duration) {
 	n.advanceClock(now)
 	switch {
 	case !n.formed():
-		n.formTick()
+		n.formationTick()
 	case n.role == follower:
 		n.followerTick()
 	case n.role == preCandidate, n.role == candidate:
@@ -454,13 +455,13 @@ func (n *Node) Tick(now time.Duration) {
 func (n *Node) Deadline() time.Duration {
 	switch {
 	case !n.formed():
-		return n.form.nextProbeAt
+		return n.formation.nextProbeAt
 	case n.role == follower:
 		return max(n.electAt, n.leaseUntil)
 	case n.role == preCandidate, n.role == candidate:
 		return min(n.election.deadline, n.election.resendAt)
 	}
-	d := n.lead.heartbeatAt
+	d := n.leadership.heartbeatAt
 	if end := n.LeaseEnd(); end > n.now {
 		d = min(d, end)
 	}

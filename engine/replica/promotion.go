@@ -171,7 +171,7 @@ func (n *Node) CaughtUp(now time.Duration, log int) {
 		n.promotion.catchingUp[log], n.promotion.discarded[log] = false, false
 		// The metadata arrives with log 0.
 		n.lacksMetadata = n.lacksMetadata && log != 0
-		n.awaitFence = n.leader != 0
+		n.installAckAwaitsFence = n.leader != 0
 		n.emit(FenceLogs{Epoch: n.state.Promised})
 		n.startNewInstance()
 	}
@@ -211,7 +211,7 @@ func (n *Node) reportDataLost() {
 func (n *Node) Unfit(now time.Duration) {
 	n.advanceClock(now)
 	n.lacksMetadata = true
-	if n.role != leader || !n.lead.opened {
+	if n.role != leader || !n.leadership.epochOpened {
 		n.stepDownAndResign()
 	}
 	n.update()

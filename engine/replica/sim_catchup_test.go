@@ -140,7 +140,7 @@ func (h *host) fetch(o FetchLog) {
 // fetchBulk replaces this node's log with another node's store, before the later rounds are adopted.
 func (h *host) fetchBulk(o FetchLog, cut Point, done *bool, then func()) {
 	l, d := h.logs[o.Log], &h.disk.logs[o.Log]
-	if *done || l.log.Epoch() != 0 || l.log.fence != o.Epoch || cut.Index <= l.log.Commit() {
+	if *done || l.log.Epoch() != 0 || l.log.fencedEpoch != o.Epoch || cut.Index <= l.log.Commit() {
 		return
 	}
 	if d.floor.Less(cut) {
@@ -151,7 +151,7 @@ func (h *host) fetchBulk(o FetchLog, cut Point, done *bool, then func()) {
 	h.reopen(o.Log)
 	h.w.onBulk(h, o.From)
 	h.after(h.w.between(0, 100*time.Millisecond), func() {
-		if *done || h.logs[o.Log].log.fence != o.Epoch || cut.Index <= d.base.Index {
+		if *done || h.logs[o.Log].log.fencedEpoch != o.Epoch || cut.Index <= d.base.Index {
 			return
 		}
 		*d = diskLog{base: cut, floor: d.floor}

@@ -158,7 +158,7 @@ func (w *world) muteFor(h *host, d time.Duration) {
 // roles returns who serves and the others in random order; nil if nobody does.
 func (w *world) roles() (lead, one, two *host) {
 	for _, h := range w.hosts {
-		if h.alive && h.node.lead.serving {
+		if h.alive && h.node.leadership.serving {
 			lead = h
 		}
 	}

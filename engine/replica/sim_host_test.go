@@ -18,7 +18,7 @@ type host struct {
 	offset      time.Duration
 
 	unfit    Unfitness
-	handedBy *Node // the process that last handed over because it was unfit, at handedAt
+	handedBy *Node // the process that last handed over because it was unfit, at lastHandoverAt
 	handedAt time.Duration
 
 	disk disk
@@ -222,7 +222,7 @@ func (h *host) do(o Output) {
 				l := h.logs[k]
 				if err := l.log.Follow(o.Epoch); err != nil {
 					// A higher epoch was promised since.
-					if l.log.fence <= o.Epoch {
+					if l.log.fencedEpoch <= o.Epoch {
 						w.fail("node %d log %d: %v", h.id, l.k, err)
 					}
 					return
@@ -312,7 +312,7 @@ func (h *host) lead(epoch Epoch) {
 	h.w.leaders[epoch] = h.id
 	for k, l := range h.logs {
 		h.queue(k, func() {
-			if l.log.fence > epoch {
+			if l.log.fencedEpoch > epoch {
 				return
 			}
 			l.checkComplete(epoch)
@@ -331,7 +331,7 @@ func (h *host) lead(epoch Epoch) {
 func (h *host) openWhenCommitted(epoch Epoch) {
 	h.after(5*time.Millisecond, func() {
 		for _, l := range h.logs {
-			if l.log.fence > epoch {
+			if l.log.fencedEpoch > epoch {
 				return
 			}
 			if !l.log.Leading() || l.applied < l.log.Opening() {
@@ -558,7 +558,7 @@ func (h *host) reopen(k int) {
 	d := &h.disk.logs[k]
 	d.rounds = d.rounds[:d.durable]
 	l := h.recoverLog(k)
-	l.log.Fence(old.fence)
+	l.log.Fence(old.fencedEpoch)
 	if old.epoch != 0 && !old.leading {
 		_ = l.log.Follow(old.epoch)
 	}

@@ -19,28 +19,28 @@ type Space struct {
 // SetSpace reports this node's free space. A follower passes it on in its responses to heartbeats.
 func (n *Node) SetSpace(now time.Duration, s Space) {
 	n.advanceClock(now)
-	if s.Full && !n.space.Full {
-		n.fullSince = n.now
+	if s.Full && !n.diskSpace.Full {
+		n.diskFullSince = n.now
 	}
 	if !s.Full && s.Room >= n.cfg.MinRoom {
 		// The disk has recovered, so filling it again is a new incident. Leadership still cannot circulate among
 		// nearly full disks: each turn uses up MinRoom.
-		n.fullHandover = false
+		n.handedOverForFullDisk = false
 	}
-	n.space = s
+	n.diskSpace = s
 	n.update()
 }
 
 // recordSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
 func (n *Node) recordSpace(p *peerState, s Space) {
-	if s.Full != p.space.Full {
+	if s.Full != p.diskSpace.Full {
 		what := EventDiskRoom
 		if s.Full {
 			what = EventDiskFull
 		}
 		n.emitEvent(what, p.id, 0)
 	}
-	p.space = s
+	p.diskSpace = s
 }
 
 // keepsUp reports whether a follower is connected and flushes what it is sent within QuorumTimeout.
@@ -49,63 +49,63 @@ func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
 		return false
 	}
 	for k := range p.logs {
-		if l := &p.logs[k]; l.behind && now-l.markAt > cfg.QuorumTimeout {
+		if l := &p.logs[k]; l.behind && now-l.sampledAt > cfg.QuorumTimeout {
 			return false
 		}
 	}
 	return true
 }
 
-// full reports whether a follower's disk is full, or will be once it has flushed what it was sent.
-func (p *peerState) full() bool {
-	return p.space.Full || p.space.Room > 0 && p.unflushedBytes() > p.space.Room
+// diskFull reports whether a follower's disk is full, or will be once it has flushed what it was sent.
+func (p *peerState) diskFull() bool {
+	return p.diskSpace.Full || p.diskSpace.Room > 0 && p.unflushedBytes() > p.diskSpace.Room
 }
 
-// updateRoom emits SetRoom when the followers' free space changes what can be published. If one follower is full, the
-// other counts only while it keeps up, since otherwise new rounds would have to fit on the full disk.
-func (n *Node) updateRoom() {
-	if !n.lead.serving {
+// updateQuorumSpace emits SetRoom when the followers' free space changes what can be published. If one follower is
+// full, the other counts only while it keeps up, since otherwise new rounds would have to fit on the full disk.
+func (n *Node) updateQuorumSpace() {
+	if !n.leadership.serving {
 		return // the followers may not have joined yet
 	}
-	l, withSpace := &n.lead, 1 // the host checks this node's own disk
-	full := l.scratch[:0]
+	l, withSpace := &n.leadership, 1 // the host checks this node's own disk
+	full := l.scratchNodes[:0]
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case p.full():
+		case p.diskFull():
 			full = append(full, p.id)
 		case p.keepsUp(n.now, &n.cfg):
 			withSpace++
 		}
 	}
-	l.scratch = full
+	l.scratchNodes = full
 	room := len(full) == 0 || withSpace >= majority(len(n.cfg.Nodes))
-	if l.roomKnown && room == l.room && slices.Equal(full, l.full) {
+	if l.spaceReported && room == l.quorumHasSpace && slices.Equal(full, l.fullNodes) {
 		return
 	}
-	l.roomKnown, l.room, l.full = true, room, slices.Clone(full)
-	n.emit(SetRoom{Room: room, Full: l.full})
+	l.spaceReported, l.quorumHasSpace, l.fullNodes = true, room, slices.Clone(full)
+	n.emit(SetRoom{Room: room, Full: l.fullNodes})
 }
 
 // handOverIfFull makes a leader with a full disk hand over to the fit follower with the most free space, provided that
 // both followers keep up and have MinRoom. The new leader must use up that much before it is full in turn, so
 // leadership does not circulate among nearly full disks.
 func (n *Node) handOverIfFull() {
-	if !n.space.Full || !n.lead.serving || n.now-n.fullSince < fullHandoverDelay ||
-		n.fullHandover && n.now-n.fullHandoverAt < handoverInterval {
+	if !n.diskSpace.Full || !n.leadership.serving || n.now-n.diskFullSince < fullHandoverDelay ||
+		n.handedOverForFullDisk && n.now-n.fullDiskHandoverAt < handoverInterval {
 		return
 	}
 	var to *peerState
 	for i := range n.peers {
 		p := &n.peers[i]
-		if p.standing != Voter || !p.keepsUp(n.now, &n.cfg) || p.space.Full || p.space.Room < n.cfg.MinRoom {
+		if p.standing != Voter || !p.keepsUp(n.now, &n.cfg) || p.diskSpace.Full || p.diskSpace.Room < n.cfg.MinRoom {
 			return
 		}
-		if p.unfit == 0 && (to == nil || p.space.Room > to.space.Room) {
+		if p.unfit == 0 && (to == nil || p.diskSpace.Room > to.diskSpace.Room) {
 			to = p
 		}
 	}
 	if to != nil {
-		n.fullHandover, n.fullHandoverAt = true, n.now
+		n.handedOverForFullDisk, n.fullDiskHandoverAt = true, n.now
 		n.handOver(to, EventHandsOver, protocol.CodeStorageHighWatermark)
 	}
 }
@@ -125,21 +125,22 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 	lacking, pending := false, false // a node must catch up or stays away; it is too early to tell
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case n.peerInSync(p) && !p.space.Full && p.unfit&^WrongClock == 0: // a wrong clock is better than damaged files
+		case n.peerInSync(p) && !p.diskSpace.Full && p.unfit&^WrongClock == 0:
+			// A wrong clock is better than damaged files.
 			to = p
 		case p.standing == Voter && p.keepsUp(n.now, &n.cfg): // its progress may not be known yet
 			pending = true
 		case p.joined && n.now-p.heardAt <= n.cfg.Lease:
 			lacking = true
 		case n.replacedDamaged && n.replacedDamagedAt > p.heardAt: // already handed over once in this absence
-		case n.now-max(p.absentSince(), n.lead.since) > absenceTimeout:
+		case n.now-max(p.absentSince(), n.leadership.since) > absenceTimeout:
 			lacking = true
 		default:
 			pending = true
 		}
 	}
 	soon = n.role == leader && to != nil && (lacking || pending) && n.nextDamageHandoverAt-n.now < absenceTimeout
-	if soon && n.lead.serving && n.now >= n.nextDamageHandoverAt && lacking {
+	if soon && n.leadership.serving && n.now >= n.nextDamageHandoverAt && lacking {
 		n.damageHandoverBackoff = min(max(2*n.damageHandoverBackoff, 5*n.cfg.Lease), 10*handoverInterval)
 		n.nextDamageHandoverAt = n.now + n.damageHandoverBackoff
 		n.handOver(to, EventGivesWay, 0)
@@ -154,8 +155,9 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 // itself.
 func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 	n.advanceClock(now)
-	if p := n.peer(fastest); p != nil && n.role == leader && n.lead.serving && n.peersInSync(nil) && !p.space.Full &&
-		p.unfit == 0 && p.space.Room >= n.cfg.MinRoom &&
+	if p := n.peer(fastest); p != nil && n.role == leader && n.leadership.serving && n.peersInSync(nil) &&
+		!p.diskSpace.Full &&
+		p.unfit == 0 && p.diskSpace.Room >= n.cfg.MinRoom &&
 		!(n.sawResignation && n.now-n.resignationAt < handoverInterval) {
 		n.handOver(p, EventOutpaced, 0)
 	}

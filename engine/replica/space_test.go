@@ -164,7 +164,7 @@ func TestSpace_UnflushedRoundsCountAgainstFreeSpace(t *testing.T) {
 	s.ackHeartbeats(map[NodeID]Space{2: little, 3: little})
 	owed := func(bytes uint64) bool {
 		s.progress(9, 8, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 8, LagBytes: bytes / 2}, PeerProgress{Node: 3, Instance: 3, Voter: true, Flushed: 8, LagBytes: bytes / 2})
-		return s.n.lead.room
+		return s.n.leadership.quorumHasSpace
 	}
 	if !owed(1000) {
 		t.Error("publishes are refused that there is room for")
@@ -255,10 +255,10 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 				})
 			}
 			if l := &s.n.peer(3).logs[0]; tt.lags {
-				l.behind, l.markAt = true, s.now-DefaultQuorumTimeout-1
+				l.behind, l.sampledAt = true, s.now-DefaultQuorumTimeout-1
 			}
 			if tt.gone > 0 {
-				s.n.peer(3).heardAt, s.n.peer(3).leftAt, s.n.lead.since = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
+				s.n.peer(3).heardAt, s.n.peer(3).leftAt, s.n.leadership.since = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
 			}
 			if !tt.soon {
 				s.n.replacedDamaged, s.n.replacedDamagedAt = true, s.now-1

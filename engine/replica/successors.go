@@ -7,11 +7,11 @@ import (
 
 // successors is an unfit leader's view of its followers at one moment.
 type successors struct {
-	peers  []peerState
-	cfg    *Config
-	now    time.Duration
-	opened bool      // Node.Opened was called, so the leader knows its followers' progress
-	why    Unfitness // of the leader
+	peers           []peerState
+	cfg             *Config
+	now             time.Duration
+	opened          bool      // Node.Opened was called, so the leader knows its followers' progress
+	leaderUnfitness Unfitness // of the leader
 }
 
 // choose returns the node to hand over to, or 0. It returns avoid only if no other node qualifies.
@@ -32,12 +32,12 @@ func (s *successors) qualifies(p *peerState) bool {
 	// A stalled shard of the leader reports no progress. So a follower that had flushed every committed round at the
 	// last report qualifies, however old that report is.
 	lags := func(l peerLog) bool {
-		return !l.caughtUp || l.behind && !l.hasCommitted && s.now-l.markAt > s.cfg.QuorumTimeout
+		return !l.caughtUp || l.behind && !l.hasCommitted && s.now-l.sampledAt > s.cfg.QuorumTimeout
 	}
 	if s.opened && slices.ContainsFunc(p.logs, lags) {
 		return false
 	}
-	if s.why&StalledLoop == 0 {
+	if s.leaderUnfitness&StalledLoop == 0 {
 		return true
 	}
 	// The leader cannot follow before its loop returns, so the others must be a majority without it.
@@ -51,5 +51,5 @@ func (s *successors) qualifies(p *peerState) bool {
 
 // canCommit reports whether p is a connected voter with free space.
 func (s *successors) canCommit(p *peerState) bool {
-	return p.joined && p.standing == Voter && s.now-p.heardAt <= s.cfg.Lease && !p.space.Full
+	return p.joined && p.standing == Voter && s.now-p.heardAt <= s.cfg.Lease && !p.diskSpace.Full
 }

@@ -36,9 +36,9 @@ type nomination struct {
 // otherwise ends with the leadership.
 func (n *Node) Nominate(now time.Duration, id NodeID) {
 	n.advanceClock(now)
-	n.lead.nominee = nomination{}
+	n.leadership.nominee = nomination{}
 	if n.role == leader && n.peer(id) != nil {
-		n.lead.nominee = nomination{to: id, since: n.now}
+		n.leadership.nominee = nomination{to: id, since: n.now}
 		n.sendHeartbeats()
 	}
 	n.update()
@@ -48,7 +48,7 @@ func (n *Node) Nominate(now time.Duration, id NodeID) {
 // that it also has every round of this leader.
 func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 	n.advanceClock(now)
-	p := n.peer(n.lead.nominee.to)
+	p := n.peer(n.leadership.nominee.to)
 	switch {
 	case n.role != leader || p == nil || !p.joined || n.now-p.heardAt > n.cfg.Lease:
 		return false, ErrNomineeDown
@@ -56,15 +56,15 @@ func (n *Node) NomineeReady(now time.Duration) (flushed bool, err error) {
 		return false, ErrNomineeLearner
 	case p.standing == Suspect:
 		return false, ErrNomineeSuspect
-	case !p.hasRenewed || p.renewedAt < n.lead.nominee.since:
+	case !p.hasRenewed || p.renewedAt < n.leadership.nominee.since:
 		return false, ErrNomineeDown
 	case p.unfit != 0:
 		return false, fmt.Errorf("%w: %v", ErrNomineeUnfit, p.unfit)
-	case p.space.Full:
+	case p.diskSpace.Full:
 		return false, ErrNomineeFull
 	case !n.peerInSync(p) || p.unflushedBytes() > MaxTransferLag:
 		return false, ErrNomineeBehind
-	case n.lead.nominee.declined:
+	case n.leadership.nominee.declined:
 		return false, ErrNomineeDeclines
 	}
 	return !slices.ContainsFunc(p.logs, func(l peerLog) bool { return l.behind }), nil
@@ -75,7 +75,7 @@ func (n *Node) Transfer(now time.Duration) error {
 	if _, err := n.NomineeReady(now); err != nil {
 		return err
 	}
-	n.handOver(n.peer(n.lead.nominee.to), EventTransfer, 0)
+	n.handOver(n.peer(n.leadership.nominee.to), EventTransfer, 0)
 	n.update()
 	return nil
 }
@@ -94,7 +94,7 @@ func (n *Node) onNomination(nominated bool) Reason {
 	}
 	if !n.canCampaign() {
 		// The known ends date from the last fence, and the live stream may have completed the logs since.
-		if n.promiseInForce() && n.hasIncompleteLog() && !n.awaitFence &&
+		if n.promiseInForce() && n.hasIncompleteLog() && !n.installAckAwaitsFence &&
 			!slices.Contains(n.promotion.catchingUp, true) {
 			n.emit(FenceLogs{Epoch: n.state.Promised})
 		}

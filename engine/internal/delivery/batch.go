@@ -139,7 +139,8 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 	m := protocol.MsgBatch{
 		SubscriptionID: con.sub.ID, TopicID: uint32(rd.part.topic), Partition: rd.part.id, Sequence: uint64(o.seq),
 		Count:      count,
-		DeliveryID: d.leaseMessages(rd, o.seq, count, o.attempt, since), Attempt: o.attempt, OwnershipEpoch: rd.epoch,
+		DeliveryID: d.leaseMessages(rd, o.seq, count, o.attempt, since), Attempt: o.attempt,
+		OwnershipEpoch: rd.ownershipEpoch,
 	}
 	if len(rd.part.readers) >= fanOutReaders && con.sub.Stream && con.workQueue == nil {
 		con.cadence.noteDelivery(d.real)
@@ -161,7 +162,7 @@ func (d *Loop) onAckRanges(r *Request) {
 	if rd == nil {
 		return
 	}
-	if !rd.authorizeConsumer(con) || rd.epoch != m.OwnershipEpoch {
+	if !rd.authorizeConsumer(con) || rd.ownershipEpoch != m.OwnershipEpoch {
 		d.respondWithVerdict(r, rd, ledger.StaleOwner, pendingResponse{})
 		return
 	}
@@ -169,7 +170,7 @@ func (d *Loop) onAckRanges(r *Request) {
 	for _, run := range m.Runs {
 		first := ledger.Sequence(run.Sequence)
 		acked := rd.cur.AckRun(first, int(run.Count), ledger.DeliveryID(run.DeliveryID), m.OwnershipEpoch)
-		a.unknown += run.Count - uint32(acked)
+		a.notInFlight += run.Count - uint32(acked)
 		settling += acked
 		if s := &rd.sample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
 			a.since, *s = s.since, latencySample{}

@@ -17,7 +17,7 @@ func TestFetch_AFollowerRefusesAPartitionThatIsCompactedAheadOfItsMetadata(t *te
 	const compactedParcels ledger.TableID = 7
 	var row ledger.Changes // of message 1 of partition 0, with weight 1, in record 1
 	row.Put(compactedParcels, []byte{1: rigTopic, 11: 1}, []byte{15: 1, 27: 1, 59: 1})
-	if err := r.s.Replay(0, &wal.Record{Sequence: r.d.ledger.position + 1, Value: row.Bytes()}); err != nil {
+	if err := r.s.Replay(0, &wal.Record{Sequence: r.d.ledger.lastApplied + 1, Value: row.Bytes()}); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {

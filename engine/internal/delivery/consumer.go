@@ -15,7 +15,7 @@ const maxWaitingPulls = 2
 type consumer struct {
 	sub           *Subscription // nil once it is closed
 	group         *groupDelivery
-	set           *readerSet // the readers that its member may own
+	readerSet     *readerSet // the readers that its member may own
 	workQueue     *workQueue // nil unless the group is a work queue, whose members own no partitions
 	waitEntry     waitListEntry
 	reportedLease time.Duration // the lease time last sent in a LEASE frame
@@ -35,16 +35,17 @@ type consumer struct {
 	readers       []*groupReader
 	ready         readyList
 	creditWaiters creditWaitHeap
-	// starved is the reader that has waited longest in creditWaiters with a message that fits the window. bypassedBytes
-	// counts what the other readers have sent since it was chosen. Once that reaches bypassWindows credit windows, they
-	// wait for it; see updateStarved. waitCounter numbers the readers in the order in which they began to wait.
-	starved         *groupReader
-	bypassedBytes   uint64
-	bypassWindows   uint64
-	waitCounter     uint64
-	hasReserveTimer bool // it is in Loop.reserveTimers
-	// reservingSince is when the other readers began to wait for starved, or 0. lastCreditAt is the time of the latest
-	// CREDIT.
+	// starvedReader is the reader that has waited longest in creditWaiters with a message that fits the window.
+	// bytesSentAheadOfStarved counts what the other readers have sent since it was chosen. Once that reaches
+	// maxWindowsAheadOfStarved credit windows, they wait for it; see updateStarved. waitCounter numbers the readers in
+	// the order in which they began to wait.
+	starvedReader            *groupReader
+	bytesSentAheadOfStarved  uint64
+	maxWindowsAheadOfStarved uint64
+	waitCounter              uint64
+	hasReserveTimer          bool // it is in Loop.reserveTimers
+	// reservingSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of the
+	// latest CREDIT.
 	reservingSince, lastCreditAt time.Duration
 	faultyReaders                int                    // how many of its readers have a read fault
 	loadingReaders               int                    // how many of its readers wait for the disk

@@ -85,9 +85,9 @@ type deadLetterKey struct {
 // deadLetterQueue holds one loop's dead letters for one group. The group's dead-letter topic may be in another journal.
 type deadLetterQueue struct {
 	container.Deque[*deadLetter]
-	target   *partition // nil until the topic is known to exist
-	creating bool       // the topic is being created
-	listed   bool       // in deadLetterWriter.queuedGroups
+	target         *partition // nil until the topic is known to exist
+	creating       bool       // the topic is being created
+	inQueuedGroups bool       // in deadLetterWriter.queuedGroups
 
 	retryAt, backoff time.Duration
 	failing          bool // the last write failed
@@ -215,8 +215,8 @@ func (x *deadLetterWriter) start(l *deadLetter) {
 func (x *deadLetterWriter) enqueue(l *deadLetter) {
 	l.state = deadLetterQueued
 	q := x.queueOf(l.rd.group)
-	if q.Push(l); !q.listed {
-		q.listed, x.queuedGroups = true, append(x.queuedGroups, l.rd.group)
+	if q.Push(l); !q.inQueuedGroups {
+		q.inQueuedGroups, x.queuedGroups = true, append(x.queuedGroups, l.rd.group)
 	}
 }
 
@@ -234,7 +234,7 @@ func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
 		next = earliest(next, x.tickGroup(g, q, now))
 		switch {
 		case q.Len() == 0:
-			q.listed = false
+			q.inQueuedGroups = false
 		case x.active > active:
 			x.served = append(x.served, g)
 		default:

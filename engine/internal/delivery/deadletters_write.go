@@ -89,7 +89,7 @@ func (x *deadLetterWriter) propose(l *deadLetter, rec *wal.Record) {
 	if old := x.proposed[key]; old != nil && old != l {
 		x.finish(old, 0) // old belongs to a deleted group of the same name; either commit finishes l
 	}
-	x.proposed[key], x.unflushed.others = l, true
+	x.proposed[key], x.unflushed.otherJournals = l, true
 	if err := x.proposeRecord(l.proposal, key.target, topic, m.Message, rec); err != nil {
 		x.onRefused(l, err.Error())
 	}

@@ -133,7 +133,7 @@ func (t *delayScheduler) schedule(rd *groupReader, seq ledger.Sequence, hit *log
 			return cost
 		}
 		due := dueMs(rec)
-		if !cur.SpanTakes(due) && !t.maybeOpenSpan(rd, due) {
+		if !cur.SpanTakes(due) && !t.maybeStartDelayedSpan(rd, due) {
 			return cost
 		}
 		count := min(int(ledgerSeq(rec.Last())-cur.Next()+1), room)
@@ -146,9 +146,9 @@ func (t *delayScheduler) schedule(rd *groupReader, seq ledger.Sequence, hit *log
 	}
 }
 
-// maybeOpenSpan begins a span for the cursor's next message if that is better than deferring it, and reports whether it
-// did.
-func (t *delayScheduler) maybeOpenSpan(rd *groupReader, dueMs uint64) bool {
+// maybeStartDelayedSpan begins a span for the cursor's next message if that is better than deferring it, and reports
+// whether it did.
+func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bool {
 	cur, l, least := rd.cur, &t.limits, uint64(0)
 	switch own, all := cur.Resident(); {
 	case own >= l.deferredHardLimit || all >= l.loopDeferredLimit:
@@ -177,7 +177,7 @@ func (t *delayScheduler) advance(rd *groupReader) {
 func (t *delayScheduler) fire(rd *groupReader) {
 	cur := rd.cur
 	room := min(cur.FireRoom(t.clock.now), t.limits.maxFired)
-	if room == 0 || rd.firing != nil {
+	if room == 0 || rd.orderedFireScan != nil {
 		return
 	}
 	if s, ok := cur.BlockingSpan(); ok {
@@ -254,8 +254,8 @@ func (t *delayScheduler) fireInOrder(rd *groupReader, s ledger.Span, room int) {
 	}
 	var fired []ledger.Sequence
 	oldest := ledger.Sequence(0)
-	rd.firing = &delayedScan{part: rd.part, next: wal.Sequence(s.Oldest), last: wal.Sequence(s.Last)}
-	rd.firing.visit = func(rec *wal.Record) bool {
+	rd.orderedFireScan = &delayedScan{part: rd.part, next: wal.Sequence(s.Oldest), last: wal.Sequence(s.Last)}
+	rd.orderedFireScan.visit = func(rec *wal.Record) bool {
 		for seq := max(ledgerSeq(rec.Sequence), s.Oldest); seq <= min(ledgerSeq(rec.Last()), s.Last); seq++ {
 			switch {
 			case !s.Holds(seq, dueMs(rec)):
@@ -268,14 +268,14 @@ func (t *delayScheduler) fireInOrder(rd *groupReader, s ledger.Span, room int) {
 		}
 		return true
 	}
-	rd.firing.done = func(err error) {
-		from := rd.firing.next
-		if rd.firing = nil; err == nil {
+	rd.orderedFireScan.done = func(err error) {
+		from := rd.orderedFireScan.next
+		if rd.orderedFireScan = nil; err == nil {
 			rd.cur.Fire(&s, fired, oldest, s.Next)
 		}
 		t.resume(rd, from, err)
 	}
-	t.scans.start(rd.firing)
+	t.scans.start(rd.orderedFireScan)
 }
 
 // expireRetryInterval is how soon expireRemoved is repeated for a cursor that could not drop all removed messages.

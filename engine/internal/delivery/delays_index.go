@@ -135,10 +135,10 @@ func (x *dueIndex) lowestNeededTurn() (lowest ledger.Turn, used bool) {
 type dueIndexes struct {
 	all     []*dueIndex
 	byRange map[indexRange][]*dueIndex
-	// cost and budget count keys. If many small indexes exceed the budget, excess postpones the next shrink.
-	cost, budget, excess int
-	sweepAt              time.Duration
-	fired                []ledger.Sequence // scratch
+	// cost and budget count keys. If many small indexes exceed the budget, shrinkSlack postpones the next shrink.
+	cost, budget, shrinkSlack int
+	sweepAt                   time.Duration
+	fired                     []ledger.Sequence // scratch
 }
 
 // indexOf returns the index for a sealed span, or nil and wakes the reader once the index is built.
@@ -170,7 +170,7 @@ func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 		if x.waiting = nil; err == nil {
 			slices.Sort(x.keys)
 			x.scan = nil
-			if xs.cost += cap(x.keys) + indexOverhead; xs.cost > xs.budget+xs.excess {
+			if xs.cost += cap(x.keys) + indexOverhead; xs.cost > xs.budget+xs.shrinkSlack {
 				xs.shrink()
 			}
 		}
@@ -229,5 +229,5 @@ func (xs *dueIndexes) shrink() {
 			}
 		}
 	}
-	xs.excess = max(xs.cost+xs.cost/4-xs.budget, 0)
+	xs.shrinkSlack = max(xs.cost+xs.cost/4-xs.budget, 0)
 }

@@ -1247,7 +1247,7 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 	for i := range run.Records {
 		run.Records[i].Value = make([]byte, 100)
 	}
-	ack := protocol.Ack{SubscriptionID: s.ID, TopicID: rigTopic, OwnershipEpoch: rd.epoch}
+	ack := protocol.Ack{SubscriptionID: s.ID, TopicID: rigTopic, OwnershipEpoch: rd.ownershipEpoch}
 	credit := (&protocol.Credit{SubscriptionID: s.ID, Mode: protocol.CreditSet, Count: 65535, Bytes: maxCreditBytes}).AppendFrame(nil)[protocol.HeaderSize:]
 	frame := ack.AppendFrame(nil)
 	req := Request{Client: cl}

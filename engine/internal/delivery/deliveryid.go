@@ -12,16 +12,16 @@ const (
 // deliveryIDs issues one loop's delivery ids. They are unique in the broker and rise within a loop, as cumulative ACKs
 // require, even when the counter overflows into the epoch's bits.
 type deliveryIDs struct {
-	shared    *atomic.Uint64 // the end of the last block of any loop
-	state     *State
-	last, end uint64 // the last id issued, and the end of its block
+	lastBlockEnd   *atomic.Uint64 // the end of the last block of any loop
+	state          *State
+	last, blockEnd uint64 // the last id issued, and the end of its block
 }
 
 // take returns the first of count consecutive ids.
 func (x *deliveryIDs) take(count uint32) uint64 {
-	if x.last+uint64(count) > x.end {
-		x.end = x.shared.Add(deliveryIDBlock)
-		x.last = x.end - deliveryIDBlock
+	if x.last+uint64(count) > x.blockEnd {
+		x.blockEnd = x.lastBlockEnd.Add(deliveryIDBlock)
+		x.last = x.blockEnd - deliveryIDBlock
 	}
 	first := x.last + 1
 	x.last += uint64(count)

@@ -14,10 +14,10 @@ type deliveryTimer struct {
 	now   func() time.Duration
 	times *stat.Histogram
 
-	turn      uint64        // counts the turns that had new messages
-	committed time.Duration // of this turn's oldest round with messages, or 0
-	count     uint32        // of the new messages sent in this turn
-	arrivals  [][]arrival   // by topic and partition
+	turn           uint64        // counts the turns that had new messages
+	oldestCommitAt time.Duration // of this turn's oldest round with messages, or 0
+	count          uint32        // of the new messages sent in this turn
+	arrivals       [][]arrival   // by topic and partition
 }
 
 // arrival is the first message that a partition got in a turn.
@@ -52,8 +52,8 @@ func (t *deliveryTimer) onRound(entries []wal.Entry, stamp time.Duration) {
 		if e.Stream.Kind != wal.Messages || e.Stream == wal.ControlStream() {
 			continue
 		}
-		if t.committed == 0 {
-			t.turn, t.committed = t.turn+1, stamp
+		if t.oldestCommitAt == 0 {
+			t.turn, t.oldestCommitAt = t.turn+1, stamp
 		}
 		if a := t.arrival(e.Stream.Topic, e.Stream.Partition); a.turn != t.turn {
 			*a = arrival{t.turn, e.First}
@@ -73,7 +73,7 @@ func (t *deliveryTimer) arrival(topic, partition uint16) *arrival {
 
 // onSent notes that count messages, beginning with first, were sent to a consumer.
 func (t *deliveryTimer) onSent(topic, partition uint16, first wal.Sequence, count uint32) {
-	if t.committed == 0 {
+	if t.oldestCommitAt == 0 {
 		return
 	}
 	if a, end := t.arrival(topic, partition), first+wal.Sequence(count); a.turn == t.turn && end > a.first {
@@ -84,7 +84,7 @@ func (t *deliveryTimer) onSent(topic, partition uint16, first wal.Sequence, coun
 // endTurn records the turn's deliveries, once their connections are flushed.
 func (t *deliveryTimer) endTurn() {
 	if t.count > 0 {
-		t.times.Add(t.now()-t.committed, t.count)
+		t.times.Add(t.now()-t.oldestCommitAt, t.count)
 	}
-	t.committed, t.count = 0, 0
+	t.oldestCommitAt, t.count = 0, 0
 }

@@ -45,9 +45,9 @@ type groupDelivery struct {
 // readerSet has one reader for each partition of the topic. The members of a group share one set, except in a broadcast
 // group, where each has its own.
 type readerSet struct {
-	member  uint64 // 0 unless it belongs to a member of a broadcast group
-	readers []*groupReader
-	started int // how many leading readers are known to have a committed START
+	member       uint64 // 0 unless it belongs to a member of a broadcast group
+	readers      []*groupReader
+	startedCount int // how many leading readers are known to have a committed START
 }
 
 // readerSetOf returns the readers that a member of the group uses, or nil.
@@ -81,8 +81,8 @@ func (g *groupDelivery) readers() iter.Seq[*groupReader] {
 
 // hasStarted reports whether the start position of every reader is committed.
 func (s *readerSet) hasStarted() bool {
-	for ; s.started < len(s.readers); s.started++ {
-		if !s.readers[s.started].cur.Recorded() {
+	for ; s.startedCount < len(s.readers); s.startedCount++ {
+		if !s.readers[s.startedCount].cur.Recorded() {
 			return false
 		}
 	}

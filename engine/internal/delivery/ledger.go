@@ -63,7 +63,7 @@ type ledgerLog struct {
 	proposed   container.Deque[proposedRecord]
 	unproposed int
 
-	position               wal.Sequence // the last record applied
+	lastApplied            wal.Sequence // the last record applied
 	bytesSinceCheckpoint   int
 	recordsSinceCheckpoint int
 	snapshotSize           int
@@ -77,12 +77,12 @@ type proposedRecord struct {
 
 // pendingResponse is the response to an ACK or NACK, which is sent when its record has committed.
 type pendingResponse struct {
-	client    Client
-	req       uint64
-	op        protocol.Op
-	unknown   uint32        // of ACK_RANGES: the messages that were not in flight
-	con       *consumer     // of ACK_RANGES
-	proposeBy time.Duration // the latest time at which to propose its record; see ackDelay
+	client      Client
+	req         uint64
+	op          protocol.Op
+	notInFlight uint32        // of ACK_RANGES: the messages that were not in flight
+	con         *consumer     // of ACK_RANGES
+	proposeBy   time.Duration // the latest time at which to propose its record; see ackDelay
 	// since has two meanings. For an ACK it is latencySample.since, or 0 if the message was not sampled. For a NACK it
 	// is the message's sequence, and nacked is its reader.
 	since  uint64
@@ -124,7 +124,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 			l.awaitsRetry = true
 			return
 		}
-		d.unflushed.own = true
+		d.unflushed.ownJournal = true
 		if err := l.submit(d.s.cfg.Log); err != nil {
 			// The ledger no longer queues these events, so buf must be kept and retried. Service.Failed handles a
 			// permanent failure of the journal.
@@ -213,7 +213,7 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	if l.err != nil {
 		return
 	}
-	l.position = rec.Sequence
+	l.lastApplied = rec.Sequence
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(rec.Value)
 	if err := l.book.Apply(rec.Value, d.now, &l.effects); err != nil {
@@ -250,7 +250,7 @@ func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 			d.deadLetters.onNackCommitted(&a)
 			continue
 		case code == 0 && a.con != nil:
-			d.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(d.frame[:0])
+			d.frame = (&protocol.AckRangesResult{Unknown: a.notInFlight}).AppendOK(d.frame[:0])
 			d.piggyback.respond(a.con, a.client, a.req, d.frame, d.real)
 		default:
 			d.respondNow(&a, code, "")
@@ -294,6 +294,6 @@ func (d *Loop) checkpoint(l *ledgerLog) {
 	}
 	data := l.book.AppendSnapshot(make([]byte, 0, l.snapshotSize+l.snapshotSize/8), d.now, d.wallMs)
 	l.snapshotSize = len(data)
-	d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(l.position), data)
+	d.s.cfg.Store.SaveSnapshot(l.journal, wal.SnapshotCursors, uint64(l.lastApplied), data)
 	l.bytesSinceCheckpoint, l.recordsSinceCheckpoint = 0, 0
 }

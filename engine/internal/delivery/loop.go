@@ -69,9 +69,9 @@ type Loop struct {
 	pullTimers    pullTimers
 	piggyback     piggybackQueue
 	ids           deliveryIDs
-	// reviewed is set if reviewRetries ran in this turn. It may have set a ledger timer, and no record follows that
-	// would cause another turn.
-	reviewed bool
+	// retriesReviewed is set if reviewRetries ran in this turn. It may have set a ledger timer, and no record follows
+	// that would cause another turn.
+	retriesReviewed bool
 
 	scratch
 }
@@ -122,7 +122,7 @@ type driver struct {
 }
 
 // unflushedJournals says which journals have proposals that are not flushed yet.
-type unflushedJournals struct{ own, others bool }
+type unflushedJournals struct{ ownJournal, otherJournals bool }
 
 func newLoop(s *Service, journal int) *Loop {
 	cfg, n := &s.cfg, len(s.cfg.Sleepers)
@@ -133,7 +133,7 @@ func newLoop(s *Service, journal int) *Loop {
 		tailBudget: cfg.TailBytes / int64(n),
 		ledger:     newLedgerLog(journal, cfg.Seed, room),
 		pause:      pauseRequest{paused: &s.paused, requestPause: cfg.Host.Summon},
-		ids:        deliveryIDs{shared: &s.deliveryIDs, state: &s.state},
+		ids:        deliveryIDs{lastBlockEnd: &s.deliveryIDs, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.reads = newReads(d)
@@ -207,7 +207,7 @@ func (d *Loop) Step() time.Duration {
 	next, proposed := d.takeTurn()
 	d.s.pauseLock.RUnlock()
 	// A flush may write to the disk on this thread, which a pause must not wait for.
-	if one, ok := d.s.cfg.Log.(port.JournalLog); ok && proposed == (unflushedJournals{own: true}) {
+	if one, ok := d.s.cfg.Log.(port.JournalLog); ok && proposed == (unflushedJournals{ownJournal: true}) {
 		one.FlushJournal(d.journal)
 	} else if proposed != (unflushedJournals{}) {
 		d.s.cfg.Log.Flush()
@@ -296,10 +296,10 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.expireDrains()
 	d.expirePulls()
 	d.serveConsumers()
-	if at, ok := l.book.NextTimer(); ok && d.reviewed {
+	if at, ok := l.book.NextTimer(); ok && d.retriesReviewed {
 		next = earliest(next, max(at, now, 1))
 	}
-	d.reviewed = false
+	d.retriesReviewed = false
 	d.piggyback.flushExpired(d.real)
 	d.fetcher.Step(d.real, d.wallMs)
 	next = earliest(next, d.deadLetters.tick(now))

@@ -35,14 +35,14 @@ type groupReader struct {
 	deadLetters map[ledger.Sequence]*deadLetter
 
 	// con is the partition's owner, or nil if none is connected. It is always nil in a work queue.
-	con           *consumer
-	epoch         uint64 // ownership epoch
-	consumerIndex int    // its index in con.readers
-	draining      bool   // being revoked: nothing new is delivered
+	con            *consumer
+	ownershipEpoch uint64
+	consumerIndex  int  // its index in con.readers
+	draining       bool // being revoked: nothing new is delivered
 
-	hasSuspectListed bool            // it is listed in the suspectScheduler of its work queue or owner
-	oversize         atomic.Bool     // its next suspect is only an oversize message; see setAsideOversize
-	creditWaitSeq    ledger.Sequence // the latest message that could not be sent, usually for lack of credit
+	hasSuspectListed  bool            // it is listed in the suspectScheduler of its work queue or owner
+	suspectIsOversize atomic.Bool     // its next suspect is only an oversize message; see setAsideOversize
+	creditWaitSeq     ledger.Sequence // the latest message that could not be sent, usually for lack of credit
 
 	inReadyList     bool // in con.ready or workQueue.ready, between prev and next
 	prev, next      *groupReader
@@ -58,9 +58,9 @@ type groupReader struct {
 	backingOff bool // it starts no read until Loop.readerWakeups wakes it
 	// wakeAt is the real time of the wake-up that wakeAfter has scheduled, for example to fire a span. If it is 0 or in
 	// the past, none is pending.
-	wakeAt   time.Duration
-	firing   *delayedScan // see fireInOrder
-	expiring bool         // in delayScheduler.expiring
+	wakeAt          time.Duration
+	orderedFireScan *delayedScan // see fireInOrder
+	expiring        bool         // in delayScheduler.expiring
 	// retentionFloor is the oldest needed sequence that was last reported to retention. Any unfinished message before
 	// it is a delayed one, even if it has become due since.
 	retentionFloor wal.Sequence
@@ -76,7 +76,7 @@ type groupReader struct {
 	sample        latencySample
 	// delayWarnedAt is the real time of the last warning about too many delayed messages, or 0.
 	delayWarnedAt time.Duration
-	watch         stallWatch
+	stallWatch    stallWatch
 	// lastInherited is the last message that an earlier leader can have delivered.
 	lastInherited ledger.Sequence
 }

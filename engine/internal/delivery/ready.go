@@ -78,7 +78,7 @@ func (con *consumer) makeReady(rd *groupReader) {
 
 // pushReady adds a reader to con.ready. The starved reader goes first.
 func (con *consumer) pushReady(rd *groupReader) {
-	if rd == con.starved {
+	if rd == con.starvedReader {
 		con.ready.pushFirst(rd)
 		return
 	}
@@ -99,33 +99,34 @@ func (con *consumer) waitForCredit(rd *groupReader, need uint64) {
 func (con *consumer) noteServed(rd *groupReader, bytes uint64) {
 	rd.creditWaitOrder = 0
 	switch {
-	case rd != con.starved:
-		con.bypassedBytes += bytes
+	case rd != con.starvedReader:
+		con.bytesSentAheadOfStarved += bytes
 	case bytes > 0:
-		con.starved, con.reservingSince, con.bypassWindows = nil, 0, 1
+		con.starvedReader, con.reservingSince, con.maxWindowsAheadOfStarved = nil, 0, 1
 	default:
-		con.starved, con.reservingSince = nil, 0
+		con.starvedReader, con.reservingSince = nil, 0
 	}
 }
 
 // updateStarved chooses the starved reader if there is none, and reports whether returning credit must be reserved for
-// it. That is so once the other readers have sent bypassWindows windows while it waited. Without the reservation, a
-// large message would wait until every other partition had finished its backlog.
+// it. That is so once the other readers have sent maxWindowsAheadOfStarved windows while it waited. Without the
+// reservation, a large message would wait until every other partition had finished its backlog.
 func (con *consumer) updateStarved() bool {
-	if h := con.starved; h != nil && h.creditWaitIndex > 0 && h.neededBytes > con.credit.windowBytes {
-		con.starved = nil // the window has shrunk, so the message can never fit
+	if h := con.starvedReader; h != nil && h.creditWaitIndex > 0 && h.neededBytes > con.credit.windowBytes {
+		con.starvedReader = nil // the window has shrunk, so the message can never fit
 	}
-	if con.starved == nil && len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes {
+	if con.starvedReader == nil && len(con.creditWaiters) > 0 &&
+		con.creditWaiters[0].neededBytes <= con.credit.windowBytes {
 		for _, rd := range con.creditWaiters {
 			if rd.neededBytes <= con.credit.windowBytes &&
-				(con.starved == nil || rd.creditWaitOrder < con.starved.creditWaitOrder) {
-				con.starved = rd
+				(con.starvedReader == nil || rd.creditWaitOrder < con.starvedReader.creditWaitOrder) {
+				con.starvedReader = rd
 			}
 		}
-		con.bypassedBytes = 0
+		con.bytesSentAheadOfStarved = 0
 	}
-	return con.starved != nil && con.starved.creditWaitIndex > 0 &&
-		con.bypassedBytes >= con.bypassWindows*con.credit.windowBytes
+	return con.starvedReader != nil && con.starvedReader.creditWaitIndex > 0 &&
+		con.bytesSentAheadOfStarved >= con.maxWindowsAheadOfStarved*con.credit.windowBytes
 }
 
 // A reservation ends after reserveTimeout without returning credit, and each further one lasts longer, up to
@@ -136,7 +137,7 @@ const (
 )
 
 func (con *consumer) reserveDeadline() time.Duration {
-	return max(con.reservingSince, con.lastCreditAt) + min(time.Duration(con.bypassWindows)*reserveTimeout,
+	return max(con.reservingSince, con.lastCreditAt) + min(time.Duration(con.maxWindowsAheadOfStarved)*reserveTimeout,
 		maxReserveTimeout)
 }
 
@@ -168,8 +169,9 @@ func (d *Loop) expireReservations() {
 			d.reserveTimers.add(con.reserveDeadline(), con)
 		default:
 			con.waitCounter++
-			con.starved.creditWaitOrder = con.waitCounter
-			con.starved, con.reservingSince, con.bypassWindows = nil, 0, min(2*con.bypassWindows, 1024)
+			con.starvedReader.creditWaitOrder = con.waitCounter
+			con.starvedReader, con.reservingSince, con.maxWindowsAheadOfStarved =
+				nil, 0, min(2*con.maxWindowsAheadOfStarved, 1024)
 			d.enqueueConsumer(con)
 		}
 		con.mu.Unlock()

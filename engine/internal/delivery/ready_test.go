@@ -92,7 +92,7 @@ func TestDelivery_SmallMessagesOfOtherPartitionsPassALargeOne(t *testing.T) {
 		t.Fatalf("got %+v, pushed %+v", m, cl.errs)
 	}
 	// One that is taken away meanwhile is not waited for.
-	r.s.Disown(rigGroup, 0, 1, s.consumer.readers[slices.IndexFunc(s.consumer.readers, func(rd *groupReader) bool { return rd.part.id == 1 })].epoch, true)
+	r.s.Disown(rigGroup, 0, 1, s.consumer.readers[slices.IndexFunc(s.consumer.readers, func(rd *groupReader) bool { return rd.part.id == 1 })].ownershipEpoch, true)
 	if n := len(s.consumer.creditWaiters); n != 0 {
 		t.Fatalf("%d partitions wait for credit", n)
 	}

@@ -24,7 +24,7 @@ func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 	if err := l.book.Load(snapshot); err != nil {
 		return fmt.Errorf("cursor checkpoint of journal %d at ledger record %d: %w", journal, position, err)
 	}
-	l.position = wal.Sequence(position)
+	l.lastApplied = wal.Sequence(position)
 	l.snapshotSize = len(snapshot)
 	return nil
 }
@@ -32,14 +32,14 @@ func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
 // Replay applies one record of a journal's ledger, which is borrowed. A loop may call it for its own journal.
 func (s *Service) Replay(journal int, r *wal.Record) error {
 	l := s.loops[journal].ledger
-	if r.Sequence <= l.position {
+	if r.Sequence <= l.lastApplied {
 		return nil // already applied, or included in the checkpoint
 	}
 	if err := l.book.Apply(r.Value, 0, &l.effects); err != nil {
 		return fmt.Errorf("ledger record %d of journal %d: %w", r.Sequence, journal, err)
 	}
 	l.effects.Reset()
-	l.position = r.Sequence
+	l.lastApplied = r.Sequence
 	l.recordsSinceCheckpoint++
 	l.bytesSinceCheckpoint += len(r.Value)
 	return nil
@@ -212,7 +212,7 @@ func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok boo
 	if d.ledger.silenced || d.ledger.err != nil {
 		return nil, 0, false
 	}
-	return d.ledger.book.AppendSnapshot(nil, d.now, d.wallMs), uint64(d.ledger.position), true
+	return d.ledger.book.AppendSnapshot(nil, d.now, d.wallMs), uint64(d.ledger.lastApplied), true
 }
 
 // Close is called after the last turn. It releases all memory and saves the cursors, so that the next start has little

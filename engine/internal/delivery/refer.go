@@ -50,7 +50,7 @@ type prefetchedRun struct {
 
 // active reports whether the referral is in progress for the reader's current owner. f may be nil.
 func (f *referral) active(rd *groupReader) bool {
-	return f != nil && f.con != nil && f.con == rd.con && f.epoch == rd.epoch
+	return f != nil && f.con != nil && f.con == rd.con && f.epoch == rd.ownershipEpoch
 }
 
 // sendByReference tries to deliver from message seq on with MSG_REF. Unless referred is true, the caller sends the
@@ -87,7 +87,7 @@ func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence
 		rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}
-	rd.referral = &referral{id: 1, con: con, epoch: rd.epoch, next: seq}
+	rd.referral = &referral{id: 1, con: con, epoch: rd.ownershipEpoch, next: seq}
 	if f != nil {
 		rd.referral.id = f.id + 1
 	}

@@ -109,11 +109,11 @@ func (d *Loop) readerOrRefuse(r *Request, con *consumer, topic uint32, partition
 			"the subscription is for another topic: nothing was changed")
 		return nil
 	}
-	if con.set == nil || int(partition) >= len(con.set.readers) {
+	if con.readerSet == nil || int(partition) >= len(con.readerSet.readers) {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeUnknownPartition, "")
 		return nil
 	}
-	rd := con.set.readers[partition]
+	rd := con.readerSet.readers[partition]
 	if rd.loop.ledger.err != nil {
 		d.respondErr(r.Client, r.Req, r.Op, protocol.CodeInternal, "")
 		return nil

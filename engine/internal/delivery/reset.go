@@ -19,16 +19,16 @@ const (
 // groupReset is a reset of a group's cursors in progress. It finds every new ack floor, then scans for the delayed
 // messages before it, and then moves all cursors. The response follows when all moves are committed.
 type groupReset struct {
-	g            *groupDelivery
-	to           protocol.Reset
-	readers      []*groupReader
-	positions    []protocol.ResetPosition // parallel to readers
-	next         int                      // the first reader whose new floor has not been looked up
-	pendingReads int
-	moved        int // how many leading readers are known to have their move committed
-	delayScan    *resetScan
-	err          error
-	done         func([]protocol.ResetPosition, error)
+	g              *groupDelivery
+	to             protocol.Reset
+	readers        []*groupReader
+	positions      []protocol.ResetPosition // parallel to readers
+	next           int                      // the first reader whose new floor has not been looked up
+	pendingReads   int
+	committedMoves int // how many leading readers are known to have their move committed
+	delayScan      *resetScan
+	err            error
+	done           func([]protocol.ResetPosition, error)
 }
 
 // Reset moves a group's cursors, unless it is a dry run. done is called once, during this pause or a later one: when
@@ -205,8 +205,8 @@ func (s *Service) finishResets() {
 }
 
 func (rs *groupReset) movesCommitted() bool {
-	for ; rs.moved < len(rs.readers); rs.moved++ {
-		if !rs.readers[rs.moved].cur.Recorded() {
+	for ; rs.committedMoves < len(rs.readers); rs.committedMoves++ {
+		if !rs.readers[rs.committedMoves].cur.Recorded() {
 			return false
 		}
 	}

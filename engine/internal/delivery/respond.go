@@ -68,7 +68,7 @@ func (x *responder) respondNow(a *pendingResponse, code protocol.ErrorCode, text
 		return
 	}
 	if a.op == protocol.OpAckRanges {
-		x.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(x.frame[:0])
+		x.frame = (&protocol.AckRangesResult{Unknown: a.notInFlight}).AppendOK(x.frame[:0])
 		x.Reply(a.client, a.req, x.frame)
 		return
 	}

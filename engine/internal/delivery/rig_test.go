@@ -379,7 +379,7 @@ func (r *rig) subscribe(group uint16, stream bool, adjust func(*Subscription)) (
 		adjust(s)
 	}
 	r.s.OpenSub(s)
-	for i := range s.consumer.set.readers {
+	for i := range s.consumer.readerSet.readers {
 		r.s.Own(s, uint16(i), r.lastClientID*100+uint64(i))
 	}
 	r.turn()

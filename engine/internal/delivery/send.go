@@ -488,7 +488,7 @@ func (d *Loop) sendMsg(con *consumer, rd *groupReader, seq ledger.Sequence, atte
 	m, rec, owner := &d.msg, &d.hit.Record, d.hit.Owner
 	m.SubscriptionID, m.TopicID, m.Partition = con.sub.ID, rd.part.topic, rd.part.id
 	m.Sequence, m.DeliveryID, m.Attempt, m.OwnershipEpoch = uint64(seq), d.leaseMessages(rd, seq, 1, attempt,
-		dueMs(rec)), attempt, rd.epoch
+		dueMs(rec)), attempt, rd.ownershipEpoch
 	m.ProducerID, m.ProducerSeq, m.Key = rec.ProducerID, d.message.ProducerSeq, d.message.Key
 	m.Flags = 0
 	if rec.Flags&wal.FlagRedriven != 0 {

@@ -88,7 +88,7 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 	if rd.TakesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
 		!needsOwnCheck(&first.Record) {
 		o := newFrameOffer(con, rd, p, seq, attempt)
-		if sent, length := o.fitRecordHeads(rd.part, heads, con.sub.Plain); sent.count > 0 {
+		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.Plain); sent.count > 0 {
 			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)
 			d.pushFile(con, rd, head, file, first.Offset, length)
 			return sent, stopNone, true
@@ -103,9 +103,9 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 	return amount{}, stopNone, false
 }
 
-// fitRecordHeads returns how many of the records' messages one frame may carry, and the length of those records in
+// countRecordsThatFit returns how many of the records' messages one frame may carry, and the length of those records in
 // bytes.
-func (o *frameOffer) fitRecordHeads(p *partition, heads []wal.RecordHead, plain bool) (sent amount, length int) {
+func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, plain bool) (sent amount, length int) {
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)

@@ -24,7 +24,7 @@ type stallWatch struct {
 
 // observeProgress updates the reader's stallWatch with its current counters. due includes the messages in flight.
 func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
-	w, later := &rd.watch, rd.loop.now+stallAfter
+	w, later := &rd.stallWatch, rd.loop.now+stallAfter
 	if finished := cs.Run.Acked + cs.Run.Skipped; finished != w.finished {
 		*w = stallWatch{finished: finished, movingUntil: later}
 	}
@@ -41,8 +41,8 @@ func (rd *groupReader) countUncommitted() uint64 { return uint64(rd.part.Last - 
 type stallFinder struct {
 	// groupReason is the reason that applies to every partition, if there is one.
 	groupReason stat.StallReason
-	// moving has the owners with a recent ACK. nil stands for all members of a work queue.
-	moving map[*consumer]bool
+	// ownersWithRecentAck has the owners with a recent ACK. nil stands for all members of a work queue.
+	ownersWithRecentAck map[*consumer]bool
 	// workQueueCanTake is set if some member of a work queue can take a message.
 	workQueueCanTake bool
 }
@@ -52,10 +52,10 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	if gd.tracksRedrive || gd.temporary {
 		return
 	}
-	f := stallFinder{groupReason: s.groupStallReason(gd), moving: map[*consumer]bool{}}
+	f := stallFinder{groupReason: s.groupStallReason(gd), ownersWithRecentAck: map[*consumer]bool{}}
 	for rd := range gd.readers() {
-		if rd.loop.now < rd.watch.movingUntil {
-			f.moving[rd.con] = true
+		if rd.loop.now < rd.stallWatch.movingUntil {
+			f.ownersWithRecentAck[rd.con] = true
 		}
 	}
 	for _, con := range gd.members {
@@ -96,7 +96,7 @@ func (con *consumer) canTakeMore() bool {
 
 func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	reason, seq := f.reasonOf(rd)
-	s := stat.Stall{Reason: reason, Messages: rd.watch.waiting, Sequence: uint64(seq)}
+	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.waiting, Sequence: uint64(seq)}
 	if seq != 0 {
 		p := rd.cur.Progress(seq)
 		if s.Failures = p.Failures; p.Stage == ledger.StageRetrying {
@@ -107,7 +107,7 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 }
 
 func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequence) {
-	switch w := &rd.watch; {
+	switch w := &rd.stallWatch; {
 	case w.waiting == 0:
 		return "", 0
 	case f.groupReason != "":
@@ -128,9 +128,9 @@ func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequen
 
 // cursorReason explains why a partition that has consumers makes no progress.
 func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Sequence) {
-	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.now, rd.watch.keyHead); {
+	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.now, rd.stallWatch.keyHead); {
 	case obstacle == ledger.ObstacleKey:
-		rd.watch.keyHead = seq
+		rd.stallWatch.keyHead = seq
 		return stat.StallStuckKey, seq
 	case obstacle == ledger.ObstacleDeadLetter:
 		return stat.StallDeadLetters, seq
@@ -140,7 +140,7 @@ func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Se
 		return stat.StallDelayed, seq
 	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.countUncommitted() > 0:
 		return stat.StallTransaction, 0
-	case f.moving[rd.con] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
+	case f.ownersWithRecentAck[rd.con] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
 		return "", 0 // nothing is blocked, and its consumers are at work in other partitions
 	case obstacle == ledger.ObstacleRetry:
 		return stat.StallRetries, seq

@@ -72,7 +72,8 @@ func (s *Service) OpenSub(sub *Subscription) {
 	subs = append(subs, make([]*Subscription, max(int(sub.ID)-len(subs), 0))...)
 	subs[sub.ID-1], s.clients[sub.Client.ID()] = sub, subs
 	g := s.groups[sub.Group]
-	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes), bypassWindows: 1}
+	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes),
+		maxWindowsAheadOfStarved: 1}
 	sub.consumer.suspects = &suspectScheduler{members: 1}
 	if g == nil {
 		return
@@ -81,7 +82,7 @@ func (s *Service) OpenSub(sub *Subscription) {
 	if !sub.Resume {
 		g.disconnected.markResumed(sub.Member)
 	}
-	if sub.consumer.set = g.readerSetOf(sub.Member); g.workQueue != nil {
+	if sub.consumer.readerSet = g.readerSetOf(sub.Member); g.workQueue != nil {
 		s.joinWorkQueue(sub.consumer)
 	}
 }
@@ -115,14 +116,14 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 // Own lets sub receive a partition under an ownership epoch.
 func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64) {
 	con := sub.consumer
-	if con == nil || con.sub == nil || con.set == nil || int(partition) >= len(con.set.readers) {
+	if con == nil || con.sub == nil || con.readerSet == nil || int(partition) >= len(con.readerSet.readers) {
 		return
 	}
-	rd := con.set.readers[partition]
+	rd := con.readerSet.readers[partition]
 	if rd.con != nil {
 		rd.loop.detachOwner(rd, true)
 	}
-	rd.con, rd.epoch, rd.draining = con, ownershipEpoch, false
+	rd.con, rd.ownershipEpoch, rd.draining = con, ownershipEpoch, false
 	rd.consumerIndex = len(con.readers)
 	con.readers = append(con.readers, rd)
 	if rd.fault != "" {
@@ -136,7 +137,7 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 
 // Drain stops new deliveries of a partition that is being revoked; what is in flight may still be acknowledged.
 func (s *Service) Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
-	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
+	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.ownershipEpoch == ownershipEpoch {
 		rd.draining = true
 		rd.cur.Drain(rd.loop.now + rd.group.handover + s.cfg.DrainTime)
 		rd.con.removeFromQueues(rd)
@@ -148,7 +149,7 @@ func (s *Service) Drain(group uint16, member uint64, partition uint16, ownership
 // Disown ends an ownership. Messages in flight become available again. Unless graceful is set they count as failed
 // attempts, with the exceptions in detachOwner.
 func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
-	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
+	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.ownershipEpoch == ownershipEpoch {
 		rd.loop.detachOwner(rd, graceful)
 	}
 }
@@ -167,7 +168,7 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	} else {
 		rd.cur.Lost(d.now)
 	}
-	rd.cur.Disown(rd.epoch)
+	rd.cur.Disown(rd.ownershipEpoch)
 	last := con.readers[len(con.readers)-1]
 	con.readers[rd.consumerIndex], last.consumerIndex = last, rd.consumerIndex
 	con.readers[len(con.readers)-1] = nil
@@ -178,8 +179,8 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	if rd.fault != "" {
 		con.faultyReaders--
 	}
-	if rd.group.owners[rd.epoch] == con { // the partitions of a member of a broadcast group have one epoch
-		delete(rd.group.owners, rd.epoch)
+	if rd.group.owners[rd.ownershipEpoch] == con { // the partitions of a member of a broadcast group have one epoch
+		delete(rd.group.owners, rd.ownershipEpoch)
 	}
 	rd.con, rd.draining, rd.oversizeSeq, rd.faultReported, rd.sample = nil, false, 0, false, latencySample{}
 	rd.releaseColdReads()

@@ -91,7 +91,7 @@ func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupRea
 		return nil, stopNone
 	}
 	rd, turn := s.readers[0], &con.suspectTurn
-	able := con.isIdle() || rd.oversize.Load() && con.takesAnySize()
+	able := con.isIdle() || rd.suspectIsOversize.Load() && con.takesAnySize()
 	coolingDown := (con.hadSuspect || d.real < turn.cooldownUntil) && !(able && d.real < turn.until)
 	switch {
 	case others && coolingDown && !mutant.Is("suspects-first"):
@@ -216,7 +216,7 @@ func (rd *groupReader) suspectDue() bool {
 // loop or during a pause.
 func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
 	if ready {
-		rd.oversize.Store(ledger.WaitlistOf(rd.cur).NextIsSetAside())
+		rd.suspectIsOversize.Store(ledger.WaitlistOf(rd.cur).NextIsSetAside())
 	}
 	if rd.hasSuspectListed == ready {
 		return false

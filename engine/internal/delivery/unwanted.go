@@ -73,7 +73,7 @@ func (d *Loop) reviewRetries(rd *groupReader, budget *int) stopReason {
 		if kind != logread.Removed && kind != logread.Compacted {
 			kind, _ = rd.seek(seq, &d.hit)
 		}
-		switch d.reviewed = true; {
+		switch d.retriesReviewed = true; {
 		case kind == logread.Pending:
 			return stopReading
 		case kind == logread.Removed:

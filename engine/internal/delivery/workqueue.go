@@ -22,8 +22,8 @@ type workQueue struct {
 	mu sync.Mutex
 	// ready has, by journal, the readers that may have something to deliver. Only that journal's loop changes a list.
 	ready []readyList
-	// first and last are the ends of the wait list.
-	first, last *consumer
+	// firstWaiter and lastWaiter are the ends of the wait list.
+	firstWaiter, lastWaiter *consumer
 	// maxWindowBytes is the largest byte window that a member has had since the group last had no members.
 	maxWindowBytes uint64
 }
@@ -38,13 +38,13 @@ type waitListEntry struct {
 }
 
 func (p *workQueue) addWaiter(con *consumer) {
-	con.waitEntry.waiting, con.waitEntry.prev = true, p.last
-	if p.last == nil {
-		p.first = con
+	con.waitEntry.waiting, con.waitEntry.prev = true, p.lastWaiter
+	if p.lastWaiter == nil {
+		p.firstWaiter = con
 	} else {
-		p.last.waitEntry.next = con
+		p.lastWaiter.waitEntry.next = con
 	}
-	p.last = con
+	p.lastWaiter = con
 }
 
 func (p *workQueue) removeWaiter(con *consumer) {
@@ -53,12 +53,12 @@ func (p *workQueue) removeWaiter(con *consumer) {
 		return
 	}
 	if s.prev == nil {
-		p.first = s.next
+		p.firstWaiter = s.next
 	} else {
 		s.prev.waitEntry.next = s.next
 	}
 	if s.next == nil {
-		p.last = s.prev
+		p.lastWaiter = s.prev
 	} else {
 		s.next.waitEntry.prev = s.prev
 	}
@@ -149,7 +149,7 @@ func (p *workQueue) returnReader(con *consumer, rd *groupReader, why stopReason,
 		p.ready[journal].push(rd)
 	}
 	con.waitEntry.journal = journal + 1
-	if yields = sent && p.first != nil && con.credit.count > 0; yields {
+	if yields = sent && p.firstWaiter != nil && con.credit.count > 0; yields {
 		p.addWaiter(con)
 	}
 	return yields
@@ -172,13 +172,13 @@ func (p *workQueue) popWaiter() *consumer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	open, draining := p.suspects.status()
-	for con := p.first; con != nil && open; con = con.waitEntry.next {
+	for con := p.firstWaiter; con != nil && open; con = con.waitEntry.next {
 		if con.isIdle() {
 			p.removeWaiter(con)
 			return con
 		}
 	}
-	con := p.first
+	con := p.firstWaiter
 	if con != nil && con == draining {
 		con = con.waitEntry.next
 	}
@@ -280,8 +280,8 @@ func (rd *groupReader) fairShare() uint32 {
 
 // selectMember makes the cursor of a work queue act for a member.
 func (rd *groupReader) selectMember(con *consumer) {
-	rd.epoch = con.sharedEpoch()
-	rd.cur.Select(ledger.Owner{Member: con.sub.Member, Epoch: rd.epoch})
+	rd.ownershipEpoch = con.sharedEpoch()
+	rd.cur.Select(ledger.Owner{Member: con.sub.Member, Epoch: rd.ownershipEpoch})
 }
 
 // authorizeConsumer reports whether a consumer may acknowledge or fail messages of the partition. In a work queue every
@@ -334,7 +334,7 @@ func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 		rd.selectMember(con)
 		if mutant.Is("shared-leases-released") {
 			for member := range rd.cur.Holders() {
-				rd.cur.Select(ledger.Owner{Member: member, Epoch: rd.epoch})
+				rd.cur.Select(ledger.Owner{Member: member, Epoch: rd.ownershipEpoch})
 			}
 			graceful = true
 		}

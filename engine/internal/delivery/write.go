@@ -41,8 +41,10 @@ type tableWriter struct {
 }
 
 func (x *tableWriter) Table(id ledger.TableID) *ledger.Table { return x.ledger.book.Table(id) }
-func (x *tableWriter) Position() (wal.Epoch, wal.Sequence)   { return x.state.Epoch, x.ledger.position }
-func (x *tableWriter) Do(f func()) bool                      { return x.post(f) }
+func (x *tableWriter) Position() (wal.Epoch, wal.Sequence) {
+	return x.state.Epoch, x.ledger.lastApplied
+}
+func (x *tableWriter) Do(f func()) bool { return x.post(f) }
 
 func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 	if r := x.Unwritable(); r != nil {
@@ -62,7 +64,7 @@ func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 		l.book.Release(&w.Changes)
 		return port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
-	x.writes, x.unflushed.own = append(x.writes, w), true
+	x.writes, x.unflushed.ownJournal = append(x.writes, w), true
 	return nil
 }
 
