@@ -41,7 +41,8 @@ type accessRig struct {
 	log     bytes.Buffer
 }
 
-// newAccessRig takes the JSON members of each user by name. A user's token is its name, and the token "static" has full rights.
+// newAccessRig takes the JSON members of each user by name. A user's token is its name, and the token "static" has full
+// rights.
 func newAccessRig(t *testing.T, users map[string]string, withTLS bool, changes ...func(*Options)) *accessRig {
 	r := &accessRig{fakeEngine: newFakeEngine(1), t: t, topics: map[uint16]*coord.Topic{
 		ordersID: {Name: "orders.eu"}, payrollID: {Name: "payroll"}, lettersID: {Name: "$dlq.billing"},

@@ -124,7 +124,7 @@ var operations = []struct {
 	{"heartbeat", wire(&protocol.Heartbeat{}), anybody},
 	{"confirm a notice", wire(&protocol.ControlAck{}), anybody},
 
-	{"probe for the leader", declareFrame(leadProbe, protocol.DeclareFlagLookup), anybody},
+	{"probe for the leader", declareFrame(leaderProbeTopic, protocol.DeclareFlagLookup), anybody},
 	{"look a topic up", declareFrame("orders.eu", protocol.DeclareFlagLookup), anyGrant},
 	{"look up a topic that does not exist", declareFrame("orders.none", protocol.DeclareFlagLookup), anyGrant},
 	{"describe a topic", declareFrame("orders.eu", protocol.DeclareFlagLookup|protocol.DeclareFlagDescribe), anyGrant},

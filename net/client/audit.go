@@ -11,21 +11,22 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// observer sees the response to a request before the client does, and returns the frame to send. It gets nil if the connection closes first.
-type observer func(response []byte) []byte
+// responseObserver sees the response to a request before the client does, and returns the frame to send. It gets nil if
+// the connection closes first.
+type responseObserver func(response []byte) []byte
 
-// observers holds a connection's observers by request. Any goroutine.
-type observers struct {
+// responseObservers holds a connection's observers by request. Any goroutine.
+type responseObservers struct {
 	count atomic.Int32 // so that other responses need no lock
 	mu    sync.Mutex
-	byReq map[uint64]observer
+	byReq map[uint64]responseObserver
 }
 
-func (o *observers) add(req uint64, f observer) {
+func (o *responseObservers) add(req uint64, f responseObserver) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.byReq == nil {
-		o.byReq = map[uint64]observer{}
+		o.byReq = map[uint64]responseObserver{}
 	}
 	if first := o.byReq[req]; first != nil {
 		second := f
@@ -35,8 +36,8 @@ func (o *observers) add(req uint64, f observer) {
 	o.count.Store(int32(len(o.byReq)))
 }
 
-// filter passes a response through its observer, if it has one.
-func (o *observers) filter(req uint64, response []byte) []byte {
+// apply passes a response through its observer, if it has one.
+func (o *responseObservers) apply(req uint64, response []byte) []byte {
 	if o.count.Load() == 0 {
 		return response
 	}
@@ -51,8 +52,8 @@ func (o *observers) filter(req uint64, response []byte) []byte {
 	return f(response)
 }
 
-// abandon tells the remaining observers that the connection has closed.
-func (o *observers) abandon() {
+// notifyClosed calls the remaining observers with nil, because the connection has closed.
+func (o *responseObservers) notifyClosed() {
 	o.mu.Lock()
 	left := o.byReq
 	o.byReq = nil
@@ -83,38 +84,39 @@ func (c *conn) auditDeclare(req uint64, payload []byte) {
 	}
 	change := access.Change{Op: op, Topic: need.Topic, Group: need.Group, Detail: describeDeclare(&m, op)}
 	if c.grants == nil {
-		c.claimGroup(req, protocol.OpDeclare, need) // full rights have no limit, so it succeeds
+		c.claimTemporaryGroup(req, protocol.OpDeclare, need) // full rights have no limit, so it succeeds
 	}
 	c.observers.add(req, func(response []byte) []byte {
 		if response != nil && errorCode(response) == 0 {
-			c.forgetDeleted(op, need)
+			c.forgetDeletedGroups(op, need)
 		}
 		switch code := errorCode(response); {
 		case response == nil:
 			change.Unconfirmed = "the connection closed before the response"
 		case mayHaveCommitted(op, code):
 			change.Unconfirmed = code.Name()
-		case code != 0 || !changed(op, response):
+		case code != 0 || !declareHadEffect(op, response):
 			return response
 		case op == createGroup && c.grants != nil:
-			c.grants.created.Store(&need)
+			c.grants.lastCreatedGroup.Store(&need)
 		}
 		c.session.Changed(change)
 		return response
 	})
 }
 
-// mayHaveCommitted reports whether a change that was refused with this code can still take effect, because the node lost its quorum or the
-// lead while the change was in flight.
+// mayHaveCommitted reports whether a change that was refused with this code can still take effect, because the node
+// lost its quorum or the lead while the change was in flight.
 func mayHaveCommitted(op string, code protocol.ErrorCode) bool {
 	if code == protocol.CodeStaleLeaderEpoch && (op == createTopic || op == createGroup) {
-		return false // followers answer every application's startup like this
+		return false // followers respond like this to every application's startup
 	}
 	return code == protocol.CodeMetadataReadOnly || code >= protocol.CodeQuorumLost
 }
 
-// changed reports whether a successful DECLARE did anything. Creating what exists and deleting what does not both succeed.
-func changed(op string, response []byte) bool {
+// declareHadEffect reports whether a successful DECLARE did anything. Creating what exists and deleting what does not
+// both succeed.
+func declareHadEffect(op string, response []byte) bool {
 	var ok protocol.OKFrame
 	var result protocol.DeclareResult
 	if ok.Decode(response[protocol.HeaderSize:]) != nil || result.Decode(ok.Result) != nil {

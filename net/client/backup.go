@@ -12,15 +12,17 @@ var auditedBackups = map[protocol.BackupAction]string{
 	protocol.BackupUnfence: "backup.unfence",
 }
 
-// The unanswered requests and unsent bytes that a connection may have when it sends a BACKUP. Each response can be as large as a frame.
+// The unanswered requests and unsent bytes that a connection may have when it sends a BACKUP. Each response can be as
+// large as a frame.
 const (
 	maxBackupPending = 2
 	maxBackupBacklog = protocol.MaxFrameSize
 )
 
-// admitBackup answers a BACKUP and returns false if its client does not wait for responses. Otherwise it arranges for the audit event.
+// admitBackup refuses a BACKUP and returns false if the client has too many responses outstanding. Otherwise it
+// arranges for the audit event.
 func (c *conn) admitBackup(req uint64, payload []byte) bool {
-	if c.pending() > maxBackupPending || c.outstanding.Load() > maxBackupBacklog {
+	if c.requestsInFlight() > maxBackupPending || c.outstanding.Load() > maxBackupBacklog {
 		c.completeOverloaded(req, protocol.OpBackup)
 		return false
 	}

@@ -17,15 +17,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// phase is where a connection stands; it only moves forward.
-type phase uint8
+// connPhase is the stage of a connection's life. It only increases.
+type connPhase uint8
 
 const (
-	phaseConnecting phase = iota // no valid CONNECT yet
-	phaseDenied                  // wrong token, the answer waits for AuthDelay
-	phaseOpen                    // authenticated
-	phaseClosing                 // reads nothing more; closes when the answers it owes have left
-	phaseLinger                  // everything has left and our side is shut; waits for the client to close
+	phaseConnecting connPhase = iota // no valid CONNECT yet
+	phaseDenied                      // login failed; the error is sent after AuthDelay
+	phaseOpen                        // authenticated
+	phaseClosing                     // input is ignored; the remaining responses are being sent
+	phaseLinger                      // output is sent and shut down; waiting for the client to close
 )
 
 // conn is one client connection. It implements coord.Client.
@@ -33,15 +33,16 @@ type conn struct {
 	id        uint64
 	addr      string // the client's
 	transport string
-	// outer is the socket of a WebSocket, whose relay stands between it and fd. It is nil on other connections.
-	outer *net.TCPConn
-	tls   *recordLayer // nil if fd carries plaintext
-	srv   *Server
-	loop  *loop
-	gc    gnet.Conn // nil once gnet has closed it
-	fd    int       // of gc, or a duplicate, see keepWriting; changed with both mutexes held
+	// wsSocket is the TCP socket of a WebSocket client; fd is then one end of the relay's socket pair. It is nil on
+	// other connections.
+	wsSocket *net.TCPConn
+	tls      *recordLayer // nil if fd carries plaintext
+	srv      *Server
+	loop     *loop
+	gnetConn gnet.Conn // nil once gnet has closed it
+	fd       int       // gnetConn's, or a duplicate (see adoptHalfClosed); changed with both mutexes held
 
-	proof proof
+	credentials transportCredentials
 
 	// Set by CONNECT, before the engine learns of the connection. grants is nil if the session needs no checks.
 	session       *access.Session
@@ -49,68 +50,68 @@ type conn struct {
 	followsRoutes bool
 	loginErr      error // why CONNECT is refused, in phaseDenied
 
-	// Of the loop.
-	eof         bool // the client has shut its side; seen by readInto or decrypt
-	kept        bool // fd is our own: gnet has closed its side
-	phase       phase
-	announced   bool   // the engine has seen a request, so it hears of the close
-	polled      bool   // the poller knows the fd
-	pulled      bool   // pull is set
-	next        uint64 // number of the next request
-	pull        uint64 // number of the last PULL
-	interrupted uint64 // 1 + number of the last PULL that was interrupted
-	v2          bool   // CONNECT has succeeded with protocol version 2
-	part        partial
-	held        heldQueue
-	wheel       wheelEntry
-	kernelQueue int // bytes that the kernel held for the client
+	// Owned by the event loop.
+	eof                bool // the client has half-closed, as seen by readLargeFrame or decrypt
+	ownsFD             bool // fd is a duplicate, and gnet has closed the original
+	phase              connPhase
+	knownToEngine      bool   // the engine has seen a request, so it must be notified of the close
+	inWritePoller      bool   // fd is registered with the writePoller
+	hasPulled          bool   // lastPull is valid
+	nextRequest        uint64 // number of the next request
+	lastPull           uint64 // number of the last PULL
+	interruptedPullEnd uint64 // 1 + number of the last PULL that was interrupted
+	v2                 bool   // CONNECT has succeeded with protocol version 2
+	partial            partialFrame
+	held               heldQueue
+	timerEntry         wheelEntry
+	kernelUnsent       int // bytes in the kernel's send buffer at lastSampledAt
 
 	// Times on the server's clock.
-	opened    time.Duration
-	heard     time.Duration // end of the last complete frame
-	partSince time.Duration // begin of the incomplete frame
-	progress  time.Duration // the client last took bytes, or there were none
-	sampled   time.Duration // kernelQueue was last looked at, while blocked
-	unpin     time.Duration // when it is looked whether owners hold memory for the connection for too long, while blocked; 0: not yet
-	pinned    uint64        // up to where the queue went when that was looked at last, see outQueue.passed
-	until     time.Duration // end of phaseDenied, phaseClosing, phaseLinger
+	openedAt       time.Duration
+	lastFrameAt    time.Duration // end of the last complete frame
+	partialSince   time.Duration // arrival of the first bytes of the incomplete frame
+	lastProgressAt time.Duration // when the client last read output, or the queue was last empty
+	lastSampledAt  time.Duration // when kernelUnsent was measured, while the socket is full
+	unpinAt        time.Duration // when copyBorrowed next runs, while the socket is full; 0 if not scheduled
+	pinnedEnd      uint64        // end of the queue at the last checkPinnedOutput, in terms of outQueue.consumedBytes
+	phaseDeadline  time.Duration // end of phaseDenied, phaseClosing, phaseLinger
 
-	// Of any goroutine.
-	queued      atomic.Bool   // in the loop's list, or being served
-	unblocked   atomic.Bool   // set by the poller
-	head        atomic.Uint64 // copy of answers.head, for the loop
-	outstanding atomic.Int64  // copy of out.bytes
-	pulls       atomic.Int32
-	mixed       atomic.Bool // see Mixed
-	inStats     atomic.Bool // a STATS request is in progress
-	evicted     atomic.Bool // the loop must close it at once, see loopCloser
-	refused     atomic.Bool // final is set: the loop takes no more in
-	login       atomic.Pointer[login]
-	bytesIn     atomic.Uint64
-	bytesOut    atomic.Uint64
-	observers   observers
-	uses        topicUses
-	publishes   publishMark
+	// Safe for any goroutine.
+	postedToLoop     atomic.Bool   // in loop.posted, or being served
+	socketWritable   atomic.Bool   // set by the poller
+	responseHead     atomic.Uint64 // copy of responses.head, for the loop
+	outstanding      atomic.Int64  // copy of out.bytes
+	waitingPulls     atomic.Int32
+	publishesOrReads atomic.Bool // see Mixed
+	statsInProgress  atomic.Bool // a STATS request is in progress
+	evicted          atomic.Bool // the loop must close it at once, see loopCloser
+	hasFinalError    atomic.Bool // finalError is set, so the loop must stop reading requests
+	login            atomic.Pointer[loginInfo]
+	bytesIn          atomic.Uint64
+	bytesOut         atomic.Uint64
+	observers        responseObservers
+	usedTopics       topicUses
+	lastPublish      lastPublishMarker
 
-	// direct: the connection is open, so that whoever flushes it may write to the socket, see tryWrite. writing is held
-	// by whoever takes bytes off the queue; it is locked before mu. It guards blocked, which only the loop changes: the
-	// socket is full, and the poller will say when it is not.
-	direct  atomic.Bool
-	writing sync.Mutex
-	blocked bool
-	batched batchState
+	// directWritesAllowed is set in phaseOpen, when any goroutine that flushes may write to the socket; see tryWrite.
+	// writeMu is held while bytes are removed from the queue, and is locked before mu. It also guards socketFull, which
+	// only the loop changes and which stays set until the poller reports the socket writable.
+	directWritesAllowed atomic.Bool
+	writeMu             sync.Mutex
+	socketFull          bool
+	batchState          batchState
 
-	mu     sync.Mutex
-	closed bool
-	cut    bool // nothing more is queued: the last frame is there
-	above  bool // outstanding was above coord.OutboundPause
-	// final is the ERR that ends the connection, in phaseClosing at the latest; it answers request finalReq.
-	final    []byte
-	finalReq uint64
-	counted  int // of out.copied, in srv.outbound
-	answers  answerRing
-	out      outQueue
-	early    []early // subscriptions that the client does not know of yet
+	mu              sync.Mutex
+	closed          bool
+	outputEnded     bool // the last frame is queued; later output is dropped
+	abovePauseLimit bool // outstanding exceeded coord.OutboundPause, so ClientWritable is due when it falls
+	// finalError is the ERR that ends the connection. It is the response to request finalErrorReq.
+	finalError    []byte
+	finalErrorReq uint64
+	countedBytes  int // this connection's part of Server.outboundBytes
+	responses     responseRing
+	out           outQueue
+	pendingSubs   []pendingSubscription // subscriptions whose SUB response is not queued yet
 }
 
 var _ coord.Client = (*conn)(nil)
@@ -125,26 +126,26 @@ func (c *conn) Serial() uint64 { return c.id }
 func (c *conn) Addr() string { return c.addr }
 
 // Pulls implements coord.Client.
-func (c *conn) Pulls() *atomic.Int32 { return &c.pulls }
+func (c *conn) Pulls() *atomic.Int32 { return &c.waitingPulls }
 
 // Mixed reports whether the connection has published or read. Responses keep their order, so delivery does not delay
 // the commit of such a connection's ACKs.
-func (c *conn) Mixed() bool { return c.mixed.Load() }
+func (c *conn) Mixed() bool { return c.publishesOrReads.Load() }
 
-// noteUse records a request for Mixed.
-func (c *conn) noteUse(op protocol.Op) {
+// noteMixedUse records a request for Mixed.
+func (c *conn) noteMixedUse(op protocol.Op) {
 	switch op {
 	case protocol.OpPub, protocol.OpPubBatch, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpPull, protocol.OpFetch,
 		protocol.OpPrefetched, protocol.OpQuery:
-		if !c.mixed.Load() {
-			c.mixed.Store(true)
+		if !c.publishesOrReads.Load() {
+			c.publishesOrReads.Store(true)
 		}
 	default:
 	}
 }
 
-// Outstanding implements coord.Client. It counts answers too: they share the socket. A connection whose deliveries
-// are paused appears full.
+// Outstanding implements coord.Client. It includes responses, which share the socket with deliveries. A connection
+// whose deliveries are paused appears full.
 func (c *conn) Outstanding() int {
 	n := int(c.outstanding.Load())
 	if c.pauseDeliveries() {
@@ -155,13 +156,13 @@ func (c *conn) Outstanding() int {
 
 // Complete implements coord.Client.
 func (c *conn) Complete(req uint64, frame []byte) {
-	frame = c.observers.filter(req, frame)
+	frame = c.observers.apply(req, frame)
 	c.mu.Lock()
-	if c.closed || c.cut {
+	if c.closed || c.outputEnded {
 		c.mu.Unlock()
 		return
 	}
-	c.answer(req, frame)
+	c.completeLocked(req, frame)
 	c.mu.Unlock()
 }
 
@@ -169,101 +170,105 @@ func (c *conn) Complete(req uint64, frame []byte) {
 func (c *conn) CompleteRun(req uint64, frames []byte, size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if req != c.answers.head || c.final != nil || c.closed || c.cut {
-		for ; len(frames) > 0 && !c.closed && !c.cut; req++ {
-			c.answer(req, frames[:size])
+	if req != c.responses.head || c.finalError != nil || c.closed || c.outputEnded {
+		for ; len(frames) > 0 && !c.closed && !c.outputEnded; req++ {
+			c.completeLocked(req, frames[:size])
 			frames = frames[size:]
 		}
 		return
 	}
-	c.answers.skip(len(frames) / size)
+	c.responses.skip(len(frames) / size)
 	c.out.copyIn(frames)
-	c.drain()
+	c.queueReadyResponses()
 }
 
 // CompleteLast implements coord.Client.
 func (c *conn) CompleteLast(req uint64, frame []byte) {
-	frame = c.observers.filter(req, frame)
+	frame = c.observers.apply(req, frame)
 	c.mu.Lock()
-	if !c.closed && !c.cut {
-		if c.final == nil || req < c.finalReq {
-			c.final, c.finalReq = bytes.Clone(frame), req
+	if !c.closed && !c.outputEnded {
+		if c.finalError == nil || req < c.finalErrorReq {
+			c.finalError, c.finalErrorReq = bytes.Clone(frame), req
 		}
-		c.refused.Store(true)
-		c.direct.Store(false) // the loop must look at the connection
-		c.answer(req, frame)
+		c.hasFinalError.Store(true)
+		c.directWritesAllowed.Store(false) // the loop must see the error and start closing
+		c.completeLocked(req, frame)
 	}
 	c.mu.Unlock()
 }
 
-// answer is Complete under the mutex.
-func (c *conn) answer(req uint64, frame []byte) {
-	r := &c.answers
+// completeLocked is Complete under the mutex.
+func (c *conn) completeLocked(req uint64, frame []byte) {
+	r := &c.responses
 	if req != r.head {
 		r.put(req, frame)
-		c.overtakes(req, frame)
+		c.trackPendingSub(req, frame)
 		return
 	}
-	r.at(req).open(req)
+	r.slotOf(req).assertWaiting(req)
 	c.out.copyIn(frame)
 	r.head++
-	c.drain()
+	c.queueReadyResponses()
 }
 
-// drain passes on the answers whose turn has come.
-func (c *conn) drain() {
-	for !c.ended() && c.answers.pop(&c.out, c.srv.busyPub) {
-		c.passed(c.answers.head - 1)
+// queueReadyResponses moves responses to the output queue, in order, up to the first that is missing or the final
+// error.
+func (c *conn) queueReadyResponses() {
+	for !c.finalErrorQueued() && c.responses.pop(&c.out, c.srv.pubBackpressureFrame) {
+		c.releasePendingSub(c.responses.head - 1)
 	}
-	c.cut = c.ended()
-	c.head.Store(c.answers.head)
-	c.account()
+	c.outputEnded = c.finalErrorQueued()
+	c.responseHead.Store(c.responses.head)
+	c.accountOutput()
 }
 
-// ended tells whether the last answer of the connection has been passed on.
-func (c *conn) ended() bool { return c.final != nil && c.answers.head > c.finalReq }
+// finalErrorQueued reports whether the response that ends the connection is in the output queue.
+func (c *conn) finalErrorQueued() bool {
+	return c.finalError != nil && c.responses.head > c.finalErrorReq
+}
 
-// account publishes the size of the queue and keeps it in its bounds. It runs under the mutex after every append.
-func (c *conn) account() {
-	bytes, copied := c.toSend()
+// accountOutput publishes the size of the queue, and ends the connection as a slow consumer if it exceeds the limits.
+// It runs under mu after every append.
+func (c *conn) accountOutput() {
+	bytes, copied := c.queuedBytes()
 	c.outstanding.Store(int64(bytes))
 	if bytes > coord.OutboundPause {
-		c.above = true
+		c.abovePauseLimit = true
 	}
-	c.count(outboundGrain)
+	c.updateOutboundTotal(outboundCountStep)
 	// One response, to BACKUP or STATS, may exceed MaxOutbound by itself: that does not make its client slow.
-	if copied-c.out.largest > c.srv.opts.MaxOutbound || copied > minOutboundShare && c.srv.greedy(copied) {
+	if copied-c.out.largestFrame > c.srv.opts.MaxOutbound || copied > minOutboundShare && c.srv.exceedsOutboundShare(copied) {
 		c.srv.slowClosed.Add(1)
-		// The mutex is held, and who writes the log may block.
-		go c.srv.warn(logevent.ClientTooSlow, "slow consumer disconnected: too much unread output", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))
-		c.last(protocol.CodeSlowConsumer, 0, "")
+		// Log on another goroutine, because mu is held and the logger may block.
+		go c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: too much unread output", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))
+		c.queueLastError(protocol.CodeSlowConsumer, 0, "")
 	}
 }
 
-// count adds what the queue's copied bytes have changed by to the sum of all connections, if that is at least grain. It
-// runs under the mutex.
-func (c *conn) count(grain int) {
-	_, copied := c.toSend()
-	if d := copied - c.counted; d >= grain || -d >= grain {
-		c.counted += d
-		c.srv.outbound.Add(int64(d))
+// updateOutboundTotal brings this connection's part of Server.outboundBytes up to date, if it is off by at least grain
+// bytes. It runs under mu.
+func (c *conn) updateOutboundTotal(grain int) {
+	_, copied := c.queuedBytes()
+	if d := copied - c.countedBytes; d >= grain || -d >= grain {
+		c.countedBytes += d
+		c.srv.outboundBytes.Add(int64(d))
 	}
 }
 
-// greedy tells whether a connection with copied bytes has more than what all connections together have left: the
-// threshold falls as the memory fills, so that the sum stays below the limit whatever the order in which they grow
-// ("Dynamic queue length thresholds for shared-memory packet switches", Choudhury and Hahne 1998, with alpha 1).
-func (s *Server) greedy(copied int) bool {
-	return int64(copied) > s.opts.OutboundBytes-s.outbound.Load()
+// exceedsOutboundShare reports whether one connection's copied bytes exceed the unused part of Options.OutboundBytes.
+// That threshold falls as memory fills, so the total stays below the limit in whatever order the queues grow ("Dynamic
+// queue length thresholds for shared-memory packet switches", Choudhury and Hahne 1998, with alpha 1).
+func (s *Server) exceedsOutboundShare(copied int) bool {
+	return int64(copied) > s.opts.OutboundBytes-s.outboundBytes.Load()
 }
 
 // Push implements coord.Client.
 func (c *conn) Push(frames []byte) {
 	c.chargeConsume(len(frames))
 	c.mu.Lock()
-	if !c.closed && !c.cut {
-		c.queueOf(frames).copyIn(frames)
-		c.account()
+	if !c.closed && !c.outputEnded {
+		c.queueForPush(frames).copyIn(frames)
+		c.accountOutput()
 	}
 	c.mu.Unlock()
 }
@@ -272,10 +277,10 @@ func (c *conn) Push(frames []byte) {
 func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
 	c.chargeConsume(len(frames))
 	c.mu.Lock()
-	gone := c.closed || c.cut
+	gone := c.closed || c.outputEnded
 	if !gone {
-		c.queueOf(frames).own(frames, owner)
-		c.account()
+		c.queueForPush(frames).appendBorrowed(frames, owner)
+		c.accountOutput()
 	}
 	c.mu.Unlock()
 	if gone {
@@ -283,16 +288,16 @@ func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
 	}
 }
 
-// PushValue implements coord.Client: head is copied and value sent from where it lies, with nothing in between.
+// PushValue implements coord.Client. It queues a copy of head, directly followed by value, which is not copied.
 func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
 	c.chargeConsume(len(head) + len(value))
 	c.mu.Lock()
-	gone := c.closed || c.cut
+	gone := c.closed || c.outputEnded
 	if !gone {
-		q := c.queueOf(head)
+		q := c.queueForPush(head)
 		q.copyIn(head)
-		q.own(value, owner)
-		c.account()
+		q.appendBorrowed(value, owner)
+		c.accountOutput()
 	}
 	c.mu.Unlock()
 	if gone {
@@ -302,115 +307,115 @@ func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
 
 // Flush implements coord.Client.
 func (c *conn) Flush() {
-	// While the connection is queued the loop is going to look at it anyway: it clears the mark before it looks.
-	if c.queued.Load() || c.batched.postpone() || c.tryWrite() {
+	// A posted connection needs no flush: the loop clears postedToLoop before it writes, so it will see this output.
+	if c.postedToLoop.Load() || c.batchState.postponeFlush() || c.tryWrite() {
 		return
 	}
-	c.later()
+	c.postToLoop()
 }
 
-// later has the loop look at the connection.
-func (c *conn) later() {
-	if c.queued.CompareAndSwap(false, true) {
+// postToLoop asks the event loop to serve the connection, unless that is already pending.
+func (c *conn) postToLoop() {
+	if c.postedToLoop.CompareAndSwap(false, true) {
 		c.loop.post(c)
 	}
 }
 
-// Shut implements coord.Client. Answers that are not ready are never sent.
+// Shut implements coord.Client. Responses that are not ready are never sent.
 func (c *conn) Shut(code protocol.ErrorCode, op protocol.Op, text string) {
 	c.mu.Lock()
-	if !c.closed && !c.cut {
-		c.last(code, op, text)
+	if !c.closed && !c.outputEnded {
+		c.queueLastError(code, op, text)
 	}
 	c.mu.Unlock()
 	c.Flush()
 }
 
-// last queues the connection's last frame, under the mutex; the loop closes the connection when it has left.
-func (c *conn) last(code protocol.ErrorCode, op protocol.Op, text string) {
-	c.end(protocol.AppendErr(nil, code, op, text))
+// queueLastError queues an ERR as the last frame; the loop closes the connection once it is sent. It runs under mu.
+func (c *conn) queueLastError(code protocol.ErrorCode, op protocol.Op, text string) {
+	c.queueLastFrame(protocol.AppendErr(nil, code, op, text))
 }
 
-func (c *conn) end(frame []byte) {
-	c.cut = true
+func (c *conn) queueLastFrame(frame []byte) {
+	c.outputEnded = true
 	c.out.copyIn(frame)
 	c.outstanding.Store(int64(c.out.bytes))
 }
 
 // The rest of this file runs on the loop.
 
-// request returns the number of the next request.
-func (c *conn) request() uint64 {
-	if c.next-c.head.Load() >= uint64(len(c.answers.slots)) { // the slice itself changes on the loop only
+// newRequestNumber numbers the next request and makes sure that it has a response slot.
+func (c *conn) newRequestNumber() uint64 {
+	if c.nextRequest-c.responseHead.Load() >= uint64(len(c.responses.slots)) { // the slice itself changes on the loop only
 		c.mu.Lock()
-		if c.next-c.answers.head >= uint64(len(c.answers.slots)) {
-			c.answers.grow()
+		if c.nextRequest-c.responses.head >= uint64(len(c.responses.slots)) {
+			c.responses.grow()
 		}
 		c.mu.Unlock()
 	}
-	req := c.next
-	c.next++
+	req := c.nextRequest
+	c.nextRequest++
 	return req
 }
 
-// pending is the number of requests whose answers have not been queued.
-func (c *conn) pending() int { return int(c.next - c.head.Load()) }
+// requestsInFlight returns the number of requests whose responses are not queued yet.
+func (c *conn) requestsInFlight() int { return int(c.nextRequest - c.responseHead.Load()) }
 
-// reading reports whether frames are still taken in.
-func (c *conn) reading() bool { return c.phase == phaseConnecting || c.phase == phaseOpen }
+// acceptsFrames reports whether input is still processed.
+func (c *conn) acceptsFrames() bool { return c.phase == phaseConnecting || c.phase == phaseOpen }
 
-// refuse answers what the client did wrong, in its turn, and closes the connection behind that.
-func (c *conn) refuse(code protocol.ErrorCode, op protocol.Op, text string) {
+// failAndClose responds with an error, after the responses to earlier requests, and then closes the connection.
+func (c *conn) failAndClose(code protocol.ErrorCode, op protocol.Op, text string) {
 	c.interruptPulls()
-	c.CompleteLast(c.request(), protocol.AppendErr(nil, code, op, text))
-	c.closing(c.loop.now + c.srv.opts.AnswerGrace)
+	c.CompleteLast(c.newRequestNumber(), protocol.AppendErr(nil, code, op, text))
+	c.beginClosing(c.loop.now + c.srv.opts.AnswerGrace)
 }
 
-// closing stops the intake. What is owed leaves, until at the latest.
-func (c *conn) closing(until time.Duration) {
+// beginClosing stops processing input. The remaining responses may be sent up to the time until.
+func (c *conn) beginClosing(until time.Duration) {
 	if c.phase >= phaseClosing {
 		return
 	}
 	c.phase = phaseClosing
-	c.direct.Store(false) // the loop must see the last byte leave
-	c.until = until
-	c.part.drop()
+	c.directWritesAllowed.Store(false) // the loop must notice when the last byte is sent
+	c.phaseDeadline = until
+	c.partial.drop()
 }
 
-// write sends what is queued and moves a closing connection along. It reports false when the connection is to be
-// destroyed.
-func (c *conn) write() bool {
-	if c.batched.postpone() {
+// writeAndAdvanceClose sends queued output and advances the phase of a closing connection. It returns false if the
+// connection must be destroyed.
+func (c *conn) writeAndAdvanceClose() bool {
+	if c.batchState.postponeFlush() {
 		return true
 	}
-	c.writing.Lock()
-	if c.blocked && c.unblocked.Swap(false) {
-		c.blocked = false
+	c.writeMu.Lock()
+	if c.socketFull && c.socketWritable.Swap(false) {
+		c.socketFull = false
 	}
-	ok, empty, cut := c.send()
-	c.writing.Unlock()
+	ok, empty, outputEnded := c.writeQueued()
+	c.writeMu.Unlock()
 	if !ok {
 		return false
 	}
-	if cut {
-		c.closing(c.loop.now + c.srv.opts.Linger)
-	} else if c.refused.Load() {
-		c.closing(c.loop.now + c.srv.opts.AnswerGrace)
+	if outputEnded {
+		c.beginClosing(c.loop.now + c.srv.opts.Linger)
+	} else if c.hasFinalError.Load() {
+		c.beginClosing(c.loop.now + c.srv.opts.AnswerGrace)
 	}
-	if c.phase == phaseClosing && empty && cut {
+	if c.phase == phaseClosing && empty && outputEnded {
 		c.phase = phaseLinger
-		c.until = c.loop.now + c.srv.opts.Linger
-		// Closing now would answer bytes that the client is still sending with a reset, and a reset throws away what
-		// the client has not read yet: the error it should see. So only our side closes, and the loop goes on
-		// throwing away what comes until the client closes too; it may have done so.
-		return !c.kept && shutdownWrite(c.fd)
+		c.phaseDeadline = c.loop.now + c.srv.opts.Linger
+		// Closing while the client still sends would cause a TCP reset, which discards what the client has not read,
+		// including the error. So shut down only the write side, and discard input until the client closes. If ownsFD
+		// is set, the client has already closed its side.
+		return !c.ownsFD && shutdownWrite(c.fd)
 	}
 	return true
 }
 
-// send writes until the queue is empty, the socket is full or the connection's turn is over, with the writing mutex held.
-// ok is false when the socket is broken; cut says that nothing more will be queued.
-func (c *conn) send() (ok, empty, cut bool) {
+// writeQueued writes until the queue is empty, the socket is full or turnBytes are written. writeMu is held. ok is
+// false if the socket is broken, and cut reports that nothing more will be queued.
+func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 	l := c.loop
 	left := turnBytes
 	for {
@@ -419,27 +424,27 @@ func (c *conn) send() (ok, empty, cut bool) {
 		l.iov, n = c.out.gather(l.iov, left)
 		beforeFile := c.out.fileAt(n)
 		empty = c.out.bytes == 0
-		if empty && c.next == c.answers.head && c.phase == phaseClosing {
-			c.cut = true // a push that comes now would find our side shut
+		if empty && c.nextRequest == c.responses.head && c.phase == phaseClosing {
+			c.outputEnded = true // the write side is about to be shut down, so drop later pushes
 		}
-		cut = c.cut
+		outputEnded = c.outputEnded
 		c.mu.Unlock()
 		if empty && c.tls != nil {
-			if cut {
-				c.tls.end()
+			if outputEnded {
+				c.tls.queueCloseNotify()
 			}
 			empty = !c.tls.session.Unsent()
 		}
 		if empty {
-			c.progress, c.unpin = l.now, 0
-			return true, true, cut
+			c.lastProgressAt, c.unpinAt = l.now, 0
+			return true, true, outputEnded
 		}
-		if c.blocked {
-			return true, false, cut
+		if c.socketFull {
+			return true, false, outputEnded
 		}
 		if left <= 0 {
-			c.later()
-			return true, false, cut
+			c.postToLoop()
+			return true, false, outputEnded
 		}
 		var sent int
 		var err error
@@ -451,32 +456,32 @@ func (c *conn) send() (ok, empty, cut bool) {
 				sent, err = c.writev(l.iov)
 			}
 			clear(l.iov)
-			l.written += sent
+			l.bytesSincePoll += sent
 		} else {
 			uncopied = &c.srv.sent.file
 			if n, sent, err = c.sendFile(left); n == 0 {
-				return true, false, cut // the worker posts the connection again
+				return true, false, outputEnded // the worker posts the connection again
 			}
 		}
 		if err != nil && !wouldBlock(err) {
-			return false, false, cut
+			return false, false, outputEnded
 		}
 		if left -= sent; sent > 0 {
-			c.progress = l.now
-			l.done = c.taken(sent, uncopied, l.done[:0])
+			c.lastProgressAt = l.now
+			l.sentOwners = c.consumeSent(sent, uncopied, l.sentOwners[:0])
 		}
 		if sent < n || err != nil { // the socket is full
-			c.blocked = true
-			c.progress, c.sampled, c.kernelQueue = l.now, l.now, c.unsent()
-			if c.unpin == 0 { // else it goes on: a slow reader takes a little again and again
-				c.watchPinned()
+			c.socketFull = true
+			c.lastProgressAt, c.lastSampledAt, c.kernelUnsent = l.now, l.now, c.kernelUnsentBytes()
+			if c.unpinAt == 0 { // keep a running timer, or a reader that takes a few bytes at a time would reset it
+				c.checkPinnedOutput()
 			}
 			c.srv.poller.arm(c)
 		}
 	}
 }
 
-// writev writes iov, the front of the queue, and returns how much of it has left. The writing mutex is held.
+// writev writes iov, the front of the queue, and returns the number of its bytes that were sent. writeMu is held.
 func (c *conn) writev(iov []unix.Iovec) (int, error) {
 	if c.tls != nil {
 		return c.tls.write(c.writeRecords, iov)
@@ -484,38 +489,39 @@ func (c *conn) writev(iov []unix.Iovec) (int, error) {
 	return writev(c.fd, iov)
 }
 
-// watchPinned notes what is queued now, for a look at it after a while. It reports whether some of what was there at the last one still is.
-func (c *conn) watchPinned() (still bool) {
+// checkPinnedOutput records the current end of the queue and schedules the next copyBorrowed. It reports whether bytes
+// that were queued at the previous call are still unsent.
+func (c *conn) checkPinnedOutput() (still bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	still = c.out.passed < c.pinned
-	c.unpin, c.pinned = c.loop.now+c.srv.opts.unpinAfter, c.out.passed+uint64(c.out.bytes)
+	still = c.out.consumedBytes < c.pinnedEnd
+	c.unpinAt, c.pinnedEnd = c.loop.now+c.srv.opts.unpinAfter, c.out.consumedBytes+uint64(c.out.bytes)
 	return still
 }
 
-// copyBorrowed gives the memory of owners back to them, with the rest of the bytes copied, unless everything that they held a while ago has
-// left: a value of 16 KiB may lie in a slab a hundred times as large, and a reader that takes little would hold as many slabs as values.
-// Values that do not fit in half of MaxOutbound any more stay where they are; they are about as large as their slabs.
-// File ranges are copied too: each holds one of a few descriptors, and the disk space of a removed segment.
+// copyBorrowed replaces borrowed output with copies and releases its owners, if output has been waiting for unpinAfter.
+// A 16 KiB value can pin a slab a hundred times its size, and a slow reader could pin one slab for each value. Values
+// that no longer fit in half of MaxOutbound stay borrowed; they are about as large as their slabs. File ranges are
+// copied too, because each holds a scarce descriptor and the disk space of a removed segment.
 func (c *conn) copyBorrowed() {
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	if !c.watchPinned() {
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
+	if !c.checkPinnedOutput() {
 		return
 	}
 	c.mu.Lock()
 	list := c.out.borrowedUpTo(c.srv.opts.MaxOutbound/2, nil)
 	c.mu.Unlock()
 	copies := list[:0]
-	for _, s := range list { // bytes leave the queue only under the writing mutex, so they stay without the other
+	for _, s := range list { // safe without mu: bytes leave the queue only under writeMu
 		if s.clone() {
 			copies = append(copies, s)
 		}
 	}
 	c.mu.Lock()
-	done := c.out.replace(copies, nil)
-	if !c.closed && !c.cut {
-		c.account()
+	done := c.out.replaceWithCopies(copies, nil)
+	if !c.closed && !c.outputEnded {
+		c.accountOutput()
 	}
 	c.mu.Unlock()
 	for _, owner := range done {
@@ -523,30 +529,30 @@ func (c *conn) copyBorrowed() {
 	}
 }
 
-// release gives back everything when gnet has closed the connection.
+// release frees the buffers, requests and output of a closed connection.
 func (c *conn) release() {
-	c.part.drop()
+	c.partial.drop()
 	c.held.drop()
-	c.observers.abandon()
-	c.writing.Lock() // nobody writes to the descriptor once it may be another file's
-	defer c.writing.Unlock()
+	c.observers.notifyClosed()
+	c.writeMu.Lock() // no write may be in progress when the descriptor is closed and reused
+	defer c.writeMu.Unlock()
 	if c.tls != nil {
-		c.tls.end()
-		_ = c.tls.flush(c.writeRecords) // as far as the socket takes it
+		c.tls.queueCloseNotify()
+		_ = c.tls.flush(c.writeRecords) // best effort
 	}
 	c.mu.Lock()
 	c.closed = true
-	c.answers = answerRing{head: c.answers.head}
+	c.responses = responseRing{head: c.responses.head}
 	c.mu.Unlock()
 	c.discardOutput()
 }
 
-// discardOutput empties the queue permanently. The writing mutex is held.
+// discardOutput empties the queue permanently. writeMu is held.
 func (c *conn) discardOutput() {
 	c.mu.Lock()
-	c.cut = true
-	done := c.dropEarly(c.out.drop(nil))
-	c.count(1)
+	c.outputEnded = true
+	done := c.dropPendingSubs(c.out.drop(nil))
+	c.updateOutboundTotal(1)
 	c.out.segs = nil
 	c.outstanding.Store(0)
 	c.mu.Unlock()
@@ -555,11 +561,11 @@ func (c *conn) discardOutput() {
 	}
 }
 
-// trim gives back the memory that a burst has left behind on a connection that is idle now.
-func (c *conn) trim() {
+// shrinkIdleBuffers frees the memory that a burst left behind, if the connection is now idle.
+func (c *conn) shrinkIdleBuffers() {
 	c.mu.Lock()
-	if c.next == c.answers.head && len(c.answers.slots) > minSlots {
-		c.answers = answerRing{head: c.answers.head}
+	if c.nextRequest == c.responses.head && len(c.responses.slots) > minSlots {
+		c.responses = responseRing{head: c.responses.head}
 	}
 	if c.out.bytes == 0 && cap(c.out.segs) > maxIovecs {
 		c.out.segs = nil

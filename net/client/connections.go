@@ -44,22 +44,22 @@ type Connection struct {
 	BytesIn, BytesOut uint64
 }
 
-// login is what CONNECT and IDENTIFY have established.
-type login struct {
+// loginInfo is what CONNECT and IDENTIFY have established.
+type loginInfo struct {
 	user    string
 	client  string
 	version uint8
 }
 
-// roster is the set of connections that the loops serve. Any goroutine.
-type roster struct {
+// connRegistry is the set of connections that the loops serve. Any goroutine.
+type connRegistry struct {
 	mu  sync.Mutex
 	all map[*conn]struct{}
-	// joining are the local connections that wait for their event loop.
-	joining detach.Group
+	// localDials tracks the in-process connections that are waiting for an event loop to accept them.
+	localDials detach.Group
 }
 
-func (r *roster) add(c *conn) {
+func (r *connRegistry) add(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.all == nil {
@@ -68,13 +68,13 @@ func (r *roster) add(c *conn) {
 	r.all[c] = struct{}{}
 }
 
-func (r *roster) remove(c *conn) {
+func (r *connRegistry) remove(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.all, c)
 }
 
-func (r *roster) list() []*conn {
+func (r *connRegistry) list() []*conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.AppendSeq(make([]*conn, 0, len(r.all)), maps.Keys(r.all))
@@ -82,10 +82,10 @@ func (r *roster) list() []*conn {
 
 // Connections lists the open connections, oldest first. It does not involve the event loops. Any goroutine.
 func (s *Server) Connections() []Connection {
-	conns, now := s.roster.list(), s.now()
+	conns, now := s.registry.list(), s.now()
 	list := make([]Connection, len(conns))
 	for i, c := range conns {
-		list[i] = Connection{ID: c.id, Addr: c.addr, Transport: c.transport, Age: now - c.opened, BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load()}
+		list[i] = Connection{ID: c.id, Addr: c.addr, Transport: c.transport, Age: now - c.openedAt, BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load()}
 		if l := c.login.Load(); l != nil {
 			list[i].User, list[i].Client, list[i].Version = l.user, l.client, l.version
 		}
@@ -94,47 +94,50 @@ func (s *Server) Connections() []Connection {
 	return list
 }
 
-// LocalDialer returns a function for the Go client's WithDialer that connects to this server within the process, whatever address it is
-// given. Such a connection is checked and counted like any other, and the logs attribute it to remote, the address of an HTTP caller.
+// LocalDialer returns a function for the Go client's WithDialer that connects to this server within the process,
+// whatever address it is given. Such a connection is checked and counted like any other, and the logs attribute it to
+// remote, the address of an HTTP caller.
 //
-// It uses no TLS, so it also bypasses a required client certificate: where that is the only authentication, the caller must enforce it. The
-// server must have been started.
+// It uses no TLS, so it also bypasses a required client certificate: where that is the only authentication, the caller
+// must enforce it. The server must have been started.
 func (s *Server) LocalDialer(remote string) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return s.localDialer(transportHTTP, remote, proof{})
+	return s.localDialer(transportHTTP, remote, transportCredentials{})
 }
 
 // RocketMQDialer is LocalDialer for the RocketMQ listener.
 func (s *Server) RocketMQDialer(remote string) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return s.localDialer(transportRocketMQ, remote, proof{})
+	return s.localDialer(transportRocketMQ, remote, transportCredentials{})
 }
 
 // KafkaDialer is LocalDialer for a client that the Kafka listener has authenticated. The connection acts as session,
 // whatever token its CONNECT has. A revocation closes it, but the caller must enforce the session's expiry.
 func (s *Server) KafkaDialer(session *access.Session) func(context.Context, string, string) (net.Conn, error) {
-	return s.localDialer(transportKafka, session.Identity().Addr, proof{session: session})
+	return s.localDialer(transportKafka, session.Identity().Addr, transportCredentials{session: session})
 }
 
 // localDialer returns a dialer that ends with its context, although the event loop that gets the connection may hang in
 // a disk write.
 func (s *Server) localDialer(
-	transport, remote string, shown proof,
+	transport, remote string, credentials transportCredentials,
 ) func(context.Context, string, string) (net.Conn, error) {
-	dial := func() (net.Conn, error) { return s.dialLocal(&conn{addr: remote, transport: transport, proof: shown}) }
+	dial := func() (net.Conn, error) {
+		return s.dialLocal(&conn{addr: remote, transport: transport, credentials: credentials})
+	}
 	return func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return detach.Call(ctx, &s.roster.joining, dial, func(nc net.Conn) { _ = nc.Close() })
+		return detach.Call(ctx, &s.registry.localDials, dial, func(nc net.Conn) { _ = nc.Close() })
 	}
 }
 
 // dialLocal waits until an event loop serves c, and returns the other end of its socket pair.
 func (s *Server) dialLocal(c *conn) (net.Conn, error) {
-	s.dialing.RLock()
-	defer s.dialing.RUnlock()
+	s.localDialMu.RLock()
+	defer s.localDialMu.RUnlock()
 	if s.stopping.Load() {
 		return nil, fmt.Errorf("the broker is shutting down: %w", net.ErrClosed)
 	}
-	if !s.room() {
+	if !s.admitConnection() {
 		return nil, &protocol.Error{
-			Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.limit.reason(),
+			Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.limit.refusalText(),
 		}
 	}
 	ours, theirs, err := socketPair()
@@ -142,7 +145,7 @@ func (s *Server) dialLocal(c *conn) (net.Conn, error) {
 		s.freeSlot()
 		return nil, err
 	}
-	if s.enroll(theirs, c); c.loop == nil {
+	if s.enrollInLoop(theirs, c); c.loop == nil {
 		return nil, errors.Join(errors.New("cannot add the connection to an event loop"), ours.Close())
 	}
 	return ours, nil

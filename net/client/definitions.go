@@ -9,10 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// setDefinition is the audit log's name for a DEFINITION that changes a share.
+// setDefinition is the audit log's name for a DEFINITION that changes a placement.
 const setDefinition = "definition.set"
 
-// definitionNeed returns what a DEFINITION needs: for a part, the same as the DECLARE with that effect.
+// definitionNeed returns the grant that a DEFINITION needs. Access to one part of a definition needs the same grant as
+// the equivalent DECLARE.
 func definitionNeed(m *protocol.Definition) access.Need {
 	var read, write access.Action
 	switch m.Scope {
@@ -33,14 +34,14 @@ func definitionNeed(m *protocol.Definition) access.Need {
 
 var _ coord.GroupCreator = (*conn)(nil)
 
-// CreatedGroup implements coord.GroupCreator; see grants.mayResetOwn.
+// CreatedGroup implements coord.GroupCreator; see grants.claimInitialReset.
 func (c *conn) CreatedGroup(topic, group string) {
 	if c.grants != nil {
-		c.grants.created.Store(&access.Need{Action: access.CreateGroup, Topic: topic, Group: group})
+		c.grants.lastCreatedGroup.Store(&access.Need{Action: access.CreateGroup, Topic: topic, Group: group})
 	}
 }
 
-// auditDefinition arranges for a write to be logged if it has changed the share.
+// auditDefinition arranges for a write to be logged if it has changed the placement.
 func (c *conn) auditDefinition(req uint64, payload []byte) {
 	var m protocol.Definition
 	if m.Decode(payload) != nil || len(m.Write) == 0 {

@@ -8,28 +8,28 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// Whoever flushes a connection writes to its socket itself where that is a matter of one short system call: handing the
-// connection to its loop costs two wake-ups more, which is a good part of the latency of a lone publish. Larger batches
-// go through the loop, so that a shard is not kept from its journal.
+// A goroutine that flushes a connection writes small output to the socket itself. Going through the event loop costs
+// two more wake-ups, a large part of the latency of a single publish. Larger output goes through the loop, so that it
+// does not delay a shard's journal writes.
 const (
 	directBytes  = 16 << 10
 	directIovecs = 8
 )
 
-// beginDirect returns the whole queue, n bytes, if it can be written without the loop. The caller then holds the
-// writing mutex. Any goroutine.
+// beginDirect returns the whole queue, n bytes, if it can be written without the loop. The caller then holds writeMu.
+// Any goroutine.
 func (c *conn) beginDirect(iov []unix.Iovec) (_ []unix.Iovec, n int, ok bool) {
-	if !c.direct.Load() || !c.writing.TryLock() {
+	if !c.directWritesAllowed.Load() || !c.writeMu.TryLock() {
 		return nil, 0, false
 	}
-	if !c.blocked && (c.tls == nil || !c.tls.session.Unsent()) {
+	if !c.socketFull && (c.tls == nil || !c.tls.session.Unsent()) {
 		c.mu.Lock()
 		iov, n = c.out.gather(iov, directBytes)
-		ok = !c.closed && !c.cut && n == c.out.bytes && n <= directBytes
+		ok = !c.closed && !c.outputEnded && n == c.out.bytes && n <= directBytes
 		c.mu.Unlock()
 	}
 	if !ok {
-		c.writing.Unlock()
+		c.writeMu.Unlock()
 	}
 	return iov, n, ok
 }
@@ -41,31 +41,31 @@ func (c *conn) tryWrite() bool {
 	if !ok {
 		return false
 	}
-	defer c.writing.Unlock()
+	defer c.writeMu.Unlock()
 	if n == 0 {
 		return true
 	}
-	sent, _ := c.writev(iov) // the loop meets an error again, and handles it
+	sent, _ := c.writev(iov) // the loop gets any error again on its own write, and handles it
 	if sent > 0 {
 		var owners [directIovecs]coord.Releaser
-		c.taken(sent, &c.srv.sent.borrowed, owners[:0])
+		c.consumeSent(sent, &c.srv.sent.borrowed, owners[:0])
 	}
 	return sent == n
 }
 
-// taken takes sent bytes off the queue. The writing mutex is held; done is memory for the owners to release.
-// Bytes that were not copied into the queue are counted in uncopied.
-func (c *conn) taken(sent int, uncopied *atomic.Uint64, done []coord.Releaser) []coord.Releaser {
+// consumeSent removes sent bytes from the queue and releases their owners, with done as scratch space. Bytes that were
+// not copied into the queue are added to uncopied. writeMu is held.
+func (c *conn) consumeSent(sent int, uncopied *atomic.Uint64, done []coord.Releaser) []coord.Releaser {
 	writable := false
 	c.mu.Lock()
 	copied := c.out.copied
 	done = c.out.consume(sent, done)
 	copied -= c.out.copied
-	c.count(outboundGrain)
-	left, _ := c.toSend()
+	c.updateOutboundTotal(outboundCountStep)
+	left, _ := c.queuedBytes()
 	c.outstanding.Store(int64(left))
-	if c.above && left <= coord.OutboundPause/2 {
-		c.above, writable = false, true
+	if c.abovePauseLimit && left <= coord.OutboundPause/2 {
+		c.abovePauseLimit, writable = false, true
 	}
 	c.mu.Unlock()
 	c.bytesOut.Add(uint64(sent))
@@ -77,7 +77,7 @@ func (c *conn) taken(sent int, uncopied *atomic.Uint64, done []coord.Releaser) [
 		owner.Release()
 		done[i] = nil
 	}
-	if writable && c.announced {
+	if writable && c.knownToEngine {
 		c.srv.opts.Handler.ClientWritable(c)
 	}
 	return done

@@ -23,7 +23,7 @@ func (s *Server) evictUnauthenticated() bool {
 	defer timeout.Stop()
 	for !s.takeSlot() {
 		select {
-		case <-s.limit.freed:
+		case <-s.limit.slotFreed:
 		case <-timeout.C:
 			return s.takeSlot()
 		}
@@ -31,21 +31,21 @@ func (s *Server) evictUnauthenticated() bool {
 	return true
 }
 
-// evictor returns what stands for c among the unauthenticated connections. Behind relays that is the client's socket,
-// which was added before its handshake.
-func (c *conn) evictor() io.Closer {
-	if c.outer != nil {
-		return c.outer
+// evictionHandle returns c's entry in connLimit.unauthenticated. For a WebSocket that is the client's socket, which was
+// added before its handshake.
+func (c *conn) evictionHandle() io.Closer {
+	if c.wsSocket != nil {
+		return c.wsSocket
 	}
 	return loopCloser{c}
 }
 
-// loopCloser has a connection's event loop close it.
+// loopCloser asks a connection's event loop to close it.
 type loopCloser struct{ c *conn }
 
 // Close implements io.Closer. Any goroutine.
 func (l loopCloser) Close() error {
 	l.c.evicted.Store(true)
-	l.c.later()
+	l.c.postToLoop()
 	return nil
 }

@@ -37,7 +37,7 @@ func TestLimit_IdleUnauthenticatedConnectionsLockNobodyOut(t *testing.T) {
 		check(t, s, s.Addr(), func() *peer { return connect(t, s) })
 	})
 	t.Run("tls", func(t *testing.T) {
-		s, secure := secured(t, newFakeEngine(1), options)
+		s, secure := serveTLS(t, newFakeEngine(1), options)
 		check(t, s, s.Addr(), func() *peer { return connectTLS(t, s, secure) })
 	})
 	t.Run("websocket", func(t *testing.T) {

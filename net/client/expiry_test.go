@@ -87,7 +87,7 @@ func TestExpiry_ASuspendedConnectionMayOnlySettleAndRenew(t *testing.T) {
 			t.Errorf("%s: got %v, and %d requests reached the engine", o.name, code, len(reached))
 		}
 	}
-	c := r.srv.roster.list()[0]
+	c := r.srv.registry.list()[0]
 	if c.Outstanding() <= coord.OutboundPause {
 		t.Error("deliveries go on")
 	}

@@ -78,7 +78,7 @@ func (e *fakeEngine) worker(rnd *rand.Rand) {
 		rnd.Shuffle(len(batch), func(i, j int) { batch[i], batch[j] = batch[j], batch[i] })
 		for i := range batch {
 			j := &batch[i]
-			frame = answerTo(frame[:0], j)
+			frame = responseTo(frame[:0], j)
 			j.c.Complete(j.req, frame)
 		}
 		for i := range batch {
@@ -114,7 +114,7 @@ func (p *jobPool) put(b []job) {
 	p.mu.Unlock()
 }
 
-func answerTo(dst []byte, j *job) []byte {
+func responseTo(dst []byte, j *job) []byte {
 	if j.op == protocol.OpPub {
 		r := protocol.PubResult{Sequence: j.seq, Durability: protocol.DurabilityLocal, LeaderEpoch: 1}
 		return r.AppendOK(dst)
@@ -369,7 +369,7 @@ func (p *peer) nextPub(seq uint64) error {
 	if err != nil {
 		return err
 	}
-	want := answerTo(nil, &job{op: protocol.OpPub, seq: seq})
+	want := responseTo(nil, &job{op: protocol.OpPub, seq: seq})
 	if !bytes.Equal(frame, want) {
 		return fmt.Errorf("answer to PUB %d is % x", seq, frame)
 	}

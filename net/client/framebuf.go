@@ -7,27 +7,28 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// frameClasses are the capacities of the buffers that incomplete frames are assembled in. The third holds any CONNECT, the
-// last any frame. A buffer moves up a class only when it is full, so its capacity is about four times what has really
-// arrived at most (or the smallest class): a declared length alone allocates nothing.
+// frameClasses are the capacities of the buffers in which incomplete frames are assembled. The third holds any CONNECT
+// and the last any frame. A buffer grows only when received bytes no longer fit, so beyond the smallest class its
+// capacity is at most about four times what has arrived. A declared length alone allocates nothing.
 var frameClasses = [...]int{4 << 10, 16 << 10, maxConnectFrame, 256 << 10, 1 << 20, 4 << 20, protocol.MaxFrameSize}
 
-// framePool hands out frame buffers. Who has shown no token has a small budget apart: it can't be used up for the others.
+// framePool allocates frame buffers. Unauthenticated connections have a small separate budget, so that they cannot
+// exhaust that of the others.
 type framePool struct {
-	partial  budget // incomplete frames of authenticated connections
-	stranger budget // and of those before CONNECT
-	owned    budget // large frames in the engine's hands
-	classes  [len(frameClasses)]sync.Pool
+	partial         memoryBudget // incomplete frames of authenticated connections
+	unauthenticated memoryBudget // incomplete frames before CONNECT
+	engineOwned     memoryBudget // large frames that the engine has not released, and held requests
+	classes         [len(frameClasses)]sync.Pool
 }
 
-// budget counts memory that is in use, in bytes of capacity.
-type budget struct {
+// memoryBudget counts memory that is in use, in bytes of capacity.
+type memoryBudget struct {
 	limit int64
 	used  atomic.Int64
 }
 
-// take reports whether there was room for size more bytes, which then count.
-func (b *budget) take(size int64) bool {
+// tryReserve adds size to the bytes in use, unless that would exceed the limit, and reports whether it did.
+func (b *memoryBudget) tryReserve(size int64) bool {
 	if b.used.Add(size) > b.limit {
 		b.used.Add(-size)
 		return false
@@ -40,16 +41,16 @@ type frameBuf struct {
 	b      []byte // len = what has arrived
 	class  int
 	pool   *framePool
-	budget *budget // that it counts under
+	budget *memoryBudget // the one that the buffer is charged to
 }
 
-// get returns an empty buffer with room for at least n bytes, n <= protocol.MaxFrameSize, or nil if the budget is used up.
-func (p *framePool) get(from *budget, n int) *frameBuf {
+// get returns an empty buffer of at least n bytes, n <= protocol.MaxFrameSize, or nil if the budget is exhausted.
+func (p *framePool) get(from *memoryBudget, n int) *frameBuf {
 	class := 0
 	for frameClasses[class] < n {
 		class++
 	}
-	if !from.take(int64(frameClasses[class])) {
+	if !from.tryReserve(int64(frameClasses[class])) {
 		return nil
 	}
 	f, _ := p.classes[class].Get().(*frameBuf)
@@ -60,14 +61,14 @@ func (p *framePool) get(from *budget, n int) *frameBuf {
 	return f
 }
 
-// own moves f from the budget of incomplete frames to that of frames the engine holds. False: the latter is used up.
-func (f *frameBuf) own() bool {
+// transferToEngine charges f to the engineOwned budget instead of its current one. It returns false if that is full.
+func (f *frameBuf) transferToEngine() bool {
 	size := int64(cap(f.b))
-	if !f.pool.owned.take(size) {
+	if !f.pool.engineOwned.tryReserve(size) {
 		return false
 	}
 	f.budget.used.Add(-size)
-	f.budget = &f.pool.owned
+	f.budget = &f.pool.engineOwned
 	return true
 }
 
@@ -78,25 +79,25 @@ func (f *frameBuf) Release() {
 	f.pool.classes[f.class].Put(f)
 }
 
-// partial is a frame of which a part has arrived. The first bytes, up to the op, lie in head: a buffer is taken only
-// for a frame whose length and op are known and allowed.
-type partial struct {
-	head  [protocol.HeaderSize]byte
-	n     int // bytes in head, while buf is nil
-	total int // size of the whole frame, once buf is there
-	buf   *frameBuf
+// partialFrame is a frame that has not arrived completely. Its header is collected in head, so that a buffer is
+// allocated only once the length and op are known to be allowed.
+type partialFrame struct {
+	head     [protocol.HeaderSize]byte
+	headLen  int // bytes in head, while buf is nil
+	frameLen int // size of the whole frame, once its header is complete
+	buf      *frameBuf
 }
 
-func (p *partial) active() bool { return p.n > 0 || p.buf != nil }
+func (p *partialFrame) active() bool { return p.headLen > 0 || p.buf != nil }
 
-// room makes sure that buf can take more, of which arriving bytes are at hand, and returns how many of them to take.
-// It returns 0 if the budget is used up.
-func (p *partial) room(pool *framePool, from *budget, arriving int) int {
-	have := p.n
+// reserve grows buf, if necessary, for the arriving bytes that belong to this frame, and returns their number. It
+// returns 0 if the budget is exhausted.
+func (p *partialFrame) reserve(pool *framePool, from *memoryBudget, arriving int) int {
+	have := p.headLen
 	if p.buf != nil {
 		have = len(p.buf.b)
 	}
-	take := min(arriving, p.total-have)
+	take := min(arriving, p.frameLen-have)
 	if p.buf != nil && cap(p.buf.b)-have >= take {
 		return take
 	}
@@ -108,25 +109,25 @@ func (p *partial) room(pool *framePool, from *budget, arriving int) int {
 		next.b = append(next.b, p.buf.b...)
 		p.buf.Release()
 	} else {
-		next.b = append(next.b, p.head[:p.n]...)
-		p.n = 0
+		next.b = append(next.b, p.head[:p.headLen]...)
+		p.headLen = 0
 	}
 	p.buf = next
 	return take
 }
 
 // drop forgets the frame.
-func (p *partial) drop() {
+func (p *partialFrame) drop() {
 	if p.buf != nil {
 		p.buf.Release()
 	}
-	*p = partial{}
+	*p = partialFrame{}
 }
 
-// spare returns the free part of the frame's buffer, up to the end of the frame.
-func (p *partial) spare() []byte {
+// freeSpace returns the free part of the frame's buffer, up to the end of the frame.
+func (p *partialFrame) freeSpace() []byte {
 	if p.buf == nil {
 		return nil
 	}
-	return p.buf.b[len(p.buf.b):min(cap(p.buf.b), p.total)]
+	return p.buf.b[len(p.buf.b):min(cap(p.buf.b), p.frameLen)]
 }

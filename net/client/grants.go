@@ -11,34 +11,39 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TopicResolver is a Handler that can name the topic of an id. Users of an auth file need it: without it, every topic id is unknown.
+// TopicResolver is a Handler that can name the topic of an id. Users of an auth file need it: without it, every topic
+// id is unknown.
 type TopicResolver interface {
 	// TopicByID must not block. It returns a new Topic whenever the id gets a new meaning.
 	TopicByID(id uint16) (*coord.Topic, bool)
 }
 
 const (
-	// publishCacheSize is the number of topics whose publish grant a connection remembers. A miss costs a pass over the user's patterns.
+	// publishCacheSize is the number of topics whose publish grant a connection remembers. A miss costs a pass over the
+	// user's patterns.
 	publishCacheSize = 32
-	// maxStanding bounds the standing requests that a connection remembers. Beyond it, any reload closes the connection.
-	maxStanding = 4096
+	// maxStandingRequests bounds the standing requests that a connection remembers. Beyond it, any reload closes the
+	// connection.
+	maxStandingRequests = 4096
 )
 
-// grants applies the auth file to one connection. Connections with unconditional full rights have none. It belongs to the loop, except where noted.
+// grants applies the auth file to one connection. Connections with unconditional full rights have none. It belongs to
+// the loop, except where noted.
 type grants struct {
 	session    *access.Session // any goroutine
-	generation uint64          // of the rules that the next two fields were checked against
+	generation uint64          // of the access rules that publishable and standingRequests were checked against
 	// publishable holds topics that the user may publish to, indexed by id modulo the size.
 	publishable [publishCacheSize]*coord.Topic
-	// standing holds the grants that the connection's subscriptions and long polls were given under. Entries stay until the connection closes.
-	standing map[access.Need]protocol.Op
-	overflow bool
-	expiry   expiry
+	// standingRequests holds the grants that the connection's subscriptions and long polls depend on. Entries stay
+	// until the connection closes.
+	standingRequests map[access.Need]protocol.Op
+	standingOverflow bool
+	expiry           tokenExpiry
 
-	// created is the group that the connection last created; see mayResetOwn. Any goroutine.
-	created atomic.Pointer[access.Need]
-	// paused says that the engine has stopped sending; see mayDeliver. Any goroutine.
-	paused atomic.Bool
+	// lastCreatedGroup is the group that the connection last created; see claimInitialReset. Any goroutine.
+	lastCreatedGroup atomic.Pointer[access.Need]
+	// deliveriesPaused says that the engine has stopped sending; see mayDeliver. Any goroutine.
+	deliveriesPaused atomic.Bool
 }
 
 // topicOf resolves a topic id; nil means that this node has no such topic.
@@ -53,10 +58,10 @@ func (s *Server) topicOf(id uint32, incarnation uint64) *coord.Topic {
 	return t
 }
 
-// mayPublish checks the grant and the quota of a PUB or PUB_BATCH, and answers the request if it returns false. If known is false, the caller
-// must pass the request on with an invalid topic id, as topicRef.invalidate explains.
+// mayPublish checks the grant and the quota of a PUB or PUB_BATCH, and responds to the request if it returns false. If
+// known is false, the caller must pass the request on with an invalid topic id, as topicRef.invalidate explains.
 func (c *conn) mayPublish(req uint64, op protocol.Op, id uint32, incarnation uint64, size int) (ok, known bool) {
-	if c.refuseExpired(req, op) {
+	if c.refuseIfSuspended(req, op) {
 		return false, true
 	}
 	g, t := c.grants, c.srv.topicOf(id, incarnation)
@@ -73,18 +78,18 @@ func (c *conn) mayPublish(req uint64, op protocol.Op, id uint32, incarnation uin
 	return c.withinPublishQuota(req, op, size), true
 }
 
-// mayRequest checks any other request, and answers it if it returns false. It may modify the payload.
+// mayRequest checks any other request, and responds to it if it returns false. It may modify the payload.
 func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 	g := c.grants
 	r, err := requirementOf(op, payload)
 	switch {
 	case err != nil:
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, op, errorText(err, protocol.CodeMalformedPayload)))
-		c.closing(c.loop.now + c.srv.opts.AnswerGrace)
+		c.beginClosing(c.loop.now + c.srv.opts.AnswerGrace)
 		return false
-	case r.open:
+	case r.needsNoGrant:
 		return true
-	case c.refuseExpired(req, op):
+	case c.refuseIfSuspended(req, op):
 		return false
 	case r.topic.field != nil:
 		t := c.srv.topicOf(r.topic.id, r.topic.incarnation)
@@ -96,14 +101,14 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 	}
 	switch {
 	case g.session.Allowed(r.Need):
-		if !c.claimGroup(req, op, r.Need) {
+		if !c.claimTemporaryGroup(req, op, r.Need) {
 			return false
 		}
 		if op == protocol.OpTrace {
-			g.hideErrors(payload, r.Topic)
+			g.hideTraceErrors(payload, r.Topic)
 		}
 		if r.standing {
-			g.remember(r.Need, op)
+			g.addStandingRequest(r.Need, op)
 		}
 		if r.consumes {
 			return c.withinConsumeQuota(req, op)
@@ -123,7 +128,8 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 	}
 }
 
-// mayDeclareAnyway handles a DECLARE that the user's grants do not cover. Two cases pass all the same.
+// mayDeclareAnyway handles a DECLARE that the user's grants do not cover. It allows two exceptions: declaring an
+// existing topic, and the first reset of a group that the connection has just created.
 func (c *conn) mayDeclareAnyway(req uint64, payload []byte) bool {
 	var m protocol.Declare
 	_ = m.Decode(payload) // requirementOf has succeeded
@@ -143,7 +149,7 @@ func (c *conn) mayDeclareAnyway(req uint64, payload []byte) bool {
 			return response
 		})
 		return true
-	case change == resetGroup && g.mayResetOwn(need):
+	case change == resetGroup && g.claimInitialReset(need):
 		return true
 	default:
 		c.Complete(req, deny())
@@ -151,9 +157,10 @@ func (c *conn) mayDeclareAnyway(req uint64, payload []byte) bool {
 	}
 }
 
-// mayResetOwn lets a consumer choose where a group that it has just created starts, which takes one reset.
-func (g *grants) mayResetOwn(need access.Need) bool {
-	created := g.created.Swap(nil)
+// claimInitialReset reports whether need is for the group that the connection has just created, whose start it may
+// choose with one reset. Any call uses up that right.
+func (g *grants) claimInitialReset(need access.Need) bool {
+	created := g.lastCreatedGroup.Swap(nil)
 	return created != nil && created.Topic == need.Topic && created.Group == need.Group && g.session.Allowed(*created)
 }
 
@@ -161,20 +168,21 @@ func deniedFrame(op protocol.Op, err error) []byte {
 	return protocol.AppendErr(nil, protocol.CodeAccessDenied, op, err.Error())
 }
 
-func (g *grants) remember(need access.Need, op protocol.Op) {
-	switch _, known := g.standing[need]; {
+func (g *grants) addStandingRequest(need access.Need, op protocol.Op) {
+	switch _, known := g.standingRequests[need]; {
 	case known:
-	case len(g.standing) == maxStanding:
-		g.overflow = true
-	case g.standing == nil:
-		g.standing = map[access.Need]protocol.Op{need: op}
+	case len(g.standingRequests) == maxStandingRequests:
+		g.standingOverflow = true
+	case g.standingRequests == nil:
+		g.standingRequests = map[access.Need]protocol.Op{need: op}
 	default:
-		g.standing[need] = op
+		g.standingRequests[need] = op
 	}
 }
 
-// followRules closes the connection if a reload has revoked its token or withdrawn a grant that it depends on. It reports whether it did.
-func (c *conn) followRules() (closed bool) {
+// enforceReloadedRules closes the connection if a reload has revoked its token or withdrawn a grant that it depends on.
+// It reports whether it did.
+func (c *conn) enforceReloadedRules() (closed bool) {
 	g := c.grants
 	if g == nil {
 		return false
@@ -190,7 +198,7 @@ func (c *conn) followRules() (closed bool) {
 		return false
 	}
 	c.Shut(code, op, text)
-	c.closing(c.loop.now + c.srv.opts.Linger)
+	c.beginClosing(c.loop.now + c.srv.opts.Linger)
 	return true
 }
 
@@ -199,27 +207,27 @@ func (g *grants) recheck() (code protocol.ErrorCode, op protocol.Op, text string
 	if g.session.Revoked() {
 		return protocol.CodeAuthFailed, 0, "the token was revoked: use a current one"
 	}
-	for need, op := range g.standing {
+	for need, op := range g.standingRequests {
 		if err := g.session.Check(op.String(), need); err != nil {
 			return protocol.CodeAccessDenied, op, "a grant was withdrawn: " + err.Error()
 		}
 	}
-	if g.overflow {
+	if g.standingOverflow {
 		return protocol.CodeBackpressure, 0, "the access rules changed and this connection has used too many subscriptions to recheck: reconnect"
 	}
 	return 0, 0, ""
 }
 
-// followRules applies a reload to the loop's idle connections. The others notice it before their next request.
-func (l *loop) followRules() {
+// enforceReloadedRules applies a reload to the loop's idle connections. The others notice it before their next request.
+func (l *loop) enforceReloadedRules() {
 	generation := l.srv.access.Generation()
-	if generation == l.generation {
+	if generation == l.rulesGeneration {
 		return
 	}
-	l.generation = generation
+	l.rulesGeneration = generation
 	l.wheel.each(func(c *conn) {
-		if c.followRules() {
-			l.settleOrClose(c)
+		if c.enforceReloadedRules() {
+			l.serviceOrClose(c)
 		}
 	})
 }

@@ -22,24 +22,25 @@ var topicSeed = maphash.MakeSeed()
 // topicUses has the topics that a connection has used, for as long as its client may assume that partition counts never
 // change. Adding partitions would break such a client, so the engine asks first. The loop adds; any goroutine reads.
 type topicUses struct {
-	// follows: the client has sent PARTITIONS, and nothing is recorded.
-	follows atomic.Bool
-	// recent has ids that are in keys, by their low bits, so that a publish takes no lock. It belongs to the loop.
-	recent [8]uint16
+	// followsGrowth is set once the client has sent PARTITIONS. Nothing is recorded from then on.
+	followsGrowth atomic.Bool
+	// recentIDs caches ids that are in keys, indexed by their low bits, so that a publish takes no lock. It belongs to
+	// the loop.
+	recentIDs [8]uint16
 
 	mu   sync.Mutex
 	keys map[uint64]struct{} // topic ids, and hashes of topic names
 }
 
 func (u *topicUses) addID(id uint16) {
-	if slot := &u.recent[int(id)%len(u.recent)]; *slot != id {
+	if slot := &u.recentIDs[int(id)%len(u.recentIDs)]; *slot != id {
 		*slot = id
 		u.add(uint64(id))
 	}
 }
 
 func (u *topicUses) add(key uint64) {
-	if u.follows.Load() {
+	if u.followsGrowth.Load() {
 		return
 	}
 	u.mu.Lock()
@@ -55,7 +56,7 @@ func (u *topicUses) add(key uint64) {
 // addRequest records the topic of a request other than a publish. A lookup counts, because it is all that an idle
 // producer has sent on its connection.
 func (u *topicUses) addRequest(op protocol.Op, payload []byte) {
-	if u.follows.Load() {
+	if u.followsGrowth.Load() {
 		return
 	}
 	switch op {
@@ -78,7 +79,7 @@ func (u *topicUses) addRequest(op protocol.Op, payload []byte) {
 }
 
 func (u *topicUses) has(id uint16, name string) bool {
-	if u.follows.Load() {
+	if u.followsGrowth.Load() {
 		return false
 	}
 	u.mu.Lock()
@@ -91,18 +92,18 @@ func (u *topicUses) has(id uint16, name string) bool {
 var _ coord.FixedCountClient = (*conn)(nil)
 
 // AssumesFixedCount implements coord.FixedCountClient.
-func (c *conn) AssumesFixedCount() bool { return !c.uses.follows.Load() }
+func (c *conn) AssumesFixedCount() bool { return !c.usedTopics.followsGrowth.Load() }
 
-// partitions responds to PARTITIONS from the registry, without involving the engine.
-func (c *conn) partitions(payload []byte) {
+// handlePartitions responds to PARTITIONS from the registry, without involving the engine.
+func (c *conn) handlePartitions(payload []byte) {
 	var m protocol.PartitionsQuery
 	if err := m.Decode(payload); err != nil {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpPartitions, errorText(err, protocol.CodeMalformedPayload))
+		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpPartitions, errorText(err, protocol.CodeMalformedPayload))
 		return
 	}
-	c.uses.follows.Store(true)
+	c.usedTopics.followsGrowth.Store(true)
 	c.interruptPulls()
-	if !c.hasRoom(protocol.OpPartitions) {
+	if !c.enforceInFlightLimit(protocol.OpPartitions) {
 		return
 	}
 	var result protocol.PartitionsResult
@@ -110,13 +111,13 @@ func (c *conn) partitions(payload []byte) {
 	if t != nil && (c.grants == nil || c.session.Allowed(access.Need{Action: access.Describe, Topic: t.Name})) {
 		result.Partitions = t.Partitions
 	}
-	c.Complete(c.request(), result.AppendOK(nil))
+	c.Complete(c.newRequestNumber(), result.AppendOK(nil))
 }
 
 // FixedCountUser describes the oldest connection that has used a topic and cannot follow added partitions, or returns
 // "". It is for engine.Options. Any goroutine may call it.
 func (s *Server) FixedCountUser(id uint16, name string) string {
-	users := slices.DeleteFunc(s.roster.list(), func(c *conn) bool { return !c.uses.has(id, name) })
+	users := slices.DeleteFunc(s.registry.list(), func(c *conn) bool { return !c.usedTopics.has(id, name) })
 	if len(users) == 0 {
 		return ""
 	}

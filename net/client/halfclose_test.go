@@ -9,22 +9,23 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// kept waits until the server has seen that a client has shut its side, and goes on writing to it.
-func kept(t *testing.T, c *conn) {
+// awaitHalfClose waits until the server has seen a client's half-close and duplicated the socket.
+func awaitHalfClose(t *testing.T, c *conn) {
 	t.Helper()
 	await.True(t, "the server keeps the socket", func() bool {
-		c.writing.Lock()
-		defer c.writing.Unlock()
-		return c.kept
+		c.writeMu.Lock()
+		defer c.writeMu.Unlock()
+		return c.ownsFD
 	})
 }
 
-func answer(j *job) {
-	j.c.Complete(j.req, answerTo(nil, j))
+func respond(j *job) {
+	j.c.Complete(j.req, responseTo(nil, j))
 	j.c.Flush()
 }
 
-// TestServer_AnswersAClientThatHasShutItsSide: what was asked before is answered, then the connection ends.
+// TestServer_AnswersAClientThatHasShutItsSide: requests sent before the half-close get their responses, then the
+// connection ends.
 func TestServer_AnswersAClientThatHasShutItsSide(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
@@ -37,7 +38,7 @@ func TestServer_AnswersAClientThatHasShutItsSide(t *testing.T) {
 	if err := p.conn.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	kept(t, held[0].c.(*conn))
+	awaitHalfClose(t, held[0].c.(*conn))
 	wait(t, "the waiting PULL is interrupted", e.interrupts)
 	select {
 	case <-e.gone:
@@ -45,7 +46,7 @@ func TestServer_AnswersAClientThatHasShutItsSide(t *testing.T) {
 	default:
 	}
 	for i := range held {
-		answer(&held[i])
+		respond(&held[i])
 	}
 	p.expectPub(1)
 	p.expectPub(2)
@@ -67,14 +68,14 @@ func TestServer_SendsMuchToAClientThatHasShutItsSide(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := held[0].c.(*conn)
-	kept(t, c)
+	awaitHalfClose(t, c)
 	m := protocol.Msg{Value: bytes.Repeat([]byte("m"), 1<<20)}
 	frame := m.AppendFrame(nil)
 	const frames = 24
 	for range frames {
 		c.Push(frame)
 	}
-	answer(&held[0])
+	respond(&held[0])
 	for range frames {
 		p.expect(frame)
 	}
@@ -82,8 +83,9 @@ func TestServer_SendsMuchToAClientThatHasShutItsSide(t *testing.T) {
 	p.expectEOF()
 }
 
-// TestServer_AClientThatIsGoneIsLetGo: the client has closed the connection altogether, which looks the same at first.
-func TestServer_AClientThatIsGoneIsLetGo(t *testing.T) {
+// TestServer_ReleasesAClientThatHasClosed: the client has closed the connection altogether, which looks the same at
+// first.
+func TestServer_ReleasesAClientThatHasClosed(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
@@ -94,9 +96,9 @@ func TestServer_AClientThatIsGoneIsLetGo(t *testing.T) {
 	if err := p.conn.Close(); err != nil {
 		t.Fatal(err)
 	}
-	kept(t, held[0].c.(*conn))
-	answer(&held[0]) // is answered by a reset
-	answer(&held[1])
+	awaitHalfClose(t, held[0].c.(*conn))
+	respond(&held[0]) // is answered by a reset
+	respond(&held[1])
 	wait(t, "the engine hears of the end", e.gone)
 	awaitStats(t, s, "no connection is left", func(st Stats) bool { return st.Connections == 0 })
 }
@@ -117,8 +119,8 @@ func TestServer_AClientThatHasShutItsSideIsNotWaitedForForEver(t *testing.T) {
 	wait(t, "the engine hears of the end", e.gone)
 }
 
-// TestServer_ShutdownClosesWhatItKept ends the server while it waits for an answer.
-func TestServer_ShutdownClosesWhatItKept(t *testing.T) {
+// TestServer_ShutdownClosesHalfClosedConnections ends the server while it waits for an answer.
+func TestServer_ShutdownClosesHalfClosedConnections(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
@@ -129,5 +131,5 @@ func TestServer_ShutdownClosesWhatItKept(t *testing.T) {
 	if err := p.conn.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	kept(t, held[0].c.(*conn))
+	awaitHalfClose(t, held[0].c.(*conn))
 }

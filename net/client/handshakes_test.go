@@ -15,7 +15,7 @@ func TestTLS_WaitingForAPlaceDoesNotCountAgainstTheTimeout(t *testing.T) {
 	t.Parallel()
 	const timeout = 300 * time.Millisecond
 	gate := handshake.NewGate(1)
-	s, config := secured(t, newFakeEngine(1), func(o *Options) {
+	s, config := serveTLS(t, newFakeEngine(1), func(o *Options) {
 		o.Handshakes, o.AuthTimeout, o.WSAddr = gate, timeout, "127.0.0.1:0"
 	})
 	requests := map[net.Addr][]byte{s.Addr(): connectFrame("t"), s.WSAddr(): []byte("GET / HTTP/1.0\r\n\r\n")}
@@ -36,7 +36,7 @@ func TestTLS_WaitingForAPlaceDoesNotCountAgainstTheTimeout(t *testing.T) {
 func TestTLS_SilentConnectionsAreEvictedBeforeAnOlderOneThatWaits(t *testing.T) {
 	t.Parallel()
 	gate := handshake.NewGate(1)
-	s, _ := secured(t, newFakeEngine(1), func(o *Options) {
+	s, _ := serveTLS(t, newFakeEngine(1), func(o *Options) {
 		o.Handshakes, o.AuthTimeout, o.MaxConnections = gate, time.Hour, 2*minEvictable
 	})
 	release := handshaketest.Occupy(t, gate)

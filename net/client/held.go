@@ -13,20 +13,21 @@ import (
 )
 
 const (
-	// validators is the number of batch validation workers per event loop.
-	validators = 2
-	// maxValidating bounds one connection's batches at the validators, so that a deep pipeline cannot starve other connections.
+	// validatorsPerLoop is the number of batch validation workers per event loop.
+	validatorsPerLoop = 2
+	// maxValidating bounds one connection's batches at the validators, so that a deep pipeline cannot starve other
+	// connections.
 	maxValidating = 8
-	// heldCost is what a held request counts against Options.OwnedBytes besides its payload.
-	heldCost = 128
+	// heldRequestOverhead is what a held request counts against Options.OwnedBytes besides its payload.
+	heldRequestOverhead = 128
 )
 
-// heldQueue keeps a connection's requests in order while workers validate its batches: whatever follows such a batch waits here, and the
-// engine gets it all in the order of arrival. It belongs to the loop.
+// heldQueue keeps a connection's requests in order while workers validate its batches: whatever follows such a batch
+// waits here, and the engine gets it all in the order of arrival. It belongs to the loop.
 type heldQueue struct {
-	first, last *heldRequest
-	unstarted   *heldRequest // the first one that startValidation has not passed
-	validating  int
+	first, last    *heldRequest
+	nextToValidate *heldRequest // the first one that startValidation has not passed
+	validating     int
 }
 
 func (q *heldQueue) active() bool { return q.first != nil }
@@ -36,23 +37,24 @@ type backdater interface{ Backdate(waited time.Duration) }
 
 // heldRequest is a request that has its number but has not reached the engine.
 type heldRequest struct {
-	next      *heldRequest
-	conn      *conn
-	req       uint64
-	op        protocol.Op
-	read      time.Duration // when it arrived
-	unchecked bool          // a batch for the validators
-	interrupt bool          // the connection's PULLs are to be interrupted after this request
+	next            *heldRequest
+	conn            *conn
+	req             uint64
+	op              protocol.Op
+	arrivedAt       time.Duration // when it arrived
+	needsValidation bool          // a batch for the validators
+	interruptPulls  bool          // the connection's PULLs are to be interrupted after this request
 
 	// payload lies in frame if the request arrived in a large buffer of its own, and otherwise in clone.
 	payload []byte
 	frame   coord.Releaser
 	clone   *bytebufferpool.ByteBuffer
 
-	// refs counts the queue, or the engine after it, and a validator. The validator sets err, then checked.
-	refs    atomic.Int32
-	err     error
-	checked atomic.Bool
+	// refs counts one reference for the queue, which may pass to the engine, and one for a validator. The validator
+	// sets err before validated.
+	refs      atomic.Int32
+	err       error
+	validated atomic.Bool
 }
 
 var (
@@ -68,21 +70,21 @@ func clonePool(size int) *bytebufferpool.Pool {
 	return &largeClones
 }
 
-// hold queues a request. frame, which owns payload, is handed over; if it is nil, payload is copied.
-func (c *conn) hold(req uint64, op protocol.Op, payload []byte, frame coord.Releaser, unchecked bool) {
+// holdRequest queues a request. frame, which owns payload, is handed over; if it is nil, payload is copied.
+func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coord.Releaser, unchecked bool) {
 	var clone *bytebufferpool.ByteBuffer
 	if frame == nil {
 		clone = clonePool(len(payload)).Get()
 		clone.Set(payload)
-		if payload = clone.B; !c.srv.frames.owned.take(int64(cap(payload)) + heldCost) {
+		if payload = clone.B; !c.srv.frames.engineOwned.tryReserve(int64(cap(payload)) + heldRequestOverhead) {
 			clonePool(len(payload)).Put(clone)
 			c.completeOverloaded(req, op)
 			return
 		}
 	}
 	h := heldRequests.Get().(*heldRequest)
-	h.conn, h.req, h.op, h.unchecked, h.payload, h.frame, h.clone = c, req, op, unchecked, payload, frame, clone
-	h.read = c.loop.now
+	h.conn, h.req, h.op, h.needsValidation, h.payload, h.frame, h.clone = c, req, op, unchecked, payload, frame, clone
+	h.arrivedAt = c.loop.now
 	h.refs.Store(1)
 	q := &c.held
 	if q.active() {
@@ -90,13 +92,13 @@ func (c *conn) hold(req uint64, op protocol.Op, payload []byte, frame coord.Rele
 	} else {
 		q.first = h
 	}
-	q.last, q.unstarted = h, cmp.Or(q.unstarted, h)
+	q.last, q.nextToValidate = h, cmp.Or(q.nextToValidate, h)
 	c.startValidation()
 }
 
 func (c *conn) startValidation() {
-	for q := &c.held; q.unstarted != nil && q.validating < maxValidating; q.unstarted = q.unstarted.next {
-		if h := q.unstarted; h.unchecked {
+	for q := &c.held; q.nextToValidate != nil && q.validating < maxValidating; q.nextToValidate = q.nextToValidate.next {
+		if h := q.nextToValidate; h.needsValidation {
 			q.validating++
 			h.refs.Add(1)
 			c.srv.validators.submit(h)
@@ -108,8 +110,8 @@ func (c *conn) startValidation() {
 func (h *heldRequest) run() {
 	if h.refs.Load() > 1 { // otherwise the connection has closed
 		h.err = validateBatch(h.payload)
-		h.checked.Store(true)
-		h.conn.later()
+		h.validated.Store(true)
+		h.conn.postToLoop()
 	}
 	h.Release()
 }
@@ -122,7 +124,7 @@ func (h *heldRequest) Release() {
 	if h.frame != nil {
 		h.frame.Release()
 	} else {
-		h.conn.srv.frames.owned.used.Add(-int64(cap(h.payload)) - heldCost)
+		h.conn.srv.frames.engineOwned.used.Add(-int64(cap(h.payload)) - heldRequestOverhead)
 		clonePool(len(h.payload)).Put(h.clone)
 	}
 	*h = heldRequest{}
@@ -132,14 +134,14 @@ func (h *heldRequest) Release() {
 // submitHeld hands the engine every request before the first batch that is still being validated.
 func (c *conn) submitHeld() {
 	q := &c.held
-	for h := q.first; h != nil && (!h.unchecked || h.checked.Load()); h = q.first {
-		if q.first = h.next; h.unchecked {
+	for h := q.first; h != nil && (!h.needsValidation || h.validated.Load()); h = q.first {
+		if q.first = h.next; h.needsValidation {
 			q.validating--
 			c.startValidation()
 		}
-		interrupt := h.interrupt
-		c.announce()
-		c.loop.submitted = true
+		interrupt := h.interruptPulls
+		c.markKnownToEngine()
+		c.loop.needsFlush = true
 		if !h.submit() {
 			h.Release()
 		}
@@ -149,7 +151,8 @@ func (c *conn) submitHeld() {
 	}
 }
 
-// submit reports whether it handed h over to the engine. The payload of a publish was decoded on arrival, so decoding cannot fail here.
+// submit reports whether it handed h over to the engine. The payload of a publish was decoded on arrival, so decoding
+// cannot fail here.
 func (h *heldRequest) submit() (kept bool) {
 	c, l := h.conn, h.conn.loop
 	var own coord.Releaser
@@ -157,7 +160,7 @@ func (h *heldRequest) submit() (kept bool) {
 		own = h
 	}
 	if in, ok := l.ingress.(backdater); ok && h.err == nil && (h.op == protocol.OpPub || h.op == protocol.OpPubBatch) {
-		in.Backdate(c.srv.now() - h.read)
+		in.Backdate(c.srv.now() - h.arrivedAt)
 	}
 	switch {
 	case h.err != nil:
@@ -165,7 +168,7 @@ func (h *heldRequest) submit() (kept bool) {
 		return false
 	case h.op == protocol.OpPubBatch:
 		_ = l.pubBatch.Decode(h.payload)
-		l.batches.PublishBatch(c, h.req, &l.pubBatch, own)
+		l.batchIngress.PublishBatch(c, h.req, &l.pubBatch, own)
 	case h.op == protocol.OpPub:
 		_ = l.pub.Decode(h.payload)
 		c.submitPub(h.req, own)

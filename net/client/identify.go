@@ -5,11 +5,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// identify notes the client's name. IDENTIFY has no response, and follows a successful CONNECT.
-func (c *conn) identify(payload []byte) {
+// handleIdentify notes the client's name. IDENTIFY has no response, and follows a successful CONNECT.
+func (c *conn) handleIdentify(payload []byte) {
 	var m protocol.Identify
 	if err := m.Decode(payload); err != nil {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpIdentify, errorText(err, protocol.CodeMalformedPayload))
+		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpIdentify, errorText(err, protocol.CodeMalformedPayload))
 		return
 	}
 	named := *c.login.Load()

@@ -12,13 +12,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// receive takes in the bytes of one readable event. It returns false if the client has closed or the socket is broken.
+// receive processes the bytes of one readable event. It returns false if the client has closed or the socket is broken.
 func (c *conn) receive(b []byte) bool {
 	if c.tls != nil {
 		return c.decrypt(b)
 	}
-	c.intake(b)
-	return c.readInto()
+	c.parseFrames(b)
+	return c.readLargeFrame()
 }
 
 // countIn counts n received bytes of frames.
@@ -27,13 +27,13 @@ func (c *conn) countIn(n int) {
 	c.bytesIn.Add(uint64(n))
 }
 
-// intake takes the frames of one readable event apart. All of b is used before it returns: whole frames where they lie,
-// the beginning of one that is not complete by copying it away, since b is the loop's buffer.
-func (c *conn) intake(b []byte) {
+// parseFrames handles the complete frames of b in place. It copies a trailing incomplete frame, because b is the loop's
+// read buffer.
+func (c *conn) parseFrames(b []byte) {
 	c.countIn(len(b))
-	for len(b) > 0 && c.reading() {
-		if c.part.active() {
-			b = c.resume(b)
+	for len(b) > 0 && c.acceptsFrames() {
+		if c.partial.active() {
+			b = c.continuePartialFrame(b)
 			continue
 		}
 		op, payload, n, err := c.parseFrame(b)
@@ -41,17 +41,17 @@ func (c *conn) intake(b []byte) {
 		case err != nil:
 			c.refuseFrame(b, err)
 		case n == 0:
-			c.partSince = c.loop.now
-			c.begin(b)
+			c.partialSince = c.loop.now
+			c.beginPartialFrame(b)
 			return
 		default:
 			b = b[n:]
-			c.frame(op, payload, nil)
+			c.handleFrame(op, payload, nil)
 		}
 	}
 }
 
-// refuseFrame answers a frame whose header broke the rules.
+// refuseFrame responds to an invalid frame header and closes the connection.
 func (c *conn) refuseFrame(head []byte, err error) {
 	code, ok := protocol.CodeOf(err)
 	if !ok {
@@ -61,105 +61,107 @@ func (c *conn) refuseFrame(head []byte, err error) {
 	if len(head) >= protocol.HeaderSize {
 		op = protocol.Op(head[protocol.LengthSize])
 	}
-	c.refuse(code, op, errorText(err, code))
+	c.failAndClose(code, op, errorText(err, code))
 }
 
-// errorText is what went wrong, followed by what to do about it.
+// errorText returns the text of err, followed by the advice for its code.
 func errorText(err error, code protocol.ErrorCode) string {
 	return err.Error() + " (" + code.Text() + ")"
 }
 
-// begin keeps the first bytes of a frame, fewer than the frame has; their header is known to be sound.
-func (c *conn) begin(b []byte) {
-	p := &c.part
+// beginPartialFrame saves b, the start of an incomplete frame that parseFrame has accepted.
+func (c *conn) beginPartialFrame(b []byte) {
+	p := &c.partial
 	if len(b) < protocol.HeaderSize {
-		p.n = copy(p.head[:], b)
+		p.headLen = copy(p.head[:], b)
 		return
 	}
-	p.total, _, _ = protocol.FrameLen(b)
-	if c.admits(protocol.Op(b[protocol.LengthSize]), p.total) {
-		c.take(b)
+	p.frameLen, _, _ = protocol.FrameLen(b)
+	if c.enforcePreConnectLimits(protocol.Op(b[protocol.LengthSize]), p.frameLen) {
+		c.appendToPartialFrame(b)
 	}
 }
 
-// resume adds the bytes at the start of b to the incomplete frame, handles it if it is complete, and returns the rest.
-func (c *conn) resume(b []byte) []byte {
-	p := &c.part
+// continuePartialFrame adds the bytes at the start of b to the incomplete frame, handles it if it is complete, and
+// returns the rest.
+func (c *conn) continuePartialFrame(b []byte) []byte {
+	p := &c.partial
 	if p.buf == nil {
-		n := copy(p.head[p.n:], b)
-		p.n += n
+		n := copy(p.head[p.headLen:], b)
+		p.headLen += n
 		b = b[n:]
-		op, _, n, err := c.parseFrame(p.head[:p.n])
+		op, _, n, err := c.parseFrame(p.head[:p.headLen])
 		switch {
 		case err != nil:
-			c.refuseFrame(p.head[:p.n], err)
+			c.refuseFrame(p.head[:p.headLen], err)
 			return nil
 		case n > 0: // the smallest frame is a header
-			p.n = 0
-			c.frame(op, nil, nil)
+			p.headLen = 0
+			c.handleFrame(op, nil, nil)
 			return b
-		case p.n < protocol.HeaderSize:
+		case p.headLen < protocol.HeaderSize:
 			return b
 		}
-		p.total, _, _ = protocol.FrameLen(p.head[:])
-		if !c.admits(protocol.Op(p.head[protocol.LengthSize]), p.total) {
+		p.frameLen, _, _ = protocol.FrameLen(p.head[:])
+		if !c.enforcePreConnectLimits(protocol.Op(p.head[protocol.LengthSize]), p.frameLen) {
 			return nil
 		}
 		if len(b) == 0 {
-			return nil // the buffer can wait for the byte behind the op
+			return nil // allocate the buffer when the payload begins to arrive
 		}
 	}
-	b = c.take(b)
-	c.complete()
+	b = c.appendToPartialFrame(b)
+	c.handleFrameIfComplete()
 	return b
 }
 
-// take moves bytes of b into the incomplete frame's buffer and returns the rest.
-func (c *conn) take(b []byte) []byte {
-	n := c.room(len(b))
+// appendToPartialFrame moves bytes of b into the incomplete frame's buffer and returns the rest.
+func (c *conn) appendToPartialFrame(b []byte) []byte {
+	n := c.reserveFrameSpace(len(b))
 	if n == 0 {
 		return nil
 	}
-	buf := c.part.buf
+	buf := c.partial.buf
 	buf.b = append(buf.b, b[:n]...)
 	return b[n:]
 }
 
-// room is partial.room; where there is none the connection is closed and 0 returned.
-func (c *conn) room(arriving int) int {
+// reserveFrameSpace calls partialFrame.reserve with the connection's budget. If that is exhausted, it starts closing
+// the connection and returns 0.
+func (c *conn) reserveFrameSpace(arriving int) int {
 	from := &c.srv.frames.partial
 	if c.phase == phaseConnecting {
-		from = &c.srv.frames.stranger
+		from = &c.srv.frames.unauthenticated
 	}
-	n := c.part.room(&c.srv.frames, from, arriving)
+	n := c.partial.reserve(&c.srv.frames, from, arriving)
 	if n == 0 {
-		c.srv.warn(logevent.ClientFrameMemoryFull, "connection closed: memory limit for incomplete frames reached", slog.Int64("limit_bytes", from.limit))
-		c.refuse(protocol.CodeBackpressure, 0, "the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
+		c.srv.warnRateLimited(logevent.ClientFrameMemoryFull, "connection closed: memory limit for incomplete frames reached", slog.Int64("limit_bytes", from.limit))
+		c.failAndClose(protocol.CodeBackpressure, 0, "the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
 	}
 	return n
 }
 
-// complete handles the incomplete frame if it is none any more.
-func (c *conn) complete() {
-	buf := c.part.buf
-	if buf == nil || len(buf.b) < c.part.total {
+// handleFrameIfComplete handles the partial frame if all of it has arrived.
+func (c *conn) handleFrameIfComplete() {
+	buf := c.partial.buf
+	if buf == nil || len(buf.b) < c.partial.frameLen {
 		return
 	}
-	c.part = partial{}
-	if !c.frame(protocol.Op(buf.b[protocol.LengthSize]), buf.b[protocol.HeaderSize:], buf) {
+	c.partial = partialFrame{}
+	if !c.handleFrame(protocol.Op(buf.b[protocol.LengthSize]), buf.b[protocol.HeaderSize:], buf) {
 		buf.Release()
 	}
 }
 
-// readInto continues a large frame straight from the socket into its buffer, which saves a copy. False: the client has
-// closed, or the socket is broken.
-func (c *conn) readInto() bool {
-	p := &c.part
-	for left := turnBytes; left > 0 && p.buf != nil && p.total-len(p.buf.b) >= readIntoMin; {
-		if len(p.buf.b) == cap(p.buf.b) && c.room(1) == 0 {
+// readLargeFrame reads the rest of a large frame from the socket straight into its buffer, which saves a copy. It
+// returns false if the client has closed or the socket is broken.
+func (c *conn) readLargeFrame() bool {
+	p := &c.partial
+	for left := turnBytes; left > 0 && p.buf != nil && p.frameLen-len(p.buf.b) >= readIntoMin; {
+		if len(p.buf.b) == cap(p.buf.b) && c.reserveFrameSpace(1) == 0 {
 			return true
 		}
-		n, err := unix.Read(c.fd, p.spare())
+		n, err := unix.Read(c.fd, p.freeSpace())
 		switch {
 		case errors.Is(err, unix.EAGAIN):
 			return true
@@ -170,30 +172,30 @@ func (c *conn) readInto() bool {
 			return false
 		}
 		left -= n
-		c.extend(n)
+		c.extendPartialFrame(n)
 	}
 	return true
 }
 
-// extend adds the n bytes that were read into part.spare to the incomplete frame.
-func (c *conn) extend(n int) {
-	buf := c.part.buf
+// extendPartialFrame adds the n bytes that were read into partial.freeSpace to the incomplete frame.
+func (c *conn) extendPartialFrame(n int) {
+	buf := c.partial.buf
 	buf.b = buf.b[:len(buf.b)+n]
 	c.countIn(n)
-	c.complete()
+	c.handleFrameIfComplete()
 }
 
-// admits refuses what can't be right before CONNECT has succeeded. It is asked as soon as a frame's header is there: who has shown no
-// token gets no memory for a frame that is refused in the end.
-func (c *conn) admits(op protocol.Op, size int) bool {
+// enforcePreConnectLimits fails the connection and returns false if the frame is not allowed before CONNECT. It runs as
+// soon as the header has arrived, so that an unauthenticated client gets no memory for a frame that will be refused.
+func (c *conn) enforcePreConnectLimits(op protocol.Op, size int) bool {
 	switch {
 	case c.phase != phaseConnecting:
 		return true
 	case op != protocol.OpConnect && op != protocol.OpPing && op != protocol.OpErr:
-		c.refuse(protocol.CodeNotAuthenticated, op, "")
+		c.failAndClose(protocol.CodeNotAuthenticated, op, "")
 		return false
 	case size > maxConnectFrame:
-		c.refuse(protocol.CodeMalformedPayload, op,
+		c.failAndClose(protocol.CodeMalformedPayload, op,
 			fmt.Sprintf("a frame of %d bytes exceeds the limit of %d before CONNECT: fix the client", size, maxConnectFrame))
 		return false
 	default:
@@ -201,68 +203,69 @@ func (c *conn) admits(op protocol.Op, size int) bool {
 	}
 }
 
-// frame handles one complete frame. payload aliases buf's memory, if there is a buf; true says that buf was handed on.
-func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) {
-	c.heard = c.loop.now
-	if !c.admits(op, protocol.HeaderSize+len(payload)) {
+// handleFrame dispatches one complete frame. If buf is not nil, payload points into it, and kept reports that ownership
+// of buf has been passed on.
+func (c *conn) handleFrame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) {
+	c.lastFrameAt = c.loop.now
+	if !c.enforcePreConnectLimits(op, protocol.HeaderSize+len(payload)) {
 		return false
 	}
-	c.noteUse(op)
+	c.noteMixedUse(op)
 	switch op {
 	case protocol.OpPub:
-		return c.publish(payload, buf)
+		return c.handlePub(payload, buf)
 	case protocol.OpPubBatch:
-		return c.publishBatch(payload, buf)
+		return c.handlePubBatch(payload, buf)
 	case protocol.OpSub:
-		c.subscribe(payload)
+		c.handleSub(payload)
 	case protocol.OpConnect:
-		c.connect(payload)
+		c.handleConnect(payload)
 	case protocol.OpPing:
 		if err := protocol.DecodePing(payload); err != nil {
-			c.refuse(protocol.CodeMalformedPayload, op, errorText(err, protocol.CodeMalformedPayload))
+			c.failAndClose(protocol.CodeMalformedPayload, op, errorText(err, protocol.CodeMalformedPayload))
 			return false
 		}
 		c.interruptPulls()
-		if c.hasRoom(op) {
-			c.Complete(c.request(), pong)
+		if c.enforceInFlightLimit(op) {
+			c.Complete(c.newRequestNumber(), pingResponse)
 		}
 	case protocol.OpPartitions:
-		c.partitions(payload)
+		c.handlePartitions(payload)
 	case protocol.OpIdentify:
-		c.identify(payload)
+		c.handleIdentify(payload)
 	case protocol.OpReauth:
-		c.reauth(payload)
+		c.handleReauth(payload)
 	case protocol.OpErr:
-		c.logErr(payload)
+		c.logClientError(payload)
 	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef,
 		protocol.OpLease:
-		c.refuse(protocol.CodeMalformedPayload, op, "only the broker sends "+op.String()+": fix the client")
+		c.failAndClose(protocol.CodeMalformedPayload, op, "only the broker sends "+op.String()+": fix the client")
 	case protocol.OpDeclare, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,
 		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen,
 		protocol.OpRoute, protocol.OpSetRoute, protocol.OpDefinition, protocol.OpBackup, protocol.OpTransfer, protocol.OpStats:
-		c.control(op, payload)
+		c.handleRequest(op, payload)
 	}
 	return false
 }
 
 var (
-	pong      = protocol.AppendOKEmpty(nil, protocol.OpPing)
-	connected = protocol.AppendOKEmpty(nil, protocol.OpConnect)
+	pingResponse    = protocol.AppendOKEmpty(nil, protocol.OpPing)
+	connectResponse = protocol.AppendOKEmpty(nil, protocol.OpConnect)
 )
 
-// publish hands a PUB on, or answers that there is no room.
-func (c *conn) publish(payload []byte, buf *frameBuf) (kept bool) {
+// handlePub checks a PUB and passes it to the engine, or responds with an error.
+func (c *conn) handlePub(payload []byte, buf *frameBuf) (kept bool) {
 	l := c.loop
 	if err := l.pub.Decode(payload); err != nil {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpPub, errorText(err, protocol.CodeMalformedPayload))
+		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpPub, errorText(err, protocol.CodeMalformedPayload))
 		return false
 	}
 	c.interruptPulls()
-	if !c.hasRoom(protocol.OpPub) {
+	if !c.enforceInFlightLimit(protocol.OpPub) {
 		return false
 	}
-	req := c.request()
+	req := c.newRequestNumber()
 	if c.grants != nil {
 		ok, known := c.mayPublish(req, protocol.OpPub, uint32(l.pub.TopicID), protocol.UnknownIncarnation, len(payload))
 		if !ok {
@@ -273,29 +276,30 @@ func (c *conn) publish(payload []byte, buf *frameBuf) (kept bool) {
 			_ = l.pub.Decode(payload)
 		}
 	}
-	c.uses.addID(l.pub.TopicID)
-	c.publishes.note(req)
+	c.usedTopics.addID(l.pub.TopicID)
+	c.lastPublish.note(req)
 	own, ok := c.admitPublish(buf)
 	switch {
 	case !ok:
 		c.completeBusy(req)
 	case c.held.active():
-		c.hold(req, protocol.OpPub, payload, own, false)
+		c.holdRequest(req, protocol.OpPub, payload, own, false)
 	default:
-		c.announce()
-		l.submitted = true
+		c.markKnownToEngine()
+		l.needsFlush = true
 		c.submitPub(req, own)
 	}
 	return own != nil
 }
 
-// admitPublish reports whether the connection may have another publish in flight. own is buf if that is large enough to be handed over.
+// admitPublish reports whether the connection may have another publish in flight. own is buf if that is large enough to
+// be handed over.
 func (c *conn) admitPublish(buf *frameBuf) (own coord.Releaser, ok bool) {
-	ok = c.pending() <= c.srv.opts.MaxPending
+	ok = c.requestsInFlight() <= c.srv.opts.MaxPending
 	if !ok || buf == nil || len(buf.b) < ownedFrameMin {
 		return nil, ok
 	}
-	if !buf.own() {
+	if !buf.transferToEngine() {
 		return nil, false
 	}
 	return buf, true
@@ -310,19 +314,19 @@ func (c *conn) submitPub(req uint64, own coord.Releaser) {
 	}
 }
 
-// control hands any other request on.
-func (c *conn) control(op protocol.Op, payload []byte) {
+// handleRequest checks a request other than PUB and PUB_BATCH, and passes it to the engine.
+func (c *conn) handleRequest(op protocol.Op, payload []byte) {
 	if op != protocol.OpPull {
 		c.interruptPulls()
 	}
-	if !c.hasRoom(op) {
+	if !c.enforceInFlightLimit(op) {
 		return
 	}
-	req := c.request()
+	req := c.newRequestNumber()
 	if c.grants != nil && !c.mayRequest(req, op, payload) {
 		return
 	}
-	c.uses.addRequest(op, payload)
+	c.usedTopics.addRequest(op, payload)
 	if op == protocol.OpBackup && !c.admitBackup(req, payload) {
 		return
 	}
@@ -330,7 +334,7 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 		c.auditDeclare(req, payload)
 	}
 	if op == protocol.OpStats {
-		c.stats(req, payload)
+		c.handleStats(req, payload)
 		return
 	}
 	if op == protocol.OpTransfer {
@@ -343,96 +347,96 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 		c.auditDefinition(req, payload)
 	}
 	if op == protocol.OpTxPrepare || op == protocol.OpTxEnd {
-		c.publishes.note(req)
+		c.lastPublish.note(req)
 	}
 	if op == protocol.OpPull {
-		c.pulled, c.pull = true, req
+		c.hasPulled, c.lastPull = true, req
 	}
 	if c.held.active() {
-		c.hold(req, op, payload, nil, false)
+		c.holdRequest(req, op, payload, nil, false)
 		return
 	}
-	c.announce()
-	c.loop.submitted = true
+	c.markKnownToEngine()
+	c.loop.needsFlush = true
 	c.loop.ingress.Request(c, req, op, payload)
 }
 
-// announce notes that the engine knows the connection. Set once: other goroutines read it, see taken.
-func (c *conn) announce() {
-	if !c.announced {
-		c.announced = true
+// markKnownToEngine sets knownToEngine. It writes only once, because other goroutines read the field in consumeSent.
+func (c *conn) markKnownToEngine() {
+	if !c.knownToEngine {
+		c.knownToEngine = true
 	}
 }
 
-// interruptPulls ends the PULLs that are not answered yet, once: a request has arrived behind them. Whether they are
-// waiting already is not asked: the PULL may be on its way to where that is known.
+// interruptPulls ends the unanswered PULLs, at most once each, because a later request has arrived. It does not check
+// whether they are waiting yet, since a PULL may still be on its way to its delivery loop.
 func (c *conn) interruptPulls() {
-	if !c.pulled || c.interrupted == c.pull+1 || c.head.Load() > c.pull {
+	if !c.hasPulled || c.interruptedPullEnd == c.lastPull+1 || c.responseHead.Load() > c.lastPull {
 		return
 	}
-	c.interrupted = c.pull + 1
+	c.interruptedPullEnd = c.lastPull + 1
 	if c.held.active() {
-		c.held.last.interrupt = true
+		c.held.last.interruptPulls = true
 		return
 	}
-	c.loop.submitted = true
+	c.loop.needsFlush = true
 	c.loop.ingress.Interrupt(c)
 }
 
-// hasRoom ends a connection that goes on sending without minding that it gets no answers, or that they pile up before it has shown a
-// token: what is queued for it then must not count among what all connections share.
-func (c *conn) hasRoom(op protocol.Op) bool {
-	if c.pending() < 2*c.srv.opts.MaxPending && (c.phase != phaseConnecting || c.Outstanding() < outboundGrain/2) {
+// enforceInFlightLimit closes the connection and returns false if it has twice MaxPending requests in flight. It does
+// the same if unread responses pile up before CONNECT, so that they never count in Server.outboundBytes.
+func (c *conn) enforceInFlightLimit(op protocol.Op) bool {
+	if c.requestsInFlight() < 2*c.srv.opts.MaxPending && (c.phase != phaseConnecting || c.Outstanding() < outboundCountStep/2) {
 		return true
 	}
 	c.Shut(protocol.CodeBackpressure, op, "too many requests in flight on this connection: read the responses and send fewer at a time")
-	c.closing(c.loop.now + c.srv.opts.Linger)
+	c.beginClosing(c.loop.now + c.srv.opts.Linger)
 	return false
 }
 
-// completeBusy answers a PUB with 0x4001 in its turn; the slot needs no memory for it.
+// completeBusy responds to a PUB with the backpressure error (0x4001), in order and without allocating.
 func (c *conn) completeBusy(req uint64) {
-	c.srv.busy.Add(1)
+	c.srv.backpressured.Add(1)
 	c.mu.Lock()
-	if !c.cut {
-		c.answers.putBusy(req)
-		c.drain()
+	if !c.outputEnded {
+		c.responses.putBusy(req)
+		c.queueReadyResponses()
 	}
 	c.mu.Unlock()
 }
 
-// connect checks version and token.
-func (c *conn) connect(payload []byte) {
+// handleConnect checks the protocol version and authenticates the client.
+func (c *conn) handleConnect(payload []byte) {
 	if c.phase != phaseConnecting {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpConnect, "duplicate CONNECT: send it only once")
+		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpConnect, "duplicate CONNECT: send it only once")
 		return
 	}
-	if len(payload) > 0 && !c.srv.speaks(payload[0]) { // another version's payload may look different
-		c.refuse(protocol.CodeUnsupportedVersion, protocol.OpConnect, "")
+	if len(payload) > 0 && !c.srv.supportsVersion(payload[0]) { // before decoding: other versions may differ
+		c.failAndClose(protocol.CodeUnsupportedVersion, protocol.OpConnect, "")
 		return
 	}
 	var m protocol.Connect
 	if err := m.Decode(payload); err != nil {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpConnect, errorText(err, protocol.CodeMalformedPayload))
+		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpConnect, errorText(err, protocol.CodeMalformedPayload))
 		return
 	}
 	if !c.authenticate(m.Token, m.Version) {
 		c.srv.authFailures.Add(1)
 		c.phase = phaseDenied
-		c.until = c.loop.now + c.srv.opts.AuthDelay
+		c.phaseDeadline = c.loop.now + c.srv.opts.AuthDelay
 		return
 	}
 	c.phase, c.v2 = phaseOpen, m.Version == protocol.WireVersion2
 	c.followsRoutes = m.Flags&protocol.ConnectFlagRoutes != 0
-	c.direct.Store(true)
-	c.Complete(c.request(), c.greeting())
+	c.directWritesAllowed.Store(true)
+	c.Complete(c.newRequestNumber(), c.connectOKFrame())
 }
 
-// logErr notes what a client complains about; nothing answers an ERR.
-func (c *conn) logErr(payload []byte) {
+// logClientError logs an ERR from the client. It has no response.
+func (c *conn) logClientError(payload []byte) {
 	var m protocol.ErrFrame
 	if err := m.Decode(payload); err != nil {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpErr, errorText(err, protocol.CodeMalformedPayload))
+		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpErr, errorText(err, protocol.CodeMalformedPayload))
 		return
 	}
 	c.srv.debug(c, "the client reports an error", slog.Any("error", m.Err()))

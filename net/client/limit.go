@@ -13,22 +13,25 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Telling a client that the broker is full takes a descriptor, a goroutine and perhaps a TLS handshake, when the broker can least afford them.
+// Sending the connection-limit error takes a descriptor, a goroutine and perhaps a TLS handshake, when the broker can
+// least afford them.
 const (
-	// maxRefusals is how many connections over the limit may be open to be told so. Further ones are closed at once.
+	// maxRefusals is how many connections over the limit may stay open to receive the error. Further ones are closed at
+	// once.
 	maxRefusals = 16
-	// refusalRest is how long a refusal's slot stays taken after its connection has closed. It caps handshakes at 160 a second.
-	refusalRest = 100 * time.Millisecond
+	// refusalCooldown is how long a refusal's slot stays taken after its connection has closed. It caps handshakes at
+	// 160 a second.
+	refusalCooldown = 100 * time.Millisecond
 )
 
 // connLimit is the connection limit and the slots of the connections that are being refused. Any goroutine.
 type connLimit struct {
 	max      atomic.Int64
 	refusals atomic.Int32
-	// local counts the connections of LocalDialer, whose second end is a descriptor of this process too.
-	local           atomic.Int64
+	// localConns counts the connections of LocalDialer, whose second end is a descriptor of this process too.
+	localConns      atomic.Int64
 	unauthenticated connlimit.Evictable
-	freed           chan struct{} // signaled when a connection has closed
+	slotFreed       chan struct{} // signaled when a connection has closed
 }
 
 // beginRefusal takes a slot if one is free; endRefusal must follow then.
@@ -40,42 +43,44 @@ func (l *connLimit) beginRefusal() bool {
 	return true
 }
 
-func (l *connLimit) endRefusal() { time.AfterFunc(refusalRest, func() { l.refusals.Add(-1) }) }
+func (l *connLimit) endRefusal() { time.AfterFunc(refusalCooldown, func() { l.refusals.Add(-1) }) }
 
-// reason is what a refused client is told. It must fit the 123 bytes of a WebSocket close reason.
-func (l *connLimit) reason() string {
+// refusalText is the error text for a refused client. It must fit the 123 bytes of a WebSocket close reason.
+func (l *connLimit) refusalText() string {
 	return fmt.Sprintf("connection limit reached (%d connections): close unused clients, raise the broker's open-file limit, or retry later", l.max.Load())
 }
 
-// maxBudget bounds SetDescriptorBudget, for processes without a limit on open files.
-const maxBudget = 1 << 22
+// maxDescriptorBudget bounds SetDescriptorBudget, for processes without a limit on open files.
+const maxDescriptorBudget = 1 << 22
 
-// SetDescriptorBudget sets the connection limit to the number of connections that fit into n file descriptors, and returns it. Open
-// connections stay open. Outside the budget the server holds its listeners, 16 descriptors for connections that it is refusing, 4 for
-// each event loop (5 with RingSends) and 2 for full sockets. Any goroutine, before or after Start.
+// SetDescriptorBudget sets the connection limit to the number of connections that fit into n file descriptors, and
+// returns it. Open connections stay open. Outside the budget the server holds its listeners, 16 descriptors for
+// connections that it is refusing, 4 for each event loop (5 with RingSends) and 2 for full sockets. Any goroutine,
+// before or after Start.
 func (s *Server) SetDescriptorBudget(n int) int {
-	n = s.opts.connectionsFor(min(n, maxBudget))
+	n = s.opts.connectionsFor(min(n, maxDescriptorBudget))
 	s.limit.max.Store(int64(n))
 	return n
 }
 
 // connectionsFor returns how many connections fit into a number of file descriptors, at least 1.
 func (o *Options) connectionsFor(descriptors int) int {
-	if o.relayed() {
+	if o.usesRelays() {
 		descriptors /= relayDescriptors
 	}
 	return max(descriptors, 1)
 }
 
-// relayed reports whether connections may need relays, as WebSockets do.
-func (o *Options) relayed() bool { return o.WSAddr != "" }
+// usesRelays reports whether connections may need relays, as WebSockets do.
+func (o *Options) usesRelays() bool { return o.WSAddr != "" }
 
-// room counts a new connection and reports whether it is within the limit.
-func (s *Server) room() bool {
+// admitConnection takes a slot for a new connection, evicting an unauthenticated one if necessary. It returns false if
+// the limit is reached.
+func (s *Server) admitConnection() bool {
 	if !s.takeSlot() && !s.evictUnauthenticated() {
 		limit := s.limit.max.Load()
 		s.rejected.Add(1)
-		s.warn(logevent.ClientLimitReached, "connection refused: connection limit reached", slog.Int64("limit", limit))
+		s.warnRateLimited(logevent.ClientLimitReached, "connection refused: connection limit reached", slog.Int64("limit", limit))
 		return false
 	}
 	s.accepted.Add(1)
@@ -85,8 +90,8 @@ func (s *Server) room() bool {
 // takeSlot counts a connection unless that would exceed the limit. freeSlot undoes it.
 func (s *Server) takeSlot() bool {
 	limit := s.limit.max.Load()
-	if !s.opts.relayed() { // otherwise every connection is budgeted with enough descriptors
-		limit -= s.limit.local.Load()
+	if !s.opts.usesRelays() { // otherwise every connection is budgeted with enough descriptors
+		limit -= s.limit.localConns.Load()
 	}
 	if s.connections.Add(1) > limit {
 		s.connections.Add(-1)
@@ -98,30 +103,31 @@ func (s *Server) takeSlot() bool {
 func (s *Server) freeSlot() {
 	s.connections.Add(-1)
 	select {
-	case s.limit.freed <- struct{}{}:
+	case s.limit.slotFreed <- struct{}{}:
 	default:
 	}
 }
 
-// turnAway answers the CONNECT of a connection over the limit with a retriable error, and closes it. It does not block.
-func (s *Server) turnAway(nc *net.TCPConn) {
-	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, s.limit.reason())
+// refuseOverLimit responds to the CONNECT of a connection over the limit with a retriable error, and closes it. It does
+// not block.
+func (s *Server) refuseOverLimit(nc *net.TCPConn) {
+	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, s.limit.refusalText())
 	deadline := time.Now().Add(s.opts.AuthTimeout)
 	_ = nc.SetDeadline(deadline)
 	if s.opts.TLS == nil {
 		_, _ = nc.Write(frame) // fits the empty socket buffer, so it needs no slot
 	}
-	v := &guest{nc: nc}
-	if !s.limit.beginRefusal() || !s.guests.add(v) { // add fails only during shutdown, when slots no longer matter
+	v := &offLoopConn{nc: nc}
+	if !s.limit.beginRefusal() || !s.offLoop.add(v) { // add fails only during shutdown, when slots no longer matter
 		_ = nc.Close()
 		return
 	}
 	go func() {
-		defer s.guests.leave(v)
+		defer s.offLoop.remove(v)
 		defer s.limit.endRefusal()
 		if s.opts.TLS != nil {
 			var out net.Conn = nc
-			if first, _ := peek(nc); first == helloByte {
+			if first, _ := peekFirstByte(nc); first == tlsHandshakeByte {
 				gated := s.handshakes.Begin(nc, deadline, nil)
 				secured := tls.Server(gated, s.opts.TLS)
 				_ = secured.Handshake() // if it fails, so does the write
@@ -130,6 +136,6 @@ func (s *Server) turnAway(nc *net.TCPConn) {
 			}
 			_, _ = out.Write(frame)
 		}
-		s.dismiss(nc)
+		s.lingerAndClose(nc)
 	}()
 }

@@ -40,13 +40,13 @@ func TestLimit_EveryTransportNamesTheCause(t *testing.T) {
 		}
 	}
 	refuses(serve(t, newFakeEngine(1), options), nil)
-	s, secure := secured(t, newFakeEngine(1), options)
+	s, secure := serveTLS(t, newFakeEngine(1), options)
 	refuses(s, secure, library.WithTLS(secure))
 }
 
 func TestLimit_OnlyAFewRefusedConnectionsStayOpen(t *testing.T) {
 	t.Parallel()
-	s, secure := secured(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.AuthTimeout = 1, time.Hour })
+	s, secure := serveTLS(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.AuthTimeout = 1, time.Hour })
 	connectTLS(t, s, secure)
 	for range maxRefusals {
 		dial(t, s) // never begins its handshake
@@ -60,8 +60,8 @@ func TestLimit_OnlyAFewRefusedConnectionsStayOpen(t *testing.T) {
 
 func TestLimit_TheReasonFitsAWebSocketCloseFrame(t *testing.T) {
 	var l connLimit
-	l.max.Store(maxBudget)
-	if n := len(l.reason()); n > 123 {
+	l.max.Store(maxDescriptorBudget)
+	if n := len(l.refusalText()); n > 123 {
 		t.Errorf("%d bytes", n)
 	}
 }

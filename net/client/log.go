@@ -18,20 +18,20 @@ func (s *Server) debug(c *conn, msg string, attrs ...slog.Attr) {
 	}
 }
 
-// warn logs what clients can provoke: at most once a second, with the number of warnings left out.
-func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
+// warnRateLimited logs a warning that clients can cause, at most once a second and with the number of those suppressed.
+func (s *Server) warnRateLimited(event logevent.ID, msg string, attrs ...slog.Attr) {
 	now, last := int64(s.now())+1, s.lastWarn.Load()
 	if last != 0 && now-last < int64(time.Second) || !s.lastWarn.CompareAndSwap(last, now) {
-		s.suppressed.Add(1)
+		s.suppressedWarnings.Add(1)
 		return
 	}
-	if n := s.suppressed.Swap(0); n > 0 {
+	if n := s.suppressedWarnings.Swap(0); n > 0 {
 		attrs = append(attrs, slog.Uint64("suppressed", n))
 	}
 	s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append([]slog.Attr{event.Attr()}, attrs...)...)
 }
 
-// gnetLogger is gnet's logger. What gnet tells at its levels is about single connections at most, so it goes one lower.
+// gnetLogger adapts slog for gnet. gnet's messages concern single connections at most, so their levels are lowered.
 type gnetLogger struct{ log *slog.Logger }
 
 func (g gnetLogger) Debugf(format string, args ...any) { g.logf(slog.LevelDebug, format, args) }

@@ -10,24 +10,24 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// proof is what can identify a client apart from its token.
-type proof struct {
+// transportCredentials is what can identify a client apart from its token.
+type transportCredentials struct {
 	session     *access.Session // from KafkaDialer
 	certificate []string        // from access.CertificateNames
 }
 
 // webSocketProof ignores the certificate of a page whose origin only "*" allows. A browser presents its certificate on
 // behalf of any site, which could then act as its user.
-func (s *Server) webSocketProof(outer net.Conn, origin string) proof {
+func (s *Server) webSocketProof(outer net.Conn, origin string) transportCredentials {
 	secure, ok := outer.(interface{ ConnectionState() tls.ConnectionState })
 	named := slices.DeleteFunc(slices.Clone(s.opts.WSOrigins), func(o string) bool { return o == "*" })
 	if !ok || origin != "" && !OriginAllowed(named, origin) {
-		return proof{}
+		return transportCredentials{}
 	}
-	return proof{certificate: access.CertificateNames(secure.ConnectionState())}
+	return transportCredentials{certificate: access.CertificateNames(secure.ConnectionState())}
 }
 
-func (p proof) login(users *access.Controller, token []byte, from access.Origin) (*access.Session, error) {
+func (p transportCredentials) login(users *access.Controller, token []byte, from access.Origin) (*access.Session, error) {
 	switch {
 	case p.session != nil && p.session.Revoked():
 		return nil, access.ErrUnknownToken
@@ -41,18 +41,18 @@ func (p proof) login(users *access.Controller, token []byte, from access.Origin)
 
 func (c *conn) origin() access.Origin { return access.Origin{Addr: c.addr, Transport: c.transport} }
 
-// authenticate makes the connection its user's. If it reports false, refuseLogin must follow.
+// authenticate logs the client in and sets up its grants. If it returns false, refuseLogin must follow.
 func (c *conn) authenticate(token []byte, version uint8) bool {
 	generation := c.srv.access.Generation()
-	if c.session, c.loginErr = c.proof.login(c.srv.access, token, c.origin()); c.loginErr != nil {
+	if c.session, c.loginErr = c.credentials.login(c.srv.access, token, c.origin()); c.loginErr != nil {
 		return false
 	}
-	c.srv.limit.unauthenticated.Remove(c.evictor())
-	c.login.Store(&login{user: c.session.User(), version: version})
+	c.srv.limit.unauthenticated.Remove(c.evictionHandle())
+	c.login.Store(&loginInfo{user: c.session.User(), version: version})
 	if !c.session.Fixed() {
-		c.grants = &grants{session: c.session, generation: generation, expiry: expiry{due: never}}
-		if left, expires := c.session.Lifetime(); expires && c.proof.session == nil {
-			c.grants.expiry.due = c.loop.now + left
+		c.grants = &grants{session: c.session, generation: generation, expiry: tokenExpiry{deadline: never}}
+		if left, expires := c.session.Lifetime(); expires && c.credentials.session == nil {
+			c.grants.expiry.deadline = c.loop.now + left
 		}
 	}
 	return true
@@ -68,5 +68,5 @@ func (c *conn) refuseLogin() {
 	case !errors.Is(c.loginErr, access.ErrUnknownToken):
 		text = "authentication failed: " + c.loginErr.Error()
 	}
-	c.refuse(code, protocol.OpConnect, text)
+	c.failAndClose(code, protocol.OpConnect, text)
 }

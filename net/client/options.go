@@ -17,7 +17,7 @@ import (
 
 // Handler is what the server needs of the engine. All methods may be called from any event loop.
 type Handler interface {
-	// NewIngress returns the intake of one event loop; it is called on that loop, before the loop's first request.
+	// NewIngress returns the Ingress of one event loop. It is called on that loop, before its first request.
 	NewIngress() Ingress
 	// ClientClosed says that an authenticated connection is gone; it comes after the last request of the connection.
 	ClientClosed(c coord.Client)
@@ -25,8 +25,8 @@ type Handler interface {
 	ClientWritable(c coord.Client)
 }
 
-// Ingress takes the requests of one event loop and is used on that loop only. Every request is answered, exactly once,
-// by a call of Complete with its number.
+// Ingress takes the requests of one event loop and is used on that loop only. Every request gets exactly one response,
+// through a call of Complete with its number.
 type Ingress interface {
 	// Publish takes a PUB. p, its key and its value are borrowed until it returns.
 	Publish(c coord.Client, req uint64, p *protocol.Pub)
@@ -34,12 +34,13 @@ type Ingress interface {
 	PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser)
 	// Request takes any other request of an authenticated client. The payload, not yet decoded, is borrowed.
 	Request(c coord.Client, req uint64, op protocol.Op, payload []byte)
-	// Interrupt ends c's waiting PULLs, because another request arrived behind them.
+	// Interrupt ends c's waiting PULLs, because another request arrived after them.
 	Interrupt(c coord.Client)
-	// Flush hands over what was taken; it is called at the end of each readable event. If it reports lend, Lend follows when
-	// the loop has looked at its other events.
+	// Flush passes the buffered requests on. It is called at the end of each readable event. If it returns true, Lend
+	// is called once the loop has handled its other events.
 	Flush() (lend bool)
-	// Lend lets the engine use the loop's thread for what it was handed, for about as long as a write to the disk takes.
+	// Lend lets the engine process the flushed requests inline on the loop's thread, for about the time of one disk
+	// write.
 	Lend()
 }
 
@@ -47,24 +48,26 @@ type Ingress interface {
 type Options struct {
 	// Addr is the TCP address to listen on, host:port; port 0 picks a free one.
 	Addr string
-	// Stats answers STATS requests. If it is nil, they are refused.
+	// Stats serves STATS requests. If it is nil, they are refused.
 	Stats StatsFunc
 	// Loops is the number of event loops, default 1.
 	Loops int
-	// TLS is what the port speaks where it is set. The event loops encrypt and decrypt.
+	// TLS, if set, enables TLS on the port. The event loops encrypt and decrypt.
 	TLS *tls.Config
-	// TLSOptional has the port serve clients without TLS, too.
+	// TLSOptional makes the port accept clients without TLS too.
 	TLSOptional bool
 	// Handshakes bounds the TLS handshakes that compute at once. It defaults to handshake.Shared.
 	Handshakes *handshake.Gate
-	// WSAddr is the TCP address to listen on for WebSocket, which speaks TLS where TLS is set; empty: there is none.
-	// Such a connection takes two goroutines, 50 KiB and three file descriptors.
+	// WSAddr is the TCP address of the WebSocket listener, or empty for none. It uses TLS if that is set. Each
+	// WebSocket takes two goroutines, 50 KiB and three file descriptors.
 	WSAddr string
-	// WSOrigins are the origins whose pages may open a WebSocket, see OriginAllowed. Empty: nobody may, with or without a page.
+	// WSOrigins are the origins whose pages may open a WebSocket; see OriginAllowed. If it is empty, all clients are
+	// refused, even those that send no origin.
 	WSOrigins []string
 	// TokenDigests are the SHA-256 digests of the tokens that CONNECT may bring. Empty: any token is accepted.
 	TokenDigests [][sha256.Size]byte
-	// Access authenticates clients and checks their requests, in place of TokenDigests. The Handler should be a TopicResolver.
+	// Access authenticates clients and checks their requests, in place of TokenDigests. The Handler should be a
+	// TopicResolver.
 	Access *access.Controller
 
 	// Keepalive is how long a connection may go without a complete frame, default 45 s.
@@ -73,14 +76,14 @@ type Options struct {
 	HalfFrame time.Duration
 	// AuthTimeout is the time from accept to a valid CONNECT, default 5 s. Waits for Handshakes do not count.
 	AuthTimeout time.Duration
-	// AuthDelay is the pause before the answer to a wrong token, default 100 ms.
+	// AuthDelay is the pause before the response to a wrong token, default 100 ms.
 	AuthDelay time.Duration
-	// SlowConsumer is how long a connection with bytes to send may take none of them, default 30 s.
+	// SlowConsumer is how long a client may read nothing while it has output waiting, default 30 s.
 	SlowConsumer time.Duration
 	// Linger is how long a closing connection may take to read its last bytes and to close its side, default 1 s.
 	Linger time.Duration
-	// AnswerGrace is how long a connection that broke the protocol, or whose client has shut its side, still waits for
-	// the answers to its earlier requests, default 5 s.
+	// AnswerGrace is how long a connection that broke the protocol, or whose client has half-closed, still waits for
+	// the responses to its earlier requests, default 5 s.
 	AnswerGrace time.Duration
 
 	// MaxConnections bounds the connections; further ones get an error that says so and are closed. The default leaves
@@ -89,14 +92,14 @@ type Options struct {
 	// MaxPending is how many unanswered requests a connection may have before its PUBs get 0x4001, default 65 536.
 	// A connection with twice as many is closed.
 	MaxPending int
-	// MaxOutbound bounds the copied bytes (answers and small pushes) that a connection has not taken yet, default
-	// 8 MiB, not counting the largest of them. A connection above it is closed with 0x4007.
+	// MaxOutbound bounds a connection's unsent copied bytes (responses and small pushes), not counting the largest
+	// frame, default 8 MiB. A connection above it is closed with 0x4007.
 	MaxOutbound int
 	// OutboundBytes bounds the copied bytes of all connections together, default 512 MiB. A connection with more than
 	// what is left of them (and more than 64 KiB) is closed with 0x4007.
 	OutboundBytes int64
-	// PartialBytes bounds the memory for incomplete frames of all authenticated connections, default 512 MiB. The connection
-	// that would exceed it is closed with 0x4001.
+	// PartialBytes bounds the memory for incomplete frames of all authenticated connections, default 512 MiB. The
+	// connection that would exceed it is closed with 0x4001.
 	PartialBytes int64
 	// OwnedBytes bounds the memory of large frames that the engine has not released yet, default 512 MiB. A PUB that
 	// would exceed it gets 0x4001. Requests that wait for the validation of a batch count too.
@@ -123,24 +126,24 @@ type Options struct {
 const (
 	// readBufferBytes is the size of a loop's read buffer, so also the most that one readable event brings.
 	readBufferBytes = 128 << 10
-	// maxConnectFrame is the size of the largest CONNECT (version, flags, a token with its length, the reserved bytes) and so of any
-	// frame before it has succeeded.
+	// maxConnectFrame is the size of the largest CONNECT (version, flags, a token with its length, the reserved bytes)
+	// and so of any frame before it has succeeded.
 	maxConnectFrame = protocol.HeaderSize + 1 + 2 + 2 + math.MaxUint16 + 4
-	// strangerBytes bounds the memory for incomplete frames of all connections before CONNECT: 8 192 that were begun, or 512 of the
-	// largest. A CONNECT that arrives in one piece needs none.
-	strangerBytes = 32 << 20
+	// unauthenticatedFrameBytes bounds the memory for incomplete frames of all connections before CONNECT: 8,192 of the
+	// smallest buffers, or about 512 of the largest. A CONNECT that arrives in one piece needs none.
+	unauthenticatedFrameBytes = 32 << 20
 	// ownedFrameMin is the frame size from which a PUB that had to be assembled is handed over instead of copied.
 	ownedFrameMin = 64 << 10
-	// readIntoMin is how much of a frame must be missing for it to be read without the loop's buffer between.
+	// readIntoMin is how many bytes of a frame must be missing for it to be read directly into its own buffer.
 	readIntoMin = 64 << 10
 	// turnBytes is how much one connection may write, or read of large frames, before the loop turns to the next.
 	turnBytes = 512 << 10
-	// unpinAfter is how long a full socket may keep memory of others waiting before what is left is copied.
+	// unpinAfter is how long borrowed memory may wait on a full socket before it is copied and released.
 	unpinAfter = time.Second
-	// outboundGrain is what a connection's copied bytes change by before that is counted, minOutboundShare what a connection
-	// may have queued in any case.
-	outboundGrain    = 16 << 10
-	minOutboundShare = 64 << 10
+	// outboundCountStep is the smallest change in a connection's copied bytes that updates Server.outboundBytes.
+	// minOutboundShare is what a connection may queue even when that budget is exhausted.
+	outboundCountStep = 16 << 10
+	minOutboundShare  = 64 << 10
 	// maxTick and minTick bound the resolution of the timers.
 	maxTick = 50 * time.Millisecond
 	minTick = time.Millisecond
@@ -212,8 +215,8 @@ func (o *Options) validate() error {
 	return errors.Join(errs...)
 }
 
-// tick returns the resolution of the timers: an eighth of the shortest one, within bounds. The delay of a refusal may well be
-// half as long again, and would have an idle broker wake 80 times a second.
+// tick returns the resolution of the timers: an eighth of the shortest timeout, within bounds. AuthDelay counts four
+// times, because it may run half as long again without harm and would otherwise wake an idle broker 80 times a second.
 func (o *Options) tick() time.Duration {
 	shortest := min(o.Keepalive, o.HalfFrame, o.AuthTimeout, 4*o.AuthDelay, o.SlowConsumer, o.Linger, o.AnswerGrace)
 	return min(max(shortest/8, minTick), maxTick)

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// Blocks hold copied bytes on their way out. A connection with little to send takes a small one, so that thousands of
-// slow readers cost little; under load the large ones keep the number of iovecs down.
+// Blocks hold output that was copied. A connection with little to send uses small blocks, so that thousands of slow
+// readers cost little. Under load, large blocks keep the number of iovecs low.
 const (
 	smallBlock = 4 << 10
 	largeBlock = 64 << 10
@@ -18,55 +18,55 @@ const (
 	maxIovecs = 64
 )
 
-type block struct{ b []byte }
+type outBlock struct{ b []byte }
 
 var (
-	smallBlocks = sync.Pool{New: func() any { return &block{make([]byte, 0, smallBlock)} }}
-	largeBlocks = sync.Pool{New: func() any { return &block{make([]byte, 0, largeBlock)} }}
+	smallBlocks = sync.Pool{New: func() any { return &outBlock{make([]byte, 0, smallBlock)} }}
+	largeBlocks = sync.Pool{New: func() any { return &outBlock{make([]byte, 0, largeBlock)} }}
 )
 
-func (b *block) free() {
+func (b *outBlock) free() {
 	switch cap(b.b) {
 	case smallBlock:
 		smallBlocks.Put(b)
 	case largeBlock:
 		largeBlocks.Put(b)
-	default: // the copy of an owner's memory, made to measure
+	default: // an exact-size copy from copyBorrowed, which is not pooled
 	}
 }
 
-// segment is a run of bytes to send: copied into a block, lying in memory of an owner, or in a file.
-type segment struct {
-	b      []byte // what is left of it
-	block  *block
-	owner  coord.Releaser
-	inFile int // what is left of a file range; b is then empty and owner a *fileSend
+// outSegment is a contiguous piece of output: copied into a block, borrowed from an owner, or a range of a file.
+type outSegment struct {
+	b         []byte // the unsent bytes
+	block     *outBlock
+	owner     coord.Releaser
+	fileBytes int // what is left of a file range; b is then empty and owner a *fileSend
 }
 
-// outQueue is what a connection has to send, in order. The connection's mutex guards it, but the bytes that gather
-// returned may be read without: they stay where they are until consume.
+// outQueue is a connection's unsent output, in order. conn.mu guards it, but the bytes that gather returns may be read
+// without the lock, because they do not move until consume.
 type outQueue struct {
-	segs   []segment
-	head   int    // first segment in use
-	bytes  int    // to send, all of them
-	copied int    // of these, those in blocks
-	passed uint64 // bytes that were taken off since the beginning
-	// largest is at most the size of the largest frame copied in since the queue last held no copied bytes.
-	largest int
+	segs          []outSegment
+	head          int    // first segment in use
+	bytes         int    // total unsent bytes
+	copied        int    // the part of bytes that is in blocks
+	consumedBytes uint64 // total bytes ever removed
+	// largestFrame is at most the size of the largest frame copied in since the queue last held no copied bytes.
+	largestFrame int
 }
 
 // copyIn appends a copy of frame.
 func (q *outQueue) copyIn(frame []byte) {
 	q.bytes += len(frame)
 	q.copied += len(frame)
-	q.largest = max(q.largest, len(frame))
+	q.largestFrame = max(q.largestFrame, len(frame))
 	for len(frame) > 0 {
-		var s *segment
+		var s *outSegment
 		if n := len(q.segs); n > q.head && q.segs[n-1].block != nil && cap(q.segs[n-1].b) > len(q.segs[n-1].b) {
 			s = &q.segs[n-1]
 		} else {
 			blk := q.newBlock(len(frame))
-			q.push(segment{b: blk.b[:0], block: blk})
+			q.push(outSegment{b: blk.b[:0], block: blk})
 			s = &q.segs[len(q.segs)-1]
 		}
 		n := min(len(frame), cap(s.b)-len(s.b))
@@ -75,46 +75,47 @@ func (q *outQueue) copyIn(frame []byte) {
 	}
 }
 
-// newBlock returns memory for n bytes at the end of the queue: a small piece for few, and for what stands between two values that aren't copied.
-func (q *outQueue) newBlock(n int) *block {
+// newBlock returns a block for appending n bytes. It is small if n is small and the queue either has few copied bytes
+// or ends in a segment that is not copied.
+func (q *outQueue) newBlock(n int) *outBlock {
 	between := len(q.segs) > q.head && q.segs[len(q.segs)-1].block == nil
 	if n <= smallBlock && (between || q.copied <= smallBlock) {
-		return smallBlocks.Get().(*block)
+		return smallBlocks.Get().(*outBlock)
 	}
-	return largeBlocks.Get().(*block)
+	return largeBlocks.Get().(*outBlock)
 }
 
-// own appends b without copying it.
-func (q *outQueue) own(b []byte, owner coord.Releaser) {
+// appendBorrowed appends b without copying it.
+func (q *outQueue) appendBorrowed(b []byte, owner coord.Releaser) {
 	q.bytes += len(b)
-	q.push(segment{b: b, owner: owner})
+	q.push(outSegment{b: b, owner: owner})
 }
 
-// file appends n bytes that f sends.
-func (q *outQueue) file(f *fileSend, n int) {
+// appendFile appends n bytes that f sends.
+func (q *outQueue) appendFile(f *fileSend, n int) {
 	q.bytes += n
-	q.push(segment{owner: f, inFile: n})
+	q.push(outSegment{owner: f, fileBytes: n})
 }
 
 // frontFile returns the first file range, which must exist, and how much is left of it.
 func (q *outQueue) frontFile() (*fileSend, int) {
 	i := q.head
-	for q.segs[i].inFile == 0 {
+	for q.segs[i].fileBytes == 0 {
 		i++
 	}
-	return q.segs[i].owner.(*fileSend), q.segs[i].inFile
+	return q.segs[i].owner.(*fileSend), q.segs[i].fileBytes
 }
 
 // fileAt reports whether a file range begins after the first n bytes.
 func (q *outQueue) fileAt(n int) bool {
 	i := q.head
-	for ; i < len(q.segs) && q.segs[i].inFile == 0 && n >= len(q.segs[i].b); i++ {
+	for ; i < len(q.segs) && q.segs[i].fileBytes == 0 && n >= len(q.segs[i].b); i++ {
 		n -= len(q.segs[i].b)
 	}
-	return n == 0 && i < len(q.segs) && q.segs[i].inFile > 0
+	return n == 0 && i < len(q.segs) && q.segs[i].fileBytes > 0
 }
 
-func (q *outQueue) push(s segment) {
+func (q *outQueue) push(s outSegment) {
 	if q.head > 0 && len(q.segs) == cap(q.segs) {
 		n := copy(q.segs, q.segs[q.head:])
 		clear(q.segs[n:])
@@ -123,12 +124,12 @@ func (q *outQueue) push(s segment) {
 	q.segs = append(q.segs, s)
 }
 
-// gather fills iov with the first segments of the queue, up to the one that reaches limit bytes, and returns what it
-// filled and its bytes. It stops at a file range.
+// gather fills iov with the first segments of the queue and returns it with its size in bytes. It stops after the
+// segment that reaches limit, or before a file range.
 func (q *outQueue) gather(iov []unix.Iovec, limit int) ([]unix.Iovec, int) {
 	iov = iov[:0]
 	total := 0
-	for i := q.head; i < len(q.segs) && len(iov) < cap(iov) && total < limit && q.segs[i].inFile == 0; i++ {
+	for i := q.head; i < len(q.segs) && len(iov) < cap(iov) && total < limit && q.segs[i].fileBytes == 0; i++ {
 		b := q.segs[i].b
 		if len(b) == 0 {
 			continue
@@ -141,15 +142,15 @@ func (q *outQueue) gather(iov []unix.Iovec, limit int) ([]unix.Iovec, int) {
 	return iov, total
 }
 
-// consume takes the first n bytes off the queue. The owners of finished segments are appended to done, for the caller
-// to release once it has let go of the mutex.
+// consume removes the first n bytes. It appends the owners of finished segments to done, for the caller to release
+// after unlocking conn.mu.
 func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 	q.bytes -= n
-	q.passed += uint64(n)
+	q.consumedBytes += uint64(n)
 	for q.head < len(q.segs) {
 		s := &q.segs[q.head]
-		if n < s.inFile {
-			s.inFile -= n
+		if n < s.fileBytes {
+			s.fileBytes -= n
 			break
 		}
 		if n < len(s.b) {
@@ -159,88 +160,88 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 			}
 			break
 		}
-		n -= len(s.b) + s.inFile
+		n -= len(s.b) + s.fileBytes
 		if s.block != nil {
 			q.copied -= len(s.b)
 			s.block.free()
 		} else {
 			done = append(done, s.owner)
 		}
-		*s = segment{}
+		*s = outSegment{}
 		q.head++
 	}
-	q.largest = min(q.largest, q.copied)
+	q.largestFrame = min(q.largestFrame, q.copied)
 	if q.head == len(q.segs) {
 		q.segs, q.head = q.segs[:0], 0
 	}
 	return done
 }
 
-// borrowed is a segment in memory of an owner or in a file, and where it stands: the number of segments in use before
-// it, which only consume changes.
-type borrowed struct {
-	b      []byte
-	file   *fileSend // if set, the segment is the last inFile bytes of its range
-	inFile int
-	at     int
+// borrowedSegment is a segment in an owner's memory or in a file. index is its position from the head of the queue,
+// which only consume changes.
+type borrowedSegment struct {
+	b         []byte
+	file      *fileSend // if set, the segment is the last fileBytes bytes of its range
+	fileBytes int
+	index     int
 }
 
 // clone copies the segment's bytes. It reports false if they are in a file and not available at once.
-func (s *borrowed) clone() bool {
+func (s *borrowedSegment) clone() bool {
 	if s.file == nil {
 		s.b = append(make([]byte, 0, len(s.b)), s.b...)
 		return true
 	}
-	s.b = make([]byte, s.inFile)
+	s.b = make([]byte, s.fileBytes)
 	return s.file.readRest(s.b)
 }
 
-// borrowedUpTo appends to list the first segments that lie in memory of owners or in files, as far as no more than
-// limit bytes would be copied ones if they were.
-func (q *outQueue) borrowedUpTo(limit int, list []borrowed) []borrowed {
+// borrowedUpTo appends the first borrowed segments and file ranges to list, as many as can be copied without the
+// queue's copied bytes exceeding limit.
+func (q *outQueue) borrowedUpTo(limit int, list []borrowedSegment) []borrowedSegment {
 	room := limit - q.copied
 	for i := q.head; i < len(q.segs); i++ {
 		s := &q.segs[i]
 		if s.owner == nil {
 			continue
 		}
-		if room -= len(s.b) + s.inFile; room < 0 {
+		if room -= len(s.b) + s.fileBytes; room < 0 {
 			break
 		}
 		file, _ := s.owner.(*fileSend)
-		list = append(list, borrowed{s.b, file, s.inFile, i - q.head})
+		list = append(list, borrowedSegment{s.b, file, s.fileBytes, i - q.head})
 	}
 	return list
 }
 
-// replace puts copies, which are to be in memory of their own, in the place of what borrowedUpTo returned; owners as in
-// consume, which must not have been called in between.
-func (q *outQueue) replace(copies []borrowed, done []coord.Releaser) []coord.Releaser {
+// replaceWithCopies replaces segments that borrowedUpTo returned with their clones, and appends their owners to done.
+// consume must not have been called in between.
+func (q *outQueue) replaceWithCopies(copies []borrowedSegment, done []coord.Releaser) []coord.Releaser {
 	for _, c := range copies {
-		s := &q.segs[q.head+c.at]
+		s := &q.segs[q.head+c.index]
 		done = append(done, s.owner)
-		*s = segment{b: c.b, block: &block{c.b[:0]}}
+		*s = outSegment{b: c.b, block: &outBlock{c.b[:0]}}
 		q.copied += len(c.b)
 	}
 	return done
 }
 
-// take appends everything that o has, and empties it.
-func (q *outQueue) take(o *outQueue) {
+// moveFrom appends all of o and empties it.
+func (q *outQueue) moveFrom(o *outQueue) {
 	for _, s := range o.segs[o.head:] {
 		q.push(s)
 	}
 	q.bytes += o.bytes
 	q.copied += o.copied
-	*o = outQueue{passed: o.passed}
+	*o = outQueue{consumedBytes: o.consumedBytes}
 }
 
-// drop empties the queue; owners as in consume.
+// drop empties the queue, and appends the owners to done as consume does.
 func (q *outQueue) drop(done []coord.Releaser) []coord.Releaser {
 	return q.consume(q.bytes, done)
 }
 
-// writev writes iov to a non-blocking socket and returns what it took, 0 and unix.EAGAIN if that was nothing.
+// writev writes iov to a non-blocking socket and returns the bytes written, or 0 and unix.EAGAIN if it is full.
 func writev(fd int, iov []unix.Iovec) (int, error) {
 	for {
 		n, _, errno := unix.Syscall(unix.SYS_WRITEV, uintptr(fd), uintptr(unsafe.Pointer(&iov[0])), uintptr(len(iov)))

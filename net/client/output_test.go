@@ -41,13 +41,13 @@ func subscriber(t *testing.T, s *Server, e *fakeEngine) (*peer, coord.Client) {
 	return p, subscribed(t, p, e)
 }
 
-// subscribed returns what the engine knows p by.
+// subscribed returns the engine's handle on p's connection.
 func subscribed(t *testing.T, p *peer, e *fakeEngine) coord.Client {
 	t.Helper()
 	m := protocol.Heartbeat{}
 	p.send(m.AppendFrame(nil))
 	j := e.takeHeld(t, 1)[0]
-	j.c.Complete(j.req, answerTo(nil, &j))
+	j.c.Complete(j.req, responseTo(nil, &j))
 	j.c.Flush()
 	p.expectOK(protocol.OpHeartbeat)
 	return j.c
@@ -207,17 +207,17 @@ func TestPush_ReaderThatReadsALittleStays(t *testing.T) {
 		t.Parallel()
 		e := holdHeartbeats(newFakeEngine(1))
 		s := serve(t, e, patient)
-		readsALittle(t, s, e, connect(t, s))
+		checkSlowReaderStays(t, s, e, connect(t, s))
 	})
 	t.Run("tls", func(t *testing.T) {
 		t.Parallel()
 		e := holdHeartbeats(newFakeEngine(1))
-		s, config := secured(t, e, patient)
-		readsALittle(t, s, e, connectTLS(t, s, config))
+		s, config := serveTLS(t, e, patient)
+		checkSlowReaderStays(t, s, e, connectTLS(t, s, config))
 	})
 }
 
-func readsALittle(t *testing.T, s *Server, e *fakeEngine, p *peer) {
+func checkSlowReaderStays(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 	c := subscribed(t, p, e)
 	frame := msgFrame(1, 3<<20)
 	total, pushes := 0, 0
@@ -227,7 +227,7 @@ func readsALittle(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 		total += len(frame)
 		pushes++
 	}
-	// So slowly that the kernel's buffer does not get a third of it free within the time.
+	// Read so slowly that less than a third of the kernel's buffer is freed within SlowConsumer.
 	buf := make([]byte, 2<<10)
 	for start := time.Now(); time.Since(start) < 9*time.Second; time.Sleep(20 * time.Millisecond) {
 		n, err := p.conn.Read(buf)
@@ -282,7 +282,7 @@ func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
 	var releases atomic.Int64
 	add := func(n int) {
 		for range n {
-			c.out.own(make([]byte, 16<<10), &testOwner{total: &releases})
+			c.out.appendBorrowed(make([]byte, 16<<10), &testOwner{total: &releases})
 		}
 	}
 	take := func(n int) {
@@ -291,14 +291,14 @@ func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
 		}
 	}
 	add(10)
-	c.watchPinned()
+	c.checkPinnedOutput()
 	take(100 << 10)
 	add(5)
 	c.copyBorrowed()
 	if n := releases.Load(); n != 15 || c.out.bytes != 140<<10 {
 		t.Fatalf("%d of 15 owners are released, %d bytes are queued", n, c.out.bytes)
 	}
-	// One that takes all that there was needs no copies.
+	// A reader that has consumed all earlier output needs no copies.
 	take(140 << 10)
 	add(5)
 	c.copyBorrowed()
@@ -307,9 +307,9 @@ func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
 	}
 }
 
-func TestLoop_ReadsBeforeItLooksAtTimersWhenItHasBeenAway(t *testing.T) {
+func TestLoop_ReadsSocketsBeforeTimersAfterAStall(t *testing.T) {
 	t.Parallel()
-	l := &loop{ticked: time.Second, srv: &Server{access: access.New(access.Options{})}}
+	l := &loop{lastTickAt: time.Second, srv: &Server{access: access.New(access.Options{})}}
 	l.wheel.tick, l.wheel.current = 50*time.Millisecond, 20
 	for _, at := range []struct {
 		now  time.Duration
@@ -367,7 +367,7 @@ func TestComplete_ProducerThatNeverReadsItsAnswersIsClosed(t *testing.T) {
 	}
 }
 
-// TestPush_ReadersThatNeverReadTogether: none of them has more than it may, but all together they would take what there is.
+// TestPush_ReadersThatNeverReadTogether: each reader is within its own limit, but together they exceed OutboundBytes.
 func TestPush_ReadersThatNeverReadTogether(t *testing.T) {
 	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
@@ -380,7 +380,7 @@ func TestPush_ReadersThatNeverReadTogether(t *testing.T) {
 			c.Push(value)
 		}
 		c.Flush()
-		if sum := s.outbound.Load(); sum > s.opts.OutboundBytes+readers*(minOutboundShare+outboundGrain)+int64(len(value)) {
+		if sum := s.outboundBytes.Load(); sum > s.opts.OutboundBytes+readers*(minOutboundShare+outboundCountStep)+int64(len(value)) {
 			t.Fatalf("%d bytes are queued, the bound is %d", sum, s.opts.OutboundBytes)
 		}
 	}
@@ -388,7 +388,7 @@ func TestPush_ReadersThatNeverReadTogether(t *testing.T) {
 		t.Error("no connection was closed as slow")
 	}
 	await.Until(t, "queued output is released", func() error {
-		if n := s.outbound.Load(); n > s.opts.OutboundBytes {
+		if n := s.outboundBytes.Load(); n > s.opts.OutboundBytes {
 			return fmt.Errorf("%d bytes are queued", n)
 		}
 		return nil
@@ -432,7 +432,7 @@ func TestFlush_IsNeverLost(t *testing.T) {
 func TestAnswerRing_RestoresTheOrder(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		var r answerRing
+		var r responseRing
 		var out outQueue
 		var open []uint64
 		var want []byte
@@ -453,20 +453,20 @@ func TestAnswerRing_RestoresTheOrder(t *testing.T) {
 			case rnd.IntN(10) == 0:
 				r.putBusy(req)
 			default:
-				r.put(req, answerFor(req))
+				r.put(req, responseFor(req))
 			}
 			for r.pop(&out, []byte("busy....")) {
 			}
 		}
 		for _, req := range open {
-			r.put(req, answerFor(req))
+			r.put(req, responseFor(req))
 			for r.pop(&out, []byte("busy....")) {
 			}
 		}
 		got := contents(&out)
 		req := uint64(0)
 		for len(got) > 0 {
-			want = answerFor(req)
+			want = responseFor(req)
 			if bytes.HasPrefix(got, []byte("busy....")) {
 				got = got[8:]
 			} else if bytes.HasPrefix(got, want) {
@@ -482,7 +482,7 @@ func TestAnswerRing_RestoresTheOrder(t *testing.T) {
 	}
 }
 
-func answerFor(req uint64) []byte {
+func responseFor(req uint64) []byte {
 	b := binary.BigEndian.AppendUint64(nil, req+1<<56)
 	for range req % 60 {
 		b = append(b, byte(req))
@@ -498,8 +498,8 @@ func contents(q *outQueue) []byte {
 	return b
 }
 
-// holds compares the queue's contents with want without copying them.
-func holds(q *outQueue, want []byte) bool {
+// queueEquals compares the queue's contents with want without copying them.
+func queueEquals(q *outQueue, want []byte) bool {
 	for _, s := range q.segs[q.head:] {
 		if !bytes.HasPrefix(want, s.b) {
 			return false
@@ -537,11 +537,11 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 					q.copyIn(frame)
 					model = append(model, frame...)
 				}
-				for _, o := range q.replace(list, nil) {
+				for _, o := range q.replaceWithCopies(list, nil) {
 					o.Release()
 				}
 			case 1:
-				q.own(frame, &testOwner{total: &releases})
+				q.appendBorrowed(frame, &testOwner{total: &releases})
 				owned++
 				model = append(model, frame...)
 			case 2:
@@ -557,7 +557,7 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 				}
 				model = model[n:]
 			}
-			if q.bytes != len(model) || !holds(&q, model) {
+			if q.bytes != len(model) || !queueEquals(&q, model) {
 				t.Fatalf("seed %d, step %d: %d bytes instead of %d", seed, i, q.bytes, len(model))
 			}
 		}
@@ -572,7 +572,7 @@ func TestOutQueue_ConsumesWhatItGathered(t *testing.T) {
 
 func TestWheel_LooksAtEachConnectionNoLaterThanDue(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(5, 5))
-	w := wheel{tick: time.Millisecond}
+	w := timerWheel{tick: time.Millisecond}
 	due := map[*conn]time.Duration{}
 	conns := make([]*conn, 300)
 	for i := range conns {
@@ -606,7 +606,7 @@ func TestWheel_LooksAtEachConnectionNoLaterThanDue(t *testing.T) {
 		})
 		for c, d := range due {
 			if now >= d+w.tick {
-				t.Fatalf("%v: a connection due at %v was not looked at (its tick is %d)", now, d, c.wheel.at)
+				t.Fatalf("%v: a connection due at %v was not looked at (its tick is %d)", now, d, c.timerEntry.dueTick)
 			}
 		}
 	}

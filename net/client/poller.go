@@ -17,7 +17,7 @@ type writePoller struct {
 	done         chan struct{}
 
 	mu    sync.Mutex
-	conns map[uint64]*conn // by id, those that were ever armed; an event for an id that is gone is stale
+	conns map[uint64]*conn // every connection that was armed, by id; events for other ids are stale
 }
 
 // stopID is the id of the descriptor that ends the poller; connections count from 1.
@@ -30,7 +30,7 @@ func newWritePoller() (*writePoller, error) {
 	}
 	wakefd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err == nil {
-		ev := event(unix.EPOLLIN, stopID)
+		ev := newEpollEvent(unix.EPOLLIN, stopID)
 		if err = unix.EpollCtl(epfd, unix.EPOLL_CTL_ADD, wakefd, &ev); err != nil {
 			err = errors.Join(err, unix.Close(wakefd))
 		}
@@ -43,22 +43,22 @@ func newWritePoller() (*writePoller, error) {
 	return p, nil
 }
 
-// event carries a connection's id in the 64 bits that epoll gives back.
-func event(events uint32, id uint64) unix.EpollEvent {
+// newEpollEvent carries a connection's id in the 64 bits that epoll gives back.
+func newEpollEvent(events uint32, id uint64) unix.EpollEvent {
 	return unix.EpollEvent{Events: events, Fd: int32(uint32(id)), Pad: int32(uint32(id >> 32))}
 }
 
 // arm asks for one event when c's socket is writable or broken. On c's loop.
 func (p *writePoller) arm(c *conn) {
 	op := unix.EPOLL_CTL_MOD
-	if !c.polled {
-		c.polled = true
+	if !c.inWritePoller {
+		c.inWritePoller = true
 		op = unix.EPOLL_CTL_ADD
 		p.mu.Lock()
 		p.conns[c.id] = c
 		p.mu.Unlock()
 	}
-	ev := event(unix.EPOLLOUT|unix.EPOLLONESHOT, c.id)
+	ev := newEpollEvent(unix.EPOLLOUT|unix.EPOLLONESHOT, c.id)
 	if err := unix.EpollCtl(p.epfd, op, c.fd, &ev); err != nil {
 		// Out of kernel memory or of epoll watches. The connection is stuck then: the slow-consumer timer ends it.
 		c.srv.opts.Logger.Error("cannot wait for a full socket to drain; the connection will be closed as a slow consumer", logevent.ClientPollFailed.Attr(), "error", err)
@@ -67,7 +67,7 @@ func (p *writePoller) arm(c *conn) {
 
 // forget removes c. On c's loop, before its socket closes.
 func (p *writePoller) forget(c *conn) {
-	if !c.polled {
+	if !c.inWritePoller {
 		return
 	}
 	_ = unix.EpollCtl(p.epfd, unix.EPOLL_CTL_DEL, c.fd, nil) // closing the socket would remove it as well
@@ -93,7 +93,7 @@ func (p *writePoller) run() {
 			c := p.conns[id]
 			p.mu.Unlock()
 			if c != nil {
-				c.unblocked.Store(true)
+				c.socketWritable.Store(true)
 				c.Flush()
 			}
 		}

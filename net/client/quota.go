@@ -2,12 +2,12 @@ package client
 
 import "github.com/mortarmq/mortarmq/protocol"
 
-// A publish over quota is refused with a retriable error. Deliveries over quota are paused the way that a full socket pauses them, before
-// messages are leased, so heartbeats and acknowledgements still get their responses in time.
+// A publish over quota is refused with a retriable error. Deliveries over quota are paused the way that a full socket
+// pauses them, before messages are leased, so heartbeats and acknowledgements still get their responses in time.
 
 const overQuotaText = "the user's publish_bytes_per_second quota is used up: slow down and retry"
 
-// withinPublishQuota charges a publish, or answers it and returns false.
+// withinPublishQuota charges a publish, or responds to it and returns false.
 func (c *conn) withinPublishQuota(req uint64, op protocol.Op, size int) bool {
 	if c.grants.session.AdmitPublish(size) == 0 {
 		return true
@@ -17,7 +17,7 @@ func (c *conn) withinPublishQuota(req uint64, op protocol.Op, size int) bool {
 	return false
 }
 
-// withinConsumeQuota arranges to charge a response that carries messages, or answers the request and returns false.
+// withinConsumeQuota arranges to charge a response that carries messages, or responds to the request and returns false.
 func (c *conn) withinConsumeQuota(req uint64, op protocol.Op) bool {
 	if c.grants.session.ConsumeDelay() > 0 {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeQuotaExceeded, op, "the user's consume_bytes_per_second quota is used up: retry later"))
@@ -42,24 +42,24 @@ func (g *grants) mayDeliver() bool {
 	return g.session.ConsumeDelay() == 0 && !g.expiry.suspended.Load()
 }
 
-// pauseDeliveries reports whether the engine must stop sending. If so, resumeDeliveries tells it when to go on. Any
-// goroutine.
+// pauseDeliveries reports whether the engine must stop sending. If so, resumeDeliveries notifies it when it may
+// continue. Any goroutine.
 func (c *conn) pauseDeliveries() bool {
 	if c.grants == nil || c.grants.mayDeliver() {
 		return false
 	}
-	if c.grants.paused.CompareAndSwap(false, true) {
-		c.later() // to set the timer
+	if c.grants.deliveriesPaused.CompareAndSwap(false, true) {
+		c.postToLoop() // to set the timer
 	}
 	return true
 }
 
 // deliveriesPaused reports whether the loop must call resumeDeliveries at each tick.
-func (c *conn) deliveriesPaused() bool { return c.grants != nil && c.grants.paused.Load() }
+func (c *conn) deliveriesPaused() bool { return c.grants != nil && c.grants.deliveriesPaused.Load() }
 
 func (c *conn) resumeDeliveries() {
 	if c.deliveriesPaused() && c.grants.mayDeliver() {
-		c.grants.paused.Store(false)
+		c.grants.deliveriesPaused.Store(false)
 		c.srv.opts.Handler.ClientWritable(c)
 	}
 }

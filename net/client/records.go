@@ -11,18 +11,18 @@ import (
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
-// recordLayer is the TLS state of a connection on an event loop. The loop decrypts, and whoever holds conn.writing
+// recordLayer is the TLS state of a connection on an event loop. The loop decrypts, and whoever holds conn.writeMu
 // encrypts.
 type recordLayer struct {
 	session *tlsio.Session
-	// sealed counts the bytes at the front of the output queue that are already encrypted. They stay queued until their
-	// records have left, so the limits and timers for slow readers apply as they do without TLS.
-	sealed int
-	failed bool // the stream is broken: input is discarded, and the alert is the last output
+	// encryptedBytes counts the bytes at the front of the output queue that are already encrypted. They stay queued
+	// until their records are sent, so the limits and timers for slow readers apply as they do without TLS.
+	encryptedBytes int
+	failed         bool // the stream is broken: input is discarded, and the alert is the last output
 }
 
-// write sends unsent records and then iov, the front of the output queue. It returns how much of iov has left, also
-// with an error, which is EAGAIN if the socket is full.
+// write sends unsent records and then iov, the front of the output queue. It returns the bytes of iov that were sent,
+// even with an error, which is EAGAIN if the socket is full.
 func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sent int, err error) {
 	var few [directIovecs][]byte
 	pieces, total := few[:0], 0
@@ -31,7 +31,7 @@ func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sen
 	}
 	for _, v := range iov {
 		b := unsafe.Slice(v.Base, v.Len)
-		if skip := max(r.sealed-total, 0); skip < len(b) {
+		if skip := max(r.encryptedBytes-total, 0); skip < len(b) {
 			pieces = append(pieces, b[skip:])
 		}
 		total += len(b)
@@ -40,13 +40,13 @@ func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sen
 		if err = r.flush(to); err != nil {
 			break
 		}
-		gone := min(r.sealed, total-sent) // an earlier call may have seen more of the queue
-		if sent, r.sealed = sent+gone, r.sealed-gone; sent == total {
+		gone := min(r.encryptedBytes, total-sent) // an earlier call may have seen more of the queue
+		if sent, r.encryptedBytes = sent+gone, r.encryptedBytes-gone; sent == total {
 			break
 		}
 		var n int
 		if n, pieces, err = r.session.Seal(pieces); err == nil {
-			r.sealed = n
+			r.encryptedBytes = n
 		}
 	}
 	return sent, err
@@ -61,27 +61,27 @@ func (r *recordLayer) flush(to func([]byte) (int, error)) error {
 	return err
 }
 
-// takeBack undoes a write that reported n bytes, because the socket did not take the rest of their records.
-func (r *recordLayer) takeBack(rest []byte, n int) {
+// undoWrite undoes a write that reported n bytes, because the socket did not take the rest of their records.
+func (r *recordLayer) undoWrite(rest []byte, n int) {
 	r.session.TakeBack(rest)
-	r.sealed += n
+	r.encryptedBytes += n
 }
 
-// writeRecords writes to the socket. The writing mutex is held.
+// writeRecords writes to the socket. writeMu is held.
 func (c *conn) writeRecords(b []byte) (int, error) {
 	iov := [1]unix.Iovec{{Base: &b[0]}}
 	iov[0].SetLen(len(b))
 	return writev(c.fd, iov[:])
 }
 
-// end adds close_notify to the unsent records.
-func (r *recordLayer) end() {
+// queueCloseNotify adds close_notify to the unsent records.
+func (r *recordLayer) queueCloseNotify() {
 	if !r.failed {
 		r.session.SealClose()
 	}
 }
 
-// decrypt takes in the records of one readable event. It returns false after the client's close_notify.
+// decrypt decrypts and processes the records of one readable event. It returns false after the client's close_notify.
 func (c *conn) decrypt(ciphertext []byte) bool {
 	if c.tls.failed || c.phase == phaseLinger {
 		return true
@@ -90,16 +90,16 @@ func (c *conn) decrypt(ciphertext []byte) bool {
 	session.Feed(ciphertext)
 	for {
 		// The rest of a large frame goes straight to its buffer, which saves a copy.
-		into := c.part.spare()
+		into := c.partial.freeSpace()
 		inFrame := len(into) >= tlsio.RecordBytes
 		if !inFrame {
 			into = c.loop.plaintext
 		}
 		n, err := session.Open(into)
 		if inFrame {
-			c.extend(n)
+			c.extendPartialFrame(n)
 		} else {
-			c.intake(into[:n])
+			c.parseFrames(into[:n])
 		}
 		switch {
 		case errors.Is(err, io.EOF):
@@ -117,9 +117,9 @@ func (c *conn) decrypt(ciphertext []byte) bool {
 // failTLS discards the output, which can no longer be encrypted, and closes the connection after the alert.
 func (c *conn) failTLS(err error) {
 	c.srv.debug(c, "closed: TLS failed", slog.Any("error", err))
-	c.closing(c.loop.now + c.srv.opts.Linger)
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	c.tls.failed, c.tls.sealed = true, 0
+	c.beginClosing(c.loop.now + c.srv.opts.Linger)
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
+	c.tls.failed, c.tls.encryptedBytes = true, 0
 	c.discardOutput()
 }

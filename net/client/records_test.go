@@ -88,7 +88,7 @@ func connectRecords(t *testing.T, s *Server, config *tls.Config) (*recordPeer, *
 	p := beginHandshake(t, s, config)
 	p.write(p.record(recordData, connectFrame("t")))
 	p.expectOK(protocol.OpConnect)
-	return p, slices.MaxFunc(s.roster.list(), func(a, b *conn) int { return int(a.id - b.id) })
+	return p, slices.MaxFunc(s.registry.list(), func(a, b *conn) int { return int(a.id - b.id) })
 }
 
 func (p *recordPeer) derive(label string, n int) []byte {
@@ -126,13 +126,13 @@ func (p *recordPeer) write(records ...[]byte) {
 	p.socket.held = nil
 }
 
-// arrive gives c's loop one readable event for each piece. Through a socket, pieces would merge.
-func arrive(t *testing.T, c *conn, pieces ...[]byte) {
+// feedLoop gives c's loop one readable event for each piece. Through a socket, pieces would merge.
+func feedLoop(t *testing.T, c *conn, pieces ...[]byte) {
 	done := make(chan struct{})
-	_ = c.loop.gl.Execute(t.Context(), gnet.RunnableFunc(func(context.Context) error {
+	_ = c.loop.gnetLoop.Execute(t.Context(), gnet.RunnableFunc(func(context.Context) error {
 		defer close(done)
 		for _, piece := range pieces {
-			if c.gc != nil && c.loop.traffic(c, piece) == gnet.Close {
+			if c.gnetConn != nil && c.loop.handleReadable(c, piece) == gnet.Close {
 				c.loop.destroy(c)
 			}
 			clear(piece) // gnet reuses its buffer
@@ -142,8 +142,8 @@ func arrive(t *testing.T, c *conn, pieces ...[]byte) {
 	wait(t, "the loop has read", done)
 }
 
-// cutUp splits b into pieces of up to limit bytes, whose sizes follow the plan for the first thousand.
-func cutUp(b, plan []byte, limit int) (pieces [][]byte) {
+// splitByPlan splits b into pieces of up to limit bytes, whose sizes follow the plan for the first thousand.
+func splitByPlan(b, plan []byte, limit int) (pieces [][]byte) {
 	for i := 0; len(b) > 0; i++ {
 		n := min(limit, len(b))
 		if len(plan) > 0 && i < 1000 {
@@ -170,7 +170,7 @@ func FuzzTLSRecords(f *testing.F) {
 			intact.Add(1)
 		}
 	}
-	s, config := secured(f, e, patient)
+	s, config := serveTLS(f, e, longCloseTimeouts)
 	f.Fuzz(func(t *testing.T, sizes, records, reads []byte, updates uint64, damage uint16) {
 		intact.Store(0)
 		p, c := connectRecords(t, s, config)
@@ -181,7 +181,7 @@ func FuzzTLSRecords(f *testing.F) {
 			ends = append(ends, len(frames))
 		}
 		authentic, damaged := 0, false
-		for i, content := range cutUp(frames, records, tlsio.RecordBytes) {
+		for i, content := range splitByPlan(frames, records, tlsio.RecordBytes) {
 			if updates>>i&1 == 1 {
 				stream = append(stream, p.keyUpdate()...)
 			}
@@ -192,7 +192,7 @@ func FuzzTLSRecords(f *testing.F) {
 				authentic += len(content)
 			}
 		}
-		arrive(t, c, cutUp(append(stream, p.record(recordAlert, []byte{1, 0})...), reads, readBufferBytes)...)
+		feedLoop(t, c, splitByPlan(append(stream, p.record(recordAlert, []byte{1, 0})...), reads, readBufferBytes)...)
 
 		responses, err := 0, p.nextPub(0)
 		for ; err == nil; err = p.nextPub(uint64(responses)) {
@@ -213,12 +213,12 @@ func FuzzTLSRecords(f *testing.F) {
 	})
 }
 
-// patient keeps closing connections open until their clients close.
-func patient(o *Options) { o.Linger, o.AnswerGrace = time.Hour, time.Hour }
+// longCloseTimeouts keeps closing connections open until their clients close.
+func longCloseTimeouts(o *Options) { o.Linger, o.AnswerGrace = time.Hour, time.Hour }
 
 func TestTLS_AWholeConversationArrivesWithTheHandshake(t *testing.T) {
 	t.Parallel()
-	s, config := secured(t, newFakeEngine(1), patient)
+	s, config := serveTLS(t, newFakeEngine(1), longCloseTimeouts)
 	p := beginHandshake(t, s, config)
 	p.write(p.record(recordData, pubFrame(connectFrame("t"), 1, nil)), p.record(recordAlert, []byte{1, 0}))
 	p.expectOK(protocol.OpConnect)
@@ -228,7 +228,7 @@ func TestTLS_AWholeConversationArrivesWithTheHandshake(t *testing.T) {
 
 func TestTLS_AnIdleConnectionGetsItsKeyUpdateAndCloseNotify(t *testing.T) {
 	t.Parallel()
-	s, config := secured(t, newFakeEngine(1), patient)
+	s, config := serveTLS(t, newFakeEngine(1), longCloseTimeouts)
 	p, _ := connectRecords(t, s, config)
 	const overhead, keyUpdate, alert = 22, 5, 2
 	p.write(p.keyUpdate())
@@ -247,7 +247,7 @@ func fillSocket(t *testing.T, c *conn, size int) (pushed uint64) {
 		c.Push(msgFrame(pushed, size))
 		c.Flush()
 		pushed++
-		arrive(t, c, nil) // the loop has tried to write it
+		feedLoop(t, c, nil) // the loop has tried to write it
 	}
 	return pushed
 }
@@ -255,10 +255,10 @@ func fillSocket(t *testing.T, c *conn, size int) (pushed uint64) {
 func TestTLS_AFullSocketKeepsRecordsInOrder(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{directBytes - 100, tlsio.SealBytes + 100} { // written by Flush, and by the loop
-		s, config := secured(t, newFakeEngine(1), patient)
+		s, config := serveTLS(t, newFakeEngine(1), longCloseTimeouts)
 		p, c := connectRecords(t, s, config)
 		pushed := fillSocket(t, c, size)
-		arrive(t, c, p.keyUpdate(), p.record(recordData, bareFrame(protocol.OpPing)), p.keyUpdate())
+		feedLoop(t, c, p.keyUpdate(), p.record(recordData, bareFrame(protocol.OpPing)), p.keyUpdate())
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
 		for seq := range pushed {
 			p.expect(msgFrame(seq, size))
@@ -271,7 +271,7 @@ func TestTLS_AFullSocketKeepsRecordsInOrder(t *testing.T) {
 
 func TestTLS_AnAlertWaitsForAFullSocket(t *testing.T) {
 	t.Parallel()
-	s, config := secured(t, newFakeEngine(1), patient)
+	s, config := serveTLS(t, newFakeEngine(1), longCloseTimeouts)
 	p, c := connectRecords(t, s, config)
 	fillSocket(t, c, 100_000)
 	p.write(bytes.Repeat([]byte("not a record"), 20_000)) // closing with this unread would reset the connection
@@ -283,7 +283,7 @@ func TestTLS_AnAlertWaitsForAFullSocket(t *testing.T) {
 
 func TestTLS_UnreadKeyUpdatesAreBounded(t *testing.T) {
 	t.Parallel()
-	s, config := secured(t, newFakeEngine(1), func(o *Options) { o.Linger = 10 * time.Millisecond })
+	s, config := serveTLS(t, newFakeEngine(1), func(o *Options) { o.Linger = 10 * time.Millisecond })
 	p, c := connectRecords(t, s, config)
 	updates := func() (reads [][]byte) {
 		for range 500 {
@@ -292,18 +292,18 @@ func TestTLS_UnreadKeyUpdatesAreBounded(t *testing.T) {
 		return reads
 	}
 	for _, read := range updates() { // there is no limit while the client reads
-		arrive(t, c, read)
+		feedLoop(t, c, read)
 		p.expectOK(protocol.OpPing)
 	}
 	fillSocket(t, c, 100_000)
-	arrive(t, c, updates()...)
+	feedLoop(t, c, updates()...)
 	awaitStats(t, s, "the connection closes", func(st Stats) bool { return st.Connections == 0 })
 }
 
 func TestTLS_HalfOpenHandshakesDelayNobodyAndAreEvicted(t *testing.T) {
 	t.Parallel()
 	const limit = minEvictable + 4
-	s, config := secured(t, newFakeEngine(1), func(o *Options) { o.MaxConnections = limit })
+	s, config := serveTLS(t, newFakeEngine(1), func(o *Options) { o.MaxConnections = limit })
 	first := connectTLS(t, s, config)
 	for i := range 2 * limit {
 		if p := beginHandshake(t, s, config); i >= limit { // these stop within the record of CONNECT
@@ -328,7 +328,7 @@ type sharedMemory struct{}
 func (sharedMemory) Release() {}
 
 func TestTLS_IdleAndSlowConnectionsTakeBoundedResources(t *testing.T) {
-	s, config := secured(t, newFakeEngine(1), func(o *Options) { o.unpinAfter = time.Hour })
+	s, config := serveTLS(t, newFakeEngine(1), func(o *Options) { o.unpinAfter = time.Hour })
 	connectTLS(t, s, config)
 	const n = 32
 	backlog, large := make([]byte, 16<<20), pubFrame(nil, 1, make([]byte, 200_000))
@@ -352,13 +352,13 @@ func TestTLS_IdleAndSlowConnectionsTakeBoundedResources(t *testing.T) {
 		for content := range slices.Chunk(large, tlsio.RecordBytes) {
 			p.write(p.record(recordData, content))
 		}
-		await.Equal(t, "the publish has its response", 2, conns[i].head.Load)
+		await.Equal(t, "the publish has its response", 2, conns[i].responseHead.Load)
 	}
 	check("after a large publish", 128<<10)
 	for _, c := range conns {
 		_ = unix.SetsockoptInt(c.fd, unix.SOL_SOCKET, unix.SO_SNDBUF, 16<<10)
 		c.PushOwned(backlog, sharedMemory{})
-		arrive(t, c, nil)
+		feedLoop(t, c, nil)
 	}
 	check("with a full socket", 288<<10)
 	runtime.KeepAlive(large)

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// mayRedrive checks a PUB_BATCH that hides its message from all consumer groups but one, and answers the request if it
-// returns false. That takes the grant to redrive this group's dead letters.
+// mayRedrive checks a PUB_BATCH whose message is visible to only one consumer group, which needs the grant to redrive
+// that group's dead letters. If it returns false, it has responded to the request.
 func (c *conn) mayRedrive(req uint64, p *protocol.PubBatch) bool {
 	if p.Flags&protocol.PubFlagRedriven == 0 {
 		return true
@@ -25,9 +25,9 @@ func (c *conn) mayRedrive(req uint64, p *protocol.PubBatch) bool {
 	return err == nil
 }
 
-// hideErrors rewrites a valid TRACE so that it gets no error texts, unless the user may read the topic. They often
+// hideTraceErrors rewrites a valid TRACE so that it gets no error texts, unless the user may read the topic. They often
 // quote the message.
-func (g *grants) hideErrors(payload []byte, topic string) {
+func (g *grants) hideTraceErrors(payload []byte, topic string) {
 	var m protocol.Trace
 	if m.Decode(payload) == nil && m.Errors && !g.session.Allowed(access.Need{Action: access.Read, Topic: topic}) {
 		payload[len(payload)-1] &^= protocol.TraceErrors

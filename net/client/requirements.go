@@ -11,8 +11,8 @@ import (
 // requirement is what a request needs, as read from its payload. The zero value needs full rights.
 type requirement struct {
 	access.Need
-	// open requests need no grant.
-	open bool
+	// needsNoGrant is set if every authenticated user may make the request.
+	needsNoGrant bool
 	// topic is set if the request gives a topic id in place of Need.Topic.
 	topic topicRef
 	// standing requests keep sending data, so withdrawing the grant closes the connection.
@@ -30,21 +30,22 @@ type topicRef struct {
 	incarnation uint64
 }
 
-// leadProbe is the topic that clients look up to learn whether a node leads. It cannot exist.
-const leadProbe = "$none"
+// leaderProbeTopic is the topic that clients look up to learn whether a node leads. It cannot exist.
+const leaderProbeTopic = "$none"
 
-// requirementOf holds the access rule of every request but PUB and PUB_BATCH, which conn.mayPublish checks. To add an operation, add a case
-// here and a row to the table in access_table_test.go. An error means that the payload is malformed.
+// requirementOf holds the access rule of every request but PUB and PUB_BATCH, which conn.mayPublish checks. To add an
+// operation, add a case here and a row to the table in access_table_test.go. An error means that the payload is
+// malformed.
 func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 	switch op {
 	case protocol.OpAck, protocol.OpAckRanges, protocol.OpNack, protocol.OpPull, protocol.OpCredit, protocol.OpHeartbeat, protocol.OpControlAck,
 		protocol.OpPrefetched:
-		return requirement{open: true}, nil // they act only on this connection's subscriptions, which SUB has checked
+		return requirement{needsNoGrant: true}, nil // they act only on this connection's subscriptions, which SUB has checked
 	case protocol.OpDeclare:
 		var m protocol.Declare
 		err := m.Decode(payload)
 		need, _ := classifyDeclare(&m)
-		return requirement{Need: need, open: m.Flags == protocol.DeclareFlagLookup && need.Topic == leadProbe}, err
+		return requirement{Need: need, needsNoGrant: m.Flags == protocol.DeclareFlagLookup && need.Topic == leaderProbeTopic}, err
 	case protocol.OpSub:
 		var m protocol.Sub
 		if err := m.Decode(payload); err != nil {
@@ -103,14 +104,14 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 			return requirement{Need: access.Need{Action: access.ManageCluster}}, err
 		}
 		return requirement{Need: access.Need{Action: access.Describe, Topic: m.Topic}}, nil
-	case protocol.OpSetRoute: // not a topic's administrator: a route tells clients where to send their tokens
+	case protocol.OpSetRoute: // ManageTopic is not enough: a route tells clients where to send their tokens
 		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	case protocol.OpDefinition:
 		var m protocol.Definition
 		err := m.Decode(payload)
 		return requirement{Need: definitionNeed(&m)}, err
 	case protocol.OpStats:
-		return requirement{open: true}, nil // its result has only what the user may describe
+		return requirement{needsNoGrant: true}, nil // its result has only what the user may describe
 	case protocol.OpTransfer:
 		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	default:
@@ -123,22 +124,23 @@ func leadingTopic(payload []byte) topicRef {
 	return topicRef{field: payload[:4], id: binary.BigEndian.Uint32(payload), incarnation: binary.BigEndian.Uint64(payload[4:])}
 }
 
-// invalidate overwrites the id with 0, which no topic has. A request for an unknown topic goes to the engine like that: the engine knows
-// which error applies on this node, and a topic that gets the id in the meantime is not reached unchecked.
+// invalidate overwrites the id with 0, which no topic has. A request for an unknown topic goes to the engine like that:
+// the engine knows which error applies on this node, and a topic that gets the id in the meantime is not reached
+// unchecked.
 func (t topicRef) invalidate() { clear(t.field) }
 
 // The audit log's names for what a DECLARE changes.
 const (
-	createTopic = "topic.create"
-	updateTopic = "topic.update"
-	deleteTopic = "topic.delete"
-	purgeTopic  = "topic.purge"
-	growTopic   = "topic.grow"
-	createGroup = "group.create"
-	updateGroup = "group.update"
-	resetGroup  = "group.reset"
-	deleteGroup = "group.delete"
-	finalize    = "cluster.finalize"
+	createTopic     = "topic.create"
+	updateTopic     = "topic.update"
+	deleteTopic     = "topic.delete"
+	purgeTopic      = "topic.purge"
+	growTopic       = "topic.grow"
+	createGroup     = "group.create"
+	updateGroup     = "group.update"
+	resetGroup      = "group.reset"
+	deleteGroup     = "group.delete"
+	finalizeCluster = "cluster.finalize"
 )
 
 // classifyDeclare returns what a DECLARE needs and what it may change, "" if nothing.
@@ -178,7 +180,7 @@ func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 			need.Action, change = access.DescribeGroup, ""
 		}
 	case protocol.DeclareFlagFinalize:
-		need.Action, change = access.ManageCluster, finalize
+		need.Action, change = access.ManageCluster, finalizeCluster
 	default:
 		need.Action, change = access.Unrestricted, fmt.Sprintf("declare.0x%04x", m.Flags)
 	}

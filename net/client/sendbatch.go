@@ -30,13 +30,14 @@ func (c *conn) FlushAll(clients []coord.Client) {
 	}
 }
 
-// sender is a sendring.Ring.
-type sender interface {
+// ringSender is a sendring.Ring.
+type ringSender interface {
 	Send([]sendring.Send) error
 	Close()
 }
 
-// sendBatches lends batches to the threads that flush. One that gets none writes to each socket by itself.
+// sendBatches is a pool of batches for the threads that flush. A thread that gets none writes to each socket
+// separately.
 type sendBatches struct {
 	idle  chan *sendBatch
 	count int
@@ -74,9 +75,9 @@ func (p *sendBatches) close() {
 	}
 }
 
-// sendBatch collects the output of connections. It holds their writing mutexes from add until send returns.
+// sendBatch collects the output of connections. It holds their writeMu from add until send returns.
 type sendBatch struct {
-	ring    sender
+	ring    ringSender
 	err     error  // the ring has failed
 	data    []byte // what goes on the wire, for one connection after another
 	sends   []sendring.Send
@@ -85,25 +86,25 @@ type sendBatch struct {
 
 type batchMember struct {
 	conn  *conn
-	bytes int // of its queue
+	bytes int // bytes of its output queue that are in the batch
 }
 
-// add is Flush, with a direct write left for send.
+// add is like conn.Flush, but defers the direct write until send.
 func (b *sendBatch) add(c *conn) {
-	if c.queued.Load() || c.batched.postpone() {
+	if c.postedToLoop.Load() || c.batchState.postponeFlush() {
 		return
 	}
 	var iovs [directIovecs]unix.Iovec
 	iov, n, ok := c.beginDirect(iovs[:0])
 	if !ok {
-		c.later()
+		c.postToLoop()
 		return
 	}
 	if n == 0 {
-		c.writing.Unlock()
+		c.writeMu.Unlock()
 		return
 	}
-	c.batched.enter()
+	c.batchState.enter()
 	start := len(b.data)
 	if c.tls == nil {
 		for _, v := range iov {
@@ -111,7 +112,7 @@ func (b *sendBatch) add(c *conn) {
 		}
 	} else if sealed, err := c.tls.write(b.collect, iov); err != nil {
 		n = sealed
-		c.batched.postpone() // the next write meets the error again
+		c.batchState.postponeFlush() // the next write gets the error again
 	}
 	b.sends = append(b.sends, sendring.Send{FD: c.fd, Data: b.data[start:]})
 	b.members = append(b.members, batchMember{c, n})
@@ -137,14 +138,14 @@ func (b *sendBatch) send() {
 		if c.tls == nil {
 			gone = s.Sent
 		} else if len(rest) > 0 {
-			c.tls.takeBack(rest, gone)
+			c.tls.undoWrite(rest, gone)
 			gone = 0
 		}
-		c.taken(gone, &c.srv.sent.borrowed, owners[:0])
-		postponed := c.batched.leave()
-		c.writing.Unlock()
+		c.consumeSent(gone, &c.srv.sent.borrowed, owners[:0])
+		postponed := c.batchState.leave()
+		c.writeMu.Unlock()
 		if len(rest) > 0 {
-			c.later()
+			c.postToLoop()
 		} else if postponed {
 			c.Flush()
 		}
@@ -153,8 +154,8 @@ func (b *sendBatch) send() {
 	b.data, b.sends, b.members = b.data[:0], b.sends[:0], b.members[:0]
 }
 
-// batchState says whether a connection is in a sendBatch. Its event loop must not wait for the writing mutex then,
-// which would delay all of its connections until the whole batch has left.
+// batchState says whether a connection is in a sendBatch. Its event loop must not wait for writeMu then,
+// which would delay all of its connections until the whole batch is sent.
 type batchState struct{ state atomic.Uint32 }
 
 const (
@@ -165,8 +166,8 @@ const (
 
 func (s *batchState) enter() { s.state.Store(inBatch) }
 
-// postpone reports whether the connection is in a batch, which will then flush it again.
-func (s *batchState) postpone() bool {
+// postponeFlush reports whether the connection is in a batch, which will then flush it again.
+func (s *batchState) postponeFlush() bool {
 	state := s.state.Load()
 	return state == flushAfterBatch || state == inBatch && s.state.CompareAndSwap(inBatch, flushAfterBatch)
 }

@@ -24,17 +24,17 @@ func sendUpTo(s *sendring.Send, limit int) {
 	s.Sent = max(n, 0)
 }
 
-// audience is a server's connections, every other one with TLS.
-type audience struct {
+// clientSet is a server's connections, every other one with TLS.
+type clientSet struct {
 	peers   []*peer
 	clients []coord.Client
 }
 
-// newAudience uses the system's ring if ring is nil.
-func newAudience(t *testing.T, n int, ring sendFunc) (a audience) {
+// newClientSet uses the system's ring if ring is nil.
+func newClientSet(t *testing.T, n int, ring sendFunc) (a clientSet) {
 	e := holdHeartbeats(newFakeEngine(1))
-	s, config := secured(t, e, func(o *Options) {
-		patient(o)
+	s, config := serveTLS(t, e, func(o *Options) {
+		longCloseTimeouts(o)
 		o.TLSOptional, o.RingSends = true, ring == nil
 	})
 	if ring != nil {
@@ -46,26 +46,26 @@ func newAudience(t *testing.T, n int, ring sendFunc) (a audience) {
 			a.peers, a.clients = append(a.peers, p), append(a.clients, subscribed(t, p, e))
 		}
 	}
-	a.settle(t)
+	a.awaitIdleLoop(t)
 	return a
 }
 
-// settle returns when the loop has nothing to do, so that the next flush can write directly.
-func (a audience) settle(t *testing.T) {
+// awaitIdleLoop returns when the loop has nothing to do, so that the next flush can write directly.
+func (a clientSet) awaitIdleLoop(t *testing.T) {
 	for _, c := range a.clients {
-		await.True(t, "the loop has the connection", func() bool { return !c.(*conn).queued.Load() })
+		await.True(t, "the loop has the connection", func() bool { return !c.(*conn).postedToLoop.Load() })
 	}
-	arrive(t, a.clients[0].(*conn))
+	feedLoop(t, a.clients[0].(*conn))
 }
 
-func (a audience) push(frame []byte) {
+func (a clientSet) push(frame []byte) {
 	for _, c := range a.clients {
 		c.Push(frame)
 	}
 	a.clients[0].(*conn).FlushAll(slices.Concat(a.clients, a.clients[:1])) // a connection may be listed twice
 }
 
-func (a audience) expect(frame []byte) {
+func (a clientSet) expect(frame []byte) {
 	for _, p := range a.peers {
 		p.expect(frame)
 	}
@@ -73,8 +73,8 @@ func (a audience) expect(frame []byte) {
 
 func TestSendBatch_FullAndBrokenSocketsDelayNoOthers(t *testing.T) {
 	t.Parallel()
-	a := newAudience(t, sendring.Size+6, nil)
-	slow, others := audience{peers: a.peers[:2]}, audience{peers: a.peers[4:]}
+	a := newClientSet(t, sendring.Size+6, nil)
+	slow, others := clientSet{peers: a.peers[:2]}, clientSet{peers: a.peers[4:]}
 	for i := range 2 {
 		_ = unix.SetsockoptInt(a.clients[i].(*conn).fd, unix.SOL_SOCKET, unix.SO_SNDBUF, 32<<10)
 		shutdownWrite(a.clients[2+i].(*conn).fd)
@@ -94,7 +94,7 @@ func TestSendBatch_TheLoopFinishesASendThatEndsAtAnyByte(t *testing.T) {
 	t.Parallel()
 	const last = 120 // more than the frame and its record
 	calls := 0
-	a := newAudience(t, 2, func(sends []sendring.Send) error {
+	a := newClientSet(t, 2, func(sends []sendring.Send) error {
 		if calls++; calls > last {
 			return unix.ENOMEM
 		}
@@ -106,7 +106,7 @@ func TestSendBatch_TheLoopFinishesASendThatEndsAtAnyByte(t *testing.T) {
 	for seq := range uint64(last + 10) {
 		a.push(msgFrame(seq, 1))
 		a.expect(msgFrame(seq, 1))
-		a.settle(t)
+		a.awaitIdleLoop(t)
 	}
 	if calls != last+1 {
 		t.Errorf("the ring was called %d times; want %d, up to its failure", calls, last+1)
@@ -118,7 +118,7 @@ func TestSendBatch_TheLoopDoesNotWaitAndLosesNoFlush(t *testing.T) {
 	sending, proceed := make(chan int, 1), make(chan struct{})
 	resume := sync.OnceFunc(func() { close(proceed) })
 	defer resume()
-	a := newAudience(t, 4, func(sends []sendring.Send) error {
+	a := newClientSet(t, 4, func(sends []sendring.Send) error {
 		sending <- len(sends)
 		<-proceed
 		for i := range sends {
@@ -132,13 +132,13 @@ func TestSendBatch_TheLoopDoesNotWaitAndLosesNoFlush(t *testing.T) {
 	}
 	for i, p := range a.peers {
 		p.send(bareFrame(protocol.OpPing))
-		await.Equal(t, "the loop responds", 3, a.clients[i].(*conn).head.Load)
+		await.Equal(t, "the loop responds", 3, a.clients[i].(*conn).responseHead.Load)
 	}
 	a.clients[3].Shut(protocol.CodeSlowConsumer, 0, "")
-	a.settle(t)
+	a.awaitIdleLoop(t)
 	resume()
 	a.expect(msgFrame(1, 10))
-	a.expect(pong)
+	a.expect(pingResponse)
 	a.peers[3].expectErr(protocol.CodeSlowConsumer, 0)
 	a.peers[3].expectEOF()
 }

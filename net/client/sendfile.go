@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// fileSenders is the number of sendfile workers per event loop. Each holds one descriptor while it sends.
-	fileSenders = 2
+	// fileSendersPerLoop is the number of sendfile workers per event loop. Each holds one descriptor while it sends.
+	fileSendersPerLoop = 2
 	// fileTurnBytes is how much a worker sends to one connection before it turns to the next.
 	fileTurnBytes = 4 << 20
 )
 
-// fileSend is a range of a file in a connection's output. sendfile blocks when the page cache misses, so the loop sends
-// only what it has just found there. A worker sends the rest, one turn at a time, and the loop accounts for each turn
-// as it does for a writev.
+// fileSend is a range of a file in a connection's output. sendfile blocks on a page cache miss, so the loop itself
+// sends only what it has just found cached. A worker sends the rest, one turn at a time, and the loop accounts for each
+// turn as it does for a writev.
 type fileSend struct {
 	conn  *conn
 	fd    int
@@ -32,16 +32,19 @@ type fileSend struct {
 	refs atomic.Int32
 
 	// The loop sets asked to start a turn. The worker sets sent and err, then finished.
-	offset      int64
-	asked, sent int
-	err         error
-	finished    atomic.Bool
+	offset         int64
+	turnSize, sent int
+	err            error
+	finished       atomic.Bool
 }
 
 // SendsFiles reports whether PushFile saves a copy: TLS and WebSocket need the bytes in user space.
-func (c *conn) SendsFiles() bool { return c.outer == nil && c.tls == nil && !c.srv.noSendfile.Load() }
+func (c *conn) SendsFiles() bool {
+	return c.wsSocket == nil && c.tls == nil && !c.srv.noSendfile.Load()
+}
 
-// PushFile queues a copy of head, followed by n bytes of file fd from offset off. fd must stay open until owner is released.
+// PushFile queues a copy of head, followed by n bytes of file fd from offset off. fd must stay open until owner is
+// released.
 func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser) {
 	if c.tls != nil {
 		panic("net/client: PushFile would bypass TLS: ask SendsFiles first")
@@ -50,12 +53,12 @@ func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser)
 	f := &fileSend{conn: c, fd: fd, end: off + n, owner: owner}
 	f.refs.Store(1)
 	c.mu.Lock()
-	gone := c.closed || c.cut
+	gone := c.closed || c.outputEnded
 	if !gone {
-		q := c.queueOf(head)
+		q := c.queueForPush(head)
 		q.copyIn(head)
-		q.file(f, int(n))
-		c.account()
+		q.appendFile(f, int(n))
+		c.accountOutput()
 	}
 	c.mu.Unlock()
 	if gone {
@@ -70,31 +73,31 @@ func (f *fileSend) Release() {
 	}
 }
 
-// sendFile advances the file at the front of the output. It returns the result of a finished turn, or asked == 0 while a turn is in progress.
-// It runs on the loop, which itself sends at most limit bytes.
+// sendFile advances the file at the front of the output. It returns the result of a finished turn, or asked == 0 while
+// a turn is in progress. It runs on the loop, which itself sends at most limit bytes.
 func (c *conn) sendFile(limit int) (asked, sent int, err error) {
 	c.mu.Lock()
 	f, left := c.out.frontFile()
 	c.mu.Unlock()
 	switch {
-	case f.asked == 0:
+	case f.turnSize == 0:
 		f.offset, asked = f.end-int64(left), min(left, limit)
 		if inPageCache(f.fd, f.offset, asked) {
 			sent, err = f.send(c.fd, asked)
-			c.loop.written += sent
+			c.loop.bytesSincePoll += sent
 			return asked, sent, err
 		}
-		f.asked = min(left, fileTurnBytes)
+		f.turnSize = min(left, fileTurnBytes)
 		f.refs.Add(1)
 		c.srv.fileSenders.submit(f)
 	case f.finished.Swap(false):
-		asked, f.asked = f.asked, 0
+		asked, f.turnSize = f.turnSize, 0
 		return asked, f.sent, f.err
 	}
 	return 0, 0, nil
 }
 
-// inPageCache reports whether n bytes of a file are known to be in memory. Linux tells from version 6.5.
+// inPageCache reports whether n bytes of a file are known to be in memory. That takes Linux 6.5 or later.
 func inPageCache(fd int, off int64, n int) bool {
 	page := int64(os.Getpagesize())
 	pages := (off+int64(n)+page-1)/page - off/page
@@ -103,7 +106,8 @@ func inPageCache(fd int, off int64, n int) bool {
 	if err != nil || int64(stat.Cache) < pages {
 		return false
 	}
-	// cachestat also counts pages that are still being read. The kernel reads ahead in order, so the last one tells.
+	// cachestat also counts pages that are still being read. The kernel reads ahead in order, so checking the last one
+	// is enough.
 	var last [1]byte
 	_, err = unix.Preadv2(fd, [][]byte{last[:]}, off+int64(n)-1, unix.RWF_NOWAIT)
 	return !errors.Is(err, unix.EAGAIN)
@@ -112,7 +116,7 @@ func inPageCache(fd int, off int64, n int) bool {
 // readRest fills b with the end of the range, unless a worker is sending it or that would wait for the disk. The kernel
 // then begins to load it, so a later call succeeds. It runs on the loop.
 func (f *fileSend) readRest(b []byte) bool {
-	if f.asked > 0 {
+	if f.turnSize > 0 {
 		return false
 	}
 	off := f.end - int64(len(b))
@@ -125,20 +129,20 @@ func (f *fileSend) readRest(b []byte) bool {
 
 // run implements task.
 func (f *fileSend) run() {
-	f.sent, f.err = f.turn()
+	f.sent, f.err = f.sendTurn()
 	f.finished.Store(true)
-	f.conn.later()
+	f.conn.postToLoop()
 	f.Release()
 }
 
-func (f *fileSend) turn() (int, error) {
-	socket, err := f.conn.duplicate()
+func (f *fileSend) sendTurn() (int, error) {
+	socket, err := f.conn.dupSocket()
 	if err != nil {
-		f.report(err)
+		f.reportError(err)
 		return 0, err
 	}
 	defer unix.Close(socket) //nolint:errcheck // the connection's own descriptor reports its errors
-	return f.send(socket, f.asked)
+	return f.send(socket, f.turnSize)
 }
 
 // send writes up to n bytes to a socket that does not block.
@@ -150,27 +154,28 @@ func (f *fileSend) send(socket, n int) (sent int, err error) {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {
-		f.report(err)
+		f.reportError(err)
 	}
 	return max(sent, 0), err
 }
 
-func (f *fileSend) report(err error) {
+func (f *fileSend) reportError(err error) {
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
 		// The file system or a sandbox rules it out. The client's retry is served from memory.
 		f.conn.srv.noSendfile.Store(true)
 	}
 	if !wouldBlock(err) && !errors.Is(err, unix.EPIPE) && !errors.Is(err, unix.ECONNRESET) {
 		// The loop may be the caller, and writing the log may block.
-		go f.conn.srv.warn(logevent.ClientSendfileFailed, "connection closed: sendfile failed",
+		go f.conn.srv.warnRateLimited(logevent.ClientSendfileFailed, "connection closed: sendfile failed",
 			slog.String("remote", f.conn.addr), slog.Any("error", err))
 	}
 }
 
-// duplicate returns a second descriptor of the socket, so that the loop can close the first without waiting for the disk.
-func (c *conn) duplicate() (int, error) {
-	c.writing.Lock() // release and keepWriting hold it when they change closed and fd
-	defer c.writing.Unlock()
+// dupSocket returns a second descriptor of the socket, so that the loop can close the first without waiting for the
+// disk.
+func (c *conn) dupSocket() (int, error) {
+	c.writeMu.Lock() // release and adoptHalfClosed hold it when they change closed and fd
+	defer c.writeMu.Unlock()
 	if c.closed {
 		return -1, unix.EPIPE
 	}

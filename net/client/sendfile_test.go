@@ -78,7 +78,7 @@ func TestSendfile_TheFileOutlivesAConnectionThatClosesDuringATurn(t *testing.T) 
 	if err := unix.Ftruncate(r.fd, 1000); err != nil { // a hole is not in the page cache, so a worker has to send it
 		t.Fatal(err)
 	}
-	resume := occupy(t, &r.server.fileSenders, fileSenders)
+	resume := occupy(t, &r.server.fileSenders, fileSendersPerLoop)
 	r.push(0, 1000)
 	r.r.Peek(protocol.RecordsHeaderLen)
 	r.tcp().SetLinger(0)
@@ -98,7 +98,7 @@ func TestSendfile_ACachedRangeNeedsNoWorker(t *testing.T) {
 	t.Parallel()
 	r := newFileRig(t, 1<<20, nil)
 	if inPageCache(r.fd, 0, 1<<20) { // not before Linux 6.5
-		defer occupy(t, &r.server.fileSenders, fileSenders)()
+		defer occupy(t, &r.server.fileSenders, fileSendersPerLoop)()
 	}
 	r.push(5, 900_000)
 	if frame, err := r.next(); err != nil || !bytes.Equal(frame[protocol.RecordsHeaderLen:], r.data[5:900_005]) {
@@ -170,7 +170,7 @@ func TestSendfile_IsOfferedOnlyOnPlainConnections(t *testing.T) {
 	t.Parallel()
 	for _, off := range []bool{false, true} {
 		e := holdHeartbeats(newFakeEngine(1))
-		s, secure := secured(t, e, func(o *Options) { o.TLSOptional, o.NoSendfile = true, off })
+		s, secure := serveTLS(t, e, func(o *Options) { o.TLSOptional, o.NoSendfile = true, off })
 		plain, encrypted := subscribed(t, connect(t, s), e).(*conn), subscribed(t, connectTLS(t, s, secure), e).(*conn)
 		if plain.SendsFiles() == off || encrypted.SendsFiles() {
 			t.Errorf("NoSendfile %v: plain %v, TLS %v", off, plain.SendsFiles(), encrypted.SendsFiles())

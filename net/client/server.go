@@ -25,60 +25,60 @@ import (
 type Server struct {
 	gnet.BuiltinEventEngine
 
-	opts    Options
-	tick    time.Duration
-	epoch   time.Time
-	busyPub []byte // "0x4001 to PUB"
-	frames  framePool
+	opts                 Options
+	tick                 time.Duration
+	startedAt            time.Time
+	pubBackpressureFrame []byte // the ERR 0x4001 for a PUB, encoded once
+	frames               framePool
 
 	access        *access.Controller
 	topics        TopicResolver // the handler, if it is one
-	roster        roster
+	registry      connRegistry
 	statsRequests atomic.Int32 // in progress
-	dialing       sync.RWMutex // read-locked while LocalDialer adds a connection
-	enrolling     sync.Mutex   // see Server.admit
+	localDialMu   sync.RWMutex // read-locked while LocalDialer adds a connection
+	enrollMu      sync.Mutex   // see Server.handToLoop
 
 	handshakes, wsHandshakes *handshake.Queue
 
-	guests   guests
-	limit    connLimit
-	listener net.Listener
-	ws       *wsPort // nil without one
-	engine   *gnet.Client
-	poller   *writePoller
-	bells    doorbells
-	accepts  sync.WaitGroup
-	ticks    sync.WaitGroup
-	stopTick chan struct{}
-	stopping atomic.Bool
-	stopOnce sync.Once
-	stopErr  error
+	offLoop     offLoopConns
+	limit       connLimit
+	listener    net.Listener
+	ws          *wsPort // nil without one
+	gnetEngine  *gnet.Client
+	poller      *writePoller
+	wakeSockets wakeSockets
+	acceptDone  sync.WaitGroup
+	tickerDone  sync.WaitGroup
+	stopTick    chan struct{}
+	stopping    atomic.Bool
+	stopOnce    sync.Once
+	stopErr     error
 
-	validators, fileSenders workers
+	validators, fileSenders workerPool
 	sendBatches             sendBatches
 	noSendfile              atomic.Bool
 
 	mu    sync.Mutex
 	loops []*loop
 
-	connections  atomic.Int64 // until everything of theirs is closed
-	served       atomic.Int64 // by the loops
-	accepted     atomic.Uint64
-	rejected     atomic.Uint64
-	authFailures atomic.Uint64
-	tlsFailures  atomic.Uint64
-	slowClosed   atomic.Uint64
-	busy         atomic.Uint64
-	badBatches   atomic.Uint64
-	bytesIn      atomic.Uint64
-	sent         struct{ copied, borrowed, file atomic.Uint64 } // bytes
-	outbound     atomic.Int64                                   // copied bytes that connections have not taken yet
+	connections   atomic.Int64 // counted until all their descriptors are closed
+	connsOnLoops  atomic.Int64 // connections that an event loop serves
+	accepted      atomic.Uint64
+	rejected      atomic.Uint64
+	authFailures  atomic.Uint64
+	tlsFailures   atomic.Uint64
+	slowClosed    atomic.Uint64
+	backpressured atomic.Uint64
+	badBatches    atomic.Uint64
+	bytesIn       atomic.Uint64
+	sent          struct{ copied, borrowed, file atomic.Uint64 } // bytes
+	outboundBytes atomic.Int64                                   // unsent copied bytes of all connections
 
-	lastWarn   atomic.Int64 // time of the last warning about a client, on the server's clock
-	suppressed atomic.Uint64
+	lastWarn           atomic.Int64 // time of the last warning about a client, on the server's clock
+	suppressedWarnings atomic.Uint64
 }
 
-// Stats counts what has happened since the start, but Connections and the two Bytes of memory, which are current.
+// Stats holds counters since the start. Connections, PartialBytes and OwnedBytes are current values.
 type Stats struct {
 	Connections  int64
 	Accepted     uint64
@@ -86,13 +86,14 @@ type Stats struct {
 	AuthFailures uint64
 	TLSFailures  uint64 // handshakes
 	SlowClosed   uint64 // closed with 0x4007
-	Busy         uint64 // PUBs answered 0x4001 before they reached the engine
+	Busy         uint64 // PUBs refused with 0x4001 before they reached the engine
 	BytesIn      uint64
 	BytesOut     uint64
 	PartialBytes int64 // memory of incomplete frames
-	OwnedBytes   int64 // memory of large frames in the engine's hands
+	OwnedBytes   int64 // memory of large frames that the engine has not released
 
-	// BytesOut is the sum of these: bytes copied into a connection's queue, sent from the engine's memory, and sent from a file.
+	// BytesOut is the sum of these: bytes copied into a connection's queue, sent from the engine's memory, and sent
+	// from a file.
 	CopiedBytes, BorrowedBytes, SendfileBytes uint64
 	// BadBatches failed validation.
 	BadBatches uint64
@@ -107,12 +108,12 @@ func New(opts Options) (*Server, error) {
 		return nil, fmt.Errorf("client port: %w", err)
 	}
 	s := &Server{
-		opts:     opts,
-		tick:     opts.tick(),
-		epoch:    time.Now(),
-		busyPub:  protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpPub, "too many publishes in flight: wait for responses, then retry"),
-		bells:    doorbells{},
-		stopTick: make(chan struct{}),
+		opts:                 opts,
+		tick:                 opts.tick(),
+		startedAt:            time.Now(),
+		pubBackpressureFrame: protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpPub, "too many publishes in flight: wait for responses, then retry"),
+		wakeSockets:          wakeSockets{},
+		stopTick:             make(chan struct{}),
 	}
 	if s.access = opts.Access; s.access == nil {
 		s.access = access.New(access.Options{TokenDigests: opts.TokenDigests, Logger: opts.Logger})
@@ -121,8 +122,8 @@ func New(opts Options) (*Server, error) {
 	s.noSendfile.Store(opts.NoSendfile)
 	s.limit.max.Store(int64(opts.MaxConnections))
 	s.handshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
-	s.limit.freed = make(chan struct{}, 1)
-	s.frames.partial.limit, s.frames.stranger.limit, s.frames.owned.limit = opts.PartialBytes, strangerBytes, opts.OwnedBytes
+	s.limit.slotFreed = make(chan struct{}, 1)
+	s.frames.partial.limit, s.frames.unauthenticated.limit, s.frames.engineOwned.limit = opts.PartialBytes, unauthenticatedFrameBytes, opts.OwnedBytes
 	return s, nil
 }
 
@@ -148,28 +149,28 @@ func (s *Server) Start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("client port: starting %d event loops: %w", s.opts.Loops, errors.Join(err, listener.Close()))
 	}
-	s.listener, s.engine = listener, engine
+	s.listener, s.gnetEngine = listener, engine
 	if s.opts.RingSends {
 		s.sendBatches.open(s.opts.Loops, s.opts.Logger)
 	}
-	if err = s.bells.install(engine, s.opts.Loops); err != nil {
+	if err = s.wakeSockets.install(engine, s.opts.Loops); err != nil {
 		err = fmt.Errorf("client port: starting %d event loops: %w", s.opts.Loops, err)
 	} else if s.opts.WSAddr != "" {
 		err = s.listenWS(ctx)
 	}
 	if err != nil {
-		s.bells.close()
+		s.wakeSockets.close()
 		s.sendBatches.close()
 		return errors.Join(err, listener.Close(), engine.Stop(), s.poller.stop())
 	}
-	s.validators.start(validators*s.opts.Loops, "validate")
-	s.fileSenders.start(fileSenders*s.opts.Loops, "sendfile")
+	s.validators.start(validatorsPerLoop*s.opts.Loops, "validate")
+	s.fileSenders.start(fileSendersPerLoop*s.opts.Loops, "sendfile")
 	if h, ok := s.opts.Handler.(stuckReporter); ok {
 		h.OnRequestsStuck(func() { go s.disconnectPublishers() })
 	}
-	s.accepts.Add(1)
+	s.acceptDone.Add(1)
 	go s.accept()
-	s.ticks.Add(1)
+	s.tickerDone.Add(1)
 	go s.runTicks()
 	return nil
 }
@@ -187,32 +188,32 @@ func (s *Server) Stats() Stats {
 		AuthFailures: s.authFailures.Load(),
 		TLSFailures:  s.tlsFailures.Load(),
 		SlowClosed:   s.slowClosed.Load(),
-		Busy:         s.busy.Load(),
+		Busy:         s.backpressured.Load(),
 		BytesIn:      s.bytesIn.Load(),
 		BytesOut:     copied + borrowed + file,
-		PartialBytes: s.frames.partial.used.Load() + s.frames.stranger.used.Load(),
-		OwnedBytes:   s.frames.owned.used.Load(),
+		PartialBytes: s.frames.partial.used.Load() + s.frames.unauthenticated.used.Load(),
+		OwnedBytes:   s.frames.engineOwned.used.Load(),
 
 		CopiedBytes: copied, BorrowedBytes: borrowed, SendfileBytes: file, BadBatches: s.badBatches.Load(),
 		Access: s.access.Stats(),
 	}
 }
 
-// Shutdown stops accepting and reading, waits until everything that was asked has been answered and has left, closes
-// the connections and ends the loops. When the context ends first, the remaining connections are closed as they are and
-// the error says how many. The engine must go on answering meanwhile.
+// Shutdown stops accepting and reading, waits until the responses to all received requests are sent, closes the
+// connections and stops the loops. If the context ends first, the remaining connections are closed at once and the
+// error says how many. The engine must keep responding meanwhile.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.stopOnce.Do(func() { s.stopErr = s.shutdown(ctx) })
 	return s.stopErr
 }
 
 func (s *Server) shutdown(ctx context.Context) error {
-	s.dialing.Lock()
+	s.localDialMu.Lock()
 	s.stopping.Store(true)
-	s.dialing.Unlock()
+	s.localDialMu.Unlock()
 	errs := []error{ignoreClosed(s.listener.Close())}
-	s.accepts.Wait()
-	s.guests.stop()
+	s.acceptDone.Wait()
+	s.offLoop.stop()
 	if s.ws != nil {
 		errs = append(errs, s.ws.stop())
 	}
@@ -228,16 +229,16 @@ func (s *Server) shutdown(ctx context.Context) error {
 	if n := s.connections.Load(); n > 0 {
 		errs = append(errs, fmt.Errorf("client port: %d connections were closed before all their responses were sent: %w", n, ctx.Err()))
 	}
-	s.guests.close()
+	s.offLoop.close()
 	close(s.stopTick)
-	s.ticks.Wait()
+	s.tickerDone.Wait()
 	s.eachLoop((*loop).detach)
-	errs = append(errs, s.engine.Stop())
-	s.eachLoop((*loop).destroyKept) // the loops have ended
+	errs = append(errs, s.gnetEngine.Stop())
+	s.eachLoop((*loop).destroyAdopted) // the loops have ended
 	s.validators.stop()
 	s.fileSenders.stop()
 	s.sendBatches.close()
-	s.bells.close()
+	s.wakeSockets.close()
 	errs = append(errs, s.poller.stop())
 	return errors.Join(errs...)
 }
@@ -250,7 +251,7 @@ func ignoreClosed(err error) error {
 }
 
 // now is the server's monotonic clock.
-func (s *Server) now() time.Duration { return time.Since(s.epoch) }
+func (s *Server) now() time.Duration { return time.Since(s.startedAt) }
 
 func (s *Server) eachLoop(f func(*loop)) {
 	s.mu.Lock()
@@ -263,7 +264,7 @@ func (s *Server) eachLoop(f func(*loop)) {
 
 // runTicks drives the timers of all loops.
 func (s *Server) runTicks() {
-	defer s.ticks.Done()
+	defer s.tickerDone.Done()
 	ticker := time.NewTicker(s.tick)
 	defer ticker.Stop()
 	for {
@@ -271,7 +272,7 @@ func (s *Server) runTicks() {
 		case <-s.stopTick:
 			return
 		case <-ticker.C:
-			if s.served.Load() > 0 {
+			if s.connsOnLoops.Load() > 0 {
 				s.eachLoop((*loop).postTick)
 			}
 		}
@@ -280,7 +281,7 @@ func (s *Server) runTicks() {
 
 // accept enrolls new connections in the event loops.
 func (s *Server) accept() {
-	defer s.accepts.Done()
+	defer s.acceptDone.Done()
 	const shortest, longest = 5 * time.Millisecond, time.Second
 	pause := shortest
 	for {
@@ -289,102 +290,104 @@ func (s *Server) accept() {
 			if s.stopping.Load() || errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// Mostly: out of file descriptors. Those who are connected go on; the others wait in the kernel's queue.
-			s.warn(logevent.ClientAcceptFailed, "cannot accept connections; retrying", slog.Any("error", err), slog.Duration("in", pause))
+			// Usually the process is out of descriptors. Open connections are unaffected, and new ones wait in the
+			// listen backlog.
+			s.warnRateLimited(logevent.ClientAcceptFailed, "cannot accept connections; retrying", slog.Any("error", err), slog.Duration("in", pause))
 			time.Sleep(pause)
 			pause = min(2*pause, longest)
 			continue
 		}
 		pause = shortest
-		if !s.room() {
-			s.turnAway(nc.(*net.TCPConn))
+		if !s.admitConnection() {
+			s.refuseOverLimit(nc.(*net.TCPConn))
 			continue
 		}
 		if s.opts.TLS != nil {
-			s.welcome(nc.(*net.TCPConn))
+			s.dispatchAccepted(nc.(*net.TCPConn))
 			continue
 		}
-		s.enroll(nc, &conn{addr: nc.RemoteAddr().String(), transport: transportTCP})
+		s.enrollInLoop(nc, &conn{addr: nc.RemoteAddr().String(), transport: transportTCP})
 	}
 }
 
-// enroll has an event loop serve c, of which addr, transport, tls and outer are set, through nc. gnet duplicates its
-// descriptor and closes nc.
-func (s *Server) enroll(nc net.Conn, c *conn) {
+// enrollInLoop hands nc to an event loop, which serves it as c. The caller has set c's address, transport, TLS state
+// and wsSocket. gnet duplicates the descriptor and closes nc.
+func (s *Server) enrollInLoop(nc net.Conn, c *conn) {
 	c.id, c.srv = serial.Next(), s
-	_, err := s.engine.EnrollContext(nc, c)
+	_, err := s.gnetEngine.EnrollContext(nc, c)
 	if c.loop == nil { // OnOpen has not seen it, so OnClose will not either
-		s.discount(c)
-		s.warn(logevent.ClientSetupFailed, "connection closed: cannot add it to an event loop", slog.Any("error", err))
+		s.releaseConnSlot(c)
+		s.warnRateLimited(logevent.ClientSetupFailed, "connection closed: cannot add it to an event loop", slog.Any("error", err))
 	}
 }
 
-// discount is called when c is not served any more. One with relays counts until they have ended.
-func (s *Server) discount(c *conn) {
-	if c.outer == nil {
+// releaseConnSlot frees the slot of a connection that no loop serves any more. A WebSocket keeps its slot until its TCP
+// socket is closed.
+func (s *Server) releaseConnSlot(c *conn) {
+	if c.wsSocket == nil {
 		s.freeSlot()
 	}
 }
 
 // OnOpen implements gnet.EventHandler.
 func (s *Server) OnOpen(g gnet.Conn) ([]byte, gnet.Action) {
-	if d, ok := g.Context().(*doorbell); ok {
-		setRole("network") // this runs once on each loop
-		d.gl = g.EventLoop()
+	if d, ok := g.Context().(*wakeSocket); ok {
+		setProfileRole("network") // this runs once on each loop
+		d.gnetLoop = g.EventLoop()
 		return nil, gnet.None
 	}
 	c := g.Context().(*conn)
-	c.gc, c.fd, c.loop = g, g.Fd(), s.loopOf(g.EventLoop())
-	c.loop.open(c)
-	if c.tls != nil && c.gc != nil { // the handshake may have read CONNECT, and then no readable event follows
-		return nil, c.loop.traffic(c, nil)
+	c.gnetConn, c.fd, c.loop = g, g.Fd(), s.loopOf(g.EventLoop())
+	c.loop.addConn(c)
+	if c.tls != nil && c.gnetConn != nil { // the handshake may have read CONNECT, and then no readable event follows
+		return nil, c.loop.handleReadable(c, nil)
 	}
 	return nil, gnet.None
 }
 
-// loopOf finds what belongs to a loop of gnet. On that loop.
+// loopOf returns the state of a gnet loop, which it creates on first use. It runs on that loop.
 func (s *Server) loopOf(gl gnet.EventLoop) *loop {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, l := range s.loops {
-		if l.gl == gl {
+		if l.gnetLoop == gl {
 			return l
 		}
 	}
 	l := newLoop(s, gl)
-	l.stopping = s.stopping.Load()                           // shutdown has told the others
+	l.stopping = s.stopping.Load()                           // shutdown notifies only the loops that it finds
 	s.loops = append(s.loops[:len(s.loops):len(s.loops)], l) // eachLoop reads the old slice without the lock
 	return l
 }
 
 // OnTraffic implements gnet.EventHandler.
 func (s *Server) OnTraffic(g gnet.Conn) gnet.Action {
-	b, _ := g.Next(-1) // everything: what stayed would be copied again at each event
+	b, _ := g.Next(-1) // all of it: gnet would copy any remainder at each event
 	c, ok := g.Context().(*conn)
-	if !ok { // the doorbell
+	if !ok { // a wakeSocket
 		s.loopOf(g.EventLoop()).resume()
 		return gnet.None
 	}
-	return c.loop.traffic(c, b)
+	return c.loop.handleReadable(c, b)
 }
 
 // OnClose implements gnet.EventHandler.
 func (s *Server) OnClose(g gnet.Conn, err error) gnet.Action {
 	c, ok := g.Context().(*conn)
-	if !ok { // the doorbell
+	if !ok { // a wakeSocket
 		return gnet.None
 	}
-	if (errors.Is(err, io.EOF) || c.eof) && c.loop.keepWriting(c) {
+	if (errors.Is(err, io.EOF) || c.eof) && c.loop.adoptHalfClosed(c) {
 		return gnet.None
 	}
-	c.loop.closed(c)
+	c.loop.removeConn(c)
 	return gnet.None
 }
 
 func shutdownWrite(fd int) bool { return unix.Shutdown(fd, unix.SHUT_WR) == nil }
 
-// unsent is the number of bytes that the kernel holds for the peer, 0 if it does not say.
-func unsent(fd int) int {
+// kernelUnsentBytes returns the bytes in a socket's send buffer, or 0 if that cannot be determined.
+func kernelUnsentBytes(fd int) int {
 	n, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
 	if err != nil {
 		return 0

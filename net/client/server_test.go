@@ -47,7 +47,7 @@ func pipeline(t *testing.T, p *peer, rnd *rand.Rand, n int) {
 			want = append(want, protocol.AppendOKEmpty(nil, protocol.OpAck))
 		default:
 			out = pubFrame(out, seq, make([]byte, rnd.IntN(300)))
-			want = append(want, answerTo(nil, &job{op: protocol.OpPub, seq: seq}))
+			want = append(want, responseTo(nil, &job{op: protocol.OpPub, seq: seq}))
 		}
 	}
 	go func() {
@@ -197,7 +197,7 @@ func TestServer_HostileFramesGetTheirErrorAndClose(t *testing.T) {
 	}
 }
 
-// Without a token nobody gets memory for a frame that is refused in the end.
+// An unauthenticated client gets no memory for a frame that will be refused.
 func TestServer_BeforeConnectAHeaderIsEnoughToRefuseAFrame(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
@@ -241,12 +241,12 @@ func TestServer_HostileFrameIsAnsweredBehindTheAnswersInFlight(t *testing.T) {
 		out = pubFrame(out, seq, nil)
 	}
 	out = append(out, 0, 0, 0, 0)
-	out = pubFrame(out, 99, nil) // behind the broken frame nothing is read
+	out = pubFrame(out, 99, nil) // nothing is read after the broken frame
 	p.send(out)
 	held := e.takeHeld(t, 3)
 	for i := range held {
 		j := &held[len(held)-1-i]
-		j.c.Complete(j.req, answerTo(nil, j))
+		j.c.Complete(j.req, responseTo(nil, j))
 	}
 	held[0].c.Flush()
 	for seq := range uint64(3) {
@@ -265,10 +265,10 @@ func TestServer_TheEnginesLastAnswerWaitsForItsTurn(t *testing.T) {
 	p.send(pubFrame(pubFrame(pubFrame(nil, 1, nil), 2, nil), 3, nil))
 	held := e.takeHeld(t, 3)
 	c := held[0].c
-	c.Complete(held[2].req, answerTo(nil, &held[2])) // behind the last one: never sent
+	c.Complete(held[2].req, responseTo(nil, &held[2])) // after the final error: never sent
 	c.CompleteLast(held[1].req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpSub, "no"))
 	c.Flush()
-	c.Complete(held[0].req, answerTo(nil, &held[0]))
+	c.Complete(held[0].req, responseTo(nil, &held[0]))
 	c.Push(protocol.AppendPing(nil)) // too late
 	c.Flush()
 	p.expectPub(1)
@@ -300,7 +300,7 @@ func TestServer_HostileFrameIsAnsweredThoughTheEngineStaysSilent(t *testing.T) {
 	held := e.takeHeld(t, 1)
 	p.expectErr(protocol.CodeBadLength, 0)
 	p.expectEOF()
-	held[0].c.Complete(held[0].req, answerTo(nil, &held[0])) // too late: a no-op
+	held[0].c.Complete(held[0].req, responseTo(nil, &held[0])) // too late: a no-op
 	held[0].c.Flush()
 }
 
@@ -485,11 +485,12 @@ func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
 	first.expectPub(1)
 }
 
-// TestServer_WhoHasShownNoTokenTakesNoMemoryFromTheOthers has more strangers send most of the largest CONNECT than there is memory for.
-func TestServer_WhoHasShownNoTokenTakesNoMemoryFromTheOthers(t *testing.T) {
+// TestServer_UnauthenticatedClientsHaveASeparateFrameBudget exhausts the budget for unauthenticated frames with
+// incomplete CONNECTs.
+func TestServer_UnauthenticatedClientsHaveASeparateFrameBudget(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialBytes })
-	strange := &s.frames.stranger
+	strange := &s.frames.unauthenticated
 	const left = 4*maxConnectFrame + 20<<10 // the last one moves up from the smaller classes
 	strange.used.Add(strange.limit - left)
 	t.Cleanup(func() { strange.used.Add(left - strange.limit) })
@@ -524,7 +525,7 @@ func TestServer_LargeFramesBeyondTheEnginesBudgetGetBackpressure(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, nil)
-	owned := &s.frames.owned
+	owned := &s.frames.engineOwned
 	owned.used.Add(owned.limit) // as if the engine held that much
 	t.Cleanup(func() { owned.used.Add(-owned.limit) })
 	p := connect(t, s)
@@ -548,7 +549,7 @@ func TestServer_TooManyPendingPublishesGetBackpressureInOrder(t *testing.T) {
 	held := e.takeHeld(t, 10)
 	awaitStats(t, s, "the others are refused", func(st Stats) bool { return st.Busy == 5 })
 	for i := range held {
-		held[i].c.Complete(held[i].req, answerTo(nil, &held[i]))
+		held[i].c.Complete(held[i].req, responseTo(nil, &held[i]))
 	}
 	held[0].c.Flush()
 	for seq := range uint64(10) {
@@ -559,7 +560,7 @@ func TestServer_TooManyPendingPublishesGetBackpressureInOrder(t *testing.T) {
 	}
 }
 
-func TestServer_ClosesWhoNeverStopsAsking(t *testing.T) {
+func TestServer_ClosesAClientWithTooManyRequestsInFlight(t *testing.T) {
 	t.Parallel()
 	ack := protocol.Ack{}
 	for op, frame := range map[protocol.Op][]byte{
@@ -577,9 +578,9 @@ func TestServer_ClosesWhoNeverStopsAsking(t *testing.T) {
 	}
 }
 
-// TestServer_WhoHasShownNoTokenIsOwedLittle has a stranger send PINGs and read no answers: what waits for it is part of what all
-// connections may have queued together.
-func TestServer_WhoHasShownNoTokenIsOwedLittle(t *testing.T) {
+// TestServer_BoundsOutputToUnauthenticatedClients sends PINGs before CONNECT and reads nothing. The responses must not
+// use the shared output budget.
+func TestServer_BoundsOutputToUnauthenticatedClients(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newFakeEngine(1), nil)
 	p := dial(t, s)
@@ -591,7 +592,7 @@ func TestServer_WhoHasShownNoTokenIsOwedLittle(t *testing.T) {
 		}
 	}()
 	await.True(t, "the stranger is closed", func() bool {
-		if n := s.outbound.Load(); n != 0 {
+		if n := s.outboundBytes.Load(); n != 0 {
 			t.Fatalf("%d bytes are queued", n)
 		}
 		return s.Stats().Accepted == 1 && s.Stats().Connections == 0
@@ -648,8 +649,8 @@ func TestServer_ShutSendsReadyAnswersThenTheErrorAndCloses(t *testing.T) {
 	p := connect(t, s)
 	p.send(pubFrame(pubFrame(pubFrame(nil, 1, nil), 2, nil), 3, nil))
 	held := e.takeHeld(t, 3)
-	held[0].c.Complete(held[0].req, answerTo(nil, &held[0]))
-	held[2].c.Complete(held[2].req, answerTo(nil, &held[2])) // not its turn: never sent
+	held[0].c.Complete(held[0].req, responseTo(nil, &held[0]))
+	held[2].c.Complete(held[2].req, responseTo(nil, &held[2])) // not its turn: never sent
 	held[0].c.Shut(protocol.CodeMalformedPayload, protocol.OpSub, "no")
 	held[0].c.Shut(protocol.CodeInternal, protocol.OpSub, "a second time")
 	held[0].c.Push(protocol.AppendPing(nil)) // too late
@@ -679,7 +680,7 @@ func TestServer_AnswersOfARunTakeTheirTurns(t *testing.T) {
 	run := func(from, to int) {
 		var answers []byte
 		for i := from; i <= to; i++ {
-			answers = answerTo(answers, &held[i])
+			answers = responseTo(answers, &held[i])
 		}
 		c.CompleteRun(held[from].req, answers, len(answers)/(to-from+1))
 		c.Flush()
@@ -691,14 +692,14 @@ func TestServer_AnswersOfARunTakeTheirTurns(t *testing.T) {
 	}
 	c.CompleteLast(held[7].req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpPub, ""))
 	run(5, 6)
-	run(8, 8) // behind the last one: never sent
+	run(8, 8) // after the final error: never sent
 	p.expectPub(5)
 	p.expectPub(6)
 	p.expectErr(protocol.CodeMalformedPayload, protocol.OpPub)
 	p.expectEOF()
 }
 
-func TestServer_AnsweringTwiceIsABugOfOurs(t *testing.T) {
+func TestServer_RespondingTwicePanics(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(job) bool { return true }
@@ -709,10 +710,10 @@ func TestServer_AnsweringTwiceIsABugOfOurs(t *testing.T) {
 	c := held[0].c.(*conn)
 	for name, f := range map[string]func(){
 		"before its turn": func() {
-			c.answers.put(held[1].req, []byte("x"))
-			c.answers.put(held[1].req, []byte("x"))
+			c.responses.put(held[1].req, []byte("x"))
+			c.responses.put(held[1].req, []byte("x"))
 		},
-		"of the past": func() { c.answers.at(held[0].req - 1) },
+		"of the past": func() { c.responses.slotOf(held[0].req - 1) },
 	} {
 		func() {
 			defer func() {
@@ -766,7 +767,7 @@ func TestServer_ShutdownAnswersWhatIsInFlight(t *testing.T) {
 	}
 	busy.send(pubFrame(nil, 3, nil)) // no longer read
 	for i := range held {
-		held[i].c.Complete(held[i].req, answerTo(nil, &held[i]))
+		held[i].c.Complete(held[i].req, responseTo(nil, &held[i]))
 		held[i].c.Flush()
 	}
 	busy.expectPub(1)

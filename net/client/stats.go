@@ -10,23 +10,23 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// StatsFunc returns the result of a STATS request. visible says whether the user may know of a topic, or of its group if that is not empty.
-// A *protocol.Error is passed on to the client; after any other error the client retries.
+// StatsFunc returns the result of a STATS request. visible says whether the user may know of a topic, or of its group
+// if that is not empty. A *protocol.Error is passed on to the client; after any other error the client retries.
 type StatsFunc func(ctx context.Context, q protocol.Stats, visible func(topic, group string) bool) ([]byte, error)
 
 const (
-	// maxStatsRequests bounds the STATS requests in progress, of which a connection may have one. Each has a goroutine, and its response can
-	// be as large as a frame.
+	// maxStatsRequests bounds the STATS requests in progress, of which a connection may have one. Each has a goroutine,
+	// and its response can be as large as a frame.
 	maxStatsRequests = 8
 	statsTimeout     = 5 * time.Second
 )
 
-// stats answers a STATS request without blocking the event loop.
-func (c *conn) stats(req uint64, payload []byte) {
+// handleStats serves a STATS request without blocking the event loop.
+func (c *conn) handleStats(req uint64, payload []byte) {
 	var q protocol.Stats
 	if err := q.Decode(payload); err != nil {
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpStats, errorText(err, protocol.CodeMalformedPayload)))
-		c.closing(c.loop.now + c.srv.opts.AnswerGrace)
+		c.beginClosing(c.loop.now + c.srv.opts.AnswerGrace)
 		return
 	}
 	srv, session := c.srv, c.session
@@ -34,7 +34,7 @@ func (c *conn) stats(req uint64, payload []byte) {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeFeatureNotEnabled, protocol.OpStats, "this broker does not report statistics on the client port"))
 		return
 	}
-	if c.inStats.Load() || c.pending() > maxStatsRequests || c.Outstanding() > protocol.MaxFrameSize || srv.statsRequests.Load() >= maxStatsRequests {
+	if c.statsInProgress.Load() || c.requestsInFlight() > maxStatsRequests || c.Outstanding() > protocol.MaxFrameSize || srv.statsRequests.Load() >= maxStatsRequests {
 		c.completeOverloaded(req, protocol.OpStats)
 		return
 	}
@@ -44,15 +44,15 @@ func (c *conn) stats(req uint64, payload []byte) {
 		}
 		return session.Allowed(access.Need{Action: access.DescribeGroup, Topic: topic, Group: group})
 	}
-	c.announce()
-	c.inStats.Store(true)
+	c.markKnownToEngine()
+	c.statsInProgress.Store(true)
 	srv.statsRequests.Add(1)
 	go func() {
 		defer srv.statsRequests.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 		defer cancel()
 		response := statsResponse(srv.opts.Stats(ctx, q, visible))
-		c.inStats.Store(false) // before the client can send the next one
+		c.statsInProgress.Store(false) // before the client can send the next one
 		c.Complete(req, response)
 		c.Flush()
 	}()

@@ -48,7 +48,7 @@ func TestStuck_OnlyWaitingPublishersAreDisconnectedWhileTheirLoopHangs(t *testin
 	t.Parallel()
 	e := &hangingEngine{fakeEngine: newFakeEngine(1), hung: make(chan struct{}), resume: make(chan struct{})}
 	e.hold = func(j job) bool { return j.seq != 1 }
-	s, config := secured(t, e.fakeEngine, func(o *Options) {
+	s, config := serveTLS(t, e.fakeEngine, func(o *Options) {
 		o.Handler, o.TLSOptional, o.WSAddr, o.WSOrigins = e, true, "127.0.0.1:0", []string{"*"}
 	})
 	resume := sync.OnceFunc(func() { close(e.resume) })
@@ -70,7 +70,7 @@ func TestStuck_OnlyWaitingPublishersAreDisconnectedWhileTheirLoopHangs(t *testin
 	}
 
 	for i := range held { // the write returns, and the engine responds to everything
-		answer(&held[i])
+		respond(&held[i])
 	}
 	resume()
 	consumer.expectOK(protocol.OpPull)

@@ -5,9 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// claimGroup records who owns the temporary group that an allowed request can create. It answers the request if it
-// returns false.
-func (c *conn) claimGroup(req uint64, op protocol.Op, need access.Need) bool {
+// claimTemporaryGroup records who owns the temporary group that an allowed request can create. It responds to the
+// request if it returns false.
+func (c *conn) claimTemporaryGroup(req uint64, op protocol.Op, need access.Need) bool {
 	if need.Action != access.Join && need.Action != access.CreateGroup {
 		return true
 	}
@@ -26,8 +26,8 @@ func (c *conn) claimGroup(req uint64, op protocol.Op, need access.Need) bool {
 	return true
 }
 
-// forgetDeleted releases the temporary groups that a successful DECLARE has deleted.
-func (c *conn) forgetDeleted(change string, need access.Need) {
+// forgetDeletedGroups releases the temporary groups that a successful DECLARE has deleted.
+func (c *conn) forgetDeletedGroups(change string, need access.Need) {
 	switch change {
 	case deleteGroup:
 		c.srv.access.ForgetGroup(need.Topic, need.Group)

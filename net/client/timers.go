@@ -8,36 +8,36 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxStop bounds how long a connection may wait for its last answers during a shutdown; the context of Shutdown usually
-// ends it earlier.
-const maxStop = time.Hour
+// maxShutdownWait bounds how long a connection may wait for its last responses during a shutdown; the context of
+// Shutdown usually ends it earlier.
+const maxShutdownWait = time.Hour
 
-// slowSamples is how often a full socket is looked at within the slow-consumer time.
-const slowSamples = 8
+// slowConsumerSamples is how often a full socket's progress is measured within Options.SlowConsumer.
+const slowConsumerSamples = 8
 
-// due is the first moment at which expire could have something to do.
-func (c *conn) due() time.Duration {
+// nextDeadline returns the earliest time at which handleDeadlines may have work to do.
+func (c *conn) nextDeadline() time.Duration {
 	o := &c.srv.opts
 	var due time.Duration
 	switch c.phase {
 	case phaseConnecting:
-		due = c.opened + o.AuthTimeout
+		due = c.openedAt + o.AuthTimeout
 	case phaseOpen:
-		due = c.heard + o.Keepalive
+		due = c.lastFrameAt + o.Keepalive
 		if c.grants != nil {
-			due = min(due, c.grants.expiry.due)
+			due = min(due, c.grants.expiry.deadline)
 		}
 	case phaseDenied, phaseClosing, phaseLinger:
-		due = c.until
+		due = c.phaseDeadline
 	}
-	if c.part.active() {
-		due = min(due, c.partSince+o.HalfFrame)
+	if c.partial.active() {
+		due = min(due, c.partialSince+o.HalfFrame)
 	}
-	if c.blocked && c.phase < phaseClosing {
-		due = min(due, c.sampled+o.SlowConsumer/slowSamples)
+	if c.socketFull && c.phase < phaseClosing {
+		due = min(due, c.lastSampledAt+o.SlowConsumer/slowConsumerSamples)
 	}
-	if c.blocked {
-		due = min(due, c.unpin)
+	if c.socketFull {
+		due = min(due, c.unpinAt)
 	}
 	if c.deliveriesPaused() {
 		due = min(due, c.loop.now)
@@ -45,85 +45,86 @@ func (c *conn) due() time.Duration {
 	return due
 }
 
-// sample notes whether the client has taken bytes since the last look. The socket alone does not tell: it is writable
-// again only when a third of the kernel's buffer is free, which a client that reads slowly may need minutes for.
-func (c *conn) sample() {
-	c.sampled = c.loop.now
-	if n := c.unsent(); n != c.kernelQueue {
-		c.kernelQueue, c.progress = n, c.loop.now
+// sampleProgress records whether the client has read anything since the last sample. Writability is not enough to tell:
+// it returns only when a third of the kernel's buffer is free, which can take a slow reader minutes.
+func (c *conn) sampleProgress() {
+	c.lastSampledAt = c.loop.now
+	if n := c.kernelUnsentBytes(); n != c.kernelUnsent {
+		c.kernelUnsent, c.lastProgressAt = n, c.loop.now
 	}
 }
 
-// unsent is how much the kernel holds for the client, in bytes.
-func (c *conn) unsent() int {
-	n := unsent(c.fd)
-	if c.outer == nil {
+// kernelUnsentBytes returns the bytes in the send buffers between the loop and the client.
+func (c *conn) kernelUnsentBytes() int {
+	n := kernelUnsentBytes(c.fd)
+	if c.wsSocket == nil {
 		return n
 	}
-	if raw, err := c.outer.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { n += unsent(int(fd)) }) // a closed one holds nothing
+	if raw, err := c.wsSocket.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { n += kernelUnsentBytes(int(fd)) }) // a closed one holds nothing
 	}
 	return n
 }
 
-// expire does what is due. False: the connection is to be destroyed.
-func (c *conn) expire() bool {
+// handleDeadlines acts on the deadlines that have passed. It returns false if the connection must be destroyed.
+func (c *conn) handleDeadlines() bool {
 	o, now := &c.srv.opts, c.loop.now
-	c.followExpiry()
+	c.enforceTokenExpiry()
 	c.resumeDeliveries()
-	stuck := c.blocked && c.phase < phaseClosing
+	stuck := c.socketFull && c.phase < phaseClosing
 	if stuck {
-		c.sample()
+		c.sampleProgress()
 	}
-	if c.blocked && now >= c.unpin {
+	if c.socketFull && now >= c.unpinAt {
 		c.copyBorrowed()
 	}
-	if stuck && now-c.progress >= o.SlowConsumer {
-		// Whatever the connection's phase, its bytes do not leave; nor may the ERR, but it is tried.
+	if stuck && now-c.lastProgressAt >= o.SlowConsumer {
+		// The ERR is unlikely to get through the full socket, but it is queued anyway.
 		c.srv.slowClosed.Add(1)
-		c.srv.warn(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.progress))
+		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.lastProgressAt))
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
-		c.closing(now + o.Linger)
+		c.beginClosing(now + o.Linger)
 		return true
 	}
-	if c.part.active() && now-c.partSince >= o.HalfFrame {
+	if c.partial.active() && now-c.partialSince >= o.HalfFrame {
 		c.srv.debug(c, "closed: a frame stayed incomplete")
 		return false
 	}
 	switch c.phase {
 	case phaseConnecting:
-		if now-c.opened >= o.AuthTimeout {
+		if now-c.openedAt >= o.AuthTimeout {
 			c.srv.debug(c, "closed: no valid CONNECT in time")
-			c.refuse(protocol.CodeAuthTimeout, 0, "")
+			c.failAndClose(protocol.CodeAuthTimeout, 0, "")
 		}
 	case phaseDenied:
-		if now >= c.until {
+		if now >= c.phaseDeadline {
 			c.refuseLogin()
 		}
 	case phaseOpen:
-		if now-c.heard >= o.Keepalive {
+		if now-c.lastFrameAt >= o.Keepalive {
 			c.srv.debug(c, "closed: silent for longer than the keepalive")
 			return false
 		}
-		c.trim()
+		c.shrinkIdleBuffers()
 	case phaseClosing:
-		if now >= c.until {
-			return c.giveUp()
+		if now >= c.phaseDeadline {
+			return c.abandonResponses()
 		}
 	case phaseLinger:
-		return now < c.until
+		return now < c.phaseDeadline
 	}
 	return true
 }
 
-// giveUp ends phaseClosing: the answers that are still missing are not waited for.
-func (c *conn) giveUp() bool {
+// abandonResponses stops waiting for missing responses at the end of phaseClosing. If the final error is not queued
+// yet, it queues it and returns true, so that the connection stays open for Linger.
+func (c *conn) abandonResponses() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.cut || c.final == nil {
+	if c.outputEnded || c.finalError == nil {
 		return false
 	}
-	c.end(c.final)
-	c.until = c.loop.now + c.srv.opts.Linger
+	c.queueLastFrame(c.finalError)
+	c.phaseDeadline = c.loop.now + c.srv.opts.Linger
 	return true
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// secured is a server that speaks TLS, and how clients have to.
-func secured(t testing.TB, e *fakeEngine, change func(*Options)) (*Server, *tls.Config) {
+// serveTLS starts a TLS server, and returns it with a client configuration.
+func serveTLS(t testing.TB, e *fakeEngine, change func(*Options)) (*Server, *tls.Config) {
 	t.Helper()
 	ca := testca.New(t)
 	s := serve(t, e, func(o *Options) {
@@ -45,10 +45,10 @@ func connectTLS(t *testing.T, s *Server, c *tls.Config) *peer {
 	return p
 }
 
-func TestTLS_AnswersAsWithout(t *testing.T) {
+func TestTLS_RespondsLikePlainTCP(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(4)
-	s, c := secured(t, e, nil)
+	s, c := serveTLS(t, e, nil)
 	var wg sync.WaitGroup
 	for id := range 4 {
 		p := connectTLS(t, s, c)
@@ -64,7 +64,7 @@ func TestTLS_AClientThatHasShutItsSideGetsItsAnswers(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
-	s, c := secured(t, e, nil)
+	s, c := serveTLS(t, e, nil)
 	p := connectTLS(t, s, c)
 	p.send(pubFrame(pubFrame(nil, 1, nil), 2, nil))
 	held := e.takeHeld(t, 2)
@@ -74,9 +74,9 @@ func TestTLS_AClientThatHasShutItsSideGetsItsAnswers(t *testing.T) {
 	if err := p.conn.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	kept(t, held[0].c.(*conn))
+	awaitHalfClose(t, held[0].c.(*conn))
 	for i := range held {
-		answer(&held[i])
+		respond(&held[i])
 	}
 	p.expectPub(1)
 	p.expectPub(2)
@@ -84,9 +84,9 @@ func TestTLS_AClientThatHasShutItsSideGetsItsAnswers(t *testing.T) {
 	wait(t, "the engine hears of the end", e.gone)
 }
 
-func TestTLS_WhoSpeaksNoneIsTold(t *testing.T) {
+func TestTLS_PlainClientGetsAnError(t *testing.T) {
 	t.Parallel()
-	s, c := secured(t, newFakeEngine(1), nil)
+	s, c := serveTLS(t, newFakeEngine(1), nil)
 	p := dial(t, s)
 	p.send(connectFrame("t"))
 	if text := p.expectErr(protocol.CodeUnsupportedVersion, protocol.OpConnect); !strings.Contains(text, "--tls") {
@@ -95,16 +95,16 @@ func TestTLS_WhoSpeaksNoneIsTold(t *testing.T) {
 	p.expectEOF()
 	connectTLS(t, s, c)
 
-	s, c = secured(t, newFakeEngine(1), func(o *Options) { o.TLSOptional = true })
+	s, c = serveTLS(t, newFakeEngine(1), func(o *Options) { o.TLSOptional = true })
 	p = connect(t, s)
 	p.send(pubFrame(nil, 1, nil))
 	p.expectPub(1)
 	connectTLS(t, s, c)
 }
 
-func TestTLS_WhoCompletesNoHandshakeIsClosed(t *testing.T) {
+func TestTLS_IncompleteHandshakeIsClosed(t *testing.T) {
 	t.Parallel()
-	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = 100 * time.Millisecond })
+	s, _ := serveTLS(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = 100 * time.Millisecond })
 	for name, sent := range map[string]string{"nothing": "", "half a handshake": "\x16\x03\x01", "no handshake": "\x16" + strings.Repeat("x", 100)} {
 		nc, err := net.Dial("tcp", s.Addr().String())
 		if err != nil {
@@ -128,14 +128,15 @@ func TestTLS_WhoCompletesNoHandshakeIsClosed(t *testing.T) {
 
 func TestTLS_ShutdownAnswersAndLeavesNothing(t *testing.T) {
 	t.Parallel()
-	s, c := secured(t, newFakeEngine(1), func(o *Options) { o.Linger = 50 * time.Millisecond })
+	s, c := serveTLS(t, newFakeEngine(1), func(o *Options) { o.Linger = 50 * time.Millisecond })
 	silent := dial(t, s)
-	answersAndEnds(t, s, func() *peer { return connectTLS(t, s, c) })
+	checkGracefulShutdown(t, s, func() *peer { return connectTLS(t, s, c) })
 	silent.expectEOF()
 }
 
-// answersAndEnds shuts a server down that has one silent connection and several that get answers: these have them all before they end.
-func answersAndEnds(t *testing.T, s *Server, connected func() *peer) {
+// checkGracefulShutdown shuts down a server with one silent connection and several active ones, which must get all
+// their responses first.
+func checkGracefulShutdown(t *testing.T, s *Server, connected func() *peer) {
 	t.Helper()
 	peers := make([]*peer, 8)
 	for i := range peers {
@@ -157,19 +158,19 @@ func answersAndEnds(t *testing.T, s *Server, connected func() *peer) {
 	}
 }
 
-// An end that is forced doesn't wait for those who have shut their side, nor for the engine, which owes them answers.
-func TestTLS_ShutdownClosesWhatItKept(t *testing.T) {
+// A forced shutdown waits neither for half-closed connections nor for the engine's responses to them.
+func TestTLS_ShutdownClosesHalfClosedConnections(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	e.hold = func(j job) bool { return j.op == protocol.OpPub }
-	s, c := secured(t, e, func(o *Options) { o.AnswerGrace, o.Linger = time.Hour, time.Hour })
+	s, c := serveTLS(t, e, func(o *Options) { o.AnswerGrace, o.Linger = time.Hour, time.Hour })
 	p := connectTLS(t, s, c)
 	p.send(pubFrame(nil, 1, nil))
 	held := e.takeHeld(t, 1)
 	if err := p.conn.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	kept(t, held[0].c.(*conn))
+	awaitHalfClose(t, held[0].c.(*conn))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	ended := make(chan error, 1)
@@ -179,20 +180,20 @@ func TestTLS_ShutdownClosesWhatItKept(t *testing.T) {
 	}
 }
 
-func TestTLS_WhoNeverReadsIsLetGo(t *testing.T) {
+func TestTLS_ClientThatNeverReadsIsClosed(t *testing.T) {
 	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
-	s, c := secured(t, e, impatient)
-	letsGo(t, s, e, connectTLS(t, s, c))
+	s, c := serveTLS(t, e, shortReadTimeouts)
+	pushUntilClosed(t, s, e, connectTLS(t, s, c))
 }
 
-// impatient has a server give up soon those who don't read.
-func impatient(o *Options) {
+// shortReadTimeouts makes a server close clients that do not read after a short time.
+func shortReadTimeouts(o *Options) {
 	o.SlowConsumer, o.AnswerGrace, o.Linger = 100*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
 }
 
-// letsGo has messages sent to p, which reads none, until the server has given it up and nothing of it is left.
-func letsGo(t *testing.T, s *Server, e *fakeEngine, p *peer) {
+// pushUntilClosed pushes messages to p, which reads none, until the server has closed and released it.
+func pushUntilClosed(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 	t.Helper()
 	c := subscribed(t, p, e)
 	await.True(t, "it is closed", func() bool {
@@ -207,7 +208,7 @@ func letsGo(t *testing.T, s *Server, e *fakeEngine, p *peer) {
 
 func TestTLS_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {
 	t.Parallel()
-	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.TLSOptional, o.AuthTimeout = 2, true, await.Limit })
+	s, _ := serveTLS(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.TLSOptional, o.AuthTimeout = 2, true, await.Limit })
 	first := connect(t, s)
 	dial(t, s)
 	refused := dial(t, s)

@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Handshaker is a Handler that speaks protocol version 2, so that its Ingress.Request also gets FETCH and ACK_RANGES. With any other Handler, a
-// CONNECT of version 2 gets 0x0004 and the client falls back to version 1.
+// Handshaker is a Handler that speaks protocol version 2, so that its Ingress.Request also gets FETCH and ACK_RANGES.
+// With any other Handler, a CONNECT of version 2 gets 0x0004 and the client falls back to version 1.
 type Handshaker interface {
 	// Handshake returns what a new connection is offered. It must not block.
 	Handshake() protocol.ConnectResult
@@ -17,30 +17,31 @@ type Handshaker interface {
 
 // BatchIngress is an Ingress that takes PUB_BATCH.
 type BatchIngress interface {
-	// PublishBatch takes a batch that has been validated. p is borrowed. So is p.Batch if own is nil; otherwise it stays valid until own.Release,
-	// which must be called exactly once.
+	// PublishBatch takes a batch that has been validated. p is borrowed. So is p.Batch if own is nil; otherwise it
+	// stays valid until own.Release, which must be called exactly once.
 	PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser)
 }
 
-// inlineBatchBytes is the largest uncompressed batch that the loop validates itself. That costs about as much as a write turn.
+// inlineBatchBytes is the largest uncompressed batch that the loop validates itself. That costs about as much as a
+// write turn.
 const inlineBatchBytes = turnBytes
 
-// inflated holds the buffers that batches are decompressed into: at most batch.MaxLen bytes per validator.
-var inflated bytebufferpool.Pool
+// decompressionBuffers holds the buffers that batches are decompressed into: at most batch.MaxLen bytes per validator.
+var decompressionBuffers bytebufferpool.Pool
 
-// speaks reports whether a CONNECT of this version is accepted.
-func (s *Server) speaks(version uint8) bool {
+// supportsVersion reports whether a CONNECT of this version is accepted.
+func (s *Server) supportsVersion(version uint8) bool {
 	_, v2 := s.opts.Handler.(Handshaker)
 	return version == protocol.WireVersion || version == protocol.WireVersion2 && v2
 }
 
-// greeting returns the response to a successful CONNECT.
-func (c *conn) greeting() []byte {
+// connectOKFrame returns the response to a successful CONNECT.
+func (c *conn) connectOKFrame() []byte {
 	if !c.v2 {
-		return connected
+		return connectResponse
 	}
 	result := c.srv.opts.Handler.(Handshaker).Handshake()
-	if c.grants != nil && c.grants.expiry.due != never {
+	if c.grants != nil && c.grants.expiry.deadline != never {
 		result.Features |= protocol.FeatureReauth
 	}
 	return result.AppendOK(nil)
@@ -53,30 +54,32 @@ func (c *conn) parseFrame(b []byte) (op protocol.Op, payload []byte, n int, err 
 	return protocol.ParseFrame(b)
 }
 
-// subscribe hands a SUB on, unless it asks for frames that the connection's version lacks. The engine reports its other faults.
-func (c *conn) subscribe(payload []byte) {
+// handleSub passes a SUB on, unless it asks for frames that the connection's version lacks. The engine reports any
+// other error in it.
+func (c *conn) handleSub(payload []byte) {
 	var sub protocol.Sub
 	if !c.v2 && sub.Decode(payload) == nil && sub.Flags&protocol.SubFlagBatches != 0 {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpSub, "SUB flags: BATCHES requires a CONNECT with version 2")
+		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpSub, "SUB flags: BATCHES requires a CONNECT with version 2")
 		return
 	}
-	c.control(protocol.OpSub, payload)
+	c.handleRequest(protocol.OpSub, payload)
 }
 
-// publishBatch validates a PUB_BATCH, or has a worker do so, and hands it on. A refused batch leaves the connection open.
-func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
+// handlePubBatch validates a PUB_BATCH, on a worker if it is large or compressed, and passes it to the engine. A
+// refused batch leaves the connection open.
+func (c *conn) handlePubBatch(payload []byte, buf *frameBuf) (kept bool) {
 	const op = protocol.OpPubBatch
 	l := c.loop
 	if err := l.pubBatch.Decode(payload); err != nil {
-		c.refuse(protocol.CodeMalformedPayload, op, errorText(err, protocol.CodeMalformedPayload))
+		c.failAndClose(protocol.CodeMalformedPayload, op, errorText(err, protocol.CodeMalformedPayload))
 		return false
 	}
 	c.interruptPulls()
-	if !c.hasRoom(op) {
+	if !c.enforceInFlightLimit(op) {
 		return false
 	}
-	req := c.request()
-	if l.batches == nil {
+	req := c.newRequestNumber()
+	if l.batchIngress == nil {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeFeatureNotEnabled, op, "this broker does not accept batches: send single messages"))
 		return false
 	}
@@ -99,18 +102,18 @@ func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
 		c.rejectBatch(req, err)
 		return false
 	}
-	c.uses.addID(uint16(l.pubBatch.TopicID))
-	c.publishes.note(req)
+	c.usedTopics.addID(uint16(l.pubBatch.TopicID))
+	c.lastPublish.note(req)
 	own, ok := c.admitPublish(buf)
 	switch {
 	case !ok:
 		c.completeOverloaded(req, op)
 	case !inline || c.held.active():
-		c.hold(req, op, payload, own, !inline)
+		c.holdRequest(req, op, payload, own, !inline)
 	default:
-		c.announce()
-		l.submitted = true
-		l.batches.PublishBatch(c, req, &l.pubBatch, own)
+		c.markKnownToEngine()
+		l.needsFlush = true
+		l.batchIngress.PublishBatch(c, req, &l.pubBatch, own)
 	}
 	return own != nil
 }
@@ -118,11 +121,11 @@ func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
 // validateBatch checks the batch in a PUB_BATCH payload. Any goroutine.
 func validateBatch(payload []byte) error {
 	var m protocol.PubBatch
-	_ = m.Decode(payload) // publishBatch has checked it
-	scratch := inflated.Get()
+	_ = m.Decode(payload) // handlePubBatch has checked it
+	scratch := decompressionBuffers.Get()
 	header, err := batch.Validate(m.Batch, &scratch.B)
 	scratch.B = scratch.B[:min(header.RawLen, cap(scratch.B))] // the pool learns the usual size from the length
-	inflated.Put(scratch)
+	decompressionBuffers.Put(scratch)
 	return err
 }
 
@@ -134,6 +137,6 @@ func (c *conn) rejectBatch(req uint64, err error) {
 
 // completeOverloaded is completeBusy for any operation.
 func (c *conn) completeOverloaded(req uint64, op protocol.Op) {
-	c.srv.busy.Add(1)
+	c.srv.backpressured.Add(1)
 	c.Complete(req, protocol.AppendErr(nil, protocol.CodeBackpressure, op, "too many requests in flight: wait for responses, then retry"))
 }

@@ -61,7 +61,7 @@ type stall chan struct{}
 func (s stall) run() { <-s }
 
 // occupy keeps n workers busy until resume is called.
-func occupy(t *testing.T, w *workers, n int) (resume func()) {
+func occupy(t *testing.T, w *workerPool, n int) (resume func()) {
 	s := make(stall)
 	for range n {
 		w.submit(s)
@@ -124,7 +124,7 @@ func TestVersion2_RequestsKeepTheirOrderAroundValidation(t *testing.T) {
 		}
 		responses = append(responses, response)
 	}
-	resume := occupy(t, &s.validators, validators)
+	resume := occupy(t, &s.validators, validatorsPerLoop)
 	p.send(frames[:len(frames)/2])
 	resume()
 	p.send(frames[len(frames)/2:])
@@ -155,7 +155,7 @@ func TestVersion2_HeldMemoryIsBoundedAndFreedOnClose(t *testing.T) {
 	e := newFakeEngine(1)
 	s := serve(t, e, func(o *Options) { o.Handler, o.OwnedBytes = engineV2{e, t}, protocol.MaxFrameSize })
 	p := connectV2(t, s)
-	resume := occupy(t, &s.validators, validators)
+	resume := occupy(t, &s.validators, validatorsPerLoop)
 	p.send(batchFrame(nil, 1, 1000, batch.Zstd))
 	p.send(bytes.Repeat(batchFrame(nil, 2, 32<<10, batch.None), 600))
 	awaitStats(t, s, "batches beyond the budget are refused", func(st Stats) bool { return st.Busy > 0 })
@@ -178,7 +178,7 @@ func TestVersion2_BatchesWaitForTheResponseToTheirSub(t *testing.T) {
 	messages := (&protocol.MsgBatch{SubscriptionID: 5, Count: 1}).AppendFrame(nil)
 	held[1].c.Complete(held[1].req, ok)
 	held[1].c.Push(messages)
-	answer(&held[0])
+	respond(&held[0])
 	p.expectPub(1)
 	p.expect(ok)
 	p.expect(messages)

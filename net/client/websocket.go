@@ -25,7 +25,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// A WebSocket carries the bytes of the client protocol in binary messages, whose boundaries mean nothing. A loop serves it through relays.
+// A WebSocket carries the client protocol as a byte stream in binary messages, whose boundaries are ignored. An event
+// loop serves it through a relay (wsrelay.go).
 
 // wsProtocol is the subprotocol that clients may name.
 const wsProtocol = "mortarmq"
@@ -40,7 +41,7 @@ type wsPort struct {
 	ended    chan struct{}
 }
 
-// socketKey is where a request's context has its connection.
+// socketKey is the context key of an HTTP request's connection.
 type socketKey struct{}
 
 // listenWS starts the WebSocket port.
@@ -74,14 +75,15 @@ func (s *Server) WSAddr() net.Addr {
 	return s.ws.listener.Addr()
 }
 
-// stop closes the port and those connections that are no WebSocket yet.
+// stop closes the listener and the connections that have not been upgraded yet.
 func (p *wsPort) stop() error {
 	err := p.http.Close()
 	<-p.ended
 	return ignoreClosed(err)
 }
 
-// wsListener counts connections from when they are accepted until they are closed, and marks or closes those over the limit.
+// wsListener counts connections from when they are accepted until they are closed, and marks or closes those over the
+// limit.
 type wsListener struct {
 	net.Listener
 	srv *Server
@@ -93,7 +95,7 @@ func (l wsListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		c := &countedConn{TCPConn: nc.(*net.TCPConn), srv: l.srv, refused: !l.srv.room()}
+		c := &countedConn{TCPConn: nc.(*net.TCPConn), srv: l.srv, refused: !l.srv.admitConnection()}
 		if c.refused && !l.srv.limit.beginRefusal() {
 			_ = nc.Close()
 			continue
@@ -111,17 +113,17 @@ func (l wsListener) Accept() (net.Conn, error) {
 
 type countedConn struct {
 	*net.TCPConn
-	srv     *Server
-	refused bool // over the limit: it holds a refusal slot, not a place among the connections
-	once    sync.Once
-	spoke   atomic.Bool // something came from it
+	srv          *Server
+	refused      bool // over the limit: it holds a refusal slot, not a place among the connections
+	once         sync.Once
+	receivedData atomic.Bool // at least one byte was read
 }
 
 // Read implements net.Conn.
 func (c *countedConn) Read(b []byte) (int, error) {
 	n, err := c.TCPConn.Read(b)
 	if n > 0 {
-		c.spoke.Store(true)
+		c.receivedData.Store(true)
 	}
 	return n, err
 }
@@ -143,35 +145,36 @@ func (c *countedConn) Close() error {
 	return c.TCPConn.Close()
 }
 
-// securedConn makes its TLS handshake when it is read, and says if that fails: package http, for which it is like any other connection, doesn't.
+// securedConn performs its TLS handshake on the first read and logs a failure. Package http treats it as a plain
+// connection, and would not.
 type securedConn struct {
 	*tls.Conn
-	gated  *handshake.Conn
-	socket *countedConn
-	greets sync.Once
+	gated         *handshake.Conn
+	socket        *countedConn
+	handshakeOnce sync.Once
 }
 
 // Read implements net.Conn.
 func (c *securedConn) Read(b []byte) (int, error) {
-	c.greets.Do(func() {
+	c.handshakeOnce.Do(func() {
 		err := c.Handshake()
 		c.gated.Finish()
-		if err != nil && c.socket.spoke.Load() { // who only looks whether somebody listens has not failed
+		if err != nil && c.socket.receivedData.Load() { // a port probe is not a failed handshake
 			c.socket.srv.handshakeFailed(c.RemoteAddr().String(), err)
 		}
 	})
 	return c.Conn.Read(b)
 }
 
-// wsLog takes what package http has to say.
+// wsLog forwards the error log of package http.
 type wsLog struct{ srv *Server }
 
 func (l wsLog) Write(text []byte) (int, error) {
-	l.srv.warn(logevent.WebSocketFailed, "WebSocket connection failed", slog.String("error", strings.TrimSpace(string(text))))
+	l.srv.warnRateLimited(logevent.WebSocketFailed, "WebSocket connection failed", slog.String("error", strings.TrimSpace(string(text))))
 	return len(text), nil
 }
 
-// upgrade serves one request to the WebSocket port, and the connection that it becomes, until that is closed.
+// upgrade turns an HTTP request into a WebSocket and serves it until it is closed.
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
 		w.Header().Set("Upgrade", "websocket")
@@ -179,7 +182,7 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if origin := r.Header.Get("Origin"); !OriginAllowed(s.opts.WSOrigins, origin) {
-		s.warn(logevent.WebSocketOriginRefused, "WebSocket refused: origin is not in ws_origins", slog.String("remote", r.RemoteAddr), slog.String("origin", origin))
+		s.warnRateLimited(logevent.WebSocketOriginRefused, "WebSocket refused: origin is not in ws_origins", slog.String("remote", r.RemoteAddr), slog.String("origin", origin))
 		text := fmt.Sprintf("origin %q is not allowed: add it to ws_origins", origin)
 		switch origin {
 		case "":
@@ -196,30 +199,30 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		nc = t.socket
 	}
 	socket := nc.(*countedConn)
-	v := &guest{nc: socket.TCPConn}
-	if !s.guests.add(v) {
+	v := &offLoopConn{nc: socket.TCPConn}
+	if !s.offLoop.add(v) {
 		http.Error(w, "the broker is shutting down: reconnect later", http.StatusServiceUnavailable)
 		return
 	}
-	defer s.guests.leave(v)
+	defer s.offLoop.remove(v)
 	var err error
 	stream := &wsStream{outer: outer, nc: nc, linger: s.opts.Linger}
 	stream.ws, err = websocket.Accept(w, r, &websocket.AcceptOptions{
-		Subprotocols: []string{wsProtocol}, InsecureSkipVerify: true, // the origin is all right
+		Subprotocols: []string{wsProtocol}, InsecureSkipVerify: true, // the origin was checked above
 		OnPingReceived: func(_ context.Context, text []byte) bool {
 			stream.pong(text)
 			return false
 		},
 	})
 	if err != nil {
-		s.warn(logevent.WebSocketFailed, "WebSocket handshake failed", slog.String("remote", r.RemoteAddr), slog.Any("error", err))
+		s.warnRateLimited(logevent.WebSocketFailed, "WebSocket handshake failed", slog.String("remote", r.RemoteAddr), slog.Any("error", err))
 		return
 	}
 	stream.ws.SetReadLimit(-1) // messages are read piece by piece, and frames have a limit of their own
 	defer nc.Close()
 	if socket.refused { // browsers show scripts a close reason, but not an HTTP status
 		_ = nc.SetDeadline(time.Now().Add(s.opts.Linger))
-		_ = stream.ws.Close(websocket.StatusTryAgainLater, s.limit.reason())
+		_ = stream.ws.Close(websocket.StatusTryAgainLater, s.limit.refusalText())
 		return
 	}
 	transport := transportWS
@@ -237,22 +240,22 @@ type wsStream struct {
 	outer  net.Conn  // what the WebSocket writes to: the socket, or TLS on it
 	linger time.Duration
 
-	writing sync.Mutex             // messages and pongs
-	ping    atomic.Pointer[[]byte] // what the newest ping said, until it is answered
+	writeMu     sync.Mutex             // messages and pongs
+	pendingPing atomic.Pointer[[]byte] // payload of the newest unanswered ping
 }
 
-// pong answers a ping when the client has taken what is being written to it. The library would wait for that, too, but read nothing meanwhile, and
-// give the connection up after 5 s.
+// pong responds to a ping in the background, after any write in progress. The library would also wait for that write,
+// but would stop reading meanwhile and close the connection after 5 s.
 func (w *wsStream) pong(text []byte) {
 	text = bytes.Clone(text)
-	if w.ping.Swap(&text) != nil {
-		return // who answers that one takes this one instead
+	if w.pendingPing.Swap(&text) != nil {
+		return // the goroutine for the earlier ping will send this payload instead
 	}
 	go func() {
-		w.writing.Lock()
-		defer w.writing.Unlock()
-		text := *w.ping.Swap(nil)
-		_, _ = w.outer.Write(append([]byte{pongFrame, byte(len(text))}, text...)) // if it can't, nothing else can
+		w.writeMu.Lock()
+		defer w.writeMu.Unlock()
+		text := *w.pendingPing.Swap(nil)
+		_, _ = w.outer.Write(append([]byte{pongFrame, byte(len(text))}, text...)) // a failure also fails the next write
 	}()
 }
 
@@ -262,7 +265,8 @@ const pongFrame = 0x8a
 // SetReadDeadline applies to the socket itself, because closing a WebSocket reads on to the end of a message.
 func (w *wsStream) SetReadDeadline(t time.Time) error { return w.nc.SetReadDeadline(t) }
 
-// CloseWrite ends the output. A WebSocket has no half-closed sides: the client closes, too, or is closed.
+// CloseWrite ends the output. A WebSocket cannot be half-closed, so this waits up to linger for the client to close
+// too.
 func (w *wsStream) CloseWrite() error {
 	_ = w.SetReadDeadline(time.Now().Add(w.linger))
 	return w.ws.Close(websocket.StatusNormalClosure, "")
@@ -271,21 +275,21 @@ func (w *wsStream) CloseWrite() error {
 // Close implements io.Closer.
 func (w *wsStream) Close() error { return w.ws.CloseNow() }
 
-// errText ends who sends text.
-var errText = errors.New("text messages are not supported: send protocol frames in binary messages")
+// errTextMessage closes the connection of a client that sends a text message.
+var errTextMessage = errors.New("text messages are not supported: send protocol frames in binary messages")
 
-// Read implements io.Reader: how the client went doesn't matter.
+// Read implements io.Reader. It returns io.EOF for a close frame with any status.
 func (w *wsStream) Read(b []byte) (int, error) {
 	for {
 		if w.msg == nil {
 			kind, msg, err := w.ws.Reader(context.Background())
 			if err == nil && kind != websocket.MessageBinary {
 				_ = w.SetReadDeadline(time.Now().Add(w.linger))
-				_ = w.ws.Close(websocket.StatusUnsupportedData, errText.Error())
-				return 0, errText
+				_ = w.ws.Close(websocket.StatusUnsupportedData, errTextMessage.Error())
+				return 0, errTextMessage
 			}
 			if err != nil {
-				return 0, closed(err)
+				return 0, closeAsEOF(err)
 			}
 			w.msg = msg
 		}
@@ -294,8 +298,9 @@ func (w *wsStream) Read(b []byte) (int, error) {
 			w.msg, err = nil, nil
 		}
 		if err != nil {
-			// Bytes that the library returns with an error are still masked. Passed on, they could complete a PUB with a corrupt value.
-			return 0, closed(err)
+			// Bytes that the library returns with an error are still masked. Passed on, they could complete a PUB with
+			// a corrupt value.
+			return 0, closeAsEOF(err)
 		}
 		if n > 0 {
 			return n, nil
@@ -303,8 +308,8 @@ func (w *wsStream) Read(b []byte) (int, error) {
 	}
 }
 
-// closed returns io.EOF where err says that the client has closed the WebSocket.
-func closed(err error) error {
+// closeAsEOF returns io.EOF if err means that the client has closed the WebSocket.
+func closeAsEOF(err error) error {
 	if websocket.CloseStatus(err) != -1 {
 		return io.EOF
 	}
@@ -313,8 +318,8 @@ func closed(err error) error {
 
 // Write implements io.Writer.
 func (w *wsStream) Write(b []byte) (int, error) {
-	w.writing.Lock()
-	defer w.writing.Unlock()
+	w.writeMu.Lock()
+	defer w.writeMu.Unlock()
 	if err := w.ws.Write(context.Background(), websocket.MessageBinary, b); err != nil {
 		return 0, err
 	}
@@ -327,7 +332,7 @@ func CheckOrigin(origin string) error {
 		return nil
 	}
 	u, err := url.Parse(origin)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || origin != u.Scheme+"://"+u.Host || !isPort(u) {
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || origin != u.Scheme+"://"+u.Host || !hasCanonicalPort(u) {
 		return fmt.Errorf("%q is not a valid origin: use scheme://host[:port], such as https://shop.example.com, or * for any origin", origin)
 	}
 	if port := u.Port(); port == "80" && u.Scheme == "http" || port == "443" && u.Scheme == "https" {
@@ -339,14 +344,15 @@ func CheckOrigin(origin string) error {
 	return nil
 }
 
-// isPort tells whether the port of u is one as browsers write it, or left out.
-func isPort(u *url.URL) bool {
+// hasCanonicalPort reports whether u has no port, or a valid one in the form that browsers write.
+func hasCanonicalPort(u *url.URL) bool {
 	n, err := strconv.ParseUint(u.Port(), 10, 16)
 	return u.Port() == "" && !strings.HasSuffix(u.Host, ":") || err == nil && n > 0 && u.Port() == strconv.FormatUint(n, 10)
 }
 
-// OriginAllowed reports whether a request with this Origin (empty: none, it is no page's) may open a WebSocket. An element of list is an origin as
-// browsers send it, or * for every one; one of this machine without a port stands for all ports.
+// OriginAllowed reports whether a request with this Origin header may open a WebSocket. origin is empty for a client
+// that is not a web page. Each element of list is an origin as browsers send it, or * for any. A loopback origin
+// without a port matches every port.
 func OriginAllowed(list []string, origin string) bool {
 	if origin == "" {
 		return len(list) > 0
@@ -356,8 +362,8 @@ func OriginAllowed(list []string, origin string) bool {
 		if allowed == "*" || strings.EqualFold(allowed, origin) {
 			return true
 		}
-		to, badOne := url.Parse(allowed)
-		if err == nil && badOne == nil && to.Port() == "" && isLocal(to.Hostname()) && to.Scheme == from.Scheme && strings.EqualFold(to.Hostname(), from.Hostname()) {
+		to, allowedErr := url.Parse(allowed)
+		if err == nil && allowedErr == nil && to.Port() == "" && isLocal(to.Hostname()) && to.Scheme == from.Scheme && strings.EqualFold(to.Hostname(), from.Hostname()) {
 			return true
 		}
 	}

@@ -76,7 +76,7 @@ func TestWebSocket_AnswersAsOverTCP(t *testing.T) {
 			var s *Server
 			var secure *tls.Config
 			if name == "TLS" {
-				s, secure = secured(t, e, func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
+				s, secure = serveTLS(t, e, func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
 			} else {
 				s = serveWS(t, e, nil)
 			}
@@ -173,7 +173,7 @@ func TestOriginAllowed(t *testing.T) {
 
 func TestWebSocket_PingsAreAnswered(t *testing.T) {
 	t.Parallel()
-	s, secure := secured(t, newFakeEngine(1), func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
+	s, secure := serveTLS(t, newFakeEngine(1), func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
 	for _, p := range []*peer{connectWS(t, serveWS(t, newFakeEngine(1), nil), nil), connectWS(t, s, secure)} {
 		ws := p.conn.(*wsStream).ws
 		ws.CloseRead(t.Context()) // it takes the pongs
@@ -185,8 +185,8 @@ func TestWebSocket_PingsAreAnswered(t *testing.T) {
 	}
 }
 
-// Clients ping while they are busy with what they have read: the pong may have to wait, but not what they ask for.
-func TestWebSocket_APingOfWhoDoesNotReadHoldsNothingUp(t *testing.T) {
+// Clients ping while they are busy with what they have read: the pong may have to wait, but their requests must not.
+func TestWebSocket_BlockedPongDoesNotDelayRequests(t *testing.T) {
 	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
 	s := serveWS(t, e, nil)
@@ -213,7 +213,7 @@ func TestWebSocket_APingOfWhoDoesNotReadHoldsNothingUp(t *testing.T) {
 
 func TestWebSocket_FailedHandshakesAreCounted(t *testing.T) {
 	t.Parallel()
-	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
+	s, _ := serveTLS(t, newFakeEngine(1), func(o *Options) { o.WSAddr, o.WSOrigins = "127.0.0.1:0", []string{"*"} })
 	for _, hello := range []string{"", "\x16\x03\x01\x00\x05hello", "GET / HTTP/1.1\r\nHost: a\r\n\r\n"} {
 		nc, err := net.Dial("tcp", s.WSAddr().String())
 		if err != nil {
@@ -260,7 +260,7 @@ func TestWebSocket_AnErrorArrivesBeforeTheEnd(t *testing.T) {
 	})
 }
 
-func TestWebSocket_WhoDoesNotFinishARequestIsLetGo(t *testing.T) {
+func TestWebSocket_IncompleteRequestIsClosed(t *testing.T) {
 	t.Parallel()
 	s := serveWS(t, newFakeEngine(1), func(o *Options) { o.AuthTimeout = 50 * time.Millisecond })
 	for _, start := range []string{"", "GET / HTTP/1.1\r\n", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n"} {
@@ -286,14 +286,14 @@ func TestWebSocket_ShutdownAnswersAndLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	answersAndEnds(t, s, func() *peer { return connectWS(t, s, nil) })
+	checkGracefulShutdown(t, s, func() *peer { return connectWS(t, s, nil) })
 }
 
-func TestWebSocket_WhoNeverReadsIsLetGo(t *testing.T) {
+func TestWebSocket_ClientThatNeverReadsIsClosed(t *testing.T) {
 	t.Parallel()
 	e := holdHeartbeats(newFakeEngine(1))
-	s := serveWS(t, e, impatient)
-	letsGo(t, s, e, connectWS(t, s, nil))
+	s := serveWS(t, e, shortReadTimeouts)
+	pushUntilClosed(t, s, e, connectWS(t, s, nil))
 }
 
 func TestWebSocket_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 // task is work that is too slow for an event loop.
 type task interface{ run() }
 
-// workers runs tasks in order of arrival on a fixed number of goroutines. Each connection limits how many tasks it queues, so submit never
-// blocks or refuses.
-type workers struct {
+// workerPool runs tasks in order of arrival on a fixed number of goroutines. Each connection limits how many tasks it
+// queues, so submit never blocks or refuses.
+type workerPool struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	queue   container.Deque[task]
@@ -22,11 +22,11 @@ type workers struct {
 }
 
 // start starts n goroutines. role labels them in profiles.
-func (w *workers) start(n int, role string) {
+func (w *workerPool) start(n int, role string) {
 	w.changed.L = &w.mu
 	for range n {
 		w.running.Go(func() {
-			setRole(role)
+			setProfileRole(role)
 			for t := w.next(); t != nil; t = w.next() {
 				t.run()
 			}
@@ -34,7 +34,7 @@ func (w *workers) start(n int, role string) {
 	}
 }
 
-func (w *workers) submit(t task) {
+func (w *workerPool) submit(t task) {
 	w.mu.Lock()
 	w.queue.Push(t)
 	w.mu.Unlock()
@@ -42,7 +42,7 @@ func (w *workers) submit(t task) {
 }
 
 // next waits for a task. It returns nil when the workers are stopped and none is left.
-func (w *workers) next() task {
+func (w *workerPool) next() task {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for w.queue.Len() == 0 {
@@ -55,7 +55,7 @@ func (w *workers) next() task {
 }
 
 // stop returns when all submitted tasks have run.
-func (w *workers) stop() {
+func (w *workerPool) stop() {
 	w.mu.Lock()
 	w.stopped = true
 	w.mu.Unlock()
@@ -63,7 +63,7 @@ func (w *workers) stop() {
 	w.running.Wait()
 }
 
-// setRole labels the calling goroutine in profiles.
-func setRole(role string) {
+// setProfileRole labels the calling goroutine in profiles.
+func setProfileRole(role string) {
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
 }

@@ -17,54 +17,54 @@ import (
 // event loop serves the other end of the pair like any connection.
 
 const (
-	// relayBytes is what a direction moves at once: the content of a TLS record.
+	// relayBytes is the buffer size for each direction: the payload of one TLS record.
 	relayBytes = 16 << 10
-	// relayDescriptors are those of a connection with relays: its socket and the pair.
+	// relayDescriptors is the number of descriptors of a relayed connection: its socket and the socket pair.
 	relayDescriptors = 3
 )
 
-// serveRelayed has an event loop serve a connection whose bytes go through outer, and returns when it is closed.
-func (s *Server) serveRelayed(v *guest, outer *wsStream, transport string, shown proof) {
+// serveRelayed connects outer to an event loop through a socket pair, and returns when the connection is closed.
+func (s *Server) serveRelayed(v *offLoopConn, outer *wsStream, transport string, credentials transportCredentials) {
 	addr := v.nc.RemoteAddr().String()
 	ours, theirs, err := socketPair()
 	if err != nil {
-		s.warn(logevent.ClientSetupFailed, "connection closed: cannot create its socket pair", slog.String("remote", addr), slog.Any("error", err))
+		s.warnRateLimited(logevent.ClientSetupFailed, "connection closed: cannot create its socket pair", slog.String("remote", addr), slog.Any("error", err))
 		_ = outer.Close()
 		return
 	}
-	if !s.guests.admit(v, ours) {
+	if !s.offLoop.markServed(v, ours) {
 		_, _, _ = ours.Close(), theirs.Close(), outer.Close()
 		return
 	}
-	s.enroll(theirs, &conn{addr: addr, transport: transport, outer: v.nc, proof: shown})
+	s.enrollInLoop(theirs, &conn{addr: addr, transport: transport, wsSocket: v.nc, credentials: credentials})
 	s.relay(outer, ours)
 }
 
-// relay moves the bytes of a connection until both of its sides are shut, or one fails. The loop that serves it bounds how long that takes,
-// see loop.closed.
+// relay copies bytes in both directions until both are shut down or one fails. The event loop bounds how long that
+// takes; see loop.removeConn.
 func (s *Server) relay(outer *wsStream, local *net.UnixConn) {
-	answered := make(chan struct{})
+	outputDone := make(chan struct{})
 	go func() {
-		defer close(answered)
-		if _, err := move(outer, local); errors.Is(err, os.ErrDeadlineExceeded) {
-			_ = outer.nc.Close() // it would not take the end either
+		defer close(outputDone)
+		if _, err := copyStream(outer, local); errors.Is(err, os.ErrDeadlineExceeded) {
+			_ = outer.nc.Close() // a close frame would block too
 		}
 		_ = outer.CloseWrite()
 		_ = outer.SetReadDeadline(time.Now().Add(s.opts.Linger)) // the client closes when it has read the end
 	}()
-	switch refused, err := move(local, outer); {
-	case refused:
-		_, _ = io.Copy(io.Discard, outer) // the loop takes no more, but its last answers are still on their way
+	switch writeFailed, err := copyStream(local, outer); {
+	case writeFailed:
+		_, _ = io.Copy(io.Discard, outer) // the loop reads no more, but its last responses are still being sent
 	case err != nil:
-		_ = outer.Close() // nothing can be understood any more
+		_ = outer.Close() // the input stream is broken
 	}
 	_ = local.CloseWrite()
-	<-answered
+	<-outputDone
 	_, _ = local.Close(), outer.Close()
 }
 
-// move copies until from ends, or one of them fails; refused says that it was to.
-func move(to io.Writer, from io.Reader) (refused bool, err error) {
+// copyStream copies until EOF or an error. writeFailed reports that the error came from the writer.
+func copyStream(to io.Writer, from io.Reader) (writeFailed bool, err error) {
 	buf := make([]byte, relayBytes)
 	for {
 		n, err := from.Read(buf)

@@ -14,7 +14,8 @@ type releaseFunc func()
 
 func (f releaseFunc) Release() { f() }
 
-// The consumers and the publisher act in callbacks on the loop itself, so no socket stays full and scheduling does not affect the count.
+// The consumers and the publisher act in callbacks on the loop itself, so no socket stays full and scheduling does not
+// affect the count.
 func TestLoop_ReadsSocketsBetweenWriteTurns(t *testing.T) {
 	t.Parallel()
 	const consumers, frames = 4, 256

@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A client that sends several requests without waiting learns of a subscription before it gets a message of it, whatever
-// the request before takes; messages of other subscriptions don't wait.
+// A client that sends several requests without waiting learns of a subscription before it gets a message of it,
+// whatever the request before takes; messages of other subscriptions don't wait.
 func TestPush_MessagesWaitForTheAnswerToTheirSub(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
@@ -53,7 +53,7 @@ func TestPush_MessagesWaitForTheAnswerToTheirSub(t *testing.T) {
 	p.expectOK(protocol.OpPull)
 	await.Equal(t, "the owners have their memory back", 2, releases.Load)
 
-	// From now on nothing waits, and what waits for an answer that never comes is given back with the connection.
+	// Later messages are sent at once. Those held for a response that never comes are released on close.
 	c.Push(message(5, 4, 10))
 	c.Flush()
 	p.expect(message(5, 4, 10))

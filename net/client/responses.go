@@ -1,0 +1,119 @@
+package client
+
+import "fmt"
+
+// inlineResponseBytes is the largest response that a slot stores without allocating. The OK of a PUB has 36 bytes.
+const inlineResponseBytes = 38
+
+// minSlots is the size of a connection's first ring of slots; it doubles from there.
+const minSlots = 16
+
+type slotState uint8
+
+const (
+	slotWaiting  slotState = iota // no response yet
+	slotInline                    // the response is in responseSlot.inline
+	slotOverflow                  // the response is in responseSlot.overflow
+	slotBusy                      // the response is Server.pubBackpressureFrame
+)
+
+// responseSlot holds the response to one request until all earlier responses are queued.
+type responseSlot struct {
+	overflow  []byte
+	state     slotState
+	inlineLen uint8
+	inline    [inlineResponseBytes]byte
+}
+
+// responseRing restores request order among responses. Requests are numbered from 0. head is the oldest request whose
+// response is not queued yet, and requests head..head+len(slots)-1 each have a slot. conn.mu guards it.
+type responseRing struct {
+	slots       []responseSlot // a power of two, or none
+	head        uint64
+	freeBuffers [][]byte // reusable buffers for responseSlot.overflow
+}
+
+// maxFreeBuffers bounds responseRing.freeBuffers.
+const maxFreeBuffers = 64
+
+// slotOf returns the slot of req.
+func (r *responseRing) slotOf(req uint64) *responseSlot {
+	if req-r.head >= uint64(len(r.slots)) {
+		panic(fmt.Sprintf("net/client: answer to request %d, but only %d..%d are open: answered twice, or never asked",
+			req, r.head, r.head+uint64(len(r.slots))))
+	}
+	return &r.slots[req&uint64(len(r.slots)-1)]
+}
+
+// skip advances head past n requests whose responses the caller queues directly.
+func (r *responseRing) skip(n int) {
+	for range n {
+		r.slotOf(r.head).assertWaiting(r.head)
+		r.head++
+	}
+}
+
+// grow doubles the ring.
+func (r *responseRing) grow() {
+	next := make([]responseSlot, max(minSlots, 2*len(r.slots)))
+	for i := range r.slots {
+		req := r.head + uint64(i)
+		next[req&uint64(len(next)-1)] = r.slots[req&uint64(len(r.slots)-1)]
+	}
+	r.slots = next
+}
+
+// put stores a copy of the response to req, which is not the head.
+func (r *responseRing) put(req uint64, frame []byte) {
+	s := r.slotOf(req)
+	s.assertWaiting(req)
+	if len(frame) <= inlineResponseBytes {
+		s.inlineLen = uint8(copy(s.inline[:], frame))
+		s.state = slotInline
+		return
+	}
+	if n := len(r.freeBuffers); n > 0 {
+		s.overflow = r.freeBuffers[n-1]
+		r.freeBuffers = r.freeBuffers[:n-1]
+	}
+	s.overflow = append(s.overflow[:0], frame...)
+	s.state = slotOverflow
+}
+
+// putBusy marks req as a PUB that is refused with the backpressure error.
+func (r *responseRing) putBusy(req uint64) {
+	s := r.slotOf(req)
+	s.assertWaiting(req)
+	s.state = slotBusy
+}
+
+func (s *responseSlot) assertWaiting(req uint64) {
+	if s.state != slotWaiting {
+		panic(fmt.Sprintf("net/client: request %d is answered twice", req))
+	}
+}
+
+// pop appends the response of the oldest request to out, and reports whether it was ready.
+func (r *responseRing) pop(out *outQueue, busy []byte) bool {
+	if len(r.slots) == 0 {
+		return false
+	}
+	s := &r.slots[r.head&uint64(len(r.slots)-1)]
+	switch s.state {
+	case slotWaiting:
+		return false
+	case slotInline:
+		out.copyIn(s.inline[:s.inlineLen])
+	case slotOverflow:
+		out.copyIn(s.overflow)
+		if len(r.freeBuffers) < maxFreeBuffers && cap(s.overflow) <= 1024 {
+			r.freeBuffers = append(r.freeBuffers, s.overflow)
+		}
+		s.overflow = nil
+	case slotBusy:
+		out.copyIn(busy)
+	}
+	s.state = slotWaiting
+	r.head++
+	return true
+}
