@@ -12,8 +12,8 @@ type addresses struct {
 	peers, clients map[replica.NodeID]string
 }
 
-// SetAddrs replaces Options.Peers and Options.ClientAddrs. The peers must be the same nodes as before. Established connections stay; the next
-// attempt to connect uses the new address.
+// SetAddrs replaces Options.Peers and Options.ClientAddrs. The peers must be the same nodes as before. Established
+// connections stay; the next attempt to connect uses the new address.
 func (t *Transport) SetAddrs(peers, clients map[replica.NodeID]string) error {
 	if !maps.EqualFunc(peers, t.opt.Peers, func(_, _ string) bool { return true }) {
 		return fmt.Errorf("peer transport: the set of nodes cannot change from %v to %v", t.opt.Peers, peers)

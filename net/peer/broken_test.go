@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/await"
 )
 
-// numbered returns the APPEND of the round with an index.
-func numbered(index int) peerwire.Append {
+// appendAt returns the APPEND of the round with an index.
+func appendAt(index int) peerwire.Append {
 	return peerwire.Append{
 		Log: 1, Epoch: 3, Prev: replica.Point{Epoch: 3, Index: replica.Index(index - 1)},
 		Point: replica.Point{Epoch: 3, Index: replica.Index(index)},
@@ -25,7 +25,7 @@ func numbered(index int) peerwire.Append {
 func sendUntil(t *testing.T, a, b *node, n int, payload []byte) {
 	t.Helper()
 	for i := 1; i <= n; i++ {
-		f := numbered(i)
+		f := appendAt(i)
 		arrived := func() bool {
 			return b.rec.count(func(e *event) bool {
 				return e.what == "APPEND" && e.append == f && bytes.Equal(e.payload, payload)
@@ -52,7 +52,7 @@ func TestTransport_BrokenFramesReachNobody(t *testing.T) {
 	t.Parallel()
 	faulty := new(faultyNet)
 	nodes := newNodes(t, 2, func(o *Options) {
-		quick(o)
+		shortTimeouts(o)
 		o.Dial = faulty.dial
 	})
 	waitConnected(t, nodes)
@@ -63,7 +63,7 @@ func TestTransport_BrokenFramesReachNobody(t *testing.T) {
 			fault.Store(at)
 			before := faulty.dials()
 			a.Reconnect()
-			f := numbered(int(at))
+			f := appendAt(int(at))
 			await.True(t, fmt.Sprintf("new connections, the earlier ones %s at %d", name, at), func() bool {
 				a.Append(b.id, &f, payload, nil)
 				return faulty.dials() >= before+2*int(peerwire.Lanes)
@@ -74,12 +74,12 @@ func TestTransport_BrokenFramesReachNobody(t *testing.T) {
 	a.Reconnect()
 	sendUntil(t, a, b, 10, payload)
 	for _, n := range nodes {
-		alternates(t, n)
+		checkConnectEventsAlternate(t, n)
 	}
 	b.rec.mu.Lock()
 	defer b.rec.mu.Unlock()
 	for _, e := range b.rec.events {
-		if e.what == "APPEND" && (!bytes.Equal(e.payload, payload) || e.append != numbered(int(e.append.Point.Index))) {
+		if e.what == "APPEND" && (!bytes.Equal(e.payload, payload) || e.append != appendAt(int(e.append.Point.Index))) {
 			t.Errorf("a broken frame was handed on: %+v", e.append)
 		}
 	}
@@ -88,7 +88,7 @@ func TestTransport_BrokenFramesReachNobody(t *testing.T) {
 func TestTransport_SilenceOfTheOtherEndIsNoticed(t *testing.T) {
 	faulty := new(faultyNet)
 	nodes := newNodes(t, 2, func(o *Options) {
-		quick(o)
+		shortTimeouts(o)
 		o.Dial = faulty.dial
 	})
 	waitConnected(t, nodes)
@@ -105,14 +105,14 @@ func TestTransport_SilenceOfTheOtherEndIsNoticed(t *testing.T) {
 		for lane := range peerwire.Lanes {
 			n.rec.wait(t, "a new connection", 2, connectedOn(lane, nodes[1-i].id))
 		}
-		alternates(t, n)
+		checkConnectEventsAlternate(t, n)
 	}
 }
 
 func TestTransport_QuietConnectionsLiveByTheirPings(t *testing.T) {
 	t.Parallel()
 	quiet := newNodes(t, 2, func(o *Options) {
-		quick(o)
+		shortTimeouts(o)
 		o.PingInterval = await.Limit
 	})
 	for _, n := range quiet {

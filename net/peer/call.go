@@ -17,8 +17,8 @@ import (
 const (
 	// maxCalls bounds the calls from one connection that are served at once. Further ones are declined.
 	maxCalls = 64
-	// replyPause is the time between attempts to queue a reply while the bulk lane is full.
-	replyPause = 10 * time.Millisecond
+	// replyRetryInterval is the time between attempts to queue a reply while the bulk lane is full.
+	replyRetryInterval = 10 * time.Millisecond
 )
 
 // Errors of Transport.Call after which the request has certainly had no effect.
@@ -27,15 +27,15 @@ var (
 	ErrDeclined = errors.New("the node is not connected, is busy or declined the call")
 )
 
-// calls are the calls in progress on one connection of the bulk lane, in both directions.
-type calls struct {
-	// waiting maps the id of an outgoing call to its chan reply. Ids are random, so that a late reply to a call of an
-	// earlier connection or process matches nothing.
+// callTable are the calls in progress on one connection of the bulk lane, in both directions.
+type callTable struct {
+	// waiting maps the id of an outgoing call to its chan callReply. Ids are random, so that a late reply to a call of
+	// an earlier connection or process matches nothing.
 	waiting sync.Map
 	serving atomic.Int32
 }
 
-type reply struct {
+type callReply struct {
 	message  []byte
 	declined bool
 }
@@ -55,7 +55,7 @@ func (t *Transport) Call(ctx context.Context, to replica.NodeID, request []byte)
 	} else if s.peer.Version < peerwire.CallVersion {
 		return nil, ErrNoCalls
 	}
-	id, replied := rand.Uint64(), make(chan reply, 1)
+	id, replied := rand.Uint64(), make(chan callReply, 1)
 	s.calls.waiting.Store(id, replied)
 	defer s.calls.waiting.Delete(id)
 	if !l.queue.putCall(peerwire.KindCall, peerwire.Call{ID: id}, request) {
@@ -68,7 +68,7 @@ func (t *Transport) Call(ctx context.Context, to replica.NodeID, request []byte)
 		}
 		return r.message, nil
 	case <-s.done:
-		return nil, fmt.Errorf("calling node %s: the connection ended", t.name(to))
+		return nil, fmt.Errorf("calling node %s: the connection ended", t.nodeName(to))
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -82,7 +82,7 @@ func (s *session) receiveCall(k peerwire.Kind, body []byte) error {
 		return err
 	case k == peerwire.KindReply:
 		if replied, ok := s.calls.waiting.LoadAndDelete(c.ID); ok {
-			replied.(chan reply) <- reply{bytes.Clone(message), c.Declined}
+			replied.(chan callReply) <- callReply{bytes.Clone(message), c.Declined}
 		}
 	case t.opt.Serve == nil || s.calls.serving.Load() >= maxCalls:
 		// If the lane is full as well, the caller runs into its deadline.
@@ -105,12 +105,12 @@ func (s *session) serveCall(id uint64, request []byte) {
 		response, served = nil, false
 	}
 	for !s.closing.Load() && !s.link.queue.putCall(peerwire.KindReply, peerwire.Call{ID: id, Declined: !served}, response) {
-		t.pause(replyPause)
+		t.sleep(replyRetryInterval)
 	}
 }
 
-// putCall queues a CALL or REPLY if there is room and the connection's version has those frames.
-func (q *queue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bool {
+// putCall queues a CALL or REPLY if the queue has space and the connection's version has those frames.
+func (q *sendQueue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bool {
 	head := peerwire.AppendCall(nil, c)
 	q.mu.Lock()
 	if q.version < peerwire.CallVersion {
@@ -122,7 +122,7 @@ func (q *queue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bool {
 		return false
 	}
 	copy(f.head[peerwire.HeaderLen:], head)
-	f.set(q.version, k, len(head), message, nil)
+	f.setHeaderAndBody(q.version, k, len(head), message, nil)
 	q.commit()
 	return true
 }

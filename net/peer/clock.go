@@ -14,7 +14,7 @@ type ClockHandler interface {
 // Clock sends a clock report. It does nothing without a connection, or if the peer's version has no such frame.
 func (t *Transport) Clock(to replica.NodeID, c peerwire.Clock) {
 	if l := t.link(to, peerwire.Control); l != nil {
-		l.queue.putSince(peerwire.ClockVersion, peerwire.KindClock, peerwire.AppendClock(nil, c))
+		l.queue.putIfSupported(peerwire.ClockVersion, peerwire.KindClock, peerwire.AppendClock(nil, c))
 	}
 }
 

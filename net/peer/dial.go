@@ -9,20 +9,21 @@ import (
 )
 
 const (
-	// lookupTimeout bounds the look-up of a name: a resolver waits 5 s for the first server of resolv.conf before it asks the next one.
+	// lookupTimeout bounds the look-up of a name: a resolver waits 5 s for the first server of resolv.conf before it
+	// asks the next one.
 	lookupTimeout = 15 * time.Second
-	// nextAfter is when the next address of a name is tried beside the one before (RFC 8305 has 250 ms for it).
-	nextAfter = 250 * time.Millisecond
+	// nextAddrDelay is how long an attempt runs before the next address is tried in parallel, as in RFC 8305.
+	nextAddrDelay = 250 * time.Millisecond
 )
 
-// dialer connects to nodes. Each address of a name gets its time, unlike with a net.Dialer and a deadline, where one that is dead may use up
-// all of it, again and again.
+// dialer connects to nodes with a separate timeout for each address of a name. With a net.Dialer and one deadline, a
+// dead address could use up the time on every attempt.
 type dialer struct {
 	timeout time.Duration // for one address
 	lookup  func(ctx context.Context, host string) ([]net.IPAddr, error)
 }
 
-type dialed struct {
+type dialResult struct {
 	conn net.Conn
 	err  error
 }
@@ -33,8 +34,8 @@ func (d *dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	looking, cancel := context.WithTimeout(ctx, lookupTimeout)
-	ips, err := d.lookup(looking, host)
+	lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	ips, err := d.lookup(lookupCtx, host)
 	cancel()
 	if err != nil {
 		return nil, fmt.Errorf("look up %s: %w", host, err)
@@ -42,13 +43,13 @@ func (d *dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel = context.WithCancel(ctx)
 	defer cancel()
 	one := net.Dialer{Timeout: d.timeout}
-	results := make(chan dialed, len(ips))
+	results := make(chan dialResult, len(ips))
 	begun, ended := 0, 0
 	var errs []error
 	for ended < len(ips) {
 		var next <-chan time.Time
 		if begun < len(ips) {
-			next = time.After(nextAfter)
+			next = time.After(nextAddrDelay)
 			if begun == ended { // nothing is under way
 				next = time.After(0)
 			}
@@ -59,12 +60,12 @@ func (d *dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 			begun++
 			go func() {
 				conn, err := one.DialContext(ctx, "tcp", to)
-				results <- dialed{conn, err}
+				results <- dialResult{conn, err}
 			}()
 		case r := <-results:
 			ended++
 			if r.err == nil {
-				go discard(results, begun-ended)
+				go closeLateConns(results, begun-ended)
 				return r.conn, nil
 			}
 			errs = append(errs, r.err)
@@ -73,8 +74,8 @@ func (d *dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, errors.Join(errs...)
 }
 
-// discard closes connections that came too late.
-func discard(results <-chan dialed, n int) {
+// closeLateConns waits for the n remaining attempts and closes any that succeed.
+func closeLateConns(results <-chan dialResult, n int) {
 	for range n {
 		if r := <-results; r.err == nil {
 			_ = r.conn.Close()

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// deaf listens at an address and lets nobody in: its queue is full, so that a host tries in vain to connect.
-func deaf(t *testing.T) (ip netip.Addr, port uint16) {
+// listenWithFullBacklog returns an address whose listen backlog is full, so that connecting to it hangs.
+func listenWithFullBacklog(t *testing.T) (ip netip.Addr, port uint16) {
 	t.Helper()
 	ip = netip.MustParseAddr("127.0.0.2")
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -43,7 +43,7 @@ func deaf(t *testing.T) (ip netip.Addr, port uint16) {
 
 func TestDial_TriesEveryAddressOfAName(t *testing.T) {
 	t.Parallel()
-	dead, port := deaf(t)
+	dead, port := listenWithFullBacklog(t)
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.3", strconv.Itoa(int(port))))
 	if err != nil {
 		t.Skipf("somebody else has the port: %v", err)

@@ -12,7 +12,7 @@ import (
 // Nothing follows the frame that fills the socket, so the writer must finish it unprompted.
 func TestDirect_TheWriterFinishesAPartlyWrittenFrame(t *testing.T) {
 	t.Parallel()
-	eachWay(t, func(t *testing.T, change func(o *Options)) {
+	withAndWithoutTLS(t, func(t *testing.T, change func(o *Options)) {
 		nodes := newNodes(t, 2, func(o *Options) {
 			o.Unreleased, o.PingInterval, o.IdleTimeout = 1<<20, time.Hour, 2*time.Hour
 			change(o)
@@ -23,7 +23,7 @@ func TestDirect_TheWriterFinishesAPartlyWrittenFrame(t *testing.T) {
 		q, payload, sent := a.links[b.id][peerwire.Log].queue, randomBytes(10_001), 0
 		for unfinished := false; !unfinished; {
 			sent++
-			if f := numbered(sent); !a.Append(b.id, &f, payload, nil) {
+			if f := appendAt(sent); !a.Append(b.id, &f, payload, nil) {
 				t.Fatalf("APPEND %d was refused", sent)
 			}
 			await.True(t, "a direct write has ended", func() bool {
@@ -33,9 +33,9 @@ func TestDirect_TheWriterFinishesAPartlyWrittenFrame(t *testing.T) {
 				return unfinished || q.direct != nil && !q.writing && q.bytes == 0
 			})
 		}
-		b.rec.letGo()
+		b.rec.releaseHeld()
 		for i, e := range b.rec.wait(t, "every frame", sent, func(e *event) bool { return e.what == "APPEND" }) {
-			if e.append != numbered(i+1) || !bytes.Equal(e.payload, payload) {
+			if e.append != appendAt(i+1) || !bytes.Equal(e.payload, payload) {
 				t.Fatalf("APPEND %d is %+v", i, e.append)
 			}
 		}

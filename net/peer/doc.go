@@ -1,43 +1,42 @@
-// Package peer keeps the nodes of a cluster connected: it makes and accepts their connections, has both ends prove that they
-// share a secret, and moves frames (package engine/peerwire) between them.
+// Package peer keeps the nodes of a cluster connected. It dials and accepts connections, authenticates both ends by a
+// shared secret, and carries frames (package engine/peerwire) between them.
 //
 // # Connections
 //
-// Two nodes have one connection per lane: control, log and bulk. The node with the lower number makes them and makes them
-// again, after a pause that doubles and is half random; the other one accepts. Both send on all of them. A connection that
-// the lower node makes takes the place of an older one, which it has then given up.
+// Two nodes have one connection for each lane, or class of traffic: control, log and bulk. The node with the lower id
+// dials, and redials with exponential backoff and jitter; the other accepts. Both send on every lane. A new connection
+// replaces the previous one of its lane, which the dialer has already abandoned.
 //
-// A frame that was queued is written once, or lost with its connection: Handler.Disconnected says so. Nothing is repeated
-// here. What replication does about it is its own: rounds are sent again from where the follower's log ends, messages of
-// elections are repeated by their timers, catch-ups begin anew.
+// A queued frame is written once or lost with its connection, which Handler.Disconnected reports. This package never
+// retransmits. Replication recovers by itself: rounds are resent from the end of the follower's log, timers repeat
+// election messages, and catch-ups restart.
 //
 // # Goroutines
 //
-// One accepts. One per lane and peer makes or awaits the connection and reads it; another one writes it. The writer takes
-// everything that waits and writes it with one writev: headers from the queue, payloads from where they lie. A payload that
-// was received lies in memory of its own, which is the handler's until it releases it; small frames are taken apart in the
-// read buffer. In steady state nothing is allocated for an APPEND or a FLUSHED on either side.
+// One goroutine accepts. For each lane and peer, one dials or awaits the connection and reads it, and another writes.
+// The writer sends everything queued with one writev, without copying payloads. A received payload has its own buffer,
+// which the handler owns until it releases it; small frames are decoded in the read buffer. In steady state neither
+// side allocates for an APPEND or a FLUSHED.
 //
-// A small frame that finds nothing else waiting is written by the goroutine that sends it, if the socket takes it without
-// waiting (direct.go): a lone round need not wait for the writer to wake up, neither as APPEND nor as FLUSHED.
+// If the queue is empty, the sender of a small frame writes it itself without blocking (direct.go), so that a single
+// round does not wait for the writer to wake up, for either its APPEND or its FLUSHED.
 //
-// Blocking reads and writes are right here, unlike on the client port: a node has two peers, not thousands of clients.
+// Unlike on the client port, blocking reads and writes are adequate: a node has two peers, not thousands of clients.
 //
 // # Bounds
 //
-// A queue holds so many bytes (Options.LogQueue, BulkQueue) and frames, and refuses beyond: the sender goes on from its own
-// memory when Handler.Writable says that there is room. FLUSHED is never refused: a newer one takes the place of an older one
-// of the same log. A lane is read only while the handler has released most of what it was given (Options.Unreleased). The
-// kernel takes no more than 256 KiB of a connection that it can't send yet. So a peer that is slow or stopped costs a bounded
-// amount of memory, and holds up its own lane only.
+// A send queue is limited in bytes (Options.LogQueue, BulkQueue) and frames. It refuses frames beyond that, and the
+// sender resumes from its own memory after Handler.Writable. FLUSHED is never refused, because it replaces a queued one
+// of the same log. A lane is not read while the handler holds too many payloads (Options.Unreleased). The kernel
+// buffers at most 256 KiB of unsent bytes for a connection. So a slow or stopped peer costs bounded memory, and delays
+// only its own lane.
 //
 // # Handshake
 //
-// In frames of version 0, whose layout no version may change. D is the node that makes the connection, A the one that
-// accepts.
+// The handshake uses frames of version 0, whose layout must never change. D is the dialer and A the acceptor.
 //
-//	D -> A  HELLO      what D is, the versions that it speaks, a random number
-//	A -> D  CHALLENGE  what A is, the version of this connection, a random number
+//	D -> A  HELLO      D's identity, its range of versions, a nonce
+//	A -> D  CHALLENGE  A's identity, the version of this connection, a nonce
 //	D -> A  PROOF      HMAC-SHA256(secret, label of the dialer, both bodies)
 //	A -> D  WELCOME    HMAC-SHA256(secret, label of the acceptor, both bodies)
 //	A -> D  REFUSE     at any point instead: code u16, text (u16 length)
@@ -49,41 +48,43 @@
 //	|min  |max  |lane | 0 |from u16 |to u16 |logs u16|level|cluster 16 bytes|nonce 32 bytes |
 //	+-----+-----+-----+---+---------+-------+--------+-----+----------------+---------------+
 //
-// level is two bytes: the feature level that the node has persisted, and the highest that it supports. The first release sends zeros.
+// level is two bytes: the feature level that the node has persisted, and the highest that it supports. The first
+// release sends zeros.
 //
-// Behind that HELLO has the client addresses that D's configuration names, which A compares with its own, for a warning only. An older
-// node neither sends them nor reads them. A later version may append further.
+// HELLO continues with the client addresses in D's configuration. A compares them with its own, only to log a warning.
+// Older nodes neither send nor read them. A later version may append more.
 //
 //	 60   61      63
 //	+----+-------+-------+------+---------------------------------------------
 //	|n u8|node   |length |text  | n times; the length is 0 for an address that
-//	|    |u16    |u8     |      | there is no room for: HELLO has 512 bytes at most
+//	|    |u16    |u8     |      | does not fit: HELLO has 512 bytes at most
 //	+----+-------+-------+------+---------------------------------------------
 //
-// The version is the lower of the two highest, if both speak it; a CHALLENGE has it as min and as max. The secret itself is
-// never sent. The caller proves first, so that who merely connects learns nothing to guess the secret by; the random numbers
-// make a recorded handshake worthless, the labels a proof that is sent back. Cluster id and number of logs are compared when
-// both are proved; a node that belongs to no cluster yet fits any. The checksums of each direction begin with eight bytes
-// that are derived like the proofs.
+// The version is the lower of the two maximums, if both nodes support it; a CHALLENGE has it as both min and max. The
+// secret is never sent. The dialer sends its proof first, so merely connecting yields nothing from which to guess the
+// secret. The nonces prevent replay, and the labels prevent reflecting a proof to its sender. Each side compares the
+// cluster id and number of logs after verifying the other's proof; a node without a cluster matches any. The checksums
+// of each direction are seeded with eight bytes that are derived like the proofs.
 //
-// The handshake proves who is at the other end. It does not encrypt, and by itself it doesn't protect from somebody who can alter what two
-// nodes that know the secret say: that takes TLS, or a trusted network.
+// The handshake only authenticates. It neither encrypts nor protects against an attacker who can alter the traffic
+// between two nodes. That takes TLS or a trusted network.
 //
 // # TLS
 //
-// A connection whose first byte is that of a TLS handshake has TLS 1.3 below everything above. It is the secret that proves who is there,
-// not certificates: the proofs are made with HMAC-SHA256(secret, label, tls-exporter) in its place, where tls-exporter is the channel
-// binding of RFC 9266, which is another one on each connection. Somebody in the middle, who has one connection with either node, can't pass on the proof of
-// one to the other.
+// If a connection starts with a TLS handshake, all of the above runs over TLS 1.3. The secret still authenticates the
+// nodes, not certificates. The proofs use HMAC-SHA256(secret, label, tls-exporter) as their key, where tls-exporter is
+// the channel binding of RFC 9266 and differs for each connection. A man in the middle has a separate connection with
+// each node, so it cannot forward one node's proof to the other.
 //
-// Every node accepts it. One with Options.TLS makes its own calls so, and refuses others with code 6, whereupon the caller tries again
-// with TLS, whatever its own options say. So it can be turned on node by node, in any order.
+// Every node accepts TLS. A node with Options.TLS dials with it and refuses plain connections with code 6, upon which
+// the dialer retries with TLS regardless of its own options. So TLS can be enabled node by node, in any order.
 //
-// A connection keeps its keys (crypto/tls renews none by itself), also beyond the 380 GB after which RFC 8446 5.5 advises new ones.
+// A connection keeps its keys (crypto/tls does not renew them), even beyond the 380 GB after which RFC 8446 5.5 advises
+// new ones.
 //
-// # When something is wrong
+// # Errors
 //
-// A frame that does not belong there ends its connection, and nothing of it reaches the handler. An end that says nothing
-// for the idle time, not even the answer to a PING, is given up. Nothing of what arrives panics or is believed to be as long
-// as it claims: memory grows with what has arrived.
+// An invalid frame ends its connection and never reaches the handler. A connection is also closed if nothing arrives
+// for IdleTimeout, not even a PONG. No input causes a panic, and declared lengths are not trusted: the read buffer of a
+// large body grows with the bytes received.
 package peer

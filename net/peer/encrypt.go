@@ -20,27 +20,27 @@ import (
 )
 
 const (
-	// helloByte begins a TLS connection; a frame begins with another one.
-	helloByte = 0x16
+	// tlsHandshakeByte is the first byte of a TLS connection. No frame begins with it.
+	tlsHandshakeByte = 0x16
 
 	labelEncrypted = "mortarmq peer 1: secret of a connection with TLS"
 	// bindingLabel and bindingLen are those of tls-exporter, RFC 9266.
 	bindingLabel, bindingLen = "EXPORTER-Channel-Binding", 32
 )
 
-// encrypted is a connection with TLS. Its certificates prove nothing: each node makes its own when it starts, and none is looked at. The
-// nodes are who they say because both derive the secret that they prove to know from what this one connection has agreed on: between two
-// ends that somebody sits in the middle of, it differs.
-type encrypted struct {
+// encryptedConn is a TLS connection. Its certificates are self-signed at startup and never verified. Instead the
+// handshake's proofs use secret, which is derived from the shared secret and this TLS session, and so differs between
+// the two connections of a man in the middle.
+type encryptedConn struct {
 	*tlsio.Conn
 	secret []byte
 }
 
-// Close closes the connection without a word to the other end, which might not read it.
-func (c *encrypted) Close() error { return c.NetConn().Close() }
+// Close closes the socket without sending close_notify, which could block if the peer is not reading.
+func (c *encryptedConn) Close() error { return c.NetConn().Close() }
 
-// tlsHandshakes lets a crowd on the peer port use one processor. It has a gate of its own, so that nothing that happens
-// on a client-facing port can delay a node.
+// tlsHandshakes limits TLS handshakes on the peer port to one processor. It has its own gate, so that load on a
+// client-facing port cannot delay a node.
 var tlsHandshakes = handshake.NewGate(1).NewQueue()
 
 // acceptTLS performs the server's handshake on a connection whose first bytes were read already.
@@ -55,9 +55,9 @@ func (t *Transport) acceptTLS(raw net.Conn, first []byte, deadline time.Time) (*
 }
 
 // encrypt takes the result of a TLS handshake, and derives the connection's secret.
-func (t *Transport) encrypt(conn *tlsio.Conn, err error) (*encrypted, error) {
+func (t *Transport) encrypt(conn *tlsio.Conn, err error) (*encryptedConn, error) {
 	if err != nil {
-		return nil, fmt.Errorf("TLS: %w", describe(err))
+		return nil, fmt.Errorf("TLS: %w", classifyConnError(err))
 	}
 	state := conn.ConnectionState()
 	binding, err := state.ExportKeyingMaterial(bindingLabel, nil, bindingLen)
@@ -67,24 +67,24 @@ func (t *Transport) encrypt(conn *tlsio.Conn, err error) (*encrypted, error) {
 	mac := hmac.New(sha256.New, t.opt.Secret)
 	_, _ = io.WriteString(mac, labelEncrypted)
 	_, _ = mac.Write(binding)
-	return &encrypted{conn, mac.Sum(nil)}, nil
+	return &encryptedConn{conn, mac.Sum(nil)}, nil
 }
 
-// secretOn returns what the ends of a connection prove to know.
-func (t *Transport) secretOn(conn net.Conn) []byte {
-	if c, ok := conn.(*encrypted); ok {
+// secretFor returns the key for the handshake's proofs on conn.
+func (t *Transport) secretFor(conn net.Conn) []byte {
+	if c, ok := conn.(*encryptedConn); ok {
 		return c.secret
 	}
 	return t.opt.Secret
 }
 
-// begun is a connection of which the first byte was read already, and is read again.
-type begun struct {
+// prefixedConn returns bytes that were already read from a connection before it reads further.
+type prefixedConn struct {
 	net.Conn
 	first []byte
 }
 
-func (c *begun) Read(b []byte) (int, error) {
+func (c *prefixedConn) Read(b []byte) (int, error) {
 	if len(c.first) > 0 && len(b) > 0 {
 		n := copy(b, c.first)
 		c.first = c.first[n:]
@@ -93,7 +93,7 @@ func (c *begun) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// tlsConfig returns what both ends speak TLS with.
+// tlsConfig returns the TLS configuration for both dialing and accepting.
 var tlsConfig = sync.OnceValues(func() (*tls.Config, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -106,7 +106,7 @@ var tlsConfig = sync.OnceValues(func() (*tls.Config, error) {
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
-		InsecureSkipVerify:          true, // see encrypted
+		InsecureSkipVerify:          true, // see encryptedConn
 		SessionTicketsDisabled:      true,
 		DynamicRecordSizingDisabled: true,
 	}, nil

@@ -18,8 +18,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/await"
 )
 
-// eachWay runs a test without TLS and with it.
-func eachWay(t *testing.T, test func(t *testing.T, change func(o *Options))) {
+// withAndWithoutTLS runs a test without TLS and with it.
+func withAndWithoutTLS(t *testing.T, test func(t *testing.T, change func(o *Options))) {
 	t.Run("plain", func(t *testing.T) { test(t, func(*Options) {}) })
 	t.Run("tls", func(t *testing.T) { test(t, func(o *Options) { o.TLS = true }) })
 }
@@ -87,7 +87,7 @@ func TestTLS_OneNodeThatWantsItIsEnough(t *testing.T) {
 						t.Errorf("node %d says that the lane %v has TLS: %v", n.id, e.lane, e.peer.TLS)
 					}
 				}
-				f := numbered(1)
+				f := appendAt(1)
 				if !n.Append(other.id, &f, words, nil) {
 					t.Fatal("APPEND was refused")
 				}
@@ -102,10 +102,10 @@ func TestTLS_OneNodeThatWantsItIsEnough(t *testing.T) {
 	}
 }
 
-// TestTLS_SomebodyInTheMiddleIsNoticed has a proxy speak TLS with either node and pass everything on.
-func TestTLS_SomebodyInTheMiddleIsNoticed(t *testing.T) {
+// TestTLS_ManInTheMiddleIsDetected has a proxy speak TLS with either node and pass everything on.
+func TestTLS_ManInTheMiddleIsDetected(t *testing.T) {
 	called := newNodes(t, 1, func(o *Options) {
-		quick(o)
+		shortTimeouts(o)
 		o.Self, o.Peers = 2, map[replica.NodeID]string{1: "127.0.0.1:1"}
 	})[0]
 	config, err := tlsConfig()
@@ -151,7 +151,7 @@ func TestTLS_SomebodyInTheMiddleIsNoticed(t *testing.T) {
 				}
 			})
 			caller := startNode(t, 1, listen(t), map[replica.NodeID]string{2: middle.Addr().String()}, func(o *Options) {
-				quick(o)
+				shortTimeouts(o)
 				o.TLS = name != "TLS with who is called"
 			})
 			await.True(t, "there is a refusal", func() bool {
@@ -189,7 +189,7 @@ func TestTLS_OlderNodesAreNamedAsTheReason(t *testing.T) {
 		}
 	})
 	n := startNode(t, 1, listen(t), map[replica.NodeID]string{2: old.Addr().String()}, func(o *Options) {
-		quick(o)
+		shortTimeouts(o)
 		o.TLS = true
 	})
 	await.True(t, "the reason is reported", func() bool {
@@ -203,8 +203,8 @@ func TestTLS_OlderNodesAreNamedAsTheReason(t *testing.T) {
 	}
 }
 
-// Who calls without TLS and doesn't know it is told why it is refused.
-func TestTLS_PlainCallersAreTold(t *testing.T) {
+// A dialer that does not use TLS gets the reason for its refusal.
+func TestTLS_PlainDialerGetsTheReason(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) { o.TLS = o.Self == 2 })
 	conn, err := net.Dial("tcp", nodes[1].Addr().String())
 	if err != nil {

@@ -79,14 +79,14 @@ func (c *faultyConn) Read(b []byte) (int, error) {
 	}
 }
 
-// quick are timeouts for tests in which connections die.
-func quick(o *Options) {
+// shortTimeouts sets timeouts for tests in which connections die.
+func shortTimeouts(o *Options) {
 	o.PingInterval, o.IdleTimeout, o.HandshakeTimeout = 20*time.Millisecond, 400*time.Millisecond, 2*time.Second
 	o.BackoffMin, o.BackoffMax = time.Millisecond, 10*time.Millisecond
 }
 
-// alternates fails the test unless connections and their ends take turns, on every lane.
-func alternates(t *testing.T, n *node) {
+// checkConnectEventsAlternate fails the test unless Connected and Disconnected alternate on every lane.
+func checkConnectEventsAlternate(t *testing.T, n *node) {
 	t.Helper()
 	n.rec.mu.Lock()
 	defer n.rec.mu.Unlock()

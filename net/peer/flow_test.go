@@ -24,7 +24,7 @@ func TestTransport_SlowReaderIsHeldUpWithinBoundsAndOnItsOwnLaneOnly(t *testing.
 	t.Parallel()
 	for _, size := range []int{directBytes / 2, 64 << 10} { // written by the sender, while the socket takes it, and by the writer
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
-			eachWay(t, func(t *testing.T, change func(o *Options)) { slowReader(t, size, change) })
+			withAndWithoutTLS(t, func(t *testing.T, change func(o *Options)) { slowReader(t, size, change) })
 		})
 	}
 }
@@ -43,7 +43,7 @@ func slowReader(t *testing.T, size int, change func(o *Options)) {
 	sent := 0
 	// The reader holds what it was given, so sooner or later everything in between is full.
 	await.True(t, "there is a refusal", func() bool {
-		for f := numbered(sent + 1); a.Append(b.id, &f, payload, &own); f = numbered(sent + 1) {
+		for f := appendAt(sent + 1); a.Append(b.id, &f, payload, &own); f = appendAt(sent + 1) {
 			sent++
 		}
 		lanes, _ := a.Stats()
@@ -62,11 +62,11 @@ func slowReader(t *testing.T, size int, change func(o *Options)) {
 	if n := b.rec.count(func(e *event) bool { return e.what == "APPEND" }); n > unreleased/size {
 		t.Errorf("%d rounds of %d KiB were handed to a reader that releases none", n, size>>10)
 	}
-	b.rec.letGo()
+	b.rec.releaseHeld()
 	a.rec.wait(t, "writable", 1, func(e *event) bool { return e.what == "writable" && e.lane == peerwire.Log })
 	got := b.rec.wait(t, "the rest", sent, func(e *event) bool { return e.what == "APPEND" })
 	for i, e := range got {
-		if e.append != numbered(i+1) || !bytes.Equal(e.payload, payload) {
+		if e.append != appendAt(i+1) || !bytes.Equal(e.payload, payload) {
 			t.Fatalf("APPEND %d is %+v", i, e.append)
 		}
 	}
@@ -82,7 +82,7 @@ func TestTransport_CloseDoesNotWaitForAReaderThatIsHeldUp(t *testing.T) {
 	sent := int64(0)
 	payload := randomBytes(64 << 10)
 	await.True(t, "there is a refusal", func() bool {
-		f := numbered(1)
+		f := appendAt(1)
 		for a.Append(b.id, &f, payload, &own) {
 			sent++
 		}
@@ -97,7 +97,7 @@ func TestTransport_CloseDoesNotWaitForAReaderThatIsHeldUp(t *testing.T) {
 	if n := own.released.Load(); n != sent {
 		t.Errorf("%d of %d rounds were released", n, sent)
 	}
-	if f := numbered(1); a.Append(b.id, &f, payload, &own) || a.Flushed(b.id, new(peerwire.Flushed)) {
+	if f := appendAt(1); a.Append(b.id, &f, payload, &own) || a.Flushed(b.id, new(peerwire.Flushed)) {
 		t.Error("a closed transport takes frames")
 	}
 }
@@ -106,7 +106,7 @@ func TestTransport_NothingIsTakenForNodesThatAreNotConnected(t *testing.T) {
 	n := newNodes(t, 1, func(o *Options) { o.Peers = map[replica.NodeID]string{2: "127.0.0.1:1"} })[0]
 	var own owner
 	for _, to := range []replica.NodeID{2, 3} {
-		f := numbered(1)
+		f := appendAt(1)
 		if n.Append(to, &f, []byte("x"), &own) || n.Flushed(to, new(peerwire.Flushed)) || n.Reject(to, new(peerwire.Reject)) ||
 			n.Message(to, new(replica.Message)) || n.Bulk(to, new(peerwire.Fetch), nil, nil) {
 			t.Errorf("a frame for node %d was taken", to)
@@ -118,39 +118,39 @@ func TestTransport_NothingIsTakenForNodesThatAreNotConnected(t *testing.T) {
 }
 
 func TestTransport_FlushedOfTheSameLogReplaceEachOther(t *testing.T) {
-	q := newQueue(1 << 20)
+	q := newSendQueue(1 << 20)
 	q.start(1, nil)
 	for i := range 100 {
 		for log := range 3 {
 			q.putFlushed(&peerwire.Flushed{Log: uint16(log), Epoch: 1, Index: replica.Index(100*log + i)})
 		}
 	}
-	var b batch
-	q.take(&b)
-	if len(b.small) != 3 || len(b.frames) != 0 {
-		t.Fatalf("%d frames are to be sent", len(b.small))
+	var b writeBatch
+	q.takeBatch(&b)
+	if len(b.controlFrames) != 3 || len(b.frames) != 0 {
+		t.Fatalf("%d frames are to be sent", len(b.controlFrames))
 	}
-	for log := range b.small {
+	for log := range b.controlFrames {
 		var f peerwire.Flushed
-		if err := peerwire.DecodeFlushed(b.small[log].head[peerwire.HeaderLen:b.small[log].n], &f); err != nil || f.Index != replica.Index(100*log+99) {
+		if err := peerwire.DecodeFlushed(b.controlFrames[log].head[peerwire.HeaderLen:b.controlFrames[log].headLen], &f); err != nil || f.Index != replica.Index(100*log+99) {
 			t.Errorf("%+v, %v", f, err)
 		}
 	}
-	q.written(0)
-	if q.take(&b); !b.empty() {
-		t.Errorf("%d frames are sent twice", len(b.small))
+	q.finishBatch(0)
+	if q.takeBatch(&b); !b.empty() {
+		t.Errorf("%d frames are sent twice", len(b.controlFrames))
 	}
 }
 
-func TestTransport_FramesOfEverySizeArriveWhole(t *testing.T) { eachWay(t, everySize) }
+func TestTransport_FramesOfEverySizeArriveWhole(t *testing.T) { withAndWithoutTLS(t, everySize) }
 
 func everySize(t *testing.T, change func(o *Options)) {
 	nodes := newNodes(t, 2, change)
 	waitConnected(t, nodes)
 	a, b := nodes[0], nodes[1]
 	all := randomBytes(17 << 20)
-	for i, size := range []int{0, 1, 100, 4 << 10, readBuffer - 48, readBuffer, firstPiece, firstPiece + 1, 5_000_000, len(all)} {
-		f := numbered(i + 1)
+	for i, size := range []int{0, 1, 100, 4 << 10, readBufferBytes - 48, readBufferBytes, initialBodyBytes, initialBodyBytes + 1, 5_000_000, len(all)} {
+		f := appendAt(i + 1)
 		if size == 0 {
 			f.Point = replica.Point{}
 		}
@@ -221,7 +221,7 @@ func TestTransport_NewConnectionOfAPeerTakesThePlaceOfTheOldOne(t *testing.T) {
 		}
 	})
 	nodes[1].rec.wait(t, "three connections on a lane", 3, connectedOn(peerwire.Log, 1))
-	alternates(t, nodes[1])
+	checkConnectEventsAlternate(t, nodes[1])
 }
 
 func TestTransport_SteadyStateAllocatesNothing(t *testing.T) {
@@ -240,7 +240,7 @@ func TestTransport_SteadyStateAllocatesNothing(t *testing.T) {
 	payload := randomBytes(8 << 10)
 	var own owner
 	index := replica.Index(0)
-	a := numbered(1)
+	a := appendAt(1)
 	run := func() {
 		index++
 		a.Point.Index, a.Prev.Index = index, index-1

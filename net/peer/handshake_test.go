@@ -37,7 +37,7 @@ func TestHandshake_RefusesNodesThatDoNotBelongTogether(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := newNodes(t, 2, func(o *Options) {
-				quick(o)
+				shortTimeouts(o)
 				o.minVersion, o.maxVersion = 2, 2
 				if o.Self == 2 {
 					c.change(o)
@@ -144,10 +144,10 @@ func TestHandshake_VersionsThatDifferByOneAgreeOnTheLower(t *testing.T) {
 	}
 }
 
-// TestHandshake_RecordedHandshakesAreWorthNothing plays to a node what another one has said to it before.
-func TestHandshake_RecordedHandshakesAreWorthNothing(t *testing.T) {
+// TestHandshake_ReplayIsRefused replays a recorded handshake.
+func TestHandshake_ReplayIsRefused(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) {
-		quick(o)
+		shortTimeouts(o)
 		if o.Self == 1 {
 			o.Peers = map[replica.NodeID]string{2: "127.0.0.1:1"} // it makes no connection of its own
 		}
@@ -197,8 +197,8 @@ func (c *recordedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// TestHandshake_ANodeIsNotDeceivedByItsOwnProof answers a caller with what the caller itself has said.
-func TestHandshake_ANodeIsNotDeceivedByItsOwnProof(t *testing.T) {
+// TestHandshake_ReflectedProofIsRefused sends a dialer its own proof.
+func TestHandshake_ReflectedProofIsRefused(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) {
 		if o.Self == 1 {
 			o.Peers = map[replica.NodeID]string{2: "127.0.0.1:1"}
@@ -215,7 +215,7 @@ func TestHandshake_ANodeIsNotDeceivedByItsOwnProof(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := hello{min: 4, max: 4, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logs: testIdentity.Logs}
+	h := hello{minVersion: 4, maxVersion: 4, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logs: testIdentity.Logs}
 	h.encode()
 	if err := writeHandshake(theirs, peerwire.KindChallenge, h.raw); err != nil {
 		t.Fatal(err)
@@ -235,7 +235,7 @@ func TestHandshake_ANodeIsNotDeceivedByItsOwnProof(t *testing.T) {
 	}
 }
 
-func TestHandshake_StrangersAreClosedWithoutHarm(t *testing.T) {
+func TestHandshake_InvalidClientsAreClosedWithoutHarm(t *testing.T) {
 	t.Parallel()
 	nodes := newNodes(t, 2, func(o *Options) {
 		o.HandshakeTimeout = time.Second
@@ -243,7 +243,7 @@ func TestHandshake_StrangersAreClosedWithoutHarm(t *testing.T) {
 	})
 	waitConnected(t, nodes)
 	say := func(change func(h *hello)) []byte {
-		h := hello{min: 4, max: 4, from: 1, to: 2}
+		h := hello{minVersion: 4, maxVersion: 4, from: 1, to: 2}
 		change(&h)
 		h.encode()
 		var b bytes.Buffer
@@ -287,7 +287,7 @@ func TestHandshake_StrangersAreClosedWithoutHarm(t *testing.T) {
 		_ = conn.Close()
 	}
 	for _, n := range nodes {
-		alternates(t, n)
+		checkConnectEventsAlternate(t, n)
 	}
 	nodes[0].Flushed(2, &peerwire.Flushed{Epoch: 1})
 	nodes[1].rec.waitOne(t, "FLUSHED", 1)
@@ -306,8 +306,8 @@ func isReset(err error) bool {
 	return strings.Contains(err.Error(), "reset by peer")
 }
 
-// TestHandshake_SilentStrangersDoNotKeepPeersOut holds every place for handshakes, for longer than the test takes.
-func TestHandshake_SilentStrangersDoNotKeepPeersOut(t *testing.T) {
+// TestHandshake_IdleConnectionsDoNotKeepPeersOut occupies every handshake slot, for longer than the test takes.
+func TestHandshake_IdleConnectionsDoNotKeepPeersOut(t *testing.T) {
 	began := time.Now()
 	listeners := []net.Listener{listen(t), listen(t)}
 	addrs := map[replica.NodeID]string{1: listeners[0].Addr().String(), 2: listeners[1].Addr().String()}
@@ -323,7 +323,7 @@ func TestHandshake_SilentStrangersDoNotKeepPeersOut(t *testing.T) {
 		_, refused := called.Stats()
 		return refused >= maxHandshakes
 	})
-	caller := startNode(t, 1, listeners[0], map[replica.NodeID]string{2: addrs[2]}, quick)
+	caller := startNode(t, 1, listeners[0], map[replica.NodeID]string{2: addrs[2]}, shortTimeouts)
 	waitConnected(t, []*node{caller, called})
 	n := strings.Count(called.logs.String(), "was refused")
 	if most := 1 + int(time.Since(began)/refusalLogEvery); n > most {
@@ -331,9 +331,8 @@ func TestHandshake_SilentStrangersDoNotKeepPeersOut(t *testing.T) {
 	}
 }
 
-// TestHandshake_HastyStrangersDoNotPushPeersOut has so many come from another address while a peer is in its handshake that each of them
-// is the oldest in no time.
-func TestHandshake_HastyStrangersDoNotPushPeersOut(t *testing.T) {
+// TestHandshake_ConnectionFloodDoesNotEvictPeers floods the port from another address while a peer is in its handshake.
+func TestHandshake_ConnectionFloodDoesNotEvictPeers(t *testing.T) {
 	nodes := newNodes(t, 2, func(o *Options) { o.HandshakeTimeout = time.Minute })
 	waitConnected(t, nodes)
 	addr := nodes[1].Addr().String()
@@ -359,14 +358,14 @@ func TestHandshake_HastyStrangersDoNotPushPeersOut(t *testing.T) {
 	}
 }
 
-// TestHandshake_PeerThatSaysNothingIsCalledAgain has a listener that accepts and stays silent in the place of node 2.
-func TestHandshake_PeerThatSaysNothingIsCalledAgain(t *testing.T) {
+// TestHandshake_SilentPeerIsDialedAgain has a listener that accepts and stays silent in the place of node 2.
+func TestHandshake_SilentPeerIsDialedAgain(t *testing.T) {
 	silent := listen(t)
 	defer func() { _ = silent.Close() }()
 	for _, timeout := range []time.Duration{50 * time.Millisecond, 24 * time.Hour} {
 		faulty := new(faultyNet)
 		n := startNode(t, 1, listen(t), map[replica.NodeID]string{2: silent.Addr().String()}, func(o *Options) {
-			quick(o)
+			shortTimeouts(o)
 			o.HandshakeTimeout, o.Dial = timeout, faulty.dial
 		})
 		want := 3 * int(peerwire.Lanes)
@@ -424,13 +423,13 @@ func TestNew_RefusesOptionsThatCannotWork(t *testing.T) {
 
 func FuzzHandshake(f *testing.F) {
 	var b bytes.Buffer
-	h := hello{min: 4, max: 4, from: 1, to: 2}
+	h := hello{minVersion: 4, maxVersion: 4, from: 1, to: 2}
 	h.encode()
 	_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindHello, h.raw)
 	f.Add(b.Bytes())
 	_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindProof, make([]byte, proofLen))
 	f.Add(b.Bytes())
-	h.clients = map[replica.NodeID]string{1: "mq1:7188", 2: "mq2:7188"}
+	h.clientAddrs = map[replica.NodeID]string{1: "mq1:7188", 2: "mq2:7188"}
 	h.encode()
 	var longer bytes.Buffer
 	_ = writeHandshake(&bufferConn{Buffer: &longer}, peerwire.KindHello, h.raw)
@@ -444,13 +443,13 @@ func FuzzHandshake(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, said []byte) {
-		if _, err := tr.answer(&scriptedConn{in: bytes.NewReader(said)}); err == nil {
+		if _, err := tr.respondToHello(&scriptedConn{in: bytes.NewReader(said)}); err == nil {
 			t.Error("a stranger got in")
 		}
 	})
 }
 
-// scriptedConn says what it was given and hears nothing.
+// scriptedConn reads from a fixed input and discards writes.
 type scriptedConn struct {
 	net.Conn
 	in *bytes.Reader

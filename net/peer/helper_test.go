@@ -73,8 +73,8 @@ func (r *recorder) take(p peerwire.Payload) []byte {
 	return b
 }
 
-// letGo releases what is held and holds nothing more.
-func (r *recorder) letGo() {
+// releaseHeld releases what is held and holds nothing more.
+func (r *recorder) releaseHeld() {
 	r.hold.Store(false)
 	r.mu.Lock()
 	held := r.held
@@ -117,7 +117,7 @@ func (r *recorder) Bulk(from replica.NodeID, f peerwire.BulkFrame, p peerwire.Pa
 	r.note(event{what: f.Kind().String(), from: from, lane: peerwire.Bulk, bulk: f, payload: r.take(p)})
 }
 
-// count returns how many of the events so far are as asked for.
+// count returns how many of the events so far match the predicate.
 func (r *recorder) count(is func(*event) bool) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,7 +130,7 @@ func (r *recorder) count(is func(*event) bool) int {
 	return n
 }
 
-// wait waits until n of the events are as asked for and returns them.
+// wait waits until n of the events match the predicate and returns them.
 func (r *recorder) wait(t *testing.T, what string, n int, is func(*event) bool) []event {
 	t.Helper()
 	timeout := time.After(await.Limit)
@@ -206,7 +206,7 @@ func listen(t testing.TB) net.Listener {
 
 var testIdentity = Identity{Cluster: replica.ClusterID{1, 2, 3}, Logs: 2}
 
-// newNodes returns n connected-to-be transports, numbered from 1; change may alter their options.
+// newNodes starts n transports that connect to each other, numbered from 1; change may alter their options.
 func newNodes(t *testing.T, n int, change func(o *Options)) []*node {
 	t.Helper()
 	listeners := make([]net.Listener, n)
@@ -248,7 +248,7 @@ func startNode(t *testing.T, id replica.NodeID, l net.Listener, peers map[replic
 	}
 	n.Transport = tr
 	t.Cleanup(func() {
-		n.rec.letGo()
+		n.rec.releaseHeld()
 		if err := tr.Close(); err != nil {
 			t.Errorf("closing node %d: %v", id, err)
 		}

@@ -21,27 +21,27 @@ import (
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
-// link is one lane to one peer, over all its connections. A goroutine of its own makes or awaits a connection, serves it
-// to its end, and begins again.
+// link is one lane to one peer, across successive connections. Its goroutine dials or awaits a connection, serves it
+// until it ends, and repeats.
 type link struct {
-	t      *Transport
-	id     replica.NodeID
-	lane   peerwire.Lane
-	queue  *queue
-	budget *budget
-	stats  linkStats
-	health *health // of all lanes to the peer
+	t              *Transport
+	id             replica.NodeID
+	lane           peerwire.Lane
+	queue          *sendQueue
+	budget         *receiveBudget
+	stats          linkStats
+	connectedLanes *laneCounter // shared by all lanes to the peer
 
-	differ  string // what compareClients has logged last
-	withTLS bool   // how this node calls next
-	hangUps int    // consecutive calls that the peer ended during the TLS handshake
+	loggedMismatch string // the difference that warnOnClientAddrMismatch last found
+	dialWithTLS    bool   // whether the next dial uses TLS
+	tlsHangUps     int    // consecutive dials that the peer ended during the TLS handshake
 
-	// arrived has the newest connection that the peer has made, where it is the peer that dials.
-	arrived chan *accepted
+	// incoming holds the newest connection from the peer, if the peer is the dialer.
+	incoming chan *authenticatedConn
 
-	mu      sync.Mutex
-	current *session // nil without a connection
-	trouble error    // why the last attempt to make one has failed
+	mu          sync.Mutex
+	current     *session // nil without a connection
+	lastDialErr error    // why the last dial failed; nil once connected
 }
 
 // linkStats are counted by the lane's goroutines and read by any.
@@ -53,61 +53,62 @@ type linkStats struct {
 	version             atomic.Uint32 // 0 without a connection
 }
 
-func newLink(t *Transport, id replica.NodeID, lane peerwire.Lane, h *health) *link {
-	limit := [peerwire.Lanes]int64{peerwire.Control: controlQueue, peerwire.Log: t.opt.LogQueue, peerwire.Bulk: t.opt.BulkQueue}[lane]
+func newLink(t *Transport, id replica.NodeID, lane peerwire.Lane, h *laneCounter) *link {
+	limit := [peerwire.Lanes]int64{peerwire.Control: controlQueueBytes, peerwire.Log: t.opt.LogQueue, peerwire.Bulk: t.opt.BulkQueue}[lane]
 	return &link{
-		t: t, id: id, lane: lane, queue: newQueue(limit), budget: newBudget(t.opt.Unreleased),
-		arrived: make(chan *accepted, 1), health: h, withTLS: t.opt.TLS,
+		t: t, id: id, lane: lane, queue: newSendQueue(limit), budget: newReceiveBudget(t.opt.Unreleased),
+		incoming: make(chan *authenticatedConn, 1), connectedLanes: h, dialWithTLS: t.opt.TLS,
 	}
 }
 
-// dials reports whether it is this node that makes the connections: of two nodes the one with the lower number does.
-func (l *link) dials() bool { return l.t.opt.Self < l.id }
+// isDialer reports whether this node dials the peer, which the one with the lower id does.
+func (l *link) isDialer() bool { return l.t.opt.Self < l.id }
 
 // run keeps the lane connected until ctx ends.
 func (l *link) run(ctx context.Context) {
 	backoff := l.t.opt.BackoffMin
 	var last string // the failure that was logged
 	for ctx.Err() == nil {
-		var c *accepted
+		var c *authenticatedConn
 		var err error
-		if l.dials() {
+		if l.isDialer() {
 			c, err = l.dial(ctx)
 		} else {
-			c, err = l.await(ctx)
+			c, err = l.awaitIncoming(ctx)
 		}
 		if err != nil {
 			if ctx.Err() != nil {
 				return
 			}
 			l.mu.Lock()
-			l.trouble = err
+			l.lastDialErr = err
 			l.mu.Unlock()
 			level := slog.LevelDebug
-			if text := reason(err); text != last && l.lane == peerwire.Control { // the others fail alike
+			if text := errorWithoutAddrs(err); text != last && l.lane == peerwire.Control { // warn for one lane only
 				last, level = text, slog.LevelWarn
 			}
-			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.name(l.id), "lane", l.lane.String(),
+			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.nodeName(l.id), "lane", l.lane.String(),
 				"addr", l.addr(), "error", err)
-			l.t.pause(backoff/2 + rand.N(backoff/2+1))
+			l.t.sleep(backoff/2 + rand.N(backoff/2+1))
 			backoff = min(2*backoff, l.t.opt.BackoffMax)
 			continue
 		}
 		last = ""
 		began := time.Now()
 		l.serve(ctx, c)
-		// A connection that ends at once, time after time, must not be made again without a pause.
+		// Reset the backoff only after a lasting connection, so that ones that fail at once are not redialed in a tight
+		// loop.
 		if time.Since(began) > l.t.opt.BackoffMax {
 			backoff = l.t.opt.BackoffMin
-		} else if l.dials() {
-			l.t.pause(backoff/2 + rand.N(backoff/2+1))
+		} else if l.isDialer() {
+			l.t.sleep(backoff/2 + rand.N(backoff/2+1))
 			backoff = min(2*backoff, l.t.opt.BackoffMax)
 		}
 	}
 }
 
-// reason is what has gone wrong, without the addresses: this node's port is another one each time.
-func reason(err error) string {
+// errorWithoutAddrs returns the text of err without socket addresses, since the local port differs on each attempt.
+func errorWithoutAddrs(err error) string {
 	var op *net.OpError
 	if errors.As(err, &op) && op.Err != nil {
 		return op.Op + ": " + op.Err.Error()
@@ -116,40 +117,40 @@ func reason(err error) string {
 }
 
 // dial makes a connection and completes its handshake, with TLS where either node wants it.
-func (l *link) dial(ctx context.Context) (*accepted, error) {
-	c, err := l.call(ctx)
-	if !l.withTLS && errors.Is(err, ErrPlain) {
-		l.withTLS = true
-		c, err = l.call(ctx)
+func (l *link) dial(ctx context.Context) (*authenticatedConn, error) {
+	c, err := l.dialOnce(ctx)
+	if !l.dialWithTLS && errors.Is(err, ErrPlain) {
+		l.dialWithTLS = true
+		c, err = l.dialOnce(ctx)
 	}
 	return c, err
 }
 
-// persistentHangUps is how many TLS handshakes in a row a peer must end before its version is suspected. A node that is stopping ends
-// a handshake in the same way as one without TLS, but then refuses connections.
+// persistentHangUps is how many TLS handshakes in a row a peer must end before its version is suspected. A node that is
+// stopping ends a handshake in the same way as one without TLS, but then refuses connections.
 const persistentHangUps = 3
 
 var errNoTLS = errors.New("the other node keeps closing the connection: check that it is running, and its version; " +
 	"a node of an older version does not speak TLS, which peer_tls requires")
 
-func (l *link) call(ctx context.Context) (*accepted, error) {
-	hangUps := l.hangUps
-	l.hangUps = 0 // any other outcome ends the series
+func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
+	hangUps := l.tlsHangUps
+	l.tlsHangUps = 0 // any other outcome ends the series
 	conn, err := l.t.opt.Dial(ctx, l.addr())
 	if err != nil {
 		return nil, err
 	}
-	c, err := l.t.handshake(conn, func() (*accepted, error) {
-		if !l.withTLS {
+	c, err := l.t.runHandshake(conn, func() (*authenticatedConn, error) {
+		if !l.dialWithTLS {
 			return l.t.dialHandshake(conn, l.id, l.lane)
 		}
 		c, err := l.t.encrypt(tlsio.Client(context.Background(), conn, l.t.tls))
 		if err != nil {
-			l.withTLS = l.t.opt.TLS // it may be another version that answers now
+			l.dialWithTLS = l.t.opt.TLS // the peer may have been restarted with another version
 			if !errors.Is(err, errPeerClosed) && !errors.Is(err, errPeerGone) {
 				return nil, err
 			}
-			if l.hangUps = hangUps + 1; l.hangUps < persistentHangUps {
+			if l.tlsHangUps = hangUps + 1; l.tlsHangUps < persistentHangUps {
 				return nil, errPeerClosed
 			}
 			return nil, errNoTLS
@@ -157,100 +158,99 @@ func (l *link) call(ctx context.Context) (*accepted, error) {
 		return l.t.dialHandshake(c, l.id, l.lane)
 	})
 	if err != nil {
-		_ = conn.Close() // the handshake's error counts
+		_ = conn.Close() // the handshake's error is the one to report
 		return nil, err
 	}
 	return c, nil
 }
 
-// await waits for the peer to make a connection.
-func (l *link) await(ctx context.Context) (*accepted, error) {
+// awaitIncoming waits for the peer to make a connection.
+func (l *link) awaitIncoming(ctx context.Context) (*authenticatedConn, error) {
 	select {
-	case c := <-l.arrived:
+	case c := <-l.incoming:
 		return c, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// errReplaced ends a connection in whose place the peer has made a new one: it knows nothing of this one any more.
+// errReplaced ends a connection that the peer has abandoned for a new one.
 var errReplaced = errors.New("the other node has made a new connection")
 
-// offer hands over a connection that the peer has made. It takes the place of an older one. The lock keeps the link from
-// making it the current one before the older one is closed.
-func (l *link) offer(c *accepted) {
+// offerIncoming passes a connection from the peer to the link, and closes any older one. Holding l.mu keeps the link
+// from making c current before the older one is closed.
+func (l *link) offerIncoming(c *authenticatedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.current != nil {
 		l.current.close(errReplaced)
 	}
 	select {
-	case old := <-l.arrived:
+	case old := <-l.incoming:
 		_ = old.conn.Close() // never served
 	default:
 	}
-	l.arrived <- c // has room: only this function fills it
+	l.incoming <- c // cannot block: only this function sends, under l.mu
 }
 
 // serve runs a connection to its end.
-func (l *link) serve(ctx context.Context, c *accepted) {
-	tune(c.conn)
+func (l *link) serve(ctx context.Context, c *authenticatedConn) {
+	setSocketOptions(c.conn)
 	s := newSession(l, c)
-	l.budget.set(false)
+	l.budget.setClosed(false)
 	l.mu.Lock()
-	l.current, l.trouble = s, nil
+	l.current, l.lastDialErr = s, nil
 	l.mu.Unlock()
 	stop := context.AfterFunc(ctx, func() { s.close(errClosed) })
 	defer stop()
 
 	l.stats.connects.Add(1)
 	l.stats.version.Store(uint32(c.peer.Version))
-	l.queue.start(c.peer.Version, newDirect(s))
-	l.health.up(l, &c.peer)
-	if l.lane == peerwire.Control { // the others say the same
-		l.compareClients(c.clients)
+	l.queue.start(c.peer.Version, newDirectWriter(s))
+	l.connectedLanes.laneUp(l, &c.peer)
+	if l.lane == peerwire.Control { // every lane carries the same addresses
+		l.warnOnClientAddrMismatch(c.clientAddrs)
 	}
 	h := l.t.opt.Handler
 	h.Connected(l.id, l.lane, c.peer)
-	err := describe(s.run())
+	err := classifyConnError(s.run())
 	l.queue.stop()
 	l.stats.version.Store(0)
 	l.mu.Lock()
 	l.current = nil
 	l.mu.Unlock()
 	h.Disconnected(l.id, l.lane, err)
-	l.health.down(l, err)
+	l.connectedLanes.laneDown(l, err)
 }
 
-// health counts a peer's connected lanes, so that a log has one line when a node comes and one when it goes, not one per
-// lane.
-type health struct {
+// laneCounter counts a peer's connected lanes, so that its arrival and departure are logged once, not for each lane.
+type laneCounter struct {
 	mu        sync.Mutex
 	connected peerwire.Lane
 }
 
-func (h *health) up(l *link, p *Peer) {
+func (h *laneCounter) laneUp(l *link, p *Peer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.connected++
-	l.t.log.Debug("a lane is connected", "peer", l.t.name(l.id), "lane", l.lane.String(), "addr", p.Addr, "version", p.Version, "tls", p.TLS)
+	l.t.log.Debug("a lane is connected", "peer", l.t.nodeName(l.id), "lane", l.lane.String(), "addr", p.Addr, "version", p.Version, "tls", p.TLS)
 	if h.connected == peerwire.Lanes {
-		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr(), "version", p.Version, "tls", p.TLS)
+		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.nodeName(l.id), "addr", l.addr(), "version", p.Version, "tls", p.TLS)
 	}
 }
 
-func (h *health) down(l *link, err error) {
+func (h *laneCounter) laneDown(l *link, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	l.t.log.Debug("a lane's connection ended", "peer", l.t.name(l.id), "lane", l.lane.String(), "error", err)
+	l.t.log.Debug("a lane's connection ended", "peer", l.t.nodeName(l.id), "lane", l.lane.String(), "error", err)
 	if h.connected == peerwire.Lanes && !errors.Is(err, errClosed) {
-		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr(), "error", err)
+		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.nodeName(l.id), "addr", l.addr(), "error", err)
 	}
 	h.connected--
 }
 
-// end closes the current connection, if there is one; another one takes its place.
-func (l *link) end(reason error) {
+// closeSession closes the current connection, if any. The link then reconnects.
+func (l *link) closeSession(reason error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.current != nil {
@@ -263,33 +263,33 @@ var (
 	errPeerGone   = errors.New("the other node is gone")
 )
 
-// describe says in plain words how a connection ended.
-func describe(err error) error {
+// classifyConnError maps EOF and nil to errPeerClosed, and a reset or broken pipe to errPeerGone.
+func classifyConnError(err error) error {
 	switch {
 	case err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		return errPeerClosed
 	case errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE):
-		return fmt.Errorf("%w: %s", errPeerGone, reason(err))
+		return fmt.Errorf("%w: %s", errPeerGone, errorWithoutAddrs(err))
 	default:
 		return err
 	}
 }
 
-// unsentBytes is how much the kernel takes of a connection that has not been sent yet. More would only wait there, in
-// front of what is queued later.
-const unsentBytes = 256 << 10
+// maxKernelUnsentBytes bounds the unsent bytes in a socket's buffer. More would only delay frames that are queued
+// later.
+const maxKernelUnsentBytes = 256 << 10
 
 // socketOf returns the kernel's socket under a connection, if it has one.
 func socketOf(conn net.Conn) (*net.TCPConn, bool) {
-	if c, ok := conn.(*encrypted); ok {
+	if c, ok := conn.(*encryptedConn); ok {
 		conn = c.NetConn()
 	}
 	tcp, ok := conn.(*net.TCPConn)
 	return tcp, ok
 }
 
-// tune sets a connection's options. What can't be set costs speed only.
-func tune(conn net.Conn) {
+// setSocketOptions tunes a connection for latency. It ignores errors, which affect only performance.
+func setSocketOptions(conn net.Conn) {
 	tcp, ok := socketOf(conn)
 	if !ok {
 		return
@@ -300,9 +300,10 @@ func tune(conn net.Conn) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes)
-		// Where little is under way, as on the control lane, what was lost is sent again at even intervals at first, not ever more rarely:
-		// heartbeats must get through as soon as a network is back, or an interruption that is shorter than the lease costs it all the same.
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxKernelUnsentBytes)
+		// With few packets in flight, as on the control lane, retransmit at even intervals before backing off.
+		// Heartbeats must get through as soon as the network is back, or an outage shorter than the lease would still
+		// lose the lease.
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_THIN_LINEAR_TIMEOUTS, 1)
 	})
 }

@@ -20,17 +20,17 @@ type Options struct {
 	// Addr is the TCP address to listen on, host:port. Listener takes its place if it is set; the transport closes it.
 	Addr     string
 	Listener net.Listener
-	// Peers are the addresses of the other nodes. They are resolved anew for each connection.
+	// Peers are the addresses of the other nodes. They are resolved again for each connection.
 	Peers map[replica.NodeID]string
-	// ClientAddrs are the addresses that clients are told for all nodes, this one too. The transport doesn't use them: it warns where
-	// another node has others.
+	// ClientAddrs are the client addresses of all nodes, including this one. The transport uses them only to warn if
+	// another node's differ.
 	ClientAddrs map[replica.NodeID]string
-	// Name says how people know a node, be it one of the cluster's or not, for logs and errors; default its number.
+	// Name returns the name of any node id for logs and errors. The default is its number.
 	Name func(replica.NodeID) string
 	// Secret is what the nodes share. It may be empty only while Addr and all Peers are on loopback.
 	Secret []byte
-	// TLS has all connections of this node encrypted, also with nodes that don't ask for it. What they prove to each other is still the
-	// secret: there are no certificates to take care of.
+	// TLS encrypts all of this node's connections, even with nodes that do not set it. The secret still authenticates
+	// the nodes, so there are no certificates to manage.
 	TLS bool
 	// Identity says what this node is at the moment of a handshake. It is called from any goroutine.
 	Identity func() Identity
@@ -40,32 +40,33 @@ type Options struct {
 	// Serve responds to another node's Transport.Call, on a goroutine of its own. It returns false if it did nothing. A
 	// response above peerwire.MaxCallBytes counts as that too. If Serve is nil, calls are declined.
 	Serve func(ctx context.Context, request []byte) (response []byte, served bool)
-	// Handler takes what arrives.
+	// Handler receives the incoming frames and connection events.
 	Handler Handler
-	// Logger gets a line when a node comes, goes, or is refused, and one per lane at level debug; default slog.Default().
+	// Logger gets a line when a node comes, goes, or is refused, and one per lane at level debug; default
+	// slog.Default().
 	Logger *slog.Logger
 
-	// LogQueue bounds the bytes that wait for a peer on the lanes log and bulk each, default 64 MiB and 8 MiB. A single
-	// frame may be larger where nothing else waits.
+	// LogQueue and BulkQueue bound the bytes queued for a peer on the log and bulk lanes, default 64 MiB and 8 MiB. An
+	// empty queue accepts one frame of any size.
 	LogQueue, BulkQueue int64
-	// Unreleased bounds the payloads of one peer and lane that the handler has not released, default 64 MiB: nothing more
-	// is read from that lane until it has.
+	// Unreleased bounds the payloads of one peer and lane that the handler has not released, default 64 MiB: nothing
+	// more is read from that lane until it has.
 	Unreleased int64
 
-	// DialTimeout bounds the attempt to connect to an address, default 2 s; HandshakeTimeout what follows it until both sides have proved
-	// who they are, default 2 s.
+	// DialTimeout bounds the attempt to connect to one address, and HandshakeTimeout the handshake that follows. Both
+	// default to 2 s.
 	DialTimeout, HandshakeTimeout time.Duration
-	// PingInterval is after how much silence of this node a PING goes out, default 500 ms; IdleTimeout after how much
-	// silence of the other node a connection is given up, default 3 s.
+	// PingInterval is the time between PINGs, default 500 ms. IdleTimeout is how long a connection may receive nothing
+	// before it is closed, default 3 s.
 	PingInterval, IdleTimeout time.Duration
-	// BackoffMin and BackoffMax bound the pause between two connection attempts, default 20 ms and 500 ms; it doubles, and
-	// half of it is random.
+	// BackoffMin and BackoffMax bound the pause between two connection attempts, default 20 ms and 500 ms; it doubles,
+	// and half of it is random.
 	BackoffMin, BackoffMax time.Duration
 
-	// Dial replaces the way to another node, for tests.
+	// Dial replaces the default dialer, for tests.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	// versions are those that this node offers, for tests; default the ones of package peerwire.
+	// minVersion and maxVersion let tests override the range of protocol versions that this node offers.
 	minVersion, maxVersion uint8
 }
 
@@ -75,7 +76,8 @@ type Identity struct {
 	Cluster replica.ClusterID
 	// Logs is the number of its logs, 0 while it has none yet.
 	Logs uint16
-	// Level is the feature level that it has persisted and MaxLevel the highest that it supports; 0 stands for the base level.
+	// Level is the feature level that it has persisted and MaxLevel the highest that it supports; 0 stands for the base
+	// level.
 	Level, MaxLevel uint8
 }
 
@@ -90,16 +92,16 @@ type Peer struct {
 	Addr string
 }
 
-// Handler takes what arrives. Per peer and lane the calls come one after the other: Connected, then the frames of that
-// connection in their order, then Disconnected; those of different lanes come at the same time. A method that blocks holds
-// up its own lane only. Payloads are the handler's until it calls Release, exactly once each.
+// Handler receives frames and connection events. For each peer and lane the calls are sequential: Connected, the frames
+// of that connection in order, then Disconnected. Calls for different lanes are concurrent, so a method that blocks
+// delays only its own lane. The handler must call Release exactly once on each payload.
 type Handler interface {
 	// Connected says that frames can be sent on a lane from now on. What was sent on an earlier connection and not
 	// acknowledged is lost.
 	Connected(from replica.NodeID, lane peerwire.Lane, p Peer)
 	// Disconnected says that a lane's connection is gone, and why.
 	Disconnected(from replica.NodeID, lane peerwire.Lane, err error)
-	// Writable says that there is room again after a send on the lane was refused.
+	// Writable reports that the lane's queue has space again after a send was refused.
 	Writable(to replica.NodeID, lane peerwire.Lane)
 
 	// Message takes a message of replica.Node, which is handed over.
@@ -116,10 +118,11 @@ const (
 	defaultLogQueue   = 64 << 20
 	defaultBulkQueue  = 8 << 20
 	defaultUnreleased = 64 << 20
-	// controlQueue bounds the bytes of messages that wait for a peer. They are small, and repeated by their sender.
-	controlQueue = 1 << 20
-	// maxQueued bounds the frames that wait for a peer on one lane.
-	maxQueued = 16384
+	// controlQueueBytes bounds a peer's queue on the control lane. Its messages are small, and their sender repeats
+	// them.
+	controlQueueBytes = 1 << 20
+	// maxQueuedFrames bounds the frames that wait for a peer on one lane.
+	maxQueuedFrames = 16384
 	// maxPeers bounds the nodes of a cluster.
 	maxPeers = 15
 )

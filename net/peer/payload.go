@@ -10,17 +10,17 @@ const (
 	maxPayloadShift = 25 // 32 MiB, more than a frame's body
 	payloadClasses  = maxPayloadShift - minPayloadShift + 1
 
-	// keptPayloads bounds the bytes of buffers that are kept for reuse.
-	keptPayloads = 32 << 20
+	// maxPooledBytes bounds the bytes of buffers that are kept for reuse.
+	maxPooledBytes = 32 << 20
 )
 
 // Payload is the memory of a frame that was received. It belongs to the handler until Release.
 type Payload struct {
-	buf    []byte // the whole buffer
-	data   []byte // what is handed out of it
-	charge int64  // what the budget gets back
-	budget *budget
-	pool   *payloadPool
+	buf          []byte // the whole buffer
+	data         []byte // the part of buf that Bytes returns
+	chargedBytes int64  // returned to the budget on Release
+	budget       *receiveBudget
+	pool         *payloadPool
 }
 
 // Bytes returns the payload, which is valid until Release.
@@ -32,15 +32,15 @@ func (p *Payload) Release() {
 		panic("peer: payload released twice")
 	}
 	p.data = nil
-	p.budget.give(p.charge)
+	p.budget.release(p.chargedBytes)
 	p.pool.put(p)
 }
 
 // payloadPool keeps buffers of powers of two for reuse.
 type payloadPool struct {
-	mu   sync.Mutex
-	kept int64
-	free [payloadClasses][]*Payload
+	mu          sync.Mutex
+	pooledBytes int64
+	free        [payloadClasses][]*Payload
 }
 
 func payloadClass(n int) int {
@@ -58,7 +58,7 @@ func (pp *payloadPool) get(n int) *Payload {
 		p := list[len(list)-1]
 		list[len(list)-1] = nil
 		pp.free[class] = list[:len(list)-1]
-		pp.kept -= int64(len(p.buf))
+		pp.pooledBytes -= int64(len(p.buf))
 		pp.mu.Unlock()
 		return p
 	}
@@ -70,7 +70,7 @@ func (pp *payloadPool) get(n int) *Payload {
 func (pp *payloadPool) grow(p *Payload, n int) *Payload {
 	larger := pp.get(n)
 	copy(larger.buf, p.buf)
-	larger.budget, larger.charge = p.budget, p.charge
+	larger.budget, larger.chargedBytes = p.budget, p.chargedBytes
 	pp.put(p)
 	return larger
 }
@@ -79,60 +79,60 @@ func (pp *payloadPool) put(p *Payload) {
 	p.data, p.budget = nil, nil
 	pp.mu.Lock()
 	defer pp.mu.Unlock()
-	if pp.kept+int64(len(p.buf)) > keptPayloads {
+	if pp.pooledBytes+int64(len(p.buf)) > maxPooledBytes {
 		return
 	}
 	class := payloadClass(len(p.buf))
 	pp.free[class] = append(pp.free[class], p)
-	pp.kept += int64(len(p.buf))
+	pp.pooledBytes += int64(len(p.buf))
 }
 
-// budget bounds the bytes that a lane's handler has not released.
-type budget struct {
-	mu     sync.Mutex
-	wake   sync.Cond
-	limit  int64
-	taken  int64
-	closed bool
+// receiveBudget bounds the bytes that a lane's handler has not released.
+type receiveBudget struct {
+	mu        sync.Mutex
+	wake      sync.Cond
+	limit     int64
+	usedBytes int64
+	closed    bool
 }
 
-func newBudget(limit int64) *budget {
-	b := &budget{limit: limit}
+func newReceiveBudget(limit int64) *receiveBudget {
+	b := &receiveBudget{limit: limit}
 	b.wake.L = &b.mu
 	return b
 }
 
-// take waits until n more bytes may be taken, which is also where nothing else is taken. It returns false once the budget
+// acquire charges n bytes, waiting until they fit the limit or nothing else is charged. It returns false if the budget
 // is closed.
-func (b *budget) take(n int64) bool {
+func (b *receiveBudget) acquire(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for !b.closed && b.taken > 0 && b.taken+n > b.limit {
+	for !b.closed && b.usedBytes > 0 && b.usedBytes+n > b.limit {
 		b.wake.Wait()
 	}
 	if b.closed {
 		return false
 	}
-	b.taken += n
+	b.usedBytes += n
 	return true
 }
 
-// force takes n bytes without waiting.
-func (b *budget) force(n int64) {
+// forceAcquire charges n bytes without waiting, even beyond the limit.
+func (b *receiveBudget) forceAcquire(n int64) {
 	b.mu.Lock()
-	b.taken += n
+	b.usedBytes += n
 	b.mu.Unlock()
 }
 
-func (b *budget) give(n int64) {
+func (b *receiveBudget) release(n int64) {
 	b.mu.Lock()
-	b.taken -= n
+	b.usedBytes -= n
 	b.mu.Unlock()
 	b.wake.Broadcast()
 }
 
-// set opens the budget or closes it, which ends everybody's waiting. What is taken stays taken.
-func (b *budget) set(closed bool) {
+// setClosed closes or reopens the budget. Closing makes waiting calls of acquire fail. Charges remain either way.
+func (b *receiveBudget) setClosed(closed bool) {
 	b.mu.Lock()
 	b.closed = closed
 	b.mu.Unlock()

@@ -7,60 +7,62 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// headRoom is the room for a frame's header and for what stands before a payload.
-const headRoom = peerwire.HeaderLen + 48
+// frameHeadBytes is the space for a frame's header and the fixed fields before its payload.
+const frameHeadBytes = peerwire.HeaderLen + 48
 
 // outFrame is a frame on its way to a peer.
 type outFrame struct {
-	head  [headRoom]byte // header, and the body's beginning up to n
-	n     int
-	rest  []byte            // the rest of the body
-	owner peerwire.Releaser // of rest; nil where it belongs to nobody else
+	head     [frameHeadBytes]byte // the header and the start of the body
+	headLen  int
+	bodyTail []byte            // the rest of the body
+	owner    peerwire.Releaser // owner of rest; nil if it needs no release
 }
 
-func (f *outFrame) bytes() int64 { return int64(f.n + len(f.rest)) }
+func (f *outFrame) bytes() int64 { return int64(f.headLen + len(f.bodyTail)) }
 
 func (f *outFrame) release() {
 	if f.owner != nil {
 		f.owner.Release()
 	}
-	f.rest, f.owner = nil, nil
+	f.bodyTail, f.owner = nil, nil
 }
 
 // kind returns the frame's kind.
 func (f *outFrame) kind() peerwire.Kind { return peerwire.Kind(f.head[2]) }
 
-// set puts the header in front of a body whose first fixed bytes are in the head already.
-func (f *outFrame) set(version uint8, k peerwire.Kind, fixed int, rest []byte, owner peerwire.Releaser) {
+// setHeaderAndBody writes the header and attaches rest. The first fixed bytes of the body must already be in head.
+func (f *outFrame) setHeaderAndBody(version uint8, k peerwire.Kind, fixed int, rest []byte, owner peerwire.Releaser) {
 	peerwire.PutHeader(f.head[:], &peerwire.Header{Version: version, Kind: k, Len: fixed + len(rest)})
-	f.n, f.rest, f.owner = peerwire.HeaderLen+fixed, rest, owner
+	f.headLen, f.bodyTail, f.owner = peerwire.HeaderLen+fixed, rest, owner
 }
 
-// queue holds what waits for one lane of a peer. Any goroutine puts frames in. The writer of the lane's connection takes them
-// out, or whoever puts in a small one writes it by itself (direct.go). It takes nothing while there is no connection.
-type queue struct {
+// sendQueue holds the outgoing frames of one lane to a peer. Any goroutine may add frames. The session's writer sends
+// them, unless the sender writes a small one itself (direct.go). The queue refuses frames while there is no connection.
+type sendQueue struct {
 	wake  chan struct{} // one element: the writer has something to do
 	limit int64
 
 	mu      sync.Mutex
 	open    bool
 	version uint8
-	// writing is set while somebody writes to the connection; nobody else does meanwhile.
+	// writing gives one goroutine exclusive use of the connection for writing.
 	writing bool
-	direct  *direct // nil where the connection can't be written to without waiting
+	direct  *directWriter // nil if the connection does not support direct writes
 	pending []outFrame
 	// bytes counts pending frames and those that are being written.
-	bytes   int64
-	refused bool // since the queue was last half empty
-	// flushed has the newest FLUSHED of each log: an older one says nothing that it doesn't.
-	flushed []peerwire.Flushed
-	// What the transport itself has to say: a PING's time, a PONG's; 0 = nothing.
-	ping, pong uint64
+	bytes         int64
+	refusedFrames bool // a frame was refused, so Writable is due once the queue is half empty
+	// pendingFlushed holds the newest FLUSHED of each log, which supersedes any older one.
+	pendingFlushed []peerwire.Flushed
+	// The timestamps of the PING and PONG to send, or 0 for none.
+	pingTime, pongTime uint64
 }
 
-func newQueue(limit int64) *queue { return &queue{wake: make(chan struct{}, 1), limit: limit} }
+func newSendQueue(limit int64) *sendQueue {
+	return &sendQueue{wake: make(chan struct{}, 1), limit: limit}
+}
 
-func (q *queue) signal() {
+func (q *sendQueue) signal() {
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -68,18 +70,19 @@ func (q *queue) signal() {
 }
 
 // start opens the queue for a connection that speaks version.
-func (q *queue) start(version uint8, d *direct) {
+func (q *sendQueue) start(version uint8, d *directWriter) {
 	q.mu.Lock()
 	q.open, q.version, q.direct, q.writing = true, version, d, false
 	q.mu.Unlock()
 }
 
-// stop closes the queue and drops what waits in it. Who writes gives back the room of what he has taken.
-func (q *queue) stop() {
+// stop closes the queue and drops its pending frames. Frames that are being written stay in q.bytes until their writer
+// subtracts them.
+func (q *sendQueue) stop() {
 	q.mu.Lock()
 	dropped := q.pending
-	q.open, q.direct, q.refused = false, nil, false
-	q.pending, q.flushed, q.ping, q.pong = nil, q.flushed[:0], 0, 0
+	q.open, q.direct, q.refusedFrames = false, nil, false
+	q.pending, q.pendingFlushed, q.pingTime, q.pongTime = nil, q.pendingFlushed[:0], 0, 0
 	for i := range dropped {
 		q.bytes -= dropped[i].bytes()
 	}
@@ -89,17 +92,17 @@ func (q *queue) stop() {
 	}
 }
 
-// reserve makes room for a frame of n bytes and returns it, locked: fill it in and call commit. It returns nil, unlocked,
-// where the queue is closed or full.
-func (q *queue) reserve(n int64) *outFrame {
+// reserve appends a frame of n bytes and returns it with q.mu held; the caller fills it in and calls commit. If the
+// queue is closed or full, it returns nil with q.mu released.
+func (q *sendQueue) reserve(n int64) *outFrame {
 	q.mu.Lock()
 	return q.reserveLocked(n)
 }
 
 // reserveLocked is reserve for a caller that already holds the lock.
-func (q *queue) reserveLocked(n int64) *outFrame {
-	if !q.open || len(q.pending) >= maxQueued || (q.bytes > 0 && q.bytes+n > q.limit) {
-		q.refused = q.open
+func (q *sendQueue) reserveLocked(n int64) *outFrame {
+	if !q.open || len(q.pending) >= maxQueuedFrames || (q.bytes > 0 && q.bytes+n > q.limit) {
+		q.refusedFrames = q.open
 		q.mu.Unlock()
 		return nil
 	}
@@ -112,78 +115,78 @@ func (q *queue) reserveLocked(n int64) *outFrame {
 	return &q.pending[len(q.pending)-1]
 }
 
-// commit unlocks the queue and sees to it that what was put in is written.
-func (q *queue) commit() {
+// commit releases q.mu, and either writes the new frame directly or wakes the writer.
+func (q *sendQueue) commit() {
 	if !q.writeDirectly() {
 		q.mu.Unlock()
 		q.signal()
 	}
 }
 
-// put queues a frame whose first fixed bytes are copied from body.
-func (q *queue) put(k peerwire.Kind, body, rest []byte, owner peerwire.Releaser) bool {
+// put queues a frame that consists of a copy of body, followed by rest.
+func (q *sendQueue) put(k peerwire.Kind, body, rest []byte, owner peerwire.Releaser) bool {
 	f := q.reserve(int64(peerwire.HeaderLen + len(body) + len(rest)))
 	if f == nil {
 		return false
 	}
 	copy(f.head[peerwire.HeaderLen:], body)
-	f.set(q.version, k, len(body), rest, owner)
+	f.setHeaderAndBody(q.version, k, len(body), rest, owner)
 	q.commit()
 	return true
 }
 
-// putMessage queues a MESSAGE as the connection's version has it.
-func (q *queue) putMessage(m *replica.Message) bool {
+// putMessage queues a MESSAGE, encoded for the connection's version.
+func (q *sendQueue) putMessage(m *replica.Message) bool {
 	f := q.reserve(peerwire.HeaderLen)
 	if f == nil {
 		return false
 	}
 	body := peerwire.AppendMessage(nil, q.version, m)
 	q.bytes += int64(len(body))
-	f.set(q.version, peerwire.KindMessage, 0, body, nil)
+	f.setHeaderAndBody(q.version, peerwire.KindMessage, 0, body, nil)
 	q.commit()
 	return true
 }
 
-// putSince queues a frame unless the connection's version is older than since. body must not change afterwards.
-func (q *queue) putSince(since uint8, k peerwire.Kind, body []byte) {
+// putIfSupported queues a frame unless the connection's version is older than since. body must not change afterwards.
+func (q *sendQueue) putIfSupported(since uint8, k peerwire.Kind, body []byte) {
 	q.mu.Lock()
 	if q.version < since {
 		q.mu.Unlock()
 		return
 	}
 	if f := q.reserveLocked(int64(peerwire.HeaderLen + len(body))); f != nil {
-		f.set(q.version, k, 0, body, nil)
+		f.setHeaderAndBody(q.version, k, 0, body, nil)
 		q.commit()
 	}
 }
 
-// putFlushed takes the place of an older FLUSHED of the same log. It is never refused while there is a connection.
-func (q *queue) putFlushed(f *peerwire.Flushed) bool {
+// putFlushed queues a FLUSHED, replacing any of the same log. It fails only if there is no connection.
+func (q *sendQueue) putFlushed(f *peerwire.Flushed) bool {
 	q.mu.Lock()
 	if !q.open {
 		q.mu.Unlock()
 		return false
 	}
 	found := false
-	for i := range q.flushed {
-		if q.flushed[i].Log == f.Log {
-			q.flushed[i], found = *f, true
+	for i := range q.pendingFlushed {
+		if q.pendingFlushed[i].Log == f.Log {
+			q.pendingFlushed[i], found = *f, true
 			break
 		}
 	}
 	if !found {
-		q.flushed = append(q.flushed, *f)
+		q.pendingFlushed = append(q.pendingFlushed, *f)
 	}
 	q.commit()
 	return true
 }
 
 // putPing and putPong queue those frames; neither value is ever 0.
-func (q *queue) putPing(now uint64)  { q.putOwn(&q.ping, now) }
-func (q *queue) putPong(sent uint64) { q.putOwn(&q.pong, sent) }
+func (q *sendQueue) putPing(now uint64)  { q.putTimestamp(&q.pingTime, now) }
+func (q *sendQueue) putPong(sent uint64) { q.putTimestamp(&q.pongTime, sent) }
 
-func (q *queue) putOwn(field *uint64, v uint64) {
+func (q *sendQueue) putTimestamp(field *uint64, v uint64) {
 	q.mu.Lock()
 	if q.open {
 		*field = v
@@ -192,76 +195,76 @@ func (q *queue) putOwn(field *uint64, v uint64) {
 	q.signal()
 }
 
-// batch is what a writer has taken from the queue.
-type batch struct {
-	unfinished bool       // a frame was written in part, see direct
-	rest       []byte     // of that frame
-	small      []outFrame // the transport's own frames, FLUSHED
-	frames     []outFrame // the others
-	// writable says that there is room again after frames were refused.
+// writeBatch is what a writer has taken from the queue.
+type writeBatch struct {
+	unfinished    bool       // a frame was written in part; see directWriter
+	unwritten     []byte     // the remainder of that frame
+	controlFrames []outFrame // PING, PONG and FLUSHED
+	frames        []outFrame // all other frames
+	// writable is set if the queue has space again after it refused frames.
 	writable bool
 }
 
-func (b *batch) empty() bool { return !b.unfinished && len(b.small)+len(b.frames) == 0 }
+func (b *writeBatch) empty() bool { return !b.unfinished && len(b.controlFrames)+len(b.frames) == 0 }
 
-// waits reports whether the writer has something to do.
-func (q *queue) waits() bool {
-	return len(q.pending)+len(q.flushed) > 0 || q.ping+q.pong > 0 || q.refused || q.direct != nil && q.direct.unfinished
+// hasWork reports whether the writer has something to do.
+func (q *sendQueue) hasWork() bool {
+	return len(q.pending)+len(q.pendingFlushed) > 0 || q.pingTime+q.pongTime > 0 || q.refusedFrames || q.direct != nil && q.direct.unfinished
 }
 
-// take hands everything that waits to the writer, in exchange for the memory of what it took last. Unless b is empty
-// afterwards, written must be called next.
-func (q *queue) take(b *batch) {
+// takeBatch moves everything queued into b, and reuses b's previous slices. Unless b is empty afterwards, finishBatch
+// must be called next.
+func (q *sendQueue) takeBatch(b *writeBatch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	b.unfinished, b.rest, b.small, b.frames = false, nil, b.small[:0], b.frames[:0]
-	b.writable = q.refused && q.bytes <= q.limit/2
+	b.unfinished, b.unwritten, b.controlFrames, b.frames = false, nil, b.controlFrames[:0], b.frames[:0]
+	b.writable = q.refusedFrames && q.bytes <= q.limit/2
 	if b.writable {
-		q.refused = false
+		q.refusedFrames = false
 	}
 	if q.writing {
-		return // who writes wakes the writer
+		return // a direct write is in progress, and wakes the writer when it ends
 	}
 	if q.direct != nil {
-		b.unfinished, b.rest = q.direct.unfinished, q.direct.rest
+		b.unfinished, b.unwritten = q.direct.unfinished, q.direct.unwritten
 	}
 	b.frames, q.pending = q.pending, b.frames
-	if q.pong > 0 {
-		putU64(b.add(), q.version, peerwire.KindPong, q.pong)
+	if q.pongTime > 0 {
+		putU64(b.addControlFrame(), q.version, peerwire.KindPong, q.pongTime)
 	}
-	if q.ping > 0 {
-		putU64(b.add(), q.version, peerwire.KindPing, q.ping)
+	if q.pingTime > 0 {
+		putU64(b.addControlFrame(), q.version, peerwire.KindPing, q.pingTime)
 	}
-	for i := range q.flushed {
-		b.add().setFlushed(q.version, &q.flushed[i])
+	for i := range q.pendingFlushed {
+		b.addControlFrame().setFlushed(q.version, &q.pendingFlushed[i])
 	}
-	q.flushed, q.ping, q.pong = q.flushed[:0], 0, 0
+	q.pendingFlushed, q.pingTime, q.pongTime = q.pendingFlushed[:0], 0, 0
 	q.writing = !b.empty()
 }
 
-func (b *batch) add() *outFrame {
-	b.small = append(b.small, outFrame{})
-	return &b.small[len(b.small)-1]
+func (b *writeBatch) addControlFrame() *outFrame {
+	b.controlFrames = append(b.controlFrames, outFrame{})
+	return &b.controlFrames[len(b.controlFrames)-1]
 }
 
 func (f *outFrame) setFlushed(version uint8, flushed *peerwire.Flushed) {
 	peerwire.PutFlushed(f.head[peerwire.HeaderLen:], flushed)
-	f.set(version, peerwire.KindFlushed, peerwire.FlushedLen, nil, nil)
+	f.setHeaderAndBody(version, peerwire.KindFlushed, peerwire.FlushedLen, nil, nil)
 }
 
-// written gives back the room of what the writer has taken, and the connection.
-func (q *queue) written(n int64) {
+// finishBatch subtracts the n bytes of a written batch from the queue, and lets others write to the connection.
+func (q *sendQueue) finishBatch(n int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.bytes -= n
 	q.writing = false
 	if q.direct != nil {
-		q.direct.unfinished, q.direct.rest = false, nil
+		q.direct.unfinished, q.direct.unwritten = false, nil
 	}
 }
 
-// waiting returns the bytes in the queue and at the writer.
-func (q *queue) waiting() int64 {
+// queuedBytes returns the bytes in the queue and at the writer.
+func (q *sendQueue) queuedBytes() int64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.bytes

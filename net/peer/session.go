@@ -16,13 +16,14 @@ import (
 )
 
 const (
-	// readBuffer is the size in bytes of a connection's read buffer; bodies that don't fit are read past it.
-	readBuffer = 64 << 10
-	// firstPiece is how much of a large body is allocated before any of it has arrived; then what has arrived is doubled.
-	firstPiece = 1 << 20
-	// compressFrom is the smallest body in bytes that the bulk lane tries to compress.
-	compressFrom = 4 << 10
-	pingLen      = 8
+	// readBufferBytes is the size of a connection's read buffer. Larger bodies are read directly into their own
+	// buffers.
+	readBufferBytes = 64 << 10
+	// initialBodyBytes bounds what is allocated for a body before it arrives. The buffer doubles each time it fills.
+	initialBodyBytes = 1 << 20
+	// minCompressBytes is the smallest body in bytes that the bulk lane tries to compress.
+	minCompressBytes = 4 << 10
+	pingLen          = 8
 )
 
 var (
@@ -33,35 +34,35 @@ var (
 // session is one connection of a lane, after its handshake. Its reader runs on the link's goroutine, its writer on
 // another one.
 type session struct {
-	link *link
-	conn net.Conn
-	peer Peer
-	sum  struct{ out, in peerwire.Hasher }
-	done chan struct{} // closed with the connection
+	link      *link
+	conn      net.Conn
+	peer      Peer
+	checksums struct{ out, in peerwire.Hasher }
+	done      chan struct{} // closed with the connection
 
 	status atomic.Pointer[peerwire.Status] // the peer's latest report
-	calls  calls
+	calls  callTable
 
-	closing atomic.Bool
-	reason  error // why it was closed; set before done is closed
+	closing     atomic.Bool
+	closeReason error // why it was closed; set before done is closed
 
-	// The reader's.
-	buf        []byte
-	start, end int
-	append     peerwire.Append
-	flushed    peerwire.Flushed
-	reject     peerwire.Reject
+	// Owned by the reader.
+	buf                []byte
+	readStart, readEnd int
+	append             peerwire.Append
+	flushed            peerwire.Flushed
+	reject             peerwire.Reject
 
-	// The writer's.
-	batch         batch
-	iov, vec      net.Buffers
-	plain, packed []byte // a body before and after its compression
+	// Owned by the writer.
+	batch                    writeBatch
+	iov, unwritten           net.Buffers
+	uncompressed, compressed []byte // a body before and after its compression
 }
 
-func newSession(l *link, c *accepted) *session {
-	s := &session{link: l, conn: c.conn, peer: c.peer, done: make(chan struct{}), buf: make([]byte, readBuffer)}
-	s.sum.out.Seed(c.keys.out)
-	s.sum.in.Seed(c.keys.in)
+func newSession(l *link, c *authenticatedConn) *session {
+	s := &session{link: l, conn: c.conn, peer: c.peer, done: make(chan struct{}), buf: make([]byte, readBufferBytes)}
+	s.checksums.out.Seed(c.checksumSeeds.out)
+	s.checksums.in.Seed(c.checksumSeeds.in)
 	return s
 }
 
@@ -70,9 +71,9 @@ func (s *session) close(reason error) {
 	if s.closing.Swap(true) {
 		return
 	}
-	s.reason = reason
+	s.closeReason = reason
 	_ = s.conn.Close()
-	s.link.budget.set(true)
+	s.link.budget.setClosed(true)
 	close(s.done) // last: the link's next connection may begin
 }
 
@@ -85,38 +86,38 @@ func (s *session) run() error {
 	}()
 	s.close(s.readLoop())
 	<-writer
-	<-s.done // somebody else may be in the middle of closing it
-	return s.reason
+	<-s.done // another goroutine may still be in close
+	return s.closeReason
 }
 
-// fill reads until n bytes lie in the buffer; n is at most its size.
+// fill reads until the buffer holds n bytes, which must not exceed its size.
 func (s *session) fill(n int) error {
-	if s.end-s.start >= n {
+	if s.readEnd-s.readStart >= n {
 		return nil
 	}
-	if s.start > 0 {
-		copy(s.buf, s.buf[s.start:s.end])
-		s.start, s.end = 0, s.end-s.start
+	if s.readStart > 0 {
+		copy(s.buf, s.buf[s.readStart:s.readEnd])
+		s.readStart, s.readEnd = 0, s.readEnd-s.readStart
 	}
-	for s.end < n {
-		got, err := s.read(s.buf[s.end:])
-		s.end += got
-		if err != nil && s.end < n {
+	for s.readEnd < n {
+		got, err := s.read(s.buf[s.readEnd:])
+		s.readEnd += got
+		if err != nil && s.readEnd < n {
 			return err
 		}
 	}
 	return nil
 }
 
-// lastLook is how long a read that found nothing within the idle time looks once more. A process that was stopped for so
-// long finds the time over when it goes on, although much has arrived meanwhile.
-const lastLook = 10 * time.Millisecond
+// idleRecheckTimeout bounds one more read after IdleTimeout has passed. If this process was stopped for that long, the
+// deadline expires although data has arrived.
+const idleRecheckTimeout = 10 * time.Millisecond
 
 // read reads some bytes, within the idle time.
 func (s *session) read(b []byte) (int, error) {
 	n, err := s.readWithin(s.link.t.opt.IdleTimeout, b)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		n, err = s.readWithin(lastLook, b)
+		n, err = s.readWithin(idleRecheckTimeout, b)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		err = errIdle
@@ -132,13 +133,13 @@ func (s *session) readWithin(d time.Duration, b []byte) (int, error) {
 	return s.conn.Read(b)
 }
 
-// readLoop takes frames apart and hands them to the handler.
+// readLoop decodes frames and passes them to the handler.
 func (s *session) readLoop() error {
 	for {
 		if err := s.fill(peerwire.HeaderLen); err != nil {
 			return err
 		}
-		head := s.buf[s.start : s.start+peerwire.HeaderLen]
+		head := s.buf[s.readStart : s.readStart+peerwire.HeaderLen]
 		h, err := peerwire.ParseHeader(head)
 		switch {
 		case err != nil:
@@ -162,15 +163,15 @@ func (s *session) readLoop() error {
 	}
 }
 
-// readInPlace handles a frame that lies in the buffer as a whole.
+// readInPlace handles a frame that fits in the read buffer, without copying it.
 func (s *session) readInPlace(h *peerwire.Header) error {
 	size := peerwire.HeaderLen + h.Len
 	if err := s.fill(size); err != nil {
 		return err
 	}
-	frame := s.buf[s.start : s.start+size]
-	s.start += size
-	if s.sum.in.Sum(frame, frame[peerwire.HeaderLen:], nil) != h.Sum {
+	frame := s.buf[s.readStart : s.readStart+size]
+	s.readStart += size
+	if s.checksums.in.Sum(frame, frame[peerwire.HeaderLen:], nil) != h.Sum {
 		return fmt.Errorf("%v: %w", h.Kind, peerwire.ErrChecksum)
 	}
 	return s.dispatch(h.Kind, frame[peerwire.HeaderLen:], nil)
@@ -178,7 +179,7 @@ func (s *session) readInPlace(h *peerwire.Header) error {
 
 // readOwned handles a frame whose body gets memory of its own.
 func (s *session) readOwned(h *peerwire.Header) error {
-	p, err := s.receive(h)
+	p, err := s.readBody(h)
 	if err != nil {
 		return err
 	}
@@ -197,33 +198,34 @@ func (s *session) readOwned(h *peerwire.Header) error {
 	return s.dispatch(h.Kind, body, p)
 }
 
-// payload gets memory for n bytes of which not all have arrived.
-func (s *session) payload(n, first int) (*Payload, error) {
+// allocPayload charges the budget for a body of n bytes, waiting if necessary, and returns a buffer for at least its
+// first min(n, first) bytes.
+func (s *session) allocPayload(n, first int) (*Payload, error) {
 	charge := max(int64(n), 1<<minPayloadShift) // what the smallest buffer takes
-	if !s.link.budget.take(charge) {
+	if !s.link.budget.acquire(charge) {
 		return nil, errClosed
 	}
 	p := s.link.t.payloads.get(min(n, first))
-	p.budget, p.charge = s.link.budget, charge
+	p.budget, p.chargedBytes = s.link.budget, charge
 	return p, nil
 }
 
-// giveUp releases a payload that nobody has seen.
-func (p *Payload) giveUp() {
+// discard releases a payload that was not passed to the handler.
+func (p *Payload) discard() {
 	p.data = p.buf
 	p.Release()
 }
 
-// receive reads a body into a payload's buffer and checks it.
-func (s *session) receive(h *peerwire.Header) (*Payload, error) {
-	head := [peerwire.HeaderLen]byte(s.buf[s.start:])
-	s.start += peerwire.HeaderLen
-	p, err := s.payload(h.Len, firstPiece)
+// readBody reads a body into a payload's buffer and checks it.
+func (s *session) readBody(h *peerwire.Header) (*Payload, error) {
+	head := [peerwire.HeaderLen]byte(s.buf[s.readStart:])
+	s.readStart += peerwire.HeaderLen
+	p, err := s.allocPayload(h.Len, initialBodyBytes)
 	if err != nil {
 		return nil, err
 	}
-	n := copy(p.buf[:min(h.Len, len(p.buf))], s.buf[s.start:s.end])
-	s.start += n
+	n := copy(p.buf[:min(h.Len, len(p.buf))], s.buf[s.readStart:s.readEnd])
+	s.readStart += n
 	for n < h.Len {
 		if n == len(p.buf) {
 			p = s.link.t.payloads.grow(p, min(h.Len, 2*n))
@@ -231,20 +233,20 @@ func (s *session) receive(h *peerwire.Header) (*Payload, error) {
 		got, err := s.read(p.buf[n:min(h.Len, len(p.buf))])
 		n += got
 		if err != nil && n < h.Len {
-			p.giveUp()
+			p.discard()
 			return nil, err
 		}
 	}
-	if s.sum.in.Sum(head[:], p.buf[:h.Len], nil) != h.Sum {
-		p.giveUp()
+	if s.checksums.in.Sum(head[:], p.buf[:h.Len], nil) != h.Sum {
+		p.discard()
 		return nil, fmt.Errorf("%v: %w", h.Kind, peerwire.ErrChecksum)
 	}
 	return p, nil
 }
 
-// decompress exchanges a payload with a compressed body for one with the body.
+// decompress decodes body into a new payload, and releases packed.
 func (s *session) decompress(packed *Payload, body []byte) (*Payload, []byte, error) {
-	defer packed.giveUp()
+	defer packed.discard()
 	n, err := s2.DecodedLen(body)
 	switch {
 	case err != nil:
@@ -252,13 +254,13 @@ func (s *session) decompress(packed *Payload, body []byte) (*Payload, []byte, er
 	case n > peerwire.MaxBody:
 		return nil, nil, fmt.Errorf("a compressed frame: %w: %d bytes", peerwire.ErrLen, n)
 	}
-	// The packed body is charged as well while it is unpacked, so this one must not wait for it.
-	s.link.budget.force(int64(n))
+	// The compressed body is still charged, so waiting for the budget here could deadlock.
+	s.link.budget.forceAcquire(int64(n))
 	p := s.link.t.payloads.get(n)
-	p.budget, p.charge = s.link.budget, int64(n)
+	p.budget, p.chargedBytes = s.link.budget, int64(n)
 	plain, err := s2.Decode(p.buf[:n], body)
 	if err != nil {
-		p.giveUp()
+		p.discard()
 		return nil, nil, fmt.Errorf("a compressed frame: %w", err)
 	}
 	return p, plain, nil
@@ -272,7 +274,7 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 		if len(body) != pingLen {
 			return fmt.Errorf("%v has %d bytes", k, len(body))
 		}
-		s.ping(k, binary.BigEndian.Uint64(body))
+		s.handlePingOrPong(k, binary.BigEndian.Uint64(body))
 	case peerwire.KindMessage:
 		m := new(replica.Message)
 		if err := peerwire.DecodeMessage(body, s.peer.Version, m); err != nil {
@@ -292,7 +294,7 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 	case peerwire.KindAppend:
 		data, err := peerwire.DecodeAppend(body, &s.append)
 		if err != nil {
-			p.giveUp()
+			p.discard()
 			return err
 		}
 		p.data = data
@@ -311,7 +313,7 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 		f, data, err := peerwire.DecodeBulk(k, body)
 		if err != nil {
 			if p != nil {
-				p.giveUp()
+				p.discard()
 			}
 			return err
 		}
@@ -325,13 +327,13 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 	return nil
 }
 
-// ping answers a PING and learns the round-trip time from a PONG.
-func (s *session) ping(k peerwire.Kind, sent uint64) {
+// handlePingOrPong answers a PING and learns the round-trip time from a PONG.
+func (s *session) handlePingOrPong(k peerwire.Kind, sent uint64) {
 	if k == peerwire.KindPing {
 		s.link.queue.putPong(sent)
 		return
 	}
-	if took := int64(s.link.t.clock()) - int64(sent); took > 0 {
+	if took := int64(s.link.t.uptime()) - int64(sent); took > 0 {
 		s.link.stats.roundTrip.Store(took)
 	}
 }
@@ -342,7 +344,7 @@ func (s *session) writeLoop() error {
 	defer ticker.Stop()
 	q := s.link.queue
 	for {
-		q.take(&s.batch)
+		q.takeBatch(&s.batch)
 		if s.batch.writable {
 			s.link.t.opt.Handler.Writable(s.link.id, s.link.lane)
 		}
@@ -357,7 +359,7 @@ func (s *session) writeLoop() error {
 		case <-s.done:
 			return nil
 		case <-ticker.C:
-			q.putPing(uint64(s.link.t.clock()))
+			q.putPing(uint64(s.link.t.uptime()))
 		}
 	}
 }
@@ -365,11 +367,11 @@ func (s *session) writeLoop() error {
 // write writes the frames that were taken from the queue and releases them, whether or not it succeeds.
 func (s *session) write() error {
 	b := &s.batch
-	if len(b.rest) > 0 {
-		s.iov = append(s.iov, b.rest)
+	if len(b.unwritten) > 0 {
+		s.iov = append(s.iov, b.unwritten)
 	}
-	for i := range b.small {
-		s.encode(&b.small[i])
+	for i := range b.controlFrames {
+		s.encode(&b.controlFrames[i])
 	}
 	var taken int64
 	err := error(nil)
@@ -381,7 +383,7 @@ func (s *session) write() error {
 		}
 		s.encode(f)
 		if s.link.lane == peerwire.Bulk {
-			err = s.flush() // one at a time: they share the memory of the compression
+			err = s.flush() // one at a time, because they share the compression buffer
 		}
 	}
 	if err == nil {
@@ -390,8 +392,8 @@ func (s *session) write() error {
 	for i := range b.frames {
 		b.frames[i].release()
 	}
-	s.link.stats.framesOut.Add(uint64(len(b.small) + len(b.frames)))
-	s.link.queue.written(taken)
+	s.link.stats.framesOut.Add(uint64(len(b.controlFrames) + len(b.frames)))
+	s.link.queue.finishBatch(taken)
 	return err
 }
 
@@ -399,11 +401,11 @@ func (s *session) write() error {
 func (s *session) flush() error {
 	var n int64
 	var err error
-	s.vec = s.iov // consumed by the write
-	if c, ok := s.conn.(*encrypted); ok {
-		n, err = c.WriteBuffers(&s.vec)
+	s.unwritten = s.iov // consumed by the write
+	if c, ok := s.conn.(*encryptedConn); ok {
+		n, err = c.WriteBuffers(&s.unwritten)
 	} else {
-		n, err = s.vec.WriteTo(s.conn)
+		n, err = s.unwritten.WriteTo(s.conn)
 	}
 	s.link.stats.sent.Add(uint64(n))
 	clear(s.iov)
@@ -413,26 +415,26 @@ func (s *session) flush() error {
 
 // encode computes a frame's checksum and adds it to what is to be written.
 func (s *session) encode(f *outFrame) {
-	head, rest := f.head[:f.n], f.rest
-	if s.link.lane == peerwire.Bulk && len(rest) >= compressFrom {
+	head, rest := f.head[:f.headLen], f.bodyTail
+	if s.link.lane == peerwire.Bulk && len(rest) >= minCompressBytes {
 		head, rest = s.compress(f)
 	}
-	peerwire.PutSum(head, s.sum.out.Sum(head, head[peerwire.HeaderLen:], rest))
+	peerwire.PutSum(head, s.checksums.out.Sum(head, head[peerwire.HeaderLen:], rest))
 	s.iov = append(s.iov, head)
 	if len(rest) > 0 {
 		s.iov = append(s.iov, rest)
 	}
 }
 
-// compress returns a frame compressed, where that saves an eighth, or as it is.
+// compress returns the frame compressed if that saves at least an eighth, and otherwise unchanged.
 func (s *session) compress(f *outFrame) (head, rest []byte) {
-	s.plain = append(append(s.plain[:0], f.head[peerwire.HeaderLen:f.n]...), f.rest...)
-	if n := s2.MaxEncodedLen(len(s.plain)); cap(s.packed) < n {
-		s.packed = make([]byte, n)
+	s.uncompressed = append(append(s.uncompressed[:0], f.head[peerwire.HeaderLen:f.headLen]...), f.bodyTail...)
+	if n := s2.MaxEncodedLen(len(s.uncompressed)); cap(s.compressed) < n {
+		s.compressed = make([]byte, n)
 	}
-	packed := s2.Encode(s.packed[:cap(s.packed)], s.plain)
-	if len(packed) > len(s.plain)-len(s.plain)/8 {
-		return f.head[:f.n], f.rest
+	packed := s2.Encode(s.compressed[:cap(s.compressed)], s.uncompressed)
+	if len(packed) > len(s.uncompressed)-len(s.uncompressed)/8 {
+		return f.head[:f.headLen], f.bodyTail
 	}
 	peerwire.PutHeader(f.head[:], &peerwire.Header{
 		Version: s.peer.Version, Kind: f.kind(), Flags: peerwire.FlagS2, Len: len(packed),
@@ -442,5 +444,5 @@ func (s *session) compress(f *outFrame) (head, rest []byte) {
 
 func putU64(f *outFrame, version uint8, k peerwire.Kind, v uint64) {
 	binary.BigEndian.PutUint64(f.head[peerwire.HeaderLen:], v)
-	f.set(version, k, pingLen, nil, nil)
+	f.setHeaderAndBody(version, k, pingLen, nil, nil)
 }

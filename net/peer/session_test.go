@@ -15,15 +15,15 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// heardConn is a connection on which the other end says what it was given, and then closes.
-type heardConn struct {
+// replayConn is a connection that returns a fixed input and then EOF.
+type replayConn struct {
 	net.Conn
 	in io.Reader
 }
 
-func (c *heardConn) Read(b []byte) (int, error)      { return c.in.Read(b) }
-func (c *heardConn) SetReadDeadline(time.Time) error { return nil }
-func (c *heardConn) Close() error                    { return nil }
+func (c *replayConn) Read(b []byte) (int, error)      { return c.in.Read(b) }
+func (c *replayConn) SetReadDeadline(time.Time) error { return nil }
+func (c *replayConn) Close() error                    { return nil }
 
 // frame encodes a frame with a good checksum.
 func frame(version uint8, k peerwire.Kind, flags uint8, body []byte) []byte {
@@ -35,8 +35,8 @@ func frame(version uint8, k peerwire.Kind, flags uint8, body []byte) []byte {
 	return b
 }
 
-// listenTo reads a session to its end and returns the error with which that came, and what the handler was given.
-func listenTo(t testing.TB, lane peerwire.Lane, said []byte) ([]event, error) {
+// readSession reads a session to its end and returns the handler's events and the final error.
+func readSession(t testing.TB, lane peerwire.Lane, said []byte) ([]event, error) {
 	t.Helper()
 	rec := newRecorder()
 	tr, err := New(Options{
@@ -47,11 +47,11 @@ func listenTo(t testing.TB, lane peerwire.Lane, said []byte) ([]event, error) {
 		t.Fatal(err)
 	}
 	l := tr.link(1, lane)
-	s := newSession(l, &accepted{conn: &heardConn{in: bytes.NewReader(said)}, peer: Peer{Version: 1}})
+	s := newSession(l, &authenticatedConn{conn: &replayConn{in: bytes.NewReader(said)}, peer: Peer{Version: 1}})
 	l.queue.start(1, nil)
 	err = s.readLoop()
-	if l.budget.taken != 0 {
-		t.Errorf("%d bytes were never released", l.budget.taken)
+	if l.budget.usedBytes != 0 {
+		t.Errorf("%d bytes were never released", l.budget.usedBytes)
 	}
 	return rec.events, err
 }
@@ -91,7 +91,7 @@ func TestSession_RefusesFramesThatDoNotBelongThere(t *testing.T) {
 		"cut in the body":         {peerwire.Log, frame(1, peerwire.KindFlushed, 0, flushed)[:30], "EOF"},
 		"cut in a large body":     {peerwire.Log, frame(1, peerwire.KindAppend, 0, make([]byte, 3<<20))[:2<<20], "EOF"},
 	} {
-		events, err := listenTo(t, c.lane, append(frame(1, peerwire.KindPing, 0, make([]byte, pingLen)), c.said...))
+		events, err := readSession(t, c.lane, append(frame(1, peerwire.KindPing, 0, make([]byte, pingLen)), c.said...))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -101,7 +101,7 @@ func TestSession_RefusesFramesThatDoNotBelongThere(t *testing.T) {
 	}
 }
 
-func TestSession_LengthAloneClaimsNoMemory(t *testing.T) {
+func TestSession_DeclaredLengthAllocatesLittle(t *testing.T) {
 	head := frame(1, peerwire.KindAppend, 0, nil)
 	peerwire.PutHeader(head, &peerwire.Header{Version: 1, Kind: peerwire.KindAppend, Len: peerwire.MaxBody})
 	rec := newRecorder()
@@ -112,19 +112,19 @@ func TestSession_LengthAloneClaimsNoMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newSession(tr.link(1, peerwire.Log), &accepted{conn: &heardConn{in: bytes.NewReader(head)}, peer: Peer{Version: 1}})
+	s := newSession(tr.link(1, peerwire.Log), &authenticatedConn{conn: &replayConn{in: bytes.NewReader(head)}, peer: Peer{Version: 1}})
 	if err := s.readLoop(); !errors.Is(err, io.EOF) {
 		t.Errorf("it ends with %v", err)
 	}
-	if tr.payloads.kept > firstPiece {
-		t.Errorf("%d bytes were allocated for a frame that never came", tr.payloads.kept)
+	if tr.payloads.pooledBytes > initialBodyBytes {
+		t.Errorf("%d bytes were allocated for a frame that never came", tr.payloads.pooledBytes)
 	}
 }
 
 func TestPayload_ReleasedTwiceIsABug(t *testing.T) {
 	var pool payloadPool
 	p := pool.get(10)
-	p.budget, p.data = newBudget(1), p.buf
+	p.budget, p.data = newReceiveBudget(1), p.buf
 	p.Release()
 	defer func() {
 		if recover() == nil {
@@ -143,8 +143,8 @@ func TestPayload_PoolKeepsNoMoreThanItMay(t *testing.T) {
 	for _, p := range all {
 		pool.put(p)
 	}
-	if pool.kept > keptPayloads {
-		t.Errorf("%d bytes are kept", pool.kept)
+	if pool.pooledBytes > maxPooledBytes {
+		t.Errorf("%d bytes are kept", pool.pooledBytes)
 	}
 	if p := pool.get(peerwire.MaxBody); p != all[0] {
 		t.Error("what was kept is not used again")
@@ -156,8 +156,8 @@ func TestPayload_PoolKeepsNoMoreThanItMay(t *testing.T) {
 	}
 }
 
-// FuzzSession reads frames whose checksums are good. They must reach the handler or end the connection; nothing panics and
-// no memory is left behind.
+// FuzzSession reads frames whose checksums are good. They must reach the handler or end the connection; nothing panics
+// and no memory is left behind.
 func FuzzSession(f *testing.F) {
 	f.Add(uint8(1), uint8(peerwire.KindFlushed), uint8(0), make([]byte, peerwire.FlushedLen), []byte{})
 	f.Add(uint8(1), uint8(peerwire.KindAppend), uint8(0), make([]byte, peerwire.AppendLen), frame(1, peerwire.KindPing, 0, make([]byte, 8)))
@@ -166,7 +166,7 @@ func FuzzSession(f *testing.F) {
 	f.Add(uint8(2), uint8(peerwire.KindRecords), uint8(1), s2.Encode(nil, records), []byte{})
 	f.Fuzz(func(t *testing.T, lane, kind, flags uint8, body, rest []byte) {
 		said := append(frame(1, peerwire.Kind(kind), flags, body), rest...)
-		if _, err := listenTo(t, peerwire.Lane(lane)%peerwire.Lanes, said); err == nil {
+		if _, err := readSession(t, peerwire.Lane(lane)%peerwire.Lanes, said); err == nil {
 			t.Error("a connection that was closed goes on")
 		}
 	})

@@ -46,7 +46,8 @@ func (t *Transport) Neighbors() []Neighbor {
 // recoverySpeedup is how much more often an unhealthy node reports, so that its peers learn promptly of its recovery.
 const recoverySpeedup = 5
 
-// reportStatus sends STATUS to the peers every PingInterval until the transport is closed. A report that is lost is replaced by the next.
+// reportStatus sends STATUS to the peers every PingInterval until the transport is closed. A report that is lost is
+// replaced by the next.
 func (t *Transport) reportStatus() {
 	tick := time.NewTicker(max(t.opt.PingInterval/recoverySpeedup, 1))
 	defer tick.Stop()
@@ -69,7 +70,7 @@ func (t *Transport) reportStatus() {
 		}
 		body := peerwire.AppendStatus(nil, &status)
 		for _, lanes := range t.links {
-			lanes[peerwire.Control].queue.putSince(peerwire.FeatureVersion, peerwire.KindStatus, body)
+			lanes[peerwire.Control].queue.putIfSupported(peerwire.FeatureVersion, peerwire.KindStatus, body)
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// maxHandshakes bounds the connections whose handshake is not complete; for a further one another is closed, see enter.
+	// maxHandshakes bounds the incoming handshakes in progress. A further one evicts another; see addHandshake.
 	maxHandshakes = 64
 	// refusalDelay is how long a node with the wrong secret waits for its refusal.
 	refusalDelay = 100 * time.Millisecond
@@ -33,14 +33,14 @@ const (
 
 // Transport keeps this node connected with the others. All methods may be called from any goroutine.
 type Transport struct {
-	opt      Options
-	tls      *tls.Config
-	log      *slog.Logger
-	listener net.Listener
-	links    map[replica.NodeID]*[peerwire.Lanes]*link
-	addrs    atomic.Pointer[addresses]
-	payloads payloadPool
-	began    time.Time
+	opt       Options
+	tls       *tls.Config
+	log       *slog.Logger
+	listener  net.Listener
+	links     map[replica.NodeID]*[peerwire.Lanes]*link
+	addrs     atomic.Pointer[addresses]
+	payloads  payloadPool
+	createdAt time.Time
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -50,12 +50,12 @@ type Transport struct {
 		mu    sync.Mutex
 		conns []net.Conn // accepted, the oldest first; one more than maxHandshakes for a moment
 	}
-	refusals struct {
+	refusalLog struct {
 		mu         sync.Mutex
 		logged     time.Time
 		suppressed int
 	}
-	refused atomic.Uint64
+	refusedConns atomic.Uint64
 }
 
 // New returns a transport that is ready to Start. It reports every mistake in the options at once.
@@ -69,11 +69,11 @@ func New(o Options) (*Transport, error) {
 		return nil, fmt.Errorf("peer transport: cannot generate a certificate: %w", err)
 	}
 	t := &Transport{
-		opt: o, tls: config, log: o.Logger, links: make(map[replica.NodeID]*[peerwire.Lanes]*link, len(o.Peers)), began: time.Now(),
+		opt: o, tls: config, log: o.Logger, links: make(map[replica.NodeID]*[peerwire.Lanes]*link, len(o.Peers)), createdAt: time.Now(),
 	}
 	t.addrs.Store(&addresses{o.Peers, o.ClientAddrs})
 	for id := range o.Peers {
-		lanes, h := new([peerwire.Lanes]*link), new(health)
+		lanes, h := new([peerwire.Lanes]*link), new(laneCounter)
 		for lane := range lanes {
 			lanes[lane] = newLink(t, id, peerwire.Lane(lane), h)
 		}
@@ -120,7 +120,7 @@ func (t *Transport) Close() error {
 	for _, lanes := range t.links {
 		for _, l := range lanes {
 			select {
-			case c := <-l.arrived:
+			case c := <-l.incoming:
 				_ = c.conn.Close() // never served
 			default:
 			}
@@ -132,30 +132,30 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// Reconnect ends all connections, so that new handshakes tell what Identity says now.
+// Reconnect closes all connections, so that new handshakes announce the current Identity.
 func (t *Transport) Reconnect() {
 	for _, lanes := range t.links {
 		for _, l := range lanes {
-			l.end(errIdentity)
+			l.closeSession(errIdentityChanged)
 		}
 	}
 }
 
-var errIdentity = errors.New("reconnecting because this node's cluster id changed")
+var errIdentityChanged = errors.New("reconnecting because this node's cluster id changed")
 
-// name is how people know a node.
-func (t *Transport) name(id replica.NodeID) string {
+// nodeName returns a node's name for logs and errors.
+func (t *Transport) nodeName(id replica.NodeID) string {
 	if t.opt.Name != nil {
 		return t.opt.Name(id)
 	}
 	return strconv.Itoa(int(id))
 }
 
-// clock is the time since the transport was made, never 0.
-func (t *Transport) clock() time.Duration { return time.Since(t.began) + 1 }
+// uptime is the time since the transport was made, never 0.
+func (t *Transport) uptime() time.Duration { return time.Since(t.createdAt) + 1 }
 
-// pause waits, or returns when the transport is closed.
-func (t *Transport) pause(d time.Duration) {
+// sleep waits, or returns when the transport is closed.
+func (t *Transport) sleep(d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -166,29 +166,29 @@ func (t *Transport) pause(d time.Duration) {
 
 // accept takes the connections that others make until the listener is closed.
 func (t *Transport) accept() {
-	told := time.Time{}
+	lastLogged := time.Time{}
 	for {
 		conn, err := t.listener.Accept()
 		if err != nil {
 			if t.ctx.Err() != nil {
 				return
 			}
-			if time.Since(told) > time.Minute {
-				told = time.Now()
+			if time.Since(lastLogged) > time.Minute {
+				lastLogged = time.Now()
 				t.log.Warn("cannot accept peer connections; retrying", logevent.PeerAcceptFailed.Attr(), "error", err)
 			}
-			t.pause(acceptPause)
+			t.sleep(acceptPause)
 			continue
 		}
-		t.enter(conn)
-		t.running.Go(func() { t.welcome(conn) })
+		t.addHandshake(conn)
+		t.running.Go(func() { t.serveIncoming(conn) })
 	}
 }
 
-// enter gives conn a place for its handshake. Where there is none another one loses its own: who knows the secret needs it for some
-// milliseconds, and who doesn't must not keep the others out by holding all of them, nor by coming so fast that nobody has a place for
-// long enough. So it is the oldest one from the address that holds the most.
-func (t *Transport) enter(conn net.Conn) {
+// addHandshake registers an incoming handshake. Beyond maxHandshakes it closes the oldest one from the source that has
+// the most. A real peer needs only milliseconds, so an attacker can lock it out neither by holding every slot nor by
+// connecting so fast that all handshakes are evicted.
+func (t *Transport) addHandshake(conn net.Conn) {
 	h := &t.handshakes
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -196,22 +196,22 @@ func (t *Transport) enter(conn net.Conn) {
 	if len(h.conns) <= maxHandshakes {
 		return
 	}
-	held := make(map[netip.Prefix]int)
+	perSource := make(map[netip.Prefix]int)
 	for _, c := range h.conns {
-		held[source(c)]++
+		perSource[sourcePrefix(c)]++
 	}
-	loser := 0
+	victim := 0
 	for i, c := range h.conns {
-		if held[source(c)] > held[source(h.conns[loser])] {
-			loser = i
+		if perSource[sourcePrefix(c)] > perSource[sourcePrefix(h.conns[victim])] {
+			victim = i
 		}
 	}
-	_ = h.conns[loser].Close() // its welcome ends with that
-	h.conns = slices.Delete(h.conns, loser, loser+1)
+	_ = h.conns[victim].Close() // this ends its serveIncoming
+	h.conns = slices.Delete(h.conns, victim, victim+1)
 }
 
-// source returns where conn comes from: an address of IPv4, or a network of IPv6, where a single host has as many as it likes.
-func source(conn net.Conn) netip.Prefix {
+// sourcePrefix returns the IPv4 address that conn comes from, or its IPv6 /64, since one host can use a whole /64.
+func sourcePrefix(conn net.Conn) netip.Prefix {
 	from, _ := conn.RemoteAddr().(*net.TCPAddr)
 	addr, bits := from.AddrPort().Addr().Unmap(), 64
 	if addr.Is4() {
@@ -221,8 +221,8 @@ func source(conn net.Conn) netip.Prefix {
 	return network
 }
 
-// exit gives conn's place back and reports whether it still had it.
-func (t *Transport) exit(conn net.Conn) bool {
+// removeHandshake unregisters conn. It returns false if conn was evicted.
+func (t *Transport) removeHandshake(conn net.Conn) bool {
 	h := &t.handshakes
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -233,22 +233,22 @@ func (t *Transport) exit(conn net.Conn) bool {
 	return i >= 0
 }
 
-// welcome completes the handshake of a connection and hands it to its link.
-func (t *Transport) welcome(conn net.Conn) {
-	a, err := t.handshake(conn, func() (*accepted, error) { return t.acceptHandshake(conn) })
-	if !t.exit(conn) {
+// serveIncoming completes the handshake of a connection and hands it to its link.
+func (t *Transport) serveIncoming(conn net.Conn) {
+	a, err := t.runHandshake(conn, func() (*authenticatedConn, error) { return t.acceptHandshake(conn) })
+	if !t.removeHandshake(conn) {
 		err = errors.New("too many handshakes in progress; closed the oldest from the busiest address")
 	}
 	if err != nil {
-		_ = conn.Close() // the handshake's error counts
-		t.noteRefusal(conn, err)
+		_ = conn.Close() // the handshake's error is the one to report
+		t.recordRefusal(conn, err)
 		return
 	}
-	t.links[a.from][a.lane].offer(a)
+	t.links[a.from][a.lane].offerIncoming(a)
 }
 
-// handshake runs one within its time, or until the transport is closed.
-func (t *Transport) handshake(conn net.Conn, f func() (*accepted, error)) (*accepted, error) {
+// runHandshake calls f with HandshakeTimeout as conn's deadline, and closes conn if the transport closes meanwhile.
+func (t *Transport) runHandshake(conn net.Conn, f func() (*authenticatedConn, error)) (*authenticatedConn, error) {
 	stop := context.AfterFunc(t.ctx, func() { _ = conn.Close() })
 	defer stop()
 	if err := conn.SetDeadline(time.Now().Add(t.opt.HandshakeTimeout)); err != nil {
@@ -256,18 +256,18 @@ func (t *Transport) handshake(conn net.Conn, f func() (*accepted, error)) (*acce
 	}
 	a, err := f()
 	if err != nil {
-		return nil, fmt.Errorf("handshake: %w", describe(err))
+		return nil, fmt.Errorf("handshake: %w", classifyConnError(err))
 	}
 	return a, conn.SetDeadline(time.Time{})
 }
 
-// noteRefusal logs a connection that was refused, not more often than refusalLogEvery.
-func (t *Transport) noteRefusal(conn net.Conn, err error) {
+// recordRefusal logs a connection that was refused, not more often than refusalLogEvery.
+func (t *Transport) recordRefusal(conn net.Conn, err error) {
 	if t.ctx.Err() != nil {
 		return
 	}
-	t.refused.Add(1)
-	r := &t.refusals
+	t.refusedConns.Add(1)
+	r := &t.refusalLog
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := time.Now(); now.Sub(r.logged) >= refusalLogEvery {
@@ -279,7 +279,7 @@ func (t *Transport) noteRefusal(conn net.Conn, err error) {
 	}
 }
 
-// link returns the lane to a peer, nil for a node that is none.
+// link returns a lane to a peer, or nil if to is not a peer.
 func (t *Transport) link(to replica.NodeID, lane peerwire.Lane) *link {
 	if lanes := t.links[to]; lanes != nil {
 		return lanes[lane]
@@ -287,16 +287,16 @@ func (t *Transport) link(to replica.NodeID, lane peerwire.Lane) *link {
 	return nil
 }
 
-// Message sends a message of replica.Node, which is borrowed. It reports whether it was queued: it isn't where there is no
-// connection or the queue is full.
+// Message sends a message of replica.Node, which is borrowed. It reports whether it was queued: it is not if there is
+// no connection or the queue is full.
 func (t *Transport) Message(to replica.NodeID, m *replica.Message) bool {
 	l := t.link(to, peerwire.Control)
-	return l != nil && l.count(l.queue.putMessage(m))
+	return l != nil && l.countIfRefused(l.queue.putMessage(m))
 }
 
-// Append sends a round. payload belongs to owner, which must hold it until its Release: the transport takes one reference
-// over and gives it back when the round was written or dropped. Where Append returns false nothing was queued and owner
-// is the caller's: there is no connection, or too much waits; Connected or Writable tells when that has changed.
+// Append sends a round. If it returns true, the transport has taken over one reference to owner, which keeps payload
+// valid, and releases it once the round is written or dropped. If it returns false, the caller keeps the reference:
+// there is no connection or the queue is full, and Connected or Writable reports when to retry.
 func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool {
 	l := t.link(to, peerwire.Log)
 	if l == nil {
@@ -304,16 +304,16 @@ func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte
 	}
 	f := l.queue.reserve(int64(peerwire.HeaderLen + peerwire.AppendLen + len(payload)))
 	if f == nil {
-		return l.count(false)
+		return l.countIfRefused(false)
 	}
 	peerwire.PutAppend(f.head[peerwire.HeaderLen:], a)
-	f.set(l.queue.version, peerwire.KindAppend, peerwire.AppendLen, payload, owner)
+	f.setHeaderAndBody(l.queue.version, peerwire.KindAppend, peerwire.AppendLen, payload, owner)
 	l.queue.commit()
 	return true
 }
 
 // Flushed tells a leader what is durable here. A FLUSHED of the same log that still waits is replaced. It returns false
-// only where there is no connection.
+// only if there is no connection.
 func (t *Transport) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
 	l := t.link(to, peerwire.Log)
 	return l != nil && l.queue.putFlushed(f)
@@ -327,30 +327,30 @@ func (t *Transport) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 	}
 	f := l.queue.reserve(peerwire.HeaderLen + peerwire.RejectLen)
 	if f == nil {
-		return l.count(false)
+		return l.countIfRefused(false)
 	}
 	peerwire.PutReject(f.head[peerwire.HeaderLen:], r)
-	f.set(l.queue.version, peerwire.KindReject, peerwire.RejectLen, nil, nil)
+	f.setHeaderAndBody(l.queue.version, peerwire.KindReject, peerwire.RejectLen, nil, nil)
 	l.queue.commit()
 	return true
 }
 
-// Bulk sends a frame of the lane bulk, which is borrowed. payload and owner are as in Append; owner may be nil where
-// nobody changes the payload any more.
+// Bulk sends f, which is borrowed, on the bulk lane. payload and owner are as in Append; owner may be nil if the
+// payload never changes.
 func (t *Transport) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool {
 	l := t.link(to, peerwire.Bulk)
 	if l == nil {
 		return false
 	}
-	body := f.AppendBody(make([]byte, 0, headRoom))
+	body := f.AppendBody(make([]byte, 0, frameHeadBytes))
 	if !peerwire.HasPayload(f.Kind()) {
-		return l.count(l.queue.put(f.Kind(), nil, body, nil))
+		return l.countIfRefused(l.queue.put(f.Kind(), nil, body, nil))
 	}
-	return l.count(l.queue.put(f.Kind(), body, payload, owner))
+	return l.countIfRefused(l.queue.put(f.Kind(), body, payload, owner))
 }
 
-// count counts what was refused.
-func (l *link) count(queued bool) bool {
+// countIfRefused counts a frame that was not queued, and returns queued.
+func (l *link) countIfRefused(queued bool) bool {
 	if !queued {
 		l.stats.refused.Add(1)
 	}
@@ -373,22 +373,21 @@ type LaneStats struct {
 	RoundTrip time.Duration
 }
 
-// Missing says of each peer without a connection where it is looked for and why there is none, ordered by peer; none if all are
-// connected.
+// Missing describes each peer without a control connection, with its address and the reason, ordered by id.
 func (t *Transport) Missing() (list []string) {
 	for _, id := range slices.Sorted(maps.Keys(t.links)) {
 		l := t.links[id][peerwire.Control]
 		l.mu.Lock()
-		connected, trouble := l.current != nil, l.trouble
+		connected, dialErr := l.current != nil, l.lastDialErr
 		l.mu.Unlock()
 		switch {
 		case connected:
-		case trouble != nil:
-			list = append(list, fmt.Sprintf("node %s (%s): %v", t.name(id), l.addr(), trouble))
-		case l.dials():
-			list = append(list, fmt.Sprintf("node %s (%s): connecting", t.name(id), l.addr()))
+		case dialErr != nil:
+			list = append(list, fmt.Sprintf("node %s (%s): %v", t.nodeName(id), l.addr(), dialErr))
+		case l.isDialer():
+			list = append(list, fmt.Sprintf("node %s (%s): connecting", t.nodeName(id), l.addr()))
 		default:
-			list = append(list, fmt.Sprintf("node %s (%s) has not connected to this one: check that it is running, and its log", t.name(id), l.addr()))
+			list = append(list, fmt.Sprintf("node %s (%s) has not connected to this one: check that it is running, and its log", t.nodeName(id), l.addr()))
 		}
 	}
 	return list
@@ -404,9 +403,9 @@ func (t *Transport) Stats() (lanes []LaneStats, refused uint64) {
 				SentBytes: s.sent.Load(), ReceivedBytes: s.received.Load(),
 				SentFrames: s.framesOut.Load(), ReceivedFrames: s.framesIn.Load(),
 				Connects: s.connects.Load(), Refused: s.refused.Load(),
-				QueuedBytes: l.queue.waiting(), RoundTrip: time.Duration(s.roundTrip.Load()),
+				QueuedBytes: l.queue.queuedBytes(), RoundTrip: time.Duration(s.roundTrip.Load()),
 			})
 		}
 	}
-	return lanes, t.refused.Load()
+	return lanes, t.refusedConns.Load()
 }

@@ -54,9 +54,9 @@ func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
 	}
 }
 
-// TestTransport_FramesOfManySendersArriveOnceEach has senders of small and large frames at once: those that are written by
-// their senders must not get between the others.
-func TestTransport_FramesOfManySendersArriveOnceEach(t *testing.T) { eachWay(t, manySenders) }
+// TestTransport_FramesOfManySendersArriveOnceEach has senders of small and large frames at once: those that are written
+// by their senders must not get between the others.
+func TestTransport_FramesOfManySendersArriveOnceEach(t *testing.T) { withAndWithoutTLS(t, manySenders) }
 
 func manySenders(t *testing.T, change func(o *Options)) {
 	nodes := newNodes(t, 2, change)
@@ -68,7 +68,7 @@ func manySenders(t *testing.T, change func(o *Options)) {
 	for sender := range senders {
 		running.Go(func() {
 			for i := range each {
-				f := numbered(i + 1)
+				f := appendAt(i + 1)
 				f.Log = uint16(sender)
 				for !a.Append(b.id, &f, payload[:1+(i*i*(sender+1))%len(payload)], nil) {
 					runtime.Gosched()

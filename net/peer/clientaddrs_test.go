@@ -52,17 +52,17 @@ func TestClientAddrs_FitIntoHello(t *testing.T) {
 	clients := make(map[replica.NodeID]string)
 	for id := range replica.NodeID(maxPeers + 1) {
 		clients[id+1] = strings.Repeat("a", 20*int(id))
-		h := hello{min: 1, max: 1, from: 1, to: 2, clients: clients}
+		h := hello{minVersion: 1, maxVersion: 1, from: 1, to: 2, clientAddrs: clients}
 		h.encode()
 		var got hello
 		if err := got.decode(peerwire.KindHello, append(h.raw, "of a later version"...)); err != nil {
 			t.Fatal(err)
 		}
-		if len(h.raw) > 512 || len(got.clients) != len(clients) {
-			t.Errorf("HELLO with the addresses of %d nodes has %d bytes and %d addresses", len(clients), len(h.raw), len(got.clients))
+		if len(h.raw) > 512 || len(got.clientAddrs) != len(clients) {
+			t.Errorf("HELLO with the addresses of %d nodes has %d bytes and %d addresses", len(clients), len(h.raw), len(got.clientAddrs))
 		}
-		if len(clients) == 3 && !maps.Equal(got.clients, clients) {
-			t.Errorf("%v were sent, %v arrived", clients, got.clients)
+		if len(clients) == 3 && !maps.Equal(got.clientAddrs, clients) {
+			t.Errorf("%v were sent, %v arrived", clients, got.clientAddrs)
 		}
 		for cut := helloLen + 1; cut < len(h.raw); cut++ {
 			if err := got.decode(peerwire.KindHello, h.raw[:cut]); !errors.Is(err, peerwire.ErrBody) {
