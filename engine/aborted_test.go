@@ -98,7 +98,7 @@ func TestAbortedRanges_RowsOfLevel3MoveToPagesAndAreCompacted(t *testing.T) {
 	want := b.alternate(20, "")
 	b.restart(func() { b.o.MaxFeatureLevel = 0 })
 	b.wantVisible(0, strings.Join(want, " "), 60) // no page has taken a sequence
-	if _, err := newPeer(t, b.e).askPatiently(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
+	if _, err := newPeer(t, b.e).declareWithRetry(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
 		t.Fatal(err)
 	}
 	b.awaitPages()

@@ -21,18 +21,21 @@ const (
 	maxBackupRequests = 8
 	// backupReadBytes bounds a response, except that a larger record is sent whole.
 	backupReadBytes = 4 << 20
-	// backupLease is how long a cut is kept without a request. After backupYield a new cut may evict it if all slots are taken.
-	backupLease = time.Minute
-	backupYield = 5 * time.Second
-	// backupTimeout bounds the work for one request, and backupPoll is the pause while it waits for a commit or for writeback.
+	// backupLease is how long a cut is kept without a request. After backupEvictAfter a new cut may evict it if all
+	// slots are taken.
+	backupLease      = time.Minute
+	backupEvictAfter = 5 * time.Second
+	// backupTimeout bounds the work for one request, and backupPoll is the pause while it waits for a commit or for
+	// writeback.
 	backupTimeout = 10 * time.Second
 	backupPoll    = 5 * time.Millisecond
 )
 
 var errCutGone = fmt.Errorf("the cut has expired or the leader has changed: %w", protocol.CodeBackupCutGone)
 
-// backups serves BACKUP. Each request runs on a goroutine of its own, which asks the coordinator, the shards and the stores in turn.
-type backups struct {
+// backupServer serves BACKUP. Each request runs on a goroutine of its own, which asks the coordinator, the shards and
+// the stores in turn.
+type backupServer struct {
 	e        *Engine
 	lease    time.Duration
 	requests atomic.Int32
@@ -43,17 +46,17 @@ type backups struct {
 
 // cutLease keeps a cut, and the segments that it needs, for as long as its client asks for it.
 type cutLease struct {
-	cut    *backupCut // nil while it is being taken
-	used   time.Time
-	expiry *time.Timer
+	cut      *backupCut // nil while it is being taken
+	lastUsed time.Time
+	expiry   *time.Timer
 }
 
-func newBackups(e *Engine) *backups {
-	return &backups{e: e, lease: backupLease, cuts: map[uint64]*cutLease{}}
+func newBackups(e *Engine) *backupServer {
+	return &backupServer{e: e, lease: backupLease, cuts: map[uint64]*cutLease{}}
 }
 
 // request takes a BACKUP on an event loop. payload is borrowed.
-func (b *backups) request(c coord.Client, req uint64, payload []byte) {
+func (b *backupServer) request(c coord.Client, req uint64, payload []byte) {
 	var m protocol.Backup
 	if err := m.Decode(payload); err != nil {
 		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpBackup, err.Error()))
@@ -85,7 +88,7 @@ func backupResponse(result []byte, err error) []byte {
 	return protocol.AppendErr(nil, code, protocol.OpBackup, strings.TrimSuffix(err.Error(), ": "+code.Error()))
 }
 
-func (b *backups) serve(ctx context.Context, m *protocol.Backup) ([]byte, error) {
+func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, error) {
 	switch m.Action {
 	case protocol.BackupBegin:
 		return b.begin(ctx)
@@ -109,7 +112,7 @@ func (b *backups) serve(ctx context.Context, m *protocol.Backup) ([]byte, error)
 	}
 }
 
-func (b *backups) begin(ctx context.Context) ([]byte, error) {
+func (b *backupServer) begin(ctx context.Context) ([]byte, error) {
 	b.e.awaitHiddenQuarantines(ctx) // before the lease, which holds back the trim that ends them
 	id, lease := b.reserve()
 	if lease == nil {
@@ -122,16 +125,17 @@ func (b *backups) begin(ctx context.Context) ([]byte, error) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	lease.cut, lease.used = cut, time.Now()
-	return (&protocol.BackupCut{ID: id, DescriptionLen: uint32(len(cut.state[0]))}).Append(nil), nil
+	lease.cut, lease.lastUsed = cut, time.Now()
+	return (&protocol.BackupCut{ID: id, DescriptionLen: uint32(len(cut.stateItems[0]))}).Append(nil), nil
 }
 
-// reserve makes room for a cut and holds back trims from now on. It returns a nil lease if there is no room.
-func (b *backups) reserve() (uint64, *cutLease) {
+// reserve takes a slot for a cut, evicting an idle one if necessary, and holds back trims from now on. It returns a nil
+// lease if no slot is free.
+func (b *backupServer) reserve() (uint64, *cutLease) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for id, lease := range b.cuts {
-		if len(b.cuts) == maxBackupCuts && lease.cut != nil && time.Since(lease.used) > backupYield {
+		if len(b.cuts) == maxBackupCuts && lease.cut != nil && time.Since(lease.lastUsed) > backupEvictAfter {
 			b.drop(id)
 		}
 	}
@@ -149,20 +153,20 @@ func (b *backups) reserve() (uint64, *cutLease) {
 }
 
 // renew returns a cut and extends its lease. It returns nil if there is no such cut.
-func (b *backups) renew(id uint64) *backupCut {
+func (b *backupServer) renew(id uint64) *backupCut {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	lease := b.cuts[id]
 	if lease == nil {
 		return nil
 	}
-	lease.used = time.Now()
+	lease.lastUsed = time.Now()
 	lease.expiry.Reset(b.lease)
 	return lease.cut
 }
 
 // release drops a cut and reports whether it existed.
-func (b *backups) release(id uint64) bool {
+func (b *backupServer) release(id uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, found := b.cuts[id]
@@ -172,8 +176,8 @@ func (b *backups) release(id uint64) bool {
 	return found
 }
 
-// drop requires mu.
-func (b *backups) drop(id uint64) {
+// drop removes a cut and releases its hold on trims. The caller holds mu.
+func (b *backupServer) drop(id uint64) {
 	b.cuts[id].expiry.Stop()
 	delete(b.cuts, id)
 	b.e.shards.HoldTrims(-1)

@@ -16,10 +16,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// backupCut is what one backup copies. It is immutable. Snapshots are kept in memory; records are read from the segments on request.
+// backupCut is what one backup copies. It is immutable. Snapshots are kept in memory; records are read from the
+// segments on request.
 type backupCut struct {
-	// state has the description and then the snapshots, in the order of backup.Manifest.Snapshots.
-	state      [][]byte
+	// stateItems has the manifest and then the snapshots, in the order of backup.Manifest.Snapshots.
+	stateItems [][]byte
 	partitions []coord.CutPartition
 }
 
@@ -54,13 +55,13 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 			Topic: p.Topic.ID, Incarnation: p.Topic.Incarnation, Name: p.Topic.Name, Partition: p.Partition, First: p.First, Next: p.Next,
 		})
 	}
-	c := &backupCut{state: [][]byte{nil, cut.Metadata}, partitions: cut.Partitions}
+	c := &backupCut{stateItems: [][]byte{nil, cut.Metadata}, partitions: cut.Partitions}
 	for i, ledger := range cut.Ledgers {
 		producers, err := e.producersAt(ctx, e.shards[i], ends, cut.MutationID)
 		if err != nil {
 			return nil, err
 		}
-		c.state = append(c.state, ledger.Cursors, producers)
+		c.stateItems = append(c.stateItems, ledger.Cursors, producers)
 		m.Shards = append(m.Shards, backup.Shard{
 			LedgerPosition: ledger.Position, Cursors: backup.BlobOf(ledger.Cursors), Producers: backup.BlobOf(producers),
 		})
@@ -70,7 +71,7 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 			return nil, errTopicsChanged
 		}
 	}
-	c.state[0], err = json.Marshal(&m)
+	c.stateItems[0], err = json.Marshal(&m)
 	return c, err
 }
 
@@ -78,7 +79,7 @@ var errTopicsChanged = fmt.Errorf("a topic was deleted while the cut was taken: 
 
 // checkIntact refuses to back up a broker with quarantined partitions, whose ends may be unknown.
 func (e *Engine) checkIntact() error {
-	unserved := e.unserved.Load()
+	unserved := e.quarantinedPartitions.Load()
 	if unserved == nil {
 		return nil
 	}
@@ -147,10 +148,10 @@ func (e *Engine) producersAt(
 }
 
 func (c *backupCut) readState(item uint32, offset uint64) ([]byte, error) {
-	if int(item) >= len(c.state) || offset > uint64(len(c.state[item])) {
+	if int(item) >= len(c.stateItems) || offset > uint64(len(c.stateItems[item])) {
 		return nil, fmt.Errorf("the cut has no byte %d in item %d: %w", offset, item, protocol.CodeBackupOutOfRange)
 	}
-	data := c.state[item][offset:]
+	data := c.stateItems[item][offset:]
 	return data[:min(len(data), backupReadBytes)], nil
 }
 
@@ -159,8 +160,8 @@ func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, fro
 	if int(item) >= len(c.partitions) || from == 0 || from >= c.partitions[item].Next {
 		return nil, fmt.Errorf("the cut has no sequence %d in partition entry %d: %w", from, item, protocol.CodeBackupOutOfRange)
 	}
-	r := recordRead{e: e, p: &c.partitions[item], next: wal.Sequence(from)}
-	for uint64(r.next) < r.p.Next && len(r.data)+readPiece <= backupReadBytes {
+	r := recordRead{e: e, partition: &c.partitions[item], next: wal.Sequence(from)}
+	for uint64(r.next) < r.partition.Next && len(r.data)+segmentReadBytes <= backupReadBytes {
 		full, err := pollReply(ctx, e, r.start)
 		if err != nil {
 			return nil, err
@@ -174,47 +175,54 @@ func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, fro
 
 // recordRead collects the records for one response. It belongs to the store's goroutine from start until the reply.
 type recordRead struct {
-	e    *Engine
-	p    *coord.CutPartition
-	next wal.Sequence
-	data []byte
+	e         *Engine
+	partition *coord.CutPartition
+	next      wal.Sequence
+	data      []byte
 }
 
 // start reads one piece. The reply says whether the response is full.
 func (r *recordRead) start(reply func(full bool, err error)) {
-	req := &wal.ReadRequest{Stream: partitionStream(r.p.Topic.ID, r.p.Partition), From: r.next, MaxBytes: readPiece}
-	r.e.shardOf(r.p.Topic.ID, r.p.Partition).ReadHeld(req, func(incarnation uint64, held bool) (again bool) {
-		full, err := r.take(req, incarnation, held)
-		reply(full, err)
-		return errors.Is(err, errNotYet)
-	})
+	req := &wal.ReadRequest{Stream: partitionStream(r.partition.Topic.ID, r.partition.Partition), From: r.next,
+		MaxBytes: segmentReadBytes}
+	r.e.shardOf(r.partition.Topic.ID, r.partition.Partition).ReadHeld(req,
+		func(incarnation uint64, held bool) (again bool) {
+			full, err := r.appendChunk(req, incarnation, held)
+			reply(full, err)
+			return errors.Is(err, errNotYet)
+		})
 }
 
-func (r *recordRead) take(req *wal.ReadRequest, incarnation uint64, held bool) (full bool, err error) {
+// appendChunk adds the records of a finished read, up to the cut, unless the response is full. It fails if they were
+// deleted or trimmed meanwhile.
+func (r *recordRead) appendChunk(req *wal.ReadRequest, incarnation uint64, held bool) (full bool, err error) {
 	chunk := req.Chunk
 	if chunk != nil {
 		defer chunk.Release()
 	}
-	dropped := chunk == nil && !held && !r.e.hasTopic(r.p.Topic)
+	dropped := chunk == nil && !held && !r.e.hasTopic(r.partition.Topic)
 	switch {
-	case dropped, incarnation != r.p.Topic.Incarnation, req.Oldest > r.next, chunk != nil && chunk.First > r.next:
-		return false, r.gone()
+	case dropped, incarnation != r.partition.Topic.Incarnation, req.Oldest > r.next,
+		chunk != nil && chunk.First > r.next:
+		return false, r.dataGoneError()
 	case errors.Is(req.Err, wal.ErrNoMemory), req.Err == nil && chunk == nil:
 		return false, errNotYet
 	case req.Err != nil:
-		return false, fmt.Errorf("reading topic %q partition %d: %w: %w", r.p.Topic.Name, r.p.Partition, req.Err, protocol.CodeBackupSourceDamaged)
+		return false, fmt.Errorf("reading topic %q partition %d: %w: %w", r.partition.Topic.Name,
+			r.partition.Partition, req.Err, protocol.CodeBackupSourceDamaged)
 	}
 	data, n := chunk.Bytes(), 0
 	if len(r.data) > 0 && len(r.data)+len(data) > backupReadBytes {
 		return true, nil
 	}
-	for rec := (wal.Record{}); n < len(data) && uint64(r.next) < r.p.Next; r.next = rec.Last() + 1 {
+	for rec := (wal.Record{}); n < len(data) && uint64(r.next) < r.partition.Next; r.next = rec.Last() + 1 {
 		n += wal.PeekRecord(data[n:], &rec)
 	}
 	r.data = append(r.data, data[:n]...)
 	return false, nil
 }
 
-func (r *recordRead) gone() error {
-	return fmt.Errorf("topic %q partition %d was deleted or trimmed after the cut: %w", r.p.Topic.Name, r.p.Partition, protocol.CodeBackupDataGone)
+func (r *recordRead) dataGoneError() error {
+	return fmt.Errorf("topic %q partition %d was deleted or trimmed after the cut: %w", r.partition.Topic.Name,
+		r.partition.Partition, protocol.CodeBackupDataGone)
 }

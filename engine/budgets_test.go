@@ -22,12 +22,12 @@ func TestBudgets_AreSharedByTheShardsOfADevice(t *testing.T) {
 func TestBudgets_ShardsOfOneDeviceScrubAtOneRate(t *testing.T) {
 	t.Parallel()
 	const shards, seconds = 4, 8
-	o, clock, disk := testOptions(t.TempDir()), &cellarTime{}, simdisk.New(simdisk.Options{})
+	o, clock, disk := testOptions(t.TempDir()), &simClock{}, simdisk.New(simdisk.Options{})
 	o.Shards, o.JournalFileBytes, o.MaxRoundBytes = shards, 512<<10, 64<<10
 	// Each read counts as a second's worth, and passes follow one another.
 	o.ScrubBytes, o.ScrubAfter, o.ScrubEvery = minScrubBytes, time.Millisecond, time.Millisecond
 	o.Clock, o.Stepped, o.Seed = clock, true, 1
-	o.OpenDevice = func() (Device, error) { return cellarDevice{disk.NewQueue()}, nil }
+	o.OpenDevice = func() (Device, error) { return simDevice{disk.NewQueue()}, nil }
 	e := mustOpen(t, o)
 	defer mustClose(t, e)
 	reads := 0

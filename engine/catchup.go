@@ -14,34 +14,36 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// catching is the control loop's side of a log that catches up in bulk. The request changes nothing, so a source that
-// does not lead, cannot read its files or is gone leaves the log intact. Only once data arrives does the node persist
-// that it discards rounds, and then discard them.
-type catching struct {
-	out      replica.StartCatchup
-	fetch    *fetch // that it serves, or nil on a follower
+// catchupReceiver is the control loop's state for a log that catches up in bulk. The request changes nothing, so a
+// source that does not lead, cannot read its files or is gone leaves the log intact. Only once data arrives does the
+// node persist its floor, and then discard the log's uncommitted rounds.
+type catchupReceiver struct {
+	request  replica.StartCatchup
+	fetch    *roundFetch // the elected node's fetch that needs this catch-up; nil on a follower
 	transfer peerwire.Transfer
 	stage    catchupStage
 	// floor is committed, and the log must not end before it.
 	floor replica.Point
-	// held are frames that have arrived before the log can take them.
-	held []heldFrame
-	// trial: the disk is nearly full, so nothing is written until the whole transfer has arrived; see tried. trialAt is
-	// when the next trial may begin, and size the bytes received. little: the trial has succeeded.
-	trial, little bool
-	trialAt       time.Duration
-	size          int64
-	file          *wal.CatchupFile
-	// again is when to repeat the request if nothing arrives, or 0.
-	again time.Duration
-	heard time.Duration
-	// note continues a catch-up that could not be persisted for lack of space. It is retried at noteAt.
-	note   func()
-	noteAt time.Duration
+	// heldFrames arrived before the log could accept them.
+	heldFrames []heldFrame
+	// trial is set while the disk is nearly full: nothing is written until the whole transfer has arrived; see
+	// onTrialFrame. smallBacklog is set once a trial has succeeded. nextTrialAt is the earliest time for another trial,
+	// and trialBytes counts the bytes received in this one.
+	trial, smallBacklog bool
+	nextTrialAt         time.Duration
+	trialBytes          int64
+	progressFile        *wal.CatchupFile
+	// retryAt is when to repeat the request if nothing arrives, or 0.
+	retryAt     time.Duration
+	lastFrameAt time.Duration
+	// afterSave continues a catch-up whose progress file could not be saved for lack of space or descriptors. The save
+	// is retried at saveRetryAt.
+	afterSave   func()
+	saveRetryAt time.Duration
 	// reclaimAt is the earliest time to ask the stores for space again.
 	reclaimAt time.Duration
-	// announceBy is when a repair stops waiting for the leader to confirm that this node is suspect.
-	announceBy time.Duration
+	// announceDeadline is when a repair stops waiting for the leader to confirm that this node is suspect.
+	announceDeadline time.Duration
 }
 
 type heldFrame struct {
@@ -52,36 +54,36 @@ type heldFrame struct {
 type catchupStage uint8
 
 const (
-	// catchupAsks: nothing is discarded yet.
-	catchupAsks catchupStage = iota
-	// catchupNotes: data has arrived, and the catch-up is being persisted.
-	catchupNotes
-	// catchupFills: the uncommitted rounds are discarded.
-	catchupFills
+	// catchupRequesting: data has been requested, and nothing is discarded yet.
+	catchupRequesting catchupStage = iota
+	// catchupPersisting: data has arrived, and the catch-up is being persisted.
+	catchupPersisting
+	// catchupReceiving: the uncommitted rounds are discarded, and frames go to the shard.
+	catchupReceiving
 )
 
-func (c *catching) drop() {
-	for _, h := range c.held {
+func (c *catchupReceiver) releaseHeldFrames() {
+	for _, h := range c.heldFrames {
 		if h.payload != nil {
 			h.payload.Release()
 		}
 	}
-	c.held = nil
+	c.heldFrames = nil
 }
 
 const (
 	// catchupRetry is how long a follower waits in silence before it asks again.
 	catchupRetry = 5 * time.Second
-	// fillPatience replaces it once everything has arrived and is being written.
-	fillPatience = time.Minute
-	// trialEvery is the pause between trials. Each costs the source at most one flow-control window.
-	trialEvery = time.Minute
-	// announceFor bounds the wait for a leader to learn that a node is suspect.
-	announceFor = 3 * time.Second
+	// catchupWriteTimeout replaces catchupRetry once everything has arrived and is being written.
+	catchupWriteTimeout = time.Minute
+	// trialInterval is the pause between trials. Each costs the source at most one flow-control window.
+	trialInterval = time.Minute
+	// suspectAnnounceTimeout bounds the wait for a leader to learn that a node is suspect.
+	suspectAnnounceTimeout = 3 * time.Second
 )
 
-// behind takes a leader's report that it no longer has in memory what this node's log needs next.
-func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
+// onBehindFrame handles a leader's report that the rounds which this node's log needs next have left its memory.
+func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 	leader, epoch := n.machine.Leader()
 	log := int(b.Log)
 	s := n.shard(log)
@@ -89,11 +91,11 @@ func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 		return
 	}
 	s.Behind(b, func() {
-		n.do(func() {
+		n.runOnLoop(func() {
 			if n.machine.State().Promised != epoch {
-				return // the log was resumed
+				return // a newer epoch has resumed the log
 			}
-			n.logs.at(log).wanted = b.Committed
+			n.logs.at(log).nextFloor = b.Committed
 			n.machine.Behind(n.now(), log)
 		})
 	})
@@ -105,11 +107,11 @@ func (n *Node) raiseFloor(log int, p replica.Point) {
 	}
 }
 
-// catchingOf returns a log's catch-up, creating it if necessary, and raises its floor.
-func (n *Node) catchingOf(log int, floor replica.Point) *catching {
+// ensureCatchup returns a log's catch-up, creating it if necessary, and raises its floor.
+func (n *Node) ensureCatchup(log int, floor replica.Point) *catchupReceiver {
 	c := n.logs.at(log).catchup
 	if c == nil {
-		c = &catching{}
+		c = &catchupReceiver{}
 		n.logs.at(log).catchup = c
 	}
 	if c.floor.Less(floor) {
@@ -125,158 +127,164 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 			"log", o.Log)
 		return
 	}
-	c := n.catchingOf(o.Log, n.logs.at(o.Log).wanted)
-	n.logs.at(o.Log).wanted = replica.Point{}
-	c.out, c.announceBy = o, n.now()+announceFor
+	c := n.ensureCatchup(o.Log, n.logs.at(o.Log).nextFloor)
+	n.logs.at(o.Log).nextFloor = replica.Point{}
+	c.request, c.announceDeadline = o, n.now()+suspectAnnounceTimeout
 	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log,
 		"leader", n.nameOf(o.Leader), "epoch", o.Epoch)
-	n.ask(o.Log, c)
+	n.requestCatchup(o.Log, c)
 }
 
-// callOff cancels a catch-up that has discarded nothing yet, because a new epoch has begun or the engine was reopened.
-func (n *Node) callOff(log int) {
+// cancelUnstartedCatchup cancels a catch-up that has discarded nothing yet, because a new epoch has begun or the engine
+// was reopened.
+func (n *Node) cancelUnstartedCatchup(log int) {
 	c := n.logs.at(log).catchup
-	if c == nil || c.stage != catchupAsks {
+	if c == nil || c.stage != catchupRequesting {
 		return
 	}
 	n.machine.CallOff(log)
 	if !n.machine.Catching(log) { // no earlier one has discarded anything either
-		c.drop()
+		c.releaseHeldFrames()
 		n.logs.at(log).catchup = nil
 	}
 }
 
-// giveUp starts discarding rounds, now that their replacement is arriving.
-func (n *Node) giveUp(log int, c *catching) {
-	c.stage = catchupNotes
+// beginDiscard persists the log's floor and then lets the shard discard its uncommitted rounds for the transfer. From
+// here on the catch-up cannot be cancelled.
+func (n *Node) beginDiscard(log int, c *catchupReceiver) {
+	c.stage = catchupPersisting
 	if c.fetch == nil {
 		n.machine.GivesUp(log)
 	}
 	n.raiseFloor(log, c.floor)
-	from := c.out.Leader
-	n.noteCatchup(log, c, func() {
-		c.stage = catchupFills
+	from := c.request.Leader
+	n.persistCatchup(log, c, func() {
+		c.stage = catchupReceiving
 		switch {
 		case n.shard(log) == nil:
-			c.drop() // it is requested again once the engine is open
-		case c.out.Leader != from:
-			n.ask(log, c)
+			c.releaseHeldFrames() // it is requested again once the engine is open
+		case c.request.Leader != from:
+			// If the source changed during the save, the held frames belong to the old one.
+			n.requestCatchup(log, c)
 		default:
-			n.fillHeld(log, c)
+			n.forwardHeldFrames(log, c)
 		}
 	})
 }
 
-// fillHeld passes the held frames to the shard.
-func (n *Node) fillHeld(log int, c *catching) {
-	n.beginFill(log, c, nil)
-	for _, h := range c.held {
-		n.shard(log).Bulk(c.out.Leader, h.frame, h.payload)
+// forwardHeldFrames passes the held frames to the shard.
+func (n *Node) forwardHeldFrames(log int, c *catchupReceiver) {
+	n.beginReceiving(log, c, nil)
+	for _, h := range c.heldFrames {
+		n.shard(log).Bulk(c.request.Leader, h.frame, h.payload)
 	}
-	c.held = nil
+	c.heldFrames = nil
 }
 
-// tried takes a frame of a trial. The source stops after one unacknowledged window, so the end arrives only if little
-// is missing. There is room for that, and it may free space: the metadata names the topics that were deleted since, and
-// their records are not sent.
-func (n *Node) tried(log int, c *catching, f heldFrame) {
-	c.held = append(c.held, f)
+// onTrialFrame buffers a frame of a trial. The source stops after one unacknowledged window, so the last frame arrives
+// only if little is missing. That much fits on a nearly full disk, and may even free space: the metadata names the
+// topics that were deleted since, and their records are not sent.
+func (n *Node) onTrialFrame(log int, c *catchupReceiver, f heldFrame) {
+	c.heldFrames = append(c.heldFrames, f)
 	if f.payload != nil {
-		c.size += int64(len(f.payload.Bytes()))
+		c.trialBytes += int64(len(f.payload.Bytes()))
 	}
 	if _, last := f.frame.(*peerwire.CatchupDone); !last {
 		return
 	}
-	if n.shards().Room() < 2*c.size-n.opts.Engine.spaceReserve() {
+	if n.shards().Room() < 2*c.trialBytes-n.opts.Engine.spaceReserve() {
 		return // something else has filled the disk
 	}
-	c.trial, c.little = false, true
+	c.trial, c.smallBacklog = false, true
 	n.log.Info("disk nearly full; continuing catch-up because the backlog is small",
-		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.size)
-	if c.stage == catchupFills {
-		n.fillHeld(log, c)
+		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.trialBytes)
+	if c.stage == catchupReceiving {
+		n.forwardHeldFrames(log, c)
 		return
 	}
-	n.giveUp(log, c)
+	n.beginDiscard(log, c)
 }
 
-// noteCatchup persists that the log's rounds will be discarded, and then calls then. It waits out a full disk.
-func (n *Node) noteCatchup(log int, c *catching, then func()) {
-	c.note = nil
+// persistCatchup durably records the log's floor and that its rounds will be discarded, and then calls then. It retries
+// while disk space or file descriptors are exhausted. Any other error counts as a disk failure.
+func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
+	c.afterSave = nil
 	failed := func(err error) {
 		err = fmt.Errorf("saving catch-up progress: %w", err)
 		transient := []error{unix.ENOSPC, unix.EDQUOT, unix.EMFILE, unix.ENFILE}
 		if !slices.ContainsFunc(transient, func(e error) bool { return errors.Is(err, e) }) {
-			n.failed(err)
+			n.reportDiskFailure(err)
 			return
 		}
 		n.log.Warn("cannot save catch-up progress: out of disk space or file descriptors; retrying",
 			logevent.CatchupSaveRetried.Attr(), "log", log, "err", err)
-		c.note, c.noteAt = then, n.now()+noteRetry
+		c.afterSave, c.saveRetryAt = then, n.now()+catchupSaveRetry
 	}
-	if c.file != nil && c.file.Err() != nil {
-		_ = c.file.Close(waiter(n.disk)) // its error is known
-		c.file = nil
+	if c.progressFile != nil && c.progressFile.Err() != nil {
+		_ = c.progressFile.Close(deviceWaiter(n.disk)) // its error is known
+		c.progressFile = nil
 	}
-	if c.file == nil {
+	if c.progressFile == nil {
 		var err error
-		if c.file, err = wal.OpenCatchupFile(waiter(n.disk), n.pool, n.shardDir(log), log); err != nil {
+		if c.progressFile, err = wal.OpenCatchupFile(deviceWaiter(n.disk), n.pool, n.shardDir(log), log); err != nil {
 			failed(err)
 			return
 		}
 	}
 	floor := n.logs.at(log).floor
-	c.file.Save(wal.CatchupState{
-		Leader: uint16(c.out.Leader), Epoch: wal.Epoch(c.out.Epoch), BegunMs: n.wallMs(),
+	c.progressFile.Save(wal.CatchupState{
+		Leader: uint16(c.request.Leader), Epoch: wal.Epoch(c.request.Epoch), BegunMs: n.wallMs(),
 		Target: wal.LogPoint{Epoch: wal.Epoch(floor.Epoch), Index: wal.LogIndex(floor.Index)},
 	}, func(err error) {
 		if err != nil {
 			failed(err)
 			return
 		}
-		n.logs.at(log).unfinished = true
+		n.logs.at(log).catchupUnfinished = true
 		then()
 	})
 }
 
-const noteRetry = time.Second
+const catchupSaveRetry = time.Second
 
 func (n *Node) shardDir(log int) string { return (&Engine{opts: n.opts.Engine}).shardDir(log) }
 
 func (n *Node) wallMs() uint64 { return n.time.clock.Ms() }
 
-// ask requests what the log lacks.
-func (n *Node) ask(log int, c *catching) {
-	if c.stage == catchupNotes {
-		return // what has arrived is taken first
+// requestCatchup starts a new transfer by sending the source the next sequence of each of the log's streams.
+func (n *Node) requestCatchup(log int, c *catchupReceiver) {
+	if c.stage == catchupPersisting {
+		return // the held frames are processed first, once the save completes
 	}
-	if l := n.logs.at(log); l.repairing && !l.unfinished && n.machine.Unannounced() && n.now() < c.announceBy {
-		// The request may make the leader find damage of its own. If it still counted on this node, it would become
-		// suspect too, and nothing could be committed.
-		c.transfer, c.again = peerwire.Transfer{}, n.now()+lookEvery
+	if l := n.logs.at(log); l.repairing && !l.catchupUnfinished && n.machine.Unannounced() &&
+		n.now() < c.announceDeadline {
+		// Wait until the leader knows that this node is suspect. The request may make the leader find damage of its
+		// own. If it still counted on this node, it would become suspect too, and nothing could be committed.
+		c.transfer, c.retryAt = peerwire.Transfer{}, n.now()+pollInterval
 		return
 	}
 	if c.trial { // the last trial did not complete
 		c.transfer = peerwire.Transfer{}
-		c.drop()
+		c.releaseHeldFrames()
 	}
-	c.little, c.size = false, 0
-	// A repair frees space as it goes.
-	c.trial = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing)
-	if c.trial && n.now() < c.trialAt {
+	c.smallBacklog, c.trialBytes = false, 0
+	// A full disk allows only a trial. A repair may start without one, because it frees space as it goes.
+	c.trial = n.disks.space.Full && (c.stage == catchupReceiving || !n.logs.at(log).repairing)
+	if c.trial && n.now() < c.nextTrialAt {
 		c.trial = false
-		c.again = n.now() + catchupRetry
+		c.retryAt = n.now() + catchupRetry
 		return
 	}
-	c.trialAt = n.now() + trialEvery
-	n.lastFetch++
-	c.drop()
-	c.transfer = peerwire.Transfer{Log: uint16(log), ID: n.lastFetch}
-	c.heard = n.now()
-	c.again = c.heard + catchupRetry
-	leader, transfer := c.out.Leader, c.transfer
-	// A fragment counts as data. It must neither make an intact log discard rounds nor keep an election alive.
-	repair := n.logs.at(log).unfinished && c.fetch == nil && !c.trial
+	c.nextTrialAt = n.now() + trialInterval
+	n.lastTransferID++
+	c.releaseHeldFrames()
+	c.transfer = peerwire.Transfer{Log: uint16(log), ID: n.lastTransferID}
+	c.lastFrameAt = n.now()
+	c.retryAt = c.lastFrameAt + catchupRetry
+	leader, transfer := c.request.Leader, c.transfer
+	// Ask for fragments of damaged records only if the log has discarded rounds already and no election depends on it.
+	// A fragment counts as data, so it would make an intact log discard rounds, or keep an election alive.
+	repair := n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.trial
 	positions := func(list []peerwire.Position) {
 		for {
 			k := min(len(list), peerwire.MaxPositions)
@@ -287,8 +295,8 @@ func (n *Node) ask(log int, c *catching) {
 			}
 		}
 	}
-	if c.stage == catchupFills && !c.trial {
-		n.beginFill(log, c, positions)
+	if c.stage == catchupReceiving && !c.trial {
+		n.beginReceiving(log, c, positions)
 		return
 	}
 	if s := n.shard(log); s != nil {
@@ -296,29 +304,30 @@ func (n *Node) ask(log int, c *catching) {
 	}
 }
 
-// beginFill makes the shard take the transfer; see shard.Shard.BeginCatchup.
-func (n *Node) beginFill(log int, c *catching, positions func([]peerwire.Position)) {
+// beginReceiving makes the shard accept the transfer's frames; see shard.Shard.BeginCatchup.
+func (n *Node) beginReceiving(log int, c *catchupReceiver, positions func([]peerwire.Position)) {
 	transfer := c.transfer
 	if s := n.shard(log); s != nil {
-		s.BeginCatchup(c.out.Leader, transfer, n.logs.at(log).floor, c.little, positions, func(err error) {
-			n.do(func() { n.filled(log, transfer, err) })
+		s.BeginCatchup(c.request.Leader, transfer, n.logs.at(log).floor, c.smallBacklog, positions, func(err error) {
+			n.runOnLoop(func() { n.onCatchupReceived(log, transfer, err) })
 		})
 	}
 }
 
-// filled ends a transfer.
-func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
+// onCatchupReceived handles the shard's result for a transfer. On success it reopens the engine to load the received
+// state, and only then marks the catch-up as finished.
+func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error) {
 	c := n.logs.at(log).catchup
 	if c == nil || c.transfer != transfer {
 		return
 	}
 	if err != nil {
-		n.interrupted(log, c, err)
+		n.scheduleCatchupRetry(log, c, err)
 		return
 	}
 	n.logs.at(log).catchup = nil
 	n.logs.at(log).repairing = false
-	if err := c.file.Close(waiter(n.disk)); err != nil {
+	if err := c.progressFile.Close(deviceWaiter(n.disk)); err != nil {
 		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log,
 			"err", err)
 	}
@@ -327,24 +336,24 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		n.reopen(len(n.engine.Load().shards))
 	}
 	n.reopener.whenOpen(func() {
-		// The log now ends after the floor.
-		if err := wal.RemoveCatchupFile(waiter(n.disk), n.shardDir(log), log); err != nil {
+		// The log now ends after the floor, so the floor need not survive a restart.
+		if err := wal.RemoveCatchupFile(deviceWaiter(n.disk), n.shardDir(log), log); err != nil {
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(),
 				"log", log, "err", err)
 		}
-		n.logs.at(log).unfinished = false
+		n.logs.at(log).catchupUnfinished = false
 		if s := n.shard(log); s != nil {
 			s.Resume()
 			n.engine.Load().coord.CatchupEnded(log)
 		}
-		n.machine.CaughtUp(n.now(), log) // a fetch that it served continues
+		n.machine.CaughtUp(n.now(), log) // a fetch that needed this catch-up continues
 	})
 }
 
-// interrupted schedules another request.
-func (n *Node) interrupted(log int, c *catching, err error) {
+// scheduleCatchupRetry abandons the current transfer and requests another in a second.
+func (n *Node) scheduleCatchupRetry(log int, c *catchupReceiver, err error) {
 	n.log.Warn("bulk catch-up was interrupted; retrying", logevent.CatchupInterrupted.Attr(), "log", log, "err", err)
-	c.again = n.now() + time.Second
+	c.retryAt = n.now() + time.Second
 	c.transfer = peerwire.Transfer{} // its remaining frames are ignored
 }
 
@@ -353,31 +362,33 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for log := range len(n.shards()) {
 		c := n.logs.at(log).catchup
-		if c != nil && c.note != nil {
-			if now >= c.noteAt {
-				n.noteCatchup(log, c, c.note)
+		if c != nil && c.afterSave != nil {
+			if now >= c.saveRetryAt {
+				n.persistCatchup(log, c, c.afterSave)
 			}
-			next = min(next, now+noteRetry)
+			next = min(next, now+catchupSaveRetry)
 		}
-		if c == nil || c.again == 0 || c.stage == catchupNotes || n.engine.Load() == nil {
+		if c == nil || c.retryAt == 0 || c.stage == catchupPersisting || n.engine.Load() == nil {
 			continue
 		}
 		n.reclaimSetAside(now, c)
 		switch {
-		case now < c.again:
-		case c.stage == catchupAsks && n.logs.at(log).unfinished && c.fetch == nil && !c.trial:
-			// The log has nothing left to lose, and its kept segments may have what the source cannot send.
-			n.giveUp(log, c)
+		case now < c.retryAt:
+		case c.stage == catchupRequesting && n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.trial:
+			// The source is silent, but an earlier catch-up has already discarded this log's rounds. Starting without
+			// data loses nothing, and the kept segments may have what the source cannot send.
+			n.beginDiscard(log, c)
 		default:
-			n.ask(log, c)
+			n.requestCatchup(log, c)
 		}
-		next = min(next, c.again)
+		next = min(next, c.retryAt)
 	}
-	return min(next, n.source.step(now))
+	return min(next, n.catchupSource.step(now))
 }
 
-// reclaimSetAside keeps a resync from filling the disk with a second copy of the data that was set aside.
-func (n *Node) reclaimSetAside(now time.Duration, c *catching) {
+// reclaimSetAside frees data that was moved aside as damaged when a non-voter runs short of space, so that its resync
+// does not need space for two copies.
+func (n *Node) reclaimSetAside(now time.Duration, c *catchupReceiver) {
 	if now < c.reclaimAt || n.machine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserve() {
 		return
 	}
@@ -387,31 +398,32 @@ func (n *Node) reclaimSetAside(now time.Duration, c *catching) {
 	}
 }
 
-func (n *Node) bulkCatchup(ev *nodeEvent) {
+func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Catchup:
 		// A newly elected node catches up from those that have promised it the epoch.
-		legitimate := n.led != 0 || n.machine.State().Candidate == ev.from
-		n.source.request(ev.from, f, legitimate, !n.logs.peek(f.Log).unfinished)
+		legitimate := n.ledEpoch != 0 || n.machine.State().Candidate == ev.from
+		n.catchupSource.onRequest(ev.from, f, legitimate, !n.logs.peek(f.Log).catchupUnfinished)
 	case *peerwire.CatchupAck:
-		n.source.acknowledged(ev.from, f)
+		n.catchupSource.onAck(ev.from, f)
 	case *peerwire.Records, *peerwire.Skip, *peerwire.Snapshot, *peerwire.CatchupDone, *peerwire.CatchupCancel:
-		n.fillFrame(ev)
+		n.receiveCatchupFrame(ev)
 	default:
 	}
 }
 
-// fillFrame hands a frame of a transfer to the log that catches up.
-func (n *Node) fillFrame(ev *nodeEvent) {
+// receiveCatchupFrame passes a transfer's frame to the shard, or holds it until the log can accept it. It clears
+// ev.payload if it takes ownership.
+func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 	t := ev.frame.Of()
 	c := n.logs.peek(t.Log).catchup
-	if c == nil || c.transfer != t || c.out.Leader != ev.from || n.shard(int(t.Log)) == nil {
+	if c == nil || c.transfer != t || c.request.Leader != ev.from || n.shard(int(t.Log)) == nil {
 		return
 	}
-	c.heard = n.now()
-	c.again = c.heard + catchupRetry
+	c.lastFrameAt = n.now()
+	c.retryAt = c.lastFrameAt + catchupRetry
 	if _, last := ev.frame.(*peerwire.CatchupDone); last && !c.trial {
-		c.again = c.heard + fillPatience
+		c.retryAt = c.lastFrameAt + catchupWriteTimeout
 	}
 	cancel, refused := ev.frame.(*peerwire.CatchupCancel)
 	switch {
@@ -419,24 +431,24 @@ func (n *Node) fillFrame(ev *nodeEvent) {
 	case refused:
 		// Asking again could keep this node elected forever, and prevent an election that does not need this peer.
 		n.failFetch(c.fetch, fmt.Errorf("the peer ended the transfer: %s", cancel.Reason))
-		if c.stage == catchupAsks {
-			return // it was called off
+		if c.stage == catchupRequesting {
+			return // failFetch has cancelled the catch-up
 		}
 	default:
-		n.machine.Fetching(c.heard, c.fetch.out.Epoch) // an election ends if nothing arrives for it
+		n.machine.Fetching(c.lastFrameAt, c.fetch.request.Epoch) // an election ends if nothing arrives for it
 	}
 	switch {
 	case c.trial && !refused:
-		n.tried(int(t.Log), c, heldFrame{ev.frame, ev.payload})
-	case c.stage == catchupFills && !c.trial:
+		n.onTrialFrame(int(t.Log), c, heldFrame{ev.frame, ev.payload})
+	case c.stage == catchupReceiving && !c.trial:
 		n.shard(int(t.Log)).Bulk(ev.from, ev.frame, ev.payload)
-	case refused && (c.stage == catchupAsks || c.trial):
-		n.interrupted(int(t.Log), c, fmt.Errorf("the leader ended the transfer: %s", cancel.Reason))
+	case refused && (c.stage == catchupRequesting || c.trial):
+		n.scheduleCatchupRetry(int(t.Log), c, fmt.Errorf("the leader ended the transfer: %s", cancel.Reason))
 		return
 	default:
-		c.held = append(c.held, heldFrame{ev.frame, ev.payload})
-		if c.stage == catchupAsks {
-			n.giveUp(int(t.Log), c)
+		c.heldFrames = append(c.heldFrames, heldFrame{ev.frame, ev.payload})
+		if c.stage == catchupRequesting {
+			n.beginDiscard(int(t.Log), c)
 		}
 	}
 	ev.payload = nil

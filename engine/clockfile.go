@@ -40,22 +40,22 @@ type timeStore interface {
 }
 
 // steppedStore is the timeStore of a stepped engine. It keeps nothing if its ClockStore is nil.
-type steppedStore struct{ to ClockStore }
+type steppedStore struct{ backing ClockStore }
 
 func (s steppedStore) load() *wallclock.Record {
-	if s.to == nil {
+	if s.backing == nil {
 		return nil
 	}
-	r, _ := wallclock.DecodeRecord(s.to.LoadTime()) // nil if nothing was stored
+	r, _ := wallclock.DecodeRecord(s.backing.LoadTime()) // nil if nothing was stored
 	return r
 }
 
 func (s steppedStore) save(r *wallclock.Record) {
-	if s.to == nil {
+	if s.backing == nil {
 		return
 	}
 	if b, err := r.Encode(); err == nil {
-		s.to.SaveTime(b)
+		s.backing.SaveTime(b)
 	}
 }
 

@@ -23,24 +23,24 @@ type Payload = peerwire.Payload
 // clusterOptions are what an engine needs to know as part of a cluster.
 type clusterOptions struct {
 	*port.Cluster
-	logs int
-	// suspect persists that a journal's end is missing, see wal.OpenOptions.
-	suspect func(error) error
-	// random makes the keys of journal files, nil for the system's.
+	logCount int
+	// markSuspect persists that a journal's end is missing; see wal.OpenOptions.
+	markSuspect func(error) error
+	// random generates the keys of journal files; nil means the system's source.
 	random func() uint64
-	// failed reports a failed disk, and damaged a log's corrupt files. Any goroutine may call them.
-	failed  func(error)
-	damaged func(log int)
+	// onDiskFailure reports a failed disk, and onLogDamaged a log's corrupt files. Any goroutine may call them.
+	onDiskFailure func(error)
+	onLogDamaged  func(log int)
 	logsKnown
 	// raiseLevel is Node.raiseLevel.
 	raiseLevel func() error
 	// clock and reads belong to the node, because they outlive an engine.
 	clock *wallclock.Clock
 	reads *delivery.Replica
-	// history is NodeOptions.HistoryBytes, or its default.
-	history int64
-	// leaving: a node that is not suspect starts without its peers for the first time.
-	leaving bool
+	// historyBytes is NodeOptions.HistoryBytes, or its default.
+	historyBytes int64
+	// leavingCluster is set when a node that is not suspect starts without its peers for the first time.
+	leavingCluster bool
 }
 
 // logsKnown is what a node knows of its logs before they are opened, by log.
@@ -49,23 +49,23 @@ type logsKnown struct {
 	floors []replica.Point
 	// unfinished marks the logs that have discarded rounds and not yet received their replacement.
 	unfinished []bool
-	// made: the logs have been opened before.
-	made bool
+	// openedBefore is false if the logs are about to be created: on a new node, or after its data was set aside.
+	openedBefore bool
 }
 
-// node returns the node's number for the metadata log, or 0 on a standalone broker.
-func (c *clusterOptions) node() uint16 {
+// nodeID returns the node's number for the metadata log, or 0 on a standalone broker.
+func (c *clusterOptions) nodeID() uint16 {
 	if c == nil {
 		return 0
 	}
 	return uint16(c.Self)
 }
 
-// behindOthers reports whether records may be here before their metadata. A bulk catch-up sends its snapshots after the
-// records. With several logs, this node may also have one log's newest rounds but lack those of the first log, which
-// holds the metadata and was committed by the other nodes.
-func (c *clusterOptions) behindOthers() bool {
-	return c != nil && (c.logs > 1 || slices.Contains(c.unfinished, true) ||
+// metadataMayLag reports whether records may be here before their metadata. A bulk catch-up sends its snapshots after
+// the records. With several logs, this node may also have one log's newest rounds but lack those of the first log,
+// which holds the metadata and was committed by the other nodes.
+func (c *clusterOptions) metadataMayLag() bool {
+	return c != nil && (c.logCount > 1 || slices.Contains(c.unfinished, true) ||
 		slices.ContainsFunc(c.floors, func(p replica.Point) bool { return p != replica.Point{} }))
 }
 

@@ -29,8 +29,8 @@ type clusterTime struct {
 	maxRoundTrip time.Duration
 
 	// Owned by the node's control loop.
-	sendAt  time.Duration
-	distant map[uint16]time.Duration // by peer, the round trip that was logged as too long
+	nextReportAt     time.Duration
+	loggedRoundTrips map[uint16]time.Duration // by peer, the last one logged as too long
 }
 
 func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *clusterTime {
@@ -38,7 +38,7 @@ func newClusterTime(o *NodeOptions, cluster *port.Cluster, log *slog.Logger) *cl
 	k := newTimekeeper(&o.Engine, log)
 	k.clustered = !cluster.Alone()
 	return &clusterTime{
-		timekeeper: k, cluster: cluster, peers: peers, distant: map[uint16]time.Duration{},
+		timekeeper: k, cluster: cluster, peers: peers, loggedRoundTrips: map[uint16]time.Duration{},
 		maxRoundTrip: cmp.Or(o.Heartbeat, replica.DefaultHeartbeat),
 	}
 }
@@ -59,13 +59,13 @@ func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	if t.stepped {
 		t.tickIfDue(now, e)
 	}
-	if hasLeader && !t.latest.Load().Confirmed {
+	if hasLeader && !t.latestStatus.Load().Confirmed {
 		t.clock.MarkInUse()
 	}
-	if now < t.sendAt {
+	if now < t.nextReportAt {
 		return
 	}
-	t.sendAt = now + wallclock.Interval
+	t.nextReportAt = now + wallclock.Interval
 	for _, id := range t.cluster.Nodes {
 		if id != t.cluster.Self {
 			t.send(id)
@@ -89,16 +89,16 @@ func (t *clusterTime) receive(from replica.NodeID, c peerwire.Clock) {
 }
 
 func (t *clusterTime) checkRoundTrips() {
-	for _, p := range t.latest.Load().Peers {
+	for _, p := range t.latestStatus.Load().Peers {
 		switch {
-		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.distant[p.ID]*5/4: // the advice must follow a rise
-			t.distant[p.ID] = p.RoundTrip
+		case p.RoundTrip > t.maxRoundTrip && p.RoundTrip > t.loggedRoundTrips[p.ID]*5/4: // log again if it rises
+			t.loggedRoundTrips[p.ID] = p.RoundTrip
 			t.log.Warn("the round trip to a node is too long for the lease settings, so an election may never finish; "+
 				"stop all nodes, raise lease_heartbeat_ms above the round trip, and lease_ms by the same factor",
 				logevent.RoundTripTooLong.Attr(), "peer", t.cluster.Name(replica.NodeID(p.ID)),
 				"round_trip", p.RoundTrip.Round(time.Millisecond), "limit", t.maxRoundTrip)
 		case p.RoundTrip != 0 && p.RoundTrip < t.maxRoundTrip/2:
-			delete(t.distant, p.ID)
+			delete(t.loggedRoundTrips, p.ID)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// busyClient notes with each answer whether a round was at the disk then.
+// busyClient records, for each response, whether a round was being written at that time.
 type busyClient struct {
 	*testClient
 	e    *Engine
@@ -33,9 +33,9 @@ func (c busyClient) CompleteRun(req uint64, frames []byte, size int) {
 	c.testClient.CompleteRun(req, frames, size)
 }
 
-// While the answers for a round go out the disk has the next one, if that is large; a small one would be written by the shard itself,
-// and the producers would wait for it.
-func TestShard_TheDiskHasTheNextRoundWhileProducersGetTheirAnswers(t *testing.T) {
+// A large next round is submitted before the responses for the previous one are sent. A small one is not, because the
+// shard would write it inline and the producers would wait for it.
+func TestShard_SubmitsALargeRoundBeforeResponding(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
@@ -46,8 +46,8 @@ func TestShard_TheDiskHasTheNextRoundWhileProducersGetTheirAnswers(t *testing.T)
 		{"small", 1 << 10, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			at := &cellarTime{now: time.Second}
-			w := openCellar(t, t.TempDir(), at, newCellarDisk(1, at))
+			at := &simClock{now: time.Second}
+			w := openStepped(t, t.TempDir(), at, newSimDisk(1, at))
 			topic := w.topic("t", 1)
 			c := busyClient{w.c, w.e, map[uint64]bool{}}
 			publish := func(size int) uint64 {
@@ -63,7 +63,7 @@ func TestShard_TheDiskHasTheNextRoundWhileProducersGetTheirAnswers(t *testing.T)
 			if w.answered(first) {
 				t.Fatal("the first round didn't take any time")
 			}
-			if !w.until(time.Minute, func() bool { return w.answered(second) }) {
+			if !w.runUntil(time.Minute, func() bool { return w.answered(second) }) {
 				t.Fatal("the second publish is never answered")
 			}
 			if c.busy[first] != tt.busy {

@@ -144,7 +144,7 @@ func flipValue(file, value []byte) []byte {
 
 func cutAtValue(file, value []byte) []byte { return file[:bytes.Index(file, value)] }
 
-func awaitCure(t *testing.T, e *Engine, dir string) {
+func awaitQuarantineEnd(t *testing.T, e *Engine, dir string) {
 	t.Helper()
 	await.Until(t, "the quarantine ends", func() error {
 		shard.Hooks(e.shards[0]).Sweep()
@@ -222,7 +222,7 @@ func TestEngine_ADamagedParcelAffectsOnlyItsTopic(t *testing.T) {
 
 			e = mustOpen(t, o)
 			newPeer(t, e).remove("a")
-			awaitCure(t, e, dir)
+			awaitQuarantineEnd(t, e, dir)
 			add("f")
 			mustClose(t, e)
 			e = mustOpen(t, o)
@@ -256,7 +256,7 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 	receive("before")
 	await.True(t, "the damage is reported", func() bool { return e.checkIntact() != nil })
 	newPeer(t, e).remove("a")
-	awaitCure(t, e, dir)
+	awaitQuarantineEnd(t, e, dir)
 	receive("after")
 }
 

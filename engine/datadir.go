@@ -60,8 +60,8 @@ func (o *Options) dataFiles(patterns ...string) (paths []string) {
 	return paths
 }
 
-// checkVersions refuses a data directory that holds an intact file of a newer release. It covers all shards before any is recovered,
-// because recovery writes, and because damage in one file must not make a node set a newer file aside.
+// checkVersions refuses a data directory that holds an intact file of a newer release. It covers all shards before any
+// is recovered, because recovery writes, and because damage in one file must not make a node set a newer file aside.
 func (o *Options) checkVersions() error {
 	if err := o.checkRestore(); err != nil {
 		return err
@@ -88,7 +88,8 @@ func newestSnapshot(kind wal.SnapshotKind) uint8 {
 	return coord.NewestSnapshot(kind)
 }
 
-// versionGuard ends a recovery at a metadata or ledger record of a newer release, which would otherwise count as malformed.
+// versionGuard ends a recovery at a metadata or ledger record of a newer release, which would otherwise count as
+// malformed.
 type versionGuard struct{ recovery }
 
 func (g versionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error {
@@ -98,8 +99,8 @@ func (g versionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bool) er
 	return g.recovery.Record(s, r, fromJournal)
 }
 
-// removeCopyOnWrite makes sure that journal and state files can be overwritten on a full disk, or warns. New files get this from
-// ring.InPlace; existing ones may predate it, or have been copied or restored.
+// removeCopyOnWrite makes sure that journal and state files can be overwritten on a full disk, or warns. New files get
+// this from ring.InPlace; existing ones may predate it, or have been copied or restored.
 func (o *Options) removeCopyOnWrite(log *slog.Logger) {
 	var replaced int
 	var failures []error

@@ -38,7 +38,8 @@ func treeState(t *testing.T, dir string) map[string]string {
 	return state
 }
 
-// newerFile locates a version byte, and the CRC-32C at crcAt that covers the rest of the bytes from..to (0: the file's end).
+// newerFile locates a version byte, and the CRC-32C at crcAt that covers the rest of the bytes from..to (0: the file's
+// end).
 type newerFile struct {
 	pattern                    string
 	versionAt, crcAt, from, to int
@@ -115,7 +116,7 @@ func TestNode_DataSeveralVersionsAheadIsNotSetAside(t *testing.T) {
 	c := newTrio(t, nil)
 	c.commit(protocol.Pub{TopicID: c.declare("orders", 1).TopicID, Value: []byte("x")})
 	id, _ := followers(c.leader())
-	c.tellsTheSame("before", id)
+	c.awaitInSync("before", id)
 	c.stop(id)
 	dir := c.dirs[id]
 	open := func() error { _, err := c.open(id); return err }

@@ -7,8 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A message with a delay is stored, and recognised, like any other. Groups get it in its time, also what a restart reads back.
-func TestEngine_DelayedMessagesComeInTheirTime(t *testing.T) {
+// A message with a delay is stored, and recognised, like any other. Groups get it in its time, also what a restart
+// reads back.
+func TestEngine_DelayedMessagesAreDeliveredWhenDue(t *testing.T) {
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)

@@ -5,11 +5,11 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// Device is the disk as one goroutine of the engine uses it. *ring.Ring is one; tests and simulations bring their own.
+// Device is one goroutine's access to the disk. *ring.Ring implements it; tests and simulations supply their own.
 type Device = runloop.Device
 
-// waiter lets synchronous code block on a device.
-func waiter(d Device) runloop.Waiter { return runloop.Waiter{Device: d} }
+// deviceWaiter lets synchronous code block on a device.
+func deviceWaiter(d Device) runloop.Waiter { return runloop.Waiter{Device: d} }
 
 // runOp submits an operation and waits for it.
 func runOp(d Device, op ring.Op) (*ring.Op, error) {
@@ -17,7 +17,7 @@ func runOp(d Device, op ring.Op) (*ring.Op, error) {
 	op.Done = func(*ring.Op) { done = true }
 	d.Submit(&op)
 	for !done {
-		if err := waiter(d).WaitOne(); err != nil {
+		if err := deviceWaiter(d).WaitOne(); err != nil {
 			return &ring.Op{}, err
 		}
 	}
@@ -35,7 +35,7 @@ func (e *Engine) openDevice() (Device, error) {
 		return nil, err
 	}
 	e.mu.Lock()
-	e.backend, e.reason = d.Backend(), d.Reason()
+	e.backend, e.backendReason = d.Backend(), d.Reason()
 	e.mu.Unlock()
 	return d, nil
 }

@@ -69,9 +69,9 @@ func waitForTopicDirs(t testing.TB, o Options, topics ...uint16) {
 	})
 }
 
-// TestEngine_DeletionGoesOnAfterACrash: the metadata knows that a topic is deleted, the stores die before they have moved
-// its files. The next start removes them, in every journal, and finds nothing wrong with them.
-func TestEngine_DeletionGoesOnAfterACrash(t *testing.T) {
+// TestEngine_DeletionResumesAfterACrash: the metadata knows that a topic is deleted, the stores die before they have
+// moved its files. The next start removes them, in every journal, and finds nothing wrong with them.
+func TestEngine_DeletionResumesAfterACrash(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 2
@@ -107,8 +107,8 @@ func TestEngine_DeletionGoesOnAfterACrash(t *testing.T) {
 	mustClose(t, e)
 }
 
-// TestEngine_RefusesPublishesBehindTheDeletionOfTheirTopic: they were checked while the topic was there.
-func TestEngine_RefusesPublishesBehindTheDeletionOfTheirTopic(t *testing.T) {
+// TestEngine_RefusesPublishesAfterTopicDeletion: they were checked while the topic was there.
+func TestEngine_RefusesPublishesAfterTopicDeletion(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 2

@@ -37,19 +37,20 @@ import (
 // ringEntries is the depth of each ring. A shard has a few operations in flight, a store up to a few hundred.
 const ringEntries = 256
 
-// maxFileRanges bounds a shard's descriptors that are out for sendfile. Further readers get buffers.
+// maxFileRanges bounds the file descriptors that a shard shares with connections for sendfile. Further readers get
+// buffers.
 const maxFileRanges = 16
 
 // Engine is a running broker. Create it with Open, end it with Close.
 type Engine struct {
-	beginnings beginnings
+	partitionStarts partitionStarts
 
-	opts    Options
-	log     *slog.Logger
-	started time.Time
-	epoch   atomic.Uint32 // wal.Epoch; in a cluster the leader's
-	backend string
-	reason  string
+	opts          Options
+	log           *slog.Logger
+	started       time.Time
+	epoch         atomic.Uint32 // wal.Epoch; in a cluster the leader's
+	backend       string
+	backendReason string
 
 	pools  []*ring.Pool
 	shards shard.Set
@@ -60,29 +61,29 @@ type Engine struct {
 	// budgets limit the background work of each shard.
 	budgets []*throttle.Device
 	// backups serves BACKUP.
-	backups *backups
+	backups *backupServer
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
 	layout   layout
 	identity identity
 	// sleepers are the coordinator's and then each delivery loop's; nil with Options.Stepped.
 	sleepers []*ring.Sleeper
 
-	stopCoord  context.CancelFunc
-	coordBegun bool // of a stepped engine
-	coordNap   runloop.Nap
-	coordDone  chan struct{}
+	stopCoord    context.CancelFunc
+	coordStarted bool // used only by a stepped engine
+	coordNap     runloop.Nap
+	coordDone    chan struct{}
 
 	mu      sync.Mutex
-	failure error // first of a shard, a store or the coordinator
+	failure error // the first failure of a shard, a store or the coordinator
 	closed  bool
-	// scrubbedBefore counts the scrubs of the node's earlier engines. It is set before others see the engine.
-	scrubbedBefore []wal.ScrubStats
+	// earlierScrubStats counts the scrubs of the node's earlier engines. It is set before others see the engine.
+	earlierScrubStats []wal.ScrubStats
 	// dedupLost says why recovery found the producers' windows incomplete. It is set before others see the engine.
 	dedupLost error
-	// quarantined is what is not served because its files are damaged.
+	// quarantined lists the streams that are not served because their files are damaged.
 	quarantined []wal.QuarantineReport
-	// unserved is the set of quarantined partitions, or nil. It is replaced, never changed.
-	unserved atomic.Pointer[map[wal.StreamID]struct{}]
+	// quarantinedPartitions is the same for partitions only, as a set, or nil. It is replaced, never modified.
+	quarantinedPartitions atomic.Pointer[map[wal.StreamID]struct{}]
 }
 
 // Open recovers the data directory and starts the broker's goroutines. It returns once requests can be served. The
@@ -99,7 +100,7 @@ func Open(opts Options) (*Engine, error) {
 	var journals int
 	var reads *delivery.Replica
 	if c := opts.cluster; c != nil {
-		journals, e.clock, reads = c.logs, c.clock, c.reads // the cluster has agreed on the number
+		journals, e.clock, reads = c.logCount, c.clock, c.reads // the cluster has agreed on the number
 	} else {
 		if err := e.openStandalone(); err != nil {
 			return nil, err
@@ -113,7 +114,7 @@ func Open(opts Options) (*Engine, error) {
 		return nil, err
 	}
 	e.shards = make(shard.Set, journals)
-	log, store := e.shards.Ports(e.place, e.beginnings.raise)
+	log, store := e.shards.Ports(e.shardIndex, e.partitionStarts.raise)
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseLevel,
 		ClusterID:               func() [16]byte { return e.identity.handshake().ClusterID },
@@ -125,7 +126,7 @@ func Open(opts Options) (*Engine, error) {
 		Sleeper:                 sleeper,
 		LoopSleepers:            loopSleepers,
 		LoopStarted:             func(int) { runloop.Dedicate("delivery") },
-		NodeID:                  opts.cluster.node(),
+		NodeID:                  opts.cluster.nodeID(),
 		Standby:                 opts.cluster != nil,
 		Alone:                   opts.cluster != nil && opts.cluster.Alone(),
 		PartitionDefaultCount:   opts.PartitionDefaultCount,
@@ -143,12 +144,12 @@ func Open(opts Options) (*Engine, error) {
 		Latency:                 opts.Latency,
 		Now:                     e.now,
 		WallMs:                  e.wallMs,
-	}, log, store, e.place, journals)
+	}, log, store, e.shardIndex, journals)
 	e.budgets = opts.deviceBudgets(journals)
 	cfg := &shard.Config{
 		Env: runloop.Env{Log: e.log, Now: e.now, WallMs: e.wallMs, OpenDevice: e.openDevice, Stepped: opts.Stepped},
 		Pin: opts.PinShards, SpaceReserve: opts.spaceReserve(), MaxPending: opts.maxStorePending(), Epoch: &e.epoch,
-		Coordinator: e.coord, Failed: e.failed, Quarantined: e.foundDamage, Dropped: e.liftQuarantine,
+		Coordinator: e.coord, Failed: e.recordFailure, Quarantined: e.onDamageFound, Dropped: e.liftQuarantine,
 		Latency: opts.Latency, Paced: opts.CommitInterval > 0, Budgets: e.budgets,
 	}
 	for i := range journals {
@@ -156,11 +157,11 @@ func Open(opts Options) (*Engine, error) {
 		e.shards[i] = shard.New(i, cfg)
 	}
 	if err := e.withVolumes(func(v volumes) error { return v.around(journals, e.recover) }); err != nil {
-		e.abandon()
+		e.abortOpen()
 		return nil, err
 	}
 	if err := e.start(); err != nil {
-		e.abandon()
+		e.abortOpen()
 		return nil, err
 	}
 	if e.timekeeper != nil {
@@ -179,7 +180,7 @@ func (e *Engine) start() error {
 	}
 	if e.opts.Stepped {
 		e.coord.Begin()
-		e.coordBegun = true
+		e.coordStarted = true
 		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -188,7 +189,7 @@ func (e *Engine) start() error {
 		runloop.Dedicate("coordinator")
 		defer close(e.coordDone)
 		if err := e.coord.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
-			e.failed(fmt.Errorf("coordinator: %w", err))
+			e.recordFailure(fmt.Errorf("coordinator: %w", err))
 		}
 	}()
 	return nil
@@ -232,8 +233,8 @@ func (e *Engine) retirePools() {
 	}
 }
 
-// abandon stops the goroutines of an Open that failed.
-func (e *Engine) abandon() {
+// abortOpen stops the goroutines of an Open that failed.
+func (e *Engine) abortOpen() {
 	if e.opts.Stepped {
 		_ = e.closeStepped()
 		return
@@ -243,8 +244,9 @@ func (e *Engine) abandon() {
 	e.retirePools()
 }
 
-// failed records the first failure for the health check, and makes the coordinator refuse what cannot be committed.
-func (e *Engine) failed(err error) {
+// recordFailure records the first failure for the health check, and makes the coordinator refuse what cannot be
+// committed.
+func (e *Engine) recordFailure(err error) {
 	e.mu.Lock()
 	first := e.failure == nil
 	if first {
@@ -254,7 +256,7 @@ func (e *Engine) failed(err error) {
 	if first {
 		e.coord.LogFailed(err.Error())
 		if c := e.opts.cluster; c != nil {
-			c.failed(err)
+			c.onDiskFailure(err)
 		}
 	}
 }
@@ -266,7 +268,7 @@ func (e *Engine) Err() error {
 	return e.failure
 }
 
-// now is the monotonic time since the engine was opened; wallMs the broker's time in Unix milliseconds.
+// now returns the monotonic time since the engine was opened, or that of Options.Clock.
 func (e *Engine) now() time.Duration {
 	if c := e.opts.Clock; c != nil {
 		return c.Now()
@@ -274,10 +276,11 @@ func (e *Engine) now() time.Duration {
 	return time.Since(e.started)
 }
 
+// wallMs returns the broker's time in Unix milliseconds.
 func (e *Engine) wallMs() uint64 { return e.clock.Ms() }
 
-// place says which journal a partition lives in. It never changes for a data directory.
-func (e *Engine) place(topic, partition uint16) int {
+// shardIndex returns the shard that stores a partition. The result never changes for a data directory.
+func (e *Engine) shardIndex(topic, partition uint16) int {
 	return placement(topic, partition, len(e.shards))
 }
 
@@ -286,7 +289,7 @@ func placement(topic, partition uint16, journals int) int {
 }
 
 func (e *Engine) shardOf(topic, partition uint16) *shard.Shard {
-	return e.shards[e.place(topic, partition)]
+	return e.shards[e.shardIndex(topic, partition)]
 }
 
 // Stopping announces that the connections are about to be closed for a shutdown, so that their unacknowledged messages

@@ -310,7 +310,7 @@ func TestEngine_DuplicateWaitsForTheFirst(t *testing.T) {
 	}
 }
 
-func TestEngine_RoutesByKeyProducerAndTurn(t *testing.T) {
+func TestEngine_RoutesByKeyProducerAndRoundRobin(t *testing.T) {
 	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	defer mustClose(t, e)
@@ -405,7 +405,7 @@ func TestEngine_StatsAndHealth(t *testing.T) {
 	}
 }
 
-// flush hands over what an intake has, as an event loop does.
+// flush submits an Ingress's requests, as an event loop does.
 func flush(in interface {
 	Flush() (lend bool)
 	Lend()
@@ -428,7 +428,7 @@ func confirmation(t testing.TB, payload []byte) (m protocol.Notice, frame []byte
 }
 
 // A node of a cluster opens one engine after the other: none may leave its memory behind.
-func TestEngine_GivesItsMemoryBack(t *testing.T) {
+func TestEngine_CloseReleasesMemory(t *testing.T) {
 	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	p := newPeer(t, e)

@@ -24,8 +24,8 @@ import (
 type faults struct {
 	// free replaces the free bytes of the file system, where it is not zero.
 	free atomic.Int64
-	// usual is what free is while the disk is not to be full.
-	usual int64
+	// normalFree is the value of free while the disk is not meant to be full.
+	normalFree int64
 	// held keeps operations that fail from ending.
 	held atomic.Bool
 
@@ -40,7 +40,7 @@ func (f *faults) set(check func(op *ring.Op) error) {
 	f.check = check
 }
 
-func (f *faults) of(op *ring.Op) error {
+func (f *faults) errorFor(op *ring.Op) error {
 	f.mu.Lock()
 	check := f.check
 	f.mu.Unlock()
@@ -50,8 +50,8 @@ func (f *faults) of(op *ring.Op) error {
 	return check(op)
 }
 
-// late is an error of an operation that was carried out all the same.
-type late struct{ error }
+// errAfterSuccess is an error reported for an operation that was nevertheless carried out.
+type errAfterSuccess struct{ error }
 
 // faultDevice is a ring that fails the operations that its faults name. Like a ring it belongs to one goroutine.
 type faultDevice struct {
@@ -88,8 +88,8 @@ func (d *faultDevice) submitInline() {
 	}
 }
 
-// then has f change what comes of an operation.
-func then(op *ring.Op, f func(op *ring.Op)) {
+// interceptCompletion lets f change an operation's result before its callback runs.
+func interceptCompletion(op *ring.Op, f func(op *ring.Op)) {
 	done := op.Done
 	op.Done = func(op *ring.Op) {
 		op.Done = done
@@ -98,20 +98,20 @@ func then(op *ring.Op, f func(op *ring.Op)) {
 	}
 }
 
-// fails gives op its error. It reports false if op is to be carried out, for a late error as well.
+// fails sets op's error and reports true if op must not be carried out. With errAfterSuccess it is carried out.
 func (d *faultDevice) fails(op *ring.Op) bool {
-	err := d.f.of(op)
+	err := d.f.errorFor(op)
 	if err == nil {
 		return false
 	}
-	l := late{}
+	l := errAfterSuccess{}
 	isLate := errors.As(err, &l)
 	if isLate {
 		err = l.error
 	}
 	failure := &ring.OpError{Kind: op.Kind, Path: op.Path, FD: op.FD, Off: op.Off, Err: err}
 	if isLate {
-		then(op, func(op *ring.Op) { op.Err = failure })
+		interceptCompletion(op, func(op *ring.Op) { op.Err = failure })
 		return false
 	}
 	op.N, op.Err = 0, failure
@@ -125,7 +125,7 @@ func (d *faultDevice) submit(op *ring.Op) {
 		return
 	}
 	if op.Kind == ring.StatFS {
-		then(op, func(op *ring.Op) {
+		interceptCompletion(op, func(op *ring.Op) {
 			if free := d.f.free.Load(); free != 0 && op.Err == nil {
 				op.Size = free
 			}
@@ -177,7 +177,7 @@ func openFaulty(t testing.TB) (f *faults, o Options, e *Engine, p *peer, topic u
 	return f, o, e, p, p.declare("t", 1).TopicID
 }
 
-// publishUntilRefused publishes on, behind from messages, until a publish is refused. It returns how many there are then.
+// publishUntilRefused continues after from messages until a publish is refused, and returns the new total.
 func (p *peer) publishUntilRefused(topic uint16, from int) (acked int, err error) {
 	p.t.Helper()
 	for acked = from; err == nil; {
@@ -376,7 +376,7 @@ func TestEngine_FailedJournalWriteStopsAcknowledging(t *testing.T) {
 	checkAll(t, o, "t", acked+n)
 }
 
-// isRound tells the write of a round from that of the mark, which may come at any time.
+// isRound distinguishes the write of a round from that of the mark, which may come at any time.
 func isRound(op *ring.Op) bool { return op.Kind == ring.WriteSync && !isMark(op) }
 
 // isSmallRound reports whether op is a journal write that blocks its thread unless the disk counts as slow. An
@@ -390,14 +390,15 @@ func isMark(op *ring.Op) bool {
 	return op.Kind == ring.WriteSync && bytes.HasPrefix(op.Buf, []byte("MMJM"))
 }
 
-// What the disk says of a write may be wrong. The message is stored after the next start then, and the broker knows its producer.
+// What the disk says of a write may be wrong. The message is stored after the next start then, and the broker knows its
+// producer.
 func TestEngine_AFailedWriteThatIsOnTheDiskKeepsItsProducersWindow(t *testing.T) {
 	t.Parallel()
 	f, o, e, p, topic := openFaulty(t)
 	p.publishOne(topic, 7, 1)
 	f.set(func(op *ring.Op) error {
 		if isRound(op) {
-			return late{unix.EIO}
+			return errAfterSuccess{unix.EIO}
 		}
 		return nil
 	})
@@ -672,9 +673,9 @@ func (c *countingClient) CompleteRun(req uint64, frames []byte, size int) {
 	}
 }
 
-// TestEngine_SpaceReserveHoldsBetweenLooks: the free space is looked up once, and what is written afterwards counts
-// nevertheless: a burst must not eat the reserve.
-func TestEngine_SpaceReserveHoldsBetweenLooks(t *testing.T) {
+// TestEngine_SpaceReserveHoldsBetweenSpaceChecks: the free space is looked up once, and what is written afterwards
+// counts nevertheless: a burst must not eat the reserve.
+func TestEngine_SpaceReserveHoldsBetweenSpaceChecks(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	var f faults
@@ -705,8 +706,8 @@ func TestEngine_SpaceReserveHoldsBetweenLooks(t *testing.T) {
 	t.Errorf("%d KiB were stored where there was room for %d", stored, room>>10)
 }
 
-// What is kept for consumers goes where new rounds find no memory. It is much more than the messages: a slab stays as long as one of its
-// rounds does.
+// The tail cache is evicted when new rounds find no memory. It holds much more than its messages, because a slab stays
+// as long as one of its rounds does.
 func TestEngine_RoundsKeptForConsumersLeaveRoomForNewOnes(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
@@ -732,7 +733,8 @@ func TestEngine_RoundsKeptForConsumersLeaveRoomForNewOnes(t *testing.T) {
 	publish(41)
 }
 
-// A topic of thousands of partitions is a record in the metadata: files are made for the partitions that are written to.
+// A topic of thousands of partitions is a record in the metadata: files are made for the partitions that are written
+// to.
 func TestEngine_ThousandsOfPartitionsAreMadeWithFewDiskOperations(t *testing.T) {
 	t.Parallel()
 	const partitions, most = 9000, 1000

@@ -10,9 +10,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A feature level takes effect in two steps. First every node persists it where older binaries look before they touch anything else: layout.json
-// on a standalone broker, replica.mmrs in a cluster (see replica/level.go). Then the coordinator commits it to the metadata log. The mutation alone
-// would not do, because other journals can overtake the one that holds the metadata.
+// A feature level takes effect in two steps. First every node persists it where older binaries look before they touch
+// anything else: layout.json on a standalone broker, replica.mmrs in a cluster (see replica/level.go). Then the
+// coordinator commits it to the metadata log. The mutation alone would not do, because other journals can overtake the
+// one that holds the metadata.
 
 // maxLevel returns the highest feature level that the broker offers.
 func (o *Options) maxLevel() uint16 {
@@ -80,7 +81,8 @@ func (n *Node) FeatureLevels() []replica.LevelReport {
 	return reports[:len(n.cluster.Nodes)]
 }
 
-// raiseLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine may call it.
+// raiseLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine may
+// call it.
 func (n *Node) raiseLevel() error {
 	target := n.opts.Engine.maxLevel()
 	reports := n.FeatureLevels()
@@ -98,6 +100,6 @@ func (n *Node) raiseLevel() error {
 				target, n.nameOf(r.Node), r.Supported, protocol.CodeFeatureNotEnabled)
 		}
 	}
-	n.do(func() { n.machine.RaiseLevel(n.now()) })
+	n.runOnLoop(func() { n.machine.RaiseLevel(n.now()) })
 	return nil
 }

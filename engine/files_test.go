@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// TestEngine_OutOfDescriptorsLosesNothing lets the opening of segments fail for want of descriptors under load: publishes
-// go on, and so do the segments when there are descriptors again.
+// TestEngine_OutOfDescriptorsLosesNothing lets the opening of segments fail for want of descriptors under load:
+// publishes go on, and so do the segments when there are descriptors again.
 func TestEngine_OutOfDescriptorsLosesNothing(t *testing.T) {
 	t.Parallel()
 	f, o, e, p, topic := openFaulty(t)
@@ -51,7 +51,7 @@ func TestEngine_OpenFilesAreShared(t *testing.T) {
 		{8192, 4, 2048}, {1 << 20, 1, wal.DefaultMaxOpenFiles},
 	} {
 		e := &Engine{opts: Options{MaxOpenFiles: c.limit}, shards: make(shard.Set, c.stores)}
-		if got := e.openFiles(); got != c.want {
+		if got := e.openFilesPerStore(); got != c.want {
 			t.Errorf("%d descriptors for %d stores: %d each, want %d", c.limit, c.stores, got, c.want)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// fullDisk fails everything that could need space that isn't allocated yet, as a disk does that something else has filled.
-// Rounds, marks and checkpoint tables are written over what is there.
+// fullDisk fails everything that could need space that isn't allocated yet, as a disk does that something else has
+// filled. Rounds, marks and checkpoint tables are written over what is there.
 func fullDisk(op *ring.Op) error {
 	switch op.Kind {
 	case ring.Write, ring.Allocate, ring.Mkdir:
@@ -29,9 +29,9 @@ func fullDisk(op *ring.Op) error {
 	return nil
 }
 
-// TestEngine_StartsOnAFullDisk starts on what a crash has left, with everything in the journal and no space to write any of
-// it to segments: it is delivered and acknowledged, publishes are refused, an orderly stop loses nothing either, and all
-// goes on by itself when there is space.
+// TestEngine_StartsOnAFullDisk starts on what a crash has left, with everything in the journal and no space to write
+// any of it to segments: it is delivered and acknowledged, publishes are refused, an orderly stop loses nothing either,
+// and all goes on by itself when there is space.
 func TestEngine_StartsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	const messages = 300
@@ -80,8 +80,8 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 	}
 }
 
-// Acknowledgements have a part of the journal for themselves. When that is used up, too, they are refused instead of waiting for ever, and
-// count when there is space again.
+// Acknowledgements have a part of the journal for themselves. When that is used up, too, they are refused instead of
+// waiting for ever, and count when there is space again.
 func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
@@ -109,7 +109,8 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 	mustClose(t, e)
 }
 
-// crashedWithEverythingInTheJournal returns the options of a broker that was killed before it wrote anything to a segment.
+// crashedWithEverythingInTheJournal returns the options of a broker that was killed before it wrote anything to a
+// segment.
 func crashedWithEverythingInTheJournal(t *testing.T, messages int) Options {
 	f, o, e, p, topic := openFaulty(t)
 	thaw := make(chan struct{})

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// futureSlack is how far ahead a timestamp may be without being reported. Such an error soon ends by itself.
-	futureSlack = time.Minute
+	// futureTolerance is how far ahead a timestamp may be without being reported. Such an error soon ends by itself.
+	futureTolerance = time.Minute
 	// futureScanEvery is how often the partitions are checked.
 	futureScanEvery = 10 * time.Second
 )
@@ -37,7 +37,7 @@ type futureTopics struct {
 
 // scan asks every shard. The results arrive later.
 func (f *futureTopics) scan(e *Engine) {
-	limitMs := e.wallMs() + uint64(futureSlack.Milliseconds())
+	limitMs := e.wallMs() + uint64(futureTolerance.Milliseconds())
 	for i, s := range e.shards {
 		s.FindFuture(limitMs, func(found []shard.FuturePartition) {
 			newest := map[string]uint64{}

@@ -13,10 +13,11 @@ const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | 
 	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails |
 	protocol.FeatureIdentify | protocol.FeatureResume
 
-// identity is what a broker tells clients when they connect. One goroutine updates it, and any may read it.
+// identity is the feature level and cluster id that a broker reports to connecting clients. One goroutine updates it,
+// and any may read it.
 //
-// Its level counts as soon as every node has persisted it, a moment before it is committed. Otherwise the first clients of a new broker would
-// negotiate the base level for the life of their connections.
+// The level is reported as soon as every node has persisted it, a moment before it is committed. Otherwise the first
+// clients of a new broker would negotiate the base level for the life of their connections.
 type identity struct {
 	current atomic.Pointer[protocol.ConnectResult]
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// TestEngine_AFlushThatHangsTakesNoMoreMemory floods a broker whose journal's flush hangs: what has no place is refused at once, the rest
-// waits within the bounds there are, and is stored when the disk goes on.
+// TestEngine_AFlushThatHangsTakesNoMoreMemory floods a broker whose journal's flush hangs: what has no place is refused
+// at once, the rest waits within the bounds there are, and is stored when the disk goes on.
 func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
 	o := testOptions(t.TempDir())
 	var f faults
@@ -42,7 +42,8 @@ func TestEngine_AFlushThatHangsTakesNoMoreMemory(t *testing.T) {
 		}
 	}
 	p.c.mu.Unlock()
-	// What waits in front of the shard, the round at the disk and the one that gathers, and what was on its way when the bound was reached.
+	// The limit covers the shard's queue, the round being written, the round being filled, and requests that were in
+	// transit when the bound was reached.
 	if most := maxQueuedBytes/size + 16; waiting == 0 || waiting > most {
 		t.Errorf("%d of %d publishes of a MiB wait, at most %d may", waiting, sent, most)
 	}

@@ -20,7 +20,7 @@ const (
 
 // steadyLoad is a stepped broker with one partition, a publisher and a streaming consumer.
 type steadyLoad struct {
-	*cellar
+	*steppedBroker
 	id        uint16
 	publisher *testClient
 	sent      time.Duration // the last publish
@@ -28,11 +28,11 @@ type steadyLoad struct {
 
 func newSteadyLoad(t *testing.T) *steadyLoad {
 	t.Helper()
-	at := &cellarTime{}
+	at := &simClock{}
 	disk := simdisk.New(simdisk.Options{
 		Seed: 1, Now: at.Now, Latency: func(*ring.Op, *rand.Rand) time.Duration { return holdFlush },
 	})
-	l := &steadyLoad{cellar: openCellar(t, t.TempDir(), at, disk), publisher: newTestClient()}
+	l := &steadyLoad{steppedBroker: openStepped(t, t.TempDir(), at, disk), publisher: newTestClient()}
 	t.Cleanup(func() { mustClose(t, l.e) })
 	l.id = l.topic("t", 1)
 	l.subscribe("g")
@@ -49,9 +49,9 @@ func (l *steadyLoad) subscribe(group string) {
 	l.pass(10 * time.Millisecond)
 }
 
-func (l *steadyLoad) pass(d time.Duration) { l.until(d, func() bool { return false }) }
+func (l *steadyLoad) pass(d time.Duration) { l.runUntil(d, func() bool { return false }) }
 
-func (l *steadyLoad) stats() ShardStats { return l.e.shardStats(l.e.place(l.id, 0)) }
+func (l *steadyLoad) stats() ShardStats { return l.e.shardStats(l.e.shardIndex(l.id, 0)) }
 
 // next publishes a message gap after the previous one, and returns its delivery, which must take one flush.
 func (l *steadyLoad) next(gap time.Duration) *protocol.Msg {
@@ -60,7 +60,7 @@ func (l *steadyLoad) next(gap time.Duration) *protocol.Msg {
 	l.sent, l.msgs = l.time.now, nil
 	l.in.Publish(l.publisher, l.publisher.request(), &protocol.Pub{TopicID: l.id, Value: []byte("x")})
 	flush(l.in)
-	if !l.until(holdFlush, func() bool { return len(l.msgs) > 0 }) {
+	if !l.runUntil(holdFlush, func() bool { return len(l.msgs) > 0 }) {
 		l.t.Fatal("a delivery took longer than one flush")
 	}
 	return &l.msgs[0]
@@ -117,7 +117,7 @@ func (l *steadyLoad) hold(n int) (req uint64, spare *protocol.Msg) {
 
 func (l *steadyLoad) confirmedWithin(d time.Duration, req uint64) {
 	l.t.Helper()
-	if !l.until(d, func() bool { return l.answered(req) }) {
+	if !l.runUntil(d, func() bool { return l.answered(req) }) {
 		l.t.Fatalf("the ACK is not confirmed within %v", d)
 	}
 	if _, err := l.c.answer(l.t, req); err != nil {
@@ -192,7 +192,7 @@ func TestHold_EndsForWhatCannotWait(t *testing.T) {
 func TestHold_EndsForAMetadataChange(t *testing.T) {
 	t.Parallel()
 	l := newSteadyLoad(t)
-	if l.e.place(l.id, 0) != 0 { // the first journal has the metadata
+	if l.e.shardIndex(l.id, 0) != 0 { // the first journal has the metadata
 		l.id = l.topic("u", 1)
 		l.subscribe("h")
 	}
@@ -226,7 +226,7 @@ func (c *manualClock) WallMs() uint64     { return uint64(1_800_000_000_000 + c.
 // Inline turns begin the holds, and the sleeping goroutine must end the last one.
 func TestHold_WorksWithInlineTurns(t *testing.T) {
 	t.Parallel()
-	o, executed, _ := lendingOptions(t.TempDir())
+	o, executed, _ := inlineOptions(t.TempDir())
 	clock := new(manualClock)
 	o.Clock, o.Shards = clock, 1
 	e := mustOpen(t, o)
@@ -258,9 +258,9 @@ func TestHold_ShutdownCommitsTheRound(t *testing.T) {
 	l := newSteadyLoad(t)
 	_, spare := l.hold(1)
 	mustClose(t, l.e)
-	l.cellar = openCellar(t, l.dir, l.time, l.disk)
+	l.steppedBroker = openStepped(t, l.dir, l.time, l.disk)
 	l.subscribe("g")
-	l.until(time.Minute, func() bool { return len(l.msgs) > 0 })
+	l.runUntil(time.Minute, func() bool { return len(l.msgs) > 0 })
 	l.pass(time.Second)
 	if len(l.msgs) != 1 || l.msgs[0].Sequence != spare.Sequence {
 		t.Errorf("redelivered %+v, want only sequence %d", l.msgs, spare.Sequence)

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full one is handed over before its
-// event ends.
+// maxBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full one is handed over before
+// its event ends.
 const (
 	maxBatchBytes    = 256 << 10
 	maxBatchRequests = 4096
@@ -22,17 +22,18 @@ type Ingress struct {
 	eng     *Engine
 	batches []shard.Batch // by shard
 	router  *port.Router
-	// turn spreads messages without key and producer over the partitions.
-	turn uint32
-	// lent: a batch for a shard was left to Lend; lentControl: one for the coordinator.
-	lent, lentControl bool
-	// read is when the next publish was read, or 0 for now; see Backdate.
-	read time.Duration
-	// scratch holds an error answer while it is handed to the client.
+	// nextPartition assigns messages that have neither key nor producer to the partitions, round-robin.
+	nextPartition uint32
+	// inlineShardWork and inlineControlWork are set when Flush has queued a batch for a shard, or for the coordinator,
+	// without waking it. Lend then runs that work.
+	inlineShardWork, inlineControlWork bool
+	// readAt is when the next publish was read from its connection, or 0 for now; see Backdate.
+	readAt time.Duration
+	// scratch holds an error response while it is passed to the client.
 	scratch []byte
 }
 
-// NewIngress returns the intake for one event loop.
+// NewIngress returns an Ingress for one event loop.
 func (e *Engine) NewIngress() *Ingress {
 	return &Ingress{eng: e, batches: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
 }
@@ -55,7 +56,7 @@ func (in *Ingress) publish(
 	topic, partition, code, text := in.route(p)
 	var i int
 	if code == 0 {
-		i = in.eng.place(p.TopicID, partition)
+		i = in.eng.shardIndex(p.TopicID, partition)
 		code, text = in.eng.shards[i].Admit()
 	}
 	switch named := incarnation != protocol.UnknownIncarnation; {
@@ -76,13 +77,13 @@ func (in *Ingress) publish(
 }
 
 // Backdate adds to the recorded latency of the next publish or Append the time that it has waited in its listener.
-func (in *Ingress) Backdate(waited time.Duration) { in.read = in.eng.now() - waited }
+func (in *Ingress) Backdate(waited time.Duration) { in.readAt = in.eng.now() - waited }
 
 // batch returns the batch that takes the next publish for shard i.
 func (in *Ingress) batch(i int) *shard.Batch {
-	if in.read != 0 {
-		in.batches[i].Backdate(in.read)
-		in.read = 0
+	if in.readAt != 0 {
+		in.batches[i].Backdate(in.readAt)
+		in.readAt = 0
 	}
 	return &in.batches[i]
 }
@@ -125,9 +126,9 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		case p.ProducerID != 0:
 			partition = uint16(p.ProducerID % uint64(topic.Partitions))
 		default:
-			for range min(topic.Partitions, 16) { // the next publish goes on from there
-				partition = uint16(in.turn % uint32(topic.Partitions))
-				if in.turn++; !in.eng.isQuarantined(p.TopicID, partition) {
+			for range min(topic.Partitions, 16) { // skip quarantined partitions; the next publish continues the search
+				partition = uint16(in.nextPartition % uint32(topic.Partitions))
+				if in.nextPartition++; !in.eng.isQuarantined(p.TopicID, partition) {
 					break
 				}
 			}
@@ -162,34 +163,35 @@ func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload [
 	in.flushControlIfFull()
 }
 
-// Interrupt ends c's waiting PULLs: another request arrived behind them. It takes effect in order with Request.
+// Interrupt ends c's waiting PULLs, because another request arrived after them. It takes effect in order with Request.
 func (in *Ingress) Interrupt(c coord.Client) {
 	in.flushControl()
 	in.eng.coord.Interrupt(c)
 }
 
-// Flush hands over everything taken since the last one. The loop calls it at the end of each readable event. If it reports
-// lend, little was taken in and nobody was woken for it: the loop calls Lend when it has looked at its other events.
+// Flush submits all requests received since the last call. The event loop calls it at the end of each readable event. A
+// true result means that the work is small and no thread was woken for it: the loop must call Lend after handling its
+// other events.
 func (in *Ingress) Flush() (lend bool) {
-	in.read = 0
+	in.readAt = 0
 	for i, s := range in.eng.shards {
-		in.lent = s.Flush(&in.batches[i]) || in.lent
+		in.inlineShardWork = s.Flush(&in.batches[i]) || in.inlineShardWork
 	}
 	in.flushControl()
-	return in.lent || in.lentControl
+	return in.inlineShardWork || in.inlineControlWork
 }
 
-// Lend sees to what Flush has left, on the loop's thread. It may take as long as a write to the disk.
+// Lend runs the work that Flush has deferred, inline on the caller's thread. It may take as long as a disk write.
 func (in *Ingress) Lend() {
-	if !in.lent && !in.lentControl {
+	if !in.inlineShardWork && !in.inlineControlWork {
 		return
 	}
-	control := in.lentControl
-	in.lent, in.lentControl = false, false
+	control := in.inlineControlWork
+	in.inlineShardWork, in.inlineControlWork = false, false
 	in.eng.shards.RunInline(control, in.eng.opts.CommitInterval)
 }
 
-func (in *Ingress) flushControl() { in.lentControl = in.router.Submit() || in.lentControl }
+func (in *Ingress) flushControl() { in.inlineControlWork = in.router.Submit() || in.inlineControlWork }
 
 func (in *Ingress) flushControlIfFull() {
 	if requests, bytes := in.router.Pending(); requests >= maxBatchRequests || bytes >= maxBatchBytes {

@@ -19,13 +19,13 @@ type AppendSink = port.AppendSink
 // KafkaProducerBit is set in every EpochProducer's ID. It also keeps Kafka's id 0 apart from "no producer".
 const KafkaProducerBit = producer.KafkaBit
 
-// Append queues a for its shard. Unlike the other publishes it is not refused when the queue is full: the caller waits while Congested.
-// The partition must exist, and the feature level must allow batches.
+// Append queues a for its shard. Unlike the other publishes it is not refused when the queue is full: the caller waits
+// while Congested. The partition must exist, and the feature level must allow batches.
 func (in *Ingress) Append(a *Append) {
 	if a.Transactional {
 		a.Durability = protocol.DurabilityQuorum
 	}
-	i := in.eng.place(a.Topic.ID, a.Partition)
+	i := in.eng.shardIndex(a.Topic.ID, a.Partition)
 	in.eng.shards[i].Append(in.batch(i), a)
 }
 

@@ -30,7 +30,8 @@ type Read struct {
 	// Records holds whole stored records, valid until Release. Their sequences may have gaps, and so may the range from
 	// From up to Result.Next, even if there are no records.
 	Records []byte
-	// File, if set, is a range with heads, valid until Release. Whoever receives its bytes has to verify them.
+	// File, if set, is a file range whose Heads describe each record, valid until Release. Whoever receives its bytes
+	// must verify them.
 	File   *wal.FileRange
 	Result protocol.FetchResult
 	// Extent has both ends of the partition. Result.Last is Extent.End with Uncommitted, and otherwise Extent.Stable.
@@ -41,7 +42,7 @@ type Read struct {
 	owner port.Releaser
 }
 
-// ReadExtent describes a partition whatever a Read sees of it.
+// ReadExtent describes a partition's bounds, regardless of which messages a Read may see.
 type ReadExtent = logread.Extent
 
 // ReadSink receives finished Reads, on any goroutine and possibly before Ingress.Read returns. It must not block.

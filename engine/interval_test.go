@@ -10,7 +10,7 @@ import (
 
 // The test checks only a lower bound, which a slow machine cannot break.
 func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
-	o, executed, _ := lendingOptions(t.TempDir())
+	o, executed, _ := inlineOptions(t.TempDir())
 	o.CommitInterval = maxCommitInterval
 	e := mustOpen(t, o)
 	defer mustClose(t, e)

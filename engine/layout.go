@@ -14,15 +14,18 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// layout is what the data directory of a node on its own was created with and can never change: placement of partitions depends
-// on it. Nodes of a cluster have replica.mmrs instead. A directory never becomes one of the other kind: a cluster would form over data
-// that its nodes don't share, and a node that went on alone would come back with what the others have stored otherwise.
+// layout holds the settings that a standalone broker's data directory was created with. The number of journals can
+// never change, because it decides which shard stores a partition. Cluster nodes have replica.mmrs instead.
+//
+// A directory never changes between standalone and cluster use. A cluster would form over data that its nodes do not
+// share, and a node that ran standalone would return with records that conflict with its peers'.
 type layout struct {
 	Format   int `json:"format"`
 	Journals int `json:"journals"`
 	// Level is the feature level, the only part that changes. Format 1 has none and means the base level.
 	Level uint16 `json:"feature_level,omitempty"`
-	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory leaves the base level.
+	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory leaves the base
+	// level.
 	ClusterID []byte `json:"cluster_id,omitempty"`
 }
 
@@ -97,8 +100,8 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 	return l, nil
 }
 
-// usedShards returns how many shards have been opened in dir. With any other number, partitions would be placed in other
-// shards and start over empty.
+// usedShards returns how many shards have been opened in dir. With any other number, partitions would be placed in
+// other shards and start over empty.
 func usedShards(dir string) (n int) {
 	for i := range maxShards {
 		if shardUsed(dir, i) {
@@ -118,9 +121,9 @@ func shardUsed(dir string, i int) bool {
 	return false
 }
 
-// foreignData returns an error if dir holds data that a node of a cluster can't take for its own: that of a node on its own, or of
-// nobody knows whom.
-func foreignData(d Device, dir string) error {
+// checkClusterDataDir returns an error if a cluster node must not use dir: it belongs to a standalone broker, or has
+// journals without the state file that names their cluster.
+func checkClusterDataDir(d Device, dir string) error {
 	switch there, err := exists(d, filepath.Join(dir, layoutFile)); {
 	case err != nil:
 		return err
@@ -140,7 +143,7 @@ func foreignData(d Device, dir string) error {
 	return err
 }
 
-// exists tells whether there is a file or a directory.
+// exists reports whether a file or directory is at path.
 func exists(d Device, path string) (bool, error) {
 	_, err := runOp(d, ring.Op{Kind: ring.Stat, Path: path})
 	if err == nil || errors.Is(err, fs.ErrNotExist) {

@@ -47,7 +47,7 @@ func TestNode_ALeaderWithAStalledLoopIsReplaced(t *testing.T) {
 			n.Engine().WriteKafkaRows([]coord.Row{{Key: "k", Value: []byte("v")}}, func(error) { b.block() })
 		}},
 		"shard 0":           {block: func(_ *testing.T, n *Node, b *blocker) { n.shard(0).AfterResponses(b.block) }},
-		"node control loop": {block: func(_ *testing.T, n *Node, b *blocker) { n.do(b.block) }},
+		"node control loop": {block: func(_ *testing.T, n *Node, b *blocker) { n.runOnLoop(b.block) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -87,7 +87,7 @@ func TestNode_ALeaderWithAStalledLoopIsReplaced(t *testing.T) {
 			old.SetLoopStalled(false)
 			cluster.waitStanding(first, replica.Voter)
 			cluster.takeOver(first)
-			cluster.eventually("nothing is lost", func() bool { return cluster.acknowledged("g", topic.TopicID, 11) })
+			cluster.eventually("nothing is lost", func() bool { return cluster.tryAckAll("g", topic.TopicID, 11) })
 		})
 	}
 }
@@ -99,7 +99,7 @@ func TestNode_ABusyLoopIsNotStalled(t *testing.T) {
 	cluster.declare("orders", 1)
 	n := cluster.nodes[cluster.leader()]
 	for name, post := range map[string]func(func()){
-		"node control loop": n.do,
+		"node control loop": n.runOnLoop,
 		"shard 0":           n.shard(0).AfterResponses,
 		"coordinator":       func(f func()) { n.Engine().coord.Beginnings(func([]coord.Beginning) { f() }) },
 	} {

@@ -2,8 +2,8 @@ package engine
 
 import "github.com/mortarmq/mortarmq/ring"
 
-// Memory that is faulted in ahead of need. Any steady load fills the tail cache, so that much is prepared at startup: on a machine with
-// few CPUs, even a page fault on another thread can delay a commit.
+// Memory that is faulted in ahead of need. Any steady load fills the tail cache, so that much is prepared at startup:
+// on a machine with few CPUs, even a page fault on another thread can delay a commit.
 const (
 	// maxInitialBytes, for all shards together, keeps an idle broker under 100 MB.
 	maxInitialBytes = 64 << 20
@@ -12,7 +12,8 @@ const (
 	minSpareBytes = 2 << 20
 )
 
-// newPool returns the pool of one of the engine's shards. Published and replicated rounds, writeback and cold reads all use it.
+// newPool returns the pool of one of the engine's shards. Published and replicated rounds, writeback and cold reads all
+// use it.
 func (o *Options) newPool(shards int) *ring.Pool {
 	p := ring.NewPoolFrom(o.Heap, o.MemoryBytes)
 	if !o.Stepped {

@@ -65,23 +65,24 @@ type NodeOptions struct {
 	Random func() uint64
 }
 
-// stallAfter is how long a flush may take before the node steps down.
-const stallAfter = 2 * time.Second
+// diskStallTimeout is how long a flush may take before the node steps down.
+const diskStallTimeout = 2 * time.Second
 
-// resignFor is how long a leader that resigns waits for its rounds in flight to commit.
-const resignFor = time.Second
+// resignTimeout is how long a leader that resigns waits for its rounds in flight to commit.
+const resignTimeout = time.Second
 
-// After silentBeats missed heartbeats, a follower takes those of the next doubtBeats for possibly old. If it was
-// running all the time, only the network can have delayed them, and those arrive within burstFor.
+// After silenceHeartbeats missed heartbeats, a follower treats those of the next staleHeartbeats intervals as possibly
+// stale. If it was running all the time, only the network can have delayed them, and those arrive within
+// heartbeatBurstWindow.
 const (
-	silentBeats = 5
-	doubtBeats  = 3
-	burstFor    = 300 * time.Millisecond
+	silenceHeartbeats    = 5
+	staleHeartbeats      = 3
+	heartbeatBurstWindow = 300 * time.Millisecond
 )
 
-// recentBeats is how many intervals ago a follower may have heard its last heartbeat when it becomes healthy. The rest
-// of silentBeats is the margin for the next one: a new leader's first heartbeat has no commit indexes.
-const recentBeats = 2
+// recentHeartbeats is how many intervals ago a follower may have heard its last heartbeat when it becomes healthy. The
+// rest of silenceHeartbeats is the margin for the next one: a new leader's first heartbeat has no commit indexes.
+const recentHeartbeats = 2
 
 // frozenAfter is how long the control loop may go without a turn before the node's status counts as stale.
 const frozenAfter = time.Second
@@ -99,56 +100,56 @@ type Node struct {
 	done    chan struct{}
 
 	// Read by other goroutines.
-	engine   atomic.Pointer[Engine] // nil while none is open
-	serving  atomic.Pointer[Engine] // takes clients' requests
-	leader   atomic.Pointer[hint]   // nil if unknown
-	status   atomic.Pointer[NodeStatus]
-	device   runloop.DeviceRef
-	identity identity
-	turned   atomic.Int64 // when the control loop last ran
-	leaseEnd atomic.Int64 // until when it may serve without another turn
-	time     *clusterTime
-	levels   levelReports
-	reads    nodeReads
-	early    earlyRequests
-	transfer leaderTransfer
-	refusals refusalWatch
-	fitness  fitness
-	pulse    loopwatch.Pulse
+	engine        atomic.Pointer[Engine]        // nil while none is open
+	serving       atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
+	leader        atomic.Pointer[leaderAddress] // nil if unknown
+	status        atomic.Pointer[NodeStatus]
+	device        runloop.DeviceRef
+	identity      identity
+	lastTurnAt    atomic.Int64 // when the control loop last ran
+	leaseEnd      atomic.Int64 // until when the node may serve without another turn
+	time          *clusterTime
+	levels        levelReports
+	reads         nodeReads
+	earlyRequests earlyRequests
+	transfer      leaderTransfer
+	refusalWatch  refusalWatch
+	fitness       fitness
+	pulse         loopwatch.Pulse
 
 	// The rest belongs to the control loop.
-	nodes   map[replica.NodeID]*hint
-	disk    Device
-	pool    *ring.Pool
-	file    *wal.ReplicaFile
-	machine *replica.Node
+	nodeAddrs map[replica.NodeID]*leaderAddress
+	disk      Device
+	pool      *ring.Pool
+	stateFile *wal.ReplicaFile
+	machine   *replica.Node
 
-	reopener reopener
-	disks    diskMonitor
-	source   catchupSource
-	shutdown shutdown
+	reopener      reopener
+	disks         diskMonitor
+	catchupSource catchupSource
+	shutdown      shutdown
 
-	led replica.Epoch // the epoch that the engine leads or led in
-	// deposed: the engine has led and is not reopened before a restart. It still follows and acknowledges rounds, but
-	// it counts sequences that were never committed, so it cannot say what it lacks.
-	deposed bool
-	fencing gather
-	opened  gather
-	probing gather
-	logs    logStates
-	// heardAt is when the leader's last heartbeat was handled. Until doubtUntil, heartbeats may be old. thawedAt is
-	// when the control loop last resumed after being frozen.
-	heardAt, doubtUntil, thawedAt time.Duration
+	ledEpoch replica.Epoch // the epoch that the engine leads or led in
+	// deposed is set if the engine has led and will not be reopened before a restart. It still follows and acknowledges
+	// rounds, but its sequences include uncommitted messages, so it cannot request a catch-up.
+	deposed      bool
+	fenceReplies logReplies
+	leadReplies  logReplies
+	probeReplies logReplies
+	logs         logStates
+	// lastHeartbeatAt is when the leader's last heartbeat was handled. Heartbeats before heartbeatsStaleUntil may be
+	// stale. resumedAt is when the control loop last resumed after being frozen.
+	lastHeartbeatAt, heartbeatsStaleUntil, resumedAt time.Duration
 	// diverged: this node and the leader have committed different rounds.
-	diverged  bool
-	hopefulAt time.Duration // when another node could last be expected to take over for damaged logs
-	lastFetch uint32
-	stalled   bool
-	broken    bool // the disk has failed; only a restart clears this
-	progress  replica.Progress
-	spare     []nodeEvent
-	nap       runloop.Nap // of a stepped node
-	err       error
+	diverged           bool
+	takeoverPossibleAt time.Duration // last sign that a peer could replace this damaged leader
+	lastTransferID     uint32
+	diskStalled        bool
+	diskFailed         bool // the disk has failed; only a restart clears this
+	progress           replica.Progress
+	spareEvents        []nodeEvent
+	nap                runloop.Nap // used only by a stepped node
+	err                error
 }
 
 // NodeStatus describes a node for operators.
@@ -166,8 +167,8 @@ type NodeStatus struct {
 	Frozen bool
 	// Stalled: a flush has taken too long. The node does not lead, and acknowledges nothing.
 	Stalled bool
-	// Behind: a follower has yet to get what was committed without it, since it started or fell behind the leader's
-	// memory. It still counts with what it has. After a silence it is behind until heartbeats show otherwise.
+	// Behind: a follower still lacks rounds that were committed before it started, or that have left the leader's
+	// memory. It still votes with what it has. After a silence it is behind until heartbeats show otherwise.
 	Behind bool
 	// Refilling: the node's data is incomplete. It is not a voter yet, or is catching up in bulk.
 	Refilling bool
@@ -191,34 +192,34 @@ const (
 	nodeFenced
 	nodeLogOpened
 	nodeProbed
-	nodeServed
+	nodeLeadResult
 	nodeFetched
-	nodeBulk
+	nodeBulkFrame
 	nodeFailed
-	nodeDo
+	nodeRunFunc
 	nodeReopened
-	nodeLeave
+	nodeHandOver
 	nodeClose
 )
 
 type nodeEvent struct {
-	kind    nodeEventKind
-	from    replica.NodeID
-	message *replica.Message
-	epoch   replica.Epoch
-	asked   uint64 // see gather
-	log     int
-	end     replica.End
-	id      uint32
-	frame   peerwire.BulkFrame
-	payload peerwire.Payload
-	engine  *Engine
-	err     error
-	do      func()
+	kind       nodeEventKind
+	from       replica.NodeID
+	message    *replica.Message
+	epoch      replica.Epoch
+	requestID  uint64 // see logReplies
+	log        int
+	end        replica.End
+	transferID uint32
+	frame      peerwire.BulkFrame
+	payload    peerwire.Payload
+	engine     *Engine
+	err        error
+	run        func()
 }
 
-// do runs f on the control loop.
-func (n *Node) do(f func()) { n.inbox.Push(nodeEvent{kind: nodeDo, do: f}) }
+// runOnLoop runs f on the control loop.
+func (n *Node) runOnLoop(f func()) { n.inbox.Push(nodeEvent{kind: nodeRunFunc, run: f}) }
 
 // OpenNode reads the node's promises, opens its engine if it already belongs to a cluster, and starts its control loop.
 // The transport may deliver from then on, and Peers must be ready to send.
@@ -279,16 +280,16 @@ func (n *Node) run(ready chan<- error) {
 		}
 		timeout := max(next-n.now(), 0)
 		if _, err := n.disk.Wait(timeout); err != nil {
-			n.failed(fmt.Errorf("waiting for the disk: %w", err))
+			n.reportDiskFailure(fmt.Errorf("waiting for the disk: %w", err))
 			time.Sleep(10 * time.Millisecond)
 		}
 		n.inbox.Awake()
 	}
-	n.end()
+	n.closeResources()
 }
 
-// failed tells the control loop that a disk has failed. Any goroutine.
-func (n *Node) failed(err error) { n.inbox.Push(nodeEvent{kind: nodeFailed, err: err}) }
+// reportDiskFailure notifies the control loop that a disk has failed. Any goroutine may call it.
+func (n *Node) reportDiskFailure(err error) { n.inbox.Push(nodeEvent{kind: nodeFailed, err: err}) }
 
 // now is the clock of leases. It is monotonic, and keeps running while the machine is suspended.
 func (n *Node) now() time.Duration {
@@ -305,94 +306,95 @@ func (n *Node) now() time.Duration {
 // turn does everything that can be done without blocking, and returns when the next turn is due.
 func (n *Node) turn() (progress bool, next time.Duration) {
 	n.pulse.Beat()
-	n.thaw()
-	events := n.inbox.Drain(n.spare)
+	n.recordResume()
+	events := n.inbox.Drain(n.spareEvents)
 	for i := range events {
 		n.pulse.Beat()
 		n.handle(&events[i])
-		n.carryOut()
+		n.executeOutputs()
 	}
-	n.spare = events
+	n.spareEvents = events
 	n.time.step(n.now(), n.engine.Load(), n.status.Load().LeaderName != "")
-	n.look()
-	n.fitness.set(reasonWrongClock, n.time.latest.Load().Wrong)
+	n.pollLogsAndDisks()
+	n.fitness.set(reasonWrongClock, n.time.latestStatus.Load().Wrong)
 	n.fitness.report(n.now(), n.machine)
-	n.refusals.check(n.now())
+	n.refusalWatch.check(n.now())
 	if now := n.now(); now >= n.machine.Deadline() {
 		n.machine.Tick(now)
 	}
-	n.carryOut()
+	n.executeOutputs()
 	next = min(n.stepCatchups(n.now()), n.stepFetches(n.now()))
 	progress = n.disk.Poll() > 0
-	n.carryOut()
+	n.executeOutputs()
 	if n.stepTransfer() {
 		next = 0
 	}
-	n.publish()
-	n.closeStep()
-	n.turned.Store(int64(n.now()))
+	n.publishStatus()
+	n.stepShutdown()
+	n.lastTurnAt.Store(int64(n.now()))
 	// Progress and stalled flushes are found by polling.
 	now := n.now()
-	return progress || len(events) > 0, max(min(next, n.machine.Deadline(), now+lookEvery), now+minPause)
+	return progress || len(events) > 0, max(min(next, n.machine.Deadline(), now+pollInterval), now+minPause)
 }
 
-func (n *Node) thaw() {
-	if n.frozen() {
-		n.thawedAt = n.now()
+// recordResume notes the time if this is the first turn after the control loop was frozen.
+func (n *Node) recordResume() {
+	if n.isFrozen() {
+		n.resumedAt = n.now()
 	}
 }
 
-// frozen tells whether the control loop has not run for a while. Any goroutine.
-func (n *Node) frozen() bool {
-	turned := time.Duration(n.turned.Load())
+// isFrozen reports whether the control loop has not run for frozenAfter. Any goroutine may call it.
+func (n *Node) isFrozen() bool {
+	turned := time.Duration(n.lastTurnAt.Load())
 	return turned != 0 && n.now()-turned > frozenAfter
 }
 
 // minPause keeps the control loop from spinning on work that is due but blocked.
 const minPause = time.Millisecond
 
-// lookEvery is how often the control loop polls the logs at least.
-const lookEvery = 50 * time.Millisecond
+// pollInterval is the longest time between two polls of the logs.
+const pollInterval = 50 * time.Millisecond
 
-// look reports the progress of the logs and the state of the disks to the state machine.
-func (n *Node) look() {
+// pollLogsAndDisks reports the progress of the logs and the state of the disks to the state machine.
+func (n *Node) pollLogsAndDisks() {
 	e := n.engine.Load()
 	if e == nil {
 		n.reopener.retry(n.now())
-		if !n.stalled && n.reopener.slow(n.now()) {
-			n.stalled = true
+		if !n.diskStalled && n.reopener.isStalled(n.now()) {
+			n.diskStalled = true
 			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open",
-				logevent.ReopenSlow.Attr(), "after", stallAfter)
+				logevent.ReopenSlow.Attr(), "after", diskStallTimeout)
 			n.machine.DiskStalled(n.now(), true)
 		}
 		return
 	}
 	stalled := false
 	for i, s := range e.shards {
-		n.logs.at(i).doubting = s.Doubting()
+		n.logs.at(i).staleHeartbeatQueued = s.Doubting()
 		changed, since := s.Progress(&n.progress)
 		if changed {
 			n.machine.Progress(n.now(), i, &n.progress)
 			n.diverged = n.diverged || n.progress.Diverged
-			n.logs.at(i).lacking = !n.progress.Complete
+			n.logs.at(i).incomplete = !n.progress.Complete
 		}
-		// Right after a thaw it may be the process that stood still, not the disk.
-		stalled = stalled || since != 0 && e.now()-since > stallAfter && n.now()-n.thawedAt > stallAfter
+		// Right after a freeze, a flush may look slow only because the whole process was suspended.
+		stalled = stalled || since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedAt > diskStallTimeout
 	}
 	if n.logs.any((*logState).isDamaged) {
-		n.giveWay()
+		n.maybeBecomeSuspect()
 	}
 	if n.logs.any((*logState).isRepairing) {
-		n.repair(e)
+		n.startRepair(e)
 	}
 	n.disks.compareSpeeds(n.now(), e.shards, n.serving.Load() != nil)
 	n.disks.updateSpace(n.now(), e.shards.Room())
 	n.disks.sendTrimmed(n.now(), e.coord)
-	if stalled != n.stalled {
-		n.stalled = stalled
+	if stalled != n.diskStalled {
+		n.diskStalled = stalled
 		if stalled {
 			n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
-				"after", stallAfter)
+				"after", diskStallTimeout)
 		}
 		n.machine.DiskStalled(n.now(), stalled)
 	}
@@ -408,22 +410,22 @@ func (n *Node) handle(ev *nodeEvent) {
 	case nodeDisconnected:
 		n.machine.Disconnected(now, ev.from)
 	case nodeFenced:
-		if n.fencing.take(ev.asked, ev.log, ev.end) {
-			n.fencedAll()
+		if n.fenceReplies.record(ev.requestID, ev.log, ev.end) {
+			n.onAllLogsFenced()
 		}
 	case nodeLogOpened:
-		if n.opened.take(ev.asked, ev.log, ev.end) {
-			n.openedAll()
+		if n.leadReplies.record(ev.requestID, ev.log, ev.end) {
+			n.onAllLogsOpened()
 		}
 	case nodeProbed:
-		if n.probing.take(ev.asked, ev.log, ev.end) {
-			lasts := make([]replica.Index, len(n.probing.ends))
+		if n.probeReplies.record(ev.requestID, ev.log, ev.end) {
+			lasts := make([]replica.Index, len(n.probeReplies.ends))
 			for i := range lasts {
-				lasts[i] = n.probing.ends[i].Last.Index
+				lasts[i] = n.probeReplies.ends[i].Last.Index
 			}
-			n.machine.Probed(now, n.probing.epoch, lasts)
+			n.machine.Probed(now, n.probeReplies.epoch, lasts)
 		}
-	case nodeServed:
+	case nodeLeadResult:
 		if ev.epoch != n.machine.State().Promised {
 			return // it no longer leads
 		}
@@ -435,27 +437,27 @@ func (n *Node) handle(ev *nodeEvent) {
 		}
 		n.machine.Opened(now, ev.epoch)
 	case nodeFetched:
-		n.fetched(ev)
-	case nodeBulk:
-		n.bulk(ev)
+		n.onFetchDone(ev)
+	case nodeBulkFrame:
+		n.dispatchBulkFrame(ev)
 	case nodeFailed:
-		n.broken = true
+		n.diskFailed = true
 		n.log.Error("disk failed; this node neither leads nor votes until it is restarted",
 			logevent.NodeDiskFailed.Attr(), "err", ev.err)
 		n.machine.DiskFailed(now)
-	case nodeDo:
-		ev.do()
+	case nodeRunFunc:
+		ev.run()
 	case nodeReopened:
-		n.reopened(ev.engine, ev.err)
-	case nodeLeave:
+		n.onEngineReopened(ev.engine, ev.err)
+	case nodeHandOver:
 		n.shutdown.beginHandOver(now)
 	case nodeClose:
 		n.shutdown.beginClose(now)
 	}
 }
 
-// carryOut executes the state machine's outputs in order. Those for the logs wait while there is no engine.
-func (n *Node) carryOut() {
+// executeOutputs executes the state machine's outputs in order. Those for the logs wait while there is no engine.
+func (n *Node) executeOutputs() {
 	for {
 		outs := n.machine.Take()
 		if len(outs) == 0 {
@@ -467,12 +469,12 @@ func (n *Node) carryOut() {
 					continue // the next heartbeat repeats it
 				}
 				if f, follows := o.(replica.FollowLeader); follows {
-					n.leader.Store(n.nodes[f.Leader]) // clients need not wait for the logs
+					n.leader.Store(n.nodeAddrs[f.Leader]) // clients need not wait for the logs
 				}
 				n.reopener.postpone(o)
 				continue
 			}
-			n.carry(o)
+			n.executeOutput(o)
 		}
 	}
 }
@@ -486,14 +488,14 @@ func (n *Node) needsLogs(o replica.Output) bool {
 	return false
 }
 
-func (n *Node) carry(o replica.Output) {
+func (n *Node) executeOutput(o replica.Output) {
 	switch o := o.(type) {
 	case replica.SendMessage:
 		n.opts.Peers.Message(o.To, &o.Message)
 	case replica.Persist:
-		n.file.Save(stateOf(o.State), func(err error) {
+		n.stateFile.Save(toReplicaState(o.State), func(err error) {
 			if err != nil {
-				n.failed(fmt.Errorf("persisting this node's vote: %w", err))
+				n.reportDiskFailure(fmt.Errorf("persisting this node's vote: %w", err))
 				return
 			}
 			n.machine.Persisted(n.now(), o.Token)
@@ -504,11 +506,11 @@ func (n *Node) carry(o replica.Output) {
 		n.checkShards(int(o.Logs))
 		n.reopen(int(o.Logs))
 	case replica.FenceLogs:
-		n.fence(o.Epoch)
+		n.fenceLogs(o.Epoch)
 	case replica.FetchLog:
-		n.fetch(o)
+		n.startFetch(o)
 	case replica.Lead:
-		n.lead(o.Epoch)
+		n.startLeading(o.Epoch)
 	case replica.PeerJoined:
 		for i, s := range n.shards() {
 			if i < len(o.Ends) {
@@ -520,21 +522,21 @@ func (n *Node) carry(o replica.Output) {
 			s.PeerLeft(o.Peer)
 		}
 	case replica.FollowLeader:
-		n.follow(o)
+		n.followLeader(o)
 	case replica.LeaderLost:
 		n.leader.Store(nil)
 	case replica.LeaderCommits:
-		n.hear(&o)
+		n.onLeaderCommits(&o)
 	case replica.Serve:
-		n.serve()
+		n.startServing()
 	case replica.StopServing:
 		n.stopServing(o)
 	case replica.ProbeLogs:
-		n.probe(o.Epoch)
+		n.probeLogs(o.Epoch)
 	case replica.SetQuorum:
 		n.setQuorum(o)
 	case replica.SetRoom:
-		n.disks.setRoom(o, n.engine.Load().shards)
+		n.disks.applySpaceQuorum(o, n.engine.Load().shards)
 	case replica.StartCatchup:
 		// The output may have waited while another catch-up ended. The state machine would then ignore the end of this
 		// one, and never follow a leader again.
@@ -542,39 +544,40 @@ func (n *Node) carry(o replica.Output) {
 			n.startCatchup(o)
 		}
 	case replica.Event:
-		n.tell(o)
+		n.logEvent(o)
 	}
 }
 
-// hear takes the commit indexes from a heartbeat. After a silence the first heartbeats may be old, having queued while
-// this node was frozen. The node counts as behind until it has what later ones report.
-func (n *Node) hear(o *replica.LeaderCommits) {
+// onLeaderCommits passes a heartbeat's commit indexes to the logs. After a silence the first heartbeats may be stale,
+// having queued while this node was frozen. The node counts as behind until it has what later ones report.
+func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	now, beat := n.now(), cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
-	if now-n.heardAt > silentBeats*beat {
-		doubt := doubtBeats * beat
-		if n.thawedAt <= n.heardAt {
-			doubt = min(doubt, burstFor) // after an election, for example
+	if now-n.lastHeartbeatAt > silenceHeartbeats*beat {
+		doubt := staleHeartbeats * beat
+		if n.resumedAt <= n.lastHeartbeatAt {
+			doubt = min(doubt, heartbeatBurstWindow) // after an election, for example
 		}
-		n.doubtUntil = now + doubt
+		n.heartbeatsStaleUntil = now + doubt
 	}
-	n.heardAt = now
+	n.lastHeartbeatAt = now
 	for i, c := range o.Commits {
 		if s := n.shard(i); s != nil {
-			s.LeaderCommit(o.Epoch, c, now < n.doubtUntil)
+			s.LeaderCommit(o.Epoch, c, now < n.heartbeatsStaleUntil)
 		}
 	}
 }
 
-// doubtAhead reports whether a follower that is about to become healthy may yet be found behind by hear. It then counts
-// as behind already, so that its health does not flap.
-func (n *Node) doubtAhead(was *NodeStatus) bool {
+// mayBeFoundBehind reports whether a follower that is about to become healthy may yet be found behind by
+// onLeaderCommits. It then counts as behind already, so that its health does not flap.
+func (n *Node) mayBeFoundBehind(was *NodeStatus) bool {
 	leader, epoch := n.machine.Leader()
 	if leader == 0 || leader == n.opts.Self {
 		return false
 	}
-	recovering := was.LeaderName == "" || was.Epoch != epoch || was.Behind || was.Refilling || was.Stalled || n.frozen()
-	silent := n.now()-n.heardAt > recentBeats*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
-	return recovering && (silent || n.logs.any((*logState).isDoubting))
+	recovering := was.LeaderName == "" || was.Epoch != epoch || was.Behind || was.Refilling || was.Stalled ||
+		n.isFrozen()
+	silent := n.now()-n.lastHeartbeatAt > recentHeartbeats*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
+	return recovering && (silent || n.logs.any((*logState).hasStaleHeartbeat))
 }
 
 // shards returns the engine's shards, or none while there is no engine. Any goroutine may call it.
@@ -593,27 +596,27 @@ func (n *Node) shard(log int) *shard.Shard {
 	return nil
 }
 
-// publish updates the status that other goroutines read.
-func (n *Node) publish() {
+// publishStatus updates the status that other goroutines read.
+func (n *Node) publishStatus() {
 	n.publishLevels()
 	leader, epoch := n.machine.Leader()
 	st := NodeStatus{
 		Epoch: epoch, Role: n.machine.Role(), Standing: n.machine.Standing(), Cluster: n.machine.State().Cluster,
-		Quorum: n.status.Load().Quorum, FullDisks: n.disks.full(),
-		Reopening: n.reopener.active, Stalled: n.stalled, Diverged: n.diverged,
+		Quorum: n.status.Load().Quorum, FullDisks: n.disks.fullDisks(),
+		Reopening: n.reopener.active, Stalled: n.diskStalled, Diverged: n.diverged,
 		Serving: n.serving.Load() != nil && n.machine.Serving(n.now()),
-		Behind:  n.reopener.active || n.logs.any((*logState).isLacking) || n.now() < n.doubtUntil,
-		Failed:  n.broken || n.err != nil || n.machine.Failed(),
+		Behind:  n.reopener.active || n.logs.any((*logState).isIncomplete) || n.now() < n.heartbeatsStaleUntil,
+		Failed:  n.diskFailed || n.err != nil || n.machine.Failed(),
 		Unfit:   n.fitness.reported,
 	}
-	if h := n.nodes[leader]; h != nil {
+	if h := n.nodeAddrs[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
-	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isInFlux))
+	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isRebuilding))
 	n.leaseEnd.Store(int64(n.machine.LeaseEnd()))
 	n.publishReads(&st)
 	was := n.status.Load()
-	st.Behind = st.Behind || n.doubtAhead(was) // after publishReads: reads need not stop any sooner
+	st.Behind = st.Behind || n.mayBeFoundBehind(was) // after publishReads: reads need not stop any sooner
 	if st == *was {
 		return
 	}
@@ -627,14 +630,14 @@ func (n *Node) publish() {
 // Status returns the node's current status. Any goroutine may call it.
 func (n *Node) Status() NodeStatus {
 	st := *n.status.Load()
-	st.Frozen = n.frozen()
+	st.Frozen = n.isFrozen()
 	return st
 }
 
 // Engine returns the engine, or nil while there is none. Any goroutine may call it.
 func (n *Node) Engine() *Engine { return n.engine.Load() }
 
-// Identity is what this node tells the others when they connect. Any goroutine.
+// Identity is what this node tells the others when they connect. Any goroutine may call it.
 func (n *Node) Identity() (cluster replica.ClusterID, logs int) {
 	logs = len(n.shards())
 	return n.status.Load().Cluster, logs

@@ -13,15 +13,15 @@ import (
 // Any goroutine.
 func (n *Node) SetClientAddrs(nodes []NodeInfo) {
 	nodes = slices.Clone(nodes)
-	n.do(func() { n.setClientAddrs(nodes) })
+	n.runOnLoop(func() { n.setClientAddrs(nodes) })
 }
 
 func (n *Node) setClientAddrs(nodes []NodeInfo) {
-	hints := make(map[replica.NodeID]*hint, len(nodes))
+	hints := make(map[replica.NodeID]*leaderAddress, len(nodes))
 	addrs := []string{""} // this node's comes first
 	for _, info := range nodes {
-		hints[info.ID] = &hint{n.nameOf(info.ID), info.ClientAddr}
-		if old := n.nodes[info.ID]; old != nil {
+		hints[info.ID] = &leaderAddress{n.nameOf(info.ID), info.ClientAddr}
+		if old := n.nodeAddrs[info.ID]; old != nil {
 			n.leader.CompareAndSwap(old, hints[info.ID])
 		}
 		if info.ID == n.opts.Self {
@@ -30,23 +30,23 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 			addrs = append(addrs, info.ClientAddr)
 		}
 	}
-	n.nodes = hints
+	n.nodeAddrs = hints
 	n.reads.shared.Addrs.Store(&addrs)
 }
 
 func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }
 
-// hint is where the leader is.
-type hint struct {
+// leaderAddress identifies the node that clients are redirected to.
+type leaderAddress struct {
 	name string // as operators know the node
 	addr string // its client port
 }
 
 // String is the text of 0x6005 that client libraries follow.
-func (h *hint) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.addr) }
+func (h *leaderAddress) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.addr) }
 
-// notLeading returns the refusal of a node that does not lead. It names the leader if that is known.
-func notLeading(h *hint) *port.Refusal {
+// notLeaderRefusal returns the refusal of a node that does not lead. It names the leader if that is known.
+func notLeaderRefusal(h *leaderAddress) *port.Refusal {
 	if h == nil || h.addr == "" {
 		return port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText)
 	}

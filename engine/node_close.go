@@ -14,32 +14,35 @@ const minHandOver = 100 * time.Millisecond
 
 // shutdown decides when a node that is handing over or closing resigns, and when its control loop ends.
 type shutdown struct {
-	// leaving: the node resigns between leaveAt and leaveBy, and neither leads nor follows again.
-	leaving          bool
-	leaveAt, leaveBy time.Duration
-	// closing: the node resigns by closeBy, and then its control loop has ended.
+	// handingOver: the node resigns between earliestResign and resignDeadline, and neither leads nor follows again.
+	handingOver                    bool
+	earliestResign, resignDeadline time.Duration
+	// closing: the node resigns by closeDeadline. ended then stops the control loop.
 	closing, ended bool
-	closeBy        time.Duration
+	closeDeadline  time.Duration
 }
 
 func (s *shutdown) beginHandOver(now time.Duration) {
-	s.leaving, s.leaveAt, s.leaveBy = true, now+minHandOver, now+resignFor
+	s.handingOver, s.earliestResign, s.resignDeadline = true, now+minHandOver, now+resignTimeout
 }
 
-func (s *shutdown) beginClose(now time.Duration) { s.closing, s.closeBy = true, now+resignFor }
+func (s *shutdown) beginClose(now time.Duration) {
+	s.closing, s.closeDeadline = true, now+resignTimeout
+}
 
-func (s *shutdown) begun() bool { return s.leaving || s.closing }
+func (s *shutdown) begun() bool { return s.handingOver || s.closing }
 
 // resignDue reports whether the node should resign now. serving is the engine that takes requests, or nil.
 func (s *shutdown) resignDue(now time.Duration, serving *Engine) bool {
 	if s.closing {
-		return !s.ended && (serving == nil || now >= s.closeBy || serving.shards.Settled())
+		return !s.ended && (serving == nil || now >= s.closeDeadline || serving.shards.Settled())
 	}
-	return s.leaving && serving != nil && now >= s.leaveAt && (now >= s.leaveBy || serving.shards.Settled())
+	return s.handingOver && serving != nil && now >= s.earliestResign &&
+		(now >= s.resignDeadline || serving.shards.Settled())
 }
 
-// resigned ends a closing node, unless it must wait for an engine that is being opened.
-func (s *shutdown) resigned(opening bool) { s.ended = s.closing && !opening }
+// onResigned ends a closing node, unless it must wait for an engine that is being opened.
+func (s *shutdown) onResigned(opening bool) { s.ended = s.closing && !opening }
 
 // Close resigns, so that another node can take over at once, and closes the engine. Close the clients' connections
 // before it, and the transport after it.
@@ -55,30 +58,30 @@ func (n *Node) Close(ctx context.Context) error {
 	return n.err
 }
 
-// closeStep advances a hand-over or a close: once what is in flight has committed, the node resigns.
-func (n *Node) closeStep() {
+// stepShutdown advances a hand-over or a close: once what is in flight has committed, the node resigns.
+func (n *Node) stepShutdown() {
 	if !n.shutdown.begun() || !n.shutdown.resignDue(n.now(), n.serving.Load()) {
 		return
 	}
 	n.machine.Resign(n.now())
-	n.carryOut()
-	n.shutdown.resigned(n.reopener.opening())
+	n.executeOutputs()
+	n.shutdown.onResigned(n.reopener.opening())
 }
 
 // HandOver makes the node resign once everything that it has accepted is committed, so that another node leads while
 // this one disconnects its clients. It does not wait, and Close must follow. Any goroutine may call it.
-func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeLeave}) }
+func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeHandOver}) }
 
-// end closes what the control loop owns.
-func (n *Node) end() {
+// closeResources closes what the control loop owns.
+func (n *Node) closeResources() {
 	n.serving.Store(nil)
 	e := n.engine.Swap(nil)
 	for _, l := range n.logs {
 		if l.catchup != nil {
-			l.catchup.drop()
+			l.catchup.releaseHeldFrames()
 		}
 	}
-	n.source.reset()
+	n.catchupSource.reset()
 	n.inbox.Close()
 	for _, ev := range n.inbox.Drain(nil) {
 		if ev.payload != nil {
@@ -88,5 +91,5 @@ func (n *Node) end() {
 			e = ev.engine
 		}
 	}
-	n.err = errors.Join(n.err, n.closeEngine(e), n.file.Close(waiter(n.disk)), n.closeDevice())
+	n.err = errors.Join(n.err, n.closeEngine(e), n.stateFile.Close(deviceWaiter(n.disk)), n.closeDevice())
 }

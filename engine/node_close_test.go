@@ -15,17 +15,17 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// saying is a log that somebody waits for a line of.
-type saying struct {
+// logWaiter is a log output that closes seen when a line contains what.
+type logWaiter struct {
 	what string
 	once sync.Once
-	said chan struct{}
+	seen chan struct{}
 }
 
 // Write implements io.Writer.
-func (s *saying) Write(line []byte) (int, error) {
+func (s *logWaiter) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), s.what) {
-		s.once.Do(func() { close(s.said) })
+		s.once.Do(func() { close(s.seen) })
 	}
 	return len(line), nil
 }
@@ -33,7 +33,7 @@ func (s *saying) Write(line []byte) (int, error) {
 // The files of an engine whose disk hangs must not be opened by another one: its close may not give up.
 func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 	t.Parallel()
-	log := &saying{what: "is waiting for the disk", said: make(chan struct{})}
+	log := &logWaiter{what: "is waiting for the disk", seen: make(chan struct{})}
 	f, o := &faults{}, testOptions(t.TempDir())
 	o.OpenDevice, o.Logger = f.open(t), slog.New(slog.NewTextHandler(log, nil))
 	e := mustOpen(t, o)
@@ -47,9 +47,9 @@ func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 		return nil
 	})
 	closed := make(chan error, 1)
-	go func() { closed <- closeWithPatience(e, time.Millisecond) }()
+	go func() { closed <- closeAndLogIfSlow(e, time.Millisecond) }()
 	select {
-	case <-log.said:
+	case <-log.seen:
 	case <-time.After(await.Limit):
 		t.Fatal("nobody says that the disk hangs")
 	}
@@ -69,8 +69,8 @@ func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 	}
 }
 
-// The followers may have committed every round while publishes gather behind the leader's own write. If it handed over then, they
-// would get an error for nothing.
+// The followers may have committed every round while new publishes wait for the leader's own write. If it handed over
+// then, those would fail needlessly.
 func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 	t.Parallel()
 	c, f := newFaultyTrio(t)
@@ -90,7 +90,7 @@ func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 		return nil
 	})
 	_, err := p.publish(numbered(topic, 2, large))
-	// On a busy machine the write may have taken so long by now that the node has given way.
+	// On a busy machine the write may have taken so long by now that the node has stepped down.
 	gaveWay := func() bool { return err != nil || n.serving.Load() != e || e.shards[0].ReadOnly() != nil }
 	c.eventually("the followers have committed everything", func() bool { return e.shards.Settled() || gaveWay() })
 	next := numbered(topic, 3, 100)

@@ -51,11 +51,11 @@ func truncate(t *testing.T, path string) {
 	}
 }
 
-// A follower that finds its files damaged or gone at the start gets everything from the leader again: it forgets no topic and
-// no message, and can lead.
-func TestNode_DamagedFilesAreMadeAgainFromTheOthers(t *testing.T) {
+// A follower that finds its files damaged or gone at the start gets everything from the leader again: it forgets no
+// topic and no message, and can lead.
+func TestNode_DamagedFilesAreRebuiltFromPeers(t *testing.T) {
 	t.Parallel()
-	const version = 4 // where the version is, behind the magic
+	const version = 4 // where the version is, after the magic
 	partition := filepath.Join("topics", "*", "*")
 	for name, cases := range map[string][]struct {
 		what  string
@@ -101,15 +101,15 @@ func TestNode_DamagedFilesAreMadeAgainFromTheOthers(t *testing.T) {
 			}
 			messages := 50
 			c.commitAll(topic.TopicID, 1, messages, 1000)
-			c.eventually("the group has begun", func() bool { return c.acknowledged("g", topic.TopicID, messages) })
+			c.eventually("the group has begun", func() bool { return c.tryAckAll("g", topic.TopicID, messages) })
 			hurt, _ := followers(c.leader())
 			for i, d := range cases {
 				c.waitStanding(hurt, replica.Voter)
-				c.declare(fmt.Sprint("more-", i), 1) // a log that was made again may be in a snapshot as a whole
+				c.declare(fmt.Sprint("more-", i), 1) // a log that was rebuilt may be entirely in a snapshot
 				c.commitAll(topic.TopicID, messages+1, messages+10, 100)
 				messages += 10
-				c.eventually("the group goes on", func() bool { return c.acknowledged("g", topic.TopicID, messages) }) // likewise
-				c.tellsTheSame("before "+d.what, hurt)
+				c.eventually("the group goes on", func() bool { return c.tryAckAll("g", topic.TopicID, messages) }) // likewise
+				c.awaitInSync("before "+d.what, hurt)
 				c.stop(hurt)
 				files, err := filepath.Glob(filepath.Join(c.dirs[hurt], d.files))
 				if err != nil || len(files) == 0 {
@@ -121,25 +121,25 @@ func TestNode_DamagedFilesAreMadeAgainFromTheOthers(t *testing.T) {
 				c.commitAll(topic.TopicID, messages+1, messages+10, 100)
 				messages += 10
 				c.start(hurt)
-				c.tellsTheSame(d.what, hurt)
+				c.awaitInSync(d.what, hurt)
 			}
 			c.takeOver(hurt)
 			c.commitAll(topic.TopicID, 1, messages, 1000) // recognised, as it was sent before
-			c.eventually("a new group gets everything", func() bool { return c.acknowledged("h", topic.TopicID, messages) })
+			c.eventually("a new group gets everything", func() bool { return c.tryAckAll("h", topic.TopicID, messages) })
 		})
 	}
 }
 
-// A follower that is stopped while a partition is made again, which begins anew for that, knows after its restart that the
-// partition isn't complete.
-func TestNode_ARepairThatWasInterruptedGoesOnAfterARestart(t *testing.T) {
+// A follower that is stopped after a repair has reset a partition knows after its restart that the partition is
+// incomplete.
+func TestNode_InterruptedRepairResumesAfterARestart(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1)
 	const messages = 50
 	c.commitAll(topic.TopicID, 1, messages, 1000)
 	hurt, _ := followers(c.leader())
-	c.tellsTheSame("before", hurt)
+	c.awaitInSync("before", hurt)
 	c.stop(hurt)
 	segments := filepath.Join(c.dirs[hurt], "topics", "*", "*", "*.mqs")
 	files, err := filepath.Glob(segments)
@@ -159,19 +159,20 @@ func TestNode_ARepairThatWasInterruptedGoesOnAfterARestart(t *testing.T) {
 	c.stop(hurt)
 	c.m.lose(nil)
 	c.start(hurt)
-	c.tellsTheSame("made again", hurt)
+	c.awaitInSync("made again", hurt)
 	c.takeOver(hurt)
-	c.eventually("a new group gets everything", func() bool { return c.acknowledged("h", topic.TopicID, messages) })
+	c.eventually("a new group gets everything", func() bool { return c.tryAckAll("h", topic.TopicID, messages) })
 }
 
-// A file that the next version of the broker has written is no damaged one: the start is refused, and nothing is changed.
+// A file that the next version of the broker has written is no damaged one: the start is refused, and nothing is
+// changed.
 func TestNode_AFileOfTheNextVersionIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1)
 	c.commitAll(topic.TopicID, 1, 50, 100)
 	newer, _ := followers(c.leader())
-	c.tellsTheSame("before", newer)
+	c.awaitInSync("before", newer)
 	c.stop(newer)
 	for _, pattern := range []string{"topics/*/*/checkpoint.mqc", "journal/0/partitions.mmck", "metadata/mmml-*.log"} {
 		files, err := filepath.Glob(filepath.Join(c.dirs[newer], filepath.FromSlash(pattern)))
@@ -202,17 +203,17 @@ func TestNode_AFileOfTheNextVersionIsLeftAlone(t *testing.T) {
 		}
 	}
 	c.start(newer)
-	c.tellsTheSame("afterwards", newer)
+	c.awaitInSync("afterwards", newer)
 }
 
 // Metadata from before the newest topics, as of an old backup, is not believed: no topic is forgotten.
-func TestNode_MetadataOlderThanTheDataIsMadeAgain(t *testing.T) {
+func TestNode_MetadataOlderThanTheDataIsRebuilt(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	c.declare("first", 1)
 	hurt, _ := followers(c.leader())
 	c.waitStanding(hurt, replica.Voter)
-	c.tellsTheSame("before", hurt)
+	c.awaitInSync("before", hurt)
 	c.stop(hurt)
 	old := t.TempDir()
 	metadata := filepath.Join(c.dirs[hurt], "metadata")
@@ -222,21 +223,21 @@ func TestNode_MetadataOlderThanTheDataIsMadeAgain(t *testing.T) {
 	c.start(hurt)
 	topic := c.declare("second", 1)
 	c.commitAll(topic.TopicID, 1, 100, 100)
-	c.tellsTheSame("with more topics", hurt)
+	c.awaitInSync("with more topics", hurt)
 	c.stop(hurt)
 	remove(t, metadata)
 	if err := os.CopyFS(metadata, os.DirFS(old)); err != nil {
 		t.Fatal(err)
 	}
 	c.start(hurt)
-	c.tellsTheSame("with old metadata", hurt)
+	c.awaitInSync("with old metadata", hurt)
 	c.takeOver(hurt)
 	c.commitAll(topic.TopicID, 101, 200, 100)
-	c.eventually("a group gets everything", func() bool { return c.acknowledged("g", topic.TopicID, 200) })
+	c.eventually("a group gets everything", func() bool { return c.tryAckAll("g", topic.TopicID, 200) })
 }
 
-// tellsTheSame waits until a node counts and knows of all topics and messages what the leader knows.
-func (c *trio) tellsTheSame(what string, id replica.NodeID) {
+// awaitInSync waits until a node is a voter and has the same topics and partition ends as the leader.
+func (c *trio) awaitInSync(what string, id replica.NodeID) {
 	c.t.Helper()
 	c.waitStanding(id, replica.Voter)
 	ends := func(id replica.NodeID) (list []string) {
@@ -262,7 +263,7 @@ func (c *trio) tellsTheSame(what string, id replica.NodeID) {
 		want := ends(c.leader())
 		return len(want) > 1 && slices.Equal(ends(id), want)
 	})
-	c.waitStanding(id, replica.Voter) // it may have been made again meanwhile
+	c.waitStanding(id, replica.Voter) // it may have been rebuilt meanwhile
 }
 
 // coldTrio is a trio whose nodes keep little in memory, with messages that are in segments on all nodes.
@@ -275,7 +276,7 @@ func coldTrio(t *testing.T, messages int) (*trio, map[replica.NodeID]*faults, ui
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, messages, 1000)
 	for id := range c.nodes {
-		c.tellsTheSame("before", id)
+		c.awaitInSync("before", id)
 	}
 	c.eventually("everything is in segments", func() bool {
 		for _, n := range c.nodes {
@@ -290,19 +291,19 @@ func coldTrio(t *testing.T, messages int) (*trio, map[replica.NodeID]*faults, ui
 	return c, f, topic
 }
 
-// hurtRecord flips a bit of a record's value in a node's first segment of a topic.
-func (c *trio) hurtRecord(id replica.NodeID, topic uint16) {
+// corruptRecord flips a bit of a record's value in a node's first segment of a topic.
+func (c *trio) corruptRecord(id replica.NodeID, topic uint16) {
 	c.t.Helper()
 	files, err := filepath.Glob(filepath.Join(c.dirs[id], "topics", fmt.Sprint(topic), "0", "*.mqs"))
 	if err != nil || len(files) == 0 {
 		c.t.Fatalf("node %d has no segment of topic %d: %v", id, topic, err)
 	}
-	c.hurt++
-	damage(c.t, files[0], func([]byte) int { return 4096 + 20_000 + c.hurt })
+	c.flippedBits++
+	damage(c.t, files[0], func([]byte) int { return 4096 + 20_000 + c.flippedBits })
 }
 
-// A record rots in a segment of the leader while it serves, or the disk can't read it any more: whoever reads it gets the right one, as
-// another node leads; the damaged node counts for nothing until it has the partition again.
+// A record in the leader's segment becomes corrupt or unreadable while it serves. Readers get the right record from the
+// next leader, and the damaged node is non-voting until it has the partition again.
 func TestNode_ARecordThatRotsIsServedByAnotherNodeAndRepaired(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
@@ -312,7 +313,7 @@ func TestNode_ARecordThatRotsIsServedByAnotherNodeAndRepaired(t *testing.T) {
 			c, f, topic := coldTrio(t, messages)
 			hurt := c.leader()
 			if harm == "a bit flips" {
-				c.hurtRecord(hurt, topic)
+				c.corruptRecord(hurt, topic)
 			} else {
 				f[hurt].set(func(op *ring.Op) error {
 					const at = 4096 + 20_000
@@ -328,22 +329,22 @@ func TestNode_ARecordThatRotsIsServedByAnotherNodeAndRepaired(t *testing.T) {
 			attempt := 0
 			c.eventually("a group gets everything", func() bool {
 				attempt++ // with a group of its own: the next leader waits for the members of the one before
-				return c.acknowledged(fmt.Sprint("g", attempt), topic, messages)
+				return c.tryAckAll(fmt.Sprint("g", attempt), topic, messages)
 			})
 			f[hurt].set(nil) // the partition's new files are elsewhere on the disk
 			c.eventually("the damaged node counts again", func() bool {
 				reports, err := filepath.Glob(filepath.Join(c.dirs[hurt], "topics", fmt.Sprint(topic), "0", "quarantine-*"))
 				return err == nil && len(reports) == 0 && c.nodes[hurt].Status().Standing == replica.Voter
 			})
-			c.tellsTheSame("afterwards", hurt)
+			c.awaitInSync("afterwards", hurt)
 			c.takeOver(hurt)
-			c.eventually("a new group gets everything from it", func() bool { return c.acknowledged("h", topic, messages) })
+			c.eventually("a new group gets everything from it", func() bool { return c.tryAckAll("h", topic, messages) })
 		})
 	}
 }
 
-// The same record rots on all nodes: its partition is an error, nothing of it is skipped and no sequence given out again, and all
-// else is served. When the topic is deleted all nodes count again.
+// The same record is corrupt on all nodes. Its partition returns an error, nothing of it is skipped, no sequence is
+// reused, and everything else is served. Once the topic is deleted, all nodes are voters again.
 func TestNode_ARecordThatRotsEverywhereIsAnError(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
@@ -352,14 +353,14 @@ func TestNode_ARecordThatRotsEverywhereIsAnError(t *testing.T) {
 	c.commitAll(other, 1, 10, 100)
 	for id := range c.nodes {
 		for range 3 { // a single bit would be flipped back
-			c.hurtRecord(id, topic)
+			c.corruptRecord(id, topic)
 		}
 	}
 	read := make(chan struct{})
 	go func() { // which finds it, on one node after the other
 		defer close(read)
-		c.acknowledged("g", topic, messages)
-		c.acknowledged("h", topic, messages)
+		c.tryAckAll("g", topic, messages)
+		c.tryAckAll("h", topic, messages)
 	}()
 	c.eventually("publishes to the damaged partition are refused with 0x000A", func() bool {
 		res, err := newNodePeer(t, c.nodes[c.leader()]).publish(protocol.Pub{TopicID: topic, Value: []byte("x")})
@@ -369,7 +370,7 @@ func TestNode_ARecordThatRotsEverywhereIsAnError(t *testing.T) {
 		return code(err) == protocol.CodeInternal
 	})
 	c.commitAll(other, 11, 100, 100)
-	c.eventually("a group gets everything else", func() bool { return c.acknowledged("k", other, 100) })
+	c.eventually("a group gets everything else", func() bool { return c.tryAckAll("k", other, 100) })
 	c.eventually("the topic is deleted", func() bool {
 		d := protocol.Declare{Topic: []byte("orders"), Flags: protocol.DeclareFlagDelete}
 		_, err := newNodePeer(t, c.nodes[c.leader()]).ask(protocol.OpDeclare, d.AppendFrame(nil))
@@ -377,15 +378,15 @@ func TestNode_ARecordThatRotsEverywhereIsAnError(t *testing.T) {
 	})
 	<-read
 	for id := range c.nodes {
-		c.tellsTheSame("without the topic", id)
+		c.awaitInSync("without the topic", id)
 	}
 }
 
-// A record rots on a follower, where nobody reads it: its scrub does, and the follower gets the partition again.
+// A record becomes corrupt on a follower, where no client reads it. The scrub finds it, and the partition is rebuilt.
 func TestNode_RotOnAFollowerIsFoundAndRepairedBeforeAnybodyReadsThere(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
-	said := &lines{}
+	said := &logLines{}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Engine.TailBytes = 1 << 20
 		o.Engine.ScrubAfter, o.Engine.ScrubEvery = time.Second, time.Second
@@ -406,16 +407,16 @@ func TestNode_RotOnAFollowerIsFoundAndRepairedBeforeAnybodyReadsThere(t *testing
 		return s.Shards[0].Scrub.Bytes
 	}
 	c.eventually("a scrub has read the segments", func() bool { return scrubbed() > 0 })
-	c.hurtRecord(hurt, topic)
+	c.corruptRecord(hurt, topic)
 	c.eventually("the damage is found", func() bool { return said.has("scrub found a corrupt segment", "topic 1 partition 0") })
 	c.eventually("it is repaired", func() bool { return said.has("caught up in bulk", fmt.Sprint("node=", hurt)) })
-	c.tellsTheSame("afterwards", hurt)
+	c.awaitInSync("afterwards", hurt)
 	c.takeOver(hurt)
-	c.eventually("a group gets everything from it", func() bool { return c.acknowledged("g", topic, messages) })
+	c.eventually("a group gets everything from it", func() bool { return c.tryAckAll("g", topic, messages) })
 }
 
-// One node has a damaged record, another one lags, and the third is gone. What the second lacks is whole on the first, so it gets that and
-// takes over, and nobody waits for the third.
+// One node has a damaged record, another one lags, and the third is gone. What the second lacks is whole on the first,
+// so it gets that and takes over, and nobody waits for the third.
 func TestNode_ADamagedNodeBringsTheOneThatLagsUpToDate(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
@@ -423,13 +424,13 @@ func TestNode_ADamagedNodeBringsTheOneThatLagsUpToDate(t *testing.T) {
 	c.commitAll(topic, 1, 50, 1000)
 	hurt := c.leader()
 	lags, gone := followers(hurt)
-	c.tellsTheSame("before", lags)
+	c.awaitInSync("before", lags)
 	c.stop(lags)
 	c.commitAll(topic, 51, 100, 1000)
-	c.tellsTheSame("without the one that lags", gone)
+	c.awaitInSync("without the one that lags", gone)
 	c.stop(gone)
 	c.stop(hurt)
-	c.hurtRecord(hurt, topic)
+	c.corruptRecord(hurt, topic)
 	c.start(hurt)
 	c.start(lags)
 	c.commitAll(healthy, 1, 10, 100)
@@ -441,15 +442,15 @@ func TestNode_ADamagedNodeBringsTheOneThatLagsUpToDate(t *testing.T) {
 		return c.nodes[lags].Status().Serving
 	})
 	c.commitAll(topic, 101, 110, 1000)
-	c.eventually("a group gets everything", func() bool { return c.acknowledged("g", topic, 110) })
+	c.eventually("a group gets everything", func() bool { return c.tryAckAll("g", topic, 110) })
 	c.start(gone)
 	for id := range c.nodes {
-		c.tellsTheSame("all are back", id)
+		c.awaitInSync("all are back", id)
 	}
 }
 
-// Two nodes have damaged files of one partition, at different places, and one of them lags; the third is gone. The one that lags gives up
-// none of its files for what can't come: each record is on one of the two.
+// Two nodes have damage at different places of one partition, and one of them lags; the third is gone. The lagging node
+// discards no files for a transfer that cannot complete: each record is intact on one of the two.
 func TestNode_DamagedFilesAreKeptWhereNobodyCanReplaceThem(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
@@ -457,7 +458,7 @@ func TestNode_DamagedFilesAreKeptWhereNobodyCanReplaceThem(t *testing.T) {
 	c.commitAll(topic, 1, 100, 1000)
 	hurt := c.leader()
 	lags, gone := followers(hurt)
-	c.tellsTheSame("before", lags)
+	c.awaitInSync("before", lags)
 	segment := func(id replica.NodeID) string {
 		return filepath.Join(c.dirs[id], "topics", fmt.Sprint(topic), "0", "00000000000000000001.mqs")
 	}
@@ -465,7 +466,7 @@ func TestNode_DamagedFilesAreKeptWhereNobodyCanReplaceThem(t *testing.T) {
 	truncate(t, segment(lags))
 	c.commitAll(healthy, 1, 100, 1000) // which would be sent first
 	c.commitAll(topic, 101, 110, 1000)
-	c.tellsTheSame("without the one that lags", gone)
+	c.awaitInSync("without the one that lags", gone)
 	c.stop(gone)
 	c.stop(hurt)
 	b, err := os.ReadFile(segment(hurt))
@@ -484,7 +485,7 @@ func TestNode_DamagedFilesAreKeptWhereNobodyCanReplaceThem(t *testing.T) {
 	c.start(lags)
 	c.eventually("the damaged node has looked at what the other one lacks", func() bool {
 		spoiled := make(chan bool, 1)
-		c.nodes[hurt].do(func() { spoiled <- len(c.nodes[hurt].source.corruptUntil) > 0 })
+		c.nodes[hurt].runOnLoop(func() { spoiled <- len(c.nodes[hurt].catchupSource.corruptUntil) > 0 })
 		return <-spoiled
 	})
 	time.Sleep(time.Second)
@@ -493,12 +494,13 @@ func TestNode_DamagedFilesAreKeptWhereNobodyCanReplaceThem(t *testing.T) {
 	}
 	c.start(gone)
 	for id := range c.nodes {
-		c.tellsTheSame("all are back", id)
+		c.awaitInSync("all are back", id)
 	}
-	c.eventually("a group gets everything", func() bool { return c.acknowledged("g", topic, 110) })
+	c.eventually("a group gets everything", func() bool { return c.tryAckAll("g", topic, 110) })
 }
 
-// A leader whose directory is emptied while it runs, and that has to open its files anew, leaves nothing there that its next start would refuse.
+// A leader whose directory is emptied while it runs, and that must reopen its engine, leaves nothing there that its
+// next start would refuse.
 func TestNode_ALeaderWhoseDirectoryWasEmptiedStartsAgain(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
@@ -524,19 +526,19 @@ func TestNode_ALeaderWhoseDirectoryWasEmptiedStartsAgain(t *testing.T) {
 		t.Errorf("the error doesn't name the directory: %v", err)
 	}
 	c.start(hurt)
-	c.tellsTheSame("restarted", hurt)
+	c.awaitInSync("restarted", hurt)
 	c.takeOver(hurt)
-	c.eventually("a group gets everything from it", func() bool { return c.acknowledged("g", topic, 50) })
+	c.eventually("a group gets everything from it", func() bool { return c.tryAckAll("g", topic, 50) })
 }
 
-// A follower whose files are damaged counts on as long as nothing can be committed without it.
-func TestNode_ADamagedFollowerCountsWhileItIsNeeded(t *testing.T) {
+// A follower with damaged files stays a voter as long as nothing can be committed without it.
+func TestNode_DamagedFollowerStaysAVoterWhileNeeded(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 50, 1000)
 	hurt, third := followers(c.leader())
-	c.tellsTheSame("before", hurt)
+	c.awaitInSync("before", hurt)
 	c.stop(hurt)
 	files, err := filepath.Glob(filepath.Join(c.dirs[hurt], "topics", "*", "*", "*.mqs"))
 	if err != nil || len(files) == 0 {
@@ -558,12 +560,12 @@ func TestNode_ADamagedFollowerCountsWhileItIsNeeded(t *testing.T) {
 	}
 	c.m.lose(nil)
 	c.start(third)
-	c.tellsTheSame("made again", hurt)
+	c.awaitInSync("made again", hurt)
 	c.takeOver(hurt)
-	c.eventually("a new group gets everything", func() bool { return c.acknowledged("h", topic, 100) })
+	c.eventually("a new group gets everything", func() bool { return c.tryAckAll("h", topic, 100) })
 }
 
-// A node that has lost what it had vouched for counts for nothing until it has everything again, over any number of restarts.
+// A node that has lost acknowledged data stays non-voting until it has everything again, over any number of restarts.
 func TestNode_ADamagedNodeStaysSuspectOverRestarts(t *testing.T) {
 	t.Parallel()
 	for name, lost := range map[string][]string{
@@ -590,7 +592,7 @@ func TestNode_ADamagedNodeStaysSuspectOverRestarts(t *testing.T) {
 			}
 			c.m.isolate(hurt, false)
 			c.start(hurt)
-			c.tellsTheSame("reachable", hurt)
+			c.awaitInSync("reachable", hurt)
 		})
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// refuses has a node not start, for a reason that its error names.
-func (c *trio) refuses(id replica.NodeID, reason string) {
+// wantOpenError checks that a node fails to open with an error that contains reason.
+func (c *trio) wantOpenError(id replica.NodeID, reason string) {
 	c.t.Helper()
 	n, err := c.open(id)
 	if err == nil {
@@ -31,7 +31,7 @@ func (c *trio) refuses(id replica.NodeID, reason string) {
 }
 
 // Whoever names peers for a data directory that was in use, or forgets them, is told so, and nothing in it changes.
-func TestNode_DataOfANodeOnItsOwnAndOfAClusterStayApart(t *testing.T) {
+func TestNode_StandaloneAndClusterDataAreNotInterchangeable(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1).TopicID
@@ -45,9 +45,9 @@ func TestNode_DataOfANodeOnItsOwnAndOfAClusterStayApart(t *testing.T) {
 	}
 	swapped := &trio{t: t, m: newMesh(), dirs: map[replica.NodeID]string{1: c.dirs[2]}}
 	defer swapped.m.close()
-	swapped.refuses(1, "belongs to another node")
+	swapped.wantOpenError(1, "belongs to another node")
 	c.start(2)
-	c.tellsTheSame("afterwards", 2)
+	c.awaitInSync("afterwards", 2)
 
 	own := &trio{t: t, m: newMesh()}
 	defer own.m.close()
@@ -68,12 +68,12 @@ func TestNode_DataOfANodeOnItsOwnAndOfAClusterStayApart(t *testing.T) {
 		if err := e.Close(context.Background()); err != nil {
 			t.Fatal(err)
 		}
-		own.refuses(1, "belongs to a standalone broker")
+		own.wantOpenError(1, "belongs to a standalone broker")
 	}
 }
 
-// Data without the file that says whose it is would pass for nothing, and be replaced by what others have.
-func TestNode_DataOfNobodyIsNotTakenForNone(t *testing.T) {
+// Data without the state file that names its cluster would be mistaken for an empty node's, and be replaced.
+func TestNode_DataWithoutAStateFileIsRefused(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1).TopicID
@@ -86,22 +86,22 @@ func TestNode_DataOfNobodyIsNotTakenForNone(t *testing.T) {
 	}
 	remove(t, state)
 	for range 2 {
-		c.refuses(2, "replica.mmrs is missing")
+		c.wantOpenError(2, "replica.mmrs is missing")
 	}
 	if err := os.WriteFile(state, was, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	c.start(2)
-	c.tellsTheSame("afterwards", 2)
+	c.awaitInSync("afterwards", 2)
 }
 
-// The last one of a cluster whose other nodes are gone for good serves what it has as a cluster of one.
-func TestNode_TheLastOneServesAlone(t *testing.T) {
+// The last node of a cluster whose peers are permanently gone serves its data as a single-node cluster.
+func TestNode_LastSurvivorServesAlone(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 300, 100)
-	c.tellsTheSame("before", 3)
+	c.awaitInSync("before", 3)
 	for id := range c.dirs {
 		c.stop(id)
 	}
@@ -110,18 +110,18 @@ func TestNode_TheLastOneServesAlone(t *testing.T) {
 	if got := c.leader(); got != 3 {
 		t.Fatalf("node %d leads", got)
 	}
-	c.eventually("a group gets everything", func() bool { return c.acknowledged("g", topic, 300) })
+	c.eventually("a group gets everything", func() bool { return c.tryAckAll("g", topic, 300) })
 	if res := c.commit(protocol.Pub{TopicID: topic, ProducerID: 9, ProducerSeq: 301, Value: []byte("more")}); res.Sequence != 301 {
 		t.Errorf("it goes on at %d", res.Sequence)
 	}
 	c.stop(3)
 	c.start(3)
-	c.eventually("a group gets everything after a restart", func() bool { return c.acknowledged("h", topic, 301) })
+	c.eventually("a group gets everything after a restart", func() bool { return c.tryAckAll("h", topic, 301) })
 	c.stop(3)
 
 	// The other two turn up all the same: they are a cluster without it.
 	c.tune = nil
-	c.refuses(3, "became a single-node cluster")
+	c.wantOpenError(3, "became a single-node cluster")
 	c.start(1)
 	c.start(2)
 	if res := c.commit(protocol.Pub{TopicID: topic, ProducerID: 9, ProducerSeq: 301, Value: []byte("other")}); res.Sequence != 301 {
@@ -131,13 +131,13 @@ func TestNode_TheLastOneServesAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start(3)
-	c.tellsTheSame("with an empty directory", 3)
+	c.awaitInSync("with an empty directory", 3)
 }
 
 // Two nodes whose directories were emptied never count again. The third one names them.
 func TestNode_TwoNodesThatHaveLostTheirDataAreNamed(t *testing.T) {
 	t.Parallel()
-	said := &lines{}
+	said := &logLines{}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Engine.Logger = slog.New(slog.NewTextHandler(said, &slog.HandlerOptions{Level: slog.LevelError}))
 	})
@@ -157,23 +157,23 @@ func TestNode_TwoNodesThatHaveLostTheirDataAreNamed(t *testing.T) {
 }
 
 // Only the last node of a cluster may name itself alone: a new one would form a cluster that can't grow.
-func TestNode_ANewClusterIsNeverOfOne(t *testing.T) {
+func TestNode_NewSingleNodeClusterIsRefused(t *testing.T) {
 	t.Parallel()
 	c := &trio{t: t, m: newMesh(), dirs: map[replica.NodeID]string{1: t.TempDir()}}
 	defer c.m.close()
 	c.tune = func(o *NodeOptions) { o.Nodes = o.Nodes[:1] }
-	c.refuses(1, "peers lists only this node")
+	c.wantOpenError(1, "peers lists only this node")
 }
 
 // What is damaged of a node that is alone can't be had from anybody: it serves the rest, and sets nothing aside.
-func TestNode_TheLastOneServesWhatIsNotDamaged(t *testing.T) {
+func TestNode_LastSurvivorServesWhatIsNotDamaged(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
 	c, _, topic := coldTrio(t, messages)
 	other := c.declare("others", 1).TopicID
 	c.commitAll(other, 1, 10, 100)
-	c.eventually("a group has everything", func() bool { return c.acknowledged("g", other, 10) })
-	c.tellsTheSame("before the others are gone", 3)
+	c.eventually("a group has everything", func() bool { return c.tryAckAll("g", other, 10) })
+	c.awaitInSync("before the others are gone", 3)
 	for id := range c.dirs {
 		c.stop(id)
 	}
@@ -219,13 +219,13 @@ func TestNode_TheLastOneServesWhatIsNotDamaged(t *testing.T) {
 		"the cursors":            {flip("ledger/0/cursor.mqc"), false},
 		"the table is gone":      {gone("journal/0/partitions.mmck"), false},
 		"the journal is gone":    {gone("journal"), false},
-		"the journal's end once": {suspectOnce, false},
+		"the journal's end once": {persistSuspectFlag, false},
 		"the journal, moved away": {func(t *testing.T, dir string) {
 			truncate(t, first("journal/0/*.mmj")(t, dir))
 			alone := &trio{t: t, m: newMesh(), dirs: map[replica.NodeID]string{3: dir}}
 			defer alone.m.close()
 			alone.tune = func(o *NodeOptions) { o.Nodes, o.Rank = o.Nodes[2:3], 0 }
-			alone.refuses(3, "no peers to resync from")
+			alone.wantOpenError(3, "no peers to resync from")
 			gone("journal")(t, dir)
 		}, false},
 	} {
@@ -247,13 +247,13 @@ func TestNode_TheLastOneServesWhatIsNotDamaged(t *testing.T) {
 				alone.leader()
 				last := 10 + round
 				alone.eventually("a group gets everything of the other topic", func() bool {
-					return alone.acknowledged(fmt.Sprint("h", round), other, last)
+					return alone.tryAckAll(fmt.Sprint("h", round), other, last)
 				})
 				if test.lost {
-					alone.tellsOfDamage(fmt.Sprint("h", round), topic)
+					alone.awaitDamageError(fmt.Sprint("h", round), topic)
 				} else {
 					alone.eventually("a group gets everything of the topic", func() bool {
-						return alone.acknowledged(fmt.Sprint("h", round), topic, messages)
+						return alone.tryAckAll(fmt.Sprint("h", round), topic, messages)
 					})
 				}
 				if res := alone.commit(protocol.Pub{TopicID: other, Value: []byte("more")}); int(res.Sequence) != last+1 {
@@ -268,15 +268,15 @@ func TestNode_TheLastOneServesWhatIsNotDamaged(t *testing.T) {
 	}
 }
 
-// A node that is alone gives the sequences of lost messages out again, as one on its own does: a group that had acknowledged them gets
-// what has them now.
-func TestNode_TheLastOneTakesCursorsBackToTheEnd(t *testing.T) {
+// The last surviving node reuses the sequences of lost messages, as a standalone broker does. A group that had
+// acknowledged them gets the new messages.
+func TestNode_LastSurvivorRewindsCursorsToThePartitionEnd(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 5, 100)
-	c.eventually("a group has everything", func() bool { return c.acknowledged("g", topic, 5) })
-	c.tellsTheSame("before the others are gone", 3)
+	c.eventually("a group has everything", func() bool { return c.tryAckAll("g", topic, 5) })
+	c.awaitInSync("before the others are gone", 3)
 	for id := range c.dirs {
 		c.stop(id)
 	}
@@ -306,8 +306,8 @@ func TestNode_TheLastOneTakesCursorsBackToTheEnd(t *testing.T) {
 	})
 }
 
-// tellsOfDamage waits until a group is told that a partition can't be read.
-func (c *trio) tellsOfDamage(group string, topic uint16) {
+// awaitDamageError waits until a group is told that a partition can't be read.
+func (c *trio) awaitDamageError(group string, topic uint16) {
 	c.t.Helper()
 	n := c.nodes[c.leader()]
 	p, err := c.pullerOf(n, group, topic)
@@ -322,8 +322,8 @@ func (c *trio) tellsOfDamage(group string, topic uint16) {
 	})
 }
 
-// suspectOnce has the node know that the end of its journal was damaged.
-func suspectOnce(t *testing.T, dir string) {
+// persistSuspectFlag marks a stopped node as suspect, as after damage to the end of its journal.
+func persistSuspectFlag(t *testing.T, dir string) {
 	t.Helper()
 	runtime.LockOSThread() // as a ring wants it
 	defer runtime.UnlockOSThread()
@@ -333,24 +333,24 @@ func suspectOnce(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	defer func() { _ = d.Close() }()
-	f, err := wal.OpenReplicaFile(waiter(d), ring.NewPool(statePoolBytes), dir, 3)
+	f, err := wal.OpenReplicaFile(deviceWaiter(d), ring.NewPool(statePoolBytes), dir, 3)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := f.State()
 	s.Suspect = true
-	if err := errors.Join(f.SaveWait(waiter(d), s), f.Close(waiter(d))); err != nil {
+	if err := errors.Join(f.SaveWait(deviceWaiter(d), s), f.Close(deviceWaiter(d))); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // A node that is alone without its metadata knows no topics, and says so.
-func TestNode_TheLastOneWithoutMetadataIsNotHealthy(t *testing.T) {
+func TestNode_LastSurvivorWithoutMetadataIsNotHealthy(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 50, 100)
-	c.tellsTheSame("before the others are gone", 3) // it may have yet to hear of the topic
+	c.awaitInSync("before the others are gone", 3) // it may have yet to hear of the topic
 	for id := range c.dirs {
 		c.stop(id)
 	}

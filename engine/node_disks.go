@@ -21,12 +21,12 @@ import (
 // A slow disk in a cluster goes unnoticed until another node fails, because the others commit without it. The leader
 // therefore compares how long rounds take to reach each node's disk, its own included.
 const (
-	// A node is slow once it takes slowFactor times the median of all nodes and more than minSlowPace, and until it
+	// A node is slow once it takes slowFactor times the median of all nodes and more than minSlowLatency, and until it
 	// takes less than recoveredFactor times the median.
 	slowFactor, recoveredFactor = 10, 4
-	minSlowPace                 = 2 * time.Millisecond
-	// slowLeaderFor is how long a leader's own disk must be slow before it hands over.
-	slowLeaderFor = 3 * time.Second
+	minSlowLatency              = 2 * time.Millisecond
+	// slowLeaderTimeout is how long a leader's own disk must be slow before it hands over.
+	slowLeaderTimeout = 3 * time.Second
 	// compareEvery is how often a leader compares the disks.
 	compareEvery = time.Second
 	// sendTrimsEvery is how often a leader tells followers with full disks what retention has removed.
@@ -36,10 +36,10 @@ const (
 // diskMonitor tracks the speed and free space of the cluster's disks, and reports them to the state machine and to
 // operators. It belongs to the control loop.
 type diskMonitor struct {
-	log     *slog.Logger
-	machine *replica.Node
-	cluster *port.Cluster
-	reserve int64 // Options.SpaceReserve
+	log          *slog.Logger
+	machine      *replica.Node
+	cluster      *port.Cluster
+	spaceReserve int64 // Options.SpaceReserve
 
 	space       replica.Space    // of this node's disk, as last reported to the state machine
 	fullPeers   []replica.NodeID // on a leader, the nodes whose disks are full
@@ -66,22 +66,22 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 		m.slowSince = 0
 		return
 	}
-	own, fastest := false, m.cluster.Self
+	selfSlow, fastest := false, m.cluster.Self
 	for log, s := range shards {
 		if !m.space.Full {
 			s.Resample()
 		}
-		ids, paces := s.Paces()
-		was := make([]bool, len(ids))
+		ids, latencies := s.Paces()
+		wasSlow := make([]bool, len(ids))
 		for i, id := range ids {
-			was[i] = m.slow[slowDisk{log, id}]
+			wasSlow[i] = m.slow[slowDisk{log, id}]
 		}
-		for i, slow := range judgePaces(paces, was) {
-			if slow == was[i] {
+		for i, slow := range findSlowNodes(latencies, wasSlow) {
+			if slow == wasSlow[i] {
 				continue
 			}
 			names := m.cluster.Names(ids)
-			attrs := []any{"slow_node", names[i], "log", log, "takes", paces[i], "nodes", names, "take", paces}
+			attrs := []any{"slow_node", names[i], "log", log, "takes", latencies[i], "nodes", names, "take", latencies}
 			if slow {
 				m.slow[slowDisk{log, ids[i]}] = true
 				m.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network",
@@ -93,44 +93,45 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 			}
 		}
 		if m.slow[slowDisk{log, m.cluster.Self}] {
-			own, fastest = true, ids[slices.Index(paces, slices.Min(paces))]
+			selfSlow, fastest = true, ids[slices.Index(latencies, slices.Min(latencies))]
 		}
 	}
 	switch {
-	case !own:
+	case !selfSlow:
 		m.slowSince = 0
 	case m.slowSince == 0:
 		m.slowSince = now
-	case now-m.slowSince >= slowLeaderFor:
+	case now-m.slowSince >= slowLeaderTimeout:
 		m.machine.Outpaced(now, fastest)
 	}
 }
 
-// judgePaces returns which nodes are slow, given which ones were. That takes at least three known paces.
-func judgePaces(paces []time.Duration, was []bool) []bool {
-	known := slices.DeleteFunc(slices.Clone(paces), func(d time.Duration) bool { return d == 0 })
-	slow := make([]bool, len(paces))
+// findSlowNodes returns which nodes are slow, given which ones were. A latency of 0 is unknown, and with fewer than
+// three known latencies no node is slow.
+func findSlowNodes(latencies []time.Duration, wasSlow []bool) []bool {
+	known := slices.DeleteFunc(slices.Clone(latencies), func(d time.Duration) bool { return d == 0 })
+	slow := make([]bool, len(latencies))
 	if len(known) < 3 {
 		return slow
 	}
 	slices.Sort(known)
 	median := known[len(known)/2]
-	for i, d := range paces {
+	for i, d := range latencies {
 		limit := slowFactor * median
-		if was[i] {
+		if wasSlow[i] {
 			limit = recoveredFactor * median
 		}
-		slow[i] = d > max(limit, minSlowPace)
+		slow[i] = d > max(limit, minSlowLatency)
 	}
 	return slow
 }
 
-// updateSpace reports the room on this node's disk. A full disk recovers only with some margin, so that it does not
-// flap.
-func (m *diskMonitor) updateSpace(now time.Duration, room int64) {
-	space := replica.Space{Full: room < 0 || m.space.Full && room < m.reserve/2}
-	if room > 0 && room < math.MaxInt64 {
-		space.Room = uint64(room)
+// updateSpace reports this node's free space to the state machine. A full disk recovers only with some margin, so that
+// it does not flap.
+func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
+	space := replica.Space{Full: freeBytes < 0 || m.space.Full && freeBytes < m.spaceReserve/2}
+	if freeBytes > 0 && freeBytes < math.MaxInt64 {
+		space.Room = uint64(freeBytes)
 	}
 	if space == m.space {
 		return
@@ -140,15 +141,15 @@ func (m *diskMonitor) updateSpace(now time.Duration, room int64) {
 			m.log.Warn("this node's disk is nearly full; free space in its data directory",
 				logevent.NodeDiskFull.Attr())
 		} else {
-			m.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", room)
+			m.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", freeBytes)
 		}
 	}
 	m.space = space
 	m.machine.SetSpace(now, space)
 }
 
-// setRoom refuses publishes while no majority has disk space.
-func (m *diskMonitor) setRoom(o replica.SetRoom, shards shard.Set) {
+// applySpaceQuorum refuses publishes while no majority has disk space.
+func (m *diskMonitor) applySpaceQuorum(o replica.SetRoom, shards shard.Set) {
 	m.fullPeers = o.Full
 	var f *port.Refusal
 	if !o.Room {
@@ -204,7 +205,7 @@ func (m *diskMonitor) applyTrimmed(from replica.NodeID, f *peerwire.Trimmed, c *
 	c.Relieve(list)
 }
 
-func (m *diskMonitor) full() (full FullDisks) {
+func (m *diskMonitor) fullDisks() (full FullDisks) {
 	leader, _ := m.machine.Leader()
 	i := 0
 	for _, id := range m.cluster.Nodes {

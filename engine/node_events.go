@@ -41,8 +41,8 @@ var clusterEvents = map[replica.EventKind]struct {
 	replica.EventUnfit:           {slog.LevelWarn, logevent.UnfitLeaderTransfers},
 }
 
-// tell logs what an operator should know.
-func (n *Node) tell(o replica.Event) {
+// logEvent logs an event of the replication state machine.
+func (n *Node) logEvent(o replica.Event) {
 	if n.reportRestored(o) {
 		return
 	}

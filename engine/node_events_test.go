@@ -29,7 +29,7 @@ func TestNode_RequestedStepDownIsNotAWarning(t *testing.T) {
 	for code, want := range map[protocol.ErrorCode]string{0: "level=INFO", protocol.CodeStaleLeaderEpoch: "level=WARN"} {
 		var log strings.Builder
 		n := &Node{log: slog.New(slog.NewTextHandler(&log, nil))}
-		n.tell(replica.Event{What: replica.EventSteppedDown, Log: -1, Code: code})
+		n.logEvent(replica.Event{What: replica.EventSteppedDown, Log: -1, Code: code})
 		if got := log.String(); !strings.Contains(got, want) || strings.Contains(got, "STALE_LEADER_EPOCH") != (code != 0) {
 			t.Errorf("code %#x: want %s, got %s", uint16(code), want, got)
 		}

@@ -28,18 +28,19 @@ func newFaultyTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
 	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].open(t) }), f
 }
 
-// newTightTrio is newFaultyTrio with disks that have room for messages, but not enough for a leader with a full one to hand over.
-func newTightTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
+// newLowSpaceTrio is newFaultyTrio with disks that have room for messages, but not enough for a leader with a full one
+// to hand over.
+func newLowSpaceTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
 	t.Helper()
 	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
 	for id := range f {
-		f[id].usual = spaceReserve * 3 / 2
-		f[id].free.Store(f[id].usual)
+		f[id].normalFree = spaceReserve * 3 / 2
+		f[id].free.Store(f[id].normalFree)
 	}
 	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].open(t) }), f
 }
 
-// fill has nothing that needs space succeed, or ends that.
+// fill makes every operation that needs space fail, or ends that.
 func (f *faults) fill(full bool) {
 	if full {
 		f.free.Store(1)
@@ -47,7 +48,7 @@ func (f *faults) fill(full bool) {
 		return
 	}
 	f.set(nil)
-	f.free.Store(f.usual)
+	f.free.Store(f.normalFree)
 }
 
 // followers are the nodes that are not leader.
@@ -88,15 +89,15 @@ func (c *trio) commitAll(topic uint16, n, last, bytes int) {
 	}
 }
 
-// silentMember is after how long a member gives up to which nothing is delivered. It sends no heartbeats, so after 10 s the broker
-// doesn't count it any more; that happens where the members of an attempt under another leader, which are gone, hold the partitions
-// as long.
-const silentMember = 12 * time.Second
+// memberIdleTimeout is how long a member waits without a delivery before it gives up. It sends no heartbeats, so the
+// broker expires it after 10 s. That happens if members from an attempt under an earlier leader hold the partitions
+// that long.
+const memberIdleTimeout = 12 * time.Second
 
-// acknowledged makes an attempt at having a group acknowledge all messages of partition 0 up to last; false where the
-// leadership ended meanwhile. Each acknowledgement waits for disks that other tests use, too, so there are a hundred or so, however
-// many messages.
-func (c *trio) acknowledged(group string, topic uint16, last int) bool {
+// tryAckAll makes an attempt at having a group acknowledge all messages of partition 0 up to last; false where the
+// leadership ended meanwhile. Each acknowledgement waits for disks that other tests use, too, so there are a hundred or
+// so, however many messages.
+func (c *trio) tryAckAll(group string, topic uint16, last int) bool {
 	c.t.Helper()
 	every := uint64(max(1, last/100))
 	n := c.nodes[c.leader()]
@@ -106,11 +107,11 @@ func (c *trio) acknowledged(group string, topic uint16, last int) bool {
 	if _, err := p.ask(protocol.OpSub, sub.AppendFrame(nil)); err != nil {
 		return false
 	}
-	silent := time.AfterFunc(silentMember, p.c.giveUp)
+	silent := time.AfterFunc(memberIdleTimeout, p.c.giveUp)
 	defer silent.Stop()
 	for parsed := 0; ; {
 		op, payload, n, ok := p.c.nextPushed(parsed)
-		silent.Reset(silentMember)
+		silent.Reset(memberIdleTimeout)
 		if !ok {
 			return false
 		}
@@ -137,7 +138,7 @@ func (c *trio) acknowledged(group string, topic uint16, last int) bool {
 			if _, err := p.ask(protocol.OpControlAck, confirm); err != nil {
 				return false
 			}
-		case protocol.OpErr: // of a partition that can't be read: its leader gives way if another node has it
+		case protocol.OpErr: // of a partition that can't be read: its leader steps down if another node has it
 			var m protocol.ErrFrame
 			if err := m.Decode(payload); err != nil || m.Code != protocol.CodeInternal {
 				c.t.Fatalf("%v was pushed: %v", m, err)
@@ -157,7 +158,7 @@ func (p *nodePeer) ask(op protocol.Op, frame []byte) ([]byte, error) {
 	return p.c.answer(p.t, req)
 }
 
-// giveUp ends the wait for what is pushed, as if the connection had ended.
+// beginDiscard ends the wait for what is pushed, as if the connection had ended.
 func (c *testClient) giveUp() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -165,7 +166,7 @@ func (c *testClient) giveUp() {
 	c.changed.Broadcast()
 }
 
-// nextPushed waits for the frame pushed behind so many bytes; false if the connection is shut first.
+// nextPushed waits for the frame pushed after parsed bytes; false if the connection is shut first.
 func (c *testClient) nextPushed(parsed int) (op protocol.Op, payload []byte, n int, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,8 +180,9 @@ func (c *testClient) nextPushed(parsed int) (op protocol.Op, payload []byte, n i
 	return op, payload, n, err == nil && n > 0
 }
 
-// refused makes the disk of whoever leads full, and waits until a publish there gets 0x4004. It returns the leader.
-func (c *trio) refused(f map[replica.NodeID]*faults, topic uint16) (leader replica.NodeID) {
+// fillLeaderDisk makes the disk of whoever leads full, and waits until a publish there gets 0x4004. It returns the
+// leader.
+func (c *trio) fillLeaderDisk(f map[replica.NodeID]*faults, topic uint16) (leader replica.NodeID) {
 	c.t.Helper()
 	c.eventually("a publish is refused with 0x4004", func() bool {
 		leader = c.leader()
@@ -198,17 +200,17 @@ func (c *trio) refused(f map[replica.NodeID]*faults, topic uint16) (leader repli
 
 func TestNode_ALeaderWithAFullDiskRefusesPublishesAndNothingElse(t *testing.T) {
 	t.Parallel()
-	c, f := newTightTrio(t)
+	c, f := newLowSpaceTrio(t)
 	topic := c.declare("orders", 1)
 	other := c.declare("others", 1) // takes what is published until the disk counts as full
 	c.commitAll(topic.TopicID, 1, 100, 100)
-	c.refused(f, other.TopicID)
-	c.eventually("a group acknowledges everything while the disk is full", func() bool { return c.acknowledged("g", topic.TopicID, 100) })
+	c.fillLeaderDisk(f, other.TopicID)
+	c.eventually("a group acknowledges everything while the disk is full", func() bool { return c.tryAckAll("g", topic.TopicID, 100) })
 	for id := range f {
 		f[id].fill(false)
 	}
 	c.commitAll(topic.TopicID, 101, 200, 100) // by itself
-	c.eventually("the group goes on", func() bool { return c.acknowledged("g", topic.TopicID, 200) })
+	c.eventually("the group goes on", func() bool { return c.tryAckAll("g", topic.TopicID, 200) })
 }
 
 func TestNode_AFollowerWithAFullDiskLeavesTheQuorumToTheOthers(t *testing.T) {
@@ -278,11 +280,11 @@ func TestNode_ANewNodeWithAFullDiskJoinsWhenThereIsRoom(t *testing.T) {
 
 func TestNode_StartsWithAFullDiskAndServesReading(t *testing.T) {
 	t.Parallel()
-	c, f := newTightTrio(t)
+	c, f := newLowSpaceTrio(t)
 	topic := c.declare("orders", 1)
 	c.commitAll(topic.TopicID, 1, 100, 100)
 	full, _ := followers(c.leader())
-	c.tellsTheSame("before the disk is full", full) // what it lacks then has no room
+	c.awaitInSync("before the disk is full", full) // it could not store missing data later
 	c.stop(full)
 	f[full].fill(true)
 	c.start(full)
@@ -295,23 +297,23 @@ func TestNode_StartsWithAFullDiskAndServesReading(t *testing.T) {
 		_, err := newNodePeer(t, c.nodes[full]).publish(protocol.Pub{TopicID: topic.TopicID, Value: []byte("refused")})
 		return code(err) == protocol.CodeStorageHighWatermark
 	})
-	c.eventually("a group acknowledges everything", func() bool { return c.acknowledged("g", topic.TopicID, 100) })
+	c.eventually("a group acknowledges everything", func() bool { return c.tryAckAll("g", topic.TopicID, 100) })
 	f[full].fill(false)
 	c.commit(protocol.Pub{TopicID: topic.TopicID, Value: []byte("taken")})
 }
 
-// takeOver has node id lead: the others resign, and aren't elected again before they are restarted.
+// takeOver makes node id lead: the others resign, and are not elected again before a restart.
 func (c *trio) takeOver(id replica.NodeID) {
 	c.t.Helper()
 	a, b := followers(id)
 	for _, other := range []replica.NodeID{a, b} {
 		n := c.nodes[other]
-		n.do(func() { n.machine.Resign(n.now()) })
+		n.runOnLoop(func() { n.machine.Resign(n.now()) })
 	}
 	c.eventually(fmt.Sprintf("node %d leads", id), func() bool { return c.nodes[id].Status().Serving })
 }
 
-// hang has what is written at once, on the thread that seals a round, never end, until free is called.
+// hang blocks inline journal writes until free is called.
 func (f *faults) hang() (free func()) {
 	stuck := make(chan struct{})
 	f.set(func(op *ring.Op) error {
@@ -326,8 +328,8 @@ func (f *faults) hang() (free func()) {
 	})
 }
 
-// A write that doesn't end keeps the leader's shard, for as long as it likes: another node leads meanwhile. What the old leader
-// was sent is stored once, or not at all.
+// A write that doesn't end keeps the leader's shard, for as long as it likes: another node leads meanwhile. What the
+// old leader was sent is stored once, or not at all.
 func TestNode_ALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	t.Parallel()
 	c, f := newFaultyTrio(t)
@@ -363,7 +365,7 @@ func TestNode_ALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	}
 	c.waitStanding(first, replica.Voter)
 	c.commitAll(topic.TopicID, 52, 80, 100)
-	c.eventually("nothing is there twice", func() bool { return c.acknowledged("g", topic.TopicID, 80) })
+	c.eventually("nothing is there twice", func() bool { return c.tryAckAll("g", topic.TopicID, 80) })
 }
 
 // A follower that comes and goes costs no acknowledged write, and no election.
@@ -386,10 +388,11 @@ func TestNode_AFlappingFollowerCostsLatencyOnly(t *testing.T) {
 	if after := c.nodes[c.leader()].Status().Epoch; after != before {
 		t.Errorf("from epoch %d to %d in %d times that a follower was cut off", before, after, flaps)
 	}
-	c.eventually("everything is acknowledged", func() bool { return c.acknowledged("g", topic.TopicID, 2*flaps*messages) })
+	c.eventually("everything is acknowledged", func() bool { return c.tryAckAll("g", topic.TopicID, 2*flaps*messages) })
 }
 
-// A write to the journal fails once and would succeed the next time: that node is out until a restart, the others go on.
+// A write to the journal fails once and would succeed the next time: that node is out until a restart, the others go
+// on.
 func TestNode_AFailedWriteTakesTheNodeOutUntilARestart(t *testing.T) {
 	t.Parallel()
 	for _, role := range []string{"the leader", "a follower"} {
@@ -429,7 +432,7 @@ func TestNode_AFailedWriteTakesTheNodeOutUntilARestart(t *testing.T) {
 			f[hurt].set(nil)
 			c.kill(hurt)
 			c.start(hurt)
-			c.tellsTheSame("restarted", hurt)
+			c.awaitInSync("restarted", hurt)
 			_, other := followers(hurt)
 			c.stop(other)
 			c.commit(numbered(topic.TopicID, 81, 100))
@@ -450,7 +453,7 @@ func (c *trio) kill(id replica.NodeID) {
 	}
 }
 
-// What a leader keeps in memory for followers gives way when it needs the memory itself.
+// A leader evicts the rounds that it keeps for followers when it needs the memory.
 func TestNode_RoundsKeptForOthersLeaveRoomForNewOnes(t *testing.T) {
 	t.Parallel()
 	if testsize.Short(t) {
@@ -459,12 +462,12 @@ func TestNode_RoundsKeptForOthersLeaveRoomForNewOnes(t *testing.T) {
 	c := newTrio(t, func(o *NodeOptions) { o.Engine.MemoryBytes, o.HistoryBytes = minMemoryBytes, 4*minMemoryBytes })
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 1+minMemoryBytes/1_000_000, 1_000_000)
-	c.tellsTheSame("afterwards", 2)
-	c.tellsTheSame("afterwards", 3)
+	c.awaitInSync("afterwards", 2)
+	c.awaitInSync("afterwards", 3)
 }
 
-// A leader whose disk fails, and that others have left far behind, counts messages that were never committed. It catches up when it is
-// restarted: before, it would leave out what took their places.
+// A leader whose disk fails, and that others have left far behind, counts messages that were never committed. It
+// catches up when it is restarted: before, it would leave out what took their places.
 func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 	t.Parallel()
 	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
@@ -495,7 +498,7 @@ func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 	c.m.isolate(hurt, false)
 	c.eventually("the node hears that it is far behind", func() bool {
 		catching := make(chan bool, 1)
-		c.nodes[hurt].do(func() { catching <- c.nodes[hurt].machine.Catching(0) })
+		c.nodes[hurt].runOnLoop(func() { catching <- c.nodes[hurt].machine.Catching(0) })
 		return <-catching
 	})
 	time.Sleep(200 * time.Millisecond) // for what it may do about that
@@ -504,5 +507,5 @@ func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 	if damaged, err := filepath.Glob(filepath.Join(c.dirs[hurt], "topics", "*", "*", "quarantine-*")); err != nil || len(damaged) > 0 {
 		t.Errorf("messages are missing: %v %v", damaged, err)
 	}
-	c.tellsTheSame("restarted", hurt)
+	c.awaitInSync("restarted", hurt)
 }

@@ -16,86 +16,86 @@ import (
 // several logs, different nodes may be far ahead in different ones, so the log first catches up in bulk from the peer.
 // That is the last resort, because such a log discards rounds and depends on a single source meanwhile.
 
-// fetch is one log that this node completes. It belongs to the control loop.
-type fetch struct {
-	out replica.FetchLog
-	// id is the current transfer, and first that of the first attempt. heard is when its last frame arrived. again is
-	// when to repeat the request, or 0.
-	id, first    uint32
-	heard, again time.Duration
-	// opened is when the engine began to reopen after a catch-up, or 0 if it is open.
-	opened time.Duration
+// roundFetch tracks the missing rounds that an elected node fetches for one log. It belongs to the control loop.
+type roundFetch struct {
+	request replica.FetchLog
+	// transferID identifies the current request, and firstTransferID the first one. retryAt is when to repeat the
+	// request, or 0 if no frame is awaited.
+	transferID, firstTransferID uint32
+	lastFrameAt, retryAt        time.Duration
+	// reopeningSince is when the engine began to reopen after a catch-up, or 0 if it is open.
+	reopeningSince time.Duration
 }
 
 const (
-	// After fetchRetry of silence a FETCH is repeated, and after fetchPatience the fetch fails.
-	fetchRetry    = 500 * time.Millisecond
-	fetchPatience = 5 * time.Second
-	// fetchOpening bounds how long an election waits for the engine to reopen after a catch-up.
-	fetchOpening = time.Minute
+	// After fetchRetry of silence a FETCH is repeated, and after fetchTimeout the fetch fails.
+	fetchRetry   = 500 * time.Millisecond
+	fetchTimeout = 5 * time.Second
+	// fetchReopenTimeout bounds how long an election waits for the engine to reopen after a catch-up.
+	fetchReopenTimeout = time.Minute
 )
 
 var (
-	errTooFar = errors.New("this node's log ends before the rounds that the peer has in memory: the peer must lead")
-	errNoRoom = errors.New("this node's disk is too full to finish its catch-up: free space in its data directory")
+	errTooFarBehind = errors.New("this node's log ends before the rounds that the peer has in memory: the peer must lead")
+	errDiskTooFull  = errors.New("this node's disk is too full to finish its catch-up: free space in its data directory")
 )
 
-func (n *Node) fetch(o replica.FetchLog) {
-	f := &fetch{out: o, heard: n.now(), first: n.lastFetch + 1}
+func (n *Node) startFetch(o replica.FetchLog) {
+	f := &roundFetch{request: o, lastFrameAt: n.now(), firstTransferID: n.lastTransferID + 1}
 	n.logs.at(o.Log).fetch = f
 	switch {
 	case !n.machine.Catching(o.Log):
-		n.askRounds(f)
+		n.requestRounds(f)
 	case n.disks.space.Full:
-		n.failFetch(f, errNoRoom)
+		n.failFetch(f, errDiskTooFull)
 	default:
 		// Rounds cannot complete a log whose catch-up is unfinished, wherever it ends.
 		n.fetchInBulk(f, n.logs.at(o.Log).floor)
 	}
 }
 
-// askRounds requests the rounds after those that the log shares with the peer's.
-func (n *Node) askRounds(f *fetch) {
-	n.lastFetch++
-	f.id, f.again, f.opened = n.lastFetch, n.now()+fetchRetry, 0
-	if s := n.shard(f.out.Log); s != nil {
-		s.RequestRounds(f.out.From, f.id, f.out.Upto, n.adopted(f))
+// requestRounds requests the rounds after those that the log shares with the peer's.
+func (n *Node) requestRounds(f *roundFetch) {
+	n.lastTransferID++
+	f.transferID, f.retryAt, f.reopeningSince = n.lastTransferID, n.now()+fetchRetry, 0
+	if s := n.shard(f.request.Log); s != nil {
+		s.RequestRounds(f.request.From, f.transferID, f.request.Upto, n.fetchDoneCallback(f))
 	}
 }
 
-// adopted returns the callback with which a shard reports that everything fetched is on this node's disk.
-func (n *Node) adopted(f *fetch) func(replica.End) {
-	log, id := f.out.Log, f.id
-	return func(end replica.End) { n.inbox.Push(nodeEvent{kind: nodeFetched, log: log, id: id, end: end}) }
+// fetchDoneCallback returns the callback with which a shard reports that everything fetched is on this node's disk.
+func (n *Node) fetchDoneCallback(f *roundFetch) func(replica.End) {
+	log, id := f.request.Log, f.transferID
+	return func(end replica.End) { n.inbox.Push(nodeEvent{kind: nodeFetched, log: log, transferID: id, end: end}) }
 }
 
-// fetchOf returns the fetch that a frame belongs to, or nil if it is no longer wanted.
-func (n *Node) fetchOf(from replica.NodeID, t peerwire.Transfer) *fetch {
+// findFetch returns the fetch that a frame belongs to, or nil if it is no longer wanted.
+func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *roundFetch {
 	f := n.logs.peek(t.Log).fetch
-	if f == nil || f.id != t.ID || f.out.From != from || !n.machine.Fetches(f.out.Epoch) {
+	if f == nil || f.transferID != t.ID || f.request.From != from || !n.machine.Fetches(f.request.Epoch) {
 		return nil
 	}
 	return f
 }
 
-// rounds handles the responses to FETCH.
-func (n *Node) rounds(ev *nodeEvent) {
+// onFetchResponse handles a frame that responds to FETCH.
+func (n *Node) onFetchResponse(ev *nodeEvent) {
 	now := n.now()
 	t := ev.frame.Of()
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
 		// A large round may arrive after the request was repeated. The log knows whether it still needs it.
-		if f := n.logs.peek(t.Log).fetch; f != nil && f.first <= t.ID && t.ID < f.id {
-			t.ID = f.id
+		if f := n.logs.peek(t.Log).fetch; f != nil && f.firstTransferID <= t.ID && t.ID < f.transferID {
+			t.ID = f.transferID
 		}
 	}
-	f, s := n.fetchOf(ev.from, t), n.shard(int(t.Log))
+	f, s := n.findFetch(ev.from, t), n.shard(int(t.Log))
 	if f == nil || s == nil { // what is missing is requested again
 		return
 	}
-	f.heard, f.again = now, now+fetchRetry
+	f.lastFrameAt, f.retryAt = now, now+fetchRetry
 	switch frame := ev.frame.(type) {
 	case *peerwire.Fetched:
-		n.machine.Fetching(now, f.out.Epoch)
+		n.machine.Fetching(now, f.request.Epoch)
 		s.Bulk(ev.from, frame, ev.payload)
 		ev.payload = nil
 	case *peerwire.FetchEnd:
@@ -103,27 +103,28 @@ func (n *Node) rounds(ev *nodeEvent) {
 			n.failFetch(f, errors.New(frame.Reason))
 			return
 		}
-		f.again = 0
-		s.AwaitAdopted(f.out.Upto, n.adopted(f))
+		f.retryAt = 0
+		s.AwaitAdopted(f.request.Upto, n.fetchDoneCallback(f))
 	case *peerwire.Behind:
-		f.again = 0
-		n.fetchBehind(s, f, frame.Base, frame.Committed)
+		f.retryAt = 0
+		n.onFetchBehind(s, f, frame.Base, frame.Committed)
 	default:
 	}
 }
 
-// fetchBehind handles a peer that has only the rounds after base in memory. The fetch continues from there if this log
-// has that round, and otherwise with a catch-up to a committed point.
-func (n *Node) fetchBehind(s *shard.Shard, f *fetch, base, committed replica.Point) {
-	log, id := f.out.Log, f.id
+// onFetchBehind handles a peer that has only the rounds after base in memory. The fetch continues from there if this
+// log has that round, and otherwise with a catch-up to a committed point.
+func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed replica.Point) {
+	log, id := f.request.Log, f.transferID
 	s.Agree(base, func(has bool) {
-		n.do(func() {
+		n.runOnLoop(func() {
 			switch {
-			case n.logs.at(log).fetch != f || f.id != id || !n.machine.Fetches(f.out.Epoch):
+			case n.logs.at(log).fetch != f || f.transferID != id || !n.machine.Fetches(f.request.Epoch):
 			case has:
-				n.askRounds(f)
+				n.requestRounds(f)
 			case len(n.shards()) == 1, n.disks.space.Full:
-				n.failFetch(f, errTooFar)
+				// With a single log the peer is ahead in everything and can lead. A full disk cannot take a catch-up.
+				n.failFetch(f, errTooFarBehind)
 			default:
 				n.fetchInBulk(f, committed)
 			}
@@ -132,38 +133,38 @@ func (n *Node) fetchBehind(s *shard.Shard, f *fetch, base, committed replica.Poi
 }
 
 // fetchInBulk starts a catch-up from the fetch's peer. floor is committed and not before what the log discards.
-func (n *Node) fetchInBulk(f *fetch, floor replica.Point) {
-	log := f.out.Log
-	c := n.catchingOf(log, floor)
-	c.fetch, c.out = f, replica.StartCatchup{Leader: f.out.From, Epoch: f.out.Epoch, Log: log}
+func (n *Node) fetchInBulk(f *roundFetch, floor replica.Point) {
+	log := f.request.Log
+	c := n.ensureCatchup(log, floor)
+	c.fetch, c.request = f, replica.StartCatchup{Leader: f.request.From, Epoch: f.request.Epoch, Log: log}
 	n.log.Info("elected, but too far behind to lead; catching up in bulk first", logevent.CatchupBeforeLeading.Attr(),
-		"log", log, "peer", n.nameOf(f.out.From), "epoch", f.out.Epoch)
-	n.ask(log, c)
+		"log", log, "peer", n.nameOf(f.request.From), "epoch", f.request.Epoch)
+	n.requestCatchup(log, c)
 }
 
-func (n *Node) fetched(ev *nodeEvent) {
-	if f := n.logs.at(ev.log).fetch; f != nil && f.id == ev.id {
+func (n *Node) onFetchDone(ev *nodeEvent) {
+	if f := n.logs.at(ev.log).fetch; f != nil && f.transferID == ev.transferID {
 		n.logs.at(ev.log).fetch = nil
-		n.machine.Fetched(n.now(), f.out.Epoch, ev.log, ev.end)
+		n.machine.Fetched(n.now(), f.request.Epoch, ev.log, ev.end)
 	}
 }
 
 // failFetch abandons the election.
-func (n *Node) failFetch(f *fetch, err error) {
+func (n *Node) failFetch(f *roundFetch, err error) {
 	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(),
-		"peer", n.nameOf(f.out.From), "log", f.out.Log, "err", err)
-	n.machine.FetchFailed(n.now(), f.out.Epoch, f.out.Log)
+		"peer", n.nameOf(f.request.From), "log", f.request.Log, "err", err)
+	n.machine.FetchFailed(n.now(), f.request.Epoch, f.request.Log)
 	n.dropFetch(f)
 }
 
 // dropFetch ends a fetch. A log that has discarded rounds for it continues its catch-up from the next leader.
-func (n *Node) dropFetch(f *fetch) {
-	log := f.out.Log
+func (n *Node) dropFetch(f *roundFetch) {
+	log := f.request.Log
 	n.logs.at(log).fetch = nil
 	if c := n.logs.at(log).catchup; c != nil && c.fetch == f {
 		c.fetch = nil
-		if c.stage == catchupAsks {
-			n.callOff(log)
+		if c.stage == catchupRequesting {
+			n.cancelUnstartedCatchup(log)
 			return
 		}
 		n.machine.Behind(n.now(), log)
@@ -173,29 +174,30 @@ func (n *Node) dropFetch(f *fetch) {
 
 // stepFetches repeats requests that got no response, and returns when to call it again.
 func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
-	next = now + fetchPatience
+	next = now + fetchTimeout
 	for log := range int(n.machine.State().Logs) {
 		f := n.logs.at(log).fetch
 		switch {
 		case f == nil:
-		case !n.machine.Fetches(f.out.Epoch):
+		case !n.machine.Fetches(f.request.Epoch):
 			n.dropFetch(f)
 		case n.engine.Load() == nil:
-			if f.opened == 0 {
-				f.opened = now
+			// No frames are accepted while the engine reopens, so keep the election alive for a limited time.
+			if f.reopeningSince == 0 {
+				f.reopeningSince = now
 			}
-			if now-f.opened < fetchOpening {
-				n.machine.Fetching(now, f.out.Epoch)
+			if now-f.reopeningSince < fetchReopenTimeout {
+				n.machine.Fetching(now, f.request.Epoch)
 			}
 			next = min(next, now+fetchRetry)
-		case f.again == 0:
-		case now-f.heard >= fetchPatience:
-			n.failFetch(f, fmt.Errorf("no response for %v", fetchPatience))
-		case now >= f.again:
-			n.askRounds(f)
-			next = min(next, f.again)
+		case f.retryAt == 0:
+		case now-f.lastFrameAt >= fetchTimeout:
+			n.failFetch(f, fmt.Errorf("no response for %v", fetchTimeout))
+		case now >= f.retryAt:
+			n.requestRounds(f)
+			next = min(next, f.retryAt)
 		default:
-			next = min(next, f.again)
+			next = min(next, f.retryAt)
 		}
 	}
 	return next
@@ -205,16 +207,16 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 func (n *Node) resumeTransfers() {
 	now := n.now()
 	for log := range len(n.shards()) {
-		if c := n.logs.at(log).catchup; c != nil && c.again != 0 {
-			c.again = now
-			if c.stage != catchupNotes {
+		if c := n.logs.at(log).catchup; c != nil && c.retryAt != 0 {
+			c.retryAt = now
+			if c.stage != catchupPersisting {
 				// The new engine does not take the rest of the old transfer, so its last frame must not postpone the
 				// next request.
 				c.transfer = peerwire.Transfer{}
 			}
 		} else if f := n.logs.at(log).fetch; f != nil && (c == nil || c.fetch != f) {
-			f.heard = now
-			n.askRounds(f)
+			f.lastFrameAt = now
+			n.requestRounds(f)
 		}
 	}
 }

@@ -17,19 +17,19 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// refuseToLead has a node stand for election no more; it goes on voting and serving its peers.
+// refuseToLead stops a node from campaigning. It still votes and serves its peers.
 func (n *Node) refuseToLead() {
 	done := make(chan struct{})
-	n.do(func() {
+	n.runOnLoop(func() {
 		n.machine.Resign(n.now())
 		close(done)
 	})
 	<-done
 }
 
-// A node that lacks more than another one has in memory is elected all the same where nobody else can be, and has everything
-// before it leads: the rounds behind what it catches up with in bulk, those that no leader has committed among them.
-// Of several logs each may be ahead elsewhere, so that nobody could lead without.
+// A node that lacks more than its peer has in memory is still elected if no other can be. Before it leads it catches up
+// in bulk and fetches the later rounds, including uncommitted ones. With several logs each may be ahead on a different
+// node, so otherwise nobody could lead.
 func TestNode_AnElectedNodeOfSeveralLogsCatchesUpInBulkBeforeItLeads(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, func(o *NodeOptions) { o.HistoryBytes, o.Engine.Shards = 32<<10, 3 })
@@ -63,8 +63,8 @@ func TestNode_AnElectedNodeOfSeveralLogsCatchesUpInBulkBeforeItLeads(t *testing.
 	}
 }
 
-// What an elected node lacks may be more than fits on the way to it: the rest follows as soon as there is room.
-func TestNode_RoundsForAnElectedNodeGoOnWhenThereIsRoom(t *testing.T) {
+// The rounds that an elected node lacks may exceed the lane's capacity. The rest follows as soon as it is writable.
+func TestNode_FetchResumesWhenTheLaneIsWritable(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
 	first := c.leader()
@@ -107,8 +107,8 @@ func TestNode_RoundsForAnElectedNodeGoOnWhenThereIsRoom(t *testing.T) {
 	}
 }
 
-// With one log the node that is ahead can lead, and has to: what catches up gives up rounds that it may be needed for.
-func TestNode_AnElectedNodeThatIsTooFarBehindLeavesItToTheOther(t *testing.T) {
+// With one log, the node that is ahead can lead, and must: a catch-up would discard rounds that may be needed.
+func TestNode_ElectedNodeTooFarBehindLetsItsPeerLead(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, func(o *NodeOptions) { o.HistoryBytes = 32 << 10 })
 	first := c.leader()
@@ -134,7 +134,7 @@ func TestNode_AnElectedNodeThatIsTooFarBehindLeavesItToTheOther(t *testing.T) {
 // laggingTrio is a stopped cluster of several logs in which node 1 has missed most messages.
 type laggingTrio struct {
 	*trio
-	said  *lines
+	logs  *logLines
 	topic uint16
 }
 
@@ -142,13 +142,13 @@ const laggingMessages = 40 // per partition
 
 func newLaggingTrio(t *testing.T) laggingTrio {
 	t.Helper()
-	said := &lines{}
+	said := &logLines{}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.HistoryBytes, o.Engine.Shards = 32<<10, 2
 		o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil))
 	})
 	topic := c.declare("orders", 3).TopicID
-	c.tellsTheSame("before", 1)
+	c.awaitInSync("before", 1)
 	c.stop(1)
 	for seq := uint64(1); seq <= laggingMessages; seq += 10 {
 		c.publishMany(topic, seq, seq+10)
@@ -169,7 +169,7 @@ func (c laggingTrio) recovers() {
 		}
 	}
 	for id := range c.nodes {
-		c.tellsTheSame("afterwards", id)
+		c.awaitInSync("afterwards", id)
 	}
 }
 
@@ -186,9 +186,9 @@ func TestNode_AnElectedNodeDiscardsNothingForAPeerWithoutMetadata(t *testing.T) 
 	c.start(1)
 	c.start(3)
 	c.eventually("the election is given up", func() bool {
-		return c.said.has("replica.fetch_error", "cannot send a snapshot")
+		return c.logs.has("replica.fetch_error", "cannot send a snapshot")
 	})
-	if c.noted(1) {
+	if c.hasCatchupFile(1) {
 		t.Error("rounds were discarded for a transfer that cannot finish")
 	}
 	c.recovers()
@@ -209,10 +209,10 @@ func TestNode_AnElectedNodeGivesUpWhenItsPeerEndsTheCatchUp(t *testing.T) {
 	c.start(3)
 	c.nodes[3].refuseToLead()
 	c.start(1)
-	c.eventually("rounds are discarded", func() bool { return c.noted(1) && unfinished.Load() != nil })
+	c.eventually("rounds are discarded", func() bool { return c.hasCatchupFile(1) && unfinished.Load() != nil })
 	c.eventually("the election is given up", func() bool {
 		c.nodes[1].Bulk(3, &peerwire.CatchupCancel{Transfer: *unfinished.Load(), Reason: "no ledger"}, nil)
-		return c.said.has("replica.fetch_error", "no ledger")
+		return c.logs.has("replica.fetch_error", "no ledger")
 	})
 	c.m.lose(nil)
 	c.recovers()
@@ -237,7 +237,7 @@ func TestNode_TwoVotersWithDifferentUnfinishedLogsElectALeader(t *testing.T) {
 			lost := c.leader()
 			followers := []replica.NodeID{lost%3 + 1, (lost+1)%3 + 1}
 			for _, id := range followers {
-				c.tellsTheSame("before", id)
+				c.awaitInSync("before", id)
 				c.nodes[id].refuseToLead()
 			}
 			lease = time.Second // shortens the wait for the last resort
@@ -253,7 +253,7 @@ func TestNode_TwoVotersWithDifferentUnfinishedLogsElectALeader(t *testing.T) {
 				c.start(id)
 				c.eventually("rounds are discarded", func() bool {
 					n, unfinished := c.nodes[id], make(chan bool)
-					n.do(func() { unfinished <- n.logs.any((*logState).isUnfinished) })
+					n.runOnLoop(func() { unfinished <- n.logs.any((*logState).isUnfinished) })
 					return <-unfinished
 				})
 			}
@@ -281,13 +281,13 @@ func TestNode_TwoVotersWithDifferentUnfinishedLogsElectALeader(t *testing.T) {
 				}
 			}
 			for id := range c.nodes {
-				c.tellsTheSame("afterwards", id)
+				c.awaitInSync("afterwards", id)
 			}
 		})
 	}
 }
 
-// publishMany publishes to three partitions the numbers from up to behind, and waits for them.
+// publishMany publishes the producer sequences in [from, behind) to three partitions, and waits for them.
 func (c *trio) publishMany(topic uint16, from, behind uint64) {
 	c.t.Helper()
 	p := newNodePeer(c.t, c.nodes[c.leader()])
@@ -308,25 +308,26 @@ func (c *trio) publishMany(topic uint16, from, behind uint64) {
 	}
 }
 
-// Two nodes may ask each other with the same number: what one of them cancels is what it was asked for, not what it asks for.
-func TestNode_ACancelledTransferIsTheOneThatWasAskedFor(t *testing.T) {
+// Two nodes may ask each other with the same number: what one of them cancels is what it was asked for, not what it
+// asks for.
+func TestNode_CancelDoesNotEndAnOutgoingTransferWithTheSameID(t *testing.T) {
 	const peer = replica.NodeID(2)
 	transfer := peerwire.Transfer{Log: 0, ID: 7}
-	n := &Node{logs: logStates{{catchup: &catching{transfer: transfer, out: replica.StartCatchup{Leader: peer}}}}}
-	n.source.senders = []*sender{{src: &n.source, receiver: receiver{peer: peer}, transfer: transfer}}
-	n.bulkCatchup(&nodeEvent{from: peer, frame: &peerwire.CatchupCancel{Transfer: transfer, Reason: "it leads no more"}})
-	if len(n.source.senders) != 1 || n.source.senders[0].done {
+	n := &Node{logs: logStates{{catchup: &catchupReceiver{transfer: transfer, request: replica.StartCatchup{Leader: peer}}}}}
+	n.catchupSource.senders = []*sender{{src: &n.catchupSource, receiver: receiver{peer: peer}, transfer: transfer}}
+	n.dispatchCatchupFrame(&nodeEvent{from: peer, frame: &peerwire.CatchupCancel{Transfer: transfer, Reason: "it leads no more"}})
+	if len(n.catchupSource.senders) != 1 || n.catchupSource.senders[0].done {
 		t.Error("what this node sends was ended by the one that it asks")
 	}
 }
 
-// A follower that is to catch up finds no space, or no descriptor, to put that on record: it waits for it, and takes part then.
-func TestNode_ACatchUpThatCanNotBeNotedWaits(t *testing.T) {
+// A follower that has no space or descriptor to persist its catch-up waits for one, and then continues.
+func TestNode_CatchUpWaitsUntilItCanBePersisted(t *testing.T) {
 	t.Parallel()
 	for _, lack := range []error{unix.ENOSPC, unix.EMFILE} {
 		t.Run(lack.Error(), func(t *testing.T) {
 			t.Parallel()
-			said := &lines{}
+			said := &logLines{}
 			f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
 			c := newTrio(t, func(o *NodeOptions) {
 				o.HistoryBytes = 64 << 10
@@ -350,16 +351,16 @@ func TestNode_ACatchUpThatCanNotBeNotedWaits(t *testing.T) {
 				t.Errorf("the node has given up: %+v", st)
 			}
 			f[away].set(nil)
-			c.tellsTheSame("with space", away)
+			c.awaitInSync("with space", away)
 			c.stop(other)
 			c.commitAll(topic, messages+1, messages+20, 100)
 		})
 	}
 }
 
-// A follower that is too far behind gives up nothing of its log before something has come for it: a leader that can't send, or
-// isn't there any more, leaves it a log that counts, and the next leader may have what it lacks in memory.
-func TestNode_ACatchUpGivesUpNothingBeforeSomethingHasCome(t *testing.T) {
+// A lagging follower discards nothing before data arrives. If the leader cannot send or is gone, the log stays valid,
+// and the next leader may have the missing rounds in memory.
+func TestNode_CatchUpDiscardsNothingBeforeDataArrives(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, func(o *NodeOptions) { o.HistoryBytes = 64 << 10 })
 	var nothing atomic.Bool
@@ -381,7 +382,7 @@ func TestNode_ACatchUpGivesUpNothingBeforeSomethingHasCome(t *testing.T) {
 	nothing.Store(true)
 	c.start(away)
 	c.eventually("the follower asks for what it lacks", func() bool { return asked.Load() > 0 })
-	noted := func() bool { return c.noted(away) }
+	noted := func() bool { return c.hasCatchupFile(away) }
 	first := asked.Load()
 	c.stop(c.leader(away)) // whoever leads next is asked again
 	c.start(stopped(c))
@@ -390,12 +391,12 @@ func TestNode_ACatchUpGivesUpNothingBeforeSomethingHasCome(t *testing.T) {
 		t.Error("rounds were given up for nothing")
 	}
 	nothing.Store(false)
-	c.tellsTheSame("once something comes", away)
+	c.awaitInSync("once something comes", away)
 	c.eventually("the catch-up is over", func() bool { return !noted() })
 }
 
-// A follower whose catch-up was interrupted can't read any more what its log must not end before: it has given up rounds that others
-// count on, so that it must not help one to leadership that lacks them.
+// A follower cannot read the floor of its interrupted catch-up. It has discarded rounds that others count on, so it
+// must not help to elect a node that lacks them.
 func TestNode_ADamagedCatchUpMakesANodeSuspect(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, func(o *NodeOptions) { o.HistoryBytes = 64 << 10 })
@@ -411,7 +412,7 @@ func TestNode_ADamagedCatchUpMakesANodeSuspect(t *testing.T) {
 	c.commitAll(topic, 1, messages, 1000)
 	endless.Store(true)
 	c.start(away)
-	c.eventually("rounds are given up", func() bool { return c.noted(away) })
+	c.eventually("rounds are given up", func() bool { return c.hasCatchupFile(away) })
 	c.stop(away)
 	path := filepath.Join(c.dirs[away], "journal", "0", "catchup.mmcup")
 	for _, slot := range []int{0, 4096} {
@@ -428,12 +429,12 @@ func TestNode_ADamagedCatchUpMakesANodeSuspect(t *testing.T) {
 	c.m.isolate(away, false)
 	endless.Store(false)
 	c.start(away)
-	c.tellsTheSame("afterwards", away)
-	c.eventually("the catch-up is over", func() bool { return !c.noted(away) })
+	c.awaitInSync("afterwards", away)
+	c.eventually("the catch-up is over", func() bool { return !c.hasCatchupFile(away) })
 }
 
-// noted tells whether a node has on record that its log gives up rounds.
-func (c *trio) noted(id replica.NodeID) bool {
+// hasCatchupFile reports whether a node has persisted that its log discards rounds.
+func (c *trio) hasCatchupFile(id replica.NodeID) bool {
 	_, err := os.Stat(filepath.Join(c.dirs[id], "journal", "0", "catchup.mmcup"))
 	return err == nil
 }

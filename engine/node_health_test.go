@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// What a leader says after a silence may be old. After an election it is not, and a healthy follower says so soon, however rare the
-// heartbeats are; one that was frozen has heartbeats from before to read, and waits for a new one.
+// What a leader says after a silence may be old. After an election it is not, and a healthy follower says so soon,
+// however rare the heartbeats are; one that was frozen has heartbeats from before to read, and waits for a new one.
 func TestNode_DoubtsHeartbeatsAsLongAsTheyMayBeOld(t *testing.T) {
 	const silence = 10 * time.Second
 	for _, c := range []struct {
@@ -16,21 +16,21 @@ func TestNode_DoubtsHeartbeatsAsLongAsTheyMayBeOld(t *testing.T) {
 		beat, runs time.Duration // runs: how often the control loop does
 		want       time.Duration
 	}{
-		{"an election", time.Second, lookEvery, burstFor},
-		{"an election, with the default", 0, lookEvery, doubtBeats * replica.DefaultHeartbeat},
-		{"frozen", time.Second, silence, doubtBeats * time.Second},
-		{"frozen, with the default", 0, silence, doubtBeats * replica.DefaultHeartbeat},
+		{"an election", time.Second, pollInterval, heartbeatBurstWindow},
+		{"an election, with the default", 0, pollInterval, staleHeartbeats * replica.DefaultHeartbeat},
+		{"frozen", time.Second, silence, staleHeartbeats * time.Second},
+		{"frozen, with the default", 0, silence, staleHeartbeats * replica.DefaultHeartbeat},
 	} {
-		at := &cellarTime{now: time.Hour}
+		at := &simClock{now: time.Hour}
 		n := &Node{opts: NodeOptions{Heartbeat: c.beat, Engine: Options{Clock: at}}}
-		n.turned.Store(int64(at.now))
-		n.hear(&replica.LeaderCommits{Epoch: 1})
-		for end := at.now + silence; at.now < end; n.turned.Store(int64(at.now)) {
+		n.lastTurnAt.Store(int64(at.now))
+		n.onLeaderCommits(&replica.LeaderCommits{Epoch: 1})
+		for end := at.now + silence; at.now < end; n.lastTurnAt.Store(int64(at.now)) {
 			at.now += c.runs
-			n.thaw()
+			n.recordResume()
 		}
-		n.hear(&replica.LeaderCommits{Epoch: 2})
-		if doubt := n.doubtUntil - at.now; doubt != c.want {
+		n.onLeaderCommits(&replica.LeaderCommits{Epoch: 2})
+		if doubt := n.heartbeatsStaleUntil - at.now; doubt != c.want {
 			t.Errorf("%s: in doubt for %v, want %v", c.name, doubt, c.want)
 		}
 	}

@@ -8,32 +8,33 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// nodeIngress is the intake of one event loop: it hands requests to the engine that serves, or says who leads. A healthy node that does not
-// lead takes reads.
+// nodeIngress receives the requests of one event loop. It passes them to the serving engine, or redirects the client to
+// the leader. A healthy node that does not lead accepts reads.
 type nodeIngress struct {
-	n       *Node
-	eng     *Engine
-	in      *Ingress
-	scratch []byte
-	touched []coord.Client
+	n         *Node
+	eng       *Engine
+	in        *Ingress
+	scratch   []byte
+	needFlush []coord.Client
 }
 
-// Ingress is what NewIngress of a Node returns.
+// NodeIngress is the type that Node.NewIngress returns.
 type NodeIngress = *nodeIngress
 
-// NewIngress returns the intake for one event loop, as Engine.NewIngress.
+// NewIngress is Engine.NewIngress for a cluster node.
 func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{n: n} }
 
-// current returns the intake of the engine that serves, nil if none does.
-func (i *nodeIngress) current() *Ingress {
+// servingIngress returns the Ingress of the serving engine, or nil if the node does not serve.
+func (i *nodeIngress) servingIngress() *Ingress {
 	if i.n.Sidelined() {
-		return i.of(nil)
+		return i.switchEngine(nil)
 	}
-	return i.of(i.n.serving.Load())
+	return i.switchEngine(i.n.serving.Load())
 }
 
-// of returns the intake of e, nil if e is.
-func (i *nodeIngress) of(e *Engine) *Ingress {
+// switchEngine returns the Ingress for e, or nil if e is nil. If the engine has changed, it first flushes the old
+// one's.
+func (i *nodeIngress) switchEngine(e *Engine) *Ingress {
 	if e != i.eng {
 		if i.in != nil && i.in.Flush() { // the old engine answers, or refuses
 			i.in.Lend()
@@ -48,20 +49,20 @@ func (i *nodeIngress) of(e *Engine) *Ingress {
 
 func (i *nodeIngress) refuse(c coord.Client, req uint64, op protocol.Op) {
 	leader := i.n.leaderHint()
-	if i.n.Sidelined() && i.n.frozen() {
+	if i.n.Sidelined() && i.n.isFrozen() {
 		leader = nil // the hint is stale, and may name this node
 	}
-	f := notLeading(leader)
+	f := notLeaderRefusal(leader)
 	i.scratch = protocol.AppendErr(i.scratch[:0], f.Code, op, f.Text)
 	c.Complete(req, i.scratch)
-	if k := len(i.touched); k == 0 || i.touched[k-1] != c {
-		i.touched = append(i.touched, c)
+	if k := len(i.needFlush); k == 0 || i.needFlush[k-1] != c {
+		i.needFlush = append(i.needFlush, c)
 	}
 }
 
 // Publish takes a PUB, see Ingress.Publish.
 func (i *nodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
-	if in := i.current(); in != nil {
+	if in := i.servingIngress(); in != nil {
 		in.Publish(c, req, p)
 		return
 	}
@@ -70,7 +71,7 @@ func (i *nodeIngress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 
 // PublishOwned takes a PUB, see Ingress.PublishOwned.
 func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
-	if in := i.current(); in != nil {
+	if in := i.servingIngress(); in != nil {
 		in.PublishOwned(c, req, p, own)
 		return
 	}
@@ -80,7 +81,7 @@ func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, 
 
 // PublishBatch takes a PUB_BATCH, see Ingress.PublishBatch.
 func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
-	if in := i.current(); in != nil {
+	if in := i.servingIngress(); in != nil {
 		in.PublishBatch(c, req, p, own)
 		return
 	}
@@ -92,7 +93,7 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 
 // Backdate is Ingress.Backdate.
 func (i *nodeIngress) Backdate(waited time.Duration) {
-	if in := i.current(); in != nil {
+	if in := i.servingIngress(); in != nil {
 		in.Backdate(waited)
 	}
 }
@@ -103,7 +104,7 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 		i.refuse(c, req, op)
 		return
 	}
-	if i.n.early.add(c, req, op, payload) {
+	if i.n.earlyRequests.add(c, req, op, payload) {
 		return
 	}
 	if port.OwnerOf(op) == port.Node {
@@ -114,7 +115,7 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 	if e == nil && port.IsRead(op, payload) {
 		e = i.n.readEngine()
 	}
-	if in := i.of(e); in != nil {
+	if in := i.switchEngine(e); in != nil {
 		in.Request(c, req, op, payload)
 		return
 	}
@@ -123,40 +124,40 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 
 // Interrupt ends c's waiting PULLs, see Ingress.Interrupt.
 func (i *nodeIngress) Interrupt(c coord.Client) {
-	if in := i.current(); in != nil {
+	if in := i.servingIngress(); in != nil {
 		in.Interrupt(c)
 	}
 }
 
-// Lend sees to what Flush has left, see Ingress.Lend.
+// Lend runs the work that Flush has deferred; see Ingress.Lend.
 func (i *nodeIngress) Lend() {
 	if i.in != nil {
 		i.in.Lend()
 	}
 }
 
-// Flush hands over what was taken, see Ingress.Flush.
+// Flush submits the received requests and sends the refusals; see Ingress.Flush.
 func (i *nodeIngress) Flush() (lend bool) {
 	if i.in != nil {
 		lend = i.in.Flush()
 	}
-	for k, c := range i.touched {
+	for k, c := range i.needFlush {
 		c.Flush()
-		i.touched[k] = nil
+		i.needFlush[k] = nil
 	}
-	i.touched = i.touched[:0]
+	i.needFlush = i.needFlush[:0]
 	return lend
 }
 
-// ClientClosed tells that a connection is gone, see Engine.ClientClosed.
+// ClientClosed reports that a connection is gone; see Engine.ClientClosed.
 func (n *Node) ClientClosed(c coord.Client) {
-	n.early.drop(c)
+	n.earlyRequests.drop(c)
 	if e := n.engine.Load(); e != nil {
 		e.ClientClosed(c)
 	}
 }
 
-// ClientWritable tells that a connection's outstanding bytes have drained, see Engine.ClientWritable.
+// ClientWritable reports that a connection's outstanding bytes have drained; see Engine.ClientWritable.
 func (n *Node) ClientWritable(c coord.Client) {
 	if e := n.engine.Load(); e != nil {
 		e.ClientWritable(c)

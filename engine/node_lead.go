@@ -10,106 +10,108 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// gather collects a reply from every log. asked numbers the requests: an epoch may have several, and a late reply to an
-// earlier one must not count.
-type gather struct {
-	asked uint64
-	epoch replica.Epoch
-	ends  []replica.End
-	left  int
+// logReplies collects one reply from every log. requestID numbers the requests: an epoch may have several, and a late
+// reply to an earlier one must not count.
+type logReplies struct {
+	requestID uint64
+	epoch     replica.Epoch
+	ends      []replica.End
+	remaining int
 }
 
 // begin returns the number of the new request.
-func (g *gather) begin(epoch replica.Epoch, logs int) uint64 {
-	*g = gather{asked: g.asked + 1, epoch: epoch, ends: make([]replica.End, logs), left: logs}
-	return g.asked
+func (g *logReplies) begin(epoch replica.Epoch, logs int) uint64 {
+	*g = logReplies{requestID: g.requestID + 1, epoch: epoch, ends: make([]replica.End, logs), remaining: logs}
+	return g.requestID
 }
 
-// take records a log's reply and reports whether it was the last one.
-func (g *gather) take(asked uint64, log int, end replica.End) bool {
-	if asked != g.asked || g.left == 0 {
+// record stores a log's reply and reports whether it was the last one.
+func (g *logReplies) record(requestID uint64, log int, end replica.End) bool {
+	if requestID != g.requestID || g.remaining == 0 {
 		return false
 	}
 	g.ends[log] = end
-	g.left--
-	return g.left == 0
+	g.remaining--
+	return g.remaining == 0
 }
 
-// fence makes all logs refuse lower epochs and report their ends.
-func (n *Node) fence(epoch replica.Epoch) {
+// fenceLogs makes all logs refuse lower epochs and report their ends.
+func (n *Node) fenceLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
-	asked := n.fencing.begin(epoch, len(e.shards))
+	requestID := n.fenceReplies.begin(epoch, len(e.shards))
 	for i, s := range e.shards {
 		l := n.logs.at(i)
-		if l.catchup != nil && l.catchup.out.Epoch < epoch {
-			n.callOff(i)
+		if l.catchup != nil && l.catchup.request.Epoch < epoch {
+			n.cancelUnstartedCatchup(i)
 		}
-		resume := l.catchup == nil && !l.unfinished && !l.repairing
-		s.Fence(epoch, resume, notLeading(n.leaderHint()), func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeFenced, asked: asked, log: i, end: end})
+		// A log that is being rebuilt must not accept live rounds in the new epoch.
+		resume := l.catchup == nil && !l.catchupUnfinished && !l.repairing
+		s.Fence(epoch, resume, notLeaderRefusal(n.leaderHint()), func(end replica.End) {
+			n.inbox.Push(nodeEvent{kind: nodeFenced, requestID: requestID, log: i, end: end})
 		})
 	}
 }
 
 // knownLeader returns the leader's address, even before this node's logs can follow it, or nil.
-func (n *Node) knownLeader() *hint {
+func (n *Node) knownLeader() *leaderAddress {
 	if h := n.leaderHint(); h != nil {
 		return h
 	}
 	if id, _ := n.machine.Leader(); id != n.opts.Self {
-		return n.nodes[id]
+		return n.nodeAddrs[id]
 	}
 	return nil
 }
 
-func (n *Node) fencedAll() {
-	for log, end := range n.fencing.ends {
-		n.logs.at(log).last = end.Last
+// onAllLogsFenced reports the logs' ends to the state machine, and replaces an engine that led an earlier epoch.
+func (n *Node) onAllLogsFenced() {
+	for log, end := range n.fenceReplies.ends {
+		n.logs.at(log).fencedEnd = end.Last
 	}
-	n.machine.Fenced(n.now(), n.fencing.epoch, n.fencing.ends)
-	if n.led != 0 && n.fencing.epoch > n.led {
-		// The engine has led, so its uncommitted state is worthless. The state machine's next outputs must go to the
-		// reopened engine, because this one would forget whom it follows.
+	n.machine.Fenced(n.now(), n.fenceReplies.epoch, n.fenceReplies.ends)
+	if n.ledEpoch != 0 && n.fenceReplies.epoch > n.ledEpoch {
+		// The engine has led, so its state includes proposals that may never commit. The state machine's next outputs
+		// must go to the reopened engine, because this one would forget whom it follows.
 		n.serving.Store(nil)
-		n.engine.Load().coord.Depose(notLeading(n.knownLeader()).Text)
-		if n.broken || n.shutdown.leaving {
+		n.engine.Load().coord.Depose(notLeaderRefusal(n.knownLeader()).Text)
+		if n.diskFailed || n.shutdown.handingOver {
 			// A failed disk is not read again before a restart, and a node that is leaving needs no engine.
-			n.led, n.deposed = 0, true
+			n.ledEpoch, n.deposed = 0, true
 			return
 		}
-		n.reopen(len(n.fencing.ends))
+		n.reopen(len(n.fenceReplies.ends))
 	}
 }
 
-func (n *Node) lead(epoch replica.Epoch) {
+func (n *Node) startLeading(epoch replica.Epoch) {
 	e := n.engine.Load()
-	n.led = epoch
-	n.leader.Store(n.nodes[n.opts.Self])
-	asked := n.opened.begin(epoch, len(e.shards))
+	n.ledEpoch = epoch
+	n.leader.Store(n.nodeAddrs[n.opts.Self])
+	requestID := n.leadReplies.begin(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Lead(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeLogOpened, asked: asked, log: i, end: end})
+			n.inbox.Push(nodeEvent{kind: nodeLogOpened, requestID: requestID, log: i, end: end})
 		}, func(err error) {
-			n.inbox.Push(nodeEvent{kind: nodeServed, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
+			n.inbox.Push(nodeEvent{kind: nodeLeadResult, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
 		})
 	}
 }
 
-// openedAll continues once all rounds of earlier epochs are committed and have reached the coordinator.
-func (n *Node) openedAll() {
-	e, epoch := n.engine.Load(), n.opened.epoch
-	if e == nil || epoch != n.led {
+// onAllLogsOpened makes the coordinator lead, once all rounds of earlier epochs are committed and have reached it.
+func (n *Node) onAllLogsOpened() {
+	e, epoch := n.engine.Load(), n.leadReplies.epoch
+	if e == nil || epoch != n.ledEpoch {
 		return
 	}
 	e.epoch.Store(uint32(epoch))
 	e.coord.Lead(wal.Epoch(epoch), func(err error) {
-		n.inbox.Push(nodeEvent{kind: nodeServed, epoch: epoch, err: err})
+		n.inbox.Push(nodeEvent{kind: nodeLeadResult, epoch: epoch, err: err})
 	})
 }
 
-func (n *Node) follow(o replica.FollowLeader) {
-	n.leader.Store(n.nodes[o.Leader])
-	if n.shutdown.leaving {
+func (n *Node) followLeader(o replica.FollowLeader) {
+	n.leader.Store(n.nodeAddrs[o.Leader])
+	if n.shutdown.handingOver {
 		return // its engine was deposed
 	}
 	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in
@@ -125,7 +127,7 @@ func (n *Node) follow(o replica.FollowLeader) {
 	}
 }
 
-func (n *Node) serve() {
+func (n *Node) startServing() {
 	e := n.engine.Load()
 	if e == nil {
 		return
@@ -135,10 +137,10 @@ func (n *Node) serve() {
 	n.serving.Store(e)
 }
 
-// What clients are told while nothing can be committed.
+// Error texts for clients while nothing can be committed.
 const (
-	noMajority = "no majority of the cluster's nodes is available to commit"
-	sendAgain  = ": retry later with the same producer_seq"
+	noMajorityText = "no majority of the cluster's nodes is available to commit"
+	retryAdvice    = ": retry later with the same producer_seq"
 )
 
 func (n *Node) stopServing(o replica.StopServing) {
@@ -146,25 +148,25 @@ func (n *Node) stopServing(o replica.StopServing) {
 	e := n.engine.Load()
 	if o.Why == replica.SteppedDown {
 		// Its clients are disconnected, which must not count as a failed attempt for the messages in flight. This
-		// engine never serves again; its logs continue until the next epoch reopens it (fencedAll).
+		// engine never serves again; its logs continue until the next epoch reopens it (onAllLogsFenced).
 		n.Stopping()
 		n.serving.Store(nil)
 	}
 	if e == nil {
 		return
 	}
-	publish, other := noMajority+sendAgain, noMajority+": try again later"
+	publish, other := noMajorityText+retryAdvice, noMajorityText+": try again later"
 	if o.Why == replica.SteppedDown {
 		publish = "this node is no longer the leader: retry with the same producer_seq"
 		other = "this node is no longer the leader: try again"
 	}
 	f := port.Refused(protocol.CodeReadOnlyDegraded, publish)
 	if h := n.transfer.redirect.Load(); h != nil && o.Why == replica.SteppedDown {
-		f = notLeading(h)
+		f = notLeaderRefusal(h)
 	}
 	e.refuseWrites(f)
 	e.coord.Freeze(other)
-	n.refusals.begin(n.now(), e.shards)
+	n.refusalWatch.begin(n.now(), e.shards)
 }
 
 func (e *Engine) refuseWrites(f *port.Refusal) {
@@ -178,16 +180,16 @@ func (n *Node) setQuorum(o replica.SetQuorum) {
 	st.Quorum = o.State
 	n.status.Store(&st)
 	if e := n.serving.Load(); e != nil && o.State == replica.ReadOnly {
-		e.refuseWrites(port.Refused(o.Code, noMajority+sendAgain))
+		e.refuseWrites(port.Refused(o.Code, noMajorityText+retryAdvice))
 	}
 }
 
-func (n *Node) probe(epoch replica.Epoch) {
+func (n *Node) probeLogs(epoch replica.Epoch) {
 	e := n.engine.Load()
-	asked := n.probing.begin(epoch, len(e.shards))
+	requestID := n.probeReplies.begin(epoch, len(e.shards))
 	for i, s := range e.shards {
 		s.Probe(epoch, func(end replica.End) {
-			n.inbox.Push(nodeEvent{kind: nodeProbed, asked: asked, log: i, end: end})
+			n.inbox.Push(nodeEvent{kind: nodeProbed, requestID: requestID, log: i, end: end})
 		})
 	}
 }

@@ -8,32 +8,33 @@ import (
 
 // logState is what a node's control loop knows about one log. It outlives a reopening of the engine.
 type logState struct {
-	// last is where the log ended when it was last fenced.
-	last replica.Point
-	// lacking: the log is not replica.Progress.Complete.
-	lacking bool
-	// doubting: lacking may be outdated; see shard.Shard.Doubting.
-	doubting bool
+	// fencedEnd is where the log ended when it was last fenced.
+	fencedEnd replica.Point
+	// incomplete: the log may lack committed rounds; see replica.Progress.Complete.
+	incomplete bool
+	// staleHeartbeatQueued: the shard has yet to process a heartbeat that may make the log incomplete; see
+	// shard.Shard.Doubting.
+	staleHeartbeatQueued bool
 	// fetch is set while a newly elected node fetches missing rounds.
-	fetch *fetch
+	fetch *roundFetch
 
 	// catchup is set while the log catches up in bulk.
-	catchup *catching
-	// floor is the point that the log must not end before. wanted becomes the floor once the next catch-up discards
+	catchup *catchupReceiver
+	// floor is the point that the log must not end before. nextFloor becomes the floor once the next catch-up discards
 	// anything.
-	floor, wanted replica.Point
-	// unfinished: a catch-up was persisted and has not ended, so the log may lack anything.
-	unfinished bool
+	floor, nextFloor replica.Point
+	// catchupUnfinished: a catch-up was persisted and has not ended, so the log may lack anything.
+	catchupUnfinished bool
 
 	// damaged: the log has corrupt files whose repair has not begun. repairing: they are being rebuilt from the leader.
 	damaged, repairing bool
 }
 
-func (l *logState) isLacking() bool    { return l.lacking }
-func (l *logState) isDoubting() bool   { return l.doubting }
-func (l *logState) isUnfinished() bool { return l.unfinished }
-func (l *logState) isDamaged() bool    { return l.damaged }
-func (l *logState) isRepairing() bool  { return l.repairing }
+func (l *logState) isIncomplete() bool      { return l.incomplete }
+func (l *logState) hasStaleHeartbeat() bool { return l.staleHeartbeatQueued }
+func (l *logState) isUnfinished() bool      { return l.catchupUnfinished }
+func (l *logState) isDamaged() bool         { return l.damaged }
+func (l *logState) isRepairing() bool       { return l.repairing }
 
 // logStates is indexed by log. It grows on demand, because a new node learns the number of logs from its cluster.
 type logStates []*logState

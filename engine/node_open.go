@@ -30,12 +30,13 @@ func (n *Node) open() error {
 	if err := n.volumes(d).check(0); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
-	if err := foreignData(d, n.opts.Engine.DataDir); err != nil {
+	if err := checkClusterDataDir(d, n.opts.Engine.DataDir); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
 	n.opts.Engine.removeCopyOnWrite(n.log)
 	n.pool = ring.NewPoolFrom(n.opts.Engine.Heap, statePoolBytes)
-	if n.file, err = wal.OpenReplicaFile(waiter(d), n.pool, n.opts.Engine.DataDir, uint16(n.opts.Self)); err != nil {
+	if n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.pool, n.opts.Engine.DataDir,
+		uint16(n.opts.Self)); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
 	state, err := n.checkAlone()
@@ -43,14 +44,14 @@ func (n *Node) open() error {
 		err = n.opts.Engine.checkLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
 	if err == nil {
-		err = n.start(persistentOf(state))
+		err = n.start(toPersistent(state))
 	}
-	if err == nil && n.cluster.Alone() && state != n.file.State() {
+	if err == nil && n.cluster.Alone() && state != n.stateFile.State() {
 		// Only now that the engine is open: until then the node could still rejoin its peers.
-		err = n.file.SaveWait(waiter(d), state)
+		err = n.stateFile.SaveWait(deviceWaiter(d), state)
 	}
 	if err != nil {
-		return errors.Join(err, n.file.Close(waiter(d)), n.closeDevice())
+		return errors.Join(err, n.stateFile.Close(deviceWaiter(d)), n.closeDevice())
 	}
 	return nil
 }
@@ -61,7 +62,7 @@ var errIncompleteAlone = errors.New("this node was catching up and is missing co
 // checkAlone lets the last surviving node continue as a single-node cluster. It takes a new cluster id, so that neither
 // side accepts the other's records if the peers return. It returns the state to persist once the engine is open.
 func (n *Node) checkAlone() (wal.ReplicaState, error) {
-	s := n.file.State()
+	s := n.stateFile.State()
 	switch {
 	case !n.cluster.Alone() && !s.Alone:
 		return s, nil
@@ -72,6 +73,7 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 		return s, errors.New("peers lists only this node, " +
 			"which is allowed only for the last surviving node of a cluster: list three nodes, or omit peers")
 	case s.Learner:
+		// A learner has not copied everything yet.
 		return s, errIncompleteAlone
 	}
 	if err := n.readFloors(int(s.Logs)); err != nil || n.logs.any((*logState).isUnfinished) {
@@ -108,22 +110,22 @@ func (n *Node) start(state replica.Persistent) error {
 		n.checkShards(int(state.Logs))
 		err := n.readFloors(int(state.Logs))
 		if errors.Is(err, wal.ErrCorrupt) {
-			err = n.suspect(err) // it has discarded rounds that it acknowledged
+			err = n.markSuspect(err) // it has discarded acknowledged rounds, and the floor is unknown
 		}
 		if err != nil {
 			return err
 		}
-		made := state.Promised > 1 // a cluster forms with epoch 1, and creates its logs then
-		known := n.logsKnown(int(state.Logs), made)
+		openedBefore := state.Promised > 1 // a cluster forms with epoch 1, and creates its logs then
+		known := n.logsKnown(int(state.Logs), openedBefore)
 		e, err := n.openEngine(int(state.Logs), &known)
 		if err != nil {
 			return err
 		}
-		n.reopener.formed = true
-		n.lacksAll(int(state.Logs))
+		n.reopener.everOpened = true
+		n.markLogsIncomplete(int(state.Logs))
 		n.engine.Store(e)
 		if !n.cluster.Alone() {
-			state = persistentOf(n.file.State()) // the journals may have been found damaged
+			state = toPersistent(n.stateFile.State()) // the journals may have been found damaged
 		}
 	}
 	m, err := replica.New(replica.Config{
@@ -138,25 +140,28 @@ func (n *Node) start(state replica.Persistent) error {
 	}
 	n.machine, n.diverged = m, state.Diverged
 	n.disks = diskMonitor{
-		log: n.log, machine: m, cluster: &n.cluster, reserve: n.opts.Engine.spaceReserve(), slow: map[slowDisk]bool{},
+		log: n.log, machine: m, cluster: &n.cluster, spaceReserve: n.opts.Engine.spaceReserve(),
+		slow: map[slowDisk]bool{},
 	}
-	n.source = catchupSource{
-		log: n.log, now: n.now, do: n.do, cluster: &n.cluster, history: n.opts.historyBytes(),
-		engine: &n.engine, led: &n.led, backed: m.Backed, repairs: m.Repairs, levels: m.Levels,
-		verified: map[verifiedKey]span{}, corruptUntil: map[receiver]time.Duration{}, limits: map[int]uint64{},
+	n.catchupSource = catchupSource{
+		log: n.log, now: n.now, runOnLoop: n.runOnLoop, cluster: &n.cluster, historyBytes: n.opts.historyBytes(),
+		engine: &n.engine, ledEpoch: &n.ledEpoch, otherPeerInSync: m.Backed, canRepairTogether: m.Repairs,
+		levels:         m.Levels,
+		verifiedRanges: map[verifiedKey]sequenceRange{}, corruptUntil: map[receiver]time.Duration{},
+		publishLimits: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
 		n.disks.updateSpace(n.now(), e.shards.Room())
 	}
 	for log, l := range n.logs {
-		if !l.unfinished {
+		if !l.catchupUnfinished {
 			continue
 		}
 		// The log's end does not show what is missing: partitions may have been emptied for a repair.
 		l.repairing = true
 		m.GivesUp(log)
 	}
-	n.publish()
+	n.publishStatus()
 	return nil
 }
 
@@ -173,47 +178,48 @@ func (n *Node) checkShards(logs int) {
 // openEngine opens the engine, on one goroutine at a time. It sets damaged data aside and updates known; the node then
 // resyncs from its peers. Without peers it fails, and leaves the data as it is.
 func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
-	e, err := n.tryEngine(logs, *known)
+	e, err := n.tryOpenEngine(logs, *known)
 	switch {
-	case err == nil || !untrusted(err):
+	case err == nil || !isDataDamage(err):
 		return e, err
 	case n.cluster.Alone():
 		return nil, fmt.Errorf("%w (this node has no peers to resync from: restore a good copy, "+
 			"or see docs/operating/corruption.md)", err)
 	}
-	if err := n.suspect(err); err != nil {
+	// Become suspect before moving anything, so that a crash cannot leave a voter without its data.
+	if err := n.markSuspect(err); err != nil {
 		return nil, err
 	}
 	if err := n.setAside(err); err != nil {
 		return nil, err
 	}
-	known.made = false
-	return n.tryEngine(logs, *known)
+	known.openedBefore = false
+	return n.tryOpenEngine(logs, *known)
 }
 
-// untrusted reports whether an engine failed to open because its data is damaged. An intact file of any newer version
-// is not damage, and neither is a file of the next version whose checksum fails, since that version may compute it
-// differently.
-func untrusted(err error) bool {
+// isDataDamage reports whether an engine failed to open because its data is damaged. An intact file of any newer
+// version is not damage, and neither is a file of the next version whose checksum fails, since that version may compute
+// it differently.
+func isDataDamage(err error) bool {
 	if v := (*wal.VersionError)(nil); errors.As(err, &v) {
 		return !v.Intact && v.Version != v.Supported+1
 	}
 	return errors.Is(err, wal.ErrCorrupt)
 }
 
-func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
+func (n *Node) tryOpenEngine(logs int, known logsKnown) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
-		Cluster: &n.cluster, logs: logs,
-		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel,
+		Cluster: &n.cluster, logCount: logs,
+		markSuspect: n.markSuspect, onDiskFailure: n.reportDiskFailure, random: n.opts.Random, raiseLevel: n.raiseLevel,
 		clock: n.time.clock, reads: &n.reads.shared,
-		damaged: func(log int) { n.do(func() { n.damaged(log) }) },
-		history: n.opts.historyBytes(), logsKnown: known,
+		onLogDamaged: func(log int) { n.runOnLoop(func() { n.onLogDamaged(log) }) },
+		historyBytes: n.opts.historyBytes(), logsKnown: known,
 	}
 	if n.cluster.Alone() {
-		o.cluster.leaving = !n.file.State().Alone && !n.file.State().Suspect
+		o.cluster.leavingCluster = !n.stateFile.State().Alone && !n.stateFile.State().Suspect
 		// Damage is handled as on a standalone broker.
-		o.cluster.suspect, o.cluster.damaged = nil, func(int) {}
+		o.cluster.markSuspect, o.cluster.onLogDamaged = nil, func(int) {}
 	}
 	return Open(o)
 }
@@ -229,7 +235,7 @@ func (n *Node) setAside(reason error) error {
 			return err
 		}
 		keep := append(set.StampNames(), wal.ReplicaStateName, "LOCK", clockFileName, clockTempName)
-		return wal.SetAside(waiter(d), n.opts.Engine.DataDir, to, keep)
+		return wal.SetAside(deviceWaiter(d), n.opts.Engine.DataDir, to, keep)
 	})
 }
 
@@ -251,7 +257,7 @@ func (n *Node) withDevice(f func(Device) error) error {
 func (n *Node) readFloors(logs int) error {
 	var damaged error
 	for log := range logs {
-		st, found, err := wal.ReadCatchupState(waiter(n.disk), n.pool, n.shardDir(log), log)
+		st, found, err := wal.ReadCatchupState(deviceWaiter(n.disk), n.pool, n.shardDir(log), log)
 		if err != nil && !errors.Is(err, wal.ErrCorrupt) {
 			return err
 		}
@@ -259,26 +265,26 @@ func (n *Node) readFloors(logs int) error {
 		if found {
 			l := n.logs.at(log)
 			l.floor = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}
-			l.unfinished = true
+			l.catchupUnfinished = true
 		}
 	}
 	return damaged
 }
 
-// logsKnown returns a copy for the goroutine that opens the engine.
-func (n *Node) logsKnown(logs int, made bool) logsKnown {
-	k := logsKnown{make([]replica.Point, logs), make([]bool, logs), made}
+// logsKnown copies the logs' catch-up state for the goroutine that opens the engine.
+func (n *Node) logsKnown(logs int, openedBefore bool) logsKnown {
+	k := logsKnown{make([]replica.Point, logs), make([]bool, logs), openedBefore}
 	for log := range logs {
 		l := n.logs.at(log)
-		k.floors[log], k.unfinished[log] = l.floor, l.unfinished
+		k.floors[log], k.unfinished[log] = l.floor, l.catchupUnfinished
 	}
 	return k
 }
 
-// lacksAll marks newly opened logs as incomplete until the leader reports what was committed meanwhile.
-func (n *Node) lacksAll(logs int) {
+// markLogsIncomplete marks newly opened logs as incomplete until the leader reports what was committed meanwhile.
+func (n *Node) markLogsIncomplete(logs int) {
 	for log := range logs {
-		n.logs.at(log).lacking = true
+		n.logs.at(log).incomplete = true
 	}
 }
 
@@ -290,25 +296,25 @@ func (n *Node) closeEngine(e *Engine) error {
 	if e.opts.Stepped {
 		return e.Close(context.Background()) // no real timers in a simulation
 	}
-	return closeWithPatience(e, closeEngineFor)
+	return closeAndLogIfSlow(e, slowCloseThreshold)
 }
 
-// closeEngineFor is how long closing an engine may take before the hanging disk is logged.
-const closeEngineFor = 10 * time.Second
+// slowCloseThreshold is how long closing an engine may take before the hanging disk is logged.
+const slowCloseThreshold = 10 * time.Second
 
-// closeWithPatience waits for the engine's disks however long they take, because a hanging write must not reach files
-// that another engine has opened. It logs an error after patience.
-func closeWithPatience(e *Engine, patience time.Duration) error {
-	said := time.AfterFunc(patience, func() {
+// closeAndLogIfSlow waits for the engine's disks however long they take, because a hanging write must not reach files
+// that another engine has opened. It logs an error after logAfter.
+func closeAndLogIfSlow(e *Engine, logAfter time.Duration) error {
+	logTimer := time.AfterFunc(logAfter, func() {
 		e.log.Error("engine shutdown is waiting for the disk; "+
 			"this node is unavailable until the disk responds or the node is restarted", logevent.CloseStalled.Attr(),
-			"waiting", patience)
+			"waiting", logAfter)
 	})
-	defer said.Stop()
+	defer logTimer.Stop()
 	return e.Close(context.Background())
 }
 
-func persistentOf(s wal.ReplicaState) replica.Persistent {
+func toPersistent(s wal.ReplicaState) replica.Persistent {
 	return replica.Persistent{
 		Cluster: s.Cluster, Forming: s.Forming, Logs: s.Logs, Promised: replica.Epoch(s.Promised),
 		Candidate: replica.NodeID(s.Candidate), Learner: s.Learner, Suspect: s.Suspect, Diverged: s.Diverged,
@@ -316,7 +322,7 @@ func persistentOf(s wal.ReplicaState) replica.Persistent {
 	}
 }
 
-func stateOf(p replica.Persistent) wal.ReplicaState {
+func toReplicaState(p replica.Persistent) wal.ReplicaState {
 	return wal.ReplicaState{
 		Cluster: p.Cluster, Forming: p.Forming, Logs: p.Logs, Promised: wal.Epoch(p.Promised),
 		Candidate: uint16(p.Candidate), Learner: p.Learner, Suspect: p.Suspect, Diverged: p.Diverged, Level: p.Level,

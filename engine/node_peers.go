@@ -12,7 +12,7 @@ import (
 // Deprecated: what a node writes depends on the cluster's feature level, not on the protocol version of a connection.
 func (n *Node) Speaks(replica.NodeID, uint8) {}
 
-// Connected tells that frames reach a peer on a lane again.
+// Connected reports that a lane to a peer is connected again.
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
@@ -26,19 +26,19 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	}
 }
 
-// Disconnected tells that a lane to a peer is gone.
+// Disconnected reports that a lane to a peer is gone.
 func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Control:
 		n.time.clock.Disconnected(uint16(from))
 		n.inbox.Push(nodeEvent{kind: nodeDisconnected, from: from})
 	case peerwire.Bulk:
-		n.do(func() { n.source.drop(func(s *sender) bool { return s.peer == from }) })
+		n.runOnLoop(func() { n.catchupSource.endTransfers(func(s *sender) bool { return s.peer == from }) })
 	case peerwire.Log, peerwire.Lanes: // what was in flight is resent
 	}
 }
 
-// Writable tells that there is room on a lane again after a send was refused.
+// Writable reports that a lane has capacity again after a send was refused.
 func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 	switch lane {
 	case peerwire.Log, peerwire.Bulk:
@@ -91,27 +91,27 @@ func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.
 		}
 		return
 	}
-	if !n.inbox.Push(nodeEvent{kind: nodeBulk, from: from, frame: f, payload: payload}) && payload != nil {
+	if !n.inbox.Push(nodeEvent{kind: nodeBulkFrame, from: from, frame: f, payload: payload}) && payload != nil {
 		payload.Release()
 	}
 }
 
-func (n *Node) bulk(ev *nodeEvent) {
+func (n *Node) dispatchBulkFrame(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Fetched, *peerwire.FetchEnd:
-		n.rounds(ev)
+		n.onFetchResponse(ev)
 	case *peerwire.Behind:
 		if f.ID != 0 {
-			n.rounds(ev)
+			n.onFetchResponse(ev)
 		} else {
-			n.behind(ev.from, f)
+			n.onBehindFrame(ev.from, f)
 		}
 	case *peerwire.Trimmed:
 		if e := n.engine.Load(); e != nil {
 			n.disks.applyTrimmed(ev.from, f, e.coord)
 		}
 	default:
-		n.bulkCatchup(ev)
+		n.dispatchCatchupFrame(ev)
 	}
 	if ev.payload != nil {
 		ev.payload.Release()

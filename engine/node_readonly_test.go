@@ -64,8 +64,8 @@ func (p *puller) pull(most uint16) (got []protocol.Msg, err error) {
 	return got, err
 }
 
-// A leader that has lost its majority answers everything: what would have to be committed is refused at once, what is committed
-// can be read, and members stay members. When the majority is back all of it goes on by itself.
+// A leader that has lost its majority answers everything: what would have to be committed is refused at once, what is
+// committed can be read, and members stay members. When the majority is back all of it goes on by itself.
 func TestNode_WithoutAMajorityReadsGoOnAndWritesAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
@@ -135,7 +135,7 @@ func TestNode_WithoutAMajorityReadsGoOnAndWritesAreRefused(t *testing.T) {
 	} {
 		if _, err := p.ask(r.op, r.frame); code(err) != r.want || r.want == 0 && err != nil {
 			t.Errorf("%s: %v, want %v", r.what, err, r.want)
-		} else if err != nil && !strings.Contains(err.Error(), noMajority) {
+		} else if err != nil && !strings.Contains(err.Error(), noMajorityText) {
 			t.Errorf("%s: the answer doesn't say why: %v", r.what, err)
 		}
 	}
@@ -158,10 +158,11 @@ func TestNode_WithoutAMajorityReadsGoOnAndWritesAreRefused(t *testing.T) {
 		c.m.isolate(id, false)
 	}
 	c.commitAll(topic, messages+1, messages+10, 100)
-	c.eventually("everything that was not acknowledged comes again", func() bool { return c.acknowledged("k", topic, messages+10) })
+	c.eventually("everything that was not acknowledged comes again", func() bool { return c.tryAckAll("k", topic, messages+10) })
 }
 
-// A leader that steps down sends its clients away while its logs still take what comes of that: it isn't the consumers' failure.
+// A leader that steps down sends its clients away while its logs still take what comes of that: it isn't the consumers'
+// failure.
 func TestNode_SteppingDownUsesUpNoAttempt(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
@@ -194,7 +195,7 @@ func TestNode_SteppingDownUsesUpNoAttempt(t *testing.T) {
 		return attempts > 0
 	})
 	n := c.nodes[leader]
-	n.do(func() { n.stopServing(replica.StopServing{Why: replica.SteppedDown}) })
+	n.runOnLoop(func() { n.stopServing(replica.StopServing{Why: replica.SteppedDown}) })
 	c.eventually("clients are sent away", func() bool { return n.serving.Load() == nil })
 	n.ClientClosed(p.c)
 	time.Sleep(100 * time.Millisecond) // what comes of it commits

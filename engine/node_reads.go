@@ -18,14 +18,15 @@ const isolatedLeases = 3
 // nodeReads decides whether a node serves reads while it does not lead, and in which role.
 type nodeReads struct {
 	shared delivery.Replica
-	// ledAt is when this node last led with a majority, or started. The control loop's.
-	ledAt time.Duration
-	// lastResort: it leads with damaged files, because no other node can take over. The control loop's.
-	lastResort bool
+	// lastLedAt is when this node last led with a majority, or started. It belongs to the control loop.
+	lastLedAt time.Duration
+	// leadingDamaged: the node leads with damaged files, because no other can take over. It belongs to the control
+	// loop.
+	leadingDamaged bool
 }
 
 func (r *nodeReads) init(o *NodeOptions, now time.Duration) {
-	r.ledAt = now
+	r.lastLedAt = now
 	if len(o.Nodes) > 1 {
 		r.shared.OffloadBytes = o.OffloadBytes
 	}
@@ -36,21 +37,22 @@ func (n *Node) publishReads(st *NodeStatus) {
 	role, now := protocol.NodeFollowing, n.now()
 	switch {
 	case st.Serving:
-		role, n.reads.ledAt = protocol.NodeLeading, now
-	case now-max(n.reads.ledAt, n.heardAt) > isolatedLeases*cmp.Or(n.opts.Lease, replica.DefaultLease):
+		role, n.reads.lastLedAt = protocol.NodeLeading, now
+	case now-max(n.reads.lastLedAt, n.lastHeartbeatAt) > isolatedLeases*cmp.Or(n.opts.Lease, replica.DefaultLease):
 		role = protocol.NodeIsolated
 	}
-	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposed && !n.logs.any((*logState).isInFlux)
+	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposed &&
+		!n.logs.any((*logState).isRebuilding)
 	// An isolated node cannot catch up, and what it has is the best there is.
 	current := !st.Behind || role == protocol.NodeIsolated
-	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.lastResort)
+	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.leadingDamaged)
 	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || intact && current))
 }
 
-// isInFlux reports whether the log's partitions may have holes or are about to be replaced.
-func (l *logState) isInFlux() bool { return l.catchup != nil || l.unfinished || l.repairing }
+// isRebuilding reports whether the log's partitions may have holes or are about to be replaced.
+func (l *logState) isRebuilding() bool { return l.catchup != nil || l.catchupUnfinished || l.repairing }
 
-// readEngine returns the engine if reads may be passed to it, or nil. Any goroutine.
+// readEngine returns the engine if reads may be passed to it, or nil. Any goroutine may call it.
 func (n *Node) readEngine() *Engine {
 	if _, readable := n.reads.shared.Role(); !readable || n.Sidelined() {
 		return nil
@@ -66,12 +68,12 @@ type ReadStats struct {
 	FollowerBytes uint64
 	// Detached counts how often it has let a consumer continue without a leader.
 	Detached uint64
-	// Offloaded counts the messages that it delivered as the leader while their data came from a follower. OffloadTimeouts counts how often it
-	// waited for that in vain.
+	// Offloaded counts the messages that it delivered as the leader while their data came from a follower.
+	// OffloadTimeouts counts how often it waited for that in vain.
 	Offloaded, OffloadTimeouts uint64
 }
 
-// ReadStats returns the node's figures for follower reads. Any goroutine.
+// ReadStats returns the node's figures for follower reads. Any goroutine may call it.
 func (n *Node) ReadStats() ReadStats {
 	r := &n.reads.shared
 	return ReadStats{

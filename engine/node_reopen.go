@@ -27,21 +27,21 @@ type reopener struct {
 	// deliver passes the result of an attempt to the control loop, which calls finish.
 	deliver func(*Engine, error)
 
-	formed bool // an engine has been opened, or is being opened
-	active bool // the engine is being opened
-	began  time.Duration
-	open   func() (*Engine, error)
-	// waiting: the disk was full, and the next attempt is due at retryAt, after a pause of backoff.
-	waiting          bool
+	everOpened bool // an engine has been opened, or is being opened
+	active     bool // the engine is being opened
+	startedAt  time.Duration
+	open       func() (*Engine, error)
+	// waitingForSpace: the disk was full, and the next attempt is due at retryAt, after a pause of backoff.
+	waitingForSpace  bool
 	retryAt, backoff time.Duration
-	// outputs and afterOpen wait for the engine.
-	outputs   []replica.Output
-	afterOpen []func()
+	// postponedOutputs and afterOpen are executed once the engine is open.
+	postponedOutputs []replica.Output
+	afterOpen        []func()
 }
 
 // begin makes the first attempt to open the engine with open.
 func (r *reopener) begin(now time.Duration, open func() (*Engine, error)) {
-	r.formed, r.active, r.began, r.open = true, true, now, open
+	r.everOpened, r.active, r.startedAt, r.open = true, true, now, open
 	r.attempt()
 }
 
@@ -59,8 +59,8 @@ func (r *reopener) attempt() {
 
 // retry makes another attempt if one is due.
 func (r *reopener) retry(now time.Duration) {
-	if r.waiting && now >= r.retryAt {
-		r.waiting = false
+	if r.waitingForSpace && now >= r.retryAt {
+		r.waitingForSpace = false
 		r.attempt()
 	}
 }
@@ -72,7 +72,7 @@ func (r *reopener) finish(now time.Duration, err error) bool {
 			"this node is unavailable until its data directory has free space",
 			logevent.ReopenDiskFull.Attr(), "err", err)
 		r.backoff = min(max(2*r.backoff, minOpenRetry), maxOpenRetry)
-		r.waiting, r.retryAt = true, now+r.backoff
+		r.waitingForSpace, r.retryAt = true, now+r.backoff
 		return false
 	}
 	r.active, r.backoff = false, 0
@@ -80,31 +80,33 @@ func (r *reopener) finish(now time.Duration, err error) bool {
 }
 
 // opening reports whether an attempt is running.
-func (r *reopener) opening() bool { return r.active && !r.waiting }
+func (r *reopener) opening() bool { return r.active && !r.waitingForSpace }
 
-// slow reports whether opening has taken so long that the disk counts as stalled.
-func (r *reopener) slow(now time.Duration) bool { return r.active && now-r.began > stallAfter }
+// isStalled reports whether opening has taken so long that the disk counts as stalled.
+func (r *reopener) isStalled(now time.Duration) bool {
+	return r.active && now-r.startedAt > diskStallTimeout
+}
 
-func (r *reopener) postpone(o replica.Output) { r.outputs = append(r.outputs, o) }
+func (r *reopener) postpone(o replica.Output) { r.postponedOutputs = append(r.postponedOutputs, o) }
 
 func (r *reopener) whenOpen(f func()) { r.afterOpen = append(r.afterOpen, f) }
 
-// takeWaiting returns and forgets the work that has waited for the engine.
-func (r *reopener) takeWaiting() (afterOpen []func(), outputs []replica.Output) {
-	afterOpen, outputs = r.afterOpen, r.outputs
-	r.afterOpen, r.outputs = nil, nil
+// takePostponed returns and forgets the work that has waited for the engine.
+func (r *reopener) takePostponed() (afterOpen []func(), outputs []replica.Output) {
+	afterOpen, outputs = r.afterOpen, r.postponedOutputs
+	r.afterOpen, r.postponedOutputs = nil, nil
 	return afterOpen, outputs
 }
 
 // reopen closes the engine and opens a new one.
 func (n *Node) reopen(logs int) {
-	known := n.logsKnown(logs, n.reopener.formed)
-	n.led, n.reads.lastResort = 0, false
-	n.lacksAll(logs)
-	n.source.reset()
+	known := n.logsKnown(logs, n.reopener.everOpened)
+	n.ledEpoch, n.reads.leadingDamaged = 0, false
+	n.markLogsIncomplete(logs)
+	n.catchupSource.reset()
 	old := n.engine.Swap(nil)
 	n.serving.Store(nil)
-	var scrubbed []wal.ScrubStats // what scrubs found is often the reason
+	var scrubbed []wal.ScrubStats // carried over, because a scrub's finding often causes the reopening
 	n.reopener.begin(n.now(), func() (*Engine, error) {
 		if err := n.closeEngine(old); err != nil {
 			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
@@ -115,20 +117,20 @@ func (n *Node) reopen(logs int) {
 			}
 			old = nil
 		}
-		if err := n.withDevice(n.emptied); err != nil {
+		if err := n.withDevice(n.checkStateFileExists); err != nil {
 			return nil, err
 		}
 		e, err := n.openEngine(logs, &known)
 		if e != nil {
-			e.scrubbedBefore = scrubbed
+			e.earlierScrubStats = scrubbed
 		}
 		return e, err
 	})
 }
 
-// emptied returns an error if the node's files were removed while it runs. New journals would have no state file beside
-// them, and the next start would refuse them.
-func (n *Node) emptied(d Device) error {
+// checkStateFileExists returns an error if the node's files were removed while it runs. New journals would have no
+// state file beside them, and the next start would refuse them.
+func (n *Node) checkStateFileExists(d Device) error {
 	state := filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName)
 	there, err := exists(d, state)
 	if there || err != nil {
@@ -145,8 +147,8 @@ func (n *Node) deliverEngine(e *Engine, err error) {
 	}
 }
 
-// reopened puts a new engine in place and carries out what has waited for it.
-func (n *Node) reopened(e *Engine, err error) {
+// onEngineReopened puts a new engine in place and carries out what has waited for it.
+func (n *Node) onEngineReopened(e *Engine, err error) {
 	if !n.reopener.finish(n.now(), err) {
 		return
 	}
@@ -161,22 +163,22 @@ func (n *Node) reopened(e *Engine, err error) {
 	// The state machine assumes that the logs are fenced at the epoch that it has promised.
 	promised := n.machine.State().Promised
 	for _, s := range e.shards {
-		s.Fence(promised, false, notLeading(n.leader.Load()), func(replica.End) {})
+		s.Fence(promised, false, notLeaderRefusal(n.leader.Load()), func(replica.End) {})
 	}
 	for log := range e.shards {
-		n.callOff(log)
+		n.cancelUnstartedCatchup(log)
 	}
-	afterOpen, outputs := n.reopener.takeWaiting()
+	afterOpen, outputs := n.reopener.takePostponed()
 	for _, f := range afterOpen {
 		f()
 	}
 	n.resumeTransfers()
 	for _, o := range outputs {
 		if n.engine.Load() != nil {
-			n.carry(o)
+			n.executeOutput(o)
 		} else {
 			n.reopener.postpone(o)
 		}
 	}
-	n.carryOut()
+	n.executeOutputs()
 }

@@ -7,70 +7,71 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// suspect persists that acknowledged rounds may be missing, before anything is written. It runs on the goroutine that
-// opens the engine.
-func (n *Node) suspect(reason error) error {
+// markSuspect persists that acknowledged rounds may be missing, before anything is written. It runs on the goroutine
+// that opens the engine.
+func (n *Node) markSuspect(reason error) error {
 	n.log.Error("data is damaged; this node is non-voting until it has resynced", logevent.ReplicaSuspect.Attr(),
 		"err", reason)
 	if n.machine == nil || n.opts.Engine.Stepped {
-		// The control loop waits for the engine.
+		// The control loop is blocked on this call, so the state is saved here instead of through its inbox.
 		if n.machine != nil {
 			n.machine.Damaged(n.now())
 		}
-		s := n.file.State()
+		s := n.stateFile.State()
 		s.Suspect = true
 		if n.opts.Engine.Stepped {
-			return n.file.SaveWait(waiter(n.disk), s) // an earlier save may be in flight there
+			return n.stateFile.SaveWait(deviceWaiter(n.disk), s) // an earlier save may be in flight there
 		}
 		return n.withDevice(func(d Device) error {
-			n.file.SetDisk(d)
-			defer n.file.SetDisk(n.disk)
-			return n.file.SaveWait(waiter(d), s)
+			n.stateFile.SetDisk(d)
+			defer n.stateFile.SetDisk(n.disk)
+			return n.stateFile.SaveWait(deviceWaiter(d), s)
 		})
 	}
 	saved := make(chan error, 1)
-	n.do(func() {
+	n.runOnLoop(func() {
 		n.machine.Damaged(n.now())
-		n.carryOut()
-		n.file.Save(n.file.State(), func(err error) { saved <- err }) // after the save that Damaged caused
+		n.executeOutputs()
+		n.stateFile.Save(n.stateFile.State(), func(err error) { saved <- err }) // after the save that Damaged caused
 	})
 	return <-saved
 }
 
-// damaged notes that a log has corrupt files, which are no longer served.
-func (n *Node) damaged(log int) {
+// onLogDamaged records that a log has corrupt files, which are no longer served.
+func (n *Node) onLogDamaged(log int) {
 	l := n.logs.at(log)
 	if l.repairing || l.damaged {
 		return
 	}
-	l.damaged, n.hopefulAt = true, n.now()
-	n.giveWay()
+	l.damaged, n.takeoverPossibleAt = true, n.now()
+	n.maybeBecomeSuspect()
 }
 
-// giveWay makes this node a non-voter until its damaged logs are rebuilt. Its journal is intact, so it postpones that
-// while the cluster needs it: the other nodes may be damaged too or gone, and a follower's flushes may make the quorum.
-// It also waits while it knows no leader or is about to lead, because another node may need its vote. Without metadata
-// it cannot lead, and as a follower it waits only while its journal has room.
-func (n *Node) giveWay() {
+// maybeBecomeSuspect makes this node a non-voter until its damaged logs are rebuilt. Its journal is intact, so it
+// postpones that while the cluster needs it: the other nodes may be damaged too or gone, and a follower's flushes may
+// make the quorum. It also waits while it knows no leader or is about to lead, because another node may need its vote.
+// Without metadata it cannot lead, and as a follower it waits only until its journal is half full.
+func (n *Node) maybeBecomeSuspect() {
 	metadata := n.metadataDamaged()
 	if metadata {
 		n.machine.Unfit(n.now())
 	}
 	switch leader, epoch := n.machine.Leader(); {
 	case leader == 0 || n.machine.Fetches(epoch):
-		n.hopefulAt = n.now()
+		n.takeoverPossibleAt = n.now()
 		return
 	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.journalBytes()/2:
 		// Without metadata there are no checkpoints, so the journal would fill up.
-	case leader == n.opts.Self && !n.machine.Needed() && n.now() < n.source.suspectUntil:
-		n.hopefulAt = n.now()
+	case leader == n.opts.Self && !n.machine.Needed() && n.now() < n.catchupSource.suspectUntil:
+		// A peer has just requested a repair, and heartbeats may not show yet that it is suspect.
+		n.takeoverPossibleAt = n.now()
 		return
 	case n.machine.Needed():
-		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.source.progressing() {
-			n.hopefulAt = n.now()
+		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.progressing() {
+			n.takeoverPossibleAt = n.now()
 		}
-		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.hopefulAt > hopeFor {
-			n.reads.lastResort = true
+		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverPossibleAt > takeoverWait {
+			n.reads.leadingDamaged = true
 			for log, l := range n.logs {
 				if l.damaged && e.shards[log].KeepLeading() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
@@ -91,8 +92,9 @@ func (n *Node) giveWay() {
 	}
 }
 
-// hopeFor is how long publishes to a damaged partition are retried after the last sign that another node could lead.
-const hopeFor = 2 * time.Second
+// takeoverWait is how long a damaged leader waits, after the last sign that another node could take over, before it
+// leads without the damaged partitions. Until then their publishes get a retriable error.
+const takeoverWait = 2 * time.Second
 
 func (n *Node) metadataDamaged() bool {
 	e := n.engine.Load()
@@ -104,19 +106,19 @@ func (n *Node) metadataDamaged() bool {
 	return slices.ContainsFunc(e.quarantined, isMetadata)
 }
 
-// repair starts rebuilding damaged files once there is a leader to get them from.
-func (n *Node) repair(e *Engine) {
+// startRepair starts rebuilding damaged files once there is a leader to get them from.
+func (n *Node) startRepair(e *Engine) {
 	leader, _ := n.machine.Leader()
 	if leader == 0 || leader == n.opts.Self {
 		return
 	}
-	if e.beyondRepair() != nil {
+	if e.checkRepairable() != nil {
 		n.reopen(len(e.shards)) // which sets everything aside
 		return
 	}
 	for log := range e.shards {
 		if l := n.logs.at(log); l.repairing && l.catchup == nil {
-			l.wanted = l.last
+			l.nextFloor = l.fencedEnd
 			n.machine.Behind(n.now(), log)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// ruinMessage damages a numbered message in a node's segments beyond mending.
-func (c *trio) ruinMessage(id replica.NodeID, topic uint16, n int) {
+// corruptMessage damages a numbered message in a node's segments beyond single-bit correction.
+func (c *trio) corruptMessage(id replica.NodeID, topic uint16, n int) {
 	c.t.Helper()
 	value := numbered(topic, n, 1000).Value
 	for _, path := range c.topicFiles(id, "*/*.mqs") {
@@ -68,22 +68,22 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			said := &lines{}
+			said := &logLines{}
 			c := newTrio(t, func(o *NodeOptions) {
 				o.Engine.Shards, o.Engine.Logger = d.shards, slog.New(slog.NewTextHandler(said, nil))
 			})
 			topic := c.declare("orders", 1).TopicID
 			c.commitAll(topic, 1, d.messages, 1000)
 			for id := range c.dirs {
-				c.tellsTheSame("before", id)
+				c.awaitInSync("before", id)
 			}
 			for id := range c.dirs {
 				c.stop(id)
 			}
 			const first = 3
-			c.ruinMessage(first, topic, d.first)
-			c.ruinMessage(1, topic, d.others)
-			c.ruinMessage(2, topic, d.others)
+			c.corruptMessage(first, topic, d.first)
+			c.corruptMessage(1, topic, d.others)
+			c.corruptMessage(2, topic, d.others)
 			for id := range replica.NodeID(3) {
 				if id+1 == first || d.allKnow {
 					c.reportDamage(id + 1)
@@ -103,10 +103,10 @@ func TestNode_DamageOnEveryNodeIsRepairedIfEachMessageIsIntactSomewhere(t *testi
 			attempt := 0
 			c.eventually("a group gets everything", func() bool {
 				attempt++
-				return c.acknowledged(fmt.Sprint("g", attempt), topic, d.messages)
+				return c.tryAckAll(fmt.Sprint("g", attempt), topic, d.messages)
 			})
 			for id := range c.dirs {
-				c.tellsTheSame("afterwards", id)
+				c.awaitInSync("afterwards", id)
 				c.eventually("no file is kept", func() bool { return len(c.topicFiles(id, "kept-*")) == 0 })
 			}
 		})
@@ -136,7 +136,7 @@ func TestNode_ARepairNeedsNoSpaceForASecondCopy(t *testing.T) {
 		}
 	})
 	c.commitAll(c.declare("orders", 1).TopicID, 1, messages, messageBytes)
-	c.tellsTheSame("before", 3)
+	c.awaitInSync("before", 3)
 	dir := c.dirs[3]
 	disk.set(func(op *ring.Op) error {
 		if op.Kind == ring.StatFS {
@@ -148,10 +148,10 @@ func TestNode_ARepairNeedsNoSpaceForASecondCopy(t *testing.T) {
 	segments := c.topicFiles(3, "*/*.mqs")
 	truncate(t, segments[len(segments)-1])
 	c.start(3)
-	c.tellsTheSame("after damage to a segment", 3)
+	c.awaitInSync("after damage to a segment", 3)
 
 	c.stop(3)
 	remove(t, filepath.Join(dir, "journal"))
 	c.start(3)
-	c.tellsTheSame("after the loss of the journal", 3)
+	c.awaitInSync("after the loss of the journal", 3)
 }

@@ -21,8 +21,9 @@ import (
 // smallReserve is what messages leave free here, so that a test needn't write much to come to the end of it.
 const smallReserve = 4 << 20
 
-// newSpaciousTrio has nodes that keep little in memory for others: who waits for room is soon to catch up in bulk.
-func newSpaciousTrio(t *testing.T, tune ...func(*NodeOptions)) (*trio, map[replica.NodeID]*faults) {
+// newSmallReserveTrio starts nodes with a small space reserve and little history, so that a follower which waits for
+// disk space soon needs a bulk catch-up.
+func newSmallReserveTrio(t *testing.T, tune ...func(*NodeOptions)) (*trio, map[replica.NodeID]*faults) {
 	t.Helper()
 	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
 	return newTrio(t, func(o *NodeOptions) {
@@ -34,7 +35,7 @@ func newSpaciousTrio(t *testing.T, tune ...func(*NodeOptions)) (*trio, map[repli
 	}), f
 }
 
-// nearlyFull has the disk's free space be less than messages leave free, or ends that. What is written has room, as it has on a disk.
+// nearlyFull reports less free space than the reserve, or ends that. Writes still succeed, as on a real disk.
 func (f *faults) nearlyFull(full bool) {
 	free := int64(0)
 	if full {
@@ -43,8 +44,8 @@ func (f *faults) nearlyFull(full bool) {
 	f.free.Store(free)
 }
 
-// taken returns how many bytes of rounds a node's log has stored.
-func (c *trio) taken(id replica.NodeID) uint64 {
+// storedRoundBytes returns how many bytes of rounds a node's log has stored.
+func (c *trio) storedRoundBytes(id replica.NodeID) uint64 {
 	if e := c.nodes[id].Engine(); e != nil {
 		return e.shards[0].Stats().RoundBytes
 	}
@@ -54,12 +55,12 @@ func (c *trio) taken(id replica.NodeID) uint64 {
 // space returns what a node has last found out about its disk.
 func (c *trio) space(id replica.NodeID) replica.Space {
 	found := make(chan replica.Space, 1)
-	c.nodes[id].do(func() { found <- c.nodes[id].disks.space })
+	c.nodes[id].runOnLoop(func() { found <- c.nodes[id].disks.space })
 	return <-found
 }
 
-// knows waits until a node says that these disks are full.
-func (c *trio) knows(id replica.NodeID, full ...replica.NodeID) {
+// awaitFullDisks waits until a node says that these disks are full.
+func (c *trio) awaitFullDisks(id replica.NodeID, full ...replica.NodeID) {
 	c.t.Helper()
 	c.eventually(fmt.Sprintf("node %d says that these disks are full: %v", id, full), func() bool {
 		st := c.nodes[id].Status()
@@ -67,88 +68,88 @@ func (c *trio) knows(id replica.NodeID, full ...replica.NodeID) {
 	})
 }
 
-func TestNode_AFollowerLeavesFreeWhatItNeedsItself(t *testing.T) {
+func TestNode_FollowerKeepsItsSpaceReserve(t *testing.T) {
 	t.Parallel()
-	c, f := newSpaciousTrio(t)
+	c, f := newSmallReserveTrio(t)
 	topic := c.declare("orders", 1).TopicID
 	leader := c.leader()
 	small, other := followers(leader)
 	f[small].nearlyFull(true)
-	c.knows(small, small)
-	c.knows(leader, small)
+	c.awaitFullDisks(small, small)
+	c.awaitFullDisks(leader, small)
 	const many, bytes = 1500, 16 << 10
 	c.commitAll(topic, 1, many, bytes) // six times what it leaves free
-	if taken := c.taken(small); taken > many*bytes/2 {
+	if taken := c.storedRoundBytes(small); taken > many*bytes/2 {
 		t.Errorf("the node with a full disk has taken %d bytes, more than there was room for", taken)
 	}
 	if st := c.nodes[small].Status(); !st.Behind || st.Standing != replica.Voter {
 		t.Errorf("it says of itself %+v", st)
 	}
-	c.eventually("a group acknowledges everything meanwhile", func() bool { return c.acknowledged("g", topic, many) })
+	c.eventually("a group acknowledges everything meanwhile", func() bool { return c.tryAckAll("g", topic, many) })
 
 	// It starts, and goes on waiting.
 	c.stop(small)
 	c.start(small)
-	c.knows(small, small)
+	c.awaitFullDisks(small, small)
 	c.eventually("it hears that it is far behind", func() bool {
 		behind := make(chan bool, 1)
-		c.nodes[small].do(func() { behind <- c.nodes[small].logs.at(0).catchup != nil })
+		c.nodes[small].runOnLoop(func() { behind <- c.nodes[small].logs.at(0).catchup != nil })
 		return <-behind
 	})
 	time.Sleep(300 * time.Millisecond) // for what it may do about that
-	if c.noted(small) {
+	if c.hasCatchupFile(small) {
 		t.Error("it gives up what it has for what it has no room for")
 	}
 
 	f[small].nearlyFull(false)
 	c.eventually("it catches up when there is room", func() bool { return !c.nodes[small].Status().Behind })
-	c.knows(small)
+	c.awaitFullDisks(small)
 	c.stop(other)
 	c.commitAll(topic, many+1, many+100, 100)
 }
 
-func TestNode_AFollowerWithAFullDiskTakesWhatNobodyElseIsThereFor(t *testing.T) {
+func TestNode_FullFollowerTakesRoundsThatTheQuorumNeeds(t *testing.T) {
 	t.Parallel()
-	c, f := newSpaciousTrio(t)
+	c, f := newSmallReserveTrio(t)
 	topic := c.declare("orders", 1).TopicID
 	leader := c.leader()
 	small, other := followers(leader)
 	f[small].nearlyFull(true)
-	c.knows(leader, small)
+	c.awaitFullDisks(leader, small)
 	c.commitAll(topic, 1, 20, 1000) // by the others
 	c.stop(other)
-	c.eventually("a group acknowledges everything", func() bool { return c.acknowledged("g", topic, 20) })
+	c.eventually("a group acknowledges everything", func() bool { return c.tryAckAll("g", topic, 20) })
 }
 
-// What a node with a full disk lacks includes that topics were deleted, which is what makes room there.
+// The rounds that a full follower lacks include topic deletions, which would free its disk.
 func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	t.Parallel()
-	c, f := newSpaciousTrio(t)
+	c, f := newSmallReserveTrio(t)
 	topic, other := c.declare("orders", 1).TopicID, c.declare("payments", 1).TopicID
 	small, _ := followers(c.leader())
 	c.commitAll(topic, 1, 10, 1000)
 	f[small].nearlyFull(true)
-	c.knows(small, small)
+	c.awaitFullDisks(small, small)
 	const many, bytes = 1000, 16 << 10
 	c.commitAll(topic, 11, many, bytes)
 	c.commitAll(other, 1, 10, 1000)
 	tries := func() {
 		n := c.nodes[small] // the callback may run after the cleanup has emptied the map
-		n.do(func() {
+		n.runOnLoop(func() {
 			if catching := n.logs.at(0).catchup; catching != nil {
-				catching.trialAt, catching.again = 0, 1 // not only once a minute
+				catching.nextTrialAt, catching.retryAt = 0, 1 // not only once a minute
 			}
 		})
 	}
 	c.eventually("it finds out that it lacks more than it has room for", func() bool {
 		tried := make(chan bool, 1)
-		c.nodes[small].do(func() {
+		c.nodes[small].runOnLoop(func() {
 			catching := c.nodes[small].logs.at(0).catchup
-			tried <- catching != nil && catching.size > peerwire.FlowWindow/2
+			tried <- catching != nil && catching.trialBytes > peerwire.FlowWindow/2
 		})
 		return <-tried
 	})
-	if c.noted(small) || !c.nodes[small].Status().Behind {
+	if c.hasCatchupFile(small) || !c.nodes[small].Status().Behind {
 		t.Error("it gives up what it has for what it has no room for")
 	}
 	c.eventually("the topic is deleted", func() bool {
@@ -163,7 +164,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 			tries()
 			next = time.Now().Add(5 * time.Second)
 		}
-		return !c.nodes[small].Status().Behind && !c.noted(small)
+		return !c.nodes[small].Status().Behind && !c.hasCatchupFile(small)
 	})
 	c.eventually("the topic's files are removed there", func() bool {
 		left, err := filepath.Glob(filepath.Join(c.dirs[small], "topics", fmt.Sprintf("*%d*", topic)))
@@ -173,7 +174,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 
 func TestNode_PublishesNeedAMajorityWithRoom(t *testing.T) {
 	t.Parallel()
-	c, f := newSpaciousTrio(t)
+	c, f := newSmallReserveTrio(t)
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 100, 100)
 	leader := c.leader()
@@ -196,16 +197,16 @@ func TestNode_PublishesNeedAMajorityWithRoom(t *testing.T) {
 	if names := fmt.Sprintf("of these nodes: %d, %d;", min(a, b), max(a, b)); !strings.Contains(refusal, names) {
 		t.Errorf("%q doesn't say %q", refusal, names)
 	}
-	c.eventually("a group acknowledges everything meanwhile", func() bool { return c.acknowledged("g", topic, int(stored)) })
+	c.eventually("a group acknowledges everything meanwhile", func() bool { return c.tryAckAll("g", topic, int(stored)) })
 	f[a].nearlyFull(false)
 	c.commit(protocol.Pub{TopicID: topic, ProducerID: 1, ProducerSeq: stored - 99, Value: []byte("taken")}) // by itself
-	c.eventually("the group goes on", func() bool { return c.acknowledged("g", topic, int(stored)+1) })
+	c.eventually("the group goes on", func() bool { return c.tryAckAll("g", topic, int(stored)+1) })
 }
 
 func TestNode_ALeaderWithAFullDiskHandsOverToOneWithRoom(t *testing.T) {
 	t.Parallel()
-	said := &lines{}
-	c, f := newSpaciousTrio(t, func(o *NodeOptions) { o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil)) })
+	said := &logLines{}
+	c, f := newSmallReserveTrio(t, func(o *NodeOptions) { o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil)) })
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 100, 100)
 
@@ -240,17 +241,17 @@ func TestNode_ALeaderWithAFullDiskHandsOverToOneWithRoom(t *testing.T) {
 		return code(err) == protocol.CodeStorageHighWatermark
 	})
 	before := c.nodes[c.leader()].Status().Epoch
-	c.eventually("a group acknowledges everything while all disks are full", func() bool { return c.acknowledged("g", topic, 200) })
+	c.eventually("a group acknowledges everything while all disks are full", func() bool { return c.tryAckAll("g", topic, 200) })
 	time.Sleep(4 * time.Second)
 	if after := c.nodes[c.leader()].Status().Epoch; after > before+1 {
 		t.Errorf("leaders with full disks hand over to each other: epoch %d, then %d", before, after)
 	}
 }
 
-// What a full disk has no room for may be all that stands between it and the news of what retention removes, which makes room there.
+// A full follower cannot store the rounds that precede the retention trim which would free its disk.
 func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	t.Parallel()
-	c, f := newSpaciousTrio(t, func(o *NodeOptions) {
+	c, f := newSmallReserveTrio(t, func(o *NodeOptions) {
 		o.Engine.RetentionEvery, o.Engine.SegmentMaxBytes = 200*time.Millisecond, 256<<10
 	})
 	topic := c.declare("clicks", 1).TopicID
@@ -269,7 +270,7 @@ func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	}
 	const many, bytes = 200, 16 << 10
 	c.commitAll(topic, 1, many, bytes)
-	c.tellsTheSame("before", small)
+	c.awaitInSync("before", small)
 	c.eventually("it has most in files", func() bool { return stored() > many*bytes/2 })
 	f[small].nearlyFull(true)
 	other := c.declare("others", 1).TopicID
@@ -294,5 +295,5 @@ func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	})
 	f[small].nearlyFull(false)
 	c.eventually("it catches up when there is room", func() bool { return !c.nodes[small].Status().Behind })
-	c.tellsTheSame("afterwards", small)
+	c.awaitInSync("afterwards", small)
 }

@@ -12,8 +12,8 @@ import (
 
 const largeMessageBytes = 200_000
 
-// ruinLarge overwrites three bytes of a large numbered message, at an offset in its value.
-func (c *trio) ruinLarge(id replica.NodeID, topic uint16, n, offset int) {
+// corruptLargeMessage overwrites three bytes of a large numbered message, at an offset in its value.
+func (c *trio) corruptLargeMessage(id replica.NodeID, topic uint16, n, offset int) {
 	c.t.Helper()
 	for _, path := range c.topicFiles(id, "*/*.mqs") {
 		b, err := os.ReadFile(path)
@@ -50,7 +50,7 @@ func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T)
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			said := &lines{}
+			said := &logLines{}
 			c := newTrio(t, func(o *NodeOptions) {
 				o.Engine.Shards, o.Engine.SegmentMaxBytes = 1, 8<<20
 				o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil))
@@ -58,14 +58,14 @@ func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T)
 			topic := c.declare("orders", 1).TopicID
 			c.commitAll(topic, 1, messages, largeMessageBytes)
 			for id := range c.dirs {
-				c.tellsTheSame("before", id)
+				c.awaitInSync("before", id)
 			}
 			for id := range c.dirs {
 				c.stop(id)
 			}
 			for id, places := range d.damage {
 				for _, p := range places {
-					c.ruinLarge(id, topic, p.message, p.offset)
+					c.corruptLargeMessage(id, topic, p.message, p.offset)
 				}
 			}
 			c.reportDamage(3)
@@ -83,10 +83,10 @@ func TestNode_LargeMessagesAreRepairedIfEachBlockIsIntactSomewhere(t *testing.T)
 			attempt := 0
 			c.eventually("a group gets everything", func() bool {
 				attempt++
-				return c.acknowledged(fmt.Sprint("g", attempt), topic, messages)
+				return c.tryAckAll(fmt.Sprint("g", attempt), topic, messages)
 			})
 			for id := range c.dirs {
-				c.tellsTheSame("afterwards", id)
+				c.awaitInSync("afterwards", id)
 				c.eventually("no file is kept", func() bool { return len(c.topicFiles(id, "kept-*")) == 0 })
 			}
 		})

@@ -18,9 +18,9 @@ const refusalGrace = 500 * time.Millisecond
 // f runs on the control loop, at most once each time that serving stops, and must not block. Any goroutine may call
 // OnRequestsStuck.
 func (n *Node) OnRequestsStuck(f func()) {
-	n.refusals.mu.Lock()
-	defer n.refusals.mu.Unlock()
-	n.refusals.listeners = append(n.refusals.listeners, f)
+	n.refusalWatch.mu.Lock()
+	defer n.refusalWatch.mu.Unlock()
+	n.refusalWatch.listeners = append(n.refusalWatch.listeners, f)
 }
 
 // refusalWatch notices shards that fail to refuse their waiting requests.

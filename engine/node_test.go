@@ -21,15 +21,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// mesh is the network of a cluster in one process: what is sent arrives in order on a goroutine per direction, until a node
-// is cut off.
+// mesh is the network of a cluster in one process: what is sent arrives in order on a goroutine per direction, until a
+// node is cut off.
 type mesh struct {
 	mu    sync.Mutex
 	nodes map[replica.NodeID]*Node
 	cut   map[[2]replica.NodeID]bool // from, to
 	pipes map[[2]replica.NodeID]chan func(*Node)
 	wg    sync.WaitGroup
-	// loses says which frames get lost, full which there is no room for at the moment.
+	// loses selects the frames that are lost, and full those that are refused for lack of capacity.
 	loses, full func(peerwire.BulkFrame) bool
 }
 
@@ -125,7 +125,7 @@ func (m *mesh) set(id replica.NodeID, n *Node) {
 	}
 }
 
-// isolate cuts a node off, or ends that: then the nodes are connected anew.
+// isolate cuts a node off, or reconnects it.
 func (m *mesh) isolate(id replica.NodeID, on bool) {
 	m.mu.Lock()
 	for _, other := range []replica.NodeID{1, 2, 3} {
@@ -265,18 +265,19 @@ func (p meshPeers) Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte,
 const (
 	// trioLease is longer than a busy machine stops a process, mostly.
 	trioLease = 3 * time.Second
-	// steadyLease is for tests in which nobody leads but by a leader's leave: however busy the machine is, there is no other election.
+	// steadyLease is for tests that allow only deliberate leader changes: however busy the machine is, it does not
+	// expire.
 	steadyLease = 15 * time.Second
 )
 
 // trio is a cluster of three nodes in one process.
 type trio struct {
-	t     *testing.T
-	m     *mesh
-	dirs  map[replica.NodeID]string
-	nodes map[replica.NodeID]*Node
-	tune  func(*NodeOptions)
-	hurt  int // how many bits of records were flipped
+	t           *testing.T
+	m           *mesh
+	dirs        map[replica.NodeID]string
+	nodes       map[replica.NodeID]*Node
+	tune        func(*NodeOptions)
+	flippedBits int // how many bits of records were flipped
 }
 
 func newTrio(t *testing.T, tune func(*NodeOptions)) *trio {
@@ -458,7 +459,7 @@ func TestNode_AnIsolatedLeaderAcknowledgesNothing(t *testing.T) {
 	}
 }
 
-// A part of what it is sent may get lost with a connection, while those behind it arrive on the next one.
+// Some frames of a transfer may be lost with a connection, while later ones arrive on the next.
 func TestNode_AFollowerThatWasAwayTooLongCatchesUpInBulk(t *testing.T) {
 	t.Parallel()
 	for name, lost := range map[string]func(peerwire.BulkFrame) bool{
@@ -479,7 +480,8 @@ func TestNode_AFollowerThatWasAwayTooLongCatchesUpInBulk(t *testing.T) {
 	}
 }
 
-// catchUpInBulk has a follower catch up with a leader that sends it everything but, in the first transfer, what gets lost.
+// catchUpInBulk has a follower catch up with a leader that sends it everything but, in the first transfer, what gets
+// lost.
 func catchUpInBulk(t *testing.T, lost func(peerwire.BulkFrame) bool) {
 	c := newTrio(t, func(o *NodeOptions) { o.HistoryBytes = 64 << 10 })
 	c.m.lose(inOneTransfer(lost))
@@ -580,7 +582,7 @@ func (c *trio) commit(m protocol.Pub) protocol.PubResult {
 	return res
 }
 
-// waitStanding waits until a node's word is worth that much, and it follows.
+// waitStanding waits until a node has the given standing, knows its leader and has caught up.
 func (c *trio) waitStanding(id replica.NodeID, s replica.Standing) {
 	c.t.Helper()
 	c.eventually(fmt.Sprintf("node %d follows as a %v", id, s), func() bool {
@@ -592,7 +594,7 @@ func (c *trio) waitStanding(id replica.NodeID, s replica.Standing) {
 // catchingNow returns the logs that catch up.
 func (n *Node) catchingNow() []int {
 	answer := make(chan []int, 1)
-	n.do(func() {
+	n.runOnLoop(func() {
 		var logs []int
 		for log, l := range n.logs {
 			if l.catchup != nil {
@@ -626,7 +628,7 @@ func damage(t *testing.T, path string, at func(b []byte) int) {
 	}
 }
 
-func TestNode_ADamagedJournalIsMadeAgainFromTheOthers(t *testing.T) {
+func TestNode_DamagedJournalIsRebuiltFromPeers(t *testing.T) {
 	t.Parallel()
 	for name, at := range map[string]func(b []byte) int{
 		"the header of a file": func([]byte) int { return 20 },
@@ -675,16 +677,16 @@ func TestNode_ADamagedJournalIsMadeAgainFromTheOthers(t *testing.T) {
 	}
 }
 
-// An epoch is asked for more than once, and an answer to an earlier question must not stand for that of another log.
-func TestGather_CountsLogsNotAnswers(t *testing.T) {
-	var g gather
+// An epoch may have several requests, and a reply to an earlier one must not stand in for another log's.
+func TestGather_IgnoresRepliesToEarlierRequests(t *testing.T) {
+	var g logReplies
 	old := g.begin(5, 2)
-	g.take(old, 0, replica.End{Commit: 1})
+	g.record(old, 0, replica.End{Commit: 1})
 	asked := g.begin(5, 2)
-	if g.take(old, 1, replica.End{Commit: 1}) || g.take(asked, 0, replica.End{Commit: 2}) {
+	if g.record(old, 1, replica.End{Commit: 1}) || g.record(asked, 0, replica.End{Commit: 2}) {
 		t.Error("complete without an answer of log 1")
 	}
-	if !g.take(asked, 1, replica.End{Commit: 3}) || g.ends[0].Commit != 2 || g.ends[1].Commit != 3 {
+	if !g.record(asked, 1, replica.End{Commit: 3}) || g.ends[0].Commit != 2 || g.ends[1].Commit != 3 {
 		t.Errorf("%+v", g)
 	}
 }

@@ -13,38 +13,39 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A planned leadership transfer, as clients see it. The leader nominates the target and keeps serving until the target is ready. Then it
-// redirects new requests to the target, waits for the accepted ones to commit, and resigns. Meanwhile the target holds the first request of
-// each redirected session until it serves, so that no client has to back off.
+// A planned leadership transfer, as clients see it. The leader nominates the target and keeps serving until the target
+// is ready. Then it redirects new requests to the target, waits for the accepted ones to commit, and resigns. Meanwhile
+// the target holds the first request of each redirected session until it serves, so that no client has to back off.
 
 const (
-	// nomineePatience is how long a transfer waits for its target to become ready. A former leader needs a moment to follow again.
-	nomineePatience = 2 * time.Second
-	// preparePatience is how long one request waits for NodeOptions.PrepareTransfer. Clients then repeat it.
-	preparePatience = 5 * time.Second
+	// nomineeTimeout is how long a transfer waits for its target to become ready. A former leader needs a moment to
+	// follow again.
+	nomineeTimeout = 2 * time.Second
+	// prepareTimeout is how long one request waits for NodeOptions.PrepareTransfer. Clients then repeat it.
+	prepareTimeout = 5 * time.Second
 	// maxEarlyRequests bounds the requests that a nominee holds. Further ones are refused as on any follower.
 	maxEarlyRequests = 1 << 14
 )
 
 // leaderTransfer is the transfer that a leader is carrying out. It belongs to the control loop, except for redirect.
 type leaderTransfer struct {
-	to       replica.NodeID // 0: none is in progress
+	target   replica.NodeID // 0: none is in progress
 	epoch    replica.Epoch
 	client   coord.Client
 	req      uint64
 	deadline time.Duration
 	// preparing: the nomination is withdrawn until NodeOptions.PrepareTransfer succeeds.
 	preparing bool
-	// draining is the engine once it takes no more requests.
+	// draining is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
 	draining *Engine
 
 	// redirect is the target, from the start of draining until a leader is known or redirectUntil.
-	redirect      atomic.Pointer[hint]
+	redirect      atomic.Pointer[leaderAddress]
 	redirectUntil time.Duration
 }
 
-// leaderHint returns where clients should look for the leader, nil if unknown. Any goroutine.
-func (n *Node) leaderHint() *hint {
+// leaderHint returns where clients should look for the leader, nil if unknown. Any goroutine may call it.
+func (n *Node) leaderHint() *leaderAddress {
 	if h := n.transfer.redirect.Load(); h != nil {
 		return h
 	}
@@ -52,12 +53,12 @@ func (n *Node) leaderHint() *hint {
 }
 
 // redirectTo starts sending clients to the target of a transfer, or stops with nil.
-func (n *Node) redirectTo(target *hint) {
+func (n *Node) redirectTo(target *leaderAddress) {
 	n.reads.shared.HandingOver.Store(target != nil)
 	n.transfer.redirect.Store(target)
 }
 
-// requestTransfer takes a TRANSFER request. Any goroutine.
+// requestTransfer takes a TRANSFER request. Any goroutine may call it.
 func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
 	var m protocol.Transfer
 	if err := m.Decode(payload); err != nil {
@@ -65,8 +66,8 @@ func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
 		c.Flush()
 		return
 	}
-	if !n.inbox.Push(nodeEvent{kind: nodeDo, do: func() { n.beginTransfer(c, req, m.NodeID) }}) {
-		refuseTransfer(c, req, notLeading(nil))
+	if !n.inbox.Push(nodeEvent{kind: nodeRunFunc, run: func() { n.beginTransfer(c, req, m.NodeID) }}) {
+		refuseTransfer(c, req, notLeaderRefusal(nil))
 	}
 }
 
@@ -77,26 +78,28 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	case !slices.Contains(n.cluster.Nodes, to):
 		refuseTransfer(c, req, port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.Names(n.cluster.Nodes))))
 	case n.serving.Load() == nil || n.shutdown.begun():
-		refuseTransfer(c, req, notLeading(n.leaderHint()))
+		refuseTransfer(c, req, notLeaderRefusal(n.leaderHint()))
 	case !n.machine.Serving(n.now()):
-		refuseTransfer(c, req, port.Refused(protocol.CodeReadOnlyDegraded, noMajority+": try again later"))
-	case t.to != 0:
-		refuseTransfer(c, req, port.Refused(protocol.CodeBackpressure, "a transfer to node "+n.nameOf(t.to)+" is in progress: try again"))
+		refuseTransfer(c, req, port.Refused(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
+	case t.target != 0:
+		refuseTransfer(c, req, port.Refused(protocol.CodeBackpressure,
+			"a transfer to node "+n.nameOf(t.target)+" is in progress: try again"))
 	case to == n.opts.Self:
 		confirmTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
 	default:
-		t.to, t.epoch, t.client, t.req, t.deadline = to, epoch, c, req, n.now()+nomineePatience
+		t.target, t.epoch, t.client, t.req, t.deadline = to, epoch, c, req, n.now()+nomineeTimeout
 		n.machine.Nominate(n.now(), to)
 	}
 }
 
-// stepTransfer advances this node's part in a transfer, on either side, and reports whether it must be called again without delay.
+// stepTransfer advances this node's part in a transfer, on either side, and reports whether it must be called again
+// without delay.
 func (n *Node) stepTransfer() (urgent bool) {
 	t, now := &n.transfer, n.now()
 	takingOver := n.machine.Nominated(now) && n.serving.Load() == nil
 	n.reads.shared.TakingOver.Store(takingOver)
-	n.early.hold(n, takingOver)
-	if t.to == 0 {
+	n.earlyRequests.setHolding(n, takingOver)
+	if t.target == 0 {
 		if t.redirect.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
 			n.redirectTo(nil)
 		}
@@ -105,29 +108,29 @@ func (n *Node) stepTransfer() (urgent bool) {
 	flushed, err := n.machine.NomineeReady(now)
 	switch _, epoch := n.machine.Leader(); {
 	case epoch != t.epoch || !n.machine.Serving(now) || n.shutdown.begun():
-		n.abortTransfer(notLeading(nil))
+		n.abortTransfer(notLeaderRefusal(nil))
 	case t.preparing:
 		t.awaitPreparation(n, now)
 	case t.draining == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
-		t.preparing, t.deadline = true, now+preparePatience
-		n.machine.Nominate(now, 0) // a nominee holds up its clients
+		t.preparing, t.deadline = true, now+prepareTimeout
+		n.machine.Nominate(now, 0) // a nominee would keep its clients' requests waiting meanwhile
 	case t.draining == nil && err == nil:
-		n.redirectTo(n.nodes[t.to])
-		t.draining, t.deadline = n.serving.Swap(nil), now+resignFor
+		n.redirectTo(n.nodeAddrs[t.target])
+		t.draining, t.deadline = n.serving.Swap(nil), now+resignTimeout
 	case t.draining != nil && (err != nil || now >= t.deadline || flushed && t.draining.shards.Settled()):
 		n.finishTransfer()
 	case now >= t.deadline:
-		n.abortTransfer(n.unready(err))
+		n.abortTransfer(n.nomineeNotReady(err))
 	}
-	n.carryOut()
+	n.executeOutputs()
 	return t.draining != nil
 }
 
 func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
 	switch err := n.opts.PrepareTransfer(); {
 	case err == nil:
-		t.preparing, t.deadline = false, now+nomineePatience
-		n.machine.Nominate(now, t.to)
+		t.preparing, t.deadline = false, now+nomineeTimeout
+		n.machine.Nominate(now, t.target)
 	case now >= t.deadline:
 		n.abortTransfer(port.Refused(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
 	}
@@ -136,12 +139,12 @@ func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
 func (n *Node) finishTransfer() {
 	t := &n.transfer
 	if err := n.machine.Transfer(n.now()); err != nil {
-		n.abortTransfer(n.unready(err))
+		n.abortTransfer(n.nomineeNotReady(err))
 		return
 	}
 	// Before the outputs are carried out: the next epoch closes this node's sessions.
 	confirmTransfer(t.client, t.req, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
-	t.to, t.client, t.draining, t.redirectUntil = 0, nil, nil, n.now()+resignFor
+	t.target, t.client, t.draining, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
 }
 
 // abortTransfer ends the transfer. A node that still leads takes requests again.
@@ -153,12 +156,12 @@ func (n *Node) abortTransfer(why *port.Refusal) {
 	n.redirectTo(nil)
 	n.machine.Nominate(n.now(), 0)
 	refuseTransfer(t.client, t.req, why)
-	t.to, t.client, t.draining, t.preparing = 0, nil, nil, false
+	t.target, t.client, t.draining, t.preparing = 0, nil, nil, false
 }
 
-func (n *Node) unready(why error) *port.Refusal {
+func (n *Node) nomineeNotReady(why error) *port.Refusal {
 	return port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
-		n.nameOf(n.transfer.to), why, n.nameOf(n.opts.Self)))
+		n.nameOf(n.transfer.target), why, n.nameOf(n.opts.Self)))
 }
 
 func confirmTransfer(c coord.Client, req uint64, result protocol.TransferResult) {
@@ -171,7 +174,7 @@ func refuseTransfer(c coord.Client, req uint64, f *port.Refusal) {
 	c.Flush()
 }
 
-// earlyRequests holds requests that reach a nominee before it serves. Any goroutine.
+// earlyRequests holds requests that reach a nominee before it serves. Any goroutine may use it.
 type earlyRequests struct {
 	holding atomic.Bool
 	mu      sync.Mutex
@@ -185,8 +188,9 @@ type earlyRequest struct {
 	payload []byte
 }
 
-// canWait reports whether later requests of a connection may overtake this one. That holds for the lookups with which sessions begin.
-func canWait(op protocol.Op, payload []byte) bool {
+// canHoldRequest reports whether later requests of a connection may overtake this one. That holds for the lookups with
+// which sessions begin.
+func canHoldRequest(op protocol.Op, payload []byte) bool {
 	if op == protocol.OpTransfer {
 		return new(protocol.Transfer).Decode(payload) == nil
 	}
@@ -196,7 +200,7 @@ func canWait(op protocol.Op, payload []byte) bool {
 
 // add reports whether it took the request. payload is borrowed.
 func (q *earlyRequests) add(c coord.Client, req uint64, op protocol.Op, payload []byte) bool {
-	if !q.holding.Load() || !canWait(op, payload) {
+	if !q.holding.Load() || !canHoldRequest(op, payload) {
 		return false
 	}
 	q.mu.Lock()
@@ -208,8 +212,8 @@ func (q *earlyRequests) add(c coord.Client, req uint64, op protocol.Op, payload 
 	return true
 }
 
-// hold starts or stops holding. When it stops, the requests are served or refused like new ones.
-func (q *earlyRequests) hold(n *Node, on bool) {
+// setHolding starts or stops holding. When it stops, the requests are served or refused like new ones.
+func (q *earlyRequests) setHolding(n *Node, on bool) {
 	if q.holding.Load() == on {
 		return
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Options configures an Engine. Start from DefaultOptions; Validate reports every problem at once. Immutable after Open.
+// Options configures an Engine. Start from DefaultOptions; Validate reports every problem at once. Immutable after
+// Open.
 type Options struct {
 	// DataDir holds everything the broker persists.
 	DataDir string
@@ -32,25 +33,26 @@ type Options struct {
 	MaxRoundBytes int
 	// JournalQueueDepth is how many writes each journal may have at the device, up to wal.MaxRoundsInFlight; 0 means 1.
 	JournalQueueDepth int
-	// CommitInterval, at most 1 ms, is the least time between the small group commits that an event loop runs inline; 0 means none.
-	// It trades median latency for fewer flushes.
+	// CommitInterval, at most 1 ms, is the least time between the small group commits that an event loop runs inline; 0
+	// means none. It trades median latency for fewer flushes.
 	CommitInterval time.Duration
 	// PinShards binds each shard's thread to one of the CPUs that the process may use, in turn.
 	PinShards bool
-	// MemoryBytes bounds the off-heap memory of one shard: rounds that gather or are not yet in segments, the tail kept
-	// for consumers, cold reads.
+	// MemoryBytes bounds the off-heap memory of one shard: rounds that are being filled or are not yet in segments, the
+	// tail kept for consumers, and cold reads.
 	MemoryBytes int64
 	// MaxOpenFiles is how many file descriptors all stores together may keep open without using them; 0 means
 	// wal.DefaultMaxOpenFiles for each. Files that were written stay open until they are flushed, and don't count.
 	MaxOpenFiles int
-	// ScrubBytes is how many bytes are read from each device in a second to find corruption; 0: none. The
-	// first time ScrubAfter after the start, then each ScrubEvery; 0 means the defaults of package wal.
+	// ScrubBytes is how many bytes per second are read from each device to find corruption; 0 disables the scrub. The
+	// first pass begins ScrubAfter after the start, and repeats every ScrubEvery; for these, 0 means package wal's
+	// default.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration
 	// TailBytes is how much of MemoryBytes recently committed rounds may hold after they were written out.
 	TailBytes int64
-	// SpaceReserve is how many bytes messages leave free on the disk, beside what the journal has in use; 0 means 64 MiB. For
-	// simulations, whose disks are small.
+	// SpaceReserve is the disk space that publishes must leave free, in addition to the journal's bytes in use; 0 means
+	// 64 MiB. For simulations, whose disks are small.
 	SpaceReserve int64
 
 	PartitionDefaultCount   int
@@ -59,8 +61,8 @@ type Options struct {
 	PollMaxWait             time.Duration
 	CreditInitialCount      int
 	MetadataSnapshotRecords int
-	// RetentionEvery is how often it is looked for messages that topics don't keep; 0 means 30 s. DLQRetention is for how long
-	// dead-letter topics keep theirs that have no retention of their own; 0: for good.
+	// RetentionEvery is the interval between retention checks; 0 means 30 s. DLQRetention is the retention of
+	// dead-letter topics that set none of their own; 0 means forever.
 	RetentionEvery, DLQRetention time.Duration
 
 	// FixedCountUser, if set, describes a connection that uses a topic and cannot follow added partitions, or returns
@@ -73,20 +75,22 @@ type Options struct {
 	OpenDevice func() (Device, error)
 	// FileLender lets the devices of OpenDevice send backlogs from their files. For simulations.
 	FileLender wal.Lender
-	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For tests of upgrades.
+	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For
+	// tests of upgrades.
 	MaxFeatureLevel uint16
 	// TopicIDs is how many topic ids are given out before any is reused; 0 means all. For tests of id reuse.
 	TopicIDs uint16
-	// TinyTimers has a few delayed messages treated like millions. For tests.
+	// TinyTimers lowers the timer store's thresholds, so that a few delayed messages are treated like millions. For
+	// tests.
 	TinyTimers bool
-	// TinyRuns has a few kilobytes written once, like the runs of a busy partition. For tests.
+	// TinyRuns lowers the thresholds of write-once storage, so that a few kilobytes make a partition busy. For tests.
 	TinyRuns bool
-	// Clock is the time; nil means the machine's.
+	// Clock is the source of time; nil means the host's clock.
 	Clock Clock
-	// Stepped has the engine start no goroutines: its owner drives it with Step. For simulations.
+	// Stepped makes the engine start no goroutines: its owner drives it with Step. For simulations.
 	Stepped bool
-	// Heap is where the engine's buffers come from; nil means the kernel. For simulations, whose processes end without
-	// giving anything back.
+	// Heap supplies the engine's buffers; nil means the kernel. For simulations, whose processes end without freeing
+	// anything.
 	Heap *ring.Heap
 	// Seed feeds the jitter of retries and the keys of journal files; 0 takes them from the system.
 	Seed   uint64
@@ -98,7 +102,7 @@ type Options struct {
 	cluster *clusterOptions
 }
 
-// Clock is where an engine takes the time from. Any goroutine calls it.
+// Clock is an engine's source of time. Any goroutine may call it.
 type Clock interface {
 	// Now is a monotonic time since some moment in the past.
 	Now() time.Duration
@@ -150,8 +154,7 @@ const (
 // journalBytes is how large a journal may become.
 func (o *Options) journalBytes() int64 { return int64(o.JournalMaxFiles) * o.JournalFileBytes }
 
-// spaceReserve is the default for what messages leave free beside the journal's bytes in use, so that whatever is
-// acknowledged fits its segment later.
+// spaceReserve is the default of Options.SpaceReserve. It ensures that whatever is acknowledged fits its segment later.
 const spaceReserve = 64 << 20
 
 func (o *Options) spaceReserve() int64 { return cmp.Or(o.SpaceReserve, spaceReserve) }

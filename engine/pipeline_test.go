@@ -6,9 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Of a pipeline of publishes of one producer the seventh gets an error: those behind it are refused too, and nothing of them is
-// stored until the seventh is.
-func TestEngine_NothingOfAPipelineIsStoredBehindAnError(t *testing.T) {
+// The seventh publish of a producer's pipeline fails. The later ones are refused too, and none of them is stored before
+// the seventh.
+func TestEngine_PipelineStoresNothingAfterAnError(t *testing.T) {
 	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))
 	defer mustClose(t, e)

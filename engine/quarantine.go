@@ -11,14 +11,15 @@ func (e *Engine) quarantine(r ...wal.QuarantineReport) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.quarantined = append(e.quarantined, r...)
-	e.noteUnserved()
+	e.publishQuarantined()
 }
 
-// foundDamage takes the report of a running store.
-func (e *Engine) foundDamage(journal int, r wal.QuarantineReport) {
+// onDamageFound quarantines a stream in which a running store has found damage. For a partition, a cluster node is
+// notified so that it can repair it.
+func (e *Engine) onDamageFound(journal int, r wal.QuarantineReport) {
 	e.quarantine(r)
 	if c := e.opts.cluster; c != nil && r.Stream.Kind == wal.Messages {
-		c.damaged(journal)
+		c.onLogDamaged(journal)
 	}
 }
 
@@ -28,25 +29,25 @@ func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
 	defer e.mu.Unlock()
 	e.quarantined = slices.DeleteFunc(e.quarantined, func(q wal.QuarantineReport) bool {
 		return q.Stream.Kind == wal.Messages && deleted(q.Stream.Topic) &&
-			e.place(q.Stream.Topic, q.Stream.Partition) == journal
+			e.shardIndex(q.Stream.Topic, q.Stream.Partition) == journal
 	})
-	e.noteUnserved()
+	e.publishQuarantined()
 }
 
-// noteUnserved publishes the quarantined partitions to the event loops. It requires mu.
-func (e *Engine) noteUnserved() {
+// publishQuarantined publishes the quarantined partitions to the event loops. It requires mu.
+func (e *Engine) publishQuarantined() {
 	unserved := map[wal.StreamID]struct{}{}
 	for i := range e.quarantined {
 		if id := e.quarantined[i].Stream; id.Kind == wal.Messages {
 			unserved[id] = struct{}{}
 		}
 	}
-	e.unserved.Store(&unserved)
+	e.quarantinedPartitions.Store(&unserved)
 }
 
-// isQuarantined tells whether a partition's files are damaged. Any goroutine.
+// isQuarantined reports whether a partition's files are damaged. Any goroutine may call it.
 func (e *Engine) isQuarantined(topic, partition uint16) bool {
-	unserved := e.unserved.Load()
+	unserved := e.quarantinedPartitions.Load()
 	if unserved == nil {
 		return false
 	}
@@ -54,9 +55,9 @@ func (e *Engine) isQuarantined(topic, partition uint16) bool {
 	return is
 }
 
-// beyondRepair returns a wal.ErrCorrupt if a cluster node cannot repair its data file by file. Rebuilding a partition
-// needs a checkpoint, and there is none while the metadata is quarantined or the producer windows are lost.
-func (e *Engine) beyondRepair() error {
+// checkRepairable returns a wal.ErrCorrupt if a cluster node cannot repair its data file by file. Rebuilding a
+// partition needs a checkpoint, and there is none while the metadata is quarantined or the producer windows are lost.
+func (e *Engine) checkRepairable() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.dedupLost != nil {

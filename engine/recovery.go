@@ -46,7 +46,7 @@ func (e *Engine) recover() (err error) {
 		if err == nil {
 			return
 		}
-		for _, r := range recoveries { // rounds that nobody has taken over
+		for _, r := range recoveries { // release the rounds that have no other owner yet
 			for _, round := range slices.Concat(r.Unwritten, r.Pending) {
 				round.Release()
 			}
@@ -60,10 +60,10 @@ func (e *Engine) recover() (err error) {
 		}
 		recoveries = append(recoveries, r)
 		epoch = max(epoch, r.Epoch)
-		e.report(i, r)
+		e.reportRecovery(i, r)
 	}
 	if c := e.opts.cluster; c != nil {
-		if err := e.beyondRepair(); err != nil && !c.Alone() {
+		if err := e.checkRepairable(); err != nil && !c.Alone() {
 			return err
 		}
 		epoch = 0
@@ -86,7 +86,8 @@ func (e *Engine) recover() (err error) {
 		}
 	}
 	e.coord.Epoch(epoch)
-	if err := e.coord.CheckIDs(lastTopic); err != nil && !e.opts.cluster.behindOthers() {
+	// Metadata that is older than the data could give out an id twice. In a cluster it may merely be lagging.
+	if err := e.coord.CheckIDs(lastTopic); err != nil && !e.opts.cluster.metadataMayLag() {
 		return err
 	}
 	for _, s := range e.shards {
@@ -106,7 +107,7 @@ func (e *Engine) recover() (err error) {
 	}
 	if c := e.opts.cluster; c != nil {
 		for i, r := range recoveries {
-			if err := e.shards[i].Join(c.Cluster, r, c.floors[i], c.unfinished[i], c.history); err != nil {
+			if err := e.shards[i].Join(c.Cluster, r, c.floors[i], c.unfinished[i], c.historyBytes); err != nil {
 				return err
 			}
 		}
@@ -131,7 +132,8 @@ func (e *Engine) checkParcels(recoveries []*wal.Recovery) error {
 	for _, r := range recoveries {
 		pending, intact = append(pending, r.Pending...), intact && !r.JournalLost
 	}
-	if lost := e.coord.FindLostParcels(pending); lost && intact && e.opts.cluster != nil && e.opts.cluster.leaving {
+	if lost := e.coord.FindLostParcels(pending); lost && intact && e.opts.cluster != nil &&
+		e.opts.cluster.leavingCluster {
 		return errIncompleteAlone
 	}
 	return nil
@@ -170,8 +172,8 @@ func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
 	}
 }
 
-// report logs what a journal's recovery found, and records what is quarantined.
-func (e *Engine) report(journal int, r *wal.Recovery) {
+// reportRecovery logs what a journal's recovery found, and records what is quarantined.
+func (e *Engine) reportRecovery(journal int, r *wal.Recovery) {
 	log := e.log.With("journal", journal)
 	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes,
 		"took", r.Duration)
@@ -186,7 +188,7 @@ func (e *Engine) report(journal int, r *wal.Recovery) {
 			logevent.DedupIncomplete.Attr(), "err", r.DedupLost)
 	}
 	if c := e.opts.cluster; c != nil && (r.Metadata != nil || len(r.Quarantined) > 0) {
-		c.damaged(journal)
+		c.onLogDamaged(journal)
 	}
 	if r.Metadata != nil {
 		e.coord.Quarantine(r.Metadata.Cause)
@@ -212,8 +214,9 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 			Dir: dir, Journal: i, SegmentMaxBytes: e.opts.SegmentMaxBytes,
 			WriteOutMost: e.opts.MemoryBytes / 4,
 			SweepMost:    e.opts.journalBytes() / 2,
-			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs, MaxOpenFiles: e.openFiles(),
-			ScrubBytes: e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
+			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs,
+			MaxOpenFiles: e.openFilesPerStore(),
+			ScrubBytes:   e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
 			Budgets:  e.budgets[i],
 			FindGaps: true, ScrubJournal: true, Renew: func(kind wal.SnapshotKind) { e.coord.Renew(i, kind) },
 		},
@@ -230,13 +233,14 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 		o.Store.ScrubBytes = -1
 	}
 	if c := e.opts.cluster; c != nil {
-		o.Replicated, o.Alone, o.Suspect, o.Made, o.Journal.Random = true, c.Alone(), c.suspect, c.made, c.random
+		o.Replicated, o.Alone, o.Suspect, o.Made, o.Journal.Random =
+			true, c.Alone(), c.markSuspect, c.openedBefore, c.random
 	}
 	return o
 }
 
-// openFiles is a store's share of the descriptors.
-func (e *Engine) openFiles() int {
+// openFilesPerStore is a store's share of the descriptors.
+func (e *Engine) openFilesPerStore() int {
 	if e.opts.MaxOpenFiles == 0 {
 		return wal.DefaultMaxOpenFiles
 	}

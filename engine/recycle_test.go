@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// askPatiently sends a DECLARE until the broker no longer asks for a retry.
-func (p *peer) askPatiently(d protocol.Declare) (result []byte, err error) {
+// declareWithRetry sends a DECLARE until the broker no longer asks for a retry.
+func (p *peer) declareWithRetry(d protocol.Declare) (result []byte, err error) {
 	p.t.Helper()
 	await.True(p.t, "the DECLARE meets no backpressure", func() bool {
 		result, err = p.c.answer(p.t, p.post(d.AppendFrame(nil)))
@@ -25,7 +25,7 @@ func (p *peer) askPatiently(d protocol.Declare) (result []byte, err error) {
 // fillNew creates a topic and publishes its name n times, always as the same producer.
 func (p *peer) fillNew(name string, n uint64) uint16 {
 	p.t.Helper()
-	if _, err := p.askPatiently(protocol.Declare{Topic: []byte(name), Partitions: 1}); err != nil {
+	if _, err := p.declareWithRetry(protocol.Declare{Topic: []byte(name), Partitions: 1}); err != nil {
 		p.t.Fatalf("creating %s: %v", name, err)
 	}
 	id := p.declare(name, 1).TopicID
@@ -51,7 +51,7 @@ func TestRecycle_AReusedIDHoldsOnlyItsOwnMessages(t *testing.T) {
 		p.remove(name)
 	}
 	ids := map[string]uint16{"a": p.fillNew("a", 2), "b": p.fillNew("b", 2)}
-	if _, err := p.askPatiently(protocol.Declare{Topic: []byte("c")}); !errors.Is(err, protocol.CodeQuotaExceeded) {
+	if _, err := p.declareWithRetry(protocol.Declare{Topic: []byte("c")}); !errors.Is(err, protocol.CodeQuotaExceeded) {
 		t.Errorf("creating a topic while every id is live: %v", err)
 	}
 	mustClose(t, e)
@@ -105,10 +105,10 @@ func TestRecycle_WaitsForFinalize(t *testing.T) {
 	upgraded.MaxFeatureLevel = 0
 	e = mustOpen(t, upgraded)
 	p = newPeer(t, e)
-	if _, err := p.askPatiently(protocol.Declare{Topic: []byte("new")}); err == nil || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
+	if _, err := p.declareWithRetry(protocol.Declare{Topic: []byte("new")}); err == nil || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
 		t.Errorf("before finalize: %v", err)
 	}
-	if _, err := p.askPatiently(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
+	if _, err := p.declareWithRetry(protocol.Declare{Flags: protocol.DeclareFlagFinalize}); err != nil {
 		t.Fatal(err)
 	}
 	p.fillNew("new", 1)

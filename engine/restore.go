@@ -15,11 +15,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// RestoreReceipt is the file in which a restore records what it has written. A cluster node removes it when it first becomes a voter.
+// RestoreReceipt is the file in which a restore records what it has written. A cluster node removes it when it first
+// becomes a voter.
 const RestoreReceipt = "restore.json"
 
-// restoringLayout is layout.json while a restore writes the directory. Every release refuses it in both modes: a standalone broker because of
-// its format, and a cluster node because the file exists.
+// restoringLayout is layout.json while a restore writes the directory. Every release refuses it in both modes: a
+// standalone broker because of its format, and a cluster node because the file exists.
 var restoringLayout = layout{Format: 0, Journals: 0}
 
 // RestoreDir is a data directory that a restore writes. The caller holds its lock.
@@ -72,8 +73,9 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 		copy(l.ClusterID, id.Cluster[:])
 		return writeLayout(dir, l)
 	}
-	// The node starts as a suspect because the same backup may be restored again after the cluster has run. As a voter it could then elect a
-	// leader that lacks what this node had flushed. Three suspects elect a leader once all are up.
+	// The node starts as a suspect because the same backup may be restored again after the cluster has run. As a voter
+	// it could then elect a leader that lacks what this node had flushed. Three suspects elect a leader once all are
+	// up.
 	state := wal.ReplicaState{Cluster: id.Cluster, Node: uint16(id.Node), Logs: uint16(id.Shards), Promised: id.Epoch, Level: id.Level, Suspect: true}
 	if err := wal.WriteReplicaState(dir, state); err != nil {
 		return err
@@ -95,8 +97,8 @@ func (o *Options) checkRestore() error {
 	return errors.New("a restore into the data directory was interrupted: run the same mortarmq restore command again")
 }
 
-// reportRestored logs the first election of a restored cluster in place of tell, and reports whether it did. That election is among suspects,
-// but nothing is lost.
+// reportRestored logs the first election of a restored cluster in place of logEvent, and reports whether it did. That
+// election is among suspects, but nothing is lost.
 func (n *Node) reportRestored(o replica.Event) bool {
 	if n.opts.Engine.Stepped || o.What != replica.EventVoter && o.What != replica.EventAllSuspect {
 		return false
@@ -109,7 +111,8 @@ func (n *Node) reportRestored(o replica.Event) bool {
 	return true
 }
 
-// freshlyRestored reports whether the node has not voted in a cluster of three since its restore. It is a suspect then without any damage.
+// freshlyRestored reports whether the node has not voted in a cluster of three since its restore. It is a suspect then
+// without any damage.
 func (n *Node) freshlyRestored() bool {
 	if n.opts.Engine.Stepped {
 		return false

@@ -174,8 +174,8 @@ func TestEngine_MetadataOlderThanTheDataIsRefused(t *testing.T) {
 	}
 }
 
-// TestEngine_ReportKeepsAPartitionQuarantined has a report beside the files of a partition, as a read leaves it that finds
-// damage: the partition refuses publishes start after start until the report is removed.
+// TestEngine_ReportKeepsAPartitionQuarantined has a report beside the files of a partition, as a read leaves it that
+// finds damage: the partition refuses publishes start after start until the report is removed.
 func TestEngine_ReportKeepsAPartitionQuarantined(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())

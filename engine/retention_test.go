@@ -27,9 +27,9 @@ func stored(t testing.TB, o Options) (bytes int64) {
 	return bytes
 }
 
-// TestEngine_KeepsAsMuchAsATopicSays publishes many times what a topic keeps: the disk doesn't fill, the newest messages stay, also
-// behind a restart, and a group that has yet to read something keeps that from going.
-func TestEngine_KeepsAsMuchAsATopicSays(t *testing.T) {
+// The test publishes many times a topic's size limit. The disk does not fill, the newest messages survive a restart,
+// and messages that a group has yet to read are kept.
+func TestEngine_EnforcesRetentionBytes(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond

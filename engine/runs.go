@@ -8,9 +8,10 @@ import (
 const (
 	// maxWindowBytes bounds the rounds that wait in memory for their run files to be finished.
 	maxWindowBytes = 128 << 20
-	// busyBytes is the least that a partition must get in a window for a segment of its own.
-	busyBytes = 8 << 20
-	// largeRunBytes is the average run from which another write per round costs less than writing the records twice.
+	// busyPartitionBytes is the least that a partition must receive in one window to get a segment of its own.
+	busyPartitionBytes = 8 << 20
+	// largeRunBytes is the average size of a partition's records in a round above which an extra write per round costs
+	// less than writing the records twice.
 	largeRunBytes = 128 << 10
 	// busyPercent of a window must belong to busy partitions, because the rest is written back in one burst.
 	busyPercent = 75
@@ -23,7 +24,7 @@ const (
 func (o *Options) configureRuns(open *wal.OpenOptions) {
 	r := wal.RunOptions{
 		WindowBytes: min(o.MemoryBytes/4, maxWindowBytes),
-		BusyBytes:   busyBytes, RunBytes: largeRunBytes, BusyPercent: busyPercent,
+		BusyBytes:   busyPartitionBytes, RunBytes: largeRunBytes, BusyPercent: busyPercent,
 	}
 	if o.TinyRuns {
 		r = wal.RunOptions{WindowBytes: 256 << 10, BusyBytes: 256, RunBytes: 1}

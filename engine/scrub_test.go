@@ -16,7 +16,7 @@ func TestEngine_ScrubReplacesADamagedLedgerAndMetadataLog(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
-	topic, _ := threeOfFive(t, e)
+	topic, _ := publishFiveAckThree(t, e)
 	mustClose(t, e)
 
 	o.ScrubAfter, o.ScrubEvery = time.Millisecond, time.Second

@@ -11,10 +11,10 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Stats is a picture of the engine at one moment; it belongs to the caller.
+// Stats is a snapshot of the engine's statistics. It belongs to the caller.
 type Stats struct {
 	Uptime time.Duration
-	// Backend is how the disk is reached, "io_uring" or "pread"; Reason says why not io_uring.
+	// Backend is the I/O backend, "io_uring" or "pread". Reason says why io_uring is not used.
 	Backend, Reason string
 	// Failure is what stopped part of the broker, nil while all is well.
 	Failure error
@@ -55,21 +55,22 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 // shardStats returns a shard's figures, with the scrubs of the process's earlier engines added.
 func (e *Engine) shardStats(i int) ShardStats {
 	st := e.shards[i].Stats()
-	if i < len(e.scrubbedBefore) {
-		now, was := &st.Scrub, &e.scrubbedBefore[i]
+	if i < len(e.earlierScrubStats) {
+		now, was := &st.Scrub, &e.earlierScrubStats[i]
 		now.Bytes, now.Damaged, now.Failed = now.Bytes+was.Bytes, now.Damaged+was.Damaged, now.Failed+was.Failed
 	}
 	return st
 }
 
-// Backend returns how the disk is reached, "io_uring" or "pread", and for the latter why.
+// Backend returns the I/O backend, "io_uring" or "pread", and the reason if it is the latter.
 func (e *Engine) Backend() (name, reason string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.backend, e.reason
+	return e.backend, e.backendReason
 }
 
-// quarantineState says where to find the report. Damage that was found since the start has none yet.
+// quarantineState returns the health text for quarantined metadata, with the path of its report. Damage that was found
+// since the start has no report yet.
 func quarantineState(reason string, reports []wal.QuarantineReport) string {
 	for _, r := range reports {
 		if r.Stream.Kind == wal.Metadata {
@@ -89,7 +90,7 @@ func (e *Engine) Healthy() (ok bool, state string) {
 	var stalled, noRoom bool
 	for _, s := range e.shards {
 		flushing, full := s.Health()
-		stalled, noRoom = stalled || flushing > stallAfter, noRoom || full
+		stalled, noRoom = stalled || flushing > diskStallTimeout, noRoom || full
 	}
 	switch {
 	case e.closed:

@@ -19,7 +19,7 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 		e.timekeeper.tickIfDue(now, e)
 	}
 	progress, next = e.shards.Step(now)
-	if e.coordBegun {
+	if e.coordStarted {
 		if in := e.coord.Inbox(); e.coordNap.Ends(now, in, nil) {
 			after := e.coord.Turn()
 			if after < 0 || after > coord.MaxRest {
@@ -34,9 +34,9 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 
 // closeStepped is Close and abandon for a stepped engine.
 func (e *Engine) closeStepped() error {
-	if e.coordBegun {
+	if e.coordStarted {
 		e.coord.End()
-		e.coordBegun = false
+		e.coordStarted = false
 	}
 	if err := e.shards.Close(context.Background()); err != nil {
 		return err
@@ -64,7 +64,7 @@ func (n *Node) Step() (progress bool, next time.Duration) {
 
 func (n *Node) closeStepped() error {
 	n.machine.Resign(n.now())
-	n.carryOut()
-	n.end()
+	n.executeOutputs()
+	n.closeResources()
 	return n.err
 }

@@ -13,8 +13,8 @@ import (
 const (
 	// saveTimeEvery is how often the broker's time is stored if it has not stepped.
 	saveTimeEvery = time.Minute
-	// awaitPeersFor is how long a node waits for its peers' clocks before it warns of what its own implies.
-	awaitPeersFor = 10 * time.Second
+	// peerClockTimeout is how long a node waits for its peers' clocks before it warns of what its own implies.
+	peerClockTimeout = 10 * time.Second
 )
 
 // ClockStatus describes a broker's time for operators.
@@ -39,11 +39,11 @@ func (e *Engine) WallClock() *wallclock.Clock { return e.clock }
 // timekeeper maintains the broker's time for the life of a process: it ticks the clock, logs what changes, and stores
 // it. A stepped engine has no goroutine for that, so its owner calls tickIfDue.
 type timekeeper struct {
-	clock  *wallclock.Clock
-	log    *slog.Logger
-	store  timeStore
-	future futureTopics
-	latest atomic.Pointer[wallclock.Status]
+	clock        *wallclock.Clock
+	log          *slog.Logger
+	store        timeStore
+	futureTopics futureTopics
+	latestStatus atomic.Pointer[wallclock.Status]
 	// clustered: the broker has peers.
 	clustered bool
 	stepped   bool
@@ -60,7 +60,7 @@ type timekeeper struct {
 }
 
 func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
-	k := &timekeeper{log: log, future: futureTopics{log: log}, stepped: o.Stepped}
+	k := &timekeeper{log: log, futureTopics: futureTopics{log: log}, stepped: o.Stepped}
 	source, bootID := wallclock.System()
 	if c := o.Clock; c != nil {
 		bootID = ""
@@ -84,7 +84,7 @@ func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
 		}
 	}
 	k.clock = wallclock.New(source, bootID, last)
-	k.latest.Store(new(wallclock.Status))
+	k.latestStatus.Store(new(wallclock.Status))
 	return k
 }
 
@@ -109,7 +109,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 			case <-ctx.Done():
 			}
 		}
-		if k.worthSaving(*k.latest.Load()) {
+		if k.worthSaving(*k.latestStatus.Load()) {
 			k.store.save(k.clock.Record())
 		}
 	}()
@@ -124,8 +124,8 @@ func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 	}
 }
 
-// worthSaving reports whether the time is confirmed, or in use for want of a better one. Until then a node has only its
-// host's word for it. If that were stored and ahead, it would rule out the right clock at the next start.
+// worthSaving reports whether the time is confirmed, or in use because there is no better one. Until then a node has
+// only its host's clock. If that were stored and ahead, it would rule out the right clock at the next start.
 func (k *timekeeper) worthSaving(st wallclock.Status) bool {
 	measuring := st.Paused && len(st.Peers) == 0
 	return !k.clustered || st.Confirmed || k.hasLeader.Load() && !measuring
@@ -154,8 +154,8 @@ func (k *timekeeper) tickIfDue(now time.Duration, e *Engine) {
 // tick updates the clock and logs what has changed. e may be nil.
 func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	st := k.clock.Tick()
-	k.logChanges(k.latest.Swap(&st), &st)
-	if k.clustered && !st.Confirmed && (now < awaitPeersFor || st.Paused) {
+	k.logChanges(k.latestStatus.Swap(&st), &st)
+	if k.clustered && !st.Confirmed && (now < peerClockTimeout || st.Paused) {
 		return st // the peers may yet correct the time, and confirm the length of the stop
 	}
 	if step := st.Stepped - k.loggedSteps; step > 0 {
@@ -166,7 +166,7 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	k.loggedSteps = st.Stepped
 	if e != nil && now >= k.scanAt {
 		k.scanAt = now + futureScanEvery
-		k.future.scan(e)
+		k.futureTopics.scan(e)
 	}
 	return st
 }
@@ -193,5 +193,5 @@ func (k *timekeeper) logChanges(was, st *wallclock.Status) {
 }
 
 func (k *timekeeper) status() ClockStatus {
-	return ClockStatus{Status: *k.latest.Load(), Future: k.future.list()}
+	return ClockStatus{Status: *k.latestStatus.Load(), Future: k.futureTopics.list()}
 }

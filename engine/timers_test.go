@@ -102,7 +102,7 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	p = newPeer(t, e)
 	letters, err := p.lookup("$dlq.g")
 	must(nil, err)
-	p.subscribe("operator", letters.TopicID).letter(&protocol.Pub{TopicID: topic, Value: m.Value}, 1)
+	p.subscribe("operator", letters.TopicID).wantDeadLetter(&protocol.Pub{TopicID: topic, Value: m.Value}, 1)
 	late = newPeer(t, e).rejoin("late", topic, late.sub.MemberID)
 	for m = late.next(); m.Sequence != 1; m = late.next() {
 		must(nil, late.ack(&m))

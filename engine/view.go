@@ -14,13 +14,15 @@ import (
 type View struct {
 	// Engine is nil unless this node leads.
 	Engine *Engine
-	// Writable reports that it also holds its lease. Only then is it certain that a topic or offset that is missing here does not exist.
+	// Writable reports that it also holds its lease. Only then is it certain that a topic or offset that is missing
+	// here does not exist.
 	Writable bool
 	// Refilling is NodeStatus.Refilling. Registry may then lack anything.
 	Refilling bool
 	// Registry is nil while the node has no open data. On a follower it may be behind.
 	Registry *coord.Registry
-	// Leader is the leader's node_id, which is one less than its replica.NodeID, or -1 if none is known. It is 0 on a standalone broker.
+	// Leader is the leader's node_id, which is one less than its replica.NodeID, or -1 if none is known. It is 0 on a
+	// standalone broker.
 	Leader    int
 	Epoch     uint32
 	ClusterID [16]byte
@@ -61,7 +63,7 @@ func (n *Node) View() View {
 
 // PartitionBytes returns the size of a partition's files. Messages that are only in the journal so far do not count.
 func (e *Engine) PartitionBytes(topic, partition uint16) (n int64, err error) {
-	journal := e.place(topic, partition)
+	journal := e.shardIndex(topic, partition)
 	files, err := os.ReadDir(wal.StreamDir(e.shardDir(journal), journal, wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}))
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil

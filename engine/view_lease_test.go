@@ -14,8 +14,8 @@ func TestView_APausedLeaderIsWritableUntilItsLeaseEnds(t *testing.T) {
 	c.eventually("the control loop of a writable leader is paused", func() bool {
 		paused := make(chan bool)
 		n = c.nodes[c.leader()]
-		n.do(func() {
-			n.publish()
+		n.runOnLoop(func() {
+			n.publishStatus()
 			end = n.machine.LeaseEnd()
 			writable := n.View().Writable
 			if paused <- writable; writable {
@@ -25,7 +25,7 @@ func TestView_APausedLeaderIsWritableUntilItsLeaseEnds(t *testing.T) {
 		return <-paused
 	})
 	c.eventually("it is no longer writable", func() bool {
-		overdue, writable := n.frozen() && n.now() >= end, n.View().Writable
+		overdue, writable := n.isFrozen() && n.now() >= end, n.View().Writable
 		if left := end - n.now(); writable && overdue || !writable && left > 0 {
 			t.Fatalf("writable is %v with %v of the lease left", writable, left)
 		}

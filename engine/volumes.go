@@ -19,8 +19,8 @@ type volumes struct {
 	opts *Options
 	log  *slog.Logger
 	disk Device
-	// resyncs means that the broker has peers.
-	resyncs bool
+	// hasPeers means that the broker can resync a lost directory.
+	hasPeers bool
 }
 
 // withVolumes runs f with a disk of its own.
@@ -44,7 +44,7 @@ func (v volumes) readChecked(shards int) (*volume.Set, error) {
 	if err != nil {
 		return nil, err
 	}
-	return set, set.Check(volume.Policy{Resyncs: v.resyncs, Served: v.hasRecords})
+	return set, set.Check(volume.Policy{Resyncs: v.hasPeers, Served: v.hasRecords})
 }
 
 // check refuses directories that do not belong together, and writes nothing. shards is 0 if it is not known yet.
@@ -53,7 +53,7 @@ func (v volumes) check(shards int) error {
 	return err
 }
 
-// around runs recovery between the check of the directories and their new stamps.
+// around checks the directories, runs recovery, and then renews their stamps.
 func (v volumes) around(shards int, recovery func() error) error {
 	set, err := v.readChecked(shards)
 	if err != nil {

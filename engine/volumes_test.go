@@ -216,7 +216,7 @@ func TestVolumes_ANodeRefusesWrongDirectoriesAndResyncsAMissingOne(t *testing.T)
 	c := newTrio(t, func(o *NodeOptions) { o.Engine.Shards, o.Engine.JournalFileBytes = 2, minJournalFileBytes })
 	c.commitAll(c.declare("orders", 1).TopicID, 1, 20, 100)
 	for id := range c.dirs {
-		c.tellsTheSame("before", id)
+		c.awaitInSync("before", id)
 	}
 	c.stop(2)
 	c.stop(3)
@@ -237,7 +237,7 @@ func TestVolumes_ANodeRefusesWrongDirectoriesAndResyncsAMissingOne(t *testing.T)
 	c.start(2)
 	c.start(3)
 	c.waitStanding(3, replica.Voter)
-	c.tellsTheSame("after the resync", 3)
+	c.awaitInSync("after the resync", 3)
 	c.stop(3)
 	refused(shard, device)
 }
@@ -246,14 +246,14 @@ func TestVolumes_ANodeRefusesWrongDirectoriesAndResyncsAMissingOne(t *testing.T)
 type stampedDisk struct {
 	*simdisk.Disk
 	t   *testing.T
-	log *lines
+	log *logLines
 }
 
 func (d stampedDisk) on(disk *simdisk.Disk) stampedDisk { return stampedDisk{disk, d.t, d.log} }
 
 // create durably creates an empty file and its directories.
 func (d stampedDisk) create(path string) {
-	fsys := deviceFS{disk: cellarDevice{d.NewQueue()}}
+	fsys := deviceFS{disk: simDevice{d.NewQueue()}}
 	mustSucceed(d.t, fsys.Mkdir(filepath.Dir(path)), fsys.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}))
 	for range strings.Count(path, "/") {
 		path = filepath.Dir(path)
@@ -263,7 +263,7 @@ func (d stampedDisk) create(path string) {
 
 func (d stampedDisk) start(seed uint64) error {
 	o := &Options{DataDir: "/data", Stepped: true, Seed: seed}
-	v := volumes{opts: o, log: slog.New(slog.NewTextHandler(d.log, nil)), disk: cellarDevice{d.NewQueue()}}
+	v := volumes{opts: o, log: slog.New(slog.NewTextHandler(d.log, nil)), disk: simDevice{d.NewQueue()}}
 	return v.around(2, func() error {
 		for i := range 2 {
 			for _, file := range []string{"%s/ledger/%d/delivery.mql", "%s/journal/%d/mark"} {
@@ -293,7 +293,7 @@ func (d stampedDisk) interruptions(seed uint64, cut func(*simdisk.Disk) *simdisk
 func TestVolumes_NoInterruptionCausesARefusal(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 1))
-	fresh := stampedDisk{simdisk.New(simdisk.Options{}), t, &lines{}}
+	fresh := stampedDisk{simdisk.New(simdisk.Options{}), t, &logLines{}}
 	stamped := fresh.on(fresh.Clone())
 	mustSucceed(t, stamped.start(1))
 	lost := fresh.on(stamped.Clone())
@@ -320,7 +320,7 @@ func TestVolumes_NoInterruptionCausesARefusal(t *testing.T) {
 
 func TestVolumes_AFullDiskDoesNotPreventAStart(t *testing.T) {
 	t.Parallel()
-	d := stampedDisk{simdisk.New(simdisk.Options{}), t, &lines{}}
+	d := stampedDisk{simdisk.New(simdisk.Options{}), t, &logLines{}}
 	d.create("/data/filler")
 	d.WriteFile("/data/filler", make([]byte, ring.BlockSize))
 	d.SetCapacity(d.Used())
@@ -329,7 +329,7 @@ func TestVolumes_AFullDiskDoesNotPreventAStart(t *testing.T) {
 		t.Fatal("stamps need a data block")
 	}
 	for step := range 8 { // two renames in each of four directories
-		full := stampedDisk{d.Clone(), t, &lines{}}
+		full := stampedDisk{d.Clone(), t, &logLines{}}
 		full.Inject(simdisk.Fault{Kind: ring.Rename, Skip: step, Err: syscall.ENOSPC})
 		mustSucceed(t, full.start(3), full.start(4), full.on(full.Worst()).start(5))
 		if !full.log.has("storage.stamps_not_renewed") {

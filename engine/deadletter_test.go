@@ -33,8 +33,8 @@ func (r *reader) reject(m *protocol.Msg) error {
 	return err
 }
 
-// letter decodes a dead letter and compares it with what was published.
-func (r *reader) letter(want *protocol.Pub, seq uint64) protocol.Msg {
+// wantDeadLetter decodes a dead letter and compares it with what was published.
+func (r *reader) wantDeadLetter(want *protocol.Pub, seq uint64) protocol.Msg {
 	r.t.Helper()
 	m := r.next()
 	var e deadletter.Envelope
@@ -90,11 +90,11 @@ func TestEngine_RejectedMessagesAreDeadLetters(t *testing.T) {
 
 	e = mustOpen(t, o)
 	defer mustClose(t, e)
-	// The group reads its own letters and rejects them: no letter of a letter, they stay readable.
+	// The group reads and rejects its own dead letters. They are not dead-lettered again, and stay readable.
 	for _, group := range []string{"billing", "other"} {
 		r := newPeer(t, e).subscribe(group, letters.TopicID)
 		for i := range pubs {
-			m := r.letter(&pubs[i], uint64(i+1))
+			m := r.wantDeadLetter(&pubs[i], uint64(i+1))
 			if err := r.reject(&m); code(err) != protocol.CodeDLQPathOverflow {
 				t.Fatalf("rejecting a dead letter: %v, want 0x0030", err)
 			}
@@ -105,7 +105,7 @@ func TestEngine_RejectedMessagesAreDeadLetters(t *testing.T) {
 	}
 }
 
-func TestEngine_FullDiskKeepsMessagesWithoutALetter(t *testing.T) {
+func TestEngine_FullDiskKeepsMessagesUntilDeadLettered(t *testing.T) {
 	t.Parallel()
 	f, _, e, p, topic := openFaulty(t)
 	defer mustClose(t, e)

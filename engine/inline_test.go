@@ -13,21 +13,21 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// lendingDevice counts the operations that run on lent threads.
-type lendingDevice struct {
+// inlineDevice counts the operations that run inline on a caller's thread.
+type inlineDevice struct {
 	*ring.Ring
 	executed *atomic.Int64
 	// delay is added to each of them.
 	delay *atomic.Int64
 }
 
-func (d lendingDevice) Execute(op *ring.Op) {
+func (d inlineDevice) Execute(op *ring.Op) {
 	d.executed.Add(1)
 	time.Sleep(time.Duration(d.delay.Load()))
 	d.Ring.Execute(op)
 }
 
-func lendingOptions(dir string) (o Options, executed, delay *atomic.Int64) {
+func inlineOptions(dir string) (o Options, executed, delay *atomic.Int64) {
 	o = testOptions(dir)
 	executed, delay = new(atomic.Int64), new(atomic.Int64)
 	o.OpenDevice = func() (Device, error) {
@@ -35,7 +35,7 @@ func lendingOptions(dir string) (o Options, executed, delay *atomic.Int64) {
 		if err != nil {
 			return nil, err
 		}
-		return lendingDevice{r, executed, delay}, nil
+		return inlineDevice{r, executed, delay}, nil
 	}
 	return o, executed, delay
 }
@@ -60,8 +60,8 @@ func repeatUntil(t *testing.T, what string, do func() bool) {
 	}
 }
 
-func TestLend_ALonePublishIsWrittenOnTheThreadThatBroughtIt(t *testing.T) {
-	o, executed, _ := lendingOptions(t.TempDir())
+func TestLend_ASinglePublishIsWrittenInline(t *testing.T) {
+	o, executed, _ := inlineOptions(t.TempDir())
 	e := mustOpen(t, o)
 	p := newPeer(t, e)
 	topic := p.declare("orders", 1).TopicID
@@ -84,8 +84,8 @@ func TestLend_ALonePublishIsWrittenOnTheThreadThatBroughtIt(t *testing.T) {
 	}
 }
 
-func TestLend_ASlowDiskKeepsNoEventLoop(t *testing.T) {
-	o, executed, delay := lendingOptions(t.TempDir())
+func TestLend_ASlowDiskPausesInlineWrites(t *testing.T) {
+	o, executed, delay := inlineOptions(t.TempDir())
 	e := mustOpen(t, o)
 	defer mustClose(t, e)
 	p := newPeer(t, e)
@@ -113,8 +113,8 @@ func TestLend_ASlowDiskKeepsNoEventLoop(t *testing.T) {
 }
 
 // What is sent would wait while the coordinator's or the loop's thread writes.
-func TestLend_NothingIsLentWhileMuchIsDelivered(t *testing.T) {
-	o, executed, _ := lendingOptions(t.TempDir())
+func TestLend_NoInlineWritesDuringLargeDeliveries(t *testing.T) {
+	o, executed, _ := inlineOptions(t.TempDir())
 	e := mustOpen(t, o)
 	defer mustClose(t, e)
 	p := newPeer(t, e)
@@ -145,9 +145,9 @@ func TestLend_NothingIsLentWhileMuchIsDelivered(t *testing.T) {
 	})
 }
 
-// Loops that lend their threads, the shard, the coordinator and requests of all sizes meet; each gets its answer.
+// Inline turns, the shard, the coordinator and requests of all sizes run concurrently; every request gets a response.
 func TestLend_NoRequestIsForgotten(t *testing.T) {
-	o, executed, _ := lendingOptions(t.TempDir())
+	o, executed, _ := inlineOptions(t.TempDir())
 	o.Shards = 2
 	e := mustOpen(t, o)
 	defer mustClose(t, e)
@@ -160,7 +160,7 @@ func TestLend_NoRequestIsForgotten(t *testing.T) {
 				switch i % 10 {
 				case 3:
 					p.declare("orders", 4)
-				case 7: // a pipeline that is too large to be lent
+				case 7: // a pipeline that is too large to run inline
 					var last uint64
 					for range inlineRequests * 2 {
 						last = p.send(protocol.Pub{TopicID: topic, Partition: uint16(id % 4), Value: make([]byte, 2048)})
@@ -187,7 +187,7 @@ func TestLend_NoRequestIsForgotten(t *testing.T) {
 
 func TestLend_ContendingShardsWriteOnTheirOwnThreads(t *testing.T) {
 	for _, interval := range []time.Duration{0, time.Microsecond} {
-		o, executed, _ := lendingOptions(t.TempDir())
+		o, executed, _ := inlineOptions(t.TempDir())
 		o.Shards, o.CommitInterval = 2, interval
 		e := mustOpen(t, o)
 		p, hooks := newPeer(t, e), shard.Hooks(e.shards[0])

@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-func TestJudgePaces_NamesTheNodeThatIsOutOfStep(t *testing.T) {
+func TestJudgePaces_FindsTheSlowNode(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		name  string
@@ -30,19 +30,19 @@ func TestJudgePaces_NamesTheNodeThatIsOutOfStep(t *testing.T) {
 		{"a distant third", []time.Duration{ms / 10, 30 * ms, 30 * ms}, []bool{false, false, false}, []bool{false, false, false}},
 		{"one is not known", []time.Duration{ms, 0, 50 * ms}, []bool{false, false, false}, []bool{false, false, false}},
 	} {
-		if got := judgePaces(c.paces, c.was); !slices.Equal(got, c.want) {
+		if got := findSlowNodes(c.paces, c.was); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}
 }
 
-// lines keeps what is logged.
-type lines struct {
+// logLines keeps what is logged.
+type logLines struct {
 	mu   sync.Mutex
 	text []string
 }
 
-func (l *lines) Write(b []byte) (int, error) {
+func (l *logLines) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.text = append(l.text, string(b))
@@ -50,7 +50,7 @@ func (l *lines) Write(b []byte) (int, error) {
 }
 
 // has tells whether a line has all of the parts.
-func (l *lines) has(parts ...string) bool {
+func (l *logLines) has(parts ...string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.text, func(line string) bool {
@@ -61,7 +61,7 @@ func (l *lines) has(parts ...string) bool {
 // A follower's disk is slow: the others carry the quorum, and the leader says whose disk it is.
 func TestNode_ASlowDiskIsNamed(t *testing.T) {
 	t.Parallel()
-	said := &lines{}
+	said := &logLines{}
 	f := map[int]*faults{1: {}, 2: {}, 3: {}}
 	c := newTrio(t, func(o *NodeOptions) {
 		o.Lease = steadyLease

@@ -7,25 +7,25 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// beginnings remembers where trimmed partitions begin, so that any goroutine can ask without a read.
-type beginnings struct {
-	mu  sync.RWMutex
-	all map[wal.StreamID]beginning
+// partitionStarts caches the first sequence of each trimmed partition, so that any goroutine can get it without I/O.
+type partitionStarts struct {
+	mu       sync.RWMutex
+	byStream map[wal.StreamID]partitionStart
 }
 
-type beginning struct {
+type partitionStart struct {
 	incarnation uint64
 	first       wal.Sequence
 }
 
-func (b *beginnings) raise(id wal.StreamID, incarnation uint64, first wal.Sequence) {
+func (b *partitionStarts) raise(id wal.StreamID, incarnation uint64, first wal.Sequence) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.all == nil {
-		b.all = map[wal.StreamID]beginning{}
+	if b.byStream == nil {
+		b.byStream = map[wal.StreamID]partitionStart{}
 	}
-	if old := b.all[id]; old.incarnation != incarnation || old.first < first {
-		b.all[id] = beginning{incarnation, first}
+	if old := b.byStream[id]; old.incarnation != incarnation || old.first < first {
+		b.byStream[id] = partitionStart{incarnation, first}
 	}
 }
 
@@ -35,9 +35,9 @@ func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
 	if t.Settings.Compacted() {
 		return e.coord.LogStart(t, partition)
 	}
-	e.beginnings.mu.RLock()
-	defer e.beginnings.mu.RUnlock()
-	if b := e.beginnings.all[partitionStream(t.ID, partition)]; b.incarnation == t.Incarnation {
+	e.partitionStarts.mu.RLock()
+	defer e.partitionStarts.mu.RUnlock()
+	if b := e.partitionStarts.byStream[partitionStream(t.ID, partition)]; b.incarnation == t.Incarnation {
 		return max(uint64(b.first), 1)
 	}
 	return 1

@@ -15,81 +15,81 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// cellar is a broker without goroutines on a simulated disk, whose power can be cut.
-type cellar struct {
-	t    testing.TB
-	dir  string // of the one file that is not on the simulated disk
-	time *cellarTime
-	disk *simdisk.Disk
-	e    *Engine
-	in   *Ingress
-	c    *testClient
-	sub  protocol.SubResult
-	msgs []protocol.Msg
-	beat time.Duration
+// steppedBroker is a broker without goroutines on a simulated disk, whose power can be cut.
+type steppedBroker struct {
+	t             testing.TB
+	dir           string // of the one file that is not on the simulated disk
+	time          *simClock
+	disk          *simdisk.Disk
+	e             *Engine
+	in            *Ingress
+	c             *testClient
+	sub           protocol.SubResult
+	msgs          []protocol.Msg
+	nextHeartbeat time.Duration
 }
 
-// cellarTime goes on across starts, as the world's does.
-type cellarTime struct{ now time.Duration }
+// simClock is a simulated clock that keeps its time across restarts.
+type simClock struct{ now time.Duration }
 
-func (c *cellarTime) Now() time.Duration { return c.now }
-func (c *cellarTime) WallMs() uint64     { return uint64(1_800_000_000_000 + c.now.Milliseconds()) }
+func (c *simClock) Now() time.Duration { return c.now }
+func (c *simClock) WallMs() uint64     { return uint64(1_800_000_000_000 + c.now.Milliseconds()) }
 
-// cellarDevice is the simulated disk as one loop of the engine uses it.
-type cellarDevice struct{ *simdisk.Queue }
+// simDevice is the simulated disk as one loop of the engine uses it.
+type simDevice struct{ *simdisk.Queue }
 
-func (d cellarDevice) Wait(time.Duration) (int, error) {
+func (d simDevice) Wait(time.Duration) (int, error) {
 	if err := d.WaitOne(); err != nil {
 		return 0, err
 	}
 	return 1, nil
 }
-func (d cellarDevice) Flush()            {}
-func (d cellarDevice) Wake()             {}
-func (d cellarDevice) Stats() ring.Stats { return ring.Stats{} }
-func (d cellarDevice) Backend() string   { return "simulated" }
-func (d cellarDevice) Reason() string    { return "" }
-func (d cellarDevice) Close() error      { return nil }
+func (d simDevice) Flush()            {}
+func (d simDevice) Wake()             {}
+func (d simDevice) Stats() ring.Stats { return ring.Stats{} }
+func (d simDevice) Backend() string   { return "simulated" }
+func (d simDevice) Reason() string    { return "" }
+func (d simDevice) Close() error      { return nil }
 
-// open starts a broker on a disk.
-func openCellar(t testing.TB, dir string, at *cellarTime, disk *simdisk.Disk) *cellar {
+// openStepped starts a stepped broker on a simulated disk.
+func openStepped(t testing.TB, dir string, at *simClock, disk *simdisk.Disk) *steppedBroker {
 	t.Helper()
-	w := &cellar{t: t, dir: dir, time: at, disk: disk, c: newTestClient()}
+	w := &steppedBroker{t: t, dir: dir, time: at, disk: disk, c: newTestClient()}
 	o := testOptions(dir)
 	o.JournalFileBytes, o.JournalMaxFiles, o.MaxRoundBytes, o.Shards = 512<<10, 4, 64<<10, 2
 	o.Clock, o.Stepped, o.Seed = at, true, 1
-	o.OpenDevice = func() (Device, error) { return cellarDevice{disk.NewQueue()}, nil }
+	o.OpenDevice = func() (Device, error) { return simDevice{disk.NewQueue()}, nil }
 	w.e = mustOpen(t, o)
 	w.in = w.e.NewIngress()
 	return w
 }
 
-func newCellarDisk(seed uint64, at *cellarTime) *simdisk.Disk {
+func newSimDisk(seed uint64, at *simClock) *simdisk.Disk {
 	return simdisk.New(simdisk.Options{Seed: seed, Now: at.Now, Latency: func(op *ring.Op, rng *rand.Rand) time.Duration {
 		return time.Duration(10+rng.IntN(100)) * time.Microsecond
 	}})
 }
 
-// until lets the broker run until ok, at most for a time; it reports whether that came true.
-func (w *cellar) until(most time.Duration, ok func() bool) bool {
+// runUntil runs the broker until ok returns true or the time limit passes, and reports whether ok was true.
+func (w *steppedBroker) runUntil(most time.Duration, ok func() bool) bool {
 	w.t.Helper()
 	end := w.time.now + most
 	for steps := 0; !ok(); steps++ {
 		if steps > 1_000_000 {
 			w.t.Fatal("the broker never comes to rest")
 		}
-		if w.sub.MemberID != 0 && w.time.now >= w.beat {
-			w.beat = w.time.now + time.Second
+		if w.sub.MemberID != 0 && w.time.now >= w.nextHeartbeat {
+			w.nextHeartbeat = w.time.now + time.Second
 			w.request(protocol.OpHeartbeat, (&protocol.Heartbeat{SubscriptionID: w.sub.SubscriptionID, MemberID: w.sub.MemberID,
 				MembershipEpoch: w.sub.MembershipEpoch, AssignmentEpoch: w.sub.AssignmentEpoch}).AppendFrame(nil))
 		}
 		progress, next := w.e.Step()
-		w.pushed()
+		w.drainPushed()
 		if progress {
 			continue
 		}
 		if w.sub.MemberID != 0 {
-			next = min(next, w.beat)
+			next = min(next, w.nextHeartbeat)
 		}
 		if due, some := w.disk.NextDue(); some {
 			next = min(next, due)
@@ -103,8 +103,8 @@ func (w *cellar) until(most time.Duration, ok func() bool) bool {
 	return true
 }
 
-// pushed takes what the broker sends by itself; notices are confirmed.
-func (w *cellar) pushed() {
+// drainPushed takes what the broker sends by itself; notices are confirmed.
+func (w *steppedBroker) drainPushed() {
 	for {
 		op, payload, n, err := protocol.ParseFrame(w.c.pushed)
 		if err != nil {
@@ -132,27 +132,27 @@ func (w *cellar) pushed() {
 	}
 }
 
-func (w *cellar) request(op protocol.Op, frame []byte) uint64 {
+func (w *steppedBroker) request(op protocol.Op, frame []byte) uint64 {
 	req := w.c.request()
 	w.in.Request(w.c, req, op, payloadOf(frame))
 	flush(w.in)
 	return req
 }
 
-func (w *cellar) answered(req uint64) bool { return w.c.answers[req] != nil }
+func (w *steppedBroker) answered(req uint64) bool { return w.c.answers[req] != nil }
 
 // call sends a request and waits for its answer.
-func (w *cellar) call(op protocol.Op, frame []byte) ([]byte, error) {
+func (w *steppedBroker) call(op protocol.Op, frame []byte) ([]byte, error) {
 	w.t.Helper()
 	req := w.request(op, frame)
-	if !w.until(30*time.Second, func() bool { return w.answered(req) }) {
+	if !w.runUntil(30*time.Second, func() bool { return w.answered(req) }) {
 		w.t.Fatalf("%v is never answered", op)
 	}
 	return w.c.answer(w.t, req)
 }
 
 // topic creates a topic of one partition, or with partitions 0 looks one up, and returns its id.
-func (w *cellar) topic(name string, partitions uint16) uint16 {
+func (w *steppedBroker) topic(name string, partitions uint16) uint16 {
 	w.t.Helper()
 	m := protocol.Declare{Topic: []byte(name), Partitions: partitions}
 	if partitions == 0 {
@@ -170,7 +170,7 @@ func (w *cellar) topic(name string, partitions uint16) uint16 {
 }
 
 // join becomes a member of a group, on a connection of its own.
-func (w *cellar) join(group string, topic uint16) {
+func (w *steppedBroker) join(group string, topic uint16) {
 	w.t.Helper()
 	w.c, w.msgs, w.sub = newTestClient(), nil, protocol.SubResult{}
 	b, err := w.call(protocol.OpSub, (&protocol.Sub{Group: []byte(group), TopicID: topic, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream}).AppendFrame(nil))
@@ -182,12 +182,12 @@ func (w *cellar) join(group string, topic uint16) {
 	}
 }
 
-func (w *cellar) reject(m *protocol.Msg) uint64 {
+func (w *steppedBroker) reject(m *protocol.Msg) uint64 {
 	return w.request(protocol.OpNack, (&protocol.Nack{SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition,
 		Sequence: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch, Reason: protocol.NackReject}).AppendFrame(nil))
 }
 
-func (w *cellar) group(name string) (dropped, dlq, open uint64) {
+func (w *steppedBroker) group(name string) (dropped, dlq, open uint64) {
 	w.t.Helper()
 	var found bool
 	done := make(chan struct{})
@@ -218,19 +218,19 @@ func (w *cellar) group(name string) (dropped, dlq, open uint64) {
 	return dropped, dlq, open
 }
 
-const cellarMessage = "poison"
+const poisonMessage = "poison"
 
-// bury brings the only message of the topic to its end, whatever an earlier start has left of that, and checks that there is
-// one letter of it.
-func (w *cellar) bury(what string) {
+// deadLetterAndVerify rejects the topic's only message, unless an earlier start has finished it, and checks that it has
+// exactly one dead letter.
+func (w *steppedBroker) deadLetterAndVerify(what string) {
 	w.t.Helper()
 	topic := w.topic("orders", 0)
 	w.join("g", topic)
 	over := func() bool { dropped, dlq, open := w.group("g"); return dropped == 1 && dlq == 1 && open == 0 }
 	for range 40 {
-		w.until(500*time.Millisecond, func() bool { return len(w.msgs) > 0 })
+		w.runUntil(500*time.Millisecond, func() bool { return len(w.msgs) > 0 })
 		for i := range w.msgs {
-			if m := &w.msgs[i]; string(m.Value) != cellarMessage || m.Attempt != 1 {
+			if m := &w.msgs[i]; string(m.Value) != poisonMessage || m.Attempt != 1 {
 				w.t.Fatalf("%s: got %q, attempt %d", what, m.Value, m.Attempt)
 			}
 			w.reject(&w.msgs[i])
@@ -245,37 +245,37 @@ func (w *cellar) bury(what string) {
 		w.t.Fatalf("%s: %d dropped, %d with a letter, %d open", what, dropped, dlq, open)
 	}
 	w.join(fmt.Sprint("look-", w.time.now), w.topic("$dlq.g", 0))
-	w.until(10*time.Second, func() bool { return len(w.msgs) > 0 })
-	w.until(time.Second, func() bool { return len(w.msgs) > 1 })
+	w.runUntil(10*time.Second, func() bool { return len(w.msgs) > 0 })
+	w.runUntil(time.Second, func() bool { return len(w.msgs) > 1 })
 	if len(w.msgs) != 1 {
 		w.t.Fatalf("%s: %d letters", what, len(w.msgs))
 	}
 	var e deadletter.Envelope
-	if value, err := e.Decode(w.msgs[0].Value); err != nil || string(value) != cellarMessage || e.TopicID != topic || e.Sequence != 1 || e.Attempts != 1 {
+	if value, err := e.Decode(w.msgs[0].Value); err != nil || string(value) != poisonMessage || e.TopicID != topic || e.Sequence != 1 || e.Attempts != 1 {
 		w.t.Fatalf("%s: the letter has %q: %+v, %v", what, value, e, err)
 	}
 }
 
-// The power is cut before every completion of the disk between the rejection of a message and its end, with any part of what
-// was not flushed surviving, and again while the next start puts things right: there is always exactly one letter. The
-// message, the ledger and the letter are in different journals.
-func TestEngine_PowerCutsLeaveExactlyOneLetter(t *testing.T) {
+// The power is cut before every disk completion between a message's rejection and its end, with any part of the
+// unflushed data surviving, and again during the next recovery. There is always exactly one dead letter. The message,
+// the ledger and the dead letter are in different journals.
+func TestEngine_PowerCutsLeaveExactlyOneDeadLetter(t *testing.T) {
 	t.Parallel()
 	seeds := testsize.Pick(t, 1, uint64(5))
 	for seed := range seeds {
-		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) { powerCutsLeaveOneLetter(t, seed+1) })
+		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) { powerCutsLeaveOneDeadLetter(t, seed+1) })
 	}
 }
 
-func powerCutsLeaveOneLetter(t *testing.T, seed uint64) {
-	at, dir := &cellarTime{}, t.TempDir()
-	disk := newCellarDisk(seed, at)
-	w := openCellar(t, dir, at, disk)
+func powerCutsLeaveOneDeadLetter(t *testing.T, seed uint64) {
+	at, dir := &simClock{}, t.TempDir()
+	disk := newSimDisk(seed, at)
+	w := openStepped(t, dir, at, disk)
 	topic := w.topic("orders", 1)
-	w.in.Publish(w.c, w.c.request(), &protocol.Pub{TopicID: topic, Value: []byte(cellarMessage)})
+	w.in.Publish(w.c, w.c.request(), &protocol.Pub{TopicID: topic, Value: []byte(poisonMessage)})
 	flush(w.in)
 	w.join("g", topic)
-	if !w.until(10*time.Second, func() bool { return len(w.msgs) > 0 }) {
+	if !w.runUntil(10*time.Second, func() bool { return len(w.msgs) > 0 }) {
 		t.Fatal("the message never came")
 	}
 	type cut struct {
@@ -298,13 +298,13 @@ func powerCutsLeaveOneLetter(t *testing.T, seed uint64) {
 		}
 	})
 	nack := w.reject(&w.msgs[0])
-	if !w.until(10*time.Second, func() bool { return w.answered(nack) }) {
+	if !w.runUntil(10*time.Second, func() bool { return w.answered(nack) }) {
 		t.Fatal("the NACK is never answered")
 	}
 	if _, err := w.c.answer(t, nack); err != nil {
 		t.Fatal(err)
 	}
-	w.until(50*time.Millisecond, func() bool { return false })
+	w.runUntil(50*time.Millisecond, func() bool { return false })
 	disk.OnStep(nil)
 	if steps < 5 {
 		t.Fatalf("%d completions between the rejection and the end", steps)
@@ -320,9 +320,9 @@ func powerCutsLeaveOneLetter(t *testing.T, seed uint64) {
 				}
 			})
 		}
-		openCellar(t, dir, at, c.disk).bury(c.what)
+		openStepped(t, dir, at, c.disk).deadLetterAndVerify(c.what)
 		if again != nil {
-			openCellar(t, dir, at, again).bury(c.what + ", and again")
+			openStepped(t, dir, at, again).deadLetterAndVerify(c.what + ", and again")
 		}
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// TestEngine_GoesOnWithoutItsJournal moves a journal away after several starts, as docs/operating/corruption.md says: what is in the
-// files is served, start after start, groups go on where they were, and no sequence is given out twice.
-func TestEngine_GoesOnWithoutItsJournal(t *testing.T) {
+// The journal is moved away after several starts, as docs/operating/corruption.md describes. Every later start serves
+// what is in the files, groups resume where they were, and no sequence is assigned twice.
+func TestEngine_ContinuesWithoutItsJournal(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		shards int
@@ -92,8 +92,9 @@ func TestEngine_GoesOnWithoutItsJournal(t *testing.T) {
 	}
 }
 
-// threeOfFive publishes five messages, of which a group acknowledges three. It returns the topic and the group's member.
-func threeOfFive(t *testing.T, e *Engine) (topic uint16, r *reader) {
+// publishFiveAckThree publishes five messages, of which a group acknowledges three. It returns the topic and the
+// group's member.
+func publishFiveAckThree(t *testing.T, e *Engine) (topic uint16, r *reader) {
 	t.Helper()
 	p := newPeer(t, e)
 	topic = p.declare("orders", 1).TopicID
@@ -110,13 +111,13 @@ func threeOfFive(t *testing.T, e *Engine) (topic uint16, r *reader) {
 	return topic, r
 }
 
-// TestEngine_CursorBeyondItsPartitionGoesBack loses messages that a group has acknowledged already, as a journal does that is
-// moved away after a crash: their sequences are given out again, and the group gets what has them now.
-func TestEngine_CursorBeyondItsPartitionGoesBack(t *testing.T) {
+// Messages that a group has acknowledged are lost, as when a journal is moved away after a crash. Their sequences are
+// assigned again, and the group gets the new messages.
+func TestEngine_CursorBeyondPartitionEndIsRewound(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
-	topic, r := threeOfFive(t, e)
+	topic, r := publishFiveAckThree(t, e)
 	m := r.next()
 	if err := r.reject(&m); err != nil {
 		t.Fatal(err)
@@ -139,13 +140,12 @@ func TestEngine_CursorBeyondItsPartitionGoesBack(t *testing.T) {
 	}
 }
 
-// TestEngine_CursorOfADamagedPartitionStays has the same with files that can't be read: once they are put right, the group goes on
-// where it was.
+// A cursor is not rewound for unreadable files: once they are restored, the group resumes where it was.
 func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	e := mustOpen(t, o)
-	topic, r := threeOfFive(t, e)
+	topic, r := publishFiveAckThree(t, e)
 	mustClose(t, e)
 	dir, good := filepath.Join(o.DataDir, "topics", "1", "0"), t.TempDir()
 	copyTree(t, dir, good)
@@ -174,8 +174,8 @@ func TestEngine_CursorOfADamagedPartitionStays(t *testing.T) {
 	mustClose(t, e)
 }
 
-// TestEngine_RestoredMetadataOfALaterEpochIsServed moves the journal away while the metadata is quarantined, and puts that back
-// later: it knows of starts that nothing else has noted.
+// TestEngine_RestoredMetadataOfALaterEpochIsServed moves the journal away while the metadata is quarantined, and puts
+// that back later: it knows of starts that nothing else has noted.
 func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
@@ -220,14 +220,14 @@ func TestEngine_RestoredMetadataOfALaterEpochIsServed(t *testing.T) {
 	}
 }
 
-// A shard's directory can be a mount point. Without its device the broker must not begin anew there: what was published would be gone when it
-// is mounted again.
+// A shard's directory can be a mount point. Without its device the broker must not start an empty shard there: what was
+// published would be gone when the device is mounted again.
 func TestEngine_RefusesAShardThatIsNotMounted(t *testing.T) {
 	t.Parallel()
 	o := testOptions(t.TempDir())
 	o.Shards = 2
 	e := mustOpen(t, o)
-	topic, _ := threeOfFive(t, e)
+	topic, _ := publishFiveAckThree(t, e)
 	mustClose(t, e)
 	dir := filepath.Join(o.DataDir, "shard-1")
 	removeAll(t, dir)
