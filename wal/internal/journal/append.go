@@ -13,17 +13,17 @@ import (
 const (
 	// arenaBytes is the size of the slab that small rounds share.
 	arenaBytes = 2 << 20
-	// minRoundRoom is how much an arena must have left for another round to start in it. A round that outgrows what is
-	// left moves to the next arena, so this only trades copying against memory left unused.
-	minRoundRoom = 64 << 10
+	// minArenaSpace is how much an arena must have left for another round to start in it. A round that outgrows the
+	// rest moves to the next arena, so this only trades copying against unused memory.
+	minArenaSpace = 64 << 10
 )
 
 // Append encodes a record of stream s into the gathering round. Key and value are copied. Consecutive sequences of one
-// stream share an entry; giving the sequences out is the caller's business.
+// stream share an entry; the caller assigns the sequences.
 //
-// Nothing was appended where it returns an error: ErrRoundFull (seal the round, then append again), ErrJournalFull,
-// ErrNoMemory, ErrRecordTooLarge, or the sticky *FailedError. It panics for a record that recovery would refuse: without a
-// sequence, with unknown flags, on a stream that doesn't exist or that only Stamp may write.
+// On an error nothing was appended. The errors are ErrRoundFull (seal the round, then append again), ErrJournalFull,
+// ErrNoMemory, ErrRecordTooLarge and the sticky *FailedError. Append panics for a record that recovery would reject:
+// one without a sequence, with unknown flags, or for a stream that does not exist or that only Stamp may write.
 func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
 	if j.err != nil {
 		return j.err
@@ -31,14 +31,14 @@ func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
 	if err := checkRecord(s, rec); err != nil {
 		return err
 	}
-	size := format.RecordSize(len(rec.Key), len(rec.Value)) + j.stampRoom
-	if j.gather == nil || !j.gather.extends(s, rec.Sequence) {
+	size := format.RecordSize(len(rec.Key), len(rec.Value)) + j.stampReserve
+	if j.gathering == nil || !j.gathering.extendsLastEntry(s, rec.Sequence) {
 		size += entryHeaderLen
 	}
-	if err := j.makeRoom(s.Kind, size); err != nil {
+	if err := j.ensureSpace(s.Kind, size); err != nil {
 		return err
 	}
-	j.gather.append(s, rec)
+	j.gathering.append(s, rec)
 	return nil
 }
 
@@ -55,61 +55,61 @@ func checkRecord(s format.StreamID, rec *format.Record) error {
 	return nil
 }
 
-// makeRoom leaves a gathering round that can grow by size bytes.
-func (j *Journal) makeRoom(kind format.StreamKind, size int) error {
-	r := j.gather
+// ensureSpace makes sure that there is a gathering round and that it can grow by size bytes.
+func (j *Journal) ensureSpace(kind format.StreamKind, size int) error {
+	r := j.gathering
 	if r == nil {
-		return j.openGather(kind, RoundHeaderLen+size)
+		return j.beginGathering(kind, RoundHeaderLen+size)
 	}
 	if size += r.size; r.stamped || size > j.opts.MaxRoundBytes {
 		return format.ErrRoundFull
 	}
-	if err := j.room(kind, size); err != nil {
+	if err := j.admitRound(kind, size); err != nil {
 		return err
 	}
-	if size > len(r.buf) && !j.moveGather() {
+	if size > len(r.buf) && !j.moveToNewArena() {
 		return format.ErrRoundFull
 	}
 	return nil
 }
 
-// openGather opens a round that will be size bytes long, with the position that is still to come. One that fits no file has to wait for a
-// file of its own: see cramped.
-func (j *Journal) openGather(kind format.StreamKind, size int) error {
+// beginGathering opens a round with space for size bytes, which includes its future log position. A round that fits no
+// file is refused until a larger file exists; see needsFileForRefused.
+func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 	if size > maxRoundLen {
 		return ErrRecordTooLarge
 	}
-	if err := j.room(kind, size); err != nil {
+	if err := j.admitRound(kind, size); err != nil {
 		return err
 	}
-	if j.gather = j.newRound(size); j.gather == nil {
+	if j.gathering = j.newRound(size); j.gathering == nil {
 		return format.ErrNoMemory
 	}
 	return nil
 }
 
-// room tells whether a round of size bytes has a place. Messages leave the reserve of ledger and metadata, and these what starts and
-// elections need on a disk that is full.
-func (j *Journal) room(kind format.StreamKind, size int) error {
+// admitRound returns ErrJournalFull, and records the refused size, if a round of size bytes does not fit. Messages must
+// leave the reserve for ledger and metadata. Those in turn must leave what starts and elections need on a full disk.
+func (j *Journal) admitRound(kind format.StreamKind, size int) error {
 	padded := int64(format.BlockAlign(size))
-	reserve := max(ring.BlockSize, j.capacity/startDivisor)
+	reserve := max(ring.BlockSize, j.capacity/startReserveDivisor)
 	switch kind {
 	case format.Messages:
-		reserve = j.capacity / reserveDivisor
+		reserve = j.capacity / ledgerReserveDivisor
 	case format.Replica:
 		reserve = 0
 	case format.Ledger, format.Metadata:
 	}
-	if j.leaves(padded, j.free, j.freeBytes) < reserve {
-		j.refused = max(j.refused, padded)
+	if j.freeBytesAfter(padded, j.freeFiles, j.freeBytes) < reserve {
+		j.largestRefused = max(j.largestRefused, padded)
 		return format.ErrJournalFull
 	}
 	return nil
 }
 
-// leaves returns how many bytes a round of padded bytes leaves of the current file and of the free ones, which have freeBytes, or -1
-// where it fits none of them.
-func (j *Journal) leaves(padded int64, free []*File, freeBytes int64) int64 {
+// freeBytesAfter returns the space left in the current file and in free, which holds freeBytes, after writing a round
+// of padded bytes. It returns -1 if the round fits none of these files.
+func (j *Journal) freeBytesAfter(padded int64, free []*File, freeBytes int64) int64 {
 	if here := j.cur.Size - j.curOff; padded <= here {
 		return freeBytes + here - padded
 	}
@@ -119,24 +119,25 @@ func (j *Journal) leaves(padded int64, free []*File, freeBytes int64) int64 {
 	return freeBytes - padded
 }
 
-// cramped tells whether a round was refused that has no place even when everything is trimmed.
-func (j *Journal) cramped() bool {
-	if j.refused == 0 {
+// needsFileForRefused reports whether a refused round would not fit even if everything were trimmed. If it would fit,
+// the refusal is forgotten.
+func (j *Journal) needsFileForRefused() bool {
+	if j.largestRefused == 0 {
 		return false
 	}
-	if j.leaves(j.refused, slices.Concat(j.full, j.free), j.capacity-j.cur.payload()) >= j.capacity/reserveDivisor {
-		j.refused = 0
+	if j.freeBytesAfter(j.largestRefused, slices.Concat(j.fullFiles, j.freeFiles), j.capacity-j.cur.usableBytes()) >= j.capacity/ledgerReserveDivisor {
+		j.largestRefused = 0
 	}
-	return j.refused > 0
+	return j.largestRefused > 0
 }
 
-// fileFor returns the index of the first file that holds a round of padded bytes, or -1. Files differ in size only where the
-// configuration has changed.
+// fileFor returns the index of the first file that holds a round of padded bytes, or -1. Files differ in size only
+// where the configuration has changed.
 func fileFor(files []*File, padded int64) int {
-	return slices.IndexFunc(files, func(f *File) bool { return padded <= f.payload() })
+	return slices.IndexFunc(files, func(f *File) bool { return padded <= f.usableBytes() })
 }
 
-// newRound opens a round with memory for at least size bytes, nil where the pool has none.
+// newRound opens a round with memory for at least size bytes. It returns nil if the pool has none.
 func (j *Journal) newRound(size int) *Round {
 	need := format.BlockAlign(size)
 	if need > j.opts.MaxRoundBytes {
@@ -146,18 +147,18 @@ func (j *Journal) newRound(size int) *Round {
 		}
 		return j.openRound(slab, slab.Bytes()[:need])
 	}
-	if j.arenaLeft() < max(need, minRoundRoom, j.usual) && !j.newArena() && j.arenaLeft() < need {
+	if j.arenaLeft() < max(need, minArenaSpace, j.lastRoundBytes) && !j.newArena() && j.arenaLeft() < need {
 		return nil
 	}
 	j.arena.Retain()
-	return j.openRound(j.arena, j.arenaRoom())
+	return j.openRound(j.arena, j.arenaBuffer())
 }
 
-// openRound makes a round of memory in slab, whose reference it takes over.
+// openRound returns an empty round whose buffer is buf, a part of slab. It takes over the caller's reference to slab.
 func (j *Journal) openRound(slab *ring.Slab, buf []byte) *Round {
 	r := j.rounds.get()
 	r.slab, r.buf, r.journal = slab, buf, j
-	r.open()
+	r.beginEncoding()
 	return r
 }
 
@@ -168,8 +169,8 @@ func (j *Journal) arenaLeft() int {
 	return len(j.arena.Bytes()) - j.arenaOff
 }
 
-// arenaRoom returns the memory that a round may take from the arena.
-func (j *Journal) arenaRoom() []byte {
+// arenaBuffer returns the memory that a round may take from the arena.
+func (j *Journal) arenaBuffer() []byte {
 	b := j.arena.Bytes()[j.arenaOff:]
 	if len(b) > j.opts.MaxRoundBytes {
 		b = b[:j.opts.MaxRoundBytes:j.opts.MaxRoundBytes]
@@ -177,7 +178,7 @@ func (j *Journal) arenaRoom() []byte {
 	return b
 }
 
-// newArena replaces the arena by a fresh one; false where the pool has none. Rounds in the old one keep it alive.
+// newArena replaces the arena, or returns false if the pool has no memory. Rounds in the old arena keep it alive.
 func (j *Journal) newArena() bool {
 	slab := j.opts.Pool.Get(max(arenaBytes, j.opts.MaxRoundBytes))
 	if slab == nil {
@@ -195,44 +196,44 @@ func (j *Journal) dropArena() {
 	j.arena, j.arenaOff = nil, 0
 }
 
-// moveGather moves the gathering round to a fresh arena, where it can grow to the largest size; false where the pool has
-// none. It happens at most once per arena.
-func (j *Journal) moveGather() bool {
+// moveToNewArena copies the gathering round to a new arena, where it can grow to the maximum size. It returns false if
+// the pool has no memory. This happens at most once per arena.
+func (j *Journal) moveToNewArena() bool {
 	if !j.newArena() {
 		return false
 	}
-	r := j.gather
+	r := j.gathering
 	j.arena.Retain()
-	room := j.arenaRoom()
+	room := j.arenaBuffer()
 	copy(room, r.buf[:r.size])
 	r.slab.Release()
 	r.slab, r.buf = j.arena, room
 	return true
 }
 
-// Seal closes the gathering round, submits its write and returns its number, or 0 where CanSeal is false. The function
-// given to OnFlushed hears how it went. With the option Stamped it panics for a round without its position.
+// Seal closes the gathering round, submits its write and returns its number, or 0 if CanSeal is false. The OnFlushed
+// callback gets the result. With the option Stamped, Seal panics if the round has no log position.
 func (j *Journal) Seal() format.RoundNumber {
 	if !j.CanSeal() {
 		return 0
 	}
-	r := j.gather
+	r := j.gathering
 	if j.opts.Stamped && !r.stamped {
 		panic("wal: a round of a replicated log is sealed without its position")
 	}
-	j.gather = nil
+	j.gathering = nil
 	j.submit(r, false)
 	return r.Number
 }
 
-// submit seals r and sends it to the device, on to the next file where it doesn't fit this one. Append made sure that
-// there is a next file.
+// submit seals r and queues its write, in the next file if it does not fit the current one. admitRound has made sure
+// that there is such a file.
 func (j *Journal) submit(r *Round, start bool) {
-	j.runs.route(r, j.next)
+	j.runs.route(r, j.nextRound)
 	stored := r.buf[:format.BlockAlign(r.size)]
 	if r.isSplit() {
 		stored = r.split.stub[:cap(r.split.stub)]
-		r.runsWait = true
+		r.runsPending = true
 		if !j.DeviceFull() {
 			j.submitRuns(r) // the device works while the checksums are computed
 		}
@@ -241,51 +242,53 @@ func (j *Journal) submit(r *Round, start bool) {
 	if padded > j.cur.Size-j.curOff || j.cur.retired.Load() && j.canRotate(padded) {
 		j.rotate(padded)
 	}
+	// Flushed lets a later recovery prove that the rounds up to it were durable; see findDurabilityProof.
 	r.seal(RoundSeal{
-		Journal: j.opts.ID, Number: j.next, Epoch: j.epoch, Start: start, Nonce: j.nonce, Prev: j.lastSum,
+		Journal: j.opts.ID, Number: j.nextRound, Epoch: j.epoch, Start: start, Nonce: j.nonce, Prev: j.lastSum,
 		Flushed: j.flushed, Committed: j.committed, Key: j.cur.Key,
 	})
 	if r.slab == j.arena {
 		j.arenaOff += r.padded
-		j.usual = r.padded
+		j.lastRoundBytes = r.padded
 	}
-	j.next++
+	j.nextRound++
 	j.lastSum = r.sum
 
 	r.file = j.cur
 	r.op.Kind, r.op.FD, r.op.Off, r.op.Buf = ring.WriteSync, j.cur.fd, j.curOff, stored
 	j.curOff += padded
-	j.couple(r)
+	j.queueWrite(r)
 	j.dispatchIfFree()
 }
 
 // canRotate reports whether a round of padded bytes can begin another file without using the reserve.
 func (j *Journal) canRotate(padded int64) bool {
-	return fileFor(j.free, padded) >= 0 && j.freeBytes-padded >= j.capacity/reserveDivisor
+	return fileFor(j.freeFiles, padded) >= 0 && j.freeBytes-padded >= j.capacity/ledgerReserveDivisor
 }
 
-// rotate goes on to the next free file that holds padded bytes.
+// rotate switches to the first free file that can hold padded bytes.
 func (j *Journal) rotate(padded int64) {
-	i := fileFor(j.free, padded)
-	j.cur.last = j.next - 1
-	j.full = append(j.full, j.cur)
-	j.cur.first.Store(0)
-	j.cur = j.free[i]
-	j.cur.first.Store(uint64(j.next))
+	i := fileFor(j.freeFiles, padded)
+	j.cur.lastRound = j.nextRound - 1
+	j.fullFiles = append(j.fullFiles, j.cur)
+	j.cur.firstRound.Store(0)
+	j.cur = j.freeFiles[i]
+	j.cur.firstRound.Store(uint64(j.nextRound))
 	j.cur.retired.Store(false)
-	j.free = append(j.free[:i], j.free[i+1:]...)
-	j.freeBytes -= j.cur.payload()
+	j.freeFiles = append(j.freeFiles[:i], j.freeFiles[i+1:]...)
+	j.freeBytes -= j.cur.usableBytes()
 	j.curOff = FileHeaderLen
 }
 
-// written is the Done of a round's write. Writes complete in any order; rounds count in the order of their numbers.
-func (r *Round) written(op *ring.Op) {
+// onWriteDone is the completion callback of a round's writes. Writes complete in any order, but a round is reported
+// only after all earlier ones: recovery cannot reach a round that follows a gap in the chain.
+func (r *Round) onWriteDone(op *ring.Op) {
 	j := r.journal
 	if r.isSplit() {
 		if op.Err != nil && op != &r.op {
 			j.fail("write a run file in", j.opts.Dir, op.Err)
 		}
-		if !r.split.ended(op) {
+		if !r.split.completeWrite(op) {
 			return
 		}
 		r.op.Err = r.split.err
@@ -293,34 +296,34 @@ func (r *Round) written(op *ring.Op) {
 	if mutant.Is("failed-flush-ignored") {
 		r.op.Err = nil
 	}
-	for _, o := range j.flight {
-		if o == r || o.carrier == r {
-			o.landed, o.op.Err, o.carrier = true, r.op.Err, nil
+	for _, o := range j.unflushed {
+		if o == r || o.writeHead == r {
+			o.writeDone, o.op.Err, o.writeHead = true, r.op.Err, nil
 		}
 	}
 	if r.op.Err != nil {
 		j.fail("write round to", r.file.path, r.op.Err)
 	}
-	for len(j.flight) > 0 && j.flight[0].landed {
-		first := j.flight[0]
-		j.flight = append(j.flight[:0], j.flight[1:]...)
-		j.flightBytes -= first.padded
-		j.deliver(first)
+	for len(j.unflushed) > 0 && j.unflushed[0].writeDone {
+		first := j.unflushed[0]
+		j.unflushed = append(j.unflushed[:0], j.unflushed[1:]...)
+		j.unflushedBytes -= first.padded
+		j.reportFlushed(first)
 	}
 	j.dispatchIfFree()
 }
 
-// deliver hands a round that left the device to the owner, with the reference that the journal had.
-func (j *Journal) deliver(r *Round) {
+// reportFlushed passes a round whose write has finished to the OnFlushed callback, along with the journal's reference.
+func (j *Journal) reportFlushed(r *Round) {
 	if r.op.Err != nil {
-		j.broken = true
+		j.roundFailed = true
 	}
 	var err error
-	if j.broken {
+	if j.roundFailed {
 		err = j.err
 	} else {
 		j.flushed = r.Number
-		j.mark.sum = r.sum
+		j.mark.flushedSum = r.sum
 		j.recycle()
 	}
 	if j.onFlushed == nil {
@@ -330,25 +333,25 @@ func (j *Journal) deliver(r *Round) {
 	j.onFlushed(r, err)
 }
 
-// Trim frees the files whose newest round is upTo or older. The file with the newest durable round is kept whatever is
-// asked for: it is where recovery finds the end of the chain, the epoch and the number to go on from.
+// Trim frees the files whose newest round is at most upTo. The file with the newest durable round is always kept,
+// because recovery needs it to find the tail, the epoch and the next round number.
 //
-// Call it only after the point (upTo with its epoch, and how far rounds are committed) is durable elsewhere, in the
-// checkpoint table, together with everything that the rounds up to it say: recovery is told that point and doesn't look
-// for the rounds below it.
+// Call it only when the contents of all rounds up to upTo are durable elsewhere, and the checkpoint table durably
+// records upTo, its epoch and the commit position. Recovery starts from that checkpoint and does not need earlier
+// rounds.
 func (j *Journal) Trim(upTo format.RoundNumber) {
 	j.trimmed = max(j.trimmed, min(upTo, j.flushed))
 	j.recycle()
 }
 
-// recycle moves trimmed files to the free ones. A file must also be followed by a durable round in a later file: with
-// rounds in flight only, a power cut could leave neither them nor, once the file is written again, the newest one.
+// recycle moves trimmed files to the free list. A file must also be followed by a durable round in a later file. If the
+// later rounds were only in flight, a power cut could lose them after the newest durable round had been overwritten.
 func (j *Journal) recycle() {
-	for len(j.full) > 0 && j.full[0].last <= j.trimmed && (j.full[0].last < j.flushed || mutant.Is("newest-file-recycled")) {
-		f := j.full[0]
-		j.full = append(j.full[:0], j.full[1:]...)
-		j.free = append(j.free, f)
-		j.freeBytes += f.payload()
+	for len(j.fullFiles) > 0 && j.fullFiles[0].lastRound <= j.trimmed && (j.fullFiles[0].lastRound < j.flushed || mutant.Is("newest-file-recycled")) {
+		f := j.fullFiles[0]
+		j.fullFiles = append(j.fullFiles[:0], j.fullFiles[1:]...)
+		j.freeFiles = append(j.freeFiles, f)
+		j.freeBytes += f.usableBytes()
 		j.opts.Logger.Debug("journal file recycled", logevent.JournalRecycled.Attr())
 	}
 }

@@ -8,14 +8,14 @@ type Append struct {
 	Record format.Record
 }
 
-// AppendAll is Append for records that must share a round, so that a crash keeps all of them or none. On an error nothing was appended.
-// Like a single large record, a list that exceeds MaxRoundBytes gets a round of its own. Only with useReserve may the records take the part
-// of the journal that is kept free for ledger and metadata.
+// AppendAll is Append for records that must share a round, so that a crash keeps all of them or none. On an error
+// nothing was appended. Like a single large record, a list that exceeds MaxRoundBytes gets a round of its own. Only
+// with useReserve may the records take the part of the journal that is kept free for ledger and metadata.
 func (j *Journal) AppendAll(list []Append, useReserve bool) error {
 	if j.err != nil || len(list) == 0 {
 		return j.err
 	}
-	size := j.stampRoom
+	size := j.stampReserve
 	for i := range list {
 		a := &list[i]
 		if err := checkRecord(a.Stream, &a.Record); err != nil {
@@ -27,11 +27,11 @@ func (j *Journal) AppendAll(list []Append, useReserve bool) error {
 	if useReserve {
 		kind = format.Ledger
 	}
-	if err := j.makeRoom(kind, size); err != nil {
+	if err := j.ensureSpace(kind, size); err != nil {
 		return err
 	}
 	for i := range list {
-		j.gather.append(list[i].Stream, &list[i].Record)
+		j.gathering.append(list[i].Stream, &list[i].Record)
 	}
 	return nil
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // Rounds that wait for the device share a write if they are adjacent in memory and in the file, because a flush costs
-// about the same for one round as for a hundred. A write has up to MaxRoundBytes. The rounds still count in order, and
-// recovery sees nothing special.
+// about the same for one round as for a hundred. A write has up to MaxRoundBytes. The rounds are still reported in
+// order, and recovery sees nothing special.
 
 // maxBacklogBytes bounds the unflushed rounds of a slow journal, give or take one. That is 4,096 of the smallest.
 const maxBacklogBytes = 16 << 20
@@ -23,9 +23,9 @@ func (j *Journal) Uncouple() {
 	j.dispatch()
 }
 
-// SetSlow is for an owner that has better things to do than to wait for a slow device. While it is set, no write blocks
-// the owner, and up to 16 MiB of rounds can be sealed. They go to the device together when it becomes free.
-func (j *Journal) SetSlow(slow bool) { j.slow = slow }
+// SetSlow keeps a slow device from holding up the journal's goroutine. While it is set, no write is done inline, and up
+// to 16 MiB of rounds can be sealed. They are submitted together when the device becomes free.
+func (j *Journal) SetSlow(slow bool) { j.slowDevice = slow }
 
 // SetClock sets the clock of Round.Submitted and WritingSince.
 func (j *Journal) SetClock(now func() time.Duration) { j.now = now }
@@ -35,37 +35,37 @@ func (r *Round) Submitted() (at time.Duration, bytes int) { return r.submittedAt
 
 // WritingSince returns when the oldest round at the device went there, or 0 if there is none.
 func (j *Journal) WritingSince() time.Duration {
-	if len(j.flight) == j.waiting {
+	if len(j.unflushed) == j.numQueued {
 		return 0
 	}
-	return j.flight[0].submittedAt
+	return j.unflushed[0].submittedAt
 }
 
 // DeviceFull reports whether the device has as many rounds as MaxInFlight allows.
-func (j *Journal) DeviceFull() bool { return len(j.flight)-j.waiting >= j.opts.MaxInFlight }
+func (j *Journal) DeviceFull() bool { return len(j.unflushed)-j.numQueued >= j.opts.MaxInFlight }
 
 // Busy reports that no further round can be sealed now.
 func (j *Journal) Busy() bool {
-	if j.slow {
-		return j.DeviceFull() && j.flightBytes >= maxBacklogBytes
+	if j.slowDevice {
+		return j.DeviceFull() && j.unflushedBytes >= maxBacklogBytes
 	}
-	return j.DeviceFull() || j.waiting >= MaxRoundsInFlight
+	return j.DeviceFull() || j.numQueued >= MaxRoundsInFlight
 }
 
-// couple adds r, which has its place in memory and in the file, to the last waiting write, or begins another one.
-func (j *Journal) couple(r *Round) {
-	if first := j.coupled; first != nil && first.precedes(r) {
+// queueWrite adds r, whose place in memory and in the file is fixed, to the last queued write, or begins another one.
+func (j *Journal) queueWrite(r *Round) {
+	if first := j.lastWriteHead; first != nil && first.precedes(r) {
 		first.op.Buf = first.op.Buf[:len(first.op.Buf)+r.padded]
-		r.carrier = first
+		r.writeHead = first
 	} else {
 		if j.coupling {
 			j.dispatch() // the previous write cannot grow any more
 		}
-		j.coupled = r
+		j.lastWriteHead = r
 	}
-	j.flight = append(j.flight, r)
-	j.flightBytes += r.padded
-	j.waiting++
+	j.unflushed = append(j.unflushed, r)
+	j.unflushedBytes += r.padded
+	j.numQueued++
 }
 
 // precedes reports whether the write of r ends where next begins.
@@ -84,11 +84,11 @@ func (j *Journal) dispatchIfFree() {
 
 // dispatch sends the waiting writes.
 func (j *Journal) dispatch() {
-	if j.waiting == 0 {
+	if j.numQueued == 0 {
 		return
 	}
-	rounds := j.flight[len(j.flight)-j.waiting:]
-	j.coupled, j.waiting = nil, 0
+	rounds := j.unflushed[len(j.unflushed)-j.numQueued:]
+	j.lastWriteHead, j.numQueued = nil, 0
 	now, bytes := time.Duration(0), 0
 	if j.now != nil {
 		now = j.now()
@@ -98,22 +98,22 @@ func (j *Journal) dispatch() {
 	}
 	for _, r := range rounds {
 		r.submittedAt, r.submittedBytes = now, bytes
-		if r.carrier != nil {
+		if r.writeHead != nil {
 			continue
 		}
 		j.submitRuns(r)
 		// A small write that is alone at the device is done in place: the owner would only wait for it.
-		r.op.Inline = !j.slow && len(r.op.Buf) <= j.opts.InlineRoundBytes && j.flight[0] == r && !r.isSplit()
+		r.op.Inline = !j.slowDevice && len(r.op.Buf) <= j.opts.InlineRoundBytes && j.unflushed[0] == r && !r.isSplit()
 		j.disk.Submit(&r.op)
 	}
 }
 
 // submitRuns sends a split round's writes to run files, unless that has been done.
 func (j *Journal) submitRuns(r *Round) {
-	if !r.runsWait {
+	if !r.runsPending {
 		return
 	}
-	r.runsWait = false
+	r.runsPending = false
 	for i := range r.split.ops {
 		if mutant.Is("run-not-flushed") {
 			r.split.ops[i].Kind = ring.Write

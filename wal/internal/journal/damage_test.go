@@ -17,32 +17,32 @@ import (
 
 func journalFileAt(n uint32) string { return path.Join(testJournalDir, journalFileName(n)) }
 
-// place is where a round lies.
-type place struct {
+// roundLocation is where a round lies.
+type roundLocation struct {
 	number format.RoundNumber
 	path   string
 	off    int64
 	size   int64
 }
 
-// stored is a disk with a closed journal and what was written to it.
-type stored struct {
+// storedJournal is a disk with a closed journal and what was written to it.
+type storedJournal struct {
 	d      *simdisk.Disk
-	rounds []place
-	list   []got
+	rounds []roundLocation
+	list   []testRecordInfo
 }
 
 // writeJournal writes rounds of these value sizes, one record each, and closes the journal.
-func writeJournal(t testing.TB, opts JournalOptions, sizes ...int) *stored {
+func writeJournal(t testing.TB, opts JournalOptions, sizes ...int) *storedJournal {
 	t.Helper()
-	s := &stored{d: simdisk.New(simdisk.Options{})}
+	s := &storedJournal{d: simdisk.New(simdisk.Options{})}
 	j, _, _ := openJournal(t, s.d, opts, 0)
 	w := newWriter(t, s.d, j)
 	j.OnFlushed(func(r *Round, err error) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.rounds = append(s.rounds, place{r.Number, r.file.path, r.op.Off, int64(r.size)})
+		s.rounds = append(s.rounds, roundLocation{r.Number, r.file.path, r.op.Off, int64(r.size)})
 		s.list = append(s.list, roundRecords(r)...)
 		r.Release()
 	})
@@ -114,7 +114,7 @@ func TestRecoverJournal_CutsATornTailAtEverySector(t *testing.T) {
 func TestRecoverJournal_RefusesAFlippedBitInADurableRound(t *testing.T) {
 	pool := waltest.Pool(t)
 	s := writeJournal(t, smallJournal(pool), 300, 300, 300, 300)
-	// The last round is known durable by the mark only, the others by the rounds behind them too.
+	// The last round is known durable by the mark only, the others also by the rounds after them.
 	for _, r := range s.rounds {
 		for off := range r.size {
 			if off > RoundHeaderLen+entryHeaderLen+format.RecordHeaderLen && off%37 != 0 {
@@ -173,7 +173,7 @@ func withMark(d *simdisk.Disk) *simdisk.Disk {
 func TestRecoverJournal_RefusesAZeroedTail(t *testing.T) {
 	pool := waltest.Pool(t)
 	s := writeJournal(t, smallJournal(pool), 300, 300, 300)
-	for _, r := range append([]place{{1, s.rounds[0].path, FileHeaderLen, 0}}, s.rounds...) {
+	for _, r := range append([]roundLocation{{1, s.rounds[0].path, FileHeaderLen, 0}}, s.rounds...) {
 		d := s.d.Clone()
 		b := d.ReadFile(r.path)
 		clear(b[r.off:])
@@ -293,9 +293,9 @@ func TestRecoverJournal_OneMarkSlotIsEnough(t *testing.T) {
 	j.releaseMemory()
 }
 
-// TestRecoverJournal_LostMarkLeavesTheOneBefore: the power goes while a mark is written and takes that slot along, and
-// the round that the mark before named turns out to be damaged.
-func TestRecoverJournal_LostMarkLeavesTheOneBefore(t *testing.T) {
+// TestRecoverJournal_TornMarkFallsBackToOlderSlot: the power goes while a mark is written and takes that slot along,
+// and the round that the mark before named turns out to be damaged.
+func TestRecoverJournal_TornMarkFallsBackToOlderSlot(t *testing.T) {
 	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
 	j, _, _ := openJournal(t, d, smallJournal(pool), 0)
@@ -341,7 +341,7 @@ func TestRecoverJournal_RoundMustBeTheOneThatTheMarkNames(t *testing.T) {
 }
 
 func TestTail_FollowsOnlyTheNextRoundOfTheChain(t *testing.T) {
-	at := tail{number: 7, sum: 70, nonce: 3, epoch: 2}
+	at := chainTail{number: 7, sum: 70, nonce: 3, epoch: 2}
 	tests := []struct {
 		name string
 		h    RoundHeader
@@ -359,7 +359,7 @@ func TestTail_FollowsOnlyTheNextRoundOfTheChain(t *testing.T) {
 		{"start of the same epoch", RoundHeader{Number: 8, Prev: 70, Nonce: 4, Epoch: 2, Start: true}, false},
 	}
 	for _, tt := range tests {
-		if err := at.follows(&tt.h); (err == nil) != tt.ok {
+		if err := at.checkNext(&tt.h); (err == nil) != tt.ok {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}
@@ -383,7 +383,7 @@ func TestRoundHeader_EveryBitIsChecked(t *testing.T) {
 	}
 }
 
-func TestRecoverJournal_KnowsWhatTheCheckpointTableKnows(t *testing.T) {
+func TestRecoverJournal_CheckpointProvesDurability(t *testing.T) {
 	pool := waltest.Pool(t)
 	s := writeJournal(t, smallJournal(pool), 300, 300, 300)
 	for from := format.RoundNumber(0); from <= 4; from++ {
@@ -409,8 +409,8 @@ func TestRecoverJournal_EmptyDirectoryWithAMarkIsCorruption(t *testing.T) {
 	wantCorrupt(t, s.d, smallJournal(pool), 0, testJournalDir, 0, 1)
 }
 
-// TestRecoverJournal_ForgedRoundInAValueDoesNotPass: a producer who knows everything but the file's key puts rounds into
-// a value, where they come to lie on block boundaries behind a torn tail and in a recycled file.
+// TestRecoverJournal_ForgedRoundInAValueDoesNotPass: a producer who knows everything but the file's key puts rounds
+// into a value, where they come to lie on block boundaries after a torn tail and in a recycled file.
 func TestRecoverJournal_ForgedRoundInAValueDoesNotPass(t *testing.T) {
 	pool := waltest.Pool(t)
 	opts := smallJournal(pool)
@@ -432,13 +432,13 @@ func TestRecoverJournal_ForgedRoundInAValueDoesNotPass(t *testing.T) {
 		// The value starts so that the forged bytes are block aligned.
 		head := RoundHeaderLen + entryHeaderLen + format.RecordHeaderLen
 		value := make([]byte, format.BlockAlign(head)-head)
-		value = append(value, forge(key, j.next)...)
-		value = append(value, forge(key, j.next+1)...)
+		value = append(value, forge(key, j.nextRound)...)
+		value = append(value, forge(key, j.nextRound+1)...)
 		d2 := d.Clone()
 		b := d2.ReadFile(j.cur.path)
-		r := NewTestRound(pool, j.epoch, j.next, TestRun{testStreams[0], []format.Record{{Sequence: 2, Value: value}}})
+		r := NewTestRound(pool, j.epoch, j.nextRound, TestRun{testStreams[0], []format.Record{{Sequence: 2, Value: value}}})
 		defer r.Release()
-		r.seal(RoundSeal{Number: j.next, Epoch: j.epoch, Nonce: j.nonce, Prev: j.lastSum, Flushed: j.flushed, Key: j.cur.Key})
+		r.seal(RoundSeal{Number: j.nextRound, Epoch: j.epoch, Nonce: j.nonce, Prev: j.lastSum, Flushed: j.flushed, Key: j.cur.Key})
 		copy(b[j.curOff:], r.buf[:r.padded])
 		b[j.curOff+90] ^= 1 // torn
 		d2.WriteFile(j.cur.path, b)
@@ -456,8 +456,8 @@ func TestRecoverJournal_ForgedRoundInAValueDoesNotPass(t *testing.T) {
 	w.close()
 }
 
-// TestRecoverJournal_RoundsOfACutEpochProveNothing: behind the tail lie whole rounds of an older epoch with higher numbers,
-// as they do after a cut that a later start made.
+// TestRecoverJournal_RoundsOfACutEpochProveNothing: after the tail lie whole rounds of an older epoch with higher
+// numbers, as they do after a cut that a later start made.
 func TestRecoverJournal_RoundsOfACutEpochProveNothing(t *testing.T) {
 	pool := waltest.Pool(t)
 	s := writeJournal(t, smallJournal(pool), 300)
@@ -466,8 +466,8 @@ func TestRecoverJournal_RoundsOfACutEpochProveNothing(t *testing.T) {
 	w.round(10, testStreams[0])
 	b := s.d.ReadFile(j.cur.path)
 	for i, epoch := range []format.Epoch{1, 2, 3} {
-		r := NewTestRound(pool, epoch, j.next+9, TestRun{testStreams[0], []format.Record{{Sequence: 1}}})
-		r.seal(RoundSeal{Number: j.next + 9, Epoch: epoch, Nonce: j.nonce + 1, Flushed: j.next + 8, Key: j.cur.Key})
+		r := NewTestRound(pool, epoch, j.nextRound+9, TestRun{testStreams[0], []format.Record{{Sequence: 1}}})
+		r.seal(RoundSeal{Number: j.nextRound + 9, Epoch: epoch, Nonce: j.nonce + 1, Flushed: j.nextRound + 8, Key: j.cur.Key})
 		d := s.d.Clone()
 		damaged := bytes.Clone(b)
 		copy(damaged[j.curOff+8192:], r.buf[:r.padded])
@@ -484,7 +484,7 @@ func TestRecoverJournal_RoundsOfACutEpochProveNothing(t *testing.T) {
 	w.close()
 }
 
-func TestRecoverJournal_ReadErrorsAreNoTornTail(t *testing.T) {
+func TestRecoverJournal_ReadErrorIsNotATornTail(t *testing.T) {
 	pool := waltest.Pool(t)
 	s := writeJournal(t, smallJournal(pool), 300, 300)
 	before := s.d.Clone()
@@ -538,8 +538,8 @@ func TestRecoverJournal_MisdirectedAndStaleReadsAreCaught(t *testing.T) {
 	j.releaseMemory()
 }
 
-// TestRecoverJournal_FilesLeftAreOneChain starts a journal again and again, which uses its files in any order then: what is left of
-// rounds must do for a start that has lost the checkpoint table.
+// TestRecoverJournal_FilesLeftAreOneChain starts a journal again and again, which uses its files in any order then:
+// what is left of rounds must do for a start that has lost the checkpoint table.
 func TestRecoverJournal_FilesLeftAreOneChain(t *testing.T) {
 	opts := smallJournal(waltest.Pool(t))
 	opts.MinFiles = 4

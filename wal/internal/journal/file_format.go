@@ -43,21 +43,21 @@ type File struct {
 	Number uint32
 	fd     int
 	Size   int64
-	// Key stands in for the checksum while a round's checksum is computed; drawn when the file is made.
+	// Key is a random secret, chosen when the file is created, that is mixed into the checksums of its rounds.
 	Key uint64
-	// last is the newest round written to the file since it was last recycled; valid once the file is full.
-	last format.RoundNumber
+	// lastRound is the newest round written since the file was last recycled. It is valid once the file is full.
+	lastRound format.RoundNumber
 
 	// The rest is shared with Scrub. older is the file that the journal adopted before this one.
 	older *File
-	// first is the file's first round while the journal is writing to it, and otherwise 0.
-	first atomic.Uint64
+	// firstRound is the file's first round while the journal is writing to it, and otherwise 0.
+	firstRound atomic.Uint64
 	// retired asks the journal to leave the file before it is full.
 	retired atomic.Bool
 }
 
-// payload returns how many bytes of rounds the file holds.
-func (f *File) payload() int64 { return f.Size - FileHeaderLen }
+// usableBytes returns how many bytes of rounds the file holds.
+func (f *File) usableBytes() int64 { return f.Size - FileHeaderLen }
 
 func journalFileName(number uint32) string {
 	return fmt.Sprintf("%s%06d%s", journalPrefix, number, Suffix)
@@ -137,7 +137,7 @@ func DecodeFileHeader(path string, b []byte, journal int, number uint32) (*File,
 	return f, nil
 }
 
-// Mark is what a slot of the mark file says: this round was durable.
+// Mark is the content of one slot of the mark file. It proves that Round, and every round before it, was durable.
 type Mark struct {
 	Generation uint64
 	Round      format.RoundNumber
@@ -159,7 +159,8 @@ func PutMark(b []byte, journal int, m *Mark) {
 	binary.BigEndian.PutUint64(b[56:], xxhash.Sum64(b[:56]))
 }
 
-// DecodeMark reads one slot. ok is false where it isn't a whole one: never written, torn or damaged.
+// DecodeMark reads one slot. ok is false if the slot was never written, is torn or damaged, or belongs to another
+// journal.
 func DecodeMark(path string, b []byte, journal int) (m Mark, ok bool, err error) {
 	if string(b[:4]) != MarkMagic {
 		return m, false, nil

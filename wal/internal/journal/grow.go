@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// zeroSlab is the buffer of a file that is being made: zeros, and a last block for its header.
-	zeroSlab  = 256 << 10
-	zeroChunk = zeroSlab - FileHeaderLen
-	// growRetry is how long the journal waits after a further file could not be made, for want of space mostly.
-	growRetry = 10 * time.Second
-	// growDivisor: another file is made when messages have less than this fraction of the journal left before they are
-	// refused. Where trimming keeps up it never comes to that, however long the journal runs.
+	// makerBufferBytes is the size of a fileMaker's buffer: zeros, followed by one block for the file's header.
+	makerBufferBytes = 256 << 10
+	zeroChunk        = makerBufferBytes - FileHeaderLen
+	// growRetryDelay is how long the journal waits after it failed to create a file, usually for lack of space.
+	growRetryDelay = 10 * time.Second
+	// growDivisor sets when to add a file: when the space left for messages is less than 1/growDivisor of the capacity.
+	// That never happens as long as trimming keeps up.
 	growDivisor = 8
 )
 
@@ -41,9 +41,10 @@ const (
 	makeFailed
 )
 
-// fileMaker makes one journal file, a step at a time: allocated, written with zeros from end to end (a write to blocks
-// that were only allocated costs a commit of the file system's own journal), with its header, flushed, and only then under
-// its name, which is flushed too. Whatever a power cut leaves is a file that was never used.
+// fileMaker creates one journal file asynchronously, one operation at a time. It allocates the file, fills it with
+// zeros, writes the header, flushes it, renames it and flushes the directory. A power cut can thus leave only a
+// temporary file or a complete, unused one. The zeros are needed because a write to blocks that are merely allocated
+// costs a commit of the file system's own journal.
 type fileMaker struct {
 	file    *File
 	journal int
@@ -57,9 +58,9 @@ type fileMaker struct {
 	err error
 }
 
-// newFileMaker starts the making of a file of size bytes; nil where the pool has no memory.
+// newFileMaker returns a fileMaker for a file of size bytes, or nil if the pool has no memory.
 func newFileMaker(opts *JournalOptions, number uint32, size int64) *fileMaker {
-	slab := opts.Pool.Get(zeroSlab)
+	slab := opts.Pool.Get(makerBufferBytes)
 	if slab == nil {
 		return nil
 	}
@@ -71,13 +72,13 @@ func newFileMaker(opts *JournalOptions, number uint32, size int64) *fileMaker {
 		slab:    slab,
 	}
 	clear(slab.Bytes()[:zeroChunk])
-	PutFileHeader(slab.Bytes()[zeroChunk:zeroSlab], opts.ID, m.file)
-	m.op.Done = m.stepped
+	PutFileHeader(slab.Bytes()[zeroChunk:makerBufferBytes], opts.ID, m.file)
+	m.op.Done = m.onStepDone
 	return m
 }
 
-// ended tells that the file is made or, with err set, given up and cleaned away.
-func (m *fileMaker) ended() bool { return m.state == makeDone || m.state == makeFailed }
+// finished reports whether the file is ready or, if err is set, has been abandoned and cleaned up.
+func (m *fileMaker) finished() bool { return m.state == makeDone || m.state == makeFailed }
 
 // step submits the next operation. It must not be called while one is at the disk or after the end.
 func (m *fileMaker) step(d diskio.Disk) {
@@ -92,7 +93,7 @@ func (m *fileMaker) step(d diskio.Disk) {
 		op.Kind, op.Off = ring.Write, m.zeroed
 		op.Buf = m.slab.Bytes()[:min(zeroChunk, m.file.Size-m.zeroed)]
 	case makeHeader:
-		op.Kind, op.Buf = ring.Write, m.slab.Bytes()[zeroChunk:zeroSlab]
+		op.Kind, op.Buf = ring.Write, m.slab.Bytes()[zeroChunk:makerBufferBytes]
 	case makeSync:
 		op.Kind = ring.Sync
 	case makeRename:
@@ -112,8 +113,8 @@ func (m *fileMaker) step(d diskio.Disk) {
 	d.Submit(op)
 }
 
-// stepped is the Done of every step.
-func (m *fileMaker) stepped(op *ring.Op) {
+// onStepDone is the completion callback of every step.
+func (m *fileMaker) onStepDone(op *ring.Op) {
 	m.busy = false
 	switch m.state {
 	case makeClose, makeRemove, makeRemoveRenamed:
@@ -139,7 +140,7 @@ func (m *fileMaker) stepped(op *ring.Op) {
 	default:
 		m.advance(op.Err)
 	}
-	if m.ended() {
+	if m.finished() {
 		m.slab.Release()
 		m.slab = nil
 	}
@@ -156,55 +157,57 @@ func (m *fileMaker) advance(err error) {
 	}
 }
 
-// grower prepares further files beside the commits.
+// grower holds the state of adding a file in the background.
 type grower struct {
 	maker *fileMaker
-	// due is when the next zeros may be written, retry when another attempt may start.
-	due, retry time.Duration
-	// room is how much messages could be appended when the maker started, 0 where one waits for it.
-	room int64
-	held bool // see HoldGrowth
+	// nextZeroAt is when the next zeros may be written, and retryAt when another attempt may start.
+	nextZeroAt, retryAt time.Duration
+	// initialSpace is the space that was left for messages when the maker started, or 0 if a refused round needs the
+	// file.
+	initialSpace int64
+	held         bool // see HoldGrowth
 }
 
 func (g *grower) busy() bool { return g.maker != nil && g.maker.busy }
 
-// HoldGrowth keeps the journal from beginning another file, or ends that: what a file takes of a disk that has little room is missing
-// to the segments. One without which nothing could be appended any more is made all the same.
+// HoldGrowth stops or resumes the creation of further files, so that a nearly full disk keeps its space for segments. A
+// file is still created if a refused round could never be appended without it.
 func (j *Journal) HoldGrowth(held bool) { j.grow.held = held }
 
-// stepGrow makes another file when messages are about to run out of room, or when one was refused that trimming makes no room for.
+// stepGrow adds a file when the space for messages runs low, or when a round was refused that trimming cannot make
+// space for.
 func (j *Journal) stepGrow(now time.Duration) time.Duration {
 	g := &j.grow
 	if g.maker == nil {
-		cramped := j.cramped()
-		if !cramped && (g.held || j.messageRoom() >= j.capacity/growDivisor || j.files() >= j.opts.MaxFiles) {
+		needsFile := j.needsFileForRefused()
+		if !needsFile && (g.held || j.messageSpace() >= j.capacity/growDivisor || j.fileCount() >= j.opts.MaxFiles) {
 			return Never
 		}
-		if now < g.retry {
-			return g.retry
+		if now < g.retryAt {
+			return g.retryAt
 		}
-		// A round that fits a file of before may be larger than new ones are.
-		size := max(j.opts.FileBytes, j.refused+FileHeaderLen)
-		if g.maker = newFileMaker(&j.opts, j.lastFile+1, size); g.maker == nil {
-			g.retry = now + growRetry
-			return g.retry
+		// The refused round may be larger than the configured file size.
+		size := max(j.opts.FileBytes, j.largestRefused+FileHeaderLen)
+		if g.maker = newFileMaker(&j.opts, j.lastFileNumber+1, size); g.maker == nil {
+			g.retryAt = now + growRetryDelay
+			return g.retryAt
 		}
-		g.due, g.room = now, j.messageRoom()
-		if cramped {
-			g.room = 0 // nobody can publish before it is made
+		g.nextZeroAt, g.initialSpace = now, j.messageSpace()
+		if needsFile {
+			g.initialSpace = 0 // publishers are waiting, so do not pace the zeroing
 		}
 	}
 	m := g.maker
 	switch {
 	case m.busy:
 		return Never
-	case m.ended():
-		return j.grown(now)
-	case m.state == makeZero && now < g.due && !j.growBehind():
-		return g.due
+	case m.finished():
+		return j.finishGrowth(now)
+	case m.state == makeZero && now < g.nextZeroAt && !j.growthLagging():
+		return g.nextZeroAt
 	}
 	if m.state == makeZero {
-		g.due = max(g.due, now) + time.Duration(zeroChunk*int64(time.Second)/j.opts.ZeroBytesPerSec)
+		g.nextZeroAt = max(g.nextZeroAt, now) + time.Duration(zeroChunk*int64(time.Second)/j.opts.ZeroBytesPerSec)
 	}
 	m.step(j.disk)
 	return Never
@@ -213,50 +216,50 @@ func (j *Journal) stepGrow(now time.Duration) time.Duration {
 // Growing reports whether a new file is being prepared, which takes timely calls of Step.
 func (j *Journal) Growing() bool { return j.grow.maker != nil }
 
-// grown takes over the file that was made, or waits before the next attempt.
-func (j *Journal) grown(now time.Duration) time.Duration {
+// finishGrowth adds the new file to the free list, or schedules another attempt if its creation failed.
+func (j *Journal) finishGrowth(now time.Duration) time.Duration {
 	m := j.grow.maker
 	j.grow.maker = nil
 	if m.err != nil {
-		j.grow.retry = now + growRetry
+		j.grow.retryAt = now + growRetryDelay
 		j.opts.Logger.Warn("cannot create another journal file; publishers may wait for checkpoints", logevent.JournalGrowFailed.Attr(),
-			"journal", j.opts.ID, "path", m.file.path, "error", m.err, "retry_in", growRetry)
-		return j.grow.retry
+			"journal", j.opts.ID, "path", m.file.path, "error", m.err, "retry_in", growRetryDelay)
+		return j.grow.retryAt
 	}
-	j.adopt(m.file)
-	j.free = append(j.free, m.file)
-	j.freeBytes += m.file.payload()
+	j.registerFile(m.file)
+	j.freeFiles = append(j.freeFiles, m.file)
+	j.freeBytes += m.file.usableBytes()
 	return Never
 }
 
-// adopt counts a file in.
-func (j *Journal) adopt(f *File) {
-	j.capacity += f.payload()
-	j.lastFile = max(j.lastFile, f.Number)
-	f.older = j.newest.Load()
-	j.newest.Store(f)
+// registerFile adds f to the journal's capacity and to the list of all files.
+func (j *Journal) registerFile(f *File) {
+	j.capacity += f.usableBytes()
+	j.lastFileNumber = max(j.lastFileNumber, f.Number)
+	f.older = j.newestFile.Load()
+	j.newestFile.Store(f)
 }
 
-// files returns how many files the journal has.
-func (j *Journal) files() int { return len(j.full) + 1 + len(j.free) }
+// fileCount returns how many files the journal has.
+func (j *Journal) fileCount() int { return len(j.fullFiles) + 1 + len(j.freeFiles) }
 
-// messageRoom returns how many bytes of rounds fit before messages are refused.
-func (j *Journal) messageRoom() int64 {
-	return j.freeBytes + j.cur.Size - j.curOff - j.capacity/reserveDivisor
+// messageSpace returns how many bytes of rounds fit before messages are refused.
+func (j *Journal) messageSpace() int64 {
+	return j.freeBytes + j.cur.Size - j.curOff - j.capacity/ledgerReserveDivisor
 }
 
-// growBehind tells that the room for messages goes faster than its replacement comes: the file should be ready when half
-// of the room that there was is left. Then zeroing goes on unpaced: slower commits are better than refused ones.
-func (j *Journal) growBehind() bool {
+// growthLagging reports whether messages use up space faster than the new file is zeroed. The file should be ready by
+// the time half of the initial space is used. If it lags, zeroing runs unpaced: slow commits are better than refused
+// ones.
+func (j *Journal) growthLagging() bool {
 	g := &j.grow
-	used := g.room - j.messageRoom()
-	return g.room <= 0 || 2*float64(used)*float64(g.maker.file.Size) > float64(g.maker.zeroed)*float64(g.room)
+	used := g.initialSpace - j.messageSpace()
+	return g.initialSpace <= 0 || 2*float64(used)*float64(g.maker.file.Size) > float64(g.maker.zeroed)*float64(g.initialSpace)
 }
 
-// Step does what is due besides the commits: it writes the mark file when the journal has been quiet for 10 ms, and makes
-// further files when messages are about to run out of room. now is the owner's monotonic clock. It returns the
-// instant, on the same clock, at which it wants to be called again, or Never; it also wants a call after every Poll that
-// completed something.
+// Step does the journal's background work: it writes the mark after 10 ms without a write, adds files when the space
+// for messages runs low, and prepares and removes run files. now is the owner's monotonic clock. Step returns the time
+// at which to call it again, or Never. It must also be called after every Poll that completed an operation.
 func (j *Journal) Step(now time.Duration) (next time.Duration) {
 	if j.err != nil {
 		return Never
@@ -267,7 +270,7 @@ func (j *Journal) Step(now time.Duration) (next time.Duration) {
 // abandon makes the remaining steps clean up, unless the file is made already.
 func (m *fileMaker) abandon() {
 	switch {
-	case m.ended() || m.state > makeDone:
+	case m.finished() || m.state > makeDone:
 	case m.file.fd < 0:
 		m.err, m.state = errClosed, makeFailed
 		m.slab.Release()

@@ -33,8 +33,8 @@ func smallJournal(pool *ring.Pool) JournalOptions {
 	}
 }
 
-// got is a record as a test remembers it.
-type got struct {
+// testRecordInfo is what a test remembers of a record, to compare with what recovery replays.
+type testRecordInfo struct {
 	round  format.RoundNumber
 	stream format.StreamID
 	seq    format.Sequence
@@ -42,8 +42,8 @@ type got struct {
 }
 
 // roundRecords returns the records of a round.
-func roundRecords(r *Round) []got {
-	var list []got
+func roundRecords(r *Round) []testRecordInfo {
+	var list []testRecordInfo
 	var rec format.Record
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -53,7 +53,7 @@ func roundRecords(r *Round) []got {
 			if rec.Sequence != e.First+format.Sequence(k) {
 				panic("sequence of a record disagrees with its entry")
 			}
-			list = append(list, got{r.Number, e.Stream, rec.Sequence, string(rec.Value)})
+			list = append(list, testRecordInfo{r.Number, e.Stream, rec.Sequence, string(rec.Value)})
 		}
 		if len(b) != 0 {
 			panic("an entry has more bytes than its records")
@@ -63,7 +63,7 @@ func roundRecords(r *Round) []got {
 }
 
 // openJournal recovers the journal on a disk and returns what it delivered.
-func openJournal(t testing.TB, d *simdisk.Disk, opts JournalOptions, from format.RoundNumber) (*Journal, *Recovery, []got) {
+func openJournal(t testing.TB, d *simdisk.Disk, opts JournalOptions, from format.RoundNumber) (*Journal, *Recovery, []testRecordInfo) {
 	t.Helper()
 	j, rec, list, err := tryJournal(d, opts, from)
 	if err != nil {
@@ -72,8 +72,8 @@ func openJournal(t testing.TB, d *simdisk.Disk, opts JournalOptions, from format
 	return j, rec, list
 }
 
-func tryJournal(d *simdisk.Disk, opts JournalOptions, from format.RoundNumber) (*Journal, *Recovery, []got, error) {
-	var list []got
+func tryJournal(d *simdisk.Disk, opts JournalOptions, from format.RoundNumber) (*Journal, *Recovery, []testRecordInfo, error) {
+	var list []testRecordInfo
 	next := format.RoundNumber(0)
 	j, rec, err := Recover(d, opts, Replay{From: from, Round: func(r *Round) error {
 		if next != 0 && r.Number != next {
@@ -92,8 +92,8 @@ type writer struct {
 	d       *simdisk.Disk
 	j       *Journal
 	next    map[format.StreamID]format.Sequence
-	sealed  []got
-	flushed []got
+	sealed  []testRecordInfo
+	flushed []testRecordInfo
 	failed  []error
 }
 
@@ -118,7 +118,7 @@ func (w *writer) append(s format.StreamID, n int) error {
 		return err
 	}
 	w.next[s] = seq
-	w.sealed = append(w.sealed, got{w.j.NextRound(), s, seq, string(rec.Value)})
+	w.sealed = append(w.sealed, testRecordInfo{w.j.NextRound(), s, seq, string(rec.Value)})
 	return nil
 }
 

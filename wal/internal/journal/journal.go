@@ -19,7 +19,7 @@ import (
 const (
 	// DefaultFileBytes is the size of a journal file.
 	DefaultFileBytes = 64 << 20
-	// DefaultMinFiles and DefaultMaxFiles bound the number of a journal's files: made at creation, grown on demand.
+	// DefaultMinFiles is how many files a new journal has, and DefaultMaxFiles how many it may grow to.
 	DefaultMinFiles = 2
 	DefaultMaxFiles = 8
 	// DefaultMaxRoundBytes is the largest round of more than one record.
@@ -27,9 +27,9 @@ const (
 	// DefaultMaxInFlight is how many rounds are at the device at once. A second one was measured to gain 10 % at 1 KiB,
 	// nothing at 100 B, and to cost latency at low rates.
 	DefaultMaxInFlight = 1
-	// DefaultInlineRoundBytes is the size up to which a round that is alone is written by the owner's own system call.
+	// DefaultInlineRoundBytes is the default of JournalOptions.InlineRoundBytes.
 	DefaultInlineRoundBytes = 64 << 10
-	// DefaultZeroBytesPerSec paces the zeroing of further files beside the commits.
+	// DefaultZeroBytesPerSec limits how fast new files are filled with zeros, since that competes with commits.
 	DefaultZeroBytesPerSec = 100 << 20
 
 	// MaxJournalFiles and MaxRoundsInFlight bound the options.
@@ -38,14 +38,14 @@ const (
 
 	// maxRoundLen bounds a round in bytes: one record of the largest size, with room for its headers.
 	maxRoundLen = 17 << 20
-	// reserveDivisor: the last quarter of the journal is for ledger and metadata.
-	reserveDivisor = 4
-	// startDivisor: the last 128th of it, or a block, is for START rounds, and those that have nothing but a position, of a journal that
-	// can't grow.
-	startDivisor = 128
+	// ledgerReserveDivisor reserves the last quarter of the journal for ledger and metadata records.
+	ledgerReserveDivisor = 4
+	// startReserveDivisor reserves the last 128th, and at least a block, for START rounds and rounds that hold only a
+	// log position. A node can then start and be elected even if its journal cannot grow.
+	startReserveDivisor = 128
 )
 
-// Never is the time that a state machine's Step returns when nothing but a completion or a call will give it work.
+// Never is what a state machine's Step returns if it needs no timer: only a completion or a call can give it work.
 const Never = time.Duration(math.MaxInt64)
 
 // ErrRecordTooLarge means that a record fits no round of any journal: its key or value is beyond the format's limits.
@@ -59,15 +59,16 @@ type JournalOptions struct {
 	ID int
 	// FileBytes is the size in bytes of new files, a multiple of ring.BlockSize. Existing files keep theirs.
 	FileBytes int64
-	// MinFiles files are made at creation; on demand they become up to MaxFiles, and more where a record would never fit those.
+	// MinFiles files are created at first. The journal grows on demand to MaxFiles, and beyond that only for a record
+	// that would otherwise never fit.
 	MinFiles, MaxFiles int
 	// MaxRoundBytes bounds a round in bytes, a multiple of ring.BlockSize; a record that is larger by itself makes a
 	// larger round.
 	MaxRoundBytes int
 	// MaxInFlight is how many rounds may be at the device at once.
 	MaxInFlight int
-	// InlineRoundBytes is the size up to which a round that is alone at the device is written inside the disk's next Poll
-	// or Wait (ring.Op.Inline); negative: never.
+	// InlineRoundBytes is the largest write that is done synchronously, inside the disk's next Poll or Wait, if no
+	// earlier round is in flight (see ring.Op.Inline). A negative value disables inline writes.
 	InlineRoundBytes int
 	// ZeroBytesPerSec paces the preparation of further files.
 	ZeroBytesPerSec int64
@@ -79,8 +80,7 @@ type JournalOptions struct {
 	Pool *ring.Pool
 	// Logger gets what an operator should know; nil means slog.Default().
 	Logger *slog.Logger
-	// Random draws the keys of files and the random number of each start; nil means the system's generator. The
-	// simulator sets it.
+	// Random generates the files' keys and each start's nonce; nil means crypto/rand. The simulator sets it.
 	Random func() uint64
 }
 
@@ -134,67 +134,69 @@ func (o JournalOptions) withDefaults() (JournalOptions, error) {
 // Journal is a shard's commit log: what is appended to it is durable once its round is flushed. All methods must be
 // called on the goroutine that owns the journal and its disk; completions arrive inside that disk's Poll.
 //
-// A caller appends records until it wants them durable (or gets ErrRoundFull), then seals the round, and goes on
-// appending to the next one while the first is at the device. OnFlushed's function hears of every sealed round, in
-// order, exactly once.
+// A caller appends records to the unsealed ("gathering") round until it wants them durable or gets ErrRoundFull. It
+// then seals the round, and can fill the next one while the first is being written. The OnFlushed callback is called
+// exactly once for every sealed round, in order.
 type Journal struct {
 	opts   JournalOptions
 	disk   diskio.Disk
 	rounds roundPool
 
+	// epoch and nonce identify this start in every round that it writes.
 	epoch     format.Epoch
 	nonce     uint64
-	next      format.RoundNumber
+	nextRound format.RoundNumber
 	lastSum   uint64
 	flushed   format.RoundNumber
 	committed format.RoundNumber
 	trimmed   format.RoundNumber
 	onFlushed func(*Round, error)
 
-	// gather is the open round, nil while nothing is gathered; arena is the slab it is cut from, used up to arenaOff. usual is the size of
-	// the round before, which the next one probably has as well.
-	gather   *Round
-	arena    *ring.Slab
-	arenaOff int
-	usual    int
+	// gathering is the unsealed round, or nil. Unless it is oversized, its buffer is part of arena, a slab that is used
+	// up to arenaOff. lastRoundBytes is the size of the previous round in the arena, and the estimate for the next one.
+	gathering      *Round
+	arena          *ring.Slab
+	arenaOff       int
+	lastRoundBytes int
 
-	// stampRoom is what every round keeps free for its position: stampLen, or 0 on a node on its own.
-	stampRoom int
+	// stampReserve is the space that every round keeps for its log position: stampLen, or 0 on a standalone broker.
+	stampReserve int
 
-	// flight holds the sealed rounds that are not flushed, oldest first. The last ones, as many as waiting says, have
-	// not gone to the device yet. coupled is the first round of the last write among them.
-	flight      []*Round
-	flightBytes int
-	waiting     int
-	coupled     *Round
+	// unflushed holds the sealed rounds that are not durable yet, oldest first. The last numQueued of them have not
+	// been submitted. lastWriteHead is the first round of the last queued write, which later rounds may join.
+	unflushed      []*Round
+	unflushedBytes int
+	numQueued      int
+	lastWriteHead  *Round
 	// See Couple, SetSlow and SetClock.
-	coupling, slow bool
-	now            func() time.Duration
-	// broken: a round could not be made durable, so none after it counts.
-	broken bool
-	err    error
+	coupling, slowDevice bool
+	now                  func() time.Duration
+	// roundFailed is set once a round could not be made durable. No later round is reported durable.
+	roundFailed bool
+	err         error
 
-	// cur is being written at curOff. full holds what was written before, oldest first, free what can be written
-	// next, in that order.
-	cur        *File
-	curOff     int64
-	full, free []*File
-	freeBytes  int64
-	capacity   int64
-	// refused is the size of the largest round that was refused for want of room since it was last known that trimming makes some.
-	refused int64
+	// cur is the file being written, at curOff. fullFiles holds the earlier files, oldest first, and freeFiles those
+	// available for writing, in order of use.
+	cur                  *File
+	curOff               int64
+	fullFiles, freeFiles []*File
+	freeBytes            int64
+	capacity             int64
+	// largestRefused is the size of the largest round refused for lack of space. needsFileForRefused resets it if
+	// trimming would free enough.
+	largestRefused int64
 
-	// lastFile is the highest number that a file has.
-	lastFile uint32
-	// newest heads the list of all files, for Scrubs.
-	newest atomic.Pointer[File]
+	// lastFileNumber is the highest file number in use.
+	lastFileNumber uint32
+	// newestFile heads the linked list of all files, which Scrubs reads from other goroutines.
+	newestFile atomic.Pointer[File]
 
 	mark markWriter
 	grow grower
 	runs splitter
 }
 
-// fail makes the first error sticky.
+// fail records the first I/O error, after which the journal refuses all writes.
 func (j *Journal) fail(op, path string, err error) {
 	if j.err != nil {
 		return
@@ -206,13 +208,13 @@ func (j *Journal) fail(op, path string, err error) {
 // Err returns the sticky error, a *FailedError, or nil.
 func (j *Journal) Err() error { return j.err }
 
-// SetDisk makes the journal use another disk from now on: recovery runs on a disk that can be waited for, the shard then
-// takes the journal over on its own. Nothing may be in flight.
+// SetDisk switches the journal to another disk. Recovery runs on a disk that can block, and the shard then moves the
+// journal to its own. No operation may be in flight.
 func (j *Journal) SetDisk(d diskio.Disk) { j.disk = d }
 
-// OnFlushed sets the function that hears of every sealed round, inside the disk's Poll, in the order of their numbers:
-// with err nil once the round and all before it are durable, otherwise with the journal's sticky error, which all later
-// rounds get too. f gets a reference and must Release the round. It may call the journal's methods.
+// OnFlushed sets the callback for sealed rounds. It runs inside the disk's Poll, in round order. err is nil if the
+// round and all earlier ones are durable. Otherwise it is the journal's sticky error, which all later rounds get too. f
+// receives a reference and must Release the round. It may call the journal's methods.
 func (j *Journal) OnFlushed(f func(r *Round, err error)) { j.onFlushed = f }
 
 // Epoch returns the epoch that this start opened.
@@ -228,27 +230,28 @@ func (j *Journal) SetCommitted(n format.RoundNumber) {
 }
 
 // NextRound returns the number that the gathering round will get.
-func (j *Journal) NextRound() format.RoundNumber { return j.next }
+func (j *Journal) NextRound() format.RoundNumber { return j.nextRound }
 
 // InFlight returns how many rounds are at the device or wait for it.
-func (j *Journal) InFlight() int { return len(j.flight) }
+func (j *Journal) InFlight() int { return len(j.unflushed) }
 
 // Gathered returns how many records and bytes (headers included) the gathering round has.
 func (j *Journal) Gathered() (records, bytes int) {
-	if j.gather == nil {
+	if j.gathering == nil {
 		return 0, 0
 	}
-	return j.gather.records, j.gather.size
+	return j.gathering.records, j.gathering.size
 }
 
-// GatheredRecords returns the first run of a stream's records in the gathering round, or nil. It is valid until the round is sealed or discarded.
+// GatheredRecords returns the first run of a stream's records in the gathering round, or nil. It is valid until the
+// round is sealed or discarded.
 func (j *Journal) GatheredRecords(s format.StreamID) []byte {
-	if j.gather == nil {
+	if j.gathering == nil {
 		return nil
 	}
-	for i := range j.gather.Entries {
-		if e := &j.gather.Entries[i]; e.Stream == s {
-			return j.gather.Data(e)
+	for i := range j.gathering.Entries {
+		if e := &j.gathering.Entries[i]; e.Stream == s {
+			return j.gathering.Data(e)
 		}
 	}
 	return nil
@@ -256,17 +259,17 @@ func (j *Journal) GatheredRecords(s format.StreamID) []byte {
 
 // GatheredMessages tells whether the gathering round has messages, not only ledger and metadata.
 func (j *Journal) GatheredMessages() bool {
-	return j.gather != nil && slices.ContainsFunc(j.gather.Entries, func(e format.Entry) bool { return e.Stream.Kind == format.Messages })
+	return j.gathering != nil && slices.ContainsFunc(j.gathering.Entries, func(e format.Entry) bool { return e.Stream.Kind == format.Messages })
 }
 
-// CanSeal tells whether Seal would send a round: something is gathered, the device takes another round, nothing failed.
+// CanSeal reports whether Seal would succeed: a round is gathering, the journal is not Busy, and no write has failed.
 func (j *Journal) CanSeal() bool {
-	return j.gather != nil && !j.Busy() && j.err == nil
+	return j.gathering != nil && !j.Busy() && j.err == nil
 }
 
-// Idle tells that no operation of the journal is at the disk.
+// Idle reports whether the journal has no disk operation outstanding.
 func (j *Journal) Idle() bool {
-	return len(j.flight) == 0 && !j.mark.busy && !j.grow.busy() && !j.runs.files.busy
+	return len(j.unflushed) == 0 && !j.mark.busy && !j.grow.busy() && !j.runs.files.busy
 }
 
 // RunFileBytes returns the bytes that are allocated to run files, which Usage does not count.

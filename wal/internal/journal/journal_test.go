@@ -103,7 +103,8 @@ func TestJournal_RoundsCountInOrderWhateverTheDeviceDoes(t *testing.T) {
 	}
 }
 
-// Rounds that wait for the device together take one write and one flush, and count in their order. A round that lies elsewhere takes another.
+// Rounds that wait for the device together take one write and one flush, and count in their order. A round that lies
+// elsewhere takes another.
 func TestJournal_CoupledRoundsAreOneWrite(t *testing.T) {
 	d := simdisk.New(simdisk.Options{})
 	opts := smallJournal(waltest.Pool(t))
@@ -186,7 +187,7 @@ func TestJournal_FullLeavesTheReserveToLedgerAndMetadata(t *testing.T) {
 	if err := w.append(testStreams[3], 10); !errors.Is(err, format.ErrJournalFull) {
 		t.Fatalf("append to a journal with one free block: %v", err)
 	}
-	// It opens: on a full disk, and behind that in a file that is made for the START round.
+	// It opens: on a full disk, and after that in a file that is made for the START round.
 	d2 := d.Crash(nil)
 	d2.Inject(simdisk.Fault{Kind: ring.Allocate, Err: syscall.ENOSPC})
 	for range 2 {
@@ -287,7 +288,7 @@ func TestJournal_TakesARecordThatNoFileHolds(t *testing.T) {
 	j.releaseMemory()
 }
 
-// A disk that gives one read other bytes than those that are there takes no round away.
+// One read that returns wrong bytes must not lose a round.
 func TestRecoverJournal_OneWrongReadCutsNothingOff(t *testing.T) {
 	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
@@ -438,7 +439,7 @@ func TestJournal_MarkIsWrittenWhenQuiet(t *testing.T) {
 	j, _, _ := openJournal(t, d, smallJournal(pool), 0)
 	w := newWriter(t, d, j)
 	w.round(10, testStreams[0])
-	if next := j.Step(time.Second); next != time.Second+markQuiet || d.InFlight() != 0 {
+	if next := j.Step(time.Second); next != time.Second+markIdleDelay || d.InFlight() != 0 {
 		t.Fatalf("Step at 1 s: next %v, %d in flight", next, d.InFlight())
 	}
 	w.round(10, testStreams[0])
@@ -465,7 +466,7 @@ func TestJournal_MarkIsWrittenWhenQuiet(t *testing.T) {
 	w.round(10, testStreams[0])
 	d.Inject(simdisk.Fault{Kind: ring.WriteSync, Path: MarkName, Err: syscall.EIO})
 	j.Step(time.Minute)
-	j.Step(time.Minute + markQuiet)
+	j.Step(time.Minute + markIdleDelay)
 	d.Poll()
 	if !errors.Is(j.Err(), syscall.EIO) {
 		t.Fatalf("Err() after the mark could not be written: %v", j.Err())
@@ -489,22 +490,22 @@ func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 			}
 		}
 	}
-	for j.messageRoom() >= 120<<10/growDivisor {
+	for j.messageSpace() >= 120<<10/growDivisor {
 		if j.Step(now); j.grow.maker != nil {
 			t.Fatal("another file is made though there is room")
 		}
 		w.round(3000, testStreams[2])
 	}
 	j.HoldGrowth(true)
-	if settle(); j.grow.maker != nil || j.files() != 2 {
+	if settle(); j.grow.maker != nil || j.fileCount() != 2 {
 		t.Fatal("another file is made though the journal was told not to grow")
 	}
 	j.HoldGrowth(false)
 	d.SetCapacity(d.Used() + 10<<10)
 	settle()
-	now += markQuiet
-	if next := settle(); next != growRetry {
-		t.Fatalf("after a failed attempt Step wants to be called at %v, not %v", next, growRetry)
+	now += markIdleDelay
+	if next := settle(); next != growRetryDelay {
+		t.Fatalf("after a failed attempt Step wants to be called at %v, not %v", next, growRetryDelay)
 	}
 	if j.Err() != nil {
 		t.Fatalf("no space for a further file failed the journal: %v", j.Err())
@@ -514,16 +515,16 @@ func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 	}
 	w.round(10, testStreams[2])
 	d.SetCapacity(0)
-	now += growRetry
+	now += growRetryDelay
 	settle()
-	if _, capacity := j.Usage(); capacity != 3*60<<10 || len(j.free) != 1 {
-		t.Fatalf("capacity %d, %d free files", capacity, len(j.free))
+	if _, capacity := j.Usage(); capacity != 3*60<<10 || len(j.freeFiles) != 1 {
+		t.Fatalf("capacity %d, %d free files", capacity, len(j.freeFiles))
 	}
-	for len(j.free) > 0 || j.messageRoom() > 0 {
+	for len(j.freeFiles) > 0 || j.messageSpace() > 0 {
 		w.round(10000, testStreams[2])
 	}
 	settle()
-	if now += growRetry; settle() != Never {
+	if now += growRetryDelay; settle() != Never {
 		t.Error("a journal with all its files wants another")
 	}
 	w.close()
@@ -534,8 +535,8 @@ func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 	j2.releaseMemory()
 }
 
-// TestJournal_LargeRecordsAlwaysFindRoomAgain: where a record has no place even once everything is trimmed, another file is made for it,
-// and no more of them than that takes.
+// TestJournal_LargeRecordsAlwaysFindRoomAgain: where a record has no place even once everything is trimmed, another
+// file is made for it, and no more of them than that takes.
 func TestJournal_LargeRecordsAlwaysFindRoomAgain(t *testing.T) {
 	for _, c := range []struct {
 		name          string
@@ -576,8 +577,8 @@ func TestJournal_LargeRecordsAlwaysFindRoomAgain(t *testing.T) {
 				}
 				w.round(0)
 			}
-			if j.files() != c.want {
-				t.Errorf("%d files, want %d", j.files(), c.want)
+			if j.fileCount() != c.want {
+				t.Errorf("%d files, want %d", j.fileCount(), c.want)
 			}
 			w.close()
 			j, _, list := openJournal(t, d.Crash(nil), opts, j.trimmed)
@@ -597,7 +598,7 @@ func TestJournal_ZeroesAtItsPaceUnlessRoomRunsOut(t *testing.T) {
 	opts.FileBytes, opts.MaxRoundBytes, opts.ZeroBytesPerSec, opts.MaxFiles = 16*zeroChunk, 64<<10, zeroChunk, 3
 	j, _, _ := openJournal(t, d, opts, 0)
 	w := newWriter(t, d, j)
-	for j.messageRoom() >= 2*(16*zeroChunk-FileHeaderLen)/growDivisor {
+	for j.messageSpace() >= 2*(16*zeroChunk-FileHeaderLen)/growDivisor {
 		w.round(60<<10, testStreams[2])
 	}
 	now := time.Duration(0)
@@ -616,14 +617,14 @@ func TestJournal_ZeroesAtItsPaceUnlessRoomRunsOut(t *testing.T) {
 	if z := j.grow.maker.zeroed; z < 5*zeroChunk || z > 7*zeroChunk {
 		t.Fatalf("%d chunks were zeroed in 5 s at a pace of one per second", z/zeroChunk)
 	}
-	for j.messageRoom() > 0 {
+	for j.messageSpace() > 0 {
 		w.round(60<<10, testStreams[2])
 	}
 	for range 100 {
 		j.Step(now)
 		d.Poll()
 	}
-	if j.files() != 3 {
+	if j.fileCount() != 3 {
 		t.Fatalf("the room ran out and the file wasn't made in time")
 	}
 	w.close()
@@ -776,10 +777,10 @@ func TestJournal_RunsOnARealRing(t *testing.T) {
 	opts := smallJournal(pool)
 	opts.Dir = path.Join(t.TempDir(), "data", "journal", "0")
 	opts.FileBytes, opts.MaxRoundBytes, opts.MaxFiles = 4<<20, 1<<20, 3
-	var sealed []got
+	var sealed []testRecordInfo
 	for start := range 3 {
 		d := ringWaiter{rg}
-		var list []got
+		var list []testRecordInfo
 		j, rec, err := Recover(d, opts, Replay{Round: func(r *Round) error {
 			list = append(list, roundRecords(r)...)
 			return nil

@@ -8,49 +8,50 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// markQuiet is how long no round must have been written before the mark is: under load the next round's header says the
-// same at no cost.
-const markQuiet = 10 * time.Millisecond
+// markIdleDelay is how long the journal must be idle before the mark is written. Under load, the Flushed field of the
+// next round records the same fact at no cost.
+const markIdleDelay = 10 * time.Millisecond
 
-// markWriter keeps the mark file: how far the journal was flushed, written when it falls quiet.
+// markWriter maintains the mark file, which records the newest durable round. No later round proves that the last round
+// before a pause was durable. Without the mark, recovery would take damage to it for a torn tail.
 type markWriter struct {
 	fd   int
 	path string
 	slab *ring.Slab
 	op   ring.Op
 	busy bool
-	// last is what the newest slot says, pending what is being written.
-	last, pending Mark
-	// sum is the checksum of the newest flushed round.
-	sum uint64
-	// seen is the newest flushed round that Step knew, since when.
-	seen  format.RoundNumber
-	since time.Duration
+	// written is the content of the newest slot, and pending is the mark being written.
+	written, pending Mark
+	// flushedSum is the checksum of the newest flushed round.
+	flushedSum uint64
+	// seenRound is the newest flushed round that Step has seen, and idleSince is when Step last saw activity.
+	seenRound format.RoundNumber
+	idleSince time.Duration
 }
 
 func markPath(dir string) string { return filepath.Join(dir, MarkName) }
 
-// stepMark writes the mark when the journal has been quiet long enough.
+// stepMark writes the mark once the journal has been idle long enough. It returns when to call it again.
 func (j *Journal) stepMark(now time.Duration) time.Duration {
 	m := &j.mark
-	if m.seen != j.flushed || len(j.flight) > 0 || j.gather != nil {
-		m.seen, m.since = j.flushed, now
+	if m.seenRound != j.flushed || len(j.unflushed) > 0 || j.gathering != nil {
+		m.seenRound, m.idleSince = j.flushed, now
 	}
-	if m.busy || j.flushed == m.last.Round {
+	if m.busy || j.flushed == m.written.Round {
 		return Never
 	}
-	if due := m.since + markQuiet; now < due {
+	if due := m.idleSince + markIdleDelay; now < due {
 		return due
 	}
 	j.writeMark()
 	return Never
 }
 
-// writeMark submits the write of the slot that doesn't hold the newest mark, so that a torn write costs nothing.
+// writeMark submits a write to the older of the two slots, so that the previous mark survives if the write is torn.
 func (j *Journal) writeMark() {
 	m := &j.mark
 	m.pending = Mark{
-		Generation: m.last.Generation + 1, Round: j.flushed, Epoch: j.epoch, Sum: m.sum, Nonce: j.nonce,
+		Generation: m.written.Generation + 1, Round: j.flushed, Epoch: j.epoch, Sum: m.flushedSum, Nonce: j.nonce,
 	}
 	b := m.slab.Bytes()[:MarkSlotLen]
 	PutMark(b, j.opts.ID, &m.pending)
@@ -67,5 +68,5 @@ func (j *Journal) markWritten(op *ring.Op) {
 		j.fail("write mark to", m.path, op.Err)
 		return
 	}
-	m.last = m.pending
+	m.written = m.pending
 }

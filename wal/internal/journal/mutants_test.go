@@ -23,8 +23,9 @@ func TestMain(m *testing.M) {
 // simulated are the tests that cut the power at every step, and at random.
 const simulated = "RandomCrashes|RandomLives|PowerCuts"
 
-// mutants are deliberate faults in the journal, each with what it is about, the tests that have to find it, and what the failure
-// that speaks of it says. No simulated power cut shows the recycled file so far, only a script that looks at the files in use.
+// mutants lists deliberate faults in the journal: the name, a description, the tests that must catch it, and a pattern
+// that their failure must match. No simulated power cut catches the recycled file so far, only a test that checks which
+// files are in use.
 var mutants = []struct{ name, what, tests, by string }{
 	{"chain-ignored", "recovery doesn't look whether a round chains to the one before", simulated, `recovered`},
 	{"newest-file-recycled", "the journal file with the newest durable round is written again", "Journal_", `newest durable round`},

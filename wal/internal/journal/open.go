@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// openMark reads the mark file, or makes it where it is missing.
+// openMark reads the newest valid slot of the mark file, or creates the file if it is missing.
 func (rc *recoverer) openMark() error {
 	m := &rc.j.mark
 	m.op.Done = rc.j.markWritten
@@ -23,21 +23,21 @@ func (rc *recoverer) openMark() error {
 	op, err := rc.io.Run(ring.Op{Kind: ring.Open, Path: m.path, Flags: ring.Direct})
 	if diskio.NotExist(err) {
 		rc.result.MarkLost = true
-		return rc.makeMark(b)
+		return rc.createMarkFile(b)
 	}
 	if err != nil {
 		return err
 	}
 	m.fd = op.FD
-	var was []byte
-	for range 3 { // until the disk has said the same twice, as in roundReader.sure
+	var previous []byte
+	for range 3 { // until two reads agree, as in roundReader.readConfirmed
 		if op, err = rc.io.Run(ring.Op{Kind: ring.Read, FD: m.fd, Buf: b}); err != nil {
 			return err
 		}
-		if was != nil && bytes.Equal(was, b[:op.N]) {
+		if previous != nil && bytes.Equal(previous, b[:op.N]) {
 			break
 		}
-		was = append(was[:0], b[:op.N]...)
+		previous = append(previous[:0], b[:op.N]...)
 	}
 	readable := false
 	for slot := range op.N / MarkSlotLen {
@@ -48,15 +48,16 @@ func (rc *recoverer) openMark() error {
 		if ok && v.Generation >= rc.mark.Generation {
 			rc.mark = v
 		}
+		// A slot of zeros has never been written, which is not damage.
 		readable = readable || ok || format.AllZero(b[slot*MarkSlotLen:][:MarkSlotLen])
 	}
 	rc.result.MarkLost = !readable
-	m.last = rc.mark
+	m.written = rc.mark
 	return nil
 }
 
-// makeMark makes an empty mark file: complete and flushed before it gets its name.
-func (rc *recoverer) makeMark(b []byte) error {
+// createMarkFile creates an empty mark file. It is written and flushed under a temporary name, and then renamed.
+func (rc *recoverer) createMarkFile(b []byte) error {
 	m := &rc.j.mark
 	tmp := m.path + format.TmpSuffix
 	op, err := rc.io.Run(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.Direct | ring.InPlace})
@@ -78,19 +79,19 @@ func (rc *recoverer) makeMark(b []byte) error {
 	return nil
 }
 
-// openEpoch readies the journal for appends behind the tail: what was read is made durable, what was refused is wiped,
-// and the START round of the new epoch is written.
+// openEpoch prepares the journal for appends after the tail. It makes the replayed rounds durable, erases discarded
+// ones, and writes the START round of the new epoch.
 func (rc *recoverer) openEpoch() error {
-	if err := rc.settle(); err != nil {
+	if err := rc.flushRecovered(); err != nil {
 		return err
 	}
-	if err := rc.wipe(); err != nil {
+	if err := rc.eraseDiscardedRounds(); err != nil {
 		return err
 	}
 	for len(rc.files) < rc.opts.MinFiles {
 		err := rc.makeFile()
 		if len(rc.files) > 0 && diskio.NoSpace(err) {
-			// The journal makes what it needs when there is space.
+			// The journal adds files later, when there is space.
 			rc.opts.Logger.Warn("disk full; starting with fewer journal files", logevent.JournalGrowFailed.Attr(), "files", len(rc.files), "err", err)
 			break
 		}
@@ -101,31 +102,32 @@ func (rc *recoverer) openEpoch() error {
 	j, t := rc.j, &rc.tail
 	if t.file == nil {
 		t.file, t.off = rc.files[0], FileHeaderLen
-		rc.chain = append(rc.chain, t.file)
+		rc.chainFiles = append(rc.chainFiles, t.file)
 	}
-	if t.off == t.file.Size && len(rc.chain) == len(rc.files) {
-		// Every file is full to its end. One more than MaxFiles, for a block, is better than not to start.
+	if t.off == t.file.Size && len(rc.chainFiles) == len(rc.files) {
+		// The START round needs one block and every file is full. Exceeding MaxFiles is better than failing to start.
 		if err := rc.makeFile(); err != nil {
 			return err
 		}
 	}
-	j.full = slices.Clone(rc.chain[:len(rc.chain)-1])
+	j.fullFiles = slices.Clone(rc.chainFiles[:len(rc.chainFiles)-1])
 	j.cur, j.curOff = t.file, t.off
 	for _, f := range rc.files {
-		if !slices.Contains(rc.chain, f) {
-			j.free = append(j.free, f)
-			j.freeBytes += f.payload()
+		if !slices.Contains(rc.chainFiles, f) {
+			j.freeFiles = append(j.freeFiles, f)
+			j.freeBytes += f.usableBytes()
 		}
 	}
-	// Those without a round come first, then the oldest ones: without a checkpoint table a start needs what is left to be one chain.
-	slices.SortStableFunc(j.free, func(a, b *File) int { return cmp.Compare(rc.firsts[a].Number, rc.firsts[b].Number) })
+	// Reuse empty files first, then the oldest. The remaining rounds then always form one chain, which a recovery
+	// without the checkpoint table needs.
+	slices.SortStableFunc(j.freeFiles, func(a, b *File) int { return cmp.Compare(rc.firstRounds[a].Number, rc.firstRounds[b].Number) })
 	j.epoch, j.nonce = t.epoch+1, rc.opts.Random()
-	j.next, j.lastSum = t.number+1, t.sum
-	first := j.next
+	j.nextRound, j.lastSum = t.number+1, t.sum
+	first := j.nextRound
 	if t.off > FileHeaderLen {
-		first = rc.firsts[t.file].Number
+		first = rc.firstRounds[t.file].Number
 	}
-	j.cur.first.Store(uint64(first))
+	j.cur.firstRound.Store(uint64(first))
 	j.flushed, j.committed, j.trimmed = t.number, t.number, rc.From
 	if rc.Committed != nil {
 		j.committed = min(rc.Committed(), t.number)
@@ -135,13 +137,13 @@ func (rc *recoverer) openEpoch() error {
 	return rc.writeStart()
 }
 
-// settle flushes the files that were read, and the names of all of them. A round may have been read that no flush ever
-// covered, a file found under a name that isn't durable: a killed process leaves its last writes in a cache, and the START
-// round's own flush covers only itself on some devices.
-func (rc *recoverer) settle() error {
+// flushRecovered flushes the files that were read and their directory. A killed process leaves its last writes in a
+// cache, so recovery may have read a round, or a file name, that is not durable yet. Flushing the START round is not
+// enough: on some devices that covers only its own write.
+func (rc *recoverer) flushRecovered() error {
 	keep := 1
-	if len(rc.firsts) == 0 || rc.tail.number < rc.runs.removed() {
-		keep = 0 // the numbers that it speaks of are given out again
+	if len(rc.firstRounds) == 0 || rc.tail.number < rc.runs.removedUpTo() {
+		keep = 0 // the record covers round numbers that are about to be reused
 	}
 	if err := rc.runs.forgetRemovals(keep); err != nil {
 		return err
@@ -152,7 +154,7 @@ func (rc *recoverer) settle() error {
 	if _, err := rc.io.Run(ring.Op{Kind: ring.SyncDir, Path: rc.opts.Dir}); err != nil {
 		return &format.FailedError{Op: "flush directory", Path: rc.opts.Dir, Err: err}
 	}
-	for _, f := range rc.chain {
+	for _, f := range rc.chainFiles {
 		if _, err := rc.io.Run(ring.Op{Kind: ring.Sync, FD: f.fd}); err != nil {
 			return &format.FailedError{Op: "flush", Path: f.path, Err: err}
 		}
@@ -160,12 +162,12 @@ func (rc *recoverer) settle() error {
 	return nil
 }
 
-// wipe overwrites first rounds that are newer than the tail: they were in flight behind a round that was torn, and were
-// refused. Left alone, one could later pass for the place to start reading at.
-func (rc *recoverer) wipe() error {
+// eraseDiscardedRounds zeroes the first block of each file's first round if that round is newer than the tail. Such a
+// round follows a torn or corrupt one and is not part of the chain, but a later findStart could choose it.
+func (rc *recoverer) eraseDiscardedRounds() error {
 	var slab *ring.Slab
 	for _, f := range rc.files {
-		if h, ok := rc.firsts[f]; !ok || h.Number <= rc.tail.number {
+		if h, ok := rc.firstRounds[f]; !ok || h.Number <= rc.tail.number {
 			continue
 		}
 		if slab == nil {
@@ -179,18 +181,18 @@ func (rc *recoverer) wipe() error {
 		if _, err := rc.io.Run(op); err != nil {
 			return &format.FailedError{Op: "erase a discarded round in", Path: f.path, Err: err}
 		}
-		delete(rc.firsts, f)
+		delete(rc.firstRounds, f)
 	}
 	return nil
 }
 
-// makeFile makes one more file and waits for it.
+// makeFile creates one more journal file and waits until it is ready.
 func (rc *recoverer) makeFile() error {
-	m := newFileMaker(&rc.opts, rc.j.lastFile+1, rc.opts.FileBytes)
+	m := newFileMaker(&rc.opts, rc.j.lastFileNumber+1, rc.opts.FileBytes)
 	if m == nil {
 		return format.ErrNoMemory
 	}
-	for !m.ended() {
+	for !m.finished() {
 		m.step(rc.disk)
 		if err := rc.io.WaitFor(func() bool { return !m.busy }); err != nil {
 			return err
@@ -200,7 +202,7 @@ func (rc *recoverer) makeFile() error {
 		return fmt.Errorf("create journal file %s: %w", m.file.path, m.err)
 	}
 	rc.files = append(rc.files, m.file)
-	rc.j.adopt(m.file)
+	rc.j.registerFile(m.file)
 	return nil
 }
 
@@ -212,14 +214,14 @@ func (rc *recoverer) writeStart() error {
 		return format.ErrNoMemory
 	}
 	j.submit(r, true)
-	if err := rc.io.WaitFor(func() bool { return len(j.flight) == 0 }); err != nil {
+	if err := rc.io.WaitFor(func() bool { return len(j.unflushed) == 0 }); err != nil {
 		return err
 	}
 	return j.err
 }
 
-// abandon gives back what a recovery that failed holds.
-func (rc *recoverer) abandon() {
+// releaseOnFailure closes the files and frees the memory of a recovery that will not return a journal.
+func (rc *recoverer) releaseOnFailure() {
 	j := rc.j
 	for _, f := range rc.files {
 		_, _ = rc.io.Run(ring.Op{Kind: ring.Close, FD: f.fd})
@@ -230,14 +232,14 @@ func (rc *recoverer) abandon() {
 	j.releaseMemory()
 }
 
-// Close writes the mark and closes the journal's files, waiting on w, which must be the journal's disk. Everything must
-// be flushed: what is still gathering is dropped. Whoever holds rounds may keep them.
+// Close writes the mark and closes the journal's files, waiting on w, which must be the journal's disk. An unsealed
+// round is dropped, so the caller seals what it wants to keep. Retained rounds stay valid.
 func (j *Journal) Close(w diskio.Waiter) error {
 	io := diskio.NewBlocking(w)
 	if err := io.WaitFor(j.Idle); err != nil {
 		return err
 	}
-	if j.err == nil && j.flushed != j.mark.last.Round {
+	if j.err == nil && j.flushed != j.mark.written.Round {
 		j.writeMark()
 		if err := io.WaitFor(j.Idle); err != nil {
 			return err
@@ -245,20 +247,20 @@ func (j *Journal) Close(w diskio.Waiter) error {
 	}
 	if m := j.grow.maker; m != nil {
 		m.abandon()
-		for !m.ended() {
+		for !m.finished() {
 			m.step(w)
 			if err := io.WaitFor(j.Idle); err != nil {
 				return err
 			}
 		}
 		if m.state == makeDone {
-			j.free = append(j.free, m.file)
+			j.freeFiles = append(j.freeFiles, m.file)
 		}
 		j.grow.maker = nil
 	}
-	j.runs.stop(j.next - 1)
+	j.runs.stop(j.nextRound - 1)
 	err := cmp.Or(j.err, j.runs.files.close(w))
-	for _, f := range append(append(j.full, j.cur), j.free...) {
+	for _, f := range append(append(j.fullFiles, j.cur), j.freeFiles...) {
 		if _, cerr := io.Run(ring.Op{Kind: ring.Close, FD: f.fd}); err == nil {
 			err = cerr
 		}
@@ -274,9 +276,9 @@ func (j *Journal) Close(w diskio.Waiter) error {
 }
 
 func (j *Journal) releaseMemory() {
-	if j.gather != nil {
-		j.gather.Release()
-		j.gather = nil
+	if j.gathering != nil {
+		j.gathering.Release()
+		j.gathering = nil
 	}
 	j.dropArena()
 	if j.mark.slab != nil {

@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// In a cluster a journal is a replicated log, and every data round ends with one position record, in an entry of its own
-// of the stream Replica. Its header carries the round's place in the log: the index as sequence, the epoch under which its
-// leader appended it as leader_epoch; key, producer, timestamp and flags are zero. Its value has 16 bytes:
+// In a cluster a journal is a replicated log, and every data round ends with one position record, in an entry of its
+// own of the stream Replica. Its header carries the round's place in the log: the index as sequence, the epoch under
+// which its leader appended it as leader_epoch; key, producer, timestamp and flags are zero. Its value has 16 bytes:
 //
 //	 0        1         2    4            8               16
 //	+--------+---------+----+------------+---------------+
@@ -18,9 +18,9 @@ import (
 //	|        |         |u16 |u32         |u64            |
 //	+--------+---------+----+------------+---------------+
 //
-// ver is 1, flags are those of RoundFlags. prev_epoch is the epoch of the round at the index before, 0 for the first of a
-// log. commit is the index up to which the leader had committed when it sealed the round. A node that isn't part of a
-// cluster writes no position records.
+// ver is 1, flags are those of RoundFlags. prev_epoch is the epoch of the round at the index before, 0 for the first of
+// a log. commit is the index up to which the leader had committed when it sealed the round. A node that is not part of
+// a cluster writes no position records.
 const (
 	positionVersion  = 1
 	positionValueLen = 16
@@ -36,12 +36,13 @@ var replicaStream = format.StreamID{Kind: format.Replica}
 type RoundFlags uint8
 
 const (
-	// OpeningRound is the first one of an epoch in its log: with it what earlier epochs have left commits.
+	// OpeningRound marks the first round of a leader's epoch. Committing it also commits the rounds left by earlier
+	// epochs.
 	OpeningRound RoundFlags = 1 << iota
-	// CatchupRound holds records that the leader had committed before, and that this node fetched in bulk. Its commit index
-	// is what this node knew committed of its own log; what it had pending behind that is given up. With index 0 the round is
-	// not part of the log. The last round of a catch-up has the point up to which the catch-up brought everything; the log
-	// goes on behind that. There is no epoch before either: Prev is 0.
+	// CatchupRound marks a round of already committed records that this node fetched in bulk. Its Commit is what this
+	// node knew to be committed in its own log; pending rounds after that are discarded. If its index is 0, the round
+	// is not part of the log. The last round of a catch-up carries the point that the catch-up reached, and the log
+	// continues after it. Prev is always 0.
 	CatchupRound
 )
 
@@ -55,7 +56,7 @@ type LogPosition struct {
 	Flags  RoundFlags
 }
 
-// Reasons why bytes are no position record, or not one that can be.
+// Errors for position records that are malformed, misplaced, missing or unexpected.
 var (
 	errPositionValue = errors.New("the round's position in its log is malformed")
 	errPositionPlace = errors.New("a round has one position in its log at most, as its last entry")
@@ -64,8 +65,8 @@ var (
 		"and only a cluster node can open it")
 )
 
-// check tells whether a position is one that a node may write.
-func (p *LogPosition) check() error {
+// validate returns an error unless p is a position that a node may write.
+func (p *LogPosition) validate() error {
 	ok := (p.Point.Index == 0) == (p.Point.Epoch == 0)
 	switch p.Flags {
 	case CatchupRound:
@@ -111,11 +112,11 @@ func decodePosition(b []byte) (p LogPosition, err error) {
 			Flags:  RoundFlags(v[1]),
 		}
 	}
-	return p, p.check()
+	return p, p.validate()
 }
 
-// Position returns the round's place in its replicated log. ok is false for a round without one: a START round, and every
-// round of a node that isn't part of a cluster.
+// Position returns the round's place in its replicated log. ok is false for a round without one: a START round, and
+// every round of a node that isn't part of a cluster.
 func (r *Round) Position() (p LogPosition, ok bool) { return r.position, r.stamped }
 
 // Log returns the round's point in its replicated log; ok as with Position. A catch-up round may have index 0.
@@ -145,7 +146,7 @@ func (r *Round) stamp(p *LogPosition) {
 	r.position, r.stamped = *p, true
 }
 
-// loadPosition takes the position over from the last entry read.
+// loadPosition decodes the round's log position from its entry e.
 func (r *Round) loadPosition(e *format.Entry) error {
 	if e.Count != 1 {
 		return errPositionPlace
@@ -158,60 +159,62 @@ func (r *Round) loadPosition(e *format.Entry) error {
 	return nil
 }
 
-// Stamp ends the gathering round of a journal whose option Stamped is set with its place in the replicated log; Seal
-// follows. Nothing can be appended behind it. Where nothing is gathered it makes a round of the position alone.
+// Stamp ends the gathering round with its position in the replicated log. The option Stamped must be set. Nothing more
+// can be appended to the round, so Seal comes next. If no round is gathering, Stamp creates one that holds only the
+// position.
 //
-// prev is the epoch of the round before in the log, commit how far the log is known committed. It panics for a position
-// that can't be. Errors are ErrJournalFull and ErrNoMemory, only where nothing was gathered, and the sticky *FailedError.
+// prev is the epoch of the previous round in the log, and commit is the known commit index. Stamp panics for an invalid
+// position. It returns the sticky *FailedError or, only if no round was gathering, ErrJournalFull or ErrNoMemory.
 func (j *Journal) Stamp(point format.LogPoint, prev format.Epoch, commit format.LogIndex, flags RoundFlags) error {
 	if j.err != nil {
 		return j.err
 	}
 	p := LogPosition{Point: point, Prev: prev, Commit: commit, Flags: flags}
-	if err := p.check(); err != nil || !j.opts.Stamped || j.gather != nil && j.gather.stamped {
+	if err := p.validate(); err != nil || !j.opts.Stamped || j.gathering != nil && j.gathering.stamped {
 		panic(fmt.Sprintf("wal: a round can't be stamped with %+v: %v", p, err))
 	}
-	if j.gather == nil {
+	if j.gathering == nil {
 		const size = RoundHeaderLen + stampLen
-		if err := j.room(format.Replica, size); err != nil {
+		if err := j.admitRound(format.Replica, size); err != nil {
 			return err
 		}
 		r := j.newRound(size)
 		if r == nil {
 			return format.ErrNoMemory
 		}
-		j.gather = r
+		j.gathering = r
 	}
-	j.gather.stamp(&p)
+	j.gathering.stamp(&p)
 	return nil
 }
 
-// AppendPayload makes the gathering round of a payload that another node has sealed (Round.Payload): one round here holds
-// what one round there did. payload is borrowed until it returns; Seal follows, Stamp doesn't.
+// AppendPayload turns a payload that another node sealed (Round.Payload) into the gathering round, so that both nodes'
+// rounds have the same entries. payload is borrowed until it returns. Call Seal next, without Stamp.
 //
-// It is checked like everything that comes from outside: entries and records must be what a journal writes and the last
-// entry must be the position, or the error says why not (errors.Is ErrPayload). Other errors are those of Append;
-// ErrRoundFull says that something is gathered already. Nothing was appended where it returns an error.
+// The payload is untrusted. Its entries and records must be well formed and the last entry must be the position;
+// otherwise the error matches ErrPayload. The other errors are those of Append, where ErrRoundFull means that a round
+// is already gathering. On an error nothing was appended.
 func (j *Journal) AppendPayload(payload []byte) error {
 	switch {
 	case j.err != nil:
 		return j.err
 	case !j.opts.Stamped:
 		panic("wal: AppendPayload to a journal without Stamped")
-	case j.gather != nil:
+	case j.gathering != nil:
 		return format.ErrRoundFull
 	}
 	size := RoundHeaderLen + len(payload)
 	if size > maxRoundLen {
 		return ErrRecordTooLarge
 	}
-	// Whatever it holds leaves the reserve alone: a follower that comes to lead needs room for its opening round, and what it can't take
-	// yet waits at the leader. Only that one's opening round, which has nothing but its position, doesn't.
+	// A payload may not use the reserve, whatever it holds: a follower that becomes leader needs space for its opening
+	// round, and the leader keeps what a follower cannot take yet. The exception is a payload of only a position, such
+	// as the leader's opening round.
 	kind := format.Messages
 	if len(payload) == stampLen {
 		kind = format.Replica
 	}
-	if err := j.room(kind, size); err != nil {
+	if err := j.admitRound(kind, size); err != nil {
 		return err
 	}
 	r := j.newRound(size)
@@ -227,11 +230,11 @@ func (j *Journal) AppendPayload(payload []byte) error {
 		r.Release()
 		return &payloadError{err}
 	}
-	j.gather = r
+	j.gathering = r
 	return nil
 }
 
-// ErrPayload is matched by the error of AppendPayload for bytes that are no round's payload.
+// ErrPayload matches the error that AppendPayload returns for a malformed payload.
 var ErrPayload = errors.New("not the payload of a journal round")
 
 // payloadError says what is wrong with a payload.

@@ -31,7 +31,7 @@ func TestPosition_BytesNeverChange(t *testing.T) {
 	}
 }
 
-func TestPosition_WhatCanNotBeIsRefused(t *testing.T) {
+func TestPosition_InvalidPositionIsRefused(t *testing.T) {
 	point := format.LogPoint{Epoch: 3, Index: 7}
 	for _, p := range []LogPosition{
 		{}, {Point: format.LogPoint{Epoch: 3}}, {Point: format.LogPoint{Index: 3}, Prev: 1},
@@ -39,7 +39,7 @@ func TestPosition_WhatCanNotBeIsRefused(t *testing.T) {
 		{Point: format.LogPoint{Epoch: 3, Index: 1}, Prev: 1}, {Point: point, Prev: 3, Flags: OpeningRound | CatchupRound},
 		{Point: point, Prev: 3, Flags: CatchupRound}, {Flags: OpeningRound},
 	} {
-		if err := p.check(); err == nil {
+		if err := p.validate(); err == nil {
 			t.Errorf("%+v passes", p)
 		}
 	}
@@ -47,14 +47,14 @@ func TestPosition_WhatCanNotBeIsRefused(t *testing.T) {
 		{Point: point, Prev: 3, Commit: 6}, {Point: point, Prev: 1, Flags: OpeningRound}, {Point: format.LogPoint{Epoch: 3, Index: 1}},
 		{Flags: CatchupRound}, {Flags: CatchupRound, Commit: 5}, {Point: point, Flags: CatchupRound, Commit: 9},
 	} {
-		if err := p.check(); err != nil {
+		if err := p.validate(); err != nil {
 			t.Errorf("%+v is refused", p)
 		}
 	}
 }
 
-// TestJournal_KeepsRoomForThePosition fills rounds to the brim: the position always fits, and a round with one takes nothing
-// more.
+// TestJournal_KeepsRoomForThePosition fills rounds to the brim: the position always fits, and a round with one takes
+// nothing more.
 func TestJournal_KeepsRoomForThePosition(t *testing.T) {
 	opts := smallJournal(waltest.Pool(t))
 	opts.Stamped = true
@@ -149,8 +149,8 @@ func TestJournal_StampingAllocatesNothing(t *testing.T) {
 	} {
 		once := func() {
 			work(add)
-			r := j.gather
-			j.gather = nil
+			r := j.gathering
+			j.gathering = nil
 			r.Release()
 		}
 		for range 10 {
@@ -164,8 +164,8 @@ func TestJournal_StampingAllocatesNothing(t *testing.T) {
 	newWriter(t, d, j).close()
 }
 
-// TestJournal_TakesThePayloadOfAnother ships rounds of one journal to another: they come out byte for byte, under numbers of
-// the journal's own, and another recovery finds them.
+// TestJournal_TakesThePayloadOfAnother ships rounds of one journal to another: they come out byte for byte, under
+// numbers of the journal's own, and another recovery finds them.
 func TestJournal_TakesThePayloadOfAnother(t *testing.T) {
 	pool := waltest.Pool(t)
 	opts := smallJournal(pool)
@@ -281,8 +281,8 @@ func payloadSeeds(pool *ring.Pool) (seeds [][]byte) {
 	return append(seeds, two, slices.Clone(r.Payload()), nil, make([]byte, 24), make([]byte, 5000))
 }
 
-// TestJournal_RefusesWhatIsNoPayload flips every bit, cuts at every byte and adds bytes: nothing of it is taken.
-func TestJournal_RefusesWhatIsNoPayload(t *testing.T) {
+// TestJournal_RefusesMalformedPayload flips every bit, cuts at every byte and adds bytes: nothing of it is taken.
+func TestJournal_RefusesMalformedPayload(t *testing.T) {
 	opts := smallJournal(waltest.Pool(t))
 	opts.Stamped = true
 	j, d := stampedJournal(t, opts, func(*Round) { t.Error("something was written") })
@@ -345,12 +345,12 @@ func FuzzAppendPayload(f *testing.F) {
 			}
 			return
 		}
-		r := j.gather
-		j.gather = nil
+		r := j.gathering
+		j.gathering = nil
 		defer r.Release()
 		// What is taken is what a journal writes: encoded again it is the same.
 		p, ok := r.Position()
-		if !ok || p.check() != nil {
+		if !ok || p.validate() != nil {
 			t.Fatalf("taken with position %+v, %v", p, ok)
 		}
 		var runs []TestRun

@@ -21,7 +21,7 @@ type powerTest struct {
 	// durable is the point that the checkpoint table would name: what lies below may be gone from the journal.
 	durable format.RoundNumber
 	// acked and sealed are what earlier starts had flushed and sealed.
-	acked, sealed []got
+	acked, sealed []testRecordInfo
 
 	steps   int
 	crashes int
@@ -63,8 +63,8 @@ func (p *powerTest) cut() {
 	p.check(p.d.Clone(), fmt.Sprintf("step %d, killed", p.steps))
 }
 
-// check recovers a disk: it opens, has all that was acknowledged, and beyond that only whole rounds that were sealed, in
-// their order.
+// check recovers a disk: it opens, has all that was acknowledged, and beyond that only whole rounds that were sealed,
+// in their order.
 func (p *powerTest) check(d *simdisk.Disk, what string) {
 	p.t.Helper()
 	acked, sealed := p.acked, p.sealed
@@ -81,7 +81,8 @@ func (p *powerTest) check(d *simdisk.Disk, what string) {
 	if p.crashes%16 != 0 {
 		return
 	}
-	// What was recovered counts as durable from here on: it survives the next power cut, and the next epoch is a new one.
+	// What was recovered counts as durable from here on: it survives the next power cut, and the next epoch is a new
+	// one.
 	p.reopens++
 	j2, rec2, again, err := tryJournal(d.Crash(nil), p.opts, p.durable)
 	if err != nil {
@@ -94,7 +95,7 @@ func (p *powerTest) check(d *simdisk.Disk, what string) {
 }
 
 // compareRecovered checks that list has all of acked and is a prefix of sealed that ends with a whole round.
-func compareRecovered(t testing.TB, what string, list, acked, sealed []got) {
+func compareRecovered(t testing.TB, what string, list, acked, sealed []testRecordInfo) {
 	t.Helper()
 	if len(list) < len(acked) || !slices.Equal(list[:len(acked)], acked) {
 		t.Fatalf("%s: %d records were acknowledged, %d recovered\nacknowledged %.200v\nrecovered %.200v",
@@ -108,8 +109,8 @@ func compareRecovered(t testing.TB, what string, list, acked, sealed []got) {
 	}
 }
 
-func above(list []got, from format.RoundNumber) []got {
-	i := slices.IndexFunc(list, func(g got) bool { return g.round > from })
+func above(list []testRecordInfo, from format.RoundNumber) []testRecordInfo {
+	i := slices.IndexFunc(list, func(g testRecordInfo) bool { return g.round > from })
 	if i < 0 {
 		return nil
 	}
@@ -154,7 +155,7 @@ func TestJournal_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 			p.script(inFlight)
 			p.cut()
 			t.Logf("%d steps, %d power cuts, %d second power cuts; %d rounds in %d files", p.steps, p.crashes, p.reopens,
-				p.w.j.Flushed(), p.w.j.files())
+				p.w.j.Flushed(), p.w.j.fileCount())
 		})
 	}
 }
@@ -164,7 +165,7 @@ func (p *powerTest) script(inFlight int) {
 	w := p.w
 	for i := range 14 {
 		size := []int{10, 3000, 10, 9000}[i%4]
-		for len(w.j.flight) >= inFlight {
+		for len(w.j.unflushed) >= inFlight {
 			p.wait()
 		}
 		s := testStreams[i%len(testStreams)]
@@ -187,7 +188,7 @@ func (p *powerTest) script(inFlight int) {
 				p.wait()
 			}
 			w.j.Step(0)
-			w.j.Step(markQuiet)
+			w.j.Step(markIdleDelay)
 			p.wait()
 		}
 	}

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// readWindow is how much of a journal file is read at a time; smallWindow is what does where the pool is short.
+	// readWindow is how much of a journal file is read at a time. smallWindow is the fallback if the pool is low on
+	// memory.
 	readWindow  = 4 << 20
 	smallWindow = 256 << 10
 )
@@ -19,60 +20,62 @@ type roundReader struct {
 	pool    *ring.Pool
 	journal int
 
-	// ahead is how much to read at least, where the file and the pool have it.
-	ahead int
+	// readAhead is the minimum size of a read, as far as the file and the pool allow.
+	readAhead int
 
 	slab *ring.Slab
 	file *File
-	// base is where in the file the window starts, n how many bytes it has.
-	base int64
-	n    int
+	// windowOff is the window's offset in the file, and windowLen its length.
+	windowOff int64
+	windowLen int
 }
 
-// found is a round in the window, or the reason why there is none.
-type found struct {
+// readResult is a round in the window, or the reason why there is none.
+type readResult struct {
 	RoundHeader
 	// buf is the padded round; valid until the next call of the reader, or with a reference of the slab.
 	buf []byte
-	// bad is nil, or says why no round is there.
-	bad error
+	// invalid says why the bytes are not an intact round. It is nil if they are.
+	invalid error
 	// joined is the whole round, with one reference, once the runs of a split one were read.
 	joined *Round
 }
 
-// at looks for a round at off of f. The error is one of the disk or of the pool; bytes that are no round are no error.
-func (rd *roundReader) at(f *File, off int64) (found, error) {
+// readAt reads and verifies the round at off in f. Bytes that are not an intact round are reported in the result's
+// invalid field. The error is for failures to read or to allocate.
+func (rd *roundReader) readAt(f *File, off int64) (readResult, error) {
 	if off+ring.BlockSize > f.Size {
-		return found{bad: errRoundShort}, nil
+		return readResult{invalid: errRoundShort}, nil
 	}
 	b, err := rd.window(f, off, ring.BlockSize)
 	if err != nil {
-		return found{}, err
+		return readResult{}, err
 	}
-	h, bad := PeekRoundHeader(b, rd.journal, f.Key)
-	if bad != nil {
-		return found{bad: bad}, nil
+	h, invalid := PeekRoundHeader(b, rd.journal, f.Key)
+	if invalid != nil {
+		return readResult{invalid: invalid}, nil
 	}
 	padded := format.BlockAlign(h.Size)
 	if off+int64(padded) > f.Size {
-		return found{bad: errRoundShort}, nil
+		return readResult{invalid: errRoundShort}, nil
 	}
 	if b, err = rd.window(f, off, padded); err != nil {
-		return found{}, err
+		return readResult{}, err
 	}
-	return found{RoundHeader: h, buf: b, bad: verifyRound(b, &h, f.Key)}, nil
+	return readResult{RoundHeader: h, buf: b, invalid: verifyRound(b, &h, f.Key)}, nil
 }
 
-// sure is at, read until the disk has said the same twice: a read may be given what is elsewhere, or what was there before.
-func (rd *roundReader) sure(f *File, off int64) (found, error) {
-	last, err := rd.at(f, off)
+// readConfirmed repeats readAt until two consecutive reads agree, three reads at most, because a disk can return
+// misdirected or stale bytes.
+func (rd *roundReader) readConfirmed(f *File, off int64) (readResult, error) {
+	last, err := rd.readAt(f, off)
 	for range 2 {
 		if err != nil {
 			return last, err
 		}
-		rd.close()
-		was := last
-		if last, err = rd.at(f, off); err == nil && (last.bad == nil) == (was.bad == nil) && last.Sum == was.Sum {
+		rd.dropWindow()
+		previous := last
+		if last, err = rd.readAt(f, off); err == nil && (last.invalid == nil) == (previous.invalid == nil) && last.Sum == previous.Sum {
 			break
 		}
 	}
@@ -81,12 +84,12 @@ func (rd *roundReader) sure(f *File, off int64) (found, error) {
 
 // window returns n bytes of f from off, both multiples of the block size and within the file.
 func (rd *roundReader) window(f *File, off int64, n int) ([]byte, error) {
-	if rd.slab != nil && rd.file == f && off >= rd.base && off+int64(n) <= rd.base+int64(rd.n) {
-		at := int(off - rd.base)
+	if rd.slab != nil && rd.file == f && off >= rd.windowOff && off+int64(n) <= rd.windowOff+int64(rd.windowLen) {
+		at := int(off - rd.windowOff)
 		return rd.slab.Bytes()[at : at+n : at+n], nil
 	}
-	rd.close()
-	rest := int(min(f.Size-off, int64(rd.ahead)))
+	rd.dropWindow()
+	rest := int(min(f.Size-off, int64(rd.readAhead)))
 	slab := rd.pool.Get(max(n, rest))
 	if slab == nil {
 		slab = rd.pool.Get(max(n, min(rest, smallWindow)))
@@ -103,20 +106,20 @@ func (rd *roundReader) window(f *File, off int64, n int) ([]byte, error) {
 		slab.Release()
 		return nil, err
 	}
-	rd.slab, rd.file, rd.base, rd.n = slab, f, off, op.N&^(ring.BlockSize-1)
+	rd.slab, rd.file, rd.windowOff, rd.windowLen = slab, f, off, op.N&^(ring.BlockSize-1)
 	return slab.Bytes()[:n:n], nil
 }
 
-// close gives the window back.
-func (rd *roundReader) close() {
+// dropWindow releases the window, so that the next read goes to the disk.
+func (rd *roundReader) dropWindow() {
 	if rd.slab != nil {
 		rd.slab.Release()
 	}
 	rd.slab = nil
 }
 
-// load makes a Round of what was found, with one reference.
-func (rd *roundReader) load(rounds *roundPool, v *found) (*Round, error) {
+// load turns a verified result into a Round with one reference.
+func (rd *roundReader) load(rounds *roundPool, v *readResult) (*Round, error) {
 	if v.joined != nil {
 		return v.joined, nil
 	}

@@ -15,7 +15,7 @@ import (
 type Round struct {
 	Number format.RoundNumber
 	Epoch  format.Epoch
-	// Start tells the round that opened an epoch. It has no entries.
+	// Start marks a START round, which opens an epoch and has no entries.
 	Start bool
 	// Flushed and Committed are the highest rounds known durable, and known committed, when this one was sealed.
 	Flushed, Committed format.RoundNumber
@@ -23,8 +23,8 @@ type Round struct {
 	// position, of the stream Replica.
 	Entries []format.Entry
 
-	// prev and sum are the checksums of the round before and of this one: the chain.
-	prev, sum uint64
+	// prevSum and sum are the checksums of the previous round and of this one. They link the chain.
+	prevSum, sum uint64
 
 	slab *ring.Slab
 	// buf is the memory reserved for the round inside slab while it gathers; buf[:size] is the encoded round and
@@ -32,21 +32,21 @@ type Round struct {
 	buf          []byte
 	size, padded int
 	records      int
-	// position is the round's place in its replicated log, if stamped says so.
+	// position is the round's place in the replicated log. It is valid if stamped is set.
 	position LogPosition
 	stamped  bool
 
 	refs atomic.Int32
 	pool *roundPool
 
-	// The write at the device; see submit and written in append.go.
-	op      ring.Op
-	journal *Journal
-	file    *File
-	carrier *Round // the one whose write has this one, too; nil: its own
-	landed  bool
-	// runsWait: its writes to run files have yet to be submitted.
-	runsWait bool
+	// The state of the round's write; see submit and onWriteDone in append.go.
+	op        ring.Op
+	journal   *Journal
+	file      *File
+	writeHead *Round // the earlier round whose write includes this one, or nil
+	writeDone bool
+	// runsPending is set until the round's writes to run files are submitted.
+	runsPending bool
 	// See Submitted.
 	submittedAt    time.Duration
 	submittedBytes int
@@ -63,8 +63,8 @@ func (r *Round) Data(e *format.Entry) []byte {
 	return r.buf[e.Off:end:end]
 }
 
-// Bytes returns how much buffer memory in bytes the round accounts for: its own padded length. Small rounds share a slab,
-// which is freed with the last of them.
+// Bytes returns how much buffer memory in bytes the round accounts for: its own padded length. Small rounds share a
+// slab, which is freed with the last of them.
 func (r *Round) Bytes() int { return r.padded }
 
 // Records returns the number of sequences in all entries, without the position's.
@@ -107,7 +107,7 @@ func (p *roundPool) get() *Round {
 		p.free = p.free[:n-1]
 	} else {
 		r = &Round{pool: p}
-		r.op.Done = r.written
+		r.op.Done = r.onWriteDone
 	}
 	r.refs.Store(1)
 	return r
@@ -119,10 +119,10 @@ func (p *roundPool) put(r *Round) {
 	}
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = 0, 0, false, 0, 0
 	r.Entries = r.Entries[:0]
-	r.prev, r.sum = 0, 0
+	r.prevSum, r.sum = 0, 0
 	r.slab, r.buf, r.size, r.padded, r.records = nil, nil, 0, 0, 0
 	r.position, r.stamped = LogPosition{}, false
-	r.op.Buf, r.op.Err, r.journal, r.file, r.carrier, r.landed = nil, nil, nil, nil, nil, false
+	r.op.Buf, r.op.Err, r.journal, r.file, r.writeHead, r.writeDone = nil, nil, nil, nil, nil, false
 	if r.window = nil; r.split != nil {
 		clear(r.split.places)
 		r.split.places = r.split.places[:0]

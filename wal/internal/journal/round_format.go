@@ -36,7 +36,7 @@ const (
 	offRoundHeadSum   = 72
 )
 
-// RoundSeal is what a round's header says besides what its entries say.
+// RoundSeal holds the fields of a round's header that do not follow from its entries.
 type RoundSeal struct {
 	Journal            int
 	Number             format.RoundNumber
@@ -48,11 +48,11 @@ type RoundSeal struct {
 	Key uint64
 }
 
-// open starts gathering into buf.
-func (r *Round) open() { r.size = RoundHeaderLen }
+// beginEncoding reserves the space for the header at the start of buf.
+func (r *Round) beginEncoding() { r.size = RoundHeaderLen }
 
-// extends tells whether a record would continue the last entry.
-func (r *Round) extends(s format.StreamID, seq format.Sequence) bool {
+// extendsLastEntry tells whether a record would continue the last entry.
+func (r *Round) extendsLastEntry(s format.StreamID, seq format.Sequence) bool {
 	if len(r.Entries) == 0 {
 		return false
 	}
@@ -63,7 +63,7 @@ func (r *Round) extends(s format.StreamID, seq format.Sequence) bool {
 // append encodes one record; the caller has checked that buf has room for it and, where it doesn't extend the last
 // entry, for an entry header.
 func (r *Round) append(s format.StreamID, rec *format.Record) {
-	if !r.extends(s, rec.Sequence) {
+	if !r.extendsLastEntry(s, rec.Sequence) {
 		r.size += entryHeaderLen
 		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(r.size)})
 	}
@@ -81,7 +81,7 @@ func (r *Round) seal(s RoundSeal) {
 		putEntry(r.buf[r.Entries[i].Off-entryHeaderLen:], &r.Entries[i])
 	}
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = s.Number, s.Epoch, s.Start, s.Flushed, s.Committed
-	r.prev = s.Prev
+	r.prevSum = s.Prev
 	r.padded = format.BlockAlign(r.size)
 	clear(r.buf[r.size:r.padded])
 
@@ -109,9 +109,8 @@ func (r *Round) seal(s RoundSeal) {
 	binary.BigEndian.PutUint64(h[offRoundSum:], r.sum)
 }
 
-// roundChecksum computes the checksum of an encoded round. While it is computed the file's key stands in the place of
-// the checksum: only who knows the key can make a round that passes, which no producer of a value does. The checksum's
-// field holds the key afterwards.
+// roundChecksum computes the checksum of an encoded round, with the file's key in the checksum field. Producers do not
+// know the key, so they cannot craft a message that recovery would take for a round. The key is left in the field.
 func roundChecksum(b []byte, key uint64) uint64 {
 	binary.BigEndian.PutUint64(b[offRoundSum:], key)
 	return xxhash.Sum64(b)
@@ -136,7 +135,7 @@ func putEntry(b []byte, e *format.Entry) {
 	binary.BigEndian.PutUint64(b[16:], uint64(e.First))
 }
 
-// Reasons why bytes are no round of a journal.
+// Reasons why bytes are not a valid round.
 var (
 	ErrRoundMarker  = errors.New("no round starts here")
 	errRoundHeader  = errors.New("the round's header contradicts itself")
@@ -146,7 +145,7 @@ var (
 	errRoundShort   = errors.New("the file ends inside the round")
 )
 
-// RoundHeader is a decoded header, not yet backed by the checksum.
+// RoundHeader is a round's decoded header. Having one does not mean that the round's payload has been verified.
 type RoundHeader struct {
 	Start, Split       bool
 	Size, Entries      int
@@ -156,8 +155,8 @@ type RoundHeader struct {
 	Flushed, Committed format.RoundNumber
 }
 
-// PeekRoundHeader reads the header at the start of b, which has at least RoundHeaderLen bytes and comes from a file with
-// this key, and checks everything but the payload.
+// PeekRoundHeader reads the header at the start of b, which has at least RoundHeaderLen bytes and comes from a file
+// with this key, and checks everything but the payload.
 func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
 	if binary.BigEndian.Uint32(b[offRoundMarker:]) != roundMarker {
 		return RoundHeader{}, ErrRoundMarker
@@ -209,7 +208,7 @@ func verifyRound(b []byte, h *RoundHeader, key uint64) error {
 // load fills in a round from verified bytes: r.buf holds them, padded.
 func (r *Round) load(h *RoundHeader) error {
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = h.Number, h.Epoch, h.Start, h.Flushed, h.Committed
-	r.prev, r.sum, r.size, r.padded = h.Prev, h.Sum, h.Size, format.BlockAlign(h.Size)
+	r.prevSum, r.sum, r.size, r.padded = h.Prev, h.Sum, h.Size, format.BlockAlign(h.Size)
 	if err := r.loadEntries(); err != nil {
 		return err
 	}
@@ -219,7 +218,8 @@ func (r *Round) load(h *RoundHeader) error {
 	return nil
 }
 
-// loadEntries finds the entries in r.buf[:r.size]. Each record is decoded once, strictly, so that later readers can peek.
+// loadEntries finds the entries in r.buf[:r.size]. Each record is decoded once, strictly, so that later readers can
+// peek.
 func (r *Round) loadEntries() error {
 	for off := RoundHeaderLen; off < r.size; {
 		if r.size-off < entryHeaderLen {
@@ -251,7 +251,7 @@ func (r *Round) loadEntries() error {
 	return nil
 }
 
-// validStream tells whether there can be such a stream.
+// validStream reports whether s is a well-formed stream id.
 func validStream(s format.StreamID) bool {
 	switch s.Kind {
 	case format.Messages:
@@ -282,7 +282,7 @@ func decodeEntry(b []byte) (format.Entry, error) {
 	return e, nil
 }
 
-// checkEntry decodes the records of an entry: covering as many sequences as it says, numbered without gaps, filling its length.
+// checkEntry verifies that an entry's records decode, cover exactly its sequences without gaps, and fill its length.
 func checkEntry(b []byte, e *format.Entry) error {
 	var rec format.Record
 	next := e.First

@@ -55,7 +55,7 @@ type RunFile struct {
 }
 
 // Linkable reports whether the file is finished, and large enough for a segment. Any goroutine may call it.
-func (f *RunFile) Linkable() bool { return f.window.Last() != 0 && f.Bytes >= f.window.least }
+func (f *RunFile) Linkable() bool { return f.window.Last() != 0 && f.Bytes >= f.window.minLinkBytes }
 
 // CannotLink tells the journal that its run files cannot become segments, so that it makes no more. Any goroutine may
 // call it.
@@ -63,10 +63,10 @@ func (f *RunFile) CannotLink() { f.window.noLinks.Store(true) }
 
 // Window is a span of rounds whose run files are finished, and later removed, together.
 type Window struct {
-	last    atomic.Uint64
-	least   int64 // RunOptions.BusyBytes
-	noLinks *atomic.Bool
-	files   []*RunFile
+	last         atomic.Uint64
+	minLinkBytes int64 // RunOptions.BusyBytes
+	noLinks      *atomic.Bool
+	files        []*RunFile
 }
 
 // Last returns the window's last round, or 0 while it has not ended. Any goroutine may call it.
@@ -75,50 +75,51 @@ func (w *Window) Last() format.RoundNumber { return format.RoundNumber(w.last.Lo
 // runFiles prepares and removes a journal's run files, one operation at a time.
 type runFiles struct {
 	opts *JournalOptions
-	// spare files are ready for use. ended windows wait for a checkpoint, oldest first.
-	spare []*RunFile
-	ended []*Window
-	// number is the highest that a file has had, removed the round in the name of the removal record, or 0.
-	number  uint32
-	removed format.RoundNumber
-	// released is the round up to which no run is needed.
-	released format.RoundNumber
+	// spareFiles are ready for use. endedWindows wait for a checkpoint, oldest first.
+	spareFiles   []*RunFile
+	endedWindows []*Window
+	// lastNumber is the highest run file number so far. removedUpTo is the round in the name of the removal record, or
+	// 0.
+	lastNumber  uint32
+	removedUpTo format.RoundNumber
+	// releasedUpTo is the round up to which run files are no longer needed.
+	releasedUpTo format.RoundNumber
 	// bytes are allocated, or about to be, for files of this start that are not removed yet.
 	bytes int64
 
 	busy bool
-	// failed: the last task did. The next one waits until retry.
-	failed bool
-	retry  time.Duration
+	// failed is set if the last task failed. The next one then waits until retryAt.
+	failed  bool
+	retryAt time.Duration
 }
 
-// step starts the next task: removing a window that is released, or getting to want spare files.
+// step starts the next task: removing the files of a released window, or bringing the number of spare files to want.
 func (rf *runFiles) step(disk diskio.Disk, now time.Duration, want int) time.Duration {
 	if rf.failed {
-		rf.failed, rf.retry = false, now+growRetry
+		rf.failed, rf.retryAt = false, now+growRetryDelay
 	}
-	covered := len(rf.ended) > 0 && (rf.ended[0].Last() <= rf.released || mutant.Is("run-file-removed-early"))
+	covered := len(rf.endedWindows) > 0 && (rf.endedWindows[0].Last() <= rf.releasedUpTo || mutant.Is("run-file-removed-early"))
 	switch {
 	case rf.busy:
-	case len(rf.spare) > want:
+	case len(rf.spareFiles) > want:
 		rf.dropSpare(disk)
-	case !covered && len(rf.spare) == want:
-	case now < rf.retry:
-		return rf.retry
+	case !covered && len(rf.spareFiles) == want:
+	case now < rf.retryAt:
+		return rf.retryAt
 	case covered:
 		rf.removeWindow(disk)
 	default:
-		rf.prepare(disk)
+		rf.createSpare(disk)
 	}
 	return Never
 }
 
-// run submits ops in turn until one fails, and then calls done.
-func (rf *runFiles) run(disk diskio.Disk, ops []ring.Op, done func(last *ring.Op)) {
+// runInOrder submits ops in turn until one fails, and then calls done.
+func (rf *runFiles) runInOrder(disk diskio.Disk, ops []ring.Op, done func(last *ring.Op)) {
 	rf.busy = true
 	ops[0].Done = func(op *ring.Op) {
 		if op.Err == nil && len(ops) > 1 {
-			rf.run(disk, ops[1:], done)
+			rf.runInOrder(disk, ops[1:], done)
 			return
 		}
 		rf.busy = false
@@ -130,17 +131,17 @@ func (rf *runFiles) run(disk diskio.Disk, ops []ring.Op, done func(last *ring.Op
 func (rf *runFiles) fail(err error) {
 	rf.failed = true
 	rf.opts.Logger.Warn("cannot create or remove a run file; large runs go through the journal meanwhile",
-		logevent.RunFileFailed.Attr(), "journal", rf.opts.ID, "error", err, "retry_in", growRetry)
+		logevent.RunFileFailed.Attr(), "journal", rf.opts.ID, "error", err, "retry_in", growRetryDelay)
 }
 
-// prepare makes a spare file: new, allocated, flushed, and with a durable name.
-func (rf *runFiles) prepare(disk diskio.Disk) {
-	rf.number++
-	f := &RunFile{Path: filepath.Join(rf.opts.Dir, runFileName(rf.number)), number: rf.number}
+// createSpare makes a spare file: new, allocated, flushed, and with a durable name.
+func (rf *runFiles) createSpare(disk diskio.Disk) {
+	rf.lastNumber++
+	f := &RunFile{Path: filepath.Join(rf.opts.Dir, runFileName(rf.lastNumber)), number: rf.lastNumber}
 	f.size = rf.opts.Runs.FileBytes
 	rf.bytes += f.size
 	create := ring.Op{Kind: ring.Open, Path: f.Path, Flags: ring.Create | ring.Exclusive | ring.Direct}
-	rf.run(disk, []ring.Op{create}, func(op *ring.Op) {
+	rf.runInOrder(disk, []ring.Op{create}, func(op *ring.Op) {
 		if op.Err != nil {
 			rf.bytes -= f.size
 			rf.fail(op.Err)
@@ -155,60 +156,61 @@ func (rf *runFiles) prepare(disk diskio.Disk) {
 		if mutant.Is("run-file-name-not-flushed") {
 			ops = ops[:2]
 		}
-		rf.run(disk, ops, func(op *ring.Op) {
+		rf.runInOrder(disk, ops, func(op *ring.Op) {
 			if op.Err != nil {
 				rf.fail(op.Err)
 				rf.remove(disk, []*RunFile{f})
 				return
 			}
-			rf.spare = append(rf.spare, f)
+			rf.spareFiles = append(rf.spareFiles, f)
 		})
 	})
 }
 
-// take returns a spare file. There must be one.
-func (rf *runFiles) take() *RunFile {
-	f := rf.spare[0]
-	rf.spare = slices.Delete(rf.spare, 0, 1)
+// takeSpare returns a spare file. There must be one.
+func (rf *runFiles) takeSpare() *RunFile {
+	f := rf.spareFiles[0]
+	rf.spareFiles = slices.Delete(rf.spareFiles, 0, 1)
 	return f
 }
 
-func (rf *runFiles) dropSpare(disk diskio.Disk) { rf.remove(disk, []*RunFile{rf.take()}) }
+func (rf *runFiles) dropSpare(disk diskio.Disk) { rf.remove(disk, []*RunFile{rf.takeSpare()}) }
 
-// removeWindow durably records that the oldest window's files go, and then removes them.
+// removeWindow removes the oldest window's files. It durably records the removal first, or recovery would take the
+// missing files for corruption.
 func (rf *runFiles) removeWindow(disk diskio.Disk) {
-	w := rf.ended[0]
+	w := rf.endedWindows[0]
 	flush := func() {
-		rf.run(disk, []ring.Op{{Kind: ring.SyncDir, Path: rf.opts.Dir}}, func(op *ring.Op) {
+		rf.runInOrder(disk, []ring.Op{{Kind: ring.SyncDir, Path: rf.opts.Dir}}, func(op *ring.Op) {
 			if op.Err != nil {
 				rf.fail(op.Err)
 				return
 			}
-			rf.ended = slices.Delete(rf.ended, 0, 1)
+			rf.endedWindows = slices.Delete(rf.endedWindows, 0, 1)
 			rf.remove(disk, w.files)
 		})
 	}
-	if w.Last() <= rf.removed || mutant.Is("run-removal-not-recorded") {
+	if w.Last() <= rf.removedUpTo || mutant.Is("run-removal-not-recorded") {
 		flush()
 		return
 	}
 	path := filepath.Join(rf.opts.Dir, removedName(w.Last()))
 	record := ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}
-	if rf.removed != 0 {
-		record = ring.Op{Kind: ring.Rename, Path: filepath.Join(rf.opts.Dir, removedName(rf.removed)), Path2: path}
+	if rf.removedUpTo != 0 {
+		record = ring.Op{Kind: ring.Rename, Path: filepath.Join(rf.opts.Dir, removedName(rf.removedUpTo)), Path2: path}
 	}
-	rf.run(disk, []ring.Op{record}, func(op *ring.Op) {
+	rf.runInOrder(disk, []ring.Op{record}, func(op *ring.Op) {
 		switch {
 		case op.Err != nil:
 			if diskio.NotExist(op.Err) {
-				rf.removed = 0 // someone has deleted the record
+				rf.removedUpTo = 0 // someone has deleted the record
 			}
 			rf.fail(op.Err)
 		case op.Kind == ring.Open:
-			rf.removed = w.Last()
-			rf.run(disk, []ring.Op{{Kind: ring.Close, FD: op.FD}}, func(*ring.Op) { flush() })
+			rf.removedUpTo = w.Last()
+			rf.runInOrder(disk, []ring.Op{{Kind: ring.Close, FD: op.FD}}, func(*ring.Op) { flush() })
 		default:
-			rf.removed = w.Last()
+			rf.removedUpTo = w.Last()
 			flush()
 		}
 	})
@@ -222,10 +224,10 @@ func (rf *runFiles) remove(disk diskio.Disk, files []*RunFile) {
 	f := files[0]
 	if fd := f.fd; fd >= 0 {
 		f.fd = -1
-		rf.run(disk, []ring.Op{{Kind: ring.Close, FD: fd}}, func(*ring.Op) { rf.remove(disk, files) })
+		rf.runInOrder(disk, []ring.Op{{Kind: ring.Close, FD: fd}}, func(*ring.Op) { rf.remove(disk, files) })
 		return
 	}
-	rf.run(disk, []ring.Op{{Kind: ring.Remove, Path: f.Path}}, func(op *ring.Op) {
+	rf.runInOrder(disk, []ring.Op{{Kind: ring.Remove, Path: f.Path}}, func(op *ring.Op) {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			rf.fail(op.Err)
 		}
@@ -237,10 +239,10 @@ func (rf *runFiles) remove(disk diskio.Disk, files []*RunFile) {
 // close removes the spare files and closes the others. All windows must have ended, and no task may be running.
 func (rf *runFiles) close(w diskio.Waiter) error {
 	io := diskio.NewBlocking(w)
-	rf.remove(w, rf.spare)
-	rf.spare = nil
+	rf.remove(w, rf.spareFiles)
+	rf.spareFiles = nil
 	err := io.WaitFor(func() bool { return !rf.busy })
-	for _, window := range rf.ended {
+	for _, window := range rf.endedWindows {
 		for _, f := range window.files {
 			if f.fd >= 0 && err == nil {
 				_, err = io.Run(ring.Op{Kind: ring.Close, FD: f.fd})

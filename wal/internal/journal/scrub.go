@@ -15,17 +15,18 @@ var errHeaderChanged = errors.New("the file's header is damaged")
 type Scrub struct {
 	journal int
 	file    *File
-	// first is File.first when the header was read, and tail the last round verified. done: no more are checkpointed.
-	first uint64
-	tail  tail
-	done  bool
-	// need is the size of the next round, if the last window ended inside it.
-	need int64
+	// firstRound is File.firstRound as of when the header was read, and tail is the last round verified. done is set
+	// when no checkpointed round is left to verify.
+	firstRound uint64
+	tail       chainTail
+	done       bool
+	// nextRoundBytes is the size of the next round, if the last window ended inside it.
+	nextRoundBytes int64
 }
 
 // Scrubs returns a Scrub for each of the journal's files. Any goroutine may call it.
 func Scrubs(j *Journal) (list []*Scrub) {
-	for f := j.newest.Load(); f != nil; f = f.older {
+	for f := j.newestFile.Load(); f != nil; f = f.older {
 		list = append(list, &Scrub{journal: j.opts.ID, file: f})
 	}
 	return list
@@ -40,8 +41,8 @@ func (s *Scrub) AtHeader() bool { return s.tail.off == 0 }
 // PutHeader encodes the file's correct header into b.
 func (s *Scrub) PutHeader(b []byte) { PutFileHeader(b, s.journal, s.file) }
 
-// Current reports whether what was read so far counts. A file that the journal has left may be overwritten.
-func (s *Scrub) Current() bool { return s.AtHeader() || s.file.first.Load() == s.first }
+// Current reports whether the results so far are still valid. A file that the journal has left may be overwritten.
+func (s *Scrub) Current() bool { return s.AtHeader() || s.file.firstRound.Load() == s.firstRound }
 
 // Window returns the next range to read, of about piece bytes, or an empty one at the end.
 func (s *Scrub) Window(piece int64) (from, to int64) {
@@ -51,7 +52,7 @@ func (s *Scrub) Window(piece int64) (from, to int64) {
 	case s.done:
 		return 0, 0
 	}
-	return s.tail.off, min(s.tail.off+max(piece, s.need), s.file.Size)
+	return s.tail.off, min(s.tail.off+max(piece, s.nextRoundBytes), s.file.Size)
 }
 
 // Verify checks that range, and returns how many bytes it has advanced. The rounds up to upTo must have been durable
@@ -67,7 +68,7 @@ func (s *Scrub) Verify(b []byte, upTo format.RoundNumber) (int64, error) {
 	if err != nil {
 		return 0, &format.CorruptionError{Path: s.Path(), Offset: s.tail.off, Cause: err}
 	}
-	s.done = s.first == 0 || s.tail.number >= upTo
+	s.done = s.firstRound == 0 || s.tail.number >= upTo
 	return s.tail.off - from, nil
 }
 
@@ -76,14 +77,14 @@ func (s *Scrub) verifyHeader(b []byte) error {
 	if s.PutHeader(want); !bytes.Equal(b, want) {
 		return errHeaderChanged
 	}
-	s.first = s.file.first.Load()
-	s.tail = tail{number: format.RoundNumber(max(s.first, 1) - 1), off: FileHeaderLen}
+	s.firstRound = s.file.firstRound.Load()
+	s.tail = chainTail{number: format.RoundNumber(max(s.firstRound, 1) - 1), off: FileHeaderLen}
 	return nil
 }
 
 func (s *Scrub) verifyRounds(b []byte, upTo format.RoundNumber) error {
 	t := &s.tail
-	for s.need = 0; len(b) > 0 && t.number < upTo; {
+	for s.nextRoundBytes = 0; len(b) > 0 && t.number < upTo; {
 		h, err := PeekRoundHeader(b, s.journal, s.file.Key)
 		if err != nil {
 			return err
@@ -96,10 +97,10 @@ func (s *Scrub) verifyRounds(b []byte, upTo format.RoundNumber) error {
 			return errRoundShort
 		}
 		if size > int64(len(b)) {
-			s.need = size
+			s.nextRoundBytes = size
 			return nil
 		}
-		if err := errors.Join(verifyRound(b, &h, s.file.Key), t.follows(&h)); err != nil {
+		if err := errors.Join(verifyRound(b, &h, s.file.Key), t.checkNext(&h)); err != nil {
 			return err
 		}
 		t.number, t.sum, t.off, b = h.Number, h.Sum, t.off+size, b[size:]

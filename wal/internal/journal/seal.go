@@ -1,27 +1,27 @@
 package journal
 
-// SealRound is Seal for a caller that needs the round before it is durable, to ship it: it returns the round, or nil where
-// CanSeal is false. The round is immutable; it is borrowed, so the caller retains it before the disk is polled.
+// SealRound is like Seal but returns the round, so that the caller can replicate it before it is durable. It returns
+// nil if CanSeal is false. The round is immutable and borrowed: to keep it, call Retain before polling the disk.
 func (j *Journal) SealRound() *Round {
 	if j.Seal() == 0 {
 		return nil
 	}
-	return j.flight[len(j.flight)-1]
+	return j.unflushed[len(j.unflushed)-1]
 }
 
-// Discard drops what is gathered: a payload that turned out not to be wanted.
+// Discard drops the unsealed round, for example a replicated payload that the caller has rejected.
 func (j *Journal) Discard() {
-	if j.gather != nil {
-		j.gather.Release()
-		j.gather = nil
+	if j.gathering != nil {
+		j.gathering.Release()
+		j.gathering = nil
 	}
 }
 
-// GatheredPosition returns the position that the gathering round was stamped with, or that came with its payload; zero
-// without one.
+// GatheredPosition returns the log position of the unsealed round, as set by Stamp or AppendPayload, or zero if it has
+// none.
 func (j *Journal) GatheredPosition() LogPosition {
-	if j.gather == nil {
+	if j.gathering == nil {
 		return LogPosition{}
 	}
-	return j.gather.position
+	return j.gathering.position
 }

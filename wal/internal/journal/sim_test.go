@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// TestJournal_SurvivesRandomCrashes runs a journal of tiny files through many starts, each ended by a power cut that keeps
-// a random part of what was in flight, or by a kill, with completions in random order.
+// TestJournal_SurvivesRandomCrashes runs a journal of tiny files through many starts, each ended by a power cut that
+// keeps a random part of what was in flight, or by a kill, with completions in random order.
 func TestJournal_SurvivesRandomCrashes(t *testing.T) {
 	pool := ring.NewPool(256 << 20)
 	for seed := range waltest.Seeds(t, 60) {
@@ -41,11 +41,11 @@ type crashSim struct {
 	opts  JournalOptions
 	d     *simdisk.Disk
 	// kept is what earlier starts recovered, durable the trimmed point, last the newest sequence of each stream.
-	kept    []got
+	kept    []testRecordInfo
 	durable format.RoundNumber
 	last    map[format.StreamID]format.Sequence
-	acked   []got
-	sealed  []got
+	acked   []testRecordInfo
+	sealed  []testRecordInfo
 }
 
 func (s *crashSim) run() {
@@ -120,7 +120,7 @@ func (s *crashSim) step(w *writer) {
 	case 6:
 		s.d.Poll()
 		j.Step(0)
-		j.Step(markQuiet)
+		j.Step(markIdleDelay)
 	case 7:
 		if n := s.rng.IntN(3); j.Flushed() > s.durable+format.RoundNumber(n) {
 			s.durable = j.Flushed() - format.RoundNumber(n)
@@ -130,8 +130,8 @@ func (s *crashSim) step(w *writer) {
 	j.Step(0)
 }
 
-// TestJournal_FileNamesOfAKilledStartAreFlushed is what a seed has found: a start was killed when a file had got its name
-// and before the name was durable, the next one wrote rounds to the file, then the power went.
+// TestJournal_FileNamesOfAKilledStartAreFlushed is what a seed has found: a start was killed when a file had got its
+// name and before the name was durable, the next one wrote rounds to the file, then the power went.
 func TestJournal_FileNamesOfAKilledStartAreFlushed(t *testing.T) {
 	opts := smallJournal(waltest.Pool(t))
 	d := simdisk.New(simdisk.Options{})
@@ -161,7 +161,7 @@ func TestJournal_FileNamesOfAKilledStartAreFlushed(t *testing.T) {
 	compareRecovered(t, "killed", list, list, sealed)
 	w = newWriter(t, killed, j)
 	w.next[testStreams[2]] = format.Sequence(len(list))
-	for i := 0; j.files() < 3 || j.cur.Number < 3; i++ {
+	for i := 0; j.fileCount() < 3 || j.cur.Number < 3; i++ {
 		if i > 100 {
 			t.Fatal("the file is never written to")
 		}

@@ -25,29 +25,30 @@ type RunOptions struct {
 const (
 	// WindowAge is how long a window lasts at most.
 	WindowAge = 2 * time.Second
-	// maxBusy bounds the run files of a window, and so the writes of a round.
-	maxBusy = 4
+	// maxBusyPartitions bounds the run files of a window, and so the writes of a round.
+	maxBusyPartitions = 4
 	// maxSplitBytes bounds a split round, because writing and recovering it takes twice its memory.
 	maxSplitBytes = 4 << 20
 	// maxWatched bounds the partitions whose traffic is counted.
 	maxWatched = 16
 	// A busy partition has at least 1/busyShare of a window's bytes.
 	busyShare = 8
-	// maxEnded windows may wait for a checkpoint. It bounds descriptors and the time that recovery takes.
-	maxEnded = 4
+	// maxEndedWindows windows may wait for a checkpoint. It bounds descriptors and the time that recovery takes.
+	maxEndedWindows = 4
 	// MaxRunFiles bounds the open run files: spare ones, and those of the current and the ended windows.
-	MaxRunFiles = (maxEnded + 2) * maxBusy
+	MaxRunFiles = (maxEndedWindows + 2) * maxBusyPartitions
 )
 
-// traffic is what the splitter knows of one partition in the current window.
-type traffic struct {
+// partitionTraffic holds one partition's statistics for the current window.
+type partitionTraffic struct {
 	stream        format.StreamID
 	bytes, rounds int64
-	// busy: it was in the last window. file, once set, takes all its records.
+	// busy is set if the partition was busy in the previous window. Once file is set, it takes all the partition's
+	// records.
 	busy bool
 	file *RunFile
-	// inRound counts its bytes in the round that is being sealed.
-	inRound int
+	// roundBytes counts its bytes in the round that is being sealed.
+	roundBytes int
 }
 
 // splitter decides which records go to run files.
@@ -57,13 +58,13 @@ type splitter struct {
 	allowed bool
 	noLinks atomic.Bool
 
-	watched []traffic
-	busy    int // how many of them
-	// bytes counts the window's rounds, unsplit those since the last split one.
-	bytes, unsplit int64
-	// until is when the window ends; it is 0 before the next step.
-	until time.Duration
-	now   time.Duration // of the last step
+	watched []partitionTraffic
+	numBusy int // how many watched partitions are busy
+	// windowBytes counts the bytes of the window's rounds, and unsplitBytes those since the last split round.
+	windowBytes, unsplitBytes int64
+	// windowEnd is when the window ends. It is 0 until the next step sets it.
+	windowEnd time.Duration
+	now       time.Duration // of the last step
 	// window is nil until a run file is in use.
 	window *Window
 }
@@ -75,7 +76,7 @@ func (j *Journal) AllowRunFiles(allowed bool) { j.runs.allowed = allowed }
 // ReleaseRunFiles lets the journal remove the run files of rounds up to upTo. Both slots of the checkpoint table must
 // cover that round, because recovery may use either.
 func (j *Journal) ReleaseRunFiles(upTo format.RoundNumber) {
-	j.runs.files.released = max(j.runs.files.released, upTo)
+	j.runs.files.releasedUpTo = max(j.runs.files.releasedUpTo, upTo)
 }
 
 func (s *splitter) enabled() bool { return s.allowed && s.opts.Runs.FileBytes > 0 && !s.noLinks.Load() }
@@ -87,17 +88,17 @@ func (j *Journal) stepRuns(now time.Duration) time.Duration {
 	switch {
 	case len(s.watched) == 0:
 	case !s.enabled():
-		s.stop(j.next - 1)
-	case s.until != 0 && now >= s.until:
-		s.endWindow(j.next - 1)
+		s.stop(j.nextRound - 1)
+	case s.windowEnd != 0 && now >= s.windowEnd:
+		s.endWindow(j.nextRound - 1)
 	}
 	if len(s.watched) > 0 {
-		if s.until == 0 {
-			s.until = now + WindowAge
+		if s.windowEnd == 0 {
+			s.windowEnd = now + WindowAge
 		}
-		next = s.until
+		next = s.windowEnd
 	}
-	return min(next, s.files.step(j.disk, now, s.busy))
+	return min(next, s.files.step(j.disk, now, s.numBusy))
 }
 
 // stop ends the window and forgets all traffic.
@@ -110,28 +111,28 @@ func (s *splitter) stop(last format.RoundNumber) {
 func (s *splitter) endWindow(last format.RoundNumber) {
 	if w := s.window; w != nil {
 		w.last.Store(uint64(last))
-		s.files.ended = append(s.files.ended, w)
+		s.files.endedWindows = append(s.files.endedWindows, w)
 	}
 	o, busy, together := &s.opts.Runs, s.watched[:0], int64(0)
 	// A window that ends early counts as the part of a whole one that it is.
-	part := float64(s.bytes) / float64(max(o.WindowBytes, 1))
-	if s.until != 0 {
-		part = max(part, float64(s.now-(s.until-WindowAge))/float64(WindowAge))
+	part := float64(s.windowBytes) / float64(max(o.WindowBytes, 1))
+	if s.windowEnd != 0 {
+		part = max(part, float64(s.now-(s.windowEnd-WindowAge))/float64(WindowAge))
 	}
-	least := max(int64(float64(o.BusyBytes)*min(part, 1)), s.bytes/busyShare, 1)
+	least := max(int64(float64(o.BusyBytes)*min(part, 1)), s.windowBytes/busyShare, 1)
 	for _, t := range s.watched {
-		if len(busy) < maxBusy && t.bytes >= least && t.bytes >= t.rounds*int64(o.RunBytes) {
-			busy = append(busy, traffic{stream: t.stream, busy: true})
+		if len(busy) < maxBusyPartitions && t.bytes >= least && t.bytes >= t.rounds*int64(o.RunBytes) {
+			busy = append(busy, partitionTraffic{stream: t.stream, busy: true})
 			together += t.bytes
 		}
 	}
-	if 100*together < o.BusyPercent*s.bytes {
+	if 100*together < o.BusyPercent*s.windowBytes {
 		busy = busy[:0]
 	}
-	s.watched, s.busy, s.bytes, s.unsplit, s.until, s.window = busy, len(busy), 0, 0, 0, nil
+	s.watched, s.numBusy, s.windowBytes, s.unsplitBytes, s.windowEnd, s.window = busy, len(busy), 0, 0, 0, nil
 }
 
-func (s *splitter) find(id format.StreamID) *traffic {
+func (s *splitter) find(id format.StreamID) *partitionTraffic {
 	for i := range s.watched {
 		if s.watched[i].stream == id {
 			return &s.watched[i]
@@ -140,18 +141,18 @@ func (s *splitter) find(id format.StreamID) *traffic {
 	return nil
 }
 
-// count sets inRound, and starts to watch the partitions that have large runs in r.
-func (s *splitter) count(r *Round) {
+// countRound sets roundBytes for each watched partition, and starts to watch those that have large entries in r.
+func (s *splitter) countRound(r *Round) {
 	for i := range s.watched {
-		s.watched[i].inRound = 0
+		s.watched[i].roundBytes = 0
 	}
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		switch t := s.find(e.Stream); {
 		case t != nil:
-			t.inRound += int(e.Len)
+			t.roundBytes += int(e.Len)
 		case e.Stream.Kind == format.Messages && int(e.Len) >= s.opts.Runs.RunBytes && len(s.watched) < maxWatched:
-			s.watched = append(s.watched, traffic{stream: e.Stream, inRound: int(e.Len)})
+			s.watched = append(s.watched, partitionTraffic{stream: e.Stream, roundBytes: int(e.Len)})
 		}
 	}
 }
@@ -168,12 +169,12 @@ func (s *splitter) fits(end int64, n int) bool {
 	return end+int64(writeLen(end, n)) <= s.opts.Runs.FileBytes
 }
 
-// full reports whether the counted round r must begin another window. One that has no use for run files ends early,
-// so that a partition that becomes busy is soon noticed.
-func (s *splitter) full(r *Round) bool {
+// windowFull reports whether r, which countRound has seen, must begin another window. A window that does not use run
+// files ends early, so that a partition that becomes busy is soon noticed.
+func (s *splitter) windowFull(r *Round) bool {
 	o := &s.opts.Runs
-	overflows := func(t traffic) bool { return t.file != nil && !s.fits(t.file.End, t.inRound) }
-	return s.bytes+int64(r.size) > o.WindowBytes || s.unsplit >= 2*o.BusyBytes ||
+	overflows := func(t partitionTraffic) bool { return t.file != nil && !s.fits(t.file.End, t.roundBytes) }
+	return s.windowBytes+int64(r.size) > o.WindowBytes || s.unsplitBytes >= 2*o.BusyBytes ||
 		slices.ContainsFunc(s.watched, overflows)
 }
 
@@ -186,30 +187,30 @@ func (s *splitter) route(r *Round, number format.RoundNumber) {
 		s.stop(number - 1)
 		return
 	}
-	if s.count(r); s.full(r) {
+	if s.countRound(r); s.windowFull(r) {
 		s.endWindow(number - 1)
-		s.count(r)
+		s.countRound(r)
 	}
 	if len(s.watched) == 0 {
 		return
 	}
-	s.bytes += int64(r.size)
-	s.unsplit += int64(r.size)
-	var targets [maxBusy]*traffic
-	n, spare, size := 0, len(s.files.spare), 0
+	s.windowBytes += int64(r.size)
+	s.unsplitBytes += int64(r.size)
+	var targets [maxBusyPartitions]*partitionTraffic
+	n, spare, size := 0, len(s.files.spareFiles), 0
 	for i := range s.watched {
 		t := &s.watched[i]
-		if t.inRound == 0 {
+		if t.roundBytes == 0 {
 			continue
 		}
-		t.bytes += int64(t.inRound)
+		t.bytes += int64(t.roundBytes)
 		t.rounds++
 		switch {
 		case t.file != nil:
-			size += writeLen(t.file.End, t.inRound)
-		case t.busy && spare > 0 && len(s.files.ended) < maxEnded && s.fits(0, t.inRound):
+			size += writeLen(t.file.End, t.roundBytes)
+		case t.busy && spare > 0 && len(s.files.endedWindows) < maxEndedWindows && s.fits(0, t.roundBytes):
 			spare--
-			size += writeLen(0, t.inRound)
+			size += writeLen(0, t.roundBytes)
 		default:
 			continue
 		}
@@ -224,10 +225,10 @@ func (s *splitter) route(r *Round, number format.RoundNumber) {
 
 // split moves the records of targets out of the write of r, into writes of size bytes in all. It reports false if there
 // is no memory for that.
-func (s *splitter) split(r *Round, targets []*traffic, size int) bool {
+func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 	stub := r.size
 	for i := range r.Entries {
-		if e := &r.Entries[i]; slices.ContainsFunc(targets, func(t *traffic) bool { return t.stream == e.Stream }) {
+		if e := &r.Entries[i]; slices.ContainsFunc(targets, func(t *partitionTraffic) bool { return t.stream == e.Stream }) {
 			stub -= int(e.Len) - placeLen
 		}
 	}
@@ -236,19 +237,19 @@ func (s *splitter) split(r *Round, targets []*traffic, size int) bool {
 		return false
 	}
 	if s.window == nil {
-		s.window = &Window{least: s.opts.Runs.BusyBytes, noLinks: &s.noLinks}
+		s.window = &Window{minLinkBytes: s.opts.Runs.BusyBytes, noLinks: &s.noLinks}
 	}
 	buf := r.beginSplit(slab, stub)
 	for _, t := range targets {
 		if t.file == nil {
-			t.file = s.files.take()
+			t.file = s.files.takeSpare()
 			t.file.window, t.file.Header = s.window, format.SegmentHeader{Stream: t.stream, Journal: s.opts.ID}
 			s.window.files = append(s.window.files, t.file)
 		}
-		n := writeLen(t.file.End, t.inRound)
+		n := writeLen(t.file.End, t.roundBytes)
 		r.moveRuns(t.file, buf[:n:n])
 		buf = buf[n:]
 	}
-	s.unsplit = 0
+	s.unsplitBytes = 0
 	return true
 }

@@ -47,9 +47,9 @@ type splitWrites struct {
 	slab *ring.Slab
 	stub []byte
 	ops  []ring.Op
-	// left counts the unfinished writes, the stub's included. err is the first failure.
-	left int
-	err  error
+	// pending counts the unfinished writes, including the stub's. err is the first failure.
+	pending int
+	err     error
 }
 
 func (r *Round) isSplit() bool { return r.split != nil && len(r.split.places) > 0 }
@@ -57,10 +57,10 @@ func (r *Round) isSplit() bool { return r.split != nil && len(r.split.places) > 
 // beginSplit takes slab over, reserves a stub of so many bytes in it, and returns the rest.
 func (r *Round) beginSplit(slab *ring.Slab, stub int) []byte {
 	if r.split == nil {
-		r.split = &splitWrites{ops: make([]ring.Op, 0, maxBusy)}
+		r.split = &splitWrites{ops: make([]ring.Op, 0, maxBusyPartitions)}
 	}
 	w, padded := r.split, format.BlockAlign(stub)
-	w.slab, w.stub, w.ops, w.left, w.err = slab, slab.Bytes()[:stub:padded], w.ops[:0], 1, nil
+	w.slab, w.stub, w.ops, w.pending, w.err = slab, slab.Bytes()[:stub:padded], w.ops[:0], 1, nil
 	w.places = slices.Grow(w.places, len(r.Entries))[:len(r.Entries)]
 	return slab.Bytes()[padded:]
 }
@@ -86,7 +86,7 @@ func (r *Round) moveRuns(f *RunFile, buf []byte) {
 	}
 	clear(buf[n:])
 	w.ops = append(w.ops, ring.Op{Kind: ring.WriteSync, FD: f.fd, Off: f.End, Buf: buf, Done: r.op.Done})
-	w.left++
+	w.pending++
 	if f.End += int64(len(buf)); mutant.Is("run-block-shared") && len(buf) > ring.BlockSize {
 		f.End -= ring.BlockSize
 	}
@@ -113,12 +113,12 @@ func (r *Round) encodeStub() []byte {
 	return w.stub
 }
 
-// ended counts a completed write and reports whether it was the last one.
-func (w *splitWrites) ended(op *ring.Op) bool {
+// completeWrite records a completed write and reports whether it was the last one.
+func (w *splitWrites) completeWrite(op *ring.Op) bool {
 	if w.err == nil {
 		w.err = op.Err
 	}
-	if w.left--; w.left > 0 {
+	if w.pending--; w.pending > 0 {
 		return false
 	}
 	w.slab.Release()

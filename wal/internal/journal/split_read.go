@@ -16,7 +16,7 @@ import (
 // errRunFileGone is never the result of a torn write, because a run file is durable before a round refers to it.
 var errRunFileGone = errors.New("the run file is missing or too short")
 
-// runReader joins split rounds for recovery.
+// runReader reassembles split rounds during recovery.
 type runReader struct {
 	opts *JournalOptions
 	io   *diskio.Blocking
@@ -26,8 +26,8 @@ type runReader struct {
 	removals []format.RoundNumber
 }
 
-// note takes a name in the journal's directory.
-func (rr *runReader) note(name string) {
+// noteDirEntry records a name from the journal's directory if it is a run file or a removal record.
+func (rr *runReader) noteDirEntry(name string) {
 	if upTo, ok := ParseRemovedName(name); ok {
 		rr.removals = append(rr.removals, upTo)
 		slices.Sort(rr.removals)
@@ -37,23 +37,24 @@ func (rr *runReader) note(name string) {
 	}
 }
 
-// removed returns the round up to which run files may be gone, or 0.
-func (rr *runReader) removed() format.RoundNumber {
+// removedUpTo returns the round up to which run files may be gone, or 0.
+func (rr *runReader) removedUpTo() format.RoundNumber {
 	if len(rr.removals) == 0 {
 		return 0
 	}
 	return rr.removals[len(rr.removals)-1]
 }
 
-// join makes the whole round of a verified stub, with one reference. It leaves out runs whose files may be gone. bad
-// says why the round is unreadable; err is a failure of the disk or the pool.
-func (rr *runReader) join(rounds *roundPool, v *found) (r *Round, bad, err error) {
+// reassemble builds the whole round from a verified stub and its run files, and returns it with one reference. It
+// leaves out runs whose files may have been removed. invalid says why the round is unreadable, which may be a torn
+// write. err ends recovery: the disk or the pool failed, or the contents are malformed despite valid checksums.
+func (rr *runReader) reassemble(rounds *roundPool, v *readResult) (r *Round, invalid, err error) {
 	stub, h := v.buf[:v.Size], v.RoundHeader
 	runs, err := runsOf(stub)
 	if err != nil {
 		return nil, nil, &format.CorruptionError{Path: rr.opts.Dir, Round: h.Number, Cause: err}
 	}
-	if h.Number <= rr.removed() {
+	if h.Number <= rr.removedUpTo() {
 		runs = nil
 	}
 	for i := range runs {
@@ -77,24 +78,24 @@ func (rr *runReader) join(rounds *roundPool, v *found) (r *Round, bad, err error
 			h.Size += entryHeaderLen + int(run.Len)
 		}
 	})
-	for len(runs) > 0 && bad == nil && err == nil {
+	for len(runs) > 0 && invalid == nil && err == nil {
 		name := runs[0].File
 		elsewhere := func(run Run) bool { return run.File != name }
-		bad, err = rr.read(r.buf, slices.DeleteFunc(slices.Clone(runs), elsewhere))
+		invalid, err = rr.read(r.buf, slices.DeleteFunc(slices.Clone(runs), elsewhere))
 		runs = slices.DeleteFunc(runs, func(run Run) bool { return !elsewhere(run) })
 	}
-	if bad == nil && err == nil {
+	if invalid == nil && err == nil {
 		if err = r.load(&h); err == nil {
 			return r, nil, nil
 		}
 		err = &format.CorruptionError{Path: rr.opts.Dir, Round: h.Number, Cause: err}
 	}
 	r.Release()
-	return nil, bad, err
+	return nil, invalid, err
 }
 
 // read verifies the runs, which lie back to back in one file, and copies them into round.
-func (rr *runReader) read(round []byte, runs []Run) (bad, err error) {
+func (rr *runReader) read(round []byte, runs []Run) (invalid, err error) {
 	f := rr.files[runs[0].File]
 	if f == nil {
 		return fmt.Errorf("%s: %w", runs[0].File, errRunFileGone), nil
@@ -127,15 +128,15 @@ func (rr *runReader) read(round []byte, runs []Run) (bad, err error) {
 	}
 	for _, run := range runs {
 		b := op.Buf[run.Offset-from:][:run.Len]
-		if bad := run.Verify(b); bad != nil && !mutant.Is("run-checksum-ignored") {
-			return bad, nil
+		if invalid := run.Verify(b); invalid != nil && !mutant.Is("run-checksum-ignored") {
+			return invalid, nil
 		}
 		copy(round[run.Off:], b)
 	}
 	return nil, nil
 }
 
-func (rr *runReader) sorted() []*RunFile {
+func (rr *runReader) sortedFiles() []*RunFile {
 	var files []*RunFile
 	for _, name := range slices.Sorted(maps.Keys(rr.files)) {
 		files = append(files, rr.files[name])
@@ -156,7 +157,7 @@ func (rr *runReader) forgetRemovals(keep int) error {
 
 // flush flushes the files that were read, because a killed process may have left its last writes in a cache.
 func (rr *runReader) flush() error {
-	for _, f := range rr.sorted() {
+	for _, f := range rr.sortedFiles() {
 		if f.fd < 0 || mutant.Is("run-file-not-settled") {
 			continue
 		}
@@ -167,22 +168,22 @@ func (rr *runReader) flush() error {
 	return nil
 }
 
-// handOver leaves the files that were found to rf, as one window that ends with the round last.
+// handOver passes the run files that were found to rf, as one window that ends with the round last.
 func (rr *runReader) handOver(rf *runFiles, last format.RoundNumber) {
-	rf.removed = rr.removed()
+	rf.removedUpTo = rr.removedUpTo()
 	if len(rr.files) == 0 {
 		return
 	}
-	w := &Window{files: rr.sorted()}
+	w := &Window{files: rr.sortedFiles()}
 	w.last.Store(uint64(last))
-	rf.ended = append(rf.ended, w)
+	rf.endedWindows = append(rf.endedWindows, w)
 	for _, f := range w.files {
-		rf.number = max(rf.number, f.number)
+		rf.lastNumber = max(rf.lastNumber, f.number)
 	}
 }
 
 func (rr *runReader) close() {
-	for _, f := range rr.sorted() {
+	for _, f := range rr.sortedFiles() {
 		if f.fd >= 0 {
 			_, _ = rr.io.Run(ring.Op{Kind: ring.Close, FD: f.fd}) // it was only read
 			f.fd = -1

@@ -20,9 +20,9 @@ func NewTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber
 	return newTestRound(pool, epoch, number, nil, runs)
 }
 
-// NewStampedTestRound is NewTestRound for a round of a replicated log. It panics for a position that can't be.
+// NewStampedTestRound is NewTestRound for a round of a replicated log. It panics for an invalid position.
 func NewStampedTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber, position LogPosition, runs ...TestRun) *Round {
-	if err := position.check(); err != nil {
+	if err := position.validate(); err != nil {
 		panic(fmt.Sprintf("wal: a test's position %+v: %v", position, err))
 	}
 	return newTestRound(pool, epoch, number, &position, runs)
@@ -42,7 +42,7 @@ func newTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber
 		panic("wal: the test's pool has no memory for the round")
 	}
 	r.buf = r.slab.Bytes()[:format.BlockAlign(size)]
-	r.open()
+	r.beginEncoding()
 	for _, run := range runs {
 		for i := range run.Records {
 			r.append(run.Stream, &run.Records[i])
@@ -55,12 +55,13 @@ func newTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber
 	return r
 }
 
-// The helpers below serve the tests of other packages. They are functions because methods would become public through package wal's aliases.
+// The helpers below serve the tests of other packages. They are functions because methods would become public through
+// package wal's aliases.
 
 // PutTestRound encodes a round of one record into b and returns its checksum. position may be nil.
 func PutTestRound(b []byte, seal RoundSeal, position *LogPosition, stream format.StreamID, rec *format.Record) uint64 {
 	r := &Round{buf: b}
-	r.open()
+	r.beginEncoding()
 	r.append(stream, rec)
 	if position != nil {
 		r.stamp(position)

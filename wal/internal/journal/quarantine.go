@@ -12,23 +12,24 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// keepPiece is how much is copied at once.
-const keepPiece = 256 << 10
+// copyChunkBytes is how much is copied at once.
+const copyChunkBytes = 256 << 10
 
 // extent is a range of bytes in a file.
 type extent struct{ from, to int64 }
 
-// roundKeeper saves the intact rounds that follow a corrupt one, before the journal overwrites them. No other node may
-// have them any more. They go to sparse copies of their files, in a subdirectory that only an operator removes.
-type roundKeeper struct {
+// roundQuarantine saves the intact rounds that follow a corrupt one, before the journal overwrites them. No other node
+// may have them any more. They go to sparse copies of their files, in a subdirectory that only an operator removes.
+type roundQuarantine struct {
 	rc  *recoverer
 	dir string
 }
 
-// keepLaterRounds may be repeated after a crash, and leaves finished copies alone.
-func keepLaterRounds(rc *recoverer) error {
+// quarantineLaterRounds saves the intact rounds after the tail. It can be repeated after a crash, and leaves finished
+// copies alone.
+func quarantineLaterRounds(rc *recoverer) error {
 	name := fmt.Sprintf("quarantine-%d-%d", rc.tail.epoch, rc.tail.number+1)
-	k := roundKeeper{rc, filepath.Join(rc.opts.Dir, name)}
+	k := roundQuarantine{rc, filepath.Join(rc.opts.Dir, name)}
 	kept := false
 	for _, f := range rc.files {
 		rounds, err := k.laterRounds(f)
@@ -52,14 +53,14 @@ func keepLaterRounds(rc *recoverer) error {
 }
 
 // laterRounds returns where a file has intact rounds beyond the chain's end and the checkpoint.
-func (k roundKeeper) laterRounds(f *File) (rounds []extent, err error) {
+func (k roundQuarantine) laterRounds(f *File) (rounds []extent, err error) {
 	rc := k.rc
 	for off := int64(FileHeaderLen); off+ring.BlockSize <= f.Size; {
-		v, err := rc.rd.at(f, off)
+		v, err := rc.reader.readAt(f, off)
 		if err != nil {
 			return nil, err
 		}
-		if v.bad != nil {
+		if v.invalid != nil {
 			off += ring.BlockSize
 			continue
 		}
@@ -76,7 +77,7 @@ func (k roundKeeper) laterRounds(f *File) (rounds []extent, err error) {
 	return rounds, nil
 }
 
-func (k roundKeeper) copyFile(f *File, parts []extent) error {
+func (k roundQuarantine) copyFile(f *File, parts []extent) error {
 	io, path := k.rc.io, filepath.Join(k.dir, filepath.Base(f.path))
 	if err := diskio.MakeDir(io, k.dir); err != nil {
 		return err
@@ -101,16 +102,16 @@ func (k roundKeeper) copyFile(f *File, parts []extent) error {
 }
 
 // copyParts copies parts of f to the same offsets of fd, durably.
-func (k roundKeeper) copyParts(f *File, fd int, parts []extent) error {
+func (k roundQuarantine) copyParts(f *File, fd int, parts []extent) error {
 	io := k.rc.io
-	slab := k.rc.opts.Pool.Get(keepPiece)
+	slab := k.rc.opts.Pool.Get(copyChunkBytes)
 	if slab == nil {
 		return format.ErrNoMemory
 	}
 	defer slab.Release()
 	for _, p := range parts {
-		for off := p.from; off < p.to; off += keepPiece {
-			b := slab.Bytes()[:min(keepPiece, p.to-off)]
+		for off := p.from; off < p.to; off += copyChunkBytes {
+			b := slab.Bytes()[:min(copyChunkBytes, p.to-off)]
 			if _, err := io.Run(ring.Op{Kind: ring.Read, FD: f.fd, Off: off, Buf: b}); err != nil {
 				return err
 			}
@@ -127,8 +128,8 @@ func (k roundKeeper) copyParts(f *File, fd int, parts []extent) error {
 }
 
 // linkRunFiles keeps the run files, which hold the large runs of those rounds.
-func (k roundKeeper) linkRunFiles() error {
-	for _, f := range k.rc.runs.sorted() {
+func (k roundQuarantine) linkRunFiles() error {
+	for _, f := range k.rc.runs.sortedFiles() {
 		_, err := k.rc.io.Run(ring.Op{Kind: ring.Link, Path: f.Path, Path2: filepath.Join(k.dir, filepath.Base(f.Path))})
 		if diskio.NoLinks(err) {
 			err = k.copyRunFile(f.Path)
@@ -140,7 +141,7 @@ func (k roundKeeper) linkRunFiles() error {
 	return nil
 }
 
-func (k roundKeeper) copyRunFile(path string) error {
+func (k roundQuarantine) copyRunFile(path string) error {
 	io := k.rc.io
 	op, err := io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly})
 	if err != nil {
