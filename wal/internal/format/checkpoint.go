@@ -18,9 +18,9 @@ import (
 //	|      |u8 |        |u64            |u32              |
 //	+------+---+--------+---------------+-----------------+
 //
-// crc is CRC-32C over the other 17 bytes. durable_offset is a block boundary in the segment that holds the record before
-// next_sequence: everything below it was durable when the checkpoint was written. It is a lower bound: refreshed when a
-// segment is full and at clean shutdown, while the table below is current.
+// crc is CRC-32C over the other 17 bytes. durable_offset is a block boundary in the segment that holds the record
+// before next_sequence: everything below it was durable when the checkpoint was written. It is a lower bound: refreshed
+// when a segment is full and at clean shutdown, while the table below is current.
 const (
 	CheckpointVersion = 1
 	CheckpointLen     = 21
@@ -63,7 +63,7 @@ func DecodeCheckpoint(b []byte) (c Checkpoint, err error) {
 		}
 		return checkCRC(b, 5)
 	}
-	if err := (fileFormat{MagicCheckpoint, CheckpointVersion}).check(b, sum); err != nil {
+	if err := (fileFormat{MagicCheckpoint, CheckpointVersion}).checkMagicAndVersion(b, sum); err != nil {
 		return c, err
 	}
 	if err := sum(b); err != nil {
@@ -71,12 +71,12 @@ func DecodeCheckpoint(b []byte) (c Checkpoint, err error) {
 	}
 	c.Next = Sequence(binary.BigEndian.Uint64(b[9:]))
 	c.Offset = binary.BigEndian.Uint32(b[17:])
-	return c, c.check()
+	return c, c.validate()
 }
 
 var errCheckpointValue = errors.New("the checkpoint's offset or sequence is impossible")
 
-func (c Checkpoint) check() error {
+func (c Checkpoint) validate() error {
 	if c.Next < 2 || c.Base >= c.Next || c.Offset < SegmentHeaderLen || c.Offset%ring.BlockSize != 0 {
 		return &CorruptionError{Sequence: c.Next, Cause: errCheckpointValue}
 	}
@@ -84,9 +84,9 @@ func (c Checkpoint) check() error {
 }
 
 // A journal's checkpoint table (MMCK, partitions.mmck in the journal's directory) holds, for every log file that has
-// been written to, how far it is durable, and from where on the journal is still needed. It is written once per sweep,
-// by one write, into the older of two slots; both are written with zeros and flushed before the file gets its name. It
-// grows by a new file under the same name.
+// been written to, how far it is durable, and from which round the journal is still needed. It is written once per
+// sweep, by one write, into the older of two slots; both are written with zeros and flushed before the file gets its
+// name. It grows by a new file under the same name.
 //
 //	+---------------------------------+---------------------------------+
 //	| slot 0                          | slot 1                          |
@@ -105,14 +105,15 @@ func (c Checkpoint) check() error {
 //	row: kind u8, type u8, topic u16, partition u16, last_timestamp_unix_ms u48, durable_offset u32,
 //	     next_sequence u64, base_sequence u64
 //
-// The type is 0 for how far a file is durable. Behind those rows come, with type 1, the partitions that began anew
-// (Store.Skip, Store.Reset), as long as they don't begin with record 1 or may have files of before: next_sequence is where
-// they begin; timestamp, offset and base are 0.
+// Rows of type 0 record how far a file is durable. They are followed by rows of type 1, for partitions that were
+// restarted (Store.Skip, Store.Reset) and that either do not begin with record 1 or may still have older files. In
+// those, next_sequence is the partition's first sequence, and timestamp, offset and base are 0.
 //
-// crc is CRC-32C over header and rows without itself. round is the journal round up to which everything is durable in
-// the files named here, epoch that round's, commit the highest round known committed. log point is, in a cluster, epoch
-// and index of the newest round of the replicated log up to there, so that a journal that was trimmed as a whole still
-// knows where its log ends; zeros on a node on its own. The valid slot with the higher generation counts.
+// crc is the CRC-32C of the rest of the header and the rows. round is the journal round up to which everything is
+// durable in the files named here, epoch is that round's epoch, and commit is the highest round known to be committed.
+// In a cluster, log point is the epoch and index of the newest replicated round up to there, so that a fully trimmed
+// journal still knows where its log ends. It is zero on a standalone broker. The valid slot with the higher generation
+// is the current one.
 const (
 	TableVersion   = 1
 	TableHeaderLen = 64
@@ -131,12 +132,12 @@ const maxRowMs = 1<<48 - 1
 
 var MagicTable = [4]byte{'M', 'M', 'C', 'K'}
 
-// JournalPoint is up to where a journal isn't needed any more.
+// JournalPoint is a checkpoint's position in the journal. The rounds up to it are no longer needed.
 type JournalPoint struct {
 	Epoch  Epoch
 	Round  RoundNumber
 	Commit RoundNumber
-	// Log is the point of the newest round of a replicated log up to there; zero on a node on its own.
+	// Log is the point of the newest replicated round up to Round. It is zero on a standalone broker.
 	Log LogPoint
 }
 
@@ -156,7 +157,7 @@ type Table struct {
 	Begins     []TableBegin
 }
 
-// TableBegin says with which record a partition begins that began anew.
+// TableBegin records the first sequence of a partition that was restarted by Store.Skip or Store.Reset.
 type TableBegin struct {
 	Stream StreamID
 	First  Sequence
@@ -176,7 +177,7 @@ func JournalPath(dir string, journal int) string {
 // TableSlotBytes returns the length of a slot with room for n rows.
 func TableSlotBytes(n int) int { return BlockAlign(TableHeaderLen + n*TableRowLen) }
 
-// PutTableHeader encodes t without its rows into dst; the caller puts t's rows behind it with PutTableRow and ends with
+// PutTableHeader encodes t without its rows into dst; the caller puts t's rows after it with PutTableRow and ends with
 // SealTable.
 func PutTableHeader(dst []byte, t *Table, rows int) {
 	clear(dst[:TableHeaderLen])
@@ -213,7 +214,7 @@ func PutTableBegin(dst []byte, b TableBegin) {
 	dst[1] = rowBegin
 }
 
-// SealTable puts the checksum over header and rows, which are the whole of b.
+// SealTable stores the checksum of b, which must be exactly the header and the rows.
 func SealTable(b []byte) {
 	binary.BigEndian.PutUint32(b[tableCRCOffset:], CRCWithout(b, tableCRCOffset))
 }
@@ -242,7 +243,7 @@ func DecodeTable(b []byte, journal int) (t Table, ok bool, err error) {
 		}
 		return checkCRC(b[:end], tableCRCOffset)
 	}
-	if err := (fileFormat{MagicTable, TableVersion}).check(b, sum); err != nil {
+	if err := (fileFormat{MagicTable, TableVersion}).checkMagicAndVersion(b, sum); err != nil {
 		return t, false, err
 	}
 	if err := sum(b); err != nil {
@@ -260,7 +261,7 @@ func DecodeTable(b []byte, journal int) (t Table, ok bool, err error) {
 	case t.Journal != journal:
 		return t, false, &CorruptionError{Cause: errTableJournal}
 	case b[5] != 0 || binary.BigEndian.Uint32(b[28:]) != 0:
-		return t, false, &CorruptionError{Cause: errHeaderZero}
+		return t, false, &CorruptionError{Cause: errHeaderReserved}
 	case (t.Point.Log.Epoch == 0) != (t.Point.Log.Index == 0):
 		return t, false, &CorruptionError{Cause: errTablePoint}
 	}
@@ -284,7 +285,7 @@ func (t *Table) decodeRow(b []byte) error {
 		t.Begins = append(t.Begins, TableBegin{Stream: r.Stream, First: r.Next})
 		return nil
 	}
-	if r.Stream.Kind < Messages || r.Stream.Kind > Metadata || b[1] != rowDurable || r.Base < 1 || r.check() != nil ||
+	if r.Stream.Kind < Messages || r.Stream.Kind > Metadata || b[1] != rowDurable || r.Base < 1 || r.validate() != nil ||
 		len(t.Begins) > 0 {
 		return errTableRow
 	}
@@ -303,7 +304,8 @@ func (r *tableRow) decode(b []byte) {
 }
 
 // A snapshot file holds a state that replaces the records up to its position: MMMS (mmms-<offset>-<epoch>.bin) the
-// metadata, MMCU (cursor.mqc) the delivery cursors, MMDD (dedup.mmdd in the journal's directory) the producers' windows.
+// metadata, MMCU (cursor.mqc) the delivery cursors, MMDD (dedup.mmdd in the journal's directory) the producers'
+// windows.
 //
 //	 0      4   5       8     12      16        24       32
 //	+------+---+-------+-----+-------+---------+--------+------+
@@ -311,7 +313,7 @@ func (r *tableRow) decode(b []byte) {
 //	|      |u8 |3 bytes|u32  |u32    |u64      |u64     |      |
 //	+------+---+-------+-----+-------+---------+--------+------+
 //
-// crc is CRC-32C over the whole file without itself. The data is its owner's.
+// crc is CRC-32C over the whole file without itself. The data is opaque to this package.
 const (
 	SnapshotVersion   = 1
 	SnapshotHeaderLen = 32
@@ -362,8 +364,8 @@ func PutSnapshotHeader(dst []byte, h *SnapshotHeader, data []byte) {
 
 var errSnapshotLen = errors.New("the file's length disagrees with the snapshot's")
 
-// DecodeSnapshotHeader decodes the header of a snapshot file of size bytes, of which b is the whole or the beginning. Errors are a *VersionError or a
-// *CorruptionError without path.
+// DecodeSnapshotHeader decodes the header of a snapshot file of size bytes, of which b is the whole or the beginning.
+// Errors are a *VersionError or a *CorruptionError without path.
 func DecodeSnapshotHeader(b []byte, kind SnapshotKind, size int64) (h SnapshotHeader, err error) {
 	if len(b) < SnapshotHeaderLen {
 		return h, &CorruptionError{Offset: int64(len(b)), Cause: ErrHeaderShort}
@@ -375,7 +377,7 @@ func DecodeSnapshotHeader(b []byte, kind SnapshotKind, size int64) (h SnapshotHe
 		h := SnapshotHeader{CRC: binary.BigEndian.Uint32(b[SnapshotCRCOffset:])}
 		return h.CheckData(b, b[SnapshotHeaderLen:])
 	}
-	if err := (fileFormat{snapshotMagic(kind), SnapshotVersion}).check(b, sum); err != nil {
+	if err := (fileFormat{snapshotMagic(kind), SnapshotVersion}).checkMagicAndVersion(b, sum); err != nil {
 		return h, err
 	}
 	h.Kind = kind
@@ -387,7 +389,7 @@ func DecodeSnapshotHeader(b []byte, kind SnapshotKind, size int64) (h SnapshotHe
 	case h.Length > MaxSnapshotBytes || int64(h.Length)+SnapshotHeaderLen != size:
 		return h, &CorruptionError{Offset: size, Cause: errSnapshotLen}
 	case b[5] != 0 || b[6] != 0 || b[7] != 0:
-		return h, &CorruptionError{Cause: errHeaderZero}
+		return h, &CorruptionError{Cause: errHeaderReserved}
 	}
 	return h, nil
 }

@@ -9,15 +9,16 @@ import (
 var (
 	// ErrCorrupt is matched by every *CorruptionError.
 	ErrCorrupt = errors.New("corrupt data on disk")
-	// ErrShort means that the bytes end before the record does: the normal end of a log whose last write was torn.
-	// It is no corruption by itself; whether the missing bytes were ever durable is for the caller to judge.
+	// ErrShort means that the bytes end before the record does, as they do after a torn write. That alone is not
+	// corruption: the caller must decide whether the missing bytes were ever durable.
 	ErrShort = errors.New("incomplete record")
 	// ErrRoundFull means that the gathering round takes no more: seal it first, then append again.
 	ErrRoundFull = errors.New("journal round is full; seal it first")
-	// ErrJournalFull means that the journal has no room until rounds are trimmed. Message appends get it while the
-	// reserve for ledger and metadata is still there. Nothing was appended; the producer is told to slow down.
+	// ErrJournalFull means that the journal has no space until rounds are trimmed. Messages get it early, to keep a
+	// reserve for ledger and metadata. Nothing was appended, and the producer is asked to slow down.
 	ErrJournalFull = errors.New("journal is full until older rounds have moved to their segments")
-	// ErrNoMemory means that the buffer pool is at its limit. Nothing was appended; it passes when rounds are released.
+	// ErrNoMemory means that the buffer pool is at its limit. Nothing was appended; retry after rounds have been
+	// released.
 	ErrNoMemory = errors.New("buffer pool is at its limit")
 	// ErrFailed is matched by every *FailedError.
 	ErrFailed = errors.New("storage failed")
@@ -28,9 +29,9 @@ var (
 type CorruptionError struct {
 	// Path is the damaged file; empty where only the bytes are known (DecodeRecord), to be filled in by the caller.
 	Path string
-	// Offset is where in the file, or in the bytes given, the damaged thing starts.
+	// Offset is where the damaged structure starts, in the file or in the bytes given.
 	Offset int64
-	// Stream and Sequence tell which record is affected. Stream.Kind is 0 and Sequence 0 where that is not known.
+	// Stream and Sequence identify the affected record. Stream.Kind and Sequence are 0 if unknown.
 	Stream   StreamID
 	Sequence Sequence
 	// Round is the journal round affected; 0 outside the journal.
@@ -74,8 +75,8 @@ type VersionError struct {
 	Version uint8
 	// Supported is the newest version this build reads.
 	Supported uint8
-	// Intact says that the checksum holds, which proves that a newer build wrote the file. Otherwise the file is damaged in several
-	// places, or the newer format has another checksum.
+	// Intact says that the checksum holds, which proves that a newer build wrote the file. Otherwise the file is
+	// damaged in several places, or the newer format has another checksum.
 	Intact bool
 }
 
@@ -88,7 +89,7 @@ func (e *VersionError) Error() string {
 // device holds of that file can't be trusted any more, so nothing further is acknowledged and the operation is never
 // retried: restart, which reads everything again from the disk. errors.Is(err, ErrFailed) is true for it.
 type FailedError struct {
-	// Op is what was being done, "write round" for one.
+	// Op is what was being done, such as "write round".
 	Op string
 	// Path is the file.
 	Path string
@@ -107,7 +108,7 @@ func (e *FailedError) Unwrap() error { return e.Err }
 // Is makes every FailedError match ErrFailed.
 func (e *FailedError) Is(target error) bool { return target == ErrFailed }
 
-// WithPath adds the path to what a decoder found.
+// WithPath returns a decoder's error with the file's path added.
 func WithPath(path string, err error) error {
 	var c *CorruptionError
 	if errors.As(err, &c) {

@@ -37,7 +37,7 @@ func encodeTable(generation uint64, rows ...tableRow) []byte {
 	return b
 }
 
-// encodeClusterTable is the table of a node of a cluster: a point in its log, and partitions that began anew.
+// encodeClusterTable encodes a cluster node's table, with a log point and restarted partitions.
 func encodeClusterTable() []byte {
 	b := make([]byte, TableSlotBytes(MinTableRows))
 	point := JournalPoint{Epoch: 2, Round: 3, Commit: 4, Log: LogPoint{Epoch: 0x05060708, Index: 0x090a0b0c0d0e0f10}}
@@ -130,7 +130,7 @@ func TestFormats_DecodeWhatWasEncoded(t *testing.T) {
 	}
 }
 
-// TestFormats_EveryFlippedBitIsFound flips each bit of each format. The version's don't make it a newer one.
+// TestFormats_EveryFlippedBitIsFound flips each bit of each format. A flipped version is not taken as newer.
 func TestFormats_EveryFlippedBitIsFound(t *testing.T) {
 	header, check, index := frozenFiles()
 	snap := append(make([]byte, SnapshotHeaderLen), "data"...)
@@ -190,7 +190,7 @@ func TestFormats_PadsLeaveRoomForALength(t *testing.T) {
 		case pad > 0 && pad < 4, pad >= ring.BlockSize+4, off%ring.BlockSize == 0 && pad != 0:
 			t.Fatalf("a pad of %d at %d", pad, off)
 		}
-		// A reader skips block by block and ends up behind the pad.
+		// A reader skips block by block and ends up after the padding.
 		at := off
 		for at < off+int64(pad) {
 			at = NextBlock(at)

@@ -9,7 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// An index file (MMIX) stands beside each segment that is full, and beside the newest one after a clean shutdown. It is
+// An index file (MMIX) accompanies each full segment, and the newest one after a clean shutdown. It is
 // redundant: where it is missing or damaged the segment is read once and the index made again.
 //
 //	 0      4   5    6     8         10   12         16       24      32       36   40       64
@@ -21,9 +21,9 @@ import (
 //	entry: sequence u64, timestamp_unix_ms u64, file_offset u32, record_len u32, 8 zero bytes
 //
 // covered is the length in bytes of the segment that the index describes, crc is CRC-32C over the whole file without
-// itself. There is one entry for the first record that starts in each 64 KiB of the segment, and one sum for each 64 KiB,
-// the last one possibly shorter: XXH64 over the bytes, with a seed made of topic, partition, base sequence and offset, so
-// that well-formed bytes of another place or segment don't pass. A sum of 0 means that it is not known.
+// itself. There is one entry for the first record that starts in each 64 KiB of the segment, and one sum for each 64
+// KiB, the last one possibly shorter: XXH64 over the bytes, with a seed made of topic, partition, base sequence and
+// offset, so that well-formed bytes of another place or segment don't pass. A sum of 0 means that it is not known.
 const (
 	IndexVersion   = 1
 	IndexHeaderLen = 64
@@ -47,12 +47,13 @@ type IndexEntry struct {
 // SegIndex is the index of a segment in memory.
 type SegIndex struct {
 	Entries []IndexEntry
-	// Sums holds one sum per complete IndexBlock, and one for the rest at the end of a segment that is full. 0: unknown.
+	// Sums holds one sum per complete IndexBlock, and one for the rest at the end of a segment that is full. 0:
+	// unknown.
 	Sums []uint64
 	// Covered is the length of the segment that entries and sums describe.
 	Covered int64
-	// From is where entries begin to be known: SegmentHeaderLen, or more where the segment was continued after a
-	// restart and its older part hasn't been looked at.
+	// From is the offset from which entries are known. It is SegmentHeaderLen, unless the segment was continued after a
+	// restart and its older part has not been read yet.
 	From int64
 }
 
@@ -65,7 +66,7 @@ func (x *SegIndex) Find(seq Sequence) (IndexEntry, bool) {
 	return x.Entries[i-1], true
 }
 
-// First returns the sequence of the first record that begins at off or behind, 0 if that isn't known.
+// First returns the sequence of the first record that begins at or after off, or 0 if that is unknown.
 func (x *SegIndex) First(off int64) Sequence {
 	i := sort.Search(len(x.Entries), func(i int) bool { return int64(x.Entries[i].Offset) >= off })
 	if i == len(x.Entries) || off < x.From {
@@ -111,10 +112,10 @@ type IndexBuilder struct {
 	// Off is how far the segment's bytes have been hashed.
 	Off    int64
 	digest xxhash.Digest
-	// marked is the first block without an entry yet.
-	marked int64
-	// blind says that the hash of the block at off is not known, since its start was not seen.
-	blind bool
+	// nextUnindexedBlock is the first block that has no entry yet.
+	nextUnindexedBlock int64
+	// sumUnknown is set if the builder did not see the start of the current block, and so cannot compute its sum.
+	sumUnknown bool
 }
 
 // Start prepares the builder for the segment's bytes from off on. Entries and sums of what lies before are not known.
@@ -123,11 +124,11 @@ func (b *IndexBuilder) Start(id StreamID, base Sequence, off int64) {
 	b.Entries, b.Sums = b.Entries[:0], b.Sums[:0]
 	b.Covered = off
 	b.From = max(off, SegmentHeaderLen)
-	b.marked = off / IndexBlock
+	b.nextUnindexedBlock = off / IndexBlock
 	for range off / IndexBlock {
 		b.Sums = append(b.Sums, 0)
 	}
-	b.blind = off%IndexBlock != 0
+	b.sumUnknown = off%IndexBlock != 0
 	b.digest.ResetWithSeed(BlockSeed(id, base, off))
 }
 
@@ -135,7 +136,7 @@ func (b *IndexBuilder) Start(id StreamID, base Sequence, off int64) {
 func (b *IndexBuilder) Write(p []byte) {
 	for len(p) > 0 {
 		n := min(int(IndexBlock-b.Off%IndexBlock), len(p))
-		if !b.blind {
+		if !b.sumUnknown {
 			_, _ = b.digest.Write(p[:n])
 		}
 		b.Off += int64(n)
@@ -149,13 +150,13 @@ func (b *IndexBuilder) Write(p []byte) {
 
 func (b *IndexBuilder) endBlock() {
 	b.Sums = append(b.Sums, b.BlockSum())
-	b.blind = false
+	b.sumUnknown = false
 	b.digest.ResetWithSeed(BlockSeed(b.id, b.base, b.Off))
 }
 
 // BlockSum returns the checksum of the current block so far, or 0 if it is unknown.
 func (b *IndexBuilder) BlockSum() uint64 {
-	if b.blind {
+	if b.sumUnknown {
 		return 0
 	}
 	return max(b.digest.Sum64(), 1)
@@ -168,22 +169,23 @@ func (b *IndexBuilder) Finish() {
 	}
 }
 
-// Complete tells whether the index describes the segment from its first record to covered.
+// Complete reports whether the index describes the whole segment up to Covered.
 func (b *IndexBuilder) Complete() bool {
 	return b.From == SegmentHeaderLen && !slices.Contains(b.Sums, 0)
 }
 
 // Mark gives the record at off an entry if it is the first of its block.
 func (b *IndexBuilder) Mark(r *Record, off int64, size int) {
-	if block := off / IndexBlock; block >= b.marked {
-		b.marked = block + 1
+	if block := off / IndexBlock; block >= b.nextUnindexedBlock {
+		b.nextUnindexedBlock = block + 1
 		b.Entries = append(b.Entries, IndexEntry{
 			Sequence: r.Sequence, TimestampMs: r.TimestampMs, Offset: uint32(off), RecordLen: uint32(size - RecordLenBias),
 		})
 	}
 }
 
-// MarkRun marks the records of data, which is to stand at off, and returns the last one's timestamp and the latest due time.
+// MarkRun calls Mark for each record of data, which will be written at off. It returns the last record's timestamp and
+// the latest due time.
 func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64) {
 	var r Record
 	for it := Records(data); it.Next(&r); {
@@ -226,20 +228,20 @@ func PutIndex(dst []byte, id StreamID, base Sequence, x *SegIndex) {
 }
 
 var (
-	errIndexLen    = errors.New("the index's length disagrees with its counts")
-	errIndexOther  = errors.New("the index belongs to another segment")
-	errIndexOrder  = errors.New("index entries are not in order or out of bounds")
-	errIndexBlocks = errors.New("the index's sums don't cover the segment")
+	errIndexLen          = errors.New("the index's length disagrees with its counts")
+	errIndexWrongSegment = errors.New("the index belongs to another segment")
+	errIndexOrder        = errors.New("index entries are not in order or out of bounds")
+	errIndexBlocks       = errors.New("the index's sums don't cover the segment")
 )
 
-// DecodeIndex decodes the index file of the segment (id, base). Errors are a *VersionError or a *CorruptionError without
-// path.
+// DecodeIndex decodes the index file of the segment (id, base). Errors are a *VersionError or a *CorruptionError
+// without path.
 func DecodeIndex(b []byte, id StreamID, base Sequence) (*SegIndex, error) {
 	if len(b) < IndexHeaderLen {
 		return nil, &CorruptionError{Offset: int64(len(b)), Cause: ErrHeaderShort}
 	}
 	sum := func(b []byte) error { return checkCRC(b, IndexCRCOffset) }
-	if err := (fileFormat{MagicIndex, IndexVersion}).check(b, sum); err != nil {
+	if err := (fileFormat{MagicIndex, IndexVersion}).checkMagicAndVersion(b, sum); err != nil {
 		return nil, err
 	}
 	if err := sum(b); err != nil {
@@ -252,11 +254,11 @@ func DecodeIndex(b []byte, id StreamID, base Sequence) (*SegIndex, error) {
 		return nil, &CorruptionError{Cause: errIndexLen}
 	case binary.BigEndian.Uint16(b[6:]) != id.Topic || binary.BigEndian.Uint16(b[8:]) != id.Partition ||
 		Sequence(binary.BigEndian.Uint64(b[16:])) != base:
-		return nil, &CorruptionError{Cause: errIndexOther}
+		return nil, &CorruptionError{Cause: errIndexWrongSegment}
 	case covered > 1<<32 || m != (int64(covered)+IndexBlock-1)/IndexBlock:
 		return nil, &CorruptionError{Cause: errIndexBlocks}
 	case b[5] != 0 || binary.BigEndian.Uint16(b[10:]) != 0 || !AllZero(b[40:IndexHeaderLen]):
-		return nil, &CorruptionError{Cause: errHeaderZero}
+		return nil, &CorruptionError{Cause: errHeaderReserved}
 	}
 	x := &SegIndex{Covered: int64(covered), From: SegmentHeaderLen,
 		Entries: make([]IndexEntry, n), Sums: make([]uint64, m)}
@@ -293,8 +295,8 @@ func (x *SegIndex) decodeEntries(b []byte, base Sequence) error {
 // Memory returns the index's size in memory, in bytes.
 func (x *SegIndex) Memory() int { return cap(x.Entries)*24 + cap(x.Sums)*8 }
 
-// Prepend adds what is known of the segment before the place where this start went on. The sum of the block in which
-// that is stays unknown.
+// Prepend adds x, the index of the segment's part before the offset given to Start. The sum of the block that contains
+// that offset stays unknown.
 func (b *IndexBuilder) Prepend(x *SegIndex) {
 	entries := make([]IndexEntry, 0, len(x.Entries)+len(b.Entries)+64)
 	b.Entries = append(append(entries, x.Entries...), b.Entries...)

@@ -11,8 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// A key index, <sequence>.mqk, maps the keys and message ids of one segment to sequences. It is a chain of runs, each of which covers the
-// sequences that follow its predecessor's. A run is a hash table that is never changed. All integers are big-endian:
+// A key index, <sequence>.mqk, maps the keys and message ids of one segment to sequences. It is a chain of runs, each
+// of which covers the sequences that follow its predecessor's. A run is a hash table that is never changed. All
+// integers are big-endian:
 //
 //	header (64 bytes)
 //	 0  "MMKX"                      16  u64 first sequence
@@ -25,8 +26,8 @@ import (
 //	directory, 16 bytes a bucket    u32 first entry | u32 entries | u64 xxhash64 of the entries, seeded with header checksum + bucket
 //	entries, 8 bytes each           top 40 bits of the hash | 24 bits of sequence - first sequence
 //
-// The top bits of a hash select its bucket, in which entries are ordered by sequence. The anchor ties the chain to the segment's history:
-// a file that was written for other records with the same sequences does not match it.
+// The top bits of a hash select its bucket, in which entries are ordered by sequence. The anchor ties the chain to the
+// segment's history: a file that was written for other records with the same sequences does not match it.
 const (
 	KeyIndexSuffix  = ".mqk"
 	KeyIndexMagic   = "MMKX"
@@ -39,7 +40,8 @@ const (
 	keyOffsetMask = 1<<keyOffsetBits - 1
 	// keyBucketEntries is the most entries that a bucket has on average.
 	keyBucketEntries = 256
-	// A table is full at fullKeyEntries, which leaves its run below 2 MiB, or at fullKeyBytes of records. One batch may overshoot both.
+	// A table is full at fullKeyEntries, which leaves its run below 2 MiB, or at fullKeyBytes of records. One batch may
+	// overshoot both.
 	fullKeyEntries = 240 << 10
 	fullKeyBytes   = 64 << 20
 	maxKeyEntries  = fullKeyEntries + 2*batch.MaxCount
@@ -71,13 +73,13 @@ type KeySpan struct {
 // KeyTable is a run that is being built in memory. The zero value is empty.
 type KeyTable struct {
 	KeySpan
-	entries []uint64 // in sequence order
-	bytes   int
+	entries     []uint64 // in sequence order
+	recordBytes int
 }
 
 // Full reports whether the table must take no further record.
 func (t *KeyTable) Full() bool {
-	return len(t.entries) >= fullKeyEntries || t.bytes >= fullKeyBytes || t.Next-t.First > keyOffsetMask-batch.MaxCount
+	return len(t.entries) >= fullKeyEntries || t.recordBytes >= fullKeyBytes || t.Next-t.First > keyOffsetMask-batch.MaxCount
 }
 
 // Len returns the number of entries.
@@ -86,8 +88,8 @@ func (t *KeyTable) Len() int { return len(t.entries) }
 // Memory returns the bytes that the entries occupy.
 func (t *KeyTable) Memory() int { return KeyEntryLen * cap(t.entries) }
 
-// Add indexes the record that follows the table's last one. encoded is the record as stored. A compressed batch is inflated into *scratch,
-// and inflated is its size then. After an error the table is unchanged.
+// Add indexes the record that follows the table's last one. encoded is the record as stored. A compressed batch is
+// inflated into *scratch, and inflated is its size then. After an error the table is unchanged.
 func (t *KeyTable) Add(r *Record, encoded []byte, scratch *[]byte) (inflated int, err error) {
 	if t.First == t.Next {
 		t.KeySpan = KeySpan{First: r.Sequence, Next: r.Sequence, FirstMs: r.TimestampMs}
@@ -99,7 +101,7 @@ func (t *KeyTable) Add(r *Record, encoded []byte, scratch *[]byte) (inflated int
 	} else if len(r.Key) > 0 {
 		t.add(HashKey(r.Key), r.Sequence)
 	}
-	t.Next, t.Anchor, t.bytes = r.Last()+1, KeyAnchor(encoded), t.bytes+len(encoded)
+	t.Next, t.Anchor, t.recordBytes = r.Last()+1, KeyAnchor(encoded), t.recordBytes+len(encoded)
 	return inflated, nil
 }
 
@@ -147,7 +149,7 @@ func (t *KeyTable) add(hash uint64, seq Sequence) {
 func (t *KeyTable) Find(dst []Sequence, hash uint64, from Sequence, limit int) []Sequence {
 	for _, e := range t.entries {
 		if (e^hash)>>keyOffsetBits == 0 {
-			if dst = t.collect(dst, e, from); len(dst) >= limit {
+			if dst = t.appendIfInRange(dst, e, from); len(dst) >= limit {
 				break
 			}
 		}
@@ -155,7 +157,7 @@ func (t *KeyTable) Find(dst []Sequence, hash uint64, from Sequence, limit int) [
 	return dst
 }
 
-func (s *KeySpan) collect(dst []Sequence, entry uint64, from Sequence) []Sequence {
+func (s *KeySpan) appendIfInRange(dst []Sequence, entry uint64, from Sequence) []Sequence {
 	if seq := s.First + Sequence(entry&keyOffsetMask); seq >= from && seq < s.Next {
 		return append(dst, seq)
 	}
@@ -268,7 +270,8 @@ func DecodeKeyRun(b []byte, offset int64) (KeyRun, error) {
 	return r, nil
 }
 
-// CheckAfter returns an error unless r continues the chain that ends with previous and lies within a file of size bytes.
+// CheckAfter returns an error unless r continues the chain that ends with previous and lies within a file of size
+// bytes.
 func (r *KeyRun) CheckAfter(previous *KeyRun, size int64) error {
 	switch {
 	case r.Stream != previous.Stream || r.First != previous.Next || r.Previous != previous.Sum:
@@ -310,7 +313,7 @@ func (r *KeyRun) Verify(b KeyBucket, entries []byte) error {
 func (r *KeyRun) Find(dst []Sequence, entries []byte, hash uint64, from Sequence, limit int) []Sequence {
 	for ; len(entries) >= KeyEntryLen && len(dst) < limit; entries = entries[KeyEntryLen:] {
 		if e := binary.BigEndian.Uint64(entries); (e^hash)>>keyOffsetBits == 0 {
-			dst = r.collect(dst, e, from)
+			dst = r.appendIfInRange(dst, e, from)
 		}
 	}
 	return dst

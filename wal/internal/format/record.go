@@ -25,23 +25,24 @@ import (
 //	|u64           |u64              |u32         |u8        |u24  |    |      |
 //	+--------------+-----------------+------------+----------+-----+-----------+
 //
-// len counts every byte after itself, the checksum included: 52 + key_len + value_len, so the whole record
-// takes len+4 bytes. delay, which is 0 without FlagDelayed, is for how many milliseconds groups don't get the message, as a number of
-// 20 bits shifted left by the 4 bits above it. crc is CRC-32C (Castagnoli) over every byte from offset 8 to the record's end.
+// len counts every byte after itself, including the checksum: 52 + key_len + value_len. The whole record thus takes
+// len+4 bytes. delay is how many milliseconds the message is withheld from consumer groups, and is 0 without
+// FlagDelayed. Its low 20 bits are a number, and its high 4 bits say how far to shift that left. crc is the CRC-32C
+// (Castagnoli) of every byte from offset 8 to the record's end.
 const (
 	// RecordHeaderLen is the length in bytes of a record's header.
 	RecordHeaderLen = 56
 	// MaxKeyLen is the largest key in bytes that a record can carry; the protocol allows less.
 	MaxKeyLen = math.MaxUint16
-	// MaxValueLen is the largest value in bytes: a message's, and the envelope that a dead letter has in front of it.
+	// MaxValueLen is the largest value in bytes: a message's value plus a dead letter's envelope.
 	// A batch, which has no key, may have protocol.MaxBatchLen.
 	MaxValueLen = protocol.MaxMsgValueLen
 	// MaxRecordLen is the length in bytes of the largest record.
 	MaxRecordLen = RecordHeaderLen + MaxKeyLen + MaxValueLen
 
-	RecordLenBias = 4 // the record's length in bytes minus its record_len field
-	minRecordLen  = RecordHeaderLen - RecordLenBias
-	crcFrom       = 8
+	RecordLenBias  = 4 // the record's length in bytes minus its record_len field
+	minRecordLen   = RecordHeaderLen - RecordLenBias
+	crcStartOffset = 8
 )
 
 // Flags of a record.
@@ -50,7 +51,7 @@ const (
 	FlagKey uint16 = 1 << 0
 	// FlagTombstone marks a deletion of the key.
 	FlagTombstone uint16 = 1 << 1
-	// FlagRedriven marks a message that was put back from a dead-letter topic.
+	// FlagRedriven marks a message that was redriven from a dead-letter topic.
 	FlagRedriven uint16 = 1 << 2
 	// FlagDelayed says that the record has a delay. It is derived from that: PutRecord sets it.
 	FlagDelayed uint16 = 1 << 3
@@ -73,7 +74,7 @@ const (
 	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch |
 		FlagCreateTime | FlagAppendTime | FlagExcessHeaders | FlagControl
 
-	// delayBits are those of the number in a delay.
+	// delayBits is the width of an encoded delay's mantissa.
 	delayBits = 20
 
 	// MaxReplFlags is the largest value of replication_flags.
@@ -82,7 +83,7 @@ const (
 
 var Castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Record is one message, batch of messages, ledger event or metadata mutation as it stands in a log.
+// Record is one message, batch of messages, ledger event or metadata mutation as stored in a log.
 type Record struct {
 	// Flags holds the flags above; FlagKey follows from Key, and FlagDelayed from DelayMs.
 	Flags       uint16
@@ -92,13 +93,14 @@ type Record struct {
 	TimestampMs uint64
 	LeaderEpoch Epoch
 	ReplFlags   uint8
-	// DelayMs is for how long after TimestampMs the message is kept from groups. A record has it rounded up, by less than two millionths.
+	// DelayMs is how long after TimestampMs the message is withheld from consumer groups. Encoding rounds it up by less
+	// than two parts per million.
 	DelayMs uint32
 	// Key and Value are borrowed by PutRecord and alias the source after a decode.
 	Key, Value []byte
 }
 
-// What a damaged record can have wrong, as Cause of a *CorruptionError.
+// Causes of a *CorruptionError for a damaged record.
 var (
 	ErrRecordLen      = errors.New("record_len is out of range")
 	errRecordLengths  = errors.New("record_len disagrees with key_len and value_len")
@@ -143,11 +145,11 @@ func PutRecord(dst []byte, r *Record) int {
 	binary.BigEndian.PutUint32(dst[52:], uint32(r.ReplFlags)<<24|packDelay(r.DelayMs))
 	copy(dst[RecordHeaderLen:], r.Key)
 	copy(dst[RecordHeaderLen+len(r.Key):], r.Value)
-	binary.BigEndian.PutUint32(dst[4:], crc32.Checksum(dst[crcFrom:], Castagnoli))
+	binary.BigEndian.PutUint32(dst[4:], crc32.Checksum(dst[crcStartOffset:], Castagnoli))
 	return n
 }
 
-// packDelay returns the 24 bits that stand for a delay, or for the next longer one that has some.
+// packDelay encodes a delay in 24 bits, rounding up to the next value that can be represented.
 func packDelay(ms uint32) uint32 {
 	shift := max(bits.Len32(ms)-delayBits, 0)
 	number := (uint64(ms) + 1<<shift - 1) >> shift
@@ -181,7 +183,7 @@ func DecodeRecord(b []byte, r *Record) (n int, err error) {
 		return 0, ErrShort
 	}
 	b = b[:n]
-	if want, got := binary.BigEndian.Uint32(b[4:]), crc32.Checksum(b[crcFrom:], Castagnoli); want != got && !mutant.Is("record-checksum-ignored") {
+	if want, got := binary.BigEndian.Uint32(b[4:]), crc32.Checksum(b[crcStartOffset:], Castagnoli); want != got && !mutant.Is("record-checksum-ignored") {
 		return 0, &CorruptionError{Cause: &ChecksumError{Want: uint64(want), Got: uint64(got)}}
 	}
 	if err := checkRecord(b); err != nil {
@@ -190,9 +192,10 @@ func DecodeRecord(b []byte, r *Record) (n int, err error) {
 	return PeekRecord(b, r), nil
 }
 
-// MendRecord flips a bit of the record at the start of b back if that alone explains what is wrong with it. Of two messages of up to 2^31
-// bits with the same CRC-32C at least four bits differ (Koopman, "32-Bit Cyclic Redundancy Codes for Internet Applications", DSN 2002), so
-// that the checksum tells which bit it is. Of bytes that have nothing to do with the record it may be wrong, once in 2^32 for each bit.
+// MendRecord corrects a single flipped bit in the record at the start of b, and reports whether it did. Two messages of
+// up to 2^31 bits with the same CRC-32C differ in at least four bits (Koopman, "32-Bit Cyclic Redundancy Codes for
+// Internet Applications", DSN 2002), so the checksum identifies the bit. Given unrelated bytes, it makes a false
+// correction with a probability of 2^-32 for each bit of the record.
 func MendRecord(b []byte) bool {
 	if len(b) < RecordHeaderLen {
 		return false
@@ -200,31 +203,31 @@ func MendRecord(b []byte) bool {
 	recordLen, sum := binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])
 	// record_len isn't under the checksum, but follows from the other lengths.
 	n := RecordHeaderLen + int(binary.BigEndian.Uint16(b[10:])) + int(binary.BigEndian.Uint32(b[12:]))
-	if n <= len(b) && crc32.Checksum(b[crcFrom:n], Castagnoli) == sum {
-		right := uint32(n - RecordLenBias)
-		if bits.OnesCount32(recordLen^right) != 1 {
+	if n <= len(b) && crc32.Checksum(b[crcStartOffset:n], Castagnoli) == sum {
+		correctLen := uint32(n - RecordLenBias)
+		if bits.OnesCount32(recordLen^correctLen) != 1 {
 			return false
 		}
-		binary.BigEndian.PutUint32(b, right)
+		binary.BigEndian.PutUint32(b, correctLen)
 		return true
 	}
 	n = int(recordLen) + RecordLenBias
 	if recordLen < minRecordLen || n > len(b) {
 		return false
 	}
-	got := crc32.Checksum(b[crcFrom:n], Castagnoli)
+	got := crc32.Checksum(b[crcStartOffset:n], Castagnoli)
 	if bits.OnesCount32(got^sum) == 1 {
 		binary.BigEndian.PutUint32(b[4:], got)
 		return true
 	}
-	// What the last bit does to the checksum, then the one before it, and so on.
-	differs := uint32(crc32.Castagnoli)
-	for i := range (n - crcFrom) * 8 {
-		if differs == got^sum {
+	// Compute how flipping each bit would change the checksum, from the last bit backwards, until one matches.
+	crcDelta := uint32(crc32.Castagnoli)
+	for i := range (n - crcStartOffset) * 8 {
+		if crcDelta == got^sum {
 			b[n-1-i/8] ^= 0x80 >> (i % 8)
 			return true
 		}
-		differs = differs>>1 ^ crc32.Castagnoli&-(differs&1)
+		crcDelta = crcDelta>>1 ^ crc32.Castagnoli&-(crcDelta&1)
 	}
 	return false
 }
@@ -234,7 +237,7 @@ func checkRecord(b []byte) error {
 	flags := binary.BigEndian.Uint16(b[8:])
 	keyLen := int(binary.BigEndian.Uint16(b[10:]))
 	valueLen := int64(binary.BigEndian.Uint32(b[12:]))
-	last := binary.BigEndian.Uint32(b[52:])
+	replAndDelay := binary.BigEndian.Uint32(b[52:])
 	switch {
 	case valueLen > int64(ValueLimit(flags)) || int64(len(b)) != RecordHeaderLen+int64(keyLen)+valueLen:
 		return errRecordLengths
@@ -242,11 +245,11 @@ func checkRecord(b []byte) error {
 		return errRecordFlags
 	case (flags&FlagKey != 0) != (keyLen > 0):
 		return errRecordKeyFlag
-	case flags&FlagDelayed == 0 && last&0xFFFFFF != 0:
+	case flags&FlagDelayed == 0 && replAndDelay&0xFFFFFF != 0:
 		return errRecordReserved
-	case flags&FlagDelayed != 0 && last&(1<<delayBits-1) == 0:
+	case flags&FlagDelayed != 0 && replAndDelay&(1<<delayBits-1) == 0:
 		return errRecordDelay
-	case last>>24 > MaxReplFlags:
+	case replAndDelay>>24 > MaxReplFlags:
 		return errRecordRepl
 	case flags&FlagBatch != 0 && !ValidBatch(keyLen, b[RecordHeaderLen:]):
 		return ErrRecordBatch
@@ -254,8 +257,8 @@ func checkRecord(b []byte) error {
 	return nil
 }
 
-// PeekRecord is DecodeRecord without any check, for memory that this process encoded or has checked before: the data of
-// a Round for one. It panics where b is no whole record.
+// PeekRecord is DecodeRecord without any checks, for bytes that this process has encoded or verified, such as a Round's
+// data. It panics if b does not hold a whole record.
 func PeekRecord(b []byte, r *Record) (n int) {
 	keyLen := int(binary.BigEndian.Uint16(b[10:]))
 	n = RecordHeaderLen + keyLen + int(binary.BigEndian.Uint32(b[12:]))

@@ -7,14 +7,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A record with FlagBatch holds several messages of one partition. It has no key, and covers consecutive sequences and producer sequences
-// from those in its header on, with one timestamp and one delay. It is stored, read and trimmed whole. Package internal/batch defines its
-// value, of which storage reads only the count:
+// A record with FlagBatch holds several messages of one partition. It has no key, and covers consecutive sequences and
+// producer sequences from those in its header on, with one timestamp and one delay. It is stored, read and trimmed
+// whole. Package internal/batch defines its value, of which storage reads only the count:
 //
 //	version u8 | codec u8 | count u32 | ...
 const (
 	batchCountOffset = 2
-	// MaxBatchCount is the limit of the format; the protocol allows less. With MaxEntryCount it keeps Entry.Count from overflowing.
+	// MaxBatchCount is the limit of the format; the protocol allows less. With MaxEntryCount it keeps Entry.Count from
+	// overflowing.
 	MaxBatchCount = 1 << 24
 	MaxEntryCount = 1 << 30
 )

@@ -48,7 +48,7 @@ func DecodeHead(b []byte, r *Record) (n int, err error) {
 func checkBatchHead(b []byte, valueLen int) error {
 	const end = RecordHeaderLen + batch.HeaderLen
 	if h, err := batch.ParsePrefix(b[RecordHeaderLen:], valueLen); err == nil && h.TagsLen == 0 {
-		got := batch.Rechecksum(b[crcFrom:end], b[RecordHeaderLen:end], valueLen-batch.HeaderLen)
+		got := batch.Rechecksum(b[crcStartOffset:end], b[RecordHeaderLen:end], valueLen-batch.HeaderLen)
 		if want := binary.BigEndian.Uint32(b[4:]); got != want {
 			return &ChecksumError{Want: uint64(want), Got: uint64(got)}
 		}

@@ -1,6 +1,7 @@
 package format
 
-// RecordIter walks verified records that lie back to back, such as Round.Data or Chunk.Bytes. It borrows the bytes and allocates nothing.
+// RecordIter walks verified records that lie back to back, such as Round.Data or Chunk.Bytes. It borrows the bytes and
+// allocates nothing.
 //
 //	var rec wal.Record
 //	for it := wal.Records(data); it.Next(&rec); {

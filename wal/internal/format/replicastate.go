@@ -11,7 +11,8 @@ import "encoding/binary"
 //	6  u16 node id                          40  u16 feature level (version 2), then zeros
 //	8  u64 generation                      120  u64 checksum
 //
-// Version 2 is written only above feature level 1, so the first release opens the file until then and refuses it afterwards.
+// Version 2 is written only above feature level 1, so the first release opens the file until then and refuses it
+// afterwards.
 const (
 	ReplicaStateFile = "replica.mmrs"
 
@@ -24,7 +25,8 @@ const (
 
 var ReplicaFormat = StateFormat{Magic: "MMRS", Version: 2}
 
-// ReplicaState is what a node of a cluster must not forget. The zero value is that of a node that has never been in one.
+// ReplicaState is what a node of a cluster must not forget. The zero value is that of a node that has never been in
+// one.
 type ReplicaState struct {
 	// Cluster is the id of the cluster, zero while the node belongs to none.
 	Cluster [16]byte
@@ -37,14 +39,17 @@ type ReplicaState struct {
 	Candidate uint16
 	// Forming says that Cluster may not be known to all its nodes yet.
 	Forming bool
-	// Learner says that the node may have forgotten promises or flushed rounds, or is giving rounds up to catch up.
+	// Learner says that the node may have lost promises or flushed rounds, or is discarding rounds in order to catch
+	// up.
 	Learner bool
-	// Suspect says that rounds that the node vouched for may be missing at the end of its logs, see OpenOptions.Suspect.
+	// Suspect says that rounds that the node acknowledged as durable may be missing from its logs; see
+	// OpenOptions.Suspect.
 	Suspect bool
-	// Diverged says that the node and a leader have committed different things: it takes nothing more, and counts for nothing.
+	// Diverged says that the node and a leader have committed different rounds. The node accepts no more rounds and
+	// counts toward no quorum.
 	Diverged bool
-	// Alone says that the node has gone on as a cluster of one, for good: its log isn't the one of the others any more. Once it
-	// is saved it stays.
+	// Alone says that the node has permanently become a cluster of one, so its log no longer matches its former peers'.
+	// Once saved, it is never cleared.
 	Alone bool
 	// Level is the feature level. Level 1 is read back as 0.
 	Level uint16

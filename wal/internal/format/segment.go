@@ -27,11 +27,10 @@ import (
 //	|      |u8 |u8 |u16  |u16      |u16    |u32       |u64     |u64       |u32  |                  |
 //	+------+---+---+-----+---------+-------+----------+--------+----------+-----+------------------+
 //
-// ver and hdr are 1. crc is CRC-32C over the header without itself. Topic and partition are 0 outside MMQS. base_seq is
-// the sequence of the first record. Records stand back to back; where a record_len would stand, 0 says that the next
-// record starts at the next 4 KiB boundary of the file. Every sweep ends a file that way, so that a block that was made
-// durable is never written again. A pad is never shorter than the 4 bytes of a record_len: where less is left of the
-// block, the pad takes the whole next block too, whose zeros say the same once more.
+// ver and hdr are 1. crc is the CRC-32C of the rest of the header. Topic and partition are 0 outside MMQS. base_seq is
+// the sequence of the first record. Records are stored back to back. A record_len of 0 marks padding: the next record
+// starts at the next 4 KiB boundary. Every sweep pads the file, so that a durable block is never written again. Padding
+// is at least 4 bytes, the size of a record_len. If less is left of the block, it also fills the whole next block.
 const (
 	SegmentHeaderLen     = ring.BlockSize
 	SegmentFormatVersion = 1
@@ -50,11 +49,11 @@ var (
 )
 
 var (
-	ErrMagic       = errors.New("the file doesn't start with the magic of its format")
-	ErrHeaderShort = errors.New("the file ends inside its header")
-	errHeaderLen   = errors.New("the header's length is wrong")
-	errHeaderZero  = errors.New("reserved bytes of the header are not zero")
-	ErrMisplaced   = errors.New("the header names another stream or base sequence than the file's path")
+	ErrMagic          = errors.New("the file doesn't start with the magic of its format")
+	ErrHeaderShort    = errors.New("the file ends inside its header")
+	errHeaderLen      = errors.New("the header's length is wrong")
+	errHeaderReserved = errors.New("reserved bytes of the header are not zero")
+	ErrMisplaced      = errors.New("the header names another stream or base sequence than the file's path")
 )
 
 // SegmentHeader is the decoded first block of a log file.
@@ -101,7 +100,7 @@ func DecodeSegmentHeader(b []byte, kind StreamKind) (h SegmentHeader, err error)
 	}
 	b = b[:SegmentHeaderLen]
 	sum := func(b []byte) error { return checkCRC(b, SegmentCRCOffset) }
-	if err := (fileFormat{segmentMagic(kind), SegmentFormatVersion}).check(b, sum); err != nil {
+	if err := (fileFormat{segmentMagic(kind), SegmentFormatVersion}).checkMagicAndVersion(b, sum); err != nil {
 		return h, err
 	}
 	if b[5] > SegmentHeaderVersion {
@@ -114,7 +113,7 @@ func DecodeSegmentHeader(b []byte, kind StreamKind) (h SegmentHeader, err error)
 		return h, &CorruptionError{Cause: errHeaderLen}
 	}
 	if b[5] == 0 || !AllZero(b[SegmentCRCOffset+4:]) {
-		return h, &CorruptionError{Cause: errHeaderZero}
+		return h, &CorruptionError{Cause: errHeaderReserved}
 	}
 	h.Stream = StreamID{Kind: kind, Topic: binary.BigEndian.Uint16(b[6:]), Partition: binary.BigEndian.Uint16(b[8:])}
 	h.Journal = int(binary.BigEndian.Uint16(b[10:]))
@@ -123,15 +122,15 @@ func DecodeSegmentHeader(b []byte, kind StreamKind) (h SegmentHeader, err error)
 	return h, nil
 }
 
-// fileFormat is how a file begins: with its magic and a version, of which version is the newest that this build reads.
+// fileFormat holds a format's magic and the newest version that this build reads.
 type fileFormat struct {
 	magic   [4]byte
 	version uint8
 }
 
-// check checks the first 5 bytes of a file. The version comes before any checksum, which sum checks as this build knows it:
-// a newer format may have another one.
-func (f fileFormat) check(b []byte, sum func(b []byte) error) error {
+// checkMagicAndVersion checks the first 5 bytes of a file. The version is checked before the checksum, because a newer
+// format may compute that differently. sum verifies the checksum as this build defines it.
+func (f fileFormat) checkMagicAndVersion(b []byte, sum func(b []byte) error) error {
 	if [4]byte(b[:4]) != f.magic {
 		return &CorruptionError{Cause: ErrMagic}
 	}
@@ -144,8 +143,9 @@ func (f fileFormat) check(b []byte, sum func(b []byte) error) error {
 	return nil
 }
 
-// NewerVersion returns the error for the version in b[at], of which supported is the newest that this build reads. Where the checksum
-// is right with that one in its place, nobody has written a newer file: the byte is damaged.
+// NewerVersion returns the error for a version byte b[at] that exceeds supported. If the checksum matches once that
+// byte is replaced by supported, the byte is damaged and the result is a *CorruptionError. Otherwise it is a
+// *VersionError.
 func NewerVersion(b []byte, at int, supported uint8, sum func(b []byte) error) error {
 	version := b[at]
 	if sum(b) == nil {
@@ -183,10 +183,10 @@ func PadLen(off int64) int {
 	return n
 }
 
-// NextBlock returns the first block boundary behind off.
+// NextBlock returns the first block boundary after off.
 func NextBlock(off int64) int64 { return off&^(ring.BlockSize-1) + ring.BlockSize }
 
-// Names and places. Numbers in names are decimal; sequences have 20 digits so that names sort like them.
+// File and directory names. Numbers are decimal, and sequences have 20 digits so that names sort in sequence order.
 const (
 	TopicsDir      = "topics"
 	LedgerDir      = "ledger"
@@ -195,7 +195,7 @@ const (
 	SegmentSuffix  = ".mqs"
 	IndexSuffix    = ".mqi"
 	LedgerActive   = "delivery.mql"
-	LedgerTorn     = "delivery.mql.torn" // left for who wants to look at it
+	LedgerTorn     = "delivery.mql.torn" // kept for inspection
 	ledgerPrefix   = "delivery-"
 	ledgerSuffix   = ".mql"
 	MetadataPrefix = "mmml-"
@@ -239,7 +239,7 @@ func LogName(kind StreamKind, base Sequence, active bool) string {
 	}
 }
 
-// ParseLogName is the reverse of LogName for all but the newest ledger file, which doesn't tell its base.
+// ParseLogName is the reverse of LogName for all but the newest ledger file, whose name has no base sequence.
 func ParseLogName(kind StreamKind, name string) (base Sequence, ok bool) {
 	prefix, suffix := "", SegmentSuffix
 	switch kind {
@@ -269,7 +269,8 @@ func ParseID(name string) (uint16, bool) {
 // TmpSuffix ends the name of a file until it is complete and renamed.
 const TmpSuffix = ".tmp"
 
-// AllZero tells whether b has zeros only: each byte is then like the one before, which is compared by whole vectors.
+// AllZero reports whether b holds only zeros. It compares b with itself shifted by one byte, which bytes.Equal
+// vectorizes.
 func AllZero(b []byte) bool { return len(b) == 0 || b[0] == 0 && bytes.Equal(b[1:], b[:len(b)-1]) }
 
 // BlockAlign rounds n up to whole blocks.

@@ -11,12 +11,12 @@ import (
 
 var errStateValue = errors.New("the state is impossible")
 
-// A slot file holds one small state in two slots of 4096 bytes, both with the same content: every save writes one, durably,
-// then the other. So a save that is cut short leaves at least the state before it, and once a save has been acknowledged
-// the loss of either slot costs nothing. A slot has 128 bytes and is zero behind them:
+// A slot file holds one small state twice, in two slots of 4096 bytes. A save durably writes one slot and then the
+// other. An interrupted save therefore leaves at least the previous state, and a completed save survives the loss of
+// either slot. A slot uses 128 bytes, and the rest is zero:
 //
-//	 0  the format's magic, its version, and what it says of itself
-//	 8  u64 generation: of two slots that differ the higher one counts
+//	 0  the format's magic, its version, and bytes that the format defines
+//	 8  u64 generation: if the slots differ, the higher generation wins
 //	16  the state
 //	120 u64 xxhash64 of bytes 0 to 120
 const (
@@ -27,13 +27,13 @@ const (
 	StateSumOffset = 120
 )
 
-// StateFormat is what tells the formats of slot files apart.
+// StateFormat identifies the format of a slot file.
 type StateFormat struct {
 	Magic   string
 	Version uint8
 }
 
-// Check tells whether b is a whole slot of the format.
+// Check reports whether b is an intact slot of this format. It returns an error if the slot has a newer version.
 func (f StateFormat) Check(path string, b []byte) (ok bool, err error) {
 	if string(b[:len(f.Magic)]) != f.Magic || binary.BigEndian.Uint64(b[StateSumOffset:]) != xxhash.Sum64(b[:StateSumOffset]) {
 		return false, nil
@@ -47,7 +47,7 @@ func (f StateFormat) Check(path string, b []byte) (ok bool, err error) {
 	return true, nil
 }
 
-// Seal puts what every slot has into b, which holds the state.
+// Seal adds the magic, version, generation and checksum to b, which already holds the state.
 func (f StateFormat) Seal(b []byte, generation uint64) {
 	copy(b, f.Magic)
 	if b[len(f.Magic)] == 0 { // a state may have chosen an older version

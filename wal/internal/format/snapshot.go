@@ -10,9 +10,10 @@ import (
 type SnapshotKind uint8
 
 const (
-	// SnapshotMetadata is the folded metadata log. Its position is the Sequence (mutation id) it includes.
+	// SnapshotMetadata is the result of applying the metadata log. Its position is the Sequence (mutation id) it
+	// includes.
 	SnapshotMetadata SnapshotKind = iota + 1
-	// SnapshotCursors is the folded delivery ledger. Its position is the ledger Sequence it includes.
+	// SnapshotCursors is the result of applying the delivery ledger. Its position is the ledger Sequence it includes.
 	SnapshotCursors
 	// SnapshotDedup holds the producers' windows. Its position is the RoundNumber it includes.
 	SnapshotDedup
@@ -20,7 +21,7 @@ const (
 	SnapshotKinds = int(SnapshotDedup) + 1
 )
 
-// String returns the kind's name as it stands in errors.
+// String returns the kind's name as used in error messages.
 func (k SnapshotKind) String() string {
 	switch k {
 	case SnapshotMetadata:

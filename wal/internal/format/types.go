@@ -2,16 +2,16 @@ package format
 
 import "fmt"
 
-// Sequence numbers the records of one stream, from 1, without gaps, never going back.
+// Sequence numbers the records of one stream. It starts at 1, has no gaps and never decreases.
 type Sequence uint64
 
-// Epoch counts leaders; a single node opens a new one at every start.
+// Epoch rises with each new leader. A standalone broker begins a new one at every start.
 type Epoch uint32
 
 // RoundNumber numbers the rounds of one journal, from 1, without gaps across files and restarts.
 type RoundNumber uint64
 
-// StreamKind tells what a stream of the journal holds.
+// StreamKind identifies what a stream of the journal holds.
 type StreamKind uint8
 
 const (
@@ -60,11 +60,12 @@ type Entry struct {
 // Last returns the sequence of the entry's last record.
 func (e *Entry) Last() Sequence { return e.First + Sequence(e.Count) - 1 }
 
-// LogIndex numbers the rounds of a replicated log, from 1, without gaps. Unlike a RoundNumber it is the same on all nodes.
+// LogIndex numbers the rounds of a replicated log, from 1, without gaps. Unlike a RoundNumber it is the same on all
+// nodes.
 type LogIndex uint64
 
-// LogPoint names a round of a replicated log: no two rounds with different contents have the same point, on whatever node.
-// The zero point is before the first round.
+// LogPoint identifies a round of a replicated log. Rounds with the same point have the same contents on every node. The
+// zero point precedes the first round.
 type LogPoint struct {
 	// Epoch is the one under which the round's leader appended it.
 	Epoch Epoch
@@ -73,6 +74,6 @@ type LogPoint struct {
 
 func (p LogPoint) String() string { return fmt.Sprintf("index %d of epoch %d", p.Index, p.Epoch) }
 
-// FirstSequence is that of a stream's first record, which is the oldest one of a partition, too, but for those that were trimmed or
-// began anew; a partition that has lost it says so when it is read.
+// FirstSequence is the sequence of a stream's first record. A partition begins there unless it was trimmed or restarted
+// at a later sequence. If it has lost that record, reading it reports the loss.
 const FirstSequence Sequence = 1
