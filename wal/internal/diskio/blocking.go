@@ -10,7 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// Blocking runs one operation at a time and waits for it: for recovery and shutdown, where nothing else goes on.
+// Blocking runs one operation at a time and waits for it. It is for recovery and shutdown, when nothing else is
+// running.
 type Blocking struct {
 	w    Waiter
 	op   ring.Op
@@ -20,10 +21,10 @@ type Blocking struct {
 // NewBlocking returns a Blocking that drives w.
 func NewBlocking(w Waiter) *Blocking { return &Blocking{w: w} }
 
-// Run submits a copy of op and returns it completed. What is returned is valid until the next run.
+// Run submits a copy of op, waits for it, and returns the completed copy, which is valid until the next Run.
 func (b *Blocking) Run(op ring.Op) (*ring.Op, error) {
 	b.op, b.done = op, false
-	b.op.Done = b.completed
+	b.op.Done = b.onDone
 	b.w.Submit(&b.op)
 	for !b.done {
 		if err := b.w.WaitOne(); err != nil {
@@ -33,9 +34,9 @@ func (b *Blocking) Run(op ring.Op) (*ring.Op, error) {
 	return &b.op, b.op.Err
 }
 
-func (b *Blocking) completed(*ring.Op) { b.done = true }
+func (b *Blocking) onDone(*ring.Op) { b.done = true }
 
-// WaitFor drives the disk until done.
+// WaitFor processes completions until done returns true.
 func (b *Blocking) WaitFor(done func() bool) error {
 	for !done() {
 		if err := b.w.WaitOne(); err != nil {
@@ -59,10 +60,10 @@ func MakeDir(io *Blocking, dir string) error {
 		missing = append(missing, p)
 	}
 	if len(missing) == 0 {
-		// It may have been made by a start that ended before its entry was durable.
+		// The directory exists, but an earlier start may have crashed before its entry was durable.
 		_, err := io.Run(ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(filepath.Clean(dir))})
 		if errors.Is(err, unix.EACCES) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EROFS) {
-			return nil // a parent that this user can't read, or that nothing can be made in: somebody else has made dir
+			return nil // the parent is unreadable or read-only, so the broker did not create dir
 		}
 		return err
 	}

@@ -8,10 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// NotExist tells whether an operation failed because the file isn't there.
+// NotExist reports whether an operation failed because the file does not exist.
 func NotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
-// NoSpace tells whether an operation failed for lack of space, which leaves everything as it was.
+// NoSpace reports whether an operation failed for lack of space, which leaves everything as it was.
 func NoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
@@ -21,8 +21,8 @@ func NoFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// Disk is all that this package needs of a disk. Operations complete on the goroutine that calls Wait (or its owner's
-// Poll); *ring.Ring is one, the simulated disk another.
+// Disk is the asynchronous disk that the storage packages use. Completions run on the goroutine that polls or waits.
+// *ring.Ring and the simulated disk implement it.
 type Disk interface {
 	// Submit starts op; ownership rules are those of ring.Op. It never blocks and never fails: errors come in op.Err.
 	Submit(op *ring.Op)

@@ -22,36 +22,37 @@ type SlotFile struct {
 	generation uint64
 	Err        error
 
-	// Current is the state that was saved last, or is being saved; next, if set, the one to save after it.
+	// Current is the state that was saved last or is being saved. If hasNext is set, next is the state to save after
+	// it.
 	Current, next [format.StateUsed]byte
-	queued        bool
+	hasNext       bool
 	Busy          bool
 	slot          int // the one being written
 	op            ring.Op
-	// waiting are told when current is durable, later when next is.
-	waiting, later []func(error)
+	// currentWaiters are called when Current is durable, and nextWaiters when next is.
+	currentWaiters, nextWaiters []func(error)
 }
 
-// OpenSlotFile opens the file at path, or makes it with the state in initial, and leaves what it holds in current. Both
-// slots are whole when it returns.
+// OpenSlotFile opens the file at path, or creates it with the state initial, and loads its state into Current. Both
+// slots are intact when it returns.
 func OpenSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateFormat, initial []byte) (*SlotFile, error) {
 	return newSlotFile(w, pool, path, layout, func(f *SlotFile, io *Blocking) error {
 		err := f.load(io)
 		if NotExist(err) {
-			return f.make(io, initial)
+			return f.create(io, initial)
 		}
 		return err
 	})
 }
 
-// ReplaceSlotFile makes the file, also where there is one: that stays until the new one takes its place.
+// ReplaceSlotFile creates the file with the state initial, atomically replacing any existing one.
 func ReplaceSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateFormat, initial []byte) (*SlotFile, error) {
-	return newSlotFile(w, pool, path, layout, func(f *SlotFile, io *Blocking) error { return f.make(io, initial) })
+	return newSlotFile(w, pool, path, layout, func(f *SlotFile, io *Blocking) error { return f.create(io, initial) })
 }
 
 func newSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateFormat, begin func(*SlotFile, *Blocking) error) (*SlotFile, error) {
 	f := &SlotFile{format: layout, path: path, Disk: w, fd: -1}
-	f.op.Done = f.written
+	f.op.Done = f.onSlotWritten
 	if f.slab = pool.Get(format.StateSlots * format.StateSlotLen); f.slab == nil {
 		return nil, format.ErrNoMemory
 	}
@@ -66,8 +67,8 @@ func newSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateForm
 	return f, nil
 }
 
-// load reads the file. A slot that isn't whole, or behind the other one, is written again before anything is built on the
-// other: a save that writes over that one must not leave none.
+// load reads the file and repairs a slot that is damaged or out of date. Otherwise the next save could tear the only
+// good slot.
 func (f *SlotFile) load(io *Blocking) error {
 	op, err := io.Run(ring.Op{Kind: ring.Open, Path: f.path, Flags: ring.Direct})
 	if err != nil {
@@ -76,7 +77,8 @@ func (f *SlotFile) load(io *Blocking) error {
 	f.fd = op.FD
 	b := f.slab.Bytes()[:format.StateSlots*format.StateSlotLen]
 	clear(b)
-	// Each on its own: both have every state, so that a disk that returns older content for a read takes none back.
+	// Read the slots separately. Both hold every saved state, so one read that returns stale bytes cannot roll the
+	// state back.
 	for i := range format.StateSlots {
 		op := ring.Op{Kind: ring.Read, FD: f.fd, Off: int64(i) * format.StateSlotLen, Buf: b[i*format.StateSlotLen:][:format.StateSlotLen]}
 		if _, err = io.Run(op); err != nil {
@@ -104,7 +106,7 @@ func (f *SlotFile) load(io *Blocking) error {
 	}
 	copy(f.Current[:], b[best*format.StateSlotLen:])
 	f.generation = generations[best]
-	// What was read, and the name that it was found under, may be in a cache only.
+	// A killed process may have left the contents, or the file's name, only in a cache.
 	for _, op := range []ring.Op{{Kind: ring.Sync, FD: f.fd}, {Kind: ring.SyncDir, Path: filepath.Dir(f.path)}} {
 		if _, err := io.Run(op); err != nil {
 			return &format.FailedError{Op: "flush", Path: f.path, Err: err}
@@ -122,8 +124,8 @@ func (f *SlotFile) load(io *Blocking) error {
 	return nil
 }
 
-// make makes the file: complete and flushed before it gets its name.
-func (f *SlotFile) make(io *Blocking, initial []byte) error {
+// create writes and flushes the file under a temporary name, and then renames it.
+func (f *SlotFile) create(io *Blocking, initial []byte) error {
 	copy(f.Current[:], initial)
 	f.generation = 1
 	f.format.Seal(f.Current[:], f.generation)
@@ -152,8 +154,8 @@ func (f *SlotFile) make(io *Blocking, initial []byte) error {
 	return nil
 }
 
-// Save writes a state; done hears when it, or a later one, is durable in both slots, or of the sticky error. A state that
-// waits behind the one being written is replaced by the next. done may be nil.
+// Save writes a state asynchronously. done, which may be nil, is called when this state or a later one is durable in
+// both slots, or with the sticky error. A state that is queued behind a running write is replaced by the next Save.
 func (f *SlotFile) Save(state *[format.StateUsed]byte, done func(error)) {
 	if done == nil {
 		done = func(error) {}
@@ -162,48 +164,49 @@ func (f *SlotFile) Save(state *[format.StateUsed]byte, done func(error)) {
 	case f.Err != nil:
 		done(f.Err)
 	case f.Busy:
-		f.next, f.queued = *state, true
-		f.later = append(f.later, done)
+		f.next, f.hasNext = *state, true
+		f.nextWaiters = append(f.nextWaiters, done)
 	default:
-		f.waiting = append(f.waiting, done)
-		f.begin(state)
+		f.currentWaiters = append(f.currentWaiters, done)
+		f.beginSave(state)
 	}
 }
 
-func (f *SlotFile) begin(state *[format.StateUsed]byte) {
+func (f *SlotFile) beginSave(state *[format.StateUsed]byte) {
 	f.Current, f.Busy, f.slot = *state, true, 0
 	f.generation++
 	f.format.Seal(f.Current[:], f.generation)
 	b := f.slab.Bytes()[:format.StateSlotLen]
 	clear(b)
 	copy(b, f.Current[:])
-	f.write()
+	f.writeSlot()
 }
 
-func (f *SlotFile) write() {
+func (f *SlotFile) writeSlot() {
 	f.op.Kind, f.op.FD, f.op.Off, f.op.Buf = ring.WriteSync, f.fd, int64(f.slot)*format.StateSlotLen, f.slab.Bytes()[:format.StateSlotLen]
 	f.Disk.Submit(&f.op)
 }
 
-// written ends the write of a slot.
-func (f *SlotFile) written(op *ring.Op) {
+// onSlotWritten is the completion callback of a slot's write. The second slot is written only once the first is
+// durable, so a crash can tear at most one.
+func (f *SlotFile) onSlotWritten(op *ring.Op) {
 	if op.Err != nil {
 		f.Err = &format.FailedError{Op: "write", Path: f.path, Err: op.Err}
-		f.waiting = append(f.waiting, f.later...)
-		f.later, f.queued = nil, false
+		f.currentWaiters = append(f.currentWaiters, f.nextWaiters...)
+		f.nextWaiters, f.hasNext = nil, false
 	} else if f.slot++; f.slot < format.StateSlots {
-		f.write()
+		f.writeSlot()
 		return
 	}
 	f.Busy = false
-	told := f.waiting
-	f.waiting, f.later = f.later, nil
-	if f.queued {
-		f.queued = false
+	waiters := f.currentWaiters
+	f.currentWaiters, f.nextWaiters = f.nextWaiters, nil
+	if f.hasNext {
+		f.hasNext = false
 		next := f.next
-		f.begin(&next)
+		f.beginSave(&next)
 	}
-	for _, done := range told {
+	for _, done := range waiters {
 		done(f.Err)
 	}
 }
@@ -227,7 +230,7 @@ func (f *SlotFile) Close(w Waiter) error {
 
 var errStateClosed = errors.New("the file is closed")
 
-// Wait drives the disk until the state is durable.
+// Wait saves state and blocks until it is durable.
 func (f *SlotFile) Wait(w Waiter, state *[format.StateUsed]byte) error {
 	var result error
 	done := false
