@@ -1,5 +1,5 @@
-// Package image writes the files of a shard offline, from records and snapshots. The result looks like a shard after a clean shutdown, and
-// opens as standalone or as replicated, because its journal holds only START rounds.
+// Package image writes the files of a shard offline, from records and snapshots. The result looks like a shard after a
+// clean shutdown, and opens as standalone or as replicated, because its journal holds only START rounds.
 //
 // Nothing here is atomic: the caller keeps brokers away from the directory until it has committed every shard.
 package image
@@ -54,13 +54,13 @@ type Partition struct {
 type Snapshot struct {
 	Position uint64
 	Data     []byte
-	// Filler is a well-formed record value. Recovery of a standalone broker refuses a snapshot that its log does not reach, so the log gets one
-	// record with this value at Position. The snapshot covers it, so it is never applied.
+	// Filler is a well-formed record value. Recovery of a standalone broker refuses a snapshot that its log does not
+	// reach, so the log gets one record with this value at Position. The snapshot covers it, so it is never applied.
 	Filler []byte
 }
 
-// Commit writes the shard's journal, snapshots and checkpoint table, and makes all its files durable. It may be repeated with another state as
-// long as no broker has opened the shard.
+// Commit writes the shard's journal, snapshots and checkpoint table, and makes all its files durable. It may be
+// repeated with another state as long as no broker has opened the shard.
 func (s Shard) Commit(state *State) error {
 	point, err := s.startJournal(state)
 	if err != nil {
@@ -103,7 +103,8 @@ func (s Shard) Commit(state *State) error {
 	return dirs.sync()
 }
 
-// startJournal creates the journal if needed and appends a START round above the state's epoch, for the checkpoint table to refer to.
+// startJournal creates the journal if needed and appends a START round above the state's epoch, for the checkpoint
+// table to refer to.
 func (s Shard) startJournal(state *State) (point format.JournalPoint, err error) {
 	err = withDisk(func(disk diskio.Waiter, pool *ring.Pool) error {
 		options := journal.JournalOptions{Dir: format.JournalPath(s.Dir, s.Journal), ID: s.Journal, FileBytes: state.JournalFileBytes, Pool: pool}
@@ -192,7 +193,8 @@ func (t *table) write(path string, journal int, point format.JournalPoint) error
 	return writeFile(path, slot, slot)
 }
 
-// Fingerprint hashes the journal's files. Opening the shard changes it, because every start writes a round before it serves anything.
+// Fingerprint hashes the journal's files. Opening the shard changes it, because every start writes a round before it
+// serves anything.
 func (s Shard) Fingerprint() (uint64, error) {
 	dir := os.DirFS(format.JournalPath(s.Dir, s.Journal))
 	names, err := fs.Glob(dir, "*"+journal.Suffix)
@@ -213,7 +215,8 @@ func (s Shard) Fingerprint() (uint64, error) {
 	return sum.Sum64(), nil
 }
 
-// WriteReplicaState writes and flushes the state file of a cluster node in the data directory dir. The caller flushes dir.
+// WriteReplicaState writes and flushes the state file of a cluster node in the data directory dir. The caller flushes
+// dir.
 func WriteReplicaState(dir string, state format.ReplicaState) error {
 	slot := make([]byte, format.StateSlotLen)
 	format.EncodeReplicaState(state, (*[format.StateUsed]byte)(slot))

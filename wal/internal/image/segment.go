@@ -29,7 +29,7 @@ func (s Segment) checkpoint() format.Checkpoint {
 	return format.Checkpoint{Next: s.Next, Base: s.Base, Offset: uint32(s.Size), LastMs: s.LastMs}
 }
 
-// Source calls each for consecutive encoded records. The bytes are borrowed.
+// Source produces consecutive encoded records by calling its argument for each. The bytes are borrowed.
 type Source func(each func(record []byte) error) error
 
 // SegmentFiles returns the paths of a partition's segment and its index.
@@ -38,8 +38,8 @@ func (s Shard) SegmentFiles(id format.StreamID, base format.Sequence) (segment, 
 	return name + format.SegmentSuffix, name + format.IndexSuffix
 }
 
-// WriteSegment writes and flushes the segment of a partition that begins at base, with its index. Calls may run concurrently. After an error
-// the files may be incomplete. Commit makes their names durable.
+// WriteSegment writes and flushes the segment of a partition that begins at base, with its index. Calls may run
+// concurrently. After an error the files may be incomplete. Commit makes their names durable.
 func (s Shard) WriteSegment(id format.StreamID, base format.Sequence, records Source) (Segment, error) {
 	path, indexPath := s.SegmentFiles(id, base)
 	w, err := s.writeLog(path, id, base, records)
@@ -90,7 +90,8 @@ func (w *logWriter) append(record []byte) error {
 		return fmt.Errorf("%v: the segment at sequence %d exceeds %d bytes", w.header.Stream, w.segment.Base, int64(format.MaxSegmentBytes))
 	}
 	if w.segment.Size == 0 {
-		// Retention takes a segment's creation time for the age of the one before it, so the time of the restore would keep old messages.
+		// Retention uses a segment's creation time as the age of the previous segment. Using the time of the restore
+		// here would keep old messages too long.
 		w.header.CreatedMs = r.TimestampMs
 		var header [format.SegmentHeaderLen]byte
 		format.PutSegmentHeader(header[:], &w.header)
