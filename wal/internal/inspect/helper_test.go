@@ -7,7 +7,7 @@ var (
 	frozenCheckpoint = format.Checkpoint{Next: 0x0102030405060708, Base: 3, Offset: 0x00091000, LastMs: 0x010203040506}
 )
 
-// encodeClusterTable is the table of a node of a cluster: a point in its log, and partitions that began anew.
+// encodeClusterTable encodes a cluster node's table, with a log point and restarted partitions.
 func encodeClusterTable() []byte {
 	b := make([]byte, format.TableSlotBytes(format.MinTableRows))
 	point := format.JournalPoint{Epoch: 2, Round: 3, Commit: 4, Log: format.LogPoint{Epoch: 0x05060708, Index: 0x090a0b0c0d0e0f10}}

@@ -24,7 +24,7 @@ import (
 type Finding interface{ finding() }
 
 // LogFound is the header of a log file: a partition's segment (MMQS), the delivery ledger (MMLQ) or the metadata
-// mutation log (MMML), as Stream.Kind tells.
+// mutation log (MMML), according to Stream.Kind.
 type LogFound struct {
 	Stream    format.StreamID
 	Journal   int
@@ -41,7 +41,7 @@ type RecordFound struct {
 	Record *format.Record
 }
 
-// PaddingFound is a run of zeros where records could stand: the end of a sweep, or space not used yet.
+// PaddingFound is a run of zeros in place of records: a sweep's padding, or unused space.
 type PaddingFound struct{ Offset, Length int64 }
 
 // IndexFound is a whole segment index (MMIX).
@@ -76,19 +76,19 @@ type TableFound struct {
 	Slot       int
 	Journal    int
 	Generation uint64
-	// Current tells the slot that counts: the newer whole one.
+	// Current marks the slot that recovery uses: the newer intact one.
 	Current bool
-	// Epoch and Round are up to where the journal isn't needed any more, Commit the highest round known committed.
+	// Epoch and Round identify the last checkpointed round. Commit is the highest round known to be committed.
 	Epoch         format.Epoch
 	Round, Commit format.RoundNumber
-	// Log is the newest round of the replicated log up to there; zero on a node on its own.
+	// Log is the newest replicated round up to Round. It is zero on a standalone broker.
 	Log  format.LogPoint
 	Rows []TableRow
-	// Begins are the partitions that began anew.
+	// Begins lists the partitions that were restarted by Store.Skip or Store.Reset.
 	Begins []TableBegin
 }
 
-// TableBegin says with which record a partition begins that began anew.
+// TableBegin is the first sequence of a restarted partition.
 type TableBegin struct {
 	Stream format.StreamID
 	First  format.Sequence
@@ -142,7 +142,7 @@ type SnapshotFound struct {
 
 // Damage is something wrong in the file.
 type Damage struct {
-	// Offset is where, Length how many bytes can't be shown because of it (0 where everything else can).
+	// Offset is where the damage starts. Length is how many bytes it makes unreadable, which may be 0.
 	Offset, Length int64
 	// Err is a *CorruptionError or a *VersionError that names the file.
 	Err error
@@ -166,7 +166,7 @@ func (*Damage) finding()          {}
 const (
 	// MaxInspectSnapshot is the largest snapshot whose data Inspect hands over, in bytes. Larger ones are only checked.
 	MaxInspectSnapshot = 64 << 20
-	// maxInspectIndex bounds an index file: that of the largest segment has less than half of it.
+	// maxInspectIndex bounds the size of an index file. The largest segment's index takes less than half of it.
 	maxInspectIndex = 8 << 20
 	// inspectWindow is how much is read at a time.
 	inspectWindow = 1 << 20
@@ -177,12 +177,13 @@ var (
 	ErrUnknownFormat = errors.New("neither name nor content is one of this broker's formats")
 
 	errInspectLarge = errors.New("the file is larger than its format allows")
-	errSlot         = errors.New("the slot is torn or damaged")
+	errSlotDamaged  = errors.New("the slot is torn or damaged")
 )
 
-// Inspect reads one file of a data directory, tells visit what is in it and what is wrong with it, and goes on behind
-// damage where that is possible. The file is only read, never held in memory whole, and may be in use by a broker: then
-// its end may look torn. Errors are those of visit, which end the inspection, and of reading; damage is a Finding.
+// Inspect reads one file of a data directory and calls visit for its contents and its damage, continuing after damage
+// where possible. It only reads, and streams large files. A broker may be using the file, in which case its end may
+// look torn. Damage is reported as a Finding; the returned error comes from reading or from visit, and ends the
+// inspection.
 func Inspect(path string, visit func(Finding) error) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -199,8 +200,8 @@ func Inspect(path string, visit func(Finding) error) error {
 	return (&inspector{path: path, r: f, size: info.Size(), visit: visit, onDisk: true}).run()
 }
 
-// InspectReader is Inspect for size bytes of r. path is used in errors, and where it looks like the path of a file in a
-// data directory the file's own statements are compared with it.
+// InspectReader is Inspect for size bytes of r. path is used in errors. If it looks like a path in a data directory,
+// the file's header is checked against it.
 func InspectReader(path string, r io.ReaderAt, size int64, visit func(Finding) error) error {
 	return (&inspector{path: path, r: r, size: size, visit: visit}).run()
 }
@@ -212,57 +213,57 @@ func InspectBytes(path string, b []byte, visit func(Finding) error) error {
 
 func (in *inspector) run() error {
 	if _, ok := journal.ParseRemovedName(filepath.Base(in.path)); ok {
-		return nil // its name is all that it says
+		return nil // an empty marker file
 	}
 	if _, _, ok := format.ParseSkippedName(filepath.Base(in.path)); ok {
 		return nil
 	}
 	if _, ok := journal.ParseRunFileName(filepath.Base(in.path)); ok {
-		return in.runFile()
+		return in.inspectRunFile()
 	}
-	magic, err := in.at(0, len(format.CatchupFormat.Magic))
+	magic, err := in.readAt(0, len(format.CatchupFormat.Magic))
 	if err != nil {
 		return err
 	}
-	if string(magic) == format.CatchupFormat.Magic || in.named(format.CatchupFile) {
-		// Before the cursors, whose magic is the beginning of this one.
-		return in.states(format.CatchupFormat, func(off int64, slot int, generation uint64, b []byte) (Finding, error) {
+	if string(magic) == format.CatchupFormat.Magic || in.hasName(format.CatchupFile) {
+		// Check this first: the cursor checkpoint's magic is a prefix of this one.
+		return in.inspectSlotFile(format.CatchupFormat, func(off int64, slot int, generation uint64, b []byte) (Finding, error) {
 			s, err := format.DecodeCatchupState(b)
 			return &CatchupFound{Offset: off, Slot: slot, Generation: generation, State: s}, err
 		})
 	}
 	switch m := string(magic[:min(len(magic), 4)]); {
 	case m == string(format.MagicSegment[:]):
-		return in.log(format.Messages)
+		return in.inspectLog(format.Messages)
 	case m == string(format.MagicLedger[:]):
-		return in.log(format.Ledger)
+		return in.inspectLog(format.Ledger)
 	case m == string(format.MagicMetadata[:]):
-		return in.log(format.Metadata)
+		return in.inspectLog(format.Metadata)
 	case m == string(format.MagicIndex[:]):
-		return in.index()
+		return in.inspectIndex()
 	case m == format.KeyIndexMagic:
-		return in.keyIndex()
+		return in.inspectKeyIndex()
 	case m == string(format.MagicCheckpoint[:]):
-		return in.checkpoint()
+		return in.inspectCheckpoint()
 	case m == string(format.MagicMetadataSnapshot[:]):
-		return in.snapshot(format.SnapshotMetadata)
+		return in.inspectSnapshot(format.SnapshotMetadata)
 	case m == string(format.MagicCursors[:]):
-		return in.snapshot(format.SnapshotCursors)
+		return in.inspectSnapshot(format.SnapshotCursors)
 	case m == string(format.MagicDedup[:]):
-		return in.snapshot(format.SnapshotDedup)
+		return in.inspectSnapshot(format.SnapshotDedup)
 	case m == journal.Magic:
-		return in.journal()
-	case m == string(format.MagicTable[:]) || in.named(format.TableFile):
-		return in.table()
-	case m == journal.MarkMagic || in.named(journal.MarkName):
-		return in.mark()
-	case m == format.ReplicaFormat.Magic || in.named(format.ReplicaStateFile):
-		return in.states(format.ReplicaFormat, func(off int64, slot int, generation uint64, b []byte) (Finding, error) {
+		return in.inspectJournal()
+	case m == string(format.MagicTable[:]) || in.hasName(format.TableFile):
+		return in.inspectTable()
+	case m == journal.MarkMagic || in.hasName(journal.MarkName):
+		return in.inspectMark()
+	case m == format.ReplicaFormat.Magic || in.hasName(format.ReplicaStateFile):
+		return in.inspectSlotFile(format.ReplicaFormat, func(off int64, slot int, generation uint64, b []byte) (Finding, error) {
 			s, err := format.DecodeReplicaState(b)
 			return &ReplicaFound{Offset: off, Slot: slot, Generation: generation, State: s}, err
 		})
 	}
-	return in.other()
+	return in.reportUnrecognized()
 }
 
 // inspector reads one file through a window.
@@ -271,22 +272,22 @@ type inspector struct {
 	r     io.ReaderAt
 	size  int64
 	visit func(Finding) error
-	// onDisk tells that path is a file, so that others stand beside it.
+	// onDisk is set if path is a real file, so that related files can be read from its directory.
 	onDisk bool
 
-	buf  []byte
-	base int64 // where in the file buf starts
+	buf       []byte
+	bufOffset int64 // where in the file buf starts
 }
 
-// at returns n bytes from off, fewer only at the end of the file. They are valid until the next call.
-func (in *inspector) at(off int64, n int) ([]byte, error) {
+// readAt returns n bytes from off, or fewer at the end of the file. They are valid until the next call.
+func (in *inspector) readAt(off int64, n int) ([]byte, error) {
 	if off >= in.size {
 		return nil, nil
 	}
 	if int64(n) > in.size-off {
 		n = int(in.size - off)
 	}
-	if off < in.base || off+int64(n) > in.base+int64(len(in.buf)) {
+	if off < in.bufOffset || off+int64(n) > in.bufOffset+int64(len(in.buf)) {
 		want := int(min(int64(max(n, inspectWindow)), in.size-off))
 		if cap(in.buf) < want {
 			in.buf = make([]byte, want)
@@ -295,19 +296,19 @@ func (in *inspector) at(off int64, n int) ([]byte, error) {
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, fmt.Errorf("reading %s: %w", in.path, err)
 		}
-		in.buf, in.base = in.buf[:got], off
+		in.buf, in.bufOffset = in.buf[:got], off
 	}
-	b := in.buf[off-in.base:]
+	b := in.buf[off-in.bufOffset:]
 	return b[:min(n, len(b))], nil
 }
 
-// named tells whether the file has this name, perhaps not published yet.
-func (in *inspector) named(name string) bool {
+// hasName reports whether the file has this name, with or without the temporary suffix.
+func (in *inspector) hasName(name string) bool {
 	return strings.TrimSuffix(filepath.Base(in.path), format.TmpSuffix) == name
 }
 
-// damage reports err, which may be an error of a decoder without a path; off is added to the offset it has.
-func (in *inspector) damage(off, length int64, err error) error {
+// reportDamage passes err to visit as a Damage, with the file's path added. An offset in err is relative to off.
+func (in *inspector) reportDamage(off, length int64, err error) error {
 	var corrupt *format.CorruptionError
 	var version *format.VersionError
 	switch {
@@ -325,8 +326,8 @@ func (in *inspector) damage(off, length int64, err error) error {
 	}
 }
 
-// other is a file whose start tells nothing.
-func (in *inspector) other() error {
+// reportUnrecognized reports a file without a known magic, and picks the likely cause from its name and size.
+func (in *inspector) reportUnrecognized() error {
 	name := strings.TrimSuffix(filepath.Base(in.path), format.TmpSuffix)
 	_, isJournal := journal.ParseFileName(name)
 	_, isSegment := format.ParseLogName(format.Messages, name)
@@ -345,39 +346,39 @@ func (in *inspector) other() error {
 	case !isSegment && !isLedger && !isMetadata && !isSnapshot && !isIndex && name != format.LedgerActive && name != format.CheckpointFile:
 		cause = ErrUnknownFormat
 	}
-	return in.damage(0, in.size, cause)
+	return in.reportDamage(0, in.size, cause)
 }
 
-// checkpoint is an MMQC file.
-func (in *inspector) checkpoint() error {
-	b, err := in.at(0, format.CheckpointLen+1) // one more, to see that there is more
+// inspectCheckpoint inspects a partition checkpoint (MMQC).
+func (in *inspector) inspectCheckpoint() error {
+	b, err := in.readAt(0, format.CheckpointLen+1) // one extra byte, to detect a file that is too long
 	if err != nil {
 		return err
 	}
 	c, err := format.DecodeCheckpoint(b)
 	if err != nil {
-		return in.damage(0, in.size, err)
+		return in.reportDamage(0, in.size, err)
 	}
 	return in.visit(&CheckpointFound{Next: c.Next, Offset: c.Offset})
 }
 
-// index is an MMIX file.
-func (in *inspector) index() error {
+// inspectIndex inspects a segment index (MMIX).
+func (in *inspector) inspectIndex() error {
 	if in.size > maxInspectIndex {
-		return in.damage(maxInspectIndex, in.size, errInspectLarge)
+		return in.reportDamage(maxInspectIndex, in.size, errInspectLarge)
 	}
-	b, err := in.at(0, int(in.size))
+	b, err := in.readAt(0, int(in.size))
 	if err != nil {
 		return err
 	}
 	if len(b) < format.IndexHeaderLen {
-		return in.damage(int64(len(b)), in.size, format.ErrHeaderShort)
+		return in.reportDamage(int64(len(b)), in.size, format.ErrHeaderShort)
 	}
 	id := format.StreamID{Kind: format.Messages, Topic: binary.BigEndian.Uint16(b[6:]), Partition: binary.BigEndian.Uint16(b[8:])}
 	base := format.Sequence(binary.BigEndian.Uint64(b[16:]))
 	x, err := format.DecodeIndex(b, id, base)
 	if err != nil {
-		return in.damage(0, in.size, err)
+		return in.reportDamage(0, in.size, err)
 	}
 	found := &IndexFound{Stream: id, Base: base, Covered: x.Covered, Sums: x.Sums, Entries: make([]IndexEntry, len(x.Entries))}
 	for i, e := range x.Entries {
@@ -386,14 +387,14 @@ func (in *inspector) index() error {
 	if err := in.visit(found); err != nil {
 		return err
 	}
-	if err := in.checkPlace(id, base, format.IndexSuffix); err != nil || !in.onDisk {
+	if err := in.checkPathMatches(id, base, format.IndexSuffix); err != nil || !in.onDisk {
 		return err
 	}
 	return in.checkSums(id, base, x)
 }
 
-// checkSums compares the segment beside an index with the index's sums: bytes that belong elsewhere can be well-formed.
-// Where there is no segment there is nothing to compare.
+// checkSums verifies the index's segment, if it exists, against the index's block checksums. This finds misplaced bytes
+// that are well-formed records.
 func (in *inspector) checkSums(id format.StreamID, base format.Sequence, x *format.SegIndex) error {
 	path := strings.TrimSuffix(in.path, format.IndexSuffix) + format.SegmentSuffix
 	f, err := os.Open(path)
@@ -418,13 +419,13 @@ func (in *inspector) checkSums(id format.StreamID, base format.Sequence, x *form
 		}
 		if int64(got) < n {
 			err := fmt.Errorf("%s has %d bytes, its index describes %d", path, off+int64(got), x.Covered)
-			return in.damage(format.IndexHeaderLen+int64(len(x.Entries))*format.IndexEntryLen+int64(i)*8, 0, err)
+			return in.reportDamage(format.IndexHeaderLen+int64(len(x.Entries))*format.IndexEntryLen+int64(i)*8, 0, err)
 		}
 		digest.ResetWithSeed(format.BlockSeed(id, base, off))
 		_, _ = digest.Write(block[:n])
 		if sum := max(digest.Sum64(), 1); sum != want {
 			err := fmt.Errorf("%s has other bytes from %d to %d than its index says: %w", path, off, off+n, &format.ChecksumError{Want: want, Got: sum})
-			if err := in.damage(format.IndexHeaderLen+int64(len(x.Entries))*format.IndexEntryLen+int64(i)*8, 0, err); err != nil {
+			if err := in.reportDamage(format.IndexHeaderLen+int64(len(x.Entries))*format.IndexEntryLen+int64(i)*8, 0, err); err != nil {
 				return err
 			}
 		}
@@ -432,12 +433,13 @@ func (in *inspector) checkSums(id format.StreamID, base format.Sequence, x *form
 	return nil
 }
 
-// checkPlace compares what a file of a partition says about itself with its path, as far as that tells anything.
-func (in *inspector) checkPlace(id format.StreamID, base format.Sequence, suffix string) error {
+// checkPathMatches compares the stream and base sequence in a file's header with those in its path, if the path has
+// them.
+func (in *inspector) checkPathMatches(id format.StreamID, base format.Sequence, suffix string) error {
 	digits, ok := strings.CutSuffix(filepath.Base(in.path), suffix)
 	if ok {
 		if named, isLog := format.ParseLogName(format.Messages, digits+format.SegmentSuffix); isLog && named != base {
-			return in.damage(0, 0, format.ErrMisplaced)
+			return in.reportDamage(0, 0, format.ErrMisplaced)
 		}
 	}
 	dir := filepath.Dir(in.path)
@@ -445,36 +447,36 @@ func (in *inspector) checkPlace(id format.StreamID, base format.Sequence, suffix
 	topic, okTopic := format.ParseID(filepath.Base(filepath.Dir(dir)))
 	if okPartition && okTopic && filepath.Base(filepath.Dir(filepath.Dir(dir))) == format.TopicsDir &&
 		(partition != id.Partition || topic != id.Topic) {
-		return in.damage(0, 0, format.ErrMisplaced)
+		return in.reportDamage(0, 0, format.ErrMisplaced)
 	}
 	return nil
 }
 
-// table is an MMCK file.
-func (in *inspector) table() error {
+// inspectTable inspects a checkpoint table (MMCK).
+func (in *inspector) inspectTable() error {
 	slot := in.size / 2
 	if in.size%2 != 0 || slot < format.TableHeaderLen || slot > ring.MaxSlab {
-		return in.damage(0, in.size, format.ErrTableRows)
+		return in.reportDamage(0, in.size, format.ErrTableRows)
 	}
 	var found [2]*TableFound
 	for i := range found {
 		off := int64(i) * slot
-		b, err := in.at(off, int(slot))
+		b, err := in.readAt(off, int(slot))
 		if err != nil {
 			return err
 		}
 		if len(b) < format.TableHeaderLen {
-			return in.damage(off, in.size-off, format.ErrHeaderShort)
+			return in.reportDamage(off, in.size-off, format.ErrHeaderShort)
 		}
 		t, ok, err := format.DecodeTable(b, int(binary.BigEndian.Uint16(b[6:])))
 		if err == nil && ok && int64(t.SlotBytes) != slot {
 			err = format.ErrTableRows
 		}
 		if err == nil && !ok && !format.AllZero(b) {
-			err = errSlot
+			err = errSlotDamaged
 		}
 		if err != nil {
-			if err := in.damage(off, slot, err); err != nil {
+			if err := in.reportDamage(off, slot, err); err != nil {
 				return err
 			}
 			continue
@@ -513,16 +515,16 @@ func newTableFound(t *format.Table, slot int, off int64) *TableFound {
 	return f
 }
 
-// mark is an MMJM file. One slot may be torn: then the other one counts.
-func (in *inspector) mark() error {
+// inspectMark inspects a mark file (MMJM). If one slot is torn, the other is still valid.
+func (in *inspector) inspectMark() error {
 	for i := range journal.MarkSlots {
 		off := int64(i) * journal.MarkSlotLen
-		b, err := in.at(off, journal.MarkSlotLen)
+		b, err := in.readAt(off, journal.MarkSlotLen)
 		if err != nil {
 			return err
 		}
 		if len(b) < journal.MarkSlotLen {
-			return in.damage(off, int64(len(b)), journal.ErrFileShort)
+			return in.reportDamage(off, int64(len(b)), journal.ErrFileShort)
 		}
 		if format.AllZero(b) {
 			continue // never written
@@ -530,10 +532,10 @@ func (in *inspector) mark() error {
 		journalID := int(binary.BigEndian.Uint16(b[6:]))
 		m, ok, err := journal.DecodeMark(in.path, b, journalID)
 		if err == nil && !ok {
-			err = errSlot
+			err = errSlotDamaged
 		}
 		if err != nil {
-			if err := in.damage(off, journal.MarkSlotLen, err); err != nil {
+			if err := in.reportDamage(off, journal.MarkSlotLen, err); err != nil {
 				return err
 			}
 			continue
@@ -544,32 +546,32 @@ func (in *inspector) mark() error {
 		}
 	}
 	if end := int64(journal.MarkSlots * journal.MarkSlotLen); in.size > end {
-		return in.damage(end, in.size-end, errInspectLarge)
+		return in.reportDamage(end, in.size-end, errInspectLarge)
 	}
 	return nil
 }
 
-// states is a slot file, an MMRS or MMCUP. One slot may be torn: then the other one counts.
-func (in *inspector) states(layout format.StateFormat, decode func(off int64, slot int, generation uint64, b []byte) (Finding, error)) error {
+// inspectSlotFile inspects a slot file (MMRS or MMCUP). If one slot is torn, the other is still valid.
+func (in *inspector) inspectSlotFile(layout format.StateFormat, decode func(off int64, slot int, generation uint64, b []byte) (Finding, error)) error {
 	for i := range format.StateSlots {
 		off := int64(i) * format.StateSlotLen
-		b, err := in.at(off, format.StateSlotLen)
+		b, err := in.readAt(off, format.StateSlotLen)
 		if err != nil {
 			return err
 		}
 		if len(b) < format.StateSlotLen {
-			return in.damage(off, int64(len(b)), journal.ErrFileShort)
+			return in.reportDamage(off, int64(len(b)), journal.ErrFileShort)
 		}
 		ok, err := layout.Check(in.path, b)
 		if err == nil && !ok {
-			err = errSlot
+			err = errSlotDamaged
 		}
 		var found Finding
 		if err == nil {
 			found, err = decode(off, i, binary.BigEndian.Uint64(b[format.StateGenOffset:]), b)
 		}
 		if err != nil {
-			err = in.damage(off, format.StateSlotLen, err)
+			err = in.reportDamage(off, format.StateSlotLen, err)
 		} else {
 			err = in.visit(found)
 		}
@@ -580,15 +582,15 @@ func (in *inspector) states(layout format.StateFormat, decode func(off int64, sl
 	return nil
 }
 
-// snapshot is an MMMS, MMCU or MMDD file.
-func (in *inspector) snapshot(kind format.SnapshotKind) error {
-	head, err := in.at(0, format.SnapshotHeaderLen)
+// inspectSnapshot inspects a snapshot (MMMS, MMCU or MMDD).
+func (in *inspector) inspectSnapshot(kind format.SnapshotKind) error {
+	head, err := in.readAt(0, format.SnapshotHeaderLen)
 	if err != nil {
 		return err
 	}
 	h, err := format.DecodeSnapshotHeader(head, kind, in.size)
 	if err != nil {
-		return in.damage(0, in.size, err)
+		return in.reportDamage(0, in.size, err)
 	}
 	sum := format.CRCWithout(head, format.SnapshotCRCOffset)
 	found := &SnapshotFound{Kind: kind, Epoch: h.Epoch, Position: h.Position, Length: int64(h.Length)}
@@ -597,12 +599,12 @@ func (in *inspector) snapshot(kind format.SnapshotKind) error {
 		found.Data = make([]byte, 0, h.Length)
 	}
 	for off := int64(format.SnapshotHeaderLen); off < in.size; {
-		b, err := in.at(off, inspectWindow)
+		b, err := in.readAt(off, inspectWindow)
 		if err != nil {
 			return err
 		}
 		if len(b) == 0 {
-			return in.damage(off, in.size-off, journal.ErrFileShort)
+			return in.reportDamage(off, in.size-off, journal.ErrFileShort)
 		}
 		sum = crc32.Update(sum, format.Castagnoli, b)
 		if keep {
@@ -611,7 +613,7 @@ func (in *inspector) snapshot(kind format.SnapshotKind) error {
 		off += int64(len(b))
 	}
 	if sum != h.CRC {
-		return in.damage(0, in.size, &format.ChecksumError{Want: uint64(h.CRC), Got: uint64(sum)})
+		return in.reportDamage(0, in.size, &format.ChecksumError{Want: uint64(h.CRC), Got: uint64(sum)})
 	}
 	return in.visit(found)
 }

@@ -97,7 +97,7 @@ var inspectStream = format.StreamID{Kind: format.Messages, Topic: 3, Partition: 
 
 const inspectPath = "data/topics/3/1/00000000000000000007.mqs"
 
-// inspectSegment returns a segment with the records 7 and 8 in its first block, 9 behind padding, and the rest zero.
+// inspectSegment returns a segment with the records 7 and 8 in its first block, 9 after padding, and the rest zero.
 func inspectSegment() []byte {
 	b := make([]byte, 4*ring.BlockSize)
 	format.PutSegmentHeader(b, &format.SegmentHeader{Stream: inspectStream, Base: 7, CreatedMs: 1})
@@ -441,7 +441,7 @@ func FuzzInspect(f *testing.F) {
 	f.Add("mark", make([]byte, journal.MarkSlots*journal.MarkSlotLen))
 	f.Add("mark", append(make([]byte, journal.MarkSlots*journal.MarkSlotLen), 1))
 	f.Add(format.TableFile, make([]byte, 2*ring.BlockSize))
-	// A record whose header is right makes the walk behind damage try harder.
+	// A record with a valid header makes the search after damage do more work.
 	twice := append(inspectSegment(), inspectSegment()...)
 	binary.BigEndian.PutUint32(twice[format.SegmentHeaderLen:], 1<<31)
 	f.Add("a.mqs", twice)

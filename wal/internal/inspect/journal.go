@@ -14,10 +14,11 @@ import (
 // JournalFound is the header of a journal file (MMJL).
 type JournalFound struct {
 	Journal int
-	// Number is the file's, FileBytes the length it was made with.
+	// Number is the file's number, and FileBytes the size that it was created with.
 	Number    uint32
 	FileBytes int64
-	// First is the offset of the file's first round. Where it can't be read, a broker finds none of those behind it.
+	// First is the offset of the file's first round. If that round is unreadable, recovery replays none of the later
+	// ones in the file.
 	First int64
 }
 
@@ -27,22 +28,23 @@ type RoundFound struct {
 	Offset, Length int64
 	Number         format.RoundNumber
 	Epoch          format.Epoch
-	// Start tells the round that opened an epoch.
+	// Start marks a START round, which opens an epoch.
 	Start              bool
 	Flushed, Committed format.RoundNumber
 	Entries            []format.Entry
 	// Runs are the entries whose records lie in run files. Entries and Records do not include them.
 	Runs []RunFound
-	// Records counts those of all entries but the position's.
+	// Records counts the records of all entries except the log position.
 	Records int
 	// Position is the round's place in its replicated log; nil where it has none.
 	Position *journal.LogPosition
-	// Stale tells a round left over from before: older than the newest one before it in the file. Recovery does not
-	// look at it, and its records are not reported.
+	// Stale marks a round left over from the file's previous use: it is older than a round before it in the file.
+	// Recovery does not replay it, and its records are not reported.
 	Stale bool
 }
 
-// UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have overwritten.
+// UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have
+// overwritten.
 type UnusedFound struct {
 	Offset, Length int64
 	Zero           bool
@@ -51,25 +53,25 @@ type UnusedFound struct {
 // roundScan is a walk over the rounds of a journal file.
 type roundScan struct {
 	*inspector
-	file   *journal.File
-	id     int
-	off    int64
-	newest *journal.RoundHeader
-	// expected is where the round after the newest one starts.
-	expected int64
-	unused   UnusedFound
-	// removed is a round up to which run files are known to be gone.
-	removed format.RoundNumber
+	file      *journal.File
+	journalID int
+	off       int64
+	newest    *journal.RoundHeader
+	// nextRoundOff is where the round after the newest one starts.
+	nextRoundOff int64
+	unused       UnusedFound
+	// removedUpTo is a round up to which run files are known to be gone.
+	removedUpTo format.RoundNumber
 }
 
-// journal is an MMJL file.
-func (in *inspector) journal() error {
-	head, err := in.at(0, journal.FileHeaderLen)
+// inspectJournal inspects a journal file (MMJL).
+func (in *inspector) inspectJournal() error {
+	head, err := in.readAt(0, journal.FileHeaderLen)
 	if err != nil {
 		return err
 	}
 	if len(head) < journal.FileHeaderLen {
-		return in.damage(int64(len(head)), in.size, format.ErrHeaderShort)
+		return in.reportDamage(int64(len(head)), in.size, format.ErrHeaderShort)
 	}
 	id := int(binary.BigEndian.Uint16(head[6:]))
 	number, ok := journal.ParseFileName(filepath.Base(in.path))
@@ -78,24 +80,24 @@ func (in *inspector) journal() error {
 	}
 	f, err := journal.DecodeFileHeader(in.path, head, id, number)
 	if err != nil { // the rounds can't be checked without the header's key
-		return in.damage(0, in.size, err)
+		return in.reportDamage(0, in.size, err)
 	}
 	if err := in.visit(&JournalFound{Journal: id, Number: f.Number, FileBytes: f.Size, First: journal.FileHeaderLen}); err != nil {
 		return err
 	}
 	if f.Size != in.size {
 		err := fmt.Errorf("the header says that the file has %d bytes, it has %d", f.Size, in.size)
-		if err := in.damage(min(f.Size, in.size), 0, err); err != nil {
+		if err := in.reportDamage(min(f.Size, in.size), 0, err); err != nil {
 			return err
 		}
 	}
-	s := roundScan{inspector: in, file: f, id: id, off: journal.FileHeaderLen, expected: journal.FileHeaderLen}
+	s := roundScan{inspector: in, file: f, journalID: id, off: journal.FileHeaderLen, nextRoundOff: journal.FileHeaderLen}
 	return s.run()
 }
 
 func (s *roundScan) run() error {
 	for s.off < s.size {
-		b, err := s.at(s.off, ring.BlockSize)
+		b, err := s.readAt(s.off, ring.BlockSize)
 		if err != nil {
 			return err
 		}
@@ -103,37 +105,37 @@ func (s *roundScan) run() error {
 			if len(b) == 0 {
 				break
 			}
-			if err := s.skip(b, int64(len(b))); err != nil {
+			if err := s.skipUnused(b, int64(len(b))); err != nil {
 				return err
 			}
 			continue
 		}
-		h, bad := journal.PeekRoundHeader(b, s.id, s.file.Key)
+		h, bad := journal.PeekRoundHeader(b, s.journalID, s.file.Key)
 		if bad != nil {
-			if err := s.noRound(b, bad); err != nil {
+			if err := s.handleInvalidHeader(b, bad); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := s.round(&h); err != nil {
+		if err := s.inspectRound(&h); err != nil {
 			return err
 		}
 	}
 	return s.endUnused()
 }
 
-// noRound is a block at off where no round starts. Only where the next round is expected, and its marker stands there, is
-// that worth a report; everything else is what recycled files look like.
-func (s *roundScan) noRound(b []byte, bad error) error {
-	if errors.Is(bad, journal.ErrRoundMarker) || s.off != s.expected {
-		return s.skip(b, ring.BlockSize)
+// handleInvalidHeader handles a block at off without a valid round header. That is damage only if the next round is
+// expected there and the block has a round marker. Anything else is normal in a recycled file.
+func (s *roundScan) handleInvalidHeader(b []byte, bad error) error {
+	if errors.Is(bad, journal.ErrRoundMarker) || s.off != s.nextRoundOff {
+		return s.skipUnused(b, ring.BlockSize)
 	}
 	if err := s.endUnused(); err != nil {
 		return err
 	}
 	at := s.off
 	s.off += ring.BlockSize
-	return s.damage(at, ring.BlockSize, s.torn(at, nextNumber(s.newest), bad))
+	return s.reportDamage(at, ring.BlockSize, s.incompleteRoundError(at, nextNumber(s.newest), bad))
 }
 
 func nextNumber(r *journal.RoundHeader) format.RoundNumber {
@@ -143,15 +145,16 @@ func nextNumber(r *journal.RoundHeader) format.RoundNumber {
 	return r.Number + 1
 }
 
-// torn tells of a round that isn't whole. Where the next round was expected that need not be damage.
-func (s *roundScan) torn(at int64, n format.RoundNumber, cause error) error {
-	if at == s.expected {
+// incompleteRoundError returns the error for a round that is not intact. If the next round was expected there, the
+// error notes that it may be a torn tail.
+func (s *roundScan) incompleteRoundError(at int64, n format.RoundNumber, cause error) error {
+	if at == s.nextRoundOff {
 		cause = fmt.Errorf("%w: a torn tail, if the round was never durable (the mark tells)", cause)
 	}
-	return s.about(n, cause)
+	return s.roundError(n, cause)
 }
 
-func (s *roundScan) about(n format.RoundNumber, cause error) error {
+func (s *roundScan) roundError(n format.RoundNumber, cause error) error {
 	var corrupt *format.CorruptionError
 	if errors.As(cause, &corrupt) {
 		c := *corrupt
@@ -161,25 +164,25 @@ func (s *roundScan) about(n format.RoundNumber, cause error) error {
 	return &format.CorruptionError{Round: n, Cause: cause}
 }
 
-// round is a round at off whose header is right.
-func (s *roundScan) round(h *journal.RoundHeader) error {
+// inspectRound inspects the round at off, whose header is valid.
+func (s *roundScan) inspectRound(h *journal.RoundHeader) error {
 	if err := s.endUnused(); err != nil {
 		return err
 	}
 	at := s.off
 	padded := int64(format.BlockAlign(h.Size))
 	stale := s.newest != nil && (h.Epoch < s.newest.Epoch || h.Number <= s.newest.Number)
-	b, err := s.at(at, int(padded))
+	b, err := s.readAt(at, int(padded))
 	if err != nil {
 		return err
 	}
 	r, runs, bad := journal.DecodeRound(b, h, s.file.Key)
 	switch {
 	case bad != nil && stale: // partly overwritten
-		return s.skip(b[:min(len(b), ring.BlockSize)], ring.BlockSize)
+		return s.skipUnused(b[:min(len(b), ring.BlockSize)], ring.BlockSize)
 	case bad != nil:
 		s.off += ring.BlockSize // its length may be wrong as well
-		return s.damage(at, min(padded, s.size-at), s.torn(at, h.Number, bad))
+		return s.reportDamage(at, min(padded, s.size-at), s.incompleteRoundError(at, h.Number, bad))
 	}
 	s.off += padded
 	if !stale {
@@ -189,7 +192,7 @@ func (s *roundScan) round(h *journal.RoundHeader) error {
 		if err := s.checkRuns(r.Number, runs, at); err != nil {
 			return err
 		}
-		s.newest, s.expected = h, s.off
+		s.newest, s.nextRoundOff = h, s.off
 	}
 	found := &RoundFound{Offset: at, Length: padded, Number: r.Number, Epoch: r.Epoch, Start: r.Start, Flushed: r.Flushed,
 		Committed: r.Committed, Entries: r.Entries, Runs: runsFound(runs), Records: r.Records(), Stale: stale}
@@ -199,7 +202,7 @@ func (s *roundScan) round(h *journal.RoundHeader) error {
 	if err := s.visit(found); err != nil || stale {
 		return err
 	}
-	return s.records(r, at)
+	return s.reportRecords(r, at)
 }
 
 // checkChain compares a round with the one before it in the file.
@@ -209,14 +212,14 @@ func (s *roundScan) checkChain(r *journal.Round, h *journal.RoundHeader, at int6
 		return nil
 	case r.Number > s.newest.Number+1:
 		err := fmt.Errorf("the rounds from %d to %d are missing before this one", s.newest.Number+1, r.Number-1)
-		return s.damage(at, 0, s.about(r.Number, err))
+		return s.reportDamage(at, 0, s.roundError(r.Number, err))
 	case h.Prev != s.newest.Sum:
-		return s.damage(at, 0, s.about(r.Number, errors.New("it doesn't carry the checksum of the round before: the chain breaks here")))
+		return s.reportDamage(at, 0, s.roundError(r.Number, errors.New("it doesn't carry the checksum of the round before: the chain breaks here")))
 	}
 	return nil
 }
 
-func (s *roundScan) records(r *journal.Round, at int64) error {
+func (s *roundScan) reportRecords(r *journal.Round, at int64) error {
 	var rec format.Record
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -233,8 +236,8 @@ func (s *roundScan) records(r *journal.Round, at int64) error {
 	return nil
 }
 
-// skip passes over n bytes without a round; b is what there is of them.
-func (s *roundScan) skip(b []byte, n int64) error {
+// skipUnused skips n bytes that hold no round. b is the part of them that was read.
+func (s *roundScan) skipUnused(b []byte, n int64) error {
 	n = min(n, s.size-s.off)
 	zero := format.AllZero(b[:min(int64(len(b)), n)])
 	if s.unused.Length > 0 && s.unused.Zero != zero {

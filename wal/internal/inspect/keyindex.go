@@ -17,11 +17,11 @@ type KeyRunFound struct {
 
 func (*KeyRunFound) finding() {}
 
-// keyIndex is an MMKX file.
-func (in *inspector) keyIndex() error {
+// inspectKeyIndex inspects a key index (MMKX).
+func (in *inspector) inspectKeyIndex() error {
 	var previous format.KeyRun
 	for off := int64(0); off < in.size; off = previous.End() {
-		b, err := in.at(off, format.KeyRunHeaderLen)
+		b, err := in.readAt(off, format.KeyRunHeaderLen)
 		if err != nil {
 			return err
 		}
@@ -33,9 +33,9 @@ func (in *inspector) keyIndex() error {
 			err = r.CheckAfter(&previous, in.size)
 		}
 		if err != nil {
-			return in.damage(0, in.size-off, err)
+			return in.reportDamage(0, in.size-off, err)
 		}
-		if err := in.keyRun(&r); err != nil {
+		if err := in.inspectKeyRun(&r); err != nil {
 			return err
 		}
 		previous = r
@@ -43,22 +43,22 @@ func (in *inspector) keyIndex() error {
 	return nil
 }
 
-// keyRun reports a run and verifies its buckets, up to the first that is damaged.
-func (in *inspector) keyRun(r *format.KeyRun) error {
+// inspectKeyRun reports a run and verifies its buckets, up to the first that is damaged.
+func (in *inspector) inspectKeyRun(r *format.KeyRun) error {
 	length := r.End() - r.Offset
 	err := in.visit(&KeyRunFound{r.Offset, length, r.Stream, r.First, r.Next - 1, r.FirstMs, r.Entries, r.Buckets()})
 	if err == nil && r.Offset == 0 {
-		err = in.checkPlace(r.Stream, r.First, format.KeyIndexSuffix)
+		err = in.checkPathMatches(r.Stream, r.First, format.KeyIndexSuffix)
 	}
 	if err != nil {
 		return err
 	}
-	b, err := in.at(r.Offset, int(length))
+	b, err := in.readAt(r.Offset, int(length))
 	if err != nil {
 		return err
 	}
 	if int64(len(b)) < length { // a running broker has truncated the file
-		return in.damage(r.Offset, length, format.ErrShort)
+		return in.reportDamage(r.Offset, length, format.ErrShort)
 	}
 	for number := range r.Buckets() {
 		bucket, err := r.DecodeSlot(number, b[r.SlotOffset(number)-r.Offset:])
@@ -66,7 +66,7 @@ func (in *inspector) keyRun(r *format.KeyRun) error {
 			err = r.Verify(bucket, b[bucket.Offset-r.Offset:][:bucket.Length])
 		}
 		if err != nil {
-			return in.damage(0, 0, err)
+			return in.reportDamage(0, 0, err)
 		}
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 
 var (
 	errPadding = errors.New("the padding up to the next block is not zero")
-	// A write-out makes a file some time before it writes to it.
+	// Writeback creates a file some time before it writes to it.
 	errUnwritten = errors.New("the file is empty: what belongs there is in the journal, if the broker was killed before it was written out")
 	errTornTail  = errors.New("the file ends inside a record: a torn tail, if nothing beyond it was durable")
 )
@@ -21,50 +21,51 @@ var (
 type logScan struct {
 	*inspector
 	stream format.StreamID
-	// next is the sequence expected, 0 where nothing is known.
-	next format.Sequence
-	off  int64
-	// pad is where the padding that ends at off began, -1 where there is none.
-	pad int64
-	// budget is how many bytes the search behind damage may still check, so that a hostile file costs a bounded time.
-	budget int64
+	// nextSequence is the expected sequence, or 0 if that is unknown.
+	nextSequence format.Sequence
+	off          int64
+	// paddingStart is where the padding that ends at off began, or -1 if there is none.
+	paddingStart int64
+	// searchBudget is how many more bytes may be checked in search of a record after damage. It bounds the time that a
+	// malformed file can take.
+	searchBudget int64
 }
 
-// log is an MMQS, MMLQ or MMML file.
-func (in *inspector) log(kind format.StreamKind) error {
-	head, err := in.at(0, format.SegmentHeaderLen)
+// inspectLog inspects a segment, ledger or metadata log (MMQS, MMLQ or MMML).
+func (in *inspector) inspectLog(kind format.StreamKind) error {
+	head, err := in.readAt(0, format.SegmentHeaderLen)
 	if err != nil {
 		return err
 	}
-	s := logScan{inspector: in, stream: format.StreamID{Kind: kind}, off: format.SegmentHeaderLen, pad: -1, budget: 4*in.size + format.MaxRecordLen}
+	s := logScan{inspector: in, stream: format.StreamID{Kind: kind}, off: format.SegmentHeaderLen, paddingStart: -1, searchBudget: 4*in.size + format.MaxRecordLen}
 	h, err := format.DecodeSegmentHeader(head, kind)
 	var version *format.VersionError
 	switch {
 	case errors.As(err, &version):
-		return in.damage(0, in.size, err)
-	case err != nil: // the records may be whole all the same
-		if err := in.damage(0, format.SegmentHeaderLen, err); err != nil {
+		return in.reportDamage(0, in.size, err)
+	case err != nil: // the records may still be intact
+		if err := in.reportDamage(0, format.SegmentHeaderLen, err); err != nil {
 			return err
 		}
 	default:
-		s.stream, s.next = h.Stream, h.Base
+		s.stream, s.nextSequence = h.Stream, h.Base
 		found := &LogFound{Stream: h.Stream, Journal: h.Journal, Base: h.Base, CreatedMs: h.CreatedMs}
 		if err := in.visit(found); err != nil {
 			return err
 		}
-		if err := in.checkLogPlace(&h); err != nil {
+		if err := in.checkLogPath(&h); err != nil {
 			return err
 		}
 	}
 	return s.run()
 }
 
-func (in *inspector) checkLogPlace(h *format.SegmentHeader) error {
+func (in *inspector) checkLogPath(h *format.SegmentHeader) error {
 	if h.Stream.Kind == format.Messages {
-		return in.checkPlace(h.Stream, h.Base, format.SegmentSuffix)
+		return in.checkPathMatches(h.Stream, h.Base, format.SegmentSuffix)
 	}
 	if base, ok := format.ParseLogName(h.Stream.Kind, filepath.Base(in.path)); ok && base != h.Base {
-		return in.damage(0, 0, format.ErrMisplaced)
+		return in.reportDamage(0, 0, format.ErrMisplaced)
 	}
 	return nil
 }
@@ -72,23 +73,23 @@ func (in *inspector) checkLogPlace(h *format.SegmentHeader) error {
 func (s *logScan) run() error {
 	var rec format.Record
 	for s.off < s.size {
-		b, err := s.at(s.off, 4)
+		b, err := s.readAt(s.off, 4)
 		if err != nil {
 			return err
 		}
 		if len(b) < 4 && !format.AllZero(b) {
-			if err := s.damaged(0, errTornTail); err != nil {
+			if err := s.skipDamage(0, errTornTail); err != nil {
 				return err
 			}
 			continue
 		}
 		if len(b) < 4 || binary.BigEndian.Uint32(b) == 0 {
-			if err := s.padding(); err != nil {
+			if err := s.skipPadding(); err != nil {
 				return err
 			}
 			continue
 		}
-		n, err := s.record(&rec)
+		n, err := s.decodeRecord(&rec)
 		if err != nil {
 			var corrupt *format.CorruptionError
 			if !errors.As(err, &corrupt) && !errors.Is(err, format.ErrShort) {
@@ -97,21 +98,22 @@ func (s *logScan) run() error {
 			if errors.Is(err, format.ErrShort) {
 				err = errTornTail
 			}
-			if err := s.damaged(n, err); err != nil {
+			if err := s.skipDamage(n, err); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := s.found(&rec, n); err != nil {
+		if err := s.reportRecord(&rec, n); err != nil {
 			return err
 		}
 	}
 	return s.endPadding()
 }
 
-// record decodes the record at off. With an error n is the length that it claims, 0 where that is impossible.
-func (s *logScan) record(rec *format.Record) (n int64, err error) {
-	b, err := s.at(s.off, 4)
+// decodeRecord decodes the record at off. On an error, n is the length that the record claims, or 0 if that is out of
+// range.
+func (s *logScan) decodeRecord(rec *format.Record) (n int64, err error) {
+	b, err := s.readAt(s.off, 4)
 	if err != nil {
 		return 0, err
 	}
@@ -120,7 +122,7 @@ func (s *logScan) record(rec *format.Record) (n int64, err error) {
 			n = claimed
 		}
 	}
-	if b, err = s.at(s.off, int(n)); err != nil {
+	if b, err = s.readAt(s.off, int(n)); err != nil {
 		return 0, err
 	}
 	if n == 0 {
@@ -132,28 +134,28 @@ func (s *logScan) record(rec *format.Record) (n int64, err error) {
 	return n, nil
 }
 
-func (s *logScan) found(rec *format.Record, n int64) error {
+func (s *logScan) reportRecord(rec *format.Record, n int64) error {
 	if err := s.endPadding(); err != nil {
 		return err
 	}
-	if s.next != 0 && rec.Sequence != s.next {
-		err := &format.CorruptionError{Stream: s.stream, Sequence: rec.Sequence, Cause: fmt.Errorf("expected sequence %d here", s.next)}
-		if err := s.damage(s.off, 0, err); err != nil {
+	if s.nextSequence != 0 && rec.Sequence != s.nextSequence {
+		err := &format.CorruptionError{Stream: s.stream, Sequence: rec.Sequence, Cause: fmt.Errorf("expected sequence %d here", s.nextSequence)}
+		if err := s.reportDamage(s.off, 0, err); err != nil {
 			return err
 		}
 	}
 	if err := s.visit(&RecordFound{Offset: s.off, Length: n, Stream: s.stream, Record: rec}); err != nil {
 		return err
 	}
-	s.next = rec.Last() + 1
+	s.nextSequence = rec.Last() + 1
 	s.off += n
 	return nil
 }
 
-// padding passes over the rest of a block.
-func (s *logScan) padding() error {
+// skipPadding skips the rest of the block, and reports damage if it is not all zeros.
+func (s *logScan) skipPadding() error {
 	end := min(format.NextBlock(s.off), s.size)
-	b, err := s.at(s.off, int(end-s.off))
+	b, err := s.readAt(s.off, int(end-s.off))
 	if err != nil {
 		return err
 	}
@@ -161,8 +163,8 @@ func (s *logScan) padding() error {
 		s.off = s.size
 		return nil
 	}
-	if s.pad < 0 {
-		s.pad = s.off
+	if s.paddingStart < 0 {
+		s.paddingStart = s.off
 	}
 	start := s.off
 	s.off = end
@@ -171,25 +173,24 @@ func (s *logScan) padding() error {
 			if err := s.endPadding(); err != nil {
 				return err
 			}
-			return s.damage(start+int64(i), end-start-int64(i), errPadding)
+			return s.reportDamage(start+int64(i), end-start-int64(i), errPadding)
 		}
 	}
 	return nil
 }
 
 func (s *logScan) endPadding() error {
-	if s.pad < 0 {
+	if s.paddingStart < 0 {
 		return nil
 	}
-	found := &PaddingFound{Offset: s.pad, Length: s.off - s.pad}
-	s.pad = -1
+	found := &PaddingFound{Offset: s.paddingStart, Length: s.off - s.paddingStart}
+	s.paddingStart = -1
 	return s.visit(found)
 }
 
-// damaged reports that no record can be read at off and moves off to where the next one may be: behind the length that
-// the damaged one claims, if there is a record, else at the next block boundary that has one. It ends the walk where there
-// is none.
-func (s *logScan) damaged(claimed int64, cause error) error {
+// skipDamage reports that no record can be read at off, and advances to the next intact one. It tries the end that the
+// damaged record claims, and then each block boundary. If it finds none, the scan ends.
+func (s *logScan) skipDamage(claimed int64, cause error) error {
 	if err := s.endPadding(); err != nil {
 		return err
 	}
@@ -198,17 +199,17 @@ func (s *logScan) damaged(claimed int64, cause error) error {
 	var err error
 	if claimed > 0 {
 		s.off = at + claimed
-		if ok, err = s.plausible(); err != nil {
+		if ok, err = s.atIntactRecord(); err != nil {
 			return err
 		}
 	}
 	for block := format.NextBlock(at); !ok; block += ring.BlockSize {
 		s.off = block
-		if block >= s.size || s.budget < 0 {
+		if block >= s.size || s.searchBudget < 0 {
 			s.off = s.size
 			break
 		}
-		if ok, err = s.plausible(); err != nil {
+		if ok, err = s.atIntactRecord(); err != nil {
 			return err
 		}
 	}
@@ -219,15 +220,16 @@ func (s *logScan) damaged(claimed int64, cause error) error {
 	c := *corrupt
 	c.Stream = s.stream
 	if c.Sequence == 0 {
-		c.Sequence = s.next
+		c.Sequence = s.nextSequence
 	}
-	s.next = 0 // unknown: how many records were lost can't be told here; the next one tells
-	return s.damage(at, s.off-at, &c)
+	s.nextSequence = 0 // an unknown number of records was lost
+	return s.reportDamage(at, s.off-at, &c)
 }
 
-// plausible tells whether a whole record stands at off.
-func (s *logScan) plausible() (bool, error) {
-	b, err := s.at(s.off, format.RecordHeaderLen)
+// atIntactRecord reports whether an intact record starts at off whose sequence is not below the expected one. It
+// charges the check to searchBudget.
+func (s *logScan) atIntactRecord() (bool, error) {
+	b, err := s.readAt(s.off, format.RecordHeaderLen)
 	if err != nil || len(b) < format.RecordHeaderLen {
 		return false, err
 	}
@@ -236,12 +238,12 @@ func (s *logScan) plausible() (bool, error) {
 	if n > format.MaxRecordLen || n != format.RecordHeaderLen+keyLen+valueLen || n > s.size-s.off {
 		return false, nil
 	}
-	s.budget -= n
+	s.searchBudget -= n
 	var rec format.Record
-	_, err = s.record(&rec)
+	_, err = s.decodeRecord(&rec)
 	var corrupt *format.CorruptionError
 	if errors.As(err, &corrupt) || errors.Is(err, format.ErrShort) {
 		return false, nil
 	}
-	return err == nil && (s.next == 0 || rec.Sequence >= s.next), err
+	return err == nil && (s.nextSequence == 0 || rec.Sequence >= s.nextSequence), err
 }

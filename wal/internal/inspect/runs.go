@@ -32,10 +32,10 @@ func runsFound(runs []journal.Run) (list []RunFound) {
 	return list
 }
 
-// runFile lists the records of a run file. It reports no damage, because the file may hold replaced and torn runs. Only
-// the rounds that refer to it can tell; see checkRuns.
-func (in *inspector) runFile() error {
-	head, err := in.at(0, format.SegmentHeaderLen)
+// inspectRunFile lists the records of a run file. It reports no damage, because the file may hold replaced and torn
+// runs. Only the rounds that refer to it can tell; see checkRuns.
+func (in *inspector) inspectRunFile() error {
+	head, err := in.readAt(0, format.SegmentHeaderLen)
 	if err != nil {
 		return err
 	}
@@ -49,12 +49,12 @@ func (in *inspector) runFile() error {
 	}
 	var rec format.Record
 	for off := int64(format.SegmentHeaderLen); off < in.size; {
-		b, err := in.at(off, ring.BlockSize)
+		b, err := in.readAt(off, ring.BlockSize)
 		if err != nil || len(b) < format.RecordLenBias {
 			return err
 		}
 		if n := int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias; n > int64(len(b)) && n <= format.MaxRecordLen {
-			if b, err = in.at(off, int(n)); err != nil {
+			if b, err = in.readAt(off, int(n)); err != nil {
 				return err
 			}
 		}
@@ -73,7 +73,7 @@ func (in *inspector) runFile() error {
 
 // checkRuns verifies the runs of the round at an offset against their files, unless those may be gone.
 func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64) error {
-	if !s.onDisk || len(runs) == 0 || n <= s.removed {
+	if !s.onDisk || len(runs) == 0 || n <= s.removedUpTo {
 		return nil
 	}
 	dir := filepath.Dir(s.path)
@@ -85,10 +85,10 @@ func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64
 		if bad == nil {
 			continue
 		}
-		if s.removed, err = removedRuns(dir); err != nil || n <= s.removed {
+		if s.removedUpTo, err = removedRuns(dir); err != nil || n <= s.removedUpTo {
 			return err
 		}
-		return s.damage(at, 0, s.torn(at, n, bad))
+		return s.reportDamage(at, 0, s.incompleteRoundError(at, n, bad))
 	}
 	return nil
 }
