@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Pool returns a pool and checks at the test's end that everything was given back.
+// Pool returns a buffer pool, and fails the test if any slab is still in use at its end.
 func Pool(t testing.TB) *ring.Pool {
 	t.Helper()
 	pool := ring.NewPool(256 << 20)
@@ -32,7 +32,7 @@ func Value(epoch format.Epoch, s format.StreamID, seq format.Sequence, n int) []
 	return v
 }
 
-// Seeds returns how many random runs a test makes: n, fewer in a short run.
+// Seeds returns how many random seeds a test should run: n, or a fifth of that in a short run.
 func Seeds(t testing.TB, n uint64) uint64 {
 	return testsize.Pick(t, n/5, n)
 }
