@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PinThread binds the calling thread to the nth of the CPUs it may use, counting from 0 and wrapping around. The goroutine must stay
-// locked to its thread until it exits, so that no other goroutine inherits the restriction.
+// PinThread binds the calling thread to the nth of the CPUs it may use, counting from 0 and wrapping around. The
+// goroutine must stay locked to its thread until it exits, so that no other goroutine inherits the restriction.
 func PinThread(n int) error {
 	var allowed, chosen unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &allowed); err != nil {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkRing_WriteSync writes 4 KiB durably to a zeroed file, with a number of operations in flight; one iteration is
-// one operation.
+// BenchmarkRing_WriteSync writes 4 KiB durably to a zeroed file, with a number of operations in flight; one iteration
+// is one operation.
 func BenchmarkRing_WriteSync(b *testing.B) {
 	for name, open := range testBackends {
 		for _, depth := range []int{1, 4, 16, 64} {

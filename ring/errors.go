@@ -9,7 +9,7 @@ import (
 // ErrClosed is the error of operations submitted to a ring that is closing or closed.
 var ErrClosed = errors.New("ring is closed")
 
-// OpError tells which operation on which file failed and why. It unwraps to the cause, normally a syscall.Errno, so
+// OpError says which operation on which file failed and why. It unwraps to the cause, normally a syscall.Errno, so
 // that errors.Is with fs.ErrNotExist, fs.ErrExist or unix.ENOSPC works.
 type OpError struct {
 	Kind Kind
@@ -33,7 +33,7 @@ func (e *OpError) Error() string {
 	if e.Path2 != "" && e.Kind != Mkdir {
 		subject += " to " + e.Path2
 	}
-	if e.Kind.ranged() {
+	if e.Kind.hasRange() {
 		return fmt.Sprintf("%v %s, %d bytes at offset %d: %v", e.Kind, subject, e.Len, e.Off, e.Err)
 	}
 	return fmt.Sprintf("%v %s: %v", e.Kind, subject, e.Err)
@@ -58,7 +58,7 @@ var kindNames = [...]string{
 	Link: "link",
 }
 
-// String returns the kind's name as it stands in errors.
+// String returns the kind's name as used in error messages.
 func (k Kind) String() string {
 	if k.valid() {
 		return kindNames[k]
@@ -68,11 +68,11 @@ func (k Kind) String() string {
 
 func (k Kind) valid() bool { return k >= Read && k <= Link }
 
-// data tells whether the kind goes through io_uring where there is one.
-func (k Kind) data() bool { return k >= Read && k <= Sync }
+// isData reports whether k is a data operation, which goes through io_uring if that is in use.
+func (k Kind) isData() bool { return k >= Read && k <= Sync }
 
-// brief tells whether operations of the kind run on the owner's thread because they take less than to hand them on.
-func (k Kind) brief() bool { return k == Cached || k == Uncache }
+// runsOnOwner reports whether k is so quick that it runs on the owner's thread instead of a worker.
+func (k Kind) runsOnOwner() bool { return k == Cached || k == Uncache }
 
-// ranged tells whether Off and a length mean something.
-func (k Kind) ranged() bool { return k == Read || k == Write || k == WriteSync || k == Allocate }
+// hasRange reports whether operations of kind k have an offset and a length.
+func (k Kind) hasRange() bool { return k == Read || k == Write || k == WriteSync || k == Allocate }

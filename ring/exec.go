@@ -15,19 +15,19 @@ import (
 const (
 	// maxTransfer is the most bytes one system call is asked to move. The kernel stops at 2 GiB less a page.
 	maxTransfer = 1 << 30
-	// maxTries is how often an operation is repeated after EINTR or EAGAIN before that becomes its error.
-	maxTries = 128
+	// maxRetries is how often an operation is retried after EINTR or EAGAIN before it fails with that error.
+	maxRetries = 128
 
 	fileMode = 0o640
 	dirMode  = 0o750
 )
 
-// part returns where the next transfer of a data operation starts, relative to Off and Buf, and its length.
+// nextPart returns where the next transfer of a data operation starts, relative to Off and Buf, and its length.
 //
-// A read continues on a block boundary even if that repeats some bytes, since a direct read that continued behind an
-// odd end of file would be refused instead of telling that the file ends.
-func (op *Op) part() (start, length int) {
-	start = op.done
+// A short read resumes at a block boundary, even if that repeats some bytes. A direct read at an unaligned end of file
+// would fail instead of reporting that the file ends.
+func (op *Op) nextPart() (start, length int) {
+	start = op.transferred
 	if op.Kind == Read {
 		start &^= BlockSize - 1
 	}
@@ -37,28 +37,28 @@ func (op *Op) part() (start, length int) {
 	return start, min(len(op.Buf)-start, maxTransfer)
 }
 
-// advance folds the result of a transfer of op that began at start into it: n bytes moved, or err. It tells whether
-// the operation has ended; if not, the next part is to be transferred.
+// advance records the result of a transfer that began at start: n bytes moved, or err. It reports whether the operation
+// has ended. If not, the caller transfers the next part.
 func (op *Op) advance(start, n int, err error) (ended bool) {
 	switch {
 	case err == nil:
-	case op.Kind != Sync && (errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN)) && op.tries < maxTries:
+	case op.Kind != Sync && (errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN)) && op.retries < maxRetries:
 		// Nothing was transferred. A flush is never repeated: after an error its outcome can't be known any more.
-		op.tries++
+		op.retries++
 		return false
 	default:
-		op.N = op.done
+		op.N = op.transferred
 		op.Err = opError(op, err)
 		return true
 	}
 	if op.Kind == Sync {
 		return true
 	}
-	moved := start+n > op.done
-	op.done = max(op.done, start+n)
-	op.N = op.done
+	moved := start+n > op.transferred
+	op.transferred = max(op.transferred, start+n)
+	op.N = op.transferred
 	switch {
-	case op.done == len(op.Buf):
+	case op.transferred == len(op.Buf):
 		return true
 	case moved:
 		return false
@@ -75,7 +75,7 @@ func transfer(op *Op, c *counters) {
 		return
 	}
 	for {
-		start, length := op.part()
+		start, length := op.nextPart()
 		buf := op.Buf[start : start+length]
 		off := op.Off + int64(start)
 		var n int
@@ -125,9 +125,9 @@ func fileOp(op *Op, refused func(path string)) {
 		// Not repeated after EINTR: Linux has closed the descriptor all the same.
 		err = unix.Close(op.FD)
 	case Allocate:
-		err = repeat(func() error { return unix.Fallocate(op.FD, 0, op.Off, op.Size) })
+		err = retryOnEINTR(func() error { return unix.Fallocate(op.FD, 0, op.Off, op.Size) })
 	case Truncate:
-		err = repeat(func() error { return unix.Ftruncate(op.FD, op.Size) })
+		err = retryOnEINTR(func() error { return unix.Ftruncate(op.FD, op.Size) })
 	case Rename:
 		err = unix.Rename(op.Path, op.Path2)
 	case Link:
@@ -143,11 +143,11 @@ func fileOp(op *Op, refused func(path string)) {
 	case Stat:
 		op.Size, err = stat(op.Path, op.FD)
 	case Cached:
-		op.Size, err = cached(op.FD, op.Off, op.Size)
+		op.Size, err = cachedBytes(op.FD, op.Off, op.Size)
 	case Uncache:
 		err = unix.Fadvise(op.FD, op.Off, op.Size, unix.FADV_DONTNEED)
 	case StatFS:
-		op.Size, err = available(op.Path)
+		op.Size, err = availableBytes(op.Path)
 	default:
 		err = unix.EINVAL
 	}
@@ -156,9 +156,9 @@ func fileOp(op *Op, refused func(path string)) {
 	}
 }
 
-// open opens a file. A file for direct I/O is opened twice: an open that is refused because of O_DIRECT may already have
-// created the file, which would make an exclusive second attempt fail. Setting the flag afterwards would do with one, but
-// then an overlay refuses the reads and writes instead.
+// open opens a file. A file for direct I/O is opened twice: an open that is refused because of O_DIRECT may already
+// have created the file, which would make an exclusive second attempt fail. Setting the flag afterwards would do with
+// one, but then an overlay refuses the reads and writes instead.
 func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bool, err error) {
 	mode := unix.O_CLOEXEC | unix.O_RDWR
 	if flags&ReadOnly != 0 {
@@ -171,7 +171,7 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 			create |= unix.O_EXCL
 		}
 	}
-	fd, err = openRepeat(path, mode|create)
+	fd, err = openWithRetry(path, mode|create)
 	if err == nil && flags&InPlace != 0 {
 		_ = nocow.Set(fd) // the broker checks its files at every start, and warns
 	}
@@ -185,7 +185,7 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 		refused(path)
 		return fd, false, nil
 	}
-	directFD, err := openRepeat(path, mode|unix.O_DIRECT)
+	directFD, err := openWithRetry(path, mode|unix.O_DIRECT)
 	switch {
 	case err == nil:
 		return directFD, true, unix.Close(fd)
@@ -196,16 +196,16 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 	return -1, false, errors.Join(err, unix.Close(fd))
 }
 
-func openRepeat(path string, mode int) (fd int, err error) {
-	err = repeat(func() error {
+func openWithRetry(path string, mode int) (fd int, err error) {
+	err = retryOnEINTR(func() error {
 		fd, err = unix.Open(path, mode, fileMode)
 		return err
 	})
 	return fd, err
 }
 
-// directAligned tells whether BlockSize is enough alignment for direct I/O on fd: false where the kernel says it isn't,
-// true where it (before Linux 6.1) or the file system doesn't say.
+// directAligned reports whether BlockSize is enough alignment for direct I/O on fd: false where the kernel says it
+// isn't, true where it (before Linux 6.1) or the file system doesn't say.
 func directAligned(fd int) bool {
 	var st unix.Statx_t
 	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_DIOALIGN, &st)
@@ -251,7 +251,7 @@ func readDir(path string) ([]string, error) {
 
 func stat(path string, fd int) (int64, error) {
 	var st unix.Stat_t
-	err := repeat(func() error {
+	err := retryOnEINTR(func() error {
 		if path == "" {
 			return unix.Fstat(fd, &st)
 		}
@@ -260,14 +260,14 @@ func stat(path string, fd int) (int64, error) {
 	return st.Size, err
 }
 
-func available(path string) (int64, error) {
+func availableBytes(path string) (int64, error) {
 	var st unix.Statfs_t
-	err := repeat(func() error { return unix.Statfs(path, &st) })
+	err := retryOnEINTR(func() error { return unix.Statfs(path, &st) })
 	return int64(st.Bavail) * st.Frsize, err
 }
 
-// cached returns how many of size bytes are in the page cache; see the kind Cached.
-func cached(fd int, off, size int64) (int64, error) {
+// cachedBytes returns how many of size bytes are in the page cache; see the kind Cached.
+func cachedBytes(fd int, off, size int64) (int64, error) {
 	var st unix.Cachestat_t
 	err := unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(size)}, &st, 0)
 	switch {
@@ -281,10 +281,10 @@ func cached(fd int, off, size int64) (int64, error) {
 	return min(int64(st.Cache)*int64(os.Getpagesize()), size), nil
 }
 
-// repeat calls f until it ends otherwise than by EINTR, maxTries times at most.
-func repeat(f func() error) error {
+// retryOnEINTR calls f, and retries up to maxRetries times while it returns EINTR.
+func retryOnEINTR(f func() error) error {
 	err := f()
-	for i := 0; i < maxTries && errors.Is(err, unix.EINTR); i++ {
+	for i := 0; i < maxRetries && errors.Is(err, unix.EINTR); i++ {
 		err = f()
 	}
 	return err

@@ -6,22 +6,23 @@ import (
 	"unsafe"
 )
 
-// Heap is memory for pools that lies in Go's heap and outlives them: a simulation that kills a process drops its pools with
-// all their slabs, and takes the memory back with Reclaim. The zero value is ready. All methods may be called from any goroutine.
+// Heap supplies pools with memory from Go's heap, and outlives them. A simulation that kills a process drops its pools
+// with all their slabs, and recovers the memory with Reclaim. The zero value is ready to use. Any goroutine may call
+// its methods.
 type Heap struct {
 	mu sync.Mutex
-	// free and out have the memory by class: unused, and at pools.
-	free, out [slabClasses][][]byte
+	// free holds the unused buffers and inUse those that pools have, by size class.
+	free, inUse [slabClasses][][]byte
 }
 
-// Reclaim takes back all memory that pools have got. Nothing may use them or their slabs any more.
+// Reclaim takes back all memory given to pools. Those pools and their slabs must not be used afterwards.
 func (h *Heap) Reclaim() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for class := range h.out {
-		h.free[class] = append(h.free[class], h.out[class]...)
-		clear(h.out[class])
-		h.out[class] = h.out[class][:0]
+	for class := range h.inUse {
+		h.free[class] = append(h.free[class], h.inUse[class]...)
+		clear(h.inUse[class])
+		h.inUse[class] = h.inUse[class][:0]
 	}
 }
 
@@ -43,7 +44,7 @@ func (h *Heap) get(size int) []byte {
 		}
 		mem = mem[:size:size]
 	}
-	h.out[class] = append(h.out[class], mem)
+	h.inUse[class] = append(h.inUse[class], mem)
 	return mem
 }
 
@@ -53,12 +54,12 @@ func (h *Heap) put(mem []byte) {
 	defer h.mu.Unlock()
 	class := slabClass(len(mem))
 	first := unsafe.SliceData(mem)
-	i := slices.IndexFunc(h.out[class], func(o []byte) bool { return unsafe.SliceData(o) == first })
-	h.out[class] = slices.Delete(h.out[class], i, i+1)
+	i := slices.IndexFunc(h.inUse[class], func(o []byte) bool { return unsafe.SliceData(o) == first })
+	h.inUse[class] = slices.Delete(h.inUse[class], i, i+1)
 	h.free[class] = append(h.free[class], mem)
 }
 
-// blockOffset returns how far behind the start of a block memory begins.
+// blockOffset returns the address of mem modulo BlockSize.
 func blockOffset(mem []byte) uintptr {
 	return uintptr(unsafe.Pointer(unsafe.SliceData(mem))) % BlockSize
 }

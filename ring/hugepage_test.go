@@ -33,7 +33,7 @@ func TestPool_PiecesShareHugePages(t *testing.T) {
 		s.Release()
 	}
 	p.Trim()
-	if p.Mapped() != 0 || p.InUse() != 0 || len(p.cut) != 0 {
+	if p.Mapped() != 0 || p.InUse() != 0 || len(p.splitPages) != 0 {
 		t.Errorf("%d bytes are mapped and %d in use after all was released", p.Mapped(), p.InUse())
 	}
 }

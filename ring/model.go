@@ -18,7 +18,7 @@ func (k Kind) flushes() bool { return k == WriteSync || k == Sync }
 // skipFlush does the write of a flushing operation, if it has one.
 func skipFlush(op *Op, c *counters) {
 	for ended := op.Kind == Sync; !ended; {
-		start, length := op.part()
+		start, length := op.nextPart()
 		c.syscalls.Add(1)
 		n, err := unix.Pwrite(op.FD, op.Buf[start:start+length], op.Off+int64(start))
 		ended = op.advance(start, n, err)
@@ -26,11 +26,11 @@ func skipFlush(op *Op, c *counters) {
 }
 
 // modelTransfer runs a flushing operation that blocks its thread for the given time.
-func modelTransfer(op *Op, c *counters, takes time.Duration) {
+func modelTransfer(op *Op, c *counters, flushTime time.Duration) {
 	began := time.Now()
 	skipFlush(op, c)
 	// time.Sleep would release the thread, and round up to a millisecond.
-	left := unix.NsecToTimespec(int64(max(takes-time.Since(began), 0)))
+	left := unix.NsecToTimespec(int64(max(flushTime-time.Since(began), 0)))
 	for errors.Is(unix.Nanosleep(&left, &left), unix.EINTR) {
 		continue
 	}
@@ -39,10 +39,10 @@ func modelTransfer(op *Op, c *counters, takes time.Duration) {
 // modelBackend completes flushing operations after a fixed time, and passes all others on.
 type modelBackend struct {
 	backend
-	r       *Ring
-	takes   time.Duration
-	waiting opList
-	due     []time.Time // of waiting, in order
+	r         *Ring
+	flushTime time.Duration
+	waiting   opList
+	due       []time.Time // of waiting, in order
 }
 
 func (b *modelBackend) submit(op *Op) {
@@ -50,7 +50,7 @@ func (b *modelBackend) submit(op *Op) {
 		b.backend.submit(op)
 		return
 	}
-	b.due = append(b.due, time.Now().Add(b.takes))
+	b.due = append(b.due, time.Now().Add(b.flushTime))
 	b.waiting.push(op)
 	skipFlush(op, &b.r.stats)
 }

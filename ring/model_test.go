@@ -19,8 +19,8 @@ func TestModel_FlushesTakeTheirTimeInParallel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	model := &modelBackend{backend: r.b, r: r, takes: takes}
-	r.b = model
+	model := &modelBackend{backend: r.backend, r: r, flushTime: takes}
+	r.backend = model
 	write := func(i int) *Op {
 		began := time.Now()
 		return &Op{Kind: WriteSync, FD: int(f.Fd()), Off: int64(i), Buf: []byte{'a' + byte(i)}, Done: func(op *Op) {

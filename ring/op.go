@@ -35,16 +35,16 @@ const (
 	ReadDir
 	// Stat sets Size to the length of Path, or of FD where Path is empty.
 	Stat
-	// Cached sets Size to how many of the Size bytes of FD from Off on are in the page cache: all of them where some are
-	// not written back, or where the kernel doesn't tell (before Linux 6.5). It runs on the owner's thread, inside the next
-	// Poll or Wait, and doesn't block.
+	// Cached sets Size to how many of the Size bytes of FD at Off are in the page cache. It reports all of them if any
+	// are dirty, or if the kernel cannot say (before Linux 6.5). It runs on the owner's thread, inside the next Poll or
+	// Wait, and does not block.
 	Cached
-	// Uncache takes Size bytes of FD from Off on, or all of them where Size is 0, out of the page cache, but for what is not
-	// written back. It is advice, which the kernel may ignore. It runs where Cached does.
+	// Uncache asks the kernel to evict Size bytes of FD at Off from the page cache, or everything from Off if Size is
+	// 0. Dirty pages stay, and the kernel may ignore the request. Like Cached, it runs on the owner's thread.
 	Uncache
 	// StatFS sets Size to the bytes available to an unprivileged writer on the file system that holds Path.
 	StatFS
-	// Link gives the file Path the further name Path2, which must not exist.
+	// Link creates Path2, which must not exist, as a hard link to Path.
 	Link
 )
 
@@ -59,10 +59,10 @@ const (
 	// Exclusive, with Create, fails with fs.ErrExist where the file exists.
 	Exclusive
 	// Direct asks for O_DIRECT. Buf, Off and len(Buf) of every later Read and Write must then be multiples of
-	// BlockSize. Where the file system refuses O_DIRECT the file is opened without it and Op.Direct tells so.
+	// BlockSize. Where the file system refuses O_DIRECT the file is opened without it and Op.Direct is false.
 	Direct
-	// InPlace, with Create, turns copy-on-write off for an empty file where the file system can (btrfs), so that overwriting it needs no
-	// free space. It is a hint and never makes Open fail.
+	// InPlace, with Create, turns copy-on-write off for an empty file where the file system can (btrfs), so that
+	// overwriting it needs no free space. It is a hint and never makes Open fail.
 	InPlace
 )
 
@@ -82,9 +82,9 @@ type Op struct {
 	// Size is the length for Allocate, Truncate and Uncache, the result of Stat and StatFS, both for Cached, in bytes.
 	Size int64
 	Buf  []byte
-	// Inline has a data operation run as a plain system call, on the owner's thread, inside the next Poll or Wait, which
-	// blocks for it. For a small flush that the owner would only wait for, that is quicker than io_uring, where the
-	// completion takes two more threads: the kernel's worker that flushes, and the waker of the owner.
+	// Inline runs a data operation as a blocking system call on the owner's thread, inside the next Poll or Wait. For a
+	// small flush that the owner would wait for anyway, this is faster than io_uring, which involves two more threads:
+	// the kernel worker that flushes and the one that wakes the owner.
 	Inline bool
 	Path   string
 	Path2  string
@@ -92,22 +92,22 @@ type Op struct {
 	// Done runs on the goroutine that drives the disk (inside Wait or Poll), once per Submit. Set it once, not per
 	// operation: a bound method value allocates.
 	Done func(*Op)
-	// Tag is the owner's and left alone by the backend.
+	// Tag is for the owner's use. The backend does not touch it.
 	Tag uint64
 
 	// N is the number of bytes read or written.
 	N int
 	// Err is nil or an *OpError, which unwraps to the errno.
 	Err error
-	// Direct tells after Open whether O_DIRECT is in force.
+	// Direct reports, after Open, whether O_DIRECT is in effect.
 	Direct bool
 	// Names is the result of ReadDir.
 	Names []string
 
-	// The backend's own state: done counts the bytes transferred so far, tries the attempts that an interruption ended,
-	// next links the list the operation waits in, busy is set from Submit until Done.
-	done  int
-	tries int
-	next  *Op
-	busy  bool
+	// The ring's own state. transferred counts the bytes moved so far, and retries the interrupted attempts. next links
+	// the list that the operation is in. inFlight is set from Submit until Done.
+	transferred int
+	retries     int
+	next        *Op
+	inFlight    bool
 }

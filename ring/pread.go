@@ -2,8 +2,8 @@ package ring
 
 import "time"
 
-// preadBackend runs data operations by ordinary system calls on worker goroutines. Their results reach the owner through
-// the ring's finished list.
+// preadBackend runs data operations by ordinary system calls on worker goroutines. Their results reach the owner
+// through the ring's completionQueue.
 type preadBackend struct {
 	pool  *workers
 	wake  chan struct{}

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// opList is a FIFO of operations threaded through the operations themselves. It needs no memory of its own and is as
-// long as the number of operations their owner has made.
+// opList is an intrusive FIFO of operations. It allocates nothing, and its length is bounded by the number of Ops that
+// the owner has allocated.
 type opList struct {
 	head, tail *Op
 }
@@ -37,31 +37,30 @@ func (l *opList) pop() *Op {
 	return op
 }
 
-// finished collects operations that ended outside the owner's goroutine, for the owner to run Done of.
-type finished struct {
-	// some is set after an operation was added and cleared before the list is taken, so that the owner can look
-	// without the lock.
-	some atomic.Bool
-	mu   sync.Mutex
-	list opList
+// completionQueue passes operations that finished on worker goroutines to the owner, which runs their Done.
+type completionQueue struct {
+	// nonEmpty lets the owner check for completions without taking the lock.
+	nonEmpty atomic.Bool
+	mu       sync.Mutex
+	list     opList
 }
 
-func (f *finished) add(op *Op) {
+func (f *completionQueue) add(op *Op) {
 	f.mu.Lock()
 	f.list.push(op)
-	f.some.Store(true)
+	f.nonEmpty.Store(true)
 	f.mu.Unlock()
 }
 
 // take returns everything added so far.
-func (f *finished) take() opList {
-	if !f.some.Load() {
+func (f *completionQueue) take() opList {
+	if !f.nonEmpty.Load() {
 		return opList{}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := f.list
 	f.list = opList{}
-	f.some.Store(false)
+	f.nonEmpty.Store(false)
 	return l
 }

@@ -7,8 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reserve keeps a pool supplied with huge pages that are already backed by memory. The first write to a new huge page makes the kernel
-// zero 2 MiB. That takes milliseconds in a virtual machine whose host must supply the memory first, and no commit should wait for it.
+// reserve keeps a pool supplied with huge pages that are already backed by memory. The first write to a new huge page
+// makes the kernel zero 2 MiB. That takes milliseconds in a virtual machine whose host must supply the memory first,
+// and no commit should wait for it.
 type reserve struct {
 	// pages is the number of unused huge pages to keep.
 	pages int
@@ -18,12 +19,14 @@ type reserve struct {
 	low, done chan struct{}
 }
 
-// Reserve starts a goroutine that faults memory in ahead of need. It grows the pool to initialBytes, at most a quarter of the limit, and
-// from then on keeps spareBytes unused. The first spareBytes are ready when Reserve returns. Slabs of 64 KiB to 2 MiB come from this memory.
-// Get never waits for the goroutine: if the reserve is empty, it maps new memory.
+// Reserve starts a goroutine that faults memory in ahead of need. It grows the pool to initialBytes, at most a quarter
+// of the limit, and from then on keeps spareBytes unused. The first spareBytes are ready when Reserve returns. Slabs of
+// 64 KiB to 2 MiB come from this memory. Get never waits for the goroutine: if the reserve is empty, it maps new
+// memory.
 //
-// The reserve counts toward the pool's limit and is given up when a Get needs the space. Call Reserve at most once, and Retire to stop
-// the goroutine. A pool that takes its memory from a Heap has no reserve, so that simulations stay deterministic.
+// The reserve counts toward the pool's limit and is given up when a Get needs the space. Call Reserve at most once, and
+// Retire to stop the goroutine. A pool that takes its memory from a Heap has no reserve, so that simulations stay
+// deterministic.
 func (p *Pool) Reserve(initialBytes, spareBytes int64) {
 	if p.heap != nil {
 		return
@@ -34,7 +37,7 @@ func (p *Pool) Reserve(initialBytes, spareBytes int64) {
 	p.mu.Unlock()
 	p.refill()
 	p.mu.Lock()
-	r.floor = min(initialBytes, p.retain)
+	r.floor = min(initialBytes, p.maxCached)
 	p.mu.Unlock()
 	go func() {
 		defer close(r.done)
@@ -95,12 +98,13 @@ func (p *Pool) stopReserve() {
 	}
 }
 
-// backgroundSlice is longer than the default time slice. Since Linux 6.12, a waking thread may preempt one with a longer slice.
+// backgroundSlice is longer than the default time slice. Since Linux 6.12, a waking thread may preempt one with a
+// longer slice.
 const backgroundSlice = 100 * time.Millisecond
 
-// runInBackground gives the calling goroutine a thread that lets waking threads go first but keeps its fair share of the CPU. The
-// thread ends with the goroutine. SCHED_IDLE would be unsafe: a busy machine could starve the thread while it holds the pool's mutex
-// or the kernel's mmap lock, or while the garbage collector waits for it.
+// runInBackground gives the calling goroutine a thread that lets waking threads go first but keeps its fair share of
+// the CPU. The thread ends with the goroutine. SCHED_IDLE would be unsafe: a busy machine could starve the thread while
+// it holds the pool's mutex or the kernel's mmap lock, or while the garbage collector waits for it.
 func runInBackground() {
 	runtime.LockOSThread()
 	if attr, err := unix.SchedGetAttr(0, 0); err == nil && attr.Policy == unix.SCHED_NORMAL {
@@ -109,8 +113,8 @@ func runInBackground() {
 	}
 }
 
-// faultIn backs new memory with pages. It prefers a system call (Linux 5.14) to writes, because the garbage collector cannot stop a
-// goroutine in the middle of a page fault and would keep every other goroutine waiting for it.
+// faultIn backs new memory with pages. It prefers a system call (Linux 5.14) to writes, because the garbage collector
+// cannot stop a goroutine in the middle of a page fault and would keep every other goroutine waiting for it.
 func faultIn(mem []byte) {
 	if unix.Madvise(mem, unix.MADV_POPULATE_WRITE) == nil {
 		return

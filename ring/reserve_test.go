@@ -12,7 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/await"
 )
 
-// absentPages counts the pages of mem that are not backed by memory, see mincore(2). Touching one would be a page fault.
+// absentPages counts the pages of mem that are not backed by memory, see mincore(2). Touching one would be a page
+// fault.
 func absentPages(t *testing.T, mem []byte) (n int) {
 	t.Helper()
 	pages := make([]byte, len(mem)/unix.Getpagesize())

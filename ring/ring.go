@@ -1,16 +1,15 @@
 // Package ring runs disk operations asynchronously for one goroutine, through io_uring where the kernel allows it and
 // through worker goroutines with pread and pwrite elsewhere.
 //
-// The owner fills in an Op, submits it, and drives the ring with Poll or Wait, which run the Op's Done once it has ended.
-// Completion order is not submission order.
+// The owner fills in an Op, submits it, and drives the ring with Poll or Wait, which run the Op's Done once it has
+// ended. Completion order is not submission order.
 //
 //	Submit ──► slots ──► io_uring ──┐              (data operations, io_uring backend)
 //	       └─► data workers ────────┤ Poll / Wait ──► Op.Done
 //	       └─► file workers ────────┘
 //
 // io_uring needs the build tag uring and, because of its library, the linker flag -checklinkname=0 (see
-// docs/operating/install.md). Without
-// them, or where the kernel refuses, New falls back and Reason tells why.
+// docs/operating/install.md). Without them, or if the kernel refuses, New falls back to pread and Reason says why.
 //
 // # Goroutines
 //
@@ -38,11 +37,11 @@ import (
 type Backend uint8
 
 const (
-	// Auto takes io_uring where it works, else pread.
+	// Auto uses io_uring if it is available, and otherwise pread.
 	Auto Backend = iota
-	// Uring takes io_uring or fails.
+	// Uring uses io_uring, or fails.
 	Uring
-	// Pread takes worker goroutines with ordinary system calls.
+	// Pread uses worker goroutines with ordinary system calls.
 	Pread
 )
 
@@ -53,7 +52,7 @@ const (
 
 	defaultWorkers = 8
 	maxWorkers     = 256
-	// fileWorkers bounds the goroutines for file-system operations. They are apart from the data workers so that a
+	// fileWorkers bounds the goroutines for file-system operations. They are separate from the data workers so that a
 	// slow directory never delays a write.
 	fileWorkers = 8
 )
@@ -66,7 +65,7 @@ type Options struct {
 	Entries int
 	// Workers bounds the goroutines of the pread backend for data operations (default 8, at most 256).
 	Workers int
-	// Logger gets one line where io_uring can't be used, one where O_DIRECT is refused. nil discards them.
+	// Logger gets one warning if io_uring is unavailable, and one if O_DIRECT is refused. nil discards them.
 	Logger *slog.Logger
 }
 
@@ -89,63 +88,64 @@ type backend interface {
 	name() string
 	// submit takes over a data operation.
 	submit(op *Op)
-	// reap ends what the backend knows to be complete, without a system call, and returns how many that were.
+	// reap completes the operations that are known to have finished, without entering io_uring, and returns their
+	// number.
 	reap() int
 	// flush hands to the kernel what was submitted and collects completions; it does not wait.
 	flush() error
 	// sleep does what flush does and waits for a completion, a signal or the time to pass (d < 0: no limit). It may
 	// return early.
 	sleep(d time.Duration) error
-	// signal ends a sleep, the present one or the next. Any goroutine.
+	// signal ends the current sleep, or else the next one. Any goroutine may call it.
 	signal()
 	close() error
 }
 
 // Ring runs operations for its owner. See the package comment for which goroutine may call what.
 type Ring struct {
-	b      backend
-	reason string
-	log    *slog.Logger
-	files  *workers
-	fin    finished
-	stats  counters
+	backend     backend
+	reason      string
+	log         *slog.Logger
+	fileWorkers *workers
+	workerDone  completionQueue
+	stats       counters
 
-	// The owner's.
-	ended    opList // operations that did not go through the backend and are over
-	inline   opList // operations to run inside the next Poll or Wait
-	inflight int
-	err      error
-	driving  bool
-	closing  bool
-	closed   bool
+	// Only the owner's goroutine uses these fields.
+	localDone opList // finished outside the backend; Done has yet to run
+	inline    opList // operations to run inside the next Poll or Wait
+	inflight  int
+	err       error
+	reaping   bool
+	closing   bool
+	closed    bool
 
-	// wake is set by Wake until a Wait returns. sleeping is set by the owner before it looks for the last time and
-	// blocks; who adds something looks at it after adding. One of the two always sees the other, so no wake-up is lost,
-	// and while the owner is awake a Wake costs no system call. signallers counts goroutines between the two steps:
-	// Close must not give the backend's descriptors away under them.
-	wake       atomic.Bool
-	sleeping   atomic.Bool
-	signallers atomic.Int32
+	// wakeRequested is set by Wake and cleared when Wait returns. The owner sets sleeping before its last check for
+	// work; other goroutines add work first and then check sleeping. One side therefore always sees the other, so no
+	// wake-up is lost, and Wake costs no system call while the owner is awake. signallers counts the goroutines that
+	// are signalling the backend, whose descriptors Close must keep open until they are done.
+	wakeRequested atomic.Bool
+	sleeping      atomic.Bool
+	signallers    atomic.Int32
 
 	directRefused sync.Once
 }
 
-// New prepares a ring. Where opts.Backend is Uring and io_uring can't be used the error tells what to change; with Auto
-// that text is the ring's Reason.
+// New creates a ring. If io_uring is unavailable and opts.Backend is Uring, the error says what to change. With Auto,
+// that text becomes the ring's Reason.
 func New(opts Options) (*Ring, error) { return newRing(opts, newUring) }
 
 // newRing is New with a choice of how the io_uring backend is made.
 func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)) (*Ring, error) {
 	opts.normalize()
 	r := &Ring{log: opts.Logger}
-	r.files = newWorkers(fileWorkers, r.runFile)
+	r.fileWorkers = newWorkers(fileWorkers, r.runFile)
 	switch opts.Backend {
 	case Auto, Uring:
 		b, err := makeUring(opts.Entries, r)
 		if err == nil {
-			r.b = b
+			r.backend = b
 			if modelBuild { // the pread backend gets the model from transfer
-				r.b = &modelBackend{backend: b, r: r, takes: modelFlush}
+				r.backend = &modelBackend{backend: b, r: r, flushTime: modelFlush}
 			}
 			return r, nil
 		}
@@ -159,17 +159,17 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 	default:
 		return nil, fmt.Errorf("ring: unknown backend %d", opts.Backend)
 	}
-	r.b = newPread(opts.Workers, r.runData)
+	r.backend = newPread(opts.Workers, r.runData)
 	return r, nil
 }
 
 // Backend returns "io_uring" or "pread".
-func (r *Ring) Backend() string { return r.b.name() }
+func (r *Ring) Backend() string { return r.backend.name() }
 
-// Reason tells why io_uring is not in use, and what to change; it is empty where it is.
+// Reason says why io_uring is not in use and what to change. It is empty if io_uring is in use.
 func (r *Ring) Reason() string { return r.reason }
 
-// Stats returns the ring's counters. Any goroutine.
+// Stats returns the ring's counters. Any goroutine may call it.
 func (r *Ring) Stats() Stats { return r.stats.snapshot() }
 
 // InFlight returns the number of operations submitted whose Done hasn't run yet.
@@ -182,12 +182,12 @@ func (r *Ring) Submit(op *Op) {
 	if op.Done == nil {
 		panic("ring: Op submitted without Done")
 	}
-	if op.busy {
+	if op.inFlight {
 		panic("ring: Op submitted again before its Done")
 	}
-	op.busy = true
+	op.inFlight = true
 	op.N, op.Err, op.Direct, op.Names = 0, nil, false, nil
-	op.done, op.tries = 0, 0
+	op.transferred, op.retries = 0, 0
 	r.inflight++
 	switch {
 	case r.closing:
@@ -195,46 +195,46 @@ func (r *Ring) Submit(op *Op) {
 	case !op.Kind.valid() || op.Off < 0:
 		// io_uring takes offset -1 for the file's position.
 		r.fail(op, unix.EINVAL)
-	case op.Kind.data() && op.Inline, op.Kind.brief():
+	case op.Kind.isData() && op.Inline, op.Kind.runsOnOwner():
 		r.inline.push(op)
-	case op.Kind.data():
-		r.b.submit(op)
+	case op.Kind.isData():
+		r.backend.submit(op)
 	default:
-		r.files.submit(op)
+		r.fileWorkers.submit(op)
 	}
 }
 
-// fail lets op end with an error at the next Poll or Wait.
+// fail makes op complete with an error at the next Poll or Wait.
 func (r *Ring) fail(op *Op, cause error) {
 	op.Err = opError(op, cause)
-	r.ended.push(op)
+	r.localDone.push(op)
 }
 
-// complete ends an operation.
+// complete records a finished operation and runs its Done.
 func (r *Ring) complete(op *Op) {
 	r.inflight--
-	op.busy = false
-	if op.Kind.data() {
+	op.inFlight = false
+	if op.Kind.isData() {
 		r.stats.count(op)
 	}
 	op.Done(op)
 }
 
-// Execute runs a data operation by a plain system call on the thread of its caller, who need not be the owner: the ring's
-// queues and what is in flight are left alone. Done has run there when it returns. The ring must not be closed meanwhile.
+// Execute runs a data operation and its Done synchronously, with ordinary system calls. Any goroutine may call it,
+// because it does not touch the ring's queues. The ring must not be closed meanwhile.
 func (r *Ring) Execute(op *Op) {
-	if op.Done == nil || op.busy || !op.Kind.data() {
+	if op.Done == nil || op.inFlight || !op.Kind.isData() {
 		panic("ring: Execute of an Op that is in flight, has no Done or moves no data")
 	}
-	op.N, op.Err, op.done, op.tries = 0, nil, 0, 0
+	op.N, op.Err, op.transferred, op.retries = 0, nil, 0, 0
 	transfer(op, &r.stats)
 	r.stats.count(op)
 	op.Done(op)
 }
 
-// Poll hands everything submitted to the kernel and runs Done of everything that is complete, without blocking but for
-// Inline operations. It returns how many ran. What these submit goes to the kernel with the next Poll, Wait or Flush. An error
-// of the ring itself is returned by the next Wait.
+// Poll passes all submitted operations to the kernel, runs Done for those that are complete, and returns their number.
+// It blocks only for Inline operations. Operations that a Done submits may wait for the next Poll, Wait or Flush. A
+// failure of the ring itself is returned by the next Wait.
 func (r *Ring) Poll() int {
 	n := r.reap()
 	r.flush()
@@ -242,9 +242,10 @@ func (r *Ring) Poll() int {
 	return n + r.reap()
 }
 
-// Wait hands everything submitted to the kernel, blocks until at least one Done ran, Wake was called or timeout passed
-// (negative: no limit), and returns how many Done ran. A Wake since the last Wait returned lets it return at once; what
-// the waker did before is visible then. An error is one of the ring itself and lasting; operations in flight stay so.
+// Wait passes all submitted operations to the kernel, and blocks until a Done has run, Wake is called or timeout has
+// passed. A negative timeout means no limit. It returns how many Done callbacks ran. If Wake was called since the last
+// Wait returned, it returns at once, and the waker's earlier writes are visible. An error is a permanent failure of the
+// ring itself, and leaves operations in flight.
 func (r *Ring) Wait(timeout time.Duration) (int, error) {
 	if r.closed {
 		return r.reap(), ErrClosed
@@ -254,7 +255,7 @@ func (r *Ring) Wait(timeout time.Duration) (int, error) {
 		deadline = time.Now().Add(timeout)
 	}
 	if !r.inline.empty() {
-		r.flush() // the others are under way meanwhile
+		r.flush() // start the other operations before blocking
 		r.runInline()
 	}
 	for slept := false; ; {
@@ -264,7 +265,7 @@ func (r *Ring) Wait(timeout time.Duration) (int, error) {
 			left = time.Until(deadline)
 		}
 		expired := timeout >= 0 && left <= 0
-		if woken := r.wake.Load() && r.wake.Swap(false); n > 0 || woken || expired {
+		if woken := r.wakeRequested.Load() && r.wakeRequested.Swap(false); n > 0 || woken || expired {
 			if !slept {
 				r.flush()
 				if n == 0 {
@@ -277,28 +278,29 @@ func (r *Ring) Wait(timeout time.Duration) (int, error) {
 			return 0, r.err
 		}
 		r.sleeping.Store(true)
-		if !r.wake.Load() && !r.fin.some.Load() {
-			r.err = r.b.sleep(left)
+		if !r.wakeRequested.Load() && !r.workerDone.nonEmpty.Load() {
+			r.err = r.backend.sleep(left)
 			slept = true
 		}
 		r.sleeping.Store(false)
 	}
 }
 
-// Wake lets the present or else the next Wait return. It is cheap, in particular while the owner is awake. Any goroutine.
+// Wake makes the current Wait, or else the next one, return. It is cheap, especially while the owner is awake. Any
+// goroutine may call it.
 func (r *Ring) Wake() {
-	r.wake.Store(true)
+	r.wakeRequested.Store(true)
 	r.signal()
 }
 
-// signal gets the owner out of its sleep, if it is in one.
+// signal wakes the owner if it is sleeping.
 func (r *Ring) signal() {
 	if !r.sleeping.Load() {
 		return
 	}
 	r.signallers.Add(1)
 	if r.sleeping.CompareAndSwap(true, false) {
-		r.b.signal()
+		r.backend.signal()
 	}
 	r.signallers.Add(-1)
 }
@@ -317,27 +319,27 @@ func (r *Ring) Close() error {
 		}
 	}
 	r.closed = true
-	r.files.close()
-	// sleeping stays false from here on: nobody begins to signal any more.
+	r.fileWorkers.close()
+	// sleeping stays false from now on, so no new signal can reach the backend.
 	for r.signallers.Load() != 0 {
 		runtime.Gosched()
 	}
-	return r.b.close()
+	return r.backend.close()
 }
 
 // reap runs Done of everything that is known to have ended.
 func (r *Ring) reap() int {
-	if r.driving {
+	if r.reaping {
 		panic("ring: Poll, Wait or Close called from Done")
 	}
-	r.driving = true
-	ended := r.ended
-	r.ended = opList{}
-	n := r.completeAll(ended) + r.completeAll(r.fin.take())
-	if !r.closed { // later there is no ring to look at
-		n += r.b.reap()
+	r.reaping = true
+	ended := r.localDone
+	r.localDone = opList{}
+	n := r.completeAll(ended) + r.completeAll(r.workerDone.take())
+	if !r.closed { // Close has freed the backend
+		n += r.backend.reap()
 	}
-	r.driving = false
+	r.reaping = false
 	return n
 }
 
@@ -350,39 +352,39 @@ func (r *Ring) completeAll(l opList) int {
 	return n
 }
 
-// Flush hands everything submitted to the kernel, but for Inline operations. It runs no Done, and may be called from one: what
-// that has submitted need not wait for the next Poll then.
+// Flush passes all submitted operations except Inline ones to the kernel. It runs no Done. A Done may call it, so that
+// what it has submitted does not wait for the next Poll.
 func (r *Ring) Flush() { r.flush() }
 
 func (r *Ring) flush() {
 	if r.err == nil && !r.closed {
-		r.err = r.b.flush()
+		r.err = r.backend.flush()
 	}
 }
 
 // runInline runs the operations that the owner does itself.
 func (r *Ring) runInline() {
 	for op := r.inline.pop(); op != nil; op = r.inline.pop() {
-		if op.Kind.brief() {
+		if op.Kind.runsOnOwner() {
 			fileOp(op, r.logDirectRefused)
 		} else {
 			transfer(op, &r.stats)
 		}
-		r.ended.push(op)
+		r.localDone.push(op)
 	}
 }
 
 // runData runs on a data worker.
 func (r *Ring) runData(op *Op) {
 	transfer(op, &r.stats)
-	r.fin.add(op)
+	r.workerDone.add(op)
 	r.signal()
 }
 
 // runFile runs on a file worker.
 func (r *Ring) runFile(op *Op) {
 	fileOp(op, r.logDirectRefused)
-	r.fin.add(op)
+	r.workerDone.add(op)
 	r.signal()
 }
 

@@ -29,12 +29,12 @@ const (
 // knowing, and it is aligned as O_DIRECT wants it. The price is that the garbage collector doesn't keep it alive
 // either: a slice of a slab must not be used after the reference that protects it was released.
 //
-// Capacities are powers of two from MinSlab to MaxSlab. From minPiece on they lie in huge pages where the kernel gives them: a disk
-// takes a write in one piece then, not by pages. Smaller ones are mappings of their own, so small values belong together in
-// one slab, not in one each.
+// Capacities are powers of two from MinSlab to MaxSlab. Slabs of at least minPiece use huge pages if the kernel
+// provides them, so that a write reaches the disk as one contiguous range. Each smaller slab is its own mapping, so
+// small values should share a slab.
 type Pool struct {
-	limit  int64
-	retain int64
+	limit     int64
+	maxCached int64
 	// heap is where slabs come from, nil for the kernel.
 	heap *Heap
 
@@ -43,14 +43,14 @@ type Pool struct {
 	poison atomic.Bool
 
 	mu sync.Mutex
-	// mapped counts the bytes of slabs handed out, whole pages where they are pieces of one, and of slabs in free; never more
-	// than limit.
+	// mapped counts the bytes of all slabs, in use or free. A huge page counts in full if any piece of it is in use.
+	// mapped never exceeds limit.
 	mapped int64
 	// cached counts the bytes of slabs in free.
 	cached int64
 	free   [slabClasses][]*Slab
-	// cut has the huge pages of which some piece is handed out.
-	cut []*hugePage
+	// splitPages holds the huge pages of which at least one piece is in use.
+	splitPages []*hugePage
 	// reserve is set between Reserve and Retire. Its pages are in free.
 	reserve *reserve
 }
@@ -61,14 +61,15 @@ type Slab struct {
 	mem   []byte
 	class int
 	refs  atomic.Int32
-	// page is what this slab is a piece of, or what is cut from it; nil for most.
+	// page is the huge page that this slab is a piece of or, for a whole page, the record of its pieces. It is nil for
+	// most slabs.
 	page *hugePage
 }
 
 // NewPool returns a pool whose slabs, those handed out and those kept for reuse together, never take more than
 // limitBytes of memory.
 func NewPool(limitBytes int64) *Pool {
-	p := &Pool{limit: limitBytes, retain: limitBytes / retainDivisor}
+	p := &Pool{limit: limitBytes, maxCached: limitBytes / retainDivisor}
 	p.poison.Store(poisonBuild)
 	return p
 }
@@ -90,7 +91,8 @@ func (p *Pool) Limit() int64 { return p.limit }
 // InUse returns the capacity in bytes of all slabs that are handed out.
 func (p *Pool) InUse() int64 { return p.inUse.Load() }
 
-// Misses returns how many times Get had to map 2 MiB or more of new memory, which its caller then faulted in. See Reserve.
+// Misses returns how many times Get had to map 2 MiB or more of new memory, which its caller then faulted in. See
+// Reserve.
 func (p *Pool) Misses() uint64 { return p.misses.Load() }
 
 // Mapped returns the bytes that the pool has taken from the system, handed out or kept for reuse.
@@ -102,7 +104,7 @@ func (p *Pool) Mapped() int64 {
 
 // Get returns a slab with a capacity of at least n bytes and one reference, which the caller owns. The contents are
 // undefined. It returns nil where the pool's limit doesn't allow another slab of this size or the kernel has no memory:
-// the caller waits for a release or refuses its own caller. It also returns nil for n greater than MaxSlab.
+// the caller must then wait for a release or fail its request. It also returns nil for n greater than MaxSlab.
 func (p *Pool) Get(n int) *Slab {
 	if n > MaxSlab {
 		return nil
@@ -110,10 +112,10 @@ func (p *Pool) Get(n int) *Slab {
 	class := slabClass(n)
 	var s *Slab
 	if size := classSize(class); size >= minPiece && size < hugePageSize && p.heap == nil {
-		s = p.piece(class)
+		s = p.getPiece(class)
 	}
 	if s == nil {
-		s = p.whole(class)
+		s = p.getWhole(class)
 	}
 	if s != nil {
 		p.inUse.Add(classSize(class))
@@ -122,8 +124,8 @@ func (p *Pool) Get(n int) *Slab {
 	return s
 }
 
-// whole returns a slab that is a mapping of its own, without references, or nil.
-func (p *Pool) whole(class int) *Slab {
+// getWhole returns a slab that is a mapping of its own, without references, or nil.
+func (p *Pool) getWhole(class int) *Slab {
 	size := classSize(class)
 	p.mu.Lock()
 	if list := p.free[class]; len(list) > 0 {
@@ -167,12 +169,12 @@ func (p *Pool) allocate(size int) ([]byte, error) {
 	return mapMemory(size)
 }
 
-// Retire has the pool keep nothing for reuse any more: what it kept goes back to the operating system, and what is still handed out
-// when it is released.
+// Retire stops the pool from keeping memory for reuse. Free slabs are returned to the operating system now, and the
+// others when they are released.
 func (p *Pool) Retire() {
 	p.stopReserve()
 	p.mu.Lock()
-	p.retain = 0
+	p.maxCached = 0
 	p.mu.Unlock()
 	p.Trim()
 }
@@ -185,8 +187,8 @@ func (p *Pool) Trim() {
 	unmapAll(victims)
 }
 
-// evict takes at least need bytes of unused slabs out of the pool, largest first, or all there are. The caller holds mu
-// and unmaps what is returned after it let mu go.
+// evict removes at least need bytes of free slabs from the pool, largest first, or all of them if there are fewer. The
+// caller holds mu, and unmaps the result after releasing it.
 func (p *Pool) evict(need int64) []*Slab {
 	var victims []*Slab
 	for class := slabClasses - 1; class >= 0 && need > 0; class-- {
@@ -213,13 +215,13 @@ func (p *Pool) put(s *Slab) {
 	}
 	p.inUse.Add(-classSize(s.class))
 	if s.isPiece() {
-		if s = p.join(s); s == nil {
+		if s = p.returnPiece(s); s == nil {
 			return
 		}
 	}
 	size := classSize(s.class)
 	p.mu.Lock()
-	if p.cached+size <= p.retain {
+	if p.cached+size <= p.maxCached {
 		p.cached += size
 		p.free[s.class] = append(p.free[s.class], s)
 		p.mu.Unlock()

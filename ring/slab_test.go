@@ -71,7 +71,7 @@ func TestPool_RefusesBeyondItsLimit(t *testing.T) {
 	if p.InUse() != 0 {
 		t.Errorf("%d in use after all releases", p.InUse())
 	}
-	// What is kept for reuse gives way to another size.
+	// Cached slabs are evicted to make space for another size.
 	d := slab(t, p, 64<<10)
 	d.Release()
 	if p.mapped != 0 {

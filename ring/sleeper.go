@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sleeper lets a goroutine that is locked to its thread sleep in the kernel until another one wakes it. Unlike a channel
-// it involves no scheduler: waking is one write to an eventfd, and the sleeper goes on where it stopped, on its own
-// thread. That is what a goroutine beside the commit path wants, whose wake-up is part of a message's latency.
+// Sleeper lets a goroutine that is locked to its thread sleep in the kernel until another one wakes it. Unlike a
+// channel it involves no scheduler: waking is one write to an eventfd, and the sleeper goes on where it stopped, on its
+// own thread. This suits a goroutine whose wake-up time adds to a message's latency.
 type Sleeper struct {
 	mu sync.RWMutex // held for reading around each use of fd by Wake, for writing by Close
 	fd int          // -1 after Close
@@ -22,8 +22,9 @@ type Sleeper struct {
 	count [8]byte
 }
 
-// wakeUp is what Wake writes: an eventfd adds it up in the machine's byte order, and anything but 0 wakes.
-var wakeUp = [8]byte{1}
+// eventfdIncrement is what Wake writes. The eventfd adds it to its counter in native byte order, and any nonzero value
+// wakes the sleeper.
+var eventfdIncrement = [8]byte{1}
 
 // NewSleeper returns a Sleeper; Close it.
 func NewSleeper() (*Sleeper, error) {
@@ -43,14 +44,14 @@ func (s *Sleeper) Wake() {
 	}
 	for {
 		// EAGAIN means that the counter is full: the sleeper is being woken already.
-		if _, err := unix.Write(s.fd, wakeUp[:]); !errors.Is(err, unix.EINTR) {
+		if _, err := unix.Write(s.fd, eventfdIncrement[:]); !errors.Is(err, unix.EINTR) {
 			return
 		}
 	}
 }
 
-// Sleep blocks until Wake was called since the last Sleep returned, or until timeout has passed; negative means for ever.
-// It may return early. Only the owner calls it.
+// Sleep blocks until Wake was called since the last Sleep returned, or until timeout has passed; negative means for
+// ever. It may return early. Only the owner calls it.
 func (s *Sleeper) Sleep(timeout time.Duration) {
 	var until *unix.Timespec
 	if timeout >= 0 {
@@ -64,7 +65,7 @@ func (s *Sleeper) Sleep(timeout time.Duration) {
 	_, _ = unix.Read(s.fd, s.count[:]) // it was readable, and nobody else reads
 }
 
-// Close gives the descriptor back. Only the owner calls it, after its last Sleep.
+// Close closes the descriptor. Only the owner may call it, after its last Sleep.
 func (s *Sleeper) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

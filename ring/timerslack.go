@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SetTimerSlack sets the time by which the kernel may delay timed sleeps of this process's threads, 50 us by default. Go's
-// idle processors sleep that way: with a slack of a nanosecond the owner of a ring resumes about 40 us sooner after a
-// completion.
+// SetTimerSlack sets the time by which the kernel may delay timed sleeps of this process's threads, 50 us by default.
+// Go's idle processors sleep that way: with a slack of a nanosecond the owner of a ring resumes about 40 us sooner
+// after a completion.
 //
 // A thread's slack is its own and passed on to the threads it creates, so call it first in main, and again on a thread
 // that matters once a goroutine is locked to it. It sets the calling thread's, then tries all other threads, which the

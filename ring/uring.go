@@ -22,16 +22,16 @@ const (
 	// flight and room for wake-ups, so that it doesn't overflow.
 	cqFactor = 4
 
-	// wakeSlot stands for the poll of the eventfd in a completion's slot number.
+	// wakeSlot is the slot number in completions of the eventfd poll.
 	wakeSlot = 1<<32 - 1
 
-	// busyPause is how long the owner waits where the kernel has no memory to take a submission (EAGAIN) and nothing
-	// is complete that could be reaped to make room.
+	// busyPause is how long the owner waits if the kernel has no memory for a submission (EAGAIN) and there is no
+	// completion to reap.
 	busyPause = 100 * time.Microsecond
 )
 
-// slot is an operation that the kernel has, or the place for one. gen counts its uses: a completion that carries
-// another generation belongs to none.
+// slot holds one operation while it is in the kernel. gen counts the slot's uses, so a completion with another
+// generation is stale. start is the offset in Op.Buf of the part being transferred.
 type slot struct {
 	op    *Op
 	gen   uint32
@@ -40,29 +40,29 @@ type slot struct {
 
 // uringBackend runs data operations through io_uring.
 //
-// user_data is generation<<32 | slot number, never a pointer: the table keeps operations alive for the garbage collector,
-// and completions nobody waits for show. There is one slot less than submission entries, and no slot has more than one
-// entry in the queue: an entry is always free for an operation in a slot and for the wake-up's poll.
+// user_data is generation<<32 + slot number, never a pointer. The slot table keeps operations alive for the garbage
+// collector, and the generation reveals stale completions. There is one slot fewer than there are submission entries,
+// and each slot queues at most one entry, so an entry is always free for a slot's operation and for the wake-up poll.
 //
-// Of giouring it uses the set-up, the queues' access and the plain io_uring_enter wrappers, which report errno but
-// neither repeat after EINTR nor wait until a completion is there: both is done here.
+// The backend uses giouring only for setup, queue access and the plain io_uring_enter wrappers. Those report errno but
+// neither retry after EINTR nor wait for a completion, so this package does both.
 type uringBackend struct {
 	r    *Ring
 	ring *giouring.Ring
 	// enabled is set once the owner's thread has switched the ring on.
 	enabled bool
 
-	slots []slot
-	free  []uint32
+	slots     []slot
+	freeSlots []uint32
 	// overflow holds operations that wait for a slot, in order.
 	overflow opList
 	// inKernel counts slots in use.
 	inKernel int
 
 	// wakeFD is the non-blocking eventfd that ends a sleep; wakeGen is the generation of the poll on it.
-	wakeFD  int
-	wakeGen uint32
-	polling bool
+	wakeFD         int
+	wakeGen        uint32
+	wakePollActive bool
 
 	timeout syscall.Timespec
 }
@@ -73,7 +73,7 @@ func newUring(entries int, r *Ring) (backend, error) {
 
 // newUringWith is newUring with the set-up flags to try.
 func newUringWith(entries int, r *Ring, choices []uint32) (backend, error) {
-	ring, flags, err := setup(entries, choices)
+	ring, flags, err := setupRing(entries, choices)
 	if err != nil {
 		return nil, err
 	}
@@ -83,9 +83,9 @@ func newUringWith(entries int, r *Ring, choices []uint32) (backend, error) {
 		return nil, fmt.Errorf("eventfd: %w", err)
 	}
 	b := &uringBackend{r: r, ring: ring, wakeFD: wakeFD, slots: make([]slot, entries-1)}
-	b.free = make([]uint32, len(b.slots))
-	for i := range b.free {
-		b.free[i] = uint32(len(b.free) - 1 - i)
+	b.freeSlots = make([]uint32, len(b.slots))
+	for i := range b.freeSlots {
+		b.freeSlots[i] = uint32(len(b.freeSlots) - 1 - i)
 	}
 	r.log.Debug("io_uring is set up", "entries", entries, "flags", flagNames(flags))
 	return b, nil
@@ -106,8 +106,8 @@ func (b *uringBackend) enable() error {
 }
 
 func (b *uringBackend) submit(op *Op) {
-	// Those that wait already go first.
-	if !b.overflow.empty() || len(b.free) == 0 {
+	// Operations that are already waiting for a slot go first.
+	if !b.overflow.empty() || len(b.freeSlots) == 0 {
 		b.overflow.push(op)
 		return
 	}
@@ -116,20 +116,20 @@ func (b *uringBackend) submit(op *Op) {
 
 // start gives op a slot, of which one must be free, and queues its first entry.
 func (b *uringBackend) start(op *Op) {
-	last := len(b.free) - 1
-	index := b.free[last]
-	b.free = b.free[:last]
+	last := len(b.freeSlots) - 1
+	index := b.freeSlots[last]
+	b.freeSlots = b.freeSlots[:last]
 	b.inKernel++
 	b.slots[index].op = op
-	b.queue(index)
+	b.queueNextPart(index)
 }
 
-// queue makes the submission entry for the next part of the operation in a slot.
-func (b *uringBackend) queue(index uint32) {
+// queueNextPart makes the submission entry for the next part of the operation in a slot.
+func (b *uringBackend) queueNextPart(index uint32) {
 	s := &b.slots[index]
 	s.gen++
 	op := s.op
-	sqe := b.entry()
+	sqe := b.nextSQE()
 	sqe.Fd = int32(op.FD)
 	sqe.UserData = userData(index, s.gen)
 	if op.Kind == Sync {
@@ -137,7 +137,7 @@ func (b *uringBackend) queue(index uint32) {
 		sqe.OpcodeFlags = giouring.FsyncDatasync
 		return
 	}
-	start, length := op.part()
+	start, length := op.nextPart()
 	s.start = start
 	part := op.Buf[start : start+length]
 	sqe.Addr = uint64(uintptr(unsafe.Pointer(unsafe.SliceData(part))))
@@ -154,9 +154,9 @@ func (b *uringBackend) queue(index uint32) {
 	}
 }
 
-// entry returns a zeroed submission entry. giouring's Prepare functions leave fields of the entry's last use behind, so
-// none of them is used on it.
-func (b *uringBackend) entry() *giouring.SubmissionQueueEntry {
+// nextSQE returns a zeroed submission entry. giouring's Prepare functions are not used, because they leave fields from
+// the entry's previous use.
+func (b *uringBackend) nextSQE() *giouring.SubmissionQueueEntry {
 	sqe := b.ring.GetSQE()
 	if sqe == nil {
 		panic("ring: submission queue full with a slot free")
@@ -166,14 +166,14 @@ func (b *uringBackend) entry() *giouring.SubmissionQueueEntry {
 	return sqe
 }
 
-// arm queues the poll of the eventfd unless there is one.
-func (b *uringBackend) arm() {
-	if b.polling {
+// armWakePoll queues a poll of the eventfd, unless one is active.
+func (b *uringBackend) armWakePoll() {
+	if b.wakePollActive {
 		return
 	}
-	b.polling = true
+	b.wakePollActive = true
 	b.wakeGen++
-	sqe := b.entry()
+	sqe := b.nextSQE()
 	sqe.OpCode = giouring.OpPollAdd
 	sqe.Fd = int32(b.wakeFD)
 	sqe.Len = giouring.PollAddMulti
@@ -183,7 +183,7 @@ func (b *uringBackend) arm() {
 
 func (b *uringBackend) reap() int {
 	n := 0
-	// What is there now; operations that Done submits can't add to it before the next io_uring_enter that matters.
+	// Reap only the completions that are ready now. Operations that a Done submits need another io_uring_enter first.
 	for ready := b.ring.CQReady(); ready > 0; ready-- {
 		cqe, err := b.ring.PeekCQE()
 		if err != nil || cqe == nil {
@@ -192,16 +192,16 @@ func (b *uringBackend) reap() int {
 		// The kernel may overwrite the entry as soon as it is marked seen.
 		c := *cqe
 		b.ring.CQESeen(cqe)
-		n += b.completed(c.UserData, c.Res, c.Flags)
+		n += b.handleCompletion(c.UserData, c.Res, c.Flags)
 	}
 	return n
 }
 
-// completed handles one completion and returns the number of operations that ended with it.
-func (b *uringBackend) completed(data uint64, res int32, flags uint32) int {
+// handleCompletion handles one completion and returns the number of operations that ended with it.
+func (b *uringBackend) handleCompletion(data uint64, res int32, flags uint32) int {
 	index, gen := uint32(data), uint32(data>>32)
-	if index == wakeSlot && gen == b.wakeGen && b.polling {
-		b.woken(res, flags)
+	if index == wakeSlot && gen == b.wakeGen && b.wakePollActive {
+		b.handleWakePoll(res, flags)
 		return 0
 	}
 	if int64(index) >= int64(len(b.slots)) || b.slots[index].op == nil || b.slots[index].gen != gen {
@@ -217,20 +217,21 @@ func (b *uringBackend) completed(data uint64, res int32, flags uint32) int {
 		err = syscall.Errno(-res)
 		res = 0
 	}
-	if err == syscall.ECANCELED && op.tries < maxTries {
-		// Nothing here cancels operations. io_uring says this of one that it has not begun, a flush too: it had no worker for it, and could
-		// make none, for a signal was pending or processes are limited (Linux, io_uring/io-wq.c, create_worker_cont).
-		op.tries++
-		b.queue(index)
+	if err == syscall.ECANCELED && op.retries < maxRetries {
+		// This package never cancels operations. io_uring reports ECANCELED for one that it never started because it
+		// could not create a worker, owing to a pending signal or a process limit (Linux, io_uring/io-wq.c,
+		// create_worker_cont). Retrying is therefore safe, even for a flush.
+		op.retries++
+		b.queueNextPart(index)
 		return 0
 	}
 	if !op.advance(s.start, int(res), err) {
-		b.queue(index)
+		b.queueNextPart(index)
 		return 0
 	}
 	s.op = nil
 	s.gen++ // a second completion of this use would be stale
-	b.free = append(b.free, index)
+	b.freeSlots = append(b.freeSlots, index)
 	b.inKernel--
 	if next := b.overflow.pop(); next != nil {
 		b.start(next)
@@ -239,20 +240,20 @@ func (b *uringBackend) completed(data uint64, res int32, flags uint32) int {
 	return 1
 }
 
-// woken handles a completion of the poll on the eventfd.
-func (b *uringBackend) woken(res int32, flags uint32) {
+// handleWakePoll handles a completion of the poll on the eventfd.
+func (b *uringBackend) handleWakePoll(res int32, flags uint32) {
 	b.drainWake()
 	if flags&giouring.CQEFMore != 0 {
 		return
 	}
 	// A multishot poll ends, for example, where the completion queue had no room for it.
-	b.polling = false
+	b.wakePollActive = false
 	if res < 0 && res != -int32(unix.ECANCELED) {
 		b.r.err = fmt.Errorf("ring: io_uring poll of the wake-up eventfd: %w", syscall.Errno(-res))
 	}
 }
 
-// drainWake resets the eventfd. EAGAIN: it was reset before.
+// drainWake resets the eventfd. EAGAIN only means that it was already reset.
 func (b *uringBackend) drainWake() {
 	var buf [8]byte
 	b.r.stats.syscalls.Add(1)
@@ -288,7 +289,7 @@ func (b *uringBackend) flush() error {
 		case err == nil, errors.Is(err, unix.EINTR):
 			// The kernel stops at an entry that it refuses, and takes the rest at the next call.
 		default:
-			// Busy: what is not taken yet stays queued and goes with the next call.
+			// If the kernel is busy, the remaining entries stay queued for the next call.
 			return enterError(err)
 		}
 	}
@@ -298,7 +299,7 @@ func (b *uringBackend) sleep(d time.Duration) error {
 	if err := b.enable(); err != nil {
 		return err
 	}
-	b.arm()
+	b.armWakePoll()
 	b.r.stats.syscalls.Add(1)
 	var err error
 	if d < 0 {
@@ -307,7 +308,7 @@ func (b *uringBackend) sleep(d time.Duration) error {
 		b.timeout = syscall.NsecToTimespec(int64(d))
 		_, err = b.ring.SubmitAndWaitTimeout(1, &b.timeout, nil)
 	}
-	if busy(err) && b.ring.CQReady() == 0 {
+	if kernelBusy(err) && b.ring.CQReady() == 0 {
 		time.Sleep(busyPause)
 	}
 	return enterError(err)
@@ -319,13 +320,14 @@ func (b *uringBackend) close() error {
 	return unix.Close(b.wakeFD)
 }
 
-// busy tells whether the kernel could not take a submission for now: out of memory, or completions must be reaped first.
-func busy(err error) bool { return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EBUSY) }
+// kernelBusy reports whether the kernel refused a submission temporarily: it is out of memory, or completions must be
+// reaped first.
+func kernelBusy(err error) bool { return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EBUSY) }
 
 // enterError returns nil for results of io_uring_enter after which the caller just goes on.
 func enterError(err error) error {
 	switch {
-	case err == nil, busy(err), errors.Is(err, unix.EINTR), errors.Is(err, unix.ETIME):
+	case err == nil, kernelBusy(err), errors.Is(err, unix.EINTR), errors.Is(err, unix.ETIME):
 		return nil
 	case errors.Is(err, unix.EEXIST):
 		return fmt.Errorf("ring: io_uring_enter: %w: a ring may only be driven by one goroutine that is locked to its thread", err)

@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// needFeatures came with Linux 5.5, 5.11 and 5.13. The last stands for multishot polls, which have no flag of their
-	// own and appeared in the same release.
-	needFeatures = giouring.FeatNoDrop | giouring.FeatExtArg | giouring.FeatRcrcTags
+	// requiredFeatures came with Linux 5.5, 5.11 and 5.13. The last is a proxy for multishot polls, which have no flag
+	// of their own and appeared in the same release.
+	requiredFeatures = giouring.FeatNoDrop | giouring.FeatExtArg | giouring.FeatRcrcTags
 
-	// needKernel is the release that has all of them.
-	needKernel = "5.13"
+	// requiredKernel is the release that has all of them.
+	requiredKernel = "5.13"
 )
 
 // setupParams is the kernel's struct io_uring_params. giouring's own has no exported field, but must have the same
@@ -35,8 +35,8 @@ type setupParams struct {
 
 var _ [unsafe.Sizeof(setupParams{})]byte = [unsafe.Sizeof(giouring.Params{})]byte{}
 
-// setupChoices are the set-up flags worth trying, best first. The first makes the kernel finish completions on the owner's
-// thread when it enters the kernel anyway, instead of interrupting it.
+// setupChoices are the set-up flags worth trying, best first. The first makes the kernel finish completions on the
+// owner's thread when it enters the kernel anyway, instead of interrupting it.
 var setupChoices = [...]uint32{
 	giouring.SetupSingleIssuer | giouring.SetupDeferTaskrun, // 6.1
 	giouring.SetupSingleIssuer | giouring.SetupCoopTaskrun,  // 6.0
@@ -44,9 +44,9 @@ var setupChoices = [...]uint32{
 	0,
 }
 
-// setup makes a ring that is still disabled: the thread that enables it becomes its only issuer, so that New may run on
-// another. The error tells a person what to change.
-func setup(entries int, choices []uint32) (*giouring.Ring, uint32, error) {
+// setupRing creates a disabled ring. The thread that enables it becomes its only issuer, so New can run on another
+// thread. The error tells the operator what to change.
+func setupRing(entries int, choices []uint32) (*giouring.Ring, uint32, error) {
 	const always = giouring.SetupCQSize | giouring.SetupRDisabled
 	var err error
 	for _, choice := range choices {
@@ -59,20 +59,20 @@ func setup(entries int, choices []uint32) (*giouring.Ring, uint32, error) {
 		if err != nil {
 			break
 		}
-		if err = check(ring, &params); err != nil {
+		if err = checkKernelSupport(ring, &params); err != nil {
 			ring.QueueExit()
 			return nil, 0, err
 		}
 		return ring, choice, nil
 	}
-	return nil, 0, explain(err, readEnvironment())
+	return nil, 0, explainSetupError(err, readEnvironment())
 }
 
-// check refuses a kernel that lacks what the backend relies on.
-func check(ring *giouring.Ring, params *setupParams) error {
-	if missing := needFeatures &^ params.features; missing != 0 {
+// checkKernelSupport refuses a kernel that lacks what the backend relies on.
+func checkKernelSupport(ring *giouring.Ring, params *setupParams) error {
+	if missing := requiredFeatures &^ params.features; missing != 0 {
 		return fmt.Errorf("kernel %s is too old for io_uring (features %#x are missing): Linux %s or newer is needed",
-			kernelRelease(), missing, needKernel)
+			kernelRelease(), missing, requiredKernel)
 	}
 	probe, err := ring.GetProbeRing()
 	if err != nil {
@@ -83,7 +83,7 @@ func check(ring *giouring.Ring, params *setupParams) error {
 			return fmt.Errorf("kernel %s doesn't support io_uring operation %d", kernelRelease(), op)
 		}
 	}
-	// The ring is disabled, which is what the kernel says if a filter lets it.
+	// A disabled ring returns EBADFD. Any other result means that a security filter intercepted the call.
 	if _, err := ring.Enter(0, 0, 0, nil); !errors.Is(err, unix.EBADFD) {
 		return fmt.Errorf("a security policy blocks io_uring_enter for this process (%w): run with a seccomp profile that allows io_uring_setup, "+
 			"io_uring_enter and io_uring_register", err)
@@ -96,7 +96,7 @@ type environment struct {
 	kernel string
 	// disabled is /proc/sys/kernel/io_uring_disabled, empty where there is none (before 6.6).
 	disabled string
-	// seccomp tells whether a filter is installed.
+	// seccomp reports whether a filter is installed.
 	seccomp bool
 	// memlock is RLIMIT_MEMLOCK in bytes.
 	memlock uint64
@@ -121,8 +121,8 @@ func readEnvironment() environment {
 	return env
 }
 
-// explain says why io_uring_setup failed and what to change. The result wraps err.
-func explain(err error, env environment) error {
+// explainSetupError says why io_uring_setup failed and what to change. The result wraps err.
+func explainSetupError(err error, env environment) error {
 	const call = "io_uring_setup"
 	var what string
 	switch {
@@ -130,7 +130,7 @@ func explain(err error, env environment) error {
 		what = "a seccomp filter hides io_uring from this process, or kernel " + env.kernel +
 			" was built without it: run with a seccomp profile that allows io_uring_setup, io_uring_enter and io_uring_register"
 	case errors.Is(err, unix.ENOSYS):
-		what = "kernel " + env.kernel + " has no io_uring (it needs " + needKernel + " or newer, built with CONFIG_IO_URING)"
+		what = "kernel " + env.kernel + " has no io_uring (it needs " + requiredKernel + " or newer, built with CONFIG_IO_URING)"
 	case errors.Is(err, unix.EPERM) && env.disabled == "2":
 		what = "io_uring is disabled on this machine: sysctl kernel.io_uring_disabled is 2, set it to 0"
 	case errors.Is(err, unix.EPERM) && env.disabled == "1":
@@ -147,7 +147,7 @@ func explain(err error, env environment) error {
 	case errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE):
 		what = "too many open files: raise RLIMIT_NOFILE (ulimit -n)"
 	case errors.Is(err, unix.EINVAL):
-		what = "kernel " + env.kernel + " rejects the basic io_uring setup flags: Linux " + needKernel + " or newer is needed"
+		what = "kernel " + env.kernel + " rejects the basic io_uring setup flags: Linux " + requiredKernel + " or newer is needed"
 	default:
 		return fmt.Errorf("%s: %w", call, err)
 	}

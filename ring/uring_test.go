@@ -44,7 +44,7 @@ func TestUring_IsTakenWhereItWorks(t *testing.T) {
 
 func TestUring_SetupTriesTheNextFlagsWhereTheKernelRefuses(t *testing.T) {
 	const unknown = 1 << 31
-	ring, flags, err := setup(8, []uint32{unknown, giouring.SetupCoopTaskrun})
+	ring, flags, err := setupRing(8, []uint32{unknown, giouring.SetupCoopTaskrun})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestUring_SetupTriesTheNextFlagsWhereTheKernelRefuses(t *testing.T) {
 	if flags != giouring.SetupCoopTaskrun || flagNames(flags) != "COOP_TASKRUN" {
 		t.Errorf("flags %#x, %s", flags, flagNames(flags))
 	}
-	if _, _, err = setup(8, []uint32{unknown}); !errors.Is(err, unix.EINVAL) || !strings.Contains(err.Error(), needKernel) {
+	if _, _, err = setupRing(8, []uint32{unknown}); !errors.Is(err, unix.EINVAL) || !strings.Contains(err.Error(), requiredKernel) {
 		t.Errorf("nothing but unknown flags: %v", err)
 	}
 }
@@ -119,22 +119,22 @@ func TestUring_StaleCompletionsAreDetected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := r.b.(*uringBackend)
+	b := r.backend.(*uringBackend)
 	ended := 0
 	r.Submit(&Op{Kind: Sync, FD: syncable(t), Done: func(*Op) { ended++ }})
-	used := b.free[:cap(b.free)][len(b.free)]
+	used := b.freeSlots[:cap(b.freeSlots)][len(b.freeSlots)]
 	gen := b.slots[used].gen
 	for name, data := range map[string]uint64{
 		"earlier generation":    userData(used, gen-1),
 		"later generation":      userData(used, gen+1),
-		"a slot not in use":     userData(b.free[0], b.slots[b.free[0]].gen),
+		"a slot not in use":     userData(b.freeSlots[0], b.slots[b.freeSlots[0]].gen),
 		"a slot that is not":    userData(uint32(len(b.slots)), gen),
 		"a poll that is not":    userData(wakeSlot, b.wakeGen),
 		"an earlier poll":       userData(wakeSlot, b.wakeGen-1),
 		"what a pointer may be": uint64(uintptr(unsafe.Pointer(b))),
 	} {
 		before := r.Stats().Stale
-		if n := b.completed(data, 0, 0); n != 0 || r.Stats().Stale != before+1 {
+		if n := b.handleCompletion(data, 0, 0); n != 0 || r.Stats().Stale != before+1 {
 			t.Errorf("%s: passed for a completion", name)
 		}
 	}
@@ -144,7 +144,7 @@ func TestUring_StaleCompletionsAreDetected(t *testing.T) {
 	if err := r.Close(); err != nil || ended != 1 {
 		t.Errorf("close: %v, %d ended", err, ended)
 	}
-	if n := b.completed(userData(used, gen), 0, 0); n != 0 {
+	if n := b.handleCompletion(userData(used, gen), 0, 0); n != 0 {
 		t.Error("an operation ended twice")
 	}
 }
@@ -152,20 +152,20 @@ func TestUring_StaleCompletionsAreDetected(t *testing.T) {
 // The result of an interrupted or partial transfer, as the kernel may give it, is continued.
 func TestUring_PartialTransfersContinue(t *testing.T) {
 	withRing(t, Options{Backend: Uring, Entries: 8}, func(r *Ring) {
-		b := r.b.(*uringBackend)
+		b := r.backend.(*uringBackend)
 		p := testPool(t)
 		s := slab(t, p, 4*BlockSize)
 		defer s.Release()
 		fd, _ := openFile(t, r, 0)
 		op := &Op{Kind: WriteSync, FD: fd, Buf: s.Bytes(), Done: func(*Op) {}}
 		r.Submit(op)
-		index := b.free[:cap(b.free)][len(b.free)]
+		index := b.freeSlots[:cap(b.freeSlots)][len(b.freeSlots)]
 		for _, res := range []int32{-int32(unix.EINTR), BlockSize, -int32(unix.EAGAIN), 100} {
-			if n := b.completed(userData(index, b.slots[index].gen), res, 0); n != 0 {
+			if n := b.handleCompletion(userData(index, b.slots[index].gen), res, 0); n != 0 {
 				t.Fatalf("result %d ended the operation: %v", res, op.Err)
 			}
 		}
-		if start, length := op.part(); start != BlockSize+100 || start+length != len(op.Buf) {
+		if start, length := op.nextPart(); start != BlockSize+100 || start+length != len(op.Buf) {
 			t.Errorf("continues at %d with %d bytes", start, length)
 		}
 		// The entries made on the way carry generations that are stale now; let the kernel's answers come and go.
@@ -184,12 +184,12 @@ func TestUring_PartialTransfersContinue(t *testing.T) {
 // The kernel had no worker thread for a flush, which it has not begun.
 func TestUring_AFlushThatWasNotBegunIsRepeated(t *testing.T) {
 	withRing(t, Options{Backend: Uring, Entries: 8}, func(r *Ring) {
-		b := r.b.(*uringBackend)
+		b := r.backend.(*uringBackend)
 		fd, _ := openFile(t, r, 0)
 		op := &Op{Kind: Sync, FD: fd, Done: func(*Op) {}}
 		r.Submit(op)
-		index := b.free[:cap(b.free)][len(b.free)]
-		if n := b.completed(userData(index, b.slots[index].gen), -int32(unix.ECANCELED), 0); n != 0 {
+		index := b.freeSlots[:cap(b.freeSlots)][len(b.freeSlots)]
+		if n := b.handleCompletion(userData(index, b.slots[index].gen), -int32(unix.ECANCELED), 0); n != 0 {
 			t.Fatalf("it has ended: %v", op.Err)
 		}
 		for r.InFlight() > 0 {
@@ -270,7 +270,7 @@ func TestExplain_NamesWhatToChange(t *testing.T) {
 		{unix.EINVAL, environment{kernel: "5.4"}, "5.13 or newer"},
 		{unix.EFAULT, environment{}, "io_uring_setup"},
 	} {
-		if err := explain(c.err, c.env); !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.want) {
+		if err := explainSetupError(c.err, c.env); !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v in %+v: %v", c.err, c.env, err)
 		}
 	}

@@ -2,24 +2,24 @@ package ring
 
 import "sync"
 
-// workers runs operations on a bounded number of goroutines, started when they are needed first.
+// workers runs operations on a bounded number of goroutines, which it starts on demand.
 type workers struct {
 	run func(*Op)
 	max int
 
-	mu      sync.Mutex
-	more    sync.Cond
-	queue   opList
-	queued  int
-	idle    int
-	running int
-	closing bool
-	wg      sync.WaitGroup
+	mu            sync.Mutex
+	workAvailable sync.Cond
+	queue         opList
+	queued        int
+	idle          int
+	running       int
+	closing       bool
+	wg            sync.WaitGroup
 }
 
 func newWorkers(limit int, run func(*Op)) *workers {
 	w := &workers{run: run, max: limit}
-	w.more.L = &w.mu
+	w.workAvailable.L = &w.mu
 	return w
 }
 
@@ -32,7 +32,7 @@ func (w *workers) submit(op *Op) {
 		w.running++
 		w.wg.Go(w.work)
 	} else {
-		w.more.Signal()
+		w.workAvailable.Signal()
 	}
 	w.mu.Unlock()
 }
@@ -43,7 +43,7 @@ func (w *workers) work() {
 	for {
 		for w.queue.empty() && !w.closing {
 			w.idle++
-			w.more.Wait()
+			w.workAvailable.Wait()
 			w.idle--
 		}
 		op := w.queue.pop()
@@ -61,7 +61,7 @@ func (w *workers) work() {
 func (w *workers) close() {
 	w.mu.Lock()
 	w.closing = true
-	w.more.Broadcast()
+	w.workAvailable.Broadcast()
 	w.mu.Unlock()
 	w.wg.Wait()
 }
