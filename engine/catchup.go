@@ -226,7 +226,8 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 	}
 	if c.progressFile == nil {
 		var err error
-		if c.progressFile, err = wal.OpenCatchupFile(deviceWaiter(n.disk), n.pool, n.shardDir(log), log); err != nil {
+		c.progressFile, err = wal.OpenCatchupFile(deviceWaiter(n.disk), n.pool, n.shardDir(log), log)
+		if err != nil {
 			failed(err)
 			return
 		}

@@ -28,7 +28,8 @@ func (e *Engine) openStandalone() (err error) {
 	if err := e.withVolumes(func(v volumes) error { return v.check(0) }); err != nil {
 		return err
 	}
-	if e.layout, err = openLayout(o.DataDir, o.Shards, o.maxLevel()); err != nil {
+	e.layout, err = openLayout(o.DataDir, o.Shards, o.maxLevel())
+	if err != nil {
 		return err
 	}
 	if err := o.checkLevel(filepath.Join(o.DataDir, layoutFile), e.layout.level()); err != nil {

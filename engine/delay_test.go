@@ -20,7 +20,7 @@ func TestEngine_DelayedMessagesAreDeliveredWhenDue(t *testing.T) {
 	for _, m := range []protocol.Pub{late, {TopicID: topic, Value: []byte("now")}, late} {
 		req := p.send(m)
 		flush(p.in)
-		if res, err := p.result(req); err != nil || string(m.Value) == "later" && res.Sequence != 1 {
+		if res, err := p.result(req); err != nil || (string(m.Value) == "later" && res.Sequence != 1) {
 			t.Fatalf("%+v, %v", res, err)
 		}
 	}

@@ -128,7 +128,8 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		default:
 			for range min(topic.Partitions, 16) { // skip quarantined partitions; the next publish continues the search
 				partition = uint16(in.nextPartition % uint32(topic.Partitions))
-				if in.nextPartition++; !in.eng.isQuarantined(p.TopicID, partition) {
+				in.nextPartition++
+				if !in.eng.isQuarantined(p.TopicID, partition) {
 					break
 				}
 			}

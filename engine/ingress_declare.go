@@ -56,7 +56,8 @@ func (d *declareClient) Complete(_ uint64, frame []byte) {
 		return
 	}
 	var refusal protocol.ErrFrame
-	if d.err = refusal.Decode(payload); d.err == nil {
+	d.err = refusal.Decode(payload)
+	if d.err == nil {
 		d.err = refusal.Err()
 	}
 }

@@ -95,7 +95,8 @@ func (r *readOutcome) Finish(_ uint64, result logread.Result) {
 func (r *readOutcome) Fail(_ uint64, code protocol.ErrorCode, _ string) { r.done(code) }
 
 func (r *readOutcome) done(code protocol.ErrorCode) {
-	if r.Code = code; r.owner == nil {
+	r.Code = code
+	if r.owner == nil {
 		r.Records = nil
 	}
 	r.Sink.ReadDone((*Read)(r))

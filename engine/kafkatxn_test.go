@@ -28,7 +28,8 @@ type txnBroker struct {
 func newTxnBroker(t *testing.T, tune func(*Options)) *txnBroker {
 	t.Parallel()
 	b := &txnBroker{t: t, o: testOptions(t.TempDir())}
-	if b.o.Shards = 2; tune != nil {
+	b.o.Shards = 2
+	if tune != nil {
 		tune(&b.o)
 	}
 	b.e = mustOpen(t, b.o)

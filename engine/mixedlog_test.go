@@ -85,7 +85,8 @@ func (r *reader) nextPush(into interface{ Decode([]byte) error }) {
 		}
 		op, payload, n, _ := protocol.ParseFrameV2(r.c.pushed[r.parsed:])
 		r.c.mu.Unlock()
-		if r.parsed += n; op != protocol.OpNotice {
+		r.parsed += n
+		if op != protocol.OpNotice {
 			if err := into.Decode(payload); err != nil {
 				r.t.Fatalf("%v: %v", op, err)
 			}
@@ -104,7 +105,7 @@ func scanMixed(t *testing.T, records []byte) (first, next uint64, cost int) {
 		if first == 0 {
 			first, next = s.Sequence, s.Sequence
 		}
-		if s.Sequence != next || s.ProducerSeq != next || !bytes.Equal(s.Value, mixedValue(next)) || s.Batched && s.TimeMs != int64(next) {
+		if s.Sequence != next || s.ProducerSeq != next || !bytes.Equal(s.Value, mixedValue(next)) || (s.Batched && s.TimeMs != int64(next)) {
 			t.Fatalf("want message %d, got %+v", next, s.Stored)
 		}
 	}
@@ -147,7 +148,7 @@ func TestMixedLog_BatchDeliveryKeepsToTheCredit(t *testing.T) {
 				var m protocol.MsgBatch
 				r.nextPush(&m)
 				first, next, cost := scanMixed(t, m.Records)
-				if first != want || m.Sequence != want || next != want+uint64(m.Count) || sub.CreditCount < 256 && m.Count > uint32(sub.CreditCount) {
+				if first != want || m.Sequence != want || next != want+uint64(m.Count) || (sub.CreditCount < 256 && m.Count > uint32(sub.CreditCount)) {
 					t.Fatalf("want %d, got a frame of %d from %d with records %d to %d", want, m.Count, m.Sequence, first, next-1)
 				}
 				want = next

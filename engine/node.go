@@ -379,7 +379,7 @@ func (n *Node) pollLogsAndDisks() {
 			n.logs.at(i).incomplete = !n.progress.Complete
 		}
 		// Right after a freeze, a flush may look slow only because the whole process was suspended.
-		stalled = stalled || since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedAt > diskStallTimeout
+		stalled = stalled || (since != 0 && e.now()-since > diskStallTimeout && n.now()-n.resumedAt > diskStallTimeout)
 	}
 	if n.logs.any((*logState).isDamaged) {
 		n.maybeBecomeSuspect()

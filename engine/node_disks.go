@@ -129,7 +129,7 @@ func findSlowNodes(latencies []time.Duration, wasSlow []bool) []bool {
 // updateSpace reports this node's free space to the state machine. A full disk recovers only with some margin, so that
 // it does not flap.
 func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
-	space := replica.Space{Full: freeBytes < 0 || m.space.Full && freeBytes < m.spaceReserve/2}
+	space := replica.Space{Full: freeBytes < 0 || (m.space.Full && freeBytes < m.spaceReserve/2)}
 	if freeBytes > 0 && freeBytes < math.MaxInt64 {
 		space.Room = uint64(freeBytes)
 	}
@@ -209,7 +209,7 @@ func (m *diskMonitor) fullDisks() (full FullDisks) {
 	leader, _ := m.machine.Leader()
 	i := 0
 	for _, id := range m.cluster.Nodes {
-		if id == m.cluster.Self && m.space.Full || leader == m.cluster.Self && slices.Contains(m.fullPeers, id) {
+		if (id == m.cluster.Self && m.space.Full) || (leader == m.cluster.Self && slices.Contains(m.fullPeers, id)) {
 			full[i] = id
 			i++
 		}

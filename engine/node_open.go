@@ -35,8 +35,9 @@ func (n *Node) open() error {
 	}
 	n.opts.Engine.removeCopyOnWrite(n.log)
 	n.pool = ring.NewPoolFrom(n.opts.Engine.Heap, statePoolBytes)
-	if n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.pool, n.opts.Engine.DataDir,
-		uint16(n.opts.Self)); err != nil {
+	n.stateFile, err = wal.OpenReplicaFile(deviceWaiter(d), n.pool, n.opts.Engine.DataDir,
+		uint16(n.opts.Self))
+	if err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
 	state, err := n.checkAlone()

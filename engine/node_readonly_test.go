@@ -133,7 +133,7 @@ func TestNode_WithoutAMajorityReadsGoOnAndWritesAreRefused(t *testing.T) {
 		{"DECLARE that looks a topic up which another leader may know", protocol.OpDeclare, lookup.AppendFrame(nil), protocol.CodeMetadataReadOnly},
 		{"HEARTBEAT", protocol.OpHeartbeat, beat.AppendFrame(nil), 0},
 	} {
-		if _, err := p.ask(r.op, r.frame); code(err) != r.want || r.want == 0 && err != nil {
+		if _, err := p.ask(r.op, r.frame); code(err) != r.want || (r.want == 0 && err != nil) {
 			t.Errorf("%s: %v, want %v", r.what, err, r.want)
 		} else if err != nil && !strings.Contains(err.Error(), noMajorityText) {
 			t.Errorf("%s: the answer doesn't say why: %v", r.what, err)

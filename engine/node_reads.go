@@ -46,7 +46,7 @@ func (n *Node) publishReads(st *NodeStatus) {
 	// An isolated node cannot catch up, and what it has is the best there is.
 	current := !st.Behind || role == protocol.NodeIsolated
 	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.leadingDamaged)
-	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || intact && current))
+	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
 }
 
 // isRebuilding reports whether the log's partitions may have holes or are about to be replaced.

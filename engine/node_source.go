@@ -149,7 +149,8 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 		}
 	}
 	s.takesFragments = c.Repair
-	if s.morePositions = c.More; !s.morePositions {
+	s.morePositions = c.More
+	if !s.morePositions {
 		s.begin()
 	}
 }
@@ -399,7 +400,8 @@ func (s *sender) send(now time.Duration) bool {
 			return false
 		}
 		s.flow.Sent(len(p.payload))
-		if s.sendQueue = s.sendQueue[1:]; len(s.sendQueue) == 0 {
+		s.sendQueue = s.sendQueue[1:]
+		if len(s.sendQueue) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
 				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(),
 					"peer", s.src.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
@@ -444,7 +446,7 @@ func (s *sender) verifyDamagedRanges() {
 	rebuilds := func(p peerwire.Position) bool { return s.peerRebuilds(streamID(p.Stream)) }
 	deletes := !s.src.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.plan, rebuilds) &&
 		!mutant.Is("discard-before-repair")
-	if s.src.otherPeerInSync(s.peer) && !deletes || s.src.canRepairTogether(s.peer) && s.src.keepsDamagedFiles(s.peer) {
+	if (s.src.otherPeerInSync(s.peer) && !deletes) || (s.src.canRepairTogether(s.peer) && s.src.keepsDamagedFiles(s.peer)) {
 		s.rangesVerified = true
 		return
 	}

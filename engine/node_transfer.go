@@ -117,7 +117,7 @@ func (n *Node) stepTransfer() (urgent bool) {
 	case t.draining == nil && err == nil:
 		n.redirectTo(n.nodeAddrs[t.target])
 		t.draining, t.deadline = n.serving.Swap(nil), now+resignTimeout
-	case t.draining != nil && (err != nil || now >= t.deadline || flushed && t.draining.shards.Settled()):
+	case t.draining != nil && (err != nil || now >= t.deadline || (flushed && t.draining.shards.Settled())):
 		n.finishTransfer()
 	case now >= t.deadline:
 		n.abortTransfer(n.nomineeNotReady(err))
@@ -224,7 +224,8 @@ func (q *earlyRequests) setHolding(n *Node, on bool) {
 	for _, r := range q.list {
 		in.Request(r.client, r.req, r.op, r.payload)
 	}
-	if q.list = nil; in.Flush() {
+	q.list = nil
+	if in.Flush() {
 		in.Lend()
 	}
 }

@@ -187,9 +187,9 @@ func (o *Options) Validate() error {
 	check(o.CommitInterval >= 0 && o.CommitInterval <= maxCommitInterval,
 		"commit_interval_us is %d: use 0 to %d", o.CommitInterval.Microseconds(), maxCommitInterval.Microseconds())
 	check(o.MemoryBytes >= minMemoryBytes, "memory_bytes is %d: use at least %d", o.MemoryBytes, minMemoryBytes)
-	check(o.MemoryBytes < minMemoryBytes || o.TailBytes >= minTailBytes && o.TailBytes <= o.MemoryBytes/2,
+	check(o.MemoryBytes < minMemoryBytes || (o.TailBytes >= minTailBytes && o.TailBytes <= o.MemoryBytes/2),
 		"tail_bytes is %d: use %d to half of memory_bytes (%d)", o.TailBytes, minTailBytes, o.MemoryBytes)
-	check(o.ScrubBytes == 0 || o.ScrubBytes >= minScrubBytes && o.ScrubBytes <= maxScrubBytes,
+	check(o.ScrubBytes == 0 || (o.ScrubBytes >= minScrubBytes && o.ScrubBytes <= maxScrubBytes),
 		"scrub_bytes_per_second is %d: use %d to %d, or 0 to disable scrubbing", o.ScrubBytes, minScrubBytes, int64(maxScrubBytes))
 	check(o.ScrubAfter >= 0 && o.ScrubEvery >= 0, "the scrub delay is %v and the interval %v: neither may be negative", o.ScrubAfter, o.ScrubEvery)
 	check(o.MaxOpenFiles >= 0, "the open file limit is %d: allow at least %d", o.MaxOpenFiles, minOpenFiles)
@@ -200,7 +200,7 @@ func (o *Options) Validate() error {
 	check(o.PollMaxWait >= time.Millisecond, "poll_max_wait_ms is %v: use at least 1", o.PollMaxWait)
 	check(o.CreditInitialCount >= 1 && o.CreditInitialCount <= 65535, "credit_initial_count is %d: use 1 to 65535", o.CreditInitialCount)
 	check(o.RetentionEvery >= 0, "the retention check interval is %v: it must not be negative", o.RetentionEvery)
-	check(o.DLQRetention == 0 || o.DLQRetention >= coord.MinRetention && o.DLQRetention <= coord.MaxRetention,
+	check(o.DLQRetention == 0 || (o.DLQRetention >= coord.MinRetention && o.DLQRetention <= coord.MaxRetention),
 		"dlq_retention_ms is %d: use %d to %d, or 0 to keep dead letters forever", o.DLQRetention.Milliseconds(),
 		coord.MinRetention.Milliseconds(), coord.MaxRetention.Milliseconds())
 	check(o.MetadataSnapshotRecords >= 1, "metadata_snapshot_records is %d: use at least 1", o.MetadataSnapshotRecords)

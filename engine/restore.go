@@ -100,7 +100,7 @@ func (o *Options) checkRestore() error {
 // reportRestored logs the first election of a restored cluster in place of logEvent, and reports whether it did. That
 // election is among suspects, but nothing is lost.
 func (n *Node) reportRestored(o replica.Event) bool {
-	if n.opts.Engine.Stepped || o.What != replica.EventVoter && o.What != replica.EventAllSuspect {
+	if n.opts.Engine.Stepped || (o.What != replica.EventVoter && o.What != replica.EventAllSuspect) {
 		return false
 	}
 	// Either event makes the node a voter. The receipt is missing if it has been one before.

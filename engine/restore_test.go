@@ -220,7 +220,7 @@ func publish(t *testing.T, e *Engine, topic, partition uint16) (protocol.PubResu
 func publishTo(t *testing.T, e *Engine, topic, partition uint16, want uint64) {
 	t.Helper()
 	res, err := publish(t, e, topic, partition)
-	if err != nil || want != 0 && res.Sequence != want {
+	if err != nil || (want != 0 && res.Sequence != want) {
 		t.Fatalf("publish to partition %d: sequence %d, want %d: %v", partition, res.Sequence, want, err)
 	}
 }

@@ -31,7 +31,7 @@ func (o *Options) configureRuns(open *wal.OpenOptions) {
 	}
 	r.FileBytes = min(o.SegmentMaxBytes, r.WindowBytes) &^ (ring.BlockSize - 1)
 	limit := &open.Store.FileLimit
-	if r.FileBytes < 2*r.BusyBytes || *limit != 0 && *limit < minFilesForRuns {
+	if r.FileBytes < 2*r.BusyBytes || (*limit != 0 && *limit < minFilesForRuns) {
 		return
 	}
 	open.Journal.Runs, *limit = r, max(*limit-wal.MaxRunFiles, 0)

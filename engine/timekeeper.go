@@ -128,7 +128,7 @@ func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 // only its host's clock. If that were stored and ahead, it would rule out the right clock at the next start.
 func (k *timekeeper) worthSaving(st wallclock.Status) bool {
 	measuring := st.Paused && len(st.Peers) == 0
-	return !k.clustered || st.Confirmed || k.hasLeader.Load() && !measuring
+	return !k.clustered || st.Confirmed || (k.hasLeader.Load() && !measuring)
 }
 
 // stop stores the time once more, and waits for that unless ctx ends first.

@@ -211,7 +211,8 @@ func loseNewestWrites(t *testing.T, keys, more int) Options {
 	if err := os.CopyFS(saved, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
 	}
-	if x.e = mustOpen(t, o); more > 0 {
+	x.e = mustOpen(t, o)
+	if more > 0 {
 		x.publish(keys, keys+more)
 	}
 	x.configure(compactNow)

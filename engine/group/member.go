@@ -158,7 +158,8 @@ func (m *Machine) bindSession(mb *member, session uint64) {
 		delete(m.bySession, mb.session)
 		m.disconnectedCount++
 	}
-	if mb.session = session; session != 0 {
+	mb.session = session
+	if session != 0 {
 		m.bySession[session] = mb
 		m.disconnectedCount--
 	}

@@ -166,7 +166,7 @@ func (m *model) effect(e *Effect) {
 		}
 	case Send:
 		n := e.Notice
-		if n.MembershipEpoch > m.state.MembershipEpoch || n.AssignmentEpoch > m.state.AssignmentEpoch || !m.opts.Broadcast && n.OwnershipEpoch > m.state.LastOwnership {
+		if n.MembershipEpoch > m.state.MembershipEpoch || n.AssignmentEpoch > m.state.AssignmentEpoch || (!m.opts.Broadcast && n.OwnershipEpoch > m.state.LastOwnership) {
 			m.fail("notice %+v tells of epochs that are not committed", n)
 		}
 		if c == nil || c.member != n.MemberID {
@@ -265,7 +265,7 @@ func (m *model) applyAssigned(c Change) {
 		m.fail("assigned %+v after %+v", c, st)
 	}
 	for i, p := range c.Parts {
-		if !m.isMember(p.Member) || i > 0 && p.Partition <= c.Parts[i-1].Partition {
+		if !m.isMember(p.Member) || (i > 0 && p.Partition <= c.Parts[i-1].Partition) {
 			m.fail("assigned %+v to members %v", c, st.Members)
 		}
 		if p.OwnershipEpoch != 0 {
@@ -673,7 +673,7 @@ func (m *model) checkIndexes() {
 		if p.owner != 0 && !p.forcedRevoke {
 			owned--
 		}
-		if (p.pendingNotice.NoticeID != 0) != (p.heapIndex != 0) || p.heapIndex != 0 && (x.noticeTimers[p.heapIndex-1] != p || x.notices[p.pendingNotice.NoticeID] != p) {
+		if (p.pendingNotice.NoticeID != 0) != (p.heapIndex != 0) || (p.heapIndex != 0 && (x.noticeTimers[p.heapIndex-1] != p || x.notices[p.pendingNotice.NoticeID] != p)) {
 			m.fail("the notice of %+v is not where it should be", p)
 		}
 		noticed += min(p.heapIndex, 1)

@@ -191,7 +191,8 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 	if m.inFlight.uncommittedChanges == 0 {
 		return
 	}
-	if m.inFlight.uncommittedChanges--; m.inFlight.uncommittedChanges > 0 {
+	m.inFlight.uncommittedChanges--
+	if m.inFlight.uncommittedChanges > 0 {
 		return
 	}
 	f := m.inFlight

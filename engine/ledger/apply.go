@@ -22,7 +22,8 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.book.wakeHeap.set(c, never)
 	c.book.deferralHeap.set(c, never)
 	c.openSet.start, c.openSet.next, c.openSet.nextUncommitted = floor, floor+1, floor+1
-	if c.lastCommitted = max(c.lastCommitted, floor); !c.book.restored {
+	c.lastCommitted = max(c.lastCommitted, floor)
+	if !c.book.restored {
 		c.lastCommitted = floor // the partition may have been truncated, so its previous end cannot be trusted
 	}
 	c.finishedSinceStart = Counts{}
@@ -140,7 +141,7 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 		return nil
 	}
 	e := r.openSet.at(pos)
-	if f.Failures < e.failures || f.Failures == e.failures && e.state != failing {
+	if f.Failures < e.failures || (f.Failures == e.failures && e.state != failing) {
 		return nil // already applied: a snapshot may be newer than the record
 	}
 	e.failures, e.reason, e.delayMs = f.Failures, f.Reason, f.DelayMs

@@ -99,7 +99,8 @@ func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 // Configure sets a cursor's options, and keeps opts. Call it for each recovered cursor before Restore, and whenever the
 // group's settings change. A new MaxAttempts is compared with a message's failures when it next fails, or at Restore.
 func (c *Cursor) Configure(opts *Options) {
-	if c.opts, c.openSet.opts = opts, opts; c.book.restored {
+	c.opts, c.openSet.opts = opts, opts
+	if c.book.restored {
 		c.retries.applyNewOptions()
 		c.book.wakeHeap.set(c, 0) // the next Tick recomputes the cursor's timers
 	}
@@ -143,10 +144,12 @@ func (b *Book) removeCursor(c *Cursor) {
 		c.eventQueue.reset() // AppendRecord removes it from pendingQueues
 	}
 	delete(b.cursors, c.key.packed())
-	if b.cursorsPerGroup[uint32(c.key.Group)]--; b.cursorsPerGroup[uint32(c.key.Group)] == 0 {
+	b.cursorsPerGroup[uint32(c.key.Group)]--
+	if b.cursorsPerGroup[uint32(c.key.Group)] == 0 {
 		delete(b.cursorsPerGroup, uint32(c.key.Group))
 	}
-	if b.removedCount++; b.removedCount > len(b.cursorList)/2 {
+	b.removedCount++
+	if b.removedCount > len(b.cursorList)/2 {
 		b.compactAndSort()
 	}
 }

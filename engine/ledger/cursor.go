@@ -169,7 +169,8 @@ func (c *Cursor) Own(o Owner) {
 		return
 	}
 	c.Return()
-	if c.openSet.owner = o; c.drainUntil != 0 { // the drain applied to the previous owner
+	c.openSet.owner = o
+	if c.drainUntil != 0 { // the drain applied to the previous owner
 		c.drainUntil = 0
 		c.book.wakeHeap.set(c, 0)
 	}
@@ -197,7 +198,7 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if e := c.retries.nextDue(now); e != nil {
 		return e.seq, e.failures + 1, true
 	}
-	if c.openSet.next > c.lastCommitted || c.skipTo != 0 || c.opts.Ordered && c.openSet.openCount > 0 ||
+	if c.openSet.next > c.lastCommitted || c.skipTo != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
 		c.keys.blocksFresh() {
 		return 0, 0, false
 	}
@@ -210,7 +211,7 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 
 // wakeIfUnblocked reports the cursor as ready if a limit had blocked a fresh message and no longer does.
 func (c *Cursor) wakeIfUnblocked(fx *Effects) {
-	if c.openLimitHit && c.checkCapacityOrWait(leased) || c.deferLimitHit && c.checkCapacityOrWait(deferred) {
+	if (c.openLimitHit && c.checkCapacityOrWait(leased)) || (c.deferLimitHit && c.checkCapacityOrWait(deferred)) {
 		c.openLimitHit, c.deferLimitHit = false, false
 		fx.markReady(c)
 	}
@@ -236,7 +237,7 @@ func (c *Cursor) checkCapacityOrWait(s entryState) bool {
 // whose DEFER was lost.
 func (c *Cursor) Deferrable(seq Sequence) bool {
 	e := c.openSet.get(seq)
-	return e == nil || e.failures == 0 && e.delayMs == 0 && e.delivery == 0
+	return e == nil || (e.failures == 0 && e.delayMs == 0 && e.delivery == 0)
 }
 
 // MayDefer reports whether there is capacity to defer seq, which is Deferrable. If not, the host must wait until the

@@ -52,7 +52,7 @@ func (b *Book) loadSkipped(data []byte) error {
 	for previous := (*Cursor)(nil); len(data) > 0; data = data[skippedRowBytes:] {
 		k := decodeKey(data)
 		c, skipped := b.Cursor(k), be.Uint64(data[14:])
-		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 ||
+		if c == nil || (previous != nil && previous.key.Compare(k) >= 0) || skipped == 0 ||
 			skipped > uint64(c.openSet.next) {
 			return fmt.Errorf("the count of skipped messages of %s has no cursor, or is out of order or range", k)
 		}

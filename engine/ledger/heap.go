@@ -13,7 +13,7 @@ type retryItem struct {
 }
 
 func (r retryItem) Before(o retryItem) bool {
-	return r.dueAt < o.dueAt || r.dueAt == o.dueAt && r.seq < o.seq
+	return r.dueAt < o.dueAt || (r.dueAt == o.dueAt && r.seq < o.seq)
 }
 func (retryItem) Moved(int) {}
 

@@ -174,7 +174,7 @@ func (k *keyChains) blocksFresh() bool {
 	}
 	_, unread := k.seekUnknownKey()
 	return unread || k.openSet.counts[keyBlocked] >= MaxBehind ||
-		k.openSet.counts[keyBlocked] > 0 && mutant.Is("key-blocks-partition")
+		(k.openSet.counts[keyBlocked] > 0 && mutant.Is("key-blocks-partition"))
 }
 
 // Behind returns how many messages wait for an earlier one of their key.

@@ -197,7 +197,8 @@ func TestKeyOrder_RandomRunsOfferExactlyTheOldestOfEachKey(t *testing.T) {
 // cycle delivers and acknowledges one message of each free key.
 func (b *keyedRig) cycle(buf []byte) []byte {
 	for seq, _, ok := b.c.Peek(b.now); ok; seq, _, ok = b.c.Peek(b.now) {
-		if b.id++; seq == b.c.Next() {
+		b.id++
+		if seq == b.c.Next() {
 			b.c.Admit(b.keyOf(seq), b.id, b.now)
 			continue
 		}

@@ -200,7 +200,7 @@ func (o *Options) retryDelay(failures int, src Source) time.Duration {
 
 // outOfAttempts reports whether e was rejected or has used all its attempts.
 func (o *Options) outOfAttempts(e *entry) bool {
-	return e.reason == ReasonRejected || o.MaxAttempts > 0 && int(e.failures) >= o.MaxAttempts
+	return e.reason == ReasonRejected || (o.MaxAttempts > 0 && int(e.failures) >= o.MaxAttempts)
 }
 
 // roundUpDeadline rounds t up to a multiple of deadlineQuantum.

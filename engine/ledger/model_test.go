@@ -207,7 +207,7 @@ func (w *simulation) deliver(s *cursorModel) {
 	seq, attempt, ok := s.c.Peek(w.now)
 	if !ok {
 		s.idle = true
-		if o.owner == (Owner{}) || len(o.pendingSeeks) > 0 || s.opts.Ordered && o.open() > 0 {
+		if o.owner == (Owner{}) || len(o.pendingSeeks) > 0 || (s.opts.Ordered && o.open() > 0) {
 			return
 		}
 		if o.next <= o.last && o.skipTo == 0 && w.mayOpen(s) {
@@ -227,14 +227,14 @@ func (w *simulation) deliver(s *cursorModel) {
 	w.id++
 	m := o.msgs[seq]
 	switch {
-	case m != nil && (m.status != sWaiting && m.status != sDeferred || m.notBefore > w.now):
+	case m != nil && ((m.status != sWaiting && m.status != sDeferred) || m.notBefore > w.now):
 		w.fatalf("%v: message %d is delivered, but it is %v until %v", s.key, seq, m.status, m.notBefore)
 	case m == nil && (seq != o.next || seq > o.last || o.skipTo != 0 || !w.mayOpen(s)):
 		w.fatalf("%v: message %d is delivered, next is %d, last %d, skipped up to %d, %d are open", s.key, seq, o.next, o.last, o.skipTo, o.open())
 	case s.opts.Ordered && seq != o.floor()+1:
 		w.fatalf("%v: ordered group: message %d is delivered before %d", s.key, seq, o.floor()+1)
 	}
-	if may := m == nil || m.failures == 0 && !m.deferred && m.id == 0; may && !s.c.Deferrable(seq) {
+	if may := m == nil || (m.failures == 0 && !m.deferred && m.id == 0); may && !s.c.Deferrable(seq) {
 		w.fatalf("%v: message %d, %+v, can't be deferred", s.key, seq, m)
 	} else if s.c.Deferrable(seq) && w.rnd.IntN(8) == 0 {
 		if may := s.c.MayDefer(seq); may != (m != nil || w.mayDefer(s)) {
@@ -256,7 +256,7 @@ func (w *simulation) deliver(s *cursorModel) {
 	if other := o.suspectInFlight(); m.suspect && other != nil && !s.changed {
 		w.fatalf("%v: message %d is delivered for the last time beside another one: %+v", s.key, seq, other)
 	}
-	if int(attempt) != m.failures+1 || s.highestMaxAttempts > 0 && int(attempt) > s.highestMaxAttempts || attempt < m.attempt {
+	if int(attempt) != m.failures+1 || (s.highestMaxAttempts > 0 && int(attempt) > s.highestMaxAttempts) || attempt < m.attempt {
 		w.fatalf("%v: message %d: attempt %d after %d failures, the one before was %d, maximum %d", s.key, seq, attempt, m.failures, m.attempt, s.highestMaxAttempts)
 	}
 	m.attempt = attempt
@@ -506,7 +506,7 @@ func (w *simulation) configure(s *cursorModel) {
 	s.opts.MaxAttempts = []int{1, 3, 5, 0}[w.rnd.IntN(4)]
 	s.opts.Ordered = w.rnd.IntN(3) == 0
 	s.opts.Lease = []time.Duration{second, 30 * second}[w.rnd.IntN(2)]
-	if s.opts.MaxAttempts == 0 || s.highestMaxAttempts > 0 && s.opts.MaxAttempts > s.highestMaxAttempts {
+	if s.opts.MaxAttempts == 0 || (s.highestMaxAttempts > 0 && s.opts.MaxAttempts > s.highestMaxAttempts) {
 		s.highestMaxAttempts = s.opts.MaxAttempts
 	}
 	s.c.Configure(&s.opts)
@@ -668,7 +668,7 @@ func (w *simulation) checkWindow(s *cursorModel) {
 			slot := p & uint64(len(win.ring)-1)
 			m := &win.leaseBlocks[slot/leaseBlockSize]
 			marked[slot/leaseBlockSize] |= 1 << (slot % leaseBlockSize)
-			if m.minDelivery > e.delivery || m.minDeadline > e.dueAt || c.Recorded() && c.nextExpiry > e.dueAt {
+			if m.minDelivery > e.delivery || m.minDeadline > e.dueAt || (c.Recorded() && c.nextExpiry > e.dueAt) {
 				w.fatalf("%v: message %d has delivery %d until %v, its mark says %+v, the cursor %v", s.key, e.seq, e.delivery, e.dueAt, m, c.nextExpiry)
 			}
 		}
@@ -682,7 +682,7 @@ func (w *simulation) checkWindow(s *cursorModel) {
 		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.counts, counts, len(c.retries.waitingHeap))
 	}
 	for _, o := range []*cursorHeap{&w.book.wakeHeap, &w.book.deferralHeap, &w.room.active.waiters, &w.room.deferred.waiters} {
-		if p := c.heapSlots[o.kind]; p.index > 0 && (o.items[p.index-1].cursor != c || p.index > 1 && o.items[p.index-1].Before(o.items[p.index/2-1])) {
+		if p := c.heapSlots[o.kind]; p.index > 0 && (o.items[p.index-1].cursor != c || (p.index > 1 && o.items[p.index-1].Before(o.items[p.index/2-1]))) {
 			w.fatalf("%v: the order %d is none at %d", s.key, o.kind, p.index)
 		}
 	}

@@ -45,7 +45,8 @@ func (w *openSet) remove(pos uint64) {
 // addCount adds n, which may be negative, to the number of messages in state s, here and in the Room.
 func (w *openSet) addCount(s entryState, n int) {
 	w.capacity.quotaFor(s).open += n
-	if w.counts[s] += int32(n); w.counts[s] < 0 {
+	w.counts[s] += int32(n)
+	if w.counts[s] < 0 {
 		panic("ledger: more messages left a state than had entered it")
 	}
 }

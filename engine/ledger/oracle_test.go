@@ -207,7 +207,7 @@ func (o *oracle) fail(f Failure, now time.Duration) {
 }
 
 func (o *oracle) outOfAttempts(m *oracleMsg) bool {
-	return m.failures > 0 && (m.reason == ReasonRejected || o.opts.MaxAttempts > 0 && m.failures >= o.opts.MaxAttempts)
+	return m.failures > 0 && (m.reason == ReasonRejected || (o.opts.MaxAttempts > 0 && m.failures >= o.opts.MaxAttempts))
 }
 
 // crash discards all uncommitted state, as a restart does. next is the recovered cursor's first fresh sequence.

@@ -58,7 +58,8 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 	case deferred:
 		p.At = c.book.dueTime(e)
 	case keyBlocked:
-		if p.Behind = seq < c.keys.unknownFrom || seq >= c.keys.unknownEnd; e.failures > 0 {
+		p.Behind = seq < c.keys.unknownFrom || seq >= c.keys.unknownEnd
+		if e.failures > 0 {
 			p.Stage, p.At = StageRetrying, e.dueAt
 		}
 	case scheduling, done:

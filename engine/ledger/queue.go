@@ -69,10 +69,10 @@ func (q *eventQueue) reset() {
 // needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
 	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.exhausted) > 0 ||
-		c.skipTo != 0 && len(q.skips) > 0 ||
-		len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0) ||
-		len(q.acks) > 0 && len(c.retries.suspectHeap) > 0 ||
-		len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.urgent))
+		(c.skipTo != 0 && len(q.skips) > 0) ||
+		(len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
+		(len(q.acks) > 0 && len(c.retries.suspectHeap) > 0) ||
+		(len(q.spanEvents) > 0 && (c.openLimitHit || slices.ContainsFunc(q.spanEvents, spanEvent.urgent)))
 }
 
 func (q *eventQueue) addDeliver(seq Sequence, delivery DeliveryID, owner Owner) {

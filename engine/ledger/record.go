@@ -184,7 +184,8 @@ func (d *Decoder) Next(it *Item) bool {
 		if len(b) < 8 {
 			return d.fail(it, "ends within its header")
 		}
-		if it.Key.Member = binary.BigEndian.Uint64(b); it.Key.Member == 0 {
+		it.Key.Member = binary.BigEndian.Uint64(b)
+		if it.Key.Member == 0 {
 			return d.fail(it, "is of member 0")
 		}
 		b = b[8:]
@@ -380,10 +381,12 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	if !w.putDeferrals(q.cursor, &q.defers) || !w.putSpanEvents(k, &q.spanEvents) {
 		return false
 	}
-	if q.acks = mergeRuns(q.acks); !w.putRuns(KindAck, k, &q.acks) {
+	q.acks = mergeRuns(q.acks)
+	if !w.putRuns(KindAck, k, &q.acks) {
 		return false
 	}
-	if q.skips = mergeRuns(q.skips); !w.putRuns(KindFilter, k, &q.skips) {
+	q.skips = mergeRuns(q.skips)
+	if !w.putRuns(KindFilter, k, &q.skips) {
 		return false
 	}
 	if !w.putFailures(k, &q.fails) || !w.putFailuresWithText(k, &q.failsWithText) {
@@ -398,7 +401,8 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		w.u64(uint64(q.exhausted[0].deadLetterEnd))
 		q.exhausted = dropFront(q.exhausted, 1)
 	}
-	if q.drops = mergeRuns(q.drops); !w.putRuns(KindDrop, k, &q.drops) {
+	q.drops = mergeRuns(q.drops)
+	if !w.putRuns(KindDrop, k, &q.drops) {
 		return false
 	}
 	if q.forget {

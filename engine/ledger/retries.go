@@ -51,7 +51,7 @@ func (r *retryQueues) nextCandidate() *entry {
 		return nil
 	}
 	e, l := r.firstWaiting(), r.pruneAndPeek(&r.deferredHeap)
-	if e == nil || l != nil && (retryItem{w.clock.dueTime(l), l.seq}).Before(retryItem{e.dueAt, e.seq}) {
+	if e == nil || (l != nil && (retryItem{w.clock.dueTime(l), l.seq}).Before(retryItem{e.dueAt, e.seq})) {
 		return l
 	}
 	return e

@@ -13,7 +13,7 @@ func (c *Cursor) FreshRoom() int {
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.openSet.next && !c.opts.Shared && (count > 1 || count == 1 && c.openSet.runs.count > 0) {
+	if first == c.openSet.next && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runs.count > 0)) {
 		// Fresh messages share one lease and need no entries. A single message joins existing runs, since an entry for
 		// it would expand them.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
@@ -94,7 +94,8 @@ func (w *openSet) finishAcked(first, last Sequence) int {
 		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last && entries[i].failures == 0 {
 			i++
 		}
-		if w.head += uint64(i); i < len(entries) {
+		w.head += uint64(i)
+		if i < len(entries) {
 			break
 		}
 	}

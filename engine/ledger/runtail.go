@@ -91,7 +91,8 @@ func (w *openSet) addRun(s entryState, r leaseRun) {
 func (t *runTail) ack(limit uint64) uint64 {
 	r := t.leases.Front()
 	n := min(limit, r.count)
-	if r.count, r.delivery = r.count-n, r.delivery+DeliveryID(n); r.count == 0 {
+	r.count, r.delivery = r.count-n, r.delivery+DeliveryID(n)
+	if r.count == 0 {
 		t.leases.Take()
 	}
 	t.unleased, t.state = t.unleased+n, acking

@@ -42,7 +42,8 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		version = snapshotVersion4
 	}
 	sectionData := b.appendSections(make([]byte, 0, b.sectionBytes))
-	if b.sectionBytes = len(sectionData) + len(sectionData)/8; len(sectionData) > 0 {
+	b.sectionBytes = len(sectionData) + len(sectionData)/8
+	if len(sectionData) > 0 {
 		version = NewestSnapshotVersion
 	}
 	dst = append(dst, version)
@@ -118,7 +119,7 @@ func (e *entry) appendTo(dst []byte, k *clock, now time.Duration, wallMs uint64)
 	switch {
 	case e.state != deferred && e.wasDeferred():
 		delayMs = e.delayMs
-	case e.state == deferred || e.state.idle() && e.failures > 0:
+	case e.state == deferred || (e.state.idle() && e.failures > 0):
 		delayMs, due = e.delayMs, wallMs
 		if !k.restored {
 			due = uint64(e.dueAt)
@@ -218,7 +219,7 @@ func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
 	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntryBytes:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
 	case n.Acked > uint64(w.next) || n.Dropped > uint64(w.next) ||
-		version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.next-w.start-1):
+		(version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.next-w.start-1)):
 		// Sections add to the totals, so checkTotals verifies the sum for a snapshot that has them.
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d",
 			n.Acked, n.Dropped, open, w.next-w.start-1)
@@ -258,7 +259,7 @@ func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err err
 	case b[11] > 1 || e.failures > maxFailures || due > maxSequence:
 		return e, 0, fmt.Errorf("sequence %d: field out of range", e.seq)
 	case e.failures == 0 && (e.reason != 0 || b[11] != 0 ||
-		(e.delayMs != 0 || due != 0) && (version < snapshotVersion4 || e.delayMs == 0)):
+		((e.delayMs != 0 || due != 0) && (version < snapshotVersion4 || e.delayMs == 0))):
 		return e, 0, fmt.Errorf("sequence %d: details of a failure that did not happen", e.seq)
 	case e.failures > 0 && (e.reason < ReasonNack || e.reason > ReasonRejected):
 		return e, 0, fmt.Errorf("sequence %d: unknown reason", e.seq)
@@ -271,7 +272,8 @@ func decodeEntry(b []byte, version byte) (e entry, deadLetterEnd uint64, err err
 			return e, 0, fmt.Errorf("sequence %d: parked, but waiting for a retry", e.seq)
 		}
 	}
-	if e.dueAt = time.Duration(due); e.failures == 0 && e.delayMs > 0 {
+	e.dueAt = time.Duration(due)
+	if e.failures == 0 && e.delayMs > 0 {
 		e.state = deferred
 	}
 	return e, deadLetterEnd, nil

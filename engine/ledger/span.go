@@ -67,7 +67,8 @@ func (s *Span) Holds(seq Sequence, dueMs uint64) bool {
 
 // From returns a copy of the span that is marked as adopted and excludes the messages before seq.
 func (s Span) From(seq Sequence) Span {
-	if s.Adopted = true; seq > s.First {
+	s.Adopted = true
+	if seq > s.First {
 		s.First, s.Oldest, s.Count = seq, seq, min(s.Count, uint32(s.Last-seq+1))
 		s.Next &^= MaxSpanWidth - 1
 	}

@@ -214,7 +214,7 @@ func (t *delayedSpans) blocksOrderedGroup() bool {
 func (c *Cursor) Growing(s *Span) bool { return c.delayed.isGrowing(s) }
 
 func (t *delayedSpans) isGrowing(s *Span) bool {
-	return t.openFirst == s.First || t.openSet.counts[scheduling] > 0 && t.spans[len(t.spans)-1].First == s.First
+	return t.openFirst == s.First || (t.openSet.counts[scheduling] > 0 && t.spans[len(t.spans)-1].First == s.First)
 }
 
 // Seal closes s if it is the open span, and reports whether its extent is final. If not, a SCHEDULE is pending, whose
@@ -269,7 +269,8 @@ func (t *delayedSpans) beginFire(was *Span) bool {
 
 func fireEvent(s *Span, fired []Sequence, oldest Sequence, next Turn) spanEvent {
 	ev := spanEvent{kind: KindFire, TimerChange: TimerChange{Span: *s}}
-	if ev.Span.Count = 0; oldest != 0 && int(s.Count) > len(fired) {
+	ev.Span.Count = 0
+	if oldest != 0 && int(s.Count) > len(fired) {
 		ev.Span.Oldest, ev.Span.Next, ev.Span.Count = oldest, next, s.Count-uint32(len(fired))
 	}
 	for _, seq := range fired {

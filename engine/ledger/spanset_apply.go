@@ -21,7 +21,8 @@ func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err er
 	case KindFire:
 		var dropped uint64
 		dropped, err = c.delayed.applyFire(it, &c.retries)
-		if c.finishedSinceStart.Dropped += dropped; c.book.restored {
+		c.finishedSinceStart.Dropped += dropped
+		if c.book.restored {
 			c.finishedByProcess.Dropped += dropped
 		}
 	default:
@@ -75,7 +76,7 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 // appendSpan adds a span, which must follow all others.
 func (t *delayedSpans) appendSpan(added *Span) error {
 	if n := len(t.spans); added.Count == 0 || added.First <= t.openSet.start ||
-		n > 0 && t.spans[n-1].Last >= added.First {
+		(n > 0 && t.spans[n-1].Last >= added.First) {
 		return errSpanOrder
 	}
 	s := &spanEntry{Span: *added}
@@ -94,7 +95,7 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	switch {
 	case s == nil || s.First != rest.First || s.Last != rest.Last:
 		return 0, errSpanOrder
-	case fired > MaxFired || fired > uint64(s.Count) || rest.Count != 0 && uint64(rest.Count) != uint64(s.Count)-fired:
+	case fired > MaxFired || fired > uint64(s.Count) || (rest.Count != 0 && uint64(rest.Count) != uint64(s.Count)-fired):
 		return 0, errSpanCount
 	case t.openSet.openCount+int(fired) > maxOpen:
 		return 0, errTooManyOpen

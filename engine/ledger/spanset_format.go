@@ -75,7 +75,8 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 		written++
 		w.putHeader(ev.kind, k)
 		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
-		if w.buf = ev.Span.Append(w.buf); ev.kind == KindAdopt {
+		w.buf = ev.Span.Append(w.buf)
+		if ev.kind == KindAdopt {
 			w.u64(uint64(ev.From))
 			w.u64(uint64(ev.To))
 			continue
@@ -98,7 +99,7 @@ func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	if d.version < recordVersion4 {
 		return d.fail(it, "is of a newer format version than its record")
 	}
-	if len(b) < SpanBytes+4 || it.Kind == KindAdopt && len(b) < SpanBytes+16 {
+	if len(b) < SpanBytes+4 || (it.Kind == KindAdopt && len(b) < SpanBytes+16) {
 		return d.fail(it, "ends early")
 	}
 	if !ch.Span.Decode(b) {
@@ -108,7 +109,7 @@ func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	switch {
 	case it.Kind == KindAdopt:
 		ch.From, ch.To, d.rest = Sequence(binary.BigEndian.Uint64(b)), Sequence(binary.BigEndian.Uint64(b[8:])), b[16:]
-		return ch.From <= ch.Span.First && ch.Span.Last < ch.To && ch.To <= maxSequence ||
+		return (ch.From <= ch.Span.First && ch.Span.Last < ch.To && ch.To <= maxSequence) ||
 			d.fail(it, "span outside its range")
 	case it.Kind == KindFire && binary.BigEndian.Uint32(b) == 0:
 		d.rest = b[4:]
@@ -118,7 +119,7 @@ func (d *Decoder) readSpanItem(it *Item, b []byte) bool {
 	}
 	first, _ := it.Run(0)
 	last, count := it.Run(it.Len - 1)
-	return ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last || d.fail(it, "messages outside its span")
+	return (ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last) || d.fail(it, "messages outside its span")
 }
 
 // messageCount returns the number of messages in the item's runs.
@@ -160,7 +161,7 @@ func (b *Book) loadSpans(data []byte) error {
 		be := binary.BigEndian
 		k := decodeKey(data)
 		c, absent, spans := b.Cursor(k), be.Uint64(data[14:]), be.Uint32(data[22:])
-		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || absent == 0 && spans == 0 ||
+		if c == nil || (previous != nil && previous.key.Compare(k) >= 0) || (absent == 0 && spans == 0) ||
 			absent >= uint64(c.openSet.next) {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}

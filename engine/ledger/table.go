@@ -87,7 +87,8 @@ func (t *Table) put(key, value []byte) {
 		t.bytes += len(key)
 	}
 	t.bytes += len(value) - len(r.value)
-	if r.value = bytes.Clone(value); t.watcher != nil {
+	r.value = bytes.Clone(value)
+	if t.watcher != nil {
 		t.watcher(r.key, r.value)
 	}
 }

@@ -173,7 +173,7 @@ func (n *Node) hasElectionQuorum() bool {
 	// A majority keeps any other node from winning this epoch. In addition, the voters among it must intersect every
 	// majority that may have committed a round, because a suspect's end proves nothing. If all nodes have granted,
 	// suspects will do: any copy that is left is on one of them.
-	return granted == all || granted >= majority(all) && voters > all-majority(all)
+	return granted == all || (granted >= majority(all) && voters > all-majority(all))
 }
 
 // countVotes returns how many nodes have granted the request, this one included, and how many of them are voters.
@@ -189,7 +189,7 @@ func (n *Node) countVotes() (granted, voters int, betterCandidate bool) {
 			if p.promise.standing == Voter || mutant.Is("suspect-votes") {
 				voters++
 				betterCandidate = betterCandidate ||
-					(n.standing != Voter || n.hasIncompleteLog()) && !p.promise.abstains
+					((n.standing != Voter || n.hasIncompleteLog()) && !p.promise.abstains)
 			}
 		}
 	}
@@ -330,7 +330,7 @@ func (n *Node) onPrepare(from NodeID, m Message) {
 		return
 	}
 	// Promises never go back, and an epoch goes to one candidate only. That is why it has at most one leader.
-	if m.Epoch < n.state.Promised || m.Epoch == n.state.Promised && !promised {
+	if m.Epoch < n.state.Promised || (m.Epoch == n.state.Promised && !promised) {
 		n.refuse(from, m.Epoch, StaleEpoch)
 		return
 	}
@@ -414,7 +414,7 @@ func (n *Node) becomeElected() {
 			end := p.promise.ends[k]
 			// The epoch is compared first: a longer log of an older epoch may end in rounds that a later leader has
 			// replaced. On a tie the peer's copy is preferred only if this node's is unfinished.
-			if best.Last.Less(end.Last) || n.election.discarded[k] && best.Last == end.Last {
+			if best.Last.Less(end.Last) || (n.election.discarded[k] && best.Last == end.Last) {
 				*best, n.election.fetchSources[k] = end, p.id
 			}
 			// A node that is catching up knows of committed rounds that its end does not show.
@@ -432,7 +432,7 @@ func (n *Node) becomeElected() {
 		// If the highest end is below a floor, these logs may all lack a committed round. A later attempt may reach a
 		// node that has it. The end of an unfinished log does not show what it lacks, so a peer must have at least as
 		// much.
-		if best.Last.Less(floor) || n.election.discarded[k] && n.election.fetchSources[k] == n.cfg.Self {
+		if best.Last.Less(floor) || (n.election.discarded[k] && n.election.fetchSources[k] == n.cfg.Self) {
 			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSources[k], Epoch: n.election.epoch, Log: k,
 				Code: protocol.CodeUncleanElectionRejected})
 			n.abandonElection()

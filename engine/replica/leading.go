@@ -286,7 +286,7 @@ func (n *Node) onInstallAck(p *peerState, m Message) {
 
 // onHeartbeatAck extends the lease, and notices a follower's new instance or its promotion to voter.
 func (n *Node) onHeartbeatAck(p *peerState, m Message) {
-	if n.role != leader && n.role != elected || m.Epoch != n.state.Promised {
+	if (n.role != leader && n.role != elected) || m.Epoch != n.state.Promised {
 		return
 	}
 	n.recordSpace(p, m.Space)
@@ -389,8 +389,8 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 			continue
 		}
 		l := &peer.logs[log]
-		l.caughtUp = l.instance == q.Instance && l.caughtUp || q.Flushed >= p.Last ||
-			l.sampleIndex > 0 && q.Flushed >= l.sampleIndex
+		l.caughtUp = (l.instance == q.Instance && l.caughtUp) || q.Flushed >= p.Last ||
+			(l.sampleIndex > 0 && q.Flushed >= l.sampleIndex)
 		l.instance, l.voter, l.lagBytes = q.Instance, q.Voter, q.LagBytes
 		if q.Flushed >= l.sampleIndex {
 			l.sampleIndex, l.sampledAt = p.Last, n.now
@@ -509,7 +509,7 @@ func (p *peerState) lags(now time.Duration, cfg *Config) bool {
 	}
 	for k := range p.logs {
 		l := &p.logs[k]
-		if l.lagBytes > cfg.SoftGapBytes || l.behind && now-l.sampledAt > cfg.SoftGap {
+		if l.lagBytes > cfg.SoftGapBytes || (l.behind && now-l.sampledAt > cfg.SoftGap) {
 			return true
 		}
 	}

@@ -137,7 +137,7 @@ func (l *Log) EpochAt(i Index) (Epoch, bool) { return l.runs.epochAt(i) }
 // Has reports whether the log holds that round, or has committed beyond it and forgotten its epoch.
 func (l *Log) Has(p Point) bool {
 	e, known := l.runs.epochAt(p.Index)
-	return known && e == p.Epoch || !known && p.Index <= l.commit
+	return (known && e == p.Epoch) || (!known && p.Index <= l.commit)
 }
 
 // Fence makes the log refuse everything from epochs below epoch, with immediate effect. A leader of a lower epoch stops
@@ -231,7 +231,7 @@ func (l *Log) advanceCommit() {
 		// The leader's commit index refers to the leader's rounds. Beyond matched, this log may hold different ones at
 		// the same indexes, and beyond flushed it could lose them in a crash.
 		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushed))
-		l.complete = l.complete || l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.lacksBase && !l.suspended
+		l.complete = l.complete || (l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.lacksBase && !l.suspended)
 	}
 }
 

@@ -96,7 +96,7 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 // Adopt is Append for a round that an elected node has fetched from the peer with the highest end.
 func (l *Log) Adopt(prev, point Point) Verdict {
 	// The log must be idle, and the round must predate the epoch that this node is about to lead.
-	if l.epoch != 0 && !mutant.Is("stale-epoch-taken") || point.Index != prev.Index+1 || point.Epoch < prev.Epoch ||
+	if (l.epoch != 0 && !mutant.Is("stale-epoch-taken")) || point.Index != prev.Index+1 || point.Epoch < prev.Epoch ||
 		point.Epoch >= l.fencedEpoch || point.Epoch == 0 {
 		return Verdict{Kind: Invalid}
 	}
@@ -109,7 +109,7 @@ func (l *Log) Adopt(prev, point Point) Verdict {
 // valid whoever sent it, because a log that has prev agrees with the sealing leader's up to there. It returns false and
 // does nothing if this log lacks prev, leads or is suspended.
 func (l *Log) LearnCommit(prev Point, commit Index) bool {
-	matches := l.Has(prev) || prev.Epoch == 0 && prev.Index <= max(l.commit, l.matchedInEpoch())
+	matches := l.Has(prev) || (prev.Epoch == 0 && prev.Index <= max(l.commit, l.matchedInEpoch()))
 	if !matches || prev.Index > l.runs.last || l.leading || l.suspended {
 		return false
 	}

@@ -218,7 +218,7 @@ func (l *Log) Sent(peer NodeID, s Send) {
 // calls Resend when it has lasted too long.
 func (l *Log) Unanswered(peer NodeID) bool {
 	p := l.peer(peer)
-	return p != nil && l.leading && p.joined && (!p.responded || !p.diverged && max(p.flushed, p.matchIndex)+1 < p.next)
+	return p != nil && l.leading && p.joined && (!p.responded || (!p.diverged && max(p.flushed, p.matchIndex)+1 < p.next))
 }
 
 // Resend makes the leader send a follower's unacknowledged rounds again. It is for a transport that has dropped rounds,

@@ -45,7 +45,8 @@ func TestNode_BecomesVoterAtThePromotionTarget(t *testing.T) {
 		s.acked(0, 110)
 		s.acked(1, 119)
 		s.clear()
-		if s.holdPersist = true; s.n.Standing() != standing {
+		s.holdPersist = true
+		if s.n.Standing() != standing {
 			t.Fatalf("%v: it counts too early", standing)
 		}
 		s.acked(1, 120)

@@ -37,7 +37,7 @@ func (w *world) checkFlushed(l *simLog, r *simRound) {
 		s := &h.disk.state
 		held := l.k < len(h.disk.logs) && h.disk.logs[l.k].holds(r.point) && !s.Learner && !s.Suspect
 		for _, was := range h.lost {
-			held = held || l.k < len(was) && was[l.k].holds(r.point)
+			held = held || (l.k < len(was) && was[l.k].holds(r.point))
 		}
 		if held {
 			n++
@@ -102,7 +102,7 @@ func (w *world) converge() {
 		h.disk.slow, h.disk.hungUntil = 1, 0
 		h.diskAt, h.stateAt = min(h.diskAt, w.now), min(h.stateAt, w.now)
 		h.pausedUntil = min(h.pausedUntil, w.now)
-		if h.alive && h.node.diskFailed || h.node != nil && h.node.resigned {
+		if (h.alive && h.node.diskFailed) || (h.node != nil && h.node.resigned) {
 			h.crash()
 		}
 		if !h.alive {

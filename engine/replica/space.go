@@ -58,7 +58,7 @@ func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
 
 // diskFull reports whether a follower's disk is full, or will be once it has flushed what it was sent.
 func (p *peerState) diskFull() bool {
-	return p.diskSpace.Full || p.diskSpace.Room > 0 && p.unflushedBytes() > p.diskSpace.Room
+	return p.diskSpace.Full || (p.diskSpace.Room > 0 && p.unflushedBytes() > p.diskSpace.Room)
 }
 
 // updateQuorumSpace emits SetRoom when the followers' free space changes what can be published. If one follower is
@@ -91,7 +91,7 @@ func (n *Node) updateQuorumSpace() {
 // leadership does not circulate among nearly full disks.
 func (n *Node) handOverIfFull() {
 	if !n.diskSpace.Full || !n.leadership.serving || n.now-n.diskFullSince < fullHandoverDelay ||
-		n.handedOverForFullDisk && n.now-n.fullDiskHandoverAt < handoverInterval {
+		(n.handedOverForFullDisk && n.now-n.fullDiskHandoverAt < handoverInterval) {
 		return
 	}
 	var to *peerState

@@ -32,7 +32,7 @@ func (s *successors) qualifies(p *peerState) bool {
 	// A stalled shard of the leader reports no progress. So a follower that had flushed every committed round at the
 	// last report qualifies, however old that report is.
 	lags := func(l peerLog) bool {
-		return !l.caughtUp || l.behind && !l.hasCommitted && s.now-l.sampledAt > s.cfg.QuorumTimeout
+		return !l.caughtUp || (l.behind && !l.hasCommitted && s.now-l.sampledAt > s.cfg.QuorumTimeout)
 	}
 	if s.opened && slices.ContainsFunc(p.logs, lags) {
 		return false

@@ -192,7 +192,7 @@ func TestAccess_EveryOperationWithEveryGrantOnEveryTransport(t *testing.T) {
 						t.Errorf("%s may not %s, but got %s and the engine got %v", user, o.name, code.Name(), reached)
 					}
 				}
-				if log := r.takeLog(); user != "root" && user != "static" && !strings.Contains(log, "event=audit.denied user="+user+" remote=") ||
+				if log := r.takeLog(); (user != "root" && user != "static" && !strings.Contains(log, "event=audit.denied user="+user+" remote=")) ||
 					!strings.Contains(log, "transport="+transport+" ") {
 					t.Errorf("the audit log of %s is:\n%s", user, log)
 				}
@@ -231,7 +231,7 @@ func TestAccess_TheTableListsEveryOperation(t *testing.T) {
 		}
 		p := r.login(transportTCP, "static")
 		code, reached := r.ask(p, bareFrame(op))
-		if len(reached) > 0 || code != protocol.CodeMalformedPayload && op != protocol.OpPing {
+		if len(reached) > 0 || (code != protocol.CodeMalformedPayload && op != protocol.OpPing) {
 			t.Errorf("%v is a request: give it a rule in requirementOf and a row in operations", op)
 		}
 	}

@@ -135,7 +135,7 @@ func declareHadEffect(op string, response []byte) bool {
 // describeDeclare returns the arguments of a change.
 func describeDeclare(m *protocol.Declare, op string) string {
 	var words []string
-	if op == createTopic && m.Partitions != 0 || op == growTopic {
+	if (op == createTopic && m.Partitions != 0) || op == growTopic {
 		words = append(words, fmt.Sprintf("partitions=%d", m.Partitions))
 	}
 	if m.Flags&protocol.DeclareFlagForce != 0 {

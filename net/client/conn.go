@@ -237,7 +237,7 @@ func (c *conn) accountOutput() {
 	}
 	c.updateOutboundTotal(outboundCountStep)
 	// One response, to BACKUP or STATS, may exceed MaxOutbound by itself: that does not make its client slow.
-	if copied-c.out.largestFrame > c.srv.opts.MaxOutbound || copied > minOutboundShare && c.srv.exceedsOutboundShare(copied) {
+	if copied-c.out.largestFrame > c.srv.opts.MaxOutbound || (copied > minOutboundShare && c.srv.exceedsOutboundShare(copied)) {
 		c.srv.slowClosed.Add(1)
 		// Log on another goroutine, because mu is held and the logger may block.
 		go c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: too much unread output", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))

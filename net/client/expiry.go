@@ -81,7 +81,8 @@ func (c *conn) renewToken(token []byte) (code protocol.ErrorCode, text string) {
 		return protocol.CodeFeatureNotEnabled, "this connection's login does not expire, so it needs no REAUTH"
 	}
 	e, now := &c.grants.expiry, c.loop.now
-	if e.clientRenews = true; len(token) == 0 {
+	e.clientRenews = true
+	if len(token) == 0 {
 		return 0, ""
 	}
 	if now < e.nextReauth {

@@ -83,7 +83,7 @@ func TestExpiry_ASuspendedConnectionMayOnlySettleAndRenew(t *testing.T) {
 		if o.allowed == anybody {
 			want = 0
 		}
-		if code, reached := r.ask(p, o.frame); code != want || want != 0 && len(reached) > 0 {
+		if code, reached := r.ask(p, o.frame); code != want || (want != 0 && len(reached) > 0) {
 			t.Errorf("%s: got %v, and %d requests reached the engine", o.name, code, len(reached))
 		}
 	}

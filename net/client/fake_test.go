@@ -196,7 +196,8 @@ func (in *fakeIngress) Flush() (lend bool) {
 	if len(in.batch) == 0 {
 		return len(in.left) > 0
 	}
-	if in.flushes++; in.flushes%2 == 0 {
+	in.flushes++
+	if in.flushes%2 == 0 {
 		in.left = append(in.left, in.batch)
 	} else {
 		in.Lend() // order is kept

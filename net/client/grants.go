@@ -52,7 +52,7 @@ func (s *Server) topicOf(id uint32, incarnation uint64) *coord.Topic {
 		return nil
 	}
 	t, ok := s.topics.TopicByID(uint16(id))
-	if !ok || incarnation != protocol.UnknownIncarnation && incarnation != t.Incarnation {
+	if !ok || (incarnation != protocol.UnknownIncarnation && incarnation != t.Incarnation) {
 		return nil
 	}
 	return t

@@ -135,7 +135,8 @@ func (h *heldRequest) Release() {
 func (c *conn) submitHeld() {
 	q := &c.held
 	for h := q.first; h != nil && (!h.needsValidation || h.validated.Load()); h = q.first {
-		if q.first = h.next; h.needsValidation {
+		q.first = h.next
+		if h.needsValidation {
 			q.validating--
 			c.startValidation()
 		}

@@ -21,7 +21,7 @@ type transportCredentials struct {
 func (s *Server) webSocketProof(outer net.Conn, origin string) transportCredentials {
 	secure, ok := outer.(interface{ ConnectionState() tls.ConnectionState })
 	named := slices.DeleteFunc(slices.Clone(s.opts.WSOrigins), func(o string) bool { return o == "*" })
-	if !ok || origin != "" && !OriginAllowed(named, origin) {
+	if !ok || (origin != "" && !OriginAllowed(named, origin)) {
 		return transportCredentials{}
 	}
 	return transportCredentials{certificate: access.CertificateNames(secure.ConnectionState())}
@@ -44,7 +44,8 @@ func (c *conn) origin() access.Origin { return access.Origin{Addr: c.addr, Trans
 // authenticate logs the client in and sets up its grants. If it returns false, refuseLogin must follow.
 func (c *conn) authenticate(token []byte, version uint8) bool {
 	generation := c.srv.access.Generation()
-	if c.session, c.loginErr = c.credentials.login(c.srv.access, token, c.origin()); c.loginErr != nil {
+	c.session, c.loginErr = c.credentials.login(c.srv.access, token, c.origin())
+	if c.loginErr != nil {
 		return false
 	}
 	c.srv.limit.unauthenticated.Remove(c.evictionHandle())

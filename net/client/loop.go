@@ -286,7 +286,7 @@ func (l *loop) adoptHalfClosed(c *conn) bool {
 	c.mu.Lock()
 	outputPending := c.nextRequest != c.responses.head || c.out.bytes > 0
 	c.mu.Unlock()
-	if !outputPending || c.phase != phaseOpen && c.phase != phaseClosing {
+	if !outputPending || (c.phase != phaseOpen && c.phase != phaseClosing) {
 		return false
 	}
 	fd, err := unix.FcntlInt(uintptr(c.fd), unix.F_DUPFD_CLOEXEC, 0)

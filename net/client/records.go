@@ -41,7 +41,8 @@ func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sen
 			break
 		}
 		gone := min(r.encryptedBytes, total-sent) // an earlier call may have seen more of the queue
-		if sent, r.encryptedBytes = sent+gone, r.encryptedBytes-gone; sent == total {
+		sent, r.encryptedBytes = sent+gone, r.encryptedBytes-gone
+		if sent == total {
 			break
 		}
 		var n int

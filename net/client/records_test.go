@@ -199,8 +199,8 @@ func FuzzTLSRecords(f *testing.F) {
 			responses++
 		}
 		want, _ := slices.BinarySearch(ends, authentic+1)
-		if damaged && (responses > want || !strings.Contains(err.Error(), "remote error: tls: bad record MAC")) ||
-			!damaged && (responses != want || !errors.Is(err, io.EOF)) {
+		if (damaged && (responses > want || !strings.Contains(err.Error(), "remote error: tls: bad record MAC"))) ||
+			(!damaged && (responses != want || !errors.Is(err, io.EOF))) {
 			t.Errorf("%d responses to %d publishes, then %v; damaged: %v", responses, want, err, damaged)
 		}
 		if got := c.bytesIn.Load(); got != uint64(len(connectFrame("t"))+authentic) {

@@ -169,7 +169,7 @@ func (s *batchState) enter() { s.state.Store(inBatch) }
 // postponeFlush reports whether the connection is in a batch, which will then flush it again.
 func (s *batchState) postponeFlush() bool {
 	state := s.state.Load()
-	return state == flushAfterBatch || state == inBatch && s.state.CompareAndSwap(inBatch, flushAfterBatch)
+	return state == flushAfterBatch || (state == inBatch && s.state.CompareAndSwap(inBatch, flushAfterBatch))
 }
 
 // leave reports whether a flush was postponed.

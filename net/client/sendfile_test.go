@@ -149,7 +149,7 @@ func TestInPageCache_ExcludesAReadInProgress(t *testing.T) {
 		// Unlike cachestat, mincore reports only pages whose read has finished.
 		_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&mapped[0])), size,
 			uintptr(unsafe.Pointer(&loaded[0])))
-		if errno != 0 || cached && loaded[len(loaded)-1]&1 == 0 {
+		if errno != 0 || (cached && loaded[len(loaded)-1]&1 == 0) {
 			t.Fatalf("the range counts as cached while its end is being read (mincore: %v)", errno)
 		}
 		unix.Pread(r.fd, r.data, 0) // waits for the read

@@ -115,7 +115,8 @@ func New(opts Options) (*Server, error) {
 		wakeSockets:          wakeSockets{},
 		stopTick:             make(chan struct{}),
 	}
-	if s.access = opts.Access; s.access == nil {
+	s.access = opts.Access
+	if s.access == nil {
 		s.access = access.New(access.Options{TokenDigests: opts.TokenDigests, Logger: opts.Logger})
 	}
 	s.topics, _ = opts.Handler.(TopicResolver)

@@ -32,7 +32,7 @@ var decompressionBuffers bytebufferpool.Pool
 // supportsVersion reports whether a CONNECT of this version is accepted.
 func (s *Server) supportsVersion(version uint8) bool {
 	_, v2 := s.opts.Handler.(Handshaker)
-	return version == protocol.WireVersion || version == protocol.WireVersion2 && v2
+	return version == protocol.WireVersion || (version == protocol.WireVersion2 && v2)
 }
 
 // connectOKFrame returns the response to a successful CONNECT.

@@ -332,10 +332,10 @@ func CheckOrigin(origin string) error {
 		return nil
 	}
 	u, err := url.Parse(origin)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || origin != u.Scheme+"://"+u.Host || !hasCanonicalPort(u) {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || u.User != nil || origin != u.Scheme+"://"+u.Host || !hasCanonicalPort(u) {
 		return fmt.Errorf("%q is not a valid origin: use scheme://host[:port], such as https://shop.example.com, or * for any origin", origin)
 	}
-	if port := u.Port(); port == "80" && u.Scheme == "http" || port == "443" && u.Scheme == "https" {
+	if port := u.Port(); (port == "80" && u.Scheme == "http") || (port == "443" && u.Scheme == "https") {
 		return fmt.Errorf("%q will not match: browsers omit the default port, so write %s://%s", origin, u.Scheme, strings.TrimSuffix(u.Host, ":"+port))
 	}
 	if i := strings.IndexFunc(u.Host, func(r rune) bool { return r == '*' || r > unicode.MaxASCII }); i >= 0 {
@@ -347,7 +347,7 @@ func CheckOrigin(origin string) error {
 // hasCanonicalPort reports whether u has no port, or a valid one in the form that browsers write.
 func hasCanonicalPort(u *url.URL) bool {
 	n, err := strconv.ParseUint(u.Port(), 10, 16)
-	return u.Port() == "" && !strings.HasSuffix(u.Host, ":") || err == nil && n > 0 && u.Port() == strconv.FormatUint(n, 10)
+	return (u.Port() == "" && !strings.HasSuffix(u.Host, ":")) || (err == nil && n > 0 && u.Port() == strconv.FormatUint(n, 10))
 }
 
 // OriginAllowed reports whether a request with this Origin header may open a WebSocket. origin is empty for a client

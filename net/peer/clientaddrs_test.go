@@ -27,7 +27,8 @@ func TestClientAddrs_DifferencesAreLogged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := newNodes(t, 2, func(o *Options) {
-				if o.ClientAddrs = agreed; o.Self == 1 {
+				o.ClientAddrs = agreed
+				if o.Self == 1 {
 					o.ClientAddrs = c.caller
 				}
 			})

@@ -30,7 +30,7 @@ func TestDirect_TheWriterFinishesAPartlyWrittenFrame(t *testing.T) {
 				q.mu.Lock()
 				defer q.mu.Unlock()
 				unfinished = q.direct != nil && q.direct.unfinished
-				return unfinished || q.direct != nil && !q.writing && q.bytes == 0
+				return unfinished || (q.direct != nil && !q.writing && q.bytes == 0)
 			})
 		}
 		b.rec.releaseHeld()

@@ -150,7 +150,8 @@ func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
 			if !errors.Is(err, errPeerClosed) && !errors.Is(err, errPeerGone) {
 				return nil, err
 			}
-			if l.tlsHangUps = hangUps + 1; l.tlsHangUps < persistentHangUps {
+			l.tlsHangUps = hangUps + 1
+			if l.tlsHangUps < persistentHangUps {
 				return nil, errPeerClosed
 			}
 			return nil, errNoTLS

@@ -209,7 +209,7 @@ func (b *writeBatch) empty() bool { return !b.unfinished && len(b.controlFrames)
 
 // hasWork reports whether the writer has something to do.
 func (q *sendQueue) hasWork() bool {
-	return len(q.pending)+len(q.pendingFlushed) > 0 || q.pingTime+q.pongTime > 0 || q.refusedFrames || q.direct != nil && q.direct.unfinished
+	return len(q.pending)+len(q.pendingFlushed) > 0 || q.pingTime+q.pongTime > 0 || q.refusedFrames || (q.direct != nil && q.direct.unfinished)
 }
 
 // takeBatch moves everything queued into b, and reuses b's previous slices. Unless b is empty afterwards, finishBatch

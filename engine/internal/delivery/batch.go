@@ -65,7 +65,7 @@ func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence,
 // allowsRecord reports whether a frame that already carries sent may also take the whole record with header h. If plain
 // is set, the consumer accepts no compressed records.
 func (o *frameOffer) allowsRecord(sent amount, h *batch.Header, plain bool) bool {
-	if h.Count == 0 || plain && h.Codec != batch.None {
+	if h.Count == 0 || (plain && h.Codec != batch.None) {
 		return false
 	}
 	total := sent.plus(h.Count, h.RawLen)

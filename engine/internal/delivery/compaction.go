@@ -189,8 +189,8 @@ func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
 			}
 		}
 		p := c.s.partition(e.Topic, b.Partition)
-		if unfinished, _ := (partitionGroups{p}).Unfinished(); b.First <= p.First || e.KeepDelayed &&
-			unfinished < b.First {
+		if unfinished, _ := (partitionGroups{p}).Unfinished(); b.First <= p.First || (e.KeepDelayed &&
+			unfinished < b.First) {
 			continue
 		}
 		if p.compacted != nil {

@@ -27,7 +27,7 @@ func TestFetch_AFollowerRefusesAPartitionThatIsCompactedAheadOfItsMetadata(t *te
 	}{{0, 1, false}, {0, 50, true}, {1, 50, false}} {
 		r.d.partition(rigTopic, tc.partition).First = tc.first
 		_, refusal := r.d.readablePartition(nil, rigTopic, 0, tc.partition, protocol.NodeFollowing)
-		if refused := refusal != nil; refused != tc.refused || refused && refusal.Text != leaderOnlyText {
+		if refused := refusal != nil; refused != tc.refused || (refused && refusal.Text != leaderOnlyText) {
 			t.Errorf("%+v: the refusal is %v", tc, refusal)
 		}
 	}

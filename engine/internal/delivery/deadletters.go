@@ -157,7 +157,8 @@ func (x *deadLetterWriter) onExhausted(e *ledger.Exhausted) {
 		if !e.Cursor.Drop(e.Sequence) {
 			return
 		}
-		if x.failedAgainCount++; x.failedAgainCount&(x.failedAgainCount-1) == 0 {
+		x.failedAgainCount++
+		if x.failedAgainCount&(x.failedAgainCount-1) == 0 {
 			x.log.Warn("a dead-letter message failed again; it stays in its topic",
 				logevent.DeadLetterFailedAgain.Attr(), slog.Int("group", int(rd.group.id)),
 				slog.Int("topic", int(rd.part.topic)), slog.Uint64("sequence", uint64(e.Sequence)),
@@ -178,7 +179,8 @@ func (x *deadLetterWriter) onParked(p *ledger.Parked) {
 	}
 	after := wal.Sequence(p.Letters)
 	if l := rd.deadLetters[p.Sequence]; l != nil {
-		if l.searchAfter = after; x.proposedBytes < maxProposedDeadLetterBytes {
+		l.searchAfter = after
+		if x.proposedBytes < maxProposedDeadLetterBytes {
 			x.readAndPropose(l)
 			return
 		}
@@ -202,7 +204,8 @@ func (x *deadLetterWriter) start(l *deadLetter) {
 	l.rd.deadLetters[l.seq], l.endedMs = l, x.clock.wallMs
 	x.unfinished++
 	level := slog.LevelDebug
-	if x.startedCount++; x.startedCount&(x.startedCount-1) == 0 {
+	x.startedCount++
+	if x.startedCount&(x.startedCount-1) == 0 {
 		level = slog.LevelWarn
 	}
 	topic, partition, seq := l.logAttrs()
@@ -304,7 +307,8 @@ func (x *deadLetterWriter) backOff(g *groupDelivery, reason string) {
 	for i := range q.Len() {
 		x.respond(*q.At(i), protocol.CodeDLQUnavailable, textUnwritable)
 	}
-	if q.failures++; q.failures&(q.failures-1) == 0 {
+	q.failures++
+	if q.failures&(q.failures-1) == 0 {
 		x.log.Error("dead-letter write failed; keeping the message and retrying", logevent.DeadLetterWriteFailed.Attr(),
 			slog.String("topic", g.deadLetterTopic), slog.String("reason", reason),
 			slog.Duration("again_in", q.backoff),

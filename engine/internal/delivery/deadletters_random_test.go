@@ -212,7 +212,8 @@ func (w *deadLetterRun) countDeadLetters() {
 			}
 			name := messageName{e.Partition, e.Sequence}
 			w.addToTrace(e.Sequence, uint64(e.Attempts))
-			if w.deadLettered[name]++; w.deadLettered[name] > 1 {
+			w.deadLettered[name]++
+			if w.deadLettered[name] > 1 {
 				w.fatalf("%v has two letters", name)
 			}
 			if w.acked[name] {

@@ -17,7 +17,8 @@ func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
 	}
 	q.creating = true
 	x.topics.EnsureTopic(g.deadLetterTopic, 1, func(topic uint16, err error) {
-		if q.creating = false; err != nil {
+		q.creating = false
+		if err != nil {
 			x.backOff(g, err.Error())
 		} else if q.target = x.partition(topic, 0); q.target == nil {
 			x.backOff(g, "its topic was deleted")

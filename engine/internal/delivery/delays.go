@@ -104,7 +104,8 @@ func (s *Service) TimersEnabled() bool {
 // tick repeats unfinished expiries and drops unused indexes.
 func (t *delayScheduler) tick() {
 	for rd, ok := t.expiring.popDue(t.clock.real); ok; rd, ok = t.expiring.popDue(t.clock.real) {
-		if rd.expiring = false; t.groups.readerOf(rd.cur.Key()) == rd {
+		rd.expiring = false
+		if t.groups.readerOf(rd.cur.Key()) == rd {
 			t.expireRemoved(rd)
 		}
 	}
@@ -216,7 +217,8 @@ func (t *delayScheduler) fire(rd *groupReader) {
 			break
 		}
 		fired, oldest, next := x.appendDue(&s, wallMs, room, t.indexes.fired[:0])
-		if t.indexes.fired = fired; mutant.Is("span-ends-early") && len(fired) > 0 {
+		t.indexes.fired = fired
+		if mutant.Is("span-ends-early") && len(fired) > 0 {
 			oldest = 0
 		}
 		cur.Fire(&s, fired, oldest, next)
@@ -270,7 +272,8 @@ func (t *delayScheduler) fireInOrder(rd *groupReader, s ledger.Span, room int) {
 	}
 	rd.orderedFireScan.done = func(err error) {
 		from := rd.orderedFireScan.next
-		if rd.orderedFireScan = nil; err == nil {
+		rd.orderedFireScan = nil
+		if err == nil {
 			rd.cur.Fire(&s, fired, oldest, s.Next)
 		}
 		t.resume(rd, from, err)

@@ -60,7 +60,8 @@ func (x *dueIndex) add(rec *wal.Record) bool {
 		case turn >= x.until:
 			x.omit(seq)
 		default:
-			if x.keys = append(x.keys, turn); len(x.keys) == maxUnsortedKeys {
+			x.keys = append(x.keys, turn)
+			if len(x.keys) == maxUnsortedKeys {
 				slices.Sort(x.keys)
 				x.truncate(maxUnsortedKeys / 2)
 			}
@@ -167,10 +168,12 @@ func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 	x.scan = &delayedScan{part: key.part, next: wal.Sequence(key.first), last: wal.Sequence(key.last), visit: x.add}
 	x.scan.done = func(err error) {
 		waiting, at := x.waiting, x.scan.next
-		if x.waiting = nil; err == nil {
+		x.waiting = nil
+		if err == nil {
 			slices.Sort(x.keys)
 			x.scan = nil
-			if xs.cost += cap(x.keys) + indexOverhead; xs.cost > xs.budget+xs.shrinkSlack {
+			xs.cost += cap(x.keys) + indexOverhead
+			if xs.cost > xs.budget+xs.shrinkSlack {
 				xs.shrink()
 			}
 		}
@@ -203,7 +206,8 @@ func (xs *dueIndexes) sweep() {
 		switch {
 		case !used && len(x.waiting) == 0:
 			others := slices.DeleteFunc(xs.byRange[x.indexRange], func(o *dueIndex) bool { return o == x })
-			if xs.byRange[x.indexRange] = others; len(others) == 0 {
+			xs.byRange[x.indexRange] = others
+			if len(others) == 0 {
 				delete(xs.byRange, x.indexRange)
 			}
 			return true

@@ -151,7 +151,7 @@ func (r *timerRig) settle() {
 		if span, ok := cur.SpanAt(s.Floor + 1); ok {
 			inexact = span.Adopted
 		}
-		if s.Dropped != 0 || s.Unsettled < uint64(len(g.expected)) || uint64(s.Floor) > floor || !inexact && uint64(s.Floor) != floor {
+		if s.Dropped != 0 || s.Unsettled < uint64(len(g.expected)) || uint64(s.Floor) > floor || (!inexact && uint64(s.Floor) != floor) {
 			r.t.Fatalf("group %d is owed %d messages after %d, but has %+v", g.id, len(g.expected), floor, s)
 		}
 	}

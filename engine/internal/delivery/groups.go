@@ -180,7 +180,8 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	rd := &groupReader{part: p, loop: s.loops[p.journal], group: g}
 	rd.it = rd.loop.reads.Prefetcher(&p.Partition, rd)
 	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
-	if rd.cur = rd.loop.ledger.book.Cursor(k); rd.cur != nil {
+	rd.cur = rd.loop.ledger.book.Cursor(k)
+	if rd.cur != nil {
 		rd.cur.Configure(g.opts)
 	} else {
 		floor := p.startAt(0) - 1

@@ -120,7 +120,8 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 			l.lastDeferrable = deferrable
 			l.acks.onProposed(d.now)
 		}
-		if l.awaitsRetry = false; l.retryAt > d.now {
+		l.awaitsRetry = false
+		if l.retryAt > d.now {
 			l.awaitsRetry = true
 			return
 		}
@@ -153,7 +154,7 @@ func (l *ledgerLog) deferrable() bool { return !l.clientWaits && l.book.Deferrab
 // journal may be holding those before it.
 func (l *ledgerLog) mayPropose() bool {
 	n := l.proposed.Len()
-	return n < maxProposals || n == maxProposals && l.lastDeferrable && l.book.Pending() && !l.deferrable()
+	return n < maxProposals || (n == maxProposals && l.lastDeferrable && l.book.Pending() && !l.deferrable())
 }
 
 // submit hands buf to the journal.
@@ -183,8 +184,8 @@ func (l *ledgerLog) maybePostpone(now time.Duration) bool {
 		until = min(until, l.acks.due)
 	}
 	l.postponedUntil = 0
-	if now < until && l.book.Pending() && (l.unproposed == 0 && l.book.OnlyDelivers(maxUnrecordedRuns) ||
-		l.unproposed > 0 && l.unproposed < maxDelayedAcks && l.deferrable()) {
+	if now < until && l.book.Pending() && ((l.unproposed == 0 && l.book.OnlyDelivers(maxUnrecordedRuns)) ||
+		(l.unproposed > 0 && l.unproposed < maxDelayedAcks && l.deferrable())) {
 		l.postponedUntil = until
 	}
 	return l.postponedUntil != 0

@@ -83,7 +83,8 @@ func (ts *timerStore) load(meta *metadata.State) {
 		}
 		if t, ok := ts.topics.Topic(pc.topic); ok && t.Incarnation == pc.incarnation && pc.partition < t.Partitions {
 			p := ts.partition(pc.topic, pc.partition)
-			if p.parcels = append(p.parcels, &pc); len(p.parcels) == 1 {
+			p.parcels = append(p.parcels, &pc)
+			if len(p.parcels) == 1 {
 				owners = append(owners, p)
 			}
 		}

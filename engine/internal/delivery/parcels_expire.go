@@ -35,7 +35,7 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 			if e.Bytes > 0 && (pc.bySize || e.BeforeMs == 0) {
 				cutoffMs = e.NowMs
 			}
-			return !e.KeepDelayed || pc.span.LastDueMs < cutoffMs && !p.parcelNeeded(pc)
+			return !e.KeepDelayed || (pc.span.LastDueMs < cutoffMs && !p.parcelNeeded(pc))
 		})
 		if dropped {
 			s.Expire(t.ID, i)

@@ -262,7 +262,7 @@ func (j *copyJob) fillParcel() {
 	r := &j.ranges[0]
 	s := &delayedScan{part: p, next: r.First, last: r.Next - 1}
 	s.visit = func(rec *wal.Record) bool {
-		return dueMs(rec) < r.CutoffMs && !p.hasUnfinished(rec) || j.addRecord(r, rec)
+		return (dueMs(rec) < r.CutoffMs && !p.hasUnfinished(rec)) || j.addRecord(r, rec)
 	}
 	s.done = func(err error) { j.onParcelFilled(p, s.next, err) }
 	j.parcel, j.records = nil, j.records[:0]

@@ -36,7 +36,8 @@ func (c *deliveryCadence) noteDelivery(now time.Duration) {
 	if now-c.last >= maxPiggybackDelay {
 		c.since = now
 	}
-	if c.last = now; now-c.since >= steadyAfter {
+	c.last = now
+	if now-c.since >= steadyAfter {
 		c.until.Store(int64(now + maxPiggybackDelay))
 	}
 }

@@ -204,7 +204,8 @@ func TestProgress_AnExpiredMessageHoldsBackNothing(t *testing.T) {
 			t.Run(fmt.Sprint(members, " members, ", event), func(t *testing.T) {
 				settings := orderedWithRetries(members > 0)
 				r := newJobsRig(t, 1, settings)
-				if settings.MaxAge = 12 * time.Second; event != "age set later" {
+				settings.MaxAge = 12 * time.Second
+				if event != "age set later" {
 					r.reconfigure(settings)
 				}
 				w := r.members(members, 16)[0]

@@ -69,7 +69,8 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	}
 	if t, _ := d.topics.Topic(p.topic); t.Index {
 		q.flags |= protocol.QueryFlagIndexed
-		if q.search.Keys = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)}); q.By == protocol.QueryByID {
+		q.search.Keys = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)})
+		if q.By == protocol.QueryByID {
 			q.search.Keys.Hash = wal.HashID(q.Term)
 		}
 	}
@@ -109,7 +110,8 @@ func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool 
 	if rec.Flags&wal.FlagBatch != 0 { // it becomes an uncompressed batch of one
 		var b batch.Builder
 		b.Add(m)
-		if one.Sequence, one.Value = seq, b.Finish(nil, batch.None); one.ProducerSeq != 0 {
+		one.Sequence, one.Value = seq, b.Finish(nil, batch.None)
+		if one.ProducerSeq != 0 {
 			one.ProducerSeq += uint64(seq - rec.Sequence)
 		}
 	}

@@ -244,7 +244,7 @@ func (d *Loop) wakeDueReaders() {
 
 // earliest returns the earlier of two times, where 0 means none.
 func earliest(a, b time.Duration) time.Duration {
-	if a == 0 || b != 0 && b < a {
+	if a == 0 || (b != 0 && b < a) {
 		return b
 	}
 	return a

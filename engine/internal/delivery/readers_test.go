@@ -74,7 +74,7 @@ var tableReaders = []tableReader{
 		keeps: func(seq wal.Sequence) bool { return isEven(seq) || seq == tableLast-1 },
 		// A topic with timer parcels cannot be compacted, and a partition has one pass at a time.
 		excludes: func(trim string, overtaken bool) bool {
-			return trim == toTimers || trim == toSurvivors && overtaken
+			return trim == toTimers || (trim == toSurvivors && overtaken)
 		},
 	},
 }
@@ -84,7 +84,7 @@ func TestReaders_AgreeOnEverySource(t *testing.T) {
 		for _, trim := range []string{noTrim, toNothing, toTimers, toSurvivors} {
 			for _, place := range []string{inTail, onDisk, inBoth, staleRead, missedRead} {
 				overtaken := place == staleRead || place == missedRead
-				if overtaken && trim == noTrim || reader.excludes != nil && reader.excludes(trim, overtaken) {
+				if (overtaken && trim == noTrim) || (reader.excludes != nil && reader.excludes(trim, overtaken)) {
 					continue
 				}
 				for _, aborts := range []string{noAborts, rowAborts, pagedAborts} {
@@ -162,8 +162,8 @@ func (reader tableReader) expects(trim, place string, aborts bool) (want []wal.S
 		oddSurvivor = firstAborted - 2
 	}
 	for seq := wal.Sequence(1); seq <= tableLast; seq++ {
-		stored := seq >= tableCut || trim == noTrim || trim == toTimers && reader.timers && isEven(seq) ||
-			trim == toSurvivors && reader.name != "scan" && (isEven(seq) || seq == oddSurvivor) // survivors are all due
+		stored := seq >= tableCut || trim == noTrim || (trim == toTimers && reader.timers && isEven(seq)) ||
+			(trim == toSurvivors && reader.name != "scan" && (isEven(seq) || seq == oddSurvivor)) // survivors are all due
 		// Only a read reveals a gap within a timer parcel. A rejected message that was read in time is not discarded.
 		if reader.name == "dead letters" && trim == toTimers && place == staleRead {
 			stored = seq > 1
@@ -196,7 +196,8 @@ func newSourceRig(t *testing.T, aborts string) *sourceRig {
 		if isEven(seq) {
 			rec.Key, rec.DelayMs = fmt.Append(nil, seq), 1
 		}
-		if r.store.records[0] = append(r.store.records[0], rec); seq%4 == 0 {
+		r.store.records[0] = append(r.store.records[0], rec)
+		if seq%4 == 0 {
 			r.round(wal.TestRun{Stream: r.p.Stream, Records: r.store.records[0][seq-4:]})
 			r.advanceTime(noMemoryRetryDelay)
 		}

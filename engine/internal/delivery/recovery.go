@@ -184,7 +184,8 @@ func (d *Loop) applyFollowerRound(r *wal.Round) {
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			if l.err = d.s.Replay(d.journal, &rec); l.err != nil {
+			l.err = d.s.Replay(d.journal, &rec)
+			if l.err != nil {
 				d.host.CannotFollow(d.journal, l.err)
 				return
 			}

@@ -56,7 +56,7 @@ func (f *referral) active(rd *groupReader) bool {
 // sendByReference tries to deliver from message seq on with MSG_REF. Unless referred is true, the caller sends the
 // message itself.
 func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence) (sent amount, why stopReason, referred bool) {
-	if seq != rd.cur.Next() || !rd.referral.active(rd) && !d.beginReferral(con, rd, seq) {
+	if seq != rd.cur.Next() || (!rd.referral.active(rd) && !d.beginReferral(con, rd, seq)) {
 		return amount{}, stopNone, false
 	}
 	switch f := rd.referral; {
@@ -82,7 +82,7 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
 	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.effectiveFirst() ||
-		!d.mayRefer(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || f != nil && d.real < f.cooldownUntil ||
+		!d.mayRefer(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || (f != nil && d.real < f.cooldownUntil) ||
 		!d.load.busy(d.real, con, d.s.cfg.Replica.OffloadBytes) ||
 		rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
@@ -136,7 +136,8 @@ func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (amount, stopRea
 	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.next), Count: uint16(n),
 		DeliveryID: d.leaseMessages(rd, f.next, n, 1, 0)})
 	f.next += ledger.Sequence(n)
-	if run.count -= n; run.count == 0 {
+	run.count -= n
+	if run.count == 0 {
 		f.runs.Pop()
 	}
 	d.s.cfg.Replica.Referred.Add(uint64(n))
@@ -168,7 +169,8 @@ func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
 	if !f.active(rd) || f.con != con || f.id != m.Referral || f.final {
 		return
 	}
-	if f.final = m.Count == 0 || f.runs.Len() == protocol.MaxPrefetchedRuns; !f.final {
+	f.final = m.Count == 0 || f.runs.Len() == protocol.MaxPrefetchedRuns
+	if !f.final {
 		f.runs.Push(prefetchedRun{uint32(m.Count), uint64(m.MessageBytes)})
 	}
 	f.deadline = 0

@@ -146,7 +146,7 @@ func (d *Loop) onAck(r *Request) {
 	}
 	since := uint64(0)
 	if s := &rd.sample; verdict == ledger.Settling && s.seq != 0 &&
-		(s.seq == ledger.Sequence(m.Sequence) || cumulative && s.seq < ledger.Sequence(m.Sequence)) {
+		(s.seq == ledger.Sequence(m.Sequence) || (cumulative && s.seq < ledger.Sequence(m.Sequence))) {
 		since = s.since
 		*s = latencySample{}
 	}
@@ -156,7 +156,7 @@ func (d *Loop) onAck(r *Request) {
 func (d *Loop) onNack(r *Request) {
 	m := &d.nack
 	con, release := d.consumerOrRefuse(r, m.SubscriptionID), m.Flags&protocol.NackFlagRelease != 0
-	if con == nil || release && d.refuseUnlessNegotiated(r, con, "flag RELEASE") {
+	if con == nil || (release && d.refuseUnlessNegotiated(r, con, "flag RELEASE")) {
 		return
 	}
 	rd := d.readerOrRefuse(r, con, uint32(m.TopicID), m.Partition)
@@ -197,7 +197,7 @@ func (d *Loop) respondWithVerdict(r *Request, rd *groupReader, v ledger.Verdict,
 func (d *Loop) onCredit(r *Request) {
 	m := &d.creditMsg
 	con := d.consumerOrRefuse(r, m.SubscriptionID)
-	if con == nil || m.Mode == protocol.CreditResize && d.refuseUnlessNegotiated(r, con, "mode RESIZE") {
+	if con == nil || (m.Mode == protocol.CreditResize && d.refuseUnlessNegotiated(r, con, "mode RESIZE")) {
 		return
 	}
 	if m.MembershipEpoch < con.sub.MembershipEpoch {

@@ -66,7 +66,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.Summon,
 	}
 	moves := to.Options&protocol.ResetDryRun == 0
-	if rs.g.temporary || to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves) {
+	if rs.g.temporary || (to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves)) {
 		return nil
 	}
 	if to.To == protocol.ResetTime {
@@ -108,7 +108,8 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit,
 		oneStep: true}
-	if s.dueMs = max(p.sinceMs, 1); p.untried {
+	s.dueMs = max(p.sinceMs, 1)
+	if p.untried {
 		s.dueMs = 1
 	}
 	s.done = func(err error) {
@@ -130,7 +131,7 @@ func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 }
 
 func (p *resetPartitionScan) shouldStop() bool {
-	return p.abandoned || p.deadline != 0 && p.clock.real >= p.deadline
+	return p.abandoned || (p.deadline != 0 && p.clock.real >= p.deadline)
 }
 
 // finish starts the scan of the loop's next partition. After the last one it requests a pause, in which the reset
@@ -150,7 +151,7 @@ func (p *resetPartitionScan) finish() {
 func (p *resetPartitionScan) visit(rec *wal.Record) bool {
 	cur, due := p.rd.cur, dueMs(rec)
 	for seq := max(ledgerSeq(rec.Sequence), p.first); seq <= min(ledgerSeq(rec.Last()), p.last); seq++ {
-		awaited := due >= p.sinceMs && (seq >= cur.Next() || cur.Holds(seq, due)) || p.untried && cur.Untried(seq, due)
+		awaited := (due >= p.sinceMs && (seq >= cur.Next() || cur.Holds(seq, due))) || (p.untried && cur.Untried(seq, due))
 		if !awaited {
 			p.leftOutMs = max(p.leftOutMs, due)
 			continue

@@ -97,7 +97,8 @@ func TestReset_ReplayKeepsDelayedMessages(t *testing.T) {
 				r.publish(0)
 				r.consume()
 				r.commit()
-				if r.s.groups[rigGroup].paused = true; history == "due meanwhile" {
+				r.s.groups[rigGroup].paused = true
+				if history == "due meanwhile" {
 					r.advanceTime(90 * time.Minute)
 				}
 				if kept := r.replay(protocol.Reset{To: protocol.ResetTime, Value: since}, since); kept != 66 {

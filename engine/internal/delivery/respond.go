@@ -14,7 +14,7 @@ type responder struct {
 
 // flushLater schedules a flush of client for the end of the turn. Call it after every Complete and Push.
 func (x *responder) flushLater(client Client) {
-	if n := len(x.dirty); n > 0 && x.dirty[n-1] == client || x.dirtyIDs[client.ID()] {
+	if n := len(x.dirty); (n > 0 && x.dirty[n-1] == client) || x.dirtyIDs[client.ID()] {
 		return
 	}
 	if x.dirtyIDs == nil {

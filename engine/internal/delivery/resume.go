@@ -35,7 +35,8 @@ func (a *disconnectedMembers) expect(g *metadata.Group, node *Replica, now time.
 	if node == nil || !g.Settings.Shared {
 		return
 	}
-	if a.until = now + resumeAfterFailure; node.TakingOver.Load() {
+	a.until = now + resumeAfterFailure
+	if node.TakingOver.Load() {
 		a.until = now + resumeAfterTransfer
 	}
 	for _, m := range g.Members {

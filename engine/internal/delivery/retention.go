@@ -97,7 +97,7 @@ func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
 		for _, rd := range p.readers { // a broadcast group has one for each member
 			from, id := s.oldestNeeded(rd), rd.group.id
 			if rd.group.temporary || rd.group.tracksRedrive ||
-				from > p.Stable() && p.Stable() < p.Last { // an open transaction is the cause
+				(from > p.Stable() && p.Stable() < p.Last) { // an open transaction is the cause
 				continue
 			}
 			if needed[id] == 0 || from < needed[id] {

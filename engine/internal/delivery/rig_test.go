@@ -352,7 +352,7 @@ func (r *rig) serve(req *wal.ReadRequest) {
 			stored, from = r.store.letters[req.Stream.Topic], max(req.From, 1)
 		}
 		for _, rec := range stored {
-			if rec.Sequence < from || req.ByTime && rec.TimestampMs < req.TimeMs {
+			if rec.Sequence < from || (req.ByTime && rec.TimestampMs < req.TimeMs) {
 				continue
 			}
 			if r.store.until != 0 && rec.Sequence > r.store.until {

@@ -44,7 +44,7 @@ type scanner struct {
 }
 
 func (q *scanner) runnable() bool {
-	return q.queued.Len() > 0 && len(q.active) < maxScans ||
+	return (q.queued.Len() > 0 && len(q.active) < maxScans) ||
 		slices.ContainsFunc(q.active, func(s *delayedScan) bool { return !s.it.Loading() })
 }
 
@@ -98,7 +98,7 @@ func (q *scanner) visitInMemory(s *delayedScan, limit int) bool {
 		seen += len(q.hit.Data)
 		more = s.visitRecords(&q.hit)
 	}
-	if s.it.Close(); !more || seen > 0 && s.oneStep && !s.it.Undecided(s.next) {
+	if s.it.Close(); !more || (seen > 0 && s.oneStep && !s.it.Undecided(s.next)) {
 		q.end(s, nil)
 	}
 	return seen > 0

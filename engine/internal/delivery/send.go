@@ -119,7 +119,7 @@ func (d *Loop) serveConsumer(con *consumer) int {
 func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 	some := p.msgs > 0
 	enough := some && p.bytes >= p.minBytes
-	late := p.expired || p.extended && some
+	late := p.expired || (p.extended && some)
 	if !some && p.expired && (why == stopEmpty || why == stopReading) {
 		if fault := p.con.firstFault(); fault != "" {
 			d.finishPull(p, protocol.CodeInternal, fault)
@@ -423,7 +423,7 @@ const delayWarningInterval = time.Minute
 // the millisecond that the timestamp may have lost to rounding. The result never exceeds that total, even if the wall
 // clock was set back since the message was stored.
 func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duration {
-	if d.hit.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) || mutant.Is("fired-early") && seq < rd.cur.Next() {
+	if d.hit.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) || (mutant.Is("fired-early") && seq < rd.cur.Next()) {
 		return 0
 	}
 	delay := uint64(d.hit.Record.DelayMs) + 1
@@ -440,7 +440,8 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 	var o frameOffer
 	if con.sub.Batches {
 		o = newFrameOffer(con, rd, p, seq, attempt)
-		if o.limit.count = min(o.limit.count, most, rd.group.sameAgeLimit(&d.hit.Record, seq)); rd.group.filter != nil {
+		o.limit.count = min(o.limit.count, most, rd.group.sameAgeLimit(&d.hit.Record, seq))
+		if rd.group.filter != nil {
 			d.limitToMatching(rd, &o)
 		}
 		if sent := d.sendWholeRecords(con, rd, &o); sent.count > 0 {
@@ -558,7 +559,7 @@ func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 // the window.
 func (d *Loop) pushOversize(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessage()
-	if !ok || !con.sub.Stream || rd.oversizeSeq == wal.Sequence(seq) && rd.oversizeEpoch == con.credit.epoch {
+	if !ok || !con.sub.Stream || (rd.oversizeSeq == wal.Sequence(seq) && rd.oversizeEpoch == con.credit.epoch) {
 		return
 	}
 	rd.oversizeSeq, rd.oversizeEpoch = wal.Sequence(seq), con.credit.epoch

@@ -51,7 +51,8 @@ func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 // watchFiles starts the idle timer of a reader that has received a file range.
 func (rd *groupReader) watchFiles() {
 	d, f := rd.loop, &rd.files
-	if f.usedAt = d.real; !f.hasIdleTimer {
+	f.usedAt = d.real
+	if !f.hasIdleTimer {
 		f.hasIdleTimer = true
 		d.fileHolders.add(d.real+fileIdleTimeout, rd)
 	}
@@ -109,8 +110,8 @@ func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, p
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)
-		if i > 0 && (needsOwnCheck(&head.Record) || length+head.Size > fileFrameBytes ||
-			!p.Continues(&head.Record, heads[i-1].Last()+1)) || !o.allowsRecord(sent, &h, plain) {
+		if (i > 0 && (needsOwnCheck(&head.Record) || length+head.Size > fileFrameBytes ||
+			!p.Continues(&head.Record, heads[i-1].Last()+1))) || !o.allowsRecord(sent, &h, plain) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+head.Size

@@ -59,7 +59,7 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 		}
 	}
 	for _, con := range gd.members {
-		f.workQueueCanTake = f.workQueueCanTake || con.workQueue != nil && con.canTakeMore()
+		f.workQueueCanTake = f.workQueueCanTake || (con.workQueue != nil && con.canTakeMore())
 	}
 	for i := range g.Parts {
 		var part stat.Stall
@@ -99,7 +99,8 @@ func (f *stallFinder) stallOf(rd *groupReader) stat.Stall {
 	s := stat.Stall{Reason: reason, Messages: rd.stallWatch.waiting, Sequence: uint64(seq)}
 	if seq != 0 {
 		p := rd.cur.Progress(seq)
-		if s.Failures = p.Failures; p.Stage == ledger.StageRetrying {
+		s.Failures = p.Failures
+		if p.Stage == ledger.StageRetrying {
 			s.RetryInMs = max(p.At-rd.loop.now, 0).Milliseconds()
 		}
 	}

@@ -58,7 +58,7 @@ func (s *Service) MissingParcels(journal int) (missing []compact.Row) {
 	for _, hidden := range []string{compact.Topic, TimerTopic} {
 		p := s.loops[journal].hiddenPartition(hidden)
 		for row := range s.ParcelRows(journal, hidden) {
-			if p == nil || p.damaged && s.state.Standby || !p.damaged && row.At > p.Last {
+			if p == nil || (p.damaged && s.state.Standby) || (!p.damaged && row.At > p.Last) {
 				missing = append(missing, row)
 			}
 		}

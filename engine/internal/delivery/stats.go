@@ -204,7 +204,8 @@ func (g *GroupStats) addCursor(i int, first bool, s *ledger.Stats) {
 	g.DLQ += s.Buried
 	if i < len(g.Parts) {
 		p := &g.Parts[i]
-		if p.Lag, p.InFlight = max(p.Lag, s.Depth), p.InFlight+s.InFlight; first || uint64(s.Floor) < p.AckFloor {
+		p.Lag, p.InFlight = max(p.Lag, s.Depth), p.InFlight+s.InFlight
+		if first || uint64(s.Floor) < p.AckFloor {
 			p.AckFloor = uint64(s.Floor)
 		}
 	}

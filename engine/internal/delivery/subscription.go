@@ -82,7 +82,8 @@ func (s *Service) OpenSub(sub *Subscription) {
 	if !sub.Resume {
 		g.disconnected.markResumed(sub.Member)
 	}
-	if sub.consumer.readerSet = g.readerSetOf(sub.Member); g.workQueue != nil {
+	sub.consumer.readerSet = g.readerSetOf(sub.Member)
+	if g.workQueue != nil {
 		s.joinWorkQueue(sub.consumer)
 	}
 }
@@ -228,7 +229,8 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 	default:
 		to = next.loop
 	}
-	if con.queued = true; to == d {
+	con.queued = true
+	if to == d {
 		d.sendQueue.Push(con)
 	} else {
 		to.inbox.Push(event{kind: evServe, con: con})

@@ -91,7 +91,7 @@ func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupRea
 		return nil, stopNone
 	}
 	rd, turn := s.readers[0], &con.suspectTurn
-	able := con.isIdle() || rd.suspectIsOversize.Load() && con.takesAnySize()
+	able := con.isIdle() || (rd.suspectIsOversize.Load() && con.takesAnySize())
 	coolingDown := (con.hadSuspect || d.real < turn.cooldownUntil) && !(able && d.real < turn.until)
 	switch {
 	case others && coolingDown && !mutant.Is("suspects-first"):
@@ -154,7 +154,8 @@ func (s *suspectScheduler) onStarted(con *consumer, rd *groupReader, now time.Du
 	} else if now >= turn.until {
 		turn.since = now
 	}
-	if con.hadSuspect = true; !con.holdsSuspect { // it is a proxy, or the message was merely large
+	con.hadSuspect = true
+	if !con.holdsSuspect { // it is a proxy, or the message was merely large
 		s.running--
 	}
 	if s.draining == con || !s.canStart() {
@@ -199,7 +200,8 @@ func (s *suspectScheduler) cancelDrain(con *consumer) {
 
 // removeMember removes a member of a work queue, during a pause.
 func (s *suspectScheduler) removeMember(con *consumer) {
-	if s.members--; con.holdsSuspect {
+	s.members--
+	if con.holdsSuspect {
 		s.onFinished(con, 0)
 	}
 	if s.draining == con || !s.canStart() {
@@ -223,10 +225,12 @@ func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if rd.hasSuspectListed = ready; ready {
+	rd.hasSuspectListed = ready
+	if ready {
 		s.readers = append(s.readers, rd)
 	} else if s.readers = slices.DeleteFunc(s.readers, func(o *groupReader) bool { return o == rd }); len(s.readers) == 0 {
-		if s.draining = nil; !rd.suspectDue() {
+		s.draining = nil
+		if !rd.suspectDue() {
 			s.failedDrains = 0
 		}
 	}
@@ -275,7 +279,7 @@ func (con *consumer) othersReady() bool {
 	if con.workQueue != nil {
 		return con.workQueue.stopWaitingAndCheckReady(con)
 	}
-	return con.ready.n > 0 || len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes
+	return con.ready.n > 0 || (len(con.creditWaiters) > 0 && con.creditWaiters[0].neededBytes <= con.credit.windowBytes)
 }
 
 // sendSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,

@@ -147,8 +147,8 @@ func (d *Loop) freeMemory() {
 			for _, rd := range p.readers {
 				rd.it.ReleaseKept(logread.All)
 				rd.withOwner(func() {
-					if rd.creditWaitIndex != 0 || rd.inReadyList && rd.group.workQueue != nil || rd.con != nil &&
-						(!rd.con.acceptsMessages() || rd.con.credit.count == 0) {
+					if rd.creditWaitIndex != 0 || (rd.inReadyList && rd.group.workQueue != nil) || (rd.con != nil &&
+						(!rd.con.acceptsMessages() || rd.con.credit.count == 0)) {
 						rd.it.ReleaseBefore(logread.All)
 						rd.it.ReleaseRetries()
 					}

@@ -66,7 +66,8 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 	}
 	d, seq := s.loops[t.part.journal], wal.Sequence(t.Sequence)
 	d.searches.traces.Add(1)
-	if t.result.Last = uint64(t.part.Last); seq == 0 || seq > t.part.Last {
+	t.result.Last = uint64(t.part.Last)
+	if seq == 0 || seq > t.part.Last {
 		t.respond()
 		return
 	}
@@ -138,7 +139,7 @@ func (t *trace) onMessageRead(err error) {
 	}
 	for _, rd := range t.part.readers {
 		g := t.s.cfg.Host.Meta().Group(rd.group.id)
-		if g != nil && (g.Name == string(t.Group) || len(t.Group) == 0 && !rd.group.temporary) {
+		if g != nil && (g.Name == string(t.Group) || (len(t.Group) == 0 && !rd.group.temporary)) {
 			t.rows = append(t.rows, t.rowOf(rd, g))
 		}
 	}
@@ -185,7 +186,8 @@ func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 		if t.result.DelayMs > 0 && rd.cur.Deferrable(seq) { // the group has no timer for it; see remainingDelay
 			row.AtMs = min(t.result.StoredAtMs, d.wallMs) + uint64(t.result.DelayMs)
 		}
-		if row.State = protocol.TraceDelayed; row.AtMs <= d.wallMs {
+		row.State = protocol.TraceDelayed
+		if row.AtMs <= d.wallMs {
 			row.State, row.AtMs = protocol.TraceWaiting, 0
 		}
 	case ledger.StageLeased:
@@ -196,7 +198,8 @@ func (t *trace) rowOf(rd *groupReader, g *metadata.Group) traceRow {
 	case ledger.StageExhausted:
 		row.State = protocol.TraceDeadLettering
 	case ledger.StageDropping:
-		if row.State = protocol.TraceDropped; excluded {
+		row.State = protocol.TraceDropped
+		if excluded {
 			row.State = protocol.TraceFiltered
 		}
 	case ledger.StageDone:

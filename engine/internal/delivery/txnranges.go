@@ -37,7 +37,8 @@ func (x txnPartitions) Show(rows *txnrange.Partition) {
 	if p == nil {
 		return
 	}
-	if p.Transactions = nil; rows.Restricts() {
+	p.Transactions = nil
+	if rows.Restricts() {
 		p.Transactions = rows
 	}
 	p.First = max(p.First, rows.Floor)

@@ -247,7 +247,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 			return stopNoCredit
 		case yields:
 			return stopEmpty
-		case why == stopTurnOver || sent && con.credit.count > 0 && d.sendQueue.Len() > 0:
+		case why == stopTurnOver || (sent && con.credit.count > 0 && d.sendQueue.Len() > 0):
 			return stopTurnOver
 		}
 	}
@@ -309,7 +309,8 @@ func (s *Service) joinWorkQueue(con *consumer) {
 	g := con.group
 	con.workQueue, con.credit, g.owners[con.sharedEpoch()] = g.workQueue, credit{}, con
 	con.suspects = &g.workQueue.suspects
-	if con.suspects.members++; con.suspects.members == 1 {
+	con.suspects.members++
+	if con.suspects.members == 1 {
 		g.workQueue.maxWindowBytes = 0
 		for rd := range g.readers() {
 			rd.loop.wakeReader(rd)

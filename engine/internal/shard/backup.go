@@ -18,7 +18,7 @@ func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 			if last == 0 {
 				last = s.recycler.lastRound()
 			}
-			pending := s.journal.NextRound() <= last || s.inFlight.Len() > 0 && s.inFlight.Front().number <= last
+			pending := s.journal.NextRound() <= last || (s.inFlight.Len() > 0 && s.inFlight.Front().number <= last)
 			reply(!pending || s.failure.Load() != nil, nil) // a failed journal commits nothing more
 		})
 	}

@@ -34,7 +34,7 @@ type contention struct {
 // one or, if it ran inline, was queued behind it.
 func (c *contention) add(shard int, began, ended time.Duration, inline bool) (collided bool) {
 	gap := began - time.Duration(c.lastEnded.Swap(int64(ended)))
-	collided = gap < 0 || inline && gap < backToBackGap
+	collided = gap < 0 || (inline && gap < backToBackGap)
 	sample := time.Duration(0)
 	if other := c.lastShard.Swap(int64(shard)) != int64(shard); other && collided {
 		sample = min(ended-began, slowInlineWrite) / 2
@@ -42,7 +42,7 @@ func (c *contention) add(shard int, began, ended time.Duration, inline bool) (co
 	delay := time.Duration(c.averageDelay.Load())
 	delay += (sample - delay) / collisionWindow
 	c.averageDelay.Store(int64(delay))
-	if high := c.high.Load(); high && delay < wakeCost/2 || !high && delay > wakeCost {
+	if high := c.high.Load(); (high && delay < wakeCost/2) || (!high && delay > wakeCost) {
 		c.high.Store(!high)
 	}
 	return collided
@@ -65,7 +65,8 @@ type socketBacklog struct {
 func (b *socketBacklog) active() bool { return b.writesLeft > 0 }
 
 func (b *socketBacklog) addInlineWrite(waited bool) {
-	if b.waitStreak++; !waited {
+	b.waitStreak++
+	if !waited {
 		b.waitStreak = 0
 	} else if b.waitStreak == backlogEnterWrites {
 		b.waitStreak, b.writesLeft = 0, backlogExitWrites

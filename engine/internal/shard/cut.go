@@ -96,7 +96,8 @@ func (r *replication) pinCut(at replica.Index) Cut {
 		}
 	}
 	if again {
-		if c.Dropped, ok = r.droppedAfter(at); !ok {
+		c.Dropped, ok = r.droppedAfter(at)
+		if !ok {
 			return Cut{}
 		}
 	}

@@ -33,7 +33,7 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s.lastUnwritten = tt.unwritten
 			s.store.lastWritten.Store(uint64(tt.written))
-			if c := r.pinCut(0); (c.Point.Index != 0) != tt.ok || tt.ok && c.Point != last {
+			if c := r.pinCut(0); (c.Point.Index != 0) != tt.ok || (tt.ok && c.Point != last) {
 				t.Errorf("the cut is %+v", c)
 			}
 		})

@@ -19,7 +19,7 @@ func TestDueTimes_MessagesForOneTimeStayInOrder(t *testing.T) {
 				sent := max(now-rng.Uint64N(30), began)
 				ms, delay := d.timestampAndDelay(now, last, uint32(began+ahead-sent), began+ahead)
 				due := ms + uint64(wal.RoundDelay(delay))
-				if ms < last || ms > now || due < max(previous, began+ahead) || alone && due != began+ahead {
+				if ms < last || ms > now || due < max(previous, began+ahead) || (alone && due != began+ahead) {
 					t.Fatalf("%d ms ahead: message %d is stored at %d after %d, and due at %d after %d", ahead, i, ms, last, due, previous)
 				}
 				if last, previous = ms, due; !alone {

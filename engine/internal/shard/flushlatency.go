@@ -49,7 +49,8 @@ func (p *flushLatency) add(d time.Duration) {
 	case sample < p.estimate:
 		p.estimate = max(p.estimate-step, sample)
 	}
-	if p.samples++; p.samples >= minSamples {
+	p.samples++
+	if p.samples >= minSamples {
 		p.usableEstimate.Store(p.estimate)
 	}
 }

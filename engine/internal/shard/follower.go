@@ -23,7 +23,7 @@ func (r *replication) enqueueIncoming(pf *peerFrame) {
 	// A leader accepts no rounds, and neither does a node in a catch-up, which ends by reopening the engine. While the
 	// first round waits for disk space the backlog stays short, because a long one would hold up the other logs.
 	if r.incoming.Len() >= maxIncoming || r.leading || r.receiver != nil ||
-		r.awaitsSpace && r.incoming.Len() >= maxIncomingWhileFull {
+		(r.awaitsSpace && r.incoming.Len() >= maxIncomingWhileFull) {
 		pf.drop()
 		return
 	}

@@ -28,12 +28,12 @@ func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
 // step has the store confine the damage in each hidden partition, and reopens the partitions whose quarantine has
 // ended. It does nothing while another node may take over.
 func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
-	if len(d.quarantined) == 0 || s.repl != nil && !s.repl.keepsLeading.Load() {
+	if len(d.quarantined) == 0 || (s.repl != nil && !s.repl.keepsLeading.Load()) {
 		return
 	}
 	d.quarantined = slices.DeleteFunc(d.quarantined, func(id wal.StreamID) bool {
 		t, known := s.coord.Registry().Topic(id.Topic)
-		if !known || t.Name != port.CompactedTopic && t.Name != port.TimerTopic {
+		if !known || (t.Name != port.CompactedTopic && t.Name != port.TimerTopic) {
 			return known
 		}
 		before, quarantined := store.Contain(id)

@@ -55,7 +55,7 @@ func (h *roundHold) onSealed() {
 // deadline returns when the shard must look at the gathering round again, or wal.Never. It anticipates the next hold if
 // one is likely, so that an inline turn can begin it without waking the shard's goroutine to set a timer.
 func (h *roundHold) deadline(now time.Duration) time.Duration {
-	if h.active || h.lastHadDeferrable && h.expectsPublish(now) {
+	if h.active || (h.lastHadDeferrable && h.expectsPublish(now)) {
 		return h.lastPublish + maxRoundHold
 	}
 	return wal.Never

@@ -198,14 +198,14 @@ func (s *Shard) inlineTurn() (rouse bool) {
 		waited := s.cfg.contention.add(s.id, began, s.cfg.Now(), true)
 		l.backlog.addInlineWrite(waited && s.repl != nil && !s.repl.leading)
 	}
-	return l.alarm.move(next) || !s.idle() && !s.hold.active || s.mustPoll()
+	return l.alarm.move(next) || (!s.idle() && !s.hold.active) || s.mustPoll()
 }
 
 // mayWriteInline reports whether an inline turn may write what it has taken in, if anything.
 func (s *Shard) mayWriteInline() bool {
 	_, bytes := s.journal.Gathered()
 	switch {
-	case bytes > wal.DefaultInlineRoundBytes || s.repl != nil && !s.repl.inSteadyState():
+	case bytes > wal.DefaultInlineRoundBytes || (s.repl != nil && !s.repl.inSteadyState()):
 		return false
 	case bytes == 0 && (s.repl == nil || s.repl.incoming.Len() == 0):
 		return true // only a follower's acknowledgement, for example

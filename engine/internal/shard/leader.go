@@ -96,11 +96,11 @@ func (r *replication) maybeSealRound() {
 	s := r.s
 	s.journal.SetSlow(s.cfg.slowDisk.active.Load())
 	records, _ := s.journal.Gathered()
-	if s.journal.Busy() || s.journal.Err() != nil || records == 0 && !r.needsOpeningRound && !r.needsProbeRound {
+	if s.journal.Busy() || s.journal.Err() != nil || (records == 0 && !r.needsOpeningRound && !r.needsProbeRound) {
 		return
 	}
 	prev, ahead := r.log.Last(), s.journal.DeviceFull()
-	if ahead && r.log.Commit() < prev.Index || records > 0 && s.maybeHoldRound(records) {
+	if (ahead && r.log.Commit() < prev.Index) || (records > 0 && s.maybeHoldRound(records)) {
 		return
 	}
 	point := replica.Point{Epoch: r.epoch, Index: prev.Index + 1}

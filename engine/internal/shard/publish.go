@@ -114,7 +114,7 @@ func (s *Shard) appendPublishBacklog(most int) {
 		return
 	}
 	full := s.spaceRefusal()
-	if full == nil && (s.store.pendingBytes.Load() > s.cfg.MaxPending || s.repl != nil && s.repl.throttled()) {
+	if full == nil && (s.store.pendingBytes.Load() > s.cfg.MaxPending || (s.repl != nil && s.repl.throttled())) {
 		return // writeback or a follower lags: publishes wait, and are refused once the queue is full
 	}
 	_, before := s.journal.Gathered()
@@ -157,7 +157,7 @@ func (s *Shard) finishBatch(b *pubBatch) {
 
 // appendProposal appends a proposal. It returns false if the proposal has to wait.
 func (s *Shard) appendProposal(p *proposal) bool {
-	if s.failure.Load() != nil || s.repl != nil && !s.repl.leading {
+	if s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {
 		return true // it never commits; the engine tells the coordinator of the failure
 	}
 	if p.stream.Kind == wal.Messages {
@@ -280,7 +280,8 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			if w == nil && r.appendReq.FromZero && at.Sequence != 0 {
 				v = producer.Gap
 			}
-			if r.appendReq.Resent = v == producer.Duplicate; r.appendReq.Resent {
+			r.appendReq.Resent = v == producer.Duplicate
+			if r.appendReq.Resent {
 				r.appendReq.Doubt, r.appendReq.TimeMs = w.Doubt(r.producerSeq), part.lastMs
 			}
 		case r.op == protocol.OpPubBatch:

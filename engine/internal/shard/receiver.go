@@ -325,7 +325,7 @@ func (f *catchupReceiver) acknowledge(bytes int64) {
 
 // awaitsCapacity reports whether the transfer waits for journal space or writeback. The shard must poll for those.
 func (f *catchupReceiver) awaitsCapacity() bool {
-	pending := f.frames.Len() > 0 || f.refill != nil && !f.refill.awaitsStore
+	pending := f.frames.Len() > 0 || (f.refill != nil && !f.refill.awaitsStore)
 	return pending && !f.awaitsStore && f.pendingResets == 0 && !f.awaitsSpace
 }
 
@@ -432,7 +432,8 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d",
 				errTransferOrder, rec.Sequence, id, p.last+1)
 		case rec.Sequence == p.last+1:
-			if f.awaitsSpace = !f.ignoreFullDisk && f.r.exceedsSpace(n); f.awaitsSpace || s.store.pendingBytes.Load() > s.cfg.MaxPending {
+			f.awaitsSpace = !f.ignoreFullDisk && f.r.exceedsSpace(n)
+			if f.awaitsSpace || s.store.pendingBytes.Load() > s.cfg.MaxPending {
 				return false, nil
 			}
 			if err := s.journal.Append(id, &rec); err != nil {

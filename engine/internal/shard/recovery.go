@@ -40,7 +40,8 @@ func (h replayer) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) 
 	if kind != wal.SnapshotDedup {
 		return h.other.Snapshot(kind, position, data)
 	}
-	if h.s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data); err != nil {
+	h.s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data)
+	if err != nil {
 		return err
 	}
 	return h.s.dedup.Restore(data)

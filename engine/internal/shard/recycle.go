@@ -94,7 +94,7 @@ func (r *topicIDRecycler) startAnnouncement(table incarnation.Table) {
 
 func (r *topicIDRecycler) step() {
 	s := r.s
-	if r.phase == announceIdle || s.failure.Load() != nil || s.repl != nil && !s.repl.leading {
+	if r.phase == announceIdle || s.failure.Load() != nil || (s.repl != nil && !s.repl.leading) {
 		r.phase = announceIdle
 		return
 	}
@@ -154,7 +154,7 @@ func (r *topicIDRecycler) adoptBeforeRound(prev replica.Point) bool {
 		return false // the log will refuse the round
 	}
 	s.repl.advanceCommit()
-	return s.inFlight.Len() > 0 && s.inFlight.Front().repl.point.Index <= commit || !r.tryAdopt(table)
+	return (s.inFlight.Len() > 0 && s.inFlight.Front().repl.point.Index <= commit) || !r.tryAdopt(table)
 }
 
 // isDeleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.

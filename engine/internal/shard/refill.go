@@ -62,7 +62,8 @@ func (r *localRefill) listPartitions() {
 func (r *localRefill) readKeptRecords(id wal.StreamID) {
 	s := r.receiver.r.s
 	next := s.partitionOf(id.Topic, id.Partition).last + 1
-	if r.awaitsStore = true; r.firstSequence == 0 {
+	r.awaitsStore = true
+	if r.firstSequence == 0 {
 		r.firstSequence = next
 	}
 	reply := func(records []byte, fragment *wal.Fragment) {

@@ -245,8 +245,8 @@ func (r *replication) logDivergence(peer replica.NodeID, err error) {
 
 // awaitsJournal reports whether something waits for journal capacity, for which the shard must poll.
 func (r *replication) awaitsJournal() bool {
-	return r.incoming.Len() > 0 && !r.awaitsSpace || r.needsOpeningRound || r.needsProbeRound ||
-		r.receiver != nil && r.receiver.awaitsCapacity()
+	return (r.incoming.Len() > 0 && !r.awaitsSpace) || r.needsOpeningRound || r.needsProbeRound ||
+		(r.receiver != nil && r.receiver.awaitsCapacity())
 }
 
 // inSteadyState reports whether no catch-up, fetch, opening round or probe is under way.
@@ -383,7 +383,7 @@ func (r *replication) afterPoll(now time.Duration) (next time.Duration) {
 		next = min(r.resendUnacked(now), r.heldAcks.deadline())
 	} else {
 		r.sendFlushed()
-		if r.awaitsSpace || r.receiver != nil && r.receiver.awaitsSpace {
+		if r.awaitsSpace || (r.receiver != nil && r.receiver.awaitsSpace) {
 			next = now + spacePollInterval
 		}
 	}

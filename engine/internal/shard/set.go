@@ -150,7 +150,7 @@ func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
 func (set Set) Queued() bool {
 	return slices.ContainsFunc(set, func(s *Shard) bool {
 		l := s.store
-		return !s.ended && !s.inbox.Empty() || !l.ended && l.store != nil && !l.inbox.Empty()
+		return (!s.ended && !s.inbox.Empty()) || (!l.ended && l.store != nil && !l.inbox.Empty())
 	})
 }
 

@@ -353,7 +353,7 @@ const pollInterval = 2 * time.Millisecond
 // mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
 	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 ||
-		s.writes.Len() > 0 || s.repl != nil && s.repl.awaitsJournal()
+		s.writes.Len() > 0 || (s.repl != nil && s.repl.awaitsJournal())
 }
 
 func (s *Shard) idle() bool {

@@ -45,7 +45,8 @@ func (d *slowDisk) add(began, ended time.Duration) {
 		d.active.Store(true)
 		return
 	}
-	if d.fastWrites++; ended-d.lastSlowEnded >= slowDiskPeriod || !d.repeated && d.fastWrites >= fastWritesToRecover {
+	d.fastWrites++
+	if ended-d.lastSlowEnded >= slowDiskPeriod || (!d.repeated && d.fastWrites >= fastWritesToRecover) {
 		d.active.Store(false)
 	}
 }

@@ -56,7 +56,7 @@ func (l *storeLoop) holdsTrims() bool {
 // resumeTrims carries out the removals that need not wait any longer.
 func (l *storeLoop) resumeTrims() {
 	waiting, deleted := l.trims.waiting, l.trims.deleted
-	if waiting == nil && deleted == nil || l.holdsTrims() {
+	if (waiting == nil && deleted == nil) || l.holdsTrims() {
 		return
 	}
 	l.trims.waiting, l.trims.deleted = nil, nil

@@ -53,7 +53,8 @@ func ReplaceSlotFile(w Waiter, pool *ring.Pool, path string, layout format.State
 func newSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateFormat, begin func(*SlotFile, *Blocking) error) (*SlotFile, error) {
 	f := &SlotFile{format: layout, path: path, Disk: w, fd: -1}
 	f.op.Done = f.onSlotWritten
-	if f.slab = pool.Get(format.StateSlots * format.StateSlotLen); f.slab == nil {
+	f.slab = pool.Get(format.StateSlots * format.StateSlotLen)
+	if f.slab == nil {
 		return nil, format.ErrNoMemory
 	}
 	io := NewBlocking(w)

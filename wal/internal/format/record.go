@@ -270,7 +270,8 @@ func PeekRecord(b []byte, r *Record) (n int) {
 	r.TimestampMs = binary.BigEndian.Uint64(b[40:])
 	r.LeaderEpoch = Epoch(binary.BigEndian.Uint32(b[48:]))
 	r.ReplFlags = b[52]
-	if r.DelayMs = 0; r.Flags&FlagDelayed != 0 {
+	r.DelayMs = 0
+	if r.Flags&FlagDelayed != 0 {
 		r.DelayMs = unpackDelay(binary.BigEndian.Uint32(b[52:]) & 0xFFFFFF)
 	}
 	r.Key = b[RecordHeaderLen : RecordHeaderLen+keyLen : RecordHeaderLen+keyLen]

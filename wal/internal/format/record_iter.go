@@ -17,7 +17,8 @@ func Records(data []byte) RecordIter { return RecordIter{data: data} }
 
 // Next decodes the next record into r, as PeekRecord does. At the end it returns false and leaves r unchanged.
 func (it *RecordIter) Next(r *Record) bool {
-	if it.start = it.end; it.end == len(it.data) {
+	it.start = it.end
+	if it.end == len(it.data) {
 		return false
 	}
 	it.end += PeekRecord(it.data[it.end:], r)

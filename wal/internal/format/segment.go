@@ -271,7 +271,7 @@ const TmpSuffix = ".tmp"
 
 // AllZero reports whether b holds only zeros. It compares b with itself shifted by one byte, which bytes.Equal
 // vectorizes.
-func AllZero(b []byte) bool { return len(b) == 0 || b[0] == 0 && bytes.Equal(b[1:], b[:len(b)-1]) }
+func AllZero(b []byte) bool { return len(b) == 0 || (b[0] == 0 && bytes.Equal(b[1:], b[:len(b)-1])) }
 
 // BlockAlign rounds n up to whole blocks.
 func BlockAlign(n int) int { return (n + ring.BlockSize - 1) &^ (ring.BlockSize - 1) }

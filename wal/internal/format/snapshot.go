@@ -50,7 +50,7 @@ type SnapshotID struct {
 
 // Less reports whether a is older than b.
 func (a SnapshotID) Less(b SnapshotID) bool {
-	return a.Position < b.Position || a.Position == b.Position && a.Epoch < b.Epoch
+	return a.Position < b.Position || (a.Position == b.Position && a.Epoch < b.Epoch)
 }
 
 // MetadataSnapshotName returns the file name of a metadata snapshot.
@@ -72,7 +72,8 @@ func ParseMetadataSnapshotName(name string) (id SnapshotID, ok bool) {
 		return id, false
 	}
 	var err error
-	if id.Position, err = strconv.ParseUint(offset, 10, 64); err != nil {
+	id.Position, err = strconv.ParseUint(offset, 10, 64)
+	if err != nil {
 		return id, false
 	}
 	e, err := strconv.ParseUint(epoch, 10, 32)

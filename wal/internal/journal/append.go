@@ -48,7 +48,7 @@ func checkRecord(s format.StreamID, rec *format.Record) error {
 		return ErrRecordTooLarge
 	}
 	if rec.Sequence == 0 || rec.Flags&^format.KnownFlags != 0 || rec.ReplFlags > format.MaxReplFlags || !validStream(s) || s.Kind == format.Replica ||
-		rec.Flags&format.FlagBatch != 0 && (s.Kind != format.Messages || !format.ValidBatch(len(rec.Key), rec.Value)) {
+		(rec.Flags&format.FlagBatch != 0 && (s.Kind != format.Messages || !format.ValidBatch(len(rec.Key), rec.Value))) {
 		panic(fmt.Sprintf("wal: append to %v of a record that can't be read back: sequence %d, flags %#x, replication flags %d",
 			s, rec.Sequence, rec.Flags, rec.ReplFlags))
 	}
@@ -82,7 +82,8 @@ func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 	if err := j.admitRound(kind, size); err != nil {
 		return err
 	}
-	if j.gathering = j.newRound(size); j.gathering == nil {
+	j.gathering = j.newRound(size)
+	if j.gathering == nil {
 		return format.ErrNoMemory
 	}
 	return nil
@@ -239,7 +240,7 @@ func (j *Journal) submit(r *Round, start bool) {
 		}
 	}
 	padded := int64(len(stored))
-	if padded > j.cur.Size-j.curOff || j.cur.retired.Load() && j.canRotate(padded) {
+	if padded > j.cur.Size-j.curOff || (j.cur.retired.Load() && j.canRotate(padded)) {
 		j.rotate(padded)
 	}
 	// Flushed lets a later recovery prove that the rounds up to it were durable; see findDurabilityProof.

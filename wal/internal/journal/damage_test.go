@@ -62,7 +62,7 @@ func wantCorrupt(t testing.TB, d *simdisk.Disk, opts JournalOptions, from format
 	if !errors.As(err, &corrupt) {
 		t.Fatalf("recovery: %v, want a CorruptionError", err)
 	}
-	if corrupt.Path != path || off >= 0 && corrupt.Offset != off || corrupt.Round != round {
+	if corrupt.Path != path || (off >= 0 && corrupt.Offset != off) || corrupt.Round != round {
 		t.Fatalf("%v\nwant %s at offset %d, round %d", err, path, off, round)
 	}
 	if !d.Equal(before) {
@@ -273,8 +273,8 @@ func TestRecoverJournal_OneMarkSlotIsEnough(t *testing.T) {
 	m := path.Join(testJournalDir, MarkName)
 	// The next mark is torn: its slot is unreadable, the other still counts.
 	newest := int64(0)
-	if b := s.d.ReadFile(m); string(b[:4]) != MarkMagic || string(b[MarkSlotLen:][:4]) == MarkMagic &&
-		binary.BigEndian.Uint64(b[16:]) < binary.BigEndian.Uint64(b[MarkSlotLen+16:]) {
+	if b := s.d.ReadFile(m); string(b[:4]) != MarkMagic || (string(b[MarkSlotLen:][:4]) == MarkMagic &&
+		binary.BigEndian.Uint64(b[16:]) < binary.BigEndian.Uint64(b[MarkSlotLen+16:])) {
 		newest = MarkSlotLen
 	}
 	d := s.d.Clone()

@@ -188,7 +188,8 @@ func (j *Journal) stepGrow(now time.Duration) time.Duration {
 		}
 		// The refused round may be larger than the configured file size.
 		size := max(j.opts.FileBytes, j.largestRefused+FileHeaderLen)
-		if g.maker = newFileMaker(&j.opts, j.lastFileNumber+1, size); g.maker == nil {
+		g.maker = newFileMaker(&j.opts, j.lastFileNumber+1, size)
+		if g.maker == nil {
 			g.retryAt = now + growRetryDelay
 			return g.retryAt
 		}

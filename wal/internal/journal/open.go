@@ -16,7 +16,8 @@ import (
 func (rc *recoverer) openMark() error {
 	m := &rc.j.mark
 	m.op.Done = rc.j.markWritten
-	if m.slab = rc.opts.Pool.Get(MarkSlots * MarkSlotLen); m.slab == nil {
+	m.slab = rc.opts.Pool.Get(MarkSlots * MarkSlotLen)
+	if m.slab == nil {
 		return format.ErrNoMemory
 	}
 	b := m.slab.Bytes()[:MarkSlots*MarkSlotLen]

@@ -170,7 +170,7 @@ func (j *Journal) Stamp(point format.LogPoint, prev format.Epoch, commit format.
 		return j.err
 	}
 	p := LogPosition{Point: point, Prev: prev, Commit: commit, Flags: flags}
-	if err := p.validate(); err != nil || !j.opts.Stamped || j.gathering != nil && j.gathering.stamped {
+	if err := p.validate(); err != nil || !j.opts.Stamped || (j.gathering != nil && j.gathering.stamped) {
 		panic(fmt.Sprintf("wal: a round can't be stamped with %+v: %v", p, err))
 	}
 	if j.gathering == nil {

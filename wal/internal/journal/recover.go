@@ -374,7 +374,8 @@ func (rc *recoverer) replayChain() (endReason error, err error) {
 			v.invalid = t.checkNext(&v.RoundHeader)
 		}
 		if v.invalid == nil && v.Split && v.Number > rc.From {
-			if v.joined, v.invalid, err = rc.runs.reassemble(&rc.j.rounds, &v); err != nil {
+			v.joined, v.invalid, err = rc.runs.reassemble(&rc.j.rounds, &v)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -548,7 +549,7 @@ func (rc *recoverer) findDurabilityProof(f *File, off int64) (*RoundHeader, erro
 		}
 		// Only the start that wrote the tail, or a later one, counts. Rounds of other starts were discarded by an
 		// earlier recovery, and their numbers refer to a history that has been replaced.
-		if v.Flushed > t.number && (v.Epoch > t.epoch || v.Epoch == t.epoch && v.Nonce == t.nonce) {
+		if v.Flushed > t.number && (v.Epoch > t.epoch || (v.Epoch == t.epoch && v.Nonce == t.nonce)) {
 			return &v.RoundHeader, nil
 		}
 		off += int64(format.BlockAlign(v.Size))

@@ -123,7 +123,8 @@ func (p *roundPool) put(r *Round) {
 	r.slab, r.buf, r.size, r.padded, r.records = nil, nil, 0, 0, 0
 	r.position, r.stamped = LogPosition{}, false
 	r.op.Buf, r.op.Err, r.journal, r.file, r.writeHead, r.writeDone = nil, nil, nil, nil, nil, false
-	if r.window = nil; r.split != nil {
+	r.window = nil
+	if r.split != nil {
 		clear(r.split.places)
 		r.split.places = r.split.places[:0]
 	}

@@ -291,7 +291,7 @@ func checkEntry(b []byte, e *format.Entry) error {
 		if err != nil {
 			return err
 		}
-		if rec.Sequence != next || rec.Flags&format.FlagBatch != 0 && e.Stream.Kind != format.Messages {
+		if rec.Sequence != next || (rec.Flags&format.FlagBatch != 0 && e.Stream.Kind != format.Messages) {
 			return errRoundEntries
 		}
 		b, next = b[n:], rec.Last()+1

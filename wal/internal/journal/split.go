@@ -180,7 +180,7 @@ func (s *splitter) windowFull(r *Round) bool {
 
 // route splits r, which gets the given number, if it has records of busy partitions.
 func (s *splitter) route(r *Round, number format.RoundNumber) {
-	if len(s.watched) == 0 && r.size < s.opts.Runs.RunBytes || !s.enabled() && s.window == nil {
+	if (len(s.watched) == 0 && r.size < s.opts.Runs.RunBytes) || (!s.enabled() && s.window == nil) {
 		return
 	}
 	if !s.enabled() || r.position.Flags&CatchupRound != 0 || r.size > maxSplitBytes {

@@ -87,7 +87,8 @@ func (r *Round) moveRuns(f *RunFile, buf []byte) {
 	clear(buf[n:])
 	w.ops = append(w.ops, ring.Op{Kind: ring.WriteSync, FD: f.fd, Off: f.End, Buf: buf, Done: r.op.Done})
 	w.pending++
-	if f.End += int64(len(buf)); mutant.Is("run-block-shared") && len(buf) > ring.BlockSize {
+	f.End += int64(len(buf))
+	if mutant.Is("run-block-shared") && len(buf) > ring.BlockSize {
 		f.End -= ring.BlockSize
 	}
 }
@@ -118,7 +119,8 @@ func (w *splitWrites) completeWrite(op *ring.Op) bool {
 	if w.err == nil {
 		w.err = op.Err
 	}
-	if w.pending--; w.pending > 0 {
+	w.pending--
+	if w.pending > 0 {
 		return false
 	}
 	w.slab.Release()
@@ -168,7 +170,7 @@ func walkStub(stub []byte, visit func(encoded []byte, run *Run)) error {
 		if moved {
 			n = entryHeaderLen + placeLen
 		}
-		if whole > maxRoundLen || n > int64(len(b)) || moved && e.Stream.Kind != format.Messages {
+		if whole > maxRoundLen || n > int64(len(b)) || (moved && e.Stream.Kind != format.Messages) {
 			return errRoundEntries
 		}
 		var run *Run
@@ -209,7 +211,8 @@ func decodeStub(b []byte, h *RoundHeader) (*Round, []Run, error) {
 		}
 		off += len(encoded)
 	})
-	if rest.Size, rest.Entries = len(r.buf), h.Entries-len(runs); err == nil {
+	rest.Size, rest.Entries = len(r.buf), h.Entries-len(runs)
+	if err == nil {
 		err = r.load(&rest)
 	}
 	if err != nil {
