@@ -4,7 +4,7 @@ import "github.com/mortarmq/mortarmq/wal/internal/diskio"
 
 // The public API that is implemented in internal/diskio. Fields and methods are documented there.
 
-// NoSpace tells whether an operation failed for lack of space, which leaves everything as it was.
+// NoSpace reports whether an operation failed for lack of disk space, in which case it can be retried.
 func NoSpace(err error) bool { return diskio.NoSpace(err) }
 
 // Disk is all that this package needs of a disk. Operations complete on the goroutine that calls Wait (or its owner's

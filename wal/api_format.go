@@ -4,17 +4,18 @@ import "github.com/mortarmq/mortarmq/wal/internal/format"
 
 // The public API that is implemented in internal/format. Fields and methods are documented there.
 
-// LogIndex numbers the rounds of a replicated log, from 1, without gaps. Unlike a RoundNumber it is the same on all nodes.
+// LogIndex numbers the rounds of a replicated log, from 1, without gaps. Unlike a RoundNumber it is the same on all
+// nodes.
 type LogIndex = format.LogIndex
 
-// LogPoint names a round of a replicated log: no two rounds with different contents have the same point, on whatever node.
-// The zero point is before the first round.
+// LogPoint names a round of a replicated log: no two rounds with different contents have the same point, on whatever
+// node. The zero point is before the first round.
 type LogPoint = format.LogPoint
 
 // Sequence numbers the records of one stream, from 1, without gaps, never going back.
 type Sequence = format.Sequence
 
-// Epoch counts leaders; a single node opens a new one at every start.
+// Epoch rises with each new leader. A standalone broker opens a new one at every start.
 type Epoch = format.Epoch
 
 // RoundNumber numbers the rounds of one journal, from 1, without gaps across files and restarts.
@@ -40,8 +41,8 @@ type StreamID = format.StreamID
 // Entry is a run of consecutive records of one stream inside a round.
 type Entry = format.Entry
 
-// CatchupState tells how far one log of a node has got in catching up. A catch-up that was interrupted begins with what the files
-// have, and must not end before Target; the rest is there for whoever wants to know.
+// CatchupState is the progress of one log's catch-up. An interrupted catch-up resumes from what the files hold, and
+// must not finish before Target. The other fields are informational.
 type CatchupState = format.CatchupState
 
 // MaxSnapshotBytes bounds the data of a snapshot.
@@ -50,8 +51,8 @@ const MaxSnapshotBytes = format.MaxSnapshotBytes
 var (
 	// ErrCorrupt is matched by every *CorruptionError.
 	ErrCorrupt = format.ErrCorrupt
-	// ErrShort means that the bytes end before the record does: the normal end of a log whose last write was torn.
-	// It is no corruption by itself; whether the missing bytes were ever durable is for the caller to judge.
+	// ErrShort means that the bytes end inside a record, as they do after a torn write. It is corruption only if the
+	// missing bytes were once durable, which the caller must decide.
 	ErrShort = format.ErrShort
 	// ErrRoundFull means that the gathering round takes no more: seal it first, then append again.
 	ErrRoundFull = format.ErrRoundFull
@@ -94,7 +95,7 @@ const (
 	FlagKey = format.FlagKey
 	// FlagTombstone marks a deletion of the key.
 	FlagTombstone = format.FlagTombstone
-	// FlagRedriven marks a message that was put back from a dead-letter topic.
+	// FlagRedriven marks a message that was redriven from a dead-letter topic.
 	FlagRedriven = format.FlagRedriven
 	// FlagControl marks a record of a partition that the broker wrote for itself. No client gets it.
 	FlagControl = format.FlagControl
@@ -134,7 +135,8 @@ func DecodeRecord(b []byte, r *Record) (n int, err error) { return format.Decode
 // a Round for one. It panics where b is no whole record.
 func PeekRecord(b []byte, r *Record) (n int) { return format.PeekRecord(b, r) }
 
-// RecordIter walks verified records that lie back to back, such as Round.Data or Chunk.Bytes. It borrows the bytes and allocates nothing.
+// RecordIter walks contiguous verified records, such as Round.Data or Chunk.Bytes. It borrows the bytes and allocates
+// nothing.
 //
 //	var rec wal.Record
 //	for it := wal.Records(data); it.Next(&rec); {
@@ -142,10 +144,10 @@ func PeekRecord(b []byte, r *Record) (n int) { return format.PeekRecord(b, r) }
 //	}
 type RecordIter = format.RecordIter
 
-// Records returns an iterator that stands before the first record of data.
+// Records returns an iterator positioned before the first record of data.
 func Records(data []byte) RecordIter { return format.Records(data) }
 
-// ReplicaState is what a node of a cluster must not forget. The zero value is that of a node that has never been in one.
+// ReplicaState is the persistent state of a cluster node. The zero value means that it has never been in a cluster.
 type ReplicaState = format.ReplicaState
 
 // MaxSegmentBytes bounds StoreOptions.SegmentMaxBytes: offsets are 32 bits wide and a segment may exceed its limit
@@ -156,9 +158,9 @@ const MaxSegmentBytes = format.MaxSegmentBytes
 type SnapshotKind = format.SnapshotKind
 
 const (
-	// SnapshotMetadata is the folded metadata log. Its position is the Sequence (mutation id) it includes.
+	// SnapshotMetadata is the state after applying the metadata log. Its position is the last Sequence applied.
 	SnapshotMetadata = format.SnapshotMetadata
-	// SnapshotCursors is the folded delivery ledger. Its position is the ledger Sequence it includes.
+	// SnapshotCursors is the state after applying the delivery ledger. Its position is the last Sequence applied.
 	SnapshotCursors = format.SnapshotCursors
 	// SnapshotDedup holds the producers' windows. Its position is the RoundNumber it includes.
 	SnapshotDedup = format.SnapshotDedup

@@ -17,7 +17,8 @@ type (
 	ImageSnapshot = image.Snapshot
 )
 
-// WriteReplicaState writes and flushes the state file of a cluster node that has never run. The caller flushes the data directory dir.
+// WriteReplicaState writes and flushes the state file of a cluster node that has never run. The caller flushes the data
+// directory dir.
 func WriteReplicaState(dir string, state ReplicaState) error {
 	return image.WriteReplicaState(dir, state)
 }

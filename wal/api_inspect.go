@@ -39,7 +39,7 @@ type CheckpointFound = inspect.CheckpointFound
 // TableFound is one slot of a journal's checkpoint table (MMCK).
 type TableFound = inspect.TableFound
 
-// TableBegin says with which record a partition begins that began anew.
+// TableBegin is the first sequence of a partition that was trimmed or reset.
 type TableBegin = inspect.TableBegin
 
 // TableRow is how far one log file is durable.
@@ -48,7 +48,7 @@ type TableRow = inspect.TableRow
 // MarkFound is one slot of a journal's mark (MMJM): the journal was durable up to that round.
 type MarkFound = inspect.MarkFound
 
-// ReplicaFound is one slot of the state of a node of a cluster (MMRS).
+// ReplicaFound is one slot of the state of a cluster node (MMRS).
 type ReplicaFound = inspect.ReplicaFound
 
 // CatchupFound is one slot of the progress of a catch-up (MMCUP).
@@ -66,9 +66,9 @@ const MaxInspectSnapshot = inspect.MaxInspectSnapshot
 // ErrUnknownFormat is the cause of the Damage where neither a file's name nor its content is one of this package's.
 var ErrUnknownFormat = inspect.ErrUnknownFormat
 
-// Inspect reads one file of a data directory, tells visit what is in it and what is wrong with it, and goes on behind
-// damage where that is possible. The file is only read, never held in memory whole, and may be in use by a broker: then
-// its end may look torn. Errors are those of visit, which end the inspection, and of reading; damage is a Finding.
+// Inspect reads one file of a data directory and passes its contents and damage to visit, continuing after damage if it
+// can. It never changes the file or loads it whole. The file may be in use by a broker, and its end may then look torn.
+// It returns read errors and the first error of visit; damage is a Finding.
 func Inspect(path string, visit func(Finding) error) error { return inspect.Inspect(path, visit) }
 
 // InspectReader is Inspect for size bytes of r. path is used in errors, and where it looks like the path of a file in a
@@ -91,5 +91,6 @@ type RoundFound = inspect.RoundFound
 // RunFound is an entry of a round whose records lie in a run file.
 type RunFound = inspect.RunFound
 
-// UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have overwritten.
+// UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have
+// overwritten.
 type UnusedFound = inspect.UnusedFound

@@ -27,7 +27,7 @@ const (
 	MaxRoundsInFlight = journal.MaxRoundsInFlight
 )
 
-// Never is the time that a state machine's Step returns when nothing but a completion or a call will give it work.
+// Never is returned by a Step method that needs no timer: only a completion or a call can give it work.
 const Never = journal.Never
 
 // ErrRecordTooLarge means that a record fits no round of any journal: its key or value is beyond the format's limits.
@@ -51,12 +51,11 @@ type Append = journal.Append
 type RoundFlags = journal.RoundFlags
 
 const (
-	// OpeningRound is the first one of an epoch in its log: with it what earlier epochs have left commits.
+	// OpeningRound is the first round of an epoch. Committing it also commits the rounds left from earlier epochs.
 	OpeningRound = journal.OpeningRound
-	// CatchupRound holds records that the leader had committed before, and that this node fetched in bulk. Its commit index
-	// is what this node knew committed of its own log; what it had pending behind that is given up. With index 0 the round is
-	// not part of the log. The last round of a catch-up has the point up to which the catch-up brought everything; the log
-	// goes on behind that. There is no epoch before either: Prev is 0.
+	// CatchupRound holds committed records that this node fetched in bulk. Its commit index is the node's own, and the
+	// pending rounds after that are discarded. With index 0 the round is not part of the log. The last round of a
+	// catch-up has the point that the catch-up reached, after which the log continues. Prev is 0 in both cases.
 	CatchupRound = journal.CatchupRound
 )
 

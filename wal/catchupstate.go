@@ -17,9 +17,9 @@ type CatchupFile struct {
 	state CatchupState
 }
 
-// OpenCatchupFile opens the file of a journal in the data directory dir, or makes it where it is missing; the journal's
-// directory must be there. A damaged one is made anew, for a state that is to be saved in its place: whoever opens it knows from
-// ReadCatchupState what was lost. pool provides 8 KiB until it is closed or removed.
+// OpenCatchupFile opens or creates a journal's catch-up state in the data directory dir. The journal's directory must
+// exist. A corrupt file is replaced, so call ReadCatchupState first to learn of the loss, and then save a new state.
+// The file holds 8 KiB of pool until it is closed.
 func OpenCatchupFile(w Waiter, pool *ring.Pool, dir string, journal int) (*CatchupFile, error) {
 	path := filepath.Join(format.JournalPath(dir, journal), format.CatchupFile)
 	c, err := openCatchupFile(w, pool, path, diskio.OpenSlotFile)
@@ -78,8 +78,9 @@ func RemoveCatchupFile(w Waiter, dir string, journal int) error {
 	return err
 }
 
-// ReadCatchupState reads the progress of a journal's catch-up that was interrupted; found is false where there is none. One that is
-// damaged is a *CorruptionError, and stays: how far the log had got before it gave rounds up, which others may count on, isn't known.
+// ReadCatchupState returns the progress of an interrupted catch-up; found is false if there is none. A corrupt file
+// yields a *CorruptionError and is left in place: it is then unknown how far the log had reached before it discarded
+// rounds that other nodes may rely on.
 func ReadCatchupState(w Waiter, pool *ring.Pool, dir string, journal int) (s CatchupState, found bool, err error) {
 	path := filepath.Join(format.JournalPath(dir, journal), format.CatchupFile)
 	if _, err := diskio.NewBlocking(w).Run(ring.Op{Kind: ring.Stat, Path: path}); err != nil {

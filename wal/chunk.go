@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// ReadRequest asks a Store for records that are in a partition's segments. Its owner allocates it, fills in the first
-// part, hands it to Store.Read and gets it back, with the results, in Done; in between it belongs to the store.
+// ReadRequest asks a Store for records in a partition's segments. The caller allocates it, fills in the fields up to
+// Tag and passes it to Store.Read. It belongs to the store until Done is called with the results.
 type ReadRequest struct {
 	Stream StreamID
 	// From is the first sequence wanted; below the oldest retained record the chunk starts at that one. Ignored with
@@ -16,14 +16,14 @@ type ReadRequest struct {
 	// MaxBytes bounds the chunk, except that one record larger than it is returned whole. 0 means DefaultReadBytes,
 	// more than MaxReadBytes means MaxReadBytes.
 	MaxBytes int
-	// DiskBytes, where it is more, stands for MaxBytes where the records are not in the page cache: a larger read makes better
-	// use of a disk, a smaller one is still in the processor's caches when its bytes are looked at.
+	// DiskBytes, if larger, replaces MaxBytes for records that are not in the page cache. Large reads suit the disk,
+	// while small ones stay in the CPU caches.
 	DiskBytes int
-	// After, if it is set, is the chunk that ends just before From. What was read behind its records already is not read again, and nobody
-	// has to look for From. The caller holds a reference until Done.
+	// After, if set, is the chunk that ends just before From. It saves the index lookup, and bytes that were read
+	// beyond its records are reused. The caller holds a reference until Done.
 	After *Chunk
-	// Salvage reads a quarantined partition, too, as far as it is whole, for a node that has what is read from nowhere else. Bits that have
-	// flipped, one a record, are flipped back where the sum of the 64 KiB proves it; without one such a record is only passed over.
+	// Salvage reads the intact records of a quarantined partition, for a node that has no other source. One flipped bit
+	// in a record is corrected if the 64 KiB block checksum confirms it; otherwise such a record can only be skipped.
 	Salvage bool
 	// Nested says that the values of the partition are encoded records; see Chunk.Embedded. If it is quarantined, the
 	// result is the record From alone, provided that it is intact. Block checksums are not used then, so the caller
@@ -47,16 +47,17 @@ type ReadRequest struct {
 	// Tag is the owner's and left alone by the store.
 	Tag uint64
 
-	// Chunk is the result; the owner of the request owns its one reference. nil without an error means that the segments
-	// hold no such record (yet): what is newer is in memory, see Store.OnWritten.
+	// Chunk is the result; the owner of the request owns its one reference. nil without an error means that the
+	// segments hold no such record (yet): what is newer is in memory, see Store.OnWritten.
 	Chunk *Chunk
 	// File, if set, is the result and Chunk is nil. Without Heads it has at most MaxBytes. The owner of the request
 	// releases it.
 	File *FileRange
-	// Oldest is the oldest record that the partition has, or will have; 0 where the store knows nothing of it. Those before are gone for good.
+	// Oldest is the partition's first sequence, or 0 if the store does not know it. Earlier records are gone.
 	Oldest Sequence
-	// Err is a *CorruptionError where the partition is quarantined (and then stays so), or with Salvage where a record asked for is damaged;
-	// ErrNoMemory where the buffer pool is at its limit (ask again later), a *FailedError where the store has failed, or the disk's error.
+	// Err is a *CorruptionError where the partition is quarantined (and then stays so), or with Salvage where a record
+	// asked for is damaged; ErrNoMemory where the buffer pool is at its limit (ask again later), a *FailedError where
+	// the store has failed, or the disk's error.
 	Err error
 
 	next *ReadRequest
@@ -85,8 +86,8 @@ type Chunk struct {
 	// control is set if some record has FlagControl.
 	control bool
 
-	// The records end in seg at the offset next, and rest are the bytes from there up to the end of a block, if they are in slab. For the
-	// store's goroutine.
+	// The records end at the offset next in seg. rest holds the bytes from there to the end of a block, if slab has
+	// them. Only the store's goroutine uses these fields.
 	seg  *segment
 	next int64
 	rest []byte

@@ -11,9 +11,9 @@ func ChunkOf(stream StreamID, record []byte) *Chunk {
 	return &Chunk{Stream: stream, First: r.Sequence, Count: int(r.Last()-r.Sequence) + 1, data: record}
 }
 
-// Embedded returns the records that are encoded back to back in the value of the chunk's first record, from the first one that reaches from. It
-// returns nil if there is none. Their sequences ascend but may have gaps, which Count includes. The result takes over the caller's
-// reference, unless it is nil.
+// Embedded returns the records that are encoded back to back in the value of the chunk's first record, from the first
+// one that reaches from. It returns nil if there is none. Their sequences ascend but may have gaps, which Count
+// includes. The result takes over the caller's reference, unless it is nil.
 func (c *Chunk) Embedded(from Sequence) (*Chunk, error) {
 	var r Record
 	PeekRecord(c.data, &r)

@@ -1,9 +1,9 @@
-// Package wal keeps records on disk: a commit journal, where they become durable, and behind it the files where they stay
-// (segments of partitions, the delivery ledger, the metadata log), with recovery over both. It holds any log; what the
-// records mean is not its business. It starts no goroutine and reads no clock: the disk is an interface that operations
-// are submitted to, and everything that happens beside the commits is a state machine that its owner steps.
+// Package wal stores a shard's records. They become durable in the journal, a write-ahead log, and are later written
+// back to the files of their streams: partition segments, the delivery ledger and the metadata log. Open recovers both.
+// The package does not interpret records, starts no goroutine and reads no clock: I/O is submitted to a Disk, and
+// background work is a state machine that the owner steps.
 //
-// This package holds the Store and recovery. The layers below it, whose public parts the api_*.go files expose, are:
+// This package holds the Store and recovery. The api_*.go files expose the public parts of the layers below it:
 //
 //	internal/format   ids, errors, file names and codecs; no I/O
 //	internal/diskio   the Disk interface, blocking I/O, two-slot files
@@ -12,10 +12,10 @@
 //
 // # The journal
 //
-// A journal belongs to one shard and takes the records of all its streams. Records are gathered into a round, and a round
-// goes to the device as one write that is durable when it completes, however many streams it touches. The journal's files
-// are made ahead, allocated and written with zeros, so that a round's write changes nothing but data blocks, and are used
-// again when the rounds in them have moved on. All integers are big-endian. A file, journal-<number>.mmj:
+// A journal belongs to one shard and takes the records of all its streams. Records are batched into a round, which is
+// one write that is durable when it completes. Journal files are allocated and zeroed in advance, so that this write
+// changes only data blocks. A file is recycled once a durable checkpoint covers its rounds, unless it holds the newest
+// durable round. All integers are big-endian. A file, journal-<number>.mmj:
 //
 //	 0                4096
 //	+----------------+---------+-------+---------+--------------------+
@@ -50,20 +50,17 @@
 //	64  u64 newest round known committed then
 //	72  u64 xxhash64 of bytes 0 to 72 with the file's key in the checksum's field
 //
-// Rounds are numbered from 1 (from 2 in a journal that begins anew beside files of an earlier one) without gaps, across
-// files and restarts, and each carries the checksum of the one before: that chain, not the position, says what belongs to
-// the journal. A START round has no entries; each start of the process writes one before anything else, with an epoch and
-// a random number of its own, and it names what it follows by its number and the checksum before. The file's key is known
-// to nobody who sends values, so that no value can hold bytes that pass for a round.
+// Rounds are numbered without gaps across files and restarts, from 1, or from 2 if the journal replaces a lost one.
+// Each carries the checksum of its predecessor. Recycled files hold stale rounds, so only this chain says what belongs
+// to the journal. Each start of the process first writes a START round, which has no entries, a new epoch and a new
+// random number. Checksums include the file's secret key, so that a producer cannot craft a value that passes for a
+// round.
 //
-// A split round has some of its records in run files, run-<number>.mmr, and only their places here; see
-// internal/journal/split_format.go and docs/internals/write-once.md.
+// A split round has some of its records in run files, run-<number>.mmr, and holds only their locations; see
+// docs/internals/write-once.md.
 //
-// A START round after a tail that was cut takes the number of the first round that was cut; what lies behind it on the
-// disk neither chains to it nor carries its random number.
-//
-// The mark file, mark, says how far the journal was durable when it last fell quiet. It has two slots of 4096 bytes, which
-// are written in turn, the generation's lowest bit choosing:
+// The mark file, mark, records the newest durable round whenever the journal becomes idle. It has two slots of 4096
+// bytes, which are written alternately, chosen by the lowest bit of the generation:
 //
 //	 0  "MMJM"                               24  u64 newest durable round
 //	 4  u8 format version 1; u8 0            32  u64 its checksum
@@ -71,39 +68,58 @@
 //	 8  u32 leader epoch; u32 0              48  u64 0
 //	16  u64 generation                       56  u64 xxhash64 of bytes 0 to 56
 //
-// # What recovery takes for granted
+// # Torn tail or corruption
 //
-// A round that was acknowledged is on the device, whole. Where the chain ends is the end of the journal unless something
-// says that the next round was durable once: the mark, the header of a later round of this start or a later one, or the
-// checkpoint table of the files behind the journal. Then it is corruption, nothing is cut, and the start is refused. A
-// file is written again only when its rounds are known to be superfluous by a table that is durable itself, and never the
-// file with the newest durable round.
+// Open reads the checkpoint table and calls journal.Recover, which follows the chain to the first round that is
+// missing, fails its checksum or does not continue its predecessor. The bytes there cannot show why: a write that a
+// crash interrupted looks like a durable round that was damaged later. The first was never acknowledged as durable and
+// can be dropped, but dropping the second would lose data. Recovery therefore looks elsewhere for proof that the round
+// was once durable:
 //
-// # The journal of a node of a cluster
+//   - The checkpoint table, or the record of removed run files, covers it.
+//   - The mark names it or a later round.
+//   - An intact later round names it or a later one as durable, at offset 56 of its header. That the later round exists
+//     proves nothing, because writes in flight may complete in any order. Nor do rounds of an earlier epoch, which an
+//     earlier recovery has already cut.
 //
-// There a journal is a replicated log. Rounds, numbers and chain are the node's own, as above, but every round ends with a
-// position record: its point in the log (index, and the epoch of its leader) and how far the log was committed. A follower
-// writes a leader's rounds byte for byte into rounds of its own. What a later leader replaces stays in the journal: a round
-// with index i takes the place of those from i on that were written before it. Only what is known to be committed goes to
-// the files below and to recovery's Handler; the rest is returned as pending, see gate. Where the end of the journal is
-// missing that once was durable, such a node may start without it, once it is on record that its end is suspect.
+// Without proof it is a torn tail. The START round takes the number of the first dropped round, and what remains after
+// it on the disk neither chains to it nor has its random number. Recovery.Torn describes what was cut. This leaves one
+// blind spot: damage to the newest rounds passes for a torn tail if the crash came before the mark or another round
+// recorded them as durable.
 //
-// # The files behind the journal
+// With proof it is corruption, as is a missing run file. Nothing is cut, and Open returns a *CorruptionError. Only a
+// cluster node may continue after its last intact round, once OpenOptions.Suspect has durably recorded that it may have
+// lost data. Its peers then supply the rest.
 //
-// A Store takes committed rounds and moves their records to files, so that the journal can be trimmed:
+// The other files follow the same rule, with the checkpoint as the proof. Bytes after a file's checkpoint may be torn,
+// so they are truncated and rewritten from the journal (writeback.truncateActive). Damage before it is corruption: it
+// quarantines a partition or the metadata, and fails Open for the ledger. Without a checkpoint the files are scanned,
+// and recoverer.cutTornEnds decides whether an incomplete last record may be cut.
+//
+// # The journal of a cluster node
+//
+// In a cluster the journal holds a replicated log. Round numbers and the chain remain local, but each round ends with a
+// position record: its index in the log, its leader's epoch and the commit index. A follower copies the leader's
+// entries unchanged into rounds of its own. Truncation is logical: a round with index i supersedes the earlier rounds
+// from i on, which stay on the disk. Recovery applies only the rounds known to be committed, and returns the rest as
+// Recovery.Pending; see commitFilter.
+//
+// # The store's files
+//
+// A Store writes committed rounds back to these files, so that the journal can be trimmed:
 //
 //	<data>/
 //	  journal/<id>/partitions.mmck            MMCK, how far every file is durable       checkpoint.go
 //	               dedup.mmdd                 MMDD, the producers' windows              checkpoint.go
 //	               catchup.mmcup              MMCUP, how far a catch-up has got         catchupstate.go
-//	  replica.mmrs                            MMRS, what a node of a cluster promised   replicastate.go
+//	  replica.mmrs                            MMRS, a cluster node's promises           replicastate.go
 //	  topics/<topic>/<partition>/
 //	               <sequence>.mqs             MMQS, a segment; records from <sequence>  segment.go
 //	               <sequence>.mqi             MMIX, its index and block sums            index.go
 //	               <sequence>.mqk             MMKX, its keys and message ids            keyindex.go
 //	               checkpoint.mqc             MMQC, a lower bound of the table's row    checkpoint.go
 //	               quarantine-<time>.json     why the partition isn't served            quarantine.go
-//	  topics/.deleted-<topic>-<journal>-<n>   a deleted topic on its way out            store_drop.go
+//	  topics/.deleted-<topic>-<journal>-<n>   a topic that is being deleted             store_drop.go
 //	  ledger/<id>/ delivery.mql               MMLQ, the newest ledger file              segment.go
 //	               delivery-<sequence>.mql    MMLQ, the ones before it
 //	               cursor.mqc                 MMCU, what replaces the ledger's start    checkpoint.go
@@ -111,12 +127,13 @@
 //	               mmms-<position>-<epoch>.bin  MMMS, what replaces its start           checkpoint.go
 //	               quarantine/<time>/         metadata that can't be trusted            open_logs.go
 //
-// The formats are drawn in the files named, those with a magic in internal/format.
-// Three kinds of statement hold them together. The table says up to which
-// record and offset each file is durable, and from which round on the journal is needed; it is written when the files and
-// their directory entries are flushed, and the journal is trimmed when it is. So a record is always in a file below the
-// table's offset or in a round above the table's, or in both, and whatever a file holds behind that offset, and whatever
-// file the table doesn't name, is worth nothing after a crash: it is cut, or written again, from the journal. Snapshots
-// say up to which record a log is superfluous; they are complete under their name or not there. Indexes, and the
-// partitions' own checkpoints, say nothing that couldn't be found out otherwise.
+// The last column names the source file that describes each; those with a magic number are in internal/format.
+//
+// The checkpoint table records the sequence and offset up to which each file is durable, and the round after which the
+// journal is still needed. It is written only after the files and their directories are flushed, and the journal is
+// trimmed only after the table is durable. Every record is therefore in a file before the table's offset, in a round
+// after the table's round, or both. After a crash, anything else in the files is discarded or rewritten.
+//
+// A snapshot replaces a log up to a position, and is renamed into place only when complete. Indexes and the partitions'
+// own checkpoint files are redundant.
 package wal

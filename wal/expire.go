@@ -9,31 +9,33 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Expiry asks how much of a topic's partitions is too old, or too much. It belongs to the store until Done is called.
+// Expiry asks which records of a topic exceed its retention limits. It belongs to the store until Done is called.
 type Expiry struct {
 	Topic uint16
-	// BeforeMs: what was stored before that may go. 0: age doesn't matter.
+	// BeforeMs is the time before which records have expired. 0 means no age limit.
 	BeforeMs uint64
-	// Bytes are kept of each partition, in files. 0: size doesn't matter.
+	// Bytes is how much of each partition's files is kept. 0 means no size limit.
 	Bytes int64
-	// RollMs: a partition's newest segment that began before that is followed by another one, lest it is kept for records that come
-	// now and then. 0: never.
+	// RollMs, unless 0, rolls an active segment created before that time, so that occasional new records do not keep
+	// old ones from expiring.
 	RollMs uint64
-	// Needed are, by partition, the records from which on it has to stay; 0: none has to. It is read only.
+	// Needed holds, by partition, the first sequence that must be kept, or 0. The store does not modify it.
 	Needed []Sequence
-	// NowMs is the current time on the clock of BeforeMs. If it is set, age follows the records' timestamps, and a partition may begin inside
-	// a segment. If it is 0, age follows only the times at which this store created its segments.
+	// NowMs is the current time on the clock of BeforeMs. If it is set, age follows the records' timestamps, and a
+	// partition may begin inside a segment. If it is 0, age follows only the times at which this store created its
+	// segments.
 	NowMs uint64
-	// KeepDelayed counts a delayed record's age from its due time, and exempts it from Bytes until NowMs has passed that time. The record
-	// holds back its whole segment and all later ones.
+	// KeepDelayed counts a delayed record's age from its due time, and exempts it from Bytes until NowMs has passed
+	// that time. The record holds back its whole segment and all later ones.
 	KeepDelayed bool
-	// CopyAfterMs, unless 0, limits for how long that is: a segment that would be held back for longer is found like any other and listed in
-	// Delayed, and the caller keeps its delayed records elsewhere. Under the age limit it is at least an eighth of the retention time.
+	// CopyAfterMs, unless 0, limits for how long that is: a segment that would be held back for longer is found like
+	// any other and listed in Delayed, and the caller keeps its delayed records elsewhere. Under the age limit it is at
+	// least an eighth of the retention time.
 	CopyAfterMs uint64
 	// Done is called on the store's goroutine, possibly at once.
 	Done func(*Expiry)
 
-	// Found are the partitions of this store whose beginning can go.
+	// Found lists the partitions that can be trimmed, with their new first sequences.
 	Found []Beginning
 	// Held are the segments that exceed the limits and stay only because of Needed, by partition and then oldest first.
 	Held []HeldSegment
@@ -61,14 +63,14 @@ type HeldSegment struct {
 	Bytes int64
 }
 
-// Beginning says with which record a partition is to begin.
+// Beginning is the sequence to which a partition can be trimmed.
 type Beginning struct {
 	Partition uint16
 	First     Sequence
 }
 
-// expiry is an Expiry under way: one partition after the other.
-type expiry struct {
+// expiryTask is an Expiry in progress. It handles one partition at a time.
+type expiryTask struct {
 	s     *Store
 	req   *Expiry
 	parts []*stream
@@ -81,33 +83,33 @@ type expiry struct {
 // Expire answers req.
 func (s *Store) Expire(req *Expiry) {
 	req.Found, req.Held, req.Delayed = nil, nil, nil
-	e := &expiry{s: s, req: req}
+	e := &expiryTask{s: s, req: req}
 	if int(req.Topic) < len(s.streams.messages) {
 		e.parts = slices.DeleteFunc(slices.Clone(s.streams.messages[req.Topic]), func(st *stream) bool { return st == nil })
 	}
 	e.step()
 }
 
-// step goes on until something has to be read.
-func (e *expiry) step() {
+// step evaluates partitions until one needs a read, or calls Done after the last one.
+func (e *expiryTask) step() {
 	for ; len(e.parts) > 0; e.parts = e.parts[1:] {
 		st := e.parts[0]
-		if e.s.err != nil || st.dropped || st.restarting || st.bad != nil || len(st.segs) == 0 { // what is damaged is left alone
+		if e.s.err != nil || st.dropped || st.resetting || st.quarantineErr != nil || len(st.segs) == 0 { // what is damaged is left alone
 			continue
 		}
-		if seg := e.unknown(st); seg != nil {
-			e.learn(seg)
+		if seg := e.segmentToInspect(st); seg != nil {
+			e.readSizeAndAge(seg)
 			return
 		}
-		if !e.look(st) {
+		if !e.evaluate(st) {
 			return
 		}
 	}
 	e.req.Done(e.req)
 }
 
-// unknown returns a segment whose size or age matters and isn't known yet, nil if there is none.
-func (e *expiry) unknown(st *stream) *segment {
+// segmentToInspect returns a segment whose size or age matters and isn't known yet, nil if there is none.
+func (e *expiryTask) segmentToInspect(st *stream) *segment {
 	for i, seg := range st.segs {
 		if e.req.Bytes > 0 && seg != st.active && seg.end == 0 {
 			return seg
@@ -128,8 +130,8 @@ func (e *expiry) unknown(st *stream) *segment {
 	return nil
 }
 
-// learn reads how long a segment is and when it was begun, and goes on; where that fails, with the next partition.
-func (e *expiry) learn(seg *segment) {
+// readSizeAndAge reads a segment's size and creation time and resumes the task. A failure skips the partition.
+func (e *expiryTask) readSizeAndAge(seg *segment) {
 	s := e.s
 	failed := func() {
 		e.parts = e.parts[1:]
@@ -137,10 +139,10 @@ func (e *expiry) learn(seg *segment) {
 	}
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
-			failed() // who reads the segment will say so
+			failed() // the next read of the segment reports it
 			return
 		}
-		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
+		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
 			size, slab := op.Size, s.readMemory(format.SegmentHeaderLen)
 			if op.Err != nil || slab == nil || size < format.SegmentHeaderLen {
 				if slab != nil {
@@ -150,7 +152,7 @@ func (e *expiry) learn(seg *segment) {
 				failed()
 				return
 			}
-			s.do(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:format.SegmentHeaderLen]}, func(op *ring.Op) {
+			s.submit(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:format.SegmentHeaderLen]}, func(op *ring.Op) {
 				err := op.Err
 				if err == nil {
 					err = checkHeader(seg, op.Buf[:op.N])
@@ -170,8 +172,9 @@ func (e *expiry) learn(seg *segment) {
 	})
 }
 
-// look adds a partition's new beginning to the result. It returns false if it has started a read, after which it is called again.
-func (e *expiry) look(st *stream) bool {
+// evaluate adds a partition's new beginning to the result. It returns false if it has started a read, after which it is
+// called again.
+func (e *expiryTask) evaluate(st *stream) bool {
 	if e.boundaryStale(st) && e.mayRead(st) {
 		e.findBoundary(st)
 		return false
@@ -187,11 +190,11 @@ func (e *expiry) look(st *stream) bool {
 	}
 	held, unsized := st.segmentsBetween(first, limit)
 	if unsized != nil {
-		e.learn(unsized)
+		e.readSizeAndAge(unsized)
 		return false
 	}
 	if e.req.KeepDelayed {
-		if from, ok := st.ages.unscanned(max(st.segs[0].base, e.s.trims.firsts[st.id]), first); ok {
+		if from, ok := st.ages.unscanned(max(st.segs[0].base, e.s.trims.trimPoints[st.id]), first); ok {
 			if e.mayRead(st) {
 				e.scanDelays(st, from)
 				return false
@@ -204,21 +207,21 @@ func (e *expiry) look(st *stream) bool {
 		e.req.Found = append(e.req.Found, Beginning{Partition: st.id.Partition, First: first})
 		e.listDelayed(st, first, bySize)
 	}
-	if a := st.active; a != nil && a.createdMs != 0 && a.createdMs < e.req.RollMs && st.wnext > a.base {
-		st.rolls = true
+	if a := st.active; a != nil && a.createdMs != 0 && a.createdMs < e.req.RollMs && st.writeNext > a.base {
+		st.rollPending = true
 	}
 	return true
 }
 
 // ageLimit returns the first record that is not known to be older than BeforeMs.
-func (e *expiry) ageLimit(st *stream) Sequence {
+func (e *expiryTask) ageLimit(st *stream) Sequence {
 	expired := func(ms uint64) bool { return ms != 0 && ms < e.req.BeforeMs }
 	// A segment's records are no younger than the creation of the next segment.
 	last, old := len(st.segs)-1, 0
 	for old < last && expired(st.segs[old+1].createdMs) {
 		old++
 	}
-	if old == last && st.wnext == st.next && expired(st.lastMs) {
+	if old == last && st.writeNext == st.next && expired(st.lastMs) {
 		return st.next
 	}
 	if b := st.ages.boundary; b.cutoffMs <= e.req.BeforeMs {
@@ -228,7 +231,7 @@ func (e *expiry) ageLimit(st *stream) Sequence {
 }
 
 // sizeLimit returns the first record of the newest segments that together hold at least Bytes.
-func (e *expiry) sizeLimit(st *stream) Sequence {
+func (e *expiryTask) sizeLimit(st *stream) Sequence {
 	if e.req.Bytes <= 0 {
 		return st.segs[0].base
 	}
@@ -240,10 +243,11 @@ func (e *expiry) sizeLimit(st *stream) Sequence {
 	return st.segs[n].base
 }
 
-// delayLimit lowers first to the oldest segment that a delayed record is known to hold back. Segments before bySize exceed the size limit
-// and are kept until the record is due. The others are kept until the due time is itself older than BeforeMs.
-func (e *expiry) delayLimit(st *stream, first, bySize Sequence) Sequence {
-	for _, seg := range st.segs[max(st.segmentOf(e.s.trims.firsts[st.id]), 0):] {
+// delayLimit lowers first to the oldest segment that a delayed record is known to hold back. Segments before bySize
+// exceed the size limit and are kept until the record is due. The others are kept until the due time is itself older
+// than BeforeMs.
+func (e *expiryTask) delayLimit(st *stream, first, bySize Sequence) Sequence {
+	for _, seg := range st.segs[max(st.segmentOf(e.s.trims.trimPoints[st.id]), 0):] {
 		if seg.base >= first {
 			break
 		}
@@ -261,16 +265,17 @@ func (e *expiry) delayLimit(st *stream, first, bySize Sequence) Sequence {
 	return first
 }
 
-// cutoff returns the due time before which the records of a segment have expired, and for how long later ones may hold it back.
-func (e *expiry) cutoff(seg *segment, bySize Sequence) (cutoffMs, patienceMs uint64) {
+// cutoff returns the due time before which the records of a segment have expired, and for how long later ones may hold
+// it back.
+func (e *expiryTask) cutoff(seg *segment, bySize Sequence) (cutoffMs, patienceMs uint64) {
 	if seg.base < bySize {
 		return e.req.NowMs, e.req.CopyAfterMs
 	}
-	return e.req.BeforeMs, max(e.req.CopyAfterMs, (e.req.NowMs-e.req.BeforeMs)/boundaryShare)
+	return e.req.BeforeMs, max(e.req.CopyAfterMs, (e.req.NowMs-e.req.BeforeMs)/retentionDivisor)
 }
 
 // listDelayed adds the segments with delayed records before first to the result.
-func (e *expiry) listDelayed(st *stream, first, bySize Sequence) {
+func (e *expiryTask) listDelayed(st *stream, first, bySize Sequence) {
 	if !e.req.KeepDelayed || e.req.CopyAfterMs == 0 {
 		return
 	}
@@ -285,7 +290,8 @@ func (e *expiry) listDelayed(st *stream, first, bySize Sequence) {
 	}
 }
 
-// segmentsBetween lists the segments that lie wholly in [from, to), or returns one of them whose size has yet to be read.
+// segmentsBetween lists the segments that lie wholly in [from, to), or returns one of them whose size has yet to be
+// read.
 func (st *stream) segmentsBetween(from, to Sequence) (list []HeldSegment, unsized *segment) {
 	for i, seg := range st.segs {
 		h := HeldSegment{Partition: st.id.Partition, Next: st.next, Bytes: seg.end}

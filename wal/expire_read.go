@@ -8,25 +8,29 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Retention needs two facts that only the records hold, so it reads them as a consumer would:
+// Retention needs two facts that only the records hold, so it reads them as a consumer would.
 //
-//   - Where the expired records end. A segment's creation time is only an upper bound on earlier timestamps: a node that catches up
-//     writes old and new records into the same new segment.
-//   - When delayed records are due. Writeback tracks this in memory. Records written before this process started are read once, when
-//     they are about to be removed.
+// The first is where the expired records end. A segment's creation time is only an upper bound on earlier timestamps: a
+// node that catches up writes old and new records into the same new segment.
+//
+// The second is when delayed records are due. Writeback tracks this in memory. Records written before this process
+// started are read once, when they are about to be removed.
 
 const (
-	// A partition's age boundary is looked up again after 1/boundaryShare of the retention time, or after boundaryMaxMs if that is sooner.
-	boundaryShare = 8
-	boundaryMaxMs = 5 * 60 * 1000
-	// expiryReadTime limits how long one Expiry reads. It then reports what it has checked, so that a large backlog frees space in steps.
+	// A partition's age boundary is looked up again after 1/retentionDivisor of the retention time, or after
+	// boundaryMaxMs if that is sooner.
+	retentionDivisor = 8
+	boundaryMaxMs    = 5 * 60 * 1000
+	// expiryReadTime limits how long one Expiry reads. It then reports what it has checked, so that a large backlog
+	// frees space in steps.
 	expiryReadTime = 20 * time.Second
 )
 
 // recordAges is what retention has learned about a partition's records. It is never stored.
 type recordAges struct {
 	boundary ageBoundary
-	// segment.dueMs covers the records before scannedTo and those from writtenFrom on. writtenFrom is 0 until this process writes one.
+	// segment.dueMs covers the records before scannedTo and those from writtenFrom on. writtenFrom is 0 until this
+	// process writes one.
 	scannedTo, writtenFrom Sequence
 	// reported is the base of the last segment that was logged as held back by a delay.
 	reported Sequence
@@ -47,7 +51,7 @@ func (a *recordAges) unscanned(from, to Sequence) (Sequence, bool) {
 }
 
 // boundaryStale reports whether the partition's age boundary should be looked up.
-func (e *expiry) boundaryStale(st *stream) bool {
+func (e *expiryTask) boundaryStale(st *stream) bool {
 	b, cutoffMs := st.ages.boundary, e.req.BeforeMs
 	switch {
 	case cutoffMs == 0 || e.req.NowMs < cutoffMs:
@@ -55,11 +59,11 @@ func (e *expiry) boundaryStale(st *stream) bool {
 	case b.cutoffMs == 0 || cutoffMs < b.cutoffMs: // the retention time was raised, or the clock set back
 		return true
 	}
-	return cutoffMs > b.firstMs && cutoffMs-b.cutoffMs > min((e.req.NowMs-cutoffMs)/boundaryShare, boundaryMaxMs)
+	return cutoffMs > b.firstMs && cutoffMs-b.cutoffMs > min((e.req.NowMs-cutoffMs)/retentionDivisor, boundaryMaxMs)
 }
 
 // findBoundary looks up the first record that has not expired. Timestamps never decrease within a partition.
-func (e *expiry) findBoundary(st *stream) {
+func (e *expiryTask) findBoundary(st *stream) {
 	b := ageBoundary{cutoffMs: e.req.BeforeMs, first: st.readNext}
 	e.read(st, &ReadRequest{ByTime: true, TimeMs: b.cutoffMs, MaxBytes: 1}, func(c *Chunk) {
 		if c != nil {
@@ -72,7 +76,7 @@ func (e *expiry) findBoundary(st *stream) {
 }
 
 // scanDelays reads one chunk and adds its due times to its segment.
-func (e *expiry) scanDelays(st *stream, from Sequence) {
+func (e *expiryTask) scanDelays(st *stream, from Sequence) {
 	e.read(st, &ReadRequest{From: from, MaxBytes: MaxReadBytes}, func(c *Chunk) {
 		if c == nil {
 			e.unreadable = st
@@ -86,14 +90,15 @@ func (e *expiry) scanDelays(st *stream, from Sequence) {
 	})
 }
 
-// mayRead reports whether the Expiry may start another read. After the loss of the checkpoint table a trimmed partition lacks its first
-// segments until Trim is called again, and a read would take that for corruption.
-func (e *expiry) mayRead(st *stream) bool {
+// mayRead reports whether the Expiry may start another read. After the loss of the checkpoint table a trimmed partition
+// lacks its first segments until Trim is called again, and a read would take that for corruption.
+func (e *expiryTask) mayRead(st *stream) bool {
 	return e.unreadable != st && st.segs[0].base <= st.first && !e.s.closing.started && (e.deadline == 0 || e.s.now < e.deadline)
 }
 
-// read runs req, lends the chunk (nil if there is no such record) to use unless the read failed, and resumes the Expiry.
-func (e *expiry) read(st *stream, req *ReadRequest, use func(*Chunk)) {
+// read runs req and resumes the Expiry. Unless the read fails, use borrows the chunk, which is nil if there is no such
+// record.
+func (e *expiryTask) read(st *stream, req *ReadRequest, use func(*Chunk)) {
 	s := e.s
 	req.Stream = st.id
 	req.Done = func(*ReadRequest) {
@@ -111,13 +116,14 @@ func (e *expiry) read(st *stream, req *ReadRequest, use func(*Chunk)) {
 		if req.Chunk != nil {
 			req.Chunk.Release()
 		}
-		s.aging.next(s)
+		s.retentionReads.next(s)
 		e.step()
 	}
-	s.aging.add(s, req)
+	s.retentionReads.add(s, req)
 }
 
-// expiryReads runs retention's reads one at a time, so that they never crowd out consumers. It holds at most one read per Expiry.
+// expiryReads runs retention's reads one at a time, so that they never crowd out consumers. It holds at most one read
+// per Expiry.
 type expiryReads struct{ queue []*ReadRequest }
 
 func (q *expiryReads) add(s *Store, req *ReadRequest) {

@@ -16,8 +16,8 @@ const hourMs = 3_600_000
 // atHour returns the time of record n in fillHourly.
 func atHour(n Sequence) uint64 { return 1_600_000_000_000 + uint64(n)*hourMs }
 
-// fillHourly stores 40 records in p0, stamped an hour apart, and delays one of them (0: none) until hour 100. The store's clock stands at
-// hour 40 throughout, as on a node that receives the records in a catch-up.
+// fillHourly stores 40 records in p0, stamped an hour apart, and delays one of them (0: none) until hour 100. The
+// store's clock stands at hour 40 throughout, as on a node that receives the records in a catch-up.
 func (s *shelf) fillHourly(delayed Sequence) {
 	s.wall = atHour(40)
 	s.edit = func(r *Record) {

@@ -19,98 +19,101 @@ type segment struct {
 	end int64
 	// measured stands in for an unknown end in statistics; see Unmeasured.
 	measured measuredSize
-	// createdMs is when the file was begun, in Unix milliseconds, where that is known: the records before it are no younger.
+	// createdMs is the file's creation time in Unix milliseconds, or 0 if unknown. No record in an earlier file is
+	// newer.
 	createdMs uint64
 	// dueMs is the latest due time among the delayed records seen so far, or 0; see recordAges.
 	dueMs uint64
 
 	fd      int // -1 while closed
 	opening bool
-	// direct is a second descriptor, for reads and writes past the page cache, or -1; noDirect says that there can't be one.
-	direct        int
+	// directFD is a second descriptor for direct I/O, or -1. noDirect is set if the file system does not support it.
+	directFD      int
 	noDirect      bool
 	openingDirect bool // for a read
-	// passed has a bit for each readGrain that was read past the page cache since the file was opened.
-	passed []uint64
-	// verified are the records that were written or checked since the file was opened, without the span still being written; see FileRange.
-	verified verifiedSpans
-	writing  span
-	users    int
-	writes   int // at the disk, or waiting for space
-	waiters  []func(error)
+	// directReadBits has a bit for each directReadUnit read with direct I/O since the file was opened.
+	directReadBits []uint64
+	// verified are the records that were written or checked since the file was opened, without the span still being
+	// written; see FileRange.
+	verified      verifiedSpans
+	writingSpan   recordSpan
+	users         int
+	pendingWrites int // in flight, or waiting for space
+	waiters       []func(error)
 	// prev and next link the open files that nobody uses, in fileCache.idle.
 	prev, next *segment
 	idle       bool
 
-	// written counts the bytes written since the file was opened, flushed those of them that are known to be flushed. sweeping
-	// is what written was when the present sweep began to flush, 0 without one. queued says that the segment is in
+	// written counts the bytes written since the file was opened, and flushed those known to be durable. writtenAtSweep
+	// is the value of written when the current sweep began flushing, or 0. queued is set while the segment is in
 	// fileCache.dirtySegs.
-	written, flushed, sweeping int64
-	queued                     bool
-	// buffered says that the page cache has what was written since the last flush; what lies before uncached it has lost.
-	buffered bool
-	uncached int64
+	written, flushed, writtenAtSweep int64
+	queued                           bool
+	// inPageCache is set if buffered writes have yet to be evicted. The bytes before evictedUpTo have been.
+	inPageCache bool
+	evictedUpTo int64
 
-	unread badPlaces // see Store.failedRead
-	// foreign: a sum has failed, so what is there may be good records of another place.
-	foreign bool
+	failedReads failedReads // see Store.classifyReadError
+	// blockSumFailed is set after a block checksum mismatch. The file may then hold valid records that belong
+	// elsewhere.
+	blockSumFailed bool
 
-	index   *format.SegIndex // of a full segment, if it is in memory
-	partial *format.SegIndex // of what can be read of one whose last writes wait for space
-	loading []func(*format.SegIndex, error)
-	keys    *keyIndex // nil unless the topic is indexed
+	index        *format.SegIndex // of a full segment, if it is in memory
+	partialIndex *format.SegIndex // of the readable part, while its last writes wait for space
+	indexWaiters []func(*format.SegIndex, error)
+	keys         *keyIndex // nil unless the topic is indexed
 }
 
 func newSegment(st *stream, base Sequence) *segment {
-	return &segment{st: st, base: base, fd: -1, direct: -1}
+	return &segment{st: st, base: base, fd: -1, directFD: -1}
 }
 
-// dirty returns how many bytes were written and are not known to be flushed.
-func (seg *segment) dirty() int64 { return seg.written - seg.flushed }
+// dirtyBytes returns how many bytes were written and are not known to be flushed.
+func (seg *segment) dirtyBytes() int64 { return seg.written - seg.flushed }
 
-// followed tells whether the partition has a later segment: nothing is written to this one any more.
-func (seg *segment) followed() bool {
+// hasSuccessor reports whether the stream has a later segment, so that nothing more is appended to this one.
+func (seg *segment) hasSuccessor() bool {
 	n := len(seg.st.segs)
 	return n > 0 && seg.base < seg.st.segs[n-1].base
 }
 
-// openDirect opens the active file a second time, for writes past the page cache. Where the file system doesn't take them
-// everything goes through the first descriptor.
+// openDirect opens a second descriptor of the active file for direct writes. If the file system does not support them,
+// all writes use the first descriptor.
 func (wb *writeback) openDirect(st *stream) {
 	st.busy = true
 	seg := st.active
-	wb.chain(st, "open segment", ring.Op{Kind: ring.Open, Path: st.path(seg), Flags: ring.Direct}, func(op *ring.Op) {
-		wb.s.files.openedDirect(seg, op)
-		wb.chained(st)
+	wb.runFileOp(st, "open segment", ring.Op{Kind: ring.Open, Path: st.path(seg), Flags: ring.Direct}, func(op *ring.Op) {
+		wb.s.files.adoptDirectFD(seg, op)
+		wb.endFileOps(st)
 	})
 }
 
-// chain runs one operation for a stream and goes on with then unless it failed. Where space or a descriptor is missing it
-// is tried again until there is some, but not for a deleted topic; any other failure stops the store.
-func (wb *writeback) chain(st *stream, what string, op ring.Op, then func(*ring.Op)) {
+// runFileOp submits a file operation for a stream and calls then if it succeeds. It retries after a shortage of space
+// or descriptors, but a deleted topic does not wait for space. Any other error fails the store.
+func (wb *writeback) runFileOp(st *stream, what string, op ring.Op, then func(*ring.Op)) {
 	s := wb.s
 	if s.err != nil {
-		return // it was to be tried again, and something else has failed since
+		return // the store failed while this retry was waiting
 	}
-	if op.Kind == ring.Open && s.files.deferOpen(func() { wb.chain(st, what, op, then) }) {
+	if op.Kind == ring.Open && s.files.deferOpen(func() { wb.runFileOp(st, what, op, then) }) {
 		return
 	}
-	s.do(op, func(done *ring.Op) {
+	s.submit(op, func(done *ring.Op) {
 		switch {
 		case done.Err == nil:
 			then(done)
 		case st.dropped && (diskio.NotExist(done.Err) || NoSpace(done.Err)):
-			wb.chained(st)
-		case s.lacks(what, done.Err, func() { wb.chain(st, what, op, then) }):
+			wb.endFileOps(st)
+		case s.retryOnShortage(what, done.Err, func() { wb.runFileOp(st, what, op, then) }):
 		default:
 			s.fail(what, op.Path, done.Err)
-			wb.chained(st)
+			wb.endFileOps(st)
 		}
 	})
 }
 
-// chained ends a chain of operations for a stream; its write-out goes on.
-func (wb *writeback) chained(st *stream) {
+// endFileOps resumes a stream's writeback after a series of file operations.
+func (wb *writeback) endFileOps(st *stream) {
 	st.busy = false
 	wb.advance(st)
 }
@@ -124,47 +127,47 @@ func (wb *writeback) openActive(st *stream) {
 			wb.openFailed(st, err)
 			return
 		}
-		st.held = seg
-		if !st.cut {
-			wb.chained(st)
+		st.pinned = seg
+		if !st.needsTruncate {
+			wb.endFileOps(st)
 			return
 		}
-		wb.cutActive(st, func() { wb.chained(st) })
+		wb.truncateActive(st, func() { wb.endFileOps(st) })
 	})
 }
 
-// letGo ends the stream's hold on its active file.
-func (wb *writeback) letGo(st *stream) {
-	if seg := st.held; seg != nil {
-		st.held = nil
+// unpinActive releases the stream's use of its active file.
+func (wb *writeback) unpinActive(st *stream) {
+	if seg := st.pinned; seg != nil {
+		st.pinned = nil
 		wb.s.files.release(seg)
 	}
 }
 
-// cutActive takes away what the active file, found at start, holds behind the checkpoint: it is of before a crash, and
-// whether it is what was meant can't be known. The index file goes too, since the segment goes on otherwise.
-func (wb *writeback) cutActive(st *stream, then func()) {
+// truncateActive removes what the active file holds after the checkpoint, which a crash may have left incomplete. It
+// first removes the index file, which would not match the records written next.
+func (wb *writeback) truncateActive(st *stream, then func()) {
 	s := wb.s
 	seg := st.active
 	path := st.path(seg)
 	s.files.markDirty(seg, 1)
 	resize := func() {
-		wb.chain(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: st.cutAt}, func(*ring.Op) {
-			wb.chain(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: st.off}, func(*ring.Op) {
-				st.cut = false
+		wb.runFileOp(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: st.truncateAt}, func(*ring.Op) {
+			wb.runFileOp(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: st.off}, func(*ring.Op) {
+				st.needsTruncate = false
 				then()
 			})
 		})
 	}
-	if !st.indexed {
+	if !st.hasIndexFile {
 		resize()
 		return
 	}
-	st.indexed = false
+	st.hasIndexFile = false
 	s.side.loadIndex(seg, func(_ *format.SegIndex, err error) {
-		if intactNewer(err) {
+		if isNewerFormat(err) {
 			s.fail("replace index", st.indexPath(seg.base), err)
-			wb.chained(st)
+			wb.endFileOps(st)
 			return
 		}
 		if err != nil {
@@ -178,19 +181,19 @@ func (wb *writeback) openFailed(st *stream, err error) {
 	if !st.dropped {
 		wb.s.fail("open segment", st.path(st.active), err)
 	}
-	wb.chained(st)
+	wb.endFileOps(st)
 }
 
-// startFile begins a new file of the stream with the record base. What the file before still needs was written.
+// startFile rolls the stream to a new file that begins at base. All writes to the previous file have been submitted.
 func (wb *writeback) startFile(st *stream, base Sequence) {
 	st.busy = true
 	if old := st.active; st.id.Kind == Ledger && old != nil {
-		// The old file is open and stays so across the renaming. Its new name must be durable before the next file takes
-		// the old one, or the two could be mistaken for each other.
+		// The old file is open and stays so across the renaming. Its new name must be durable before the next file
+		// takes the old one, or the two could be mistaken for each other.
 		from, to := st.path(old), filepath.Join(st.dir, format.LogName(st.id.Kind, old.base, false))
-		wb.chain(st, "rename ledger", ring.Op{Kind: ring.Rename, Path: from, Path2: to}, func(*ring.Op) {
-			wb.chain(st, "sync directory", ring.Op{Kind: ring.SyncDir, Path: st.dir}, func(*ring.Op) {
-				st.takeStale(old.base) // it has taken that one's place
+		wb.runFileOp(st, "rename ledger", ring.Op{Kind: ring.Rename, Path: from, Path2: to}, func(*ring.Op) {
+			wb.runFileOp(st, "sync directory", ring.Op{Kind: ring.SyncDir, Path: st.dir}, func(*ring.Op) {
+				st.takeStale(old.base) // the rename has replaced any stale file of that name
 				wb.endFile(st)
 				wb.createFile(st, base)
 			})
@@ -208,11 +211,11 @@ func (wb *writeback) endFile(st *stream) {
 		return
 	}
 	st.active = nil
-	old.keepVerified(old.writing)
-	wb.letGo(st)
+	old.keepVerified(old.writingSpan)
+	wb.unpinActive(st)
 	old.end = st.off
 	if st.id.Kind == Messages {
-		wb.s.side.sealed(old)
+		wb.s.side.onSealed(old)
 	}
 }
 
@@ -223,7 +226,7 @@ func (wb *writeback) makeStreamDir(st *stream, then func()) {
 		then()
 		return
 	}
-	wb.chain(st, "make directory", ring.Op{Kind: ring.Mkdir, Path: st.dir, Path2: s.o.Dir}, func(*ring.Op) {
+	wb.runFileOp(st, "make directory", ring.Op{Kind: ring.Mkdir, Path: st.dir, Path2: s.o.Dir}, func(*ring.Op) {
 		st.dirMade = true
 		if st.id.Kind == Messages {
 			s.sweep.syncDirLater(filepath.Dir(st.dir))
@@ -236,12 +239,11 @@ func (wb *writeback) makeStreamDir(st *stream, then func()) {
 	})
 }
 
-// createFile makes the next file of a stream. A file of that name is left alone, unless it is one that a start found
-// behind the checkpoint.
+// createFile creates the stream's next file. It overwrites an existing file only if recovery marked it as stale.
 func (wb *writeback) createFile(st *stream, base Sequence) {
 	seg := newSegment(st, base)
 	path := filepath.Join(st.dir, format.LogName(st.id.Kind, base, true))
-	if st.due > 0 && st.runs[st.head].link > 0 {
+	if st.passRuns > 0 && st.runs[st.head].linkRuns > 0 {
 		wb.s.links.link(st, seg, path, func() { wb.createFile(st, base) })
 		return
 	}
@@ -251,7 +253,7 @@ func (wb *writeback) createFile(st *stream, base Sequence) {
 		flags = ring.Create
 	}
 	if flags&ring.Exclusive == 0 && st.id.Kind == Messages {
-		// Its index, if there is one, is of what the file was.
+		// Any index file describes the stale segment.
 		wb.s.side.removeIndex(st, base, func() { wb.replaceStale(st, seg, path) })
 		return
 	}
@@ -265,42 +267,42 @@ func (wb *writeback) replaceStale(st *stream, seg *segment, path string) {
 		wb.openNew(st, seg, path, ring.Create)
 		return
 	}
-	wb.s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+	wb.s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 		switch {
 		case op.Err == nil || diskio.NotExist(op.Err):
 			wb.openNew(st, seg, path, ring.Create|ring.Exclusive)
-		case !wb.s.lacks("remove stale segment", op.Err, func() { wb.replaceStale(st, seg, path) }):
+		case !wb.s.retryOnShortage("remove stale segment", op.Err, func() { wb.replaceStale(st, seg, path) }):
 			wb.s.fail("remove stale segment", path, op.Err)
-			wb.chained(st)
+			wb.endFileOps(st)
 		}
 	})
 }
 
 func (wb *writeback) openNew(st *stream, seg *segment, path string, flags ring.OpenFlags) {
-	wb.chain(st, "create segment", ring.Op{Kind: ring.Open, Path: path, Flags: flags}, func(op *ring.Op) {
-		wb.s.files.opened(seg, op.FD)
-		st.held = seg
+	wb.runFileOp(st, "create segment", ring.Op{Kind: ring.Open, Path: path, Flags: flags}, func(op *ring.Op) {
+		wb.s.files.adoptFD(seg, op.FD)
+		st.pinned = seg
 		begin := func(*ring.Op) { wb.beginFile(st, seg) }
 		if flags&ring.Exclusive != 0 {
 			begin(op)
 			return
 		}
-		wb.chain(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path}, begin)
+		wb.runFileOp(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path}, begin)
 	})
 }
 
 // beginFile makes seg, whose file is open and held, the stream's active file.
 func (wb *writeback) beginFile(st *stream, seg *segment) {
-	if st.linked == 0 || !mutant.Is("linked-name-not-flushed") {
+	if st.linkedRuns == 0 || !mutant.Is("linked-name-not-flushed") {
 		wb.s.sweep.syncDirLater(st.dir)
 	}
 	st.segs = append(st.segs, seg)
 	st.active, st.off = seg, 0
 	st.index.Start(st.id, seg.base, 0)
-	wb.chained(st)
+	wb.endFileOps(st)
 }
 
-// takeStale tells whether the file of this base is stale, and takes it out of the list.
+// takeStale removes base from the stale files, and reports whether it was among them.
 func (st *stream) takeStale(base Sequence) bool {
 	for i, b := range st.stale {
 		if b == base {

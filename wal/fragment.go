@@ -24,16 +24,16 @@ type byteRange struct{ from, to int }
 // checksumEnd is where a record's length and checksum end.
 const checksumEnd = 8
 
-// anchored reports whether the record's length and checksum are known to be the ones that were written at its place.
-// A checksum alone would also pass for a record that the disk has misplaced.
-func (f *Fragment) anchored() bool {
+// checksumVerified reports whether the record's length and checksum are known to be the ones that were written at its
+// place. A checksum alone would also pass for a record that the disk has misplaced.
+func (f *Fragment) checksumVerified() bool {
 	return len(f.intact) > 0 && f.intact[0].from == 0 && f.intact[0].to >= checksumEnd
 }
 
 // Record returns the encoded record, or nil unless its checksum lies in an intact block and matches. f may be nil.
 func (f *Fragment) Record() []byte {
 	var r Record
-	if f == nil || !f.anchored() {
+	if f == nil || !f.checksumVerified() {
 		return nil
 	}
 	if n, err := DecodeRecord(f.data, &r); err != nil || n != len(f.data) || r.Sequence != f.Sequence {
@@ -48,7 +48,7 @@ func (f *Fragment) Combine(newer *Fragment) *Fragment {
 	switch {
 	case f == nil || f.Sequence != newer.Sequence:
 		return newer
-	case len(f.data) != len(newer.data) && f.anchored() && !newer.anchored():
+	case len(f.data) != len(newer.data) && f.checksumVerified() && !newer.checksumVerified():
 		return f
 	case len(f.data) != len(newer.data):
 		return newer

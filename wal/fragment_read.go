@@ -12,7 +12,7 @@ import (
 // at once, nil if the record cannot be located or has no intact block.
 func (s *Store) ReadFragment(id StreamID, seq Sequence, done func(*Fragment)) {
 	st := s.streams.get(id)
-	if st == nil || st.dropped || st.restarting || seq >= st.readNext || st.segmentOf(seq) < 0 {
+	if st == nil || st.dropped || st.resetting || seq >= st.readNext || st.segmentOf(seq) < 0 {
 		done(nil)
 		return
 	}
@@ -21,7 +21,7 @@ func (s *Store) ReadFragment(id StreamID, seq Sequence, done func(*Fragment)) {
 
 // ReadKeptFragment is ReadFragment for the segments kept by Replace. It combines their copies of the record.
 func (s *Store) ReadKeptFragment(id StreamID, seq Sequence, done func(*Fragment)) {
-	files := s.kept.holding(id, seq)
+	files := s.kept.filesHolding(id, seq)
 	var sum *Fragment
 	var next func()
 	next = func() {
@@ -112,7 +112,7 @@ func (r *fragmentRead) readBlock() {
 	}
 	block := r.buf[i*format.IndexBlock : min((i+1)*format.IndexBlock, len(r.buf))]
 	off := r.from + int64(i)*format.IndexBlock
-	s.do(ring.Op{Kind: ring.Read, FD: r.seg.fd, Off: off, Buf: r.slab.Bytes()[:len(block)]}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Read, FD: r.seg.fd, Off: off, Buf: r.slab.Bytes()[:len(block)]}, func(op *ring.Op) {
 		if op.Err == nil {
 			copy(block, op.Buf[:op.N])
 		}

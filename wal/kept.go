@@ -14,8 +14,8 @@ import (
 
 // keptFile is a segment, with its index, that has left its partition and waits for its replacement.
 type keptFile struct {
-	id   StreamID
-	stem string // the path without its suffix
+	id       StreamID
+	pathStem string // the path without its suffix
 	// first and last bound its sequences. last is 0 while it is unknown; scanned says that it was looked for.
 	first, last Sequence
 	scanned     bool
@@ -47,7 +47,7 @@ func (f *keptFile) name(serial uint64) string {
 }
 
 func (f *keptFile) paths() [2]string {
-	return [2]string{f.stem + format.IndexSuffix, f.stem + format.SegmentSuffix}
+	return [2]string{f.pathStem + format.IndexSuffix, f.pathStem + format.SegmentSuffix}
 }
 
 // segmentFiles returns the segments among the sorted names of a partition's directory. The last one's end is unknown.
@@ -57,43 +57,45 @@ func segmentFiles(id StreamID, dir string, names []string) (files []*keptFile) {
 			if n := len(files); n > 0 {
 				files[n-1].last = base - 1
 			}
-			files = append(files, &keptFile{id: id, stem: filepath.Join(dir, format.SequenceName(base)), first: base})
+			files = append(files, &keptFile{id: id, pathStem: filepath.Join(dir, format.SequenceName(base)), first: base})
 		}
 	}
 	return files
 }
 
-// keeper tracks a store's kept files, and removes those that are replaced. Their names are its only persistent state.
-type keeper struct {
+// keptSegments tracks a store's kept files, and removes those that are replaced. Their names are its only persistent
+// state.
+type keptSegments struct {
 	s      *Store
 	files  []*keptFile
 	serial uint64 // the highest in any name
-	// due: a checkpoint or a trim may have released files. busy: one is being scanned or removed.
-	due, busy bool
+	// needsReview is set if a checkpoint or a trim may have released files. busy is set while one is scanned or
+	// removed.
+	needsReview, busy bool
 	// reclaiming: ReclaimSetAside was called.
 	reclaiming bool
-	// links give the files of RaiseKeeping their names. No table is written until they are done.
-	links []ring.Op
+	// pendingLinks give the files of RaiseKeeping their names. No table is written until they are done.
+	pendingLinks []ring.Op
 }
 
-func (k *keeper) add(files ...*keptFile) {
-	k.files, k.due = append(k.files, files...), true
+func (k *keptSegments) add(files ...*keptFile) {
+	k.files, k.needsReview = append(k.files, files...), true
 }
 
-// found takes the names in a topic's directory at recovery, in sorted order.
-func (k *keeper) found(topic uint16, name string) {
+// addIfKept takes the names in a topic's directory at recovery, in sorted order.
+func (k *keptSegments) addIfKept(topic uint16, name string) {
 	pending := strings.HasPrefix(name, pendingPrefix)
 	if !pending && !strings.HasPrefix(name, keptPrefix) {
 		return
 	}
 	name = strings.TrimSuffix(name, filepath.Ext(name))
 	f := &keptFile{
-		id: StreamID{Kind: Messages, Topic: topic}, stem: filepath.Join(format.TopicDir(k.s.o.Dir, topic), name),
+		id: StreamID{Kind: Messages, Topic: topic}, pathStem: filepath.Join(format.TopicDir(k.s.o.Dir, topic), name),
 		pending: pending,
 	}
 	var serial uint64
 	_, err := fmt.Sscanf(name, f.prefix()+"%d-%d-%d-%d", &f.id.Partition, &f.first, &f.last, &serial)
-	if n := len(k.files); err != nil || f.name(serial) != name || n > 0 && k.files[n-1].stem == f.stem {
+	if n := len(k.files); err != nil || f.name(serial) != name || n > 0 && k.files[n-1].pathStem == f.pathStem {
 		return
 	}
 	k.serial = max(k.serial, serial)
@@ -102,9 +104,9 @@ func (k *keeper) found(topic uint16, name string) {
 
 // linkFirst runs the first of the operations that give segments their kept names, and passes next those that remain. It
 // waits out a full disk. Any other failure stops the store before it can remove the originals.
-func (k *keeper) linkFirst(ops []ring.Op, next func([]ring.Op)) {
+func (k *keptSegments) linkFirst(ops []ring.Op, next func([]ring.Op)) {
 	s := k.s
-	s.do(ops[0], func(op *ring.Op) {
+	s.submit(ops[0], func(op *ring.Op) {
 		switch {
 		case op.Err == nil || diskio.NotExist(op.Err): // it has no index, or was trimmed meanwhile
 			next(ops[1:])
@@ -113,14 +115,14 @@ func (k *keeper) linkFirst(ops []ring.Op, next func([]ring.Op)) {
 			ops[0].Kind = ring.Rename
 			next(ops)
 		case op.Kind == ring.SyncDir && NoSpace(op.Err), // a repeated flush proves nothing
-			!s.lacks("keep segment", op.Err, func() { next(ops) }):
+			!s.retryOnShortage("keep segment", op.Err, func() { next(ops) }):
 			s.fail("keep segment", op.Path, op.Err)
 		}
 	})
 }
 
 // knownLast returns the highest end of the kept segments that begin with first, or 0.
-func (k *keeper) knownLast(id StreamID, first Sequence) (last Sequence) {
+func (k *keptSegments) knownLast(id StreamID, first Sequence) (last Sequence) {
 	for _, f := range k.files {
 		if f.id == id && f.first == first && f.trusted() {
 			last = max(last, f.last)
@@ -130,28 +132,30 @@ func (k *keeper) knownLast(id StreamID, first Sequence) (last Sequence) {
 }
 
 // trimmed reports whether none of a file's records is wanted any more.
-func (k *keeper) trimmed(f *keptFile) bool { return f.last != 0 && f.last < k.s.trims.firsts[f.id] }
+func (k *keptSegments) trimmed(f *keptFile) bool {
+	return f.last != 0 && f.last < k.s.trims.trimPoints[f.id]
+}
 
 // covered reports whether each sequence from first to last is trimmed, or checkpointed in an intact partition.
-func (k *keeper) covered(id StreamID, first, last Sequence) bool {
-	if first = max(first, k.s.trims.firsts[id]); first > last {
+func (k *keptSegments) covered(id StreamID, first, last Sequence) bool {
+	if first = max(first, k.s.trims.trimPoints[id]); first > last {
 		return true
 	}
 	st := k.s.streams.get(id)
-	return st != nil && st.bad == nil && !st.restarting && st.first <= first && last < st.saved.Next
+	return st != nil && st.quarantineErr == nil && !st.resetting && st.first <= first && last < st.saved.Next
 }
 
 // step removes the files that are replaced, one at a time.
-func (k *keeper) step() {
+func (k *keptSegments) step() {
 	s := k.s
-	if !k.due || s.recovering {
+	if !k.needsReview || s.recovering {
 		return
 	}
 	k.files = slices.DeleteFunc(k.files, func(f *keptFile) bool {
 		_, gone := s.dropped[f.id.Topic]
 		return gone
 	})
-	if k.busy || len(k.links) > 0 {
+	if k.busy || len(k.pendingLinks) > 0 {
 		return
 	}
 	for i, f := range k.files {
@@ -166,17 +170,17 @@ func (k *keeper) step() {
 			return
 		}
 	}
-	k.due = false
+	k.needsReview = false
 }
 
 // remove needs no flush: a file that a crash brings back is removed again.
-func (k *keeper) remove(f *keptFile) {
+func (k *keptSegments) remove(f *keptFile) {
 	var ops []ring.Op
 	for _, path := range f.paths() {
 		ops = append(ops, ring.Op{Kind: ring.Remove, Path: path})
 	}
 	k.busy = true
-	k.s.sequence(ops, func(op *ring.Op) bool {
+	k.s.submitInOrder(ops, func(op *ring.Op) bool {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			k.s.log.Warn("cannot remove a replaced segment; retrying at the next start",
 				logevent.FileRemoveFailed.Attr(), "path", op.Path, "err", op.Err)
@@ -186,7 +190,7 @@ func (k *keeper) remove(f *keptFile) {
 }
 
 // scan finds a file's last sequence. If damage hides it, the file stays.
-func (k *keeper) scan(f *keptFile) {
+func (k *keptSegments) scan(f *keptFile) {
 	s, seg := k.s, f.segment()
 	f.scanned, k.busy = true, true
 	end := func(err error) {
@@ -200,8 +204,8 @@ func (k *keeper) scan(f *keptFile) {
 			end(err)
 			return
 		}
-		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
-			c := &scanner{s: s, seg: seg, end: op.Size}
+		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
+			c := &segmentScanner{s: s, seg: seg, end: op.Size}
 			scanned := func(err error) {
 				if s.files.release(seg); err == nil {
 					f.last = max(f.first+1, c.next) - 1

@@ -50,23 +50,23 @@ func (s *Store) KeepPending(p *PendingRecords, done func()) {
 	next()
 }
 
-func (k *keeper) keepPending(id StreamID, run *pendingRun, done func()) {
+func (k *keptSegments) keepPending(id StreamID, run *pendingRun, done func()) {
 	s, dir := k.s, format.TopicDir(k.s.o.Dir, id.Topic)
 	k.serial++
 	f := &keptFile{id: id, first: run.first, last: run.last, pending: true}
-	f.stem = filepath.Join(dir, f.name(k.serial))
+	f.pathStem = filepath.Join(dir, f.name(k.serial))
 	header := make([]byte, format.SegmentHeaderLen)
 	format.PutSegmentHeader(header, &format.SegmentHeader{
 		Stream: id, Journal: s.o.Journal, Base: f.first, CreatedMs: s.o.Wall(),
 	})
 	parts := [][]byte{header, run.records, make([]byte, format.PadLen(int64(len(header)+len(run.records))))}
-	s.publish.add(&publication{
-		path:  f.stem + format.SegmentSuffix,
+	s.publish.add(&atomicWrite{
+		path:  f.pathStem + format.SegmentSuffix,
 		build: func() [][]byte { return slices.Clone(parts) },
 		done: func() {
 			k.add(f)
 			done()
 		},
-		noDir: done, // the topic was deleted, or has never had a segment here
+		onMissingDir: done, // the topic was deleted, or has never had a segment here
 	})
 }

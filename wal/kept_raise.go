@@ -20,15 +20,15 @@ func (s *Store) RaiseKeeping(id StreamID, first Sequence) (raised bool, err erro
 	links := r.plan(names)
 	if raised, err = s.Raise(id, first); raised {
 		k := s.kept
-		k.links = append(append(k.links, links...), ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(st.dir)})
+		k.pendingLinks = append(append(k.pendingLinks, links...), ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(st.dir)})
 		k.add(r.files...)
 	}
 	return raised, err
 }
 
 // link carries out the remaining links of RaiseKeeping.
-func (k *keeper) link(ops []ring.Op) {
-	if k.links, k.busy = ops, len(ops) > 0; k.busy && k.s.err == nil {
+func (k *keptSegments) link(ops []ring.Op) {
+	if k.pendingLinks, k.busy = ops, len(ops) > 0; k.busy && k.s.err == nil {
 		k.linkFirst(ops, k.link)
 	}
 }

@@ -11,7 +11,7 @@ var errKeptUnindexed = fmt.Errorf("%w: a kept segment cannot be verified without
 // segment returns the file as the only segment of a partition outside the store. As a dropped one, it is closed after
 // each use and never quarantined. As a reported one, it is read only with the block checksums that were written for it.
 func (f *keptFile) segment() *segment {
-	st := &stream{id: f.id, stem: f.stem, first: f.first, dropped: true, reported: true, bad: errKeptUnindexed}
+	st := &stream{id: f.id, pathStem: f.pathStem, first: f.first, dropped: true, quarantinedEarlier: true, quarantineErr: errKeptUnindexed}
 	st.segs, st.readSeg = []*segment{newSegment(st, f.first)}, newSegment(st, f.first)
 	return st.segs[0]
 }
@@ -30,11 +30,11 @@ func (s *Store) Kept() (ids []StreamID) {
 // ReadKept reads the segments kept by Replace. It passes done, possibly at once, about DefaultReadBytes of verified
 // records that begin with the one that holds from, or nil if no kept segment can supply that record now.
 func (s *Store) ReadKept(id StreamID, from Sequence, done func(records []byte)) {
-	s.kept.read(s.kept.holding(id, from), from, done)
+	s.kept.read(s.kept.filesHolding(id, from), from, done)
 }
 
-// holding returns the kept segments that may have a record.
-func (k *keeper) holding(id StreamID, seq Sequence) (files []*keptFile) {
+// filesHolding returns the kept segments that may have a record.
+func (k *keptSegments) filesHolding(id StreamID, seq Sequence) (files []*keptFile) {
 	for _, f := range k.files {
 		if f.id == id && f.trusted() && f.first <= seq && (seq <= f.last || f.last == 0) {
 			files = append(files, f)
@@ -44,7 +44,7 @@ func (k *keeper) holding(id StreamID, seq Sequence) (files []*keptFile) {
 }
 
 // read tries the files in turn. Repeated repairs can leave several copies of a record.
-func (k *keeper) read(files []*keptFile, from Sequence, done func([]byte)) {
+func (k *keptSegments) read(files []*keptFile, from Sequence, done func([]byte)) {
 	s := k.s
 	if len(files) == 0 || s.closing.started {
 		done(nil)
@@ -62,5 +62,5 @@ func (k *keeper) read(files []*keptFile, from Sequence, done func([]byte)) {
 		done(records)
 	}}
 	s.reads.active++
-	(&readTask{s: s, req: req, st: seg.st, from: from, max: DefaultReadBytes}).locate(seg)
+	(&readTask{s: s, req: req, st: seg.st, from: from, maxBytes: DefaultReadBytes}).locate(seg)
 }

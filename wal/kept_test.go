@@ -46,7 +46,7 @@ func (p *restartPower) refill(records int) {
 	p.f.settle()
 }
 
-// ruin damages p0's first segment beyond mending, and has the store find that.
+// ruin damages p0's first segment beyond repair, and has the store find that.
 func (p *restartPower) ruin(off int64) {
 	p.d.Damage(segmentPath(p0, 1), off, 0xFF)
 	if _, err := p.f.readAll(p0, 1, 0); !errors.Is(err, ErrCorrupt) {

@@ -14,25 +14,28 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// A segment's key index covers a prefix of its records: first the runs of its file, then tables in memory. Records are added as
-// writeback copies them. Whatever that misses, such as older segments or the rest of a damaged file, is read back at a limited rate.
-// Nothing waits for the index: a lookup reports what is not covered, and the caller scans that.
+// A segment's key index covers a prefix of its records: first the runs of its file, then tables in memory. Records are
+// added as writeback copies them. Whatever that misses, such as older segments or the rest of a damaged file, is read
+// back at a limited rate. Nothing waits for the index: a lookup reports what is not covered, and the caller scans that.
 //
 //	keyindex.go         state and scheduling
 //	keyindex_file.go    loading, extending and removing files
 //	keyindex_lookup.go  lookups
 
 const (
-	// DefaultKeyMemoryBytes is how much memory tables may take before the largest are written. At twice that nothing is added.
+	// DefaultKeyMemoryBytes is how much memory tables may take before the largest are written. At twice that nothing is
+	// added.
 	DefaultKeyMemoryBytes = 32 << 20
 
-	// inlineInflateBytes bounds what writeback decompresses for one stretch of records, and backfillInflateBytes one step of a backfill.
+	// inlineInflateBytes bounds what writeback decompresses for one stretch of records, and backfillInflateBytes one
+	// step of a backfill.
 	inlineInflateBytes   = 8 << 20
 	backfillInflateBytes = 2 << 20
 	// Bytes a second that the backfills of a device read, while the store has other work and while it has none.
 	busyBackfillRate = 64 << 20
 	idleBackfillRate = 512 << 20
-	// keyPause separates two surveys, and two attempts at something that has to wait. keyFaultPause follows an I/O error.
+	// keyPause separates two surveys, and two attempts at something that has to wait. keyFaultPause follows an I/O
+	// error.
 	keyPause      = 200 * time.Millisecond
 	keyFaultPause = 10 * time.Second
 
@@ -41,8 +44,8 @@ const (
 
 // KeyOptions configures the index by key and message id. The zero value indexes nothing.
 type KeyOptions struct {
-	// Indexed reports whether a topic is indexed. While it is not known, its files are neither extended nor removed. Call
-	// Store.ReviewKeys after the answer has changed.
+	// Indexed reports whether a topic is indexed. While it is not known, its files are neither extended nor removed.
+	// Call Store.ReviewKeys after the answer has changed.
 	Indexed func(topic uint16) (indexed, known bool)
 	// Room returns how many bytes of the disk index files may still take. nil means all that is free.
 	Room func() int64
@@ -52,7 +55,8 @@ type KeyOptions struct {
 
 // KeyStats describes the key indexes of a store. The counters run from its start.
 type KeyStats struct {
-	// Entries were added, and WrittenBytes written to files. Rebuilds counts the files that were found damaged, stale or removed.
+	// Entries were added, and WrittenBytes written to files. Rebuilds counts the files that were found damaged, stale
+	// or removed.
 	Entries, WrittenBytes, Rebuilds uint64
 	// PendingSegments have records that are not indexed, or a file that has not been checked since the start.
 	PendingSegments int
@@ -65,15 +69,15 @@ type keyIndex struct {
 	// loaded: the file was read, or is known to be of no use. Until then the index covers nothing.
 	loaded bool
 	runs   []format.KeyRun
-	// tables follow the runs. The first closed of them take no more records and wait to be written.
-	tables []*format.KeyTable
-	closed int
+	// tables follow the runs. The first closedTables of them take no more records and wait to be written.
+	tables       []*format.KeyTable
+	closedTables int
 	// next is the first sequence that is not covered.
 	next Sequence
 	// stuck: the record at next cannot be decoded.
 	stuck bool
 	// Membership in the indexer's lists.
-	behind, resident, writing bool
+	needsBackfill, resident, writing bool
 }
 
 // keyIndexer maintains a store's key indexes. It has at most one task at the disk.
@@ -81,16 +85,16 @@ type keyIndexer struct {
 	s    *Store
 	busy bool
 
-	lookups  []*ReadRequest
-	behind   []*keyIndex // to be loaded or backfilled; the last goes first
-	resident []*keyIndex // have tables
-	writes   []*keyIndex // have closed tables
-	removals []*segment
+	lookups       []*ReadRequest
+	backfillQueue []*keyIndex // to be loaded or backfilled; the last goes first
+	resident      []*keyIndex // have tables
+	writes        []*keyIndex // have closed tables
+	removals      []*segment
 	// lookupsFirst alternates, so that lookups and writes cannot starve each other.
 	lookupsFirst bool
 
-	surveyWanted                  bool
-	surveyAt, backfillAt, writeAt time.Duration
+	reviewWanted                  bool
+	reviewAt, backfillAt, writeAt time.Duration
 	writeFailed                   bool
 	scratch                       []byte
 
@@ -99,7 +103,7 @@ type keyIndexer struct {
 }
 
 // ReviewKeys makes the store ask KeyOptions.Indexed about all topics again.
-func (s *Store) ReviewKeys() { s.side.keys.surveyWanted = s.o.Keys.Indexed != nil }
+func (s *Store) ReviewKeys() { s.side.keys.reviewWanted = s.o.Keys.Indexed != nil }
 
 // KeyStats returns the figures of the key indexes. Any goroutine may call it.
 func (s *Store) KeyStats() KeyStats {
@@ -114,11 +118,11 @@ func (st *stream) keyPath(base Sequence) string {
 	return filepath.Join(st.dir, format.SequenceName(base)+format.KeyIndexSuffix)
 }
 
-// served reports whether the stream's files may be read and added to.
-func (st *stream) served() bool { return !st.dropped && !st.restarting && st.bad == nil }
+// isServed reports whether the stream's files may be read and added to.
+func (st *stream) isServed() bool { return !st.dropped && !st.resetting && st.quarantineErr == nil }
 
 // current reports whether k is still the index of a segment that is served.
-func (k *keyIndex) current() bool { return k.seg.keys == k && k.seg.st.served() }
+func (k *keyIndex) current() bool { return k.seg.keys == k && k.seg.st.isServed() }
 
 // limit returns the first sequence of the next segment, or noSequence if there is none yet.
 func (k *keyIndex) limit() Sequence {
@@ -130,7 +134,7 @@ func (k *keyIndex) limit() Sequence {
 }
 
 // complete reports whether k covers every record that was written to its segment.
-func (k *keyIndex) complete() bool { return k.loaded && k.next >= min(k.limit(), k.seg.st.wnext) }
+func (k *keyIndex) complete() bool { return k.loaded && k.next >= min(k.limit(), k.seg.st.writeNext) }
 
 // lastRun returns the end of the file's chain.
 func (k *keyIndex) lastRun() format.KeyRun {
@@ -140,18 +144,18 @@ func (k *keyIndex) lastRun() format.KeyRun {
 	return k.runs[len(k.runs)-1]
 }
 
-func (x *keyIndexer) indexes(st *stream) bool {
-	if x.s.o.Keys.Indexed == nil || x.s.recovering || !st.served() {
+func (x *keyIndexer) isIndexed(st *stream) bool {
+	if x.s.o.Keys.Indexed == nil || x.s.recovering || !st.isServed() {
 		return false
 	}
 	indexed, _ := x.s.o.Keys.Indexed(st.id.Topic)
 	return indexed
 }
 
-// of returns the index of a segment of an indexed topic.
-func (x *keyIndexer) of(seg *segment) *keyIndex {
+// indexOf returns the index of a segment of an indexed topic.
+func (x *keyIndexer) indexOf(seg *segment) *keyIndex {
 	if seg.keys == nil {
-		seg.keys, seg.st.keyFiles = &keyIndex{seg: seg, next: seg.base}, true
+		seg.keys, seg.st.hasKeyFiles = &keyIndex{seg: seg, next: seg.base}, true
 	}
 	return seg.keys
 }
@@ -160,13 +164,13 @@ func (x *keyIndexer) budget() int64 {
 	return int64(cmp.Or(x.s.o.Keys.MemoryBytes, DefaultKeyMemoryBytes))
 }
 
-// observe indexes records that writeback begins to copy to the stream's active segment. It returns how many bytes it decompressed, which
-// it leaves to the backfill when writeback is in a hurry.
-func (x *keyIndexer) observe(st *stream, r *run) (inflated int) {
-	if !x.indexes(st) {
+// observe indexes records that writeback begins to copy to the stream's active segment. It returns how many bytes it
+// decompressed, which it leaves to the backfill when writeback is in a hurry.
+func (x *keyIndexer) observe(st *stream, r *recordRun) (inflated int) {
+	if !x.isIndexed(st) {
 		return 0
 	}
-	k := x.of(st.active)
+	k := x.indexOf(st.active)
 	if r.first == st.active.base {
 		k.loaded = true // a file of that name is of an earlier segment
 	}
@@ -175,7 +179,7 @@ func (x *keyIndexer) observe(st *stream, r *run) (inflated int) {
 	}
 	if k.loaded && k.next == r.first {
 		allowance := inlineInflateBytes
-		if x.s.writer.hurried() {
+		if x.s.writer.isUrgent() {
 			allowance = 0
 		}
 		_, inflated = x.add(k, r.data, allowance)
@@ -186,16 +190,16 @@ func (x *keyIndexer) observe(st *stream, r *run) (inflated int) {
 	return inflated
 }
 
-// add indexes records that begin at k.next. It stops at a compressed batch once it has decompressed allowance bytes, and when memory is
-// exhausted. It returns the bytes that it took from data and those that it decompressed.
+// add indexes records that begin at k.next. It stops at a compressed batch once it has decompressed allowance bytes,
+// and when memory is exhausted. It returns the bytes that it took from data and those that it decompressed.
 func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflated int) {
 	if k.stuck || x.memory.Load() >= 2*x.budget() {
 		return 0, 0
 	}
 	for stopped := false; !stopped && taken < len(data); {
 		t := &format.KeyTable{}
-		if k.closed < len(k.tables) {
-			t = k.tables[k.closed]
+		if k.closedTables < len(k.tables) {
+			t = k.tables[k.closedTables]
 		}
 		fresh, entries, memory := t.First == t.Next, t.Len(), t.Memory()
 		n, raw, err := x.fill(t, data[taken:], allowance-inflated)
@@ -243,20 +247,20 @@ func (x *keyIndexer) fill(t *format.KeyTable, data []byte, allowance int) (taken
 	return taken, inflated, nil
 }
 
-// closeTable has all of k's tables written. k may be nil.
+// closeTable queues all of k's tables for writing. k may be nil.
 func (x *keyIndexer) closeTable(k *keyIndex) {
 	if k == nil || len(k.tables) == 0 {
 		return
 	}
-	if k.closed = len(k.tables); !k.writing {
+	if k.closedTables = len(k.tables); !k.writing {
 		k.writing, x.writes = true, append(x.writes, k)
 	}
 }
 
-// queue has k loaded and backfilled.
+// queue schedules k to be loaded and backfilled.
 func (x *keyIndexer) queue(k *keyIndex) {
-	if !k.behind && !k.stuck {
-		k.behind, x.behind = true, append(x.behind, k)
+	if !k.needsBackfill && !k.stuck {
+		k.needsBackfill, x.backfillQueue = true, append(x.backfillQueue, k)
 	}
 }
 
@@ -265,7 +269,7 @@ func (x *keyIndexer) reset(k *keyIndex) {
 	for _, t := range k.tables {
 		x.memory.Add(-int64(t.Memory()))
 	}
-	k.runs, k.tables, k.closed, k.next, k.stuck = nil, nil, 0, k.seg.base, false
+	k.runs, k.tables, k.closedTables, k.next, k.stuck = nil, nil, 0, k.seg.base, false
 }
 
 // forget frees the index of a segment. A task that still has it finds that it is not current.
@@ -280,20 +284,20 @@ func (x *keyIndexer) forget(seg *segment) {
 func (x *keyIndexer) step() {
 	for !x.busy && x.startTask() {
 	}
-	x.pending.Store(int64(len(x.behind)))
+	x.pending.Store(int64(len(x.backfillQueue)))
 }
 
 // startTask reports whether there was something to do. A task clears busy when it ends, possibly at once.
 func (x *keyIndexer) startTask() bool {
 	s := x.s
-	if x.surveyWanted && s.now >= x.surveyAt && x.maintains() {
-		x.survey()
+	if x.reviewWanted && s.now >= x.reviewAt && x.mayMaintain() {
+		x.reviewTopics()
 	}
 	if len(x.writes) == 0 && x.memory.Load() > x.budget() {
 		x.evict()
 	}
-	write := len(x.writes) > 0 && s.now >= x.writeAt && s.err == nil && !s.closing.givenUp && !s.closing.closed &&
-		(!s.closing.started || s.now < s.closing.since+closeRedundant)
+	write := len(x.writes) > 0 && s.now >= x.writeAt && s.err == nil && !s.closing.gaveUp && !s.closing.closed &&
+		(!s.closing.started || s.now < s.closing.since+closeSideFilesTimeout)
 	switch {
 	case len(x.lookups) > 0 && (x.lookupsFirst || !write):
 		req := x.lookups[0]
@@ -302,9 +306,9 @@ func (x *keyIndexer) startTask() bool {
 	case write:
 		x.lookupsFirst = true
 		x.write()
-	case len(x.removals) > 0 && x.maintains():
+	case len(x.removals) > 0 && x.mayMaintain():
 		x.remove()
-	case len(x.behind) > 0 && s.now >= x.backfillAt && x.maintains():
+	case len(x.backfillQueue) > 0 && s.now >= x.backfillAt && x.mayMaintain():
 		x.backfill()
 	default:
 		return false
@@ -312,49 +316,49 @@ func (x *keyIndexer) startTask() bool {
 	return true
 }
 
-// maintains reports whether background work may start.
-func (x *keyIndexer) maintains() bool {
+// mayMaintain reports whether background work may start.
+func (x *keyIndexer) mayMaintain() bool {
 	return x.s.err == nil && !x.s.recovering && !x.s.closing.started
 }
 
 // next returns when step is due.
 func (x *keyIndexer) next() time.Duration {
 	next := Never
-	if x.busy || !x.maintains() {
+	if x.busy || !x.mayMaintain() {
 		return next
 	}
-	if x.surveyWanted {
-		next = x.surveyAt
+	if x.reviewWanted {
+		next = x.reviewAt
 	}
 	if len(x.writes) > 0 {
 		next = min(next, x.writeAt)
 	}
-	if len(x.behind) > 0 {
+	if len(x.backfillQueue) > 0 {
 		next = min(next, x.backfillAt)
 	}
 	return next
 }
 
-// survey queues the segments of indexed topics that are not complete, and the removal of other topics' files.
-func (x *keyIndexer) survey() {
-	x.surveyWanted, x.surveyAt = false, x.s.now+keyPause
+// reviewTopics queues the segments of indexed topics that are not complete, and the removal of other topics' files.
+func (x *keyIndexer) reviewTopics() {
+	x.reviewWanted, x.reviewAt = false, x.s.now+keyPause
 	x.prune()
-	for _, st := range x.s.order {
-		if st.id.Kind != Messages || !st.served() {
+	for _, st := range x.s.streamList {
+		if st.id.Kind != Messages || !st.isServed() {
 			continue
 		}
 		switch indexed, known := x.s.o.Keys.Indexed(st.id.Topic); {
 		case indexed:
 			for _, seg := range st.segs {
-				if k := x.of(seg); !k.complete() {
+				if k := x.indexOf(seg); !k.complete() {
 					x.queue(k)
 				}
 			}
-		case known && st.keyFiles:
+		case known && st.hasKeyFiles:
 			for _, seg := range st.segs {
 				x.forget(seg)
 			}
-			st.keyFiles, x.removals = false, append(x.removals, st.segs...)
+			st.hasKeyFiles, x.removals = false, append(x.removals, st.segs...)
 		}
 	}
 }
@@ -370,7 +374,7 @@ func (x *keyIndexer) prune() {
 	})
 }
 
-// evict has the largest tables written, until half of the budget will be free.
+// evict queues the largest tables for writing, until half of the budget will be free.
 func (x *keyIndexer) evict() {
 	x.prune()
 	slices.SortStableFunc(x.resident, func(a, b *keyIndex) int { return cmp.Compare(b.tables[0].Memory(), a.tables[0].Memory()) })
@@ -383,16 +387,16 @@ func (x *keyIndexer) evict() {
 
 // backfill takes one step with the index that was queued last.
 func (x *keyIndexer) backfill() {
-	s, k := x.s, x.behind[len(x.behind)-1]
+	s, k := x.s, x.backfillQueue[len(x.backfillQueue)-1]
 	switch {
 	case !k.current() || k.stuck || k.complete():
-		k.behind, x.behind[len(x.behind)-1] = false, nil
-		if x.behind = x.behind[:len(x.behind)-1]; k.seg != k.seg.st.active {
+		k.needsBackfill, x.backfillQueue[len(x.backfillQueue)-1] = false, nil
+		if x.backfillQueue = x.backfillQueue[:len(x.backfillQueue)-1]; k.seg != k.seg.st.active {
 			x.closeTable(k)
 		}
 	case !k.loaded:
 		x.busy = true
-		x.load(k, func(err error) { x.backfilled(k, minWindow, err) })
+		x.load(k, func(err error) { x.endBackfillStep(k, minWindow, err) })
 	case x.memory.Load() >= 2*x.budget():
 		x.backfillAt = s.now + keyPause
 	case k.next >= k.seg.st.readNext: // its writes are in flight
@@ -404,22 +408,22 @@ func (x *keyIndexer) backfill() {
 			if c != nil && k.current() && c.First == k.next {
 				taken, inflated = x.add(k, c.Bytes(), backfillInflateBytes)
 			}
-			x.backfilled(k, taken+inflated, err)
+			x.endBackfillStep(k, taken+inflated, err)
 		})
 	}
 }
 
-// backfilled ends a step that has processed so many bytes, and paces the next.
-func (x *keyIndexer) backfilled(k *keyIndex, bytes int, err error) {
+// endBackfillStep ends a step that has processed so many bytes, and paces the next.
+func (x *keyIndexer) endBackfillStep(k *keyIndex, bytes int, err error) {
 	s, rate := x.s, int64(idleBackfillRate)
 	switch x.busy = false; {
-	case err != nil && !temporary(err) && k.current():
+	case err != nil && !isResourceShortage(err) && k.current():
 		s.log.Warn("cannot read a segment to index its keys; retrying", logevent.KeyIndexReadFailed.Attr(), "path", k.seg.st.path(k.seg), "err", err)
 		x.postpone(k, keyFaultPause)
 	case err != nil || bytes == 0:
 		x.postpone(k, keyPause)
 	default:
-		if s.writer.pending > 0 || s.occupied() {
+		if s.writer.pending > 0 || s.hasForegroundWork() {
 			rate = busyBackfillRate
 		}
 		x.backfillAt = s.o.Budgets.KeyIndex.Spend(s.now, int64(bytes), rate)
@@ -429,9 +433,9 @@ func (x *keyIndexer) backfilled(k *keyIndex, bytes int, err error) {
 // postpone pauses the backfill and lets the other indexes go before k.
 func (x *keyIndexer) postpone(k *keyIndex, pause time.Duration) {
 	x.backfillAt = x.s.now + pause
-	if i := slices.Index(x.behind, k); i > 0 {
-		copy(x.behind[1:i+1], x.behind[:i])
-		x.behind[0] = k
+	if i := slices.Index(x.backfillQueue, k); i > 0 {
+		copy(x.backfillQueue[1:i+1], x.backfillQueue[:i])
+		x.backfillQueue[0] = k
 	}
 }
 

@@ -10,13 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Key index files are never flushed, and recovery does not look at them. Checksums catch what a crash has torn, and the anchor catches
-// a file that has outlived its records.
+// Key index files are never flushed, and recovery does not look at them. Checksums catch what a crash has torn, and the
+// anchor catches a file that has outlived its records.
 
 var errKeyAnchor = errors.New("the key index was written for other records")
 
-// temporary reports whether an error is a shortage of memory or descriptors, which says nothing about a file.
-func temporary(err error) bool { return errors.Is(err, ErrNoMemory) || diskio.NoFiles(err) }
+// isResourceShortage reports whether an error is a shortage of memory or descriptors, which says nothing about a file.
+func isResourceShortage(err error) bool { return errors.Is(err, ErrNoMemory) || diskio.NoFiles(err) }
 
 // readAt reads up to n bytes of a file. They are valid until then returns.
 func (x *keyIndexer) readAt(fd int, off int64, n int, then func([]byte, error)) {
@@ -29,7 +29,7 @@ func (x *keyIndexer) readAt(fd int, off int64, n int, then func([]byte, error)) 
 		then(nil, ErrNoMemory)
 		return
 	}
-	x.s.do(ring.Op{Kind: ring.Read, FD: fd, Off: off, Buf: slab.Bytes()[:n]}, func(op *ring.Op) {
+	x.s.submit(ring.Op{Kind: ring.Read, FD: fd, Off: off, Buf: slab.Bytes()[:n]}, func(op *ring.Op) {
 		defer slab.Release()
 		if op.Err != nil {
 			then(nil, op.Err)
@@ -39,7 +39,9 @@ func (x *keyIndexer) readAt(fd int, off int64, n int, then func([]byte, error)) 
 	})
 }
 
-func (x *keyIndexer) closeFile(fd int) { x.s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {}) }
+func (x *keyIndexer) closeFile(fd int) {
+	x.s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
+}
 
 // rebuild reports that k's file is of no use from k.next on. The next write replaces that part.
 func (x *keyIndexer) rebuild(k *keyIndex, cause error) {
@@ -51,7 +53,7 @@ func (x *keyIndexer) rebuild(k *keyIndex, cause error) {
 
 // load reads the run headers of k's file and keeps those that are intact. After an error k is still not loaded.
 func (x *keyIndexer) load(k *keyIndex, then func(error)) {
-	x.s.do(ring.Op{Kind: ring.Open, Path: k.seg.st.keyPath(k.seg.base), Flags: ring.ReadOnly}, func(op *ring.Op) {
+	x.s.submit(ring.Op{Kind: ring.Open, Path: k.seg.st.keyPath(k.seg.base), Flags: ring.ReadOnly}, func(op *ring.Op) {
 		if diskio.NotExist(op.Err) {
 			x.adopt(k, nil, nil, then)
 			return
@@ -64,7 +66,7 @@ func (x *keyIndexer) load(k *keyIndex, then func(error)) {
 			x.closeFile(fd)
 			x.adopt(k, runs, err, then)
 		}
-		x.s.do(ring.Op{Kind: ring.Stat, FD: fd}, func(op *ring.Op) {
+		x.s.submit(ring.Op{Kind: ring.Stat, FD: fd}, func(op *ring.Op) {
 			if op.Err != nil {
 				end(nil, op.Err)
 				return
@@ -96,7 +98,8 @@ func (x *keyIndexer) readChain(fd int, size int64, previous format.KeyRun, runs 
 	})
 }
 
-// adopt gives k the runs if the last one's anchor matches the segment. fault is why the rest of the file could not be read, if any.
+// adopt gives k the runs if the last one's anchor matches the segment. fault is why the rest of the file could not be
+// read, if any.
 func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then func(error)) {
 	finish := func(runs []format.KeyRun, fault error) {
 		if k.current() && !k.loaded {
@@ -107,7 +110,7 @@ func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then 
 		}
 		then(nil)
 	}
-	if temporary(fault) {
+	if isResourceShortage(fault) {
 		then(fault)
 		return
 	}
@@ -134,7 +137,7 @@ func (x *keyIndexer) write() {
 	if !k.current() {
 		x.reset(k)
 	}
-	if k.closed == 0 {
+	if k.closedTables == 0 {
 		k.writing, x.writes[0] = false, nil
 		if x.writes = x.writes[1:]; len(x.writes) == 0 {
 			x.prune()
@@ -145,7 +148,7 @@ func (x *keyIndexer) write() {
 	r := last.Follow(t)
 	size := int(r.End() - r.Offset)
 	var slab *ring.Slab
-	if room := s.o.Keys.Room; !s.space.full && (room == nil || room() >= int64(size)) {
+	if room := s.o.Keys.Room; !s.spaceWaiters.diskFull && (room == nil || room() >= int64(size)) {
 		slab = s.readMemory(size)
 	}
 	if slab == nil {
@@ -155,10 +158,10 @@ func (x *keyIndexer) write() {
 	r.Put(slab.Bytes(), t)
 	s.free.spend(size)
 	x.busy = true
-	k.seg.st.jobs++ // nobody removes the partition's files meanwhile
+	k.seg.st.sideFileJobs++ // nobody removes the partition's files meanwhile
 	x.writeFile(k.seg.st.keyPath(k.seg.base), r.Offset, slab.Bytes()[:size], func(err error) {
 		slab.Release()
-		k.seg.st.jobs--
+		k.seg.st.sideFileJobs--
 		if x.busy = false; err != nil {
 			x.postponeWrite(k, err)
 			return
@@ -166,7 +169,7 @@ func (x *keyIndexer) write() {
 		x.writeFailed = false
 		x.written.Add(uint64(size))
 		if k.current() {
-			k.runs, k.tables, k.closed = append(k.runs, r), slices.Delete(k.tables, 0, 1), k.closed-1
+			k.runs, k.tables, k.closedTables = append(k.runs, r), slices.Delete(k.tables, 0, 1), k.closedTables-1
 			x.memory.Add(-int64(t.Memory()))
 		}
 	})
@@ -175,7 +178,7 @@ func (x *keyIndexer) write() {
 // postponeWrite keeps k's tables in memory and lets the other indexes go first.
 func (x *keyIndexer) postponeWrite(k *keyIndex, err error) {
 	x.writes, x.writeAt = append(x.writes[1:], k), x.s.now+keyPause
-	if temporary(err) || !k.current() {
+	if isResourceShortage(err) || !k.current() {
 		return
 	}
 	if !x.writeFailed {
@@ -186,7 +189,7 @@ func (x *keyIndexer) postponeWrite(k *keyIndex, err error) {
 
 // writeFile replaces everything from off on with b.
 func (x *keyIndexer) writeFile(path string, off int64, b []byte, then func(error)) {
-	x.s.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}, func(op *ring.Op) {
+	x.s.submit(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}, func(op *ring.Op) {
 		if op.Err != nil {
 			then(op.Err)
 			return
@@ -194,14 +197,14 @@ func (x *keyIndexer) writeFile(path string, off int64, b []byte, then func(error
 		fd := op.FD
 		end := func(op *ring.Op) {
 			err := op.Err
-			x.s.do(ring.Op{Kind: ring.Close, FD: fd}, func(op *ring.Op) { then(errors.Join(err, op.Err)) })
+			x.s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(op *ring.Op) { then(errors.Join(err, op.Err)) })
 		}
-		x.s.do(ring.Op{Kind: ring.Truncate, FD: fd, Size: off}, func(op *ring.Op) {
+		x.s.submit(ring.Op{Kind: ring.Truncate, FD: fd, Size: off}, func(op *ring.Op) {
 			if op.Err != nil {
 				end(op)
 				return
 			}
-			x.s.do(ring.Op{Kind: ring.Write, FD: fd, Off: off, Buf: b}, end)
+			x.s.submit(ring.Op{Kind: ring.Write, FD: fd, Off: off, Buf: b}, end)
 		})
 	})
 }
@@ -209,14 +212,14 @@ func (x *keyIndexer) writeFile(path string, off int64, b []byte, then func(error
 // remove deletes one file of a topic that is no longer indexed.
 func (x *keyIndexer) remove() {
 	seg := x.removals[0]
-	if x.removals[0], x.removals = nil, x.removals[1:]; seg.keys != nil || !seg.st.served() {
+	if x.removals[0], x.removals = nil, x.removals[1:]; seg.keys != nil || !seg.st.isServed() {
 		return // it is indexed again, or its directory is someone else's to empty
 	}
 	x.busy = true
-	seg.st.jobs++
-	x.s.do(ring.Op{Kind: ring.Remove, Path: seg.st.keyPath(seg.base)}, func(op *ring.Op) {
+	seg.st.sideFileJobs++
+	x.s.submit(ring.Op{Kind: ring.Remove, Path: seg.st.keyPath(seg.base)}, func(op *ring.Op) {
 		x.busy = false
-		seg.st.jobs--
+		seg.st.sideFileJobs--
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			x.s.log.Warn("cannot remove a key index; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", op.Path, "err", op.Err)
 		}

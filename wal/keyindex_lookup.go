@@ -21,14 +21,15 @@ func HashKey(key []byte) uint64 { return format.HashKey(key) }
 // HashID returns the KeyLookup.Hash of a message id.
 func HashID(id []byte) uint64 { return format.HashID(id) }
 
-// KeyLookup makes a ReadRequest search the key index, from ReadRequest.From on, instead of reading records. It never fails: whatever the
-// index cannot answer is left to a scan. Unless Past is set, Next or ScanTo is greater than From.
+// KeyLookup makes a ReadRequest search the key index, from ReadRequest.From on, instead of reading records. It never
+// fails: whatever the index cannot answer is left to a scan. Unless Past is set, Next or ScanTo is greater than From.
 type KeyLookup struct {
 	Hash uint64
 	// UntilMs, unless 0, ends the lookup at records with this timestamp or a later one.
 	UntilMs uint64
 
-	// Candidates holds, in order, every sequence before Next whose key or id has the hash, and rarely one that does not. Its memory is reused.
+	// Candidates holds, in order, every sequence before Next whose key or id has the hash, and rarely one that does
+	// not. Its memory is reused.
 	Candidates []Sequence
 	// The sequences from Next up to ScanTo are not indexed. A further lookup can begin at ScanTo.
 	Next, ScanTo Sequence
@@ -62,7 +63,7 @@ func (t *lookupTask) advance() {
 	x, st := t.x, t.st
 	for {
 		switch {
-		case st == nil || !x.indexes(st) || x.s.closing.started || len(st.segs) == 0:
+		case st == nil || !x.isIndexed(st) || x.s.closing.started || len(st.segs) == 0:
 			t.finish(noSequence)
 			return
 		case t.Next < st.segs[0].base:
@@ -72,7 +73,7 @@ func (t *lookupTask) advance() {
 			t.finish(t.Next)
 			return
 		}
-		k := x.of(st.segs[st.segmentOf(t.Next)])
+		k := x.indexOf(st.segs[st.segmentOf(t.Next)])
 		if !k.loaded {
 			t.Cost += minWindow
 			x.load(k, func(err error) { t.resume(k, err) })
@@ -132,7 +133,7 @@ func (t *lookupTask) searchRun(k *keyIndex, run *format.KeyRun) {
 		if err == nil {
 			return false
 		}
-		if !temporary(err) && k.current() {
+		if !isResourceShortage(err) && k.current() {
 			x.reset(k)
 			x.rebuild(k, err)
 		}
@@ -141,7 +142,7 @@ func (t *lookupTask) searchRun(k *keyIndex, run *format.KeyRun) {
 	}
 	if t.open != k {
 		t.closeFile()
-		x.s.do(ring.Op{Kind: ring.Open, Path: t.st.keyPath(k.seg.base), Flags: ring.ReadOnly}, func(op *ring.Op) {
+		x.s.submit(ring.Op{Kind: ring.Open, Path: t.st.keyPath(k.seg.base), Flags: ring.ReadOnly}, func(op *ring.Op) {
 			if !failed(op.Err) {
 				t.open, t.fd = k, op.FD
 				t.searchRun(k, run)

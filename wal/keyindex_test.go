@@ -21,7 +21,8 @@ var keyedStream = StreamID{Kind: Messages, Topic: 1}
 
 const testKeys = 7
 
-// keyed is a store whose message n has the key n mod testKeys. Two of three records are batches, whose messages also have the id n.
+// keyed is a store whose message n has the key n mod testKeys. Two of three records are batches, whose messages also
+// have the id n.
 type keyed struct {
 	*shelf
 	indexed bool
@@ -73,8 +74,8 @@ func (k *keyed) catchUp() {
 	k.t.Fatal("the indexer never comes to rest")
 }
 
-// lookUp returns the candidates for a hash, and how many sequences the index left to a scan. It fails if the index rules out a sequence for
-// which matches is true.
+// lookUp returns the candidates for a hash, and how many sequences the index left to a scan. It fails if the index
+// rules out a sequence for which matches is true.
 func (k *keyed) lookUp(hash uint64, matches func(Sequence) bool) (candidates []Sequence, scanned int) {
 	k.t.Helper()
 	first, last, _ := k.s.Bounds(keyedStream)

@@ -26,15 +26,16 @@ const windowWait = journal.WindowAge + journal.WindowAge/4
 // windowPoll is how often it looks whether the journal has ended a window without another round.
 const windowPoll = journal.WindowAge / 8
 
-// linker makes the journal's finished run files segments, so that their records need not be copied; see
+// runFileLinker makes the journal's finished run files segments, so that their records need not be copied; see
 // docs/internals/write-once.md. Whatever it leaves alone is written back as usual.
-type linker struct {
+type runFileLinker struct {
 	s *Store
-	// window is that of the newest round, or nil. before is the last round outside it, and since is when it began.
-	window *journal.Window
-	before format.JournalPoint
-	since  time.Duration
-	// last is a round that no window taken so far ends after.
+	// window is the newest round's window of run files, or nil. beforeWindow is the last round before it, and
+	// windowSince is when it began.
+	window       *journal.Window
+	beforeWindow format.JournalPoint
+	windowSince  time.Duration
+	// last is an upper bound on the last round of the windows seen so far.
 	last       RoundNumber
 	onReleased func(RoundNumber)
 	// bytes counts the records that were linked.
@@ -48,8 +49,8 @@ func (s *Store) LinkedBytes() uint64 { return s.links.bytes }
 // see Journal.ReleaseRunFiles.
 func (s *Store) OnRunsReleased(f func(RoundNumber)) { s.links.onReleased = f }
 
-// swept is called after a checkpoint, with the rounds that the two slots of the table cover.
-func (l *linker) swept(older, newer RoundNumber) {
+// onTableDurable is called after a checkpoint, with the rounds that the two slots of the table cover.
+func (l *runFileLinker) onTableDurable(older, newer RoundNumber) {
 	if mutant.Is("run-file-removed-after-one-slot") {
 		older = newer
 	}
@@ -64,8 +65,8 @@ func (l *linker) swept(older, newer RoundNumber) {
 	}
 }
 
-// note is called for each round before the store takes it.
-func (l *linker) note(r *Round) {
+// observeRound is called for each round before the store takes it.
+func (l *runFileLinker) observeRound(r *Round) {
 	w := journal.WindowOf(r)
 	if w != nil || l.window != nil {
 		l.last = r.Number
@@ -76,26 +77,28 @@ func (l *linker) note(r *Round) {
 	if l.window != nil {
 		l.s.sweep.wanted = true // the journal removes its run files after two checkpoints
 	}
-	l.window, l.before, l.since = w, l.s.added, l.s.now
+	l.window, l.beforeWindow, l.windowSince = w, l.s.added, l.s.now
 }
 
-// waits reports whether writeback stops at l.before, because later records lie in run files that are not complete.
-func (l *linker) waits() bool {
+// waitsForWindow reports whether writeback must stop at beforeWindow, because later records are in incomplete run
+// files.
+func (l *runFileLinker) waitsForWindow() bool {
 	s, w := l.s, l.window
 	switch {
-	case w == nil, w.Last() != 0 && s.added.Round >= w.Last(), s.writer.pass.upTo.Round > l.before.Round:
+	case w == nil, w.Last() != 0 && s.added.Round >= w.Last(), s.writer.pass.upTo.Round > l.beforeWindow.Round:
 		return false
-	case s.now >= l.since+windowWait, s.unpaced, s.writer.hurry, s.writer.memoryWanted, s.space.full:
+	case s.now >= l.windowSince+windowWait, s.unpaced, s.writer.journalFull, s.writer.memoryWanted, s.spaceWaiters.diskFull:
 		return false
 	}
 	// These count on a sweep that covers every round taken.
-	return mutant.Is("sweep-stops-at-window") || len(s.restarts.list) == 0 && s.purger.purged == nil &&
-		!slices.ContainsFunc(s.drops.list, func(d *drop) bool { return d.phase <= dropSweeping })
+	return mutant.Is("sweep-stops-at-window") || len(s.resets.list) == 0 && s.purger.onPurged == nil &&
+		!slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase <= dropSweeping })
 }
 
-// mark finds the run files that consist exactly of runs that are due, and sets link in the first run of each.
-func (l *linker) mark(st *stream) {
-	due := st.runs[st.head : st.head+st.due]
+// markLinkable finds the run files that consist exactly of runs in this pass, and sets linkRuns in the first run of
+// each.
+func (l *runFileLinker) markLinkable(st *stream) {
+	due := st.runs[st.head : st.head+st.passRuns]
 	for len(due) > 0 {
 		f, n, bytes := due[0].place.File, 1, int64(len(due[0].data))
 		for n < len(due) && f != nil && due[n].place.File == f && due[n].first == due[n-1].last+1 {
@@ -103,8 +106,8 @@ func (l *linker) mark(st *stream) {
 			n++
 		}
 		if f != nil && f.Linkable() && (bytes == f.Bytes || mutant.Is("uncommitted-runs-linked")) {
-			due[0].link = n
-			l.s.sweep.wanted = true // as in note, for a window that no round follows
+			due[0].linkRuns = n
+			l.s.sweep.wanted = true // as in observeRound, for a window that no round follows
 		}
 		due = due[n:]
 	}
@@ -112,11 +115,11 @@ func (l *linker) mark(st *stream) {
 
 // link gives the run file of the stream's next run the name of seg, and makes it the active file. If it cannot, it
 // calls otherwise.
-func (l *linker) link(st *stream, seg *segment, path string, otherwise func()) {
+func (l *runFileLinker) link(st *stream, seg *segment, path string, otherwise func()) {
 	s, wb := l.s, &l.s.writer
-	f, runs := st.runs[st.head].place.File, st.runs[st.head].link
-	st.runs[st.head].link = 0
-	s.do(ring.Op{Kind: ring.Link, Path: f.Path, Path2: path}, func(op *ring.Op) {
+	f, runs := st.runs[st.head].place.File, st.runs[st.head].linkRuns
+	st.runs[st.head].linkRuns = 0
+	s.submit(ring.Op{Kind: ring.Link, Path: f.Path, Path2: path}, func(op *ring.Op) {
 		if op.Err != nil {
 			if !errors.Is(op.Err, fs.ErrExist) && !diskio.NotExist(op.Err) && !NoSpace(op.Err) {
 				f.CannotLink()
@@ -126,15 +129,15 @@ func (l *linker) link(st *stream, seg *segment, path string, otherwise func()) {
 			otherwise()
 			return
 		}
-		wb.chain(st, "open segment", ring.Op{Kind: ring.Open, Path: path}, func(op *ring.Op) {
-			s.files.opened(seg, op.FD)
-			st.held = seg
+		wb.runFileOp(st, "open segment", ring.Op{Kind: ring.Open, Path: path}, func(op *ring.Op) {
+			s.files.adoptFD(seg, op.FD)
+			st.pinned = seg
 			cut := ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: f.End}
-			wb.chain(st, "cut segment", cut, func(*ring.Op) {
+			wb.runFileOp(st, "cut segment", cut, func(*ring.Op) {
 				s.files.markDirty(seg, 1) // for its length
 				s.free.spend(int(f.End))
 				wb.markUnsealed(st)
-				st.linked, st.linkedFile = runs, f
+				st.linkedRuns, st.linkedFile = runs, f
 				wb.beginFile(st, seg)
 			})
 		})
@@ -143,9 +146,9 @@ func (l *linker) link(st *stream, seg *segment, path string, otherwise func()) {
 
 var zeroPad [2 * ring.BlockSize]byte
 
-// index does for the next run of a linked file all that writeback does, except to write it. It returns false if the
-// stream has to wait for the next step.
-func (l *linker) index(st *stream) bool {
+// indexLinkedRun does for the next run of a linked file all that writeback does, except to write it. It returns false
+// if the stream has to wait for the next step.
+func (l *runFileLinker) indexLinkedRun(st *stream) bool {
 	wb, f := &l.s.writer, st.linkedFile
 	if wb.copied >= stepBytes {
 		return false
@@ -164,10 +167,10 @@ func (l *linker) index(st *stream) bool {
 	skipTo(r.place.Off)
 	n := len(r.data)
 	wb.beginRun(st, r)
-	wb.passRun(st, r, n)
+	wb.consumeRun(st, r, n)
 	wb.copied += n
 	l.bytes += uint64(n)
-	if st.linked--; st.linked == 0 {
+	if st.linkedRuns--; st.linkedRuns == 0 {
 		skipTo(f.End)
 		st.linkedFile = nil
 		l.s.log.Debug("a run file became a segment", logevent.RunFileLinked.Attr())

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// A disk that gives one read of a start other bytes than those that are there takes nothing away unsaid: another place's, or those of
-// before.
+// A disk that gives one read of a start other bytes than those that are there takes nothing away unsaid: another
+// place's, or those of before.
 func TestOpen_OneWrongReadLosesNothing(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)

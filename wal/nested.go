@@ -11,12 +11,13 @@ import (
 
 var errNoIntactRecord = errors.New("the record is damaged or missing")
 
-// survey locates the intact records of a damaged segment for ReadRequest.Nested. It uses neither the index nor block
-// checksums, which one damaged record invalidates for its neighbors. Each segment is surveyed once.
-type survey struct {
+// recordScan locates the intact records of a damaged segment for ReadRequest.Nested. It uses neither the index nor
+// block checksums, which one damaged record invalidates for its neighbors. Each segment is surveyed once.
+type recordScan struct {
 	places map[Sequence]recordPlace
-	// off is how far the file has been searched, and need the size of the record there if it exceeded the last window.
-	off, need int64
+	// off is how far the file has been searched. neededBytes is the size of the record there, if it exceeded the last
+	// window.
+	off, neededBytes int64
 }
 
 // recordPlace is the zero value if two different records claim its sequence.
@@ -26,12 +27,12 @@ type recordPlace struct {
 }
 
 // search continues with the bytes at off, of a segment that begins with base. last says that no more follow.
-func (sv *survey) search(b []byte, base Sequence, last bool) {
+func (sv *recordScan) search(b []byte, base Sequence, last bool) {
 	var r Record
-	for sv.need = 0; len(b) >= format.RecordHeaderLen; {
+	for sv.neededBytes = 0; len(b) >= format.RecordHeaderLen; {
 		n := claimedSize(b)
 		if n > len(b) && !last {
-			sv.need = int64(n)
+			sv.neededBytes = int64(n)
 			return
 		}
 		if n == 0 {
@@ -45,7 +46,7 @@ func (sv *survey) search(b []byte, base Sequence, last bool) {
 	}
 }
 
-func (sv *survey) add(seq Sequence, place recordPlace) {
+func (sv *recordScan) add(seq Sequence, place recordPlace) {
 	if other, ok := sv.places[seq]; ok && other.checksum != place.checksum {
 		place = recordPlace{}
 	}
@@ -73,12 +74,12 @@ type nestedRead struct {
 	quarantine error
 }
 
-// retriesNested reports whether a read that would end with err goes on as a nestedRead.
-func (t *readTask) retriesNested(err error) bool {
-	if !t.req.Nested || t.nested || !errors.Is(err, ErrCorrupt) || t.st.bad == nil {
+// retryAsNested reports whether a read that would end with err goes on as a nestedRead.
+func (t *readTask) retryAsNested(err error) bool {
+	if !t.req.Nested || t.nested || !errors.Is(err, ErrCorrupt) || t.st.quarantineErr == nil {
 		return false
 	}
-	t.nested, t.count, t.verified, t.rest = true, 0, span{}, nil
+	t.nested, t.count, t.verified, t.rest = true, 0, recordSpan{}, nil
 	nestedRead{t, err}.step()
 	return true
 }
@@ -86,7 +87,7 @@ func (t *readTask) retriesNested(err error) bool {
 // step looks up the segment each time, because the partition may be trimmed between two windows.
 func (t nestedRead) step() {
 	st, seq := t.st, t.req.From
-	if st.dropped || st.bad == nil || seq < st.first || seq >= max(st.readNext, st.saved.Next) && !st.endLost {
+	if st.dropped || st.quarantineErr == nil || seq < st.first || seq >= max(st.readNext, st.saved.Next) && !st.endLost {
 		t.finish(nil)
 		return
 	}
@@ -96,7 +97,7 @@ func (t nestedRead) step() {
 		return
 	}
 	t.seg = st.segs[i]
-	sv, limit := st.contained.surveyOf(t.seg), t.limit()
+	sv, limit := st.repair.scanOf(t.seg), t.limit()
 	if limit == 0 { // the file's length is unknown
 		limit = math.MaxInt64
 	}
@@ -105,7 +106,7 @@ func (t nestedRead) step() {
 		t.deliver(sv.places[seq])
 		return
 	}
-	size := min(sv.need+DefaultReadBytes, limit-from)
+	size := min(sv.neededBytes+DefaultReadBytes, limit-from)
 	t.readAt(from, size, func(b []byte) {
 		if last := int64(len(b)) < size || from+size == limit; sv.off == from { // or else another read was faster
 			if sv.search(b, t.seg.base, last); last {
@@ -116,14 +117,14 @@ func (t nestedRead) step() {
 	})
 }
 
-func (c *containment) surveyOf(seg *segment) *survey {
-	if c.surveys == nil {
-		c.surveys = map[*segment]*survey{}
+func (c *quarantineRepair) scanOf(seg *segment) *recordScan {
+	if c.scans == nil {
+		c.scans = map[*segment]*recordScan{}
 	}
-	if c.surveys[seg] == nil {
-		c.surveys[seg] = &survey{places: map[Sequence]recordPlace{}, off: format.SegmentHeaderLen}
+	if c.scans[seg] == nil {
+		c.scans[seg] = &recordScan{places: map[Sequence]recordPlace{}, off: format.SegmentHeaderLen}
 	}
-	return c.surveys[seg]
+	return c.scans[seg]
 }
 
 func (t nestedRead) deliver(place recordPlace) {
@@ -146,8 +147,8 @@ func (t nestedRead) deliver(place recordPlace) {
 
 // readAt reads up to size bytes of the segment into the task's memory. An error ends the read.
 func (t nestedRead) readAt(off, size int64, then func([]byte)) {
-	t.drop()
-	if t.slab = t.s.readMemory(blocks(size)); t.slab == nil {
+	t.releaseBuffer()
+	if t.slab = t.s.readMemory(roundUpToBlock(size)); t.slab == nil {
 		t.finish(ErrNoMemory)
 		return
 	}
@@ -156,7 +157,7 @@ func (t nestedRead) readAt(off, size int64, then func([]byte)) {
 			t.finish(t.openError(err))
 			return
 		}
-		t.s.do(ring.Op{Kind: ring.Read, FD: t.seg.fd, Off: off, Buf: t.slab.Bytes()[:size]}, func(op *ring.Op) {
+		t.s.submit(ring.Op{Kind: ring.Read, FD: t.seg.fd, Off: off, Buf: t.slab.Bytes()[:size]}, func(op *ring.Op) {
 			n, err := op.N, op.Err
 			if t.s.files.release(t.seg); err != nil {
 				t.finish(errors.Join(t.quarantine, err))

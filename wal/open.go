@@ -17,19 +17,21 @@ import (
 )
 
 const (
-	// openParallel is how many partitions are looked at at once.
+	// openParallel is how many partitions are recovered concurrently.
 	openParallel = 32
-	// spillBytes is how much of the replayed journal waits in memory before it is written to files.
-	spillBytes = 8 << 20
+	// replayWritebackBytes is how many replayed bytes may accumulate in memory before they are written to files.
+	replayWritebackBytes = 8 << 20
 )
 
-// Open recovers a journal and the files behind it, or makes them. Recovery starts at the checkpoints and replays the
-// journal above them; what lies below isn't read, so that its time doesn't depend on how much that is. Records are handed
-// to h and, where their files don't have them yet, written out in passing.
+// Open recovers a journal and its store, or creates them. It replays only the rounds after the last checkpoint, so its
+// duration does not depend on the amount of older data. Replayed records are passed to h, and written to their files if
+// those lack them.
 //
-// disk drives the recovery and is the store's afterwards; the journal gets its own by SetDisk. A partition whose files
-// can't be trusted is quarantined and reported, so is the metadata; everything else that is wrong (a newer format, a
-// damaged journal or ledger) is an error and leaves the files as they are.
+// A torn tail of the journal is cut and reported in Recovery.Torn; the package comment explains how it is told from
+// corruption. A corrupt partition, or corrupt metadata, is quarantined and reported. Anything else, such as a newer
+// format or a corrupt journal or ledger, is an error and leaves the files as they are.
+//
+// disk is used for the recovery and then belongs to the store. Give the journal its own with SetDisk.
 func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, error) {
 	begin := o.now()
 	if o.Journal.Dir == "" {
@@ -43,13 +45,13 @@ func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, e
 		return nil, nil, nil, err
 	}
 	s.journalDir = o.Journal.Dir
-	o.Journal.Stamped, s.replicated, s.copies = o.Replicated, o.Replicated, o.Replicated && !o.Alone
-	op := &opener{o: o, disk: disk, io: diskio.NewBlocking(disk), s: s, h: h, rec: &Recovery{
+	o.Journal.Stamped, s.replicated, s.hasPeers = o.Replicated, o.Replicated, o.Replicated && !o.Alone
+	op := &recoverer{o: o, disk: disk, io: diskio.NewBlocking(disk), s: s, h: h, rec: &Recovery{
 		FirstSequences: map[StreamID]Sequence{}, LastSequences: map[StreamID]Sequence{}, LastTimes: map[StreamID]uint64{},
 	}}
 	j, err := op.open()
 	if err != nil {
-		op.abandon()
+		op.releaseAfterFailure()
 		return nil, nil, nil, fmt.Errorf("open %s: %w", o.Store.Dir, err)
 	}
 	op.rec.Duration = o.now() - begin
@@ -63,8 +65,8 @@ func (o *OpenOptions) now() time.Duration {
 	return o.Now()
 }
 
-// opener is one recovery.
-type opener struct {
+// recoverer holds the state of one call of Open.
+type recoverer struct {
 	o    OpenOptions
 	disk Waiter
 	io   *diskio.Blocking
@@ -73,35 +75,36 @@ type opener struct {
 	rec  *Recovery
 
 	table format.Table
-	// found says that there is a table. Then whatever it doesn't name came after it and is in the journal. Without one it
-	// is so if the journal goes back to its first round; otherwise the files must be scanned to know where they end.
-	found bool
-	scan  bool
-	read  bool // the files were looked at
+	// hasTable is set if a checkpoint table was read. Any file that the table omits is then newer than it, and the
+	// journal has its records. Without a table, that holds only if the journal still has its first round.
+	hasTable  bool
+	mustScan  bool
+	filesRead bool // readFiles has run
 	// journalLost says that the scanned files were written from an earlier journal than the present one.
 	journalLost bool
-	// removed is the round up to which the journal may lack records, because their run files are gone.
-	removed RoundNumber
-	// newest is the highest leader epoch of all that was read of the files.
-	newest Epoch
-	// badSlot says that one of the table's slots can't be read: torn by a power cut, or damaged since.
-	badSlot bool
-	rows    map[StreamID]format.Checkpoint
-	// floors are the rows of the older slot where the newer one is lost, and those with unknownEnd: streams may go further.
-	floors  map[StreamID]format.Checkpoint
-	begins  map[StreamID]Sequence // partitions that began anew
-	deleted map[uint16]struct{}
-	scanned []scannedStream
-	logs    [Metadata + 1]*logState
+	// runsRemovedUpTo is the last round whose run files may have been removed, so that the journal lacks records.
+	runsRemovedUpTo RoundNumber
+	// highestEpoch is the highest leader epoch in the records and snapshots read so far.
+	highestEpoch Epoch
+	// tableSlotDamaged is set if one slot of the table is unreadable: torn by a power cut, or corrupted later.
+	tableSlotDamaged bool
+	rows             map[StreamID]format.Checkpoint
+	// lowerBounds holds checkpoints that a stream must reach but may exceed: the rows of the older slot if the newer
+	// one is lost, and the rows marked unknownEnd.
+	lowerBounds    map[StreamID]format.Checkpoint
+	firstSequences map[StreamID]Sequence // of the partitions that were trimmed or reset
+	deleted        map[uint16]struct{}
+	scanned        []scannedStream
+	logs           [Metadata + 1]*logRecovery
 	// unwritten are the rounds whose messages may not be in files yet, each with a reference.
 	unwritten []*Round
 
-	// gate decides, in a cluster, which rounds are committed; given is the newest one that was.
-	gate  gate
-	given RoundNumber
+	// filter selects the committed rounds in a cluster. lastApplied is the last round that was replayed.
+	filter      commitFilter
+	lastApplied RoundNumber
 }
 
-// scannedStream is a stream without a checkpoint: where reading it ended, and why.
+// scannedStream records where and why the scan of a stream without a checkpoint ended.
 type scannedStream struct {
 	st   *stream
 	next Sequence
@@ -109,7 +112,7 @@ type scannedStream struct {
 	torn bool // err says only that the newest file ends in an incomplete write
 }
 
-func (o *opener) open() (*Journal, error) {
+func (o *recoverer) open() (*Journal, error) {
 	s := o.s
 	s.recovering, s.unpaced = true, true
 	for _, step := range []func() error{o.makeLayout, o.readTable, o.readDedup, o.readTopics} {
@@ -117,47 +120,50 @@ func (o *opener) open() (*Journal, error) {
 			return nil, err
 		}
 	}
-	if o.found {
+	if o.hasTable {
 		if err := o.readFiles(); err != nil {
 			return nil, err
 		}
 	}
-	// Files that somebody has put back may know of later starts than the journal.
-	r := journal.Replay{From: o.table.Point.Round, Round: o.round, Anew: o.anew, Above: func() Epoch { return o.newest }}
-	r.Removed = o.runsRemoved
-	if o.counted() {
-		r.Anew = o.anewCounted
+	// Files that an operator restored may have a higher epoch than the journal, so the new epoch must exceed both.
+	r := journal.Replay{From: o.table.Point.Round, Round: o.replayStandalone, Anew: o.initialRound, Above: func() Epoch { return o.highestEpoch }}
+	r.Removed = o.checkRemovedRuns
+	if o.hasPeers() {
+		r.Anew = o.initialRoundWithPeers
 	}
 	if o.o.Replicated {
-		r.Above = nil // epochs are the cluster's
-		o.gate.give = o.committed
-		o.gate.resume(o.table.Point.Log)
-		o.gate.anywhere = o.o.Alone && !o.found
-		o.given = o.table.Point.Round
-		r.Round, r.Committed, r.Suspect, r.Made = o.gate.take, func() RoundNumber { return o.given }, o.keepingTails(), o.o.Made
+		r.Above = nil // the cluster assigns the leader epochs
+		o.filter.apply = o.replayCommitted
+		o.filter.resumeAt(o.table.Point.Log)
+		o.filter.startUnknown = o.o.Alone && !o.hasTable
+		o.lastApplied = o.table.Point.Round
+		r.Round, r.Committed, r.Suspect, r.Made = o.filter.addRound, func() RoundNumber { return o.lastApplied }, o.suspectHook(), o.o.Made
 	}
+	// Recover replays the chain of rounds and classifies its end. A torn tail is cut and returned in found.Torn.
+	// Corruption is an error, unless r.Suspect accepts it.
 	j, found, err := journal.Recover(o.disk, o.o.Journal, r)
 	if err != nil {
 		return nil, err
 	}
-	if !o.read {
-		// Not one committed round.
-		o.scan = true
+	if !o.filesRead {
+		// There is neither a table nor a committed round, so the files must be empty.
+		o.mustScan = true
 		if err = o.readFiles(); err == nil {
-			err = o.nothingThere()
+			err = o.requireNoRecords()
 		}
 	}
 	if err == nil {
-		o.checkDedup(j, found)
-		err = o.settle(found)
+		o.reportDedupAhead(j, found)
+		err = o.finishRecovery(found)
 	}
 	if err != nil {
 		return nil, errors.Join(err, j.Close(o.disk))
 	}
+	// Any round in the journal, pending ones included, may hold records of a topic that is being deleted.
 	for _, d := range s.drops.list {
-		d.last = s.added.Round
+		d.lastRound = s.added.Round
 		if n := len(o.rec.Pending); n > 0 {
-			d.last = o.rec.Pending[n-1].Number
+			d.lastRound = o.rec.Pending[n-1].Number
 		}
 	}
 	o.rec.Epoch = j.Epoch()
@@ -167,9 +173,9 @@ func (o *opener) open() (*Journal, error) {
 	return j, nil
 }
 
-// runsRemoved refuses a table that is older than the removal of run files.
-func (o *opener) runsRemoved(upTo RoundNumber) error {
-	if o.removed = upTo; o.found && o.table.Point.Round < upTo {
+// checkRemovedRuns fails if run files were removed that the table does not cover: their records cannot be replayed.
+func (o *recoverer) checkRemovedRuns(upTo RoundNumber) error {
+	if o.runsRemovedUpTo = upTo; o.hasTable && o.table.Point.Round < upTo {
 		return &CorruptionError{Path: o.s.journalDir, Round: o.table.Point.Round + 1, Cause: fmt.Errorf(
 			"rounds up to %d are in the segments, but the journal is complete only from round %d",
 			o.table.Point.Round, upTo+1)}
@@ -177,60 +183,61 @@ func (o *opener) runsRemoved(upTo RoundNumber) error {
 	return nil
 }
 
-// counted tells whether other nodes count on this one to have what it has vouched for.
-func (o *opener) counted() bool { return o.o.Replicated && !o.o.Alone }
+// hasPeers reports whether other nodes rely on this one to keep what it has acknowledged as durable.
+func (o *recoverer) hasPeers() bool { return o.o.Replicated && !o.o.Alone }
 
-// errNoTable refuses a cluster node's files without a checkpoint table whose journal doesn't go back to its first round.
-// A node on its own reads the files to see how far they go; here they may lack what others count on this one to have.
+// errNoTable is returned for a cluster node that has no checkpoint table and whose journal lacks its first round. A
+// standalone broker scans its files instead, but a scan cannot prove that nothing acknowledged is missing.
 var errNoTable = errors.New("there is no readable checkpoint table, and the journal no longer holds its first round: " +
 	"cannot determine which records are durable")
 
-// nothingThere refuses files of a cluster node whose journal has not one round.
-func (o *opener) nothingThere() error {
-	for _, st := range o.s.order {
-		if st.next > format.FirstSequence || st.bad != nil {
+// requireNoRecords fails if any stream has records or is quarantined. It is used when a cluster node's journal has no
+// committed round that could account for them.
+func (o *recoverer) requireNoRecords() error {
+	for _, st := range o.s.streamList {
+		if st.next > format.FirstSequence || st.quarantineErr != nil {
 			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Cause: journal.ErrNoRounds}
 		}
 	}
 	return nil
 }
 
-// anew says behind which round the journal of a node on its own begins that has not one, and reads the files: they may be all
-// that is left, the journal being gone. Until there is a checkpoint table every start must read them again, and not take them for
-// what the journal has from its first round on: so there is no round 1 then.
-func (o *opener) anew() (RoundNumber, error) {
-	o.scan = true
+// initialRound returns the round after which a standalone broker starts a new journal if it has none. It scans the
+// files, which may have outlived an earlier journal. If they have, the new journal omits round 1: otherwise a crash
+// before the first checkpoint would make the next start treat the journal as complete and discard the files.
+func (o *recoverer) initialRound() (RoundNumber, error) {
+	o.mustScan = true
 	if err := o.readFiles(); err != nil {
 		return 0, err
 	}
-	if o.newest == 0 && !slices.ContainsFunc(o.s.order, (*stream).hasFiles) {
+	if o.highestEpoch == 0 && !slices.ContainsFunc(o.s.streamList, (*stream).hasFiles) {
 		return 0, nil
 	}
 	o.s.log.Warn("journal is missing; starting a new one, and records not yet written to segments are lost", logevent.JournalMissing.Attr(),
-		"epoch", o.newest+1)
+		"epoch", o.highestEpoch+1)
 	o.rec.JournalLost, o.journalLost = true, true
-	o.needDedup(1)
+	o.reportDedupGap(1)
 	return max(1, o.purgedRound()), o.skipToSnapshots() // skipPurged must not apply to the new rounds
 }
 
-// anewCounted is anew for a node that others count on: it refuses files without a journal. That comes before anything is written: behind a
-// first round the files would be taken for what the journal has.
-func (o *opener) anewCounted() (RoundNumber, error) {
-	o.scan = true
+// initialRoundWithPeers is initialRound for a node with peers: it refuses files without a journal. The check must come
+// before round 1 is written, after which a start would treat the journal as complete and discard the files.
+func (o *recoverer) initialRoundWithPeers() (RoundNumber, error) {
+	o.mustScan = true
 	if err := o.readFiles(); err != nil {
 		return 0, err
 	}
-	return 0, o.nothingThere()
+	return 0, o.requireNoRecords()
 }
 
-// hasFiles tells whether recovery has found anything of a stream.
+// hasFiles reports whether recovery found any trace of the stream.
 func (st *stream) hasFiles() bool {
-	return st.next > format.FirstSequence || st.bad != nil || st.staleActive || len(st.stale) > 0
+	return st.next > format.FirstSequence || st.quarantineErr != nil || st.staleActive || len(st.stale) > 0
 }
 
-// readFiles finds out where every stream's files end.
-func (o *opener) readFiles() error {
-	o.read = true
+// readFiles determines where each stream's files end.
+func (o *recoverer) readFiles() error {
+	o.filesRead = true
 	for _, step := range []func() error{o.readPartitions, o.readLedger, o.readMetadata, o.repeatSkips} {
 		if err := step(); err != nil {
 			return err
@@ -241,8 +248,8 @@ func (o *opener) readFiles() error {
 	return nil
 }
 
-// makeLayout makes the directories, durably.
-func (o *opener) makeLayout() error {
+// makeLayout creates the shard's directories and flushes them.
+func (o *recoverer) makeLayout() error {
 	if err := o.checkMounts(); err != nil {
 		return err
 	}
@@ -257,8 +264,8 @@ func (o *opener) makeLayout() error {
 		if err := diskio.MakeDir(o.io, dir); err != nil {
 			return err
 		}
-		// What is found under its name counts, and what it replaces may be gone by then: a start that was killed may have
-		// left the name undurable.
+		// A killed process may have left directory entries unflushed. Recovery relies on the names that it finds and
+		// may remove what they replace, so they must be durable first.
 		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: dir}); err != nil {
 			return err
 		}
@@ -266,11 +273,11 @@ func (o *opener) makeLayout() error {
 	return nil
 }
 
-// checkMounts refuses a journal's directory with nothing in it beside one with topics: it is the mount point of a device that isn't
-// mounted. A journal that begins anew there would be in the way of the old one later, with other messages under the same numbers.
-func (o *opener) checkMounts() error {
-	if o.counted() {
-		return nil // others have what is missing: see errJournalGone
+// checkMounts refuses to start if topics exist but the journals' directory is empty, which suggests an unmounted
+// device. A new journal there would later conflict with the old one, with other messages at the same sequences.
+func (o *recoverer) checkMounts() error {
+	if o.hasPeers() {
+		return nil // the peers have the data; see OpenOptions.Made
 	}
 	journal, topics := filepath.Dir(o.s.journalDir), filepath.Join(o.s.o.Dir, format.TopicsDir)
 	empty, err := o.emptyDir(journal)
@@ -284,8 +291,8 @@ func (o *opener) checkMounts() error {
 		"directory to start with the messages that remain", journal)
 }
 
-// emptyDir tells whether a directory is there and has nothing in it.
-func (o *opener) emptyDir(dir string) (bool, error) {
+// emptyDir reports whether dir exists and is empty, apart from lost+found.
+func (o *recoverer) emptyDir(dir string) (bool, error) {
 	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
 	if diskio.NotExist(err) {
 		return false, nil
@@ -293,19 +300,19 @@ func (o *opener) emptyDir(dir string) (bool, error) {
 	return err == nil && !slices.ContainsFunc(op.Names, func(name string) bool { return name != lostFound }), err
 }
 
-func (o *opener) exists(path string) bool {
+func (o *recoverer) exists(path string) bool {
 	_, err := o.io.Run(ring.Op{Kind: ring.Stat, Path: path})
 	return err == nil
 }
 
-// sureReads is how often a file is read at most until the disk has said the same twice.
-const sureReads = 6
+// maxStableReads limits the reads of readStable.
+const maxStableReads = 6
 
-// readSure returns a whole file in Go's memory as the disk has it, read until that has said the same twice: a read may be given what was
-// there before, which is as whole as what is there now. One that gets nothing was given a place behind the file's end: files get their names
-// once they have content.
-func (o *opener) readSure(path string, limit int64) (b []byte, err error) {
-	for range sureReads {
+// readStable reads a whole file with direct I/O until two reads agree, or maxStableReads times. A faulty disk may
+// return an earlier version of the file, whose checksums are valid too. Empty reads are ignored as misdirected, because
+// files are renamed into place only once they have content.
+func (o *recoverer) readStable(path string, limit int64) (b []byte, err error) {
+	for range maxStableReads {
 		again, err := o.readFile(path, limit, ring.Direct)
 		if err != nil {
 			return again, err
@@ -320,9 +327,9 @@ func (o *opener) readSure(path string, limit int64) (b []byte, err error) {
 	return b, nil
 }
 
-// readFile returns a whole file in Go's memory. With flags ring.Direct it is what the disk has: behind a flush that failed the page
-// cache has what no later flush writes.
-func (o *opener) readFile(path string, limit int64, flags ring.OpenFlags) ([]byte, error) {
+// readFile reads a whole file onto the heap. ring.Direct bypasses the page cache, which after a failed flush may hold
+// data that will never reach the disk.
+func (o *recoverer) readFile(path string, limit int64, flags ring.OpenFlags) ([]byte, error) {
 	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly | flags})
 	if err != nil {
 		return nil, err
@@ -333,23 +340,23 @@ func (o *opener) readFile(path string, limit int64, flags ring.OpenFlags) ([]byt
 	return b, errors.Join(err, closeErr)
 }
 
-func (o *opener) readFD(path string, fd int, limit int64) ([]byte, error) {
+func (o *recoverer) readFD(path string, fd int, limit int64) ([]byte, error) {
 	op, err := o.io.Run(ring.Op{Kind: ring.Stat, FD: fd})
 	if err != nil {
 		return nil, err
 	}
 	size := op.Size
-	if err := tooLong(size, limit); err != nil {
+	if err := checkSizeLimit(size, limit); err != nil {
 		return nil, &CorruptionError{Path: path, Cause: err}
 	}
-	slab := o.s.o.Pool.Get(blocks(min(size, scanBytes)))
+	slab := o.s.o.Pool.Get(roundUpToBlock(min(size, scanBytes)))
 	if slab == nil {
 		return nil, ErrNoMemory
 	}
 	defer slab.Release()
 	b := make([]byte, 0, size)
 	for int64(len(b)) < size {
-		part := slab.Bytes()[:blocks(min(size-int64(len(b)), scanBytes))]
+		part := slab.Bytes()[:roundUpToBlock(min(size-int64(len(b)), scanBytes))]
 		op, err := o.io.Run(ring.Op{Kind: ring.Read, FD: fd, Off: int64(len(b)), Buf: part})
 		if err != nil {
 			return nil, err
@@ -359,19 +366,19 @@ func (o *opener) readFD(path string, fd int, limit int64) ([]byte, error) {
 		}
 		b = append(b, part[:min(int64(op.N), size-int64(len(b)))]...)
 		if op.N%ring.BlockSize != 0 {
-			break // the file's end, whatever its size was said to be
+			break // end of file, even if Stat reported more
 		}
 	}
 	return b, nil
 }
 
-// readTable reads the checkpoint table. A table without a valid slot is no table: everything is found by scanning, and
-// what the journal doesn't have any more is missed there.
-func (o *opener) readTable() error {
-	o.rows, o.begins = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
-	o.floors = map[StreamID]format.Checkpoint{}
+// readTable loads the valid slot of the checkpoint table with the higher generation. If there is none, the table counts
+// as missing, and recovery relies on the journal and on scanning the files.
+func (o *recoverer) readTable() error {
+	o.rows, o.firstSequences = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
+	o.lowerBounds = map[StreamID]format.Checkpoint{}
 	path := filepath.Join(o.s.journalDir, format.TableFile)
-	b, err := o.readSure(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
+	b, err := o.readStable(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
 	if diskio.NotExist(err) {
 		return nil
 	}
@@ -386,92 +393,95 @@ func (o *opener) readTable() error {
 		case errors.As(err, &version):
 			return format.WithPath(path, err)
 		case err != nil:
-			o.badSlot = true
+			o.tableSlotDamaged = true
 			o.s.log.Warn("checkpoint table slot is torn or corrupt; using the other slot", logevent.CheckpointSlotDamaged.Attr(),
 				"slot", i, "err", format.WithPath(path, err))
-		case ok && t.SlotBytes == slot && (!o.found || t.Generation > o.table.Generation):
-			o.table, o.found = t, true
+		case ok && t.SlotBytes == slot && (!o.hasTable || t.Generation > o.table.Generation):
+			o.table, o.hasTable = t, true
 		}
 	}
-	if !o.found {
+	if !o.hasTable {
 		o.s.log.Error("checkpoint table is unreadable; scanning segments instead", logevent.CheckpointTableLost.Attr(), "path", path)
 		return nil
 	}
 	for _, r := range o.table.Rows {
 		if r.Offset == unknownEnd {
-			o.floors[r.Stream] = r.Checkpoint
+			o.lowerBounds[r.Stream] = r.Checkpoint
 		} else {
 			o.rows[r.Stream] = r.Checkpoint
 		}
 	}
 	for _, b := range o.table.Begins {
-		o.begins[b.Stream] = b.First
+		o.firstSequences[b.Stream] = b.First
 	}
 	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path})
 	if err != nil {
 		return err
 	}
 	w := &o.s.table
-	// What it says counts from now on: a broker that was killed may not have lived to make it durable.
+	// Recovery is about to rely on the table, and a killed process may have written it without flushing it.
 	if _, err := o.io.Run(ring.Op{Kind: ring.Sync, FD: op.FD}); err != nil {
 		_, _ = o.io.Run(ring.Op{Kind: ring.Close, FD: op.FD}) // the first error counts
 		return fmt.Errorf("flush checkpoint table %s: %w", path, err)
 	}
-	w.fd, w.slotBytes, w.generation, w.point, w.rebuilt = op.FD, slot, o.table.Generation, o.table.Point, true
-	if o.badSlot {
-		return o.fallBack(path)
+	w.fd, w.slotBytes, w.generation, w.point, w.complete = op.FD, slot, o.table.Generation, o.table.Point, true
+	if o.tableSlotDamaged {
+		return o.checkOlderSlot(path)
 	}
 	return nil
 }
 
-// round takes a round of the journal of a node on its own.
-func (o *opener) round(r *Round) error {
+// replayStandalone replays a round of a standalone broker's journal. It refuses rounds written by a cluster node.
+func (o *recoverer) replayStandalone(r *Round) error {
 	if _, stamped := r.Position(); stamped {
 		return &CorruptionError{Path: o.s.journalDir, Round: r.Number, Cause: journal.ErrPosition}
 	}
-	return o.committed(r)
+	return o.replayCommitted(r)
 }
 
-// committed takes a committed round of the journal that may not be in the files.
-func (o *opener) committed(r *Round) error {
-	o.given = r.Number
-	if !o.read {
-		o.scan = r.Number > 1 || o.purgedRound() > 0 || o.removed > 0
-		o.journalLost = r.Number == 2 // see anew; the start that began it ended before its first checkpoint
-		if o.scan && o.counted() {
+// replayCommitted passes a committed round to the handler and to the store, whose files may lack its records.
+func (o *recoverer) replayCommitted(r *Round) error {
+	o.lastApplied = r.Number
+	if !o.filesRead {
+		// There is no table. If the journal is complete from round 1, it can rebuild every file. Otherwise the files
+		// hold records that it lacks, and must be scanned.
+		o.mustScan = r.Number > 1 || o.purgedRound() > 0 || o.runsRemovedUpTo > 0
+		o.journalLost = r.Number == 2 // see initialRound: a new journal that had no checkpoint yet
+		if o.mustScan && o.hasPeers() {
 			return &CorruptionError{Path: filepath.Join(o.s.journalDir, format.TableFile), Round: r.Number, Cause: errNoTable}
 		}
 		if err := o.readFiles(); err != nil {
 			return err
 		}
-		o.needDedup(max(r.Number-1, o.removed))
+		o.reportDedupGap(max(r.Number-1, o.runsRemovedUpTo))
 	}
-	if r.Number <= o.removed { // only without a table; a checkpoint has covered these records
+	if r.Number <= o.runsRemovedUpTo { // only without a table; a checkpoint has covered these records
 		r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool { return e.Stream.Kind == Messages })
 	}
 	o.skipPurged(r)
-	if err := o.handOver(r); err != nil {
+	if err := o.replayToHandler(r); err != nil {
 		return err
 	}
 	o.rec.Rounds++
 	o.rec.Bytes += int64(r.Bytes())
-	o.passDeleted(r)
+	o.skipDeletedTopics(r)
 	r.Retain()
 	before := o.s.writer.pending
 	if err := o.s.Add(r); err != nil {
 		return err
 	}
 	if o.s.writer.pending > before {
-		o.keep(r)
+		o.retainUnwritten(r)
 	}
-	if o.s.writer.pending >= spillBytes {
-		return o.spill()
+	if o.s.writer.pending >= replayWritebackBytes {
+		return o.writeBackReplayed()
 	}
 	return nil
 }
 
-// handOver gives the records of a round to the handler.
-func (o *opener) handOver(r *Round) error {
+// replayToHandler passes a round's records to the handler, except for messages of deleted topics and messages that the
+// deduplication snapshot covers.
+func (o *recoverer) replayToHandler(r *Round) error {
 	var rec Record
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -484,8 +494,8 @@ func (o *opener) handOver(r *Round) error {
 			}
 		}
 		for it := Records(r.Data(e)); it.Next(&rec); {
-			err := o.record(e.Stream, &rec, true)
-			if err != nil && e.Stream.Kind == Metadata && untrusted(err) {
+			err := o.handleRecord(e.Stream, &rec, true)
+			if err != nil && e.Stream.Kind == Metadata && quarantinesMetadata(err) {
 				err = o.quarantineMetadata(err)
 			}
 			if err != nil {
@@ -499,12 +509,12 @@ func (o *opener) handOver(r *Round) error {
 	return nil
 }
 
-// abandon gives everything back after a failure.
-func (o *opener) abandon() {
+// releaseAfterFailure closes the files and frees the memory of a failed recovery.
+func (o *recoverer) releaseAfterFailure() {
 	s := o.s
-	o.gate.drop(0)
+	o.filter.dropPendingFrom(0)
 	if s.err == nil {
-		s.err = ErrFailed // nothing new begins
+		s.err = ErrFailed // keeps new operations from starting
 	}
 	wait := func() bool {
 		for s.inflight > 0 {

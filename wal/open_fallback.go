@@ -10,14 +10,16 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// A checkpoint table with a half that can't be read: where that was the older one, or torn by the power cut that ended the
-// last start, nothing is missing, since the journal has everything above the other. But where the journal begins later than
-// that, the newer half was durable once and has been damaged since: rounds were recycled that it spoke for. All they held
-// is in the files, flushed; only where the files end is not known any more. So they are read, as without a table, with what
-// the older half says as the least that has to be there.
+// One slot of the checkpoint table may be unreadable. That is harmless if it was the older slot, or if a power cut tore
+// it, because the journal still has every round after the readable slot.
+//
+// If the journal begins later than that, the newer slot was once durable, allowed rounds to be recycled, and has been
+// corrupted since. The records of those rounds are in flushed files, but where the files end is unknown. They are then
+// scanned as if there were no table, with the older slot as a lower bound.
 
-// fallBack looks whether the newer half of the table is lost, and goes on with the files then.
-func (o *opener) fallBack(path string) error {
+// checkOlderSlot checks that the journal continues from the readable slot. If not, a standalone broker switches to
+// scanning, and a node with peers fails.
+func (o *recoverer) checkOlderSlot(path string) error {
 	begins, err := journal.OldestRound(o.disk, o.o.Journal)
 	if err != nil {
 		return err
@@ -26,24 +28,23 @@ func (o *opener) fallBack(path string) error {
 	if begins <= known+1 {
 		return nil
 	}
-	if o.counted() {
+	if o.hasPeers() {
 		return &CorruptionError{Path: path, Round: known + 1, Cause: fmt.Errorf(
 			"the latest checkpoint is corrupt, the previous one covers rounds up to %d, and the journal begins at round %d: %w",
 			known, begins, errNoTable)}
 	}
 	o.s.log.Error("latest checkpoint is corrupt; scanning segments instead", logevent.CheckpointTableLost.Attr(),
 		"path", path, "known_round", known, "journal_begins", begins)
-	maps.Copy(o.floors, o.rows)
+	maps.Copy(o.lowerBounds, o.rows)
 	clear(o.rows)
-	o.found, o.table = false, format.Table{}
-	o.s.table.rebuilt = false
+	o.hasTable, o.table = false, format.Table{}
+	o.s.table.complete = false
 	return nil
 }
 
-// reaches checks that a log's files, which were read because the newer half of the table is lost, reach as far as the older
-// one says.
-func (o *opener) reaches(st *stream) error {
-	floor, ok := o.floors[st.id]
+// checkLowerBound fails if a scanned log ends before the position in the table's older slot.
+func (o *recoverer) checkLowerBound(st *stream) error {
+	floor, ok := o.lowerBounds[st.id]
 	if !ok || st.next >= floor.Next {
 		return nil
 	}

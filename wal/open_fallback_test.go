@@ -15,8 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// recycled returns a node that was killed after its journal had used files again that the older half of the checkpoint table
-// would need, with options for it, and damages the newer half.
+// recycled returns a node that was killed after its journal had used files again that the older half of the checkpoint
+// table would need, with options for it, and damages the newer half.
 func recycled(t *testing.T) (*node, OpenOptions) {
 	t.Helper()
 	o := smallStore(waltest.Pool(t))
@@ -72,8 +72,8 @@ func (n *node) damageTable(before uint64) {
 	n.d.Damage(tableTestPath, int64((newest-before)%2)*int64(slot)+20, 1)
 }
 
-// TestOpen_WithoutTheNewerHalfOfTheTable: the journal doesn't reach back to the older half, so the files are read. Nothing
-// is missing, and the first sweep makes a table that later starts go by.
+// TestOpen_WithoutTheNewerHalfOfTheTable: the journal doesn't reach back to the older half, so the files are read.
+// Nothing is missing, and the first sweep makes a table that later starts go by.
 func TestOpen_WithoutTheNewerHalfOfTheTable(t *testing.T) {
 	n, o := recycled(t)
 	n = n.reopen(n.d, o)
@@ -126,8 +126,8 @@ func TestOpen_WithoutTheNewerHalfATornLedgerFile(t *testing.T) {
 	n.close()
 }
 
-// TestOpen_WithoutTheNewerHalfPowerCuts cuts the power while the files are read, cut and swept, keeping nothing that wasn't
-// flushed, or all of it.
+// TestOpen_WithoutTheNewerHalfPowerCuts cuts the power while the files are read, cut and swept, keeping nothing that
+// wasn't flushed, or all of it.
 func TestOpen_WithoutTheNewerHalfPowerCuts(t *testing.T) {
 	cutEvery := testsize.Pick(t, 12, 1)
 	n, o := recycled(t)
@@ -189,8 +189,8 @@ func TestOpen_WithoutTheOlderHalfOfTheTable(t *testing.T) {
 	n.close()
 }
 
-// TestOpen_WithoutTheNewerHalfOtherDamageShows: what else is damaged at the same time, below what the older half knows, is
-// found; above it, where records can't be read.
+// TestOpen_WithoutTheNewerHalfOtherDamageShows: what else is damaged at the same time, below what the older half knows,
+// is found; above it, where records can't be read.
 func TestOpen_WithoutTheNewerHalfOtherDamageShows(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -18,8 +18,8 @@ type tailKeeper struct {
 	io *diskio.Blocking
 }
 
-// keepingTails returns OpenOptions.Suspect, followed by a tailKeeper.
-func (o *opener) keepingTails() func(error) error {
+// suspectHook returns OpenOptions.Suspect, followed by a tailKeeper.
+func (o *recoverer) suspectHook() func(error) error {
 	if o.o.Suspect == nil {
 		return nil
 	}
@@ -27,7 +27,7 @@ func (o *opener) keepingTails() func(error) error {
 		if err := o.o.Suspect(reason); err != nil {
 			return err
 		}
-		for _, st := range o.s.order {
+		for _, st := range o.s.streamList {
 			if err := (tailKeeper{o.s, o.io}).partition(st); err != nil {
 				return fmt.Errorf("keep the newest records of %v, which needs free space: %w", st.id, err)
 			}
@@ -40,8 +40,8 @@ func (k tailKeeper) partition(st *stream) error {
 	if st.id.Kind != Messages {
 		return nil
 	}
-	if st.cut && st.active != nil {
-		if err := k.keep(st, st.path(st.active), st.cutAt, st.wnext); err != nil {
+	if st.needsTruncate && st.active != nil {
+		if err := k.keep(st, st.path(st.active), st.truncateAt, st.writeNext); err != nil {
 			return err
 		}
 	}
@@ -65,10 +65,10 @@ func (k tailKeeper) keep(st *stream, path string, off int64, first Sequence) err
 	}
 	// With the size as its serial, the copy of an interrupted start is found again.
 	f, dir, size := &keptFile{id: st.id, first: first}, filepath.Dir(st.dir), op.Size
-	f.stem = filepath.Join(dir, f.name(uint64(size)))
+	f.pathStem = filepath.Join(dir, f.name(uint64(size)))
 	kept := k.s.kept
-	if !slices.ContainsFunc(kept.files, func(o *keptFile) bool { return o.stem == f.stem }) {
-		to := f.stem + format.SegmentSuffix
+	if !slices.ContainsFunc(kept.files, func(o *keptFile) bool { return o.pathStem == f.pathStem }) {
+		to := f.pathStem + format.SegmentSuffix
 		err := k.withFile(path, ring.ReadOnly, func(src int) error {
 			return k.withFile(to+format.TmpSuffix, ring.Create, func(dst int) error { return k.copy(f, dst, src, off) })
 		})
@@ -79,7 +79,7 @@ func (k tailKeeper) keep(st *stream, path string, off int64, first Sequence) err
 			_, _ = k.io.Run(ring.Op{Kind: ring.Remove, Path: to + format.TmpSuffix}) // only to free its space
 			return err
 		}
-		kept.found(st.id.Topic, filepath.Base(to))
+		kept.addIfKept(st.id.Topic, filepath.Base(to))
 	}
 	_, err = k.io.Run(ring.Op{Kind: ring.SyncDir, Path: dir})
 	return err

@@ -16,52 +16,56 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// logState is the recovery of the ledger or the metadata log.
-type logState struct {
+// logRecovery is the recovery state of the ledger or the metadata log.
+type logRecovery struct {
 	st *stream
-	// position is what the snapshot includes.
-	position uint64
-	// unread says why the newest snapshot could not be read, which held everything up to reaches: the log has to go that far.
-	unread  error
-	reaches Sequence
-	// handed is the last record that was given to the handler, or position.
-	handed Sequence
-	// end is why files without a checkpoint cannot be read from endsAt on. torn says that it is an incomplete write.
-	end    error
-	endsAt Sequence
-	torn   bool
+	// snapshotPosition is the last sequence that the loaded snapshot covers.
+	snapshotPosition uint64
+	// snapshotErr is why the newest snapshot is unreadable, if it is. The log must then reach that snapshot's position,
+	// mustReach.
+	snapshotErr error
+	mustReach   Sequence
+	// lastHandled is the last sequence passed to the handler, initially snapshotPosition.
+	lastHandled Sequence
+	// scanErr is why the scan of a log without a checkpoint stopped at scanEnd. torn is set if the cause is an
+	// incomplete write.
+	scanErr error
+	scanEnd Sequence
+	torn    bool
 }
 
-// rejectedError wraps why the handler didn't take a metadata record.
+// rejectedError wraps the handler's error for a metadata record or snapshot.
 type rejectedError struct{ err error }
 
 func (e *rejectedError) Error() string { return e.err.Error() }
 func (e *rejectedError) Unwrap() error { return e.err }
 
-// untrusted tells whether an error about the metadata quarantines it.
-func untrusted(err error) bool {
+// quarantinesMetadata reports whether err means that the metadata is corrupt, as opposed to an I/O error or a newer
+// format.
+func quarantinesMetadata(err error) bool {
 	var rejected *rejectedError
-	return errors.Is(err, ErrCorrupt) || errors.As(err, &rejected) && !intactNewer(err)
+	return errors.Is(err, ErrCorrupt) || errors.As(err, &rejected) && !isNewerFormat(err)
 }
 
-// record gives a record to the handler, if it is above the snapshot.
-func (o *opener) record(id StreamID, r *Record, fromJournal bool) error {
+// handleRecord passes a record to the handler. Ledger and metadata records that it already has are skipped, and a gap
+// in them is corruption.
+func (o *recoverer) handleRecord(id StreamID, r *Record, fromJournal bool) error {
 	if id.Kind == Messages {
 		return o.h.Record(id, r, fromJournal)
 	}
 	l := o.logs[id.Kind]
-	if l == nil || r.Sequence <= l.handed {
+	if l == nil || r.Sequence <= l.lastHandled {
 		return nil
 	}
 	var err error
-	if r.Sequence != l.handed+1 {
-		err = &CorruptionError{Path: l.st.dir, Stream: id, Sequence: l.handed + 1,
+	if r.Sequence != l.lastHandled+1 {
+		err = &CorruptionError{Path: l.st.dir, Stream: id, Sequence: l.lastHandled + 1,
 			Cause: fmt.Errorf("%w: the log continues at sequence %d", errGap, r.Sequence)}
 	} else {
 		err = o.h.Record(id, r, fromJournal)
 	}
 	if err == nil {
-		l.handed = r.Sequence
+		l.lastHandled = r.Sequence
 		return nil
 	}
 	if id.Kind == Metadata {
@@ -71,8 +75,8 @@ func (o *opener) record(id StreamID, r *Record, fromJournal bool) error {
 }
 
 // readSnapshot reads a snapshot file.
-func (o *opener) readSnapshot(path string, kind SnapshotKind) (format.SnapshotHeader, []byte, error) {
-	b, err := o.readSure(path, MaxSnapshotBytes+format.SnapshotHeaderLen)
+func (o *recoverer) readSnapshot(path string, kind SnapshotKind) (format.SnapshotHeader, []byte, error) {
+	b, err := o.readStable(path, MaxSnapshotBytes+format.SnapshotHeaderLen)
 	if err != nil {
 		return format.SnapshotHeader{}, nil, err
 	}
@@ -83,12 +87,13 @@ func (o *opener) readSnapshot(path string, kind SnapshotKind) (format.SnapshotHe
 	if err != nil {
 		return h, nil, format.WithPath(path, err)
 	}
-	o.newest = max(o.newest, h.Epoch)
+	o.highestEpoch = max(o.highestEpoch, h.Epoch)
 	return h, b[format.SnapshotHeaderLen:], nil
 }
 
-// readDedup hands the producers' windows over. Without them the broker works, but it says so.
-func (o *opener) readDedup() error {
+// readDedup passes the deduplication snapshot to the handler. A missing or corrupt one is reported in
+// Recovery.DedupLost and does not prevent the start.
+func (o *recoverer) readDedup() error {
 	path := o.s.snapshotPath(SnapshotDedup, format.SnapshotID{})
 	h, data, err := o.readSnapshot(path, SnapshotDedup)
 	var version *VersionError
@@ -112,9 +117,9 @@ func (o *opener) readDedup() error {
 	return o.h.Snapshot(SnapshotDedup, h.Position, data)
 }
 
-// needDedup reports that there are no windows up to round, where the journal has nothing of before and no checkpoint table has
-// shown that they are missing.
-func (o *opener) needDedup(round RoundNumber) {
+// reportDedupGap sets Recovery.DedupLost if the journal begins after round and the deduplication snapshot ends before
+// it. readDedup cannot detect that without a checkpoint table.
+func (o *recoverer) reportDedupGap(round RoundNumber) {
 	if RoundNumber(o.s.snaps.dedup) >= round || o.rec.DedupLost != nil {
 		return
 	}
@@ -122,9 +127,10 @@ func (o *opener) needDedup(round RoundNumber) {
 	o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", o.rec.DedupLost)
 }
 
-// checkDedup reports windows that are ahead of the journal: they are not of this data, but of what was set aside here before, or
-// the disk has given the content of another time. A journal whose end is lost says so itself.
-func (o *opener) checkDedup(j *Journal, found *journal.Recovery) {
+// reportDedupAhead sets Recovery.DedupLost if the deduplication snapshot is ahead of the journal. It then belongs to
+// other data, such as data that was set aside, or the disk returned stale content. A suspect journal is exempt, because
+// its lost end explains the difference.
+func (o *recoverer) reportDedupAhead(j *Journal, found *journal.Recovery) {
 	if at := RoundNumber(o.s.snaps.dedup); at > j.Flushed() && found.Suspect == nil && o.rec.DedupLost == nil {
 		path := o.s.snapshotPath(SnapshotDedup, format.SnapshotID{})
 		o.rec.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal ends at round %d: the file does not belong to this data", path, at, j.Flushed())
@@ -134,23 +140,23 @@ func (o *opener) checkDedup(j *Journal, found *journal.Recovery) {
 	}
 }
 
-// readLedger hands the delivery cursors and the ledger over. Without them consumers would start over, so that anything
-// wrong with them is an error.
-func (o *opener) readLedger() error {
-	l := &logState{st: newStream(o.s, StreamID{Kind: Ledger})}
+// readLedger passes the cursor snapshot and the ledger to the handler. If they cannot be recovered the start fails,
+// because consumers would otherwise start over.
+func (o *recoverer) readLedger() error {
+	l := &logRecovery{st: newStream(o.s, StreamID{Kind: Ledger})}
 	o.logs[Ledger] = l
 	l.st.dirMade = true
 	path := o.s.snapshotPath(SnapshotCursors, format.SnapshotID{})
 	h, data, err := o.readSnapshot(path, SnapshotCursors)
 	switch {
-	case errors.Is(err, ErrCorrupt) && o.counted():
-		return err // it may have been installed: then there is nothing before it, and perhaps nothing behind it that shows so
+	case errors.Is(err, ErrCorrupt) && o.hasPeers():
+		return err // if a catch-up installed it, the ledger cannot replace it and may not show a gap
 	case errors.Is(err, ErrCorrupt):
 		o.s.log.Warn("cursor checkpoint is corrupt; replaying the ledger from its start", logevent.CursorSnapshotDamaged.Attr(), "err", err)
 	case err != nil && !diskio.NotExist(err):
 		return err
 	case err == nil:
-		l.position = h.Position
+		l.snapshotPosition = h.Position
 		o.s.snaps.cursors = h.Position
 		if err := o.h.Snapshot(SnapshotCursors, h.Position, data); err != nil {
 			return err
@@ -165,12 +171,13 @@ func (o *opener) readLedger() error {
 	return nil
 }
 
-// readMetadata hands the newest valid metadata snapshot and the log above it over, or quarantines the metadata.
-func (o *opener) readMetadata() error {
+// readMetadata passes the newest valid metadata snapshot and the log after it to the handler, or quarantines the
+// metadata. Only journal 0 has metadata.
+func (o *recoverer) readMetadata() error {
 	if o.s.o.Journal != 0 {
 		return nil
 	}
-	l := &logState{st: newStream(o.s, StreamID{Kind: Metadata})}
+	l := &logRecovery{st: newStream(o.s, StreamID{Kind: Metadata})}
 	o.logs[Metadata] = l
 	l.st.dirMade = true
 	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: l.st.dir})
@@ -178,22 +185,23 @@ func (o *opener) readMetadata() error {
 		return err
 	}
 	names := slices.Clone(op.Names)
-	if err := o.earlierQuarantine(names); err != nil || o.rec.Metadata != nil {
+	if err := o.loadMetadataQuarantine(names); err != nil || o.rec.Metadata != nil {
 		return err
 	}
-	err = o.metadataSnapshot(l, names)
+	err = o.loadMetadataSnapshot(l, names)
 	if err == nil {
 		err = o.readLog(l)
 	}
-	if untrusted(err) {
+	if quarantinesMetadata(err) {
 		return o.quarantineMetadata(err)
 	}
 	return err
 }
 
-// metadataSnapshot hands the newest valid snapshot over. One that can't be read is passed over: the one before and the
-// log give the same state, or a gap shows, or the log ends before that snapshot (logState.reaches).
-func (o *opener) metadataSnapshot(l *logState, names []string) error {
+// loadMetadataSnapshot passes the newest valid snapshot to the handler. Skipping a corrupt one is safe: either the
+// previous snapshot and the log yield the same state, or recovery detects a gap or a log that ends too early
+// (logRecovery.mustReach).
+func (o *recoverer) loadMetadataSnapshot(l *logRecovery, names []string) error {
 	var ids []format.SnapshotID
 	for _, name := range names {
 		if id, ok := format.ParseMetadataSnapshotName(name); ok {
@@ -213,8 +221,8 @@ func (o *opener) metadataSnapshot(l *logState, names []string) error {
 		}
 		if errors.Is(err, ErrCorrupt) {
 			o.s.log.Error("metadata snapshot is corrupt; trying the previous one", logevent.MetadataSnapshotDamaged.Attr(), "err", err)
-			if l.unread == nil {
-				l.unread, l.reaches = err, Sequence(id.Position)
+			if l.snapshotErr == nil {
+				l.snapshotErr, l.mustReach = err, Sequence(id.Position)
 			}
 			continue
 		}
@@ -222,7 +230,7 @@ func (o *opener) metadataSnapshot(l *logState, names []string) error {
 			return err
 		}
 		o.s.snaps.metadata = ids[max(i-1, 0) : i+1]
-		l.position = h.Position
+		l.snapshotPosition = h.Position
 		if err := o.h.Snapshot(SnapshotMetadata, h.Position, data); err != nil {
 			return &rejectedError{fmt.Errorf("%s: %w", o.s.snapshotPath(SnapshotMetadata, id), err)}
 		}
@@ -231,44 +239,43 @@ func (o *opener) metadataSnapshot(l *logState, names []string) error {
 	return nil
 }
 
-// readLog finds the files of a log, hands over their records above the snapshot and lets the stream go on behind them. In a
-// cluster it does without files that can't be read where the snapshot has all that they should hold: it was installed in
-// their place, or is as good.
-func (o *opener) readLog(l *logState) error {
+// readLog passes a log's records after its snapshot to the handler, and positions the stream at its end. A cluster node
+// ignores corrupt files if the snapshot covers everything up to their checkpoint, as it does after a catch-up.
+func (o *recoverer) readLog(l *logRecovery) error {
 	st := l.st
 	err := o.readLogFiles(l)
 	cp, listed := o.rows[st.id]
-	if !o.o.Replicated || !listed || !errors.Is(err, ErrCorrupt) || Sequence(l.position)+1 < cp.Next {
+	if !o.o.Replicated || !listed || !errors.Is(err, ErrCorrupt) || Sequence(l.snapshotPosition)+1 < cp.Next {
 		return err
 	}
 	o.s.log.Warn("log files are corrupt; using the snapshot that covers them", logevent.LogCoveredBySnapshot.Attr(), "stream", st.id, "err", err)
 	o.s.files.closeStream(st)
-	st.forgetFiles()
-	st.off, st.cut, st.next, st.wnext, l.end = 0, false, format.FirstSequence, format.FirstSequence, nil
+	st.markFilesStale()
+	st.off, st.needsTruncate, st.next, st.writeNext, l.scanErr = 0, false, format.FirstSequence, format.FirstSequence, nil
 	st.sealed, st.saved = format.Checkpoint{}, format.Checkpoint{}
 	return nil
 }
 
-func (o *opener) readLogFiles(l *logState) error {
+func (o *recoverer) readLogFiles(l *logRecovery) error {
 	st := l.st
-	l.handed = Sequence(l.position)
+	l.lastHandled = Sequence(l.snapshotPosition)
 	cp, listed := o.rows[st.id]
 	if err := o.listLog(st, cp, listed); err != nil {
 		return err
 	}
-	if !listed && !o.scan {
-		// The journal has all of it.
-		st.forgetFiles()
+	if !listed && !o.mustScan {
+		// The log began after the last checkpoint, so the journal has all its records.
+		st.markFilesStale()
 		return nil
 	}
 	if listed {
-		st.next, st.wnext = cp.Next, cp.Next
+		st.next, st.writeNext = cp.Next, cp.Next
 		st.sealed, st.saved = cp, cp
 	}
 	for i, seg := range st.segs {
 		last := i+1 == len(st.segs)
-		if !last && st.segs[i+1].base <= l.handed+1 {
-			continue // the snapshot has all of it
+		if !last && st.segs[i+1].base <= l.lastHandled+1 {
+			continue // the snapshot covers this file
 		}
 		end := int64(0)
 		if last && listed {
@@ -295,15 +302,15 @@ func (o *opener) readLogFiles(l *logState) error {
 		o.resumeLog(l, seg, c, err)
 	}
 	if !listed {
-		o.s.distrust(st)
-		return o.reaches(st)
+		o.s.flushAtNextSweep(st)
+		return o.checkLowerBound(st)
 	}
 	return nil
 }
 
 // resumeInPreviousFile gives up a log's newest file, which has no whole record, and continues in the one before.
 // Otherwise the next checkpoint would name no file of the log.
-func (o *opener) resumeInPreviousFile(l *logState) error {
+func (o *recoverer) resumeInPreviousFile(l *logRecovery) error {
 	st := l.st
 	o.s.files.closeStream(st)
 	empty := st.active
@@ -319,20 +326,20 @@ func (o *opener) resumeInPreviousFile(l *logState) error {
 		return err
 	}
 	o.resumeLog(l, st.active, c, err)
-	o.s.distrust(st)
-	return o.reaches(st)
+	o.s.flushAtNextSweep(st)
+	return o.checkLowerBound(st)
 }
 
 // reactivateLedger moves the ledger's newest file aside, and gives its name to the file that begins with base.
-func (o *opener) reactivateLedger(st *stream, base Sequence) error {
+func (o *recoverer) reactivateLedger(st *stream, base Sequence) error {
 	if err := o.rename(st.dir, format.LedgerActive, format.LedgerTorn); err != nil {
 		return err
 	}
 	return o.rename(st.dir, format.LogName(Ledger, base, false), format.LedgerActive)
 }
 
-// forgetFiles makes all files of a log stale.
-func (st *stream) forgetFiles() {
+// markFilesStale marks all files of a log as stale, to be removed or overwritten.
+func (st *stream) markFilesStale() {
 	for _, seg := range st.segs {
 		if st.id.Kind == Ledger && seg == st.active {
 			st.staleActive = true
@@ -343,31 +350,31 @@ func (st *stream) forgetFiles() {
 	st.segs, st.active = nil, nil
 }
 
-// resumeLog lets the stream go on in its newest file, which c has read to its end or, without a checkpoint, to where it
-// can't be read.
-func (o *opener) resumeLog(l *logState, seg *segment, c *scanner, err error) {
+// resumeLog positions the stream where the scan c of its newest file ended. err is why the scan ended early, which is
+// tolerated only without a checkpoint.
+func (o *recoverer) resumeLog(l *logRecovery, seg *segment, c *segmentScanner, err error) {
 	st := l.st
-	l.end, l.endsAt, l.torn = err, c.next, incompleteWrite(err)
+	l.scanErr, l.scanEnd, l.torn = err, c.next, incompleteWrite(err)
 	if c.next == seg.base {
-		// A file without a whole record is no file: it is made again when there is one.
+		// A file without a complete record is discarded, and created again for the next record.
 		if st.id.Kind == Ledger {
 			st.staleActive = true
 		} else {
 			st.stale = append(st.stale, seg.base)
 		}
 		st.segs, st.active = st.segs[:len(st.segs)-1], nil
-		st.next, st.wnext = seg.base, seg.base
+		st.next, st.writeNext = seg.base, seg.base
 		return
 	}
-	st.active, st.next, st.wnext = seg, c.next, c.next
+	st.active, st.next, st.writeNext = seg, c.next, c.next
 	st.off = c.off + int64(format.PadLen(c.off))
-	st.cut, st.cutAt = true, c.off
+	st.needsTruncate, st.truncateAt = true, c.off
 	st.sealed = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off)}
 }
 
-// distrust makes the next sweep flush the files of a stream that had no checkpoint: they can be read, but whether they
-// are durable isn't known.
-func (s *Store) distrust(st *stream) {
+// flushAtNextSweep marks the files and directories of a scanned stream as dirty. Being readable does not prove that
+// they are durable.
+func (s *Store) flushAtNextSweep(st *stream) {
 	for _, seg := range st.segs {
 		s.files.markDirty(seg, 1)
 	}
@@ -378,14 +385,14 @@ func (s *Store) distrust(st *stream) {
 	}
 }
 
-// scanLog reads a file of a log and hands its records over; end is where it ends, 0 for the end of the file. An error is
-// about the record at the scanner's offset.
-func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
+// scanLog passes the records of one log file to the handler, up to the offset end or, if that is 0, to the end of the
+// file. An error concerns the record at the scanner's offset.
+func (o *recoverer) scanLog(seg *segment, end int64) (*segmentScanner, error) {
 	s := o.s
 	var result error
 	done := false
-	c := &scanner{s: s, seg: seg, end: end}
-	c.record = func(r *Record) error { return o.record(seg.st.id, r, false) }
+	c := &segmentScanner{s: s, seg: seg, end: end}
+	c.record = func(r *Record) error { return o.handleRecord(seg.st.id, r, false) }
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			if diskio.NotExist(err) {
@@ -397,7 +404,7 @@ func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
 		run := func() {
 			c.run(func(err error) {
 				s.files.release(seg)
-				o.newest = max(o.newest, c.epoch)
+				o.highestEpoch = max(o.highestEpoch, c.epoch)
 				result, done = err, true
 			})
 		}
@@ -405,7 +412,7 @@ func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
 			run()
 			return
 		}
-		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
+		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
 			c.end = op.Size
 			run()
 		})
@@ -416,8 +423,8 @@ func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
 	return c, result
 }
 
-// listLog finds the files of a log. Those behind the checkpoint are stale.
-func (o *opener) listLog(st *stream, cp format.Checkpoint, listed bool) error {
+// listLog lists a log's files. Those that begin after the checkpoint's file are stale.
+func (o *recoverer) listLog(st *stream, cp format.Checkpoint, listed bool) error {
 	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: st.dir})
 	if err != nil {
 		return err
@@ -433,8 +440,8 @@ func (o *opener) listLog(st *stream, cp format.Checkpoint, listed bool) error {
 	slices.Sort(bases)
 	if st.id.Kind == Ledger {
 		older := bases
-		if bases, err = o.activeLedger(st, older, active, cp, listed); err != nil {
-			st.stale, st.staleActive = older, active // for who does without them
+		if bases, err = o.findActiveLedger(st, older, active, cp, listed); err != nil {
+			st.stale, st.staleActive = older, active // in case readLog continues without them
 			return err
 		}
 	}
@@ -455,9 +462,9 @@ func (o *opener) listLog(st *stream, cp format.Checkpoint, listed bool) error {
 	return nil
 }
 
-// activeLedger adds the base of delivery.mql, which its name doesn't tell, to those of the older files. A file that the
-// checkpoint names but that was already renamed gets its name back: what followed it is in the journal.
-func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp format.Checkpoint, listed bool) ([]Sequence, error) {
+// findActiveLedger appends the base sequence of delivery.mql, which is not in its name, to those of the older files. If
+// a crash interrupted a roll, the checkpointed file is renamed back to delivery.mql; the journal has what followed it.
+func (o *recoverer) findActiveLedger(st *stream, bases []Sequence, active bool, cp format.Checkpoint, listed bool) ([]Sequence, error) {
 	path := filepath.Join(st.dir, format.LedgerActive)
 	renamed := Sequence(0)
 	switch {
@@ -473,12 +480,12 @@ func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp form
 	}
 	base, err := o.ledgerBase(path)
 	if errors.Is(err, ErrCorrupt) && !listed {
-		// Without a checkpoint it never was durable, or the journal will show a gap.
+		// No checkpoint covers the file. Either it was never durable, or the replay will detect a gap.
 		if len(bases) == 0 {
 			st.staleActive = true
 			return bases, nil
 		}
-		// The one before it is the newest, then.
+		// Continue in the previous file.
 		return bases, o.reactivateLedger(st, bases[len(bases)-1])
 	}
 	if err != nil {
@@ -491,8 +498,8 @@ func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp form
 	return append(bases, base), nil
 }
 
-// rename gives a file of a directory another name, durably.
-func (o *opener) rename(dir, from, to string) error {
+// rename renames a file within dir and flushes dir.
+func (o *recoverer) rename(dir, from, to string) error {
 	for _, op := range []ring.Op{
 		{Kind: ring.Rename, Path: filepath.Join(dir, from), Path2: filepath.Join(dir, to)},
 		{Kind: ring.SyncDir, Path: dir},
@@ -505,7 +512,7 @@ func (o *opener) rename(dir, from, to string) error {
 }
 
 // ledgerBase reads the base sequence of delivery.mql.
-func (o *opener) ledgerBase(path string) (Sequence, error) {
+func (o *recoverer) ledgerBase(path string) (Sequence, error) {
 	slab := o.s.o.Pool.Get(format.SegmentHeaderLen)
 	if slab == nil {
 		return 0, ErrNoMemory
@@ -531,21 +538,21 @@ func (o *opener) ledgerBase(path string) (Sequence, error) {
 var errUnaccounted = errors.New("neither the checkpoint table nor the journal accounts for this file, and the next " +
 	"record would overwrite it: restore a consistent set of files, or remove this one")
 
-// unaccounted returns an error where the journal and the files behind the checkpoint don't lead up to what else there
-// is of a stream: a snapshot, files that no checkpoint knows. They come from elsewhere, or what led up to them is lost.
-// Without a checkpoint table there is nothing to compare them with but the journal.
-func (o *opener) unaccounted(st *stream, position uint64) error {
+// checkUnaccountedFiles fails if a snapshot, or a file that no checkpoint lists, lies beyond the stream's recovered
+// end. Either it comes from another data directory, or the records before it are lost. Files are not checked after a
+// scan, which has no table to compare them with.
+func (o *recoverer) checkUnaccountedFiles(st *stream, position uint64) error {
 	path := ""
 	switch {
 	case uint64(st.next) <= position && st.id.Kind == Ledger:
 		path = o.s.snapshotPath(SnapshotCursors, format.SnapshotID{})
 	case uint64(st.next) <= position:
 		path = o.s.snapshotPath(SnapshotMetadata, o.s.snaps.metadata[len(o.s.snaps.metadata)-1])
-	case o.scan:
+	case o.mustScan:
 		return nil
 	case o.o.Replicated:
-		// What was committed when a file was made need not be known to be now, and a partition may have begun anew. That
-		// nothing is missing the positions in the replicated log show.
+		// In a cluster, files may be ahead of the commit index that the journal records, or left from before a reset.
+		// The positions in the replicated log already prove that nothing is missing.
 		return nil
 	case st.staleActive && st.next == format.FirstSequence:
 		path = filepath.Join(st.dir, format.LedgerActive)
@@ -559,30 +566,31 @@ func (o *opener) unaccounted(st *stream, position uint64) error {
 	return &CorruptionError{Path: path, Stream: st.id, Sequence: st.next, Cause: errUnaccounted}
 }
 
-// checkLogs is called behind the replay of the journal: a log that ended early must have gone on there, and there may be
-// no gap between snapshot, files and journal.
-func (o *opener) checkLogs() error {
+// checkLogs verifies the ledger and the metadata log after the replay. The journal must have supplied whatever a scan
+// could not read, and snapshot, files and journal must leave no gap.
+func (o *recoverer) checkLogs() error {
 	for _, l := range o.logs {
 		if l == nil {
 			continue
 		}
 		if o.o.Replicated {
-			// It was installed, and nothing followed; that nothing is missing the log's positions show.
-			l.st.jump(l.position)
+			// A catch-up may have installed a snapshot that no record followed. The positions in the replicated log
+			// prove that nothing is missing.
+			l.st.skipPastSnapshot(l.snapshotPosition)
 		}
-		if err := o.unaccounted(l.st, l.position); err != nil {
-			// Nothing is moved away: these are files that somebody has put back, as likely as not.
+		if err := o.checkUnaccountedFiles(l.st, l.snapshotPosition); err != nil {
+			// Fail without quarantining: an operator may have restored these files.
 			return err
 		}
-		err := l.end
-		if err != nil && l.st.next > l.endsAt {
-			err = nil // the journal had it
+		err := l.scanErr
+		if err != nil && l.st.next > l.scanEnd {
+			err = nil // the journal supplied the unreadable records
 		}
-		if err == nil && l.st.bad != nil {
-			err = l.st.bad
+		if err == nil && l.st.quarantineErr != nil {
+			err = l.st.quarantineErr
 		}
-		if err == nil && l.st.next <= l.reaches {
-			err = l.unread
+		if err == nil && l.st.next <= l.mustReach {
+			err = l.snapshotErr
 		}
 		if err == nil {
 			continue
@@ -597,8 +605,8 @@ func (o *opener) checkLogs() error {
 	return nil
 }
 
-// quarantineMetadata moves the metadata's files away: it can't be trusted and isn't served.
-func (o *opener) quarantineMetadata(cause error) error {
+// quarantineMetadata moves the metadata files to a quarantine directory, and continues without metadata.
+func (o *recoverer) quarantineMetadata(cause error) error {
 	st := o.logs[Metadata].st
 	s := o.s
 	dir := filepath.Join(s.o.Dir, format.MetadataDir)
@@ -609,7 +617,7 @@ func (o *opener) quarantineMetadata(cause error) error {
 	if err := diskio.MakeDir(o.io, place); err != nil {
 		return err
 	}
-	// The report comes first: without metadata files it is what tells the next start that there should be some.
+	// Write the report first. Once the files are gone, only it tells the next start that metadata is missing.
 	if err := o.writeReport(&r); err != nil {
 		return err
 	}
@@ -632,27 +640,27 @@ func (o *opener) quarantineMetadata(cause error) error {
 		}
 	}
 	o.rec.Metadata = &r
-	o.holdMetadata()
+	o.continueWithoutMetadata()
 	return nil
 }
 
-// holdMetadata goes on without metadata. What the journal has of it stays there, for the start that finds good files.
-func (o *opener) holdMetadata() {
+// continueWithoutMetadata removes the metadata stream and suspends checkpoints, so that the journal keeps its metadata
+// records for a start that finds intact files.
+func (o *recoverer) continueWithoutMetadata() {
 	s, st := o.s, o.logs[Metadata].st
 	o.logs[Metadata] = nil
-	s.noMetadata, s.held = true, true
+	s.noMetadata, s.checkpointsHeld = true, true
 	s.snaps.metadata = nil // they were moved away too
 	s.writer.discard(st)
 	st.dropped = true // its files are closed with their last user
 	s.files.closeStream(st)
 	s.streams.remove(st.id)
-	s.order = slices.DeleteFunc(s.order, func(x *stream) bool { return x == st })
+	s.streamList = slices.DeleteFunc(s.streamList, func(x *stream) bool { return x == st })
 	s.writer.dirtyStreams = slices.DeleteFunc(s.writer.dirtyStreams, func(x *stream) bool { return x == st })
 }
 
-// earlierQuarantine finds metadata that an earlier start has quarantined: as long as nothing has been put in its place the
-// broker has none.
-func (o *opener) earlierQuarantine(names []string) error {
+// loadMetadataQuarantine keeps the quarantine of an earlier start in force until metadata files have been restored.
+func (o *recoverer) loadMetadataQuarantine(names []string) error {
 	quarantined := false
 	for _, name := range names {
 		_, snapshot := format.ParseMetadataSnapshotName(name)
@@ -682,14 +690,14 @@ func (o *opener) earlierQuarantine(names []string) error {
 		r := decodeReport(path, StreamID{Kind: Metadata}, b)
 		o.s.log.Error("metadata is still quarantined; no topic is served until it is restored", logevent.MetadataStillQuarantined.Attr(), "report", path)
 		o.rec.Metadata = &r
-		o.holdMetadata()
+		o.continueWithoutMetadata()
 		return nil
 	}
 	return nil
 }
 
 // writeReport writes a report durably.
-func (o *opener) writeReport(r *QuarantineReport) error {
+func (o *recoverer) writeReport(r *QuarantineReport) error {
 	b := r.encode()
 	slab := o.s.o.Pool.Get(len(b))
 	if slab == nil {

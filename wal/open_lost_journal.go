@@ -14,36 +14,36 @@ import (
 // cutTornEnds clears the errors of the scans that stopped at an incomplete last record, so that those files are cut
 // there. While the journal exists such a record means that a durable file was truncated. It is then cut only after the
 // operator has deleted the quarantine report.
-func (o *opener) cutTornEnds() {
+func (o *recoverer) cutTornEnds() {
 	for i := range o.scanned {
 		c := &o.scanned[i]
-		reportDeleted := o.floors[c.st.id].Offset == unknownEnd
-		if c.torn && c.st.next == c.next && c.st.bad == nil && (o.journalLost || reportDeleted) {
+		reportDeleted := o.lowerBounds[c.st.id].Offset == unknownEnd
+		if c.torn && c.st.next == c.next && c.st.quarantineErr == nil && (o.journalLost || reportDeleted) {
 			o.logTornEnd(c.st, c.err)
 			c.err = nil
 		}
 	}
 	for _, l := range o.logs {
 		if l != nil && l.torn && o.journalLost {
-			o.logTornEnd(l.st, l.end)
-			l.end = nil
+			o.logTornEnd(l.st, l.scanErr)
+			l.scanErr = nil
 		}
 	}
 }
 
-func (o *opener) logTornEnd(st *stream, err error) {
+func (o *recoverer) logTornEnd(st *stream, err error) {
 	o.s.log.Warn("a file ends in an incomplete record; cutting it off", logevent.TornEndCut.Attr(),
 		"stream", st.id, "err", err)
 }
 
 // skipToSnapshots lets the logs that end before their snapshots continue after them. It records that before the new
 // journal gets a round, because later starts would take the gap for missing files.
-func (o *opener) skipToSnapshots() error {
+func (o *recoverer) skipToSnapshots() error {
 	for _, l := range o.logs {
-		if l == nil || uint64(l.st.next) > l.position || l.end != nil && !l.torn { // damage may hide later records
+		if l == nil || uint64(l.st.next) > l.snapshotPosition || l.scanErr != nil && !l.torn { // damage may hide later records
 			continue
 		}
-		path := filepath.Join(o.s.journalDir, format.SkippedName(l.st.id.Kind, l.position))
+		path := filepath.Join(o.s.journalDir, format.SkippedName(l.st.id.Kind, l.snapshotPosition))
 		op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create})
 		if err != nil {
 			return err
@@ -53,13 +53,13 @@ func (o *opener) skipToSnapshots() error {
 				return err
 			}
 		}
-		l.st.jump(l.position)
+		l.st.skipPastSnapshot(l.snapshotPosition)
 	}
 	return nil
 }
 
 // repeatSkips applies what skipToSnapshots has recorded to the logs whose files still end before the gap.
-func (o *opener) repeatSkips() error {
+func (o *recoverer) repeatSkips() error {
 	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: o.s.journalDir})
 	if err != nil {
 		return err
@@ -69,8 +69,8 @@ func (o *opener) repeatSkips() error {
 		if !ok {
 			continue
 		}
-		if l := o.logs[kind]; l != nil && position <= l.position && (l.end == nil || l.torn) {
-			l.st.jump(position)
+		if l := o.logs[kind]; l != nil && position <= l.snapshotPosition && (l.scanErr == nil || l.torn) {
+			l.st.skipPastSnapshot(position)
 		}
 	}
 	return nil

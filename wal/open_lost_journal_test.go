@@ -43,7 +43,7 @@ func truncateFile(t testing.TB, d *simdisk.Disk, path string, size int64) {
 // checkpointed returns how many records of each stream the checkpoint table covers.
 func (n *node) checkpointed() map[StreamID]int {
 	counts := map[StreamID]int{}
-	for _, st := range n.s.order {
+	for _, st := range n.s.streamList {
 		counts[st.id] = int(max(st.saved.Next, 1) - 1)
 	}
 	return counts

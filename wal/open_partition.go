@@ -13,55 +13,57 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// partition is the recovery of one partition's files.
-type partition struct {
-	o    *opener
+// partitionRecovery finds the end of one partition's files.
+type partitionRecovery struct {
+	o    *recoverer
 	st   *stream
 	then func(error)
 
-	bases  []Sequence
-	index  map[Sequence]struct{}
-	hasMQC bool
-	listed bool // the checkpoint table has a row
-	anew   bool // it has one that says where the partition begins
-	cp     format.Checkpoint
-	// floor is where a scan may begin, from an MMQC or the older half of the table: everything before it was durable.
-	floor format.Checkpoint
+	bases             []Sequence
+	indexedBases      map[Sequence]struct{}
+	hasCheckpointFile bool
+	hasCheckpoint     bool // the checkpoint table has a row
+	hasFirstRow       bool // the table records the partition's first sequence
+	cp                format.Checkpoint
+	// lowerBound is where a scan may begin, because everything before it was durable. It comes from the partition's
+	// checkpoint file or from recoverer.lowerBounds.
+	lowerBound format.Checkpoint
 }
 
-func (o *opener) newPartition(id StreamID) *partition {
+func (o *recoverer) newPartition(id StreamID) *partitionRecovery {
 	cp, listed := o.rows[id]
-	p := &partition{o: o, st: newStream(o.s, id), cp: cp, listed: listed, floor: o.floors[id], index: map[Sequence]struct{}{}}
-	if first, ok := o.begins[id]; ok {
-		p.anew, p.st.anew = true, first > format.FirstSequence
-		p.st.first, p.st.next, p.st.wnext = first, first, first
+	p := &partitionRecovery{o: o, st: newStream(o.s, id), cp: cp, hasCheckpoint: listed, lowerBound: o.lowerBounds[id], indexedBases: map[Sequence]struct{}{}}
+	if first, ok := o.firstSequences[id]; ok {
+		p.hasFirstRow, p.st.needsFirstRow = true, first > format.FirstSequence
+		p.st.first, p.st.next, p.st.writeNext = first, first, first
 	}
 	return p
 }
 
-// read finds out where the partition ends. then gets an error only where nothing may be opened at all.
-func (p *partition) read(then func(error)) {
+// read finds the partition's end and calls then. Corruption quarantines the partition; an error passed to then fails
+// the whole recovery.
+func (p *partitionRecovery) read(then func(error)) {
 	p.then = func(err error) {
-		if err == nil && p.st.report != "" && p.st.bad == nil {
+		if err == nil && p.st.reportPath != "" && p.st.quarantineErr == nil {
 			p.readReport(then)
 			return
 		}
 		then(err)
 	}
-	p.o.s.do(ring.Op{Kind: ring.ReadDir, Path: p.st.dir}, func(op *ring.Op) {
+	p.o.s.submit(ring.Op{Kind: ring.ReadDir, Path: p.st.dir}, func(op *ring.Op) {
 		switch {
 		case op.Err == nil && len(op.Names) == 0:
-			p.empty()
+			p.syncEmptyDir()
 		case op.Err == nil:
-			p.list(op.Names)
-			p.readMQC()
+			p.classifyFiles(op.Names)
+			p.readCheckpointFile()
 		case !diskio.NotExist(op.Err):
 			p.then(op.Err)
-		case !p.listed && p.floor.Next == 0:
-			p.then(nil) // it begins with what the journal has
+		case !p.hasCheckpoint && p.lowerBound.Next == 0:
+			p.then(nil) // the journal has all its records
 		default:
-			if !p.listed {
-				p.cp = p.floor
+			if !p.hasCheckpoint {
+				p.cp = p.lowerBound
 			}
 			p.quarantine(&CorruptionError{Path: p.st.dir, Sequence: p.cp.Next - 1,
 				Cause: errors.New("the directory is missing, but the checkpoint table lists the partition")})
@@ -69,41 +71,41 @@ func (p *partition) read(then func(error)) {
 	})
 }
 
-// empty goes on with a directory that has nothing in it. It may have had a report (see restarter.removeOld), whose removal a process
-// that was killed did not live to make durable: were it back after a power cut, what comes into the partition meanwhile would not
-// be served.
-func (p *partition) empty() {
-	p.o.s.do(ring.Op{Kind: ring.SyncDir, Path: p.st.dir}, func(op *ring.Op) {
+// syncEmptyDir flushes an empty partition directory and continues. A killed process may have removed a quarantine
+// report without flushing (see partitionResetter.removeOld). If a power cut brought it back, the records written
+// meanwhile would be quarantined.
+func (p *partitionRecovery) syncEmptyDir() {
+	p.o.s.submit(ring.Op{Kind: ring.SyncDir, Path: p.st.dir}, func(op *ring.Op) {
 		if op.Err != nil {
 			p.then(op.Err)
 			return
 		}
-		p.list(nil)
-		p.readMQC()
+		p.classifyFiles(nil)
+		p.readCheckpointFile()
 	})
 }
 
-// readReport quarantines a partition whose end is known for what an earlier start, or a read, has reported.
-func (p *partition) readReport(then func(error)) {
-	path := p.st.report
-	p.st.contained.found = p.bases
+// readReport quarantines a partition that recovered without error but still has a quarantine report.
+func (p *partitionRecovery) readReport(then func(error)) {
+	path := p.st.reportPath
+	p.st.repair.foundBases = p.bases
 	p.o.s.readSmall(path, maxReportBytes, func(b []byte, err error) {
 		r := decodeReport(path, p.st.id, b)
 		if err != nil {
 			r.Cause = err.Error()
 		}
-		p.st.reported, p.st.endLost = true, p.st.endLost || !r.EndKnown
+		p.st.quarantinedEarlier, p.st.endLost = true, p.st.endLost || !r.EndKnown
 		p.o.s.quarantine(p.st, &CorruptionError{Path: path, Stream: p.st.id, Sequence: max(r.Sequence, format.FirstSequence),
 			Cause: fmt.Errorf("the partition stays quarantined while this report exists: %s", r.Cause)})
 		then(nil)
 	})
 }
 
-// list sorts out the names in the partition's directory.
-func (p *partition) list(names []string) {
-	p.st.dirMade = p.listed
-	if !p.listed {
-		// A process that was killed made the directories; whether they would survive a power cut isn't known.
+// classifyFiles sorts the names in the partition's directory into segments, side files and reports.
+func (p *partitionRecovery) classifyFiles(names []string) {
+	p.st.dirMade = p.hasCheckpoint
+	if !p.hasCheckpoint {
+		// No checkpoint covers the directories, so they may not be durable. Have them flushed again.
 		delete(p.o.s.topics, p.st.id.Topic)
 	}
 	for _, name := range names {
@@ -111,26 +113,26 @@ func (p *partition) list(names []string) {
 			p.bases = append(p.bases, base)
 		} else if digits, ok := strings.CutSuffix(name, format.IndexSuffix); ok {
 			if base, ok := format.ParseLogName(Messages, digits+format.SegmentSuffix); ok {
-				p.index[base] = struct{}{}
+				p.indexedBases[base] = struct{}{}
 			}
 		} else if strings.HasSuffix(name, format.KeyIndexSuffix) {
-			p.st.keyFiles = true
+			p.st.hasKeyFiles = true
 		} else if name == format.CheckpointFile {
-			p.hasMQC = true
+			p.hasCheckpointFile = true
 		} else if isReport(name) {
-			p.st.report = max(p.st.report, filepath.Join(p.st.dir, name))
+			p.st.reportPath = max(p.st.reportPath, filepath.Join(p.st.dir, name))
 		}
 	}
 	slices.Sort(p.bases)
-	// What is of before the partition began anew wasn't removed in time.
+	// Segments before the first sequence are left over from a trim or reset.
 	old, _ := slices.BinarySearch(p.bases, p.st.first)
 	p.st.stale, p.bases = slices.Clone(p.bases[:old]), p.bases[old:]
 }
 
-// readMQC takes the newer of the two checkpoints.
-func (p *partition) readMQC() {
-	if !p.hasMQC {
-		p.locate()
+// readCheckpointFile reads the partition's own checkpoint file, if any, and continues with findEnd.
+func (p *partitionRecovery) readCheckpointFile() {
+	if !p.hasCheckpointFile {
+		p.findEnd()
 		return
 	}
 	path := filepath.Join(p.st.dir, format.CheckpointFile)
@@ -147,42 +149,44 @@ func (p *partition) readMQC() {
 		case err != nil:
 			p.o.s.log.Warn("partition checkpoint is unusable; ignoring it", logevent.PartitionCheckpointUnusable.Attr(), "err", p.st.fileError(path, err))
 		default:
-			p.take(c)
+			p.useCheckpointFile(c)
 		}
-		p.locate()
+		p.findEnd()
 	})
 }
 
-// take uses an MMQC: where it is newer than the table it counts, and without a table it says where to begin the scan.
-func (p *partition) take(c format.Checkpoint) {
+// useCheckpointFile applies the partition's own checkpoint. It overrides an older row of the table, and gives a scan
+// its starting point.
+func (p *partitionRecovery) useCheckpointFile(c format.Checkpoint) {
 	i, _ := slices.BinarySearch(p.bases, c.Next)
 	if i > 0 {
 		c.Base = p.bases[i-1]
 	}
 	switch {
-	case c.Next <= p.st.first, p.anew && !p.listed && p.st.first == format.FirstSequence, p.scans() && len(p.bases) > 0 && c.Next <= p.bases[0]:
-		p.st.staleMQC = true // of before the partition began anew, or was trimmed
-	case p.scans() && c.Next > p.floor.Next:
-		p.floor = c
-	case p.scans():
+	case c.Next <= p.st.first, p.hasFirstRow && !p.hasCheckpoint && p.st.first == format.FirstSequence, p.needsScan() && len(p.bases) > 0 && c.Next <= p.bases[0]:
+		p.st.staleCheckpointFile = true // it predates a reset or trim
+	case p.needsScan() && c.Next > p.lowerBound.Next:
+		p.lowerBound = c
+	case p.needsScan():
 	case c.Next > p.cp.Next:
-		p.cp, p.listed = c, true
+		p.cp, p.hasCheckpoint = c, true
 	default:
-		p.st.mqc = c.Next
+		p.st.checkpointFileNext = c.Next
 	}
 }
 
-// locate opens the segment that the checkpoint names.
-func (p *partition) locate() {
+// findEnd positions the partition at its checkpoint, after checking that segment's header and length. Without a
+// checkpoint it scans the segments, or leaves them to be rewritten from the journal.
+func (p *partitionRecovery) findEnd() {
 	switch {
-	case !p.listed && len(p.bases) == 0 && p.floor.Next == 0:
+	case !p.hasCheckpoint && len(p.bases) == 0 && p.lowerBound.Next == 0:
 		p.then(nil)
 		return
-	case !p.listed && p.scans():
+	case !p.hasCheckpoint && p.needsScan():
 		p.scanAll()
 		return
-	case !p.listed:
-		p.st.stale = append(p.st.stale, p.bases...) // the journal has all of it, or it is of before
+	case !p.hasCheckpoint:
+		p.st.stale = append(p.st.stale, p.bases...) // they are in the journal, or predate a reset
 		p.then(nil)
 		return
 	}
@@ -199,12 +203,13 @@ func (p *partition) locate() {
 	}
 	seg := p.st.segs[i]
 	p.openSegment(seg, func(size int64, err error) {
+		// The checkpoint was written after these bytes were flushed, so a crash cannot explain a shorter file.
 		if err == nil && size < int64(p.cp.Offset) {
 			err = &CorruptionError{Path: p.st.path(seg), Offset: size, Sequence: p.cp.Next - 1, Cause: fmt.Errorf(
 				"the checkpoint at offset %d is beyond the end of the segment", p.cp.Offset)}
 		}
 		if err != nil {
-			p.refuse(err)
+			p.failOrQuarantine(err)
 			return
 		}
 		p.resume(seg, size)
@@ -212,14 +217,14 @@ func (p *partition) locate() {
 }
 
 // openSegment opens a segment's file, which stays open, and checks its header.
-func (p *partition) openSegment(seg *segment, then func(size int64, err error)) {
+func (p *partitionRecovery) openSegment(seg *segment, then func(size int64, err error)) {
 	s := p.o.s
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			then(0, err)
 			return
 		}
-		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
+		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
 			size, err := op.Size, op.Err
 			slab := s.o.Pool.Get(format.SegmentHeaderLen)
 			if slab == nil {
@@ -230,7 +235,7 @@ func (p *partition) openSegment(seg *segment, then func(size int64, err error)) 
 				then(0, err)
 				return
 			}
-			s.do(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:format.SegmentHeaderLen]}, func(op *ring.Op) {
+			s.submit(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:format.SegmentHeaderLen]}, func(op *ring.Op) {
 				err := op.Err
 				if err == nil {
 					err = checkHeader(seg, op.Buf[:op.N])
@@ -243,7 +248,7 @@ func (p *partition) openSegment(seg *segment, then func(size int64, err error)) 
 	})
 }
 
-// checkHeader checks that a file begins as its name says.
+// checkHeader verifies that a file's header matches its stream and base sequence, and sets seg.createdMs.
 func checkHeader(seg *segment, b []byte) error {
 	h, err := format.DecodeSegmentHeader(b, seg.st.id.Kind)
 	if err == nil && (h.Stream != seg.st.id || h.Base != seg.base) {
@@ -256,22 +261,22 @@ func checkHeader(seg *segment, b []byte) error {
 	return nil
 }
 
-// resume lets the partition go on behind its checkpoint.
-func (p *partition) resume(seg *segment, size int64) {
+// resume positions the partition at its checkpoint. Any bytes after it are truncated before the next write.
+func (p *partitionRecovery) resume(seg *segment, size int64) {
 	st := p.st
 	off := int64(p.cp.Offset)
-	st.active, st.off, st.wnext, st.next, st.lastMs = seg, off, p.cp.Next, p.cp.Next, p.cp.LastMs
-	st.cut, st.cutAt = size != off, off
-	_, st.indexed = p.index[seg.base]
-	st.cut = st.cut || st.indexed
+	st.active, st.off, st.writeNext, st.next, st.lastMs = seg, off, p.cp.Next, p.cp.Next, p.cp.LastMs
+	st.needsTruncate, st.truncateAt = size != off, off
+	_, st.hasIndexFile = p.indexedBases[seg.base]
+	st.needsTruncate = st.needsTruncate || st.hasIndexFile
 	st.index.Start(st.id, seg.base, off)
 	st.sealed, st.saved = p.cp, p.cp
-	st.readSeg, st.readOff, st.readNext, st.readFrom = seg, off, p.cp.Next, off
+	st.readSeg, st.readOff, st.readNext, st.startupOff = seg, off, p.cp.Next, off
 	p.then(nil)
 }
 
-// refuse ends the whole recovery for an error that isn't corruption, otherwise it quarantines the partition.
-func (p *partition) refuse(err error) {
+// failOrQuarantine quarantines the partition for corruption, and fails the recovery for any other error.
+func (p *partitionRecovery) failOrQuarantine(err error) {
 	if !errors.Is(err, ErrCorrupt) {
 		p.then(err)
 		return
@@ -279,9 +284,9 @@ func (p *partition) refuse(err error) {
 	p.quarantine(err)
 }
 
-// quarantine leaves the partition's files as they are. Records of the journal go to new files, which take the place of those that an
-// earlier start has made for them and did not live to put into the table.
-func (p *partition) quarantine(err error) {
+// quarantine stops serving the partition and leaves its checkpointed files untouched. Replayed records go to new files,
+// which replace any that an earlier start created for them but did not checkpoint.
+func (p *partitionRecovery) quarantine(err error) {
 	var c *CorruptionError
 	if errors.As(err, &c) && (c.Stream.Kind == 0 || c.Sequence == 0) {
 		d := *c
@@ -292,10 +297,10 @@ func (p *partition) quarantine(err error) {
 		err = &d
 	}
 	st := p.st
-	st.endLost, st.contained.found = !p.listed, p.bases
-	st.active, st.off, st.cut = nil, 0, false
+	st.endLost, st.repair.foundBases = !p.hasCheckpoint, p.bases
+	st.active, st.off, st.needsTruncate = nil, 0, false
 	st.next, st.lastMs = max(p.cp.Next, st.first), p.cp.LastMs
-	st.wnext = st.next
+	st.writeNext = st.next
 	for _, base := range p.bases {
 		if base >= st.next && !slices.Contains(st.stale, base) {
 			st.stale = append(st.stale, base)
@@ -309,13 +314,13 @@ func (p *partition) quarantine(err error) {
 	p.then(nil)
 }
 
-// scanAll reads a partition without a row in the table from its start, or from the segment that an MMQC names. Where it
-// ends before its last file, the files behind are stale: the journal has to go on there.
-func (p *partition) scanAll() {
-	first, _ := slices.BinarySearch(p.bases, p.floor.Base)
-	if p.floor.Next > 0 && (first == len(p.bases) || p.bases[first] != p.floor.Base) {
-		p.cp = p.floor
-		p.quarantine(&CorruptionError{Path: p.st.dir, Sequence: p.floor.Next - 1, Cause: errNoFile})
+// scanAll scans a partition that has no row in the table, from its start or from the segment of lowerBound. If the scan
+// ends before the last file, the later files are stale and the journal must continue from there.
+func (p *partitionRecovery) scanAll() {
+	first, _ := slices.BinarySearch(p.bases, p.lowerBound.Base)
+	if p.lowerBound.Next > 0 && (first == len(p.bases) || p.bases[first] != p.lowerBound.Base) {
+		p.cp = p.lowerBound
+		p.quarantine(&CorruptionError{Path: p.st.dir, Sequence: p.lowerBound.Next - 1, Cause: errNoFile})
 		return
 	}
 	for _, base := range p.bases {
@@ -326,7 +331,7 @@ func (p *partition) scanAll() {
 }
 
 // scan reads the i-th segment. previous has read the one before, unless the scan begins here.
-func (p *partition) scan(i int, previous *scanner) {
+func (p *partitionRecovery) scan(i int, previous *segmentScanner) {
 	seg := p.st.segs[i]
 	p.openSegment(seg, func(size int64, err error) {
 		if err != nil {
@@ -334,7 +339,7 @@ func (p *partition) scan(i int, previous *scanner) {
 				p.then(err)
 				return
 			}
-			p.end(i, &scanner{next: seg.base}, previous, err)
+			p.finishScan(i, &segmentScanner{next: seg.base}, previous, err)
 			return
 		}
 		s := p.o.s
@@ -343,10 +348,10 @@ func (p *partition) scan(i int, previous *scanner) {
 				p.then(err)
 				return
 			}
-			c := &scanner{s: s, seg: seg, end: size}
+			c := &segmentScanner{s: s, seg: seg, end: size}
 			c.run(func(err error) {
 				s.files.release(seg)
-				p.o.newest = max(p.o.newest, c.epoch)
+				p.o.highestEpoch = max(p.o.highestEpoch, c.epoch)
 				switch {
 				case err != nil && !errors.Is(err, ErrCorrupt):
 					p.then(err)
@@ -354,22 +359,24 @@ func (p *partition) scan(i int, previous *scanner) {
 					seg.end = size
 					p.scan(i+1, c)
 				default:
-					p.end(i, c, previous, err)
+					p.finishScan(i, c, previous, err)
 				}
 			})
 		})
 	})
 }
 
-// end ends the scan of a partition in its i-th segment, which c has read as far as it goes.
-func (p *partition) end(i int, c, previous *scanner, err error) {
+// finishScan handles the end of a scan in the i-th segment. c is that segment's scanner, and err why it stopped.
+// finishRecovery decides later whether err quarantines the partition.
+func (p *partitionRecovery) finishScan(i int, c, previous *segmentScanner, err error) {
 	st := p.st
-	if c.next < p.floor.Next && !p.emptiedAtDamage(c, err) {
+	// Records below the lower bound were durable, so their absence is corruption and never a torn write.
+	if c.next < p.lowerBound.Next && !p.emptiedAtDamage(c, err) {
 		if err == nil {
 			err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Sequence: c.next, Cause: fmt.Errorf(
-				"the segment ends before checkpointed sequence %d", p.floor.Next)}
+				"the segment ends before checkpointed sequence %d", p.lowerBound.Next)}
 		}
-		p.cp = p.floor
+		p.cp = p.lowerBound
 		p.quarantine(err)
 		return
 	}
@@ -380,31 +387,32 @@ func (p *partition) end(i int, c, previous *scanner, err error) {
 		err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Stream: st.id, Sequence: c.next,
 			Cause: fmt.Errorf("the segment ends here, the next one begins with sequence %d", st.segs[i+1].base)}
 	}
+	// Only an incomplete write at the end of the newest file counts as torn; see cutTornEnds.
 	torn := i+1 == len(st.segs) && incompleteWrite(err)
 	if c.next == st.segs[i].base {
-		// A file without a whole record is given up. The partition ends in the one before, which the checkpoint names.
+		// A file without a complete record is discarded. The next checkpoint will name the previous file.
 		st.stale = append(st.stale, st.segs[i].base)
 		i, c = i-1, previous
 	}
 	st.segs = st.segs[:i+1]
-	st.next, st.wnext = st.first, st.first
+	st.next, st.writeNext = st.first, st.first
 	if c != nil {
 		p.resumeAfter(c)
 	}
-	p.o.s.distrust(st)
+	p.o.s.flushAtNextSweep(st)
 	p.o.scanned = append(p.o.scanned, scannedStream{st: st, next: st.next, err: err, torn: torn})
 	p.then(nil)
 }
 
 // resumeAfter lets the partition continue after the last record that c has read.
-func (p *partition) resumeAfter(c *scanner) {
+func (p *partitionRecovery) resumeAfter(c *segmentScanner) {
 	st, seg := p.st, c.seg
 	seg.end = 0
-	st.active, st.wnext, st.next, st.lastMs = seg, c.next, c.next, c.lastMs
+	st.active, st.writeNext, st.next, st.lastMs = seg, c.next, c.next, c.lastMs
 	st.off = c.off + int64(format.PadLen(c.off))
-	st.cut, st.cutAt = true, c.off
-	_, st.indexed = p.index[seg.base]
+	st.needsTruncate, st.truncateAt = true, c.off
+	_, st.hasIndexFile = p.indexedBases[seg.base]
 	st.index.Start(st.id, seg.base, st.off)
-	st.readSeg, st.readOff, st.readNext, st.readFrom = seg, c.off, c.next, st.off
+	st.readSeg, st.readOff, st.readNext, st.startupOff = seg, c.off, c.next, st.off
 	st.sealed = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off), LastMs: c.lastMs}
 }

@@ -7,12 +7,11 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// memoryDivisor: a recovery that finds no space on the disk keeps in memory what only the journal has, up to this part of
-// the buffer pool.
+// memoryDivisor limits the replayed records that wait in memory on a full disk to 1/memoryDivisor of the buffer pool.
 const memoryDivisor = 2
 
-// keep remembers a round until its messages are in files.
-func (o *opener) keep(r *Round) {
+// retainUnwritten keeps a reference to a round with messages until they have been written back.
+func (o *recoverer) retainUnwritten(r *Round) {
 	for i := range r.Entries {
 		if r.Entries[i].Stream.Kind == Messages {
 			r.Retain()
@@ -22,8 +21,8 @@ func (o *opener) keep(r *Round) {
 	}
 }
 
-// forgetWritten forgets the rounds that are in files.
-func (o *opener) forgetWritten() {
+// releaseWritten releases the retained rounds that have been written back.
+func (o *recoverer) releaseWritten() {
 	n := 0
 	for n < len(o.unwritten) && o.unwritten[n].Number <= o.s.written.Round {
 		o.unwritten[n].Release()
@@ -33,34 +32,34 @@ func (o *opener) forgetWritten() {
 	o.unwritten = append(o.unwritten[:0], o.unwritten[n:]...)
 }
 
-// spill writes everything out that waits. Where the disk has no space for it, it stays in memory, and is written when there
-// is: the journal has it, so that a start needs no space, up to what memory there is.
-func (o *opener) spill() error {
+// writeBackReplayed writes all pending records to their files. On a full disk they stay in memory until there is space.
+// They are safe in the journal, so the broker can start as long as it has enough memory.
+func (o *recoverer) writeBackReplayed() error {
 	s := o.s
 	retried := false
 	for s.Step(0); s.writer.pending > 0 || s.writer.pass.active; s.Step(0) {
 		switch {
 		case s.err != nil:
 			return s.err
-		case s.inflight > 0 || !s.space.full:
+		case s.inflight > 0 || !s.spaceWaiters.diskFull:
 			if err := o.disk.WaitOne(); err != nil {
 				return err
 			}
-		case !retried && len(s.space.list) > 0:
-			// What was cut off other files may have made room.
+		case !retried && len(s.spaceWaiters.retries) > 0:
+			// Truncating other files may have freed space.
 			retried = true
-			s.space.run()
+			s.spaceWaiters.retryAll()
 		default:
-			o.forgetWritten()
-			return o.mayWait()
+			o.releaseWritten()
+			return o.checkBacklogMemory()
 		}
 	}
-	o.forgetWritten()
+	o.releaseWritten()
 	return s.err
 }
 
-// mayWait tells whether what waits for space leaves memory to serve with.
-func (o *opener) mayWait() error {
+// checkBacklogMemory fails if the records that wait for disk space leave too little memory to serve clients.
+func (o *recoverer) checkBacklogMemory() error {
 	pool := o.s.o.Pool
 	if used, limit := pool.InUse(), pool.Limit()/memoryDivisor; used > limit {
 		return fmt.Errorf("the disk is full, and the journal's unwritten records need more than %d bytes of memory: free some space in %s and restart: %w",
@@ -69,10 +68,10 @@ func (o *opener) mayWait() error {
 	return nil
 }
 
-// lookUpSpace finds out how much space is free before anybody publishes.
-func (o *opener) lookUpSpace() error {
+// lookUpSpace measures the free space, so that it is known before the first publish.
+func (o *recoverer) lookUpSpace() error {
 	s := o.s
 	s.free.busy = true
-	s.do(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.free.found)
+	s.submit(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.free.onStatFS)
 	return o.io.WaitFor(func() bool { return !s.free.busy })
 }

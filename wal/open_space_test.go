@@ -68,7 +68,7 @@ func TestOpen_NeedsNoSpace(t *testing.T) {
 	d.SetCapacity(0)
 	n.now += retryEvery
 	n.settle()
-	n.now += roomAfter
+	n.now += diskFullOverAfter
 	n.settle()
 	if n.s.Written() != n.s.added.Round || n.s.FreeBytes() <= 0 {
 		t.Fatalf("with space again: round %d of %d is written, %d bytes free", n.s.Written(), n.s.added.Round, n.s.FreeBytes())
@@ -132,7 +132,7 @@ func TestOpen_SpaceRunsOutAtAnyMoment(t *testing.T) {
 			f.Err = syscall.ENOSPC
 			remove := d.Inject(f)
 			m := n.reopen(d, o)
-			waiting = len(m.s.space.list) > 0
+			waiting = len(m.s.spaceWaiters.retries) > 0
 			m.checkWithUnwritten()
 			m.settle()
 			m.checkWithUnwritten()
@@ -180,8 +180,8 @@ func TestOpen_WithoutSpaceKeepsMemoryToServeWith(t *testing.T) {
 	}
 }
 
-// TestStore_DeletingATopicMakesSpace: something has filled the disk, and committed records wait for space. Deleting a topic
-// frees some, though no sweep can get to its end before; a power cut at any moment of it brings nothing back.
+// TestStore_DeletingATopicMakesSpace: something has filled the disk, and committed records wait for space. Deleting a
+// topic frees some, though no sweep can get to its end before; a power cut at any moment of it brings nothing back.
 func TestStore_DeletingATopicMakesSpace(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	o.Store.DirectBytes = -1
@@ -223,8 +223,9 @@ func TestStore_DeletingATopicMakesSpace(t *testing.T) {
 	n.close()
 }
 
-// TestStore_DeletedWithoutSpaceStaysDeleted: that a topic was deleted is in the journal only, as its metadata waits for space too, and
-// so are records of the topic before. A kill at any moment must not have a start miss the files that went.
+// TestStore_DeletedWithoutSpaceStaysDeleted: that a topic was deleted is in the journal only, as its metadata waits for
+// space too, and so are records of the topic before. A kill at any moment must not have a start miss the files that
+// went.
 func TestStore_DeletedWithoutSpaceStaysDeleted(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	o.Store.DirectBytes = -1
@@ -267,8 +268,8 @@ func TestStore_DeletedWithoutSpaceStaysDeleted(t *testing.T) {
 	}
 }
 
-// TestStore_DeletingATopicFreesAFullDisk: whatever a deleted topic's records wait for on a full disk, its files go, and nobody else has
-// to make room for that.
+// TestStore_DeletingATopicFreesAFullDisk: whatever a deleted topic's records wait for on a full disk, its files go, and
+// nobody else has to make room for that.
 func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 	const large = 1 << 20 // fills a write buffer
 	for _, c := range []struct {
@@ -314,7 +315,7 @@ func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 				n.now += retryEvery
 				n.settle()
 			}
-			if !n.s.space.full && c.fault.Kind != ring.Rename {
+			if !n.s.spaceWaiters.diskFull && c.fault.Kind != ring.Rename {
 				t.Fatal("nothing waits for space")
 			}
 			n.drop(2)

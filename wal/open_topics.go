@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// readTopics lists the topics' directories and goes on with deletions that a crash has interrupted.
-func (o *opener) readTopics() error {
+// readTopics lists the topic directories and resumes the deletions that a crash interrupted.
+func (o *recoverer) readTopics() error {
 	o.deleted = map[uint16]struct{}{}
 	dir := filepath.Join(o.s.o.Dir, format.TopicsDir)
 	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
@@ -31,8 +31,8 @@ func (o *opener) readTopics() error {
 		o.deleted[topic] = struct{}{}
 		o.s.dropped[topic] = struct{}{}
 		if journal == o.s.o.Journal {
-			o.s.drops.seq = max(o.s.drops.seq, n)
-			o.s.drops.list = append(o.s.drops.list, &drop{topic: topic, phase: dropSweeping, path: filepath.Join(dir, name)})
+			o.s.drops.lastSerial = max(o.s.drops.lastSerial, n)
+			o.s.drops.list = append(o.s.drops.list, &topicDeletion{topic: topic, phase: dropSweeping, path: filepath.Join(dir, name)})
 		}
 	}
 	if len(o.s.drops.list) > 0 {
@@ -43,20 +43,20 @@ func (o *opener) readTopics() error {
 	}
 	for _, topic := range slices.Sorted(maps.Keys(o.s.topics)) {
 		if _, renamed := o.deleted[topic]; renamed || o.isDeleted(topic) {
-			o.forgetTopic(topic)
+			o.resumeDeletion(topic)
 		}
 	}
 	return nil
 }
 
-// isDeleted tells whether the metadata that was read so far says that a topic was deleted.
-func (o *opener) isDeleted(topic uint16) bool {
+// isDeleted reports whether the metadata that was read so far says that a topic was deleted.
+func (o *recoverer) isDeleted(topic uint16) bool {
 	return o.o.Deleted != nil && o.rec.Metadata == nil && o.o.Deleted(topic)
 }
 
-// passDeleted has the store pass over records of topics that were deleted before a round: publishes that were on their way. Of such a
-// topic there may be no file left.
-func (o *opener) passDeleted(r *Round) {
+// skipDeletedTopics makes the store ignore a round's records of deleted topics, which may have no files left. They come
+// from publishes that were in flight during the deletion.
+func (o *recoverer) skipDeletedTopics(r *Round) {
 	for i := range r.Entries {
 		id := r.Entries[i].Stream
 		if id.Kind == Messages && o.s.streams.get(id) == nil && o.isDeleted(id.Topic) {
@@ -65,44 +65,44 @@ func (o *opener) passDeleted(r *Round) {
 	}
 }
 
-// forgetTopic begins the deletion of a topic that was deleted before a crash. Nothing is changed on the disk before the
-// recovery is over.
-func (o *opener) forgetTopic(topic uint16) {
+// resumeDeletion queues the removal of a topic that was deleted before a crash. The disk is not changed until recovery
+// has finished.
+func (o *recoverer) resumeDeletion(topic uint16) {
 	o.s.log.Info("resuming topic deletion", logevent.TopicDeletionResumed.Attr(), "topic", topic)
 	o.deleted[topic] = struct{}{}
-	delete(o.s.dropped, topic) // of a directory that has its new name already
+	delete(o.s.dropped, topic) // set if a renamed directory was found; DropTopic would then do nothing
 	o.s.DropTopic(topic)
 }
 
-// forgetTopics does so for the topics that the journal was found to have deleted.
-func (o *opener) forgetTopics() {
+// resumeDeletions calls resumeDeletion for the topics whose deletion was found during the replay.
+func (o *recoverer) resumeDeletions() {
 	topics := maps.Clone(o.s.topics)
-	for _, st := range o.s.order {
+	for _, st := range o.s.streamList {
 		if st.id.Kind == Messages {
 			topics[st.id.Topic] = struct{}{}
 		}
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
 		if _, known := o.deleted[topic]; !known && o.isDeleted(topic) {
-			o.forgetTopic(topic)
+			o.resumeDeletion(topic)
 		}
 	}
 }
 
-// announce tells of the partitions that are quarantined.
-func (o *opener) announce() {
+// announceQuarantines reports the partitions that recovery quarantined, except those of deleted topics.
+func (o *recoverer) announceQuarantines() {
 	for _, r := range o.s.reports {
 		if st := o.s.streams.get(r.Stream); st != nil {
-			r.EndKnown = !st.endLost // more may have turned out since
-			o.s.announce(st, r)
+			r.EndKnown = !st.endLost // the replay may have changed it
+			o.s.announceQuarantine(st, r)
 			o.rec.Quarantined = append(o.rec.Quarantined, r)
 		}
 	}
 	o.s.reports = nil
 }
 
-// readPartitions finds every partition of the journal and where it is to go on.
-func (o *opener) readPartitions() error {
+// readPartitions finds the shard's partitions and the end of each, openParallel at a time.
+func (o *recoverer) readPartitions() error {
 	var ids []StreamID
 	for _, topic := range slices.Sorted(maps.Keys(o.s.topics)) {
 		if _, gone := o.deleted[topic]; gone {
@@ -116,17 +116,17 @@ func (o *opener) readPartitions() error {
 			if p, ok := format.ParseID(name); ok {
 				ids = append(ids, StreamID{Kind: Messages, Topic: topic, Partition: p})
 			}
-			o.s.kept.found(topic, name)
+			o.s.kept.addIfKept(topic, name)
 		}
 	}
-	for _, rows := range []map[StreamID]format.Checkpoint{o.rows, o.floors} {
+	for _, rows := range []map[StreamID]format.Checkpoint{o.rows, o.lowerBounds} {
 		for id := range rows {
 			if _, gone := o.deleted[id.Topic]; id.Kind == Messages && !gone {
 				ids = append(ids, id)
 			}
 		}
 	}
-	for id := range o.begins {
+	for id := range o.firstSequences {
 		if _, gone := o.deleted[id.Topic]; !gone {
 			ids = append(ids, id)
 		}
@@ -135,8 +135,8 @@ func (o *opener) readPartitions() error {
 	ids = slices.Compact(ids)
 	ids = slices.DeleteFunc(ids, func(id StreamID) bool {
 		_, listed := o.rows[id]
-		_, begun := o.begins[id]
-		_, known := o.floors[id]
+		_, begun := o.firstSequences[id]
+		_, known := o.lowerBounds[id]
 		return !listed && !begun && !known && !o.s.o.Owns(id.Topic, id.Partition)
 	})
 	var failed error

@@ -14,22 +14,22 @@ import (
 const unknownEnd = 1<<32 - ring.BlockSize
 
 // keepEndsUnknown gives such checkpoints to the scanned partitions that may have intact records after their damage.
-func (o *opener) keepEndsUnknown() {
+func (o *recoverer) keepEndsUnknown() {
 	results := map[*stream]scannedStream{}
 	for _, c := range o.scanned {
 		results[c.st] = c
 	}
-	for _, st := range o.s.order {
-		if _, rescanned := o.floors[st.id]; st.id.Kind != Messages || !o.scan && !rescanned {
+	for _, st := range o.s.streamList {
+		if _, rescanned := o.lowerBounds[st.id]; st.id.Kind != Messages || !o.mustScan && !rescanned {
 			continue
 		}
 		result, ok := results[st]
 		if !ok { // the scan did not reach an earlier checkpoint
-			result = scannedStream{st: st, next: st.wnext, err: st.bad}
+			result = scannedStream{st: st, next: st.writeNext, err: st.quarantineErr}
 		}
-		if result.err == nil || st.next > result.next || st.resumed > 0 {
+		if result.err == nil || st.next > result.next || st.resumedAt > 0 {
 			// Only a sweep can write the partition's row.
-			o.s.table.rebuilt = o.s.table.rebuilt && st.saved.Next > 0
+			o.s.table.complete = o.s.table.complete && st.saved.Next > 0
 			continue
 		}
 		c := st.sealed
@@ -45,8 +45,8 @@ func (o *opener) keepEndsUnknown() {
 
 // emptiedAtDamage reports whether the operator has cut a partition's only file before its damaged first record. A
 // checkpoint cannot name an empty file, so keepEndsUnknown has counted that record.
-func (p *partition) emptiedAtDamage(c *scanner, err error) bool {
-	return p.floor.Offset == unknownEnd && len(p.bases) == 1 && c.next == p.floor.Base && c.next+1 == p.floor.Next &&
+func (p *partitionRecovery) emptiedAtDamage(c *segmentScanner, err error) bool {
+	return p.lowerBound.Offset == unknownEnd && len(p.bases) == 1 && c.next == p.lowerBound.Base && c.next+1 == p.lowerBound.Next &&
 		(err == nil || errors.Is(err, format.ErrHeaderShort))
 }
 
@@ -60,8 +60,8 @@ func (st *stream) filesFrom(first Sequence) []Sequence {
 	return slices.DeleteFunc(slices.Clone(st.stale), func(base Sequence) bool { return base < first })
 }
 
-// scans reports whether the partition's end has to be found by reading its segments.
-func (p *partition) scans() bool {
-	_, unknown := p.o.floors[p.st.id]
-	return p.o.scan || unknown
+// needsScan reports whether the partition's end has to be found by reading its segments.
+func (p *partitionRecovery) needsScan() bool {
+	_, unknown := p.o.lowerBounds[p.st.id]
+	return p.o.mustScan || unknown
 }

@@ -18,10 +18,9 @@ const (
 	maxReportBytes = 1 << 20
 )
 
-// QuarantineReport says what is not served any more, and why. It is written as JSON beside a partition's files, or with
-// the metadata that was moved away. Nothing is ever deleted or cut because it can't be read: repair it, or restore it
-// from elsewhere, then remove the report and restart. A partition that has one isn't served, whatever its files look
-// like: what was found once must not come and go.
+// QuarantineReport describes a quarantine. It is stored as JSON beside the partition's files, or with the metadata that
+// was moved away. Unreadable data is never deleted or truncated: repair or restore it, remove the report and restart. A
+// partition with a report is not served even if its files look intact, so that intermittent corruption stays visible.
 type QuarantineReport struct {
 	// Stream is what is not served.
 	Stream StreamID `json:"stream"`
@@ -31,15 +30,15 @@ type QuarantineReport struct {
 	Sequence Sequence `json:"sequence"`
 	// Cause says what is wrong.
 	Cause string `json:"cause"`
-	// EndKnown says that the partition's last sequence is known although it isn't served: whoever fetches it from here, as far as it is
-	// whole, has all of it.
+	// EndKnown says that the partition's last sequence is known, so that a node that salvages its records can tell when
+	// it has them all.
 	EndKnown bool `json:"end_known"`
 	// TimeMs is when it was found, Unix milliseconds.
 	TimeMs uint64 `json:"time_unix_ms"`
 	// Report is the path of the file that holds this.
 	Report string `json:"-"`
-	// Err is the error itself, a *CorruptionError or what wraps one; of a partition that an earlier start has reported, one
-	// that says so; nil for the metadata of an earlier start.
+	// Err is or wraps a *CorruptionError. For a partition quarantined by an earlier start it refers to the report, and
+	// for metadata quarantined by an earlier start it is nil.
 	Err error `json:"-"`
 }
 
@@ -53,7 +52,8 @@ func newReport(id StreamID, err error, nowMs uint64) QuarantineReport {
 	return r
 }
 
-// decodeReport reads the report about id. What can't be decoded is the cause as it stands: an operator may have written it, or it is damaged.
+// decodeReport parses a report about id. Content that is not JSON, whether corrupt or written by an operator, becomes
+// the cause.
 func decodeReport(path string, id StreamID, b []byte) QuarantineReport {
 	r := QuarantineReport{Report: path}
 	if err := json.Unmarshal(b, &r); err != nil {
@@ -63,7 +63,7 @@ func decodeReport(path string, id StreamID, b []byte) QuarantineReport {
 	return r
 }
 
-// isReport tells whether a file of a partition's directory is a report.
+// isReport reports whether a file of a partition's directory is a report.
 func isReport(name string) bool {
 	return strings.HasPrefix(name, reportPrefix) && strings.HasSuffix(name, reportSuffix)
 }
@@ -76,34 +76,34 @@ func (r *QuarantineReport) encode() []byte {
 	return append(b, '\n')
 }
 
-// quarantine stops the reads of a partition and writes a report beside its files. What is committed from now on is
-// still written. During recovery only the first is done: announce follows when it is known which topics were deleted.
+// quarantine stops serving a partition and writes a report beside its files. Newly committed records are still written.
+// During recovery the report is deferred until it is known which topics were deleted.
 func (s *Store) quarantine(st *stream, err error) {
-	if st.bad != nil {
+	if st.quarantineErr != nil {
 		return
 	}
-	st.bad = err
+	st.quarantineErr = err
 	r := newReport(st.id, err, s.o.Wall())
 	r.EndKnown = !st.endLost
-	r.Report = st.report
-	if st.report == "" {
+	r.Report = st.reportPath
+	if st.reportPath == "" {
 		r.Report = filepath.Join(st.dir, reportPrefix+fmt.Sprint(r.TimeMs)+reportSuffix)
 	}
 	if s.recovering {
 		s.reports = append(s.reports, r)
 		return
 	}
-	s.announce(st, r)
+	s.announceQuarantine(st, r)
 }
 
-// announce tells everybody that a partition is quarantined.
-func (s *Store) announce(st *stream, r QuarantineReport) {
+// announceQuarantine logs a quarantine, writes its report unless there is one, and notifies the owner.
+func (s *Store) announceQuarantine(st *stream, r QuarantineReport) {
 	s.log.Error("corrupt data quarantined; it is not served until repaired",
 		logevent.Quarantined.Attr(), "stream", st.id, "report", r.Report, "err", r.Err)
-	if st.report == "" {
-		st.report = r.Report
-		s.publish.add(&publication{
-			path: r.Report, hint: true, st: st,
+	if st.reportPath == "" {
+		st.reportPath = r.Report
+		s.publish.add(&atomicWrite{
+			path: r.Report, bestEffort: true, st: st,
 			build: func() [][]byte { return [][]byte{r.encode()} },
 		})
 	}

@@ -20,8 +20,8 @@ func (s *Store) Replace(id StreamID, first Sequence, done func()) {
 		return
 	}
 	r := &replacement{s: s, st: st, first: first, round: s.added.Round, done: done}
-	s.restarts.replacements = append(s.restarts.replacements, r)
-	s.restarts.step()
+	s.resets.replacements = append(s.resets.replacements, r)
+	s.resets.step()
 }
 
 // replacement gives a partition's segments a second name and then resets it. Hard links take no space, and leave the
@@ -33,23 +33,23 @@ type replacement struct {
 	round RoundNumber // the newest that may have records of the partition
 	done  func()
 
-	indexed bool // the active segment's index was requested
-	files   []*keptFile
+	indexRequested bool // the active segment's index was requested
+	files          []*keptFile
 }
 
 // start begins linking once the files hold all of the partition's records, and reports whether it did.
 func (r *replacement) start() bool {
 	s, st := r.s, r.st
-	needed := !st.dropped && s.trims.firsts[st.id] < st.next
+	needed := !st.dropped && s.trims.trimPoints[st.id] < st.next
 	if needed && st.saved.Next < st.next && st.first < st.next && s.durable < r.round {
 		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle
 		return false
 	}
-	if needed && st.bad != nil && !r.indexed {
-		r.indexed = true
-		s.side.closing(st) // ReadKept needs the block checksums
+	if needed && st.quarantineErr != nil && !r.indexRequested {
+		r.indexRequested = true
+		s.side.onShutdown(st) // ReadKept needs the block checksums
 	}
-	if needed && st.jobs > 0 {
+	if needed && st.sideFileJobs > 0 {
 		return false
 	}
 	s.listDir(st.dir, func(names []string, err error) {
@@ -78,7 +78,7 @@ func (r *replacement) plan(names []string) (links []ring.Op) {
 			continue
 		}
 		from := f.paths()
-		f.stem = filepath.Join(filepath.Dir(st.dir), f.name(k.serial))
+		f.pathStem = filepath.Join(filepath.Dir(st.dir), f.name(k.serial))
 		for i, to := range f.paths() {
 			links = append(links, ring.Op{Kind: ring.Link, Path: from[i], Path2: to})
 		}
@@ -97,14 +97,14 @@ func (r *replacement) link(ops []ring.Op) {
 		s.Reset(r.st.id, r.first, r.done)
 		return
 	case len(ops) == 0:
-		s.syncDir(filepath.Dir(r.st.dir), r.linked)
+		s.syncDir(filepath.Dir(r.st.dir), r.onLinksDurable)
 		return
 	}
 	s.kept.linkFirst(ops, r.link)
 }
 
-// linked resets the partition once the new names are durable.
-func (r *replacement) linked(flush *ring.Op) {
+// onLinksDurable resets the partition once the new names are durable.
+func (r *replacement) onLinksDurable(flush *ring.Op) {
 	s := r.s
 	if flush.Err != nil && !r.st.dropped {
 		s.fail("flush directory", flush.Path, flush.Err)
@@ -122,11 +122,11 @@ func (r *replacement) linked(flush *ring.Op) {
 
 // listDir passes then the sorted names in a directory, or none if it does not exist. It waits for a descriptor.
 func (s *Store) listDir(dir string, then func([]string, error)) {
-	s.do(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
 		switch {
 		case diskio.NotExist(op.Err):
 			then(nil, nil)
-		case diskio.NoFiles(op.Err) && s.files.starve("list directory", op.Err, func() { s.listDir(dir, then) }):
+		case diskio.NoFiles(op.Err) && s.files.waitForDescriptor("list directory", op.Err, func() { s.listDir(dir, then) }):
 		default:
 			then(slices.Clone(op.Names), op.Err)
 		}

@@ -17,7 +17,7 @@ type logRound struct {
 	records []got // round is 0
 }
 
-// values returns the records of a log by stream, behind what a snapshot or an earlier life has of each stream.
+// values returns the records of a log by stream, after what a snapshot or an earlier life has of each stream.
 func logValues(base map[StreamID][]string, log []logRound) map[StreamID][]string {
 	all := map[StreamID][]string{}
 	for id, values := range base {
@@ -37,7 +37,7 @@ func logValues(base map[StreamID][]string, log []logRound) map[StreamID][]string
 // replay is a naive gate: it makes the log, and what is committed of it for sure, of the rounds in the order in which a
 // node wrote them.
 type replayed struct {
-	// given are the committed rounds behind which nothing was lost, log is the whole log behind base.
+	// given are the committed rounds after which nothing was lost, log is the whole log after base.
 	base   LogPoint
 	given  []logRound
 	log    []logRound
@@ -66,7 +66,7 @@ func replayLog(written []logRound) (l replayed) {
 // committed returns how many rounds of the log are committed for sure.
 func (l *replayed) committed() int { return int(l.commit - l.base.Index) }
 
-// point returns the point of the n-th round behind the base.
+// point returns the point of the n-th round after the base.
 func (l *replayed) point(n int) LogPoint {
 	if n == 0 {
 		return l.base
@@ -76,7 +76,7 @@ func (l *replayed) point(n int) LogPoint {
 
 func (l *replayed) last() LogPoint { return l.point(len(l.log)) }
 
-// follower drives the journal and the store of a node of a cluster.
+// follower drives the journal and the store of a cluster node.
 type follower struct {
 	*node
 	pool *ring.Pool
@@ -122,7 +122,7 @@ func openFollower(t testing.TB, d *simdisk.Disk, o OpenOptions, pool *ring.Pool)
 	return f, nil
 }
 
-// adopt makes the node go on behind what it wrote in earlier lives, with what the recovery has left pending.
+// adopt makes the node continue after what it wrote in earlier lives, with what the recovery has left pending.
 func (f *follower) adopt(written []logRound) {
 	f.written, f.flushed = slices.Clone(written), len(written)
 	f.numbers = make([]RoundNumber, len(written))

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// replicaPower cuts the power before every completion of what a node of a cluster does, with every choice (see
+// replicaPower cuts the power before every completion of what a cluster node does, with every choice (see
 // simdisk.Subsets) of what survives, and recovers each disk that is left.
 type replicaPower struct {
 	t    *testing.T
@@ -100,8 +100,8 @@ func (p *replicaPower) check(d *simdisk.Disk, what string) {
 	m2.kill()
 }
 
-// compare finds how many of the rounds that were written have been recovered: all that were durable, maybe more, and what
-// recovery says must be what a naive gate makes of them, with a commit index that was known.
+// compare finds how many of the rounds that were written have been recovered: all that were durable, maybe more, and
+// what recovery says must be what a naive gate makes of them, with a commit index that was known.
 func (p *replicaPower) compare(m *follower, what string, written []logRound, flushed int, commit LogIndex) int {
 	p.t.Helper()
 	if len(m.rec.Quarantined) > 0 || m.rec.Metadata != nil || m.rec.DedupLost != nil || m.rec.Suspect != nil {
@@ -138,8 +138,8 @@ func (p *replicaPower) compare(m *follower, what string, written []logRound, flu
 	return 0
 }
 
-// differ says what differs between what was recovered and what is committed: want as far as the recovery knows, all as far
-// as the node has known it. A snapshot may reach further than the recovery knows.
+// differ says what differs between what was recovered and what is committed: want as far as the recovery knows, all as
+// far as the node has known it. A snapshot may reach further than the recovery knows.
 func (p *replicaPower) differ(m *follower, values, want, all map[StreamID][]string) string {
 	for id := range all {
 		got := values[id]
@@ -214,9 +214,9 @@ func (f *follower) state() ([]logRound, int, LogIndex) {
 	return slices.Clone(f.written), f.flushed, f.commit
 }
 
-// TestReplica_SurvivesPowerCutsAtEveryStep covers a replicated log with three leaders that replace what the one before left
-// uncommitted, of the node's own rounds and of shipped ones, with checkpoints in between, trimmed and recycled files, a
-// power cut, a kill, a catch-up and a clean end.
+// TestReplica_SurvivesPowerCutsAtEveryStep covers a replicated log with three leaders that replace what the one before
+// left uncommitted, of the node's own rounds and of shipped ones, with checkpoints in between, trimmed and recycled
+// files, a power cut, a kill, a catch-up and a clean end.
 func TestReplica_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()
 	pool := ring.NewPool(512 << 20)

@@ -20,8 +20,8 @@ func (e *OtherNodeError) Error() string {
 	return "it belongs to another node: each node needs its own data directory"
 }
 
-// InCluster tells whether content, that of a state file, is of a node that belongs to a cluster. What can't be read counts as that:
-// it says what the node has promised, and somebody may count on it.
+// InCluster reports whether content, read from a state file, belongs to a cluster node. Unreadable content counts as
+// such, because it may hold promises that other nodes rely on.
 func InCluster(content []byte) bool {
 	found := false
 	for b := content; len(b) >= format.StateSlotLen; b = b[format.StateSlotLen:] {
@@ -37,18 +37,18 @@ func InCluster(content []byte) bool {
 	return !found
 }
 
-// ReplicaFile keeps a node's ReplicaState. All methods belong to the goroutine that owns its disk; saves complete inside
-// that disk's Poll.
+// ReplicaFile keeps a node's ReplicaState. All methods belong to the goroutine that owns its disk; saves complete
+// inside that disk's Poll.
 type ReplicaFile struct {
 	f     *diskio.SlotFile
 	state ReplicaState
 }
 
-// OpenReplicaFile opens the state file in the data directory dir, or makes both where they are missing; then the state is
-// zero but for the node's id. pool provides 8 KiB until Close.
+// OpenReplicaFile opens the state file in the data directory dir, or makes both where they are missing; then the state
+// is zero but for the node's id. pool provides 8 KiB until Close.
 //
-// A file whose two slots are both damaged is a *CorruptionError: the node's promises are lost, and it must not go on as if it
-// had made none. A state of another node is an error, too.
+// A file whose two slots are both damaged is a *CorruptionError: the node's promises are lost, and it must not go on as
+// if it had made none. A state of another node is an error, too.
 func OpenReplicaFile(w Waiter, pool *ring.Pool, dir string, node uint16) (*ReplicaFile, error) {
 	if node == 0 {
 		return nil, errors.New("a node's id is at least 1")
@@ -82,9 +82,9 @@ func (r *ReplicaFile) State() ReplicaState { return r.state }
 // SetDisk makes the file use another disk from now on. Nothing may be in flight.
 func (r *ReplicaFile) SetDisk(d Disk) { r.f.Disk = d }
 
-// Save makes a state durable; done, which may be nil, hears when it is, inside the disk's Poll, or with the sticky
-// *FailedError, possibly at once. States are saved in order; one that waits behind another is replaced by the next, whose
-// durability stands for its own. The node's id stays what it is.
+// Save makes s durable, keeping the node's id. done, which may be nil, is called inside the disk's Poll, or possibly at
+// once with the sticky *FailedError. States are saved in order. One that is still waiting is superseded by the next,
+// and is reported as durable with it.
 func (r *ReplicaFile) Save(s ReplicaState, done func(error)) {
 	s.Node, s.Alone = r.state.Node, s.Alone || r.state.Alone
 	r.state = s

@@ -11,183 +11,185 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Retention takes two steps, since all nodes are to keep the same records. Expire finds out which ones at the beginning of a topic's
-// partitions are beyond its limits; it is asked where the decision is made. Trim removes what was decided on, everywhere. Trim deals in
-// whole files: a segment goes when none of its records is needed.
+// Retention takes two steps, so that all nodes keep the same records. The node that decides calls Expire to find the
+// records beyond a topic's limits. Every node then calls Trim, which removes a segment once none of its records is
+// needed.
 
 // trimmer takes expired segments out of their partitions and removes their files.
 type trimmer struct {
 	s *Store
-	// firsts says with which record each partition is to begin. blocked says that a segment was in use and has to be tried again.
-	firsts  map[StreamID]Sequence
-	blocked bool
-	// cuttings wait for checkpoints. Their files then go to doomed, and are removed one at a time.
-	cuttings []*cutting
-	doomed   []string
-	removing bool
-	// leftovers says that recovery found trimmed segments that were not removed.
-	leftovers bool
+	// trimPoints holds each partition's requested first sequence. blocked is set if a trim met a segment in use and
+	// must be retried.
+	trimPoints map[StreamID]Sequence
+	blocked    bool
+	// awaitingTables holds trimmed segments until both table slots omit them. Their files then move to pendingRemoval,
+	// and are removed one at a time.
+	awaitingTables []*trimmedSegment
+	pendingRemoval []string
+	removing       bool
+	// hasLeftovers says that recovery found trimmed segments that were not removed.
+	hasLeftovers bool
 }
 
-// cutting is a segment that was taken out of its partition. Its files go when both slots of the checkpoint table say that the partition
-// begins behind it: a start that finds the newer slot damaged goes back to the older one.
-type cutting struct {
-	paths  []string
-	tables int
-	// told: the table that is being written says so.
-	told bool
+// trimmedSegment is a segment that was detached from its partition. Its files are removed only when both slots of the
+// checkpoint table omit it, because recovery uses the older slot if the newer one is corrupt.
+type trimmedSegment struct {
+	paths         []string
+	durableTables int
+	// inCurrentTable is set if the table being written reflects the trim.
+	inCurrentTable bool
 }
 
-// Trim removes the files of a partition whose records all come before first, in the background. Records before first may be read
-// for as long as the file that they share with later ones is there. What can't go yet, as it is being read, or still to come, goes later.
+// Trim removes, in the background, a partition's segments whose records all precede first. Earlier records stay
+// readable while they share a segment with later ones. Segments that are in use or not yet written are removed later.
 func (s *Store) Trim(id StreamID, first Sequence) {
 	if id.Kind != Messages {
 		panic("wal: only partitions are trimmed")
 	}
-	if _, gone := s.dropped[id.Topic]; gone || first <= s.trims.firsts[id] {
+	if _, gone := s.dropped[id.Topic]; gone || first <= s.trims.trimPoints[id] {
 		return
 	}
-	s.trims.firsts[id] = first
-	s.kept.due = true
+	s.trims.trimPoints[id] = first
+	s.kept.needsReview = true
 	if st := s.streams.get(id); st != nil && s.err == nil {
-		if a := st.active; a != nil && first > a.base && st.wnext > a.base {
-			st.rolls = true // as in look, where that is another node
+		if a := st.active; a != nil && first > a.base && st.writeNext > a.base {
+			st.rollPending = true // as in expiryTask.evaluate, which may have run on another node
 		}
 		s.trims.trim(st, first)
 	}
 }
 
-// Raise has a partition go on with first where it ends before that, and reports whether it did. It comes between Open and the first Add, for
-// one whose records up to there are known to be trimmed, and of which neither journal nor table was left to say so: their sequences must not
-// be given out again. It is an error while records of before can't be written, for want of space.
+// Raise advances a partition that ends before first to first, and reports whether it did. Call it between Open and the
+// first Add if the earlier records are known to be trimmed but neither the journal nor the table recorded that, so that
+// their sequences are not assigned again. It fails while earlier records wait for disk space.
 func (s *Store) Raise(id StreamID, first Sequence) (raised bool, err error) {
 	st := s.streams.get(id)
 	if st == nil {
 		st = newStream(s, id)
 	}
-	if st.next >= first || st.bad != nil {
+	if st.next >= first || st.quarantineErr != nil {
 		return false, nil
 	}
-	if st.head != len(st.runs) || st.inflight > 0 || slices.ContainsFunc(st.segs, func(seg *segment) bool { return seg.writes > 0 }) {
+	if st.head != len(st.runs) || st.inflight > 0 || slices.ContainsFunc(st.segs, func(seg *segment) bool { return seg.pendingWrites > 0 }) {
 		return false, fmt.Errorf("%v cannot advance to record %d because the disk is too full to write earlier records: free some space and restart", id, first)
 	}
 	s.files.dirtySegs = slices.DeleteFunc(s.files.dirtySegs, func(seg *segment) bool { return seg.st == st })
 	st.next = first
-	s.trims.empty(st)
-	s.table.rows = 0      // it was not counted yet
-	s.sweep.wanted = true // a start that finds records from first on, and no table, would miss what comes before
+	s.trims.detachAll(st)
+	s.table.rowEstimate = 0 // forces a recount
+	s.sweep.wanted = true   // without a table, recovery would see a gap before first
 	return true, nil
 }
 
-// empty takes all files out of a partition of which no record is needed, nor still to be written.
-func (tr *trimmer) empty(st *stream) {
+// detachAll detaches every segment of a partition that has no record to keep or to write.
+func (tr *trimmer) detachAll(st *stream) {
 	if len(st.segs) > 0 {
-		tr.cuttings = append(tr.cuttings, &cutting{paths: []string{filepath.Join(st.dir, format.CheckpointFile)}}) // without a table it would be looked for
+		tr.awaitingTables = append(tr.awaitingTables, &trimmedSegment{paths: []string{filepath.Join(st.dir, format.CheckpointFile)}}) // it names a segment that recovery would miss
 	}
 	for len(st.segs) > 0 {
-		tr.cut(st)
+		tr.detachOldest(st)
 	}
-	st.mqc = 0
-	st.active, st.off, st.cut, st.indexed, st.rolls = nil, 0, false, false, false
+	st.checkpointFileNext = 0
+	st.active, st.off, st.needsTruncate, st.hasIndexFile, st.rollPending = nil, 0, false, false, false
 	st.index = format.IndexBuilder{}
 	st.sealed, st.saved = format.Checkpoint{}, format.Checkpoint{}
-	st.wnext = st.next
+	st.writeNext = st.next
 	st.readSeg, st.readOff, st.readNext = nil, 0, st.next
-	tr.beginAt(st, st.next)
+	tr.setFirst(st, st.next)
 }
 
-// step is called behind each sweep, and while something waits for space.
+// step retries the outstanding trims. It runs after each sweep, and while the disk is full.
 func (tr *trimmer) step() {
 	tr.blocked = false
-	if len(tr.firsts) > 0 {
-		for _, st := range tr.s.order {
-			if first := tr.firsts[st.id]; st.first < first {
+	if len(tr.trimPoints) > 0 {
+		for _, st := range tr.s.streamList {
+			if first := tr.trimPoints[st.id]; st.first < first {
 				tr.trim(st, first)
 			}
 		}
 	}
 }
 
-// trim takes the segments out of a partition that it needs no more.
+// trim detaches the partition's segments that lie entirely before first.
 func (tr *trimmer) trim(st *stream, first Sequence) {
 	s := tr.s
-	if st.dropped || st.restarting || st.frozen() || s.recovering || s.closing.started || len(st.segs) == 0 {
+	if st.dropped || st.resetting || st.trimBlocked() || s.recovering || s.closing.started || len(st.segs) == 0 {
 		return
 	}
-	if !st.anew && !tr.beginFits() {
+	if !st.needsFirstRow && !tr.firstRowFits() {
 		return
 	}
 	if oldest := st.segs[0].base; oldest > st.first && oldest <= first {
-		tr.beginAt(st, oldest) // no checkpoint table was left to say so
+		tr.setFirst(st, oldest) // no checkpoint table was left to say so
 	}
 	for len(st.segs) > 1 && st.segs[1].base <= first && st.segs[0].base < st.saved.Base {
-		if !st.segs[0].atRest() {
+		if !st.segs[0].isQuiescent() {
 			tr.blocked = true
 			return
 		}
-		tr.cut(st)
-		tr.beginAt(st, st.segs[0].base)
+		tr.detachOldest(st)
+		tr.setFirst(st, st.segs[0].base)
 	}
 	if first < st.next || len(st.segs) != 1 {
 		return
 	}
-	if s.sweep.phase != sweepIdle || s.table.unlisting || !st.settled() { // a sweep has a row for the file
+	if s.sweep.phase != sweepIdle || s.table.writingInterim || !st.fullyCheckpointed() { // a sweep has a row for the file
 		tr.blocked = true
 		return
 	}
-	tr.empty(st)
+	tr.detachAll(st)
 }
 
-// beginAt has the checkpoint table say from now on with what a partition begins.
-func (tr *trimmer) beginAt(st *stream, first Sequence) {
-	if !st.anew && tr.s.table.rows > 0 {
-		tr.s.table.rows++
+// setFirst sets the partition's first sequence, which checkpoint tables record from now on.
+func (tr *trimmer) setFirst(st *stream, first Sequence) {
+	if !st.needsFirstRow && tr.s.table.rowEstimate > 0 {
+		tr.s.table.rowEstimate++
 	}
-	st.first, st.anew = first, true
+	st.first, st.needsFirstRow = first, true
 }
 
-// beginFits tells whether the table has room for another row of that kind. On a full disk it can't grow.
-func (tr *trimmer) beginFits() bool {
+// firstRowFits reports whether the table can take another row for a first sequence. It cannot grow on a full disk.
+func (tr *trimmer) firstRowFits() bool {
 	s := tr.s
 	t := &s.table
 	switch {
-	case 2*len(s.order) > format.MaxTableRows: // others may come
-		if !t.full {
-			t.full = true
+	case 2*len(s.streamList) > format.MaxTableRows: // every partition may come to need two rows
+		if !t.warnedTooManyRows {
+			t.warnedTooManyRows = true
 			s.log.Warn("shard has too many partitions for retention; old segments are kept",
-				logevent.RetentionPartitionLimit.Attr(), "partitions", len(s.order), "most", format.MaxTableRows/2)
+				logevent.RetentionPartitionLimit.Attr(), "partitions", len(s.streamList), "most", format.MaxTableRows/2)
 		}
 		return false
-	case !s.space.full:
+	case !s.spaceWaiters.diskFull:
 		return true
 	}
-	if t.counted != s.now || t.rows == 0 {
-		t.counted, t.rows = s.now, len(s.order)
-		for _, st := range s.order {
-			if st.anew {
-				t.rows++
+	if t.rowsCountedAt != s.now || t.rowEstimate == 0 {
+		t.rowsCountedAt, t.rowEstimate = s.now, len(s.streamList)
+		for _, st := range s.streamList {
+			if st.needsFirstRow {
+				t.rowEstimate++
 			}
 		}
 	}
-	return t.fits(t.rows + 1)
+	return t.fits(t.rowEstimate + 1)
 }
 
-// atRest tells whether nothing is under way with a segment.
-func (seg *segment) atRest() bool {
-	return seg.users == 0 && seg.writes == 0 && seg.dirty() == 0 && !seg.queued && !seg.opening && !seg.openingDirect &&
-		len(seg.loading) == 0 && seg.st.jobs == 0
+// isQuiescent reports whether the segment is flushed, unused, and has no operation in progress.
+func (seg *segment) isQuiescent() bool {
+	return seg.users == 0 && seg.pendingWrites == 0 && seg.dirtyBytes() == 0 && !seg.queued && !seg.opening && !seg.openingDirect &&
+		len(seg.indexWaiters) == 0 && seg.st.sideFileJobs == 0
 }
 
-// settled tells whether all records of a partition are in its files, and the checkpoint table says so.
-func (st *stream) settled() bool {
-	return st.head == len(st.runs) && !st.inPass && !st.busy && st.inflight == 0 && st.held == nil && !st.unsealed &&
-		st.saved.Next == st.next && st.sealed == st.saved && st.segs[0].atRest()
+// fullyCheckpointed reports whether all the partition's records are in its files and covered by the table.
+func (st *stream) fullyCheckpointed() bool {
+	return st.head == len(st.runs) && !st.inPass && !st.busy && st.inflight == 0 && st.pinned == nil && !st.unsealed &&
+		st.saved.Next == st.next && st.sealed == st.saved && st.segs[0].isQuiescent()
 }
 
-// cut takes a partition's oldest segment out of it.
-func (tr *trimmer) cut(st *stream) {
+// detachOldest takes the oldest segment out of a partition and queues its files for removal.
+func (tr *trimmer) detachOldest(st *stream) {
 	seg := st.segs[0]
-	tr.cuttings = append(tr.cuttings, &cutting{paths: append(st.sidePaths(seg.base), st.path(seg))})
+	tr.awaitingTables = append(tr.awaitingTables, &trimmedSegment{paths: append(st.sidePaths(seg.base), st.path(seg))})
 	if seg.fd >= 0 {
 		if seg.idle {
 			tr.s.files.idle.remove(seg)
@@ -198,76 +200,76 @@ func (tr *trimmer) cut(st *stream) {
 	st.segs = slices.Delete(st.segs, 0, 1)
 }
 
-// tellCuttings is called when a checkpoint table is made.
-func (tr *trimmer) tellCuttings() {
-	for _, c := range tr.cuttings {
-		c.told = true
+// onTableStarted notes which trims the checkpoint table being built reflects.
+func (tr *trimmer) onTableStarted() {
+	for _, c := range tr.awaitingTables {
+		c.inCurrentTable = true
 	}
 }
 
-// toldCuttings is called when that table is durable.
-func (tr *trimmer) toldCuttings() {
-	kept := tr.cuttings[:0]
-	for _, c := range tr.cuttings {
-		if c.told {
-			c.told = false
-			c.tables++
+// onTableDurable queues the files for removal that two durable tables have now omitted.
+func (tr *trimmer) onTableDurable() {
+	kept := tr.awaitingTables[:0]
+	for _, c := range tr.awaitingTables {
+		if c.inCurrentTable {
+			c.inCurrentTable = false
+			c.durableTables++
 		}
-		if c.tables < 2 {
+		if c.durableTables < 2 {
 			kept = append(kept, c)
 			continue
 		}
-		tr.doomed = append(tr.doomed, c.paths...)
+		tr.pendingRemoval = append(tr.pendingRemoval, c.paths...)
 	}
-	clear(tr.cuttings[len(kept):])
-	tr.cuttings = kept
+	clear(tr.awaitingTables[len(kept):])
+	tr.awaitingTables = kept
 }
 
-// forgetCuttings leaves the files of a partition to who removes all of them: others of the same names may follow.
-func (tr *trimmer) forgetCuttings(dir string) {
+// cancelRemovals forgets the queued removals in a directory that a reset will empty. New files may reuse the names.
+func (tr *trimmer) cancelRemovals(dir string) {
 	in := func(path string) bool { return filepath.Dir(path) == dir }
-	tr.cuttings = slices.DeleteFunc(tr.cuttings, func(c *cutting) bool { return in(c.paths[0]) })
-	tr.doomed = slices.DeleteFunc(tr.doomed, in)
+	tr.awaitingTables = slices.DeleteFunc(tr.awaitingTables, func(c *trimmedSegment) bool { return in(c.paths[0]) })
+	tr.pendingRemoval = slices.DeleteFunc(tr.pendingRemoval, in)
 }
 
-// removeLeftovers dooms what a start has found of segments that were cut off and not removed before the process ended. It is called behind
-// the first table of this start, when both slots know where the partitions begin.
+// removeLeftovers queues the removal of trimmed segments that an earlier process left. It runs after this process's
+// first table, when both slots have the partitions' first sequences.
 func (tr *trimmer) removeLeftovers() {
-	if !tr.leftovers || tr.s.recovering {
+	if !tr.hasLeftovers || tr.s.recovering {
 		return
 	}
-	tr.leftovers = false
-	for _, st := range tr.s.order {
-		if st.id.Kind != Messages || st.bad != nil || st.restarting || len(st.stale) == 0 {
+	tr.hasLeftovers = false
+	for _, st := range tr.s.streamList {
+		if st.id.Kind != Messages || st.quarantineErr != nil || st.resetting || len(st.stale) == 0 {
 			continue
 		}
 		st.stale = slices.DeleteFunc(st.stale, func(base Sequence) bool {
 			if base >= st.first {
 				return false
 			}
-			tr.doomed = append(append(tr.doomed, st.sidePaths(base)...), st.path(newSegment(st, base)))
+			tr.pendingRemoval = append(append(tr.pendingRemoval, st.sidePaths(base)...), st.path(newSegment(st, base)))
 			return true
 		})
 	}
 }
 
-// stepDoomed removes files, one at a time. What a shutdown leaves the next start finds.
-func (tr *trimmer) stepDoomed() {
+// removeNext removes the queued files one at a time. The next start finds any that a shutdown leaves.
+func (tr *trimmer) removeNext() {
 	s := tr.s
-	if len(tr.doomed) == 0 || tr.removing || s.closing.started || s.paused() {
+	if len(tr.pendingRemoval) == 0 || tr.removing || s.closing.started || s.checkPause() {
 		return
 	}
-	path := tr.doomed[0]
-	if tr.doomed = tr.doomed[1:]; len(tr.doomed) == 0 {
-		tr.doomed = nil
+	path := tr.pendingRemoval[0]
+	if tr.pendingRemoval = tr.pendingRemoval[1:]; len(tr.pendingRemoval) == 0 {
+		tr.pendingRemoval = nil
 	}
-	s.slice++
+	s.filesSincePause++
 	tr.removing = true
-	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 		tr.removing = false
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			s.log.Warn("cannot remove an expired file; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
 		}
-		tr.stepDoomed()
+		tr.removeNext()
 	})
 }

@@ -26,7 +26,8 @@ func newShelf(t *testing.T) *shelf {
 	return s
 }
 
-// fill publishes n records of 4000 bytes to each stream, one by one, which all reach their files; an hour passes with each.
+// fill publishes n records of 4000 bytes to each stream, one by one, which all reach their files; an hour passes with
+// each.
 func (s *shelf) fill(n int, streams ...StreamID) {
 	s.t.Helper()
 	for range n {
@@ -83,7 +84,7 @@ func (s *shelf) want(id StreamID, first Sequence) {
 	}
 }
 
-// again starts anew, behind an orderly end or without one.
+// again restarts the store, with or without a clean shutdown.
 func (s *shelf) again(orderly bool) {
 	s.t.Helper()
 	if orderly {
@@ -207,7 +208,7 @@ func TestStore_ExpireFindsWhatIsBeyondTheLimits(t *testing.T) {
 	begun := s.wall
 	s.fill(40, p0, p1)
 	bases := s.files(p0)
-	hour := func(n Sequence) uint64 { return begun + uint64(n)*3_600_000 + 1 } // behind the file that begins with record n+1
+	hour := func(n Sequence) uint64 { return begun + uint64(n)*3_600_000 + 1 } // after the file of record n+1 began
 	equal := func(what string, got map[uint16]Sequence, want string) {
 		t.Helper()
 		if text := fmt.Sprint(got); text != want {
@@ -238,7 +239,8 @@ func TestStore_ExpireFindsWhatIsBeyondTheLimits(t *testing.T) {
 	}
 }
 
-// TestStore_TrimSurvivesPowerCuts cuts the power before every completion while partitions are trimmed, in part and as a whole, and go on.
+// TestStore_TrimSurvivesPowerCuts cuts the power before every completion while partitions are trimmed, in part and as a
+// whole, and go on.
 func TestStore_TrimSurvivesPowerCuts(t *testing.T) {
 	t.Parallel()
 	cutEvery := testsize.Pick(t, 64, 8)
@@ -309,7 +311,7 @@ func TestStore_TrimSurvivesPowerCuts(t *testing.T) {
 }
 
 // A node that begins on its own may lack the last of what the others have trimmed.
-func TestStore_RaiseGoesOnBehindWhatWasTrimmedElsewhere(t *testing.T) {
+func TestStore_RaiseContinuesAfterRecordsTrimmedElsewhere(t *testing.T) {
 	s := newShelf(t)
 	s.fill(20, p0, p1)
 	s.again(false)

@@ -18,12 +18,13 @@ const (
 	DefaultScrubEvery = 24 * time.Hour
 	DefaultScrubAfter = 10 * time.Minute
 
-	// scrubPiece is read at once, unless a record is larger. Every read counts as at least scrubLeast against the rate.
-	scrubPiece = 1 << 20
-	scrubLeast = 64 << 10
-	// The scrubber yields to the store's other work for scrubPause at a time, and for scrubPatience at most.
+	// scrubReadBytes is read at once, unless a record is larger. Every read counts as at least scrubMinChargeBytes
+	// against the rate.
+	scrubReadBytes      = 1 << 20
+	scrubMinChargeBytes = 64 << 10
+	// The scrubber yields to the store's other work for scrubPause at a time, and for scrubMaxYield at most.
 	scrubPause    = 100 * time.Millisecond
-	scrubPatience = 5 * time.Second
+	scrubMaxYield = 5 * time.Second
 	// gapCheckAfter is how long after the start the search for missing segments begins.
 	gapCheckAfter = time.Second
 )
@@ -40,14 +41,14 @@ type scrubJob interface {
 	current() bool
 	// prepare calls then, possibly at once, with the file's path.
 	prepare(then func(path string, err error))
-	// window returns the next range of a file of this size, or an empty one at the end. from is block-aligned.
-	window(size int64) (from, to int64)
+	// nextRange returns the next range of a file of this size, or an empty one at the end. from is block-aligned.
+	nextRange(size int64) (from, to int64)
 	// verify checks that range, and returns how many of its bytes were not verified before.
 	verify(b []byte, from int64) (int64, error)
-	// unreadable judges a failed read, which began when Store.probes was probes. retry asks for the same read again.
-	unreadable(from, to int64, probes uint64, err error, then func(retry bool, err error))
-	// failed acts on the error that ended the job, and returns what to report, or nil.
-	failed(err error) error
+	// onReadError classifies a failed read, which began when Store.probeCount was probes. retry asks to repeat it.
+	onReadError(from, to int64, probes uint64, err error, then func(retry bool, err error))
+	// onFailure acts on the error that ended the job, and returns what to report, or nil.
+	onFailure(err error) error
 }
 
 // scrubber reads a store's files in the background, past the page cache, to find damage while other copies are still
@@ -56,17 +57,17 @@ type scrubber struct {
 	s        *Store
 	stats    ScrubStats
 	progress scrubProgress
-	renewal  renewal
+	renewal  stateRewriter
 	journal  *Journal // of another goroutine, or nil
 
-	// at is when to continue, and passAt when the next pass begins. since is when it began to yield, or 0.
-	at, passAt, since time.Duration
-	scheduled         bool
+	// at is when to continue, and passAt when the next pass begins. yieldingSince is when it began to yield, or 0.
+	at, passAt, yieldingSince time.Duration
+	scheduled                 bool
 	// todo are the remaining jobs of a pass, if inPass, or else of the search for missing segments.
-	todo   []scrubJob
-	inPass bool
-	begun  time.Duration
-	read   uint64
+	todo      []scrubJob
+	inPass    bool
+	begun     time.Duration
+	passBytes uint64
 
 	// job is being read from fd, which is -1 while no file is open.
 	job  scrubJob
@@ -78,7 +79,7 @@ type scrubber struct {
 }
 
 func newScrubber(s *Store) scrubber {
-	return scrubber{s: s, fd: -1, progress: scrubProgress{s: s}, renewal: renewal{s: s}}
+	return scrubber{s: s, fd: -1, progress: scrubProgress{s: s}, renewal: stateRewriter{s: s}}
 }
 
 // Scrubbed returns what scrubs have done.
@@ -104,7 +105,7 @@ func (c *scrubber) step() {
 		c.schedule()
 	}
 	c.renewal.step()
-	if c.busy || s.now < c.at || c.yields() {
+	if c.busy || s.now < c.at || c.maybeYield() {
 		return
 	}
 	switch {
@@ -128,25 +129,26 @@ func (c *scrubber) schedule() {
 	}
 }
 
-// yields reports whether the scrubber waits for the store's other work.
-func (c *scrubber) yields() bool {
-	if s := c.s; s.occupied() {
-		if c.since == 0 {
-			c.since = s.now
+// maybeYield postpones the scrubber while the store has other work, for up to scrubMaxYield, and reports whether it
+// did.
+func (c *scrubber) maybeYield() bool {
+	if s := c.s; s.hasForegroundWork() {
+		if c.yieldingSince == 0 {
+			c.yieldingSince = s.now
 		}
-		if s.now-c.since < scrubPatience {
+		if s.now-c.yieldingSince < scrubMaxYield {
 			c.at = s.now + scrubPause
 			return true
 		}
 	}
-	c.since = 0
+	c.yieldingSince = 0
 	return false
 }
 
-// occupied reports whether the store has work that clients or the journal wait for.
-func (s *Store) occupied() bool {
+// hasForegroundWork reports whether the store has work that clients or the journal wait for.
+func (s *Store) hasForegroundWork() bool {
 	return s.reads.active > 0 || s.reads.head != nil || s.writer.pass.active || s.sweep.phase != sweepIdle ||
-		s.deleting() || len(s.restarts.list) > 0 || s.space.full || s.files.short.full
+		s.deleting() || len(s.resets.list) > 0 || s.spaceWaiters.diskFull || s.files.fdWaiters.diskFull
 }
 
 // beginPass lists the jobs of a pass. The state files come first, also in a resumed pass: they are small, and the next
@@ -156,9 +158,9 @@ func (c *scrubber) beginPass() {
 	c.endJob() // a pass finds missing segments too
 	c.busy = true
 	c.progress.load(func(from scrubPosition) {
-		c.busy, c.inPass, c.begun, c.read, c.todo = false, true, s.now, 0, stateJobs(s)
+		c.busy, c.inPass, c.begun, c.passBytes, c.todo = false, true, s.now, 0, stateJobs(s)
 		c.todo = append(c.todo, journalJobs(s, c.journal)...)
-		streams := slices.Clone(s.order)
+		streams := slices.Clone(s.streamList)
 		slices.SortFunc(streams, func(a, b *stream) int { return compareStreams(a.id, b.id) })
 		var segments []scrubJob
 		for _, st := range streams {
@@ -178,7 +180,7 @@ func (c *scrubber) beginPass() {
 func (c *scrubber) endPass() {
 	s := c.s
 	if c.inPass {
-		s.log.Info("scrub finished", logevent.ScrubFinished.Attr(), "bytes", c.read, "took", s.now-c.begun)
+		s.log.Info("scrub finished", logevent.ScrubFinished.Attr(), "bytes", c.passBytes, "took", s.now-c.begun)
 		c.progress.finish()
 		c.passAt = max(c.begun+s.o.ScrubEvery, s.now+scrubPause)
 	}
@@ -197,16 +199,16 @@ func (c *scrubber) beginJob() {
 	}
 	c.busy = true
 	c.job.prepare(func(path string, err error) {
-		if c.path = path; c.failed(err) {
+		if c.path = path; c.endJobOnError(err) {
 			return
 		}
-		c.s.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly | ring.Direct}, func(op *ring.Op) {
-			if c.failed(op.Err) {
+		c.s.submit(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly | ring.Direct}, func(op *ring.Op) {
+			if c.endJobOnError(op.Err) {
 				return
 			}
 			c.fd = op.FD
-			c.s.do(ring.Op{Kind: ring.Stat, FD: c.fd}, func(op *ring.Op) {
-				if !c.failed(op.Err) {
+			c.s.submit(ring.Op{Kind: ring.Stat, FD: c.fd}, func(op *ring.Op) {
+				if !c.endJobOnError(op.Err) {
 					c.busy, c.size = false, op.Size
 					c.readPiece()
 				}
@@ -219,31 +221,31 @@ var errTruncated = errors.New("the file is truncated")
 
 func (c *scrubber) readPiece() {
 	s := c.s
-	from, to := c.job.window(c.size)
+	from, to := c.job.nextRange(c.size)
 	if from >= to || !c.job.current() {
 		c.endJob()
 		return
 	}
-	if c.slab = s.readMemory(blocks(to - from)); c.slab == nil {
-		c.at = s.now + scrubPatience
+	if c.slab = s.readMemory(roundUpToBlock(to - from)); c.slab == nil {
+		c.at = s.now + scrubMaxYield
 		return
 	}
 	c.busy = true
-	probes := s.probes
-	s.do(ring.Op{Kind: ring.Read, FD: c.fd, Off: from, Buf: c.slab.Bytes()[:blocks(to-from)]}, func(op *ring.Op) {
+	probes := s.probeCount
+	s.submit(ring.Op{Kind: ring.Read, FD: c.fd, Off: from, Buf: c.slab.Bytes()[:roundUpToBlock(to-from)]}, func(op *ring.Op) {
 		defer c.free()
 		c.pace(to - from)
 		switch {
 		case op.Err != nil:
-			c.job.unreadable(from, to, probes, op.Err, func(retry bool, err error) {
+			c.job.onReadError(from, to, probes, op.Err, func(retry bool, err error) {
 				if retry {
-					c.busy, c.at = false, s.now+scrubPatience
+					c.busy, c.at = false, s.now+scrubMaxYield
 					return
 				}
-				c.failed(err)
+				c.endJobOnError(err)
 			})
 		case int64(op.N) < to-from:
-			c.failed(&CorruptionError{Offset: from + int64(op.N), Cause: errTruncated})
+			c.endJobOnError(&CorruptionError{Offset: from + int64(op.N), Cause: errTruncated})
 		default:
 			c.verify(op.Buf[:to-from], from)
 		}
@@ -252,24 +254,24 @@ func (c *scrubber) readPiece() {
 
 func (c *scrubber) verify(b []byte, from int64) {
 	n, err := c.job.verify(b, from)
-	if c.failed(err) {
+	if c.endJobOnError(err) {
 		return
 	}
 	c.busy = false
-	c.read += uint64(n)
+	c.passBytes += uint64(n)
 	c.stats.Bytes += uint64(n)
-	if from, to := c.job.window(c.size); from >= to {
+	if from, to := c.job.nextRange(c.size); from >= to {
 		c.endJob()
 	}
 }
 
 // pace delays the next step for a read of n bytes.
 func (c *scrubber) pace(n int64) {
-	c.at = max(c.at, c.s.o.Budgets.Scrub.Spend(c.s.now, max(n, scrubLeast), c.s.o.ScrubBytes))
+	c.at = max(c.at, c.s.o.Budgets.Scrub.Spend(c.s.now, max(n, scrubMinChargeBytes), c.s.o.ScrubBytes))
 }
 
-// failed ends the job if there is an error, and reports whether it did.
-func (c *scrubber) failed(err error) bool {
+// endJobOnError ends the job if there is an error, and reports whether it did.
+func (c *scrubber) endJobOnError(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -290,7 +292,7 @@ func (c *scrubber) failed(err error) bool {
 	if errors.Is(err, ErrCorrupt) {
 		err = format.WithPath(c.path, err)
 	}
-	c.report(job.failed(err))
+	c.report(job.onFailure(err))
 	return true
 }
 
@@ -320,7 +322,7 @@ func (c *scrubber) endJob() {
 // closeFile closes the job's file. No read of it is in flight, but the job may still be waiting for its index.
 func (c *scrubber) closeFile() {
 	if c.fd >= 0 {
-		c.s.do(ring.Op{Kind: ring.Close, FD: c.fd}, func(*ring.Op) {})
+		c.s.submit(ring.Op{Kind: ring.Close, FD: c.fd}, func(*ring.Op) {})
 	}
 	c.fd = -1
 }

@@ -58,7 +58,7 @@ func TestScrub_FindsDamageInTheNewestSegment(t *testing.T) {
 			n.d.Damage(segmentPath(p0, 1), off, 0x10)
 			n.runFor(2 * time.Minute)
 			got := n.s.Scrubbed()
-			if got.Damaged != 1 || n.s.streams.get(p0).bad == nil || n.s.streams.get(p1).bad != nil {
+			if got.Damaged != 1 || n.s.streams.get(p0).quarantineErr == nil || n.s.streams.get(p1).quarantineErr != nil {
 				t.Errorf("offset %d, restart %t: %+v", off, restart, got)
 			}
 			n.close()
@@ -70,13 +70,13 @@ func TestScrub_DecodesRecordsLargerThanItsPieces(t *testing.T) {
 	o := scrubOptions(t)
 	o.Journal.FileBytes = 8 << 20
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
-	n.publish(scrubPiece-5000, le)
-	n.publish(2*scrubPiece, le)
+	n.publish(scrubReadBytes-5000, le)
+	n.publish(2*scrubReadBytes, le)
 	n.runFor(2 * time.Minute)
-	if got := n.s.Scrubbed(); got.Bytes < 3*scrubPiece || got.Damaged+got.Failed > 0 {
+	if got := n.s.Scrubbed(); got.Bytes < 3*scrubReadBytes || got.Damaged+got.Failed > 0 {
 		t.Errorf("intact: %+v", got)
 	}
-	n.d.Damage("data/ledger/0/delivery.mql", 3*scrubPiece-10_000, 1)
+	n.d.Damage("data/ledger/0/delivery.mql", 3*scrubReadBytes-10_000, 1)
 	if n.runFor(time.Hour); n.s.Scrubbed().Damaged != 1 {
 		t.Errorf("damaged: %+v", n.s.Scrubbed())
 	}
@@ -141,7 +141,7 @@ func TestScrub_ReportsMissingSegmentsAfterTheStart(t *testing.T) {
 			n = n.reopen(n.d, o)
 			n.runFor(2 * gapCheckAfter)
 			want := fmt.Sprintf("sequences %d to %d are missing", bases[gone], bases[gone+1]-1)
-			if err := n.s.streams.get(p0).bad; err == nil || !strings.Contains(err.Error(), want) {
+			if err := n.s.streams.get(p0).quarantineErr; err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("indexes %t: got %v, want %q", indexes, err, want)
 			}
 			n.close()
@@ -152,7 +152,7 @@ func TestScrub_ReportsMissingSegmentsAfterTheStart(t *testing.T) {
 func TestScrub_ResumesAfterARestart(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		o := scrubOptions(t)
-		o.Store.ScrubBytes, o.Store.FindGaps = scrubLeast/30, false // two files a minute
+		o.Store.ScrubBytes, o.Store.FindGaps = scrubMinChargeBytes/30, false // two files a minute
 		n, bases := withSegments(t, o)
 		last := segmentPath(p0, bases[len(bases)-1])
 		n.d.Damage(last, 4200, 1)
@@ -204,11 +204,11 @@ func TestScrub_RaisesNoAlarmWhileFilesChange(t *testing.T) {
 					n.publish(100, p2)
 				}
 				for range rng.IntN(20) {
-					n.now += scrubPatience // so that it does not yield
+					n.now += scrubMaxYield // so that it does not yield
 					n.step()
 				}
 			}
-			if got := n.s.Scrubbed(); got.Bytes < scrubPiece || got.Damaged+got.Failed > 0 {
+			if got := n.s.Scrubbed(); got.Bytes < scrubReadBytes || got.Damaged+got.Failed > 0 {
 				t.Fatalf("seed %d: %+v", seed, got)
 			}
 			n.close()

@@ -17,7 +17,7 @@ type gapScrub struct {
 
 // gapJobs returns the jobs for a store that was just recovered.
 func gapJobs(s *Store, startsKnown bool) (jobs []scrubJob) {
-	for _, st := range s.order {
+	for _, st := range s.streamList {
 		for i, seg := range st.segs {
 			if st.id.Kind == Messages && (seg != st.active || i == 0 && seg.base > st.first) {
 				jobs = append(jobs, &gapScrub{logScrub{s: s, seg: seg}, startsKnown})
@@ -42,12 +42,12 @@ func (j *gapScrub) prepare(then func(string, error)) {
 	})
 }
 
-func (j *gapScrub) window(size int64) (from, to int64) {
+func (j *gapScrub) nextRange(size int64) (from, to int64) {
 	if j.end == 0 && j.index.Covered == size {
 		j.done = size
 		j.useIndex(j.index)
 	}
-	return j.logScrub.window(size)
+	return j.logScrub.nextRange(size)
 }
 
 func (j *gapScrub) verify(b []byte, from int64) (int64, error) {
@@ -55,13 +55,13 @@ func (j *gapScrub) verify(b []byte, from int64) (int64, error) {
 	return 0, err
 }
 
-func (j *gapScrub) unreadable(_, _ int64, _ uint64, err error, then func(bool, error)) {
+func (j *gapScrub) onReadError(_, _ int64, _ uint64, err error, then func(bool, error)) {
 	then(false, err)
 }
 
-func (j *gapScrub) failed(err error) error {
+func (j *gapScrub) onFailure(err error) error {
 	if missing := (*missingError)(nil); !errors.As(err, &missing) {
 		return nil
 	}
-	return j.logScrub.failed(err)
+	return j.logScrub.onFailure(err)
 }

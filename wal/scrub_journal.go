@@ -31,18 +31,18 @@ func (j *journalScrub) current() bool { return j.file.Current() }
 
 func (j *journalScrub) prepare(then func(string, error)) { then(j.file.Path(), nil) }
 
-func (j *journalScrub) window(int64) (from, to int64) { return j.file.Window(scrubPiece) }
+func (j *journalScrub) nextRange(int64) (from, to int64) { return j.file.Window(scrubReadBytes) }
 
 func (j *journalScrub) verify(b []byte, _ int64) (int64, error) { return j.file.Verify(b, j.upTo) }
 
-func (j *journalScrub) failed(err error) error {
+func (j *journalScrub) onFailure(err error) error {
 	if errors.Is(err, ErrCorrupt) || mediaError(err) {
 		j.file.Retire()
 		if j.file.AtHeader() {
 			j.rewriteHeader()
 		}
 	}
-	return j.stateScrub.failed(err)
+	return j.stateScrub.onFailure(err)
 }
 
 // rewriteHeader needs no coordination with the journal, which never writes that block again.
@@ -64,14 +64,14 @@ func (j *journalScrub) rewriteHeader() {
 			warn(err)
 		}
 	}
-	s.do(ring.Op{Kind: ring.Open, Path: j.file.Path(), Flags: ring.Direct}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Open, Path: j.file.Path(), Flags: ring.Direct}, func(op *ring.Op) {
 		if op.Err != nil {
 			end(op.Err)
 			return
 		}
-		s.do(ring.Op{Kind: ring.WriteSync, FD: op.FD, Buf: header}, func(op *ring.Op) {
+		s.submit(ring.Op{Kind: ring.WriteSync, FD: op.FD, Buf: header}, func(op *ring.Op) {
 			end(op.Err)
-			s.do(ring.Op{Kind: ring.Close, FD: op.FD}, func(*ring.Op) {})
+			s.submit(ring.Op{Kind: ring.Close, FD: op.FD}, func(*ring.Op) {})
 		})
 	})
 }

@@ -18,7 +18,7 @@ func TestScrub_RepairsJournalDamageThatWouldFailTheNextStart(t *testing.T) {
 		"an unused file's header":   {1, 2000},
 		"the first round":           {0, 4096 + 20},
 		"a message":                 {0, 2*4096 + 300},
-		"a round that spans pieces": {0, scrubPiece + 20_000},
+		"a round that spans pieces": {0, scrubReadBytes + 20_000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := scrubOptions(t)
@@ -27,7 +27,7 @@ func TestScrub_RepairsJournalDamageThatWouldFailTheNextStart(t *testing.T) {
 			o.Store.Renew = func(SnapshotKind) { renew = true }
 			n := openNode(t, simdisk.New(simdisk.Options{SectorBytes: 4096}), o)
 			n.publish(500, p0)
-			n.publish(scrubPiece+30_000, p0)
+			n.publish(scrubReadBytes+30_000, p0)
 			n.close()
 			n = n.reopen(n.d, o)
 			n.d.Damage(n.journalPaths("*.mmj")[c.file], c.off, 1)
@@ -65,7 +65,7 @@ func TestScrub_RaisesNoAlarmWhileTheJournalIsRecycled(t *testing.T) {
 			}
 			n.s.Trim(p0, Sequence(len(n.acked[p0]))) // keeps the passes short
 			for range rng.IntN(100) {
-				n.now += scrubPatience
+				n.now += scrubMaxYield
 				n.step()
 			}
 		}

@@ -26,14 +26,14 @@ type logScrub struct {
 	index       *format.SegIndex
 	// done is how far the file has been read.
 	done int64
-	// off and next locate the next record to decode. need is its length, if the last window ended inside it.
-	off, need int64
-	next      Sequence
+	// off and next locate the next record to decode. neededBytes is its length, if the last window ended inside it.
+	off, neededBytes int64
+	next             Sequence
 }
 
 func (j *logScrub) current() bool {
 	seg, st := j.seg, j.seg.st
-	if st.dropped || st.restarting || st.bad != nil || seg.base > st.saved.Base {
+	if st.dropped || st.resetting || st.quarantineErr != nil || seg.base > st.saved.Base {
 		return false
 	}
 	if st.id.Kind == Ledger && j.path != "" && (st.busy || st.path(seg) != j.path) {
@@ -76,7 +76,7 @@ func (j *logScrub) locate() {
 // checkStart reports segments that are missing before a partition's oldest one.
 func (j *logScrub) checkStart() error {
 	seg, st := j.seg, j.seg.st
-	first := max(st.first, j.s.trims.firsts[st.id])
+	first := max(st.first, j.s.trims.trimPoints[st.id])
 	if st.id.Kind != Messages || seg != st.segs[0] || seg.base <= first {
 		return nil
 	}
@@ -111,7 +111,7 @@ func (j *logScrub) entryBefore(off int64) (format.IndexEntry, bool) {
 
 func floorIndexBlock(off int64) int64 { return max(off, 0) &^ (format.IndexBlock - 1) }
 
-func (j *logScrub) window(size int64) (from, to int64) {
+func (j *logScrub) nextRange(size int64) (from, to int64) {
 	if j.end == 0 {
 		j.end = max(size, format.SegmentHeaderLen)
 	}
@@ -119,8 +119,8 @@ func (j *logScrub) window(size int64) (from, to int64) {
 		return 0, 0
 	}
 	from = floorIndexBlock(min(j.done, j.off))
-	if to = from + scrubPiece; j.need > 0 {
-		to = max(to, floorIndexBlock(j.off+j.need)+format.IndexBlock)
+	if to = from + scrubReadBytes; j.neededBytes > 0 {
+		to = max(to, floorIndexBlock(j.off+j.neededBytes)+format.IndexBlock)
 	}
 	return from, min(to, j.end)
 }
@@ -135,7 +135,7 @@ func (j *logScrub) verify(b []byte, from int64) (int64, error) {
 
 func (j *logScrub) check(b []byte, from int64) (int64, error) {
 	to := from + int64(len(b))
-	j.seg.hasRead(from, to)
+	j.seg.clearFailedRead(from, to)
 	if err := j.checkBlocks(b, from); err != nil {
 		return 0, err
 	}
@@ -156,7 +156,7 @@ func (j *logScrub) checkBlocks(b []byte, off int64) error {
 	for block := range slices.Chunk(b, format.IndexBlock) {
 		if want := j.index.Sum(off, off+int64(len(block))); want != 0 {
 			if got := format.BlockSum(&digest, j.seg.st.id, j.seg.base, off, block); got != want {
-				j.seg.foreign = true
+				j.seg.blockSumFailed = true
 				e, _ := j.entryBefore(off)
 				return &CorruptionError{Offset: off, Sequence: e.Sequence, Cause: fmt.Errorf(
 					"a 64 KiB block of the segment fails its checksum: %w",
@@ -178,7 +178,7 @@ func (j *logScrub) checkRecords(b []byte, from int64) error {
 	}
 	to := from + int64(len(b))
 	var r Record
-	for j.need = 0; j.off < to; {
+	for j.neededBytes = 0; j.off < to; {
 		rest := b[j.off-from:]
 		if len(rest) < format.RecordLenBias && to < j.end {
 			return nil
@@ -193,7 +193,7 @@ func (j *logScrub) checkRecords(b []byte, from int64) error {
 		}
 		switch n, err := DecodeRecord(rest, &r); {
 		case errors.Is(err, ErrShort) && to < j.end:
-			j.need = int64(binary.BigEndian.Uint32(rest)) + format.RecordLenBias
+			j.neededBytes = int64(binary.BigEndian.Uint32(rest)) + format.RecordLenBias
 			return nil
 		case err != nil:
 			return err
@@ -211,14 +211,14 @@ func (j *logScrub) checkRecords(b []byte, from int64) error {
 	return nil
 }
 
-func (j *logScrub) unreadable(from, to int64, probes uint64, err error, then func(bool, error)) {
-	j.s.failedRead(j.seg, from, to, j.seg.base, probes, err, func(err error) {
-		_, undecided := j.seg.unread[from]
+func (j *logScrub) onReadError(from, to int64, probes uint64, err error, then func(bool, error)) {
+	j.s.classifyReadError(j.seg, from, to, j.seg.base, probes, err, func(err error) {
+		_, undecided := j.seg.failedReads[from]
 		then(undecided && !errors.Is(err, ErrCorrupt), err)
 	})
 }
 
-func (j *logScrub) failed(err error) error {
+func (j *logScrub) onFailure(err error) error {
 	st := j.seg.st
 	var corrupt *CorruptionError
 	if errors.As(err, &corrupt) {

@@ -73,13 +73,13 @@ func (p *scrubProgress) finish() {
 
 func (p *scrubProgress) save() {
 	s, position := p.s, p.position
-	if position == p.saved && !s.publish.has(p.path()) || s.space.full {
+	if position == p.saved && !s.publish.has(p.path()) || s.spaceWaiters.diskFull {
 		return
 	}
 	p.savedAt = s.now
 	b, _ := json.Marshal(position) // integers only
-	s.publish.add(&publication{
-		path: p.path(), hint: true,
+	s.publish.add(&atomicWrite{
+		path: p.path(), bestEffort: true,
 		build: func() [][]byte { return [][]byte{b, {'\n'}} },
 		done:  func() { p.saved = position },
 	})

@@ -12,23 +12,23 @@ const (
 	renewEvery  = 5 * time.Second
 )
 
-// renewal replaces damaged state files. Only recovery reads them, so the state in memory is intact. Each round asks for
-// a snapshot and a checkpoint; the damaged file then goes by the usual rules, once those are durable.
-type renewal struct {
+// stateRewriter replaces damaged state files. Only recovery reads them, so the state in memory is intact. Each round
+// asks for a snapshot and a checkpoint; the damaged file then goes by the usual rules, once those are durable.
+type stateRewriter struct {
 	s *Store
 	// left counts the remaining rounds, by kind of snapshot. at is the time of the next one.
 	left [format.SnapshotKinds]int
 	at   time.Duration
 }
 
-func (r *renewal) start(kind SnapshotKind) { r.left[kind] = renewRounds }
+func (r *stateRewriter) start(kind SnapshotKind) { r.left[kind] = renewRounds }
 
 // replaceLog renews the state that a damaged file of the ledger or the metadata log belongs to.
-func (r *renewal) replaceLog(seg *segment, missing bool) {
+func (r *stateRewriter) replaceLog(seg *segment, missing bool) {
 	st := seg.st
 	// Recovery always reads the newest file. Ending the ledger's renames it, which would fail if it is missing.
 	if seg == st.active && (!missing || st.id.Kind != Ledger) {
-		st.rolls = true
+		st.rollPending = true
 	}
 	if st.id.Kind == Ledger {
 		r.start(SnapshotCursors)
@@ -37,14 +37,14 @@ func (r *renewal) replaceLog(seg *segment, missing bool) {
 	}
 }
 
-func (r *renewal) next() time.Duration {
+func (r *stateRewriter) next() time.Duration {
 	if r.left == [format.SnapshotKinds]int{} {
 		return Never
 	}
 	return r.at
 }
 
-func (r *renewal) step() {
+func (r *stateRewriter) step() {
 	s := r.s
 	if s.now < r.next() {
 		return

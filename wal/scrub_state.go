@@ -32,11 +32,11 @@ type stateScrub struct {
 	done int64
 }
 
-func (*stateScrub) unreadable(_, _ int64, _ uint64, err error, then func(bool, error)) {
+func (*stateScrub) onReadError(_, _ int64, _ uint64, err error, then func(bool, error)) {
 	then(false, err)
 }
 
-func (j *stateScrub) failed(err error) error {
+func (j *stateScrub) onFailure(err error) error {
 	if errors.Is(err, ErrCorrupt) || mediaError(err) {
 		j.s.scrub.renewal.start(j.kind)
 	}
@@ -57,9 +57,9 @@ func (j *snapshotScrub) current() bool {
 
 func (j *snapshotScrub) prepare(then func(string, error)) { then(j.s.snapshotPath(j.kind, j.id), nil) }
 
-func (j *snapshotScrub) window(size int64) (from, to int64) {
+func (j *snapshotScrub) nextRange(size int64) (from, to int64) {
 	j.size = max(size, format.SnapshotHeaderLen)
-	return j.done, min(j.done+scrubPiece, j.size)
+	return j.done, min(j.done+scrubReadBytes, j.size)
 }
 
 func (j *snapshotScrub) verify(b []byte, from int64) (int64, error) {
@@ -87,7 +87,7 @@ type tableScrub struct {
 func (j *tableScrub) current() bool {
 	s := j.s
 	// Until the first checkpoint, a slot may still be torn from a power cut.
-	return s.purger.checkpoints > 0 && s.sweep.phase != sweepTable && !s.table.unlisting &&
+	return s.purger.checkpoints > 0 && s.sweep.phase != sweepTable && !s.table.writingInterim &&
 		(j.generation == 0 || j.generation == s.table.generation)
 }
 
@@ -96,7 +96,7 @@ func (j *tableScrub) prepare(then func(string, error)) {
 	then(filepath.Join(j.s.journalDir, format.TableFile), nil)
 }
 
-func (j *tableScrub) window(int64) (from, to int64) {
+func (j *tableScrub) nextRange(int64) (from, to int64) {
 	slot := int64(j.s.table.slotBytes)
 	return j.done, min(j.done+slot, 2*slot)
 }
@@ -110,9 +110,9 @@ func (j *tableScrub) verify(b []byte, _ int64) (int64, error) {
 	return int64(len(b)), err
 }
 
-func (j *tableScrub) failed(err error) error {
+func (j *tableScrub) onFailure(err error) error {
 	if errors.Is(err, errNoFile) || errors.Is(err, errTruncated) {
 		j.s.table.slotBytes = 0 // no table fits, so the next one goes to a new file
 	}
-	return j.stateScrub.failed(err)
+	return j.stateScrub.onFailure(err)
 }

@@ -24,8 +24,8 @@ func (n *node) runFor(d time.Duration) {
 	}
 }
 
-// scrubbed returns a store with several full segments of two partitions, which a scrub reads from a minute on, and the bytes of
-// all files that it reads.
+// scrubbed returns a store with several full segments of two partitions, which a scrub reads from a minute on, and the
+// bytes of all files that it reads.
 func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64) {
 	t.Helper()
 	o := smallStore(waltest.Pool(t))
@@ -43,7 +43,7 @@ func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64
 	n.sweep()
 	full := 0
 	bytes = uint64(2*n.s.table.slotBytes + len(n.d.ReadFile(n.s.snapshotPath(SnapshotDedup, format.SnapshotID{}))))
-	for _, st := range n.s.order {
+	for _, st := range n.s.streamList {
 		bytes += uint64(st.saved.Offset)
 		for _, seg := range st.segs {
 			if seg != st.active {
@@ -126,11 +126,11 @@ func TestScrub_FindsDamageBeforeAReader(t *testing.T) {
 			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: path.Base(first), Err: syscall.EIO, Count: 1})
 		}, ScrubStats{Failed: 1}, false},
 		{"a sector that can't be read, on a node of a cluster", func(n *node) {
-			n.s.copies = true
+			n.s.hasPeers = true
 			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: first, At: 100_000, End: 100_001, Err: syscall.EIO})
 		}, ScrubStats{Damaged: 1}, true},
 		{"another node's disk that is away for a while", func(n *node) {
-			n.s.copies = true
+			n.s.hasPeers = true
 			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: first, Err: syscall.EIO, Count: probeBlocks + 1})
 		}, ScrubStats{Failed: 1}, false},
 	} {
@@ -181,7 +181,7 @@ func TestScrub_GivesWayToReadersForAWhile(t *testing.T) {
 	if got := n.s.Scrubbed(); got.Bytes > 0 || n.s.scrub.slab != nil {
 		t.Errorf("it reads beside a reader: %+v", got)
 	}
-	for until := n.now + 3*scrubPatience; n.now < until && n.s.Scrubbed().Bytes == 0; n.now += scrubPause {
+	for until := n.now + 3*scrubMaxYield; n.now < until && n.s.Scrubbed().Bytes == 0; n.now += scrubPause {
 		n.s.Step(n.now)
 		for n.d.Poll() > 0 {
 		}
@@ -208,7 +208,7 @@ func TestScrub_EndsWithTheStoreAndTheTopic(t *testing.T) {
 			n, _ := scrubbed(t, nil)
 			n.now = time.Minute
 			k := 0
-			for ; k < step && n.s.Scrubbed().Bytes < scrubLeast; k++ {
+			for ; k < step && n.s.Scrubbed().Bytes < scrubMinChargeBytes; k++ {
 				next := n.s.Step(n.now)
 				if n.d.InFlight() == 0 {
 					n.now = max(next, n.now)

@@ -9,13 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// lostFound is in the root directory of ext4 file systems, and nobody's but root's.
+// lostFound is the directory in the root of an ext4 file system, which only the superuser may touch.
 const lostFound = "lost+found"
 
-// SetAside moves everything in the data directory dir to a new directory to inside it, except the entries named in keep,
-// and makes that durable: a node of a cluster whose files can't be trusted begins without them, and they stay for whoever
-// wants to look. What is mounted in dir keeps its content, in a directory of the same name there; keep applies
-// there too. Interrupted, it can be done again with the same or another name. It drives w.
+// SetAside durably moves everything in the data directory dir, except the names in keep, to its new subdirectory to. A
+// cluster node uses it to start without untrusted files while keeping them for inspection. A mount point in dir gets
+// its own subdirectory to, and keep applies there too. An interrupted call can be repeated with the same or another
+// name. It blocks on w.
 func SetAside(w Waiter, dir, to string, keep []string) error {
 	io := diskio.NewBlocking(w)
 	target := filepath.Join(dir, to)
@@ -32,7 +32,7 @@ func SetAside(w Waiter, dir, to string, keep []string) error {
 			continue
 		}
 		_, err := io.Run(ring.Op{Kind: ring.Rename, Path: filepath.Join(dir, name), Path2: filepath.Join(target, name)})
-		if immovable(err) {
+		if isUnrenamable(err) {
 			err = SetAside(w, filepath.Join(dir, name), to, keep)
 		}
 		if err != nil {

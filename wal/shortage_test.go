@@ -9,13 +9,13 @@ import (
 
 func TestShortage_OutlastsAPauseOfTheProcess(t *testing.T) {
 	s, retries := &Store{log: slog.New(slog.DiscardHandler)}, 0
-	s.starve("write", syscall.ENOSPC, func() { retries++ })
+	s.waitForSpace("write", syscall.ENOSPC, func() { retries++ })
 	s.now += time.Minute
-	if s.space.step(s); retries != 1 || !s.space.full {
-		t.Fatalf("after the pause: %d retries, full %v; want 1 retry on a full disk", retries, s.space.full)
+	if s.spaceWaiters.step(s); retries != 1 || !s.spaceWaiters.diskFull {
+		t.Fatalf("after the pause: %d retries, full %v; want 1 retry on a full disk", retries, s.spaceWaiters.diskFull)
 	}
-	s.now = s.space.next()
-	if s.space.step(s); s.space.full {
+	s.now = s.spaceWaiters.next()
+	if s.spaceWaiters.step(s); s.spaceWaiters.diskFull {
 		t.Error("the disk counts as full although the retry did not fail")
 	}
 }

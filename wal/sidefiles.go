@@ -9,11 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// sideFiles owns the redundant files beside a partition's segments: an index and perhaps a key index for each, and the partition's checkpoint.
-// They can all be rebuilt from the segments. A new kind of side file takes part in these events:
+// sideFiles owns the redundant files beside a partition's segments: an index and perhaps a key index for each, and the
+// partition's checkpoint. They can all be rebuilt from the segments. A new kind of side file must handle these events:
 //
-//	a segment is sealed                     sealed
-//	the store shuts down                    closing
+//	a segment is sealed                     onSealed
+//	the store shuts down                    onShutdown
 //	recovery continues or rewrites a file   removeIndex
 //	a segment is trimmed or found stale     forget, stream.sidePaths
 //
@@ -24,8 +24,8 @@ type sideFiles struct {
 	keys    keyIndexer
 }
 
-// sealed is called when the partition's active segment seg has received its last record.
-func (sf *sideFiles) sealed(seg *segment) {
+// onSealed is called when the partition's active segment seg has received its last record.
+func (sf *sideFiles) onSealed(seg *segment) {
 	sf.keys.closeTable(seg.keys)
 	b := &seg.st.index
 	if b.Finish(); b.Complete() && b.Covered == seg.end {
@@ -36,8 +36,8 @@ func (sf *sideFiles) sealed(seg *segment) {
 	}
 }
 
-// closing writes a partition's checkpoint and the indexes of its active segment at a clean shutdown.
-func (sf *sideFiles) closing(st *stream) {
+// onShutdown writes a partition's checkpoint and the indexes of its active segment at a clean shutdown.
+func (sf *sideFiles) onShutdown(st *stream) {
 	if st.id.Kind != Messages || st.saved.Next == 0 {
 		return
 	}
@@ -66,15 +66,15 @@ func (st *stream) sidePaths(base Sequence) []string {
 	return []string{st.indexPath(base), st.keyPath(base)}
 }
 
-// removeIndex removes the index file of a segment that goes on otherwise. It is gone for good before the next checkpoint
-// can name the segment.
+// removeIndex removes the index file of a segment that is about to be rewritten or extended. The removal is durable
+// before the next checkpoint can name the segment.
 func (sf *sideFiles) removeIndex(st *stream, base Sequence, then func()) {
 	s := sf.s
 	path := st.indexPath(base)
-	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			s.fail("remove index", path, op.Err)
-			s.writer.chained(st)
+			s.writer.endFileOps(st)
 			return
 		}
 		s.sweep.syncDirLater(st.dir)
@@ -82,14 +82,14 @@ func (sf *sideFiles) removeIndex(st *stream, base Sequence, then func()) {
 	})
 }
 
-// publishCheckpoint refreshes the MMQC of a partition.
+// publishCheckpoint updates the partition's own checkpoint file.
 func (sf *sideFiles) publishCheckpoint(st *stream) {
-	if st.id.Kind != Messages || st.mqc == st.saved.Next || st.bad != nil {
+	if st.id.Kind != Messages || st.checkpointFileNext == st.saved.Next || st.quarantineErr != nil {
 		return
 	}
-	st.mqc = st.saved.Next
+	st.checkpointFileNext = st.saved.Next
 	c := st.saved
-	sf.s.publish.add(&publication{
+	sf.s.publish.add(&atomicWrite{
 		path: filepath.Join(st.dir, format.CheckpointFile), st: st,
 		build: func() [][]byte {
 			b := make([]byte, format.CheckpointLen)
@@ -101,8 +101,8 @@ func (sf *sideFiles) publishCheckpoint(st *stream) {
 
 // publishIndex writes the index file of a segment.
 func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
-	sf.s.publish.add(&publication{
-		path: seg.st.indexPath(seg.base), hint: true, st: seg.st,
+	sf.s.publish.add(&atomicWrite{
+		path: seg.st.indexPath(seg.base), bestEffort: true, st: seg.st,
 		build: func() [][]byte {
 			b := make([]byte, format.IndexSize(x))
 			format.PutIndex(b, seg.st.id, seg.base, x)
@@ -113,8 +113,8 @@ func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
 
 // indexPath returns the path of the index file of one of the stream's segments.
 func (st *stream) indexPath(base Sequence) string {
-	if st.stem != "" {
-		return st.stem + format.IndexSuffix
+	if st.pathStem != "" {
+		return st.pathStem + format.IndexSuffix
 	}
 	return filepath.Join(st.dir, format.SequenceName(base)+format.IndexSuffix)
 }
@@ -128,7 +128,7 @@ func (c *indexCache) drop(seg *segment) {
 	}
 }
 
-// indexCache bounds the memory of the indexes of full segments; the one loaded first goes first.
+// indexCache bounds the memory of the indexes of closed segments. It evicts the oldest first.
 type indexCache struct {
 	segs  []*segment
 	bytes int
@@ -153,8 +153,8 @@ func (sf *sideFiles) keepIndex(seg *segment, x *format.SegIndex) {
 	}
 }
 
-// loadIndex calls then, possibly at once, with the index of a segment: from memory, from its file, or made again from the
-// segment. The index is the store's; then must not keep it.
+// loadIndex calls then, possibly at once, with a segment's index: cached, read from its file, or rebuilt from the
+// segment. then must not keep it.
 func (sf *sideFiles) loadIndex(seg *segment, then func(*format.SegIndex, error)) {
 	st := seg.st
 	switch {
@@ -164,19 +164,19 @@ func (sf *sideFiles) loadIndex(seg *segment, then func(*format.SegIndex, error))
 	case seg != st.active && seg.index != nil:
 		then(seg.index, nil)
 		return
-	case seg.partial != nil:
-		then(seg.partial, nil)
+	case seg.partialIndex != nil:
+		then(seg.partialIndex, nil)
 		return
 	}
-	seg.loading = append(seg.loading, then)
-	if len(seg.loading) > 1 {
+	seg.indexWaiters = append(seg.indexWaiters, then)
+	if len(seg.indexWaiters) > 1 {
 		return
 	}
 	l := &indexLoad{s: sf.s, seg: seg, active: seg == st.active}
-	if seg.writes > 0 && seg != st.active {
-		// It was filled just now, and writes to it are still on their way. Where the disk is full that may be for long.
-		if l.partial = sf.s.space.full; !l.partial {
-			st.settling = append(st.settling, l)
+	if seg.pendingWrites > 0 && seg != st.active {
+		// The segment was just closed and has writes in flight. Wait for them, unless a full disk may delay them.
+		if l.partial = sf.s.spaceWaiters.diskFull; !l.partial {
+			st.waitingLoads = append(st.waitingLoads, l)
 			return
 		}
 	}
@@ -187,14 +187,14 @@ func (sf *sideFiles) loadIndex(seg *segment, then func(*format.SegIndex, error))
 func (sf *sideFiles) failLoads() {
 	fail := func(streams []*stream) {
 		for _, st := range streams {
-			loads := st.settling
-			st.settling = nil
+			loads := st.waitingLoads
+			st.waitingLoads = nil
 			for _, l := range loads {
 				l.finish(nil, sf.s.err)
 			}
 		}
 	}
-	fail(sf.s.order)
+	fail(sf.s.streamList)
 	for _, d := range sf.s.drops.list {
 		fail(d.streams)
 	}

@@ -23,7 +23,7 @@ func (s *Store) snapshotPath(kind SnapshotKind, id format.SnapshotID) string {
 	return filepath.Join(s.o.Dir, format.MetadataDir, format.MetadataSnapshotName(id))
 }
 
-// snapshots knows what is published.
+// snapshots tracks the snapshots that are durable or being written.
 type snapshots struct {
 	// dedup and cursors are the positions of the published ones.
 	dedup, cursors uint64
@@ -31,18 +31,18 @@ type snapshots struct {
 	// the one before and the log still give the same state.
 	metadata []format.SnapshotID
 	busy     [format.SnapshotKinds]bool
-	next     [format.SnapshotKinds]*publication
-	// installs wait until a snapshot of their position or a later one is published.
-	installs [format.SnapshotKinds][]install
+	next     [format.SnapshotKinds]*atomicWrite
+	// waiters wait until a snapshot of their position or a later one is published.
+	waiters [format.SnapshotKinds][]snapshotWaiter
 }
 
-// install is somebody who waits for a snapshot to be published.
-type install struct {
+// snapshotWaiter is a callback that waits for a snapshot at position or later to become durable.
+type snapshotWaiter struct {
 	position uint64
 	done     func()
 }
 
-// covers tells whether a snapshot replaces the first record of a log file, so that the file can go once it is full.
+// covers reports whether a snapshot replaces the first record of a log file, so that the file can go once it is full.
 func (n *snapshots) covers(kind StreamKind, base Sequence) bool {
 	switch kind {
 	case Ledger:
@@ -54,8 +54,8 @@ func (n *snapshots) covers(kind StreamKind, base Sequence) bool {
 	return false
 }
 
-// needless returns the position up to which a log isn't needed.
-func (n *snapshots) needless(kind StreamKind) uint64 {
+// obsoleteUpTo returns the sequence up to which snapshots replace a log. For the metadata the older snapshot decides.
+func (n *snapshots) obsoleteUpTo(kind StreamKind) uint64 {
 	switch {
 	case kind == Ledger:
 		return n.cursors
@@ -66,15 +66,14 @@ func (n *snapshots) needless(kind StreamKind) uint64 {
 	}
 }
 
-// dedupReady tells whether the checkpoint of a sweep up to round may be written.
+// dedupReady reports whether the checkpoint of a sweep up to round may be written.
 func (n *snapshots) dedupReady(s *Store, round RoundNumber) bool {
 	return s.onSweepStart == nil || n.dedup >= uint64(round) ||
 		s.closing.started && !n.busy[SnapshotDedup]
 }
 
-// SaveSnapshot publishes a snapshot that includes everything up to position; of those that wait to be written only the
-// newest of each kind is. data is handed over. Records that a snapshot replaces are removed from the ledger and the
-// metadata log some time later.
+// SaveSnapshot durably saves a snapshot that covers everything up to position, and keeps data. If several of one kind
+// are waiting, only the newest is written. The ledger and metadata files that it covers are removed later.
 func (s *Store) SaveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, data []byte) {
 	s.saveSnapshot(kind, position, epoch, data, nil)
 }
@@ -90,7 +89,7 @@ func (s *Store) saveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, da
 		s.fail("publish", path, fmt.Errorf("%v of %d bytes is larger than %d", kind, len(data), MaxSnapshotBytes))
 		return
 	}
-	pub := &publication{
+	pub := &atomicWrite{
 		path: path,
 		build: func() [][]byte {
 			head := make([]byte, format.SnapshotHeaderLen)
@@ -100,7 +99,7 @@ func (s *Store) saveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, da
 		done: func() { s.snapshotPublished(kind, id) },
 	}
 	if done != nil {
-		s.snaps.installs[kind] = append(s.snaps.installs[kind], install{position, done})
+		s.snaps.waiters[kind] = append(s.snaps.waiters[kind], snapshotWaiter{position, done})
 	}
 	if s.snaps.busy[kind] {
 		s.snaps.next[kind] = pub
@@ -130,11 +129,11 @@ func (s *Store) snapshotPublished(kind SnapshotKind, id format.SnapshotID) {
 		n.busy[kind] = true
 		s.publish.add(pub)
 	}
-	waiting := n.installs[kind]
-	n.installs[kind] = nil
+	waiting := n.waiters[kind]
+	n.waiters[kind] = nil
 	for _, w := range waiting {
 		if w.position > id.Position {
-			n.installs[kind] = append(n.installs[kind], w)
+			n.waiters[kind] = append(n.waiters[kind], w)
 			continue
 		}
 		w.done()
@@ -159,10 +158,10 @@ func (s *Store) pruneLogs() {
 		if st == nil {
 			continue
 		}
-		needless := Sequence(s.snaps.needless(kind))
+		needless := Sequence(s.snaps.obsoleteUpTo(kind))
 		for len(st.segs) > 1 && st.segs[1].base <= needless+1 && st.segs[0].base < st.saved.Base {
 			seg := st.segs[0]
-			if seg.dirty() > 0 || seg.users > 0 || seg.opening {
+			if seg.dirtyBytes() > 0 || seg.users > 0 || seg.opening {
 				break
 			}
 			path := st.path(seg)
@@ -178,7 +177,7 @@ func (s *Store) pruneLogs() {
 
 // remove unlinks a file that isn't needed any more.
 func (s *Store) remove(path string) {
-	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			s.log.Warn("cannot remove an obsolete file", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
 		}

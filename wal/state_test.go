@@ -68,8 +68,8 @@ func openState(t testing.TB, d *simdisk.Disk, pool *ring.Pool) *ReplicaFile {
 }
 
 // TestReplicaFile_SurvivesPowerCutsAtEveryStep makes the file and saves states, some while another is on its way, and
-// recovers from every disk that a power cut may leave at any moment: never anything older than what was acknowledged, never
-// anything that wasn't asked for.
+// recovers from every disk that a power cut may leave at any moment: never anything older than what was acknowledged,
+// never anything that wasn't asked for.
 func TestReplicaFile_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
@@ -193,8 +193,8 @@ func TestReplicaFile_EitherSlotIsEnough(t *testing.T) {
 	}
 }
 
-// TestReplicaFile_ALyingReadTakesNothingBack has one read return what the disk held earlier, or nothing: what this node has
-// promised counts.
+// TestReplicaFile_ALyingReadTakesNothingBack has one read return what the disk held earlier, or nothing: what this node
+// has promised counts.
 func TestReplicaFile_ALyingReadTakesNothingBack(t *testing.T) {
 	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
@@ -281,7 +281,7 @@ func TestReplicaFile_AFailureIsFinal(t *testing.T) {
 	}
 }
 
-func TestCatchupFile_IsMadeAnewWhereItIsDamaged(t *testing.T) {
+func TestCatchupFile_IsRecreatedIfCorrupt(t *testing.T) {
 	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
 	if err := diskio.MakeDir(diskio.NewBlocking(d), testJournalDir); err != nil {

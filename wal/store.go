@@ -17,8 +17,8 @@ import (
 const (
 	// DefaultSegmentMaxBytes is the size in bytes at which a segment is full.
 	DefaultSegmentMaxBytes = 64 << 20
-	// DefaultWriteOutBytes and DefaultWriteOutEvery start a write-out: this much is pending, or this long. With many partitions it is
-	// more, see StoreOptions.
+	// DefaultWriteOutBytes and DefaultWriteOutEvery are the pending size and age that start a writeback pass. The size
+	// grows with the number of partitions; see StoreOptions.
 	DefaultWriteOutBytes = 32 << 20
 	DefaultWriteOutEvery = time.Second
 	// DefaultMaxDirtyBytes bounds what is written to files and not yet flushed. Without a bound the kernel lets it grow
@@ -26,97 +26,101 @@ const (
 	DefaultMaxDirtyBytes = 256 << 20
 	// DefaultSweepEvery is the longest time between sweeps while there is something to sweep.
 	DefaultSweepEvery = 30 * time.Second
-	// DefaultSliceFiles files are written or flushed, then there is a pause of DefaultSlicePause for the journal.
+	// After every DefaultSliceFiles files written or flushed, the store leaves the disk to the journal for
+	// DefaultSlicePause.
 	DefaultSliceFiles = 64
 	DefaultSlicePause = time.Millisecond
-	// DefaultDirectBytes is how much must wait for one partition for its whole blocks to go past the page cache: large
-	// direct writes were measured at twice the rate of buffered ones, those of 16 KiB at half.
+	// DefaultDirectBytes is how much a partition must have pending to be written with direct I/O. Large direct writes
+	// were measured at twice the rate of buffered ones, and those of 16 KiB at half.
 	DefaultDirectBytes = 64 << 10
 	// DefaultMaxOpenFiles bounds the descriptors that the store keeps open.
 	DefaultMaxOpenFiles = 4096
-	// DefaultLogRollBytes is when the ledger or the metadata log goes on in a new file after a snapshot.
+	// DefaultLogRollBytes is the size at which the ledger or the metadata log rolls to a new file after a snapshot.
 	DefaultLogRollBytes = 4 << 20
 
-	// syncParallel is how many flushes of files the store has at the device: with 4 096 partitions, where sweeps decide how
-	// much can be published, 8 were measured to bring a tenth more than 4 without hurting commits.
+	// syncParallel limits a sweep's concurrent flushes. With 4,096 partitions, where sweeps limit throughput, 8 were
+	// measured to give a tenth more than 4 without slowing commits.
 	syncParallel = 8
-	// closeParallel is how many at a shutdown, which has no commits to hurt: file systems flush what comes at the same time
-	// together, so that many partitions take a fraction of the time.
+	// closeParallel replaces syncParallel during a shutdown, when there are no commits to slow down. File systems batch
+	// concurrent flushes, so many partitions close much faster.
 	closeParallel = 16
-	// maxWriters bounds the streams whose write-out is under way at once.
+	// maxWriters bounds the streams whose writeback is under way at once.
 	maxWriters = 32
 	// maxReads bounds the cold reads under way at once; others wait in order.
 	maxReads = 16
 
-	// writeBuffers of writeBufferBytes gather small pieces; they are the store's own for its whole life, so that
-	// a full pool can't keep it from freeing memory.
+	// The store owns writeBuffers buffers of writeBufferBytes for its whole life, so that an exhausted pool cannot
+	// block the writeback that frees memory.
 	writeBuffers     = 4
 	writeBufferBytes = 1 << 20
-	// stepBytes is how much is copied to write buffers in one Step, or a little more: a MiB takes about as long as a commit.
-	// Behind it the owner gets to let other threads have the processor.
+	// stepBytes is roughly the most that one Step copies to write buffers before the owner can yield the CPU. Copying a
+	// MiB takes about as long as a commit.
 	stepBytes = 1 << 20
-	// While nobody is in a hurry about as much is written at once as was published in pieceTime, at least minPiece: each write costs
-	// processor time, a large one holds up the commits of a disk that is slow. A pass is done when paceShare of its bytes have been
-	// published behind them, so that it gains on the publishers a little. Between two pieces it looks again after paceStep at the earliest.
+	// Unless writeback is urgent, it writes pieces of about what is published in pieceTime, and at least minPiece: each
+	// write costs CPU time, but a large one delays commits on a slow disk. A pass aims to finish by the time paceShare
+	// of its size has been published again, so that it slowly gains on the publishers. paceStep is the shortest
+	// estimated wait between two pieces.
 	minPiece  = 256 << 10
 	pieceTime = 10 * time.Millisecond
 	paceShare = 0.9
 	paceStep  = 200 * time.Microsecond
-	// streamBytes is how much should wait for each of many partitions at a write-out, and sweepFileBytes be written to each of many
-	// files between two sweeps: a write and a flush cost about the same however little they are for.
+	// With many partitions, a pass aims for streamBytes for each stream, and a sweep for sweepFileBytes for each file,
+	// because a small write or flush costs about as much as a larger one.
 	streamBytes    = 96 << 10
 	sweepFileBytes = 512 << 10
 
-	// keepCached is how long after a read of a partition's files what is written to them stays in the page cache.
-	keepCached = time.Minute
+	// keepCachedAfterRead is how long after a read of a partition's files what is written to them stays in the page
+	// cache.
+	keepCachedAfterRead = time.Minute
 
 	// statEvery is how often the free space is looked up.
 	statEvery = time.Second
-	// plentyBytes of free space need not be watched while nothing is written.
-	plentyBytes = 4 << 30
-	// statBytes written since are a reason to look it up at once: a second of publishing may take more than the reserve.
+	// ampleFreeBytes is the free space above which an idle store does not wake up to check it.
+	ampleFreeBytes = 4 << 30
+	// statBytes of writes trigger an early check, because a second of publishing may exceed the disk reserve.
 	statBytes = 16 << 20
 )
 
 // StoreOptions configures a Store. Zero values mean the defaults, where there are any.
 type StoreOptions struct {
-	// Dir is the data directory.
+	// Dir is the shard's directory.
 	Dir string
-	// Journal is the number of the journal that the store stands behind.
+	// Journal is the id of the store's journal.
 	Journal int
 	// SegmentMaxBytes is the size at which a segment is full, at most MaxSegmentBytes.
 	SegmentMaxBytes int64
 	// Pool provides the memory of cold reads and of the store's buffers.
 	Pool *ring.Pool
-	// Logger gets what an operator should know; nil means slog.Default().
+	// Logger receives messages for the operator; nil means slog.Default().
 	Logger *slog.Logger
 	// Wall returns the wall-clock time in Unix milliseconds, for creation times and reports. It has no default.
 	Wall func() uint64
 	// Owns tells which partitions belong to this journal; nil means all.
 	Owns func(topic, partition uint16) bool
 
-	// WriteOutBytes pending are a reason to write them out, for many partitions up to WriteOutMost; 0 means no more than
-	// WriteOutBytes.
+	// WriteOutBytes is the pending size that starts a writeback pass. With many partitions it grows up to WriteOutMost,
+	// unless that is 0.
 	WriteOutBytes, WriteOutMost int64
 	WriteOutEvery               time.Duration
-	// MaxDirtyBytes may be written and not flushed; more where SweepMost allows it.
+	// MaxDirtyBytes limits the bytes written but not flushed. With many files SweepMost may raise it.
 	MaxDirtyBytes int64
-	// SweepMost bounds how much is written between two sweeps because they have many files to flush, see SweepBytes.
+	// SweepMost caps Store.SweepBytes, which spaces sweeps further apart when they have many files to flush.
 	SweepMost    int64
 	SweepEvery   time.Duration
 	SliceFiles   int
 	SlicePause   time.Duration
 	MaxOpenFiles int
 	LogRollBytes int64
-	// FileLimit bounds the open log files, including those with unflushed writes, which MaxOpenFiles does not close: at the limit they are
-	// flushed early. Files that are being opened, read or written at that moment may exceed it. 0 means no limit.
+	// FileLimit bounds the open log files, including those with unflushed writes, which MaxOpenFiles does not close: at
+	// the limit they are flushed early. Files that are being opened, read or written at that moment may exceed it. 0
+	// means no limit.
 	FileLimit int
 	// MaxFileRanges bounds the descriptors of unreleased FileRanges; those of one segment share one. Lender makes them.
 	// It may be nil if the disk's descriptors are the operating system's.
 	MaxFileRanges int
 	Lender        Lender
-	// DirectBytes less than 0 means that nothing goes past the page cache. Reads do from four times as much on, where the records
-	// are not in there.
+	// DirectBytes is the pending size from which a partition is written with direct I/O; negative disables direct I/O.
+	// Reads use it from four times that size, if the records are not in the page cache.
 	DirectBytes int64
 	// ScrubBytes is how many bytes are read in a second to find damage; less than 0: none. A pass over all files
 	// begins ScrubAfter after the start, and ScrubEvery after the last one began.
@@ -150,7 +154,7 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	setDefault(&o.MaxOpenFiles, DefaultMaxOpenFiles)
 	setDefault(&o.LogRollBytes, DefaultLogRollBytes)
 	if setDefault(&o.DirectBytes, DefaultDirectBytes); os.Getpagesize() > ring.BlockSize {
-		o.DirectBytes = -1 // the two ways to a file would share pages
+		o.DirectBytes = -1 // buffered and direct writes would share pages
 	}
 	setDefault(&o.ScrubBytes, DefaultScrubBytes)
 	setDefault((*int64)(&o.ScrubAfter), int64(DefaultScrubAfter))
@@ -191,17 +195,17 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	return o, errors.Join(errs...)
 }
 
-// Store keeps the files behind one journal: it writes committed rounds out to segments and logs, flushes and
-// checkpoints them so that the journal can be trimmed, publishes snapshots and serves cold reads. All methods belong to
+// Store manages the files of one shard. It writes committed rounds back to segments and logs, flushes and checkpoints
+// them so that the journal can be trimmed, saves snapshots and serves reads from disk. All methods must be called on
 // the goroutine that owns its disk; completions arrive inside that disk's Poll.
 //
-// Three clocks run independently: a write-out moves committed rounds from memory to files, a sweep flushes the files
-// that were written, and at the end of each sweep the checkpoint table says so. What is not in the table after a crash
-// comes from the journal again.
+// Three stages run independently. Writeback copies committed rounds from memory to files, a sweep flushes those files,
+// and the checkpoint table then records how far they are durable. After a crash, everything beyond the table is
+// replayed from the journal.
 //
-//	Add ──► runs per stream ──► write-out ──► page cache ──► sweep ──► MMCK ──► OnDurable, the journal is trimmed
+//	Add ──► runs per stream ──► writeback ──► page cache ──► sweep ──► table ──► OnDurable: trim the journal
 //	                               │                          │
-//	                               └► OnWritten: readable     └► OnSweepStart: the dedup snapshot for this sweep
+//	                               └► OnWritten: readable     └► OnSweepStart: save the dedup snapshot
 //
 // The owner calls Step after every Poll that completed something, after every other call, and at the time that Step
 // returned.
@@ -215,55 +219,55 @@ type Store struct {
 	journalDir string
 
 	// inflight counts operations at the disk.
-	inflight int
-	tasks    []*task
+	inflight   int
+	spareTasks []*diskTask
 
-	streams streamTable
-	order   []*stream
-	dropped map[uint16]struct{}
-	topics  map[uint16]struct{} // topics whose directory is known to exist
+	streams    streamTable
+	streamList []*stream
+	dropped    map[uint16]struct{}
+	topics     map[uint16]struct{} // topics whose directory is known to exist
 
-	// added is the last round taken, written the last whose records are all in files, durable up to where the journal
-	// isn't needed any more.
+	// added is the last round passed to Add, and written the last whose records are all in files. durable is the last
+	// that a checkpoint covers, up to which the journal may be trimmed.
 	added, written format.JournalPoint
 	durable        RoundNumber
 
-	// slice counts the files handled since the last pause, which lasts until pauseUntil.
-	slice      int
-	pauseUntil time.Duration
-	unpaced    bool // recovery and shutdown don't pause
-	recovering bool // nothing is swept before the whole journal is known to be good
-	// noMetadata: the metadata is quarantined, and what is committed of it is not taken. held: so the checkpoint table stays as
-	// it is, with its row for the metadata, and the journal keeps what is above: once good files are back, a start goes on
-	// from them as if nothing had happened. A node that gets another one's metadata doesn't wait for that, see GiveUpMetadata.
-	noMetadata, held bool
-	// replicated: the journal is one of a cluster.
+	// filesSincePause counts the files written, flushed or removed since the last pause, which ends at pauseUntil.
+	filesSincePause int
+	pauseUntil      time.Duration
+	unpaced         bool // recovery and shutdown don't pause
+	recovering      bool // no sweep runs until the whole journal has been verified
+	// noMetadata is set while the metadata is quarantined; its records are then ignored. checkpointsHeld freezes the
+	// checkpoint table meanwhile, so that it keeps its metadata row and the journal keeps the later records. A start
+	// with restored files then loses nothing. A node that copies a peer's metadata ends the hold; see GiveUpMetadata.
+	noMetadata, checkpointsHeld bool
+	// replicated is set on a cluster node.
 	replicated bool
-	// copies: others have what is stored here. probes counts the places that the disk didn't return, see failedRead.
-	copies bool
-	probes uint64
+	// hasPeers is set if other nodes have copies of the data. probeCount orders failed reads; see classifyReadError.
+	hasPeers   bool
+	probeCount uint64
 
-	// Resources that the tasks share. space holds what waits for disk space.
-	files   fileCache
-	side    sideFiles
-	publish publisher
-	free    freeSpace
-	space   shortage
+	// Resources that the tasks share. spaceWaiters holds the operations that wait for disk space.
+	files        fileCache
+	side         sideFiles
+	publish      atomicWriter
+	free         freeSpace
+	spaceWaiters retryQueue
 
 	// The tasks, which Step drives.
-	writer   writeback
-	links    linker
-	sweep    sweep
-	table    tableWriter
-	snaps    snapshots
-	reads    readQueue
-	aging    expiryReads
-	trims    trimmer
-	drops    dropper
-	purger   purger
-	restarts restarter
-	kept     *keeper
-	scrub    scrubber
+	writer         writeback
+	links          runFileLinker
+	sweep          sweep
+	table          tableWriter
+	snaps          snapshots
+	reads          readQueue
+	retentionReads expiryReads
+	trims          trimmer
+	drops          topicDeleter
+	purger         purger
+	resets         partitionResetter
+	kept           *keptSegments
+	scrub          scrubber
 
 	reports []QuarantineReport // found by the recovery and not announced yet
 	closing closeState
@@ -283,19 +287,19 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	s := &Store{
 		o: o, disk: disk, log: o.Logger, journalDir: format.JournalPath(o.Dir, o.Journal),
 		streams: newStreamTable(), dropped: make(map[uint16]struct{}), topics: make(map[uint16]struct{}),
-		space: shortage{what: "no space to write committed records to their segments; retrying",
-			over: "segment writeback resumed", whatEvent: logevent.WritebackDiskFull, overEvent: logevent.WritebackResumed},
+		spaceWaiters: retryQueue{beginMessage: "no space to write committed records to their segments; retrying",
+			endMessage: "segment writeback resumed", beginEvent: logevent.WritebackDiskFull, endEvent: logevent.WritebackResumed},
 	}
-	s.files = fileCache{s: s, short: shortage{what: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
-		over: "file descriptors are available again", whatEvent: logevent.StorageOutOfDescriptors, overEvent: logevent.StorageDescriptorsAvailable}}
+	s.files = fileCache{s: s, fdWaiters: retryQueue{beginMessage: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
+		endMessage: "file descriptors are available again", beginEvent: logevent.StorageOutOfDescriptors, endEvent: logevent.StorageDescriptorsAvailable}}
 	s.free = freeSpace{s: s, bytes: -1}
 	s.links.s = s
 	s.writer = writeback{s: s, threshold: o.WriteOutBytes}
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
 	s.table = tableWriter{s: s, fd: -1}
-	s.trims = trimmer{s: s, firsts: make(map[StreamID]Sequence)}
-	s.side.s, s.side.keys.s, s.drops.s, s.purger.s, s.restarts.s = s, s, s, s, s
-	s.scrub, s.kept = newScrubber(s), &keeper{s: s}
+	s.trims = trimmer{s: s, trimPoints: make(map[StreamID]Sequence)}
+	s.side.s, s.side.keys.s, s.drops.s, s.purger.s, s.resets.s = s, s, s, s, s
+	s.scrub, s.kept = newScrubber(s), &keptSegments{s: s}
 	for range writeBuffers {
 		slab := o.Pool.Get(writeBufferBytes)
 		if slab == nil {
@@ -303,9 +307,9 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 			return nil, fmt.Errorf("store: the buffer pool is too small for %d write buffers of %d bytes: %w",
 				writeBuffers, writeBufferBytes, ErrNoMemory)
 		}
-		s.writer.all = append(s.writer.all, &writeBuffer{slab: slab})
+		s.writer.allBuffers = append(s.writer.allBuffers, &writeBuffer{slab: slab})
 	}
-	s.writer.buffers = append(s.writer.buffers, s.writer.all...)
+	s.writer.freeBuffers = append(s.writer.freeBuffers, s.writer.allBuffers...)
 	if err := s.publish.init(s); err != nil {
 		s.freeBuffers()
 		return nil, err
@@ -315,69 +319,69 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 
 // freeBuffers gives the store's memory back. Nothing may be in flight.
 func (s *Store) freeBuffers() {
-	for _, w := range s.writer.all {
+	for _, w := range s.writer.allBuffers {
 		w.slab.Release()
 	}
-	s.writer.all, s.writer.buffers, s.writer.buffer = nil, nil, nil
+	s.writer.allBuffers, s.writer.freeBuffers, s.writer.buffer = nil, nil, nil
 	s.publish.free()
 	s.table.free()
 	s.scrub.free()
 }
 
-// OnWritten sets the function that hears up to which round everything is in files and can be read from there.
+// OnWritten sets the callback that receives the round up to which all records can be read from files.
 func (s *Store) OnWritten(f func(RoundNumber)) { s.onWritten = f }
 
-// OnDurable sets the function that hears up to which round the journal isn't needed any more.
+// OnDurable sets the callback that receives the round up to which the journal may be trimmed.
 func (s *Store) OnDurable(f func(RoundNumber)) { s.onDurable = f }
 
-// OnSweepStart sets the function that hears which round a sweep is going to make durable. Each call must be answered by
-// SaveSnapshot(SnapshotDedup) at that round or a later one: the sweep's checkpoint waits for it. Once StartClose was
-// called nothing is waited for; in a cluster there is no checkpoint then, unless the snapshot includes all rounds.
+// OnSweepStart sets the callback that receives the round that a sweep will make durable. The sweep's checkpoint waits
+// for a SaveSnapshot(SnapshotDedup) at that round or a later one. After StartClose it waits for no new snapshot; a
+// cluster node then writes no checkpoint unless the last snapshot covers all rounds.
 func (s *Store) OnSweepStart(f func(RoundNumber)) { s.onSweepStart = f }
 
-// OnQuarantine sets the function that hears of every partition that is quarantined from now on.
+// OnQuarantine sets the callback for partitions that are quarantined from now on.
 func (s *Store) OnQuarantine(f func(QuarantineReport)) { s.onQuarantine = f }
 
 // Written returns the round up to which all records are in files and served by Read.
 func (s *Store) Written() RoundNumber { return s.written.Round }
 
-// Durable returns the round up to which the journal isn't needed any more.
+// Durable returns the round up to which the journal may be trimmed.
 func (s *Store) Durable() RoundNumber { return s.durable }
 
 // PendingBytes returns the bytes of committed records that wait in memory to be written to files. The engine slows its
 // producers down where they are too many.
 func (s *Store) PendingBytes() int64 { return s.writer.pending }
 
-// FreeBytes returns the space in bytes left on the file system, as of about a second ago less what was written to segments
-// since: 0 while something waits for space, whatever the file system says (a quota may be what it has run into); -1 before
-// it is known.
+// FreeBytes returns the file system's free space as of about a second ago, less what the store has written since, or -1
+// if it is not yet known. It returns 0 while a write waits for space, since the cause may be a quota.
 func (s *Store) FreeBytes() int64 {
-	if s.space.full {
+	if s.spaceWaiters.diskFull {
 		return 0
 	}
 	return s.free.bytes
 }
 
-// Sweeping tells whether a sweep is under way.
+// Sweeping reports whether a sweep is under way.
 func (s *Store) Sweeping() bool { return s.sweep.phase != sweepIdle }
 
-// RequestSweep asks for a sweep as soon as possible; one that is under way doesn't count.
+// RequestSweep starts a new sweep as soon as possible, after any that is in progress.
 func (s *Store) RequestSweep() { s.sweep.wanted = true }
 
-// Hurry has write-outs go as fast as they can until a sweep has ended: the journal is full.
-func (s *Store) Hurry() { s.writer.hurry = true }
+// Hurry disables the pacing of writeback until the next sweep ends. Call it when the journal is full.
+func (s *Store) Hurry() { s.writer.journalFull = true }
 
-// Hurries tells whether they do.
-func (s *Store) Hurries() bool { return s.writer.hurry }
+// Hurries reports whether Hurry is in effect.
+func (s *Store) Hurries() bool { return s.writer.journalFull }
 
-// FreeMemory has the write-out that is under way go as fast as it can, or one begin so: publishers wait for the memory of its rounds.
+// FreeMemory starts a writeback pass, or finishes the current one, at full speed. Call it when publishers wait for the
+// memory of pending rounds.
 func (s *Store) FreeMemory() { s.writer.memoryWanted = s.writer.pending > 0 }
 
 // Err returns the error that stopped the store, a *FailedError, or nil. Reads go on after it.
 func (s *Store) Err() error { return s.err }
 
-// Bounds returns the first and last sequence of a stream's committed records known to the store. ok is false where the
-// stream has none. Of a partition that began anew and has none since, last is the one before first.
+// Bounds returns the first and last committed sequence of a stream; ok is false if it never had records. For a
+// partition that a trim or reset has emptied, last is first-1.
 func (s *Store) Bounds(id StreamID) (first, last Sequence, ok bool) {
 	st := s.streams.get(id)
 	if st == nil || st.next <= format.FirstSequence {
@@ -386,7 +390,8 @@ func (s *Store) Bounds(id StreamID) (first, last Sequence, ok bool) {
 	return st.oldest(), st.next - 1, true
 }
 
-// fail makes the first error sticky: nothing more is written, so the journal keeps what the files may have lost.
+// fail stops the store at its first error. No later checkpoint is written, so the journal keeps whatever the files may
+// have lost.
 func (s *Store) fail(op, path string, err error) {
 	if s.err != nil {
 		return
@@ -396,16 +401,16 @@ func (s *Store) fail(op, path string, err error) {
 		"op", op, "path", path, "err", err)
 }
 
-// Step starts whatever is due at now, a monotonic time of the owner's. It returns the time at which it wants to be called
-// again at the latest, or Never.
+// Step starts whatever is due at now, a monotonic time of the owner's. It returns the time at which it wants to be
+// called again at the latest, or Never.
 func (s *Store) Step(now time.Duration) (next time.Duration) {
 	s.now = now
 	s.writer.copied = 0
-	s.files.short.step(s)
-	if s.err == nil && !s.closing.givenUp {
-		s.space.step(s)
-		if s.trims.blocked && s.space.full {
-			s.trims.step() // no sweep may end before something has gone
+	s.files.fdWaiters.step(s)
+	if s.err == nil && !s.closing.gaveUp {
+		s.spaceWaiters.step(s)
+		if s.trims.blocked && s.spaceWaiters.diskFull {
+			s.trims.step() // a sweep may be unable to finish until files are removed
 		}
 		s.free.step()
 		s.sweep.stepClock()
@@ -413,11 +418,11 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.writer.step()
 		s.sweep.step()
 		s.drops.step()
-		s.restarts.step()
+		s.resets.step()
 		s.purger.step()
-		s.trims.stepDoomed()
-		if len(s.kept.links) == 0 {
-			s.table.unlist()
+		s.trims.removeNext()
+		if len(s.kept.pendingLinks) == 0 {
+			s.table.writeInterim()
 		}
 		s.publish.step()
 	} else {
@@ -433,76 +438,76 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 }
 
 func (s *Store) nextStep() time.Duration {
-	next := s.files.short.next()
+	next := s.files.fdWaiters.next()
 	if s.err != nil {
 		return max(next, s.now)
 	}
 	at := func(t time.Duration) { next = min(next, t) }
-	if s.sweep.due() && !s.writer.pass.active && !s.closing.givenUp {
-		return s.now // wanted by what came behind the passes in this step
+	if s.sweep.due() && !s.writer.pass.active && !s.closing.gaveUp {
+		return s.now // requested after writeback ran in this step
 	}
 	if len(s.writer.waiting) > 0 && s.writer.hasBuffer() {
-		if s.writer.copied >= stepBytes || s.writer.hurried() {
+		if s.writer.copied >= stepBytes || s.writer.isUrgent() {
 			return s.now
 		}
-		at(s.writer.pass.pace.next(s.now, s.writer.taken))
+		at(s.writer.pass.pace.next(s.now, s.writer.totalAdded))
 	}
 	if s.pauseUntil > s.now && (s.writer.pass.active || s.sweep.phase != sweepIdle || s.deleting()) {
 		at(s.pauseUntil)
 	}
-	// What is due already waits for something at the disk: a pass for its writes, a sweep for the pass before it.
-	waits := s.links.waits()
+	// Set no timer for work that waits for I/O: a pass for its writes, or a sweep for the previous pass.
+	waits := s.links.waitsForWindow()
 	if waits {
-		at(min(s.links.since+windowWait, s.now+windowPoll))
-	} else if s.writer.pending > 0 && !s.writer.pass.active && s.files.dirty < s.sweep.maxDirty() {
-		at(s.writer.oldest + s.o.WriteOutEvery)
+		at(min(s.links.windowSince+windowWait, s.now+windowPoll))
+	} else if s.writer.pending > 0 && !s.writer.pass.active && s.files.dirtyBytes < s.sweep.maxDirty() {
+		at(s.writer.pendingSince + s.o.WriteOutEvery)
 	}
 	if !waits && s.sweep.hasWork() && !s.writer.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
 		at(s.sweep.began + s.o.SweepEvery)
 	}
-	at(s.space.next())
+	at(s.spaceWaiters.next())
 	at(s.side.keys.next())
 	at(s.scrub.next())
-	if !s.free.busy && !s.closing.started && (s.free.bytes < plentyBytes || s.writer.pending > 0) {
+	if !s.free.busy && !s.closing.started && (s.free.bytes < ampleFreeBytes || s.writer.pending > 0) {
 		at(s.free.at)
 	}
 	if s.closing.published && len(s.publish.queue) > 0 {
-		at(s.closing.since + closeRedundant)
+		at(s.closing.since + closeSideFilesTimeout)
 	}
 	return max(next, s.now)
 }
 
-// paused tells whether a slice of work is used up and its pause not over.
-func (s *Store) paused() bool {
+// checkPause starts a pause after every SliceFiles files, and reports whether one is in progress.
+func (s *Store) checkPause() bool {
 	if s.unpaced {
 		return false
 	}
-	if s.slice >= s.o.SliceFiles {
-		s.slice = 0
+	if s.filesSincePause >= s.o.SliceFiles {
+		s.filesSincePause = 0
 		s.pauseUntil = s.now + s.o.SlicePause
 	}
 	return s.now < s.pauseUntil
 }
 
-// task is one operation with what follows it.
-type task struct {
+// diskTask is a disk operation with its callback.
+type diskTask struct {
 	op   ring.Op
 	s    *Store
 	then func(*ring.Op)
 }
 
-// do submits a copy of op; then runs with the completed one, which is valid until it returns. For everything that is not
-// per record.
-func (s *Store) do(op ring.Op, then func(*ring.Op)) {
-	var t *task
-	if n := len(s.tasks); n > 0 {
-		t = s.tasks[n-1]
-		s.tasks = s.tasks[:n-1]
+// submit starts a copy of op and calls then with the result, which is valid until then returns. It is not meant for
+// work done for each record.
+func (s *Store) submit(op ring.Op, then func(*ring.Op)) {
+	var t *diskTask
+	if n := len(s.spareTasks); n > 0 {
+		t = s.spareTasks[n-1]
+		s.spareTasks = s.spareTasks[:n-1]
 		done := t.op.Done
 		t.op = op
 		t.op.Done = done
 	} else {
-		t = &task{op: op, s: s}
+		t = &diskTask{op: op, s: s}
 		t.op.Done = t.done
 	}
 	t.then = then
@@ -510,13 +515,13 @@ func (s *Store) do(op ring.Op, then func(*ring.Op)) {
 	s.disk.Submit(&t.op)
 }
 
-func (t *task) done(op *ring.Op) {
+func (t *diskTask) done(op *ring.Op) {
 	s, then := t.s, t.then
 	t.then = nil
 	s.inflight--
 	then(op)
 	op.Buf, op.Names = nil, nil
-	s.tasks = append(s.tasks, t)
+	s.spareTasks = append(s.spareTasks, t)
 }
 
 func setDefault[T int | int64](v *T, def T) {

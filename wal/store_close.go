@@ -7,26 +7,25 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// closeRedundant is how long after its begin a shutdown goes on with files that say what others say: a start needs none of
-// them.
-const closeRedundant = 10 * time.Second
+// closeSideFilesTimeout limits how long a shutdown keeps writing side files, which recovery does not need.
+const closeSideFilesTimeout = 10 * time.Second
 
-// closeState is where a clean shutdown stands.
+// closeState is the progress of a clean shutdown.
 type closeState struct {
 	started bool
-	// published says that everything is in files and durable, and checkpoints and indexes are being written beside them.
+	// published is set once all records are durable in their files and only side files remain to be written.
 	published bool
 	closed    bool
 	// since is when the shutdown began.
 	since time.Duration
-	// retried: what waits for space was tried once more since the shutdown began. givenUp: it still found none, and is left
-	// to the journal and the next start.
-	retried, givenUp bool
+	// retried is set once the operations that wait for space were retried during the shutdown. gaveUp is set if they
+	// failed again; the next start then replays their records from the journal.
+	retried, gaveUp bool
 }
 
-// StartClose begins a clean shutdown: what is committed is written out, swept and checkpointed, so that the next start
-// has nothing to replay. Where the disk is full that is left to the next start, which finds it in the journal. Nothing may be added any more. The last dedup snapshot was handed over before. The owner goes on
-// calling Step until Closed.
+// StartClose begins a clean shutdown. Committed records are written back, flushed and checkpointed, so that the next
+// start has nothing to replay; on a full disk they are left in the journal. Save the last deduplication snapshot first,
+// add no more rounds, and keep calling Step until Closed.
 func (s *Store) StartClose() {
 	c := &s.closing
 	if c.started {
@@ -34,24 +33,24 @@ func (s *Store) StartClose() {
 	}
 	c.started, c.since = true, s.now
 	s.unpaced = true
-	s.publish.widen(closeParallel)
-	s.sweep.wanted = s.sweep.unswept() || s.files.dirty > 0
+	s.publish.growBuffers(closeParallel)
+	s.sweep.wanted = s.sweep.unswept() || s.files.dirtyBytes > 0
 }
 
-// Closed tells whether the shutdown is over and no operation is at the disk. After a failure it becomes true once
-// nothing is in flight; the files then are what a crash would have left.
+// Closed reports whether the shutdown has finished and no I/O is in flight. After a failure it waits only for the I/O,
+// and the files are as a crash would have left them.
 func (s *Store) Closed() bool { return s.closing.closed }
 
 func (s *Store) stepClose() {
 	c := &s.closing
-	if c.published && s.now >= c.since+closeRedundant {
-		s.publish.cancel(func(*publication) bool { return true })
+	if c.published && s.now >= c.since+closeSideFilesTimeout {
+		s.publish.cancel(func(*atomicWrite) bool { return true })
 	}
 	if !c.started || c.closed || s.inflight > 0 || s.reads.active > 0 || s.reads.head != nil {
 		return
 	}
 	if s.err == nil && !s.endWithoutSpace() {
-		if s.sweep.wanted || s.writer.pass.active || s.sweep.phase != sweepIdle || s.publish.busy() || len(s.space.list) > 0 || len(s.files.short.list) > 0 {
+		if s.sweep.wanted || s.writer.pass.active || s.sweep.phase != sweepIdle || s.publish.busy() || len(s.spaceWaiters.retries) > 0 || len(s.files.fdWaiters.retries) > 0 {
 			return
 		}
 		for _, d := range s.drops.list {
@@ -81,41 +80,43 @@ func (s *Store) stepClose() {
 
 // discardAll forgets what waits to be written.
 func (s *Store) discardAll() {
-	for _, st := range s.order {
+	for _, st := range s.streamList {
 		s.writer.discard(st)
 	}
 	for _, d := range s.drops.list {
 		for _, st := range d.streams {
-			s.writer.discard(st) // of a write-out that did not get that far
+			s.writer.discard(st) // an unfinished pass may have left it with records
 		}
 	}
 }
 
-// endWithoutSpace ends the shutdown early where the disk is full: it would wait for somebody to make room. Nothing is at the disk.
+// endWithoutSpace retries the operations that wait for disk space once and then abandons them, so that a full disk
+// cannot block the shutdown. It reports whether it has given up. No I/O is in flight.
 func (s *Store) endWithoutSpace() bool {
 	c := &s.closing
 	switch {
-	case c.givenUp || !s.space.full || len(s.space.list) == 0:
+	case c.gaveUp || !s.spaceWaiters.diskFull || len(s.spaceWaiters.retries) == 0:
 	case !c.retried:
 		c.retried = true
-		s.space.run()
+		s.spaceWaiters.retryAll()
 	default:
-		c.givenUp = true
-		s.space.list, s.files.short.list = nil, nil
+		c.gaveUp = true
+		s.spaceWaiters.retries, s.files.fdWaiters.retries = nil, nil
 		s.log.Warn("disk full at shutdown; unwritten records remain in the journal", logevent.ShutdownDiskFull.Attr())
 	}
-	return c.givenUp
+	return c.gaveUp
 }
 
-// publishAll writes the checkpoints of all partitions, and the indexes of their newest segments, as they are at the end.
+// publishAll writes the checkpoints of all partitions, and the indexes of their newest segments, as they are at the
+// end.
 func (s *Store) publishAll() {
 	s.scrub.progress.save()
-	for _, st := range s.order {
-		s.side.closing(st)
+	for _, st := range s.streamList {
+		s.side.onShutdown(st)
 	}
 }
 
-// closeAll closes every file. Nothing is at the disk; who still uses a file waits for what will not come any more.
+// closeAll closes every file. No I/O is in flight, and any remaining users wait for events that will not come.
 func (s *Store) closeAll() {
 	closeAll := func(streams []*stream) {
 		for _, st := range streams {
@@ -124,11 +125,11 @@ func (s *Store) closeAll() {
 					seg.users = 0
 				}
 			}
-			st.held = nil
+			st.pinned = nil
 			s.files.closeStream(st)
 		}
 	}
-	closeAll(s.order)
+	closeAll(s.streamList)
 	for _, d := range s.drops.list {
 		closeAll(d.streams)
 	}
@@ -136,6 +137,6 @@ func (s *Store) closeAll() {
 	if s.table.fd >= 0 {
 		fd := s.table.fd
 		s.table.fd = -1
-		s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
+		s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
 	}
 }

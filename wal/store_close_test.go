@@ -19,7 +19,8 @@ import (
 
 // TestStore_ClosesFromEveryState ends the store cleanly after every single completion of a scripted life (files being
 // made, written, rolled, flushed, swept; a topic being deleted; snapshots and checkpoints being published), with and
-// without a topic that is deleted at that very moment. It must come to its end, and the next start have nothing to replay.
+// without a topic that is deleted at that very moment. It must come to its end, and the next start have nothing to
+// replay.
 func TestStore_ClosesFromEveryState(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -221,8 +222,8 @@ func (w *topicsThatComeAndGo) act(n *node) {
 	}
 }
 
-// TestStore_DeletionOfATopicWhoseFileIsBeingMade: the topic's partition is the last one of its write-out, waits for its
-// file, has more to write already, and a sweep is wanted: the next write-out begins where the partition leaves this one.
+// TestStore_DeletionOfATopicWhoseFileIsBeingMade: the topic's partition is the last one of its writeback, waits for its
+// file, has more to write already, and a sweep is wanted: the next pass begins where the partition leaves this one.
 func TestStore_DeletionOfATopicWhoseFileIsBeingMade(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -255,8 +256,8 @@ func TestStore_DoesNotRecreateAMovedDataDirectory(t *testing.T) {
 	}
 }
 
-// TestStore_ReadsAPartitionWithoutANewestFile: a scan found a newest file without a record, and goes on without it. What is
-// in the others can be read, though nothing is written to the partition that could make the next file.
+// TestStore_ReadsAPartitionWithoutANewestFile: a scan found a newest file without a record, and goes on without it.
+// What is in the others can be read, though nothing is written to the partition that could make the next file.
 func TestStore_ReadsAPartitionWithoutANewestFile(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := filled(t, o, 12, 5000)
@@ -287,8 +288,9 @@ func newestSegment(d *simdisk.Disk, id StreamID) (base Sequence) {
 	return base
 }
 
-// TestStore_FlushesEveryFileFoundByScanning: a killed process has left more partitions than files may be open, written out
-// and not flushed, and the checkpoint table is lost. The next one must flush all of them before it says that they are durable.
+// TestStore_FlushesEveryFileFoundByScanning: a killed process has left more partitions than files may be open, written
+// out and not flushed, and the checkpoint table is lost. The next one must flush all of them before it says that they
+// are durable.
 func TestStore_FlushesEveryFileFoundByScanning(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	o.Store.MaxOpenFiles = maxWriters + maxReads + syncParallel

@@ -175,7 +175,7 @@ func TestOpen_RedundantFilesMayBeLost(t *testing.T) {
 	}
 }
 
-// TestOpen_DamagedPartitionIsQuarantined damages what a checkpoint vouches for: the partition isn't served, with a
+// TestOpen_DamagedPartitionIsQuarantined damages what a checkpoint covers: the partition isn't served, with a
 // report; the others are; what is committed is still written and the next start knows it.
 func TestOpen_DamagedPartitionIsQuarantined(t *testing.T) {
 	for name, damage := range map[string]func(d *simdisk.Disk, active string, durable int64){
@@ -247,8 +247,8 @@ func TestOpen_DamagedPartitionIsQuarantined(t *testing.T) {
 	}
 }
 
-// TestOpen_DamagedPartitionOpensAgainAndAgain kills every start before it has made a checkpoint table: what it wrote for a partition
-// whose files can't be trusted must not keep the next one from starting.
+// TestOpen_DamagedPartitionOpensAgainAndAgain kills every start before it has made a checkpoint table: what it wrote
+// for a partition whose files can't be trusted must not keep the next one from starting.
 func TestOpen_DamagedPartitionOpensAgainAndAgain(t *testing.T) {
 	noTable := func(d *simdisk.Disk) { d.RemoveFile(tableTestPath) }
 	for _, c := range []struct {
@@ -302,8 +302,8 @@ func TestOpen_DamagedPartitionOpensAgainAndAgain(t *testing.T) {
 	}
 }
 
-// TestOpen_DamageWithoutATableDeletesNothing: a partition's files are read since table and checkpoint are lost, and one of them is
-// damaged. Those behind it hold what the journal doesn't have any more, and stay.
+// TestOpen_DamageWithoutATableDeletesNothing: a partition's files are read since table and checkpoint are lost, and one
+// of them is damaged. The later ones hold what the journal doesn't have any more, and stay.
 func TestOpen_DamageWithoutATableDeletesNothing(t *testing.T) {
 	for _, goesOn := range []bool{true, false} {
 		t.Run(fmt.Sprintf("the journal has the newest records %v", goesOn), func(t *testing.T) {
@@ -333,8 +333,8 @@ func TestOpen_DamageWithoutATableDeletesNothing(t *testing.T) {
 	}
 }
 
-// TestOpen_UntrustedMetadataIsMovedAway damages the metadata log: it is moved to quarantine with a report, and no metadata
-// is served by this start or the next.
+// TestOpen_UntrustedMetadataIsMovedAway damages the metadata log: it is moved to quarantine with a report, and no
+// metadata is served by this start or the next.
 func TestOpen_UntrustedMetadataIsMovedAway(t *testing.T) {
 	for name, damage := range map[string]func(d *simdisk.Disk) func(StreamID, *Record) error{
 		"bit in the log": func(d *simdisk.Disk) func(StreamID, *Record) error {
@@ -522,8 +522,8 @@ func TestStore_FlushErrorIsForEver(t *testing.T) {
 	}
 }
 
-// TestStore_FullDiskHoldsWriteOutUntilThereIsRoom fills the disk under the store.
-func TestStore_FullDiskHoldsWriteOutUntilThereIsRoom(t *testing.T) {
+// TestStore_FullDiskDelaysWritebackUntilSpaceIsFree fills the disk under the store.
+func TestStore_FullDiskDelaysWritebackUntilSpaceIsFree(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.publish(100, p0, le, md)
@@ -562,8 +562,8 @@ func TestStore_FullDiskHoldsWriteOutUntilThereIsRoom(t *testing.T) {
 	n.close()
 }
 
-// TestOpen_ATableWhoseFlushFailedDoesNotCount: the page cache has it, and says that it is on the disk, where it never gets. A start
-// that believed it would give away the part of the journal that the table on the disk needs.
+// TestOpen_ATableWhoseFlushFailedDoesNotCount: the page cache has it, and says that it is on the disk, where it never
+// gets. A start that believed it would give away the part of the journal that the table on the disk needs.
 func TestOpen_ATableWhoseFlushFailedDoesNotCount(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)

@@ -15,15 +15,15 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// dropper deletes the files of topics.
-type dropper struct {
+// topicDeleter removes the files of deleted topics.
+type topicDeleter struct {
 	s    *Store
-	list []*drop
-	// seq is the highest number used in the name of a deleted topic's directory.
-	seq int
+	list []*topicDeletion
+	// lastSerial is the highest number used in the name of a deleted topic's directory.
+	lastSerial int
 }
 
-// dropPhase is where the deletion of a topic stands.
+// dropPhase is the progress of a topicDeletion.
 type dropPhase uint8
 
 const (
@@ -37,29 +37,29 @@ const (
 	// dropRemoving: the files are removed, one after the other.
 	// A shutdown doesn't wait for it; the next start goes on.
 	dropRemoving
-	// dropMarking: only the empty directory is left. Its name is how a start knows that the topic was deleted, as long as the journal
-	// may have records of it behind the table, and the deletion behind them.
-	dropMarking
+	// dropKeepingMarker: only the empty renamed directory is left. It tells recovery that the topic was deleted, for as
+	// long as a replay could meet records of the topic before their deletion.
+	dropKeepingMarker
 	dropDone
 )
 
-// drop is the deletion of a topic.
-type drop struct {
+// topicDeletion is the removal of one topic's files.
+type topicDeletion struct {
 	topic   uint16
 	streams []*stream
 	phase   dropPhase
 	// path is the directory's new name.
 	path string
-	// last is the newest round that may have records of the topic and come before its deletion.
-	last RoundNumber
-	busy bool
+	// lastRound is the newest round that may have records of the topic and come before its deletion.
+	lastRound RoundNumber
+	busy      bool
 	// unlisted says that the checkpoint table was begun in dropSweeping: it doesn't name the topic.
 	unlisted bool
 	// dirs are the directories to remove, innermost last; files are files of the last one.
 	dirs  []string
 	files []string
-	// foreign are directories in the way that are not the broker's, and those that they keep from being removed.
-	foreign []string
+	// foreignDirs lists the non-empty directories that the broker did not create, and their parents.
+	foreignDirs []string
 }
 
 // DropTopic deletes the files of a topic, in the background. Records of the topic that are added from now on are
@@ -69,11 +69,11 @@ func (s *Store) DropTopic(topic uint16) {
 		return
 	}
 	s.dropped[topic] = struct{}{}
-	maps.DeleteFunc(s.trims.firsts, func(id StreamID, _ Sequence) bool { return id.Topic == topic })
-	s.purger.touch(topic)
-	d := &drop{topic: topic}
-	kept := s.order[:0]
-	for _, st := range s.order {
+	maps.DeleteFunc(s.trims.trimPoints, func(id StreamID, _ Sequence) bool { return id.Topic == topic })
+	s.purger.markSeen(topic)
+	d := &topicDeletion{topic: topic}
+	kept := s.streamList[:0]
+	for _, st := range s.streamList {
 		if st.id.Kind != Messages || st.id.Topic != topic {
 			kept = append(kept, st)
 			continue
@@ -85,19 +85,19 @@ func (s *Store) DropTopic(topic uint16) {
 			s.writer.discard(st)
 		}
 	}
-	clear(s.order[len(kept):])
-	s.order = kept
+	clear(s.streamList[len(kept):])
+	s.streamList = kept
 	s.drops.list = append(s.drops.list, d)
 	s.writer.withdrawDropped()
 	s.drops.stepDrop(d)
 }
 
-// KnowDeleted notes that a topic was deleted, for one of which there are no files here any more, or never were: records of it that
-// are added are passed over. A node gets such records where a catch-up ended with a snapshot that is newer than they are.
+// KnowDeleted makes the store ignore the records of a deleted topic that has no files here. A node receives such
+// records if its catch-up ended with a snapshot that is newer than they are.
 func (s *Store) KnowDeleted(topic uint16) { s.dropped[topic] = struct{}{} }
 
-// dropping tells whether a directory belongs to a topic that is being deleted.
-func (s *Store) dropping(dir string) bool {
+// inDeletedTopic reports whether a directory belongs to a topic that is being deleted.
+func (s *Store) inDeletedTopic(dir string) bool {
 	rel, err := filepath.Rel(filepath.Join(s.o.Dir, format.TopicsDir), dir)
 	if err != nil {
 		return false
@@ -107,13 +107,13 @@ func (s *Store) dropping(dir string) bool {
 	return ok && gone
 }
 
-// deleting tells whether files are still being deleted.
+// deleting reports whether files are still being deleted.
 func (s *Store) deleting() bool {
-	return len(s.trims.doomed) > 0 || slices.ContainsFunc(s.drops.list, func(d *drop) bool { return d.phase != dropMarking })
+	return len(s.trims.pendingRemoval) > 0 || slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase != dropKeepingMarker })
 }
 
-// step keeps the deletions going.
-func (dr *dropper) step() {
+// step advances all topic deletions and forgets the finished ones.
+func (dr *topicDeleter) step() {
 	kept := dr.list[:0]
 	for _, d := range dr.list {
 		dr.stepDrop(d)
@@ -125,8 +125,9 @@ func (dr *dropper) step() {
 	dr.list = kept
 }
 
-// stepDrop advances one deletion. Completions call it rather than step, so that a burst of deletions does not walk the list for each.
-func (dr *dropper) stepDrop(d *drop) {
+// stepDrop advances one deletion. Completions call it rather than step, so that a burst of deletions does not walk the
+// list for each.
+func (dr *topicDeleter) stepDrop(d *topicDeletion) {
 	if d.busy || dr.s.err != nil {
 		return
 	}
@@ -136,33 +137,33 @@ func (dr *dropper) stepDrop(d *drop) {
 			return // nothing is moved before the recovery is known to succeed
 		}
 		for _, st := range d.streams {
-			if st.busy || st.jobs > 0 || st.inPass {
+			if st.busy || st.sideFileJobs > 0 || st.inPass {
 				return
 			}
 		}
 		d.phase = dropRenaming
 		dr.renameTopic(d)
 	case dropRemoving:
-		if !dr.s.paused() && !dr.s.closing.started {
+		if !dr.s.checkPause() && !dr.s.closing.started {
 			dr.removeNext(d)
 		}
-	case dropRenaming, dropSweeping, dropMarking, dropDone:
+	case dropRenaming, dropSweeping, dropKeepingMarker, dropDone:
 	}
 }
 
 // renameTopic moves the topic's directory aside.
-func (dr *dropper) renameTopic(d *drop) {
+func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 	s := dr.s
 	d.busy = true
-	dr.seq++
-	d.path = filepath.Join(s.o.Dir, format.TopicsDir, format.DeletedName(d.topic, s.o.Journal, dr.seq))
+	dr.lastSerial++
+	d.path = filepath.Join(s.o.Dir, format.TopicsDir, format.DeletedName(d.topic, s.o.Journal, dr.lastSerial))
 	from := format.TopicDir(s.o.Dir, d.topic)
-	s.do(ring.Op{Kind: ring.Rename, Path: from, Path2: d.path}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Rename, Path: from, Path2: d.path}, func(op *ring.Op) {
 		switch {
-		case immovable(op.Err):
-			d.path = from // it is removed where it is, and should that be interrupted the next start goes on
+		case isUnrenamable(op.Err):
+			d.path = from // remove it in place; the next start resumes if interrupted
 		case op.Err != nil && !diskio.NotExist(op.Err):
-			if !s.lacks("move deleted topic aside", op.Err, func() { dr.renameTopic(d) }) {
+			if !s.retryOnShortage("move deleted topic aside", op.Err, func() { dr.renameTopic(d) }) {
 				s.fail("move deleted topic aside", from, op.Err)
 			}
 			return
@@ -174,7 +175,7 @@ func (dr *dropper) renameTopic(d *drop) {
 				return
 			}
 			d.busy = false
-			d.phase, d.last = dropSweeping, s.added.Round
+			d.phase, d.lastRound = dropSweeping, s.added.Round
 			s.sweep.wanted = true
 			for _, st := range d.streams {
 				s.files.closeStream(st)
@@ -183,43 +184,43 @@ func (dr *dropper) renameTopic(d *drop) {
 	})
 }
 
-// immovable tells whether a directory can't be renamed where it is: it is a mount point, comes from a lower layer of an overlay, or its
-// new parent has another project quota.
-func immovable(err error) bool { return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV) }
+// isUnrenamable reports whether a directory can't be renamed where it is: it is a mount point, comes from a lower layer
+// of an overlay, or its new parent has another project quota.
+func isUnrenamable(err error) bool { return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV) }
 
-// unlist is called when a checkpoint table is made.
-func (dr *dropper) unlist() {
+// onTableStarted notes which deleted topics the checkpoint table being built omits.
+func (dr *topicDeleter) onTableStarted() {
 	for _, d := range dr.list {
 		d.unlisted = d.phase == dropSweeping
 	}
 }
 
-// swept is called when that table is durable.
-func (dr *dropper) swept() {
+// onTableDurable lets deletions remove their files, or their marker directory, once a durable table allows it.
+func (dr *topicDeleter) onTableDurable() {
 	for _, d := range dr.list {
 		switch {
 		case d.phase == dropSweeping && d.unlisted:
 			d.phase = dropRemoving
 			d.dirs = append(d.dirs, d.path)
-		case d.phase == dropMarking && dr.s.durable >= d.last:
+		case d.phase == dropKeepingMarker && dr.s.durable >= d.lastRound:
 			d.phase = dropRemoving
 		}
 	}
 }
 
 // removeNext removes one file, or a directory whose files are gone. Directories are listed when they come up.
-func (dr *dropper) removeNext(d *drop) {
+func (dr *topicDeleter) removeNext(d *topicDeletion) {
 	s := dr.s
-	s.slice++
+	s.filesSincePause++
 	d.busy = true
 	if n := len(d.files); n > 0 {
 		path := d.files[n-1]
 		d.files = d.files[:n-1]
-		s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+		s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 			d.busy = false
 			switch {
 			case errors.Is(op.Err, unix.ENOTEMPTY): // somebody else's directory
-				d.foreign = append(d.foreign, path)
+				d.foreignDirs = append(d.foreignDirs, path)
 			case op.Err != nil && !diskio.NotExist(op.Err):
 				dr.giveUp(d, path, op.Err)
 			}
@@ -228,14 +229,14 @@ func (dr *dropper) removeNext(d *drop) {
 		return
 	}
 	dir := d.dirs[len(d.dirs)-1]
-	s.do(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
-		if diskio.NoFiles(op.Err) && s.files.starve("list deleted topic", op.Err, func() { dr.removeNext(d) }) {
+	s.submit(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
+		if diskio.NoFiles(op.Err) && s.files.waitForDescriptor("list deleted topic", op.Err, func() { dr.removeNext(d) }) {
 			return
 		}
 		dirs := len(d.dirs)
 		for _, name := range op.Names {
 			path := filepath.Join(dir, name)
-			if slices.Contains(d.foreign, path) {
+			if slices.Contains(d.foreignDirs, path) {
 				continue
 			}
 			if _, partition := format.ParseID(name); partition && dir == d.path {
@@ -246,13 +247,13 @@ func (dr *dropper) removeNext(d *drop) {
 		}
 		switch {
 		case len(d.dirs) > dirs || len(d.files) > 0:
-		case slices.ContainsFunc(d.foreign, func(path string) bool { return filepath.Dir(path) == dir }):
-			d.foreign = append(d.foreign, dir)
+		case slices.ContainsFunc(d.foreignDirs, func(path string) bool { return filepath.Dir(path) == dir }):
+			d.foreignDirs = append(d.foreignDirs, dir)
 			if d.dirs = d.dirs[:len(d.dirs)-1]; len(d.dirs) == 0 {
-				dr.giveUp(d, d.foreign[0], unix.ENOTEMPTY)
+				dr.giveUp(d, d.foreignDirs[0], unix.ENOTEMPTY)
 			}
-		case dir == d.path && s.durable < d.last:
-			d.phase = dropMarking
+		case dir == d.path && s.durable < d.lastRound:
+			d.phase = dropKeepingMarker
 		default:
 			dr.removeDir(d, dir)
 			return
@@ -263,15 +264,15 @@ func (dr *dropper) removeNext(d *drop) {
 }
 
 // giveUp leaves the rest of a deleted topic to the next start.
-func (dr *dropper) giveUp(d *drop, path string, err error) {
+func (dr *topicDeleter) giveUp(d *topicDeletion, path string, err error) {
 	d.phase = dropDone
-	dr.s.purger.leave(d.topic, d.path)
+	dr.s.purger.addLeftover(d.topic, d.path)
 	dr.s.log.Warn("cannot remove a deleted topic's files; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", err)
 }
 
 // removeDir removes an empty directory.
-func (dr *dropper) removeDir(d *drop, dir string) {
-	dr.s.do(ring.Op{Kind: ring.Remove, Path: dir}, func(op *ring.Op) {
+func (dr *topicDeleter) removeDir(d *topicDeletion, dir string) {
+	dr.s.submit(ring.Op{Kind: ring.Remove, Path: dir}, func(op *ring.Op) {
 		d.busy = false
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			dr.giveUp(d, dir, op.Err)

@@ -9,28 +9,30 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// A read with AllowFile is answered without touching the records if they are in a sealed segment, this process has written or verified
-// them, and they are in the page cache. The receiver must still check their checksums: the kernel may have reloaded them from the disk.
-// Without reading, the store knows record boundaries only at index entries and at the ends of spans, so ranges begin and end at those.
-// With ReadRequest.Heads it reads the start of each record, and a range may begin and end at any of them. Such a range
-// may also lie in the newest segment, which is only appended to.
+// A read with AllowFile is answered without touching the records if they are in a sealed segment, this process has
+// written or verified them, and they are in the page cache. The receiver must still check their checksums: the kernel
+// may have reloaded them from the disk. Without reading, the store knows record boundaries only at index entries and at
+// the ends of spans, so ranges begin and end at those. With ReadRequest.Heads it reads the start of each record, and a
+// range may begin and end at any of them. Such a range may also lie in the newest segment, which is only appended to.
 
 const (
-	// maxVerifiedSpans bounds the spans remembered for one open segment. Beyond anySpans, only long ones are added.
+	// maxVerifiedSpans bounds the spans remembered for one open segment. Beyond maxShortSpans, only long ones are
+	// added.
 	maxVerifiedSpans = 256
-	anySpans         = 16
+	maxShortSpans    = 16
 )
 
 // FileRange is a run of whole verified records in a file, with no padding between them.
 type FileRange struct {
-	// FD stays valid until Release, even if the segment is removed or the store closed. Use it only with explicit offsets.
+	// FD stays valid until Release, even if the segment is removed or the store closed. Use it only with explicit
+	// offsets.
 	FD             int
 	Offset, Length int64
 	First, Last    Sequence
 
 	// heads is a pointer so that FileRange stays comparable.
 	heads *[]RecordHead
-	file  *lentFile
+	file  *sharedFD
 	// retained counts the references beyond the first.
 	retained atomic.Int32
 }
@@ -57,32 +59,32 @@ func (f *FileRange) Release() {
 	}
 }
 
-// span locates the records [first, next) in the bytes [off, end) of a segment.
-type span struct {
+// recordSpan locates the records [first, next) in the bytes [off, end) of a segment.
+type recordSpan struct {
 	off, end    int64
 	first, next Sequence
 }
 
 // verifiedSpans are sorted, and neither overlap nor touch.
-type verifiedSpans []span
+type verifiedSpans []recordSpan
 
 // add merges s into the list, if there is room.
-func (v *verifiedSpans) add(s span) {
+func (v *verifiedSpans) add(s recordSpan) {
 	list := *v
 	i := sort.Search(len(list), func(i int) bool { return list[i].end >= s.off })
 	j := i
 	for ; j < len(list) && list[j].off <= s.end; j++ {
 		o := list[j]
-		s = span{min(s.off, o.off), max(s.end, o.end), min(s.first, o.first), max(s.next, o.next)}
+		s = recordSpan{min(s.off, o.off), max(s.end, o.end), min(s.first, o.first), max(s.next, o.next)}
 	}
 	long := s.end-s.off >= format.IndexBlock
-	if j > i || s.end > s.off && len(list) < anySpans || long && len(list) < maxVerifiedSpans {
+	if j > i || s.end > s.off && len(list) < maxShortSpans || long && len(list) < maxVerifiedSpans {
 		*v = slices.Replace(list, i, j, s)
 	}
 }
 
 // find returns the span that holds seq.
-func (v verifiedSpans) find(seq Sequence) (s span, ok bool) {
+func (v verifiedSpans) find(seq Sequence) (s recordSpan, ok bool) {
 	i := sort.Search(len(v), func(i int) bool { return v[i].next > seq })
 	if i == len(v) || v[i].first > seq {
 		return s, false
@@ -91,7 +93,7 @@ func (v verifiedSpans) find(seq Sequence) (s span, ok bool) {
 }
 
 // from returns at most maxBytes of the span that holds seq, beginning at the first known boundary at or after seq.
-func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s span, ok bool) {
+func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s recordSpan, ok bool) {
 	if s, ok = v.find(seq); !ok {
 		return s, false
 	}
@@ -113,8 +115,9 @@ func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s
 	return s, s.end > s.off
 }
 
-// extend appends next to the span that a reader or the writer is collecting. After padding it first hands that span to seg.
-func (s *span) extend(seg *segment, next span) {
+// extend appends next to the span that a reader or the writer is collecting. After padding it first hands that span to
+// seg.
+func (s *recordSpan) extend(seg *segment, next recordSpan) {
 	if s.end != next.off {
 		seg.keepVerified(*s)
 		*s = next
@@ -123,27 +126,28 @@ func (s *span) extend(seg *segment, next span) {
 }
 
 // keepVerified remembers a span for as long as the file stays open, which bounds the memory of all spans.
-func (seg *segment) keepVerified(s span) {
+func (seg *segment) keepVerified(s recordSpan) {
 	if seg.fd >= 0 {
 		seg.verified.add(s)
 	}
 }
 
-// tryFile reports whether it has taken over the read. It then answers with a FileRange, or resumes the read as an ordinary one.
+// tryFile reports whether it has taken over the read. It then answers with a FileRange, or resumes the read as an
+// ordinary one.
 func (t *readTask) tryFile(x *format.SegIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
-	sealed := seg.followed() && seg != t.st.readSeg
+	sealed := seg.hasSuccessor() && seg != t.st.readSeg
 	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !sealed && !req.Heads || s.o.MaxFileRanges == 0 {
 		return false
 	}
-	var part, whole span
+	var part, whole recordSpan
 	var ok bool
-	maxBytes := int64(max(t.max, min(req.DiskBytes, MaxRangeBytes)))
+	maxBytes := int64(max(t.maxBytes, min(req.DiskBytes, MaxRangeBytes)))
 	if req.Heads {
 		part, whole, ok = seg.verified.around(t.from, maxBytes, x)
 		ok = ok && t.from == req.From
 	} else {
-		part, ok = seg.verified.from(t.from, int64(t.max), x)
+		part, ok = seg.verified.from(t.from, int64(t.maxBytes), x)
 		ok = ok && part.end-part.off >= s.o.Lender.MinRange()
 	}
 	if !ok {
@@ -152,20 +156,20 @@ func (t *readTask) tryFile(x *format.SegIndex) bool {
 	t.triedFile = true
 	s.files.use(seg)
 	start := part.off &^ (ring.BlockSize - 1)
-	s.do(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: start, Size: part.end - start}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: start, Size: part.end - start}, func(op *ring.Op) {
 		defer s.files.release(seg)
 		switch {
-		case op.Err != nil || op.Size < part.end-start || t.st.bad != nil:
+		case op.Err != nil || op.Size < part.end-start || t.st.quarantineErr != nil:
 		case req.Heads:
 			r := headReader{lender: s.o.Lender, fd: seg.fd, part: part, whole: whole}
 			if heads := r.read(t.from, maxBytes); len(heads) > 0 {
 				first, last := &heads[0], &heads[len(heads)-1]
-				t.lend(span{first.Offset, last.Offset + int64(last.Size), first.Sequence, last.Last() + 1}, heads)
+				t.returnFileRange(recordSpan{first.Offset, last.Offset + int64(last.Size), first.Sequence, last.Last() + 1}, heads)
 			}
 		case part.first > t.from:
-			t.stop = part.first // a short chunk brings a sequential reader to the boundary
+			t.stopBefore = part.first // a short chunk brings a sequential reader to the boundary
 		default:
-			t.lend(part, nil)
+			t.returnFileRange(part, nil)
 		}
 		if req.File != nil {
 			t.finish(nil)
@@ -176,9 +180,9 @@ func (t *readTask) tryFile(x *format.SegIndex) bool {
 	return true
 }
 
-// lend makes r the result of the read, if there is a descriptor for it.
-func (t *readTask) lend(r span, heads []RecordHead) {
-	if file := t.s.reads.lent.lend(t.seg, t.s.o.Lender, t.s.o.MaxFileRanges); file != nil {
+// returnFileRange makes r the result of the read, if there is a descriptor for it.
+func (t *readTask) returnFileRange(r recordSpan, heads []RecordHead) {
+	if file := t.s.reads.sharedFDs.acquire(t.seg, t.s.o.Lender, t.s.o.MaxFileRanges); file != nil {
 		t.req.File = &FileRange{
 			FD: file.fd, Offset: r.off, Length: r.end - r.off, First: r.first, Last: r.next - 1,
 			heads: &heads, file: file,

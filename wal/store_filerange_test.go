@@ -15,7 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 )
 
-// rangeStore is a store on a real file system whose partition p0 has several segments of batches, with padding inside each.
+// rangeStore is a store on a real file system whose partition p0 has several segments of batches, with padding inside
+// each.
 type rangeStore struct {
 	realDisk
 	t       *testing.T

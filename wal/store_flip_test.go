@@ -115,8 +115,8 @@ func damageAnything(rng *rand.Rand, d *simdisk.Disk) string {
 	return path + " unharmed"
 }
 
-// A bit that has flipped in a segment keeps nobody from what is asked for with Salvage: the record itself where a sum proves it, the later
-// ones in any case.
+// A bit that has flipped in a segment keeps nobody from what is asked for with Salvage: the record itself where a sum
+// proves it, the later ones in any case.
 func TestStoreRead_SalvagesWhatABitHasFlippedIn(t *testing.T) {
 	o := smallStore(ring.NewPool(256 << 20))
 	n := lived(t, o)
@@ -170,7 +170,7 @@ func TestStoreRead_SalvagesWhatABitHasFlippedIn(t *testing.T) {
 			}
 			if err != nil {
 				refused[what]++
-			} else if given[what]++; m.s.streams.get(p0).bad == nil {
+			} else if given[what]++; m.s.streams.get(p0).quarantineErr == nil {
 				t.Fatalf("seed %d: %s: nobody is told of the damage", seed, name)
 			}
 		}
@@ -189,7 +189,8 @@ func TestStoreRead_SalvagesWhatABitHasFlippedIn(t *testing.T) {
 	}
 }
 
-// The same over many blocks: the flipped bit may be in a record that ends in another one, or behind what is read at once.
+// The same over many blocks: the flipped bit may be in a record that ends in another one, or after what is read at
+// once.
 func TestStoreRead_SalvagesRecordsOfAnySize(t *testing.T) {
 	o := smallStore(ring.NewPool(256 << 20))
 	o.Store.SegmentMaxBytes, o.Journal.FileBytes, o.Journal.MaxRoundBytes = 4<<20, 8<<20, 1<<20
@@ -246,8 +247,8 @@ func TestStoreRead_SalvagesRecordsOfAnySize(t *testing.T) {
 	}
 }
 
-// Good records of another partition, in the place of these, are found by the sums only. What a start knows of these doesn't make them good,
-// whether or not the index that has the sums is still there.
+// Good records of another partition, in the place of these, are found by the sums only. What a start knows of these
+// doesn't make them good, whether or not the index that has the sums is still there.
 func TestStoreRead_SalvagesNothingThatBelongsElsewhere(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		given := 0

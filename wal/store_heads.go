@@ -26,7 +26,7 @@ func (h *RecordHead) PayloadLen() int { return h.Size - RecordHeaderLen }
 
 // around returns the part of a verified span in which the records from seq on are looked for. It begins with a record,
 // but may end anywhere. whole is the span.
-func (v verifiedSpans) around(seq Sequence, maxBytes int64, x *format.SegIndex) (part, whole span, ok bool) {
+func (v verifiedSpans) around(seq Sequence, maxBytes int64, x *format.SegIndex) (part, whole recordSpan, ok bool) {
 	if whole, ok = v.find(seq); !ok {
 		return part, whole, false
 	}
@@ -48,7 +48,7 @@ type headReader struct {
 	lender Lender
 	fd     int
 	// part is what has been found in the page cache, of the span whole.
-	part, whole span
+	part, whole recordSpan
 }
 
 // read returns the heads of the records from seq on that fit in maxBytes, or of a larger first one. It returns none if

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// anySize lends ranges whose records would be too small.
+// anySize is a Lender that accepts ranges whose records would be too small.
 type anySize struct{ osLender }
 
 func (anySize) MinRange() int64 { return 1 }
@@ -82,7 +82,7 @@ func TestHeads_DamageIsLeftToAnOrdinaryRead(t *testing.T) {
 				t.Fatal(err)
 			}
 			req := r.readHeads(1, 20_000)
-			if req.File != nil || !errors.Is(req.Err, ErrCorrupt) || st.bad == nil {
+			if req.File != nil || !errors.Is(req.Err, ErrCorrupt) || st.quarantineErr == nil {
 				t.Errorf("range %+v, error %v", req.File, req.Err)
 			}
 		})

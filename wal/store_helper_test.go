@@ -79,7 +79,8 @@ type node struct {
 	dropped       map[uint16]bool
 	// edit, if set, changes each record before it is appended.
 	edit func(*Record)
-	// batches makes two of three message records batches. acked and sealed hold a batch's value once for each of its sequences.
+	// batches makes two of three message records batches. acked and sealed hold a batch's value once for each of its
+	// sequences.
 	batches bool
 }
 
@@ -160,15 +161,15 @@ func (n *node) step() bool {
 	return true
 }
 
-// settle lets the store work until it has nothing to do at the present time, letting the pauses of slices and of a paced
-// write-out pass.
+// settle lets the store work until it has nothing to do at the present time, letting the pauses of slices and of a
+// paced write-out pass.
 func (n *node) settle() {
 	n.t.Helper()
 	for range 1_000_000 {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.goesOn(n.now, n.s.writer.taken)) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded)) {
 			n.now = next
 			continue
 		}
@@ -229,7 +230,7 @@ func (n *node) append(id StreamID, size int) {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.goesOn(n.now, n.s.writer.taken)) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded)) {
 			n.now = next
 		} else if n.d.InFlight() == 0 {
 			n.t.Fatalf("append: %v, and nothing is under way; store: %v", err, n.s.Err())
@@ -266,7 +267,8 @@ func (n *node) read(req ReadRequest) (*Chunk, error) {
 	return nil, nil
 }
 
-// readAll reads a partition's files from a sequence on, in chunks of at most max bytes. Most of them go on from the one before.
+// readAll reads a partition's files from a sequence on, in chunks of at most max bytes. Most of them go on from the one
+// before.
 func (n *node) readAll(id StreamID, from Sequence, max int) ([]string, error) {
 	n.t.Helper()
 	return n.readOn(ReadRequest{Stream: id, From: from, MaxBytes: max})

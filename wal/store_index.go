@@ -21,15 +21,15 @@ const (
 	maxIndexFile = format.IndexHeaderLen + (format.IndexEntryLen+8)*(1<<32/format.IndexBlock+1)
 )
 
-// openLoads goes on with the loads that waited for the writes to a segment, which have ended or wait for space.
-func (st *stream) openLoads(seg *segment) {
-	i := slices.IndexFunc(st.settling, func(l *indexLoad) bool { return l.seg == seg })
+// resumeIndexLoads starts the load that waited for a segment's writes, which have completed or now wait for space.
+func (st *stream) resumeIndexLoads(seg *segment) {
+	i := slices.IndexFunc(st.waitingLoads, func(l *indexLoad) bool { return l.seg == seg })
 	if i < 0 {
 		return
 	}
-	l := st.settling[i]
-	st.settling = slices.Delete(st.settling, i, i+1)
-	l.partial = seg.writes > 0
+	l := st.waitingLoads[i]
+	st.waitingLoads = slices.Delete(st.waitingLoads, i, i+1)
+	l.partial = seg.pendingWrites > 0
 	l.open()
 }
 
@@ -37,25 +37,24 @@ func (st *stream) openLoads(seg *segment) {
 type indexLoad struct {
 	s   *Store
 	seg *segment
-	// active says that the segment was being written when the load began: the index is needed up to where the present
-	// start went on.
+	// active is set if the segment was active when the load began. Only the part before stream.startupOff is loaded.
 	active bool
-	// partial says that writes to the segment wait for space: the index is of what can be read until they have ended.
+	// partial is set if writes to the segment wait for space. The index then covers only the readable part.
 	partial bool
 	end     int64
 }
 
-// finish lets those who wait go on.
+// finish passes the result to the segment's index waiters.
 func (l *indexLoad) finish(x *format.SegIndex, err error) {
 	seg := l.seg
-	waiters := seg.loading
-	seg.loading = nil
+	waiters := seg.indexWaiters
+	seg.indexWaiters = nil
 	for _, then := range waiters {
 		then(x, err)
 	}
 }
 
-// open finds out how long the segment is.
+// open acquires the segment's file and determines how much of it the index must cover.
 func (l *indexLoad) open() {
 	l.s.files.acquire(l.seg, func(err error) {
 		if err != nil {
@@ -68,12 +67,12 @@ func (l *indexLoad) open() {
 			return
 		}
 		if l.active {
-			// Filled meanwhile or not: up to here it is as this start found it.
-			l.end = l.seg.st.readFrom
+			// The bytes before startupOff are unchanged, even if the segment has been closed meanwhile.
+			l.end = l.seg.st.startupOff
 			l.readFile()
 			return
 		}
-		l.s.do(ring.Op{Kind: ring.Stat, FD: l.seg.fd}, func(op *ring.Op) {
+		l.s.submit(ring.Op{Kind: ring.Stat, FD: l.seg.fd}, func(op *ring.Op) {
 			if op.Err != nil {
 				l.release(nil, fmt.Errorf("%s: %w", l.path(), op.Err))
 				return
@@ -101,7 +100,7 @@ func (l *indexLoad) release(x *format.SegIndex, err error) {
 	l.finish(x, err)
 }
 
-// readFile reads the index file. One that doesn't fit is made again from the segment, unless a newer build wrote it.
+// readFile reads the index file. A missing, corrupt or outdated one is rebuilt, unless a newer release wrote it.
 func (l *indexLoad) readFile() {
 	s, st := l.s, l.seg.st
 	path := st.indexPath(l.seg.base)
@@ -113,7 +112,7 @@ func (l *indexLoad) readFile() {
 		switch {
 		case errors.Is(err, ErrNoMemory):
 			l.release(nil, err)
-		case intactNewer(err):
+		case isNewerFormat(err):
 			l.release(nil, st.fileError(path, err))
 		case err != nil || x.Covered != l.end:
 			if err != nil && !diskio.NotExist(err) {
@@ -126,22 +125,22 @@ func (l *indexLoad) readFile() {
 	})
 }
 
-// done takes over the index of the segment up to l.end.
+// done installs the index, which covers the segment up to l.end. made is set if it was rebuilt.
 func (l *indexLoad) done(x *format.SegIndex, made bool) {
 	s, seg := l.s, l.seg
 	if l.partial {
-		if seg.writes > 0 {
-			seg.partial = x
+		if seg.pendingWrites > 0 {
+			seg.partialIndex = x
 		}
 		l.release(x, nil)
 		return
 	}
 	if l.active {
 		if seg != seg.st.active {
-			// It was filled meanwhile, and is a full one now.
+			// The segment was closed meanwhile, so load its whole index.
 			s.files.release(seg)
-			waiters := seg.loading
-			seg.loading = nil
+			waiters := seg.indexWaiters
+			seg.indexWaiters = nil
 			for _, then := range waiters {
 				s.side.loadIndex(seg, then)
 			}
@@ -160,27 +159,27 @@ func (l *indexLoad) done(x *format.SegIndex, made bool) {
 }
 
 func (l *indexLoad) scan() {
-	if st := l.seg.st; st.bad != nil && (st.reported || l.seg.foreign) {
-		// Sums that are made now would be those of whatever is there, and what was found may have been good records of another place.
-		l.release(nil, st.bad)
+	if st := l.seg.st; st.quarantineErr != nil && (st.quarantinedEarlier || l.seg.blockSumFailed) {
+		// New checksums would validate whatever the file holds now, which may be intact records that belong elsewhere.
+		l.release(nil, st.quarantineErr)
 		return
 	}
-	c := &scanner{s: l.s, seg: l.seg, end: l.end, mends: true}
+	c := &segmentScanner{s: l.s, seg: l.seg, end: l.end, correctBitFlips: true}
 	c.run(func(err error) {
 		if err != nil {
 			l.release(nil, err)
 			return
 		}
 		x := c.index.SegIndex
-		for _, block := range c.mended {
-			x.Sums[block] = 0 // it would prove what was only guessed
+		for _, block := range c.correctedBlocks {
+			x.Sums[block] = 0 // a checksum of corrected bytes would later confirm a guess
 		}
 		l.done(&x, true)
 	})
 }
 
-// scanner reads a segment from its start, checks every record and makes the index.
-type scanner struct {
+// segmentScanner reads a segment from its start, verifies every record and builds the index.
+type segmentScanner struct {
 	s   *Store
 	seg *segment
 	// end is how far to read.
@@ -196,21 +195,22 @@ type scanner struct {
 	record func(*Record) error
 	lastMs uint64
 	epoch  Epoch // the highest
-	// mends: a record with one flipped bit quarantines the partition, and the scan goes on. mended are the blocks that had some.
-	mends  bool
-	mended []int
+	// correctBitFlips lets the scan continue past a record with one flipped bit, which still quarantines the partition.
+	// correctedBlocks lists the blocks of such records.
+	correctBitFlips bool
+	correctedBlocks []int
 }
 
-// run scans; the segment's file is open and stays so. Any error is about the record at c.off; what was read before it is
-// good.
-func (c *scanner) run(then func(error)) {
+// run scans the segment, whose file the caller keeps open. An error concerns the record at c.off; all records before it
+// are valid.
+func (c *segmentScanner) run(then func(error)) {
 	c.then = then
 	c.index.Start(c.seg.st.id, c.seg.base, 0)
 	c.next = c.seg.base
-	c.window()
+	c.readWindow()
 }
 
-func (c *scanner) finish(err error) {
+func (c *segmentScanner) finish(err error) {
 	if c.slab != nil {
 		c.slab.Release()
 		c.slab = nil
@@ -221,7 +221,7 @@ func (c *scanner) finish(err error) {
 	c.then(err)
 }
 
-func (c *scanner) corrupt(off int64, cause error) {
+func (c *segmentScanner) failCorrupt(off int64, cause error) {
 	var d *CorruptionError
 	if errors.As(cause, &d) {
 		cause = d.Cause
@@ -229,17 +229,17 @@ func (c *scanner) corrupt(off int64, cause error) {
 	c.finish(&CorruptionError{Path: c.seg.st.path(c.seg), Offset: off, Stream: c.seg.st.id, Sequence: c.next, Cause: cause})
 }
 
-// window reads the next stretch.
-func (c *scanner) window() {
+// readWindow reads and parses the next part of the file.
+func (c *segmentScanner) readWindow() {
 	if c.off >= c.end && c.off > 0 {
 		c.finish(nil)
 		return
 	}
 	from := c.off &^ (ring.BlockSize - 1)
-	// Whole blocks, so that what is passed over to the next one is in the sums, too.
+	// Read whole blocks, so that the checksums include the padding.
 	to := min(from+max(scanBytes, int64(format.BlockAlign(int(c.size)))+ring.BlockSize), c.end)
 	if to < format.SegmentHeaderLen {
-		c.corrupt(to, format.ErrHeaderShort)
+		c.failCorrupt(to, format.ErrHeaderShort)
 		return
 	}
 	if c.slab != nil && int64(len(c.slab.Bytes())) < to-from {
@@ -252,22 +252,22 @@ func (c *scanner) window() {
 			return
 		}
 	}
-	begun := c.s.probes
-	c.s.do(ring.Op{Kind: ring.Read, FD: c.seg.fd, Off: from, Buf: c.slab.Bytes()[:to-from]}, func(op *ring.Op) {
+	begun := c.s.probeCount
+	c.s.submit(ring.Op{Kind: ring.Read, FD: c.seg.fd, Off: from, Buf: c.slab.Bytes()[:to-from]}, func(op *ring.Op) {
 		switch {
 		case op.Err != nil:
-			c.s.failedRead(c.seg, from, to, c.next, begun, op.Err, c.finish)
+			c.s.classifyReadError(c.seg, from, to, c.next, begun, op.Err, c.finish)
 		case op.N < len(op.Buf):
-			c.corrupt(from+int64(op.N), errors.New("the file is truncated"))
+			c.failCorrupt(from+int64(op.N), errors.New("the file is truncated"))
 		default:
-			c.seg.hasRead(from, to)
+			c.seg.clearFailedRead(from, to)
 			c.parse(op.Buf, from)
 		}
 	})
 }
 
-// parse goes through the records in buf, which stands at from.
-func (c *scanner) parse(buf []byte, from int64) {
+// parse verifies the records in buf, which was read at the offset from.
+func (c *segmentScanner) parse(buf []byte, from int64) {
 	to := from + int64(len(buf))
 	if c.off == 0 {
 		h, err := format.DecodeSegmentHeader(buf, c.seg.st.id.Kind)
@@ -294,23 +294,25 @@ func (c *scanner) parse(buf []byte, from int64) {
 			}
 			break
 		}
-		if err != nil && c.mends && format.MendRecord(b) {
-			c.s.mended(c.seg, c.off, c.next, err)
+		if err != nil && c.correctBitFlips && format.MendRecord(b) {
+			c.s.quarantineBitFlip(c.seg, c.off, c.next, err)
 			n = int(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			for block := c.off / format.IndexBlock; block*format.IndexBlock < c.off+int64(n); block++ {
-				c.mended = append(c.mended, int(block))
+				c.correctedBlocks = append(c.correctedBlocks, int(block))
 			}
 			continue
 		}
+		// A record that runs past the end of the file is a torn write only if its header is plausible. A corrupt length
+		// has the same effect, but truncating there would lose the records after it.
 		if errors.Is(err, ErrShort) && len(b) >= format.RecordHeaderLen && !beginsRecord(b, c.next) {
-			err = format.ErrRecordLen // not an incomplete write: intact records may follow
+			err = format.ErrRecordLen
 		}
 		if err == nil && r.Sequence != c.next {
 			err = fmt.Errorf("found sequence %d, expected %d", r.Sequence, c.next)
 		}
 		if err != nil {
 			c.hash(buf, from)
-			c.corrupt(c.off, err)
+			c.failCorrupt(c.off, err)
 			return
 		}
 		if c.record != nil {
@@ -325,7 +327,7 @@ func (c *scanner) parse(buf []byte, from int64) {
 		c.next = r.Last() + 1
 	}
 	c.hash(buf, from)
-	c.window()
+	c.readWindow()
 }
 
 // beginsRecord reports whether b, which has a whole header, looks like the start of the record seq.
@@ -333,8 +335,8 @@ func beginsRecord(b []byte, seq Sequence) bool {
 	return claimedSize(b) > 0 && Sequence(binary.BigEndian.Uint64(b[16:])) == seq
 }
 
-// hash adds what is new in buf to the sums, up to the next record.
-func (c *scanner) hash(buf []byte, from int64) {
+// hash adds the unhashed bytes of buf before c.off to the block checksums.
+func (c *segmentScanner) hash(buf []byte, from int64) {
 	to := min(c.off, from+int64(len(buf)))
 	if c.index.Off < to {
 		c.index.Write(buf[c.index.Off-from : to-from])
@@ -343,7 +345,7 @@ func (c *scanner) hash(buf []byte, from int64) {
 
 // readSmall reads a whole file of at most limit bytes. What then gets is valid until it returns.
 func (s *Store) readSmall(path string, limit int64, then func([]byte, error)) {
-	s.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly}, func(op *ring.Op) {
 		if op.Err != nil {
 			then(nil, op.Err)
 			return
@@ -351,12 +353,12 @@ func (s *Store) readSmall(path string, limit int64, then func([]byte, error)) {
 		fd := op.FD
 		end := func(b []byte, err error) {
 			then(b, err)
-			s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
+			s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
 		}
-		s.do(ring.Op{Kind: ring.Stat, FD: fd}, func(op *ring.Op) {
+		s.submit(ring.Op{Kind: ring.Stat, FD: fd}, func(op *ring.Op) {
 			size := op.Size
 			if op.Err != nil || size > limit {
-				end(nil, errors.Join(op.Err, tooLong(size, limit)))
+				end(nil, errors.Join(op.Err, checkSizeLimit(size, limit)))
 				return
 			}
 			slab := s.o.Pool.Get(int(size))
@@ -364,7 +366,7 @@ func (s *Store) readSmall(path string, limit int64, then func([]byte, error)) {
 				end(nil, ErrNoMemory)
 				return
 			}
-			s.do(ring.Op{Kind: ring.Read, FD: fd, Buf: slab.Bytes()[:size]}, func(op *ring.Op) {
+			s.submit(ring.Op{Kind: ring.Read, FD: fd, Buf: slab.Bytes()[:size]}, func(op *ring.Op) {
 				end(op.Buf[:op.N], op.Err)
 				slab.Release()
 			})
@@ -372,7 +374,7 @@ func (s *Store) readSmall(path string, limit int64, then func([]byte, error)) {
 	})
 }
 
-func tooLong(size, limit int64) error {
+func checkSizeLimit(size, limit int64) error {
 	if size <= limit {
 		return nil
 	}

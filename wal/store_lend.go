@@ -39,8 +39,8 @@ func (osLender) ReadCached(fd int, b []byte, off int64) (int, error) {
 	return n, err
 }
 
-// lentFile is the descriptor that the ranges of one segment share. The last of them closes it.
-type lentFile struct {
+// sharedFD is the descriptor that the ranges of one segment share. The last of them closes it.
+type sharedFD struct {
 	seg    *segment
 	fd     int
 	lender Lender
@@ -48,7 +48,7 @@ type lentFile struct {
 }
 
 // share adds a range, unless the descriptor has been closed.
-func (f *lentFile) share() bool {
+func (f *sharedFD) share() bool {
 	for n := f.ranges.Load(); n > 0; n = f.ranges.Load() {
 		if f.ranges.CompareAndSwap(n, n+1) {
 			return true
@@ -57,30 +57,30 @@ func (f *lentFile) share() bool {
 	return false
 }
 
-func (f *lentFile) release() {
+func (f *sharedFD) release() {
 	if f.ranges.Add(-1) == 0 {
 		f.lender.Return(f.fd)
 	}
 }
 
-// lentFiles are the descriptors that a store has out. It belongs to the store's goroutine.
-type lentFiles []*lentFile
+// sharedFDs are the descriptors that a store has out. It belongs to the store's goroutine.
+type sharedFDs []*sharedFD
 
-// lend returns the descriptor for another range of an open segment, or nil if there is none to spare.
-func (l *lentFiles) lend(seg *segment, lender Lender, limit int) *lentFile {
+// acquire returns the descriptor for another range of an open segment, or nil if there is none to spare.
+func (l *sharedFDs) acquire(seg *segment, lender Lender, limit int) *sharedFD {
 	for _, f := range *l {
 		if f.seg == seg && f.share() {
 			return f
 		}
 	}
-	if *l = slices.DeleteFunc(*l, func(f *lentFile) bool { return f.ranges.Load() == 0 }); len(*l) >= limit {
+	if *l = slices.DeleteFunc(*l, func(f *sharedFD) bool { return f.ranges.Load() == 0 }); len(*l) >= limit {
 		return nil
 	}
 	fd, err := lender.Duplicate(seg.fd)
 	if err != nil {
 		return nil
 	}
-	f := &lentFile{seg: seg, fd: fd, lender: lender}
+	f := &sharedFD{seg: seg, fd: fd, lender: lender}
 	f.ranges.Store(1)
 	*l = append(*l, f)
 	return f

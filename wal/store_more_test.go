@@ -53,8 +53,8 @@ func TestStore_DropTopicRemovesItsFilesAndNothingElse(t *testing.T) {
 	n.close()
 }
 
-// TestStore_KnowsATopicThatWasDeletedElsewhere: records from before a deletion come behind the snapshot that tells of it. They
-// leave no file behind.
+// TestStore_KnowsATopicThatWasDeletedElsewhere: records from before a deletion come after the snapshot that tells of
+// it. They leave no file behind.
 func TestStore_KnowsATopicThatWasDeletedElsewhere(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -160,8 +160,8 @@ func TestStore_BoundsDirtyBytes(t *testing.T) {
 		n.publish(9000, p0, p1)
 		for n.s.Step(n.now); n.d.Poll() > 0; n.s.Step(n.now) {
 		}
-		if n.s.files.dirty > o.Store.MaxDirtyBytes+2*o.Store.WriteOutBytes {
-			t.Fatalf("%d dirty bytes", n.s.files.dirty)
+		if n.s.files.dirtyBytes > o.Store.MaxDirtyBytes+2*o.Store.WriteOutBytes {
+			t.Fatalf("%d dirty bytes", n.s.files.dirtyBytes)
 		}
 	}
 	if n.s.PendingBytes() == 0 {
@@ -226,7 +226,7 @@ func TestOpen_ReplaysALongJournalInLittleMemory(t *testing.T) {
 	if n.rec.Bytes < int64(sent) {
 		t.Errorf("replayed %d of %d bytes", n.rec.Bytes, sent)
 	}
-	if n.s.PendingBytes() > spillBytes {
+	if n.s.PendingBytes() > replayWritebackBytes {
 		t.Errorf("%d bytes are pending", n.s.PendingBytes())
 	}
 	n.settle()
@@ -354,7 +354,7 @@ func TestStore_SnapshotsSupersedeEachOther(t *testing.T) {
 	n.close()
 }
 
-// TestStore_LargeWritesGoPastThePageCache mixes small and large write-outs, whose blocks meet at every offset.
+// TestStore_LargeWritesGoPastThePageCache mixes small and large writeback passes, whose blocks meet at every offset.
 func TestStore_LargeWritesGoPastThePageCache(t *testing.T) {
 	for _, limit := range []int64{16 << 10, -1} {
 		o := smallStore(waltest.Pool(t))
@@ -369,7 +369,7 @@ func TestStore_LargeWritesGoPastThePageCache(t *testing.T) {
 			n.now += DefaultWriteOutEvery
 			n.settle()
 		}
-		if open := n.s.streams.get(p0).active.direct >= 0; open != (limit > 0) {
+		if open := n.s.streams.get(p0).active.directFD >= 0; open != (limit > 0) {
 			t.Errorf("with a limit of %d bytes the direct descriptor is open: %v", limit, open)
 		}
 		n.sweep()
@@ -381,7 +381,8 @@ func TestStore_LargeWritesGoPastThePageCache(t *testing.T) {
 	}
 }
 
-// However much waits, one step copies no more than a write buffer's worth or two: the commit path wants the processor, too.
+// However much waits, one step copies no more than a write buffer's worth or two: the commit path wants the processor,
+// too.
 func TestStore_WorksInSmallSteps(t *testing.T) {
 	d := simdisk.New(simdisk.Options{})
 	o := smallStore(waltest.Pool(t))
@@ -474,8 +475,8 @@ func TestStore_SpreadsWriteOutsOverTime(t *testing.T) {
 	}
 }
 
-// TestStore_WritesOutAsMuchAsIsPublished: publishers become ten times slower as soon as a write-out begins, because of it as it may be. It
-// doesn't go on at the pace that they had before.
+// TestStore_WritesOutAsMuchAsIsPublished: publishers become ten times slower as soon as a writeback pass begins,
+// because of it as it may be. It doesn't go on at the pace that they had before.
 func TestStore_WritesOutAsMuchAsIsPublished(t *testing.T) {
 	d := simdisk.New(simdisk.Options{})
 	o := smallStore(waltest.Pool(t))
@@ -533,7 +534,8 @@ func (n *node) until(done func() bool) time.Duration {
 	return n.now - from
 }
 
-// TestStore_ManyPartitionsAreWrittenInTime: what is written is mostly headers and pads, which are no reason to take longer.
+// TestStore_ManyPartitionsAreWrittenInTime: what is written is mostly headers and pads, which are no reason to take
+// longer.
 func TestStore_ManyPartitionsAreWrittenInTime(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes = 16 << 20
@@ -558,8 +560,8 @@ func TestStore_ManyPartitionsAreWrittenInTime(t *testing.T) {
 	n.close()
 }
 
-// TestStore_AWriteOutEndsWhateverIsPublishedMeanwhile has a partition get more than before from a write-out's begin on: what isn't
-// known to be written stays in memory and in the journal.
+// TestStore_AWriteOutEndsWhateverIsPublishedMeanwhile has a partition get more than before from a writeback pass's
+// begin on: what isn't known to be written stays in memory and in the journal.
 func TestStore_AWriteOutEndsWhateverIsPublishedMeanwhile(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Journal.MinFiles, o.Journal.MaxFiles = 16<<20, 4, 4

@@ -201,7 +201,7 @@ func (p *storePower) compare(m *node, what string, acked, sealed map[StreamID][]
 	p.checkDedup(m, what, acked, dropped)
 }
 
-// checkDedup checks that dedup snapshot and replayed records cover every acknowledged record.
+// reportDedupAhead checks that dedup snapshot and replayed records cover every acknowledged record.
 func (p *storePower) checkDedup(m *node, what string, acked map[StreamID][]string, dropped map[uint16]bool) {
 	covered := map[string]int{}
 	if data := m.h.snapshots[SnapshotDedup]; data != "" {
@@ -279,8 +279,9 @@ func (p *storePower) life(drop bool) {
 	n.publish(100, p1, le, md)
 }
 
-// TestStore_SurvivesPowerCutsAtEveryStep covers single and batch records, write-out, roll of segments and logs, sweeps, checkpoints, snapshots,
-// the deletion of a topic, a clean shutdown, a kill and a power cut, each followed by a restart.
+// TestStore_SurvivesPowerCutsAtEveryStep covers single and batch records, write-out, roll of segments and logs, sweeps,
+// checkpoints, snapshots, the deletion of a topic, a clean shutdown, a kill and a power cut, each followed by a
+// restart.
 func TestStore_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()
 	o := smallStore(ring.NewPool(512 << 20))

@@ -11,48 +11,49 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Reusing a topic id takes two steps in a store. Purge removes every trace of the old topic that a later Open could find. The owner then records
-// the change in a dedup snapshot, and Revive accepts records under the id again once that snapshot is durable.
+// Reusing a topic id takes two steps in a store. Purge removes every trace of the old topic that a later Open could
+// find. The owner then records the change in a dedup snapshot, and Revive accepts records under the id again once that
+// snapshot is durable.
 
-// purgeCheckpoints is how many checkpoints must complete after the last trace of a topic: one may already have begun, and Open may use either
-// slot of the table.
+// purgeCheckpoints is how many checkpoints must complete after the last trace of a topic: one may already have begun,
+// and Open may use either slot of the table.
 const purgeCheckpoints = 3
 
 // purger holds the state of Purge and Revive. At most one of them runs at a time.
 type purger struct {
 	s *Store
-	// checkpoints counts those completed since Open that covered every round taken;
-	// touched has its value when each deleted topic was last seen.
+	// checkpoints counts the checkpoints since Open that covered every added round. lastSeen holds its value when each
+	// deleted topic was last seen.
 	checkpoints uint64
-	touched     map[uint16]uint64
-	// afterCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The journal may have given-up
-	// rounds before that one, with records that the store never saw.
+	lastSeen    map[uint16]uint64
+	// afterCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The journal
+	// may have given-up rounds before that one, with records that the store never saw.
 	afterCatchup uint64
 	// leftovers are the directories of deleted topics that could not be removed.
 	leftovers map[uint16]string
 
-	topics  []uint16 // ascending
-	due     uint64   // the value of checkpoints to wait for
-	busy    bool
-	purged  func(RoundNumber)
-	revived func()
+	topics    []uint16 // ascending
+	waitUntil uint64   // the value of checkpoints to wait for
+	busy      bool
+	onPurged  func(RoundNumber)
+	onRevived func()
 }
 
-func (p *purger) touch(topic uint16) {
-	if p.touched == nil {
-		p.touched = map[uint16]uint64{}
+func (p *purger) markSeen(topic uint16) {
+	if p.lastSeen == nil {
+		p.lastSeen = map[uint16]uint64{}
 	}
-	p.touched[topic] = p.checkpoints
+	p.lastSeen[topic] = p.checkpoints
 }
 
-// note is called for each round that the store takes.
-func (p *purger) note(r *Round) {
+// observeRound is called for each round that the store takes.
+func (p *purger) observeRound(r *Round) {
 	if position, ok := r.Position(); ok && position.Flags&CatchupRound != 0 {
 		p.afterCatchup = p.checkpoints + purgeCheckpoints
 	}
 }
 
-func (p *purger) leave(topic uint16, dir string) {
+func (p *purger) addLeftover(topic uint16, dir string) {
 	if p.leftovers == nil {
 		p.leftovers = map[uint16]string{}
 	}
@@ -64,14 +65,15 @@ func (p *purger) has(topic uint16) bool {
 	return found
 }
 
-// Purge deletes the topics, whose ids ascend, and calls done when neither a file nor a checkpoint table names them. All their records must have
-// been added before; they lie in rounds up to the one that done receives, which is checkpointed. For topics deleted long ago this costs one
-// directory flush. done is not called after a failure or StartClose.
+// Purge deletes the topics, whose ids ascend, and calls done when neither a file nor a checkpoint table names them. All
+// their records must have been added before; they lie in rounds up to the one that done receives, which is
+// checkpointed. For topics deleted long ago this costs one directory flush. done is not called after a failure or
+// StartClose.
 func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 	p := &s.purger
-	p.topics, p.purged, p.due = topics, done, p.afterCatchup
+	p.topics, p.onPurged, p.waitUntil = topics, done, p.afterCatchup
 	hasStream := map[uint16]bool{}
-	for _, st := range s.order {
+	for _, st := range s.streamList {
 		hasStream[st.id.Topic] = true
 	}
 	for _, topic := range topics {
@@ -79,38 +81,39 @@ func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 			s.DropTopic(topic)
 		}
 		s.KnowDeleted(topic)
-		p.due = max(p.due, p.touched[topic]+purgeCheckpoints)
+		p.waitUntil = max(p.waitUntil, p.lastSeen[topic]+purgeCheckpoints)
 	}
 	for _, d := range s.drops.list {
-		if p.has(d.topic) && d.last > s.added.Round { // it waits for uncommitted rounds, which were given up
-			d.last, s.sweep.wanted = s.added.Round, true
+		if p.has(d.topic) && d.lastRound > s.added.Round { // it waits for uncommitted rounds, which were given up
+			d.lastRound, s.sweep.wanted = s.added.Round, true
 		}
 	}
 }
 
-// Revive makes the store accept records under the ids of the last Purge again, and then calls done. It first waits for the dedup snapshots
-// that were saved before.
-func (s *Store) Revive(done func()) { s.purger.revived = done }
+// Revive makes the store accept records under the ids of the last Purge again, and then calls done. It first waits for
+// the dedup snapshots that were saved before.
+func (s *Store) Revive(done func()) { s.purger.onRevived = done }
 
 func (p *purger) step() {
 	s := p.s
 	switch {
 	case p.busy || s.closing.started:
-	case p.revived != nil && !s.snaps.busy[SnapshotDedup]:
+	case p.onRevived != nil && !s.snaps.busy[SnapshotDedup]:
 		p.revive()
-	case p.purged == nil:
-	case p.checkpoints < p.due:
-		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle && !s.held
-	case slices.ContainsFunc(s.drops.list, func(d *drop) bool { return p.has(d.topic) }):
+	case p.onPurged == nil:
+	case p.checkpoints < p.waitUntil:
+		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle && !s.checkpointsHeld
+	case slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return p.has(d.topic) }):
 	default:
-		s.trims.doomed = slices.DeleteFunc(s.trims.doomed, s.dropping) // the next topic's files will have the same names
+		s.trims.pendingRemoval = slices.DeleteFunc(s.trims.pendingRemoval, s.inDeletedTopic) // the next topic's files will have the same names
 		if !s.trims.removing {
 			p.finish()
 		}
 	}
 }
 
-// finish makes the removal durable. A directory that came back after a power cut would make Open delete the next topic with its id.
+// finish makes the removal durable. A directory that came back after a power cut would make Open delete the next topic
+// with its id.
 func (p *purger) finish() {
 	s := p.s
 	dir := filepath.Join(s.o.Dir, format.TopicsDir)
@@ -133,9 +136,9 @@ func (p *purger) finish() {
 		}
 		return true
 	}
-	s.sequence(append(steps, ring.Op{Kind: ring.SyncDir, Path: dir}), failed, func() {
-		done := p.purged
-		p.busy, p.purged = false, nil
+	s.submitInOrder(append(steps, ring.Op{Kind: ring.SyncDir, Path: dir}), failed, func() {
+		done := p.onPurged
+		p.busy, p.onPurged = false, nil
 		done(s.durable)
 	})
 }
@@ -145,20 +148,21 @@ func (p *purger) revive() {
 	for _, topic := range p.topics {
 		delete(s.dropped, topic)
 		delete(s.topics, topic)
-		delete(p.touched, topic)
+		delete(p.lastSeen, topic)
 		delete(p.leftovers, topic)
 	}
-	for id := range s.trims.firsts {
+	for id := range s.trims.trimPoints {
 		if p.has(id.Topic) {
-			delete(s.trims.firsts, id)
+			delete(s.trims.trimPoints, id)
 		}
 	}
-	done := p.revived
-	p.topics, p.revived = nil, nil
+	done := p.onRevived
+	p.topics, p.onRevived = nil, nil
 	done()
 }
 
-// PurgeHistory is an optional interface of a Handler whose owner calls Purge. Open uses it after handing over the dedup snapshot.
+// PurgeHistory is an optional interface of a Handler whose owner calls Purge. Open uses it after handing over the dedup
+// snapshot.
 type PurgeHistory interface {
 	// PurgedRound returns the round that the last Purge reported, 0 if there was none.
 	PurgedRound() RoundNumber
@@ -166,21 +170,21 @@ type PurgeHistory interface {
 	Purged(topic uint16) bool
 }
 
-func (o *opener) purgedRound() RoundNumber {
+func (o *recoverer) purgedRound() RoundNumber {
 	if h, ok := o.h.(PurgeHistory); ok {
 		return h.PurgedRound()
 	}
 	return 0
 }
 
-// skipPurged removes the entries that may belong to an earlier topic with the same id. Such rounds are replayed only when the checkpoint
-// table is lost; whatever they hold of the current topic is in its files.
-func (o *opener) skipPurged(r *Round) {
-	if h, ok := o.h.(PurgeHistory); ok && !o.found && r.Number <= h.PurgedRound() {
+// skipPurged removes the entries that may belong to an earlier topic with the same id. Such rounds are replayed only
+// when the checkpoint table is lost; whatever they hold of the current topic is in its files.
+func (o *recoverer) skipPurged(r *Round) {
+	if h, ok := o.h.(PurgeHistory); ok && !o.hasTable && r.Number <= h.PurgedRound() {
 		r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool { return e.Stream.Kind == Messages && h.Purged(e.Stream.Topic) })
 	}
 }
 
-// ControlStream returns the stream of records that are addressed to the replicas of a journal. They travel in rounds but are neither stored in
-// segments nor handed to a Handler. No partition has its id.
+// ControlStream returns the stream of records that are addressed to the replicas of a journal. They travel in rounds
+// but are neither stored in segments nor handed to a Handler. No partition has its id.
 func ControlStream() StreamID { return StreamID{Kind: Messages, Partition: 0xFFFF} }

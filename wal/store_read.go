@@ -17,18 +17,18 @@ import (
 const (
 	// minWindow is the least that is read at once: a small read seldom needs a second one.
 	minWindow = 2 * format.IndexBlock
-	// readGrain is the unit in which it is remembered what was read past the page cache: a second reader goes through the
-	// cache, and fills it for the next ones.
-	readGrain = 512 << 10
+	// directReadUnit is the granularity at which direct reads are remembered. A second reader of the same range uses
+	// the page cache, and so fills it for later readers.
+	directReadUnit = 512 << 10
 )
 
-// readQueue holds the cold reads that wait for their turn.
+// readQueue holds the reads from disk that wait for one of the maxReads slots.
 type readQueue struct {
 	head, tail *ReadRequest
 	active     int
 	starting   bool
 	digest     xxhash.Digest
-	lent       lentFiles
+	sharedFDs  sharedFDs
 }
 
 // readTask is a cold read under way.
@@ -39,34 +39,35 @@ type readTask struct {
 	seg *segment
 	// from is the first sequence wanted that is stored.
 	from Sequence
-	// max bounds the records' bytes.
-	max int
-	// want is the sequence of the record expected at off, where the next window begins.
-	want Sequence
-	off  int64
+	// maxBytes bounds the size of the returned records.
+	maxBytes int
+	// nextSequence is the sequence expected at off, where the next window begins.
+	nextSequence Sequence
+	off          int64
 	// size is the length of the record at off, where it is known not to fit a window.
 	size int64
-	// lead are the bytes from off to the end of a block where they are known already, from the request (ReadRequest.After) or the window before.
-	lead []byte
-	slab *ring.Slab
-	// tight: the disk could not read a larger window, so it is one block now. doubted: one was read again, see doubt.
-	tight, doubted bool
-	// back: the read begins one entry of the index earlier.
-	back bool
+	// prefix holds the bytes from off to the end of a block, if ReadRequest.After or the previous window supplied them.
+	prefix []byte
+	slab   *ring.Slab
+	// singleBlock limits windows to one block after a media error. retried is set after rereadFromDisk.
+	singleBlock, retried bool
+	// fromPreviousEntry makes the read begin one index entry earlier.
+	fromPreviousEntry bool
 	// damagedAt, unless 0, is the offset of a damaged block. A salvage returns the records before it.
 	damagedAt int64
-	// first, count, start, end are the records found: buf[start:end], which lies in slab. rest is what follows them, see Chunk.
+	// first, count, start, end are the records found: buf[start:end], which lies in slab. rest is what follows them,
+	// see Chunk.
 	buf        []byte
 	first      Sequence
 	count      int
 	start, end int
 	rest       []byte
-	// stop, unless 0, is the sequence before which the chunk ends.
-	stop Sequence
+	// stopBefore, unless 0, is the sequence before which the chunk ends.
+	stopBefore Sequence
 	// control is Chunk.control.
 	control bool
 	// verified are the records found since the last padding.
-	verified  span
+	verified  recordSpan
 	triedFile bool
 	// nested: it has become a nestedRead.
 	nested bool
@@ -102,18 +103,18 @@ func (s *Store) stepReads() {
 		}
 		req.next = nil
 		q.active++
-		t := &readTask{s: s, req: req, from: req.From, max: req.MaxBytes}
-		if t.max <= 0 {
-			t.max = DefaultReadBytes
+		t := &readTask{s: s, req: req, from: req.From, maxBytes: req.MaxBytes}
+		if t.maxBytes <= 0 {
+			t.maxBytes = DefaultReadBytes
 		}
-		t.max = min(t.max, MaxReadBytes)
-		t.start0()
+		t.maxBytes = min(t.maxBytes, MaxReadBytes)
+		t.begin()
 	}
 }
 
 // finish hands the request back.
 func (t *readTask) finish(err error) {
-	if t.retriesNested(err) {
+	if t.retryAsNested(err) {
 		return
 	}
 	req := t.req
@@ -131,21 +132,21 @@ func (t *readTask) finish(err error) {
 		}
 		t.slab = nil
 	}
-	t.drop()
+	t.releaseBuffer()
 	t.s.reads.active--
 	req.Done(req)
 	t.s.stepReads()
 }
 
-func (t *readTask) drop() {
+func (t *readTask) releaseBuffer() {
 	if t.slab != nil {
 		t.slab.Release()
 		t.slab = nil
 	}
 }
 
-// corrupt quarantines the partition and ends the read.
-func (t *readTask) corrupt(off int64, seq Sequence, cause error) {
+// failCorrupt quarantines the partition and ends the read.
+func (t *readTask) failCorrupt(off int64, seq Sequence, cause error) {
 	var c *CorruptionError
 	if errors.As(cause, &c) {
 		cause = c.Cause
@@ -161,7 +162,7 @@ func (t *readTask) fail(err error) {
 	t.finish(err)
 }
 
-func (t *readTask) start0() {
+func (t *readTask) begin() {
 	t.st = t.s.streams.get(t.req.Stream)
 	if t.st != nil {
 		t.st.wasRead, t.st.readAt = true, t.s.now
@@ -169,15 +170,15 @@ func (t *readTask) start0() {
 	switch {
 	case t.st == nil || t.st.dropped || t.req.Stream.Kind != Messages:
 		t.finish(nil)
-	case t.st.bad != nil && (!t.req.Salvage || t.st.readSeg == nil):
-		t.finish(t.st.bad)
+	case t.st.quarantineErr != nil && (!t.req.Salvage || t.st.readSeg == nil):
+		t.finish(t.st.quarantineErr)
 	case t.st.readSeg == nil || len(t.st.segs) == 0:
 		t.finish(nil)
 	case t.st.segs[0].base > t.st.first && (t.req.ByTime || t.from < t.st.segs[0].base):
 		t.seg = t.st.segs[0]
-		t.corrupt(0, t.st.first, fmt.Errorf("%w: the oldest segment begins with sequence %d", errGap, t.seg.base))
+		t.failCorrupt(0, t.st.first, fmt.Errorf("%w: the oldest segment begins with sequence %d", errGap, t.seg.base))
 	case t.req.ByTime:
-		t.locateTime(0, t.readable())
+		t.locateTime(0, t.readableSegments())
 	default:
 		t.from = max(t.from, t.st.first)
 		if t.from >= t.st.readNext {
@@ -191,8 +192,8 @@ func (t *readTask) start0() {
 	}
 }
 
-// readable returns how many of the stream's segments can be read.
-func (t *readTask) readable() int {
+// readableSegments returns how many of the stream's segments can be read.
+func (t *readTask) readableSegments() int {
 	segs := t.st.segs
 	return sort.Search(len(segs), func(i int) bool { return segs[i].base > t.st.readSeg.base })
 }
@@ -218,8 +219,8 @@ func (t *readTask) locateTime(lo, hi int) {
 		switch {
 		case err != nil:
 			t.fail(err)
-		case t.st.segs[0] != oldest: // the partition was trimmed, and the numbers are others
-			t.locateTime(0, t.readable())
+		case t.st.segs[0] != oldest: // a trim has shifted the indexes into segs
+			t.locateTime(0, t.readableSegments())
 		case len(x.Entries) > 0 && x.Entries[0].TimestampMs < t.req.TimeMs:
 			t.locateTime(mid, hi)
 		default:
@@ -228,12 +229,12 @@ func (t *readTask) locateTime(lo, hi int) {
 	})
 }
 
-// locate finds in a segment where to start.
+// locate finds the offset in seg at which the read starts, and reads the first window.
 func (t *readTask) locate(seg *segment) {
 	t.seg = seg
 	t.s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
 		if err == nil && !t.req.Salvage {
-			err = t.st.bad // it may have been found just now
+			err = t.st.quarantineErr // loading the index may have quarantined the partition
 		}
 		if err != nil {
 			t.fail(err)
@@ -242,9 +243,9 @@ func (t *readTask) locate(seg *segment) {
 		if t.tryFile(x) {
 			return
 		}
-		if c := t.req.After; c != nil && !t.back && c.seg == seg && c.Last()+1 == t.from && !t.req.ByTime {
-			t.want, t.off, t.size, t.lead = t.from, c.next, 0, c.rest
-			t.window()
+		if c := t.req.After; c != nil && !t.fromPreviousEntry && c.seg == seg && c.Last()+1 == t.from && !t.req.ByTime {
+			t.nextSequence, t.off, t.size, t.prefix = t.from, c.next, 0, c.rest
+			t.readWindow()
 			return
 		}
 		var e format.IndexEntry
@@ -253,20 +254,20 @@ func (t *readTask) locate(seg *segment) {
 			e, ok = x.FindTime(t.req.TimeMs)
 		} else {
 			e, ok = x.Find(t.from)
-			if ok && t.back {
+			if ok && t.fromPreviousEntry {
 				e, ok = x.Find(e.Sequence - 1)
 			}
 		}
 		if !ok {
 			e = format.IndexEntry{Sequence: seg.base, Offset: format.SegmentHeaderLen}
 		}
-		t.want, t.off, t.size, t.lead = e.Sequence, int64(e.Offset), 0, nil
-		t.window()
+		t.nextSequence, t.off, t.size, t.prefix = e.Sequence, int64(e.Offset), 0, nil
+		t.readWindow()
 	})
 }
 
-// window reads the next stretch of the segment: whole index blocks, so that their sums can be checked.
-func (t *readTask) window() {
+// readWindow reads the next part of the segment, in whole index blocks so that their checksums can be verified.
+func (t *readTask) readWindow() {
 	limit := t.limit()
 	if t.off >= limit {
 		t.nextSegment()
@@ -278,35 +279,35 @@ func (t *readTask) window() {
 			t.finish(t.openError(err))
 			return
 		}
-		t.choose(seg, limit)
+		t.chooseReadPath(seg, limit)
 	})
 }
 
-// bounds returns where the window begins and ends that has max bytes of records. The lead lies before it.
+// bounds returns the file range to read for maxBytes of records. The prefix precedes it.
 func (t *readTask) bounds(limit int64) (from, to int64) {
-	from = (t.off + int64(len(t.lead))) &^ (format.IndexBlock - 1)
+	from = (t.off + int64(len(t.prefix))) &^ (format.IndexBlock - 1)
 	if from >= limit {
-		from, t.lead = t.off&^(format.IndexBlock-1), nil
+		from, t.prefix = t.off&^(format.IndexBlock-1), nil
 	}
-	size := max(int64(t.max), minWindow)
-	if t.tight {
+	size := max(int64(t.maxBytes), minWindow)
+	if t.singleBlock {
 		size = format.IndexBlock
 	}
-	if len(t.lead) > 0 {
+	if len(t.prefix) > 0 {
 		size -= format.IndexBlock // the lead takes memory, too
 	}
-	to = max(t.atRecord(from, from+size), t.off+t.size)
-	if from < t.damagedAt && !t.back {
+	to = max(t.alignToRecord(from, from+size), t.off+t.size)
+	if from < t.damagedAt && !t.fromPreviousEntry {
 		to = min(to, t.damagedAt)
 	}
 	return from, min((to+format.IndexBlock-1)&^(format.IndexBlock-1), limit)
 }
 
-// atRecord moves the end of a window out of a large record, whose first part would be read and verified in vain: to
-// the record's start, or to its end if it is the first one wanted.
-func (t *readTask) atRecord(from, to int64) int64 {
+// alignToRecord moves the end of a window out of a large record, whose first part would be read and verified in vain:
+// to the record's start, or to its end if it is the first one wanted.
+func (t *readTask) alignToRecord(from, to int64) int64 {
 	x := t.index()
-	if x == nil || t.tight || t.req.ByTime || t.req.Salvage {
+	if x == nil || t.singleBlock || t.req.ByTime || t.req.Salvage {
 		return to
 	}
 	i := sort.Search(len(x.Entries), func(i int) bool { return int64(x.Entries[i].Offset) >= to })
@@ -324,32 +325,32 @@ func (t *readTask) atRecord(from, to int64) int64 {
 	return to
 }
 
-// blocks rounds n bytes up to whole blocks.
-func blocks(n int64) int { return int((n + ring.BlockSize - 1) &^ (ring.BlockSize - 1)) }
+// roundUpToBlock rounds n bytes up to whole blocks.
+func roundUpToBlock(n int64) int { return int((n + ring.BlockSize - 1) &^ (ring.BlockSize - 1)) }
 
-// choose reads the window from the page cache, or past it where it is large and less than half of it is there: filling the
-// cache keeps a processor busy at 360 MB/s where the disk gives 1.1 GB/s, and drives out what others need. The segment is in
-// use.
-func (t *readTask) choose(seg *segment, limit int64) {
+// chooseReadPath reads the window with direct I/O if it is large and less than half cached, and otherwise through the
+// page cache. Filling the cache saturates a CPU at 360 MB/s on a disk that delivers 1.1 GB/s, and evicts pages that
+// others need. The caller has acquired the segment's file.
+func (t *readTask) chooseReadPath(seg *segment, limit int64) {
 	from, to := t.bounds(limit)
-	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || seg.direct < 0 && t.s.files.atLimit() {
+	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || seg.directFD < 0 && t.s.files.atLimit() {
 		t.fetch(seg, seg.fd, limit)
 		return
 	}
-	t.s.do(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: from, Size: to - from}, func(op *ring.Op) {
+	t.s.submit(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: from, Size: to - from}, func(op *ring.Op) {
 		switch {
-		case op.Err != nil || op.Size >= (to-from)/2 || seg.openingDirect || !seg.pass(from):
+		case op.Err != nil || op.Size >= (to-from)/2 || seg.openingDirect || !seg.markDirectRead(from):
 			t.fetch(seg, seg.fd, limit)
-		case seg.direct >= 0:
+		case seg.directFD >= 0:
 			t.fetchDirect(seg, limit)
 		default:
 			seg.openingDirect = true
-			t.s.do(ring.Op{Kind: ring.Open, Path: seg.st.path(seg), Flags: ring.Direct}, func(op *ring.Op) {
+			t.s.submit(ring.Op{Kind: ring.Open, Path: seg.st.path(seg), Flags: ring.Direct}, func(op *ring.Op) {
 				seg.openingDirect = false
 				if op.Err == nil {
-					t.s.files.openedDirect(seg, op)
+					t.s.files.adoptDirectFD(seg, op)
 				}
-				if seg.direct < 0 {
+				if seg.directFD < 0 {
 					t.fetch(seg, seg.fd, limit)
 					return
 				}
@@ -360,104 +361,104 @@ func (t *readTask) choose(seg *segment, limit int64) {
 }
 
 func (t *readTask) fetchDirect(seg *segment, limit int64) {
-	t.max = max(t.max, min(t.req.DiskBytes, MaxReadBytes))
-	t.fetch(seg, seg.direct, limit)
+	t.maxBytes = max(t.maxBytes, min(t.req.DiskBytes, MaxReadBytes))
+	t.fetch(seg, seg.directFD, limit)
 }
 
-// pass notes that the stretch from off on is read past the page cache. It returns false where it was before.
-func (seg *segment) pass(off int64) bool {
-	word, bit := int(off/readGrain/64), uint64(1)<<(off/readGrain%64)
-	if n := word + 1 - len(seg.passed); n > 0 {
-		seg.passed = append(seg.passed, make([]uint64, n)...)
+// markDirectRead records a direct read at off, and reports whether it is the first one there.
+func (seg *segment) markDirectRead(off int64) bool {
+	word, bit := int(off/directReadUnit/64), uint64(1)<<(off/directReadUnit%64)
+	if n := word + 1 - len(seg.directReadBits); n > 0 {
+		seg.directReadBits = append(seg.directReadBits, make([]uint64, n)...)
 	}
-	was := seg.passed[word]&bit != 0
-	seg.passed[word] |= bit
+	was := seg.directReadBits[word]&bit != 0
+	seg.directReadBits[word] |= bit
 	return !was
 }
 
-// appendShare bounds the part of the memory that is left to appends when records are read, also where readers keep what they get.
-const appendShare = 48 << 20
+// appendReserveBytes is the most pool memory that reads leave free for appends, even if readers keep their chunks.
+const appendReserveBytes = 48 << 20
 
 // readMemory returns memory for a read, nil where there is none.
 func (s *Store) readMemory(bytes int) *ring.Slab {
-	if p := s.o.Pool; p.InUse()+int64(bytes) > p.Limit()-min(appendShare, p.Limit()*3/8) {
+	if p := s.o.Pool; p.InUse()+int64(bytes) > p.Limit()-min(appendReserveBytes, p.Limit()*3/8) {
 		return nil
 	}
 	return s.o.Pool.Get(bytes)
 }
 
-// fetch reads the window by a descriptor of the segment. Past the page cache whole blocks are asked for; what lies behind the
-// window is left alone.
+// fetch reads the window through fd, verifies its block checksums and parses it. A direct read is rounded up to whole
+// blocks, and the excess is ignored.
 func (t *readTask) fetch(seg *segment, fd int, limit int64) {
-	t.drop()
+	t.releaseBuffer()
 	from, to := t.bounds(limit)
-	room := blocks(int64(len(t.lead)))
-	if t.slab = t.s.readMemory(room + blocks(to-from)); t.slab == nil {
+	room := roundUpToBlock(int64(len(t.prefix)))
+	if t.slab = t.s.readMemory(room + roundUpToBlock(to-from)); t.slab == nil {
 		t.s.files.release(seg)
 		t.finish(ErrNoMemory)
 		return
 	}
-	lead := t.slab.Bytes()[room-len(t.lead):]
-	copy(lead, t.lead)
+	lead := t.slab.Bytes()[room-len(t.prefix):]
+	copy(lead, t.prefix)
 	buf := t.slab.Bytes()[room:][:to-from]
-	if fd == seg.direct {
-		buf = t.slab.Bytes()[room:][:blocks(to-from)]
+	if fd == seg.directFD {
+		buf = t.slab.Bytes()[room:][:roundUpToBlock(to-from)]
 	}
-	begun := t.s.probes
+	begun := t.s.probeCount
 	wrong := func(off int64, err error) {
-		if t.doubted {
-			seq := t.want
+		if t.retried {
+			seq := t.nextSequence
 			if x := t.index(); x != nil {
 				seq = max(seq, x.First(off)) // where the damage is, not where the read began
 			}
-			t.corrupt(off, seq, err)
+			t.failCorrupt(off, seq, err)
 		} else {
-			t.doubt(seg, from, limit)
+			t.rereadFromDisk(seg, from, limit)
 		}
 	}
-	t.s.do(ring.Op{Kind: ring.Read, FD: fd, Off: from, Buf: buf}, func(op *ring.Op) {
+	t.s.submit(ring.Op{Kind: ring.Read, FD: fd, Off: from, Buf: buf}, func(op *ring.Op) {
 		n, err := int64(op.N), op.Err
 		t.s.files.release(seg)
 		switch {
-		case mediaError(err) && !t.tight && to-from > format.IndexBlock:
-			t.tight, t.lead = true, nil // there may be good records before the bad sector
-			t.window()
+		case mediaError(err) && !t.singleBlock && to-from > format.IndexBlock:
+			t.singleBlock, t.prefix = true, nil // there may be good records before the bad sector
+			t.readWindow()
 		case err != nil:
-			t.s.failedRead(seg, from, to, t.want, begun, err, t.fail)
+			t.s.classifyReadError(seg, from, to, t.nextSequence, begun, err, t.fail)
 		case n < to-from:
 			wrong(from+n, fmt.Errorf("the segment is truncated: %d bytes are missing", limit-from-n))
 		default:
-			seg.hasRead(from, to)
-			if t.req.Salvage && t.index() == nil && seg.partial == nil {
-				t.finish(ErrNoMemory) // it has just been let go of
+			seg.clearFailedRead(from, to)
+			if t.req.Salvage && t.index() == nil && seg.partialIndex == nil {
+				t.finish(ErrNoMemory) // the index was just evicted, and a salvage needs its checksums
 				return
 			}
 			if off, err := t.verifySums(buf[:to-from], from); err != nil {
-				ok, more := t.doubted, false
+				ok, more := t.retried, false
 				if ok {
-					ok, more = t.mend(lead[:int64(len(t.lead))+to-from], from, off, limit)
+					ok, more = t.correctSingleBitErrors(lead[:int64(len(t.prefix))+to-from], from, off, limit)
 				}
 				switch {
 				case more:
-					t.window()
+					t.readWindow()
 					return
-				case !ok && t.doubted && t.req.Salvage && !t.back && off > from:
+				case !ok && t.retried && t.req.Salvage && !t.fromPreviousEntry && off > from:
 					t.damagedAt = off
-					t.window()
+					t.readWindow()
 					return
-				case !ok && t.doubted && t.req.Salvage && !t.back:
-					t.back = true // the damage may be in the end of the record before
+				case !ok && t.retried && t.req.Salvage && !t.fromPreviousEntry:
+					t.fromPreviousEntry = true // the damage may be in the end of the record before
 					t.locate(seg)
 					return
 				case !ok:
-					seg.foreign = seg.foreign || t.doubted
+					seg.blockSumFailed = seg.blockSumFailed || t.retried
 					wrong(off, err)
 					return
 				}
-				t.s.mended(seg, off, t.want, err)
+				t.s.quarantineBitFlip(seg, off, t.nextSequence, err)
 			}
-			n := int64(len(t.lead))
-			t.lead = nil
+			n := int64(len(t.prefix))
+			t.prefix = nil
 			t.parse(lead[:n+to-from], from-n, limit)
 		}
 	})
@@ -465,20 +466,21 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 
 var errNoFile = errors.New("the file is missing")
 
-// doubt reads a window again whose bytes are not those that were written, from the disk: the disk, or the memory of the page cache, may have
-// been wrong once.
-func (t *readTask) doubt(seg *segment, from, limit int64) {
-	t.doubted = true
+// rereadFromDisk evicts a window that failed verification from the page cache and reads it again. A transient error of
+// the disk or of memory should not quarantine the partition.
+func (t *readTask) rereadFromDisk(seg *segment, from, limit int64) {
+	t.retried = true
 	t.s.files.acquire(seg, func(err error) {
 		if err != nil {
 			t.finish(t.openError(err))
 			return
 		}
-		t.s.do(ring.Op{Kind: ring.Uncache, FD: seg.fd, Off: from}, func(*ring.Op) { t.choose(seg, limit) })
+		t.s.submit(ring.Op{Kind: ring.Uncache, FD: seg.fd, Off: from}, func(*ring.Op) { t.chooseReadPath(seg, limit) })
 	})
 }
 
-// openError tells a lost segment from a disk that fails.
+// openError turns a missing segment into corruption and quarantines the partition. Other errors are returned as they
+// are.
 func (t *readTask) openError(err error) error {
 	if !diskio.NotExist(err) || t.st.dropped {
 		return err
@@ -488,27 +490,27 @@ func (t *readTask) openError(err error) error {
 	return c
 }
 
-// nextSegment goes on behind the end of a segment.
+// nextSegment continues the read in the next segment, after checking that no sequence is missing.
 func (t *readTask) nextSegment() {
 	i := t.st.segmentOf(t.seg.base) + 1
-	if i >= t.readable() {
-		if t.seg == t.st.readSeg && t.want < t.st.readNext {
-			t.corrupt(t.off, t.want, fmt.Errorf("the segment ends before sequence %d, records up to %d were written", t.want, t.st.readNext-1))
+	if i >= t.readableSegments() {
+		if t.seg == t.st.readSeg && t.nextSequence < t.st.readNext {
+			t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("the segment ends before sequence %d, records up to %d were written", t.nextSequence, t.st.readNext-1))
 			return
 		}
 		t.finish(nil)
 		return
 	}
 	next := t.st.segs[i]
-	if next.base != t.want {
-		t.corrupt(t.off, t.want, fmt.Errorf("the segment ends before sequence %d, the next one begins with %d", t.want, next.base))
+	if next.base != t.nextSequence {
+		t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("the segment ends before sequence %d, the next one begins with %d", t.nextSequence, next.base))
 		return
 	}
 	t.locate(next)
 }
 
-// parse checks the records in what was read and collects those asked for. buf holds the segment from offset from on; the segment
-// can be read up to limit.
+// parse checks the records in what was read and collects those asked for. buf holds the segment from offset from on;
+// the segment can be read up to limit.
 func (t *readTask) parse(buf []byte, from, limit int64) {
 	t.buf = buf
 	to := from + int64(len(buf))
@@ -520,12 +522,12 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 			continue
 		}
 		n, err := DecodeRecord(b, &r)
-		if err != nil && t.stepOver(b, err, to == limit) {
+		if err != nil && t.repairSkippedRecord(b, err, to == limit) {
 			continue
 		}
 		if errors.Is(err, ErrShort) {
 			if to == limit {
-				t.corrupt(t.off, t.want, fmt.Errorf("%w before the end of what was written", err))
+				t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("%w before the end of what was written", err))
 				return
 			}
 			t.size = 4
@@ -534,11 +536,11 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 			}
 			break
 		}
-		if err == nil && r.Sequence != t.want {
-			err = fmt.Errorf("found sequence %d, expected %d", r.Sequence, t.want)
+		if err == nil && r.Sequence != t.nextSequence {
+			err = fmt.Errorf("found sequence %d, expected %d", r.Sequence, t.nextSequence)
 		}
 		if err != nil {
-			t.corrupt(t.off, t.want, err)
+			t.failCorrupt(t.off, t.nextSequence, err)
 			return
 		}
 		next := r.Last() + 1 // collect may move the bytes that r points to
@@ -546,7 +548,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 			break
 		}
 		t.off += int64(n)
-		t.want = next
+		t.nextSequence = next
 	}
 	if t.count > 0 {
 		if left := to - t.off; left > 0 && left <= format.IndexBlock && to%format.IndexBlock == 0 {
@@ -556,27 +558,28 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 		return
 	}
 	if t.req.Salvage && to%format.IndexBlock == 0 {
-		t.lead = bytes.Clone(buf[t.off-from:]) // bits of it may have been flipped back
+		t.prefix = bytes.Clone(buf[t.off-from:]) // keeps any corrected bits
 	}
-	t.window()
+	t.readWindow()
 }
 
-// stepOver mends the damaged record at the start of b where that isn't asked for. It has no other checksum that would prove it right, and
-// other damage than a flipped bit isn't passed over: it may be a sector that belongs elsewhere, whose further records look good.
-func (t *readTask) stepOver(b []byte, err error, last bool) bool {
-	if !t.req.Salvage || t.req.ByTime || t.want >= t.from || errors.Is(err, ErrShort) && !last || !format.MendRecord(b) {
+// repairSkippedRecord lets a salvage pass a record with one flipped bit, and reports whether it did. The record must
+// precede the requested ones, because no second checksum confirms the correction. Other damage is never skipped: it may
+// be a misdirected sector whose later records look valid.
+func (t *readTask) repairSkippedRecord(b []byte, err error, last bool) bool {
+	if !t.req.Salvage || t.req.ByTime || t.nextSequence >= t.from || errors.Is(err, ErrShort) && !last || !format.MendRecord(b) {
 		return false
 	}
 	var r Record
 	if _, bad := DecodeRecord(b, &r); bad != nil || r.Last() >= t.from {
 		return false // a batch that begins before the first message asked for may still hold it
 	}
-	t.s.mended(t.seg, t.off, t.want, err)
+	t.s.quarantineBitFlip(t.seg, t.off, t.nextSequence, err)
 	return true
 }
 
-// mended quarantines the partition for a bit that has flipped, although the bytes can be used.
-func (s *Store) mended(seg *segment, off int64, seq Sequence, err error) {
+// quarantineBitFlip quarantines a partition in which a flipped bit was found, even though it could be corrected.
+func (s *Store) quarantineBitFlip(seg *segment, off int64, seq Sequence, err error) {
 	if seg.st.dropped {
 		return
 	}
@@ -584,10 +587,11 @@ func (s *Store) mended(seg *segment, off int64, seq Sequence, err error) {
 		Cause: fmt.Errorf("a bit has flipped: %w", err)})
 }
 
-// mend flips bits back, one a record, in a window whose blocks begin at offset from, until their sums are right; that of the block at bad
-// isn't. buf has the lead before it. With more set it needs a window that ends behind the record at its end.
-func (t *readTask) mend(buf []byte, from, bad, limit int64) (ok, more bool) {
-	lead := int64(len(t.lead))
+// correctSingleBitErrors corrects at most one bit in each record until the window's block checksums match. buf holds
+// the prefix and then the blocks from the offset from; bad is the first block that fails. more asks for a larger
+// window, which includes the whole of the last record.
+func (t *readTask) correctSingleBitErrors(buf []byte, from, bad, limit int64) (ok, more bool) {
+	lead := int64(len(t.prefix))
 	start := from - lead
 	if !t.req.Salvage || t.off < start {
 		return false, false
@@ -607,7 +611,7 @@ func (t *readTask) mend(buf []byte, from, bad, limit int64) (ok, more bool) {
 			continue
 		case errors.Is(err, ErrShort) && len(b) >= 4 && start+int64(len(buf)) < limit:
 			if first >= 0 {
-				t.lead = nil // it may have been guessed
+				t.prefix = nil // it may hold an unconfirmed correction
 			}
 			t.size = off - t.off + int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			return false, t.size <= MaxRecordLen+2*format.IndexBlock
@@ -618,14 +622,14 @@ func (t *readTask) mend(buf []byte, from, bad, limit int64) (ok, more bool) {
 			first = off
 		}
 		if bad, err = t.verifySums(buf[lead:], from); err == nil {
-			return t.proves(first, off+int64(binary.BigEndian.Uint32(b))+format.RecordLenBias, start+int64(len(buf))), false
+			return t.hasBlockSums(first, off+int64(binary.BigEndian.Uint32(b))+format.RecordLenBias, start+int64(len(buf))), false
 		}
 	}
 	return false, false
 }
 
-// proves tells whether all blocks from off to end have a sum, in a window that ends at limit.
-func (t *readTask) proves(off, end, limit int64) bool {
+// hasBlockSums reports whether every block from off to end has a checksum, in a window that ends at limit.
+func (t *readTask) hasBlockSums(off, end, limit int64) bool {
 	x := t.index()
 	for off &^= format.IndexBlock - 1; off < end; off += format.IndexBlock {
 		if x == nil || x.Sum(off, min(off+format.IndexBlock, limit)) == 0 {
@@ -644,17 +648,17 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 		}
 		t.first, t.start, t.end = r.Sequence, at, at
 	}
-	if t.count > 0 && (t.end-t.start+n > t.max || r.Sequence == t.stop) {
+	if t.count > 0 && (t.end-t.start+n > t.maxBytes || r.Sequence == t.stopBefore) {
 		return false
 	}
 	t.count += r.Count()
 	if r.Flags&FlagControl != 0 {
 		t.control = true // and it stays out of file ranges, which are sent unread
 	} else if !t.req.Salvage {
-		t.verified.extend(t.seg, span{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
+		t.verified.extend(t.seg, recordSpan{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
 	}
 	if t.end != at {
-		// A pad lies between: records of a chunk stand back to back.
+		// Close the gap left by padding: a chunk's records are contiguous.
 		copy(buf[t.end:], buf[at:at+n])
 	}
 	t.end += n

@@ -1,7 +1,7 @@
 package wal
 
-// skipUndelayed returns the first sequence from from on whose segment may have a record that is due at dueMs or later. It stops
-// at the last readable record, which from must not be after.
+// skipUndelayed returns the first sequence from from on whose segment may have a record that is due at dueMs or later.
+// It stops at the last readable record, which from must not be after.
 func (st *stream) skipUndelayed(from Sequence, dueMs uint64) Sequence {
 	for i := st.segmentOf(from); from < st.readNext; i++ {
 		end := st.readNext

@@ -63,7 +63,7 @@ func TestStore_FlushedFilesLeaveThePageCache(t *testing.T) {
 	n := openNode(t, simdisk.New(simdisk.Options{}), smallStore(waltest.Pool(t)))
 	uncached := map[StreamID]bool{}
 	n.d.OnStep(func(op *ring.Op) {
-		for _, st := range n.s.order {
+		for _, st := range n.s.streamList {
 			for _, seg := range st.segs {
 				if op.Kind == ring.Uncache && op.FD == seg.fd {
 					uncached[st.id] = true
@@ -78,7 +78,7 @@ func TestStore_FlushedFilesLeaveThePageCache(t *testing.T) {
 		want map[StreamID]bool
 	}{
 		{"nobody reads", false, 0, map[StreamID]bool{p0: true, p2: true}},
-		{"the first one is read", true, keepCached - time.Second, map[StreamID]bool{p2: true}},
+		{"the first one is read", true, keepCachedAfterRead - time.Second, map[StreamID]bool{p2: true}},
 		{"that was a while ago", false, 2 * time.Second, map[StreamID]bool{p0: true, p2: true}},
 	} {
 		if test.read {
@@ -111,7 +111,7 @@ func TestStoreRead_PastThePageCache(t *testing.T) {
 		for _, seg := range n.s.streams.get(p0).segs {
 			switch {
 			case op.Kind != ring.Read:
-			case op.FD == seg.direct:
+			case op.FD == seg.directFD:
 				direct++
 			case op.FD == seg.fd:
 				buffered++
@@ -160,7 +160,7 @@ func TestStoreRead_GoesOnWhereTheOneBeforeEnds(t *testing.T) {
 		read := 0
 		n.d.OnStep(func(op *ring.Op) {
 			for _, seg := range n.s.streams.get(p0).segs {
-				if op.Kind == ring.Read && (op.FD == seg.fd || op.FD == seg.direct) {
+				if op.Kind == ring.Read && (op.FD == seg.fd || op.FD == seg.directFD) {
 					read += len(op.Buf)
 				}
 			}
@@ -312,8 +312,8 @@ func TestStoreRead_MakesIndexesAgain(t *testing.T) {
 	}
 }
 
-// TestStoreRead_CatchesBytesOfAnotherPlace gives a read well-formed bytes of the wrong place, which only the sums of the
-// blocks can tell apart.
+// TestStoreRead_CatchesBytesOfAnotherPlace gives a read well-formed bytes of the wrong place, which only the sums of
+// the blocks can tell apart.
 func TestStoreRead_CatchesBytesOfAnotherPlace(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	o.Store.SegmentMaxBytes = 1 << 20
@@ -354,8 +354,8 @@ func TestStoreRead_CatchesBytesOfAnotherPlace(t *testing.T) {
 	n.close()
 }
 
-// TestStoreRead_CatchesAnOlderTail reads what a segment was before its newest records were written to blocks that the file had
-// already: behind the older ones there is nothing then, which must not be taken for their end.
+// TestStoreRead_CatchesAnOlderTail reads what a segment was before its newest records were written to blocks that the
+// file had already: after the older ones there is nothing then, which must not be taken for their end.
 func TestStoreRead_CatchesAnOlderTail(t *testing.T) {
 	for _, before := range []int{1, 7} {
 		t.Run(fmt.Sprint(before), func(t *testing.T) {

@@ -24,8 +24,8 @@ func (d realDisk) WaitOne() error {
 	}
 }
 
-// TestStore_OnARealDisk runs journal and store on a real file system, ends them cleanly and by forgetting them, and reads
-// everything back.
+// TestStore_OnARealDisk runs journal and store on a real file system, ends them cleanly and by forgetting them, and
+// reads everything back.
 func TestStore_OnARealDisk(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

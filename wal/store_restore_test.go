@@ -101,8 +101,8 @@ func TestOpen_RestoredMetadataGoesOnAfterAnyNumberOfStarts(t *testing.T) {
 	}
 }
 
-// TestOpen_UnaccountedFilesAreNeverStale puts files into a data directory whose checkpoint table and journal know nothing
-// of them: they are neither overwritten nor removed.
+// TestOpen_UnaccountedFilesAreNeverStale puts files into a data directory whose checkpoint table and journal know
+// nothing of them: they are neither overwritten nor removed.
 func TestOpen_UnaccountedFilesAreNeverStale(t *testing.T) {
 	for name, c := range map[string]struct {
 		stream StreamID
@@ -183,8 +183,8 @@ func (n *node) removeFiles(prefix string) {
 	}
 }
 
-// TestOpen_ReportedPartitionIsNotCutWhereItCantBeRead has a report beside files that must be read to know where they end,
-// and that can't be.
+// TestOpen_ReportedPartitionIsNotCutWhereItCantBeRead has a report beside files that must be read to know where they
+// end, and that can't be.
 func TestOpen_ReportedPartitionIsNotCutWhereItCantBeRead(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)

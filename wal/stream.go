@@ -11,122 +11,122 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// run is a stretch of committed records that waits to be written. It holds a reference to its round.
-type run struct {
+// recordRun is a sequence of committed records that awaits writeback. It holds a reference to its round.
+type recordRun struct {
 	round *Round
 	data  []byte
 	first Sequence
 	last  Sequence
 	// pos is how much of data is written already.
 	pos int
-	// roll says that the records don't follow the ones before: they begin a new file.
+	// roll is set if the records must begin a new file.
 	roll bool
-	// place is where a run file has the records, if one does. link, if not 0, is
-	// how many runs from this one on make up that file.
-	place journal.Place
-	link  int
+	// place locates the records in a run file, if they are in one. linkRuns, unless 0, is how many runs from this one
+	// on make up that file.
+	place    journal.Place
+	linkRuns int
 }
 
-// stream is one stream of records and its files.
+// stream is the state of a partition, the ledger or the metadata log, and of its files.
 type stream struct {
 	id  StreamID
 	dir string
-	// stem replaces dir and the base in the paths of a kept segment; see keptFile.segment.
-	stem string
+	// pathStem replaces dir and the base in the paths of a kept segment; see keptFile.segment.
+	pathStem string
 
-	// runs[head:] wait to be written, pending bytes in all; next is the sequence after them. The first due of them are the present
-	// pass's to write, what came after it began is the next one's: a pass that followed a busy partition would not end.
-	runs    []run
-	head    int
-	due     int
-	pending int64
-	next    Sequence
+	// runs[head:] await writeback. pending is their size in bytes, and next the sequence after them. The current pass
+	// writes only the first passRuns of them; otherwise it would never finish a busy partition.
+	runs     []recordRun
+	head     int
+	passRuns int
+	pending  int64
+	next     Sequence
 
-	// segs are the stream's files by base; the last one, active, is written at off with the record wnext. off is 0
-	// where it has no header yet. index describes it.
-	segs   []*segment
-	active *segment
-	off    int64
-	wnext  Sequence
-	index  format.IndexBuilder
-	// linked counts the runs that the active file, linkedFile, holds beyond off.
-	linked     int
+	// segs lists the stream's files by base sequence. The last one is active: the record writeNext goes to its offset
+	// off, which is 0 until it has a header. index is the active file's index.
+	segs      []*segment
+	active    *segment
+	off       int64
+	writeNext Sequence
+	index     format.IndexBuilder
+	// linkedRuns counts the runs that the active file, linkedFile, holds beyond off.
+	linkedRuns int
 	linkedFile *journal.RunFile
 	// lastMs is the timestamp of the record before wnext.
 	lastMs uint64
 	ages   recordAges
-	// cut says that the active file was found at start: what it holds behind cutAt is of before a crash. The next
-	// record goes to off, the block boundary behind.
-	cut   bool
-	cutAt int64
-	// indexed says that there is an index file for the active file as it was found.
-	indexed bool
-	// keyFiles says that its segments may have key index files.
-	keyFiles bool
-	// stale are files found at start that no checkpoint knows; the journal has what they hold.
+	// needsTruncate is set if the active file may hold bytes from before a crash after truncateAt. The next record goes
+	// to off, which is truncateAt rounded up to a block boundary.
+	needsTruncate bool
+	truncateAt    int64
+	// hasIndexFile is set if recovery found an index file for the active file.
+	hasIndexFile bool
+	// hasKeyFiles says that its segments may have key index files.
+	hasKeyFiles bool
+	// stale lists the bases of the files that recovery found outside the checkpoint. The journal has their records,
+	// unless they were trimmed or the stream is quarantined.
 	stale []Sequence
-	// resumed is the record that the journal goes on with where those before it are missing, see Add.
-	resumed Sequence
-	// staleActive says the same of delivery.mql, staleMQC that the partition's checkpoint is of before it began anew.
-	staleActive bool
-	staleMQC    bool
+	// resumedAt is the sequence at which the replay continued after a gap; see Store.addEntry.
+	resumedAt Sequence
+	// staleActive marks delivery.mql as stale. staleCheckpointFile marks a checkpoint file from before a reset or trim.
+	staleActive         bool
+	staleCheckpointFile bool
 
 	queued   bool // in writeback.dirtyStreams
 	unsealed bool // in writeback.unsealed
 	inPass   bool
-	busy     bool // opening, rolling
-	// advancing says that writeback.advance is at work on the stream.
+	busy     bool // a file is being opened or rolled
+	// advancing guards writeback.advance against reentry.
 	advancing bool
-	// held is the active file while it is kept open for the pass.
-	held     *segment
+	// pinned is the active file while it is kept open for the pass.
+	pinned   *segment
 	inflight int // writes at the disk
 
-	// readNext is the record behind the last completed write, readSeg and readOff its place: so far the files can be
-	// read.
+	// readNext is the sequence after the last completed write, at readOff in readSeg. Reads stop there.
 	readNext Sequence
 	readSeg  *segment
 	readOff  int64
-	// readFrom is where this start went on in the file that was the newest then.
-	readFrom int64
+	// startupOff is the offset at which this process began appending to the file that recovery left active.
+	startupOff int64
 	// readAt is when the files were read last, if ever.
 	readAt  time.Duration
 	wasRead bool
-	// settling are loads of indexes that wait for writes to end.
-	settling []*indexLoad
+	// waitingLoads are index loads that wait for writes to complete.
+	waitingLoads []*indexLoad
 
-	// sealed is what the next checkpoint table says, saved what the last one that is durable said.
+	// sealed is the stream's row in the next checkpoint table, and saved its row in the last durable one.
 	sealed, saved format.Checkpoint
-	// mqc is the Next of the last MMQC published or queued.
-	mqc Sequence
+	// checkpointFileNext is the Next of the partition's last checkpoint file, written or queued.
+	checkpointFileNext Sequence
 
-	// first is the stream's first record: 1, but for a partition that was trimmed, or began anew, see Store.Trim and Store.Skip.
+	// first is the stream's first sequence: 1 unless the partition was trimmed or reset.
 	first Sequence
-	// anew says that the checkpoint table names first: a start could not tell otherwise, or would take files of before the
-	// partition began anew for its own.
-	anew bool
-	// rolls says that the next record begins a new file.
-	rolls bool
-	// restarting: records are passed over, see Store.Reset. passed is the newest round that had some.
-	restarting bool
-	passed     RoundNumber
+	// needsFirstRow is set if the checkpoint table must record first. Recovery could not derive it otherwise, or would
+	// mistake files from before a reset for current ones.
+	needsFirstRow bool
+	// rollPending says that the next record begins a new file.
+	rollPending bool
+	// resetting is set while Store.Reset discards added records. lastSkippedRound is the newest round that had any.
+	resetting        bool
+	lastSkippedRound RoundNumber
 
-	dirMade bool
-	dropped bool
-	jobs    int // files of the stream being published
-	// bad is why the stream's files aren't read any more, report the file that says so or is going to.
-	bad    error
-	report string
-	// reported: it was quarantined by an earlier start.
-	reported bool
+	dirMade      bool
+	dropped      bool
+	sideFileJobs int // files of the stream being published
+	// quarantineErr is why the stream is quarantined, or nil. reportPath is its report, which may not be written yet.
+	quarantineErr error
+	reportPath    string
+	// quarantinedEarlier is set if recovery found a quarantine report.
+	quarantinedEarlier bool
 	// endLost: records may be missing at the end of a quarantined partition, and it isn't known how many.
 	endLost bool
 	// measured is the size of a quarantined partition's directory; see Unmeasured.
 	measured measuredSize
-	// contained is the zero value unless the partition is quarantined.
-	contained containment
+	// repair is the zero value unless the partition is quarantined.
+	repair quarantineRepair
 }
 
-// streamTable finds streams: those of messages by topic and partition, since each entry of each round looks for one.
+// streamTable maps ids to streams. Partitions are in slices, because every entry of every round needs a lookup.
 type streamTable struct {
 	messages [][]*stream
 	others   map[StreamID]*stream
@@ -176,7 +176,7 @@ func (t *streamTable) remove(id StreamID) {
 func newStream(s *Store, id StreamID) *stream {
 	st := &stream{id: id, dir: format.StreamDir(s.o.Dir, s.o.Journal, id), next: format.FirstSequence, first: format.FirstSequence}
 	s.streams.put(st)
-	s.order = append(s.order, st)
+	s.streamList = append(s.streamList, st)
 	return st
 }
 
@@ -199,29 +199,29 @@ func (st *stream) segmentOf(seq Sequence) int {
 
 // path returns the path of one of the stream's files.
 func (st *stream) path(seg *segment) string {
-	if st.stem != "" {
-		return st.stem + format.SegmentSuffix
+	if st.pathStem != "" {
+		return st.pathStem + format.SegmentSuffix
 	}
 	return filepath.Join(st.dir, format.LogName(st.id.Kind, seg.base, seg == st.active))
 }
 
 var errGap = errors.New("records before this one are missing")
 
-// Add takes over one reference to a committed round. Rounds come in the order of their numbers; those left out hold
-// nothing that is committed. The records are copied to write buffers and the round released during a later write-out.
-// Records that a stream has already are passed over: a follower that catches up gets some of them twice.
+// Add takes over one reference to a committed round, and releases it once writeback has copied its records. Rounds must
+// be added in order; any that are left out must hold nothing committed. Records that a stream already has are skipped,
+// because a follower that catches up receives some twice.
 //
-// The error is one about records that are missing before some of the round's: those were not taken and the round doesn't
-// count, so that nothing is forgotten that the journal has. Whoever fills a store from elsewhere starts over then.
+// An error means that an entry does not continue its stream. That entry and the later ones are not added, and the round
+// does not count towards a checkpoint, so the journal keeps it. A catch-up must then start over.
 func (s *Store) Add(r *Round) error {
 	defer r.Release()
-	s.links.note(r)
+	s.links.observeRound(r)
 	for i := range r.Entries {
 		if err := s.addEntry(r, &r.Entries[i], journal.PlaceOf(r, i)); err != nil {
 			return err
 		}
 	}
-	s.purger.note(r)
+	s.purger.observeRound(r)
 	log := s.added.Log
 	if p := pointOf(r); p.Index > 0 {
 		log = p
@@ -237,7 +237,7 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 	st := s.streams.get(e.Stream)
 	if st == nil {
 		if _, gone := s.dropped[e.Stream.Topic]; gone && e.Stream.Kind == Messages {
-			s.purger.touch(e.Stream.Topic)
+			s.purger.markSeen(e.Stream.Topic)
 			return nil
 		}
 		if e.Stream == ControlStream() {
@@ -245,15 +245,15 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 		}
 		st = newStream(s, e.Stream)
 	}
-	if st.restarting {
-		st.passed = r.Number
+	if st.resetting {
+		st.lastSkippedRound = r.Number
 		return nil
 	}
 	data, first := r.Data(e), e.First
 	if first > st.next && s.replicated {
-		st.jump(s.snaps.newest(st.id.Kind)) // a snapshot that was installed has what is missing
+		st.skipPastSnapshot(s.snaps.newest(st.id.Kind)) // an installed snapshot may cover the gap
 	}
-	roll := st.rolls
+	roll := st.rollPending
 	switch {
 	case e.Last() < st.next:
 		return nil
@@ -270,27 +270,27 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 		if !s.recovering {
 			return gap
 		}
-		// The journal was trimmed although the records before had not reached their file, or that file was lost. What
-		// is here is kept in a file of its own.
+		// Earlier records are in neither the journal nor the files: a file was lost, or the journal was trimmed too
+		// early. Quarantine the stream, and keep the remaining records in a new file.
 		st.abandonActive()
 		s.quarantine(st, gap)
-		st.resumed = first
+		st.resumedAt = first
 		roll = true
 	}
 	r.Retain()
-	if len(st.runs) == cap(st.runs) && 2*st.head >= len(st.runs) { // some may wait at any time, so it need never be empty
+	if len(st.runs) == cap(st.runs) && 2*st.head >= len(st.runs) { // compact, since the queue may never drain
 		rest := copy(st.runs, st.runs[st.head:])
 		clear(st.runs[rest:])
 		st.runs, st.head = st.runs[:rest], 0
 	}
-	st.rolls = false
-	st.runs = append(st.runs, run{round: r, data: data, first: first, last: e.Last(), roll: roll, place: place})
+	st.rollPending = false
+	st.runs = append(st.runs, recordRun{round: r, data: data, first: first, last: e.Last(), roll: roll, place: place})
 	st.next = e.Last() + 1
 	if s.writer.pending == 0 {
-		s.writer.oldest = s.now
+		s.writer.pendingSince = s.now
 	}
 	s.writer.pending += int64(len(data))
-	s.writer.taken += int64(len(data))
+	s.writer.totalAdded += int64(len(data))
 	st.pending += int64(len(data))
 	if !st.queued {
 		st.queued = true
@@ -299,10 +299,10 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 	return nil
 }
 
-// abandonActive leaves the newest file as it was found at start; what follows goes to another one.
+// abandonActive leaves the active file as recovery found it, without truncating it. Later records go to a new file.
 func (st *stream) abandonActive() {
-	if st.cut {
-		st.active, st.cut, st.off = nil, false, 0
+	if st.needsTruncate {
+		st.active, st.needsTruncate, st.off = nil, false, 0
 	}
 }
 

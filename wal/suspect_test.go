@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// vouched is the disk of a node of a cluster that has flushed eight rounds, and marked them, and where each lies.
+// vouched is the disk of a cluster node that has flushed eight rounds, and marked them, and where each lies.
 type vouched struct {
 	o      OpenOptions
 	pool   *ring.Pool
@@ -79,8 +79,8 @@ func (v *vouched) open(t *testing.T, d *simdisk.Disk, what string, suspect func(
 	return f, nil
 }
 
-// TestOpen_SuspectEnd damages each round in turn: a node on its own would refuse to start; one of a cluster starts with what
-// lies before, says so before it writes anything, and goes on behind. The next start is an ordinary one.
+// TestOpen_SuspectEnd damages each round in turn: a standalone broker would refuse to start; one of a cluster starts
+// with what lies before, says so before it writes anything, and continues after it. The next start is an ordinary one.
 func TestOpen_SuspectEnd(t *testing.T) {
 	pool := waltest.Pool(t)
 	for _, swept := range []LogIndex{0, 1, 4, 7, 8} {
@@ -151,8 +151,8 @@ func (v *vouched) suspect(t *testing.T, d *simdisk.Disk, what string, damaged in
 	f.kill()
 }
 
-// TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep cuts the power while a node with a damaged end starts: the next start is
-// told of it once more, or finds what this one has made of it.
+// TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep cuts the power while a node with a damaged end starts: the next start
+// is told of it once more, or finds what this one has made of it.
 func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
 	cutEvery := testsize.Pick(t, 8, 2)
 	pool := waltest.Pool(t)
@@ -169,7 +169,7 @@ func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
 			d := v.d.Clone()
 			d.Damage(at.path, at.off+at.size-1, 1)
 			if f, err := v.open(t, d.Clone(), "unread", nil); err == nil {
-				f.kill() // the checkpoint lies behind it
+				f.kill() // the checkpoint lies after it
 				continue
 			}
 			want := max(LogIndex(damaged-1), swept)

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// sweepPhase is where a sweep stands.
+// sweepPhase is the progress of a sweep.
 type sweepPhase uint8
 
 const (
@@ -25,7 +25,7 @@ const (
 	sweepTable
 )
 
-// sweep makes what was written durable and says so in the checkpoint table.
+// sweep flushes the files that writeback has written, and then writes a checkpoint table.
 type sweep struct {
 	s *Store
 	// wanted asks for another sweep, which flushes newDirs too. began is when the last one began.
@@ -33,15 +33,15 @@ type sweep struct {
 	newDirs map[string]struct{}
 	began   time.Duration
 
-	phase    sweepPhase
-	upTo     format.JournalPoint
-	partial  bool // it stopped at a window of run files, before rounds that were taken
-	held     bool // it began while checkpoints were held, so it has no dedup snapshot and writes no table
-	files    []*segment
-	flushes  int // how many files there were
-	dirs     []string
-	inflight int
-	rows     []sealedRow
+	phase           sweepPhase
+	upTo            format.JournalPoint
+	partial         bool // it stopped at a window of run files, before rounds that were taken
+	beganDuringHold bool // it began while checkpoints were held, so it has no dedup snapshot and writes no table
+	files           []*segment
+	fileCount       int // how many files there were
+	dirs            []string
+	inflight        int
+	rows            []sealedRow
 }
 
 // sealedRow is what a stream's checkpoint becomes when the table is durable.
@@ -50,24 +50,23 @@ type sealedRow struct {
 	c  format.Checkpoint
 }
 
-// unswept tells whether there is something to sweep: the checkpoint table is behind what was taken, or, where it is
-// held, files were written.
+// unswept reports whether the checkpoint lags the added rounds or, while checkpoints are held, any file is dirty.
 func (w *sweep) unswept() bool {
 	s := w.s
-	if s.held {
-		return s.files.dirty > 0
+	if s.checkpointsHeld {
+		return s.files.dirtyBytes > 0
 	}
 	return s.added.Round > s.durable
 }
 
-// hasWork tells whether a sweep has something to do.
+// hasWork reports whether a sweep has something to do.
 func (w *sweep) hasWork() bool {
-	return w.unswept() || len(w.s.trims.cuttings) > 0 || w.s.trims.blocked || w.s.trims.leftovers
+	return w.unswept() || len(w.s.trims.awaitingTables) > 0 || w.s.trims.blocked || w.s.trims.hasLeftovers
 }
 
 func (w *sweep) due() bool {
 	s := w.s
-	return w.wanted && w.phase == sweepIdle && !s.recovering && (!s.links.waits() || s.links.before.Round > w.upTo.Round)
+	return w.wanted && w.phase == sweepIdle && !s.recovering && (!s.links.waitsForWindow() || s.links.beforeWindow.Round > w.upTo.Round)
 }
 
 func (w *sweep) stepClock() {
@@ -75,13 +74,16 @@ func (w *sweep) stepClock() {
 	if w.phase != sweepIdle || s.closing.started {
 		return // StartClose has asked for the last one
 	}
-	if s.files.dirty >= w.maxDirty()/2 || w.hasWork() && s.now-w.began >= s.o.SweepEvery {
+	if s.files.dirtyBytes >= w.maxDirty()/2 || w.hasWork() && s.now-w.began >= s.o.SweepEvery {
 		w.wanted = true
 	}
 }
 
-// SweepBytes returns how much should be published between two sweeps, by the number of files that the last one had to flush.
-func (s *Store) SweepBytes() int64 { return min(int64(s.sweep.flushes)*sweepFileBytes, s.o.SweepMost) }
+// SweepBytes returns how much should be published between two sweeps, by the number of files that the last one had to
+// flush.
+func (s *Store) SweepBytes() int64 {
+	return min(int64(s.sweep.fileCount)*sweepFileBytes, s.o.SweepMost)
+}
 
 // maxDirty returns how much may be written to files and not be flushed.
 func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBytes()) }
@@ -91,22 +93,22 @@ func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
 	w.phase, w.upTo, w.partial = sweepWriting, upTo, upTo != s.added
-	w.began, w.held = s.now, s.held
-	if s.onSweepStart != nil && !s.closing.started && !w.held {
+	w.began, w.beganDuringHold = s.now, s.checkpointsHeld
+	if s.onSweepStart != nil && !s.closing.started && !w.beganDuringHold {
 		s.onSweepStart(upTo.Round)
 	}
 }
 
-// sync is called when everything up to the sweep's round is written. What later write-outs add belongs to the next
-// sweep.
-func (w *sweep) sync() {
+// beginFlush takes the dirty files, new directories and checkpoint rows once everything up to the sweep's round is
+// written. Later writes belong to the next sweep.
+func (w *sweep) beginFlush() {
 	s := w.s
 	w.phase = sweepFiles
 	w.files = append(w.files[:0], s.files.dirtySegs...)
-	w.flushes = len(w.files)
+	w.fileCount = len(w.files)
 	for i, seg := range s.files.dirtySegs {
 		seg.queued = false
-		seg.sweeping = seg.written
+		seg.writtenAtSweep = seg.written
 		s.files.dirtySegs[i] = nil
 	}
 	s.files.dirtySegs = s.files.dirtySegs[:0]
@@ -117,7 +119,7 @@ func (w *sweep) sync() {
 	slices.Sort(w.dirs)
 	clear(w.newDirs)
 	w.rows = w.rows[:0]
-	for _, st := range s.order {
+	for _, st := range s.streamList {
 		if st.sealed.Next > 0 {
 			w.rows = append(w.rows, sealedRow{st, st.sealed})
 		}
@@ -125,9 +127,9 @@ func (w *sweep) sync() {
 	w.step()
 }
 
-// step keeps the present sweep going.
+// step advances the current sweep as far as it can.
 func (w *sweep) step() {
-	if len(w.s.kept.links) > 0 {
+	if len(w.s.kept.pendingLinks) > 0 {
 		return
 	}
 	s := w.s
@@ -146,7 +148,7 @@ func (w *sweep) step() {
 			}
 			w.phase = sweepSnapshot
 		case sweepSnapshot:
-			if w.held {
+			if w.beganDuringHold {
 				w.skipTable()
 				return
 			}
@@ -154,11 +156,11 @@ func (w *sweep) step() {
 				return
 			}
 			if s.replicated && w.tableRound() < w.upTo.Round {
-				// A table of an earlier round would name a later one's point in the log.
+				// The table would pair an earlier round number with a later round's position in the replicated log.
 				w.skipTable()
 				return
 			}
-			if s.table.unlisting {
+			if s.table.writingInterim {
 				return
 			}
 			w.phase = sweepTable
@@ -176,25 +178,26 @@ func (w *sweep) parallel() int {
 	return syncParallel
 }
 
-// syncFiles flushes the sweep's files and tells whether all are flushed.
+// syncFiles flushes the sweep's files and reports whether all are flushed.
 func (w *sweep) syncFiles() bool {
-	for len(w.files) > 0 && w.inflight < w.parallel() && !w.s.paused() {
+	for len(w.files) > 0 && w.inflight < w.parallel() && !w.s.checkPause() {
 		n := len(w.files) - 1
 		seg := w.files[n]
 		w.files[n] = nil
 		w.files = w.files[:n]
-		if seg.dirty() == 0 {
-			seg.sweeping = 0
+		if seg.dirtyBytes() == 0 {
+			seg.writtenAtSweep = 0
 			continue // it was flushed early
 		}
-		w.s.slice++
+		w.s.filesSincePause++
 		w.inflight++
 		w.syncFile(seg)
 	}
 	return len(w.files) == 0 && w.inflight == 0
 }
 
-// syncFile flushes a file. After a failure it is never tried again: the kernel may have dropped what it could not write.
+// syncFile flushes a file. After a failure it is never tried again: the kernel may have dropped what it could not
+// write.
 func (w *sweep) syncFile(seg *segment) {
 	s := w.s
 	s.files.acquire(seg, func(err error) {
@@ -202,15 +205,15 @@ func (w *sweep) syncFile(seg *segment) {
 			w.syncDone(seg, err)
 			return
 		}
-		s.do(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
+		s.submit(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
 			if op.Err == nil {
-				// Writes that were still on their way when the flush began are not among these.
-				s.files.flushedUpTo(seg, seg.sweeping)
+				// Writes submitted since the sweep began flushing stay dirty.
+				s.files.markFlushed(seg, seg.writtenAtSweep)
 			}
-			seg.sweeping = 0
+			seg.writtenAtSweep = 0
 			err := op.Err
 			if err == nil { // else the cache has the only good copy
-				s.files.uncache(seg)
+				s.files.evictFromPageCache(seg)
 			}
 			s.files.release(seg)
 			w.syncDone(seg, err)
@@ -226,19 +229,19 @@ func (w *sweep) syncDone(seg *segment, err error) {
 	w.step()
 }
 
-// syncDirs flushes the directories in which the sweep's files were made, and tells whether all are flushed.
+// syncDirs flushes the directories in which the sweep's files were made, and reports whether all are flushed.
 func (w *sweep) syncDirs() bool {
 	s := w.s
-	for len(w.dirs) > 0 && w.inflight < w.parallel() && !s.paused() {
+	for len(w.dirs) > 0 && w.inflight < w.parallel() && !s.checkPause() {
 		n := len(w.dirs) - 1
 		dir := w.dirs[n]
 		w.dirs = w.dirs[:n]
-		s.slice++
+		s.filesSincePause++
 		w.inflight++
 		s.syncDir(dir, func(op *ring.Op) {
 			w.inflight--
-			// A topic that is dropped meanwhile has its directory no more.
-			if op.Err != nil && !(diskio.NotExist(op.Err) && s.dropping(dir)) {
+			// The directory of a topic that was deleted meanwhile has been renamed.
+			if op.Err != nil && !(diskio.NotExist(op.Err) && s.inDeletedTopic(dir)) {
 				s.fail("flush directory", dir, op.Err)
 			}
 			w.step()
@@ -251,8 +254,8 @@ func (w *sweep) syncDirs() bool {
 func (w *sweep) end(point format.JournalPoint) {
 	s := w.s
 	w.phase = sweepIdle
-	s.writer.hurry = false
-	s.table.rebuilt = true
+	s.writer.journalFull = false
+	s.table.complete = true
 	rolled := w.rows[:0]
 	for _, row := range w.rows {
 		if row.c.Base != row.st.saved.Base {
@@ -260,7 +263,7 @@ func (w *sweep) end(point format.JournalPoint) {
 		}
 		row.st.saved = row.c
 	}
-	s.trims.step() // before anything is published: that keeps a partition's files from going
+	s.trims.step() // first, because writing a side file would block the partition's trim
 	s.trims.removeLeftovers()
 	for _, row := range rolled {
 		if row.st.saved.Base > row.st.first {
@@ -269,13 +272,13 @@ func (w *sweep) end(point format.JournalPoint) {
 	}
 	clear(w.rows)
 	moved := point.Round > s.durable
-	s.links.swept(s.durable, point.Round)
+	s.links.onTableDurable(s.durable, point.Round)
 	s.durable = point.Round
 	if !w.partial {
 		s.purger.checkpoints++
 	}
-	s.drops.swept()
-	s.restarts.swept()
+	s.drops.onTableDurable()
+	s.resets.onTableDurable()
 	s.pruneLogs()
 	if moved && s.onDurable != nil {
 		s.onDurable(s.durable)
@@ -286,7 +289,7 @@ func (w *sweep) end(point format.JournalPoint) {
 // skipTable ends a sweep without a checkpoint table: the journal keeps what the last one doesn't name.
 func (w *sweep) skipTable() {
 	w.phase = sweepIdle
-	w.s.writer.hurry = false
+	w.s.writer.journalFull = false
 	clear(w.rows)
 	w.s.writer.step()
 }
@@ -294,12 +297,13 @@ func (w *sweep) skipTable() {
 // resumeCheckpoints ends the hold for quarantined metadata. It requests a sweep, because those that began during the
 // hold write no table.
 func (w *sweep) resumeCheckpoints() {
-	if w.s.held {
-		w.s.held, w.wanted = false, true
+	if w.s.checkpointsHeld {
+		w.s.checkpointsHeld, w.wanted = false, true
 	}
 }
 
-// tableRound returns the round that the sweep's table names: none that the dedup snapshot doesn't include.
+// tableRound returns the round for the sweep's table. It never passes the deduplication snapshot, because the journal
+// must keep the rounds after that.
 func (w *sweep) tableRound() RoundNumber {
 	s := w.s
 	round := w.upTo.Round
@@ -309,22 +313,22 @@ func (w *sweep) tableRound() RoundNumber {
 	return max(round, s.durable)
 }
 
-// sequence runs operations one after the other until fail says so, then done.
-func (s *Store) sequence(steps []ring.Op, fail func(*ring.Op) bool, done func()) {
+// submitInOrder runs steps one after the other and then calls done. It stops, without done, if fail returns true.
+func (s *Store) submitInOrder(steps []ring.Op, fail func(*ring.Op) bool, done func()) {
 	if len(steps) == 0 {
 		done()
 		return
 	}
 	next := func(op *ring.Op) {
 		if !fail(op) {
-			s.sequence(steps[1:], fail, done)
+			s.submitInOrder(steps[1:], fail, done)
 		}
 	}
 	if steps[0].Kind == ring.SyncDir {
 		s.syncDir(steps[0].Path, next)
 		return
 	}
-	s.do(steps[0], next)
+	s.submit(steps[0], next)
 }
 
 // syncDirLater makes the next sweep flush a directory.

@@ -53,8 +53,8 @@ func TestStore_CheckpointsResumeAfterMetadataQuarantine(t *testing.T) {
 
 			c.resume(s)
 			run()
-			if running := s.sweep.phase != sweepIdle; s.held || running != c.midSweep {
-				t.Fatalf("checkpoints held: %v, sweep running: %v; want false, %v", s.held, running, c.midSweep)
+			if running := s.sweep.phase != sweepIdle; s.checkpointsHeld || running != c.midSweep {
+				t.Fatalf("checkpoints held: %v, sweep running: %v; want false, %v", s.checkpointsHeld, running, c.midSweep)
 			}
 			p.d.Hold(nil)
 			p.f.settle()

@@ -18,15 +18,15 @@ type tableWriter struct {
 	slab       *ring.Slab
 	// point is what the newest table says, or the one that is being written.
 	point format.JournalPoint
-	// rebuilt says that the newest table names all files that are durable; it doesn't where a start found it damaged, until
-	// the first sweep.
-	rebuilt bool
-	// unlisting: a table is being written that belongs to no sweep, see tableWriter.unlist.
-	unlisting bool
-	full      bool // it was said that there are too many partitions for retention
-	// rows are no fewer than a table needs that is written in the step of that time, see beginFits.
-	rows    int
-	counted time.Duration
+	// complete is set if the newest table lists all durable files. After recovery found the table damaged, it is false
+	// until the first sweep.
+	complete bool
+	// writingInterim is set while a table is being written outside a sweep; see writeInterim.
+	writingInterim    bool
+	warnedTooManyRows bool // the warning about retention has been logged
+	// rowEstimate is an upper bound on the rows needed, counted at rowsCountedAt; see trimmer.firstRowFits.
+	rowEstimate   int
+	rowsCountedAt time.Duration
 }
 
 func (t *tableWriter) free() {
@@ -50,7 +50,7 @@ func (t *tableWriter) reserve(pool *ring.Pool, slotBytes int) bool {
 	return true
 }
 
-// fits tells whether a table of n rows needs no new file.
+// fits reports whether a table of n rows needs no new file.
 func (t *tableWriter) fits(n int) bool { return t.fd >= 0 && format.TableSlotBytes(n) <= t.slotBytes }
 
 // write writes the sweep's rows.
@@ -61,17 +61,17 @@ func (t *tableWriter) write() {
 	t.build(point, s.sweep.rows, func() { s.sweep.end(point) })
 }
 
-// unlist writes the last table once more without the topics that were deleted since, and the segments that were trimmed. While something waits for space (the
-// records of a write-out, or the snapshot that a sweep needs) no sweep gets to its end, and deleting topics is what makes some.
-func (t *tableWriter) unlist() {
+// writeInterim rewrites the last table without the topics and segments removed since. On a full disk no sweep can
+// finish, because its records or its snapshot wait for space, yet files can be removed only after a table omits them.
+func (t *tableWriter) writeInterim() {
 	s := t.s
 	waits := s.writer.pass.active && s.sweep.phase <= sweepWriting || s.sweep.phase == sweepSnapshot
-	if !s.space.full || !waits || s.held || t.unlisting || !t.rebuilt || s.restarts.unsettled() ||
-		len(s.trims.cuttings) == 0 && !s.trims.leftovers && !slices.ContainsFunc(s.drops.list, func(d *drop) bool { return d.phase == dropSweeping && !d.unlisted }) {
+	if !s.spaceWaiters.diskFull || !waits || s.checkpointsHeld || t.writingInterim || !t.complete || s.resets.awaitsTable() ||
+		len(s.trims.awaitingTables) == 0 && !s.trims.hasLeftovers && !slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase == dropSweeping && !d.unlisted }) {
 		return
 	}
 	var rows []sealedRow
-	for _, st := range s.order {
+	for _, st := range s.streamList {
 		if st.saved.Next > 0 {
 			rows = append(rows, sealedRow{st, st.saved})
 		}
@@ -79,12 +79,12 @@ func (t *tableWriter) unlist() {
 	if !t.fits(t.countRows(rows)) {
 		return
 	}
-	t.unlisting = true
+	t.writingInterim = true
 	t.build(t.point, rows, func() {
-		t.unlisting = false
+		t.writingInterim = false
 		s.trims.removeLeftovers()
-		s.drops.swept()
-		s.restarts.step()
+		s.drops.onTableDurable()
+		s.resets.step()
 		s.sweep.step()
 	})
 }
@@ -96,8 +96,8 @@ func (t *tableWriter) countRows(rows []sealedRow) (n int) {
 			n++
 		}
 	}
-	for _, st := range t.s.order {
-		if st.anew {
+	for _, st := range t.s.streamList {
+		if st.needsFirstRow {
 			n++
 		}
 	}
@@ -109,17 +109,17 @@ func (t *tableWriter) countRows(rows []sealedRow) (n int) {
 func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done func()) {
 	s := t.s
 	if s.err != nil {
-		return // as in chain
+		return // as in runFileOp
 	}
-	s.drops.unlist()
-	s.trims.tellCuttings()
+	s.drops.onTableStarted()
+	s.trims.onTableStarted()
 	n := t.countRows(rows)
 	path := filepath.Join(s.journalDir, format.TableFile)
-	// Partitions that are trimmed have a second row. That is to be there when the disk is full, and they have to make space.
-	grow := !t.fits(n) || !s.space.full && !t.fits(min(2*len(s.order), format.MaxTableRows))
+	// A trimmed partition needs a second row. Reserve it early, because trims must work when the disk is full.
+	grow := !t.fits(n) || !s.spaceWaiters.diskFull && !t.fits(min(2*len(s.streamList), format.MaxTableRows))
 	slotBytes := t.slotBytes
 	if grow {
-		slotBytes = max(format.TableSlotBytes(format.MinTableRows), format.TableSlotBytes(3*len(s.order)), format.TableSlotBytes(n+n/2), slotBytes)
+		slotBytes = max(format.TableSlotBytes(format.MinTableRows), format.TableSlotBytes(3*len(s.streamList)), format.TableSlotBytes(n+n/2), slotBytes)
 		slotBytes = min(slotBytes, format.TableSlotBytes(format.MaxTableRows))
 	}
 	if n > format.MaxTableRows {
@@ -127,7 +127,7 @@ func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done fu
 		return
 	}
 	if !t.reserve(s.o.Pool, slotBytes) {
-		s.starve("create checkpoint table", ErrNoMemory, func() { t.build(point, rows, done) })
+		s.waitForSpace("create checkpoint table", ErrNoMemory, func() { t.build(point, rows, done) })
 		return
 	}
 	t.point = point
@@ -142,8 +142,8 @@ func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done fu
 			end += format.TableRowLen
 		}
 	}
-	for _, st := range s.order {
-		if st.anew {
+	for _, st := range s.streamList {
+		if st.needsFirstRow {
 			format.PutTableBegin(b[end:], format.TableBegin{Stream: st.id, First: st.first})
 			end += format.TableRowLen
 		}
@@ -154,25 +154,24 @@ func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done fu
 		return
 	}
 	off := int64(t.generation%2) * int64(slotBytes)
-	s.do(ring.Op{Kind: ring.WriteSync, FD: t.fd, Off: off, Buf: b}, func(op *ring.Op) { t.written(path, op.Err, done) })
+	s.submit(ring.Op{Kind: ring.WriteSync, FD: t.fd, Off: off, Buf: b}, func(op *ring.Op) { t.onWritten(path, op.Err, done) })
 }
 
-func (t *tableWriter) written(path string, err error, done func()) {
+func (t *tableWriter) onWritten(path string, err error, done func()) {
 	if err != nil {
 		t.s.fail("write checkpoint table", path, err)
 		return
 	}
-	t.s.trims.toldCuttings()
+	t.s.trims.onTableDurable()
 	done()
 }
 
-// create writes a table complete and flushed before it gets the name. The content goes into both slots, so that both
-// are written; the next generation replaces the older one as always. Where there is no space the table is made again, without what was
-// deleted meanwhile: it may fit the old file.
+// create writes the table to both slots of a new file, flushes it and renames it into place. If space is short, the
+// retry builds the table again, since after deletions it may fit the old file.
 func (t *tableWriter) create(path string, slotBytes, used int, point format.JournalPoint, rows []sealedRow, done func()) {
 	s := t.s
 	if s.err != nil {
-		return // as in chain
+		return // as in runFileOp
 	}
 	b := t.slab.Bytes()[:slotBytes]
 	clear(b[used:])
@@ -183,21 +182,21 @@ func (t *tableWriter) create(path string, slotBytes, used int, point format.Jour
 			return false
 		}
 		if fd >= 0 {
-			s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
+			s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
 		}
 		again := func() {
 			t.generation-- // it was not written
 			t.build(point, rows, done)
 		}
-		if op.Kind == ring.SyncDir { // it has taken the name
+		if op.Kind == ring.SyncDir { // the rename has already replaced the old file
 			again = func() { t.create(path, slotBytes, used, point, rows, done) }
 		}
-		if !s.lacks("create checkpoint table", op.Err, again) {
+		if !s.retryOnShortage("create checkpoint table", op.Err, again) {
 			s.fail("create checkpoint table", tmp, op.Err)
 		}
 		return true
 	}
-	s.do(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.InPlace}, func(op *ring.Op) {
+	s.submit(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.InPlace}, func(op *ring.Op) {
 		if fail(op) {
 			return
 		}
@@ -213,9 +212,9 @@ func (t *tableWriter) create(path string, slotBytes, used int, point format.Jour
 		if t.fd >= 0 {
 			steps = append(steps, ring.Op{Kind: ring.Close, FD: t.fd})
 		}
-		s.sequence(steps, fail, func() {
+		s.submitInOrder(steps, fail, func() {
 			t.fd, t.slotBytes = fd, slotBytes
-			t.written(path, nil, done)
+			t.onWritten(path, nil, done)
 		})
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// A sector that a disk doesn't return is like one that it returns with something else in it, where others have what was there. A disk that
-// returns nothing is no damage, however often it is asked, and neither is a read that fails once.
+// A sector that a disk doesn't return is like one that it returns with something else in it, where others have what was
+// there. A disk that returns nothing is no damage, however often it is asked, and neither is a read that fails once.
 func TestRead_AnUnreadableSectorIsDamageWhereOthersHaveACopy(t *testing.T) {
 	const last = 1 << 40
 	for _, c := range []struct {
@@ -29,7 +29,7 @@ func TestRead_AnUnreadableSectorIsDamageWhereOthersHaveACopy(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n, _ := scrubbed(t, nil)
-			n.s.copies = c.replicated
+			n.s.hasPeers = c.replicated
 			var reports []QuarantineReport
 			n.s.OnQuarantine(func(r QuarantineReport) { reports = append(reports, r) })
 			want := len(n.acked[p0])
@@ -58,11 +58,12 @@ func TestRead_AnUnreadableSectorIsDamageWhereOthersHaveACopy(t *testing.T) {
 	}
 }
 
-// Several groups read a place that can't be read, each from a sequence of its own, or fail all at once when a disk is away for a moment.
+// Several groups read a place that can't be read, each from a sequence of its own, or fail all at once when a disk is
+// away for a moment.
 func TestRead_ReadersOfAnUnreadableSectorDoNotConfuseOneAnother(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		n, _ := scrubbed(t, nil)
-		n.s.copies = true
+		n.s.hasPeers = true
 		fault := simdisk.Fault{Kind: ring.Read, Path: segmentPath(p0, 1), At: 150_000, End: 150_001, Err: syscall.EIO}
 		if away {
 			fault.Count = 2

@@ -11,11 +11,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// CheckVersion returns a *VersionError if the file at path is intact and has a newer format than this build reads. It only reads, and for
-// most files only the first block. It returns nil for a damaged, unreadable or foreign file, which is for recovery to judge.
+// CheckVersion returns a *VersionError if the file at path is intact and has a newer format than this build reads. It
+// only reads, and for most files only the first block. It returns nil for a damaged, unreadable or foreign file, which
+// is for recovery to judge.
 //
-// Open refuses newer files too, but it does not read every file and may have written by the time it meets one. To leave a directory
-// untouched, check all its files first.
+// Open refuses newer files too, but it does not read every file and may have written by the time it meets one. To leave
+// a directory untouched, check all its files first.
 //
 // The data of a snapshot begins with a version byte of its own; newest returns the highest that the caller reads.
 func CheckVersion(path string, newest func(SnapshotKind) uint8) error {
@@ -28,19 +29,20 @@ func CheckVersion(path string, newest func(SnapshotKind) uint8) error {
 		return nil
 	}
 	defer f.Close()
-	if err := (versionProbe{f, info.Size(), newest}).check(filepath.Base(path)); intactNewer(err) {
+	if err := (versionProbe{f, info.Size(), newest}).check(filepath.Base(path)); isNewerFormat(err) {
 		return format.WithPath(path, err)
 	}
 	return nil
 }
 
-// intactNewer reports whether err is about a file that a newer build is proven to have written.
-func intactNewer(err error) bool {
+// isNewerFormat reports whether err is about a file that a newer build is proven to have written.
+func isNewerFormat(err error) bool {
 	var v *VersionError
 	return errors.As(err, &v) && v.Intact
 }
 
-// versionProbe passes one file to its decoder. Decoders check the version before the file's identity, so the probe supplies none.
+// versionProbe passes one file to its decoder. Decoders check the version before the file's identity, so the probe
+// supplies none.
 type versionProbe struct {
 	f      *os.File
 	size   int64
@@ -90,7 +92,7 @@ func (p versionProbe) check(name string) (err error) {
 
 // slots checks a file of two slots. One newer slot is enough to refuse it.
 func (p versionProbe) slots(size int64, decode func([]byte) error) error {
-	if err := decode(p.read(0, size)); intactNewer(err) {
+	if err := decode(p.read(0, size)); isNewerFormat(err) {
 		return err
 	}
 	return decode(p.read(size, size))

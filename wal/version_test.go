@@ -113,7 +113,7 @@ func TestStore_NewerIndexIsNotRebuilt(t *testing.T) {
 	sealCRC(format.IndexCRCOffset)(b)
 	n.d.WriteFile(path, b)
 	n = n.reopen(n.d, o)
-	if _, err := n.readAll(p0, 1, 0); !intactNewer(err) {
+	if _, err := n.readAll(p0, 1, 0); !isNewerFormat(err) {
 		t.Errorf("read: %v", err)
 	}
 	if n.close(); !bytes.Equal(n.d.ReadFile(path), b) {
@@ -132,7 +132,7 @@ func TestOpen_NewerMetadataRecordIsNotQuarantined(t *testing.T) {
 			}
 			return nil
 		}
-		if _, _, _, err := Open(o, d, h); !intactNewer(err) || !d.Equal(n.d) {
+		if _, _, _, err := Open(o, d, h); !isNewerFormat(err) || !d.Equal(n.d) {
 			t.Errorf("in the %s: %v; directory unchanged: %t", where, err, d.Equal(n.d))
 		}
 	}

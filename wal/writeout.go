@@ -8,76 +8,82 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// writeback moves committed records from their rounds to the log files, in passes that are paced against the commits. files.go has the
-// part that creates and rolls the files.
+// writeback copies committed records from their rounds to the streams' files, in passes that are paced so as not to
+// delay commits. The methods that create and roll files are in files.go.
 type writeback struct {
 	s *Store
-	// pending counts the bytes that wait, since oldest; taken those that were ever added. At threshold pending bytes a pass begins.
-	pending, taken, threshold int64
-	oldest                    time.Duration
-	// dirtyStreams have records for the next pass; unsealed were written since the last sweep; waiting wait for a buffer.
+	// pending counts the bytes that await writeback, the oldest since pendingSince. A pass begins when it reaches
+	// threshold. totalAdded counts all bytes ever added.
+	pending, totalAdded, threshold int64
+	pendingSince                   time.Duration
+	// dirtyStreams have records for the next pass; unsealed were written since the last sweep; waiting wait for a
+	// buffer.
 	dirtyStreams, unsealed, waiting []*stream
 
-	pass         pass
+	pass         writebackPass
 	copied       int  // bytes copied to write buffers since the last Step began
-	memoryWanted bool // publishers wait for the next write-out's end
-	hurry        bool // the journal is full: publishers wait for the next sweep's end
+	memoryWanted bool // publishers wait for the next pass's end
+	journalFull  bool // the journal is full: publishers wait for the next sweep's end
 
-	// all are the write buffers; buffers of them are free, buffer is being filled. pieces are unused.
-	all, buffers []*writeBuffer
-	buffer       *writeBuffer
-	pieces       []*piece
+	// allBuffers lists the write buffers, freeBuffers the unused ones, and buffer is being filled. spareWrites is a
+	// free list.
+	allBuffers, freeBuffers []*writeBuffer
+	buffer                  *writeBuffer
+	spareWrites             []*fileWrite
 }
 
-// writeBuffer gathers the pieces of several streams. It is free again when the last of their writes has ended.
+// writeBuffer holds the data of several writes, possibly of different streams. It is free when the last has completed.
 type writeBuffer struct {
 	slab *ring.Slab
 	used int
 	refs int
 }
 
-// piece is one write to a file.
-type piece struct {
+// fileWrite is one write of a part of a writeBuffer.
+type fileWrite struct {
 	op  ring.Op
 	s   *Store
 	seg *segment
 	buf *writeBuffer
 }
 
-// pass is one write-out over the streams that had something to write when it began.
-type pass struct {
+// writebackPass is one writeback pass over the streams that had something to write when it began.
+type writebackPass struct {
 	active bool
-	// seal ends every file that was written since the last sweep on a block boundary.
+	// seal is set for a sweep's pass, which pads every file written since the last sweep to a block boundary.
 	seal bool
 	// upTo is the last round that was complete when the pass began.
-	upTo    format.JournalPoint
-	queue   []*stream
-	at      int
-	running int
-	writes  int
-	pumping bool
+	upTo       format.JournalPoint
+	queue      []*stream
+	nextStream int
+	running    int
+	writes     int
+	pumping    bool
 	// pace spreads the writes over time.
-	pace pace
+	pace writebackPacer
 }
 
-// pace spreads what a pass writes over what is published meanwhile: a device may take as long for a commit's flush as for all that
-// was written since the last one, so that a write-out as fast as it goes would hold up the commits. Bytes set the pace, and time only
-// where few are published. With time alone a pass that holds up the commits leaves little to be written by the next one, and goes on
-// as fast; publishing and writing would take turns.
-type pace struct {
-	began time.Duration
-	taken int64 // writeback.taken then
-	// all is what is to be written, while span more bytes are published, but within lasts.
-	all, span int64
-	lasts     time.Duration
-	piece     int   // how many bytes are written at once
-	wrote     int64 // bytes, with all pieces
-	copied    int   // of them since the last piece was complete
-	// due is the part of all that was written when the last piece was complete: as much of span or lasts has to go by until the next one.
-	due float64
+// writebackPacer spreads a pass's writes over the bytes published meanwhile. A commit's flush may take as long as
+// everything written since the last one, so writeback at full speed would delay commits.
+//
+// Time sets the pace only when little is published. Pacing by time alone would oscillate: a pass that delays commits
+// leaves little for the next one, so publishing and writeback would take turns.
+type writebackPacer struct {
+	began        time.Duration
+	addedAtStart int64 // writeback.totalAdded when the pass began
+	// totalBytes are to be written by the time targetAdded more bytes are published, or within maxDuration.
+	totalBytes, targetAdded int64
+	maxDuration             time.Duration
+	pieceBytes              int   // how many bytes are written at once
+	wrote                   int64 // bytes, with all pieces
+	copied                  int   // of them since the last piece was complete
+	// writtenFraction is the share of totalBytes in complete pieces. The next piece waits until the same share of
+	// targetAdded has been published, or of maxDuration has passed.
+	writtenFraction float64
 }
 
-// pieceFor returns the size of the pieces for bytes that have gathered in so much time: the power of two that takes what came in pieceTime.
+// pieceFor returns the piece size for a rate of bytes per gathered: the power of two that holds pieceTime's worth,
+// between minPiece and writeBufferBytes.
 func pieceFor(bytes int64, gathered time.Duration) int {
 	came := float64(bytes) * float64(pieceTime) / float64(max(gathered, pieceTime))
 	piece := minPiece
@@ -87,30 +93,30 @@ func pieceFor(bytes int64, gathered time.Duration) int {
 	return piece
 }
 
-// copies counts n bytes, and has what follows wait behind each piece.
-func (p *pace) copies(n int) {
+// countCopied counts n copied bytes, and updates writtenFraction after each complete piece.
+func (p *writebackPacer) countCopied(n int) {
 	p.wrote += int64(n)
-	if p.copied += n; p.copied >= p.piece {
-		p.copied, p.due = 0, float64(p.wrote)/float64(max(p.all, 1))
+	if p.copied += n; p.copied >= p.pieceBytes {
+		p.copied, p.writtenFraction = 0, float64(p.wrote)/float64(max(p.totalBytes, 1))
 	}
 }
 
-// goesOn tells whether the next piece may be written.
-func (p *pace) goesOn(now time.Duration, taken int64) bool {
-	return float64(taken-p.taken) >= p.due*float64(p.span) || float64(now-p.began) >= p.due*float64(p.lasts)
+// mayWrite reports whether the next piece may be written.
+func (p *writebackPacer) mayWrite(now time.Duration, taken int64) bool {
+	return float64(taken-p.addedAtStart) >= p.writtenFraction*float64(p.targetAdded) || float64(now-p.began) >= p.writtenFraction*float64(p.maxDuration)
 }
 
-// next estimates when goesOn becomes true.
-func (p *pace) next(now time.Duration, taken int64) time.Duration {
-	at := p.began + time.Duration(p.due*float64(p.lasts)) + 1
-	if taken -= p.taken; taken > 0 {
-		left := p.due*float64(p.span) - float64(taken)
+// next estimates when mayWrite becomes true.
+func (p *writebackPacer) next(now time.Duration, taken int64) time.Duration {
+	at := p.began + time.Duration(p.writtenFraction*float64(p.maxDuration)) + 1
+	if taken -= p.addedAtStart; taken > 0 {
+		left := p.writtenFraction*float64(p.targetAdded) - float64(taken)
 		at = min(at, now+max(time.Duration(left*float64(now-p.began)/float64(taken)), paceStep))
 	}
 	return at
 }
 
-// step begins a write-out when it is due, and keeps the present one going.
+// step begins a pass if one is due, and advances the current one.
 func (wb *writeback) step() {
 	if !wb.pass.active && wb.passDue() {
 		wb.beginPass(wb.s.sweep.due())
@@ -123,37 +129,37 @@ func (wb *writeback) passDue() bool {
 	switch {
 	case s.sweep.due():
 		return true
-	case s.links.waits():
-		return s.written.Round < s.links.before.Round && s.files.dirty < s.sweep.maxDirty()
+	case s.links.waitsForWindow():
+		return s.written.Round < s.links.beforeWindow.Round && s.files.dirtyBytes < s.sweep.maxDirty()
 	case wb.pending == 0:
 		return s.written.Round < s.added.Round
-	case s.files.dirty >= s.sweep.maxDirty() && !s.recovering:
-		return false // a sweep is under way and makes room
+	case s.files.dirtyBytes >= s.sweep.maxDirty() && !s.recovering:
+		return false // wait for a sweep to flush the dirty bytes
 	}
-	return s.unpaced || wb.memoryWanted || wb.pending >= wb.threshold || s.now-wb.oldest >= s.o.WriteOutEvery
+	return s.unpaced || wb.memoryWanted || wb.pending >= wb.threshold || s.now-wb.pendingSince >= s.o.WriteOutEvery
 }
 
 func (wb *writeback) beginPass(seal bool) {
 	s := wb.s
 	p := &wb.pass
 	upTo := s.added
-	if s.links.waits() {
-		upTo = s.links.before
+	if s.links.waitsForWindow() {
+		upTo = s.links.beforeWindow
 	}
 	p.active, p.seal, p.upTo = true, seal, upTo
-	p.pace = pace{
-		began: s.now, taken: wb.taken,
-		span: int64(float64(wb.pending) * paceShare), lasts: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
-		piece: pieceFor(wb.taken-p.pace.taken, s.now-p.pace.began), // since the pass before began
+	p.pace = writebackPacer{
+		began: s.now, addedAtStart: wb.totalAdded,
+		targetAdded: int64(float64(wb.pending) * paceShare), maxDuration: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
+		pieceBytes: pieceFor(wb.totalAdded-p.pace.addedAtStart, s.now-p.pace.began), // since the pass before began
 	}
-	p.queue, p.at = append(p.queue[:0], wb.dirtyStreams...), 0
+	p.queue, p.nextStream = append(p.queue[:0], wb.dirtyStreams...), 0
 	for _, st := range wb.dirtyStreams {
 		end := len(st.runs)
 		for end > st.head && st.runs[end-1].round.Number > upTo.Round && upTo != s.added {
 			end--
 		}
-		st.queued, st.inPass, st.due = end < len(st.runs), true, end-st.head
-		s.links.mark(st)
+		st.queued, st.inPass, st.passRuns = end < len(st.runs), true, end-st.head
+		s.links.markLinkable(st)
 	}
 	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, func(st *stream) bool { return !st.queued })
 	wb.threshold = max(s.o.WriteOutBytes, min(int64(len(p.queue))*streamBytes, s.o.WriteOutMost))
@@ -161,10 +167,10 @@ func (wb *writeback) beginPass(seal bool) {
 		wb.beginSeal()
 	}
 	// A header or a pad for each stream may be more than the records.
-	p.pace.all = wb.pending + int64(len(p.queue))*ring.BlockSize
+	p.pace.totalBytes = wb.pending + int64(len(p.queue))*ring.BlockSize
 }
 
-// beginSeal has the pass end every file that was written since the last sweep.
+// beginSeal starts a sweep, and adds the streams written since the last one to the pass so that they are padded.
 func (wb *writeback) beginSeal() {
 	p := &wb.pass
 	for i, st := range wb.unsealed {
@@ -179,8 +185,8 @@ func (wb *writeback) beginSeal() {
 	wb.s.sweep.begin(p.upTo)
 }
 
-// pumpPass starts streams of the pass, up to the limits, and ends the pass behind the last write. What a stream does may
-// call it again; the outermost call does the work.
+// pumpPass starts the pass's streams up to the limits, and ends the pass after its last write. A reentrant call returns
+// at once and leaves the work to the outermost one.
 func (wb *writeback) pumpPass() {
 	s := wb.s
 	p := &wb.pass
@@ -188,16 +194,16 @@ func (wb *writeback) pumpPass() {
 		return
 	}
 	p.pumping = true
-	for p.at < len(p.queue) && p.running < maxWriters && len(wb.waiting) == 0 && s.err == nil && !s.paused() {
-		st := p.queue[p.at]
-		p.queue[p.at] = nil
-		p.at++
-		s.slice++
+	for p.nextStream < len(p.queue) && p.running < maxWriters && len(wb.waiting) == 0 && s.err == nil && !s.checkPause() {
+		st := p.queue[p.nextStream]
+		p.queue[p.nextStream] = nil
+		p.nextStream++
+		s.filesSincePause++
 		p.running++
 		wb.advance(st)
 	}
 	p.pumping = false
-	if p.at == len(p.queue) && p.running == 0 && p.writes == 0 && s.err == nil {
+	if p.nextStream == len(p.queue) && p.running == 0 && p.writes == 0 && s.err == nil {
 		wb.endPass()
 	}
 }
@@ -207,7 +213,7 @@ func (wb *writeback) endPass() {
 	p := &wb.pass
 	p.active, wb.memoryWanted = false, false
 	if wb.pending > 0 {
-		wb.oldest = s.now
+		wb.pendingSince = s.now
 	}
 	moved := p.upTo.Round > s.written.Round
 	s.written = p.upTo
@@ -215,16 +221,16 @@ func (wb *writeback) endPass() {
 		s.onWritten(s.written.Round)
 	}
 	if p.seal {
-		s.sweep.sync()
+		s.sweep.beginFlush()
 	}
 	wb.step()
 }
 
-// advance does what can be done for a stream of the pass: it writes what waits, opening and beginning files as needed.
-// What it starts may end at once and call it again; the outermost call does the work.
+// advance writes a stream's pending records as far as it can, opening and rolling files as needed. A reentrant call
+// returns at once and leaves the work to the outermost one.
 //
-// The pass goes on behind that work, not within it: the stream may be the last one of its pass and at once part of the
-// next, which has to find it at rest.
+// pumpPass runs only afterwards: it may end the pass and begin the next one with the same stream, which must not be
+// advancing then.
 func (wb *writeback) advance(st *stream) {
 	if st.advancing {
 		return
@@ -236,41 +242,41 @@ func (wb *writeback) advance(st *stream) {
 	wb.pumpPass()
 }
 
-// advanceOnce does the next thing for a stream. It returns false where the stream has to wait or has left the pass.
+// advanceOnce performs one step of a stream's writeback. It returns false if the stream must wait or has left the pass.
 func (wb *writeback) advanceOnce(st *stream) bool {
 	switch {
 	case st.dropped:
 		wb.discard(st)
 		wb.leavePass(st)
 		return false
-	case st.linked > 0:
-		if !wb.s.links.index(st) {
+	case st.linkedRuns > 0:
+		if !wb.s.links.indexLinkedRun(st) {
 			wb.waiting = append(wb.waiting, st)
 			return false
 		}
 		return true
-	case st.due == 0 && !(wb.pass.seal && st.active != nil && format.PadLen(st.off) > 0):
+	case st.passRuns == 0 && !(wb.pass.seal && st.active != nil && format.PadLen(st.off) > 0):
 		wb.leavePass(st)
 		return false
-	case st.active != nil && (st.held == nil || st.cut):
+	case st.active != nil && (st.pinned == nil || st.needsTruncate):
 		wb.openActive(st)
 		return true
 	case st.active == nil, wb.rollDue(st) && format.PadLen(st.off) == 0:
 		wb.startFile(st, st.runs[st.head].first)
 		return true
 	}
-	if wb.large(st) && st.active.direct < 0 && !st.active.noDirect {
+	if wb.wantsDirectIO(st) && st.active.directFD < 0 && !st.active.noDirect {
 		wb.openDirect(st)
 		return true
 	}
-	if !wb.gather(st) {
+	if !wb.copyAndSubmit(st) {
 		wb.waiting = append(wb.waiting, st)
 		return false
 	}
 	return true
 }
 
-// rollDue tells whether the next run begins a new file.
+// rollDue reports whether the next run begins a new file.
 func (wb *writeback) rollDue(st *stream) bool {
 	if st.head == len(st.runs) || st.runs[st.head].pos > 0 || st.off <= format.SegmentHeaderLen {
 		return false
@@ -283,33 +289,33 @@ func (wb *writeback) rollDue(st *stream) bool {
 			limit = wb.s.o.LogRollBytes
 		}
 	}
-	return r.roll || r.link > 0 || st.off+int64(len(r.data)) > limit
+	return r.roll || r.linkRuns > 0 || st.off+int64(len(r.data)) > limit
 }
 
 // leavePass ends a stream's part in the pass; its writes may still be under way. Only advanceOnce calls it.
 func (wb *writeback) leavePass(st *stream) {
 	st.inPass = false
-	wb.letGo(st)
+	wb.unpinActive(st)
 	wb.pass.running--
-	if wb.pass.seal && !st.dropped && st.active != nil && st.wnext > 1 {
-		st.sealed = format.Checkpoint{Next: st.wnext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
+	if wb.pass.seal && !st.dropped && st.active != nil && st.writeNext > 1 {
+		st.sealed = format.Checkpoint{Next: st.writeNext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
 	}
-	wb.settle(st)
+	wb.advanceReadable(st)
 }
 
-// settle moves what can be read behind the stream's last completed write.
-func (wb *writeback) settle(st *stream) {
+// advanceReadable makes the written records readable once the stream has left the pass and its writes have completed.
+func (wb *writeback) advanceReadable(st *stream) {
 	if st.inflight > 0 || st.inPass {
 		return
 	}
 	if st.active != nil {
-		st.readNext, st.readOff, st.readSeg = st.wnext, st.off, st.active
+		st.readNext, st.readOff, st.readSeg = st.writeNext, st.off, st.active
 	}
 }
 
-// gather copies what waits for a stream into the write buffer and submits it as one write. It returns false where no
-// buffer is free, or enough was copied in this step.
-func (wb *writeback) gather(st *stream) bool {
+// copyAndSubmit copies what waits for a stream into the write buffer and submits it as one write. It returns false
+// where no buffer is free, or enough was copied in this step.
+func (wb *writeback) copyAndSubmit(st *stream) bool {
 	if !wb.mayCopy() {
 		return false
 	}
@@ -318,25 +324,25 @@ func (wb *writeback) gather(st *stream) bool {
 		return false
 	}
 	off := st.off
-	direct := wb.large(st) && st.active.direct >= 0
+	direct := wb.wantsDirectIO(st) && st.active.directFD >= 0
 	if direct {
-		// Whole blocks of the file are whole blocks in memory.
+		// Direct I/O needs the buffer to be aligned like the file offset.
 		w.used = min(w.used+int((off-int64(w.used))&(ring.BlockSize-1)), writeBufferBytes)
 	}
-	room := wb.roomFor(st, w.slab.Bytes()[w.used:], direct)
+	room := wb.nextWriteSpace(st, w.slab.Bytes()[w.used:], direct)
 	n := wb.fill(st, room, direct)
 	if n == 0 {
 		// The rest of the buffer is too small.
 		wb.buffer = nil
 		if w.refs == 0 {
 			w.used = 0
-			wb.buffers = append(wb.buffers, w)
+			wb.freeBuffers = append(wb.freeBuffers, w)
 		}
 		return true
 	}
 	w.used += n
 	wb.copied += n
-	wb.pass.pace.copies(n)
+	wb.pass.pace.countCopied(n)
 	wb.submitPieces(st, w, off, room[:n:n], direct)
 	if w.used == writeBufferBytes {
 		wb.buffer = nil
@@ -344,16 +350,17 @@ func (wb *writeback) gather(st *stream) bool {
 	return true
 }
 
-// roomFor returns how much of the rest of a write buffer a stream's next write may take; nothing where it needs another buffer.
+// nextWriteSpace returns the part of rest that the stream's next write may use, or nil if it needs another buffer.
 //
-// Direct writes of a stream with more than a piece end at multiples of the piece in the file. So no block between two of them goes through
-// the page cache, and they don't straddle the units in which devices allocate: see docs/internals/perf-decisions.md.
-func (wb *writeback) roomFor(st *stream, rest []byte, direct bool) []byte {
-	piece := wb.pass.pace.piece
-	if wb.hurried() {
+// Direct writes of a stream with at least a piece pending end at multiples of the piece size in the file. No block
+// between two of them then goes through the page cache, and they do not straddle the device's allocation units; see
+// docs/internals/perf-decisions.md.
+func (wb *writeback) nextWriteSpace(st *stream, rest []byte, direct bool) []byte {
+	piece := wb.pass.pace.pieceBytes
+	if wb.isUrgent() {
 		piece = writeBufferBytes
 	}
-	if !direct || st.pending < int64(piece) || wb.padDue(st, direct) { // a pad is never cut, and may reach into the next block
+	if !direct || st.pending < int64(piece) || wb.padDue(st, direct) { // padding is never split
 		return rest[:min(len(rest), piece)]
 	}
 	if n := piece - int(st.off%int64(piece)); n <= len(rest) {
@@ -362,15 +369,15 @@ func (wb *writeback) roomFor(st *stream, rest []byte, direct bool) []byte {
 	return nil
 }
 
-// hurried tells whether a write-out goes as fast as it can: somebody waits for it, and adds nothing meanwhile that would set
-// the pace; or it has fallen behind.
-func (wb *writeback) hurried() bool {
-	return wb.s.unpaced || wb.hurry || wb.memoryWanted || len(wb.s.restarts.list) > 0 || wb.pending >= 3*wb.threshold/2
+// isUrgent reports whether writeback ignores its pace: either it is lagging, or something waits for it and so publishes
+// nothing that would set the pace.
+func (wb *writeback) isUrgent() bool {
+	return wb.s.unpaced || wb.journalFull || wb.memoryWanted || len(wb.s.resets.list) > 0 || wb.pending >= 3*wb.threshold/2
 }
 
-// mayCopy tells whether more may be copied to write buffers at this moment.
+// mayCopy reports whether more may be copied to write buffers at this moment.
 func (wb *writeback) mayCopy() bool {
-	return wb.copied < stepBytes && (wb.pass.pace.goesOn(wb.s.now, wb.taken) || wb.hurried())
+	return wb.copied < stepBytes && (wb.pass.pace.mayWrite(wb.s.now, wb.totalAdded) || wb.isUrgent())
 }
 
 // fill copies header, records and pad into room, as much as fits, and moves the stream's end.
@@ -380,7 +387,7 @@ func (wb *writeback) fill(st *stream, room []byte, direct bool) int {
 		if len(room) < format.SegmentHeaderLen {
 			return 0
 		}
-		st.active.createdMs = max(wb.s.o.Wall(), st.lastMs) // a clock that was set back doesn't make the records before older
+		st.active.createdMs = max(wb.s.o.Wall(), st.lastMs) // in case the clock was set back
 		format.PutSegmentHeader(room, &format.SegmentHeader{
 			Stream: st.id, Journal: wb.s.o.Journal, Base: st.active.base, CreatedMs: st.active.createdMs,
 		})
@@ -388,7 +395,7 @@ func (wb *writeback) fill(st *stream, room []byte, direct bool) int {
 		st.off = format.SegmentHeaderLen
 		st.index.Write(room[:n])
 	}
-	for st.due > 0 && n < len(room) && !wb.rollDue(st) {
+	for st.passRuns > 0 && n < len(room) && !wb.rollDue(st) {
 		n += wb.fillRun(st, room[n:])
 	}
 	if pad := format.PadLen(st.off); pad > 0 && pad <= len(room)-n && wb.padDue(st, direct) {
@@ -400,9 +407,9 @@ func (wb *writeback) fill(st *stream, room []byte, direct bool) int {
 	return n
 }
 
-// padDue tells whether the stream's file ends here on a block boundary.
+// padDue reports whether the stream's file must now be padded to a block boundary.
 func (wb *writeback) padDue(st *stream, direct bool) bool {
-	if st.due == 0 {
+	if st.passRuns == 0 {
 		return wb.pass.seal || direct
 	}
 	return wb.rollDue(st)
@@ -415,23 +422,23 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 		wb.beginRun(st, r)
 	}
 	n := copy(room, r.data[r.pos:])
-	wb.passRun(st, r, n)
+	wb.consumeRun(st, r, n)
 	return n
 }
 
 // beginRun indexes the records of a partition's next run, which stands at the stream's end.
-func (wb *writeback) beginRun(st *stream, r *run) {
+func (wb *writeback) beginRun(st *stream, r *recordRun) {
 	lastMs, dueMs := st.index.MarkRun(r.data, st.off)
 	st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
-	st.active.writing.extend(st.active, span{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
+	st.active.writingSpan.extend(st.active, recordSpan{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
 	wb.copied += wb.s.side.keys.observe(st, r)
 	if st.ages.writtenFrom == 0 {
 		st.ages.writtenFrom = r.first
 	}
 }
 
-// passRun moves the stream's end past n more bytes of its next run.
-func (wb *writeback) passRun(st *stream, r *run, n int) {
+// consumeRun moves the stream's end past n more bytes of its next run.
+func (wb *writeback) consumeRun(st *stream, r *recordRun, n int) {
 	if st.id.Kind == Messages {
 		st.index.Write(r.data[r.pos : r.pos+n])
 	}
@@ -439,34 +446,34 @@ func (wb *writeback) passRun(st *stream, r *run, n int) {
 	wb.pending -= int64(n)
 	st.pending -= int64(n)
 	if r.pos += n; r.pos == len(r.data) {
-		st.wnext = r.last + 1
+		st.writeNext = r.last + 1
 		r.round.Release()
-		*r = run{}
+		*r = recordRun{}
 		st.head++
-		st.due--
-		if st.head == len(st.runs) && cap(st.runs) > 256 { // as many may never wait again
+		st.passRuns--
+		if st.head == len(st.runs) && cap(st.runs) > 256 { // free the memory of a burst
 			st.runs, st.head = nil, 0
 		}
 	}
 }
 
-// hasBuffer tells whether a write buffer has room.
-func (wb *writeback) hasBuffer() bool { return wb.buffer != nil || len(wb.buffers) > 0 }
+// hasBuffer reports whether a write buffer has room.
+func (wb *writeback) hasBuffer() bool { return wb.buffer != nil || len(wb.freeBuffers) > 0 }
 
 // takeBuffer returns the write buffer with room, or nil.
 func (wb *writeback) takeBuffer() *writeBuffer {
 	if wb.buffer == nil {
-		if len(wb.buffers) == 0 {
+		if len(wb.freeBuffers) == 0 {
 			return nil
 		}
-		wb.buffer = wb.buffers[len(wb.buffers)-1]
-		wb.buffers = wb.buffers[:len(wb.buffers)-1]
+		wb.buffer = wb.freeBuffers[len(wb.freeBuffers)-1]
+		wb.freeBuffers = wb.freeBuffers[:len(wb.freeBuffers)-1]
 	}
 	return wb.buffer
 }
 
-// large tells whether enough waits for a stream to write it past the page cache.
-func (wb *writeback) large(st *stream) bool {
+// wantsDirectIO reports whether a partition has enough pending for direct writes.
+func (wb *writeback) wantsDirectIO(st *stream) bool {
 	return wb.s.o.DirectBytes >= 0 && st.pending >= wb.s.o.DirectBytes && st.id.Kind == Messages
 }
 
@@ -483,7 +490,7 @@ func (wb *writeback) submitPieces(st *stream, w *writeBuffer, off int64, buf []b
 	if head > 0 {
 		wb.submitPiece(st, w, seg.fd, off, buf[:head])
 	}
-	wb.submitPiece(st, w, seg.direct, off+int64(head), buf[head:head+body])
+	wb.submitPiece(st, w, seg.directFD, off+int64(head), buf[head:head+body])
 	if head+body < len(buf) {
 		wb.submitPiece(st, w, seg.fd, off+int64(head+body), buf[head+body:])
 	}
@@ -491,12 +498,12 @@ func (wb *writeback) submitPieces(st *stream, w *writeBuffer, off int64, buf []b
 
 func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, buf []byte) {
 	s := wb.s
-	var p *piece
-	if n := len(wb.pieces); n > 0 {
-		p = wb.pieces[n-1]
-		wb.pieces = wb.pieces[:n-1]
+	var p *fileWrite
+	if n := len(wb.spareWrites); n > 0 {
+		p = wb.spareWrites[n-1]
+		wb.spareWrites = wb.spareWrites[:n-1]
 	} else {
-		p = &piece{s: s}
+		p = &fileWrite{s: s}
 		p.op.Done = p.done
 	}
 	seg := st.active
@@ -505,16 +512,16 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 	s.free.spend(len(buf))
 	wb.markUnsealed(st)
 	w.refs++
-	seg.writes++
+	seg.pendingWrites++
 	st.inflight++
 	wb.pass.writes++
 	s.inflight++
 	p.seg, p.buf = seg, w
 	p.op.Kind, p.op.FD, p.op.Off, p.op.Buf = ring.Write, fd, off, buf
-	// Into the page cache by the store's own thread: io_uring gives each such write to a worker thread of the kernel, to wake
-	// which takes as long as the write.
+	// Buffered writes run on the store's thread. io_uring would hand each to a kernel worker, and waking that takes as
+	// long as the write.
 	p.op.Inline = fd == seg.fd
-	seg.buffered = seg.buffered || p.op.Inline
+	seg.inPageCache = seg.inPageCache || p.op.Inline
 	s.disk.Submit(&p.op)
 }
 
@@ -526,45 +533,45 @@ func (wb *writeback) markUnsealed(st *stream) {
 	}
 }
 
-// done ends a write.
-func (p *piece) done(op *ring.Op) {
+// done handles a completed write. One that failed for lack of space is retried with the same buffer.
+func (p *fileWrite) done(op *ring.Op) {
 	s, seg, w := p.s, p.seg, p.buf
 	s.inflight--
 	switch full := NoSpace(op.Err); {
 	case op.Err == nil, full && seg.st.dropped:
 	case full && s.err == nil:
-		s.starve("write segment", op.Err, func() {
+		s.waitForSpace("write segment", op.Err, func() {
 			s.inflight++
 			s.disk.Submit(&p.op)
 		})
-		seg.st.openLoads(seg)
+		seg.st.resumeIndexLoads(seg)
 		return
 	default:
 		s.fail("write segment", seg.st.path(seg), op.Err)
 	}
 	p.seg, p.buf, p.op.Buf = nil, nil, nil
-	s.writer.pieces = append(s.writer.pieces, p)
+	s.writer.spareWrites = append(s.writer.spareWrites, p)
 	s.writer.pass.writes--
 	if w.refs--; w.refs == 0 {
 		w.used = 0
 		if w != s.writer.buffer {
-			s.writer.buffers = append(s.writer.buffers, w)
+			s.writer.freeBuffers = append(s.writer.freeBuffers, w)
 		}
 	}
 	st := seg.st
 	st.inflight--
-	seg.writes--
+	seg.pendingWrites--
 	s.files.release(seg)
-	s.writer.settle(st)
-	if seg.writes == 0 && s.err == nil {
-		seg.partial = nil
-		st.openLoads(seg)
+	s.writer.advanceReadable(st)
+	if seg.pendingWrites == 0 && s.err == nil {
+		seg.partialIndex = nil
+		st.resumeIndexLoads(seg)
 	}
 	s.writer.resumeWaiting()
 	s.writer.pumpPass()
 }
 
-// resumeWaiting goes on with the streams that wait for a buffer, or for the next step.
+// resumeWaiting advances the streams that wait for a write buffer or for the pacer.
 func (wb *writeback) resumeWaiting() {
 	for len(wb.waiting) > 0 && wb.mayCopy() && wb.hasBuffer() && wb.s.err == nil {
 		st := wb.waiting[0]
@@ -574,14 +581,14 @@ func (wb *writeback) resumeWaiting() {
 	}
 }
 
-// withdrawDropped takes the streams of deleted topics out of what they wait for: their turn in a write-out or a publication, or a
-// write buffer. On a full disk that may be for ever, and their deletion is what makes room.
+// withdrawDropped removes the streams of deleted topics from the queues for a pass, a write buffer or a side file. On a
+// full disk they could wait there forever, although deleting them is what frees space.
 func (wb *writeback) withdrawDropped() {
 	dropped := func(st *stream) bool { return st.dropped }
 	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, dropped)
 	wb.unsealed = slices.DeleteFunc(wb.unsealed, dropped)
 	p := &wb.pass
-	p.queue = p.queue[:p.at+len(slices.DeleteFunc(p.queue[p.at:], func(st *stream) bool {
+	p.queue = p.queue[:p.nextStream+len(slices.DeleteFunc(p.queue[p.nextStream:], func(st *stream) bool {
 		if st.dropped {
 			wb.discard(st)
 			st.inPass = false
@@ -597,7 +604,7 @@ func (wb *writeback) withdrawDropped() {
 		wb.waiting = slices.Delete(wb.waiting, i, i+1)
 		wb.advance(st)
 	}
-	wb.s.publish.cancel(func(pub *publication) bool { return pub.st != nil && pub.st.dropped })
+	wb.s.publish.cancel(func(pub *atomicWrite) bool { return pub.st != nil && pub.st.dropped })
 	wb.pumpPass()
 }
 
@@ -607,8 +614,8 @@ func (wb *writeback) discard(st *stream) {
 		r := &st.runs[i]
 		wb.pending -= int64(len(r.data) - r.pos)
 		r.round.Release()
-		*r = run{}
+		*r = recordRun{}
 	}
-	st.runs, st.head, st.due, st.pending = st.runs[:0], 0, 0, 0
-	st.linked, st.linkedFile = 0, nil
+	st.runs, st.head, st.passRuns, st.pending = st.runs[:0], 0, 0, 0
+	st.linkedRuns, st.linkedFile = 0, nil
 }

@@ -18,7 +18,7 @@ func directNode(t *testing.T, segmentBytes int64) *node {
 	return openNode(t, simdisk.New(simdisk.Options{}), o)
 }
 
-// A pad behind the last bytes of a block takes the next block, too, and so crosses the end of a piece.
+// A pad after the last bytes of a block takes the next block, too, and so crosses the end of a piece.
 func TestStore_ASegmentMayEndAnywhereBeforeTheEndOfAPiece(t *testing.T) {
 	for short := range 6 {
 		n := directNode(t, writeBufferBytes)
@@ -47,7 +47,7 @@ func TestStore_LargeWritesEndAtMultiplesOfAPiece(t *testing.T) {
 	st, large := n.s.streams.get(p0), 0
 	end := st.off + st.pending
 	n.d.Hold(func(op *ring.Op) bool {
-		if to := op.Off + int64(len(op.Buf)); op.Kind == ring.Write && op.FD == st.active.direct && to < end {
+		if to := op.Off + int64(len(op.Buf)); op.Kind == ring.Write && op.FD == st.active.directFD && to < end {
 			if large++; to%minPiece != 0 {
 				t.Errorf("a write from %d to %d", op.Off, to)
 			}
@@ -63,7 +63,7 @@ func TestStore_LargeWritesEndAtMultiplesOfAPiece(t *testing.T) {
 	n.close()
 }
 
-// Who waits for a write-out publishes nothing that would set its pace.
+// Who waits for a writeback pass publishes nothing that would set its pace.
 func TestStore_AWriteOutThatSomebodyWaitsForIsNotPaced(t *testing.T) {
 	for name, wait := range map[string]func(*Store){
 		"for memory":                func(s *Store) { s.FreeMemory() },
@@ -81,7 +81,7 @@ func TestStore_AWriteOutThatSomebodyWaitsForIsNotPaced(t *testing.T) {
 				t.Errorf("it took %v of simulated time", took)
 			}
 			n.sweep()
-			if n.s.writer.hurried() {
+			if n.s.writer.isUrgent() {
 				t.Error("the next ones aren't paced either")
 			}
 			n.close()

@@ -56,7 +56,7 @@ type item struct {
 // items lists everything that isn't durable, in a fixed order: sectors and sizes by file and offset, then the names.
 func (d *Disk) items() []item {
 	paths := map[*inode]string{}
-	for p, n := range d.kept {
+	for p, n := range d.durableNames {
 		paths[n] = p
 	}
 	for i := range d.dirOps {
@@ -74,7 +74,7 @@ func (d *Disk) items() []item {
 			for s := range (dirty.set &^ dirty.absent).all {
 				list = append(list, item{
 					Item: Item{Kind: Sector, Path: paths[n], Offset: index*pageBytes + int64(s*d.opts.SectorBytes),
-						InFlight: dirty.flying>>s&1 == 1},
+						InFlight: dirty.inFlight>>s&1 == 1},
 					node: n, page: index, sector: s,
 				})
 			}
@@ -128,8 +128,8 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 		}
 		return copies[n]
 	}
-	for p, n := range d.kept {
-		c.kept[p] = survivor(n)
+	for p, n := range d.durableNames {
+		c.durableNames[p] = survivor(n)
 	}
 	for i, it := range list {
 		if fates[i] == Drop {
@@ -142,7 +142,7 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 				length /= 2
 			}
 			k := survivor(it.node)
-			p := k.durable.at(it.page).copied()
+			p := k.durable.at(it.page).fullCopy()
 			to := p[from : from+length]
 			clear(to[copy(to, it.node.pages.at(it.page).part(from, from+length)):])
 			k.durable.set(it.page, p)
@@ -151,10 +151,10 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 		case Name:
 			o := *it.op
 			o.node = survivor(o.node)
-			o.do(c.kept)
+			o.do(c.durableNames)
 		}
 	}
-	c.boot()
+	c.exposeDurable()
 	return c
 }
 
@@ -184,13 +184,13 @@ func RandomFates(rng *rand.Rand) func(i int, it Item) Fate {
 	}
 }
 
-// boot makes what is durable visible.
-func (d *Disk) boot() {
+// exposeDurable makes what is durable visible.
+func (d *Disk) exposeDurable() {
 	for {
 		orphans := 0
-		for p := range d.kept {
-			if dir := path.Dir(p); dir != "/" && dir != "." && (d.kept[dir] == nil || !d.kept[dir].dir) {
-				delete(d.kept, p)
+		for p := range d.durableNames {
+			if dir := path.Dir(p); dir != "/" && dir != "." && (d.durableNames[dir] == nil || !d.durableNames[dir].dir) {
+				delete(d.durableNames, p)
 				orphans++
 			}
 		}
@@ -198,8 +198,8 @@ func (d *Disk) boot() {
 			break
 		}
 	}
-	d.names = maps.Clone(d.kept)
-	for _, n := range d.kept {
+	d.names = maps.Clone(d.durableNames)
+	for _, n := range d.durableNames {
 		n.links++
 		n.size = n.durableSize
 		if pages := (n.size + pageBytes - 1) / pageBytes; pages < int64(len(n.durable)) {
@@ -217,8 +217,9 @@ func (d *Disk) boot() {
 	}
 }
 
-// Clone returns the disk that the end of all processes leaves, without a power cut: everything that was written is there,
-// what wasn't flushed still isn't durable. The new disk has no open files, nothing in flight, no faults, holds or hooks.
+// Clone returns the disk that the end of all processes leaves, without a power cut: everything that was written is
+// there, what wasn't flushed still isn't durable. The new disk has no open files, nothing in flight, no faults, holds
+// or hooks.
 func (d *Disk) Clone() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -242,8 +243,8 @@ func (d *Disk) Clone() *Disk {
 	for p, n := range d.names {
 		c.names[p] = twin(n)
 	}
-	for p, n := range d.kept {
-		c.kept[p] = twin(n)
+	for p, n := range d.durableNames {
+		c.durableNames[p] = twin(n)
 	}
 	for _, o := range d.dirOps {
 		o.node = twin(o.node)
@@ -257,9 +258,9 @@ func (d *Disk) Clone() *Disk {
 	return c
 }
 
-// Subsets yields the choices that a power-cut test tries for n pending items: all of them up to exhaustive items, beyond
-// that none, every prefix, every suffix, every single hole, and seeded ones. The function it passes tells whether an item
-// is kept.
+// Subsets yields the choices that a power-cut test tries for n pending items: all of them up to exhaustive items,
+// beyond that none, every prefix, every suffix, every single hole, and seeded ones. The function it passes reports
+// whether an item is kept.
 func Subsets(n, exhaustive, seeded int, seed uint64) func(yield func(keep func(i int) bool) bool) {
 	return func(yield func(func(int) bool) bool) {
 		if n <= exhaustive {

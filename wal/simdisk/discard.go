@@ -38,7 +38,7 @@ func (d *Disk) Worst() *Disk {
 	fates := make([]Fate, len(list))
 	for i, it := range list {
 		shrinks := it.Kind == Size && it.node.size < it.node.durableSize
-		unlinks := it.Kind == Name && (it.op.kind == ring.Remove || d.kept[it.op.path2] != nil)
+		unlinks := it.Kind == Name && (it.op.kind == ring.Remove || d.durableNames[it.op.path2] != nil)
 		if shrinks || unlinks {
 			fates[i] = Keep
 		}

@@ -19,13 +19,13 @@ type Fault struct {
 	// Skip lets that many matching operations pass first; then Count are hit, all with 0.
 	Skip, Count int
 
-	// Delay adds to the time that the operation takes, where the disk has a clock. Hang keeps it from completing until the
-	// fault is taken away. A fault with nothing else counts beside the others.
+	// Delay adds to the time that the operation takes, where the disk has a clock. Hang keeps it from completing until
+	// the fault is taken away. A fault with nothing else counts beside the others.
 	Delay time.Duration
 	Hang  bool
 
-	// Err makes the operation fail. The sectors of a failed write may or may not be on the device; what a failed Sync or WriteSync has
-	// covered in the page cache no later one makes durable, and a direct read doesn't see it.
+	// Err makes the operation fail. The sectors of a failed write may or may not be on the device; what a failed Sync
+	// or WriteSync has covered in the page cache no later one makes durable, and a direct read doesn't see it.
 	Err error
 	// Short, for a Read, is the most bytes it returns.
 	Short int
@@ -44,8 +44,8 @@ type fault struct {
 	seen, hit int
 }
 
-// Inject adds a fault and returns the function that takes it away. Of those that match an operation the first one counts
-// that does more than delay it.
+// Inject adds a fault and returns the function that takes it away. Of those that match an operation the first one
+// counts that does more than delay it.
 func (d *Disk) Inject(f Fault) (remove func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -70,9 +70,9 @@ func (d *Disk) Inject(f Fault) (remove func()) {
 }
 
 // matchFaults finds the faults that hit an operation on a path.
-func (d *Disk) matchFaults(o *flight, p string) {
+func (d *Disk) matchFaults(o *pendingOp, p string) {
 	for _, f := range d.faults {
-		delays := f.timing()
+		delays := f.onlyDelays()
 		if f.Kind != 0 && f.Kind != o.op.Kind || !f.matches(p) || !f.touches(o.op) || o.fault != nil && !delays {
 			continue
 		}
@@ -96,8 +96,8 @@ func (d *Disk) matchFaults(o *flight, p string) {
 	}
 }
 
-// timing tells whether a fault only delays.
-func (f *fault) timing() bool {
+// onlyDelays reports whether a fault only delays.
+func (f *fault) onlyDelays() bool {
 	return (f.Hang || f.Delay > 0) && f.Err == nil && f.Short == 0 && f.Misdirect == 0 && f.Stale == nil && f.Mutate == nil
 }
 

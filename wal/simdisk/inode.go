@@ -8,18 +8,17 @@ import (
 	"unsafe"
 )
 
-// page is the content of a page; what is missing at its end are zeros, which most pages end with, and memory is what a simulation
-// waits for. It is immutable once it is in a table: a write replaces it. Copies of a disk, and both versions of a file, share
-// pages.
+// page holds a page's content without its trailing zeros, which saves the memory that limits a simulation's speed. It
+// is immutable once in a table, so that disk copies and both versions of a file can share it.
 type page []byte
 
-// zeros is a page of them, zeroPage one that has nothing else.
+// zeros is a full page of zero bytes, and zeroPage the page that represents it.
 var (
 	zeros    [pageBytes]byte
 	zeroPage = page{}
 )
 
-// zeroUnit is what zeros at the end of a page are left out in.
+// zeroUnit is the granularity at which trailing zeros are omitted.
 const zeroUnit = 64
 
 // newPage returns a page with the content of b, which is copied.
@@ -35,8 +34,8 @@ func newPage(b []byte) page {
 	return bytes.Clone(b)
 }
 
-// copied returns a copy with all bytes, to be changed.
-func (p page) copied() page {
+// fullCopy returns a copy with all bytes, to be changed.
+func (p page) fullCopy() page {
 	q := make(page, pageBytes)
 	copy(q, p)
 	return q
@@ -45,8 +44,10 @@ func (p page) copied() page {
 // part returns what there is of a range.
 func (p page) part(from, to int) []byte { return p[min(from, len(p)):min(to, len(p))] }
 
-// is tells whether p and q are the same memory.
-func (p page) is(q page) bool { return len(p) == len(q) && unsafe.SliceData(p) == unsafe.SliceData(q) }
+// sameMemory reports whether p and q are the same memory.
+func (p page) sameMemory(q page) bool {
+	return len(p) == len(q) && unsafe.SliceData(p) == unsafe.SliceData(q)
+}
 
 // equal compares two parts of pages, or of what is written to them; the shorter one goes on with zeros.
 func equal(a, b []byte) bool {
@@ -75,8 +76,8 @@ type inode struct {
 	// reserved: blocks below this offset are allocated whether or not they were written.
 	reserved int64
 	blocks   int64
-	// zeroed are pages that were written with zeros where the device has no block yet: no sector of them differs, but with the
-	// next flush they have one.
+	// zeroed are pages that were written with zeros where the device has no block yet: no sector of them differs, but
+	// with the next flush they have one.
 	zeroed []int64
 
 	links, opens int
@@ -87,11 +88,11 @@ type dirtyPage struct {
 	set sectorSet
 	// lost are those that a Sync or WriteSync that failed has covered; no later one does.
 	lost sectorSet
-	// absent are those of them that a direct read has found not to be on the device: then no power cut keeps them either.
+	// absent are the lost sectors that a direct read has shown not to be on the device. No power cut keeps them.
 	absent sectorSet
-	// flights counts the writes at the device per sector, flying the sectors that have any.
-	flights [64]uint16
-	flying  sectorSet
+	// writeCounts counts the writes in flight for each sector. inFlight is the set of sectors that have any.
+	writeCounts [64]uint16
+	inFlight    sectorSet
 }
 
 func newInode(id uint64, dir bool) *inode {
@@ -140,8 +141,8 @@ func (n *inode) read(off int64, b []byte) int {
 	return len(b)
 }
 
-// uncached puts what the device has into b, which was read from off, where the page cache has it otherwise since a Sync failed.
-func (n *inode) uncached(off int64, b []byte, sectorBytes int) {
+// overlayLostSectors makes b, which was read at off, show the device's content for sectors whose flush failed.
+func (n *inode) overlayLostSectors(off int64, b []byte, sectorBytes int) {
 	eachPage(off, len(b), sectorBytes, func(index int64, set sectorSet) {
 		d := n.dirty[index]
 		if d == nil {
@@ -159,8 +160,8 @@ func (n *inode) uncached(off int64, b []byte, sectorBytes int) {
 	})
 }
 
-// grows returns how many bytes of blocks a write or an allocation would take.
-func (n *inode) grows(off, length int64) int64 {
+// bytesToAllocate returns how many bytes of blocks a write or an allocation would take.
+func (n *inode) bytesToAllocate(off, length int64) int64 {
 	var blocks int64
 	for p := max(off, n.reserved) / pageBytes; p*pageBytes < off+length; p++ {
 		if p*pageBytes >= n.reserved && n.pages.written(p) == nil {
@@ -172,7 +173,7 @@ func (n *inode) grows(off, length int64) int64 {
 
 // write replaces bytes and returns how many bytes of blocks it took.
 func (n *inode) write(off int64, b []byte, sectorBytes int) int64 {
-	took := n.grows(off, int64(len(b)))
+	took := n.bytesToAllocate(off, int64(len(b)))
 	n.blocks += took / pageBytes
 	for done := 0; done < len(b); {
 		at := off + int64(done)
@@ -187,7 +188,7 @@ func (n *inode) write(off int64, b []byte, sectorBytes int) int64 {
 
 func (n *inode) writePage(index int64, from int, b []byte, sectorBytes int) {
 	if len(b) < pageBytes {
-		p := n.pages.at(index).copied()
+		p := n.pages.at(index).fullCopy()
 		copy(p[from:], b)
 		n.pages.set(index, p)
 	} else {
@@ -197,7 +198,7 @@ func (n *inode) writePage(index int64, from int, b []byte, sectorBytes int) {
 			n.zeroed = append(n.zeroed, index)
 		}
 	}
-	n.touch(index, sectors(from, len(b), sectorBytes), sectorBytes)
+	n.markDirty(index, sectors(from, len(b), sectorBytes), sectorBytes)
 }
 
 // sectors returns the sectors of a page that bytes lie in.
@@ -215,8 +216,7 @@ func (s sectorSet) all(yield func(sector int) bool) {
 	}
 }
 
-// spareDirty keeps those that nobody has any more: nearly every write needs one, for as long as it is at the device. In all
-// of them nothing is set.
+// spareDirty pools cleared dirtyPages, since nearly every write needs one while it is in flight.
 var spareDirty = sync.Pool{New: func() any { return new(dirtyPage) }}
 
 func (n *inode) makeDirty(index int64) *dirtyPage {
@@ -225,10 +225,11 @@ func (n *inode) makeDirty(index int64) *dirtyPage {
 	return d
 }
 
-// touch marks sectors as not durable where their contents differ from the device's, or a write of them is at the device.
-func (n *inode) touch(index int64, set sectorSet, sectorBytes int) {
+// markDirty marks sectors as not durable where their contents differ from the device's, or a write of them is at the
+// device.
+func (n *inode) markDirty(index int64, set sectorSet, sectorBytes int) {
 	d, p, q := n.dirty[index], n.pages.at(index), n.durable.at(index)
-	if d == nil && p.is(q) {
+	if d == nil && p.sameMemory(q) {
 		return
 	}
 	if d == nil {
@@ -243,7 +244,7 @@ func (n *inode) touch(index int64, set sectorSet, sectorBytes int) {
 // clean takes sectors out of those that aren't durable where they are the same on the device and no write is there.
 func (n *inode) clean(index int64, d *dirtyPage, set sectorSet, sectorBytes int) {
 	p, q := n.pages.at(index), n.durable.at(index)
-	if set &= d.set &^ d.flying; p.is(q) {
+	if set &= d.set &^ d.inFlight; p.sameMemory(q) {
 		d.set &^= set
 	} else {
 		for s := range set.all {
@@ -254,7 +255,7 @@ func (n *inode) clean(index int64, d *dirtyPage, set sectorSet, sectorBytes int)
 	}
 	d.lost &= d.set
 	d.absent &= d.set
-	if d.set == 0 && d.flying == 0 {
+	if d.set == 0 && d.inFlight == 0 {
 		delete(n.dirty, index)
 		spareDirty.Put(d)
 	}
@@ -273,26 +274,26 @@ func eachPage(off int64, length, sectorBytes int, f func(index int64, set sector
 	}
 }
 
-// takeOff counts a write that goes to the device, land one that has ended.
-func (n *inode) takeOff(off int64, length, sectorBytes int) {
+// beginWrite marks a range's sectors as being written, and endWrite undoes that.
+func (n *inode) beginWrite(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		d := n.dirty[index]
 		if d == nil {
 			d = n.makeDirty(index)
 		}
-		d.flying |= set
+		d.inFlight |= set
 		for s := range set.all {
-			d.flights[s]++
+			d.writeCounts[s]++
 		}
 	})
 }
 
-func (n *inode) land(off int64, length, sectorBytes int) {
+func (n *inode) endWrite(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		d := n.dirty[index]
 		for s := range set.all {
-			if d.flights[s]--; d.flights[s] == 0 {
-				d.flying &^= 1 << s
+			if d.writeCounts[s]--; d.writeCounts[s] == 0 {
+				d.inFlight &^= 1 << s
 			}
 		}
 		n.clean(index, d, set, sectorBytes)
@@ -302,10 +303,10 @@ func (n *inode) land(off int64, length, sectorBytes int) {
 // setDurable puts sectors of a page on the device, as they are in p.
 func (n *inode) setDurable(index int64, p page, set sectorSet, sectorBytes int) {
 	d := n.dirty[index]
-	if d != nil && d.set&^set == 0 && p.is(n.pages.at(index)) {
+	if d != nil && d.set&^set == 0 && p.sameMemory(n.pages.at(index)) {
 		n.durable.set(index, p) // nothing else of the page differs
 	} else {
-		q := n.durable.at(index).copied()
+		q := n.durable.at(index).fullCopy()
 		for s := range set.all {
 			to := sectorOf(q, s, sectorBytes)
 			clear(to[copy(to, sectorOf(p, s, sectorBytes)):])
@@ -342,25 +343,25 @@ func (n *inode) keepZeroed(from, to int64) {
 	})
 }
 
-// covered are sectors of a page as a Sync found them.
-type covered struct {
+// sectorSnapshot holds the dirty sectors of a page at the time a Sync was submitted.
+type sectorSnapshot struct {
 	index int64
 	page  page
 	set   sectorSet
 }
 
 // snapshot returns what a Sync submitted now makes durable.
-func (n *inode) snapshot() []covered {
-	var c []covered
+func (n *inode) snapshot() []sectorSnapshot {
+	var c []sectorSnapshot
 	for index, d := range n.dirty {
-		if set := d.set &^ d.lost &^ d.flying; set != 0 {
-			c = append(c, covered{index, n.pages.at(index), set})
+		if set := d.set &^ d.lost &^ d.inFlight; set != 0 {
+			c = append(c, sectorSnapshot{index, n.pages.at(index), set})
 		}
 	}
 	return c
 }
 
-func (n *inode) persistAll(c []covered, size int64, sectorBytes int) {
+func (n *inode) persistAll(c []sectorSnapshot, size int64, sectorBytes int) {
 	for _, s := range c {
 		n.setDurable(s.index, s.page, s.set, sectorBytes)
 	}
@@ -368,8 +369,8 @@ func (n *inode) persistAll(c []covered, size int64, sectorBytes int) {
 	n.durableSize = size
 }
 
-// forgetRange is what a failed WriteSync does to what it has written into the page cache.
-func (n *inode) forgetRange(off int64, length, sectorBytes int) {
+// markRangeLost models a failed WriteSync: no later flush covers the range's dirty sectors.
+func (n *inode) markRangeLost(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		if d := n.dirty[index]; d != nil {
 			d.lost |= set & d.set
@@ -377,8 +378,8 @@ func (n *inode) forgetRange(off int64, length, sectorBytes int) {
 	})
 }
 
-// forget is what a failed Sync does.
-func (n *inode) forget(c []covered) {
+// markLost models a failed Sync: no later flush covers these sectors.
+func (n *inode) markLost(c []sectorSnapshot) {
 	for _, s := range c {
 		if d := n.dirty[s.index]; d != nil {
 			d.lost |= s.set & d.set
@@ -387,7 +388,7 @@ func (n *inode) forget(c []covered) {
 }
 
 func (n *inode) allocate(off, size int64) int64 {
-	took := n.grows(off, size)
+	took := n.bytesToAllocate(off, size)
 	n.blocks += took / pageBytes
 	if off <= n.reserved {
 		n.reserved = max(n.reserved, off+size)
@@ -403,12 +404,12 @@ func (n *inode) truncate(size int64, sectorBytes int) int64 {
 		for index := (size + pageBytes - 1) / pageBytes; index < int64(len(n.pages)); index++ {
 			if n.pages[index] != nil {
 				n.pages[index] = nil
-				n.touch(index, sectors(0, pageBytes, sectorBytes), sectorBytes)
+				n.markDirty(index, sectors(0, pageBytes, sectorBytes), sectorBytes)
 			}
 		}
 		if rest := size % pageBytes; rest != 0 && n.pages.written(size/pageBytes) != nil {
 			n.pages[size/pageBytes] = n.pages[size/pageBytes].part(0, int(rest))
-			n.touch(size/pageBytes, sectors(int(rest), int(pageBytes-rest), sectorBytes), sectorBytes)
+			n.markDirty(size/pageBytes, sectors(int(rest), int(pageBytes-rest), sectorBytes), sectorBytes)
 		}
 		n.reserved = min(n.reserved, (size+pageBytes-1)&^(pageBytes-1))
 		n.countBlocks()

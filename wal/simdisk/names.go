@@ -70,7 +70,7 @@ func (d *Disk) change(o dirOp) {
 }
 
 // applyName does the operations on names.
-func (d *Disk) applyName(f *flight) error {
+func (d *Disk) applyName(f *pendingOp) error {
 	op := f.op
 	p := path.Clean(op.Path)
 	switch op.Kind {
@@ -164,7 +164,7 @@ func (d *Disk) rename(from, to string) error {
 	}
 	if old != nil {
 		old.links--
-		d.reap(old)
+		d.freeIfUnused(old)
 	}
 	d.change(dirOp{kind: ring.Rename, path: from, path2: to, node: n})
 	for _, h := range d.files {
@@ -197,13 +197,13 @@ func (d *Disk) renameDir(n *inode, from, to string) error {
 	}
 	d.change(dirOp{kind: ring.Rename, path: from, path2: to, node: n})
 	for _, h := range d.files {
-		h.path = moved(h.path, from, to)
+		h.path = renamedPath(h.path, from, to)
 	}
 	return nil
 }
 
-// moved returns what a path is called once the directory from is called to.
-func moved(p, from, to string) string {
+// renamedPath returns what a path is called once the directory from is called to.
+func renamedPath(p, from, to string) string {
 	if rest, inside := strings.CutPrefix(p, from+"/"); inside {
 		return to + "/" + rest
 	}
@@ -213,7 +213,7 @@ func moved(p, from, to string) string {
 // moveAll renames everything in a directory.
 func moveAll(names map[string]*inode, from, to string) {
 	for _, p := range slices.Collect(maps.Keys(names)) {
-		if m := moved(p, from, to); m != p {
+		if m := renamedPath(p, from, to); m != p {
 			names[m] = names[p]
 			delete(names, p)
 		}
@@ -230,7 +230,7 @@ func (d *Disk) remove(p string) error {
 	}
 	n.links--
 	d.change(dirOp{kind: ring.Remove, path: p, node: n})
-	d.reap(n)
+	d.freeIfUnused(n)
 	return nil
 }
 
@@ -261,17 +261,18 @@ func (d *Disk) syncDir(p string, before uint64) error {
 		if o.dir() != p || o.seq > before {
 			return false
 		}
-		o.do(d.kept)
+		o.do(d.durableNames)
 		if o.kind == ring.Rename && o.node.dir {
 			renamed = append(renamed, o)
 		}
 		return true
 	})
-	// What happened in a directory before it was renamed, and is not durable, is a matter of the directory under its new name.
+	// What happened in a directory before it was renamed, and is not durable, is a matter of the directory under its
+	// new name.
 	for _, r := range renamed {
 		for i := range d.dirOps {
 			if o := &d.dirOps[i]; o.seq < r.seq {
-				o.path, o.path2 = moved(o.path, r.path, r.path2), moved(o.path2, r.path, r.path2)
+				o.path, o.path2 = renamedPath(o.path, r.path, r.path2), renamedPath(o.path2, r.path, r.path2)
 			}
 		}
 	}
@@ -281,7 +282,7 @@ func (d *Disk) syncDir(p string, before uint64) error {
 func (d *Disk) children(p string) []string {
 	var c []string
 	for name := range d.names {
-		if under(p, name) {
+		if isChildOf(p, name) {
 			c = append(c, name)
 		}
 	}

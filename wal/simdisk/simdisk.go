@@ -8,18 +8,18 @@
 //   - Sectors (512 bytes unless told otherwise) written but not flushed are kept, dropped or torn one by one, those of
 //     writes still in flight too. Only the last version of an unflushed sector is known to the model.
 //   - A change of a file's length is kept or dropped. Bytes that were never written read as zeros.
-//   - Directory changes (a file created, renamed, removed, a directory made) are kept or dropped one by one until SyncDir
-//     of their directory, in any combination; a rename is one change and belongs to the directory of its new name.
-//     Flushing a file doesn't make its name durable. What lies in a directory whose own entry was lost is lost.
+//   - Directory changes (a file created, renamed, removed, a directory made) are kept or dropped one by one until
+//     SyncDir of their directory, in any combination; a rename is one change and belongs to the directory of its new
+//     name. Flushing a file doesn't make its name durable. What lies in a directory whose own entry was lost is lost.
 //
 // WriteSync makes its own bytes and the length they need durable when it completes, and nothing else, not even of the
 // same file. Sync makes durable what had been written to its file by completed writes when it was submitted, and the
-// length. A Sync that fails makes nothing durable and the sectors it would have covered are never made durable by a later
-// one: the kernel has forgotten that they were dirty.
+// length. A Sync that fails makes nothing durable and the sectors it would have covered are never made durable by a
+// later one: the kernel has forgotten that they were dirty.
 //
 // Crash makes the disk that a power cut leaves, Clone the one that a killed process leaves. Faults (errors, delays,
-// operations that hang, short and misdirected and stale reads, flipped bits, a full disk) are injected by kind of operation
-// and path.
+// operations that hang, short and misdirected and stale reads, flipped bits, a full disk) are injected by kind of
+// operation and path.
 //
 // # Time
 //
@@ -64,13 +64,13 @@ type Options struct {
 	SectorBytes int
 	// CapacityBytes bounds the blocks of all files together; 0 means no bound.
 	CapacityBytes int64
-	// Seed orders completions, where there is no clock; with 0 they come in the order of the submissions. It also seeds the
-	// generator that Latency gets.
+	// Seed orders completions, where there is no clock; with 0 they come in the order of the submissions. It also seeds
+	// the generator that Latency gets.
 	Seed uint64
 	// Now is the simulated time. With it an operation completes when it has been at the device for its latency.
 	Now func() time.Duration
-	// Latency returns how long an operation takes, drawing from rng whatever it likes; nil means no time. It must not call
-	// the disk.
+	// Latency returns how long an operation takes, drawing from rng whatever it likes; nil means no time. It must not
+	// call the disk.
 	Latency func(op *ring.Op, rng *rand.Rand) time.Duration
 	// Uncached says that nothing is in the page cache (ring.Cached); by default everything is.
 	Uncached bool
@@ -84,19 +84,19 @@ type Options struct {
 type Disk struct {
 	opts Options
 
-	mu     sync.Mutex
-	rng    *rand.Rand
-	names  map[string]*inode // as processes see it
-	kept   map[string]*inode // as a power cut leaves it at least
-	dirOps []dirOp           // what is between them, in order
-	files  map[int]*handle
-	nextFD int
-	inodes uint64
-	used   int64
-	faults []*fault
-	hold   func(*ring.Op) bool
-	onStep func(*ring.Op)
-	seq    uint64
+	mu           sync.Mutex
+	rng          *rand.Rand
+	names        map[string]*inode // as processes see it
+	durableNames map[string]*inode // the names that are durable
+	dirOps       []dirOp           // the changes from durableNames to names, in order
+	files        map[int]*handle
+	nextFD       int
+	inodes       uint64
+	used         int64
+	faults       []*fault
+	hold         func(*ring.Op) bool
+	onStep       func(*ring.Op)
+	seq          uint64
 
 	queue  Queue
 	queues []*Queue
@@ -121,7 +121,7 @@ func New(opts Options) *Disk {
 	}
 	d := &Disk{
 		opts: opts, rng: rand.New(rand.NewPCG(opts.Seed, 0)),
-		names: map[string]*inode{}, kept: map[string]*inode{}, files: map[int]*handle{}, nextFD: 3,
+		names: map[string]*inode{}, durableNames: map[string]*inode{}, files: map[int]*handle{}, nextFD: 3,
 	}
 	d.queue.d = d
 	d.queues = append(d.queues, &d.queue)
@@ -131,26 +131,25 @@ func New(opts Options) *Disk {
 // Queue is one user's view of the disk: what it submits completes in its own Poll.
 type Queue struct {
 	d        *Disk
-	inFlight []*flight
+	inFlight []*pendingOp
 	busy     atomic.Int64
-	// ready is scratch of pick, spare are flights that have ended.
-	ready, spare []*flight
+	// ready is scratch space for pick, and spare a free list.
+	ready, spare []*pendingOp
 }
 
-// flight is an operation at the disk.
-type flight struct {
+// pendingOp is an operation in flight.
+type pendingOp struct {
 	op   *ring.Op
 	seq  uint64
 	file *handle
 	err  error
-	// wrote are the pages that a write has put into its file, from the one it begins in: what its buffer held when it was
-	// submitted.
-	wrote []page
-	one   [1]page // room for it
-	// A Sync covers these sectors and this length.
-	covers []covered
-	size   int64
-	fault  *Fault
+	// writtenPages holds the file's pages as the write left them at submission, to detect a change of its buffer.
+	writtenPages []page
+	pageBuffer   [1]page // avoids an allocation for a single page
+	// syncedSectors and size are what a Sync makes durable.
+	syncedSectors []sectorSnapshot
+	size          int64
+	fault         *Fault
 	// due is when the operation completes, where there is a clock; hangs are the faults that keep it from completing.
 	due   time.Duration
 	hangs []*fault
@@ -183,7 +182,7 @@ func (d *Disk) NextDue() (at time.Duration, ok bool) {
 	return at, ok
 }
 
-// Ready tells whether Poll would complete anything.
+// Ready reports whether Poll would complete anything.
 func (q *Queue) Ready() bool {
 	if q.busy.Load() == 0 {
 		return false
@@ -192,11 +191,11 @@ func (q *Queue) Ready() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.now()
-	return slices.ContainsFunc(q.inFlight, func(f *flight) bool { return f.due <= now && !d.held(f) })
+	return slices.ContainsFunc(q.inFlight, func(f *pendingOp) bool { return f.due <= now && !d.held(f) })
 }
 
-// held tells whether an operation doesn't complete before somebody lets it.
-func (d *Disk) held(f *flight) bool { return len(f.hangs) > 0 || d.hold != nil && d.hold(f.op) }
+// held reports whether an operation doesn't complete before somebody lets it.
+func (d *Disk) held(f *pendingOp) bool { return len(f.hangs) > 0 || d.hold != nil && d.hold(f.op) }
 
 func (d *Disk) now() time.Duration {
 	if d.opts.Now == nil {
@@ -247,13 +246,13 @@ func (q *Queue) Submit(op *ring.Op) {
 	defer d.mu.Unlock()
 	d.seq++
 	op.N, op.Err, op.Names, op.Direct = 0, nil, nil, false
-	var f *flight
+	var f *pendingOp
 	if n := len(q.spare); n > 0 {
 		f, q.spare = q.spare[n-1], q.spare[:n-1]
 	} else {
-		f = new(flight)
+		f = new(pendingOp)
 	}
-	*f = flight{op: op, seq: d.seq, due: d.now()}
+	*f = pendingOp{op: op, seq: d.seq, due: d.now()}
 	q.inFlight = append(q.inFlight, f)
 	q.busy.Add(1)
 	d.busy.Add(1)
@@ -300,12 +299,12 @@ func (q *Queue) completeOne(early bool) bool {
 		step(f.op)
 	}
 	d.mu.Lock()
-	q.inFlight = slices.DeleteFunc(q.inFlight, func(x *flight) bool { return x == f })
+	q.inFlight = slices.DeleteFunc(q.inFlight, func(x *pendingOp) bool { return x == f })
 	q.busy.Add(-1)
 	d.busy.Add(-1)
 	f.finish(d)
 	op := f.op
-	*f = flight{}
+	*f = pendingOp{}
 	q.spare = append(q.spare, f)
 	d.mu.Unlock()
 	op.Done(op)
@@ -313,7 +312,7 @@ func (q *Queue) completeOne(early bool) bool {
 }
 
 // pick chooses the operation that completes next.
-func (q *Queue) pick() *flight {
+func (q *Queue) pick() *pendingOp {
 	ready := q.ready[:0]
 	for _, f := range q.inFlight {
 		if !q.d.held(f) {
@@ -325,7 +324,7 @@ func (q *Queue) pick() *flight {
 	case len(ready) == 0:
 		return nil
 	case q.d.opts.Now != nil:
-		return slices.MinFunc(ready, func(a, b *flight) int { return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq)) })
+		return slices.MinFunc(ready, func(a, b *pendingOp) int { return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq)) })
 	case q.d.opts.Seed == 0:
 		return ready[0]
 	default:
@@ -334,7 +333,7 @@ func (q *Queue) pick() *flight {
 }
 
 // start does what an operation does before it completes.
-func (f *flight) start(d *Disk) {
+func (f *pendingOp) start(d *Disk) {
 	op := f.op
 	p := op.Path
 	switch op.Kind {
@@ -361,12 +360,12 @@ func (f *flight) start(d *Disk) {
 	case ring.Write, ring.WriteSync:
 		f.startWrite(d)
 	case ring.Sync:
-		f.covers, f.size = f.file.node.snapshot(), f.file.node.size
+		f.syncedSectors, f.size = f.file.node.snapshot(), f.file.node.size
 	default:
 	}
 }
 
-func (f *flight) startWrite(d *Disk) {
+func (f *pendingOp) startWrite(d *Disk) {
 	op, n := f.op, f.file.node
 	if f.err = f.file.check(op); f.err != nil {
 		return
@@ -375,16 +374,16 @@ func (f *flight) startWrite(d *Disk) {
 		f.err = syscall.EBADF
 		return
 	}
-	if d.full(n.grows(op.Off, int64(len(op.Buf)))) {
+	if d.full(n.bytesToAllocate(op.Off, int64(len(op.Buf)))) {
 		f.err = syscall.ENOSPC
 		return
 	}
 	d.used += n.write(op.Off, op.Buf, d.opts.SectorBytes)
 	if len(op.Buf) > 0 {
 		first, last := op.Off/pageBytes, (op.Off+int64(len(op.Buf))-1)/pageBytes
-		f.wrote = append(f.one[:0], n.pages[first:last+1]...)
+		f.writtenPages = append(f.pageBuffer[:0], n.pages[first:last+1]...)
 	}
-	n.takeOff(op.Off, len(op.Buf), d.opts.SectorBytes)
+	n.beginWrite(op.Off, len(op.Buf), d.opts.SectorBytes)
 }
 
 // check refuses what O_DIRECT refuses.
@@ -403,10 +402,10 @@ func (h *handle) check(op *ring.Op) error {
 }
 
 // finish completes an operation.
-func (f *flight) finish(d *Disk) {
+func (f *pendingOp) finish(d *Disk) {
 	op := f.op
-	if f.wrote != nil {
-		f.file.node.land(op.Off, len(op.Buf), d.opts.SectorBytes)
+	if f.writtenPages != nil {
+		f.file.node.endWrite(op.Off, len(op.Buf), d.opts.SectorBytes)
 		f.checkBuffer()
 	}
 	err := f.err
@@ -414,9 +413,9 @@ func (f *flight) finish(d *Disk) {
 		err = f.fault.Err
 		switch {
 		case op.Kind == ring.Sync:
-			f.file.node.forget(f.covers)
-		case op.Kind == ring.WriteSync && !f.file.direct && f.wrote != nil:
-			f.file.node.forgetRange(op.Off, len(op.Buf), d.opts.SectorBytes)
+			f.file.node.markLost(f.syncedSectors)
+		case op.Kind == ring.WriteSync && !f.file.direct && f.writtenPages != nil:
+			f.file.node.markRangeLost(op.Off, len(op.Buf), d.opts.SectorBytes)
 		}
 	}
 	if err == nil {
@@ -432,9 +431,9 @@ func (f *flight) finish(d *Disk) {
 }
 
 // checkBuffer panics where the buffer of a write was changed while the write was in flight.
-func (f *flight) checkBuffer() {
+func (f *pendingOp) checkBuffer() {
 	b, from := f.op.Buf, f.op.Off%pageBytes
-	for _, p := range f.wrote {
+	for _, p := range f.writtenPages {
 		part := min(int64(len(b)), pageBytes-from)
 		if !equal(b[:part], p.part(int(from), int(from+part))) {
 			panic("simdisk: the buffer of a write was changed while the write was in flight")
@@ -444,7 +443,7 @@ func (f *flight) checkBuffer() {
 }
 
 // apply gives an operation that succeeds its effect and its result.
-func (f *flight) apply(d *Disk) error {
+func (f *pendingOp) apply(d *Disk) error {
 	op := f.op
 	switch op.Kind {
 	case ring.Read:
@@ -458,7 +457,7 @@ func (f *flight) apply(d *Disk) error {
 		f.file.node.persist(op.Off, len(op.Buf), d.opts.SectorBytes)
 		return nil
 	case ring.Sync:
-		f.file.node.persistAll(f.covers, f.size, d.opts.SectorBytes)
+		f.file.node.persistAll(f.syncedSectors, f.size, d.opts.SectorBytes)
 		return nil
 	case ring.Close:
 		d.close(op.FD)
@@ -487,7 +486,7 @@ func (f *flight) apply(d *Disk) error {
 }
 
 // read fills the buffer, with whatever a fault makes of it.
-func (f *flight) read(sectorBytes int) {
+func (f *pendingOp) read(sectorBytes int) {
 	op, n, off := f.op, f.file.node, f.op.Off
 	if f.fault != nil {
 		off += f.fault.Misdirect
@@ -499,7 +498,7 @@ func (f *flight) read(sectorBytes int) {
 	}
 	op.N = n.read(off, op.Buf)
 	if f.file.direct {
-		n.uncached(off, op.Buf[:op.N], sectorBytes)
+		n.overlayLostSectors(off, op.Buf[:op.N], sectorBytes)
 	}
 	if f.fault == nil {
 		return
@@ -517,7 +516,7 @@ func (d *Disk) full(more int64) bool {
 }
 
 func (d *Disk) allocate(n *inode, off, size int64) error {
-	if d.full(n.grows(off, size)) {
+	if d.full(n.bytesToAllocate(off, size)) {
 		return syscall.ENOSPC
 	}
 	d.used += n.allocate(off, size)
@@ -528,11 +527,11 @@ func (d *Disk) close(fd int) {
 	h := d.files[fd]
 	delete(d.files, fd)
 	h.node.opens--
-	d.reap(h.node)
+	d.freeIfUnused(h.node)
 }
 
-// reap frees the blocks of a file that has neither a name nor an opener.
-func (d *Disk) reap(n *inode) {
+// freeIfUnused frees the blocks of a file that has neither a name nor an opener.
+func (d *Disk) freeIfUnused(n *inode) {
 	if n.links == 0 && n.opens == 0 {
 		d.used -= n.blocks * pageBytes
 		n.blocks = 0
@@ -577,7 +576,8 @@ func (d *Disk) ReadFileInto(b []byte, p string) []byte {
 	return b
 }
 
-// WriteFile replaces a file's contents behind everybody's back, durably; the file must exist. Damage is made so.
+// WriteFile durably replaces the contents of an existing file, bypassing faults and queues. Tests use it to inject
+// damage.
 func (d *Disk) WriteFile(p string, b []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -600,8 +600,8 @@ func (d *Disk) Damage(p string, off int64, mask byte) {
 		panic(fmt.Sprintf("simdisk: Damage of a byte that doesn't exist: %s at %d", p, off))
 	}
 	index := off / pageBytes
-	seen, kept := n.pages.at(index).copied(), n.durable.at(index).copied()
-	same := n.pages.at(index).is(n.durable.at(index))
+	seen, kept := n.pages.at(index).fullCopy(), n.durable.at(index).fullCopy()
+	same := n.pages.at(index).sameMemory(n.durable.at(index))
 	seen[off%pageBytes] ^= mask
 	kept[off%pageBytes] ^= mask
 	n.pages.set(index, seen)
@@ -612,8 +612,8 @@ func (d *Disk) Damage(p string, off int64, mask byte) {
 	}
 }
 
-// Rot flips a random bit of a random file whose path match accepts, on the device and as processes see it, and tells which.
-// ok is false where there is no such file with contents.
+// Rot flips a random bit of a random file whose path match accepts, on the device and as processes see it, and tells
+// which. ok is false where there is no such file with contents.
 func (d *Disk) Rot(rng *rand.Rand, match func(path string) bool) (p string, off int64, ok bool) {
 	var paths []string
 	for _, p := range d.Paths() {
@@ -637,10 +637,10 @@ func (d *Disk) RemoveFile(p string) {
 	p = path.Clean(p)
 	if n := d.names[p]; n != nil {
 		n.links--
-		d.reap(n)
+		d.freeIfUnused(n)
 	}
 	delete(d.names, p)
-	delete(d.kept, p)
+	delete(d.durableNames, p)
 	d.dirOps = slices.DeleteFunc(d.dirOps, func(o dirOp) bool { return o.path == p || o.path2 == p })
 }
 
@@ -651,7 +651,7 @@ func (d *Disk) Used() int64 {
 	return d.used
 }
 
-// Equal tells whether two disks show the same files with the same contents.
+// Equal reports whether two disks show the same files with the same contents.
 func (d *Disk) Equal(o *Disk) bool {
 	paths := d.Paths()
 	if !slices.Equal(paths, o.Paths()) {
@@ -665,8 +665,8 @@ func (d *Disk) Equal(o *Disk) bool {
 	return true
 }
 
-// under reports whether p is an entry of dir. Both paths are clean.
-func under(dir, p string) bool {
+// isChildOf reports whether p is an entry of dir. Both paths are clean.
+func isChildOf(dir, p string) bool {
 	if dir != "." && !strings.HasPrefix(p, dir) {
 		return false // much cheaper than path.Dir
 	}

@@ -14,36 +14,37 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// settle ends the recovery once the journal is known to be good.
-func (o *opener) settle(found *journal.Recovery) error {
+// finishRecovery runs after the journal has been replayed and accepted. It quarantines what the replay did not repair,
+// writes the replayed records back, removes stale files and fills in the Recovery.
+func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 	s := o.s
 	o.cutTornEnds()
 	if err := o.checkLogs(); err != nil {
 		return err
 	}
-	o.forgetTopics()
+	o.resumeDeletions()
 	readToEnd := map[*stream]bool{} // their stale files have no records
 	for i := range o.scanned {
 		c := &o.scanned[i]
 		readToEnd[c.st] = c.err == nil
 		if c.err != nil && c.st.next == c.next && !c.st.dropped {
-			// Nothing in the journal takes the place of what can't be read.
+			// The scan stopped at damage, and the journal did not supply the records from there on.
 			c.st.abandonActive()
 			c.st.endLost = true
 			s.quarantine(c.st, c.err)
 		}
 	}
 	o.keepEndsUnknown()
-	for _, st := range slices.Clone(s.order) {
-		if err := o.unaccounted(st, 0); err != nil && st.id.Kind == Messages && !readToEnd[st] {
+	for _, st := range slices.Clone(s.streamList) {
+		if err := o.checkUnaccountedFiles(st, 0); err != nil && st.id.Kind == Messages && !readToEnd[st] {
 			st.stale = nil
 			s.quarantine(st, err)
 		}
 	}
-	if err := o.spill(); err != nil {
+	if err := o.writeBackReplayed(); err != nil {
 		return err
 	}
-	if err := o.cutScanned(); err != nil {
+	if err := o.truncateScanned(); err != nil {
 		return err
 	}
 	if err := o.removeStale(); err != nil {
@@ -52,8 +53,8 @@ func (o *opener) settle(found *journal.Recovery) error {
 	for topic := range o.deleted {
 		o.rec.LastTopic = max(o.rec.LastTopic, topic)
 	}
-	for _, st := range s.order {
-		if st.id.Kind == Messages && (st.next > 1 || st.bad != nil) {
+	for _, st := range s.streamList {
+		if st.id.Kind == Messages && (st.next > 1 || st.quarantineErr != nil) {
 			o.rec.LastTopic = max(o.rec.LastTopic, st.id.Topic)
 		}
 		if st.next <= 1 {
@@ -70,31 +71,32 @@ func (o *opener) settle(found *journal.Recovery) error {
 	}
 	o.rec.Dropped = slices.Sorted(maps.Keys(s.dropped))
 	o.rec.Unwritten, o.unwritten = o.unwritten, nil
-	o.announce()
+	o.announceQuarantines()
 	o.rec.Torn, o.rec.Suspect = found.Torn, found.Suspect
 	if o.o.Replicated {
-		o.rec.Pending, o.rec.Log = o.gate.pending, LogEnd{Last: o.gate.last, Committed: o.gate.handed}
-		o.rec.Committed = o.given
-		o.gate.pending = nil
+		o.rec.Pending, o.rec.Log = o.filter.pending, LogEnd{Last: o.filter.last, Committed: o.filter.applied}
+		o.rec.Committed = o.lastApplied
+		o.filter.pending = nil
 	}
 	if found.RunFiles {
 		s.links.last = found.Last
 	}
 	if s.o.FindGaps {
-		s.scrub.todo = gapJobs(s, !o.scan)
+		s.scrub.todo = gapJobs(s, !o.mustScan)
 	}
 	s.recovering, s.unpaced = false, false
-	// What was found by scanning gets its checkpoints at once: a further start could take it for what the journal has.
-	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || len(o.floors) > 0 || o.scan && s.files.dirty > 0 ||
-		found.Suspect != nil // the windows may be ahead of what is left of the journal
+	// Checkpoint scanned files at once, or another start might assume that the journal has their records.
+	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || len(o.lowerBounds) > 0 || o.mustScan && s.files.dirtyBytes > 0 ||
+		found.Suspect != nil // the deduplication snapshot may be ahead of the shortened journal
 	return nil
 }
 
-// cutScanned ends the files of streams that had no checkpoint on the block boundary that their next one will name.
-func (o *opener) cutScanned() error {
+// truncateScanned truncates the active file of each scanned stream after its last record, and pads it to the block
+// boundary that its first checkpoint will name.
+func (o *recoverer) truncateScanned() error {
 	s := o.s
-	for _, st := range s.order {
-		if !st.cut || st.saved.Next > 0 || st.active == nil {
+	for _, st := range s.streamList {
+		if !st.needsTruncate || st.saved.Next > 0 || st.active == nil {
 			continue
 		}
 		done := false
@@ -103,7 +105,7 @@ func (o *opener) cutScanned() error {
 				s.fail("open segment", st.path(st.active), err)
 				return
 			}
-			s.writer.cutActive(st, func() {
+			s.writer.truncateActive(st, func() {
 				s.files.release(st.active)
 				done = true
 			})
@@ -112,20 +114,20 @@ func (o *opener) cutScanned() error {
 			return err
 		}
 		if !done {
-			// Later would be too late: the file goes on from here.
+			// The truncation is waiting for disk space. It cannot be deferred, because appends continue here.
 			return cmp.Or(s.err, fmt.Errorf("truncate %s: free some disk space and restart: %w", st.path(st.active), syscall.ENOSPC))
 		}
 	}
 	return s.err
 }
 
-// removeStale removes the files that no checkpoint knew. All they held was in the journal and is in other files by now; of a
-// partition that is quarantined, what wasn't stays, and is made anew only when there is a record that begins it.
-// It is durable before the next checkpoint, which would know them.
-func (o *opener) removeStale() error {
-	for _, st := range o.s.order {
+// removeStale removes the files that no checkpoint lists, whose records have been replayed from the journal. A
+// quarantined partition keeps those that the replay did not cover, until a new segment needs the same name. The
+// removals are flushed before the next checkpoint, which would make the files look valid.
+func (o *recoverer) removeStale() error {
+	for _, st := range o.s.streamList {
 		var paths []string
-		if st.staleMQC {
+		if st.staleCheckpointFile {
 			paths = append(paths, filepath.Join(st.dir, format.CheckpointFile))
 		}
 		if st.staleActive {
@@ -133,13 +135,13 @@ func (o *opener) removeStale() error {
 		}
 		var kept []Sequence
 		for _, base := range st.stale {
-			if st.bad != nil && (base < st.resumed || base >= st.next) {
+			if st.quarantineErr != nil && (base < st.resumedAt || base >= st.next) {
 				kept = append(kept, base)
 				continue
 			}
-			if st.bad == nil && base < st.first { // the older half of the table may name it still, see cutting
+			if st.quarantineErr == nil && base < st.first { // the older slot may still list it; see trimmedSegment
 				kept = append(kept, base)
-				o.s.trims.leftovers = true
+				o.s.trims.hasLeftovers = true
 				continue
 			}
 			paths = append(paths, filepath.Join(st.dir, format.LogName(st.id.Kind, base, false)))
@@ -155,7 +157,7 @@ func (o *opener) removeStale() error {
 				return err
 			}
 		}
-		st.stale, st.staleActive, st.staleMQC = kept, false, false
+		st.stale, st.staleActive, st.staleCheckpointFile = kept, false, false
 		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: st.dir}); err != nil {
 			return err
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// TestStore_OutOfDescriptorsWaitsAndGoesOn lets every opening of a file fail for lack of descriptors: the store gives back
-// what it can, waits and loses nothing, and goes on by itself.
+// TestStore_OutOfDescriptorsWaitsAndGoesOn lets every opening of a file fail for lack of descriptors: the store gives
+// back what it can, waits and loses nothing, and goes on by itself.
 func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 	for _, err := range []error{syscall.EMFILE, syscall.ENFILE} {
 		t.Run(err.Error(), func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 				t.Fatalf("the read that waited: %v, %v", req.Chunk, req.Err)
 			}
 			req.Chunk.Release()
-			n.now += calmAfter
+			n.now += shortageOverAfter
 			n.sweep()
 			if !strings.Contains(logged.String(), "file descriptors are available again") || n.s.sweep.unswept() {
 				t.Errorf("it isn't over, unswept %v:\n%s", n.s.sweep.unswept(), logged.String())
@@ -81,7 +81,8 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 	}
 }
 
-// TestStore_OutOfDescriptorsWhileFailed has a read wait for a descriptor when the store fails: reads go on, so does this one.
+// TestStore_OutOfDescriptorsWhileFailed has a read wait for a descriptor when the store fails: reads go on, so does
+// this one.
 func TestStore_OutOfDescriptorsWhileFailed(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
@@ -109,7 +110,8 @@ func TestStore_OutOfDescriptorsWhileFailed(t *testing.T) {
 	n.closeJournal()
 }
 
-// TestOpen_OutOfDescriptorsIsAnError gives the descriptors of a start to others: it says so, and works once they are back.
+// TestOpen_OutOfDescriptorsIsAnError gives the descriptors of a start to others: it says so, and works once they are
+// back.
 func TestOpen_OutOfDescriptorsIsAnError(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
@@ -129,7 +131,7 @@ func TestOpen_OutOfDescriptorsIsAnError(t *testing.T) {
 func TestShortage_IsLoggedRarely(t *testing.T) {
 	var logged bytes.Buffer
 	s := &Store{log: slog.New(slog.NewTextHandler(&logged, nil))}
-	w := &shortage{what: "nothing left", over: "there is some again"}
+	w := &retryQueue{beginMessage: "nothing left", endMessage: "there is some again"}
 	fail := true
 	var try func()
 	try = func() {
@@ -144,7 +146,7 @@ func TestShortage_IsLoggedRarely(t *testing.T) {
 	if got := strings.Count(logged.String(), "nothing left"); got != 7 { // at 0, 1, 2, 4, 8, 16 and 32 minutes
 		t.Errorf("logged %d times:\n%s", got, logged.String())
 	}
-	if strings.Contains(logged.String(), w.over) {
+	if strings.Contains(logged.String(), w.endMessage) {
 		t.Error("it was called over")
 	}
 	fail = false
@@ -152,12 +154,13 @@ func TestShortage_IsLoggedRarely(t *testing.T) {
 		s.now += retryEvery
 		w.step(s)
 	}
-	if got := strings.Count(logged.String(), w.over); got != 1 || w.next() != Never {
+	if got := strings.Count(logged.String(), w.endMessage); got != 1 || w.next() != Never {
 		t.Errorf("its end was logged %d times, next step at %v", got, w.next())
 	}
 }
 
-// TestStore_FlushesOfOneFileMayEndInAnyOrder has a file flushed early, for its descriptor, and by a sweep that is done first.
+// TestStore_FlushesOfOneFileMayEndInAnyOrder has a file flushed early, for its descriptor, and by a sweep that is done
+// first.
 func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
 	n := lived(t, smallStore(waltest.Pool(t)))
 	n.publish(3000, p0)
@@ -171,8 +174,8 @@ func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
 		return op == early
 	})
 	n.s.files.reclaim()
-	if n.s.files.flushes != 1 {
-		t.Fatalf("%d files are flushed early", n.s.files.flushes)
+	if n.s.files.flushesInFlight != 1 {
+		t.Fatalf("%d files are flushed early", n.s.files.flushesInFlight)
 	}
 	n.s.RequestSweep()
 	for before := n.s.Durable(); n.s.Durable() == before; n.now += time.Millisecond {
@@ -181,8 +184,8 @@ func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
 	}
 	n.d.Hold(nil)
 	n.settle()
-	if n.s.files.dirty != 0 {
-		t.Errorf("%d bytes count as written and not flushed, although all are flushed", n.s.files.dirty)
+	if n.s.files.dirtyBytes != 0 {
+		t.Errorf("%d bytes count as written and not flushed, although all are flushed", n.s.files.dirtyBytes)
 	}
 	n.publish(3000, p0)
 	n.sweep()
@@ -190,8 +193,8 @@ func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
 	n.close()
 }
 
-// TestStore_OutOfDescriptorsForADirectory lets directories find no descriptor to be flushed or listed with: nothing has failed to
-// be flushed then, so that everything goes on once there is one.
+// TestStore_OutOfDescriptorsForADirectory lets directories find no descriptor to be flushed or listed with: nothing has
+// failed to be flushed then, so that everything goes on once there is one.
 func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -230,9 +233,9 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 				}
 				n.settle()
 				n.sweep()
-				if n.s.Durable() != n.j.Flushed() || len(n.s.drops.list)+len(n.s.restarts.list) > 0 {
+				if n.s.Durable() != n.j.Flushed() || len(n.s.drops.list)+len(n.s.resets.list) > 0 {
 					t.Errorf("durable up to %d of %d, %d deletions and %d restarts are under way", n.s.Durable(), n.j.Flushed(),
-						len(n.s.drops.list), len(n.s.restarts.list))
+						len(n.s.drops.list), len(n.s.resets.list))
 				}
 				if slices.ContainsFunc(n.d.Paths(), func(p string) bool { return strings.Contains(p, format.DeletedPrefix) }) {
 					t.Error("files of the deleted topic are left")

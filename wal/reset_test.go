@@ -80,8 +80,8 @@ func (f *follower) has(id StreamID, what string) (c contents) {
 	return c
 }
 
-// restartPower cuts the power before every completion of what a node does that catches up, and opens each disk that is left:
-// every stream must have one of the contents that it may have then.
+// restartPower cuts the power before every completion of what a node does that catches up, and opens each disk that is
+// left: every stream must have one of the contents that it may have then.
 type restartPower struct {
 	t    *testing.T
 	o    OpenOptions
@@ -279,8 +279,8 @@ func (p *restartPower) prepare() {
 	p.fill(300, p0, p1, le, md)
 }
 
-// TestStore_InstallSurvivesPowerCutsAtEveryStep replaces ledger and metadata by snapshots that reach far beyond them, adds
-// records behind, and goes on with ordinary snapshots.
+// TestStore_InstallSurvivesPowerCutsAtEveryStep replaces ledger and metadata by snapshots that reach far beyond them,
+// adds later records, and goes on with ordinary snapshots.
 func TestStore_InstallSurvivesPowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()
 	p := newRestartPower(t)
@@ -324,8 +324,8 @@ func TestStore_InstallSurvivesPowerCutsAtEveryStep(t *testing.T) {
 	t.Logf("%d steps, %d power cuts, %d of them twice", p.steps, p.cuts, p.twice)
 }
 
-// TestStore_SkipSurvivesPowerCutsAtEveryStep lets two partitions begin anew, one of them with files and one without, fills
-// them, and lets one begin anew once more.
+// TestStore_SkipSurvivesPowerCutsAtEveryStep resets two partitions, one of them with files and one without, fills
+// them, and resets one once more.
 func TestStore_SkipSurvivesPowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()
 	p := newRestartPower(t)
@@ -391,7 +391,7 @@ func resetPowerCuts(t *testing.T, swept int) {
 		t.Fatalf("read of a damaged segment: %v", err)
 	}
 	p.f.settle()
-	report := p.f.s.streams.get(p0).report
+	report := p.f.s.streams.get(p0).reportPath
 	if swept >= 0 {
 		p.f.s.RequestSweep()
 		for range swept {
@@ -428,7 +428,7 @@ func resetPowerCuts(t *testing.T, swept int) {
 	t.Logf("%d steps, %d power cuts, %d of them twice", p.steps, p.cuts, p.twice)
 }
 
-// TestStore_ResetWaitsForASweepOfItsOwn lets a partition begin anew while a checkpoint table is being written that speaks for
+// TestStore_ResetWaitsForASweepOfItsOwn resets a partition while a checkpoint table is being written that speaks for
 // fewer rounds than those with records of the old files: its files stay until the next one.
 func TestStore_ResetWaitsForASweepOfItsOwn(t *testing.T) {
 	p := newRestartPower(t)
@@ -491,7 +491,7 @@ func TestStore_InstallBringsMetadataBack(t *testing.T) {
 	}
 	p.every = testsize.Pick(t, 140, 3)
 	p.may[md] = []contents{{quarantined: true}}
-	// More comes than the journal has room for, and a partition begins anew.
+	// More comes than the journal has room for, and a partition is reset.
 	p.f.s.GiveUpMetadata()
 	for range 2 * p.o.Journal.MaxFiles * int(p.o.Journal.FileBytes) / 14_000 {
 		p.fill(12_000, p0)
@@ -522,8 +522,8 @@ func TestStore_InstallBringsMetadataBack(t *testing.T) {
 	t.Logf("%d steps, %d power cuts, %d of them twice", p.steps, p.cuts, p.twice)
 }
 
-// TestStore_AResetThatHadToWaitGoesOnByItself resets a partition of which a file is being published. The store is called only when
-// it says so, and when an operation has ended.
+// TestStore_AResetThatHadToWaitGoesOnByItself resets a partition of which a file is being published. The store is
+// called only when it says so, and when an operation has ended.
 func TestStore_AResetThatHadToWaitGoesOnByItself(t *testing.T) {
 	p := newRestartPower(t)
 	p.prepare()
@@ -531,8 +531,8 @@ func TestStore_AResetThatHadToWaitGoesOnByItself(t *testing.T) {
 	s, done := p.f.s, false
 	s.files.closeIdle() // or the end of that would be another reason to go on
 	p.f.settle()
-	s.publish.add(&publication{
-		path: format.StreamDir(testDataDir, 0, p0) + "/report", hint: true, st: s.streams.get(p0),
+	s.publish.add(&atomicWrite{
+		path: format.StreamDir(testDataDir, 0, p0) + "/report", bestEffort: true, st: s.streams.get(p0),
 		build: func() [][]byte { return [][]byte{[]byte("why")} },
 	})
 	s.Reset(p0, 1, func() { done = true })
@@ -597,8 +597,9 @@ func TestStore_InstallIsSatisfiedWithWhatIsThere(t *testing.T) {
 	p.f.kill()
 }
 
-// A damaged byte at the begin of the newest ledger file: where the snapshot has everything, the ledger goes on behind it, in another file.
-func TestStore_ADamagedLedgerGoesOnBehindItsSnapshot(t *testing.T) {
+// A damaged byte at the begin of the newest ledger file: where the snapshot has everything, the ledger continues after
+// it, in another file.
+func TestStore_DamagedLedgerContinuesAfterItsSnapshot(t *testing.T) {
 	p := newRestartPower(t)
 	p.prepare()
 	p.f.sweep()
@@ -662,7 +663,7 @@ func TestStore_GapsAreRefused(t *testing.T) {
 	p.f.kill()
 }
 
-// TestStore_ClosesWithoutWaitingForARestart shuts down while a partition is about to begin anew.
+// TestStore_ClosesWithoutWaitingForARestart shuts down while a partition is about to be reset.
 func TestStore_ClosesWithoutWaitingForARestart(t *testing.T) {
 	p := newRestartPower(t)
 	p.prepare()

@@ -15,19 +15,19 @@ import (
 
 // gateRun is a gate with what it has given.
 type gateRun struct {
-	gate
+	commitFilter
 	given []LogPoint
 }
 
 func newGateRun(at LogPoint) *gateRun {
 	g := &gateRun{}
-	g.give = func(r *Round) error {
+	g.apply = func(r *Round) error {
 		if p, ok := r.Log(); ok {
 			g.given = append(g.given, p)
 		}
 		return nil
 	}
-	g.resume(at)
+	g.resumeAt(at)
 	return g
 }
 
@@ -35,7 +35,7 @@ func newGateRun(at LogPoint) *gateRun {
 func (g *gateRun) feed(pool *ring.Pool, n RoundNumber, p LogPosition) error {
 	r := NewStampedTestRound(pool, 1, n, p)
 	defer r.Release()
-	return g.take(r)
+	return g.addRound(r)
 }
 
 func (g *gateRun) points() []LogPoint {
@@ -103,7 +103,7 @@ func TestGate_Rules(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := newGateRun(c.from)
-			defer g.drop(0)
+			defer g.dropPendingFrom(0)
 			var err error
 			for i, p := range c.feed {
 				if err = g.feed(pool, RoundNumber(i+1), p); err != nil && i+1 < len(c.feed) {
@@ -117,17 +117,17 @@ func TestGate_Rules(t *testing.T) {
 			if n := len(c.pending); n > 0 {
 				last = c.pending[n-1]
 			}
-			if !slices.Equal(g.given, c.given) || !slices.Equal(g.points(), c.pending) || g.handed != c.committed || g.last != last ||
+			if !slices.Equal(g.given, c.given) || !slices.Equal(g.points(), c.pending) || g.applied != c.committed || g.last != last ||
 				g.commit != c.committed.Index {
-				t.Errorf("given %v, pending %v, committed %v (%d), last %v; want %v, %v, %v", g.given, g.points(), g.handed, g.commit,
+				t.Errorf("given %v, pending %v, committed %v (%d), last %v; want %v, %v, %v", g.given, g.points(), g.applied, g.commit,
 					g.last, c.given, c.pending, c.committed)
 			}
 		})
 	}
 }
 
-// TestGate_AgreesWithANaiveOne feeds random histories of leaders that replace one another, with catch-ups, to the gate and to
-// a model.
+// TestGate_AgreesWithANaiveOne feeds random histories of leaders that replace one another, with catch-ups, to the gate
+// and to a model.
 func TestGate_AgreesWithANaiveOne(t *testing.T) {
 	pool := waltest.Pool(t)
 	for seed := range waltest.Seeds(t, 300) {
@@ -171,15 +171,15 @@ func TestGate_AgreesWithANaiveOne(t *testing.T) {
 					pending = append(pending, r.pos.Point)
 				}
 			}
-			if !slices.Equal(g.given, given) || !slices.Equal(g.points(), pending) || g.last != l.last() || g.handed != l.point(l.committed()) {
+			if !slices.Equal(g.given, given) || !slices.Equal(g.points(), pending) || g.last != l.last() || g.applied != l.point(l.committed()) {
 				t.Fatalf("seed %d, round %d: gate gave %v, holds %v, committed %v, last %v\nmodel gave %v, holds %v, committed %v, last %v", seed, n,
-					g.given, g.points(), g.handed, g.last, given, pending, l.point(l.committed()), l.last())
+					g.given, g.points(), g.applied, g.last, given, pending, l.point(l.committed()), l.last())
 			}
 			if p.Flags == 0 && rng.IntN(3) == 0 { // the leader hears of followers
 				commit = max(commit, p.Point.Index-LogIndex(rng.Uint64N(min(3, uint64(p.Point.Index)))))
 			}
 		}
-		g.drop(0)
+		g.dropPendingFrom(0)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// withoutJournal returns a node that was closed after several starts and whose journal was moved away then, with the epoch of
-// its last start.
+// withoutJournal returns a node that was closed after several starts and whose journal was moved away then, with the
+// epoch of its last start.
 func withoutJournal(t *testing.T, o OpenOptions) (*node, Epoch) {
 	t.Helper()
 	n, last := lived(t, o), Epoch(0)
@@ -34,9 +34,9 @@ func withoutJournal(t *testing.T, o OpenOptions) (*node, Epoch) {
 	return n, last
 }
 
-// TestOpen_AnewJournalGoesOnWithTheEpoch has nothing but the files behind the journal, or one kind of them: records of this
+// TestOpen_NewJournalContinuesTheEpoch has nothing but the store's files, or one kind of them: records of this
 // start must not look older than those of the starts before.
-func TestOpen_AnewJournalGoesOnWithTheEpoch(t *testing.T) {
+func TestOpen_NewJournalContinuesTheEpoch(t *testing.T) {
 	for name, gone := range map[string][]string{
 		"all files":     nil,
 		"metadata only": {format.TopicsDir, format.LedgerDir},
@@ -66,9 +66,9 @@ func TestOpen_AnewJournalGoesOnWithTheEpoch(t *testing.T) {
 	}
 }
 
-// TestOpen_AnewJournalPowerCuts ends the start that finds no journal, and what it takes from publishers then, at any time:
-// nothing of the files is missing, and nothing that was acknowledged since.
-func TestOpen_AnewJournalPowerCuts(t *testing.T) {
+// TestOpen_NewJournalSurvivesPowerCuts ends the start that finds no journal, and what it takes from publishers then, at
+// any time: nothing of the files is missing, and nothing that was acknowledged since.
+func TestOpen_NewJournalSurvivesPowerCuts(t *testing.T) {
 	cutEvery := testsize.Pick(t, 12, 1)
 	o := smallStore(waltest.Pool(t))
 	n, last := withoutJournal(t, o)
@@ -120,8 +120,8 @@ func TestOpen_AnewJournalPowerCuts(t *testing.T) {
 	}
 }
 
-// TestOpen_ScansLargeRecordsAnywhere reads files without a journal whose records are larger than what is read at once, and end anywhere
-// in the last block before the padding of a sweep.
+// TestOpen_ScansLargeRecordsAnywhere reads files without a journal whose records are larger than what is read at once,
+// and end anywhere in the last block before the padding of a sweep.
 func TestOpen_ScansLargeRecordsAnywhere(t *testing.T) {
 	pool := ring.NewPool(256 << 20)
 	o := smallStore(pool)

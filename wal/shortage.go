@@ -1,0 +1,159 @@
+package wal
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+)
+
+const (
+	// retryEvery is the delay before retrying an operation that lacked space, memory or descriptors.
+	retryEvery = time.Second
+	// A shortage is logged when it begins, after warnAfter, and whenever its duration has doubled. It is logged as over
+	// after shortageOverAfter without a failure.
+	warnAfter         = time.Minute
+	shortageOverAfter = 5 * time.Second
+	// diskFullOverAfter is how long after the last failure the disk stops counting as full. Every waiting operation is
+	// retried within that time.
+	diskFullOverAfter = 2 * retryEvery
+	// maxEarlyFlushes bounds the files that are flushed at once to get their descriptors back.
+	maxEarlyFlushes = 64
+)
+
+// retryQueue holds the operations that wait for a scarce resource, and logs when the shortage begins and ends.
+type retryQueue struct {
+	// beginMessage and endMessage are logged when the shortage begins and ends.
+	beginMessage, endMessage string
+	beginEvent, endEvent     logevent.ID
+	retries                  []func()
+	retryAt                  time.Duration
+
+	active      bool
+	diskFull    bool          // an operation lacked disk space, and may still lack it
+	since, last time.Duration // the first and the latest failure
+	warnAt      time.Duration
+}
+
+// wait queues retry for an operation that failed with err, and logs the shortage.
+func (w *retryQueue) wait(s *Store, op string, err error, retry func()) {
+	if !w.active {
+		w.active, w.since, w.warnAt = true, s.now, s.now+warnAfter
+		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err)
+	} else if s.now >= w.warnAt {
+		w.warnAt = s.now + (s.now - w.since)
+		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err, "since", s.now-w.since)
+	}
+	w.diskFull = w.diskFull || NoSpace(err)
+	w.last = s.now
+	w.enqueue(s, retry)
+}
+
+// enqueue queues retry without logging a shortage.
+func (w *retryQueue) enqueue(s *Store, retry func()) {
+	if len(w.retries) == 0 {
+		w.retryAt = s.now + retryEvery
+	}
+	w.retries = append(w.retries, retry)
+}
+
+// step tries again when it is time to, and ends a shortage that is over.
+func (w *retryQueue) step(s *Store) {
+	if len(w.retries) > 0 && s.now >= w.retryAt {
+		w.last = max(w.last, s.now-retryEvery) // a late retry needs time to fail before the shortage can end
+		w.retryAll()
+	}
+	if w.diskFull && len(w.retries) == 0 && s.now >= w.last+diskFullOverAfter {
+		w.diskFull = false
+	}
+	if w.active && len(w.retries) == 0 && s.now >= w.last+shortageOverAfter {
+		w.active = false
+		s.log.Info(w.endMessage, w.endEvent.Attr(), "lasted", w.last-w.since)
+	}
+}
+
+// retryAll runs all queued retries now.
+func (w *retryQueue) retryAll() {
+	list := w.retries
+	w.retries = nil
+	for _, retry := range list {
+		retry()
+	}
+}
+
+// next returns when step has something to do.
+func (w *retryQueue) next() time.Duration {
+	switch {
+	case len(w.retries) > 0:
+		return w.retryAt
+	case w.diskFull:
+		return w.last + diskFullOverAfter
+	case w.active:
+		return w.last + shortageOverAfter
+	default:
+		return Never
+	}
+}
+
+// waitForSpace queues retry until there may be disk space again.
+func (s *Store) waitForSpace(what string, err error, retry func()) {
+	s.spaceWaiters.wait(s, what, err, retry)
+}
+
+// retryOnShortage queues retry if err is a lack of space or descriptors, and reports whether it did.
+func (s *Store) retryOnShortage(what string, err error, retry func()) bool {
+	if NoSpace(err) {
+		s.waitForSpace(what, err, retry)
+		return true
+	}
+	return diskio.NoFiles(err) && s.files.waitForDescriptor(what, err, retry)
+}
+
+// syncDir flushes a directory. If it cannot get a descriptor, no flush was attempted, so it is safe to retry.
+func (s *Store) syncDir(dir string, then func(*ring.Op)) {
+	s.submit(ring.Op{Kind: ring.SyncDir, Path: dir}, func(op *ring.Op) {
+		if !diskio.NoFiles(op.Err) || !s.files.waitForDescriptor("flush directory", op.Err, func() {
+			if s.err == nil { // as in runFileOp
+				s.syncDir(dir, then)
+			}
+		}) {
+			then(op)
+		}
+	})
+}
+
+// freeSpace tracks the space left on the file system.
+type freeSpace struct {
+	s     *Store
+	bytes int64         // -1 until it is known
+	spent int64         // written since the last lookup, and already subtracted
+	at    time.Duration // of the next lookup
+	busy  bool
+}
+
+// spend counts bytes that are about to be written to files.
+func (f *freeSpace) spend(n int) {
+	f.spent += int64(n)
+	if f.bytes > 0 {
+		f.bytes = max(f.bytes-int64(n), 0)
+	}
+}
+
+// step refreshes the free space when due, except during a shutdown, which it would only delay.
+func (f *freeSpace) step() {
+	s := f.s
+	if s.closing.started || f.busy || s.now < f.at && f.spent < statBytes {
+		return
+	}
+	f.busy = true
+	s.submit(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, f.onStatFS)
+}
+
+func (f *freeSpace) onStatFS(op *ring.Op) {
+	f.busy = false
+	f.at, f.spent = f.s.now+statEvery, 0
+	if op.Err == nil {
+		f.bytes = op.Size
+	}
+}
