@@ -30,7 +30,7 @@ func TestHeap_MemoryOfPoolsThatAreGoneIsUsedAgain(t *testing.T) {
 	h.Reclaim()
 	p := NewPoolFrom(h, MaxSlab)
 	c, d := unsafe.SliceData(slab(t, p, BlockSize).Bytes()), unsafe.SliceData(slab(t, p, BlockSize).Bytes())
-	if c == d || c != first && c != second || d != first && d != second {
+	if c == d || (c != first && c != second) || (d != first && d != second) {
 		t.Error("memory that was reclaimed isn't used again")
 	}
 }

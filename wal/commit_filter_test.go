@@ -110,7 +110,7 @@ func TestGate_Rules(t *testing.T) {
 					t.Fatalf("round %d: %v", i, err)
 				}
 			}
-			if !errors.Is(err, c.err) || c.err != nil && !errors.Is(err, ErrCorrupt) {
+			if !errors.Is(err, c.err) || (c.err != nil && !errors.Is(err, ErrCorrupt)) {
 				t.Errorf("error is %v, want %v", err, c.err)
 			}
 			last := c.committed

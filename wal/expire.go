@@ -114,7 +114,7 @@ func (e *expiryTask) segmentToInspect(st *stream) *segment {
 		if e.req.Bytes > 0 && seg != st.active && seg.end == 0 {
 			return seg
 		}
-		if e.req.BeforeMs == 0 || i == 0 || seg == st.active && st.off == 0 {
+		if e.req.BeforeMs == 0 || i == 0 || (seg == st.active && st.off == 0) {
 			continue
 		}
 		if seg.createdMs == 0 {
@@ -252,7 +252,7 @@ func (e *expiryTask) delayLimit(st *stream, first, bySize Sequence) Sequence {
 			break
 		}
 		cutoffMs, patienceMs := e.cutoff(seg, bySize)
-		if seg.dueMs == 0 || seg.dueMs < cutoffMs || e.req.CopyAfterMs > 0 && seg.dueMs-cutoffMs > patienceMs {
+		if seg.dueMs == 0 || seg.dueMs < cutoffMs || (e.req.CopyAfterMs > 0 && seg.dueMs-cutoffMs > patienceMs) {
 			continue
 		}
 		if e.req.CopyAfterMs == 0 && seg.base < bySize && st.ages.reported != seg.base {
@@ -284,7 +284,8 @@ func (e *expiryTask) listDelayed(st *stream, first, bySize Sequence) {
 		if i+1 < len(st.segs) {
 			r.Next = min(first, st.segs[i+1].base)
 		}
-		if r.CutoffMs, _ = e.cutoff(seg, bySize); r.First < r.Next && r.DueMs > 0 {
+		r.CutoffMs, _ = e.cutoff(seg, bySize)
+		if r.First < r.Next && r.DueMs > 0 {
 			e.req.Delayed = append(e.req.Delayed, r)
 		}
 	}

@@ -127,7 +127,8 @@ func (e *expiryTask) read(st *stream, req *ReadRequest, use func(*Chunk)) {
 type expiryReads struct{ queue []*ReadRequest }
 
 func (q *expiryReads) add(s *Store, req *ReadRequest) {
-	if q.queue = append(q.queue, req); len(q.queue) == 1 {
+	q.queue = append(q.queue, req)
+	if len(q.queue) == 1 {
 		s.Read(req)
 	}
 }
@@ -135,7 +136,8 @@ func (q *expiryReads) add(s *Store, req *ReadRequest) {
 // next is called when the running read has completed.
 func (q *expiryReads) next(s *Store) {
 	q.queue[0] = nil
-	if q.queue = q.queue[1:]; len(q.queue) > 0 {
+	q.queue = q.queue[1:]
+	if len(q.queue) > 0 {
 		s.Read(q.queue[0])
 	}
 }

@@ -21,7 +21,8 @@ func atHour(n Sequence) uint64 { return 1_600_000_000_000 + uint64(n)*hourMs }
 func (s *shelf) fillHourly(delayed Sequence) {
 	s.wall = atHour(40)
 	s.edit = func(r *Record) {
-		if r.TimestampMs = atHour(r.Sequence); r.Sequence == delayed {
+		r.TimestampMs = atHour(r.Sequence)
+		if r.Sequence == delayed {
 			r.DelayMs = uint32(atHour(100) - r.TimestampMs)
 		}
 	}

@@ -291,7 +291,7 @@ func (fc *fileCache) closeStream(st *stream) {
 // much as the write itself. The caller has acquired the file.
 func (fc *fileCache) evictFromPageCache(seg *segment) {
 	st := seg.st
-	if !seg.inPageCache || fc.s.closing.started || st.id.Kind != Messages || st.wasRead && fc.s.now-st.readAt < keepCachedAfterRead {
+	if !seg.inPageCache || fc.s.closing.started || st.id.Kind != Messages || (st.wasRead && fc.s.now-st.readAt < keepCachedAfterRead) {
 		return
 	}
 	seg.inPageCache = seg.dirtyBytes() > 0

@@ -248,7 +248,7 @@ func (wb *writeback) createFile(st *stream, base Sequence) {
 		return
 	}
 	flags := ring.Create | ring.Exclusive
-	if st.id.Kind != Ledger && st.takeStale(base) || st.staleActive { // the newest ledger file has no base in its name
+	if (st.id.Kind != Ledger && st.takeStale(base)) || st.staleActive { // the newest ledger file has no base in its name
 		st.staleActive = false
 		flags = ring.Create
 	}

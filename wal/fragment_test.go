@@ -89,7 +89,7 @@ func TestFragment_TwoDamagedCopiesMakeARecord(t *testing.T) {
 				}
 				fa, fb := a.fragment(), b.fragment()
 				for i, got := range [][]byte{fa.Record(), fa.Combine(fb).Record(), fb.Combine(fa).Record()} {
-					if want := i == 0 && d.alone || i > 0 && d.joined; (got != nil) != want {
+					if want := (i == 0 && d.alone) || (i > 0 && d.joined); (got != nil) != want {
 						t.Errorf("result %d has %d bytes, want a record: %v", i, len(got), want)
 					}
 					if got != nil && !bytes.Equal(got, a.record) {

@@ -95,7 +95,7 @@ func (k *keptSegments) addIfKept(topic uint16, name string) {
 	}
 	var serial uint64
 	_, err := fmt.Sscanf(name, f.prefix()+"%d-%d-%d-%d", &f.id.Partition, &f.first, &f.last, &serial)
-	if n := len(k.files); err != nil || f.name(serial) != name || n > 0 && k.files[n-1].pathStem == f.pathStem {
+	if n := len(k.files); err != nil || f.name(serial) != name || (n > 0 && k.files[n-1].pathStem == f.pathStem) {
 		return
 	}
 	k.serial = max(k.serial, serial)
@@ -194,7 +194,8 @@ func (k *keptSegments) scan(f *keptFile) {
 	s, seg := k.s, f.segment()
 	f.scanned, k.busy = true, true
 	end := func(err error) {
-		if k.busy = false; err != nil {
+		k.busy = false
+		if err != nil {
 			s.log.Warn("cannot tell whether a kept segment is replaced; remove it once this node is healthy",
 				logevent.KeptSegmentStays.Attr(), "path", seg.st.path(seg), "err", err)
 		}

@@ -28,7 +28,8 @@ func (s *Store) RaiseKeeping(id StreamID, first Sequence) (raised bool, err erro
 
 // link carries out the remaining links of RaiseKeeping.
 func (k *keptSegments) link(ops []ring.Op) {
-	if k.pendingLinks, k.busy = ops, len(ops) > 0; k.busy && k.s.err == nil {
+	k.pendingLinks, k.busy = ops, len(ops) > 0
+	if k.busy && k.s.err == nil {
 		k.linkFirst(ops, k.link)
 	}
 }

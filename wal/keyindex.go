@@ -252,7 +252,8 @@ func (x *keyIndexer) closeTable(k *keyIndex) {
 	if k == nil || len(k.tables) == 0 {
 		return
 	}
-	if k.closedTables = len(k.tables); !k.writing {
+	k.closedTables = len(k.tables)
+	if !k.writing {
 		k.writing, x.writes = true, append(x.writes, k)
 	}
 }
@@ -391,7 +392,8 @@ func (x *keyIndexer) backfill() {
 	switch {
 	case !k.current() || k.stuck || k.complete():
 		k.needsBackfill, x.backfillQueue[len(x.backfillQueue)-1] = false, nil
-		if x.backfillQueue = x.backfillQueue[:len(x.backfillQueue)-1]; k.seg != k.seg.st.active {
+		x.backfillQueue = x.backfillQueue[:len(x.backfillQueue)-1]
+		if k.seg != k.seg.st.active {
 			x.closeTable(k)
 		}
 	case !k.loaded:

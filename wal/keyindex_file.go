@@ -104,7 +104,8 @@ func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then 
 	finish := func(runs []format.KeyRun, fault error) {
 		if k.current() && !k.loaded {
 			k.loaded, k.runs = true, runs
-			if k.next = k.lastRun().Next; fault != nil {
+			k.next = k.lastRun().Next
+			if fault != nil {
 				x.rebuild(k, fault)
 			}
 		}
@@ -139,7 +140,8 @@ func (x *keyIndexer) write() {
 	}
 	if k.closedTables == 0 {
 		k.writing, x.writes[0] = false, nil
-		if x.writes = x.writes[1:]; len(x.writes) == 0 {
+		x.writes = x.writes[1:]
+		if len(x.writes) == 0 {
 			x.prune()
 		}
 		return
@@ -162,7 +164,8 @@ func (x *keyIndexer) write() {
 	x.writeFile(k.seg.st.keyPath(k.seg.base), r.Offset, slab.Bytes()[:size], func(err error) {
 		slab.Release()
 		k.seg.st.sideFileJobs--
-		if x.busy = false; err != nil {
+		x.busy = false
+		if err != nil {
 			x.postponeWrite(k, err)
 			return
 		}
@@ -212,7 +215,8 @@ func (x *keyIndexer) writeFile(path string, off int64, b []byte, then func(error
 // remove deletes one file of a topic that is no longer indexed.
 func (x *keyIndexer) remove() {
 	seg := x.removals[0]
-	if x.removals[0], x.removals = nil, x.removals[1:]; seg.keys != nil || !seg.st.isServed() {
+	x.removals[0], x.removals = nil, x.removals[1:]
+	if seg.keys != nil || !seg.st.isServed() {
 		return // it is indexed again, or its directory is someone else's to empty
 	}
 	x.busy = true

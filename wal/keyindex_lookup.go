@@ -121,7 +121,8 @@ func (t *lookupTask) finishIfPast(span *format.KeySpan) bool {
 
 // found takes the candidates after a span was searched.
 func (t *lookupTask) found(candidates []Sequence, span *format.KeySpan) {
-	if t.Candidates, t.Next = candidates, span.Next; len(candidates) >= maxKeyCandidates {
+	t.Candidates, t.Next = candidates, span.Next
+	if len(candidates) >= maxKeyCandidates {
 		t.Next = candidates[len(candidates)-1] + 1
 	}
 }

@@ -49,7 +49,8 @@ func (k *keyed) open(t testing.TB, d *simdisk.Disk) {
 func (k *keyed) key(seq Sequence) []byte { return fmt.Append(nil, k.prefix, int(seq%testKeys)) }
 
 func (k *keyed) withKeys(r *Record) {
-	if r.Key = k.key(r.Sequence); r.Sequence%3 == 0 {
+	r.Key = k.key(r.Sequence)
+	if r.Sequence%3 == 0 {
 		return
 	}
 	var b batch.Builder

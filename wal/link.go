@@ -91,8 +91,8 @@ func (l *runFileLinker) waitsForWindow() bool {
 		return false
 	}
 	// These count on a sweep that covers every round taken.
-	return mutant.Is("sweep-stops-at-window") || len(s.resets.list) == 0 && s.purger.onPurged == nil &&
-		!slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase <= dropSweeping })
+	return mutant.Is("sweep-stops-at-window") || (len(s.resets.list) == 0 && s.purger.onPurged == nil &&
+		!slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase <= dropSweeping }))
 }
 
 // markLinkable finds the run files that consist exactly of runs in this pass, and sets linkRuns in the first run of
@@ -170,7 +170,8 @@ func (l *runFileLinker) indexLinkedRun(st *stream) bool {
 	wb.consumeRun(st, r, n)
 	wb.copied += n
 	l.bytes += uint64(n)
-	if st.linkedRuns--; st.linkedRuns == 0 {
+	st.linkedRuns--
+	if st.linkedRuns == 0 {
 		skipTo(f.End)
 		st.linkedFile = nil
 		l.s.log.Debug("a run file became a segment", logevent.RunFileLinked.Attr())

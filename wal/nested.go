@@ -87,7 +87,7 @@ func (t *readTask) retryAsNested(err error) bool {
 // step looks up the segment each time, because the partition may be trimmed between two windows.
 func (t nestedRead) step() {
 	st, seq := t.st, t.req.From
-	if st.dropped || st.quarantineErr == nil || seq < st.first || seq >= max(st.readNext, st.saved.Next) && !st.endLost {
+	if st.dropped || st.quarantineErr == nil || seq < st.first || (seq >= max(st.readNext, st.saved.Next) && !st.endLost) {
 		t.finish(nil)
 		return
 	}
@@ -148,7 +148,8 @@ func (t nestedRead) deliver(place recordPlace) {
 // readAt reads up to size bytes of the segment into the task's memory. An error ends the read.
 func (t nestedRead) readAt(off, size int64, then func([]byte)) {
 	t.releaseBuffer()
-	if t.slab = t.s.readMemory(roundUpToBlock(size)); t.slab == nil {
+	t.slab = t.s.readMemory(roundUpToBlock(size))
+	if t.slab == nil {
 		t.finish(ErrNoMemory)
 		return
 	}

@@ -175,7 +175,8 @@ func (o *recoverer) open() (*Journal, error) {
 
 // checkRemovedRuns fails if run files were removed that the table does not cover: their records cannot be replayed.
 func (o *recoverer) checkRemovedRuns(upTo RoundNumber) error {
-	if o.runsRemovedUpTo = upTo; o.hasTable && o.table.Point.Round < upTo {
+	o.runsRemovedUpTo = upTo
+	if o.hasTable && o.table.Point.Round < upTo {
 		return &CorruptionError{Path: o.s.journalDir, Round: o.table.Point.Round + 1, Cause: fmt.Errorf(
 			"rounds up to %d are in the segments, but the journal is complete only from round %d",
 			o.table.Point.Round, upTo+1)}

@@ -86,7 +86,7 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 	}
 	s.recovering, s.unpaced = false, false
 	// Checkpoint scanned files at once, or another start might assume that the journal has their records.
-	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || len(o.lowerBounds) > 0 || o.mustScan && s.files.dirtyBytes > 0 ||
+	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || len(o.lowerBounds) > 0 || (o.mustScan && s.files.dirtyBytes > 0) ||
 		found.Suspect != nil // the deduplication snapshot may be ahead of the shortened journal
 	return nil
 }

@@ -44,7 +44,7 @@ func (e *rejectedError) Unwrap() error { return e.err }
 // format.
 func quarantinesMetadata(err error) bool {
 	var rejected *rejectedError
-	return errors.Is(err, ErrCorrupt) || errors.As(err, &rejected) && !isNewerFormat(err)
+	return errors.Is(err, ErrCorrupt) || (errors.As(err, &rejected) && !isNewerFormat(err))
 }
 
 // handleRecord passes a record to the handler. Ledger and metadata records that it already has are skipped, and a gap
@@ -435,7 +435,7 @@ func (o *recoverer) listLog(st *stream, cp format.Checkpoint, listed bool) error
 		if base, ok := format.ParseLogName(st.id.Kind, name); ok {
 			bases = append(bases, base)
 		}
-		active = active || st.id.Kind == Ledger && name == format.LedgerActive
+		active = active || (st.id.Kind == Ledger && name == format.LedgerActive)
 	}
 	slices.Sort(bases)
 	if st.id.Kind == Ledger {

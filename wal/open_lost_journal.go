@@ -40,7 +40,7 @@ func (o *recoverer) logTornEnd(st *stream, err error) {
 // journal gets a round, because later starts would take the gap for missing files.
 func (o *recoverer) skipToSnapshots() error {
 	for _, l := range o.logs {
-		if l == nil || uint64(l.st.next) > l.snapshotPosition || l.scanErr != nil && !l.torn { // damage may hide later records
+		if l == nil || uint64(l.st.next) > l.snapshotPosition || (l.scanErr != nil && !l.torn) { // damage may hide later records
 			continue
 		}
 		path := filepath.Join(o.s.journalDir, format.SkippedName(l.st.id.Kind, l.snapshotPosition))

@@ -20,7 +20,7 @@ func (o *recoverer) keepEndsUnknown() {
 		results[c.st] = c
 	}
 	for _, st := range o.s.streamList {
-		if _, rescanned := o.lowerBounds[st.id]; st.id.Kind != Messages || !o.mustScan && !rescanned {
+		if _, rescanned := o.lowerBounds[st.id]; st.id.Kind != Messages || (!o.mustScan && !rescanned) {
 			continue
 		}
 		result, ok := results[st]

@@ -150,7 +150,7 @@ func (p *atomicWriter) end(pub *atomicWrite, slab *ring.Slab, ok bool) {
 
 func (p *atomicWriter) start(pub *atomicWrite, slab *ring.Slab) {
 	s := p.s
-	if s.err != nil || pub.st != nil && pub.st.dropped {
+	if s.err != nil || (pub.st != nil && pub.st.dropped) {
 		p.end(pub, slab, false)
 		return
 	}

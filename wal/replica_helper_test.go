@@ -98,7 +98,8 @@ func openFollower(t testing.TB, d *simdisk.Disk, o OpenOptions, pool *ring.Pool)
 		acked: map[StreamID][]string{}, sealed: map[StreamID][]string{}, dropped: map[uint16]bool{}}}
 	n := f.node
 	var err error
-	if n.j, n.s, n.rec, err = Open(o, d, n.h); err != nil {
+	n.j, n.s, n.rec, err = Open(o, d, n.h)
+	if err != nil {
 		return nil, err
 	}
 	n.j.OnFlushed(func(r *Round, err error) {

@@ -137,7 +137,7 @@ type partitionReset struct {
 // failure or StartClose. After a crash the partition is either unchanged or begins at next.
 func (s *Store) Skip(id StreamID, next Sequence, done func()) {
 	st := s.streams.get(id)
-	if st != nil && st.quarantineErr == nil && st.next >= next || st == nil && next <= format.FirstSequence {
+	if (st != nil && st.quarantineErr == nil && st.next >= next) || (st == nil && next <= format.FirstSequence) {
 		if done != nil {
 			done()
 		}
@@ -196,7 +196,7 @@ func (rs *partitionResetter) step() {
 // idle reports whether the old files have no operation in progress other than reads, which need not be waited for.
 func (r *partitionReset) idle() bool {
 	old := r.old
-	return old == nil || old.dropped || !old.inPass && !old.busy && old.sideFileJobs == 0 && old.inflight == 0
+	return old == nil || old.dropped || (!old.inPass && !old.busy && old.sideFileJobs == 0 && old.inflight == 0)
 }
 
 // detach takes the old files out of the store and asks for a table without them.
@@ -204,7 +204,8 @@ func (rs *partitionResetter) detach(r *partitionReset) {
 	s := rs.s
 	if r.old != nil && r.old.dropped {
 		// The topic was deleted meanwhile, or another reset replaced the stream.
-		if r.old = s.streams.get(r.id); r.old == nil {
+		r.old = s.streams.get(r.id)
+		if r.old == nil {
 			rs.finish(r)
 			return
 		}

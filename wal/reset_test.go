@@ -36,7 +36,7 @@ func (c contents) String() string {
 
 func (c contents) equal(o contents) bool {
 	return c.quarantined == o.quarantined && (c.quarantined ||
-		c.first == o.first && c.position == o.position && c.snapshot == o.snapshot && slices.Equal(c.values, o.values))
+		(c.first == o.first && c.position == o.position && c.snapshot == o.snapshot && slices.Equal(c.values, o.values)))
 }
 
 // has returns what a node that was just opened has of a stream.
@@ -60,7 +60,8 @@ func (f *follower) has(id StreamID, what string) (c contents) {
 		if err != nil {
 			f.t.Fatalf("%s: %v: %v", what, id, err)
 		}
-		if c.values = values; int(last)+1 != int(c.first)+len(values) && last > 0 {
+		c.values = values
+		if int(last)+1 != int(c.first)+len(values) && last > 0 {
 			f.t.Fatalf("%s: %v: the last sequence is %d, there are %d records from %d", what, id, last, len(values), c.first)
 		}
 		if first, l, ok := f.s.Bounds(id); ok && (first != c.first || l != last) {
@@ -126,7 +127,8 @@ func (p *restartPower) watch() {
 		if op.Kind == ring.Read || op.Kind == ring.Stat || op.Kind == ring.ReadDir || op.Kind == ring.StatFS || op.Kind == ring.Close {
 			return
 		}
-		if p.steps++; p.steps%p.every != 0 {
+		p.steps++
+		if p.steps%p.every != 0 {
 			return
 		}
 		pending := p.d.Pending()

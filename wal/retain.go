@@ -260,7 +260,8 @@ func (tr *trimmer) removeNext() {
 		return
 	}
 	path := tr.pendingRemoval[0]
-	if tr.pendingRemoval = tr.pendingRemoval[1:]; len(tr.pendingRemoval) == 0 {
+	tr.pendingRemoval = tr.pendingRemoval[1:]
+	if len(tr.pendingRemoval) == 0 {
 		tr.pendingRemoval = nil
 	}
 	s.filesSincePause++

@@ -74,12 +74,12 @@ func (s *shelf) want(id StreamID, first Sequence) {
 	if have, err := s.readAll(id, first, 0); err != nil || !slices.Equal(have, values[first-1:]) {
 		s.t.Fatalf("%v: %d records from %d on, %d expected: %v", id, len(have), first, len(values)-int(first)+1, err)
 	}
-	if c, err := s.read(ReadRequest{Stream: id, From: 1}); err != nil || c != nil && c.First != first {
+	if c, err := s.read(ReadRequest{Stream: id, From: 1}); err != nil || (c != nil && c.First != first) {
 		s.t.Fatalf("%v: who asks for the first record gets %+v, %v", id, c, err)
 	} else if c != nil {
 		c.Release()
 	}
-	if bases := s.files(id); len(bases) > 0 && bases[0] != first || len(bases) == 0 && int(first) <= len(values) {
+	if bases := s.files(id); (len(bases) > 0 && bases[0] != first) || (len(bases) == 0 && int(first) <= len(values)) {
 		s.t.Fatalf("%v begins with record %d, its files with %v", id, first, bases)
 	}
 }

@@ -190,7 +190,8 @@ func (c *scrubber) endPass() {
 // beginJob opens the next file and reads its first piece.
 func (c *scrubber) beginJob() {
 	for c.job == nil || !c.job.current() {
-		if c.job = nil; len(c.todo) == 0 {
+		c.job = nil
+		if len(c.todo) == 0 {
 			c.endPass()
 			return
 		}
@@ -199,7 +200,8 @@ func (c *scrubber) beginJob() {
 	}
 	c.busy = true
 	c.job.prepare(func(path string, err error) {
-		if c.path = path; c.endJobOnError(err) {
+		c.path = path
+		if c.endJobOnError(err) {
 			return
 		}
 		c.s.submit(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly | ring.Direct}, func(op *ring.Op) {
@@ -226,7 +228,8 @@ func (c *scrubber) readPiece() {
 		c.endJob()
 		return
 	}
-	if c.slab = s.readMemory(roundUpToBlock(to - from)); c.slab == nil {
+	c.slab = s.readMemory(roundUpToBlock(to - from))
+	if c.slab == nil {
 		c.at = s.now + scrubMaxYield
 		return
 	}

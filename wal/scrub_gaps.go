@@ -19,7 +19,7 @@ type gapScrub struct {
 func gapJobs(s *Store, startsKnown bool) (jobs []scrubJob) {
 	for _, st := range s.streamList {
 		for i, seg := range st.segs {
-			if st.id.Kind == Messages && (seg != st.active || i == 0 && seg.base > st.first) {
+			if st.id.Kind == Messages && (seg != st.active || (i == 0 && seg.base > st.first)) {
 				jobs = append(jobs, &gapScrub{logScrub{s: s, seg: seg}, startsKnown})
 			}
 		}

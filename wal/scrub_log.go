@@ -85,7 +85,8 @@ func (j *logScrub) checkStart() error {
 
 // useIndex skips the decoding of the leading records that block checksums cover, or that lie before done.
 func (j *logScrub) useIndex(x *format.SegIndex) {
-	if j.index = x; j.end == 0 {
+	j.index = x
+	if j.end == 0 {
 		j.end = x.Covered
 	}
 	lastBlock := floorIndexBlock(j.end - 1)
@@ -222,7 +223,8 @@ func (j *logScrub) onFailure(err error) error {
 	st := j.seg.st
 	var corrupt *CorruptionError
 	if errors.As(err, &corrupt) {
-		if corrupt.Stream = st.id; corrupt.Sequence == 0 {
+		corrupt.Stream = st.id
+		if corrupt.Sequence == 0 {
 			corrupt.Sequence = j.seg.base
 		}
 	}

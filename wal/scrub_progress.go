@@ -46,7 +46,8 @@ func (p *scrubProgress) path() string { return filepath.Join(p.s.journalDir, scr
 
 // load calls then, possibly at once, with the position at which a pass begins.
 func (p *scrubProgress) load(then func(scrubPosition)) {
-	if p.savedAt = p.s.now; p.loaded {
+	p.savedAt = p.s.now
+	if p.loaded {
 		then(p.position)
 		return
 	}
@@ -73,7 +74,7 @@ func (p *scrubProgress) finish() {
 
 func (p *scrubProgress) save() {
 	s, position := p.s, p.position
-	if position == p.saved && !s.publish.has(p.path()) || s.spaceWaiters.diskFull {
+	if (position == p.saved && !s.publish.has(p.path())) || s.spaceWaiters.diskFull {
 		return
 	}
 	p.savedAt = s.now

@@ -72,7 +72,8 @@ func (j *snapshotScrub) verify(b []byte, from int64) (int64, error) {
 		}
 		j.want, j.crc = h.CRC, format.CRCWithout(b, format.SnapshotCRCOffset)
 	}
-	if j.done += int64(len(b)); j.done == j.size && j.crc != j.want {
+	j.done += int64(len(b))
+	if j.done == j.size && j.crc != j.want {
 		return 0, &CorruptionError{Cause: &format.ChecksumError{Want: uint64(j.want), Got: uint64(j.crc)}}
 	}
 	return int64(len(b)), nil

@@ -144,10 +144,11 @@ func TestScrub_FindsDamageBeforeAReader(t *testing.T) {
 			if got.Bytes < bytes/4 || got.Bytes >= bytes {
 				t.Errorf("%d bytes were read without damage, of %d", got.Bytes, bytes)
 			}
-			if got.Bytes = 0; got != c.want {
+			got.Bytes = 0
+			if got != c.want {
 				t.Errorf("found %+v, want %+v", got, c.want)
 			}
-			if c.report != (len(reports) == 1) || c.report && (reports[0].Stream != p0 || reports[0].Path != first || n.d.ReadFile(reports[0].Report) == nil) {
+			if c.report != (len(reports) == 1) || (c.report && (reports[0].Stream != p0 || reports[0].Path != first || n.d.ReadFile(reports[0].Report) == nil)) {
 				t.Errorf("reports: %+v", reports)
 			}
 			if got, err := n.readAll(p1, 1, 0); err != nil || len(got) != len(n.acked[p1]) {

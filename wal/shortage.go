@@ -143,7 +143,7 @@ func (f *freeSpace) spend(n int) {
 // step refreshes the free space when due, except during a shutdown, which it would only delay.
 func (f *freeSpace) step() {
 	s := f.s
-	if s.closing.started || f.busy || s.now < f.at && f.spent < statBytes {
+	if s.closing.started || f.busy || (s.now < f.at && f.spent < statBytes) {
 		return
 	}
 	f.busy = true

@@ -175,7 +175,8 @@ func (sf *sideFiles) loadIndex(seg *segment, then func(*format.SegIndex, error))
 	l := &indexLoad{s: sf.s, seg: seg, active: seg == st.active}
 	if seg.pendingWrites > 0 && seg != st.active {
 		// The segment was just closed and has writes in flight. Wait for them, unless a full disk may delay them.
-		if l.partial = sf.s.spaceWaiters.diskFull; !l.partial {
+		l.partial = sf.s.spaceWaiters.diskFull
+		if !l.partial {
 			st.waitingLoads = append(st.waitingLoads, l)
 			return
 		}

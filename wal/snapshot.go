@@ -69,7 +69,7 @@ func (n *snapshots) obsoleteUpTo(kind StreamKind) uint64 {
 // dedupReady reports whether the checkpoint of a sweep up to round may be written.
 func (n *snapshots) dedupReady(s *Store, round RoundNumber) bool {
 	return s.onSweepStart == nil || n.dedup >= uint64(round) ||
-		s.closing.started && !n.busy[SnapshotDedup]
+		(s.closing.started && !n.busy[SnapshotDedup])
 }
 
 // SaveSnapshot durably saves a snapshot that covers everything up to position, and keeps data. If several of one kind

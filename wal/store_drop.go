@@ -249,7 +249,8 @@ func (dr *topicDeleter) removeNext(d *topicDeletion) {
 		case len(d.dirs) > dirs || len(d.files) > 0:
 		case slices.ContainsFunc(d.foreignDirs, func(path string) bool { return filepath.Dir(path) == dir }):
 			d.foreignDirs = append(d.foreignDirs, dir)
-			if d.dirs = d.dirs[:len(d.dirs)-1]; len(d.dirs) == 0 {
+			d.dirs = d.dirs[:len(d.dirs)-1]
+			if len(d.dirs) == 0 {
 				dr.giveUp(d, d.foreignDirs[0], unix.ENOTEMPTY)
 			}
 		case dir == d.path && s.durable < d.lastRound:
@@ -278,7 +279,8 @@ func (dr *topicDeleter) removeDir(d *topicDeletion, dir string) {
 			dr.giveUp(d, dir, op.Err)
 			return
 		}
-		if d.dirs = d.dirs[:len(d.dirs)-1]; len(d.dirs) == 0 {
+		d.dirs = d.dirs[:len(d.dirs)-1]
+		if len(d.dirs) == 0 {
 			d.phase = dropDone
 		}
 		dr.stepDrop(d)

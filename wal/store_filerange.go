@@ -78,7 +78,7 @@ func (v *verifiedSpans) add(s recordSpan) {
 		s = recordSpan{min(s.off, o.off), max(s.end, o.end), min(s.first, o.first), max(s.next, o.next)}
 	}
 	long := s.end-s.off >= format.IndexBlock
-	if j > i || s.end > s.off && len(list) < maxShortSpans || long && len(list) < maxVerifiedSpans {
+	if j > i || (s.end > s.off && len(list) < maxShortSpans) || (long && len(list) < maxVerifiedSpans) {
 		*v = slices.Replace(list, i, j, s)
 	}
 }
@@ -137,7 +137,7 @@ func (seg *segment) keepVerified(s recordSpan) {
 func (t *readTask) tryFile(x *format.SegIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
 	sealed := seg.hasSuccessor() && seg != t.st.readSeg
-	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !sealed && !req.Heads || s.o.MaxFileRanges == 0 {
+	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || (!sealed && !req.Heads) || s.o.MaxFileRanges == 0 {
 		return false
 	}
 	var part, whole recordSpan

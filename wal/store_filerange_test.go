@@ -30,7 +30,8 @@ type rangeStore struct {
 func (r *rangeStore) Submit(op *ring.Op) {
 	if done, size := op.Done, op.Size; op.Kind == ring.Cached {
 		op.Done = func(op *ring.Op) {
-			if op.Done, op.Size = done, size; r.evicted {
+			op.Done, op.Size = done, size
+			if r.evicted {
 				op.Size--
 			}
 			done(op)

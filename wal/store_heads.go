@@ -65,7 +65,7 @@ func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
 		}
 		end := off + int64(h.Size)
 		cached := end <= r.whole.end && min(end+format.HeadLen, r.whole.end) <= r.part.end // with the next head
-		if !cached || len(heads) > 0 && bytes+int64(h.Size) > maxBytes {
+		if !cached || (len(heads) > 0 && bytes+int64(h.Size) > maxBytes) {
 			return finishHeads(heads)
 		}
 		if off, next = end, h.Last()+1; next > seq {

@@ -37,7 +37,7 @@ func TestHeads_DescribeEveryRecordOfEverySegment(t *testing.T) {
 	for _, maxBytes := range []int{1, 300 << 10} {
 		for from := Sequence(15); from < r.s.streams.get(p0).readNext; {
 			f := r.readHeads(from, maxBytes).File
-			if f == nil || f.First > from || f.Last < from || len(f.Heads()) > 1 && f.Length > int64(maxBytes) {
+			if f == nil || f.First > from || f.Last < from || (len(f.Heads()) > 1 && f.Length > int64(maxBytes)) {
 				t.Fatalf("from %d: %+v", from, f)
 			}
 			r.checkRange(f)
@@ -57,7 +57,8 @@ func TestHeads_DescribeEveryRecordOfEverySegment(t *testing.T) {
 			f.Release()
 		}
 	}
-	if r.evicted = true; r.readHeads(1, 0).File != nil {
+	r.evicted = true
+	if r.readHeads(1, 0).File != nil {
 		t.Error("uncached records came as a range")
 	}
 }

@@ -97,7 +97,8 @@ func tryNode(t testing.TB, d *simdisk.Disk, o OpenOptions) (*node, error) {
 	n := &node{t: t, d: d, h: newMemory(), acked: map[StreamID][]string{}, sealed: map[StreamID][]string{},
 		dedup: true, dropped: map[uint16]bool{}}
 	var err error
-	if n.j, n.s, n.rec, err = Open(o, d, n.h); err != nil {
+	n.j, n.s, n.rec, err = Open(o, d, n.h)
+	if err != nil {
 		return nil, err
 	}
 	n.j.OnFlushed(func(r *Round, err error) {
@@ -169,7 +170,7 @@ func (n *node) settle() {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded)) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded))) {
 			n.now = next
 			continue
 		}
@@ -230,7 +231,7 @@ func (n *node) append(id StreamID, size int) {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded)) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || (len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.mayWrite(n.now, n.s.writer.totalAdded))) {
 			n.now = next
 		} else if n.d.InFlight() == 0 {
 			n.t.Fatalf("append: %v, and nothing is under way; store: %v", err, n.s.Err())

@@ -77,7 +77,8 @@ func (l *indexLoad) open() {
 				l.release(nil, fmt.Errorf("%s: %w", l.path(), op.Err))
 				return
 			}
-			if l.end = l.seg.end; l.end == 0 {
+			l.end = l.seg.end
+			if l.end == 0 {
 				l.end = op.Size
 			}
 			l.readFile()
@@ -247,7 +248,8 @@ func (c *segmentScanner) readWindow() {
 		c.slab = nil
 	}
 	if c.slab == nil {
-		if c.slab = c.s.o.Pool.Get(int(to - from)); c.slab == nil {
+		c.slab = c.s.o.Pool.Get(int(to - from))
+		if c.slab == nil {
 			c.finish(ErrNoMemory)
 			return
 		}

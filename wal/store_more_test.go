@@ -527,7 +527,8 @@ func (n *node) until(done func() bool) time.Duration {
 		if n.step() {
 			continue
 		}
-		if n.now = max(n.now, n.s.Step(n.now)); n.now > from+time.Hour {
+		n.now = max(n.now, n.s.Step(n.now))
+		if n.now > from+time.Hour {
 			n.t.Fatal("it takes more than an hour")
 		}
 	}

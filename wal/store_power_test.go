@@ -160,7 +160,7 @@ func (p *storePower) compare(m *node, what string, acked, sealed map[StreamID][]
 		p.t.Fatalf("%s: %v", what, err)
 	}
 	for _, path := range m.d.Paths() {
-		if dropped[2] && strings.HasPrefix(path, format.TopicDir(testDataDir, 2)) || strings.Contains(path, format.DeletedPrefix) {
+		if (dropped[2] && strings.HasPrefix(path, format.TopicDir(testDataDir, 2))) || strings.Contains(path, format.DeletedPrefix) {
 			p.t.Fatalf("%s: %s is left of a deleted topic", what, path)
 		}
 	}

@@ -102,7 +102,7 @@ func (p *purger) step() {
 		p.revive()
 	case p.onPurged == nil:
 	case p.checkpoints < p.waitUntil:
-		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle && !s.checkpointsHeld
+		s.sweep.wanted = s.sweep.wanted || (s.sweep.phase == sweepIdle && !s.checkpointsHeld)
 	case slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return p.has(d.topic) }):
 	default:
 		s.trims.pendingRemoval = slices.DeleteFunc(s.trims.pendingRemoval, s.inDeletedTopic) // the next topic's files will have the same names
@@ -126,7 +126,7 @@ func (p *purger) finish() {
 	p.busy = true
 	failed := func(op *ring.Op) bool {
 		switch {
-		case op.Err == nil || op.Kind == ring.Rename && diskio.NotExist(op.Err):
+		case op.Err == nil || (op.Kind == ring.Rename && diskio.NotExist(op.Err)):
 			return false
 		case op.Kind == ring.Rename:
 			s.log.Error("cannot reuse topic ids while a deleted topic's directory exists; remove it and restart the broker",

@@ -98,7 +98,8 @@ func (s *Store) stepReads() {
 	defer func() { q.starting = false }()
 	for q.head != nil && q.active < maxReads {
 		req := q.head
-		if q.head = req.next; q.head == nil {
+		q.head = req.next
+		if q.head == nil {
 			q.tail = nil
 		}
 		req.next = nil
@@ -333,7 +334,7 @@ func roundUpToBlock(n int64) int { return int((n + ring.BlockSize - 1) &^ (ring.
 // others need. The caller has acquired the segment's file.
 func (t *readTask) chooseReadPath(seg *segment, limit int64) {
 	from, to := t.bounds(limit)
-	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || seg.directFD < 0 && t.s.files.atLimit() {
+	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || (seg.directFD < 0 && t.s.files.atLimit()) {
 		t.fetch(seg, seg.fd, limit)
 		return
 	}
@@ -393,7 +394,8 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 	t.releaseBuffer()
 	from, to := t.bounds(limit)
 	room := roundUpToBlock(int64(len(t.prefix)))
-	if t.slab = t.s.readMemory(room + roundUpToBlock(to-from)); t.slab == nil {
+	t.slab = t.s.readMemory(room + roundUpToBlock(to-from))
+	if t.slab == nil {
 		t.s.files.release(seg)
 		t.finish(ErrNoMemory)
 		return
@@ -567,7 +569,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 // precede the requested ones, because no second checksum confirms the correction. Other damage is never skipped: it may
 // be a misdirected sector whose later records look valid.
 func (t *readTask) repairSkippedRecord(b []byte, err error, last bool) bool {
-	if !t.req.Salvage || t.req.ByTime || t.nextSequence >= t.from || errors.Is(err, ErrShort) && !last || !format.MendRecord(b) {
+	if !t.req.Salvage || t.req.ByTime || t.nextSequence >= t.from || (errors.Is(err, ErrShort) && !last) || !format.MendRecord(b) {
 		return false
 	}
 	var r Record
@@ -643,7 +645,7 @@ func (t *readTask) hasBlockSums(off, end, limit int64) bool {
 // full.
 func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 	if t.count == 0 {
-		if before := r.Last() < t.from; !t.req.ByTime && before || t.req.ByTime && r.TimestampMs < t.req.TimeMs {
+		if before := r.Last() < t.from; (!t.req.ByTime && before) || (t.req.ByTime && r.TimestampMs < t.req.TimeMs) {
 			return true
 		}
 		t.first, t.start, t.end = r.Sequence, at, at

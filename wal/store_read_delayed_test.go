@@ -22,7 +22,7 @@ func TestRead_PassesOverSegmentsWithoutDelayedRecords(t *testing.T) {
 				t.Fatalf("%s: the read gave %v", name, req.Err)
 			}
 			// After a restart the store does not know the older segments, and must not skip them.
-			if got := req.Chunk.First; got > want || name == "running" && got != want {
+			if got := req.Chunk.First; got > want || (name == "running" && got != want) {
 				t.Errorf("%s: with record %d delayed the chunk begins at %d, want %d", name, delayed, got, want)
 			}
 			req.Chunk.Release()

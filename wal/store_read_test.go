@@ -124,7 +124,7 @@ func TestStoreRead_PastThePageCache(t *testing.T) {
 		if err != nil || len(got) != 120 {
 			t.Errorf("pass %d: %d records, %v", pass, len(got), err)
 		}
-		if want && direct == 0 || !want && buffered == 0 {
+		if (want && direct == 0) || (!want && buffered == 0) {
 			t.Errorf("pass %d: %d direct reads, %d through the page cache", pass, direct, buffered)
 		}
 	}

@@ -231,7 +231,7 @@ func (s *Store) Add(r *Round) error {
 }
 
 func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
-	if e.Stream.Kind == Replica || e.Stream.Kind == Metadata && s.noMetadata {
+	if e.Stream.Kind == Replica || (e.Stream.Kind == Metadata && s.noMetadata) {
 		return nil
 	}
 	st := s.streams.get(e.Stream)

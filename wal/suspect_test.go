@@ -181,7 +181,7 @@ func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
 				if err != nil {
 					t.Fatalf("%s: %v", what, err)
 				}
-				if f.rec.Log.Last.Index != want || f.rec.Suspect == nil && !asked {
+				if f.rec.Log.Last.Index != want || (f.rec.Suspect == nil && !asked) {
 					t.Fatalf("%s: the log ends at %d, not %d, suspect %v", what, f.rec.Log.Last.Index, want, f.rec.Suspect)
 				}
 				f.kill()

@@ -74,7 +74,7 @@ func (w *sweep) stepClock() {
 	if w.phase != sweepIdle || s.closing.started {
 		return // StartClose has asked for the last one
 	}
-	if s.files.dirtyBytes >= w.maxDirty()/2 || w.hasWork() && s.now-w.began >= s.o.SweepEvery {
+	if s.files.dirtyBytes >= w.maxDirty()/2 || (w.hasWork() && s.now-w.began >= s.o.SweepEvery) {
 		w.wanted = true
 	}
 }

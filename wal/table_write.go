@@ -65,9 +65,9 @@ func (t *tableWriter) write() {
 // finish, because its records or its snapshot wait for space, yet files can be removed only after a table omits them.
 func (t *tableWriter) writeInterim() {
 	s := t.s
-	waits := s.writer.pass.active && s.sweep.phase <= sweepWriting || s.sweep.phase == sweepSnapshot
+	waits := (s.writer.pass.active && s.sweep.phase <= sweepWriting) || s.sweep.phase == sweepSnapshot
 	if !s.spaceWaiters.diskFull || !waits || s.checkpointsHeld || t.writingInterim || !t.complete || s.resets.awaitsTable() ||
-		len(s.trims.awaitingTables) == 0 && !s.trims.hasLeftovers && !slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase == dropSweeping && !d.unlisted }) {
+		(len(s.trims.awaitingTables) == 0 && !s.trims.hasLeftovers && !slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase == dropSweeping && !d.unlisted })) {
 		return
 	}
 	var rows []sealedRow
@@ -116,7 +116,7 @@ func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done fu
 	n := t.countRows(rows)
 	path := filepath.Join(s.journalDir, format.TableFile)
 	// A trimmed partition needs a second row. Reserve it early, because trims must work when the disk is full.
-	grow := !t.fits(n) || !s.spaceWaiters.diskFull && !t.fits(min(2*len(s.streamList), format.MaxTableRows))
+	grow := !t.fits(n) || (!s.spaceWaiters.diskFull && !t.fits(min(2*len(s.streamList), format.MaxTableRows)))
 	slotBytes := t.slotBytes
 	if grow {
 		slotBytes = max(format.TableSlotBytes(format.MinTableRows), format.TableSlotBytes(3*len(s.streamList)), format.TableSlotBytes(n+n/2), slotBytes)

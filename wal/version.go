@@ -58,7 +58,7 @@ func (p versionProbe) read(off, n int64) []byte {
 
 func (p versionProbe) check(name string) (err error) {
 	for _, kind := range []StreamKind{Messages, Ledger, Metadata} {
-		if _, ok := format.ParseLogName(kind, name); ok || kind == Ledger && name == format.LedgerActive {
+		if _, ok := format.ParseLogName(kind, name); ok || (kind == Ledger && name == format.LedgerActive) {
 			_, err = format.DecodeSegmentHeader(p.read(0, format.SegmentHeaderLen), kind)
 			return err
 		}
@@ -102,7 +102,7 @@ func (p versionProbe) slots(size int64, decode func([]byte) error) error {
 func (p versionProbe) snapshot(kind SnapshotKind) error {
 	head := p.read(0, format.SnapshotHeaderLen+1)
 	version, supported := head[format.SnapshotHeaderLen], p.newest(kind)
-	if head[4] <= format.SnapshotVersion && version <= supported || p.size > MaxSnapshotBytes+format.SnapshotHeaderLen {
+	if (head[4] <= format.SnapshotVersion && version <= supported) || p.size > MaxSnapshotBytes+format.SnapshotHeaderLen {
 		return nil
 	}
 	b := p.read(0, p.size)

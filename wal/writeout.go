@@ -96,7 +96,8 @@ func pieceFor(bytes int64, gathered time.Duration) int {
 // countCopied counts n copied bytes, and updates writtenFraction after each complete piece.
 func (p *writebackPacer) countCopied(n int) {
 	p.wrote += int64(n)
-	if p.copied += n; p.copied >= p.pieceBytes {
+	p.copied += n
+	if p.copied >= p.pieceBytes {
 		p.copied, p.writtenFraction = 0, float64(p.wrote)/float64(max(p.totalBytes, 1))
 	}
 }
@@ -445,7 +446,8 @@ func (wb *writeback) consumeRun(st *stream, r *recordRun, n int) {
 	st.off += int64(n)
 	wb.pending -= int64(n)
 	st.pending -= int64(n)
-	if r.pos += n; r.pos == len(r.data) {
+	r.pos += n
+	if r.pos == len(r.data) {
 		st.writeNext = r.last + 1
 		r.round.Release()
 		*r = recordRun{}
@@ -552,7 +554,8 @@ func (p *fileWrite) done(op *ring.Op) {
 	p.seg, p.buf, p.op.Buf = nil, nil, nil
 	s.writer.spareWrites = append(s.writer.spareWrites, p)
 	s.writer.pass.writes--
-	if w.refs--; w.refs == 0 {
+	w.refs--
+	if w.refs == 0 {
 		w.used = 0
 		if w != s.writer.buffer {
 			s.writer.freeBuffers = append(s.writer.freeBuffers, w)

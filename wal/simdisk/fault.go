@@ -61,7 +61,8 @@ func (d *Disk) Inject(f Fault) (remove func()) {
 				if !slices.Contains(o.hangs, added) {
 					continue
 				}
-				if o.hangs = slices.DeleteFunc(o.hangs, is); len(o.hangs) == 0 {
+				o.hangs = slices.DeleteFunc(o.hangs, is)
+				if len(o.hangs) == 0 {
 					o.due = max(o.due, d.now())
 				}
 			}
@@ -73,11 +74,11 @@ func (d *Disk) Inject(f Fault) (remove func()) {
 func (d *Disk) matchFaults(o *pendingOp, p string) {
 	for _, f := range d.faults {
 		delays := f.onlyDelays()
-		if f.Kind != 0 && f.Kind != o.op.Kind || !f.matches(p) || !f.touches(o.op) || o.fault != nil && !delays {
+		if (f.Kind != 0 && f.Kind != o.op.Kind) || !f.matches(p) || !f.touches(o.op) || (o.fault != nil && !delays) {
 			continue
 		}
 		f.seen++
-		if f.seen <= f.Skip || f.Count > 0 && f.hit >= f.Count {
+		if f.seen <= f.Skip || (f.Count > 0 && f.hit >= f.Count) {
 			continue
 		}
 		f.hit++
@@ -102,7 +103,7 @@ func (f *fault) onlyDelays() bool {
 }
 
 func (f *fault) touches(op *ring.Op) bool {
-	return f.End == 0 || op.Off < f.End && op.Off+int64(len(op.Buf)) > f.At
+	return f.End == 0 || (op.Off < f.End && op.Off+int64(len(op.Buf)) > f.At)
 }
 
 func (f *fault) matches(p string) bool {

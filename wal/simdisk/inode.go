@@ -292,7 +292,8 @@ func (n *inode) endWrite(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		d := n.dirty[index]
 		for s := range set.all {
-			if d.writeCounts[s]--; d.writeCounts[s] == 0 {
+			d.writeCounts[s]--
+			if d.writeCounts[s] == 0 {
 				d.inFlight &^= 1 << s
 			}
 		}

@@ -113,7 +113,7 @@ func (d *Disk) isDir(p string) bool {
 func (d *Disk) open(op *ring.Op, p string) error {
 	n := d.names[p]
 	switch {
-	case n != nil && n.dir || n == nil && d.isDir(p):
+	case (n != nil && n.dir) || (n == nil && d.isDir(p)):
 		return syscall.EISDIR
 	case n != nil && op.Flags&ring.Create != 0 && op.Flags&ring.Exclusive != 0:
 		return fs.ErrExist

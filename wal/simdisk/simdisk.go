@@ -195,7 +195,7 @@ func (q *Queue) Ready() bool {
 }
 
 // held reports whether an operation doesn't complete before somebody lets it.
-func (d *Disk) held(f *pendingOp) bool { return len(f.hangs) > 0 || d.hold != nil && d.hold(f.op) }
+func (d *Disk) held(f *pendingOp) bool { return len(f.hangs) > 0 || (d.hold != nil && d.hold(f.op)) }
 
 func (d *Disk) now() time.Duration {
 	if d.opts.Now == nil {
@@ -289,7 +289,7 @@ func (q *Queue) completeOne(early bool) bool {
 	d.mu.Lock()
 	f, step, now := q.pick(), d.onStep, d.now()
 	d.mu.Unlock()
-	if f == nil || f.due > now && !early {
+	if f == nil || (f.due > now && !early) {
 		return false
 	}
 	if f.due > now && d.opts.Wait != nil {
@@ -338,14 +338,16 @@ func (f *pendingOp) start(d *Disk) {
 	p := op.Path
 	switch op.Kind {
 	case ring.Read, ring.Write, ring.WriteSync, ring.Sync, ring.Close, ring.Allocate, ring.Truncate, ring.Cached, ring.Uncache:
-		if f.file = d.files[op.FD]; f.file == nil {
+		f.file = d.files[op.FD]
+		if f.file == nil {
 			f.err = syscall.EBADF
 			return
 		}
 		p = f.file.path
 	case ring.Stat:
 		if op.Path == "" {
-			if f.file = d.files[op.FD]; f.file == nil {
+			f.file = d.files[op.FD]
+			if f.file == nil {
 				f.err = syscall.EBADF
 				return
 			}
@@ -367,7 +369,8 @@ func (f *pendingOp) start(d *Disk) {
 
 func (f *pendingOp) startWrite(d *Disk) {
 	op, n := f.op, f.file.node
-	if f.err = f.file.check(op); f.err != nil {
+	f.err = f.file.check(op)
+	if f.err != nil {
 		return
 	}
 	if f.file.readOnly {

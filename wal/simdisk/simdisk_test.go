@@ -68,7 +68,7 @@ func TestDisk_PowerCutKeepsOnlyWhatWasFlushed(t *testing.T) {
 	u.do(ring.Op{Kind: ring.Sync, FD: fd})
 	u.do(ring.Op{Kind: ring.Write, FD: fd, Off: 512, Buf: fill('y', 1024)})
 	got := u.d.Crash(func(i int, it Item) Fate {
-		if it.Kind == Sector && it.Offset == 1024 || it.Kind == Size {
+		if (it.Kind == Sector && it.Offset == 1024) || it.Kind == Size {
 			return Keep
 		}
 		return Drop

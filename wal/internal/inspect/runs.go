@@ -85,7 +85,8 @@ func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64
 		if bad == nil {
 			continue
 		}
-		if s.removedUpTo, err = removedRuns(dir); err != nil || n <= s.removedUpTo {
+		s.removedUpTo, err = removedRuns(dir)
+		if err != nil || n <= s.removedUpTo {
 			return err
 		}
 		return s.reportDamage(at, 0, s.incompleteRoundError(at, n, bad))
