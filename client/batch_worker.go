@@ -112,9 +112,9 @@ func (w *batchWorker) handle(l *lane) {
 		b := &Batch{mb.topic.Name, w.claimed[0].Partition, slices.Clip(w.messages), verdict}
 		err = callHandler(scope, w.handler, b)
 	}
-	if mb.seat != nil {
+	if mb.slotShare != nil {
 		for _, m := range w.claimed {
-			mb.seat.handlerReturned(m)
+			mb.slotShare.handlerReturned(m)
 		}
 	}
 	failed, acked := verdict.take()

@@ -81,8 +81,8 @@ func (k *Consumer) handle(ctx, working context.Context, h Handler, l *lane, batc
 		}
 		l.at.Store(m)
 		err := callHandler(scope, h, m)
-		if mb.seat != nil {
-			mb.seat.handlerReturned(m)
+		if mb.slotShare != nil {
+			mb.slotShare.handlerReturned(m)
 		}
 		if err == nil && k.opts.CumulativeAcks {
 			continue

@@ -33,10 +33,10 @@ type slots struct {
 	used, handed int
 	freed        chan struct{} // signals that used has fallen
 
-	seats []*seat
-	// owed are the seats that have released a message, and so get the next free slots. Otherwise the nearest replica
+	slotShares []*slotShare
+	// owed are the members that have released a message, and so get the next free slots. Otherwise the nearest replica
 	// group would win every race for as long as it has a backlog.
-	owed  []*seat
+	owed  []*slotShare
 	turns *time.Timer // ends the first one's turn; nil unless it is running
 }
 
@@ -56,18 +56,18 @@ func (s *slots) capacity() int {
 	}
 }
 
-// update applies a change and has the seats follow it, except for by, which does so itself. by may be nil.
-func (s *slots) update(by *seat, change func()) {
+// update applies a change and has every slot share but by adjust its credit window. by does so itself, and may be nil.
+func (s *slots) update(by *slotShare, change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
 	s.notify(by)
 }
 
-func (s *slots) notify(by *seat) {
-	for _, seat := range s.seats {
-		if seat != by {
-			seat.follow.Reset(0)
+func (s *slots) notify(by *slotShare) {
+	for _, share := range s.slotShares {
+		if share != by {
+			share.follow.Reset(0)
 		}
 	}
 	if len(s.owed) > 0 && s.turns == nil && s.used < s.capacity() {
@@ -81,8 +81,8 @@ func (s *slots) endTurn() {
 	}
 }
 
-func (s *slots) forgive(seat *seat) {
-	if at := slices.Index(s.owed, seat); at >= 0 {
+func (s *slots) forgive(share *slotShare) {
+	if at := slices.Index(s.owed, share); at >= 0 {
 		s.owed = slices.Delete(s.owed, at, at+1)
 	}
 }
@@ -99,7 +99,7 @@ func (s *slots) addStream(n int) { s.update(nil, func() { s.streams, s.streamed 
 
 func (s *slots) setFloor(n int) { s.update(nil, func() { s.floor = n }) }
 
-// addDemand counts the beginning or the end of a Receive. It wakes the seats only if that changes the capacity.
+// addDemand counts the beginning or the end of a Receive. It wakes the members only if that changes the capacity.
 func (s *slots) addDemand(asked, handed int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,8 +149,8 @@ func (s *slots) awaitRoom(m *Message, stop <-chan struct{}) {
 	}
 }
 
-// seat is one member's part in the slots. The member's lock guards it.
-type seat struct {
+// slotShare is one member's share of the slots. The member's lock guards it.
+type slotShare struct {
 	slots *slots
 	held  int // its unfinished messages
 	// follow brings the credit window up to date. shed releases the surplus, if shedding.
@@ -158,22 +158,22 @@ type seat struct {
 	shedding     bool
 }
 
-func newSeat(mb *member) *seat {
-	t := &seat{slots: mb.slots}
+func newSlotShare(mb *member) *slotShare {
+	t := &slotShare{slots: mb.slots}
 	t.shed = lockedTimer(&mb.mu, mb.releaseSurplus)
 	t.follow = lockedTimer(&mb.mu, func() {
 		if mb.sub.connected {
 			mb.credit.flushSoon()
 		}
 	})
-	t.slots.update(t, func() { t.slots.seats = append(t.slots.seats, t) })
+	t.slots.update(t, func() { t.slots.slotShares = append(t.slots.slotShares, t) })
 	return t
 }
 
-func (t *seat) close() {
+func (t *slotShare) close() {
 	s := t.slots
 	s.update(t, func() {
-		s.seats = slices.DeleteFunc(s.seats, func(other *seat) bool { return other == t })
+		s.slotShares = slices.DeleteFunc(s.slotShares, func(other *slotShare) bool { return other == t })
 		s.forgive(t)
 	})
 	t.follow.Stop()
@@ -181,7 +181,7 @@ func (t *seat) close() {
 }
 
 // window returns the credit window that fills the free slots, and whether the application has stopped taking messages.
-func (t *seat) window() (count int, stopped bool) {
+func (t *slotShare) window() (count int, stopped bool) {
 	s := t.slots
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -195,7 +195,7 @@ func (t *seat) window() (count int, stopped bool) {
 }
 
 // watchSurplus starts the grace period if there are more messages than slots. It needs slots.mu.
-func (t *seat) watchSurplus() {
+func (t *slotShare) watchSurplus() {
 	if !t.shedding && t.held > 0 && t.slots.used > t.slots.capacity() {
 		t.shedding = true
 		t.shed.Reset(surplusGrace)
@@ -203,7 +203,7 @@ func (t *seat) watchSurplus() {
 }
 
 // arrived takes a slot for a new message, even if none is free.
-func (t *seat) arrived() {
+func (t *slotShare) arrived() {
 	t.held++
 	t.slots.update(t, func() {
 		t.slots.used++
@@ -213,7 +213,7 @@ func (t *seat) arrived() {
 }
 
 // ended frees a message's slot, unless its handler is still running: see handlerReturned.
-func (t *seat) ended(m *Message) {
+func (t *slotShare) ended(m *Message) {
 	t.held--
 	if !m.turn.CompareAndSwap(0, skipped) && m.turn.CompareAndSwap(begun, orphaned) {
 		return
@@ -227,7 +227,7 @@ func (t *seat) ended(m *Message) {
 }
 
 // handlerReturned frees m's slot if its delivery ended while the handler ran. It does not need the member's lock.
-func (t *seat) handlerReturned(m *Message) {
+func (t *slotShare) handlerReturned(m *Message) {
 	if m.turn.Swap(returned) == orphaned {
 		t.slots.update(nil, t.slots.free)
 	}
@@ -235,7 +235,7 @@ func (t *seat) handlerReturned(m *Message) {
 
 // releaseSurplus gives back the newest messages that have no slot and have not been started.
 func (mb *member) releaseSurplus() {
-	t, s := mb.seat, mb.slots
+	t, s := mb.slotShare, mb.slots
 	if t.shedding = false; !mb.sub.leases || mb.sub.leaveSent {
 		return
 	}
@@ -252,8 +252,8 @@ func (mb *member) releaseSurplus() {
 	}
 }
 
-func (t *seat) claimTurn() {
-	if s := t.slots; len(s.seats) > 1 && !slices.Contains(s.owed, t) {
+func (t *slotShare) claimTurn() {
+	if s := t.slots; len(s.slotShares) > 1 && !slices.Contains(s.owed, t) {
 		s.owed = append(s.owed, t)
 	}
 }

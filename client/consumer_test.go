@@ -496,7 +496,7 @@ func TestConsumer_SurvivesAChangeOfItsGroupsSettings(t *testing.T) {
 	}
 }
 
-func TestConsumer_ARemovedMemberJoinsAnew(t *testing.T) {
+func TestConsumer_ARemovedMemberJoinsAgain(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newFakeBroker(t)
 		b.addTopic("orders", 1)

@@ -95,8 +95,7 @@
 //
 // A spread topic has its partitions in several replica groups, each a cluster of its own. Dial any of them and use the
 // topic like any other, with global partition numbers. A failure in one replica group is a [*ShareError]. In this
-// package a [Share] is the range of partitions that one replica group holds. The methods that take or return a Share or
-// a [Route] are for tools; applications do not need them.
+// package a [Share] is the range of partitions that one replica group holds.
 //
 // # Memory
 //
@@ -108,4 +107,15 @@
 // The client works with every released broker. A call that a broker does not support fails with [ErrBrokerTooOld]. One
 // that needs an upgrade to be finalized fails with [ErrFeatureNotEnabled]. A Producer that was connected before
 // finalizing starts to batch on its next connection.
+//
+// # Calls for MortarMQ's own tools
+//
+// Applications do not need the following calls. They serve the mortarmq command, the controller and the broker's
+// gateways:
+//
+//   - The controller's changes to spread topics: [Client.SetRoute], [Client.ShareDefinition] and [Client.CopyGroups].
+//   - Access to single replica groups: [WithLocalShares], [Client.ShareStats] and the methods that take or return a
+//     [Share] or a [Route].
+//   - Serving remote workers: [WithGateway], [MemoryLimit] and [Message.DropContent].
+//   - Building blocks of commands: [Client.Backup] and [CompleteAddr].
 package client

@@ -75,7 +75,7 @@ func newDraft(options pubOptions) *draft {
 	return d
 }
 
-// add copies m into d, unless the batch format has no room for it.
+// add copies m into d, unless the batch format has no space for it.
 func (d *draft) add(m *outgoing) bool {
 	if !d.builder.Add(&m.Message) {
 		return false

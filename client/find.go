@@ -54,7 +54,7 @@ type FindResult struct {
 	// Indexed reports that the topic has an index. Scanned counts the messages that the broker read because no index covered them.
 	Indexed bool
 	Scanned uint64
-	// Stale reports that a node other than a leader with a majority answered, so the newest messages may be missing.
+	// Stale reports that a node other than a leader with a majority responded, so the newest messages may be missing.
 	Stale bool
 	// TimerStore reports that delayed messages may be missing, because retention has moved some to the timer store. Groups still get them.
 	TimerStore bool

@@ -31,7 +31,7 @@ type Record struct {
 	Properties Properties
 }
 
-// Result tells where a message was stored.
+// Result says where a message was stored.
 type Result struct {
 	Partition uint16
 	// Sequence is the message's number in the partition. It is 0 for a duplicate that has left the deduplication
@@ -88,7 +88,7 @@ func (u *unheard) heard(f *Future) {
 	u.some = slices.DeleteFunc(u.some, func(s failure) bool { return s.f == f })
 }
 
-// err returns what there is to tell, nil if there is nothing.
+// err returns an error that sums up the unreported failures, or nil if there are none.
 func (u *unheard) err() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -102,7 +102,7 @@ func (u *unheard) err() error {
 	}
 }
 
-// tell notes that somebody gets the error.
+// tell records that the application has seen the error, so that Flush does not report it again.
 func (f *Future) tell() {
 	if f.unheard != nil {
 		f.unheard.heard(f)

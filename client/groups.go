@@ -84,7 +84,7 @@ func (c *Client) ResetGroup(ctx context.Context, topic, group string, target Res
 	return moves, err
 }
 
-// ResetGroupReport is ResetGroup, and also tells how many delayed messages are kept or dropped.
+// ResetGroupReport is ResetGroup, and also reports how many delayed messages are kept or dropped.
 func (c *Client) ResetGroupReport(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]ResetReport, error) {
 	if err := validateGroup(topic, group); err != nil {
 		return nil, fmt.Errorf("reset: %w", err)

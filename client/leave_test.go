@@ -171,7 +171,7 @@ func TestConsumer_AHandlersContextEndsWhenNobodyWaitsForIt(t *testing.T) {
 }
 
 // A message that was acknowledged in vain comes again: whoever closes the consumer has to know.
-func TestConsumer_CloseTellsOfAcksThatAreNotOnRecord(t *testing.T) {
+func TestConsumer_CloseReportsUncommittedAcks(t *testing.T) {
 	down := func(_ *fakeConn, _ protocol.Op, _ []byte) ([]byte, bool, bool) { return nil, true, true }
 	onAck := func(reply []byte) func(*fakeConn, protocol.Op, []byte) ([]byte, bool, bool) {
 		return func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
@@ -207,7 +207,7 @@ func TestConsumer_CloseTellsOfAcksThatAreNotOnRecord(t *testing.T) {
 					b.dropConnections()
 					eventually(t, b, "the connection is lost", func() bool { return !m[1].Active() })
 				}
-				_ = m[0].Ack() // again: that one is on record
+				_ = m[0].Ack() // again: that one is committed
 				_ = m[1].Ack()
 				if err := k.Close(testContext(t)); !errors.Is(err, c.want) || !strings.Contains(err.Error(), "not confirmed 1 ACKs") {
 					t.Errorf("%v", err)

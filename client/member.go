@@ -21,14 +21,14 @@ import (
 //
 // Methods need mu unless they take it themselves. The locks of the inbox and the slots may be taken under it.
 type member struct {
-	client *Client // of the member's replica group
-	log    *slog.Logger
-	opts   ConsumerOptions
-	topic  Topic
-	group  string
-	share  consumerShare
-	slots  *slots
-	seat   *seat // nil unless the group is shared
+	client    *Client // of the member's replica group
+	log       *slog.Logger
+	opts      ConsumerOptions
+	topic     Topic
+	group     string
+	share     consumerShare
+	slots     *slots
+	slotShare *slotShare // nil unless the group is shared
 
 	hosting    *hosting    // nil without WithGateway
 	detachment *detachment // nil without ContinueWithoutLeader

@@ -41,7 +41,7 @@ const (
 type creditAccount struct {
 	sub        *subscription
 	opts       *ConsumerOptions
-	seat       *seat       // nil unless the group is shared
+	slotShare  *slotShare  // nil unless the group is shared
 	prefetch   *prefetcher // nil until a backlog is referred
 	hosting    *hosting    // nil without WithGateway
 	resumption *resumption
@@ -88,7 +88,7 @@ func (a *creditAccount) reset() {
 	if a.hosting != nil {
 		a.windowCount = a.opts.CreditCount
 	}
-	if a.seat != nil {
+	if a.slotShare != nil {
 		a.windowCount, a.open = 0, false
 		a.moreCount = 2 * a.opts.SharedCreditCount // sent before the broker saw that the window shrank
 	}
@@ -110,7 +110,7 @@ func (a *creditAccount) fit() bool {
 	if a.resumption.pending > 0 {
 		return false
 	}
-	count, stopped := a.seat.window()
+	count, stopped := a.slotShare.window()
 	count = max(count-len(a.resumption.carried), 0)
 	switch {
 	case !a.open && count > 0:
@@ -154,7 +154,7 @@ func (a *creditAccount) pace(part *assigned, count int) pace {
 
 // backlogged reports whether the window is wide and more messages of a partition wait for its worker.
 func (a *creditAccount) backlogged(part *assigned) bool {
-	return a.wide() && a.seat == nil && len(part.lanes) == 1 && part.lanes[0].queue.Len() > 0
+	return a.wide() && a.slotShare == nil && len(part.lanes) == 1 && part.lanes[0].queue.Len() > 0
 }
 
 // spend accounts for received messages. It fails if the broker exceeds the window, which bounds the consumer's memory.
@@ -178,7 +178,7 @@ func (a *creditAccount) add(count, bytes int, p pace) {
 	a.count += count
 	a.bytes += bytes
 	switch {
-	case a.seat != nil, a.hosting != nil, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes,
+	case a.slotShare != nil, a.hosting != nil, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes,
 		p == paceMessage && a.count >= creditBatchCount,
 		(p == paceMessage || p == paceBacklog) && a.bytes >= creditBatchBytes,
 		(p == paceBacklog || p == paceRun) && (4*a.count >= a.windowCount || 4*a.bytes >= a.windowBytes):
@@ -224,7 +224,7 @@ func (a *creditAccount) flush() {
 			a.resize(count)
 		}
 	}
-	if a.seat != nil && !a.fit() || a.sub.acks.retrying >= a.windowCount {
+	if a.slotShare != nil && !a.fit() || a.sub.acks.retrying >= a.windowCount {
 		return
 	}
 	limit := maxAcksInFlight
@@ -298,7 +298,7 @@ func (a *creditAccount) tick() {
 		a.again = false
 		a.sendWindow()
 	}
-	if a.stale && a.seat == nil { // in a shared group, fit does this
+	if a.stale && a.slotShare == nil { // in a shared group, fit does this
 		a.resize(a.windowCount)
 	}
 	a.flush()

@@ -112,8 +112,8 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
 	msg.cost, msg.startedAt, msg.renewed = uint32(cost), mb.tick, mb.tick
 	part.insert(nil, msg)
-	if mb.seat != nil {
-		mb.seat.arrived()
+	if mb.slotShare != nil {
+		mb.slotShare.arrived()
 	}
 	l := mb.dispatch.lane(part, msg)
 	l.queue.Push(msg)
@@ -177,8 +177,8 @@ func (mb *member) retire(m *Message, done bool) {
 		}
 	}
 	m.part.remove(m)
-	if mb.seat != nil {
-		mb.seat.ended(m)
+	if mb.slotShare != nil {
+		mb.slotShare.ended(m)
 	}
 	mb.detachment.ended(m)
 	mb.hosting.ended(m)

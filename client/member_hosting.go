@@ -84,7 +84,7 @@ func (h *hosting) discharge(m *Message) {
 	}
 }
 
-// report tells the memory limit of many messages at once, because all sessions share its lock.
+// report charges many messages to the memory limit at once, because all sessions share its lock.
 func (h *hosting) report() {
 	if h != nil && h.unreported != 0 {
 		h.memory.Add(h.unreported)
@@ -100,8 +100,8 @@ func (h *hosting) ended(m *Message) {
 	}
 }
 
-// onDemand reports whether hosting sizes the credit window. In a shared group the seat does.
-func (h *hosting) onDemand() bool { return h != nil && h.credit.seat == nil && h.sub.leases }
+// onDemand reports whether hosting sizes the credit window. In a shared group the slot share does.
+func (h *hosting) onDemand() bool { return h != nil && h.credit.slotShare == nil && h.sub.leases }
 
 // window returns the credit window that covers what the application has and what it waits for.
 func (h *hosting) window() int {

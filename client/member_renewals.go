@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxRenewalsInFlight leaves room for maxAcksInFlight within the requests that a broker allows a connection.
+// maxRenewalsInFlight leaves capacity for maxAcksInFlight within the requests that a broker allows a connection.
 const maxRenewalsInFlight = 32 << 10
 
 // renewalQueue yields lease renewals in the order in which they became due, as fast as the broker responds. The

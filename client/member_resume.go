@@ -29,7 +29,7 @@ type resumption struct {
 // followsLeader reports whether deliveries are kept after l has ended with cause. A worker's own lost connection has
 // used an attempt, so it keeps them only if the leader has sent it away.
 func (mb *member) followsLeader(l *link.Conn, cause error) bool {
-	return mb.resume.offered && l.Broker.Features.Has(protocol.FeatureTransfer) && mb.seat != nil &&
+	return mb.resume.offered && l.Broker.Features.Has(protocol.FeatureTransfer) && mb.slotShare != nil &&
 		mb.sub.memberID != 0 && !mb.sub.closing && !mb.sub.leaveSent && (mb.hosting != nil || link.IsRedirect(cause))
 }
 

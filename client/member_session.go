@@ -79,7 +79,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 			m.CreditCount, m.CreditBytes = 1, max(m.CreditBytes, largestMessage) // see hosting.window
 		}
 		if batched && mb.hosting != nil {
-			m.Flags |= protocol.SubFlagPlain // so that a frame's length tells the memory that it needs
+			m.Flags |= protocol.SubFlagPlain // so that a frame's length gives the memory that it needs
 		} else if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) &&
 			mb.client.options.reads != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
@@ -443,8 +443,8 @@ func (mb *member) Ended(err error) {
 	mb.stopLocked()
 	mb.resume.abandon()
 	mb.callbacks.revokeAll(mb.parts, true)
-	if mb.seat != nil {
-		mb.seat.close()
+	if mb.slotShare != nil {
+		mb.slotShare.close()
 	}
 	mb.finished = true
 	mb.callbacks.end()
@@ -477,8 +477,8 @@ func (mb *member) becomeShared(refusal error) bool {
 	if mb.dispatch.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
 		return false
 	}
-	mb.dispatch.shared, mb.dispatch.lanes, mb.seat = true, 1, newSeat(mb)
-	mb.credit.seat = mb.seat
+	mb.dispatch.shared, mb.dispatch.lanes, mb.slotShare = true, 1, newSlotShare(mb)
+	mb.credit.slotShare = mb.slotShare
 	return true
 }
 

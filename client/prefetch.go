@@ -46,7 +46,7 @@ type referral struct {
 	id    uint32
 	epoch uint64
 	runs  container.Deque[prefetchedRun]
-	final bool // nothing more is fetched, and the leader has been told
+	final bool // nothing more is fetched, and the leader has been notified
 
 	// These belong to the followerFetcher's goroutine.
 	next     uint64 // follows the reported messages

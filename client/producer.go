@@ -42,24 +42,24 @@ type Producer struct {
 	err      error // why, if not because of Close
 	sessions []*producerSession
 	parts    []*partition // of all sessions
-	count    int          // all unanswered messages
-	waiting  int          // goroutines that wait for room (or for Flush)
+	count    int          // all messages without a response
+	waiting  int          // goroutines that wait for capacity (or in Flush)
 	room     chan struct{}
 	finished []completion // delivered by unlock
 	unheard  *unheard     // since the last Flush
 	batches  uint64       // numbers the calls of SendBatch; see partition.routed
 
-	// Telling the senders of answered messages; see unlock.
-	calling int                      // those who are being told at present
+	// State of the result callbacks; see unlock.
+	calling int                      // results that are being reported now
 	idle    sync.Cond                // calling has dropped to 0
 	untold  bool                     // finished has a failure
-	failing bool                     // some of their messages have failed: nothing is sent until that is told
+	failing bool                     // nothing is sent until the failures have been reported
 	delayed container.Deque[delayed] // accepted meanwhile
 	calls   int                      // numbers those times
 	places  int                      // how many messages beyond the limits are accepted meanwhile
-	watched bool                     // a timer looks whether they wait for those who wait for room
+	watched bool                     // a timer checks for callbacks that block on a waiting sender
 	stall   *time.Timer              // that one
-	widened int                      // how many times it has found that: the limits are wider until they are told
+	widened int                      // stalls found; each widens the limits until the callbacks return
 }
 
 // NewProducer returns a Producer for an existing topic. The error is ErrUnknownTopic if there is none. If the topic is
@@ -155,7 +155,7 @@ func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 		select { // both may be true
 		case <-w.ch:
 			return answered()
-		default: // w is left to the answer that is still to come
+		default: // the outstanding response still needs w
 		}
 		p.mu.Lock()
 		cause := p.trouble()
@@ -191,7 +191,7 @@ func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, err
 	return p.enqueue(ctx, &m, nil, done)
 }
 
-// enqueue checks a message and queues it behind the others.
+// enqueue checks a message and queues it after the others.
 func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f func(Result, error)) error {
 	var headers *[]byte
 	if m.Properties.any() {
@@ -240,7 +240,7 @@ func (p *Producer) prepare(m *Record, out *outgoing, headers *[]byte) error {
 	return nil
 }
 
-// admit routes a message by key and accepts it once there is room.
+// admit routes a message by key and accepts it once there is capacity.
 func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -264,7 +264,7 @@ func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 	return nil
 }
 
-// refusal returns why a message for part cannot be accepted, or nil. It follows any wait for room, during which a
+// refusal returns why a message for part cannot be accepted, or nil. It follows any wait for capacity, during which a
 // failure may have ended ctx.
 func (p *Producer) refusal(ctx context.Context, part *partition, needsBatch bool) error {
 	switch s, err := part.session, ctx.Err(); {
@@ -293,18 +293,19 @@ func (p *Producer) queue(ctx context.Context, part *partition, m *outgoing) {
 	p.delayed.Push(delayed{m.clone(), part, ctx})
 }
 
-// stallLimit is how long messages wait for room in vain while functions given to SendFunc run before more of them are taken; that doubles
-// each time, up to maxStall.
+// stallLimit is how long senders wait for capacity while SendFunc callbacks run, before more messages are accepted. The
+// wait doubles each time, up to maxStall.
 const (
 	stallLimit = 10 * time.Millisecond
 	maxStall   = time.Minute
 )
 
-// awaitRoom waits until a message of size bytes may be accepted, or the Producer is closed. No answer is read while functions given to
-// SendFunc run, so that there may be no room before they return, and others may have taken what the answers left. So whoever comes
-// meanwhile may publish a message beyond the limits for each one that was answered. And the functions may wait for whoever waits here:
-// it has a lock that one of them wants, or is one of them itself. So all who wait go on after a while, and the limits are wider for the
-// rest. More is accepted then, not more sent.
+// awaitRoom waits until a message of size bytes may be accepted, or the Producer is closed. No response is read while
+// SendFunc callbacks run, so no capacity may be freed before they return, and other senders may have taken what the
+// responses freed. During the callbacks, one message beyond the limits is therefore accepted for each completed one. A
+// callback may also be blocked by a sender that waits here, because the sender holds a lock that it needs or is the
+// callback itself. So all waiting senders proceed after a timeout, and the limits stay wider until the callbacks
+// return. That accepts more messages, but does not send more.
 //
 // It returns the partition that takes the message: part, or what move, unless that is nil, has chosen after a wait.
 func (p *Producer) awaitRoom(
@@ -330,7 +331,7 @@ func (p *Producer) awaitRoom(
 	return part, nil
 }
 
-// watchStall has that happen if the functions that run now still do after a while.
+// watchStall starts a timer that releases the waiting senders if the current callbacks are still running by then.
 func (p *Producer) watchStall() {
 	p.watched = true
 	calls := p.calls
@@ -339,7 +340,7 @@ func (p *Producer) watchStall() {
 		defer p.mu.Unlock()
 		p.watched = false
 		switch {
-		case p.calling == 0 || p.waiting == 0: // who waits then begins anew
+		case p.calling == 0 || p.waiting == 0: // the next sender that waits restarts the timer
 		case calls == p.calls:
 			p.widened++
 			p.broadcast()
@@ -349,7 +350,7 @@ func (p *Producer) watchStall() {
 	})
 }
 
-// told ends what watchStall and places have allowed: the functions have returned.
+// told restores the normal limits once the callbacks have returned.
 func (p *Producer) told() {
 	p.calling, p.places = 0, 0
 	p.idle.Broadcast()
@@ -361,7 +362,7 @@ func (p *Producer) told() {
 	}
 }
 
-// full reports whether a message of size bytes has to wait for answers to others.
+// full reports whether a message of size bytes has to wait for responses to earlier ones.
 func (p *Producer) full(part *partition, size int) bool {
 	s, times := part.session, 1<<min(p.widened, 16)
 	return s.batcher.full(part, times) || s.backlog >= times*maxPublishes ||
@@ -412,8 +413,9 @@ func (p *Producer) route(key []byte, size int) (*partition, error) {
 	return p.sessions[0].nextPartition(), nil
 }
 
-// sendDelayed sends what was accepted while failures were told, in order, but for that whose context has ended since: those are failures as
-// well. Nothing waits until they are told, or a steady stream of them would keep everything else from being sent.
+// sendDelayed sends, in order, the messages that were accepted while failures were being reported. Those whose context
+// has ended fail too. Nothing waits for these new failures to be reported, or a steady stream of them would block all
+// sending.
 func (p *Producer) sendDelayed() {
 	for n := p.delayed.Len(); n > 0; n-- {
 		d := p.delayed.Take()
@@ -458,7 +460,7 @@ func (p *Producer) unlock(spare []completion) []completion {
 		if failed {
 			p.sendDelayed()
 		}
-		if p.count == 0 || failed { // for Flush, or for all; those who wait for room only were woken before
+		if p.count == 0 || failed { // for Flush, or for all; senders that only need capacity were woken earlier
 			p.broadcast()
 		}
 	}
@@ -466,7 +468,7 @@ func (p *Producer) unlock(spare []completion) []completion {
 	return spare
 }
 
-// wait releases the lock until something was answered or the session ended.
+// wait releases the lock until a response arrives or the session ends.
 func (p *Producer) wait(ctx context.Context) error {
 	ch := p.room
 	p.waiting++
@@ -505,7 +507,7 @@ func (p *Producer) closedError() error {
 func (p *Producer) Flush(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	before := p.unheard // another Flush may end first, and begin anew
+	before := p.unheard // another Flush may return first and replace p.unheard
 	for p.count+p.calling > 0 {
 		if err := p.wait(ctx); err != nil {
 			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name, p.count+p.calling, link.WithLastError(err, p.trouble()))

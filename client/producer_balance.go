@@ -19,7 +19,7 @@ const (
 	backlogFloor = 64
 	// turnSlack is how far a group's backlog may exceed the shortest before it has to wait for its turn.
 	turnSlack = 16
-	// stallAfter is how long a group may owe answers without giving one before it counts as down.
+	// stallAfter is how long a group may leave all requests without a response before it counts as down.
 	stallAfter = time.Second
 	// probeAfter is how long a slow or refusing group is avoided before one message tests it. It doubles with each refused probe, up to maxProbeAfter.
 	probeAfter    = time.Second
@@ -34,7 +34,8 @@ func balanceClock() time.Duration { return time.Since(balanceEpoch) }
 // groupHealth is what a Producer has observed of one replica group: a latency estimate and a circuit breaker. Times are from balanceClock.
 //
 // The breaker opens when the connection is lost or a publish is refused. It closes when a new connection has reached the leader, or a publish is
-// stored. The messages that the group owes an answer are retried anyway and serve as probes; a new one is risked only when there are none.
+// stored. The messages that still await a response are retried anyway and serve as probes; a new one is risked only
+// when there are none.
 type groupHealth struct {
 	connected bool
 	refusing  bool
@@ -152,7 +153,7 @@ type balancer struct {
 	ready   []*producerSession // scratch
 }
 
-// pick returns the session for a message of size bytes. It is full only if no working group has room.
+// pick returns the session for a message of size bytes. It is full only if no working group has capacity.
 func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration) *producerSession {
 	if s := b.current; s != nil && b.runLasts(now) && s.share.health.closed() && s.hasRoom(size) {
 		return s

@@ -82,7 +82,7 @@ func (b *batcher) admits(part *partition, count int) bool {
 		(part.inflight == 0 || part.inflight+count <= window && part.frames < protocol.ProducerWindow)
 }
 
-// accept queues m behind the other messages of its partition.
+// accept queues m after the other messages of its partition.
 func (s *producerSession) accept(part *partition, m *outgoing) {
 	b := &s.batcher
 	if part.fresh.Len() > 0 {

@@ -18,10 +18,10 @@ func refusesAdmission(code protocol.ErrorCode) bool {
 }
 
 // failRefused fails all that a partition holds. The first message was refused the only time that it was sent, and the
-// broker stores nothing behind such a gap.
+// broker stores nothing after such a gap.
 func (s *producerSession) failRefused(part *partition) {
 	s.failAll(part, fmt.Errorf("publish to %q: %w: %w", s.topic.Name, ErrNotStored, part.refusal))
 	part.refusal, part.renew = nil, true
 	s.resend(part)
-	s.calm(part)
+	s.clearFailures(part)
 }

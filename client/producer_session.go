@@ -79,8 +79,8 @@ func (s *producerSession) LogAttrs() []any { return []any{"producer", s.topic.Na
 // Urgent implements link.Session.
 func (s *producerSession) Urgent() bool { return false }
 
-// shunFor is how long messages without key avoid a partition that the broker can't take any for.
-const shunFor = 10 * time.Second
+// avoidPartitionFor is how long messages without a key avoid a partition after it reported an internal error.
+const avoidPartitionFor = 10 * time.Second
 
 // nextPartition picks the partition of a message without key. They go round by turns, past those that take none for the moment.
 func (s *producerSession) nextPartition() *partition {
@@ -100,7 +100,7 @@ func (s *producerSession) nextPartition() *partition {
 
 // avoided reports whether messages without a key should go to another partition.
 func (part *partition) avoided() bool {
-	return part.holding || !part.shunned.IsZero() && time.Since(part.shunned) <= shunFor
+	return part.holding || !part.internalAt.IsZero() && time.Since(part.internalAt) <= avoidPartitionFor
 }
 
 // takeTurn returns the partition whose turn it is.
@@ -114,10 +114,10 @@ func (s *producerSession) takeTurn() *partition {
 
 // partition is a producer's side of a partition.
 //
-// It is open as long as all goes well: messages wait in fresh only for the writer. When one is refused in a way that asks
-// for a retry, or fails for good and so leaves a hole in the sequence, the partition is holding: the messages behind
-// the refused one, which the broker refuses as well, gather in held, and new ones behind them in fresh. When nothing of
-// the partition is in flight any more and the pause is over, both are sent in order and the partition is open.
+// Normally it is open, and messages wait in fresh only for the writer. When a message is refused with a retriable
+// error, or fails permanently and leaves a gap in the sequence, the partition is holding. The later messages in flight,
+// which the broker refuses too, then collect in held, and new ones in fresh. Once nothing is in flight and the pause is
+// over, both queues are sent in order and the partition is open again.
 type partition struct {
 	session    *producerSession
 	id         uint16 // in its replica group
@@ -135,14 +135,14 @@ type partition struct {
 	fresh      container.Deque[*draft]
 	scheduled  bool // in batcher.ready
 	holding    bool
-	renew      bool // number what is held anew, under a new producer id
+	renew      bool // renumber the held messages under a new producer id
 	pause      bool // wait before it is sent again
 	probing    bool // only the first of what is held was sent again: the rest follows when that is taken
 	resending  bool // the timer for it runs
 	renewals   int
 	failures   int
-	since      time.Time // of the first failure without a final answer behind it
-	shunned    time.Time // when the broker has said that it can't take anything
+	since      time.Time // of the first failure since the last final response
+	internalAt time.Time // when the broker last refused a message with CodeInternal
 	last       error
 	refusal    error // with FailFast: why what is held fails once nothing is in flight
 }
@@ -160,7 +160,7 @@ type entry struct {
 	again  bool      // it was sent before: the broker may have it
 }
 
-// delayed is a message that was accepted while a failure was being told. It has no sequence yet.
+// delayed is a message that was accepted while a failure was being reported. It has no sequence yet.
 type delayed struct {
 	outgoing
 	part *partition
@@ -188,8 +188,8 @@ func (s *producerSession) popInflight() entry {
 	return e
 }
 
-// hold puts e into its partition's queue, with its frame in memory of its own: a chunk is shared with messages that are
-// answered long before.
+// hold puts e into its partition's queue. It copies the frame, because its chunk is shared with messages that will
+// complete much sooner.
 func (s *producerSession) hold(e entry) {
 	own := link.NewChunk(e.frame())
 	s.out.Release(e.chunk)
@@ -257,8 +257,8 @@ func (e *entry) number() {
 	binary.BigEndian.PutUint64(e.frame()[at+8:], e.seq)
 }
 
-// settle sends a holding partition's messages again as soon as that is possible: when all that is in flight is answered
-// and, if the broker asked for patience, after a pause.
+// settle resends a holding partition's messages once nothing is in flight, after a pause if the broker's error called
+// for one.
 func (s *producerSession) settle(part *partition) {
 	s.failUnsendable(part)
 	s.schedule(part)
@@ -394,7 +394,7 @@ func (s *producerSession) complete(part *partition, from *sender, r Result, err 
 	s.finished = append(s.finished, completion{future: from.future, f: f, result: r, err: err})
 }
 
-// Serve is one connection's life: everything unanswered is sent again, then answers are read.
+// Serve runs one connection: it resends every message that has no response, and then reads responses.
 func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool, err error) {
 	if err := s.bind(l); err != nil {
 		return false, err
@@ -431,7 +431,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		}
 		before = s.out.Stats().Writes
 	})
-	var oldest patience
+	var oldest oldestInFlight
 	watch := newTicker(s.client.cfg.Tick, func() {
 		if s.waits() {
 			s.client.link.Waiting(l)
@@ -475,31 +475,32 @@ func (s *producerSession) bind(l *link.Conn) error {
 	return nil
 }
 
-// waits reports whether the broker owes an answer.
+// waits reports whether a response is outstanding.
 func (s *producerSession) waits() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.inflight.Len() > 0
 }
 
-// patience is since when a message has been the oldest one without an answer.
-type patience struct {
+// oldestInFlight identifies the oldest message without a response, and when it became the oldest.
+type oldestInFlight struct {
 	part  *partition
 	seq   uint64
 	since time.Time
 }
 
-// outwaited is called every second of a connection. It returns an error when the oldest message has waited for its answer for
-// longer than DeliveryTimeout; that counts as a failure of all that wait with it, which are given up when the connection is left.
-func (s *producerSession) outwaited(oldest *patience, addr string) error {
+// outwaited is called once a second during a connection. It returns an error if the oldest message has had no response
+// for longer than DeliveryTimeout. That counts as a failure of all waiting messages, which are given up when the
+// connection is closed.
+func (s *producerSession) outwaited(oldest *oldestInFlight, addr string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.inflight.Len() == 0 {
-		*oldest = patience{}
+		*oldest = oldestInFlight{}
 		return nil
 	}
 	if e := s.inflight.Front(); e.part != oldest.part || e.seq != oldest.seq {
-		*oldest = patience{part: e.part, seq: e.seq, since: time.Now()}
+		*oldest = oldestInFlight{part: e.part, seq: e.seq, since: time.Now()}
 		return nil
 	}
 	waited := time.Since(oldest.since)
@@ -521,7 +522,7 @@ func (s *producerSession) repeat() {
 	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
 		e.part.probing = false
-		if e.part.holding { // behind a refused one: it must not overtake
+		if e.part.holding { // it must not overtake an earlier, refused message
 			s.hold(e)
 			continue
 		}
@@ -538,7 +539,7 @@ func (s *producerSession) ping() {
 	s.out.Commit(c)
 }
 
-// read takes answers until the connection breaks. The lock is taken per batch of received frames.
+// read handles responses until the connection breaks. The lock is taken per batch of received frames.
 func (s *producerSession) read(l *link.Conn) (progress bool, err error) {
 	var done []completion
 	for {
@@ -623,7 +624,7 @@ func (s *producerSession) stored(result []byte) error {
 		s.share.health.stored()
 	}
 	if part.failures != 0 || part.renewals != 0 || part.last != nil {
-		s.calm(part)
+		s.clearFailures(part)
 		part.renewals = 0
 	}
 	s.finish(&e, Result{
@@ -671,22 +672,22 @@ func (s *producerSession) refused(refusal *protocol.Error) error {
 	case code == protocol.CodeSeqGap && behind:
 		s.hold(e) // because of the refused one before it
 	case code == protocol.CodeSeqExpired && e.again:
-		s.calm(part)
+		s.clearFailures(part)
 		s.finish(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
 	case code == protocol.CodeBatchOverlap: // renumbering could store messages twice
-		s.calm(part)
+		s.clearFailures(part)
 		s.finish(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, refusal))
 	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.renewals < maxRenewals && !s.opts.Plain:
-		// All earlier ones are answered, so the broker has forgotten this producer.
+		// All earlier messages have their responses, so the broker has forgotten this producer.
 		s.warn("the broker has no deduplication state for this producer; switching to a new producer id", "topic", s.topic.Name, "partition", part.global, "cause", refusal)
 		part.renewals++
 		part.holding, part.renew = true, true
 		s.hold(e)
 	default:
-		// It will not be stored under this sequence, or perhaps it will: the ones behind it start anew.
-		s.calm(part)
+		// It is unknown whether this sequence was used, so the later messages are renumbered.
+		s.clearFailures(part)
 		if code == protocol.CodeInternal {
-			part.shunned = time.Now()
+			part.internalAt = time.Now()
 		}
 		err := fmt.Errorf("publish to %q: %w", s.topic.Name, refusal)
 		if e.again {
@@ -715,9 +716,9 @@ func (s *producerSession) fail(part *partition, cause error) {
 	}
 }
 
-// calm ends a partition's failures with a final answer: for the next one DeliveryTimeout begins anew. It goes on for what is held
-// until the broker has more patience.
-func (s *producerSession) calm(part *partition) {
+// clearFailures resets a partition's failure state after a final response, so that DeliveryTimeout restarts with the
+// next failure. While held messages wait for a retry, their timeout keeps running.
+func (s *producerSession) clearFailures(part *partition) {
 	if part.holding && part.pause {
 		return
 	}
@@ -793,7 +794,7 @@ func (s *producerSession) Ended(err error) {
 	err = fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, err)
 	for s.inflight.Len() > 0 {
 		e := s.popInflight()
-		s.hold(e) // behind what is held of its partition: they are told in order
+		s.hold(e) // after its partition's held messages, so that failures are reported in order
 	}
 	for _, part := range s.owned {
 		s.failAll(part, err)

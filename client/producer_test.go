@@ -362,7 +362,7 @@ func TestProducer_AsksAFullBrokerWithOneMessage(t *testing.T) {
 	})
 }
 
-func TestProducer_RegistersAnewWhenTheBrokerForgotIt(t *testing.T) {
+func TestProducer_RegistersAgainWhenTheBrokerForgotIt(t *testing.T) {
 	t.Parallel()
 	b := newFakeBroker(t)
 	topic := b.addTopic("orders", 1)
@@ -618,7 +618,7 @@ func TestProducer_NothingFollowsAFailureBeforeItIsTold(t *testing.T) {
 	})
 }
 
-// refuseOnce has the broker refuse the next publishes of value for good, each once.
+// refuseOnce has the broker refuse the next publishes of value permanently, each once.
 func refuseOnce(b *fakeBroker, values ...string) {
 	b.hook(func(c *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 		var m protocol.Pub
@@ -634,7 +634,7 @@ func refuseOnce(b *fakeBroker, values ...string) {
 	})
 }
 
-// The usual way to try again what has failed for good. The window is full each time.
+// The usual way to retry a message that has failed permanently. The window is full each time.
 func TestProducer_WhatHasFailedCanBeSentAgainFromItsFunction(t *testing.T) {
 	t.Parallel()
 	b := newFakeBroker(t)
@@ -846,7 +846,7 @@ func TestProducer_TheDeliveryTimeoutRunsWhileTheBrokerSaysNothing(t *testing.T) 
 }
 
 // What failed for a while and was refused in the end leaves nothing of its time to the messages behind it.
-func TestProducer_TheDeliveryTimeoutBeginsAnewAfterARefusal(t *testing.T) {
+func TestProducer_TheDeliveryTimeoutRestartsAfterARefusal(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newFakeBroker(t)
 		b.addTopic("orders", 1)
@@ -875,7 +875,7 @@ func TestProducer_TheDeliveryTimeoutBeginsAnewAfterARefusal(t *testing.T) {
 	})
 }
 
-// The answer to the second message must not end the patience with the first, which waits for its next attempt.
+// The response to the second message must not reset the timeout of the first, which waits for its next attempt.
 func TestProducer_WhatIsHeldIsTriedAgainWhateverFollowsIt(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -1289,7 +1289,7 @@ func TestProducer_ItsLogMayBePublishedWithIt(t *testing.T) {
 	}
 	_, errs := sendAll(t, p, numbers(3))
 	requireNoErrors(t, errs)
-	b.inspect(func() { // it has to register anew, which it says
+	b.inspect(func() { // it has to register again, and logs that
 		topic.partitions[0].windows = map[uint64]map[uint64]uint64{}
 		topic.partitions[0].last = map[uint64]uint64{}
 		h.p.Store(p)

@@ -233,7 +233,8 @@ func (c *Client) untilLeader(ctx context.Context, at *readLink) (context.Context
 }
 
 // readFrom calls use with a connection to a node that serves reads of a topic. After a broken connection or a refusal that another attempt can
-// mend it calls use again, possibly for another node, until ctx ends or link.CallTimeout has passed since the first failure.
+// overcome, it calls use again, possibly for another node, until ctx ends or link.CallTimeout has passed since the
+// first failure.
 func (c *Client) readFrom(ctx context.Context, topic string, use func(*readLink) error) error {
 	route := c.newReadRoute(topic)
 	return route.call(ctx, func(ctx context.Context, at *readLink) error { return route.divert(ctx, at, use) })

@@ -50,7 +50,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 		return nil, ErrClosed
 	}
 	if inner := g.byID[s.ClusterID]; inner != nil {
-		return inner, nil // s may be outdated; only the brokers' answers change the addresses
+		return inner, nil // s may be outdated; only the brokers' responses change the addresses
 	}
 	cfg := c.options
 	cfg.link.LocalShares, cfg.link.ClusterID = true, s.ClusterID

@@ -47,8 +47,8 @@ func (rc *routeCache) get(topic string) *Route {
 	return nil
 }
 
-// store records r, which is nil for no route, as the answer to a query that began when known was cached. It returns the route to use. moved is
-// called for each share of r, unless r is outdated, before anybody sees r.
+// store records r, which is nil for no route, as the result of a query that began when known was cached. It returns the
+// route to use. moved is called for each share of r, unless r is outdated, before anybody sees r.
 func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to Share)) *Route {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()

@@ -209,11 +209,12 @@ func (c *Client) queryRoutes(ctx context.Context, query protocol.RouteQuery) (pr
 	return result, err
 }
 
-// hedgeDelay is how long a replica group has to answer a question that any group can answer, before the next one is asked as well.
+// hedgeDelay is how long a replica group has to respond to a query that any group can serve, before the next one is
+// asked as well.
 const hedgeDelay = 250 * time.Millisecond
 
-// firstAnswer asks groups one after another, hedgeDelay apart, and returns the first answer. If all fail, or the first one denies access, it returns
-// the first one's error.
+// firstAnswer asks groups one after another, hedgeDelay apart, and returns the first response. If all fail, or the
+// first one denies access, it returns the first one's error.
 func firstAnswer[T any](ctx context.Context, groups []*Client, ask func(context.Context, *Client) (T, error)) (T, error) {
 	type answer struct {
 		first bool

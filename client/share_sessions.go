@@ -218,7 +218,7 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
 	for timer := time.After(grace); ; {
-		open, missing, denied := s.census()
+		open, missing, denied := s.countSessions()
 		missing = slices.DeleteFunc(missing, s.isSkipped)
 		switch {
 		case s.ctx.Err() != nil:
@@ -247,8 +247,8 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 	}
 }
 
-// census counts the open sessions, and names the replica groups that have not responded or that deny the client.
-func (s *shareSessions[T]) census() (open int, missing, denied []string) {
+// countSessions counts the open sessions, and names the replica groups that have not responded or that deny the client.
+func (s *shareSessions[T]) countSessions() (open int, missing, denied []string) {
 	for _, slot := range s.view.Load().slots {
 		switch {
 		case slot.session.Load() != nil:
@@ -279,7 +279,7 @@ func (s *shareSessions[T]) stop() []*T {
 }
 
 func (s *shareSessions[T]) unreachable(down func(*T) bool) []string {
-	_, groups, denied := s.census()
+	_, groups, denied := s.countSessions()
 	groups = append(groups, denied...)
 	for _, slot := range s.view.Load().slots {
 		if session := slot.session.Load(); session != nil && down(session) {

@@ -15,7 +15,7 @@
 // # Payloads
 //
 // Every operation has a struct named after it with two methods: AppendFrame appends the whole frame, Decode reads the
-// payload behind the op byte. A variable field is preceded by its length.
+// payload after the op byte. A variable field is preceded by its length.
 //
 //	0x01 CONNECT      protocol_version u8 | client_flags u16 (=0) | token_len u16 | token | reserved u32 (=0)
 //	0x02 DECLARE      topic_len u16 | topic | partition_count u16 | flags u16 | [settings_len u16 | settings]  flags bit 2
@@ -55,10 +55,10 @@
 //	SUB      subscription_id u16 | member_id u64 | membership_epoch u32 | assignment_epoch u32
 //	CREDIT   granted_count u16 | granted_bytes u32 | outstanding_count u16 | outstanding_bytes u32 | credit_epoch u64
 //
-// flags of PUB: bits 0-1 the durability asked for, bit 2 (REDRIVEN) says that the message is put back from a dead-letter
-// topic. That is stored with it, and bit 2 of its MSG's flags says so. With bit 3 (DELAY) groups get the message no sooner than delay_ms, 1 to
-// 3 456 000 000 (40 days), after it was stored; those behind it don't wait, but in ordered groups. With bit 5 (DUE), in PUB_BATCH too,
-// due_ms u64 follows delay_ms; see PubFlagDue.
+// flags of PUB: bits 0-1 the durability asked for, bit 2 (REDRIVEN) says that the message was redriven from a
+// dead-letter topic. That is stored with it, and bit 2 of its MSG's flags says so. With bit 3 (DELAY) groups get the
+// message no sooner than delay_ms, 1 to 3 456 000 000 (40 days), after it was stored; later ones wait only in ordered
+// groups. With bit 5 (DUE), in PUB_BATCH too, due_ms u64 follows delay_ms; see PubFlagDue.
 //
 // # Topic settings in DECLARE
 //
@@ -87,11 +87,12 @@
 // gets its default. partition_count is 0 or the topic's. The result is the topic's, but created is the group's.
 //
 // With flag bit 5 (RESET), which goes with GROUP only, the cursors of a group that exists are moved: to the oldest message
-// (reset_to 0), behind the newest (1), to the sequence (2) or the time in Unix milliseconds (3) that is reset_value, in
+// (reset_to 0), past the newest (1), to the sequence (2) or the time in Unix milliseconds (3) that is reset_value, in
 // one partition or, with 0xFFFF, in all. What lies outside of a partition means its nearest end. What was in flight or
 // waiting is forgotten. While the group has members that is refused (CodeGroupExistsMismatch), unless reset_options has
-// bit 0 (FORCE); bit 1 (DRY_RUN) only tells what would change. The OK, which says that the new positions are durable, has
-// behind the result of DECLARE: positions_len u16, then for each one partition u16, from u64, to u64, both ack floors.
+// bit 0 (FORCE); bit 1 (DRY_RUN) only reports what would change. The OK, which says that the new positions are durable,
+// has after the result of DECLARE: positions_len u16, then for each one partition u16, from u64, to u64, both ack
+// floors.
 // Delayed messages before the new position that the group still waits for are kept, except with reset_to 1 or bit 4
 // (DROP_DELAYED). With bit 3 (COUNT_DELAYED) the OK ends, for each position, with kept_delayed u64, dropped_delayed u64 and
 // uncounted u8 (1: more may be dropped). Brokers that refuse these bits with CodeMalformedPayload keep none.

@@ -133,7 +133,7 @@ func (c ErrorCode) Text() string {
 func (c ErrorCode) Closes() bool { return codeTable[c].closes }
 
 // Retriable reports whether the same request can succeed later, unchanged and on the same connection, without anybody
-// fixing the client. Two answers that need more than waiting are not: CodeSeqGap (the earlier publish comes first) and
+// fixing the client. Two errors that need more than waiting are not: CodeSeqGap (the earlier publish comes first) and
 // CodeStaleLeaderEpoch (the leader is elsewhere).
 func (c ErrorCode) Retriable() bool { return codeTable[c].retriable }
 
@@ -145,7 +145,7 @@ func (c ErrorCode) Error() string {
 // Error is an ERR frame as a Go error. errors.Is(err, CodeUnknownTopic) matches it by its code.
 type Error struct {
 	Code      ErrorCode
-	RequestOp Op     // what it answers; 0 or an undefined op if nothing that could be decoded
+	RequestOp Op     // the failed request; 0 or an undefined op if nothing that could be decoded
 	Message   string // the broker's text; may be empty
 }
 

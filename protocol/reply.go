@@ -98,7 +98,7 @@ func (m *Msg) AppendFrame(dst []byte) []byte {
 	return append(m.AppendHeader(dst, len(m.Value)), m.Value...)
 }
 
-// AppendHeader appends a MSG frame up to and including value_len; the caller sends valueLen bytes of value behind it,
+// AppendHeader appends a MSG frame up to and including value_len; the caller sends valueLen bytes of value after it,
 // from wherever they are. m.Value is not looked at.
 func (m *Msg) AppendHeader(dst []byte, valueLen int) []byte {
 	must(OpMsg, "key", len(m.Key), MaxKeyLen)

@@ -5,7 +5,7 @@ type ResetTo uint8
 
 const (
 	ResetEarliest ResetTo = 0 // the oldest message that is stored
-	ResetLatest   ResetTo = 1 // behind the newest one
+	ResetLatest   ResetTo = 1 // after the newest one
 	ResetSequence ResetTo = 2 // the message with the sequence Value
 	ResetTime     ResetTo = 3 // the first message stored at or after Value, in Unix milliseconds
 )
@@ -13,7 +13,7 @@ const (
 // Options of Reset.
 const (
 	ResetForce  uint8 = 1 << 0 // although the group has members
-	ResetDryRun uint8 = 1 << 1 // only tell what would change
+	ResetDryRun uint8 = 1 << 1 // only report what would change
 	// ResetCountDelayed asks for the counts of delayed messages in the result.
 	ResetCountDelayed uint8 = 1 << 3
 	// ResetDropDelayed skips the delayed messages before the new position, as ResetLatest always does.

@@ -306,7 +306,7 @@ func (m *TxListResult) Decode(result []byte) error {
 	return r.end()
 }
 
-// appendTxName appends b behind a length of one byte.
+// appendTxName appends a length of one byte and then b.
 func appendTxName(dst []byte, op Op, field string, b []byte) []byte {
 	must(op, field, len(b), math.MaxUint8)
 	return append(append(dst, byte(len(b))), b...)

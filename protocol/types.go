@@ -52,7 +52,7 @@ const (
 // Flag bits of the requests.
 const (
 	PubFlagDurability uint16 = 0b11
-	// PubFlagRedriven marks a message that is put back from a dead-letter topic. It is stored with the message;
+	// PubFlagRedriven marks a message that was redriven from a dead-letter topic. It is stored with the message;
 	// MsgFlagRedriven is the same bit of its MSG.
 	PubFlagRedriven uint16 = 1 << 2
 	MsgFlagRedriven uint16 = 1 << 2
@@ -169,7 +169,7 @@ type Declare struct {
 	// Group and StartPolicy are present when Flags has DeclareFlagGroup. StartPolicy counts when the group is created.
 	Group       []byte
 	StartPolicy StartPolicy
-	// Reset is present when Flags has DeclareFlagReset. The answer is then a ResetResult.
+	// Reset is present when Flags has DeclareFlagReset. The response is then a ResetResult.
 	Reset Reset
 	// Bounds is present when Flags has DeclareFlagBounds. It has 1 to 65 535 elements, which ascend by partition.
 	Bounds []PurgeBound

@@ -82,8 +82,9 @@ func writePID(f *os.File) error {
 	return err
 }
 
-// gone returns an error if the file isn't in its place any more: the directory was removed, or moved away. What a broker with open files writes
-// from then on is lost, and what it makes anew would keep the next one from starting.
+// gone returns an error if the lock file is no longer at its path, because the directory was removed or moved. Whatever
+// the broker then writes to its open files is lost, and the files that it creates would keep the next broker from
+// starting.
 func (l *dirLock) gone() error {
 	ours, err := l.f.Stat()
 	if err != nil {
@@ -96,7 +97,7 @@ func (l *dirLock) gone() error {
 		"restore the directory before you restart it", filepath.Dir(l.path))
 }
 
-// watch cancels, with the reason, when the directory is gone: at once where inotify tells, otherwise within a second.
+// watch cancels, with the reason, when the directory is gone: at once if inotify reports it, otherwise within a second.
 func (l *dirLock) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 	changes := l.changes(ctx)
 	for ctx.Err() == nil {
@@ -112,7 +113,8 @@ func (l *dirLock) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 	}
 }
 
-// changes returns a channel that is told when something leaves the directory, until ctx ends; nil where inotify isn't to be had.
+// changes returns a channel that is signalled when an entry leaves the directory, until ctx ends. It returns nil if
+// inotify is not available.
 func (l *dirLock) changes(ctx context.Context) <-chan struct{} {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {

@@ -90,7 +90,7 @@ func openError(c *config.Config, err error) error {
 
 func ms(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// close ends the node, then the transport: a leader that ends tells the others.
+// close ends the node, then the transport: a leader notifies its peers when it stops.
 func (n *node) close(ctx context.Context) error {
 	return errors.Join(n.Close(ctx), n.transport.Close())
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
-// peerCounters tells /metrics about the connections to the other nodes, whom people know by names.
+// peerCounters returns the metrics of the connections to the other nodes, labelled with the nodes' names.
 func peerCounters(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 	list := []admin.Counter{{
 		Name: "mortarmq_peer_handshakes_refused_total", Help: "Connections to the peer port that were refused.", Value: float64(refused),
@@ -38,8 +38,8 @@ func peerCounters(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 	return list
 }
 
-// replicaCounters tells /metrics how far the nodes' copies of a shard's log are: of all nodes on the leader, elsewhere of this
-// one.
+// replicaCounters returns the metrics of how far each node has replicated a shard's log. The leader reports all nodes,
+// and a follower only itself.
 func replicaCounters(shard int, list []engine.ReplicaStats) (counters []admin.Counter) {
 	for i := range list {
 		for _, c := range []admin.Counter{
@@ -55,7 +55,7 @@ func replicaCounters(shard int, list []engine.ReplicaStats) (counters []admin.Co
 
 const diskFullHelp = "1 while the node's disk is too full to accept messages. The leader reports all nodes; a standalone broker omits the peer label."
 
-// diskCounters tells /metrics whose disks are nearly full.
+// diskCounters returns the metrics that show which nodes' disks are nearly full.
 func diskCounters(disks []engine.DiskStats) (counters []admin.Counter) {
 	for _, d := range disks {
 		c := admin.Counter{Name: "mortarmq_disk_full", Help: diskFullHelp, Gauge: true, Peer: config.NodeName(d.Node)}

@@ -30,7 +30,7 @@ const timerSlack = time.Nanosecond
 
 // How long the steps of an orderly end may take. Acknowledged data is safe however they end.
 const (
-	drainTimeout = 10 * time.Second // answering and client connections did not close cleanly
+	drainTimeout = 10 * time.Second // responses and client connections did not close cleanly
 	closeTimeout = 60 * time.Second // writing out and checkpointing
 	adminTimeout = 2 * time.Second  // requests of the admin port in progress
 )
@@ -172,7 +172,7 @@ func (b *broker) start(ctx context.Context) error {
 		attrs = append(attrs, "console", b.consoleURL())
 	}
 	b.log.Info("ready", append(attrs, logevent.BrokerReady.Attr())...)
-	if b.node == nil { // one of a cluster tells by itself
+	if b.node == nil { // a cluster node logs its own state changes
 		go tellState(ctx, b.log, b.source.Healthy)
 	}
 	return nil
@@ -189,7 +189,8 @@ func taken(err error) string {
 	return ""
 }
 
-// tellState logs when the state of a broker on its own changes, until it stops: that its disk is full, say, or has room again.
+// tellState logs the state changes of a standalone broker until it stops, such as a disk that fills up or has free
+// space again.
 func tellState(ctx context.Context, log *slog.Logger, healthy func() (ok bool, state string)) {
 	tick := time.NewTicker(stateEvery)
 	defer tick.Stop()
@@ -253,7 +254,7 @@ type ready struct {
 	RocketMQ string `json:"rocketmq,omitempty"`
 }
 
-// announce tells who waits for it that the broker serves: one line, and the file if one was asked for.
+// announce reports that the broker is ready, with one line on stdout and in the file at path, if one was requested.
 func (b *broker) announce(stdout io.Writer, path string) error {
 	r := ready{PID: os.Getpid(), Client: b.client.Addr().String(), Admin: b.adminAddr()}
 	if ws := b.client.WSAddr(); ws != nil {

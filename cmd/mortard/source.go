@@ -22,7 +22,7 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// source tells the admin port about the broker, from before there is an engine until after it has closed.
+// source provides the broker's state to the admin port, from before there is an engine until after it has closed.
 type source struct {
 	privateNames bool // the health text, which needs no token, must not name topics or groups
 

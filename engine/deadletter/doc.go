@@ -1,9 +1,9 @@
 // Package deadletter is the format of a dead letter: a message that a consumer group could not process, as it is kept in
 // the group's dead-letter topic, $dlq.<group>.
 //
-// A letter is a record of that topic. The record's key is the message's own key, its value an envelope header with the
-// message's value behind it, and its timestamp the time when the letter was stored. Its producer id is 0 and its
-// producer sequence is the source topic's incarnation, which is 0 unless that topic's id was reused. The package is pure.
+// A dead letter is a record of that topic. Its key is the message's key, its value an envelope header followed by the
+// message's value, and its timestamp the time when the dead letter was stored. Its producer id is 0 and its producer
+// sequence is the source topic's incarnation, which is 0 unless that topic's id was reused. The package is pure.
 //
 // The last reason that a consumer gave for a failure is not in the envelope, but in the header mortarmq-error.
 //
@@ -29,12 +29,12 @@
 // header_len counts everything before the value: 56 and the name, at most 311 of the 512 that the specification allows.
 // topic_id, partition and sequence are where the message is stored;
 // the name is that of the topic, for which the id may mean nothing any more. flags are those of the message's record
-// (bit1 tombstone, others 0; the key flag follows from the letter's key). attempts counts the deliveries that failed.
+// (bit1 tombstone, others 0; the key flag follows from the record's key). attempts counts the deliveries that failed.
 // published_unix_ms is the message record's own timestamp, ended_unix_ms the wall clock when the group gave it up.
 //
 //	reason  1 nack        the last attempt was refused
 //	        2 expired     the lease of the last attempt ran out
 //	        3 connection  the connection was lost during the last attempt
-//	        4 rejected    a consumer refused the message for good
+//	        4 rejected    a consumer refused the message permanently
 //	        5 undecided   no producer decided the transaction; sequence is 0, and attempts counts the checks and may be 0
 package deadletter

@@ -1,6 +1,8 @@
 // Package dedupsnap is the content of a snapshot of the producers' windows (the data of an MMDD file; the file around it
 // carries the checksum). It is written and read by package engine, and read by the command line's dump.
 //
+// This package is part of the broker and is not meant for applications, which use package client.
+//
 //	 0      1
 //	+------+--------------------------------------------+----
 //	|ver   |window                                      |window ...
@@ -14,8 +16,9 @@
 //	|u16    |u16        |u64         |u32, >= 1 |count u64, >= 1                      | n times
 //	+-------+-----------+------------+----------+-------------------------------------+----
 //
-// All numbers are big-endian. A run says that producer_seq and the count-1 ones behind it were stored at sequence and those
-// behind it; a window's runs go on from one another, oldest first. Windows come least recently used first.
+// All numbers are big-endian. A run says that count consecutive messages, starting with producer_seq, were stored at
+// consecutive sequences starting with sequence. A window's runs are contiguous, oldest first. Windows come least
+// recently used first.
 package dedupsnap
 
 import (
@@ -100,7 +103,7 @@ func Decode(data []byte, visit func(w *Window) error) error {
 	return nil
 }
 
-// follows tells whether a run may come behind others.
+// follows reports whether r is valid and starts right after the last of runs.
 func (r Run) follows(runs []Run) bool {
 	if r.ProducerSeq == 0 || r.Sequence == 0 || r.Count == 0 || r.Count > math.MaxUint64-max(r.ProducerSeq, r.Sequence) {
 		return false

@@ -96,9 +96,9 @@ func (s *State) CheckCreateGroup(name string, topic uint16, pending, pendingAssi
 	return s.CheckCursors(int(s.topics[topic].Partitions), pendingAssignments)
 }
 
-// FreeGroup returns the id for a new group behind those pending, which are proposed but not applied yet: the next one that was never used,
-// and when there is none left that of a deleted group, the first one behind after. used tells of ids that something knows still, those that are
-// pending among them; 0 means that this is so for all.
+// FreeGroup returns the id for a new group, skipping the pending groups that are proposed but not applied yet. That is
+// the next id that was never used or, if none is left, the first id of a deleted group that follows after. used reports
+// the ids that are still referenced, including pending ones. The result is 0 if no id is free.
 func (s *State) FreeGroup(pending int, after uint16, used func(id uint16) bool) uint16 {
 	if id := int(s.lastGroup) + pending + 1; id <= MaxGroupID {
 		return uint16(id)

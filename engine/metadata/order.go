@@ -11,7 +11,7 @@ type order[T interface{ isGone() bool }] struct {
 
 func (o *order[T]) add(x T) { o.list = append(o.list, x) }
 
-// insert adds an element where it belongs; most belong behind all others.
+// insert adds an element where it belongs; most belong at the end.
 func (o *order[T]) insert(x T, compare func(a, b T) int) {
 	if n := len(o.list); n == 0 || compare(o.list[n-1], x) < 0 {
 		o.add(x)
@@ -22,7 +22,7 @@ func (o *order[T]) insert(x T, compare func(a, b T) int) {
 	o.list = slices.Insert(all, i, x)
 }
 
-// removed tells that an element has been marked as gone.
+// removed records that an element has been marked as gone.
 func (o *order[T]) removed() {
 	if o.gone++; o.gone > len(o.list)/2 {
 		o.sweep()

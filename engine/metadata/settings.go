@@ -27,7 +27,7 @@ type TopicSettings struct {
 	Compaction  Compaction
 }
 
-// Retention says for how long a topic's messages are kept. The zero value keeps all of them for good.
+// Retention says for how long a topic's messages are kept. The zero value keeps all of them forever.
 type Retention struct {
 	// Ms is after how many milliseconds a message may be removed, Bytes how much is kept of each partition at least; 0 sets no limit.
 	// What is beyond one of them goes, in whole files.
@@ -36,7 +36,7 @@ type Retention struct {
 	Unread bool
 }
 
-// Limited tells whether messages are removed at all.
+// Limited reports whether messages are removed at all.
 func (r Retention) Limited() bool { return r.Ms > 0 || r.Bytes > 0 }
 
 // UnreadText says what happens to messages that a group has yet to finish, "keep" or "delete"; it is empty where nothing is removed.

@@ -49,7 +49,7 @@ func (t *Topic) First(partition uint16) uint64 {
 	return 1
 }
 
-// Trimmed tells whether something was removed of the topic.
+// Trimmed reports whether any of the topic's messages have been removed.
 func (t *Topic) Trimmed() bool { return t.firsts != nil }
 
 func (t *Topic) isGone() bool { return t.gone }

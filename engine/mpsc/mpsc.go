@@ -1,5 +1,7 @@
 // Package mpsc is the inbox of a goroutine that owns state: many producers post, one consumer takes everything at once.
 //
+// This package is part of the broker and is not meant for applications, which use package client.
+//
 // The queue is a slice under a mutex that the consumer swaps for an empty one. The critical section is an append (a few
 // nanoseconds), nothing is allocated in steady state, and a whole batch costs the consumer one lock. Producers post
 // batches, not single messages.
@@ -39,7 +41,8 @@ func (q *Queue[T]) Push(v T) bool {
 	return true
 }
 
-// PushQuietly is Push that lets the consumer sleep on: for what can wait until something else wakes it, or Nudge does.
+// PushQuietly is Push without waking the consumer. It is for items that can wait until Nudge or something else wakes
+// it.
 func (q *Queue[T]) PushQuietly(v T) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -50,7 +53,8 @@ func (q *Queue[T]) PushQuietly(v T) bool {
 	return true
 }
 
-// Offer is PushQuietly that reports whether the consumer sleeps: the caller then sees to v in its place, or calls Nudge.
+// Offer is PushQuietly that also reports whether the consumer sleeps. If so, the caller must handle v itself or call
+// Nudge.
 func (q *Queue[T]) Offer(v T) (ok, asleep bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

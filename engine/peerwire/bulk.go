@@ -19,7 +19,7 @@ const (
 	beginningLen  = 2 + 2 + 8
 )
 
-// Transfer names a request of the bulk lane, and everything that answers it: the log, and a number that the node which
+// Transfer names a request of the bulk lane, and all responses to it: the log, and a number that the node which
 // asks has never used before since it started.
 type Transfer struct {
 	Log uint16
@@ -50,8 +50,8 @@ type BulkFrame interface {
 	decode(r *reader)
 }
 
-// Fetch asks for the rounds of a log behind the index After up to UpTo, as replica.FetchLog wants them: a candidate completes
-// its log with them.
+// Fetch asks for the rounds of a log that follow the index After, up to UpTo, as replica.FetchLog wants them. A
+// candidate completes its log with them.
 type Fetch struct {
 	Transfer
 	After replica.Index
@@ -65,7 +65,7 @@ type Fetched struct {
 	Commit      replica.Index // of the node that sends it
 }
 
-// FetchEnd ends the answer to FETCH: all rounds were sent if OK, else Reason says why not.
+// FetchEnd ends the response to FETCH: all rounds were sent if OK, else Reason says why not.
 type FetchEnd struct {
 	Transfer
 	OK     bool
@@ -82,8 +82,8 @@ type Catchup struct {
 	Positions []Position
 }
 
-// Part begins each frame of what CATCHUP asked for. Number counts the parts of the transfer from 1: one that was lost with its
-// connection is missed, whatever it was, and the receiver asks anew.
+// Part begins each frame of a response to CATCHUP. Number counts the parts of the transfer from 1, so the receiver
+// notices any part that was lost with its connection, and repeats the request.
 type Part struct {
 	Transfer
 	Number uint32
@@ -146,24 +146,24 @@ type CatchupAck struct {
 	Bytes uint64
 }
 
-// CatchupCancel ends a transfer before it is done; the node that was asked sends it. One that asks and wants no more asks anew,
-// or breaks the connection: the two nodes may be asking each other, with the same ID.
+// CatchupCancel ends a transfer early. Only the serving node sends it, because the two nodes may have requests to each
+// other with the same ID. A requester that wants no more sends a new request or closes the connection.
 type CatchupCancel struct {
 	Transfer
 	Reason string
 }
 
-// Behind tells a follower that the leader has no rounds of a log up to Base in memory any more: a follower whose log lacks that
-// one catches up in bulk. Committed is a round that is committed and not before Base. ID is 0; as the answer to a FETCH it is
-// that one's, and says the same of the node that was asked.
+// Behind notifies a follower that the leader no longer has a log's rounds up to Base in memory. A follower that lacks
+// Base catches up in bulk. Committed is a committed round that is not before Base. ID is 0, except in a response to
+// FETCH, where it is the request's and the frame describes the node that was asked.
 type Behind struct {
 	Transfer
 	Epoch           replica.Epoch // of the leader, or the one that the node has promised
 	Base, Committed replica.Point
 }
 
-// Trimmed tells a follower whose disk is nearly full with which messages partitions begin by now: what retention removes it hears of in the log,
-// behind messages that it has no room for. Log and ID are 0.
+// Trimmed gives a follower whose disk is nearly full the current first message of each partition. The log also reports
+// what retention removes, but after messages for which the follower has no space. Log and ID are 0.
 type Trimmed struct {
 	Transfer
 	Epoch replica.Epoch // of the leader
@@ -198,7 +198,7 @@ func HasPayload(k Kind) bool {
 	return k == KindAppend || k == KindFetched || k == KindRecords || k == KindSnapshot
 }
 
-// DecodeBulk decodes the body of a frame of the bulk lane and returns the payload behind it, nil for kinds without one.
+// DecodeBulk decodes the body of a frame of the bulk lane and returns the payload after it, nil for kinds without one.
 // The payload aliases b; the frame doesn't.
 func DecodeBulk(k Kind, b []byte) (f BulkFrame, payload []byte, err error) {
 	switch k {

@@ -1,6 +1,8 @@
 // Package peerwire is the format of what the nodes of a cluster send each other: frames, their bodies, and the pace of a
 // catch-up. It is pure. Package net/peer moves the frames and draws the handshake, package engine means something by them.
 //
+// This package is part of the broker and is not meant for applications, which use package client.
+//
 // All integers are big-endian, all lengths in bytes. A decoder takes nothing but what the encoder can have made: reserved
 // bytes are zero, nothing is left over.
 //
@@ -80,7 +82,7 @@
 //
 // # Lane bulk
 //
-// Every frame begins with the transfer that it belongs to: log u16, id u32. Behind that:
+// Every frame begins with the transfer that it belongs to: log u16, id u32. After that:
 //
 //	FETCH          after_index u64, upto_epoch u32, upto_index u64
 //	FETCHED        prev_epoch u32, prev_index u64, epoch u32, index u64, commit u64, payload as in APPEND

@@ -16,8 +16,8 @@ const (
 	flowBurst = 20 * time.Millisecond
 	// flowPeriod is the time over which a gap is watched before the pace is changed.
 	flowPeriod = 250 * time.Millisecond
-	// flowPatience is after how long without an acknowledgement publishers aren't slowed down for a follower any more.
-	flowPatience = 2 * time.Second
+	// flowAckTimeout is how long a follower may acknowledge nothing before publishers are no longer slowed down for it.
+	flowAckTimeout = 2 * time.Second
 )
 
 // Bucket saves up what a pace allows, for up to 20 ms. The zero value begins empty at time 0.
@@ -117,7 +117,7 @@ func (f *Flow) Acked(bytes uint64) error {
 func (f *Flow) Progress(now time.Duration, gap, published uint64, suffers bool) {
 	since := now - f.judged
 	if f.known && f.acked == f.taken { // it takes nothing, whatever the pace
-		if since > flowPatience {
+		if since > flowAckTimeout {
 			f.limit = 0
 		}
 		return

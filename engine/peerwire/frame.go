@@ -9,8 +9,9 @@ import (
 )
 
 // The versions of the protocol that the first release speaks; see NewestVersion. Two nodes use the lower of their highest versions, if both speak
-// it: see package net/peer. Version 2 has added to MESSAGE how much room a node's disk has. Version 3 has the frames of version 2: a node that speaks it
-// understands the mutations of the metadata that came with retention. Version 4 has added TRIMMED, and a node that speaks it knows messages with a delay.
+// it: see package net/peer. Version 2 has added to MESSAGE how much free space a node's disk has. Version 3 has the
+// frames of version 2: a node that speaks it understands the mutations of the metadata that came with retention.
+// Version 4 has added TRIMMED, and a node that speaks it knows messages with a delay.
 const (
 	MinVersion = 1
 	MaxVersion = 4
@@ -118,7 +119,7 @@ const (
 	Control Lane = iota
 	// Log carries APPEND, FLUSHED and REJECT.
 	Log
-	// Bulk carries FETCH, CATCHUP, CALL and their answers.
+	// Bulk carries FETCH, CATCHUP, CALL and their responses.
 	Bulk
 	// Lanes is their number.
 	Lanes

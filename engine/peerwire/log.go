@@ -46,8 +46,8 @@ func PutAppend(b []byte, a *Append) {
 	binary.BigEndian.PutUint64(b[24:], uint64(a.Commit))
 }
 
-// DecodeAppend decodes the first AppendLen bytes of an APPEND's body and returns the payload behind them, which aliases b and
-// is empty in a probe. What the payload holds is not looked at.
+// DecodeAppend decodes the first AppendLen bytes of an APPEND's body and returns the payload after them, which aliases
+// b and is empty in a probe. What the payload holds is not looked at.
 func DecodeAppend(b []byte, a *Append) (payload []byte, err error) {
 	if len(b) < AppendLen {
 		return nil, malformed(KindAppend, "it is too short")

@@ -33,8 +33,8 @@ func carriesUnfitness(k replica.Kind) bool {
 	return k == replica.KindInstallAck || k == replica.KindHeartbeatAck || k == replica.KindResign
 }
 
-// AppendMessage encodes the body of a MESSAGE behind b, as a version of the protocol has it: what that doesn't know is left out. m
-// is borrowed.
+// AppendMessage appends the body of a MESSAGE to b, as a version of the protocol has it: what that doesn't know is left
+// out. m is borrowed.
 func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	var flags byte
 	if m.Granted {

@@ -125,14 +125,14 @@ func (s *Session) LogExpired() {
 }
 
 func (c *Controller) logRefusedLogin(from Origin, shown Credential, reason error) {
-	if c.admit(&c.strangers, refusalRate, "") {
+	if c.admit(&c.authFails, refusalRate, "") {
 		c.log.Warn("login refused", logevent.ClientAuthFailed.Attr(), "remote", from.Addr, "transport", from.Transport,
 			"login", string(shown.Kind), optional("subject", shown.Subject, maxDetail), "reason", reason.Error())
 	}
 }
 
 func (c *Controller) logUnknownToken(from Origin) {
-	if c.admit(&c.strangers, refusalRate, "") {
+	if c.admit(&c.authFails, refusalRate, "") {
 		c.log.Warn("connection refused: wrong token", logevent.ClientAuthFailed.Attr(), "remote", from.Addr, "transport", from.Transport)
 	}
 }

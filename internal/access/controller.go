@@ -59,7 +59,7 @@ type Controller struct {
 	static    map[Digest]bool
 	unlisted  *principal // StaticUser, or AnonymousUser
 	required  bool
-	strangers limiter // failed authentications
+	authFails limiter // failed authentications
 
 	temporary temporaryGroups
 

@@ -13,7 +13,7 @@ func (s *Session) Monitors() bool { return s.principal().Monitor }
 
 // Refused logs a request that was refused before its sender was authenticated.
 func (c *Controller) Refused(from Origin, reason string) {
-	if c.admit(&c.strangers, refusalRate, "") {
+	if c.admit(&c.authFails, refusalRate, "") {
 		c.log.Warn("request refused", logevent.AuditRefused.Attr(), "remote", from.Addr, "transport", from.Transport, "reason", reason)
 	}
 }

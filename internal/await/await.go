@@ -34,7 +34,7 @@ type permanent struct{ error }
 
 func (p permanent) Unwrap() error { return p.error }
 
-// Permanent marks an error that waiting cannot cure, such as a crashed broker. It ends the wait at once.
+// Permanent marks an error that waiting cannot fix, such as a crashed broker. It ends the wait at once.
 func Permanent(err error) error {
 	if err == nil {
 		return nil

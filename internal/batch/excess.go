@@ -36,7 +36,7 @@ func (h Headers) split() (count int64, visible, excess Headers) {
 }
 
 // fold returns the folded form of a valid list that is over the limits. The tag and the id always stay visible, and so
-// does every other header for which there is still room.
+// does every other header for which there is still space.
 func (h Headers) fold() Headers {
 	const countLen = 2 // of MaxHeaders as a varint
 	reserved := func(name []byte) bool { return string(name) == TagHeader || string(name) == IDHeader }

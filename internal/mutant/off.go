@@ -4,7 +4,7 @@
 // to see that they would notice. In every other build there are none, and the code that asks for them compiles away.
 package mutant
 
-// Enabled tells whether this build knows any.
+// Enabled reports whether this build includes the mutants.
 const Enabled = false
 
 // Is reports whether the deliberate fault of that name is in force: never, without the build tag.

@@ -3,7 +3,7 @@
 // Package mutant puts deliberate faults of the broker in force, one at a time: tests use them to see that they would notice.
 package mutant
 
-// Enabled tells whether this build knows any.
+// Enabled reports whether this build includes the mutants.
 const Enabled = true
 
 // chosen is the deliberate fault in force.

@@ -159,7 +159,7 @@ func (s *Set) omitted(p Policy) (found []string) {
 		if !d.blank() {
 			continue
 		}
-		switch files, dirs := s.strangers(d); {
+		switch files, dirs := s.foreignEntries(d); {
 		case len(dirs) > 0:
 			found = append(found, fmt.Sprintf("%s holds %s instead of shard %d of %s", d.path, dirs[0], d.shard, root.path))
 		case files == 0:
@@ -172,10 +172,10 @@ func (s *Set) omitted(p Policy) (found []string) {
 	return found
 }
 
-// strangers returns what others have put in a blank directory. A file is the operator's word that the data is lost,
-// unless it is from before the last start: then it has lain under the mount point.
+// foreignEntries returns what others have put in a blank directory. With a file, the operator confirms that the data is
+// lost, unless the file predates the last start, in which case it was hidden under the mount point.
 // A subdirectory suggests an unrelated device.
-func (s *Set) strangers(d *shardDir) (files int, dirs []string) {
+func (s *Set) foreignEntries(d *shardDir) (files int, dirs []string) {
 	for _, name := range d.names {
 		if slices.Contains([]string{lostFound, "journal", "ledger", "topics"}, name) {
 			continue

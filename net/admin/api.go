@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// Broker is the answer of /broker.
+// Broker is the response of /broker.
 type Broker struct {
 	NodeID        int    `json:"node_id"`
 	UptimeSeconds int64  `json:"uptime_s"`
@@ -26,7 +26,7 @@ type Broker struct {
 	WritesFenced  bool   `json:"writes_fenced,omitempty"`
 }
 
-// Leader is the answer of /leader.
+// Leader is the response of /leader.
 type Leader struct {
 	LeaderID    int    `json:"leader_id"`
 	LeaderEpoch uint32 `json:"leader_epoch"`
@@ -202,11 +202,11 @@ func noTopic(w http.ResponseWriter) {
 	http.Error(w, "there is no topic of this name; /topics lists them", http.StatusNotFound)
 }
 
-// LeaderHeader names the leader in the answer of a node that was asked for the leader's view and does not lead: its node id, and where
-// clients reach it.
+// LeaderHeader is set when a follower is asked for the leader's view. It has the leader's node id and client address.
 const LeaderHeader = "Mortarmq-Leader"
 
-// MajorityHeader is "lost" in the answer of a leader that has lost touch with the majority: another node may lead, and know more.
+// MajorityHeader is "lost" in the response of a leader that has lost touch with the majority: another node may lead,
+// and know more.
 const MajorityHeader = "Mortarmq-Majority"
 
 // view is snapshot for those who may ask for the leader's view, with leader=required: another node refuses then, since what
@@ -229,7 +229,7 @@ func (s *Server) view(w http.ResponseWriter, r *http.Request, q coord.Query) (*S
 	return snap, ok
 }
 
-// notLeading tells who asked for the leader's view where it is to be had.
+// notLeading responds to a request for the leader's view with where to find the leader.
 func notLeading(snap *Snapshot) string {
 	if snap.LeaderID < 0 {
 		return fmt.Sprintf("node %d does not lead, and knows no leader at the moment", snap.NodeID)

@@ -15,7 +15,7 @@ const (
 )
 
 // contention serves the runtime's block and mutex profiles. Sampling them costs something at every lock and channel, so it
-// is on only while a request with ?seconds=N is being answered; such a profile holds what happened during these seconds.
+// is on only while a request with ?seconds=N is being served; such a profile holds what happened during these seconds.
 type contention struct {
 	mu    sync.Mutex
 	users int

@@ -1,5 +1,7 @@
 // Package admin serves the admin port: health, metrics, statistics and profiles over HTTP, all of it read-only.
 //
+// This package is part of the broker and is not meant for applications, which use package client.
+//
 //	GET /healthz                 200 or 503 with {"healthy": bool, "state": text}
 //	GET /readyz?scope=S          200 or 503 with {"ready": bool, "state": text}; see ReadyScope
 //	GET /metrics                 Prometheus text (404 when metrics are switched off)
@@ -18,6 +20,6 @@
 //	GET /groups/NAME?topic=T     the group's members: [{"member", "assignment_epoch", "ownership_epoch", "lag", ...}];
 //	                             the topic is needed where several have a group of this name (409)
 //
-// Errors are text/plain: 400 for a wrong request, 404 for what does not exist, 503 when the broker does not answer in
+// Errors are text/plain: 400 for a wrong request, 404 for what does not exist, 503 when the broker does not respond in
 // time. There is no authentication, so the port belongs on a loopback address.
 package admin

@@ -58,7 +58,7 @@ var (
 	groupWaiting  = gauge("group_waiting", "Messages that await their first delivery, a retry or dead-lettering.", "topic", "group")
 	groupDelayed  = gauge("group_delayed", "Waiting messages whose delay has not expired.", "topic", "group")
 	// These and the two above make a sum: published = acknowledged + dropped + skipped + in flight + waiting. They are committed
-	// and survive restarts; they start anew where the group is set to another position.
+	// and survive restarts; a reset of the group restarts them.
 	groupPublished = counter("group_published_total", "Messages after the position where the group started or was last reset.", "topic", "group")
 	groupAcked     = counter("group_acknowledged_total", "Messages that the group has acknowledged.", "topic", "group")
 	groupDropped   = counter("group_dropped_total", "Messages that the group rejected or that used up their attempts.", "topic", "group")
@@ -124,7 +124,7 @@ func oneIf(b bool) float64 {
 }
 
 // emitter sends metrics, each combination of name and labels once: a topic that is being deleted and its successor of
-// the same name would otherwise spoil the whole answer.
+// the same name would otherwise spoil the whole response.
 type emitter struct {
 	ch     chan<- prometheus.Metric
 	seen   map[series]bool

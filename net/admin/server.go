@@ -151,7 +151,7 @@ func (s *Server) routes() http.Handler {
 	return mux
 }
 
-// index tells somebody with a browser what there is.
+// index serves a list of the routes for people with a browser.
 func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 	text := `MortarMQ admin API. See docs/reference/admin-api.md.
 
@@ -180,7 +180,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 		text += "/ui/            the web console\n"
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	_, _ = io.WriteString(w, text) // a client that is gone needs no answer
+	_, _ = io.WriteString(w, text) // a client that is gone needs no response
 }
 
 func (s *Server) metrics() http.Handler {
@@ -195,7 +195,7 @@ func (s *Server) metrics() http.Handler {
 	}
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorLog: promLogger{s.opts.Logger},
-		// The runtime's metrics are wanted most when the broker does not answer.
+		// The runtime's metrics are wanted most when the broker does not respond.
 		ErrorHandling:       promhttp.ContinueOnError,
 		MaxRequestsInFlight: 4,
 	})
@@ -207,7 +207,7 @@ func (l promLogger) Println(v ...any) {
 	l.log.Warn("metrics collection failed", logevent.MetricsFailed.Attr(), "error", fmt.Sprint(v...))
 }
 
-// snapshot asks the source, or answers the request with the reason why there is none.
+// snapshot asks the source for a snapshot. If there is none, it responds with the reason.
 func (s *Server) snapshot(w http.ResponseWriter, r *http.Request, q coord.Query) (*Snapshot, bool) {
 	ctx, cancel := context.WithTimeout(r.Context(), snapshotTimeout)
 	defer cancel()

@@ -8,11 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// strayText is what a client of the broker is told that has connected to the admin port.
+// strayText is the error for a broker client that has connected to the admin port by mistake.
 const strayText = "this is the broker's admin port, which speaks HTTP: connect to its client port (listen_client, 7188 by default)"
 
 // strayListener notices clients of the broker that have mistaken the admin port for the client port. Without it they would
-// wait for an answer to bytes that HTTP takes for the beginning of a very long line.
+// wait for a response to bytes that HTTP takes for the beginning of a very long line.
 type strayListener struct{ net.Listener }
 
 // Accept implements net.Listener.

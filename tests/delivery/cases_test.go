@@ -77,7 +77,7 @@ func TestCase_MessageThatKillsItsConsumersIsADeadLetter(t *testing.T) {
 		m.want(1, attempt)
 		m.conn.Close()
 		if attempt == 3 {
-			// The failure must be on record: what is in flight when the broker dies does not count.
+			// The failure must be committed: what is in flight when the broker dies does not count.
 			next := join(t, d, "g", topic, quick)
 			next.want(1, 4)
 			next.leave()

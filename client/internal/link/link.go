@@ -16,10 +16,10 @@ import (
 type Link struct {
 	Nodes Nodes
 
-	cfg    Config
-	ctx    context.Context // ends with Stop
-	cancel context.CancelFunc
-	scout  scout
+	cfg     Config
+	ctx     context.Context // ends with Stop
+	cancel  context.CancelFunc
+	scanner leaderScanner
 
 	mu     sync.Mutex // orders the start of goroutines with Stop
 	closed bool
@@ -87,7 +87,7 @@ func (ln *Link) Go(f func()) {
 
 // Disconnect closes the connections of all sessions, whose reads fail with cause, and an idle control connection.
 func (ln *Link) Disconnect(cause error) {
-	ln.scout.conns.Range(func(conn, _ any) bool {
+	ln.scanner.conns.Range(func(conn, _ any) bool {
 		conn.(*Conn).Abort(cause)
 		return true
 	})

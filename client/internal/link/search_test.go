@@ -7,7 +7,7 @@ import (
 
 // Two searches share what is known of the leader. One is about to try the leader that it was told of when the other is
 // told of an earlier one again. The first must not be left without an address.
-func TestSearch_BeginsAnewWhenOthersLeaveNothingToTry(t *testing.T) {
+func TestSearch_RestartsWhenOthersLeaveNothingToTry(t *testing.T) {
 	cfg := DefaultConfig()
 	n := &Nodes{addrs: []string{"a:1"}}
 	s := &search{nodes: n, cfg: &cfg}

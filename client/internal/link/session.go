@@ -52,13 +52,13 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 					out.ends(ctx, ln.cfg.Logger, s, addr)
 				}
 			}
-			ln.scout.conns.Store(conn, nil)
+			ln.scanner.conns.Store(conn, nil)
 			stop := context.AfterFunc(ctx, conn.Close)
 			var progress bool
 			progress, err = s.Serve(ctx, conn)
 			stop()
 			conn.Close()
-			ln.scout.conns.Delete(conn)
+			ln.scanner.conns.Delete(conn)
 			if progress || time.Since(since) > ln.cfg.BackoffMax {
 				walk.succeeded()
 			} else if time.Since(since) > minAttempt {

@@ -177,7 +177,7 @@ func (k *packer) put(rec *wal.Record, tombstone bool) {
 	}
 }
 
-// takes reports whether the parcel has room for more.
+// takes reports whether the parcel has space for more.
 func (pc *parcel) takes(bytes, weight, parcelBytes int) bool {
 	return pc.bytes+bytes <= parcelBytes && pc.weight+weight <= maxWeight
 }

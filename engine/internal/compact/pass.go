@@ -141,7 +141,7 @@ func (ps *pass) findSurvivors() {
 	startScan(ps, end)
 }
 
-// read lends the records of a parcel to then.
+// read passes the records of a parcel to then, which must not keep them.
 func (ps *pass) read(pc *parcel, then func(records []byte)) {
 	ps.store.readWhole(pc, func(records []byte, err error) {
 		ps.store.spend(max(pc.weight-pc.messages*splitCost-pc.bytes, 0))
@@ -406,7 +406,7 @@ func (ps *pass) load(then func()) {
 	if ps.store.it.Undecided(ps.next) {
 		read(done)
 	} else {
-		ps.store.patiently(read, done)
+		ps.store.retryRead(read, done)
 	}
 }
 

@@ -80,7 +80,8 @@ func (pc *parcel) isIn(c *wal.Chunk) bool {
 	return err == nil && rec.Sequence == pc.first
 }
 
-// readParcel lends a chunk that begins with the parcel's record to then, possibly before it returns.
+// readParcel passes a chunk that begins with the parcel's record to then, possibly before it returns. The chunk is
+// valid only during that call.
 func (s *Store) readParcel(pc *parcel, then func(*wal.Chunk, error)) {
 	place := pc.place()
 	done := func(c *wal.Chunk, err error) {
@@ -116,8 +117,8 @@ func readError(p *logread.Partition, o *logread.Outcome) error {
 	return o.Err
 }
 
-// patiently repeats a task's read while it lacks memory.
-func (s *Store) patiently(read func(then func(*wal.Chunk, error)), then func(*wal.Chunk, error)) {
+// retryRead repeats a task's read while it fails for lack of memory, up to maxReadTries times.
+func (s *Store) retryRead(read func(then func(*wal.Chunk, error)), then func(*wal.Chunk, error)) {
 	tries := 0
 	var done func(*wal.Chunk, error)
 	done = func(c *wal.Chunk, err error) {
@@ -130,9 +131,9 @@ func (s *Store) patiently(read func(then func(*wal.Chunk, error)), then func(*wa
 	s.later(func() { read(done) })
 }
 
-// readWhole lends all records of a parcel to a task.
+// readWhole passes all records of a parcel to a task's then, which must not keep them.
 func (s *Store) readWhole(pc *parcel, then func(records []byte, err error)) {
-	s.patiently(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
+	s.retryRead(func(done func(*wal.Chunk, error)) { s.readParcel(pc, done) }, func(c *wal.Chunk, err error) {
 		if s.spend(pc.bytes); err == nil {
 			c, err = pc.place().Unpack(c, pc.first)
 		}

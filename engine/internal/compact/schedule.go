@@ -12,8 +12,8 @@ import (
 
 // Numbers of checks.
 const (
-	// patience is after how many a partition that is still due counts as behind.
-	patience = 60
+	// laggingAfter is after how many a partition that is still due counts as lagging.
+	laggingAfter = 60
 	// A pass that has failed is repeated after failureRest, or fullRest if there are too many parcels.
 	failureRest = 3
 	fullRest    = 60
@@ -223,7 +223,7 @@ const (
 	Failed                       // the last pass has failed
 )
 
-// Stall describes a partition whose compaction is behind or has failed.
+// Stall describes a partition whose compaction is lagging or has failed.
 type Stall struct {
 	Cause Cause
 	Group uint16 // with the cause Group
@@ -256,7 +256,7 @@ func (p *Partition) Stall() Stall {
 		return Stall{Cause: Failed, Err: p.err}
 	case p.oldestMs > policy.nextCheckMs() && p.uncompacted() > policy.SegmentBytes:
 		return Stall{Cause: Clock}
-	case !due || p.dueMs+patience*uint64(policy.Interval.Milliseconds()) > policy.HorizonMs:
+	case !due || p.dueMs+laggingAfter*uint64(policy.Interval.Milliseconds()) > policy.HorizonMs:
 		return Stall{}
 	case p.log.Stable() < p.dueLast:
 		return Stall{Cause: Transaction}

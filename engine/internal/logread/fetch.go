@@ -64,7 +64,7 @@ type Fetcher struct {
 	MaxReads int
 	// Sent, if set, counts the bytes of the records sent.
 	Sent *atomic.Uint64
-	// Delivered, if set, is told the range of sequences that each response covers.
+	// Delivered, if set, is called with the range of sequences that each response covers.
 	Delivered func(topic, partition uint16, first wal.Sequence, count uint32)
 
 	open    int
@@ -150,7 +150,7 @@ func (x *Fetcher) Next() time.Duration {
 	return max(x.timers[0].wakeAt, 1)
 }
 
-// Refuse answers every open fetch with an error.
+// Refuse fails every open fetch with an error.
 func (x *Fetcher) Refuse(code protocol.ErrorCode, text string) {
 	for len(x.timers) > 0 {
 		x.fail(x.timers.Pop(), code, text)

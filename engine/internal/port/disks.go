@@ -13,11 +13,11 @@ const (
 
 // Space is how many bytes a journal may write.
 type Space struct {
-	// Room is for messages. It is negative while publishes are refused.
+	// Room is the free space for messages. It is negative while publishes are refused.
 	Room int64
 	// Spare is for writes that set Write.Reclaims.
 	Spare int64
-	// PeersFull says that no majority of the nodes has room. Spare does not shrink with their free space.
+	// PeersFull says that no majority of the nodes has free space. Spare does not shrink with their free space.
 	PeersFull bool
 }
 

@@ -35,7 +35,7 @@ type Request struct {
 	Off, Len uint32
 }
 
-// Read is a FETCH that is given and answered as values instead of frames. Fetch.Incarnation must be known.
+// Read is a FETCH that is passed in and returned as values instead of frames. Fetch.Incarnation must be known.
 type Read struct {
 	Fetch protocol.Fetch
 	Sink  logread.Sink
@@ -82,14 +82,14 @@ type Queue[E any] interface {
 }
 
 // Submit queues event, which carries b, or refuses b's requests if the inbox is full or closed. With mayInline, a small
-// batch does not wake a sleeping owner; Submit then reports lend, and the caller must have the inbox handled soon.
-func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline bool) (queued, lend bool) {
+// batch does not wake a sleeping owner; Submit then reports runInline, and the caller must have the inbox handled soon.
+func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline bool) (queued, runInline bool) {
 	code, text := protocol.CodeReadOnlyDegraded, ShuttingDownText
 	switch n, size := load.requests.Add(int64(b.count())), load.bytes.Add(int64(len(b.Data))); {
 	case n > MaxQueuedRequests || size > MaxQueuedBytes:
 		code, text = protocol.CodeBackpressure, ""
 	case mayInline && b.count() <= inlineRequests && len(b.Data) <= inlineBytes:
-		queued, lend = inbox.Offer(event)
+		queued, runInline = inbox.Offer(event)
 	default:
 		queued = inbox.Push(event)
 	}
@@ -97,7 +97,7 @@ func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline b
 		refuse(b, code, text)
 		load.Done(b)
 	}
-	return queued, lend
+	return queued, runInline
 }
 
 func refuse(b *Batch, code protocol.ErrorCode, text string) {

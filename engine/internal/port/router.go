@@ -3,7 +3,7 @@ package port
 import "github.com/mortarmq/mortarmq/protocol"
 
 // Inboxes is where a Router delivers. Any goroutine may call its methods. Those that take a batch take ownership of
-// it, and report lend as Submit does.
+// it, and report runInline as Submit does.
 type Inboxes interface {
 	// Detouring reports whether the coordinator's inbox holds a barrier: an event that the loops must not overtake.
 	Detouring() bool
@@ -77,19 +77,19 @@ func (x *Router) batch(slot **Batch) *Batch {
 // Pending returns how many requests, and how many payload bytes, wait for Submit.
 func (x *Router) Pending() (requests, bytes int) { return x.requests, x.bytes }
 
-// Submit queues the batches. If it reports lend, the owner of a small one was left asleep, and the caller must call
+// Submit queues the batches. If runInline is true, the owner of a small one was not woken, and the caller must call
 // Coordinator.Lend soon.
-func (x *Router) Submit() (lend bool) {
+func (x *Router) Submit() (runInline bool) {
 	if x.requests == 0 {
 		return false
 	}
 	for journal, b := range x.loops {
 		if b != nil {
 			x.loops[journal] = nil
-			lend = x.inboxes.ToLoop(journal, b) || lend
+			runInline = x.inboxes.ToLoop(journal, b) || runInline
 		}
 	}
 	b, barrier := x.control, x.barrier
 	x.control, x.barrier, x.requests, x.bytes = nil, false, 0, 0
-	return b != nil && x.inboxes.ToCoordinator(b, barrier) || lend
+	return b != nil && x.inboxes.ToCoordinator(b, barrier) || runInline
 }

@@ -88,8 +88,8 @@ type Dedup struct {
 	windows map[Key]*Window
 	// lru.next is the most recently used window, lru.prev the least.
 	lru Window
-	// cut is the most recently used of the windows that a lack of memory has cut down: all behind it are such, too. It is &lru where there is
-	// none.
+	// cut is the most recently used of the windows that were shortened for lack of memory. All less recently used ones
+	// are shortened too. It is &lru if there is none.
 	cut   *Window
 	bytes int64
 	limit int64
@@ -304,8 +304,8 @@ func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	}
 }
 
-// shorten leaves the newest run of w that is committed, and those behind it. With that the producer can go on, and what it sends again
-// from before is known to be old, and may be taken as stored.
+// shorten keeps only the newest committed run of w and the runs after it. That lets the producer continue, and anything
+// earlier that it resends is known to be old and may be treated as stored.
 func (d *Dedup) shorten(w *Window, committed func(wal.StreamID) wal.Sequence) {
 	i := len(w.runs) - 1
 	if committed != nil {

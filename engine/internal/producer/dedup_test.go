@@ -70,7 +70,7 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 				}
 				p.last, p.stored[pseq] = pseq, next[p.key.Stream]
 			}
-			if rnd.IntN(500) == 0 { // the producer is forgotten, and begins anew
+			if rnd.IntN(500) == 0 { // the producer is forgotten, and starts over
 				if w := d.windows[p.key]; w != nil {
 					d.drop(w)
 				}
@@ -231,7 +231,8 @@ func TestDedup_ReplayCountsAsUse(t *testing.T) {
 	}
 }
 
-// TestDedup_SnapshotLeavesOutWhatIsNotCommitted guards against a window that vouches for a message lost in a crash.
+// TestDedup_SnapshotLeavesOutWhatIsNotCommitted guards against a window that reports as stored a message lost in a
+// crash.
 func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 	d := NewDedup(MaxBytes)
 	a := Key{Stream: streamOf(1, 0), Producer: 1}

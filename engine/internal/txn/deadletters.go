@@ -22,8 +22,8 @@ import (
 //  2. store: the dead-letter topic gets the letters, and that journal's ledger a copy of the manifest as a receipt.
 //  3. close: its own ledger gets the outcomes and loses the pending rows and the manifest.
 //
-// A new leader that finds a manifest repeats step 2 unless the receipt equals it, so each letter is written once. The
-// rows of letterTable:
+// A new leader that finds a manifest repeats step 2 unless the receipt equals it, so each dead letter is written once.
+// The rows of letterTable:
 //
 //	"m"                      ended_ms u64, then for each transaction: checks u16 | key_len u16 | key
 //	"r" | source journal u8  the last manifest whose letters came from that journal
@@ -189,7 +189,7 @@ func (t *Manager) restoreLetters() error {
 	return nil
 }
 
-// storeLot has the loop of the dead-letter topic write the letters, unless it has done so before.
+// storeLot has the target topic's loop write the dead letters, unless it has done so before.
 func (t *Manager) storeLot(letters port.Topic) {
 	l, target := &t.letters, t.peers[t.Place(letters.ID, 0)].Ledger
 	key, manifest := []byte{'r', byte(t.number)}, l.manifest

@@ -85,7 +85,7 @@ func (t *Manager) lists(tx *transaction, m *protocol.TxList) bool {
 		(len(m.Group) == 0 || string(m.Group) == tx.group)
 }
 
-// onList answers with the next page of the pending transactions of all journals.
+// onList responds with the next page of the pending transactions of all journals.
 func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
 	if m.TopicID == protocol.AllTopics {
 		if !t.serves(r) {

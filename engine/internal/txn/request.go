@@ -41,7 +41,7 @@ func (t *Manager) refuse(r *port.Request, code protocol.ErrorCode, text string) 
 	t.reply(r.Client, r.Req, protocol.AppendErr(t.frame[:0], code, r.Op, text))
 }
 
-// serves reports whether the loop can take transaction requests, and answers the request if not.
+// serves reports whether the loop can take transaction requests, and refuses the request if not.
 func (t *Manager) serves(r *port.Request) bool {
 	refusal := t.Ledger.Unwritable()
 	if refusal != nil {
@@ -50,7 +50,7 @@ func (t *Manager) serves(r *port.Request) bool {
 	return refusal == nil
 }
 
-// topicFor finds the topic that a request names, or answers the request.
+// topicFor finds the topic that a request names, or refuses the request.
 func (t *Manager) topicFor(r *port.Request, id uint32, incarnation uint64, partition uint16) (port.Topic, bool) {
 	if !t.serves(r) {
 		return port.Topic{}, false
@@ -166,7 +166,7 @@ func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
 	return nil
 }
 
-// wait has w answered when the transaction's write ends.
+// wait queues w for a response when the transaction's write ends.
 func (t *Manager) wait(tx *transaction, w waiter) {
 	if len(tx.waiters) == maxWaiters {
 		t.answerErr(&w, protocol.CodeBackpressure, "too many requests are waiting for this transaction: retry")
@@ -206,7 +206,7 @@ func (t *Manager) answerPrepared(w *waiter, id protocol.TxID) {
 	t.reply(w.client, w.req, id.AppendOK(t.frame[:0]))
 }
 
-// conflicts are the answers to a decision that differs from the outcome.
+// conflicts are the responses to a decision that differs from the outcome.
 var conflicts = map[outcome]protocol.ErrorCode{
 	committed:    protocol.CodeTxCommitted,
 	rolledBack:   protocol.CodeTxRolledBack,

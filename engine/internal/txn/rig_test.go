@@ -35,9 +35,9 @@ type rig struct {
 	wallMs uint64
 	epoch  wal.Epoch
 	conns  uint64
-	// summoned says that the loop wants a pause, and noTopics why no topic can be created.
-	summoned bool
-	noTopics error
+	// wantsPause says that the loop wants a pause, and noTopics why no topic can be created.
+	wantsPause bool
+	noTopics   error
 }
 
 // journal queues writes until the test commits or refuses them.
@@ -117,8 +117,8 @@ func (x *rig) paused(do func()) {
 func (x *rig) turn() {
 	for range 1000 {
 		next := x.s.Loops()[0].Step()
-		if x.summoned {
-			x.summoned = false
+		if x.wantsPause {
+			x.wantsPause = false
 			x.paused(x.s.Attend)
 		} else if next > x.now {
 			return
@@ -173,7 +173,7 @@ func (x *rig) settle() {
 // The rig is the service's Host and Sleeper.
 
 func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
-func (x *rig) Summon()                             { x.summoned = true }
+func (x *rig) Summon()                             { x.wantsPause = true }
 func (x *rig) ReadDone(*wal.ReadRequest)           { x.t.Error("something was read") }
 func (x *rig) Troubled(text string)                { x.t.Error(text) }
 func (x *rig) CannotFollow(_ int, err error)       { x.t.Error(err) }

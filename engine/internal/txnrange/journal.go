@@ -42,8 +42,8 @@ type Partitions interface {
 	Extent(id kafkatxn.Partition) Extent
 	// OpenGates takes effect before any later append.
 	OpenGates(gates []port.Gate)
-	// ReadControl lends the value of a control record to then, possibly before it returns. The value is nil if the
-	// partition has no such record at that sequence.
+	// ReadControl passes the value of a control record to then, possibly before it returns. The value is valid only
+	// during that call. It is nil if the partition has no such record at that sequence.
 	ReadControl(id kafkatxn.Partition, at wal.Sequence, then func(value []byte, err error))
 	// Tiny is true in tests that treat a few aborts like millions.
 	Tiny() bool

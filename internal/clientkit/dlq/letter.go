@@ -31,10 +31,10 @@ type Letter struct {
 	Properties  client.Properties
 	// Error is the last reason that a consumer gave for a failure, if any.
 	Error string
-	// Redriven is set by the reader of the letter, from the progress of RedriveGroup.
+	// Redriven is set by the reader of the dead letter, from the progress of RedriveGroup.
 	Redriven bool
-	// ReplicaGroup holds the letter; it is empty unless some topic is spread. Spread says that the letter comes from a spread topic or from
-	// another replica group than the reader's.
+	// ReplicaGroup holds the dead letter; it is empty unless some topic is spread. Spread says that the letter comes
+	// from a spread topic or from another replica group than the reader's.
 	ReplicaGroup string
 	Spread       bool
 
@@ -66,7 +66,7 @@ func (l *Letter) State() string {
 	return StateOpen
 }
 
-// Filter selects letters. A zero field matches all of them.
+// Filter selects dead letters. A zero field matches all of them.
 type Filter struct {
 	Sequence     uint64
 	Topic        string

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
-// Origins checks that the partitions that letters came from still exist. It looks each topic up once.
+// Origins checks that the partitions that dead letters came from still exist. It looks each topic up once.
 type Origins struct {
 	Client *client.Client
 	// OnlyGroup is the only group that is to get the messages, or "" for all.

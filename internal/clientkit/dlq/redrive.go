@@ -12,62 +12,66 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// RedriveGroup is the consumer group that redrives letters. It acknowledges a letter once its message is stored again, so a redrive can be
-// interrupted and repeated. It NACKs the letters that a run does not select, which leaves them for another run.
+// RedriveGroup is the consumer group that redrives dead letters. It acknowledges a letter once its message is stored
+// again, so a redrive can be interrupted and repeated. It NACKs the letters that a run does not select, which leaves
+// them for another run.
 const RedriveGroup = protocol.RedriveGroup
 
 const (
-	// redriveSettings give a letter the most attempts possible, and return a NACKed one soon.
+	// redriveSettings give a dead letter the most attempts possible, and return a NACKed one soon.
 	redriveSettings = `{"max_attempts":65535,"retry":[1000]}`
-	// window bounds the unacknowledged letters, and so the duplicates after a run is killed.
+	// window bounds the unacknowledged dead letters, and so the duplicates after a run is killed.
 	window      = 256
 	windowBytes = 32 << 20
-	// maxSkipped is how many letters a run can leave before the group reaches ledger.Options.MaxOpen and gets no more.
+	// maxSkipped is how many dead letters a run can leave before the group reaches ledger.Options.MaxOpen and gets no
+	// more.
 	maxSkipped   = 131072 - window
 	closeTimeout = 5 * time.Second
 	// confirmInterval is how often a run asks the broker about ACKs that got no response.
 	confirmInterval = 250 * time.Millisecond
 )
 
-// ErrUnconfirmed wraps the failure to leave RedriveGroup in order. Another run may then republish some letters again.
+// ErrUnconfirmed wraps the failure to leave RedriveGroup in order. Another run may then republish some dead letters
+// again.
 var ErrUnconfirmed = errors.New("the redrive did not end cleanly")
 
 // Redrive republishes dead letters to their source partitions, oldest first.
 type Redrive struct {
 	// Topic is the dead-letter topic.
 	Topic string
-	// Match selects the letters, and Limit bounds their number unless it is 0.
+	// Match selects the dead letters, and Limit bounds their number unless it is 0.
 	Match func(*Letter) bool
 	Limit uint64
 	// OnlyGroup is the only group that is to get the messages, or "" for all.
 	OnlyGroup string
 	// Warnings may be nil.
 	Warnings *Warnings
-	// Backlog returns the topic's last sequence, and how many letters RedriveGroup has not finished.
+	// Backlog returns the topic's last sequence, and how many dead letters RedriveGroup has not finished.
 	Backlog func(context.Context) (last, open uint64, err error)
-	// Timeout bounds each request and the wait for the next letter. PublishTimeout is client.ProducerOptions.DeliveryTimeout.
+	// Timeout bounds each request and the wait for the next dead letter. PublishTimeout is
+	// client.ProducerOptions.DeliveryTimeout.
 	Timeout, PublishTimeout time.Duration
 }
 
-// Result counts the letters of one run.
+// Result counts the dead letters of one run.
 type Result struct {
 	Redriven uint64
 	Left     uint64 // not selected, or beyond the limit
 	Failed   uint64
-	// Unknown counts the failed letters that timed out and may have been republished anyway.
+	// Unknown counts the failed dead letters that timed out and may have been republished anyway.
 	Unknown uint64
-	// FirstFailure is the cause of the first failed letter.
+	// FirstFailure is the cause of the first failed dead letter.
 	FirstFailure error
 }
 
-// stage is how far a letter has come in a run.
+// stage is how far a dead letter has come in a run.
 type stage uint8
 
 const (
 	stageLeft   stage = iota + 1 // for another run
 	stageSent                    // its message is being published
 	stageStored                  // its message is stored
-	stageDone                    // and the letter is acknowledged
+	stageDone                    // and the dead letter is acknowledged
 )
 
 type target struct {
@@ -86,13 +90,13 @@ type run struct {
 
 	pending sync.WaitGroup // publishes and acknowledgements in flight, which use the fields below
 	mu      sync.Mutex
-	seen    map[uint64]stage   // by sequence; a letter can be delivered more than once
-	unacked int                // letters at stageStored
-	failed  map[sourceKey]bool // keys whose later letters must stay behind a failed one
+	seen    map[uint64]stage   // by sequence; a dead letter can be delivered more than once
+	unacked int                // dead letters at stageStored
+	failed  map[sourceKey]bool // keys whose later dead letters must not overtake a failed one
 	result  Result
 }
 
-// Run redrives the selected letters that the topic has now.
+// Run redrives the selected dead letters that the topic has now.
 func (d *Redrive) Run(ctx context.Context, dial func(context.Context) (*client.Client, error)) (Result, error) {
 	last, open, err := d.Backlog(ctx)
 	if err != nil || open == 0 {
@@ -181,7 +185,7 @@ func (r *run) consume(ctx context.Context) (again bool, err error) {
 	return again, err
 }
 
-// settle waits until every republished letter is acknowledged, or the next run would duplicate it.
+// settle waits until every republished dead letter is acknowledged, or the next run would duplicate it.
 func (r *run) settle(ctx context.Context, k *client.Consumer) error {
 	for r.pending.Wait(); r.unacked > 0; r.pending.Wait() {
 		if err := r.recoverAck(ctx, k); err != nil {
@@ -233,7 +237,7 @@ func (r *run) confirmAcks(now *Store) bool {
 	return r.unacked < before
 }
 
-// explainSilence returns nil if the letters that never arrived were redriven by another run.
+// explainSilence returns nil if the dead letters that never arrived were redriven by another run.
 func (r *run) explainSilence(ctx context.Context) error {
 	left := uint64(len(r.seen)) - r.result.Redriven
 	last, open, err := r.Backlog(ctx)
@@ -294,10 +298,10 @@ func (r *run) setStage(m *client.Message, s stage) {
 	r.seen[m.Sequence] = s
 }
 
-// leave returns a letter to the group. If its delivery has ended, it comes again anyway.
+// leave returns a dead letter to the group. If its delivery has ended, it comes again anyway.
 func leave(m *client.Message) { _ = m.Nack(protocol.NackRetryLater) }
 
-// republish sends a letter's message, and acknowledges the letter once that is stored.
+// republish sends a dead letter's message, and acknowledges the letter once that is stored.
 func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error {
 	p, err := r.producer(ctx, l)
 	if errors.Is(err, context.Canceled) {
@@ -323,7 +327,8 @@ func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error
 	return nil
 }
 
-// ackAgain acknowledges a letter that was redelivered although its message is stored. It reports false for any other letter.
+// ackAgain acknowledges a dead letter that was redelivered although its message is stored. It reports false for any
+// other letter.
 func (r *run) ackAgain(ctx context.Context, m *client.Message) bool {
 	if r.stageOf(m) < stageStored {
 		return false
@@ -332,7 +337,7 @@ func (r *run) ackAgain(ctx context.Context, m *client.Message) bool {
 	return true
 }
 
-// ack acknowledges a letter. If that fails, settle finds out whether it was committed.
+// ack acknowledges a dead letter. If that fails, settle finds out whether it was committed.
 func (r *run) ack(ctx context.Context, m *client.Message) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.Timeout)
 	defer cancel()
@@ -357,7 +362,7 @@ func (r *run) fail(m *client.Message, l *Letter, err error) {
 	leave(m)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !errors.As(err, new(Refusal)) { // such as a letter of a deleted topic, which precedes nothing in the new one
+	if !errors.As(err, new(Refusal)) { // such as a dead letter of a deleted topic, which precedes nothing in the new one
 		r.failed[l.sourceKey()] = true
 	}
 	if errors.Is(err, client.ErrDeliveryTimeout) {

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
 
-// An interrupt while the source topic is looked up is not a failure of that letter.
+// An interrupt while the source topic is looked up is not a failure of that dead letter.
 func TestRedrive_InterruptIsNotAFailedLetter(t *testing.T) {
 	broker := fakebroker.New()
 	addr, err := broker.Start()

@@ -22,7 +22,8 @@ type Store struct {
 	ReplicaGroup string
 	// Client reaches the topic in that replica group alone.
 	Client *client.Client
-	// First and Last are the sequences that it has, 0 if none. Open counts the letters that have not been redriven.
+	// First and Last are the sequences that it has, 0 if none. Open counts the dead letters that have not been
+	// redriven.
 	First, Last, Open uint64
 	// Progress is that of RedriveGroup. It is zero before the first redrive.
 	Progress stat.GroupPartition
@@ -69,8 +70,8 @@ type Stores struct {
 	Unreachable, Skipped []stat.Unreachable
 }
 
-// SpreadStores reads the Stores from the responses to Query. If only is not empty, it selects one replica group. If source is not
-// empty, only the letters of that topic are wanted.
+// SpreadStores reads the Stores from the responses to Query. If only is not empty, it selects one replica group. If
+// source is not empty, only the dead letters of that topic are wanted.
 func SpreadStores(ctx context.Context, c *client.Client, topic string, all *spread.Collection, only, source string) (out Stores, err error) {
 	homeSuffices := source != "" && len(all.Unreachable()) > 0 && isPlain(ctx, c, source)
 	var names []string
@@ -114,7 +115,7 @@ func localClient(ctx context.Context, c *client.Client, topic string) (*client.C
 	return c, err // no topic is active, so c sees nothing else
 }
 
-// CheckUnique fails unless a sequence names at most one letter. Each replica group numbers its own.
+// CheckUnique fails unless a sequence names at most one dead letter. Each replica group numbers its own.
 func (all Stores) CheckUnique(sequence uint64) error {
 	var candidates []string
 	for _, s := range all.List {
@@ -131,8 +132,8 @@ func (all Stores) CheckUnique(sequence uint64) error {
 	return Refusal(fmt.Sprintf("sequence %d is ambiguous: choose one of the replica groups %s", sequence, strings.Join(candidates, ", ")))
 }
 
-// Each visits the letters from a sequence on. timeout bounds the wait for each one. Unlike Read, it returns a visitor's Stop, so that a loop
-// over Stores can end too.
+// Each visits the dead letters from a sequence on. timeout bounds the wait for each one. Unlike Read, it returns a
+// visitor's Stop, so that a loop over Stores can end too.
 func (s *Store) Each(ctx context.Context, from uint64, timeout time.Duration, visit func(*Letter) error) error {
 	if s.Last < from {
 		return nil

@@ -16,7 +16,7 @@ type Warnings struct {
 	group    string
 	report   func(text string)
 	reported map[string]bool // by format
-	// skipped has the sequence of each key's oldest dead letter that stays behind, by the hash of its sourceKey.
+	// skipped has the sequence of each key's oldest dead letter that is not redriven, by the hash of its sourceKey.
 	skipped map[uint64]uint64
 	seed    maphash.Seed
 	groups  map[string]groupRules // by topic

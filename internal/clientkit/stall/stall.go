@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// timeout bounds each lookup. The results only add to an answer that the caller already has.
+// timeout bounds each lookup. The results only add to a result that the caller already has.
 const timeout = 3 * time.Second
 
 // In returns the stalls in one partition, by group. An empty group means all. The result is empty if the broker

@@ -1,6 +1,8 @@
 // Package fakebroker is a broker of a few hundred lines that lives in the test process: memory only, one lock, one member
 // per group. It speaks enough of the protocol for the tests of what measures and tortures the real one, and it can be
 // told to break its promises, so that those tests show that a broken promise is noticed.
+//
+// This package serves MortarMQ's own tests and is not meant for applications.
 package fakebroker
 
 import (

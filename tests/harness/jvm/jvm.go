@@ -1,6 +1,8 @@
 // Package jvm runs Java programs for the interop tests: Apache Kafka, its tools, and programs written against its
 // client and Streams libraries, at the version that pom.xml pins. It needs a JDK and Maven, which `make interop-deps`
 // installs, so only the benchmark and tests behind the build tag interop may call it.
+//
+// This package serves MortarMQ's own tests and is not meant for applications.
 package jvm
 
 import (

@@ -2,6 +2,8 @@
 // settings, and one scenario for all of them. They run only in a network namespace that has nothing but loopback,
 // because the Python client looks up a route to an outside address.
 //
+// This package serves MortarMQ's own tests and is not meant for applications.
+//
 // Each client has a program in programs/ that takes the endpoints and a token as arguments, and translates lines.
 // Fields are separated by spaces, and "-" is an empty one. A command gets "ok", "ok ID" or "error TEXT".
 //

@@ -1,4 +1,6 @@
 // Package spreadtest runs a test against replica groups that share one spread topic.
+//
+// This package serves MortarMQ's own tests and is not meant for applications.
 package spreadtest
 
 import (

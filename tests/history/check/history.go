@@ -1,6 +1,8 @@
 // Package check decides whether a recorded history keeps the broker's promises. It is pure, and knows nothing of
 // protocols: a client appears only through what it promises and what it was told.
 //
+// This package serves MortarMQ's own tests and is not meant for applications.
+//
 // No rule bounds how long anything may take. Times only order events, all on the recorder's clock.
 package check
 

@@ -27,7 +27,7 @@ const Prefix = "/api/v1"
 // Limits; docs/reference/limits.md lists them.
 const (
 	maxRequests = 256
-	// maxWaiting leaves room for other requests beside those that wait for messages.
+	// maxWaiting leaves capacity for other requests beside those that wait for messages.
 	maxWaiting   = 192
 	maxBodyBytes = 4 << 20
 	// maxPageBytes ends a list of messages once its keys and values reach it.

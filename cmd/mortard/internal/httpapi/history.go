@@ -106,7 +106,7 @@ func (a *API) getHistory(ctx context.Context, in *historyInput) (history, error)
 		sel.Visible = who.sees
 	}
 	out := history{Samples: []sample{}}
-	// The census may add a sample. If it fails, the earlier ones are still of use.
+	// Collecting the statistics may add a sample. If it fails, the earlier ones are still of use.
 	if census, err := a.monitor.Census(ctx); err == nil && in.Topic != "" && !census.Has(sel.Name) {
 		return out, nil
 	}

@@ -53,7 +53,7 @@ func (by order) rankGroup(g *admin.Group) ranked {
 	return by.rank(entry{g.Topic, g.Group}, 0, 0, g.Due)
 }
 
-// sortEntries takes the figures from the shared census, except those of the spread topics and their groups.
+// sortEntries takes the figures from the shared statistics, except those of the spread topics and their groups.
 func (by order) sortEntries(ctx context.Context, m *monitor.Monitor, all []entry, spread listPage) error {
 	if by == byName {
 		slices.SortFunc(all, entry.compare)
@@ -87,7 +87,7 @@ func (by order) sortEntries(ctx context.Context, m *monitor.Monitor, all []entry
 	return nil
 }
 
-// sortPage sorts by the page's own figures, which are newer than the census.
+// sortPage sorts by the page's own figures, which are newer than the shared statistics.
 func (by order) sortPage(p listPage) {
 	slices.SortStableFunc(p.topics, func(x, y admin.Topic) int { return by.rankTopic(&x).compare(by.rankTopic(&y)) })
 	slices.SortStableFunc(p.groups, func(x, y admin.Group) int { return by.rankGroup(&x).compare(by.rankGroup(&y)) })

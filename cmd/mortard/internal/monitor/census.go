@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// Delivery pauses while the source collects statistics, so a census asks for about slicePartitions partitions at a
+// Delivery pauses while the source collects statistics, so a scan asks for about slicePartitions partitions at a
 // time, with slicePause in between.
 const (
 	slicePartitions = 1000
@@ -40,7 +40,7 @@ type Group struct {
 	acknowledged uint64
 }
 
-// Census has the figures of every topic and group.
+// Census is the result of one scan: the statistics of every topic and group.
 type Census struct {
 	Taken  time.Time
 	Topics map[string]Topic

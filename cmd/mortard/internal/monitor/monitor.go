@@ -1,5 +1,5 @@
 // Package monitor keeps the figures of all topics and groups, and their recent history, for the HTTP API. Requests
-// share one census, so their cost does not grow with the number of open consoles.
+// share one scan, so their cost does not grow with the number of open consoles.
 package monitor
 
 import (
@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// A census is shared for one second, and for one more per partitionsPerSecond partitions, up to maxAge.
+	// A scan's result is shared for one second, and for one more per partitionsPerSecond partitions, up to maxAge.
 	partitionsPerSecond = 2500
 	maxAge              = 10 * time.Second
 	// idleFactor times that age is the interval between censuses while nobody asks for one.
@@ -26,17 +26,17 @@ type Source func(context.Context, coord.Query) (*coord.Stats, error)
 // Monitor is safe for concurrent use.
 type Monitor struct {
 	History
-	// Latency, if set before the first census, provides Point.Publish.
+	// Latency, if set before the first scan, provides Point.Publish.
 	Latency *stat.Latency
 	source  Source
 
-	mu     sync.Mutex // held during a census
+	mu     sync.Mutex // held during a scan
 	census *Census    // the last complete one, or nil
-	// timedOut is when a census last ran out of time. Those who waited for it do not each try again.
+	// timedOut is when a scan last ran out of time. Those who waited for it do not each try again.
 	timedOut time.Time
 }
 
-// New returns a Monitor that takes a census only on request, until Run is called.
+// New returns a Monitor that collects statistics only on request, until Run is called.
 func New(source Source) *Monitor { return &Monitor{source: source} }
 
 // Run keeps the history going until ctx ends.
@@ -54,7 +54,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// Census returns a recent census, which must not be changed.
+// Census returns recent statistics of all topics and groups. The caller must not change them.
 func (m *Monitor) Census(ctx context.Context) (*Census, error) {
 	return m.current(context.WithoutCancel(ctx)) // others share the result
 }

@@ -4,7 +4,8 @@ package doctor
 // Status is the outcome of a check.
 type Status string
 
-// With a warning the broker works, but more slowly or with less room. With a failure it cannot start or cannot keep its guarantees.
+// With a warning the broker works, but more slowly or with less capacity. With a failure it cannot start or cannot keep
+// its guarantees.
 const (
 	OK      Status = "ok"
 	Warning Status = "warning"

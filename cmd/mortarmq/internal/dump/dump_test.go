@@ -77,8 +77,8 @@ func stateFile(magic string, fill func(b []byte)) []byte {
 	return b
 }
 
-// tableFile returns a checkpoint table of a node of a cluster as spec'd, with a row for a partition that goes on and one for
-// one that began anew.
+// tableFile returns a cluster node's checkpoint table in the specified format, with one row for a partition that
+// continues and one for a partition that started over.
 func tableFile() []byte {
 	b := make([]byte, 2*block)
 	copy(b, "MMCK")

@@ -155,7 +155,7 @@ func TestAppend_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 	}
 }
 
-// A checksum that the listener computed over the body would vouch for damage that happened before.
+// A checksum that the listener computed over the body would hide earlier damage.
 func TestAppend_ADamagedBodyKeepsAWrongChecksum(t *testing.T) {
 	var b batch.Builder
 	b.Add(&batch.Message{Value: make([]byte, 50_000), TimeMs: 1})

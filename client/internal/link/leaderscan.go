@@ -17,8 +17,8 @@ const (
 	// quietLimit is how long a node may be silent with requests in flight before the other nodes are asked. A leader
 	// responds within its quorum timeout of 2 s, if only with a refusal.
 	quietLimit = 2500 * time.Millisecond
-	// scoutMemory is the longest gap between two scans of one search. It spans the heartbeats of an idle consumer.
-	scoutMemory = 5 * time.Second
+	// maxScanGap is the longest gap between two scans of one search. It spans the heartbeats of an idle consumer.
+	maxScanGap = 5 * time.Second
 )
 
 // symptom is the reason to doubt that a node still leads.
@@ -29,9 +29,9 @@ const (
 	noQuorum                // it refused a session's request for lack of a quorum
 )
 
-// scout looks for another leader while the one in use has no quorum or is silent. Suspicion alone is no reason to leave
-// it: if the other nodes are down, consumers still get committed messages from it, and could not rejoin.
-type scout struct {
+// leaderScanner looks for another leader while the one in use has no quorum or is silent. Suspicion alone is no reason
+// to leave it: if the other nodes are down, consumers still get committed messages from it, and could not rejoin.
+type leaderScanner struct {
 	busy  atomic.Bool
 	last  atomic.Int64 // Unix nanoseconds
 	conns sync.Map     // *Conn: the connections of sessions
@@ -58,12 +58,12 @@ func (ln *Link) Waiting(conn *Conn) {
 // doubt asks the other nodes in the background whether one of them leads, and abandons conn's node if so.
 func (ln *Link) doubt(conn *Conn, why symptom) {
 	now := time.Now().UnixNano()
-	if now-ln.scout.last.Load() < int64(ScoutEvery) || !ln.scout.busy.CompareAndSwap(false, true) {
+	if now-ln.scanner.last.Load() < int64(ScoutEvery) || !ln.scanner.busy.CompareAndSwap(false, true) {
 		return
 	}
-	ln.scout.last.Store(now)
+	ln.scanner.last.Store(now)
 	ln.Go(func() {
-		defer ln.scout.busy.Store(false)
+		defer ln.scanner.busy.Store(false)
 		if leader := ln.otherLeader(conn, why); leader != "" {
 			ln.Nodes.Promote(leader)
 			err := fmt.Errorf("the node at %s is no longer the leader; reconnecting to %s", conn.Addr, leader)
@@ -77,13 +77,13 @@ func (ln *Link) doubt(conn *Conn, why symptom) {
 func (ln *Link) abandon(conn *Conn, why error) {
 	conn.Abort(why)
 	node := conn.RemoteAddr()
-	ln.scout.conns.Range(func(other, _ any) bool {
+	ln.scanner.conns.Range(func(other, _ any) bool {
 		if other := other.(*Conn); other.RemoteAddr() == node {
 			other.Abort(why)
 		}
 		return true
 	})
-	ln.dropControl() // an old leader still answers Lookup
+	ln.dropControl() // an old leader still responds to Lookup
 }
 
 // Watch takes the place of Waiting for a single blocking request. Call stop when the response has arrived.
@@ -110,13 +110,13 @@ func (ln *Link) otherLeader(conn *Conn, why symptom) string {
 	if why == noQuorum && conn.check.confirms(ln.ctx) {
 		return ""
 	}
-	if time.Since(ln.scout.ended) > scoutMemory {
-		ln.scout.walk = ln.newSearch()
+	if time.Since(ln.scanner.ended) > maxScanGap {
+		ln.scanner.walk = ln.newSearch()
 	}
-	walk := ln.scout.walk
+	walk := ln.scanner.walk
 	defer func() {
 		walk.endRound()
-		ln.scout.ended = time.Now()
+		ln.scanner.ended = time.Now()
 	}()
 	// A lone address may be a load balancer, so a new connection to it may reach another node.
 	if !slices.Equal(ln.Nodes.Given(), []string{conn.Addr}) {
