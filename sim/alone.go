@@ -78,10 +78,10 @@ func (s *scenario) continueAlone(h *host, shard int) {
 
 func (v *survivor) takeStock() {
 	s, d := v.s, v.h.disk.Worst()
-	v.had = maps.Clone(v.h.custody.replaced)
+	v.had = maps.Clone(v.h.deletions.replaced)
 	for _, p := range d.Paths() {
 		if isSegment(p) {
-			v.h.custody.read(d, p, func(m place, copied bool) {
+			v.h.deletions.read(d, p, func(m place, copied bool) {
 				if !copied {
 					v.had[m] = true
 				}
@@ -90,7 +90,8 @@ func (v *survivor) takeStock() {
 	}
 	checked := map[uint16]bool{}
 	for _, topic := range []uint16{s.topic, s.compacted.topic, s.short.topic} {
-		// Another journal can have a topic's messages before journal 0 has its creation. Only custody applies then.
+		// Another journal can have a topic's messages before journal 0 has its creation. Then only deletions are
+		// checked.
 		checked[topic] = topic != 0 && (s.w.logs == 1 || mentions(d, s.nameOf(topic)))
 	}
 	// Journal 0 can also end between the creation of the aging topic and that of its group. Retention then waits for
@@ -205,5 +206,5 @@ func shardDir(shard int) string {
 func (h *host) loseJournal(shard int) {
 	h.w.note("node %d loses journal %d", h.id, shard)
 	h.disk.RemoveAll(path.Join(shardDir(shard), "journal"))
-	clear(h.custody.open) // they were last seen in a journal
+	clear(h.deletions.open) // they were last seen in a journal
 }

@@ -31,14 +31,14 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 		h.disk.SetTiming(simdisk.Options{Now: h.Now, Latency: h.latency})
 		h.full(0)
 		b.guard(h)
-		h.custody.destroyed, h.custody.replaced = maps.Clone(from.custody.destroyed), maps.Clone(from.custody.replaced)
+		h.deletions.destroyed, h.deletions.replaced = maps.Clone(from.deletions.destroyed), maps.Clone(from.deletions.replaced)
 		w.hosts = append(w.hosts, h)
 	}
 	w.net = newNetwork(w)
 	trunk.note("branch: %s", what)
 	f(&b)
 	for _, h := range w.hosts {
-		h.custody.audit()
+		h.deletions.audit()
 		h.discard()
 	}
 	if trunk.moments ^= w.moments; w.failed != "" {

@@ -25,7 +25,7 @@ const (
 var clockSituations = []string{
 	clockJumpsAhead, clockJumpsBack, clockRunsBackward, clockRunsFast, clockWrongAtStart, clockWrongAtFirst,
 	clockCorrected, clockStaysWrong, twoClocksWrong, restartedInDoubt,
-	aloneWithWrongClock, retryOutlastedLeader, dormantDeclared, patientTxCommitted, removalResumed,
+	aloneWithWrongClock, retryOutlastedLeader, dormantDeclared, longTxCommitted, removalResumed,
 }
 
 const year = 365 * 24 * time.Hour
@@ -168,8 +168,8 @@ func (s *scenario) correctLater(h *host, within time.Duration) {
 	})
 }
 
-// calmClocks ends the clock faults. One clock may stay wrong until the groups have finished.
-func (w *world) calmClocks() {
+// endClockFaults ends the clock faults. One clock may stay wrong until the groups have finished.
+func (w *world) endClockFaults() {
 	w.correctSecondClock()
 	if h := w.wrongClock(); h != nil && w.chance(0.5) {
 		h.setClock(h.clock.errorAt(w.now), 0)

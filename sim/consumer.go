@@ -330,9 +330,9 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 	if c.g.jobs != nil {
 		c.jobDelivered(p, id, m.Attempt, sent)
 	}
-	refused, forGood := poisonous(id)
+	refused, permanent := poisonous(id)
 	switch refused = refused && c.g.picky; {
-	case refused && forGood:
+	case refused && permanent:
 		c.refuse(m, d, protocol.NackReject)
 	case refused && m.Attempt%2 == 1:
 		c.refuse(m, d, protocol.NackRetryNow)

@@ -29,7 +29,7 @@ func (h *host) damageMessage(m place) (hit bool) {
 			if stream.Partition == m.partition && uint64(r.Sequence) <= m.seq && m.seq <= uint64(r.Last()) {
 				h.w.note("message %d is damaged on node %d: %s at %d", m.seq, h.id, p, end-1)
 				h.disk.Damage(p, int64(end-1), 0xFF)
-				h.custody.damaged(was, p)
+				h.deletions.damaged(was, p)
 				hit = true
 			}
 		})
@@ -43,7 +43,7 @@ func (s *scenario) anyMessage(partition uint16) place {
 }
 
 // damageSeveral damages one message on one node and another on both others, and lets the cluster attempt a repair. It
-// need not succeed, but custody applies. The nodes have been stopped.
+// need not succeed, but deletionCheck still applies. The nodes have been stopped.
 func (s *scenario) damageSeveral() {
 	s.branch(damagedEverywhere, func(b *scenario) {
 		w := b.w

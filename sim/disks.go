@@ -210,12 +210,12 @@ func (s *scenario) checkLetters(c *contents, names map[uint16]string) {
 			if have[p] || d != nil && d.acked || !g.wants(c.messages[p]) {
 				continue
 			}
-			_, forGood := poisonous(c.messages[p])
+			_, permanent := poisonous(c.messages[p])
 			switch {
 			case d == nil:
 				w.fail("group %s never received sequence %d of partition %d", g.name, p.seq, p.partition)
 			case !d.tried:
-				w.fail("group %s: sequence %d of partition %d was neither acknowledged nor dead-lettered (permanently failed: %t)", g.name, p.seq, p.partition, forGood)
+				w.fail("group %s: sequence %d of partition %d was neither acknowledged nor dead-lettered (permanently failed: %t)", g.name, p.seq, p.partition, permanent)
 			default:
 				// The answer to the acknowledgement was lost.
 			}

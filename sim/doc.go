@@ -2,6 +2,8 @@
 // replication, on simulated disks and a simulated network, with clients that publish and consume, all on one goroutine and
 // from one seed. A run that fails prints its seed, and the same seed gives the same run again.
 //
+// This package serves MortarMQ's own tests and is not meant for applications.
+//
 // # The faults
 //
 // Network: messages of the control lane are lost, duplicated and reordered, all lanes delayed, connections broken,
@@ -22,8 +24,8 @@
 // say of the cluster (mutation id, sequences, what a group is done with) never gets less. In some of the runs, and of them for a
 // sample: what a node says that it has flushed is on its disk for sure, and what a client hears of on a majority of the disks.
 //
-// At all times, each node by itself keeps the messages of its segments or what replaces them (custody.go). Branches of
-// a run try what no cluster recovers from: one node alone, also without a journal, and damage on all nodes.
+// At all times, each node by itself keeps the messages of its segments or what replaces them (deletions.go). Branches
+// of a run try what no cluster recovers from: one node alone, also without a journal, and damage on all nodes.
 //
 // In the second the faults end; within a bound the cluster serves again, all publishes settle and the groups finish. Then every
 // partition holds every acknowledged message at its sequence, each message at most once, without gaps, byte for byte the same

@@ -280,7 +280,7 @@ func (s *scenario) bitFlip(*host) bool {
 	p, off, ok := h.disk.Rot(s.w.rng, func(string) bool { return true })
 	if ok {
 		s.w.note("a bit of node %d's disk flips: %s at %d", h.id, p, off)
-		h.custody.damaged(was, p)
+		h.deletions.damaged(was, p)
 	}
 	return ok
 }

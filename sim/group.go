@@ -16,7 +16,7 @@ type group struct {
 	name    string
 	topic   uint16
 	members []*consumer
-	// picky: some messages are refused, again and again or for good.
+	// picky: some messages are refused, repeatedly or permanently.
 	picky bool
 	// streams: its members get batches without pulling.
 	streams bool
@@ -64,7 +64,7 @@ type delivered struct {
 	// acked: an acknowledgement was answered with OK, at ackedAt. tried: one was sent.
 	acked, tried bool
 	ackedAt      time.Duration
-	// refusals were answered with OK, the last one at refusedAt; rejected: one of them was for good.
+	// refusals were answered with OK, the last one at refusedAt; rejected: one of them was permanent.
 	refusals  int
 	refusedAt time.Duration
 	rejected  bool
@@ -91,8 +91,8 @@ func (g *group) stop() {
 	}
 }
 
-// poisonous tells whether a picky group refuses a message, and whether it does so for good.
-func poisonous(id [2]uint64) (refused, forGood bool) {
+// poisonous reports whether a picky group refuses a message, and whether it does so permanently.
+func poisonous(id [2]uint64) (refused, permanent bool) {
 	h := (id[0]*31 + id[1]) % 41
 	return h < 2, h == 0
 }

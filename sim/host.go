@@ -59,8 +59,8 @@ type host struct {
 	// refusal is why the last start failed, or nil.
 	refusal error
 	// said has the events that its processes have logged.
-	said    map[logevent.ID]bool
-	custody *custody
+	said      map[logevent.ID]bool
+	deletions *deletionCheck
 	// broken: the process says that its disk has failed.
 	broken bool
 	// wiped: its disk was replaced by an empty one.
@@ -80,7 +80,7 @@ func (h *host) Now() time.Duration { return h.w.now }
 // heaps keeps memory from one run for the next.
 var heaps = sync.Pool{New: func() any { return new(ring.Heap) }}
 
-// discard ends a host for good.
+// discard stops a host permanently.
 func (h *host) discard() {
 	h.life++
 	h.node = nil
@@ -216,7 +216,7 @@ func (h *host) start() {
 	if h.alone {
 		no.Nodes, no.Rank = no.Nodes[h.id-1:h.id], 0
 	}
-	h.disk.OnStep(h.custody.before)
+	h.disk.OnStep(h.deletions.before)
 	n, err := engine.OpenNode(no)
 	if h.refusal = err; err != nil {
 		h.w.note("node %d can't start: %v", h.id, err)
@@ -259,7 +259,7 @@ func (h *host) cutPower() {
 func (h *host) wipe() {
 	h.end("loses its disk")
 	h.wiped, h.clock.stored = true, nil
-	h.custody.s.guard(h)
+	h.deletions.s.guard(h)
 	h.newDisk()
 }
 
@@ -278,7 +278,7 @@ func (h *host) end(how string) bool {
 }
 
 func (h *host) gone() {
-	h.custody.audit()
+	h.deletions.audit()
 	h.life++
 	h.node, h.letters, h.broken = nil, 0, false
 	h.arrived = nil
@@ -366,8 +366,8 @@ func (h *host) step() {
 			return
 		}
 		if !progress {
-			if h.next = next; h.custody.due {
-				h.custody.audit()
+			if h.next = next; h.deletions.due {
+				h.deletions.audit()
 			}
 			return
 		}

@@ -12,7 +12,7 @@ var mutantSeeds = map[string]struct{ seed, stride uint64 }{
 	"candidate-skips-fetch":       {58, plotRuns},
 	"answer-before-quorum":        {23, 1},
 	"waiting-round-votes":         {12, plotRuns},
-	"ack-before-flush":            {12, vouchRuns},
+	"ack-before-flush":            {12, durabilityCheckEvery},
 	"duplicate-answered-early":    {5, 1},
 	"ledger-forgotten":            {2, 1},
 	"windows-forgotten":           {18, 1},

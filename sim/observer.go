@@ -153,7 +153,7 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 		case logevent.DeadLetterFinished:
 			h.letters--
 		case logevent.JournalRecycled:
-			h.custody.due = true
+			h.deletions.due = true
 		case logevent.LevelFinalized:
 			h.w.checkLevelPersisted()
 		case logevent.NodeDiskFailed:

@@ -70,7 +70,7 @@ func (p *producer) begin(to replica.NodeID) {
 // maxDoublings is how often a producer waits twice as long as before, like the client library does.
 const maxDoublings = 3
 
-// again connects anew after a moment, and after a longer one where that has not helped. To a leader that was named it goes soon.
+// again reconnects after a pause, which doubles with each failure unless a leader was named.
 func (p *producer) again(to replica.NodeID) {
 	p.timer++
 	mine := p.timer

@@ -32,7 +32,7 @@ const (
 	taskRunning
 	// taskInDoubt: a response or the leader was lost, so it may be waiting or ended until it is delivered again.
 	taskInDoubt
-	taskBuried // its last attempt was lost, which no response confirms
+	taskDeadLettered // its last attempt was lost, which no response confirms
 	taskEnded
 )
 
@@ -74,7 +74,7 @@ func (r *progressRule) expired(t *taskState) bool {
 
 // mayHold reports whether a task that counts as expired may not be so by a broker whose time is behind.
 func (r *progressRule) mayHold(t *taskState) bool {
-	return t.stored && t.stage < taskBuried && r.w.now < t.sentAt+r.maxAge+r.w.tolerance(t.sentAt)-time.Millisecond
+	return t.stored && t.stage < taskDeadLettered && r.w.now < t.sentAt+r.maxAge+r.w.tolerance(t.sentAt)-time.Millisecond
 }
 
 // order returns what a task shares with those that it may hold back.
@@ -97,7 +97,7 @@ func (r *progressRule) check(staffed bool) {
 		if r.expired(t) && t.readySince != 0 && !t.suspect {
 			inherited[r.order(t)] = t.readySince
 		}
-		if !t.stored || t.stage >= taskBuried || r.expired(t) {
+		if !t.stored || t.stage >= taskDeadLettered || r.expired(t) {
 			t.readySince = 0
 			held[r.order(t)] = held[r.order(t)] || r.mayHold(t)
 			continue
@@ -141,7 +141,7 @@ func (r *progressRule) followsExpired(t *taskState) bool {
 func (r *progressRule) sawEpoch(epoch replica.Epoch) {
 	if r.epoch != 0 && epoch > r.epoch {
 		for _, t := range r.states {
-			if t.stage == taskRunning || t.stage == taskBuried {
+			if t.stage == taskRunning || t.stage == taskDeadLettered {
 				t.stage = taskInDoubt
 			}
 			t.dueAt += r.w.tolerance(t.sentAt) // a retry is now due by another node's time
@@ -187,7 +187,7 @@ func (r *progressRule) awaitedOwner(t *taskState) bool {
 func (r *progressRule) failed(t *taskState, delay time.Duration, crashed bool) {
 	t.stage, t.dueAt, t.suspect = taskWaiting, r.w.now+delay, crashed && t.attempt+1 == r.attempts
 	if t.attempt == r.attempts {
-		t.stage = taskBuried
+		t.stage = taskDeadLettered
 	}
 }
 
@@ -200,9 +200,9 @@ func (r *progressRule) lost(worker *session) {
 		switch r.failed(t, taskRetry, true); {
 		case t.answered:
 			t.stage = taskInDoubt
-		case t.stage == taskBuried && t.kind == taskSucceeds:
+		case t.stage == taskDeadLettered && t.kind == taskSucceeds:
 			r.w.fail("group %s: task %d loses its last attempt to the crash of another", r.name, t.index)
-		case t.stage == taskBuried && t.kind == taskCrashes:
+		case t.stage == taskDeadLettered && t.kind == taskCrashes:
 			r.w.count(culpritAlone)
 		}
 	}

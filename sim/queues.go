@@ -26,7 +26,7 @@ const (
 	queueMaxAge            = time.Second
 	queueRetryDelay        = 400 * time.Millisecond
 	// queuePatience is how long the other keys may take once the faults and the publishes have ended.
-	queuePatience = 45 * time.Second
+	queueTimeout = 45 * time.Second
 )
 
 // Situations of those groups.
@@ -334,7 +334,7 @@ func (q *queues) heal() {
 		if queueKey(seq) == failingKey || q.forYoungOnly(seq) || q.state(seq).ending {
 			continue
 		}
-		if w.now > q.doneAt+queuePatience {
+		if w.now > q.doneAt+queueTimeout {
 			w.fail("group %s does not get message %d while another key is failing", keyedGroup, seq)
 		}
 		return

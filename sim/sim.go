@@ -63,8 +63,8 @@ func Run(o Options) Result {
 	w := &world{seed: o.Seed, logs: max(o.Logs, 1), rng: rand.New(rand.NewPCG(o.Seed, 1)), seen: map[string]int{}}
 	w.log, w.timers = o.Log, o.Seed%timerRuns == 2
 	w.files = o.Seed%fileRuns == fileSeed
-	if o.Seed%vouchRuns == 0 {
-		w.vouched = &vouching{}
+	if o.Seed%durabilityCheckEvery == 0 {
+		w.durability = &durabilityCheck{}
 	}
 	for id := replica.NodeID(1); id <= 3; id++ {
 		w.hosts = append(w.hosts, newHost(w, id, o.Log))
@@ -183,7 +183,7 @@ func (s *scenario) run(o Options) {
 	if w.failed != "" {
 		return
 	}
-	s.calm()
+	s.endFaults()
 	s.settle(o.Settle)
 	w.correctClocks()
 	s.kafka.conclude(o.Settle)
@@ -337,14 +337,14 @@ func (s *scenario) comeAndGo() {
 // silence is how long members give nothing up although asked to, longer than a broker waits.
 const silence = 10 * time.Second
 
-// calm ends the faults.
-func (s *scenario) calm() {
+// endFaults stops injecting faults.
+func (s *scenario) endFaults() {
 	w := s.w
 	w.note("the faults end")
-	s.quiet, w.calmed = true, true
+	s.quiet, w.faultsOver = true, true
 	w.net.loss, w.net.jitter = 0, usualJitter
 	w.net.heal()
-	w.calmClocks()
+	w.endClockFaults()
 	for _, h := range w.hosts {
 		h.slow, h.flushDelay = 1, 0
 		h.size = 0

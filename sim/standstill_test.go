@@ -168,7 +168,7 @@ func (s *scenario) load(t *testing.T) *host {
 	return leader
 }
 
-// redial has one member of each group connect anew, as if it had noticed that nobody answers. The others don't notice.
+// redial reconnects one member of each group, as if it had noticed that nobody responds. The others don't notice.
 func (s *scenario) redial() {
 	for _, g := range s.groups {
 		g.members[0].begin(0)

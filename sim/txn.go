@@ -23,12 +23,12 @@ const (
 
 // The situations of transactions.
 const (
-	txCommitted        = "transaction committed"
-	txChecked          = "transaction decided by a check"
-	txContradicted     = "contradicting decision refused"
-	txLettered         = "transaction dead-lettered"
-	patientTxCommitted = "transaction outlasts the clock faults"
-	txLotResumed       = "dead-lettering of transactions resumed"
+	txCommitted     = "transaction committed"
+	txChecked       = "transaction decided by a check"
+	txContradicted  = "contradicting decision refused"
+	txLettered      = "transaction dead-lettered"
+	longTxCommitted = "transaction outlasts the clock faults"
+	txLotResumed    = "dead-lettering of transactions resumed"
 )
 
 // txPlan is what the producers do with a transaction once it is prepared.
@@ -41,8 +41,8 @@ const (
 	planDie  // nothing; a checker decides
 	planLate // a commit at about the time when the broker gives up
 	planNever
-	txPlans     // how many are drawn at random
-	planPatient // a commit after the faults, long before its timeout
+	txPlans        // how many are drawn at random
+	planLateCommit // a commit after the faults, long before its timeout
 )
 
 // simTx is a transaction as its producers know it.
@@ -84,7 +84,7 @@ func (s *scenario) beginTransactions() {
 		}
 		s.strikeAfter(logevent.TxDeadLetterStored, 0.3, s.txs.within)
 		if s.w.longLimits {
-			s.txs.preparePatient()
+			s.txs.prepareLateCommit()
 		}
 		s.txs.burst()
 		for range s.w.rng.IntN(3) {
@@ -161,8 +161,8 @@ func (l *txLoad) burst() {
 }
 
 // preparePatient prepares a transaction whose timeout and checks outlast the run.
-func (l *txLoad) preparePatient() {
-	tx := &simTx{number: uint64(len(l.all)), plan: planPatient, schedule: protocol.TxSchedule{
+func (l *txLoad) prepareLateCommit() {
+	tx := &simTx{number: uint64(len(l.all)), plan: planLateCommit, schedule: protocol.TxSchedule{
 		CheckAfterMs: 500, CheckIntervalMs: 500, MaxChecks: math.MaxUint16, TimeoutMs: uint32(longLife.Milliseconds()),
 	}}
 	tx.value = binary.BigEndian.AppendUint64(nil, tx.number)
@@ -178,8 +178,8 @@ func (l *txLoad) prepare(tx *simTx) {
 	}
 	binary.BigEndian.PutUint64(m.Token[4:], tx.number)
 	began, until := false, l.s.w.now+2*time.Second
-	// No timeout ends a patient transaction whose response was lost, so its producer keeps asking.
-	wanted := func() bool { return l.s.w.now < until || tx.plan == planPatient }
+	// This transaction does not time out if its response was lost, so its producer keeps asking.
+	wanted := func() bool { return l.s.w.now < until || tx.plan == planLateCommit }
 	l.repeat(protocol.OpTxPrepare, m.AppendFrame(nil), wanted, func(result []byte, err error) bool {
 		var id protocol.TxID
 		if err != nil || id.Decode(result) != nil {
@@ -220,7 +220,7 @@ func (l *txLoad) follow(tx *simTx) {
 		later(0, time.Millisecond, protocol.TxRollback)
 	case planLate:
 		later(timeout-3*time.Millisecond, timeout+3*time.Millisecond, protocol.TxCommit)
-	case planPatient:
+	case planLateCommit:
 		later(10*time.Second, 12*time.Second, protocol.TxCommit)
 	case planDie, planNever, txPlans:
 	}
@@ -275,10 +275,10 @@ func (l *txLoad) ended(tx *simTx, decision protocol.TxDecision, result []byte, e
 		outcome, tx.sequence = outcomeCommitted, res.Sequence
 		w.count(txCommitted)
 	}
-	if tx.plan == planPatient && outcome == outcomeDeadLettered {
+	if tx.plan == planLateCommit && outcome == outcomeDeadLettered {
 		w.fail("transaction %d times out early by true time", tx.number)
-	} else if tx.plan == planPatient {
-		w.count(patientTxCommitted)
+	} else if tx.plan == planLateCommit {
+		w.count(longTxCommitted)
 	}
 	if err != nil {
 		w.count(txContradicted)

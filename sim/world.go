@@ -35,15 +35,15 @@ type world struct {
 	timers     bool  // see timers.go
 	files      bool  // see sendfile.go
 	tiny       bool  // the nodes have the tiny limits of a run with timers, whatever the delays
-	calmed     bool  // the faults have ended
+	faultsOver bool  // the faults have ended
 	reserve    int64 // if set, it replaces spaceReserve
 	scrubs     bool  // the nodes scrub every few seconds
 	// moments is a checksum of when anything happened.
 	moments uint64
 	// seen counts the faults and situations that occurred.
 	seen map[string]int
-	// vouched is nil where nothing is compared with the disks, see vouch.go.
-	vouched *vouching
+	// durability is nil in a run that compares nothing with the disks; see durability.go.
+	durability *durabilityCheck
 	// heard is what the disks had when a node sent what a client gets at this moment; nil: that isn't compared.
 	heard durable
 	// triggers are called when a node logs an event.
@@ -141,7 +141,7 @@ func (w *world) run(until time.Duration, stop func() bool) {
 
 // idle stretches a client's polling interval after the faults, when most polls only cost time.
 func (w *world) idle(d time.Duration) time.Duration {
-	if w.calmed {
+	if w.faultsOver {
 		return 3 * d
 	}
 	return d

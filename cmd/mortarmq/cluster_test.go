@@ -94,7 +94,7 @@ func startFollower(t *testing.T) string {
 	return strings.TrimPrefix(s.URL, "http://")
 }
 
-// Looking works against any node: one that doesn't lead tells what is on record.
+// Queries work against any node: a follower reports the committed state.
 func TestCluster_AnyNodeTellsOfTopicsAndGroups(t *testing.T) {
 	t.Setenv(invocation.EnvAdmin, startFollower(t))
 	for args, first := range map[string]string{

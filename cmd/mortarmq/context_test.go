@@ -66,17 +66,17 @@ func TestContext_ConcurrentAddsKeepEveryEntry(t *testing.T) {
 func TestContext_TokenGoesOnlyToNamedAddresses(t *testing.T) {
 	token := isolateContexts(t)
 	var leaked atomic.Bool
-	stranger := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	otherServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		leaked.CompareAndSwap(false, r.Header.Get("Authorization") != "")
 		w.WriteHeader(http.StatusUnauthorized)
 	}))
-	defer stranger.Close()
+	defer otherServer.Close()
 	named := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Header.Get("Authorization") != "Bearer secret":
 			w.WriteHeader(http.StatusUnauthorized)
 		case r.URL.Path == "/broker":
-			http.Redirect(w, r, stranger.URL, http.StatusFound)
+			http.Redirect(w, r, otherServer.URL, http.StatusFound)
 		default:
 			fmt.Fprint(w, "[]")
 		}
@@ -84,7 +84,7 @@ func TestContext_TokenGoesOnlyToNamedAddresses(t *testing.T) {
 	defer named.Close()
 	mortarmq(t, "", "context", "add", "a", "--server", harness.LastingAddr(), "--admin", named.URL, "--token-file", token, "--use").want(t, exit.OK, "added\n")
 	mortarmq(t, "", "topics", "list", "--json").want(t, exit.OK, "[]\n")
-	mortarmq(t, "", "topics", "list", "--admin", stranger.URL).want(t, exit.Usage, "")
+	mortarmq(t, "", "topics", "list", "--admin", otherServer.URL).want(t, exit.Usage, "")
 	mortarmq(t, "", "broker", "status").want(t, exit.Refused, "")
 	if leaked.Load() {
 		t.Error("the token reached an admin port that the context does not name")

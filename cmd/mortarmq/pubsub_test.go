@@ -254,7 +254,7 @@ func TestSub_InterruptAcknowledgesWhatWasPrinted(t *testing.T) {
 }
 
 // What was printed and can't be acknowledged is printed again by the next run: that is no success.
-func TestSub_TellsWhenItsLastAcksAreNotOnRecord(t *testing.T) {
+func TestSub_ReportsUncommittedLastAcks(t *testing.T) {
 	t.Parallel()
 	b, addr := newBroker(t, 1)
 	mortarmq(t, "1\n2\n3\n", "pub", "t", "-s", addr)

@@ -13,8 +13,9 @@ import (
 )
 
 // radio drives a broadcast group through random lives: members that join, leave, lose their connections, come back in time
-// or too late, acknowledge, refuse or forget what they hear, and a broker that dies with part of that on record. Each member
-// has to hear every message from where it began, none twice that it was told is done, and each as its first attempt.
+// or too late, acknowledge, refuse or forget what they hear, and a broker that dies with part of that committed. Each
+// member has to hear every message from where it began, none twice that it was told is done, and each as its first
+// attempt.
 type radio struct {
 	*airwave
 	rnd       *rand.Rand

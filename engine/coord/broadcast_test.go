@@ -41,7 +41,7 @@ func TestBroadcast_KindsDoNotMixInOneGroup(t *testing.T) {
 	}
 }
 
-func TestBroadcast_MemberIsLetInWhenItsCursorsAreOnRecord(t *testing.T) {
+func TestBroadcast_MemberIsLetInWhenItsCursorsAreCommitted(t *testing.T) {
 	b, c := withTopic(t, 2)
 	b.do(c, declareGroup("t", "all", `{"broadcast":true}`, 0))
 	b.d.take()
@@ -279,7 +279,7 @@ func TestBroadcast_CursorBelongsToTheMemberAcrossConnectionsAndRestarts(t *testi
 	}
 }
 
-func TestBroadcast_NoMessageIsTriedTwiceOrBuried(t *testing.T) {
+func TestBroadcast_NoMessageIsTriedTwiceOrDeadLettered(t *testing.T) {
 	a := newAirwave(t)
 	one, two := a.listen(0, 0), a.listen(0, 0)
 	for _, reason := range []protocol.NackReason{protocol.NackRetryLater, protocol.NackRetryNow, protocol.NackReject} {
@@ -325,7 +325,7 @@ func TestBroadcast_CursorsGoWithTheirMember(t *testing.T) {
 	if n := cursors(); n != 2 {
 		t.Errorf("%d cursors after one has expired", n)
 	}
-	// Whoever comes back too late is another member and begins anew.
+	// A member that returns too late joins as a new one.
 	a.publish(1)
 	late := a.client()
 	a.want("rejoin", a.do(late, broadcastSub("all", 0, two.member)), "ERR 0x0026")
@@ -345,7 +345,7 @@ func TestBroadcast_StartForgetsCursorsWithoutMemberAndMakesMissingOnes(t *testin
 	ledger := a.ledger
 	a.do(one.c, heartbeat(one.sub, one.member, 1, 0, protocol.MemberLeave))
 	two := a.listen(0, 0)
-	a.ledger = ledger // neither the end of the first member's cursors nor the start of the second's is on record
+	a.ledger = ledger // neither the end of the first member's cursors nor the start of the second's is committed
 	a.restart()
 	d := a.c.loops
 	var of []uint64

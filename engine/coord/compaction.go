@@ -31,7 +31,7 @@ type CompactionStats struct {
 	Stall CompactionStall
 }
 
-// CompactionStall says that a topic's compaction is behind, has failed or is at its limit.
+// CompactionStall says that a topic's compaction is lagging, has failed or is at its limit.
 type CompactionStall struct {
 	Topic string
 	// Partitions counts those affected. Reason and Group are of the first.

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// trimPatience is how long a trim waits for its confirmation before that is reported.
-	trimPatience = 10 * time.Second
+	// trimReportDelay is how long a trim waits for its confirmation before that is reported.
+	trimReportDelay = 10 * time.Second
 	// confirmationGrace is how long a new leader holds back a follower's deliveries for a confirmation.
 	confirmationGrace = 5 * time.Second
 	// reservationExpiry is how long a reserved group may be unused before it is deleted.
@@ -72,7 +72,7 @@ func (h *heldTrims) take(topic uint16, upTo uint64) []heldTrim {
 
 // wait returns how long a topic's retention has waited, or 0 if that is less than trimPatience.
 func (h *heldTrims) wait(topic uint16) time.Duration {
-	if held := h.byTopic[topic]; len(held) > 0 && h.status.real-held[0].since >= trimPatience {
+	if held := h.byTopic[topic]; len(held) > 0 && h.status.real-held[0].since >= trimReportDelay {
 		return h.status.real - held[0].since
 	}
 	return 0

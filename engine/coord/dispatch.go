@@ -21,7 +21,7 @@ func (c *Coordinator) handle(ev *event) {
 		default:
 			c.handleRound(ev.journal, ev.round)
 		}
-	case evSummon:
+	case evWake:
 		c.attend()
 	case evNoRoom:
 		c.journalFull(ev.journal, ev.text)

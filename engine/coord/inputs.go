@@ -14,9 +14,9 @@ import (
 // NewRouter returns a router for the requests of one goroutine.
 func (c *Coordinator) NewRouter() *port.Router { return port.NewRouter(c.layout, c.mailbox) }
 
-// Submit routes a batch of requests and takes ownership of it. If it reports lend, the batch is small and nobody was
+// Submit routes a batch of requests and takes ownership of it. If runInline is true, the batch is small and nobody was
 // woken for it, so the caller must call Lend soon.
-func (c *Coordinator) Submit(b *Batch) (lend bool) {
+func (c *Coordinator) Submit(b *Batch) (runInline bool) {
 	router := c.NewRouter()
 	for _, r := range b.Requests {
 		router.Add(r.Client, r.Req, r.Op, b.Payload(&r))

@@ -26,7 +26,7 @@ type eventKind uint8
 const (
 	evBatch eventKind = iota
 	evRound
-	evSummon
+	evWake
 	evNoRoom
 	evRead
 	evClosed
@@ -77,9 +77,9 @@ func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
 	if barrier {
 		m.barriers.Add(1)
 	}
-	queued, lend := port.Submit(m.queue, &m.backlog, event{kind: evBatch, batch: b, barrier: barrier}, b, !barrier)
+	queued, runInline := port.Submit(m.queue, &m.backlog, event{kind: evBatch, batch: b, barrier: barrier}, b, !barrier)
 	if barrier && !queued {
 		m.barriers.Add(-1)
 	}
-	return lend
+	return runInline
 }

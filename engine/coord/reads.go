@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// reader serves the reads that any healthy node answers; see port.IsRead. They open no session and write nothing.
+// reader handles the reads that any healthy node serves; see port.IsRead. They open no session and write nothing.
 type reader struct {
 	opts     *Options
 	status   *status

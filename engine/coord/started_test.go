@@ -12,7 +12,7 @@ func (b *bench) ledgerCommitted() {
 	b.c.turn()
 }
 
-func TestSub_IsAnsweredWhenTheGroupsStartIsOnRecord(t *testing.T) {
+func TestSub_IsAnsweredWhenTheGroupsStartIsCommitted(t *testing.T) {
 	b, c := withTopic(t, 1)
 	b.d.starting = true
 	first := b.send(c, sub("g", 1))

@@ -37,8 +37,8 @@ func (q *Query) keeps(topic, group string) bool {
 var Everything = Query{Topics: true, Groups: true}
 
 // Stats is a picture of the coordinator's state at one moment; nobody changes it afterwards. Topics, groups, members and
-// partitions are sorted by id. A coordinator that stands by tells what is committed, as far as it has heard: who is connected,
-// and what was confirmed without a record, only the leader knows.
+// partitions are sorted by id. A standby coordinator reports the committed state as far as it has received it. Only the
+// leader knows who is connected, and what was confirmed without a record.
 type Stats struct {
 	// Epoch is the leader epoch, MutationID the last metadata mutation folded.
 	Epoch      uint32
@@ -156,10 +156,10 @@ type GroupStats struct {
 	HandoverTimeouts uint64
 	// Idle is how long the group has been without members and unused, as far as this leader has seen.
 	Idle time.Duration
-	// Published is the number of messages behind the position at which the group began, or was set to; of them,
-	// Acknowledged and Dropped are done, and DLQ of the dropped have a dead letter. All are on record and survive restarts:
-	// Published = Acknowledged + Dropped + Skipped + InFlight + Waiting at any moment. In a broadcast group they are the sums over its
-	// present members, each of which has every message for itself.
+	// Published is the number of messages after the position at which the group started or was reset. Of those,
+	// Acknowledged and Dropped are finished, and DLQ of the dropped ones have a dead letter. All are committed and
+	// survive restarts: Published = Acknowledged + Dropped + Skipped + InFlight + Waiting at any moment. In a broadcast
+	// group they are sums over the current members, each of which receives every message.
 	Published, Acknowledged, Dropped, DLQ uint64
 	// Skipped counts the messages that did not match the group's tags. It survives restarts, too.
 	Skipped uint64
@@ -198,7 +198,7 @@ type GroupSettings struct {
 	// group, which has neither.
 	Strategy, Retry    string
 	Broadcast, Ordered bool
-	// StartLatest: it began behind the newest messages, and not with the oldest ones.
+	// StartLatest reports that the group started after the newest message instead of at the oldest.
 	StartLatest bool
 	// MaxAttempts is how many attempts a message gets, 0 for no maximum, RetryDelays the time before the second, third, ...
 	// of them; the last one repeats. Exponential ones get some jitter.
@@ -226,8 +226,8 @@ type GroupPartitionStats struct {
 	LastSeq  uint64
 	Lag      uint64
 	InFlight uint64
-	// Unsettled are the messages that are not on record as acknowledged or dropped, if the Query asks for them. A broadcast group,
-	// each member of which has its own, tells none.
+	// Unsettled are the messages without a committed acknowledgement or drop, if the Query asks for them. A broadcast
+	// group reports none, because each member has its own.
 	Unsettled []ledger.Range
 	// Stall says why this partition is not moving, unless the reason concerns the whole group.
 	Stall *stat.Stall

@@ -211,13 +211,13 @@ func (l *localTrims) applyMutation(m *metadata.TopicTrimmed) {
 // reapply repeats every trim, because a store may have stopped before it had removed everything.
 func (l *localTrims) reapply() { l.each(l.remove) }
 
-// follow has a follower's loops call summon when rows have changed. attend must follow.
-func (l *localTrims) follow(summon func()) {
+// follow has a follower's loops call wake when rows have changed. attend must follow.
+func (l *localTrims) follow(wake func()) {
 	for i, loop := range l.loops.paused().Loops() {
 		j := &l.journals[i]
 		changed := func(key string, _ []byte) {
 			if j.changed = append(j.changed, trim.ParseKey(key)); len(j.changed) == 1 {
-				summon()
+				wake()
 			}
 		}
 		loop.Table(trim.PlanTable).Watch(changed)

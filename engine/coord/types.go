@@ -1,6 +1,8 @@
 // Package coord is the goroutine beside the hot path: it applies the metadata log and runs the consumer groups. The
 // pure packages engine/metadata and engine/group make the decisions; this one gives them events and carries out their
 // effects. Messages and acknowledgements reach the delivery loops (engine/internal/delivery) without waking it.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package coord
 
 import "github.com/mortarmq/mortarmq/engine/internal/port"

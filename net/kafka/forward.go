@@ -55,11 +55,11 @@ func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed 
 		return nil, false, nil
 	}
 	request := append(appendIdentity(nil, c.Session.Identity()), frame...)
-	patience, cancel := context.WithTimeout(c.Context, leaderWait)
+	waitCtx, cancel := context.WithTimeout(c.Context, leaderWait)
 	defer cancel()
 	for !c.View.Writable {
 		if c.View.Leader >= 0 {
-			response, err = c.askLeader(patience, kind, request)
+			response, err = c.askLeader(waitCtx, kind, request)
 			if err == nil {
 				return response, true, nil
 			} else if errors.Is(err, ErrCannotForward) {
@@ -69,7 +69,7 @@ func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed 
 			}
 		}
 		// An election is worth waiting for only if this node can take part in it.
-		waited := reachesMajority(cluster.Peers()) && sleep(patience, leaderPoll) == nil
+		waited := reachesMajority(cluster.Peers()) && sleep(waitCtx, leaderPoll) == nil
 		if c.Refresh(); !waited {
 			break
 		}
@@ -80,14 +80,14 @@ func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed 
 	return nil, false, nil
 }
 
-// askLeader forwards a request once. A read ends with patience, or as soon as the node no longer leads. A change gives
-// a former leader a moment to report the outcome, which it cannot if its disk hangs.
-func (c *conn) askLeader(patience context.Context, kind forwarding, request []byte) ([]byte, error) {
+// askLeader forwards a request once. A read ends with waitCtx, or as soon as the node no longer leads. A change gives a
+// former leader a moment to report the outcome, which it cannot if its disk hangs.
+func (c *conn) askLeader(waitCtx context.Context, kind forwarding, request []byte) ([]byte, error) {
 	leader, grace := c.View.Leader, time.Duration(0)
 	if kind == forwardedChange {
-		patience, grace = c.Context, formerLeaderWait
+		waitCtx, grace = c.Context, formerLeaderWait
 	}
-	ctx, cancel := context.WithTimeout(patience, workTimeout+leaderWait)
+	ctx, cancel := context.WithTimeout(waitCtx, workTimeout+leaderWait)
 	defer cancel()
 	go func() {
 		for gone := time.Duration(0); sleep(ctx, leaderPoll) == nil; {

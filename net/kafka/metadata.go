@@ -227,7 +227,7 @@ func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 }
 
 // describeLogDirs reports the data directory under a fixed name. Only the leader lists partitions, so that tools which add up the nodes'
-// answers get the size of one copy.
+// responses get the size of one copy.
 func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	dir := kmsg.NewDescribeLogDirsResponseDir()
 	dir.Dir = "data_dir"

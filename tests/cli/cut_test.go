@@ -70,8 +70,8 @@ func deadLetters(t *testing.T, d *harness.Daemon, n int) {
 	waitDLQ(t, d, "orders", "billing", uint64(n))
 }
 
-// stopRedrive runs a redrive of so many letters. With stop it gets sig when it has put back a tenth of them, if it hasn't ended before.
-// The exit code is 0 when all are back.
+// stopRedrive redrives the given number of dead letters. With stop, the command gets sig after a tenth of them, unless
+// it has already exited. The exit code is 0 if all were redriven.
 func stopRedrive(t *testing.T, d *harness.Daemon, server string, letters uint64, sig syscall.Signal, stop bool) int {
 	t.Helper()
 	enough := published(t, d, "orders") + letters/10
@@ -114,7 +114,7 @@ func TestDLQ_ListIsWholeAlthoughConnectionsAreLost(t *testing.T) {
 	wantSums(t, d)
 }
 
-// Only a run that is killed has no time to put on record what it has done.
+// Only a run that is killed has no time to commit what it has done.
 func TestDLQ_RedriveDoublesNothingUnlessItIsKilled(t *testing.T) {
 	t.Parallel()
 	const letters = 3000

@@ -280,8 +280,8 @@ func TestDLQ_TwoRedrivesAtOncePutBackOnce(t *testing.T) {
 	}
 }
 
-// Dead letters that nobody needs any more are deleted with their topic, which is made anew for the next one.
-func TestDLQ_TopicIsDeletedAndMadeAnew(t *testing.T) {
+// Dead letters that nobody needs any more are deleted with their topic, which is recreated for the next one.
+func TestDLQ_TopicIsDeletedAndRecreated(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := startIn(t, dir)

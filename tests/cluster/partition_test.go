@@ -77,9 +77,9 @@ func TestPartition_OldLeaderAcknowledgesNothingBeyondItsLease(t *testing.T) {
 	}
 }
 
-// deposed waits until another node than old leads, sees that old, which is cut off, refuses what comes to it on conn, has the cut
-// mended, and waits until old follows.
-func (r *rig) deposed(old int, conn *harness.Conn, topic uint16, mend func()) {
+// deposed waits until a node other than old leads, and checks that old, which is cut off, refuses requests on conn. It
+// then calls heal to end the partition, and waits until old follows.
+func (r *rig) deposed(old int, conn *harness.Conn, topic uint16, heal func()) {
 	r.t.Helper()
 	r.Leader(others(old)...)
 	for range 3 {
@@ -94,7 +94,7 @@ func (r *rig) deposed(old int, conn *harness.Conn, topic uint16, mend func()) {
 			r.t.Errorf("the old leader refuses with %v", code)
 		}
 	}
-	mend()
+	heal()
 	r.Await(old, "following", func(ok bool, state string) bool {
 		return harness.Follows(ok, state) || harness.Leads(ok, state)
 	})

@@ -83,7 +83,7 @@ func TestScenario_NoticesBrokenPromises(t *testing.T) {
 				s.LoadMax = load
 				target := &fakeTarget{b: fakebroker.New(), after: 2, faults: tt.faults}
 				if tt.waits {
-					target.broken = func() { s.patience = 3 * time.Second }
+					target.broken = func() { s.waitLimit = 3 * time.Second }
 				}
 				err = s.Run(t.Context(), target)
 			}

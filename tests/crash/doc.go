@@ -1,6 +1,8 @@
 // Package crash tortures a broker: it publishes and consumes, kills the process at a random moment, starts it again on
 // the same data, and compares what comes out with a model of what went in.
 //
+// This package serves MortarMQ's own tests and is not meant for applications.
+//
 // One round of a Scenario:
 //
 //	start ──► producers send again what was not answered ──► a last message per partition marks the end

@@ -29,8 +29,8 @@ type producer struct {
 	parts int
 	rng   *rand.Rand
 	conn  *harness.Conn
-	// patience bounds how long the producer keeps trying when the broker refuses it for the moment.
-	patience time.Duration
+	// retryTimeout bounds how long the producer keeps trying when the broker refuses it for the moment.
+	retryTimeout time.Duration
 	// batchSize, unless 0, is the number of messages in each PUB_BATCH. It never changes, so a resend has the same boundaries, and the broker
 	// would refuse it as an overlap if a crash had left part of the batch.
 	batchSize int
@@ -96,7 +96,7 @@ func (p *producer) resume() error {
 	if p.plain() {
 		return nil
 	}
-	deadline := time.Now().Add(p.patience)
+	deadline := time.Now().Add(p.retryTimeout)
 	for {
 		var list []sent
 		for _, part := range p.rng.Perm(p.parts) {
@@ -112,7 +112,7 @@ func (p *producer) resume() error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("producer %#x is refused for %v: %w", p.id, p.patience, refused)
+			return fmt.Errorf("producer %#x is refused for %v: %w", p.id, p.retryTimeout, refused)
 		}
 		time.Sleep(retryPause)
 	}
@@ -146,7 +146,7 @@ func (p *producer) exchange(list []sent) (refused, err error) {
 	return refused, nil
 }
 
-// passing tells whether err is a refusal that waiting and sending again in order cures.
+// passing reports whether err is a temporary refusal, which ends after waiting and resending in order.
 func passing(err error) bool {
 	code, ok := protocol.CodeOf(err)
 	return ok && (code.Retriable() || code == protocol.CodeSeqGap)

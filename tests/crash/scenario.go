@@ -44,8 +44,8 @@ type Scenario struct {
 	StopOneIn, FlickerOneIn int
 	Logf                    func(format string, args ...any)
 
-	// patience bounds how long the broker may take to deliver, or to accept, what it must; 0 means the default.
-	patience time.Duration
+	// waitLimit bounds how long the broker may take to deliver, or to accept, what it must; 0 means the default.
+	waitLimit time.Duration
 	// member is the group's member of the round before, 0 if there is none.
 	member uint64
 }
@@ -63,8 +63,8 @@ const (
 
 // Run runs the scenario. The error names every promise that was found broken in the first bad round.
 func (s *Scenario) Run(ctx context.Context, t Target) error {
-	if s.patience == 0 {
-		s.patience = await.Limit
+	if s.waitLimit == 0 {
+		s.waitLimit = await.Limit
 	}
 	s.member = 0
 	m := newModel(s.Seed, s.Partitions)
@@ -122,7 +122,7 @@ func (s *Scenario) round(ctx context.Context, t Target, m *model, rng *rand.Rand
 	}
 	read := 0
 	if round%s.FullCheckEvery == 0 || round == s.Rounds {
-		if read, err = readLog(m, addr, topic, fmt.Sprintf("readers-%d", round), s.patience); err != nil {
+		if read, err = readLog(m, addr, topic, fmt.Sprintf("readers-%d", round), s.waitLimit); err != nil {
 			return errors.Join(err, m.err())
 		}
 	}
@@ -186,7 +186,7 @@ func (s *Scenario) connect(m *model, addr string, topic uint16, round int) ([]*p
 		if err != nil {
 			return list, err
 		}
-		list = append(list, &producer{m: m, id: id, topic: topic, parts: s.Partitions, conn: conn, patience: s.patience, batchSize: batchSize,
+		list = append(list, &producer{m: m, id: id, topic: topic, parts: s.Partitions, conn: conn, retryTimeout: s.waitLimit, batchSize: batchSize,
 			rng: rand.New(rand.NewPCG(s.Seed, uint64(round)<<8|uint64(i)+2))})
 	}
 	return list, nil
@@ -205,7 +205,7 @@ func each(producers []*producer, fn func(*producer) error) error {
 
 // settle waits until the group's consumer has seen everything that it must see after a restart.
 func (s *Scenario) settle(m *model, t Target) error {
-	deadline := time.Now().Add(s.patience)
+	deadline := time.Now().Add(s.waitLimit)
 	for {
 		if err := errors.Join(m.err(), t.Crashed()); err != nil {
 			return err
@@ -218,7 +218,7 @@ func (s *Scenario) settle(m *model, t Target) error {
 			var errs []error
 			for part, list := range pending {
 				errs = append(errs, fmt.Errorf("partition %d: %d messages that were never acknowledged were not delivered within %v, from sequence %d to %d",
-					part, len(list), s.patience, list[0], list[len(list)-1]))
+					part, len(list), s.waitLimit, list[0], list[len(list)-1]))
 			}
 			return errors.Join(errs...)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// hearAgain begins the count anew: everything that was published must be handled once more.
+// hearAgain resets the count: everything that was published must be handled once more.
 func (w *world) hearAgain() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -168,8 +168,8 @@ func (h *history) checkAcked(p place, f *fate) {
 	}
 }
 
-// buried takes a dead letter.
-func (h *history) buried(e *deadletter.Envelope, sequence uint64, value []byte) {
+// deadLettered records a dead letter.
+func (h *history) deadLettered(e *deadletter.Envelope, sequence uint64, value []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := place{e.Partition, e.Sequence}
@@ -183,9 +183,9 @@ func (h *history) buried(e *deadletter.Envelope, sequence uint64, value []byte) 
 // totals are what a group's counters must say at the end.
 type totals struct{ published, acknowledged, dropped uint64 }
 
-// checkEnd checks what must hold when nothing is left to deliver. calm says that no member and no broker was ended by
-// force: then nothing may have been delivered, or handled, more often than it failed.
-func (h *history) checkEnd(maxAttempts uint16, calm bool) totals {
+// checkEnd checks what must hold when nothing is left to deliver. faultFree says that no member and no broker was ended
+// by force: then nothing may have been delivered, or handled, more often than it failed.
+func (h *history) checkEnd(maxAttempts uint16, faultFree bool) totals {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	places := make([]place, 0, len(h.messages))
@@ -210,8 +210,8 @@ func (h *history) checkEnd(maxAttempts uint16, calm bool) totals {
 		}
 		h.checkAttempts(p, f, maxAttempts)
 		h.checkFate(p, f, maxAttempts)
-		if calm {
-			h.checkCalm(p, f, maxAttempts)
+		if faultFree {
+			h.checkFaultFree(p, f, maxAttempts)
 		}
 	}
 	return t
@@ -278,7 +278,7 @@ func (h *history) checkFate(p place, f *fate, most uint16) {
 }
 
 // checkCalm checks what holds where nothing was ended by force.
-func (h *history) checkCalm(p place, f *fate, most uint16) {
+func (h *history) checkFaultFree(p place, f *fate, most uint16) {
 	attempts := most
 	if f.cause == good || f.cause == rejected {
 		attempts = 1

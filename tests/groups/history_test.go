@@ -30,8 +30,8 @@ func (w tale) acked(id uint64) {
 	w.h.take(&event{Kind: eventAcked, Sequence: 1, Delivery: id}, 1)
 }
 
-func (w tale) buried(attempts uint16, reason deadletter.Reason) {
-	w.h.buried(&deadletter.Envelope{Sequence: 1, Attempts: attempts, Reason: reason}, 1, valueOf(7, w.cause))
+func (w tale) deadLettered(attempts uint16, reason deadletter.Reason) {
+	w.h.deadLettered(&deadletter.Envelope{Sequence: 1, Attempts: attempts, Reason: reason}, 1, valueOf(7, w.cause))
 }
 
 func (w tale) failedFiveTimes() {
@@ -39,7 +39,7 @@ func (w tale) failedFiveTimes() {
 		w.delivered(uint64(i)+1, i+1)
 		w.handled()
 	}
-	w.buried(5, deadletter.ReasonNack)
+	w.deadLettered(5, deadletter.ReasonNack)
 }
 
 // A checker that accepts everything would be worth nothing.
@@ -52,15 +52,20 @@ func TestHistory_NoticesBrokenPromises(t *testing.T) {
 	}{
 		{"acknowledged", good, func(w tale) { w.published(); w.delivered(1, 1); w.handled(); w.acked(1) }, ""},
 		{"given up", failing, func(w tale) { w.published(); w.failedFiveTimes() }, ""},
-		{"rejected", rejected, func(w tale) { w.published(); w.delivered(1, 1); w.handled(); w.buried(1, deadletter.ReasonRejected) }, ""},
+		{"rejected", rejected, func(w tale) {
+			w.published()
+			w.delivered(1, 1)
+			w.handled()
+			w.deadLettered(1, deadletter.ReasonRejected)
+		}, ""},
 		{"late delivery of an acknowledged message", good, func(w tale) { w.published(); w.delivered(1, 1); w.handled(); w.acked(1); w.delivered(2, 2) }, "after the ACK"},
 		{"the same, heard of in another order", good, func(w tale) { w.published(); w.delivered(2, 2); w.handled(); w.acked(1); w.delivered(1, 1) }, "after the ACK"},
 		{"two ACKs", good, func(w tale) { w.published(); w.delivered(1, 1); w.acked(1); w.delivered(2, 1); w.acked(2) }, "ACKs of two deliveries"},
 		{"lost", good, func(w tale) { w.published(); w.delivered(1, 1) }, "is lost"},
 		{"poison that is lost", failing, func(w tale) { w.published(); w.delivered(1, 1) }, "in no dead letter"},
 		{"invented", good, func(w tale) { w.delivered(1, 1); w.handled(); w.acked(1) }, "never published"},
-		{"two letters", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.buried(5, deadletter.ReasonNack) }, "2 dead letters"},
-		{"given up too early", panicking, func(w tale) { w.published(); w.delivered(1, 1); w.buried(3, deadletter.ReasonNack) }, "given up after 3"},
+		{"two letters", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.deadLettered(5, deadletter.ReasonNack) }, "2 dead letters"},
+		{"given up too early", panicking, func(w tale) { w.published(); w.delivered(1, 1); w.deadLettered(3, deadletter.ReasonNack) }, "given up after 3"},
 		{"one attempt too many", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.delivered(6, 6) }, "attempt 6 of at most 5"},
 		{"attempts begin anew", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.delivered(6, 1) }, "attempt 1 after attempt 5"},
 		{"acknowledged and given up", good, func(w tale) {
@@ -68,9 +73,9 @@ func TestHistory_NoticesBrokenPromises(t *testing.T) {
 			w.delivered(1, 1)
 			w.handled()
 			w.acked(1)
-			w.buried(5, deadletter.ReasonExpired)
+			w.deadLettered(5, deadletter.ReasonExpired)
 		}, "was acknowledged and is in a dead letter"},
-		{"given up for no reason", good, func(w tale) { w.published(); w.delivered(1, 1); w.buried(5, deadletter.ReasonNack) }, "nobody has refused it"},
+		{"given up for no reason", good, func(w tale) { w.published(); w.delivered(1, 1); w.deadLettered(5, deadletter.ReasonNack) }, "nobody has refused it"},
 		{"two owners", good, func(w tale) { w.published(); w.delivered(1, 1); w.deliveredTo(2, 1, 2); w.handled(); w.acked(2) }, "members 1 and 2"},
 		{"handled twice", good, func(w tale) {
 			w.published()

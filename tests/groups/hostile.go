@@ -34,7 +34,7 @@ type Hostile struct {
 	Config  map[string]any
 	Logf    func(format string, args ...any)
 
-	patience time.Duration
+	waitLimit time.Duration
 }
 
 // DefaultHostile is what the tests run.
@@ -59,7 +59,7 @@ func VariedHostile(seed uint64) Hostile {
 	return s
 }
 
-// The topics and groups of a Hostile run. What is doomed may be changed in every way, the others only have members.
+// The topics and groups of a Hostile run. Disposable ones may be changed in every way; the others only have members.
 var (
 	hostileTopics = []hostileTopic{{"quiet", 1, false}, {"busy", 4, false}, {"doomed", 3, true}}
 	hostileGroups = []hostileGroup{
@@ -74,13 +74,13 @@ var (
 type hostileTopic struct {
 	name       string
 	partitions int
-	doomed     bool
+	disposable bool
 }
 
 type hostileGroup struct {
-	name     string
-	settings string
-	doomed   bool
+	name       string
+	settings   string
+	disposable bool
 }
 
 // cast is a group of a topic whose messages are accounted for.
@@ -106,8 +106,8 @@ type hostileRun struct {
 
 // Run runs it. The error names what was found broken.
 func (s *Hostile) Run(ctx context.Context) (err error) {
-	if s.patience == 0 {
-		s.patience = await.Limit
+	if s.waitLimit == 0 {
+		s.waitLimit = await.Limit
 	}
 	r := &hostileRun{Hostile: s, addr: harness.LastingAddr(), stop: make(chan struct{}), topics: map[string]uint16{}, names: map[uint16]string{},
 		history: map[cast]*history{}, answers: map[string]int{}}
@@ -158,7 +158,7 @@ func (r *hostileRun) prepare() error {
 		}
 		r.topic(t.name, res.TopicID)
 		for _, g := range hostileGroups {
-			if t.doomed || g.doomed {
+			if t.disposable || g.disposable {
 				continue
 			}
 			r.history[cast{t.name, g.name}] = newHistory()
@@ -312,17 +312,17 @@ func (r *hostileRun) publish(t *hostileTopic, rng *rand.Rand) {
 			value = append(value, make([]byte, 1+rng.IntN(60_000))...)
 		}
 		m := protocol.Pub{TopicID: id, Partition: uint16(p), Value: value, ProducerID: producer, ProducerSeq: next[p] + 1}
-		if t.doomed {
+		if t.disposable {
 			m.ProducerID, m.ProducerSeq = 0, 0
 		}
 		res, err := c.Publish(&m)
 		switch _, refused := protocol.CodeOf(err); {
 		case err == nil:
 			next[p]++
-			if !t.doomed {
+			if !t.disposable {
 				r.published(t.name, uint16(p), res.Sequence, n)
 			}
-		case refused && t.doomed:
+		case refused && t.disposable:
 		case refused:
 			r.problem("publish to %s: %w", t.name, err)
 			return
@@ -345,7 +345,7 @@ func (r *hostileRun) published(topic string, partition uint16, seq, n uint64) {
 
 // empty waits until the broker knows that everybody is gone.
 func (r *hostileRun) empty(ctx context.Context) error {
-	for end := time.Now().Add(r.patience); ; {
+	for end := time.Now().Add(r.waitLimit); ; {
 		gone := true
 		for c := range r.history {
 			g, err := r.d.GroupState(c.topic, c.group)
@@ -362,7 +362,7 @@ func (r *hostileRun) empty(ctx context.Context) error {
 			return nil
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("%v after the last connection was closed the broker still has members or connections\n%s", r.patience, r.d.Log())
+			return fmt.Errorf("%v after the last connection was closed the broker still has members or connections\n%s", r.waitLimit, r.d.Log())
 		}
 		select {
 		case <-ctx.Done():
@@ -446,8 +446,8 @@ func (r *hostileRun) drained() error {
 		if sum != done {
 			done, last = sum, time.Now()
 		}
-		if time.Since(last) > r.patience {
-			return errors.Join(r.err(), fmt.Errorf("nothing has happened for %v, and %d groups have something left to be delivered\n%s", r.patience, left, r.d.Log()))
+		if time.Since(last) > r.waitLimit {
+			return errors.Join(r.err(), fmt.Errorf("nothing has happened for %v, and %d groups have something left to be delivered\n%s", r.waitLimit, left, r.d.Log()))
 		}
 		time.Sleep(pollEvery)
 	}
@@ -456,7 +456,7 @@ func (r *hostileRun) drained() error {
 // readLetters reads the dead letters of the groups that are accounted for, and of others on the way.
 func (r *hostileRun) readLetters() error {
 	for _, g := range hostileGroups {
-		if g.doomed {
+		if g.disposable {
 			continue
 		}
 		n := uint64(0)
@@ -472,14 +472,14 @@ func (r *hostileRun) readLetters() error {
 		if n == 0 {
 			continue
 		}
-		// The topic also has those of the group of the same name on the doomed topic.
+		// The topic also has those of the group of the same name on the disposable topic.
 		total, err := r.d.Stored(protocol.DLQPrefix + g.name)
 		if err != nil {
 			return err
 		}
-		err = readLetters(r.addr, g.name, total, r.patience, func(e *deadletter.Envelope, seq uint64, value []byte) {
+		err = readLetters(r.addr, g.name, total, r.waitLimit, func(e *deadletter.Envelope, seq uint64, value []byte) {
 			if h := r.history[cast{string(e.Topic), g.name}]; h != nil {
-				h.buried(e, seq, value)
+				h.deadLettered(e, seq, value)
 			}
 		})
 		if err != nil {

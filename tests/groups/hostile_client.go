@@ -109,7 +109,7 @@ func (c *hostileClient) send() bool {
 	if len(c.out) == 0 {
 		return true
 	}
-	_ = c.nc.SetWriteDeadline(time.Now().Add(c.r.patience)) // fails where Write does
+	_ = c.nc.SetWriteDeadline(time.Now().Add(c.r.waitLimit)) // fails where Write does
 	_, err := c.nc.Write(c.out)
 	c.out = c.out[:0]
 	if err != nil {
@@ -535,20 +535,20 @@ func (c *hostileClient) heartbeat(s *hostileSub, state protocol.MemberState) {
 	c.ask(protocol.OpHeartbeat, s, h.AppendFrame(nil), nil)
 }
 
-// declareGroup creates, changes, deletes and sets back groups that are doomed, and asks for the others.
+// declareGroup creates, changes, deletes and resets disposable groups, and leaves the others unchanged.
 func (c *hostileClient) declareGroup() {
 	t, g := pick(c.rng, hostileTopics...), pick(c.rng, hostileGroups...)
 	m := protocol.Declare{Topic: []byte(t.name), Flags: protocol.DeclareFlagGroup, Group: []byte(g.name)}
-	doomed := t.doomed || g.doomed
+	disposable := t.disposable || g.disposable
 	switch c.rng.IntN(6) {
 	case 0:
 		m.Flags |= protocol.DeclareFlagSettings
 		m.Settings = []byte(pick(c.rng, g.settings, "{}", `{"strategy":"averagely"}`, "no"))
-		if doomed && c.rng.IntN(2) == 0 {
+		if disposable && c.rng.IntN(2) == 0 {
 			m.Flags |= protocol.DeclareFlagUpdate
 		}
 	case 1:
-		if doomed {
+		if disposable {
 			m.Flags |= protocol.DeclareFlagDelete
 		}
 	case 2, 3:
@@ -557,7 +557,7 @@ func (c *hostileClient) declareGroup() {
 		if c.rng.IntN(3) == 0 {
 			m.Reset.Partition = uint16(c.rng.IntN(6))
 		}
-		if !doomed {
+		if !disposable {
 			m.Reset.Options |= protocol.ResetDryRun
 		}
 	case 4:
@@ -566,9 +566,9 @@ func (c *hostileClient) declareGroup() {
 	c.ask(protocol.OpDeclare, nil, m.AppendFrame(nil), nil)
 }
 
-// declareTopic deletes the doomed topic and creates it again, or deletes the dead letters of a doomed group.
+// declareTopic deletes and recreates the disposable topic, or deletes the dead letters of a disposable group.
 func (c *hostileClient) declareTopic() {
-	if g := pick(c.rng, hostileGroups...); g.doomed && c.rng.IntN(2) == 0 {
+	if g := pick(c.rng, hostileGroups...); g.disposable && c.rng.IntN(2) == 0 {
 		m := protocol.Declare{Topic: []byte(protocol.DLQPrefix + g.name), Flags: protocol.DeclareFlagDelete}
 		c.ask(protocol.OpDeclare, nil, m.AppendFrame(nil), nil)
 		return

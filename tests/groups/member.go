@@ -35,10 +35,10 @@ type memberConfig struct {
 
 const (
 	// joinPatience is how long a member tries to join: the broker may be starting.
-	joinPatience = 60 * time.Second
+	joinTimeout = 60 * time.Second
 	// leavePatience is how long it may take to leave.
-	leavePatience = 30 * time.Second
-	retryPause    = 50 * time.Millisecond
+	leaveTimeout = 30 * time.Second
+	retryPause   = 50 * time.Millisecond
 )
 
 // RunIfMember makes this process a member of a group, and never returns, if it was started to be one by a Scenario. Every
@@ -76,14 +76,14 @@ func runMember(text string) error {
 		return fmt.Errorf("the consumer ended by itself: %w", err)
 	case <-ctx.Done():
 	}
-	bounded, cancel := context.WithTimeout(context.Background(), leavePatience)
+	bounded, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	return k.Close(bounded)
 }
 
 // joinGroup joins as soon as there is a broker that lets it.
 func joinGroup(ctx context.Context, cfg *memberConfig, out *reporter) (*client.Consumer, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	for {
 		k, err := tryJoin(ctx, cfg, out)

@@ -50,8 +50,8 @@ type Scenario struct {
 	DataDir string
 	Config  map[string]any
 	Logf    func(format string, args ...any)
-	// patience is how long what must happen may take.
-	patience time.Duration
+	// waitLimit bounds the wait for anything that must happen.
+	waitLimit time.Duration
 }
 
 const (
@@ -142,14 +142,14 @@ func (s *Scenario) Run(ctx context.Context) (err error) {
 }
 
 func newRun(s *Scenario) *run {
-	if s.patience == 0 {
-		s.patience = await.Limit
+	if s.waitLimit == 0 {
+		s.waitLimit = await.Limit
 	}
 	return &run{Scenario: s, rng: rand.New(rand.NewPCG(s.Seed, 2)), h: newHistory(), addr: harness.LastingAddr(), stop: make(chan struct{})}
 }
 
-// calm tells whether nothing is ended by force.
-func (s *Scenario) calm() bool { return s.KillMember+s.KillBroker+s.StopBroker+s.Freeze == 0 }
+// faultFree reports whether the scenario kills, stops and freezes nothing.
+func (s *Scenario) faultFree() bool { return s.KillMember+s.KillBroker+s.StopBroker+s.Freeze == 0 }
 
 // end ends every process that is left.
 func (r *run) end() {
@@ -351,8 +351,8 @@ func (r *run) event(ctx context.Context, end time.Time) (what string, err error)
 		p.leave()
 		select {
 		case <-p.ended:
-		case <-time.After(r.patience):
-			return "", fmt.Errorf("%s is still there %v after SIGTERM", p.name, r.patience)
+		case <-time.After(r.waitLimit):
+			return "", fmt.Errorf("%s is still there %v after SIGTERM", p.name, r.waitLimit)
 		}
 		if err := p.failed(); err != nil {
 			return "", err
@@ -411,8 +411,8 @@ func (r *run) drain(ctx context.Context) error {
 		if n := g.Acknowledged + g.Dropped; n != done {
 			done, lastDone = n, time.Now()
 		}
-		if time.Since(lastDone) > r.patience {
-			return fmt.Errorf("nothing has happened for %v, and something is still to be delivered: %+v\n%s", r.patience, g, r.d.Log())
+		if time.Since(lastDone) > r.waitLimit {
+			return fmt.Errorf("nothing has happened for %v, and something is still to be delivered: %+v\n%s", r.waitLimit, g, r.d.Log())
 		}
 		select {
 		case <-ctx.Done():
@@ -430,8 +430,8 @@ func (r *run) finish(ctx context.Context) error {
 	for _, p := range r.members {
 		select {
 		case <-p.ended:
-		case <-time.After(r.patience):
-			return fmt.Errorf("%s is still there %v after SIGTERM", p.name, r.patience)
+		case <-time.After(r.waitLimit):
+			return fmt.Errorf("%s is still there %v after SIGTERM", p.name, r.waitLimit)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -443,11 +443,11 @@ func (r *run) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := readLetters(r.addr, scenarioGroup, g.DLQ, r.patience, r.h.buried); err != nil {
+	if err := readLetters(r.addr, scenarioGroup, g.DLQ, r.waitLimit, r.h.deadLettered); err != nil {
 		return err
 	}
-	calm := r.calm() && len(r.h.refused) == 0
-	t := r.h.checkEnd(scenarioAttempts, calm)
+	faultFree := r.faultFree() && len(r.h.refused) == 0
+	t := r.h.checkEnd(scenarioAttempts, faultFree)
 	if r.Ordered {
 		r.h.checkOrder()
 	}

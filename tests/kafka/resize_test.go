@@ -58,7 +58,7 @@ func wantOldest(ctx context.Context, t *testing.T, addr string, partition int32,
 	}
 }
 
-func TestDeleteRecords_MovesTheStartIntoABatchForGood(t *testing.T) {
+func TestDeleteRecords_MovesTheStartIntoABatchPermanently(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, nil)
 	b.createTopic("orders", 2)

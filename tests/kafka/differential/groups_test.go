@@ -281,7 +281,7 @@ func joinInvalid(r *run) {
 		r.collect(r.send("short", situation, req))
 		return
 	default:
-		m := r.stranger(g)
+		m := r.unknownMember(g)
 		req = r.joinRequest(g, &member{id: m.id, instance: m.instance, protocols: req.Protocols})
 		situation = "former member"
 	}
@@ -289,8 +289,8 @@ func joinInvalid(r *run) {
 	r.settle(g)
 }
 
-// stranger returns a member that the group does not have.
-func (r *run) stranger(g *group) *member {
+// unknownMember returns a member that the group does not have.
+func (r *run) unknownMember(g *group) *member {
 	if len(g.former) > 0 && r.chance(80) {
 		return pick(r, g.former...)
 	}
@@ -305,7 +305,7 @@ func (r *run) stranger(g *group) *member {
 func (r *run) speaker(g *group) (m *member, generation int32, situation string) {
 	switch n := r.IntN(100); {
 	case len(g.members) == 0 || n < 12:
-		return r.stranger(g), g.generation, "former member"
+		return r.unknownMember(g), g.generation, "former member"
 	case n < 24:
 		return pick(r, g.members...), g.generation + pick[int32](r, -1, 1), "wrong generation"
 	}
@@ -377,7 +377,7 @@ func leaveGroup(r *run) {
 		}
 	}
 	if len(leaving) == 0 || r.chance(10) {
-		m := r.stranger(g)
+		m := r.unknownMember(g)
 		leaving = append(leaving, kmsg.LeaveGroupRequestMember{MemberID: m.id, InstanceID: m.instance})
 		situation = "former member"
 	}

@@ -31,7 +31,7 @@ func Dial(ctx context.Context, g Group, opts ...client.Option) (Conn, error) {
 	return Conn{c}, err
 }
 
-// Ping implements Broker. Only a leader answers a lookup, and this topic cannot exist.
+// Ping implements Broker. Only a leader serves a lookup, and this topic cannot exist.
 func (c Conn) Ping(ctx context.Context) error {
 	_, err := c.Lookup(ctx, "$none")
 	if errors.Is(err, client.ErrUnknownTopic) {
@@ -49,7 +49,8 @@ func (c Conn) ShareDefinition(ctx context.Context, m protocol.Definition) ([]byt
 	return result, err
 }
 
-// Refused reports whether err is a broker's final answer, as opposed to a failure that leaves the outcome unknown or may pass.
+// Refused reports whether err is a broker's final response, as opposed to a failure that leaves the outcome unknown or
+// may pass.
 func Refused(err error) bool {
 	code, ok := protocol.CodeOf(err)
 	return ok && !code.Retriable() && code < protocol.CodeQuorumLost && // the codes from there on are about leadership and load

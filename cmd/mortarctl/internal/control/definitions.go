@@ -18,8 +18,8 @@ import (
 const (
 	// compareInterval is how often each replica group's definitions are compared with their authorities'.
 	compareInterval = 500 * time.Millisecond
-	// lagPatience is how long a share may differ before that is reported. Every change makes it differ for a moment.
-	lagPatience = 3 * time.Second
+	// lagReportDelay is how long a share may differ before that is reported. Every change makes it differ for a moment.
+	lagReportDelay = 3 * time.Second
 )
 
 // DefinitionConn is a connection to one replica group.
@@ -250,7 +250,7 @@ func (k *keeper) pass(ctx context.Context) {
 		if since[name] = k.since[name]; since[name].IsZero() {
 			since[name] = time.Now()
 		}
-		if time.Since(since[name]) >= lagPatience {
+		if time.Since(since[name]) >= lagReportDelay {
 			lagging = append(lagging, clip(fmt.Sprintf("topic %q: %s", name, reason)))
 		}
 	}

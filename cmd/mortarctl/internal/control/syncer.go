@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// requestTimeout is how long a group may take to answer before it counts as down. It outlasts an ordinary failover.
+	// requestTimeout is how long a group may take to respond before it counts as down. It outlasts an ordinary
+	// failover.
 	requestTimeout = 5 * time.Second
 	// relistInterval is how long a syncer trusts its copy of a group's routes. Only a deposed controller can outdate that copy.
 	relistInterval = 30 * time.Second

@@ -42,7 +42,7 @@ func TestAdopt_NeedsAShareHolderAndRegisteredGroups(t *testing.T) {
 	}
 }
 
-func TestAdopt_ResumesOnceTheOperatorVouchesForTheGroup(t *testing.T) {
+func TestAdopt_ResumesOnceTheOperatorConfirmsTheGroup(t *testing.T) {
 	w := newWorld(t, "a", "b", "c")
 	w.create("t", Placement{Groups: []string{"a"}})
 	w.alter("b", func(r *Route) { r.Shares = append(r.Shares, w.groups["b"].share(1)) })

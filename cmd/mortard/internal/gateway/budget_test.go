@@ -11,9 +11,9 @@ import (
 func TestBudget_AUserWaitsInOrderAndDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, results := &Budget{Limit: 100}, make(chan error, 4)
-		wait := func(user string, n int, patience time.Duration) {
+		wait := func(user string, n int, timeout time.Duration) {
 			go func() {
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
 				results <- b.Wait(ctx, user, n)
 			}()

@@ -34,8 +34,8 @@ const (
 	// turnBytes is what a receive is assumed to bring. Its turn ends when it has messages, or after maxTurn.
 	turnBytes = 8 << 20
 	maxTurn   = 100 * time.Millisecond
-	// calmAfter is how long pacing outlasts the contention.
-	calmAfter = 2 * time.Second
+	// pacingCooldown is how long pacing outlasts the contention.
+	pacingCooldown = 2 * time.Second
 )
 
 // Account is one session's part of Memory. It implements client.MemoryLimit.
@@ -65,7 +65,7 @@ func (a *Account) Ready(ctx context.Context) error {
 		return err
 	}
 	Memory.Receipts.Add(a.user, -receiptBytes)
-	if !Memory.Deliveries.contended(calmAfter) {
+	if !Memory.Deliveries.contended(pacingCooldown) {
 		return nil
 	}
 	if err := turns.Wait(ctx, a.user, turnBytes); err != nil {

@@ -28,8 +28,8 @@ type ReceiptCounters struct {
 // Drain waits while consumers keep finishing their messages, at most until ctx ends. A node that stops calls it after
 // its last delivery, because other consumers may overtake those whose receipts end with the node.
 func (n *ReceiptCounters) Drain(ctx context.Context) {
-	const poll, patience = 10 * time.Millisecond, time.Second
-	for held, since := n.Held.Load(), time.Now(); held > 0 && time.Since(since) < patience && ctx.Err() == nil; {
+	const poll, stallTimeout = 10 * time.Millisecond, time.Second
+	for held, since := n.Held.Load(), time.Now(); held > 0 && time.Since(since) < stallTimeout && ctx.Err() == nil; {
 		time.Sleep(poll)
 		if now := n.Held.Load(); now < held {
 			held, since = now, time.Now()

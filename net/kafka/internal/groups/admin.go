@@ -49,7 +49,7 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 		var s summary
 		t, code := co.enter(c, name)
 		if code == 0 {
-			code = t.withOffsets(func(o *offsets) { s = t.census(o, c.View.Registry).summarize(name) })
+			code = t.withOffsets(func(o *offsets) { s = t.viewGroups(o, c.View.Registry).summarize(name) })
 		}
 		if code == 0 && !MayAccess(c, access.DescribeGroup, name, s.topics) {
 			code = api.ErrGroupAuthorizationFailed
@@ -103,7 +103,7 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 	t, code := co.serving(c)
 	if code == 0 {
 		code = t.withOffsets(func(o *offsets) {
-			known := t.census(o, c.View.Registry)
+			known := t.viewGroups(o, c.View.Registry)
 			for _, name := range known.names() {
 				all = append(all, known.summarize(name))
 			}
@@ -164,7 +164,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 			return nil
 		}
 		g, staged := t.groups[name], t.staged.byGroup(groupKey(name))[name]
-		s := t.census(o, c.View.Registry).summarize(name)
+		s := t.viewGroups(o, c.View.Registry).summarize(name)
 		for _, p := range staged {
 			if topic := p.in(c.View.Registry); topic != nil {
 				s.topics = append(s.topics, topic.Name)

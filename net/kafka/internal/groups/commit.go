@@ -121,7 +121,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 	if resp.ErrorCode = refused; refused != 0 {
 		return resp
 	}
-	doomed := map[string][]partition{} // by topic
+	toDelete := map[string][]partition{} // by topic
 	authorized := false
 	for _, rt := range req.Topics {
 		denied := authorize(c, access.ManageGroup, req.Group, rt.Topic)
@@ -131,7 +131,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 		for _, rp := range rt.Partitions {
 			p, code := locate(topic, cmp.Or(denied, missing), rp.Partition)
 			if code == 0 {
-				doomed[rt.Topic] = append(doomed[rt.Topic], p)
+				toDelete[rt.Topic] = append(toDelete[rt.Topic], p)
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: rp.Partition, ErrorCode: code})
 		}
@@ -140,7 +140,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 	if !authorized {
 		return resp
 	}
-	subscribed, code := t.deleteOffsets(req.Group, doomed)
+	subscribed, code := t.deleteOffsets(req.Group, toDelete)
 	if code != 0 {
 		resp.ErrorCode, resp.Topics = code, nil
 		return resp
@@ -152,7 +152,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 			}
 		}
 	}
-	for topic := range doomed {
+	for topic := range toDelete {
 		if !subscribed[topic] {
 			c.Session.Changed(access.Change{Op: "group.delete_offsets", Topic: topic, Group: req.Group, Detail: "protocol=kafka"})
 		}
@@ -161,7 +161,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 }
 
 // deleteOffsets deletes offsets, except in the topics that members subscribe to, which it returns.
-func (t *term) deleteOffsets(group string, doomed map[string][]partition) (subscribed map[string]bool, code int16) {
+func (t *term) deleteOffsets(group string, toDelete map[string][]partition) (subscribed map[string]bool, code int16) {
 	subscribed = map[string]bool{}
 	failed := t.changeOffsets(func(o *offsets) (retry <-chan struct{}) {
 		g := t.groups[group]
@@ -180,7 +180,7 @@ func (t *term) deleteOffsets(group string, doomed map[string][]partition) (subsc
 			consumed = consumers.Topics()
 		}
 		gone := map[partition]bool{}
-		for topic, partitions := range doomed {
+		for topic, partitions := range toDelete {
 			_, found := slices.BinarySearch(consumed, topic)
 			if subscribed[topic] = found || g != nil && g.Subscribed(topic); subscribed[topic] {
 				continue

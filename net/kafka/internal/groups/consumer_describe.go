@@ -22,7 +22,7 @@ func (co *Coordinator) describeConsumerGroups(c *api.Call, req *kmsg.ConsumerGro
 		t, code := co.enter(c, name)
 		if code == 0 {
 			code = t.withOffsets(func(o *offsets) {
-				all := t.census(o, c.View.Registry)
+				all := t.viewGroups(o, c.View.Registry)
 				s = all.summarize(name)
 				s.consumers = all.consumerMembers(name)
 			})

@@ -107,7 +107,7 @@ func (co *Coordinator) ClaimShare(c *api.Call, group string) int16 {
 func (co *Coordinator) Topics(c *api.Call, group string) (topics []string, code int16) {
 	t, code := co.enter(c, group)
 	if code == 0 {
-		code = t.withOffsets(func(o *offsets) { topics = t.census(o, c.View.Registry).summarize(group).topics })
+		code = t.withOffsets(func(o *offsets) { topics = t.viewGroups(o, c.View.Registry).summarize(group).topics })
 	}
 	return topics, code
 }

@@ -88,12 +88,12 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 	if err != nil {
 		return nil, err
 	}
-	all := census{offsets: o, index: index, records: records}
+	all := groupsView{offsets: o, index: index, records: records}
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if all.classic = t.groups; t.catalog.usable() {
-			all = t.census(o, index)
+			all = t.viewGroups(o, index)
 		}
 	}
 	var reports []report

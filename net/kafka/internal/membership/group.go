@@ -240,7 +240,7 @@ func (g *Group) evict(now time.Duration, gone func(*member) bool) {
 		if !gone(m) {
 			return false
 		}
-		g.dismiss(m, UnknownMember)
+		g.failWaiting(m, UnknownMember)
 		delete(g.byID, m.MemberID)
 		delete(g.byInstance, m.InstanceID)
 		g.charge(-m.size() - len(m.assignment))
@@ -262,8 +262,8 @@ func (g *Group) withdraw(id string) bool {
 	return issued
 }
 
-// dismiss fails m's waiting requests.
-func (g *Group) dismiss(m *member, code Code) {
+// failWaiting fails m's waiting requests.
+func (g *Group) failWaiting(m *member, code Code) {
 	for _, t := range [...]Ticket{m.joining, m.syncing} {
 		if t != 0 {
 			g.refuse(t, m.MemberID, code)

@@ -125,11 +125,11 @@ func (g *Group) add(now time.Duration, j Join) {
 // rejoin handles a Join under a member's current id.
 func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 	same := slices.EqualFunc(m.Protocols, j.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
-	g.dismiss(m, RebalanceInProgress)
+	g.failWaiting(m, RebalanceInProgress)
 	g.update(m, j)
 	// An unchanged request is a retry, except from the leader of a stable group, which rejoins when it sees new partitions.
 	if same && (g.state == CompletingRebalance || g.state == Stable && m != g.leader) {
-		g.replies = append(g.replies, g.welcome(now, m))
+		g.replies = append(g.replies, g.replyToJoin(now, m))
 		return
 	}
 	g.rebalance(now)
@@ -138,7 +138,7 @@ func (g *Group) rejoin(now time.Duration, m *member, j Join) {
 // restart gives a static member's place and assignment to its new process.
 func (g *Group) restart(now time.Duration, m *member, j Join) {
 	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
-	g.dismiss(m, FencedInstance)
+	g.failWaiting(m, FencedInstance)
 	delete(g.byID, oldID)
 	j.MemberID, g.byID[j.NewID], g.changed = j.NewID, m, true
 	g.update(m, j)
@@ -147,7 +147,7 @@ func (g *Group) restart(now time.Duration, m *member, j Join) {
 		g.rebalance(now)
 		return
 	}
-	r := g.welcome(now, m)
+	r := g.replyToJoin(now, m)
 	if m == g.leader {
 		if r.SkipAssignment = j.CanSkipAssignment; !r.SkipAssignment {
 			r.Leader, r.Members = oldID, nil // an older client must think that it follows, or it would assign
@@ -161,8 +161,8 @@ func (g *Group) update(m *member, j Join) {
 	m.Join, m.joining = j, j.Ticket
 }
 
-// welcome ends m's waiting Join with the current generation.
-func (g *Group) welcome(now time.Duration, m *member) Reply {
+// replyToJoin ends m's waiting Join with the current generation.
+func (g *Group) replyToJoin(now time.Duration, m *member) Reply {
 	r := Reply{
 		Ticket: m.joining, ProtocolType: g.protocolType, Protocol: g.protocol,
 		MemberID: m.MemberID, Leader: g.leader.MemberID, Generation: g.generation,

@@ -61,7 +61,7 @@ func (g *Group) advance(now time.Duration) {
 	g.state, g.protocol = CompletingRebalance, g.vote()
 	for _, m := range g.members {
 		if m.synced = false; m.joining != 0 {
-			g.replies = append(g.replies, g.welcome(now, m))
+			g.replies = append(g.replies, g.replyToJoin(now, m))
 		}
 	}
 }
@@ -112,7 +112,7 @@ func (g *Group) Sync(now time.Duration, s Sync) {
 		g.refuse(s.Ticket, s.MemberID, code)
 		return
 	}
-	g.dismiss(m, RebalanceInProgress)
+	g.failWaiting(m, RebalanceInProgress)
 	m.syncing, m.synced = s.Ticket, true
 	switch {
 	case g.state == Stable:
@@ -133,7 +133,7 @@ func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
 		size += len(assignments[m.MemberID])
 	}
 	if !g.fits(size) {
-		g.dismiss(g.leader, UnknownServerError)
+		g.failWaiting(g.leader, UnknownServerError)
 		g.touch(now, g.leader)
 		g.rebalance(now)
 		return

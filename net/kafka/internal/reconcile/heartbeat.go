@@ -106,7 +106,7 @@ func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
 			peer.Matched, outdated = m.Matched, true
 		}
 	}
-	topics, bytes, fits := g.survey(c.Topics)
+	topics, bytes, fits := g.resolveTopics(c.Topics)
 	if !fits {
 		for peer, profile := range before {
 			peer.Profile = profile
@@ -127,8 +127,8 @@ func (g *Group) update(m *Member, next Profile, c Conditions, isNew bool) Code {
 	return OK
 }
 
-// survey looks up the subscribed topics, and checks the size that the group has with them against the limits.
-func (g *Group) survey(source Topics) (topics map[string]Topic, bytes int, fits bool) {
+// resolveTopics looks up the subscribed topics, and checks the size that the group has with them against the limits.
+func (g *Group) resolveTopics(source Topics) (topics map[string]Topic, bytes int, fits bool) {
 	for _, m := range g.members {
 		size := m.size()
 		if bytes += size; size > MaxMemberBytes {

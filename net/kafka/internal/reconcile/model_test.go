@@ -223,7 +223,7 @@ func (m *model) owners() map[Partition]*process {
 	return owners
 }
 
-func (m *model) calmRound(d time.Duration) {
+func (m *model) faultFreeRound(d time.Duration) {
 	for _, p := range m.processes {
 		m.heartbeat(p, false, false)
 		m.owners()
@@ -236,10 +236,10 @@ func (m *model) calmRound(d time.Duration) {
 func (m *model) converge() {
 	m.blocked = false
 	for range 5 {
-		m.calmRound(session / 5)
+		m.faultFreeRound(session / 5)
 	}
 	for range 4 {
-		m.calmRound(0)
+		m.faultFreeRound(0)
 	}
 	m.require(m.group.State() == Stable && m.group.Len() == len(m.processes), "the group is %s", m.group.State())
 	owners, subscribed := m.owners(), 0
@@ -261,7 +261,7 @@ func (m *model) converge() {
 
 	epoch := m.epoch
 	m.restart()
-	m.calmRound(0)
+	m.faultFreeRound(0)
 	m.require(m.epoch == epoch && maps.Equal(owners, m.owners()), "a restart disturbed a stable group")
 	m.pass(session, false)
 	m.require(m.budget.Used == 0 && len(m.stored) == 0, "%d bytes and %d rows remain", m.budget.Used, len(m.stored))

@@ -18,8 +18,8 @@ import (
 // assignor is the name of Kafka's only assignor for share groups.
 const assignor = "simple"
 
-// survey describes a group id at one moment.
-type survey struct {
+// groupSnapshot describes a group id at one moment.
+type groupSnapshot struct {
 	exists  bool // as a share group
 	configs configs
 	epoch   int32
@@ -29,7 +29,7 @@ type survey struct {
 	topics []string
 }
 
-func (co *Coordinator) survey(t *term, q queues) (s survey, r refusal) {
+func (co *Coordinator) snapshotGroup(t *term, q queues) (s groupSnapshot, r refusal) {
 	stored, code := co.opts.Groups.Settings(q.call, q.group)
 	if code != 0 {
 		return s, refusal{code: code}
@@ -49,14 +49,14 @@ func (co *Coordinator) survey(t *term, q queues) (s survey, r refusal) {
 }
 
 // withSurvey calls f with a group's state, if this node coordinates it.
-func (co *Coordinator) withSurvey(c *api.Call, group string, f func(queues, *survey) refusal) refusal {
+func (co *Coordinator) withGroupSnapshot(c *api.Call, group string, f func(queues, *groupSnapshot) refusal) refusal {
 	t, r := co.enter(c, group)
 	if r.code != 0 {
 		return r
 	}
 	q, cancel := t.queues(c, group)
 	defer cancel()
-	s, r := co.survey(t, q)
+	s, r := co.snapshotGroup(t, q)
 	if r.code != 0 {
 		return r
 	}
@@ -64,7 +64,7 @@ func (co *Coordinator) withSurvey(c *api.Call, group string, f func(queues, *sur
 }
 
 // checkEmpty refuses a group with members, or with workers of any protocol on the topics.
-func (s *survey) checkEmpty(topics []string) refusal {
+func (s *groupSnapshot) checkEmpty(topics []string) refusal {
 	if len(s.members) > 0 {
 		return refuse(codeNonEmptyGroup, "the group has %d members: stop them first", len(s.members))
 	}
@@ -90,7 +90,7 @@ func notFound(group string) refusal {
 
 // Summary implements groups.Shares.
 func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics []string, code int16) {
-	r := co.withSurvey(c, group, func(_ queues, s *survey) refusal {
+	r := co.withGroupSnapshot(c, group, func(_ queues, s *groupSnapshot) refusal {
 		state, topics = stateOf(s.members), s.topics
 		return refusal{}
 	})
@@ -100,7 +100,7 @@ func (co *Coordinator) Summary(c *api.Call, group string) (state string, topics 
 // Delete implements groups.Shares.
 func (co *Coordinator) Delete(c *api.Call, group string) int16 {
 	defer co.changes.lock(group)()
-	return co.withSurvey(c, group, func(q queues, s *survey) refusal {
+	return co.withGroupSnapshot(c, group, func(q queues, s *groupSnapshot) refusal {
 		if !groups.MayAccess(c, access.ManageGroup, group, s.topics) {
 			return errGroupDenied
 		}
@@ -122,7 +122,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 			continue
 		}
 		out := kmsg.NewShareGroupDescribeResponseGroup()
-		r := co.withSurvey(c, group, func(_ queues, s *survey) refusal {
+		r := co.withGroupSnapshot(c, group, func(_ queues, s *groupSnapshot) refusal {
 			if !groups.MayAccess(c, access.DescribeGroup, group, s.topics) {
 				return errGroupDenied
 			} else if !s.exists {
@@ -146,7 +146,7 @@ func (co *Coordinator) describe(c *api.Call, req *kmsg.ShareGroupDescribeRequest
 }
 
 // describedBytes estimates the encoded size of the members' subscriptions and assignments.
-func (s *survey) describedBytes() (n int) {
+func (s *groupSnapshot) describedBytes() (n int) {
 	const indexBytes = 4
 	for _, m := range s.members {
 		for _, name := range m.topics {
@@ -159,7 +159,7 @@ func (s *survey) describedBytes() (n int) {
 	return n
 }
 
-func (s *survey) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
+func (s *groupSnapshot) describe(out *kmsg.ShareGroupDescribeResponseGroup) {
 	out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = stateOf(s.members), s.epoch, s.epoch, assignor
 	indexes := map[uint16][]int32{} // shared among the members
 	for _, m := range s.members {

@@ -162,13 +162,13 @@ func (c configs) queuePatch(was configs, edits []ConfigEdit) []byte {
 	return text
 }
 
-// surveyAny is survey for a group of any type.
-func (co *Coordinator) surveyAny(t *term, q queues) (survey, refusal) {
+// snapshotAnyGroup is snapshotGroup for a group of any type.
+func (co *Coordinator) snapshotAnyGroup(t *term, q queues) (groupSnapshot, refusal) {
 	others, code := co.opts.Groups.Topics(q.call, q.group)
 	if code != 0 {
-		return survey{}, refusal{code: code}
+		return groupSnapshot{}, refusal{code: code}
 	}
-	s, r := co.survey(t, q)
+	s, r := co.snapshotGroup(t, q)
 	s.topics = append(s.topics, others...)
 	return s, r
 }
@@ -186,12 +186,12 @@ func (r refusal) forConfigs() (int16, *string) {
 
 // DescribeConfigs fills in the configs of a group of any type, or of an unused id.
 func (co *Coordinator) DescribeConfigs(c *api.Call, out *kmsg.DescribeConfigsResponseResource) {
-	var s survey
+	var s groupSnapshot
 	t, r := co.serving(c)
 	if r.code == 0 {
 		q, cancel := t.queues(c, out.ResourceName)
 		defer cancel()
-		s, r = co.surveyAny(t, q)
+		s, r = co.snapshotAnyGroup(t, q)
 	}
 	if r.code == 0 && !groups.MayAccess(c, access.DescribeGroup, out.ResourceName, s.topics) {
 		r = errGroupDenied
@@ -232,7 +232,7 @@ func (co *Coordinator) AlterConfigs(ctx context.Context, c *api.Call, ch ConfigC
 
 func (co *Coordinator) alterConfigs(t *term, q queues, ch ConfigChange) refusal {
 	defer co.changes.lock(ch.Group)()
-	s, r := co.surveyAny(t, q)
+	s, r := co.snapshotAnyGroup(t, q)
 	if r.code != 0 {
 		return r
 	}

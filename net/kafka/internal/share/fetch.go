@@ -33,7 +33,8 @@ type fetch struct {
 	reserve func(bytes int) []byte
 }
 
-// Fetch serves ShareFetch. reserve lends an empty buffer until the response is written, or returns nil if it cannot.
+// Fetch serves ShareFetch. reserve returns an empty buffer that is valid until the response is written, or nil if it
+// cannot.
 func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve func(bytes int) []byte) kmsg.Response {
 	f := fetch{exchange: exchange{co: co, call: c}, req: req, out: newResponse(), reserve: reserve}
 	resp := kmsg.NewPtrShareFetchResponse()
@@ -191,7 +192,7 @@ func (f *fetch) acquire() refusal {
 			all = append(all, h)
 		}
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, f.patience())
+	ctx, cancel := context.WithTimeout(s.ctx, f.waitTime())
 	defer cancel()
 	s.interrupt.Store(&cancel)
 	if receiveAny(ctx, all, limit.records); s.ctx.Err() == nil {
@@ -200,10 +201,10 @@ func (f *fetch) acquire() refusal {
 	return refusal{}
 }
 
-// patience returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with order per
+// waitTime returns how long to wait for records. A client cannot acknowledge while its fetch waits, and with order per
 // key the next records wait for just that. So a client that holds records gets its turn back soon: the longer it has
 // had them, the less often.
-func (f *fetch) patience() time.Duration {
+func (f *fetch) waitTime() time.Duration {
 	wait := f.maxWait()
 	if f.out.failed {
 		wait = min(wait, errorWait)

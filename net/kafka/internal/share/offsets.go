@@ -91,7 +91,7 @@ func describeTopic(c *api.Call, group string, a askedOffsets, parts []coord.Grou
 
 // changeOffsets calls f if the caller may manage the group on all the topics, and nobody consumes them.
 func (co *Coordinator) changeOffsets(
-	c *api.Call, group string, topics []string, f func(queues, *survey) refusal,
+	c *api.Call, group string, topics []string, f func(queues, *groupSnapshot) refusal,
 ) refusal {
 	if len(topics) > maxAdminEntries {
 		return refuse(api.ErrInvalidRequest, "name at most %d topics", maxAdminEntries)
@@ -99,7 +99,7 @@ func (co *Coordinator) changeOffsets(
 		return errGroupDenied
 	}
 	defer co.changes.lock(group)()
-	return co.withSurvey(c, group, func(q queues, s *survey) refusal {
+	return co.withGroupSnapshot(c, group, func(q queues, s *groupSnapshot) refusal {
 		if r := s.checkEmpty(topics); r.code != 0 {
 			return r
 		}
@@ -113,7 +113,7 @@ func (co *Coordinator) alterOffsets(c *api.Call, req *kmsg.AlterShareGroupOffset
 		names = append(names, asked.Topic)
 	}
 	resp := kmsg.NewPtrAlterShareGroupOffsetsResponse()
-	r := co.changeOffsets(c, req.GroupID, names, func(q queues, _ *survey) (r refusal) {
+	r := co.changeOffsets(c, req.GroupID, names, func(q queues, _ *groupSnapshot) (r refusal) {
 		resp.Topics = make([]kmsg.AlterShareGroupOffsetsResponseTopic, len(req.Topics))
 		for i := 0; i < len(req.Topics) && r.code == 0; i++ {
 			r = co.alterTopic(q, &req.Topics[i], &resp.Topics[i])
@@ -167,7 +167,7 @@ func (co *Coordinator) deleteOffsets(c *api.Call, req *kmsg.DeleteShareGroupOffs
 		names = append(names, asked.Topic)
 	}
 	resp := kmsg.NewPtrDeleteShareGroupOffsetsResponse()
-	r := co.changeOffsets(c, req.GroupID, names, func(q queues, s *survey) refusal {
+	r := co.changeOffsets(c, req.GroupID, names, func(q queues, s *groupSnapshot) refusal {
 		if !s.exists {
 			return notFound(req.GroupID)
 		}

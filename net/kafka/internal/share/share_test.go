@@ -129,8 +129,8 @@ func TestFetch_WaitsBrieflyWhileItsClientHoldsRecords(t *testing.T) {
 			{0, minFetchWait}, {time.Second, time.Second / 4}, {9 * time.Second, maxHoldingWait},
 			{time.Minute, 5 * time.Second}, // the lock has expired
 		} {
-			if time.Sleep(step[0]); f.patience() != step[1] {
-				t.Errorf("after %v more the wait is %v, want %v", step[0], f.patience(), step[1])
+			if time.Sleep(step[0]); f.waitTime() != step[1] {
+				t.Errorf("after %v more the wait is %v, want %v", step[0], f.waitTime(), step[1])
 			}
 		}
 	})

@@ -21,8 +21,8 @@ const transactionPause = 40 * time.Millisecond
 func produceKafkaTransactions(s *session) error {
 	s.say("ready")
 	for {
-		c, err := s.kafkaProducer(kgo.TransactionalID(s.options["group"]), kgo.TransactionTimeout(patience),
-			kgo.RequestRetries(1<<20), kgo.RetryTimeout(patience))
+		c, err := s.kafkaProducer(kgo.TransactionalID(s.options["group"]), kgo.TransactionTimeout(longTimeout),
+			kgo.RequestRetries(1<<20), kgo.RetryTimeout(longTimeout))
 		if err != nil {
 			return err
 		}
@@ -51,7 +51,7 @@ func (s *session) transact(c *kgo.Client) error {
 	ctx := context.Background()
 	err := c.ProduceSync(ctx, records...).FirstErr()
 	if m.id == s.options["leave_open"] {
-		time.Sleep(patience) // the test kills this process
+		time.Sleep(longTimeout) // the test kills this process
 	}
 	if err == nil {
 		time.Sleep(transactionPause)

@@ -21,9 +21,9 @@ const (
 	// absent stands for a key, header or decision that a message does not have.
 	absent     = "-"
 	headerName = "h"
-	// patience outlasts any run.
-	patience   = 10 * time.Minute
-	retryPause = 100 * time.Millisecond
+	// longTimeout outlasts any run.
+	longTimeout = 10 * time.Minute
+	retryPause  = 100 * time.Millisecond
 )
 
 var roles = map[string]func(*session) error{

@@ -42,7 +42,7 @@ func produceNative(s *session) error {
 	c := s.dial()
 	p := persist(func(ctx context.Context) (*client.Producer, error) {
 		return c.NewProducer(ctx, s.options["topic"], client.ProducerOptions{
-			DeliveryTimeout: patience, Compression: compression, Plain: s.options["idempotent"] == "false",
+			DeliveryTimeout: longTimeout, Compression: compression, Plain: s.options["idempotent"] == "false",
 		})
 	})
 	s.say("ready")

@@ -10,12 +10,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// What nodes vouch for must be on their disks: of every so many frames and answers one is compared with what a power cut at
-// that moment would leave, in some of the runs, since it takes reading whole disks.
+// What a node acknowledges as durable must be on its disk. A sample of the frames is compared with what a power cut at
+// that moment would leave. That reads whole disks, so only some runs do it.
 const (
-	// vouchRuns is of how many runs one does so.
-	vouchRuns = 12
-	// flushedEvery and visibleEvery are of how many FLUSHED frames, and of how many frames to clients, one is looked at.
+	// One run in durabilityCheckEvery makes these checks.
+	durabilityCheckEvery = 12
+	// One in flushedEvery FLUSHED frames is checked, and one in visibleEvery frames to clients.
 	flushedEvery = 64
 	visibleEvery = 192
 )
@@ -23,21 +23,21 @@ const (
 // durable is what a power cut would leave of the disks, by host.
 type durable []*simdisk.Disk
 
-// vouching counts what is to be looked at; nil: nothing is, in this run.
-type vouching struct {
+// durabilityCheck counts frames in order to sample them. It is nil in a run without these checks.
+type durabilityCheck struct {
 	flushed, visible int
 	buf              []byte
 }
 
 // flushed checks a FLUSHED frame that a node sends: its journal has a round as new as the one that it speaks of.
 func (w *world) flushed(h *host, f *peerwire.Flushed) {
-	if w.vouched == nil || h.victim || f.Index == 0 {
+	if w.durability == nil || h.victim || f.Index == 0 {
 		return
 	}
-	if w.vouched.flushed++; w.vouched.flushed%flushedEvery != 0 {
+	if w.durability.flushed++; w.durability.flushed%flushedEvery != 0 {
 		return
 	}
-	if newest := w.vouched.newestRound(h, int(f.Log)); newest < wal.LogIndex(f.Index) {
+	if newest := w.durability.newestRound(h, int(f.Log)); newest < wal.LogIndex(f.Index) {
 		w.fail("node %d says that it has flushed round %d of log %d, but only rounds up to %d are durable",
 			h.id, f.Index, f.Log, newest)
 	}
@@ -45,7 +45,7 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 }
 
 // newestRound returns the highest index of a log that is durable in a host's journal.
-func (v *vouching) newestRound(h *host, log int) (newest wal.LogIndex) {
+func (v *durabilityCheck) newestRound(h *host, log int) (newest wal.LogIndex) {
 	ofLog := func(p string) bool {
 		return journalFile(p) && path.Base(path.Dir(p)) == strconv.Itoa(log)
 	}
@@ -62,7 +62,7 @@ func (v *vouching) newestRound(h *host, log int) (newest wal.LogIndex) {
 
 // sends is called when a node sends a client something, and returns what the disks have then, if that is to be compared.
 func (w *world) sends() (now durable) {
-	if w.vouched == nil {
+	if w.durability == nil {
 		return nil
 	}
 	for _, h := range w.hosts {
@@ -70,7 +70,7 @@ func (w *world) sends() (now durable) {
 			return nil // what it has lost since may have counted
 		}
 	}
-	if w.vouched.visible++; w.vouched.visible%visibleEvery != 0 {
+	if w.durability.visible++; w.durability.visible%visibleEvery != 0 {
 		return nil
 	}
 	for _, h := range w.hosts {
@@ -87,7 +87,7 @@ func (w *world) visible(p place, id [2]uint64) {
 	}
 	var on int
 	for _, d := range disks {
-		if w.vouched.onDisk(d, p, valueOf(id[0], id[1])) {
+		if w.durability.onDisk(d, p, valueOf(id[0], id[1])) {
 			on++
 		}
 	}
@@ -98,7 +98,7 @@ func (w *world) visible(p place, id [2]uint64) {
 }
 
 // onDisk tells whether a disk holds a record for sure, in the journal or in a segment.
-func (v *vouching) onDisk(d *simdisk.Disk, at place, value []byte) (found bool) {
+func (v *durabilityCheck) onDisk(d *simdisk.Disk, at place, value []byte) (found bool) {
 	stream := wal.StreamID{Kind: wal.Messages, Topic: at.topic, Partition: at.partition}
 	records := func(p string) bool { return !found && (journalFile(p) || path.Ext(p) == ".mqs") }
 	v.each(d, records, func(p string, b []byte) {
@@ -125,7 +125,7 @@ func surely(h *host) *simdisk.Disk {
 }
 
 // each calls f for the files that are wanted, but for those that were set aside.
-func (v *vouching) each(left *simdisk.Disk, want func(p string) bool, f func(p string, b []byte)) {
+func (v *durabilityCheck) each(left *simdisk.Disk, want func(p string) bool, f func(p string, b []byte)) {
 	for _, p := range left.Paths() {
 		if want(p) && !quarantined(p) {
 			v.buf = left.ReadFileInto(v.buf, p)

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/reconcile"
 )
 
-// census is what a node knows about all groups. A follower has no members. On the leader it is valid under mu.
-type census struct {
+// groupsView is what a node knows about all groups. A follower has no members. On the leader it is valid under mu.
+type groupsView struct {
 	offsets   *offsets
 	index     topicIndex
 	records   map[string]groupRecord
@@ -18,8 +18,8 @@ type census struct {
 	consumers map[string]*consumerGroup
 }
 
-func (t *term) census(o *offsets, index topicIndex) census {
-	return census{o, index, t.catalog.records, t.groups, t.catalog.consumers}
+func (t *term) viewGroups(o *offsets, index topicIndex) groupsView {
+	return groupsView{o, index, t.catalog.records, t.groups, t.catalog.consumers}
 }
 
 // summary describes a group at one moment.
@@ -48,7 +48,7 @@ type consumerMember struct {
 }
 
 // names returns the sorted ids that have members, offsets, a type or configs.
-func (all census) names() []string {
+func (all groupsView) names() []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(all.classic)), maps.Keys(all.offsets.groups))
 	names = slices.AppendSeq(names, maps.Keys(all.records))
 	slices.Sort(names)
@@ -56,7 +56,7 @@ func (all census) names() []string {
 }
 
 // summarize describes a group. Of a share group it knows only the type.
-func (all census) summarize(name string) summary {
+func (all groupsView) summarize(name string) summary {
 	s := summary{name: name, state: membership.Empty.String(), topics: all.offsets.topics(name, all.index)}
 	if stored := all.offsets.groups[name]; stored != nil {
 		s.exists, s.protocolType = true, stored.protocolType
@@ -80,7 +80,7 @@ func (all census) summarize(name string) summary {
 	return s
 }
 
-func (all census) consumerMembers(name string) (list []consumerMember) {
+func (all groupsView) consumerMembers(name string) (list []consumerMember) {
 	if g := all.consumers[name]; g != nil {
 		for _, m := range g.Members() {
 			list = append(list, consumerMember{

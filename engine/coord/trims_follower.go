@@ -19,35 +19,38 @@ type Beginning struct {
 	First            wal.Sequence
 }
 
-// vacancy is a range of a partition that the leader has removed without a replacement. In a hidden topic, records may
-// have been moved instead.
-type vacancy struct {
+// removedRange is a range of a partition that the leader has removed without a replacement. In a hidden topic, records
+// may have been moved instead.
+type removedRange struct {
 	trim.Key
 	delivery.Range
 }
 
-const vacancyEntries = 4
+const removedRangeEntries = 4
 
 // appendTo encodes v. The peer protocol allows no First of 0.
-func (v vacancy) appendTo(list []Beginning) []Beginning {
+func (v removedRange) appendTo(list []Beginning) []Beginning {
 	return append(list, Beginning{0, v.Topic, wal.Sequence(v.Incarnation + 1)}, Beginning{0, v.Partition, 1},
 		Beginning{First: v.From}, Beginning{First: v.To})
 }
 
-// relief frees a full follower ahead of its log, where trims may come after messages for which there is no space.
-type relief struct{ *localTrims }
+// followerTrim frees a full follower's disk space without waiting for its log, where the trims may come after messages
+// for which there is no space.
+type followerTrim struct{ *localTrims }
 
 // Beginnings calls do, on the coordinator's goroutine, with what retention and purges have removed. do may keep the
 // list.
 func (c *Coordinator) Beginnings(do func([]Beginning)) {
-	c.mailbox.do(func() { do(relief{c.trims}.list()) })
+	c.mailbox.do(func() { do(followerTrim{c.trims}.list()) })
 }
 
 // Relieve has a follower apply the leader's Beginnings. It keeps the segments whose parcels it lacks. The list is
 // handed over.
-func (c *Coordinator) Relieve(list []Beginning) { c.mailbox.do(func() { relief{c.trims}.take(list) }) }
+func (c *Coordinator) Relieve(list []Beginning) {
+	c.mailbox.do(func() { followerTrim{c.trims}.take(list) })
+}
 
-func (r relief) list() []Beginning {
+func (r followerTrim) list() []Beginning {
 	if !r.status.isLeader() {
 		return nil
 	}
@@ -62,7 +65,7 @@ func (r relief) list() []Beginning {
 		}
 		for i, vacant := range ranges {
 			if vacant.From < vacant.To && (i > 0 || hidden || t.Settings.Compacted()) {
-				conditional = vacancy{key, vacant}.appendTo(conditional)
+				conditional = removedRange{key, vacant}.appendTo(conditional)
 			}
 		}
 		if hidden || ranges[0].To <= 1 {
@@ -77,10 +80,10 @@ func (r relief) list() []Beginning {
 }
 
 // decode leaves out the plain entries of compacted topics, in which an earlier release also sends compaction's trims.
-func (r relief) decode(list []Beginning) (found []vacancy) {
-	for ; len(list) >= vacancyEntries && list[0].Topic == 0; list = list[vacancyEntries:] {
+func (r followerTrim) decode(list []Beginning) (found []removedRange) {
+	for ; len(list) >= removedRangeEntries && list[0].Topic == 0; list = list[removedRangeEntries:] {
 		key := trim.Key{Topic: list[0].Partition, Partition: list[1].Partition, Incarnation: uint64(list[0].First - 1)}
-		found = append(found, vacancy{key, delivery.Range{From: list[2].First, To: list[3].First}})
+		found = append(found, removedRange{key, delivery.Range{From: list[2].First, To: list[3].First}})
 	}
 	for i, b := range list {
 		key := trim.Key{Topic: b.Topic, Partition: b.Partition}
@@ -88,17 +91,17 @@ func (r relief) decode(list []Beginning) (found []vacancy) {
 			key.Incarnation = uint64(list[i-1].First)
 		}
 		if t := r.topicOf(key); t != nil && !t.Settings.Compacted() {
-			found = append(found, vacancy{key, delivery.Range{From: 1, To: b.First}})
+			found = append(found, removedRange{key, delivery.Range{From: 1, To: b.First}})
 		}
 	}
 	return found
 }
 
-func (r relief) take(list []Beginning) {
+func (r followerTrim) take(list []Beginning) {
 	if !r.status.standby || r.status.quarantined != "" {
 		return
 	}
-	var hidden []vacancy
+	var hidden []removedRange
 	starts := map[trim.Key]wal.Sequence{}
 	for _, v := range r.decode(list) {
 		switch t := r.topicOf(v.Key); {
@@ -118,7 +121,7 @@ func (r relief) take(list []Beginning) {
 }
 
 // trimHidden removes the leading records of a hidden topic that no row of this node needs.
-func (r relief) trimHidden(v vacancy, starts map[trim.Key]wal.Sequence) {
+func (r followerTrim) trimHidden(v removedRange, starts map[trim.Key]wal.Sequence) {
 	if !r.ids.journalAgrees(v.Topic, v.Partition) || !r.hasParcels(r.place(v.Topic, v.Partition)) {
 		return
 	}

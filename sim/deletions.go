@@ -14,10 +14,10 @@ const (
 	delayedInParcel = "delayed message kept in a parcel"
 )
 
-// custody checks that one node keeps every committed message that it had intact, or what replaces it, unless retention
-// or a user removed it. It sees each segment just before the node removes, truncates or replaces it. The messages that
-// were in it must then survive the worst power cut on that disk, whatever the other nodes have.
-type custody struct {
+// deletionCheck checks that one node keeps every committed message that it had intact, or what replaces it, unless
+// retention or a user removed it. It sees each segment just before the node removes, truncates or replaces it. The
+// messages that were in it must then survive the worst power cut on that disk, whatever the other nodes have.
+type deletionCheck struct {
 	s *scenario
 	h *host
 	// open are the messages that have left a segment and were not yet found in another. from names that file.
@@ -33,13 +33,13 @@ type custody struct {
 
 // guard starts the check of a node, or starts it over for a new disk.
 func (s *scenario) guard(h *host) {
-	h.custody = &custody{
+	h.deletions = &deletionCheck{
 		s: s, h: h, open: holdings{}, from: map[place]string{}, replaced: holdings{}, destroyed: holdings{},
 	}
 }
 
 // before is called for each disk operation, before it takes effect.
-func (c *custody) before(op *ring.Op) {
+func (c *deletionCheck) before(op *ring.Op) {
 	p := c.h.disk.Discards(op)
 	if p == "" {
 		return
@@ -66,7 +66,7 @@ func (c *custody) before(op *ring.Op) {
 }
 
 // read visits the messages in a segment, run file or journal file.
-func (c *custody) read(d *simdisk.Disk, p string, visit func(m place, copied bool)) {
+func (c *deletionCheck) read(d *simdisk.Disk, p string, visit func(m place, copied bool)) {
 	c.buf = d.ReadFileInto(c.buf, p)
 	if path.Ext(p) == ".mmj" {
 		salvageJournal(d, p, c.buf, func(id wal.StreamID, r *wal.Record) { c.s.eachMessage(id, r, visit) })
@@ -76,7 +76,7 @@ func (c *custody) read(d *simdisk.Disk, p string, visit func(m place, copied boo
 }
 
 // audit looks for the open messages. Those that only the journal has stay open.
-func (c *custody) audit() {
+func (c *deletionCheck) audit() {
 	if c.due = false; len(c.open) == 0 {
 		return
 	}
@@ -123,7 +123,7 @@ func (c *custody) audit() {
 }
 
 // damaged notes what a fault has destroyed of a file. was is a copy of the disk from just before.
-func (c *custody) damaged(was *simdisk.Disk, p string) {
+func (c *deletionCheck) damaged(was *simdisk.Disk, p string) {
 	if journalFile(p) {
 		clear(c.open) // they were last seen in the journal
 	}

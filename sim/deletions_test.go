@@ -52,7 +52,7 @@ func TestCustody_AcceptsOnlyADurableCopy(t *testing.T) {
 			if h.stop(); c.damaged && !h.damageMessage(place{s.topic, 0, 1}) {
 				t.Fatal("no segment has the first message")
 			}
-			h.disk.OnStep(h.custody.before)
+			h.disk.OnStep(h.deletions.before)
 			fd := 0
 			for _, op := range c.ops {
 				op.FD, op.Done = fd, func(op *ring.Op) { fd = op.FD }
@@ -61,7 +61,7 @@ func TestCustody_AcceptsOnlyADurableCopy(t *testing.T) {
 					t.Fatal(err, op.Err)
 				}
 			}
-			h.custody.audit()
+			h.deletions.audit()
 			if c.kept && w.failed != "" || !c.kept && !strings.Contains(w.failed, "without a durable replacement") {
 				t.Errorf("the check says %q", w.failed)
 			}
@@ -102,7 +102,7 @@ func TestContinueAlone_NoticesAMessageThatIsNotServed(t *testing.T) {
 	s.p99(200 * time.Millisecond)
 	h.start()
 	w.run(w.now+3*time.Second, nil)
-	h.custody.replaced[place{s.topic, 0, 1 << 20}] = true // a message that it cannot have
+	h.deletions.replaced[place{s.topic, 0, 1 << 20}] = true // a message that it cannot have
 	if s.continueAlone(h, noJournalLost); !strings.Contains(w.failed, "does not serve 1 messages") {
 		t.Errorf("the check says %q", w.failed)
 	}
@@ -122,7 +122,7 @@ func TestContinueAlone_ExcusesAnAgingTopicOnlyWithoutItsGroup(t *testing.T) {
 			s.short.group.name = "on-no-disk"
 		}
 		h := w.hosts[w.leader().id%3]
-		h.custody.replaced[place{s.short.topic, 0, 1 << 20}] = true // a message that it cannot have
+		h.deletions.replaced[place{s.short.topic, 0, 1 << 20}] = true // a message that it cannot have
 		s.continueAlone(h, noJournalLost)
 		if hasGroup && !strings.Contains(w.failed, "does not serve 1 messages") || !hasGroup && w.failed != "" {
 			t.Errorf("group on the disk: %t; the check says %q", hasGroup, w.failed)
