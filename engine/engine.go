@@ -11,6 +11,8 @@
 //
 // They share nothing but committed rounds, which are immutable and reference-counted, and a few atomic counters. See
 // docs/internals/architecture.md for the path of a publish and of a delivery.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package engine
 
 import (

@@ -18,6 +18,8 @@
 // elsewhere. Wake, Stats, Backend and Reason may be called from anywhere, even after Close.
 //
 // Done runs on the owner's goroutine. It may Submit, also the same Op, but must not call Poll, Wait or Close.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package ring
 
 import (

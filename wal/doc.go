@@ -136,4 +136,6 @@
 //
 // A snapshot replaces a log up to a position, and is renamed into place only when complete. Indexes and the partitions'
 // own checkpoint files are redundant.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package wal

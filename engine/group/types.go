@@ -30,6 +30,8 @@
 //
 // A batch that changes the members costs one pass over members and partitions. One that only completes handovers costs
 // time proportional to their number.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package group
 
 import (

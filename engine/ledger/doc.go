@@ -79,6 +79,8 @@
 //
 // Version 3 lacks FILTER, tables and spans, version 2 also DEFER, and version 1 also members' cursors. A record is
 // written in the lowest version that has all its items.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package ledger
 
 // RecordVersion and SnapshotVersion are the newest formats of feature level 1. NewestRecordVersion and

@@ -94,4 +94,6 @@
 //
 // Under the build tag mutants, internal/mutant breaks one rule of the protocol at a time, to check that the tests
 // notice. mutants_test.go lists the faults.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package replica

@@ -45,4 +45,6 @@
 // MSG and NOTICE, which only the broker sends, get 0x0003, or 0x0005 before CONNECT; an ERR is accepted at any time and
 // only logged. Before CONNECT has succeeded, a frame is refused as soon as its header has arrived. A connection that is
 // silent for Keepalive, or whose frame stays incomplete for HalfFrame, closes without an ERR.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package client

@@ -87,4 +87,6 @@
 // An invalid frame ends its connection and never reaches the handler. A connection is also closed if nothing arrives
 // for IdleTimeout, not even a PONG. No input causes a panic, and declared lengths are not trusted: the read buffer of a
 // large body grows with the bytes received.
+//
+// This package is part of the broker and is not meant for applications, which use package client.
 package peer

@@ -26,6 +26,8 @@
 // A disk may have a clock, Options.Now, which is its user's to move: then an operation takes as long as Options.Latency
 // says, completions come in the order of time, and NextDue tells when there is something to poll for. Without a clock
 // whatever is in flight completes as soon as somebody polls.
+//
+// This package serves MortarMQ's own tests and is not meant for applications.
 package simdisk
 
 import (
