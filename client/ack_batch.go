@@ -66,7 +66,8 @@ func (b *AckBatch) Nack(m *Message, opts NackOptions) {
 
 // expect adds a request, unless sending it has failed with err.
 func (b *AckBatch) expect(waiter chan error, err error) {
-	if b.err = cmp.Or(b.err, err); err == nil {
+	b.err = cmp.Or(b.err, err)
+	if err == nil {
 		b.pending = append(b.pending, waiter)
 	}
 }

@@ -83,7 +83,8 @@ type ackStream struct {
 // send sends a request in a frame of its own and queues it for its response.
 func (s *ackStream) send(a ackRequest) {
 	s.flush()
-	if a.ranged = 0; a.count() > 1 && a.op == protocol.OpAck && a.flags == 0 {
+	a.ranged = 0
+	if a.count() > 1 && a.op == protocol.OpAck && a.flags == 0 {
 		s.sendRanges([]ackRequest{a})
 		return
 	}

@@ -64,7 +64,8 @@ func (w *batchWorker) claim(l *lane) *lane {
 	mb := w.mb
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	if l.queued = false; l.part.calls > 0 || mb.sub.closing { // after the callbacks it is offered again
+	l.queued = false
+	if l.part.calls > 0 || mb.sub.closing { // after the callbacks it is offered again
 		return nil
 	}
 	most := gatherCount
@@ -118,7 +119,8 @@ func (w *batchWorker) handle(l *lane) {
 		}
 	}
 	failed, acked := verdict.take()
-	if w.answers, w.awaited, w.unsent = nil, 0, nil; len(acked) > 0 {
+	w.answers, w.awaited, w.unsent = nil, 0, nil
+	if len(acked) > 0 {
 		w.answers = make(chan error, len(w.messages))
 	}
 	var rest []*Message

@@ -76,7 +76,8 @@ func (s *slots) notify(by *slotShare) {
 }
 
 func (s *slots) endTurn() {
-	if s.turns = nil; len(s.owed) > 0 && s.used < s.capacity() {
+	s.turns = nil
+	if len(s.owed) > 0 && s.used < s.capacity() {
 		s.owed = slices.Delete(s.owed, 0, 1)
 	}
 }
@@ -104,7 +105,8 @@ func (s *slots) addDemand(asked, handed int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.capacity()
-	if s.asked, s.handed = s.asked+asked, s.handed+handed; s.capacity() != before {
+	s.asked, s.handed = s.asked+asked, s.handed+handed
+	if s.capacity() != before {
 		s.notify(nil)
 	}
 }
@@ -236,7 +238,8 @@ func (t *slotShare) handlerReturned(m *Message) {
 // releaseSurplus gives back the newest messages that have no slot and have not been started.
 func (mb *member) releaseSurplus() {
 	t, s := mb.slotShare, mb.slots
-	if t.shedding = false; !mb.sub.leases || mb.sub.leaveSent {
+	t.shedding = false
+	if !mb.sub.leases || mb.sub.leaveSent {
 		return
 	}
 	for _, part := range mb.parts {

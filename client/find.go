@@ -186,7 +186,8 @@ func (f *finder) run(l *readLink) error {
 	if !l.Broker.Features.Has(protocol.FeatureQuery) {
 		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)
 	}
-	if f.invalid = f.bind(l); f.invalid != nil {
+	f.invalid = f.bind(l)
+	if f.invalid != nil {
 		return nil // another node would not help
 	}
 	if f.began.IsZero() {
@@ -197,7 +198,8 @@ func (f *finder) run(l *readLink) error {
 		if err != nil {
 			return err
 		}
-		if f.at.From, f.at.To = r.Next, r.To; r.Next > r.To {
+		f.at.From, f.at.To = r.Next, r.To
+		if r.Next > r.To {
 			more = f.seek(l, f.at.Partition+1)
 		}
 		if more && f.full() {

@@ -29,7 +29,8 @@ func ExampleClient_Find() {
 		for _, m := range page.Messages {
 			fmt.Printf("%d/%d %s\n", m.Partition, m.Sequence, m.Value)
 		}
-		if opts.Continue = page.Continue; opts.Continue == "" {
+		opts.Continue = page.Continue
+		if opts.Continue == "" {
 			return
 		}
 	}

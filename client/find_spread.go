@@ -27,7 +27,8 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 	searched := f.opts.Continue != "" || len(global) > 0
 	for f.in.Route = route.ID; int(f.in.Share) < len(route.Shares); f.in.Share, f.at = f.in.Share+1, (findPosition{}) {
 		i, wanted := int(f.in.Share), false
-		if f.opts.Partitions, wanted = localPartitions(global, route, i); !wanted || skipped[i] {
+		f.opts.Partitions, wanted = localPartitions(global, route, i)
+		if !wanted || skipped[i] {
 			continue
 		}
 		if f.full() {

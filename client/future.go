@@ -75,7 +75,8 @@ func (u *unheard) fails(f *Future, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	f.unheard = u
-	if u.count++; len(u.some) < maxSome {
+	u.count++
+	if len(u.some) < maxSome {
 		u.some = append(u.some, failure{f, err})
 	}
 }

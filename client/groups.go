@@ -204,7 +204,8 @@ func (o *GroupOptions) settings() ([]byte, error) {
 // missing group. The error is ErrGroupExistsMismatch if the group exists with other settings.
 func (c *Client) DeclareGroup(ctx context.Context, topic, group string, opts GroupOptions) (created bool, err error) {
 	m := protocol.Declare{StartPolicy: opts.Start}
-	if m.Settings, err = opts.settings(); err != nil {
+	m.Settings, err = opts.settings()
+	if err != nil {
 		return false, fmt.Errorf("declare group %q of topic %q: %w", group, topic, err)
 	}
 	if len(m.Settings) > 0 {

@@ -102,7 +102,8 @@ func (mb *member) open(ctx context.Context, reads *readRoute) (err error) {
 	mb.sub.out.Init(&mb.mu, mb.credit.fill)
 	mb.credit.init(&mb.mu, &mb.sub, &mb.opts)
 	mb.credit.hosting, mb.credit.resumption = mb.hosting, &mb.resume
-	if mb.cancel, mb.done, err = mb.client.link.Start(mb); err != nil {
+	mb.cancel, mb.done, err = mb.client.link.Start(mb)
+	if err != nil {
 		return err
 	}
 	go mb.callbacks.run(&mb.opts, func(part *assigned) {

@@ -75,7 +75,8 @@ type creditSent struct {
 func (a *creditAccount) init(mu *sync.Mutex, sub *subscription, opts *ConsumerOptions) {
 	*a = creditAccount{sub: sub, opts: opts, windowCount: opts.CreditCount, windowBytes: opts.CreditBytes}
 	a.timer = lockedTimer(mu, func() {
-		if a.armed = false; sub.connected && a.count > 0 {
+		a.armed = false
+		if sub.connected && a.count > 0 {
 			a.flushSoon()
 		}
 	})
@@ -114,7 +115,8 @@ func (a *creditAccount) fit() bool {
 	count = max(count-len(a.resumption.carried), 0)
 	switch {
 	case !a.open && count > 0:
-		if a.open, a.windowCount = true, count; !a.sub.leases {
+		a.open, a.windowCount = true, count
+		if !a.sub.leases {
 			a.windowCount, a.moreBytes = a.opts.SharedCreditCount, a.windowBytes
 		}
 		a.refill()
@@ -201,7 +203,8 @@ func (a *creditAccount) idle() {
 
 // flushSoon leaves the flush to the writer where ACKs are gathered, because a CREDIT now would cut their ranges short.
 func (a *creditAccount) flushSoon() {
-	if a.due = a.sub.acks.ranges; a.due {
+	a.due = a.sub.acks.ranges
+	if a.due {
 		a.sub.out.RequestFill()
 	} else {
 		a.flush()
@@ -231,7 +234,8 @@ func (a *creditAccount) flush() {
 	if a.held {
 		limit = maxAcksInFlight/2 + 1
 	}
-	if a.held = a.sub.acks.inflight.Len() >= limit; a.held {
+	a.held = a.sub.acks.inflight.Len() >= limit
+	if a.held {
 		return
 	}
 	for a.count > 0 || a.bytes > 0 {

@@ -25,7 +25,8 @@ func (x *sequenceIndex) find(head *Message, sequence uint64) *Message {
 		return nil
 	}
 	for m := head; m != nil; m = m.next {
-		if x.steps++; m.holds(sequence) {
+		x.steps++
+		if m.holds(sequence) {
 			return m
 		}
 	}

@@ -25,7 +25,8 @@ type leaseTerms struct {
 // assume sets the lease, or the default with the most frequent renewals if it is 0 for unknown.
 func (t *leaseTerms) assume(lease time.Duration) {
 	t.length = uint64(max(cmp.Or(lease, defaultLease), minLease) / time.Second)
-	if t.renewAfter = t.length / 3; lease == 0 {
+	t.renewAfter = t.length / 3
+	if lease == 0 {
 		t.renewAfter = 1
 	}
 }
@@ -55,7 +56,8 @@ func (t *leaseTerms) learn(held uint64) {
 func (mb *member) onLease(lease time.Duration) {
 	mb.lease.assume(min(lease, cmp.Or(mb.opts.Lease, lease)))
 	mb.renewAll()
-	if mb.lease.fast = nil; lease >= minLease {
+	mb.lease.fast = nil
+	if lease >= minLease {
 		return
 	}
 	interval := time.Duration(float64(mb.client.cfg.Tick) * lease.Seconds() / 4)

@@ -21,7 +21,8 @@ func (q *renewalQueue) take(tick uint64) (a ackRequest, ok bool) {
 	for q.due.Len() > 0 && q.inflight < maxRenewalsInFlight {
 		m := *q.due.Front()
 		sequence := max(q.next, m.Sequence)
-		if q.next = sequence + 1; sequence > m.last() || !m.Active() {
+		q.next = sequence + 1
+		if sequence > m.last() || !m.Active() {
 			q.due.Take()
 			q.next, m.renewalDue, m.renewed = 0, false, tick
 		} else if m.holds(sequence) {

@@ -40,7 +40,8 @@ func (mb *member) carryOver() {
 	r.carried = map[*Message]struct{}{}
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; m = m.next {
-			if m.renewalDue = false; !mb.dispatch.waits(m) {
+			m.renewalDue = false
+			if !mb.dispatch.waits(m) {
 				r.carried[m] = struct{}{}
 			}
 		}
@@ -136,7 +137,8 @@ func (r *resumption) onResponse(a *ackRequest, refusal *protocol.Error) {
 	if refusal != nil {
 		r.end(a.m, false)
 	}
-	if r.pending--; r.pending == 0 {
+	r.pending--
+	if r.pending == 0 {
 		r.credit.sendWindow()
 		r.credit.fit()
 	}

@@ -45,7 +45,8 @@ func (mb *member) lapse(m *Message, sequence uint64, done bool) {
 		if m.lapsed == nil {
 			m.lapsed = map[uint64]bool{}
 		}
-		if m.lapsed[sequence] = true; len(m.lapsed) < m.count() {
+		m.lapsed[sequence] = true
+		if len(m.lapsed) < m.count() {
 			return
 		}
 	}
@@ -137,7 +138,8 @@ func (mb *member) splitOff(list []*Message, m *Message, n int) []*Message {
 	for i := 0; i < n && s.Next(); i++ {
 		single := m.nth(i, carve(&mb.arena.messages))
 		mb.arena.setContent(single, &s.Stored)
-		if single.cost = min(uint32(s.Size), cost); i == int(m.more) {
+		single.cost = min(uint32(s.Size), cost)
+		if i == int(m.more) {
 			single.cost = cost // a referred run is charged by an average size
 		}
 		if turn != 0 || !active {
@@ -191,7 +193,8 @@ func (part *assigned) insert(next *Message, messages ...*Message) {
 	last := *back
 	for _, m := range messages {
 		part.index.add(m)
-		if m.prev = last; last == nil {
+		m.prev = last
+		if last == nil {
 			part.head = m
 		} else {
 			last.next = m

@@ -122,7 +122,8 @@ func (mb *member) subscribe(l *link.Conn) error {
 			mb.lease.assume(mb.opts.Lease)
 		}
 		mb.lease.reported = leases
-		if mb.resume.offered = resumes; !resumes {
+		mb.resume.offered = resumes
+		if !resumes {
 			mb.resume.abandon()
 		}
 		mb.sub.join(&r, leases)
@@ -226,7 +227,8 @@ func (mb *member) disconnect(resumable func() bool) {
 	defer mb.mu.Unlock()
 	mb.sub.connected = false
 	mb.sub.out.Halt()
-	if mb.resume.carried, mb.resume.pending = nil, 0; resumable() {
+	mb.resume.carried, mb.resume.pending = nil, 0
+	if resumable() {
 		mb.carryOver()
 	}
 	if mb.hosting != nil {

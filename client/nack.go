@@ -83,13 +83,15 @@ func (d *nackDetails) addTo(m *protocol.Nack) {
 	if d == nil {
 		return
 	}
-	if m.DelayMs = d.delayMs; d.delayMs > 0 {
+	m.DelayMs = d.delayMs
+	if d.delayMs > 0 {
 		m.Flags |= protocol.NackFlagDelay
 	}
 	if d.lost {
 		m.Flags |= protocol.NackFlagLost
 	}
-	if m.Error = d.text; d.text != "" {
+	m.Error = d.text
+	if d.text != "" {
 		m.Flags |= protocol.NackFlagError
 	}
 }
@@ -129,7 +131,8 @@ func (mb *member) fail(m *Message, err error) {
 	var after *retryAfter
 	switch {
 	case errors.Is(err, ErrReject):
-		if opts.Reason = protocol.NackReject; opts.Error == ErrReject.Error() {
+		opts.Reason = protocol.NackReject
+		if opts.Error == ErrReject.Error() {
 			opts.Error = "" // it says no more than the reason
 		}
 	case !errors.As(err, &after):

@@ -128,7 +128,8 @@ func (p *prefetcher) take(m *protocol.MsgRef) (pieces []piece, cost int, err err
 		}
 		p.taken, left = append(p.taken, next), left-next.count()
 	}
-	if run.first, run.count = run.first+uint64(m.Count), run.count-int(m.Count); run.count == 0 {
+	run.first, run.count = run.first+uint64(m.Count), run.count-int(m.Count)
+	if run.count == 0 {
 		p.memory -= p.referrals[i].runs.Take().memory
 		p.signal()
 	}
@@ -158,7 +159,8 @@ func (p *prefetcher) next(busy func(*assigned) bool) (r *referral, maxBytes int)
 func (p *prefetcher) report(r *referral, run prefetchedRun, final bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.pending--; r.final || run.first != r.next { // it has ended meanwhile, or the response before was cut short
+	r.pending--
+	if r.final || run.first != r.next { // it has ended meanwhile, or the response before was cut short
 		return
 	}
 	if run.count > 0 {
@@ -166,7 +168,8 @@ func (p *prefetcher) report(r *referral, run prefetchedRun, final bool) {
 		p.memory += run.memory
 		p.tell(r, run.count, run.cost)
 	}
-	if r.next += uint64(run.count); r.next != r.ask {
+	r.next += uint64(run.count)
+	if r.next != r.ask {
 		r.ask, r.maxBytes = r.next, r.maxBytes/2
 	}
 	if run.count == 0 || final {

@@ -120,7 +120,8 @@ func (f *followerFetcher) onRecords(ctx context.Context, payload []byte) error {
 		return err
 	}
 	r, run, final := f.inflight[i].referral, prefetchedRun{first: f.inflight[i].from}, false
-	if f.inflight[i].referral = nil; run.first == r.next {
+	f.inflight[i].referral = nil
+	if run.first == r.next {
 		r.ask = next
 		if err = f.request(ctx); err == nil {
 			final, err = run.decode(m.Records, f.conn, f.backlogs.owned.Load())

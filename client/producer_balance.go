@@ -94,7 +94,8 @@ func (h *groupHealth) completed(n int) {
 	if h.ahead == 0 {
 		return
 	}
-	if h.ahead = max(h.ahead-n, 0); h.ahead > 0 {
+	h.ahead = max(h.ahead-n, 0)
+	if h.ahead > 0 {
 		return
 	}
 	now := balanceClock()
@@ -203,7 +204,8 @@ func (b *balancer) takeTurn() int {
 			continue
 		}
 		total += len(s.owned)
-		if s.share.health.credit += len(s.owned); best < 0 || s.share.health.credit > b.ready[best].share.health.credit {
+		s.share.health.credit += len(s.owned)
+		if best < 0 || s.share.health.credit > b.ready[best].share.health.credit {
 			best = i
 		}
 	}

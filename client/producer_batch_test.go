@@ -25,7 +25,8 @@ type gatedProducer struct {
 func newGatedProducer(t *testing.T, b *fakeBroker, opts ProducerOptions) *gatedProducer {
 	g := &gatedProducer{broker: b, log: b.addTopic("orders", 1)}
 	var err error
-	if g.Producer, err = dialFake(t, b, g.gate.option()).NewProducer(testContext(t), "orders", opts); err != nil {
+	g.Producer, err = dialFake(t, b, g.gate.option()).NewProducer(testContext(t), "orders", opts)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return g

@@ -116,7 +116,8 @@ func (b *batchAdmission) check() error {
 			b.special = append(b.special, out)
 			size, b.needsBatch = int(out.size), b.needsBatch || out.needsBatch
 		}
-		if b.size += size; b.sticks(m) {
+		b.size += size
+		if b.sticks(m) {
 			b.keyless += size
 		}
 		if m.Tag != 0 {

@@ -57,7 +57,8 @@ func TestSendBatch_StoresOnceInOrderAndReportsEveryPlaceUnderFaults(t *testing.T
 			p, topic := producerWith(t, b, 3, c.opts)
 			ctx, records := testContext(t), numberedRecords(3000)
 			for i := range records {
-				if records[i].Redriven = i%97 == 0; i%5 > 1 && i < 2000 {
+				records[i].Redriven = i%97 == 0
+				if i%5 > 1 && i < 2000 {
 					records[i].Key = fmt.Append(nil, i%11)
 				}
 			}

@@ -67,7 +67,8 @@ func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err
 	for i := range s.owned {
 		s.owned[i] = &partition{session: s, id: uint16(i), global: uint16(len(p.parts) + i), producerID: id, next: 1}
 	}
-	if s.cancel, s.done, err = c.link.Start(s); err == nil {
+	s.cancel, s.done, err = c.link.Start(s)
+	if err == nil {
 		p.sessions, p.parts = append(p.sessions, s), append(p.parts, s.owned...)
 	}
 	return err
@@ -106,7 +107,8 @@ func (part *partition) avoided() bool {
 // takeTurn returns the partition whose turn it is.
 func (s *producerSession) takeTurn() *partition {
 	part := s.owned[s.turn]
-	if s.turn++; s.turn == len(s.owned) {
+	s.turn++
+	if s.turn == len(s.owned) {
 		s.turn = 0
 	}
 	return part
@@ -213,7 +215,8 @@ func (s *producerSession) transmit(e entry) {
 
 // resend sends what a partition holds. A broker that has refused it twice is asked with the first message alone: it may take none for hours.
 func (s *producerSession) resend(part *partition) {
-	if part.probing = part.failures > 1 && part.held.Len() > 1 && !part.renew; part.probing {
+	part.probing = part.failures > 1 && part.held.Len() > 1 && !part.renew
+	if part.probing {
 		part.pause = false
 		s.transmit(part.held.Take())
 		s.out.Wake()

@@ -62,7 +62,8 @@ func (p *Properties) encode(m *batch.Message, buf *[]byte) error {
 	case p.EmptyKey && len(m.Key) > 0:
 		return fmt.Errorf("%w: EmptyKey is set, but the key has %d bytes", ErrInvalidProperties, len(m.Key))
 	case !p.Time.IsZero():
-		if m.TimeMs = p.Time.UnixMilli(); m.TimeMs <= 0 {
+		m.TimeMs = p.Time.UnixMilli()
+		if m.TimeMs <= 0 {
 			return fmt.Errorf("%w: the time %v is not after the Unix epoch", ErrInvalidProperties, p.Time)
 		}
 	}

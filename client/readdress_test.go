@@ -19,7 +19,8 @@ func TestRoute_RetiredAddressesAreForgotten(t *testing.T) {
 		inner, _ := c.ShareClient(old)
 		inner.link.Nodes.Promote(old.Addrs[0])
 		groups.change(func(r *Route) {
-			if r.Shares[1].Addrs = next.Addrs; restored {
+			r.Shares[1].Addrs = next.Addrs
+			if restored {
 				r.Shares[1].ClusterID = next.ClusterID
 			}
 		})

@@ -178,7 +178,8 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 				r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
 			return StoredMessage{}, r.err
 		}
-		if r.page.next = s.Sequence + 1; s.Sequence < r.page.end { // the end may lie in a gap
+		r.page.next = s.Sequence + 1
+		if s.Sequence < r.page.end { // the end may lie in a gap
 			return scanned(partition, s), nil
 		}
 	}

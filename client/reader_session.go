@@ -96,7 +96,8 @@ func (c *Client) openFetcher(
 	}
 	f := newFetcher(c, t, opts)
 	f.route, f.first, f.ahead = reads, first, ahead
-	if f.cancel, f.done, err = c.link.Start(f); err != nil {
+	f.cancel, f.done, err = c.link.Start(f)
+	if err != nil {
 		return nil, err
 	}
 	select {
@@ -250,7 +251,8 @@ func (f *fetcher) locate(l *readLink, cursors []*readCursor, partitions []uint16
 			from, r.Last = AtSequence(want.Start), min(r.Last, want.Last)
 		}
 		if from.to == protocol.ResetEarliest || from.to == protocol.ResetSequence {
-			if r.Start = max(from.value, r.Oldest, 1); l.role == protocol.NodeLeading {
+			r.Start = max(from.value, r.Oldest, 1)
+			if l.role == protocol.NodeLeading {
 				r.Start = min(r.Start, r.Last+1) // on another node the sequence may be yet to come
 			}
 			r.Last = max(r.Last, r.Start-1)
@@ -291,7 +293,8 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uin
 	}
 	p := page{fetcher: f, cursor: c, node: f.node, records: records, next: max(first, c.next),
 		end: min(next, f.end(c.PartitionRange)), gaps: gaps}
-	if c.next = next; next > c.mark.next {
+	c.next = next
+	if next > c.mark.next {
 		c.mark = readMark{next, timeMs}
 	}
 	f.pages <- p

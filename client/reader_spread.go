@@ -44,7 +44,8 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 func (s *spreadReader) open(ctx context.Context, share *Client, slot *shareSlot[fetcher]) (*fetcher, error) {
 	route, opts := s.shares.route(), s.opts
 	var wanted bool
-	if opts.Partitions, wanted = localPartitions(opts.Partitions, route, slot.index); !wanted {
+	opts.Partitions, wanted = localPartitions(opts.Partitions, route, slot.index)
+	if !wanted {
 		return nil, nil
 	}
 	if slot.late {

@@ -71,7 +71,8 @@ func (s *fetchStream) request(ctx context.Context) {
 	var frames []byte
 	for c := s.acquire(ctx); c != nil; c = s.acquire(ctx) {
 		width := int(s.width.Load())
-		if m.MaxBytes = uint32(min(s.ahead/min(width, maxFetches), maxFetchBytes)); width > maxFetches {
+		m.MaxBytes = uint32(min(s.ahead/min(width, maxFetches), maxFetchBytes))
+		if width > maxFetches {
 			m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
 		}
 		m.Partition, m.Position = c.Partition, c.next

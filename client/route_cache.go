@@ -127,7 +127,8 @@ func (c *Client) subscribe(r *Route) *routeEntry {
 	if e == nil || e.route.ID != r.ID {
 		e = new(routeEntry) // deleted already
 	}
-	if e.followers++; e.followers == 1 {
+	e.followers++
+	if e.followers == 1 {
 		var ctx context.Context
 		ctx, e.stopPolling = context.WithCancel(c.ctx)
 		c.link.Go(func() { c.pollRoute(ctx, r.Topic, e.refresh) })
@@ -138,7 +139,8 @@ func (c *Client) subscribe(r *Route) *routeEntry {
 func (c *Client) unsubscribe(e *routeEntry) {
 	c.routes.mu.Lock()
 	defer c.routes.mu.Unlock()
-	if e.followers--; e.followers == 0 {
+	e.followers--
+	if e.followers == 0 {
 		e.stopPolling()
 	}
 }

@@ -46,7 +46,8 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 	default:
 		err = c.EachShare(ctx, *r, send)
 	}
-	if t.Created = slices.Contains(absent, true); deletes {
+	t.Created = slices.Contains(absent, true)
+	if deletes {
 		t.Created = !slices.Contains(absent, false)
 	}
 	return t, err

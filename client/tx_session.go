@@ -139,7 +139,8 @@ func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
 	if check != nil {
 		s.checks = newCheckQueue()
 	}
-	if s.cancel, s.done, err = s.client.link.Start(s); err != nil {
+	s.cancel, s.done, err = s.client.link.Start(s)
+	if err != nil {
 		return err
 	}
 	select {
@@ -241,7 +242,8 @@ func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) err
 func (s *txSession) abandon(ctx context.Context, call *txCall, last error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if call.abandoned = true; s.trouble != nil {
+	call.abandoned = true
+	if s.trouble != nil {
 		last = s.trouble
 	}
 	return link.WithLastError(ctx.Err(), last)

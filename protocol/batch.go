@@ -64,13 +64,15 @@ func (m *PubBatch) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpPubBatch}
 	m.TopicID = r.u32("topic_id")
 	m.Incarnation = r.u64("incarnation")
-	if m.Partition = r.u16("partition"); m.Partition == AnyPartition {
+	m.Partition = r.u16("partition")
+	if m.Partition == AnyPartition {
 		r.fail("partition", r.off-2, "must not be 0xFFFF: the producer routes a batch")
 	}
 	m.ProducerID = r.u64("producer_id")
 	m.ProducerSeq = r.u64("producer_seq")
 	m.Flags = r.flags("flags", pubFlags)
-	if m.DelayMs = r.u32("delay_ms"); (m.DelayMs != 0) != (m.Flags&PubFlagDelay != 0) || m.DelayMs > MaxDelayMs {
+	m.DelayMs = r.u32("delay_ms")
+	if (m.DelayMs != 0) != (m.Flags&PubFlagDelay != 0) || m.DelayMs > MaxDelayMs {
 		r.fail("delay_ms", r.off-4, "must be 1 to 3456000000 (40 days) with the DELAY flag, and 0 without it")
 	}
 	m.DueMs = r.due(m.Flags)

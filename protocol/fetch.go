@@ -55,7 +55,8 @@ func (m *Fetch) Decode(payload []byte) error {
 	m.Partition = r.u16("partition")
 	start := r.u8("start")
 	m.Gaps = start&fetchGaps != 0
-	if m.Start, m.Accept = FetchStart(start&0x07), NodeRole(start>>4); m.Start > FetchFromEnd || m.Accept > NodeIsolated {
+	m.Start, m.Accept = FetchStart(start&0x07), NodeRole(start>>4)
+	if m.Start > FetchFromEnd || m.Accept > NodeIsolated {
 		r.fail("start", r.off-1, "has a start or a role outside 0..2")
 	}
 	m.Position = r.u64("position")

@@ -134,7 +134,8 @@ func (m *Declare) Decode(payload []byte) error {
 	if m.Flags&DeclareFlagReset != 0 {
 		m.Reset.decode(&r)
 	}
-	if m.Bounds = nil; m.Flags&DeclareFlagBounds != 0 {
+	m.Bounds = nil
+	if m.Flags&DeclareFlagBounds != 0 {
 		m.Bounds = r.bounds()
 	}
 	return r.end()
@@ -193,8 +194,10 @@ func (m *Pub) Decode(payload []byte) error {
 	r.checkFlags(m.Flags, pubFlags, "flags", 20)
 	m.Key = r.bytes("key", int(be.Uint16(h[22:])), 0, MaxKeyLen, 2)
 	m.Value = r.bytes("value", int(r.u32("value_len")), 0, MaxValueLen, 4)
-	if m.DelayMs = 0; m.Flags&PubFlagDelay != 0 {
-		if m.DelayMs = r.u32("delay_ms"); m.DelayMs == 0 || m.DelayMs > MaxDelayMs {
+	m.DelayMs = 0
+	if m.Flags&PubFlagDelay != 0 {
+		m.DelayMs = r.u32("delay_ms")
+		if m.DelayMs == 0 || m.DelayMs > MaxDelayMs {
 			r.fail("delay_ms", r.off-4, "must be 1 to 3456000000, which is 40 days")
 		}
 	}

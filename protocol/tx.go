@@ -118,7 +118,8 @@ func (m *TxPrepare) Decode(payload []byte) error {
 	m.DelayMs = r.within("delay_ms", 0, MaxDelayMs)
 	m.Schedule.CheckAfterMs = r.within("check_after_ms", MinTxWaitMs, MaxTxWaitMs)
 	m.Schedule.CheckIntervalMs = r.within("check_interval_ms", MinTxWaitMs, MaxTxWaitMs)
-	if m.Schedule.MaxChecks = r.u16("max_checks"); m.Schedule.MaxChecks == 0 {
+	m.Schedule.MaxChecks = r.u16("max_checks")
+	if m.Schedule.MaxChecks == 0 {
 		r.fail("max_checks", r.off-2, "must be at least 1")
 	}
 	m.Schedule.TimeoutMs = r.within("timeout_ms", MinTxWaitMs, MaxTxWaitMs)
@@ -149,7 +150,8 @@ func (m *TxEnd) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpTxEnd}
 	m.TopicID, m.Incarnation, m.Partition = r.u32("topic_id"), r.u64("incarnation"), r.u16("partition")
 	r.array("id", m.ID[:])
-	if m.Decision = TxDecision(r.u8("decision")); m.Decision > TxRollback {
+	m.Decision = TxDecision(r.u8("decision"))
+	if m.Decision > TxRollback {
 		r.fail("decision", r.off-1, "must be 0 (undecided), 1 (commit) or 2 (roll back)")
 	}
 	m.Group = r.txName("group", 1)
@@ -198,7 +200,8 @@ func (m *TxListen) AppendFrame(dst []byte) []byte {
 func (m *TxListen) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpTxListen}
 	m.TopicID, m.Incarnation, m.Group = r.u32("topic_id"), r.u64("incarnation"), r.txName("group", 1)
-	if m.Answers = r.err == nil && r.off < len(payload) && payload[r.off] == 1; m.Answers {
+	m.Answers = r.err == nil && r.off < len(payload) && payload[r.off] == 1
+	if m.Answers {
 		r.u8("answers")
 	}
 	return r.end()

@@ -186,7 +186,8 @@ func (v *survivor) fetch(part place) {
 		for i := range messages {
 			v.served[place{part.topic, part.partition, messages[i].Sequence}] = true
 		}
-		if v.refused[part], done = err, err != nil || res.Next > res.Last; !done {
+		v.refused[part], done = err, err != nil || res.Next > res.Last
+		if !done {
 			f.Position = res.Next
 			c.fetchMessages(&f, nil, got)
 		}

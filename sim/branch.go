@@ -41,7 +41,8 @@ func (s *scenario) branch(what string, f func(b *scenario)) {
 		h.deletions.audit()
 		h.discard()
 	}
-	if trunk.moments ^= w.moments; w.failed != "" {
+	trunk.moments ^= w.moments
+	if w.failed != "" {
 		trunk.trace = slices.Concat(trunk.trace, w.trace)
 		trunk.failed = fmt.Sprintf("%s: %s", what, w.failed)
 	}

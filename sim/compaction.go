@@ -291,7 +291,8 @@ func (r *compactedRead) records(_ protocol.Op, payload []byte, sent sending) {
 // compare checks what was read against the state of each key after message end.
 func (r *compactedRead) compare(end uint64) {
 	w := r.s.w
-	if r.reads++; uint64(len(r.seen)) < end {
+	r.reads++
+	if uint64(len(r.seen)) < end {
 		w.count(survivorsRead)
 	}
 	// missing has the keys whose newest message is a tombstone that was not read.

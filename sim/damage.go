@@ -50,7 +50,8 @@ func (s *scenario) damageSeveral() {
 		first, partition := w.hosts[w.rng.IntN(len(w.hosts))], uint16(w.rng.IntN(partitions))
 		own, others := b.anyMessage(partition), b.anyMessage(partition)
 		for _, h := range w.hosts {
-			if h.victim = true; h == first {
+			h.victim = true
+			if h == first {
 				h.damageMessage(own)
 			} else {
 				h.damageMessage(others)

@@ -77,7 +77,8 @@ func (c *deletionCheck) read(d *simdisk.Disk, p string, visit func(m place, copi
 
 // audit looks for the open messages. Those that only the journal has stay open.
 func (c *deletionCheck) audit() {
-	if c.due = false; len(c.open) == 0 {
+	c.due = false
+	if len(c.open) == 0 {
 		return
 	}
 	w, d := c.h.w, c.h.disk.Worst()

@@ -34,7 +34,8 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 	if w.durability == nil || h.victim || f.Index == 0 {
 		return
 	}
-	if w.durability.flushed++; w.durability.flushed%flushedEvery != 0 {
+	w.durability.flushed++
+	if w.durability.flushed%flushedEvery != 0 {
 		return
 	}
 	if newest := w.durability.newestRound(h, int(f.Log)); newest < wal.LogIndex(f.Index) {
@@ -70,7 +71,8 @@ func (w *world) sends() (now durable) {
 			return nil // what it has lost since may have counted
 		}
 	}
-	if w.durability.visible++; w.durability.visible%visibleEvery != 0 {
+	w.durability.visible++
+	if w.durability.visible%visibleEvery != 0 {
 		return nil
 	}
 	for _, h := range w.hosts {
@@ -82,7 +84,8 @@ func (w *world) sends() (now durable) {
 // visible checks a message that a client hears of: a majority of the disks had it when that was sent.
 func (w *world) visible(p place, id [2]uint64) {
 	disks := w.heard
-	if w.heard = nil; disks == nil {
+	w.heard = nil
+	if disks == nil {
 		return // once for each frame
 	}
 	var on int

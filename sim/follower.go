@@ -129,7 +129,8 @@ type referral struct {
 
 // acceptReferrals sets SubFlagRefs where the node offers it.
 func (c *consumer) acceptReferrals(sub *protocol.Sub) {
-	if c.referrals = map[uint16]*referral{}; c.s.features.Has(protocol.FeatureFollowerReads) {
+	c.referrals = map[uint16]*referral{}
+	if c.s.features.Has(protocol.FeatureFollowerReads) {
 		sub.Flags |= protocol.SubFlagRefs | protocol.SubFlagRefsSkipRedriven
 	}
 }

@@ -218,7 +218,8 @@ func (h *host) start() {
 	}
 	h.disk.OnStep(h.deletions.before)
 	n, err := engine.OpenNode(no)
-	if h.refusal = err; err != nil {
+	h.refusal = err
+	if err != nil {
 		h.w.note("node %d can't start: %v", h.id, err)
 		if errors.Is(err, wal.ErrCorrupt) && !h.victim {
 			h.w.fail("node %d can't start: %v", h.id, err)
@@ -366,7 +367,8 @@ func (h *host) step() {
 			return
 		}
 		if !progress {
-			if h.next = next; h.deletions.due {
+			h.next = next
+			if h.deletions.due {
 				h.deletions.audit()
 			}
 			return

@@ -113,7 +113,8 @@ func (l *kafkaLoad) begin() {
 		l.risk = 0.1
 	}
 	l.group = newGroup(l.w, kafkaGroup, l.kept, false)
-	if l.group.check = l.delivered; l.w.chance(0.3) {
+	l.group.check = l.delivered
+	if l.w.chance(0.3) {
 		l.group.jobs = &jobs{shared: true, own: []byte(`{"shared":true,"ordered":true}`)}
 	} else {
 		l.group.streams = l.w.chance(0.5)

@@ -71,7 +71,8 @@ func (l *kafkaLoad) read(h *host, from place, waitMs uint16, done func(*protocol
 			if returned[at.seq] {
 				continue
 			}
-			if l.passed[at] = true; h != l.s.serving() {
+			l.passed[at] = true
+			if h != l.s.serving() {
 				l.w.count(kafkaGapRead)
 			}
 		}

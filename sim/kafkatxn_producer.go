@@ -77,7 +77,8 @@ func (p *kafkaProducer) ask(r request, then func(kafkatxn.Code)) {
 		p.send(r, func(code kafkatxn.Code, epoch uint32) {
 			if code != kafkatxn.Busy && code != kafkatxn.Unavailable {
 				finish(func() {
-					if p.lastEpoch = epoch; p.firstEpoch == 0 {
+					p.lastEpoch = epoch
+					if p.firstEpoch == 0 {
 						p.firstEpoch = epoch
 					}
 					then(code)
@@ -308,7 +309,8 @@ func (p *kafkaProducer) ended(commit bool) {
 		p.w.count(kafkaAborted)
 		return
 	}
-	if p.tx.told = outcomeCommitted; p.firstEpoch != p.lastEpoch {
+	p.tx.told = outcomeCommitted
+	if p.firstEpoch != p.lastEpoch {
 		p.w.count(kafkaFailedOver)
 	}
 	journals := map[int]bool{}

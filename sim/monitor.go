@@ -41,7 +41,8 @@ func (m *monitor) run() {
 	for _, h := range m.w.hosts {
 		m.look(h)
 	}
-	if m.looks++; m.looks%askEvery == 0 {
+	m.looks++
+	if m.looks%askEvery == 0 {
 		for _, h := range m.w.hosts {
 			if h.node != nil && !h.paused && h.node.Status().Serving {
 				m.ask(h)

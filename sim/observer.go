@@ -143,7 +143,8 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 	}
 	h.checkExpiry(id, r)
 	if o.life == h.life {
-		if h.said[id] = true; h.w.triggers[id] != nil {
+		h.said[id] = true
+		if h.w.triggers[id] != nil {
 			h.w.triggers[id](h)
 		}
 		switch id {

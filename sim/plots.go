@@ -206,7 +206,8 @@ func (s *scenario) cutDeadLetters() { s.strikeAfter(logevent.DeadLetterStarted, 
 
 // cutTransactions cuts the leader's power between the writes of either commits or dead letters.
 func (s *scenario) cutTransactions() {
-	if s.txs.risk, s.txs.within = 1, 600*time.Microsecond; s.w.chance(0.5) {
+	s.txs.risk, s.txs.within = 1, 600*time.Microsecond
+	if s.w.chance(0.5) {
 		s.txs.risk = 0
 		s.strikeAfter(logevent.TxDeadLetterStored, 1, 0)
 	}

@@ -146,7 +146,8 @@ func (r *progressRule) sawEpoch(epoch replica.Epoch) {
 			}
 			t.dueAt += r.w.tolerance(t.sentAt) // a retry is now due by another node's time
 		}
-		if r.restartedAt = 0; r.shared && r.ordered {
+		r.restartedAt = 0
+		if r.shared && r.ordered {
 			r.excusedUntil = r.w.now + handoverBound
 		}
 	}

@@ -152,7 +152,8 @@ func (q *queues) publish(s *session, m protocol.Pub, f framing, done func(protoc
 		}
 		done(res, err)
 	}
-	if m.Key = keyOf(f.first); !f.batched && !q.forYoungOnly(f.first) {
+	m.Key = keyOf(f.first)
+	if !f.batched && !q.forYoungOnly(f.first) {
 		s.publish(m, note)
 		return
 	}
@@ -242,7 +243,8 @@ func (q *queues) retryLater(c *consumer, m *protocol.Msg, k *keyedMessage) {
 func (q *queues) finish(c *consumer, m *protocol.Msg, sent sending) {
 	seq, s := m.ProducerSeq, c.s
 	op, frame := protocol.OpAck, ackFrame(c, m)
-	if q.state(seq).ending = true; seq%23 == 0 {
+	q.state(seq).ending = true
+	if seq%23 == 0 {
 		nack := nackOf(c, m)
 		nack.Reason = protocol.NackReject
 		op, frame = protocol.OpNack, nack.AppendFrame(nil)

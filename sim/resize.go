@@ -60,7 +60,8 @@ func (x *resizing) begin(s *scenario) {
 	x.s, x.r, x.count = s, newRecord(w), 1
 	x.r.fades = true
 	d := protocol.Declare{Topic: []byte(resizedTopic), Partitions: 1}
-	if x.ages = w.chance(0.5); x.ages { // so that purges meet retention's trims and parcels
+	x.ages = w.chance(0.5)
+	if x.ages { // so that purges meet retention's trims and parcels
 		d.Flags, d.Settings = protocol.DeclareFlagSettings, w.agingSettings()
 	}
 	s.insist(d.AppendFrame(nil), func(b []byte) {
@@ -128,7 +129,8 @@ func (x *resizing) grow() {
 				w.fail("growth to %d partitions has the result %+v (%v)", d.Partitions, res, err)
 			}
 			w.count(partitionsAdded)
-			if x.count = d.Partitions; !s.quiet {
+			x.count = d.Partitions
+			if !s.quiet {
 				x.produce(partition)
 				w.after(w.between(500*time.Millisecond, 3*time.Second), x.grow)
 			}
@@ -217,7 +219,8 @@ func (x *resizing) purge() {
 	}
 	by := sending{epoch: h.node.Status().Epoch}
 	c.ask(protocol.OpDeclare, d.AppendFrame(nil), func(b []byte, err error) {
-		if by.at = w.now; c.alive() {
+		by.at = w.now
+		if c.alive() {
 			by.epoch = h.node.Status().Epoch
 		}
 		c.close()

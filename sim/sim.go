@@ -144,7 +144,8 @@ func (s *scenario) run(o Options) {
 		s.beginAtOlderLevel(m.baseLevel)
 	}
 	w.tiny = (m.kafka || m.compaction) && w.chance(0.5)
-	if w.scrubs = m.scrubs; m.reuse {
+	w.scrubs = m.scrubs
+	if m.reuse {
 		w.topicIDs = fewTopicIDs
 	}
 	w.longLimits, w.agesOnly = m.clocks, w.chance(0.5)

@@ -12,7 +12,8 @@ const (
 // member's new lease.
 func (c *consumer) checkAlone(p place, l *lease, attempt uint16) {
 	j := c.g.jobs
-	if l.suspect = attempt == maxAttempts && !j.refusedBeforeLast[p]; l.suspect {
+	l.suspect = attempt == maxAttempts && !j.refusedBeforeLast[p]
+	if l.suspect {
 		c.w.count(suspectDelivered)
 	}
 	live := c.leases[:0]

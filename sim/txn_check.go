@@ -28,7 +28,8 @@ func (l *txLoad) record(c *contents, topic string, at place, m *batch.Message) b
 	if found.letter {
 		var e deadletter.Envelope
 		var err error
-		if found.value, err = e.Decode(m.Value); err != nil || e.Reason != deadletter.ReasonUndecided || string(e.Topic) != txTopic {
+		found.value, err = e.Decode(m.Value)
+		if err != nil || e.Reason != deadletter.ReasonUndecided || string(e.Topic) != txTopic {
 			l.s.w.fail("node %d has a bad dead letter of a transaction at %d: %+v, %v", c.host.id, at.seq, e, err)
 		}
 		found.at.partition = e.Partition

@@ -50,7 +50,8 @@ func (t tlsFlags) config() (*tls.Config, error) {
 		if err != nil {
 			return nil, exit.Usagef("--%s-ca: %w", t.name, err)
 		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(text) {
+		c.RootCAs = x509.NewCertPool()
+		if !c.RootCAs.AppendCertsFromPEM(text) {
 			return nil, exit.Usagef("--%s-ca: no PEM certificate found in %s", t.name, t.ca)
 		}
 	}
@@ -117,16 +118,19 @@ func (e *etcdFlags) config() (c etcdstore.Config, err error) {
 	}
 	secure := e.tls
 	secure.on = secure.on || strings.Contains(e.endpoints, "https://")
-	if c.TLS, err = secure.config(); err != nil {
+	c.TLS, err = secure.config()
+	if err != nil {
 		return c, err
 	}
 	if c.TLS != nil && strings.Contains(e.endpoints, "http://") {
 		return c, exit.Usagef("--etcd has an http:// address although TLS is on: use https://, or omit the scheme")
 	}
-	if c.Endpoints, err = splitAddrs("etcd", strings.NewReplacer("https://", "", "http://", "").Replace(e.endpoints), defaultEtcdPort); err != nil {
+	c.Endpoints, err = splitAddrs("etcd", strings.NewReplacer("https://", "", "http://", "").Replace(e.endpoints), defaultEtcdPort)
+	if err != nil {
 		return c, err
 	}
-	if c.Password, err = readSecret("etcd-password-file", e.passwordFile, "MORTARCTL_ETCD_PASSWORD"); err != nil {
+	c.Password, err = readSecret("etcd-password-file", e.passwordFile, "MORTARCTL_ETCD_PASSWORD")
+	if err != nil {
 		return c, err
 	}
 	if (e.user == "") != (c.Password == "") {

@@ -120,7 +120,8 @@ Columns: result (updated or unchanged).`,
 // identify asks the cluster at these addresses for its cluster id and its routes.
 func (s session) identify(ctx context.Context, name, server string) (g control.Group, held []protocol.TopicRoute, err error) {
 	g = control.Group{Name: name, ClusterID: control.ClusterID{1}} // any id will do for checking the rest
-	if g.Addrs, err = splitAddrs("server", server, client.DefaultPort); err != nil {
+	g.Addrs, err = splitAddrs("server", server, client.DefaultPort)
+	if err != nil {
 		return g, nil, err
 	}
 	if err := g.Validate(); err != nil {
@@ -141,7 +142,8 @@ func (s session) identify(ctx context.Context, name, server string) (g control.G
 	if err != nil {
 		return g, nil, groupError(g, err)
 	}
-	if g.ClusterID = conn.ClusterID(); g.ClusterID == (control.ClusterID{}) {
+	g.ClusterID = conn.ClusterID()
+	if g.ClusterID == (control.ClusterID{}) {
 		return g, nil, exit.Refusedf("the brokers at %s cannot hold spread topics yet; upgrade them and run 'mortarmq cluster finalize'", server)
 	}
 	stored, err := conn.StoredShares(ctx)

@@ -96,7 +96,8 @@ Columns: result (created or existed), partitions, shares.`,
 	f.StringVar(&settings, "settings", "", "the topic's settings as a `JSON` object, with keys such as durability, retention_ms, retention_bytes and index")
 	c.MarkFlagsMutuallyExclusive("spread", "groups")
 	c.PreRunE = func(_ *cobra.Command, args []string) error {
-		if want.Name = args[0]; settings != "" {
+		want.Name = args[0]
+		if settings != "" {
 			want.Settings = json.RawMessage(settings)
 			if _, err := metadata.ParseTopicSettings(want.Settings); err != nil {
 				// The code's own text is about topic names.
@@ -296,7 +297,8 @@ unavailable (its groups that are not up), failure (why the latest request was ro
 			for _, name := range slices.Sorted(maps.Keys(r.Topics)) {
 				t := r.Topics[name]
 				row := topicRow{Name: name, State: t.State(), Unavailable: r.Unavailable(&t), Failure: t.Failure}
-				if row.Shares, row.Partitions = sharesOf(&t); t.Route != nil {
+				row.Shares, row.Partitions = sharesOf(&t)
+				if t.Route != nil {
 					row.KeyPartitions = int(t.Route.KeyPartitions)
 				}
 				rows = append(rows, row)

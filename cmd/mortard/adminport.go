@@ -51,7 +51,8 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 		o.Authorizer = gate
 	}
 	if c.AdminTLS {
-		if o.TLS = secure.Clone(); o.TLS.ClientCAs != nil {
+		o.TLS = secure.Clone()
+		if o.TLS.ClientCAs != nil {
 			o.TLS.ClientAuth = tls.VerifyClientCertIfGiven // health probes have none; the gate asks for it
 		}
 	}

@@ -79,7 +79,8 @@ func (k *latencyKeeper) tick(switches int64) {
 	k.switches = switches
 	switch {
 	case !busy:
-		if k.quiet++; k.quiet == quietTicks {
+		k.quiet++
+		if k.quiet == quietTicks {
 			k.release()
 		}
 	case k.held == nil:

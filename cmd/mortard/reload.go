@@ -51,7 +51,8 @@ func (w *peersWatcher) poll() {
 	if err == nil && bytes.Equal(text, w.text) {
 		return
 	}
-	if w.text = text; err == nil {
+	w.text = text
+	if err == nil {
 		err = w.reload(text)
 	}
 	switch {

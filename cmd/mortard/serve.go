@@ -90,7 +90,8 @@ func (b *broker) start(ctx context.Context) error {
 	began := time.Now()
 	c := b.config
 	var err error
-	if b.lock, err = lockDir(c.DataDir); err != nil {
+	b.lock, err = lockDir(c.DataDir)
+	if err != nil {
 		return err
 	}
 	if err := ring.SetTimerSlack(timerSlack); err != nil {
@@ -218,7 +219,8 @@ func tellState(ctx context.Context, log *slog.Logger, healthy func() (ok bool, s
 func (b *broker) open(ctx context.Context) (client.Handler, error) {
 	var err error
 	if b.config.Clustered() {
-		if b.node, err = openNode(ctx, b.config, b.source, b.access, b.log); err != nil {
+		b.node, err = openNode(ctx, b.config, b.source, b.access, b.log)
+		if err != nil {
 			return nil, err
 		}
 		b.source.node.Store(b.node)
@@ -229,7 +231,8 @@ func (b *broker) open(ctx context.Context) (client.Handler, error) {
 	if o.Shards == 0 && b.lock.holdsNothing() {
 		o.Shards = b.config.NewShards()
 	}
-	if b.engine, err = engine.Open(o); err != nil {
+	b.engine, err = engine.Open(o)
+	if err != nil {
 		return nil, fmt.Errorf("opening %s: %w", b.config.DataDir, err)
 	}
 	b.source.engine.Store(b.engine)
@@ -264,10 +267,12 @@ func (b *broker) announce(stdout io.Writer, path string) error {
 	if r.WS != "" {
 		line += " ws=" + r.WS
 	}
-	if r.Kafka = b.kafkaAddr(); r.Kafka != "" {
+	r.Kafka = b.kafkaAddr()
+	if r.Kafka != "" {
 		line += " kafka=" + r.Kafka
 	}
-	if r.RocketMQ = b.rocketMQAddr(); r.RocketMQ != "" {
+	r.RocketMQ = b.rocketMQAddr()
+	if r.RocketMQ != "" {
 		line += " rocketmq=" + r.RocketMQ
 	}
 	printLine := func() error {

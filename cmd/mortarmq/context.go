@@ -167,10 +167,12 @@ Columns: result (selected or cleared).`,
 			return exit.Usagef("give either a context's name or --none")
 		}
 		return changeContexts(inv, func(f *contexts.File) (string, error) {
-			if f.Current = ""; *none {
+			f.Current = ""
+			if *none {
 				return "cleared", nil
 			}
-			if f.Current = args[0]; f.Find(f.Current) == nil {
+			f.Current = args[0]
+			if f.Find(f.Current) == nil {
 				return "", invocation.NoContext(f.Current)
 			}
 			warnOfOverrides(inv)

@@ -118,7 +118,8 @@ func (f *letterFilter) parse(inv *invocation.Invocation, fs *pflag.FlagSet) erro
 	}
 	var err error
 	if f.reason != "" {
-		if f.Reason, err = deadletter.ParseReason(strings.ToLower(f.reason)); err != nil {
+		f.Reason, err = deadletter.ParseReason(strings.ToLower(f.reason))
+		if err != nil {
 			return exit.Usagef("--%w", err)
 		}
 	}
@@ -129,7 +130,8 @@ func (f *letterFilter) parse(inv *invocation.Invocation, fs *pflag.FlagSet) erro
 		if p.text == "" {
 			continue
 		}
-		if *p.t, err = inv.ParseTime(p.flag, p.text); err != nil {
+		*p.t, err = inv.ParseTime(p.flag, p.text)
+		if err != nil {
 			return err
 		}
 	}

@@ -80,7 +80,8 @@ Columns: feature_level.`,
 				Level uint16 `json:"feature_level"`
 			}
 			err := inv.Request(ctx, func(ctx context.Context, c *client.Client) (err error) {
-				if row.Level, err = c.Finalize(ctx); err != nil {
+				row.Level, err = c.Finalize(ctx)
+				if err != nil {
 					return inv.BrokerError(err)
 				}
 				return nil

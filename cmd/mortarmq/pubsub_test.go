@@ -181,7 +181,8 @@ type slowReader struct {
 }
 
 func (s *slowReader) Read(p []byte) (int, error) {
-	if s.n++; s.n == s.when {
+	s.n++
+	if s.n == s.when {
 		s.at()
 	}
 	return copy(p, "line\n"), nil

@@ -49,7 +49,8 @@ type cleanupSettings struct {
 
 func readCleanupSettings(ctx context.Context, c *client.Client, topic string) (s cleanupSettings, err error) {
 	text, err := c.TopicSettings(ctx, topic)
-	if s.spread = errors.Is(err, protocol.CodeSpreadTopic); s.spread {
+	s.spread = errors.Is(err, protocol.CodeSpreadTopic)
+	if s.spread {
 		text, err = spreadSettings(ctx, c, topic)
 	}
 	if err == nil {

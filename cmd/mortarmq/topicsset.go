@@ -57,7 +57,8 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 	}
 	if s.durability != "" {
 		var err error
-		if settings.Durability, err = messages.ParseDurability(s.durability); err != nil {
+		settings.Durability, err = messages.ParseDurability(s.durability)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -183,7 +183,8 @@ func (c *compaction) createStore(waiting []*metadata.Topic) {
 	}
 	c.creating = true
 	c.ensure(compact.Topic, uint16(c.journals), func(_ uint16, err error) {
-		if c.creating = false; err == nil {
+		c.creating = false
+		if err == nil {
 			c.next = 0
 			return
 		}
@@ -214,7 +215,8 @@ func (c *compaction) checkTopic(t *metadata.Topic, parts []*compact.Partition) C
 			s = damage
 		}
 		if s.Cause != 0 {
-			if stall.Partitions++; stall.Partitions == 1 {
+			stall.Partitions++
+			if stall.Partitions == 1 {
 				stall.Reason, stall.Group = c.explain(s)
 			}
 		}

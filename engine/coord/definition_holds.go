@@ -64,7 +64,8 @@ func (h *heldTrims) take(topic uint16, upTo uint64) []heldTrim {
 	for n < len(held) && held[n].number <= upTo {
 		n++
 	}
-	if h.byTopic[topic] = held[n:]; n == len(held) {
+	h.byTopic[topic] = held[n:]
+	if n == len(held) {
 		h.drop(topic)
 	}
 	return held[:n]

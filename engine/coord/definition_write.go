@@ -32,7 +32,8 @@ type definitionWrite struct {
 
 // proposed records the result of proposing one of a step's mutations.
 func (w *definitionWrite) proposed(err error) {
-	if w.err = cmp.Or(w.err, err); err == nil {
+	w.err = cmp.Or(w.err, err)
+	if err == nil {
 		w.pending++
 	}
 }
@@ -41,7 +42,8 @@ func (w *definitionWrite) proposed(err error) {
 func (d *definitions) nextStep(w *definitionWrite) {
 	t := w.topic
 	step := d.meta.NextStep(t, w.target)
-	if w.steps++; step != nil && w.steps > maxDefinitionSteps {
+	w.steps++
+	if step != nil && w.steps > maxDefinitionSteps {
 		w.err = fmt.Errorf("topic %.64q cannot store this definition as it is: %w", t.Name, protocol.CodeInvalidRoute)
 	}
 	if step == nil || w.err != nil {
@@ -50,7 +52,8 @@ func (d *definitions) nextStep(w *definitionWrite) {
 	}
 	done := func(err error) {
 		w.err = cmp.Or(w.err, err)
-		if w.pending--; w.pending == 0 {
+		w.pending--
+		if w.pending == 0 {
 			d.nextStep(w)
 		}
 	}

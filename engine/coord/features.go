@@ -87,7 +87,8 @@ func (f *features) proposeLevel() {
 		return
 	}
 	f.proposing = f.log.propose(&metadata.FeatureLevel{Level: level}, func(err error) {
-		if f.proposing = false; err == nil {
+		f.proposing = false
+		if err == nil {
 			f.opts.Logger.Info("feature level finalized", logevent.LevelFinalized.Attr(), "feature_level", level)
 		}
 	}) == nil

@@ -134,7 +134,8 @@ func (c *groupCatalog) create(topic uint16, w *groupSpec, done func(error)) erro
 		return err
 	}
 	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: w.policy, Name: w.name}
-	if m.Settings.Broadcast, m.Settings.Shared = w.broadcast, w.shared; w.settings != nil {
+	m.Settings.Broadcast, m.Settings.Shared = w.broadcast, w.shared
+	if w.settings != nil {
 		m.Settings = *w.settings
 	}
 	if err := c.features.checkGroup(&m.Settings); err != nil {

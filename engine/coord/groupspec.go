@@ -33,7 +33,8 @@ func (w *groupSpec) parseSettings(b []byte) error {
 	if err != nil {
 		return err
 	}
-	if w.patch, err = metadata.ParseGroupPatch(b); err != nil {
+	w.patch, err = metadata.ParseGroupPatch(b)
+	if err != nil {
 		return err
 	}
 	s.Broadcast, s.Shared = s.Broadcast || w.broadcast, s.Shared || w.shared

@@ -65,7 +65,8 @@ func (p *pauser) control() deliverer {
 
 // resumeLoops ends the turn's pause, if there is one.
 func (c *Coordinator) resumeLoops() {
-	if c.pauser.caughtUp = false; c.loops.Paused() {
+	c.pauser.caughtUp = false
+	if c.loops.Paused() {
 		c.loops.Resume(c.members.awaitsLedger())
 	}
 }

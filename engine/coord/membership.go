@@ -245,7 +245,8 @@ func (m *membership) effect(h *groupHost, e *group.Effect, fx *group.Effects) {
 }
 
 func (m *membership) handoverTimedOut(h *groupHost, e *group.Effect) {
-	if h.handoverTimeouts++; m.status.real < h.quietUntil {
+	h.handoverTimeouts++
+	if m.status.real < h.quietUntil {
 		return
 	}
 	h.quietUntil = m.status.real + handoverLogEvery

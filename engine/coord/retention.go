@@ -94,7 +94,8 @@ func (r *retention) tick() (next time.Duration, due bool) {
 	case !r.opts.KnowRetention():
 		return now + r.opts.RetentionEvery, true
 	case now >= r.next:
-		if r.next = now + r.opts.RetentionEvery; r.asked == 0 {
+		r.next = now + r.opts.RetentionEvery
+		if r.asked == 0 {
 			r.check()
 		}
 	}
@@ -231,7 +232,8 @@ func (r *retention) whenNotTrimming(topic uint16, f func()) {
 }
 
 func (r *retention) endTrim(topic uint16) {
-	if r.trimming[topic]--; r.trimming[topic] == 0 {
+	r.trimming[topic]--
+	if r.trimming[topic] == 0 {
 		delete(r.trimming, topic)
 		if f := r.afterTrims[topic]; f != nil {
 			delete(r.afterTrims, topic)

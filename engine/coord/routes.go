@@ -65,7 +65,8 @@ func (c *catalog) planRoute(change *routeChange) error {
 	if cluster == [16]byte{} {
 		return fmt.Errorf("the cluster id is not known yet; try again: %w", protocol.CodeBackpressure)
 	}
-	if change.planned, err = c.meta.PlanRoute(&change.wanted, cluster); change.planned != nil {
+	change.planned, err = c.meta.PlanRoute(&change.wanted, cluster)
+	if change.planned != nil {
 		change.added, err = c.meta.CheckRouteRoom(change.planned, c.routes)
 	}
 	return err

@@ -96,7 +96,8 @@ func (c *Coordinator) follow(journal int, r *wal.Round) {
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			if c.status.standbyErr = c.followMetadata(&rec); c.status.standbyErr != nil {
+			c.status.standbyErr = c.followMetadata(&rec)
+			if c.status.standbyErr != nil {
 				c.shareState()
 				c.host.CannotFollow(journal, c.status.standbyErr)
 				return

@@ -152,7 +152,8 @@ func (b *statsBuilder) group(g *metadata.Group, h *groupHost, q *Query) GroupSta
 		if h.broadcast || g.Settings.Shared {
 			ms.OwnershipEpoch = uint64(m.JoinEpoch)
 		}
-		if ms.Connected = m.Connected; m.Connected && clients[m.ID] != nil {
+		ms.Connected = m.Connected
+		if m.Connected && clients[m.ID] != nil {
 			ms.Addr = clients[m.ID].Addr()
 			if named, ok := clients[m.ID].(NamedClient); ok {
 				ms.Client, ms.User = named.Names()
@@ -246,7 +247,8 @@ func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
 	for i, m := range n.Members {
 		g.Members[i].Lag, g.Members[i].InFlight = m.Lag, m.InFlight
 	}
-	if g.Skipped = n.Skipped; g.Settings.Paused && g.State != "deleting" {
+	g.Skipped = n.Skipped
+	if g.Settings.Paused && g.State != "deleting" {
 		g.State = "paused"
 	}
 	if g.State != "deleting" {

@@ -187,7 +187,8 @@ type stubLog struct {
 
 func (l *stubLog) ProposeMetadata(proposal uint64, value []byte) error {
 	if l.failAt > 0 {
-		if l.failAt--; l.failAt == 0 {
+		l.failAt--
+		if l.failAt == 0 {
 			l.fail = errors.New("the disk is on fire")
 		}
 	}

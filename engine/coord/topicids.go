@@ -100,7 +100,8 @@ func (a *topicIDs) recycle() {
 	// Only the older half: every node removed those files long ago, so followers hardly pause at the announcement.
 	m := &metadata.TopicIDsReleased{Count: uint16((deleted + 1) / 2)}
 	a.releasing = a.log.propose(m, func(err error) {
-		if a.releasing = false; err == nil {
+		a.releasing = false
+		if err == nil {
 			a.starved, a.checked = false, false
 			a.opts.Logger.Info("released ids of deleted topics for reuse", logevent.IDsReleased.Attr(), "ids", m.Count)
 		}
@@ -133,7 +134,8 @@ func (a *topicIDs) journalAgrees(topic, partition uint16) bool {
 // IncarnationsCommitted reports, on any goroutine, that one more journal has committed the table of Recycler.Announce.
 func (c *Coordinator) IncarnationsCommitted() {
 	c.mailbox.do(func() {
-		if c.ids.pending--; c.ids.pending == 0 {
+		c.ids.pending--
+		if c.ids.pending == 0 {
 			c.ids.ready = c.ids.announced
 			c.catalog.orphans.adoptReused()
 		}

@@ -216,7 +216,8 @@ func (l *localTrims) follow(wake func()) {
 	for i, loop := range l.loops.paused().Loops() {
 		j := &l.journals[i]
 		changed := func(key string, _ []byte) {
-			if j.changed = append(j.changed, trim.ParseKey(key)); len(j.changed) == 1 {
+			j.changed = append(j.changed, trim.ParseKey(key))
+			if len(j.changed) == 1 {
 				wake()
 			}
 		}

@@ -151,7 +151,8 @@ func (w *trimWriter) commitUnconditional(t *metadata.Topic, moves []trim.Move, d
 }
 
 func (w *trimWriter) enqueue(job *trimJob) {
-	if w.queues[job.topic] = append(w.queues[job.topic], job); len(w.queues[job.topic]) == 1 {
+	w.queues[job.topic] = append(w.queues[job.topic], job)
+	if len(w.queues[job.topic]) == 1 {
 		w.start(job)
 	}
 }
@@ -239,7 +240,8 @@ func (w *trimWriter) finish(job *trimJob, err error) {
 	w.tidy = w.tidy && err == nil
 	w.losses.prune()
 	job.done(err)
-	if w.queues[t] = w.queues[t][1:]; len(w.queues[t]) == 0 {
+	w.queues[t] = w.queues[t][1:]
+	if len(w.queues[t]) == 0 {
 		delete(w.queues, t)
 	} else {
 		w.do(func() { w.start(w.queues[t][0]) })

@@ -49,7 +49,8 @@ func split(data []byte) (t TopicIDs, windows []byte, err error) {
 		err = errors.New("the snapshot ends inside its header")
 	default:
 		t.PurgedRound = binary.BigEndian.Uint64(data[1:])
-		if t.Incarnations, windows, err = incarnation.Decode(data[1+8:]); err == nil && t.empty() {
+		t.Incarnations, windows, err = incarnation.Decode(data[1+8:])
+		if err == nil && t.empty() {
 			err = errors.New("the snapshot has version 2 but no reused topic ids")
 		}
 	}

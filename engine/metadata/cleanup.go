@@ -90,7 +90,8 @@ func (j *topicSettingsJSON) takeRequested(current KafkaConfigs) error {
 		if n != 0 && *l.value != 0 && n != *l.value {
 			return fmt.Errorf("%s is %d and %s is %d, but they are one setting: give only one", l.key, *l.value, l.config, n)
 		}
-		if *l.value = cmp.Or(*l.value, n); *l.value != 0 {
+		*l.value = cmp.Or(*l.value, n)
+		if *l.value != 0 {
 			delete(j.Kafka, l.config)
 		}
 	}

@@ -121,7 +121,8 @@ func (s TopicSettings) FollowPolicy(was TopicSettings) TopicSettings {
 	if s.Kafka.Get(ConfigCleanupPolicy) == was.ReportedKafkaConfigs()[ConfigCleanupPolicy] {
 		return s
 	}
-	if s.Compaction = NeverCompacted; s.PolicyCompacts() {
+	s.Compaction = NeverCompacted
+	if s.PolicyCompacts() {
 		s.Compaction = Compacting
 	}
 	return s.After(was)

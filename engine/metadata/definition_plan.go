@@ -36,7 +36,8 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 	}
 	var err error
 	if coversSettings(m.Scope) {
-		if w.settings, err = parseDefined(d.Settings); err != nil {
+		w.settings, err = parseDefined(d.Settings)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -215,7 +215,8 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 		s.Strategy = Strategy(at)
 	}
 	if j.MaxAttempts != nil {
-		if s.MaxAttempts = *j.MaxAttempts; s.MaxAttempts == 0 {
+		s.MaxAttempts = *j.MaxAttempts
+		if s.MaxAttempts == 0 {
 			return errors.New("max_attempts is 0: a message needs at least 1 attempt")
 		}
 	}
@@ -229,16 +230,20 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 		return err
 	}
 	var err error
-	if s.Tags, err = filterTags(j.Tags); err != nil {
+	s.Tags, err = filterTags(j.Tags)
+	if err != nil {
 		return err
 	}
-	if s.Handover, err = optionalDuration("handover_ms", j.HandoverMs, MinHandover, MaxHandover); err != nil {
+	s.Handover, err = optionalDuration("handover_ms", j.HandoverMs, MinHandover, MaxHandover)
+	if err != nil {
 		return err
 	}
-	if s.IdleExpiry, err = optionalDuration("idle_expiry_ms", j.IdleExpiryMs, MinIdleExpiry, MaxIdleExpiry); err != nil {
+	s.IdleExpiry, err = optionalDuration("idle_expiry_ms", j.IdleExpiryMs, MinIdleExpiry, MaxIdleExpiry)
+	if err != nil {
 		return err
 	}
-	if s.MaxAge, err = optionalDuration("max_age_ms", j.MaxAgeMs, MinMaxAge, MaxMaxAge); err != nil {
+	s.MaxAge, err = optionalDuration("max_age_ms", j.MaxAgeMs, MinMaxAge, MaxMaxAge)
+	if err != nil {
 		return err
 	}
 	return s.combine()

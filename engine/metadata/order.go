@@ -24,7 +24,8 @@ func (o *order[T]) insert(x T, compare func(a, b T) int) {
 
 // removed records that an element has been marked as gone.
 func (o *order[T]) removed() {
-	if o.gone++; o.gone > len(o.list)/2 {
+	o.gone++
+	if o.gone > len(o.list)/2 {
 		o.sweep()
 	}
 }

@@ -196,7 +196,8 @@ func (rs *routes) set(r *Route, owner RouteOwner) {
 		}
 	}
 	if r.State == protocol.RouteDeleted {
-		if rs.table = slices.Concat(before, after); len(rs.table) == 0 {
+		rs.table = slices.Concat(before, after)
+		if len(rs.table) == 0 {
 			rs.owner = RouteOwner{}
 		}
 		return

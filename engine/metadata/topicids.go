@@ -139,7 +139,8 @@ func (s *State) readTopicIDs(r *reader) {
 		t.isReleased[tomb.id] = true
 	}
 	var err error
-	if t.incarnations, r.b, err = incarnation.Decode(r.b); err != nil {
+	t.incarnations, r.b, err = incarnation.Decode(r.b)
+	if err != nil {
 		r.fail("%v", err)
 	}
 }

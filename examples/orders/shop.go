@@ -36,7 +36,8 @@ func OpenShop(ctx context.Context, db *sql.DB, c *client.Client, opts client.TxP
 	opts.Check = func(ctx context.Context, check client.TxCheck) (client.TxDecision, error) {
 		return s.decide(ctx, check.Handle)
 	}
-	if s.producer, err = c.NewTxProducer(ctx, topic, "checkout", opts); err != nil {
+	s.producer, err = c.NewTxProducer(ctx, topic, "checkout", opts)
+	if err != nil {
 		return nil, err
 	}
 	return s, nil

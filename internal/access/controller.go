@@ -91,7 +91,8 @@ func New(o Options) *Controller {
 		static:   map[Digest]bool{},
 		required: len(o.TokenDigests) > 0 || o.Rules != nil,
 	}
-	if c.wallClock = o.Now; o.Now == nil {
+	c.wallClock = o.Now
+	if o.Now == nil {
 		c.wallClock = time.Now
 	}
 	c.oidc.verifying = make(chan struct{}, handshake.Shared.Stats().Places)

@@ -225,7 +225,8 @@ func (p *parser) user(v value) *User {
 		case "scram":
 			p.list(v, what, maxListLen, func(v value) { p.verifier(v, u) })
 		case "monitor":
-			if u.Monitor = string(v.raw) == "true"; !u.Monitor && string(v.raw) != "false" {
+			u.Monitor = string(v.raw) == "true"
+			if !u.Monitor && string(v.raw) != "false" {
 				p.problem(v.at, "%s must be true or false, without quotes", what)
 			}
 		case "publish":

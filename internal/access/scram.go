@@ -76,7 +76,8 @@ func parseVerifier(text string) (v Verifier, err error) {
 		return v, errVerifier
 	}
 	v.Mechanism = fields[1]
-	if v.stored.Iters, _ = strconv.Atoi(fields[2]); v.stored.Iters < minIterations || v.stored.Iters > maxIterations {
+	v.stored.Iters, _ = strconv.Atoi(fields[2])
+	if v.stored.Iters < minIterations || v.stored.Iters > maxIterations {
 		return v, fmt.Errorf("a SCRAM verifier must have %d to %d iterations", minIterations, maxIterations)
 	}
 	var salt []byte

@@ -68,7 +68,8 @@ func (w *watcher) poll() {
 	case w.text == nil || !bytes.Equal(text, w.text):
 		var rules *Rules
 		w.text = text
-		if rules, w.err = parse(text, w.path+": "); w.err == nil {
+		rules, w.err = parse(text, w.path+": ")
+		if w.err == nil {
 			w.apply(rules)
 		}
 	}

@@ -102,7 +102,8 @@ func (w *partitionWriter) add(ctx context.Context, r record) error {
 
 // begin starts a file for the records from first on. A small last file becomes its beginning.
 func (w *partitionWriter) begin(ctx context.Context, first uint64) (err error) {
-	if w.file, err = w.dir.create(w.p.dir()); err != nil {
+	w.file, err = w.dir.create(w.p.dir())
+	if err != nil {
 		return err
 	}
 	w.entry = File{First: first}

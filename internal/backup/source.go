@@ -56,7 +56,8 @@ func (c *cut) describe(ctx context.Context, size int64) error {
 	if err != nil {
 		return err
 	}
-	if c.Manifest, err = decodeCut(data); err != nil {
+	c.Manifest, err = decodeCut(data)
+	if err != nil {
 		return invalidResponse(err)
 	}
 	for i := range c.Partitions {

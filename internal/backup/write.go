@@ -61,7 +61,8 @@ func (d *directory) claim() error {
 	if foreign && !marked && d.load() != nil {
 		return fmt.Errorf("%w: %q contains other files: use a new or empty directory", ErrNotBackup, dir)
 	}
-	if d.lock, err = d.root.OpenFile(lockName, os.O_RDWR|os.O_CREATE, fileMode); err != nil {
+	d.lock, err = d.root.OpenFile(lockName, os.O_RDWR|os.O_CREATE, fileMode)
+	if err != nil {
 		return fmt.Errorf("locking %q: %w", dir, err)
 	}
 	if err := lockFile(d.lock); err != nil {

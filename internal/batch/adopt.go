@@ -54,7 +54,8 @@ func Adopt(value []byte, h *Header, limits Limits, scratch *[]byte) (_ []byte, f
 		value, err = foldBatch(body, h)
 		return value, err == nil, err
 	}
-	if h.TagsLen = tags.len(); h.TagsLen > 0 {
+	h.TagsLen = tags.len()
+	if h.TagsLen > 0 {
 		if n := max(len(value), HeaderLen+h.RawLen) + h.TagsLen; n > MaxLen {
 			return nil, false, overLimit("the batch's size in bytes with its tags", n, MaxLen)
 		}
@@ -76,7 +77,8 @@ func (h *Header) inflateForeign(body []byte, limit int, scratch *[]byte) (raw []
 	if err == nil {
 		raw, err = h.Codec.inflate((*scratch)[:0], body, limit)
 	}
-	if h.RawLen = len(raw); cap(raw) > cap(*scratch) {
+	h.RawLen = len(raw)
+	if cap(raw) > cap(*scratch) {
 		*scratch = raw
 	}
 	if errors.Is(err, errTooLong) {

@@ -220,7 +220,8 @@ func TestBuilder_LargestMessageFitsAsADeadLetter(t *testing.T) {
 		if m.Check() == nil {
 			t.Error("a message over the limit passes")
 		}
-		if m.Value = space[:room]; m.Check() != nil {
+		m.Value = space[:room]
+		if m.Check() != nil {
 			t.Error(m.Check())
 		}
 		m.Value = space[:room+512]

@@ -26,7 +26,8 @@ func (r *Run) Size() int { return r.header.RawLen }
 func (r *Run) Scanner() Scanner {
 	s := Scanner{Stored: r.first, header: r.header, body: r.body, left: r.header.Count}
 	s.Sequence-- // Next advances both
-	if s.numbered = s.ProducerSeq != 0; s.numbered {
+	s.numbered = s.ProducerSeq != 0
+	if s.numbered {
 		s.ProducerSeq--
 	}
 	return s
@@ -42,7 +43,8 @@ func (s *Scanner) NextRun() *Run {
 	if value := recordHeaderLen + int(be.Uint16(b[10:])); len(b) < value+HeaderLen || Count(b[value:]) < 2 {
 		return nil
 	}
-	if s.err = s.readRecord(nil); s.err != nil {
+	s.err = s.readRecord(nil)
+	if s.err != nil {
 		return nil
 	}
 	r, err := s.unpack()

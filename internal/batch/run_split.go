@@ -46,7 +46,8 @@ func (r *Run) SplitFront(n int) *Run {
 
 func (r *Run) remove(count, size int) {
 	r.body, r.header.Count, r.header.RawLen = r.body[size:], r.header.Count-count, r.header.RawLen-size
-	if r.first.Sequence += uint64(count); r.first.ProducerSeq != 0 {
+	r.first.Sequence += uint64(count)
+	if r.first.ProducerSeq != 0 {
 		r.first.ProducerSeq += uint64(count)
 	}
 }

@@ -78,7 +78,8 @@ func (s *Scanner) Next() bool {
 			s.ProducerSeq++
 		}
 	default:
-		if s.err = s.nextRecord(); s.err != nil || !s.Batched {
+		s.err = s.nextRecord()
+		if s.err != nil || !s.Batched {
 			return s.err == nil
 		}
 	}
@@ -94,7 +95,8 @@ func (s *Scanner) nextRecord() (err error) {
 	if err := s.readRecord(s.Keep); err != nil || !s.Batched {
 		return err
 	}
-	if s.header, s.body, err = openVerified(s.Value, nil); err != nil {
+	s.header, s.body, err = openVerified(s.Value, nil)
+	if err != nil {
 		return fmt.Errorf("record at sequence %d: %w", s.Sequence, err)
 	}
 	s.left, s.numbered = s.header.Count, s.ProducerSeq != 0

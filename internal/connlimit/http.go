@@ -64,7 +64,8 @@ type conn struct {
 func (c *conn) protect(change int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.protections += change; c.protections > 0 || c.closed {
+	c.protections += change
+	if c.protections > 0 || c.closed {
 		c.listener.evictable.Remove(c)
 	} else {
 		c.listener.evictable.add(c, c.RemoteAddr().String(), c.opened)

@@ -38,7 +38,8 @@ func (s *Shares) Release(user string) { s.ReleaseN(user, 1) }
 func (s *Shares) ReleaseN(user string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.used -= n; s.byUser[user] == n {
+	s.used -= n
+	if s.byUser[user] == n {
 		delete(s.byUser, user)
 	} else {
 		s.byUser[user] -= n

@@ -69,7 +69,8 @@ func (p Part) request() protocol.Definition {
 func (p Part) write(ctx context.Context, s Share, w Write) (r Result, err error) {
 	m := p.request()
 	w.Route = p.Route.ID
-	if m.Write, err = json.Marshal(w); err != nil {
+	m.Write, err = json.Marshal(w)
+	if err != nil {
 		return r, err
 	}
 	err = call(ctx, s, m, &r)

@@ -25,7 +25,8 @@ func Merge(copies []Copy) (Definition, error) {
 	for _, d := range ranked {
 		var err error
 		if d.Version == newest.Version {
-			if merged.Settings, err = widen(merged.Settings, d.Settings); err != nil {
+			merged.Settings, err = widen(merged.Settings, d.Settings)
+			if err != nil {
 				return Definition{}, fmt.Errorf("merging topic settings: %w", err)
 			}
 		}
@@ -36,7 +37,8 @@ func Merge(copies []Copy) (Definition, error) {
 			case !ok || g.ID > known.ID:
 				groups[g.Name] = g
 			case known.ID == 0 && string(known.Settings) == "{}": // a consumer may have created it with the defaults
-				if known.Settings, err = harmless(g.Settings); err != nil {
+				known.Settings, err = harmless(g.Settings)
+				if err != nil {
 					return Definition{}, fmt.Errorf("merging the settings of group %q: %w", g.Name, err)
 				}
 				groups[g.Name] = known

@@ -150,7 +150,8 @@ func (r *rig) failover() {
 	})
 	r.queue = nil
 	var err error
-	if r.m, err = New(r, rows, open); err != nil {
+	r.m, err = New(r, rows, open)
+	if err != nil {
 		r.Fatal(err)
 	}
 }

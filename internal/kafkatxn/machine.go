@@ -93,7 +93,8 @@ func New(h Host, rows []Row, open []Range) (*Machine, error) {
 	now, wallMs := h.Now(), h.AgingMs(IDRetention)
 	for _, e := range entries {
 		age := time.Duration(min(wallMs-min(e.activeMs, wallMs), uint64(IDRetention.Milliseconds()))) * time.Millisecond
-		if e.due = now + IDRetention - age; e.open {
+		e.due = now + IDRetention - age
+		if e.open {
 			e.due = now + max(e.timeout-age, min(e.timeout, failoverGrace))
 			e.expectsOffsets = true
 		}
@@ -137,10 +138,12 @@ func (m *Machine) acquire(e *entry) {
 
 // release ends a change. An entry without a producer is not stored, and is forgotten.
 func (m *Machine) release(e *entry) {
-	if e.busy--; e.busy > 0 {
+	e.busy--
+	if e.busy > 0 {
 		return
 	}
-	if e.closing = false; !e.open {
+	e.closing = false
+	if !e.open {
 		e.ranges, e.expectsOffsets = nil, false
 	}
 	if e.producer == NoProducer {
@@ -197,7 +200,8 @@ func (m *Machine) including(w Write, e *entry, next record, done func(Code)) Wri
 			return
 		}
 		m.apply(e, next)
-		if e.closing = ends; !ends {
+		e.closing = ends
+		if !ends {
 			finish(OK)
 		}
 	}

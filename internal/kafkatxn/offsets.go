@@ -85,7 +85,8 @@ func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
 		done(code)
 		return
 	}
-	if e.expectsOffsets = true; e.open && len(offsets) == 0 {
+	e.expectsOffsets = true
+	if e.open && len(offsets) == 0 {
 		done(OK)
 		return
 	}

@@ -67,7 +67,8 @@ func (m *Machine) replaceProducer(
 	e *entry, c Caller, timeout time.Duration, freshID int64, w Write, done func(Producer, Code),
 ) {
 	next := e.record
-	if next.outcome, next.activeMs = Empty, m.host.WallMs(); e.open {
+	next.outcome, next.activeMs = Empty, m.host.WallMs()
+	if e.open {
 		next = e.ended(Empty, next.activeMs)
 	}
 	next.producer, next.previous, next.raised = e.producer.successor(freshID), c.Producer, false

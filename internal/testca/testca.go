@@ -41,7 +41,8 @@ func Open(dir string) (s *Signer, err error) {
 	s.NewKey = func() (crypto.Signer, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 	template := s.template("test authority")
 	template.IsCA, template.BasicConstraintsValid, template.KeyUsage = true, true, x509.KeyUsageCertSign
-	if s.File, _, err = s.sign("ca", template); err != nil {
+	s.File, _, err = s.sign("ca", template)
+	if err != nil {
 		return nil, err
 	}
 	s.Pool.AddCert(s.cert)
@@ -83,7 +84,8 @@ func (s *Signer) sign(name string, template *x509.Certificate) (certFile, keyFil
 		return "", "", err
 	}
 	if s.cert == nil {
-		if s.cert, err = x509.ParseCertificate(der); err != nil {
+		s.cert, err = x509.ParseCertificate(der)
+		if err != nil {
 			return "", "", err
 		}
 		s.key = key

@@ -75,7 +75,8 @@ func (l *Lines) read() ([]byte, error) {
 		case err == nil:
 			part = part[:len(part)-1]
 		case errors.Is(err, bufio.ErrBufferFull):
-			if l.long = append(l.long, part...); len(l.long) > l.limit+len(utf8BOM+"\r") {
+			l.long = append(l.long, part...)
+			if len(l.long) > l.limit+len(utf8BOM+"\r") {
 				return nil, ErrTooLarge
 			}
 			continue

@@ -122,7 +122,8 @@ func (c *Conn) TryWrite(b []byte) (n int, done bool, err error) {
 	if c.writeErr != nil || c.session.Unsent() {
 		return 0, false, c.writeErr
 	}
-	if n, _, c.writeErr = c.session.Seal([][]byte{b}); c.writeErr == nil {
+	n, _, c.writeErr = c.session.Seal([][]byte{b})
+	if c.writeErr == nil {
 		done, c.writeErr = c.session.Flush(c.socket.writeNow)
 	}
 	return n, done && n == len(b), c.writeErr

@@ -97,7 +97,8 @@ func (s *Session) Seal(list [][]byte) (n int, rest [][]byte, err error) {
 			joined = joined[:0]
 		}
 	}
-	if s.unsent = s.wire.take(); len(s.unsent) == 0 {
+	s.unsent = s.wire.take()
+	if len(s.unsent) == 0 {
 		s.keep(nil)
 	}
 	return n, list, err

@@ -32,7 +32,8 @@ func (s *socket) Read(b []byte) (n int, err error) {
 	case s.raw != nil && !s.drained:
 		n, err = s.in.run(s.raw.Read, b)
 	}
-	if s.drained = n < len(b); n == 0 && err == nil && s.noWait {
+	s.drained = n < len(b)
+	if n == 0 && err == nil && s.noWait {
 		err = errNoInput // also at the end of the stream, which the next waiting read finds
 	}
 	return n, err
@@ -64,7 +65,8 @@ func (a *attempt) init(transfer func(fd uintptr, b []byte) (int, error)) {
 func (a *attempt) run(withFD func(func(uintptr) bool) error, b []byte) (int, error) {
 	a.b = b
 	err := withFD(a.call)
-	if a.b = nil; err != nil {
+	a.b = nil
+	if err != nil {
 		return 0, err
 	}
 	return a.n, a.err

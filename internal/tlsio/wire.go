@@ -34,7 +34,8 @@ type wire struct {
 
 func (w *wire) Read(b []byte) (int, error) {
 	if len(w.in) == 0 {
-		if w.in = nil; w.source == nil {
+		w.in = nil
+		if w.source == nil {
 			return 0, errNoInput
 		}
 		return w.source.Read(b)

@@ -161,7 +161,8 @@ func (e *emitter) extra(c *Counter) {
 		}
 	}
 	name := c.Name + " " + strings.Join(names, " ")
-	if m.desc = e.extras[name]; m.desc == nil {
+	m.desc = e.extras[name]
+	if m.desc == nil {
 		m.desc = prometheus.NewDesc(c.Name, c.Help, names, nil)
 		e.extras[name] = m.desc
 	}

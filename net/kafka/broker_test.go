@@ -83,7 +83,8 @@ func (b *testBroker) start() {
 	}
 	o := b.opts
 	o.Queues = fullQueues{}
-	if o.Addr, o.Broker, o.Logger = "127.0.0.1:0", b, log; o.Access == nil {
+	o.Addr, o.Broker, o.Logger = "127.0.0.1:0", b, log
+	if o.Access == nil {
 		o.Access = access.New(access.Options{Logger: log})
 	}
 	b.kafka = must(Listen(o))
@@ -163,7 +164,8 @@ func (c *testConn) receive(req kmsg.Request) kmsg.Response {
 	}
 	body := make([]byte, size)
 	must(io.ReadFull(c, body))
-	if c.received++; int32(be.Uint32(body)) != c.received {
+	c.received++
+	if int32(be.Uint32(body)) != c.received {
 		c.t.Fatalf("response %d came in place of %d", be.Uint32(body), c.received)
 	}
 	resp := req.ResponseKind()

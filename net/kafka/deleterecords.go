@@ -32,7 +32,8 @@ func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
 		starts, failed := c.purge(ctx, asked.Topic, bounds)
 		for k, p := range asked.Partitions {
 			part := kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1}
-			if part.ErrorCode = cmp.Or(codes[k], failed); part.ErrorCode == 0 {
+			part.ErrorCode = cmp.Or(codes[k], failed)
+			if part.ErrorCode == 0 {
 				part.LowWatermark = int64(starts[uint16(p.Partition)]) - 1
 			}
 			out.Partitions = append(out.Partitions, part)

@@ -182,7 +182,8 @@ func (c *conn) measureUnread() {
 	}
 	c.readExtents(unread)
 	for _, p := range unread {
-		if p.out.ErrorCode = readError(p.read.Code); p.out.ErrorCode == 0 {
+		p.out.ErrorCode = readError(p.read.Code)
+		if p.out.ErrorCode == 0 {
 			p.reportExtent()
 		}
 	}
@@ -264,7 +265,8 @@ func (c *conn) readWave(wave []*fetchPart) (progress bool) {
 	for _, p := range wave {
 		from, allowed := p.read.From, p.read.AllowFile
 		if code := c.takeRecords(p, encoder); code != 0 {
-			if p.room = 0; p.batches == nil || p.batches.Len() == 0 { // otherwise the next request gets the error
+			p.room = 0
+			if p.batches == nil || p.batches.Len() == 0 { // otherwise the next request gets the error
 				p.out.ErrorCode, f.failed = code, true
 			}
 		}
@@ -311,7 +313,8 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 func (c *conn) passGap(p *fetchPart) {
 	r := &p.read
 	r.From = r.Result.Next
-	if p.gapReads++; r.From <= r.Result.Last && p.gapReads < maxGapReads {
+	p.gapReads++
+	if r.From <= r.Result.Last && p.gapReads < maxGapReads {
 		return
 	}
 	if p.batches == nil {
@@ -324,7 +327,8 @@ func (c *conn) passGap(p *fetchPart) {
 // addBatches encodes as much of p's read as there is room for.
 func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	f, r := &c.fetcher, &p.read
-	if encoder.AppendTime = usesAppendTime(r.Topic); p.batches == nil {
+	encoder.AppendTime = usesAppendTime(r.Topic)
+	if p.batches == nil {
 		p.batches = &batchList{loans: &c.s.memory.loans}
 	}
 	var next uint64
@@ -341,7 +345,8 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	added := p.batches.Len() - before
 	r.From, f.bytes, p.gapReads = next, f.bytes+added, 0
 	// Another read for the small remainder would probably return a record that does not fit.
-	if p.room -= added; next < r.Result.Next || p.room < added {
+	p.room -= added
+	if next < r.Result.Next || p.room < added {
 		p.room = 0
 	}
 	return nil

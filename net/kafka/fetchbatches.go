@@ -33,7 +33,8 @@ func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool
 	b.Own = *b.buf
 	before := len(b.Borrowed)
 	next, err = e.Append(&b.Batches, r.Records, r.From, limit, force)
-	if *b.buf = b.Own; len(b.Borrowed) > before {
+	*b.buf = b.Own
+	if len(b.Borrowed) > before {
 		b.kept = append(b.kept, r.Keep())
 	} else {
 		b.loans.Add(-1)
@@ -46,7 +47,8 @@ func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force 
 	b.buf = growBuffer(b.buf, len(r.File.Heads())*record.HeaderLen)
 	b.Own = *b.buf
 	next, ok = e.AppendFile(&b.Batches, r.File.FD, r.File.Heads(), r.From, limit, force)
-	if *b.buf = b.Own; next > r.From {
+	*b.buf = b.Own
+	if next > r.From {
 		r.File.Retain()
 		b.files, b.fileEnd = append(b.files, r.File), next
 	}

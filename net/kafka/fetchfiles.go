@@ -29,7 +29,8 @@ func (c *conn) allowFiles() {
 	}
 	for i := range f.parts {
 		p := &f.parts[i]
-		if p.read.AllowFile = p.first >= f.sentFiles[p.key()].end; p.read.AllowFile {
+		p.read.AllowFile = p.first >= f.sentFiles[p.key()].end
+		if p.read.AllowFile {
 			delete(f.sentFiles, p.key())
 		}
 	}
@@ -57,7 +58,8 @@ func (c *conn) verifySentFiles() {
 			Topic: sent.topic, Partition: key.partition, From: sent.first, MaxBytes: maxReadBytes, Sink: &f.reads,
 		}}
 		for r := &p.read; r.From < sent.end; r.From = r.Result.Next {
-			if c.View = c.s.opts.Broker.View(); c.View.Engine == nil || c.Context.Err() != nil {
+			c.View = c.s.opts.Broker.View()
+			if c.View.Engine == nil || c.Context.Err() != nil {
 				return
 			}
 			c.readAll([]*fetchPart{&p})

@@ -102,7 +102,8 @@ func (w *fetchWriter) writeMemory(pieces int) error {
 	if err == nil {
 		buffers = nil // WriteTo leaves the pieces if all are empty
 	}
-	if w.frame = w.frame[pieces-len(buffers):]; len(buffers) > 0 {
+	w.frame = w.frame[pieces-len(buffers):]
+	if len(buffers) > 0 {
 		w.frame[0].Data = buffers[0]
 	}
 	return err
@@ -122,7 +123,8 @@ func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	switch {
 	case n > 0:
 		w.s.counters.sendfileBytes.Add(uint64(n))
-		if p.InFile -= n; p.InFile == 0 {
+		p.InFile -= n
+		if p.InFile == 0 {
 			w.frame = w.frame[1:]
 		}
 		return nil

@@ -21,7 +21,8 @@ func TestFindCoordinator_ATransactionWaitsForAnElectionButNotForever(t *testing.
 
 	var views atomic.Int32
 	b.distort.Store(new(func(v *engine.View) {
-		if v.Engine, v.Writable, v.Leader = nil, false, -1; views.Add(1) > 2 {
+		v.Engine, v.Writable, v.Leader = nil, false, -1
+		if views.Add(1) > 2 {
 			v.Leader = 2
 		}
 	}))

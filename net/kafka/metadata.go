@@ -113,7 +113,8 @@ func (c *conn) describeNamed(req *kmsg.MetadataRequest, where placement) (topics
 			if byUUID == nil {
 				byUUID = c.namesByUUID()
 			}
-			if asked.Topic = new(byUUID[asked.TopicID]); *asked.Topic == "" {
+			asked.Topic = new(byUUID[asked.TopicID])
+			if *asked.Topic == "" {
 				out := kmsg.NewMetadataResponseTopic()
 				out.Topic, out.TopicID, out.ErrorCode = asked.Topic, asked.TopicID, c.ifLeading(api.ErrUnknownTopicID, api.ErrLeaderNotAvailable)
 				topics = append(topics, out)
@@ -147,7 +148,8 @@ func (c *conn) describeName(ctx context.Context, name string, create bool, where
 	case code == api.ErrUnknownTopicOrPartition && create && c.May(access.Need{Action: access.ManageTopic, Topic: name}):
 		t, code = c.autoCreate(ctx, name)
 	}
-	if out.ErrorCode = code; code != 0 {
+	out.ErrorCode = code
+	if code != 0 {
 		return out
 	}
 	return c.describeTopic(t, where)

@@ -131,7 +131,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 		for _, p := range asked.Partitions {
 			found, code := c.findOffset(ctx, &extents[0], p.Timestamp)
 			part := kmsg.NewListOffsetsResponseTopicPartition()
-			if part.Partition, part.ErrorCode = p.Partition, code; code == 0 && found.Sequence > 0 {
+			part.Partition, part.ErrorCode = p.Partition, code
+			if code == 0 && found.Sequence > 0 {
 				part.Offset, part.Timestamp, part.LeaderEpoch = int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch)
 				part.OldStyleOffsets = []int64{part.Offset}
 			}

@@ -115,7 +115,8 @@ func (o *Options) prepare() ([]endpoint, error) {
 	o.Logger, o.DefaultLease = cmp.Or(o.Logger, slog.Default()), cmp.Or(o.DefaultLease, 30*time.Second)
 	nodes := make([]endpoint, max(len(o.Nodes), 1))
 	for i, n := range o.Nodes {
-		if nodes[i].id = int32(n.ID); n.Addr == "" && len(o.Nodes) == 1 {
+		nodes[i].id = int32(n.ID)
+		if n.Addr == "" && len(o.Nodes) == 1 {
 			break
 		}
 		host, text, _ := net.SplitHostPort(n.Addr)

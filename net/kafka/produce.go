@@ -76,7 +76,8 @@ func (c *conn) readProduce(h header, size int) (err error) {
 	c.pipeline.push(r)
 	r.pending.Store(1)
 	defer r.Appended(nil)
-	if r.held, err = c.reserve(size, c.s.memory.forProduce(size)); err != nil {
+	r.held, err = c.reserve(size, c.s.memory.forProduce(size))
+	if err != nil {
 		return err
 	}
 	r.frame = getBuffer(size)
@@ -148,7 +149,8 @@ func (r *produce) submit() {
 		if i == 0 || b.topic != r.batches[i-1].topic {
 			topic, code, text = r.checkTopic(b.topic)
 		}
-		if b.code, b.text = c.checkPartition(topic, code, b.partition, noEpoch), text; b.code != 0 {
+		b.code, b.text = c.checkPartition(topic, code, b.partition, noEpoch), text
+		if b.code != 0 {
 			continue
 		}
 		if err := c.adopt(b, topic, &inflatable); err != nil {
@@ -156,7 +158,8 @@ func (r *produce) submit() {
 			continue
 		}
 		if b.Transactional {
-			if b.code, b.text = r.checkTransactional(b); b.code != 0 {
+			b.code, b.text = r.checkTransactional(b)
+			if b.code != 0 {
 				continue
 			}
 		}
@@ -240,7 +243,8 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
 	b.Transactional, b.rawLen = p.Transactional, p.RawLen
-	if b.appendTime = usesAppendTime(t); flagged {
+	b.appendTime = usesAppendTime(t)
+	if flagged {
 		b.Flags = p.Flags(b.appendTime)
 	}
 	if from := p.Producer; from.ID >= 0 {
@@ -291,8 +295,10 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 		if b.code == 0 || b.code == api.ErrOutOfOrderSequenceNumber || b.code == api.ErrInvalidProducerEpoch {
 			out.LogStartOffset = int64(r.engine.FirstSequence(b.Topic, b.Partition)) - 1
 		}
-		if out.ErrorCode = b.code; b.code == 0 {
-			if out.BaseOffset = int64(b.First) - 1; b.appendTime {
+		out.ErrorCode = b.code
+		if b.code == 0 {
+			out.BaseOffset = int64(b.First) - 1
+			if b.appendTime {
 				out.LogAppendTime = int64(appendTimeOf(r.engine, b))
 			}
 			counters.producedMessages.Add(uint64(b.count))

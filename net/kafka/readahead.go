@@ -102,7 +102,8 @@ func (c *conn) useReadAhead() {
 	c.readExtents(expected)
 	for _, p := range expected {
 		run, ok := a.runs[p.key()]
-		if p.read.From = p.first; !ok || p.read.Code != 0 || p.read.Result.Oldest > run.from {
+		p.read.From = p.first
+		if !ok || p.read.Code != 0 || p.read.Result.Oldest > run.from {
 			continue
 		}
 		if size := run.batches.Len(); size <= min(p.room, f.limit-f.bytes) && f.hold(f.bytes+size) {
@@ -111,7 +112,8 @@ func (c *conn) useReadAhead() {
 			p.batches, p.read.From = run.batches, run.next
 			p.atEnd = run.next > p.read.Result.Last
 			f.bytes += size
-			if p.room -= size; run.full {
+			p.room -= size
+			if run.full {
 				p.room = 0
 			}
 		}

@@ -58,7 +58,8 @@ func (s *socket) Read(p []byte) (n int, err error) {
 func (s *socket) readArrived(p []byte) (int, error) {
 	s.buf = p
 	err := s.raw.Read(s.try)
-	if s.buf = nil; err != nil || errors.Is(s.err, unix.EAGAIN) || errors.Is(s.err, unix.EINTR) {
+	s.buf = nil
+	if err != nil || errors.Is(s.err, unix.EAGAIN) || errors.Is(s.err, unix.EINTR) {
 		return 0, err
 	}
 	return max(s.n, 0), os.NewSyscallError("read", s.err)

@@ -72,7 +72,8 @@ func (c *conn) findTime(ctx context.Context, e *extent, timeMs int64) (record.Ma
 	case <-ctx.Done():
 		return record.Match{}, api.ErrRequestTimedOut
 	}
-	if s.encoder.AppendTime = usesAppendTime(e.topic); s.encoder.AppendTime != s.index.appendTime {
+	s.encoder.AppendTime = usesAppendTime(e.topic)
+	if s.encoder.AppendTime != s.index.appendTime {
 		s.index.spans, s.index.appendTime = nil, s.encoder.AppendTime
 	}
 	s.trim()
@@ -151,7 +152,8 @@ func (s *timeSearch) scan(first, end uint64, timeMs int64) (found record.Match, 
 		s.c.read(&r)
 		match, latest, err := s.encoder.Search(r.Records, r.From, timeMs)
 		found, span.latest, span.bytes, span.end = match, max(span.latest, latest), span.bytes+len(r.Records), max(span.end, r.Result.Next)
-		if s.code = readError(r.Code); err != nil {
+		s.code = readError(r.Code)
+		if err != nil {
 			s.code = api.ErrKafkaStorageError
 		}
 		r.Release()

@@ -133,7 +133,8 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 		if !twice[out.Topic] {
 			t, r = c.createTopic(ctx, &req.Topics[i], req.ValidateOnly)
 		}
-		if out.ErrorCode, out.ErrorMessage = r.code, r.text; r.code == 0 {
+		out.ErrorCode, out.ErrorMessage = r.code, r.text
+		if r.code == 0 {
 			out.NumPartitions, out.ReplicationFactor = int32(t.Partitions), int16(len(c.s.nodes()))
 			if t.ID != 0 {
 				out.TopicID = c.topicUUID(t)

@@ -76,7 +76,8 @@ func (s *Server) tickWatchdog() {
 	for _, c := range w.abandoned {
 		go c.closeAbandoned()
 	}
-	if w.abandoned = nil; s.opts.Broker.View().Writable {
+	w.abandoned = nil
+	if s.opts.Broker.View().Writable {
 		s.probeIfReadsHang()
 		return
 	}

@@ -22,7 +22,8 @@ func TestAdminPort_IsFoundFromTheServerWithOrWithoutHTTPS(t *testing.T) {
 		f := site.Prepare(t, site.Options{Admin: harness.AdminAccess{Token: "secret"}})
 		n := f.Nodes[0]
 		port := netip.MustParseAddrPort(n.AdminAddr).Port()
-		if n.AdminAddr = fmt.Sprint("127.0.0.1:", port); https {
+		n.AdminAddr = fmt.Sprint("127.0.0.1:", port)
+		if https {
 			n.Admin.TLS = &tls.Config{RootCAs: ca.Pool}
 		}
 		maps.Copy(n.Config, site.Config{

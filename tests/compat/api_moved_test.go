@@ -55,7 +55,8 @@ func loadAPI(dir string) (*publicAPI, error) {
 	}
 	for _, o := range objects {
 		name := "." + strings.TrimPrefix(o.Pkg().Path(), module) + "." + o.Name()
-		if api.facts[name], err = api.expand(api.describe(o), nil); err != nil {
+		api.facts[name], err = api.expand(api.describe(o), nil)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -92,7 +92,8 @@ func findSources() (err error) {
 			continue
 		}
 		// A fixed path lets the builds of one release share Go's build cache.
-		if r.source, err = cached("source-"+r.name, r.extract); err != nil {
+		r.source, err = cached("source-"+r.name, r.extract)
+		if err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,8 @@ func sendNumbers(t *testing.T, c *client.Client, count int) {
 	check(t, err)
 	records := make([]client.Record, count)
 	for i := range records {
-		if records[i].Value = fmt.Append(nil, i); i%2 == 0 {
+		records[i].Value = fmt.Append(nil, i)
+		if i%2 == 0 {
 			records[i].Key = fmt.Append(nil, i%7)
 		}
 	}

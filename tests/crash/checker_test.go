@@ -24,7 +24,8 @@ func (t *fakeTarget) Start(context.Context) (string, error) { return t.b.Start()
 func (t *fakeTarget) Flicker(time.Duration) error { return nil }
 
 func (t *fakeTarget) Kill() {
-	if t.crashes++; t.crashes >= t.after {
+	t.crashes++
+	if t.crashes >= t.after {
 		t.b.SetFaults(t.faults)
 		if t.broken != nil {
 			t.broken()

@@ -85,7 +85,8 @@ func consume(t *testing.T, d *site.Fixture, topic uint16, poison func(string) bo
 	m := &member{t: t, conn: conn}
 	s := protocol.Sub{Group: []byte("g"), TopicID: topic, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream | protocol.SubFlagSettings,
 		CreditCount: 65535, CreditBytes: 64 << 20, Settings: []byte(`{"retry":[10],"max_attempts":2}`)}
-	if m.sub, err = conn.Subscribe(&s); err != nil {
+	m.sub, err = conn.Subscribe(&s)
+	if err != nil {
 		return false
 	}
 	m.heartbeats()

@@ -190,7 +190,8 @@ func (w *world) join(name string, opts client.ConsumerOptions) *member {
 	opts.OnAssign = m.assigned
 	opts.OnRevoke = m.revoked
 	var err error
-	if m.k, err = w.dial(client.WithDialer(m.conns.dial)).NewConsumer(w.t.Context(), topic, group, opts); err != nil {
+	m.k, err = w.dial(client.WithDialer(m.conns.dial)).NewConsumer(w.t.Context(), topic, group, opts)
+	if err != nil {
 		w.t.Fatalf("%s joins: %v", name, err)
 	}
 	go func() {

@@ -69,7 +69,8 @@ func TestScenario_KilledAndFrozenMembersLoseNothing(t *testing.T) {
 		t.Run(fmt.Sprintf("seed %d", tt.seed), func(t *testing.T) {
 			t.Parallel()
 			s := scenario(t, tt.seed)
-			if s.KillBroker = tt.brokers; tt.brokers == 0 {
+			s.KillBroker = tt.brokers
+			if tt.brokers == 0 {
 				s.StopBroker = 0
 			}
 			if err := s.Run(t.Context()); err != nil {

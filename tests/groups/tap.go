@@ -231,7 +231,8 @@ func (t *tap) answered(op protocol.Op, result []byte, code protocol.ErrorCode, l
 		}
 	}
 	for _, e := range r.acks {
-		if e.Kind = eventAcked; code != 0 {
+		e.Kind = eventAcked
+		if code != 0 {
 			e.Kind, e.Code = eventRefused, uint16(code)
 		}
 		*list = append(*list, e)

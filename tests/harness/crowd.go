@@ -210,7 +210,8 @@ func (c *Crowd) read() {
 		if err != nil {
 			asked := c.asked
 			c.asked = nil
-			if c.err = err; c.closed {
+			c.err = err
+			if c.closed {
 				c.err = nil
 			}
 			c.mu.Unlock()

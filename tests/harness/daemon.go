@@ -164,7 +164,8 @@ func Launch(o Options) (*Daemon, error) {
 		return nil, err
 	}
 	defer log.Close() // the process has its own descriptor
-	if d.logFrom, err = log.Seek(0, io.SeekEnd); err != nil {
+	d.logFrom, err = log.Seek(0, io.SeekEnd)
+	if err != nil {
 		return nil, err
 	}
 	d.cmd = exec.Command(o.Binary, append([]string{"--config", config}, o.Args...)...)

@@ -67,7 +67,8 @@ func StartGroups(ctx context.Context, o GroupsOptions) (Groups, error) {
 func (g *ReplicaGroup) start(ctx context.Context, o *GroupsOptions) (err error) {
 	dir := filepath.Join(o.Dir, g.Name)
 	if o.Clustered {
-		if g.Cluster, err = NewCluster(ClusterOptions{Binary: o.Binary, Dir: dir, Config: o.Config, Kafka: o.Kafka}); err != nil {
+		g.Cluster, err = NewCluster(ClusterOptions{Binary: o.Binary, Dir: dir, Config: o.Config, Kafka: o.Kafka})
+		if err != nil {
 			return err
 		}
 		if err := g.Cluster.Start(ctx); err != nil {
@@ -101,7 +102,8 @@ func (ns Nodes) ReplicaGroup(ctx context.Context, name, token string) (*ReplicaG
 
 func (g *ReplicaGroup) learnID(ctx context.Context) error {
 	return g.Do(ctx, func(c *Conn) error {
-		if g.ClusterID = c.Broker.ClusterID; g.ClusterID == [16]byte{} {
+		g.ClusterID = c.Broker.ClusterID
+		if g.ClusterID == [16]byte{} {
 			return fmt.Errorf("no cluster id yet: %w", protocol.CodeBackpressure)
 		}
 		return nil

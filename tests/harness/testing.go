@@ -45,11 +45,13 @@ func buildAndRun(m *testing.M, programs Programs) (code int, err error) {
 			return 0, err
 		}
 	}
-	if *programs.Mortard, err = BuildMortard(dir, programs.Race); err != nil {
+	*programs.Mortard, err = BuildMortard(dir, programs.Race)
+	if err != nil {
 		return 0, err
 	}
 	if programs.CLI != nil {
-		if *programs.CLI, err = Program("mortarmq"); err != nil {
+		*programs.CLI, err = Program("mortarmq")
+		if err != nil {
 			return 0, err
 		}
 	}

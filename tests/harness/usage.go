@@ -47,7 +47,8 @@ func ReadUsage(pid int) (Usage, error) {
 	if err != nil {
 		return u, err
 	}
-	if u.User, u.System, err = parseStat(stat); err != nil {
+	u.User, u.System, err = parseStat(stat)
+	if err != nil {
 		return u, err
 	}
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

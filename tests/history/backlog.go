@@ -23,7 +23,8 @@ const (
 )
 
 func (p *Plan) addBacklog(d dice) {
-	if p.backlog = !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(30); !p.backlog {
+	p.backlog = !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(30)
+	if !p.backlog {
 		return
 	}
 	// Kafka consumers get only batches from files, which franz-go always stores. Native consumers get only records

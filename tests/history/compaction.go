@@ -30,7 +30,8 @@ func (p *Plan) addSurvivorGroups(d dice) {
 	for _, driver := range []*driver{goClient, franz} {
 		g := p.addGroup(d, driver)
 		g.late, g.midway, g.workers = true, true, g.workers[:1]
-		if g.workers[0].viaFollower = p.nodes > 1; g.native() {
+		g.workers[0].viaFollower = p.nodes > 1
+		if g.native() {
 			p.survivors = g
 			p.addFailures(d, g)
 		}

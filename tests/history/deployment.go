@@ -76,7 +76,8 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 		s.Etcd.Flags = []string{"--heartbeat-interval", "50", "--election-timeout", "250"}
 	}
 	if p.production {
-		if s.security, err = secure(s.Site, p); err != nil {
+		s.security, err = secure(s.Site, p)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -28,7 +28,8 @@ func (p *Plan) diskSteps() []*step {
 
 func (p *Plan) dropUnsupportedFaults() {
 	for _, s := range p.diskSteps() {
-		if p.noDisks = sickdisk.Supported(); p.noDisks != nil {
+		p.noDisks = sickdisk.Supported()
+		if p.noDisks != nil {
 			s.fault = noFault
 		}
 	}

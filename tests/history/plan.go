@@ -163,10 +163,12 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 	}
 	p.shards, p.partitions = oneOf(d, 1, 1, 2), p.replicaGroups*d.between(1, 4/p.replicaGroups)
 	// This is not left to chance, so that it holds for at least half of any range of two or more seeds.
-	if p.production = seed%3 != 0 && !released; p.production {
+	p.production = seed%3 != 0 && !released
+	if p.production {
 		p.shards, p.leafOnly = oneOf(d, 2, 2, 3), d.chance(50)
 	}
-	if p.compacted = !p.spread() && d.chance(15); !p.compacted && d.chance(20*p.replicaGroups) {
+	p.compacted = !p.spread() && d.chance(15)
+	if !p.compacted && d.chance(20*p.replicaGroups) {
 		p.retention = shortRetention
 	}
 	featured := p.featuredDriver()

@@ -34,10 +34,12 @@ type Programs struct {
 // set. The caller closes the result.
 func Build(ctx context.Context, commit string) (p *Programs, err error) {
 	p = &Programs{commit: commit}
-	if p.root, err = harness.RepoRoot(); err != nil {
+	p.root, err = harness.RepoRoot()
+	if err != nil {
 		return nil, err
 	}
-	if p.dir, err = os.MkdirTemp("", "mortarmq-history-bin-"); err != nil {
+	p.dir, err = os.MkdirTemp("", "mortarmq-history-bin-")
+	if err != nil {
 		return nil, err
 	}
 	if err := p.build(ctx); err != nil {

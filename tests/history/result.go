@@ -63,7 +63,8 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
 	if complete {
 		r.tally = newTally(plan, rec)
-		if r.Violations, r.excuses = check.Explain(h); len(r.Violations) == 0 {
+		r.Violations, r.excuses = check.Explain(h)
+		if len(r.Violations) == 0 {
 			r.planted, r.Violations = plant.Run(h, check.Check)
 		}
 		if keep := os.Getenv(keepVariable); keep != "" {

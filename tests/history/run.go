@@ -57,7 +57,8 @@ func record(ctx context.Context, programs *Programs, p *Plan, dir string, patien
 	rec.log.Printf("seed %d:\n%s", p.Seed, p)
 
 	r := &run{plan: p, patience: patience, rec: rec}
-	if r.site, err = newDeployment(programs, p, dir, rec.log); err != nil {
+	r.site, err = newDeployment(programs, p, dir, rec.log)
+	if err != nil {
 		return nil, false, err
 	}
 	running, cancel := context.WithCancel(ctx)

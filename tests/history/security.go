@@ -35,7 +35,8 @@ func secure(target *site.Site, p *Plan) (s *security, err error) {
 	if err := os.Mkdir(s.dir, 0o700); err != nil {
 		return nil, err
 	}
-	if s.certificates, err = newCertificates(s.dir, target.Host, p.leafOnly); err != nil {
+	s.certificates, err = newCertificates(s.dir, target.Host, p.leafOnly)
+	if err != nil {
 		return nil, err
 	}
 	authFile, secretFile := filepath.Join(s.dir, "users.json"), filepath.Join(s.dir, "peer.secret")

@@ -94,7 +94,8 @@ func (ss *sessions) launch(s *session, args []string, alive *pulse, listen liste
 	}
 	defer childEnd.Close()
 	cmd.Args, cmd.Stdout = append(cmd.Args, args...), childEnd
-	if s.Process, err = site.StartProcess(cmd, filepath.Join(ss.site.Dir, s.name+".log")); err != nil {
+	s.Process, err = site.StartProcess(cmd, filepath.Join(ss.site.Dir, s.name+".log"))
+	if err != nil {
 		return errors.Join(err, stdout.Close())
 	}
 	go s.write(stdin)

@@ -22,11 +22,13 @@ const (
 // widen makes some plans wide. It has its own dice, so it changes no other draw.
 func (p *Plan) widen() {
 	d := dice{rand.New(rand.NewPCG(p.Seed, 8))}
-	if p.wide = p.production && d.chance(25); !p.wide {
+	p.wide = p.production && d.chance(25)
+	if !p.wide {
 		return
 	}
 	// Retention and compaction need full segments, which the traffic provides only for a few partitions.
-	if p.shards = wideShards; !p.compacted && !p.mayTrim() {
+	p.shards = wideShards
+	if !p.compacted && !p.mayTrim() {
 		p.partitions = wideShards
 	}
 	for _, producer := range p.producers {

@@ -172,10 +172,12 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 	}
 	j := &check.Job{Group: w.name, Worker: s.name, WorkerStarted: s.started, Started: w.rec.now()}
 	j.Content = check.Content{Key: present(fields[5]), Header: present(fields[6]), Value: present(fields[7])}
-	if j.At, err = parsePosition(fields[2], fields[3]); err != nil {
+	j.At, err = parsePosition(fields[2], fields[3])
+	if err != nil {
 		return err
 	}
-	if j.Attempt, err = strconv.Atoi(fields[4]); err != nil {
+	j.Attempt, err = strconv.Atoi(fields[4])
+	if err != nil {
 		return err
 	}
 	w.rec.update(func(h *check.History) { h.Jobs, s.jobs[token] = append(h.Jobs, j), j })

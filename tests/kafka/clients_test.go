@@ -139,7 +139,8 @@ func (h *saramaHandler) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama
 	for m := range claim.Messages() {
 		s.MarkMessage(m, "")
 		h.mu.Lock()
-		if h.got = append(h.got, message{string(m.Key), string(m.Value), string(m.Headers[0].Value)}); len(h.got) == h.want {
+		h.got = append(h.got, message{string(m.Key), string(m.Value), string(m.Headers[0].Value)})
+		if len(h.got) == h.want {
 			h.done()
 		}
 		h.mu.Unlock()

@@ -163,7 +163,8 @@ func TestReceive_AMessageThatTheClientCannotTakeDiesAlone(t *testing.T) {
 		}
 		letters := dial(t, b.addr, "").on("%DLQ%"+name, "auditors")
 		again := p.message("again")
-		if again.UserProperties = letters.expect(large, 1).UserProperties; len(again.UserProperties) == 0 {
+		again.UserProperties = letters.expect(large, 1).UserProperties
+		if len(again.UserProperties) == 0 {
 			t.Error("the dead letter does not say why")
 		}
 		letters.expectNothing()

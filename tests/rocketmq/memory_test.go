@@ -178,7 +178,8 @@ func shareReceives(b *broker, user, group string) func(int) (int, string) {
 	receive := func(most int) (n int, _ string) {
 		fetch.MaxRecords = int32(most)
 		r, err := fetch.RequestWith(t.Context(), node)
-		if fetch.ShareSessionEpoch++; err != nil || r.ErrorCode != 0 {
+		fetch.ShareSessionEpoch++
+		if err != nil || r.ErrorCode != 0 {
 			t.Errorf("got %+v, %v", r, err)
 			return 0, ""
 		}

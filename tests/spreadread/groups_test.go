@@ -19,7 +19,8 @@ func (r *rig) wantSettings(share int, group string) {
 		r.Fatalf("share %d lacks group %s", share, group)
 	}
 	got, want := *added.Settings, *r.GroupIn(0, group).Settings
-	if got.Start = want.Start; !reflect.DeepEqual(got, want) {
+	got.Start = want.Start
+	if !reflect.DeepEqual(got, want) {
 		r.Errorf("group %s has the settings %+v in share %d, want %+v", group, got, share, want)
 	}
 }

@@ -99,7 +99,8 @@ func TestFind_PagesThroughAllSharesAndIsNeverPartial(t *testing.T) {
 				y.Add(m.Partition, m.Sequence, m.Value)
 				got = append(got, m.Partition)
 			}
-			if opts.Continue = result.Continue; opts.Continue != "" {
+			opts.Continue = result.Continue
+			if opts.Continue != "" {
 				token = opts.Continue
 			}
 		}

@@ -71,7 +71,8 @@ func connect(
 	}
 	result, err := conn.RoundTrip(protocol.OpConnect, request.AppendFrame(nil))
 	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
-	if conn.V2 = version == protocol.WireVersion2 && len(result) > 0; conn.V2 && err == nil {
+	conn.V2 = version == protocol.WireVersion2 && len(result) > 0
+	if conn.V2 && err == nil {
 		err = conn.Broker.Decode(result)
 	}
 	if err == nil && cfg.Tokens != nil && conn.Broker.Features.Has(protocol.FeatureReauth) {

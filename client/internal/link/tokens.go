@@ -71,7 +71,8 @@ func (t *Tokens) next(ctx context.Context) (string, error) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.err, t.rejected = err, false; err != nil {
+	t.err, t.rejected = err, false
+	if err != nil {
 		t.backOff()
 	} else if token != t.latest {
 		t.latest, t.expires, t.reuse = token, time.Time{}, time.Now().Add(minRenewalPause)
@@ -104,7 +105,8 @@ func (t *Tokens) backOff() {
 func (t *Tokens) accepted(token string, expires time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.loggedIn = true; token == t.latest && t.expires.IsZero() {
+	t.loggedIn = true
+	if token == t.latest && t.expires.IsZero() {
 		t.expires, t.reuse = expires, time.Now().Add(max(time.Until(expires)/2, 0))
 		t.pause, t.rejected = 0, false
 	}

@@ -65,7 +65,8 @@ func (t *Table) AddStruct(row any) { t.Add(fieldsExcept(row, "-")...) }
 // Render returns the rows that were added since the last call.
 func (t *Table) Render() []byte {
 	rows, before := t.rows, slices.Clone(t.widths)
-	if t.rows = nil; len(rows) == 0 {
+	t.rows = nil
+	if len(rows) == 0 {
 		return nil
 	}
 	if t.widths == nil {

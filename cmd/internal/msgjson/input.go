@@ -84,7 +84,8 @@ func Decode(text []byte) (m Message, err error) {
 	err = m.fill(&in)
 	slices.Sort(m.Ignored)
 	slices.Sort(m.Unknown)
-	if m.Unknown = slices.Compact(m.Unknown); errors.Is(err, ErrNoValue) && len(m.Unknown) > 0 {
+	m.Unknown = slices.Compact(m.Unknown)
+	if errors.Is(err, ErrNoValue) && len(m.Unknown) > 0 {
 		err = fmt.Errorf("%w, but has the unknown field %.64q", err, m.Unknown[0])
 	}
 	return m, err
@@ -123,7 +124,8 @@ func UnknownWarning(name string) string {
 
 func (m *Message) fill(in *NewMessage) (err error) {
 	p := &m.Properties
-	if p.NullValue, err = flag("null_value", in.NullValue); err != nil {
+	p.NullValue, err = flag("null_value", in.NullValue)
+	if err != nil {
 		return err
 	}
 	if absent(in.Value) && absent(in.ValueBase64) && !p.NullValue {
@@ -132,25 +134,32 @@ func (m *Message) fill(in *NewMessage) (err error) {
 		}
 		p.NullValue = true
 	}
-	if m.Key, err = textOrBinary("key", in.Key, in.KeyBase64); err != nil {
+	m.Key, err = textOrBinary("key", in.Key, in.KeyBase64)
+	if err != nil {
 		return err
 	}
-	if m.Value, err = textOrBinary("value", in.Value, in.ValueBase64); err != nil {
+	m.Value, err = textOrBinary("value", in.Value, in.ValueBase64)
+	if err != nil {
 		return err
 	}
-	if p.EmptyKey, err = flag("empty_key", in.EmptyKey); err != nil {
+	p.EmptyKey, err = flag("empty_key", in.EmptyKey)
+	if err != nil {
 		return err
 	}
-	if p.Tag, err = scalar("tag", in.Tag); err != nil {
+	p.Tag, err = scalar("tag", in.Tag)
+	if err != nil {
 		return err
 	}
-	if p.ID, err = scalar("id", in.ID); err != nil {
+	p.ID, err = scalar("id", in.ID)
+	if err != nil {
 		return err
 	}
-	if p.Time, err = producedAt(in.ProducedAt); err != nil {
+	p.Time, err = producedAt(in.ProducedAt)
+	if err != nil {
 		return err
 	}
-	if m.Delay, err = delay(in.DelayMs); err != nil {
+	m.Delay, err = delay(in.DelayMs)
+	if err != nil {
 		return err
 	}
 	return m.fillHeaders(in.Headers)

@@ -80,7 +80,8 @@ func (m *Message) header(v json.RawMessage) (h client.Header, err error) {
 		}
 	}
 	h.Name = string(textOf(name))
-	if h.Value, err = textOrBinary("value", in.Value, in.ValueBase64); err != nil {
+	h.Value, err = textOrBinary("value", in.Value, in.ValueBase64)
+	if err != nil {
 		return h, fmt.Errorf("is invalid: %w", err)
 	}
 	return h, nil

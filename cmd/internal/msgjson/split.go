@@ -103,7 +103,8 @@ func (n *nesting) scan(text []byte) (read int, closed bool) {
 		case c == '{' || c == '[':
 			n.depth++
 		case c == '}' || c == ']':
-			if n.depth--; n.depth == 0 {
+			n.depth--
+			if n.depth == 0 {
 				return i + 1, true
 			}
 		}

@@ -45,7 +45,8 @@ func (d *decoder) open(rec *wal.Record) (err error) {
 	if rec.Flags&wal.FlagBatch == 0 {
 		return nil
 	}
-	if d.header, err = batch.ParseHeader(rec.Value); err == nil {
+	d.header, err = batch.ParseHeader(rec.Value)
+	if err == nil {
 		d.body, err = batch.Inflate(rec.Value, &d.inflated)
 	}
 	if err != nil {
@@ -154,7 +155,8 @@ func (k *packer) endRun(source *wal.Record) {
 	}
 	rec := *source
 	k.value = k.run.Finish(k.value[:0], codec)
-	if rec.Sequence, rec.Value = k.runFirst, k.value; rec.ProducerSeq != 0 {
+	rec.Sequence, rec.Value = k.runFirst, k.value
+	if rec.ProducerSeq != 0 {
 		rec.ProducerSeq += uint64(k.runFirst - source.Sequence)
 	}
 	k.put(&rec, k.runTombstone)

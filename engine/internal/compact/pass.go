@@ -135,7 +135,8 @@ func (ps *pass) findSurvivors() {
 		return
 	}
 	end := min(p.limit(), ps.first+maxRange)
-	if p.delayed = false; !p.rangeDue(p.limit()) { // only tombstones are due
+	p.delayed = false
+	if !p.rangeDue(p.limit()) { // only tombstones are due
 		end = ps.first
 	}
 	startScan(ps, end)
@@ -249,7 +250,8 @@ func (ps *pass) merge(pc *parcel, rest *draft, then func()) {
 		pc.tombstonesMs = rest.tombstonesMs
 	}
 	ps.changed = len(ps.sources) > 0 || rest.messages < pc.messages
-	if ps.sources = append(ps.sources, pc); rest.messages > 0 {
+	ps.sources = append(ps.sources, pc)
+	if rest.messages > 0 {
 		m.join(rest)
 	}
 	ps.part.discarded += uint64(pc.messages - rest.messages)
@@ -270,7 +272,8 @@ func (ps *pass) sameAge(a, b *parcel) bool {
 // flush replaces the sources with what has become of them.
 func (ps *pass) flush(then func()) {
 	d, sources, changed := ps.merged, ps.sources, ps.changed
-	if ps.merged, ps.sources, ps.changed = (draft{}), nil, false; changed {
+	ps.merged, ps.sources, ps.changed = (draft{}), nil, false
+	if changed {
 		ps.write(&d, sources, then)
 	} else {
 		then()
@@ -289,7 +292,8 @@ func (ps *pass) write(d *draft, old []*parcel, then func()) {
 		if ps.written != nil {
 			defer ps.written()
 		}
-		if ps.writing = nil; err == nil && ps.stage != abandoned {
+		ps.writing = nil
+		if err == nil && ps.stage != abandoned {
 			if ps.part.replace(old, pc); pc != nil {
 				ps.store.filters.build(pc, d.records, &ps.packer.decoder)
 			}
@@ -308,7 +312,8 @@ func (ps *pass) copySurvivors() {
 	k := &ps.packer
 	k.parcelBytes, k.tombstonesMs, k.drafts = ps.store.limits.parcelBytes, ps.part.policy.NowMs, nil
 	ps.release()
-	if ps.next = ps.survivors.next(ps.first, ps.end); mutant.Is("trim-before-copy") {
+	ps.next = ps.survivors.next(ps.first, ps.end)
+	if mutant.Is("trim-before-copy") {
 		ps.next = ps.end
 	}
 	keep := func(m *message) bool {
@@ -376,7 +381,8 @@ func (ps *pass) walk(visit func(rec *wal.Record, aborted bool) error, then func(
 			ps.unpaid = hit.Data
 		}
 		size := wal.PeekRecord(ps.unpaid, &rec)
-		if ps.unpaid = ps.unpaid[size:]; rec.Last() >= ps.next {
+		ps.unpaid = ps.unpaid[size:]
+		if rec.Last() >= ps.next {
 			if err := visit(&rec, kind == logread.Aborted); err != nil {
 				ps.finish(err)
 				return

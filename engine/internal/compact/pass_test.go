@@ -178,7 +178,8 @@ func TestPass_OnAFullDisk(t *testing.T) {
 				r.check()
 				r.settle()
 			}
-			if r.now += loanTerm; r.written <= (term-1)*reserve/2 || r.written > term*reserve/2 {
+			r.now += loanTerm
+			if r.written <= (term-1)*reserve/2 || r.written > term*reserve/2 {
 				t.Errorf("wrote %d bytes in %d terms", r.written, term)
 			}
 		}

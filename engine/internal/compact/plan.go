@@ -101,7 +101,8 @@ func (pl *plan) measureRange() {
 	ps.next = ps.survivors.next(ps.first, ps.end)
 	ps.walk(func(rec *wal.Record, _ bool) error {
 		pl.consider(rec.Sequence)
-		if ps.next = ps.survivors.next(rec.Last()+1, ps.end); pl.written > pl.budget.most() {
+		ps.next = ps.survivors.next(rec.Last()+1, ps.end)
+		if pl.written > pl.budget.most() {
 			ps.next = ps.end
 		}
 		err := k.add(rec, func(m *message) bool { return ps.survivors.has(m.seq) })

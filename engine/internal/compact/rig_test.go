@@ -121,7 +121,8 @@ func (r *rig) append(topic uint16, rec *wal.Record) {
 }
 
 func (r *rig) serve(req *wal.ReadRequest) {
-	if req.Oldest = r.logs[req.Stream.Topic].First; req.From >= req.Oldest {
+	req.Oldest = r.logs[req.Stream.Topic].First
+	if req.From >= req.Oldest {
 		b := r.records[req.Stream.Topic][req.From]
 		req.Chunk, r.read = wal.ChunkOf(req.Stream, b), r.read+len(b)
 	}
@@ -184,7 +185,8 @@ func (r *rig) compact() (work int) {
 	r.t.Helper()
 	before := r.read + r.written
 	for checks := 0; r.part.messages() > 0; checks++ {
-		if r.now += 10 * time.Second; checks == 1000 {
+		r.now += 10 * time.Second
+		if checks == 1000 {
 			r.t.Fatalf("%d messages remain: %v", r.part.messages(), r.part.err)
 		}
 		r.check()

@@ -43,7 +43,8 @@ func startScan(ps *pass, limit wal.Sequence) {
 	sc.spillWeight = max(sc.room, 0)
 	for _, pc := range ps.part.inUse() {
 		ps.old = append(ps.old, candidate{parcel: pc})
-		if sc.spillWeight -= int64(pc.weight); pc.damaged {
+		sc.spillWeight -= int64(pc.weight)
+		if pc.damaged {
 			sc.spillWeight = 0 // every attempt would leave scratch records, which cannot be trimmed now
 		}
 	}

@@ -80,7 +80,8 @@ func (b *backlog) Committed(bytes int, wallMs uint64) {
 
 func (b *backlog) compacted(bytes uint64, partial bool) {
 	b.committed, b.partial = b.committed-min(b.committed, bytes), partial
-	if b.trimmedBytes = bytes % max(b.policy.SegmentBytes, 1); !partial {
+	b.trimmedBytes = bytes % max(b.policy.SegmentBytes, 1)
+	if !partial {
 		b.trimmedBytes = 0
 	}
 }

@@ -135,7 +135,8 @@ func (sp *spill) readBack(b *bucket, then func()) {
 		return
 	}
 	sp.store.readWhole(b.blocks[0], func(record []byte, err error) {
-		if b.blocks = b.blocks[1:]; err == nil {
+		b.blocks = b.blocks[1:]
+		if err == nil {
 			var rec wal.Record
 			wal.PeekRecord(record, &rec)
 			err = sp.match(b, rec.Value)

@@ -278,7 +278,8 @@ func (s *Store) discard(pc *parcel) {
 // Sweep deletes the rows of dropped parcels, oldest first. It does not wait for tasks. then is called once, possibly
 // before it returns.
 func (s *Store) Sweep(then func(error)) {
-	if s.sweepers = append(s.sweepers, then); len(s.sweepers) == 1 {
+	s.sweepers = append(s.sweepers, then)
+	if len(s.sweepers) == 1 {
 		s.sweep(nil)
 	}
 }

@@ -45,7 +45,8 @@ func (b *FileBudget) Observe(delay time.Duration) { b.delay += (min(delay, worst
 // Spend charges bytes, and returns how long their sender has to wait.
 func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
 	free := min(b.free, bytes)
-	if b.free -= free; !b.Applies(now) || free == bytes {
+	b.free -= free
+	if !b.Applies(now) || free == bytes {
 		return 0
 	}
 	cost := min(max(delayFactor*b.delay, leastCost), worstCost)

@@ -97,7 +97,8 @@ func (x *Expander) expand(key batchKey, value []byte) (*expanded, error) {
 		x.evict()
 	}
 	e := x.spare
-	if x.spare = nil; e == nil {
+	x.spare = nil
+	if e == nil {
 		e = new(expanded)
 	}
 	if err := e.load(value); err != nil {
@@ -125,7 +126,8 @@ func (x *Expander) evict() {
 }
 
 func (e *expanded) load(value []byte) (err error) {
-	if e.header, err = batch.ParseHeader(value); err != nil {
+	e.header, err = batch.ParseHeader(value)
+	if err != nil {
 		return err
 	}
 	body := value[batch.HeaderLen+e.header.TagsLen:]

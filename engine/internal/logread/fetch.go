@@ -172,7 +172,8 @@ func (x *Fetcher) serve(f *fetch) {
 		return
 	}
 	end := f.end()
-	if r.From = p.NextStored(r.From); r.From > end {
+	r.From = p.NextStored(r.From)
+	if r.From > end {
 		r.ByTime = false
 	}
 	switch {
@@ -294,7 +295,8 @@ func (x *Fetcher) respond(f *fetch) {
 	// A node that has lost its journal can have control records in its segments without a trace in the ledger.
 	case from < f.part.First || !f.whole(first, b.last) || b.chunk != nil && b.chunk.HasControl():
 		s := f.sift(records, from, f.read.MaxBytes)
-		if records, next, f.read.From = s.records, s.next, s.first; s.copy != nil {
+		records, next, f.read.From = s.records, s.next, s.first
+		if s.copy != nil {
 			b.release()
 			b.ref = s.copy
 		}

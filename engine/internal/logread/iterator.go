@@ -168,7 +168,8 @@ func (it *Iterator) Load(req wal.ReadRequest, then func(Outcome)) {
 func (it *Iterator) loadRecords(req wal.ReadRequest, then func(Outcome)) {
 	it.buf.release()
 	it.await(it.store.start(it.part, req, it.opts.OnlyDelayed, func(o Outcome) {
-		if it.pending = nil; o.Chunk != nil {
+		it.pending = nil
+		if o.Chunk != nil {
 			it.buf.hold(&o)
 		}
 		then(o)

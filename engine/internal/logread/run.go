@@ -124,7 +124,8 @@ type buffer struct {
 func (b *buffer) hold(o *Outcome) {
 	c := o.Chunk
 	b.pin(&run{owner: c, data: c.Bytes(), first: c.First, last: c.Last()})
-	if b.chunk, b.parcel = c, o.parcel; o.sparse {
+	b.chunk, b.parcel = c, o.parcel
+	if o.sparse {
 		b.first = min(o.From, c.First)
 	}
 }

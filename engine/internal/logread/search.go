@@ -148,7 +148,8 @@ func (s *Search) resume(then func(Outcome)) func(Outcome) {
 // begin moves From to SinceMs.
 func (s *Search) begin() {
 	p := s.Partition
-	if s.From = p.NextStored(s.From); s.SinceMs == 0 || s.Complete() {
+	s.From = p.NextStored(s.From)
+	if s.SinceMs == 0 || s.Complete() {
 		s.step()
 		return
 	}
@@ -208,13 +209,15 @@ func (s *Search) step() {
 
 // skip moves From past what is no longer stored and what the index rules out.
 func (s *Search) skip() {
-	if s.From = s.Partition.NextStored(s.From); s.From >= s.indexed {
+	s.From = s.Partition.NextStored(s.From)
+	if s.From >= s.indexed {
 		return
 	}
 	for len(s.candidates) > 0 && s.candidates[0] < s.From {
 		s.candidates = s.candidates[1:]
 	}
-	if s.From = s.indexed; len(s.candidates) > 0 {
+	s.From = s.indexed
+	if len(s.candidates) > 0 {
 		s.From = s.candidates[0]
 	}
 	s.From = s.Partition.NextStored(s.From)
@@ -225,7 +228,8 @@ func (s *Search) lookUp() {
 	q.UntilMs = s.UntilMs
 	s.it.loadRecords(wal.ReadRequest{From: s.From, Keys: q}, s.resume(func(Outcome) {
 		s.candidates, s.indexed, s.scanTo = q.Candidates, q.Next, q.ScanTo
-		if s.Budget -= q.Cost; q.Past {
+		s.Budget -= q.Cost
+		if q.Past {
 			s.To = min(s.To, q.Next-1)
 		}
 		s.step()
@@ -238,7 +242,8 @@ func (s *Search) load() {
 		req.MaxBytes = hitReadBytes
 	}
 	s.it.Load(req, s.resume(func(o Outcome) {
-		if s.From = s.Partition.nextInSegments(&o); o.empty && s.From == o.From {
+		s.From = s.Partition.nextInSegments(&o)
+		if o.empty && s.From == o.From {
 			s.finish(o.Err)
 			return
 		}

@@ -162,7 +162,8 @@ func (s *Store) Finish(req *wal.ReadRequest) {
 		return
 	}
 	delete(s.pending, req)
-	if s.prefetched -= r.reserved; req.File != nil {
+	s.prefetched -= r.reserved
+	if req.File != nil {
 		now, _ := s.Clock()
 		s.Budget.Observe(now - r.began)
 	}

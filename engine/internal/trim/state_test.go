@@ -37,7 +37,8 @@ func TestState_NoPairOfJournalsRemovesSegmentsWithoutTheirParcels(t *testing.T) 
 func TestState_ATrimOfAnEarlierReleaseIsUnconditional(t *testing.T) {
 	for step, s := range (State{Trim: 5}).Steps(Move{First: 10}, true) {
 		for _, trim := range []wal.Sequence{8, 12} {
-			if s.Trim = max(s.Trim, trim); s.Trim == trim && s.Local() != trim {
+			s.Trim = max(s.Trim, trim)
+			if s.Trim == trim && s.Local() != trim {
 				t.Errorf("after step %d, %+v begins at %d", step+1, s, s.Local())
 			}
 		}

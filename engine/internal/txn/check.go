@@ -87,7 +87,8 @@ func (t *Manager) runTimers(now time.Duration) {
 // hangs cannot use them all up.
 func (t *Manager) check(tx *transaction) time.Duration {
 	group, now := t.producers.byScope[tx.scope], t.Clock.Now()
-	if tx.unasked = group == nil; tx.unasked {
+	tx.unasked = group == nil
+	if tx.unasked {
 		return millis(tx.schedule.TimeoutMs) // onListen brings it forward
 	}
 	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.turn)

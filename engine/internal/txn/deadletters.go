@@ -93,7 +93,8 @@ func (t *Manager) letterTopic(tx *transaction) (port.Topic, bool) {
 	if t.Pause.Exclusive() {
 		l.busy = true
 		t.EnsureTopic(name, 1, func(id uint16, err error) {
-			if l.busy, l.topic = false, id; err == nil {
+			l.busy, l.topic = false, id
+			if err == nil {
 				return
 			}
 			t.letterFailed(tx, err)
@@ -108,7 +109,8 @@ func (t *Manager) letterTopic(tx *transaction) (port.Topic, bool) {
 func (t *Manager) letterFailed(tx *transaction, err error) {
 	l := &t.letters
 	l.retryAt = t.Clock.Now() + retryPause
-	if l.failures++; l.failures&(l.failures-1) == 0 {
+	l.failures++
+	if l.failures&(l.failures-1) == 0 {
 		t.Logger.Error("dead-lettering undecided transactions failed; keeping them and retrying",
 			logevent.TxDeadLetterFailed.Attr(), slog.String("producer_group", tx.group),
 			slog.Uint64("failures", l.failures), slog.Any("err", err))
@@ -126,7 +128,8 @@ func (t *Manager) writeStep(w *port.Write, then func()) {
 
 func (t *Manager) stepEnded(refusal *port.Refusal, then func()) {
 	l := &t.letters
-	if l.busy = false; refusal == nil {
+	l.busy = false
+	if refusal == nil {
 		then()
 		return
 	}
@@ -246,7 +249,8 @@ func (t *Manager) letterOf(tx *transaction, topic port.Topic, endedMs uint64) []
 // withHeader returns m with one more header, unless m is at the limit for headers.
 func withHeader(m batch.Message, name, value string) batch.Message {
 	marked := m
-	if marked.Headers = m.Headers.With(nil, name, []byte(value)); marked.Check() != nil {
+	marked.Headers = m.Headers.With(nil, name, []byte(value))
+	if marked.Check() != nil {
 		return m
 	}
 	return marked
@@ -264,7 +268,8 @@ func (t *Manager) closeLot() {
 			t.remove(tx)
 		}
 		t.totals.DeadLettered += uint64(len(l.lot))
-		if l.lots++; l.lots&(l.lots-1) == 0 {
+		l.lots++
+		if l.lots&(l.lots-1) == 0 {
 			t.Logger.Warn("undecided transactions were moved to their dead-letter topic",
 				logevent.TxDeadLettered.Attr(), slog.String("letters", protocol.DLQPrefix+l.lot[0].group),
 				slog.Uint64("count", t.totals.DeadLettered))

@@ -29,7 +29,8 @@ func (x *listIndex) add(tx *transaction) {
 }
 
 func (x *listIndex) changed() {
-	if x.left--; x.left <= 0 {
+	x.left--
+	if x.left <= 0 {
 		*x = listIndex{}
 	}
 }

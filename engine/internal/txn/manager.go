@@ -124,7 +124,8 @@ func (t *Manager) liveTopic(s *scope) (port.Topic, bool) {
 // decide queues the commit or rollback of a pending transaction.
 func (t *Manager) decide(tx *transaction, result outcome) {
 	tx.unschedule()
-	if tx.state, tx.outcome = ending, result; result == rolledBack {
+	tx.state, tx.outcome = ending, result
+	if result == rolledBack {
 		t.rollbacks.Push(tx)
 	} else {
 		t.writes.Push(tx)

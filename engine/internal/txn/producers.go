@@ -47,7 +47,8 @@ type openCheck struct {
 
 // put makes q a new check that was sent to p.
 func (q *openCheck) put(p *producer, now time.Duration) {
-	if q.number, q.at = p.sent.Add(1), now; q.producer != p {
+	q.number, q.at = p.sent.Add(1), now
+	if q.producer != p {
 		q.producer, q.first = p, q.number
 	}
 }
@@ -124,7 +125,8 @@ func (s *Service) ForgetProducer(c port.Client) {
 		g := p.byScope[key]
 		at := slices.IndexFunc(g.producers, func(o *producer) bool { return o.client.ID() == c.ID() })
 		g.producers[at].closed = true
-		if g.producers = slices.Delete(g.producers, at, at+1); len(g.producers) == 0 {
+		g.producers = slices.Delete(g.producers, at, at+1)
+		if len(g.producers) == 0 {
 			delete(p.byScope, key)
 		}
 	}

@@ -138,7 +138,8 @@ func (x *rig) commit() {
 	j, first := x.j, len(x.j.records)
 	for _, w := range j.queued {
 		for _, m := range w.Messages {
-			if j.messages = append(j.messages, m); m.SequenceAt != 0 {
+			j.messages = append(j.messages, m)
+			if m.SequenceAt != 0 {
 				binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(len(j.messages)))
 			}
 		}

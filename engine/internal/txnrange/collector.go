@@ -71,7 +71,8 @@ func (c *collector) collect(topics *port.Registry) {
 		for _, p := range changed {
 			c.consider(p) // it may have more
 		}
-		if c.busy = refusal != nil; c.busy {
+		c.busy = refusal != nil
+		if c.busy {
 			c.retries.add(func() { c.busy = false })
 		}
 	}

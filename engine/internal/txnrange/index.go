@@ -84,7 +84,8 @@ func (x *index) apply(key string, value []byte) *Partition {
 	case isFloor:
 		p.Floor = wal.Sequence(binary.BigEndian.Uint64(value))
 	}
-	if x.hiding += p.hiding; p.unused() {
+	x.hiding += p.hiding
+	if p.unused() {
 		delete(x.partitions, id)
 	}
 	x.publish()
@@ -106,14 +107,16 @@ func (x *index) add(p *Partition, r *row) {
 }
 
 func (x *index) remove(p *Partition, r *row) {
-	if x.byTopic[p.ID.Topic]--; x.byTopic[p.ID.Topic] == 0 {
+	x.byTopic[p.ID.Topic]--
+	if x.byTopic[p.ID.Topic] == 0 {
 		delete(x.byTopic, p.ID.Topic)
 	}
 	if p.remove(r); r.aborted {
 		return
 	}
 	t := x.open[r.txn]
-	if t.rows = without(t.rows, r); len(t.rows) == 0 {
+	t.rows = without(t.rows, r)
+	if len(t.rows) == 0 {
 		delete(x.open, r.txn)
 		x.byAge.Remove(t.place - 1)
 	}

@@ -233,7 +233,8 @@ func (j *journal) open(
 	}
 	j.opening += len(added)
 	w.Done = func(refusal *port.Refusal) {
-		if j.opening -= len(added); refusal != nil {
+		j.opening -= len(added)
+		if refusal != nil {
 			done(opened, refusal)
 			return
 		}

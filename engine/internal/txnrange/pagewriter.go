@@ -76,14 +76,16 @@ func (x *pageWriter) write(now time.Duration) {
 			paged, moved, p.paging = append(paged, p), moved+len(rows), true
 		}
 	}
-	if x.resumeAt = now + pagePause; len(paged) == 0 {
+	x.resumeAt = now + pagePause
+	if len(paged) == 0 {
 		return
 	}
 	x.busy = true
 	w.Done = func(refusal *port.Refusal) {
 		x.busy = false
 		for _, p := range paged {
-			if p.paging = false; x.index.partitions[p.ID] == p {
+			p.paging = false
+			if x.index.partitions[p.ID] == p {
 				x.collector.consider(p)
 			}
 		}
@@ -121,7 +123,8 @@ func (x *pageWriter) addPage(w *port.Write, p *Partition, rows []*row) {
 func cutRoots(w *port.Write, p *Partition, last wal.Sequence) {
 	var roots []pageRef
 	for _, r := range p.roots {
-		if r.last, r.at = min(r.last, last), min(r.at, last); r.first <= last {
+		r.last, r.at = min(r.last, last), min(r.at, last)
+		if r.first <= last {
 			roots = append(roots, r)
 		}
 	}

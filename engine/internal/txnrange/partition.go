@@ -118,13 +118,15 @@ func (p *Partition) remove(r *row) {
 		p.empty = without(p.empty, r)
 	default:
 		id := r.producerID()
-		if p.aborted[id] = without(p.aborted[id], r); len(p.aborted[id]) == 0 {
+		p.aborted[id] = without(p.aborted[id], r)
+		if len(p.aborted[id]) == 0 {
 			delete(p.aborted, id)
 		}
 		if merged := p.rowAt(id, r.first); merged == nil || merged.last < r.last {
 			p.covered, p.stale = nil, true
 		}
-		if p.hiding--; p.hiding < p.peak/4 {
+		p.hiding--
+		if p.hiding < p.peak/4 {
 			p.shrink()
 		}
 	}

@@ -84,7 +84,8 @@ func (s *Service) Lead() (errs map[int]error) {
 	}
 	s.locked(func() {
 		var err error
-		if s.machine, err = kafkatxn.New(host{s}, rows, open); err != nil {
+		s.machine, err = kafkatxn.New(host{s}, rows, open)
+		if err != nil {
 			s.machine, errs[0] = nil, fmt.Errorf("loading the Kafka transactional ids: %w", err)
 		}
 	})

@@ -86,7 +86,8 @@ func newRig(t *testing.T, snapshot []byte, extent Extent) *rig {
 	topics.Load(meta)
 	s := New(topics, nil, nil, nil)
 	s.Add(x, x)
-	if x.journal = s.journals[0]; snapshot != nil {
+	x.journal = s.journals[0]
+	if snapshot != nil {
 		if err := x.book.Load(snapshot); err != nil {
 			t.Fatal(err)
 		}
@@ -213,7 +214,8 @@ func TestJournal_AgreesWithAListOfRanges(t *testing.T) {
 				x.mustBegin(open[id].txn, testPartition)
 			default:
 				commit := rng.IntN(2) == 0
-				if r.last = x.extent.Last; !commit && r.last >= r.first {
+				r.last = x.extent.Last
+				if !commit && r.last >= r.first {
 					adjoins := func(o row) bool { return o.txn.Producer == id && o.last+1 == r.first }
 					if i := slices.IndexFunc(aborted, adjoins); i >= 0 {
 						aborted[i].last = r.last
@@ -306,7 +308,8 @@ func TestJournal_RefusedWritesAreRepeatedAfterAPause(t *testing.T) {
 		if !x.turn(port.Refused(protocol.CodeReadOnlyDegraded, "")) || x.turn(nil) {
 			t.Fatalf("%s is not tried exactly once", what)
 		}
-		if x.now = x.tick(x.now); !x.turn(nil) {
+		x.now = x.tick(x.now)
+		if !x.turn(nil) {
 			t.Fatalf("%s is not repeated", what)
 		}
 	}

@@ -75,7 +75,8 @@ func (k *Keys) refresh(ctx context.Context) error {
 	keys, err := k.fetch(ctx)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.failing = err != nil; err == nil {
+	k.failing = err != nil
+	if err == nil {
 		k.keys, k.succeeded = keys, k.begun
 	}
 	close(k.fetched)

@@ -48,7 +48,8 @@ func (l *Letter) Partition() uint16 { return l.firstPartition + l.Envelope.Parti
 func Decode(topic string, m client.StoredMessage) (*Letter, error) {
 	l := &Letter{Sequence: m.Sequence, Incarnation: m.ProducerSeq, Key: m.Key, Properties: m.Properties}
 	var err error
-	if l.Value, err = l.Envelope.Decode(m.Value); err != nil {
+	l.Value, err = l.Envelope.Decode(m.Value)
+	if err != nil {
 		return nil, Refusal(fmt.Sprintf("cannot decode message %d of %s: %v; a newer version may be required", m.Sequence, topic, err))
 	}
 	l.Properties.NullValue = l.Envelope.Flags&deadletter.FlagTombstone != 0 && len(l.Value) == 0

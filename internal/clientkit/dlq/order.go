@@ -39,7 +39,8 @@ type sequencer struct {
 
 // refresh reads which dead letters are open. Retention or another run may have taken some since the last call.
 func (s *sequencer) refresh(ctx context.Context, c *client.Client, topic string) error {
-	if s.store = nil; s.gaveUp() {
+	s.store = nil
+	if s.gaveUp() {
 		return nil
 	}
 	store, err := fetchStore(ctx, c, topic)
@@ -66,7 +67,8 @@ func (s *sequencer) admit(sequence uint64) bool {
 		}
 	}
 	s.next = max(s.next, sequence+1)
-	if s.admitted++; s.admitted == minProgress {
+	s.admitted++
+	if s.admitted == minProgress {
 		s.rejoins = 0
 	}
 	return true

@@ -29,7 +29,8 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 	name := string(l.Envelope.Topic)
 	t, known := o.topics[name]
 	if !known {
-		if t.Topic, t.err = o.Client.Lookup(ctx, name); t.err == nil {
+		t.Topic, t.err = o.Client.Lookup(ctx, name)
+		if t.err == nil {
 			t.incarnation, t.err = o.Client.TopicIncarnation(ctx, name)
 		}
 		if t.err == nil && o.OnlyGroup != "" {

@@ -45,7 +45,8 @@ func (d *Redrive) Preview(ctx context.Context, stores []*Store, from uint64) (r 
 			return nil
 		})
 	}
-	if r.Left = open - min(open, r.Redriven+r.Failed); errors.Is(err, Stop) {
+	r.Left = open - min(open, r.Redriven+r.Failed)
+	if errors.Is(err, Stop) {
 		err = nil
 	}
 	return r, err

@@ -368,7 +368,8 @@ func (r *run) fail(m *client.Message, l *Letter, err error) {
 	if errors.Is(err, client.ErrDeliveryTimeout) {
 		r.result.Unknown++
 	}
-	if r.result.Failed++; r.result.FirstFailure == nil {
+	r.result.Failed++
+	if r.result.FirstFailure == nil {
 		r.result.FirstFailure = err
 	}
 }

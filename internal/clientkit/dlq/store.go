@@ -87,7 +87,8 @@ func SpreadStores(ctx context.Context, c *client.Client, topic string, all *spre
 			s := NewStore(p.Client, topic, p.Report)
 			s.ReplicaGroup, s.remote = p.ReplicaGroup, !p.Home
 			if s.Client == nil {
-				if s.Client, err = localClient(ctx, c, topic); err != nil {
+				s.Client, err = localClient(ctx, c, topic)
+				if err != nil {
 					return out, err
 				}
 			}
@@ -178,7 +179,8 @@ func (s *Store) named(err error) error {
 func (d *Redrive) RunEach(ctx context.Context, stores []*Store) (sum Result, err error) {
 	for _, s := range stores {
 		one := *d
-		if one.Limit -= min(d.Limit, sum.Redriven+sum.Failed); d.Limit > 0 && one.Limit == 0 {
+		one.Limit -= min(d.Limit, sum.Redriven+sum.Failed)
+		if d.Limit > 0 && one.Limit == 0 {
 			sum.Left += s.Open
 			continue
 		}

@@ -64,7 +64,8 @@ func Collect(ctx context.Context, c *client.Client, home *stat.Report, q protoco
 	for i, g := range groups {
 		p := &all.Parts[i]
 		p.ReplicaGroup, p.Home = g.Group, g.ClusterID == c.ClusterID()
-		if p.Client, p.Err = c.ShareClient(g); p.Err != nil {
+		p.Client, p.Err = c.ShareClient(g)
+		if p.Err != nil {
 			continue
 		}
 		if p.Home {
@@ -72,8 +73,10 @@ func Collect(ctx context.Context, c *client.Client, home *stat.Report, q protoco
 			continue
 		}
 		wg.Go(func() {
-			if p.Report, p.Err = Ask(ctx, p.Client, q); p.Err == nil {
-				if p.Err = checkGrants(ctx, p, q, home.Routes); p.Err != nil {
+			p.Report, p.Err = Ask(ctx, p.Client, q)
+			if p.Err == nil {
+				p.Err = checkGrants(ctx, p, q, home.Routes)
+				if p.Err != nil {
 					p.Report = nil
 				}
 			}

@@ -160,7 +160,8 @@ func (b *Broker) refuse(c *conn, req *protocol.Pub) error {
 		}
 		delete(b.faults.refusedProducerOf, key)
 	}
-	if b.faults.refuseCountdown--; b.faults.refuseCountdown == 0 {
+	b.faults.refuseCountdown--
+	if b.faults.refuseCountdown == 0 {
 		b.faults.refuseCountdown = b.faults.RefuseEvery
 		b.faults.refusedProducerOf[key] = req.ProducerSeq
 		return protocol.CodeBackpressure
@@ -208,7 +209,8 @@ func (b *Broker) subscribe(c *conn, payload []byte) error {
 	c.send(res.AppendOK(nil))
 	for p := range parts {
 		cur := &g.cursor[p]
-		if cur.owned = cur.owned && rejoin; cur.owned { // kept, without a notice
+		cur.owned = cur.owned && rejoin
+		if cur.owned { // kept, without a notice
 			cur.confirmed = true
 			continue
 		}

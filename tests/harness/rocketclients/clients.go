@@ -119,7 +119,8 @@ func (c *Clients) Start(language, endpoints, token, home string) (*Program, erro
 	defer stderr.Close() // the process has its own descriptor
 	p.cmd.Env, p.cmd.Dir, p.cmd.Stderr = append(os.Environ(), "HOME="+home), home, stderr
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if p.commands, err = p.cmd.StdinPipe(); err != nil {
+	p.commands, err = p.cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
 	stdout, err := p.cmd.StdoutPipe()

@@ -103,7 +103,8 @@ func (p *Program) Observe(ctx context.Context) (Observations, error) {
 		producer = append(producer, p.Name(topic))
 	}
 	for range 5 { // on a busy machine, the first TLS handshake of a JVM can outlast the clients' deadline
-		if _, s.err = p.Do(ctx, producer...); s.err == nil || ctx.Err() != nil {
+		_, s.err = p.Do(ctx, producer...)
+		if s.err == nil || ctx.Err() != nil {
 			break
 		}
 	}

@@ -93,12 +93,14 @@ func newChecker(h *History) *checker {
 		deliveries: map[string][]*Job{}, ofCopy: map[*Job]bool{}, removed: map[*Message]bool{}, excused: Excuses{},
 	}
 	for _, m := range h.Messages {
-		if c.sent[m.ID()] = m; m.Outcome == Refused {
+		c.sent[m.ID()] = m
+		if m.Outcome == Refused {
 			c.refusals[m.Producer] = append(c.refusals[m.Producer], m)
 		}
 	}
 	for _, e := range h.Log {
-		if c.entries[e.At] = e; e.RedrivenTo != "" {
+		c.entries[e.At] = e
+		if e.RedrivenTo != "" {
 			c.redriven[e.ID()] = append(c.redriven[e.ID()], e.At)
 			continue
 		}

@@ -97,7 +97,8 @@ func (c *checker) claim(witness, id string, at Position, t Time, redriven bool) 
 		c.report(Misplaced, "%s has %s at %s, which is the position of %s", witness, id, at, owner)
 		return
 	}
-	if p.owner[at] = id; !redriven && !slices.Contains(p.of[id], at) {
+	p.owner[at] = id
+	if !redriven && !slices.Contains(p.of[id], at) {
 		p.of[id] = append(p.of[id], at)
 	}
 	p.sightings[at.Partition] = append(p.sightings[at.Partition], sighting{at.Sequence, t})

@@ -113,7 +113,8 @@ type service struct {
 
 // Export creates the root directory and makes the image appear in it.
 func (s *service) Export(_ struct{}, dir *string) (err error) {
-	if s.root, err = newRoot(); err != nil {
+	s.root, err = newRoot()
+	if err != nil {
 		return err
 	}
 	*dir = string(s.root)

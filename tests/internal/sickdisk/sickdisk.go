@@ -65,7 +65,8 @@ func New(size int64) (*Disk, error) {
 	}
 	defer image.Close()
 	d := new(Disk)
-	if d.helper, err = startHelper(image); err != nil {
+	d.helper, err = startHelper(image)
+	if err != nil {
 		return nil, fmt.Errorf("starting a disk's helper: %w", err)
 	}
 	if err := d.mount(); err != nil {
@@ -81,7 +82,8 @@ func (d *Disk) mount() (err error) {
 	if err := mountLoop(d.root.image(), d.root.disk()); err != nil {
 		return err
 	}
-	if d.ballast, err = os.Create(d.root.ballast()); err != nil {
+	d.ballast, err = os.Create(d.root.ballast())
+	if err != nil {
 		return err
 	}
 	return os.Mkdir(d.Dir(), 0o750)

@@ -78,7 +78,8 @@ func (g *consumerGroup) fullRequest(m *consumer) *kmsg.ConsumerGroupHeartbeatReq
 
 func (g *consumerGroup) exchange(m *consumer, situation string, req kmsg.Request) {
 	resp := g.askIn(situation, req).(*kmsg.ConsumerGroupHeartbeatResponse)
-	if m.epoch = resp.MemberEpoch; resp.Assignment != nil {
+	m.epoch = resp.MemberEpoch
+	if resp.Assignment != nil {
 		m.assigned = nil
 		for _, t := range resp.Assignment.Topics {
 			m.assigned = append(m.assigned, kmsg.ConsumerGroupHeartbeatRequestTopic(t))

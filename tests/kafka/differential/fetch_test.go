@@ -151,7 +151,8 @@ func listOffsets(r *run) {
 	for _, in := range r.somePartitions() {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.CurrentLeaderEpoch = in.index, r.currentEpoch()
-		if p.Timestamp = r.timestamp(); r.chance(55) {
+		p.Timestamp = r.timestamp()
+		if r.chance(55) {
 			p.Timestamp = pick[int64](r, latest, earliest, largestTimestamp, baseTime+timeSpan)
 		}
 		if p.Timestamp == largestTimestamp && in.topic.stamped {

@@ -103,7 +103,8 @@ func (r *run) collectJoin(g *group, m *member) (code int16) {
 		return 0
 	}
 	resp := r.collect(m.join).(*kmsg.JoinGroupResponse)
-	if m.join = nil; resp.ErrorCode == 0 {
+	m.join = nil
+	if resp.ErrorCode == 0 {
 		g.generation, g.protocol = resp.Generation, resp.Protocol
 	}
 	if resp.ErrorCode == 0 || resp.ErrorCode == kerr.MemberIDRequired.Code {
@@ -348,7 +349,8 @@ func (r *run) sync(g *group, m *member) {
 			req.GroupAssignment = append(req.GroupAssignment, assignment)
 		}
 	}
-	if m.sync = r.send(m.client, "", req); m == g.members[0] {
+	m.sync = r.send(m.client, "", req)
+	if m == g.members[0] {
 		r.collectSync(m)
 	}
 }

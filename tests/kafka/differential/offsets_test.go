@@ -23,7 +23,8 @@ func indexesByTopic(list []partition) (topics []kmsg.OffsetFetchRequestGroupTopi
 func offsetCommit(r *run) {
 	g := pick(r, r.groups...)
 	req, situation := anyVersion(r, kmsg.NewPtrOffsetCommitRequest()), "without membership"
-	if req.Group = g.name; r.chance(pick(r, 10, 85, 85)) && len(g.members)+len(g.former) > 0 || r.chance(8) {
+	req.Group = g.name
+	if r.chance(pick(r, 10, 85, 85)) && len(g.members)+len(g.former) > 0 || r.chance(8) {
 		var m *member
 		m, req.Generation, situation = r.speaker(g)
 		req.MemberID, req.InstanceID = m.id, m.instance
@@ -37,7 +38,8 @@ func offsetCommit(r *run) {
 			p := kmsg.NewOffsetCommitRequestTopicPartition()
 			p.Partition, p.Offset = index, pick(r, r.Int64N(50), r.Int64N(50), 0, -1, 1<<40)
 			p.LeaderEpoch = pick[int32](r, -1, 0, 3)
-			if p.Metadata = pick(r, nil, new(""), new("note")); r.chance(8) {
+			p.Metadata = pick(r, nil, new(""), new("note"))
+			if r.chance(8) {
 				p.Metadata = new(strings.Repeat(pick(r, "x", "x", "é"), pick(r, 4096, 4097)))
 			}
 			t.Partitions = append(t.Partitions, p)
@@ -86,7 +88,8 @@ func offsetFetch(r *run) {
 	names, situation := r.someGroupNames()
 	for _, name := range names {
 		g := kmsg.NewOffsetFetchRequestGroup()
-		if g.Group = name; req.Version < canAskForAll || r.chance(60) {
+		g.Group = name
+		if req.Version < canAskForAll || r.chance(60) {
 			g.Topics = indexesByTopic(r.somePartitions())
 		}
 		req.Groups = append(req.Groups, g)

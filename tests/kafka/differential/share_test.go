@@ -178,7 +178,8 @@ func (s *sharer) acknowledge(situation string, batches []ackBatch) {
 	req := anyVersion(s.run, &kmsg.ShareAcknowledgeRequest{
 		GroupID: &s.group, MemberID: new(shareMember), ShareSessionEpoch: s.epoch,
 	})
-	if s.epoch++; batches != nil {
+	s.epoch++
+	if batches != nil {
 		partitions := []kmsg.ShareAcknowledgeRequestTopicPartition{{AcknowledgementBatches: batches}}
 		req.Topics = []kmsg.ShareAcknowledgeRequestTopic{{TopicID: s.from.topic.id, Partitions: partitions}}
 		if slices.Contains(batches[0].AcknowledgeTypes, ackRenew) {
@@ -194,7 +195,8 @@ func (s *sharer) fetchShared() {
 		GroupID: &s.group, MemberID: new(shareMember), ShareSessionEpoch: s.epoch, MaxWaitMillis: 20_000,
 		MinBytes: 1, MaxBytes: noLimit, MaxRecords: 500, BatchSize: 500,
 	})
-	if s.epoch++; req.ShareSessionEpoch == 0 {
+	s.epoch++
+	if req.ShareSessionEpoch == 0 {
 		partitions := make([]kmsg.ShareFetchRequestTopicPartition, 1)
 		req.Topics = []kmsg.ShareFetchRequestTopic{{TopicID: s.from.topic.id, Partitions: partitions}}
 	}

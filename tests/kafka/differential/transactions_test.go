@@ -254,7 +254,8 @@ func (r *run) compareConsumers() {
 
 func (r *run) consume(s *side, from partition, committed bool) (messages []string) {
 	req, options := kmsg.NewPtrFetchRequest(), kgo.ProcessFetchPartitionOpts{}
-	if req.Version = 12; committed {
+	req.Version = 12
+	if committed {
 		req.IsolationLevel, options.IsolationLevel = 1, kgo.ReadCommitted()
 	}
 	for position := addFetch(req, from, 0); ; {

@@ -56,7 +56,8 @@ func (r *run) refresh(t *transactor) {
 	if d.ProducerID != t.producer || d.ProducerEpoch != t.epoch {
 		t.producer, t.epoch, t.sequences, t.blocked = d.ProducerID, d.ProducerEpoch, map[int32]int32{}, nil
 	}
-	if t.open, t.added = d.State == "Ongoing", nil; !t.open {
+	t.open, t.added = d.State == "Ongoing", nil
+	if !t.open {
 		t.written = nil
 	}
 	t.ended = strings.HasPrefix(d.State, "Complete")

@@ -214,7 +214,8 @@ func (k *keeper) list(ctx context.Context) *Registry {
 	}
 	k.all.mu.Lock()
 	defer k.all.mu.Unlock()
-	if k.down = err != nil; !k.down {
+	k.down = err != nil
+	if !k.down {
 		k.shares = make(map[string]definition.Status, len(list))
 		for _, s := range list {
 			k.shares[s.Topic] = s

@@ -202,7 +202,8 @@ func (p *planner) grow(t Topic) step {
 		t.Route = r
 		return fail(t, refusedBy(group, o.refusal))
 	case !appended && stored >= 0:
-		if r.Shares = append(r.Shares, g.share(int(held.Shares[stored].Partitions))); r.Validate() == nil {
+		r.Shares = append(r.Shares, g.share(int(held.Shares[stored].Partitions)))
+		if r.Validate() == nil {
 			t.Route, t.Failure = r, ""
 			return step{change: t.put()}.logs(slog.LevelInfo, logevent.ControlTopicExtended, "extending topic", "topic", t.Name, "group", group)
 		}

@@ -83,7 +83,8 @@ func commit(ctx context.Context, s Store, r *Registry, change Change) (*Registry
 	if err != nil {
 		return nil, err
 	}
-	if next.Revision, err = s.Write(ctx, r.Revision, writes); err != nil {
+	next.Revision, err = s.Write(ctx, r.Revision, writes)
+	if err != nil {
 		return nil, err
 	}
 	return next, nil

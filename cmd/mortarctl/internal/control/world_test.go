@@ -112,7 +112,8 @@ func (g *fakeGroup) setRoute(r protocol.TopicRoute, settings []byte) error {
 		}
 		share := &metadata.TopicCreated{Topic: g.state.LastTopic() + 1, Partitions: r.Shares[next.Local].Partitions, Name: r.Topic}
 		if len(settings) > 0 {
-			if share.Settings, err = metadata.ParseTopicSettings(settings); err != nil {
+			share.Settings, err = metadata.ParseTopicSettings(settings)
+			if err != nil {
 				return err
 			}
 		}
@@ -206,7 +207,8 @@ func (w *world) effect(write func() error) error {
 	if w.killIn == 0 {
 		return write()
 	}
-	if w.killIn--; w.killIn > 0 {
+	w.killIn--
+	if w.killIn > 0 {
 		return write()
 	}
 	w.dead = true

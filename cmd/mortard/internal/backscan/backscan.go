@@ -108,7 +108,8 @@ func (s *Scanner[T]) Next(ctx context.Context) (Entry[T], error) {
 	l := s.ready[0]
 	e := l.buffered[0]
 	s.progress()
-	if l.buffered, l.taken = l.buffered[1:], true; len(l.buffered) > 0 {
+	l.buffered, l.taken = l.buffered[1:], true
+	if len(l.buffered) > 0 {
 		heap.Fix(&s.ready, 0)
 	} else {
 		heap.Pop(&s.ready)
@@ -179,7 +180,8 @@ func (s *Scanner[T]) refill(ctx context.Context) error {
 	s.bytes += size
 	for i, found := range r.Ranges() {
 		l, entries := lanes[i], read[found.Partition]
-		if l.unread.Last = chunks[i].Start - 1; found.Start > chunks[i].Start {
+		l.unread.Last = chunks[i].Start - 1
+		if found.Start > chunks[i].Start {
 			l.unread.Start = chunks[i].Start // retention has removed the rest
 		}
 		slices.Reverse(entries)

@@ -43,7 +43,8 @@ func TestValidityCheck_WarnsAboutEveryCertificateInUse(t *testing.T) {
 			soon + " (tls_forward_cert_file)"},
 	} {
 		c := test.config
-		if c.TLSKeyFile = key; c.TLSCertFile == "" {
+		c.TLSKeyFile = key
+		if c.TLSCertFile == "" {
 			c.TLSCertFile = cert
 		}
 		server, err := c.TLSConfig(nil)

@@ -113,7 +113,8 @@ func (b *Budget) add(user string, n int) {
 		b.held = map[string]int{}
 	}
 	b.used += n
-	if b.held[user] += n; b.held[user] == 0 {
+	b.held[user] += n
+	if b.held[user] == 0 {
 		delete(b.held, user)
 	}
 }

@@ -90,7 +90,8 @@ func (p *Pool[V]) acquire(who Caller, key Key, open Opener[V]) (_ *Session[V], e
 		return nil, err
 	}
 	s := &Session[V]{Key: key, Account: &Account{user: who.User}, pool: p, opened: make(chan struct{}), calls: 1}
-	if s.stop, err = g.Go(func(ctx context.Context) { s.run(ctx, who, open) }); err != nil {
+	s.stop, err = g.Go(func(ctx context.Context) { s.run(ctx, who, open) })
+	if err != nil {
 		Memory.Sessions.Add(who.User, -sessionBytes)
 		g.shares.Release(who.User)
 		return nil, err

@@ -59,7 +59,8 @@ func (q *LetterQuery) filter(state string, now time.Time) (f letterFilter, err e
 		f.Key = &q.Key
 	}
 	if q.Reason != "" {
-		if f.Reason, err = deadletter.ParseReason(q.Reason); err != nil {
+		f.Reason, err = deadletter.ParseReason(q.Reason)
+		if err != nil {
 			return f, invalid("%v", err)
 		}
 	}

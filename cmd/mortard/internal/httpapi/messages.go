@@ -135,11 +135,13 @@ func find(ctx context.Context, c *client.Client, in *findInput) (out findResult,
 	case in.Key != "":
 		opts.Key = []byte(in.Key)
 	case in.KeyBase64 != "":
-		if opts.Key, err = base64.StdEncoding.DecodeString(in.KeyBase64); err != nil {
+		opts.Key, err = base64.StdEncoding.DecodeString(in.KeyBase64)
+		if err != nil {
 			return out, invalid("key_base64: %v", err)
 		}
 	}
-	if opts.Since, opts.Until, err = parseRange(in.Since, in.Until, receivedAt(ctx)); err != nil {
+	opts.Since, opts.Until, err = parseRange(in.Since, in.Until, receivedAt(ctx))
+	if err != nil {
 		return out, err
 	}
 	found, err := c.Find(ctx, in.Topic, opts)

@@ -63,7 +63,8 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if len(messages) > 1 {
 		messages = a.isolateLastAttempt(ctx, &in.GroupPath, messages)
 	}
-	if messages, chargesOf(ctx).response, err = s.Account.Admit(messages, responseCost); err != nil {
+	messages, chargesOf(ctx).response, err = s.Account.Admit(messages, responseCost)
+	if err != nil {
 		return out, err
 	}
 	out.Messages = []receivedMessage{}

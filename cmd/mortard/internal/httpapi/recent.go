@@ -99,15 +99,18 @@ func (a *API) listRecent(ctx context.Context, c *client.Client, in *recentInput)
 		if complete = e.StoredAt.Before(since); complete {
 			break
 		}
-		if out.Scanned, oldest = out.Scanned+1, e.StoredAt; e.Selected != nil {
+		out.Scanned, oldest = out.Scanned+1, e.StoredAt
+		if e.Selected != nil {
 			out.Messages, size = append(out.Messages, e.Selected.message), size+e.Selected.size
 		}
 	}
-	if out.ScannedTo = msgjson.Time(oldest); complete {
+	out.ScannedTo = msgjson.Time(oldest)
+	if complete {
 		return out, nil
 	}
 	remaining := scanner.Remaining()
-	if out.Before = encodeCursor(ends.Topic().ID, remaining); in.After != "" {
+	out.Before = encodeCursor(ends.Topic().ID, remaining)
+	if in.After != "" {
 		for _, r := range remaining {
 			out.Skipped += r.Last - r.Start + 1
 		}
@@ -143,7 +146,8 @@ func (in *recentInput) ranges(ends *client.Reader, out *recentPage) ([]client.Pa
 		return nil, err
 	}
 	if in.Before == "" {
-		if ranges, out.Stale = ends.Ranges(), ends.Stale(); len(ranges) > maxMerged {
+		ranges, out.Stale = ends.Ranges(), ends.Stale()
+		if len(ranges) > maxMerged {
 			return nil, invalid("the topic has %d partitions: choose at most %d of them", len(ranges), maxMerged)
 		}
 		out.After = encodeCursor(topic, ranges)

@@ -184,7 +184,8 @@ func (y *relay) call(
 	}
 	defer release()
 	request := relayedRequest{URI: r.URL.RequestURI(), Identity: who.Identity(), User: user, UserAgent: who.userAgent}
-	if request.Withheld = y.Exposed && who.token != ""; !request.Withheld {
+	request.Withheld = y.Exposed && who.token != ""
+	if !request.Withheld {
 		request.Token = []byte(who.token)
 	}
 	request.relayedChange = change

@@ -67,7 +67,8 @@ type entry struct {
 }
 
 func (f *Figures) add(e entry) {
-	if f.Due += e.due; e.Group == "" {
+	f.Due += e.due
+	if e.Group == "" {
 		f.Published += e.rate
 	} else {
 		f.Acknowledged += e.rate

@@ -90,7 +90,8 @@ func (s subscription) join(ctx context.Context, c *client.Client, tags []string)
 		SharedCreditCount: maxReceipts, CreditBytes: maxReceiptBytes, MaxProcessing: 2 * maxInvisibleTime,
 	}
 	for range 2 { // another consumer may create the group in between
-		if opts.GroupSettings, err = s.settingsFor(ctx, c, tags); err != nil {
+		opts.GroupSettings, err = s.settingsFor(ctx, c, tags)
+		if err != nil {
 			return nil, err
 		}
 		if k, err = c.NewConsumer(ctx, s.topic, s.group, opts); errors.Is(err, client.ErrInvalidGroupSettings) {

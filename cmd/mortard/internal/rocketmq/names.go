@@ -39,7 +39,8 @@ func isDeadLetters(topic string) bool { return strings.HasPrefix(topic, protocol
 type subscription struct{ topic, group string }
 
 func subscriptionOf(topic, group *pb.Resource) (s subscription, err error) {
-	if s.topic, err = topicName(topic); err != nil {
+	s.topic, err = topicName(topic)
+	if err != nil {
 		return s, err
 	}
 	if group.GetResourceNamespace() != "" {

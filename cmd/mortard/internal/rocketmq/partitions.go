@@ -54,7 +54,8 @@ func (p *pooled[P]) refresh(ctx context.Context, clientID string, records ...cli
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.checked = now; !slices.Contains(p.clients, id) {
+	p.checked = now
+	if !slices.Contains(p.clients, id) {
 		p.clients = append(p.clients[max(len(p.clients)+1-maxKnownClients, 0):], id)
 	}
 	return nil

@@ -123,7 +123,8 @@ func decodeBody(m *pb.Message, space int, memory *requestReader) error {
 	case pb.Encoding_IDENTITY, pb.Encoding_ENCODING_UNSPECIFIED:
 	case pb.Encoding_GZIP:
 		var err error
-		if m.Body, err = gunzip(m.Body, space, memory); err != nil {
+		m.Body, err = gunzip(m.Body, space, memory)
+		if err != nil {
 			return err
 		}
 	default:

@@ -80,7 +80,8 @@ func readPoll(c *call) (*poll, error) {
 		topic: topic, batchSize: min(int(in.BatchSize), maxBatchSize),
 		until: time.Now().Add(pollTime(c.stream.Context(), in.LongPollingTimeout)),
 	}
-	if p.tags, err = tagsOf(in.FilterExpression); err != nil {
+	p.tags, err = tagsOf(in.FilterExpression)
+	if err != nil {
 		return nil, err
 	}
 	if in.AutoRenew {

@@ -39,7 +39,8 @@ func (a *readAhead) received(records, bytes int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.lapse.Reset(streakGap)
-	if a.streak++; a.streak >= streakLen && windowBatches*records > a.window {
+	a.streak++
+	if a.streak >= streakLen && windowBatches*records > a.window {
 		a.window = windowBatches * records
 		a.setWindow(a.window)
 	}

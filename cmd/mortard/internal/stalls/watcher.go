@@ -72,7 +72,8 @@ func (w *Watcher) checkWrites() {
 		if last := w.writes[i]; current.id != 0 && current.id == last.id {
 			current.checks += last.checks
 		}
-		if w.writes[i] = current; current.checks == 2 {
+		w.writes[i] = current
+		if current.checks == 2 {
 			w.trace()
 		}
 	}

@@ -31,7 +31,8 @@ func (h httpsFirst) do(req *http.Request) (*http.Response, error) {
 		return resp, err
 	}
 	if req.GetBody != nil {
-		if fallback.Body, err = req.GetBody(); err != nil {
+		fallback.Body, err = req.GetBody()
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -43,7 +43,8 @@ func PrintListing[T, Row any](inv *invocation.Invocation, l Listing[T], row func
 
 // Topics lists all topics.
 func (c Client) Topics(ctx context.Context) (l Listing[stat.Topic], err error) {
-	if l.stale, err = c.FetchNewest(ctx, "/topics", url.Values{}, &l); err != nil || l.Cluster == "" {
+	l.stale, err = c.FetchNewest(ctx, "/topics", url.Values{}, &l)
+	if err != nil || l.Cluster == "" {
 		return l, err
 	}
 	whole, replaces, err := c.wholeTopics(ctx, &l.Scope, nil)
@@ -58,7 +59,8 @@ func (c Client) Topics(ctx context.Context) (l Listing[stat.Topic], err error) {
 // Groups lists the groups of a topic, or of all if topic is empty.
 func (c Client) Groups(ctx context.Context, topic string) (l Listing[Group], err error) {
 	query := statsQuery(topic, "")
-	if l.stale, err = c.FetchNewest(ctx, "/groups", query, &l); err != nil || l.Cluster == "" {
+	l.stale, err = c.FetchNewest(ctx, "/groups", query, &l)
+	if err != nil || l.Cluster == "" {
 		return l, err
 	}
 	whole, replaces, err := c.wholeTopics(ctx, &l.Scope, query)

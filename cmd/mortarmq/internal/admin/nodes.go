@@ -85,7 +85,8 @@ func askNode(ctx context.Context, web *transport, host string) *NodeReport {
 		}
 		return nil
 	}
-	if r.Err = get("/broker", &r.Broker); r.Err == nil {
+	r.Err = get("/broker", &r.Broker)
+	if r.Err == nil {
 		r.Err = get("/leader", &r.Leader)
 	}
 	if r.Err == nil {

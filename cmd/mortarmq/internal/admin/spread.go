@@ -83,7 +83,8 @@ func (c Client) wholeTopics(ctx context.Context, sc *Scope,
 	topics, groups := all.Merge()
 	whole = &Report{Topics: topics, Groups: make([]Group, len(groups))}
 	for i, g := range groups {
-		if whole.Groups[i].statGroup = g; g.Settings != nil {
+		whole.Groups[i].statGroup = g
+		if g.Settings != nil {
 			whole.Groups[i].Settings, _ = json.Marshal(g.Settings) // numbers and strings always encode
 		}
 	}

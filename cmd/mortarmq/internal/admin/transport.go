@@ -58,7 +58,8 @@ func (t *transport) do(req *http.Request) (*http.Response, error) {
 	}
 	if req.GetBody != nil { // the first attempt has read the body
 		req = req.Clone(req.Context())
-		if req.Body, err = req.GetBody(); err != nil {
+		req.Body, err = req.GetBody()
+		if err != nil {
 			return nil, err
 		}
 	}

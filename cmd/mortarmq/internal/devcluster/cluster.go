@@ -70,11 +70,13 @@ func run(ctx context.Context, inv *invocation.Invocation, o options) (err error)
 		return exit.Usagef("--port is %d: use 1 to %d, or 0 to pick free ports", o.port, highest)
 	}
 	d := &cluster{inv: inv}
-	if d.mortard, err = findProgram("mortard", o.mortard, "make build"); err != nil {
+	d.mortard, err = findProgram("mortard", o.mortard, "make build")
+	if err != nil {
 		return err
 	}
 	if o.groups > 1 {
-		if d.control, err = newControlPlane(o); err != nil {
+		d.control, err = newControlPlane(o)
+		if err != nil {
 			return err
 		}
 	}
@@ -94,7 +96,8 @@ func run(ctx context.Context, inv *invocation.Invocation, o options) (err error)
 	if temporary {
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
-	if d.dir, err = filepath.Abs(dir); err != nil {
+	d.dir, err = filepath.Abs(dir)
+	if err != nil {
 		return err
 	}
 	if err := d.place(o.port, o.groups); err != nil {

@@ -30,10 +30,12 @@ func groupName(index int) string { return "g" + strconv.Itoa(index+1) }
 
 func newControlPlane(o options) (c *controlPlane, err error) {
 	c = new(controlPlane)
-	if c.mortarctl, err = findProgram("mortarctl", o.mortarctl, "make build"); err != nil {
+	c.mortarctl, err = findProgram("mortarctl", o.mortarctl, "make build")
+	if err != nil {
 		return nil, err
 	}
-	if c.etcd, err = findProgram("etcd", o.etcd, "make etcd"); err != nil {
+	c.etcd, err = findProgram("etcd", o.etcd, "make etcd")
+	if err != nil {
 		return nil, err
 	}
 	return c, nil

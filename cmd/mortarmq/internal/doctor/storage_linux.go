@@ -182,7 +182,8 @@ func measure(ctx context.Context, d time.Duration, flush func(n int64) error) (m
 		err = errors.Join(flush(m.flushes.TotalCount()), ctx.Err())
 		s := span{m.took, time.Since(start)}
 		_ = m.flushes.RecordValue(int64(min(s.length(), time.Hour))) // it fails only for a value out of range
-		if m.took = s.to; s.length() > slowestFlush {
+		m.took = s.to
+		if s.length() > slowestFlush {
 			m.slow = append(m.slow, s)
 		}
 	}

@@ -88,7 +88,8 @@ func (inv *Invocation) readToken() (textio.Secret, error) {
 	if err != nil {
 		return token, exit.Usagef("--token-file: %w", err)
 	}
-	if token.Raw = bytes.TrimRight(token.Raw, "\r\n"); len(token.Raw) > MaxTokenLen {
+	token.Raw = bytes.TrimRight(token.Raw, "\r\n")
+	if len(token.Raw) > MaxTokenLen {
 		return token, exit.Usagef("--token-file: %s has %d bytes; the limit for a token is %d",
 			inv.tokenFile, len(token.Raw), MaxTokenLen)
 	}

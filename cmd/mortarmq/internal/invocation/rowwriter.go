@@ -39,7 +39,8 @@ func (w *RowWriter[T]) Row(r T) error {
 	}
 	if w.table != nil {
 		w.table.Add(columns...)
-		if w.rows++; w.rows%tablePage != 0 {
+		w.rows++
+		if w.rows%tablePage != 0 {
 			return nil
 		}
 		return w.Flush()

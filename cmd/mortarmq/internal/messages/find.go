@@ -125,7 +125,8 @@ func find(ctx context.Context, inv *invocation.Invocation, c *client.Client, top
 	limit int, out *printer) error {
 	found, stale, timerStore := 0, false, false
 	for {
-		if opts.Limit = client.MaxFindLimit; limit > 0 {
+		opts.Limit = client.MaxFindLimit
+		if limit > 0 {
 			opts.Limit = min(opts.Limit-1, limit-found) + 1 // one more shows whether the limit cuts the output short
 		}
 		pageCtx, cancel := inv.RequestContext(ctx)
@@ -157,7 +158,8 @@ func find(ctx context.Context, inv *invocation.Invocation, c *client.Client, top
 				return err
 			}
 		}
-		if opts.Continue = page.Continue; opts.Continue == "" && found == 0 {
+		opts.Continue = page.Continue
+		if opts.Continue == "" && found == 0 {
 			inv.Note("no message matches")
 		}
 		if err := out.flush(); err != nil || opts.Continue == "" {

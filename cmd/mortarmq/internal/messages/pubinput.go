@@ -56,7 +56,8 @@ func (in *pubInput) next() (r client.Record, err error) {
 	case in.o.format == "json":
 		r, err = in.decode(text)
 	case len(in.separator) > 0:
-		if r.Key, r.Value, err = in.split(text); err == nil && !in.o.raw {
+		r.Key, r.Value, err = in.split(text)
+		if err == nil && !in.o.raw {
 			in.checkKeyed(r.Key, r.Value)
 		}
 	default:

@@ -242,12 +242,14 @@ func subAsMember(ctx context.Context, inv *invocation.Invocation, c *client.Clie
 	}
 	s := &member{inv: inv, o: o}
 	if o.exitEmpty {
-		if s.end, err = findEnd(ctx, inv, o.topic, o.group); err != nil {
+		s.end, err = findEnd(ctx, inv, o.topic, o.group)
+		if err != nil {
 			return err
 		}
 		defer s.end.stop()
 	}
-	if s.consumer, err = joinFrom(ctx, inv, c, o, opts, temporary); err != nil {
+	s.consumer, err = joinFrom(ctx, inv, c, o, opts, temporary)
+	if err != nil {
 		return err
 	}
 	exists = true

@@ -49,7 +49,8 @@ func (k *newest) add(m client.StoredMessage) (kept bool, err error) {
 		k.bytes -= k.heap.Pop().size
 	}
 	aged.size = detach(&aged.StoredMessage)
-	if k.bytes += aged.size; k.bytes > k.maxBytes {
+	k.bytes += aged.size
+	if k.bytes > k.maxBytes {
 		return false, exit.Usagef("--last %d needs more than %s of memory: use a smaller number, or --from",
 			k.n, cli.Bytes(uint64(k.maxBytes)))
 	}

@@ -45,7 +45,8 @@ func peek(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *
 	due := dueReader{source: r, limit: maxWithheld, beforeWait: out.flush, note: inv.Note}
 	if o.last > 0 {
 		var err error
-		if due.source, err = withLast(ctx, inv, c, r, o); err != nil && ctx.Err() == nil {
+		due.source, err = withLast(ctx, inv, c, r, o)
+		if err != nil && ctx.Err() == nil {
 			return err
 		}
 	}

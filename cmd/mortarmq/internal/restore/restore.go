@@ -151,10 +151,12 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 		}
 		// The filler takes a position of its own: as record 1 it would pass for the whole ledger if the snapshot were lost.
 		s.Cursors = wal.ImageSnapshot{Position: shard.LedgerPosition + 1, Filler: []byte{1, byte(ledger.KindForget), 0, 0, 0, 0, 0, 0}}
-		if s.Cursors.Data, err = b.ReadBlob(shard.Cursors); err != nil {
+		s.Cursors.Data, err = b.ReadBlob(shard.Cursors)
+		if err != nil {
 			return nil, err
 		}
-		if s.Producers, err = b.ReadBlob(shard.Producers); err != nil {
+		s.Producers, err = b.ReadBlob(shard.Producers)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -193,7 +195,8 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 			return err
 		}
 	}
-	if r.receipt.Journal, err = r.dir.Shard(0).Fingerprint(); err != nil {
+	r.receipt.Journal, err = r.dir.Shard(0).Fingerprint()
+	if err != nil {
 		return err
 	}
 	if err := r.receipt.save(r.dir); err != nil {
@@ -283,7 +286,8 @@ func (r *restorer) record(p piece, written wal.ImageSegment, total int64) error 
 	defer r.mu.Unlock()
 	r.receipt.Segments[p.key()] = segment{written, p.file.SHA256}
 	r.result.Copied += p.file.Size
-	if r.unsaved += p.file.Size; r.unsaved >= receiptInterval*int64(len(r.receipt.Segments)) {
+	r.unsaved += p.file.Size
+	if r.unsaved >= receiptInterval*int64(len(r.receipt.Segments)) {
 		if err := r.receipt.save(r.dir); err != nil {
 			return err
 		}

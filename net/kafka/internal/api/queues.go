@@ -43,7 +43,8 @@ func (q *TransactionQueues) leave(id string, t ticket) {
 		delete(q.byID, id)
 		return
 	}
-	if q.byID[id] = rest; i == 0 {
+	q.byID[id] = rest
+	if i == 0 {
 		rest[0] <- kafkatxn.OK
 	}
 }

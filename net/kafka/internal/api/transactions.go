@@ -42,7 +42,8 @@ func (c *Call) AwaitLeader() {
 // Transactor identifies the caller to the transaction coordinator.
 func (c *Call) Transactor(id string, producerID int64, epoch int16) kafkatxn.Caller {
 	caller := kafkatxn.Caller{ID: id, Producer: kafkatxn.Producer{ID: producerID, Epoch: epoch}}
-	if caller.Admin = c.Session.Allowed(access.Need{Action: access.ManageCluster}); !c.Session.Fixed() {
+	caller.Admin = c.Session.Allowed(access.Need{Action: access.ManageCluster})
+	if !c.Session.Fixed() {
 		caller.User = c.Session.User()
 	}
 	caller.Users = users{c.Session}

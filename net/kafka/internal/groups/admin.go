@@ -55,7 +55,8 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 			code = api.ErrGroupAuthorizationFailed
 		}
 		out := kmsg.NewDescribeGroupsResponseGroup()
-		if out.Group, out.ErrorCode = name, code; code == 0 {
+		out.Group, out.ErrorCode = name, code
+		if code == 0 {
 			if s.describe(&out); req.IncludeAuthorizedOperations {
 				out.AuthorizedOperations = Operations(c, name, s.topics)
 			}
@@ -87,7 +88,8 @@ func (s *summary) describe(out *kmsg.DescribeGroupsResponseGroup) {
 	out.State, out.ProtocolType = s.state, s.protocolType
 	for _, m := range s.members {
 		member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.MemberID, InstanceID: nullable(m.InstanceID), ClientID: m.ClientID, ClientHost: "/" + m.Host}
-		if member.MemberAssignment = m.Assignment; s.state == membership.Stable.String() {
+		member.MemberAssignment = m.Assignment
+		if s.state == membership.Stable.String() {
 			out.Protocol, member.ProtocolMetadata = s.protocol, m.Metadata
 		}
 		out.Members = append(out.Members, member)
@@ -119,7 +121,8 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 			continue
 		}
 		if s.kind == shareType && co.shares != nil {
-			if s.state, s.topics, code = co.shares.Summary(c, s.name); code == codeGroupIDNotFound {
+			s.state, s.topics, code = co.shares.Summary(c, s.name)
+			if code == codeGroupIDNotFound {
 				continue
 			} else if code != 0 {
 				resp.ErrorCode, resp.Groups = api.ErrCoordinatorNotAvailable, nil

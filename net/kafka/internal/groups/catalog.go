@@ -106,7 +106,8 @@ func (k *catalog) fits(group string, next groupRecord) bool {
 // put stores a group's record, and then some rows of its members.
 func (k *catalog) put(group string, next groupRecord, members ...coord.Row) {
 	k.budget.Used += next.size(group) - k.records[group].size(group)
-	if k.records[group] = next; next.blank() {
+	k.records[group] = next
+	if next.blank() {
 		delete(k.records, group)
 	}
 	k.written[group] = k.queue.add(append([]coord.Row{next.row(group)}, members...)...)

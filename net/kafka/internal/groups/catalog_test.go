@@ -68,7 +68,8 @@ func TestCatalog_AFailedWriteGivesNoPartitionASecondOwner(t *testing.T) {
 			expect(r.rig, len(r.stored.held), 1)
 			expect(r.rig, r.beat("other", "m", 2), 1) // waits for no other group
 
-			if r.stored.hold = false; commitsAnyway {
+			r.stored.hold = false
+			if commitsAnyway {
 				r.stored.apply(r.stored.held[0].rows)
 			}
 			r.stored.held[0].done(errors.New("no quorum"))

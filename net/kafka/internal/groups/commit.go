@@ -55,7 +55,8 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 		out := make([]kmsg.OffsetCommitResponseTopicPartition, len(rt.Partitions))
 		for i, rp := range rt.Partitions {
 			p, code := locate(topic, cmp.Or(denied, refused, missing), rp.Partition)
-			if out[i].Partition, out[i].ErrorCode = rp.Partition, code; code != 0 {
+			out[i].Partition, out[i].ErrorCode = rp.Partition, code
+			if code != 0 {
 				continue
 			}
 			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
@@ -118,7 +119,8 @@ func (t *term) commit(group string, from committer, commits map[partition]offset
 func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) kmsg.Response {
 	resp := kmsg.NewPtrOffsetDeleteResponse()
 	t, refused := co.enter(c, req.Group)
-	if resp.ErrorCode = refused; refused != 0 {
+	resp.ErrorCode = refused
+	if refused != 0 {
 		return resp
 	}
 	toDelete := map[string][]partition{} // by topic

@@ -91,7 +91,8 @@ func (co *Coordinator) serveHeartbeat(
 	if f = cmp.Or(failure{code: code}, f); f.code != 0 {
 		return f
 	}
-	if resp.MemberID, resp.MemberEpoch = &h.MemberID, reply.Epoch; reply.Epoch > 0 {
+	resp.MemberID, resp.MemberEpoch = &h.MemberID, reply.Epoch
+	if reply.Epoch > 0 {
 		resp.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 	}
 	if reply.Assignment != nil {

@@ -143,7 +143,8 @@ func (co *Coordinator) current() *term {
 		if co.term != nil {
 			co.term.end()
 		}
-		if co.leadership, co.term = now, nil; now.engine != nil {
+		co.leadership, co.term = now, nil
+		if now.engine != nil {
 			t := newTerm(now.engine, co.log)
 			t.mu.Pulse = &co.Pulse
 			t.staged = now.engine.KafkaTransactions

@@ -138,7 +138,8 @@ func subscription(protocols []membership.Protocol) []string {
 func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.Response {
 	resp := kmsg.NewPtrSyncGroupResponse()
 	t, code := co.asMember(c, req.Group)
-	if resp.ErrorCode = code; code != 0 {
+	resp.ErrorCode = code
+	if code != 0 {
 		return resp
 	}
 	s := membership.Sync{
@@ -160,7 +161,8 @@ func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.R
 func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.Response {
 	resp := kmsg.NewPtrHeartbeatResponse()
 	t, code := co.asMember(c, req.Group)
-	if resp.ErrorCode = code; code == 0 {
+	resp.ErrorCode = code
+	if code == 0 {
 		resp.ErrorCode = t.ask(req.Group, func(g *membership.Group, now time.Duration) membership.Code {
 			return g.Heartbeat(now, identity(req.MemberID, req.InstanceID), req.Generation)
 		})
@@ -171,7 +173,8 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.R
 func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg.Response {
 	resp := kmsg.NewPtrLeaveGroupResponse()
 	t, code := co.asPeer(c, req.Group)
-	if resp.ErrorCode = code; code != 0 {
+	resp.ErrorCode = code
+	if code != 0 {
 		return resp
 	}
 	failed := t.withCatalog(req.Group, func(*catalog) {

@@ -82,7 +82,8 @@ func (r *rosterReader) member(protocolType string) (m membership.StoredMember) {
 }
 
 func (r *rosterReader) take(n uint32) (b []byte) {
-	if r.bad = r.bad || uint64(n) > uint64(len(r.rest)); !r.bad && n > 0 {
+	r.bad = r.bad || uint64(n) > uint64(len(r.rest))
+	if !r.bad && n > 0 {
 		b, r.rest = r.rest[:n:n], r.rest[n:]
 	}
 	return b
@@ -107,7 +108,8 @@ func (r *rosterReader) text() string { return string(r.take(r.u32())) }
 // count reads a number from 1 to most.
 func (r *rosterReader) count(most uint32) uint32 {
 	n := r.u32()
-	if r.bad = r.bad || n == 0 || n > most; r.bad {
+	r.bad = r.bad || n == 0 || n > most
+	if r.bad {
 		return 0
 	}
 	return n

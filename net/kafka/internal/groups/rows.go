@@ -97,7 +97,8 @@ func decodeKey(text string) (d decodedRow, ok bool) {
 	}
 	end := 2 + int(be.Uint16(key))
 	d.group, key = text[2:end], key[end:]
-	if d.isOffset = len(key) == partitionBytes; d.isOffset {
+	d.isOffset = len(key) == partitionBytes
+	if d.isOffset {
 		d.partition = partition{topic: be.Uint16(key), incarnation: be.Uint64(key[2:]), index: be.Uint16(key[10:])}
 	}
 	return d, d.isOffset || len(key) == 0

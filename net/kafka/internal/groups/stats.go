@@ -92,7 +92,8 @@ func collect(ctx context.Context, t *term, e *engine.Engine, index topicIndex, q
 	if t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if all.classic = t.groups; t.catalog.usable() {
+		all.classic = t.groups
+		if t.catalog.usable() {
 			all = t.viewGroups(o, index)
 		}
 	}

@@ -63,7 +63,8 @@ func (f *fakeTable) apply(rows []coord.Row) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, r := range rows {
-		if f.rows[r.Key] = r.Value; r.Value == nil {
+		f.rows[r.Key] = r.Value
+		if r.Value == nil {
 			delete(f.rows, r.Key)
 		}
 	}

@@ -39,7 +39,8 @@ func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitReq
 		out := make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(rt.Partitions))
 		for i, rp := range rt.Partitions {
 			p, code := locate(topic, cmp.Or(denied, refused, missing), rp.Partition)
-			if out[i].Partition, out[i].ErrorCode = rp.Partition, code; code != 0 {
+			out[i].Partition, out[i].ErrorCode = rp.Partition, code
+			if code != 0 {
 				continue
 			}
 			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {

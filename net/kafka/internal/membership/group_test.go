@@ -61,7 +61,8 @@ func (s *script) sync(id Identity) Ticket {
 // pass lets time pass while the given members send heartbeats.
 func (s *script) pass(d time.Duration, alive ...Identity) {
 	for end := s.now + d; s.now < end; {
-		if s.now += InitialDelay; s.Group.Deadline() <= s.now {
+		s.now += InitialDelay
+		if s.Group.Deadline() <= s.now {
 			s.Tick(s.now)
 		}
 		for _, id := range alive {

@@ -149,7 +149,8 @@ func (g *Group) restart(now time.Duration, m *member, j Join) {
 	}
 	r := g.replyToJoin(now, m)
 	if m == g.leader {
-		if r.SkipAssignment = j.CanSkipAssignment; !r.SkipAssignment {
+		r.SkipAssignment = j.CanSkipAssignment
+		if !r.SkipAssignment {
 			r.Leader, r.Members = oldID, nil // an older client must think that it follows, or it would assign
 		}
 	}

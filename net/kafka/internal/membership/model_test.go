@@ -128,7 +128,8 @@ func (m *model) receive(r Reply) {
 	if p.waiting != r.Ticket || p.terminated {
 		return
 	}
-	if p.waiting = 0; m.faults && m.rand.IntN(20) == 0 {
+	p.waiting = 0
+	if m.faults && m.rand.IntN(20) == 0 {
 		return // lost: the process will send the request again
 	}
 	m.react(p, r.Code)
@@ -187,7 +188,8 @@ func (m *model) synced(p *process, r Reply) {
 
 func (m *model) pass(d time.Duration) {
 	for end := m.now + d; ; {
-		if m.now = max(m.now, min(m.group.Deadline(), end)); m.group.Deadline() > m.now {
+		m.now = max(m.now, min(m.group.Deadline(), end))
+		if m.group.Deadline() > m.now {
 			return
 		}
 		overdue := m.group.phaseEnd <= m.now

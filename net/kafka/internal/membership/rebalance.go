@@ -60,7 +60,8 @@ func (g *Group) advance(now time.Duration) {
 	g.nextGeneration()
 	g.state, g.protocol = CompletingRebalance, g.vote()
 	for _, m := range g.members {
-		if m.synced = false; m.joining != 0 {
+		m.synced = false
+		if m.joining != 0 {
 			g.replies = append(g.replies, g.replyToJoin(now, m))
 		}
 	}
@@ -141,7 +142,8 @@ func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
 	g.charge(size)
 	g.state, g.changed = Stable, true
 	for _, m := range g.members {
-		if m.assignment = assignments[m.MemberID]; m.syncing != 0 {
+		m.assignment = assignments[m.MemberID]
+		if m.syncing != 0 {
 			g.deliver(now, m)
 		}
 	}

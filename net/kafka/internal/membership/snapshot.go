@@ -35,7 +35,8 @@ func (g *Group) Changed() (s Snapshot, changed bool) {
 		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Rebalancing: g.state != Stable,
 	}
 	for _, m := range g.members {
-		if s.Members = append(s.Members, StoredMember{m.Join, m.assignment}); m == g.leader {
+		s.Members = append(s.Members, StoredMember{m.Join, m.assignment})
+		if m == g.leader {
 			s.Leader = m.MemberID
 		}
 	}
@@ -55,7 +56,8 @@ func (g *Group) Restore(now time.Duration, s Snapshot) {
 		g.charge(m.size() + len(m.assignment))
 		g.touch(now, m)
 	}
-	if g.leader = g.byID[s.Leader]; s.Rebalancing || g.leader == nil {
+	g.leader = g.byID[s.Leader]
+	if s.Rebalancing || g.leader == nil {
 		g.rebalance(now)
 	}
 }

@@ -227,7 +227,8 @@ func (g *Group) grant(m *Member) {
 			g.held[p], m.Assigned[p] = true, g.targetEpoch
 		}
 	}
-	if m.reached = len(m.Assigned) == len(m.target); len(m.Assigned) > before {
+	m.reached = len(m.Assigned) == len(m.target)
+	if len(m.Assigned) > before {
 		m.confirmed = false
 		g.store(m)
 	}

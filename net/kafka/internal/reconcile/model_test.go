@@ -104,7 +104,8 @@ func (m *model) send(h *Heartbeat, crash bool) Reply {
 
 func (m *model) heartbeat(p *process, lose, crash bool) {
 	h := &Heartbeat{MemberID: p.id, Epoch: p.epoch, Matched: m.matched(p.pattern), MatchedBy: p.pattern}
-	if p.sendAll = p.sendAll || p.epoch == JoinEpoch; p.sendAll {
+	p.sendAll = p.sendAll || p.epoch == JoinEpoch
+	if p.sendAll {
 		h.InstanceID, h.Assignor, h.RebalanceTimeout = p.instance, p.assignor, time.Minute
 		h.Names, h.Pattern = p.names, new(p.pattern)
 	}
@@ -120,7 +121,8 @@ func (m *model) heartbeat(p *process, lose, crash bool) {
 		p.startOver()
 	default:
 		m.require(r.Epoch >= p.epoch, "the epoch of %s fell from %d to %d", p.id, p.epoch, r.Epoch)
-		if p.epoch, p.sendAll, p.sendOwned = r.Epoch, false, false; r.Assignment != nil {
+		p.epoch, p.sendAll, p.sendOwned = r.Epoch, false, false
+		if r.Assignment != nil {
 			p.told, p.sendOwned = r.Assignment, true
 			for _, partition := range p.told {
 				p.using[partition] = true
@@ -171,7 +173,8 @@ func (m *model) launch(slot int) {
 func (m *model) changeTopic() {
 	next, name := maps.Clone(*m.topics), topicNames[m.IntN(len(topicNames))]
 	t, exists := next[name]
-	if m.serial++; !exists {
+	m.serial++
+	if !exists {
 		copy(t.ID[:], fmt.Sprint(m.serial))
 	}
 	t.Partitions += 1 + m.Int32N(4)

@@ -29,7 +29,8 @@ func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force boo
 			dst, _ = e.rebuild(dst, &rec, &h, 0)
 			continue
 		}
-		if h.MaxTimeMs = latest; source == producerTimeIfSet {
+		h.MaxTimeMs = latest
+		if source == producerTimeIfSet {
 			h.BaseTimeMs = latest
 		}
 		dst = append(e.flush(dst), wholeBatch(&rec, originOf(&rec, source), &h)...)

@@ -36,7 +36,8 @@ func (s timeSource) latest(rec *wal.Record, h *batch.Header) (timeMs int64, know
 
 // setTimes gives h the times of a Kafka batch that has the stored body.
 func (s timeSource) setTimes(h *batch.Header, latest int64) {
-	if h.MaxTimeMs = latest; s == producerTimeIfSet {
+	h.MaxTimeMs = latest
+	if s == producerTimeIfSet {
 		h.BaseTimeMs = latest
 	}
 }

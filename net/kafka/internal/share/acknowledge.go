@@ -99,7 +99,8 @@ func (co *Coordinator) acknowledge(c *api.Call, req *kmsg.ShareAcknowledgeReques
 	default:
 		x.session, r = t.sessions.resume(key, req.ShareSessionEpoch)
 	}
-	if resp.ErrorCode, resp.ErrorMessage = r.code, r.text; r.code != 0 {
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	if r.code != 0 {
 		return resp
 	}
 	defer x.session.unlock(req.ShareSessionEpoch == finalEpoch)

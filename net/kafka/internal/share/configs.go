@@ -196,7 +196,8 @@ func (co *Coordinator) DescribeConfigs(c *api.Call, out *kmsg.DescribeConfigsRes
 	if r.code == 0 && !groups.MayAccess(c, access.DescribeGroup, out.ResourceName, s.topics) {
 		r = errGroupDenied
 	}
-	if out.ErrorCode, out.ErrorMessage = r.forConfigs(); r.code != 0 {
+	out.ErrorCode, out.ErrorMessage = r.forConfigs()
+	if r.code != 0 {
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(configRules)) {
@@ -256,7 +257,8 @@ func (co *Coordinator) alterConfigs(t *term, q queues, ch ConfigChange) refusal 
 			}
 		}
 	}
-	if r.code = co.opts.Groups.SetConfigs(q.call, ch.Group, next); r.code == 0 {
+	r.code = co.opts.Groups.SetConfigs(q.call, ch.Group, next)
+	if r.code == 0 {
 		detail, _ := json.Marshal(next) // strings always encode
 		q.call.Session.Changed(access.Change{Op: "group.update", Group: ch.Group, Detail: string(detail)})
 	}

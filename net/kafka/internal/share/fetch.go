@@ -51,7 +51,8 @@ func (co *Coordinator) Fetch(c *api.Call, req *kmsg.ShareFetchRequest, reserve f
 		co.Counters.Refused.Add(1)
 		pause(c.Context, min(f.maxWait(), errorWait))
 	}
-	if resp.ErrorCode, resp.ErrorMessage = r.code, r.text; r.code == 0 {
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	if r.code == 0 {
 		resp.Topics = f.out.topics
 	}
 	return resp
@@ -225,7 +226,8 @@ func (f *fetch) connect(to *feed) refusal {
 	if r.code != 0 {
 		return r
 	}
-	if to.topic = topic; to.worker != nil || !to.complete() || to.recalled() {
+	to.topic = topic
+	if to.worker != nil || !to.complete() || to.recalled() {
 		return refusal{}
 	}
 	unlock := f.co.changes.lock(f.queues.group)
@@ -233,8 +235,10 @@ func (f *fetch) connect(to *feed) refusal {
 	if unlock(); r.code != 0 {
 		return f.unavailable(r.text)
 	}
-	if to.recall = nil; settings.ByKey() {
-		if to.recall = &f.session.term.recall; !to.recall.admit(to, f.session) {
+	to.recall = nil
+	if settings.ByKey() {
+		to.recall = &f.session.term.recall
+		if !to.recall.admit(to, f.session) {
 			return refusal{}
 		}
 	}

@@ -78,7 +78,8 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.ShareGroupHeartbeatReque
 	if r.code == 0 {
 		r = co.beat(c, req, resp)
 	}
-	if resp.ErrorCode, resp.ErrorMessage = r.code, r.text; r.code == codeGroupMaxSizeReached {
+	resp.ErrorCode, resp.ErrorMessage = r.code, r.text
+	if r.code == codeGroupMaxSizeReached {
 		co.Counters.Refused.Add(1)
 	}
 	return resp
@@ -112,7 +113,8 @@ func (co *Coordinator) beat(
 	if req.SubscribedTopicNames != nil {
 		m.topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
-	if m.assignment, r = assign(c, req.GroupID, m.topics); r.code != 0 {
+	m.assignment, r = assign(c, req.GroupID, m.topics)
+	if r.code != 0 {
 		return r
 	}
 	if !known || !slices.Equal(m.assignment, was.assignment) {
@@ -129,7 +131,8 @@ func (co *Coordinator) beat(
 	}
 	set := configs(stored.Configs)
 	m.deadline = time.Now().Add(set.duration(sessionTimeout))
-	if resp.MemberEpoch, r = t.members.put(req.GroupID, m); r.code != 0 {
+	resp.MemberEpoch, r = t.members.put(req.GroupID, m)
+	if r.code != 0 {
 		return r
 	}
 	resp.MemberID, resp.HeartbeatIntervalMillis = &req.MemberID, int32(set.number(heartbeatInterval))

@@ -71,7 +71,8 @@ func (t *lockTable) remove(at position) {
 	p := t.page(at)
 	p.locks[at.offset%pageLen] = lock{}
 	t.len--
-	if p.used--; p.used == 0 {
+	p.used--
+	if p.used == 0 {
 		delete(t.pages, p.start)
 		t.recent = nil
 	}

@@ -131,7 +131,8 @@ func (co *Coordinator) alterTopic(
 	q queues, asked *kmsg.AlterShareGroupOffsetsRequestTopic, out *kmsg.AlterShareGroupOffsetsResponseTopic,
 ) refusal {
 	topic, missing := topicFor(q.call, access.ManageGroup, asked.Topic, q.group)
-	if out.Topic = asked.Topic; topic != nil {
+	out.Topic = asked.Topic
+	if topic != nil {
 		out.TopicID = topicID(q.call, topic)
 		if _, r := co.prepare(q, assigned{name: topic.Name}); r.code != 0 {
 			return r

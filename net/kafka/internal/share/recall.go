@@ -36,7 +36,8 @@ func (r *recall) request() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	if r.until = now.Add(recallFor); now.Sub(r.remindedAt) >= remindEvery {
+	r.until = now.Add(recallFor)
+	if now.Sub(r.remindedAt) >= remindEvery {
 		r.remindedAt = now
 		for _, s := range r.feeds {
 			s.pruneSoon()

@@ -167,7 +167,8 @@ func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Res
 		out := make([]kmsg.DescribeProducersResponseTopicPartition, len(rt.Partitions))
 		for i, index := range rt.Partitions {
 			p, code := locate(topic, missing, index)
-			if out[i].Partition, out[i].ErrorCode = index, code; code != 0 {
+			out[i].Partition, out[i].ErrorCode = index, code
+			if code != 0 {
 				continue
 			}
 			for _, w := range writers[p] {

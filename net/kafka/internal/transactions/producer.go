@@ -115,7 +115,8 @@ func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Respon
 		out := make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(rt.Partitions))
 		for i, index := range rt.Partitions {
 			p, code := locate(topic, cmp.Or(refused, missing), index)
-			if out[i].Partition, out[i].ErrorCode = index, code; code != 0 {
+			out[i].Partition, out[i].ErrorCode = index, code
+			if code != 0 {
 				result = codeOperationNotAttempted
 			}
 			partitions = append(partitions, p)
@@ -165,7 +166,8 @@ func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) k
 		code = offsets.EndTransaction(c, caller.ID, end)
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
-	if resp.ErrorCode = forVersion(code, req.Version, 2); code == 0 {
+	resp.ErrorCode = forVersion(code, req.Version, 2)
+	if code == 0 {
 		resp.ProducerID, resp.ProducerEpoch = next.ID, next.Epoch
 	}
 	return resp
