@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -398,6 +399,14 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 // log holds every committed round (see the package comment). It abandons the election if the promises show that rounds
 // would be lost all the same.
 func (n *Node) becomeElected() {
+	if granted, _, _ := n.countVotes(); granted < majority(len(n.cfg.Nodes)) {
+		invariant.Fail("replica.elected_by_majority", "epoch", n.election.epoch, "promises", granted,
+			"nodes", len(n.cfg.Nodes))
+	}
+	if n.durableToken < n.promiseToken {
+		invariant.Fail("replica.elected_after_persist", "epoch", n.election.epoch, "token", n.promiseToken,
+			"durable", n.durableToken)
+	}
 	logs := n.logCount()
 	n.election.highestEnds, n.election.fetchSources, n.election.stillFetching =
 		make([]End, logs), make([]NodeID, logs), make([]bool, logs)

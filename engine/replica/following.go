@@ -1,6 +1,10 @@
 package replica
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/invariant"
+)
 
 // onLeaderMessage handles a heartbeat or INSTALL, which only the winner of an epoch sends.
 func (n *Node) onLeaderMessage(from NodeID, m Message) {
@@ -60,6 +64,10 @@ func (n *Node) followClaimedLeader() {
 }
 
 func (n *Node) emitFollow() {
+	if n.durableToken < n.promiseToken {
+		invariant.Fail("replica.follow_after_persist", "epoch", n.state.Promised, "token", n.promiseToken,
+			"durable", n.durableToken)
+	}
 	n.emit(FollowLeader{Leader: n.leader, Epoch: n.state.Promised, Instance: n.instance, Voter: n.standing == Voter})
 }
 

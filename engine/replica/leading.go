@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -104,6 +105,10 @@ func (n *Node) initLeadership() {
 
 // becomeLeader makes an elected node the leader, once it holds the highest end of every log.
 func (n *Node) becomeLeader() {
+	if n.election.epoch != n.state.Promised || n.state.Candidate != n.cfg.Self {
+		invariant.Fail("replica.lead_in_promised_epoch", "epoch", n.election.epoch, "promised", n.state.Promised,
+			"candidate", n.state.Candidate)
+	}
 	n.role = leader
 	n.failedAttempts, n.fitness.campaignAt = 0, 0
 	if n.standing != Voter {
@@ -486,6 +491,9 @@ func (l *leadership) barrierCommitted() bool {
 }
 
 func (n *Node) startServing() {
+	if n.role != leader || n.now >= n.LeaseEnd() {
+		invariant.Fail("replica.serve_under_lease", "role", n.Role(), "now", n.now, "lease_end", n.LeaseEnd())
+	}
 	n.leadership.readOnly, n.leadership.serving, n.leadership.hasServed, n.leadership.resumeBarrier =
 		false, true, true, nil
 	n.nominatedUntil = 0

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
@@ -176,6 +177,9 @@ func (l *Log) Follow(epoch Epoch) error {
 
 // recordWrite appends a round of epoch e, which the host is about to write, and returns its ticket.
 func (l *Log) recordWrite(e Epoch) uint64 {
+	if e > l.fencedEpoch {
+		invariant.Fail("replica.round_epoch_promised", "epoch", e, "fenced", l.fencedEpoch)
+	}
 	l.runs.append(e)
 	l.lastTicket++
 	return l.lastTicket
@@ -183,6 +187,12 @@ func (l *Log) recordWrite(e Epoch) uint64 {
 
 // truncateFrom forgets the rounds at and after from. The next round written gets that index.
 func (l *Log) truncateFrom(from Index) {
+	if from <= l.commit {
+		invariant.Fail("replica.committed_never_truncated", "from", from, "commit", l.commit)
+	}
+	if l.leading {
+		invariant.Fail("replica.leader_never_truncates", "from", from, "epoch", l.epoch)
+	}
 	l.runs.truncateFrom(from)
 	// What is on disk at these indexes is no longer part of the log, so it must not be acknowledged.
 	l.flushed = min(l.flushed, from-1)
@@ -258,11 +268,17 @@ func (l *Log) advanceLeaderCommit() {
 	// epoch could still be chosen by an election. Once a majority has a round of this epoch after it, no such log can
 	// have the highest end (figure 8 of the Raft paper).
 	if n := votes[need-1]; n >= l.openingIndex || mutant.Is("commit-old-epoch-by-count") {
+		if e, known := l.runs.epochAt(n); n > l.commit && known && e != l.epoch {
+			invariant.Fail("replica.commit_in_own_epoch", "round", Point{Epoch: e, Index: n}, "epoch", l.epoch)
+		}
 		l.setCommit(n)
 	}
 }
 
 func (l *Log) setCommit(i Index) {
+	if i > l.runs.last {
+		invariant.Fail("replica.commit_within_log", "commit", i, "last", l.runs.last)
+	}
 	// A new leader or a late message may report a lower index, but a commit is never undone.
 	if i > l.commit {
 		l.commit = i

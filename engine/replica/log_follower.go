@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
@@ -221,6 +222,12 @@ func (l *Log) Ack() (epoch Epoch, index Index) {
 	// discarded or that conflict with the leader's.
 	if l.epoch == 0 || l.leading || l.lacksBase || l.suspended || l.diverged {
 		return 0, 0
+	}
+	if l.epoch != l.fencedEpoch {
+		invariant.Fail("replica.ack_in_promised_epoch", "epoch", l.epoch, "fenced", l.fencedEpoch)
+	}
+	if l.flushed > l.runs.last {
+		invariant.Fail("replica.flushed_within_log", "flushed", l.flushed, "last", l.runs.last)
 	}
 	if mutant.Is("ack-before-flush") {
 		return l.epoch, l.leaderMatchIndex

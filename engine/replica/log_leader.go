@@ -1,6 +1,10 @@
 package replica
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/invariant"
+)
 
 // Stamp is what a leader writes into a round that it seals.
 type Stamp struct {
@@ -47,6 +51,9 @@ func (l *Log) Opening() Index { return l.openingIndex }
 func (l *Log) Seal() (Stamp, error) {
 	if !l.leading {
 		return Stamp{}, fmt.Errorf("%w: seal without leading", ErrLogState)
+	}
+	if l.epoch != l.fencedEpoch {
+		invariant.Fail("replica.seal_in_promised_epoch", "epoch", l.epoch, "fenced", l.fencedEpoch)
 	}
 	prev := l.Last()
 	ticket := l.recordWrite(l.epoch)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -288,6 +289,9 @@ func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 // promiseEpoch binds this node to epoch e, in which it votes for no candidate but to. Nothing may be sent in reliance
 // on the promise before promiseInForce is true.
 func (n *Node) promiseEpoch(e Epoch, to NodeID) {
+	if e <= n.state.Promised {
+		invariant.Fail("replica.promise_increases", "epoch", e, "promised", n.state.Promised)
+	}
 	// StopServing must precede the fence.
 	n.becomeFollower()
 	n.state.Promised, n.state.Candidate = e, to

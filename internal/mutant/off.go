@@ -10,5 +10,8 @@ const Enabled = false
 // Is reports whether the deliberate fault of that name is in force: never, without the build tag.
 func Is(string) bool { return false }
 
+// Any reports whether some deliberate fault is in force: never, without the build tag.
+func Any() bool { return false }
+
 // Choose puts a deliberate fault in force. It does nothing without the build tag.
 func Choose(string) {}

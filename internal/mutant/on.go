@@ -14,3 +14,6 @@ func Choose(name string) { chosen = name }
 
 // Is reports whether the deliberate fault of that name is in force.
 func Is(name string) bool { return name == chosen }
+
+// Any reports whether some deliberate fault is in force.
+func Any() bool { return chosen != "" }

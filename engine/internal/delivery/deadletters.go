@@ -353,7 +353,7 @@ func (x *deadLetterWriter) abandon(rd *groupReader) {
 // onNackCommitted responds to a NACK. If the NACK has made its message a dead letter, the response waits for that
 // write.
 func (x *deadLetterWriter) onNackCommitted(a *pendingResponse) {
-	rd, seq := a.nacked, ledger.Sequence(a.since)
+	rd, seq := a.nacked, a.nackedSeq
 	switch {
 	case !rd.cur.Ended(seq):
 		x.replies.respondNow(a, 0, "")

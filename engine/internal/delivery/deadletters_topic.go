@@ -20,11 +20,14 @@ func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
 		q.creating = false
 		if err != nil {
 			x.backOff(g, err.Error())
-		} else if q.target = x.partition(topic, 0); q.target == nil {
-			x.backOff(g, "its topic was deleted")
-		} else {
-			q.target.deadLettersEnd.Store(uint64(q.target.Last))
+			return
 		}
+		q.target = x.partition(topic, 0)
+		if q.target == nil {
+			x.backOff(g, "its topic was deleted")
+			return
+		}
+		q.target.deadLettersEnd.Store(uint64(q.target.Last))
 	})
 }
 

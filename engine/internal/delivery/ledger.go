@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -80,13 +81,12 @@ type pendingResponse struct {
 	client      Client
 	req         uint64
 	op          protocol.Op
-	notInFlight uint32        // of ACK_RANGES: the messages that were not in flight
-	con         *consumer     // of ACK_RANGES
-	proposeBy   time.Duration // the latest time at which to propose its record; see ackDelay
-	// since has two meanings. For an ACK it is latencySample.since, or 0 if the message was not sampled. For a NACK it
-	// is the message's sequence, and nacked is its reader.
-	since  uint64
-	nacked *groupReader
+	notInFlight uint32          // of ACK_RANGES: the messages that were not in flight
+	con         *consumer       // of ACK_RANGES
+	proposeBy   time.Duration   // the latest time at which to propose its record; see ackDelay
+	since       uint64          // of an ACK: latencySample.since, or 0 if the message was not sampled
+	nacked      *groupReader    // of a NACK: the message's reader
+	nackedSeq   ledger.Sequence // of a NACK: the message
 }
 
 func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
@@ -171,6 +171,10 @@ func (d *Loop) respondToWithdrawn(l *ledgerLog) {
 	if l.proposed.Len() > 0 {
 		l.proposed.Back().responses += l.unproposed
 	} else {
+		if l.unproposed != l.responses.Len() {
+			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposed,
+				"waiting", l.responses.Len())
+		}
 		d.respondToOldest(l, l.unproposed, 0)
 	}
 	l.unproposed = 0
@@ -224,7 +228,12 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	d.applyEffects(l)
 	// ProducerSeq carries the proposal id, which cursor records and table writes take from one counter.
 	if l.proposed.Len() > 0 && l.proposed.Front().id == rec.ProducerSeq {
-		d.respondToOldest(l, l.proposed.Pop().responses, 0)
+		n := l.proposed.Pop().responses
+		if n > l.responses.Len()-l.unproposed {
+			invariant.Fail("delivery.ack_ok_after_commit", "journal", l.journal, "record", rec.Sequence, "responses", n,
+				"proposed", l.responses.Len()-l.unproposed)
+		}
+		d.respondToOldest(l, n, 0)
 	} else if len(d.tables.writes) > 0 {
 		d.tables.onCommitted(rec.ProducerSeq)
 	}

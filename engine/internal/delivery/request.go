@@ -175,7 +175,7 @@ func (d *Loop) onNack(r *Request) {
 	if rd.sample.seq == ledger.Sequence(m.Sequence) {
 		rd.sample = latencySample{}
 	}
-	d.respondWithVerdict(r, rd, verdict, pendingResponse{since: m.Sequence, nacked: rd})
+	d.respondWithVerdict(r, rd, verdict, pendingResponse{nacked: rd, nackedSeq: ledger.Sequence(m.Sequence)})
 }
 
 // respondWithVerdict responds to an ACK or NACK. If the verdict needs a commit, it fills in the pending response

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -475,6 +476,11 @@ func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 // leaseMessages puts count messages under a lease and returns the first one's delivery id. since is when that one
 // became deliverable.
 func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint32, attempt uint16, since uint64) uint64 {
+	// Redeliveries are exempt: their sequences come from the ledger, which may outlive damaged messages.
+	if last := first + ledger.Sequence(count) - 1; last > rd.cur.Last() && first >= rd.cur.Next() {
+		invariant.Fail("delivery.only_committed_messages", "cursor", rd.cur.Key(), "sequence", last,
+			"committed", rd.cur.Last())
+	}
 	d.deliveryTimer.onSent(rd.part.topic, rd.part.id, wal.Sequence(first), count)
 	id := d.ids.take(count)
 	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.now)

@@ -228,7 +228,10 @@ func (s *suspectScheduler) setReady(rd *groupReader, ready bool) bool {
 	rd.hasSuspectListed = ready
 	if ready {
 		s.readers = append(s.readers, rd)
-	} else if s.readers = slices.DeleteFunc(s.readers, func(o *groupReader) bool { return o == rd }); len(s.readers) == 0 {
+	} else {
+		s.readers = slices.DeleteFunc(s.readers, func(o *groupReader) bool { return o == rd })
+	}
+	if len(s.readers) == 0 {
 		s.draining = nil
 		if !rd.suspectDue() {
 			s.failedDrains = 0

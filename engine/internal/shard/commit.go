@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -132,6 +133,9 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 		return
 	}
 	owed := *s.inFlight.Front()
+	if owed.number != r.Number {
+		invariant.Fail("shard.responses_match_round", "shard", s.id, "round", r.Number, "expected", owed.number)
+	}
 	s.inFlight.Pop()
 	since := time.Duration(0)
 	if s.inFlight.Len() > 0 {
@@ -157,12 +161,18 @@ func (s *Shard) commit(r *wal.Round, owed *pendingRound) {
 	bytes := r.Bytes()
 	s.markCommitted(r)
 	urgent := s.handOverRound(r)
+	s.respondCommitted(owed)
+	s.flushClients()
+	s.scheduleWakeups(bytes, urgent)
+}
+
+// respondCommitted sends the OKs of a round that markCommitted has seen.
+func (s *Shard) respondCommitted(owed *pendingRound) {
 	for i := range owed.responses {
+		s.assertCommitted(&owed.responses[i])
 		s.respondOK(&owed.responses[i])
 	}
 	s.recycleResponses(owed)
-	s.flushClients()
-	s.scheduleWakeups(bytes, urgent)
 }
 
 func (s *Shard) markCommitted(r *wal.Round) {
@@ -170,6 +180,9 @@ func (s *Shard) markCommitted(r *wal.Round) {
 		e := &r.Entries[i]
 		if e.Stream.Kind == wal.Messages && !s.deletedTopics.has(e.Stream.Topic) {
 			p := s.partitionOf(e.Stream.Topic, e.Stream.Partition)
+			if s.repl == nil {
+				p.assertContiguous(e)
+			}
 			p.committed = max(p.committed, e.Last()) // a catch-up may have brought more already
 		}
 	}
@@ -178,6 +191,9 @@ func (s *Shard) markCommitted(r *wal.Round) {
 // handOverRound hands a committed and flushed round, with its reference, to the coordinator and the store. It reports
 // whether the coordinator must be woken at once, because someone waits for the round.
 func (s *Shard) handOverRound(r *wal.Round) (urgent bool) {
+	if r.Number > s.journal.Flushed() {
+		invariant.Fail("shard.handover_after_flush", "shard", s.id, "round", r.Number, "flushed", s.journal.Flushed())
+	}
 	r.Retain()
 	urgent = s.coord.CommitRound(s.id, r)
 	s.sendToStore(r)
@@ -248,6 +264,9 @@ func (s *Shard) respondLocalDurability(e *pendingRound) {
 	local := func(a pendingResponse) bool { return a.durability == protocol.DurabilityLocal }
 	if !slices.ContainsFunc(e.responses, local) {
 		return
+	}
+	if e.number > s.journal.Flushed() {
+		invariant.Fail("shard.local_ok_after_flush", "shard", s.id, "round", e.number, "flushed", s.journal.Flushed())
 	}
 	s.timer.onLocalDurable(&e.times)
 	rest := e.responses[:0]

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -41,12 +42,19 @@ func (r *replication) dropIncoming() {
 
 // appendIncoming appends the leader's rounds, and those that this node has fetched, to the journal.
 func (r *replication) appendIncoming() {
-	s := r.s
-	if r.fetchWaiter != nil {
-		defer r.advanceCommit()
+	// Nothing here is deferred, because it must not run after a failed assertion.
+	fetching := r.fetchWaiter != nil
+	r.s.journal.Couple() // write the rounds that arrived while the disk was busy together
+	r.appendFrames()
+	r.s.journal.Uncouple()
+	if fetching {
+		r.advanceCommit()
 	}
-	s.journal.Couple() // write the rounds that arrived while the disk was busy together
-	defer s.journal.Uncouple()
+}
+
+// appendFrames handles the incoming frames until one has to wait.
+func (r *replication) appendFrames() {
+	s := r.s
 	for r.incoming.Len() > 0 && s.journal.Err() == nil {
 		pf := *r.incoming.Front()
 		if len(pf.bytes()) > 0 && s.journal.Busy() {
@@ -144,6 +152,10 @@ func (r *replication) truncateFrom(from replica.Index) {
 			"last", f.Back().repl.point)
 	}
 	for f.Len() > 0 && f.Back().repl.point.Index >= from {
+		if f.Back().repl.responded {
+			invariant.Fail("shard.committed_never_discarded", "shard", r.s.id, "round", f.Back().repl.point,
+				"from", from)
+		}
 		f.Back().repl.round.Release()
 		f.PopBack()
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -54,6 +55,15 @@ const (
 	pinDuration         = 10 * time.Second
 	pinnedHistoryFactor = 3
 )
+
+// assertNextInHistory checks that the round at an index follows the last one that was handed over. A shard that has
+// failed may lack a round of its log; see submitRound.
+func (r *replication) assertNextInHistory(i replica.Index) {
+	n := replica.Index(r.history.Len())
+	if n > 0 && i != r.historyStart+n && r.s.failure.Load() == nil {
+		invariant.Fail("shard.handover_in_order", "shard", r.s.id, "index", i, "expected", r.historyStart+n)
+	}
+}
 
 // addToHistory adds a committed round to the history and takes over its reference.
 func (r *replication) addToHistory(i replica.Index, round historyRound) {

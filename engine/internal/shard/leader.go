@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -147,6 +148,10 @@ func (r *replication) throttled() bool {
 // submitRound seals the stamped gathering round and tracks it as in flight.
 func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pendingResponse) {
 	s := r.s
+	// A shard that has failed may have skipped a round, as below.
+	if f := &s.inFlight; f.Len() > 0 && p.Index != f.Back().repl.point.Index+1 && s.failure.Load() == nil {
+		invariant.Fail("shard.rounds_contiguous", "shard", s.id, "round", p, "previous", f.Back().repl.point)
+	}
 	round := s.journal.SealRound()
 	if round == nil {
 		s.fail(errors.New("the journal rejected a round despite having capacity"))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -303,6 +304,10 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		s.refuse(r, full.Code, full.Text)
 		b.release(r)
 		return true
+	}
+	if part.last < part.committed {
+		invariant.Fail("shard.sequence_never_reused", "stream", part.stream, "last", part.last,
+			"committed", part.committed)
 	}
 	keyBytes, value := b.payload(r)
 	ms, delayMs := part.dueTimes.timestampAndDelay(s.nowMs, part.lastMs, r.delayMs, r.dueMs)

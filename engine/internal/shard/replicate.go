@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -318,6 +319,10 @@ func (r *replication) respondedCount() int {
 // coordinator and the store.
 func (r *replication) advanceCommit() {
 	s, commit := r.s, r.log.Commit()
+	if n := replica.Index(r.history.Len()); n > 0 && commit < r.historyStart+n-1 {
+		invariant.Fail("shard.commit_never_decreases", "shard", s.id, "commit", commit,
+			"handed_over", r.historyStart+n-1)
+	}
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
 	}
@@ -335,10 +340,7 @@ func (r *replication) advanceCommit() {
 		}
 		s.timer.onCommitted(&e.times)
 		s.markCommitted(e.repl.round)
-		for k := range e.responses {
-			s.respondOK(&e.responses[k])
-		}
-		s.recycleResponses(e)
+		s.respondCommitted(e)
 	}
 	bytes, urgent := 0, false
 	for s.inFlight.Len() > 0 {
@@ -346,6 +348,7 @@ func (r *replication) advanceCommit() {
 		if !e.repl.responded || !e.repl.flushed {
 			break
 		}
+		r.assertNextInHistory(e.repl.point.Index)
 		// A leader updated its sequences and producer windows when it appended the records, or in becomeLeader.
 		if !r.leading {
 			s.applyPeerRound(e.repl.round)

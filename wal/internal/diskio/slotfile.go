@@ -195,9 +195,12 @@ func (f *SlotFile) onSlotWritten(op *ring.Op) {
 		f.Err = &format.FailedError{Op: "write", Path: f.path, Err: op.Err}
 		f.currentWaiters = append(f.currentWaiters, f.nextWaiters...)
 		f.nextWaiters, f.hasNext = nil, false
-	} else if f.slot++; f.slot < format.StateSlots {
-		f.writeSlot()
-		return
+	} else {
+		f.slot++
+		if f.slot < format.StateSlots {
+			f.writeSlot()
+			return
+		}
 	}
 	f.Busy = false
 	waiters := f.currentWaiters

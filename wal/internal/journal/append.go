@@ -243,6 +243,7 @@ func (j *Journal) submit(r *Round, start bool) {
 	if padded > j.cur.Size-j.curOff || (j.cur.retired.Load() && j.canRotate(padded)) {
 		j.rotate(padded)
 	}
+	j.assertWritable(padded)
 	// Flushed lets a later recovery prove that the rounds up to it were durable; see findDurabilityProof.
 	r.seal(RoundSeal{
 		Journal: j.opts.ID, Number: j.nextRound, Epoch: j.epoch, Start: start, Nonce: j.nonce, Prev: j.lastSum,
@@ -270,6 +271,7 @@ func (j *Journal) canRotate(padded int64) bool {
 // rotate switches to the first free file that can hold padded bytes.
 func (j *Journal) rotate(padded int64) {
 	i := fileFor(j.freeFiles, padded)
+	j.assertReusable(j.freeFiles[i])
 	j.cur.lastRound = j.nextRound - 1
 	j.fullFiles = append(j.fullFiles, j.cur)
 	j.cur.firstRound.Store(0)
@@ -323,6 +325,7 @@ func (j *Journal) reportFlushed(r *Round) {
 	if j.roundFailed {
 		err = j.err
 	} else {
+		j.assertDurable(r)
 		j.flushed = r.Number
 		j.mark.flushedSum = r.sum
 		j.recycle()

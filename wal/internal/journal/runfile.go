@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/invariant"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/ring"
@@ -180,6 +181,10 @@ func (rf *runFiles) dropSpare(disk diskio.Disk) { rf.remove(disk, []*RunFile{rf.
 // missing files for corruption.
 func (rf *runFiles) removeWindow(disk diskio.Disk) {
 	w := rf.endedWindows[0]
+	if w.Last() > rf.releasedUpTo {
+		invariant.Fail("journal.run_files_below_checkpoint", "journal", rf.opts.ID, "last_round", w.Last(),
+			"checkpoint", rf.releasedUpTo)
+	}
 	flush := func() {
 		rf.runInOrder(disk, []ring.Op{{Kind: ring.SyncDir, Path: rf.opts.Dir}}, func(op *ring.Op) {
 			if op.Err != nil {
