@@ -56,11 +56,11 @@ func (n *Node) WallClock() *wallclock.Clock { return n.time.clock }
 // step sends the reports that are due. It runs in every turn of the control loop; e may be nil.
 func (t *clusterTime) step(now time.Duration, e *Engine, hasLeader bool) {
 	t.hasLeader.Store(hasLeader)
+	if hasLeader && !t.latestStatus.Load().Confirmed && t.clock.MarkInUse() {
+		t.tickSoon() // stores the mark, which must survive a crash
+	}
 	if t.stepped {
 		t.tickIfDue(now, e)
-	}
-	if hasLeader && !t.latestStatus.Load().Confirmed {
-		t.clock.MarkInUse()
 	}
 	if now < t.nextReportAt {
 		return

@@ -49,6 +49,8 @@ type timekeeper struct {
 	stepped   bool
 	// hasLeader is set by a node's control loop.
 	hasLeader atomic.Bool
+	// wake holds a request for an early tick.
+	wake chan struct{}
 
 	// Owned by the goroutine that ticks.
 	tickAt, scanAt, saveAt time.Duration
@@ -60,7 +62,7 @@ type timekeeper struct {
 }
 
 func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
-	k := &timekeeper{log: log, futureTopics: futureTopics{log: log}, stepped: o.Stepped}
+	k := &timekeeper{log: log, futureTopics: futureTopics{log: log}, stepped: o.Stepped, wake: make(chan struct{}, 1)}
 	source, bootID := wallclock.System()
 	if c := o.Clock; c != nil {
 		bootID = ""
@@ -106,6 +108,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 			k.saveIfDue(now, k.tick(now, engine()))
 			select {
 			case <-ticker.C:
+			case <-k.wake:
 			case <-ctx.Done():
 			}
 		}
@@ -117,7 +120,8 @@ func (k *timekeeper) start(engine func() *Engine) {
 
 // saveIfDue stores the time regularly, and whenever its state has changed.
 func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
-	changed := st.Stepped != k.saved.Stepped || st.Confirmed != k.saved.Confirmed || skewChanged(st, k.saved)
+	changed := st.Stepped != k.saved.Stepped || st.Confirmed != k.saved.Confirmed || st.InUse != k.saved.InUse ||
+		skewChanged(st, k.saved)
 	if (changed || now >= k.saveAt) && k.worthSaving(st) {
 		k.store.save(k.clock.Record())
 		k.saved, k.saveAt = st, now+saveTimeEvery
@@ -140,6 +144,18 @@ func (k *timekeeper) stop(ctx context.Context) {
 	select {
 	case <-k.done:
 	case <-ctx.Done():
+	}
+}
+
+// tickSoon brings the next tick forward. Only a node's control loop calls it.
+func (k *timekeeper) tickSoon() {
+	if k.stepped {
+		k.tickAt = 0
+		return
+	}
+	select {
+	case k.wake <- struct{}{}:
+	default:
 	}
 }
 

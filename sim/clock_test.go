@@ -43,7 +43,8 @@ func TestTolerance_IsBoundedAndEndsAfterTheFault(t *testing.T) {
 }
 
 // clockRun has no clients, and so affords many more faults than a whole run. It compares each node's time with the true
-// time directly.
+// time directly. It also checks that no leader would age the earliest timestamp of any leader too fast. That rule
+// allows only clockError, even after two nodes have restarted in doubt.
 func clockRun(t *testing.T, seed uint64) {
 	w := &world{seed: seed, logs: 1, rng: rand.New(rand.NewPCG(seed, 1)), seen: map[string]int{}}
 	s := started(t, w)
@@ -55,6 +56,7 @@ func clockRun(t *testing.T, seed uint64) {
 		(*scenario).connectionReset,
 	}
 	s.often(time.Second, func() { faults[w.rng.IntN(len(faults))](s, w.hosts[w.rng.IntN(len(w.hosts))]) })
+	var earliest time.Duration // the lowest error of a leader's time
 	w.run(w.now+20*time.Second, func() bool {
 		for _, h := range w.hosts {
 			if h.node == nil || h.paused {
@@ -64,6 +66,14 @@ func clockRun(t *testing.T, seed uint64) {
 			most := w.tolerance(w.now)
 			if off > most+h.blindError() || off.Abs() > most && h.node.Status().Serving {
 				w.fail("the time of node %d is off by %v, more than %v", h.id, off, most)
+			}
+			if !h.node.Status().Serving {
+				continue
+			}
+			earliest = min(earliest, off)
+			aging := time.Duration(int64(h.node.WallClock().AgingMs(longLife)-unixMs(w.now))) * time.Millisecond
+			if aging-earliest > clockError {
+				w.fail("node %d would expire messages %v early by true time", h.id, aging-earliest)
 			}
 		}
 		return false

@@ -9,6 +9,12 @@ import (
 // ClockVersion is the first version with CLOCK.
 const ClockVersion = 7
 
+// MaxClockSteps is how many steps a CLOCK frame can carry.
+const MaxClockSteps = 64
+
+// ClockStep is a forward step of a node's time: how long ago it was taken, and its size, which is positive.
+type ClockStep = struct{ Ago, Size time.Duration }
+
 // Clock is the body of CLOCK: a node's report of its clocks.
 type Clock struct {
 	// Sent is the sender's monotonic time. It is never 0.
@@ -19,12 +25,19 @@ type Clock struct {
 	Host, Broker time.Duration
 	// ConfirmedAgo is how long ago two nodes last agreed on Broker. It is negative if they never did.
 	ConfirmedAgo time.Duration
+	// Steps are the steps that do not count toward the age of data, the oldest first. There are at most MaxClockSteps.
+	Steps []ClockStep
 }
 
 // AppendClock appends the encoding of c to b.
 func AppendClock(b []byte, c Clock) []byte {
 	for _, d := range [...]time.Duration{c.Sent, c.Echo, c.Host, c.Broker, c.ConfirmedAgo} {
 		b = binary.BigEndian.AppendUint64(b, uint64(d))
+	}
+	b = append(b, uint8(len(c.Steps)))
+	for _, s := range c.Steps {
+		b = binary.BigEndian.AppendUint64(b, uint64(s.Ago))
+		b = binary.BigEndian.AppendUint64(b, uint64(s.Size))
 	}
 	return b
 }
@@ -34,7 +47,13 @@ func DecodeClock(b []byte) (Clock, error) {
 	r := reader{b: b}
 	next := func() time.Duration { return time.Duration(r.u64()) }
 	c := Clock{Sent: next(), Echo: next(), Host: next(), Broker: next(), ConfirmedAgo: next()}
-	if r.bad || len(r.b) > 0 {
+	count := int(r.u8())
+	for i := 0; i < count && !r.bad; i++ {
+		s := ClockStep{Ago: next(), Size: next()}
+		r.bad = r.bad || s.Ago < 0 || s.Size <= 0 || (i > 0 && s.Ago > c.Steps[i-1].Ago)
+		c.Steps = append(c.Steps, s)
+	}
+	if r.bad || count > MaxClockSteps || len(r.b) > 0 {
 		return Clock{}, fmt.Errorf("%w: %v", ErrBody, KindClock)
 	}
 	return c, nil

@@ -53,7 +53,8 @@
 // # Lane control: CLOCK
 //
 // Since version 7 every node sends every other its clocks, on a new connection and then twice a second: sent i64, echo
-// i64, host i64, broker i64, confirmed_ago i64, all in nanoseconds. See Clock.
+// i64, host i64, broker i64, confirmed_ago i64, count u8, and count steps of ago i64, size i64, the oldest first. All
+// times are in nanoseconds, and count is at most 64. See Clock.
 //
 // # Lane log
 //

@@ -10,7 +10,8 @@
 //  3. If none has a confirmed time, they choose the earliest clock that is not before the stored time.
 //  4. A broker without peers that report their clocks adopts a step of its host's clock after Grace.
 //
-// All of these can be wrong together, so a forward step never makes data old at once; see Steps.
+// All of these can be wrong together, so a forward step never makes data old at once; see Steps. Nodes share their
+// steps, so that it does not matter which of them leads.
 //
 // The package does no I/O, apart from System. docs/internals/time.md lists every use of the time.
 package wallclock
@@ -65,7 +66,9 @@ type Clock struct {
 	// settled is a copy of steps without the provisional ones. Those were taken before the first confirmation, while no
 	// leader used the time. It is nil once all steps count.
 	settled *Steps
-	peers   []peer
+	// rebootedAt is when the clock resumed from the Record of another boot, or never.
+	rebootedAt time.Duration
+	peers      []peer
 	// paused: there are peers, but no two clocks agree.
 	paused bool
 }
@@ -86,7 +89,7 @@ type reading struct {
 func New(source Source, bootID string, last *Record) *Clock {
 	now, wall := source()
 	c := &Clock{source: source, bootID: bootID, offset: wall - now, confirmedAt: never, settled: new(Steps)}
-	c.pending.since = never
+	c.pending.since, c.rebootedAt = never, never
 	if last != nil {
 		c.resume(now, last)
 	}
@@ -152,13 +155,38 @@ func (c *Clock) Tick() Status {
 }
 
 // MarkInUse records that this node has a leader, which may stamp messages with a time that is not confirmed yet. A
-// later correction then counts as a step, so that those messages do not age early.
-func (c *Clock) MarkInUse() {
+// later correction then counts as a step, so that those messages do not age early. It returns true if that is new,
+// and the Record should be stored.
+func (c *Clock) MarkInUse() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.paused {
-		c.settled = nil
+	now, _ := c.source()
+	// A node that rejoins can hear of the leader just before it measures the leader's clock. Its own time is not used.
+	if !c.provisional() || !c.paused || len(c.measured(now)) == 0 {
+		return false
 	}
+	c.settled = nil
+	return true
+}
+
+// provisional reports whether the time is neither confirmed nor in use.
+func (c *Clock) provisional() bool { return c.confirmedAt == never && c.settled != nil }
+
+// inUse reports whether messages may have been stamped with a time that is not confirmed.
+func (c *Clock) inUse() bool { return c.confirmedAt == never && c.settled == nil }
+
+// lastingSteps returns the steps that remain if the current time is confirmed. A confirmation shows how long this node
+// was stopped. The stop is then no step, and it counts toward the age of earlier steps. Otherwise each reboot would
+// extend them for the whole cluster.
+func (c *Clock) lastingSteps() Steps {
+	switch {
+	case !c.provisional():
+		return c.steps
+	case c.rebootedAt == never:
+		return *c.settled
+	}
+	stopped := max(c.rebootedAt+c.offset-c.stored, 0)
+	return restoreSteps(c.rebootedAt-stopped, c.settled.recorded(c.rebootedAt))
 }
 
 // decide chooses the offset and publishes it. host is the offset of the host's clock.
@@ -173,6 +201,7 @@ func (c *Clock) decide(now, host time.Duration) {
 		// With a peer's clock to go by, the time is no longer a guess that the host's next step may replace.
 		c.pending.since, c.guessed = never, false
 		c.followPeers(now, host, peers)
+		c.learnSteps(now, peers)
 	}
 	c.paused = reporting && now-c.confirmedAt > confirmedFor
 
@@ -229,12 +258,24 @@ func (c *Clock) followPeers(now, host time.Duration, peers []*peer) {
 	}
 }
 
+// learnSteps merges the peers' steps into this node's. It follows the choice of the offset, so that a step which both
+// nodes take counts once.
+func (c *Clock) learnSteps(now time.Duration, peers []*peer) {
+	for _, p := range peers {
+		// A peer that is ahead has steps that this node has taken back or has yet to take. They are left out.
+		lead := c.offset - p.broker
+		if !c.inUse() || lead <= Tolerance+p.margin {
+			lead = min(lead, 0)
+		}
+		// A positive lead remains only under rule 3, where the peer may be stamping messages with its earlier time.
+		c.steps = c.steps.merge(p.steps.With(now, lead))
+	}
+}
+
 // confirm adopts an offset on which two nodes agreed at the given time.
 func (c *Clock) confirm(now, offset, at time.Duration) {
 	c.moveTo(now, offset)
-	if c.confirmedAt == never && c.settled != nil {
-		c.steps = *c.settled // the agreement also shows how long this node was stopped
-	}
+	c.steps = c.lastingSteps()
 	c.confirmedAt, c.settled = at, nil
 }
 

@@ -29,6 +29,8 @@ type Report struct {
 	Host, Broker time.Duration
 	// ConfirmedAgo is how long ago two nodes last agreed on Broker. It is negative if they never did.
 	ConfirmedAgo time.Duration
+	// Steps are the forward steps that led to Broker, the oldest first.
+	Steps []RecordedStep
 }
 
 // peer is what is known of a connected node's clocks.
@@ -36,12 +38,15 @@ type peer struct {
 	id uint16
 	// sent is the Sent of its latest report, which arrived at receivedAt.
 	sent, receivedAt time.Duration
+	// reported is this node's offset in its latest report to the peer.
+	reported time.Duration
 
 	// host and broker are the offsets of its clocks from this node's monotonic time. Each may be wrong by margin.
 	host, broker, margin time.Duration
 	// measuredAt and confirmedAt are on this node's monotonic clock, or never.
 	measuredAt, confirmedAt time.Duration
 	roundTrips              []time.Duration // the oldest first
+	steps                   Steps           // on this node's monotonic clock
 }
 
 // Report returns what to send to a peer now.
@@ -50,16 +55,19 @@ func (c *Clock) Report(to uint16) Report {
 	defer c.mu.Unlock()
 	now, wall := c.source()
 	r := Report{Sent: now + 1, Host: wall, Broker: now + c.offset, ConfirmedAgo: -1}
+	r.Steps = c.lastingSteps().recorded(now)
 	if c.confirmedAt != never {
 		r.ConfirmedAgo = now - c.confirmedAt
 	}
 	if i, found := c.findPeer(to); found {
 		r.Echo = c.peers[i].sent + now - c.peers[i].receivedAt
+		c.peers[i].reported = c.offset
 	}
 	return r
 }
 
-// Receive takes a peer's report. It returns true if the peer needs a response at once to measure this node's clock.
+// Receive takes a peer's report. It returns true if the peer needs a response at once: to measure this node's clock,
+// or because this node's time has stepped. The peer thus learns of the step before it gets this node's vote.
 func (c *Clock) Receive(from uint16, r Report) (respond bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,7 +82,7 @@ func (c *Clock) Receive(from uint16, r Report) (respond bool) {
 		p.measure(now, &r)
 		c.decide(now, wall-now)
 	}
-	return r.Echo == 0 || !found
+	return r.Echo == 0 || !found || (c.offset-p.reported).Abs() > Tolerance
 }
 
 // Disconnected forgets a peer's clock.
@@ -112,6 +120,7 @@ func (p *peer) measure(now time.Duration, r *Report) {
 	}
 	p.measuredAt, p.margin = now, roundTrip/2
 	p.host, p.broker = r.Host+p.margin-now, r.Broker+p.margin-now
+	p.steps = restoreSteps(now-roundTrip, r.Steps) // the earliest that they can be, so that passing them on renews none
 	p.confirmedAt = never
 	if r.ConfirmedAgo >= 0 {
 		// The earliest that it can be. Otherwise two nodes could keep an agreement fresh by passing it back and forth.

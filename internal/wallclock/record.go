@@ -22,6 +22,8 @@ type Record struct {
 	BootID    string        `json:"boot_id"`
 	// Guessed: Time is only a lower bound.
 	Guessed bool `json:"guessed,omitempty"`
+	// InUse: messages may have been stamped with Time although it was not confirmed.
+	InUse bool `json:"in_use,omitempty"`
 	// Estimated: no Clock made the record, and Time is when the data was last written, by whatever clock. It shows
 	// only whether there may have been a long stop.
 	Estimated bool `json:"-"`
@@ -30,8 +32,9 @@ type Record struct {
 	Steps       []RecordedStep `json:"steps,omitempty"`
 }
 
-// RecordedStep is a forward step of the broker's time.
-type RecordedStep struct {
+// RecordedStep is a forward step of the broker's time. It is an alias so that a Report converts to the frame that
+// carries it.
+type RecordedStep = struct {
 	Ago  time.Duration `json:"ago_ns"`
 	Size time.Duration `json:"size_ns"`
 }
@@ -41,13 +44,11 @@ func (c *Clock) Record() *Record {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now, _ := c.source()
-	r := &Record{Time: now + c.offset, Monotonic: now, BootID: c.bootID, Guessed: c.guessed}
+	r := &Record{Time: now + c.offset, Monotonic: now, BootID: c.bootID, Guessed: c.guessed, InUse: c.inUse()}
 	if c.confirmedAt != never {
 		r.ConfirmedAt = new(c.confirmedAt)
 	}
-	for _, s := range c.steps.list {
-		r.Steps = append(r.Steps, RecordedStep{now - s.at, s.size})
-	}
+	r.Steps = c.steps.recorded(now)
 	return r
 }
 
@@ -58,14 +59,16 @@ func (c *Clock) resume(now time.Duration, r *Record) {
 		return
 	}
 	sameBoot := c.bootID != "" && c.bootID == r.BootID && now >= r.Monotonic
-	recordedAt := now // a stop of unknown length does not count toward the age of a step
-	if sameBoot {
-		recordedAt = r.Monotonic
+	recordedAt := r.Monotonic
+	if !sameBoot {
+		recordedAt = now // a stop of unknown length does not count toward the age of a step
+		c.rebootedAt = now
 	}
-	for _, s := range r.Steps {
-		c.steps = c.steps.With(recordedAt-s.Ago, s.Size)
-	}
+	c.steps = restoreSteps(recordedAt, r.Steps)
 	c.stored, *c.settled = r.Time, c.steps
+	if r.InUse {
+		c.settled = nil
+	}
 
 	stopped := now + c.offset - r.Time
 	switch {
@@ -82,9 +85,10 @@ func (c *Clock) resume(now time.Duration, r *Record) {
 	}
 }
 
-// countStop treats a stop that only the host's clock attests as a step, unless it was short.
+// countStop treats a stop that only the host's clock attests as a step, unless it was short. If the stored time was
+// in use without confirmation, even a short stop may really be its correction.
 func (c *Clock) countStop(now, stopped time.Duration) {
-	if stopped > MaxTrustedStop {
+	if stopped > MaxTrustedStop || (c.inUse() && stopped > Tolerance) {
 		c.steps = c.steps.With(now, stopped)
 	}
 }

@@ -13,6 +13,8 @@ type Status struct {
 	AdoptIn time.Duration
 	// Confirmed: two nodes have agreed on the time at some point.
 	Confirmed bool
+	// InUse: the time is not confirmed, but messages may have been stamped with it.
+	InUse bool
 	// Paused: nothing ages, because no two connected nodes agree.
 	Paused bool
 	// Wrong: the host's clock is more than MaxLeaderSkew from the confirmed time, so the node should not lead.
@@ -38,7 +40,7 @@ type PeerStatus struct {
 }
 
 func (c *Clock) status(now, host time.Duration) Status {
-	s := Status{Skew: host - c.offset, Confirmed: c.confirmedAt != never, Paused: c.paused}
+	s := Status{Skew: host - c.offset, Confirmed: c.confirmedAt != never, InUse: c.inUse(), Paused: c.paused}
 	s.Wrong = s.Confirmed && s.Skew.Abs() > MaxLeaderSkew
 	s.Stepped = c.steps.Within(now, now-never)
 	if c.pending.since != never {

@@ -2,10 +2,12 @@ package wallclock
 
 import (
 	"slices"
+	"sort"
 	"time"
 )
 
-// maxSteps bounds the steps that are remembered. Beyond it, the oldest two count as one.
+// maxSteps bounds the steps that are remembered. Beyond it, the oldest two count as one. It must not exceed
+// peerwire.MaxClockSteps.
 const maxSteps = 64
 
 // Steps is the history of a clock's forward steps. A clock that steps forward was wrong before or is wrong now, and
@@ -37,6 +39,56 @@ func (s Steps) With(now, size time.Duration) Steps {
 		list = list[1:]
 	}
 	return Steps{list}
+}
+
+// merge returns a history that holds back data of every retention period as much as s or other does, whichever is more.
+// A step that both have therefore counts once. Differences of up to Tolerance in time or size are ignored, so that
+// errors of measurement do not add up as two nodes pass a step back and forth.
+func (s Steps) merge(other Steps) Steps {
+	var sum time.Duration
+	for _, st := range slices.Backward(other.list) {
+		sum += st.size
+		if s.since(st.at-Tolerance) >= sum-Tolerance {
+			continue
+		}
+		// Insert what is missing. Older steps shrink by as much, because longer periods may have enough already.
+		missing, i := sum-s.since(st.at), s.firstSince(st.at)
+		merged := Steps{s.list[:i]}.With(st.at, -missing).With(st.at, missing)
+		for _, newer := range s.list[i:] {
+			merged = merged.With(newer.at, newer.size)
+		}
+		s = merged
+	}
+	return s
+}
+
+// firstSince returns the index of the first step at or after a time.
+func (s Steps) firstSince(at time.Duration) int {
+	return sort.Search(len(s.list), func(i int) bool { return s.list[i].at >= at })
+}
+
+// since returns the sum of the steps at or after a time.
+func (s Steps) since(at time.Duration) (sum time.Duration) {
+	for _, st := range s.list[s.firstSince(at):] {
+		sum += st.size
+	}
+	return sum
+}
+
+// recorded returns the steps with their ages at the given time, the oldest first.
+func (s Steps) recorded(now time.Duration) (list []RecordedStep) {
+	for _, st := range s.list {
+		list = append(list, RecordedStep{now - st.at, st.size})
+	}
+	return list
+}
+
+// restoreSteps is the inverse of Steps.recorded.
+func restoreSteps(now time.Duration, list []RecordedStep) (s Steps) {
+	for _, st := range list {
+		s.list = append(s.list, step{now - st.Ago, st.Size})
+	}
+	return s
 }
 
 // Within returns the sum of the steps of the last period.
