@@ -376,9 +376,10 @@ soak-variants: build build-race cross interop-deps $(NFPM) ## repeat tests witho
 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
-bench: build build-model ## compare with Kafka and RocketMQ in about 45 minutes: make bench [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS='--quick']
-	@$(BENCH) --model ./$(BIN)/model/mortard $(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) \
-		$(if $(PROFILE),--profile) $(ARGS)
+# Only rows that are chosen by name can need the model.
+bench: build $(if $(ROWS)$(ARGS),build-model) ## measure throughput and latency in about 3 minutes: make bench [DIR=/mnt/nvme] [BASE=ref] [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS=--help]
+	@$(BENCH) $(if $(ROWS)$(ARGS),--model ./$(BIN)/model/mortard) $(if $(DIR),--dir '$(DIR)') $(if $(BASE),--base '$(BASE)') \
+		$(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) $(if $(PROFILE),--profile) $(ARGS)
 
 bench-mixed: build ## chart an hour of slow consumers, retries and failovers: make bench-mixed [DURATION=10m] [ARGS='--rate 10000']
 	$(BENCH) --workloads mixed --rounds 1 --mixed-duration $(or $(DURATION),1h) $(ARGS)

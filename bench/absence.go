@@ -33,11 +33,11 @@ func absence(ctx context.Context, r *runner, s *Sample) error {
 	if need := 3 * (r.cfg.AbsentBytes + r.cfg.AbsentBytes/10 + 2*r.journalBytes()); free < need {
 		return fmt.Errorf("%w: it needs %d MiB free in %s, there are %d", errSkipped, need>>20, r.dir, free>>20)
 	}
-	a := &absenceRun{r: r, s: s, nodes: r.newNodes(3)}
-	if err := r.startNodes(ctx, a.nodes); err != nil {
+	a := &absenceRun{r: r, s: s}
+	if a.nodes, err = r.startNodes(ctx, 3, false); err != nil {
 		return err
 	}
-	defer killNodes(a.nodes)
+	defer a.nodes.Kill()
 	if a.led, err = leader(ctx, a.nodes); err != nil {
 		return err
 	}
@@ -53,8 +53,8 @@ func absence(ctx context.Context, r *runner, s *Sample) error {
 type absenceRun struct {
 	r         *runner
 	s         *Sample
-	nodes     []*node
-	led, away *node
+	nodes     harness.Nodes
+	led, away *harness.Node
 	topic     uint16
 	producers uint64 // producer ids used so far
 	began     int64
@@ -62,7 +62,7 @@ type absenceRun struct {
 }
 
 func (a *absenceRun) run(ctx context.Context) (err error) {
-	if a.topic, err = declare(a.led.client, fewPartitions); err != nil {
+	if a.topic, err = declare(a.led.ClientAddr, fewPartitions); err != nil {
 		return err
 	}
 	// What the catch-up is compared with must not have the first moments of new brokers in it.
@@ -74,65 +74,48 @@ func (a *absenceRun) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := a.away.d.Stop(harness.DefaultStopTimeout); err != nil {
+	if err := a.away.Daemon().Stop(harness.DefaultStopTimeout); err != nil {
 		return err
 	}
-	a.away.d = nil
 	if err := a.fill(ctx, absenceFillSize, a.r.cfg.AbsentBytes); err != nil {
 		return fmt.Errorf("publish while the follower is down: %w", err)
 	}
-	a.event = fmt.Sprintf("node %d was stopped and has missed %s", a.away.id, sizeName(int(a.r.cfg.AbsentBytes)))
+	a.event = fmt.Sprintf("node %d was stopped and has missed %s", a.away.ID, sizeName(int(a.r.cfg.AbsentBytes)))
 	away, err := a.rated(ctx, func() bool { return false })
 	if err != nil {
 		return err
 	}
-	back, started := *a.away, make(chan struct{})
-	var failed error
-	ctx, cancel := context.WithCancel(ctx)
-	defer func() {
-		cancel()
-		<-started
-		a.away.d = back.d
-	}()
 	began := now()
-	go func() {
-		defer close(started)
-		failed = a.r.startNode(ctx, &back, a.nodes, absencePatience) // a node is ready when it has caught up
-	}()
-	a.event = fmt.Sprintf("node %d is back", a.away.id)
+	if err := a.away.Launch(); err != nil {
+		return err
+	}
+	a.event = fmt.Sprintf("node %d is back", a.away.ID)
 	var took float64
+	var behind error
 	stretches := 0
-	finish := a.r.profile(a.led.d, a.s)
+	finish := a.r.profile(a.led.Daemon(), a.s)
 	meanwhile, err := a.rated(ctx, func() bool {
 		stretches++
 		took = float64(now()-began) / 1e9
-		select {
-		case <-started:
-		default:
-			return true
-		}
-		a.away.d = back.d
-		led, _ := agreed(a.nodes)
-		return failed == nil && led == nil
+		behind = a.away.Probe(harness.Follows) // a node is healthy when it has caught up
+		return behind != nil && a.away.Running() && took < absencePatience.Seconds()
 	})
 	if err = errors.Join(err, finish()); err != nil {
 		return err
 	}
-	if failed != nil {
-		return failed
+	if behind != nil {
+		return behind
 	}
 	if stretches == 1 {
 		return errors.New("the follower's backlog was too small: raise --absent-bytes")
 	}
-	a.event = fmt.Sprintf("node %d has caught up", a.away.id)
+	a.event = fmt.Sprintf("node %d has caught up", a.away.ID)
 	after, err := a.rated(ctx, func() bool { return false })
 	if err != nil {
 		return err
 	}
-	for _, n := range a.nodes {
-		if err := n.d.Crashed(); err != nil {
-			return err
-		}
+	if err := a.nodes.Crashed(); err != nil {
+		return err
 	}
 	s := a.s
 	s.System = fmt.Sprintf("%s-%d", mortardName, len(a.nodes))
@@ -150,8 +133,8 @@ func (a *absenceRun) run(ctx context.Context) (err error) {
 
 func (a *absenceRun) publisher(size, window int) (*Publisher, error) {
 	a.producers++
-	return NewPublisher(PublisherOptions{Addr: a.led.client, TopicID: a.topic, Partitions: []uint16{0, 1, 2, 3}, ProducerID: a.producers, ValueBytes: size,
-		Window: window, Seed: a.producers})
+	return NewPublisher(PublisherOptions{Addr: a.led.ClientAddr, TopicID: a.topic, Partitions: []uint16{0, 1, 2, 3},
+		ProducerID: a.producers, ValueBytes: size, Window: window, Seed: a.producers})
 }
 
 // fill publishes so many bytes of values as fast as it goes.

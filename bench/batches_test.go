@@ -55,7 +55,7 @@ func TestGoals_TheReleaseIsNotAPeer(t *testing.T) {
 		return Sample{Workload: workload, System: system, Durable: true, Size: 100, Round: 1, MsgsPerSec: rate}
 	}
 	table := measuredGoals(groups([]Sample{sample("batch", mortardName, 1000), sample("batch", releaseName, 500),
-		sample("batch", "redis-always", 100), sample("publish", "redis-always", 250)}), dataPathGoals()).markdown()
+		sample("batch", "redis-always", 100), sample("publish", "redis-always", 250)}), dataPathGoals())
 	for _, want := range []string{"100B / release | 2.00 | >= 3 | missed", "best durable peer | 4.00 | >= 3 | met"} {
 		if !strings.Contains(table, want) {
 			t.Errorf("%q is missing in:\n%s", want, table)
@@ -74,12 +74,11 @@ func TestSerialPercent_CountsTheCoordinatorsLoop(t *testing.T) {
 }
 
 // measuredGoals has those of the goals that were measured.
-func measuredGoals(list []*group, goals []goal) sheet {
-	s := sheet{columns: goalColumns}
+func measuredGoals(list []*group, goals []goal) (table string) {
 	for _, g := range goals {
 		if v, ok := g.spread(list); ok {
-			s.rows = append(s.rows, g.row(v))
+			table += strings.Join(g.row(v), " | ") + "\n"
 		}
 	}
-	return s
+	return table
 }

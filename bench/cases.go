@@ -643,12 +643,12 @@ func killWhilePublishing(d *harness.Daemon, s *Sample, after time.Duration) erro
 // connection.
 func echo(kind string) func(ctx context.Context, r *runner, s *Sample) error {
 	return func(ctx context.Context, r *runner, s *Sample) error {
-		addr, stop, err := startEcho(ctx, kind)
+		server, err := startEcho(ctx, kind)
 		if err != nil {
 			return err
 		}
-		defer stop()
-		frame := protocol.PubFrameLen(0, s.Size)
+		defer server.stop()
+		addr, frame := server.addr, protocol.PubFrameLen(0, s.Size)
 		if _, err := echoLatency(ctx, addr, frame, r.cfg.Warmup+time.Millisecond); err != nil {
 			return err
 		}

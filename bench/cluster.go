@@ -1,164 +1,72 @@
 package bench
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-const (
-	// electionTimeout is how long a cluster may take until all nodes name the same leader.
-	electionTimeout = 60 * time.Second
-	electionPoll    = 5 * time.Millisecond
-	// wrongConfiguration is the exit status with which mortard refuses its configuration.
-	wrongConfiguration = 2
-)
+// electionTimeout is how long a change of leader may take.
+const electionTimeout = 60 * time.Second
 
-// node is a member of a cluster, or a broker alone, that can be started again at the same addresses.
-type node struct {
-	id           int
-	client, peer string
-	kafka        string // the Kafka listener, if there is one
-	dir          string
-	d            *harness.Daemon
+// refusedConfiguration reports whether an error says that mortard exited because of its settings.
+func refusedConfiguration(err error) bool {
+	const status = 2
+	if start, ok := errors.AsType[*harness.StartError](err); ok {
+		return start.ExitCode == status
+	}
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	return ok && exit.ExitCode() == status
 }
 
-// newNodes lays out n nodes.
-func (r *runner) newNodes(n int) []*node {
-	nodes := make([]*node, n)
+// startNodes starts a standalone broker or a cluster on empty directories, and waits until all nodes are healthy.
+func (r *runner) startNodes(ctx context.Context, count int, kafka bool) (harness.Nodes, error) {
+	nodes := make(harness.Nodes, count)
 	for i := range nodes {
-		nodes[i] = &node{id: i + 1, client: harness.LastingAddr(), peer: harness.LastingAddr(), dir: filepath.Join(r.dataDir(), fmt.Sprint(i+1))}
+		nodes[i] = &harness.Node{ID: i, Name: fmt.Sprint("node ", i), Options: harness.Options{Binary: r.binary(),
+			DataDir: filepath.Join(r.dataDir(), fmt.Sprint(i)), Config: r.config(), LogPath: r.mortardLog(),
+			Kafka: kafka}}
+		if r.target != nil && r.target.model {
+			nodes[i].Env = []string{"MORTARMQ_MODEL_FLUSH=" + modelFlush}
+		}
 	}
-	return nodes
+	if err := harness.DrawAddrs(nodes...); err != nil {
+		return nil, err
+	}
+	for i := range nodes {
+		if count > 1 {
+			nodes.Join(i, nil)
+		}
+	}
+	if err := launch(ctx, nodes); err != nil {
+		nodes.Kill()
+		return nil, err
+	}
+	return nodes, nil
 }
 
-// start starts one node; of a single one nothing about peers is configured.
-func (r *runner) startNode(ctx context.Context, n *node, all []*node, timeout time.Duration) error {
-	config := r.config()
-	config["listen_client"] = n.client
-	if n.kafka != "" {
-		config[kafkaSetting] = n.kafka
+// launch starts the nodes that are not running, and waits until all are healthy.
+func launch(ctx context.Context, nodes harness.Nodes) error {
+	if err := nodes.Launch(); err != nil {
+		return err
 	}
-	if len(all) > 1 {
-		peers := make([]map[string]any, len(all))
-		for i, p := range all {
-			peers[i] = map[string]any{"node_id": p.id, "addr": p.peer, "client_addr": p.client}
-			if p.kafka != "" {
-				peers[i]["kafka_addr"] = p.kafka
-			}
-		}
-		config["node_id"], config["listen_peer"], config["peers"] = n.id, n.peer, peers
-	}
-	var env []string
-	if r.target != nil && r.target.model {
-		env = []string{"MORTARMQ_MODEL_FLUSH=" + modelFlush}
-	}
-	d, err := harness.Start(ctx, harness.Options{Binary: r.binary(), DataDir: n.dir, Config: config, LogPath: r.mortardLog(),
-		ReadyTimeout: timeout, Env: env})
-	var refused *harness.StartError
-	if errors.As(err, &refused) && refused.ExitCode == wrongConfiguration && len(all) > 1 && strings.Contains(refused.Log, "single nodes only") {
-		return fmt.Errorf("%w: this mortard runs single nodes only", errSkipped)
-	}
-	if err != nil {
-		return fmt.Errorf("node %d: %w", n.id, err)
-	}
-	n.d = d
-	return nil
+	return nodes.AwaitHealthy(ctx)
 }
 
-// startNodes starts all nodes at once: a cluster forms when all of them answer.
-func (r *runner) startNodes(ctx context.Context, nodes []*node) error {
-	team, ctx := newTeam(ctx)
-	for _, n := range nodes {
-		team.start(func() error { return r.startNode(ctx, n, nodes, electionTimeout) })
-	}
-	err := team.wait()
-	if err != nil {
-		killNodes(nodes)
-	}
-	return err
-}
-
-func killNodes(nodes []*node) {
-	for _, n := range nodes {
-		if n.d != nil {
-			n.d.Kill()
-		}
-	}
-}
-
-// leader waits until every running node names the same leader and the quorum is healthy, and returns that node.
-func leader(ctx context.Context, nodes []*node) (*node, error) {
-	if len(nodes) == 1 {
-		return nodes[0], nil
-	}
-	deadline := time.Now().Add(electionTimeout)
-	for {
-		led, state := agreed(nodes)
-		if led != nil {
-			return led, nil
-		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(electionPoll):
-		}
-		if time.Now().After(deadline) {
-			return nil, fmt.Errorf("no leader within %v: %s", electionTimeout, state)
-		}
-	}
-}
-
-// agreed asks every running node who leads; nil, and what they say, where they do not agree.
-func agreed(nodes []*node) (led *node, state string) {
-	var says []string
-	same := true
-	for _, n := range nodes {
-		if n.d == nil {
-			continue
-		}
-		var answer struct {
-			LeaderID    int    `json:"leader_id"`
-			LeaderEpoch uint64 `json:"leader_epoch"`
-			QuorumState string `json:"quorum_state"`
-		}
-		var text bytes.Buffer
-		err := n.d.Fetch("/leader", &text)
-		if err == nil {
-			err = json.Unmarshal(text.Bytes(), &answer)
-		}
-		if err != nil {
-			return nil, fmt.Sprintf("node %d: %v", n.id, err)
-		}
-		says = append(says, fmt.Sprintf("node %d: leader %d, epoch %d, %s", n.id, answer.LeaderID, answer.LeaderEpoch, answer.QuorumState))
-		var named *node
-		for _, other := range nodes {
-			if other.id == answer.LeaderID && other.d != nil && answer.QuorumState == "healthy" {
-				named = other
-			}
-		}
-		if named == nil || led != nil && named != led {
-			same = false
-		}
-		led = named
-	}
-	if !same {
-		return nil, strings.Join(says, "; ")
-	}
-	return led, ""
+func leader(ctx context.Context, nodes harness.Nodes) (*harness.Node, error) {
+	id, err := nodes.Leader(ctx)
+	return nodes[id], err
 }
 
 // openCluster starts a cluster on an empty directory and finds its leader.
-func openCluster(ctx context.Context, r *runner, s *Sample, n int) (server, error) {
+func openCluster(ctx context.Context, r *runner, s *Sample, count int) (server, error) {
 	began := now()
-	m, err := r.serve(ctx, r.newNodes(n))
+	m, err := r.serve(ctx, count, false)
 	if err != nil {
 		return nil, err
 	}
@@ -167,19 +75,20 @@ func openCluster(ctx context.Context, r *runner, s *Sample, n int) (server, erro
 }
 
 // serve starts nodes and finds their leader.
-func (r *runner) serve(ctx context.Context, nodes []*node) (*mortardServer, error) {
-	if err := r.startNodes(ctx, nodes); err != nil {
+func (r *runner) serve(ctx context.Context, count int, kafka bool) (*mortardServer, error) {
+	nodes, err := r.startNodes(ctx, count, kafka)
+	if err != nil {
 		return nil, err
 	}
 	led, err := leader(ctx, nodes)
 	if err != nil {
-		killNodes(nodes)
+		nodes.Kill()
 		return nil, err
 	}
-	m := &mortardServer{addr: led.client, group: groupName, nodes: []*harness.Daemon{led.d}}
+	m := &mortardServer{addr: led.ClientAddr, group: groupName, nodes: []*harness.Daemon{led.Daemon()}}
 	for _, other := range nodes {
 		if other != led {
-			m.nodes = append(m.nodes, other.d)
+			m.nodes = append(m.nodes, other.Daemon())
 		}
 	}
 	return m, nil

@@ -15,7 +15,7 @@ import (
 type Config struct {
 	// Mortard is the broker's binary.
 	Mortard string
-	// Release, if set, is the binary of an earlier mortard to compare with.
+	// Release, if set, is the binary of another mortard to compare with. Reports call it the base.
 	Release string
 	// Model, if set, is a mortard that was built with the tag modeldisk, for the rows on a modelled device.
 	Model string
@@ -71,7 +71,7 @@ type Config struct {
 	// Checkpoint, if set, gets all samples so far after each row of Versus.
 	Checkpoint func([]Sample)
 
-	// InMemory allows Dir to be on a file system in memory.
+	// InMemory says that Dir is meant to be on a file system in memory, so that no warning is due.
 	InMemory bool
 	// profileLoad is how long a run lasts while profiles are taken, 0 for as long as these need.
 	profileLoad time.Duration
@@ -201,7 +201,9 @@ func (c *Config) Validate() error {
 		check(s >= stampBytes && s <= maxValueBytes, "a size is %d: use %d to %d", s, stampBytes, maxValueBytes)
 	}
 	if slices.Contains(c.Workloads, Versus) {
-		errs = append(errs, c.Versus.validate())
+		err := c.Versus.validate()
+		errs = append(errs, err)
+		check(err != nil || len(c.steps()) > 0, "none of the selected rows has one of the selected systems")
 	}
 	return errors.Join(errs...)
 }

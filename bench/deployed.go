@@ -3,7 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
-	"runtime"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,21 +12,14 @@ import (
 
 // The rows of the Versus workload that have the shapes of a deployment.
 const (
-	steadyRow              = "publish-5000"
-	publishersRow          = "publishers-1000"
-	waitingRow             = "publishers-1000-waiting"
-	groupsRow              = "groups-50"
-	busyGroupsRow          = "groups-50-busy"
-	widePartitionsRow      = "partitions-1000"
-	neighborRow            = "beside-100mb"
-	lz4Row                 = "java-lz4"
-	zstdRow                = "java-zstd"
-	steadyJavaRow          = "java-lz4-20000"
-	clusterSingleRow       = "cluster-single"
-	smallClusterBacklogRow = "cluster-backlog-100b"
-	largeClusterBacklogRow = "cluster-backlog-1k"
-	modelWaitingRow        = "model-waiting"
-	modelSteadyRow         = "model-2500"
+	steadyRow         = "publish-5000"
+	publishersRow     = "publishers-1000"
+	groupsRow         = "groups-50"
+	widePartitionsRow = "partitions-1000"
+	neighborRow       = "beside-100mb"
+	lz4Row            = "java-lz4"
+	zstdRow           = "java-zstd"
+	steadyJavaRow     = "java-lz4-20000"
 )
 
 const (
@@ -43,33 +36,30 @@ const (
 // deployedRows returns the deployed shapes on one node.
 func deployedRows() []*row {
 	var (
-		both     = []string{mortardName, tlsSystem}
-		viaKafka = []string{franzSystem, kafkaSystem}
-		all      = []string{mortardName, franzSystem, kafkaSystem}
-		releases = []string{mortardName, releaseName}
-		java     = []string{javaSystem, releaseJavaSystem}
+		both = []string{mortardName, tlsSystem}
+		all  = []string{mortardName, franzSystem, kafkaSystem}
+		java = []string{javaSystem, kafkaJavaSystem}
 	)
-	rows := []*row{
-		{name: steadyRow, job: load.Job{Kind: load.Paced, Rate: 5000},
-			systems: both, others: []string{franzSystem, kafkaSystem, kafkaTLSSystem}},
-		{name: publishersRow, job: load.Job{Kind: load.Paced, Rate: 5000, Producers: 1000},
-			systems: both, others: viaKafka},
-		{name: waitingRow, job: load.Job{Kind: load.Single, Producers: 1000}, others: both},
-		{name: groupsRow, job: load.Job{Kind: load.Deliver, Rate: 100, Groups: 50}, partitions: 1,
-			systems: releases, others: viaKafka},
-		{name: busyGroupsRow, job: load.Job{Kind: load.Deliver, Rate: 500, Groups: 50}, partitions: 1,
-			systems: releases},
-		{name: widePartitionsRow, job: load.Job{Kind: load.Paced, Rate: 2000, Keyed: true}, partitions: 1000,
-			trial: onKeptTopic, others: all},
-		{name: neighborRow, job: load.Job{Kind: load.Deliver, Rate: 500}, trial: besidePublisher, others: all},
-		{name: lz4Row, job: load.Job{Kind: load.Publish, Compression: "lz4"},
-			systems: java, others: []string{kafkaJavaSystem}},
-		{name: zstdRow, job: load.Job{Kind: load.Publish, Compression: "zstd"},
-			systems: java, others: []string{kafkaJavaSystem}},
-		{name: steadyJavaRow, job: load.Job{Kind: load.Paced, Compression: "lz4", Rate: 20_000},
-			others: []string{javaSystem, kafkaJavaSystem}},
-	}
-	return asDeployed(1, rows)
+	return asDeployed(1, []*row{
+		{name: steadyRow, title: "Publish 5,000/s", job: load.Job{Kind: load.Paced, Rate: 5000},
+			systems: append(slices.Clone(all), tlsSystem, kafkaTLSSystem)},
+		{name: publishersRow, title: "1,000 publishers", job: load.Job{Kind: load.Paced, Rate: 5000, Producers: 1000},
+			systems: append(slices.Clone(all), tlsSystem)},
+		{name: "publishers-1000-waiting", title: "1,000 waiting publishers",
+			job: load.Job{Kind: load.Single, Producers: 1000}, systems: both},
+		{name: groupsRow, title: "50 groups, 100/s", job: load.Job{Kind: load.Deliver, Rate: 100, Groups: 50},
+			partitions: 1, systems: all},
+		{name: "groups-50-busy", title: "50 groups, 500/s", job: load.Job{Kind: load.Deliver, Rate: 500, Groups: 50},
+			partitions: 1, systems: []string{mortardName}},
+		{name: widePartitionsRow, title: "1,000 partitions", job: load.Job{Kind: load.Paced, Rate: 2000, Keyed: true},
+			partitions: 1000, trial: onKeptTopic, systems: all},
+		{name: neighborRow, title: "Beside 100 MB/s", job: load.Job{Kind: load.Deliver, Rate: 500},
+			trial: besidePublisher, systems: all},
+		{name: lz4Row, title: "Java, lz4", job: load.Job{Kind: load.Publish, Compression: "lz4"}, systems: java},
+		{name: zstdRow, title: "Java, zstd", job: load.Job{Kind: load.Publish, Compression: "zstd"}, systems: java},
+		{name: steadyJavaRow, title: "Java, lz4, 20,000/s",
+			job: load.Job{Kind: load.Paced, Compression: "lz4", Rate: 20_000}, systems: java},
+	})
 }
 
 // deployedClusterRows returns the deployed shapes on three nodes.
@@ -77,63 +67,28 @@ func deployedClusterRows() []*row {
 	readers := []string{batchSystem, leaderBatchSystem, mortardName, leaderSystem}
 	models := []string{oneShardSystem, eightShardsSystem}
 	return asDeployed(3, []*row{
-		{name: clusterSingleRow, job: load.Job{Kind: load.Single}, systems: []string{mortardName, peerTLSSystem}},
-		{name: smallClusterBacklogRow, job: load.Job{Kind: load.Drain, Size: 100}, trial: cachedBacklog,
-			others: readers},
-		{name: largeClusterBacklogRow, job: load.Job{Kind: load.Drain}, trial: cachedBacklog, others: readers},
-		{name: modelWaitingRow, job: load.Job{Kind: load.Single, Producers: 8}, partitions: 8, trial: onKeptTopic,
-			systems: models},
-		{name: modelSteadyRow, job: load.Job{Kind: load.Paced, Producers: 8, Rate: 2500}, partitions: 8,
-			trial: onKeptTopic, systems: models},
+		{name: "cluster-single", title: "One at a time, 3 nodes", job: load.Job{Kind: load.Single},
+			systems: []string{mortardName, peerTLSSystem}},
+		{name: "cluster-backlog-100b", title: "Backlog, 100 B, 3 nodes", job: load.Job{Kind: load.Drain, Size: 100},
+			trial: cachedBacklog, systems: readers},
+		{name: "cluster-backlog-1k", title: "Backlog, 1 KiB, 3 nodes", job: load.Job{Kind: load.Drain},
+			trial: cachedBacklog, systems: readers},
+		{name: "model-waiting", title: "8 waiting publishers", job: load.Job{Kind: load.Single, Producers: 8},
+			partitions: 8, trial: onKeptTopic, systems: models},
+		{name: "model-2500", title: "8 publishers, 2,500/s", job: load.Job{Kind: load.Paced, Producers: 8, Rate: 2500},
+			partitions: 8, trial: onKeptTopic, systems: models},
 	})
 }
 
-// asDeployed marks rows, and gives them messages of 1 KiB and a new topic for each trial by default.
 func asDeployed(nodes int, rows []*row) []*row {
 	for _, r := range rows {
 		r.deployed, r.nodes = true, nodes
-		if r.job.Size == 0 {
-			r.job.Size = kib
-		}
-		if r.trial == nil {
-			r.trial = func(ctx context.Context, e *entrant, s *Sample) error {
-				return e.withJob(ctx, func(job load.Job) error { return e.measureTimedPart(ctx, s, job) })
-			}
-		}
 	}
 	return rows
 }
 
 // DeployedRows returns those of VersusRows that have the shapes of a deployment.
 func DeployedRows() []string { return rowNames(func(r *row) bool { return r.deployed }) }
-
-// measureTimedPart is measure without connection setup and lead-in, which would outweigh a short run of many clients.
-func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job) error {
-	if s.Round == 1 && (e.host.jvm != nil || e.java != nil) {
-		job.LeadIn += 2 * job.Duration // a JVM may compile again for a new shape of the load that warmed it up
-	}
-	var progress atomic.Uint64
-	var used time.Duration
-	job.Group, job.Meter = e.newName(), func(timed func() error) error {
-		runtime.GC() // the garbage of the setup
-		stop, err := e.profileClient(s)
-		if err != nil {
-			return err
-		}
-		return errors.Join(e.r.measure(e.host, s, progress.Load, func() (err error) {
-			used, err = cpuDuring(e.host.pids(), func() error { return e.meterJava(s, timed) })
-			return err
-		}), stop())
-	}
-	res, err := e.client.Run(ctx, job, &progress)
-	if err != nil {
-		return err
-	}
-	s.setResult(res)
-	s.CPUSecondsPerMillion = used.Seconds() / float64(res.Messages) * 1e6
-	s.Overloaded = s.Overloaded || job.Rate > 0 && s.CPU.idlePercent() < leastIdlePercent
-	return nil
-}
 
 // meterJava runs fn and records the load of a Java producer, whose one compressing thread can limit the rate.
 func (e *entrant) meterJava(s *Sample, fn func() error) error {
@@ -142,7 +97,7 @@ func (e *entrant) meterJava(s *Sample, fn func() error) error {
 	}
 	began := time.Now()
 	used, err := cpuDuring([]int{e.java.PID()}, fn)
-	s.Values = map[string]float64{javaCPUsKey: float64(used) / float64(time.Since(began))}
+	s.Values[javaCPUsKey] = float64(used) / float64(time.Since(began))
 	return err
 }
 

@@ -30,12 +30,10 @@ func TestDeployed_CountsOnlyTheTimedPart(t *testing.T) {
 
 func TestArena_ReplacesABrokerThatDied(t *testing.T) {
 	cfg := briefVersus(t)
-	cfg.Duration, cfg.Warmup, cfg.Versus.WarmupLimit = cfg.Versus.Duration, 0, 0
-	a := &arena{r: &runner{cfg: cfg, dir: cfg.Dir, log: t.Output()}, systems: systems[1:2],
-		hosts: map[hostKey]*host{}, broken: map[hostKey]bool{}}
-	defer a.stopHostsExcept(nil)
-	healthy := deployedRows()[0]
-	dying := *healthy
+	cfg.Versus.Rows, cfg.Versus.Systems, cfg.Versus.WarmupLimit = []string{steadyRow}, []string{mortardName}, 0
+	a := newTestArena(t, cfg)
+	healthy := cfg.steps()[0]
+	dying := cfg.steps()[0]
 	dying.trial = func(ctx context.Context, e *entrant, _ *Sample) error {
 		if err := syscall.Kill(e.host.pids()[0], syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -43,35 +41,10 @@ func TestArena_ReplacesABrokerThatDied(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	a.runRow(t.Context(), &dying)
-	a.stopHostsExcept([]*row{healthy})
-	a.runRow(t.Context(), healthy)
+	a.runRow(t.Context(), dying, false)
+	a.stopHostsExcept([]step{healthy})
+	a.runRow(t.Context(), healthy, false)
 	if len(a.samples) != 1 || errors.Join(a.errs...) == nil {
 		t.Errorf("got %d samples and %v", len(a.samples), a.errs)
-	}
-}
-
-func TestUpdatePage_ReportsOverloadAndLabelsTheModel(t *testing.T) {
-	timed := func(row, system string, ms float64, overloaded int) []Sample {
-		list := rates(row, system, 5, 5, 5)
-		for i := range list {
-			list[i].Latency, list[i].Overloaded = &Quantiles{P50: 1000, P99: 1000 * ms}, i < overloaded
-		}
-		return list
-	}
-	page := updated(t, "perf-deployed.md", "", slices.Concat(
-		timed(steadyRow, mortardName, 13, 1), timed(steadyRow, kafkaSystem, 5, 0),
-		timed(groupsRow, mortardName, 2, 0), timed(groupsRow, kafkaSystem, 900, 2),
-		timed(publishersRow, mortardName, 2, 3), timed(publishersRow, kafkaSystem, 4, 0),
-		timed(steadyRow, tlsSystem, 14, 0), timed(steadyRow, kafkaTLSSystem, 7, 3),
-		rates(modelWaitingRow, eightShardsSystem, 8, 8, 8), rates(modelWaitingRow, oneShardSystem, 4, 4, 4)))
-	table, rest, _ := strings.Cut(page, "## Where we lose")
-	wantAll(t, table, "| Publish at 5,000/s: p99, ms | 13.0 | 5.00 | 2.60x, worse |",
-		"| 50 groups at 100/s: p99, ms | 2.00 | overloaded | not compared |")
-	wantAll(t, rest, "| Publish at 5,000/s: p99, ms | 5.00 | 13.0 |",
-		"publishers at 5,000/s: p99, ms | 4.00 | overloaded", "| 7.00, although overloaded | 14.0 |",
-		"Eight shards (model)", "| Eight waiting publishers, k/s | 8.00 | 4.00 | 2.00x, better |")
-	if strings.Contains(table, "better") {
-		t.Errorf("a lead is claimed:\n%s", table)
 	}
 }

@@ -1,10 +1,13 @@
-// Package bench measures mortard: it starts real broker processes, loads them over loopback TCP with a generator that
-// speaks the wire protocol itself, and measures in the same run what the hardware would allow and what other brokers make of
-// it, so that results can be given as ratios.
+// Package bench measures mortard on real processes over loopback TCP. It serves this repository's tools, and is not
+// meant for applications.
 //
-// The Versus workload, which is the default of mortarbench, differs from the others: it uses each broker's client
-// library (package bench/internal/load), and keeps every broker running from one warm-up through many measurements.
-// The rest of this comment describes the others.
+// The Versus workload is the default of mortarbench. A row (versus_rows.go) is one load, a system (versus_systems.go)
+// is a server with a client library, and a plan (versus_plan.go) says which systems take how many turns in which rows.
+// Servers keep running from their warm-up to their last turn. Two systems are compared by the ratios of their turns in
+// the same rounds (paired.go). One of the systems is the floor, the least that a durable server can do. A program that
+// calls Run must serve as that when it is started with EchoArg.
+//
+// The rest of this comment describes the other workloads, whose generator speaks the wire protocol itself.
 //
 //	Run ──► round 1..n ──► every case ──► every target in turn (A B C, A B C ...) ──► Sample ──► tables, JSON lines, report.html
 //	                        │

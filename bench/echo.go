@@ -15,6 +15,8 @@ import (
 
 	"github.com/panjf2000/gnet/v2"
 	"github.com/panjf2000/gnet/v2/pkg/logging"
+
+	"github.com/mortarmq/mortarmq/bench/internal/floor"
 )
 
 // EchoArg as the first command line argument makes the program an echo server: the benchmark starts itself that way, so
@@ -59,7 +61,7 @@ func RunEchoServer(kind string) error {
 	if kind != "gnet" {
 		fmt.Println(echoReady + addr)
 		if path, ok := strings.CutPrefix(kind, floorKind); ok {
-			return serveFloor(ln, path)
+			return floor.Serve(ln, path)
 		}
 		return plainEcho(ln)
 	}
@@ -90,34 +92,41 @@ func plainEcho(ln net.Listener) error {
 	}
 }
 
+// echoProcess is a running echo server or floor.
+type echoProcess struct {
+	addr string
+	cmd  *exec.Cmd
+}
+
+// stop ends the process. It may have ended already, and that it was killed is no news.
+func (p *echoProcess) stop() { _, _ = p.cmd.Process.Kill(), p.cmd.Wait() }
+
 // startEcho starts this program as an echo server.
-func startEcho(ctx context.Context, kind string) (addr string, stop func(), err error) {
+func startEcho(ctx context.Context, kind string) (*echoProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	cmd := exec.CommandContext(ctx, self, EchoArg, kind)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	if err := cmd.Start(); err != nil {
-		return "", nil, err
+		return nil, err
 	}
-	stop = func() {
-		// It may have ended already, and that it was killed is no news.
-		_, _ = cmd.Process.Kill(), cmd.Wait()
-	}
+	p := &echoProcess{cmd: cmd}
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		if addr, ok := strings.CutPrefix(lines.Text(), echoReady); ok {
-			return addr, stop, nil
+			p.addr = addr
+			return p, nil
 		}
 	}
-	stop()
-	return "", nil, fmt.Errorf("the echo server did not start: %w", cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
+	p.stop()
+	return nil, fmt.Errorf("the echo server did not start: %w", cmp.Or(lines.Err(), io.ErrUnexpectedEOF))
 }
 
 // echoLatency measures request and answer of size bytes with one outstanding.

@@ -76,6 +76,12 @@ func memoryBytes() int64 {
 	return int64(info.Totalram * uint64(info.Unit))
 }
 
+// InMemory reports whether a directory is on a file system in memory, where nothing is durable.
+func InMemory(dir string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && (uint32(st.Type) == unix.TMPFS_MAGIC || uint32(st.Type) == unix.RAMFS_MAGIC)
+}
+
 // String is the heading of a report.
 func (e *Environment) String() string {
 	text := fmt.Sprintf("%s  commit %s  %s\n%s, %d CPUs (%s), %d MiB, Linux %s, %s\n%s",

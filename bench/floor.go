@@ -2,89 +2,40 @@ package bench
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"net"
 	"os"
 	"path/filepath"
-	"runtime"
+	"sync/atomic"
 
-	"golang.org/x/sys/unix"
-
-	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/bench/internal/load"
 )
 
-// floorName is the workload that measures a minimal durable server. Its latency is more than a flushed write plus an
-// echo, because the client's thread falls asleep during the write.
+// floorName names the minimal durable server of package floor, both as a system of the Versus workload and as the case
+// beside publish-sync.
 const floorName = "floor"
 
-// floorKind, followed by a path, makes the echo server flush each request to that file before it responds.
+// floorKind, followed by the path of a prepared file, makes RunEchoServer serve as the floor.
 const floorKind = "floor:"
+
+// startFloor starts the floor in a process of its own, so that its CPU time can be measured like a broker's.
+func startFloor(ctx context.Context, cfg *Config, path string) (*echoProcess, error) {
+	if err := prepareZeroed(path, cfg.limitFileBytes); err != nil {
+		return nil, err
+	}
+	return startEcho(ctx, floorKind+path)
+}
 
 func floorLatency(ctx context.Context, r *runner, s *Sample) error {
 	path := filepath.Join(r.dir, "limit")
-	if err := prepareZeroed(path, r.cfg.limitFileBytes); err != nil {
-		return err
-	}
 	defer os.Remove(path)
-	addr, stop, err := startEcho(ctx, floorKind+path)
+	server, err := startFloor(ctx, r.cfg, path)
 	if err != nil {
 		return err
 	}
-	defer stop()
-	s.Latency, err = echoLatency(ctx, addr, protocol.PubFrameLen(0, s.Size), r.cfg.Duration/2)
+	defer server.stop()
+	job := load.Job{Kind: load.Single, Size: s.Size, Duration: r.cfg.Duration / 2}
+	res, err := load.NewFloor(server.addr).Run(ctx, job, new(atomic.Uint64))
+	if err == nil {
+		s.Latency = quantiles(res.Latency)
+	}
 	return err
-}
-
-// serveFloor serves one connection on one thread, with a blocking read, a flushed direct write and a write per request.
-func serveFloor(ln net.Listener, path string) error {
-	runtime.LockOSThread()
-	file, err := os.OpenFile(path, os.O_WRONLY|unix.O_DIRECT|unix.O_DSYNC, 0)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	conn, err := ln.Accept()
-	if err != nil {
-		return err
-	}
-	socket, err := conn.(*net.TCPConn).File()
-	if err := errors.Join(err, conn.Close()); err != nil {
-		return err
-	}
-	defer socket.Close()
-	fd := int(socket.Fd())
-	if err := unix.SetNonblock(fd, false); err != nil {
-		return err
-	}
-	slab := ring.NewPool(ring.MaxSlab).Get(bandwidthBlock) // aligned for direct writes
-	if slab == nil {
-		return errors.New("no memory for the write buffer")
-	}
-	defer slab.Release()
-	for buf, off := slab.Bytes()[:bandwidthBlock], int64(0); ; {
-		n, err := unix.Read(fd, buf)
-		if errors.Is(err, unix.EINTR) {
-			continue
-		}
-		if n <= 0 {
-			return err
-		}
-		block := buf[:(n+directAlign-1)/directAlign*directAlign]
-		if off+int64(len(block)) > info.Size() {
-			off = 0
-		}
-		if _, err := file.WriteAt(block, off); err != nil {
-			return fmt.Errorf("minimal server: %w", err)
-		}
-		off += int64(len(block))
-		if _, err := socket.Write(buf[:n]); err != nil {
-			return err
-		}
-	}
 }

@@ -108,8 +108,7 @@ var deliverP99 = orZero(func(s *Sample) *Quantiles { return s.DeliverLatency }, 
 
 // goals are those of the project. Sizes are of values; quotients are those of the medians over all rounds.
 func goals(list []*group) []goal {
-	return slices.Concat(deployedGoals(list), versusGoals(), generalGoals(list), tailGoals(), dataPathGoals(),
-		featureGoals())
+	return slices.Concat(generalGoals(list), tailGoals(), dataPathGoals(), featureGoals())
 }
 
 func featureGoals() []goal {

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
 const (
@@ -29,21 +31,20 @@ func record(h *hdrhistogram.Histogram, ns int64) {
 // Quantiles summarises a histogram in microseconds.
 type Quantiles struct {
 	P50, P90, P99, P999, Max float64
-	// Curve are points of the distribution for a chart: percentile and microseconds.
+	// Curve are points of the distribution for a chart: percentile and microseconds. It has only the percentiles with
+	// 10 samples beyond them.
 	Curve [][2]float64 `json:",omitempty"`
 }
 
-// curvePercentiles are the points of a latency curve, dense at the tail.
-var curvePercentiles = []float64{0, 10, 25, 50, 75, 90, 95, 99, 99.5, 99.9, 99.95, 99.99, 99.999}
+func (q *Quantiles) latency() benchreport.Latency {
+	return benchreport.Latency{Curve: q.Curve, Max: q.Max}
+}
 
 func quantiles(h *hdrhistogram.Histogram) *Quantiles {
 	if h.TotalCount() == 0 {
 		return nil
 	}
 	us := func(p float64) float64 { return float64(h.ValueAtQuantile(p)) / 1e3 }
-	q := &Quantiles{P50: us(50), P90: us(90), P99: us(99), P999: us(99.9), Max: float64(h.Max()) / 1e3}
-	for _, p := range curvePercentiles {
-		q.Curve = append(q.Curve, [2]float64{p, us(p)})
-	}
-	return q
+	l := benchreport.Summarize(h, time.Nanosecond)
+	return &Quantiles{P50: us(50), P90: us(90), P99: us(99), P999: us(99.9), Max: l.Max, Curve: l.Curve}
 }

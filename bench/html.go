@@ -5,6 +5,9 @@ import (
 	"encoding/json"
 	"html/template"
 	"io"
+	"os"
+	"path/filepath"
+	"slices"
 )
 
 //go:embed report.html.tmpl
@@ -12,9 +15,14 @@ var htmlText string
 
 var htmlReport = template.Must(template.New("report").Parse(htmlText))
 
-// WriteHTML writes a report that needs nothing but itself: the tables, latency curves by percentile, throughput over time,
-// where the CPU time went, and the course of long runs.
+// WriteHTML writes a report that needs nothing but itself. That of the Versus workload has its tables and two charts.
+// Other workloads add throughput over time, where the CPU time went, and the course of long runs.
 func WriteHTML(w io.Writer, env *Environment, samples []Sample) error {
+	if !slices.ContainsFunc(samples, func(s Sample) bool { return s.Workload != Versus }) {
+		report := versusReport(groups(samples))
+		report.About = env.String()
+		return report.WriteHTML(w)
+	}
 	type table struct {
 		Title   string
 		Columns []string
@@ -34,4 +42,14 @@ func WriteHTML(w io.Writer, env *Environment, samples []Sample) error {
 	}
 	data.JSON = template.JS(text) // json.Marshal escapes what could end a script element
 	return htmlReport.Execute(w, &data)
+}
+
+// WriteCharts writes the charts of the Versus workload into a directory, as SVG files.
+func WriteCharts(dir string, samples []Sample) error {
+	for _, c := range versusReport(groups(samples)).Charts {
+		if err := os.WriteFile(filepath.Join(dir, c.File), []byte(c.SVG), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
 }

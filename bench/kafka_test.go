@@ -24,7 +24,7 @@ func TestRun_KafkaWorkloadMeasuresEveryGoal(t *testing.T) {
 	if err != nil || len(samples) != 8 {
 		t.Fatalf("%d samples, want 8: %v", len(samples), err)
 	}
-	table := measuredGoals(groups(samples), kafkaGoals()).markdown()
+	table := measuredGoals(groups(samples), kafkaGoals())
 	for _, g := range kafkaGoals() {
 		if !strings.Contains(table, g.what) {
 			t.Errorf("%q was not measured:\n%s", g.what, table)

@@ -16,6 +16,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 const (
@@ -56,7 +57,7 @@ type Moment struct {
 type mixedRun struct {
 	r     *runner
 	s     *Sample
-	nodes []*node
+	nodes harness.Nodes
 	addrs string
 	log   *slog.Logger
 	total uint64 // messages to publish
@@ -110,42 +111,17 @@ func mixed(ctx context.Context, r *runner, s *Sample) error {
 	}
 	defer logFile.Close() // a log that is cut short loses no figure
 	m := &mixedRun{r: r, s: s, log: slog.New(slog.NewTextHandler(logFile, nil)), publish: newHist(), deliver: newHist(), allPub: newHist(), allDel: newHist()}
-	if err := m.startBrokers(ctx); err != nil {
+	if m.nodes, err = r.startNodes(ctx, 3, false); err != nil {
 		return err
 	}
-	defer func() { killNodes(m.nodes) }()
+	defer m.nodes.Kill()
+	s.System, m.addrs = cluster, m.nodes.Addrs()
 	m.total = uint64(r.cfg.Rate * r.cfg.MixedDuration.Seconds())
 	m.groups = m.plan()
 	if err := m.run(ctx); err != nil {
 		return err
 	}
 	return m.report()
-}
-
-func (m *mixedRun) startBrokers(ctx context.Context) error {
-	m.nodes = m.r.newNodes(3)
-	err := m.r.startNodes(ctx, m.nodes)
-	if errors.Is(err, errSkipped) {
-		if err = os.RemoveAll(m.r.dataDir()); err != nil {
-			return err
-		}
-		m.nodes = m.r.newNodes(1)
-		err = m.r.startNodes(ctx, m.nodes)
-	}
-	if err != nil {
-		return err
-	}
-	if len(m.nodes) > 1 {
-		m.s.System = fmt.Sprintf("%s-%d", mortardName, len(m.nodes))
-	}
-	for i, n := range m.nodes {
-		if i > 0 {
-			m.addrs += ","
-		}
-		m.addrs += n.client
-	}
-	_, err = leader(ctx, m.nodes)
-	return err
 }
 
 func (m *mixedRun) plan() []*mixedGroup {
@@ -218,7 +194,7 @@ func (m *mixedRun) run(ctx context.Context) error {
 			team.cancel()
 			return errors.Join(err, team.wait())
 		}
-		finish = m.r.profile(led.d, m.s)
+		finish = m.r.profile(led.Daemon(), m.s)
 	}
 	ended := make(chan struct{})
 	team.start(func() error { m.watch(ctx, ended); return nil })
@@ -322,10 +298,7 @@ func (m *mixedRun) awaitGroups(ctx context.Context) error {
 // breakThings kills the broker, or the cluster's leader, at regular times and starts it again.
 func (m *mixedRun) breakThings(ctx context.Context) error {
 	d := m.r.cfg.MixedDuration
-	away := time.Duration(0) // a broker alone is started again at once
-	if len(m.nodes) > 1 {
-		away = min(d/mixedAwayPart, mixedAwayMax)
-	}
+	away := min(d/mixedAwayPart, mixedAwayMax)
 	for i := range mixedFailures {
 		at := m.began + int64(d)*int64(i+1)/(mixedFailures+1)
 		if err := pause(ctx, time.Duration(at-now())); err != nil {
@@ -335,16 +308,15 @@ func (m *mixedRun) breakThings(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		led.d.Kill()
-		led.d = nil
-		m.event(fmt.Sprintf("node %d killed", led.id))
+		led.Kill()
+		m.event(fmt.Sprintf("node %d killed", led.ID))
 		if err := pause(ctx, away); err != nil {
 			return nil
 		}
-		if err := m.r.startNode(ctx, led, m.nodes, electionTimeout); err != nil {
+		if err := launch(ctx, m.nodes); err != nil {
 			return err
 		}
-		m.event(fmt.Sprintf("node %d serves again", led.id))
+		m.event(fmt.Sprintf("node %d serves again", led.ID))
 	}
 	return nil
 }
@@ -400,13 +372,8 @@ func (m *mixedRun) watch(ctx context.Context, ended <-chan struct{}) {
 
 // report fills in the sample.
 func (m *mixedRun) report() error {
-	for _, n := range m.nodes {
-		if n.d == nil {
-			continue
-		}
-		if err := n.d.Crashed(); err != nil {
-			return err
-		}
+	if err := m.nodes.Crashed(); err != nil {
+		return err
 	}
 	s := m.s
 	s.Messages = m.published.Load()

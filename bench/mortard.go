@@ -211,10 +211,9 @@ func (r *runner) startMortard(ctx context.Context, s *Sample) (*harness.Daemon, 
 
 // skipIfRefused turns the error of a start into errSkipped if mortard refused one of the target's settings.
 func (r *runner) skipIfRefused(err error) error {
-	var refused *harness.StartError
-	if errors.As(err, &refused) && refused.ExitCode == wrongConfiguration && r.target != nil {
+	if refusedConfiguration(err) && r.target != nil {
 		for key := range r.target.settings {
-			if strings.Contains(refused.Log, key) {
+			if strings.Contains(err.Error(), key) {
 				return fmt.Errorf("%w: this mortard does not accept %s", errSkipped, key)
 			}
 		}

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"embed"
 	"errors"
 	"fmt"
 	"os"
@@ -9,71 +8,99 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"text/template"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-//go:embed perf.md.tmpl perf-deployed.md.tmpl
-var pageFiles embed.FS
-
-var wholePages = template.Must(template.ParseFS(pageFiles, "*"))
-
 // pageSection is a generated part of a page. It lies between "<!-- begin NAME -->" and "<!-- end NAME -->".
-type pageSection struct{ name, text string }
-
-// UpdatePage regenerates a Markdown page from one run. It writes all of perf.md and perf-deployed.md, and only the
-// marked sections of README.md and of the page about features. It changes nothing if the run or the page lacks
-// something.
-func UpdatePage(path string, env *Environment, samples []Sample) error {
-	if len(samples) == 0 {
-		return errors.New("the run has no results")
-	}
-	list, name := groups(samples), filepath.Base(path)
-	whole := wholePages.Lookup(name + ".tmpl")
-	if whole == nil && name != "README.md" {
-		return replaceSections(path, pageSection{"machine", machineSection(env)},
-			pageSection{"features", featureSheet(list).markdown()})
-	}
-	c := &comparison{env: env, list: list}
-	needed := largeRow
-	if name == "perf-deployed.md" {
-		needed = steadyRow
-	}
-	if err := c.check(needed); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	if name == "README.md" {
-		return replaceSections(path, pageSection{"performance", c.readme()})
-	}
-	var page strings.Builder
-	if err := whole.Execute(&page, c); err != nil {
-		return err
-	}
-	return os.WriteFile(path, []byte(page.String()), 0o644)
+type pageSection struct {
+	name, text string
+	// charts appear above the text. Their files are in docs/images.
+	charts []benchreport.Chart
 }
 
-func replaceSections(path string, sections ...pageSection) error {
+// UpdatePage regenerates the marked sections of a Markdown page for which a run has results, and their charts. It
+// changes nothing if there are none.
+func UpdatePage(path string, env *Environment, samples []Sample) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	page := string(data)
-	for _, s := range sections {
-		begin, end := "<!-- begin "+s.name+" -->", "<!-- end "+s.name+" -->"
-		before, rest, _ := strings.Cut(page, begin)
-		_, after, ok := strings.Cut(rest, end)
-		if !ok {
-			return fmt.Errorf("%s has no section %q: add the lines %s and %s", path, s.name, begin, end)
-		}
-		page = before + begin + "\n" + s.text + "\n" + end + after
+	images := "images"
+	if filepath.Base(path) == "README.md" {
+		images = "docs/images"
 	}
-	return os.WriteFile(path, []byte(page), 0o644)
+	page, files := string(data), map[string]string{}
+	for _, s := range pageSections(env, groups(samples)) {
+		begin, end := "<!-- begin "+s.name+" -->", "<!-- end "+s.name+" -->"
+		before, rest, found := strings.Cut(page, begin)
+		if !found {
+			continue
+		}
+		_, after, found := strings.Cut(rest, end)
+		if !found {
+			return fmt.Errorf("%s lacks the line %s", path, end)
+		}
+		page = before + begin + "\n"
+		for _, c := range s.charts {
+			page += fmt.Sprintf("![%s](%s/%s)\n\n", c.Title, images, c.File)
+			files[filepath.Join(filepath.Dir(path), images, c.File)] = c.SVG
+		}
+		page += s.text + "\n" + end + after
+		files[path] = page
+	}
+	if len(files) == 0 {
+		return fmt.Errorf("the run has results for no section of %s: see docs/internals/benchmarking.md", path)
+	}
+	for name, text := range files {
+		err = errors.Join(err, os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o644))
+	}
+	return err
+}
+
+// pageSections returns the sections for which a run has results.
+func pageSections(env *Environment, list []*group) (sections []pageSection) {
+	add := func(name, text string, charts ...benchreport.Chart) {
+		sections = append(sections, pageSection{name, text, charts})
+	}
+	machine, points := machineSection(env), latencyPoints(list)
+	base, kafka := againstBase.table(list), againstKafka.table(list)
+	if len(base.Rows) > 0 {
+		add("base", base.Markdown()+"\n"+machine)
+	}
+	if len(kafka.Rows) > 0 {
+		charts := benchreport.Charts(slices.DeleteFunc(slices.Clone(points), func(p benchreport.Point) bool {
+			return p.Until != benchreport.Delivery
+		}))
+		if len(charts) > 0 {
+			charts = charts[:1]
+			charts[0].File = "kafka-" + charts[0].File
+		}
+		add("kafka", kafka.Markdown()+"\n"+machine, charts...)
+		add("kafka-flushing", againstFlushingKafka.table(list).Markdown())
+		add("performance", fmt.Sprintf("Measured on %d CPUs with messages of 1 KiB. MortarMQ flushes every message "+
+			"before its OK, and Kafka does not.\n", env.CPUs), charts...)
+		kafka.Rows = slices.DeleteFunc(kafka.Rows, func(row []string) bool { return row[len(row)-1] != worse })
+		add("losses", kafka.Markdown())
+	}
+	if floor := againstFloor.table(list); len(sections) == 0 && len(floor.Rows) > 0 {
+		add("throughput", throughputTable(list).Markdown())
+		add("floor", floor.Markdown())
+		add("latency", benchreport.LatencyTable(points).Markdown(), benchreport.Charts(points)...)
+		add("overview", machine)
+	}
+	if features := featureTable(list); len(features.Rows) > 0 {
+		add("features", features.Markdown())
+		add("machine", machine)
+	}
+	return sections
 }
 
 var (
 	// localPaths matches the program and the flags of a command line that only apply to the machine it ran on.
 	localPaths  = regexp.MustCompile(`^\S+| --?(mortard|model|dir|out|cache)[ =]\S+`)
-	releasePath = regexp.MustCompile(`(--?release[ =])\S+`)
+	releasePath = regexp.MustCompile(`(--?(?:release|base)[ =])\S*/\S+`)
 	// versionNumber finds the number in a peer's description, which starts with its name and the output of its --version.
 	versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)
 )
@@ -85,12 +112,10 @@ func machineSection(env *Environment) string {
 		env.Time.Format(time.DateOnly), env.CPUs, env.CPU, float64(env.MemoryMiB)/1024, fileSystem, env.Kernel, env.Go)
 	var peers []string
 	for _, p := range env.Peers {
-		if name, about, _ := strings.Cut(p, ": "); isPeer(name) {
-			product, _, _ := strings.Cut(name, "-")
-			peer := strings.TrimSpace(product + " " + versionNumber.FindString(about))
-			if !slices.Contains(peers, peer) {
-				peers = append(peers, peer)
-			}
+		name, about, _ := strings.Cut(p, ": ")
+		program, _, _ := strings.Cut(strings.Replace(name, releaseName, mortardName, 1), "-")
+		if peer := strings.TrimSpace(program + " " + versionNumber.FindString(about)); !slices.Contains(peers, peer) {
+			peers = append(peers, peer)
 		}
 	}
 	if env.Java != "" {
@@ -104,17 +129,5 @@ func machineSection(env *Environment) string {
 		command += " ARGS='" + releasePath.ReplaceAllString(args, "${1}EARLIER_MORTARD") + "'"
 	}
 	fmt.Fprintf(&b, "\n```text\n%s\n```\n", command)
-	return b.String()
-}
-
-func (s sheet) markdown() string {
-	if len(s.rows) == 0 {
-		return "None in this run.\n"
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "| %s |\n%s|\n", strings.Join(s.columns, " | "), strings.Repeat("|---", len(s.columns)))
-	for _, row := range s.rows {
-		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
-	}
 	return b.String()
 }

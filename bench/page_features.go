@@ -1,5 +1,7 @@
 package bench
 
+import "github.com/mortarmq/mortarmq/internal/benchreport"
+
 // featureCost is a row of the page about features: one figure, measured with a feature and without it.
 type featureCost struct {
 	feature, figure string
@@ -65,12 +67,12 @@ func featureCosts() []featureCost {
 	}
 }
 
-// featureSheet has the costs that a run measured.
-func featureSheet(list []*group) sheet {
-	s := sheet{columns: []string{"Feature", "Measurement", "With it", "Without it"}}
+// featureTable has the costs that a run measured.
+func featureTable(list []*group) benchreport.Table {
+	s := benchreport.Table{Columns: []string{"Feature", "Measurement", "With it", "Without it"}}
 	for _, c := range featureCosts() {
 		if with, without := c.with(list), c.without(list); with != "" && without != "" {
-			s.rows = append(s.rows, []string{c.feature, c.figure, with, without})
+			s.Rows = append(s.Rows, []string{c.feature, c.figure, with, without})
 		}
 	}
 	return s

@@ -42,12 +42,23 @@ func comparedSamples() []Sample {
 		cold[i].Unsteady = true
 	}
 	return slices.Concat(
-		rates(smallRow, mortardName, 30, 40, 50), rates(smallRow, kafkaSystem, 10, 20, 29),
-		rates(smallRow, franzSystem, 5, 6, 7),
-		rates(largeRow, mortardName, 20, 40, 50), rates(largeRow, kafkaSystem, 10, 20, 21),
-		rates(keyedRow, mortardName, 10, 11, 12), rates(keyedRow, kafkaSystem, 20, 22, 24),
-		rates(sustainedRow, mortardName, 90, 91), rates(sustainedRow, kafkaSystem, 10, 11),
-		rates(clusterRow, mortardName, 90, 91, 92), cold)
+		rates(smallRow, batchSystem, 20, 40, 80), rates(smallRow, kafkaSystem, 10, 20, 40), // the ranges overlap
+		rates(smallRow, franzSystem, 5, 10, 20),
+		rates(largeRow, batchSystem, 20, 40, 50), rates(largeRow, kafkaSystem, 21, 20, 21),
+		rates(keyedRow, batchSystem, 90, 91), rates(keyedRow, kafkaSystem, 10, 11),
+		rates(clusterRow, batchSystem, 90, 91, 92), cold,
+		delivered(1000, mortardName, 2, 0), delivered(1000, kafkaSystem, 900, 2),
+		delivered(2000, mortardName, 2, 2), delivered(2000, kafkaSystem, 4, 0))
+}
+
+// delivered returns three rounds of a delivery row, of which some are overloaded.
+func delivered(rate int, system string, ms float64, overloaded int) []Sample {
+	list := rates(deliveryRow(rate), system, 1, 1, 1)
+	for i := range list {
+		list[i].Overloaded = i < overloaded
+		list[i].Latency = &Quantiles{Curve: [][2]float64{{50, 500}, {99, 1000 * ms}}, Max: 2000 * ms}
+	}
+	return list
 }
 
 func updated(t *testing.T, name, text string, samples []Sample) string {
@@ -83,26 +94,85 @@ func wantAll(t *testing.T, text string, parts ...string) {
 	}
 }
 
+func section(page, name string) string {
+	_, rest, _ := strings.Cut(page, "<!-- begin "+name+" -->")
+	text, _, _ := strings.Cut(rest, "<!-- end ")
+	return text
+}
+
 func TestUpdatePage_ClaimsOnlyClearDifferences(t *testing.T) {
-	page := updated(t, "perf.md", "", comparedSamples())
-	wantAll(t, page, "## Method", "## Latency", "Commit `abc`", "make bench ARGS='--rounds 3 --release EARLIER_MORTARD'",
-		"| Publish 100 B, k/s | 40.0 (30.0-50.0) | 2.00x, better | 20.0 (10.0-29.0) |",
-		"| Publish 100 B with keys, k/s | 11.0 (10.0-12.0) | 0.50x, worse |",
-		"| Publish 1 KiB, k/s | 40.0 (20.0-50.0) | no clear difference |",               // the ranges overlap
-		"| Publish 1 KiB, long run, k/s | 90.5 (90.0-91.0) | no clear difference |",     // too few rounds
-		"three nodes, k/s | 91.0 (90.0-92.0) | no clear difference | 11.0 (10.0-12.0)‡", // Kafka was not warm
-		"|---|\n| Publish 100 B, k/s | Kafka†: 20.0 | franz-go: 6.00 |\n"+
-			"| Publish 100 B with keys, k/s | Kafka†: 22.0 | Go per message: 11.0 |\n\n",
-		"Left out of this run: a backlog larger than memory, network delay")
-	if strings.Contains(page, "target") || strings.Contains(page, "/local") {
-		t.Errorf("the page has targets or local paths:\n%s", page)
+	before := readText(t, "../docs/perf.md")
+	page := updated(t, "perf.md", before, comparedSamples())
+	wantAll(t, section(page, "kafka"), "Commit `abc`", "make bench ARGS='--rounds 3 --release EARLIER_MORTARD'",
+		"(images/kafka-percentiles.svg)",
+		"| 100 B | msgs/s | 40,000 | 20,000 | 2.00 (2.00-2.00) | better |",
+		"| 1 KiB | msgs/s | 34,200 | 20,700 | 1.66 (0.49-5.54) | within noise |",
+		"| 91,000 | 11,000 | 8.30 (6.80-10.12) | not warm |",
+		"| p99 ms | 2.00 | 900 | 0.00 (0.00-0.00) | overloaded |")
+	losses := section(page, "losses")
+	wantAll(t, losses, "| 100 B, franz-go | msgs/s | 10,000 | 20,000 |", "| 2,000/s | p50 ms |")
+	if strings.Contains(page, "with keys |") || strings.Contains(page, "/local") || strings.Contains(losses, better) {
+		t.Errorf("the page has a row of two rounds, a local path, or a lead among the losses:\n%s", page)
+	}
+	if section(page, "throughput") != section(before, "throughput") {
+		t.Error("a run against Kafka changed the figures of the default run")
 	}
 }
 
-func TestUpdatePage_MarksOnlyClearLeadsInTheReadme(t *testing.T) {
-	wantAll(t, updated(t, "README.md", readText(t, "../README.md"), comparedSamples()), "## Limits",
-		"| Publish 100 B, k/s | **40.0** | 20.0 | - |", "| Publish 1 KiB, k/s | 40.0 | 20.0 | - |",
-		"| Publish 1 KiB, three nodes, k/s | 91.0 | 11.0 | - |")
+func TestUpdatePage_WritesTheChartsThatItLinks(t *testing.T) {
+	path := tempPage(t, "README.md", "<!-- begin performance -->\n<!-- end performance -->")
+	if err := UpdatePage(path, &Environment{}, comparedSamples()); err != nil {
+		t.Fatal(err)
+	}
+	const chart = "docs/images/kafka-percentiles.svg"
+	wantAll(t, readText(t, path), "("+chart+")")
+	wantAll(t, readText(t, filepath.Join(filepath.Dir(path), chart)), "MortarMQ, delivery", "Kafka, delivery")
+}
+
+func TestWriteSummary_FitsATerminal(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.Workloads, cfg.Release, cfg.Versus.Peers = []string{Versus}, "old", VersusPeers()
+	var samples []Sample
+	for _, st := range cfg.steps() {
+		for i, system := range st.entrants {
+			for _, s := range rates(st.name, system, 3000, 30*float64(i+1), 3000) {
+				s.Latency, s.CPUSecondsPerMillion, s.PeakRSSBytes = delivered(1, "", 100, 0)[0].Latency, 1, 1e9
+				s.MBPerSec, s.Seconds, s.CPU = 3000, 1, &CPUSplit{Idle: 1}
+				samples = append(samples, s)
+			}
+		}
+	}
+	var summary strings.Builder
+	if err := WriteSummary(&summary, samples); err != nil {
+		t.Fatal(err)
+	}
+	wantAll(t, summary.String(), "Against the floor", "Against the base", "Against Kafka", "peak MB")
+	for line := range strings.Lines(summary.String()) {
+		if len([]rune(line)) > 101 {
+			t.Errorf("more than 100 columns: %s", line)
+		}
+	}
+}
+
+func TestShardAdvice_PrefersFewerShards(t *testing.T) {
+	names := shardSystems(4)
+	samples := slices.Concat(rates(shardsRow, names[0], 50), rates(shardsRow, names[1], 95),
+		rates(shardsRow, names[2], 100))
+	wantAll(t, shardAdvice(groups(samples)), "shards=2,")
+}
+
+func TestUtilization_NamesTheLimit(t *testing.T) {
+	for want, u := range map[string]utilization{
+		"disk":              {disk: 0.9, cpus: 0.9, server: 1, generator: 0.5, producers: 1},
+		"server CPU":        {disk: 0.3, cpus: 0.1, thread: 0.95, server: 2, generator: 0.9, producers: 1},
+		"load generator":    {disk: 0.3, cpus: 0.9, thread: 0.3, server: 0.5, generator: 1.2, producers: 8},
+		"other programs":    {disk: 0.9, cpus: 1, server: 0.3, generator: 0.2, others: 1.5, producers: 1},
+		"nothing saturated": {disk: 0.3, cpus: 0.4, thread: 0.3, server: 0.5, generator: 0.3, producers: 1},
+	} {
+		if got := u.limit(false); got != want {
+			t.Errorf("%+v: got %s, want %s", u, got, want)
+		}
+	}
 }
 
 func TestUpdatePage_FillsThePageAboutFeatures(t *testing.T) {
@@ -112,21 +182,19 @@ func TestUpdatePage_FillsThePageAboutFeatures(t *testing.T) {
 		{Workload: "find", Variant: "index", System: mortardName, Size: findSize, Round: 1, MsgsPerSec: 1},
 	}
 	// The index has no row, because the run lacks the figure without it.
-	wantAll(t, updated(t, "perf-features.md", readText(t, "../docs/perf-features.md"), samples),
-		"Commit `abc`", "|---|\n| Grants | Publish 100 B, k/s | 190 | 200 |\n\n")
+	wantAll(t, updated(t, "performance.md", readText(t, "../docs/reference/performance.md"), samples),
+		"Commit `abc`", "-:|\n| Grants | Publish 100 B, k/s | 190 | 200 |\n\n")
 }
 
 func TestUpdatePage_ChangesNothingWhenItFails(t *testing.T) {
-	const text = "<!-- begin machine -->\n<!-- end machine -->\n<!-- begin features -->\nprose"
-	for name, want := range map[string]string{
-		"perf-features.md": "<!-- end features -->",
-		"perf.md":          "lacks 3 rounds of kafka",
-		"README.md":        "lacks 3 rounds of kafka",
+	for text, want := range map[string]string{
+		"<!-- begin kafka -->\n<!-- end kafka -->\n<!-- begin losses -->\nprose": "<!-- end losses -->",
+		"<!-- begin base -->\n<!-- end base -->":                                 "no section",
 	} {
-		path := tempPage(t, name, text)
-		err := UpdatePage(path, &Environment{}, rates(largeRow, mortardName, 1, 2, 3))
+		path := tempPage(t, "perf.md", text)
+		err := UpdatePage(path, &Environment{}, comparedSamples())
 		if err == nil || !strings.Contains(err.Error(), want) || readText(t, path) != text {
-			t.Errorf("%s: got %v and the page %q", name, err, readText(t, path))
+			t.Errorf("got %v and the page %q", err, readText(t, path))
 		}
 	}
 }

@@ -213,9 +213,12 @@ type sheet struct {
 // sheets are all tables of a report: medians over the rounds with the range in parentheses.
 func sheets(samples []Sample) []sheet {
 	list := groups(samples)
-	return nonEmpty(versusSheet(list, systems, systemName, marked(spread.String)), deployedSheet(list),
-		tlsSheet(list), followerSheet(list), modelSheet(list), releaseSheet(list), goalSheet(list), mainSheet(list),
-		partSheet(list), stallSheet(list), detailSheet(list), perMessageSheet(list), peerSheet(list), limitSheet(list))
+	var all []sheet
+	for _, t := range versusReport(list).Tables {
+		all = append(all, sheet{t.Title, t.Columns, t.Rows})
+	}
+	return nonEmpty(append(all, goalSheet(list), mainSheet(list), partSheet(list), stallSheet(list), detailSheet(list),
+		perMessageSheet(list), peerSheet(list), limitSheet(list))...)
 }
 
 func nonEmpty(all ...sheet) []sheet {

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/gofrs/flock"
 )
 
 // LockPath is locked during a run, so that two runs on one machine follow one another.
@@ -131,7 +131,7 @@ func Run(ctx context.Context, cfg *Config, log io.Writer) ([]Sample, error) {
 	if err := cfg.checkPeers(); err != nil {
 		return nil, err
 	}
-	unlock, err := lock(cfg.lockPath, log)
+	unlock, err := lock(ctx, cfg.lockPath, log)
 	if err != nil {
 		return nil, err
 	}
@@ -141,6 +141,8 @@ func Run(ctx context.Context, cfg *Config, log io.Writer) ([]Sample, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+	ctx, stop := watchFreeSpace(ctx, cfg.Dir, freeBytes)
+	defer stop()
 	preciseTimers()
 	r := &runner{cfg: cfg, dir: dir, log: log, kept: map[*target]server{}}
 	defer r.endKept()
@@ -150,10 +152,35 @@ func Run(ctx context.Context, cfg *Config, log io.Writer) ([]Sample, error) {
 	}
 	more, moreErr := r.rounds(ctx, cfg.cases())
 	samples, err = append(samples, more...), errors.Join(err, moreErr)
+	if ctx.Err() != nil { // any other error may be its consequence
+		err = context.Cause(ctx)
+	}
 	if len(r.profiles) > 0 {
 		err = errors.Join(err, summarise(cfg.Mortard, cfg.Out, r.profiles))
 	}
 	return samples, err
+}
+
+// reserveBytes is the free space at which a run ends. A broker on a full disk would make its clients wait.
+const reserveBytes = 512 << 20
+
+// watchFreeSpace returns a context that ends, with that as its cause, when dir's file system is nearly full.
+func watchFreeSpace(ctx context.Context, dir string, free func(string) (int64, error)) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	check := func() {
+		if n, err := free(dir); err == nil && n < reserveBytes {
+			cancel(fmt.Errorf("the disk is nearly full: %s had %d MiB left; "+
+				"free about 10 GB, or choose another directory with DIR= or --dir", dir, n>>20))
+		}
+	}
+	check()
+	go func() {
+		for ctx.Err() == nil {
+			time.Sleep(sampleEvery)
+			check()
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
 
 func (r *runner) rounds(ctx context.Context, cases []benchCase) (samples []Sample, err error) {
@@ -284,22 +311,15 @@ func crashed(srv server) error {
 func (r *runner) dataDir() string { return filepath.Join(r.dir, "data") }
 
 // lock waits for the exclusive lock on path; the file stays.
-func lock(path string, log io.Writer) (unlock func(), err error) {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o666)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+func lock(ctx context.Context, path string, log io.Writer) (unlock func(), err error) {
+	l := flock.New(path, flock.SetPermissions(0o666))
+	locked, err := l.TryLock()
+	if err == nil && !locked {
 		fmt.Fprintf(log, "another benchmark holds %s: waiting\n", path)
-		for {
-			if err = unix.Flock(int(f.Fd()), unix.LOCK_EX); !errors.Is(err, unix.EINTR) {
-				break
-			}
-		}
-		if err != nil {
-			f.Close()
-			return nil, fmt.Errorf("lock %s: %w", path, err)
-		}
+		_, err = l.TryLockContext(ctx, sampleEvery)
 	}
-	return func() { f.Close() }, nil
+	if err != nil {
+		return nil, fmt.Errorf("lock %s: %w", path, err)
+	}
+	return func() { _ = l.Unlock() }, nil
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 )
 
 // A summary has at most so many rows of other workloads, and so many missed targets.
@@ -13,32 +12,26 @@ const (
 	summaryMisses = 10
 )
 
-// WriteSummary prints the medians of a run and the targets that it missed, in about one screen.
+// WriteSummary prints the tables of the Versus workload, and of the others their medians and missed targets.
 func WriteSummary(w io.Writer, samples []Sample) error {
 	list := groups(samples)
-	short := strings.NewReplacer(sendfileSystem, "+sendfile", franzSystem, "franz-go", batchSystem, "batch",
-		rocketName, "rmq", kafkaFlushSystem, "+flush")
-	compared := versusSheet(list, systems, func(s *system) string { return short.Replace(s.name) },
-		marked(func(s spread) string { return num(s.median) }))
-	compared.title = "Medians; k/s is thousands of messages per second"
-	if slices.ContainsFunc(list, (*group).unsteady) {
-		compared.title += ", and ‡ marks a broker that was not shown to be warm"
+	if _, err := io.WriteString(w, versusReport(list).Text()); err != nil {
+		return err
 	}
 	others := sheet{title: "Other workloads", columns: []string{"case", "system", "msgs/s", "p50 us", "p99 us"}}
-	for _, g := range list {
-		if g.workload != Versus {
-			others.rows = append(others.rows, []string{g.name(), g.system,
-				num(g.spread(msgsPerSec).median), num(g.spread(p50).median), num(g.spread(p99).median)})
-		}
+	for _, g := range slices.DeleteFunc(slices.Clone(list), isVersus) {
+		others.rows = append(others.rows, []string{g.name(), g.system,
+			num(g.spread(msgsPerSec).median), num(g.spread(p50).median), num(g.spread(p99).median)})
 	}
 	missed, measured := missedTargets(list)
-	err := writeSheets(w, nonEmpty(compared, deployedSummary(list), others.first(summaryRows-len(compared.rows)),
-		missed.first(summaryMisses)))
+	err := writeSheets(w, nonEmpty(others.first(summaryRows), missed.first(summaryMisses)))
 	if err == nil && measured > 0 {
 		_, err = fmt.Fprintf(w, "\n%d of %d measured targets are met.\n", measured-len(missed.rows), measured)
 	}
 	return err
 }
+
+func isVersus(g *group) bool { return g.workload == Versus }
 
 // first shortens a sheet to n rows.
 func (s sheet) first(n int) sheet {

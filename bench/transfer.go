@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -26,12 +25,12 @@ func (l *caseList) transferCases() {
 }
 
 func transferPauses(ctx context.Context, r *runner, s *Sample) error {
-	nodes := r.newNodes(3)
-	if err := r.startNodes(ctx, nodes); err != nil {
+	nodes, err := r.startNodes(ctx, 3, false)
+	if err != nil {
 		return err
 	}
-	defer killNodes(nodes)
-	t, err := openGoTopic(ctx, strings.Join([]string{nodes[0].client, nodes[1].client, nodes[2].client}, ","), topicName, 1)
+	defer nodes.Kill()
+	t, err := openGoTopic(ctx, nodes.Addrs(), topicName, 1)
 	if err != nil {
 		return err
 	}
@@ -48,14 +47,14 @@ func transferPauses(ctx context.Context, r *runner, s *Sample) error {
 		}
 		pause, err := longestPublish(ctx, p, func() (err error) {
 			if i < transfers {
-				_, err = t.c.TransferLeader(ctx, led.id%len(nodes)+1)
+				_, err = t.c.TransferLeader(ctx, (led.ID+1)%len(nodes))
 			} else {
-				led.d.Kill()
+				led.Kill()
 			}
 			return err
 		})
 		if err == nil && i >= transfers {
-			err = r.startNode(ctx, led, nodes, electionTimeout)
+			err = launch(ctx, nodes)
 		}
 		if err != nil {
 			return err

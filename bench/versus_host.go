@@ -39,10 +39,11 @@ type hostKey struct {
 
 func (k hostKey) String() string { return fmt.Sprint(k.broker, "-", k.nodes) }
 
-// host is a broker, of one node or three, that serves many trials. It has either mortard or jvm.
+// host is a broker, of one node or three, that serves many trials. It has one of mortard, jvm and floor.
 type host struct {
 	mortard   *mortardServer
 	jvm       jvmPeer
+	floor     *echoProcess
 	kafkaAddr string
 	dir       string
 	// tls is for the clients of a host with a certificate.
@@ -72,6 +73,8 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	}
 	o := jvmpeer.Options{Dir: h.dir, Log: log, HeapMiB: cfg.Versus.heapMiB()}
 	switch key.broker {
+	case floorName:
+		h.floor, err = startFloor(ctx, cfg, filepath.Join(dir, "log"))
 	case kafkaSystem:
 		if o.KeyStore, err = h.certify(); err != nil {
 			break
@@ -115,7 +118,7 @@ func (v *VersusConfig) heapMiB() int {
 }
 
 func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error {
-	release := key.broker == releaseName || key.broker == releaseFranzSystem
+	release := key.broker == releaseName
 	r := &runner{cfg: cfg, dir: h.dir, workload: Versus,
 		target: &target{release: release, model: h.model, settings: brokerSettings[key.broker]}}
 	if key.broker == tlsSystem {
@@ -125,28 +128,30 @@ func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error
 		}
 		r.target.settings = map[string]any{"tls_cert_file": file, "tls_key_file": file}
 	}
-	nodes := r.newNodes(key.nodes)
-	if key.broker != releaseName { // the first release has no Kafka listener
-		for _, n := range nodes {
-			n.kafka = harness.LastingAddr()
-		}
+	m, err := r.serve(ctx, key.nodes, true)
+	if release && refusedConfiguration(err) { // the first release has no Kafka listener
+		m, err = r.serve(ctx, key.nodes, false)
 	}
-	m, err := r.serve(ctx, nodes)
-	h.mortard, h.kafkaAddr = m, nodes[0].kafka
+	if err == nil {
+		h.mortard, h.kafkaAddr = m, m.nodes[0].KafkaAddr
+	}
 	return r.skipIfRefused(err)
 }
 
 func (h *host) stop() error {
-	if h.jvm != nil {
+	switch {
+	case h.jvm != nil:
 		h.jvm.Kill()
-	} else {
+	case h.floor != nil:
+		h.floor.stop()
+	default:
 		h.mortard.kill()
 	}
 	return os.RemoveAll(h.dir)
 }
 
 func (h *host) daemons() []*harness.Daemon {
-	if h.jvm != nil {
+	if h.mortard == nil {
 		return nil
 	}
 	return h.mortard.nodes
@@ -155,6 +160,9 @@ func (h *host) daemons() []*harness.Daemon {
 func (h *host) pids() (pids []int) {
 	if h.jvm != nil {
 		return h.jvm.Brokers()
+	}
+	if h.floor != nil {
+		return []int{h.floor.cmd.Process.Pid}
 	}
 	for _, d := range h.daemons() {
 		pids = append(pids, d.PID())
@@ -219,14 +227,16 @@ func procValue(path, name string) (int64, error) {
 	return 0, fmt.Errorf("%s has no %s", path, name)
 }
 
-// use runs fn, whose context ends if the broker exits. A Java broker runs only meanwhile, because an idle JVM still
-// uses CPU time. Afterward, the broker's background work is given time to end, so that it slows no other broker.
+// use runs fn, whose context ends if the broker exits. Afterward, the broker's background work is given time to end, so
+// that it slows no other broker. RocketMQ is suspended between its turns, because it uses CPU time even when idle.
 func (h *host) use(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	if h.jvm != nil {
+	if h.isRocketMQ() {
 		h.jvm.Signal(syscall.SIGCONT)
 		defer h.jvm.Signal(syscall.SIGSTOP)
+	}
+	if h.jvm != nil {
 		defer context.AfterFunc(h.jvm.Alive(), func() { cancel(context.Cause(h.jvm.Alive())) })()
 	}
 	for _, d := range h.daemons() {
@@ -244,7 +254,12 @@ func (h *host) use(ctx context.Context, fn func(context.Context) error) error {
 	return h.settle()
 }
 
-// settle flushes the dirty pages of a Java broker or a model, and waits up to a second until the broker is nearly idle.
+func (h *host) isRocketMQ() bool {
+	_, ok := h.jvm.(*jvmpeer.RocketMQ)
+	return ok
+}
+
+// settle flushes the dirty pages of a Java broker or a model, and waits until the broker is idle.
 func (h *host) settle() error {
 	if h.jvm != nil || h.model {
 		dir, err := os.Open(h.dir)
@@ -255,13 +270,18 @@ func (h *host) settle() error {
 			return fmt.Errorf("flush %s: %w", h.dir, err)
 		}
 	}
-	const interval = 50 * time.Millisecond
+	return h.awaitIdle()
+}
+
+// awaitIdle waits up to a second until the broker is nearly idle.
+func (h *host) awaitIdle() error {
+	const interval = 30 * time.Millisecond
 	for range time.Second / interval {
 		used, err := cpuDuring(h.pids(), func() error {
 			time.Sleep(interval)
 			return nil
 		})
-		if err != nil || used < interval/5 {
+		if err != nil || used < interval/10 {
 			return err
 		}
 	}

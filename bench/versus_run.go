@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 )
@@ -18,17 +19,18 @@ const clientGCPercent = 400
 
 // arena runs the Versus workload: row by row, with the systems taking turns in each round.
 type arena struct {
-	// r measures and takes profiles. Its Duration is that of the workload.
-	r       *runner
-	systems []*system
-	hosts   map[hostKey]*host
+	// r measures and takes profiles. Its Duration is the length of a turn in the present row.
+	r     *runner
+	hosts map[hostKey]*host
 	// broken are the hosts that did not start.
 	broken map[hostKey]bool
 	// java runs from its first row to its last.
-	java    *javaProducer
-	names   int
-	samples []Sample
-	errs    []error
+	java  *javaProducer
+	names int
+	// progress starts each line of the log.
+	progress string
+	samples  []Sample
+	errs     []error
 }
 
 // javaProducer is the client of the systems whose names end in viaJava.
@@ -43,17 +45,21 @@ type javaProducer struct {
 func (r *runner) runVersus(ctx context.Context) ([]Sample, error) {
 	defer debug.SetGCPercent(debug.SetGCPercent(clientGCPercent))
 	cfg := *r.cfg
-	cfg.Duration, cfg.Warmup = cfg.Versus.Duration, cfg.Versus.Duration/8
+	cfg.Profile = false // profiles have turns of their own
 	a := &arena{r: &runner{cfg: &cfg, dir: r.dir, log: r.log}, hosts: map[hostKey]*host{}, broken: map[hostKey]bool{}}
-	for _, s := range cfg.versusSystems() {
-		if _, err := cfg.install(s.name); err == nil {
-			a.systems = append(a.systems, s)
-		}
+	steps := cfg.steps()
+	for i := range steps {
+		steps[i].entrants = slices.DeleteFunc(steps[i].entrants, func(name string) bool {
+			_, err := cfg.install(name)
+			return err != nil
+		})
 	}
-	rows := slices.DeleteFunc(versusRows(), func(r *row) bool { return !slices.Contains(cfg.Versus.Rows, r.name) })
-	for i := 0; i < len(rows) && ctx.Err() == nil; i++ {
-		a.runRow(ctx, rows[i])
-		a.stopHostsExcept(rows[i+1:])
+	for i := 0; i < len(steps) && ctx.Err() == nil; i++ {
+		a.progress = fmt.Sprintf("[%d/%d] %s", i+1, len(steps), steps[i].name)
+		if !steps[i].rising || !beyondSaturation(groups(a.samples), steps[i].job.Rate) {
+			a.runRow(ctx, steps[i], r.cfg.Profile)
+		}
+		a.stopHostsExcept(steps[i+1:])
 		if cfg.Checkpoint != nil {
 			cfg.Checkpoint(a.samples)
 		}
@@ -63,20 +69,22 @@ func (r *runner) runVersus(ctx context.Context) ([]Sample, error) {
 	return a.samples, errors.Join(append(a.errs, ctx.Err())...)
 }
 
-func (a *arena) systemsOf(r *row) []*system {
-	return slices.DeleteFunc(slices.Clone(a.systems), func(s *system) bool {
-		return !slices.Contains(r.systems, s.name) && !slices.Contains(r.others, s.name)
+// beyondSaturation reports whether mortard was overloaded by a lower rate, or is slower than this one even in batches.
+func beyondSaturation(list []*group, rate float64) bool {
+	return slices.ContainsFunc(list, func(g *group) bool {
+		return g.system == mortardName && g.overloaded() ||
+			g.system == batchSystem && g.variant == largeRow && g.spread(msgsPerSec).median < rate
 	})
 }
 
 func (r *row) hostOf(s *system) hostKey { return hostKey{s.broker, max(r.nodes, 1)} }
 
-func (a *arena) stopHostsExcept(rows []*row) {
+func (a *arena) stopHostsExcept(steps []step) {
 	needed, needsJava := map[hostKey]bool{}, false
-	for _, r := range rows {
-		for _, s := range a.systemsOf(r) {
-			needed[r.hostOf(s)] = true
-			needsJava = needsJava || strings.HasSuffix(s.name, viaJava)
+	for _, st := range steps {
+		for _, name := range st.entrants {
+			needed[st.hostOf(systemNamed(name))] = true
+			needsJava = needsJava || strings.HasSuffix(name, viaJava)
 		}
 	}
 	if a.java != nil && (!needsJava || a.java.Alive().Err() != nil) {
@@ -91,25 +99,27 @@ func (a *arena) stopHostsExcept(rows []*row) {
 	}
 }
 
-func (a *arena) runRow(ctx context.Context, r *row) {
+func (a *arena) runRow(ctx context.Context, st step, profile bool) {
+	a.r.cfg.Duration, a.r.cfg.Warmup = st.length, min(st.length/8, time.Second)
 	var entrants []*entrant
-	for _, s := range a.systemsOf(r) {
-		e := &entrant{row: r, system: s, r: a.r, newName: a.newName}
+	for _, name := range st.entrants {
+		e := &entrant{row: st.row, system: systemNamed(name), r: a.r, newName: a.newName}
 		if a.attempt(ctx, e, "warm-up", func() (string, error) { return a.prepare(ctx, e) }) {
 			entrants = append(entrants, e)
 		}
 	}
-	running, rounds := slices.Clone(entrants), a.r.cfg.Versus.Rounds
-	for round := 1; round <= rounds && len(running) > 0; round++ {
-		running = slices.DeleteFunc(running, func(e *entrant) bool {
-			if !everyoneRuns(round, rounds) && !slices.Contains(r.systems, e.system.name) {
-				return false
+	running := slices.Clone(entrants)
+	for round := 1; round <= st.rounds; round++ {
+		for _, e := range turnOrder(running, round) {
+			turn := fmt.Sprintf("round %d/%d", round, st.rounds)
+			if !a.attempt(ctx, e, turn, func() (string, error) { return a.measure(ctx, e, round) }) {
+				running = slices.DeleteFunc(running, func(other *entrant) bool { return other == e })
 			}
-			step := fmt.Sprintf("round %d/%d", round, rounds)
-			return !a.attempt(ctx, e, step, func() (string, error) { return a.measure(ctx, e, round) })
-		})
-		if len(running) > 1 { // another system goes first
-			running = append(running[1:], running[0])
+		}
+	}
+	for _, e := range running {
+		if profile && e.host.mortard != nil && e.row.job.Kind != "" {
+			a.attempt(ctx, e, "profile", func() (string, error) { return a.profile(ctx, e) })
 		}
 	}
 	removed := map[string]bool{}
@@ -122,17 +132,12 @@ func (a *arena) runRow(ctx context.Context, r *row) {
 	}
 }
 
-// everyoneRuns reports whether a round includes a row's other systems: every other round does, and at least minRounds.
-func everyoneRuns(round, rounds int) bool {
-	return round%2 == 1 || rounds < 2*minRounds-1 && round <= minRounds
-}
-
 // attempt logs one step of an entrant, and reports whether it succeeded.
 func (a *arena) attempt(ctx context.Context, e *entrant, step string, fn func() (string, error)) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	fmt.Fprintf(a.r.log, "%s  %s  %s ... ", e.row.name, step, e.system.name)
+	fmt.Fprintf(a.r.log, "%s  %s  %s ... ", a.progress, step, e.system.name)
 	began := now()
 	outcome, err := fn()
 	if err != nil {
@@ -162,6 +167,10 @@ func (a *arena) prepare(ctx context.Context, e *entrant) (outcome string, err er
 		}
 		a.hosts[key] = e.host
 	}
+	viaKafka := e.system.name == releaseFranzSystem || e.system.name == releaseJavaSystem
+	if viaKafka && e.host.kafkaAddr == "" {
+		return "", fmt.Errorf("%w: the base has no Kafka listener", errSkipped)
+	}
 	e.client = e.system.client(e.host, e.row)
 	err = e.host.use(ctx, func(ctx context.Context) error {
 		if strings.HasSuffix(e.system.name, viaJava) {
@@ -187,10 +196,26 @@ func (a *arena) startJava() error {
 	return err
 }
 
-func (a *arena) measure(ctx context.Context, e *entrant, round int) (string, error) {
+// turn runs the entrant's trial once.
+func (e *entrant) turn(ctx context.Context, round int) (Sample, error) {
 	s := Sample{Workload: Versus, Variant: e.row.name, System: e.system.name, Durable: e.system.durable,
 		Size: e.row.job.Size, Round: round, Rate: e.row.job.Rate}
-	if err := e.host.use(ctx, func(ctx context.Context) error { return e.row.trial(ctx, e, &s) }); err != nil {
+	err := e.host.use(ctx, func(ctx context.Context) error { return e.row.trial(ctx, e, &s) })
+	return s, err
+}
+
+// profile runs one more turn with the profilers on. They slow the broker down, so its figures are dropped.
+func (a *arena) profile(ctx context.Context, e *entrant) (string, error) {
+	cfg := a.r.cfg
+	defer func(length time.Duration) { cfg.Profile, cfg.Duration = false, length }(cfg.Duration)
+	cfg.Profile, cfg.Duration = true, min(cfg.Duration, 4*time.Second)
+	_, err := e.turn(ctx, 1)
+	return "done", err
+}
+
+func (a *arena) measure(ctx context.Context, e *entrant, round int) (string, error) {
+	s, err := e.turn(ctx, round)
+	if err != nil {
 		return "", err
 	}
 	s.WarmupSeconds, s.Unsteady = e.warmup.took.Seconds(), e.warmup.unsteady

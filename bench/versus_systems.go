@@ -10,9 +10,11 @@ import (
 
 	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
 	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/internal/benchreport"
 )
 
-// The systems of the Versus workload, besides mortardName (the Go client, a message at a time) and releaseName.
+// The systems of the Versus workload, besides floorName, mortardName (the Go client, a message at a time) and
+// releaseName.
 const (
 	batchSystem        = mortardName + "-batch"
 	franzSystem        = mortardName + "-franz"
@@ -37,6 +39,9 @@ const (
 	kafkaTLSSystem     = kafkaSystem + "-tls"
 
 	modelName = mortardName + "-model"
+	// shardsPrefix is followed by a number of shards: a power of two up to maxShards.
+	shardsPrefix = mortardName + "-shards-"
+	maxShards    = 8
 	// viaJava ends the names of the systems that publish through Kafka's Java producer. Their client manages topics.
 	viaJava = "-java"
 )
@@ -44,53 +49,97 @@ const (
 // system is a broker together with a client. Systems that name the same broker share its processes.
 type system struct {
 	name, broker string
-	// title names it in tables for users.
+	// title names it in reports. A comma separates the broker from what is special about it.
 	title   string
 	durable bool
 	client  func(h *host, r *row) load.Client
 }
 
-var systems = []*system{
-	{batchSystem, mortardName, "Go batches", true, goClient(true)},
-	{mortardName, mortardName, "Go per message", true, goClient(false)},
-	{franzSystem, mortardName, "franz-go", true, franzClient(nil)},
-	{sendfileSystem, sendfileSystem, "franz-go, `kafka_sendfile`", true, franzClient(nil)},
-	{releaseName, releaseName, "Earlier release", true, goClient(false)},
-	{releaseFranzSystem, releaseFranzSystem, "Earlier release, franz-go", true, franzClient(nil)},
-	{kafkaSystem, kafkaSystem, "Kafka†", false, franzClient(nil)},
-	{kafkaFlushSystem, kafkaSystem, "Kafka flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
-	{rocketSystem, rocketSystem, "RocketMQ†", false, javaClient},
-	{rocketFlushSystem, rocketFlushSystem, "RocketMQ flushing", true, javaClient},
-}
+const product = "MortarMQ"
 
-// variants are the systems that are only compared in pairs, and have no column in the tables of all systems.
-var variants = []*system{
-	{name: releaseBatchSystem, broker: releaseName, durable: true, client: goClient(true)},
-	{name: tlsSystem, broker: tlsSystem, durable: true, client: goClient(false)},
-	{name: peerTLSSystem, broker: peerTLSSystem, durable: true, client: goClient(false)},
-	{name: leaderBatchSystem, broker: leaderSystem, durable: true, client: goClient(true)},
-	{name: leaderSystem, broker: leaderSystem, durable: true, client: goClient(false)},
-	{name: oneShardSystem, broker: oneShardSystem, client: goClient(false)},
-	{name: eightShardsSystem, broker: eightShardsSystem, client: goClient(false)},
-	{name: javaSystem, broker: mortardName, durable: true, client: franzClient(nil)},
-	{name: releaseJavaSystem, broker: releaseFranzSystem, durable: true, client: franzClient(nil)},
-	{name: kafkaJavaSystem, broker: kafkaSystem, client: franzClient(nil)},
-	{name: kafkaTLSSystem, broker: kafkaSystem, client: func(h *host, _ *row) load.Client {
+var systems = []*system{
+	{floorName, floorName, benchreport.Floor, true, floorClient},
+	{batchSystem, mortardName, product, true, goClient(true)},
+	{mortardName, mortardName, product, true, goClient(false)},
+	{franzSystem, mortardName, product + ", franz-go", true, franzClient(nil)},
+	{javaSystem, mortardName, product, true, franzClient(nil)},
+	{sendfileSystem, sendfileSystem, product + ", sendfile", true, franzClient(nil)},
+	{tlsSystem, tlsSystem, product + ", TLS", true, goClient(false)},
+	{peerTLSSystem, peerTLSSystem, product + ", peer TLS", true, goClient(false)},
+	{leaderBatchSystem, leaderSystem, "Leader only", true, goClient(true)},
+	{leaderSystem, leaderSystem, "Leader only", true, goClient(false)},
+	{shardsPrefix + "1", shardsPrefix + "1", product + ", 1 shard", true, goClient(true)},
+	{shardsPrefix + "2", shardsPrefix + "2", product + ", 2 shards", true, goClient(true)},
+	{shardsPrefix + "4", shardsPrefix + "4", product + ", 4 shards", true, goClient(true)},
+	{shardsPrefix + "8", shardsPrefix + "8", product + ", 8 shards", true, goClient(true)},
+	{oneShardSystem, oneShardSystem, "Model, 1 shard", false, goClient(false)},
+	{eightShardsSystem, eightShardsSystem, "Model, 8 shards", false, goClient(false)},
+	{releaseBatchSystem, releaseName, "Base", true, goClient(true)},
+	{releaseName, releaseName, "Base", true, goClient(false)},
+	{releaseFranzSystem, releaseName, "Base, franz-go", true, franzClient(nil)},
+	{releaseJavaSystem, releaseName, "Base", true, franzClient(nil)},
+	{kafkaSystem, kafkaSystem, "Kafka", false, franzClient(nil)},
+	{kafkaFlushSystem, kafkaSystem, "Kafka, flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
+	{rocketSystem, rocketSystem, "RocketMQ", false, javaClient},
+	{rocketFlushSystem, rocketFlushSystem, "RocketMQ, flushing", true, javaClient},
+	{kafkaJavaSystem, kafkaSystem, "Kafka", false, franzClient(nil)},
+	{kafkaTLSSystem, kafkaSystem, "Kafka, TLS", false, func(h *host, _ *row) load.Client {
 		return load.NewFranz(load.FranzOptions{Addr: h.jvm.(*jvmpeer.Kafka).TLSAddr, Replicas: 1, TLS: h.tls})
 	}},
 }
 
+func systemNamed(name string) *system {
+	return systems[slices.IndexFunc(systems, func(s *system) bool { return s.name == name })]
+}
+
+// titleOf names a system in a row. Where the Go client's batch calls also run, its other calls are the special case.
+func (r *row) titleOf(name string) string {
+	if slices.Contains(r.systems, name+"-batch") {
+		return systemNamed(name).title + ", per message"
+	}
+	return systemNamed(name).title
+}
+
+// baseSystems maps systems to the same clients on Config.Release.
+var baseSystems = map[string]string{mortardName: releaseName, batchSystem: releaseBatchSystem,
+	franzSystem: releaseFranzSystem, javaSystem: releaseJavaSystem}
+
+// withBase follows each system with its counterpart in the base, if it has one.
+func withBase(names []string) (all []string) {
+	for _, name := range names {
+		all = append(all, name)
+		if base, ok := baseSystems[name]; ok {
+			all = append(all, base)
+		}
+	}
+	return all
+}
+
+// shardSystems returns the systems with up to so many shards.
+func shardSystems(most int) (names []string) {
+	for n := 1; n <= min(most, maxShards); n *= 2 {
+		names = append(names, fmt.Sprint(shardsPrefix, n))
+	}
+	return names
+}
+
+func isJavaBroker(system string) bool { return isPeer(system) && system != floorName }
+
 // brokerSettings are those in which a broker differs from mortard's defaults. The model's journals are small, because
 // the page cache holds 24 of them.
 var brokerSettings = map[string]map[string]any{
-	sendfileSystem:    {"kafka_sendfile": true},
-	peerTLSSystem:     {"peer_tls": true},
-	leaderSystem:      {"follower_offload_bytes": 0},
-	oneShardSystem:    {"shards": 1, "journal_file_bytes": 8 << 20},
-	eightShardsSystem: {"shards": 8, "journal_file_bytes": 8 << 20},
-	// Each node sets its own address. This entry skips a release that has no such listener.
-	releaseFranzSystem: {kafkaSetting: ""},
+	sendfileSystem:     {"kafka_sendfile": true},
+	peerTLSSystem:      {"peer_tls": true},
+	leaderSystem:       {"follower_offload_bytes": 0},
+	oneShardSystem:     {"shards": 1, "journal_file_bytes": 8 << 20},
+	eightShardsSystem:  {"shards": 8, "journal_file_bytes": 8 << 20},
+	shardsPrefix + "1": {"shards": 1},
+	shardsPrefix + "2": {"shards": 2},
+	shardsPrefix + "4": {"shards": 4},
+	shardsPrefix + "8": {"shards": 8},
 }
+
+func floorClient(h *host, _ *row) load.Client { return load.NewFloor(h.floor.addr) }
 
 func goClient(batches bool) func(*host, *row) load.Client {
 	return func(h *host, r *row) load.Client {
@@ -109,7 +158,7 @@ func javaClient(h *host, _ *row) load.Client { return h.jvm.(*jvmpeer.RocketMQ) 
 
 // VersusSystems returns the names that VersusConfig.Systems may hold.
 func VersusSystems() (names []string) {
-	for _, s := range slices.Concat(systems, variants) {
+	for _, s := range systems {
 		names = append(names, s.name)
 	}
 	return names
@@ -117,7 +166,7 @@ func VersusSystems() (names []string) {
 
 // VersusPeers returns those of VersusSystems that are other brokers.
 func VersusPeers() []string {
-	return slices.DeleteFunc(VersusSystems(), func(name string) bool { return !isPeer(name) })
+	return slices.DeleteFunc(VersusSystems(), func(name string) bool { return !isJavaBroker(name) })
 }
 
 // rocketFreeBytes is the disk space that a default run of both RocketMQ brokers may fill.
@@ -135,7 +184,7 @@ func (c *Config) install(name string) (version string, err error) {
 	product, _, _ := strings.Cut(name, "-")
 	switch free, err := freeBytes(c.Dir); {
 	case strings.HasPrefix(name, releaseName) && c.Release == "":
-		return "", errors.New("no --release was given")
+		return "", errors.New("no --base was given")
 	case strings.HasPrefix(name, modelName):
 		return "", checkModel(c.Model)
 	case strings.HasSuffix(name, viaJava):
@@ -164,16 +213,4 @@ func checkModel(binary string) error {
 		}
 	}
 	return fmt.Errorf("%s was not built with the tag modeldisk: use the result of make build-model", binary)
-}
-
-// versusSystems returns the selected systems that some selected row has.
-func (c *Config) versusSystems() []*system {
-	if !slices.Contains(c.Workloads, Versus) {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Concat(systems, variants), func(s *system) bool {
-		return !slices.Contains(c.Versus.Systems, s.name) || len(rowNames(func(r *row) bool {
-			return slices.Contains(c.Versus.Rows, r.name) && slices.Contains(slices.Concat(r.systems, r.others), s.name)
-		})) == 0
-	})
 }

@@ -98,11 +98,62 @@ func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least ti
 	return nil
 }
 
+// measureTimedPart is measure without connection setup and lead-in, which would outweigh a short turn.
+func (e *entrant) measureTimedPart(ctx context.Context, s *Sample, job load.Job) error {
+	if s.Round == 1 && (e.host.jvm != nil || e.java != nil) {
+		job.LeadIn += min(2*job.Duration, 5*time.Second) // a JVM may compile again for a new shape of its load
+	}
+	var progress atomic.Uint64
+	var used time.Duration
+	s.Values, job.Group = map[string]float64{}, e.newName()
+	job.Meter = func(timed func() error) (err error) {
+		runtime.GC() // the garbage of the setup
+		used, err = e.meter(s, progress.Load, timed)
+		return err
+	}
+	res, err := e.client.Run(ctx, job, &progress)
+	if err != nil {
+		return err
+	}
+	s.setResult(res)
+	s.CPUSecondsPerMillion = used.Seconds() / float64(res.Messages) * 1e6
+	s.Overloaded = s.Overloaded || e.row.deployed && job.Rate > 0 && s.CPU.idlePercent() < leastIdlePercent
+	return nil
+}
+
+// meter measures the timed part of a job, and returns the CPU time that the servers used for it.
+func (e *entrant) meter(s *Sample, completed func() uint64, timed func() error) (used time.Duration, err error) {
+	stop, err := e.profileClient(s)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, stop()) }()
+	pids := e.host.pids()
+	if e.row.job.Kind != load.Publish {
+		err = e.r.measure(e.host, s, completed, func() (err error) {
+			used, err = cpuDuring(pids, func() error { return e.meterJava(s, timed) })
+			return err
+		})
+		return used, err
+	}
+	// A stream leaves writeback behind. That of the lead-in must not count, and that of the timed part must.
+	if err := e.host.awaitIdle(); err != nil {
+		return 0, err
+	}
+	return cpuDuring(pids, func() error {
+		metered := func() error { return e.host.meterResources(s, func() error { return e.meterJava(s, timed) }) }
+		return errors.Join(e.r.measure(e.host, s, completed, metered), e.host.awaitIdle())
+	})
+}
+
 func (s *Sample) setResult(res load.Result) {
 	s.MsgsPerSec, s.Overloaded = float64(res.Messages)/res.Elapsed.Seconds(), res.Overloaded
 	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
 	if res.Latency != nil {
 		s.Latency = quantiles(res.Latency)
+	}
+	if res.PublishLatency != nil {
+		s.PublishLatency = quantiles(res.PublishLatency)
 	}
 }
 
@@ -125,7 +176,12 @@ func (e *entrant) profileClient(s *Sample) (stop func() error, err error) {
 }
 
 func onNewTopic(ctx context.Context, e *entrant, s *Sample) error {
-	return e.withJob(ctx, func(job load.Job) error { return e.measure(ctx, s, job, 0) })
+	return e.withJob(ctx, func(job load.Job) error {
+		if job.Kind == load.Transact || e.host.isRocketMQ() { // these do not tell their timed part
+			return e.measure(ctx, s, job, 0)
+		}
+		return e.measureTimedPart(ctx, s, job)
+	})
 }
 
 func diskBytes(ctx context.Context, e *entrant, s *Sample) error {
@@ -212,7 +268,7 @@ func (e *entrant) storeBacklog(ctx context.Context) error {
 	if job.Size < kib {
 		bytes /= 2
 	}
-	if _, slow := e.host.jvm.(*jvmpeer.RocketMQ); slow {
+	if e.host.isRocketMQ() {
 		bytes /= 4
 	}
 	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil || e.host.jvm != nil {
@@ -281,13 +337,32 @@ func besideReaders(ctx context.Context, e *entrant, s *Sample) error {
 
 // idleMemory measures a new mortard that has been idle for up to a second.
 func idleMemory(ctx context.Context, e *entrant, s *Sample) error {
-	r := &runner{cfg: e.r.cfg, dir: filepath.Join(e.r.dir, idleRow), workload: Versus,
-		target: &target{release: e.system.name == releaseName}}
-	err := r.withBroker(ctx, s, func(m *mortardServer) error {
-		time.Sleep(min(2*r.cfg.Duration, time.Second))
+	return e.withNewBroker(ctx, s, func(m *mortardServer) error {
+		time.Sleep(min(2*e.r.cfg.Duration, time.Second))
 		u, err := m.usage()
 		s.Values = map[string]float64{idleRSSKey: float64(u.RSS) / 1e6}
 		return err
 	})
-	return errors.Join(err, os.RemoveAll(r.dir))
+}
+
+// peakMemory publishes to a new mortard at full speed. The turns of one process would not be independent, because it
+// keeps its memory.
+func peakMemory(ctx context.Context, e *entrant, s *Sample) error {
+	return e.withNewBroker(ctx, s, func(m *mortardServer) error {
+		c := load.NewGo(load.GoOptions{Addr: m.addr, Batches: true})
+		job := load.Job{Kind: load.Publish, Topic: load.Topic{Name: topicName, Partitions: fewPartitions},
+			Size: s.Size, Duration: e.r.cfg.Duration}
+		if err := c.Create(ctx, job.Topic); err != nil {
+			return err
+		}
+		_, err := c.Run(ctx, job, new(atomic.Uint64))
+		return err
+	})
+}
+
+// withNewBroker runs fn on a broker of its own, and records that broker's peak memory.
+func (e *entrant) withNewBroker(ctx context.Context, s *Sample, fn func(*mortardServer) error) error {
+	r := &runner{cfg: e.r.cfg, dir: filepath.Join(e.r.dir, e.row.name), workload: Versus,
+		target: &target{release: e.system.name == releaseName}}
+	return errors.Join(r.withBroker(ctx, s, fn), os.RemoveAll(r.dir))
 }

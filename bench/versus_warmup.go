@@ -69,26 +69,35 @@ func judge(windows []window) (steady, rested bool) {
 func (e *entrant) warmUp(ctx context.Context) error {
 	warming, limit := *e, e.r.cfg.Versus.WarmupLimit
 	switch {
-	case e.row.job.Kind == "": // the row starts brokers of its own
+	case e.row.job.Kind == "" || e.host.floor != nil: // the row starts brokers of its own, or nothing needs it
 		return nil
 	case e.host.model: // full speed would only fill the page cache
 		warming.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: 8}, partitions: 8}
 	case e.host.jvm == nil:
 		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
 		warming.client, warming.java = goClient(true)(e.host, warming.row), nil
-	case len(e.host.warm) > 0 && e.system.broker != kafkaSystem: // no target depends on it
+		limit /= 6
+	case len(e.host.warm) > 0 && e.system.broker != kafkaSystem:
 		limit /= 4
 	case e.row.nodes > 1:
 		limit += limit * 3 / 2
-	case len(e.host.warm) == 0 && e.system.broker == kafkaSystem: // it compiles what all kinds of load share
-		limit *= 2
+	}
+	if e.system.broker == kafkaSystem {
+		// A JVM compiles a method after thousands of calls, and a stream of large batches makes few requests.
+		requests := *e
+		requests.row = &row{job: load.Job{Kind: load.Single, Size: kib, Producers: fewPartitions}, nodes: e.row.nodes}
+		requests.system, requests.java = systemNamed(kafkaSystem), nil
+		requests.client = requests.system.client(e.host, requests.row)
+		if err := requests.warmOnce(ctx, e.host.warm, limit); err != nil {
+			return err
+		}
 	}
 	err := warming.warmOnce(ctx, e.host.warm, limit)
 	if e.warmup = warming.warmup; err != nil || e.java == nil || e.host.jvm != nil {
 		return err
 	}
 	client := *e
-	return client.warmOnce(ctx, e.java.warm, limit)
+	return client.warmOnce(ctx, e.java.warm, e.r.cfg.Versus.WarmupLimit)
 }
 
 // warmOnce runs windows of the entrant's row until they are steady, unless done has that kind of load.
@@ -103,10 +112,10 @@ func (e *entrant) warmOnce(ctx context.Context, done map[string]warmup, limit ti
 	}
 	// The windows are short, and take no profiles.
 	cfg := *e.r.cfg
-	cfg.Profile, cfg.Duration, cfg.Warmup = false, min(cfg.Duration, time.Second), 0
+	cfg.Profile, cfg.Duration, cfg.Warmup = false, min(cfg.Duration, 2*time.Second), 0
 	cfg.Versus.BacklogBytes /= 4
 	if e.host.jvm == nil && e.java == nil { // nothing is compiled
-		cfg.Duration /= 2
+		cfg.Duration = min(cfg.Duration, time.Second) / 2
 	}
 	if e.r = (&runner{cfg: &cfg}); e.row.job.Kind == load.Drain {
 		trial = cachedBacklog

@@ -1,5 +1,5 @@
-// Command benchpage regenerates pages from the results of a mortarbench run: perf.md, perf-deployed.md, the
-// table in README.md, or the tables in docs/perf-features.md.
+// Command benchpage fills the marked sections of Markdown pages, such as docs/perf.md, from the results of a
+// mortarbench run, and writes their charts.
 package main
 
 import (

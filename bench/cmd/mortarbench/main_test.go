@@ -3,6 +3,8 @@ package main
 import (
 	"io"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -64,8 +66,8 @@ func TestParse_SelectsWorkloadsAndSystems(t *testing.T) {
 		versus, others bool
 		java, required string
 	}{
-		{"", true, false, "kafka,kafka-flush,rocketmq-async,rocketmq-sync,kafka-java,kafka-tls", ""},
-		{"--quick", true, false, "kafka,kafka-flush,kafka-java,kafka-tls", ""},
+		{"", true, false, "", ""},
+		{"--systems all --peers kafka-flush", true, false, "kafka-flush", "kafka-flush"},
 		{"--quick --peers rocketmq-sync", true, false, "rocketmq-sync", "rocketmq-sync"},
 		{"--peers none --rows idle-memory", true, false, "", ""},
 		{"--systems mortard,kafka", true, false, "kafka", "mortard,kafka"},
@@ -80,7 +82,7 @@ func TestParse_SelectsWorkloadsAndSystems(t *testing.T) {
 			t.Fatal(err)
 		}
 		java := slices.DeleteFunc(bench.VersusPeers(),
-			func(p string) bool { return !slices.Contains(cfg.Versus.Systems, p) })
+			func(p string) bool { return !slices.Contains(slices.Concat(cfg.Versus.Systems, cfg.Versus.Peers), p) })
 		if slices.Contains(cfg.Workloads, bench.Versus) != tt.versus ||
 			slices.Contains(cfg.Workloads, "publish") != tt.others ||
 			strings.Join(java, ",") != tt.java || strings.Join(cfg.Versus.Required, ",") != tt.required {
@@ -110,6 +112,32 @@ func TestParse_RefusesNonsense(t *testing.T) {
 	} {
 		if _, err := parse(strings.Fields(tt.args), io.Discard); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", tt.args, err)
+		}
+	}
+}
+
+func TestRun_HelpHasExamples(t *testing.T) {
+	var help strings.Builder
+	err := run(t.Context(), []string{"--help"}, &help, io.Discard)
+	if err != nil || !strings.Contains(help.String(), "make bench BASE=") || !strings.Contains(help.String(), "-rows") {
+		t.Errorf("got %v and %s", err, &help)
+	}
+}
+
+func TestRun_CreatesNothingForABadFlag(t *testing.T) {
+	for args, want := range map[string]string{
+		"--fast":                             "--help lists the flags",
+		"--rows publish-2k":                  `unknown row "publish-2k"`,
+		"--rows idle-memory --systems floor": "none of the selected rows",
+		"--rounds 0":                         "use 1 or more",
+		"--dir /dev/null":                    "not a directory",
+		"--base no-such-commit":              "neither a file nor a commit",
+	} {
+		out := filepath.Join(t.TempDir(), "out")
+		err := run(t.Context(), append(strings.Fields(args), "--mortard", "/bin/false", "--out", out), io.Discard,
+			io.Discard)
+		if _, missing := os.Stat(out); err == nil || !strings.Contains(err.Error(), want) || missing == nil {
+			t.Errorf("%s: got %v, and for the results %v", args, err, missing)
 		}
 	}
 }

@@ -37,13 +37,10 @@ func (s *selection) apply(cfg *bench.Config) error {
 	java := slices.DeleteFunc(bench.VersusPeers(), func(name string) bool { return !slices.Contains(chosen, name) })
 
 	v := &cfg.Versus
-	offered := bench.DefaultConfig().Versus.Systems
+	v.Peers = java
 	if s.systems == "all" {
-		offered, v.Systems = bench.VersusSystems(), bench.VersusSystems()
-	}
-	if s.given["peers"] {
-		v.Systems = slices.DeleteFunc(offered, func(name string) bool {
-			return slices.Contains(bench.VersusPeers(), name) && !slices.Contains(java, name)
+		v.Systems = slices.DeleteFunc(bench.VersusSystems(), func(name string) bool {
+			return s.given["peers"] && slices.Contains(bench.VersusPeers(), name) && !slices.Contains(java, name)
 		})
 	}
 	if s.peers != "all" {

@@ -120,7 +120,7 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 		// A deleted topic's dirty pages must be dropped before another broker is measured.
 		"log.initial.task.delay.ms=100",
 		"log.segment.delete.delay.ms=100",
-		// The processes are suspended while other brokers are measured.
+		// A node must not be fenced because the machine is saturated.
 		"broker.session.timeout.ms=3600000",
 		"initial.broker.registration.timeout.ms=600000",
 	)

@@ -34,6 +34,9 @@ type producer interface {
 	close()
 }
 
+// buffered is a producer that holds messages back until push is called or its buffer is full.
+type buffered interface{ push() error }
+
 // then returns a producer's callback that calls done, and then next unless that is nil.
 func then[R any](done func(R, error), next func()) func(R, error) {
 	if next == nil {
@@ -69,6 +72,9 @@ func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res
 	ctx, cancel := Watch(ctx, progress)
 	defer cancel()
 	before := progress.Load()
+	if _, isFloor := l.adapter.(floorClient); isFloor && job.Kind == Deliver {
+		job.Kind = Paced
+	}
 	switch f, isFranz := l.adapter.(franz); {
 	case job.Kind == Publish || job.Kind == Single:
 		res, err = l.publish(ctx, job, progress)

@@ -89,6 +89,8 @@ type Result struct {
 	Elapsed         time.Duration
 	// Latency is in nanoseconds. Publish, Stream and Drain have none.
 	Latency *hdrhistogram.Histogram
+	// PublishLatency ends at the broker's response. Only Deliver has it, and only with a Library.
+	PublishLatency *hdrhistogram.Histogram
 	// Overloaded says that the broker did not keep up with a fixed rate.
 	Overloaded bool
 }

@@ -75,7 +75,11 @@ func (l Library) paced(ctx context.Context, job Job, progress *atomic.Uint64) (R
 	if err != nil {
 		return Result{}, err
 	}
-	return Summarize(p.latencies, job.Duration), nil
+	res := Summarize(p.latencies, job.Duration)
+	if job.Kind == Deliver {
+		res.PublishLatency = c[0].Latency()
+	}
+	return res, nil
 }
 
 // prime waits for the producers' connections and the groups' assignments, and reaches every partition with keys.
@@ -115,6 +119,7 @@ func (p *pacer) run(ctx context.Context, count uint64) error {
 	p.mu.Lock()
 	p.latencies = make([]time.Duration, 0, expected)
 	p.mu.Unlock()
+	p.crew[0].Latency().Reset()
 	want, start := p.progress.Load()+expected, time.Since(p.epoch)+time.Millisecond
 	chunk := make([]message, 1)
 	for i := range count {
@@ -123,8 +128,14 @@ func (p *pacer) run(ctx context.Context, count uint64) error {
 		if chunk[0] = s.src.take(1)[0]; p.job.Kind == Deliver {
 			chunk[0].value = slices.Clone(chunk[0].value)
 			binary.BigEndian.PutUint64(chunk[0].value, uint64(due))
+			responded = func() { s.o.record(p.epoch.Add(due)) }
 		} else {
 			responded = func() { p.complete(due) }
+		}
+		if b, ok := s.p.(buffered); ok && due > time.Since(p.epoch) {
+			if err := b.push(); err != nil {
+				return err
+			}
 		}
 		for wait := due - time.Since(p.epoch); wait > 0; wait = due - time.Since(p.epoch) {
 			_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(wait))), nil) // after EINTR, the loop sleeps again
@@ -132,6 +143,9 @@ func (p *pacer) run(ctx context.Context, count uint64) error {
 		if err := errors.Join(s.p.send(s.ctx, chunk, responded), s.o.err(), ctx.Err()); err != nil {
 			return err
 		}
+	}
+	if err := p.crew.each(connecting, func(s *Sender) error { return s.p.flush(ctx) }); err != nil {
+		return err
 	}
 	return p.await(ctx, want)
 }

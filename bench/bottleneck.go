@@ -1,0 +1,105 @@
+package bench
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// Keys of Sample.Values.
+const (
+	// writtenKey is what the servers wrote to storage, in MB/s.
+	writtenKey = "written_mb_per_s"
+	// busiestKey is the share of the time for which the servers' busiest thread ran.
+	busiestKey = "busiest_thread"
+)
+
+// saturated is the utilization from which a resource counts as the limit.
+const saturated = 0.8
+
+// utilization says how busy each resource was while a system published at full speed.
+type utilization struct {
+	// disk is the rate of writes as a share of the floor's.
+	disk float64
+	// cpus is the share of all CPUs that was used, and thread that of one CPU by the server's busiest thread.
+	cpus, thread float64
+	// server, generator and others are numbers of CPUs.
+	server, generator, others float64
+	producers                 int
+}
+
+// diskRate returns the floor's rate in MB/s: in the same row if possible, since a disk's speed drifts. It returns 0 if
+// the run has none.
+func diskRate(list []*group, r *row) float64 {
+	if g := cmp.Or(find(list, Versus, r.name, floorName, 0), find(list, Versus, largeRow, floorName, 0)); g != nil {
+		return g.spread(mbPerSec).median
+	}
+	return 0
+}
+
+func utilizationOf(r *row, g *group, diskRate float64) utilization {
+	median := func(f func(*Sample) float64) float64 { return g.spread(f).median }
+	cpus := func(seconds func(*CPUSplit) float64) float64 {
+		return median(func(s *Sample) float64 { return seconds(s.CPU) / s.Seconds })
+	}
+	return utilization{
+		disk:      median(value(writtenKey)) / diskRate,
+		cpus:      median(func(s *Sample) float64 { return 1 - s.CPU.idlePercent()/100 }),
+		thread:    median(value(busiestKey)),
+		server:    cpus(func(c *CPUSplit) float64 { return c.BrokerUser + c.BrokerSystem }),
+		generator: cpus(func(c *CPUSplit) float64 { return c.GeneratorUser + c.GeneratorSystem }),
+		others:    cpus(func(c *CPUSplit) float64 { return c.Other + c.Stolen }),
+		producers: max(1, r.job.Producers),
+	}
+}
+
+// limit names the resource that ran out. The floor defines the disk's rate, so for it the others are checked first.
+func (u utilization) limit(floor bool) string {
+	switch {
+	case u.cpus >= saturated && u.others > u.server+u.generator:
+		return "other programs"
+	case u.disk >= saturated && !floor:
+		return "disk"
+	case u.cpus >= saturated && u.server >= u.generator, u.thread >= saturated:
+		return "server CPU"
+	case u.cpus >= saturated, u.generator >= saturated*float64(u.producers):
+		return "load generator"
+	case floor:
+		return "disk"
+	default:
+		return "nothing saturated"
+	}
+}
+
+// threadTimes returns how long each thread of some processes has run (schedstat in proc(5)).
+func threadTimes(pids []int) map[string]time.Duration {
+	times := map[string]time.Duration{}
+	for _, pid := range pids {
+		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
+		for _, file := range files {
+			text, _ := os.ReadFile(file) // empty if the thread has ended
+			var ran time.Duration
+			if _, err := fmt.Sscan(string(text), &ran); err == nil {
+				times[file] = ran
+			}
+		}
+	}
+	return times
+}
+
+// meterResources runs fn, and records what utilizationOf needs besides the sample's CPU times.
+func (h *host) meterResources(s *Sample, fn func() error) error {
+	threads, began := threadTimes(h.pids()), time.Now()
+	before, beforeErr := h.writtenBytes()
+	err := fn()
+	took := time.Since(began).Seconds()
+	if after, afterErr := h.writtenBytes(); beforeErr == nil && afterErr == nil { // not every kernel counts them
+		s.Values[writtenKey] = float64(after-before) / 1e6 / took
+	}
+	for thread, ran := range threadTimes(h.pids()) {
+		s.Values[busiestKey] = max(s.Values[busiestKey], (ran-threads[thread]).Seconds()/took)
+	}
+	return err
+}

@@ -1,0 +1,153 @@
+package bench
+
+import (
+	"cmp"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+)
+
+// turns says who is measured in a row, how often, and for how long each time.
+type turns struct {
+	rounds   int
+	length   time.Duration
+	entrants []string
+}
+
+// plan has the turns of a run by the row's name.
+type plan map[string]turns
+
+// latencyTurn has 10 samples beyond p99.9 at 1,000 messages per second.
+const latencyTurn = 10 * time.Second
+
+// overviewPlan shows what mortard does on this machine, in about three minutes.
+func overviewPlan(cpus int) plan {
+	stream, single := []string{floorName, batchSystem}, []string{floorName, mortardName}
+	p := plan{
+		largeRow:          {6, time.Second, stream},
+		smallRow:          {6, time.Second, stream},
+		keyedLargeRow:     {6, time.Second, stream},
+		clusterRow:        {4, time.Second, []string{batchSystem}},
+		smallClusterRow:   {4, time.Second, []string{batchSystem}},
+		singleRow:         {3, 3 * time.Second / 2, single},
+		deliveryRow(1000): {1, latencyTurn, single},
+	}
+	for _, rate := range []int{10_000, 50_000, 100_000, 200_000} {
+		p[deliveryRow(rate)] = turns{1, 5 * time.Second, single}
+	}
+	for _, rate := range []int{400_000, 800_000, 1_600_000} {
+		p[deliveryRow(rate)] = turns{1, 2 * time.Second, single}
+	}
+	if shards := shardSystems(cpus / 2); len(shards) > 1 { // the load generator needs the other half
+		p[shardsRow] = turns{4, time.Second, shards}
+	}
+	return p
+}
+
+// basePlan compares two builds of mortard in about six minutes.
+func basePlan() plan {
+	stream := withBase([]string{batchSystem})
+	return plan{
+		largeRow:          {10, time.Second, withBase([]string{floorName, batchSystem, franzSystem})},
+		keyedLargeRow:     {10, time.Second, withBase([]string{floorName, batchSystem})},
+		smallRow:          {10, time.Second, stream},
+		clusterRow:        {10, time.Second, stream},
+		singleRow:         {12, time.Second / 2, withBase([]string{mortardName})},
+		deliveryRow(1000): {4, latencyTurn, withBase([]string{mortardName})},
+		peakRow:           {5, time.Second, withBase([]string{mortardName})},
+	}
+}
+
+// peerPlan compares mortard with Kafka in about ten minutes. RocketMQ adds its own time.
+func peerPlan() plan {
+	stream := []string{batchSystem, franzSystem, kafkaSystem, rocketSystem}
+	flushing := []string{floorName, kafkaFlushSystem, rocketFlushSystem}
+	delivery := turns{5, latencyTurn, []string{mortardName, kafkaSystem, rocketSystem}}
+	return plan{
+		largeRow:            {8, time.Second, slices.Concat(stream, flushing)},
+		smallRow:            {8, time.Second, stream},
+		largeBacklogRow:     {6, time.Second, stream},
+		deliveryRow(1000):   delivery,
+		deliveryRow(20_000): delivery,
+	}
+}
+
+// add merges another plan into p.
+func (p plan) add(other plan) {
+	for name, t := range other {
+		old := p[name]
+		p[name] = turns{max(old.rounds, t.rounds), max(old.length, t.length), slices.Concat(old.entrants, t.entrants)}
+	}
+}
+
+// step is a row with its turns in this run.
+type step struct {
+	*row
+	turns
+	// rising marks a rate that is left out once mortard is saturated.
+	rising bool
+}
+
+// steps applies the settings to the plan of the selected comparisons.
+func (c *Config) steps() (steps []step) {
+	if !slices.Contains(c.Workloads, Versus) {
+		return nil
+	}
+	v, p := &c.Versus, plan{}
+	if c.Release != "" {
+		p.add(basePlan())
+	}
+	if len(v.Peers) > 0 || slices.ContainsFunc(v.Systems, isJavaBroker) {
+		p.add(peerPlan())
+	}
+	overview := len(p) == 0
+	if overview {
+		p = overviewPlan(runtime.NumCPU())
+	}
+	for _, r := range versusRows() {
+		t, planned := p[r.name]
+		selected := slices.Contains(v.Rows, r.name)
+		if len(v.Rows) == 0 {
+			selected = planned || len(v.Systems) > 0 && !r.extra
+		}
+		if !planned {
+			t = turns{5, 2 * time.Second, r.systems}
+			if r.job.Kind == load.Deliver && !r.deployed {
+				t.length = latencyTurn
+			}
+		}
+		if v.shortened {
+			t.rounds, t.length = min(t.rounds, leastPairs), t.length/5
+		}
+		t = turns{cmp.Or(v.Rounds, t.rounds), cmp.Or(v.Duration, t.length), c.entrants(r, t.entrants)}
+		if selected && len(t.entrants) > 0 {
+			steps = append(steps, step{r, t, overview && planned && len(v.Rows) == 0 && r.job.Rate > 0})
+		}
+	}
+	return steps
+}
+
+// entrants returns the systems that run a row: those that were named, or else the defaults that are selected.
+func (c *Config) entrants(r *row, defaults []string) []string {
+	v := &c.Versus
+	return slices.DeleteFunc(slices.Clone(r.systems), func(name string) bool {
+		if strings.HasPrefix(name, releaseName) && c.Release == "" && !slices.Contains(v.Required, name) {
+			return true
+		}
+		if len(v.Systems) > 0 {
+			return !slices.Contains(v.Systems, name)
+		}
+		return !slices.Contains(defaults, name) || isJavaBroker(name) && !slices.Contains(v.Peers, name)
+	})
+}
+
+// versusSystems returns the systems that run in some row.
+func (c *Config) versusSystems() []*system {
+	steps := c.steps()
+	return slices.DeleteFunc(slices.Clone(systems), func(s *system) bool {
+		return !slices.ContainsFunc(steps, func(st step) bool { return slices.Contains(st.entrants, s.name) })
+	})
+}

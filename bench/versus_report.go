@@ -1,0 +1,113 @@
+package bench
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/internal/benchreport"
+)
+
+// eachResult calls fn with the turns of each system in each row of the Versus workload, in the order of the tables.
+func eachResult(list []*group, fn func(*row, *group)) {
+	for _, r := range versusRows() {
+		for _, system := range r.systems {
+			if g := find(list, Versus, r.name, system, 0); g != nil {
+				fn(r, g)
+			}
+		}
+	}
+}
+
+// versusReport has the tables and charts for which the Versus workload has results.
+func versusReport(list []*group) *benchreport.Report {
+	points := latencyPoints(list)
+	tables := []benchreport.Table{throughputTable(list), benchreport.LatencyTable(points), otherTable(list)}
+	for _, c := range comparisons {
+		tables = append(tables, c.table(list))
+	}
+	return &benchreport.Report{Charts: benchreport.Charts(points),
+		Tables: slices.DeleteFunc(tables, func(t benchreport.Table) bool { return len(t.Rows) == 0 })}
+}
+
+func throughputTable(list []*group) benchreport.Table {
+	t := benchreport.Table{Title: "Throughput", Note: "Disk use is the rate of writes as a share of the floor's.",
+		Columns: []string{"Load", "System", "msgs/s", "MB/s", "CPU s/GB", "Disk use", "Limited by"}}
+	if advice := shardAdvice(list); advice != "" {
+		t.Note += "\n" + advice
+	}
+	eachResult(list, func(r *row, g *group) {
+		if r.figures != nil || r.measuresLatency() {
+			return
+		}
+		median := func(f func(*Sample) float64) string { return benchreport.Number(g.spread(f).median) }
+		use, limit, disk := "-", "-", diskRate(list, r)
+		if disk > 0 && r.job.Kind == load.Publish && !isJavaBroker(g.system) && g.samples[0].CPU != nil {
+			u := utilizationOf(r, g, disk)
+			use, limit = fmt.Sprintf("%.0f%%", 100*u.disk), u.limit(g.system == floorName)
+		}
+		t.Rows = append(t.Rows,
+			[]string{r.title, r.titleOf(g.system), median(msgsPerSec), median(mbPerSec), median(cpuPerGB), use, limit})
+	})
+	return t
+}
+
+// shardAdvice recommends the fewest shards that come within a tenth of the best rate. More shards mean more flushes
+// for the same small messages, and their number cannot change later.
+func shardAdvice(list []*group) string {
+	var counts []string
+	var rates []float64
+	eachResult(list, func(r *row, g *group) {
+		if r.name == shardsRow {
+			counts = append(counts, strings.TrimPrefix(g.system, shardsPrefix))
+			rates = append(rates, g.spread(msgsPerSec).median)
+		}
+	})
+	if len(rates) < 2 {
+		return ""
+	}
+	enough := slices.IndexFunc(rates, func(rate float64) bool { return rate >= 0.9*slices.Max(rates) })
+	return fmt.Sprintf("Recommended here: shards=%s, the fewest that come within 10%% of the best rate.", counts[enough])
+}
+
+func latencyPoints(list []*group) (points []benchreport.Point) {
+	eachResult(list, func(r *row, g *group) {
+		add := func(until string, of func(*Sample) *Quantiles) {
+			var turns []benchreport.Latency
+			for _, s := range g.samples {
+				if q := of(s); q != nil {
+					turns = append(turns, q.latency())
+				}
+			}
+			p := benchreport.Point{Load: r.title, System: r.titleOf(g.system), Until: until,
+				Latency: benchreport.Combine(turns), Overloaded: g.overloaded()}
+			if r.name == deliveryRow(int(r.job.Rate)) { // only these rows differ in nothing but the rate
+				p.Rate = r.job.Rate
+			}
+			if len(turns) > 0 {
+				points = append(points, p)
+			}
+		}
+		whole := func(s *Sample) *Quantiles { return s.Latency }
+		if r.job.Kind == load.Deliver && g.system != floorName {
+			add(benchreport.Publish, func(s *Sample) *Quantiles { return s.PublishLatency })
+			add(benchreport.Delivery, whole)
+		} else if r.measuresLatency() {
+			add(benchreport.Publish, whole)
+		}
+	})
+	return points
+}
+
+// otherTable has the rows with figures of their own.
+func otherTable(list []*group) benchreport.Table {
+	t := benchreport.Table{Title: "Other figures", Columns: []string{"Load", "System", "", "Median"}}
+	eachResult(list, func(r *row, g *group) {
+		for _, f := range r.figures {
+			t.Rows = append(t.Rows,
+				[]string{r.title, r.titleOf(g.system), f.name, benchreport.Number(g.spread(f.value).median)})
+		}
+	})
+	return t
+}
