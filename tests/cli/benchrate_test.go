@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -14,12 +16,31 @@ func TestCLI_BenchAtAFixedRate(t *testing.T) {
 	}
 	wantOutput(t, run(t, d, 0, "", "topics", "list"), "")
 	for args, about := range map[string]string{
-		"bench --duration 1s":           "needs --rate",
-		"bench --rate 5 --messages 5":   "cannot be combined",
-		"bench --rate NaN":              "--rate must be",
-		"bench --rate 5 --duration 25h": "at most 24h",
-		"doctor --duration 2h":          "at most 1h",
+		"bench --duration 1s":               "needs --rate",
+		"bench --rate 5 --messages 5":       "cannot be combined",
+		"bench --rate NaN":                  "--rate must be",
+		"bench --rate 5 --duration 25h":     "at most 24h",
+		"bench --consume":                   "needs --rate",
+		"bench --rate 5 --consume --size 7": "at least 8",
+		"bench --rate 5 --report x":         "cannot be combined",
+		"doctor --duration 2h":              "at most 1h",
 	} {
 		wantError(t, d, 2, about, strings.Fields(args)...)
 	}
+}
+
+func TestCLI_BenchMeasuresDelivery(t *testing.T) {
+	t.Parallel()
+	d := start(t)
+	columns := strings.Fields(run(t, d, 0, "", "bench", "--rate", "500", "--duration", "100ms", "--consume"))
+	if len(columns) != 20 || columns[10] != "deliver" || columns[11] != "50" || columns[16] == "0.000" {
+		t.Errorf("got %q, want a second row with 50 deliveries and their latency", columns)
+	}
+	dir := filepath.Join(t.TempDir(), "new")
+	rows := run(t, d, 0, "", "bench", "--report", dir, "--messages", "10", "--duration", "50ms")
+	page, err := os.ReadFile(filepath.Join(dir, "report.html"))
+	if err != nil || !strings.Contains(rows, "deliver\t50\t") || !strings.Contains(string(page), "<svg") {
+		t.Errorf("got the rows %q, %v and the page %s", rows, err, page)
+	}
+	wantOutput(t, run(t, d, 0, "", "topics", "list"), "")
 }

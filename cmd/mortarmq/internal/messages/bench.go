@@ -24,11 +24,13 @@ type benchOptions struct {
 	size     int
 	rate     float64
 	duration time.Duration
+	consume  bool
+	report   string
 }
 
 // benchRow is a line of bench.
 type benchRow struct {
-	Phase    string      `json:"phase"` // publish or consume
+	Phase    string      `json:"phase"` // publish, consume or deliver
 	Messages uint64      `json:"messages"`
 	Seconds  json.Number `json:"seconds"`
 	PerS     json.Number `json:"messages_per_s"`
@@ -40,19 +42,24 @@ func BenchCommand(inv *invocation.Invocation) *cobra.Command {
 	o := benchOptions{duration: 10 * time.Second}
 	c := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure throughput, or publish latency at a fixed rate",
+		Short: "Measure throughput, or latency at fixed rates",
 		Long: `Create a temporary topic, publish messages, read them back and delete the topic. This is a quick check
 of a running broker.
 
-With --rate, publish on a fixed schedule for --duration instead, and read nothing. Latency runs from
-the time a message is due until its OK, so a stall also counts for the messages that it holds up. If
-messages_per_s is below the rate, the broker or this client did not keep up. A message has failed if
-it is refused, or unacknowledged 10 seconds after the run; the exit code is then not 0.
+With --rate, publish on a fixed schedule for --duration instead. Latency runs from the time a message
+is due until its OK, so a stall also counts for the messages that it holds up. If messages_per_s is
+below the rate, the broker or this client did not keep up. A message has failed if it is refused, or
+unacknowledged 10 seconds after the run; the exit code is then not 0. --consume adds the phase
+deliver, whose latency ends when a consumer has the message.
+
+With --report, measure throughput, and then both latencies at rising rates until the broker is
+saturated. That slows down its other clients. The directory gets a web page with charts.
 
 Columns: phase, messages, seconds, messages_per_s, mb_per_s. With --rate also: failed, p50_ms,
 p99_ms, p999_ms, max_ms.`,
 		Example: `  mortarmq bench --messages 100000 --size 1KiB
-  mortarmq bench --rate 5000 --duration 30s`,
+  mortarmq bench --rate 5000 --duration 30s --consume
+  mortarmq bench --size 1KiB --report results`,
 		Args: cobra.NoArgs,
 	}
 	c.Flags().StringVarP(&o.topic, "topic", "t", "",
@@ -61,9 +68,11 @@ p99_ms, p999_ms, max_ms.`,
 	c.Flags().IntVar(&o.size, "size", 100, "size of each message")
 	cli.AcceptSize(c.Flags(), "size")
 	c.Flags().Float64Var(&o.rate, "rate", 0, "messages per second, up to 10 million; measures latency")
-	c.Flags().Var(cli.Duration{Value: &o.duration}, "duration", "length of a run with --rate, up to 24h")
+	c.Flags().Var(cli.Duration{Value: &o.duration}, "duration", "length of a run at a fixed rate, up to 24h")
+	c.Flags().BoolVar(&o.consume, "consume", false, "with --rate, also measure the latency until delivery")
+	c.Flags().StringVar(&o.report, "report", "", "measure at rising rates, and write charts to this `directory`")
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
-		if err := o.checkRate(c.Flags().Changed); err != nil {
+		if err := o.check(c.Flags().Changed); err != nil {
 			return err
 		}
 		if o.topic == "" {
@@ -74,15 +83,21 @@ p99_ms, p999_ms, max_ms.`,
 	return c
 }
 
-func (o *benchOptions) checkRate(given func(flag string) bool) error {
+func (o *benchOptions) check(given func(flag string) bool) error {
 	switch {
-	case given("duration") && !given("rate"):
-		return exit.Usagef("--duration needs --rate; use --messages for a run at full speed")
-	case !given("rate"):
-		return nil
-	case given("messages"):
+	case o.messages < 1 || o.size < 0 || o.size > protocol.MaxValueLen:
+		return exit.Usagef("--messages must be at least 1 and --size between 0 and %d", protocol.MaxValueLen)
+	case given("report") && (o.report == "" || given("rate")):
+		return exit.Usagef("--report needs a directory, and cannot be combined with --rate")
+	case given("duration") && !given("rate") && !given("report"):
+		return exit.Usagef("--duration needs --rate or --report; use --messages for a run at full speed")
+	case o.consume && !given("rate") && !given("report"):
+		return exit.Usagef("--consume needs --rate; a run at full speed reads its messages back anyway")
+	case (o.consume || given("report")) && o.size < benchNumberBytes:
+		return exit.Usagef("--size must be at least %d to measure delivery", benchNumberBytes)
+	case given("rate") && given("messages"):
 		return exit.Usagef("--messages cannot be combined with --rate; use --duration")
-	case !(o.rate > 0 && o.rate <= maxBenchRate):
+	case given("rate") && !(o.rate > 0 && o.rate <= maxBenchRate):
 		return exit.Usagef("--rate must be above 0 and at most %d", maxBenchRate)
 	case o.duration <= 0 || o.duration > maxBenchDuration:
 		return exit.Usagef("--duration must be above 0 and at most 24h")
@@ -91,46 +106,57 @@ func (o *benchOptions) checkRate(given func(flag string) bool) error {
 }
 
 func bench(ctx context.Context, inv *invocation.Invocation, o *benchOptions) error {
-	if o.messages < 1 || o.size < 0 || o.size > protocol.MaxValueLen {
-		return exit.Usagef("--messages must be at least 1 and --size between 0 and %d", protocol.MaxValueLen)
-	}
 	c, err := inv.Dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	t, err := c.Declare(ctx, o.topic, client.DeclareOptions{})
-	if err != nil {
-		return inv.BrokerError(err)
-	}
-	if !t.Created {
-		return exit.Usagef("topic %q already exists: choose a new name, because bench deletes its topic afterwards",
-			o.topic)
-	}
-	cleanUp := func() error {
-		ctx, cancel := inv.RequestContext(context.WithoutCancel(ctx))
-		defer cancel()
-		return c.DeleteTopic(ctx, o.topic)
-	}
-	if o.rate > 0 {
-		inv.Hint("publishing %v messages per second for %v", decimal(o.rate, -1), o.duration)
-		rows, err := benchAtRate(ctx, c, o)
-		if err = inv.BrokerError(cmp.Or(err, cleanUp())); rows == nil {
+	switch {
+	case o.report != "":
+		return benchReport(ctx, inv, c, o)
+	case o.rate > 0:
+		rows, err := onBenchTopic(ctx, inv, c, o, benchAtRate)
+		if rows == nil {
 			return err
 		}
 		return cmp.Or(err, invocation.PrintRows(inv, rows)) // the figures of a failed run matter most
+	default:
+		rows, err := onBenchTopic(ctx, inv, c, o, benchAtFullSpeed)
+		if err != nil {
+			return err
+		}
+		return invocation.PrintRows(inv, rows)
 	}
+}
+
+// onBenchTopic creates the topic, runs a measurement, and deletes the topic.
+func onBenchTopic[Row any](ctx context.Context, inv *invocation.Invocation, c *client.Client, o *benchOptions,
+	measure func(context.Context, *client.Client, *benchOptions) ([]Row, error),
+) ([]Row, error) {
+	t, err := c.Declare(ctx, o.topic, client.DeclareOptions{})
+	if err != nil {
+		return nil, inv.BrokerError(err)
+	}
+	if !t.Created {
+		return nil, exit.Usagef(
+			"topic %q already exists: choose a new name, because bench deletes its topic afterwards", o.topic)
+	}
+	if o.rate > 0 {
+		inv.Hint("publishing %v messages per second for %v", decimal(o.rate, -1), o.duration)
+	}
+	rows, err := measure(ctx, c, o)
+	deleting, cancel := inv.RequestContext(context.WithoutCancel(ctx))
+	defer cancel()
+	return rows, inv.BrokerError(cmp.Or(err, c.DeleteTopic(deleting, o.topic)))
+}
+
+func benchAtFullSpeed(ctx context.Context, c *client.Client, o *benchOptions) ([]benchRow, error) {
 	published, err := benchPublish(ctx, c, o)
-	rows := []benchRow{published}
-	if err == nil {
-		var consumed benchRow
-		consumed, err = benchConsume(ctx, c, o)
-		rows = append(rows, consumed)
+	if err != nil {
+		return nil, err
 	}
-	if err := cmp.Or(err, cleanUp()); err != nil {
-		return inv.BrokerError(err)
-	}
-	return invocation.PrintRows(inv, rows)
+	consumed, err := benchConsume(ctx, c, o)
+	return []benchRow{published, consumed}, err
 }
 
 func newBenchRow(phase string, messages uint64, size int, took time.Duration) benchRow {

@@ -61,7 +61,9 @@ func TestPublishAtRate_CountsFromTheDueTime(t *testing.T) {
 				done(client.Result{Tag: m.Tag}, c.broker(m.Tag, interrupt))
 				return nil
 			}
-			row, err := publishAtRate(ctx, &benchOptions{rate: 2000, duration: 4 * time.Second}, send, time.Sleep)
+			r := newRateRun(&benchOptions{rate: 2000, duration: 4 * time.Second}, "publish")
+			r.start = start
+			row, err := r.finish(ctx, func(ctx context.Context) error { return r.send(ctx, send, time.Sleep) })
 			rate, _ := row.PerS.Float64()
 			p99, _ := row.P99.Float64()
 			if row.Messages != c.messages || row.Failed != c.failed || math.Abs(rate-c.rate) > c.rate/100 ||
