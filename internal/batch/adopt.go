@@ -3,6 +3,7 @@ package batch
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -26,9 +27,14 @@ type Limits struct {
 // overwritten, and then the body. The caller sets Codec, Count and BaseTimeMs in h, and Adopt derives the rest. It sets
 // h.RawLen to the bytes that it decompressed even if it fails.
 //
+// bodySum is the body's CRC-32C, which the caller has verified. The batch's checksum is derived from it, so a body that
+// changes in memory afterward does not get a valid one.
+//
 // The result passes ValidateStored. It is value itself unless a message has a tag or excess headers; folded reports the
 // latter. *scratch is grown for decompression.
-func Adopt(value []byte, h *Header, limits Limits, scratch *[]byte) (_ []byte, folded bool, err error) {
+func Adopt(
+	value []byte, bodySum uint32, h *Header, limits Limits, scratch *[]byte,
+) (_ []byte, folded bool, err error) {
 	switch {
 	case !h.Codec.Readable():
 		return nil, false, fmt.Errorf("%w: %v is unknown", ErrCompression, h.Codec)
@@ -40,6 +46,9 @@ func Adopt(value []byte, h *Header, limits Limits, scratch *[]byte) (_ []byte, f
 		return nil, false, overLimit("the batch's size in bytes", len(value), MaxLen)
 	}
 	body := value[HeaderLen:]
+	if h.Codec == Zstd {
+		bodySum ^= narrowZstdWindows(body)
+	}
 	if h.Codec != None {
 		if body, err = h.inflateForeign(body, min(limits.RawLen, MaxRawLen), scratch); err != nil {
 			return nil, false, err
@@ -51,8 +60,12 @@ func Adopt(value []byte, h *Header, limits Limits, scratch *[]byte) (_ []byte, f
 		return nil, false, err
 	}
 	if excess {
-		value, err = foldBatch(body, h)
-		return value, err == nil, err
+		rebuilt, err := foldBatch(body, h)
+		// The rebuilt batch has a new checksum, so its source must still be intact.
+		if err == nil && crc32.Checksum(value[HeaderLen:], castagnoli) != bodySum {
+			return nil, false, invalid("checksum mismatch: the body has changed in the broker's memory")
+		}
+		return rebuilt, err == nil, err
 	}
 	h.TagsLen = tags.len()
 	if h.TagsLen > 0 {
@@ -61,18 +74,14 @@ func Adopt(value []byte, h *Header, limits Limits, scratch *[]byte) (_ []byte, f
 		}
 		value = slices.Concat(value[:HeaderLen], tags.index, tags.entries, value[HeaderLen:])
 	}
-	h.seal(value)
+	h.sealWith(value, bodySum)
 	return value, false, nil
 }
 
 // inflateForeign decompresses a Kafka producer's body, and sets h.RawLen to the bytes that this took.
 func (h *Header) inflateForeign(body []byte, limit int, scratch *[]byte) (raw []byte, err error) {
-	switch h.Codec {
-	case LZ4:
+	if h.Codec == LZ4 {
 		err = CheckLZ4(body)
-	case Zstd:
-		narrowZstdWindows(body)
-	case None, Gzip, Snappy:
 	}
 	if err == nil {
 		raw, err = h.Codec.inflate((*scratch)[:0], body, limit)

@@ -129,6 +129,19 @@ func Count(value []byte) int { return int(be.Uint32(value[2:])) }
 
 // seal writes h and the checksum into the first HeaderLen bytes of value.
 func (h *Header) seal(value []byte) {
+	h.put(value)
+	be.PutUint32(value[crcOffset:], checksum(value))
+}
+
+// sealWith is seal for a body whose own CRC-32C is known. It does not read the body.
+func (h *Header) sealWith(value []byte, bodySum uint32) {
+	h.put(value)
+	head := value[:HeaderLen+h.TagsLen]
+	be.PutUint32(value[crcOffset:], shiftChecksum(checksum(head), len(value)-len(head))^bodySum)
+}
+
+// put writes the header, except for the checksum.
+func (h *Header) put(value []byte) {
 	value[0], value[1] = Version, byte(h.Codec)
 	be.PutUint32(value[2:], uint32(h.Count))
 	be.PutUint32(value[6:], uint32(h.RawLen))
@@ -136,7 +149,6 @@ func (h *Header) seal(value []byte) {
 	be.PutUint64(value[14:], uint64(h.BaseTimeMs))
 	be.PutUint64(value[22:], uint64(h.MaxTimeMs))
 	be.PutUint32(value[30:], uint32(h.TagsLen))
-	be.PutUint32(value[crcOffset:], checksum(value))
 }
 
 func checksum(value []byte) uint32 {

@@ -3,6 +3,7 @@ package batch
 import (
 	"encoding/binary"
 	"errors"
+	"hash/crc32"
 
 	"github.com/klauspost/compress/zstd"
 )
@@ -56,7 +57,9 @@ func CheckLZ4(body []byte) error {
 // A streaming encoder declares its level's window, 32 MiB at level 20, however little it then writes. Native clients
 // refuse that. No batch is long enough to need it, and no checksum covers the declaration. Malformed frames are left to
 // the decoder.
-func narrowZstdWindows(body []byte) {
+//
+// It returns the bits of the body's CRC-32C that this changes.
+func narrowZstdWindows(body []byte) (sumChange uint32) {
 	const (
 		windowAt, widestWindow = 5, (24 - 10) << 3 // the exponent, less 10, of maxZstdWindow
 		blockHeaderLen, rle    = 3, 1
@@ -68,12 +71,15 @@ func narrowZstdWindows(body []byte) {
 			continue
 		}
 		if !h.SingleSegment && h.WindowSize > maxZstdWindow {
-			body[off+windowAt] = widestWindow
+			window, rest := body[off+windowAt:][:1], body[off+windowAt+1:]
+			before := crc32.Checksum(window, castagnoli)
+			window[0] = widestWindow
+			sumChange ^= shiftChecksum(before^crc32.Checksum(window, castagnoli), len(rest))
 		}
 		off += int64(h.HeaderSize)
 		for last := false; !last; {
 			if off+blockHeaderLen > int64(len(body)) {
-				return
+				return sumChange
 			}
 			block := int64(le.Uint16(body[off:])) | int64(body[off+2])<<16
 			size := block >> 3
@@ -86,4 +92,5 @@ func narrowZstdWindows(body []byte) {
 			off += 4
 		}
 	}
+	return sumChange
 }

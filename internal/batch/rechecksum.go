@@ -5,16 +5,24 @@ import "hash/crc32"
 // Rechecksum returns the CRC-32C of prefix followed by the body of a batch, without reading the body. head is the
 // batch's header and tags, and bodyLen the length of the rest. The result is derived from the batch's own checksum, so
 // it does not match a body that has changed since the batch was sealed.
-//
-// A CRC is linear: crc(a‖b) = crc(a)·x^(8·len(b)) + crc(b), as polynomials over GF(2) modulo the generator. Exchanging
-// a for another prefix therefore changes the sum by the difference of the prefixes' sums times that power.
 func Rechecksum(prefix, head []byte, bodyLen int) uint32 {
-	old := crc32.Update(crc32.Checksum(head[:crcOffset], castagnoli), castagnoli, head[HeaderLen:])
-	change := old ^ crc32.Checksum(prefix, castagnoli)
-	for i, n := 0, uint32(bodyLen); n != 0; i, n = i+1, n>>8 {
-		change = multiply(change, bytePowers[i][byte(n)])
+	return be.Uint32(head[crcOffset:]) ^ shiftChecksum(checksum(head)^crc32.Checksum(prefix, castagnoli), bodyLen)
+}
+
+// BodyChecksum returns the CRC-32C of a body alone, without reading it. sum is that of prefix followed by the body.
+func BodyChecksum(sum uint32, prefix []byte, bodyLen int) uint32 {
+	return sum ^ shiftChecksum(crc32.Checksum(prefix, castagnoli), bodyLen)
+}
+
+// shiftChecksum returns what bytes with the checksum sum contribute to a checksum that covers n more bytes after them.
+//
+// A CRC is linear: crc(a‖b) = crc(a)·x^(8·len(b)) + crc(b), as polynomials over GF(2) modulo the generator. Addition is
+// XOR, so XOR with the result adds a prefix to a checksum, or removes it.
+func shiftChecksum(sum uint32, n int) uint32 {
+	for i := 0; n != 0; i, n = i+1, n>>8 {
+		sum = multiply(sum, bytePowers[i][byte(n)])
 	}
-	return be.Uint32(head[crcOffset:]) ^ change
+	return sum
 }
 
 // bytePowers[i][n] is x^(8·n·256^i). As in package crc32, the highest bit is the coefficient of x^0.

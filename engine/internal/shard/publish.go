@@ -328,7 +328,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	if r.redriven {
 		s.scratchRecord.Flags |= wal.FlagRedriven
 	}
-	if err := s.journal.Append(part.stream, &s.scratchRecord); err != nil {
+	if err := s.journal.AppendVerified(part.stream, &s.scratchRecord); err != nil {
 		if errors.Is(err, wal.ErrRecordTooLarge) {
 			s.refuse(r, protocol.CodeInternal, err.Error())
 			b.release(r)

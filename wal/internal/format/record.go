@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/bits"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -124,6 +125,23 @@ func RecordSize(keyLen, valueLen int) int { return RecordHeaderLen + keyLen + va
 // PutRecord encodes r at the start of dst and returns the number of bytes. Key and value are copied. dst must have room
 // for RecordSize(len(r.Key), len(r.Value)) bytes, and key and value must not be longer than MaxKeyLen and MaxValueLen.
 func PutRecord(dst []byte, r *Record) int {
+	n := putWithoutChecksum(dst, r)
+	binary.BigEndian.PutUint32(dst[4:], crc32.Checksum(dst[crcStartOffset:n], Castagnoli))
+	return n
+}
+
+// PutVerifiedBatch is PutRecord for a batch whose own checksum the caller has verified. It derives the record's
+// checksum from that one. This saves a pass over the batch, and a batch that has changed since does not get a valid
+// record.
+func PutVerifiedBatch(dst []byte, r *Record) int {
+	const headersEnd = RecordHeaderLen + batch.HeaderLen // a batch has no key
+	n := putWithoutChecksum(dst, r)
+	sum := batch.Rechecksum(dst[crcStartOffset:headersEnd], dst[RecordHeaderLen:headersEnd], n-headersEnd)
+	binary.BigEndian.PutUint32(dst[4:], sum)
+	return n
+}
+
+func putWithoutChecksum(dst []byte, r *Record) int {
 	n := RecordSize(len(r.Key), len(r.Value))
 	dst = dst[:n]
 	flags := r.Flags &^ (FlagKey | FlagDelayed)
@@ -145,7 +163,6 @@ func PutRecord(dst []byte, r *Record) int {
 	binary.BigEndian.PutUint32(dst[52:], uint32(r.ReplFlags)<<24|packDelay(r.DelayMs))
 	copy(dst[RecordHeaderLen:], r.Key)
 	copy(dst[RecordHeaderLen+len(r.Key):], r.Value)
-	binary.BigEndian.PutUint32(dst[4:], crc32.Checksum(dst[crcStartOffset:], Castagnoli))
 	return n
 }
 

@@ -25,6 +25,19 @@ const (
 // ErrNoMemory, ErrRecordTooLarge and the sticky *FailedError. Append panics for a record that recovery would reject:
 // one without a sequence, with unknown flags, or for a stream that does not exist or that only Stamp may write.
 func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
+	return j.appendWith(format.PutRecord, s, rec)
+}
+
+// AppendVerified is Append for a record that is being published. If it is a batch, the caller must have verified the
+// batch's checksum, from which the record's is derived.
+func (j *Journal) AppendVerified(s format.StreamID, rec *format.Record) error {
+	if rec.Flags&format.FlagBatch == 0 {
+		return j.Append(s, rec)
+	}
+	return j.appendWith(format.PutVerifiedBatch, s, rec)
+}
+
+func (j *Journal) appendWith(put recordEncoder, s format.StreamID, rec *format.Record) error {
 	if j.err != nil {
 		return j.err
 	}
@@ -38,7 +51,12 @@ func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
 	if err := j.ensureSpace(s.Kind, size); err != nil {
 		return err
 	}
-	j.gathering.append(s, rec)
+	r := j.gathering
+	r.appendWith(put, s, rec)
+	if j.runs.isBusy(s) {
+		last := len(r.Entries) - 1
+		r.runSums.extend(last, r.Data(&r.Entries[last]))
+	}
 	return nil
 }
 

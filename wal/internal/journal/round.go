@@ -52,8 +52,9 @@ type Round struct {
 	submittedBytes int
 
 	// See split.go.
-	split  *splitWrites
-	window *Window
+	split   *splitWrites
+	window  *Window
+	runSums runSums
 }
 
 // Data returns the encoded records of one of the round's entries, back to back. PeekRecord reads them: they were
@@ -124,6 +125,7 @@ func (p *roundPool) put(r *Round) {
 	r.position, r.stamped = LogPosition{}, false
 	r.op.Buf, r.op.Err, r.journal, r.file, r.writeHead, r.writeDone = nil, nil, nil, nil, nil, false
 	r.window = nil
+	r.runSums.reset()
 	if r.split != nil {
 		clear(r.split.places)
 		r.split.places = r.split.places[:0]

@@ -62,12 +62,17 @@ func (r *Round) extendsLastEntry(s format.StreamID, seq format.Sequence) bool {
 
 // append encodes one record; the caller has checked that buf has room for it and, where it doesn't extend the last
 // entry, for an entry header.
-func (r *Round) append(s format.StreamID, rec *format.Record) {
+func (r *Round) append(s format.StreamID, rec *format.Record) { r.appendWith(format.PutRecord, s, rec) }
+
+// recordEncoder is format.PutRecord or format.PutVerifiedBatch.
+type recordEncoder func(dst []byte, rec *format.Record) int
+
+func (r *Round) appendWith(put recordEncoder, s format.StreamID, rec *format.Record) {
 	if !r.extendsLastEntry(s, rec.Sequence) {
 		r.size += entryHeaderLen
 		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(r.size)})
 	}
-	n := format.PutRecord(r.buf[r.size:], rec)
+	n := put(r.buf[r.size:], rec)
 	e := &r.Entries[len(r.Entries)-1]
 	e.Count += uint32(rec.Count())
 	e.Len += uint32(n)

@@ -132,6 +132,15 @@ func (s *splitter) endWindow(last format.RoundNumber) {
 	s.watched, s.numBusy, s.windowBytes, s.unsplitBytes, s.windowEnd, s.window = busy, len(busy), 0, 0, 0, nil
 }
 
+// isBusy reports whether a stream's records are likely to go to a run file.
+func (s *splitter) isBusy(id format.StreamID) bool {
+	if s.numBusy == 0 {
+		return false
+	}
+	t := s.find(id)
+	return t != nil && t.busy
+}
+
 func (s *splitter) find(id format.StreamID) *partitionTraffic {
 	for i := range s.watched {
 		if s.watched[i].stream == id {

@@ -5,7 +5,7 @@ import "iter"
 // HeaderLen is the length in bytes of a Kafka batch without its body.
 const HeaderLen = headerLen
 
-// MinBorrowed is the smallest body that is left where it is stored. Copying and summing a smaller one is cheaper.
+// MinBorrowed is the smallest body that is left where it is stored. Copying a smaller one is cheaper.
 const MinBorrowed = 4 << 10
 
 // Batches is the encoded Kafka batches of one partition. The zero value is empty.

@@ -70,16 +70,13 @@ func (e *Encoder) Copies(records []byte) int {
 	return n
 }
 
-// appendStored appends a batch with the body of rec.
+// appendStored appends a batch with the body of rec. Its checksum is derived from the stored one, so that the consumer
+// detects a body that has changed since its producer sent it.
 func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from origin, h *batch.Header) {
 	head, body := rec.Value[:batch.HeaderLen+h.TagsLen], rec.Value[batch.HeaderLen+h.TagsLen:]
-	if len(body) < MinBorrowed {
-		b.Own = appendBatch(b.Own, rec.Sequence, from, h, body)
-		return
-	}
 	b.Own = appendHeader(b.Own, rec.Sequence, from, h, len(body))
 	deriveChecksum(b.Own, head, len(body))
-	if e.Borrow {
+	if e.Borrow && len(body) >= MinBorrowed {
 		b.borrow(Piece{Data: body})
 	} else {
 		b.Own = append(b.Own, body...)

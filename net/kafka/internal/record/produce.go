@@ -104,6 +104,7 @@ func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (
 	}
 	// The producer's max_time is not used: some clients leave it unset.
 	p.Header = batch.Header{Codec: batch.Codec(attributes & codecMask), Count: int(count), BaseTimeMs: int64(be.Uint64(records[27:]))}
-	p.Batch, p.Folded, err = batch.Adopt(records[headerLen-batch.HeaderLen:], &p.Header, limits, scratch)
+	bodySum := batch.BodyChecksum(be.Uint32(records[magicAt+1:]), records[crcEnd:headerLen], len(records)-headerLen)
+	p.Batch, p.Folded, err = batch.Adopt(records[headerLen-batch.HeaderLen:], bodySum, &p.Header, limits, scratch)
 	return err
 }
