@@ -284,7 +284,10 @@ func (b *statsBuilder) groupSettings(g *metadata.Group) GroupSettings {
 	}
 	if s.Broadcast {
 		v.Strategy, v.Retry = "", ""
-	} else if v.RetryDelays = s.RetryDelays(); v.RetryDelays == nil {
+		return v
+	}
+	v.RetryDelays = s.RetryDelays()
+	if v.RetryDelays == nil {
 		v.RetryDelays = ledger.DefaultOptions().Backoff
 	}
 	return v

@@ -336,8 +336,11 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 	limit, force := before+min(p.room, f.limit-f.bytes), f.bytes == 0
 	if r.File == nil {
 		next, err = p.batches.add(encoder, r, limit, force, c.maxLoans())
-	} else if next, r.AllowFile = p.batches.addFile(encoder, r, limit, force); !r.AllowFile {
-		return nil // the next wave reads the records themselves
+	} else {
+		next, r.AllowFile = p.batches.addFile(encoder, r, limit, force)
+		if !r.AllowFile {
+			return nil // the next wave reads the records themselves
+		}
 	}
 	if err != nil {
 		return err

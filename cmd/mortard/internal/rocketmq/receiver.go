@@ -86,7 +86,10 @@ func readPoll(c *call) (*poll, error) {
 	}
 	if in.AutoRenew {
 		p.key.Conn, p.invisible, p.attemptID = c.conn.alive, maxPushTime, in.GetAttemptId()
-	} else if p.invisible = in.InvisibleDuration.AsDuration(); p.invisible <= 0 || p.invisible > maxInvisibleTime {
+		return p, nil
+	}
+	p.invisible = in.InvisibleDuration.AsDuration()
+	if p.invisible <= 0 || p.invisible > maxInvisibleTime {
 		return nil, illegalInvisibleTime(p.invisible, maxInvisibleTime)
 	}
 	return p, nil

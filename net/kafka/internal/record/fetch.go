@@ -47,8 +47,11 @@ func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, f
 			source.setTimes(&h, latest)
 			b.Own = e.flush(b.Own)
 			e.appendStored(&b, &rec, originOf(&rec, source), &h)
-		} else if b.Own, err = e.rebuild(b.Own, &rec, &h, wal.Sequence(from)); err != nil {
-			return from, err
+		} else {
+			b.Own, err = e.rebuild(b.Own, &rec, &h, wal.Sequence(from))
+			if err != nil {
+				return from, err
+			}
 		}
 		next = uint64(rec.Last()) + 1
 	}
