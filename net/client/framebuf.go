@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -28,8 +29,11 @@ type memoryBudget struct {
 }
 
 // tryReserve adds size to the bytes in use, unless that would exceed the limit, and reports whether it did.
-func (b *memoryBudget) tryReserve(size int64) bool {
-	if b.used.Add(size) > b.limit {
+func (b *memoryBudget) tryReserve(size int64) bool { return b.tryReserveWithin(size, b.limit) }
+
+// tryReserveWithin is tryReserve with a lower limit.
+func (b *memoryBudget) tryReserveWithin(size, limit int64) bool {
+	if b.used.Add(size) > limit {
 		b.used.Add(-size)
 		return false
 	}
@@ -61,15 +65,25 @@ func (p *framePool) get(from *memoryBudget, n int) *frameBuf {
 	return f
 }
 
-// transferToEngine charges f to the engineOwned budget instead of its current one. It returns false if that is full.
-func (f *frameBuf) transferToEngine() bool {
+// frameOwner has the memory of a received frame, and can hand it over to the engine to save a copy.
+type frameOwner interface {
+	// handOver keeps payload valid until own is released. If own is nil, the caller must copy it. If ok is false, the
+	// publish must be refused for lack of memory.
+	handOver(payload []byte) (own coord.Releaser, ok bool)
+}
+
+// handOver implements frameOwner. It charges f to the engineOwned budget instead of its current one.
+func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
+	if len(f.b) < ownedFrameMin {
+		return nil, true
+	}
 	size := int64(cap(f.b))
 	if !f.pool.engineOwned.tryReserve(size) {
-		return false
+		return nil, false
 	}
 	f.budget.used.Add(-size)
 	f.budget = &f.pool.engineOwned
-	return true
+	return f, true
 }
 
 // Release gives the buffer back; it must not be used afterwards. It implements coord.Releaser.
@@ -89,6 +103,11 @@ type partialFrame struct {
 }
 
 func (p *partialFrame) active() bool { return p.headLen > 0 || p.buf != nil }
+
+// lacksMuch reports whether enough of the frame is missing to read it straight into its buffer.
+func (p *partialFrame) lacksMuch() bool {
+	return p.buf != nil && p.frameLen-len(p.buf.b) >= readIntoMin
+}
 
 // reserve grows buf, if necessary, for the arriving bytes that belong to this frame, and returns their number. It
 // returns 0 if the budget is exhausted.

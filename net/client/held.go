@@ -45,7 +45,7 @@ type heldRequest struct {
 	needsValidation bool          // a batch for the validators
 	interruptPulls  bool          // the connection's PULLs are to be interrupted after this request
 
-	// payload lies in frame if the request arrived in a large buffer of its own, and otherwise in clone.
+	// payload lies in frame if its memory was handed over, and otherwise in clone.
 	payload []byte
 	frame   coord.Releaser
 	clone   *bytebufferpool.ByteBuffer
@@ -157,7 +157,7 @@ func (c *conn) submitHeld() {
 func (h *heldRequest) submit() (kept bool) {
 	c, l := h.conn, h.conn.loop
 	var own coord.Releaser
-	if len(h.payload) >= ownedFrameMin {
+	if h.frame != nil || len(h.payload) >= ownedFrameMin {
 		own = h
 	}
 	if in, ok := l.ingress.(backdater); ok && h.err == nil && (h.op == protocol.OpPub || h.op == protocol.OpPubBatch) {

@@ -14,10 +14,21 @@ import (
 
 // receive processes the bytes of one readable event. It returns false if the client has closed or the socket is broken.
 func (c *conn) receive(b []byte) bool {
-	if c.tls != nil {
-		return c.decrypt(b)
+	// If gnet's buffer is full, the socket probably has more. The rest of a large frame has a buffer of its own.
+	var stream []byte
+	if len(b) == eventReadBytes && (c.tls != nil || !c.partial.lacksMuch()) {
+		stream = c.loop.blocks.begin(c.fd, b)
 	}
-	c.parseFrames(b)
+	switch {
+	case c.tls != nil && stream != nil:
+		return c.decrypt(stream)
+	case c.tls != nil:
+		return c.decrypt(b)
+	case stream != nil:
+		c.parseStream(stream)
+	default:
+		c.parseFrames(b)
+	}
 	return c.readLargeFrame()
 }
 
@@ -31,6 +42,27 @@ func (c *conn) countIn(n int) {
 // read buffer.
 func (c *conn) parseFrames(b []byte) {
 	c.countIn(len(b))
+	c.beginPartialFrame(c.handleWholeFrames(b, nil))
+}
+
+// parseStream is parseFrames for bytes in the loop's readBlock, where large publishes can stay.
+func (c *conn) parseStream(b []byte) {
+	blocks := &c.loop.blocks
+	c.countIn(len(b))
+	tail := c.handleWholeFrames(b, blocks)
+	if len(b) == streamReadBytes && len(tail) >= protocol.HeaderSize {
+		// Our limit has cut this frame, so the rest has probably arrived. Reading it now saves two copies.
+		frameLen, _, _ := protocol.FrameLen(tail)
+		frame := blocks.complete(c.fd, tail, frameLen)
+		c.countIn(len(frame) - len(tail))
+		tail = c.handleWholeFrames(frame, blocks)
+	}
+	c.beginPartialFrame(tail)
+}
+
+// handleWholeFrames handles the frames that end in b, and returns the start of a following one. owner has the memory of
+// b, or is nil if that is only borrowed.
+func (c *conn) handleWholeFrames(b []byte, owner frameOwner) (tail []byte) {
 	for len(b) > 0 && c.acceptsFrames() {
 		if c.partial.active() {
 			b = c.continuePartialFrame(b)
@@ -41,14 +73,13 @@ func (c *conn) parseFrames(b []byte) {
 		case err != nil:
 			c.refuseFrame(b, err)
 		case n == 0:
-			c.partialSince = c.loop.now
-			c.beginPartialFrame(b)
-			return
+			return b
 		default:
 			b = b[n:]
-			c.handleFrame(op, payload, nil)
+			c.handleFrame(op, payload, owner)
 		}
 	}
+	return nil
 }
 
 // refuseFrame responds to an invalid frame header and closes the connection.
@@ -69,9 +100,13 @@ func errorText(err error, code protocol.ErrorCode) string {
 	return err.Error() + " (" + code.Text() + ")"
 }
 
-// beginPartialFrame saves b, the start of an incomplete frame that parseFrame has accepted.
+// beginPartialFrame saves b, the start of an incomplete frame that parseFrame has accepted. b may be empty.
 func (c *conn) beginPartialFrame(b []byte) {
+	if len(b) == 0 {
+		return
+	}
 	p := &c.partial
+	c.partialSince = c.loop.now
 	if len(b) < protocol.HeaderSize {
 		p.headLen = copy(p.head[:], b)
 		return
@@ -157,7 +192,7 @@ func (c *conn) handleFrameIfComplete() {
 // returns false if the client has closed or the socket is broken.
 func (c *conn) readLargeFrame() bool {
 	p := &c.partial
-	for left := turnBytes; left > 0 && p.buf != nil && p.frameLen-len(p.buf.b) >= readIntoMin; {
+	for left := turnBytes; left > 0 && p.lacksMuch(); {
 		if len(p.buf.b) == cap(p.buf.b) && c.reserveFrameSpace(1) == 0 {
 			return true
 		}
@@ -203,9 +238,9 @@ func (c *conn) enforcePreConnectLimits(op protocol.Op, size int) bool {
 	}
 }
 
-// handleFrame dispatches one complete frame. If buf is not nil, payload points into it, and kept reports that ownership
-// of buf has been passed on.
-func (c *conn) handleFrame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) {
+// handleFrame dispatches one complete frame. owner has the memory of payload, or is nil if that is only borrowed.
+// kept reports that it has been handed over.
+func (c *conn) handleFrame(op protocol.Op, payload []byte, owner frameOwner) (kept bool) {
 	c.lastFrameAt = c.loop.now
 	if !c.enforcePreConnectLimits(op, protocol.HeaderSize+len(payload)) {
 		return false
@@ -213,9 +248,9 @@ func (c *conn) handleFrame(op protocol.Op, payload []byte, buf *frameBuf) (kept 
 	c.noteMixedUse(op)
 	switch op {
 	case protocol.OpPub:
-		return c.handlePub(payload, buf)
+		return c.handlePub(payload, owner)
 	case protocol.OpPubBatch:
-		return c.handlePubBatch(payload, buf)
+		return c.handlePubBatch(payload, owner)
 	case protocol.OpSub:
 		c.handleSub(payload)
 	case protocol.OpConnect:
@@ -255,7 +290,7 @@ var (
 )
 
 // handlePub checks a PUB and passes it to the engine, or responds with an error.
-func (c *conn) handlePub(payload []byte, buf *frameBuf) (kept bool) {
+func (c *conn) handlePub(payload []byte, owner frameOwner) (kept bool) {
 	l := c.loop
 	if err := l.pub.Decode(payload); err != nil {
 		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpPub, errorText(err, protocol.CodeMalformedPayload))
@@ -278,7 +313,7 @@ func (c *conn) handlePub(payload []byte, buf *frameBuf) (kept bool) {
 	}
 	c.usedTopics.addID(l.pub.TopicID)
 	c.lastPublish.note(req)
-	own, ok := c.admitPublish(buf)
+	own, ok := c.admitPublish(payload, owner)
 	switch {
 	case !ok:
 		c.completeBusy(req)
@@ -292,17 +327,14 @@ func (c *conn) handlePub(payload []byte, buf *frameBuf) (kept bool) {
 	return own != nil
 }
 
-// admitPublish reports whether the connection may have another publish in flight. own is buf if that is large enough to
-// be handed over.
-func (c *conn) admitPublish(buf *frameBuf) (own coord.Releaser, ok bool) {
+// admitPublish reports whether the connection may have another publish in flight. Unless own is nil, the payload has
+// been handed over and stays valid until own is released.
+func (c *conn) admitPublish(payload []byte, owner frameOwner) (own coord.Releaser, ok bool) {
 	ok = c.requestsInFlight() <= c.srv.opts.MaxPending
-	if !ok || buf == nil || len(buf.b) < ownedFrameMin {
+	if !ok || owner == nil {
 		return nil, ok
 	}
-	if !buf.transferToEngine() {
-		return nil, false
-	}
-	return buf, true
+	return owner.handOver(payload)
 }
 
 // submitPub gives the engine the PUB that the loop has decoded.

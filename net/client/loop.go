@@ -39,6 +39,7 @@ type loop struct {
 	iov             []unix.Iovec      // scratch space for writev
 	sentOwners      []coord.Releaser  // scratch space for consumeSent
 	plaintext       []byte            // scratch space for decrypt
+	blocks          blockReader
 	spareList       []*conn
 	stopping        bool
 	rulesGeneration uint64 // of the access rules that all connections were last checked against
@@ -62,9 +63,10 @@ func newLoop(s *Server, gl gnet.EventLoop) *loop {
 		now:     s.now(),
 		iov:     make([]unix.Iovec, 0, maxIovecs),
 	}
+	l.blocks.budget = &s.frames.engineOwned
 	l.batchIngress, _ = l.ingress.(BatchIngress)
 	if s.opts.TLS != nil {
-		l.plaintext = make([]byte, readBufferBytes)
+		l.plaintext = make([]byte, plaintextBytes)
 	}
 	l.wheel.tick = s.tick
 	l.wheel.current, l.lastTickAt = int64(l.now/s.tick), l.now

@@ -124,8 +124,11 @@ type Options struct {
 
 // Bounds of the server that are not options.
 const (
-	// readBufferBytes is the size of a loop's read buffer, so also the most that one readable event brings.
-	readBufferBytes = 128 << 10
+	// eventReadBytes is the most that gnet reads for a readable event. Its buffer cannot be handed over, so it is small,
+	// and a blockReader reads the rest.
+	eventReadBytes = 16 << 10
+	// plaintextBytes is how much of a TLS connection is decrypted at a time.
+	plaintextBytes = 128 << 10
 	// maxConnectFrame is the size of the largest CONNECT (version, flags, a token with its length, the reserved bytes)
 	// and so of any frame before it has succeeded.
 	maxConnectFrame = protocol.HeaderSize + 1 + 2 + 2 + math.MaxUint16 + 4

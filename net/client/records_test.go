@@ -192,7 +192,7 @@ func FuzzTLSRecords(f *testing.F) {
 				authentic += len(content)
 			}
 		}
-		feedLoop(t, c, splitByPlan(append(stream, p.record(recordAlert, []byte{1, 0})...), reads, readBufferBytes)...)
+		feedLoop(t, c, splitByPlan(append(stream, p.record(recordAlert, []byte{1, 0})...), reads, streamReadBytes)...)
 
 		responses, err := 0, p.nextPub(0)
 		for ; err == nil; err = p.nextPub(uint64(responses)) {

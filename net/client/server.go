@@ -136,7 +136,7 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	engine, err := gnet.NewClient(s,
 		gnet.WithNumEventLoop(s.opts.Loops),
-		gnet.WithReadBufferCap(readBufferBytes),
+		gnet.WithReadBufferCap(eventReadBytes),
 		gnet.WithTCPNoDelay(gnet.TCPDelay), // leaves the option alone; package net has set no-delay already
 		gnet.WithLogger(gnetLogger{s.opts.Logger}))
 	if err == nil {

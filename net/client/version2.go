@@ -67,7 +67,7 @@ func (c *conn) handleSub(payload []byte) {
 
 // handlePubBatch validates a PUB_BATCH, on a worker if it is large or compressed, and passes it to the engine. A
 // refused batch leaves the connection open.
-func (c *conn) handlePubBatch(payload []byte, buf *frameBuf) (kept bool) {
+func (c *conn) handlePubBatch(payload []byte, owner frameOwner) (kept bool) {
 	const op = protocol.OpPubBatch
 	l := c.loop
 	if err := l.pubBatch.Decode(payload); err != nil {
@@ -104,7 +104,7 @@ func (c *conn) handlePubBatch(payload []byte, buf *frameBuf) (kept bool) {
 	}
 	c.usedTopics.addID(uint16(l.pubBatch.TopicID))
 	c.lastPublish.note(req)
-	own, ok := c.admitPublish(buf)
+	own, ok := c.admitPublish(payload, owner)
 	switch {
 	case !ok:
 		c.completeOverloaded(req, op)
