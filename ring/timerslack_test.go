@@ -39,4 +39,12 @@ func TestSetTimerSlack_SetsTheCallingThreadAndOthersWhereAllowed(t *testing.T) {
 	if err != nil || strings.TrimSpace(string(b)) != "1" {
 		t.Errorf("another thread's slack is %q, %v", b, err)
 	}
+	threads, err := listThreads()
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err = os.ReadFile("/proc/" + threads[monitorThread] + "/timerslack_ns")
+	if err != nil || strings.TrimSpace(string(b)) == "1" {
+		t.Errorf("the monitor thread's slack is %q, %v", b, err)
+	}
 }
