@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/dirsync"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/volume"
 	"github.com/mortarmq/mortarmq/wal"
@@ -66,7 +67,7 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 		if err := os.Remove(filepath.Join(dir, wal.ReplicaStateName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if err := syncDir(dir); err != nil {
+		if err := dirsync.Sync(dir); err != nil {
 			return err
 		}
 		l := newLayout(id.Shards, id.Level)
@@ -80,13 +81,13 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 	if err := wal.WriteReplicaState(dir, state); err != nil {
 		return err
 	}
-	if err := syncDir(dir); err != nil {
+	if err := dirsync.Sync(dir); err != nil {
 		return err
 	}
 	if err := os.Remove(filepath.Join(dir, layoutFile)); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return dirsync.Sync(dir)
 }
 
 // checkRestore refuses a data directory whose restore has not finished.

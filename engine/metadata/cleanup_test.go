@@ -12,7 +12,7 @@ const compact = `"kafka":{"cleanup.policy":"compact"}`
 
 func readStored(t *testing.T, text string) TopicSettings {
 	t.Helper()
-	r := reader{b: appendString(nil, text)}
+	r := newReader(appendString(nil, text))
 	s := r.topicSettings()
 	if err := r.end(); err != nil {
 		t.Fatalf("reading %s: %v", text, err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/bytereader"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -107,65 +108,65 @@ func (m *TopicTrimmed) appendFields(dst []byte) []byte {
 
 // DecodeMutation reads one mutation; nothing of it aliases b. The error wraps ErrMalformed.
 func DecodeMutation(b []byte) (Mutation, error) {
-	r := reader{b: b}
-	if v := r.u8(); r.err == nil && v != Version {
+	r := newReader(b)
+	if v := r.U8(); !r.Bad && v != Version {
 		return nil, fmt.Errorf("mutation has version %d, this broker reads version %d: upgrade it: %w", v, Version, ErrMalformed)
 	}
-	t := Type(r.u8())
+	t := Type(r.U8())
 	var m Mutation
 	switch t {
 	case TypeTopicCreated:
 		m = r.topicCreated()
 	case TypeTopicDeleted:
-		m = &TopicDeleted{Topic: r.u16()}
+		m = &TopicDeleted{Topic: r.U16()}
 	case TypeGroupCreated:
-		x := &GroupCreated{Group: r.u16(), Topic: r.u16(), Policy: r.policy(), Name: r.name()}
+		x := &GroupCreated{Group: r.U16(), Topic: r.U16(), Policy: r.policy(), Name: r.name()}
 		x.Settings = r.groupSettings()
 		m = x
 	case TypeGroupDeleted:
-		m = &GroupDeleted{Group: r.u16()}
+		m = &GroupDeleted{Group: r.U16()}
 	case TypeMemberJoined:
-		m = &MemberJoined{Group: r.u16(), Member: r.u64(), MembershipEpoch: r.u32()}
+		m = &MemberJoined{Group: r.U16(), Member: r.U64(), MembershipEpoch: r.U32()}
 	case TypeMemberLeft:
-		m = &MemberLeft{Group: r.u16(), Member: r.u64(), MembershipEpoch: r.u32()}
+		m = &MemberLeft{Group: r.U16(), Member: r.U64(), MembershipEpoch: r.U32()}
 	case TypeAssigned:
-		x := &Assigned{Group: r.u16(), MembershipEpoch: r.u32(), AssignmentEpoch: r.u32()}
+		x := &Assigned{Group: r.U16(), MembershipEpoch: r.U32(), AssignmentEpoch: r.U32()}
 		x.Parts = make([]AssignedPart, r.count(assignedPartLen))
 		for i := range x.Parts {
-			x.Parts[i] = AssignedPart{Partition: r.u16(), Member: r.u64(), OwnershipEpoch: r.u64()}
+			x.Parts[i] = AssignedPart{Partition: r.U16(), Member: r.U64(), OwnershipEpoch: r.U64()}
 		}
 		m = x
 	case TypeLeaderChanged:
-		m = &LeaderChanged{Node: r.u16()}
+		m = &LeaderChanged{Node: r.U16()}
 	case TypeGroupChanged:
-		x := &GroupChanged{Group: r.u16()}
+		x := &GroupChanged{Group: r.U16()}
 		x.Settings = r.groupSettings()
 		m = x
 	case TypeTopicChanged:
-		x := &TopicChanged{Topic: r.u16()}
+		x := &TopicChanged{Topic: r.U16()}
 		x.Settings = r.topicSettings()
 		m = x
 	case TypeTopicTrimmed:
-		x := &TopicTrimmed{Topic: r.u16()}
+		x := &TopicTrimmed{Topic: r.U16()}
 		x.Parts = make([]TrimmedPart, r.count(trimmedPartLen))
 		for i := range x.Parts {
-			x.Parts[i] = TrimmedPart{Partition: r.u16(), First: r.u64()}
+			x.Parts[i] = TrimmedPart{Partition: r.U16(), First: r.U64()}
 		}
 		m = x
 	case TypeTopicGrown:
-		m = &TopicGrown{Topic: r.u16(), Partitions: r.u16()}
+		m = &TopicGrown{Topic: r.U16(), Partitions: r.U16()}
 	case TypeWriteFence:
 		m = r.writeFence()
 	case TypeFeatureLevel:
-		m = &FeatureLevel{Level: r.u16()}
+		m = &FeatureLevel{Level: r.U16()}
 	case TypeTopicIDsReleased:
-		m = &TopicIDsReleased{Count: r.u16()}
+		m = &TopicIDsReleased{Count: r.U16()}
 	case TypeRouteChanged:
 		m = r.routeChanged()
 	case TypeDefinitionStamped:
 		m = r.definitionStamped()
 	default:
-		if r.err == nil {
+		if !r.Bad {
 			return nil, fmt.Errorf("unknown mutation type %d: %w", t, ErrMalformed)
 		}
 	}
@@ -175,87 +176,56 @@ func DecodeMutation(b []byte) (Mutation, error) {
 	return m, nil
 }
 
-// reader takes fields off b; the first failure sticks, and everything read after it is zero.
+// reader decodes the fields of a mutation or snapshot, and can say why it failed.
 type reader struct {
-	b   []byte
-	err error
+	bytereader.Reader
+	invalid error // set if fail reported the first failure
 }
 
-func (r *reader) take(n int) []byte {
-	if r.err != nil {
-		return nil
-	}
-	if len(r.b) < n {
-		r.err = fmt.Errorf("%d bytes missing: %w", n-len(r.b), ErrMalformed)
-		return nil
-	}
-	out := r.b[:n]
-	r.b = r.b[n:]
-	return out
-}
+func newReader(b []byte) reader { return reader{Reader: bytereader.Reader{Rest: b}} }
 
-func (r *reader) u8() uint8 {
-	if b := r.take(1); b != nil {
-		return b[0]
+// failure returns the first failure, or nil.
+func (r *reader) failure() error {
+	if r.Bad && r.invalid == nil {
+		return fmt.Errorf("%d bytes missing: %w", r.Missing, ErrMalformed)
 	}
-	return 0
-}
-
-func (r *reader) u16() uint16 {
-	if b := r.take(2); b != nil {
-		return be.Uint16(b)
-	}
-	return 0
-}
-
-func (r *reader) u32() uint32 {
-	if b := r.take(4); b != nil {
-		return be.Uint32(b)
-	}
-	return 0
-}
-
-func (r *reader) u64() uint64 {
-	if b := r.take(8); b != nil {
-		return be.Uint64(b)
-	}
-	return 0
+	return r.invalid
 }
 
 // count reads the number of elements that follow, each at least size bytes long: a count that the rest can't hold fails
 // before anything is allocated for it.
 func (r *reader) count(size int) int {
-	n := r.u32()
-	if r.err == nil && uint64(n)*uint64(size) > uint64(len(r.b)) {
-		r.fail("%d elements announced, but only %d bytes left", n, len(r.b))
+	n := r.U32()
+	if !r.Bad && uint64(n)*uint64(size) > uint64(len(r.Rest)) {
+		r.fail("%d elements announced, but only %d bytes left", n, len(r.Rest))
 		return 0
 	}
 	return int(n)
 }
 
 func (r *reader) fail(format string, args ...any) {
-	if r.err == nil {
-		r.err = fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrMalformed)
+	if !r.Bad {
+		r.Bad, r.invalid = true, fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), ErrMalformed)
 	}
 }
 
 func (r *reader) bytes(limit int) []byte {
-	n := int(r.u16())
+	n := int(r.U16())
 	if n > limit {
 		r.fail("a field of %d bytes, at most %d are allowed", n, limit)
 		return nil
 	}
-	return r.take(n)
+	return r.Take(n)
 }
 
 func (r *reader) name() string { return string(r.bytes(maxNameLen)) }
 
 func (r *reader) topicCreated() *TopicCreated {
-	return &TopicCreated{Topic: r.u16(), Partitions: r.u16(), Name: r.name(), Settings: r.topicSettings()}
+	return &TopicCreated{Topic: r.U16(), Partitions: r.U16(), Name: r.name(), Settings: r.topicSettings()}
 }
 
 func (r *reader) policy() protocol.StartPolicy {
-	p := protocol.StartPolicy(r.u8())
+	p := protocol.StartPolicy(r.U8())
 	if p > protocol.StartLatest {
 		r.fail("start policy %d", p)
 	}
@@ -264,7 +234,7 @@ func (r *reader) policy() protocol.StartPolicy {
 
 func (r *reader) topicSettings() TopicSettings {
 	b := r.bytes(maxSettingsLen)
-	if r.err != nil {
+	if r.Bad {
 		return TopicSettings{}
 	}
 	s, err := parseTopicSettings(b, func(*topicSettingsJSON) error { return nil })
@@ -281,7 +251,7 @@ func (r *reader) topicSettings() TopicSettings {
 
 func (r *reader) groupSettings() GroupSettings {
 	b := r.bytes(maxSettingsLen)
-	if r.err != nil {
+	if r.Bad {
 		return GroupSettings{}
 	}
 	s, err := ParseGroupSettings(b)
@@ -294,8 +264,8 @@ func (r *reader) groupSettings() GroupSettings {
 }
 
 func (r *reader) end() error {
-	if r.err == nil && len(r.b) > 0 {
-		r.fail("%d bytes too many", len(r.b))
+	if !r.Bad && len(r.Rest) > 0 {
+		r.fail("%d bytes too many", len(r.Rest))
 	}
-	return r.err
+	return r.failure()
 }

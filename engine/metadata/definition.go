@@ -64,9 +64,9 @@ func (m *DefinitionStamped) appendFields(dst []byte) []byte {
 }
 
 func (r *reader) definitionStamped() *DefinitionStamped {
-	m := &DefinitionStamped{Topic: r.u16(), Stamp: Stamp{Version: r.u64(), Authority: r.routeOwner()}}
+	m := &DefinitionStamped{Topic: r.U16(), Stamp: Stamp{Version: r.U64(), Authority: r.routeOwner()}}
 	for range r.count(stampedGroupLen) {
-		m.Groups = append(m.Groups, StampedGroup{Group: r.u16(), DefinedID: r.u64()})
+		m.Groups = append(m.Groups, StampedGroup{Group: r.U16(), DefinedID: r.U64()})
 	}
 	return m
 }
@@ -193,10 +193,10 @@ func (s *State) stamps() []byte {
 
 // readStamps is the reverse of stamps.
 func (s *State) readStamps(r *reader) {
-	start := r.b
+	start := r.Rest
 	for range r.count(stampedMinLen) {
 		m := r.definitionStamped()
-		if r.err != nil {
+		if r.Bad {
 			return
 		}
 		if err := s.definitionStamped(m); err != nil {
@@ -205,7 +205,7 @@ func (s *State) readStamps(r *reader) {
 		}
 		s.topics[m.Topic].changed = 0
 	}
-	if r.err == nil && !slices.Equal(s.stamps(), start[:len(start)-len(r.b)]) {
+	if !r.Bad && !slices.Equal(s.stamps(), start[:len(start)-len(r.Rest)]) {
 		r.fail("the stamps of the shares are not in their canonical form")
 	}
 }

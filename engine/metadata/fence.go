@@ -19,7 +19,7 @@ func (m *WriteFence) appendFields(dst []byte) []byte {
 }
 
 func (r *reader) writeFence() *WriteFence {
-	on := r.u8()
+	on := r.U8()
 	if on > 1 {
 		r.fail("write fence state %d", on)
 	}
@@ -60,7 +60,7 @@ func (s *State) levelField() uint16 {
 
 // readLevelField is the reverse of levelField. It reports whether the snapshot has an origin.
 func (s *State) readLevelField(r *reader) bool {
-	field := r.u16()
+	field := r.U16()
 	s.level, s.fenced = field&^(fencedBit|originBit), field&fencedBit != 0
 	return field&originBit != 0
 }

@@ -120,22 +120,22 @@ func (s *State) appendGrowth(dst []byte) []byte {
 
 // decodeGrown is DecodeSnapshot for grownVersion.
 func decodeGrown(b []byte) (*State, error) {
-	r := reader{b: b[1:]}
-	list := reader{b: r.take(r.count(grownLen) * grownLen)}
-	if len(r.b) == 0 || r.b[0] == grownVersion {
+	r := newReader(b[1:])
+	list := newReader(r.Take(r.count(grownLen) * grownLen))
+	if len(r.Rest) == 0 || r.Rest[0] == grownVersion {
 		r.fail("no snapshot follows the added partitions")
 	}
-	if r.err != nil {
-		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.err)
+	if r.Bad {
+		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.failure())
 	}
-	s, err := DecodeSnapshot(r.b)
+	s, err := DecodeSnapshot(r.Rest)
 	if err != nil {
 		return nil, err
 	}
-	for len(list.b) > 0 {
-		s.setAdded(list.u16(), list.u16(), list.u64(), list.u16())
+	for len(list.Rest) > 0 {
+		s.setAdded(list.U16(), list.U16(), list.U64(), list.U16())
 	}
-	if !bytes.Equal(s.appendGrowth(nil), b[:len(b)-len(r.b)]) {
+	if !bytes.Equal(s.appendGrowth(nil), b[:len(b)-len(r.Rest)]) {
 		return nil, fmt.Errorf("metadata snapshot (%d bytes): the added partitions do not fit its topics: %w",
 			len(b), ErrMalformed)
 	}

@@ -28,7 +28,7 @@ func (s *State) appendOrigin(dst []byte) []byte {
 func (s *State) readOrigin(r *reader) {
 	var origin [16]byte
 	for i := range origin {
-		origin[i] = r.u8()
+		origin[i] = r.U8()
 	}
 	if s.SetOrigin(origin); !s.hasOrigin() {
 		r.fail("origin %x at feature level %d", origin, s.level)

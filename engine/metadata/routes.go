@@ -92,9 +92,9 @@ func (r *Route) appendStored(dst []byte) []byte {
 const storedRouteMinLen = 1 + 2
 
 func (r *reader) route() Route {
-	route := Route{Local: int(r.u8()) - 1}
+	route := Route{Local: int(r.U8()) - 1}
 	b := r.bytes(protocol.MaxRouteLen)
-	if r.err != nil {
+	if r.Bad {
 		return route
 	}
 	err := route.Decode(b)
@@ -111,17 +111,17 @@ func (r *reader) route() Route {
 }
 
 func (r *reader) routeOwner() (o RouteOwner) {
-	be.PutUint64(o[:8], r.u64())
-	be.PutUint64(o[8:], r.u64())
+	be.PutUint64(o[:8], r.U64())
+	be.PutUint64(o[8:], r.U64())
 	return o
 }
 
 func (r *reader) routeChanged() *RouteChanged {
 	m := &RouteChanged{Route: r.route(), Owner: r.routeOwner()}
-	if t := Type(r.u8()); t == TypeTopicCreated {
+	if t := Type(r.U8()); t == TypeTopicCreated {
 		m.Share = r.topicCreated()
 	} else if t == TypeTopicDeleted {
-		m.Share = &TopicDeleted{Topic: r.u16()}
+		m.Share = &TopicDeleted{Topic: r.U16()}
 	} else if t != 0 {
 		r.fail("a route with mutation type %d", t)
 	}
@@ -223,16 +223,16 @@ func (s *State) readRoutes(r *reader) {
 	rs, last := &s.routes, ""
 	for range r.count(storedRouteMinLen) {
 		route := r.route()
-		if r.err == nil && (route.Topic <= last || route.State == protocol.RouteDeleted || s.partitionsOf(route.Topic) != route.localPartitions()) {
+		if !r.Bad && (route.Topic <= last || route.State == protocol.RouteDeleted || s.partitionsOf(route.Topic) != route.localPartitions()) {
 			r.fail("unexpected route of topic %q", route.Topic)
 		}
-		if r.err != nil {
+		if r.Bad {
 			return
 		}
 		rs.table, rs.bytes, last = append(rs.table, &route), rs.bytes+route.EncodedLen(), route.Topic
 	}
 	for range r.count(8) {
-		rs.retired = append(rs.retired, r.u64())
+		rs.retired = append(rs.retired, r.U64())
 	}
 	rs.owner = r.routeOwner()
 	if rs.empty() {

@@ -110,16 +110,16 @@ func (s *State) trimmed() (b []byte) {
 // readTrimmed is the reverse of trimmed.
 func (s *State) readTrimmed(r *reader) {
 	n, last := r.count(trimmedLen), -1
-	if r.err == nil && n == 0 {
+	if !r.Bad && n == 0 {
 		r.fail("an empty list of trimmed partitions")
 	}
 	for range n {
-		topic, partition, first := r.u16(), r.u16(), r.u64()
+		topic, partition, first := r.U16(), r.U16(), r.U64()
 		t, place := s.topics[topic], int(topic)<<16|int(partition)
-		if r.err == nil && (t == nil || partition >= t.Partitions || first < 2 || place <= last) {
+		if !r.Bad && (t == nil || partition >= t.Partitions || first < 2 || place <= last) {
 			r.fail("topic %d partition %d begins with %d", topic, partition, first)
 		}
-		if r.err != nil {
+		if r.Bad {
 			return
 		}
 		if t.firsts == nil {
@@ -155,29 +155,29 @@ func (g *Group) appendSnapshot(dst []byte) []byte {
 
 // DecodeSnapshot reads a snapshot; nothing of the state aliases b. The error wraps ErrMalformed.
 func DecodeSnapshot(b []byte) (*State, error) {
-	r := reader{b: b}
-	v := r.u8()
+	r := newReader(b)
+	v := r.U8()
 	if v == grownVersion {
 		return decodeGrown(b)
 	}
-	if r.err == nil && (v < Version || v > stampsVersion) {
+	if !r.Bad && (v < Version || v > stampsVersion) {
 		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, grownVersion, ErrMalformed)
 	}
 	s := NewState()
-	s.lastID, s.epoch, s.leader = r.u64(), r.u32(), r.u16()
-	s.lastTopic, s.lastGroup = r.u16(), r.u16()
+	s.lastID, s.epoch, s.leader = r.U64(), r.U32(), r.U16()
+	s.lastTopic, s.lastGroup = r.U16(), r.U16()
 	for range r.count(topicMinLen) {
-		t := &Topic{ID: r.u16(), Partitions: r.u16(), CreatedEpoch: r.u32(), Name: r.name()}
+		t := &Topic{ID: r.U16(), Partitions: r.U16(), CreatedEpoch: r.U32(), Name: r.name()}
 		t.Settings = r.topicSettings()
 		s.checkTopic(&r, t)
-		if r.err != nil {
+		if r.Bad {
 			break
 		}
 		s.addTopic(t)
 	}
 	for range r.count(groupMinLen) {
 		g := s.readGroup(&r)
-		if r.err != nil {
+		if r.Bad {
 			break
 		}
 		s.addGroup(g)
@@ -197,7 +197,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 	if v >= stampsVersion {
 		s.readStamps(&r)
 	}
-	if r.err == nil && (v == trimmedVersion || v >= levelVersion && len(r.b) > 0) {
+	if !r.Bad && (v == trimmedVersion || v >= levelVersion && len(r.Rest) > 0) {
 		s.readTrimmed(&r)
 	}
 	if err := r.end(); err != nil {
@@ -212,7 +212,7 @@ func (s *State) checkTopic(r *reader, t *Topic) {
 		after = last.ID
 	}
 	switch {
-	case r.err != nil:
+	case r.Bad:
 	case t.ID <= after || t.ID > s.lastTopic:
 		r.fail("topic id %d after %d, the last one given is %d", t.ID, after, s.lastTopic)
 	case t.Partitions == 0 || t.Partitions == protocol.AnyPartition:
@@ -227,11 +227,11 @@ func (s *State) checkTopic(r *reader, t *Topic) {
 }
 
 func (s *State) readGroup(r *reader) *Group {
-	g := &Group{ID: r.u16(), Topic: r.u16(), Policy: r.policy(), CreatedEpoch: r.u32(), Name: r.name()}
+	g := &Group{ID: r.U16(), Topic: r.U16(), Policy: r.policy(), CreatedEpoch: r.U32(), Name: r.name()}
 	g.Settings = r.groupSettings()
-	g.MembershipEpoch, g.AssignmentEpoch = r.u32(), r.u32()
-	g.LastOwnership, g.LastMember = r.u64(), r.u64()
-	if s.checkGroup(r, g); r.err != nil {
+	g.MembershipEpoch, g.AssignmentEpoch = r.U32(), r.U32()
+	g.LastOwnership, g.LastMember = r.U64(), r.U64()
+	if s.checkGroup(r, g); r.Bad {
 		return nil
 	}
 	if n := r.count(memberLen); n > 0 {
@@ -239,21 +239,21 @@ func (s *State) readGroup(r *reader) *Group {
 	}
 	last := uint64(0)
 	for i := range g.Members {
-		m := Member{ID: r.u64(), JoinEpoch: r.u32()}
-		if r.err == nil && (m.ID <= last || m.ID > g.LastMember || m.JoinEpoch > g.MembershipEpoch) {
+		m := Member{ID: r.U64(), JoinEpoch: r.U32()}
+		if !r.Bad && (m.ID <= last || m.ID > g.LastMember || m.JoinEpoch > g.MembershipEpoch) {
 			r.fail("member %d of group %d", m.ID, g.ID)
 		}
 		g.Members[i], last = m, m.ID
 	}
 	n := int(s.topics[g.Topic].Partitions)
-	if len(r.b) < n*groupPartLen {
+	if len(r.Rest) < n*groupPartLen {
 		r.fail("the partitions of group %d are incomplete", g.ID)
 		return nil
 	}
 	g.Parts = make([]Part, n)
 	for i := range g.Parts {
-		p := Part{Owner: r.u64(), OwnershipEpoch: r.u64(), Target: r.u64()}
-		if r.err == nil && (!g.isMemberOrNobody(p.Owner) || !g.isMemberOrNobody(p.Target) || p.OwnershipEpoch > g.LastOwnership) {
+		p := Part{Owner: r.U64(), OwnershipEpoch: r.U64(), Target: r.U64()}
+		if !r.Bad && (!g.isMemberOrNobody(p.Owner) || !g.isMemberOrNobody(p.Target) || p.OwnershipEpoch > g.LastOwnership) {
 			r.fail("partition %d of group %d", i, g.ID)
 		}
 		g.Parts[i] = p
@@ -267,7 +267,7 @@ func (s *State) checkGroup(r *reader, g *Group) {
 		after = last.ID
 	}
 	switch {
-	case r.err != nil:
+	case r.Bad:
 	case g.ID <= after || g.ID > s.lastGroup:
 		r.fail("group id %d after %d, the last one given is %d", g.ID, after, s.lastGroup)
 	case s.topics[g.Topic] == nil:

@@ -127,7 +127,7 @@ func (s *State) readTopicIDs(r *reader) {
 	t, seen := &s.ids, map[uint16]bool{}
 	for _, list := range []*[]tombstone{&t.released, &t.deleted} {
 		for range r.count(tombstoneLen) {
-			tomb := tombstone{r.u16(), r.u32()}
+			tomb := tombstone{r.U16(), r.U32()}
 			if !s.TopicDeleted(tomb.id) || seen[tomb.id] {
 				r.fail("unexpected tombstone of topic id %d", tomb.id)
 				return
@@ -139,7 +139,7 @@ func (s *State) readTopicIDs(r *reader) {
 		t.isReleased[tomb.id] = true
 	}
 	var err error
-	t.incarnations, r.b, err = incarnation.Decode(r.b)
+	t.incarnations, r.Rest, err = incarnation.Decode(r.Rest)
 	if err != nil {
 		r.fail("%v", err)
 	}

@@ -4,75 +4,37 @@ import (
 	"encoding/binary"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/bytereader"
 )
 
-// reader takes a body apart. The first thing that doesn't fit makes everything after it zero and is remembered.
-type reader struct {
-	b   []byte
-	bad bool
-}
+// reader decodes the fields of a frame's body.
+type reader struct{ bytereader.Reader }
 
-func (r *reader) take(n int) []byte {
-	if r.bad || n < 0 || n > len(r.b) {
-		r.bad, r.b = true, nil
-		return nil
-	}
-	b := r.b[:n:n]
-	r.b = r.b[n:]
-	return b
-}
-
-func (r *reader) u8() uint8 {
-	if b := r.take(1); b != nil {
-		return b[0]
-	}
-	return 0
-}
-
-func (r *reader) u16() uint16 {
-	if b := r.take(2); b != nil {
-		return binary.BigEndian.Uint16(b)
-	}
-	return 0
-}
-
-func (r *reader) u32() uint32 {
-	if b := r.take(4); b != nil {
-		return binary.BigEndian.Uint32(b)
-	}
-	return 0
-}
-
-func (r *reader) u64() uint64 {
-	if b := r.take(8); b != nil {
-		return binary.BigEndian.Uint64(b)
-	}
-	return 0
-}
+func newReader(b []byte) reader { return reader{bytereader.Reader{Rest: b}} }
 
 // zeros takes n reserved bytes.
 func (r *reader) zeros(n int) {
-	for _, c := range r.take(n) {
-		r.bad = r.bad || c != 0
+	for _, c := range r.Take(n) {
+		r.Bad = r.Bad || c != 0
 	}
 }
 
 // flag takes a byte that is 0 or 1.
 func (r *reader) flag() bool {
-	v := r.u8()
-	r.bad = r.bad || v > 1
+	v := r.U8()
+	r.Bad = r.Bad || v > 1
 	return v == 1
 }
 
 func (r *reader) point() replica.Point {
-	return replica.Point{Epoch: replica.Epoch(r.u32()), Index: replica.Index(r.u64())}
+	return replica.Point{Epoch: replica.Epoch(r.U32()), Index: replica.Index(r.U64())}
 }
 
 // count takes a number of elements of size bytes each, which must all be there.
 func (r *reader) count(size int) int {
-	n := int(r.u32())
-	if r.bad || n < 0 || n > len(r.b)/size {
-		r.bad, r.b = true, nil
+	n := int(r.U32())
+	if r.Bad || n < 0 || n > len(r.Rest)/size {
+		r.Bad = true
 		return 0
 	}
 	return n

@@ -229,20 +229,20 @@ func DecodeBulk(k Kind, b []byte) (f BulkFrame, payload []byte, err error) {
 	default:
 		return nil, nil, fmt.Errorf("%w: %v does not belong on the bulk lane", ErrBody, k)
 	}
-	r := reader{b: b}
+	r := newReader(b)
 	f.decode(&r)
 	s, snapshot := f.(*Snapshot)
 	switch {
-	case r.bad:
+	case r.Bad:
 		return nil, nil, malformed(k, "its fields are out of range or it is too short")
-	case !HasPayload(k) && len(r.b) > 0:
-		return nil, nil, malformed(k, fmt.Sprintf("it has %d trailing bytes", len(r.b)))
+	case !HasPayload(k) && len(r.Rest) > 0:
+		return nil, nil, malformed(k, fmt.Sprintf("it has %d trailing bytes", len(r.Rest)))
 	case !HasPayload(k):
 		return f, nil, nil
-	case len(r.b) == 0 && !(snapshot && s.Total == 0):
+	case len(r.Rest) == 0 && !(snapshot && s.Total == 0):
 		return nil, nil, malformed(k, "it has no payload")
 	}
-	return f, r.b, nil
+	return f, r.Rest, nil
 }
 
 func (t Transfer) appendTo(b []byte) []byte {
@@ -250,7 +250,7 @@ func (t Transfer) appendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, t.ID)
 }
 
-func (t *Transfer) decode(r *reader) { *t = Transfer{Log: r.u16(), ID: r.u32()} }
+func (t *Transfer) decode(r *reader) { *t = Transfer{Log: r.U16(), ID: r.U32()} }
 
 // PartNumber implements NumberedPart.
 func (p Part) PartNumber() uint32 { return p.Number }
@@ -261,8 +261,8 @@ func (p Part) appendTo(b []byte) []byte {
 
 func (p *Part) decode(r *reader) {
 	p.Transfer.decode(r)
-	p.Number = r.u32()
-	r.bad = r.bad || p.Number == 0
+	p.Number = r.U32()
+	r.Bad = r.Bad || p.Number == 0
 }
 
 func appendStream(b []byte, s Stream) []byte {
@@ -272,9 +272,9 @@ func appendStream(b []byte, s Stream) []byte {
 }
 
 func (r *reader) stream() Stream {
-	kind := r.u8()
+	kind := r.U8()
 	r.zeros(1)
-	return Stream{Kind: kind, Topic: r.u16(), Partition: r.u16()}
+	return Stream{Kind: kind, Topic: r.U16(), Partition: r.U16()}
 }
 
 func appendReason(b []byte, s string) []byte {
@@ -284,9 +284,9 @@ func appendReason(b []byte, s string) []byte {
 }
 
 func (r *reader) reason() string {
-	n := int(r.u16())
-	r.bad = r.bad || n > MaxReason
-	return string(r.take(n))
+	n := int(r.U16())
+	r.Bad = r.Bad || n > MaxReason
+	return string(r.Take(n))
 }
 
 // AppendBody implements BulkFrame.
@@ -296,8 +296,8 @@ func (f *Fetch) AppendBody(b []byte) []byte {
 
 func (f *Fetch) decode(r *reader) {
 	f.Transfer.decode(r)
-	f.After, f.UpTo = replica.Index(r.u64()), r.point()
-	r.bad = r.bad || f.After >= f.UpTo.Index
+	f.After, f.UpTo = replica.Index(r.U64()), r.point()
+	r.Bad = r.Bad || f.After >= f.UpTo.Index
 }
 
 // AppendBody implements BulkFrame.
@@ -308,8 +308,8 @@ func (f *Fetched) AppendBody(b []byte) []byte {
 
 func (f *Fetched) decode(r *reader) {
 	f.Transfer.decode(r)
-	f.Prev, f.Point, f.Commit = r.point(), r.point(), replica.Index(r.u64())
-	r.bad = r.bad || f.Point.Index != f.Prev.Index+1 || f.Prev.Epoch > f.Point.Epoch
+	f.Prev, f.Point, f.Commit = r.point(), r.point(), replica.Index(r.U64())
+	r.Bad = r.Bad || f.Point.Index != f.Prev.Index+1 || f.Prev.Epoch > f.Point.Epoch
 }
 
 // AppendBody implements BulkFrame.
@@ -339,7 +339,7 @@ func (f *Catchup) decode(r *reader) {
 	f.Repair, f.More = r.flag(), r.flag()
 	n := r.count(positionLen)
 	if n > MaxPositions {
-		r.bad = true
+		r.Bad = true
 		return
 	}
 	if n > 0 {
@@ -349,7 +349,7 @@ func (f *Catchup) decode(r *reader) {
 		p := &f.Positions[i]
 		p.Stream = r.stream()
 		r.zeros(2)
-		p.Next = r.u64()
+		p.Next = r.U64()
 	}
 }
 
@@ -362,8 +362,8 @@ func (f *Records) AppendBody(b []byte) []byte {
 
 func (f *Records) decode(r *reader) {
 	f.Part.decode(r)
-	f.Stream, f.First, f.Count = r.stream(), r.u64(), r.u32()
-	r.bad = r.bad || f.First == 0 || f.Count == 0 || f.First+uint64(f.Count) < f.First
+	f.Stream, f.First, f.Count = r.stream(), r.U64(), r.U32()
+	r.Bad = r.Bad || f.First == 0 || f.Count == 0 || f.First+uint64(f.Count) < f.First
 }
 
 // AppendBody implements BulkFrame.
@@ -373,7 +373,7 @@ func (f *Skip) AppendBody(b []byte) []byte {
 
 func (f *Skip) decode(r *reader) {
 	f.Part.decode(r)
-	f.Stream, f.Next = r.stream(), r.u64()
+	f.Stream, f.Next = r.stream(), r.U64()
 }
 
 // AppendBody implements BulkFrame.
@@ -387,11 +387,11 @@ func (f *Snapshot) AppendBody(b []byte) []byte {
 
 func (f *Snapshot) decode(r *reader) {
 	f.Part.decode(r)
-	f.What = r.u8()
+	f.What = r.U8()
 	r.zeros(1)
-	f.Epoch, f.Position, f.Offset, f.Total = replica.Epoch(r.u32()), r.u64(), r.u64(), r.u64()
-	r.bad = r.bad || f.What < SnapshotMetadata || f.What > SnapshotIncarnations ||
-		f.Offset > f.Total || uint64(len(r.b)) > f.Total-f.Offset
+	f.Epoch, f.Position, f.Offset, f.Total = replica.Epoch(r.U32()), r.U64(), r.U64(), r.U64()
+	r.Bad = r.Bad || f.What < SnapshotMetadata || f.What > SnapshotIncarnations ||
+		f.Offset > f.Total || uint64(len(r.Rest)) > f.Total-f.Offset
 }
 
 // AppendBody implements BulkFrame.
@@ -401,7 +401,7 @@ func (f *CatchupDone) AppendBody(b []byte) []byte {
 
 func (f *CatchupDone) decode(r *reader) {
 	f.Part.decode(r)
-	f.Point, f.Commit = r.point(), replica.Index(r.u64())
+	f.Point, f.Commit = r.point(), replica.Index(r.U64())
 }
 
 // AppendBody implements BulkFrame.
@@ -411,7 +411,7 @@ func (f *CatchupAck) AppendBody(b []byte) []byte {
 
 func (f *CatchupAck) decode(r *reader) {
 	f.Transfer.decode(r)
-	f.Bytes = r.u64()
+	f.Bytes = r.U64()
 }
 
 // AppendBody implements BulkFrame.
@@ -430,8 +430,8 @@ func (f *Behind) AppendBody(b []byte) []byte {
 
 func (f *Behind) decode(r *reader) {
 	f.Transfer.decode(r)
-	f.Epoch, f.Base, f.Committed = replica.Epoch(r.u32()), r.point(), r.point()
-	r.bad = r.bad || f.Epoch == 0 || f.Committed.Index < f.Base.Index
+	f.Epoch, f.Base, f.Committed = replica.Epoch(r.U32()), r.point(), r.point()
+	r.Bad = r.Bad || f.Epoch == 0 || f.Committed.Index < f.Base.Index
 }
 
 // AppendBody implements BulkFrame.
@@ -448,15 +448,15 @@ func (f *Trimmed) AppendBody(b []byte) []byte {
 
 func (f *Trimmed) decode(r *reader) {
 	f.Transfer.decode(r)
-	f.Epoch = replica.Epoch(r.u32())
+	f.Epoch = replica.Epoch(r.U32())
 	n := r.count(beginningLen)
 	if n == 0 || n > MaxBeginnings || f.Epoch == 0 {
-		r.bad = true
+		r.Bad = true
 		return
 	}
 	f.Parts = make([]Beginning, n)
 	for i := range f.Parts {
-		f.Parts[i] = Beginning{r.u16(), r.u16(), r.u64()}
-		r.bad = r.bad || f.Parts[i].First == 0
+		f.Parts[i] = Beginning{r.U16(), r.U16(), r.U64()}
+		r.Bad = r.Bad || f.Parts[i].First == 0
 	}
 }

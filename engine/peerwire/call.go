@@ -28,10 +28,10 @@ func AppendCall(b []byte, c Call) []byte {
 
 // DecodeCall decodes the body of a CALL or REPLY. The message refers to b.
 func DecodeCall(k Kind, b []byte) (c Call, message []byte, err error) {
-	r := reader{b: b}
-	c = Call{ID: r.u64(), Declined: r.flag()}
-	if r.bad || c.Declined && (k == KindCall || len(r.b) > 0) {
+	r := newReader(b)
+	c = Call{ID: r.U64(), Declined: r.flag()}
+	if r.Bad || c.Declined && (k == KindCall || len(r.Rest) > 0) {
 		return Call{}, nil, fmt.Errorf("%w: %v", ErrBody, k)
 	}
-	return c, r.b, nil
+	return c, r.Rest, nil
 }

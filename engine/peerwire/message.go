@@ -116,24 +116,24 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	if carriesUnfitness(m.Kind) {
 		m.Unfit, m.Logs = replica.Unfitness(m.Logs), 0
 	}
-	r := reader{b: b[messageLen:]}
+	r := newReader(b[messageLen:])
 	if version >= spaceVersion {
-		m.Space = replica.Space{Full: b[4]&flagFull != 0, Room: r.u64()}
+		m.Space = replica.Space{Full: b[4]&flagFull != 0, Room: r.U64()}
 	}
 	if version >= FeatureVersion {
-		m.Level, m.MaxLevel = r.u16(), r.u16()
+		m.Level, m.MaxLevel = r.U16(), r.U16()
 	}
 	if ends > 0 {
 		m.Ends = make([]replica.End, ends)
 	}
 	for i := range m.Ends {
-		m.Ends[i] = replica.End{Last: r.point(), Commit: replica.Index(r.u64()), Floor: r.point()}
+		m.Ends[i] = replica.End{Last: r.point(), Commit: replica.Index(r.U64()), Floor: r.point()}
 	}
 	if commits > 0 {
 		m.Commits = make([]replica.Index, commits)
 	}
 	for i := range m.Commits {
-		m.Commits[i] = replica.Index(r.u64())
+		m.Commits[i] = replica.Index(r.U64())
 	}
 	return nil
 }

@@ -26,12 +26,12 @@ func AppendStatus(b []byte, s *Status) []byte {
 
 // DecodeStatus decodes the body of a STATUS frame. The result does not refer to b.
 func DecodeStatus(b []byte) (*Status, error) {
-	r := reader{b: b}
+	r := newReader(b)
 	s := &Status{Healthy: r.flag()}
-	for range r.u8() {
-		s.Connected = append(s.Connected, replica.NodeID(r.u16()))
+	for range r.U8() {
+		s.Connected = append(s.Connected, replica.NodeID(r.U16()))
 	}
-	if r.bad || len(r.b) > 0 {
+	if r.Bad || len(r.Rest) > 0 {
 		return nil, fmt.Errorf("%w: %v", ErrBody, KindStatus)
 	}
 	return s, nil

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"github.com/mortarmq/mortarmq/internal/dirsync"
 )
 
 // FS is the file system of a data directory. Changes to a directory are durable after SyncDir.
@@ -57,10 +59,4 @@ func (OS) Create(path string) error {
 	return err
 }
 
-func (OS) SyncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
+func (OS) SyncDir(dir string) error { return dirsync.Sync(dir) }

@@ -12,6 +12,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/internal/dirsync"
 )
 
 // File modes.
@@ -42,7 +44,7 @@ func (f file) create(dir string) error {
 		_ = os.Remove(path)
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return dirsync.Sync(filepath.Dir(path))
 }
 
 // makeDir durably creates a private directory and any missing parents.
@@ -57,7 +59,7 @@ func makeDir(path string) error {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return err
 	}
-	return syncDir(parent)
+	return dirsync.Sync(parent)
 }
 
 // replace writes the file atomically if it exists, keeping its owner and mode, and otherwise creates it. It follows a
@@ -85,7 +87,7 @@ func (f file) replace(dir string) error {
 		_ = os.Remove(tmp.Name())
 		return fmt.Errorf("%s is unchanged: %w", path, err)
 	}
-	return syncDir(filepath.Dir(path))
+	return dirsync.Sync(filepath.Dir(path))
 }
 
 // newSecret returns 256 random bits in hex.

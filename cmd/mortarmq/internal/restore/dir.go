@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/dirsync"
 )
 
 const (
@@ -56,15 +58,7 @@ func makeDir(dir string) error {
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		return err
 	}
-	return syncDir(parent)
-}
-
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return dirsync.Sync(parent)
 }
 
 // requireEmpty refuses a directory with any file below it, other than the lock and those of the given names. Empty directories are allowed,
@@ -124,5 +118,5 @@ func prune(dir string, keep map[string]bool) error {
 	if !changed {
 		return nil
 	}
-	return syncDir(dir)
+	return dirsync.Sync(dir)
 }

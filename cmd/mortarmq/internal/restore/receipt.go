@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/internal/dirsync"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -53,7 +54,7 @@ func (r *receipt) save(dir engine.RestoreDir) error {
 	if err := os.Rename(f.Name(), path); err != nil {
 		return err
 	}
-	return syncDir(string(dir))
+	return dirsync.Sync(string(dir))
 }
 
 // inspect decides whether b may be restored into dir, and returns the segments of an earlier restore. It changes nothing.

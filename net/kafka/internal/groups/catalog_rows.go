@@ -117,14 +117,14 @@ func decodeGroupRecords(rows []coord.Row) map[string]groupRecord {
 		if memberID != "" {
 			continue
 		}
-		r := rosterReader{rest: row.Value}
-		version := r.u8()
-		g := groupRecord{kind: groupType(r.u8()), epoch: int32(r.u32()), configs: map[string]string{}}
+		r := newRosterReader(row.Value)
+		version := r.U8()
+		g := groupRecord{kind: groupType(r.U8()), epoch: int32(r.U32()), configs: map[string]string{}}
 		for range r.items {
 			name := r.text()
 			g.configs[name] = r.text()
 		}
-		if !r.bad && len(r.rest) == 0 && version == catalogVersion && g.kind <= shareType && group != "" {
+		if !r.Bad && len(r.Rest) == 0 && version == catalogVersion && g.kind <= shareType && group != "" {
 			records[group] = g
 		}
 	}
@@ -132,11 +132,11 @@ func decodeGroupRecords(rows []coord.Row) map[string]groupRecord {
 }
 
 func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Member, ok bool) {
-	r := rosterReader{rest: value}
-	version := r.u8()
+	r := newRosterReader(value)
+	version := r.U8()
 	cluster = r.uuid()
-	m = &reconcile.Member{ID: id, Epoch: int32(r.u32()), PreviousEpoch: int32(r.u32())}
-	m.RebalanceTimeout = time.Duration(r.u32()) * time.Millisecond
+	m = &reconcile.Member{ID: id, Epoch: int32(r.U32()), PreviousEpoch: int32(r.U32())}
+	m.RebalanceTimeout = time.Duration(r.U32()) * time.Millisecond
 	for _, text := range memberTexts(m) {
 		*text = r.text()
 	}
@@ -146,18 +146,18 @@ func decodeMember(id string, value []byte) (cluster [16]byte, m *reconcile.Membe
 		}
 	}
 	m.Assigned, m.Revoking = r.held(), r.held()
-	return cluster, m, !r.bad && len(r.rest) == 0 && version == catalogVersion
+	return cluster, m, !r.Bad && len(r.Rest) == 0 && version == catalogVersion
 }
 
 // items reads the count of a list, and yields once for each item until the input fails.
 func (r *rosterReader) items(yield func() bool) {
-	for n := r.u32(); n > 0 && !r.bad && yield(); {
+	for n := r.U32(); n > 0 && !r.Bad && yield(); {
 		n--
 	}
 }
 
 func (r *rosterReader) uuid() (id [16]byte) {
-	copy(id[:], r.take(uint32(len(id))))
+	copy(id[:], r.Take(len(id)))
 	return id
 }
 
@@ -166,8 +166,8 @@ func (r *rosterReader) held() map[reconcile.Partition]int32 {
 	for range r.items {
 		topic := r.uuid()
 		for range r.items {
-			p := reconcile.Partition{Topic: topic, Index: int32(r.u32())}
-			held[p] = int32(r.u32())
+			p := reconcile.Partition{Topic: topic, Index: int32(r.U32())}
+			held[p] = int32(r.U32())
 		}
 	}
 	return held

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/bytereader"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
@@ -46,34 +47,33 @@ func encodeRoster(cluster [16]byte, s *membership.Snapshot) []byte {
 
 // decodeRoster is the reverse of encodeRoster. The snapshot aliases value.
 func decodeRoster(value []byte) (cluster [16]byte, s membership.Snapshot, err error) {
-	r := rosterReader{rest: value}
-	version := r.u8()
-	copy(cluster[:], r.take(uint32(len(cluster))))
-	s.Generation = int32(r.u32())
-	rebalancing := r.u8()
+	r := newRosterReader(value)
+	version := r.U8()
+	copy(cluster[:], r.Take(len(cluster)))
+	s.Generation = int32(r.U32())
+	rebalancing := r.U8()
 	s.Rebalancing, s.ProtocolType, s.Protocol, s.Leader = rebalancing == 1, r.text(), r.text(), r.text()
-	for n := r.count(membership.MaxMembers); n > 0 && !r.bad; n-- {
+	for n := r.count(membership.MaxMembers); n > 0 && !r.Bad; n-- {
 		s.Members = append(s.Members, r.member(s.ProtocolType))
 	}
-	if r.bad || len(r.rest) > 0 || version != rosterVersion || rebalancing > 1 {
+	if r.Bad || len(r.Rest) > 0 || version != rosterVersion || rebalancing > 1 {
 		return cluster, membership.Snapshot{}, errMalformedRoster
 	}
 	return cluster, s, nil
 }
 
-// rosterReader takes fields off rest. After a failure, which sets bad, all fields are empty.
-type rosterReader struct {
-	rest []byte
-	bad  bool
-}
+// rosterReader decodes the fields of a row.
+type rosterReader struct{ bytereader.Reader }
+
+func newRosterReader(b []byte) rosterReader { return rosterReader{bytereader.Reader{Rest: b}} }
 
 func (r *rosterReader) member(protocolType string) (m membership.StoredMember) {
 	m.MemberID, m.InstanceID, m.ClientID, m.Host = r.text(), r.text(), r.text(), r.text()
-	m.SessionTimeout = time.Duration(r.u32()) * time.Millisecond
-	m.RebalanceTimeout = time.Duration(r.u32()) * time.Millisecond
-	m.ProtocolType, m.Assignment = protocolType, r.take(r.u32())
+	m.SessionTimeout = time.Duration(r.U32()) * time.Millisecond
+	m.RebalanceTimeout = time.Duration(r.U32()) * time.Millisecond
+	m.ProtocolType, m.Assignment = protocolType, r.bytes()
 	for n := r.count(membership.MaxProtocols); n > 0; n-- {
-		m.Protocols = append(m.Protocols, membership.Protocol{Name: r.text(), Metadata: r.take(r.u32())})
+		m.Protocols = append(m.Protocols, membership.Protocol{Name: r.text(), Metadata: r.bytes()})
 	}
 	if protocolType == consumerProtocol {
 		m.Topics = subscription(m.Protocols)
@@ -81,35 +81,21 @@ func (r *rosterReader) member(protocolType string) (m membership.StoredMember) {
 	return m
 }
 
-func (r *rosterReader) take(n uint32) (b []byte) {
-	r.bad = r.bad || uint64(n) > uint64(len(r.rest))
-	if !r.bad && n > 0 {
-		b, r.rest = r.rest[:n:n], r.rest[n:]
+// bytes reads a length and that many bytes. An empty field is nil.
+func (r *rosterReader) bytes() []byte {
+	if n := r.U32(); n > 0 {
+		return r.Take(int(n))
 	}
-	return b
+	return nil
 }
 
-func (r *rosterReader) u8() uint8 {
-	if b := r.take(1); b != nil {
-		return b[0]
-	}
-	return 0
-}
-
-func (r *rosterReader) u32() uint32 {
-	if b := r.take(4); b != nil {
-		return be.Uint32(b)
-	}
-	return 0
-}
-
-func (r *rosterReader) text() string { return string(r.take(r.u32())) }
+func (r *rosterReader) text() string { return string(r.bytes()) }
 
 // count reads a number from 1 to most.
 func (r *rosterReader) count(most uint32) uint32 {
-	n := r.u32()
-	r.bad = r.bad || n == 0 || n > most
-	if r.bad {
+	n := r.U32()
+	r.Bad = r.Bad || n == 0 || n > most
+	if r.Bad {
 		return 0
 	}
 	return n
