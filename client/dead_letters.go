@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -97,7 +97,7 @@ func (c *Client) followShares(route *Route, changed func(*Route, error)) (stop f
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
 	c.link.Go(func() {
-		for link.Sleep(ctx, routePollTicks*c.cfg.Tick) == nil {
+		for ctxtime.Sleep(ctx, routePollTicks*c.cfg.Tick) == nil {
 			shares, _ := c.DeadLetterShares(ctx, route.Topic) // after an error the known groups stay
 			shares = slices.DeleteFunc(shares, func(s Share) bool {
 				return slices.ContainsFunc(route.Shares, func(known Share) bool { return known.Group == s.Group || known.ClusterID == s.ClusterID })

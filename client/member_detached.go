@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/detached"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -153,7 +154,7 @@ func (d *detachment) read(ctx context.Context, at *readLink) error {
 	for ctx.Err() == nil {
 		r, ok := d.backlog.Next(uint64(time.Now().Add(skew).UnixMilli()))
 		if !ok {
-			_ = link.Sleep(ctx, detachedPoll)
+			_ = ctxtime.Sleep(ctx, detachedPoll)
 			continue
 		}
 		// Short ranges are common, and the rest of a response would be wasted.
@@ -242,6 +243,6 @@ func (d *detachment) refused(l *link.Conn, refusal *Error) {
 				l.Abort(refusal)
 			}
 		}
-		_ = link.Sleep(c.ctx, link.ScoutEvery/2)
+		_ = ctxtime.Sleep(c.ctx, link.ScoutEvery/2)
 	})
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // hung returns a message whose handler counts as hung, or nil. Its delivery ended long ago, but the whole partition
@@ -42,7 +42,7 @@ func (mb *member) suspendIfHung() {
 
 // awaitHandlers waits until no handler is running, or the session has to end.
 func (mb *member) awaitHandlers(ctx context.Context) {
-	for link.Sleep(ctx, mb.client.cfg.Tick) == nil {
+	for ctxtime.Sleep(ctx, mb.client.cfg.Tick) == nil {
 		mb.mu.Lock()
 		idle := !mb.sub.closing && !mb.dispatch.inbox.hangs()
 		for _, part := range mb.parts {

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -101,7 +102,7 @@ func (c *Client) openShare(ctx context.Context, s Share, open func(context.Conte
 		if failed != nil {
 			failed(&ShareError{s.Group, err})
 		}
-		if end := link.Sleep(ctx, c.cfg.RetryBackoff(attempt)); end != nil {
+		if end := ctxtime.Sleep(ctx, c.cfg.RetryBackoff(attempt)); end != nil {
 			return &ShareError{s.Group, link.WithLastError(end, err)}
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -164,7 +164,7 @@ func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan str
 		if _, err := c.fetchRoute(ctx, topic, slices.Concat(shares[at:], shares[:at], []*Client{c})); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("route refresh failed; keeping the previous route", "topic", topic, "error", err)
 		}
-		if link.Sleep(ctx, c.cfg.Tick) != nil {
+		if ctxtime.Sleep(ctx, c.cfg.Tick) != nil {
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -125,7 +126,7 @@ func (c *Client) plainOrRoute(ctx context.Context, topic string, plain func(cont
 		if time.Now().After(deadline) {
 			return nil, last
 		}
-		if err := link.Sleep(ctx, c.cfg.ElectionBackoff(attempt)); err != nil {
+		if err := ctxtime.Sleep(ctx, c.cfg.ElectionBackoff(attempt)); err != nil {
 			return nil, link.WithLastError(err, last)
 		}
 	}

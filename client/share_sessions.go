@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // joinGrace is how long opening a spread topic waits for the other replica groups once one has responded.
@@ -199,7 +200,7 @@ func (s *shareSessions[T]) grow(route *Route, err error) {
 func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
 	for slot.session.Load() == nil {
 		polls := slot.absent.Load() || slot.denied.Load()
-		if slot.unneeded || polls && link.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.Tick) != nil {
+		if slot.unneeded || polls && ctxtime.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.Tick) != nil {
 			return
 		}
 		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {

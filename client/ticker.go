@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // ticker calls a function at intervals, on a goroutine of its own.
@@ -20,7 +20,7 @@ func newTicker(interval time.Duration, f func()) *ticker {
 	t := &ticker{cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(t.done)
-		for link.Sleep(ctx, interval) == nil {
+		for ctxtime.Sleep(ctx, interval) == nil {
 			f()
 		}
 	}()

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -205,7 +206,7 @@ func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 			return result, err
 		}
 		last = err
-		if err := link.Sleep(ctx, s.client.cfg.RefusalBackoff(code, attempt)); err != nil {
+		if err := ctxtime.Sleep(ctx, s.client.cfg.RefusalBackoff(code, attempt)); err != nil {
 			return txResult{}, link.WithLastError(err, last)
 		}
 	}

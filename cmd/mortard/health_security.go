@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
@@ -56,7 +57,7 @@ func (h *securityHealth) watchValidity(ctx context.Context, check func(time.Time
 	}
 	update()
 	go func() {
-		for sleep(ctx, validityInterval) {
+		for ctxtime.Sleep(ctx, validityInterval) == nil {
 			update()
 		}
 	}()

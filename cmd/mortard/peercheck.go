@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
@@ -43,7 +44,7 @@ func (c *peerCheck) start(ctx context.Context, neighbors func() []peer.Neighbor)
 
 func (c *peerCheck) watch(ctx context.Context, neighbor func() peer.Neighbor) {
 	var failingSince time.Time
-	for pause := peerCheckRetry; sleep(ctx, pause); {
+	for pause := peerCheckRetry; ctxtime.Sleep(ctx, pause) == nil; {
 		n := neighbor()
 		if pause = peerCheckRetry; !c.applies(n) {
 			failingSince = time.Time{}
@@ -94,14 +95,4 @@ func (c *peerCheck) problems() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Sorted(maps.Values(c.reported))
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // Clients send Metadata and administrative requests to any broker, and retry at the same one. A follower therefore
@@ -69,7 +70,7 @@ func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed 
 			}
 		}
 		// An election is worth waiting for only if this node can take part in it.
-		waited := reachesMajority(cluster.Peers()) && sleep(waitCtx, leaderPoll) == nil
+		waited := reachesMajority(cluster.Peers()) && ctxtime.Sleep(waitCtx, leaderPoll) == nil
 		if c.Refresh(); !waited {
 			break
 		}
@@ -90,7 +91,7 @@ func (c *conn) askLeader(waitCtx context.Context, kind forwarding, request []byt
 	ctx, cancel := context.WithTimeout(waitCtx, workTimeout+leaderWait)
 	defer cancel()
 	go func() {
-		for gone := time.Duration(0); sleep(ctx, leaderPoll) == nil; {
+		for gone := time.Duration(0); ctxtime.Sleep(ctx, leaderPoll) == nil; {
 			if c.s.opts.Broker.View().Leader == leader {
 				gone = 0
 			} else if gone += leaderPoll; gone > grace {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -186,7 +187,7 @@ func (c *conn) saslStep(message []byte) ([]byte, error) {
 	if err != nil {
 		c.login.step = rejected
 		c.s.counters.authFailures.Add(1)
-		_ = sleep(c.Context, loginDelay)
+		_ = ctxtime.Sleep(c.Context, loginDelay)
 		return nil, err
 	}
 	if session != nil {

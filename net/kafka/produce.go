@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -105,7 +106,7 @@ func (c *conn) readProduce(h header, size int) (err error) {
 // pause stops reading the connection for a while, which is how producers are slowed down.
 func (c *conn) pause(d time.Duration) error {
 	c.flush()
-	return sleep(c.Context, d)
+	return ctxtime.Sleep(c.Context, d)
 }
 
 // decode reads the request's body. kmsg is not used because it allocates for array lengths before it has seen the elements, which at this

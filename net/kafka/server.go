@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/handshake"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
@@ -134,7 +135,7 @@ func (s *Server) accept(l *net.TCPListener) {
 		}
 		if err != nil {
 			s.warn(logevent.ClientAcceptFailed, "accepting a Kafka connection failed", slog.Any("error", err))
-			_ = sleep(s.ctx, 50*time.Millisecond)
+			_ = ctxtime.Sleep(s.ctx, 50*time.Millisecond)
 			continue
 		}
 		s.evictIfFull()
@@ -193,17 +194,6 @@ func (s *Server) watchTokens() {
 func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
 	if now := time.Now().Unix(); s.lastWarn.Swap(now) != now {
 		s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append(attrs, event.Attr())...)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
@@ -64,7 +65,7 @@ func (a *readAge) tick() int64 {
 }
 
 func (s *Server) runWatchdog() {
-	for sleep(s.ctx, watchdogTick) == nil {
+	for ctxtime.Sleep(s.ctx, watchdogTick) == nil {
 		s.tickWatchdog()
 	}
 }

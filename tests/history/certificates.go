@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/testca"
 )
 
@@ -69,7 +70,7 @@ func (c *certificates) awaitServed(ctx context.Context, n *node) error {
 			got := conn.(*tls.Conn).ConnectionState().PeerCertificates[0]
 			conn.Close()
 			if !got.Equal(want.Leaf) {
-				sleep(ctx, settlePause) // a reload takes up to 10 s, and handshakes are costly
+				_ = ctxtime.Sleep(ctx, settlePause) // a reload takes up to 10 s, and handshakes are costly
 				return fmt.Errorf("%s has serial number %v, want %v", p.of(n), got.SerialNumber, want.Leaf.SerialNumber)
 			}
 		}

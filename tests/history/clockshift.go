@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
@@ -141,7 +142,8 @@ type nodeClock struct {
 func (c nodeClock) set(ctx context.Context, shift time.Duration, whileDown bool) error {
 	r, n := c.run, c.node
 	p := r.sendDelayed()
-	for deadline := time.Now().Add(probeDelay / 3); p.busy() && time.Now().Before(deadline) && sleep(ctx, pollPause); {
+	deadline := time.Now().Add(probeDelay / 3)
+	for p.busy() && time.Now().Before(deadline) && ctxtime.Sleep(ctx, pollPause) == nil {
 	}
 	if whileDown {
 		what := "restart " + n.Name + " with another clock"
@@ -172,7 +174,7 @@ func (c nodeClock) reports(ctx context.Context, shift time.Duration) error {
 	}
 	skew, found := scrape(c.node, skewMetric)
 	if !found || math.Abs(skew-shift.Seconds()) > check.ShiftSlack.Seconds() {
-		sleep(ctx, settlePause) // metrics are costly
+		_ = ctxtime.Sleep(ctx, settlePause) // metrics are costly
 		return fmt.Errorf("%s has %s %v (present: %v), want %v", c.node.Name, skewMetric, skew, found, shift.Seconds())
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
@@ -46,7 +47,7 @@ func ageMessages(ctx context.Context, r *run, _ *step) {
 			due = h.Messages[len(h.Messages)/2].Sent + minCompactionLag
 		}
 	})
-	sleep(ctx, due-r.rec.now())
+	_ = ctxtime.Sleep(ctx, due-r.rec.now())
 }
 
 // compact turns compaction on, and watches for a pass while the fault lasts.
@@ -57,7 +58,7 @@ func compact(ctx context.Context, r *run, _ *step) error {
 		_, err := r.site.mortarmq(ctx, g, "topics", "update", topic, "--compact", "--compact-max-lag=1s", timeout)
 		return err
 	})
-	for err == nil && r.inFault.Load() && sleep(ctx, time.Second) {
+	for err == nil && r.inFault.Load() && ctxtime.Sleep(ctx, time.Second) == nil {
 		var t stat.Topic
 		out, _ := r.site.mortarmq(ctx, g, "topics", "describe", topic, "--json", timeout) // the fault may prevent it
 		if json.Unmarshal([]byte(out), &t) == nil && t.Compaction != nil && t.Compaction.Survivors > 0 {
@@ -73,7 +74,7 @@ func (r *run) readSurvivors(ctx context.Context) error {
 	err := r.within(ctx, func(ctx context.Context) error {
 		if r.site.programs.commit == "" { // earlier brokers remove nothing
 			if err := retry(ctx, "a compaction pass", func() error {
-				sleep(ctx, settlePause) // it takes seconds, and metrics are costly
+				_ = ctxtime.Sleep(ctx, settlePause) // it takes seconds, and metrics are costly
 				return r.compacted()
 			}); err != nil {
 				return err

@@ -220,12 +220,3 @@ func (g *replicaGroup) lastLeader() int { return int(g.leader.Load()) }
 func retry(ctx context.Context, doing string, try func() error) error {
 	return await.Poll(ctx, doing+" succeeds", try)
 }
-
-// sleep reports whether ctx lasted.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}

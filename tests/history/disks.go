@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/internal/sickdisk"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
@@ -168,7 +169,7 @@ func (f diskFailure) inject(
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	for !hit() && ctx.Err() == nil {
-		sleep(ctx, settlePause)
+		_ = ctxtime.Sleep(ctx, settlePause)
 	}
 	return hits, err
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
@@ -73,7 +74,7 @@ func (p *Plan) rejectAKey(g *groupPlan, step int) {
 func awaitDeadLetter(ctx context.Context, r *run, s *step) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	for letters := 0; letters == 0 && sleep(ctx, settlePause); {
+	for letters := 0; letters == 0 && ctxtime.Sleep(ctx, settlePause) == nil; {
 		letters, _ = r.auditor.noteLetters(ctx, s.subject.name) // the loop tries again
 	}
 }
@@ -136,7 +137,7 @@ func (r *run) redriveInAFailover(ctx context.Context, g *groupPlan) error {
 	var killing sync.WaitGroup
 	var relaunch error
 	killing.Go(func() {
-		sleep(ctx, time.Duration(r.plan.Seed%10)*15*time.Millisecond)
+		_ = ctxtime.Sleep(ctx, time.Duration(r.plan.Seed%10)*15*time.Millisecond)
 		replicas.Nodes[leader].Daemon().Kill()
 		relaunch = replicas.Nodes[leader].Launch()
 	})

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
@@ -27,7 +28,7 @@ func (p *Plan) addQuotas() {
 func (r *run) provokeRefusal(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, r.waitFor(declined))
 	defer cancel()
-	for done := !r.plan.requires(declined); !done && sleep(ctx, settlePause); {
+	for done := !r.plan.requires(declined); !done && ctxtime.Sleep(ctx, settlePause) == nil; {
 		for _, p := range filter(r.producers, func(p *producer) bool { return p.quota > 0 && !p.busy() }) {
 			p.sendUnplanned(1, extraKey, 5*p.quota)
 		}

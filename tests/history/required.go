@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
@@ -49,7 +50,7 @@ func (r *run) provoke(ctx context.Context, e event, happened func() bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.waitFor(e))
 	defer cancel()
-	for !happened() && sleep(ctx, settlePause) {
+	for !happened() && ctxtime.Sleep(ctx, settlePause) == nil {
 		plain[0].sendExtra(ctx)
 	}
 }
@@ -61,7 +62,7 @@ func (p *producer) sendExtra(ctx context.Context) {
 	}
 	for range burstsPerWave {
 		p.sendUnplanned(1, extraKey, extraValueBytes)
-		sleep(ctx, burstPause)
+		_ = ctxtime.Sleep(ctx, burstPause)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
@@ -83,7 +84,7 @@ func record(ctx context.Context, programs *Programs, p *Plan, dir string, patien
 
 // watch records the stalls of a broker.
 func (r *run) watch(ctx context.Context, g *replicaGroup, n *node) {
-	for alive := (pulse{rec: r.rec, name: n.Name, replicaGroup: g.Name}); sleep(ctx, pulsePeriod); alive.beat() {
+	for alive := (pulse{rec: r.rec, name: n.Name, replicaGroup: g.Name}); ctxtime.Sleep(ctx, pulsePeriod) == nil; alive.beat() {
 		if d := n.Daemon(); d != nil {
 			alive.probed(d.Health())
 		}
@@ -209,7 +210,7 @@ func (r *run) sendBurst(wave, i int) {
 func (r *run) sendWave(ctx context.Context, wave, from int, pause time.Duration) {
 	for i := from; i < burstsPerWave; i++ {
 		r.sendBurst(wave, i)
-		sleep(ctx, pause)
+		_ = ctxtime.Sleep(ctx, pause)
 	}
 }
 
@@ -241,7 +242,7 @@ func (r *run) step(ctx context.Context, s *step, wave int) error {
 	r.rec.log.Printf("at %v: %s", r.rec.now(), s)
 	from := r.rec.now()
 	r.sendBurst(wave, 0)
-	sleep(ctx, time.Duration(s.pick)*time.Millisecond)
+	_ = ctxtime.Sleep(ctx, time.Duration(s.pick)*time.Millisecond)
 	err := s.fault.inject(ctx, r, s, hold)
 	if err == nil {
 		err = r.site.awaitLeaders(ctx)
@@ -285,8 +286,8 @@ func (r *run) suspendClients(p port) (resume func()) {
 // provokeRetention lets the last messages expire and replaces the leaders, because a new leader applies retention at
 // once and then only every 30 s.
 func (r *run) provokeRetention(ctx context.Context) error {
-	sleep(ctx, shortRetention+settlePause)
-	defer sleep(ctx, 2*settlePause)
+	_ = ctxtime.Sleep(ctx, shortRetention+settlePause)
+	defer func() { _ = ctxtime.Sleep(ctx, 2*settlePause) }()
 	return r.killLeaders(ctx, "kill the leaders to provoke retention")
 }
 
@@ -349,7 +350,7 @@ func (r *run) settle(ctx context.Context) (views []check.View, stuck bool) {
 			r.rec.log.Printf("at %v: %s", r.rec.now(), state)
 			seen[state], progress = true, time.Now()
 		}
-		if time.Since(progress) > r.patience || r.site.Crashed() != nil || !sleep(ctx, settlePause) {
+		if time.Since(progress) > r.patience || r.site.Crashed() != nil || ctxtime.Sleep(ctx, settlePause) != nil {
 			idle := time.Since(progress).Round(time.Second)
 			r.rec.incident(check.Stuck, fmt.Errorf("no progress for %v: %s", idle, state))
 			return views, true

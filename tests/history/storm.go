@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 const (
@@ -51,7 +53,7 @@ func (handshakeStorm) begin(ctx context.Context, r *run, g *replicaGroup) (func(
 					_ = conn.Close() // the node may be dead by now
 					return nil
 				}
-				if !sleep(storm, time.Second) {
+				if ctxtime.Sleep(storm, time.Second) != nil {
 					return fmt.Errorf("a client did not get in after %d attempts: %w", attempt+1, err)
 				}
 			}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
@@ -37,7 +38,7 @@ func (r *run) straddleTransfer(ctx context.Context) (transferred func(moved bool
 	plain[0].sendUnplanned(3, s.key, 0)
 	ctx, cancel := context.WithTimeout(ctx, max(changeGrace, when(r.plan.requires(straddled), r.patience)))
 	defer cancel()
-	for len(s.started) < len(queues) && sleep(ctx, burstPause) {
+	for len(s.started) < len(queues) && ctxtime.Sleep(ctx, burstPause) == nil {
 	}
 	started := len(s.started)
 	return func(moved bool) {
@@ -56,6 +57,6 @@ func (w *workers) awaitTransfer(j *check.Job) {
 	w.mu.Unlock()
 	if s != nil {
 		s.started <- struct{}{}
-		sleep(s.running, longestJob-time.Second)
+		_ = ctxtime.Sleep(s.running, longestJob-time.Second)
 	}
 }

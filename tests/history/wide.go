@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -69,7 +70,7 @@ func (p *producer) busy() bool {
 func (r *run) fillPipelines(ctx context.Context) {
 	for _, p := range filter(r.pipelining(), func(p *producer) bool { return !p.busy() }) {
 		p.sendUnplanned(1, extraKey, smallValueBytes)
-		sleep(ctx, burstPause)
+		_ = ctxtime.Sleep(ctx, burstPause)
 		p.sendUnplanned(pipelineMessages, extraKey, extraValueBytes)
 	}
 }
@@ -77,7 +78,7 @@ func (r *run) fillPipelines(ctx context.Context) {
 func (r *run) provokePipelining(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, r.waitFor(pipelined))
 	defer cancel()
-	for r.plan.requires(pipelined) && !r.happened(pipelined) && sleep(ctx, settlePause) {
+	for r.plan.requires(pipelined) && !r.happened(pipelined) && ctxtime.Sleep(ctx, settlePause) == nil {
 		r.fillPipelines(ctx)
 	}
 }
@@ -91,13 +92,13 @@ func (r *run) awaitSuccessor(ctx context.Context, g *replicaGroup, sick *node, e
 	ctx, cancel := context.WithTimeout(ctx, r.waitFor(e))
 	defer cancel()
 	succeeds := func(n *node) bool { return n != sick && n.Probe(harness.Leads) == nil }
-	for !slices.ContainsFunc(g.Nodes, succeeds) && sleep(ctx, pollPause) {
+	for !slices.ContainsFunc(g.Nodes, succeeds) && ctxtime.Sleep(ctx, pollPause) == nil {
 		if plain := r.plainProducers(); len(plain) > 0 && !plain[0].busy() {
 			plain[0].sendUnplanned(1, extraKey, smallValueBytes)
 		}
 	}
 	for slices.ContainsFunc(r.pipelining(), (*producer).busy) && ctx.Err() == nil {
-		sleep(ctx, pollPause)
+		_ = ctxtime.Sleep(ctx, pollPause)
 	}
 	r.count(e, when(ctx.Err() == nil, 1))
 }
@@ -110,7 +111,7 @@ func (r *run) whileBusy(ctx context.Context, start func(context.Context) error) 
 	defer stop()
 	for _, p := range filter(r.producers, func(p *producer) bool { return r.plan.offloads() && p.backlog != nil }) {
 		sending.Go(func() {
-			for more := true; more; more = sleep(busy, settlePause) {
+			for more := true; more; more = ctxtime.Sleep(busy, settlePause) == nil {
 				p.sendUnplanned(1, backlogKey, smallValueBytes)
 			}
 		})

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
@@ -221,7 +222,7 @@ func (w *workers) work(s *session, j *check.Job) check.Result {
 	if b == crashes {
 		return check.Crashed
 	}
-	sleep(w.sessions.ctx, w.jobTime+when(b == slow, w.slowTime))
+	_ = ctxtime.Sleep(w.sessions.ctx, w.jobTime+when(b == slow, w.slowTime))
 	switch {
 	case w.kind == checkerGroup:
 		return w.decisions[id]

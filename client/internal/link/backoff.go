@@ -1,7 +1,6 @@
 package link
 
 import (
-	"context"
 	"math/rand/v2"
 	"time"
 
@@ -55,16 +54,4 @@ func backoff(first, longest time.Duration, n int) time.Duration {
 		d = first << n
 	}
 	return min(d+rand.N(d/4+1), longest)
-}
-
-// Sleep waits for d, or returns the error of ctx if that ends first.
-func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -83,7 +84,7 @@ func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []b
 		if time.Now().Add(pause).After(deadline) {
 			return nil, failures.last
 		}
-		if ctxErr := Sleep(ctx, pause); ctxErr != nil && ln.ctx.Err() == nil {
+		if ctxErr := ctxtime.Sleep(ctx, pause); ctxErr != nil && ln.ctx.Err() == nil {
 			return nil, WithLastError(ctxErr, failures.last)
 		}
 	}

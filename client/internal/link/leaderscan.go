@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -154,7 +155,7 @@ func (ln *Link) UntilLeader(
 ) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	ln.wg.Go(func() {
-		for walk := ln.newSearch(); Sleep(ctx, every) == nil; walk.endRound() {
+		for walk := ln.newSearch(); ctxtime.Sleep(ctx, every) == nil; walk.endRound() {
 			for addr := walk.next(); addr != "" && ctx.Err() == nil; addr = walk.next() {
 				_, err := ln.ask(addr, walk.timeout())
 				if err == nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -75,7 +76,7 @@ type renewal struct {
 
 // run tries to renew whenever half of the remaining time has passed.
 func (r *renewal) run(ctx context.Context) {
-	for failing := false; Sleep(ctx, max(time.Until(r.expires)/2, minRenewalPause)) == nil; {
+	for failing := false; ctxtime.Sleep(ctx, max(time.Until(r.expires)/2, minRenewalPause)) == nil; {
 		err := r.renew(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
 			r.cfg.Logger.Warn("cannot renew the token; retrying", "addr", r.conn.Addr, "error", err)
@@ -96,7 +97,7 @@ func (r *renewal) renew(ctx context.Context) error {
 	}
 	expires, err := r.send(ctx, token)
 	for i := 0; i < keysRetries && errors.Is(err, protocol.CodeKeysUnavailable); i++ {
-		if err = Sleep(ctx, minRenewalPause); err == nil {
+		if err = ctxtime.Sleep(ctx, minRenewalPause); err == nil {
 			expires, err = r.send(ctx, token)
 		}
 	}

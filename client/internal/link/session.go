@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -109,7 +110,7 @@ func (ln *Link) Run(ctx context.Context, s Session) {
 func (ln *Link) rest(ctx context.Context, s Session, pause time.Duration, cause error) error {
 	for end := time.Now().Add(pause); ; {
 		left := time.Until(end)
-		if Sleep(ctx, min(left, ln.cfg.Tick)) != nil {
+		if ctxtime.Sleep(ctx, min(left, ln.cfg.Tick)) != nil {
 			return ErrClosed
 		}
 		if left <= ln.cfg.Tick {

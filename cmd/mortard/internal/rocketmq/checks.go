@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
 	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 const (
@@ -131,7 +132,7 @@ func (k *checks) listen(ctx context.Context, who *caller, key gateway.Key) {
 		}
 		return s.Client.NewTxProducer(ctx, key.Topic, producerGroup(key.Topic), client.TxProducerOptions{Check: ask})
 	}
-	for running := true; running; running = sleep(ctx, relistenPause) {
+	for running := true; running; running = ctxtime.Sleep(ctx, relistenPause) == nil {
 		if !who.Allowed(transactionNeed(key.Topic)) {
 			continue
 		}
@@ -140,7 +141,7 @@ func (k *checks) listen(ctx context.Context, who *caller, key gateway.Key) {
 		if err != nil {
 			continue
 		}
-		for s.Value.Err() == nil && sleep(ctx, relistenPause) {
+		for s.Value.Err() == nil && ctxtime.Sleep(ctx, relistenPause) == nil {
 		}
 		s.Release(client.ErrClosed)
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/tap"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 // These slow down guessing: a refusal is delayed, and a connection gets only a few.
@@ -95,7 +96,8 @@ func (who *caller) completeLogin(ctx context.Context) error {
 	if who.Session != nil {
 		return nil
 	}
-	switch sleep(ctx, wrongTokenDelay); {
+	_ = ctxtime.Sleep(ctx, wrongTokenDelay)
+	switch {
 	case errors.Is(who.loginErr, access.ErrUnknownToken):
 		return errUnauthorized
 	case errors.Is(who.loginErr, access.ErrKeysPending):

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 const (
@@ -125,7 +126,7 @@ func (r *receiver) receive(c *call) error {
 	}
 	s, err := r.consumers.Get(ctx, c.identity(), p.key, open)
 	if errors.Is(err, client.ErrUnknownTopic) && isDeadLetters(p.key.Topic) {
-		sleep(ctx, min(time.Until(p.until), deadLetterPollTime))
+		_ = ctxtime.Sleep(ctx, min(time.Until(p.until), deadLetterPollTime))
 		return respond(c, nil, 0)
 	}
 	if err != nil {

@@ -198,15 +198,3 @@ func (w *warnings) warn(event logevent.ID, msg string, args ...any) {
 		w.log.Warn(msg, append(args, event.Attr())...)
 	}
 }
-
-// sleep reports whether ctx lasted.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
-}

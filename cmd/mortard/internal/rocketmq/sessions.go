@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/gateway"
+	"github.com/mortarmq/mortarmq/internal/ctxtime"
 )
 
 const (
@@ -28,7 +29,7 @@ func newGateway(dial gateway.DialFunc) *gateway.Gateway {
 			for {
 				c, err := dial(ctx, token, remote, opts...)
 				if err == nil || errors.Is(err, client.ErrAuthFailed) || errors.Is(err, client.ErrBackpressure) ||
-					!sleep(ctx, redialPause) {
+					ctxtime.Sleep(ctx, redialPause) != nil {
 					return c, err
 				}
 			}
