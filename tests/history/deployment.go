@@ -57,11 +57,15 @@ func newDeployment(programs *Programs, p *Plan, dir string, log *log.Logger) (s 
 	if p.offloads() {
 		config["follower_offload_bytes"] = 1
 	}
+	broker, err := programs.brokerFor(p)
+	if err != nil {
+		return nil, err
+	}
 	s = &deployment{programs: programs, log: log, logReaders: map[*node]*logReader{}}
 	s.Site, err = site.New(site.Options{
 		Nodes: p.nodes, Groups: p.replicaGroups, Controller: p.spread(), Config: config, Env: p.brokerEnv(),
 		Kafka: true, WebSocket: true, RocketMQ: p.production || p.usesRocketMQ(),
-		Dir: dir, Mortard: programs.Broker, Mortarctl: programs.path("mortarctl"),
+		Dir: dir, Mortard: broker, Mortarctl: programs.path("mortarctl"),
 	})
 	if err != nil {
 		return nil, err

@@ -24,7 +24,7 @@ func TestHistory_AWrongClockAStalledLogAndAHandshakeStormCostNothing(t *testing.
 	troubledHosts.run(t)
 }
 
-func TestBuild_OnlyATestBrokerHasTheClockHook(t *testing.T) {
+func TestBuild_OnlyATestBrokerHasTheHooks(t *testing.T) {
 	t.Parallel()
 	programs := sharedPrograms(t)
 	if programs.commit != "" {
@@ -35,8 +35,10 @@ func TestBuild_OnlyATestBrokerHasTheClockHook(t *testing.T) {
 	}
 	for program, want := range map[string]bool{"mortard": false, shiftableBroker: true} {
 		binary, err := os.ReadFile(programs.path(program))
-		if got := bytes.Contains(binary, []byte(clockVariable)); err != nil || got != want {
-			t.Errorf("%s knows %s: %v, want %v (%v)", program, clockVariable, got, want, err)
+		for _, variable := range []string{clockVariable, tinyRunsVariable, tinyTablesVariable} {
+			if got := bytes.Contains(binary, []byte(variable)); err != nil || got != want {
+				t.Errorf("%s knows %s: %v, want %v (%v)", program, variable, got, want, err)
+			}
 		}
 	}
 }

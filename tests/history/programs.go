@@ -3,11 +3,14 @@ package history
 import (
 	"bytes"
 	"context"
+	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 
@@ -17,15 +20,17 @@ import (
 
 const goDriverPackage = "./tests/history/drivers/godriver"
 
-// shiftableBroker is mortard with the hook that shifts its clock.
+// shiftableBroker is mortard with the hooks that shift its clock and lower its thresholds.
 const shiftableBroker = "mortard-" + clockTag
 
 // Programs are the brokers, tools and drivers under test. They are a copy, so the tree may change during a long run.
 type Programs struct {
 	// Broker is the path of mortard. A caller may replace it, for example by one with the race detector.
+	// Plans that need a test hook run shiftableBroker instead, which then has the race detector too.
 	Broker string
 
 	root, commit, dir string
+	tree              string // the source of the programs: root, or a copy of the commit
 	compiling         sync.Mutex
 }
 
@@ -61,6 +66,7 @@ func (p *Programs) build(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	p.tree = tree
 	copies := map[string]string{"client.mjs": filepath.Join(tree, "client", "web", "mortarmq.js")}
 	args := []string{"build", "-buildvcs=false", "-o", p.dir + "/", goDriverPackage}
 	for _, program := range []string{"mortard", "mortarmq", "mortarctl"} {
@@ -87,7 +93,7 @@ func (p *Programs) build(ctx context.Context) (err error) {
 	return err
 }
 
-// buildShiftableBroker builds that program from the working tree, unless it exists.
+// buildShiftableBroker builds that program, unless it exists.
 func (p *Programs) buildShiftableBroker(ctx context.Context) error {
 	p.compiling.Lock()
 	defer p.compiling.Unlock()
@@ -95,13 +101,17 @@ func (p *Programs) buildShiftableBroker(ctx context.Context) error {
 		return nil
 	}
 	// The flag -tags replaces the tags in GOFLAGS, which choose the disk backend.
-	tags, err := output(ctx, p.root, "go", "list", "-f", `{{join context.BuildTags ","}}`, "./cmd/mortard")
+	tags, err := output(ctx, p.tree, "go", "list", "-f", `{{join context.BuildTags ","}}`, "./cmd/mortard")
 	if err != nil {
 		return err
 	}
 	tags = strings.TrimPrefix(strings.TrimSpace(tags)+","+clockTag, ",")
-	_, err = output(ctx, p.root, "go", "build", "-buildvcs=false", "-tags", tags, "-o", p.path(shiftableBroker),
-		"./cmd/mortard")
+	args := []string{"build", "-buildvcs=false", "-tags", tags, "-o", p.path(shiftableBroker)}
+	info, err := buildinfo.ReadFile(p.Broker)
+	if err == nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		args = append(args, "-race")
+	}
+	_, err = output(ctx, p.tree, "go", append(args, "./cmd/mortard")...)
 	return err
 }
 

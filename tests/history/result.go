@@ -45,7 +45,7 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 			return nil, err
 		}
 	}
-	if plan.shiftsAClock() {
+	if plan.shiftsAClock() || p.needsTinyHook(plan) {
 		if err := p.buildShiftableBroker(ctx); err != nil {
 			return nil, err
 		}

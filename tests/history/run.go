@@ -84,7 +84,8 @@ func record(ctx context.Context, programs *Programs, p *Plan, dir string, patien
 
 // watch records the stalls of a broker.
 func (r *run) watch(ctx context.Context, g *replicaGroup, n *node) {
-	for alive := (pulse{rec: r.rec, name: n.Name, replicaGroup: g.Name}); ctxtime.Sleep(ctx, pulsePeriod) == nil; alive.beat() {
+	alive := pulse{rec: r.rec, name: n.Name, replicaGroup: g.Name}
+	for ; ctxtime.Sleep(ctx, pulsePeriod) == nil; alive.beat() {
 		if d := n.Daemon(); d != nil {
 			alive.probed(d.Health())
 		}

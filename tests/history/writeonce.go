@@ -12,11 +12,11 @@ const writtenOnceMetric = "mortarmq_shard_written_once_bytes_total"
 // which go to run files. It draws nothing, so that it changes no other choice of the seed.
 func (p *Plan) writesOnce() bool { return p.Seed%2 == 1 && !p.backlog }
 
-// brokerEnv returns the brokers' additional variables. Earlier brokers ignore them.
+// brokerEnv returns the brokers' additional variables. Programs.brokerFor finds a broker that obeys them.
 func (p *Plan) brokerEnv() []string {
 	return []string{
-		"MORTARMQ_TEST_TINY_RUNS=" + when(p.writesOnce(), "1"),
-		"MORTARMQ_TEST_TINY_TABLES=" + when(p.pagesAborts(), "1"),
+		tinyRunsVariable + "=" + when(p.writesOnce(), "1"),
+		tinyTablesVariable + "=" + when(p.pagesAborts(), "1"),
 	}
 }
 

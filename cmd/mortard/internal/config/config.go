@@ -270,9 +270,7 @@ func (c *Config) EngineOptions(log *slog.Logger) engine.Options {
 	o.PinShards = c.PinShards
 	o.ScrubBytes = c.ScrubBytesPerSecond
 	o.MemoryBytes = c.MemoryBytes
-	// These are for the history test, and change no guarantee.
-	o.TinyRuns = os.Getenv("MORTARMQ_TEST_TINY_RUNS") != ""
-	o.TinyTimers = os.Getenv("MORTARMQ_TEST_TINY_TABLES") != ""
+	o.TinyRuns, o.TinyTimers = tinyLimits()
 	o.TailBytes = cmp.Or(c.TailBytes, thisHost.tailBytes(c))
 	o.MaxOpenFiles = segmentShare(FileLimit())
 	o.PartitionDefaultCount = c.PartitionDefaultCount
