@@ -44,16 +44,16 @@ func AppendClock(b []byte, c Clock) []byte {
 
 // DecodeClock decodes the body of a CLOCK frame.
 func DecodeClock(b []byte) (Clock, error) {
-	r := reader{b: b}
-	next := func() time.Duration { return time.Duration(r.u64()) }
+	r := newReader(b)
+	next := func() time.Duration { return time.Duration(r.U64()) }
 	c := Clock{Sent: next(), Echo: next(), Host: next(), Broker: next(), ConfirmedAgo: next()}
-	count := int(r.u8())
-	for i := 0; i < count && !r.bad; i++ {
+	count := int(r.U8())
+	for i := 0; i < count && !r.Bad; i++ {
 		s := ClockStep{Ago: next(), Size: next()}
-		r.bad = r.bad || s.Ago < 0 || s.Size <= 0 || (i > 0 && s.Ago > c.Steps[i-1].Ago)
+		r.Bad = r.Bad || s.Ago < 0 || s.Size <= 0 || (i > 0 && s.Ago > c.Steps[i-1].Ago)
 		c.Steps = append(c.Steps, s)
 	}
-	if r.bad || count > MaxClockSteps || len(r.b) > 0 {
+	if r.Bad || count > MaxClockSteps || len(r.Rest) > 0 {
 		return Clock{}, fmt.Errorf("%w: %v", ErrBody, KindClock)
 	}
 	return c, nil
