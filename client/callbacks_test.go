@@ -113,7 +113,7 @@ func TestCallbacks_RejoiningKeepsAndLosingTheMembershipRevokes(t *testing.T) {
 	d.want(t, "assign 0")
 	b.inspect(func() { b.groups["billing"].member = 1 }) // removed: REJOIN is refused
 	b.dropConnections()
-	eventually(t, b, "it is assigned anew", func() bool { return len(d.read()) == 3 })
+	eventually(t, b, "it is reassigned", func() bool { return len(d.read()) == 3 })
 	d.want(t, "assign 0", "revoke 0 lost=true", "assign 0")
 }
 

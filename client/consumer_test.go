@@ -450,7 +450,7 @@ func TestConsumer_JoinsAsANewMemberWhenItIsTooLateToRejoin(t *testing.T) {
 	eventually(t, b, "both partitions are assigned", func() bool { return len(b.control) == 2 })
 	b.inspect(func() { b.groups["billing"].member = 999999 })
 	b.dropConnections()
-	eventually(t, b, "both partitions are assigned anew", func() bool { return len(b.control) == 4 })
+	eventually(t, b, "both partitions are reassigned", func() bool { return len(b.control) == 4 })
 	b.inspect(func() {
 		if len(b.subs) != 3 || b.subs[2].Flags&protocol.SubFlagRejoin != 0 {
 			t.Errorf("SUBs %+v", b.subs)

@@ -152,7 +152,7 @@ func TestNode_InterruptedRepairResumesAfterARestart(t *testing.T) {
 		return ok
 	})
 	c.start(hurt)
-	c.eventually("the damaged partition begins anew", func() bool {
+	c.eventually("the damaged partition restarts", func() bool {
 		files, err := filepath.Glob(segments)
 		return err == nil && len(files) == 0
 	})

@@ -29,7 +29,7 @@ func TestPlots_ReachTheirSituations(t *testing.T) {
 	}
 }
 
-func TestCustody_AcceptsOnlyADurableCopy(t *testing.T) {
+func TestDeletionCheck_AcceptsOnlyADurableCopy(t *testing.T) {
 	const segment, other = "/data/topics/1/0/00000000000000000001.mqs", "/data/copy.mqs"
 	remove := ring.Op{Kind: ring.Remove, Path: segment}
 	link := ring.Op{Kind: ring.Link, Path: segment, Path2: other}

@@ -126,10 +126,13 @@ func (o *recoverer) open() (*Journal, error) {
 		}
 	}
 	// Files that an operator restored may have a higher epoch than the journal, so the new epoch must exceed both.
-	r := journal.Replay{From: o.table.Point.Round, Round: o.replayStandalone, Anew: o.initialRound, Above: func() Epoch { return o.highestEpoch }}
+	r := journal.Replay{
+		From: o.table.Point.Round, Round: o.replayStandalone, InitialRound: o.initialRound,
+		Above: func() Epoch { return o.highestEpoch },
+	}
 	r.Removed = o.checkRemovedRuns
 	if o.hasPeers() {
-		r.Anew = o.initialRoundWithPeers
+		r.InitialRound = o.initialRoundWithPeers
 	}
 	if o.o.Replicated {
 		r.Above = nil // the cluster assigns the leader epochs

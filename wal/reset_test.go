@@ -554,7 +554,7 @@ func TestStore_AResetThatHadToWaitGoesOnByItself(t *testing.T) {
 		break
 	}
 	if !done {
-		t.Error("the partition has not begun anew, and the store waits for nothing")
+		t.Error("the partition has not restarted, and the store waits for nothing")
 	}
 	p.f.close()
 }

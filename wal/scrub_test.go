@@ -169,7 +169,7 @@ func (n *node) closeFiles() {
 	n.settle()
 }
 
-func TestScrub_GivesWayToReadersForAWhile(t *testing.T) {
+func TestScrub_YieldsToReadersForAWhile(t *testing.T) {
 	n, bytes := scrubbed(t, nil)
 	n.runFor(time.Minute - n.now - time.Second)
 	free := n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: "*.mqs", Count: 1, Hang: true})

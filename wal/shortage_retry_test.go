@@ -202,7 +202,7 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 	}{
 		{"a sweep", func(n *node) { n.publish(100, p2) }},
 		{"a deletion", func(n *node) { n.drop(p0.Topic) }},
-		{"a partition that begins anew", func(n *node) {
+		{"a partition that restarts", func(n *node) {
 			n.s.Reset(p0, 1, nil)
 			delete(n.acked, p0)
 		}},

@@ -296,7 +296,7 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 			}
 			break
 		}
-		if err != nil && c.correctBitFlips && format.MendRecord(b) {
+		if err != nil && c.correctBitFlips && format.CorrectBitFlip(b) {
 			c.s.quarantineBitFlip(c.seg, c.off, c.next, err)
 			n = int(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			for block := c.off / format.IndexBlock; block*format.IndexBlock < c.off+int64(n); block++ {

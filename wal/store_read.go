@@ -569,7 +569,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 // precede the requested ones, because no second checksum confirms the correction. Other damage is never skipped: it may
 // be a misdirected sector whose later records look valid.
 func (t *readTask) repairSkippedRecord(b []byte, err error, last bool) bool {
-	if !t.req.Salvage || t.req.ByTime || t.nextSequence >= t.from || (errors.Is(err, ErrShort) && !last) || !format.MendRecord(b) {
+	if !t.req.Salvage || t.req.ByTime || t.nextSequence >= t.from || (errors.Is(err, ErrShort) && !last) || !format.CorrectBitFlip(b) {
 		return false
 	}
 	var r Record
@@ -617,7 +617,7 @@ func (t *readTask) correctSingleBitErrors(buf []byte, from, bad, limit int64) (o
 			}
 			t.size = off - t.off + int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			return false, t.size <= MaxRecordLen+2*format.IndexBlock
-		case !format.MendRecord(b):
+		case !format.CorrectBitFlip(b):
 			return false, false
 		}
 		if first < 0 {

@@ -94,7 +94,7 @@ func TestDeclare_RequestsBehindAChangeInFlightWaitForIt(t *testing.T) {
 	b.want("mismatch", c.answers[r3], "ERR 0x2001")
 	b.want("delete", c.answers[del], "OK DECLARE id=1")
 	b.want("other topic", c.answers[other], "OK DECLARE id=2 parts=1")
-	b.want("created anew", c.answers[again], "OK DECLARE id=3 parts=7 existed=false")
+	b.want("recreated", c.answers[again], "OK DECLARE id=3 parts=7 existed=false")
 }
 
 func TestDeclare_MalformedPayloadEndsTheConnectionInItsTurn(t *testing.T) {
@@ -130,7 +130,7 @@ func TestDeclare_SystemTopicsAreTheBrokersToMake(t *testing.T) {
 	b.want("lookup", b.do(cl, declare("$dlq.g", 0, protocol.DeclareFlagLookup)), "ERR 0x0008")
 	b.c.catalog.ensureSystemTopic("$dlq.g", 1, func(topic uint16, err error) {
 		if topic != 2 || err != nil {
-			t.Errorf("made anew as %d, %v", topic, err)
+			t.Errorf("recreated as %d, %v", topic, err)
 		}
 	})
 	b.commit()

@@ -41,7 +41,7 @@ func TestDeclareGroup_CreatesFindsChangesAndDeletes(t *testing.T) {
 		{"update to broadcast", `U{"broadcast":true}`, "ERR 0x2002", ""},
 		{"delete", "D", "OK DECLARE id=1 parts=2 existed=true", "group- g1"},
 		{"delete again", "D", "OK DECLARE id=1 parts=2 existed=false", ""},
-		{"create anew", "", "OK DECLARE id=1 parts=2 existed=false", "group+ g2 t1 policy=0"},
+		{"recreate", "", "OK DECLARE id=1 parts=2 existed=false", "group+ g2 t1 policy=0"},
 	} {
 		flags := map[byte]uint16{'L': protocol.DeclareFlagLookup, 'U': protocol.DeclareFlagUpdate, 'D': protocol.DeclareFlagDelete}
 		settings, flag := step.settings, uint16(0)
@@ -138,7 +138,7 @@ func TestDeleteGroup_TellsItsMembers(t *testing.T) {
 	b.want("delete", b.do(b.client(), declareGroup("t", "g", "", protocol.DeclareFlagDelete)), "OK DECLARE")
 	b.want("delivery", b.d.take(), "disown g1 p0 e1 graceful=true; close 1 graceful=true ended=0x2005; group- g1")
 	b.want("member", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "ERR 0x2005 group \"g\" was deleted")
-	b.want("anew", b.do(c, sub("g", 1)), "OK SUB sub=2 member=2000000000001 epochs=1/0")
+	b.want("recreated", b.do(c, sub("g", 1)), "OK SUB sub=2 member=2000000000001 epochs=1/0")
 }
 
 func TestDeleteGroup_BehindTheDeletionOfItsTopicIsRefused(t *testing.T) {

@@ -26,7 +26,7 @@ func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
 	return h.ids.adopted[journal].Of(topic)
 }
 
-func (h *loopHost) Summon()                          { h.mailbox.queue.Push(event{kind: evWake}) }
+func (h *loopHost) RequestPause()                    { h.mailbox.queue.Push(event{kind: evWake}) }
 func (h *loopHost) ReadDone(req *wal.ReadRequest)    { h.mailbox.readDone(req) }
 func (h *loopHost) Troubled(text string)             { h.trouble.Store(&text) }
 func (h *loopHost) Meta() *metadata.State            { return h.meta }

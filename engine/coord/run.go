@@ -87,7 +87,7 @@ func (c *Coordinator) Begin() {
 	c.trims.reapply()
 	if c.status.standby {
 		c.topics.Load(c.meta)
-		c.trims.follow(c.host.Summon)
+		c.trims.follow(c.host.RequestPause)
 		c.pauser.paused().KafkaTransactions().Follow()
 		return
 	}

@@ -8,7 +8,7 @@ import (
 
 // ledgerCommitted is what a loop reports when a ledger record commits while the coordinator waits for one.
 func (b *bench) ledgerCommitted() {
-	b.c.host.Summon()
+	b.c.host.RequestPause()
 	b.c.turn()
 }
 

@@ -209,7 +209,7 @@ func TestLedger_OnlyThePoisonMessageIsExhausted(t *testing.T) {
 	for _, attempts := range []int{2, 5} {
 		b := newCursorRig(t, func(o *Options) { o.MaxAttempts = attempts })
 		b.c.Committed(messages)
-		var buried []Sequence
+		var deadLettered []Sequence
 		deaths := 0
 		for range 10 * messages {
 			var got []delivery
@@ -234,7 +234,7 @@ func TestLedger_OnlyThePoisonMessageIsExhausted(t *testing.T) {
 			b.fx.Reset()
 			b.commit()
 			for _, e := range b.fx.Exhausted {
-				buried = append(buried, e.Sequence)
+				deadLettered = append(deadLettered, e.Sequence)
 				b.c.Drop(e.Sequence)
 			}
 			b.commit()
@@ -245,8 +245,8 @@ func TestLedger_OnlyThePoisonMessageIsExhausted(t *testing.T) {
 				b.advance(31 * second)
 			}
 		}
-		if !slices.Equal(buried, []Sequence{poison}) || deaths != attempts {
-			t.Errorf("%d attempts: the consumer died %d times, out of attempts are %v, not message %d alone", attempts, deaths, buried, poison)
+		if !slices.Equal(deadLettered, []Sequence{poison}) || deaths != attempts {
+			t.Errorf("%d attempts: the consumer died %d times, out of attempts are %v, not message %d alone", attempts, deaths, deadLettered, poison)
 		}
 		b.wantFloor(messages)
 	}
@@ -1043,7 +1043,7 @@ func TestLedger_TruncatedCursorResumesAtPartitionEnd(t *testing.T) {
 	b.c.Committed(4)
 	b.c.Own(owner)
 	if seq, _, ok := b.c.Peek(b.now); ok {
-		t.Fatalf("message %d is offered before the move is on record", seq)
+		t.Fatalf("message %d is offered before the move is committed", seq)
 	}
 	b.commit()
 	if seq, _, ok := b.c.Peek(b.now); ok {
@@ -1098,7 +1098,7 @@ func TestCursor_ADeferredMessageCanBePostponed(t *testing.T) {
 	c.Defer(1, 1, time.Minute, 0, 0)
 	now := 2 * time.Minute
 	if c.Postpone(1, now+time.Minute, now) {
-		t.Fatal("it is postponed before it is on record that it is open")
+		t.Fatal("it is postponed before it is committed that it is open")
 	}
 	h.commit()
 	if seq, _, _ := c.Peek(now); seq != 1 || !c.Postpone(1, now+time.Minute, now) {

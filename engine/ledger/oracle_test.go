@@ -30,7 +30,7 @@ const (
 // finished reports whether s is a final status.
 func (s status) finished() bool { return s >= sAcked }
 
-var statusNames = [...]string{"leased", "acking", "failing", "waiting", "deferred", "exhausted", "parking", "parked", "dropping", "burying", "acknowledged", "dropped", "buried"}
+var statusNames = [...]string{"leased", "acking", "failing", "waiting", "deferred", "exhausted", "parking", "parked", "dropping", "dead-lettering", "acknowledged", "dropped", "dead-lettered"}
 
 func (s status) String() string { return statusNames[s] }
 

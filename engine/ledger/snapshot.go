@@ -11,17 +11,17 @@ import (
 //
 //	version u8, cursors u32, then by key
 //	  group u16 | topic u16 | partition u16 | member u64 | start u64 | next u64 |
-//	  acked u64 | dropped u64 | buried u64 | open u32, then by sequence
+//	  acked u64 | dropped u64 | dead_lettered u64 | open u32, then by sequence
 //	    seq u64 | failures u16 | reason u8 | parked u8 | delay_ms u32 | due_ms u64 | letters_last u64
 //	then one or more sections by tag: tag u8 | length u32 | body
 //
-// buried counts the dropped messages that have a dead letter. Every message below next that is neither listed nor in a
+// dead_lettered counts the dropped messages with a dead letter. Every message below next that is not listed or in a
 // span is finished. An open message without a failure has reason 0. If it has a delay_ms it was deferred, and its
 // due_ms is 0 if it was delivered since.
 //
 // A snapshot is written in the lowest version, from 2, that can hold it. Version 4 has no sections. Version 3 also has
 // no deferred messages, so delay_ms and due_ms are 0 for a message without a failure. Version 2 also lacks member,
-// which is 0. Version 1 also lacks buried, and is only read.
+// which is 0. Version 1 also lacks dead_lettered, and is only read.
 const NewestSnapshotVersion = 5
 
 const (

@@ -239,7 +239,7 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 		{"the third catches up", ptr(Voter), true, 0, true, true},
 		{"the third restarts", nil, false, absenceTimeout, false, true},
 		{"the third stays away", nil, false, absenceTimeout + 1, true, true},
-		{"the third stays away, and another damaged leader has given way to this one", nil, false, 2 * absenceTimeout, false, false},
+		{"the third stays away, and another damaged leader has stepped down for this one", nil, false, 2 * absenceTimeout, false, false},
 		{"all count", ptr(Voter), false, 0, false, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

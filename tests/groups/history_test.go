@@ -67,7 +67,7 @@ func TestHistory_NoticesBrokenPromises(t *testing.T) {
 		{"two letters", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.deadLettered(5, deadletter.ReasonNack) }, "2 dead letters"},
 		{"given up too early", panicking, func(w tale) { w.published(); w.delivered(1, 1); w.deadLettered(3, deadletter.ReasonNack) }, "given up after 3"},
 		{"one attempt too many", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.delivered(6, 6) }, "attempt 6 of at most 5"},
-		{"attempts begin anew", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.delivered(6, 1) }, "attempt 1 after attempt 5"},
+		{"attempts restart", failing, func(w tale) { w.published(); w.failedFiveTimes(); w.delivered(6, 1) }, "attempt 1 after attempt 5"},
 		{"acknowledged and given up", good, func(w tale) {
 			w.published()
 			w.delivered(1, 1)

@@ -61,7 +61,7 @@ func VariedHostile(seed uint64) Hostile {
 
 // The topics and groups of a Hostile run. Disposable ones may be changed in every way; the others only have members.
 var (
-	hostileTopics = []hostileTopic{{"quiet", 1, false}, {"busy", 4, false}, {"doomed", 3, true}}
+	hostileTopics = []hostileTopic{{"quiet", 1, false}, {"busy", 4, false}, {"deleted", 3, true}}
 	hostileGroups = []hostileGroup{
 		{"a", `{"retry":[10],"lease_ms":1000}`, false},
 		{"b", `{"retry":[10,50],"lease_ms":2000,"max_attempts":3,"strategy":"circle"}`, false},

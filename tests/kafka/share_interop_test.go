@@ -52,7 +52,7 @@ func TestInteropShareGroup_LibrdkafkaThroughChangesOfLeader(t *testing.T) {
 
 func TestInteropShareGroup_SameScenarioAsKafka(t *testing.T) {
 	t.Parallel()
-	const round = "[bad#1, flaky#1, flaky#2, good#1, hopeless#1, hopeless#2, hopeless#3, slow#1, slow#1]\n"
+	const round = "[bad#1, flaky#1, flaky#2, good#1, poison#1, poison#2, poison#3, slow#1, slow#1]\n"
 	program, err := jvm.Compile(t.Context(), "testdata/ShareScenario.java")
 	check(t, err)
 	for name, start := range map[string]func(*testing.T) string{

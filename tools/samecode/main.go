@@ -11,7 +11,7 @@
 // Each line of FILE has an old and a new name. A line that begins with # is a comment.
 //
 //	cure                voterPromotion     a package-level name, or a test
-//	Node.bystands       abstainReason      a method or field, also of an interface
+//	Node.oldName        abstainReason      a method or field, also of an interface
 //	Node.tick/p         peer               every local p of that function
 //	cure.go             promotion.go       a file
 //

@@ -515,7 +515,7 @@ func TestLetters_SearchEndsWithItsGroup(t *testing.T) {
 		}
 	}
 	if r.meta.TopicByName("$dlq.g") != nil {
-		t.Error("the dead-letter topic was made anew for nobody")
+		t.Error("the dead-letter topic was recreated for nobody")
 	}
 }
 

@@ -421,7 +421,7 @@ func TestDelivery_ConnectionThatDrainsMeanwhileIsNotPaused(t *testing.T) {
 	r.turn()
 	cl.want(40)
 	if s.consumer.congested {
-		t.Fatal("the consumer is paused for good")
+		t.Fatal("the consumer is paused permanently")
 	}
 }
 

@@ -20,8 +20,8 @@ type Host interface {
 	// JournalIncarnation returns the incarnation of a topic id that a journal's records belong to. It changes only
 	// during a pause.
 	JournalIncarnation(journal int, topic uint16) uint64
-	// Summon asks the coordinator to pause the loops and call Service.Attend.
-	Summon()
+	// RequestPause asks the coordinator to pause the loops and call Service.Attend.
+	RequestPause()
 	// ReadDone asks the coordinator to pause the loops and call Service.ReadDone.
 	ReadDone(*wal.ReadRequest)
 	// Troubled and CannotFollow report failures that only an operator can repair.

@@ -209,7 +209,7 @@ func (d *Loop) applyLedgerEntries(r *wal.Round) {
 			d.applyLedgerRecord(l, &rec)
 		}
 		if d.s.hostAwaitsRecord {
-			d.host.Summon()
+			d.host.RequestPause()
 		}
 	}
 }

@@ -132,7 +132,7 @@ func newLoop(s *Service, journal int) *Loop {
 		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
 		tailBudget: cfg.TailBytes / int64(n),
 		ledger:     newLedgerLog(journal, cfg.Seed, room),
-		pause:      pauseRequest{paused: &s.paused, requestPause: cfg.Host.Summon},
+		pause:      pauseRequest{paused: &s.paused, requestPause: cfg.Host.RequestPause},
 		ids:        deliveryIDs{lastBlockEnd: &s.deliveryIDs, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)

@@ -185,11 +185,11 @@ func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 	}
 }
 
-func TestAgenda_TimerHeapPopsEarliestFirst(t *testing.T) {
+func TestTimerHeap_PopsEarliestFirst(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	var a timerHeap[time.Duration]
 	if _, ok := a.popDue(1 << 40); ok || a.nextDeadline() != 0 {
-		t.Fatal("something is due in an empty agenda")
+		t.Fatal("something is due in an empty timer heap")
 	}
 	for now := time.Duration(1); now < 2000; now++ {
 		for range rnd.IntN(3) {

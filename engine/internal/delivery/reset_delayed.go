@@ -31,7 +31,7 @@ type resetScan struct {
 	deadline     time.Duration
 	abandoned    bool
 	parts        []*resetPartitionScan
-	requestPause func() // Host.Summon
+	requestPause func() // Host.RequestPause
 }
 
 // resetPartitionScan is one partition's part of a resetScan. It belongs to the reader's loop until done is set.
@@ -63,7 +63,7 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 	to, d := &rs.to, s.loops[0]
 	v := &resetScan{
 		keep:    to.To != protocol.ResetLatest && to.Options&protocol.ResetDropDelayed == 0,
-		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.Summon,
+		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.RequestPause,
 	}
 	moves := to.Options&protocol.ResetDryRun == 0
 	if rs.g.temporary || (to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves)) {

@@ -17,7 +17,7 @@ func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err erro
 	r.s.Reset(rigGroup, to, func(p []protocol.ResetPosition, e error) { got, err, answered = p, e, answered+1 })
 	if len(r.journal.proposals) > 0 || r.d.ledger.book.Pending() {
 		if answered > 0 {
-			r.t.Fatal("answered before it was on record")
+			r.t.Fatal("answered before it was committed")
 		}
 	}
 	r.turn()

@@ -173,7 +173,7 @@ func (r *rig) publishTopics(changes ...metadata.Mutation) {
 // The rig is the service's Host and Sleeper.
 
 func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
-func (r *rig) Summon()                             {}
+func (r *rig) RequestPause()                       {}
 func (r *rig) ReadDone(*wal.ReadRequest)           { panic("the fake store answers by itself") }
 func (r *rig) Troubled(text string)                { r.trouble = text }
 func (r *rig) CannotFollow(_ int, err error)       { r.t.Error(err) }

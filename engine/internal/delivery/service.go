@@ -153,7 +153,7 @@ func (s *Service) Pause() {
 // Paused reports whether Resume is still to be called. Only the coordinator calls it, at any time.
 func (s *Service) Paused() bool { return s.paused }
 
-// Attend does the work for which loops have requested a pause with Host.Summon.
+// Attend does the work for which loops have requested a pause with Host.RequestPause.
 func (s *Service) Attend() {
 	s.finishResets()
 	for _, d := range s.loops {
@@ -165,7 +165,7 @@ func (s *Service) Attend() {
 	}
 }
 
-// Resume ends a pause. With awaited, the loops call Host.Summon after each ledger record until the next pause.
+// Resume ends a pause. With awaited, the loops call Host.RequestPause after each ledger record until the next pause.
 func (s *Service) Resume(awaited bool) {
 	s.paused, s.hostAwaitsRecord = false, awaited || len(s.resets) > 0
 	s.pauseLock.Unlock()
@@ -177,7 +177,7 @@ func (s *Service) Resume(awaited bool) {
 // pauseRequest lets a loop's parts ask for a pause. It implements txn.Pause.
 type pauseRequest struct {
 	paused       *bool
-	requestPause func() // Host.Summon
+	requestPause func() // Host.RequestPause
 	requested    bool   // until Service.Attend
 }
 

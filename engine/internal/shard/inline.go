@@ -144,11 +144,11 @@ func (s *Shard) runInline() (urgent bool) {
 			}
 			return urgent
 		}
-		rouse := s.inlineTurn()
+		wake := s.inlineTurn()
 		urgent = urgent || s.inline.urgentCommit
 		s.inline.urgentCommit = false
 		s.turnMu.Unlock()
-		if rouse {
+		if wake {
 			s.inbox.Rouse()
 			return urgent
 		}
@@ -159,7 +159,7 @@ func (s *Shard) runInline() (urgent bool) {
 
 // inlineTurn is turn on the caller's thread. It reports whether to wake the shard's goroutine, because work is left or
 // an earlier deadline is due.
-func (s *Shard) inlineTurn() (rouse bool) {
+func (s *Shard) inlineTurn() (wake bool) {
 	l := &s.inline
 	now := s.cfg.Now()
 	if !l.shardAsleep || now < l.pausedUntil || s.cfg.slowDisk.active.Load() {

@@ -174,7 +174,7 @@ func (x *rig) settle() {
 // The rig is the service's Host and Sleeper.
 
 func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
-func (x *rig) Summon()                             { x.wantsPause = true }
+func (x *rig) RequestPause()                       { x.wantsPause = true }
 func (x *rig) ReadDone(*wal.ReadRequest)           { x.t.Error("something was read") }
 func (x *rig) Troubled(text string)                { x.t.Error(text) }
 func (x *rig) CannotFollow(_ int, err error)       { x.t.Error(err) }

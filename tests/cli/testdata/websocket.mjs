@@ -130,7 +130,7 @@ assert.equal(back[1].member, member.member);
 await back[1].close();
 member = await cut.subscribe("cut", "readers", () => {}, { rejoin: back[1] });
 assert.notEqual(member.member, back[1].member);
-await cut.subscribe("cut", "no-more", () => {}, { rejoin: member }); // a group that is gone is made anew
+await cut.subscribe("cut", "no-more", () => {}, { rejoin: member }); // a group that is gone is recreated
 cut.close();
 
 const messages = 600;

@@ -30,7 +30,7 @@ public final class ShareScenario {
             + "share.auto.offset.reset=earliest,share.delivery.count.limit=3", "Completed");
         Map<String, Object> config = Map.of("bootstrap.servers", broker);
         try (var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
-            for (String job : List.of("good", "bad", "flaky", "hopeless", "slow")) {
+            for (String job : List.of("good", "bad", "flaky", "poison", "slow")) {
                 producer.send(new ProducerRecord<>("jobs", job)).get();
             }
         }
@@ -69,7 +69,7 @@ public final class ShareScenario {
                 String delivery = job.value() + "#" + job.deliveryCount().orElseThrow();
                 consumer.acknowledge(job, switch (delivery) {
                     case "bad#1" -> AcknowledgeType.REJECT;
-                    case "flaky#1", "hopeless#1", "hopeless#2", "hopeless#3" -> AcknowledgeType.RELEASE;
+                    case "flaky#1", "poison#1", "poison#2", "poison#3" -> AcknowledgeType.RELEASE;
                     case "slow#1" -> seen.contains(delivery) ? AcknowledgeType.ACCEPT : AcknowledgeType.RENEW;
                     default -> AcknowledgeType.ACCEPT;
                 });

@@ -209,11 +209,11 @@ func DecodeRecord(b []byte, r *Record) (n int, err error) {
 	return PeekRecord(b, r), nil
 }
 
-// MendRecord corrects a single flipped bit in the record at the start of b, and reports whether it did. Two messages of
+// CorrectBitFlip corrects one flipped bit in the record that b starts with, and reports if it did. Two messages of
 // up to 2^31 bits with the same CRC-32C differ in at least four bits (Koopman, "32-Bit Cyclic Redundancy Codes for
 // Internet Applications", DSN 2002), so the checksum identifies the bit. Given unrelated bytes, it makes a false
 // correction with a probability of 2^-32 for each bit of the record.
-func MendRecord(b []byte) bool {
+func CorrectBitFlip(b []byte) bool {
 	if len(b) < RecordHeaderLen {
 		return false
 	}

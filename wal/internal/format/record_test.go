@@ -203,7 +203,7 @@ func TestErrors_SayWhereAndMatch(t *testing.T) {
 }
 
 // Whichever bit has flipped, it is found; two are never taken for one.
-func TestMendRecord_FlipsBackTheOneBitThatIsWrong(t *testing.T) {
+func TestCorrectBitFlip_FlipsBackTheOneBitThatIsWrong(t *testing.T) {
 	for _, size := range []int{0, 5, 3000} {
 		r := goldenRecordValue()
 		r.Value = bytes.Repeat([]byte{0xA5}, size)
@@ -213,7 +213,7 @@ func TestMendRecord_FlipsBackTheOneBitThatIsWrong(t *testing.T) {
 		for i := range bits {
 			b := append(bytes.Clone(right), right...) // another record follows
 			b[i/8] ^= 1 << (i % 8)
-			if !MendRecord(b) || !bytes.Equal(b[:len(right)], right) {
+			if !CorrectBitFlip(b) || !bytes.Equal(b[:len(right)], right) {
 				t.Fatalf("%d bytes: bit %d isn't found", size, i)
 			}
 			j := (i*7919 + 31) % bits
@@ -222,13 +222,13 @@ func TestMendRecord_FlipsBackTheOneBitThatIsWrong(t *testing.T) {
 			}
 			b[i/8] ^= 1 << (i % 8)
 			b[j/8] ^= 1 << (j % 8)
-			if was := bytes.Clone(b); MendRecord(b) || !bytes.Equal(b, was) {
+			if was := bytes.Clone(b); CorrectBitFlip(b) || !bytes.Equal(b, was) {
 				t.Fatalf("%d bytes: bits %d and %d are taken for another one", size, i, j)
 			}
 		}
 	}
 	b := make([]byte, RecordHeaderLen)
-	if MendRecord(b) || MendRecord(b[:10]) {
+	if CorrectBitFlip(b) || CorrectBitFlip(b[:10]) {
 		t.Error("nothing is taken for a record")
 	}
 }

@@ -155,7 +155,7 @@ func TestRecoverJournal_WithoutMarkTrustsLaterRounds(t *testing.T) {
 		j.releaseMemory()
 		j, rec, _ = openJournal(t, d, smallJournal(pool), 0)
 		if rec.MarkLost {
-			t.Error("the mark file was not made anew")
+			t.Error("the mark file was not recreated")
 		}
 		j.releaseMemory()
 	}

@@ -51,9 +51,9 @@ type Replay struct {
 	Round func(*Round) error
 	// Committed, if set, returns the newest replayed round that is committed. If it is nil, all of them are.
 	Committed func() format.RoundNumber
-	// Anew, if set, is called if the journal has no round at all, before the first is written. Numbering continues
+	// InitialRound, if set, is called if the journal has no round at all, before the first is written. Numbering continues
 	// after the round that it returns.
-	Anew func() (format.RoundNumber, error)
+	InitialRound func() (format.RoundNumber, error)
 	// Above, if set, is called after the replay and returns the highest epoch known outside the journal. This start
 	// gets a higher one.
 	Above func() format.Epoch
@@ -188,8 +188,8 @@ func (rc *recoverer) recover() error {
 			return err
 		}
 	}
-	if rc.tail.number == 0 && rc.Anew != nil {
-		number, err := rc.Anew()
+	if rc.tail.number == 0 && rc.InitialRound != nil {
+		number, err := rc.InitialRound()
 		if err != nil {
 			return err
 		}

@@ -30,9 +30,9 @@ func (t *trial) trim() []fault {
 }
 
 // remove deletes entries, and returns a fault for each confirmed message that had some and has none left.
-func (t *trial) remove(doomed func(check.Entry) bool) (faults []fault) {
+func (t *trial) remove(matches func(check.Entry) bool) (faults []fault) {
 	before := t.stored()
-	t.Log = slices.DeleteFunc(t.Log, doomed)
+	t.Log = slices.DeleteFunc(t.Log, matches)
 	after := t.stored()
 	for _, m := range t.Messages {
 		if m.Outcome == check.Confirmed && before[m.ID()] && !after[m.ID()] {
