@@ -34,11 +34,13 @@ func absence(ctx context.Context, r *runner, s *Sample) error {
 		return fmt.Errorf("%w: it needs %d MiB free in %s, there are %d", errSkipped, need>>20, r.dir, free>>20)
 	}
 	a := &absenceRun{r: r, s: s}
-	if a.nodes, err = r.startNodes(ctx, 3, false); err != nil {
+	a.nodes, err = r.startNodes(ctx, 3, false)
+	if err != nil {
 		return err
 	}
 	defer a.nodes.Kill()
-	if a.led, err = leader(ctx, a.nodes); err != nil {
+	a.led, err = leader(ctx, a.nodes)
+	if err != nil {
 		return err
 	}
 	for _, n := range a.nodes {
@@ -62,7 +64,8 @@ type absenceRun struct {
 }
 
 func (a *absenceRun) run(ctx context.Context) (err error) {
-	if a.topic, err = declare(a.led.ClientAddr, fewPartitions); err != nil {
+	a.topic, err = declare(a.led.ClientAddr, fewPartitions)
+	if err != nil {
 		return err
 	}
 	// What the catch-up is compared with must not have the first moments of new brokers in it.

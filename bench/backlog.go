@@ -31,7 +31,8 @@ func withBacklog(ctx context.Context, r *runner, s *Sample, fn func(*mortardServ
 	b := &backlog{count: uint64(r.cfg.CatchupMessages)}
 	with := func(fn func(*mortardServer) error) error {
 		return r.withBroker(ctx, s, func(m *mortardServer) (err error) {
-			if b.topic, err = openGoTopic(ctx, m.addr, backlogTopic, 1); err != nil {
+			b.topic, err = openGoTopic(ctx, m.addr, backlogTopic, 1)
+			if err != nil {
 				return err
 			}
 			defer b.topic.close()

@@ -366,7 +366,8 @@ func gather(ctx context.Context, s *Sample, srv server, members, window int, tot
 		return nil, err
 	}
 	c := &crowd{pub: pubs[0], total: total}
-	if c.members, err = srv.members(ctx, members, sh, total, true); err != nil {
+	c.members, err = srv.members(ctx, members, sh, total, true)
+	if err != nil {
 		c.close()
 		return nil, err
 	}
@@ -653,7 +654,8 @@ func echo(kind string) func(ctx context.Context, r *runner, s *Sample) error {
 			return err
 		}
 		s.Tool = kind
-		if s.Latency, err = echoLatency(ctx, addr, frame, r.cfg.Duration/4); err != nil {
+		s.Latency, err = echoLatency(ctx, addr, frame, r.cfg.Duration/4)
+		if err != nil {
 			return err
 		}
 		s.MsgsPerSec, err = echoRate(ctx, addr, frame, r.cfg.Duration/4)

@@ -74,7 +74,8 @@ func compaction(ctx context.Context, r *runner, s *Sample) error {
 		if err := r.measure(m, s, g.Completed, func() error { return g.Run(updates, nil) }); err != nil {
 			return err
 		}
-		if s.Values, err = probeCompaction(ctx, m, t, r.cfg.Duration); err != nil {
+		s.Values, err = probeCompaction(ctx, m, t, r.cfg.Duration)
+		if err != nil {
 			return err
 		}
 		stored, err := settledSegments(ctx, m, r.cfg.Duration)

@@ -33,4 +33,6 @@
 // at which segments are written, not the rate at which a burst fits into the journal. It ends with SIGTERM and
 // the time until the broker has exited, everything in segments; both times are reported, and the broker's CPU time includes
 // the end. A peer's run takes Duration, and nothing of what it does afterwards counts against it.
+//
+// This package serves MortarMQ's own benchmarks and is not meant for applications.
 package bench

@@ -65,7 +65,8 @@ func publishAndFind(index bool) loadFunc {
 		finds := uint64(scannedFinds)
 		if index {
 			finds = indexedFinds
-			if s.Values[indexLagMsKey], err = t.awaitIndex(ctx); err != nil {
+			s.Values[indexLagMsKey], err = t.awaitIndex(ctx)
+			if err != nil {
 				return err
 			}
 		}

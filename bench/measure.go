@@ -57,8 +57,8 @@ const (
 	segmentBytesName  = "store bytes written"
 )
 
-// Names of the two counters that the kernel keeps (proc(5), status): threads that went to sleep, threads that were made to
-// give way.
+// Names of the two counters that the kernel keeps (proc(5), status): threads that went to sleep, threads that were
+// preempted.
 const (
 	sleepsName    = "voluntary switches"
 	preemptedName = "involuntary switches"
@@ -84,13 +84,16 @@ type meter interface {
 func takeReading(srv meter) (*reading, error) {
 	c := &reading{at: now(), counters: map[string]float64{}}
 	var err error
-	if c.broker, err = srv.usage(); err != nil {
+	c.broker, err = srv.usage()
+	if err != nil {
 		return nil, err
 	}
-	if c.self, err = harness.ReadUsage(os.Getpid()); err != nil {
+	c.self, err = harness.ReadUsage(os.Getpid())
+	if err != nil {
 		return nil, err
 	}
-	if c.busy, c.idle, c.stolen, err = machineTimes(); err != nil {
+	c.busy, c.idle, c.stolen, err = machineTimes()
+	if err != nil {
 		return nil, err
 	}
 	for _, d := range srv.daemons() {

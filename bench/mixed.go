@@ -111,7 +111,8 @@ func mixed(ctx context.Context, r *runner, s *Sample) error {
 	}
 	defer logFile.Close() // a log that is cut short loses no figure
 	m := &mixedRun{r: r, s: s, log: slog.New(slog.NewTextHandler(logFile, nil)), publish: newHist(), deliver: newHist(), allPub: newHist(), allDel: newHist()}
-	if m.nodes, err = r.startNodes(ctx, 3, false); err != nil {
+	m.nodes, err = r.startNodes(ctx, 3, false)
+	if err != nil {
 		return err
 	}
 	defer m.nodes.Kill()

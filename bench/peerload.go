@@ -348,7 +348,8 @@ func (c *peerConsumer) Run(ctx context.Context) error {
 		}
 		silent = c.at
 		c.have += n
-		if n, c.out, err = c.w.Take(c.read[:c.have], c.out, c); err != nil {
+		n, c.out, err = c.w.Take(c.read[:c.have], c.out, c)
+		if err != nil {
 			return c.failed(err)
 		}
 		c.have = copy(c.read, c.read[n:c.have])
@@ -466,7 +467,8 @@ func TryPeer(ctx context.Context, p *Peer, o *PeerOptions, messages uint64, memb
 	few := min(messages, 10)
 	half := (messages - few) / 2
 	for _, step := range []struct{ window, count uint64 }{{1, few}, {pipelineWindow, half}, {batchWindow, messages - few - half}} {
-		if pub.window = step.window; step.count > 0 {
+		pub.window = step.window
+		if step.count > 0 {
 			if err := pub.Run(step.count, nil); err != nil {
 				return err
 			}

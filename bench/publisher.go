@@ -161,7 +161,8 @@ func (p *Publisher) fill(stop uint64) error {
 		if p.head != p.tail {
 			return nil
 		}
-		if p.streak++; p.streak > retryLimit {
+		p.streak++
+		if p.streak > retryLimit {
 			return fmt.Errorf("the broker has refused message %d %d times", p.failed[0], retryLimit)
 		}
 		time.Sleep(retryBackoff)

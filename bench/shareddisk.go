@@ -95,7 +95,7 @@ func sharedWrite(dir string, nodes int, journalBytes int64, round int, more func
 // replicas are files that get the same direct writes. The first error is kept.
 type replicas struct {
 	fds []int
-	// size is where writes begin anew; 0: the files grow.
+	// size is where writes restart; 0: the files grow.
 	size, off, wrote int64
 	err              error
 }

@@ -67,7 +67,8 @@ func publishSpread(count int, capped bool) func(context.Context, *runner, *Sampl
 		warmup, limit := uint64(count)*2*spreadJournalFiles*uint64(fileBytes)/uint64(s.Size), spreadTime
 		if capped {
 			warmup, limit, o.Token = uint64(count*spreadCap/s.Size), cappedTime, grantsToken // what the quotas have saved up
-			if o.Config["auth_file"], err = writeCappedUser(r.cfg.Out); err != nil {
+			o.Config["auth_file"], err = writeCappedUser(r.cfg.Out)
+			if err != nil {
 				return err
 			}
 		}

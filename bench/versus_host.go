@@ -65,7 +65,8 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	}
 	h := &host{warm: map[string]warmup{}, backlogs: map[string]*load.Job{},
 		model: strings.HasPrefix(key.broker, modelName)}
-	if h.dir, err = filepath.Abs(dir); err != nil {
+	h.dir, err = filepath.Abs(dir)
+	if err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
@@ -76,7 +77,8 @@ func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host
 	case floorName:
 		h.floor, err = startFloor(ctx, cfg, filepath.Join(dir, "log"))
 	case kafkaSystem:
-		if o.KeyStore, err = h.certify(); err != nil {
+		o.KeyStore, err = h.certify()
+		if err != nil {
 			break
 		}
 		var k *jvmpeer.Kafka

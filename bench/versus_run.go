@@ -160,8 +160,10 @@ func (a *arena) prepare(ctx context.Context, e *entrant) (outcome string, err er
 	if a.broken[key] {
 		return "", fmt.Errorf("%w: the broker did not start", errSkipped)
 	}
-	if e.host = a.hosts[key]; e.host == nil {
-		if e.host, err = startHost(ctx, a.r.cfg, key, filepath.Join(a.r.dir, key.String())); err != nil {
+	e.host = a.hosts[key]
+	if e.host == nil {
+		e.host, err = startHost(ctx, a.r.cfg, key, filepath.Join(a.r.dir, key.String()))
+		if err != nil {
 			a.broken[key] = true
 			return "", err
 		}

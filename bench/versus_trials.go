@@ -228,7 +228,8 @@ func (e *entrant) needSpace(bytes int64) error {
 func (e *entrant) fill(ctx context.Context, job *load.Job, bytes int64, limit time.Duration) error {
 	res, err := e.client.Run(ctx, load.Job{Kind: load.Publish, Topic: job.Topic, Size: job.Size,
 		Count: uint64(max(1, bytes/int64(job.Size))), Duration: limit}, new(atomic.Uint64))
-	if job.Count = res.Total; err != nil {
+	job.Count = res.Total
+	if err != nil {
 		return err
 	}
 	return e.host.settle()
@@ -254,14 +255,16 @@ func (e *entrant) readBacklog(ctx context.Context) error {
 
 // storeBacklog stores the entrant's backlog. mortard's first read of it bypasses the page cache, and is done here.
 func (e *entrant) storeBacklog(ctx context.Context) error {
-	if e.kept = e.host.backlogs[e.row.name]; e.kept != nil {
+	e.kept = e.host.backlogs[e.row.name]
+	if e.kept != nil {
 		return nil
 	}
 	job, err := e.newJob(ctx)
 	if err != nil {
 		return err
 	}
-	if e.kept = &job; e.row.nodes > 1 {
+	e.kept = &job
+	if e.row.nodes > 1 {
 		e.host.backlogs[e.row.name] = e.kept
 	}
 	bytes := e.r.cfg.Versus.BacklogBytes

@@ -93,7 +93,8 @@ func (e *entrant) warmUp(ctx context.Context) error {
 		}
 	}
 	err := warming.warmOnce(ctx, e.host.warm, limit)
-	if e.warmup = warming.warmup; err != nil || e.java == nil || e.host.jvm != nil {
+	e.warmup = warming.warmup
+	if err != nil || e.java == nil || e.host.jvm != nil {
 		return err
 	}
 	client := *e
@@ -117,7 +118,8 @@ func (e *entrant) warmOnce(ctx context.Context, done map[string]warmup, limit ti
 	if e.host.jvm == nil && e.java == nil { // nothing is compiled
 		cfg.Duration = min(cfg.Duration, time.Second) / 2
 	}
-	if e.r = (&runner{cfg: &cfg}); e.row.job.Kind == load.Drain {
+	e.r = (&runner{cfg: &cfg})
+	if e.row.job.Kind == load.Drain {
 		trial = cachedBacklog
 	}
 	var windows []window
@@ -130,7 +132,8 @@ func (e *entrant) warmOnce(ctx context.Context, done map[string]warmup, limit ti
 		}
 		windows = append(windows, w)
 		steady, rested := judge(windows)
-		if e.warmup = (warmup{time.Since(began), !steady}); rested {
+		e.warmup = (warmup{time.Since(began), !steady})
+		if rested {
 			break
 		}
 	}

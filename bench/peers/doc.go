@@ -13,4 +13,6 @@
 // append-only files during a run.
 //
 // Nothing of this is needed to build or test MortarMQ: install.sh installs the servers, and what is missing is skipped.
+//
+// This package serves MortarMQ's own benchmarks and is not meant for applications.
 package peers

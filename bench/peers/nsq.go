@@ -58,7 +58,8 @@ func startNSQ(ctx context.Context, o *bench.PeerOptions, args []string) (bench.P
 	s := &nsqServer{addr: local(ports[0])}
 	args = append([]string{"--tcp-address=" + s.addr, "--http-address=" + local(ports[1]), "--data-path=" + o.Dir, "--log-level=warn",
 		"--min-output-buffer-timeout=1ms"}, args...)
-	if s.proc, err = launch(o, o.Dir, nil, path, args...); err != nil {
+	s.proc, err = launch(o, o.Dir, nil, path, args...)
+	if err != nil {
 		return nil, err
 	}
 	err = s.proc.await(ctx, "nsqd", func() error {

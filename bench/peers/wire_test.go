@@ -77,7 +77,7 @@ func TestProducers_EveryAnswerCountsHoweverItIsCut(t *testing.T) {
 			t.Errorf("%s: the request is %q, want %q", p.name, got, p.request)
 		}
 		for _, size := range pieces {
-			switch c := p.conn.(type) { // those that count answers start anew
+			switch c := p.conn.(type) { // those that count answers start again
 			case *redisProducer:
 				c.next = 0
 			case *nsqProducer:

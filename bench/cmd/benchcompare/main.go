@@ -120,7 +120,8 @@ func messages(ctx context.Context, baseTree, headTree string, count int, base, h
 		if err := os.MkdirAll(dir, 0o750); err != nil {
 			return err
 		}
-		if sides[i].mortard, err = compare.BuildMortard(ctx, sides[i].mortard, dir); err != nil {
+		sides[i].mortard, err = compare.BuildMortard(ctx, sides[i].mortard, dir)
+		if err != nil {
 			return err
 		}
 	}

@@ -84,13 +84,15 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 	}
 	var err error
-	if b.dir, err = os.MkdirTemp(*dir, "mortarmq-groupbench-"); err != nil {
+	b.dir, err = os.MkdirTemp(*dir, "mortarmq-groupbench-")
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(b.dir)
 	if b.binary == "" {
 		fmt.Fprintln(stderr, "building mortard")
-		if b.binary, err = harness.BuildMortard(b.dir, false); err != nil {
+		b.binary, err = harness.BuildMortard(b.dir, false)
+		if err != nil {
 			return err
 		}
 	}

@@ -104,7 +104,8 @@ func check(cfg bench.Config) error {
 func buildBrokers(ctx context.Context, cfg *bench.Config, dir string, stderr io.Writer) (err error) {
 	if cfg.Mortard == "" {
 		fmt.Fprintln(stderr, "building mortard")
-		if cfg.Mortard, err = harness.BuildMortard(dir, false); err != nil {
+		cfg.Mortard, err = harness.BuildMortard(dir, false)
+		if err != nil {
 			return err
 		}
 	}

@@ -61,10 +61,12 @@ func run(ctx context.Context, o *options) (err error) {
 	if !rocketclients.Isolated() {
 		return runIsolated(ctx)
 	}
-	if o.mortard, err = filepath.Abs(o.mortard); err != nil {
+	o.mortard, err = filepath.Abs(o.mortard)
+	if err != nil {
 		return err
 	}
-	if o.dir, err = os.MkdirTemp(o.dir, "rocketbench-"); err != nil {
+	o.dir, err = os.MkdirTemp(o.dir, "rocketbench-")
+	if err != nil {
 		return err
 	}
 	if flag.NArg() == 1 {

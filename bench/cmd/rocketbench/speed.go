@@ -103,14 +103,16 @@ func compareSpeed(ctx context.Context, o *options) (err error) {
 			return fmt.Errorf("--systems has %q: use mortarmq and rocketmq", name)
 		}
 		b, err := systems[name](ctx, o, topics)
-		if t.brokers[name] = b; b.kill != nil {
+		t.brokers[name] = b
+		if b.kill != nil {
 			defer b.kill()
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	if t.load, err = startLoad(ctx, o); err != nil {
+	t.load, err = startLoad(ctx, o)
+	if err != nil {
 		return err
 	}
 	defer t.load.kill()

@@ -25,11 +25,13 @@ type driver struct {
 // drive starts the program.
 func (d *driver) drive(name string, client *exec.Cmd) (err error) {
 	d.name = name
-	if d.requests, err = client.StdinPipe(); err != nil {
+	d.requests, err = client.StdinPipe()
+	if err != nil {
 		return err
 	}
 	var out *os.File
-	if d.replies, out, err = os.Pipe(); err != nil {
+	d.replies, out, err = os.Pipe()
+	if err != nil {
 		return err
 	}
 	defer out.Close() // the process has its own descriptor

@@ -78,7 +78,8 @@ func (p *processes) start(name string, cmd *exec.Cmd) error {
 		return err
 	}
 	defer log.Close() // the process has its own descriptor
-	if cmd.Stderr = log; cmd.Stdout == nil {
+	cmd.Stderr = log
+	if cmd.Stdout == nil {
 		cmd.Stdout = log
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -49,7 +49,8 @@ func StartRocketProxy(ctx context.Context, o Options, settings ...string) (r *Ro
 		return nil, rocketclients.ErrNotIsolated
 	}
 	r = &RocketProxy{processes: newProcesses(o.Log), dir: o.Dir}
-	if r.jars, err = jvm.Jars(rocketProxyPOM); err != nil {
+	r.jars, err = jvm.Jars(rocketProxyPOM)
+	if err != nil {
 		return nil, err
 	}
 	if err := r.writeFiles(settings); err != nil {

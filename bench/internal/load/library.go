@@ -89,7 +89,8 @@ func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (res
 	default:
 		err = fmt.Errorf("this client has no load of the kind %q", job.Kind)
 	}
-	if res.Total = progress.Load() - before; err != nil && errors.Is(context.Cause(ctx), errStuck) {
+	res.Total = progress.Load() - before
+	if err != nil && errors.Is(context.Cause(ctx), errStuck) {
 		err = errors.Join(errStuck, err)
 	}
 	return res, err
@@ -199,7 +200,8 @@ func (l Library) drain(ctx context.Context, job Job, progress *atomic.Uint64) (R
 	err := l.consume(reading, job, sink{
 		assigned: func() { began.CompareAndSwap(nil, new(time.Now())) },
 		value: func([]byte) {
-			if res.Total++; res.Total%step == 0 {
+			res.Total++
+			if res.Total%step == 0 {
 				progress.Add(step)
 			}
 			if res.Total == job.Count {

@@ -35,7 +35,8 @@ func Summarize(latencies []time.Duration, d time.Duration) Result {
 	if n := len(latencies) / 3; n > 0 {
 		median := func(part []time.Duration) time.Duration { return slices.Sorted(slices.Values(part))[n/2] }
 		growth := (median(latencies[len(latencies)-n:]) - median(latencies[:n])) * 3 / 2
-		if res.Overloaded = float64(growth) > Shortfall*float64(d); res.Overloaded {
+		res.Overloaded = float64(growth) > Shortfall*float64(d)
+		if res.Overloaded {
 			res.Elapsed += growth
 		}
 	}

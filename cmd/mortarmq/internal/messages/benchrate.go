@@ -163,7 +163,8 @@ func (r *rateRun) record(res client.Result, err error) {
 		err = r.latency.RecordValue(took.Microseconds())
 	}
 	r.failure = cmp.Or(r.failure, err)
-	if r.outcomes++; r.outcomes == r.count {
+	r.outcomes++
+	if r.outcomes == r.count {
 		close(r.done)
 	}
 }
