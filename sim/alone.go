@@ -139,10 +139,16 @@ func (v *survivor) missing() holdings {
 }
 
 // reported reports whether the node lists a message as lost. It must still not delete it.
-func (v *survivor) reported(m place) bool {
-	return slices.ContainsFunc(v.losses, func(l coord.Loss) bool {
-		return l.Topic == v.s.nameOf(m.topic) && l.Partition == m.partition && m.seq < l.Before
-	})
+func (v *survivor) reported(m place) bool { return m.seq < v.holeEnd(m) }
+
+// holeEnd returns the sequence before which the node reports a loss in a message's partition, or 0.
+func (v *survivor) holeEnd(m place) uint64 {
+	for _, l := range v.losses {
+		if l.Topic == v.s.nameOf(m.topic) && l.Partition == m.partition {
+			return l.Before
+		}
+	}
+	return 0
 }
 
 func (v *survivor) check() {
@@ -185,6 +191,13 @@ func (v *survivor) fetch(part place) {
 	got = func(res *protocol.FetchResult, messages []batch.Stored, err error) {
 		for i := range messages {
 			v.served[place{part.topic, part.partition, messages[i].Sequence}] = true
+		}
+		// A catch-up of one journal alone can leave a hole, in which reads fail. The node never had those messages,
+		// and must still serve the later ones.
+		if end := v.holeEnd(part); err != nil && !v.h.victim && f.Position < end {
+			f.Position = end
+			c.fetchMessages(&f, nil, got)
+			return
 		}
 		v.refused[part], done = err, err != nil || res.Next > res.Last
 		if !done {
