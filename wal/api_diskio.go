@@ -7,8 +7,8 @@ import "github.com/mortarmq/mortarmq/wal/internal/diskio"
 // NoSpace reports whether an operation failed for lack of disk space, in which case it can be retried.
 func NoSpace(err error) bool { return diskio.NoSpace(err) }
 
-// Disk is all that this package needs of a disk. Operations complete on the goroutine that calls Wait (or its owner's
-// Poll); *ring.Ring is one, the simulated disk another.
+// Disk is the I/O interface of this package, implemented by *ring.Ring and by the simulated disk. Completion callbacks
+// run on the goroutine that polls or waits on the disk.
 type Disk = diskio.Disk
 
 // Waiter is a Disk whose owner may block for completions; recovery and clean shutdown need it.

@@ -8,11 +8,11 @@ import "github.com/mortarmq/mortarmq/wal/internal/format"
 // nodes.
 type LogIndex = format.LogIndex
 
-// LogPoint names a round of a replicated log: no two rounds with different contents have the same point, on whatever
-// node. The zero point is before the first round.
+// LogPoint identifies a round of a replicated log. Rounds with the same point have the same contents on all nodes. The
+// zero point is before the first round.
 type LogPoint = format.LogPoint
 
-// Sequence numbers the records of one stream, from 1, without gaps, never going back.
+// Sequence numbers the records of one stream, from 1, without gaps. A sequence is never reused.
 type Sequence = format.Sequence
 
 // Epoch rises with each new leader. A standalone broker opens a new one at every start.
@@ -21,7 +21,7 @@ type Epoch = format.Epoch
 // RoundNumber numbers the rounds of one journal, from 1, without gaps across files and restarts.
 type RoundNumber = format.RoundNumber
 
-// StreamKind tells what a stream of the journal holds.
+// StreamKind is the type of the records in a stream.
 type StreamKind = format.StreamKind
 
 const (
@@ -35,7 +35,7 @@ const (
 	Replica = format.Replica
 )
 
-// StreamID names one stream of a journal. Topic and Partition are 0 for all but Messages.
+// StreamID names one stream of a journal. Topic and Partition are 0 unless Kind is Messages.
 type StreamID = format.StreamID
 
 // Entry is a run of consecutive records of one stream inside a round.
@@ -54,12 +54,12 @@ var (
 	// ErrShort means that the bytes end inside a record, as they do after a torn write. It is corruption only if the
 	// missing bytes were once durable, which the caller must decide.
 	ErrShort = format.ErrShort
-	// ErrRoundFull means that the gathering round takes no more: seal it first, then append again.
+	// ErrRoundFull means that the round being filled has no space left. Seal it, then append again.
 	ErrRoundFull = format.ErrRoundFull
-	// ErrJournalFull means that the journal has no room until rounds are trimmed. Message appends get it while the
-	// reserve for ledger and metadata is still there. Nothing was appended; the producer is told to slow down.
+	// ErrJournalFull means that the journal has no space until rounds are trimmed. Messages get it early, so that a
+	// reserve remains for ledger and metadata records. Nothing was appended, and the producer should slow down.
 	ErrJournalFull = format.ErrJournalFull
-	// ErrNoMemory means that the buffer pool is at its limit. Nothing was appended; it passes when rounds are released.
+	// ErrNoMemory means that the buffer pool is at its limit. Nothing was appended; retry after rounds are released.
 	ErrNoMemory = format.ErrNoMemory
 	// ErrFailed is matched by every *FailedError.
 	ErrFailed = format.ErrFailed
@@ -75,7 +75,8 @@ type VersionError = format.VersionError
 
 // FailedError is the sticky error of a journal or a store after a write or a flush failed. What the page cache or the
 // device holds of that file can't be trusted any more, so nothing further is acknowledged and the operation is never
-// retried: restart, which reads everything again from the disk. errors.Is(err, ErrFailed) is true for it.
+// retried. Only a restart, which reads everything from the disk again, clears it. errors.Is(err, ErrFailed) is true for
+// it.
 type FailedError = format.FailedError
 
 const (
@@ -83,15 +84,15 @@ const (
 	RecordHeaderLen = format.RecordHeaderLen
 	// MaxKeyLen is the largest key in bytes that a record can carry; the protocol allows less.
 	MaxKeyLen = format.MaxKeyLen
-	// MaxValueLen is the largest value in bytes: a message's, and the envelope that a dead letter has in front of it.
-	// A batch, which has no key, may have protocol.MaxBatchLen.
+	// MaxValueLen is the largest value in bytes: the largest message plus the envelope of a dead letter. A batch, which
+	// has no key, may have up to protocol.MaxBatchLen bytes.
 	MaxValueLen = format.MaxValueLen
 	// MaxRecordLen is the length in bytes of the largest record.
 	MaxRecordLen = format.MaxRecordLen
 )
 
 const (
-	// FlagKey says that the record has a key. It is derived from the key: PutRecord sets it.
+	// FlagKey says that the record has a key. PutRecord sets it.
 	FlagKey = format.FlagKey
 	// FlagTombstone marks a deletion of the key.
 	FlagTombstone = format.FlagTombstone
@@ -99,11 +100,11 @@ const (
 	FlagRedriven = format.FlagRedriven
 	// FlagControl marks a record of a partition that the broker wrote for itself. No client gets it.
 	FlagControl = format.FlagControl
-	// FlagDelayed says that the record has a delay. It is derived from that: PutRecord sets it.
+	// FlagDelayed says that the record has a delay. PutRecord sets it.
 	FlagDelayed = format.FlagDelayed
 	// FlagBatch says that the value is a batch of messages; see Record.Count.
 	FlagBatch = format.FlagBatch
-	// FlagCreateTime says that every producer time in a batch is meant as it is, 0 included.
+	// FlagCreateTime says that every producer time in a batch is a real timestamp, even if it is 0.
 	FlagCreateTime = format.FlagCreateTime
 	// FlagAppendTime says that Kafka consumers get the record's timestamp in place of the producer times.
 	FlagAppendTime = format.FlagAppendTime
@@ -113,26 +114,27 @@ const (
 	MaxReplFlags = format.MaxReplFlags
 )
 
-// Record is one message, batch of messages, ledger event or metadata mutation as it stands in a log.
+// Record is one message, batch of messages, ledger event or metadata mutation as stored in a log.
 type Record = format.Record
 
 // RecordSize returns the length in bytes of a record with a key and a value of these lengths.
 func RecordSize(keyLen, valueLen int) int { return format.RecordSize(keyLen, valueLen) }
 
-// PutRecord encodes r at the start of dst and returns the number of bytes. Key and value are copied. dst must have room
-// for RecordSize(len(r.Key), len(r.Value)) bytes, and key and value must not be longer than MaxKeyLen and MaxValueLen.
+// PutRecord encodes r at the start of dst and returns the number of bytes. Key and value are copied. dst must have at
+// least RecordSize(len(r.Key), len(r.Value)) bytes, and key and value must not be longer than MaxKeyLen and
+// MaxValueLen.
 func PutRecord(dst []byte, r *Record) int { return format.PutRecord(dst, r) }
 
-// DecodeRecord reads the record at the start of b, checks everything the format promises and returns the record's
-// length in bytes. r.Key and r.Value alias b. The error is ErrShort where b ends before the record does and a
-// *CorruptionError (with Offset 0 and no Path) where the record is there but wrong; r is then undefined.
+// DecodeRecord reads the record at the start of b, validates it and returns the record's length in bytes. r.Key and
+// r.Value alias b. The error is ErrShort if b ends inside the record, and a *CorruptionError (with Offset 0 and no
+// Path) if the record is invalid. r is undefined after an error.
 //
-// A record_len of 0 is corruption here: where a format gives it a meaning (the end of a block in a segment) its reader
-// looks for it first.
+// A record_len of 0 is reported as corruption. In a segment it marks padding up to the next block, so segment readers
+// check for it first.
 func DecodeRecord(b []byte, r *Record) (n int, err error) { return format.DecodeRecord(b, r) }
 
-// PeekRecord is DecodeRecord without any check, for memory that this process encoded or has checked before: the data of
-// a Round for one. It panics where b is no whole record.
+// PeekRecord is DecodeRecord without any check, for memory that this process encoded or has already verified, such as
+// the data of a Round. It panics if b does not begin with a whole record.
 func PeekRecord(b []byte, r *Record) (n int) { return format.PeekRecord(b, r) }
 
 // RecordIter walks contiguous verified records, such as Round.Data or Chunk.Bytes. It borrows the bytes and allocates
@@ -150,8 +152,8 @@ func Records(data []byte) RecordIter { return format.Records(data) }
 // ReplicaState is the persistent state of a cluster node. The zero value means that it has never been in a cluster.
 type ReplicaState = format.ReplicaState
 
-// MaxSegmentBytes bounds StoreOptions.SegmentMaxBytes: offsets are 32 bits wide and a segment may exceed its limit
-// by one round.
+// MaxSegmentBytes bounds StoreOptions.SegmentMaxBytes, because offsets are 32 bits wide and a segment may exceed its
+// limit by one round.
 const MaxSegmentBytes = format.MaxSegmentBytes
 
 // SnapshotKind names one of the three states that a journal's owner keeps outside of the log.
@@ -162,6 +164,6 @@ const (
 	SnapshotMetadata = format.SnapshotMetadata
 	// SnapshotCursors is the state after applying the delivery ledger. Its position is the last Sequence applied.
 	SnapshotCursors = format.SnapshotCursors
-	// SnapshotDedup holds the producers' windows. Its position is the RoundNumber it includes.
+	// SnapshotDedup is the producers' deduplication state. Its position is the last RoundNumber that it includes.
 	SnapshotDedup = format.SnapshotDedup
 )

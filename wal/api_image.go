@@ -13,7 +13,7 @@ type (
 	ImagePartition = image.Partition
 	// ImageSegment describes a segment that Image.WriteSegment has written.
 	ImageSegment = image.Segment
-	// ImageSnapshot replaces the ledger or the metadata log up to a position.
+	// ImageSnapshot is a snapshot that replaces the ledger or the metadata log up to a position.
 	ImageSnapshot = image.Snapshot
 )
 

@@ -15,13 +15,13 @@ import (
 type Finding = inspect.Finding
 
 // LogFound is the header of a log file: a partition's segment (MMQS), the delivery ledger (MMLQ) or the metadata
-// mutation log (MMML), as Stream.Kind tells.
+// mutation log (MMML), depending on Stream.Kind.
 type LogFound = inspect.LogFound
 
 // RecordFound is a whole record whose checksum is right.
 type RecordFound = inspect.RecordFound
 
-// PaddingFound is a run of zeros where records could stand: the end of a sweep, or space not used yet.
+// PaddingFound is a range of zeros in a log file: padding up to a block boundary, or space that is not used yet.
 type PaddingFound = inspect.PaddingFound
 
 // IndexFound is a whole segment index (MMIX).
@@ -30,7 +30,7 @@ type IndexFound = inspect.IndexFound
 // IndexEntry locates one record of a segment.
 type IndexEntry = inspect.IndexEntry
 
-// KeyRunFound is one run of a key index (MMKX).
+// KeyRunFound is one run of a key index (MMKX), which indexes a range of the segment's records.
 type KeyRunFound = inspect.KeyRunFound
 
 // CheckpointFound is a partition's checkpoint (MMQC).
@@ -45,7 +45,7 @@ type TableBegin = inspect.TableBegin
 // TableRow is how far one log file is durable.
 type TableRow = inspect.TableRow
 
-// MarkFound is one slot of a journal's mark (MMJM): the journal was durable up to that round.
+// MarkFound is one slot of a journal's mark file (MMJM), which names a round up to which the journal was durable.
 type MarkFound = inspect.MarkFound
 
 // ReplicaFound is one slot of the state of a cluster node (MMRS).
@@ -54,16 +54,17 @@ type ReplicaFound = inspect.ReplicaFound
 // CatchupFound is one slot of the progress of a catch-up (MMCUP).
 type CatchupFound = inspect.CatchupFound
 
-// SnapshotFound is a snapshot: the metadata (MMMS), the delivery cursors (MMCU) or the producers' windows (MMDD).
+// SnapshotFound is a snapshot: the metadata (MMMS), the delivery cursors (MMCU) or the deduplication state (MMDD).
 type SnapshotFound = inspect.SnapshotFound
 
-// Damage is something wrong in the file.
+// Damage describes corruption in the file.
 type Damage = inspect.Damage
 
-// MaxInspectSnapshot is the largest snapshot whose data Inspect hands over, in bytes. Larger ones are only checked.
+// MaxInspectSnapshot is the largest snapshot whose data Inspect passes to visit, in bytes. Larger ones are only
+// checked.
 const MaxInspectSnapshot = inspect.MaxInspectSnapshot
 
-// ErrUnknownFormat is the cause of the Damage where neither a file's name nor its content is one of this package's.
+// ErrUnknownFormat is the cause of the Damage if neither a file's name nor its content matches a known format.
 var ErrUnknownFormat = inspect.ErrUnknownFormat
 
 // Inspect reads one file of a data directory and passes its contents and damage to visit, continuing after damage if it
@@ -71,8 +72,8 @@ var ErrUnknownFormat = inspect.ErrUnknownFormat
 // It returns read errors and the first error of visit; damage is a Finding.
 func Inspect(path string, visit func(Finding) error) error { return inspect.Inspect(path, visit) }
 
-// InspectReader is Inspect for size bytes of r. path is used in errors, and where it looks like the path of a file in a
-// data directory the file's own statements are compared with it.
+// InspectReader is Inspect for size bytes of r. path is used in errors, and if it looks like a path in a data
+// directory, the ids and numbers in it are compared with those in the file.
 func InspectReader(path string, r io.ReaderAt, size int64, visit func(Finding) error) error {
 	return inspect.InspectReader(path, r, size, visit)
 }

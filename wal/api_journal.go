@@ -10,7 +10,8 @@ import (
 const (
 	// DefaultFileBytes is the size of a journal file.
 	DefaultFileBytes = journal.DefaultFileBytes
-	// DefaultMinFiles and DefaultMaxFiles bound the number of a journal's files: made at creation, grown on demand.
+	// DefaultMinFiles and DefaultMaxFiles bound the number of a journal's files. A new journal has the minimum and
+	// grows on demand.
 	DefaultMinFiles = journal.DefaultMinFiles
 	DefaultMaxFiles = journal.DefaultMaxFiles
 	// DefaultMaxRoundBytes is the largest round of more than one record.
@@ -18,9 +19,10 @@ const (
 	// DefaultMaxInFlight is how many rounds are at the device at once. A second one was measured to gain 10 % at 1 KiB,
 	// nothing at 100 B, and to cost latency at low rates.
 	DefaultMaxInFlight = journal.DefaultMaxInFlight
-	// DefaultInlineRoundBytes is the size up to which a round that is alone is written by the owner's own system call.
+	// DefaultInlineRoundBytes is the size up to which a round is written by a blocking system call on the owner's
+	// goroutine, if no other round is in flight.
 	DefaultInlineRoundBytes = journal.DefaultInlineRoundBytes
-	// DefaultZeroBytesPerSec paces the zeroing of further files beside the commits.
+	// DefaultZeroBytesPerSec limits the rate at which additional journal files are zeroed while commits go on.
 	DefaultZeroBytesPerSec = journal.DefaultZeroBytesPerSec
 	// MaxJournalFiles and MaxRoundsInFlight bound the options.
 	MaxJournalFiles   = journal.MaxJournalFiles
@@ -30,7 +32,7 @@ const (
 // Never is returned by a Step method that needs no timer: only a completion or a call can give it work.
 const Never = journal.Never
 
-// ErrRecordTooLarge means that a record fits no round of any journal: its key or value is beyond the format's limits.
+// ErrRecordTooLarge means that a record cannot be stored, because its key or value exceeds the format's limits.
 var ErrRecordTooLarge = journal.ErrRecordTooLarge
 
 // JournalOptions configures a journal. Zero values mean the defaults.
@@ -40,14 +42,14 @@ type JournalOptions = journal.JournalOptions
 // called on the goroutine that owns the journal and its disk; completions arrive inside that disk's Poll.
 //
 // A caller appends records until it wants them durable (or gets ErrRoundFull), then seals the round, and goes on
-// appending to the next one while the first is at the device. OnFlushed's function hears of every sealed round, in
-// order, exactly once.
+// appending to the next one while the first is being written. The OnFlushed callback receives every sealed round
+// exactly once, in order.
 type Journal = journal.Journal
 
 // Append is one record of Journal.AppendAll.
 type Append = journal.Append
 
-// RoundFlags tell what a round of a replicated log is for.
+// RoundFlags mark the special rounds of a replicated log.
 type RoundFlags = journal.RoundFlags
 
 const (
@@ -59,27 +61,27 @@ const (
 	CatchupRound = journal.CatchupRound
 )
 
-// LogPosition is what a round's position record says.
+// LogPosition is the content of a round's position record, which places the round in the replicated log.
 type LogPosition = journal.LogPosition
 
-// ErrPayload is matched by the error of AppendPayload for bytes that are no round's payload.
+// ErrPayload is matched by the error of AppendPayload for bytes that are not a valid payload of a round.
 var ErrPayload = journal.ErrPayload
 
 // Round is a batch of entries that became durable together, by one write and one flush. It is immutable once sealed and
-// may be read from any goroutine that holds a reference; Release of the last one gives its memory back. Everything
-// reached through it (Entries, Data, records peeked from Data) is valid only that long.
+// may be read from any goroutine that holds a reference; releasing the last one frees its memory. Entries, Data and the
+// records peeked from Data are valid only until then.
 type Round = journal.Round
 
 // TestRun is one run of records of NewTestRound.
 type TestRun = journal.TestRun
 
-// NewTestRound returns a sealed round as a journal would deliver it, with memory from pool and one reference, for the
-// tests of what consumes rounds. It panics where the pool has no memory.
+// NewTestRound returns a sealed round as a journal would deliver it, with memory from pool and one reference, for tests
+// of code that consumes rounds. It panics if the pool has no memory.
 func NewTestRound(pool *ring.Pool, epoch Epoch, number RoundNumber, runs ...TestRun) *Round {
 	return journal.NewTestRound(pool, epoch, number, runs...)
 }
 
-// NewStampedTestRound is NewTestRound for a round of a replicated log. It panics for a position that can't be.
+// NewStampedTestRound is NewTestRound for a round of a replicated log. It panics if the position is invalid.
 func NewStampedTestRound(pool *ring.Pool, epoch Epoch, number RoundNumber, position LogPosition, runs ...TestRun) *Round {
 	return journal.NewStampedTestRound(pool, epoch, number, position, runs...)
 }

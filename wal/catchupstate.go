@@ -61,13 +61,14 @@ func (c *CatchupFile) Save(s CatchupState, done func(error)) {
 // Err returns the sticky error, a *FailedError, or nil.
 func (c *CatchupFile) Err() error { return c.f.Err }
 
-// Idle tells that no operation of the file is at the disk.
+// Idle reports whether the file has no I/O in flight.
 func (c *CatchupFile) Idle() bool { return !c.f.Busy }
 
-// Close waits for what is being saved, driving w, and closes the file, which stays.
+// Close waits on w for the saves in progress and closes the file, without removing it.
 func (c *CatchupFile) Close(w Waiter) error { return c.f.Close(w) }
 
-// RemoveCatchupFile removes the file of a journal, once its log has caught up; it is no error where there is none.
+// RemoveCatchupFile durably removes a journal's catch-up state once its log has caught up. A missing file is not an
+// error.
 func RemoveCatchupFile(w Waiter, dir string, journal int) error {
 	path := filepath.Join(format.JournalPath(dir, journal), format.CatchupFile)
 	io := diskio.NewBlocking(w)

@@ -33,9 +33,9 @@ type ReadRequest struct {
 	ByTime bool
 	TimeMs uint64
 	// DueMs, if set, says that only delayed records that are due at that time or later matter. The chunk may then begin
-	// after From, where the records before it are known to be others.
+	// after From, where the records before it are known not to match.
 	DueMs uint64
-	// AllowFile lets the store answer with File instead of Chunk.
+	// AllowFile lets the store return File instead of Chunk.
 	AllowFile bool
 	// Heads, with AllowFile, asks for FileRange.Heads. The range then has the bounds of a chunk that is not in the page
 	// cache, and begins with the record that holds From.
@@ -44,20 +44,20 @@ type ReadRequest struct {
 	Keys *KeyLookup
 	// Done runs on the store's goroutine, never from within Store.Read. It may call Store.Read again.
 	Done func(*ReadRequest)
-	// Tag is the owner's and left alone by the store.
+	// Tag is for the caller's use. The store does not touch it.
 	Tag uint64
 
 	// Chunk is the result; the owner of the request owns its one reference. nil without an error means that the
-	// segments hold no such record (yet): what is newer is in memory, see Store.OnWritten.
+	// segments hold no such record yet. Newer records are in memory; see Store.OnWritten.
 	Chunk *Chunk
 	// File, if set, is the result and Chunk is nil. Without Heads it has at most MaxBytes. The owner of the request
 	// releases it.
 	File *FileRange
 	// Oldest is the partition's first sequence, or 0 if the store does not know it. Earlier records are gone.
 	Oldest Sequence
-	// Err is a *CorruptionError where the partition is quarantined (and then stays so), or with Salvage where a record
-	// asked for is damaged; ErrNoMemory where the buffer pool is at its limit (ask again later), a *FailedError where
-	// the store has failed, or the disk's error.
+	// Err is a *CorruptionError if the partition is quarantined or, with Salvage, if a requested record is damaged. It
+	// is ErrNoMemory if the buffer pool is at its limit, and the read can then be retried. Otherwise it is the store's
+	// *FailedError or the disk's error.
 	Err error
 
 	next *ReadRequest
@@ -107,8 +107,8 @@ func (c *Chunk) String() string {
 	return fmt.Sprintf("%v, sequences %d to %d", c.Stream, c.First, c.Last())
 }
 
-// Bytes returns the encoded records back to back; Records walks them. The slice is off-heap and valid while the
-// caller holds a reference.
+// Bytes returns the encoded records back to back; Records walks them. The slice may be off-heap and is valid only while
+// the caller holds a reference.
 func (c *Chunk) Bytes() []byte { return c.data }
 
 // Size returns the bytes of memory that the chunk pins.
@@ -126,7 +126,7 @@ func (c *Chunk) Retain() {
 	}
 }
 
-// Release drops a reference; with the last one the memory is gone.
+// Release drops a reference; the last one frees the memory.
 func (c *Chunk) Release() {
 	if c.slab != nil {
 		c.slab.Release()

@@ -4,7 +4,7 @@ import "errors"
 
 var errEmbeddedOrder = errors.New("embedded records are out of order")
 
-// ChunkOf returns a chunk of one verified record on the heap, which it keeps.
+// ChunkOf returns a chunk that wraps one verified record on the heap. The record is not copied.
 func ChunkOf(stream StreamID, record []byte) *Chunk {
 	var r Record
 	PeekRecord(record, &r)

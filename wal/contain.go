@@ -9,12 +9,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
 
-// quarantineRepair is the state of a quarantined partition whose records belong to many topics.
+// quarantineRepair is the state of the local repair of a quarantined partition; see Store.Contain.
 type quarantineRepair struct {
 	// suspectBefore, unless 0, is the first record of the files that were begun after Store.Contain.
 	suspectBefore Sequence
 	lifting       bool
-	// sweeps counts those that were requested for the trim that ends the quarantine.
+	// sweeps counts the sweeps that were requested for the trim that ends the quarantine.
 	sweeps int
 	// foundBases has the segments that recovery saw before it quarantined the partition.
 	foundBases []Sequence
@@ -54,12 +54,14 @@ func (s *Store) Contain(id StreamID) (suspectBefore Sequence, quarantined bool) 
 	return st.repair.suspectBefore, true
 }
 
+// endCertain reports whether no file can hold records at or after st.next, so that appending cannot reuse a sequence.
 func (st *stream) endCertain() bool {
 	found := st.repair.foundBases
 	return !st.endLost && !errors.Is(st.quarantineErr, errUnaccounted) && (len(found) == 0 || found[len(found)-1] < st.next)
 }
 
-// adoptFound lists the segments that recovery left out, and the checkpoint's even if its file is missing.
+// adoptFound adds the segments that recovery left out to st.segs, so that they can be read and trimmed. It adds the
+// checkpoint's segment even if its file is missing.
 func (st *stream) adoptFound() {
 	for _, base := range append(st.repair.foundBases, st.saved.Base) {
 		if i := st.segmentOf(base); st.first <= base && base <= st.saved.Base && (i < 0 || st.segs[i].base != base) &&
@@ -69,7 +71,8 @@ func (st *stream) adoptFound() {
 	}
 }
 
-// liftQuarantine removes the report. If that does not last, the next start contains the partition once more.
+// liftQuarantine removes the quarantine report and serves the partition again. The removal is not flushed: if the
+// report survives, the next start quarantines the partition and Contain is repeated.
 func (s *Store) liftQuarantine(st *stream) {
 	st.repair.lifting = true
 	s.submit(ring.Op{Kind: ring.Remove, Path: st.reportPath}, func(op *ring.Op) {

@@ -28,9 +28,9 @@ type Expiry struct {
 	// KeepDelayed counts a delayed record's age from its due time, and exempts it from Bytes until NowMs has passed
 	// that time. The record holds back its whole segment and all later ones.
 	KeepDelayed bool
-	// CopyAfterMs, unless 0, limits for how long that is: a segment that would be held back for longer is found like
-	// any other and listed in Delayed, and the caller keeps its delayed records elsewhere. Under the age limit it is at
-	// least an eighth of the retention time.
+	// CopyAfterMs, unless 0, limits how long KeepDelayed holds a segment back. A segment that would be held for longer
+	// expires like any other and is listed in Delayed, and the caller keeps its delayed records elsewhere. For expiry
+	// by age, the limit is at least an eighth of the retention time.
 	CopyAfterMs uint64
 	// Done is called on the store's goroutine, possibly at once.
 	Done func(*Expiry)
@@ -43,7 +43,7 @@ type Expiry struct {
 	Delayed []DelayedRange
 }
 
-// DelayedRange is the part of a segment that can go, if the segment has delayed records.
+// DelayedRange is the part of a segment with delayed records that can be trimmed.
 type DelayedRange struct {
 	Partition uint16
 	// First is its first sequence and Next the one after it.
@@ -80,7 +80,7 @@ type expiryTask struct {
 	unreadable *stream
 }
 
-// Expire answers req.
+// Expire finds the records that exceed the limits in req, and then calls req.Done. It removes nothing.
 func (s *Store) Expire(req *Expiry) {
 	req.Found, req.Held, req.Delayed = nil, nil, nil
 	e := &expiryTask{s: s, req: req}
@@ -94,7 +94,8 @@ func (s *Store) Expire(req *Expiry) {
 func (e *expiryTask) step() {
 	for ; len(e.parts) > 0; e.parts = e.parts[1:] {
 		st := e.parts[0]
-		if e.s.err != nil || st.dropped || st.resetting || st.quarantineErr != nil || len(st.segs) == 0 { // what is damaged is left alone
+		// Nothing expires in a partition that is quarantined, deleted or being reset.
+		if e.s.err != nil || st.dropped || st.resetting || st.quarantineErr != nil || len(st.segs) == 0 {
 			continue
 		}
 		if seg := e.segmentToInspect(st); seg != nil {

@@ -187,7 +187,7 @@ func (fc *fileCache) adoptDirectFD(seg *segment, op *ring.Op) {
 	case !op.Direct:
 		seg.noDirect = true
 		fc.closeFD(seg, op.FD)
-	case seg.directFD >= 0: // a read and a writeback pass wanted it at the same time
+	case seg.directFD >= 0: // a read and a writeback pass opened it at the same time
 		fc.closeFD(seg, op.FD)
 	default:
 		seg.directFD = op.FD

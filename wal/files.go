@@ -33,8 +33,8 @@ type segment struct {
 	openingDirect bool // for a read
 	// directReadBits has a bit for each directReadUnit read with direct I/O since the file was opened.
 	directReadBits []uint64
-	// verified are the records that were written or checked since the file was opened, without the span still being
-	// written; see FileRange.
+	// verified holds the spans of records that were written or checked since the file was opened; see FileRange.
+	// writingSpan is the span that is still being written, which it does not include yet.
 	verified      verifiedSpans
 	writingSpan   recordSpan
 	users         int
@@ -260,8 +260,8 @@ func (wb *writeback) createFile(st *stream, base Sequence) {
 	wb.openNew(st, seg, path, flags)
 }
 
-// replaceStale makes a segment in the place of a stale one. That is unlinked and not truncated, because it may also
-// be a run file that the journal still needs.
+// replaceStale creates a segment in place of a stale one. The stale file is unlinked and not truncated, because it may
+// also be a run file that the journal still needs.
 func (wb *writeback) replaceStale(st *stream, seg *segment, path string) {
 	if mutant.Is("stale-segment-truncated") {
 		wb.openNew(st, seg, path, ring.Create)
@@ -313,7 +313,7 @@ func (st *stream) takeStale(base Sequence) bool {
 	return false
 }
 
-// fileError adds the path and the stream to what a decoder found.
+// fileError adds the path and the stream to a decoder's error.
 func (st *stream) fileError(path string, err error) error {
 	err = format.WithPath(path, err) // a copy
 	var c *CorruptionError

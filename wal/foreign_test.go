@@ -23,7 +23,7 @@ func (n *node) below(dir string) (paths []string) {
 	return paths
 }
 
-// run has the disk do something on its own.
+// run performs an operation directly on the disk.
 func (n *node) run(op ring.Op) *ring.Op {
 	n.t.Helper()
 	done, err := diskio.NewBlocking(n.d).Run(op)

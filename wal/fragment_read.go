@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// ReadFragment reads the record that begins with seq after a salvaging read has failed there. It passes done, possibly
-// at once, nil if the record cannot be located or has no intact block.
+// ReadFragment reads the record that begins with seq after a salvaging read has failed there. It calls done, possibly
+// at once, with the fragment, or with nil if the record cannot be located or has no intact block.
 func (s *Store) ReadFragment(id StreamID, seq Sequence, done func(*Fragment)) {
 	st := s.streams.get(id)
 	if st == nil || st.dropped || st.resetting || seq >= st.readNext || st.segmentOf(seq) < 0 {
@@ -139,7 +139,8 @@ func (r *fragmentRead) fragment() *Fragment {
 	return f
 }
 
-// locate returns the record's place in buf, or the size 0. It begins in the first block, as its index entry does.
+// locate returns the record's offset in buf and its size, which is 0 if it is not found. The record begins in the first
+// block, as its index entry does.
 func (r *fragmentRead) locate() (start, size int) {
 	start = int(int64(r.entry.Offset) - r.from)
 	if r.entry.Sequence == r.seq {
@@ -147,8 +148,8 @@ func (r *fragmentRead) locate() (start, size int) {
 	}
 	limit := min(format.IndexBlock, len(r.buf)-format.RecordHeaderLen+1)
 	if !r.intact[0] {
-		// A search may find something else, such as a record within a value. The result is not anchored, so it is used
-		// only if it matches the checksum from another copy.
+		// A search may find something else, such as a record within a value. The result's checksum is not in an intact
+		// block, so it is used only if it matches the checksum from another copy.
 		for ; start < limit; start++ {
 			if beginsRecord(r.buf[start:], r.seq) {
 				return start, claimedSize(r.buf[start:])

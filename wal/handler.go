@@ -37,7 +37,7 @@ type OpenOptions struct {
 	// opened earlier. Such a topic is not served, reported or replayed, and its files are removed in the background as
 	// by DropTopic. nil means that none is deleted.
 	Deleted func(topic uint16) bool
-	// Now is a monotonic clock to take Recovery.Duration with; nil leaves it 0.
+	// Now is a monotonic clock for measuring Recovery.Duration, which stays 0 if Now is nil.
 	Now func() time.Duration
 }
 
@@ -86,6 +86,6 @@ type Recovery struct {
 	// Rounds and Bytes count what was replayed from the journal.
 	Rounds int
 	Bytes  int64
-	// Duration is how long it took.
+	// Duration is how long the recovery took.
 	Duration time.Duration
 }

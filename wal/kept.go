@@ -12,16 +12,17 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// keptFile is a segment, with its index, that has left its partition and waits for its replacement.
+// keptFile is a segment, with its index, that is no longer part of its partition. It stays on disk until the partition
+// has durable copies of its records again, because it may be the only copy; see Store.Replace.
 type keptFile struct {
 	id       StreamID
 	pathStem string // the path without its suffix
-	// first and last bound its sequences. last is 0 while it is unknown; scanned says that it was looked for.
+	// first and last bound its sequences. last is 0 while it is unknown; scanned is set once a scan for last has begun.
 	first, last Sequence
 	scanned     bool
-	// setAside: it was moved by SetAside, and may belong to an earlier topic with the same id.
+	// setAside is set if the file was moved by SetAside, and may belong to an earlier topic with the same id.
 	setAside bool
-	// pending: it was written by KeepPending, so its records may never have been committed.
+	// pending is set if the file was written by KeepPending, so its records may never have been committed.
 	pending bool
 }
 
@@ -37,7 +38,7 @@ func (f *keptFile) prefix() string {
 	return keptPrefix
 }
 
-// trusted reports whether the file's records are those of its partition.
+// trusted reports whether the file is known to hold committed records of the current partition.
 func (f *keptFile) trusted() bool { return !f.setAside && !f.pending }
 
 // name returns the file's name in its topic's directory, without the suffix. Older releases ignore such files, and
@@ -69,12 +70,13 @@ type keptSegments struct {
 	s      *Store
 	files  []*keptFile
 	serial uint64 // the highest in any name
-	// needsReview is set if a checkpoint or a trim may have released files. busy is set while one is scanned or
-	// removed.
+	// needsReview is set if a checkpoint or a trim may have made kept files removable. busy is set while a file is
+	// being scanned, linked or removed.
 	needsReview, busy bool
-	// reclaiming: ReclaimSetAside was called.
+	// reclaiming is set once ReclaimSetAside has been called.
 	reclaiming bool
-	// pendingLinks give the files of RaiseKeeping their names. No table is written until they are done.
+	// pendingLinks are the remaining operations that give the segments of RaiseKeeping their kept names. No table is
+	// written until they are done.
 	pendingLinks []ring.Op
 }
 
@@ -82,7 +84,8 @@ func (k *keptSegments) add(files ...*keptFile) {
 	k.files, k.needsReview = append(k.files, files...), true
 }
 
-// addIfKept takes the names in a topic's directory at recovery, in sorted order.
+// addIfKept adds a file of a topic's directory if its name is that of a kept file. Names must come in sorted order, so
+// that a segment and its index are added only once.
 func (k *keptSegments) addIfKept(topic uint16, name string) {
 	pending := strings.HasPrefix(name, pendingPrefix)
 	if !pending && !strings.HasPrefix(name, keptPrefix) {
@@ -102,26 +105,27 @@ func (k *keptSegments) addIfKept(topic uint16, name string) {
 	k.add(f)
 }
 
-// linkFirst runs the first of the operations that give segments their kept names, and passes next those that remain. It
-// waits out a full disk. Any other failure stops the store before it can remove the originals.
+// linkFirst runs the first of the operations that give segments their kept names, and calls next with the remaining
+// ones. It retries while the disk is full. Any other failure stops the store before it can remove the originals.
 func (k *keptSegments) linkFirst(ops []ring.Op, next func([]ring.Op)) {
 	s := k.s
 	s.submit(ops[0], func(op *ring.Op) {
 		switch {
-		case op.Err == nil || diskio.NotExist(op.Err): // it has no index, or was trimmed meanwhile
+		case op.Err == nil || diskio.NotExist(op.Err): // the segment has no index, or was trimmed meanwhile
 			next(ops[1:])
 		case op.Kind == ring.Link && diskio.NoLinks(op.Err):
-			// A crash before the next checkpoint now leaves the partition quarantined, but loses no file.
+			// The file system has no hard links, so rename instead. A crash before the next checkpoint then leaves the
+			// partition quarantined, but loses no file.
 			ops[0].Kind = ring.Rename
 			next(ops)
-		case op.Kind == ring.SyncDir && NoSpace(op.Err), // a repeated flush proves nothing
+		case op.Kind == ring.SyncDir && NoSpace(op.Err), // after a failed flush, a retry proves nothing
 			!s.retryOnShortage("keep segment", op.Err, func() { next(ops) }):
 			s.fail("keep segment", op.Path, op.Err)
 		}
 	})
 }
 
-// knownLast returns the highest end of the kept segments that begin with first, or 0.
+// knownLast returns the highest last sequence of the kept segments that begin at first, or 0.
 func (k *keptSegments) knownLast(id StreamID, first Sequence) (last Sequence) {
 	for _, f := range k.files {
 		if f.id == id && f.first == first && f.trusted() {
@@ -131,7 +135,7 @@ func (k *keptSegments) knownLast(id StreamID, first Sequence) (last Sequence) {
 	return last
 }
 
-// trimmed reports whether none of a file's records is wanted any more.
+// trimmed reports whether all of a file's records precede its partition's trim point.
 func (k *keptSegments) trimmed(f *keptFile) bool {
 	return f.last != 0 && f.last < k.s.trims.trimPoints[f.id]
 }
@@ -145,7 +149,8 @@ func (k *keptSegments) covered(id StreamID, first, last Sequence) bool {
 	return st != nil && st.quarantineErr == nil && !st.resetting && st.first <= first && last < st.saved.Next
 }
 
-// step removes the files that are replaced, one at a time.
+// step removes, one at a time, the files whose records are all trimmed or checkpointed again. It first scans a file
+// whose last sequence is unknown.
 func (k *keptSegments) step() {
 	s := k.s
 	if !k.needsReview || s.recovering {
@@ -173,7 +178,8 @@ func (k *keptSegments) step() {
 	k.needsReview = false
 }
 
-// remove needs no flush: a file that a crash brings back is removed again.
+// remove deletes a kept segment and its index. It needs no flush, because a file that a crash brings back is removed
+// again.
 func (k *keptSegments) remove(f *keptFile) {
 	var ops []ring.Op
 	for _, path := range f.paths() {
@@ -189,7 +195,7 @@ func (k *keptSegments) remove(f *keptFile) {
 	}, func() { k.busy = false })
 }
 
-// scan finds a file's last sequence. If damage hides it, the file stays.
+// scan finds a file's last sequence. If damage stops the scan, the file is not removed.
 func (k *keptSegments) scan(f *keptFile) {
 	s, seg := k.s, f.segment()
 	f.scanned, k.busy = true, true

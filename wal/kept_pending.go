@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// PendingRecords is a copy of the messages in consecutive rounds of Recovery.Pending. Those may have been committed
-// without the journal recording it, and recovery has then cut them from their segments.
+// PendingRecords is a copy of the messages in consecutive rounds of Recovery.Pending. Those rounds may have been
+// committed without the journal recording it, and recovery has then cut them from their segments.
 type PendingRecords struct{ runs map[StreamID]*pendingRun }
 
 type pendingRun struct {
@@ -33,7 +33,7 @@ func (p *PendingRecords) Add(r *Round) {
 	}
 }
 
-// KeepPending writes the records to pending-* files in their topics' directories, and calls done when those are
+// KeepPending writes the records to pending-* files in their topics' directories, and calls done when the files are
 // durable. The files are never served, and are removed like those of Replace.
 func (s *Store) KeepPending(p *PendingRecords, done func()) {
 	ids := slices.SortedFunc(maps.Keys(p.runs), compareStreams)

@@ -8,8 +8,9 @@ import (
 
 var errKeptUnindexed = fmt.Errorf("%w: a kept segment cannot be verified without its index", ErrCorrupt)
 
-// segment returns the file as the only segment of a partition outside the store. As a dropped one, it is closed after
-// each use and never quarantined. As a reported one, it is read only with the block checksums that were written for it.
+// segment wraps the file in a temporary stream so that the store's read code can use it. The stream is marked as
+// dropped, so the file is closed after each use and damage causes no report. It is also marked as quarantined earlier,
+// so the index is never rebuilt and only the original block checksums are trusted.
 func (f *keptFile) segment() *segment {
 	st := &stream{id: f.id, pathStem: f.pathStem, first: f.first, dropped: true, quarantinedEarlier: true, quarantineErr: errKeptUnindexed}
 	st.segs, st.readSeg = []*segment{newSegment(st, f.first)}, newSegment(st, f.first)
@@ -27,13 +28,13 @@ func (s *Store) Kept() (ids []StreamID) {
 	return slices.Compact(ids)
 }
 
-// ReadKept reads the segments kept by Replace. It passes done, possibly at once, about DefaultReadBytes of verified
-// records that begin with the one that holds from, or nil if no kept segment can supply that record now.
+// ReadKept reads the segments kept by Replace. It calls done, possibly at once, with about DefaultReadBytes of verified
+// records that begin with the one that holds from, or with nil if no kept segment can supply that record now.
 func (s *Store) ReadKept(id StreamID, from Sequence, done func(records []byte)) {
 	s.kept.read(s.kept.filesHolding(id, from), from, done)
 }
 
-// filesHolding returns the kept segments that may have a record.
+// filesHolding returns the kept segments that may hold the record seq.
 func (k *keptSegments) filesHolding(id StreamID, seq Sequence) (files []*keptFile) {
 	for _, f := range k.files {
 		if f.id == id && f.trusted() && f.first <= seq && (seq <= f.last || f.last == 0) {

@@ -14,28 +14,30 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// A segment's key index covers a prefix of its records: first the runs of its file, then tables in memory. Records are
-// added as writeback copies them. Whatever that misses, such as older segments or the rest of a damaged file, is read
-// back at a limited rate. Nothing waits for the index: a lookup reports what is not covered, and the caller scans that.
+// A segment's key index covers a prefix of its records. New entries go to tables in memory, and each table is later
+// appended to the index file as a run. Records are indexed as writeback copies them. Those that it misses, such as
+// older segments or the part after damage in an index file, are backfilled: read from the segment at a limited rate.
+// Nothing waits for the index. A lookup reports the range that is not covered, and the caller scans it.
 //
 //	keyindex.go         state and scheduling
 //	keyindex_file.go    loading, extending and removing files
 //	keyindex_lookup.go  lookups
 
 const (
-	// DefaultKeyMemoryBytes is how much memory tables may take before the largest are written. At twice that nothing is
-	// added.
+	// DefaultKeyMemoryBytes is how much memory tables may take before the largest are written. At twice that amount,
+	// indexing pauses.
 	DefaultKeyMemoryBytes = 32 << 20
 
 	// inlineInflateBytes bounds what writeback decompresses for one stretch of records, and backfillInflateBytes one
 	// step of a backfill.
 	inlineInflateBytes   = 8 << 20
 	backfillInflateBytes = 2 << 20
-	// Bytes a second that the backfills of a device read, while the store has other work and while it has none.
+	// These are the rates, in bytes per second, that the backfills on a device share while the store is busy and while
+	// it is idle.
 	busyBackfillRate = 64 << 20
 	idleBackfillRate = 512 << 20
-	// keyPause separates two surveys, and two attempts at something that has to wait. keyFaultPause follows an I/O
-	// error.
+	// keyPause is the least time between two calls of reviewTopics, and the delay before postponed work is retried.
+	// keyFaultPause is the delay after an I/O error.
 	keyPause      = 200 * time.Millisecond
 	keyFaultPause = 10 * time.Second
 
@@ -44,21 +46,22 @@ const (
 
 // KeyOptions configures the index by key and message id. The zero value indexes nothing.
 type KeyOptions struct {
-	// Indexed reports whether a topic is indexed. While it is not known, its files are neither extended nor removed.
-	// Call Store.ReviewKeys after the answer has changed.
+	// Indexed reports whether a topic is indexed. While known is false, the topic's index files are neither extended
+	// nor removed. Call Store.ReviewKeys after the result has changed.
 	Indexed func(topic uint16) (indexed, known bool)
-	// Room returns how many bytes of the disk index files may still take. nil means all that is free.
+	// Room returns how many more bytes of disk space index files may use. nil means no limit.
 	Room func() int64
 	// MemoryBytes is DefaultKeyMemoryBytes if 0.
 	MemoryBytes int
 }
 
-// KeyStats describes the key indexes of a store. The counters run from its start.
+// KeyStats describes the key indexes of a store. The counters begin at 0 when the store is opened.
 type KeyStats struct {
-	// Entries were added, and WrittenBytes written to files. Rebuilds counts the files that were found damaged, stale
-	// or removed.
+	// Entries counts the entries added, and WrittenBytes the bytes written to index files. Rebuilds counts the files
+	// that were found damaged, stale or removed.
 	Entries, WrittenBytes, Rebuilds uint64
-	// PendingSegments have records that are not indexed, or a file that has not been checked since the start.
+	// PendingSegments counts the segments that have records that are not indexed, or a file that has not been checked
+	// since the start.
 	PendingSegments int
 	MemoryBytes     int
 }
@@ -66,7 +69,7 @@ type KeyStats struct {
 // keyIndex is the index of one segment.
 type keyIndex struct {
 	seg *segment
-	// loaded: the file was read, or is known to be of no use. Until then the index covers nothing.
+	// loaded is set once the index file has been read or is known to be unusable. Until then the index covers nothing.
 	loaded bool
 	runs   []format.KeyRun
 	// tables follow the runs. The first closedTables of them take no more records and wait to be written.
@@ -74,13 +77,13 @@ type keyIndex struct {
 	closedTables int
 	// next is the first sequence that is not covered.
 	next Sequence
-	// stuck: the record at next cannot be decoded.
+	// stuck is set if the record at next cannot be decoded.
 	stuck bool
-	// Membership in the indexer's lists.
+	// These are set while the index is in keyIndexer.backfillQueue, resident and writes, respectively.
 	needsBackfill, resident, writing bool
 }
 
-// keyIndexer maintains a store's key indexes. It has at most one task at the disk.
+// keyIndexer maintains a store's key indexes. It has at most one task in progress.
 type keyIndexer struct {
 	s    *Store
 	busy bool
@@ -105,7 +108,7 @@ type keyIndexer struct {
 // ReviewKeys makes the store ask KeyOptions.Indexed about all topics again.
 func (s *Store) ReviewKeys() { s.side.keys.reviewWanted = s.o.Keys.Indexed != nil }
 
-// KeyStats returns the figures of the key indexes. Any goroutine may call it.
+// KeyStats returns statistics of the key indexes. Any goroutine may call it.
 func (s *Store) KeyStats() KeyStats {
 	x := &s.side.keys
 	return KeyStats{
@@ -136,7 +139,7 @@ func (k *keyIndex) limit() Sequence {
 // complete reports whether k covers every record that was written to its segment.
 func (k *keyIndex) complete() bool { return k.loaded && k.next >= min(k.limit(), k.seg.st.writeNext) }
 
-// lastRun returns the end of the file's chain.
+// lastRun returns the last run in the index file, or the empty run that precedes the first.
 func (k *keyIndex) lastRun() format.KeyRun {
 	if len(k.runs) == 0 {
 		return format.KeyChainStart(k.seg.st.id, k.seg.base)
@@ -165,14 +168,14 @@ func (x *keyIndexer) budget() int64 {
 }
 
 // observe indexes records that writeback begins to copy to the stream's active segment. It returns how many bytes it
-// decompressed, which it leaves to the backfill when writeback is in a hurry.
+// decompressed. If writeback is urgent, it leaves compressed batches to the backfill.
 func (x *keyIndexer) observe(st *stream, r *recordRun) (inflated int) {
 	if !x.isIndexed(st) {
 		return 0
 	}
 	k := x.indexOf(st.active)
 	if r.first == st.active.base {
-		k.loaded = true // a file of that name is of an earlier segment
+		k.loaded = true // the segment is new, so any index file of that name is stale
 	}
 	if mutant.Is("key-index-gap") && k.loaded && k.next < r.first {
 		k.next = r.first
@@ -273,7 +276,7 @@ func (x *keyIndexer) reset(k *keyIndex) {
 	k.runs, k.tables, k.closedTables, k.next, k.stuck = nil, nil, 0, k.seg.base, false
 }
 
-// forget frees the index of a segment. A task that still has it finds that it is not current.
+// forget frees the index of a segment. Tasks that still refer to the index notice this through keyIndex.current.
 func (x *keyIndexer) forget(seg *segment) {
 	if seg.keys != nil {
 		x.reset(seg.keys)
@@ -288,7 +291,7 @@ func (x *keyIndexer) step() {
 	x.pending.Store(int64(len(x.backfillQueue)))
 }
 
-// startTask reports whether there was something to do. A task clears busy when it ends, possibly at once.
+// startTask starts the next task and reports whether there was one. A task clears busy when it ends, possibly at once.
 func (x *keyIndexer) startTask() bool {
 	s := x.s
 	if x.reviewWanted && s.now >= x.reviewAt && x.mayMaintain() {
@@ -364,7 +367,7 @@ func (x *keyIndexer) reviewTopics() {
 	}
 }
 
-// prune takes the indexes without tables out of resident, and frees those of partitions that are gone.
+// prune frees the tables of segments that are no longer served, and removes the indexes without tables from x.resident.
 func (x *keyIndexer) prune() {
 	x.resident = slices.DeleteFunc(x.resident, func(k *keyIndex) bool {
 		if !k.current() {
@@ -415,7 +418,7 @@ func (x *keyIndexer) backfill() {
 	}
 }
 
-// endBackfillStep ends a step that has processed so many bytes, and paces the next.
+// endBackfillStep ends a step that has processed the given number of bytes, and schedules the next one.
 func (x *keyIndexer) endBackfillStep(k *keyIndex, bytes int, err error) {
 	s, rate := x.s, int64(idleBackfillRate)
 	switch x.busy = false; {

@@ -10,8 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Key index files are never flushed, and recovery does not look at them. Checksums catch what a crash has torn, and the
-// anchor catches a file that has outlived its records.
+// Key index files are never flushed, and recovery does not look at them. Checksums detect writes that a crash has torn.
+// Each run also has an anchor, a fingerprint of its last record, which detects an index that was written for other
+// records.
 
 var errKeyAnchor = errors.New("the key index was written for other records")
 
@@ -43,7 +44,8 @@ func (x *keyIndexer) closeFile(fd int) {
 	x.s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
 }
 
-// rebuild reports that k's file is of no use from k.next on. The next write replaces that part.
+// rebuild logs that k's file is unusable from k.next on, and queues k for backfill. The next write replaces that part
+// of the file.
 func (x *keyIndexer) rebuild(k *keyIndex, cause error) {
 	x.rebuilds.Add(1)
 	x.s.log.Warn("key index is unusable; rebuilding it", logevent.KeyIndexUnusable.Attr(),
@@ -119,6 +121,7 @@ func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then 
 		finish(nil, fault)
 		return
 	}
+	// Read the last indexed record. The segment may have been truncated and rewritten since the run was written.
 	last := runs[len(runs)-1]
 	x.readRecords(k.seg.st, last.Next-1, 1, func(c *Chunk, err error) {
 		switch {
@@ -160,7 +163,7 @@ func (x *keyIndexer) write() {
 	r.Put(slab.Bytes(), t)
 	s.free.spend(size)
 	x.busy = true
-	k.seg.st.sideFileJobs++ // nobody removes the partition's files meanwhile
+	k.seg.st.sideFileJobs++ // keeps the partition's files from being removed meanwhile
 	x.writeFile(k.seg.st.keyPath(k.seg.base), r.Offset, slab.Bytes()[:size], func(err error) {
 		slab.Release()
 		k.seg.st.sideFileJobs--
@@ -217,7 +220,7 @@ func (x *keyIndexer) remove() {
 	seg := x.removals[0]
 	x.removals[0], x.removals = nil, x.removals[1:]
 	if seg.keys != nil || !seg.st.isServed() {
-		return // it is indexed again, or its directory is someone else's to empty
+		return // the topic is indexed again, or the partition is deleted, being reset or quarantined
 	}
 	x.busy = true
 	seg.st.sideFileJobs++

@@ -22,7 +22,8 @@ func HashKey(key []byte) uint64 { return format.HashKey(key) }
 func HashID(id []byte) uint64 { return format.HashID(id) }
 
 // KeyLookup makes a ReadRequest search the key index, from ReadRequest.From on, instead of reading records. It never
-// fails: whatever the index cannot answer is left to a scan. Unless Past is set, Next or ScanTo is greater than From.
+// fails: the caller scans any range that the index does not cover. Unless Past is set, Next or ScanTo is greater than
+// From.
 type KeyLookup struct {
 	Hash uint64
 	// UntilMs, unless 0, ends the lookup at records with this timestamp or a later one.
@@ -45,7 +46,7 @@ type lookupTask struct {
 	x   *keyIndexer
 	req *ReadRequest
 	st  *stream
-	// fd is the file of open, if that is not nil.
+	// open is the index whose file is open as fd, or nil.
 	open *keyIndex
 	fd   int
 }
@@ -101,7 +102,7 @@ func (t *lookupTask) advance() {
 	}
 }
 
-// resume continues after the disk has answered. After an error the rest of k's segment is left to a scan.
+// resume continues the lookup after I/O. After an error the rest of k's segment is left to a scan.
 func (t *lookupTask) resume(k *keyIndex, err error) {
 	if err != nil && k.current() {
 		t.finish(k.limit())
@@ -119,7 +120,8 @@ func (t *lookupTask) finishIfPast(span *format.KeySpan) bool {
 	return past
 }
 
-// found takes the candidates after a span was searched.
+// found stores the candidates from a span and advances Next past the span, or only past the last candidate if the list
+// is full.
 func (t *lookupTask) found(candidates []Sequence, span *format.KeySpan) {
 	t.Candidates, t.Next = candidates, span.Next
 	if len(candidates) >= maxKeyCandidates {
@@ -178,7 +180,7 @@ func (t *lookupTask) closeFile() {
 	}
 }
 
-// finish hands the request back.
+// finish ends the lookup and calls the request's Done.
 func (t *lookupTask) finish(scanTo Sequence) {
 	t.closeFile()
 	t.ScanTo, t.x.busy = scanTo, false

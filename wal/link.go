@@ -20,18 +20,19 @@ type RunOptions = journal.RunOptions
 // MaxRunFiles is how many descriptors a journal may use for run files.
 const MaxRunFiles = journal.MaxRunFiles
 
-// windowWait is how long writeback waits for a window's last round. It may never commit.
+// windowWait limits how long writeback waits for the last round of a window, which may never commit. A window is a
+// series of rounds that share run files.
 const windowWait = journal.WindowAge + journal.WindowAge/4
 
-// windowPoll is how often it looks whether the journal has ended a window without another round.
+// windowPoll is how often writeback checks whether the journal has ended a window without another round.
 const windowPoll = journal.WindowAge / 8
 
-// runFileLinker makes the journal's finished run files segments, so that their records need not be copied; see
-// docs/internals/write-once.md. Whatever it leaves alone is written back as usual.
+// runFileLinker turns the journal's finished run files into segments by hard links, so that their records need not be
+// copied; see docs/internals/write-once.md. All other records are written back as usual.
 type runFileLinker struct {
 	s *Store
 	// window is the newest round's window of run files, or nil. beforeWindow is the last round before it, and
-	// windowSince is when it began.
+	// windowSince is when the window began.
 	window       *journal.Window
 	beforeWindow format.JournalPoint
 	windowSince  time.Duration
@@ -45,8 +46,8 @@ type runFileLinker struct {
 // LinkedBytes returns how many bytes of records have reached their segments without being written a second time.
 func (s *Store) LinkedBytes() uint64 { return s.links.bytes }
 
-// OnRunsReleased sets the function that hears up to which round both slots of the checkpoint table cover the journal;
-// see Journal.ReleaseRunFiles.
+// OnRunsReleased sets the callback that receives the round up to which both slots of the checkpoint table cover the
+// journal; see Journal.ReleaseRunFiles.
 func (s *Store) OnRunsReleased(f func(RoundNumber)) { s.links.onReleased = f }
 
 // onTableDurable is called after a checkpoint, with the rounds that the two slots of the table cover.
@@ -58,7 +59,7 @@ func (l *runFileLinker) onTableDurable(older, newer RoundNumber) {
 		return
 	}
 	if older < l.last && l.last <= newer && !l.s.closing.started {
-		l.s.sweep.wanted = true // for the other slot
+		l.s.sweep.wanted = true // a second checkpoint makes the other slot cover the run files too
 	}
 	if l.onReleased != nil {
 		l.onReleased(older)
@@ -90,7 +91,7 @@ func (l *runFileLinker) waitsForWindow() bool {
 	case s.now >= l.windowSince+windowWait, s.unpaced, s.writer.journalFull, s.writer.memoryWanted, s.spaceWaiters.diskFull:
 		return false
 	}
-	// These count on a sweep that covers every round taken.
+	// Resets, purges and topic deletions rely on a sweep that covers every added round, so they end the wait.
 	return mutant.Is("sweep-stops-at-window") || (len(s.resets.list) == 0 && s.purger.onPurged == nil &&
 		!slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase <= dropSweeping }))
 }
@@ -134,7 +135,7 @@ func (l *runFileLinker) link(st *stream, seg *segment, path string, otherwise fu
 			st.pinned = seg
 			cut := ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: f.End}
 			wb.runFileOp(st, "cut segment", cut, func(*ring.Op) {
-				s.files.markDirty(seg, 1) // for its length
+				s.files.markDirty(seg, 1) // the new length must be flushed
 				s.free.spend(int(f.End))
 				wb.markUnsealed(st)
 				st.linkedRuns, st.linkedFile = runs, f
@@ -146,8 +147,8 @@ func (l *runFileLinker) link(st *stream, seg *segment, path string, otherwise fu
 
 var zeroPad [2 * ring.BlockSize]byte
 
-// indexLinkedRun does for the next run of a linked file all that writeback does, except to write it. It returns false
-// if the stream has to wait for the next step.
+// indexLinkedRun indexes and consumes the next run of a linked file, as writeback would, but without writing it. It
+// returns false if the stream has to wait for the next step.
 func (l *runFileLinker) indexLinkedRun(st *stream) bool {
 	wb, f := &l.s.writer, st.linkedFile
 	if wb.copied >= stepBytes {

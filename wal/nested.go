@@ -12,7 +12,7 @@ import (
 var errNoIntactRecord = errors.New("the record is damaged or missing")
 
 // recordScan locates the intact records of a damaged segment for ReadRequest.Nested. It uses neither the index nor
-// block checksums, which one damaged record invalidates for its neighbors. Each segment is surveyed once.
+// block checksums, which one damaged record invalidates for its neighbors. Each segment is scanned once.
 type recordScan struct {
 	places map[Sequence]recordPlace
 	// off is how far the file has been searched. neededBytes is the size of the record there, if it exceeded the last
@@ -20,13 +20,14 @@ type recordScan struct {
 	off, neededBytes int64
 }
 
-// recordPlace is the zero value if two different records claim its sequence.
+// recordPlace locates a record in its segment. It is the zero value if two different records claim its sequence.
 type recordPlace struct {
 	off, size int64
 	checksum  uint32
 }
 
-// search continues with the bytes at off, of a segment that begins with base. last says that no more follow.
+// search scans b, which was read at sv.off, for intact records. base is the segment's first sequence, and last is set
+// if b reaches the end of the file.
 func (sv *recordScan) search(b []byte, base Sequence, last bool) {
 	var r Record
 	for sv.neededBytes = 0; len(b) >= format.RecordHeaderLen; {
@@ -39,7 +40,7 @@ func (sv *recordScan) search(b []byte, base Sequence, last bool) {
 			n = 1
 		} else if _, err := DecodeRecord(b, &r); err != nil {
 			n = 1
-		} else if r.Sequence >= base && holdsRecords(r.Value) { // unlike the records inside a damaged one
+		} else if r.Sequence >= base && holdsRecords(r.Value) { // skips records nested in a damaged one
 			sv.add(r.Sequence, recordPlace{sv.off, int64(n), binary.BigEndian.Uint32(b[4:])})
 		}
 		b, sv.off = b[n:], sv.off+int64(n)
@@ -68,13 +69,13 @@ func holdsRecords(value []byte) bool {
 	return err == nil
 }
 
-// nestedRead continues a read that a quarantine has failed, for the one record that it begins with.
+// nestedRead retries a read that failed because of a quarantine. It returns only the first requested record.
 type nestedRead struct {
 	*readTask
 	quarantine error
 }
 
-// retryAsNested reports whether a read that would end with err goes on as a nestedRead.
+// retryAsNested continues the read as a nestedRead if err and the request call for that, and reports whether it did.
 func (t *readTask) retryAsNested(err error) bool {
 	if !t.req.Nested || t.nested || !errors.Is(err, ErrCorrupt) || t.st.quarantineErr == nil {
 		return false
@@ -108,7 +109,8 @@ func (t nestedRead) step() {
 	}
 	size := min(sv.neededBytes+DefaultReadBytes, limit-from)
 	t.readAt(from, size, func(b []byte) {
-		if last := int64(len(b)) < size || from+size == limit; sv.off == from { // or else another read was faster
+		// Skip the window if a concurrent read has already searched it.
+		if last := int64(len(b)) < size || from+size == limit; sv.off == from {
 			if sv.search(b, t.seg.base, last); last {
 				sv.off = limit
 			}

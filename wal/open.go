@@ -529,7 +529,7 @@ func (o *recoverer) releaseAfterFailure() {
 		return true
 	}
 	if !wait() {
-		return // what is in flight still owns its memory
+		return // operations in flight still use their buffers
 	}
 	s.closeAll()
 	s.discardAll()

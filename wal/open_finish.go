@@ -23,7 +23,7 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 		return err
 	}
 	o.resumeDeletions()
-	readToEnd := map[*stream]bool{} // their stale files have no records
+	readToEnd := map[*stream]bool{} // streams scanned without error; their stale files have no records
 	for i := range o.scanned {
 		c := &o.scanned[i]
 		readToEnd[c.st] = c.err == nil

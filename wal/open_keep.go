@@ -11,14 +11,15 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// tailKeeper keeps what segments hold beyond the checkpoint when the journal has lost rounds. Recovery would cut that
-// off and replay it, but it may be the only intact copy of those rounds.
+// tailKeeper keeps what segments hold beyond the checkpoint when the journal has lost rounds. Recovery normally
+// truncates those bytes and rewrites them from the journal, but here they may be the only intact copy of those rounds.
 type tailKeeper struct {
 	s  *Store
 	io *diskio.Blocking
 }
 
-// suspectHook returns OpenOptions.Suspect, followed by a tailKeeper.
+// suspectHook returns a function that calls OpenOptions.Suspect and then runs a tailKeeper on each partition. It
+// returns nil if that option is nil.
 func (o *recoverer) suspectHook() func(error) error {
 	if o.o.Suspect == nil {
 		return nil
@@ -56,14 +57,14 @@ func (k tailKeeper) partition(st *stream) error {
 	return nil
 }
 
-// keep copies a segment from the record first, at off, to a kept segment. That gets no index, so ReadKept ignores it:
-// these bytes may never have been flushed.
+// keep copies a segment from the record first, at off, to a kept segment. The copy gets no index, so ReadKept ignores
+// it: these bytes may never have been flushed.
 func (k tailKeeper) keep(st *stream, path string, off int64, first Sequence) error {
 	op, err := k.io.Run(ring.Op{Kind: ring.Stat, Path: path})
 	if err != nil || op.Size <= off {
 		return err
 	}
-	// With the size as its serial, the copy of an interrupted start is found again.
+	// The file's size serves as the serial number, so a repeated start finds the copy that an interrupted one made.
 	f, dir, size := &keptFile{id: st.id, first: first}, filepath.Dir(st.dir), op.Size
 	f.pathStem = filepath.Join(dir, f.name(uint64(size)))
 	kept := k.s.kept

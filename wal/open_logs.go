@@ -308,7 +308,7 @@ func (o *recoverer) readLogFiles(l *logRecovery) error {
 	return nil
 }
 
-// resumeInPreviousFile gives up a log's newest file, which has no whole record, and continues in the one before.
+// resumeInPreviousFile abandons a log's newest file, which has no whole record, and continues in the one before.
 // Otherwise the next checkpoint would name no file of the log.
 func (o *recoverer) resumeInPreviousFile(l *logRecovery) error {
 	st := l.st
@@ -330,7 +330,8 @@ func (o *recoverer) resumeInPreviousFile(l *logRecovery) error {
 	return o.checkLowerBound(st)
 }
 
-// reactivateLedger moves the ledger's newest file aside, and gives its name to the file that begins with base.
+// reactivateLedger renames the ledger's newest file to format.LedgerTorn, and gives its name to the file that begins
+// with base.
 func (o *recoverer) reactivateLedger(st *stream, base Sequence) error {
 	if err := o.rename(st.dir, format.LedgerActive, format.LedgerTorn); err != nil {
 		return err
@@ -681,7 +682,7 @@ func (o *recoverer) loadMetadataQuarantine(names []string) error {
 	for _, name := range slices.Backward(slices.Clone(op.Names)) {
 		path := filepath.Join(dir, name, metadataReport)
 		b, err := o.readFile(path, maxReportBytes, 0)
-		if diskio.NotExist(err) || errors.Is(err, unix.ENOTDIR) { // not the broker's
+		if diskio.NotExist(err) || errors.Is(err, unix.ENOTDIR) { // not a directory that a quarantine created
 			continue
 		}
 		if err != nil {

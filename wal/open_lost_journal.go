@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// A crash can leave two things that only the journal puts right: a file that ends inside a record, and a snapshot that
-// is ahead of its log. This file accepts both when the journal is lost.
+// A crash can leave two things that only the journal repairs: a file that ends inside a record, and a snapshot that is
+// ahead of its log. This file accepts both when the journal is lost.
 
 // cutTornEnds clears the errors of the scans that stopped at an incomplete last record, so that those files are cut
 // there. While the journal exists such a record means that a durable file was truncated. It is then cut only after the
@@ -36,8 +36,8 @@ func (o *recoverer) logTornEnd(st *stream, err error) {
 		"stream", st.id, "err", err)
 }
 
-// skipToSnapshots lets the logs that end before their snapshots continue after them. It records that before the new
-// journal gets a round, because later starts would take the gap for missing files.
+// skipToSnapshots makes each log that ends before its snapshot continue after the snapshot. It records the skip in a
+// marker file before the new journal gets a round, because later starts would take the gap for missing files.
 func (o *recoverer) skipToSnapshots() error {
 	for _, l := range o.logs {
 		if l == nil || uint64(l.st.next) > l.snapshotPosition || (l.scanErr != nil && !l.torn) { // damage may hide later records

@@ -54,7 +54,7 @@ func TestOpen_NeedsNoSpace(t *testing.T) {
 	n.checkWithUnwritten()
 	written := n.s.Written()
 
-	// A clean stop doesn't wait for somebody to make room, and the next start finds everything again.
+	// A clean stop doesn't wait for free space, and the next start finds everything again.
 	n.release()
 	n.closeStore()
 	n.closeJournal()
@@ -269,7 +269,7 @@ func TestStore_DeletedWithoutSpaceStaysDeleted(t *testing.T) {
 }
 
 // TestStore_DeletingATopicFreesAFullDisk: whatever a deleted topic's records wait for on a full disk, its files go, and
-// nobody else has to make room for that.
+// nobody else has to free space for that.
 func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 	const large = 1 << 20 // fills a write buffer
 	for _, c := range []struct {

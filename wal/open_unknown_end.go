@@ -13,7 +13,8 @@ import (
 // partition again until it is repaired. No segment is this long, so earlier releases quarantine the partition too.
 const unknownEnd = 1<<32 - ring.BlockSize
 
-// keepEndsUnknown gives such checkpoints to the scanned partitions that may have intact records after their damage.
+// keepEndsUnknown sets the offset unknownEnd in the checkpoints of the scanned partitions that may have intact records
+// after their damage.
 func (o *recoverer) keepEndsUnknown() {
 	results := map[*stream]scannedStream{}
 	for _, c := range o.scanned {

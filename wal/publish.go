@@ -20,13 +20,13 @@ const (
 // atomicWrite replaces a whole file: it is written under a temporary name, flushed and renamed.
 type atomicWrite struct {
 	path string
-	// build returns the contents, part by part; it is called when the publication begins.
+	// build returns the contents, part by part; it is called again for each attempt.
 	build func() [][]byte
 	// bestEffort marks a redundant file: its directory is not flushed, and a failure is only logged.
 	bestEffort bool
 	// st is the stream that the file belongs to, or nil.
 	st *stream
-	// done is called when the file is there; not after a failure.
+	// done is called once the file has its final name. It is not called after a failure.
 	done func()
 	// onMissingDir, if set, is called instead if the directory does not exist.
 	onMissingDir func()
@@ -75,7 +75,7 @@ func (p *atomicWriter) growBuffers(n int) {
 	}
 }
 
-// cancel drops the queued writes that which selects.
+// cancel drops the queued writes for which the predicate is true.
 func (p *atomicWriter) cancel(which func(*atomicWrite) bool) {
 	p.queue = slices.DeleteFunc(p.queue, func(pub *atomicWrite) bool {
 		if !which(pub) {
@@ -88,10 +88,10 @@ func (p *atomicWriter) cancel(which func(*atomicWrite) bool) {
 	})
 }
 
-// busy reports whether a publication is under way or waits.
+// busy reports whether any write is in progress or queued.
 func (p *atomicWriter) busy() bool { return len(p.queue) > 0 || len(p.freeSlabs) < len(p.allSlabs) }
 
-// has reports whether a publication of path is under way or waits.
+// has reports whether a write of path is in progress or queued.
 func (p *atomicWriter) has(path string) bool {
 	return slices.Contains(p.active, path) ||
 		slices.ContainsFunc(p.queue, func(pub *atomicWrite) bool { return pub.path == path })
@@ -124,7 +124,7 @@ func (p *atomicWriter) step() {
 		}
 		pub := p.queue[i]
 		if i == 0 {
-			p.queue = p.queue[1:] // there may be very many
+			p.queue = p.queue[1:] // avoids shifting a long queue
 		} else {
 			p.queue = slices.Delete(p.queue, i, i+1)
 		}
@@ -135,7 +135,7 @@ func (p *atomicWriter) step() {
 	}
 }
 
-// end gives the slot back.
+// end frees a write's buffer, calls its done if it succeeded, and starts the next write.
 func (p *atomicWriter) end(pub *atomicWrite, slab *ring.Slab, ok bool) {
 	p.freeSlabs = append(p.freeSlabs, slab)
 	p.active = slices.DeleteFunc(p.active, func(path string) bool { return path == pub.path })

@@ -22,9 +22,9 @@ const (
 // was moved away. Unreadable data is never deleted or truncated: repair or restore it, remove the report and restart. A
 // partition with a report is not served even if its files look intact, so that intermittent corruption stays visible.
 type QuarantineReport struct {
-	// Stream is what is not served.
+	// Stream is the quarantined stream.
 	Stream StreamID `json:"stream"`
-	// Path and Offset are the damaged place, Sequence the first record affected; zero where not known.
+	// Path and Offset locate the damage, and Sequence is the first affected record. Each is zero if unknown.
 	Path     string   `json:"path"`
 	Offset   int64    `json:"offset"`
 	Sequence Sequence `json:"sequence"`
@@ -33,9 +33,9 @@ type QuarantineReport struct {
 	// EndKnown says that the partition's last sequence is known, so that a node that salvages its records can tell when
 	// it has them all.
 	EndKnown bool `json:"end_known"`
-	// TimeMs is when it was found, Unix milliseconds.
+	// TimeMs is when the damage was found, in Unix milliseconds.
 	TimeMs uint64 `json:"time_unix_ms"`
-	// Report is the path of the file that holds this.
+	// Report is the path of the file that holds this report.
 	Report string `json:"-"`
 	// Err is or wraps a *CorruptionError. For a partition quarantined by an earlier start it refers to the report, and
 	// for metadata quarantined by an earlier start it is nil.

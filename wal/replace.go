@@ -41,6 +41,7 @@ type replacement struct {
 func (r *replacement) start() bool {
 	s, st := r.s, r.st
 	needed := !st.dropped && s.trims.trimPoints[st.id] < st.next
+	// Wait for a checkpoint, so that the kept files also hold the records that are only in the journal so far.
 	if needed && st.saved.Next < st.next && st.first < st.next && s.durable < r.round {
 		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle
 		return false
@@ -113,14 +114,16 @@ func (r *replacement) onLinksDurable(flush *ring.Op) {
 	s.log.Info("keeping a partition's segments until their replacement is durable", logevent.SegmentsKept.Attr(),
 		"stream", r.st.id, "dir", flush.Path, "segments", len(r.files))
 	s.Reset(r.st.id, r.first, func() {
-		s.kept.add(r.files...) // any earlier, the old partition would count as their replacement
+		// Add the files only now. Before the reset, the old partition would count as their replacement.
+		s.kept.add(r.files...)
 		if r.done != nil {
 			r.done()
 		}
 	})
 }
 
-// listDir passes then the sorted names in a directory, or none if it does not exist. It waits for a descriptor.
+// listDir passes then the sorted names in a directory, or none if it does not exist. It retries while descriptors are
+// short.
 func (s *Store) listDir(dir string, then func([]string, error)) {
 	s.submit(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
 		switch {

@@ -186,7 +186,7 @@ func (f *follower) put(r logRound, runs []TestRun, shipped bool) {
 	}
 }
 
-// retry appends until the journal has room.
+// retry appends until the journal has space.
 func (f *follower) retry(appended func() error) {
 	f.t.Helper()
 	for range 10_000 {
@@ -204,7 +204,7 @@ func (f *follower) retry(appended func() error) {
 	f.t.Fatal("the journal never has room")
 }
 
-// commitTo tells the node how far the log is committed and gives the store what is.
+// commitTo sets the node's commit index and adds the committed rounds to the store.
 func (f *follower) commitTo(commit LogIndex) {
 	f.t.Helper()
 	f.commit = max(f.commit, commit)

@@ -20,8 +20,8 @@ func (e *OtherNodeError) Error() string {
 	return "it belongs to another node: each node needs its own data directory"
 }
 
-// InCluster reports whether content, read from a state file, belongs to a cluster node. Unreadable content counts as
-// such, because it may hold promises that other nodes rely on.
+// InCluster reports whether content, read from a state file, belongs to a cluster node. It also returns true for
+// unreadable content, because it may hold promises that other nodes rely on.
 func InCluster(content []byte) bool {
 	found := false
 	for b := content; len(b) >= format.StateSlotLen; b = b[format.StateSlotLen:] {
@@ -44,11 +44,11 @@ type ReplicaFile struct {
 	state ReplicaState
 }
 
-// OpenReplicaFile opens the state file in the data directory dir, or makes both where they are missing; then the state
-// is zero but for the node's id. pool provides 8 KiB until Close.
+// OpenReplicaFile opens the state file in the data directory dir, and creates both if they are missing. A new state is
+// zero except for the node's id. The file holds 8 KiB of pool until Close.
 //
 // A file whose two slots are both damaged is a *CorruptionError: the node's promises are lost, and it must not go on as
-// if it had made none. A state of another node is an error, too.
+// if it had made none. The state of another node yields an *OtherNodeError.
 func OpenReplicaFile(w Waiter, pool *ring.Pool, dir string, node uint16) (*ReplicaFile, error) {
 	if node == 0 {
 		return nil, errors.New("a node's id is at least 1")
@@ -93,7 +93,7 @@ func (r *ReplicaFile) Save(s ReplicaState, done func(error)) {
 	r.f.Save(&b, done)
 }
 
-// SaveWait is Save that waits for the state to be durable, driving w, which must be the file's disk.
+// SaveWait is like Save, but blocks until the state is durable. w must be the file's disk.
 func (r *ReplicaFile) SaveWait(w Waiter, s ReplicaState) error {
 	s.Node, s.Alone = r.state.Node, s.Alone || r.state.Alone
 	r.state = s
@@ -102,12 +102,12 @@ func (r *ReplicaFile) SaveWait(w Waiter, s ReplicaState) error {
 	return r.f.Wait(w, &b)
 }
 
-// Err returns the sticky error, a *FailedError, or nil. After it nothing is promised any more: what the file says isn't
-// known before it is opened again.
+// Err returns the sticky error, a *FailedError, or nil. After an error the node must make no more promises, because the
+// file's content is unknown until it is reopened.
 func (r *ReplicaFile) Err() error { return r.f.Err }
 
-// Idle tells that no operation of the file is at the disk.
+// Idle reports whether the file has no I/O in flight.
 func (r *ReplicaFile) Idle() bool { return !r.f.Busy }
 
-// Close waits for what is being saved, driving w, and closes the file.
+// Close waits on w for the saves in progress and closes the file.
 func (r *ReplicaFile) Close(w Waiter) error { return r.f.Close(w) }

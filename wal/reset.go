@@ -109,11 +109,11 @@ type partitionResetter struct {
 type resetPhase uint8
 
 const (
-	// resetWaiting: files of the partition are still being written, made or published.
+	// resetWaiting waits until no file of the partition is being created or written.
 	resetWaiting resetPhase = iota
-	// resetSweeping: waiting for a checkpoint table that omits the old files and records the new first sequence.
+	// resetSweeping waits for a checkpoint table that omits the old files and records the new first sequence.
 	resetSweeping
-	// resetRemoving: the files are removed.
+	// resetRemoving removes the old files.
 	resetRemoving
 	resetDone
 )
@@ -174,7 +174,8 @@ func (rs *partitionResetter) step() {
 		rs.replacements = slices.DeleteFunc(rs.replacements, (*replacement).start)
 		s.kept.step()
 	}
-	if k := s.kept; len(k.pendingLinks) > 0 && !k.busy && s.err == nil { // also for the last sweep
+	// Also during a shutdown, whose sweep waits for them.
+	if k := s.kept; len(k.pendingLinks) > 0 && !k.busy && s.err == nil {
 		k.link(k.pendingLinks)
 	}
 	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {

@@ -493,7 +493,7 @@ func TestStore_InstallBringsMetadataBack(t *testing.T) {
 	}
 	p.every = testsize.Pick(t, 140, 3)
 	p.may[md] = []contents{{quarantined: true}}
-	// More comes than the journal has room for, and a partition is reset.
+	// More arrives than the journal can hold, and a partition is reset.
 	p.f.s.GiveUpMetadata()
 	for range 2 * p.o.Journal.MaxFiles * int(p.o.Journal.FileBytes) / 14_000 {
 		p.fill(12_000, p0)
@@ -582,7 +582,7 @@ func TestStore_InstallIsSatisfiedWithWhatIsThere(t *testing.T) {
 	if count != 6 || p.f.s.streams.get(le).next != next {
 		t.Errorf("%d done, the ledger goes on with %d, not %d", count, p.f.s.streams.get(le).next, next)
 	}
-	// One that waits behind another is done with it or a later one.
+	// A snapshot that is queued after another completes when it, or a later one, is durable.
 	p.f.s.Install(SnapshotCursors, 100, 1, []byte("a"), done)
 	p.f.s.Install(SnapshotCursors, 200, 1, []byte("b"), done)
 	p.f.s.Install(SnapshotCursors, 300, 1, []byte("c"), done)

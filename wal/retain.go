@@ -84,7 +84,8 @@ func (s *Store) Raise(id StreamID, first Sequence) (raised bool, err error) {
 // detachAll detaches every segment of a partition that has no record to keep or to write.
 func (tr *trimmer) detachAll(st *stream) {
 	if len(st.segs) > 0 {
-		tr.awaitingTables = append(tr.awaitingTables, &trimmedSegment{paths: []string{filepath.Join(st.dir, format.CheckpointFile)}}) // it names a segment that recovery would miss
+		// Remove the partition's checkpoint file too, or recovery would look for a segment that is gone.
+		tr.awaitingTables = append(tr.awaitingTables, &trimmedSegment{paths: []string{filepath.Join(st.dir, format.CheckpointFile)}})
 	}
 	for len(st.segs) > 0 {
 		tr.detachOldest(st)
@@ -120,7 +121,7 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 		return
 	}
 	if oldest := st.segs[0].base; oldest > st.first && oldest <= first {
-		tr.setFirst(st, oldest) // no checkpoint table was left to say so
+		tr.setFirst(st, oldest) // the first sequence was lost with the checkpoint table
 	}
 	for len(st.segs) > 1 && st.segs[1].base <= first && st.segs[0].base < st.saved.Base {
 		if !st.segs[0].isQuiescent() {
@@ -133,7 +134,8 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 	if first < st.next || len(st.segs) != 1 {
 		return
 	}
-	if s.sweep.phase != sweepIdle || s.table.writingInterim || !st.fullyCheckpointed() { // a sweep has a row for the file
+	// A table in progress may still have a row for the last segment.
+	if s.sweep.phase != sweepIdle || s.table.writingInterim || !st.fullyCheckpointed() {
 		tr.blocked = true
 		return
 	}

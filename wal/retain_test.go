@@ -310,7 +310,7 @@ func TestStore_TrimSurvivesPowerCuts(t *testing.T) {
 	t.Logf("%d steps, %d power cuts", steps, cuts)
 }
 
-// A node that begins on its own may lack the last of what the others have trimmed.
+// A node that starts without its peers may lack the newest of the records that they have trimmed.
 func TestStore_RaiseContinuesAfterRecordsTrimmedElsewhere(t *testing.T) {
 	s := newShelf(t)
 	s.fill(20, p0, p1)

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// DefaultScrubBytes is how many bytes a scrub reads in a second, DefaultScrubEvery how often a pass begins, and
-	// DefaultScrubAfter how long after the start the first one does.
+	// DefaultScrubBytes is the scrub's read rate in bytes per second. DefaultScrubEvery is the interval between passes,
+	// and DefaultScrubAfter the delay before the first one.
 	DefaultScrubBytes = 8 << 20
 	DefaultScrubEvery = 24 * time.Hour
 	DefaultScrubAfter = 10 * time.Minute
 
-	// scrubReadBytes is read at once, unless a record is larger. Every read counts as at least scrubMinChargeBytes
-	// against the rate.
+	// scrubReadBytes is the size of one read, unless a record is larger. Every read counts as at least
+	// scrubMinChargeBytes against the rate.
 	scrubReadBytes      = 1 << 20
 	scrubMinChargeBytes = 64 << 10
 	// The scrubber yields to the store's other work for scrubPause at a time, and for scrubMaxYield at most.
@@ -31,7 +31,8 @@ const (
 
 // ScrubStats counts what scrubs have done since the start.
 type ScrubStats struct {
-	// Bytes were verified. Damaged files were corrupt or missing, and Failed ones could not be read.
+	// Bytes counts the verified bytes, Damaged the corrupt or missing files, and Failed the files that could not be
+	// read.
 	Bytes, Damaged, Failed uint64
 }
 
@@ -45,22 +46,24 @@ type scrubJob interface {
 	nextRange(size int64) (from, to int64)
 	// verify checks that range, and returns how many of its bytes were not verified before.
 	verify(b []byte, from int64) (int64, error)
-	// onReadError classifies a failed read, which began when Store.probeCount was probes. retry asks to repeat it.
+	// onReadError classifies a failed read, which began when Store.probeCount was probes. It calls then with retry set
+	// if the read should be repeated.
 	onReadError(from, to int64, probes uint64, err error, then func(retry bool, err error))
 	// onFailure acts on the error that ended the job, and returns what to report, or nil.
 	onFailure(err error) error
 }
 
-// scrubber reads a store's files in the background, past the page cache, to find damage while other copies are still
-// intact. See docs/internals/scrub.md.
+// scrubber reads a store's files in the background, bypassing the page cache, to find damage while other copies are
+// still intact. See docs/internals/scrub.md.
 type scrubber struct {
 	s        *Store
 	stats    ScrubStats
 	progress scrubProgress
 	renewal  stateRewriter
-	journal  *Journal // of another goroutine, or nil
+	journal  *Journal // nil unless it is scrubbed too; another goroutine owns it
 
-	// at is when to continue, and passAt when the next pass begins. yieldingSince is when it began to yield, or 0.
+	// at is when to continue, and passAt when the next pass begins. yieldingSince is when the scrubber began to yield,
+	// or 0.
 	at, passAt, yieldingSince time.Duration
 	scheduled                 bool
 	// todo are the remaining jobs of a pass, if inPass, or else of the search for missing segments.
@@ -176,7 +179,7 @@ func (c *scrubber) beginPass() {
 	})
 }
 
-// endPass follows the last job of a pass or of the search for missing segments.
+// endPass is called after the last job of a pass or of the search for missing segments.
 func (c *scrubber) endPass() {
 	s := c.s
 	if c.inPass {

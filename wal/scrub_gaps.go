@@ -6,12 +6,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// gapScrub looks for missing segments around one that recovery found. Recovery opens only each partition's newest
-// segment, and a full pass may take days. This job reads only the index and the last records, and leaves other damage
-// to the pass.
+// gapScrub looks for missing segments before and after a segment that recovery found. Recovery opens only each
+// partition's newest segment, and a full pass may take days. This job reads only the index and the last records, and
+// leaves other damage to the pass.
 type gapScrub struct {
 	logScrub
-	// startKnown: the checkpoint table said where the partition begins.
+	// startKnown is set if recovery knew the partition's first sequence, because it did not have to scan.
 	startKnown bool
 }
 

@@ -21,7 +21,8 @@ func journalJobs(s *Store, j *Journal) (jobs []scrubJob) {
 		return nil
 	}
 	for _, file := range journal.Scrubs(j) {
-		// Renewing the ledger appends a record, which gives an idle journal the round that begins another file.
+		// After damage, the job asks for a cursor snapshot. The owner then appends a ledger record, so even an idle
+		// journal writes a round and moves on to another file.
 		jobs = append(jobs, &journalScrub{stateScrub{s: s, kind: SnapshotCursors}, file, s.durable})
 	}
 	return jobs
@@ -45,7 +46,8 @@ func (j *journalScrub) onFailure(err error) error {
 	return j.stateScrub.onFailure(err)
 }
 
-// rewriteHeader needs no coordination with the journal, which never writes that block again.
+// rewriteHeader repairs the header of the journal file. It needs no coordination with the journal, which never writes
+// that block again.
 func (j *journalScrub) rewriteHeader() {
 	s := j.s
 	warn := func(err error) {

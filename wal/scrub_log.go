@@ -62,7 +62,7 @@ func (j *logScrub) prepare(then func(string, error)) {
 	}
 }
 
-// locate notes where the file is and how it has to end.
+// locate sets the file's path and its expected end.
 func (j *logScrub) locate() {
 	seg, st := j.seg, j.seg.st
 	j.path, j.next, j.index = st.path(seg), seg.base, &format.SegIndex{}

@@ -16,7 +16,8 @@ const (
 	scrubSaveEvery = time.Minute
 )
 
-// scrubPosition is how far a pass has come. It visits segments in the order of these fields, from the zero value.
+// scrubPosition is the progress of a pass, which visits segments in the order of these fields. The zero value is the
+// start.
 type scrubPosition struct {
 	Topic     uint16   `json:"topic_id"`
 	Partition uint16   `json:"partition"`
@@ -24,7 +25,7 @@ type scrubPosition struct {
 	Offset    uint32   `json:"offset"`
 }
 
-// resume returns where a pass that has come to p continues in a segment, unless it is past that segment.
+// resume returns the offset in seg at which a pass continues from p. due is false if the pass has finished seg.
 func (p scrubPosition) resume(seg *segment) (off int64, due bool) {
 	id := StreamID{Kind: Messages, Topic: p.Topic, Partition: p.Partition}
 	order := cmp.Or(compareStreams(seg.st.id, id), cmp.Compare(seg.base, p.Base))

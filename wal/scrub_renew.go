@@ -7,26 +7,29 @@ import (
 )
 
 const (
-	// renewRounds lets a log move to a new file, and then both metadata snapshots or both table slots be replaced.
+	// renewRounds is how often a rewrite is repeated: once to move a log to a new file, and twice more to replace both
+	// metadata snapshots or both table slots. These repetitions are unrelated to the journal's rounds.
 	renewRounds = 3
 	renewEvery  = 5 * time.Second
 )
 
-// stateRewriter replaces damaged state files. Only recovery reads them, so the state in memory is intact. Each round
-// asks for a snapshot and a checkpoint; the damaged file then goes by the usual rules, once those are durable.
+// stateRewriter replaces damaged state files. Only recovery reads them, so the state in memory is intact. Each
+// repetition requests a snapshot and a checkpoint. Once those are durable, the damaged file is overwritten or removed
+// as obsolete.
 type stateRewriter struct {
 	s *Store
-	// left counts the remaining rounds, by kind of snapshot. at is the time of the next one.
+	// left counts the remaining repetitions, by kind of snapshot. at is the time of the next one.
 	left [format.SnapshotKinds]int
 	at   time.Duration
 }
 
 func (r *stateRewriter) start(kind SnapshotKind) { r.left[kind] = renewRounds }
 
-// replaceLog renews the state that a damaged file of the ledger or the metadata log belongs to.
+// replaceLog requests new snapshots that make a damaged file of the ledger or the metadata log obsolete.
 func (r *stateRewriter) replaceLog(seg *segment, missing bool) {
 	st := seg.st
-	// Recovery always reads the newest file. Ending the ledger's renames it, which would fail if it is missing.
+	// Recovery always reads the newest file, so roll to a new one. A missing ledger file cannot be rolled, because that
+	// renames it.
 	if seg == st.active && (!missing || st.id.Kind != Ledger) {
 		st.rollPending = true
 	}

@@ -11,7 +11,8 @@ import (
 
 // stateJobs returns the jobs for the checkpoint table and the snapshots.
 func stateJobs(s *Store) []scrubJob {
-	jobs := []scrubJob{&tableScrub{stateScrub: stateScrub{s: s, kind: SnapshotDedup}}} // a sweep writes both
+	// The table's job has the kind SnapshotDedup, because one sweep rewrites both that snapshot and the table.
+	jobs := []scrubJob{&tableScrub{stateScrub: stateScrub{s: s, kind: SnapshotDedup}}}
 	add := func(kind SnapshotKind, id format.SnapshotID) {
 		if id.Position > 0 {
 			jobs = append(jobs, &snapshotScrub{stateScrub: stateScrub{s: s, kind: kind}, id: id})
@@ -79,7 +80,8 @@ func (j *snapshotScrub) verify(b []byte, from int64) (int64, error) {
 	return int64(len(b)), nil
 }
 
-// tableScrub verifies both slots of the checkpoint table. Checkpoints overwrite them in place, and so end the job.
+// tableScrub verifies both slots of the checkpoint table. A checkpoint overwrites a slot in place, so it cancels the
+// job.
 type tableScrub struct {
 	stateScrub
 	generation uint64

@@ -38,7 +38,7 @@ type setAsideWalk struct {
 	found   int
 }
 
-// list queues a visit to a directory. One that cannot be listed keeps its files.
+// list queues a visit to a directory. A directory that cannot be listed is treated as empty.
 func (w *setAsideWalk) list(dir string, visit func(names []string)) {
 	w.pending = append(w.pending, func() {
 		w.s.listDir(dir, func(names []string, _ error) {

@@ -58,7 +58,7 @@ func (w *retryQueue) enqueue(s *Store, retry func()) {
 	w.retries = append(w.retries, retry)
 }
 
-// step tries again when it is time to, and ends a shortage that is over.
+// step runs the retries when they are due, and ends a shortage that is over.
 func (w *retryQueue) step(s *Store) {
 	if len(w.retries) > 0 && s.now >= w.retryAt {
 		w.last = max(w.last, s.now-retryEvery) // a late retry needs time to fail before the shortage can end

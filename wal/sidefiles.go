@@ -45,7 +45,7 @@ func (sf *sideFiles) onShutdown(st *stream) {
 		sf.keys.closeTable(st.active.keys)
 		sf.keys.step()
 	}
-	sf.publishCheckpoint(st) // not of a quarantined partition
+	sf.publishCheckpoint(st) // does nothing for a quarantined partition
 	if st.active != nil && st.index.From == format.SegmentHeaderLen && st.index.Covered == int64(st.saved.Offset) {
 		x := st.index.SegIndex
 		if st.index.Off%format.IndexBlock != 0 {

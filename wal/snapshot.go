@@ -32,7 +32,7 @@ type snapshots struct {
 	metadata []format.SnapshotID
 	busy     [format.SnapshotKinds]bool
 	next     [format.SnapshotKinds]*atomicWrite
-	// waiters wait until a snapshot of their position or a later one is published.
+	// waiters holds the callbacks that wait for a snapshot, by kind.
 	waiters [format.SnapshotKinds][]snapshotWaiter
 }
 
@@ -72,8 +72,8 @@ func (n *snapshots) dedupReady(s *Store, round RoundNumber) bool {
 		(s.closing.started && !n.busy[SnapshotDedup])
 }
 
-// SaveSnapshot durably saves a snapshot that covers everything up to position, and keeps data. If several of one kind
-// are waiting, only the newest is written. The ledger and metadata files that it covers are removed later.
+// SaveSnapshot durably saves a snapshot that covers everything up to position. It takes ownership of data. If several
+// of one kind are waiting, only the newest is written. The ledger and metadata files that it covers are removed later.
 func (s *Store) SaveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, data []byte) {
 	s.saveSnapshot(kind, position, epoch, data, nil)
 }
@@ -150,8 +150,8 @@ func (n *snapshots) addMetadata(id format.SnapshotID) {
 	n.metadata = append(n.metadata, id)
 }
 
-// pruneLogs removes the files of ledger and metadata that snapshots have made superfluous. The file that the checkpoint
-// table names, and what follows it, stays.
+// pruneLogs removes the files of ledger and metadata that snapshots have made obsolete. It keeps the file that the
+// checkpoint table names, and all later ones.
 func (s *Store) pruneLogs() {
 	for _, kind := range []StreamKind{Ledger, Metadata} {
 		st := s.streams.get(StreamID{Kind: kind})

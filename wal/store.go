@@ -95,7 +95,7 @@ type StoreOptions struct {
 	Logger *slog.Logger
 	// Wall returns the wall-clock time in Unix milliseconds, for creation times and reports. It has no default.
 	Wall func() uint64
-	// Owns tells which partitions belong to this journal; nil means all.
+	// Owns reports whether a partition belongs to this journal; nil means all.
 	Owns func(topic, partition uint16) bool
 
 	// WriteOutBytes is the pending size that starts a writeback pass. With many partitions it grows up to WriteOutMost,
@@ -122,11 +122,12 @@ type StoreOptions struct {
 	// DirectBytes is the pending size from which a partition is written with direct I/O; negative disables direct I/O.
 	// Reads use it from four times that size, if the records are not in the page cache.
 	DirectBytes int64
-	// ScrubBytes is how many bytes are read in a second to find damage; less than 0: none. A pass over all files
-	// begins ScrubAfter after the start, and ScrubEvery after the last one began.
+	// ScrubBytes is the scrub's read rate in bytes per second; a negative value disables the scrub. A pass over all
+	// files begins ScrubAfter after the start, and ScrubEvery after the last one began.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration
-	// Budgets are shared with the other stores on the device, which must use the same clock. nil means its own.
+	// Budgets are shared with the other stores on the device, which must use the same clock. nil gives the store
+	// budgets of its own.
 	Budgets *throttle.Device
 	// FindGaps has the scrubber look for missing segments right after the start, before its first pass.
 	FindGaps bool
@@ -317,7 +318,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	return s, nil
 }
 
-// freeBuffers gives the store's memory back. Nothing may be in flight.
+// freeBuffers returns the store's buffers to the pool. Nothing may be in flight.
 func (s *Store) freeBuffers() {
 	for _, w := range s.writer.allBuffers {
 		w.slab.Release()
@@ -349,7 +350,7 @@ func (s *Store) Written() RoundNumber { return s.written.Round }
 func (s *Store) Durable() RoundNumber { return s.durable }
 
 // PendingBytes returns the bytes of committed records that wait in memory to be written to files. The engine slows its
-// producers down where they are too many.
+// producers down when there are too many.
 func (s *Store) PendingBytes() int64 { return s.writer.pending }
 
 // FreeBytes returns the file system's free space as of about a second ago, less what the store has written since, or -1
@@ -401,8 +402,8 @@ func (s *Store) fail(op, path string, err error) {
 		"op", op, "path", path, "err", err)
 }
 
-// Step starts whatever is due at now, a monotonic time of the owner's. It returns the time at which it wants to be
-// called again at the latest, or Never.
+// Step starts the work that is due at now, which comes from the owner's monotonic clock. It returns the latest time at
+// which it must be called again, or Never.
 func (s *Store) Step(now time.Duration) (next time.Duration) {
 	s.now = now
 	s.writer.copied = 0

@@ -78,7 +78,7 @@ func (s *Store) stepClose() {
 	s.freeBuffers()
 }
 
-// discardAll forgets what waits to be written.
+// discardAll drops the records that await writeback. The journal still has them.
 func (s *Store) discardAll() {
 	for _, st := range s.streamList {
 		s.writer.discard(st)
@@ -107,8 +107,7 @@ func (s *Store) endWithoutSpace() bool {
 	return c.gaveUp
 }
 
-// publishAll writes the checkpoints of all partitions, and the indexes of their newest segments, as they are at the
-// end.
+// publishAll saves the scrub's progress, and each partition's checkpoint file and the indexes of its newest segment.
 func (s *Store) publishAll() {
 	s.scrub.progress.save()
 	for _, st := range s.streamList {

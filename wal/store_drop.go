@@ -27,17 +27,16 @@ type topicDeleter struct {
 type dropPhase uint8
 
 const (
-	// dropWaiting: files of the topic are still being made or published.
+	// dropWaiting waits until no file of the topic is being created or written.
 	dropWaiting dropPhase = iota
-	// dropRenaming: the topic's directory gets another name, durably.
+	// dropRenaming durably renames the topic's directory.
 	dropRenaming
-	// dropSweeping: the next checkpoint table doesn't name the topic any more. Only then may files go: a partition in
-	// the table without files would be corruption.
+	// dropSweeping waits for a checkpoint table that omits the topic. Files may be removed only then, because recovery
+	// treats a listed partition without files as corrupt.
 	dropSweeping
-	// dropRemoving: the files are removed, one after the other.
-	// A shutdown doesn't wait for it; the next start goes on.
+	// dropRemoving removes the files one at a time. A shutdown does not wait for it; the next start resumes it.
 	dropRemoving
-	// dropKeepingMarker: only the empty renamed directory is left. It tells recovery that the topic was deleted, for as
+	// dropKeepingMarker keeps only the empty renamed directory, which tells recovery that the topic was deleted, for as
 	// long as a replay could meet records of the topic before their deletion.
 	dropKeepingMarker
 	dropDone
@@ -53,7 +52,7 @@ type topicDeletion struct {
 	// lastRound is the newest round that may have records of the topic and come before its deletion.
 	lastRound RoundNumber
 	busy      bool
-	// unlisted says that the checkpoint table was begun in dropSweeping: it doesn't name the topic.
+	// unlisted is set if the current checkpoint table was begun during dropSweeping, and so omits the topic.
 	unlisted bool
 	// dirs are the directories to remove, innermost last; files are files of the last one.
 	dirs  []string
@@ -151,7 +150,7 @@ func (dr *topicDeleter) stepDrop(d *topicDeletion) {
 	}
 }
 
-// renameTopic moves the topic's directory aside.
+// renameTopic durably gives the topic's directory a name that marks it as deleted.
 func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 	s := dr.s
 	d.busy = true
@@ -219,7 +218,7 @@ func (dr *topicDeleter) removeNext(d *topicDeletion) {
 		s.submit(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 			d.busy = false
 			switch {
-			case errors.Is(op.Err, unix.ENOTEMPTY): // somebody else's directory
+			case errors.Is(op.Err, unix.ENOTEMPTY): // a directory that the broker did not create
 				d.foreignDirs = append(d.foreignDirs, path)
 			case op.Err != nil && !diskio.NotExist(op.Err):
 				dr.giveUp(d, path, op.Err)

@@ -9,11 +9,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// A read with AllowFile is answered without touching the records if they are in a sealed segment, this process has
-// written or verified them, and they are in the page cache. The receiver must still check their checksums: the kernel
-// may have reloaded them from the disk. Without reading, the store knows record boundaries only at index entries and at
-// the ends of spans, so ranges begin and end at those. With ReadRequest.Heads it reads the start of each record, and a
-// range may begin and end at any of them. Such a range may also lie in the newest segment, which is only appended to.
+// A read with AllowFile returns a FileRange without reading the records if they are in a sealed segment, this process
+// has written or verified them, and they are in the page cache. The receiver must still check their checksums: the
+// kernel may have reloaded them from the disk. Without reading, the store knows record boundaries only at index entries
+// and at the ends of spans, so ranges begin and end at those. With ReadRequest.Heads it reads the start of each record,
+// and a range may begin and end at any of them. Such a range may also lie in the newest segment, which is only appended
+// to.
 
 const (
 	// maxVerifiedSpans bounds the spans remembered for one open segment. Beyond maxShortSpans, only long ones are
@@ -68,7 +69,7 @@ type recordSpan struct {
 // verifiedSpans are sorted, and neither overlap nor touch.
 type verifiedSpans []recordSpan
 
-// add merges s into the list, if there is room.
+// add merges s into the list, unless the list is full.
 func (v *verifiedSpans) add(s recordSpan) {
 	list := *v
 	i := sort.Search(len(list), func(i int) bool { return list[i].end >= s.off })
@@ -132,8 +133,8 @@ func (seg *segment) keepVerified(s recordSpan) {
 	}
 }
 
-// tryFile reports whether it has taken over the read. It then answers with a FileRange, or resumes the read as an
-// ordinary one.
+// tryFile reports whether it has taken over the read. It then returns a FileRange, or resumes the read as an ordinary
+// one.
 func (t *readTask) tryFile(x *format.SegIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
 	sealed := seg.hasSuccessor() && seg != t.st.readSeg

@@ -26,7 +26,7 @@ type rangeStore struct {
 	evicted bool
 }
 
-// Submit answers for the page cache, which a test cannot control.
+// Submit simulates the page cache, which a test cannot control.
 func (r *rangeStore) Submit(op *ring.Op) {
 	if done, size := op.Done, op.Size; op.Kind == ring.Cached {
 		op.Done = func(op *ring.Op) {
@@ -88,7 +88,7 @@ func (r *rangeStore) close() {
 	r.until(r.s.Closed)
 }
 
-// read checks the answer to one read and returns its last sequence. The caller releases the range, if it was one.
+// read checks the result of one read and returns its last sequence. The caller releases the range, if it was one.
 func (r *rangeStore) read(from Sequence) (*FileRange, Sequence) {
 	done := false
 	req := ReadRequest{Stream: p0, From: from, MaxBytes: 300 << 10, AllowFile: true, Done: func(*ReadRequest) { done = true }}

@@ -24,8 +24,8 @@ type RecordHead struct {
 // PayloadLen returns the length in bytes of the record's key and value.
 func (h *RecordHead) PayloadLen() int { return h.Size - RecordHeaderLen }
 
-// around returns the part of a verified span in which the records from seq on are looked for. It begins with a record,
-// but may end anywhere. whole is the span.
+// around returns the verified span that holds seq, and the part of it to search for the records from seq on. The part
+// begins at a record, but may end anywhere.
 func (v verifiedSpans) around(seq Sequence, maxBytes int64, x *format.SegIndex) (part, whole recordSpan, ok bool) {
 	if whole, ok = v.find(seq); !ok {
 		return part, whole, false
@@ -47,12 +47,12 @@ func (v verifiedSpans) around(seq Sequence, maxBytes int64, x *format.SegIndex) 
 type headReader struct {
 	lender Lender
 	fd     int
-	// part is what has been found in the page cache, of the span whole.
+	// whole is the verified span, and part is the range of it that was found in the page cache.
 	part, whole recordSpan
 }
 
 // read returns the heads of the records from seq on that fit in maxBytes, or of a larger first one. It returns none if
-// the records are small, or if anything is amiss: an ordinary read then finds out what.
+// the records are small, or if anything is inconsistent; an ordinary read then diagnoses the problem.
 //
 // Each record's length and count are confirmed by the next one's sequence, or by the end of the span.
 func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
@@ -64,7 +64,8 @@ func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
 			return nil
 		}
 		end := off + int64(h.Size)
-		cached := end <= r.whole.end && min(end+format.HeadLen, r.whole.end) <= r.part.end // with the next head
+		// Including the next record's head.
+		cached := end <= r.whole.end && min(end+format.HeadLen, r.whole.end) <= r.part.end
 		if !cached || (len(heads) > 0 && bytes+int64(h.Size) > maxBytes) {
 			return finishHeads(heads)
 		}

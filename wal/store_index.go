@@ -15,7 +15,7 @@ import (
 const (
 	// maxIndexBytes bounds the indexes of full segments kept in memory; one of a 64 MiB segment takes 32 KiB.
 	maxIndexBytes = 64 << 20
-	// scanBytes is how much of a segment is read at once where its index must be made again.
+	// scanBytes is how much of a segment is read at once during a scan.
 	scanBytes = 1 << 20
 	// maxIndexFile bounds an index file: one entry and one sum per block of the largest segment.
 	maxIndexFile = format.IndexHeaderLen + (format.IndexEntryLen+8)*(1<<32/format.IndexBlock+1)
@@ -195,7 +195,7 @@ type segmentScanner struct {
 	// record, if set, gets every record; its error ends the scan.
 	record func(*Record) error
 	lastMs uint64
-	epoch  Epoch // the highest
+	epoch  Epoch // the highest leader epoch seen
 	// correctBitFlips lets the scan continue past a record with one flipped bit, which still quarantines the partition.
 	// correctedBlocks lists the blocks of such records.
 	correctBitFlips bool
@@ -345,7 +345,7 @@ func (c *segmentScanner) hash(buf []byte, from int64) {
 	}
 }
 
-// readSmall reads a whole file of at most limit bytes. What then gets is valid until it returns.
+// readSmall reads a whole file of at most limit bytes. The bytes are valid only until then returns.
 func (s *Store) readSmall(path string, limit int64, then func([]byte, error)) {
 	s.submit(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly}, func(op *ring.Op) {
 		if op.Err != nil {

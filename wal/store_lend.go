@@ -63,7 +63,7 @@ func (f *sharedFD) release() {
 	}
 }
 
-// sharedFDs are the descriptors that a store has out. It belongs to the store's goroutine.
+// sharedFDs are the descriptors that a store has duplicated for FileRanges. It belongs to the store's goroutine.
 type sharedFDs []*sharedFD
 
 // acquire returns the descriptor for another range of an open segment, or nil if there is none to spare.

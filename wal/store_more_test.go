@@ -53,8 +53,8 @@ func TestStore_DropTopicRemovesItsFilesAndNothingElse(t *testing.T) {
 	n.close()
 }
 
-// TestStore_KnowsATopicThatWasDeletedElsewhere: records from before a deletion come after the snapshot that tells of
-// it. They leave no file behind.
+// TestStore_KnowsATopicThatWasDeletedElsewhere: records from before a deletion come after the snapshot that records it.
+// They leave no file behind.
 func TestStore_KnowsATopicThatWasDeletedElsewhere(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)

@@ -27,7 +27,7 @@ type purger struct {
 	checkpoints uint64
 	lastSeen    map[uint16]uint64
 	// afterCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The journal
-	// may have given-up rounds before that one, with records that the store never saw.
+	// may have discarded rounds before that one, with records that the store never saw.
 	afterCatchup uint64
 	// leftovers are the directories of deleted topics that could not be removed.
 	leftovers map[uint16]string
@@ -84,7 +84,7 @@ func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 		p.waitUntil = max(p.waitUntil, p.lastSeen[topic]+purgeCheckpoints)
 	}
 	for _, d := range s.drops.list {
-		if p.has(d.topic) && d.lastRound > s.added.Round { // it waits for uncommitted rounds, which were given up
+		if p.has(d.topic) && d.lastRound > s.added.Round { // it waits for uncommitted rounds, which were discarded
 			d.lastRound, s.sweep.wanted = s.added.Round, true
 		}
 	}
@@ -161,8 +161,8 @@ func (p *purger) revive() {
 	done()
 }
 
-// PurgeHistory is an optional interface of a Handler whose owner calls Purge. Open uses it after handing over the dedup
-// snapshot.
+// PurgeHistory is an optional interface of a Handler whose owner calls Purge. Open uses it after it has passed the
+// dedup snapshot to the Handler.
 type PurgeHistory interface {
 	// PurgedRound returns the round that the last Purge reported, 0 if there was none.
 	PurgedRound() RoundNumber

@@ -55,8 +55,8 @@ type readTask struct {
 	fromPreviousEntry bool
 	// damagedAt, unless 0, is the offset of a damaged block. A salvage returns the records before it.
 	damagedAt int64
-	// first, count, start, end are the records found: buf[start:end], which lies in slab. rest is what follows them,
-	// see Chunk.
+	// The records found are buf[start:end], which lies in slab, and cover count sequences from first. rest holds the
+	// bytes that follow them; see Chunk.
 	buf        []byte
 	first      Sequence
 	count      int
@@ -69,11 +69,12 @@ type readTask struct {
 	// verified are the records found since the last padding.
 	verified  recordSpan
 	triedFile bool
-	// nested: it has become a nestedRead.
+	// nested is set once the read has become a nestedRead.
 	nested bool
 }
 
-// Read answers req from the files, possibly much later; see ReadRequest. Only Messages streams can be read.
+// Read queues a read from the files, and calls req.Done when it completes; see ReadRequest. Only Messages streams can
+// be read.
 func (s *Store) Read(req *ReadRequest) {
 	req.Chunk, req.File, req.Err, req.next, req.Oldest = nil, nil, nil, nil, 0
 	if req.Keys != nil {
@@ -88,7 +89,7 @@ func (s *Store) Read(req *ReadRequest) {
 	s.reads.tail = req
 }
 
-// stepReads starts reads that wait. One that ends at once may call it again; the outermost call does the work.
+// stepReads starts queued reads. A read that ends at once may call stepReads again; the outermost call does the work.
 func (s *Store) stepReads() {
 	q := &s.reads
 	if q.starting {
@@ -113,7 +114,7 @@ func (s *Store) stepReads() {
 	}
 }
 
-// finish hands the request back.
+// finish sets the request's results and calls its Done.
 func (t *readTask) finish(err error) {
 	if t.retryAsNested(err) {
 		return
@@ -207,8 +208,8 @@ func (t *readTask) limit() int64 {
 	return t.seg.end
 }
 
-// locateTime finds the last segment between lo and hi that begins before the time asked for, or lo. Its records are in
-// order of time like those of the whole partition.
+// locateTime finds the last segment between lo and hi that begins before the time asked for, or lo. A binary search
+// works because timestamps never decrease within a partition.
 func (t *readTask) locateTime(lo, hi int) {
 	if hi-lo <= 1 {
 		t.locate(t.st.segs[lo])
@@ -295,7 +296,7 @@ func (t *readTask) bounds(limit int64) (from, to int64) {
 		size = format.IndexBlock
 	}
 	if len(t.prefix) > 0 {
-		size -= format.IndexBlock // the lead takes memory, too
+		size -= format.IndexBlock // the prefix takes memory too
 	}
 	to = max(t.alignToRecord(from, from+size), t.off+t.size)
 	if from < t.damagedAt && !t.fromPreviousEntry {
@@ -655,7 +656,7 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 	}
 	t.count += r.Count()
 	if r.Flags&FlagControl != 0 {
-		t.control = true // and it stays out of file ranges, which are sent unread
+		t.control = true // not added to verified, because file ranges are sent without filtering
 	} else if !t.req.Salvage {
 		t.verified.extend(t.seg, recordSpan{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
 	}
@@ -675,7 +676,8 @@ func (t *readTask) index() *format.SegIndex {
 	return t.seg.index
 }
 
-// verifySums checks the sums of the blocks in buf, which begins with one. It returns the offset of a block that fails.
+// verifySums checks the sums of the blocks in buf, which begins at a block boundary. It returns the offset of a block
+// that fails.
 func (t *readTask) verifySums(buf []byte, from int64) (int64, error) {
 	x := t.index()
 	if x == nil {

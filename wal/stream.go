@@ -52,7 +52,7 @@ type stream struct {
 	// linkedRuns counts the runs that the active file, linkedFile, holds beyond off.
 	linkedRuns int
 	linkedFile *journal.RunFile
-	// lastMs is the timestamp of the record before wnext.
+	// lastMs is the timestamp of the record before writeNext.
 	lastMs uint64
 	ages   recordAges
 	// needsTruncate is set if the active file may hold bytes from before a crash after truncateAt. The next record goes
@@ -118,7 +118,7 @@ type stream struct {
 	reportPath    string
 	// quarantinedEarlier is set if recovery found a quarantine report.
 	quarantinedEarlier bool
-	// endLost: records may be missing at the end of a quarantined partition, and it isn't known how many.
+	// endLost is set if an unknown number of records may be missing at the end of a quarantined partition.
 	endLost bool
 	// measured is the size of a quarantined partition's directory; see Unmeasured.
 	measured measuredSize
@@ -180,7 +180,7 @@ func newStream(s *Store, id StreamID) *stream {
 	return st
 }
 
-// oldest returns the sequence of the oldest record that there is, or should be.
+// oldest returns the stream's first sequence. For a partition it does so even if that record's file is missing.
 func (st *stream) oldest() Sequence {
 	switch {
 	case st.id.Kind == Messages:

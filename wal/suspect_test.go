@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-// vouched is the disk of a cluster node that has flushed eight rounds, and marked them, and where each lies.
+// vouched holds the disk of a cluster node that has flushed and marked eight rounds, and the location of each.
 type vouched struct {
 	o      OpenOptions
 	pool   *ring.Pool

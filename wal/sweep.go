@@ -14,14 +14,14 @@ type sweepPhase uint8
 
 const (
 	sweepIdle sweepPhase = iota
-	// sweepWriting: everything up to the sweep's round is written out, and files end on block boundaries.
+	// sweepWriting writes back everything up to the sweep's round, and pads the files to block boundaries.
 	sweepWriting
-	// sweepFiles, sweepDirs: the files and then the directories that this changed are flushed.
+	// sweepFiles flushes the written files, and sweepDirs then flushes the changed directories.
 	sweepFiles
 	sweepDirs
-	// sweepSnapshot: the dedup snapshot for the sweep's round isn't published yet.
+	// sweepSnapshot waits until the dedup snapshot for the sweep's round is durable.
 	sweepSnapshot
-	// sweepTable: the checkpoint table is being written.
+	// sweepTable writes the checkpoint table.
 	sweepTable
 )
 
@@ -35,7 +35,7 @@ type sweep struct {
 
 	phase           sweepPhase
 	upTo            format.JournalPoint
-	partial         bool // it stopped at a window of run files, before rounds that were taken
+	partial         bool // it stopped at a window of run files, and so omits some added rounds
 	beganDuringHold bool // it began while checkpoints were held, so it has no dedup snapshot and writes no table
 	files           []*segment
 	fileCount       int // how many files there were
@@ -88,7 +88,7 @@ func (s *Store) SweepBytes() int64 {
 // maxDirty returns how much may be written to files and not be flushed.
 func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBytes()) }
 
-// begin is called at the start of the write-out that seals the files.
+// begin is called at the start of the writeback pass that seals the files.
 func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
@@ -129,6 +129,7 @@ func (w *sweep) beginFlush() {
 
 // step advances the current sweep as far as it can.
 func (w *sweep) step() {
+	// A table would let the trimmer remove segments that do not have their kept names yet.
 	if len(w.s.kept.pendingLinks) > 0 {
 		return
 	}
@@ -212,7 +213,7 @@ func (w *sweep) syncFile(seg *segment) {
 			}
 			seg.writtenAtSweep = 0
 			err := op.Err
-			if err == nil { // else the cache has the only good copy
+			if err == nil { // after a failed flush, the page cache has the only good copy
 				s.files.evictFromPageCache(seg)
 			}
 			s.files.release(seg)
@@ -286,7 +287,7 @@ func (w *sweep) end(point format.JournalPoint) {
 	s.writer.step()
 }
 
-// skipTable ends a sweep without a checkpoint table: the journal keeps what the last one doesn't name.
+// skipTable ends a sweep without a checkpoint table. The journal keeps the rounds after the previous table.
 func (w *sweep) skipTable() {
 	w.phase = sweepIdle
 	w.s.writer.journalFull = false

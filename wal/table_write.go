@@ -16,7 +16,7 @@ type tableWriter struct {
 	generation uint64
 	slotBytes  int
 	slab       *ring.Slab
-	// point is what the newest table says, or the one that is being written.
+	// point is the journal position of the newest table, including one that is being written.
 	point format.JournalPoint
 	// complete is set if the newest table lists all durable files. After recovery found the table damaged, it is false
 	// until the first sweep.

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// probeBlocks is how many blocks of a segment are tried for one that can be read.
+// probeBlocks is how many blocks a probe tries before it considers a file unreadable.
 const probeBlocks = 16
 
 // mediaError reports whether a read failed because of the storage medium. Buffered reads return EIO. Direct reads may
@@ -99,7 +99,7 @@ func (s *Store) probe(path string, then func(ok bool)) {
 			})
 		}
 		if !direct {
-			end(false) // the page cache would answer
+			end(false) // a read from the page cache would prove nothing
 			return
 		}
 		try(0)

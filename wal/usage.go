@@ -38,7 +38,8 @@ func (m *measuredSize) get() (bytes int64, ok bool) {
 // TopicBytes returns the size of a topic's segments, indexes and key indexes in this store, and of its records that are
 // only in the journal or its run files so far. Trimmed segments that await removal do not count.
 //
-// It appends what it had to guess to unmeasured; such a segment counts as full. It changes nothing and does no I/O.
+// It appends the files and directories of unknown size to unmeasured, and counts such a segment as full. It changes
+// nothing and does no I/O.
 func (s *Store) TopicBytes(topic uint16, unmeasured *[]Unmeasured) (bytes int64) {
 	if int(topic) >= len(s.streams.messages) {
 		return 0

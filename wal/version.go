@@ -13,7 +13,7 @@ import (
 
 // CheckVersion returns a *VersionError if the file at path is intact and has a newer format than this build reads. It
 // only reads, and for most files only the first block. It returns nil for a damaged, unreadable or foreign file, which
-// is for recovery to judge.
+// is left to recovery.
 //
 // Open refuses newer files too, but it does not read every file and may have written by the time it meets one. To leave
 // a directory untouched, check all its files first.
@@ -52,7 +52,7 @@ type versionProbe struct {
 // read returns n bytes from off, with zeros in place of what cannot be read.
 func (p versionProbe) read(off, n int64) []byte {
 	b := make([]byte, n)
-	_, _ = p.f.ReadAt(b, off) // the checksum fails
+	_, _ = p.f.ReadAt(b, off) // a failed read shows as a checksum mismatch
 	return b
 }
 

@@ -16,8 +16,8 @@ type writeback struct {
 	// threshold. totalAdded counts all bytes ever added.
 	pending, totalAdded, threshold int64
 	pendingSince                   time.Duration
-	// dirtyStreams have records for the next pass; unsealed were written since the last sweep; waiting wait for a
-	// buffer.
+	// dirtyStreams lists the streams with records for the next pass, unsealed those written since the last sweep, and
+	// waiting those that wait for a write buffer or for the pacer.
 	dirtyStreams, unsealed, waiting []*stream
 
 	pass         writebackPass
@@ -75,15 +75,15 @@ type writebackPacer struct {
 	totalBytes, targetAdded int64
 	maxDuration             time.Duration
 	pieceBytes              int   // how many bytes are written at once
-	wrote                   int64 // bytes, with all pieces
-	copied                  int   // of them since the last piece was complete
+	wrote                   int64 // bytes of all pieces so far
+	copied                  int   // bytes of the current piece
 	// writtenFraction is the share of totalBytes in complete pieces. The next piece waits until the same share of
 	// targetAdded has been published, or of maxDuration has passed.
 	writtenFraction float64
 }
 
-// pieceFor returns the piece size for a rate of bytes per gathered: the power of two that holds pieceTime's worth,
-// between minPiece and writeBufferBytes.
+// pieceFor returns the piece size if the given bytes were published in the time gathered. It is the power of two that
+// holds what is published in pieceTime, limited to between minPiece and writeBufferBytes.
 func pieceFor(bytes int64, gathered time.Duration) int {
 	came := float64(bytes) * float64(pieceTime) / float64(max(gathered, pieceTime))
 	piece := minPiece
@@ -314,8 +314,8 @@ func (wb *writeback) advanceReadable(st *stream) {
 	}
 }
 
-// copyAndSubmit copies what waits for a stream into the write buffer and submits it as one write. It returns false
-// where no buffer is free, or enough was copied in this step.
+// copyAndSubmit copies a stream's pending records into the write buffer and submits them. It returns false if no buffer
+// is free, or if the pacer or the limit for one Step forbids more.
 func (wb *writeback) copyAndSubmit(st *stream) bool {
 	if !wb.mayCopy() {
 		return false
@@ -370,8 +370,8 @@ func (wb *writeback) nextWriteSpace(st *stream, rest []byte, direct bool) []byte
 	return nil
 }
 
-// isUrgent reports whether writeback ignores its pace: either it is lagging, or something waits for it and so publishes
-// nothing that would set the pace.
+// isUrgent reports whether writeback ignores its pace: either it is lagging, or publishers may be waiting for it, so
+// that no publishes would set the pace.
 func (wb *writeback) isUrgent() bool {
 	return wb.s.unpaced || wb.journalFull || wb.memoryWanted || len(wb.s.resets.list) > 0 || wb.pending >= 3*wb.threshold/2
 }
@@ -427,7 +427,7 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 	return n
 }
 
-// beginRun indexes the records of a partition's next run, which stands at the stream's end.
+// beginRun indexes the records of a partition's next run, which will be written at the stream's end.
 func (wb *writeback) beginRun(st *stream, r *recordRun) {
 	lastMs, dueMs := st.index.MarkRun(r.data, st.off)
 	st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
@@ -459,10 +459,10 @@ func (wb *writeback) consumeRun(st *stream, r *recordRun, n int) {
 	}
 }
 
-// hasBuffer reports whether a write buffer has room.
+// hasBuffer reports whether a write buffer has free space.
 func (wb *writeback) hasBuffer() bool { return wb.buffer != nil || len(wb.freeBuffers) > 0 }
 
-// takeBuffer returns the write buffer with room, or nil.
+// takeBuffer returns a write buffer with free space, or nil.
 func (wb *writeback) takeBuffer() *writeBuffer {
 	if wb.buffer == nil {
 		if len(wb.freeBuffers) == 0 {
@@ -479,8 +479,8 @@ func (wb *writeback) wantsDirectIO(st *stream) bool {
 	return wb.s.o.DirectBytes >= 0 && st.pending >= wb.s.o.DirectBytes && st.id.Kind == Messages
 }
 
-// submitPieces writes buf at off: its whole blocks directly, if so asked and if they are worth it, the rest through the
-// page cache. A block is never written both ways.
+// submitPieces writes buf at off. If direct is set and the whole blocks amount to at least half of DirectBytes, those
+// use direct I/O. The rest goes through the page cache. A block is never written both ways.
 func (wb *writeback) submitPieces(st *stream, w *writeBuffer, off int64, buf []byte, direct bool) {
 	seg := st.active
 	head := int(-off & (ring.BlockSize - 1))
@@ -611,7 +611,7 @@ func (wb *writeback) withdrawDropped() {
 	wb.pumpPass()
 }
 
-// discard forgets what waits to be written.
+// discard drops a stream's records that await writeback, and releases their rounds.
 func (wb *writeback) discard(st *stream) {
 	for i := st.head; i < len(st.runs); i++ {
 		r := &st.runs[i]

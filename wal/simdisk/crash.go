@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// ItemKind tells what an Item is.
+// ItemKind is the type of an Item.
 type ItemKind uint8
 
 const (
@@ -20,30 +20,30 @@ const (
 	Name
 )
 
-// Item is something that a power cut now may or may not keep.
+// Item is an unflushed change, which a power cut may keep or lose.
 type Item struct {
 	Kind ItemKind
-	// Path is the file, or for a Name what changes.
+	// Path is the file's path. For a Name it describes the directory change.
 	Path string
 	// Offset is where the sector starts in its file.
 	Offset int64
-	// InFlight tells that the write of the sector has not completed.
+	// InFlight is set if the write of the sector has not completed.
 	InFlight bool
 }
 
-// Fate is what becomes of an Item.
+// Fate is the effect of a power cut on an Item.
 type Fate uint8
 
 const (
-	// Drop leaves what was durable before.
+	// Drop loses the change.
 	Drop Fate = iota
-	// Keep makes it as if it had been flushed.
+	// Keep preserves the change as if it had been flushed.
 	Keep
-	// Torn, of a sector, keeps its first half only. Of anything else it is Keep.
+	// Torn keeps only the first half of a sector. For other items it is the same as Keep.
 	Torn
 )
 
-// item is an Item with what it stands for.
+// item is an Item with references to the inode or directory change that it describes.
 type item struct {
 	Item
 	node *inode
@@ -90,7 +90,7 @@ func (d *Disk) items() []item {
 	return list
 }
 
-// Pending returns what a power cut now may or may not keep, in the order in which Crash asks.
+// Pending returns the unflushed changes, in the order in which Crash passes them to pick.
 func (d *Disk) Pending() []Item {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -101,8 +101,8 @@ func (d *Disk) Pending() []Item {
 	return list
 }
 
-// Crash returns the disk that a power cut now leaves; this one goes on unharmed. pick is asked for each pending item by
-// its index; nil drops everything. The new disk has no open files, nothing in flight, no faults, holds or hooks.
+// Crash returns a copy of the disk as a power cut would leave it now, and does not change d. pick decides the fate of
+// each pending item; nil drops them all. The copy has no open files, operations in flight, faults, holds or hooks.
 func (d *Disk) Crash(pick func(i int, it Item) Fate) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -116,7 +116,7 @@ func (d *Disk) Crash(pick func(i int, it Item) Fate) *Disk {
 	return d.crash(list, fates)
 }
 
-// crash returns the disk on which the pending items have met their fates.
+// crash returns a new disk with d's durable state and the items that fates keeps.
 func (d *Disk) crash(list []item, fates []Fate) *Disk {
 	c := d.successor()
 	copies := map[*inode]*inode{}
@@ -158,7 +158,8 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 	return c
 }
 
-// successor returns the empty disk that takes this one's place; its order of completions is another one.
+// successor returns an empty disk with d's options. A nonzero seed is replaced, so that completions come in a different
+// order.
 func (d *Disk) successor() *Disk {
 	opts := d.opts
 	if opts.Seed != 0 {
@@ -169,7 +170,8 @@ func (d *Disk) successor() *Disk {
 	return c
 }
 
-// RandomFates returns choices for Crash: most power cuts keep nearly all or nearly nothing, some tear, some are fair.
+// RandomFates returns a random pick function for Crash. Most such functions keep nearly all items or nearly none, some
+// keep about half, and half of them also tear sectors.
 func RandomFates(rng *rand.Rand) func(i int, it Item) Fate {
 	drop, torn := []float64{0, 0, 0.05, 0.5, 0.95, 1}[rng.IntN(6)], []float64{0, 0, 0.1, 0.3}[rng.IntN(4)]
 	return func(int, Item) Fate {
@@ -184,7 +186,7 @@ func RandomFates(rng *rand.Rand) func(i int, it Item) Fate {
 	}
 }
 
-// exposeDurable makes what is durable visible.
+// exposeDurable resets the visible names and contents to the durable ones, without the files whose directory was lost.
 func (d *Disk) exposeDurable() {
 	for {
 		orphans := 0
@@ -217,9 +219,8 @@ func (d *Disk) exposeDurable() {
 	}
 }
 
-// Clone returns the disk that the end of all processes leaves, without a power cut: everything that was written is
-// there, what wasn't flushed still isn't durable. The new disk has no open files, nothing in flight, no faults, holds
-// or hooks.
+// Clone returns a copy of the disk as it would be if all processes were killed. Every write is visible, but unflushed
+// ones are still not durable. The copy has no open files, operations in flight, faults, holds or hooks.
 func (d *Disk) Clone() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -258,9 +259,9 @@ func (d *Disk) Clone() *Disk {
 	return c
 }
 
-// Subsets yields the choices that a power-cut test tries for n pending items: all of them up to exhaustive items,
-// beyond that none, every prefix, every suffix, every single hole, and seeded ones. The function it passes reports
-// whether an item is kept.
+// Subsets yields the subsets of n pending items that a power-cut test keeps, each as a predicate on the item's index.
+// If n is at most exhaustive, it yields all subsets. Otherwise it yields every prefix, every suffix, every subset that
+// lacks one item, and as many random subsets as seeded says.
 func Subsets(n, exhaustive, seeded int, seed uint64) func(yield func(keep func(i int) bool) bool) {
 	return func(yield func(func(int) bool) bool) {
 		if n <= exhaustive {

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// Discards returns the file that loses its name or some of its length if op succeeds, or "". Call it from OnStep.
+// Discards returns the path of the file that op would remove, replace or shorten, or "". Call it from OnStep.
 func (d *Disk) Discards(op *ring.Op) string {
 	if op.Kind != ring.Remove && op.Kind != ring.Rename && op.Kind != ring.Truncate {
 		return ""

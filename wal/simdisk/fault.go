@@ -8,28 +8,28 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// Fault makes operations go wrong.
+// Fault describes an injected failure and the operations that it affects.
 type Fault struct {
 	// Kind is the kind of operation; 0 means any.
 	Kind ring.Kind
 	// Path is a path.Match pattern for the whole path or its last element; "" means any.
 	Path string
-	// At and End, if End isn't 0, bound what is hit to reads and writes that touch these bytes of a file.
+	// If End is not 0, only reads and writes that overlap the bytes [At, End) are affected.
 	At, End int64
-	// Skip lets that many matching operations pass first; then Count are hit, all with 0.
+	// The first Skip matching operations pass, and the next Count are affected. A Count of 0 means all later ones.
 	Skip, Count int
 
-	// Delay adds to the time that the operation takes, where the disk has a clock. Hang keeps it from completing until
-	// the fault is taken away. A fault with nothing else counts beside the others.
+	// Delay adds to the operation's latency, if the disk has a clock. Hang keeps it from completing until the fault is
+	// removed. A fault that only delays or hangs applies in addition to any other fault.
 	Delay time.Duration
 	Hang  bool
 
-	// Err makes the operation fail. The sectors of a failed write may or may not be on the device; what a failed Sync
-	// or WriteSync has covered in the page cache no later one makes durable, and a direct read doesn't see it.
+	// Err makes the operation fail. The sectors of a failed write may or may not be on the device. Cached data that a
+	// failed Sync or WriteSync covered is never made durable by a later one, and direct reads do not see it.
 	Err error
 	// Short, for a Read, is the most bytes it returns.
 	Short int
-	// Misdirect, for a Read, is added to its offset: well-formed bytes from the wrong place.
+	// Misdirect, for a Read, is added to its offset, so that it returns well-formed bytes from the wrong place.
 	Misdirect int64
 	// Stale, for a Read, is an earlier copy of the disk that the bytes come from.
 	Stale *Disk
@@ -44,8 +44,8 @@ type fault struct {
 	seen, hit int
 }
 
-// Inject adds a fault and returns the function that takes it away. Of those that match an operation the first one
-// counts that does more than delay it.
+// Inject adds a fault and returns a function that removes it. If several faults match an operation, the first one that
+// does more than delay it applies, along with all that only delay.
 func (d *Disk) Inject(f Fault) (remove func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -97,7 +97,7 @@ func (d *Disk) matchFaults(o *pendingOp, p string) {
 	}
 }
 
-// onlyDelays reports whether a fault only delays.
+// onlyDelays reports whether a fault has no effect other than Delay or Hang.
 func (f *fault) onlyDelays() bool {
 	return (f.Hang || f.Delay > 0) && f.Err == nil && f.Short == 0 && f.Misdirect == 0 && f.Stale == nil && f.Mutate == nil
 }

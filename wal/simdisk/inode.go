@@ -41,7 +41,7 @@ func (p page) fullCopy() page {
 	return q
 }
 
-// part returns what there is of a range.
+// part returns the stored bytes of a range, which may omit trailing zeros.
 func (p page) part(from, to int) []byte { return p[min(from, len(p)):min(to, len(p))] }
 
 // sameMemory reports whether p and q are the same memory.
@@ -49,7 +49,7 @@ func (p page) sameMemory(q page) bool {
 	return len(p) == len(q) && unsafe.SliceData(p) == unsafe.SliceData(q)
 }
 
-// equal compares two parts of pages, or of what is written to them; the shorter one goes on with zeros.
+// equal compares two byte ranges of at most a page, treating the shorter one as padded with zeros.
 func equal(a, b []byte) bool {
 	if len(a) < len(b) {
 		a, b = b, a
@@ -63,8 +63,8 @@ const minSectorBytes = pageBytes / 64
 // sectorSet is a set of sectors of one page.
 type sectorSet uint64
 
-// inode is a file or a directory. A file has two versions of its contents: pages is what processes see, durable what is
-// on the device for sure.
+// inode is a file or a directory. A file has two versions of its contents: pages is what processes see, and durable is
+// what is certain to survive a power cut.
 type inode struct {
 	id  uint64
 	dir bool
@@ -73,20 +73,20 @@ type inode struct {
 	size, durableSize int64
 	// dirty has the pages that may differ between the two.
 	dirty map[int64]*dirtyPage
-	// reserved: blocks below this offset are allocated whether or not they were written.
+	// reserved is the offset below which all blocks are allocated, whether or not they were written.
 	reserved int64
 	blocks   int64
-	// zeroed are pages that were written with zeros where the device has no block yet: no sector of them differs, but
-	// with the next flush they have one.
+	// zeroed lists the pages that were filled with zeros and have no block on the device yet. They are not dirty,
+	// because a hole reads as zeros too, but the next flush gives them a block.
 	zeroed []int64
 
 	links, opens int
 }
 
-// dirtyPage tells which sectors of a page are not durable.
+// dirtyPage records which sectors of a page are not durable.
 type dirtyPage struct {
 	set sectorSet
-	// lost are those that a Sync or WriteSync that failed has covered; no later one does.
+	// lost are the sectors that a failed Sync or WriteSync covered. No later flush makes them durable.
 	lost sectorSet
 	// absent are the lost sectors that a direct read has shown not to be on the device. No power cut keeps them.
 	absent sectorSet
@@ -125,7 +125,7 @@ func (t *pageTable) set(i int64, p page) {
 	(*t)[i] = p
 }
 
-// read fills b from off and returns how much there is before the file's end.
+// read fills b from off and returns the number of bytes read, which is short at the end of the file.
 func (n *inode) read(off int64, b []byte) int {
 	if off < 0 || off >= n.size {
 		return 0
@@ -160,7 +160,7 @@ func (n *inode) overlayLostSectors(off int64, b []byte, sectorBytes int) {
 	})
 }
 
-// bytesToAllocate returns how many bytes of blocks a write or an allocation would take.
+// bytesToAllocate returns the disk space that a write or an allocation would add.
 func (n *inode) bytesToAllocate(off, length int64) int64 {
 	var blocks int64
 	for p := max(off, n.reserved) / pageBytes; p*pageBytes < off+length; p++ {
@@ -171,7 +171,7 @@ func (n *inode) bytesToAllocate(off, length int64) int64 {
 	return blocks * pageBytes
 }
 
-// write replaces bytes and returns how many bytes of blocks it took.
+// write replaces bytes and returns the disk space that it allocated.
 func (n *inode) write(off int64, b []byte, sectorBytes int) int64 {
 	took := n.bytesToAllocate(off, int64(len(b)))
 	n.blocks += took / pageBytes
@@ -201,7 +201,7 @@ func (n *inode) writePage(index int64, from int, b []byte, sectorBytes int) {
 	n.markDirty(index, sectors(from, len(b), sectorBytes), sectorBytes)
 }
 
-// sectors returns the sectors of a page that bytes lie in.
+// sectors returns the sectors of a page that a byte range touches.
 func sectors(from, length, sectorBytes int) sectorSet {
 	first, last := from/sectorBytes, (from+length-1)/sectorBytes
 	return sectorSet(1)<<last<<1 - sectorSet(1)<<first
@@ -225,8 +225,7 @@ func (n *inode) makeDirty(index int64) *dirtyPage {
 	return d
 }
 
-// markDirty marks sectors as not durable where their contents differ from the device's, or a write of them is at the
-// device.
+// markDirty marks sectors as not durable if they differ from their durable contents or are being written.
 func (n *inode) markDirty(index int64, set sectorSet, sectorBytes int) {
 	d, p, q := n.dirty[index], n.pages.at(index), n.durable.at(index)
 	if d == nil && p.sameMemory(q) {
@@ -241,7 +240,7 @@ func (n *inode) markDirty(index int64, set sectorSet, sectorBytes int) {
 	n.clean(index, d, set, sectorBytes)
 }
 
-// clean takes sectors out of those that aren't durable where they are the same on the device and no write is there.
+// clean marks those sectors of set as durable that equal their durable contents and have no write in flight.
 func (n *inode) clean(index int64, d *dirtyPage, set sectorSet, sectorBytes int) {
 	p, q := n.pages.at(index), n.durable.at(index)
 	if set &= d.set &^ d.inFlight; p.sameMemory(q) {
@@ -261,10 +260,10 @@ func (n *inode) clean(index int64, d *dirtyPage, set sectorSet, sectorBytes int)
 	}
 }
 
-// sectorOf returns what there is of a sector.
+// sectorOf returns the stored bytes of a sector, which may omit trailing zeros.
 func sectorOf(p page, s, sectorBytes int) []byte { return p.part(s*sectorBytes, (s+1)*sectorBytes) }
 
-// eachPage calls f for every page that a range touches, with the sectors of it.
+// eachPage calls f for every page that a range touches, with the touched sectors.
 func eachPage(off int64, length, sectorBytes int, f func(index int64, set sectorSet)) {
 	for end := off + int64(length); off < end; {
 		from := int(off % pageBytes)
@@ -319,7 +318,7 @@ func (n *inode) setDurable(index int64, p page, set sectorSet, sectorBytes int) 
 	}
 }
 
-// persist makes a range durable, and the length that it needs.
+// persist makes a range durable, and extends the durable length to include it.
 func (n *inode) persist(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		if d := n.dirty[index]; d != nil && d.set&set != 0 {
@@ -330,7 +329,7 @@ func (n *inode) persist(off int64, length, sectorBytes int) {
 	n.durableSize = max(n.durableSize, min(off+int64(length), n.size))
 }
 
-// keepZeroed has the blocks of zeros within a range on the device.
+// keepZeroed makes the allocation of the zeroed pages in a range durable.
 func (n *inode) keepZeroed(from, to int64) {
 	n.zeroed = slices.DeleteFunc(n.zeroed, func(index int64) bool {
 		at := index * pageBytes
@@ -398,7 +397,7 @@ func (n *inode) allocate(off, size int64) int64 {
 	return took
 }
 
-// truncate sets the length and returns by how much the blocks changed in bytes.
+// truncate sets the length and returns the change in allocated space, in bytes.
 func (n *inode) truncate(size int64, sectorBytes int) int64 {
 	before := n.blocks
 	if size < n.size {

@@ -23,7 +23,7 @@ func (d *Disk) Return(fd int) {
 	d.close(fd)
 }
 
-// ReadCached reads at once and without faults, as from the page cache.
+// ReadCached reads synchronously and ignores faults, as from the page cache.
 func (d *Disk) ReadCached(fd int, b []byte, off int64) (int, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

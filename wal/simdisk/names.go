@@ -17,7 +17,7 @@ type dirOp struct {
 	seq  uint64
 	kind ring.Kind // Open (created), Link, Mkdir, Rename, Remove
 	path string
-	// path2 is a rename's new name, node what was created or renamed.
+	// path2 is a rename's new name. node is the inode that was created, linked, renamed or removed.
 	path2 string
 	node  *inode
 }
@@ -69,7 +69,7 @@ func (d *Disk) change(o dirOp) {
 	d.dirOps = append(d.dirOps, o)
 }
 
-// applyName does the operations on names.
+// applyName performs an operation that takes a path rather than a descriptor.
 func (d *Disk) applyName(f *pendingOp) error {
 	op := f.op
 	p := path.Clean(op.Path)
@@ -190,7 +190,7 @@ func (d *Disk) link(from, to string) error {
 	return nil
 }
 
-// renameDir moves a directory with everything in it: that is one change, of the directory's own entry.
+// renameDir moves a directory with everything in it. That counts as a single change, to the directory's own entry.
 func (d *Disk) renameDir(n *inode, from, to string) error {
 	if d.names[to] != nil {
 		return fs.ErrExist
@@ -202,7 +202,7 @@ func (d *Disk) renameDir(n *inode, from, to string) error {
 	return nil
 }
 
-// renamedPath returns what a path is called once the directory from is called to.
+// renamedPath returns the new path of p after the directory from has been renamed to the path to.
 func renamedPath(p, from, to string) string {
 	if rest, inside := strings.CutPrefix(p, from+"/"); inside {
 		return to + "/" + rest
@@ -251,7 +251,7 @@ func (d *Disk) mkdir(p string) error {
 	return nil
 }
 
-// syncDir makes the changes of one directory durable that were made before it was submitted.
+// syncDir makes a directory's changes durable, up to the time at which the SyncDir was submitted.
 func (d *Disk) syncDir(p string, before uint64) error {
 	if !d.isDir(p) {
 		return fs.ErrNotExist
@@ -267,8 +267,7 @@ func (d *Disk) syncDir(p string, before uint64) error {
 		}
 		return true
 	})
-	// What happened in a directory before it was renamed, and is not durable, is a matter of the directory under its
-	// new name.
+	// Unflushed changes that were made inside a directory before it was renamed now belong to its new path.
 	for _, r := range renamed {
 		for i := range d.dirOps {
 			if o := &d.dirOps[i]; o.seq < r.seq {

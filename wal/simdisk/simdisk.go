@@ -1,9 +1,9 @@
-// Package simdisk is a disk in memory that behaves as badly as a real one may. It is deterministic: the same calls and
-// the same seed give the same completions, so that a failure found once can be found again.
+// Package simdisk simulates a disk in memory, with the failures of a real one. It is deterministic: the same calls and
+// the same seed give the same completions, so that a failure can be reproduced.
 //
 // # What survives
 //
-// A running process sees every write at once. A power cut keeps what is durable and, of the rest, any part:
+// A running process sees every write at once. A power cut keeps everything that is durable, and any subset of the rest:
 //
 //   - Sectors (512 bytes unless told otherwise) written but not flushed are kept, dropped or torn one by one, those of
 //     writes still in flight too. Only the last version of an unflushed sector is known to the model.
@@ -12,20 +12,19 @@
 //     SyncDir of their directory, in any combination; a rename is one change and belongs to the directory of its new
 //     name. Flushing a file doesn't make its name durable. What lies in a directory whose own entry was lost is lost.
 //
-// WriteSync makes its own bytes and the length they need durable when it completes, and nothing else, not even of the
-// same file. Sync makes durable what had been written to its file by completed writes when it was submitted, and the
-// length. A Sync that fails makes nothing durable and the sectors it would have covered are never made durable by a
-// later one: the kernel has forgotten that they were dirty.
+// A completed WriteSync makes its own bytes durable, with the file length that they need, but nothing else in the file.
+// Sync makes the file's length durable, and the writes that had completed when it was submitted. A failed Sync makes
+// nothing durable, and no later Sync covers its sectors, because the kernel no longer considers them dirty.
 //
-// Crash makes the disk that a power cut leaves, Clone the one that a killed process leaves. Faults (errors, delays,
+// Crash returns the disk as a power cut would leave it, and Clone as a killed process would. Faults (errors, delays,
 // operations that hang, short and misdirected and stale reads, flipped bits, a full disk) are injected by kind of
 // operation and path.
 //
 // # Time
 //
-// A disk may have a clock, Options.Now, which is its user's to move: then an operation takes as long as Options.Latency
-// says, completions come in the order of time, and NextDue tells when there is something to poll for. Without a clock
-// whatever is in flight completes as soon as somebody polls.
+// A disk may have a clock, Options.Now, which the caller advances. Each operation then takes the time that
+// Options.Latency returns, operations complete in time order, and NextDue returns when to poll next. Without a clock,
+// the next Poll completes all operations in flight.
 //
 // This package serves MortarMQ's own tests and is not meant for applications.
 package simdisk
@@ -57,7 +56,7 @@ const (
 	unlimited = 1 << 50
 )
 
-// ErrStuck is what WaitOne returns where nothing that could complete is in flight.
+// ErrStuck is returned by WaitOne if no operation in flight can complete.
 var ErrStuck = errors.New("simdisk: nothing in flight can complete")
 
 // Options configures a Disk.
@@ -66,23 +65,22 @@ type Options struct {
 	SectorBytes int
 	// CapacityBytes bounds the blocks of all files together; 0 means no bound.
 	CapacityBytes int64
-	// Seed orders completions, where there is no clock; with 0 they come in the order of the submissions. It also seeds
-	// the generator that Latency gets.
+	// Seed randomizes the order of completions if there is no clock. With 0, operations complete in submission order.
+	// It also seeds the generator that Latency gets.
 	Seed uint64
 	// Now is the simulated time. With it an operation completes when it has been at the device for its latency.
 	Now func() time.Duration
-	// Latency returns how long an operation takes, drawing from rng whatever it likes; nil means no time. It must not
-	// call the disk.
+	// Latency returns how long an operation takes, and may use rng. nil means no latency. It must not call the disk.
 	Latency func(op *ring.Op, rng *rand.Rand) time.Duration
 	// Uncached says that nothing is in the page cache (ring.Cached); by default everything is.
 	Uncached bool
-	// Wait is called by WaitOne to let time pass until the next operation is due; it may be nil, and then the operation
-	// completes although its time hasn't come: for a start that waits for its disk while nothing else goes on.
+	// Wait is called by WaitOne to advance the clock until the next operation is due. If it is nil, the operation
+	// completes early, which suits a start that blocks on its disk while nothing else happens.
 	Wait func(until time.Duration)
 }
 
-// Disk is one simulated device with a file system. It is a wal.Waiter itself, for an only user; further users get a
-// Queue each. All methods may be called from any goroutine; Done runs on the one that polls.
+// Disk is one simulated device with a file system. It implements wal.Waiter for one user, and each further user needs a
+// Queue. All methods may be called from any goroutine. An operation's Done runs on the goroutine that polls.
 type Disk struct {
 	opts Options
 
@@ -102,7 +100,8 @@ type Disk struct {
 
 	queue  Queue
 	queues []*Queue
-	// busy counts the operations in flight of all queues: a simulator asks idle disks again and again.
+	// busy counts the operations in flight in all queues. It is atomic so that the simulator can poll idle disks
+	// without taking the lock.
 	busy atomic.Int64
 }
 
@@ -166,8 +165,8 @@ func (d *Disk) NewQueue() *Queue {
 	return q
 }
 
-// NextDue returns when the next operation of any queue completes; ok is false where nothing in flight will by itself.
-// Without a clock that is at once.
+// NextDue returns when the next operation of any queue completes; ok is false if there is none, or if all are held.
+// Without a clock the time is 0.
 func (d *Disk) NextDue() (at time.Duration, ok bool) {
 	if d.busy.Load() == 0 {
 		return 0, false
@@ -196,7 +195,7 @@ func (q *Queue) Ready() bool {
 	return slices.ContainsFunc(q.inFlight, func(f *pendingOp) bool { return f.due <= now && !d.held(f) })
 }
 
-// held reports whether an operation doesn't complete before somebody lets it.
+// held reports whether an operation is blocked by Hold or by a Fault with Hang.
 func (d *Disk) held(f *pendingOp) bool { return len(f.hangs) > 0 || (d.hold != nil && d.hold(f.op)) }
 
 func (d *Disk) now() time.Duration {
@@ -218,16 +217,16 @@ func (d *Disk) WaitOne() error { return d.queue.WaitOne() }
 // InFlight returns how many operations of the disk's own queue have not completed.
 func (d *Disk) InFlight() int { return d.queue.InFlight() }
 
-// Hold makes operations for which match returns true stay in flight until another Hold lets them go; nil holds nothing.
-// match must not call the disk.
+// Hold makes operations for which match returns true stay in flight until Hold is called again with a function that
+// does not match them; nil holds nothing. match must not call the disk.
 func (d *Disk) Hold(match func(*ring.Op) bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.hold = match
 }
 
-// OnStep makes the disk call f before each completion takes effect, on the goroutine that polls: the moment to look at
-// Pending and to cut the power. f may call the disk's Pending, Crash and Clone.
+// OnStep makes the disk call f before each completion takes effect, on the goroutine that polls. To simulate a power
+// cut at that point, f may call the disk's Pending, Crash and Clone.
 func (d *Disk) OnStep(f func(op *ring.Op)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -241,7 +240,7 @@ func (q *Queue) InFlight() int {
 	return len(q.inFlight)
 }
 
-// Submit implements wal.Disk. The bytes of a write are on their way to the device from here on.
+// Submit implements wal.Disk. A write is visible at once, and from now on a power cut may keep any of its sectors.
 func (q *Queue) Submit(op *ring.Op) {
 	d := q.d
 	d.mu.Lock()
@@ -264,7 +263,8 @@ func (q *Queue) Submit(op *ring.Op) {
 	f.start(d)
 }
 
-// Poll implements wal.Disk: everything that isn't held and whose time has come completes, what Done submits included.
+// Poll implements wal.Disk. It completes all operations that are due and not held, including those that their callbacks
+// submit.
 func (q *Queue) Poll() int {
 	n := 0
 	for q.completeOne(false) {
@@ -273,8 +273,8 @@ func (q *Queue) Poll() int {
 	return n
 }
 
-// WaitOne implements wal.Waiter: one operation completes, when its time comes or at once, see Options.Wait. It returns
-// ErrStuck where none can.
+// WaitOne implements wal.Waiter. It completes the next operation even if that is not due yet; see Options.Wait. It
+// returns ErrStuck if none can complete.
 func (q *Queue) WaitOne() error {
 	if !q.completeOne(true) {
 		return ErrStuck
@@ -282,7 +282,8 @@ func (q *Queue) WaitOne() error {
 	return nil
 }
 
-// completeOne completes the next operation; with early even one whose time hasn't come.
+// completeOne completes the next operation, and reports whether there was one. Unless early is set, the operation must
+// be due.
 func (q *Queue) completeOne(early bool) bool {
 	if q.busy.Load() == 0 {
 		return false
@@ -334,7 +335,7 @@ func (q *Queue) pick() *pendingOp {
 	}
 }
 
-// start does what an operation does before it completes.
+// start validates an operation, matches the faults and applies the effects that it has at submission.
 func (f *pendingOp) start(d *Disk) {
 	op := f.op
 	p := op.Path
@@ -391,7 +392,7 @@ func (f *pendingOp) startWrite(d *Disk) {
 	n.beginWrite(op.Off, len(op.Buf), d.opts.SectorBytes)
 }
 
-// check refuses what O_DIRECT refuses.
+// check rejects a negative offset and, as O_DIRECT does, unaligned direct I/O.
 func (h *handle) check(op *ring.Op) error {
 	if op.Off < 0 {
 		return syscall.EINVAL
@@ -435,7 +436,7 @@ func (f *pendingOp) finish(d *Disk) {
 	}
 }
 
-// checkBuffer panics where the buffer of a write was changed while the write was in flight.
+// checkBuffer panics if the buffer of a write was changed while the write was in flight.
 func (f *pendingOp) checkBuffer() {
 	b, from := f.op.Buf, f.op.Off%pageBytes
 	for _, p := range f.writtenPages {
@@ -447,7 +448,7 @@ func (f *pendingOp) checkBuffer() {
 	}
 }
 
-// apply gives an operation that succeeds its effect and its result.
+// apply performs an operation that no fault has failed, and sets its results.
 func (f *pendingOp) apply(d *Disk) error {
 	op := f.op
 	switch op.Kind {
@@ -490,7 +491,7 @@ func (f *pendingOp) apply(d *Disk) error {
 	}
 }
 
-// read fills the buffer, with whatever a fault makes of it.
+// read fills the operation's buffer and applies any read fault.
 func (f *pendingOp) read(sectorBytes int) {
 	op, n, off := f.op, f.file.node, f.op.Off
 	if f.fault != nil {
@@ -535,7 +536,7 @@ func (d *Disk) close(fd int) {
 	d.freeIfUnused(h.node)
 }
 
-// freeIfUnused frees the blocks of a file that has neither a name nor an opener.
+// freeIfUnused frees the blocks of a file that has neither a name nor an open descriptor.
 func (d *Disk) freeIfUnused(n *inode) {
 	if n.links == 0 && n.opens == 0 {
 		d.used -= n.blocks * pageBytes
@@ -567,7 +568,7 @@ func (d *Disk) Paths() []string {
 // ReadFile returns a file's contents as a process would read them, nil where there is no such file.
 func (d *Disk) ReadFile(p string) []byte { return d.ReadFileInto(nil, p) }
 
-// ReadFileInto is ReadFile that uses b's memory where it suffices.
+// ReadFileInto is like ReadFile, but reuses b if it is large enough.
 func (d *Disk) ReadFileInto(b []byte, p string) []byte {
 	n := d.lookup(p)
 	if n == nil || n.dir {
@@ -596,7 +597,7 @@ func (d *Disk) WriteFile(p string, b []byte) {
 	n.persistAll(n.snapshot(), n.size, d.opts.SectorBytes)
 }
 
-// Damage changes one byte of a file, on the device and as processes see it: b becomes b XOR mask.
+// Damage XORs one byte of a file with mask, in both its durable and its visible contents.
 func (d *Disk) Damage(p string, off int64, mask byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -617,8 +618,8 @@ func (d *Disk) Damage(p string, off int64, mask byte) {
 	}
 }
 
-// Rot flips a random bit of a random file whose path match accepts, on the device and as processes see it, and tells
-// which. ok is false where there is no such file with contents.
+// Rot flips a random bit of a random file whose path match accepts, as Damage does, and returns its location. ok is
+// false if no such file has any contents.
 func (d *Disk) Rot(rng *rand.Rand, match func(path string) bool) (p string, off int64, ok bool) {
 	var paths []string
 	for _, p := range d.Paths() {
