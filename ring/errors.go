@@ -13,7 +13,8 @@ var ErrClosed = errors.New("ring is closed")
 // that errors.Is with fs.ErrNotExist, fs.ErrExist or unix.ENOSPC works.
 type OpError struct {
 	Kind Kind
-	// Path is the file's path for file-system operations, else empty; Path2 the new one of a Rename or Link.
+	// Path is the file of an operation that names one, and is otherwise empty. Path2 is the new path of a Rename or
+	// Link.
 	Path  string
 	Path2 string
 	// FD is the file for operations without a path.
@@ -42,7 +43,7 @@ func (e *OpError) Error() string {
 // Unwrap returns the cause.
 func (e *OpError) Unwrap() error { return e.Err }
 
-// opError describes the failure of op. The cause is never nil.
+// opError returns an *OpError for op. cause must not be nil.
 func opError(op *Op, cause error) error {
 	e := &OpError{Kind: op.Kind, Path: op.Path, Path2: op.Path2, FD: op.FD, Off: op.Off, Len: int64(len(op.Buf)), Err: cause}
 	if op.Kind == Allocate {

@@ -43,7 +43,8 @@ func (op *Op) advance(start, n int, err error) (ended bool) {
 	switch {
 	case err == nil:
 	case op.Kind != Sync && (errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN)) && op.retries < maxRetries:
-		// Nothing was transferred. A flush is never repeated: after an error its outcome can't be known any more.
+		// Nothing was transferred, so try again. A flush is never retried: the kernel reports a failed flush only once,
+		// so a second attempt could succeed although data was lost.
 		op.retries++
 		return false
 	default:
@@ -68,7 +69,7 @@ func (op *Op) advance(start, n int, err error) (ended bool) {
 	return true // a read that got nothing new is at the end of the file
 }
 
-// transfer runs a data operation by ordinary system calls and fills in its result.
+// transfer runs a data operation with ordinary system calls and fills in its result.
 func transfer(op *Op, c *counters) {
 	if modelBuild && op.Kind.flushes() {
 		modelTransfer(op, c, modelFlush)
@@ -100,7 +101,7 @@ func transfer(op *Op, c *counters) {
 	}
 }
 
-// pwriteSync writes buf at off and makes it durable, by one call where the kernel can.
+// pwriteSync writes buf at off and makes it durable. It takes one system call if the kernel supports RWF_DSYNC.
 func pwriteSync(fd int, buf []byte, off int64) (int, error) {
 	vec := [1][]byte{buf}
 	n, err := unix.Pwritev2(fd, vec[:], off, unix.RWF_DSYNC)
@@ -114,7 +115,7 @@ func pwriteSync(fd int, buf []byte, off int64) (int, error) {
 	return n, unix.Fdatasync(fd)
 }
 
-// fileOp runs a file-system operation and fills in its result. refused is called where the file system does not take
+// fileOp runs a file-system operation and fills in its result. It calls refused if the file system does not support
 // O_DIRECT.
 func fileOp(op *Op, refused func(path string)) {
 	var err error
@@ -122,7 +123,7 @@ func fileOp(op *Op, refused func(path string)) {
 	case Open:
 		op.FD, op.Direct, err = open(op.Path, op.Flags, refused)
 	case Close:
-		// Not repeated after EINTR: Linux has closed the descriptor all the same.
+		// Do not retry after EINTR, because Linux has closed the descriptor anyway.
 		err = unix.Close(op.FD)
 	case Allocate:
 		err = retryOnEINTR(func() error { return unix.Fallocate(op.FD, 0, op.Off, op.Size) })
@@ -156,9 +157,9 @@ func fileOp(op *Op, refused func(path string)) {
 	}
 }
 
-// open opens a file. A file for direct I/O is opened twice: an open that is refused because of O_DIRECT may already
-// have created the file, which would make an exclusive second attempt fail. Setting the flag afterwards would do with
-// one, but then an overlay refuses the reads and writes instead.
+// open opens a file. For direct I/O it opens the file twice, first without O_DIRECT: an open that is refused because of
+// that flag may already have created the file, and an exclusive retry would then fail. Setting the flag with fcntl
+// would save the second open, but an overlay file system accepts that and then refuses the reads and writes.
 func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bool, err error) {
 	mode := unix.O_CLOEXEC | unix.O_RDWR
 	if flags&ReadOnly != 0 {
@@ -173,7 +174,7 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 	}
 	fd, err = openWithRetry(path, mode|create)
 	if err == nil && flags&InPlace != 0 {
-		_ = nocow.Set(fd) // the broker checks its files at every start, and warns
+		_ = nocow.Set(fd) // best effort; the broker checks its files at every start and warns
 	}
 	if err != nil || flags&Direct == 0 {
 		return fd, false, err
@@ -204,8 +205,8 @@ func openWithRetry(path string, mode int) (fd int, err error) {
 	return fd, err
 }
 
-// directAligned reports whether BlockSize is enough alignment for direct I/O on fd: false where the kernel says it
-// isn't, true where it (before Linux 6.1) or the file system doesn't say.
+// directAligned reports whether BlockSize is enough alignment for direct I/O on fd. It assumes so if the kernel (before
+// Linux 6.1) or the file system does not report its requirements.
 func directAligned(fd int) bool {
 	var st unix.Statx_t
 	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_DIOALIGN, &st)
@@ -271,7 +272,8 @@ func cachedBytes(fd int, off, size int64) (int64, error) {
 	var st unix.Cachestat_t
 	err := unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(size)}, &st, 0)
 	switch {
-	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.EPERM): // the last from a seccomp filter
+	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.EPERM):
+		// The system call is unavailable. EPERM comes from a seccomp filter.
 		return size, nil
 	case err != nil:
 		return 0, err
@@ -290,7 +292,8 @@ func retryOnEINTR(f func() error) error {
 	return err
 }
 
-// mkdir creates path and its missing parents, except for base, even if base disappears meanwhile.
+// mkdir creates path and its missing parents. If base is set, it never creates that parent, even if base disappears
+// meanwhile.
 func mkdir(path, base string) error {
 	if base == "" {
 		return os.MkdirAll(path, dirMode)

@@ -26,7 +26,7 @@ func (h *Heap) Reclaim() {
 	}
 }
 
-// get returns memory of the size of a class, with undefined contents, aligned to a block.
+// get returns size bytes of block-aligned memory with undefined contents. size must be that of a slab class.
 func (h *Heap) get(size int) []byte {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -38,7 +38,7 @@ func (h *Heap) get(size int) []byte {
 		h.free[class] = list[:len(list)-1]
 	} else {
 		mem = make([]byte, size)
-		if blockOffset(mem) != 0 { // the allocator promises nothing
+		if blockOffset(mem) != 0 { // Go's allocator does not guarantee the alignment
 			mem = make([]byte, size+BlockSize)
 			mem = mem[BlockSize-blockOffset(mem):]
 		}
@@ -48,7 +48,7 @@ func (h *Heap) get(size int) []byte {
 	return mem
 }
 
-// put takes back what get has returned.
+// put takes back memory that get returned.
 func (h *Heap) put(mem []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// hugePageSize is what amd64 and arm64 with pages of 4 KiB have.
+	// hugePageSize is the size of a huge page on amd64, and on arm64 with 4 KiB pages.
 	hugePageSize = 2 << 20
 	// hugeClass is the class of slabs of that size.
 	hugeClass = 21 - minSlabShift
@@ -30,8 +30,8 @@ type hugePage struct {
 // isPiece reports whether s is a part of a huge page.
 func (s *Slab) isPiece() bool { return s.page != nil && s.page.whole != s }
 
-// getPiece returns a slab that is cut from a huge page, without references, or nil where the limit allows no further
-// page.
+// getPiece cuts a slab from a huge page and returns it without references. It returns nil if that needs another page
+// and none is available.
 func (p *Pool) getPiece(class int) *Slab {
 	if s := p.cutPiece(class, nil); s != nil {
 		return s

@@ -47,7 +47,7 @@ func TestPool_PiecesAreUsedAgainWithoutAllocations(t *testing.T) {
 	}
 }
 
-// A pool that has no room for a whole page still gives what fits.
+// A pool whose limit is too small for a huge page still returns the slabs that fit.
 func TestPool_WithoutRoomForAHugePage(t *testing.T) {
 	p := NewPool(hugePageSize + 256<<10)
 	page := slab(t, p, hugePageSize)

@@ -15,7 +15,7 @@ var modelFlush time.Duration
 
 func (k Kind) flushes() bool { return k == WriteSync || k == Sync }
 
-// skipFlush does the write of a flushing operation, if it has one.
+// skipFlush runs op without its flush: a WriteSync becomes a plain write, and a Sync does nothing.
 func skipFlush(op *Op, c *counters) {
 	for ended := op.Kind == Sync; !ended; {
 		start, length := op.nextPart()
@@ -25,7 +25,7 @@ func skipFlush(op *Op, c *counters) {
 	}
 }
 
-// modelTransfer runs a flushing operation that blocks its thread for the given time.
+// modelTransfer runs op without its flush, and blocks the thread until flushTime has passed.
 func modelTransfer(op *Op, c *counters, flushTime time.Duration) {
 	began := time.Now()
 	skipFlush(op, c)
@@ -42,7 +42,7 @@ type modelBackend struct {
 	r         *Ring
 	flushTime time.Duration
 	waiting   opList
-	due       []time.Time // of waiting, in order
+	due       []time.Time // when each operation in waiting completes
 }
 
 func (b *modelBackend) submit(op *Op) {

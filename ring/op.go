@@ -1,15 +1,15 @@
 package ring
 
-// Kind names what an Op asks of the disk.
+// Kind is the type of a disk operation.
 type Kind uint8
 
-// Data operations go through io_uring where it is available. File-system operations (Open and below) are rare and
-// block for long, so every backend runs them on a small pool of worker goroutines and hands the result back through the
-// owner's completion queue like any other.
+// Data operations (Read to Sync) go through io_uring if it is available. The others are file-system operations, which
+// are rare and may block for a long time. Except for Cached and Uncache, they run on a small pool of worker goroutines
+// with either backend. Their Done still runs on the owner's goroutine.
 const (
 	// Read fills Buf from Off. N is smaller than len(Buf) only where the file ends.
 	Read Kind = iota + 1
-	// Write puts the whole of Buf at Off; a short write is continued. Not durable on completion.
+	// Write writes all of Buf at Off, continuing after a short write. The data is not yet durable when it completes.
 	Write
 	// WriteSync is Write whose data (and the metadata needed to read it) is durable on completion (RWF_DSYNC).
 	WriteSync
@@ -58,8 +58,8 @@ const (
 	Create
 	// Exclusive, with Create, fails with fs.ErrExist where the file exists.
 	Exclusive
-	// Direct asks for O_DIRECT. Buf, Off and len(Buf) of every later Read and Write must then be multiples of
-	// BlockSize. Where the file system refuses O_DIRECT the file is opened without it and Op.Direct is false.
+	// Direct asks for O_DIRECT. The address and length of Buf, and Off, must then be multiples of BlockSize in every
+	// Read and Write. If the file system refuses O_DIRECT, the file is opened without it and Op.Direct is false.
 	Direct
 	// InPlace, with Create, turns copy-on-write off for an empty file where the file system can (btrfs), so that
 	// overwriting it needs no free space. It is a hint and never makes Open fail.
@@ -69,17 +69,18 @@ const (
 // BlockSize is the alignment in bytes of direct I/O, of slabs and of journal rounds.
 const BlockSize = 4096
 
-// Op is one disk operation. Its owner allocates it, fills it in, submits it and may reuse it after Done ran. From
-// Submit until Done the backend (and for Buf the kernel) owns the Op: neither may be touched. Buf of a data operation
-// must be off-heap memory (a Slab): the kernel writes to it behind the garbage collector's back.
+// Op is one disk operation. The caller allocates it, fills it in and submits it. From Submit until Done, the Op and its
+// Buf belong to the ring and must not be touched; after that they may be reused. Buf of a data operation must be
+// off-heap memory (a Slab), because the kernel accesses it without the garbage collector's knowledge.
 type Op struct {
 	Kind  Kind
 	Flags OpenFlags
-	// FD is the file for data operations, the result of Open.
+	// FD is the descriptor of the file to operate on. Open stores its result here.
 	FD int
 	// Off is the byte offset in the file.
 	Off int64
-	// Size is the length for Allocate, Truncate and Uncache, the result of Stat and StatFS, both for Cached, in bytes.
+	// Size is a length in bytes. Allocate, Truncate, Cached and Uncache read it. Stat, StatFS and Cached store their
+	// result in it.
 	Size int64
 	Buf  []byte
 	// Inline runs a data operation as a blocking system call on the owner's thread, inside the next Poll or Wait. For a
@@ -104,8 +105,8 @@ type Op struct {
 	// Names is the result of ReadDir.
 	Names []string
 
-	// The ring's own state. transferred counts the bytes moved so far, and retries the interrupted attempts. next links
-	// the list that the operation is in. inFlight is set from Submit until Done.
+	// Only the ring uses the remaining fields. transferred counts the bytes moved so far, and retries the interrupted
+	// attempts. next links the list that the operation is in. inFlight is set from Submit until Done.
 	transferred int
 	retries     int
 	next        *Op

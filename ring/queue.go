@@ -23,7 +23,7 @@ func (l *opList) push(op *Op) {
 	l.tail = op
 }
 
-// pop returns the oldest operation, nil if there is none.
+// pop removes and returns the oldest operation, or returns nil if the list is empty.
 func (l *opList) pop() *Op {
 	op := l.head
 	if op == nil {
@@ -52,7 +52,7 @@ func (f *completionQueue) add(op *Op) {
 	f.mu.Unlock()
 }
 
-// take returns everything added so far.
+// take removes and returns all operations in the queue.
 func (f *completionQueue) take() opList {
 	if !f.nonEmpty.Load() {
 		return opList{}

@@ -62,8 +62,9 @@ const (
 // Options configures New. The zero value is usable.
 type Options struct {
 	Backend Backend
-	// Entries bounds the data operations that the kernel has at once (8 to 4096, a power of two, default 256); others
-	// wait in the ring in order. The pread backend ignores it.
+	// Entries is the size of io_uring's submission queue, which bounds the data operations in the kernel. Further ones
+	// wait in order. It is rounded up to a power of two from 8 to 4096, and defaults to 256. The pread backend ignores
+	// it.
 	Entries int
 	// Workers bounds the goroutines of the pread backend for data operations (default 8, at most 256).
 	Workers int
@@ -85,7 +86,7 @@ func (o *Options) normalize() {
 	}
 }
 
-// backend runs data operations. Except for signal, the owner's goroutine calls it.
+// backend runs data operations. Only the owner's goroutine calls its methods, except for signal and name.
 type backend interface {
 	name() string
 	// submit takes over a data operation.
@@ -93,10 +94,10 @@ type backend interface {
 	// reap completes the operations that are known to have finished, without entering io_uring, and returns their
 	// number.
 	reap() int
-	// flush hands to the kernel what was submitted and collects completions; it does not wait.
+	// flush passes the submitted operations to the kernel and makes completions available to reap. It does not wait.
 	flush() error
-	// sleep does what flush does and waits for a completion, a signal or the time to pass (d < 0: no limit). It may
-	// return early.
+	// sleep is like flush, but then waits for a completion or a signal, for at most d. A negative d means no limit. It
+	// may return early.
 	sleep(d time.Duration) error
 	// signal ends the current sleep, or else the next one. Any goroutine may call it.
 	signal()
@@ -136,7 +137,7 @@ type Ring struct {
 // that text becomes the ring's Reason.
 func New(opts Options) (*Ring, error) { return newRing(opts, newUring) }
 
-// newRing is New with a choice of how the io_uring backend is made.
+// newRing is New with a replaceable constructor for the io_uring backend.
 func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)) (*Ring, error) {
 	opts.normalize()
 	r := &Ring{log: opts.Logger}
@@ -177,9 +178,9 @@ func (r *Ring) Stats() Stats { return r.stats.snapshot() }
 // InFlight returns the number of operations submitted whose Done hasn't run yet.
 func (r *Ring) InFlight() int { return r.inflight }
 
-// Submit takes over op until its Done has run; it never blocks. The kernel may see op only at the next Poll or Wait, so
-// that several operations go there together. Every outcome, errors included, arrives through Done, never from within
-// Submit. There is no limit but the number of operations the owner makes.
+// Submit takes ownership of op until its Done runs. It never blocks, and does not limit the number of operations. The
+// kernel may not see op until the next Poll, Wait or Flush, so that several operations share a system call. Every
+// result, including an error, is delivered through Done, which never runs inside Submit.
 func (r *Ring) Submit(op *Op) {
 	if op.Done == nil {
 		panic("ring: Op submitted without Done")
@@ -195,7 +196,7 @@ func (r *Ring) Submit(op *Op) {
 	case r.closing:
 		r.fail(op, ErrClosed)
 	case !op.Kind.valid() || op.Off < 0:
-		// io_uring takes offset -1 for the file's position.
+		// A negative offset must not reach io_uring, which takes -1 to mean the file's current position.
 		r.fail(op, unix.EINVAL)
 	case op.Kind.isData() && op.Inline, op.Kind.runsOnOwner():
 		r.inline.push(op)
@@ -307,9 +308,9 @@ func (r *Ring) signal() {
 	r.signallers.Add(-1)
 }
 
-// Close waits for the operations in flight, whose buffers belong to the kernel until then, runs their Done, and frees
-// the ring. Operations submitted from now on end with ErrClosed. Where it returns an error operations may still be in
-// flight: their buffers must not be reused.
+// Close waits for the operations in flight, runs their Done, and frees the ring. Operations submitted after the call
+// fail with ErrClosed. If Close returns an error, the kernel may still be using the buffers of some operations, so they
+// must not be reused.
 func (r *Ring) Close() error {
 	if r.closed {
 		return nil
@@ -329,7 +330,7 @@ func (r *Ring) Close() error {
 	return r.backend.close()
 }
 
-// reap runs Done of everything that is known to have ended.
+// reap runs Done for every operation that is known to have finished, and returns their number.
 func (r *Ring) reap() int {
 	if r.reaping {
 		panic("ring: Poll, Wait or Close called from Done")
@@ -355,7 +356,7 @@ func (r *Ring) completeAll(l opList) int {
 }
 
 // Flush passes all submitted operations except Inline ones to the kernel. It runs no Done. A Done may call it, so that
-// what it has submitted does not wait for the next Poll.
+// the operations that it submitted do not wait for the next Poll.
 func (r *Ring) Flush() { r.flush() }
 
 func (r *Ring) flush() {
@@ -364,7 +365,7 @@ func (r *Ring) flush() {
 	}
 }
 
-// runInline runs the operations that the owner does itself.
+// runInline runs the queued operations that execute on the owner's thread. The next reap runs their Done.
 func (r *Ring) runInline() {
 	for op := r.inline.pop(); op != nil; op = r.inline.pop() {
 		if op.Kind.runsOnOwner() {

@@ -17,17 +17,16 @@ const (
 	maxSlabShift = 25
 	slabClasses  = maxSlabShift - minSlabShift + 1
 
-	// retainDivisor bounds what a pool keeps mapped but unused to this fraction of its limit.
+	// A pool keeps at most 1/retainDivisor of its limit in released slabs for reuse.
 	retainDivisor = 4
 
 	poisonByte = 0xDB
 )
 
-// Pool hands out off-heap buffers and bounds the memory behind them. All methods may be called from any goroutine.
+// Pool allocates off-heap buffers, called slabs, up to a memory limit. Any goroutine may call its methods.
 //
-// A slab is anonymous memory outside Go's heap: the kernel may write to it at any time without the garbage collector
-// knowing, and it is aligned as O_DIRECT wants it. The price is that the garbage collector doesn't keep it alive
-// either: a slice of a slab must not be used after the reference that protects it was released.
+// A slab is anonymous memory outside Go's heap, aligned for O_DIRECT, so the kernel may write to it at any time. The
+// garbage collector does not keep it alive: a slice of a slab must not be used after its reference has been released.
 //
 // Capacities are powers of two from MinSlab to MaxSlab. Slabs of at least minPiece use huge pages if the kernel
 // provides them, so that a write reaches the disk as one contiguous range. Each smaller slab is its own mapping, so
@@ -35,7 +34,7 @@ const (
 type Pool struct {
 	limit     int64
 	maxCached int64
-	// heap is where slabs come from, nil for the kernel.
+	// heap supplies the memory of slabs. If it is nil, the memory is mapped from the kernel.
 	heap *Heap
 
 	inUse  atomic.Int64
@@ -66,8 +65,8 @@ type Slab struct {
 	page *hugePage
 }
 
-// NewPool returns a pool whose slabs, those handed out and those kept for reuse together, never take more than
-// limitBytes of memory.
+// NewPool returns a pool that never takes more than limitBytes of memory, counting both the slabs in use and those kept
+// for reuse.
 func NewPool(limitBytes int64) *Pool {
 	p := &Pool{limit: limitBytes, maxCached: limitBytes / retainDivisor}
 	p.poison.Store(poisonBuild)
@@ -81,8 +80,8 @@ func NewPoolFrom(heap *Heap, limitBytes int64) *Pool {
 	return p
 }
 
-// SetPoison makes the pool overwrite slabs with 0xDB when their last reference is released, so that a use after the
-// release shows. Builds with the tag poison do so from the start.
+// SetPoison makes the pool overwrite a slab with 0xDB when its last reference is released, which exposes any later use.
+// It is on by default in builds with the tag poison.
 func (p *Pool) SetPoison(on bool) { p.poison.Store(on) }
 
 // Limit returns the bound in bytes given to NewPool.
@@ -227,7 +226,7 @@ func (p *Pool) put(s *Slab) {
 		p.mu.Unlock()
 		return
 	}
-	// The memory counts until it is gone: a Get in between must not exceed the limit.
+	// The slab counts as mapped until it has been unmapped, so that a concurrent Get cannot exceed the limit.
 	p.mu.Unlock()
 	s.unmap()
 	p.mu.Lock()

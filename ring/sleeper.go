@@ -10,13 +10,13 @@ import (
 )
 
 // Sleeper lets a goroutine that is locked to its thread sleep in the kernel until another one wakes it. Unlike a
-// channel it involves no scheduler: waking is one write to an eventfd, and the sleeper goes on where it stopped, on its
-// own thread. This suits a goroutine whose wake-up time adds to a message's latency.
+// channel, it bypasses Go's scheduler: waking is one write to an eventfd, and the sleeper resumes on its own thread.
+// This suits a goroutine whose wake-up time adds to a message's latency.
 type Sleeper struct {
 	mu sync.RWMutex // held for reading around each use of fd by Wake, for writing by Close
 	fd int          // -1 after Close
 
-	// Memory for the owner's system calls.
+	// These are buffers for the system calls in Sleep.
 	poll  [1]unix.PollFd
 	until unix.Timespec
 	count [8]byte
@@ -26,7 +26,7 @@ type Sleeper struct {
 // wakes the sleeper.
 var eventfdIncrement = [8]byte{1}
 
-// NewSleeper returns a Sleeper; Close it.
+// NewSleeper returns a Sleeper, which the caller must Close.
 func NewSleeper() (*Sleeper, error) {
 	fd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
@@ -35,7 +35,7 @@ func NewSleeper() (*Sleeper, error) {
 	return &Sleeper{fd: fd}, nil
 }
 
-// Wake ends the present or the next Sleep. Any goroutine may call it, also after Close.
+// Wake ends the current Sleep, or else the next one. Any goroutine may call it, even after Close.
 func (s *Sleeper) Wake() {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -50,8 +50,8 @@ func (s *Sleeper) Wake() {
 	}
 }
 
-// Sleep blocks until Wake was called since the last Sleep returned, or until timeout has passed; negative means for
-// ever. It may return early. Only the owner calls it.
+// Sleep blocks until Wake is called or timeout has passed, and returns at once if a Wake is pending. A negative timeout
+// means no limit. It may return early. Only the owner may call it.
 func (s *Sleeper) Sleep(timeout time.Duration) {
 	var until *unix.Timespec
 	if timeout >= 0 {

@@ -15,7 +15,7 @@ func TestSleeper_WakeEndsThePresentOrTheNextSleep(t *testing.T) {
 	s.Wake()
 	s.Wake()
 	s.Sleep(-1)
-	s.Sleep(time.Millisecond) // both were one
+	s.Sleep(time.Millisecond) // the two wake-ups were merged
 	done := make(chan struct{})
 	go func() {
 		s.Sleep(-1)
@@ -26,7 +26,7 @@ func TestSleeper_WakeEndsThePresentOrTheNextSleep(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	s.Wake() // of a goroutine that does not know yet
+	s.Wake() // a late Wake after Close is harmless
 }
 
 // TestSleeper_LosesNoWakeUp has producers count up and wake, and a sleeper that sleeps for ever whenever it has seen

@@ -4,14 +4,14 @@ import "sync/atomic"
 
 // Stats counts what a ring has done since it was opened.
 type Stats struct {
-	// Syscalls counts io_uring_enter and the wake-up's reads and writes, or the data system calls of the pread backend.
-	// Those of file-system operations are left out.
+	// Syscalls counts the calls of io_uring_enter, the reads and writes of its wake-up eventfd, and the ordinary system
+	// calls of data operations. It excludes file-system operations.
 	Syscalls uint64
 	// SQEs counts the entries handed to the kernel; 0 without io_uring.
 	SQEs uint64
 	// Flushes counts the Sync and WriteSync operations that succeeded.
 	Flushes uint64
-	// BytesRead and BytesWritten count what data operations moved, failed ones included.
+	// BytesRead and BytesWritten count the bytes that data operations transferred, even if they then failed.
 	BytesRead    uint64
 	BytesWritten uint64
 	// Stale counts completions that belong to no operation in flight. Anything but 0 is a fault of the ring or the

@@ -14,9 +14,9 @@ import (
 // Go's idle processors sleep that way: with a slack of a nanosecond the owner of a ring resumes about 40 us sooner
 // after a completion.
 //
-// A thread's slack is its own and passed on to the threads it creates, so call it first in main, and again on a thread
-// that matters once a goroutine is locked to it. It sets the calling thread's, then tries all other threads, which the
-// kernel allows only with CAP_SYS_NICE; that error may be ignored. Nothing depends on the slack but latency.
+// Each thread has its own slack, which the threads that it creates inherit. Call SetTimerSlack first in main, and again
+// from a latency-sensitive goroutine once it is locked to its thread. It sets the calling thread's slack and then tries
+// the other threads, which needs CAP_SYS_NICE. The error may be ignored, because the slack affects only latency.
 //
 // The Go runtime's monitor thread keeps its slack. While a broker is busy, that thread sleeps for only 20 us at a time,
 // and without slack it would wake three times as often.
@@ -30,10 +30,11 @@ func SetTimerSlack(slack time.Duration) error {
 		if thread == self || i == monitorThread {
 			continue
 		}
-		// Not below /proc/self/task: the file exists only below a thread's own entry, which /proc has but doesn't list.
+		// timerslack_ns does not exist under /proc/self/task, only under /proc/<thread id>, which can be opened
+		// although /proc does not list it.
 		file := filepath.Join("/proc", thread, "timerslack_ns")
 		if writeErr := os.WriteFile(file, strconv.AppendInt(nil, ns, 10), 0); writeErr != nil && !errors.Is(writeErr, os.ErrNotExist) {
-			return errors.Join(err, writeErr) // the same for all the others
+			return errors.Join(err, writeErr) // the remaining threads would fail too
 		}
 	}
 	return err

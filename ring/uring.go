@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// cqFactor makes the completion queue this many times the submission queue: one completion for each operation in
-	// flight and room for wake-ups, so that it doesn't overflow.
+	// cqFactor is the size of the completion queue relative to the submission queue. It leaves space for wake-ups
+	// besides one completion for each operation in flight, so that the queue does not overflow.
 	cqFactor = 4
 
 	// wakeSlot is the slot number in completions of the eventfd poll.
@@ -59,7 +59,7 @@ type uringBackend struct {
 	// inKernel counts slots in use.
 	inKernel int
 
-	// wakeFD is the non-blocking eventfd that ends a sleep; wakeGen is the generation of the poll on it.
+	// wakeFD is the non-blocking eventfd that ends a sleep. wakeGen is the generation of the poll on it.
 	wakeFD         int
 	wakeGen        uint32
 	wakePollActive bool
@@ -246,7 +246,7 @@ func (b *uringBackend) handleWakePoll(res int32, flags uint32) {
 	if flags&giouring.CQEFMore != 0 {
 		return
 	}
-	// A multishot poll ends, for example, where the completion queue had no room for it.
+	// The multishot poll has ended, for example because the completion queue was full. The next sleep starts another.
 	b.wakePollActive = false
 	if res < 0 && res != -int32(unix.ECANCELED) {
 		b.r.err = fmt.Errorf("ring: io_uring poll of the wake-up eventfd: %w", syscall.Errno(-res))
@@ -264,8 +264,8 @@ func (b *uringBackend) signal() {
 	one := [8]byte{1}
 	b.r.stats.syscalls.Add(1)
 	for {
-		// EAGAIN: the counter is full and the owner as good as awake.
-		// The write never blocks, and a raw call keeps the caller's processor if the woken thread preempts it.
+		// EAGAIN means that the counter is full, so a wake-up is already pending. The write never blocks, and a raw
+		// system call lets the caller keep its Go processor if the woken thread preempts it.
 		_, _, errno := unix.RawSyscall(unix.SYS_WRITE, uintptr(b.wakeFD), uintptr(unsafe.Pointer(&one)), 8)
 		if errno != unix.EINTR {
 			return
@@ -314,7 +314,7 @@ func (b *uringBackend) sleep(d time.Duration) error {
 	return enterError(err)
 }
 
-// close frees the ring; no operation is in flight and nobody signals any more.
+// close frees the ring. No operation may be in flight, and signal must not be called any more.
 func (b *uringBackend) close() error {
 	b.ring.QueueExit()
 	return unix.Close(b.wakeFD)
@@ -324,7 +324,7 @@ func (b *uringBackend) close() error {
 // reaped first.
 func kernelBusy(err error) bool { return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EBUSY) }
 
-// enterError returns nil for results of io_uring_enter after which the caller just goes on.
+// enterError wraps an error of io_uring_enter. It returns nil for a timeout, an interruption or a busy kernel.
 func enterError(err error) error {
 	switch {
 	case err == nil, kernelBusy(err), errors.Is(err, unix.EINTR), errors.Is(err, unix.ETIME):

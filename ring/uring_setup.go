@@ -24,8 +24,8 @@ const (
 	requiredKernel = "5.13"
 )
 
-// setupParams is the kernel's struct io_uring_params. giouring's own has no exported field, but must have the same
-// layout since it hands it to the kernel.
+// setupParams is the kernel's struct io_uring_params. giouring.Params exports no fields, but is passed to the kernel
+// and so has the same layout.
 type setupParams struct {
 	sqEntries, cqEntries, flags, sqThreadCPU, sqThreadIdle, features, wqFD uint32
 
@@ -35,8 +35,8 @@ type setupParams struct {
 
 var _ [unsafe.Sizeof(setupParams{})]byte = [unsafe.Sizeof(giouring.Params{})]byte{}
 
-// setupChoices are the set-up flags worth trying, best first. The first makes the kernel finish completions on the
-// owner's thread when it enters the kernel anyway, instead of interrupting it.
+// setupChoices lists the setup flags to try, best first, with the Linux release that each needs. With the first, the
+// kernel processes completions when the owner's thread next calls io_uring_enter, instead of interrupting it.
 var setupChoices = [...]uint32{
 	giouring.SetupSingleIssuer | giouring.SetupDeferTaskrun, // 6.1
 	giouring.SetupSingleIssuer | giouring.SetupCoopTaskrun,  // 6.0
@@ -68,7 +68,7 @@ func setupRing(entries int, choices []uint32) (*giouring.Ring, uint32, error) {
 	return nil, 0, explainSetupError(err, readEnvironment())
 }
 
-// checkKernelSupport refuses a kernel that lacks what the backend relies on.
+// checkKernelSupport returns an error if a feature that the backend needs is missing or blocked.
 func checkKernelSupport(ring *giouring.Ring, params *setupParams) error {
 	if missing := requiredFeatures &^ params.features; missing != 0 {
 		return fmt.Errorf("kernel %s is too old for io_uring (features %#x are missing): Linux %s or newer is needed",
@@ -91,7 +91,7 @@ func checkKernelSupport(ring *giouring.Ring, params *setupParams) error {
 	return nil
 }
 
-// environment is what decides whether a process may use io_uring.
+// environment holds the system settings that decide whether a process may use io_uring.
 type environment struct {
 	kernel string
 	// disabled is /proc/sys/kernel/io_uring_disabled, empty where there is none (before 6.6).

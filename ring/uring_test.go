@@ -168,7 +168,7 @@ func TestUring_PartialTransfersContinue(t *testing.T) {
 		if start, length := op.nextPart(); start != BlockSize+100 || start+length != len(op.Buf) {
 			t.Errorf("continues at %d with %d bytes", start, length)
 		}
-		// The entries made on the way carry generations that are stale now; let the kernel's answers come and go.
+		// The entries queued meanwhile have stale generations now. Let their completions arrive and be discarded.
 		for r.InFlight() > 0 {
 			if _, err := r.Wait(-1); err != nil {
 				t.Fatal(err)

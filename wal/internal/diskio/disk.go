@@ -24,7 +24,7 @@ func NoFiles(err error) bool {
 // Disk is the asynchronous disk that the storage packages use. Completions run on the goroutine that polls or waits.
 // *ring.Ring and the simulated disk implement it.
 type Disk interface {
-	// Submit starts op; ownership rules are those of ring.Op. It never blocks and never fails: errors come in op.Err.
+	// Submit starts op, under the ownership rules of ring.Op. It never blocks. Errors are reported in op.Err.
 	Submit(op *ring.Op)
 	// Poll runs the Done of every operation that has completed, without blocking, and returns their number.
 	Poll() int

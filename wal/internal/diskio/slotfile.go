@@ -12,7 +12,8 @@ import (
 
 var ErrStateSlots = errors.New("neither of its slots can be read")
 
-// SlotFile is an open slot file. It belongs to the goroutine of its disk.
+// SlotFile is an open file that stores a small state twice, so that a crash cannot lose it; see format/slotfile.go.
+// Only the goroutine that drives its disk may use it.
 type SlotFile struct {
 	format     format.StateFormat
 	path       string
@@ -27,7 +28,7 @@ type SlotFile struct {
 	Current, next [format.StateUsed]byte
 	hasNext       bool
 	Busy          bool
-	slot          int // the one being written
+	slot          int // index of the slot being written
 	op            ring.Op
 	// currentWaiters are called when Current is durable, and nextWaiters when next is.
 	currentWaiters, nextWaiters []func(error)
@@ -156,7 +157,8 @@ func (f *SlotFile) create(io *Blocking, initial []byte) error {
 }
 
 // Save writes a state asynchronously. done, which may be nil, is called when this state or a later one is durable in
-// both slots, or with the sticky error. A state that is queued behind a running write is replaced by the next Save.
+// both slots, or with an error. After one write fails, every Save fails. If a state is still waiting for an earlier
+// save to finish, the next Save replaces it.
 func (f *SlotFile) Save(state *[format.StateUsed]byte, done func(error)) {
 	if done == nil {
 		done = func(error) {}
@@ -215,7 +217,7 @@ func (f *SlotFile) onSlotWritten(op *ring.Op) {
 	}
 }
 
-// Close waits for what is being written and closes the file.
+// Close waits for pending saves and closes the file.
 func (f *SlotFile) Close(w Waiter) error {
 	io := NewBlocking(w)
 	if err := io.WaitFor(func() bool { return !f.Busy }); err != nil {

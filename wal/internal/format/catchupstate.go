@@ -2,8 +2,8 @@ package format
 
 import "encoding/binary"
 
-// The progress of a catch-up (MMCUP, catchup.mmcup in the journal's directory) is a slot file, see slotfile.go. It is
-// there while a log is being filled from another node:
+// The progress of a catch-up (MMCUP, catchup.mmcup in the journal's directory) is a slot file; see slotfile.go. It
+// exists while a log is being copied from another node:
 //
 //	 0  "MMCUP"                              40  u32 epoch of the target, u32 0
 //	 5  u8 format version 1                  48  u64 index of the target
@@ -28,22 +28,22 @@ var CatchupFormat = StateFormat{Magic: "MMCUP", Version: 1}
 // CatchupState is the progress of one log's catch-up. An interrupted catch-up resumes from what the files hold, and
 // must not end before Target. The other fields are informational.
 type CatchupState struct {
-	// Leader is the node that the records come from, Epoch the one that it leads.
+	// Leader is the node that sends the records, and Epoch is the epoch that it leads.
 	Leader uint16
 	Epoch  Epoch
 	// From is where the log ended before the catch-up, and Target is where it continues afterwards.
 	From, Target LogPoint
-	// BegunMs is when it began, Unix milliseconds.
+	// BegunMs is when the catch-up began, in Unix milliseconds.
 	BegunMs uint64
 	// Streams is the number of streams to copy, and StreamsDone the number finished.
 	Streams, StreamsDone uint32
 	// Records and Bytes count what has been received so far.
 	Records, Bytes uint64
-	// Metadata, Cursors and Windows say which snapshots were installed.
+	// Metadata, Cursors and Windows say which snapshots were installed. Windows is the deduplication snapshot.
 	Metadata, Cursors, Windows bool
 }
 
-// EncodeCatchupState puts s into the used part of a slot, which is then sealed.
+// EncodeCatchupState encodes s into the used part of a slot. StateFormat.Seal completes the slot.
 func EncodeCatchupState(s CatchupState, b *[StateUsed]byte) {
 	*b = [StateUsed]byte{}
 	for _, f := range [...]struct {

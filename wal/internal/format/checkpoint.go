@@ -19,8 +19,9 @@ import (
 //	+------+---+--------+---------------+-----------------+
 //
 // crc is CRC-32C over the other 17 bytes. durable_offset is a block boundary in the segment that holds the record
-// before next_sequence: everything below it was durable when the checkpoint was written. It is a lower bound: refreshed
-// when a segment is full and at clean shutdown, while the table below is current.
+// before next_sequence. Everything below it was durable when the checkpoint was written. This file is only a lower
+// bound, because it is written when a segment is full and at a clean shutdown. The checkpoint table (MMCK) is more
+// recent.
 const (
 	CheckpointVersion = 1
 	CheckpointLen     = 21
@@ -32,11 +33,12 @@ var MagicCheckpoint = [4]byte{'M', 'M', 'Q', 'C'}
 type Checkpoint struct {
 	// Next is the sequence after the last durable record.
 	Next Sequence
-	// Base names the file: the sequence of its first record. 0 where only an MMQC is known.
+	// Base is the sequence of the file's first record, which also names the file. It is 0 in a checkpoint that was read
+	// from an MMQC file.
 	Base Sequence
 	// Offset is where the next record goes.
 	Offset uint32
-	// LastMs is the timestamp of the last durable record, Unix milliseconds; 0 where only an MMQC is known.
+	// LastMs is the timestamp of the last durable record in Unix milliseconds. Like Base, it is 0 if read from MMQC.
 	LastMs uint64
 }
 
@@ -83,10 +85,10 @@ func (c Checkpoint) validate() error {
 	return nil
 }
 
-// A journal's checkpoint table (MMCK, partitions.mmck in the journal's directory) holds, for every log file that has
-// been written to, how far it is durable, and from which round the journal is still needed. It is written once per
-// sweep, by one write, into the older of two slots; both are written with zeros and flushed before the file gets its
-// name. It grows by a new file under the same name.
+// A journal's checkpoint table (MMCK, partitions.mmck in the journal's directory) records how far each stream's log
+// file is durable, and from which round the journal is still needed. Each sweep replaces the older of its two slots
+// with a single write. Both slots are zeroed and flushed before the file gets its name. To grow, the table is replaced
+// by a larger file with the same name.
 //
 //	+---------------------------------+---------------------------------+
 //	| slot 0                          | slot 1                          |
@@ -121,9 +123,10 @@ const (
 	tableCRCOffset = 48
 	TableFile      = "partitions.mmck"
 
-	// MinTableRows is how many rows a new table has room for.
+	// MinTableRows is the capacity of a new table.
 	MinTableRows = 126
-	// MaxTableRows bounds the streams of one store: the table is written from one slab.
+	// MaxTableRows is the most rows that fit in the one slab from which a table is written. It limits how many streams
+	// a store can have.
 	MaxTableRows = (ring.MaxSlab - TableHeaderLen) / TableRowLen
 )
 
@@ -174,7 +177,7 @@ func JournalPath(dir string, journal int) string {
 	return filepath.Join(dir, JournalDir, strconv.Itoa(journal))
 }
 
-// TableSlotBytes returns the length of a slot with room for n rows.
+// TableSlotBytes returns the length of a slot that can hold n rows.
 func TableSlotBytes(n int) int { return BlockAlign(TableHeaderLen + n*TableRowLen) }
 
 // PutTableHeader encodes t without its rows into dst; the caller puts t's rows after it with PutTableRow and ends with
@@ -303,9 +306,9 @@ func (r *tableRow) decode(b []byte) {
 	r.Base = Sequence(binary.BigEndian.Uint64(b[24:]))
 }
 
-// A snapshot file holds a state that replaces the records up to its position: MMMS (mmms-<offset>-<epoch>.bin) the
-// metadata, MMCU (cursor.mqc) the delivery cursors, MMDD (dedup.mmdd in the journal's directory) the producers'
-// windows.
+// A snapshot file holds a state that replaces the records up to its position. MMMS (mmms-<position>-<epoch>.bin) holds
+// the metadata, MMCU (cursor.mqc) the cursors, and MMDD (dedup.mmdd in the journal's directory) the producers'
+// deduplication state.
 //
 //	 0      4   5       8     12      16        24       32
 //	+------+---+-------+-----+-------+---------+--------+------+
@@ -372,7 +375,7 @@ func DecodeSnapshotHeader(b []byte, kind SnapshotKind, size int64) (h SnapshotHe
 	}
 	sum := func(b []byte) error {
 		if int64(len(b)) != size {
-			return errSnapshotLen // unknown without the rest
+			return errSnapshotLen // the checksum needs the whole file
 		}
 		h := SnapshotHeader{CRC: binary.BigEndian.Uint32(b[SnapshotCRCOffset:])}
 		return h.CheckData(b, b[SnapshotHeaderLen:])

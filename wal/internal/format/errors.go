@@ -12,10 +12,10 @@ var (
 	// ErrShort means that the bytes end before the record does, as they do after a torn write. That alone is not
 	// corruption: the caller must decide whether the missing bytes were ever durable.
 	ErrShort = errors.New("incomplete record")
-	// ErrRoundFull means that the gathering round takes no more: seal it first, then append again.
+	// ErrRoundFull means that the journal's unsealed round can take no more records. Seal it, then append again.
 	ErrRoundFull = errors.New("journal round is full; seal it first")
-	// ErrJournalFull means that the journal has no space until rounds are trimmed. Messages get it early, to keep a
-	// reserve for ledger and metadata. Nothing was appended, and the producer is asked to slow down.
+	// ErrJournalFull means that the journal has no space until rounds are trimmed. Messages are refused first, to keep
+	// a reserve for ledger and metadata records. Nothing was appended, and the producer is asked to slow down.
 	ErrJournalFull = errors.New("journal is full until older rounds have moved to their segments")
 	// ErrNoMemory means that the buffer pool is at its limit. Nothing was appended; retry after rounds have been
 	// released.
@@ -27,7 +27,7 @@ var (
 // CorruptionError reports bytes on disk that once were durable and are no longer what was written. It is never
 // repaired by cutting or deleting. errors.Is(err, ErrCorrupt) is true for it.
 type CorruptionError struct {
-	// Path is the damaged file; empty where only the bytes are known (DecodeRecord), to be filled in by the caller.
+	// Path is the damaged file. Decoders that see only bytes leave it empty, and their callers fill it in.
 	Path string
 	// Offset is where the damaged structure starts, in the file or in the bytes given.
 	Offset int64
@@ -75,8 +75,8 @@ type VersionError struct {
 	Version uint8
 	// Supported is the newest version this build reads.
 	Supported uint8
-	// Intact says that the checksum holds, which proves that a newer build wrote the file. Otherwise the file is
-	// damaged in several places, or the newer format has another checksum.
+	// Intact is set if the checksum matches, which proves that a newer build wrote the file. Otherwise the file is
+	// damaged in several places, or the newer format computes its checksum differently.
 	Intact bool
 }
 
@@ -85,9 +85,10 @@ func (e *VersionError) Error() string {
 		e.Path, e.Version, e.Supported)
 }
 
-// FailedError is the sticky error of a journal or a store after a write or a flush failed. What the page cache or the
-// device holds of that file can't be trusted any more, so nothing further is acknowledged and the operation is never
-// retried: restart, which reads everything again from the disk. errors.Is(err, ErrFailed) is true for it.
+// FailedError is the error that a journal or store keeps returning (its sticky error) after a write or a flush has
+// failed. The file's contents in the page cache and on the device can no longer be trusted, so nothing further is
+// acknowledged and the operation is never retried. Only a restart, which reads everything from the disk again, clears
+// it. errors.Is(err, ErrFailed) is true for it.
 type FailedError struct {
 	// Op is what was being done, such as "write round".
 	Op string

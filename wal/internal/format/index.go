@@ -20,17 +20,17 @@ import (
 //
 //	entry: sequence u64, timestamp_unix_ms u64, file_offset u32, record_len u32, 8 zero bytes
 //
-// covered is the length in bytes of the segment that the index describes, crc is CRC-32C over the whole file without
-// itself. There is one entry for the first record that starts in each 64 KiB of the segment, and one sum for each 64
-// KiB, the last one possibly shorter: XXH64 over the bytes, with a seed made of topic, partition, base sequence and
-// offset, so that well-formed bytes of another place or segment don't pass. A sum of 0 means that it is not known.
+// covered is the length in bytes of the segment that the index describes. crc is the CRC-32C of the rest of the file.
+// Each 64 KiB block of the segment has a sum, and an entry for the first record that starts in it, if any. The last
+// block may be shorter. A sum is the XXH64 of the block, seeded with topic, partition, base sequence and offset, so
+// that well-formed bytes from another offset or segment do not match. A sum of 0 means unknown.
 const (
 	IndexVersion   = 1
 	IndexHeaderLen = 64
 	IndexEntryLen  = 32
 	IndexCRCOffset = 36
 
-	// IndexBlock is the distance in bytes of index entries and the unit of the segment's sums.
+	// IndexBlock is the size in bytes of the segment blocks that get one checksum and at most one entry each.
 	IndexBlock = 64 << 10
 )
 
@@ -47,8 +47,8 @@ type IndexEntry struct {
 // SegIndex is the index of a segment in memory.
 type SegIndex struct {
 	Entries []IndexEntry
-	// Sums holds one sum per complete IndexBlock, and one for the rest at the end of a segment that is full. 0:
-	// unknown.
+	// Sums holds a checksum for each complete IndexBlock and, once the segment is finished, one for the partial block
+	// at its end. 0 means unknown.
 	Sums []uint64
 	// Covered is the length of the segment that entries and sums describe.
 	Covered int64
@@ -57,7 +57,7 @@ type SegIndex struct {
 	From int64
 }
 
-// Find returns the entry to start from to reach seq: the last one at or before it. ok is false where there is none.
+// Find returns the last entry at or before seq, from which a scan reaches seq. It returns false if there is none.
 func (x *SegIndex) Find(seq Sequence) (IndexEntry, bool) {
 	i := sort.Search(len(x.Entries), func(i int) bool { return x.Entries[i].Sequence > seq })
 	if i == 0 {
@@ -66,7 +66,7 @@ func (x *SegIndex) Find(seq Sequence) (IndexEntry, bool) {
 	return x.Entries[i-1], true
 }
 
-// First returns the sequence of the first record that begins at or after off, or 0 if that is unknown.
+// First returns the sequence of the first indexed record at or after off, or 0 if that is unknown.
 func (x *SegIndex) First(off int64) Sequence {
 	i := sort.Search(len(x.Entries), func(i int) bool { return int64(x.Entries[i].Offset) >= off })
 	if i == len(x.Entries) || off < x.From {
@@ -75,8 +75,8 @@ func (x *SegIndex) First(off int64) Sequence {
 	return x.Entries[i].Sequence
 }
 
-// FindTime returns the entry to start from to reach the first record at or after ms: the last one before it, or the
-// first of all.
+// FindTime returns the entry from which a scan reaches the first record with a timestamp of at least ms. That is the
+// last entry before ms, or else the first entry. It returns false if the index is empty.
 func (x *SegIndex) FindTime(ms uint64) (IndexEntry, bool) {
 	if len(x.Entries) == 0 {
 		return IndexEntry{}, false
@@ -118,7 +118,7 @@ type IndexBuilder struct {
 	sumUnknown bool
 }
 
-// Start prepares the builder for the segment's bytes from off on. Entries and sums of what lies before are not known.
+// Start prepares the builder for the segment's bytes from off on. Earlier bytes get no entries, and unknown sums.
 func (b *IndexBuilder) Start(id StreamID, base Sequence, off int64) {
 	b.id, b.base, b.Off = id, base, off
 	b.Entries, b.Sums = b.Entries[:0], b.Sums[:0]
@@ -162,7 +162,7 @@ func (b *IndexBuilder) BlockSum() uint64 {
 	return max(b.digest.Sum64(), 1)
 }
 
-// Finish ends the segment: the block at its end gets its sum.
+// Finish adds the sum of the partial block at the end of the segment, if there is one.
 func (b *IndexBuilder) Finish() {
 	if b.Off%IndexBlock != 0 {
 		b.Sums = append(b.Sums, b.BlockSum())
@@ -268,7 +268,7 @@ func DecodeIndex(b []byte, id StreamID, base Sequence) (*SegIndex, error) {
 	return x, nil
 }
 
-// decodeEntries fills the entries and sums, whose slices have their lengths.
+// decodeEntries decodes b into x.Entries and x.Sums, which must already have the right lengths.
 func (x *SegIndex) decodeEntries(b []byte, base Sequence) error {
 	next, from := base, int64(SegmentHeaderLen)
 	for i := range x.Entries {

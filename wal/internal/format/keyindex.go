@@ -23,7 +23,8 @@ import (
 //	 8  u16 partition; u16 0        48  u64 checksum of the previous run's header, or 0
 //	12  u32 number of entries       56  u64 xxhash64 of bytes 0 to 56
 //
-//	directory, 16 bytes a bucket    u32 first entry | u32 entries | u64 xxhash64 of the entries, seeded with header checksum + bucket
+//	directory, 16 bytes a bucket    u32 first entry | u32 entries | u64 xxhash64 of the entries,
+//	                                seeded with header checksum + bucket
 //	entries, 8 bytes each           top 40 bits of the hash | 24 bits of sequence - first sequence
 //
 // The top bits of a hash select its bucket, in which entries are ordered by sequence. The anchor ties the chain to the
@@ -38,7 +39,7 @@ const (
 
 	keyOffsetBits = 24
 	keyOffsetMask = 1<<keyOffsetBits - 1
-	// keyBucketEntries is the most entries that a bucket has on average.
+	// keyBucketEntries bounds the average number of entries in a bucket.
 	keyBucketEntries = 256
 	// A table is full at fullKeyEntries, which leaves its run below 2 MiB, or at fullKeyBytes of records. One batch may
 	// overshoot both.
@@ -59,7 +60,7 @@ func HashKey(key []byte) uint64 { return xxhash.Sum64(key) }
 // HashID returns the hash under which a message's id is indexed.
 func HashID(id []byte) uint64 { return ^xxhash.Sum64(id) }
 
-// KeyAnchor returns the anchor of an encoded record.
+// KeyAnchor returns the anchor of an encoded record: its CRC and the low 32 bits of its timestamp.
 func KeyAnchor(record []byte) uint64 {
 	return uint64(binary.BigEndian.Uint32(record[4:]))<<32 | uint64(binary.BigEndian.Uint32(record[44:]))
 }
@@ -89,7 +90,7 @@ func (t *KeyTable) Len() int { return len(t.entries) }
 func (t *KeyTable) Memory() int { return KeyEntryLen * cap(t.entries) }
 
 // Add indexes the record that follows the table's last one. encoded is the record as stored. A compressed batch is
-// inflated into *scratch, and inflated is its size then. After an error the table is unchanged.
+// decompressed into *scratch, and inflated is the resulting size. After an error the table has no new entries.
 func (t *KeyTable) Add(r *Record, encoded []byte, scratch *[]byte) (inflated int, err error) {
 	if t.First == t.Next {
 		t.KeySpan = KeySpan{First: r.Sequence, Next: r.Sequence, FirstMs: r.TimestampMs}

@@ -33,7 +33,7 @@ import (
 const (
 	// RecordHeaderLen is the length in bytes of a record's header.
 	RecordHeaderLen = 56
-	// MaxKeyLen is the largest key in bytes that a record can carry; the protocol allows less.
+	// MaxKeyLen is the length in bytes of the largest key that a record can carry. The protocol allows less.
 	MaxKeyLen = math.MaxUint16
 	// MaxValueLen is the largest value in bytes: a message's value plus a dead letter's envelope.
 	// A batch, which has no key, may have protocol.MaxBatchLen.
@@ -54,22 +54,22 @@ const (
 	FlagTombstone uint16 = 1 << 1
 	// FlagRedriven marks a message that was redriven from a dead-letter topic.
 	FlagRedriven uint16 = 1 << 2
-	// FlagDelayed says that the record has a delay. It is derived from that: PutRecord sets it.
+	// FlagDelayed says that the record has a delay. PutRecord derives it from DelayMs.
 	FlagDelayed uint16 = 1 << 3
 	// FlagBatch says that the value is a batch of messages; see Record.Count.
 	FlagBatch uint16 = 1 << 4
 
 	// The Kafka listener sets the following flags on batches, from feature level 3.
 
-	// FlagCreateTime says that every producer time is meant as it is, 0 included.
+	// FlagCreateTime says that every producer time is to be taken literally, even if it is 0.
 	FlagCreateTime uint16 = 1 << 8
 	// FlagAppendTime says that Kafka consumers get the record's timestamp in place of the producer times.
 	FlagAppendTime uint16 = 1 << 9
 	// FlagExcessHeaders says that some message has excess headers; see package batch.
 	FlagExcessHeaders uint16 = 1 << 10
 
-	// FlagControl marks a record of a partition that the broker wrote for itself, from feature level 4. It takes a
-	// sequence, but is no message, and no client gets it.
+	// FlagControl marks a record that the broker wrote to a partition for its own use, from feature level 4. It takes a
+	// sequence, but is not a message and is never sent to a client.
 	FlagControl uint16 = 1 << 11
 
 	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch |
@@ -112,7 +112,7 @@ var (
 	errRecordRepl     = errors.New("replication_flags is out of range")
 )
 
-// ChecksumError is the cause of a CorruptionError where a checksum fails.
+// ChecksumError is the cause of a CorruptionError when a checksum does not match.
 type ChecksumError struct{ Want, Got uint64 }
 
 func (e *ChecksumError) Error() string {
@@ -122,8 +122,8 @@ func (e *ChecksumError) Error() string {
 // RecordSize returns the length in bytes of a record with a key and a value of these lengths.
 func RecordSize(keyLen, valueLen int) int { return RecordHeaderLen + keyLen + valueLen }
 
-// PutRecord encodes r at the start of dst and returns the number of bytes. Key and value are copied. dst must have room
-// for RecordSize(len(r.Key), len(r.Value)) bytes, and key and value must not be longer than MaxKeyLen and MaxValueLen.
+// PutRecord encodes r at the start of dst and returns the number of bytes. Key and value are copied. dst must have at
+// least RecordSize(len(r.Key), len(r.Value)) bytes. The key must not exceed MaxKeyLen, nor the value ValueLimit.
 func PutRecord(dst []byte, r *Record) int {
 	n := putWithoutChecksum(dst, r)
 	binary.BigEndian.PutUint32(dst[4:], crc32.Checksum(dst[crcStartOffset:n], Castagnoli))
@@ -131,8 +131,8 @@ func PutRecord(dst []byte, r *Record) int {
 }
 
 // PutVerifiedBatch is PutRecord for a batch whose own checksum the caller has verified. It derives the record's
-// checksum from that one. This saves a pass over the batch, and a batch that has changed since does not get a valid
-// record.
+// checksum from the batch's, which saves a pass over the batch. If the batch has changed since it was verified, the
+// record is still encoded, but DecodeRecord rejects it.
 func PutVerifiedBatch(dst []byte, r *Record) int {
 	const headersEnd = RecordHeaderLen + batch.HeaderLen // a batch has no key
 	n := putWithoutChecksum(dst, r)
@@ -181,12 +181,12 @@ func unpackDelay(b uint32) uint32 {
 	return uint32(min(uint64(b&(1<<delayBits-1))<<(b>>delayBits), math.MaxUint32))
 }
 
-// DecodeRecord reads the record at the start of b, checks everything the format promises and returns the record's
-// length in bytes. r.Key and r.Value alias b. The error is ErrShort where b ends before the record does and a
-// *CorruptionError (with Offset 0 and no Path) where the record is there but wrong; r is then undefined.
+// DecodeRecord decodes and verifies the record at the start of b, and returns its length in bytes. r.Key and r.Value
+// alias b. The error is ErrShort if b ends before the record does, and a *CorruptionError (with Offset 0 and no Path)
+// if the record is invalid. r is undefined after an error.
 //
-// A record_len of 0 is corruption here: where a format gives it a meaning (the end of a block in a segment) its reader
-// looks for it first.
+// DecodeRecord treats a record_len of 0 as corruption. In a segment that value marks padding, so readers of segments
+// check for it first.
 func DecodeRecord(b []byte, r *Record) (n int, err error) {
 	if len(b) < 4 {
 		return 0, ErrShort

@@ -14,8 +14,8 @@ import (
 //	version u8 | codec u8 | count u32 | ...
 const (
 	batchCountOffset = 2
-	// MaxBatchCount is the limit of the format; the protocol allows less. With MaxEntryCount it keeps Entry.Count from
-	// overflowing.
+	// MaxBatchCount is the most messages in a stored batch; the protocol allows fewer. An entry that has reached
+	// MaxEntryCount sequences takes no further record. Together, the limits keep Entry.Count from overflowing.
 	MaxBatchCount = 1 << 24
 	MaxEntryCount = 1 << 30
 )
@@ -33,7 +33,7 @@ func (r *Record) Count() int {
 // Last returns the last sequence that the record covers.
 func (r *Record) Last() Sequence { return r.Sequence + Sequence(r.Count()) - 1 }
 
-// ValueLimit returns the largest value of a record with these flags. Either kind fits in MaxRecordLen.
+// ValueLimit returns the largest value length of a record with these flags. Either limit fits in MaxRecordLen.
 func ValueLimit(flags uint16) int {
 	if flags&FlagBatch != 0 {
 		return protocol.MaxBatchLen

@@ -6,11 +6,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// HeadLen is how much of a record's start DecodeHead needs: the header, and enough of a batch for the batch's header.
+// HeadLen is how many bytes of a record DecodeHead needs. They cover the record's header and that of a batch.
 const HeadLen = RecordHeaderLen + 40
 
-// DecodeHead is DecodeRecord for at most HeadLen bytes at the start of a record, which it overwrites. It checks what it
-// can without the rest. r gets no Key, and as its Value whatever follows the header in b.
+// DecodeHead is DecodeRecord for at most the first HeadLen bytes of a record. It modifies b, and makes only the checks
+// that do not need the rest of the record. r.Key is empty, and r.Value is whatever follows the header in b.
 func DecodeHead(b []byte, r *Record) (n int, err error) {
 	if len(b) < RecordHeaderLen {
 		return 0, ErrShort
@@ -29,7 +29,8 @@ func DecodeHead(b []byte, r *Record) (n int, err error) {
 			return 0, &CorruptionError{Cause: err}
 		}
 	}
-	// The rest is checked as a record that has no key and ends with b.
+	// Rewrite the header to describe a record that has no key and ends with b, so that checkRecord can check the other
+	// fields.
 	b = b[:min(len(b), n)]
 	be.PutUint16(b[8:], flags&^FlagKey)
 	be.PutUint16(b[10:], 0)
@@ -42,9 +43,10 @@ func DecodeHead(b []byte, r *Record) (n int, err error) {
 	return n, nil
 }
 
-// checkBatchHead verifies the headers of a record and of its batch: both checksums cover the body, so one follows from
-// the other. A Kafka consumer gets times and the epoch from the record's header, and cannot verify them itself.
-// Batches that have tags or cannot be parsed pass; they do not reach Kafka consumers unread.
+// checkBatchHead verifies the headers of a record and of its batch without reading the body. Both checksums cover the
+// body, so one can be derived from the other. A Kafka consumer gets times and the epoch from the record's header, and
+// cannot verify them itself. Batches that have tags or cannot be parsed are not checked here, because the broker reads
+// them in full before a Kafka consumer gets them.
 func checkBatchHead(b []byte, valueLen int) error {
 	const end = RecordHeaderLen + batch.HeaderLen
 	if h, err := batch.ParsePrefix(b[RecordHeaderLen:], valueLen); err == nil && h.TagsLen == 0 {

@@ -12,7 +12,7 @@ type RecordIter struct {
 	start, end int // of the record that Next returned last
 }
 
-// Records returns an iterator that stands before the first record of data.
+// Records returns an iterator that is positioned before the first record of data.
 func Records(data []byte) RecordIter { return RecordIter{data: data} }
 
 // Next decodes the next record into r, as PeekRecord does. At the end it returns false and leaves r unchanged.

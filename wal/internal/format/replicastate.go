@@ -25,8 +25,8 @@ const (
 
 var ReplicaFormat = StateFormat{Magic: "MMRS", Version: 2}
 
-// ReplicaState is what a node of a cluster must not forget. The zero value is that of a node that has never been in
-// one.
+// ReplicaState is the persistent state of a cluster node. The zero value belongs to a node that has never been in a
+// cluster.
 type ReplicaState struct {
 	// Cluster is the id of the cluster, zero while the node belongs to none.
 	Cluster [16]byte
@@ -34,7 +34,8 @@ type ReplicaState struct {
 	Node uint16
 	// Logs is the number of logs of the cluster.
 	Logs uint16
-	// Promised is the highest epoch that was promised or followed, Candidate the node that it was promised to, or 0.
+	// Promised is the highest epoch that the node has voted in or followed. Candidate is the node that it voted for in
+	// that epoch, or 0.
 	Promised  Epoch
 	Candidate uint16
 	// Forming says that Cluster may not be known to all its nodes yet.
@@ -55,7 +56,7 @@ type ReplicaState struct {
 	Level uint16
 }
 
-// EncodeReplicaState puts s into the used part of a slot, which is then sealed.
+// EncodeReplicaState encodes s into the used part of a slot. StateFormat.Seal completes the slot.
 func EncodeReplicaState(s ReplicaState, b *[StateUsed]byte) {
 	*b = [StateUsed]byte{}
 	for _, f := range [...]struct {

@@ -162,7 +162,7 @@ func NewerVersion(b []byte, at int, supported uint8, sum func(b []byte) error) e
 
 var errVersionByte = errors.New("the format version is damaged")
 
-// CRCWithout returns the CRC-32C of b without the 4 bytes at off, where the checksum itself stands.
+// CRCWithout returns the CRC-32C of b without the 4 bytes at off, which hold the checksum itself.
 func CRCWithout(b []byte, off int) uint32 {
 	return crc32.Update(crc32.Checksum(b[:off], Castagnoli), Castagnoli, b[off+4:])
 }
@@ -174,7 +174,8 @@ func checkCRC(b []byte, off int) error {
 	return nil
 }
 
-// PadLen returns how many zero bytes end a log file at off on a block boundary: 0 at a boundary, otherwise at least 4.
+// PadLen returns how many zero bytes pad a log file from off to a block boundary. The result is 0 at a boundary, and
+// otherwise at least 4.
 func PadLen(off int64) int {
 	n := int(-off & (ring.BlockSize - 1))
 	if n > 0 && n < 4 {
@@ -260,7 +261,7 @@ func ParseLogName(kind StreamKind, name string) (base Sequence, ok bool) {
 	return Sequence(n), err == nil && n > 0
 }
 
-// ParseID parses a directory name that is a topic or partition number, in the one form that is written.
+// ParseID parses a directory name that is a topic or partition number. It rejects leading zeros.
 func ParseID(name string) (uint16, bool) {
 	n, err := strconv.ParseUint(name, 10, 16)
 	return uint16(n), err == nil && strconv.FormatUint(n, 10) == name

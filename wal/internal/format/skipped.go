@@ -4,8 +4,9 @@ import "fmt"
 
 const skippedFormat = "log-skipped-%d-%d"
 
-// SkippedName names an empty file in a journal's directory. It says that a log lacks records up to a position because a
-// journal was lost, and continues after the snapshot that covers them. Earlier releases ignore it when they start.
+// SkippedName returns the name of an empty marker file in a journal's directory. The marker says that the ledger or
+// metadata log lacks records up to position because a journal was lost, and that the log continues after the snapshot
+// that covers them. Earlier releases ignore the file when they start.
 func SkippedName(kind StreamKind, position uint64) string {
 	return fmt.Sprintf(skippedFormat, kind, position)
 }

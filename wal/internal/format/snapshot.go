@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// SnapshotKind names one of the three states that a journal's owner keeps outside of the log.
+// SnapshotKind identifies the state that a snapshot holds.
 type SnapshotKind uint8
 
 const (
-	// SnapshotMetadata is the result of applying the metadata log. Its position is the Sequence (mutation id) it
-	// includes.
+	// SnapshotMetadata is the result of applying the metadata log. Its position is the last Sequence (mutation id) that
+	// it includes.
 	SnapshotMetadata SnapshotKind = iota + 1
-	// SnapshotCursors is the result of applying the delivery ledger. Its position is the ledger Sequence it includes.
+	// SnapshotCursors is the result of applying the ledger. Its position is the last Sequence that it includes.
 	SnapshotCursors
-	// SnapshotDedup holds the producers' windows. Its position is the RoundNumber it includes.
+	// SnapshotDedup holds the producers' deduplication state. Its position is the last RoundNumber that it includes.
 	SnapshotDedup
 
 	SnapshotKinds = int(SnapshotDedup) + 1

@@ -2,7 +2,7 @@ package format
 
 import "fmt"
 
-// Sequence numbers the records of one stream. It starts at 1, has no gaps and never decreases.
+// Sequence numbers the records of one stream, from 1 and without gaps. A batch takes one for each of its messages.
 type Sequence uint64
 
 // Epoch rises with each new leader. A standalone broker begins a new one at every start.
@@ -21,11 +21,12 @@ const (
 	Ledger
 	// Metadata is the metadata mutation log, in journal 0 only (MMML).
 	Metadata
-	// Replica has the positions of a journal's rounds in their replicated log, see LogPosition. It has no files.
+	// Replica holds each round's position in the replicated log; see journal.LogPosition. It has no files.
 	Replica
 )
 
-// StreamID names one stream of a journal. Topic and Partition are 0 for all but Messages.
+// StreamID names a stream, which is one of the logs whose records share a journal, such as a partition or the ledger.
+// Topic and Partition are 0 unless Kind is Messages.
 type StreamID struct {
 	Kind      StreamKind
 	Topic     uint16
@@ -47,7 +48,7 @@ func (s StreamID) String() string {
 	}
 }
 
-// Entry is a run of consecutive records of one stream inside a round.
+// Entry describes consecutive records of one stream inside a round.
 type Entry struct {
 	Stream StreamID
 	First  Sequence
@@ -57,7 +58,7 @@ type Entry struct {
 	Off, Len uint32
 }
 
-// Last returns the sequence of the entry's last record.
+// Last returns the last sequence that the entry covers.
 func (e *Entry) Last() Sequence { return e.First + Sequence(e.Count) - 1 }
 
 // LogIndex numbers the rounds of a replicated log, from 1, without gaps. Unlike a RoundNumber it is the same on all
@@ -67,7 +68,7 @@ type LogIndex uint64
 // LogPoint identifies a round of a replicated log. Rounds with the same point have the same contents on every node. The
 // zero point precedes the first round.
 type LogPoint struct {
-	// Epoch is the one under which the round's leader appended it.
+	// Epoch is the epoch of the leader that appended the round.
 	Epoch Epoch
 	Index LogIndex
 }

@@ -28,7 +28,7 @@ type Shard struct {
 
 // State is everything that Commit writes.
 type State struct {
-	// Epoch is at least that of every record and snapshot, and not 0.
+	// Epoch must not be 0, or below the epoch of any record or snapshot.
 	Epoch format.Epoch
 	// Log is where the replicated log ends; zero for a standalone broker.
 	Log format.LogPoint
@@ -176,7 +176,8 @@ func (t *table) add(id format.StreamID, newest Segment) {
 	t.rows = append(t.rows, row[:]...)
 }
 
-// write writes the same content into both slots, with room for the second row that a partition gets when it is trimmed.
+// write writes the same content into both slots. It leaves space for the second row that a partition gets when it is
+// trimmed.
 func (t *table) write(path string, journal int, point format.JournalPoint) error {
 	n := len(t.rows)/format.TableRowLen + len(t.begins)
 	if n > format.MaxTableRows {

@@ -41,7 +41,7 @@ type RecordFound struct {
 	Record *format.Record
 }
 
-// PaddingFound is a run of zeros in place of records: a sweep's padding, or unused space.
+// PaddingFound is a range of zeros in place of records: a sweep's padding, or unused space.
 type PaddingFound struct{ Offset, Length int64 }
 
 // IndexFound is a whole segment index (MMIX).
@@ -51,7 +51,7 @@ type IndexFound struct {
 	// Covered is the length in bytes of the segment that it describes.
 	Covered int64
 	Entries []IndexEntry
-	// Sums has the checksum of each 64 KiB of the segment; 0 is not known.
+	// Sums has the checksum of each 64 KiB of the segment. 0 means unknown.
 	Sums []uint64
 }
 
@@ -101,7 +101,7 @@ type TableRow struct {
 	Offset     uint32
 }
 
-// MarkFound is one slot of a journal's mark (MMJM): the journal was durable up to that round.
+// MarkFound is one slot of a journal's mark file (MMJM), which records that the journal was durable up to Round.
 type MarkFound struct {
 	Offset     int64
 	Slot       int
@@ -129,14 +129,14 @@ type CatchupFound struct {
 	State      format.CatchupState
 }
 
-// SnapshotFound is a snapshot: the metadata (MMMS), the delivery cursors (MMCU) or the producers' windows (MMDD).
+// SnapshotFound is a snapshot of the metadata (MMMS), the cursors (MMCU) or the deduplication state (MMDD).
 type SnapshotFound struct {
 	Kind     format.SnapshotKind
 	Epoch    format.Epoch
 	Position uint64
 	// Length of the data, in bytes.
 	Length int64
-	// Data is the owner's encoding, valid until visit returns; nil where it is larger than MaxInspectSnapshot.
+	// Data is the encoded state, which is valid until visit returns. It is nil if Length exceeds MaxInspectSnapshot.
 	Data []byte
 }
 
@@ -173,7 +173,7 @@ const (
 )
 
 var (
-	// ErrUnknownFormat is the cause of the Damage where neither a file's name nor its content is one of this package's.
+	// ErrUnknownFormat is the cause of the Damage if neither a file's name nor its content matches a known format.
 	ErrUnknownFormat = errors.New("neither name nor content is one of this broker's formats")
 
 	errInspectLarge = errors.New("the file is larger than its format allows")

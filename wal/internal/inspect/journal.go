@@ -22,7 +22,7 @@ type JournalFound struct {
 	First int64
 }
 
-// RoundFound is a whole round of a journal file. Its records follow as RecordFound.
+// RoundFound is an intact round of a journal file. Unless it is stale, its records follow as RecordFound.
 type RoundFound struct {
 	// Offset and Length locate it in the file, in bytes, padding included.
 	Offset, Length int64
@@ -32,9 +32,10 @@ type RoundFound struct {
 	Start              bool
 	Flushed, Committed format.RoundNumber
 	Entries            []format.Entry
-	// Runs are the entries whose records lie in run files. Entries and Records do not include them.
+	// Runs are the entries whose records are stored in run files; see journal.RunFile. Entries and Records do not
+	// include them.
 	Runs []RunFound
-	// Records counts the records of all entries except the log position.
+	// Records counts the sequences of all entries except the log position.
 	Records int
 	// Position is the round's place in its replicated log; nil where it has none.
 	Position *journal.LogPosition
@@ -43,8 +44,8 @@ type RoundFound struct {
 	Stale bool
 }
 
-// UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have
-// overwritten.
+// UnusedFound is space in a journal file that holds no round: zeros, or the remains of partly overwritten rounds. A run
+// file without a valid header is also reported as unused.
 type UnusedFound struct {
 	Offset, Length int64
 	Zero           bool
@@ -224,7 +225,7 @@ func (s *roundScan) reportRecords(r *journal.Round, at int64) error {
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		if e.Stream.Kind == format.Replica {
-			continue // RoundFound has it
+			continue // already reported in RoundFound.Position
 		}
 		for it := format.Records(r.Data(e)); it.Next(&rec); {
 			off, n := at+int64(e.Off)+int64(it.Offset()), len(it.Bytes())

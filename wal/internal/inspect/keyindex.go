@@ -4,7 +4,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// KeyRunFound is one run of a key index (MMKX) whose header is intact. Damage to its buckets follows it.
+// KeyRunFound is one hash table ("run") of a key index (MMKX) whose header is intact. If one of its buckets is damaged,
+// a Damage follows.
 type KeyRunFound struct {
 	// Offset and Length locate it in the file, in bytes.
 	Offset, Length int64

@@ -32,8 +32,8 @@ func runsFound(runs []journal.Run) (list []RunFound) {
 	return list
 }
 
-// inspectRunFile lists the records of a run file. It reports no damage, because the file may hold replaced and torn
-// runs. Only the rounds that refer to it can tell; see checkRuns.
+// inspectRunFile lists the records of a run file. It reports no damage, because a healthy file may hold the remains of
+// torn or discarded rounds. Only the rounds that refer to the file show which bytes matter; see checkRuns.
 func (in *inspector) inspectRunFile() error {
 	head, err := in.readAt(0, format.SegmentHeaderLen)
 	if err != nil {
@@ -71,7 +71,8 @@ func (in *inspector) inspectRunFile() error {
 	return nil
 }
 
-// checkRuns verifies the runs of the round at an offset against their files, unless those may be gone.
+// checkRuns verifies that the run files hold the records of round n, which begins at the offset at. It skips a round
+// whose run files may have been removed after a checkpoint.
 func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64) error {
 	if !s.onDisk || len(runs) == 0 || n <= s.removedUpTo {
 		return nil
@@ -85,6 +86,7 @@ func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64
 		if bad == nil {
 			continue
 		}
+		// Read the removal record only now, because a running broker may just have removed the file.
 		s.removedUpTo, err = removedRuns(dir)
 		if err != nil || n <= s.removedUpTo {
 			return err

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// arenaBytes is the size of the slab that small rounds share.
+	// arenaBytes is the size of an arena, a slab that consecutive rounds share.
 	arenaBytes = 2 << 20
 	// minArenaSpace is how much an arena must have left for another round to start in it. A round that outgrows the
 	// rest moves to the next arena, so this only trades copying against unused memory.
@@ -29,7 +29,8 @@ func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
 }
 
 // AppendVerified is Append for a record that is being published. If it is a batch, the caller must have verified the
-// batch's checksum, from which the record's is derived.
+// batch's checksum, because the record's checksum is derived from it. Otherwise the journal may store a record that
+// followers and recovery reject as corrupt.
 func (j *Journal) AppendVerified(s format.StreamID, rec *format.Record) error {
 	if rec.Flags&format.FlagBatch == 0 {
 		return j.Append(s, rec)
@@ -108,7 +109,8 @@ func (j *Journal) beginGathering(kind format.StreamKind, size int) error {
 }
 
 // admitRound returns ErrJournalFull, and records the refused size, if a round of size bytes does not fit. Messages must
-// leave the reserve for ledger and metadata. Those in turn must leave what starts and elections need on a full disk.
+// leave a reserve for ledger and metadata records. Those must leave a smaller one, so that the node can start and be
+// elected on a full disk.
 func (j *Journal) admitRound(kind format.StreamKind, size int) error {
 	padded := int64(format.BlockAlign(size))
 	reserve := max(ring.BlockSize, j.capacity/startReserveDivisor)
@@ -126,8 +128,8 @@ func (j *Journal) admitRound(kind format.StreamKind, size int) error {
 	return nil
 }
 
-// freeBytesAfter returns the space left in the current file and in free, which holds freeBytes, after writing a round
-// of padded bytes. It returns -1 if the round fits none of these files.
+// freeBytesAfter returns the space that would be left after writing a round of padded bytes. It counts the current file
+// and the files in free, whose usable size is freeBytes. It returns -1 if the round fits none of them.
 func (j *Journal) freeBytesAfter(padded int64, free []*File, freeBytes int64) int64 {
 	if here := j.cur.Size - j.curOff; padded <= here {
 		return freeBytes + here - padded
@@ -150,8 +152,8 @@ func (j *Journal) needsFileForRefused() bool {
 	return j.largestRefused > 0
 }
 
-// fileFor returns the index of the first file that holds a round of padded bytes, or -1. Files differ in size only
-// where the configuration has changed.
+// fileFor returns the index of the first file that can hold a round of padded bytes, or -1. Files differ in size if the
+// configuration has changed, or if one was created for an oversized round.
 func fileFor(files []*File, padded int64) int {
 	return slices.IndexFunc(files, func(f *File) bool { return padded <= f.usableBytes() })
 }

@@ -11,13 +11,15 @@ import (
 // about the same for one round as for a hundred. A write has up to MaxRoundBytes. The rounds are still reported in
 // order, and recovery sees nothing special.
 
-// maxBacklogBytes bounds the unflushed rounds of a slow journal, give or take one. That is 4,096 of the smallest.
+// maxBacklogBytes bounds the unflushed rounds while SetSlow is in effect, and may be exceeded by one round. It holds
+// 4,096 rounds of the smallest size.
 const maxBacklogBytes = 16 << 20
 
-// Couple makes rounds that are sealed from now on wait for Uncouple. Busy admits up to MaxRoundsInFlight of them.
+// Couple holds back the rounds that are sealed until Uncouple, so that they can share a write. A write that the next
+// round cannot join is submitted at once. Unless SetSlow is in effect, at most MaxRoundsInFlight rounds can wait.
 func (j *Journal) Couple() { j.coupling = true }
 
-// Uncouple sends what was sealed since Couple to the device.
+// Uncouple ends the effect of Couple and submits the waiting rounds.
 func (j *Journal) Uncouple() {
 	j.coupling = false
 	j.dispatch()
@@ -30,10 +32,11 @@ func (j *Journal) SetSlow(slow bool) { j.slowDevice = slow }
 // SetClock sets the clock of Round.Submitted and WritingSince.
 func (j *Journal) SetClock(now func() time.Duration) { j.now = now }
 
-// Submitted returns when a flushed round went to the device, and the size of all rounds that went at that moment.
+// Submitted returns when a flushed round was submitted to the device, and the total size of the rounds that were
+// submitted at that time.
 func (r *Round) Submitted() (at time.Duration, bytes int) { return r.submittedAt, r.submittedBytes }
 
-// WritingSince returns when the oldest round at the device went there, or 0 if there is none.
+// WritingSince returns when the oldest round that is being written was submitted, or 0 if there is none.
 func (j *Journal) WritingSince() time.Duration {
 	if len(j.unflushed) == j.numQueued {
 		return 0
@@ -44,7 +47,7 @@ func (j *Journal) WritingSince() time.Duration {
 // DeviceFull reports whether the device has as many rounds as MaxInFlight allows.
 func (j *Journal) DeviceFull() bool { return len(j.unflushed)-j.numQueued >= j.opts.MaxInFlight }
 
-// Busy reports that no further round can be sealed now.
+// Busy reports whether too many rounds are unflushed for another to be sealed.
 func (j *Journal) Busy() bool {
 	if j.slowDevice {
 		return j.DeviceFull() && j.unflushedBytes >= maxBacklogBytes
@@ -68,21 +71,22 @@ func (j *Journal) queueWrite(r *Round) {
 	j.numQueued++
 }
 
-// precedes reports whether the write of r ends where next begins.
+// precedes reports whether next can join the write of r: it must begin where that write ends, both in memory and in the
+// file, and must not be split.
 func (r *Round) precedes(next *Round) bool {
 	buf, n := r.op.Buf, len(r.op.Buf)
 	return !next.isSplit() && next.file == r.file && next.op.Off == r.op.Off+int64(n) &&
 		cap(buf)-n >= next.padded && &buf[:n+1][n] == &next.buf[0]
 }
 
-// dispatchIfFree sends the waiting writes, unless they wait for Uncouple or for the device.
+// dispatchIfFree submits the queued writes, unless Couple is in effect or the device is full.
 func (j *Journal) dispatchIfFree() {
 	if !j.coupling && !j.DeviceFull() {
 		j.dispatch()
 	}
 }
 
-// dispatch sends the waiting writes.
+// dispatch submits the queued writes.
 func (j *Journal) dispatch() {
 	if j.numQueued == 0 {
 		return
@@ -102,13 +106,13 @@ func (j *Journal) dispatch() {
 			continue
 		}
 		j.submitRuns(r)
-		// A small write that is alone at the device is done in place: the owner would only wait for it.
+		// A small write with no earlier round in flight runs inline, because the owner would only wait for it.
 		r.op.Inline = !j.slowDevice && len(r.op.Buf) <= j.opts.InlineRoundBytes && j.unflushed[0] == r && !r.isSplit()
 		j.disk.Submit(&r.op)
 	}
 }
 
-// submitRuns sends a split round's writes to run files, unless that has been done.
+// submitRuns submits a split round's writes to its run files, unless they have already been submitted.
 func (j *Journal) submitRuns(r *Round) {
 	if !r.runsPending {
 		return

@@ -207,7 +207,7 @@ func TestRecoverJournal_RefusesShortAndMissingFiles(t *testing.T) {
 		}
 		d := s.d.Clone()
 		d.RemoveFile(journalFileAt(n))
-		// Without the first file the journal starts later, which only the caller can judge.
+		// Without the first file the journal starts later, and only the caller can tell if that is a loss.
 		j, rec, list, err := tryJournal(d, opts(), 0)
 		if n == 1 {
 			if err != nil || rec.Oldest == 1 || len(list) == 0 || list[0].round != rec.Oldest {

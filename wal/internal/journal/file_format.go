@@ -37,7 +37,7 @@ const (
 	Suffix        = ".mmj"
 )
 
-// File is one file of a journal, open.
+// File is an open file of a journal.
 type File struct {
 	path   string
 	Number uint32
@@ -48,11 +48,11 @@ type File struct {
 	// lastRound is the newest round written since the file was last recycled. It is valid once the file is full.
 	lastRound format.RoundNumber
 
-	// The rest is shared with Scrub. older is the file that the journal adopted before this one.
+	// Scrub uses the remaining fields from another goroutine. older links the list that Journal.newestFile heads.
 	older *File
 	// firstRound is the file's first round while the journal is writing to it, and otherwise 0.
 	firstRound atomic.Uint64
-	// retired asks the journal to leave the file before it is full.
+	// retired asks the journal to switch to another file before this one is full; see Scrub.Retire.
 	retired atomic.Bool
 }
 
@@ -98,8 +98,8 @@ var (
 	errFileSize     = errors.New("the header's file size is out of range")
 )
 
-// DecodeFileHeader reads the header block of the journal file at path. The version is looked at before anything that a
-// newer one might have changed.
+// DecodeFileHeader decodes the header block of the journal file at path. It checks the version right after the magic,
+// because a newer format may have changed everything else.
 func DecodeFileHeader(path string, b []byte, journal int, number uint32) (*File, error) {
 	corrupt := func(err error) error { return &format.CorruptionError{Path: path, Cause: err} }
 	if string(b[:4]) != Magic {

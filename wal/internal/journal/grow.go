@@ -54,7 +54,7 @@ type fileMaker struct {
 	state   makeState
 	busy    bool
 	zeroed  int64
-	// err is what went wrong; the steps after it only clean up.
+	// err is the first failure. The steps after it only clean up.
 	err error
 }
 
@@ -80,7 +80,7 @@ func newFileMaker(opts *JournalOptions, number uint32, size int64) *fileMaker {
 // finished reports whether the file is ready or, if err is set, has been abandoned and cleaned up.
 func (m *fileMaker) finished() bool { return m.state == makeDone || m.state == makeFailed }
 
-// step submits the next operation. It must not be called while one is at the disk or after the end.
+// step submits the next operation. It must not be called while m is busy, or after it has finished.
 func (m *fileMaker) step(d diskio.Disk) {
 	op := &m.op
 	op.FD, op.Off, op.Size, op.Flags, op.Buf, op.Path, op.Path2 = m.file.fd, 0, 0, 0, nil, "", ""
@@ -118,7 +118,7 @@ func (m *fileMaker) onStepDone(op *ring.Op) {
 	m.busy = false
 	switch m.state {
 	case makeClose, makeRemove, makeRemoveRenamed:
-		// Cleaning up is best effort: what stays behind is removed, or found to be unused, at the next start.
+		// Cleanup is best effort. The next start removes a leftover temporary file, and treats a renamed one as free.
 		m.state++
 	case makeOpen:
 		if op.Err == nil {
@@ -133,7 +133,7 @@ func (m *fileMaker) onStepDone(op *ring.Op) {
 		m.advance(op.Err)
 	case makeAllocate:
 		if errors.Is(op.Err, errors.ErrUnsupported) {
-			// The zeros that follow allocate, too, only less evenly.
+			// Writing the zeros also allocates the blocks, though perhaps less contiguously.
 			op.Err = nil
 		}
 		m.advance(op.Err)
@@ -214,7 +214,7 @@ func (j *Journal) stepGrow(now time.Duration) time.Duration {
 	return Never
 }
 
-// Growing reports whether a new file is being prepared, which takes timely calls of Step.
+// Growing reports whether a new file is being prepared. That makes progress only if Step is called on time.
 func (j *Journal) Growing() bool { return j.grow.maker != nil }
 
 // finishGrowth adds the new file to the free list, or schedules another attempt if its creation failed.
@@ -268,7 +268,7 @@ func (j *Journal) Step(now time.Duration) (next time.Duration) {
 	return min(j.stepMark(now), j.stepGrow(now), j.stepRuns(now))
 }
 
-// abandon makes the remaining steps clean up, unless the file is made already.
+// abandon cancels the creation of the file, so that the remaining steps only clean up. A complete file is kept.
 func (m *fileMaker) abandon() {
 	switch {
 	case m.finished() || m.state > makeDone:

@@ -9,7 +9,7 @@ func (j *Journal) assertWritable(padded int64) {
 		invariant.Fail("journal.rounds_contiguous", "journal", j.opts.ID, "round", j.nextRound, "flushed", j.flushed,
 			"unflushed", len(j.unflushed))
 	}
-	// Recovery believes what the round's header says of both.
+	// The round's header stores both numbers, and recovery trusts them.
 	if j.committed > j.flushed {
 		invariant.Fail("journal.committed_is_flushed", "journal", j.opts.ID, "committed", j.committed,
 			"flushed", j.flushed)

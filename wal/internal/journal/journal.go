@@ -22,10 +22,10 @@ const (
 	// DefaultMinFiles is how many files a new journal has, and DefaultMaxFiles how many it may grow to.
 	DefaultMinFiles = 2
 	DefaultMaxFiles = 8
-	// DefaultMaxRoundBytes is the largest round of more than one record.
+	// DefaultMaxRoundBytes is the default of JournalOptions.MaxRoundBytes.
 	DefaultMaxRoundBytes = 1 << 20
-	// DefaultMaxInFlight is how many rounds are at the device at once. A second one was measured to gain 10 % at 1 KiB,
-	// nothing at 100 B, and to cost latency at low rates.
+	// DefaultMaxInFlight is how many rounds are at the device at once. In measurements, a second one gained 10% in
+	// throughput with 1 KiB messages and nothing with 100 B, and increased latency at low rates.
 	DefaultMaxInFlight = 1
 	// DefaultInlineRoundBytes is the default of JournalOptions.InlineRoundBytes.
 	DefaultInlineRoundBytes = 64 << 10
@@ -36,7 +36,7 @@ const (
 	MaxJournalFiles   = 1024
 	MaxRoundsInFlight = 64
 
-	// maxRoundLen bounds a round in bytes: one record of the largest size, with room for its headers.
+	// maxRoundLen bounds a round in bytes. It holds one record of the largest size and all headers.
 	maxRoundLen = 17 << 20
 	// ledgerReserveDivisor reserves the last quarter of the journal for ledger and metadata records.
 	ledgerReserveDivisor = 4
@@ -48,7 +48,8 @@ const (
 // Never is what a state machine's Step returns if it needs no timer: only a completion or a call can give it work.
 const Never = time.Duration(math.MaxInt64)
 
-// ErrRecordTooLarge means that a record fits no round of any journal: its key or value is beyond the format's limits.
+// ErrRecordTooLarge means that a record's key or value exceeds the format's limits, or that records which must share a
+// round exceed the largest possible round.
 var ErrRecordTooLarge = errors.New("record is larger than the format allows")
 
 // JournalOptions configures a journal. Zero values mean the defaults.
@@ -62,15 +63,15 @@ type JournalOptions struct {
 	// MinFiles files are created at first. The journal grows on demand to MaxFiles, and beyond that only for a record
 	// that would otherwise never fit.
 	MinFiles, MaxFiles int
-	// MaxRoundBytes bounds a round in bytes, a multiple of ring.BlockSize; a record that is larger by itself makes a
-	// larger round.
+	// MaxRoundBytes bounds a round in bytes, and must be a multiple of ring.BlockSize. A larger record, AppendAll list
+	// or replicated payload gets an oversized round of its own.
 	MaxRoundBytes int
 	// MaxInFlight is how many rounds may be at the device at once.
 	MaxInFlight int
 	// InlineRoundBytes is the largest write that is done synchronously, inside the disk's next Poll or Wait, if no
 	// earlier round is in flight (see ring.Op.Inline). A negative value disables inline writes.
 	InlineRoundBytes int
-	// ZeroBytesPerSec paces the preparation of further files.
+	// ZeroBytesPerSec limits how fast files that are added in the background are filled with zeros.
 	ZeroBytesPerSec int64
 	// Stamped makes the journal a replicated log: every round ends with its position, see Stamp and AppendPayload.
 	Stamped bool
@@ -78,13 +79,13 @@ type JournalOptions struct {
 	Runs RunOptions
 	// Pool provides the rounds' memory.
 	Pool *ring.Pool
-	// Logger gets what an operator should know; nil means slog.Default().
+	// Logger receives events for the operator. nil means slog.Default().
 	Logger *slog.Logger
 	// Random generates the files' keys and each start's nonce; nil means crypto/rand. The simulator sets it.
 	Random func() uint64
 }
 
-// withDefaults returns o with its zero values replaced, or every problem with it.
+// withDefaults returns o with defaults in place of its zero values, and an error that lists all invalid options.
 func (o JournalOptions) withDefaults() (JournalOptions, error) {
 	o.FileBytes = cmp.Or(o.FileBytes, DefaultFileBytes)
 	o.MinFiles = cmp.Or(o.MinFiles, DefaultMinFiles)
@@ -223,8 +224,8 @@ func (j *Journal) Epoch() format.Epoch { return j.epoch }
 // Flushed returns the number of the newest durable round.
 func (j *Journal) Flushed() format.RoundNumber { return j.flushed }
 
-// SetCommitted tells the journal how far rounds are committed; later rounds carry it in their headers. It never goes
-// back.
+// SetCommitted records that the rounds up to n are committed. Later rounds carry that number in their headers. It never
+// decreases, and is capped at the newest durable round.
 func (j *Journal) SetCommitted(n format.RoundNumber) {
 	j.committed = max(j.committed, min(n, j.flushed))
 }
@@ -235,7 +236,7 @@ func (j *Journal) NextRound() format.RoundNumber { return j.nextRound }
 // InFlight returns how many rounds are at the device or wait for it.
 func (j *Journal) InFlight() int { return len(j.unflushed) }
 
-// Gathered returns how many records and bytes (headers included) the gathering round has.
+// Gathered returns the number of sequences and of bytes, including headers, in the gathering round.
 func (j *Journal) Gathered() (records, bytes int) {
 	if j.gathering == nil {
 		return 0, 0
@@ -243,8 +244,8 @@ func (j *Journal) Gathered() (records, bytes int) {
 	return j.gathering.records, j.gathering.size
 }
 
-// GatheredRecords returns the first run of a stream's records in the gathering round, or nil. It is valid until the
-// round is sealed or discarded.
+// GatheredRecords returns the encoded records of the first entry of stream s in the gathering round, or nil. They are
+// valid until the round is sealed, discarded or appended to, since an append may move it to other memory.
 func (j *Journal) GatheredRecords(s format.StreamID) []byte {
 	if j.gathering == nil {
 		return nil
@@ -257,7 +258,7 @@ func (j *Journal) GatheredRecords(s format.StreamID) []byte {
 	return nil
 }
 
-// GatheredMessages tells whether the gathering round has messages, not only ledger and metadata.
+// GatheredMessages reports whether the gathering round has any records of a partition.
 func (j *Journal) GatheredMessages() bool {
 	return j.gathering != nil && slices.ContainsFunc(j.gathering.Entries, func(e format.Entry) bool { return e.Stream.Kind == format.Messages })
 }
@@ -275,8 +276,8 @@ func (j *Journal) Idle() bool {
 // RunFileBytes returns the bytes that are allocated to run files, which Usage does not count.
 func (j *Journal) RunFileBytes() int64 { return j.runs.files.bytes }
 
-// Usage returns the bytes that rounds occupy and the bytes that the journal's prepared files hold together. Files that
-// are trimmed count as free; the file that is being written is used as far as it is written.
+// Usage returns the bytes in use and the total capacity of the journal's files. Trimmed files count as free, and the
+// current file counts as used up to the write offset.
 func (j *Journal) Usage() (used, capacity int64) {
 	return j.capacity - j.freeBytes - (j.cur.Size - j.curOff), j.capacity
 }

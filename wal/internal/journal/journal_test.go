@@ -558,7 +558,7 @@ func TestJournal_LargeRecordsAlwaysFindRoomAgain(t *testing.T) {
 			newWriter(t, d, j).close()
 			opts.FileBytes = c.after
 			j, _, _ = openJournal(t, d, opts, 0)
-			j.HoldGrowth(true) // which is for more room, not for any
+			j.HoldGrowth(true) // this must not block a file that a record needs
 			w := newWriter(t, d, j)
 			now := time.Duration(0)
 			for i := range 20 {
@@ -715,12 +715,12 @@ const (
 		"c7c8b61a115f4e8a" // xxhash64 of the 40 bytes before
 	goldenMark = "4d4d4a4d" + "01" + "00" + "0007" + // magic, version, zero, journal
 		"00000005" + "00000000" + "0000000000000009" + // epoch, zero, generation
-		"2122232425262728" + "3132333435363738" + "4142434445464748" + // round, its checksum, start's number
+		"2122232425262728" + "3132333435363738" + "4142434445464748" + // round, its checksum, nonce
 		"0000000000000000" + "967d50515432d18c" // zero, xxhash64 of the 56 bytes before
 	goldenRound = "4d524e44" + "01" + "00" + "0007" + // marker, type, zero, journal
 		"0000012f" + "00000002" + "0000000000000051" + // length, entries, round
 		"2be5b24af33a140c" + "6162636465666768" + // checksum, the previous round's
-		"4142434445464748" + "00000005" + "00000000" + // start's number, epoch, zero
+		"4142434445464748" + "00000005" + "00000000" + // nonce, epoch, zero
 		"0000000000000050" + "000000000000004f" + "6f49d3e0e10b4209" + // flushed, committed, header checksum
 		// Entry: kind, zero, topic, partition, zero, records, length, first sequence.
 		"01" + "00" + "0102" + "0304" + "0000" + "00000002" + "00000072" + "0000000000000008" +

@@ -144,7 +144,7 @@ func (rc *recoverer) openEpoch() error {
 func (rc *recoverer) flushRecovered() error {
 	keep := 1
 	if len(rc.firstRounds) == 0 || rc.tail.number < rc.runs.removedUpTo() {
-		keep = 0 // the record covers round numbers that are about to be reused
+		keep = 0 // the removal record covers round numbers that are about to be reused
 	}
 	if err := rc.runs.forgetRemovals(keep); err != nil {
 		return err

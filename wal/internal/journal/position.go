@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// In a cluster a journal is a replicated log, and every data round ends with one position record, in an entry of its
-// own of the stream Replica. Its header carries the round's place in the log: the index as sequence, the epoch under
-// which its leader appended it as leader_epoch; key, producer, timestamp and flags are zero. Its value has 16 bytes:
+// In a cluster a journal is a replicated log, and every data round ends with a position record, in a separate entry of
+// the stream Replica. The record's sequence is the round's index in the log, and its leader_epoch is the epoch of the
+// leader that appended the round. Key, producer, timestamp and flags are zero. Its value has 16 bytes:
 //
 //	 0        1         2    4            8               16
 //	+--------+---------+----+------------+---------------+
@@ -25,33 +25,33 @@ const (
 	positionVersion  = 1
 	positionValueLen = 16
 	positionLen      = format.RecordHeaderLen + positionValueLen
-	// stampLen is what a position takes in a round.
+	// stampLen is the space that the position's entry takes in a round.
 	stampLen = entryHeaderLen + positionLen
 )
 
 // replicaStream is the stream of the position records.
 var replicaStream = format.StreamID{Kind: format.Replica}
 
-// RoundFlags tell what a round of a replicated log is for.
+// RoundFlags mark the special rounds of a replicated log.
 type RoundFlags uint8
 
 const (
 	// OpeningRound marks the first round of a leader's epoch. Committing it also commits the rounds left by earlier
 	// epochs.
 	OpeningRound RoundFlags = 1 << iota
-	// CatchupRound marks a round of already committed records that this node fetched in bulk. Its Commit is what this
-	// node knew to be committed in its own log; pending rounds after that are discarded. If its index is 0, the round
+	// CatchupRound marks a round of already committed records that this node fetched in bulk. Its Commit is the commit
+	// index of this node's own log, and uncommitted rounds after that index are discarded. If its index is 0, the round
 	// is not part of the log. The last round of a catch-up carries the point that the catch-up reached, and the log
 	// continues after it. Prev is always 0.
 	CatchupRound
 )
 
-// LogPosition is what a round's position record says.
+// LogPosition is a round's decoded position record.
 type LogPosition struct {
 	Point format.LogPoint
-	// Prev is the epoch of the round before; 0 for the first one.
+	// Prev is the epoch of the previous round in the log, or 0 for the first round.
 	Prev format.Epoch
-	// Commit is how far the leader knew the log committed when it sealed the round; see CatchupRound.
+	// Commit is the leader's commit index when it sealed the round. CatchupRound gives it another meaning.
 	Commit format.LogIndex
 	Flags  RoundFlags
 }
@@ -119,23 +119,24 @@ func decodePosition(b []byte) (p LogPosition, err error) {
 // every round of a node that isn't part of a cluster.
 func (r *Round) Position() (p LogPosition, ok bool) { return r.position, r.stamped }
 
-// Log returns the round's point in its replicated log; ok as with Position. A catch-up round may have index 0.
+// Log returns the round's point in its replicated log. ok is as for Position. A catch-up round may have index 0.
 func (r *Round) Log() (p format.LogPoint, ok bool) { return r.position.Point, r.stamped }
 
-// LogCommit returns how far the round's leader knew the log committed when it sealed the round; 0 without a position.
+// LogCommit returns the Commit of the round's position, or 0 if it has no position.
 func (r *Round) LogCommit() format.LogIndex { return r.position.Commit }
 
-// LogFlags returns what the round is for in its log; 0 without a position.
+// LogFlags returns the Flags of the round's position, or 0 if it has no position.
 func (r *Round) LogFlags() RoundFlags { return r.position.Flags }
 
-// LogPrev returns the epoch of the round before in the log; 0 without a position, and for the log's first.
+// LogPrev returns the Prev of the round's position, or 0 if it has no position.
 func (r *Round) LogPrev() format.Epoch { return r.position.Prev }
 
-// Payload returns the encoded entries of a sealed round, headers and position record included: what is shipped to the
-// followers, byte for byte, for their AppendPayload. It is immutable and valid as long as the caller holds a reference.
+// Payload returns the encoded entries of a sealed round, including their headers and the position record. The leader
+// sends these bytes to its followers, which pass them to AppendPayload. They are immutable, and valid as long as the
+// caller holds a reference.
 func (r *Round) Payload() []byte { return r.buf[RoundHeaderLen:r.size:r.size] }
 
-// stamp appends the position; the caller has checked it and that buf has room.
+// stamp appends the position record. The caller has validated p and made sure that buf has space.
 func (r *Round) stamp(p *LogPosition) {
 	r.size += entryHeaderLen
 	r.Entries = append(r.Entries, format.Entry{
@@ -207,9 +208,9 @@ func (j *Journal) AppendPayload(payload []byte) error {
 	if size > maxRoundLen {
 		return ErrRecordTooLarge
 	}
-	// A payload may not use the reserve, whatever it holds: a follower that becomes leader needs space for its opening
-	// round, and the leader keeps what a follower cannot take yet. The exception is a payload of only a position, such
-	// as the leader's opening round.
+	// A payload may not use the reserve, whatever it holds, because a follower that becomes leader needs space for its
+	// opening round. Refusing is safe: the leader keeps the rounds that a follower cannot accept yet. The exception is
+	// a payload that holds only a position, such as the leader's opening round.
 	kind := format.Messages
 	if len(payload) == stampLen {
 		kind = format.Replica

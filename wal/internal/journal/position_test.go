@@ -229,7 +229,7 @@ func TestJournal_TakesAPayloadThatNoFileOfItsOwnHolds(t *testing.T) {
 	newWriter(t, d, j).close()
 }
 
-// onceThereIsRoom appends what only a file of its own holds.
+// onceThereIsRoom retries an append that needs a larger file, until the journal has created one.
 func onceThereIsRoom(t *testing.T, d *simdisk.Disk, j *Journal, add func() error) {
 	t.Helper()
 	now := time.Duration(0)
@@ -262,7 +262,7 @@ func stampedJournal(t *testing.T, opts JournalOptions, flushed func(*Round)) (*J
 	return j, d
 }
 
-// payloadSeeds are payloads, and bytes that are nearly some.
+// payloadSeeds returns valid and nearly valid payloads.
 func payloadSeeds(pool *ring.Pool) (seeds [][]byte) {
 	add := func(p LogPosition, runs ...TestRun) {
 		r := NewStampedTestRound(pool, 1, 1, p, runs...)

@@ -82,6 +82,7 @@ func (k roundQuarantine) copyFile(f *File, parts []extent) error {
 	if err := diskio.MakeDir(io, k.dir); err != nil {
 		return err
 	}
+	// Keep a copy from an earlier attempt. It is complete, because it was renamed only after its flush.
 	if _, err := io.Run(ring.Op{Kind: ring.Stat, Path: path}); !diskio.NotExist(err) {
 		return err
 	}
@@ -94,7 +95,7 @@ func (k roundQuarantine) copyFile(f *File, parts []extent) error {
 	err = k.copyParts(f, fd, parts)
 	_, closeErr := io.Run(ring.Op{Kind: ring.Close, FD: fd})
 	if err = errors.Join(err, closeErr); err != nil {
-		_, _ = io.Run(ring.Op{Kind: ring.Remove, Path: tmp}) // only to free its space
+		_, _ = io.Run(ring.Op{Kind: ring.Remove, Path: tmp}) // best effort, to free the space
 		return err
 	}
 	_, err = io.Run(ring.Op{Kind: ring.Rename, Path: tmp, Path2: path})
@@ -127,7 +128,8 @@ func (k roundQuarantine) copyParts(f *File, fd int, parts []extent) error {
 	return err
 }
 
-// linkRunFiles keeps the run files, which hold the large runs of those rounds.
+// linkRunFiles saves the run files too, because they may hold records of the saved rounds. It copies them if the file
+// system has no hard links.
 func (k roundQuarantine) linkRunFiles() error {
 	for _, f := range k.rc.runs.sortedFiles() {
 		_, err := k.rc.io.Run(ring.Op{Kind: ring.Link, Path: f.Path, Path2: filepath.Join(k.dir, filepath.Base(f.Path))})

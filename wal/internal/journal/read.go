@@ -33,11 +33,11 @@ type roundReader struct {
 // readResult is a round in the window, or the reason why there is none.
 type readResult struct {
 	RoundHeader
-	// buf is the padded round; valid until the next call of the reader, or with a reference of the slab.
+	// buf is the padded round. It is valid until the reader's next call, or longer if the window's slab is retained.
 	buf []byte
 	// invalid says why the bytes are not an intact round. It is nil if they are.
 	invalid error
-	// joined is the whole round, with one reference, once the runs of a split one were read.
+	// joined is set for a split round once it has been reassembled from its run files. It has one reference.
 	joined *Round
 }
 
@@ -82,7 +82,7 @@ func (rd *roundReader) readConfirmed(f *File, off int64) (readResult, error) {
 	return last, err
 }
 
-// window returns n bytes of f from off, both multiples of the block size and within the file.
+// window returns n bytes of f from off. Both must be multiples of the block size, and the range must lie within f.
 func (rd *roundReader) window(f *File, off int64, n int) ([]byte, error) {
 	if rd.slab != nil && rd.file == f && off >= rd.windowOff && off+int64(n) <= rd.windowOff+int64(rd.windowLen) {
 		at := int(off - rd.windowOff)

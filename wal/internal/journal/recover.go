@@ -39,7 +39,7 @@ type Recovery struct {
 	MarkLost bool
 }
 
-// Replay says what Recover does with the rounds that it finds.
+// Replay holds the checkpoint from which Recover starts, and its callbacks.
 type Replay struct {
 	// From is the checkpoint: the newest round whose contents are durable outside the journal, as passed to Trim. It is
 	// 0 if there is none.
@@ -51,8 +51,8 @@ type Replay struct {
 	Round func(*Round) error
 	// Committed, if set, returns the newest replayed round that is committed. If it is nil, all of them are.
 	Committed func() format.RoundNumber
-	// InitialRound, if set, is called if the journal has no round at all, before the first is written. Numbering continues
-	// after the round that it returns.
+	// InitialRound, if set, is called if the journal has no round at all, before the first is written. Numbering
+	// continues after the round that it returns.
 	InitialRound func() (format.RoundNumber, error)
 	// Above, if set, is called after the replay and returns the highest epoch known outside the journal. This start
 	// gets a higher one.

@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Round is a batch of entries that became durable together, by one write and one flush. It is immutable once sealed and
-// may be read from any goroutine that holds a reference; Release of the last one gives its memory back. Everything
-// reached through it (Entries, Data, records peeked from Data) is valid only that long.
+// Round is a group-commit batch of entries that become durable together. It is immutable once sealed, and any goroutine
+// that holds a reference may read it. Releasing the last reference frees its memory, and invalidates everything
+// obtained from it, such as Entries, Data and the records decoded from Data.
 type Round struct {
 	Number format.RoundNumber
 	Epoch  format.Epoch
@@ -19,16 +19,16 @@ type Round struct {
 	Start bool
 	// Flushed and Committed are the highest rounds known durable, and known committed, when this one was sealed.
 	Flushed, Committed format.RoundNumber
-	// Entries are the runs of records, in the order of their appends. In a replicated log the last one is the round's
-	// position, of the stream Replica.
+	// Entries describe the records in the order in which they were appended. In a replicated log the last entry is the
+	// round's position, in the stream Replica.
 	Entries []format.Entry
 
 	// prevSum and sum are the checksums of the previous round and of this one. They link the chain.
 	prevSum, sum uint64
 
 	slab *ring.Slab
-	// buf is the memory reserved for the round inside slab while it gathers; buf[:size] is the encoded round and
-	// buf[:padded] what goes to the device once it is sealed.
+	// buf is the part of slab that is reserved for the round. buf[:size] is the encoded round. Once it is sealed,
+	// buf[:padded] is written to the device, unless the round is split.
 	buf          []byte
 	size, padded int
 	records      int
@@ -39,7 +39,7 @@ type Round struct {
 	refs atomic.Int32
 	pool *roundPool
 
-	// The state of the round's write; see submit and onWriteDone in append.go.
+	// These fields track the round's write; see submit and onWriteDone in append.go.
 	op        ring.Op
 	journal   *Journal
 	file      *File
@@ -57,15 +57,15 @@ type Round struct {
 	runSums runSums
 }
 
-// Data returns the encoded records of one of the round's entries, back to back. PeekRecord reads them: they were
-// encoded by this process or checked when they were read.
+// Data returns the encoded records of one of the round's entries, back to back. PeekRecord may be used on them, because
+// this process has encoded or verified them.
 func (r *Round) Data(e *format.Entry) []byte {
 	end := e.Off + e.Len
 	return r.buf[e.Off:end:end]
 }
 
-// Bytes returns how much buffer memory in bytes the round accounts for: its own padded length. Small rounds share a
-// slab, which is freed with the last of them.
+// Bytes returns the round's padded length, for memory accounting. Small rounds share a slab, which is freed only with
+// the last of them.
 func (r *Round) Bytes() int { return r.padded }
 
 // Records returns the number of sequences in all entries, without the position's.

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// Layout of a round and of its entries; drawn in the documentation of package wal.
+// These constants define the layout of a round and its entries. The documentation of package wal has a diagram.
 const (
 	roundMarker    = 0x4D52_4E44 // "MRND"
 	RoundHeaderLen = 80
@@ -51,7 +51,7 @@ type RoundSeal struct {
 // beginEncoding reserves the space for the header at the start of buf.
 func (r *Round) beginEncoding() { r.size = RoundHeaderLen }
 
-// extendsLastEntry tells whether a record would continue the last entry.
+// extendsLastEntry reports whether the record of stream s at seq can join the round's last entry.
 func (r *Round) extendsLastEntry(s format.StreamID, seq format.Sequence) bool {
 	if len(r.Entries) == 0 {
 		return false
@@ -60,8 +60,8 @@ func (r *Round) extendsLastEntry(s format.StreamID, seq format.Sequence) bool {
 	return e.Stream == s && e.Last()+1 == seq && e.Count < format.MaxEntryCount
 }
 
-// append encodes one record; the caller has checked that buf has room for it and, where it doesn't extend the last
-// entry, for an entry header.
+// append encodes one record. The caller has made sure that buf has space for it and, unless it extends the last entry,
+// for an entry header.
 func (r *Round) append(s format.StreamID, rec *format.Record) { r.appendWith(format.PutRecord, s, rec) }
 
 // recordEncoder is format.PutRecord or format.PutVerifiedBatch.
@@ -121,8 +121,8 @@ func roundChecksum(b []byte, key uint64) uint64 {
 	return xxhash.Sum64(b)
 }
 
-// roundHeadChecksum computes the checksum of a round's header alone, with the file's key in the place of the round's
-// checksum. It lets a scan refuse what only looks like a header without reading the length that it claims.
+// roundHeadChecksum computes the checksum of a round's header alone, with the file's key in place of the round's
+// checksum. It lets a scan reject a false header without reading as many bytes as that header claims.
 func roundHeadChecksum(b []byte, key uint64) uint64 {
 	var h [offRoundHeadSum]byte
 	copy(h[:], b)
@@ -210,7 +210,7 @@ func verifyRound(b []byte, h *RoundHeader, key uint64) error {
 	return nil
 }
 
-// load fills in a round from verified bytes: r.buf holds them, padded.
+// load fills in r from its header h and from r.buf, which holds the verified and padded round.
 func (r *Round) load(h *RoundHeader) error {
 	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = h.Number, h.Epoch, h.Start, h.Flushed, h.Committed
 	r.prevSum, r.sum, r.size, r.padded = h.Prev, h.Sum, h.Size, format.BlockAlign(h.Size)
@@ -223,8 +223,8 @@ func (r *Round) load(h *RoundHeader) error {
 	return nil
 }
 
-// loadEntries finds the entries in r.buf[:r.size]. Each record is decoded once, strictly, so that later readers can
-// peek.
+// loadEntries decodes the entries in r.buf[:r.size]. It verifies every record, so that later readers can use
+// PeekRecord.
 func (r *Round) loadEntries() error {
 	for off := RoundHeaderLen; off < r.size; {
 		if r.size-off < entryHeaderLen {

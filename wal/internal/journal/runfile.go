@@ -41,8 +41,9 @@ func ParseRemovedName(name string) (upTo format.RoundNumber, ok bool) {
 	return format.RoundNumber(n), err == nil && n > 0 && removedName(format.RoundNumber(n)) == name
 }
 
-// RunFile holds one partition's records of one Window, laid out as a segment. Other goroutines may read its exported
-// fields once the window has ended.
+// RunFile holds the records that one busy partition received during one Window. It is laid out as a segment, so that it
+// can become one through a hard link instead of a copy. Other goroutines may read its exported fields once the window
+// has ended.
 type RunFile struct {
 	Path string
 	// Header is the file's first block, End is where its last write ends, and Bytes is the length of all its records.
@@ -50,12 +51,12 @@ type RunFile struct {
 	End, Bytes int64
 
 	number uint32
-	size   int64 // as allocated; 0 for a file of an earlier start
+	size   int64 // allocated bytes; 0 for a file that recovery found
 	fd     int   // -1 if it is not open
 	window *Window
 }
 
-// Linkable reports whether the file is finished, and large enough for a segment. Any goroutine may call it.
+// Linkable reports whether the file is finished, and large enough to become a segment. Any goroutine may call it.
 func (f *RunFile) Linkable() bool { return f.window.Last() != 0 && f.Bytes >= f.window.minLinkBytes }
 
 // CannotLink tells the journal that its run files cannot become segments, so that it makes no more. Any goroutine may
@@ -85,7 +86,8 @@ type runFiles struct {
 	removedUpTo format.RoundNumber
 	// releasedUpTo is the round up to which run files are no longer needed.
 	releasedUpTo format.RoundNumber
-	// bytes are allocated, or about to be, for files of this start that are not removed yet.
+	// bytes is the space that is allocated, or about to be, to the run files that were created since this start and
+	// have not been removed.
 	bytes int64
 
 	busy bool
@@ -221,7 +223,7 @@ func (rf *runFiles) removeWindow(disk diskio.Disk) {
 	})
 }
 
-// remove closes and unlinks files that no round needs. The next start finds what it cannot remove.
+// remove closes and unlinks files that no round needs. If it cannot unlink one, the next start finds that file again.
 func (rf *runFiles) remove(disk diskio.Disk, files []*RunFile) {
 	if len(files) == 0 {
 		return

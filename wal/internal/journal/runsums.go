@@ -2,10 +2,11 @@ package journal
 
 import "github.com/cespare/xxhash/v2"
 
-// runSums computes the checksums of a round's runs while their records are appended. The records are still in the CPU's
-// cache then, and the previous round is being written. When the round is sealed, neither holds.
+// runSums computes the checksums of the entries that are likely to go to run files, as their records are appended. At
+// that time the records are still in the CPU's cache, and the work overlaps with the previous round's write. Hashing
+// them when the round is sealed would have neither advantage.
 type runSums struct {
-	digest  xxhash.Digest // of the last element of entries
+	digest  xxhash.Digest // the running hash for the last element of entries
 	entries []runSum      // by index in Round.Entries; zero for an entry that was not hashed
 }
 
@@ -15,7 +16,8 @@ type runSum struct {
 	length int
 }
 
-// extend hashes what has been added to the round's last entry, which has the given index and records.
+// extend hashes the bytes that were added to the round's last entry since the previous call. index is the entry's
+// index, and records holds all of its records.
 func (s *runSums) extend(index int, records []byte) {
 	for len(s.entries) <= index {
 		s.entries = append(s.entries, runSum{})
@@ -25,7 +27,7 @@ func (s *runSums) extend(index int, records []byte) {
 	s.entries[index] = runSum{sum: s.digest.Sum64(), length: len(records)}
 }
 
-// of returns the checksum of an entry's records, and computes it unless extend has covered all of them.
+// of returns the checksum of an entry's records. If extend has not seen all of them, it hashes them from the start.
 func (s *runSums) of(index int, records []byte) uint64 {
 	if index < len(s.entries) && s.entries[index].length == len(records) {
 		return s.entries[index].sum

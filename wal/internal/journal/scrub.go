@@ -9,9 +9,9 @@ import (
 
 var errHeaderChanged = errors.New("the file's header is damaged")
 
-// Scrub verifies the old bytes of one journal file that every start depends on: the header, which is written only once,
-// and in the file being written the checkpointed rounds, through which recovery follows the chain. The caller does the
-// reading, and need not be on the journal's goroutine.
+// Scrub verifies the old parts of one journal file that every start depends on. One is the header, which is written
+// only once. The other, in the file being written, is the checkpointed rounds, because recovery follows the chain
+// through them. The caller does the reading, and need not be on the journal's goroutine.
 type Scrub struct {
 	journal int
 	file    *File
@@ -41,7 +41,8 @@ func (s *Scrub) AtHeader() bool { return s.tail.off == 0 }
 // PutHeader encodes the file's correct header into b.
 func (s *Scrub) PutHeader(b []byte) { PutFileHeader(b, s.journal, s.file) }
 
-// Current reports whether the results so far are still valid. A file that the journal has left may be overwritten.
+// Current reports whether the results so far are still valid. They are not once the journal has switched to or from
+// this file, because its rounds may have been overwritten.
 func (s *Scrub) Current() bool { return s.AtHeader() || s.file.firstRound.Load() == s.firstRound }
 
 // Window returns the next range to read, of about piece bytes, or an empty one at the end.
@@ -55,8 +56,8 @@ func (s *Scrub) Window(piece int64) (from, to int64) {
 	return s.tail.off, min(s.tail.off+max(piece, s.nextRoundBytes), s.file.Size)
 }
 
-// Verify checks that range, and returns how many bytes it has advanced. The rounds up to upTo must have been durable
-// before the header was read.
+// Verify checks b, the bytes of the range that Window returned, and returns how many of them it has verified. The
+// rounds up to upTo must have been durable before the header was read.
 func (s *Scrub) Verify(b []byte, upTo format.RoundNumber) (int64, error) {
 	from := s.tail.off
 	var err error
@@ -108,6 +109,6 @@ func (s *Scrub) verifyRounds(b []byte, upTo format.RoundNumber) error {
 	return nil
 }
 
-// Retire has the journal continue in another file, if it is writing to this one. After the next checkpoint, recovery
+// Retire makes the journal switch to another file, if it is writing to this one. After the next checkpoint, recovery
 // then begins beyond the damage.
 func (s *Scrub) Retire() { s.file.retired.Store(true) }

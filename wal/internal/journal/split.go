@@ -13,12 +13,14 @@ import (
 type RunOptions struct {
 	// FileBytes is the size of a run file, a multiple of ring.BlockSize.
 	FileBytes int64
-	// WindowBytes bounds the rounds of one window, which wait in memory until it ends.
+	// WindowBytes bounds the total size of the rounds of one Window, which stay in memory until it ends.
 	WindowBytes int64
-	// BusyBytes is the least that a busy partition has in a window, and RunBytes the least per round on average.
+	// A busy partition must have at least BusyBytes in a window, and on average at least RunBytes in each round that
+	// has its records.
 	BusyBytes int64
 	RunBytes  int
-	// BusyPercent is the least part of a window that the busy partitions must have together.
+	// BusyPercent is the minimum percentage of a window's bytes that the busy partitions must have together. Below it,
+	// no partition counts as busy.
 	BusyPercent int64
 }
 
@@ -33,7 +35,7 @@ const (
 	maxWatched = 16
 	// A busy partition has at least 1/busyShare of a window's bytes.
 	busyShare = 8
-	// maxEndedWindows windows may wait for a checkpoint. It bounds descriptors and the time that recovery takes.
+	// maxEndedWindows bounds the windows that wait for a checkpoint, and so the open files and the recovery time.
 	maxEndedWindows = 4
 	// MaxRunFiles bounds the open run files: spare ones, and those of the current and the ended windows.
 	MaxRunFiles = (maxEndedWindows + 2) * maxBusyPartitions
@@ -43,8 +45,8 @@ const (
 type partitionTraffic struct {
 	stream        format.StreamID
 	bytes, rounds int64
-	// busy is set if the partition was busy in the previous window. Once file is set, it takes all the partition's
-	// records.
+	// busy is set if the partition was busy in the previous window. file is its run file in this window, or nil. Once
+	// file is set, all the partition's records go there until the window ends.
 	busy bool
 	file *RunFile
 	// roundBytes counts its bytes in the round that is being sealed.
@@ -69,7 +71,7 @@ type splitter struct {
 	window *Window
 }
 
-// AllowRunFiles lets the journal use run files, or stops that. The owner allows them if the feature level does and the
+// AllowRunFiles turns the use of run files on or off. The owner turns it on if the feature level permits them and the
 // disk has ample space.
 func (j *Journal) AllowRunFiles(allowed bool) { j.runs.allowed = allowed }
 
@@ -114,7 +116,7 @@ func (s *splitter) endWindow(last format.RoundNumber) {
 		s.files.endedWindows = append(s.files.endedWindows, w)
 	}
 	o, busy, together := &s.opts.Runs, s.watched[:0], int64(0)
-	// A window that ends early counts as the part of a whole one that it is.
+	// If the window ends early, scale BusyBytes down to the fraction of its size or time that was used.
 	part := float64(s.windowBytes) / float64(max(o.WindowBytes, 1))
 	if s.windowEnd != 0 {
 		part = max(part, float64(s.now-(s.windowEnd-WindowAge))/float64(WindowAge))
@@ -178,8 +180,8 @@ func (s *splitter) fits(end int64, n int) bool {
 	return end+int64(writeLen(end, n)) <= s.opts.Runs.FileBytes
 }
 
-// windowFull reports whether r, which countRound has seen, must begin another window. A window that does not use run
-// files ends early, so that a partition that becomes busy is soon noticed.
+// windowFull reports whether r must begin another window. countRound must have been called for r. A window that does
+// not use run files ends early, so that a partition that becomes busy is soon noticed.
 func (s *splitter) windowFull(r *Round) bool {
 	o := &s.opts.Runs
 	overflows := func(t partitionTraffic) bool { return t.file != nil && !s.fits(t.file.End, t.roundBytes) }
@@ -187,7 +189,8 @@ func (s *splitter) windowFull(r *Round) bool {
 		slices.ContainsFunc(s.watched, overflows)
 }
 
-// route splits r, which gets the given number, if it has records of busy partitions.
+// route decides whether r, which will get the given number, is split: whether the records of busy partitions are
+// written to their run files instead of the journal file. It also updates the statistics and ends a full window.
 func (s *splitter) route(r *Round, number format.RoundNumber) {
 	if (len(s.watched) == 0 && r.size < s.opts.Runs.RunBytes) || (!s.enabled() && s.window == nil) {
 		return
@@ -232,8 +235,8 @@ func (s *splitter) route(r *Round, number format.RoundNumber) {
 	r.window = s.window
 }
 
-// split moves the records of targets out of the write of r, into writes of size bytes in all. It reports false if there
-// is no memory for that.
+// split moves the records of targets from the journal write of r to run file writes, which take size bytes in total. It
+// returns false if there is no memory for them.
 func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 	stub := r.size
 	for i := range r.Entries {

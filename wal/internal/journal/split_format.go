@@ -12,8 +12,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// A split round is stored as a stub in the journal file, and runs in run files. The stub is a round of type 3. An entry
-// whose records lie in a run file has 1 in its second byte, and this in place of the records:
+// A split round keeps the records of busy partitions in run files; the records of one such entry are called a run. The
+// rest of the round is stored in the journal file as a stub, a round of type 3. In the stub, the entry of a run has 1
+// in its second byte, and these fields in place of the records:
 //
 //	0  u32 number of the run file
 //	4  u32 offset of the records in it
@@ -23,13 +24,13 @@ const (
 	offEntryMoved = 1
 )
 
-// Place is where a run file has the records of an entry. File is nil if the journal file has them.
+// Place locates an entry's records in a run file. File is nil if they are in the journal file.
 type Place struct {
 	File *RunFile
 	Off  int64
 }
 
-// PlaceOf returns the place of r.Entries[i]. Rounds that recovery has read have none.
+// PlaceOf returns the place of r.Entries[i]. It returns the zero Place for every round that recovery has read.
 func PlaceOf(r *Round, i int) Place {
 	if !r.isSplit() {
 		return Place{}
@@ -40,7 +41,7 @@ func PlaceOf(r *Round, i int) Place {
 // WindowOf returns the window that r was sealed in, or nil if no run file was in use.
 func WindowOf(r *Round) *Window { return r.window }
 
-// splitWrites are the writes of a split round. A Round keeps them for its next use.
+// splitWrites holds the writes of a split round. A pooled Round keeps it for reuse.
 type splitWrites struct {
 	places []Place // by entry; empty unless the round is split
 	// slab holds the stub and the runs until they are written.
@@ -54,7 +55,8 @@ type splitWrites struct {
 
 func (r *Round) isSplit() bool { return r.split != nil && len(r.split.places) > 0 }
 
-// beginSplit takes slab over, reserves a stub of so many bytes in it, and returns the rest.
+// beginSplit takes over the caller's reference to slab, reserves whole blocks for a stub of stub bytes at its start,
+// and returns the rest.
 func (r *Round) beginSplit(slab *ring.Slab, stub int) []byte {
 	if r.split == nil {
 		r.split = &splitWrites{ops: make([]ring.Op, 0, maxBusyPartitions)}
@@ -138,7 +140,7 @@ type Run struct {
 	sum    uint64
 }
 
-// Verify checks the bytes that the run file has in the run's place.
+// Verify checks b, the bytes read from the run file at Offset, against the checksum in the stub.
 func (run *Run) Verify(b []byte) error {
 	if got := xxhash.Sum64(b); got != run.sum {
 		return fmt.Errorf("its records at offset %d of %s: %w", run.Offset, run.File,

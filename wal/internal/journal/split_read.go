@@ -20,7 +20,7 @@ var errRunFileGone = errors.New("the run file is missing or too short")
 type runReader struct {
 	opts *JournalOptions
 	io   *diskio.Blocking
-	// files are those in the directory, by name. The ones that were read are open.
+	// files holds the run files in the journal's directory, by name. Those that have been read are open.
 	files map[string]*RunFile
 	// removals are the rounds in the names of removal records. There is more than one only after a power cut.
 	removals []format.RoundNumber
@@ -54,6 +54,7 @@ func (rr *runReader) reassemble(rounds *roundPool, v *readResult) (r *Round, inv
 	if err != nil {
 		return nil, nil, &format.CorruptionError{Path: rr.opts.Dir, Round: h.Number, Cause: err}
 	}
+	// The run files of this round may be gone, but a checkpoint has made their records durable in the segments.
 	if h.Number <= rr.removedUpTo() {
 		runs = nil
 	}
@@ -144,7 +145,7 @@ func (rr *runReader) sortedFiles() []*RunFile {
 	return files
 }
 
-// forgetRemovals deletes all removal records but the newest keep. The caller flushes the directory.
+// forgetRemovals deletes the oldest removal records until at most keep are left. The caller flushes the directory.
 func (rr *runReader) forgetRemovals(keep int) error {
 	for ; len(rr.removals) > keep; rr.removals = rr.removals[1:] {
 		path := filepath.Join(rr.opts.Dir, removedName(rr.removals[0]))

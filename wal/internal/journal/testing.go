@@ -7,15 +7,15 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// TestRun is one run of records of NewTestRound.
+// TestRun holds the records of one entry for NewTestRound.
 type TestRun struct {
 	Stream format.StreamID
 	// Records have consecutive sequences.
 	Records []format.Record
 }
 
-// NewTestRound returns a sealed round as a journal would deliver it, with memory from pool and one reference, for the
-// tests of what consumes rounds. It panics where the pool has no memory.
+// NewTestRound returns a sealed round with one reference, for testing code that consumes rounds. It takes its memory
+// from pool, and panics if there is none.
 func NewTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber, runs ...TestRun) *Round {
 	return newTestRound(pool, epoch, number, nil, runs)
 }
