@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// responseObserver sees the response to a request before the client does, and returns the frame to send. It gets nil if
-// the connection closes first.
+// responseObserver is called with the response to a request before the client gets it, and returns the frame to send.
+// If the connection closes first, it is called with nil.
 type responseObserver func(response []byte) []byte
 
 // responseObservers holds a connection's observers by request. Any goroutine.
@@ -132,7 +132,7 @@ func declareHadEffect(op string, response []byte) bool {
 	}
 }
 
-// describeDeclare returns the arguments of a change.
+// describeDeclare formats the arguments of a DECLARE for the audit log.
 func describeDeclare(m *protocol.Declare, op string) string {
 	var words []string
 	if (op == createTopic && m.Partitions != 0) || op == growTopic {

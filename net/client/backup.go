@@ -5,15 +5,16 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// auditedBackups are the audit log's names for the actions of BACKUP. Reads are not logged: they need the id of a cut.
+// auditedBackups holds the audit log's names for the actions of BACKUP. Reads are not logged, because they need the id
+// of a cut, whose creation was logged.
 var auditedBackups = map[protocol.BackupAction]string{
 	protocol.BackupBegin:   "backup.begin",
 	protocol.BackupFence:   "backup.fence",
 	protocol.BackupUnfence: "backup.unfence",
 }
 
-// The unanswered requests and unsent bytes that a connection may have when it sends a BACKUP. Each response can be as
-// large as a frame.
+// These limits bound the requests in flight and the unsent bytes that a connection may have when it sends a BACKUP.
+// They are low because each response can be as large as a frame.
 const (
 	maxBackupPending = 2
 	maxBackupBacklog = protocol.MaxFrameSize

@@ -31,7 +31,7 @@ const (
 // conn is one client connection. It implements coord.Client.
 type conn struct {
 	id        uint64
-	addr      string // the client's
+	addr      string // the client's address
 	transport string
 	// wsSocket is the TCP socket of a WebSocket client; fd is then one end of the relay's socket pair. It is nil on
 	// other connections.
@@ -80,7 +80,7 @@ type conn struct {
 	postedToLoop     atomic.Bool   // in loop.posted, or being served
 	socketWritable   atomic.Bool   // set by the poller
 	responseHead     atomic.Uint64 // copy of responses.head, for the loop
-	outstanding      atomic.Int64  // copy of out.bytes
+	outstanding      atomic.Int64  // bytes of queued output, see queuedBytes
 	waitingPulls     atomic.Int32
 	publishesOrReads atomic.Bool // see Mixed
 	statsInProgress  atomic.Bool // a STATS request is in progress
@@ -119,7 +119,8 @@ var _ coord.Client = (*conn)(nil)
 // ID implements coord.Client.
 func (c *conn) ID() uint64 { return c.id }
 
-// Serial orders the opening of the connection among topic deletions, see coord.Topic.RefuseStale.
+// Serial returns a number that orders the opening of the connection relative to topic deletions; see
+// coord.Topic.RefuseStale.
 func (c *conn) Serial() uint64 { return c.id }
 
 // Addr implements coord.Client.
@@ -128,11 +129,11 @@ func (c *conn) Addr() string { return c.addr }
 // Pulls implements coord.Client.
 func (c *conn) Pulls() *atomic.Int32 { return &c.waitingPulls }
 
-// Mixed reports whether the connection has published or read. Responses keep their order, so delivery does not delay
-// the commit of such a connection's ACKs.
+// Mixed reports whether the connection has published or read. Delivery loops do not delay the commit of such a
+// connection's ACKs, because its other responses would have to wait for theirs.
 func (c *conn) Mixed() bool { return c.publishesOrReads.Load() }
 
-// noteMixedUse records a request for Mixed.
+// noteMixedUse makes Mixed return true from now on if op publishes or reads.
 func (c *conn) noteMixedUse(op protocol.Op) {
 	switch op {
 	case protocol.OpPub, protocol.OpPubBatch, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpPull, protocol.OpFetch,
@@ -227,8 +228,8 @@ func (c *conn) finalErrorQueued() bool {
 	return c.finalError != nil && c.responses.head > c.finalErrorReq
 }
 
-// accountOutput publishes the size of the queue, and ends the connection as a slow consumer if it exceeds the limits.
-// It runs under mu after every append.
+// accountOutput updates the counters of queued output, and ends the connection as a slow consumer if the output exceeds
+// the limits. It runs under mu after every append.
 func (c *conn) accountOutput() {
 	bytes, copied := c.queuedBytes()
 	c.outstanding.Store(int64(bytes))
@@ -414,7 +415,7 @@ func (c *conn) writeAndAdvanceClose() bool {
 }
 
 // writeQueued writes until the queue is empty, the socket is full or turnBytes are written. writeMu is held. ok is
-// false if the socket is broken, and cut reports that nothing more will be queued.
+// false if the socket is broken, and outputEnded reports that nothing more will be queued.
 func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 	l := c.loop
 	left := turnBytes
@@ -500,9 +501,10 @@ func (c *conn) checkPinnedOutput() (still bool) {
 }
 
 // copyBorrowed replaces borrowed output with copies and releases its owners, if output has been waiting for unpinAfter.
-// A 16 KiB value can pin a slab a hundred times its size, and a slow reader could pin one slab for each value. Values
-// that no longer fit in half of MaxOutbound stay borrowed; they are about as large as their slabs. File ranges are
-// copied too, because each holds a scarce descriptor and the disk space of a removed segment.
+// A 16 KiB value can keep alive an engine buffer a hundred times its size, and a slow reader could hold one such buffer
+// for each value. Values that no longer fit in half of MaxOutbound stay borrowed; they are about as large as their
+// buffers. File ranges are copied too, because each holds a scarce descriptor and can keep the disk space of a removed
+// segment in use.
 func (c *conn) copyBorrowed() {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()

@@ -44,7 +44,7 @@ type Connection struct {
 	BytesIn, BytesOut uint64
 }
 
-// loginInfo is what CONNECT and IDENTIFY have established.
+// loginInfo describes a client, as established by CONNECT and IDENTIFY.
 type loginInfo struct {
 	user    string
 	client  string
@@ -115,8 +115,8 @@ func (s *Server) KafkaDialer(session *access.Session) func(context.Context, stri
 	return s.localDialer(transportKafka, session.Identity().Addr, transportCredentials{session: session})
 }
 
-// localDialer returns a dialer that ends with its context, although the event loop that gets the connection may hang in
-// a disk write.
+// localDialer returns a dialer that gives up when its context ends, even if the event loop that gets the connection
+// hangs in a disk write.
 func (s *Server) localDialer(
 	transport, remote string, credentials transportCredentials,
 ) func(context.Context, string, string) (net.Conn, error) {

@@ -16,8 +16,8 @@ const (
 	directIovecs = 8
 )
 
-// beginDirect returns the whole queue, n bytes, if it can be written without the loop. The caller then holds writeMu.
-// Any goroutine.
+// beginDirect gathers the whole output queue, n bytes, into iov. If ok is true, the bytes can be written without the
+// loop, and the caller now holds writeMu. Any goroutine.
 func (c *conn) beginDirect(iov []unix.Iovec) (_ []unix.Iovec, n int, ok bool) {
 	if !c.directWritesAllowed.Load() || !c.writeMu.TryLock() {
 		return nil, 0, false

@@ -8,14 +8,15 @@
 // the event loop that owns the connection. Other goroutines call the methods of coord.Client, which use the state that
 // conn.mu guards and may write small output to the socket (direct.go), and those marked "Any goroutine".
 //
-// gnet polls and reads. This package does four things itself:
+// gnet polls and makes the first read of each event; see readblock.go for further reads. This package does four things
+// itself:
 //   - Accepting. gnet's acceptor stops all its loops when the process runs out of file descriptors, and cannot stop
 //     accepting while it keeps serving. Connections are accepted with package net and enrolled in the loops.
 //   - Writing. gnet copies what a socket does not take into an unbounded buffer, and does not report when it is sent.
 //     Each connection has its own output queue, written with writev. When the socket is full, a second epoll instance
 //     waits until it is writable. gnet's output buffer stays empty.
-//   - Waking. Connections with output are collected in one list per loop, so one wake-up serves them all. Between
-//     write turns the loop polls its sockets (wakesocket.go).
+//   - Waking. Connections with output are collected in one list per loop, so one wake-up serves them all. After
+//     every turnBytes of writes, the loop polls its sockets (wakesocket.go).
 //   - Half-close. gnet closes a connection when it reads EOF, but a client may shut down its write side after its
 //     last request and still wait for the responses. They are sent through a duplicate of the descriptor, within
 //     AnswerGrace, and then the connection closes.

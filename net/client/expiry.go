@@ -15,11 +15,12 @@ import (
 
 const (
 	never = time.Duration(math.MaxInt64)
-	// reauthInterval bounds the signatures that one connection makes its event loop verify.
+	// reauthInterval is the shortest time between two token renewals of a connection. It limits the time that the event
+	// loop spends verifying signatures.
 	reauthInterval = 100 * time.Millisecond
 )
 
-// tokenExpiry tracks the end of a connection's token. It belongs to the loop, except where noted.
+// tokenExpiry tracks when a connection's token expires. It belongs to the loop, except where noted.
 type tokenExpiry struct {
 	deadline     time.Duration // when the token expires or, once suspended, when the grace period ends
 	nextReauth   time.Duration
@@ -27,7 +28,7 @@ type tokenExpiry struct {
 	suspended    atomic.Bool // any goroutine
 }
 
-// enforceTokenExpiry suspends or closes the connection if that is due.
+// enforceTokenExpiry suspends or closes the connection if its token or its grace period has expired.
 func (c *conn) enforceTokenExpiry() {
 	if c.grants != nil && c.loop.now >= c.grants.expiry.deadline {
 		c.suspendOrCloseExpired()
@@ -75,7 +76,8 @@ func (c *conn) handleReauth(payload []byte) {
 	c.Complete(c.newRequestNumber(), (&protocol.ReauthResult{LifetimeMs: uint64(max(left.Milliseconds(), 0))}).AppendOK(nil))
 }
 
-// renewToken returns code 0 if it has accepted the token.
+// renewToken replaces the connection's token, and returns code 0 on success. An empty token only announces that the
+// client renews its tokens.
 func (c *conn) renewToken(token []byte) (code protocol.ErrorCode, text string) {
 	if c.grants == nil || c.grants.expiry.deadline == never {
 		return protocol.CodeFeatureNotEnabled, "this connection's login does not expire, so it needs no REAUTH"

@@ -30,12 +30,12 @@ type job struct {
 	payload []byte
 }
 
-// fakeEngine answers requests in random order from several goroutines. A PUB's result echoes its producer_seq and, as
+// fakeEngine responds in random order from several goroutines. A PUB's result echoes its producer_seq and, as
 // commit_seq, the length of its value.
 type fakeEngine struct {
 	work    chan []job
 	workers sync.WaitGroup
-	// hold, if set, decides what becomes of a request: true keeps it from being answered.
+	// hold, if set, decides what becomes of a request: true withholds the response.
 	hold func(job) bool
 	// onPub, if set, sees every value, possibly on another goroutine.
 	onPub func(value []byte)

@@ -18,7 +18,7 @@ var frameClasses = [...]int{4 << 10, 16 << 10, maxConnectFrame, 256 << 10, 1 << 
 type framePool struct {
 	partial         memoryBudget // incomplete frames of authenticated connections
 	unauthenticated memoryBudget // incomplete frames before CONNECT
-	engineOwned     memoryBudget // large frames that the engine has not released, and held requests
+	engineOwned     memoryBudget // large frames and full read blocks not yet released, and held requests
 	classes         [len(frameClasses)]sync.Pool
 }
 
@@ -42,7 +42,7 @@ func (b *memoryBudget) tryReserveWithin(size, limit int64) bool {
 
 // frameBuf holds the first bytes of a frame, from its length field on.
 type frameBuf struct {
-	b      []byte // len = what has arrived
+	b      []byte // the bytes that have arrived
 	class  int
 	pool   *framePool
 	budget *memoryBudget // the one that the buffer is charged to
@@ -65,14 +65,15 @@ func (p *framePool) get(from *memoryBudget, n int) *frameBuf {
 	return f
 }
 
-// frameOwner has the memory of a received frame, and can hand it over to the engine to save a copy.
+// frameOwner owns the memory of a received frame, and can hand it over to the engine to save a copy.
 type frameOwner interface {
 	// handOver keeps payload valid until own is released. If own is nil, the caller must copy it. If ok is false, the
 	// publish must be refused for lack of memory.
 	handOver(payload []byte) (own coord.Releaser, ok bool)
 }
 
-// handOver implements frameOwner. It charges f to the engineOwned budget instead of its current one.
+// handOver implements frameOwner. It moves f's charge from its current budget to the engineOwned budget. A frame below
+// ownedFrameMin is not handed over.
 func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
 	if len(f.b) < ownedFrameMin {
 		return nil, true
@@ -135,7 +136,7 @@ func (p *partialFrame) reserve(pool *framePool, from *memoryBudget, arriving int
 	return take
 }
 
-// drop forgets the frame.
+// drop discards the frame and releases its buffer.
 func (p *partialFrame) drop() {
 	if p.buf != nil {
 		p.buf.Release()

@@ -11,10 +11,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TopicResolver is a Handler that can name the topic of an id. Users of an auth file need it: without it, every topic
-// id is unknown.
+// TopicResolver is a Handler that can look up a topic by its id. Checking grants requires it: without it, every topic
+// id is treated as unknown.
 type TopicResolver interface {
-	// TopicByID must not block. It returns a new Topic whenever the id gets a new meaning.
+	// TopicByID must not block. It returns a different pointer once the id belongs to another topic.
 	TopicByID(id uint16) (*coord.Topic, bool)
 }
 
@@ -22,13 +22,13 @@ const (
 	// publishCacheSize is the number of topics whose publish grant a connection remembers. A miss costs a pass over the
 	// user's patterns.
 	publishCacheSize = 32
-	// maxStandingRequests bounds the standing requests that a connection remembers. Beyond it, any reload closes the
-	// connection.
+	// maxStandingRequests bounds grants.standingRequests. If a connection exceeds it, any reload of the access rules
+	// closes the connection.
 	maxStandingRequests = 4096
 )
 
-// grants applies the auth file to one connection. Connections with unconditional full rights have none. It belongs to
-// the loop, except where noted.
+// grants applies the auth file to one connection. It belongs to the loop, except where noted. A connection with
+// unconditional full rights has no grants value.
 type grants struct {
 	session    *access.Session // any goroutine
 	generation uint64          // of the access rules that publishable and standingRequests were checked against
@@ -78,7 +78,8 @@ func (c *conn) mayPublish(req uint64, op protocol.Op, id uint32, incarnation uin
 	return c.withinPublishQuota(req, op, size), true
 }
 
-// mayRequest checks any other request, and responds to it if it returns false. It may modify the payload.
+// mayRequest checks a request other than PUB and PUB_BATCH. If it returns false, it has responded to the request. It
+// may modify the payload.
 func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 	g := c.grants
 	r, err := requirementOf(op, payload)
@@ -157,8 +158,8 @@ func (c *conn) mayDeclareAnyway(req uint64, payload []byte) bool {
 	}
 }
 
-// claimInitialReset reports whether need is for the group that the connection has just created, whose start it may
-// choose with one reset. Any call uses up that right.
+// claimInitialReset reports whether need refers to the group that the connection has just created. The creator may
+// reset that group once, to choose where it starts. Any call uses up that right.
 func (g *grants) claimInitialReset(need access.Need) bool {
 	created := g.lastCreatedGroup.Swap(nil)
 	return created != nil && created.Topic == need.Topic && created.Group == need.Group && g.session.Allowed(*created)
@@ -202,7 +203,8 @@ func (c *conn) enforceReloadedRules() (closed bool) {
 	return true
 }
 
-// recheck returns the error that must end the connection, code 0 if none.
+// recheck checks the session and its standing requests against the current rules. It returns the error that must end
+// the connection, or code 0 if there is none.
 func (g *grants) recheck() (code protocol.ErrorCode, op protocol.Op, text string) {
 	if g.session.Revoked() {
 		return protocol.CodeAuthFailed, 0, "the token was revoked: use a current one"

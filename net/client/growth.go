@@ -19,8 +19,9 @@ const maxTopicUses = 4096
 
 var topicSeed = maphash.MakeSeed()
 
-// topicUses has the topics that a connection has used, for as long as its client may assume that partition counts never
-// change. Adding partitions would break such a client, so the engine asks first. The loop adds; any goroutine reads.
+// topicUses records the topics that a connection has used, as long as its client may assume that partition counts never
+// change. Adding partitions would break such a client, so the engine first calls Server.FixedCountUser. The loop adds
+// topics, and any goroutine may read them.
 type topicUses struct {
 	// followsGrowth is set once the client has sent PARTITIONS. Nothing is recorded from then on.
 	followsGrowth atomic.Bool
@@ -94,7 +95,7 @@ var _ coord.FixedCountClient = (*conn)(nil)
 // AssumesFixedCount implements coord.FixedCountClient.
 func (c *conn) AssumesFixedCount() bool { return !c.usedTopics.followsGrowth.Load() }
 
-// handlePartitions responds to PARTITIONS from the registry, without involving the engine.
+// handlePartitions responds to PARTITIONS directly from the topic registry, without queuing a request for the engine.
 func (c *conn) handlePartitions(payload []byte) {
 	var m protocol.PartitionsQuery
 	if err := m.Decode(payload); err != nil {

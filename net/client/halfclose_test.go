@@ -103,7 +103,7 @@ func TestServer_ReleasesAClientThatHasClosed(t *testing.T) {
 	awaitStats(t, s, "no connection is left", func(st Stats) bool { return st.Connections == 0 })
 }
 
-// TestServer_AClientThatHasShutItsSideIsNotWaitedForForEver: the engine never answers.
+// In this test the engine never responds.
 func TestServer_AClientThatHasShutItsSideIsNotWaitedForForEver(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
@@ -119,7 +119,7 @@ func TestServer_AClientThatHasShutItsSideIsNotWaitedForForEver(t *testing.T) {
 	wait(t, "the engine hears of the end", e.gone)
 }
 
-// TestServer_ShutdownClosesHalfClosedConnections ends the server while it waits for an answer.
+// TestServer_ShutdownClosesHalfClosedConnections ends the server while it waits for a response.
 func TestServer_ShutdownClosesHalfClosedConnections(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)

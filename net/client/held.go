@@ -22,11 +22,11 @@ const (
 	heldRequestOverhead = 128
 )
 
-// heldQueue keeps a connection's requests in order while workers validate its batches: whatever follows such a batch
-// waits here, and the engine gets it all in the order of arrival. It belongs to the loop.
+// heldQueue keeps a connection's requests in order while workers validate its batches. Such a batch and the requests
+// after it wait here, and reach the engine in the order of their arrival. The queue belongs to the loop.
 type heldQueue struct {
 	first, last    *heldRequest
-	nextToValidate *heldRequest // the first one that startValidation has not passed
+	nextToValidate *heldRequest // the first request that startValidation has not examined
 	validating     int
 }
 
@@ -41,11 +41,11 @@ type heldRequest struct {
 	conn            *conn
 	req             uint64
 	op              protocol.Op
-	arrivedAt       time.Duration // when it arrived
-	needsValidation bool          // a batch for the validators
+	arrivedAt       time.Duration // on the server's clock
+	needsValidation bool          // it is a batch that a worker must validate
 	interruptPulls  bool          // the connection's PULLs are to be interrupted after this request
 
-	// payload lies in frame if its memory was handed over, and otherwise in clone.
+	// payload points into memory that frame owns if that was handed over, and otherwise into clone.
 	payload []byte
 	frame   coord.Releaser
 	clone   *bytebufferpool.ByteBuffer
@@ -70,7 +70,9 @@ func clonePool(size int) *bytebufferpool.Pool {
 	return &largeClones
 }
 
-// holdRequest queues a request. frame, which owns payload, is handed over; if it is nil, payload is copied.
+// holdRequest appends a request to the held queue, and takes over frame, the owner of payload. If frame is nil, it
+// copies payload, or refuses the request if there is no memory for that. unchecked marks a batch that a worker must
+// validate.
 func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coord.Releaser, unchecked bool) {
 	var clone *bytebufferpool.ByteBuffer
 	if frame == nil {
@@ -152,8 +154,8 @@ func (c *conn) submitHeld() {
 	}
 }
 
-// submit reports whether it handed h over to the engine. The payload of a publish was decoded on arrival, so decoding
-// cannot fail here.
+// submit passes the request to the engine, or rejects a batch that failed validation. It reports whether the engine has
+// taken over the queue's reference to h. The payload of a publish was decoded on arrival, so decoding cannot fail here.
 func (h *heldRequest) submit() (kept bool) {
 	c, l := h.conn, h.conn.loop
 	var own coord.Releaser

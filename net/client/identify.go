@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// handleIdentify notes the client's name. IDENTIFY has no response, and follows a successful CONNECT.
+// handleIdentify records the client's name. IDENTIFY has no response, and is allowed only after a successful CONNECT.
 func (c *conn) handleIdentify(payload []byte) {
 	var m protocol.Identify
 	if err := m.Decode(payload); err != nil {

@@ -12,9 +12,11 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// receive processes the bytes of one readable event. It returns false if the client has closed or the socket is broken.
+// receive processes the bytes of one readable event, and may read more from the socket. It returns false if the client
+// has closed or the socket is broken.
 func (c *conn) receive(b []byte) bool {
-	// If gnet's buffer is full, the socket probably has more. The rest of a large frame has a buffer of its own.
+	// If gnet's buffer is full, the socket probably has more, so continue reading into a block. The exception is the
+	// rest of a large plaintext frame, which readLargeFrame reads straight into that frame's buffer.
 	var stream []byte
 	if len(b) == eventReadBytes && (c.tls != nil || !c.partial.lacksMuch()) {
 		stream = c.loop.blocks.begin(c.fd, b)
@@ -38,20 +40,21 @@ func (c *conn) countIn(n int) {
 	c.bytesIn.Add(uint64(n))
 }
 
-// parseFrames handles the complete frames of b in place. It copies a trailing incomplete frame, because b is the loop's
-// read buffer.
+// parseFrames handles the complete frames of b in place. It copies a trailing incomplete frame, because the loop reuses
+// the memory of b.
 func (c *conn) parseFrames(b []byte) {
 	c.countIn(len(b))
 	c.beginPartialFrame(c.handleWholeFrames(b, nil))
 }
 
-// parseStream is parseFrames for bytes in the loop's readBlock, where large publishes can stay.
+// parseStream is like parseFrames for bytes in the loop's readBlock. Large publishes go to the engine without a copy.
 func (c *conn) parseStream(b []byte) {
 	blocks := &c.loop.blocks
 	c.countIn(len(b))
 	tail := c.handleWholeFrames(b, blocks)
 	if len(b) == streamReadBytes && len(tail) >= protocol.HeaderSize {
-		// Our limit has cut this frame, so the rest has probably arrived. Reading it now saves two copies.
+		// The read stopped at streamReadBytes in the middle of this frame, so the rest has probably arrived. Reading it
+		// now saves two copies.
 		frameLen, _, _ := protocol.FrameLen(tail)
 		frame := blocks.complete(c.fd, tail, frameLen)
 		c.countIn(len(frame) - len(tail))
@@ -60,8 +63,8 @@ func (c *conn) parseStream(b []byte) {
 	c.beginPartialFrame(tail)
 }
 
-// handleWholeFrames handles the frames that end in b, and returns the start of a following one. owner has the memory of
-// b, or is nil if that is only borrowed.
+// handleWholeFrames handles the frames that end in b, and returns the start of the next frame if that is incomplete.
+// owner owns the memory of b. If it is nil, b is valid only during the call.
 func (c *conn) handleWholeFrames(b []byte, owner frameOwner) (tail []byte) {
 	for len(b) > 0 && c.acceptsFrames() {
 		if c.partial.active() {
@@ -238,8 +241,8 @@ func (c *conn) enforcePreConnectLimits(op protocol.Op, size int) bool {
 	}
 }
 
-// handleFrame dispatches one complete frame. owner has the memory of payload, or is nil if that is only borrowed.
-// kept reports that it has been handed over.
+// handleFrame dispatches one complete frame. owner owns the memory of payload; if it is nil, payload is valid only
+// during the call. kept reports whether that memory was handed over.
 func (c *conn) handleFrame(op protocol.Op, payload []byte, owner frameOwner) (kept bool) {
 	c.lastFrameAt = c.loop.now
 	if !c.enforcePreConnectLimits(op, protocol.HeaderSize+len(payload)) {
@@ -327,8 +330,8 @@ func (c *conn) handlePub(payload []byte, owner frameOwner) (kept bool) {
 	return own != nil
 }
 
-// admitPublish reports whether the connection may have another publish in flight. Unless own is nil, the payload has
-// been handed over and stays valid until own is released.
+// admitPublish reports whether the limits on requests in flight and on memory allow another publish. Unless own is nil,
+// the payload has been handed over and stays valid until own is released.
 func (c *conn) admitPublish(payload []byte, owner frameOwner) (own coord.Releaser, ok bool) {
 	ok = c.requestsInFlight() <= c.srv.opts.MaxPending
 	if !ok || owner == nil {

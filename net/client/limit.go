@@ -24,7 +24,7 @@ const (
 	refusalCooldown = 100 * time.Millisecond
 )
 
-// connLimit is the connection limit and the slots of the connections that are being refused. Any goroutine.
+// connLimit holds the connection limit, and counts the connections that are being refused. Any goroutine.
 type connLimit struct {
 	max      atomic.Int64
 	refusals atomic.Int32
@@ -34,7 +34,7 @@ type connLimit struct {
 	slotFreed       chan struct{} // signaled when a connection has closed
 }
 
-// beginRefusal takes a slot if one is free; endRefusal must follow then.
+// beginRefusal takes one of the maxRefusals slots. If it returns true, the caller must call endRefusal.
 func (l *connLimit) beginRefusal() bool {
 	if l.refusals.Add(1) > maxRefusals {
 		l.refusals.Add(-1)

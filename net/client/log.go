@@ -31,7 +31,8 @@ func (s *Server) warnRateLimited(event logevent.ID, msg string, attrs ...slog.At
 	s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append([]slog.Attr{event.Attr()}, attrs...)...)
 }
 
-// gnetLogger adapts slog for gnet. gnet's messages concern single connections at most, so their levels are lowered.
+// gnetLogger adapts slog for gnet. It lowers the levels of gnet's messages, because none of them concerns more than one
+// connection.
 type gnetLogger struct{ log *slog.Logger }
 
 func (g gnetLogger) Debugf(format string, args ...any) { g.logf(slog.LevelDebug, format, args) }

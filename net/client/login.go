@@ -10,14 +10,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// transportCredentials is what can identify a client apart from its token.
+// transportCredentials holds the credentials of a client other than its token.
 type transportCredentials struct {
 	session     *access.Session // from KafkaDialer
 	certificate []string        // from access.CertificateNames
 }
 
-// webSocketProof ignores the certificate of a page whose origin only "*" allows. A browser presents its certificate on
-// behalf of any site, which could then act as its user.
+// webSocketProof returns the credentials from a WebSocket client's TLS certificate. It ignores the certificate if the
+// page's origin is allowed only by "*". A browser presents its certificate on behalf of any site, which could then act
+// as the browser's user.
 func (s *Server) webSocketProof(outer net.Conn, origin string) transportCredentials {
 	secure, ok := outer.(interface{ ConnectionState() tls.ConnectionState })
 	named := slices.DeleteFunc(slices.Clone(s.opts.WSOrigins), func(o string) bool { return o == "*" })

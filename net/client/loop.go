@@ -80,14 +80,15 @@ func (l *loop) post(c *conn) {
 	l.wakeLocked()
 }
 
-// postFirst returns connections that have not had their turn to the front of the list.
+// postFirst puts connections that have not had their turn back at the front of the posted list.
 func (l *loop) postFirst(conns []*conn) {
 	l.mu.Lock()
 	l.posted = slices.Insert(l.posted, 0, conns...)
 	l.wakeLocked()
 }
 
-// resume continues a Run that signaled the wakeSocket. As a task it runs after the other events of this poll.
+// resume schedules Run again after Run has signaled the wakeSocket. Run is queued as a gnet task, so it follows the
+// other events of the current poll.
 func (l *loop) resume() {
 	l.mu.Lock()
 	l.wakePending = false
@@ -108,7 +109,7 @@ func (l *loop) postStop() {
 	l.wakeLocked()
 }
 
-// wakeLocked unlocks l.mu and wakes the loop unless that was done already.
+// wakeLocked unlocks l.mu and wakes the loop, unless a wake-up is already pending or the loop is detached.
 func (l *loop) wakeLocked() {
 	wake := !l.wakePending && !l.detached
 	if wake {
@@ -117,7 +118,7 @@ func (l *loop) wakeLocked() {
 	}
 	l.mu.Unlock()
 	if wake {
-		// The only error is that the engine is shutting down; there is nobody to wake then.
+		// Execute fails only if gnet is shutting down, and then there is no loop to wake.
 		_ = l.gnetLoop.Execute(context.Background(), l)
 		l.wakeCalls.Add(-1)
 	}
@@ -134,8 +135,8 @@ func (l *loop) detach() {
 	}
 }
 
-// Run implements gnet.Runnable: it serves what was posted. After turnBytes of writes it lets gnet poll before it
-// continues.
+// Run implements gnet.Runnable. It serves the posted connections and runs the other pending work. After turnBytes of
+// writes it lets gnet poll before it continues.
 func (l *loop) Run(context.Context) error {
 	l.pulse.Beat()
 	if l.bytesSincePoll >= turnBytes {
@@ -281,9 +282,9 @@ func (l *loop) destroy(c *conn) {
 	_ = unix.Close(fd)
 }
 
-// adoptHalfClosed is called when gnet is about to close c after EOF. A half-close cannot be told from a full close
-// without writing, so outstanding responses are still sent, through a duplicate of the descriptor. It returns false if
-// there are none, or if they cannot be sent.
+// adoptHalfClosed is called when gnet is about to close c after EOF. Only a write can distinguish a half-close from a
+// full close, so outstanding responses are still sent, through a duplicate of the descriptor. It returns false if there
+// are none, or if they cannot be sent.
 func (l *loop) adoptHalfClosed(c *conn) bool {
 	c.mu.Lock()
 	outputPending := c.nextRequest != c.responses.head || c.out.bytes > 0

@@ -15,13 +15,15 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Handler is what the server needs of the engine. All methods may be called from any event loop.
+// Handler is the server's interface to the engine. All methods may be called from any event loop.
 type Handler interface {
 	// NewIngress returns the Ingress of one event loop. It is called on that loop, before its first request.
 	NewIngress() Ingress
-	// ClientClosed says that an authenticated connection is gone; it comes after the last request of the connection.
+	// ClientClosed reports that a connection which has sent requests to the engine is closed. It is called after the
+	// connection's last request.
 	ClientClosed(c coord.Client)
-	// ClientWritable says that c.Outstanding, which had been above coord.OutboundPause, has come down to half of it.
+	// ClientWritable reports that c.Outstanding has fallen from above coord.OutboundPause to half of that, or that
+	// paused deliveries may resume. Any goroutine that flushes c may call it.
 	ClientWritable(c coord.Client)
 }
 
@@ -64,7 +66,7 @@ type Options struct {
 	// WSOrigins are the origins whose pages may open a WebSocket; see OriginAllowed. If it is empty, all clients are
 	// refused, even those that send no origin.
 	WSOrigins []string
-	// TokenDigests are the SHA-256 digests of the tokens that CONNECT may bring. Empty: any token is accepted.
+	// TokenDigests are the SHA-256 digests of the tokens that CONNECT accepts. If it is empty, any token is accepted.
 	TokenDigests [][sha256.Size]byte
 	// Access authenticates clients and checks their requests, in place of TokenDigests. The Handler should be a
 	// TopicResolver.
@@ -95,14 +97,15 @@ type Options struct {
 	// MaxOutbound bounds a connection's unsent copied bytes (responses and small pushes), not counting the largest
 	// frame, default 8 MiB. A connection above it is closed with 0x4007.
 	MaxOutbound int
-	// OutboundBytes bounds the copied bytes of all connections together, default 512 MiB. A connection with more than
-	// what is left of them (and more than 64 KiB) is closed with 0x4007.
+	// OutboundBytes bounds the copied bytes of all connections together, default 512 MiB. A connection is closed with
+	// 0x4007 if its own exceed both the unused part of this budget and 64 KiB.
 	OutboundBytes int64
 	// PartialBytes bounds the memory for incomplete frames of all authenticated connections, default 512 MiB. The
 	// connection that would exceed it is closed with 0x4001.
 	PartialBytes int64
-	// OwnedBytes bounds the memory of large frames that the engine has not released yet, default 512 MiB. A PUB that
-	// would exceed it gets 0x4001. Requests that wait for the validation of a batch count too.
+	// OwnedBytes bounds the memory of large frames that the engine has not released yet, default 512 MiB. A publish
+	// that would exceed it gets 0x4001. Requests that wait for the validation of a batch count too, and so do full read
+	// blocks that the engine still refers to.
 	OwnedBytes int64
 
 	// NoSendfile makes every connection decline file ranges, so that the engine sends backlogs from memory.
@@ -124,18 +127,19 @@ type Options struct {
 
 // Bounds of the server that are not options.
 const (
-	// eventReadBytes is the most that gnet reads for a readable event. Its buffer cannot be handed over, so it is small,
-	// and a blockReader reads the rest.
+	// eventReadBytes is the most that gnet reads for a readable event. It is small because gnet's buffer cannot be
+	// handed over to the engine. A blockReader reads the rest.
 	eventReadBytes = 16 << 10
 	// plaintextBytes is how much of a TLS connection is decrypted at a time.
 	plaintextBytes = 128 << 10
-	// maxConnectFrame is the size of the largest CONNECT (version, flags, a token with its length, the reserved bytes)
-	// and so of any frame before it has succeeded.
+	// maxConnectFrame is the size of the largest CONNECT (version, flags, a token with its length, the reserved bytes).
+	// It limits every frame until CONNECT has succeeded.
 	maxConnectFrame = protocol.HeaderSize + 1 + 2 + 2 + math.MaxUint16 + 4
 	// unauthenticatedFrameBytes bounds the memory for incomplete frames of all connections before CONNECT: 8,192 of the
 	// smallest buffers, or about 512 of the largest. A CONNECT that arrives in one piece needs none.
 	unauthenticatedFrameBytes = 32 << 20
-	// ownedFrameMin is the frame size from which a PUB that had to be assembled is handed over instead of copied.
+	// ownedFrameMin is the size from which a publish that was assembled or held in a buffer of its own is handed over
+	// to the engine instead of copied.
 	ownedFrameMin = 64 << 10
 	// readIntoMin is how many bytes of a frame must be missing for it to be read directly into its own buffer.
 	readIntoMin = 64 << 10
@@ -218,8 +222,9 @@ func (o *Options) validate() error {
 	return errors.Join(errs...)
 }
 
-// tick returns the resolution of the timers: an eighth of the shortest timeout, within bounds. AuthDelay counts four
-// times, because it may run half as long again without harm and would otherwise wake an idle broker 80 times a second.
+// tick returns the resolution of the timers, which is an eighth of the shortest timeout, within bounds. AuthDelay is
+// multiplied by four first, because it may harmlessly last 50% longer and would otherwise wake an idle broker 80 times
+// a second.
 func (o *Options) tick() time.Duration {
 	shortest := min(o.Keepalive, o.HalfFrame, o.AuthTimeout, 4*o.AuthDelay, o.SlowConsumer, o.Linger, o.AnswerGrace)
 	return min(max(shortest/8, minTick), maxTick)

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// writePoller waits until full sockets can be written again: gnet reports readable sockets only. It is an epoll
-// instance beside gnet's with a goroutine that blocks in it; sockets are armed for one event at a time.
+// writePoller waits until full sockets are writable again, because gnet reports only readable ones. It is a second
+// epoll instance with its own goroutine. A socket is armed for one event at a time.
 type writePoller struct {
 	epfd, wakefd int
 	done         chan struct{}
@@ -43,12 +43,12 @@ func newWritePoller() (*writePoller, error) {
 	return p, nil
 }
 
-// newEpollEvent carries a connection's id in the 64 bits that epoll gives back.
+// newEpollEvent returns an event with a connection's id in the 64 bits of user data that epoll returns.
 func newEpollEvent(events uint32, id uint64) unix.EpollEvent {
 	return unix.EpollEvent{Events: events, Fd: int32(uint32(id)), Pad: int32(uint32(id >> 32))}
 }
 
-// arm asks for one event when c's socket is writable or broken. On c's loop.
+// arm requests one event for when c's socket is writable or broken. It runs on c's loop.
 func (p *writePoller) arm(c *conn) {
 	op := unix.EPOLL_CTL_MOD
 	if !c.inWritePoller {
@@ -60,12 +60,13 @@ func (p *writePoller) arm(c *conn) {
 	}
 	ev := newEpollEvent(unix.EPOLLOUT|unix.EPOLLONESHOT, c.id)
 	if err := unix.EpollCtl(p.epfd, op, c.fd, &ev); err != nil {
-		// Out of kernel memory or of epoll watches. The connection is stuck then: the slow-consumer timer ends it.
+		// The kernel is out of memory or epoll watches. The connection stays stuck until the slow-consumer timer ends
+		// it.
 		c.srv.opts.Logger.Error("cannot wait for a full socket to drain; the connection will be closed as a slow consumer", logevent.ClientPollFailed.Attr(), "error", err)
 	}
 }
 
-// forget removes c. On c's loop, before its socket closes.
+// forget unregisters c. It runs on c's loop, before the socket closes.
 func (p *writePoller) forget(c *conn) {
 	if !c.inWritePoller {
 		return

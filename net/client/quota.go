@@ -7,7 +7,8 @@ import "github.com/mortarmq/mortarmq/protocol"
 
 const overQuotaText = "the user's publish_bytes_per_second quota is used up: slow down and retry"
 
-// withinPublishQuota charges a publish, or responds to it and returns false.
+// withinPublishQuota charges a publish to the user's quota. If that is used up, it responds with an error and returns
+// false.
 func (c *conn) withinPublishQuota(req uint64, op protocol.Op, size int) bool {
 	if c.grants.session.AdmitPublish(size) == 0 {
 		return true
@@ -17,7 +18,8 @@ func (c *conn) withinPublishQuota(req uint64, op protocol.Op, size int) bool {
 	return false
 }
 
-// withinConsumeQuota arranges to charge a response that carries messages, or responds to the request and returns false.
+// withinConsumeQuota arranges for a response that carries messages to be charged to the user's quota. If that is used
+// up, it responds with an error and returns false.
 func (c *conn) withinConsumeQuota(req uint64, op protocol.Op) bool {
 	if c.grants.session.ConsumeDelay() > 0 {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeQuotaExceeded, op, "the user's consume_bytes_per_second quota is used up: retry later"))
@@ -30,7 +32,7 @@ func (c *conn) withinConsumeQuota(req uint64, op protocol.Op) bool {
 	return true
 }
 
-// chargeConsume counts pushed bytes. Any goroutine.
+// chargeConsume charges n bytes to the user's consume quota. Any goroutine.
 func (c *conn) chargeConsume(n int) {
 	if c.grants != nil {
 		c.grants.session.ChargeConsume(n)

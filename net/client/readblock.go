@@ -12,24 +12,24 @@ import (
 const (
 	// readBlockBytes is the size of a readBlock.
 	readBlockBytes = 1 << 20
-	// streamReadBytes is how much a readable event takes from a socket that has more than gnet has read.
+	// streamReadBytes is the most that one readable event reads into a block, including the bytes that gnet has read.
 	streamReadBytes = 256 << 10
 	// streamOverrunBytes may be read in addition, to complete the last frame.
 	streamOverrunBytes = 128 << 10
-	// blockFrameMin is the size from which a publish stays in its block. Copying a smaller one costs little.
+	// blockFrameMin is the payload size from which a publish stays in its block. Copying a smaller one costs little.
 	blockFrameMin = 8 << 10
-	// Blocks take at most 1/blockBudgetDivisor of Options.OwnedBytes. The rest is for large frames, which are refused
-	// when that memory is exhausted.
+	// A block is charged only if the total use then stays within 1/blockBudgetDivisor of Options.OwnedBytes. The rest
+	// is left for large frames, which are refused when that memory is exhausted.
 	blockBudgetDivisor = 4
 )
 
-// readBlock is memory into which a loop reads its busy connections. The engine gets their publishes in place, so they
-// are not copied on the way to the journal.
+// readBlock is memory into which a loop reads its busy connections. The engine gets their large publishes in place,
+// which saves a copy on the way to the journal. TLS connections use it only for ciphertext, and never hold on to it.
 type readBlock struct {
 	mem []byte
-	// refs counts the publishes that the engine holds, and the loop while this is its current block.
+	// refs counts the publishes that refer to the block, plus one while it is a loop's current block.
 	refs atomic.Int32
-	// budget is charged for the block from when the loop moves on until the last release.
+	// budget is charged for the block from when the loop replaces it with a new one until the last release.
 	budget *memoryBudget
 }
 
@@ -43,16 +43,17 @@ func (b *readBlock) Release() {
 	}
 }
 
-// blockReader reads streams into blocks. It belongs to one loop.
+// blockReader reads from sockets into blocks. It belongs to one loop, and serves one readable event at a time.
 type blockReader struct {
 	budget *memoryBudget
-	block  *readBlock // nil until the first stream
-	// The engine may hold bytes before pinned. The current event has read up to end.
+	block  *readBlock // nil until the first call of begin
+	// These are offsets in block. The bytes before pinned may still be in use and must not be overwritten. The current
+	// event has read up to end.
 	pinned, end int
 }
 
-// begin copies head, which gnet has read, and appends what else the socket has. It returns nil if the engine holds so
-// many blocks that there is no space. The connection then advances by gnet's small reads alone.
+// begin copies head, the bytes that gnet has read, into the block, appends more from the socket and returns both. It
+// returns nil if the block is full and the budget allows no other. The caller then has only gnet's small reads.
 func (r *blockReader) begin(fd int, head []byte) []byte {
 	if !r.ensureSpace() {
 		return nil
@@ -63,8 +64,8 @@ func (r *blockReader) begin(fd int, head []byte) []byte {
 	return r.block.mem[start:r.end]
 }
 
-// complete tries to read the rest of a frame of frameLen bytes, of which the event has ended with tail. It returns
-// what there is of the frame then.
+// complete tries to read the rest of a frame of frameLen bytes, unless more than streamOverrunBytes are missing. tail
+// is the start of that frame, and must be the last bytes read. The result is tail, extended by the new bytes.
 func (r *blockReader) complete(fd int, tail []byte, frameLen int) []byte {
 	start := r.end - len(tail)
 	if missing := frameLen - len(tail); missing <= streamOverrunBytes {
@@ -73,14 +74,16 @@ func (r *blockReader) complete(fd int, tail []byte, frameLen int) []byte {
 	return r.block.mem[start:r.end]
 }
 
-// read appends up to limit bytes. An error or the end of the stream is left for gnet's next read to find.
+// read appends up to limit bytes from the socket. It ignores errors and EOF, because gnet's next read also finds that
+// the connection has ended.
 func (r *blockReader) read(fd, limit int) {
 	if n, err := unix.Read(fd, r.block.mem[r.end:r.end+limit]); err == nil {
 		r.end += n
 	}
 }
 
-// ensureSpace reports whether there is space for one event after pinned.
+// ensureSpace makes space for one event after pinned, reusing or replacing the block if necessary. It returns false if
+// the budget does not allow that.
 func (r *blockReader) ensureSpace() bool {
 	switch {
 	case r.block == nil:
@@ -90,7 +93,7 @@ func (r *blockReader) ensureSpace() bool {
 	case r.pinned+streamReadBytes+streamOverrunBytes <= readBlockBytes:
 		return true
 	case r.budget.tryReserveWithin(readBlockBytes, r.budget.limit/blockBudgetDivisor):
-		r.block.Release()
+		r.block.Release() // the last release, which may be this one, returns the charge
 	default:
 		return false
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/tlsio"
 )
 
-// recordLayer is the TLS state of a connection on an event loop. The loop decrypts, and whoever holds conn.writeMu
-// encrypts.
+// recordLayer is the TLS state of a connection on an event loop. The loop decrypts, and the goroutine that holds
+// conn.writeMu encrypts.
 type recordLayer struct {
 	session *tlsio.Session
 	// encryptedBytes counts the bytes at the front of the output queue that are already encrypted. They stay queued
@@ -62,7 +62,8 @@ func (r *recordLayer) flush(to func([]byte) (int, error)) error {
 	return err
 }
 
-// undoWrite undoes a write that reported n bytes, because the socket did not take the rest of their records.
+// undoWrite corrects the state after write has reported n bytes as sent, but the socket did not take rest, the end of
+// their records.
 func (r *recordLayer) undoWrite(rest []byte, n int) {
 	r.session.TakeBack(rest)
 	r.encryptedBytes += n

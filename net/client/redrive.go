@@ -16,7 +16,7 @@ func (c *conn) mayRedrive(req uint64, p *protocol.PubBatch) bool {
 	if len(group) == 0 {
 		return true
 	}
-	group = group[:min(len(group), protocol.MaxGroupLen+1)] // longer ones name no group either
+	group = group[:min(len(group), protocol.MaxGroupLen+1)] // still too long to be a valid name
 	need := access.Need{Action: access.Join, Topic: protocol.DLQPrefix + string(group), Group: protocol.RedriveGroup}
 	err := c.grants.session.Check("PUB_BATCH with "+batch.GroupHeader, need)
 	if err != nil {
@@ -25,8 +25,8 @@ func (c *conn) mayRedrive(req uint64, p *protocol.PubBatch) bool {
 	return err == nil
 }
 
-// hideTraceErrors rewrites a valid TRACE so that it gets no error texts, unless the user may read the topic. They often
-// quote the message.
+// hideTraceErrors rewrites a valid TRACE so that its response has no error texts, unless the user may read the topic.
+// Such texts often quote the message.
 func (g *grants) hideTraceErrors(payload []byte, topic string) {
 	var m protocol.Trace
 	if m.Decode(payload) == nil && m.Errors && !g.session.Allowed(access.Need{Action: access.Read, Topic: topic}) {

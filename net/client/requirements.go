@@ -8,14 +8,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// requirement is what a request needs, as read from its payload. The zero value needs full rights.
+// requirement describes the grant that a request needs, as read from its payload. The zero value needs full rights.
 type requirement struct {
 	access.Need
 	// needsNoGrant is set if every authenticated user may make the request.
 	needsNoGrant bool
 	// topic is set if the request gives a topic id in place of Need.Topic.
 	topic topicRef
-	// standing requests keep sending data, so withdrawing the grant closes the connection.
+	// standing is set if the request keeps sending data, so that withdrawing the grant must close the connection.
 	standing bool
 	// consumes says that the response counts against the consume quota.
 	consumes bool
@@ -33,8 +33,8 @@ type topicRef struct {
 // leaderProbeTopic is the topic that clients look up to learn whether a node leads. It cannot exist.
 const leaderProbeTopic = "$none"
 
-// requirementOf holds the access rule of every request but PUB and PUB_BATCH, which conn.mayPublish checks. To add an
-// operation, add a case here and a row to the table in access_table_test.go. An error means that the payload is
+// requirementOf returns the access rule of any request except PUB and PUB_BATCH, which conn.mayPublish checks. To add
+// an operation, add a case here and a row to the table in access_table_test.go. An error means that the payload is
 // malformed.
 func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 	switch op {
@@ -124,9 +124,9 @@ func leadingTopic(payload []byte) topicRef {
 	return topicRef{field: payload[:4], id: binary.BigEndian.Uint32(payload), incarnation: binary.BigEndian.Uint64(payload[4:])}
 }
 
-// invalidate overwrites the id with 0, which no topic has. A request for an unknown topic goes to the engine like that:
-// the engine knows which error applies on this node, and a topic that gets the id in the meantime is not reached
-// unchecked.
+// invalidate overwrites the id with 0, which no topic has. A request for an unknown topic is still passed on, because
+// the engine knows which error applies on this node. With its original id, it could reach a topic that is created in
+// the meantime without a check of the grants.
 func (t topicRef) invalidate() { clear(t.field) }
 
 // The audit log's names for what a DECLARE changes.
@@ -143,7 +143,8 @@ const (
 	finalizeCluster = "cluster.finalize"
 )
 
-// classifyDeclare returns what a DECLARE needs and what it may change, "" if nothing.
+// classifyDeclare returns the grant that a DECLARE needs and the audit log's name for its change. The name is empty if
+// the request changes nothing.
 func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 	const (
 		group     = protocol.DeclareFlagGroup

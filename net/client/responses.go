@@ -28,7 +28,7 @@ type responseSlot struct {
 // responseRing restores request order among responses. Requests are numbered from 0. head is the oldest request whose
 // response is not queued yet, and requests head..head+len(slots)-1 each have a slot. conn.mu guards it.
 type responseRing struct {
-	slots       []responseSlot // a power of two, or none
+	slots       []responseSlot // the length is 0 or a power of two
 	head        uint64
 	freeBuffers [][]byte // reusable buffers for responseSlot.overflow
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/sendring"
 )
 
-// sendBatchBytes is the output at which a batch is sent, even if it has space for more connections.
+// sendBatchBytes is the size at which a batch is sent, even if it has space for more connections.
 const sendBatchBytes = 128 << 10
 
 // FlushAll implements the engine's BatchFlusher: the direct writes of many connections share a system call.
@@ -30,7 +30,7 @@ func (c *conn) FlushAll(clients []coord.Client) {
 	}
 }
 
-// ringSender is a sendring.Ring.
+// ringSender is the interface of sendring.Ring, which tests replace.
 type ringSender interface {
 	Send([]sendring.Send) error
 	Close()
@@ -55,7 +55,7 @@ func (p *sendBatches) open(n int, log *slog.Logger) {
 	}
 }
 
-// get returns a batch, which the caller returns to idle, or nil.
+// get returns a batch, which the caller must put back into idle, or nil if no usable one is idle.
 func (p *sendBatches) get() *sendBatch {
 	select {
 	case b := <-p.idle:
@@ -68,7 +68,7 @@ func (p *sendBatches) get() *sendBatch {
 	return nil
 }
 
-// close waits for the batches that are in use.
+// close waits for the batches that are in use, and closes all rings.
 func (p *sendBatches) close() {
 	for range p.count {
 		(<-p.idle).ring.Close()
@@ -126,7 +126,7 @@ func (b *sendBatch) collect(records []byte) (int, error) {
 	return len(records), nil
 }
 
-// send writes the batch, and leaves what a socket does not take to its event loop.
+// send writes the batch. Bytes that a socket does not accept are left to the connection's event loop.
 func (b *sendBatch) send() {
 	if len(b.sends) == 0 {
 		return

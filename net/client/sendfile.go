@@ -21,8 +21,8 @@ const (
 )
 
 // fileSend is a range of a file in a connection's output. sendfile blocks on a page cache miss, so the loop itself
-// sends only what it has just found cached. A worker sends the rest, one turn at a time, and the loop accounts for each
-// turn as it does for a writev.
+// sends only bytes that it has just found in the cache. A worker sends the rest in turns of at most fileTurnBytes, and
+// the loop accounts for each turn as it does for a writev.
 type fileSend struct {
 	conn  *conn
 	fd    int
@@ -31,7 +31,7 @@ type fileSend struct {
 	// refs counts the queue and a turn in progress. The connection may close during a turn, and fd must outlive that.
 	refs atomic.Int32
 
-	// The loop sets asked to start a turn. The worker sets sent and err, then finished.
+	// The loop sets offset and turnSize to start a turn. The worker sets sent and err, then finished.
 	offset         int64
 	turnSize, sent int
 	err            error
@@ -73,8 +73,9 @@ func (f *fileSend) Release() {
 	}
 }
 
-// sendFile advances the file at the front of the output. It returns the result of a finished turn, or asked == 0 while
-// a turn is in progress. It runs on the loop, which itself sends at most limit bytes.
+// sendFile sends part of the file range at the front of the output, and returns the bytes attempted and sent. It runs
+// on the loop, which itself sends at most limit bytes. While a worker's turn is in progress, asked is 0; a later call
+// returns the result of that turn.
 func (c *conn) sendFile(limit int) (asked, sent int, err error) {
 	c.mu.Lock()
 	f, left := c.out.frontFile()
@@ -113,8 +114,8 @@ func inPageCache(fd int, off int64, n int) bool {
 	return !errors.Is(err, unix.EAGAIN)
 }
 
-// readRest fills b with the end of the range, unless a worker is sending it or that would wait for the disk. The kernel
-// then begins to load it, so a later call succeeds. It runs on the loop.
+// readRest fills b with the end of the range. It returns false if a worker is sending the range, or if the read would
+// wait for the disk. In that case the kernel begins to load the data, so a later call succeeds. It runs on the loop.
 func (f *fileSend) readRest(b []byte) bool {
 	if f.turnSize > 0 {
 		return false
@@ -161,7 +162,7 @@ func (f *fileSend) send(socket, n int) (sent int, err error) {
 
 func (f *fileSend) reportError(err error) {
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
-		// The file system or a sandbox rules it out. The client's retry is served from memory.
+		// The file system or a sandbox does not allow sendfile. The client's retry is served from memory.
 		f.conn.srv.noSendfile.Store(true)
 	}
 	if !wouldBlock(err) && !errors.Is(err, unix.EPIPE) && !errors.Is(err, unix.ECONNRESET) {

@@ -43,7 +43,7 @@ type Server struct {
 	offLoop     offLoopConns
 	limit       connLimit
 	listener    net.Listener
-	ws          *wsPort // nil without one
+	ws          *wsPort // nil without a WebSocket listener
 	gnetEngine  *gnet.Client
 	poller      *writePoller
 	wakeSockets wakeSockets
@@ -84,20 +84,20 @@ type Stats struct {
 	Accepted     uint64
 	Rejected     uint64 // beyond MaxConnections
 	AuthFailures uint64
-	TLSFailures  uint64 // handshakes
+	TLSFailures  uint64 // failed TLS handshakes
 	SlowClosed   uint64 // closed with 0x4007
-	Busy         uint64 // PUBs refused with 0x4001 before they reached the engine
+	Busy         uint64 // requests refused with 0x4001 before they reached the engine
 	BytesIn      uint64
 	BytesOut     uint64
 	PartialBytes int64 // memory of incomplete frames
-	OwnedBytes   int64 // memory of large frames that the engine has not released
+	OwnedBytes   int64 // memory charged to Options.OwnedBytes
 
 	// BytesOut is the sum of these: bytes copied into a connection's queue, sent from the engine's memory, and sent
 	// from a file.
 	CopiedBytes, BorrowedBytes, SendfileBytes uint64
-	// BadBatches failed validation.
+	// BadBatches counts the batches that failed validation.
 	BadBatches uint64
-	// Access counts for all listeners that share the controller.
+	// Access holds the counters of all listeners that share the access controller.
 	Access access.Stats
 }
 
@@ -128,7 +128,7 @@ func New(opts Options) (*Server, error) {
 	return s, nil
 }
 
-// Start listens and serves until Shutdown. The context bounds the start only.
+// Start listens, and serves in the background until Shutdown. The context bounds only the start.
 func (s *Server) Start(ctx context.Context) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", s.opts.Addr)
 	if err != nil {
@@ -398,7 +398,7 @@ func kernelUnsentBytes(fd int) int {
 
 func wouldBlock(err error) bool { return errors.Is(err, unix.EAGAIN) }
 
-// defaultMaxConnections leaves some file descriptors to the rest of the broker.
+// defaultMaxConnections returns a connection limit that leaves some file descriptors to the rest of the broker.
 func defaultMaxConnections() int {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil || limit.Cur > 1<<22 {

@@ -32,7 +32,7 @@ func TestServer_AnswersInRequestOrderHoweverTheEngineFinishes(t *testing.T) {
 	}
 }
 
-// pipeline sends n requests of several kinds without waiting and checks the answers' order.
+// pipeline sends n requests of several kinds without waiting and checks the order of the responses.
 func pipeline(t *testing.T, p *peer, rnd *rand.Rand, n int) {
 	var out []byte
 	var want [][]byte
@@ -566,7 +566,7 @@ func TestServer_ClosesAClientWithTooManyRequestsInFlight(t *testing.T) {
 	for op, frame := range map[protocol.Op][]byte{
 		protocol.OpAck:  ack.AppendFrame(nil),
 		protocol.OpPub:  pubFrame(nil, 2, nil),
-		protocol.OpPing: protocol.AppendPing(nil), // is answered at once, but has to wait for its turn
+		protocol.OpPing: protocol.AppendPing(nil), // its response is ready at once, but waits for earlier ones
 	} {
 		e := newFakeEngine(1)
 		e.hold = func(job) bool { return true }

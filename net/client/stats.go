@@ -10,8 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// StatsFunc returns the result of a STATS request. visible says whether the user may know of a topic, or of its group
-// if that is not empty. A *protocol.Error is passed on to the client; after any other error the client retries.
+// StatsFunc returns the result of a STATS request. visible reports whether the user may see a topic or, if group is not
+// empty, that consumer group of the topic. A *protocol.Error is passed on to the client; after any other error the
+// client retries.
 type StatsFunc func(ctx context.Context, q protocol.Stats, visible func(topic, group string) bool) ([]byte, error)
 
 const (

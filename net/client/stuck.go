@@ -6,11 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stuckReporter is a Handler that can tell when it will not respond to the requests that it holds: it has stopped
-// serving, and a shard hangs in a write. f must not block.
+// stuckReporter is a Handler that calls f when it cannot respond to the requests that it holds, because it has stopped
+// serving while a shard hangs in a write. f must not block.
 type stuckReporter interface{ OnRequestsStuck(f func()) }
 
-// lastPublishMarker tells other goroutines whether a connection waits for the response to a publish.
+// lastPublishMarker lets other goroutines see whether a connection waits for the response to a publish.
 type lastPublishMarker struct {
 	end          uint64 // 1 + the request number of the latest publish; owned by the loop
 	publishedEnd atomic.Uint64
@@ -26,7 +26,8 @@ func (m *lastPublishMarker) publish() { m.publishedEnd.Store(m.end) }
 func (m *lastPublishMarker) awaitsResponse(head uint64) bool { return head < m.publishedEnd.Load() }
 
 // disconnectPublishers ends the connections that wait for a publish, so that their clients retry on the next leader.
-// They get no response: the outcome is unknown, and the engine still responds if its write returns.
+// They get no error response, because the outcome is unknown and the engine still completes the requests if its write
+// returns.
 func (s *Server) disconnectPublishers() {
 	s.disconnect(func(c *conn) bool { return c.lastPublish.awaitsResponse(c.responses.head) })
 }

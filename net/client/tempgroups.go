@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// claimTemporaryGroup records who owns the temporary group that an allowed request can create. It responds to the
-// request if it returns false.
+// claimTemporaryGroup records the user as the owner of any temporary group that an allowed request may create. If it
+// returns false, it has responded with an error.
 func (c *conn) claimTemporaryGroup(req uint64, op protocol.Op, need access.Need) bool {
 	if need.Action != access.Join && need.Action != access.CreateGroup {
 		return true

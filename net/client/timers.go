@@ -45,8 +45,9 @@ func (c *conn) nextDeadline() time.Duration {
 	return due
 }
 
-// sampleProgress records whether the client has read anything since the last sample. Writability is not enough to tell:
-// it returns only when a third of the kernel's buffer is free, which can take a slow reader minutes.
+// sampleProgress records whether the client has read anything since the last sample. Waiting for the socket to become
+// writable is not enough, because that needs a third of the kernel's buffer to be free, which can take a slow reader
+// minutes.
 func (c *conn) sampleProgress() {
 	c.lastSampledAt = c.loop.now
 	if n := c.kernelUnsentBytes(); n != c.kernelUnsent {

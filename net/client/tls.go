@@ -15,7 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// tlsHandshakeByte is the first byte of a TLS connection. That of a frame is lower; see protocol.MaxFrameLen.
+// tlsHandshakeByte is the first byte of a TLS connection. The first byte of a frame is always lower; see
+// protocol.MaxFrameLen.
 const tlsHandshakeByte = 0x16
 
 // dispatchAccepted starts a goroutine that serves a new connection on a TLS port, with or without TLS.
@@ -37,7 +38,7 @@ func (s *Server) dispatchAccepted(nc *net.TCPConn) {
 }
 
 // detectTLSAndServe chooses TLS or plain TCP by the first byte. It returns true if it has passed the connection to
-// enroll, and false if it has closed it.
+// enrollInLoop, and false if it has closed the connection.
 func (s *Server) detectTLSAndServe(v *offLoopConn) bool {
 	deadline := time.Now().Add(s.opts.AuthTimeout)
 	_ = v.nc.SetDeadline(deadline)
@@ -57,7 +58,7 @@ func (s *Server) detectTLSAndServe(v *offLoopConn) bool {
 
 // handToLoop passes v to an event loop as c. If the server is stopping, it closes v and returns false.
 func (s *Server) handToLoop(v *offLoopConn, c *conn) bool {
-	// One at a time, because a connection has a second descriptor until its loop has taken it.
+	// Enroll one connection at a time, because each has a second descriptor until its loop has taken it.
 	s.enrollMu.Lock()
 	defer s.enrollMu.Unlock()
 	if !s.offLoop.markServed(v, nil) {
@@ -88,7 +89,7 @@ func peekFirstByte(nc *net.TCPConn) (first byte, err error) {
 	return b[0], err
 }
 
-// refusePlain tells a client that doesn't speak TLS what to do.
+// refusePlain sends an error to a client that does not use TLS, and closes the connection.
 func (s *Server) refusePlain(nc *net.TCPConn) {
 	s.warnRateLimited(logevent.ClientTLSRequired, "connection refused: TLS is required", slog.String("remote", nc.RemoteAddr().String()))
 	_, _ = nc.Write(protocol.AppendErr(nil, protocol.CodeUnsupportedVersion, protocol.OpConnect, // best effort
@@ -110,7 +111,7 @@ func (s *Server) handshakeFailed(addr string, err error) {
 	s.warnRateLimited(logevent.ClientTLSFailed, "TLS handshake failed", slog.String("remote", addr), slog.Any("error", err))
 }
 
-// serveTLS performs the handshake, which is too slow for an event loop, and reports whether one has the connection now.
+// serveTLS performs the handshake, which is too slow for an event loop. Its result is that of detectTLSAndServe.
 func (s *Server) serveTLS(v *offLoopConn, deadline time.Time) bool {
 	gated := s.handshakes.Begin(v.nc, deadline, func(waiting bool) { s.limit.unauthenticated.SetWaiting(v.nc, waiting) })
 	session, err := tlsio.Accept(gated, s.opts.TLS)

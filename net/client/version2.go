@@ -11,7 +11,7 @@ import (
 // Handshaker is a Handler that speaks protocol version 2, so that its Ingress.Request also gets FETCH and ACK_RANGES.
 // With any other Handler, a CONNECT of version 2 gets 0x0004 and the client falls back to version 1.
 type Handshaker interface {
-	// Handshake returns what a new connection is offered. It must not block.
+	// Handshake returns the result for a successful CONNECT of version 2. It must not block.
 	Handshake() protocol.ConnectResult
 }
 
@@ -22,8 +22,8 @@ type BatchIngress interface {
 	PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser)
 }
 
-// inlineBatchBytes is the largest uncompressed batch that the loop validates itself. That costs about as much as a
-// write turn.
+// inlineBatchBytes is the largest uncompressed batch that the loop validates itself. That takes about as long as
+// writing turnBytes.
 const inlineBatchBytes = turnBytes
 
 // decompressionBuffers holds the buffers that batches are decompressed into: at most batch.MaxLen bytes per validator.
@@ -135,7 +135,7 @@ func (c *conn) rejectBatch(req uint64, err error) {
 	c.Complete(req, protocol.AppendErr(nil, code, protocol.OpPubBatch, err.Error()))
 }
 
-// completeOverloaded is completeBusy for any operation.
+// completeOverloaded responds to a request of any kind with the backpressure error. Unlike completeBusy, it allocates.
 func (c *conn) completeOverloaded(req uint64, op protocol.Op) {
 	c.srv.backpressured.Add(1)
 	c.Complete(req, protocol.AppendErr(nil, protocol.CodeBackpressure, op, "too many requests in flight: wait for responses, then retry"))

@@ -7,9 +7,9 @@ import (
 	"github.com/panjf2000/gnet/v2"
 )
 
-// wakeSocket resumes a loop after its next poll. gnet drains its task queue, including tasks added meanwhile, before it
-// polls again, so a loop that continued its writes in another task would read no socket until they were done. It is a
-// socket pair, one end of which the loop polls along with its clients.
+// wakeSocket resumes a loop after its next poll. It is a socket pair, one end of which the loop polls along with its
+// clients. A gnet task cannot serve this purpose: gnet drains its task queue, including tasks added meanwhile, before
+// it polls again, so the loop would read no socket until all its writes were done.
 type wakeSocket struct {
 	writeEnd *net.UnixConn
 	gnetLoop gnet.EventLoop // set by OnOpen
@@ -18,7 +18,8 @@ type wakeSocket struct {
 // wakeByte is what a wakeSocket sends; its value is irrelevant.
 var wakeByte = []byte{0}
 
-// signal reports whether loop.resume will be called. It never blocks, because a loop signals once and then waits.
+// signal makes the socket readable, and reports whether loop.resume will be called. It never blocks, because a loop
+// signals once and then waits.
 func (d *wakeSocket) signal() bool {
 	_, err := d.writeEnd.Write(wakeByte)
 	return err == nil
@@ -27,7 +28,7 @@ func (d *wakeSocket) signal() bool {
 // wakeSockets maps each loop to its wakeSocket. It does not change once the server accepts connections.
 type wakeSockets map[gnet.EventLoop]*wakeSocket
 
-// install gives each loop a wakeSocket. The engine must have no connections yet: gnet enrolls each socket in the loop
+// install gives each loop a wakeSocket. gnet must have no connections yet, because it enrolls each socket in the loop
 // that has the fewest.
 func (all wakeSockets) install(engine *gnet.Client, loops int) error {
 	for range loops {

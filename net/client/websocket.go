@@ -34,7 +34,7 @@ const wsProtocol = "mortarmq"
 // maxWSHeader bounds the request that opens a WebSocket.
 const maxWSHeader = 16 << 10
 
-// wsPort takes WebSocket connections.
+// wsPort is the listener and HTTP server for WebSocket connections.
 type wsPort struct {
 	listener net.Listener
 	http     *http.Server
@@ -145,8 +145,8 @@ func (c *countedConn) Close() error {
 	return c.TCPConn.Close()
 }
 
-// securedConn performs its TLS handshake on the first read and logs a failure. Package http treats it as a plain
-// connection, and would not.
+// securedConn performs its TLS handshake on the first read and logs a failure. Package http sees it as a plain
+// connection, and so does neither.
 type securedConn struct {
 	*tls.Conn
 	gated         *handshake.Conn
@@ -262,7 +262,8 @@ func (w *wsStream) pong(text []byte) {
 // pongFrame is the first byte of a pong (RFC 6455, section 5.2); the length of its text, at most 125, follows.
 const pongFrame = 0x8a
 
-// SetReadDeadline applies to the socket itself, because closing a WebSocket reads on to the end of a message.
+// SetReadDeadline sets the deadline of the underlying socket, because closing a WebSocket keeps reading to the end of
+// the current message.
 func (w *wsStream) SetReadDeadline(t time.Time) error { return w.nc.SetReadDeadline(t) }
 
 // CloseWrite ends the output. A WebSocket cannot be half-closed, so this waits up to linger for the client to close

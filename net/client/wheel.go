@@ -5,8 +5,8 @@ import "time"
 // wheelSize is the number of buckets in a loop's timer wheel. A timer beyond its range fires early and is rescheduled.
 const wheelSize = 1024
 
-// wheelEntry is a connection's place in its loop's wheel. Each open connection has exactly one: the wheel is also the
-// list of the loop's connections.
+// wheelEntry is a connection's entry in its loop's timer wheel. Each open connection has exactly one, so the wheel also
+// serves as the list of the loop's connections.
 type wheelEntry struct {
 	prev, next *conn
 	dueTick    int64 // tick at which the timer fires; 0 if not in the wheel

@@ -27,7 +27,7 @@ var (
 	ErrDeclined = errors.New("the node is not connected, is busy or declined the call")
 )
 
-// callTable are the calls in progress on one connection of the bulk lane, in both directions.
+// callTable tracks the calls in progress on one connection of the bulk lane, in both directions.
 type callTable struct {
 	// waiting maps the id of an outgoing call to its chan callReply. Ids are random, so that a late reply to a call of
 	// an earlier connection or process matches nothing.
@@ -109,7 +109,7 @@ func (s *session) serveCall(id uint64, request []byte) {
 	}
 }
 
-// putCall queues a CALL or REPLY if the queue has space and the connection's version has those frames.
+// putCall queues a CALL or REPLY if the queue has space and the connection's version supports those frames.
 func (q *sendQueue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bool {
 	head := peerwire.AppendCall(nil, c)
 	q.mu.Lock()

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// lookupTimeout bounds the look-up of a name: a resolver waits 5 s for the first server of resolv.conf before it
-	// asks the next one.
+	// lookupTimeout bounds the lookup of a name. It is long because a resolver waits 5 s for the first server in
+	// resolv.conf before it asks the next one.
 	lookupTimeout = 15 * time.Second
 	// nextAddrDelay is how long an attempt runs before the next address is tried in parallel, as in RFC 8305.
 	nextAddrDelay = 250 * time.Millisecond

@@ -13,14 +13,15 @@ import (
 // which computes the checksum and copies to the kernel while the sender continues.
 const directBytes = 16 << 10
 
-// directWriter lets the sender of a small frame write it without blocking, if nothing else is queued. That avoids
-// waking the writer goroutine, which a single round would wait for twice: for its APPEND and for its FLUSHED.
+// directWriter lets the sender of a small frame write it without blocking, if nothing else is queued. Otherwise each
+// round would wait twice for a writer goroutine to wake: for the leader's APPEND and the follower's FLUSHED.
 type directWriter struct {
 	session *session
 	raw     syscall.RawConn
 	buf     []byte // the frame
-	// unfinished is set if the socket did not take the whole frame, and the writer must send rest next. With TLS, rest
-	// leaves out what is already encrypted, and may be empty: the connection keeps those records for its next write.
+	// unfinished is set if the socket did not take the whole frame, so the writer must send unwritten next. With TLS,
+	// unwritten leaves out the bytes that are already encrypted, and may be empty: the connection keeps those records
+	// for its next write.
 	unfinished bool
 	unwritten  []byte
 	// n and err are the results of tryWrite, a closure that is allocated only once.
@@ -82,7 +83,8 @@ func (q *sendQueue) writeDirectly() bool {
 	return true
 }
 
-// stage moves the only frame of the queue into buf.
+// stage moves the queue's only frame into buf. It returns the owner to release, if any, and the bytes to subtract from
+// q.bytes.
 func (d *directWriter) stage(q *sendQueue) (owner peerwire.Releaser, taken int64) {
 	if len(q.pendingFlushed) > 0 {
 		var f outFrame
@@ -100,7 +102,7 @@ func (d *directWriter) stage(q *sendQueue) (owner peerwire.Releaser, taken int64
 }
 
 // write adds the checksum to the frame in buf and makes one non-blocking write. The first n bytes must not be written
-// again.
+// again. done reports whether the whole frame was sent.
 func (d *directWriter) write() (n int, done bool, err error) {
 	peerwire.PutSum(d.buf, d.session.checksums.out.Sum(d.buf, d.buf[peerwire.HeaderLen:], nil))
 	if c, ok := d.session.conn.(*encryptedConn); ok {

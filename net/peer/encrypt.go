@@ -39,8 +39,8 @@ type encryptedConn struct {
 // Close closes the socket without sending close_notify, which could block if the peer is not reading.
 func (c *encryptedConn) Close() error { return c.NetConn().Close() }
 
-// tlsHandshakes limits TLS handshakes on the peer port to one processor. It has its own gate, so that load on a
-// client-facing port cannot delay a node.
+// tlsHandshakes lets one TLS handshake on the peer port compute at a time. It does not share the client ports' limit,
+// so that their load cannot delay a peer.
 var tlsHandshakes = handshake.NewGate(1).NewQueue()
 
 // acceptTLS performs the server's handshake on a connection whose first bytes were read already.

@@ -88,7 +88,7 @@ type hello struct {
 	raw                    []byte
 }
 
-// encode fills in raw with a fresh nonce.
+// encode encodes h into raw, with a fresh nonce.
 func (h *hello) encode() {
 	b := make([]byte, 0, helloLen)
 	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), 0)
@@ -132,7 +132,7 @@ func computeProof(secret []byte, label string, hello, challenge []byte) [proofLe
 	return [proofLen]byte(mac.Sum(nil))
 }
 
-// The labels of what is derived from the secret.
+// These labels distinguish the values that are derived from the secret.
 const (
 	labelDialer            = "mortarmq peer 1: dialer"
 	labelAcceptor          = "mortarmq peer 1: acceptor"

@@ -134,7 +134,7 @@ func TestHandshake_VersionsThatDifferByOneAgreeOnTheLower(t *testing.T) {
 				n.Message(other.id, &m)
 				want := m
 				if n.id == 2 || other.id == 2 {
-					want.Space = replica.Space{} // the older version has no room for that
+					want.Space = replica.Space{} // the older version has no such field
 				}
 				if got := other.rec.waitOne(t, "MESSAGE", n.id).message; !reflect.DeepEqual(*got, want) {
 					t.Errorf("node %d says %+v, and node %d hears %+v", n.id, want, other.id, *got)

@@ -67,7 +67,7 @@ func (l *link) isDialer() bool { return l.t.opt.Self < l.id }
 // run keeps the lane connected until ctx ends.
 func (l *link) run(ctx context.Context) {
 	backoff := l.t.opt.BackoffMin
-	var last string // the failure that was logged
+	var last string // the last failure that was logged as a warning
 	for ctx.Err() == nil {
 		var c *authenticatedConn
 		var err error
@@ -116,7 +116,7 @@ func errorWithoutAddrs(err error) string {
 	return err.Error()
 }
 
-// dial makes a connection and completes its handshake, with TLS where either node wants it.
+// dial makes a connection and completes its handshake, with TLS if either node requires it.
 func (l *link) dial(ctx context.Context) (*authenticatedConn, error) {
 	c, err := l.dialOnce(ctx)
 	if !l.dialWithTLS && errors.Is(err, ErrPlain) {
@@ -126,8 +126,8 @@ func (l *link) dial(ctx context.Context) (*authenticatedConn, error) {
 	return c, err
 }
 
-// persistentHangUps is how many TLS handshakes in a row a peer must end before its version is suspected. A node that is
-// stopping ends a handshake in the same way as one without TLS, but then refuses connections.
+// persistentHangUps is how many TLS handshakes in a row a peer must break off before the error suggests that its
+// version lacks TLS. A node that is stopping breaks off a handshake in the same way, but then refuses connections.
 const persistentHangUps = 3
 
 var errNoTLS = errors.New("the other node keeps closing the connection: check that it is running, and its version; " +
@@ -194,7 +194,7 @@ func (l *link) offerIncoming(c *authenticatedConn) {
 	l.incoming <- c // cannot block: only this function sends, under l.mu
 }
 
-// serve runs a connection to its end.
+// serve makes c the link's current connection, and returns when it has ended.
 func (l *link) serve(ctx context.Context, c *authenticatedConn) {
 	setSocketOptions(c.conn)
 	s := newSession(l, c)

@@ -15,9 +15,10 @@ import (
 
 // Options configures a Transport. The zero value of a field means its default.
 type Options struct {
-	// Self is this node's number.
+	// Self is this node's id.
 	Self replica.NodeID
-	// Addr is the TCP address to listen on, host:port. Listener takes its place if it is set; the transport closes it.
+	// Addr is the TCP address to listen on, host:port. If Listener is set, the transport uses it instead, and closes
+	// it.
 	Addr     string
 	Listener net.Listener
 	// Peers are the addresses of the other nodes. They are resolved again for each connection.
@@ -27,30 +28,32 @@ type Options struct {
 	ClientAddrs map[replica.NodeID]string
 	// Name returns the name of any node id for logs and errors. The default is its number.
 	Name func(replica.NodeID) string
-	// Secret is what the nodes share. It may be empty only while Addr and all Peers are on loopback.
+	// Secret is the key with which the nodes authenticate each other. It may be empty only if Addr and all Peers are on
+	// loopback.
 	Secret []byte
 	// TLS encrypts all of this node's connections, even with nodes that do not set it. The secret still authenticates
 	// the nodes, so there are no certificates to manage.
 	TLS bool
-	// Identity says what this node is at the moment of a handshake. It is called from any goroutine.
+	// Identity returns this node's current identity, for a handshake. It is called from any goroutine.
 	Identity func() Identity
-	// Healthy is polled at least every PingInterval, and its result is sent to the peers with this node's connections
-	// (see Transport.Neighbors). It must not block. If it is nil, no reports are sent.
+	// Healthy is polled at least every PingInterval. Its result is sent to the peers, along with the list of nodes that
+	// this one is connected to (see Transport.Neighbors). It must not block. If it is nil, no reports are sent.
 	Healthy func() bool
-	// Serve responds to another node's Transport.Call, on a goroutine of its own. It returns false if it did nothing. A
-	// response above peerwire.MaxCallBytes counts as that too. If Serve is nil, calls are declined.
+	// Serve responds to another node's Transport.Call, on a goroutine of its own. It returns false if it did nothing,
+	// and the call is then declined. So is a call whose response exceeds peerwire.MaxCallBytes, and every call if Serve
+	// is nil.
 	Serve func(ctx context.Context, request []byte) (response []byte, served bool)
 	// Handler receives the incoming frames and connection events.
 	Handler Handler
-	// Logger gets a line when a node comes, goes, or is refused, and one per lane at level debug; default
-	// slog.Default().
+	// Logger gets a line when a peer connects, disconnects or is refused, and one per lane at debug level. It defaults
+	// to slog.Default().
 	Logger *slog.Logger
 
 	// LogQueue and BulkQueue bound the bytes queued for a peer on the log and bulk lanes, default 64 MiB and 8 MiB. An
 	// empty queue accepts one frame of any size.
 	LogQueue, BulkQueue int64
-	// Unreleased bounds the payloads of one peer and lane that the handler has not released, default 64 MiB: nothing
-	// more is read from that lane until it has.
+	// Unreleased bounds the bytes of payloads from one peer and lane that the handler has not released, default 64 MiB.
+	// At the limit, the lane is not read until the handler releases some.
 	Unreleased int64
 
 	// DialTimeout bounds the attempt to connect to one address, and HandshakeTimeout the handshake that follows. Both
@@ -59,8 +62,8 @@ type Options struct {
 	// PingInterval is the time between PINGs, default 500 ms. IdleTimeout is how long a connection may receive nothing
 	// before it is closed, default 3 s.
 	PingInterval, IdleTimeout time.Duration
-	// BackoffMin and BackoffMax bound the pause between two connection attempts, default 20 ms and 500 ms; it doubles,
-	// and half of it is random.
+	// BackoffMin and BackoffMax bound the backoff between two connection attempts, default 20 ms and 500 ms. It doubles
+	// after each failure. The actual pause is random, between half of it and all of it.
 	BackoffMin, BackoffMax time.Duration
 
 	// Dial replaces the default dialer, for tests.
@@ -70,7 +73,7 @@ type Options struct {
 	minVersion, maxVersion uint8
 }
 
-// Identity is what a node tells the others about itself when they connect.
+// Identity describes a node to its peers in the handshake.
 type Identity struct {
 	// Cluster is the id of the cluster that the node belongs to, zero while it belongs to none.
 	Cluster replica.ClusterID
@@ -81,7 +84,7 @@ type Identity struct {
 	Level, MaxLevel uint8
 }
 
-// Peer is what a node has said about itself.
+// Peer describes the other node of a connection, as learned in the handshake.
 type Peer struct {
 	Identity
 	// Version is the protocol's version on this connection.
@@ -104,13 +107,13 @@ type Handler interface {
 	// Writable reports that the lane's queue has space again after a send was refused.
 	Writable(to replica.NodeID, lane peerwire.Lane)
 
-	// Message takes a message of replica.Node, which is handed over.
+	// Message receives a message for replica.Node. The handler may keep m.
 	Message(from replica.NodeID, m *replica.Message)
-	// Append, Flushed and Reject take those frames; the structs are borrowed.
+	// Append, Flushed and Reject receive those frames. The structs are valid only during the call.
 	Append(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload)
 	Flushed(from replica.NodeID, f *peerwire.Flushed)
 	Reject(from replica.NodeID, r *peerwire.Reject)
-	// Bulk takes a frame of the lane bulk, which is handed over. payload is nil where the kind has none.
+	// Bulk receives a frame of the bulk lane. The handler may keep f. payload is nil if that kind of frame has none.
 	Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.Payload)
 }
 

@@ -36,7 +36,7 @@ func (p *Payload) Release() {
 	p.pool.put(p)
 }
 
-// payloadPool keeps buffers of powers of two for reuse.
+// payloadPool keeps buffers for reuse. Their sizes are powers of two.
 type payloadPool struct {
 	mu          sync.Mutex
 	pooledBytes int64

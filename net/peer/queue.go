@@ -15,7 +15,7 @@ type outFrame struct {
 	head     [frameHeadBytes]byte // the header and the start of the body
 	headLen  int
 	bodyTail []byte            // the rest of the body
-	owner    peerwire.Releaser // owner of rest; nil if it needs no release
+	owner    peerwire.Releaser // owner of bodyTail; nil if it needs no release
 }
 
 func (f *outFrame) bytes() int64 { return int64(f.headLen + len(f.bodyTail)) }
@@ -30,7 +30,8 @@ func (f *outFrame) release() {
 // kind returns the frame's kind.
 func (f *outFrame) kind() peerwire.Kind { return peerwire.Kind(f.head[2]) }
 
-// setHeaderAndBody writes the header and attaches rest. The first fixed bytes of the body must already be in head.
+// setHeaderAndBody writes the header and attaches rest as the end of the body. The start of the body, whose length is
+// fixed, must already be in head.
 func (f *outFrame) setHeaderAndBody(version uint8, k peerwire.Kind, fixed int, rest []byte, owner peerwire.Releaser) {
 	peerwire.PutHeader(f.head[:], &peerwire.Header{Version: version, Kind: k, Len: fixed + len(rest)})
 	f.headLen, f.bodyTail, f.owner = peerwire.HeaderLen+fixed, rest, owner
@@ -39,7 +40,7 @@ func (f *outFrame) setHeaderAndBody(version uint8, k peerwire.Kind, fixed int, r
 // sendQueue holds the outgoing frames of one lane to a peer. Any goroutine may add frames. The session's writer sends
 // them, unless the sender writes a small one itself (direct.go). The queue refuses frames while there is no connection.
 type sendQueue struct {
-	wake  chan struct{} // one element: the writer has something to do
+	wake  chan struct{} // signaled when the writer has work
 	limit int64
 
 	mu      sync.Mutex
@@ -195,7 +196,7 @@ func (q *sendQueue) putTimestamp(field *uint64, v uint64) {
 	q.signal()
 }
 
-// writeBatch is what a writer has taken from the queue.
+// writeBatch holds the frames that the writer has taken from the queue.
 type writeBatch struct {
 	unfinished    bool       // a frame was written in part; see directWriter
 	unwritten     []byte     // the remainder of that frame

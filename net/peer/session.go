@@ -74,7 +74,7 @@ func (s *session) close(reason error) {
 	s.closeReason = reason
 	_ = s.conn.Close()
 	s.link.budget.setClosed(true)
-	close(s.done) // last: the link's next connection may begin
+	close(s.done) // last, because it lets the link's next connection begin
 }
 
 // run serves the connection until it ends and returns why.
@@ -113,7 +113,7 @@ func (s *session) fill(n int) error {
 // deadline expires although data has arrived.
 const idleRecheckTimeout = 10 * time.Millisecond
 
-// read reads some bytes, within the idle time.
+// read reads at least one byte, or fails with errIdle if none arrives within IdleTimeout.
 func (s *session) read(b []byte) (int, error) {
 	n, err := s.readWithin(s.link.t.opt.IdleTimeout, b)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -201,7 +201,7 @@ func (s *session) readOwned(h *peerwire.Header) error {
 // allocPayload charges the budget for a body of n bytes, waiting if necessary, and returns a buffer for at least its
 // first min(n, first) bytes.
 func (s *session) allocPayload(n, first int) (*Payload, error) {
-	charge := max(int64(n), 1<<minPayloadShift) // what the smallest buffer takes
+	charge := max(int64(n), 1<<minPayloadShift) // at least the size of the smallest buffer
 	if !s.link.budget.acquire(charge) {
 		return nil, errClosed
 	}
@@ -266,7 +266,7 @@ func (s *session) decompress(packed *Payload, body []byte) (*Payload, []byte, er
 	return p, plain, nil
 }
 
-// dispatch hands a frame to the handler. p owns body where it isn't nil.
+// dispatch decodes a frame and handles it, or passes it to the handler. If p is not nil, it owns body.
 func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 	h, from := s.link.t.opt.Handler, s.link.id
 	switch k {
@@ -338,7 +338,7 @@ func (s *session) handlePingOrPong(k peerwire.Kind, sent uint64) {
 	}
 }
 
-// writeLoop writes what is queued, and a PING from time to time when there is nothing.
+// writeLoop writes the queued frames until the connection ends. While it is idle, it queues a PING every PingInterval.
 func (s *session) writeLoop() error {
 	ticker := time.NewTicker(s.link.t.opt.PingInterval)
 	defer ticker.Stop()
@@ -397,7 +397,7 @@ func (s *session) write() error {
 	return err
 }
 
-// flush writes what was encoded.
+// flush writes the frames that encode has added to iov.
 func (s *session) flush() error {
 	var n int64
 	var err error
@@ -413,7 +413,7 @@ func (s *session) flush() error {
 	return err
 }
 
-// encode computes a frame's checksum and adds it to what is to be written.
+// encode computes a frame's checksum and adds the frame to iov. On the bulk lane it first tries to compress the frame.
 func (s *session) encode(f *outFrame) {
 	head, rest := f.head[:f.headLen], f.bodyTail
 	if s.link.lane == peerwire.Bulk && len(rest) >= minCompressBytes {

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// Neighbor is what this node knows about one of its peers.
+// Neighbor is the state of a peer, as this node sees it.
 type Neighbor struct {
 	ID replica.NodeID
 	// Connected is true while every lane to the peer is connected.

@@ -27,7 +27,7 @@ const (
 	refusalDelay = 100 * time.Millisecond
 	// acceptPause is the pause after a failure to accept, which is mostly a lack of descriptors.
 	acceptPause = 100 * time.Millisecond
-	// refusalLogEvery bounds how often refused connections are logged.
+	// refusalLogEvery is the shortest time between two log lines about refused connections.
 	refusalLogEvery = 10 * time.Second
 )
 
@@ -48,7 +48,7 @@ type Transport struct {
 
 	handshakes struct {
 		mu    sync.Mutex
-		conns []net.Conn // accepted, the oldest first; one more than maxHandshakes for a moment
+		conns []net.Conn // connections in their handshake, oldest first
 	}
 	refusalLog struct {
 		mu         sync.Mutex
@@ -164,7 +164,7 @@ func (t *Transport) sleep(d time.Duration) {
 	}
 }
 
-// accept takes the connections that others make until the listener is closed.
+// accept accepts incoming connections until the transport is closed.
 func (t *Transport) accept() {
 	lastLogged := time.Time{}
 	for {
@@ -287,8 +287,8 @@ func (t *Transport) link(to replica.NodeID, lane peerwire.Lane) *link {
 	return nil
 }
 
-// Message sends a message of replica.Node, which is borrowed. It reports whether it was queued: it is not if there is
-// no connection or the queue is full.
+// Message sends a message of replica.Node, and does not keep m. It returns false if there is no connection or the queue
+// is full.
 func (t *Transport) Message(to replica.NodeID, m *replica.Message) bool {
 	l := t.link(to, peerwire.Control)
 	return l != nil && l.countIfRefused(l.queue.putMessage(m))
@@ -312,14 +312,14 @@ func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte
 	return true
 }
 
-// Flushed tells a leader what is durable here. A FLUSHED of the same log that still waits is replaced. It returns false
-// only if there is no connection.
+// Flushed reports to a leader how far a log is durable on this node. It replaces any queued FLUSHED of the same log,
+// and returns false only if there is no connection.
 func (t *Transport) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
 	l := t.link(to, peerwire.Log)
 	return l != nil && l.queue.putFlushed(f)
 }
 
-// Reject tells a leader that an APPEND was not taken. r is borrowed.
+// Reject notifies a leader that an APPEND was rejected. It does not keep r.
 func (t *Transport) Reject(to replica.NodeID, r *peerwire.Reject) bool {
 	l := t.link(to, peerwire.Log)
 	if l == nil {
@@ -367,9 +367,9 @@ type LaneStats struct {
 	SentFrames, ReceivedFrames uint64
 	// Connects counts the connections that were made, Refused the frames that were not queued.
 	Connects, Refused uint64
-	// QueuedBytes wait to be written.
+	// QueuedBytes counts the bytes that are waiting to be written.
 	QueuedBytes int64
-	// RoundTrip is the last one that was measured, 0 before the first.
+	// RoundTrip is the latest measured round-trip time, or 0 before the first PONG.
 	RoundTrip time.Duration
 }
 
