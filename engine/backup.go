@@ -113,7 +113,8 @@ func (b *backupServer) serve(ctx context.Context, m *protocol.Backup) ([]byte, e
 }
 
 func (b *backupServer) begin(ctx context.Context) ([]byte, error) {
-	b.e.awaitHiddenQuarantines(ctx) // before the lease, which holds back the trim that ends them
+	// Wait before reserving a cut, because a reservation delays the trim that ends these quarantines.
+	b.e.awaitHiddenQuarantines(ctx)
 	id, lease := b.reserve()
 	if lease == nil {
 		return nil, fmt.Errorf("%d backups are in progress, which is the limit: try again later: %w", maxBackupCuts, protocol.CodeBackpressure)
@@ -183,7 +184,8 @@ func (b *backupServer) drop(id uint64) {
 	b.e.shards.HoldTrims(-1)
 }
 
-// awaitReply calls start and waits for the one reply that it arranges, which may never come if the engine closes.
+// awaitReply calls start and waits for it to call reply. It returns an error if the coordinator stops or ctx ends
+// first, because the reply may then never come.
 func awaitReply[T any](ctx context.Context, e *Engine, start func(reply func(T, error))) (T, error) {
 	type outcome struct {
 		value T

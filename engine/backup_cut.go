@@ -181,7 +181,7 @@ type recordRead struct {
 	data      []byte
 }
 
-// start reads one piece. The reply says whether the response is full.
+// start reads the next chunk of records. The reply says whether the response is full.
 func (r *recordRead) start(reply func(full bool, err error)) {
 	req := &wal.ReadRequest{Stream: partitionStream(r.partition.Topic.ID, r.partition.Partition), From: r.next,
 		MaxBytes: segmentReadBytes}

@@ -14,21 +14,21 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// catchupReceiver is the control loop's state for a log that catches up in bulk. The request changes nothing, so a
-// source that does not lead, cannot read its files or is gone leaves the log intact. Only once data arrives does the
-// node persist its floor, and then discard the log's uncommitted rounds.
+// catchupReceiver is the control loop's state for a log that catches up in bulk. Sending the request changes nothing
+// locally, so the log stays intact if the source does not lead, cannot read its files or is gone. Only once data
+// arrives does the node persist its floor, and then discard the log's uncommitted rounds.
 type catchupReceiver struct {
 	request  replica.StartCatchup
 	fetch    *roundFetch // the elected node's fetch that needs this catch-up; nil on a follower
 	transfer peerwire.Transfer
 	stage    catchupStage
-	// floor is committed, and the log must not end before it.
+	// floor is a committed point that the log must reach before it counts as complete.
 	floor replica.Point
 	// heldFrames arrived before the log could accept them.
 	heldFrames []heldFrame
-	// trial is set while the disk is nearly full: nothing is written until the whole transfer has arrived; see
-	// onTrialFrame. smallBacklog is set once a trial has succeeded. nextTrialAt is the earliest time for another trial,
-	// and trialBytes counts the bytes received in this one.
+	// trial is set for a transfer that is attempted on a nearly full disk. Nothing is written until all of it has
+	// arrived; see onTrialFrame. smallBacklog is set once a trial has succeeded. nextTrialAt is the earliest time for
+	// another trial, and trialBytes counts the bytes received in this one.
 	trial, smallBacklog bool
 	nextTrialAt         time.Duration
 	trialBytes          int64
@@ -54,11 +54,11 @@ type heldFrame struct {
 type catchupStage uint8
 
 const (
-	// catchupRequesting: data has been requested, and nothing is discarded yet.
+	// In catchupRequesting, data has been requested, and nothing is discarded yet.
 	catchupRequesting catchupStage = iota
-	// catchupPersisting: data has arrived, and the catch-up is being persisted.
+	// In catchupPersisting, the progress file is being saved, before anything is discarded.
 	catchupPersisting
-	// catchupReceiving: the uncommitted rounds are discarded, and frames go to the shard.
+	// In catchupReceiving, the uncommitted rounds are discarded, and frames go to the shard.
 	catchupReceiving
 )
 
@@ -143,7 +143,7 @@ func (n *Node) cancelUnstartedCatchup(log int) {
 		return
 	}
 	n.machine.CallOff(log)
-	if !n.machine.Catching(log) { // no earlier one has discarded anything either
+	if !n.machine.Catching(log) { // no earlier catch-up has discarded anything either
 		c.releaseHeldFrames()
 		n.logs.at(log).catchup = nil
 	}
@@ -162,7 +162,7 @@ func (n *Node) beginDiscard(log int, c *catchupReceiver) {
 		c.stage = catchupReceiving
 		switch {
 		case n.shard(log) == nil:
-			c.releaseHeldFrames() // it is requested again once the engine is open
+			c.releaseHeldFrames() // the data is requested again once the engine is open
 		case c.request.Leader != from:
 			// If the source changed during the save, the held frames belong to the old one.
 			n.requestCatchup(log, c)
@@ -333,7 +333,8 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 			"err", err)
 	}
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
-	if !n.reopener.active { // another log may have finished a moment ago; this one is on the disk too
+	// If another log's catch-up has just started a reopening, that also loads this log's data.
+	if !n.reopener.active {
 		n.reopen(len(n.engine.Load().shards))
 	}
 	n.reopener.whenOpen(func() {
@@ -393,7 +394,8 @@ func (n *Node) reclaimSetAside(now time.Duration, c *catchupReceiver) {
 	if now < c.reclaimAt || n.machine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserve() {
 		return
 	}
-	c.reclaimAt = now + time.Second // the engine may be reopened
+	// The request is repeated, because a reopened engine would not remember it.
+	c.reclaimAt = now + time.Second
 	for _, s := range n.shards() {
 		s.ReclaimSetAside(n.opts.Engine.DataDir)
 	}

@@ -60,7 +60,7 @@ func (s steppedStore) save(r *wallclock.Record) {
 }
 
 // clockFile stores the broker's time in the data directory. A failure never stops the broker: an old record only makes
-// the next stop look longer, which delays removal by age.
+// the downtime look longer at the next start, which delays removal by age.
 type clockFile struct {
 	dir     string
 	log     *slog.Logger

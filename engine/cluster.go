@@ -17,7 +17,7 @@ type Peers = port.Peers
 // Releaser is memory with a reference count.
 type Releaser = peerwire.Releaser
 
-// Payload is memory that a frame from another node arrived in. It is its receiver's until Release.
+// Payload is memory that a frame from another node arrived in. The receiver owns it until it calls Release.
 type Payload = peerwire.Payload
 
 // clusterOptions are what an engine needs to know as part of a cluster.

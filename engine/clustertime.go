@@ -25,7 +25,8 @@ type clusterTime struct {
 	*timekeeper
 	cluster *port.Cluster
 	peers   ClockPeers // nil if the transport has none
-	// maxRoundTrip is one heartbeat. Above it elections can fail repeatedly, and above three every pre-vote does.
+	// maxRoundTrip is one heartbeat. With a longer round trip, elections can fail repeatedly. Above three heartbeats,
+	// every pre-vote fails.
 	maxRoundTrip time.Duration
 
 	// Owned by the node's control loop.

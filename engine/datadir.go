@@ -24,7 +24,8 @@ func (e *Engine) openStandalone() (err error) {
 	if err := o.checkVersions(); err != nil {
 		return err
 	}
-	// The number of shards is in the root directory, which may be the wrong one, and a missing layout is written.
+	// Check the directories before openLayout, which would write a new layout into a wrong root directory. The number
+	// of shards is not known yet.
 	if err := e.withVolumes(func(v volumes) error { return v.check(0) }); err != nil {
 		return err
 	}

@@ -141,7 +141,7 @@ func (w *steppedBroker) request(op protocol.Op, frame []byte) uint64 {
 
 func (w *steppedBroker) answered(req uint64) bool { return w.c.answers[req] != nil }
 
-// call sends a request and waits for its answer.
+// call sends a request and waits for its response.
 func (w *steppedBroker) call(op protocol.Op, frame []byte) ([]byte, error) {
 	w.t.Helper()
 	req := w.request(op, frame)

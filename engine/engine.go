@@ -4,8 +4,8 @@
 // The goroutines and what each of them owns:
 //
 //	event loop   an Ingress; checks requests and hands them over in batches
-//	shard        a wal.Journal and a ring: appends, grouped flushes, producer windows, answers to PUB
-//	store        a wal.Store and a ring: segments, sweeps, checkpoints, cold reads; one behind each shard
+//	shard        a wal.Journal and a ring: appends, grouped flushes, producer windows, responses to PUB
+//	store        a wal.Store and a ring: segments, sweeps, checkpoints, cold reads; one for each shard
 //	delivery     a ledger, a tail cache and the sending of messages; one beside each shard (engine/internal/delivery)
 //	coordinator  metadata and group membership (engine/coord)
 //
@@ -246,8 +246,8 @@ func (e *Engine) abortOpen() {
 	e.retirePools()
 }
 
-// recordFailure records the first failure for the health check, and makes the coordinator refuse what cannot be
-// committed.
+// recordFailure records the first failure for the health check, and makes the coordinator refuse requests that need a
+// commit.
 func (e *Engine) recordFailure(err error) {
 	e.mu.Lock()
 	first := e.failure == nil

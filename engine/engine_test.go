@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// testClient is a connection without a socket: it keeps answers by request and hands pushed frames to the test.
+// testClient is a connection without a socket: it keeps responses by request and hands pushed frames to the test.
 type testClient struct {
 	id    uint64
 	pulls atomic.Int32
@@ -95,7 +95,7 @@ func (c *testClient) request() uint64 {
 	return c.next - 1
 }
 
-// answer waits for the answer to req and returns its payload: an OK's result, or the error.
+// answer waits for the response to req and returns its payload: an OK's result, or the error.
 func (c *testClient) answer(t testing.TB, req uint64) ([]byte, error) {
 	t.Helper()
 	c.mu.Lock()
@@ -287,7 +287,7 @@ func TestEngine_ProducerRules(t *testing.T) {
 	}
 }
 
-// TestEngine_DuplicateWaitsForTheFirst sends every message twice in one batch: the second answer must not come before
+// TestEngine_DuplicateWaitsForTheFirst sends every message twice in one batch: the second response must not come before
 // the first message is durable, and must name its sequence.
 func TestEngine_DuplicateWaitsForTheFirst(t *testing.T) {
 	t.Parallel()
@@ -427,7 +427,7 @@ func confirmation(t testing.TB, payload []byte) (m protocol.Notice, frame []byte
 	}).AppendFrame(nil)
 }
 
-// A node of a cluster opens one engine after the other: none may leave its memory behind.
+// A node of a cluster opens one engine after the other: none may leak its memory.
 func TestEngine_CloseReleasesMemory(t *testing.T) {
 	t.Parallel()
 	e := mustOpen(t, testOptions(t.TempDir()))

@@ -451,7 +451,7 @@ func TestEngine_ClosesAfterAFailedWriteWithMoreBehindIt(t *testing.T) {
 	checkAll(t, o, "t", 0)
 }
 
-// The mark is written when nobody publishes: its failure is told at once, not with the next publish.
+// The journal's mark is written when nobody publishes. Its failure is reported at once, not with the next publish.
 func TestEngine_FailedWriteOfAQuietJournalIsNoticed(t *testing.T) {
 	t.Parallel()
 	f, _, e, p, topic := openFaulty(t)
@@ -569,7 +569,7 @@ func TestEngine_SegmentsWithoutSpaceLoseNothing(t *testing.T) {
 		switch {
 		case code(err) == protocol.CodeStorageHighWatermark:
 			held++
-			f.set(nil) // there is room again
+			f.set(nil) // there is free space again
 			time.Sleep(time.Millisecond)
 		case err != nil:
 			t.Fatalf("after %d: %v", acked, err)
@@ -622,8 +622,8 @@ func TestEngine_ConsumerAcknowledgementsSurviveARestart(t *testing.T) {
 	}
 }
 
-// TestEngine_PublishDoesNotAllocatePerMessage publishes batches through the whole path, event loop side to answer, and
-// looks at what the process allocated for it.
+// TestEngine_PublishDoesNotAllocatePerMessage publishes batches through the whole path, from the event loop to the
+// response, and looks at what the process allocated for it.
 func TestEngine_PublishDoesNotAllocatePerMessage(t *testing.T) {
 	e := mustOpen(t, testOptions(t.TempDir()))
 	defer mustClose(t, e)
@@ -651,7 +651,7 @@ func TestEngine_PublishDoesNotAllocatePerMessage(t *testing.T) {
 	}
 }
 
-// countingClient counts answers and keeps nothing.
+// countingClient counts responses and keeps nothing.
 type countingClient struct {
 	*testClient
 	left atomic.Int64

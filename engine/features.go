@@ -12,8 +12,8 @@ import (
 
 // A feature level takes effect in two steps. First every node persists it where older binaries look before they touch
 // anything else: layout.json on a standalone broker, replica.mmrs in a cluster (see replica/level.go). Then the
-// coordinator commits it to the metadata log. The mutation alone would not do, because other journals can overtake the
-// one that holds the metadata.
+// coordinator commits it to the metadata log. The metadata record alone would not do, because other journals can
+// overtake the one that holds the metadata.
 
 // maxLevel returns the highest feature level that the broker offers.
 func (o *Options) maxLevel() uint16 {
@@ -63,7 +63,7 @@ type levelReports struct {
 // publishLevels runs on the control loop in every turn.
 func (n *Node) publishLevels() {
 	if now, was := n.machine.Levels(n.now()), n.levels.Load(); was == nil || now != *was {
-		changed := now // now itself stays off the heap
+		changed := now // copying keeps the variable now off the heap
 		n.levels.Store(&changed)
 	}
 	level, cluster := n.machine.ClusterLevel(), n.machine.State().Cluster

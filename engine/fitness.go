@@ -17,7 +17,7 @@ const (
 // wins, hands over to a fit node if it leads, and is refused as the target of a transfer. The zero value is fit.
 type fitness struct {
 	bits     atomic.Uint32
-	reported replica.Unfitness // to the state machine; belongs to the control loop
+	reported replica.Unfitness // as last reported to the state machine; belongs to the control loop
 }
 
 // set adds or removes a reason. It takes effect in the control loop's next turn. Any goroutine may call it.

@@ -116,7 +116,7 @@ func crashedWithEverythingInTheJournal(t *testing.T, messages int) Options {
 	thaw := make(chan struct{})
 	f.set(func(op *ring.Op) error {
 		if op.Kind == ring.Write {
-			<-thaw // the store stands still; the shard's own writes are of another kind
+			<-thaw // the store is blocked; the shard's own writes are of another kind
 		}
 		return nil
 	})

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// maxBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full one is handed over before
-// its event ends.
+// maxBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full batch is submitted at once,
+// without waiting for Flush.
 const (
 	maxBatchBytes    = 256 << 10
 	maxBatchRequests = 4096
@@ -38,7 +38,7 @@ func (e *Engine) NewIngress() *Ingress {
 	return &Ingress{eng: e, batches: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
 }
 
-// Publish takes a PUB. p and what it points to are borrowed: key and value are copied before it returns. The answer
+// Publish takes a PUB. p and what it points to are borrowed: key and value are copied before it returns. The response
 // comes through c.Complete(req, ...), possibly before Publish returns.
 func (in *Ingress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 	in.PublishOwned(c, req, p, nil)
@@ -153,8 +153,8 @@ func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.
 	}
 }
 
-// Request takes any request but a publish, and copies its payload. The request's owner decodes it, and closes the
-// connection if it is malformed.
+// Request takes any request but a publish, and copies its payload. The component that handles op decodes it, and closes
+// the connection if it is malformed.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
 	if port.OwnerOf(op) == port.Backups {
 		in.eng.backups.request(c, req, payload)

@@ -42,7 +42,8 @@ type declareClient struct {
 	done   chan struct{}
 }
 
-// ID is the same for all, because they have no subscriptions. They share one session, which is never closed.
+// ID is the same for all declareClients, because they have no subscriptions. They share one session, which is never
+// closed.
 func (*declareClient) ID() uint64   { return math.MaxUint64 }
 func (*declareClient) Addr() string { return "internal" }
 
@@ -65,7 +66,7 @@ func (d *declareClient) Complete(_ uint64, frame []byte) {
 func (d *declareClient) CompleteLast(req uint64, frame []byte)        { d.Complete(req, frame) }
 func (d *declareClient) CompleteRun(req uint64, frames []byte, _ int) { d.Complete(req, frames) }
 
-// The rest concerns subscriptions and sockets.
+// The remaining methods concern subscriptions and sockets, which a declareClient does not have.
 
 func (*declareClient) Push([]byte)                                  {}
 func (*declareClient) PushOwned(_ []byte, owner coord.Releaser)     { owner.Release() }

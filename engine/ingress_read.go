@@ -21,7 +21,7 @@ type Read struct {
 	MaxBytes int
 	// Wait is how long to wait for From to be committed. The broker may wait less.
 	Wait time.Duration
-	// AllowFile lets the engine answer with File instead of Records.
+	// AllowFile lets the engine respond with File instead of Records.
 	AllowFile bool
 	// Uncommitted shows the messages of open and aborted transactions.
 	Uncommitted bool

@@ -40,7 +40,7 @@ func inlineOptions(dir string) (o Options, executed, delay *atomic.Int64) {
 	return o, executed, delay
 }
 
-// publishOne publishes a message and waits for its answer.
+// publishOne publishes a message and waits for its response.
 func (p *peer) publishOne(topic uint16, producer, seq uint64) {
 	p.t.Helper()
 	req := p.send(protocol.Pub{TopicID: topic, ProducerID: producer, ProducerSeq: seq, Value: binary.BigEndian.AppendUint64(nil, seq)})

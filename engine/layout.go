@@ -22,7 +22,7 @@ import (
 type layout struct {
 	Format   int `json:"format"`
 	Journals int `json:"journals"`
-	// Level is the feature level, the only part that changes. Format 1 has none and means the base level.
+	// Level is the feature level, which can only be raised. Format 1 has none and means the base level.
 	Level uint16 `json:"feature_level,omitempty"`
 	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory leaves the base
 	// level.

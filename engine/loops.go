@@ -18,8 +18,8 @@ func (n *Node) Loops() []loopwatch.Loop {
 	return loops
 }
 
-// SetLoopStalled says whether a loop that clients need is stalled, in the node or in a listener. While one is, the node
-// is unfit to lead, and refers its clients to the other nodes unless it still leads. Any goroutine may call it.
+// SetLoopStalled records whether a loop that clients need is stalled, in the node or in a listener. While one is, the
+// node is unfit to lead, and refers its clients to the other nodes unless it still leads. Any goroutine may call it.
 func (n *Node) SetLoopStalled(stalled bool) { n.fitness.set(reasonStalledLoop, stalled) }
 
 // Sidelined reports whether the node has a stalled loop and holds no lease. The requests that it has accepted may never

@@ -2,8 +2,8 @@ package engine
 
 import "github.com/mortarmq/mortarmq/ring"
 
-// Memory that is faulted in ahead of need. Any steady load fills the tail cache, so that much is prepared at startup:
-// on a machine with few CPUs, even a page fault on another thread can delay a commit.
+// These constants size the memory that is faulted in before it is needed. Any steady load fills the tail cache, so that
+// much is prepared at startup: on a machine with few CPUs, even a page fault on another thread can delay a commit.
 const (
 	// maxInitialBytes, for all shards together, keeps an idle broker under 100 MB.
 	maxInitialBytes = 64 << 20

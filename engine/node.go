@@ -71,8 +71,8 @@ const diskStallTimeout = 2 * time.Second
 // resignTimeout is how long a leader that resigns waits for its rounds in flight to commit.
 const resignTimeout = time.Second
 
-// After silenceHeartbeats missed heartbeats, a follower treats those of the next staleHeartbeats intervals as possibly
-// stale. If it was running all the time, only the network can have delayed them, and those arrive within
+// After silenceHeartbeats missed heartbeats, a follower treats the heartbeats of the next staleHeartbeats intervals as
+// possibly stale. If its process was not frozen, only the network can have delayed them, so the period is limited to
 // heartbeatBurstWindow.
 const (
 	silenceHeartbeats    = 5
@@ -80,8 +80,8 @@ const (
 	heartbeatBurstWindow = 300 * time.Millisecond
 )
 
-// recentHeartbeats is how many intervals ago a follower may have heard its last heartbeat when it becomes healthy. The
-// rest of silenceHeartbeats is the margin for the next one: a new leader's first heartbeat has no commit indexes.
+// A follower becomes healthy only if its last heartbeat is at most recentHeartbeats intervals old. The difference from
+// silenceHeartbeats leaves time for the next heartbeat, because a new leader's first heartbeat has no commit indexes.
 const recentHeartbeats = 2
 
 // frozenAfter is how long the control loop may go without a turn before the node's status counts as stale.
@@ -140,7 +140,7 @@ type Node struct {
 	// lastHeartbeatAt is when the leader's last heartbeat was handled. Heartbeats before heartbeatsStaleUntil may be
 	// stale. resumedAt is when the control loop last resumed after being frozen.
 	lastHeartbeatAt, heartbeatsStaleUntil, resumedAt time.Duration
-	// diverged: this node and the leader have committed different rounds.
+	// diverged is set if this node and the leader have committed different rounds.
 	diverged           bool
 	takeoverPossibleAt time.Duration // last sign that a peer could replace this damaged leader
 	lastTransferID     uint32
@@ -163,21 +163,23 @@ type NodeStatus struct {
 	Cluster                replica.ClusterID
 	Serving                bool
 	Reopening              bool
-	// Frozen: the control loop has not run for a while, because the process was suspended or hangs. The rest is stale.
+	// Frozen is set if the control loop has not run for a while, because the process was suspended or hangs. The other
+	// fields are then stale.
 	Frozen bool
-	// Stalled: a flush has taken too long. The node does not lead, and acknowledges nothing.
+	// Stalled is set if a flush has taken too long. The node does not lead, and acknowledges nothing.
 	Stalled bool
-	// Behind: a follower still lacks rounds that were committed before it started, or that have left the leader's
-	// memory. It still votes with what it has. After a silence it is behind until heartbeats show otherwise.
+	// Behind is set if a follower still lacks rounds that were committed before it started, or that have left the
+	// leader's memory. It can still vote. After missing several heartbeats, it counts as behind until later ones show
+	// otherwise.
 	Behind bool
-	// Refilling: the node's data is incomplete. It is not a voter yet, or is catching up in bulk.
+	// Refilling is set if the node's data is incomplete. It is not a voter yet, or is catching up in bulk.
 	Refilling bool
 	// FullDisks are the nearly full disks. A leader knows of all, other nodes only of their own.
 	FullDisks FullDisks
-	// Diverged: this node and a leader have committed different rounds (0x6009). Replication has stopped.
+	// Diverged is set if this node and a leader have committed different rounds (0x6009). Replication has stopped.
 	Diverged bool
-	// Failed: the disk has failed, or the engine cannot be opened or cannot serve the committed data. The node neither
-	// leads nor votes until it is restarted.
+	// Failed is set if the disk has failed, or the engine cannot be opened or cannot serve the committed data. The node
+	// neither leads nor votes until it is restarted.
 	Failed bool
 	// Unfit is why the node leads only if no other can, or 0.
 	Unfit replica.Unfitness
@@ -637,7 +639,8 @@ func (n *Node) Status() NodeStatus {
 // Engine returns the engine, or nil while there is none. Any goroutine may call it.
 func (n *Node) Engine() *Engine { return n.engine.Load() }
 
-// Identity is what this node tells the others when they connect. Any goroutine may call it.
+// Identity returns the cluster id and the number of logs, which this node reports to peers when they connect. Any
+// goroutine may call it.
 func (n *Node) Identity() (cluster replica.ClusterID, logs int) {
 	logs = len(n.shards())
 	return n.status.Load().Cluster, logs

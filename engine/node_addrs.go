@@ -10,7 +10,7 @@ import (
 )
 
 // SetClientAddrs changes the addresses that clients are redirected to. nodes must have the ids of NodeOptions.Nodes.
-// Any goroutine.
+// Any goroutine may call it.
 func (n *Node) SetClientAddrs(nodes []NodeInfo) {
 	nodes = slices.Clone(nodes)
 	n.runOnLoop(func() { n.setClientAddrs(nodes) })
@@ -42,7 +42,7 @@ type leaderAddress struct {
 	addr string // its client port
 }
 
-// String is the text of 0x6005 that client libraries follow.
+// String returns the text of a CodeStaleLeaderEpoch error, from which client libraries read the leader's address.
 func (h *leaderAddress) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.addr) }
 
 // notLeaderRefusal returns the refusal of a node that does not lead. It names the leader if that is known.

@@ -14,10 +14,11 @@ const minHandOver = 100 * time.Millisecond
 
 // shutdown decides when a node that is handing over or closing resigns, and when its control loop ends.
 type shutdown struct {
-	// handingOver: the node resigns between earliestResign and resignDeadline, and neither leads nor follows again.
+	// If handingOver is set, the node resigns between earliestResign and resignDeadline, and neither leads nor follows
+	// again.
 	handingOver                    bool
 	earliestResign, resignDeadline time.Duration
-	// closing: the node resigns by closeDeadline. ended then stops the control loop.
+	// If closing is set, the node resigns by closeDeadline. ended then stops the control loop.
 	closing, ended bool
 	closeDeadline  time.Duration
 }

@@ -185,7 +185,7 @@ func TestNode_AFileOfTheNextVersionIsLeftAlone(t *testing.T) {
 		}
 		next := slices.Clone(was)
 		next[4]++
-		next[8]++ // as it is with this version, the checksum would tell that a byte is damaged
+		next[8]++ // as it is with this version, the checksum would show that a byte is damaged
 		if err := os.WriteFile(files[0], next, 0o600); err != nil {
 			t.Fatal(err)
 		}

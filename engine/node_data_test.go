@@ -30,7 +30,8 @@ func (c *trio) wantOpenError(id replica.NodeID, reason string) {
 	}
 }
 
-// Whoever names peers for a data directory that was in use, or forgets them, is told so, and nothing in it changes.
+// Adding or removing the peers setting of a used data directory is refused with an error, and the directory is
+// unchanged.
 func TestNode_StandaloneAndClusterDataAreNotInterchangeable(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)
@@ -165,7 +166,7 @@ func TestNode_NewSingleNodeClusterIsRefused(t *testing.T) {
 	c.wantOpenError(1, "peers lists only this node")
 }
 
-// What is damaged of a node that is alone can't be had from anybody: it serves the rest, and sets nothing aside.
+// A single-node cluster has no peer to repair its damage from. It serves the intact data, and sets nothing aside.
 func TestNode_LastSurvivorServesWhatIsNotDamaged(t *testing.T) {
 	t.Parallel()
 	const messages = 3000
@@ -306,7 +307,7 @@ func TestNode_LastSurvivorRewindsCursorsToThePartitionEnd(t *testing.T) {
 	})
 }
 
-// awaitDamageError waits until a group is told that a partition can't be read.
+// awaitDamageError waits until a group is notified that a partition can't be read.
 func (c *trio) awaitDamageError(group string, topic uint16) {
 	c.t.Helper()
 	n := c.nodes[c.leader()]

@@ -186,7 +186,7 @@ func (m *diskMonitor) sendTrimmed(now time.Duration, c *coord.Coordinator) {
 				f.Parts[i] = peerwire.Beginning{Topic: b.Topic, Partition: b.Partition, First: uint64(b.First)}
 			}
 			for _, id := range peers {
-				m.cluster.Peers.Bulk(id, f, nil, nil) // repeated if the lane is full
+				m.cluster.Peers.Bulk(id, f, nil, nil) // if the lane is full, the next interval sends it again
 			}
 		}
 	})
@@ -220,10 +220,10 @@ func (m *diskMonitor) fullDisks() (full FullDisks) {
 // FullDisks lists the nodes whose disks are nearly full, ascending and padded with zeros.
 type FullDisks [replica.MaxNodes]replica.NodeID
 
-// Has reports whether a node is among them.
+// Has reports whether a node is in the list.
 func (f *FullDisks) Has(id replica.NodeID) bool { return slices.Contains(f[:], id) }
 
-// List returns them.
+// List returns the nodes, without the padding.
 func (f *FullDisks) List() []replica.NodeID {
 	return slices.DeleteFunc(slices.Clone(f[:]), func(id replica.NodeID) bool { return id == 0 })
 }

@@ -28,8 +28,8 @@ func newFaultyTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
 	return newTrio(t, func(o *NodeOptions) { o.Engine.OpenDevice = f[o.Self].open(t) }), f
 }
 
-// newLowSpaceTrio is newFaultyTrio with disks that have room for messages, but not enough for a leader with a full one
-// to hand over.
+// newLowSpaceTrio is newFaultyTrio with disks that have free space for messages, but not enough for a leader with a
+// full one to hand over.
 func newLowSpaceTrio(t *testing.T) (*trio, map[replica.NodeID]*faults) {
 	t.Helper()
 	f := map[replica.NodeID]*faults{1: {}, 2: {}, 3: {}}
@@ -149,7 +149,7 @@ func (c *trio) tryAckAll(group string, topic uint16, last int) bool {
 	}
 }
 
-// ask sends a request and waits for its answer.
+// ask sends a request and waits for its response.
 func (p *nodePeer) ask(op protocol.Op, frame []byte) ([]byte, error) {
 	p.t.Helper()
 	req := p.c.request()

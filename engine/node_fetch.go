@@ -132,7 +132,8 @@ func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed repl
 	})
 }
 
-// fetchInBulk starts a catch-up from the fetch's peer. floor is committed and not before what the log discards.
+// fetchInBulk starts a catch-up from the fetch's peer. floor must be a committed point that is not before any committed
+// round that the log discards.
 func (n *Node) fetchInBulk(f *roundFetch, floor replica.Point) {
 	log := f.request.Log
 	c := n.ensureCatchup(log, floor)

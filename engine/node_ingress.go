@@ -36,7 +36,7 @@ func (i *nodeIngress) servingIngress() *Ingress {
 // one's.
 func (i *nodeIngress) switchEngine(e *Engine) *Ingress {
 	if e != i.eng {
-		if i.in != nil && i.in.Flush() { // the old engine answers, or refuses
+		if i.in != nil && i.in.Flush() { // the old engine handles or refuses them
 			i.in.Lend()
 		}
 		i.eng, i.in = e, nil

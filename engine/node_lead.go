@@ -147,8 +147,8 @@ func (n *Node) stopServing(o replica.StopServing) {
 	n.leaseEnd.Store(0)
 	e := n.engine.Load()
 	if o.Why == replica.SteppedDown {
-		// Its clients are disconnected, which must not count as a failed attempt for the messages in flight. This
-		// engine never serves again; its logs continue until the next epoch reopens it (onAllLogsFenced).
+		// The node's clients will be disconnected, which must not count as a failed attempt for the messages in flight.
+		// This engine never serves again; its logs continue until the next epoch reopens it (onAllLogsFenced).
 		n.Stopping()
 		n.serving.Store(nil)
 	}

@@ -10,9 +10,9 @@ import (
 type logState struct {
 	// fencedEnd is where the log ended when it was last fenced.
 	fencedEnd replica.Point
-	// incomplete: the log may lack committed rounds; see replica.Progress.Complete.
+	// incomplete is set if the log may lack committed rounds; see replica.Progress.Complete.
 	incomplete bool
-	// staleHeartbeatQueued: the shard has yet to process a heartbeat that may make the log incomplete; see
+	// staleHeartbeatQueued is set if the shard has yet to process a heartbeat that may make the log incomplete; see
 	// shard.Shard.Doubting.
 	staleHeartbeatQueued bool
 	// fetch is set while a newly elected node fetches missing rounds.
@@ -23,10 +23,11 @@ type logState struct {
 	// floor is the point that the log must not end before. nextFloor becomes the floor once the next catch-up discards
 	// anything.
 	floor, nextFloor replica.Point
-	// catchupUnfinished: a catch-up was persisted and has not ended, so the log may lack anything.
+	// catchupUnfinished is set if a catch-up was persisted and has not ended, so the log may lack anything.
 	catchupUnfinished bool
 
-	// damaged: the log has corrupt files whose repair has not begun. repairing: they are being rebuilt from the leader.
+	// damaged is set if the log has corrupt files whose repair has not begun. repairing is set while they are being
+	// rebuilt from the leader.
 	damaged, repairing bool
 }
 

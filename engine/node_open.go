@@ -48,7 +48,8 @@ func (n *Node) open() error {
 		err = n.start(toPersistent(state))
 	}
 	if err == nil && n.cluster.Alone() && state != n.stateFile.State() {
-		// Only now that the engine is open: until then the node could still rejoin its peers.
+		// Save the state only after the engine has opened, so that a node which fails to open can still rejoin its
+		// peers.
 		err = n.stateFile.SaveWait(deviceWaiter(d), state)
 	}
 	if err != nil {
@@ -230,7 +231,7 @@ func (n *Node) setAside(reason error) error {
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
-		// The stamps stay, so that the directories belong together wherever this is interrupted.
+		// Keep the stamp files (see package volume), so that the shard directories still match if this is interrupted.
 		set, err := n.volumes(d).read(0)
 		if err != nil {
 			return err

@@ -49,7 +49,7 @@ func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 	}
 }
 
-// Message takes a message of another node's replica.Node, which is handed over.
+// Message takes a message from another node's replica.Node, and takes ownership of m.
 func (n *Node) Message(from replica.NodeID, m *replica.Message) {
 	n.inbox.Push(nodeEvent{kind: nodeMessage, from: from, message: m})
 }

@@ -64,8 +64,8 @@ func (p *puller) pull(most uint16) (got []protocol.Msg, err error) {
 	return got, err
 }
 
-// A leader that has lost its majority answers everything: what would have to be committed is refused at once, what is
-// committed can be read, and members stay members. When the majority is back all of it goes on by itself.
+// A leader that has lost its majority responds to every request: what would have to be committed is refused at once,
+// what is committed can be read, and members stay members. When the majority is back all of it goes on by itself.
 func TestNode_WithoutAMajorityReadsGoOnAndWritesAreRefused(t *testing.T) {
 	t.Parallel()
 	c := newTrio(t, nil)

@@ -12,7 +12,7 @@ import (
 // DefaultOffloadBytes is the suggested value of NodeOptions.OffloadBytes.
 const DefaultOffloadBytes = 8 << 20
 
-// isolatedLeases is after how many leases without a working leader a node counts as isolated. An election takes less.
+// A node counts as isolated after isolatedLeases lease periods without a working leader. An election takes less.
 const isolatedLeases = 3
 
 // nodeReads decides whether a node serves reads while it does not lead, and in which role.
@@ -20,8 +20,8 @@ type nodeReads struct {
 	shared delivery.Replica
 	// lastLedAt is when this node last led with a majority, or started. It belongs to the control loop.
 	lastLedAt time.Duration
-	// leadingDamaged: the node leads with damaged files, because no other can take over. It belongs to the control
-	// loop.
+	// leadingDamaged is set if the node leads with damaged files, because no other can take over. It belongs to the
+	// control loop.
 	leadingDamaged bool
 }
 
@@ -43,7 +43,7 @@ func (n *Node) publishReads(st *NodeStatus) {
 	}
 	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposed &&
 		!n.logs.any((*logState).isRebuilding)
-	// An isolated node cannot catch up, and what it has is the best there is.
+	// An isolated node cannot catch up, so it serves the data that it has.
 	current := !st.Behind || role == protocol.NodeIsolated
 	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.leadingDamaged)
 	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
@@ -62,14 +62,14 @@ func (n *Node) readEngine() *Engine {
 
 // ReadStats describes a node's part in follower reads. The counters begin with the process.
 type ReadStats struct {
-	// Readable: the node serves readers and searches at the moment.
+	// Readable is set if the node serves readers and searches at the moment.
 	Readable bool
 	// FollowerBytes is the size of the records that it has sent for FETCH as a follower.
 	FollowerBytes uint64
 	// Detached counts how often it has let a consumer continue without a leader.
 	Detached uint64
 	// Offloaded counts the messages that it delivered as the leader while their data came from a follower.
-	// OffloadTimeouts counts how often it waited for that in vain.
+	// OffloadTimeouts counts how often it timed out waiting for such a follower.
 	Offloaded, OffloadTimeouts uint64
 }
 

@@ -31,7 +31,7 @@ type reopener struct {
 	active     bool // the engine is being opened
 	startedAt  time.Duration
 	open       func() (*Engine, error)
-	// waitingForSpace: the disk was full, and the next attempt is due at retryAt, after a pause of backoff.
+	// waitingForSpace is set if the disk was full. The next attempt is due at retryAt, after a pause of backoff.
 	waitingForSpace  bool
 	retryAt, backoff time.Duration
 	// postponedOutputs and afterOpen are executed once the engine is open.
@@ -147,7 +147,7 @@ func (n *Node) deliverEngine(e *Engine, err error) {
 	}
 }
 
-// onEngineReopened puts a new engine in place and carries out what has waited for it.
+// onEngineReopened puts a new engine in place and runs the work that was postponed while it was opening.
 func (n *Node) onEngineReopened(e *Engine, err error) {
 	if !n.reopener.finish(n.now(), err) {
 		return

@@ -50,7 +50,7 @@ func (n *Node) onLogDamaged(log int) {
 // maybeBecomeSuspect makes this node a non-voter until its damaged logs are rebuilt. Its journal is intact, so it
 // postpones that while the cluster needs it: the other nodes may be damaged too or gone, and a follower's flushes may
 // make the quorum. It also waits while it knows no leader or is about to lead, because another node may need its vote.
-// Without metadata it cannot lead, and as a follower it waits only until its journal is half full.
+// If its metadata is damaged, it cannot lead, and as a follower it waits only until its journal is half full.
 func (n *Node) maybeBecomeSuspect() {
 	metadata := n.metadataDamaged()
 	if metadata {
@@ -113,7 +113,7 @@ func (n *Node) startRepair(e *Engine) {
 		return
 	}
 	if e.checkRepairable() != nil {
-		n.reopen(len(e.shards)) // which sets everything aside
+		n.reopen(len(e.shards)) // reopening moves all data aside, and the node then resyncs
 		return
 	}
 	for log := range e.shards {

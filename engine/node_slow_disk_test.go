@@ -49,7 +49,7 @@ func (l *logLines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// has tells whether a line has all of the parts.
+// has reports whether a line has all of the parts.
 func (l *logLines) has(parts ...string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -56,19 +56,21 @@ type sender struct {
 	// complete.
 	peerNext      map[wal.StreamID]uint64
 	morePositions bool
-	// takesFragments is Catchup.Repair. blockedByDamage: a corrupt record follows the frames in sendQueue.
+	// takesFragments is Catchup.Repair. blockedByDamage is set if a corrupt record follows the frames in sendQueue.
 	takesFragments, blockedByDamage bool
 
 	// plan lists the sequence that each stream must reach in this pass. planIndex is the entry being sent.
 	plan      []peerwire.Position
 	planIndex int
 	cut       shard.Cut
-	// rangesVerified: verifyDamagedRanges has found the needed records readable, or did not have to check them.
+	// rangesVerified is set once verifyDamagedRanges has found the needed records readable, or did not have to check
+	// them.
 	rangesVerified bool
 	// incarnations is the table that the transfer began with; nil before it is sent.
 	incarnations *incarnation.Table
 	flow         peerwire.Flow
-	// awaitingReply: a reply from a shard, a store or the coordinator is pending. chunk and sendQueue wait to be sent.
+	// awaitingReply is set while a reply from a shard, a store or the coordinator is pending. chunk and sendQueue wait
+	// to be sent.
 	awaitingReply bool
 	chunk         *wal.Chunk
 	sendQueue     []queuedFrame
@@ -81,7 +83,8 @@ type sender struct {
 	done             bool
 	// bytesAfterCut is how many bytes followed the cut at the end of the last pass.
 	bytesAfterCut int64
-	// joining: everything was sent. The rate limits stay until the follower is in the live stream, or joinDeadline.
+	// joining is set once everything was sent. The rate limits stay until the follower is in the live stream, or until
+	// joinDeadline.
 	joining      bool
 	joinDeadline time.Duration
 	// baseLatency is the commit latency when the transfer began.
@@ -105,8 +108,8 @@ const (
 // rateAdjustInterval is how often the rate is adjusted.
 const rateAdjustInterval = 100 * time.Millisecond
 
-// joinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep its
-// rounds as long.
+// joinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep the
+// rounds that the follower needs for the same time.
 const joinTimeout = 10 * time.Second
 
 // maxSenders bounds a node's transfers: one for each log of each follower.
@@ -144,7 +147,8 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 	}
 	for _, p := range c.Positions {
 		s.peerNext[streamID(p.Stream)] = p.Next
-		if p.Next == 0 && !src.keepsDamagedFiles(from) { // a repair; newer releases ask only once known to be suspect
+		// The peer requests a repair. Newer releases do so only after the leader knows that they are suspect.
+		if p.Next == 0 && !src.keepsDamagedFiles(from) {
 			src.suspectUntil = src.now() + suspectAnnounceTimeout
 		}
 	}
@@ -364,7 +368,7 @@ func (s *sender) remainingBytes() uint64 {
 			records += p.Next - have
 		}
 	}
-	// a message may take less than a byte
+	// Use floating point, because a compressed message may average less than one byte.
 	return uint64(float64(records) * float64(s.sentBytes) / float64(s.sentMessages))
 }
 
@@ -497,8 +501,8 @@ func (s *sender) peerRebuilds(id wal.StreamID) bool {
 	return listed && have == 0
 }
 
-// keepsFilesLevel is supported by exactly those releases that keep a damaged partition's files during its repair. They
-// do so at any level of the cluster.
+// A release keeps a damaged partition's files during its repair if and only if it supports keepsFilesLevel. The
+// cluster's current feature level does not matter.
 const keepsFilesLevel = 4
 
 func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
@@ -577,7 +581,7 @@ func (s *sender) readPartition(id wal.StreamID, from uint64, then func(chunk *wa
 func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
 	switch {
 	case errors.Is(err, wal.ErrCorrupt) && (s.peerRebuilds(id) || oldest > from) && s.src.keepsDamagedFiles(s.peer):
-		// starts the follower's repair, which can then use its own copy of these records
+		// The skip starts the follower's repair, which can then use its own copy of these records
 		s.queueSkip(id, max(from, oldest))
 	case errors.Is(err, wal.ErrCorrupt):
 		s.readFragment(id, from, err)

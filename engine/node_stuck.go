@@ -32,7 +32,7 @@ type refusalWatch struct {
 	listeners []func()
 }
 
-// begin starts the grace period of shards that were just told to refuse.
+// begin starts the grace period of shards that were just asked to refuse their waiting requests.
 func (w *refusalWatch) begin(now time.Duration, shards shard.Set) {
 	w.deadline = now + refusalGrace
 	w.pending.Add(int32(len(shards)))

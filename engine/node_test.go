@@ -141,7 +141,7 @@ func (m *mesh) isolate(id replica.NodeID, on bool) {
 	}
 }
 
-// connect tells a node that it hears another one.
+// connect notifies a node that a peer has connected.
 func (m *mesh) connect(from, to replica.NodeID) {
 	for lane := peerwire.Control; lane < peerwire.Lanes; lane++ {
 		m.deliver(from, to, func(n *Node) {
@@ -152,7 +152,7 @@ func (m *mesh) connect(from, to replica.NodeID) {
 	}
 }
 
-// disconnect tells a node that another one is gone.
+// disconnect notifies a node that a peer has disconnected.
 func (m *mesh) disconnect(from, to replica.NodeID) {
 	for lane := peerwire.Control; lane < peerwire.Lanes; lane++ {
 		m.deliver(from, to, func(n *Node) {

@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A planned leadership transfer, as clients see it. The leader nominates the target and keeps serving until the target
+// This file implements planned leadership transfers. The leader nominates the target and keeps serving until the target
 // is ready. Then it redirects new requests to the target, waits for the accepted ones to commit, and resigns. Meanwhile
 // the target holds the first request of each redirected session until it serves, so that no client has to back off.
 
@@ -29,12 +29,12 @@ const (
 
 // leaderTransfer is the transfer that a leader is carrying out. It belongs to the control loop, except for redirect.
 type leaderTransfer struct {
-	target   replica.NodeID // 0: none is in progress
+	target   replica.NodeID // 0 if no transfer is in progress
 	epoch    replica.Epoch
 	client   coord.Client
 	req      uint64
 	deadline time.Duration
-	// preparing: the nomination is withdrawn until NodeOptions.PrepareTransfer succeeds.
+	// While preparing is set, the nomination is withdrawn until NodeOptions.PrepareTransfer succeeds.
 	preparing bool
 	// draining is the engine that has stopped accepting requests and is committing the accepted ones, or nil.
 	draining *Engine
@@ -142,7 +142,7 @@ func (n *Node) finishTransfer() {
 		n.abortTransfer(n.nomineeNotReady(err))
 		return
 	}
-	// Before the outputs are carried out: the next epoch closes this node's sessions.
+	// Respond before the state machine's outputs are executed, because the next epoch closes this node's sessions.
 	confirmTransfer(t.client, t.req, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
 	t.target, t.client, t.draining, t.redirectUntil = 0, nil, nil, n.now()+resignTimeout
 }
@@ -218,7 +218,9 @@ func (q *earlyRequests) setHolding(n *Node, on bool) {
 		return
 	}
 	q.mu.Lock()
-	defer q.mu.Unlock() // until they are submitted, so that the engine learns of a closed connection after its requests
+	// Hold the lock until the requests are submitted, so that the engine learns of a closed connection after its
+	// requests.
+	defer q.mu.Unlock()
 	q.holding.Store(on)
 	in := n.NewIngress()
 	for _, r := range q.list {

@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Options configures an Engine. Start from DefaultOptions; Validate reports every problem at once. Immutable after
-// Open.
+// Options configures an Engine. Start from DefaultOptions; Validate reports every problem at once. The options must not
+// change after Open.
 type Options struct {
 	// DataDir holds everything the broker persists.
 	DataDir string
@@ -49,7 +49,7 @@ type Options struct {
 	// default.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration
-	// TailBytes is how much of MemoryBytes recently committed rounds may hold after they were written out.
+	// TailBytes is how much of MemoryBytes recently committed rounds may hold after writeback.
 	TailBytes int64
 	// SpaceReserve is the disk space that publishes must leave free, in addition to the journal's bytes in use; 0 means
 	// 64 MiB. For simulations, whose disks are small.
@@ -136,7 +136,7 @@ func DefaultOptions(dir string) Options {
 // Bounds of the options.
 const (
 	maxShards             = volume.MaxShards
-	maxCommitInterval     = time.Millisecond // as long as an inline write may keep an event loop from its sockets
+	maxCommitInterval     = time.Millisecond // the longest that an inline write may block an event loop
 	minJournalFileBytes   = 2 << 20          // a round of many messages, and the file's header
 	maxJournalFileBytes   = 1 << 30
 	minSimulatedFileBytes = 128 << 10
@@ -145,10 +145,10 @@ const (
 	minStorePending       = 64 << 20
 	minScrubBytes         = 64 << 10
 	maxScrubBytes         = 16 << 30
-	minOpenFiles          = 64 // per store: what it uses at once
+	minOpenFiles          = 64 // per store; the number that it uses at once
 	minSegmentMaxBytes    = 64 << 10
 	maxSegmentMaxBytes    = 4<<30 - 17<<20 // offsets in the sparse index are 32 bits
-	maxPartitionsPerTopic = 65534          // 0xFFFF asks for routing
+	maxPartitionsPerTopic = 65534          // 0xFFFF is protocol.AnyPartition
 )
 
 // journalBytes is how large a journal may become.

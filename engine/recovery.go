@@ -124,8 +124,9 @@ func (e *Engine) recover() (err error) {
 	return nil
 }
 
-// checkParcels looks for lost parcels. With intact journals they mean that a catch-up has delivered its snapshots but
-// not yet the rounds that those include. Such a node may not leave its cluster, as during the catch-up.
+// checkParcels looks for lost parcels. If the journals are intact, lost parcels mean that a catch-up has delivered its
+// snapshots but not yet the rounds that those include. Such a node may not continue alone, just like one whose catch-up
+// is unfinished.
 func (e *Engine) checkParcels(recoveries []*wal.Recovery) error {
 	var pending []*wal.Round
 	intact := true

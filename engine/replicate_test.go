@@ -31,8 +31,8 @@ func (p countedPeers) Append(to replica.NodeID, a *peerwire.Append, payload []by
 	return p.meshPeers.Append(to, a, payload, owner)
 }
 
-// What is published after a while of silence is new, not something that followers have owed an answer for since. On a
-// busy machine they may really do, so one round that is sent once is enough.
+// A publish after an idle period must not count as unacknowledged by the followers for that whole period. On a busy
+// machine they may really do, so one round that is sent once is enough.
 func TestReplication_SendsARoundOnceAfterSilence(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex

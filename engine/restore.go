@@ -76,7 +76,7 @@ func (d RestoreDir) Finish(id RestoredIdentity) error {
 	}
 	// The node starts as a suspect because the same backup may be restored again after the cluster has run. As a voter
 	// it could then elect a leader that lacks what this node had flushed. Three suspects elect a leader once all are
-	// up.
+	// running.
 	state := wal.ReplicaState{Cluster: id.Cluster, Node: uint16(id.Node), Logs: uint16(id.Shards), Promised: id.Epoch, Level: id.Level, Suspect: true}
 	if err := wal.WriteReplicaState(dir, state); err != nil {
 		return err

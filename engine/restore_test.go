@@ -207,7 +207,7 @@ func TestEngine_ReportKeepsAPartitionQuarantined(t *testing.T) {
 	mustClose(t, e)
 }
 
-// publish sends one message to a partition and waits for the answer.
+// publish sends one message to a partition and waits for the response.
 func publish(t *testing.T, e *Engine, topic, partition uint16) (protocol.PubResult, error) {
 	t.Helper()
 	p := newPeer(t, e)

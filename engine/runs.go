@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// maxWindowBytes bounds the rounds that wait in memory for their run files to be finished.
+	// maxWindowBytes bounds a window, which is the set of rounds that wait in memory for their run files to be
+	// finished.
 	maxWindowBytes = 128 << 20
 	// busyPartitionBytes is the least that a partition must receive in one window to get a segment of its own.
 	busyPartitionBytes = 8 << 20
@@ -19,7 +20,7 @@ const (
 	minFilesForRuns = 256
 )
 
-// configureRuns says which records are written only once; see docs/internals/write-once.md. The descriptors for that
+// configureRuns selects which records are written only once; see docs/internals/write-once.md. The descriptors for that
 // come out of the store's share.
 func (o *Options) configureRuns(open *wal.OpenOptions) {
 	r := wal.RunOptions{

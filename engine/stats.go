@@ -18,7 +18,7 @@ type Stats struct {
 	Backend, Reason string
 	// Failure is what stopped part of the broker, nil while all is well.
 	Failure error
-	// Quarantined are the streams that recovery refused to serve.
+	// Quarantined are the streams that are not served, because recovery or a running store found damage in them.
 	Quarantined []wal.QuarantineReport
 	// Full says that publishes are refused because a disk is nearly full.
 	Full   bool

@@ -29,10 +29,10 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 		}
 		next = min(next, e.coordNap.Next)
 	}
-	return progress || e.shards.Queued(), next // later turns may have posted to them
+	return progress || e.shards.Queued(), next // a later turn may have posted to a shard or store
 }
 
-// closeStepped is Close and abandon for a stepped engine.
+// closeStepped is Close and abortOpen for a stepped engine.
 func (e *Engine) closeStepped() error {
 	if e.coordStarted {
 		e.coord.End()

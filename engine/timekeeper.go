@@ -13,7 +13,8 @@ import (
 const (
 	// saveTimeEvery is how often the broker's time is stored if it has not stepped.
 	saveTimeEvery = time.Minute
-	// peerClockTimeout is how long a node waits for its peers' clocks before it warns of what its own implies.
+	// peerClockTimeout is how long a node waits for its peers' clocks before it warns of a time step that only its own
+	// clock shows.
 	peerClockTimeout = 10 * time.Second
 )
 
@@ -44,7 +45,7 @@ type timekeeper struct {
 	store        timeStore
 	futureTopics futureTopics
 	latestStatus atomic.Pointer[wallclock.Status]
-	// clustered: the broker has peers.
+	// clustered is set if the broker has peers.
 	clustered bool
 	stepped   bool
 	// hasLeader is set by a node's control loop.
@@ -55,7 +56,7 @@ type timekeeper struct {
 	// Owned by the goroutine that ticks.
 	tickAt, scanAt, saveAt time.Duration
 	saved                  wallclock.Status // at the last save
-	loggedSteps            time.Duration    // Status.Stepped as far as it was logged
+	loggedSteps            time.Duration    // the part of Status.Stepped that has been logged
 
 	cancel context.CancelFunc // nil until start
 	done   chan struct{}
@@ -82,7 +83,7 @@ func newTimekeeper(o *Options, log *slog.Logger) *timekeeper {
 	}
 	if last != nil {
 		for _, s := range last.Steps {
-			k.loggedSteps += s.Size // by an earlier process
+			k.loggedSteps += s.Size // an earlier process has logged these
 		}
 	}
 	k.clock = wallclock.New(source, bootID, last)

@@ -158,7 +158,7 @@ func TestNode_ALeaderWithAWrongClockKeepsTrueTime(t *testing.T) {
 				return (st.Skew-shift).Abs() < time.Minute && c.nodes[wrong].Status().Unfit == reasonWrongClock
 			})
 
-			c.takeOver(wrong) // the others never stand again
+			c.takeOver(wrong) // the others never campaign again
 			c.fill("after", keepsSixHours)
 			c.fill("short", keepsOneSecond)
 			c.eventually("retention has run on every node", func() bool {

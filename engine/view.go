@@ -10,12 +10,12 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// View is the state of a broker at one moment, for listeners that answer some requests themselves.
+// View is the state of a broker at one moment, for listeners that respond to some requests themselves.
 type View struct {
 	// Engine is nil unless this node leads.
 	Engine *Engine
-	// Writable reports that it also holds its lease. Only then is it certain that a topic or offset that is missing
-	// here does not exist.
+	// Writable reports that the node also holds its lease, and that its feature level is committed. Only then is it
+	// certain that a topic or offset that is missing here does not exist.
 	Writable bool
 	// Refilling is NodeStatus.Refilling. Registry may then lack anything.
 	Refilling bool

@@ -5,8 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Barrier returns a function to poll with. It replies whether every round that was sealed or gathering at its first
-// call has reached the coordinator and the store. The reply has an error if the node cannot commit.
+// Barrier returns a function that the caller polls. Each call replies whether all rounds that were sealed or gathering
+// (still being filled) at the first call have reached the coordinator and the store. The reply has an error if the node
+// cannot commit.
 func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {

@@ -165,7 +165,7 @@ type pubRequest struct {
 	producerSeq uint64
 	incarnation uint64 // of the topic
 	dueMs       uint64 // the due time from which delayMs was computed, or 0
-	keyOffset   uint32 // of the key in data; the value follows it
+	keyOffset   uint32 // offset of the key in pubBatch.data; the value follows it
 	valueLen    uint32
 	keyLen      uint16
 	topic       uint16
@@ -184,7 +184,8 @@ type ownedPub struct {
 	owner      port.Releaser
 }
 
-// pubBatch carries the publishes of one readable event to one shard: one hand-over, one lock, one wake-up.
+// pubBatch carries the publishes of one readable event to one shard, so that they share one lock acquisition and one
+// wake-up.
 type pubBatch struct {
 	requests []pubRequest
 	data     []byte

@@ -27,7 +27,8 @@ type pendingResponse struct {
 	durability protocol.Durability
 }
 
-// pendingRound is a round that is gathering or in flight, with the responses to send when it commits.
+// pendingRound is a round that is gathering (being filled) or in flight (sealed, but not yet handed over), with the
+// responses to send when it commits.
 type pendingRound struct {
 	number    wal.RoundNumber
 	responses []pendingResponse
@@ -84,7 +85,7 @@ func (s *Shard) seal() {
 	}
 }
 
-// handleAppendError fails the shard, unless the append only has to wait for space or memory.
+// handleAppendError fails the shard, unless the append only has to wait for the next round, journal space or memory.
 func (s *Shard) handleAppendError(err error) {
 	if errors.Is(err, wal.ErrRoundFull) || errors.Is(err, wal.ErrJournalFull) || errors.Is(err, wal.ErrNoMemory) {
 		s.requestCapacity(err)
@@ -183,7 +184,7 @@ func (s *Shard) markCommitted(r *wal.Round) {
 			if s.repl == nil {
 				p.assertContiguous(e)
 			}
-			p.committed = max(p.committed, e.Last()) // a catch-up may have brought more already
+			p.committed = max(p.committed, e.Last()) // a catch-up may already have stored later records
 		}
 	}
 }
@@ -216,8 +217,8 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	s.store.addRound(r)
 }
 
-// scheduleWakeups follows the handover of committed rounds. It wakes the coordinator at once if they are urgent. Other
-// wake-ups are batched until wakeAfterBytes have been handed over or maxWakeDelay has passed.
+// scheduleWakeups is called after committed rounds have been handed over. It wakes the coordinator at once if they are
+// urgent. Other wake-ups are batched until wakeAfterBytes have been handed over or maxWakeDelay has passed.
 func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
 	switch {
 	case urgent && s.inline.active.Load():

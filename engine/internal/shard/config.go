@@ -1,4 +1,6 @@
-// Package shard appends to one journal, commits its rounds, replicates them, and writes them back to segments.
+// Package shard appends to one journal, commits its rounds, replicates them, and writes them back to segments. A round
+// is "gathering" while records are added to it, and "sealed" once it is submitted to the disk. A "producer window"
+// holds a producer's recent sequences, for deduplication.
 //
 // Each shard has two loops. The shard's own loop holds the journal, the sequences, the producer windows and, in a
 // cluster, the replicated log. The store loop holds the segments and works off the commit path.
@@ -26,7 +28,7 @@ type Config struct {
 	Pin bool
 	// Paced is set if a commit interval is configured. The interval takes effect only in Set.RunInline.
 	Paced bool
-	// SpaceReserve is how many bytes messages leave free on the disk.
+	// SpaceReserve is how many bytes of the disk must stay free when publishes are accepted.
 	SpaceReserve int64
 	// MaxPending is how many committed bytes may wait for writeback before publishes have to wait.
 	MaxPending int64

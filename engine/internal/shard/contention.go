@@ -19,8 +19,8 @@ const (
 )
 
 // contention estimates how long an inline write delays other shards on average. A write that overlaps another shard's,
-// or has queued behind it, counts with half of its duration. Overlaps show while the shards write on their own threads,
-// so it never has to try inline writes to find out.
+// or has queued behind it, counts with half of its duration. Overlaps are also visible while the shards write on their
+// own threads, so the estimate needs no trial inline writes.
 //
 // The shards share it. Concurrent updates may lose a sample, which does no harm.
 type contention struct {

@@ -14,7 +14,7 @@ type Cut struct {
 	Commit replica.Index
 	// Bytes is the size of the log's rounds up to Point, counted as by Traffic.
 	Bytes int64
-	// Partitions have the sequence after each one's last committed record.
+	// Partitions lists, for each partition, the sequence after its last committed record.
 	Partitions []peerwire.Position
 	// Dropped are the partitions without files that have records in rounds after the cut, with the first such sequence.
 	// They are listed only for a cut at a given index.
@@ -26,7 +26,8 @@ type Cut struct {
 	Incarnations incarnation.Table
 }
 
-// Cut passes done the cut at an index, or with 0 the newest one, and keeps the rounds after it in memory for a while.
+// Cut calls done with the cut at the given index, or with the newest cut if at is 0. It keeps the later rounds in
+// memory for pinDuration.
 func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.post(func() { done(s.repl.pinCut(at)) }) }
 
 // KeepFor keeps the rounds that a follower lacks in memory for pinDuration, while the follower is not accepting rounds.

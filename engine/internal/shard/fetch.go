@@ -36,7 +36,7 @@ func (s *Shard) Agree(base replica.Point, done func(has bool)) {
 	})
 }
 
-// AwaitAdopted passes done the log's end once the fetched rounds up to upTo are flushed here, or cannot be.
+// AwaitAdopted calls done with the log's end once the fetched rounds up to upTo are flushed here, or cannot be.
 func (s *Shard) AwaitAdopted(upTo replica.Point, done func(replica.End)) {
 	s.post(func() { s.repl.awaitFetched(upTo, done) })
 }
@@ -52,8 +52,8 @@ func (r *replication) awaitFetched(upTo replica.Point, done func(replica.End)) {
 	r.maybeFinishFetch()
 }
 
-// maybeFinishFetch completes the pending adoption once the fetched rounds are flushed. If they cannot be, it reports a
-// shorter log, and another node has to lead.
+// maybeFinishFetch completes the pending AwaitAdopted once the fetched rounds are flushed. If they cannot be, it
+// reports a shorter log, and another node has to lead.
 func (r *replication) maybeFinishFetch() {
 	a := r.fetchWaiter
 	if r.s.journal.Err() == nil && !r.awaitsSpace &&
@@ -111,7 +111,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		round.Retain()
 		if !r.peers.Bulk(req.peer, &f, round.Payload(), round) {
 			round.Release()
-			rest := *req // Writable resumes it; failing that, the peer repeats its request
+			rest := *req // Writable resumes the response; failing that, the peer repeats its request
 			rest.After = i - 1
 			r.pendingFetch = &rest
 			return

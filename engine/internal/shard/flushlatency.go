@@ -41,7 +41,8 @@ func (p *flushLatency) add(d time.Duration) {
 	p.recent.add(d)
 	sample, step := max(int64(d), 1), max(p.estimate/latencyStepDivisor, 1)
 	switch {
-	case p.samples < len(p.recent): // starting from one outlier, it would still be far off after minSamples
+	// Start from a median. An estimate that began at an outlier would still be far off after minSamples.
+	case p.samples < len(p.recent):
 		_, _, median := p.recent.get()
 		p.estimate = int64(median)
 	case sample > p.estimate:
@@ -65,9 +66,9 @@ func (p *flushLatency) mostlySlow() bool {
 func (p *flushLatency) get() time.Duration { return time.Duration(p.usableEstimate.Load()) }
 
 // catchupTracker detects when a lagging follower has caught up. Until then new rounds queue behind old ones, so their
-// latency says nothing about its disk. It times passes: each lasts until the follower has the round that was the log's
-// last when the pass began. Passes get shorter while the follower gains; once they do not, it is as close as it will
-// get.
+// latency says nothing about its disk. The tracker measures passes. Each pass lasts until the follower has the round
+// that was the log's last when the pass began. Passes get shorter while the follower gains; once they do not, it is as
+// close as it will get.
 type catchupTracker struct {
 	active                  bool
 	passEnd                 replica.Index

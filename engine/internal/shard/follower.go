@@ -73,8 +73,8 @@ func (r *replication) appendFrames() {
 	}
 }
 
-// tryAppendFrame handles a peer's round or probe. It returns false if the round has to wait, and true if the frame is
-// finished with, whether it was accepted or not.
+// tryAppendFrame handles a peer's round or probe. It returns false if the round has to wait, and true if the caller can
+// release the frame, whether it was accepted or not.
 func (r *replication) tryAppendFrame(pf *peerFrame) bool {
 	s, a := r.s, &pf.append
 	payload := pf.bytes()

@@ -50,8 +50,8 @@ func (s *Shard) partitionOfGate(g *port.Gate) *partition {
 	return s.partitionOf(g.Topic, g.Partition)
 }
 
-// fillPartitionEnds writes into w's ledger record, for each stamp, the partition's next sequence if the stamp opens a
-// gate, and otherwise its last sequence.
+// fillPartitionEnds writes into w's ledger record, for each of w.Stamps, the partition's next sequence if the stamp
+// opens a gate, and otherwise its last sequence.
 func (s *Shard) fillPartitionEnds(w *port.Write) {
 	for i := range w.Stamps {
 		st := &w.Stamps[i]

@@ -12,7 +12,7 @@ import (
 // in use while no other node can repair them. Every topic of the shard depends on them. Except for suspectBefore, it
 // belongs to the store's goroutine.
 type hiddenTopicDamage struct {
-	// quarantined has the partitions that are not known to be of ordinary topics.
+	// quarantined lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
 	quarantined   []wal.StreamID
 	suspectBounds sync.Map // the results of wal.Store.Contain, by topic id
 }

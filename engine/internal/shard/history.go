@@ -86,8 +86,8 @@ func (r *replication) evictOldest() {
 	r.historyStart++
 }
 
-// requestWriteback releases an eighth of the history, pinned or not, but no round that the store still holds. A
-// follower that needs those rounds catches up in bulk.
+// freeMemory releases about an eighth of maxHistoryBytes from the history. It releases pinned rounds too, but no round
+// that the store still holds. A follower that needs those rounds catches up in bulk.
 func (r *replication) freeMemory() {
 	written := wal.RoundNumber(r.s.store.lastWritten.Load())
 	least := r.historyBytes - r.maxHistoryBytes/8

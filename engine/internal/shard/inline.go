@@ -15,7 +15,7 @@ import (
 // event loop that has little work and finds the shard asleep runs the shard's turn on its own thread: it gathers,
 // writes, commits, responds and delivers. A delivery loop does the same for its ledger records. Requests that arrive
 // meanwhile wait in the sockets and form the next round. Under load the shards do not sleep, and nothing runs inline.
-// contention.go covers the loads under which they would.
+// contention.go covers the loads under which the shards sleep although inline execution is slower.
 
 const (
 	// maxInlineRequests and maxInlineBytes bound a batch that may run inline.
@@ -208,14 +208,14 @@ func (s *Shard) mayWriteInline() bool {
 	case bytes > wal.DefaultInlineRoundBytes || (s.repl != nil && !s.repl.inSteadyState()):
 		return false
 	case bytes == 0 && (s.repl == nil || s.repl.incoming.Len() == 0):
-		return true // only a follower's acknowledgement, for example
+		return true // there is nothing to write, as after a follower's acknowledgement
 	}
 	return !s.cfg.contention.high.Load() && !s.inline.backlog.active()
 }
 
-// scheduleJournalStep follows an inline write, after which the shard's goroutine must step the journal within
+// scheduleJournalStep is called after an inline write, after which the shard's goroutine must step the journal within
 // maxWakeDelay. The first write may postpone a step that was due earlier, because the journal is no longer idle and
-// need not be marked as such yet. A growing journal keeps the earlier step.
+// need not write its idle mark yet. A growing journal keeps the earlier step.
 func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
 	if l.wroteSinceStep || growing {
 		l.journalStepAt = min(l.journalStepAt, now+maxWakeDelay)
@@ -236,8 +236,9 @@ func (l *inlineDisk) recordWrite(now, took time.Duration) {
 // RunInline handles, on the caller's thread, work that was queued without a wake-up. control means that work was queued
 // for the coordinator too.
 //
-// If that commits a round, or would have but for contention, it pauses for the rest of interval. Requests gather in the
-// sockets meanwhile and share the next flush. Holding the round open instead would wake a thread for each of them.
+// If that work commits a round, or contention leaves the write to the shard's thread, RunInline pauses for the rest of
+// interval. Requests gather in the sockets meanwhile and share the next flush. Holding the round open instead would
+// wake a thread for each of them.
 func (set Set) RunInline(control bool, interval time.Duration) {
 	cfg := set[0].cfg
 	if interval == 0 || cfg.Stepped || cfg.Coordinator.Streaming() {

@@ -14,9 +14,9 @@ func (p *partition) assertContiguous(e *wal.Entry) {
 	}
 }
 
-// assertCommitted checks that the messages which a confirms are committed. There are two exceptions. A duplicate gets
-// its sequence from the producer's window, which may outlive messages that a damaged disk has lost. A deleted topic's
-// partitions no longer track their commits.
+// assertCommitted checks that the messages confirmed by the response a are committed. There are two exceptions. A
+// duplicate gets its sequence from the producer's window, which may outlive messages that a damaged disk has lost. A
+// deleted topic's partitions no longer track their commits.
 func (s *Shard) assertCommitted(a *pendingResponse) {
 	last, id := a.seq+wal.Sequence(a.count)-1, a.part.stream
 	if last <= a.part.committed || a.flags&protocol.ResultFlagDeduplicated != 0 {

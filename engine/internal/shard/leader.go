@@ -148,7 +148,7 @@ func (r *replication) throttled() bool {
 // submitRound seals the stamped gathering round and tracks it as in flight.
 func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pendingResponse) {
 	s := r.s
-	// A shard that has failed may have skipped a round, as below.
+	// A shard that has failed may have skipped a round, because SealRound below returned nil.
 	if f := &s.inFlight; f.Len() > 0 && p.Index != f.Back().repl.point.Index+1 && s.failure.Load() == nil {
 		invariant.Fail("shard.rounds_contiguous", "shard", s.id, "round", p, "previous", f.Back().repl.point)
 	}

@@ -24,8 +24,8 @@ type sharedProgress struct {
 	queuedDoubts atomic.Int32
 }
 
-// Doubting reports whether a heartbeat that may be outdated is still queued; it may mark the log as incomplete. Call it
-// before Progress.
+// Doubting reports whether the shard has yet to process a heartbeat that may be outdated. Processing it may mark the
+// log as incomplete. Call it before Progress.
 func (s *Shard) Doubting() bool { return s.repl.progress.queuedDoubts.Load() > 0 }
 
 // Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when
@@ -52,7 +52,7 @@ func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
 	return g.sealedBytes, s.repl.commitLatency.get()
 }
 
-// PeerFlushed returns up to where a follower has the log on its disk.
+// PeerFlushed returns the highest index that a follower has flushed, or 0 if that is unknown.
 func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
 	g := &s.repl.progress
 	g.mu.Lock()

@@ -57,7 +57,7 @@ func (s *Shard) submitRecord(stream wal.StreamID, id uint64, value []byte, defer
 	return s.postProposal(p)
 }
 
-// submitMessage is submit for a message of a system topic. Key, head and value are copied.
+// submitMessage is like submitRecord, for a message of a system topic. Key, head and value are copied.
 func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
 	if f := s.failure.Load(); f != nil {
 		return errorOf(f)
@@ -105,7 +105,8 @@ func (s *Shard) appendBacklogs() {
 	s.appendPublishBacklog(math.MaxInt)
 }
 
-// appendPublishBacklog appends or refuses up to most publishes, unless they have to wait.
+// appendPublishBacklog appends or refuses queued publishes, unless they have to wait. It appends no more than the limit
+// most.
 func (s *Shard) appendPublishBacklog(most int) {
 	if s.publishes.Len() == 0 {
 		return
@@ -129,7 +130,8 @@ func (s *Shard) appendPublishBacklog(most int) {
 	}
 }
 
-// appendPublishes appends up to most publishes while they fit the round. If full is set, it refuses new messages.
+// appendPublishes appends queued publishes while they fit the round, up to the limit most. If full is set, it refuses
+// new messages with that error.
 func (s *Shard) appendPublishes(full *port.Refusal, most int) {
 	for s.publishes.Len() > 0 {
 		b := *s.publishes.Front()

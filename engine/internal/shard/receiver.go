@@ -22,14 +22,14 @@ type catchupReceiver struct {
 	peer          replica.NodeID
 	transfer      peerwire.Transfer
 	frames        container.Deque[queuedFrame]
-	partsReceived uint32 // received in this transfer
+	partsReceived uint32 // number of parts received in this transfer
 	payloadOffset int    // bytes of the first frame's payload that are already handled
 	// awaitsStore is set while the store runs a Skip or an Install. pendingResets counts the store requests that must
 	// finish before the transfer starts.
 	awaitsStore   bool
 	pendingResets int
 	refill        *localRefill  // precedes the transfer, or nil
-	splicer       recordSplicer // outlasts transfers
+	splicer       recordSplicer // keeps its fragments from one transfer to the next
 	// gatheredBytes counts the payloads whose last record is in the gathering round. sealedBytes has the same count for
 	// each round that is being written. They are acknowledged when their round is flushed.
 	gatheredBytes    int64
@@ -38,7 +38,8 @@ type catchupReceiver struct {
 	partialSnapshots map[uint8][]byte
 	lastStored       wal.RoundNumber // newest round that the store was given
 	finalRoundSealed bool            // the last round is being written
-	// previousEnd is the log position of an earlier transfer's last round, or 0. Later rounds count from there.
+	// previousEnd is the log position of an earlier transfer's last round, or 0. It caps the commit index that later
+	// catch-up rounds record.
 	previousEnd    replica.Index
 	awaitsSpace    bool // the next record waits for disk space
 	ignoreFullDisk bool // records do not wait for disk space
@@ -249,7 +250,8 @@ func (f *catchupReceiver) enqueueFrame(pf *peerFrame) {
 				pf.payload.Release()
 			}
 			if part.PartNumber() > f.partsReceived {
-				// Nothing else would notice: the end would declare the log complete without a partition or a snapshot.
+				// No later check would notice the gap. The last frame would declare the log complete without a
+				// partition or a snapshot.
 				f.fail(fmt.Errorf("%w: received part %d after part %d", errTransferLost, part.PartNumber(),
 					f.partsReceived))
 			}
@@ -306,7 +308,8 @@ func (f *catchupReceiver) step() {
 		f.seal(wal.LogPosition{Flags: wal.CatchupRound})
 	}
 	if f.allRecordsStored() {
-		f.acknowledge(f.gatheredBytes) // no round acknowledges snapshots or duplicate records
+		// Snapshots and duplicate records are in no round, so no flush acknowledges them.
+		f.acknowledge(f.gatheredBytes)
 		f.gatheredBytes = 0
 		if f.awaitsSpace && f.sweepRequestedAt != f.lastStored {
 			f.sweepRequestedAt = f.lastStored

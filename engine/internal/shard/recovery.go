@@ -96,7 +96,7 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 }
 
 // DropDeleted marks the topics up to lastTopic that the metadata has deleted. In a cluster their records may still
-// arrive, in rounds from before the deletion that follow the snapshot with the deletion.
+// arrive, because a catch-up's metadata snapshot can be newer than the rounds that follow it.
 func (s *Shard) DropDeleted(lastTopic uint16) {
 	s.dedup.DropTopics(s.recycler.isDeleted)
 	for topic := range int(lastTopic) {
@@ -109,7 +109,7 @@ func (s *Shard) DropDeleted(lastTopic uint16) {
 }
 
 // Raise advances a partition whose next sequence is below first, so that it continues at first, and reports whether it
-// did. With keep, its segments stay until they are trimmed.
+// did. If keep is set, its segments stay until they are trimmed.
 func (s *Shard) Raise(topic, partition uint16, first wal.Sequence, keep bool) (raised bool, err error) {
 	p := s.partitionOf(topic, partition)
 	if p.last+1 >= first {

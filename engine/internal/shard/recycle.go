@@ -27,7 +27,8 @@ type topicIDRecycler struct {
 	// adopting is set while the store purges the old topics or saves the new table.
 	adopting bool
 
-	// On the leader: the table to announce, how far that has come, and the round that the present phase waits for.
+	// On the leader, these hold the table to announce, the phase of the announcement, and the round that the present
+	// phase waits for.
 	target       incarnation.Table
 	phase        announcePhase
 	awaitedRound wal.RoundNumber
@@ -131,7 +132,7 @@ func (r *topicIDRecycler) awaitedRoundCommitted() bool {
 }
 
 // adoptBeforeRound starts to adopt the table that the gathered round announces, if it is newer than the journal's. It
-// reports whether the round must wait for that. Another node sealed the round after prev.
+// reports whether the round must wait for that. The round comes from another node, and follows prev in the log.
 func (r *topicIDRecycler) adoptBeforeRound(prev replica.Point) bool {
 	s := r.s
 	data := s.journal.GatheredRecords(wal.ControlStream())

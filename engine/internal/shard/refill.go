@@ -5,9 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// localRefill copies records back into the partitions under repair from this node's own kept segments, as far as those
-// are intact. It runs before a catch-up request is repeated, because the source may have stopped at damage of its own.
-// It belongs to the shard's goroutine.
+// localRefill copies records back into the partitions under repair from this node's own kept segments (the damaged
+// files that the store retains during a repair), as far as those are intact. It runs before a catch-up request is
+// repeated, because the source may have stopped at damage of its own. It belongs to the shard's goroutine.
 type localRefill struct {
 	receiver *catchupReceiver
 	done     func()

@@ -23,7 +23,7 @@ import (
 const (
 	// maxIncoming bounds the rounds from the leader that wait for the journal. The transport bounds their bytes.
 	maxIncoming = 1 << 14
-	// maxIncomingWhileFull replaces maxIncoming while the first round waits for disk space.
+	// maxIncomingWhileFull replaces maxIncoming while the first incoming round waits for disk space.
 	maxIncomingWhileFull = 16
 	// resendAfter is how long a leader waits for an acknowledgement before it sends the rounds again.
 	resendAfter = time.Second
@@ -125,7 +125,7 @@ type replication struct {
 
 	leading  bool
 	epoch    replica.Epoch
-	leader   replica.NodeID // that this node follows
+	leader   replica.NodeID // the node that this node follows
 	instance replica.Instance
 	voter    bool
 	// notLeaderRefusal refuses publishes while this node does not lead.
@@ -146,7 +146,7 @@ type replication struct {
 	history      container.Deque[historyRound]
 	// maxHistoryBytes bounds history.
 	maxHistoryBytes int64
-	historyStart    replica.Index // of history's front, if it has one
+	historyStart    replica.Index // index of the oldest round in history, if any
 	historyBytes    int64         // bytes of history
 	// The rounds from pinnedFrom on stay in history until pinnedUntil, for a follower that catches up.
 	pinnedFrom  replica.Index
@@ -167,7 +167,7 @@ type replication struct {
 	commitSeen      replica.Index
 	quorumNeedsUpTo replica.Index
 	highestOffered  replica.Index
-	lastAckSent     peerwire.Flushed // the last FLUSHED that was sent
+	lastAckSent     peerwire.Flushed // the last FLUSHED frame sent to the leader
 	// requestedPositions holds the positions in the last catch-up request.
 	requestedPositions []peerwire.Position
 	fetchWaiter        *fetchWaiter
@@ -299,7 +299,7 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 		r.s.scheduleWakeups(0, r.s.coord.CommitRound(r.s.id, round))
 	}
 	if r.leading {
-		r.s.submitNextIfLarge() // which appends to f
+		r.s.submitNextIfLarge() // this may append to f, so entries are looked up again below
 		// While this node cannot commit, another may already lead without this round.
 		if at >= 0 && !f.At(at).repl.responded && r.readOnly.Load() == nil {
 			r.s.respondLocalDurability(f.At(at))
@@ -378,7 +378,8 @@ func (r *replication) advanceCommit() {
 	}
 }
 
-// afterPoll sends what the completions allow, and returns when the next timer is due.
+// afterPoll runs after the disk is polled. It sends a leader's pending rounds or a follower's acknowledgement, and
+// returns when the next timer is due.
 func (r *replication) afterPoll(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	if r.leading {

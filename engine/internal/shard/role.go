@@ -10,7 +10,7 @@ import (
 // calls.
 
 // Fence makes the log refuse lower epochs, and calls done with the log's end. A leader of a lower epoch steps down and
-// refuses publishes with why. With resume, a log that was behind accepts rounds again in a new epoch.
+// refuses publishes with the error why. If resume is set, a log that was behind accepts rounds again in a new epoch.
 func (s *Shard) Fence(epoch replica.Epoch, resume bool, why *port.Refusal, done func(replica.End)) {
 	s.post(func() {
 		r := s.repl
@@ -54,7 +54,7 @@ func (s *Shard) Follow(o replica.FollowLeader, failed func(error)) {
 	})
 }
 
-// Probe makes the leader of epoch seal a round, even an empty one, and passes done its position.
+// Probe makes the leader of epoch seal a round, even an empty one, and calls done with its position.
 func (s *Shard) Probe(epoch replica.Epoch, done func(replica.End)) {
 	s.post(func() {
 		if r := s.repl; r.leading && epoch == r.epoch {
@@ -97,7 +97,7 @@ func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt boo
 	})
 }
 
-// SetReadOnly refuses publishes with why, including those that wait for a commit. nil accepts them again.
+// SetReadOnly refuses publishes with the error why, including those that wait for a commit. nil accepts them again.
 func (s *Shard) SetReadOnly(why *port.Refusal) {
 	s.repl.readOnly.Store(why) // event loops see it at once
 	s.post(func() {
@@ -116,9 +116,9 @@ func (s *Shard) AfterResponses(done func()) {
 	})
 }
 
-// SetNoRoom refuses new publishes with why because no majority has free space. nil accepts them again.
+// SetNoRoom refuses new publishes with the error why, because no majority has free space. nil accepts them again.
 func (s *Shard) SetNoRoom(why *port.Refusal) { s.repl.quorumFullRefusal.Store(why) }
 
-// KeepLeading says that no other node can take over the damaged partitions, so publishes to them fail instead of being
-// retried. It reports whether this is the first call.
+// KeepLeading records that no other node can take over the damaged partitions, so publishes to them fail instead of
+// being retried. It reports whether this is the first call.
 func (s *Shard) KeepLeading() bool { return !s.repl.keepsLeading.Swap(true) }

@@ -29,7 +29,7 @@ const (
 	msgTrim                           // the store made everything up to round durable
 	msgReleaseRuns                    // no run file up to round is needed
 	msgSnapshot                       // the store begins a sweep up to round and needs the producer windows
-	msgDo                             // run do
+	msgDo                             // run fn
 	msgQuarantine                     // the files of a partition turned out to be damaged
 	msgPeer                           // a frame from another node
 	msgClose                          // finish what is queued and stop
@@ -38,7 +38,7 @@ const (
 type message struct {
 	kind      messageKind
 	topic     uint16
-	partition uint16 // of the partition
+	partition uint16 // for msgQuarantine, as is topic
 	batch     *pubBatch
 	proposal  *proposal
 	write     *port.Write
@@ -65,8 +65,8 @@ type partition struct {
 	gates      txnGates
 }
 
-// damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one turns out to be
-// needed.
+// damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one decides to keep
+// leading.
 const damagedLeaderText = "the partition's files are damaged on this node and another node is taking over: retry"
 
 var fencedRefusal = port.Refused(protocol.CodeReadOnlyDegraded, port.FencedText)
@@ -144,8 +144,8 @@ type Shard struct {
 	writes           writeQueue                 // backlog
 	spareMessages    []message
 
-	gathering      pendingRound                  // of the round being filled
-	inFlight       container.Deque[pendingRound] // of the sealed rounds
+	gathering      pendingRound                  // the round being filled
+	inFlight       container.Deque[pendingRound] // sealed rounds that are not yet handed over
 	ackedUnflushed atomic.Bool                   // a round in inFlight is acknowledged but not flushed here
 	hold           roundHold                     // of the gathering round
 	heldAppends    heldAppends                   // of committed rounds
@@ -154,7 +154,7 @@ type Shard struct {
 	// publishMissedRound is set if the next publish did not fit the round. It goes first in the next one.
 	publishMissedRound bool
 	freeResponseLists  [][]pendingResponse // emptied slices for reuse
-	okRun              responseRun         // not yet passed to their client
+	okRun              responseRun         // OKs not yet passed to their client
 	clientsToFlush     []port.Client       // clients with responses to flush
 	scratchFrame       []byte
 	scratchRecord      wal.Record
@@ -195,7 +195,7 @@ func (s *Shard) partitionOf(topic, index uint16) *partition {
 	return p
 }
 
-// run is the shard's goroutine. It sends ready the result of its start.
+// run is the shard's goroutine. It sends the result of its start on ready.
 func (s *Shard) run(ready chan<- error) {
 	runloop.Dedicate("shard")
 	defer close(s.done)
@@ -216,7 +216,8 @@ func (s *Shard) run(ready chan<- error) {
 	s.closeJournalAndDevice()
 }
 
-// openDevice opens the shard's device. From then until end, the shard belongs to the calling goroutine.
+// openDevice opens the shard's device. From then until closeJournalAndDevice, the shard belongs to the calling
+// goroutine.
 func (s *Shard) openDevice() error {
 	d, err := s.cfg.OpenDevice()
 	if err != nil {
@@ -319,7 +320,7 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	}
 	progress = s.disk.Poll() > 0
 	if err := s.journal.Err(); err != nil && s.failure.Load() == nil {
-		s.fail(err) // of a write that no round waits for
+		s.fail(err) // a write failed that no round waits for
 	}
 	if s.repl != nil {
 		next = min(next, s.repl.afterPoll(now))
@@ -328,8 +329,9 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	if !progress && s.closing && s.idle() {
 		s.wakeCoordAndStore()
 		if s.repl == nil && s.journal.Err() == nil {
-			// Nothing is in flight, so the snapshot covers START rounds too. A round whose write failed may still be on
-			// the disk but is not in the windows, so the next start must replay it.
+			// Nothing is in flight, so the snapshot also covers the START rounds, which the journal writes by itself. A
+			// round whose write failed may still be on the disk but is not in the windows, so the next start must
+			// replay it.
 			s.lastHandedOver = s.journal.NextRound() - 1
 		}
 		s.saveDedupSnapshot(s.lastHandedOver)
@@ -347,7 +349,7 @@ func (s *Shard) sleepTimeout(next time.Duration) time.Duration {
 	return d
 }
 
-// pollInterval is how often a shard checks whether what waits can proceed.
+// pollInterval is how often a shard checks whether waiting work can proceed; see mustPoll.
 const pollInterval = 2 * time.Millisecond
 
 // mustPoll reports whether something waits for a condition that causes no wake-up, such as disk space or writeback.

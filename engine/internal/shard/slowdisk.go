@@ -26,7 +26,7 @@ type slowDisk struct {
 	mu            sync.Mutex
 	lastSlowEnded time.Duration // when the last slow write ended, or 0
 	repeated      bool          // another one preceded it within slowDiskPeriod
-	fastWrites    int           // writes since
+	fastWrites    int           // fast writes since the last slow one
 }
 
 // add records a finished write.
@@ -52,8 +52,9 @@ func (d *slowDisk) add(began, ended time.Duration) {
 }
 
 // heldFollowerAcks holds followers' acknowledgements until the leader's own write ends, for at most slowFlush from its
-// start. That is what a blocking write does, but bounded. Readers see a message only after the leader's flush, so
-// without it, one stall of a healthy disk would let many OKs overtake their messages.
+// start. A blocking write has the same effect, but without the bound. Readers see a message only after the leader's
+// flush, so without this delay one stall of a healthy disk would let producers get many OKs before their messages are
+// readable.
 type heldFollowerAcks struct {
 	frames     []*peerFrame
 	writeBegan time.Duration // when the awaited write began

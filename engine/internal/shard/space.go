@@ -48,7 +48,7 @@ func (s *Shard) journalUse() int64 {
 	return used + s.journal.RunFileBytes()
 }
 
-// freeSpace is freeSpaceWith for the journal's current use. It belongs to the shard's goroutine.
+// freeSpace is freeSpaceWith for the journal's current use. Only the shard's goroutine may call it.
 func (s *Shard) freeSpace() int64 {
 	return s.freeSpaceWith(s.journalUse())
 }
@@ -121,7 +121,7 @@ func (set Set) Room() int64 {
 	return room
 }
 
-// shareDeviceCounters makes the shards on one device share their journaled counter.
+// shareDeviceCounters makes the shards on one device share one deviceJournalBytes counter.
 func (set Set) shareDeviceCounters() {
 	devices := map[uint64]*atomic.Int64{}
 	for _, s := range set {
@@ -196,6 +196,6 @@ func (r *replication) maybeHoldForSpace(pf *peerFrame) bool {
 			"log", r.s.id, "from", pf.append.Point)
 		r.awaitsSpace = true
 	}
-	r.log.Doubt() // it lacks what the others commit
+	r.log.Doubt() // this log lacks rounds that the others commit
 	return true
 }

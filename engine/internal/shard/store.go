@@ -56,7 +56,7 @@ type storeLoop struct {
 	cfg   *Config
 	log   *slog.Logger
 	inbox *mpsc.Queue[storeMessage]
-	// start closes recovered, once all journals are recovered.
+	// start closes the channel recovered. It is called once all journals are recovered.
 	start     func()
 	recovered chan struct{}
 	done      chan struct{}
@@ -142,7 +142,8 @@ func (l *storeLoop) requestWriteback() {
 	}
 }
 
-// run is the store's goroutine. It calls open and, if that succeeds, serves from the start until it is closed.
+// run is the store's goroutine. It calls open and, if that succeeds, waits for start and then serves until the store is
+// closed.
 func (l *storeLoop) run(open func() error, opened chan<- error) {
 	runloop.Dedicate("store")
 	defer close(l.done)
@@ -260,7 +261,8 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	}
 	l.failOnStoreError()
 	progress = l.disk.Poll() > 0
-	if l.urgentSweepRequested.Load() && !l.store.Hurries() { // a sweep has ended, or the request is unread and repeats
+	// Either a sweep has ended, or the request is still in the inbox, in which case repeating it does no harm.
+	if l.urgentSweepRequested.Load() && !l.store.Hurries() {
 		l.urgentSweepRequested.Store(false)
 	}
 	l.ended = l.closing && (l.store.Closed() || l.failed)

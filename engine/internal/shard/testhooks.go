@@ -28,7 +28,7 @@ func (h TestHooks) InlinePaused() bool {
 // ForgiveStalls clears the slow-disk state, which an overloaded machine could prolong without limit.
 func (h TestHooks) ForgiveStalls() { h.s.cfg.slowDisk.active.Store(false) }
 
-// Contend records as many overlapping writes as it takes to end inline writes for a while.
+// Contend records as many overlapping writes as it takes to suspend inline writes for a while.
 func (h TestHooks) Contend() {
 	for shard := range collisionWindow {
 		h.s.cfg.contention.add(shard, 0, slowInlineWrite, false)

@@ -26,9 +26,9 @@ func (w *waitingPublishes) add(read time.Duration) {
 type roundTimes struct {
 	// local and quorum are the publishes that still wait for the round's flush and for its commit.
 	local, quorum waitingPublishes
-	publishes     uint32 // at the seal
+	publishes     uint32 // number of waiting publishes when the round was sealed
 	sealedAt      time.Duration
-	flushTook     time.Duration // how long it took, or 0 until then
+	flushTook     time.Duration // from seal to flush, or 0 until the flush
 }
 
 // clearWaiting forgets the waiting publishes, which will get no OK.

@@ -15,7 +15,7 @@ import (
 // refused like publishes, so they never hold up acknowledgements.
 type writeQueue struct {
 	container.Deque[*port.Write]
-	// publishMissedRound is set if the first write did not fit the last round. It goes first in the next one.
+	// missedRound is set if the first write did not fit the last round. It goes first in the next one.
 	missedRound bool
 	appends     []wal.Append // scratch
 }
@@ -58,7 +58,7 @@ func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	case w.Essential:
 	case full != nil && w.Reclaims:
 		if !s.fitsInReserve(w) {
-			s.store.requestSweep() // until then, what is in both the journal and the segments counts twice
+			s.store.requestSweep() // until a sweep, data in both the journal and the segments counts twice
 			return full, false
 		}
 	case full != nil:
