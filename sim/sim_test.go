@@ -55,6 +55,13 @@ func TestSim_TheFinalReaderDoesNotHoldBackDelayedMessages(t *testing.T) {
 	}
 }
 
+// This seed once gave a run in which a node continues alone after it has caught up only one of its journals.
+func TestSim_ASurvivorServesTheMessagesAfterAHole(t *testing.T) {
+	if r := Run(Options{Seed: 7000188, Logs: -1}); r.Failure != "" {
+		t.Error(r.Trace)
+	}
+}
+
 // TestSim_SeveralLogs has two journals on each node.
 func TestSim_SeveralLogs(t *testing.T) {
 	o := ManyOptions{First: 1, Count: seedsHere / 2, Run: Options{Logs: 2}}

@@ -414,6 +414,11 @@ func (o *recoverer) scanLog(seg *segment, end int64) (*segmentScanner, error) {
 			return
 		}
 		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
+			if op.Err != nil { // the size 0 would pass for an incomplete write
+				s.files.release(seg)
+				result, done = fmt.Errorf("%s: %w", seg.st.path(seg), op.Err), true
+				return
+			}
 			c.end = op.Size
 			run()
 		})

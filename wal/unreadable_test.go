@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -151,5 +152,19 @@ func TestDecodeReport_ADamagedOneIsAboutTheSame(t *testing.T) {
 			t.Fatalf("with byte %d damaged: %+v", i, got)
 		}
 		text[i] ^= 0x80
+	}
+}
+
+func TestOpen_AFailedStatOfALogIsNotAnIncompleteWrite(t *testing.T) {
+	o := smallStore(waltest.Pool(t))
+	n := openNode(t, simdisk.New(simdisk.Options{}), o)
+	n.publish(100, le)
+	n.sweep()
+	n.kill()
+	d := n.d.Clone()
+	d.RemoveAll(tableTestPath) // without a checkpoint, the file's size says where the log ends
+	d.Inject(simdisk.Fault{Kind: ring.Stat, Path: segmentPath(le, 1), Err: syscall.EIO})
+	if _, err := tryNode(t, d, o); !errors.Is(err, syscall.EIO) {
+		t.Errorf("recovery returned %v, want the I/O error", err)
 	}
 }
