@@ -25,10 +25,10 @@ const (
 	// slots are taken.
 	backupLease      = time.Minute
 	backupEvictAfter = 5 * time.Second
-	// backupTimeout bounds the work for one request, and backupPoll is the pause while it waits for a commit or for
-	// writeback.
-	backupTimeout = 10 * time.Second
-	backupPoll    = 5 * time.Millisecond
+	// backupTimeout bounds the work for one request, and backupPollInterval is the pause while it waits for a commit or
+	// for writeback.
+	backupTimeout      = 10 * time.Second
+	backupPollInterval = 5 * time.Millisecond
 )
 
 var errCutGone = fmt.Errorf("the cut has expired or the leader has changed: %w", protocol.CodeBackupCutGone)
@@ -51,7 +51,7 @@ type cutLease struct {
 	expiry   *time.Timer
 }
 
-func newBackups(e *Engine) *backupServer {
+func newBackupServer(e *Engine) *backupServer {
 	return &backupServer{e: e, lease: backupLease, cuts: map[uint64]*cutLease{}}
 }
 
@@ -204,16 +204,16 @@ func awaitReply[T any](ctx context.Context, e *Engine, start func(reply func(T, 
 	}
 }
 
-// errNotYet makes pollReply ask again.
-var errNotYet = errors.New("not yet")
+// errReplyNotReady makes pollReply ask again.
+var errReplyNotReady = errors.New("not yet")
 
-// pollReply is awaitReply, repeated for as long as the reply is errNotYet.
+// pollReply is awaitReply, repeated for as long as the reply is errReplyNotReady.
 func pollReply[T any](ctx context.Context, e *Engine, start func(reply func(T, error))) (T, error) {
 	for {
-		if value, err := awaitReply(ctx, e, start); !errors.Is(err, errNotYet) {
+		if value, err := awaitReply(ctx, e, start); !errors.Is(err, errReplyNotReady) {
 			return value, err
 		}
-		time.Sleep(backupPoll)
+		time.Sleep(backupPollInterval)
 		if ctx.Err() != nil {
 			start = func(func(T, error)) {} // awaitReply reports the timeout
 		}

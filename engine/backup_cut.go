@@ -36,7 +36,7 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := e.checkIntact(); err != nil {
+	if err := e.checkNoQuarantine(); err != nil {
 		return nil, err
 	}
 	cluster := e.Handshake().ClusterID
@@ -57,7 +57,7 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	}
 	c := &backupCut{stateItems: [][]byte{nil, cut.Metadata}, partitions: cut.Partitions}
 	for i, ledger := range cut.Ledgers {
-		producers, err := e.producersAt(ctx, e.shards[i], ends, cut.MutationID)
+		producers, err := e.dedupSnapshotAt(ctx, e.shards[i], ends, cut.MutationID)
 		if err != nil {
 			return nil, err
 		}
@@ -77,14 +77,14 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 
 var errTopicsChanged = fmt.Errorf("a topic was deleted while the cut was taken: try again: %w", protocol.CodeBackpressure)
 
-// checkIntact refuses to back up a broker with quarantined partitions, whose ends may be unknown.
-func (e *Engine) checkIntact() error {
-	unserved := e.quarantinedPartitions.Load()
-	if unserved == nil {
+// checkNoQuarantine refuses to back up a broker with quarantined partitions, whose ends may be unknown.
+func (e *Engine) checkNoQuarantine() error {
+	quarantined := e.quarantinedPartitions.Load()
+	if quarantined == nil {
 		return nil
 	}
 	var hidden error
-	for id := range *unserved {
+	for id := range *quarantined {
 		switch t, ok := e.coord.Registry().Topic(id.Topic); {
 		case !ok:
 		case delivery.IsHidden(t.Name):
@@ -108,8 +108,8 @@ const hiddenQuarantineWait = backupTimeout / 2
 func (e *Engine) awaitHiddenQuarantines(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, hiddenQuarantineWait)
 	defer cancel()
-	for errors.Is(e.checkIntact(), errHiddenQuarantine) && ctx.Err() == nil {
-		time.Sleep(backupPoll)
+	for errors.Is(e.checkNoQuarantine(), errHiddenQuarantine) && ctx.Err() == nil {
+		time.Sleep(backupPollInterval)
 	}
 }
 
@@ -124,7 +124,7 @@ func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
 	_, err := pollReply(ctx, e, func(reply func(struct{}, error)) {
 		ask(func(passed bool, err error) {
 			if err == nil && !passed {
-				err = errNotYet
+				err = errReplyNotReady
 			}
 			reply(struct{}{}, err)
 		})
@@ -132,8 +132,8 @@ func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
 	return err
 }
 
-// producersAt returns a shard's deduplication snapshot as of the given ends of the partitions.
-func (e *Engine) producersAt(
+// dedupSnapshotAt returns a shard's deduplication snapshot as of the given ends of the partitions.
+func (e *Engine) dedupSnapshotAt(
 	ctx context.Context, s *shard.Shard, ends map[wal.StreamID]wal.Sequence, mutationID uint64,
 ) ([]byte, error) {
 	return awaitReply(ctx, e, func(reply func([]byte, error)) {
@@ -189,7 +189,7 @@ func (r *recordRead) start(reply func(full bool, err error)) {
 		func(incarnation uint64, held bool) (again bool) {
 			full, err := r.appendChunk(req, incarnation, held)
 			reply(full, err)
-			return errors.Is(err, errNotYet)
+			return errors.Is(err, errReplyNotReady)
 		})
 }
 
@@ -206,7 +206,7 @@ func (r *recordRead) appendChunk(req *wal.ReadRequest, incarnation uint64, held 
 		chunk != nil && chunk.First > r.next:
 		return false, r.dataGoneError()
 	case errors.Is(req.Err, wal.ErrNoMemory), req.Err == nil && chunk == nil:
-		return false, errNotYet
+		return false, errReplyNotReady
 	case req.Err != nil:
 		return false, fmt.Errorf("reading topic %q partition %d: %w: %w", r.partition.Topic.Name,
 			r.partition.Partition, req.Err, protocol.CodeBackupSourceDamaged)

@@ -26,13 +26,13 @@ type catchupReceiver struct {
 	floor replica.Point
 	// heldFrames arrived before the log could accept them.
 	heldFrames []heldFrame
-	// trial is set for a transfer that is attempted on a nearly full disk. Nothing is written until all of it has
-	// arrived; see onTrialFrame. smallBacklog is set once a trial has succeeded. nextTrialAt is the earliest time for
-	// another trial, and trialBytes counts the bytes received in this one.
-	trial, smallBacklog bool
-	nextTrialAt         time.Duration
-	trialBytes          int64
-	progressFile        *wal.CatchupFile
+	// lowSpaceTrial is set for a transfer that is attempted on a nearly full disk. Nothing is written until all of it
+	// has arrived; see onTrialFrame. smallBacklog is set once a trial has succeeded. nextTrialAt is the earliest time
+	// for another trial, and trialBytes counts the bytes received in this one.
+	lowSpaceTrial, smallBacklog bool
+	nextTrialAt                 time.Duration
+	trialBytes                  int64
+	progressFile                *wal.CatchupFile
 	// retryAt is when to repeat the request if nothing arrives, or 0.
 	retryAt     time.Duration
 	lastFrameAt time.Duration
@@ -42,8 +42,8 @@ type catchupReceiver struct {
 	saveRetryAt time.Duration
 	// reclaimAt is the earliest time to ask the stores for space again.
 	reclaimAt time.Duration
-	// announceDeadline is when a repair stops waiting for the leader to confirm that this node is suspect.
-	announceDeadline time.Duration
+	// suspectConfirmDeadline is when a repair stops waiting for the leader to confirm that this node is suspect.
+	suspectConfirmDeadline time.Duration
 }
 
 type heldFrame struct {
@@ -72,19 +72,19 @@ func (c *catchupReceiver) releaseHeldFrames() {
 }
 
 const (
-	// catchupRetry is how long a follower waits in silence before it asks again.
-	catchupRetry = 5 * time.Second
-	// catchupWriteTimeout replaces catchupRetry once everything has arrived and is being written.
+	// catchupRetryInterval is how long a follower waits in silence before it asks again.
+	catchupRetryInterval = 5 * time.Second
+	// catchupWriteTimeout replaces catchupRetryInterval once everything has arrived and is being written.
 	catchupWriteTimeout = time.Minute
-	// trialInterval is the pause between trials. Each costs the source at most one flow-control window.
-	trialInterval = time.Minute
+	// lowSpaceTrialInterval is the pause between trials. Each costs the source at most one flow-control window.
+	lowSpaceTrialInterval = time.Minute
 	// suspectAnnounceTimeout bounds the wait for a leader to learn that a node is suspect.
 	suspectAnnounceTimeout = 3 * time.Second
 )
 
 // onBehindFrame handles a leader's report that the rounds which this node's log needs next have left its memory.
 func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
-	leader, epoch := n.machine.Leader()
+	leader, epoch := n.stateMachine.Leader()
 	log := int(b.Log)
 	s := n.shard(log)
 	if from != leader || b.Epoch != epoch || s == nil || n.logs.peek(b.Log).catchup != nil {
@@ -92,16 +92,16 @@ func (n *Node) onBehindFrame(from replica.NodeID, b *peerwire.Behind) {
 	}
 	s.Behind(b, func() {
 		n.runOnLoop(func() {
-			if n.machine.State().Promised != epoch {
+			if n.stateMachine.State().Promised != epoch {
 				return // a newer epoch has resumed the log
 			}
 			n.logs.at(log).nextFloor = b.Committed
-			n.machine.Behind(n.now(), log)
+			n.stateMachine.Behind(n.now(), log)
 		})
 	})
 }
 
-func (n *Node) raiseFloor(log int, p replica.Point) {
+func (n *Node) raiseCatchupFloor(log int, p replica.Point) {
 	if n.logs.at(log).floor.Less(p) {
 		n.logs.at(log).floor = p
 	}
@@ -129,7 +129,7 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 	}
 	c := n.ensureCatchup(o.Log, n.logs.at(o.Log).nextFloor)
 	n.logs.at(o.Log).nextFloor = replica.Point{}
-	c.request, c.announceDeadline = o, n.now()+suspectAnnounceTimeout
+	c.request, c.suspectConfirmDeadline = o, n.now()+suspectAnnounceTimeout
 	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log,
 		"leader", n.nameOf(o.Leader), "epoch", o.Epoch)
 	n.requestCatchup(o.Log, c)
@@ -142,21 +142,21 @@ func (n *Node) cancelUnstartedCatchup(log int) {
 	if c == nil || c.stage != catchupRequesting {
 		return
 	}
-	n.machine.CallOff(log)
-	if !n.machine.Catching(log) { // no earlier catch-up has discarded anything either
+	n.stateMachine.CallOff(log)
+	if !n.stateMachine.Catching(log) { // no earlier catch-up has discarded anything either
 		c.releaseHeldFrames()
 		n.logs.at(log).catchup = nil
 	}
 }
 
-// beginDiscard persists the log's floor and then lets the shard discard its uncommitted rounds for the transfer. From
-// here on the catch-up cannot be cancelled.
-func (n *Node) beginDiscard(log int, c *catchupReceiver) {
+// persistFloorAndDiscard persists the log's floor and then lets the shard discard its uncommitted rounds for the
+// transfer. From here on the catch-up cannot be cancelled.
+func (n *Node) persistFloorAndDiscard(log int, c *catchupReceiver) {
 	c.stage = catchupPersisting
 	if c.fetch == nil {
-		n.machine.GivesUp(log)
+		n.stateMachine.GivesUp(log)
 	}
-	n.raiseFloor(log, c.floor)
+	n.raiseCatchupFloor(log, c.floor)
 	from := c.request.Leader
 	n.persistCatchup(log, c, func() {
 		c.stage = catchupReceiving
@@ -195,14 +195,14 @@ func (n *Node) onTrialFrame(log int, c *catchupReceiver, f heldFrame) {
 	if n.shards().Room() < 2*c.trialBytes-n.opts.Engine.spaceReserve() {
 		return // something else has filled the disk
 	}
-	c.trial, c.smallBacklog = false, true
+	c.lowSpaceTrial, c.smallBacklog = false, true
 	n.log.Info("disk nearly full; continuing catch-up because the backlog is small",
 		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.trialBytes)
 	if c.stage == catchupReceiving {
 		n.forwardHeldFrames(log, c)
 		return
 	}
-	n.beginDiscard(log, c)
+	n.persistFloorAndDiscard(log, c)
 }
 
 // persistCatchup durably records the log's floor and that its rounds will be discarded, and then calls then. It retries
@@ -218,7 +218,7 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 		}
 		n.log.Warn("cannot save catch-up progress: out of disk space or file descriptors; retrying",
 			logevent.CatchupSaveRetried.Attr(), "log", log, "err", err)
-		c.afterSave, c.saveRetryAt = then, n.now()+catchupSaveRetry
+		c.afterSave, c.saveRetryAt = then, n.now()+catchupSaveRetryInterval
 	}
 	if c.progressFile != nil && c.progressFile.Err() != nil {
 		_ = c.progressFile.Close(deviceWaiter(n.disk)) // its error is known
@@ -246,7 +246,7 @@ func (n *Node) persistCatchup(log int, c *catchupReceiver, then func()) {
 	})
 }
 
-const catchupSaveRetry = time.Second
+const catchupSaveRetryInterval = time.Second
 
 func (n *Node) shardDir(log int) string { return (&Engine{opts: n.opts.Engine}).shardDir(log) }
 
@@ -257,35 +257,35 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 	if c.stage == catchupPersisting {
 		return // the held frames are processed first, once the save completes
 	}
-	if l := n.logs.at(log); l.repairing && !l.catchupUnfinished && n.machine.Unannounced() &&
-		n.now() < c.announceDeadline {
+	if l := n.logs.at(log); l.repairing && !l.catchupUnfinished && n.stateMachine.Unannounced() &&
+		n.now() < c.suspectConfirmDeadline {
 		// Wait until the leader knows that this node is suspect. The request may make the leader find damage of its
 		// own. If it still counted on this node, it would become suspect too, and nothing could be committed.
 		c.transfer, c.retryAt = peerwire.Transfer{}, n.now()+pollInterval
 		return
 	}
-	if c.trial { // the last trial did not complete
+	if c.lowSpaceTrial { // the last trial did not complete
 		c.transfer = peerwire.Transfer{}
 		c.releaseHeldFrames()
 	}
 	c.smallBacklog, c.trialBytes = false, 0
 	// A full disk allows only a trial. A repair may start without one, because it frees space as it goes.
-	c.trial = n.disks.space.Full && (c.stage == catchupReceiving || !n.logs.at(log).repairing)
-	if c.trial && n.now() < c.nextTrialAt {
-		c.trial = false
-		c.retryAt = n.now() + catchupRetry
+	c.lowSpaceTrial = n.disks.space.Full && (c.stage == catchupReceiving || !n.logs.at(log).repairing)
+	if c.lowSpaceTrial && n.now() < c.nextTrialAt {
+		c.lowSpaceTrial = false
+		c.retryAt = n.now() + catchupRetryInterval
 		return
 	}
-	c.nextTrialAt = n.now() + trialInterval
-	n.lastTransferID++
+	c.nextTrialAt = n.now() + lowSpaceTrialInterval
+	n.lastBulkTransferID++
 	c.releaseHeldFrames()
-	c.transfer = peerwire.Transfer{Log: uint16(log), ID: n.lastTransferID}
+	c.transfer = peerwire.Transfer{Log: uint16(log), ID: n.lastBulkTransferID}
 	c.lastFrameAt = n.now()
-	c.retryAt = c.lastFrameAt + catchupRetry
+	c.retryAt = c.lastFrameAt + catchupRetryInterval
 	leader, transfer := c.request.Leader, c.transfer
 	// Ask for fragments of damaged records only if the log has discarded rounds already and no election depends on it.
 	// A fragment counts as data, so it would make an intact log discard rounds, or keep an election alive.
-	repair := n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.trial
+	repair := n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.lowSpaceTrial
 	positions := func(list []peerwire.Position) {
 		for {
 			k := min(len(list), peerwire.MaxPositions)
@@ -296,7 +296,7 @@ func (n *Node) requestCatchup(log int, c *catchupReceiver) {
 			}
 		}
 	}
-	if c.stage == catchupReceiving && !c.trial {
+	if c.stage == catchupReceiving && !c.lowSpaceTrial {
 		n.beginReceiving(log, c, positions)
 		return
 	}
@@ -348,7 +348,7 @@ func (n *Node) onCatchupReceived(log int, transfer peerwire.Transfer, err error)
 			s.Resume()
 			n.engine.Load().coord.CatchupEnded(log)
 		}
-		n.machine.CaughtUp(n.now(), log) // a fetch that needed this catch-up continues
+		n.stateMachine.CaughtUp(n.now(), log) // a fetch that needed this catch-up continues
 	})
 }
 
@@ -368,18 +368,18 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 			if now >= c.saveRetryAt {
 				n.persistCatchup(log, c, c.afterSave)
 			}
-			next = min(next, now+catchupSaveRetry)
+			next = min(next, now+catchupSaveRetryInterval)
 		}
 		if c == nil || c.retryAt == 0 || c.stage == catchupPersisting || n.engine.Load() == nil {
 			continue
 		}
-		n.reclaimSetAside(now, c)
+		n.reclaimDamagedDataSpace(now, c)
 		switch {
 		case now < c.retryAt:
-		case c.stage == catchupRequesting && n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.trial:
+		case c.stage == catchupRequesting && n.logs.at(log).catchupUnfinished && c.fetch == nil && !c.lowSpaceTrial:
 			// The source is silent, but an earlier catch-up has already discarded this log's rounds. Starting without
 			// data loses nothing, and the kept segments may have what the source cannot send.
-			n.beginDiscard(log, c)
+			n.persistFloorAndDiscard(log, c)
 		default:
 			n.requestCatchup(log, c)
 		}
@@ -388,10 +388,10 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	return min(next, n.catchupSource.step(now))
 }
 
-// reclaimSetAside frees data that was moved aside as damaged when a non-voter runs short of space, so that its resync
-// does not need space for two copies.
-func (n *Node) reclaimSetAside(now time.Duration, c *catchupReceiver) {
-	if now < c.reclaimAt || n.machine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserve() {
+// reclaimDamagedDataSpace frees data that was moved aside as damaged when a non-voter runs short of space, so that its
+// resync does not need space for two copies.
+func (n *Node) reclaimDamagedDataSpace(now time.Duration, c *catchupReceiver) {
+	if now < c.reclaimAt || n.stateMachine.Standing() == replica.Voter || n.shards().Room() > n.opts.Engine.spaceReserve() {
 		return
 	}
 	// The request is repeated, because a reopened engine would not remember it.
@@ -405,7 +405,7 @@ func (n *Node) dispatchCatchupFrame(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Catchup:
 		// A newly elected node catches up from those that have promised it the epoch.
-		legitimate := n.ledEpoch != 0 || n.machine.State().Candidate == ev.from
+		legitimate := n.ledEpoch != 0 || n.stateMachine.State().Candidate == ev.from
 		n.catchupSource.onRequest(ev.from, f, legitimate, !n.logs.peek(f.Log).catchupUnfinished)
 	case *peerwire.CatchupAck:
 		n.catchupSource.onAck(ev.from, f)
@@ -424,8 +424,8 @@ func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 		return
 	}
 	c.lastFrameAt = n.now()
-	c.retryAt = c.lastFrameAt + catchupRetry
-	if _, last := ev.frame.(*peerwire.CatchupDone); last && !c.trial {
+	c.retryAt = c.lastFrameAt + catchupRetryInterval
+	if _, last := ev.frame.(*peerwire.CatchupDone); last && !c.lowSpaceTrial {
 		c.retryAt = c.lastFrameAt + catchupWriteTimeout
 	}
 	cancel, refused := ev.frame.(*peerwire.CatchupCancel)
@@ -438,20 +438,20 @@ func (n *Node) receiveCatchupFrame(ev *nodeEvent) {
 			return // failFetch has cancelled the catch-up
 		}
 	default:
-		n.machine.Fetching(c.lastFrameAt, c.fetch.request.Epoch) // an election ends if nothing arrives for it
+		n.stateMachine.Fetching(c.lastFrameAt, c.fetch.request.Epoch) // an election ends if nothing arrives for it
 	}
 	switch {
-	case c.trial && !refused:
+	case c.lowSpaceTrial && !refused:
 		n.onTrialFrame(int(t.Log), c, heldFrame{ev.frame, ev.payload})
-	case c.stage == catchupReceiving && !c.trial:
+	case c.stage == catchupReceiving && !c.lowSpaceTrial:
 		n.shard(int(t.Log)).Bulk(ev.from, ev.frame, ev.payload)
-	case refused && (c.stage == catchupRequesting || c.trial):
+	case refused && (c.stage == catchupRequesting || c.lowSpaceTrial):
 		n.scheduleCatchupRetry(int(t.Log), c, fmt.Errorf("the leader ended the transfer: %s", cancel.Reason))
 		return
 	default:
 		c.heldFrames = append(c.heldFrames, heldFrame{ev.frame, ev.payload})
 		if c.stage == catchupRequesting {
-			n.beginDiscard(int(t.Log), c)
+			n.persistFloorAndDiscard(int(t.Log), c)
 		}
 	}
 	ev.payload = nil

@@ -45,10 +45,10 @@ type clusterOptions struct {
 
 // logsKnown is what a node knows of its logs before they are opened, by log.
 type logsKnown struct {
-	// floors are the points that logs must not end before, from catch-ups that were interrupted.
-	floors []replica.Point
-	// unfinished marks the logs that have discarded rounds and not yet received their replacement.
-	unfinished []bool
+	// catchupFloors are the points that logs must not end before, from catch-ups that were interrupted.
+	catchupFloors []replica.Point
+	// catchupUnfinished marks the logs that have discarded rounds and not yet received their replacement.
+	catchupUnfinished []bool
 	// openedBefore is false if the logs are about to be created: on a new node, or after its data was set aside.
 	openedBefore bool
 }
@@ -65,17 +65,17 @@ func (c *clusterOptions) nodeID() uint16 {
 // the records. With several logs, this node may also have one log's newest rounds but lack those of the first log,
 // which holds the metadata and was committed by the other nodes.
 func (c *clusterOptions) metadataMayLag() bool {
-	return c != nil && (c.logCount > 1 || slices.Contains(c.unfinished, true) ||
-		slices.ContainsFunc(c.floors, func(p replica.Point) bool { return p != replica.Point{} }))
+	return c != nil && (c.logCount > 1 || slices.Contains(c.catchupUnfinished, true) ||
+		slices.ContainsFunc(c.catchupFloors, func(p replica.Point) bool { return p != replica.Point{} }))
 }
 
-// By default a log keeps maxHistoryBytes of committed rounds for lagging followers, or 1/historyShare of its memory if
-// that is less.
+// By default a log keeps maxHistoryBytes of committed rounds for lagging followers, or 1/historyMemoryDivisor of its
+// memory if that is less.
 const (
-	maxHistoryBytes = 48 << 20
-	historyShare    = 8
+	maxHistoryBytes      = 48 << 20
+	historyMemoryDivisor = 8
 )
 
 func (o *NodeOptions) historyBytes() int64 {
-	return cmp.Or(o.HistoryBytes, min(maxHistoryBytes, o.Engine.MemoryBytes/historyShare))
+	return cmp.Or(o.HistoryBytes, min(maxHistoryBytes, o.Engine.MemoryBytes/historyMemoryDivisor))
 }

@@ -152,7 +152,7 @@ func awaitQuarantineEnd(t *testing.T, e *Engine, dir string) {
 		if _, state := e.Healthy(); state != "serving" || len(reports) > 0 {
 			return fmt.Errorf("%s; reports: %v", state, reports)
 		}
-		return e.checkIntact()
+		return e.checkNoQuarantine()
 	})
 }
 
@@ -226,8 +226,8 @@ func TestEngine_ADamagedParcelAffectsOnlyItsTopic(t *testing.T) {
 			add("f")
 			mustClose(t, e)
 			e = mustOpen(t, o)
-			if readIntact(); e.checkIntact() != nil {
-				t.Errorf("after a restart: %v", e.checkIntact())
+			if readIntact(); e.checkNoQuarantine() != nil {
+				t.Errorf("after a restart: %v", e.checkNoQuarantine())
 			}
 		})
 	}
@@ -254,7 +254,7 @@ func TestEngine_ADamagedTimerParcelAffectsOnlyItsTopic(t *testing.T) {
 		}
 	}
 	receive("before")
-	await.True(t, "the damage is reported", func() bool { return e.checkIntact() != nil })
+	await.True(t, "the damage is reported", func() bool { return e.checkNoQuarantine() != nil })
 	newPeer(t, e).remove("a")
 	awaitQuarantineEnd(t, e, dir)
 	receive("after")
@@ -364,6 +364,6 @@ func TestNode_CompactsOnFullDisksAndRepairsADamagedParcel(t *testing.T) {
 			return bytes.Contains(b, namedValue("a", 0))
 		})
 		e := c.nodes[hurt].Engine()
-		return repaired && e != nil && e.checkIntact() == nil && c.nodes[hurt].Status().Standing == replica.Voter
+		return repaired && e != nil && e.checkNoQuarantine() == nil && c.nodes[hurt].Status().Standing == replica.Voter
 	})
 }

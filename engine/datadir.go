@@ -43,8 +43,8 @@ func (e *Engine) openStandalone() (err error) {
 	return nil
 }
 
-// versionReaders is how many file headers checkVersions reads at once.
-const versionReaders = 16
+// maxParallelHeaderReads is how many file headers checkVersions reads at once.
+const maxParallelHeaderReads = 16
 
 // dataFiles returns the paths that match any of the patterns in any shard's directory. A simulated engine has none.
 func (o *Options) dataFiles(patterns ...string) (paths []string) {
@@ -69,12 +69,12 @@ func (o *Options) checkVersions() error {
 		return err
 	}
 	paths := o.dataFiles(wal.ReplicaStateName, "journal/*/*", "ledger/*/*", "metadata/*", "topics/[0-9]*/*/*")
-	var errs [versionReaders]error
+	var errs [maxParallelHeaderReads]error
 	var readers sync.WaitGroup
-	for r := range min(versionReaders, len(paths)) {
+	for r := range min(maxParallelHeaderReads, len(paths)) {
 		readers.Go(func() {
-			for i := r; i < len(paths) && errs[r] == nil; i += versionReaders {
-				errs[r] = wal.CheckVersion(paths[i], newestSnapshot)
+			for i := r; i < len(paths) && errs[r] == nil; i += maxParallelHeaderReads {
+				errs[r] = wal.CheckVersion(paths[i], newestSnapshotVersion)
 			}
 		})
 	}
@@ -82,8 +82,8 @@ func (o *Options) checkVersions() error {
 	return cmp.Or(errs[:]...)
 }
 
-// newestSnapshot returns the highest version of a snapshot's data that this build reads.
-func newestSnapshot(kind wal.SnapshotKind) uint8 {
+// newestSnapshotVersion returns the highest version of a snapshot's data that this build reads.
+func newestSnapshotVersion(kind wal.SnapshotKind) uint8 {
 	if kind == wal.SnapshotDedup {
 		return dedupsnap.Newest()
 	}

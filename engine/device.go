@@ -35,7 +35,7 @@ func (e *Engine) openDevice() (Device, error) {
 		return nil, err
 	}
 	e.mu.Lock()
-	e.backend, e.backendReason = d.Backend(), d.Reason()
+	e.ioBackend, e.ioBackendReason = d.Backend(), d.Reason()
 	e.mu.Unlock()
 	return d, nil
 }

@@ -47,12 +47,12 @@ const maxFileRanges = 16
 type Engine struct {
 	partitionStarts partitionStarts
 
-	opts          Options
-	log           *slog.Logger
-	started       time.Time
-	epoch         atomic.Uint32 // wal.Epoch; in a cluster the leader's
-	backend       string
-	backendReason string
+	opts            Options
+	log             *slog.Logger
+	started         time.Time
+	epoch           atomic.Uint32 // wal.Epoch; in a cluster the leader's
+	ioBackend       string
+	ioBackendReason string
 
 	pools  []*ring.Pool
 	shards shard.Set
@@ -80,8 +80,9 @@ type Engine struct {
 	closed  bool
 	// earlierScrubStats counts the scrubs of the node's earlier engines. It is set before others see the engine.
 	earlierScrubStats []wal.ScrubStats
-	// dedupLost says why recovery found the producers' windows incomplete. It is set before others see the engine.
-	dedupLost error
+	// dedupRecoveryErr says why recovery found the producers' windows incomplete. It is set before others see the
+	// engine.
+	dedupRecoveryErr error
 	// quarantined lists the streams that are not served because their files are damaged.
 	quarantined []wal.QuarantineReport
 	// quarantinedPartitions is the same for partitions only, as a set, or nil. It is replaced, never modified.
@@ -98,7 +99,7 @@ func Open(opts Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{opts: opts, log: opts.Logger, started: time.Now(), coordDone: make(chan struct{})}
-	e.backups = newBackups(e)
+	e.backups = newBackupServer(e)
 	var journals int
 	var reads *delivery.Replica
 	if c := opts.cluster; c != nil {
@@ -119,7 +120,7 @@ func Open(opts Options) (*Engine, error) {
 	log, store := e.shards.Ports(e.shardIndex, e.partitionStarts.raise)
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseLevel,
-		ClusterID:               func() [16]byte { return e.identity.handshake().ClusterID },
+		ClusterID:               func() [16]byte { return e.identity.connectResult().ClusterID },
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
 		FixedCountUser:          opts.FixedCountUser,
@@ -158,7 +159,7 @@ func Open(opts Options) (*Engine, error) {
 		e.pools = append(e.pools, opts.newPool(journals))
 		e.shards[i] = shard.New(i, cfg)
 	}
-	if err := e.withVolumes(func(v volumes) error { return v.around(journals, e.recover) }); err != nil {
+	if err := e.withVolumes(func(v volumes) error { return v.checkRecoverAndStamp(journals, e.recover) }); err != nil {
 		e.abortOpen()
 		return nil, err
 	}

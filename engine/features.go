@@ -62,11 +62,11 @@ type levelReports struct {
 
 // publishLevels runs on the control loop in every turn.
 func (n *Node) publishLevels() {
-	if now, was := n.machine.Levels(n.now()), n.levels.Load(); was == nil || now != *was {
+	if now, was := n.stateMachine.Levels(n.now()), n.levels.Load(); was == nil || now != *was {
 		changed := now // copying keeps the variable now off the heap
 		n.levels.Store(&changed)
 	}
-	level, cluster := n.machine.ClusterLevel(), n.machine.State().Cluster
+	level, cluster := n.stateMachine.ClusterLevel(), n.stateMachine.State().Cluster
 	if e := n.engine.Load(); e != nil {
 		e.coord.LevelPersisted(level)
 		level = max(level, e.coord.Registry().FeatureLevel())
@@ -100,6 +100,6 @@ func (n *Node) raiseLevel() error {
 				target, n.nameOf(r.Node), r.Supported, protocol.CodeFeatureNotEnabled)
 		}
 	}
-	n.runOnLoop(func() { n.machine.RaiseLevel(n.now()) })
+	n.runOnLoop(func() { n.stateMachine.RaiseLevel(n.now()) })
 	return nil
 }

@@ -16,21 +16,21 @@ const (
 // fitness collects the reasons why a node should not lead. While it has one, the node campaigns only if no other node
 // wins, hands over to a fit node if it leads, and is refused as the target of a transfer. The zero value is fit.
 type fitness struct {
-	bits     atomic.Uint32
-	reported replica.Unfitness // as last reported to the state machine; belongs to the control loop
+	unfitReasonBits atomic.Uint32
+	reported        replica.Unfitness // as last reported to the state machine; belongs to the control loop
 }
 
 // set adds or removes a reason. It takes effect in the control loop's next turn. Any goroutine may call it.
 func (f *fitness) set(reason replica.Unfitness, on bool) {
 	if on {
-		f.bits.Or(uint32(reason))
+		f.unfitReasonBits.Or(uint32(reason))
 	} else {
-		f.bits.And(^uint32(reason))
+		f.unfitReasonBits.And(^uint32(reason))
 	}
 }
 
 // reasons returns the current reasons. Any goroutine may call it.
-func (f *fitness) reasons() replica.Unfitness { return replica.Unfitness(f.bits.Load()) }
+func (f *fitness) reasons() replica.Unfitness { return replica.Unfitness(f.unfitReasonBits.Load()) }
 
 // report passes a change to the state machine.
 func (f *fitness) report(now time.Duration, machine *replica.Node) {

@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	// futureTolerance is how far ahead a timestamp may be without being reported. Such an error soon ends by itself.
-	futureTolerance = time.Minute
-	// futureScanEvery is how often the partitions are checked.
-	futureScanEvery = 10 * time.Second
+	// futureTimestampTolerance is how far ahead a timestamp may be without being reported. Such an error soon ends by
+	// itself.
+	futureTimestampTolerance = time.Minute
+	// futureTimestampScanInterval is how often the partitions are checked.
+	futureTimestampScanInterval = 10 * time.Second
 )
 
 // FutureTopic is a topic in which a wrong clock has left a timestamp in the future. New messages of that partition get
@@ -37,7 +38,7 @@ type futureTopics struct {
 
 // scan asks every shard. The results arrive later.
 func (f *futureTopics) scan(e *Engine) {
-	limitMs := e.wallMs() + uint64(futureTolerance.Milliseconds())
+	limitMs := e.wallMs() + uint64(futureTimestampTolerance.Milliseconds())
 	for i, s := range e.shards {
 		s.FindFuture(limitMs, func(found []shard.FuturePartition) {
 			newest := map[string]uint64{}

@@ -24,12 +24,12 @@ type identity struct {
 
 // update never lowers the level.
 func (i *identity) update(level uint16, cluster [16]byte) {
-	if was := i.handshake(); level > was.FeatureLevel || cluster != was.ClusterID {
+	if was := i.connectResult(); level > was.FeatureLevel || cluster != was.ClusterID {
 		i.current.Store(&protocol.ConnectResult{FeatureLevel: max(level, was.FeatureLevel), ClusterID: cluster})
 	}
 }
 
-func (i *identity) handshake() protocol.ConnectResult {
+func (i *identity) connectResult() protocol.ConnectResult {
 	r := protocol.ConnectResult{FeatureLevel: uint16(feature.Base)}
 	if current := i.current.Load(); current != nil {
 		r = *current
@@ -48,11 +48,11 @@ func (i *identity) handshake() protocol.ConnectResult {
 }
 
 // Handshake returns the response to a CONNECT of protocol version 2. Any goroutine may call it.
-func (e *Engine) Handshake() protocol.ConnectResult { return e.identity.handshake() }
+func (e *Engine) Handshake() protocol.ConnectResult { return e.identity.connectResult() }
 
 // Handshake is Engine.Handshake for a cluster node, whatever its role.
 func (n *Node) Handshake() protocol.ConnectResult {
-	r := n.identity.handshake()
+	r := n.identity.connectResult()
 	r.Features |= protocol.FeatureFollowerReads | protocol.FeatureTransfer
 	return r
 }

@@ -84,7 +84,7 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 
 				o.RetentionEvery = 24 * time.Hour // no regular check comes to help
 				e = mustOpen(t, o)
-				if err := e.checkIntact(); err == nil || !strings.Contains(err.Error(), "purge or delete") {
+				if err := e.checkNoQuarantine(); err == nil || !strings.Contains(err.Error(), "purge or delete") {
 					t.Fatalf("a backup of the damaged topic: %v", err)
 				}
 				p := newPeer(t, e)
@@ -103,7 +103,7 @@ func TestEngine_RemovingTheDamagedTopicEndsAHiddenQuarantineAtOnce(t *testing.T)
 				c.check(t, e)
 				mustClose(t, e)
 				e = mustOpen(t, o)
-				if err := e.checkIntact(); err != nil {
+				if err := e.checkNoQuarantine(); err != nil {
 					t.Errorf("after a restart: %v", err)
 				}
 				c.check(t, e)

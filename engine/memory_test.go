@@ -14,11 +14,11 @@ func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
 	e := mustOpen(t, opts)
 	defer mustClose(t, e)
 	pool := e.pools[0]
-	if pool.Mapped() < spareBytes {
-		t.Fatalf("%d bytes mapped after Open, want a reserve of %d", pool.Mapped(), spareBytes)
+	if pool.Mapped() < poolSpareBytes {
+		t.Fatalf("%d bytes mapped after Open, want a reserve of %d", pool.Mapped(), poolSpareBytes)
 	}
 	await.Until(t, "the pool has its initial memory", func() error {
-		if n := pool.Mapped(); n < maxInitialBytes-minSpareBytes {
+		if n := pool.Mapped(); n < maxInitialPoolBytes-minPoolSpareBytes {
 			return fmt.Errorf("%d bytes are mapped", n)
 		}
 		return nil
@@ -36,8 +36,8 @@ func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
 	if n := pool.Misses() - before; n != 0 {
 		t.Errorf("%d slabs were mapped on demand", n)
 	}
-	if n := pool.Mapped(); n > maxInitialBytes+minSpareBytes {
-		t.Errorf("%d bytes mapped, want about %d", n, maxInitialBytes)
+	if n := pool.Mapped(); n > maxInitialPoolBytes+minPoolSpareBytes {
+		t.Errorf("%d bytes mapped, want about %d", n, maxInitialPoolBytes)
 	}
 }
 

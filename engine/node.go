@@ -71,21 +71,22 @@ const diskStallTimeout = 2 * time.Second
 // resignTimeout is how long a leader that resigns waits for its rounds in flight to commit.
 const resignTimeout = time.Second
 
-// After silenceHeartbeats missed heartbeats, a follower treats the heartbeats of the next staleHeartbeats intervals as
-// possibly stale. If its process was not frozen, only the network can have delayed them, so the period is limited to
-// heartbeatBurstWindow.
+// After heartbeatsUntilSilence missed heartbeats, a follower treats the heartbeats of the next staleHeartbeats
+// intervals as possibly stale. If its process was not frozen, only the network can have delayed them, so the period is
+// limited to heartbeatBurstWindow.
 const (
-	silenceHeartbeats    = 5
-	staleHeartbeats      = 3
-	heartbeatBurstWindow = 300 * time.Millisecond
+	heartbeatsUntilSilence = 5
+	staleHeartbeats        = 3
+	heartbeatBurstWindow   = 300 * time.Millisecond
 )
 
 // A follower becomes healthy only if its last heartbeat is at most recentHeartbeats intervals old. The difference from
-// silenceHeartbeats leaves time for the next heartbeat, because a new leader's first heartbeat has no commit indexes.
+// heartbeatsUntilSilence leaves time for the next heartbeat, because a new leader's first heartbeat has no commit
+// indexes.
 const recentHeartbeats = 2
 
-// frozenAfter is how long the control loop may go without a turn before the node's status counts as stale.
-const frozenAfter = time.Second
+// frozenLoopThreshold is how long the control loop may go without a turn before the node's status counts as stale.
+const frozenLoopThreshold = time.Second
 
 // Node is a broker in a cluster. It carries out the decisions of replica.Node with an engine that stands by, leads or
 // is being reopened. Its control loop is a goroutine locked to its thread. Any goroutine may hand it what clients and
@@ -100,29 +101,29 @@ type Node struct {
 	done    chan struct{}
 
 	// Read by other goroutines.
-	engine        atomic.Pointer[Engine]        // nil while none is open
-	serving       atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
-	leader        atomic.Pointer[leaderAddress] // nil if unknown
-	status        atomic.Pointer[NodeStatus]
-	device        runloop.DeviceRef
-	identity      identity
-	lastTurnAt    atomic.Int64 // when the control loop last ran
-	leaseEnd      atomic.Int64 // until when the node may serve without another turn
-	time          *clusterTime
-	levels        levelReports
-	reads         nodeReads
-	earlyRequests earlyRequests
-	transfer      leaderTransfer
-	refusalWatch  refusalWatch
-	fitness       fitness
-	pulse         loopwatch.Pulse
+	engine              atomic.Pointer[Engine]        // nil while none is open
+	serving             atomic.Pointer[Engine]        // the engine that accepts clients' requests, or nil
+	leader              atomic.Pointer[leaderAddress] // nil if unknown
+	status              atomic.Pointer[NodeStatus]
+	device              runloop.DeviceRef
+	identity            identity
+	lastTurnAt          atomic.Int64 // when the control loop last ran
+	leaseEnd            atomic.Int64 // until when the node may serve without another turn
+	time                *clusterTime
+	levels              levelReports
+	reads               nodeReads
+	nomineeHeldRequests nomineeHeldRequests
+	transfer            leaderTransfer
+	refusalWatch        refusalWatch
+	fitness             fitness
+	pulse               loopwatch.Pulse
 
 	// The rest belongs to the control loop.
-	nodeAddrs map[replica.NodeID]*leaderAddress
-	disk      Device
-	pool      *ring.Pool
-	stateFile *wal.ReplicaFile
-	machine   *replica.Node
+	nodeAddrs    map[replica.NodeID]*leaderAddress
+	disk         Device
+	pool         *ring.Pool
+	stateFile    *wal.ReplicaFile
+	stateMachine *replica.Node
 
 	reopener      reopener
 	disks         diskMonitor
@@ -143,7 +144,7 @@ type Node struct {
 	// diverged is set if this node and the leader have committed different rounds.
 	diverged           bool
 	takeoverPossibleAt time.Duration // last sign that a peer could replace this damaged leader
-	lastTransferID     uint32
+	lastBulkTransferID uint32
 	diskStalled        bool
 	diskFailed         bool // the disk has failed; only a restart clears this
 	progress           replica.Progress
@@ -197,7 +198,7 @@ const (
 	nodeLeadResult
 	nodeFetched
 	nodeBulkFrame
-	nodeFailed
+	nodeDiskFailed
 	nodeRunFunc
 	nodeReopened
 	nodeHandOver
@@ -291,7 +292,7 @@ func (n *Node) run(ready chan<- error) {
 }
 
 // reportDiskFailure notifies the control loop that a disk has failed. Any goroutine may call it.
-func (n *Node) reportDiskFailure(err error) { n.inbox.Push(nodeEvent{kind: nodeFailed, err: err}) }
+func (n *Node) reportDiskFailure(err error) { n.inbox.Push(nodeEvent{kind: nodeDiskFailed, err: err}) }
 
 // now is the clock of leases. It is monotonic, and keeps running while the machine is suspended.
 func (n *Node) now() time.Duration {
@@ -308,7 +309,7 @@ func (n *Node) now() time.Duration {
 // turn does everything that can be done without blocking, and returns when the next turn is due.
 func (n *Node) turn() (progress bool, next time.Duration) {
 	n.pulse.Beat()
-	n.recordResume()
+	n.recordResumeAfterFreeze()
 	events := n.inbox.Drain(n.spareEvents)
 	for i := range events {
 		n.pulse.Beat()
@@ -319,10 +320,10 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	n.time.step(n.now(), n.engine.Load(), n.status.Load().LeaderName != "")
 	n.pollLogsAndDisks()
 	n.fitness.set(reasonWrongClock, n.time.latestStatus.Load().Wrong)
-	n.fitness.report(n.now(), n.machine)
+	n.fitness.report(n.now(), n.stateMachine)
 	n.refusalWatch.check(n.now())
-	if now := n.now(); now >= n.machine.Deadline() {
-		n.machine.Tick(now)
+	if now := n.now(); now >= n.stateMachine.Deadline() {
+		n.stateMachine.Tick(now)
 	}
 	n.executeOutputs()
 	next = min(n.stepCatchups(n.now()), n.stepFetches(n.now()))
@@ -336,24 +337,24 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	n.lastTurnAt.Store(int64(n.now()))
 	// Progress and stalled flushes are found by polling.
 	now := n.now()
-	return progress || len(events) > 0, max(min(next, n.machine.Deadline(), now+pollInterval), now+minPause)
+	return progress || len(events) > 0, max(min(next, n.stateMachine.Deadline(), now+pollInterval), now+minControlLoopPause)
 }
 
-// recordResume notes the time if this is the first turn after the control loop was frozen.
-func (n *Node) recordResume() {
+// recordResumeAfterFreeze notes the time if this is the first turn after the control loop was frozen.
+func (n *Node) recordResumeAfterFreeze() {
 	if n.isFrozen() {
 		n.resumedAt = n.now()
 	}
 }
 
-// isFrozen reports whether the control loop has not run for frozenAfter. Any goroutine may call it.
+// isFrozen reports whether the control loop has not run for frozenLoopThreshold. Any goroutine may call it.
 func (n *Node) isFrozen() bool {
 	turned := time.Duration(n.lastTurnAt.Load())
-	return turned != 0 && n.now()-turned > frozenAfter
+	return turned != 0 && n.now()-turned > frozenLoopThreshold
 }
 
-// minPause keeps the control loop from spinning on work that is due but blocked.
-const minPause = time.Millisecond
+// minControlLoopPause keeps the control loop from spinning on work that is due but blocked.
+const minControlLoopPause = time.Millisecond
 
 // pollInterval is the longest time between two polls of the logs.
 const pollInterval = 50 * time.Millisecond
@@ -367,7 +368,7 @@ func (n *Node) pollLogsAndDisks() {
 			n.diskStalled = true
 			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open",
 				logevent.ReopenSlow.Attr(), "after", diskStallTimeout)
-			n.machine.DiskStalled(n.now(), true)
+			n.stateMachine.DiskStalled(n.now(), true)
 		}
 		return
 	}
@@ -376,7 +377,7 @@ func (n *Node) pollLogsAndDisks() {
 		n.logs.at(i).staleHeartbeatQueued = s.Doubting()
 		changed, since := s.Progress(&n.progress)
 		if changed {
-			n.machine.Progress(n.now(), i, &n.progress)
+			n.stateMachine.Progress(n.now(), i, &n.progress)
 			n.diverged = n.diverged || n.progress.Diverged
 			n.logs.at(i).incomplete = !n.progress.Complete
 		}
@@ -391,14 +392,14 @@ func (n *Node) pollLogsAndDisks() {
 	}
 	n.disks.compareSpeeds(n.now(), e.shards, n.serving.Load() != nil)
 	n.disks.updateSpace(n.now(), e.shards.Room())
-	n.disks.sendTrimmed(n.now(), e.coord)
+	n.disks.sendTrimsToFullPeers(n.now(), e.coord)
 	if stalled != n.diskStalled {
 		n.diskStalled = stalled
 		if stalled {
 			n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
 				"after", diskStallTimeout)
 		}
-		n.machine.DiskStalled(n.now(), stalled)
+		n.stateMachine.DiskStalled(n.now(), stalled)
 	}
 }
 
@@ -406,11 +407,11 @@ func (n *Node) handle(ev *nodeEvent) {
 	now := n.now()
 	switch ev.kind {
 	case nodeMessage:
-		n.machine.Receive(now, ev.from, *ev.message)
+		n.stateMachine.Receive(now, ev.from, *ev.message)
 	case nodeConnected:
-		n.machine.Connected(now, ev.from)
+		n.stateMachine.Connected(now, ev.from)
 	case nodeDisconnected:
-		n.machine.Disconnected(now, ev.from)
+		n.stateMachine.Disconnected(now, ev.from)
 	case nodeFenced:
 		if n.fenceReplies.record(ev.requestID, ev.log, ev.end) {
 			n.onAllLogsFenced()
@@ -425,28 +426,28 @@ func (n *Node) handle(ev *nodeEvent) {
 			for i := range lasts {
 				lasts[i] = n.probeReplies.ends[i].Last.Index
 			}
-			n.machine.Probed(now, n.probeReplies.epoch, lasts)
+			n.stateMachine.Probed(now, n.probeReplies.epoch, lasts)
 		}
 	case nodeLeadResult:
-		if ev.epoch != n.machine.State().Promised {
+		if ev.epoch != n.stateMachine.State().Promised {
 			return // it no longer leads
 		}
 		if ev.err != nil {
 			n.log.Error("elected leader cannot serve the committed data", logevent.LeaderCannotServe.Attr(),
 				"epoch", ev.epoch, "err", ev.err)
-			n.machine.DiskFailed(now)
+			n.stateMachine.DiskFailed(now)
 			return
 		}
-		n.machine.Opened(now, ev.epoch)
+		n.stateMachine.Opened(now, ev.epoch)
 	case nodeFetched:
 		n.onFetchDone(ev)
 	case nodeBulkFrame:
 		n.dispatchBulkFrame(ev)
-	case nodeFailed:
+	case nodeDiskFailed:
 		n.diskFailed = true
 		n.log.Error("disk failed; this node neither leads nor votes until it is restarted",
 			logevent.NodeDiskFailed.Attr(), "err", ev.err)
-		n.machine.DiskFailed(now)
+		n.stateMachine.DiskFailed(now)
 	case nodeRunFunc:
 		ev.run()
 	case nodeReopened:
@@ -461,7 +462,7 @@ func (n *Node) handle(ev *nodeEvent) {
 // executeOutputs executes the state machine's outputs in order. Those for the logs wait while there is no engine.
 func (n *Node) executeOutputs() {
 	for {
-		outs := n.machine.Take()
+		outs := n.stateMachine.Take()
 		if len(outs) == 0 {
 			return
 		}
@@ -500,7 +501,7 @@ func (n *Node) executeOutput(o replica.Output) {
 				n.reportDiskFailure(fmt.Errorf("persisting this node's vote: %w", err))
 				return
 			}
-			n.machine.Persisted(n.now(), o.Token)
+			n.stateMachine.Persisted(n.now(), o.Token)
 		})
 	case replica.FormedCluster:
 		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster),
@@ -538,11 +539,11 @@ func (n *Node) executeOutput(o replica.Output) {
 	case replica.SetQuorum:
 		n.setQuorum(o)
 	case replica.SetRoom:
-		n.disks.applySpaceQuorum(o, n.engine.Load().shards)
+		n.disks.refuseIfMajorityFull(o, n.engine.Load().shards)
 	case replica.StartCatchup:
 		// The output may have waited while another catch-up ended. The state machine would then ignore the end of this
 		// one, and never follow a leader again.
-		if n.machine.Catching(o.Log) {
+		if n.stateMachine.Catching(o.Log) {
 			n.startCatchup(o)
 		}
 	case replica.Event:
@@ -554,12 +555,12 @@ func (n *Node) executeOutput(o replica.Output) {
 // having queued while this node was frozen. The node counts as behind until it has what later ones report.
 func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 	now, beat := n.now(), cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
-	if now-n.lastHeartbeatAt > silenceHeartbeats*beat {
-		doubt := staleHeartbeats * beat
+	if now-n.lastHeartbeatAt > heartbeatsUntilSilence*beat {
+		staleFor := staleHeartbeats * beat
 		if n.resumedAt <= n.lastHeartbeatAt {
-			doubt = min(doubt, heartbeatBurstWindow) // after an election, for example
+			staleFor = min(staleFor, heartbeatBurstWindow) // after an election, for example
 		}
-		n.heartbeatsStaleUntil = now + doubt
+		n.heartbeatsStaleUntil = now + staleFor
 	}
 	n.lastHeartbeatAt = now
 	for i, c := range o.Commits {
@@ -572,7 +573,7 @@ func (n *Node) onLeaderCommits(o *replica.LeaderCommits) {
 // mayBeFoundBehind reports whether a follower that is about to become healthy may yet be found behind by
 // onLeaderCommits. It then counts as behind already, so that its health does not flap.
 func (n *Node) mayBeFoundBehind(was *NodeStatus) bool {
-	leader, epoch := n.machine.Leader()
+	leader, epoch := n.stateMachine.Leader()
 	if leader == 0 || leader == n.opts.Self {
 		return false
 	}
@@ -601,21 +602,21 @@ func (n *Node) shard(log int) *shard.Shard {
 // publishStatus updates the status that other goroutines read.
 func (n *Node) publishStatus() {
 	n.publishLevels()
-	leader, epoch := n.machine.Leader()
+	leader, epoch := n.stateMachine.Leader()
 	st := NodeStatus{
-		Epoch: epoch, Role: n.machine.Role(), Standing: n.machine.Standing(), Cluster: n.machine.State().Cluster,
+		Epoch: epoch, Role: n.stateMachine.Role(), Standing: n.stateMachine.Standing(), Cluster: n.stateMachine.State().Cluster,
 		Quorum: n.status.Load().Quorum, FullDisks: n.disks.fullDisks(),
 		Reopening: n.reopener.active, Stalled: n.diskStalled, Diverged: n.diverged,
-		Serving: n.serving.Load() != nil && n.machine.Serving(n.now()),
+		Serving: n.serving.Load() != nil && n.stateMachine.Serving(n.now()),
 		Behind:  n.reopener.active || n.logs.any((*logState).isIncomplete) || n.now() < n.heartbeatsStaleUntil,
-		Failed:  n.diskFailed || n.err != nil || n.machine.Failed(),
+		Failed:  n.diskFailed || n.err != nil || n.stateMachine.Failed(),
 		Unfit:   n.fitness.reported,
 	}
 	if h := n.nodeAddrs[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isRebuilding))
-	n.leaseEnd.Store(int64(n.machine.LeaseEnd()))
+	n.leaseEnd.Store(int64(n.stateMachine.LeaseEnd()))
 	n.publishReads(&st)
 	was := n.status.Load()
 	st.Behind = st.Behind || n.mayBeFoundBehind(was) // after publishReads: reads need not stop any sooner

@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 )
 
-// minHandOver is how long a leader that hands over keeps leading at least, so that it responds to what its clients have
-// already sent.
-const minHandOver = 100 * time.Millisecond
+// minHandOverDuration is how long a leader that hands over keeps leading at least, so that it responds to what its
+// clients have already sent.
+const minHandOverDuration = 100 * time.Millisecond
 
 // shutdown decides when a node that is handing over or closing resigns, and when its control loop ends.
 type shutdown struct {
@@ -24,7 +24,7 @@ type shutdown struct {
 }
 
 func (s *shutdown) beginHandOver(now time.Duration) {
-	s.handingOver, s.earliestResign, s.resignDeadline = true, now+minHandOver, now+resignTimeout
+	s.handingOver, s.earliestResign, s.resignDeadline = true, now+minHandOverDuration, now+resignTimeout
 }
 
 func (s *shutdown) beginClose(now time.Duration) {
@@ -64,7 +64,7 @@ func (n *Node) stepShutdown() {
 	if !n.shutdown.begun() || !n.shutdown.resignDue(n.now(), n.serving.Load()) {
 		return
 	}
-	n.machine.Resign(n.now())
+	n.stateMachine.Resign(n.now())
 	n.executeOutputs()
 	n.shutdown.onResigned(n.reopener.opening())
 }

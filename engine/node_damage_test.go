@@ -485,7 +485,7 @@ func TestNode_DamagedFilesAreKeptWhereNobodyCanReplaceThem(t *testing.T) {
 	c.start(lags)
 	c.eventually("the damaged node has looked at what the other one lacks", func() bool {
 		spoiled := make(chan bool, 1)
-		c.nodes[hurt].runOnLoop(func() { spoiled <- len(c.nodes[hurt].catchupSource.corruptUntil) > 0 })
+		c.nodes[hurt].runOnLoop(func() { spoiled <- len(c.nodes[hurt].catchupSource.corruptReadRetryAt) > 0 })
 		return <-spoiled
 	})
 	time.Sleep(time.Second)

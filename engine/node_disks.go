@@ -21,14 +21,14 @@ import (
 // A slow disk in a cluster goes unnoticed until another node fails, because the others commit without it. The leader
 // therefore compares how long rounds take to reach each node's disk, its own included.
 const (
-	// A node is slow once it takes slowFactor times the median of all nodes and more than minSlowLatency, and until it
-	// takes less than recoveredFactor times the median.
-	slowFactor, recoveredFactor = 10, 4
-	minSlowLatency              = 2 * time.Millisecond
+	// A node is slow once it takes slowDiskLatencyFactor times the median of all nodes and more than minSlowLatency,
+	// and until it takes less than recoveredLatencyFactor times the median.
+	slowDiskLatencyFactor, recoveredLatencyFactor = 10, 4
+	minSlowLatency                                = 2 * time.Millisecond
 	// slowLeaderTimeout is how long a leader's own disk must be slow before it hands over.
 	slowLeaderTimeout = 3 * time.Second
-	// compareEvery is how often a leader compares the disks.
-	compareEvery = time.Second
+	// diskCompareInterval is how often a leader compares the disks.
+	diskCompareInterval = time.Second
 	// sendTrimsEvery is how often a leader tells followers with full disks what retention has removed.
 	sendTrimsEvery = 5 * time.Second
 )
@@ -57,7 +57,7 @@ type slowDisk struct {
 
 // compareSpeeds logs disks that become slow or recover, and makes a leader with a slow disk hand over.
 func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving bool) {
-	if now-m.comparedAt < compareEvery {
+	if now-m.comparedAt < diskCompareInterval {
 		return
 	}
 	m.comparedAt = now
@@ -117,9 +117,9 @@ func findSlowNodes(latencies []time.Duration, wasSlow []bool) []bool {
 	slices.Sort(known)
 	median := known[len(known)/2]
 	for i, d := range latencies {
-		limit := slowFactor * median
+		limit := slowDiskLatencyFactor * median
 		if wasSlow[i] {
-			limit = recoveredFactor * median
+			limit = recoveredLatencyFactor * median
 		}
 		slow[i] = d > max(limit, minSlowLatency)
 	}
@@ -148,8 +148,8 @@ func (m *diskMonitor) updateSpace(now time.Duration, freeBytes int64) {
 	m.machine.SetSpace(now, space)
 }
 
-// applySpaceQuorum refuses publishes while no majority has disk space.
-func (m *diskMonitor) applySpaceQuorum(o replica.SetRoom, shards shard.Set) {
+// refuseIfMajorityFull refuses publishes while no majority has disk space.
+func (m *diskMonitor) refuseIfMajorityFull(o replica.SetRoom, shards shard.Set) {
 	m.fullPeers = o.Full
 	var f *port.Refusal
 	if !o.Room {
@@ -171,8 +171,8 @@ func (m *diskMonitor) applySpaceQuorum(o replica.SetRoom, shards shard.Set) {
 	}
 }
 
-// sendTrimmed tells followers with full disks what retention has removed.
-func (m *diskMonitor) sendTrimmed(now time.Duration, c *coord.Coordinator) {
+// sendTrimsToFullPeers tells followers with full disks what retention has removed.
+func (m *diskMonitor) sendTrimsToFullPeers(now time.Duration, c *coord.Coordinator) {
 	if len(m.fullPeers) == 0 || now < m.trimsSentAt+sendTrimsEvery || !m.machine.Serving(now) {
 		return
 	}
@@ -192,8 +192,8 @@ func (m *diskMonitor) sendTrimmed(now time.Duration, c *coord.Coordinator) {
 	})
 }
 
-// applyTrimmed removes what the leader has trimmed, if this node's disk is full.
-func (m *diskMonitor) applyTrimmed(from replica.NodeID, f *peerwire.Trimmed, c *coord.Coordinator) {
+// applyLeaderTrims removes what the leader has trimmed, if this node's disk is full.
+func (m *diskMonitor) applyLeaderTrims(from replica.NodeID, f *peerwire.Trimmed, c *coord.Coordinator) {
 	leader, epoch := m.machine.Leader()
 	if from != leader || f.Epoch != epoch || !m.space.Full {
 		return

@@ -158,7 +158,7 @@ func (p *nodePeer) ask(op protocol.Op, frame []byte) ([]byte, error) {
 	return p.c.answer(p.t, req)
 }
 
-// beginDiscard ends the wait for what is pushed, as if the connection had ended.
+// persistFloorAndDiscard ends the wait for what is pushed, as if the connection had ended.
 func (c *testClient) giveUp() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -308,7 +308,7 @@ func (c *trio) takeOver(id replica.NodeID) {
 	a, b := followers(id)
 	for _, other := range []replica.NodeID{a, b} {
 		n := c.nodes[other]
-		n.runOnLoop(func() { n.machine.Resign(n.now()) })
+		n.runOnLoop(func() { n.stateMachine.Resign(n.now()) })
 	}
 	c.eventually(fmt.Sprintf("node %d leads", id), func() bool { return c.nodes[id].Status().Serving })
 }
@@ -498,7 +498,7 @@ func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 	c.m.isolate(hurt, false)
 	c.eventually("the node hears that it is far behind", func() bool {
 		catching := make(chan bool, 1)
-		c.nodes[hurt].runOnLoop(func() { catching <- c.nodes[hurt].machine.Catching(0) })
+		c.nodes[hurt].runOnLoop(func() { catching <- c.nodes[hurt].stateMachine.Catching(0) })
 		return <-catching
 	})
 	time.Sleep(200 * time.Millisecond) // for what it may do about that

@@ -28,9 +28,9 @@ type roundFetch struct {
 }
 
 const (
-	// After fetchRetry of silence a FETCH is repeated, and after fetchTimeout the fetch fails.
-	fetchRetry   = 500 * time.Millisecond
-	fetchTimeout = 5 * time.Second
+	// After fetchRetryInterval of silence a FETCH is repeated, and after fetchTimeout the fetch fails.
+	fetchRetryInterval = 500 * time.Millisecond
+	fetchTimeout       = 5 * time.Second
 	// fetchReopenTimeout bounds how long an election waits for the engine to reopen after a catch-up.
 	fetchReopenTimeout = time.Minute
 )
@@ -41,10 +41,10 @@ var (
 )
 
 func (n *Node) startFetch(o replica.FetchLog) {
-	f := &roundFetch{request: o, lastFrameAt: n.now(), firstTransferID: n.lastTransferID + 1}
+	f := &roundFetch{request: o, lastFrameAt: n.now(), firstTransferID: n.lastBulkTransferID + 1}
 	n.logs.at(o.Log).fetch = f
 	switch {
-	case !n.machine.Catching(o.Log):
+	case !n.stateMachine.Catching(o.Log):
 		n.requestRounds(f)
 	case n.disks.space.Full:
 		n.failFetch(f, errDiskTooFull)
@@ -56,8 +56,8 @@ func (n *Node) startFetch(o replica.FetchLog) {
 
 // requestRounds requests the rounds after those that the log shares with the peer's.
 func (n *Node) requestRounds(f *roundFetch) {
-	n.lastTransferID++
-	f.transferID, f.retryAt, f.reopeningSince = n.lastTransferID, n.now()+fetchRetry, 0
+	n.lastBulkTransferID++
+	f.transferID, f.retryAt, f.reopeningSince = n.lastBulkTransferID, n.now()+fetchRetryInterval, 0
 	if s := n.shard(f.request.Log); s != nil {
 		s.RequestRounds(f.request.From, f.transferID, f.request.Upto, n.fetchDoneCallback(f))
 	}
@@ -72,7 +72,7 @@ func (n *Node) fetchDoneCallback(f *roundFetch) func(replica.End) {
 // findFetch returns the fetch that a frame belongs to, or nil if it is no longer wanted.
 func (n *Node) findFetch(from replica.NodeID, t peerwire.Transfer) *roundFetch {
 	f := n.logs.peek(t.Log).fetch
-	if f == nil || f.transferID != t.ID || f.request.From != from || !n.machine.Fetches(f.request.Epoch) {
+	if f == nil || f.transferID != t.ID || f.request.From != from || !n.stateMachine.Fetches(f.request.Epoch) {
 		return nil
 	}
 	return f
@@ -92,10 +92,10 @@ func (n *Node) onFetchResponse(ev *nodeEvent) {
 	if f == nil || s == nil { // what is missing is requested again
 		return
 	}
-	f.lastFrameAt, f.retryAt = now, now+fetchRetry
+	f.lastFrameAt, f.retryAt = now, now+fetchRetryInterval
 	switch frame := ev.frame.(type) {
 	case *peerwire.Fetched:
-		n.machine.Fetching(now, f.request.Epoch)
+		n.stateMachine.Fetching(now, f.request.Epoch)
 		s.Bulk(ev.from, frame, ev.payload)
 		ev.payload = nil
 	case *peerwire.FetchEnd:
@@ -119,7 +119,7 @@ func (n *Node) onFetchBehind(s *shard.Shard, f *roundFetch, base, committed repl
 	s.Agree(base, func(has bool) {
 		n.runOnLoop(func() {
 			switch {
-			case n.logs.at(log).fetch != f || f.transferID != id || !n.machine.Fetches(f.request.Epoch):
+			case n.logs.at(log).fetch != f || f.transferID != id || !n.stateMachine.Fetches(f.request.Epoch):
 			case has:
 				n.requestRounds(f)
 			case len(n.shards()) == 1, n.disks.space.Full:
@@ -146,7 +146,7 @@ func (n *Node) fetchInBulk(f *roundFetch, floor replica.Point) {
 func (n *Node) onFetchDone(ev *nodeEvent) {
 	if f := n.logs.at(ev.log).fetch; f != nil && f.transferID == ev.transferID {
 		n.logs.at(ev.log).fetch = nil
-		n.machine.Fetched(n.now(), f.request.Epoch, ev.log, ev.end)
+		n.stateMachine.Fetched(n.now(), f.request.Epoch, ev.log, ev.end)
 	}
 }
 
@@ -154,7 +154,7 @@ func (n *Node) onFetchDone(ev *nodeEvent) {
 func (n *Node) failFetch(f *roundFetch, err error) {
 	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(),
 		"peer", n.nameOf(f.request.From), "log", f.request.Log, "err", err)
-	n.machine.FetchFailed(n.now(), f.request.Epoch, f.request.Log)
+	n.stateMachine.FetchFailed(n.now(), f.request.Epoch, f.request.Log)
 	n.dropFetch(f)
 }
 
@@ -168,19 +168,19 @@ func (n *Node) dropFetch(f *roundFetch) {
 			n.cancelUnstartedCatchup(log)
 			return
 		}
-		n.machine.Behind(n.now(), log)
-		n.machine.GivesUp(log)
+		n.stateMachine.Behind(n.now(), log)
+		n.stateMachine.GivesUp(log)
 	}
 }
 
 // stepFetches repeats requests that got no response, and returns when to call it again.
 func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 	next = now + fetchTimeout
-	for log := range int(n.machine.State().Logs) {
+	for log := range int(n.stateMachine.State().Logs) {
 		f := n.logs.at(log).fetch
 		switch {
 		case f == nil:
-		case !n.machine.Fetches(f.request.Epoch):
+		case !n.stateMachine.Fetches(f.request.Epoch):
 			n.dropFetch(f)
 		case n.engine.Load() == nil:
 			// No frames are accepted while the engine reopens, so keep the election alive for a limited time.
@@ -188,9 +188,9 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 				f.reopeningSince = now
 			}
 			if now-f.reopeningSince < fetchReopenTimeout {
-				n.machine.Fetching(now, f.request.Epoch)
+				n.stateMachine.Fetching(now, f.request.Epoch)
 			}
-			next = min(next, now+fetchRetry)
+			next = min(next, now+fetchRetryInterval)
 		case f.retryAt == 0:
 		case now-f.lastFrameAt >= fetchTimeout:
 			n.failFetch(f, fmt.Errorf("no response for %v", fetchTimeout))
@@ -204,8 +204,8 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 	return next
 }
 
-// resumeTransfers continues the fetches and catch-ups that reopening the engine has interrupted.
-func (n *Node) resumeTransfers() {
+// resumeFetchesAndCatchups continues the fetches and catch-ups that reopening the engine has interrupted.
+func (n *Node) resumeFetchesAndCatchups() {
 	now := n.now()
 	for log := range len(n.shards()) {
 		if c := n.logs.at(log).catchup; c != nil && c.retryAt != 0 {

@@ -21,7 +21,7 @@ import (
 func (n *Node) refuseToLead() {
 	done := make(chan struct{})
 	n.runOnLoop(func() {
-		n.machine.Resign(n.now())
+		n.stateMachine.Resign(n.now())
 		close(done)
 	})
 	<-done

@@ -27,7 +27,7 @@ func TestNode_DoubtsHeartbeatsAsLongAsTheyMayBeOld(t *testing.T) {
 		n.onLeaderCommits(&replica.LeaderCommits{Epoch: 1})
 		for end := at.now + silence; at.now < end; n.lastTurnAt.Store(int64(at.now)) {
 			at.now += c.runs
-			n.recordResume()
+			n.recordResumeAfterFreeze()
 		}
 		n.onLeaderCommits(&replica.LeaderCommits{Epoch: 2})
 		if doubt := n.heartbeatsStaleUntil - at.now; doubt != c.want {

@@ -104,7 +104,7 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 		i.refuse(c, req, op)
 		return
 	}
-	if i.n.earlyRequests.add(c, req, op, payload) {
+	if i.n.nomineeHeldRequests.add(c, req, op, payload) {
 		return
 	}
 	if port.OwnerOf(op) == port.Node {
@@ -151,7 +151,7 @@ func (i *nodeIngress) Flush() (lend bool) {
 
 // ClientClosed reports that a connection is gone; see Engine.ClientClosed.
 func (n *Node) ClientClosed(c coord.Client) {
-	n.earlyRequests.drop(c)
+	n.nomineeHeldRequests.drop(c)
 	if e := n.engine.Load(); e != nil {
 		e.ClientClosed(c)
 	}

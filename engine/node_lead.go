@@ -57,7 +57,7 @@ func (n *Node) knownLeader() *leaderAddress {
 	if h := n.leaderHint(); h != nil {
 		return h
 	}
-	if id, _ := n.machine.Leader(); id != n.opts.Self {
+	if id, _ := n.stateMachine.Leader(); id != n.opts.Self {
 		return n.nodeAddrs[id]
 	}
 	return nil
@@ -68,7 +68,7 @@ func (n *Node) onAllLogsFenced() {
 	for log, end := range n.fenceReplies.ends {
 		n.logs.at(log).fencedEnd = end.Last
 	}
-	n.machine.Fenced(n.now(), n.fenceReplies.epoch, n.fenceReplies.ends)
+	n.stateMachine.Fenced(n.now(), n.fenceReplies.epoch, n.fenceReplies.ends)
 	if n.ledEpoch != 0 && n.fenceReplies.epoch > n.ledEpoch {
 		// The engine has led, so its state includes proposals that may never commit. The state machine's next outputs
 		// must go to the reopened engine, because this one would forget whom it follows.
@@ -116,7 +116,7 @@ func (n *Node) followLeader(o replica.FollowLeader) {
 	}
 	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in
 	// quick succession.
-	superseded := o.Epoch < n.machine.State().Promised
+	superseded := o.Epoch < n.stateMachine.State().Promised
 	for _, s := range n.shards() {
 		s.Follow(o, func(err error) {
 			if !superseded {

@@ -40,7 +40,7 @@ func (n *Node) open() error {
 	if err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
-	state, err := n.checkAlone()
+	state, err := n.checkLastSurvivor()
 	if err == nil {
 		err = n.opts.Engine.checkLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
 	}
@@ -58,12 +58,13 @@ func (n *Node) open() error {
 	return nil
 }
 
-var errIncompleteAlone = errors.New("this node was catching up and is missing committed data, " +
+var errSurvivorIncomplete = errors.New("this node was catching up and is missing committed data, " +
 	"so it cannot continue alone: use a node that was up to date, or the newest backup")
 
-// checkAlone lets the last surviving node continue as a single-node cluster. It takes a new cluster id, so that neither
-// side accepts the other's records if the peers return. It returns the state to persist once the engine is open.
-func (n *Node) checkAlone() (wal.ReplicaState, error) {
+// checkLastSurvivor lets the last surviving node continue as a single-node cluster. It takes a new cluster id, so that
+// neither side accepts the other's records if the peers return. It returns the state to persist once the engine is
+// open.
+func (n *Node) checkLastSurvivor() (wal.ReplicaState, error) {
 	s := n.stateFile.State()
 	switch {
 	case !n.cluster.Alone() && !s.Alone:
@@ -76,10 +77,10 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 			"which is allowed only for the last surviving node of a cluster: list three nodes, or omit peers")
 	case s.Learner:
 		// A learner has not copied everything yet.
-		return s, errIncompleteAlone
+		return s, errSurvivorIncomplete
 	}
-	if err := n.readFloors(int(s.Logs)); err != nil || n.logs.any((*logState).isUnfinished) {
-		return s, errors.Join(err, errIncompleteAlone)
+	if err := n.readCatchupFloors(int(s.Logs)); err != nil || n.logs.any((*logState).isUnfinished) {
+		return s, errors.Join(err, errSurvivorIncomplete)
 	}
 	if s.Suspect && (s.Alone || !n.freshlyRestored()) {
 		n.log.Error("the last surviving node has a corrupt journal tail; "+
@@ -110,7 +111,7 @@ func (n *Node) closeDevice() error {
 func (n *Node) start(state replica.Persistent) error {
 	if state.Cluster != (replica.ClusterID{}) && !state.Forming {
 		n.checkShards(int(state.Logs))
-		err := n.readFloors(int(state.Logs))
+		err := n.readCatchupFloors(int(state.Logs))
 		if errors.Is(err, wal.ErrCorrupt) {
 			err = n.markSuspect(err) // it has discarded acknowledged rounds, and the floor is unknown
 		}
@@ -140,7 +141,7 @@ func (n *Node) start(state replica.Persistent) error {
 	if err != nil {
 		return errors.Join(err, n.closeEngine(n.engine.Load()))
 	}
-	n.machine, n.diverged = m, state.Diverged
+	n.stateMachine, n.diverged = m, state.Diverged
 	n.disks = diskMonitor{
 		log: n.log, machine: m, cluster: &n.cluster, spaceReserve: n.opts.Engine.spaceReserve(),
 		slow: map[slowDisk]bool{},
@@ -149,7 +150,7 @@ func (n *Node) start(state replica.Persistent) error {
 		log: n.log, now: n.now, runOnLoop: n.runOnLoop, cluster: &n.cluster, historyBytes: n.opts.historyBytes(),
 		engine: &n.engine, ledEpoch: &n.ledEpoch, otherPeerInSync: m.Backed, canRepairTogether: m.Repairs,
 		levels:         m.Levels,
-		verifiedRanges: map[verifiedKey]sequenceRange{}, corruptUntil: map[receiver]time.Duration{},
+		verifiedRanges: map[verifiedRangeKey]sequenceRange{}, corruptReadRetryAt: map[receiver]time.Duration{},
 		publishLimits: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
@@ -192,7 +193,7 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	if err := n.markSuspect(err); err != nil {
 		return nil, err
 	}
-	if err := n.setAside(err); err != nil {
+	if err := n.setDamagedDataAside(err); err != nil {
 		return nil, err
 	}
 	known.openedBefore = false
@@ -226,7 +227,7 @@ func (n *Node) tryOpenEngine(logs int, known logsKnown) (*Engine, error) {
 	return Open(o)
 }
 
-func (n *Node) setAside(reason error) error {
+func (n *Node) setDamagedDataAside(reason error) error {
 	to := fmt.Sprint(wal.SetAsidePrefix, n.wallMs())
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
 		logevent.DataSetAside.Attr(), "where", to, "err", reason)
@@ -254,9 +255,9 @@ func (n *Node) withDevice(f func(Device) error) error {
 	return errors.Join(f(d), d.Close())
 }
 
-// readFloors finds interrupted catch-ups. If a file is corrupt (wal.ErrCorrupt), its log is unfinished too, but its
-// floor is unknown.
-func (n *Node) readFloors(logs int) error {
+// readCatchupFloors finds interrupted catch-ups. If a file is corrupt (wal.ErrCorrupt), its log is unfinished too, but
+// its floor is unknown.
+func (n *Node) readCatchupFloors(logs int) error {
 	var damaged error
 	for log := range logs {
 		st, found, err := wal.ReadCatchupState(deviceWaiter(n.disk), n.pool, n.shardDir(log), log)
@@ -278,7 +279,7 @@ func (n *Node) logsKnown(logs int, openedBefore bool) logsKnown {
 	k := logsKnown{make([]replica.Point, logs), make([]bool, logs), openedBefore}
 	for log := range logs {
 		l := n.logs.at(log)
-		k.floors[log], k.unfinished[log] = l.floor, l.catchupUnfinished
+		k.catchupFloors[log], k.catchupUnfinished[log] = l.floor, l.catchupUnfinished
 	}
 	return k
 }

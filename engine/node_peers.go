@@ -108,7 +108,7 @@ func (n *Node) dispatchBulkFrame(ev *nodeEvent) {
 		}
 	case *peerwire.Trimmed:
 		if e := n.engine.Load(); e != nil {
-			n.disks.applyTrimmed(ev.from, f, e.coord)
+			n.disks.applyLeaderTrims(ev.from, f, e.coord)
 		}
 	default:
 		n.dispatchCatchupFrame(ev)

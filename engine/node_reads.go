@@ -12,17 +12,17 @@ import (
 // DefaultOffloadBytes is the suggested value of NodeOptions.OffloadBytes.
 const DefaultOffloadBytes = 8 << 20
 
-// A node counts as isolated after isolatedLeases lease periods without a working leader. An election takes less.
-const isolatedLeases = 3
+// A node counts as isolated after leasesUntilIsolated lease periods without a working leader. An election takes less.
+const leasesUntilIsolated = 3
 
 // nodeReads decides whether a node serves reads while it does not lead, and in which role.
 type nodeReads struct {
 	shared delivery.Replica
 	// lastLedAt is when this node last led with a majority, or started. It belongs to the control loop.
 	lastLedAt time.Duration
-	// leadingDamaged is set if the node leads with damaged files, because no other can take over. It belongs to the
-	// control loop.
-	leadingDamaged bool
+	// leadsWithDamagedFiles is set if the node leads with damaged files, because no other can take over. It belongs to
+	// the control loop.
+	leadsWithDamagedFiles bool
 }
 
 func (r *nodeReads) init(o *NodeOptions, now time.Duration) {
@@ -38,14 +38,14 @@ func (n *Node) publishReads(st *NodeStatus) {
 	switch {
 	case st.Serving:
 		role, n.reads.lastLedAt = protocol.NodeLeading, now
-	case now-max(n.reads.lastLedAt, n.lastHeartbeatAt) > isolatedLeases*cmp.Or(n.opts.Lease, replica.DefaultLease):
+	case now-max(n.reads.lastLedAt, n.lastHeartbeatAt) > leasesUntilIsolated*cmp.Or(n.opts.Lease, replica.DefaultLease):
 		role = protocol.NodeIsolated
 	}
 	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposed &&
 		!n.logs.any((*logState).isRebuilding)
 	// An isolated node cannot catch up, so it serves the data that it has.
 	current := !st.Behind || role == protocol.NodeIsolated
-	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.leadingDamaged)
+	n.reads.shared.Replaceable.Store(!n.cluster.Alone() && !n.reads.leadsWithDamagedFiles)
 	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || (intact && current)))
 }
 

@@ -101,7 +101,7 @@ func (r *reopener) takePostponed() (afterOpen []func(), outputs []replica.Output
 // reopen closes the engine and opens a new one.
 func (n *Node) reopen(logs int) {
 	known := n.logsKnown(logs, n.reopener.everOpened)
-	n.ledEpoch, n.reads.leadingDamaged = 0, false
+	n.ledEpoch, n.reads.leadsWithDamagedFiles = 0, false
 	n.markLogsIncomplete(logs)
 	n.catchupSource.reset()
 	old := n.engine.Swap(nil)
@@ -156,12 +156,12 @@ func (n *Node) onEngineReopened(e *Engine, err error) {
 		n.log.Error("cannot open the engine; this node is unavailable until it is repaired and restarted",
 			logevent.ReopenFailed.Attr(), "err", err)
 		n.err = err
-		n.machine.DiskFailed(n.now())
+		n.stateMachine.DiskFailed(n.now())
 		return
 	}
 	n.engine.Store(e)
 	// The state machine assumes that the logs are fenced at the epoch that it has promised.
-	promised := n.machine.State().Promised
+	promised := n.stateMachine.State().Promised
 	for _, s := range e.shards {
 		s.Fence(promised, false, notLeaderRefusal(n.leader.Load()), func(replica.End) {})
 	}
@@ -172,7 +172,7 @@ func (n *Node) onEngineReopened(e *Engine, err error) {
 	for _, f := range afterOpen {
 		f()
 	}
-	n.resumeTransfers()
+	n.resumeFetchesAndCatchups()
 	for _, o := range outputs {
 		if n.engine.Load() != nil {
 			n.executeOutput(o)

@@ -12,10 +12,10 @@ import (
 func (n *Node) markSuspect(reason error) error {
 	n.log.Error("data is damaged; this node is non-voting until it has resynced", logevent.ReplicaSuspect.Attr(),
 		"err", reason)
-	if n.machine == nil || n.opts.Engine.Stepped {
+	if n.stateMachine == nil || n.opts.Engine.Stepped {
 		// The control loop is blocked on this call, so the state is saved here instead of through its inbox.
-		if n.machine != nil {
-			n.machine.Damaged(n.now())
+		if n.stateMachine != nil {
+			n.stateMachine.Damaged(n.now())
 		}
 		s := n.stateFile.State()
 		s.Suspect = true
@@ -30,7 +30,7 @@ func (n *Node) markSuspect(reason error) error {
 	}
 	saved := make(chan error, 1)
 	n.runOnLoop(func() {
-		n.machine.Damaged(n.now())
+		n.stateMachine.Damaged(n.now())
 		n.executeOutputs()
 		n.stateFile.Save(n.stateFile.State(), func(err error) { saved <- err }) // after the save that Damaged caused
 	})
@@ -54,24 +54,24 @@ func (n *Node) onLogDamaged(log int) {
 func (n *Node) maybeBecomeSuspect() {
 	metadata := n.metadataDamaged()
 	if metadata {
-		n.machine.Unfit(n.now())
+		n.stateMachine.Unfit(n.now())
 	}
-	switch leader, epoch := n.machine.Leader(); {
-	case leader == 0 || n.machine.Fetches(epoch):
+	switch leader, epoch := n.stateMachine.Leader(); {
+	case leader == 0 || n.stateMachine.Fetches(epoch):
 		n.takeoverPossibleAt = n.now()
 		return
 	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.journalBytes()/2:
 		// Without metadata there are no checkpoints, so the journal would fill up.
-	case leader == n.opts.Self && !n.machine.Needed() && n.now() < n.catchupSource.suspectUntil:
+	case leader == n.opts.Self && !n.stateMachine.Needed() && n.now() < n.catchupSource.peerSuspectKnownAt:
 		// A peer has just requested a repair, and heartbeats may not show yet that it is suspect.
 		n.takeoverPossibleAt = n.now()
 		return
-	case n.machine.Needed():
-		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.progressing() {
+	case n.stateMachine.Needed():
+		if n.stateMachine.Relieve(n.now()) || leader != n.opts.Self || n.catchupSource.hasProgressingFollower() {
 			n.takeoverPossibleAt = n.now()
 		}
-		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverPossibleAt > takeoverWait {
-			n.reads.leadingDamaged = true
+		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.takeoverPossibleAt > damagedLeaderTakeoverWait {
+			n.reads.leadsWithDamagedFiles = true
 			for log, l := range n.logs {
 				if l.damaged && e.shards[log].KeepLeading() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
@@ -87,14 +87,14 @@ func (n *Node) maybeBecomeSuspect() {
 		}
 		l.damaged, l.repairing = false, true
 		n.log.Error("files are damaged; rebuilding them from the leader", logevent.RepairStarted.Attr(), "log", log)
-		n.machine.Damaged(n.now())
-		n.machine.GivesUp(log)
+		n.stateMachine.Damaged(n.now())
+		n.stateMachine.GivesUp(log)
 	}
 }
 
-// takeoverWait is how long a damaged leader waits, after the last sign that another node could take over, before it
-// leads without the damaged partitions. Until then their publishes get a retriable error.
-const takeoverWait = 2 * time.Second
+// damagedLeaderTakeoverWait is how long a damaged leader waits, after the last sign that another node could take over,
+// before it leads without the damaged partitions. Until then their publishes get a retriable error.
+const damagedLeaderTakeoverWait = 2 * time.Second
 
 func (n *Node) metadataDamaged() bool {
 	e := n.engine.Load()
@@ -108,7 +108,7 @@ func (n *Node) metadataDamaged() bool {
 
 // startRepair starts rebuilding damaged files once there is a leader to get them from.
 func (n *Node) startRepair(e *Engine) {
-	leader, _ := n.machine.Leader()
+	leader, _ := n.stateMachine.Leader()
 	if leader == 0 || leader == n.opts.Self {
 		return
 	}
@@ -119,7 +119,7 @@ func (n *Node) startRepair(e *Engine) {
 	for log := range e.shards {
 		if l := n.logs.at(log); l.repairing && l.catchup == nil {
 			l.nextFloor = l.fencedEnd
-			n.machine.Behind(n.now(), log)
+			n.stateMachine.Behind(n.now(), log)
 		}
 	}
 }

@@ -34,13 +34,13 @@ type catchupSource struct {
 	levels            func(now time.Duration) [replica.MaxNodes]replica.LevelReport
 
 	senders []*sender
-	// suspectUntil is when heartbeats will have shown that the last node to request a repair is not a voter.
-	suspectUntil time.Duration
+	// peerSuspectKnownAt is when heartbeats will have shown that the last node to request a repair is not a voter.
+	peerSuspectKnownAt time.Duration
 	// verifiedRanges holds the ranges of damaged partitions that were read without error.
-	verifiedRanges map[verifiedKey]sequenceRange
-	// corruptUntil postpones, for each receiver that needs records which are corrupt here, the next attempt to read
-	// them.
-	corruptUntil map[receiver]time.Duration
+	verifiedRanges map[verifiedRangeKey]sequenceRange
+	// corruptReadRetryAt postpones, for each receiver that needs records which are corrupt here, the next attempt to
+	// read them.
+	corruptReadRetryAt map[receiver]time.Duration
 	// publishLimits throttle the publishers of each log, in bytes per second; 0 is unlimited.
 	publishLimits map[int]uint64
 }
@@ -52,10 +52,10 @@ type sender struct {
 	transfer peerwire.Transfer
 	shards   shard.Set
 	coord    *coord.Coordinator
-	// peerNext is the next sequence that the receiver needs in each stream. morePositions is set until its request is
-	// complete.
-	peerNext      map[wal.StreamID]uint64
-	morePositions bool
+	// peerNextSequences is the next sequence that the receiver needs in each stream. awaitsMorePositions is set until
+	// its request is complete.
+	peerNextSequences   map[wal.StreamID]uint64
+	awaitsMorePositions bool
 	// takesFragments is Catchup.Repair. blockedByDamage is set if a corrupt record follows the frames in sendQueue.
 	takesFragments, blockedByDamage bool
 
@@ -83,13 +83,13 @@ type sender struct {
 	done             bool
 	// bytesAfterCut is how many bytes followed the cut at the end of the last pass.
 	bytesAfterCut int64
-	// joining is set once everything was sent. The rate limits stay until the follower is in the live stream, or until
-	// joinDeadline.
-	joining      bool
-	joinDeadline time.Duration
+	// awaitsLiveStreamJoin is set once everything was sent. The rate limits stay until the follower is in the live
+	// stream, or until joinDeadline.
+	awaitsLiveStreamJoin bool
+	joinDeadline         time.Duration
 	// baseLatency is the commit latency when the transfer began.
-	baseLatency, adjustedAt time.Duration
-	sentMessages, sentBytes uint64
+	baseLatency, rateAdjustedAt time.Duration
+	sentMessages, sentBytes     uint64
 }
 
 // queuedFrame is a frame that waits for space in the flow-control window or the bulk lane.
@@ -135,9 +135,9 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 			src.cluster.Peers.Bulk(from, &peerwire.CatchupCancel{Transfer: c.Transfer, Reason: reason}, nil, nil)
 			return
 		}
-		s.shards, s.coord, s.peerNext = e.shards, e.coord, map[wal.StreamID]uint64{}
+		s.shards, s.coord, s.peerNextSequences = e.shards, e.coord, map[wal.StreamID]uint64{}
 		_, s.baseLatency = s.shards[s.log].Traffic()
-		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].joining {
+		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].awaitsLiveStreamJoin {
 			s.flow = src.senders[i].flow.Again()
 		}
 		src.senders = append(src.senders, s)
@@ -146,15 +146,16 @@ func (src *catchupSource) onRequest(from replica.NodeID, c *peerwire.Catchup, le
 			"peer", src.cluster.Name(from), "log", s.log)
 	}
 	for _, p := range c.Positions {
-		s.peerNext[streamID(p.Stream)] = p.Next
-		// The peer requests a repair. Newer releases do so only after the leader knows that they are suspect.
+		s.peerNextSequences[streamID(p.Stream)] = p.Next
+		// Next is 0 if the peer requests a repair. A release below levelKeepingDamagedFiles may request one before its
+		// heartbeats show that it is suspect, so a damaged leader waits for them before it becomes suspect too.
 		if p.Next == 0 && !src.keepsDamagedFiles(from) {
-			src.suspectUntil = src.now() + suspectAnnounceTimeout
+			src.peerSuspectKnownAt = src.now() + suspectAnnounceTimeout
 		}
 	}
 	s.takesFragments = c.Repair
-	s.morePositions = c.More
-	if !s.morePositions {
+	s.awaitsMorePositions = c.More
+	if !s.awaitsMorePositions {
 		s.begin()
 	}
 }
@@ -183,9 +184,9 @@ func (src *catchupSource) step(now time.Duration) time.Duration {
 	return next
 }
 
-// progressing reports whether a follower is getting what it lacks, and so may be able to take over soon.
-func (src *catchupSource) progressing() bool {
-	sending := func(s *sender) bool { return s.hasCut() && src.corruptUntil[s.receiver] == 0 }
+// hasProgressingFollower reports whether a follower is getting what it lacks, and so may be able to take over soon.
+func (src *catchupSource) hasProgressingFollower() bool {
+	sending := func(s *sender) bool { return s.hasCut() && src.corruptReadRetryAt[s.receiver] == 0 }
 	return slices.ContainsFunc(src.senders, sending)
 }
 
@@ -193,7 +194,7 @@ func (src *catchupSource) progressing() bool {
 func (src *catchupSource) reset() {
 	src.endTransfers(func(*sender) bool { return true })
 	clear(src.verifiedRanges)
-	clear(src.corruptUntil)
+	clear(src.corruptReadRetryAt)
 }
 
 func streamID(s peerwire.Stream) wal.StreamID {
@@ -282,7 +283,7 @@ func (s *sender) takeCut() {
 
 // step advances the transfer and returns when to call it again.
 func (s *sender) step(now time.Duration) (next time.Duration) {
-	if s.joining {
+	if s.awaitsLiveStreamJoin {
 		if now >= s.joinDeadline || s.joined() {
 			s.end()
 			return wal.Never
@@ -294,8 +295,8 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 			return until
 		}
 		s.nextStepAt = 0
-		if now-s.adjustedAt >= rateAdjustInterval {
-			s.adjustedAt = now
+		if now-s.rateAdjustedAt >= rateAdjustInterval {
+			s.rateAdjustedAt = now
 			s.adjustRate(now)
 		}
 		if !s.send(now) {
@@ -303,10 +304,10 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 		}
 		switch {
 		case s.done:
-		case s.morePositions:
+		case s.awaitsMorePositions:
 			return wal.Never
 		case s.blockedByDamage:
-			s.blockedByDamage, s.damagePauseUntil = false, now+corruptRetry
+			s.blockedByDamage, s.damagePauseUntil = false, now+corruptReadRetryInterval
 		case !s.hasCut():
 			s.takeCut()
 		case !s.rangesVerified:
@@ -364,7 +365,7 @@ func (s *sender) remainingBytes() uint64 {
 	}
 	records := uint64(0)
 	for _, p := range s.plan[min(s.planIndex, len(s.plan)):] {
-		if have := max(s.peerNext[streamID(p.Stream)], 1); have < p.Next {
+		if have := max(s.peerNextSequences[streamID(p.Stream)], 1); have < p.Next {
 			records += p.Next - have
 		}
 	}
@@ -394,7 +395,7 @@ func (s *sender) send(now time.Duration) bool {
 			}
 			s.flow.Sent(len(c.Bytes()))
 			s.sentMessages, s.sentBytes = s.sentMessages+uint64(c.Count), s.sentBytes+uint64(len(c.Bytes()))
-			s.peerNext[c.Stream] = uint64(c.Last()) + 1
+			s.peerNextSequences[c.Stream] = uint64(c.Last()) + 1
 			s.chunk = nil
 			continue
 		}
@@ -419,7 +420,7 @@ func (s *sender) send(now time.Duration) bool {
 
 // awaitJoin waits while the follower reopens its engine, which keeps it from taking rounds of any log.
 func (s *sender) awaitJoin() {
-	s.joining, s.joinDeadline = true, s.src.now()+joinTimeout
+	s.awaitsLiveStreamJoin, s.joinDeadline = true, s.src.now()+joinTimeout
 	s.nextStepAt = s.joinDeadline
 	for i, other := range s.shards {
 		if i != s.log {
@@ -436,8 +437,8 @@ func (s *sender) joined() bool {
 const (
 	// verifyPause follows each read of verifyDamagedRanges.
 	verifyPause = 5 * time.Millisecond
-	// corruptRetry is how long to wait before reading corrupt records again.
-	corruptRetry = 30 * time.Second
+	// corruptReadRetryInterval is how long to wait before reading corrupt records again.
+	corruptReadRetryInterval = 30 * time.Second
 )
 
 // verifyDamagedRanges reads, before anything is sent, the records that the follower needs from partitions that are
@@ -447,7 +448,7 @@ const (
 // intact where all other copies are not. It is also skipped for a suspect that keeps its files while all nodes are
 // present, because its own copy may have the rest.
 func (s *sender) verifyDamagedRanges() {
-	rebuilds := func(p peerwire.Position) bool { return s.peerRebuilds(streamID(p.Stream)) }
+	rebuilds := func(p peerwire.Position) bool { return s.peerNeedsFullRebuild(streamID(p.Stream)) }
 	deletes := !s.src.keepsDamagedFiles(s.peer) && slices.ContainsFunc(s.plan, rebuilds) &&
 		!mutant.Is("discard-before-repair")
 	if (s.src.otherPeerInSync(s.peer) && !deletes) || (s.src.canRepairTogether(s.peer) && s.src.keepsDamagedFiles(s.peer)) {
@@ -455,21 +456,21 @@ func (s *sender) verifyDamagedRanges() {
 		return
 	}
 	to := s.receiver
-	if until := s.src.corruptUntil[to]; s.src.now() < until {
+	if until := s.src.corruptReadRetryAt[to]; s.src.now() < until {
 		s.nextStepAt = until
 		return
 	}
 	for _, p := range s.plan {
 		id := streamID(p.Stream)
-		if !slices.Contains(s.cut.Damaged, id) && !s.peerRebuilds(id) {
+		if !slices.Contains(s.cut.Damaged, id) && !s.peerNeedsFullRebuild(id) {
 			continue
 		}
-		known := verifiedKey{to, id}
-		from, whole := max(s.peerNext[id], 1), s.src.verifiedRanges[known]
-		if whole.from <= from && from < whole.next {
-			from = whole.next
+		key := verifiedRangeKey{to, id}
+		from, verified := max(s.peerNextSequences[id], 1), s.src.verifiedRanges[key]
+		if verified.from <= from && from < verified.next {
+			from = verified.next
 		} else {
-			whole = sequenceRange{from, from}
+			verified = sequenceRange{from, from}
 		}
 		if from >= p.Next {
 			continue
@@ -478,14 +479,14 @@ func (s *sender) verifyDamagedRanges() {
 		s.readPartition(id, from, func(chunk *wal.Chunk, _ uint64, err error) {
 			switch {
 			case errors.Is(err, wal.ErrCorrupt):
-				s.foundCorrupt(err)
+				s.reportCorruptRecords(err)
 				s.cut = shard.Cut{}
 			case err != nil:
 				s.readFailed(id, err)
 			case chunk == nil:
-				s.src.verifiedRanges[known] = sequenceRange{whole.from, p.Next} // the rest is in memory
+				s.src.verifiedRanges[key] = sequenceRange{verified.from, p.Next} // the rest is in memory
 			default:
-				s.src.verifiedRanges[known] = sequenceRange{whole.from, uint64(chunk.Last()) + 1}
+				s.src.verifiedRanges[key] = sequenceRange{verified.from, uint64(chunk.Last()) + 1}
 				chunk.Release()
 				s.nextStepAt = s.src.now() + verifyPause
 			}
@@ -495,26 +496,26 @@ func (s *sender) verifyDamagedRanges() {
 	s.rangesVerified = true
 }
 
-// peerRebuilds reports whether the follower's partition is damaged, and nothing of it has been sent.
-func (s *sender) peerRebuilds(id wal.StreamID) bool {
-	have, listed := s.peerNext[id]
+// peerNeedsFullRebuild reports whether the follower's partition is damaged, and nothing of it has been sent.
+func (s *sender) peerNeedsFullRebuild(id wal.StreamID) bool {
+	have, listed := s.peerNextSequences[id]
 	return listed && have == 0
 }
 
-// A release keeps a damaged partition's files during its repair if and only if it supports keepsFilesLevel. The
-// cluster's current feature level does not matter.
-const keepsFilesLevel = 4
+// A release keeps a damaged partition's files during its repair if and only if it supports levelKeepingDamagedFiles.
+// The cluster's current feature level does not matter.
+const levelKeepingDamagedFiles = 4
 
 func (src *catchupSource) keepsDamagedFiles(peer replica.NodeID) bool {
 	levels := src.levels(src.now())
 	return slices.ContainsFunc(levels[:], func(r replica.LevelReport) bool {
-		return r.Node == peer && r.Supported >= keepsFilesLevel
+		return r.Node == peer && r.Supported >= levelKeepingDamagedFiles
 	})
 }
 
-// foundCorrupt reports records that the follower needs and this node cannot read.
-func (s *sender) foundCorrupt(err error) {
-	s.src.corruptUntil[s.receiver] = s.src.now() + corruptRetry
+// reportCorruptRecords reports records that the follower needs and this node cannot read.
+func (s *sender) reportCorruptRecords(err error) {
+	s.src.corruptReadRetryAt[s.receiver] = s.src.now() + corruptReadRetryInterval
 	s.src.log.Error("a peer needs messages that are damaged on this node; they must come from another copy",
 		logevent.CatchupSourceDamaged.Attr(), "peer", s.src.cluster.Name(s.peer), "log", s.log, "err", err)
 }
@@ -525,7 +526,7 @@ type receiver struct {
 	log  int
 }
 
-type verifiedKey struct {
+type verifiedRangeKey struct {
 	receiver receiver
 	stream   wal.StreamID
 }
@@ -545,7 +546,7 @@ func (s *sender) sendIncarnations() {
 func (s *sender) readNext() {
 	p := s.plan[s.planIndex]
 	id := streamID(p.Stream)
-	from := max(s.peerNext[id], 1)
+	from := max(s.peerNextSequences[id], 1)
 	if from >= p.Next {
 		s.planIndex++
 		return
@@ -580,7 +581,7 @@ func (s *sender) readPartition(id wal.StreamID, from uint64, then func(chunk *wa
 
 func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
 	switch {
-	case errors.Is(err, wal.ErrCorrupt) && (s.peerRebuilds(id) || oldest > from) && s.src.keepsDamagedFiles(s.peer):
+	case errors.Is(err, wal.ErrCorrupt) && (s.peerNeedsFullRebuild(id) || oldest > from) && s.src.keepsDamagedFiles(s.peer):
 		// The skip starts the follower's repair, which can then use its own copy of these records
 		s.queueSkip(id, max(from, oldest))
 	case errors.Is(err, wal.ErrCorrupt):
@@ -620,10 +621,10 @@ func (s *sender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, dam
 		var rec wal.Record
 		wal.PeekRecord(record, &rec)
 		s.queue(&peerwire.Records{Part: s.nextPart(), Stream: stream, First: from, Count: uint32(rec.Count())}, record)
-		s.peerNext[id] = uint64(rec.Last()) + 1
+		s.peerNextSequences[id] = uint64(rec.Last()) + 1
 		return
 	}
-	s.foundCorrupt(damage)
+	s.reportCorruptRecords(damage)
 	s.blockedByDamage = true
 	switch {
 	case !s.takesFragments:
@@ -638,7 +639,7 @@ func (s *sender) sendFragment(id wal.StreamID, from uint64, f *wal.Fragment, dam
 // queueSkip advances the follower's partition to a later record.
 func (s *sender) queueSkip(id wal.StreamID, next uint64) {
 	s.queue(&peerwire.Skip{Part: s.nextPart(), Stream: s.plan[s.planIndex].Stream, Next: next}, nil)
-	s.peerNext[id] = next
+	s.peerNextSequences[id] = next
 }
 
 func (s *sender) readFailed(id wal.StreamID, err error) {
@@ -674,7 +675,7 @@ func (s *sender) finish() {
 			}
 			s.cut.Windows, s.cut.Commit = c.Windows, c.Commit
 			for _, p := range c.Dropped {
-				if max(s.peerNext[streamID(p.Stream)], 1) < p.Next {
+				if max(s.peerNextSequences[streamID(p.Stream)], 1) < p.Next {
 					s.queue(&peerwire.Skip{Part: s.nextPart(), Stream: p.Stream, Next: p.Next}, nil)
 				}
 			}

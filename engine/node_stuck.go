@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 )
 
-// refusalGrace is how long the shards have to refuse their waiting requests after the node has stopped serving.
-const refusalGrace = 500 * time.Millisecond
+// shardRefusalGracePeriod is how long the shards have to refuse their waiting requests after the node has stopped
+// serving.
+const shardRefusalGracePeriod = 500 * time.Millisecond
 
 // OnRequestsStuck registers f, which is called if a shard has not refused its waiting requests 500 ms after the node
 // stopped serving, because its thread is blocked in a disk write. A listener should then end its waiting requests
@@ -34,7 +35,7 @@ type refusalWatch struct {
 
 // begin starts the grace period of shards that were just asked to refuse their waiting requests.
 func (w *refusalWatch) begin(now time.Duration, shards shard.Set) {
-	w.deadline = now + refusalGrace
+	w.deadline = now + shardRefusalGracePeriod
 	w.pending.Add(int32(len(shards)))
 	for _, s := range shards {
 		s.AfterResponses(func() { w.pending.Add(-1) })

@@ -21,10 +21,10 @@ const (
 	// nomineeTimeout is how long a transfer waits for its target to become ready. A former leader needs a moment to
 	// follow again.
 	nomineeTimeout = 2 * time.Second
-	// prepareTimeout is how long one request waits for NodeOptions.PrepareTransfer. Clients then repeat it.
-	prepareTimeout = 5 * time.Second
-	// maxEarlyRequests bounds the requests that a nominee holds. Further ones are refused as on any follower.
-	maxEarlyRequests = 1 << 14
+	// prepareTransferTimeout is how long one request waits for NodeOptions.PrepareTransfer. Clients then repeat it.
+	prepareTransferTimeout = 5 * time.Second
+	// maxNomineeHeldRequests bounds the requests that a nominee holds. Further ones are refused as on any follower.
+	maxNomineeHeldRequests = 1 << 14
 )
 
 // leaderTransfer is the transfer that a leader is carrying out. It belongs to the control loop, except for redirect.
@@ -73,13 +73,13 @@ func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
 
 func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	t, to := &n.transfer, replica.NodeID(nodeID)+1
-	_, epoch := n.machine.Leader()
+	_, epoch := n.stateMachine.Leader()
 	switch {
 	case !slices.Contains(n.cluster.Nodes, to):
 		refuseTransfer(c, req, port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.Names(n.cluster.Nodes))))
 	case n.serving.Load() == nil || n.shutdown.begun():
 		refuseTransfer(c, req, notLeaderRefusal(n.leaderHint()))
-	case !n.machine.Serving(n.now()):
+	case !n.stateMachine.Serving(n.now()):
 		refuseTransfer(c, req, port.Refused(protocol.CodeReadOnlyDegraded, noMajorityText+": try again later"))
 	case t.target != 0:
 		refuseTransfer(c, req, port.Refused(protocol.CodeBackpressure,
@@ -88,7 +88,7 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 		confirmTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
 	default:
 		t.target, t.epoch, t.client, t.req, t.deadline = to, epoch, c, req, n.now()+nomineeTimeout
-		n.machine.Nominate(n.now(), to)
+		n.stateMachine.Nominate(n.now(), to)
 	}
 }
 
@@ -96,24 +96,24 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 // without delay.
 func (n *Node) stepTransfer() (urgent bool) {
 	t, now := &n.transfer, n.now()
-	takingOver := n.machine.Nominated(now) && n.serving.Load() == nil
+	takingOver := n.stateMachine.Nominated(now) && n.serving.Load() == nil
 	n.reads.shared.TakingOver.Store(takingOver)
-	n.earlyRequests.setHolding(n, takingOver)
+	n.nomineeHeldRequests.setHolding(n, takingOver)
 	if t.target == 0 {
 		if t.redirect.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
 			n.redirectTo(nil)
 		}
 		return false
 	}
-	flushed, err := n.machine.NomineeReady(now)
-	switch _, epoch := n.machine.Leader(); {
-	case epoch != t.epoch || !n.machine.Serving(now) || n.shutdown.begun():
+	flushed, err := n.stateMachine.NomineeReady(now)
+	switch _, epoch := n.stateMachine.Leader(); {
+	case epoch != t.epoch || !n.stateMachine.Serving(now) || n.shutdown.begun():
 		n.abortTransfer(notLeaderRefusal(nil))
 	case t.preparing:
 		t.awaitPreparation(n, now)
 	case t.draining == nil && err == nil && n.opts.PrepareTransfer != nil && n.opts.PrepareTransfer() != nil:
-		t.preparing, t.deadline = true, now+prepareTimeout
-		n.machine.Nominate(now, 0) // a nominee would keep its clients' requests waiting meanwhile
+		t.preparing, t.deadline = true, now+prepareTransferTimeout
+		n.stateMachine.Nominate(now, 0) // a nominee would keep its clients' requests waiting meanwhile
 	case t.draining == nil && err == nil:
 		n.redirectTo(n.nodeAddrs[t.target])
 		t.draining, t.deadline = n.serving.Swap(nil), now+resignTimeout
@@ -130,7 +130,7 @@ func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
 	switch err := n.opts.PrepareTransfer(); {
 	case err == nil:
 		t.preparing, t.deadline = false, now+nomineeTimeout
-		n.machine.Nominate(now, t.target)
+		n.stateMachine.Nominate(now, t.target)
 	case now >= t.deadline:
 		n.abortTransfer(port.Refused(protocol.CodeBackpressure, err.Error()+": try again, or stop that consumer"))
 	}
@@ -138,7 +138,7 @@ func (t *leaderTransfer) awaitPreparation(n *Node, now time.Duration) {
 
 func (n *Node) finishTransfer() {
 	t := &n.transfer
-	if err := n.machine.Transfer(n.now()); err != nil {
+	if err := n.stateMachine.Transfer(n.now()); err != nil {
 		n.abortTransfer(n.nomineeNotReady(err))
 		return
 	}
@@ -150,11 +150,11 @@ func (n *Node) finishTransfer() {
 // abortTransfer ends the transfer. A node that still leads takes requests again.
 func (n *Node) abortTransfer(why *port.Refusal) {
 	t := &n.transfer
-	if leader, epoch := n.machine.Leader(); t.draining != nil && leader == n.opts.Self && epoch == t.epoch {
+	if leader, epoch := n.stateMachine.Leader(); t.draining != nil && leader == n.opts.Self && epoch == t.epoch {
 		n.serving.Store(n.engine.Load())
 	}
 	n.redirectTo(nil)
-	n.machine.Nominate(n.now(), 0)
+	n.stateMachine.Nominate(n.now(), 0)
 	refuseTransfer(t.client, t.req, why)
 	t.target, t.client, t.draining, t.preparing = 0, nil, nil, false
 }
@@ -174,14 +174,14 @@ func refuseTransfer(c coord.Client, req uint64, f *port.Refusal) {
 	c.Flush()
 }
 
-// earlyRequests holds requests that reach a nominee before it serves. Any goroutine may use it.
-type earlyRequests struct {
+// nomineeHeldRequests holds requests that reach a nominee before it serves. Any goroutine may use it.
+type nomineeHeldRequests struct {
 	holding atomic.Bool
 	mu      sync.Mutex
-	list    []earlyRequest
+	list    []nomineeHeldRequest
 }
 
-type earlyRequest struct {
+type nomineeHeldRequest struct {
 	client  coord.Client
 	req     uint64
 	op      protocol.Op
@@ -199,21 +199,21 @@ func canHoldRequest(op protocol.Op, payload []byte) bool {
 }
 
 // add reports whether it took the request. payload is borrowed.
-func (q *earlyRequests) add(c coord.Client, req uint64, op protocol.Op, payload []byte) bool {
+func (q *nomineeHeldRequests) add(c coord.Client, req uint64, op protocol.Op, payload []byte) bool {
 	if !q.holding.Load() || !canHoldRequest(op, payload) {
 		return false
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.holding.Load() || len(q.list) >= maxEarlyRequests {
+	if !q.holding.Load() || len(q.list) >= maxNomineeHeldRequests {
 		return false
 	}
-	q.list = append(q.list, earlyRequest{c, req, op, slices.Clone(payload)})
+	q.list = append(q.list, nomineeHeldRequest{c, req, op, slices.Clone(payload)})
 	return true
 }
 
 // setHolding starts or stops holding. When it stops, the requests are served or refused like new ones.
-func (q *earlyRequests) setHolding(n *Node, on bool) {
+func (q *nomineeHeldRequests) setHolding(n *Node, on bool) {
 	if q.holding.Load() == on {
 		return
 	}
@@ -233,8 +233,8 @@ func (q *earlyRequests) setHolding(n *Node, on bool) {
 }
 
 // drop forgets the requests of a closed connection.
-func (q *earlyRequests) drop(c coord.Client) {
+func (q *nomineeHeldRequests) drop(c coord.Client) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.list = slices.DeleteFunc(q.list, func(r earlyRequest) bool { return r.client == c })
+	q.list = slices.DeleteFunc(q.list, func(r nomineeHeldRequest) bool { return r.client == c })
 }

@@ -60,8 +60,8 @@ func (e *Engine) isQuarantined(topic, partition uint16) bool {
 func (e *Engine) checkRepairable() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.dedupLost != nil {
-		return fmt.Errorf("%w: producer deduplication state: %w", wal.ErrCorrupt, e.dedupLost)
+	if e.dedupRecoveryErr != nil {
+		return fmt.Errorf("%w: producer deduplication state: %w", wal.ErrCorrupt, e.dedupRecoveryErr)
 	}
 	i := slices.IndexFunc(e.quarantined, isMetadata)
 	if i < 0 || !slices.ContainsFunc(e.quarantined, func(q wal.QuarantineReport) bool { return !isMetadata(q) }) {

@@ -94,24 +94,24 @@ func (e *Engine) recover() (err error) {
 		s.DropDeleted(e.coord.LastTopic())
 	}
 	if c := e.opts.cluster; c != nil {
-		e.coord.SetUnapplied(recoveries[0].Pending, c.unfinished)
+		e.coord.SetUnapplied(recoveries[0].Pending, c.catchupUnfinished)
 	}
 	if recoveries[0].JournalLost {
 		e.coord.SetJournalLost()
 	}
-	if err := e.checkParcels(recoveries); err != nil {
+	if err := e.checkForLostParcels(recoveries); err != nil {
 		return err
 	}
-	if err := e.raiseTrimmed(); err != nil {
+	if err := e.advanceToTrimPoints(); err != nil {
 		return err
 	}
 	if c := e.opts.cluster; c != nil {
 		for i, r := range recoveries {
-			if err := e.shards[i].Join(c.Cluster, r, c.floors[i], c.unfinished[i], c.historyBytes); err != nil {
+			if err := e.shards[i].Join(c.Cluster, r, c.catchupFloors[i], c.catchupUnfinished[i], c.historyBytes); err != nil {
 				return err
 			}
 		}
-		e.restoreTails(recoveries)
+		e.restoreUnwrittenRounds(recoveries)
 		return nil // recovery continues until this node leads
 	}
 	if err := e.persistLevel(e.coord.FeatureLevel()); err != nil {
@@ -120,14 +120,14 @@ func (e *Engine) recover() (err error) {
 	if err := e.coord.Recovered(); err != nil {
 		return err
 	}
-	e.restoreTails(recoveries)
+	e.restoreUnwrittenRounds(recoveries)
 	return nil
 }
 
-// checkParcels looks for lost parcels. If the journals are intact, lost parcels mean that a catch-up has delivered its
-// snapshots but not yet the rounds that those include. Such a node may not continue alone, just like one whose catch-up
-// is unfinished.
-func (e *Engine) checkParcels(recoveries []*wal.Recovery) error {
+// checkForLostParcels looks for lost parcels. If the journals are intact, lost parcels mean that a catch-up has
+// delivered its snapshots but not yet the rounds that those include. Such a node may not continue alone, just like one
+// whose catch-up is unfinished.
+func (e *Engine) checkForLostParcels(recoveries []*wal.Recovery) error {
 	var pending []*wal.Round
 	intact := true
 	for _, r := range recoveries {
@@ -135,15 +135,15 @@ func (e *Engine) checkParcels(recoveries []*wal.Recovery) error {
 	}
 	if lost := e.coord.FindLostParcels(pending); lost && intact && e.opts.cluster != nil &&
 		e.opts.cluster.leavingCluster {
-		return errIncompleteAlone
+		return errSurvivorIncomplete
 	}
 	return nil
 }
 
-// raiseTrimmed makes partitions that end before their trim point continue there; the journal with their last records
-// was lost or never arrived. Reusing those sequences would make new messages count as trimmed. A node with peers learns
-// the ends from them.
-func (e *Engine) raiseTrimmed() error {
+// advanceToTrimPoints makes partitions that end before their trim point continue there; the journal with their last
+// records was lost or never arrived. Reusing those sequences would make new messages count as trimmed. A node with
+// peers learns the ends from them.
+func (e *Engine) advanceToTrimPoints() error {
 	if c := e.opts.cluster; c != nil && !c.Alone() {
 		return nil
 	}
@@ -158,8 +158,8 @@ func (e *Engine) raiseTrimmed() error {
 	return errors.Join(errs...)
 }
 
-// restoreTails gives the coordinator the rounds that a full disk kept out of the segments.
-func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
+// restoreUnwrittenRounds gives the coordinator the rounds that a full disk kept out of the segments.
+func (e *Engine) restoreUnwrittenRounds(recoveries []*wal.Recovery) {
 	for i, r := range recoveries {
 		if len(r.Unwritten) == 0 {
 			continue
@@ -183,7 +183,7 @@ func (e *Engine) reportRecovery(journal int, r *wal.Recovery) {
 			"what", r.Torn)
 	}
 	if r.DedupLost != nil {
-		e.dedupLost = r.DedupLost
+		e.dedupRecoveryErr = r.DedupLost
 		log.Warn("producer deduplication state is incomplete; "+
 			"a resent publish from before the crash may be stored twice",
 			logevent.DedupIncomplete.Attr(), "err", r.DedupLost)
@@ -226,7 +226,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 	if total := e.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
 	}
-	e.opts.configureRuns(&o)
+	e.opts.configureWriteOnce(&o)
 	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
 		o.Store.MaxFileRanges, o.Store.Lender = maxFileRanges, e.opts.FileLender
 	}

@@ -56,8 +56,8 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 func (e *Engine) shardStats(i int) ShardStats {
 	st := e.shards[i].Stats()
 	if i < len(e.earlierScrubStats) {
-		now, was := &st.Scrub, &e.earlierScrubStats[i]
-		now.Bytes, now.Damaged, now.Failed = now.Bytes+was.Bytes, now.Damaged+was.Damaged, now.Failed+was.Failed
+		now, earlier := &st.Scrub, &e.earlierScrubStats[i]
+		now.Bytes, now.Damaged, now.Failed = now.Bytes+earlier.Bytes, now.Damaged+earlier.Damaged, now.Failed+earlier.Failed
 	}
 	return st
 }
@@ -66,7 +66,7 @@ func (e *Engine) shardStats(i int) ShardStats {
 func (e *Engine) Backend() (name, reason string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.backend, e.backendReason
+	return e.ioBackend, e.ioBackendReason
 }
 
 // quarantineState returns the health text for quarantined metadata, with the path of its report. Damage that was found

@@ -63,7 +63,7 @@ func (n *Node) Step() (progress bool, next time.Duration) {
 }
 
 func (n *Node) closeStepped() error {
-	n.machine.Resign(n.now())
+	n.stateMachine.Resign(n.now())
 	n.executeOutputs()
 	n.closeResources()
 	return n.err

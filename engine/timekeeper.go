@@ -113,7 +113,7 @@ func (k *timekeeper) start(engine func() *Engine) {
 			case <-ctx.Done():
 			}
 		}
-		if k.worthSaving(*k.latestStatus.Load()) {
+		if k.hasTimeWorthSaving(*k.latestStatus.Load()) {
 			k.store.save(k.clock.Record())
 		}
 	}()
@@ -123,15 +123,15 @@ func (k *timekeeper) start(engine func() *Engine) {
 func (k *timekeeper) saveIfDue(now time.Duration, st wallclock.Status) {
 	changed := st.Stepped != k.saved.Stepped || st.Confirmed != k.saved.Confirmed || st.InUse != k.saved.InUse ||
 		skewChanged(st, k.saved)
-	if (changed || now >= k.saveAt) && k.worthSaving(st) {
+	if (changed || now >= k.saveAt) && k.hasTimeWorthSaving(st) {
 		k.store.save(k.clock.Record())
 		k.saved, k.saveAt = st, now+saveTimeEvery
 	}
 }
 
-// worthSaving reports whether the time is confirmed, or in use because there is no better one. Until then a node has
-// only its host's clock. If that were stored and ahead, it would rule out the right clock at the next start.
-func (k *timekeeper) worthSaving(st wallclock.Status) bool {
+// hasTimeWorthSaving reports whether the time is confirmed, or in use because there is no better one. Until then a node
+// has only its host's clock. If that were stored and ahead, it would rule out the right clock at the next start.
+func (k *timekeeper) hasTimeWorthSaving(st wallclock.Status) bool {
 	measuring := st.Paused && len(st.Peers) == 0
 	return !k.clustered || st.Confirmed || (k.hasLeader.Load() && !measuring)
 }
@@ -182,7 +182,7 @@ func (k *timekeeper) tick(now time.Duration, e *Engine) wallclock.Status {
 	}
 	k.loggedSteps = st.Stepped
 	if e != nil && now >= k.scanAt {
-		k.scanAt = now + futureScanEvery
+		k.scanAt = now + futureTimestampScanInterval
 		k.futureTopics.scan(e)
 	}
 	return st

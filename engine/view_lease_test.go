@@ -16,7 +16,7 @@ func TestView_APausedLeaderIsWritableUntilItsLeaseEnds(t *testing.T) {
 		n = c.nodes[c.leader()]
 		n.runOnLoop(func() {
 			n.publishStatus()
-			end = n.machine.LeaseEnd()
+			end = n.stateMachine.LeaseEnd()
 			writable := n.View().Writable
 			if paused <- writable; writable {
 				<-resume

@@ -53,8 +53,8 @@ func (v volumes) check(shards int) error {
 	return err
 }
 
-// around checks the directories, runs recovery, and then renews their stamps.
-func (v volumes) around(shards int, recovery func() error) error {
+// checkRecoverAndStamp checks the directories, runs recovery, and then renews their stamps.
+func (v volumes) checkRecoverAndStamp(shards int, recovery func() error) error {
 	set, err := v.readChecked(shards)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (f deviceFS) Create(path string) error {
 	if err = f.writeNote(op.FD); wal.NoSpace(err) {
 		err = nil // only the name counts
 	}
-	return errors.Join(err, f.do(ring.Op{Kind: ring.Close, FD: op.FD}))
+	return errors.Join(err, f.runDiskOp(ring.Op{Kind: ring.Close, FD: op.FD}))
 }
 
 func (f deviceFS) writeNote(fd int) error {
@@ -144,18 +144,22 @@ func (f deviceFS) writeNote(fd int) error {
 	}
 	defer slab.Release()
 	n := copy(slab.Bytes(), volume.Note)
-	return f.do(ring.Op{Kind: ring.WriteSync, FD: fd, Buf: slab.Bytes()[:n]})
+	return f.runDiskOp(ring.Op{Kind: ring.WriteSync, FD: fd, Buf: slab.Bytes()[:n]})
 }
 
 func (f deviceFS) Rename(from, to string) error {
-	return f.do(ring.Op{Kind: ring.Rename, Path: from, Path2: to})
+	return f.runDiskOp(ring.Op{Kind: ring.Rename, Path: from, Path2: to})
 }
 
-func (f deviceFS) Mkdir(dir string) error   { return f.do(ring.Op{Kind: ring.Mkdir, Path: dir}) }
-func (f deviceFS) Remove(path string) error { return f.do(ring.Op{Kind: ring.Remove, Path: path}) }
-func (f deviceFS) SyncDir(dir string) error { return f.do(ring.Op{Kind: ring.SyncDir, Path: dir}) }
+func (f deviceFS) Mkdir(dir string) error { return f.runDiskOp(ring.Op{Kind: ring.Mkdir, Path: dir}) }
+func (f deviceFS) Remove(path string) error {
+	return f.runDiskOp(ring.Op{Kind: ring.Remove, Path: path})
+}
+func (f deviceFS) SyncDir(dir string) error {
+	return f.runDiskOp(ring.Op{Kind: ring.SyncDir, Path: dir})
+}
 
-func (f deviceFS) do(op ring.Op) error {
+func (f deviceFS) runDiskOp(op ring.Op) error {
 	_, err := runOp(f.disk, op)
 	return err
 }

@@ -254,7 +254,7 @@ func (d stampedDisk) on(disk *simdisk.Disk) stampedDisk { return stampedDisk{dis
 // create durably creates an empty file and its directories.
 func (d stampedDisk) create(path string) {
 	fsys := deviceFS{disk: simDevice{d.NewQueue()}}
-	mustSucceed(d.t, fsys.Mkdir(filepath.Dir(path)), fsys.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}))
+	mustSucceed(d.t, fsys.Mkdir(filepath.Dir(path)), fsys.runDiskOp(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}))
 	for range strings.Count(path, "/") {
 		path = filepath.Dir(path)
 		mustSucceed(d.t, fsys.SyncDir(path))
@@ -264,7 +264,7 @@ func (d stampedDisk) create(path string) {
 func (d stampedDisk) start(seed uint64) error {
 	o := &Options{DataDir: "/data", Stepped: true, Seed: seed}
 	v := volumes{opts: o, log: slog.New(slog.NewTextHandler(d.log, nil)), disk: simDevice{d.NewQueue()}}
-	return v.around(2, func() error {
+	return v.checkRecoverAndStamp(2, func() error {
 		for i := range 2 {
 			for _, file := range []string{"%s/ledger/%d/delivery.mql", "%s/journal/%d/mark"} {
 				// Flushing only for new files leaves it to the stamping to flush what it relies on.

@@ -30,13 +30,13 @@ type hugePage struct {
 // isPiece reports whether s is a part of a huge page.
 func (s *Slab) isPiece() bool { return s.page != nil && s.page.whole != s }
 
-// getPiece cuts a slab from a huge page and returns it without references. It returns nil if that needs another page
-// and none is available.
+// getPiece cuts a slab from a huge page and returns it with a reference count of 0. It returns nil if that needs
+// another page and none is available.
 func (p *Pool) getPiece(class int) *Slab {
 	if s := p.cutPiece(class, nil); s != nil {
 		return s
 	}
-	whole := p.getWhole(hugeClass)
+	whole := p.getWholeSlab(hugeClass)
 	if whole == nil {
 		return nil
 	}

@@ -7,16 +7,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reserve keeps a pool supplied with huge pages that are already backed by memory. The first write to a new huge page
-// makes the kernel zero 2 MiB. That takes milliseconds in a virtual machine whose host must supply the memory first,
-// and no commit should wait for it.
-type reserve struct {
-	// pages is the number of unused huge pages to keep.
-	pages int
-	// floor is the size in bytes to which the pool grows without any demand.
-	floor int64
-	// low wakes the goroutine. Closing it stops the goroutine, which then closes done.
-	low, done chan struct{}
+// hugePageReserve keeps a pool supplied with huge pages that are already backed by memory. The first write to a new
+// huge page makes the kernel zero 2 MiB. That takes milliseconds in a virtual machine whose host must supply the memory
+// first, and no commit should wait for it.
+type hugePageReserve struct {
+	// targetPages is the number of unused huge pages to keep.
+	targetPages int
+	// minPoolBytes is the size in bytes to which the pool grows without any demand.
+	minPoolBytes int64
+	// refillWanted wakes the goroutine. Closing it stops the goroutine, which then closes done.
+	refillWanted, done chan struct{}
 }
 
 // Reserve starts a goroutine that faults memory in ahead of need. It grows the pool to initialBytes, at most a quarter
@@ -31,19 +31,19 @@ func (p *Pool) Reserve(initialBytes, spareBytes int64) {
 	if p.heap != nil {
 		return
 	}
-	r := &reserve{pages: int(spareBytes / hugePageSize), low: make(chan struct{}, 1), done: make(chan struct{})}
+	r := &hugePageReserve{targetPages: int(spareBytes / hugePageSize), refillWanted: make(chan struct{}, 1), done: make(chan struct{})}
 	p.mu.Lock()
 	p.reserve = r
 	p.mu.Unlock()
 	p.refill()
 	p.mu.Lock()
-	r.floor = min(initialBytes, p.maxCached)
+	r.minPoolBytes = min(initialBytes, p.maxCached)
 	p.mu.Unlock()
 	go func() {
 		defer close(r.done)
 		runInBackground()
 		p.refill()
-		for range r.low {
+		for range r.refillWanted {
 			p.refill()
 		}
 	}()
@@ -52,14 +52,14 @@ func (p *Pool) Reserve(initialBytes, spareBytes int64) {
 // reserveLow reports whether the reserve lacks a page that the limit allows. The caller holds mu.
 func (p *Pool) reserveLow() bool {
 	r, grown := p.reserve, p.mapped+hugePageSize
-	return r != nil && grown <= p.limit && (len(p.free[hugeClass]) < r.pages || grown <= r.floor)
+	return r != nil && grown <= p.limit && (len(p.free[hugeClass]) < r.targetPages || grown <= r.minPoolBytes)
 }
 
 // wakeReserve starts a refill if one is needed. The caller holds mu.
 func (p *Pool) wakeReserve() {
 	if p.reserveLow() {
 		select {
-		case p.reserve.low <- struct{}{}:
+		case p.reserve.refillWanted <- struct{}{}:
 		default:
 		}
 	}
@@ -93,14 +93,14 @@ func (p *Pool) stopReserve() {
 	p.reserve = nil
 	p.mu.Unlock()
 	if r != nil {
-		close(r.low)
+		close(r.refillWanted)
 		<-r.done
 	}
 }
 
-// backgroundSlice is longer than the default time slice. Since Linux 6.12, a waking thread may preempt one with a
+// backgroundTimeSlice is longer than the default time slice. Since Linux 6.12, a waking thread may preempt one with a
 // longer slice.
-const backgroundSlice = 100 * time.Millisecond
+const backgroundTimeSlice = 100 * time.Millisecond
 
 // runInBackground gives the calling goroutine a thread that lets waking threads go first but keeps its fair share of
 // the CPU. The thread ends with the goroutine. SCHED_IDLE would be unsafe: a busy machine could starve the thread while
@@ -108,7 +108,7 @@ const backgroundSlice = 100 * time.Millisecond
 func runInBackground() {
 	runtime.LockOSThread()
 	if attr, err := unix.SchedGetAttr(0, 0); err == nil && attr.Policy == unix.SCHED_NORMAL {
-		attr.Policy, attr.Runtime = unix.SCHED_BATCH, uint64(backgroundSlice)
+		attr.Policy, attr.Runtime = unix.SCHED_BATCH, uint64(backgroundTimeSlice)
 		_ = unix.SchedSetAttr(0, attr, 0) // only a hint
 	}
 }

@@ -106,16 +106,16 @@ type backend interface {
 
 // Ring runs operations for its owner. See the package comment for which goroutine may call what.
 type Ring struct {
-	backend     backend
-	reason      string
-	log         *slog.Logger
-	fileWorkers *workers
-	workerDone  completionQueue
-	stats       counters
+	backend       backend
+	backendReason string
+	log           *slog.Logger
+	fileWorkers   *workers
+	workerDone    completionQueue
+	stats         counters
 
 	// Only the owner's goroutine uses these fields.
 	localDone opList // finished outside the backend; Done has yet to run
-	inline    opList // operations to run inside the next Poll or Wait
+	inlineOps opList // operations to run inside the next Poll or Wait
 	inflight  int
 	err       error
 	reaping   bool
@@ -130,7 +130,7 @@ type Ring struct {
 	sleeping      atomic.Bool
 	signallers    atomic.Int32
 
-	directRefused sync.Once
+	logDirectRefusedOnce sync.Once
 }
 
 // New creates a ring. If io_uring is unavailable and opts.Backend is Uring, the error says what to change. With Auto,
@@ -155,10 +155,10 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 		if opts.Backend == Uring {
 			return nil, fmt.Errorf("ring: io_uring is unavailable: %w", err)
 		}
-		r.reason = err.Error()
-		r.log.Warn("io_uring is unavailable; falling back to pread and pwrite", logevent.UringUnavailable.Attr(), "reason", r.reason)
+		r.backendReason = err.Error()
+		r.log.Warn("io_uring is unavailable; falling back to pread and pwrite", logevent.UringUnavailable.Attr(), "reason", r.backendReason)
 	case Pread:
-		r.reason = "the pread backend was asked for"
+		r.backendReason = "the pread backend was asked for"
 	default:
 		return nil, fmt.Errorf("ring: unknown backend %d", opts.Backend)
 	}
@@ -170,7 +170,7 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 func (r *Ring) Backend() string { return r.backend.name() }
 
 // Reason says why io_uring is not in use and what to change. It is empty if io_uring is in use.
-func (r *Ring) Reason() string { return r.reason }
+func (r *Ring) Reason() string { return r.backendReason }
 
 // Stats returns the ring's counters. Any goroutine may call it.
 func (r *Ring) Stats() Stats { return r.stats.snapshot() }
@@ -199,7 +199,7 @@ func (r *Ring) Submit(op *Op) {
 		// A negative offset must not reach io_uring, which takes -1 to mean the file's current position.
 		r.fail(op, unix.EINVAL)
 	case op.Kind.isData() && op.Inline, op.Kind.runsOnOwner():
-		r.inline.push(op)
+		r.inlineOps.push(op)
 	case op.Kind.isData():
 		r.backend.submit(op)
 	default:
@@ -257,7 +257,7 @@ func (r *Ring) Wait(timeout time.Duration) (int, error) {
 	if timeout > 0 {
 		deadline = time.Now().Add(timeout)
 	}
-	if !r.inline.empty() {
+	if !r.inlineOps.empty() {
 		r.flush() // start the other operations before blocking
 		r.runInline()
 	}
@@ -367,7 +367,7 @@ func (r *Ring) flush() {
 
 // runInline runs the queued operations that execute on the owner's thread. The next reap runs their Done.
 func (r *Ring) runInline() {
-	for op := r.inline.pop(); op != nil; op = r.inline.pop() {
+	for op := r.inlineOps.pop(); op != nil; op = r.inlineOps.pop() {
 		if op.Kind.runsOnOwner() {
 			fileOp(op, r.logDirectRefused)
 		} else {
@@ -392,7 +392,7 @@ func (r *Ring) runFile(op *Op) {
 }
 
 func (r *Ring) logDirectRefused(path string) {
-	r.directRefused.Do(func() {
+	r.logDirectRefusedOnce.Do(func() {
 		r.log.Warn("the file system does not support O_DIRECT; using the page cache", logevent.DirectIOUnavailable.Attr(), "path", path)
 	})
 }

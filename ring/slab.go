@@ -17,8 +17,8 @@ const (
 	maxSlabShift = 25
 	slabClasses  = maxSlabShift - minSlabShift + 1
 
-	// A pool keeps at most 1/retainDivisor of its limit in released slabs for reuse.
-	retainDivisor = 4
+	// A pool keeps at most 1/slabCacheDivisor of its limit in released slabs for reuse.
+	slabCacheDivisor = 4
 
 	poisonByte = 0xDB
 )
@@ -51,7 +51,7 @@ type Pool struct {
 	// splitPages holds the huge pages of which at least one piece is in use.
 	splitPages []*hugePage
 	// reserve is set between Reserve and Retire. Its pages are in free.
-	reserve *reserve
+	reserve *hugePageReserve
 }
 
 // Slab is one reference-counted buffer of a Pool.
@@ -68,7 +68,7 @@ type Slab struct {
 // NewPool returns a pool that never takes more than limitBytes of memory, counting both the slabs in use and those kept
 // for reuse.
 func NewPool(limitBytes int64) *Pool {
-	p := &Pool{limit: limitBytes, maxCached: limitBytes / retainDivisor}
+	p := &Pool{limit: limitBytes, maxCached: limitBytes / slabCacheDivisor}
 	p.poison.Store(poisonBuild)
 	return p
 }
@@ -114,7 +114,7 @@ func (p *Pool) Get(n int) *Slab {
 		s = p.getPiece(class)
 	}
 	if s == nil {
-		s = p.getWhole(class)
+		s = p.getWholeSlab(class)
 	}
 	if s != nil {
 		p.inUse.Add(classSize(class))
@@ -123,8 +123,8 @@ func (p *Pool) Get(n int) *Slab {
 	return s
 }
 
-// getWhole returns a slab that is a mapping of its own, without references, or nil.
-func (p *Pool) getWhole(class int) *Slab {
+// getWholeSlab returns a slab that is a mapping of its own, with a reference count of 0, or nil.
+func (p *Pool) getWholeSlab(class int) *Slab {
 	size := classSize(class)
 	p.mu.Lock()
 	if list := p.free[class]; len(list) > 0 {
@@ -205,7 +205,7 @@ func (p *Pool) evict(need int64) []*Slab {
 	return victims
 }
 
-// put takes back a slab without references.
+// put takes back a slab whose reference count is 0.
 func (p *Pool) put(s *Slab) {
 	if p.poison.Load() {
 		for i := range s.mem {

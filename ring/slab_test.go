@@ -162,7 +162,7 @@ func TestPool_ConcurrentUse(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if p.InUse() != 0 || p.mapped != p.cached || p.cached > limit/retainDivisor {
+	if p.InUse() != 0 || p.mapped != p.cached || p.cached > limit/slabCacheDivisor {
 		t.Errorf("in use %d, mapped %d, cached %d", p.InUse(), p.mapped, p.cached)
 	}
 	p.Trim()

@@ -17,9 +17,9 @@ type Sleeper struct {
 	fd int          // -1 after Close
 
 	// These are buffers for the system calls in Sleep.
-	poll  [1]unix.PollFd
-	until unix.Timespec
-	count [8]byte
+	poll       [1]unix.PollFd
+	timeout    unix.Timespec
+	eventfdBuf [8]byte
 }
 
 // eventfdIncrement is what Wake writes. The eventfd adds it to its counter in native byte order, and any nonzero value
@@ -55,14 +55,14 @@ func (s *Sleeper) Wake() {
 func (s *Sleeper) Sleep(timeout time.Duration) {
 	var until *unix.Timespec
 	if timeout >= 0 {
-		s.until = unix.NsecToTimespec(timeout.Nanoseconds())
-		until = &s.until
+		s.timeout = unix.NsecToTimespec(timeout.Nanoseconds())
+		until = &s.timeout
 	}
 	s.poll[0] = unix.PollFd{Fd: int32(s.fd), Events: unix.POLLIN}
 	if n, err := unix.Ppoll(s.poll[:], until, nil); err != nil || n == 0 {
 		return
 	}
-	_, _ = unix.Read(s.fd, s.count[:]) // it was readable, and nobody else reads
+	_, _ = unix.Read(s.fd, s.eventfdBuf[:]) // it was readable, and nobody else reads
 }
 
 // Close closes the descriptor. Only the owner may call it, after its last Sleep.

@@ -20,7 +20,7 @@ type Stats struct {
 }
 
 type counters struct {
-	syscalls, sqes, flushes, bytesRead, bytesWritten, stale atomic.Uint64
+	syscalls, sqes, flushes, bytesRead, bytesWritten, staleCompletions atomic.Uint64
 }
 
 func (c *counters) snapshot() Stats {
@@ -30,7 +30,7 @@ func (c *counters) snapshot() Stats {
 		Flushes:      c.flushes.Load(),
 		BytesRead:    c.bytesRead.Load(),
 		BytesWritten: c.bytesWritten.Load(),
-		Stale:        c.stale.Load(),
+		Stale:        c.staleCompletions.Load(),
 	}
 }
 

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// cqFactor is the size of the completion queue relative to the submission queue. It leaves space for wake-ups
-	// besides one completion for each operation in flight, so that the queue does not overflow.
-	cqFactor = 4
+	// completionQueueFactor is the size of the completion queue relative to the submission queue. It leaves space for
+	// wake-ups besides one completion for each operation in flight, so that the queue does not overflow.
+	completionQueueFactor = 4
 
 	// wakeSlot is the slot number in completions of the eventfd poll.
 	wakeSlot = 1<<32 - 1
@@ -205,7 +205,7 @@ func (b *uringBackend) handleCompletion(data uint64, res int32, flags uint32) in
 		return 0
 	}
 	if int64(index) >= int64(len(b.slots)) || b.slots[index].op == nil || b.slots[index].gen != gen {
-		b.r.stats.stale.Add(1)
+		b.r.stats.staleCompletions.Add(1)
 		b.r.log.LogAttrs(context.Background(), slog.LevelError, "io_uring completed an operation that is not in flight",
 			logevent.StaleCompletion.Attr(), slog.Uint64("user_data", data), slog.Int("result", int(res)))
 		return 0

@@ -50,7 +50,7 @@ func setupRing(entries int, choices []uint32) (*giouring.Ring, uint32, error) {
 	const always = giouring.SetupCQSize | giouring.SetupRDisabled
 	var err error
 	for _, choice := range choices {
-		params := setupParams{flags: choice | always, cqEntries: uint32(entries) * cqFactor}
+		params := setupParams{flags: choice | always, cqEntries: uint32(entries) * completionQueueFactor}
 		ring := giouring.NewRing()
 		err = ring.QueueInitParams(uint32(entries), (*giouring.Params)(unsafe.Pointer(&params)))
 		if errors.Is(err, unix.EINVAL) {
@@ -94,8 +94,8 @@ func checkKernelSupport(ring *giouring.Ring, params *setupParams) error {
 // environment holds the system settings that decide whether a process may use io_uring.
 type environment struct {
 	kernel string
-	// disabled is /proc/sys/kernel/io_uring_disabled, empty where there is none (before 6.6).
-	disabled string
+	// uringDisabledSysctl is /proc/sys/kernel/io_uring_disabled, empty where there is none (before 6.6).
+	uringDisabledSysctl string
 	// seccomp reports whether a filter is installed.
 	seccomp bool
 	// memlock is RLIMIT_MEMLOCK in bytes.
@@ -105,7 +105,7 @@ type environment struct {
 func readEnvironment() environment {
 	env := environment{kernel: kernelRelease()}
 	if b, err := os.ReadFile("/proc/sys/kernel/io_uring_disabled"); err == nil {
-		env.disabled = strings.TrimSpace(string(b))
+		env.uringDisabledSysctl = strings.TrimSpace(string(b))
 	}
 	if b, err := os.ReadFile("/proc/self/status"); err == nil {
 		for line := range strings.Lines(string(b)) {
@@ -131,9 +131,9 @@ func explainSetupError(err error, env environment) error {
 			" was built without it: run with a seccomp profile that allows io_uring_setup, io_uring_enter and io_uring_register"
 	case errors.Is(err, unix.ENOSYS):
 		what = "kernel " + env.kernel + " has no io_uring (it needs " + requiredKernel + " or newer, built with CONFIG_IO_URING)"
-	case errors.Is(err, unix.EPERM) && env.disabled == "2":
+	case errors.Is(err, unix.EPERM) && env.uringDisabledSysctl == "2":
 		what = "io_uring is disabled on this machine: sysctl kernel.io_uring_disabled is 2, set it to 0"
-	case errors.Is(err, unix.EPERM) && env.disabled == "1":
+	case errors.Is(err, unix.EPERM) && env.uringDisabledSysctl == "1":
 		what = "io_uring is restricted to privileged processes: sysctl kernel.io_uring_disabled is 1, set it to 0 or add this " +
 			"user's group to kernel.io_uring_group"
 	case (errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES)) && env.seccomp:

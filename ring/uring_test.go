@@ -177,7 +177,7 @@ func TestUring_PartialTransfersContinue(t *testing.T) {
 		if op.Err != nil || op.N != len(op.Buf) {
 			t.Errorf("%d bytes, %v", op.N, op.Err)
 		}
-		r.stats.stale.Store(0)
+		r.stats.staleCompletions.Store(0)
 	})
 }
 
@@ -200,7 +200,7 @@ func TestUring_AFlushThatWasNotBegunIsRepeated(t *testing.T) {
 		if op.Err != nil || r.Stats().Flushes == 0 {
 			t.Errorf("%v, %d flushes", op.Err, r.Stats().Flushes)
 		}
-		r.stats.stale.Store(0)
+		r.stats.staleCompletions.Store(0)
 	})
 }
 
@@ -260,9 +260,9 @@ func TestExplain_NamesWhatToChange(t *testing.T) {
 	}{
 		{unix.ENOSYS, environment{kernel: "4.19"}, "kernel 4.19 has no io_uring"},
 		{unix.ENOSYS, environment{seccomp: true}, "seccomp"},
-		{unix.EPERM, environment{disabled: "2"}, "kernel.io_uring_disabled is 2"},
-		{unix.EPERM, environment{disabled: "1", seccomp: true}, "kernel.io_uring_group"},
-		{unix.EPERM, environment{disabled: "0", seccomp: true}, "seccomp"},
+		{unix.EPERM, environment{uringDisabledSysctl: "2"}, "kernel.io_uring_disabled is 2"},
+		{unix.EPERM, environment{uringDisabledSysctl: "1", seccomp: true}, "kernel.io_uring_group"},
+		{unix.EPERM, environment{uringDisabledSysctl: "0", seccomp: true}, "seccomp"},
 		{unix.EACCES, environment{}, "SELinux"},
 		{unix.ENOMEM, environment{memlock: 8 << 20}, "RLIMIT_MEMLOCK is 8192 KiB"},
 		{unix.ENOMEM, environment{memlock: unix.RLIM_INFINITY}, "unlimited"},

@@ -83,21 +83,21 @@ type Chunk struct {
 
 	slab *ring.Slab // nil if data is on the heap
 	data []byte
-	// control is set if some record has FlagControl.
-	control bool
+	// hasControl is set if some record has FlagControl.
+	hasControl bool
 
-	// The records end at the offset next in seg. rest holds the bytes from there to the end of a block, if slab has
-	// them. Only the store's goroutine uses these fields.
-	seg  *segment
-	next int64
-	rest []byte
+	// The records end at the offset endOffset in seg. rest holds the bytes from there to the end of a block, if slab
+	// has them. Only the store's goroutine uses these fields.
+	seg       *segment
+	endOffset int64
+	rest      []byte
 }
 
 // Last returns the last sequence of the last record.
 func (c *Chunk) Last() Sequence { return c.First + Sequence(c.Count) - 1 }
 
 // HasControl reports whether some record has FlagControl.
-func (c *Chunk) HasControl() bool { return c.control }
+func (c *Chunk) HasControl() bool { return c.hasControl }
 
 // String names the chunk without its contents.
 func (c *Chunk) String() string {

@@ -31,9 +31,9 @@ type commitFilter struct {
 }
 
 var (
-	errLogCommitted = errors.New("it overwrites a committed round")
-	errLogGap       = errors.New("rounds of the log are missing before it")
-	errLogEpoch     = errors.New("its predecessor's epoch does not match the previous round")
+	errOverwritesCommitted = errors.New("it overwrites a committed round")
+	errLogGap              = errors.New("rounds of the log are missing before it")
+	errPredecessorEpoch    = errors.New("its predecessor's epoch does not match the previous round")
 )
 
 // resumeAt starts the filter after a committed point, such as the checkpoint.
@@ -77,14 +77,14 @@ func (g *commitFilter) checkPosition(p *LogPosition) error {
 	before := g.applied
 	switch i := p.Point.Index; {
 	case i <= g.applied.Index, i <= g.commit:
-		return errLogCommitted
+		return errOverwritesCommitted
 	case i > g.last.Index+1:
 		return errLogGap
 	case i > g.applied.Index+1:
-		before = pointOf(g.pending[i-g.applied.Index-2])
+		before = logPointOf(g.pending[i-g.applied.Index-2])
 	}
 	if p.Prev != before.Epoch {
-		return errLogEpoch
+		return errPredecessorEpoch
 	}
 	return nil
 }
@@ -94,10 +94,10 @@ func (g *commitFilter) applyCommitted(commit LogIndex) error {
 	g.commit = max(g.commit, commit)
 	n := 0
 	var err error
-	for err == nil && n < len(g.pending) && pointOf(g.pending[n]).Index <= g.commit {
+	for err == nil && n < len(g.pending) && logPointOf(g.pending[n]).Index <= g.commit {
 		r := g.pending[n]
 		n++
-		g.applied = pointOf(r)
+		g.applied = logPointOf(r)
 		err = g.apply(r)
 		r.Release()
 	}
@@ -129,15 +129,15 @@ func (g *commitFilter) addCatchupRound(r *Round, p *LogPosition) error {
 
 // dropPendingFrom releases the pending rounds whose index is at least from.
 func (g *commitFilter) dropPendingFrom(from LogIndex) {
-	for n := len(g.pending); n > 0 && pointOf(g.pending[n-1]).Index >= from; n-- {
+	for n := len(g.pending); n > 0 && logPointOf(g.pending[n-1]).Index >= from; n-- {
 		g.pending[n-1].Release()
 		g.pending[n-1] = nil
 		g.pending = g.pending[:n-1]
 	}
 }
 
-// pointOf returns a round's point in the replicated log, or the zero point if it has none.
-func pointOf(r *Round) LogPoint {
+// logPointOf returns a round's point in the replicated log, or the zero point if it has none.
+func logPointOf(r *Round) LogPoint {
 	p, _ := r.Log()
 	return p
 }

@@ -14,8 +14,8 @@ type quarantineRepair struct {
 	// suspectBefore, unless 0, is the first record of the files that were begun after Store.Contain.
 	suspectBefore Sequence
 	lifting       bool
-	// sweeps counts the sweeps that were requested for the trim that ends the quarantine.
-	sweeps int
+	// sweepsRequested counts the sweeps that were requested for the trim that ends the quarantine.
+	sweepsRequested int
 	// foundBases has the segments that recovery saw before it quarantined the partition.
 	foundBases []Sequence
 	scans      map[*segment]*recordScan
@@ -41,14 +41,14 @@ func (s *Store) Contain(id StreamID) (suspectBefore Sequence, quarantined bool) 
 	switch c := &st.repair; {
 	case s.err != nil || s.closing.started || st.resetting || c.lifting:
 	case c.suspectBefore == 0 && st.endCertain():
-		c.suspectBefore, st.rollPending, s.trims.blocked = st.next, true, true
-		st.adoptFound()
+		c.suspectBefore, st.rollPending, s.trims.hasBlockedTrims = st.next, true, true
+		st.adoptFoundSegments()
 	case c.suspectBefore != 0 && st.first >= c.suspectBefore && st.sideFileJobs == 0:
 		s.liftQuarantine(st)
-	case c.suspectBefore != 0 && s.trims.trimPoints[id] >= c.suspectBefore && c.sweeps < maxContainSweeps &&
+	case c.suspectBefore != 0 && s.trims.trimPoints[id] >= c.suspectBefore && c.sweepsRequested < maxContainSweeps &&
 		s.sweep.phase == sweepIdle && !s.sweep.wanted:
 		// The trim waits for a checkpoint of the new files.
-		c.sweeps++
+		c.sweepsRequested++
 		s.sweep.wanted = true
 	}
 	return st.repair.suspectBefore, true
@@ -57,15 +57,15 @@ func (s *Store) Contain(id StreamID) (suspectBefore Sequence, quarantined bool) 
 // endCertain reports whether no file can hold records at or after st.next, so that appending cannot reuse a sequence.
 func (st *stream) endCertain() bool {
 	found := st.repair.foundBases
-	return !st.endLost && !errors.Is(st.quarantineErr, errUnaccounted) && (len(found) == 0 || found[len(found)-1] < st.next)
+	return !st.endLost && !errors.Is(st.quarantineErr, errUnaccountedFile) && (len(found) == 0 || found[len(found)-1] < st.next)
 }
 
-// adoptFound adds the segments that recovery left out to st.segs, so that they can be read and trimmed. It adds the
-// checkpoint's segment even if its file is missing.
-func (st *stream) adoptFound() {
-	for _, base := range append(st.repair.foundBases, st.saved.Base) {
-		if i := st.segmentOf(base); st.first <= base && base <= st.saved.Base && (i < 0 || st.segs[i].base != base) &&
-			!slices.Contains(st.stale, base) {
+// adoptFoundSegments adds the segments that recovery left out to st.segs, so that they can be read and trimmed. It adds
+// the checkpoint's segment even if its file is missing.
+func (st *stream) adoptFoundSegments() {
+	for _, base := range append(st.repair.foundBases, st.durableCheckpoint.Base) {
+		if i := st.segmentOf(base); st.first <= base && base <= st.durableCheckpoint.Base && (i < 0 || st.segs[i].base != base) &&
+			!slices.Contains(st.staleBases, base) {
 			st.segs = slices.Insert(st.segs, i+1, newSegment(st, base))
 		}
 	}

@@ -45,7 +45,7 @@
 //	24  u64 checksum: xxhash64 of header and entries with the file's key in this field
 //	32  u64 checksum of the round before
 //	40  u64 random number of this start
-//	48  u32 leader epoch; u32 0
+//	48  u32 the journal's own epoch; u32 0
 //	56  u64 newest round known durable when this one was encoded
 //	64  u64 newest round known committed then
 //	72  u64 xxhash64 of bytes 0 to 72 with the file's key in the checksum's field
@@ -65,7 +65,7 @@
 //	 0  "MMJM"                               24  u64 newest durable round
 //	 4  u8 format version 1; u8 0            32  u64 its checksum
 //	 6  u16 journal id                       40  u64 random number of the start that wrote it
-//	 8  u32 leader epoch; u32 0              48  u64 0
+//	 8  u32 the journal's own epoch; u32 0   48  u64 0
 //	16  u64 generation                       56  u64 xxhash64 of bytes 0 to 56
 //
 // # Torn tail or corruption
@@ -77,6 +77,8 @@
 // was once durable:
 //
 //   - The checkpoint table, or the record of removed run files, covers it.
+//   - Its part in the journal file is intact, but its run file is missing or too short. A run file is allocated and
+//     flushed before any round refers to it, so a torn write cannot cause that.
 //   - The mark names it or a later round.
 //   - An intact later round names it or a later one as durable, at offset 56 of its header. That the later round exists
 //     proves nothing, because writes in flight may complete in any order. Nor do rounds of an earlier epoch, which an
@@ -87,7 +89,7 @@
 // blind spot: damage to the newest rounds passes for a torn tail if the crash came before the mark or another round
 // recorded them as durable.
 //
-// With proof it is corruption, as is a missing run file. Nothing is cut, and Open returns a *CorruptionError. Only a
+// With proof it is corruption. Nothing is cut, and Open returns a *CorruptionError. Only a
 // cluster node may continue after its last intact round, once OpenOptions.Suspect has durably recorded that it may have
 // lost data. Its peers then supply the rest.
 //

@@ -71,9 +71,9 @@ type Beginning struct {
 
 // expiryTask is an Expiry in progress. It handles one partition at a time.
 type expiryTask struct {
-	s     *Store
-	req   *Expiry
-	parts []*stream
+	s          *Store
+	req        *Expiry
+	partitions []*stream
 	// deadline ends the reading of records; it is 0 until the first read completes.
 	deadline time.Duration
 	// unreadable is the partition whose last read failed. The next Expiry tries it again.
@@ -85,15 +85,15 @@ func (s *Store) Expire(req *Expiry) {
 	req.Found, req.Held, req.Delayed = nil, nil, nil
 	e := &expiryTask{s: s, req: req}
 	if int(req.Topic) < len(s.streams.messages) {
-		e.parts = slices.DeleteFunc(slices.Clone(s.streams.messages[req.Topic]), func(st *stream) bool { return st == nil })
+		e.partitions = slices.DeleteFunc(slices.Clone(s.streams.messages[req.Topic]), func(st *stream) bool { return st == nil })
 	}
 	e.step()
 }
 
 // step evaluates partitions until one needs a read, or calls Done after the last one.
 func (e *expiryTask) step() {
-	for ; len(e.parts) > 0; e.parts = e.parts[1:] {
-		st := e.parts[0]
+	for ; len(e.partitions) > 0; e.partitions = e.partitions[1:] {
+		st := e.partitions[0]
 		// Nothing expires in a partition that is quarantined, deleted or being reset.
 		if e.s.err != nil || st.dropped || st.resetting || st.quarantineErr != nil || len(st.segs) == 0 {
 			continue
@@ -135,7 +135,7 @@ func (e *expiryTask) segmentToInspect(st *stream) *segment {
 func (e *expiryTask) readSizeAndAge(seg *segment) {
 	s := e.s
 	failed := func() {
-		e.parts = e.parts[1:]
+		e.partitions = e.partitions[1:]
 		e.step()
 	}
 	s.files.acquire(seg, func(err error) {
@@ -144,7 +144,7 @@ func (e *expiryTask) readSizeAndAge(seg *segment) {
 			return
 		}
 		s.submit(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
-			size, slab := op.Size, s.readMemory(format.SegmentHeaderLen)
+			size, slab := op.Size, s.allocReadBuffer(format.SegmentHeaderLen)
 			if op.Err != nil || slab == nil || size < format.SegmentHeaderLen {
 				if slab != nil {
 					slab.Release()
@@ -180,10 +180,10 @@ func (e *expiryTask) evaluate(st *stream) bool {
 		e.findBoundary(st)
 		return false
 	}
-	bySize := e.sizeLimit(st)
-	limit := max(e.ageLimit(st), bySize)
+	bySize := e.firstKeptBySize(st)
+	limit := max(e.firstKeptByAge(st), bySize)
 	if e.req.KeepDelayed {
-		limit = e.delayLimit(st, limit, bySize)
+		limit = e.firstKeptByDelay(st, limit, bySize)
 	}
 	first := limit
 	if p := int(st.id.Partition); p < len(e.req.Needed) && e.req.Needed[p] != 0 && e.req.Needed[p] < first {
@@ -195,7 +195,7 @@ func (e *expiryTask) evaluate(st *stream) bool {
 		return false
 	}
 	if e.req.KeepDelayed {
-		if from, ok := st.ages.unscanned(max(st.segs[0].base, e.s.trims.trimPoints[st.id]), first); ok {
+		if from, ok := st.ages.firstUnscanned(max(st.segs[0].base, e.s.trims.trimPoints[st.id]), first); ok {
 			if e.mayRead(st) {
 				e.scanDelays(st, from)
 				return false
@@ -214,8 +214,8 @@ func (e *expiryTask) evaluate(st *stream) bool {
 	return true
 }
 
-// ageLimit returns the first record that is not known to be older than BeforeMs.
-func (e *expiryTask) ageLimit(st *stream) Sequence {
+// firstKeptByAge returns the first record that is not known to be older than BeforeMs.
+func (e *expiryTask) firstKeptByAge(st *stream) Sequence {
 	expired := func(ms uint64) bool { return ms != 0 && ms < e.req.BeforeMs }
 	// A segment's records are no younger than the creation of the next segment.
 	last, old := len(st.segs)-1, 0
@@ -231,8 +231,8 @@ func (e *expiryTask) ageLimit(st *stream) Sequence {
 	return st.segs[old].base
 }
 
-// sizeLimit returns the first record of the newest segments that together hold at least Bytes.
-func (e *expiryTask) sizeLimit(st *stream) Sequence {
+// firstKeptBySize returns the first record of the newest segments that together hold at least Bytes.
+func (e *expiryTask) firstKeptBySize(st *stream) Sequence {
 	if e.req.Bytes <= 0 {
 		return st.segs[0].base
 	}
@@ -244,35 +244,35 @@ func (e *expiryTask) sizeLimit(st *stream) Sequence {
 	return st.segs[n].base
 }
 
-// delayLimit lowers first to the oldest segment that a delayed record is known to hold back. Segments before bySize
-// exceed the size limit and are kept until the record is due. The others are kept until the due time is itself older
-// than BeforeMs.
-func (e *expiryTask) delayLimit(st *stream, first, bySize Sequence) Sequence {
+// firstKeptByDelay lowers first to the oldest segment that a delayed record is known to hold back. Segments before
+// bySize exceed the size limit and are kept until the record is due. The others are kept until the due time is itself
+// older than BeforeMs.
+func (e *expiryTask) firstKeptByDelay(st *stream, first, bySize Sequence) Sequence {
 	for _, seg := range st.segs[max(st.segmentOf(e.s.trims.trimPoints[st.id]), 0):] {
 		if seg.base >= first {
 			break
 		}
-		cutoffMs, patienceMs := e.cutoff(seg, bySize)
-		if seg.dueMs == 0 || seg.dueMs < cutoffMs || (e.req.CopyAfterMs > 0 && seg.dueMs-cutoffMs > patienceMs) {
+		cutoffMs, maxHoldMs := e.dueTimeCutoff(seg, bySize)
+		if seg.latestDueMs == 0 || seg.latestDueMs < cutoffMs || (e.req.CopyAfterMs > 0 && seg.latestDueMs-cutoffMs > maxHoldMs) {
 			continue
 		}
-		if e.req.CopyAfterMs == 0 && seg.base < bySize && st.ages.reported != seg.base {
-			st.ages.reported = seg.base
+		if e.req.CopyAfterMs == 0 && seg.base < bySize && st.ages.lastLoggedHeldBase != seg.base {
+			st.ages.lastLoggedHeldBase = seg.base
 			e.s.log.Info("partition exceeds its size limit until a delayed message is due", logevent.RetentionHeldByDelay.Attr(),
-				"stream", st.id, "path", st.path(seg), "due", time.UnixMilli(int64(seg.dueMs)).UTC())
+				"stream", st.id, "path", st.path(seg), "due", time.UnixMilli(int64(seg.latestDueMs)).UTC())
 		}
 		return seg.base
 	}
 	return first
 }
 
-// cutoff returns the due time before which the records of a segment have expired, and for how long later ones may hold
-// it back.
-func (e *expiryTask) cutoff(seg *segment, bySize Sequence) (cutoffMs, patienceMs uint64) {
+// dueTimeCutoff returns the due time before which the records of a segment have expired, and for how long later ones
+// may hold it back.
+func (e *expiryTask) dueTimeCutoff(seg *segment, bySize Sequence) (cutoffMs, maxHoldMs uint64) {
 	if seg.base < bySize {
 		return e.req.NowMs, e.req.CopyAfterMs
 	}
-	return e.req.BeforeMs, max(e.req.CopyAfterMs, (e.req.NowMs-e.req.BeforeMs)/retentionDivisor)
+	return e.req.BeforeMs, max(e.req.CopyAfterMs, (e.req.NowMs-e.req.BeforeMs)/boundaryRefreshDivisor)
 }
 
 // listDelayed adds the segments with delayed records before first to the result.
@@ -281,11 +281,11 @@ func (e *expiryTask) listDelayed(st *stream, first, bySize Sequence) {
 		return
 	}
 	for i, seg := range st.segs {
-		r := DelayedRange{Partition: st.id.Partition, First: seg.base, Next: first, DueMs: seg.dueMs, BySize: seg.base < bySize}
+		r := DelayedRange{Partition: st.id.Partition, First: seg.base, Next: first, DueMs: seg.latestDueMs, BySize: seg.base < bySize}
 		if i+1 < len(st.segs) {
 			r.Next = min(first, st.segs[i+1].base)
 		}
-		r.CutoffMs, _ = e.cutoff(seg, bySize)
+		r.CutoffMs, _ = e.dueTimeCutoff(seg, bySize)
 		if r.First < r.Next && r.DueMs > 0 {
 			e.req.Delayed = append(e.req.Delayed, r)
 		}

@@ -17,10 +17,10 @@ import (
 // started are read once, when they are about to be removed.
 
 const (
-	// A partition's age boundary is looked up again after 1/retentionDivisor of the retention time, or after
-	// boundaryMaxMs if that is sooner.
-	retentionDivisor = 8
-	boundaryMaxMs    = 5 * 60 * 1000
+	// A partition's age boundary is looked up again after 1/boundaryRefreshDivisor of the retention time, or after
+	// maxBoundaryRefreshMs if that is sooner.
+	boundaryRefreshDivisor = 8
+	maxBoundaryRefreshMs   = 5 * 60 * 1000
 	// expiryReadTime limits how long one Expiry reads. It then reports what it has checked, so that a large backlog
 	// frees space in steps.
 	expiryReadTime = 20 * time.Second
@@ -29,11 +29,11 @@ const (
 // recordAges is what retention has learned about a partition's records. It is never stored.
 type recordAges struct {
 	boundary ageBoundary
-	// segment.dueMs covers the records before scannedTo and those from writtenFrom on. writtenFrom is 0 until this
-	// process writes one.
-	scannedTo, writtenFrom Sequence
-	// reported is the base of the last segment that was logged as held back by a delay.
-	reported Sequence
+	// segment.latestDueMs covers the records before delaysScannedTo and those from writtenFrom on. writtenFrom is 0
+	// until this process writes one.
+	delaysScannedTo, writtenFrom Sequence
+	// lastLoggedHeldBase is the base of the last segment that was logged as held back by a delay.
+	lastLoggedHeldBase Sequence
 }
 
 // ageBoundary says that every record before first is older than cutoffMs.
@@ -44,9 +44,9 @@ type ageBoundary struct {
 	firstMs uint64
 }
 
-// unscanned returns the first record in [from, to) whose delay is unknown.
-func (a *recordAges) unscanned(from, to Sequence) (Sequence, bool) {
-	from = max(from, a.scannedTo)
+// firstUnscanned returns the first record in [from, to) whose delay is unknown.
+func (a *recordAges) firstUnscanned(from, to Sequence) (Sequence, bool) {
+	from = max(from, a.delaysScannedTo)
 	return from, from < to && (a.writtenFrom == 0 || from < a.writtenFrom)
 }
 
@@ -59,12 +59,12 @@ func (e *expiryTask) boundaryStale(st *stream) bool {
 	case b.cutoffMs == 0 || cutoffMs < b.cutoffMs: // the retention time was raised, or the clock set back
 		return true
 	}
-	return cutoffMs > b.firstMs && cutoffMs-b.cutoffMs > min((e.req.NowMs-cutoffMs)/retentionDivisor, boundaryMaxMs)
+	return cutoffMs > b.firstMs && cutoffMs-b.cutoffMs > min((e.req.NowMs-cutoffMs)/boundaryRefreshDivisor, maxBoundaryRefreshMs)
 }
 
 // findBoundary looks up the first record that has not expired. Timestamps never decrease within a partition.
 func (e *expiryTask) findBoundary(st *stream) {
-	b := ageBoundary{cutoffMs: e.req.BeforeMs, first: st.readNext}
+	b := ageBoundary{cutoffMs: e.req.BeforeMs, first: st.readableNext}
 	e.read(st, &ReadRequest{ByTime: true, TimeMs: b.cutoffMs, MaxBytes: 1}, func(c *Chunk) {
 		if c != nil {
 			var r Record
@@ -84,9 +84,9 @@ func (e *expiryTask) scanDelays(st *stream, from Sequence) {
 		}
 		var r Record
 		for it := Records(c.Bytes()); it.Next(&r); {
-			c.seg.dueMs = max(c.seg.dueMs, format.DueTime(&r))
+			c.seg.latestDueMs = max(c.seg.latestDueMs, format.DueTime(&r))
 		}
-		st.ages.scannedTo = max(st.ages.scannedTo, c.Last()+1)
+		st.ages.delaysScannedTo = max(st.ages.delaysScannedTo, c.Last()+1)
 	})
 }
 

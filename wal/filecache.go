@@ -14,9 +14,9 @@ import (
 // open, and closes idle ones.
 type fileCache struct {
 	s *Store
-	// open counts the descriptors; idle lists the files that are flushed and have no user.
-	open int
-	idle fileList
+	// openCount counts the descriptors; idle lists the files that are flushed and have no user.
+	openCount int
+	idle      fileList
 	// dirtyBytes counts the bytes written since their file's last flush. dirtySegs are the files that the next sweep
 	// flushes.
 	dirtyBytes int64
@@ -27,11 +27,12 @@ type fileCache struct {
 	closesInFlight, flushesInFlight int
 }
 
-// markFlushed records that the first upTo bytes of seg.written are durable. Concurrent flushes may end in any order.
+// markFlushed records that the first upTo bytes of seg.writtenBytes are durable. Concurrent flushes may end in any
+// order.
 func (fc *fileCache) markFlushed(seg *segment, upTo int64) {
-	if upTo > seg.flushed {
-		fc.dirtyBytes -= upTo - seg.flushed
-		seg.flushed = upTo
+	if upTo > seg.flushedBytes {
+		fc.dirtyBytes -= upTo - seg.flushedBytes
+		seg.flushedBytes = upTo
 	}
 }
 
@@ -63,8 +64,8 @@ func (l *fileList) remove(seg *segment) {
 	seg.prev, seg.next, seg.idle = nil, nil, false
 }
 
-// use adds a user to a file that is open.
-func (fc *fileCache) use(seg *segment) {
+// addUser adds a user to a file that is open.
+func (fc *fileCache) addUser(seg *segment) {
 	if seg.idle {
 		fc.idle.remove(seg)
 	}
@@ -75,11 +76,11 @@ func (fc *fileCache) use(seg *segment) {
 // until release.
 func (fc *fileCache) acquire(seg *segment, then func(error)) {
 	if seg.fd >= 0 {
-		fc.use(seg)
+		fc.addUser(seg)
 		then(nil)
 		return
 	}
-	seg.waiters = append(seg.waiters, then)
+	seg.openWaiters = append(seg.openWaiters, then)
 	if seg.opening {
 		return
 	}
@@ -115,15 +116,15 @@ func (fc *fileCache) openFileFor(seg *segment, flags ring.OpenFlags) {
 func (fc *fileCache) adoptFD(seg *segment, fd int) {
 	seg.fd = fd
 	seg.users++
-	fc.open++
-	fc.limitOpen()
+	fc.openCount++
+	fc.closeExcessFiles()
 }
 
 // wakeWaiters passes the result of an open to the segment's waiters. On success each becomes a user of the file.
 func (fc *fileCache) wakeWaiters(seg *segment, err error) {
 	seg.opening = false
-	waiters := seg.waiters
-	seg.waiters = nil
+	waiters := seg.openWaiters
+	seg.openWaiters = nil
 	if err == nil {
 		seg.users += len(waiters)
 	}
@@ -142,13 +143,13 @@ func (fc *fileCache) release(seg *segment) {
 		fc.closeFile(seg)
 	case seg.dirtyBytes() == 0:
 		fc.idle.push(seg)
-		fc.limitOpen()
+		fc.closeExcessFiles()
 	}
 }
 
-// limitOpen closes files that nobody uses while there are too many.
-func (fc *fileCache) limitOpen() {
-	for fc.open > fc.s.o.MaxOpenFiles && fc.idle.head != nil {
+// closeExcessFiles closes files that nobody uses while there are too many.
+func (fc *fileCache) closeExcessFiles() {
+	for fc.openCount > fc.s.o.MaxOpenFiles && fc.idle.head != nil {
 		seg := fc.idle.head
 		fc.idle.remove(seg)
 		fc.closeFile(seg)
@@ -159,14 +160,14 @@ func (fc *fileCache) limitOpen() {
 func (fc *fileCache) closeFile(seg *segment) {
 	fd := seg.fd
 	seg.fd, seg.directReadBits, seg.verified = -1, nil, nil
-	fc.open--
+	fc.openCount--
 	fc.dirtyBytes -= seg.dirtyBytes() // nonzero only if the stream was dropped
-	seg.written, seg.flushed, seg.writtenAtSweep = 0, 0, 0
+	seg.writtenBytes, seg.flushedBytes, seg.writtenAtSweep = 0, 0, 0
 	fc.closeFD(seg, fd)
 	if seg.directFD >= 0 {
 		fc.closeFD(seg, seg.directFD)
 		seg.directFD = -1
-		fc.open--
+		fc.openCount--
 	}
 }
 
@@ -191,8 +192,8 @@ func (fc *fileCache) adoptDirectFD(seg *segment, op *ring.Op) {
 		fc.closeFD(seg, op.FD)
 	default:
 		seg.directFD = op.FD
-		fc.open++
-		fc.limitOpen()
+		fc.openCount++
+		fc.closeExcessFiles()
 	}
 }
 
@@ -208,7 +209,7 @@ func (fc *fileCache) closeIdle() {
 // waitForDescriptor frees what descriptors it can and queues retry. During recovery it returns false if none can be
 // freed, so that a start does not wait for descriptors held elsewhere.
 func (fc *fileCache) waitForDescriptor(what string, err error, retry func()) bool {
-	freeing := fc.reclaim()
+	freeing := fc.reclaimDescriptors()
 	if fc.s.recovering && !freeing {
 		return false
 	}
@@ -217,21 +218,21 @@ func (fc *fileCache) waitForDescriptor(what string, err error, retry func()) boo
 }
 
 // atLimit reports whether another open file would exceed StoreOptions.FileLimit.
-func (fc *fileCache) atLimit() bool { return fc.s.o.FileLimit > 0 && fc.open >= fc.s.o.FileLimit }
+func (fc *fileCache) atLimit() bool { return fc.s.o.FileLimit > 0 && fc.openCount >= fc.s.o.FileLimit }
 
 // deferOpen reports whether an open has to wait for other files to close; retry then runs when they have. If every open
 // file is in use it returns false, because their users may be waiting for this open.
 func (fc *fileCache) deferOpen(retry func()) bool {
-	if !fc.atLimit() || !fc.reclaim() {
+	if !fc.atLimit() || !fc.reclaimDescriptors() {
 		return false
 	}
 	fc.fdWaiters.enqueue(fc.s, retry)
 	return true
 }
 
-// reclaim closes the idle files, and flushes some dirty ones so that they can be closed too. It reports whether
-// descriptors are about to be freed.
-func (fc *fileCache) reclaim() bool {
+// reclaimDescriptors closes the idle files, and flushes some dirty ones so that they can be closed too. It reports
+// whether descriptors are about to be freed.
+func (fc *fileCache) reclaimDescriptors() bool {
 	fc.closeIdle()
 	for _, seg := range fc.dirtySegs {
 		if fc.closesInFlight+fc.flushesInFlight >= maxEarlyFlushes || fc.s.err != nil {
@@ -246,9 +247,9 @@ func (fc *fileCache) reclaim() bool {
 
 // flushEarly flushes a file that nobody uses, ahead of its sweep, and closes it.
 func (fc *fileCache) flushEarly(seg *segment) {
-	fc.use(seg)
+	fc.addUser(seg)
 	fc.flushesInFlight++
-	upTo := seg.written
+	upTo := seg.writtenBytes
 	fc.s.submit(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
 		fc.flushesInFlight--
 		switch {
@@ -291,15 +292,15 @@ func (fc *fileCache) closeStream(st *stream) {
 // much as the write itself. The caller has acquired the file.
 func (fc *fileCache) evictFromPageCache(seg *segment) {
 	st := seg.st
-	if !seg.inPageCache || fc.s.closing.started || st.id.Kind != Messages || (st.wasRead && fc.s.now-st.readAt < keepCachedAfterRead) {
+	if !seg.inPageCache || fc.s.closing.started || st.id.Kind != Messages || (st.wasRead && fc.s.now-st.lastReadAt < keepCachedAfterRead) {
 		return
 	}
 	seg.inPageCache = seg.dirtyBytes() > 0
 	from := seg.evictedUpTo
-	if st.sealed.Base == seg.base {
-		seg.evictedUpTo = int64(st.sealed.Offset) &^ (ring.BlockSize - 1) // later bytes may be dirty again
+	if st.sealedCheckpoint.Base == seg.base {
+		seg.evictedUpTo = int64(st.sealedCheckpoint.Offset) &^ (ring.BlockSize - 1) // later bytes may be dirty again
 	}
-	fc.use(seg)
+	fc.addUser(seg)
 	fc.s.submit(ring.Op{Kind: ring.Uncache, FD: seg.fd, Off: from}, func(*ring.Op) { fc.release(seg) })
 }
 
@@ -308,10 +309,10 @@ func (fc *fileCache) markDirty(seg *segment, n int) {
 	if seg.idle {
 		fc.idle.remove(seg)
 	}
-	seg.written += int64(n)
+	seg.writtenBytes += int64(n)
 	fc.dirtyBytes += int64(n)
-	if !seg.queued {
-		seg.queued = true
+	if !seg.inDirtyList {
+		seg.inDirtyList = true
 		fc.dirtySegs = append(fc.dirtySegs, seg)
 	}
 }

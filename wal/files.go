@@ -22,8 +22,8 @@ type segment struct {
 	// createdMs is the file's creation time in Unix milliseconds, or 0 if unknown. No record in an earlier file is
 	// newer.
 	createdMs uint64
-	// dueMs is the latest due time among the delayed records seen so far, or 0; see recordAges.
-	dueMs uint64
+	// latestDueMs is the latest due time among the delayed records seen so far, or 0; see recordAges.
+	latestDueMs uint64
 
 	fd      int // -1 while closed
 	opening bool
@@ -39,16 +39,16 @@ type segment struct {
 	writingSpan   recordSpan
 	users         int
 	pendingWrites int // in flight, or waiting for space
-	waiters       []func(error)
+	openWaiters   []func(error)
 	// prev and next link the open files that nobody uses, in fileCache.idle.
 	prev, next *segment
 	idle       bool
 
-	// written counts the bytes written since the file was opened, and flushed those known to be durable. writtenAtSweep
-	// is the value of written when the current sweep began flushing, or 0. queued is set while the segment is in
-	// fileCache.dirtySegs.
-	written, flushed, writtenAtSweep int64
-	queued                           bool
+	// writtenBytes counts the bytes written since the file was opened, and flushedBytes those known to be durable.
+	// writtenAtSweep is the value of writtenBytes when the current sweep began flushing, or 0. inDirtyList is set while
+	// the segment is in fileCache.dirtySegs.
+	writtenBytes, flushedBytes, writtenAtSweep int64
+	inDirtyList                                bool
 	// inPageCache is set if buffered writes have yet to be evicted. The bytes before evictedUpTo have been.
 	inPageCache bool
 	evictedUpTo int64
@@ -69,7 +69,7 @@ func newSegment(st *stream, base Sequence) *segment {
 }
 
 // dirtyBytes returns how many bytes were written and are not known to be flushed.
-func (seg *segment) dirtyBytes() int64 { return seg.written - seg.flushed }
+func (seg *segment) dirtyBytes() int64 { return seg.writtenBytes - seg.flushedBytes }
 
 // hasSuccessor reports whether the stream has a later segment, so that nothing more is appended to this one.
 func (seg *segment) hasSuccessor() bool {
@@ -164,7 +164,7 @@ func (wb *writeback) truncateActive(st *stream, then func()) {
 		return
 	}
 	st.hasIndexFile = false
-	s.side.loadIndex(seg, func(_ *format.SegIndex, err error) {
+	s.sideFiles.loadIndex(seg, func(_ *format.SegIndex, err error) {
 		if isNewerFormat(err) {
 			s.fail("replace index", st.indexPath(seg.base), err)
 			wb.endFileOps(st)
@@ -173,7 +173,7 @@ func (wb *writeback) truncateActive(st *stream, then func()) {
 		if err != nil {
 			s.log.Warn("cannot load the index of the active segment", logevent.IndexUnusable.Attr(), "path", path, "err", err)
 		}
-		s.side.removeIndex(st, seg.base, resize)
+		s.sideFiles.removeIndex(st, seg.base, resize)
 	})
 }
 
@@ -193,7 +193,7 @@ func (wb *writeback) startFile(st *stream, base Sequence) {
 		from, to := st.path(old), filepath.Join(st.dir, format.LogName(st.id.Kind, old.base, false))
 		wb.runFileOp(st, "rename ledger", ring.Op{Kind: ring.Rename, Path: from, Path2: to}, func(*ring.Op) {
 			wb.runFileOp(st, "sync directory", ring.Op{Kind: ring.SyncDir, Path: st.dir}, func(*ring.Op) {
-				st.takeStale(old.base) // the rename has replaced any stale file of that name
+				st.removeFromStale(old.base) // the rename has replaced any stale file of that name
 				wb.endFile(st)
 				wb.createFile(st, base)
 			})
@@ -215,7 +215,7 @@ func (wb *writeback) endFile(st *stream) {
 	wb.unpinActive(st)
 	old.end = st.off
 	if st.id.Kind == Messages {
-		wb.s.side.onSealed(old)
+		wb.s.sideFiles.onSealed(old)
 	}
 }
 
@@ -230,8 +230,8 @@ func (wb *writeback) makeStreamDir(st *stream, then func()) {
 		st.dirMade = true
 		if st.id.Kind == Messages {
 			s.sweep.syncDirLater(filepath.Dir(st.dir))
-			if _, known := s.topics[st.id.Topic]; !known {
-				s.topics[st.id.Topic] = struct{}{}
+			if _, known := s.topicsWithDir[st.id.Topic]; !known {
+				s.topicsWithDir[st.id.Topic] = struct{}{}
 				s.sweep.syncDirLater(filepath.Join(s.o.Dir, format.TopicsDir))
 			}
 		}
@@ -248,13 +248,13 @@ func (wb *writeback) createFile(st *stream, base Sequence) {
 		return
 	}
 	flags := ring.Create | ring.Exclusive
-	if (st.id.Kind != Ledger && st.takeStale(base)) || st.staleActive { // the newest ledger file has no base in its name
+	if (st.id.Kind != Ledger && st.removeFromStale(base)) || st.staleActive { // the newest ledger file has no base in its name
 		st.staleActive = false
 		flags = ring.Create
 	}
 	if flags&ring.Exclusive == 0 && st.id.Kind == Messages {
 		// Any index file describes the stale segment.
-		wb.s.side.removeIndex(st, base, func() { wb.replaceStale(st, seg, path) })
+		wb.s.sideFiles.removeIndex(st, base, func() { wb.replaceStale(st, seg, path) })
 		return
 	}
 	wb.openNew(st, seg, path, flags)
@@ -302,11 +302,11 @@ func (wb *writeback) beginFile(st *stream, seg *segment) {
 	wb.endFileOps(st)
 }
 
-// takeStale removes base from the stale files, and reports whether it was among them.
-func (st *stream) takeStale(base Sequence) bool {
-	for i, b := range st.stale {
+// removeFromStale removes base from the stale files, and reports whether it was among them.
+func (st *stream) removeFromStale(base Sequence) bool {
+	for i, b := range st.staleBases {
 		if b == base {
-			st.stale = append(st.stale[:i], st.stale[i+1:]...)
+			st.staleBases = append(st.staleBases[:i], st.staleBases[i+1:]...)
 			return true
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // at once, with the fragment, or with nil if the record cannot be located or has no intact block.
 func (s *Store) ReadFragment(id StreamID, seq Sequence, done func(*Fragment)) {
 	st := s.streams.get(id)
-	if st == nil || st.dropped || st.resetting || seq >= st.readNext || st.segmentOf(seq) < 0 {
+	if st == nil || st.dropped || st.resetting || seq >= st.readableNext || st.segmentOf(seq) < 0 {
 		done(nil)
 		return
 	}
@@ -32,7 +32,7 @@ func (s *Store) ReadKeptFragment(id StreamID, seq Sequence, done func(*Fragment)
 		seg := files[0].segment()
 		files = files[1:]
 		(&fragmentRead{s: s, seg: seg, seq: seq, done: func(f *Fragment) {
-			s.side.indexes.drop(seg)
+			s.sideFiles.indexes.drop(seg)
 			if f != nil {
 				sum = sum.Combine(f)
 			}
@@ -66,7 +66,7 @@ func (r *fragmentRead) start() {
 		return
 	}
 	s.reads.active++
-	s.side.loadIndex(r.seg, func(x *format.SegIndex, err error) {
+	s.sideFiles.loadIndex(r.seg, func(x *format.SegIndex, err error) {
 		if err != nil || !r.plan(x) {
 			r.finish(nil)
 			return
@@ -99,7 +99,7 @@ func (r *fragmentRead) plan(x *format.SegIndex) bool {
 	for off := r.from; off < end; off += format.IndexBlock {
 		r.sums = append(r.sums, x.Sum(off, min(off+format.IndexBlock, end)))
 	}
-	r.buf, r.slab = make([]byte, end-r.from), r.s.readMemory(format.IndexBlock)
+	r.buf, r.slab = make([]byte, end-r.from), r.s.allocReadBuffer(format.IndexBlock)
 	return r.slab != nil
 }
 

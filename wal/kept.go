@@ -38,8 +38,8 @@ func (f *keptFile) prefix() string {
 	return keptPrefix
 }
 
-// trusted reports whether the file is known to hold committed records of the current partition.
-func (f *keptFile) trusted() bool { return !f.setAside && !f.pending }
+// holdsCommittedRecords reports whether the file is known to hold committed records of the current partition.
+func (f *keptFile) holdsCommittedRecords() bool { return !f.setAside && !f.pending }
 
 // name returns the file's name in its topic's directory, without the suffix. Older releases ignore such files, and
 // remove them with the topic.
@@ -67,12 +67,12 @@ func segmentFiles(id StreamID, dir string, names []string) (files []*keptFile) {
 // keptSegments tracks a store's kept files, and removes those that are replaced. Their names are its only persistent
 // state.
 type keptSegments struct {
-	s      *Store
-	files  []*keptFile
-	serial uint64 // the highest in any name
-	// needsReview is set if a checkpoint or a trim may have made kept files removable. busy is set while a file is
+	s             *Store
+	files         []*keptFile
+	highestSerial uint64 // the highest in any name
+	// mayHaveRemovable is set if a checkpoint or a trim may have made kept files removable. busy is set while a file is
 	// being scanned, linked or removed.
-	needsReview, busy bool
+	mayHaveRemovable, busy bool
 	// reclaiming is set once ReclaimSetAside has been called.
 	reclaiming bool
 	// pendingLinks are the remaining operations that give the segments of RaiseKeeping their kept names. No table is
@@ -81,7 +81,7 @@ type keptSegments struct {
 }
 
 func (k *keptSegments) add(files ...*keptFile) {
-	k.files, k.needsReview = append(k.files, files...), true
+	k.files, k.mayHaveRemovable = append(k.files, files...), true
 }
 
 // addIfKept adds a file of a topic's directory if its name is that of a kept file. Names must come in sorted order, so
@@ -101,13 +101,13 @@ func (k *keptSegments) addIfKept(topic uint16, name string) {
 	if n := len(k.files); err != nil || f.name(serial) != name || (n > 0 && k.files[n-1].pathStem == f.pathStem) {
 		return
 	}
-	k.serial = max(k.serial, serial)
+	k.highestSerial = max(k.highestSerial, serial)
 	k.add(f)
 }
 
-// linkFirst runs the first of the operations that give segments their kept names, and calls next with the remaining
+// runNextLinkOp runs the first of the operations that give segments their kept names, and calls next with the remaining
 // ones. It retries while the disk is full. Any other failure stops the store before it can remove the originals.
-func (k *keptSegments) linkFirst(ops []ring.Op, next func([]ring.Op)) {
+func (k *keptSegments) runNextLinkOp(ops []ring.Op, next func([]ring.Op)) {
 	s := k.s
 	s.submit(ops[0], func(op *ring.Op) {
 		switch {
@@ -128,7 +128,7 @@ func (k *keptSegments) linkFirst(ops []ring.Op, next func([]ring.Op)) {
 // knownLast returns the highest last sequence of the kept segments that begin at first, or 0.
 func (k *keptSegments) knownLast(id StreamID, first Sequence) (last Sequence) {
 	for _, f := range k.files {
-		if f.id == id && f.first == first && f.trusted() {
+		if f.id == id && f.first == first && f.holdsCommittedRecords() {
 			last = max(last, f.last)
 		}
 	}
@@ -140,24 +140,24 @@ func (k *keptSegments) trimmed(f *keptFile) bool {
 	return f.last != 0 && f.last < k.s.trims.trimPoints[f.id]
 }
 
-// covered reports whether each sequence from first to last is trimmed, or checkpointed in an intact partition.
-func (k *keptSegments) covered(id StreamID, first, last Sequence) bool {
+// isReplaced reports whether each sequence from first to last is trimmed, or checkpointed in an intact partition.
+func (k *keptSegments) isReplaced(id StreamID, first, last Sequence) bool {
 	if first = max(first, k.s.trims.trimPoints[id]); first > last {
 		return true
 	}
 	st := k.s.streams.get(id)
-	return st != nil && st.quarantineErr == nil && !st.resetting && st.first <= first && last < st.saved.Next
+	return st != nil && st.quarantineErr == nil && !st.resetting && st.first <= first && last < st.durableCheckpoint.Next
 }
 
 // step removes, one at a time, the files whose records are all trimmed or checkpointed again. It first scans a file
 // whose last sequence is unknown.
 func (k *keptSegments) step() {
 	s := k.s
-	if !k.needsReview || s.recovering {
+	if !k.mayHaveRemovable || s.recovering {
 		return
 	}
 	k.files = slices.DeleteFunc(k.files, func(f *keptFile) bool {
-		_, gone := s.dropped[f.id.Topic]
+		_, gone := s.droppedTopics[f.id.Topic]
 		return gone
 	})
 	if k.busy || len(k.pendingLinks) > 0 {
@@ -165,17 +165,17 @@ func (k *keptSegments) step() {
 	}
 	for i, f := range k.files {
 		switch {
-		case !k.covered(f.id, f.first, max(f.first, f.last)):
+		case !k.isReplaced(f.id, f.first, max(f.first, f.last)):
 		case f.last != 0:
 			k.files = slices.Delete(k.files, i, i+1)
 			k.remove(f)
 			return
 		case !f.scanned:
-			k.scan(f)
+			k.findLastSequence(f)
 			return
 		}
 	}
-	k.needsReview = false
+	k.mayHaveRemovable = false
 }
 
 // remove deletes a kept segment and its index. It needs no flush, because a file that a crash brings back is removed
@@ -195,8 +195,8 @@ func (k *keptSegments) remove(f *keptFile) {
 	}, func() { k.busy = false })
 }
 
-// scan finds a file's last sequence. If damage stops the scan, the file is not removed.
-func (k *keptSegments) scan(f *keptFile) {
+// findLastSequence finds a file's last sequence. If damage stops the scan, the file is not removed.
+func (k *keptSegments) findLastSequence(f *keptFile) {
 	s, seg := k.s, f.segment()
 	f.scanned, k.busy = true, true
 	end := func(err error) {

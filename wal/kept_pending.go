@@ -52,15 +52,15 @@ func (s *Store) KeepPending(p *PendingRecords, done func()) {
 
 func (k *keptSegments) keepPending(id StreamID, run *pendingRun, done func()) {
 	s, dir := k.s, format.TopicDir(k.s.o.Dir, id.Topic)
-	k.serial++
+	k.highestSerial++
 	f := &keptFile{id: id, first: run.first, last: run.last, pending: true}
-	f.pathStem = filepath.Join(dir, f.name(k.serial))
+	f.pathStem = filepath.Join(dir, f.name(k.highestSerial))
 	header := make([]byte, format.SegmentHeaderLen)
 	format.PutSegmentHeader(header, &format.SegmentHeader{
 		Stream: id, Journal: s.o.Journal, Base: f.first, CreatedMs: s.o.Wall(),
 	})
 	parts := [][]byte{header, run.records, make([]byte, format.PadLen(int64(len(header)+len(run.records))))}
-	s.publish.add(&atomicWrite{
+	s.atomicWrites.add(&atomicWrite{
 		path:  f.pathStem + format.SegmentSuffix,
 		build: func() [][]byte { return slices.Clone(parts) },
 		done: func() {

@@ -17,7 +17,7 @@ func (s *Store) RaiseKeeping(id StreamID, first Sequence) (raised bool, err erro
 		names = append(names, filepath.Base(st.path(seg)))
 	}
 	r := &replacement{s: s, st: st}
-	links := r.plan(names)
+	links := r.planLinkOps(names)
 	if raised, err = s.Raise(id, first); raised {
 		k := s.kept
 		k.pendingLinks = append(append(k.pendingLinks, links...), ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(st.dir)})
@@ -26,10 +26,10 @@ func (s *Store) RaiseKeeping(id StreamID, first Sequence) (raised bool, err erro
 	return raised, err
 }
 
-// link carries out the remaining links of RaiseKeeping.
-func (k *keptSegments) link(ops []ring.Op) {
+// runPendingLinks carries out the remaining links of RaiseKeeping.
+func (k *keptSegments) runPendingLinks(ops []ring.Op) {
 	k.pendingLinks, k.busy = ops, len(ops) > 0
 	if k.busy && k.s.err == nil {
-		k.linkFirst(ops, k.link)
+		k.runNextLinkOp(ops, k.runPendingLinks)
 	}
 }

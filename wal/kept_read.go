@@ -13,14 +13,14 @@ var errKeptUnindexed = fmt.Errorf("%w: a kept segment cannot be verified without
 // so the index is never rebuilt and only the original block checksums are trusted.
 func (f *keptFile) segment() *segment {
 	st := &stream{id: f.id, pathStem: f.pathStem, first: f.first, dropped: true, quarantinedEarlier: true, quarantineErr: errKeptUnindexed}
-	st.segs, st.readSeg = []*segment{newSegment(st, f.first)}, newSegment(st, f.first)
+	st.segs, st.readableSeg = []*segment{newSegment(st, f.first)}, newSegment(st, f.first)
 	return st.segs[0]
 }
 
 // Kept returns the partitions that have segments kept by Replace.
 func (s *Store) Kept() (ids []StreamID) {
 	for _, f := range s.kept.files {
-		if f.trusted() {
+		if f.holdsCommittedRecords() {
 			ids = append(ids, f.id)
 		}
 	}
@@ -37,7 +37,7 @@ func (s *Store) ReadKept(id StreamID, from Sequence, done func(records []byte)) 
 // filesHolding returns the kept segments that may hold the record seq.
 func (k *keptSegments) filesHolding(id StreamID, seq Sequence) (files []*keptFile) {
 	for _, f := range k.files {
-		if f.id == id && f.trusted() && f.first <= seq && (seq <= f.last || f.last == 0) {
+		if f.id == id && f.holdsCommittedRecords() && f.first <= seq && (seq <= f.last || f.last == 0) {
 			files = append(files, f)
 		}
 	}
@@ -53,7 +53,7 @@ func (k *keptSegments) read(files []*keptFile, from Sequence, done func([]byte))
 	}
 	seg := files[0].segment()
 	req := &ReadRequest{Stream: seg.st.id, From: from, Salvage: true, Done: func(req *ReadRequest) {
-		s.side.indexes.drop(seg)
+		s.sideFiles.indexes.drop(seg)
 		if req.Chunk == nil {
 			k.read(files[1:], from, done)
 			return

@@ -36,10 +36,10 @@ const (
 	// it is idle.
 	busyBackfillRate = 64 << 20
 	idleBackfillRate = 512 << 20
-	// keyPause is the least time between two calls of reviewTopics, and the delay before postponed work is retried.
-	// keyFaultPause is the delay after an I/O error.
-	keyPause      = 200 * time.Millisecond
-	keyFaultPause = 10 * time.Second
+	// keyIndexRetryDelay is the least time between two calls of reviewTopics, and the delay before postponed work is
+	// retried. keyIndexFaultDelay is the delay after an I/O error.
+	keyIndexRetryDelay = 200 * time.Millisecond
+	keyIndexFaultDelay = 10 * time.Second
 
 	noSequence = Sequence(math.MaxUint64)
 )
@@ -77,9 +77,9 @@ type keyIndex struct {
 	closedTables int
 	// next is the first sequence that is not covered.
 	next Sequence
-	// stuck is set if the record at next cannot be decoded.
-	stuck bool
-	// These are set while the index is in keyIndexer.backfillQueue, resident and writes, respectively.
+	// nextUndecodable is set if the record at next cannot be decoded.
+	nextUndecodable bool
+	// These are set while the index is in keyIndexer.backfillQueue, resident and writeQueue, respectively.
 	needsBackfill, resident, writing bool
 }
 
@@ -91,7 +91,7 @@ type keyIndexer struct {
 	lookups       []*ReadRequest
 	backfillQueue []*keyIndex // to be loaded or backfilled; the last goes first
 	resident      []*keyIndex // have tables
-	writes        []*keyIndex // have closed tables
+	writeQueue    []*keyIndex // have closed tables
 	removals      []*segment
 	// lookupsFirst alternates, so that lookups and writes cannot starve each other.
 	lookupsFirst bool
@@ -106,11 +106,11 @@ type keyIndexer struct {
 }
 
 // ReviewKeys makes the store ask KeyOptions.Indexed about all topics again.
-func (s *Store) ReviewKeys() { s.side.keys.reviewWanted = s.o.Keys.Indexed != nil }
+func (s *Store) ReviewKeys() { s.sideFiles.keys.reviewWanted = s.o.Keys.Indexed != nil }
 
 // KeyStats returns statistics of the key indexes. Any goroutine may call it.
 func (s *Store) KeyStats() KeyStats {
-	x := &s.side.keys
+	x := &s.sideFiles.keys
 	return KeyStats{
 		Entries: x.entries.Load(), WrittenBytes: x.written.Load(), Rebuilds: x.rebuilds.Load(),
 		PendingSegments: int(x.pending.Load()), MemoryBytes: int(x.memory.Load()),
@@ -124,11 +124,11 @@ func (st *stream) keyPath(base Sequence) string {
 // isServed reports whether the stream's files may be read and added to.
 func (st *stream) isServed() bool { return !st.dropped && !st.resetting && st.quarantineErr == nil }
 
-// current reports whether k is still the index of a segment that is served.
-func (k *keyIndex) current() bool { return k.seg.keys == k && k.seg.st.isServed() }
+// isCurrent reports whether k is still the index of a segment that is served.
+func (k *keyIndex) isCurrent() bool { return k.seg.keys == k && k.seg.st.isServed() }
 
-// limit returns the first sequence of the next segment, or noSequence if there is none yet.
-func (k *keyIndex) limit() Sequence {
+// nextSegmentBase returns the first sequence of the next segment, or noSequence if there is none yet.
+func (k *keyIndex) nextSegmentBase() Sequence {
 	st := k.seg.st
 	if i := st.segmentOf(k.seg.base) + 1; i < len(st.segs) {
 		return st.segs[i].base
@@ -137,7 +137,9 @@ func (k *keyIndex) limit() Sequence {
 }
 
 // complete reports whether k covers every record that was written to its segment.
-func (k *keyIndex) complete() bool { return k.loaded && k.next >= min(k.limit(), k.seg.st.writeNext) }
+func (k *keyIndex) complete() bool {
+	return k.loaded && k.next >= min(k.nextSegmentBase(), k.seg.st.writeNext)
+}
 
 // lastRun returns the last run in the index file, or the empty run that precedes the first.
 func (k *keyIndex) lastRun() format.KeyRun {
@@ -163,13 +165,13 @@ func (x *keyIndexer) indexOf(seg *segment) *keyIndex {
 	return seg.keys
 }
 
-func (x *keyIndexer) budget() int64 {
+func (x *keyIndexer) memoryBudget() int64 {
 	return int64(cmp.Or(x.s.o.Keys.MemoryBytes, DefaultKeyMemoryBytes))
 }
 
-// observe indexes records that writeback begins to copy to the stream's active segment. It returns how many bytes it
-// decompressed. If writeback is urgent, it leaves compressed batches to the backfill.
-func (x *keyIndexer) observe(st *stream, r *recordRun) (inflated int) {
+// indexWrittenRun indexes records that writeback begins to copy to the stream's active segment. It returns how many
+// bytes it decompressed. If writeback is urgent, it leaves compressed batches to the backfill.
+func (x *keyIndexer) indexWrittenRun(st *stream, r *recordRun) (inflated int) {
 	if !x.isIndexed(st) {
 		return 0
 	}
@@ -188,7 +190,7 @@ func (x *keyIndexer) observe(st *stream, r *recordRun) (inflated int) {
 		_, inflated = x.add(k, r.data, allowance)
 	}
 	if k.next <= r.last {
-		x.queue(k)
+		x.queueBackfill(k)
 	}
 	return inflated
 }
@@ -196,7 +198,7 @@ func (x *keyIndexer) observe(st *stream, r *recordRun) (inflated int) {
 // add indexes records that begin at k.next. It stops at a compressed batch once it has decompressed allowance bytes,
 // and when memory is exhausted. It returns the bytes that it took from data and those that it decompressed.
 func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflated int) {
-	if k.stuck || x.memory.Load() >= 2*x.budget() {
+	if k.nextUndecodable || x.memory.Load() >= 2*x.memoryBudget() {
 		return 0, 0
 	}
 	for stopped := false; !stopped && taken < len(data); {
@@ -205,10 +207,10 @@ func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflat
 			t = k.tables[k.closedTables]
 		}
 		fresh, entries, memory := t.First == t.Next, t.Len(), t.Memory()
-		n, raw, err := x.fill(t, data[taken:], allowance-inflated)
+		n, raw, err := x.fillTable(t, data[taken:], allowance-inflated)
 		taken, inflated, stopped = taken+n, inflated+raw, !t.Full()
 		if err != nil {
-			k.stuck = true
+			k.nextUndecodable = true
 			x.s.log.Warn("cannot index a record; the rest of its segment is scanned instead", logevent.KeyIndexStopped.Attr(),
 				"path", k.seg.st.path(k.seg), "sequence", max(k.next, t.Next), "err", err)
 		}
@@ -231,8 +233,8 @@ func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflat
 	return taken, inflated
 }
 
-// fill adds records to one table until it is full.
-func (x *keyIndexer) fill(t *format.KeyTable, data []byte, allowance int) (taken, inflated int, err error) {
+// fillTable adds records to one table until it is full.
+func (x *keyIndexer) fillTable(t *format.KeyTable, data []byte, allowance int) (taken, inflated int, err error) {
 	var rec Record
 	for it := Records(data); !t.Full() && it.Next(&rec); taken += len(it.Bytes()) {
 		if inflated >= allowance && rec.Flags&FlagBatch != 0 && batch.Codec(rec.Value[1]) != batch.None {
@@ -257,13 +259,13 @@ func (x *keyIndexer) closeTable(k *keyIndex) {
 	}
 	k.closedTables = len(k.tables)
 	if !k.writing {
-		k.writing, x.writes = true, append(x.writes, k)
+		k.writing, x.writeQueue = true, append(x.writeQueue, k)
 	}
 }
 
-// queue schedules k to be loaded and backfilled.
-func (x *keyIndexer) queue(k *keyIndex) {
-	if !k.needsBackfill && !k.stuck {
+// queueBackfill schedules k to be loaded and backfilled.
+func (x *keyIndexer) queueBackfill(k *keyIndex) {
+	if !k.needsBackfill && !k.nextUndecodable {
 		k.needsBackfill, x.backfillQueue = true, append(x.backfillQueue, k)
 	}
 }
@@ -273,10 +275,10 @@ func (x *keyIndexer) reset(k *keyIndex) {
 	for _, t := range k.tables {
 		x.memory.Add(-int64(t.Memory()))
 	}
-	k.runs, k.tables, k.closedTables, k.next, k.stuck = nil, nil, 0, k.seg.base, false
+	k.runs, k.tables, k.closedTables, k.next, k.nextUndecodable = nil, nil, 0, k.seg.base, false
 }
 
-// forget frees the index of a segment. Tasks that still refer to the index notice this through keyIndex.current.
+// forget frees the index of a segment. Tasks that still refer to the index notice this through keyIndex.isCurrent.
 func (x *keyIndexer) forget(seg *segment) {
 	if seg.keys != nil {
 		x.reset(seg.keys)
@@ -297,10 +299,10 @@ func (x *keyIndexer) startTask() bool {
 	if x.reviewWanted && s.now >= x.reviewAt && x.mayMaintain() {
 		x.reviewTopics()
 	}
-	if len(x.writes) == 0 && x.memory.Load() > x.budget() {
+	if len(x.writeQueue) == 0 && x.memory.Load() > x.memoryBudget() {
 		x.evict()
 	}
-	write := len(x.writes) > 0 && s.now >= x.writeAt && s.err == nil && !s.closing.gaveUp && !s.closing.closed &&
+	write := len(x.writeQueue) > 0 && s.now >= x.writeAt && s.err == nil && !s.closing.gaveUp && !s.closing.closed &&
 		(!s.closing.started || s.now < s.closing.since+closeSideFilesTimeout)
 	switch {
 	case len(x.lookups) > 0 && (x.lookupsFirst || !write):
@@ -325,8 +327,8 @@ func (x *keyIndexer) mayMaintain() bool {
 	return x.s.err == nil && !x.s.recovering && !x.s.closing.started
 }
 
-// next returns when step is due.
-func (x *keyIndexer) next() time.Duration {
+// nextStepAt returns when step is due.
+func (x *keyIndexer) nextStepAt() time.Duration {
 	next := Never
 	if x.busy || !x.mayMaintain() {
 		return next
@@ -334,7 +336,7 @@ func (x *keyIndexer) next() time.Duration {
 	if x.reviewWanted {
 		next = x.reviewAt
 	}
-	if len(x.writes) > 0 {
+	if len(x.writeQueue) > 0 {
 		next = min(next, x.writeAt)
 	}
 	if len(x.backfillQueue) > 0 {
@@ -345,8 +347,8 @@ func (x *keyIndexer) next() time.Duration {
 
 // reviewTopics queues the segments of indexed topics that are not complete, and the removal of other topics' files.
 func (x *keyIndexer) reviewTopics() {
-	x.reviewWanted, x.reviewAt = false, x.s.now+keyPause
-	x.prune()
+	x.reviewWanted, x.reviewAt = false, x.s.now+keyIndexRetryDelay
+	x.freeUnservedTables()
 	for _, st := range x.s.streamList {
 		if st.id.Kind != Messages || !st.isServed() {
 			continue
@@ -355,7 +357,7 @@ func (x *keyIndexer) reviewTopics() {
 		case indexed:
 			for _, seg := range st.segs {
 				if k := x.indexOf(seg); !k.complete() {
-					x.queue(k)
+					x.queueBackfill(k)
 				}
 			}
 		case known && st.hasKeyFiles:
@@ -367,10 +369,11 @@ func (x *keyIndexer) reviewTopics() {
 	}
 }
 
-// prune frees the tables of segments that are no longer served, and removes the indexes without tables from x.resident.
-func (x *keyIndexer) prune() {
+// freeUnservedTables frees the tables of segments that are no longer served, and removes the indexes without tables
+// from x.resident.
+func (x *keyIndexer) freeUnservedTables() {
 	x.resident = slices.DeleteFunc(x.resident, func(k *keyIndex) bool {
-		if !k.current() {
+		if !k.isCurrent() {
 			x.reset(k)
 		}
 		k.resident = len(k.tables) > 0
@@ -380,9 +383,9 @@ func (x *keyIndexer) prune() {
 
 // evict queues the largest tables for writing, until half of the budget will be free.
 func (x *keyIndexer) evict() {
-	x.prune()
+	x.freeUnservedTables()
 	slices.SortStableFunc(x.resident, func(a, b *keyIndex) int { return cmp.Compare(b.tables[0].Memory(), a.tables[0].Memory()) })
-	excess := x.memory.Load() - x.budget()/2
+	excess := x.memory.Load() - x.memoryBudget()/2
 	for i := 0; excess > 0 && i < len(x.resident); i++ {
 		excess -= int64(x.resident[i].tables[0].Memory())
 		x.closeTable(x.resident[i])
@@ -393,7 +396,7 @@ func (x *keyIndexer) evict() {
 func (x *keyIndexer) backfill() {
 	s, k := x.s, x.backfillQueue[len(x.backfillQueue)-1]
 	switch {
-	case !k.current() || k.stuck || k.complete():
+	case !k.isCurrent() || k.nextUndecodable || k.complete():
 		k.needsBackfill, x.backfillQueue[len(x.backfillQueue)-1] = false, nil
 		x.backfillQueue = x.backfillQueue[:len(x.backfillQueue)-1]
 		if k.seg != k.seg.st.active {
@@ -401,16 +404,16 @@ func (x *keyIndexer) backfill() {
 		}
 	case !k.loaded:
 		x.busy = true
-		x.load(k, func(err error) { x.endBackfillStep(k, minWindow, err) })
-	case x.memory.Load() >= 2*x.budget():
-		x.backfillAt = s.now + keyPause
-	case k.next >= k.seg.st.readNext: // its writes are in flight
-		x.postpone(k, keyPause)
+		x.load(k, func(err error) { x.endBackfillStep(k, minReadWindowBytes, err) })
+	case x.memory.Load() >= 2*x.memoryBudget():
+		x.backfillAt = s.now + keyIndexRetryDelay
+	case k.next >= k.seg.st.readableNext: // its writes are in flight
+		x.postponeBackfill(k, keyIndexRetryDelay)
 	default:
 		x.busy = true
 		x.readRecords(k.seg.st, k.next, MaxReadBytes, func(c *Chunk, err error) {
 			taken, inflated := 0, 0
-			if c != nil && k.current() && c.First == k.next {
+			if c != nil && k.isCurrent() && c.First == k.next {
 				taken, inflated = x.add(k, c.Bytes(), backfillInflateBytes)
 			}
 			x.endBackfillStep(k, taken+inflated, err)
@@ -422,21 +425,21 @@ func (x *keyIndexer) backfill() {
 func (x *keyIndexer) endBackfillStep(k *keyIndex, bytes int, err error) {
 	s, rate := x.s, int64(idleBackfillRate)
 	switch x.busy = false; {
-	case err != nil && !isResourceShortage(err) && k.current():
+	case err != nil && !isResourceShortage(err) && k.isCurrent():
 		s.log.Warn("cannot read a segment to index its keys; retrying", logevent.KeyIndexReadFailed.Attr(), "path", k.seg.st.path(k.seg), "err", err)
-		x.postpone(k, keyFaultPause)
+		x.postponeBackfill(k, keyIndexFaultDelay)
 	case err != nil || bytes == 0:
-		x.postpone(k, keyPause)
+		x.postponeBackfill(k, keyIndexRetryDelay)
 	default:
-		if s.writer.pending > 0 || s.hasForegroundWork() {
+		if s.writer.pendingBytes > 0 || s.hasForegroundWork() {
 			rate = busyBackfillRate
 		}
 		x.backfillAt = s.o.Budgets.KeyIndex.Spend(s.now, int64(bytes), rate)
 	}
 }
 
-// postpone pauses the backfill and lets the other indexes go before k.
-func (x *keyIndexer) postpone(k *keyIndex, pause time.Duration) {
+// postponeBackfill pauses the backfill and lets the other indexes go before k.
+func (x *keyIndexer) postponeBackfill(k *keyIndex, pause time.Duration) {
 	x.backfillAt = x.s.now + pause
 	if i := slices.Index(x.backfillQueue, k); i > 0 {
 		copy(x.backfillQueue[1:i+1], x.backfillQueue[:i])

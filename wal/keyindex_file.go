@@ -25,7 +25,7 @@ func (x *keyIndexer) readAt(fd int, off int64, n int, then func([]byte, error)) 
 		then(nil, nil)
 		return
 	}
-	slab := x.s.readMemory(n)
+	slab := x.s.allocReadBuffer(n)
 	if slab == nil {
 		then(nil, ErrNoMemory)
 		return
@@ -44,42 +44,42 @@ func (x *keyIndexer) closeFile(fd int) {
 	x.s.submit(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
 }
 
-// rebuild logs that k's file is unusable from k.next on, and queues k for backfill. The next write replaces that part
-// of the file.
-func (x *keyIndexer) rebuild(k *keyIndex, cause error) {
+// scheduleRebuild logs that k's file is unusable from k.next on, and queues k for backfill. The next write replaces
+// that part of the file.
+func (x *keyIndexer) scheduleRebuild(k *keyIndex, cause error) {
 	x.rebuilds.Add(1)
 	x.s.log.Warn("key index is unusable; rebuilding it", logevent.KeyIndexUnusable.Attr(),
 		"path", k.seg.st.keyPath(k.seg.base), "from_sequence", k.next, "err", cause)
-	x.queue(k)
+	x.queueBackfill(k)
 }
 
 // load reads the run headers of k's file and keeps those that are intact. After an error k is still not loaded.
 func (x *keyIndexer) load(k *keyIndex, then func(error)) {
 	x.s.submit(ring.Op{Kind: ring.Open, Path: k.seg.st.keyPath(k.seg.base), Flags: ring.ReadOnly}, func(op *ring.Op) {
 		if diskio.NotExist(op.Err) {
-			x.adopt(k, nil, nil, then)
+			x.adoptRuns(k, nil, nil, then)
 			return
 		} else if op.Err != nil {
-			x.adopt(k, nil, op.Err, then)
+			x.adoptRuns(k, nil, op.Err, then)
 			return
 		}
 		fd := op.FD
 		end := func(runs []format.KeyRun, err error) {
 			x.closeFile(fd)
-			x.adopt(k, runs, err, then)
+			x.adoptRuns(k, runs, err, then)
 		}
 		x.s.submit(ring.Op{Kind: ring.Stat, FD: fd}, func(op *ring.Op) {
 			if op.Err != nil {
 				end(nil, op.Err)
 				return
 			}
-			x.readChain(fd, op.Size, format.KeyChainStart(k.seg.st.id, k.seg.base), nil, end)
+			x.readRunHeaders(fd, op.Size, format.KeyChainStart(k.seg.st.id, k.seg.base), nil, end)
 		})
 	})
 }
 
-// readChain appends the runs after previous, up to the end of the file or the first error.
-func (x *keyIndexer) readChain(fd int, size int64, previous format.KeyRun, runs []format.KeyRun, then func([]format.KeyRun, error)) {
+// readRunHeaders appends the runs after previous, up to the end of the file or the first error.
+func (x *keyIndexer) readRunHeaders(fd int, size int64, previous format.KeyRun, runs []format.KeyRun, then func([]format.KeyRun, error)) {
 	if previous.End() == size {
 		then(runs, nil)
 		return
@@ -96,19 +96,19 @@ func (x *keyIndexer) readChain(fd int, size int64, previous format.KeyRun, runs 
 			then(runs, err)
 			return
 		}
-		x.readChain(fd, size, r, append(runs, r), then)
+		x.readRunHeaders(fd, size, r, append(runs, r), then)
 	})
 }
 
-// adopt gives k the runs if the last one's anchor matches the segment. fault is why the rest of the file could not be
-// read, if any.
-func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then func(error)) {
+// adoptRuns gives k the runs if the last one's anchor matches the segment. fault is why the rest of the file could not
+// be read, if any.
+func (x *keyIndexer) adoptRuns(k *keyIndex, runs []format.KeyRun, fault error, then func(error)) {
 	finish := func(runs []format.KeyRun, fault error) {
-		if k.current() && !k.loaded {
+		if k.isCurrent() && !k.loaded {
 			k.loaded, k.runs = true, runs
 			k.next = k.lastRun().Next
 			if fault != nil {
-				x.rebuild(k, fault)
+				x.scheduleRebuild(k, fault)
 			}
 		}
 		then(nil)
@@ -127,7 +127,7 @@ func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then 
 		switch {
 		case err != nil:
 			then(err)
-		case c == nil || c.Last()+1 != last.Next || last.Next > k.limit() || format.KeyAnchor(c.Bytes()) != last.Anchor:
+		case c == nil || c.Last()+1 != last.Next || last.Next > k.nextSegmentBase() || format.KeyAnchor(c.Bytes()) != last.Anchor:
 			finish(nil, errKeyAnchor)
 		default:
 			finish(runs, fault)
@@ -135,17 +135,17 @@ func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then 
 	})
 }
 
-// write appends a closed table of the first index in writes to its file.
+// write appends a closed table of the first index in writeQueue to its file.
 func (x *keyIndexer) write() {
-	s, k := x.s, x.writes[0]
-	if !k.current() {
+	s, k := x.s, x.writeQueue[0]
+	if !k.isCurrent() {
 		x.reset(k)
 	}
 	if k.closedTables == 0 {
-		k.writing, x.writes[0] = false, nil
-		x.writes = x.writes[1:]
-		if len(x.writes) == 0 {
-			x.prune()
+		k.writing, x.writeQueue[0] = false, nil
+		x.writeQueue = x.writeQueue[1:]
+		if len(x.writeQueue) == 0 {
+			x.freeUnservedTables()
 		}
 		return
 	}
@@ -154,14 +154,14 @@ func (x *keyIndexer) write() {
 	size := int(r.End() - r.Offset)
 	var slab *ring.Slab
 	if room := s.o.Keys.Room; !s.spaceWaiters.diskFull && (room == nil || room() >= int64(size)) {
-		slab = s.readMemory(size)
+		slab = s.allocReadBuffer(size)
 	}
 	if slab == nil {
-		x.writeAt = s.now + keyPause
+		x.writeAt = s.now + keyIndexRetryDelay
 		return
 	}
 	r.Put(slab.Bytes(), t)
-	s.free.spend(size)
+	s.freeSpace.spend(size)
 	x.busy = true
 	k.seg.st.sideFileJobs++ // keeps the partition's files from being removed meanwhile
 	x.writeFile(k.seg.st.keyPath(k.seg.base), r.Offset, slab.Bytes()[:size], func(err error) {
@@ -174,7 +174,7 @@ func (x *keyIndexer) write() {
 		}
 		x.writeFailed = false
 		x.written.Add(uint64(size))
-		if k.current() {
+		if k.isCurrent() {
 			k.runs, k.tables, k.closedTables = append(k.runs, r), slices.Delete(k.tables, 0, 1), k.closedTables-1
 			x.memory.Add(-int64(t.Memory()))
 		}
@@ -183,14 +183,14 @@ func (x *keyIndexer) write() {
 
 // postponeWrite keeps k's tables in memory and lets the other indexes go first.
 func (x *keyIndexer) postponeWrite(k *keyIndex, err error) {
-	x.writes, x.writeAt = append(x.writes[1:], k), x.s.now+keyPause
-	if isResourceShortage(err) || !k.current() {
+	x.writeQueue, x.writeAt = append(x.writeQueue[1:], k), x.s.now+keyIndexRetryDelay
+	if isResourceShortage(err) || !k.isCurrent() {
 		return
 	}
 	if !x.writeFailed {
 		x.s.log.Warn("cannot write a key index; retrying", logevent.KeyIndexWriteFailed.Attr(), "path", k.seg.st.keyPath(k.seg.base), "err", err)
 	}
-	x.writeFailed, x.writeAt = true, x.s.now+keyFaultPause
+	x.writeFailed, x.writeAt = true, x.s.now+keyIndexFaultDelay
 }
 
 // writeFile replaces everything from off on with b.

@@ -11,8 +11,8 @@ import (
 const (
 	maxKeyCandidates = 1024
 	maxKeyLookupCost = 4 << 20
-	// runCost is what it costs to search a run, beyond its bucket's bytes.
-	runCost = 2 * ring.BlockSize
+	// keyRunSearchCost is what it costs to search a run, beyond its bucket's bytes.
+	keyRunSearchCost = 2 * ring.BlockSize
 )
 
 // HashKey returns the KeyLookup.Hash of a message key.
@@ -43,25 +43,25 @@ type KeyLookup struct {
 // lookupTask is a KeyLookup in progress.
 type lookupTask struct {
 	*KeyLookup
-	x   *keyIndexer
-	req *ReadRequest
-	st  *stream
-	// open is the index whose file is open as fd, or nil.
-	open *keyIndex
-	fd   int
+	indexer *keyIndexer
+	req     *ReadRequest
+	st      *stream
+	// openIndex is the index whose file is open as fd, or nil.
+	openIndex *keyIndex
+	fd        int
 }
 
 func (x *keyIndexer) lookUp(req *ReadRequest) {
 	q := req.Keys
 	*q = KeyLookup{Hash: q.Hash, UntilMs: q.UntilMs, Candidates: q.Candidates[:0], Next: req.From}
 	x.busy = true
-	t := &lookupTask{KeyLookup: q, x: x, req: req, st: x.s.streams.get(req.Stream)}
+	t := &lookupTask{KeyLookup: q, indexer: x, req: req, st: x.s.streams.get(req.Stream)}
 	t.advance()
 }
 
 // advance searches from Next on, until it has to wait for the disk or is finished.
 func (t *lookupTask) advance() {
-	x, st := t.x, t.st
+	x, st := t.indexer, t.st
 	for {
 		switch {
 		case st == nil || !x.isIndexed(st) || x.s.closing.started || len(st.segs) == 0:
@@ -76,15 +76,15 @@ func (t *lookupTask) advance() {
 		}
 		k := x.indexOf(st.segs[st.segmentOf(t.Next)])
 		if !k.loaded {
-			t.Cost += minWindow
+			t.Cost += minReadWindowBytes
 			x.load(k, func(err error) { t.resume(k, err) })
 			return
 		}
 		if t.Next >= k.next {
 			if !k.complete() {
-				x.queue(k)
+				x.queueBackfill(k)
 			}
-			t.finish(k.limit())
+			t.finish(k.nextSegmentBase())
 			return
 		}
 		if i := sort.Search(len(k.runs), func(i int) bool { return k.runs[i].Next > t.Next }); i < len(k.runs) {
@@ -98,14 +98,14 @@ func (t *lookupTask) advance() {
 			return
 		}
 		t.Cost += table.Len() // memory is searched several times faster than records
-		t.found(table.Find(t.Candidates, t.Hash, t.Next, maxKeyCandidates), &table.KeySpan)
+		t.addCandidates(table.Find(t.Candidates, t.Hash, t.Next, maxKeyCandidates), &table.KeySpan)
 	}
 }
 
 // resume continues the lookup after I/O. After an error the rest of k's segment is left to a scan.
 func (t *lookupTask) resume(k *keyIndex, err error) {
-	if err != nil && k.current() {
-		t.finish(k.limit())
+	if err != nil && k.isCurrent() {
+		t.finish(k.nextSegmentBase())
 		return
 	}
 	t.advance()
@@ -120,9 +120,9 @@ func (t *lookupTask) finishIfPast(span *format.KeySpan) bool {
 	return past
 }
 
-// found stores the candidates from a span and advances Next past the span, or only past the last candidate if the list
-// is full.
-func (t *lookupTask) found(candidates []Sequence, span *format.KeySpan) {
+// addCandidates stores the candidates from a span and advances Next past the span, or only past the last candidate if
+// the list is full.
+func (t *lookupTask) addCandidates(candidates []Sequence, span *format.KeySpan) {
 	t.Candidates, t.Next = candidates, span.Next
 	if len(candidates) >= maxKeyCandidates {
 		t.Next = candidates[len(candidates)-1] + 1
@@ -131,23 +131,23 @@ func (t *lookupTask) found(candidates []Sequence, span *format.KeySpan) {
 
 // searchRun reads the hash's bucket of a run.
 func (t *lookupTask) searchRun(k *keyIndex, run *format.KeyRun) {
-	x := t.x
+	x := t.indexer
 	failed := func(err error) bool {
 		if err == nil {
 			return false
 		}
-		if !isResourceShortage(err) && k.current() {
+		if !isResourceShortage(err) && k.isCurrent() {
 			x.reset(k)
-			x.rebuild(k, err)
+			x.scheduleRebuild(k, err)
 		}
 		t.resume(k, err)
 		return true
 	}
-	if t.open != k {
+	if t.openIndex != k {
 		t.closeFile()
 		x.s.submit(ring.Op{Kind: ring.Open, Path: t.st.keyPath(k.seg.base), Flags: ring.ReadOnly}, func(op *ring.Op) {
 			if !failed(op.Err) {
-				t.open, t.fd = k, op.FD
+				t.openIndex, t.fd = k, op.FD
 				t.searchRun(k, run)
 			}
 		})
@@ -166,23 +166,23 @@ func (t *lookupTask) searchRun(k *keyIndex, run *format.KeyRun) {
 			if failed(err) || failed(run.Verify(bucket, entries)) {
 				return
 			}
-			t.Cost += runCost + len(entries)
-			t.found(run.Find(t.Candidates, entries, t.Hash, t.Next, maxKeyCandidates), &run.KeySpan)
+			t.Cost += keyRunSearchCost + len(entries)
+			t.addCandidates(run.Find(t.Candidates, entries, t.Hash, t.Next, maxKeyCandidates), &run.KeySpan)
 			t.advance()
 		})
 	})
 }
 
 func (t *lookupTask) closeFile() {
-	if t.open != nil {
-		t.open = nil
-		t.x.closeFile(t.fd)
+	if t.openIndex != nil {
+		t.openIndex = nil
+		t.indexer.closeFile(t.fd)
 	}
 }
 
 // finish ends the lookup and calls the request's Done.
 func (t *lookupTask) finish(scanTo Sequence) {
 	t.closeFile()
-	t.ScanTo, t.x.busy = scanTo, false
+	t.ScanTo, t.indexer.busy = scanTo, false
 	t.req.Done(t.req)
 }

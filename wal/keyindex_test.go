@@ -66,7 +66,7 @@ func (k *keyed) catchUp() {
 	k.t.Helper()
 	for range 10_000 {
 		k.settle()
-		next := k.s.side.keys.next()
+		next := k.s.sideFiles.keys.nextStepAt()
 		if next == Never {
 			return
 		}

@@ -20,12 +20,12 @@ type RunOptions = journal.RunOptions
 // MaxRunFiles is how many descriptors a journal may use for run files.
 const MaxRunFiles = journal.MaxRunFiles
 
-// windowWait limits how long writeback waits for the last round of a window, which may never commit. A window is a
-// series of rounds that share run files.
-const windowWait = journal.WindowAge + journal.WindowAge/4
+// maxRunWindowWait limits how long writeback waits for the last round of a window, which may never commit. A window is
+// a series of rounds that share run files.
+const maxRunWindowWait = journal.WindowAge + journal.WindowAge/4
 
-// windowPoll is how often writeback checks whether the journal has ended a window without another round.
-const windowPoll = journal.WindowAge / 8
+// runWindowPollInterval is how often writeback checks whether the journal has ended a window without another round.
+const runWindowPollInterval = journal.WindowAge / 8
 
 // runFileLinker turns the journal's finished run files into segments by hard links, so that their records need not be
 // copied; see docs/internals/write-once.md. All other records are written back as usual.
@@ -36,15 +36,15 @@ type runFileLinker struct {
 	window       *journal.Window
 	beforeWindow format.JournalPoint
 	windowSince  time.Duration
-	// last is an upper bound on the last round of the windows seen so far.
-	last       RoundNumber
-	onReleased func(RoundNumber)
-	// bytes counts the records that were linked.
-	bytes uint64
+	// lastWindowRound is an upper bound on the last round of the windows seen so far.
+	lastWindowRound RoundNumber
+	onReleased      func(RoundNumber)
+	// linkedBytes counts the records that were linked.
+	linkedBytes uint64
 }
 
 // LinkedBytes returns how many bytes of records have reached their segments without being written a second time.
-func (s *Store) LinkedBytes() uint64 { return s.links.bytes }
+func (s *Store) LinkedBytes() uint64 { return s.links.linkedBytes }
 
 // OnRunsReleased sets the callback that receives the round up to which both slots of the checkpoint table cover the
 // journal; see Journal.ReleaseRunFiles.
@@ -55,10 +55,10 @@ func (l *runFileLinker) onTableDurable(older, newer RoundNumber) {
 	if mutant.Is("run-file-removed-after-one-slot") {
 		older = newer
 	}
-	if l.last == 0 {
+	if l.lastWindowRound == 0 {
 		return
 	}
-	if older < l.last && l.last <= newer && !l.s.closing.started {
+	if older < l.lastWindowRound && l.lastWindowRound <= newer && !l.s.closing.started {
 		l.s.sweep.wanted = true // a second checkpoint makes the other slot cover the run files too
 	}
 	if l.onReleased != nil {
@@ -70,7 +70,7 @@ func (l *runFileLinker) onTableDurable(older, newer RoundNumber) {
 func (l *runFileLinker) observeRound(r *Round) {
 	w := journal.WindowOf(r)
 	if w != nil || l.window != nil {
-		l.last = r.Number
+		l.lastWindowRound = r.Number
 	}
 	if w == l.window {
 		return
@@ -78,7 +78,7 @@ func (l *runFileLinker) observeRound(r *Round) {
 	if l.window != nil {
 		l.s.sweep.wanted = true // the journal removes its run files after two checkpoints
 	}
-	l.window, l.beforeWindow, l.windowSince = w, l.s.added, l.s.now
+	l.window, l.beforeWindow, l.windowSince = w, l.s.lastAdded, l.s.now
 }
 
 // waitsForWindow reports whether writeback must stop at beforeWindow, because later records are in incomplete run
@@ -86,9 +86,9 @@ func (l *runFileLinker) observeRound(r *Round) {
 func (l *runFileLinker) waitsForWindow() bool {
 	s, w := l.s, l.window
 	switch {
-	case w == nil, w.Last() != 0 && s.added.Round >= w.Last(), s.writer.pass.upTo.Round > l.beforeWindow.Round:
+	case w == nil, w.Last() != 0 && s.lastAdded.Round >= w.Last(), s.writer.pass.upTo.Round > l.beforeWindow.Round:
 		return false
-	case s.now >= l.windowSince+windowWait, s.unpaced, s.writer.journalFull, s.writer.memoryWanted, s.spaceWaiters.diskFull:
+	case s.now >= l.windowSince+maxRunWindowWait, s.unpaced, s.writer.journalFull, s.writer.memoryWanted, s.spaceWaiters.diskFull:
 		return false
 	}
 	// Resets, purges and topic deletions rely on a sweep that covers every added round, so they end the wait.
@@ -136,7 +136,7 @@ func (l *runFileLinker) link(st *stream, seg *segment, path string, otherwise fu
 			cut := ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: f.End}
 			wb.runFileOp(st, "cut segment", cut, func(*ring.Op) {
 				s.files.markDirty(seg, 1) // the new length must be flushed
-				s.free.spend(int(f.End))
+				s.freeSpace.spend(int(f.End))
 				wb.markUnsealed(st)
 				st.linkedRuns, st.linkedFile = runs, f
 				wb.beginFile(st, seg)
@@ -151,7 +151,7 @@ var zeroPad [2 * ring.BlockSize]byte
 // returns false if the stream has to wait for the next step.
 func (l *runFileLinker) indexLinkedRun(st *stream) bool {
 	wb, f := &l.s.writer, st.linkedFile
-	if wb.copied >= stepBytes {
+	if wb.copiedThisStep >= maxCopyBytesPerStep {
 		return false
 	}
 	if st.off == 0 {
@@ -169,8 +169,8 @@ func (l *runFileLinker) indexLinkedRun(st *stream) bool {
 	n := len(r.data)
 	wb.beginRun(st, r)
 	wb.consumeRun(st, r, n)
-	wb.copied += n
-	l.bytes += uint64(n)
+	wb.copiedThisStep += n
+	l.linkedBytes += uint64(n)
 	st.linkedRuns--
 	if st.linkedRuns == 0 {
 		skipTo(f.End)

@@ -88,7 +88,7 @@ func (t *readTask) retryAsNested(err error) bool {
 // step looks up the segment each time, because the partition may be trimmed between two windows.
 func (t nestedRead) step() {
 	st, seq := t.st, t.req.From
-	if st.dropped || st.quarantineErr == nil || seq < st.first || (seq >= max(st.readNext, st.saved.Next) && !st.endLost) {
+	if st.dropped || st.quarantineErr == nil || seq < st.first || (seq >= max(st.readableNext, st.durableCheckpoint.Next) && !st.endLost) {
 		t.finish(nil)
 		return
 	}
@@ -98,7 +98,7 @@ func (t nestedRead) step() {
 		return
 	}
 	t.seg = st.segs[i]
-	sv, limit := st.repair.scanOf(t.seg), t.limit()
+	sv, limit := st.repair.scanOf(t.seg), t.readableEnd()
 	if limit == 0 { // the file's length is unknown
 		limit = math.MaxInt64
 	}
@@ -150,7 +150,7 @@ func (t nestedRead) deliver(place recordPlace) {
 // readAt reads up to size bytes of the segment into the task's memory. An error ends the read.
 func (t nestedRead) readAt(off, size int64, then func([]byte)) {
 	t.releaseBuffer()
-	t.slab = t.s.readMemory(roundUpToBlock(size))
+	t.slab = t.s.allocReadBuffer(roundUpToBlock(size))
 	if t.slab == nil {
 		t.finish(ErrNoMemory)
 		return

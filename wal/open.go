@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// openParallel is how many partitions are recovered concurrently.
-	openParallel = 32
+	// maxParallelRecoveries is how many partitions are recovered concurrently.
+	maxParallelRecoveries = 32
 	// replayWritebackBytes is how many replayed bytes may accumulate in memory before they are written to files.
 	replayWritebackBytes = 8 << 20
 )
@@ -46,7 +46,7 @@ func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, e
 	}
 	s.journalDir = o.Journal.Dir
 	o.Journal.Stamped, s.replicated, s.hasPeers = o.Replicated, o.Replicated, o.Replicated && !o.Alone
-	op := &recoverer{o: o, disk: disk, io: diskio.NewBlocking(disk), s: s, h: h, rec: &Recovery{
+	op := &recoverer{o: o, disk: disk, io: diskio.NewBlocking(disk), s: s, handler: h, result: &Recovery{
 		FirstSequences: map[StreamID]Sequence{}, LastSequences: map[StreamID]Sequence{}, LastTimes: map[StreamID]uint64{},
 	}}
 	j, err := op.open()
@@ -54,8 +54,8 @@ func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, e
 		op.releaseAfterFailure()
 		return nil, nil, nil, fmt.Errorf("open %s: %w", o.Store.Dir, err)
 	}
-	op.rec.Duration = o.now() - begin
-	return j, s, op.rec, nil
+	op.result.Duration = o.now() - begin
+	return j, s, op.result, nil
 }
 
 func (o *OpenOptions) now() time.Duration {
@@ -67,12 +67,12 @@ func (o *OpenOptions) now() time.Duration {
 
 // recoverer holds the state of one call of Open.
 type recoverer struct {
-	o    OpenOptions
-	disk Waiter
-	io   *diskio.Blocking
-	s    *Store
-	h    Handler
-	rec  *Recovery
+	o       OpenOptions
+	disk    Waiter
+	io      *diskio.Blocking
+	s       *Store
+	handler Handler
+	result  *Recovery
 
 	table format.Table
 	// hasTable is set if a checkpoint table was read. Any file that the table omits is then newer than it, and the
@@ -96,8 +96,8 @@ type recoverer struct {
 	deleted        map[uint16]struct{}
 	scanned        []scannedStream
 	logs           [Metadata + 1]*logRecovery
-	// unwritten are the rounds whose messages may not be in files yet, each with a reference.
-	unwritten []*Round
+	// unwrittenRounds are the rounds whose messages may not be in files yet, each with a reference.
+	unwrittenRounds []*Round
 
 	// filter selects the committed rounds in a cluster. lastApplied is the last round that was replayed.
 	filter      commitFilter
@@ -164,12 +164,12 @@ func (o *recoverer) open() (*Journal, error) {
 	}
 	// Any round in the journal, pending ones included, may hold records of a topic that is being deleted.
 	for _, d := range s.drops.list {
-		d.lastRound = s.added.Round
-		if n := len(o.rec.Pending); n > 0 {
-			d.lastRound = o.rec.Pending[n-1].Number
+		d.lastRound = s.lastAdded.Round
+		if n := len(o.result.Pending); n > 0 {
+			d.lastRound = o.result.Pending[n-1].Number
 		}
 	}
-	o.rec.Epoch = j.Epoch()
+	o.result.Epoch = j.Epoch()
 	if s.o.ScrubJournal {
 		s.scrub.journal = j
 	}
@@ -219,7 +219,7 @@ func (o *recoverer) initialRound() (RoundNumber, error) {
 	}
 	o.s.log.Warn("journal is missing; starting a new one, and records not yet written to segments are lost", logevent.JournalMissing.Attr(),
 		"epoch", o.highestEpoch+1)
-	o.rec.JournalLost, o.journalLost = true, true
+	o.result.JournalLost, o.journalLost = true, true
 	o.reportDedupGap(1)
 	return max(1, o.purgedRound()), o.skipToSnapshots() // skipPurged must not apply to the new rounds
 }
@@ -236,19 +236,19 @@ func (o *recoverer) initialRoundWithPeers() (RoundNumber, error) {
 
 // hasFiles reports whether recovery found any trace of the stream.
 func (st *stream) hasFiles() bool {
-	return st.next > format.FirstSequence || st.quarantineErr != nil || st.staleActive || len(st.stale) > 0
+	return st.next > format.FirstSequence || st.quarantineErr != nil || st.staleActive || len(st.staleBases) > 0
 }
 
 // readFiles determines where each stream's files end.
 func (o *recoverer) readFiles() error {
 	o.filesRead = true
-	for _, step := range []func() error{o.readPartitions, o.readLedger, o.readMetadata, o.repeatSkips} {
+	for _, step := range []func() error{o.readPartitions, o.readLedger, o.readMetadata, o.reapplySnapshotSkips} {
 		if err := step(); err != nil {
 			return err
 		}
 	}
 	o.s.durable = o.table.Point.Round
-	o.s.added, o.s.written = o.table.Point, o.table.Point
+	o.s.lastAdded, o.s.lastWritten = o.table.Point, o.table.Point
 	return nil
 }
 
@@ -309,13 +309,13 @@ func (o *recoverer) exists(path string) bool {
 	return err == nil
 }
 
-// maxStableReads limits the reads of readStable.
+// maxStableReads limits the reads of readUntilTwoAgree.
 const maxStableReads = 6
 
-// readStable reads a whole file with direct I/O until two reads agree, or maxStableReads times. A faulty disk may
-// return an earlier version of the file, whose checksums are valid too. Empty reads are ignored as misdirected, because
-// files are renamed into place only once they have content.
-func (o *recoverer) readStable(path string, limit int64) (b []byte, err error) {
+// readUntilTwoAgree reads a whole file with direct I/O until two reads agree, or maxStableReads times. A faulty disk
+// may return an earlier version of the file, whose checksums are valid too. Empty reads are ignored as misdirected,
+// because files are renamed into place only once they have content.
+func (o *recoverer) readUntilTwoAgree(path string, limit int64) (b []byte, err error) {
 	for range maxStableReads {
 		again, err := o.readFile(path, limit, ring.Direct)
 		if err != nil {
@@ -382,7 +382,7 @@ func (o *recoverer) readTable() error {
 	o.rows, o.firstSequences = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
 	o.lowerBounds = map[StreamID]format.Checkpoint{}
 	path := filepath.Join(o.s.journalDir, format.TableFile)
-	b, err := o.readStable(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
+	b, err := o.readUntilTwoAgree(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
 	if diskio.NotExist(err) {
 		return nil
 	}
@@ -428,7 +428,7 @@ func (o *recoverer) readTable() error {
 		_, _ = o.io.Run(ring.Op{Kind: ring.Close, FD: op.FD}) // the first error counts
 		return fmt.Errorf("flush checkpoint table %s: %w", path, err)
 	}
-	w.fd, w.slotBytes, w.generation, w.point, w.complete = op.FD, slot, o.table.Generation, o.table.Point, true
+	w.fd, w.slotBytes, w.generation, w.point, w.listsAllFiles = op.FD, slot, o.table.Generation, o.table.Point, true
 	if o.tableSlotDamaged {
 		return o.checkOlderSlot(path)
 	}
@@ -466,18 +466,18 @@ func (o *recoverer) replayCommitted(r *Round) error {
 	if err := o.replayToHandler(r); err != nil {
 		return err
 	}
-	o.rec.Rounds++
-	o.rec.Bytes += int64(r.Bytes())
+	o.result.Rounds++
+	o.result.Bytes += int64(r.Bytes())
 	o.skipDeletedTopics(r)
 	r.Retain()
-	before := o.s.writer.pending
+	before := o.s.writer.pendingBytes
 	if err := o.s.Add(r); err != nil {
 		return err
 	}
-	if o.s.writer.pending > before {
+	if o.s.writer.pendingBytes > before {
 		o.retainUnwritten(r)
 	}
-	if o.s.writer.pending >= replayWritebackBytes {
+	if o.s.writer.pendingBytes >= replayWritebackBytes {
 		return o.writeBackReplayed()
 	}
 	return nil
@@ -493,7 +493,7 @@ func (o *recoverer) replayToHandler(r *Round) error {
 			continue
 		}
 		if e.Stream.Kind == Messages {
-			if _, gone := o.deleted[e.Stream.Topic]; gone || uint64(r.Number) <= o.s.snaps.dedup {
+			if _, gone := o.deleted[e.Stream.Topic]; gone || uint64(r.Number) <= o.s.snaps.dedupPosition {
 				continue
 			}
 		}
@@ -506,7 +506,7 @@ func (o *recoverer) replayToHandler(r *Round) error {
 				return err
 			}
 			if e.Stream.Kind == Messages {
-				o.rec.LastTimes[e.Stream] = rec.TimestampMs
+				o.result.LastTimes[e.Stream] = rec.TimestampMs
 			}
 		}
 	}
@@ -533,7 +533,7 @@ func (o *recoverer) releaseAfterFailure() {
 	}
 	s.closeAll()
 	s.discardAll()
-	for _, r := range o.unwritten {
+	for _, r := range o.unwrittenRounds {
 		r.Release()
 	}
 	if wait() {

@@ -38,7 +38,7 @@ func (o *recoverer) checkOlderSlot(path string) error {
 	maps.Copy(o.lowerBounds, o.rows)
 	clear(o.rows)
 	o.hasTable, o.table = false, format.Table{}
-	o.s.table.complete = false
+	o.s.table.listsAllFiles = false
 	return nil
 }
 

@@ -37,7 +37,7 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 	o.keepEndsUnknown()
 	for _, st := range slices.Clone(s.streamList) {
 		if err := o.checkUnaccountedFiles(st, 0); err != nil && st.id.Kind == Messages && !readToEnd[st] {
-			st.stale = nil
+			st.staleBases = nil
 			s.quarantine(st, err)
 		}
 	}
@@ -51,42 +51,42 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 		return err
 	}
 	for topic := range o.deleted {
-		o.rec.LastTopic = max(o.rec.LastTopic, topic)
+		o.result.LastTopic = max(o.result.LastTopic, topic)
 	}
 	for _, st := range s.streamList {
 		if st.id.Kind == Messages && (st.next > 1 || st.quarantineErr != nil) {
-			o.rec.LastTopic = max(o.rec.LastTopic, st.id.Topic)
+			o.result.LastTopic = max(o.result.LastTopic, st.id.Topic)
 		}
 		if st.next <= 1 {
 			continue
 		}
-		o.rec.FirstSequences[st.id] = st.oldest()
-		o.rec.LastSequences[st.id] = st.next - 1
+		o.result.FirstSequences[st.id] = st.oldest()
+		o.result.LastSequences[st.id] = st.next - 1
 		if st.id.Kind == Messages {
-			o.rec.LastTimes[st.id] = max(o.rec.LastTimes[st.id], st.lastMs)
+			o.result.LastTimes[st.id] = max(o.result.LastTimes[st.id], st.lastMs)
 		}
 	}
 	if err := o.lookUpSpace(); err != nil {
 		return err
 	}
-	o.rec.Dropped = slices.Sorted(maps.Keys(s.dropped))
-	o.rec.Unwritten, o.unwritten = o.unwritten, nil
+	o.result.Dropped = slices.Sorted(maps.Keys(s.droppedTopics))
+	o.result.Unwritten, o.unwrittenRounds = o.unwrittenRounds, nil
 	o.announceQuarantines()
-	o.rec.Torn, o.rec.Suspect = found.Torn, found.Suspect
+	o.result.Torn, o.result.Suspect = found.Torn, found.Suspect
 	if o.o.Replicated {
-		o.rec.Pending, o.rec.Log = o.filter.pending, LogEnd{Last: o.filter.last, Committed: o.filter.applied}
-		o.rec.Committed = o.lastApplied
+		o.result.Pending, o.result.Log = o.filter.pending, LogEnd{Last: o.filter.last, Committed: o.filter.applied}
+		o.result.Committed = o.lastApplied
 		o.filter.pending = nil
 	}
 	if found.RunFiles {
-		s.links.last = found.Last
+		s.links.lastWindowRound = found.Last
 	}
 	if s.o.FindGaps {
 		s.scrub.todo = gapJobs(s, !o.mustScan)
 	}
 	s.recovering, s.unpaced = false, false
 	// Checkpoint scanned files at once, or another start might assume that the journal has their records.
-	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || len(o.lowerBounds) > 0 || (o.mustScan && s.files.dirtyBytes > 0) ||
+	s.sweep.wanted = o.result.Bytes > 0 || len(s.drops.list) > 0 || len(o.lowerBounds) > 0 || (o.mustScan && s.files.dirtyBytes > 0) ||
 		found.Suspect != nil // the deduplication snapshot may be ahead of the shortened journal
 	return nil
 }
@@ -96,7 +96,7 @@ func (o *recoverer) finishRecovery(found *journal.Recovery) error {
 func (o *recoverer) truncateScanned() error {
 	s := o.s
 	for _, st := range s.streamList {
-		if !st.needsTruncate || st.saved.Next > 0 || st.active == nil {
+		if !st.needsTruncate || st.durableCheckpoint.Next > 0 || st.active == nil {
 			continue
 		}
 		done := false
@@ -134,7 +134,7 @@ func (o *recoverer) removeStale() error {
 			paths = append(paths, filepath.Join(st.dir, format.LedgerActive))
 		}
 		var kept []Sequence
-		for _, base := range st.stale {
+		for _, base := range st.staleBases {
 			if st.quarantineErr != nil && (base < st.resumedAt || base >= st.next) {
 				kept = append(kept, base)
 				continue
@@ -157,7 +157,7 @@ func (o *recoverer) removeStale() error {
 				return err
 			}
 		}
-		st.stale, st.staleActive, st.staleCheckpointFile = kept, false, false
+		st.staleBases, st.staleActive, st.staleCheckpointFile = kept, false, false
 		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: st.dir}); err != nil {
 			return err
 		}

@@ -29,7 +29,7 @@ func (o *recoverer) suspectHook() func(error) error {
 			return err
 		}
 		for _, st := range o.s.streamList {
-			if err := (tailKeeper{o.s, o.io}).partition(st); err != nil {
+			if err := (tailKeeper{o.s, o.io}).keepPartition(st); err != nil {
 				return fmt.Errorf("keep the newest records of %v, which needs free space: %w", st.id, err)
 			}
 		}
@@ -37,7 +37,7 @@ func (o *recoverer) suspectHook() func(error) error {
 	}
 }
 
-func (k tailKeeper) partition(st *stream) error {
+func (k tailKeeper) keepPartition(st *stream) error {
 	if st.id.Kind != Messages {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (k tailKeeper) partition(st *stream) error {
 			return err
 		}
 	}
-	for _, base := range st.stale {
+	for _, base := range st.staleBases {
 		if base < st.first {
 			continue
 		}

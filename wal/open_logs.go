@@ -51,7 +51,7 @@ func quarantinesMetadata(err error) bool {
 // in them is corruption.
 func (o *recoverer) handleRecord(id StreamID, r *Record, fromJournal bool) error {
 	if id.Kind == Messages {
-		return o.h.Record(id, r, fromJournal)
+		return o.handler.Record(id, r, fromJournal)
 	}
 	l := o.logs[id.Kind]
 	if l == nil || r.Sequence <= l.lastHandled {
@@ -62,7 +62,7 @@ func (o *recoverer) handleRecord(id StreamID, r *Record, fromJournal bool) error
 		err = &CorruptionError{Path: l.st.dir, Stream: id, Sequence: l.lastHandled + 1,
 			Cause: fmt.Errorf("%w: the log continues at sequence %d", errGap, r.Sequence)}
 	} else {
-		err = o.h.Record(id, r, fromJournal)
+		err = o.handler.Record(id, r, fromJournal)
 	}
 	if err == nil {
 		l.lastHandled = r.Sequence
@@ -76,7 +76,7 @@ func (o *recoverer) handleRecord(id StreamID, r *Record, fromJournal bool) error
 
 // readSnapshot reads a snapshot file.
 func (o *recoverer) readSnapshot(path string, kind SnapshotKind) (format.SnapshotHeader, []byte, error) {
-	b, err := o.readStable(path, MaxSnapshotBytes+format.SnapshotHeaderLen)
+	b, err := o.readUntilTwoAgree(path, MaxSnapshotBytes+format.SnapshotHeaderLen)
 	if err != nil {
 		return format.SnapshotHeader{}, nil, err
 	}
@@ -102,41 +102,41 @@ func (o *recoverer) readDedup() error {
 		return err
 	case diskio.NotExist(err) || errors.Is(err, ErrCorrupt):
 		if o.table.Point.Round > 0 || !diskio.NotExist(err) {
-			o.rec.DedupLost = err
+			o.result.DedupLost = err
 			o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", err)
 		}
 		return nil
 	case err != nil:
 		return err
 	case RoundNumber(h.Position) < o.table.Point.Round:
-		o.rec.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal begins after round %d", path, h.Position, o.table.Point.Round)
+		o.result.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal begins after round %d", path, h.Position, o.table.Point.Round)
 		o.s.log.Error("producer deduplication state is incomplete; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(),
-			"err", o.rec.DedupLost)
+			"err", o.result.DedupLost)
 	}
-	o.s.snaps.dedup = h.Position
-	return o.h.Snapshot(SnapshotDedup, h.Position, data)
+	o.s.snaps.dedupPosition = h.Position
+	return o.handler.Snapshot(SnapshotDedup, h.Position, data)
 }
 
 // reportDedupGap sets Recovery.DedupLost if the journal begins after round and the deduplication snapshot ends before
 // it. readDedup cannot detect that without a checkpoint table.
 func (o *recoverer) reportDedupGap(round RoundNumber) {
-	if RoundNumber(o.s.snaps.dedup) >= round || o.rec.DedupLost != nil {
+	if RoundNumber(o.s.snaps.dedupPosition) >= round || o.result.DedupLost != nil {
 		return
 	}
-	o.rec.DedupLost = fmt.Errorf("%s is missing or too old, and the journal begins after round %d", o.s.snapshotPath(SnapshotDedup, format.SnapshotID{}), round)
-	o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", o.rec.DedupLost)
+	o.result.DedupLost = fmt.Errorf("%s is missing or too old, and the journal begins after round %d", o.s.snapshotPath(SnapshotDedup, format.SnapshotID{}), round)
+	o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", o.result.DedupLost)
 }
 
 // reportDedupAhead sets Recovery.DedupLost if the deduplication snapshot is ahead of the journal. It then belongs to
 // other data, such as data that was set aside, or the disk returned stale content. A suspect journal is exempt, because
 // its lost end explains the difference.
 func (o *recoverer) reportDedupAhead(j *Journal, found *journal.Recovery) {
-	if at := RoundNumber(o.s.snaps.dedup); at > j.Flushed() && found.Suspect == nil && o.rec.DedupLost == nil {
+	if at := RoundNumber(o.s.snaps.dedupPosition); at > j.Flushed() && found.Suspect == nil && o.result.DedupLost == nil {
 		path := o.s.snapshotPath(SnapshotDedup, format.SnapshotID{})
-		o.rec.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal ends at round %d: the file does not belong to this data", path, at, j.Flushed())
+		o.result.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal ends at round %d: the file does not belong to this data", path, at, j.Flushed())
 		o.s.log.Error("producer deduplication state is ahead of the journal; new messages may be mistaken for duplicates",
 			logevent.DedupSnapshotAhead.Attr(),
-			"err", o.rec.DedupLost)
+			"err", o.result.DedupLost)
 	}
 }
 
@@ -157,8 +157,8 @@ func (o *recoverer) readLedger() error {
 		return err
 	case err == nil:
 		l.snapshotPosition = h.Position
-		o.s.snaps.cursors = h.Position
-		if err := o.h.Snapshot(SnapshotCursors, h.Position, data); err != nil {
+		o.s.snaps.cursorsPosition = h.Position
+		if err := o.handler.Snapshot(SnapshotCursors, h.Position, data); err != nil {
 			return err
 		}
 	}
@@ -185,7 +185,7 @@ func (o *recoverer) readMetadata() error {
 		return err
 	}
 	names := slices.Clone(op.Names)
-	if err := o.loadMetadataQuarantine(names); err != nil || o.rec.Metadata != nil {
+	if err := o.loadMetadataQuarantine(names); err != nil || o.result.Metadata != nil {
 		return err
 	}
 	err = o.loadMetadataSnapshot(l, names)
@@ -231,7 +231,7 @@ func (o *recoverer) loadMetadataSnapshot(l *logRecovery, names []string) error {
 		}
 		o.s.snaps.metadata = ids[max(i-1, 0) : i+1]
 		l.snapshotPosition = h.Position
-		if err := o.h.Snapshot(SnapshotMetadata, h.Position, data); err != nil {
+		if err := o.handler.Snapshot(SnapshotMetadata, h.Position, data); err != nil {
 			return &rejectedError{fmt.Errorf("%s: %w", o.s.snapshotPath(SnapshotMetadata, id), err)}
 		}
 		return nil
@@ -252,7 +252,7 @@ func (o *recoverer) readLog(l *logRecovery) error {
 	o.s.files.closeStream(st)
 	st.markFilesStale()
 	st.off, st.needsTruncate, st.next, st.writeNext, l.scanErr = 0, false, format.FirstSequence, format.FirstSequence, nil
-	st.sealed, st.saved = format.Checkpoint{}, format.Checkpoint{}
+	st.sealedCheckpoint, st.durableCheckpoint = format.Checkpoint{}, format.Checkpoint{}
 	return nil
 }
 
@@ -270,7 +270,7 @@ func (o *recoverer) readLogFiles(l *logRecovery) error {
 	}
 	if listed {
 		st.next, st.writeNext = cp.Next, cp.Next
-		st.sealed, st.saved = cp, cp
+		st.sealedCheckpoint, st.durableCheckpoint = cp, cp
 	}
 	for i, seg := range st.segs {
 		last := i+1 == len(st.segs)
@@ -317,7 +317,7 @@ func (o *recoverer) resumeInPreviousFile(l *logRecovery) error {
 	st.segs = st.segs[:len(st.segs)-1]
 	st.active = st.segs[len(st.segs)-1]
 	if st.id.Kind != Ledger {
-		st.stale = append(st.stale, empty.base)
+		st.staleBases = append(st.staleBases, empty.base)
 	} else if err := o.reactivateLedger(st, st.active.base); err != nil {
 		return err
 	}
@@ -345,7 +345,7 @@ func (st *stream) markFilesStale() {
 		if st.id.Kind == Ledger && seg == st.active {
 			st.staleActive = true
 		} else {
-			st.stale = append(st.stale, seg.base)
+			st.staleBases = append(st.staleBases, seg.base)
 		}
 	}
 	st.segs, st.active = nil, nil
@@ -361,7 +361,7 @@ func (o *recoverer) resumeLog(l *logRecovery, seg *segment, c *segmentScanner, e
 		if st.id.Kind == Ledger {
 			st.staleActive = true
 		} else {
-			st.stale = append(st.stale, seg.base)
+			st.staleBases = append(st.staleBases, seg.base)
 		}
 		st.segs, st.active = st.segs[:len(st.segs)-1], nil
 		st.next, st.writeNext = seg.base, seg.base
@@ -370,7 +370,7 @@ func (o *recoverer) resumeLog(l *logRecovery, seg *segment, c *segmentScanner, e
 	st.active, st.next, st.writeNext = seg, c.next, c.next
 	st.off = c.off + int64(format.PadLen(c.off))
 	st.needsTruncate, st.truncateAt = true, c.off
-	st.sealed = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off)}
+	st.sealedCheckpoint = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off)}
 }
 
 // flushAtNextSweep marks the files and directories of a scanned stream as dirty. Being readable does not prove that
@@ -393,7 +393,7 @@ func (o *recoverer) scanLog(seg *segment, end int64) (*segmentScanner, error) {
 	var result error
 	done := false
 	c := &segmentScanner{s: s, seg: seg, end: end}
-	c.record = func(r *Record) error { return o.handleRecord(seg.st.id, r, false) }
+	c.onRecord = func(r *Record) error { return o.handleRecord(seg.st.id, r, false) }
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			if diskio.NotExist(err) {
@@ -447,13 +447,13 @@ func (o *recoverer) listLog(st *stream, cp format.Checkpoint, listed bool) error
 	if st.id.Kind == Ledger {
 		older := bases
 		if bases, err = o.findActiveLedger(st, older, active, cp, listed); err != nil {
-			st.stale, st.staleActive = older, active // in case readLog continues without them
+			st.staleBases, st.staleActive = older, active // in case readLog continues without them
 			return err
 		}
 	}
 	for _, base := range bases {
 		if listed && base > cp.Base {
-			st.stale = append(st.stale, base)
+			st.staleBases = append(st.staleBases, base)
 			continue
 		}
 		st.segs = append(st.segs, newSegment(st, base))
@@ -541,7 +541,7 @@ func (o *recoverer) ledgerBase(path string) (Sequence, error) {
 	return h.Base, errors.Join(err, closeErr)
 }
 
-var errUnaccounted = errors.New("neither the checkpoint table nor the journal accounts for this file, and the next " +
+var errUnaccountedFile = errors.New("neither the checkpoint table nor the journal accounts for this file, and the next " +
 	"record would overwrite it: restore a consistent set of files, or remove this one")
 
 // checkUnaccountedFiles fails if a snapshot, or a file that no checkpoint lists, lies beyond the stream's recovered
@@ -563,13 +563,13 @@ func (o *recoverer) checkUnaccountedFiles(st *stream, position uint64) error {
 	case st.staleActive && st.next == format.FirstSequence:
 		path = filepath.Join(st.dir, format.LedgerActive)
 	default:
-		i := slices.IndexFunc(st.stale, func(base Sequence) bool { return base >= st.next })
+		i := slices.IndexFunc(st.staleBases, func(base Sequence) bool { return base >= st.next })
 		if i < 0 {
 			return nil
 		}
-		path = filepath.Join(st.dir, format.LogName(st.id.Kind, st.stale[i], false))
+		path = filepath.Join(st.dir, format.LogName(st.id.Kind, st.staleBases[i], false))
 	}
-	return &CorruptionError{Path: path, Stream: st.id, Sequence: st.next, Cause: errUnaccounted}
+	return &CorruptionError{Path: path, Stream: st.id, Sequence: st.next, Cause: errUnaccountedFile}
 }
 
 // checkLogs verifies the ledger and the metadata log after the replay. The journal must have supplied whatever a scan
@@ -645,7 +645,7 @@ func (o *recoverer) quarantineMetadata(cause error) error {
 			return err
 		}
 	}
-	o.rec.Metadata = &r
+	o.result.Metadata = &r
 	o.continueWithoutMetadata()
 	return nil
 }
@@ -695,7 +695,7 @@ func (o *recoverer) loadMetadataQuarantine(names []string) error {
 		}
 		r := decodeReport(path, StreamID{Kind: Metadata}, b)
 		o.s.log.Error("metadata is still quarantined; no topic is served until it is restored", logevent.MetadataStillQuarantined.Attr(), "report", path)
-		o.rec.Metadata = &r
+		o.result.Metadata = &r
 		o.continueWithoutMetadata()
 		return nil
 	}

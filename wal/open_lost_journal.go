@@ -58,8 +58,8 @@ func (o *recoverer) skipToSnapshots() error {
 	return nil
 }
 
-// repeatSkips applies what skipToSnapshots has recorded to the logs whose files still end before the gap.
-func (o *recoverer) repeatSkips() error {
+// reapplySnapshotSkips applies what skipToSnapshots has recorded to the logs whose files still end before the gap.
+func (o *recoverer) reapplySnapshotSkips() error {
 	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: o.s.journalDir})
 	if err != nil {
 		return err

@@ -44,7 +44,7 @@ func truncateFile(t testing.TB, d *simdisk.Disk, path string, size int64) {
 func (n *node) checkpointed() map[StreamID]int {
 	counts := map[StreamID]int{}
 	for _, st := range n.s.streamList {
-		counts[st.id] = int(max(st.saved.Next, 1) - 1)
+		counts[st.id] = int(max(st.durableCheckpoint.Next, 1) - 1)
 	}
 	return counts
 }

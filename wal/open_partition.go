@@ -15,16 +15,16 @@ import (
 
 // partitionRecovery finds the end of one partition's files.
 type partitionRecovery struct {
-	o    *recoverer
-	st   *stream
-	then func(error)
+	recovery *recoverer
+	st       *stream
+	then     func(error)
 
 	bases             []Sequence
 	indexedBases      map[Sequence]struct{}
 	hasCheckpointFile bool
 	hasCheckpoint     bool // the checkpoint table has a row
 	hasFirstRow       bool // the table records the partition's first sequence
-	cp                format.Checkpoint
+	checkpoint        format.Checkpoint
 	// lowerBound is where a scan may begin, because everything before it was durable. It comes from the partition's
 	// checkpoint file or from recoverer.lowerBounds.
 	lowerBound format.Checkpoint
@@ -32,7 +32,7 @@ type partitionRecovery struct {
 
 func (o *recoverer) newPartition(id StreamID) *partitionRecovery {
 	cp, listed := o.rows[id]
-	p := &partitionRecovery{o: o, st: newStream(o.s, id), cp: cp, hasCheckpoint: listed, lowerBound: o.lowerBounds[id], indexedBases: map[Sequence]struct{}{}}
+	p := &partitionRecovery{recovery: o, st: newStream(o.s, id), checkpoint: cp, hasCheckpoint: listed, lowerBound: o.lowerBounds[id], indexedBases: map[Sequence]struct{}{}}
 	if first, ok := o.firstSequences[id]; ok {
 		p.hasFirstRow, p.st.needsFirstRow = true, first > format.FirstSequence
 		p.st.first, p.st.next, p.st.writeNext = first, first, first
@@ -50,7 +50,7 @@ func (p *partitionRecovery) read(then func(error)) {
 		}
 		then(err)
 	}
-	p.o.s.submit(ring.Op{Kind: ring.ReadDir, Path: p.st.dir}, func(op *ring.Op) {
+	p.recovery.s.submit(ring.Op{Kind: ring.ReadDir, Path: p.st.dir}, func(op *ring.Op) {
 		switch {
 		case op.Err == nil && len(op.Names) == 0:
 			p.syncEmptyDir()
@@ -63,9 +63,9 @@ func (p *partitionRecovery) read(then func(error)) {
 			p.then(nil) // the journal has all its records
 		default:
 			if !p.hasCheckpoint {
-				p.cp = p.lowerBound
+				p.checkpoint = p.lowerBound
 			}
-			p.quarantine(&CorruptionError{Path: p.st.dir, Sequence: p.cp.Next - 1,
+			p.quarantine(&CorruptionError{Path: p.st.dir, Sequence: p.checkpoint.Next - 1,
 				Cause: errors.New("the directory is missing, but the checkpoint table lists the partition")})
 		}
 	})
@@ -75,7 +75,7 @@ func (p *partitionRecovery) read(then func(error)) {
 // report without flushing (see partitionResetter.removeOld). If a power cut brought it back, the records written
 // meanwhile would be quarantined.
 func (p *partitionRecovery) syncEmptyDir() {
-	p.o.s.submit(ring.Op{Kind: ring.SyncDir, Path: p.st.dir}, func(op *ring.Op) {
+	p.recovery.s.submit(ring.Op{Kind: ring.SyncDir, Path: p.st.dir}, func(op *ring.Op) {
 		if op.Err != nil {
 			p.then(op.Err)
 			return
@@ -89,13 +89,13 @@ func (p *partitionRecovery) syncEmptyDir() {
 func (p *partitionRecovery) readReport(then func(error)) {
 	path := p.st.reportPath
 	p.st.repair.foundBases = p.bases
-	p.o.s.readSmall(path, maxReportBytes, func(b []byte, err error) {
+	p.recovery.s.readSmallFile(path, maxReportBytes, func(b []byte, err error) {
 		r := decodeReport(path, p.st.id, b)
 		if err != nil {
 			r.Cause = err.Error()
 		}
 		p.st.quarantinedEarlier, p.st.endLost = true, p.st.endLost || !r.EndKnown
-		p.o.s.quarantine(p.st, &CorruptionError{Path: path, Stream: p.st.id, Sequence: max(r.Sequence, format.FirstSequence),
+		p.recovery.s.quarantine(p.st, &CorruptionError{Path: path, Stream: p.st.id, Sequence: max(r.Sequence, format.FirstSequence),
 			Cause: fmt.Errorf("the partition stays quarantined while this report exists: %s", r.Cause)})
 		then(nil)
 	})
@@ -106,7 +106,7 @@ func (p *partitionRecovery) classifyFiles(names []string) {
 	p.st.dirMade = p.hasCheckpoint
 	if !p.hasCheckpoint {
 		// No checkpoint covers the directories, so they may not be durable. Have them flushed again.
-		delete(p.o.s.topics, p.st.id.Topic)
+		delete(p.recovery.s.topicsWithDir, p.st.id.Topic)
 	}
 	for _, name := range names {
 		if base, ok := format.ParseLogName(Messages, name); ok {
@@ -126,7 +126,7 @@ func (p *partitionRecovery) classifyFiles(names []string) {
 	slices.Sort(p.bases)
 	// Segments before the first sequence are left over from a trim or reset.
 	old, _ := slices.BinarySearch(p.bases, p.st.first)
-	p.st.stale, p.bases = slices.Clone(p.bases[:old]), p.bases[old:]
+	p.st.staleBases, p.bases = slices.Clone(p.bases[:old]), p.bases[old:]
 }
 
 // readCheckpointFile reads the partition's own checkpoint file, if any, and continues with findEnd.
@@ -136,7 +136,7 @@ func (p *partitionRecovery) readCheckpointFile() {
 		return
 	}
 	path := filepath.Join(p.st.dir, format.CheckpointFile)
-	p.o.s.readSmall(path, format.CheckpointLen, func(b []byte, err error) {
+	p.recovery.s.readSmallFile(path, format.CheckpointLen, func(b []byte, err error) {
 		var c format.Checkpoint
 		if err == nil {
 			c, err = format.DecodeCheckpoint(b)
@@ -147,7 +147,7 @@ func (p *partitionRecovery) readCheckpointFile() {
 			p.then(p.st.fileError(path, err))
 			return
 		case err != nil:
-			p.o.s.log.Warn("partition checkpoint is unusable; ignoring it", logevent.PartitionCheckpointUnusable.Attr(), "err", p.st.fileError(path, err))
+			p.recovery.s.log.Warn("partition checkpoint is unusable; ignoring it", logevent.PartitionCheckpointUnusable.Attr(), "err", p.st.fileError(path, err))
 		default:
 			p.useCheckpointFile(c)
 		}
@@ -168,8 +168,8 @@ func (p *partitionRecovery) useCheckpointFile(c format.Checkpoint) {
 	case p.needsScan() && c.Next > p.lowerBound.Next:
 		p.lowerBound = c
 	case p.needsScan():
-	case c.Next > p.cp.Next:
-		p.cp, p.hasCheckpoint = c, true
+	case c.Next > p.checkpoint.Next:
+		p.checkpoint, p.hasCheckpoint = c, true
 	default:
 		p.st.checkpointFileNext = c.Next
 	}
@@ -186,27 +186,27 @@ func (p *partitionRecovery) findEnd() {
 		p.scanAll()
 		return
 	case !p.hasCheckpoint:
-		p.st.stale = append(p.st.stale, p.bases...) // they are in the journal, or predate a reset
+		p.st.staleBases = append(p.st.staleBases, p.bases...) // they are in the journal, or predate a reset
 		p.then(nil)
 		return
 	}
-	i, ok := slices.BinarySearch(p.bases, p.cp.Base)
+	i, ok := slices.BinarySearch(p.bases, p.checkpoint.Base)
 	if !ok {
 		p.quarantine(&CorruptionError{
-			Path: filepath.Join(p.st.dir, format.LogName(Messages, p.cp.Base, true)), Sequence: p.cp.Base, Cause: errNoFile,
+			Path: filepath.Join(p.st.dir, format.LogName(Messages, p.checkpoint.Base, true)), Sequence: p.checkpoint.Base, Cause: errNoFile,
 		})
 		return
 	}
-	p.st.stale = append(p.st.stale, p.bases[i+1:]...)
+	p.st.staleBases = append(p.st.staleBases, p.bases[i+1:]...)
 	for _, base := range p.bases[:i+1] {
 		p.st.segs = append(p.st.segs, newSegment(p.st, base))
 	}
 	seg := p.st.segs[i]
 	p.openSegment(seg, func(size int64, err error) {
 		// The checkpoint was written after these bytes were flushed, so a crash cannot explain a shorter file.
-		if err == nil && size < int64(p.cp.Offset) {
-			err = &CorruptionError{Path: p.st.path(seg), Offset: size, Sequence: p.cp.Next - 1, Cause: fmt.Errorf(
-				"the checkpoint at offset %d is beyond the end of the segment", p.cp.Offset)}
+		if err == nil && size < int64(p.checkpoint.Offset) {
+			err = &CorruptionError{Path: p.st.path(seg), Offset: size, Sequence: p.checkpoint.Next - 1, Cause: fmt.Errorf(
+				"the checkpoint at offset %d is beyond the end of the segment", p.checkpoint.Offset)}
 		}
 		if err != nil {
 			p.failOrQuarantine(err)
@@ -218,7 +218,7 @@ func (p *partitionRecovery) findEnd() {
 
 // openSegment opens a segment's file, which stays open, and checks its header.
 func (p *partitionRecovery) openSegment(seg *segment, then func(size int64, err error)) {
-	s := p.o.s
+	s := p.recovery.s
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			then(0, err)
@@ -264,14 +264,14 @@ func checkHeader(seg *segment, b []byte) error {
 // resume positions the partition at its checkpoint. Any bytes after it are truncated before the next write.
 func (p *partitionRecovery) resume(seg *segment, size int64) {
 	st := p.st
-	off := int64(p.cp.Offset)
-	st.active, st.off, st.writeNext, st.next, st.lastMs = seg, off, p.cp.Next, p.cp.Next, p.cp.LastMs
+	off := int64(p.checkpoint.Offset)
+	st.active, st.off, st.writeNext, st.next, st.lastMs = seg, off, p.checkpoint.Next, p.checkpoint.Next, p.checkpoint.LastMs
 	st.needsTruncate, st.truncateAt = size != off, off
 	_, st.hasIndexFile = p.indexedBases[seg.base]
 	st.needsTruncate = st.needsTruncate || st.hasIndexFile
 	st.index.Start(st.id, seg.base, off)
-	st.sealed, st.saved = p.cp, p.cp
-	st.readSeg, st.readOff, st.readNext, st.startupOff = seg, off, p.cp.Next, off
+	st.sealedCheckpoint, st.durableCheckpoint = p.checkpoint, p.checkpoint
+	st.readableSeg, st.readableOff, st.readableNext, st.startupOff = seg, off, p.checkpoint.Next, off
 	p.then(nil)
 }
 
@@ -292,25 +292,25 @@ func (p *partitionRecovery) quarantine(err error) {
 		d := *c
 		d.Stream = p.st.id
 		if d.Sequence == 0 {
-			d.Sequence = p.cp.Base
+			d.Sequence = p.checkpoint.Base
 		}
 		err = &d
 	}
 	st := p.st
 	st.endLost, st.repair.foundBases = !p.hasCheckpoint, p.bases
 	st.active, st.off, st.needsTruncate = nil, 0, false
-	st.next, st.lastMs = max(p.cp.Next, st.first), p.cp.LastMs
+	st.next, st.lastMs = max(p.checkpoint.Next, st.first), p.checkpoint.LastMs
 	st.writeNext = st.next
 	for _, base := range p.bases {
-		if base >= st.next && !slices.Contains(st.stale, base) {
-			st.stale = append(st.stale, base)
+		if base >= st.next && !slices.Contains(st.staleBases, base) {
+			st.staleBases = append(st.staleBases, base)
 		}
 	}
 	st.segs = slices.DeleteFunc(st.segs, func(seg *segment) bool { return seg.base >= st.next })
-	if p.cp.Base > 0 {
-		st.sealed, st.saved = p.cp, p.cp
+	if p.checkpoint.Base > 0 {
+		st.sealedCheckpoint, st.durableCheckpoint = p.checkpoint, p.checkpoint
 	}
-	p.o.s.quarantine(st, err)
+	p.recovery.s.quarantine(st, err)
 	p.then(nil)
 }
 
@@ -319,14 +319,14 @@ func (p *partitionRecovery) quarantine(err error) {
 func (p *partitionRecovery) scanAll() {
 	first, _ := slices.BinarySearch(p.bases, p.lowerBound.Base)
 	if p.lowerBound.Next > 0 && (first == len(p.bases) || p.bases[first] != p.lowerBound.Base) {
-		p.cp = p.lowerBound
+		p.checkpoint = p.lowerBound
 		p.quarantine(&CorruptionError{Path: p.st.dir, Sequence: p.lowerBound.Next - 1, Cause: errNoFile})
 		return
 	}
 	for _, base := range p.bases {
 		p.st.segs = append(p.st.segs, newSegment(p.st, base))
 	}
-	p.o.s.log.Warn("partition has no checkpoint; scanning its segments", logevent.PartitionScanned.Attr(), "stream", p.st.id, "segments", len(p.bases))
+	p.recovery.s.log.Warn("partition has no checkpoint; scanning its segments", logevent.PartitionScanned.Attr(), "stream", p.st.id, "segments", len(p.bases))
 	p.scan(first, nil)
 }
 
@@ -342,7 +342,7 @@ func (p *partitionRecovery) scan(i int, previous *segmentScanner) {
 			p.finishScan(i, &segmentScanner{next: seg.base}, previous, err)
 			return
 		}
-		s := p.o.s
+		s := p.recovery.s
 		s.files.acquire(seg, func(err error) {
 			if err != nil {
 				p.then(err)
@@ -351,7 +351,7 @@ func (p *partitionRecovery) scan(i int, previous *segmentScanner) {
 			c := &segmentScanner{s: s, seg: seg, end: size}
 			c.run(func(err error) {
 				s.files.release(seg)
-				p.o.highestEpoch = max(p.o.highestEpoch, c.epoch)
+				p.recovery.highestEpoch = max(p.recovery.highestEpoch, c.epoch)
 				switch {
 				case err != nil && !errors.Is(err, ErrCorrupt):
 					p.then(err)
@@ -376,12 +376,12 @@ func (p *partitionRecovery) finishScan(i int, c, previous *segmentScanner, err e
 			err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Sequence: c.next, Cause: fmt.Errorf(
 				"the segment ends before checkpointed sequence %d", p.lowerBound.Next)}
 		}
-		p.cp = p.lowerBound
+		p.checkpoint = p.lowerBound
 		p.quarantine(err)
 		return
 	}
 	for _, seg := range st.segs[i+1:] {
-		st.stale = append(st.stale, seg.base)
+		st.staleBases = append(st.staleBases, seg.base)
 	}
 	if err == nil && i+1 < len(st.segs) {
 		err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Stream: st.id, Sequence: c.next,
@@ -391,7 +391,7 @@ func (p *partitionRecovery) finishScan(i int, c, previous *segmentScanner, err e
 	torn := i+1 == len(st.segs) && incompleteWrite(err)
 	if c.next == st.segs[i].base {
 		// A file without a complete record is discarded. The next checkpoint will name the previous file.
-		st.stale = append(st.stale, st.segs[i].base)
+		st.staleBases = append(st.staleBases, st.segs[i].base)
 		i, c = i-1, previous
 	}
 	st.segs = st.segs[:i+1]
@@ -399,8 +399,8 @@ func (p *partitionRecovery) finishScan(i int, c, previous *segmentScanner, err e
 	if c != nil {
 		p.resumeAfter(c)
 	}
-	p.o.s.flushAtNextSweep(st)
-	p.o.scanned = append(p.o.scanned, scannedStream{st: st, next: st.next, err: err, torn: torn})
+	p.recovery.s.flushAtNextSweep(st)
+	p.recovery.scanned = append(p.recovery.scanned, scannedStream{st: st, next: st.next, err: err, torn: torn})
 	p.then(nil)
 }
 
@@ -413,6 +413,6 @@ func (p *partitionRecovery) resumeAfter(c *segmentScanner) {
 	st.needsTruncate, st.truncateAt = true, c.off
 	_, st.hasIndexFile = p.indexedBases[seg.base]
 	st.index.Start(st.id, seg.base, st.off)
-	st.readSeg, st.readOff, st.readNext, st.startupOff = seg, c.off, c.next, st.off
-	st.sealed = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off), LastMs: c.lastMs}
+	st.readableSeg, st.readableOff, st.readableNext, st.startupOff = seg, c.off, c.next, st.off
+	st.sealedCheckpoint = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off), LastMs: c.lastMs}
 }

@@ -7,15 +7,16 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// memoryDivisor limits the replayed records that wait in memory on a full disk to 1/memoryDivisor of the buffer pool.
-const memoryDivisor = 2
+// replayMemoryDivisor limits the replayed records that wait in memory on a full disk to 1/replayMemoryDivisor of the
+// buffer pool.
+const replayMemoryDivisor = 2
 
 // retainUnwritten keeps a reference to a round with messages until they have been written back.
 func (o *recoverer) retainUnwritten(r *Round) {
 	for i := range r.Entries {
 		if r.Entries[i].Stream.Kind == Messages {
 			r.Retain()
-			o.unwritten = append(o.unwritten, r)
+			o.unwrittenRounds = append(o.unwrittenRounds, r)
 			return
 		}
 	}
@@ -24,12 +25,12 @@ func (o *recoverer) retainUnwritten(r *Round) {
 // releaseWritten releases the retained rounds that have been written back.
 func (o *recoverer) releaseWritten() {
 	n := 0
-	for n < len(o.unwritten) && o.unwritten[n].Number <= o.s.written.Round {
-		o.unwritten[n].Release()
-		o.unwritten[n] = nil
+	for n < len(o.unwrittenRounds) && o.unwrittenRounds[n].Number <= o.s.lastWritten.Round {
+		o.unwrittenRounds[n].Release()
+		o.unwrittenRounds[n] = nil
 		n++
 	}
-	o.unwritten = append(o.unwritten[:0], o.unwritten[n:]...)
+	o.unwrittenRounds = append(o.unwrittenRounds[:0], o.unwrittenRounds[n:]...)
 }
 
 // writeBackReplayed writes all pending records to their files. On a full disk they stay in memory until there is space.
@@ -37,7 +38,7 @@ func (o *recoverer) releaseWritten() {
 func (o *recoverer) writeBackReplayed() error {
 	s := o.s
 	retried := false
-	for s.Step(0); s.writer.pending > 0 || s.writer.pass.active; s.Step(0) {
+	for s.Step(0); s.writer.pendingBytes > 0 || s.writer.pass.active; s.Step(0) {
 		switch {
 		case s.err != nil:
 			return s.err
@@ -61,7 +62,7 @@ func (o *recoverer) writeBackReplayed() error {
 // checkBacklogMemory fails if the records that wait for disk space leave too little memory to serve clients.
 func (o *recoverer) checkBacklogMemory() error {
 	pool := o.s.o.Pool
-	if used, limit := pool.InUse(), pool.Limit()/memoryDivisor; used > limit {
+	if used, limit := pool.InUse(), pool.Limit()/replayMemoryDivisor; used > limit {
 		return fmt.Errorf("the disk is full, and the journal's unwritten records need more than %d bytes of memory: free some space in %s and restart: %w",
 			limit, o.s.o.Dir, syscall.ENOSPC)
 	}
@@ -71,7 +72,7 @@ func (o *recoverer) checkBacklogMemory() error {
 // lookUpSpace measures the free space, so that it is known before the first publish.
 func (o *recoverer) lookUpSpace() error {
 	s := o.s
-	s.free.busy = true
-	s.submit(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.free.onStatFS)
-	return o.io.WaitFor(func() bool { return !s.free.busy })
+	s.freeSpace.busy = true
+	s.submit(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.freeSpace.onStatFS)
+	return o.io.WaitFor(func() bool { return !s.freeSpace.busy })
 }

@@ -70,8 +70,8 @@ func TestOpen_NeedsNoSpace(t *testing.T) {
 	n.settle()
 	n.now += diskFullOverAfter
 	n.settle()
-	if n.s.Written() != n.s.added.Round || n.s.FreeBytes() <= 0 {
-		t.Fatalf("with space again: round %d of %d is written, %d bytes free", n.s.Written(), n.s.added.Round, n.s.FreeBytes())
+	if n.s.Written() != n.s.lastAdded.Round || n.s.FreeBytes() <= 0 {
+		t.Fatalf("with space again: round %d of %d is written, %d bytes free", n.s.Written(), n.s.lastAdded.Round, n.s.FreeBytes())
 	}
 	n.check()
 	n.publish(100, p0, p1, p2)

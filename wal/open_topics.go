@@ -21,7 +21,7 @@ func (o *recoverer) readTopics() error {
 	}
 	for _, name := range op.Names {
 		if topic, ok := format.ParseID(name); ok {
-			o.s.topics[topic] = struct{}{}
+			o.s.topicsWithDir[topic] = struct{}{}
 			continue
 		}
 		topic, journal, n, ok := format.ParseDeletedName(name)
@@ -29,7 +29,7 @@ func (o *recoverer) readTopics() error {
 			continue
 		}
 		o.deleted[topic] = struct{}{}
-		o.s.dropped[topic] = struct{}{}
+		o.s.droppedTopics[topic] = struct{}{}
 		if journal == o.s.o.Journal {
 			o.s.drops.lastSerial = max(o.s.drops.lastSerial, n)
 			o.s.drops.list = append(o.s.drops.list, &topicDeletion{topic: topic, phase: dropSweeping, path: filepath.Join(dir, name)})
@@ -41,7 +41,7 @@ func (o *recoverer) readTopics() error {
 			return err
 		}
 	}
-	for _, topic := range slices.Sorted(maps.Keys(o.s.topics)) {
+	for _, topic := range slices.Sorted(maps.Keys(o.s.topicsWithDir)) {
 		if _, renamed := o.deleted[topic]; renamed || o.isDeleted(topic) {
 			o.resumeDeletion(topic)
 		}
@@ -51,7 +51,7 @@ func (o *recoverer) readTopics() error {
 
 // isDeleted reports whether the metadata that was read so far says that a topic was deleted.
 func (o *recoverer) isDeleted(topic uint16) bool {
-	return o.o.Deleted != nil && o.rec.Metadata == nil && o.o.Deleted(topic)
+	return o.o.Deleted != nil && o.result.Metadata == nil && o.o.Deleted(topic)
 }
 
 // skipDeletedTopics makes the store ignore a round's records of deleted topics, which may have no files left. They come
@@ -70,13 +70,13 @@ func (o *recoverer) skipDeletedTopics(r *Round) {
 func (o *recoverer) resumeDeletion(topic uint16) {
 	o.s.log.Info("resuming topic deletion", logevent.TopicDeletionResumed.Attr(), "topic", topic)
 	o.deleted[topic] = struct{}{}
-	delete(o.s.dropped, topic) // set if a renamed directory was found; DropTopic would then do nothing
+	delete(o.s.droppedTopics, topic) // set if a renamed directory was found; DropTopic would then do nothing
 	o.s.DropTopic(topic)
 }
 
 // resumeDeletions calls resumeDeletion for the topics whose deletion was found during the replay.
 func (o *recoverer) resumeDeletions() {
-	topics := maps.Clone(o.s.topics)
+	topics := maps.Clone(o.s.topicsWithDir)
 	for _, st := range o.s.streamList {
 		if st.id.Kind == Messages {
 			topics[st.id.Topic] = struct{}{}
@@ -91,20 +91,20 @@ func (o *recoverer) resumeDeletions() {
 
 // announceQuarantines reports the partitions that recovery quarantined, except those of deleted topics.
 func (o *recoverer) announceQuarantines() {
-	for _, r := range o.s.reports {
+	for _, r := range o.s.unannouncedQuarantines {
 		if st := o.s.streams.get(r.Stream); st != nil {
 			r.EndKnown = !st.endLost // the replay may have changed it
 			o.s.announceQuarantine(st, r)
-			o.rec.Quarantined = append(o.rec.Quarantined, r)
+			o.result.Quarantined = append(o.result.Quarantined, r)
 		}
 	}
-	o.s.reports = nil
+	o.s.unannouncedQuarantines = nil
 }
 
-// readPartitions finds the shard's partitions and the end of each, openParallel at a time.
+// readPartitions finds the shard's partitions and the end of each, maxParallelRecoveries at a time.
 func (o *recoverer) readPartitions() error {
 	var ids []StreamID
-	for _, topic := range slices.Sorted(maps.Keys(o.s.topics)) {
+	for _, topic := range slices.Sorted(maps.Keys(o.s.topicsWithDir)) {
 		if _, gone := o.deleted[topic]; gone {
 			continue
 		}
@@ -142,7 +142,7 @@ func (o *recoverer) readPartitions() error {
 	var failed error
 	running, next := 0, 0
 	for next < len(ids) || running > 0 {
-		for next < len(ids) && running < openParallel && failed == nil {
+		for next < len(ids) && running < maxParallelRecoveries && failed == nil {
 			running++
 			p := o.newPartition(ids[next])
 			next++

@@ -30,16 +30,16 @@ func (o *recoverer) keepEndsUnknown() {
 		}
 		if result.err == nil || st.next > result.next || st.resumedAt > 0 {
 			// Only a sweep can write the partition's row.
-			o.s.table.complete = o.s.table.complete && st.saved.Next > 0
+			o.s.table.listsAllFiles = o.s.table.listsAllFiles && st.durableCheckpoint.Next > 0
 			continue
 		}
-		c := st.sealed
+		c := st.sealedCheckpoint
 		if later := st.filesFrom(st.next); c.Next == 0 && len(later) > 0 { // a file's first record is damaged
 			c = format.Checkpoint{Base: slices.Min(later), Next: slices.Min(later) + 1}
 		}
 		if c.Next > 0 {
 			c.Offset = unknownEnd
-			st.sealed, st.saved = c, c
+			st.sealedCheckpoint, st.durableCheckpoint = c, c
 		}
 	}
 }
@@ -58,11 +58,11 @@ func incompleteWrite(err error) bool {
 
 // filesFrom returns the files, found at the start and not in use, that begin at or after a sequence.
 func (st *stream) filesFrom(first Sequence) []Sequence {
-	return slices.DeleteFunc(slices.Clone(st.stale), func(base Sequence) bool { return base < first })
+	return slices.DeleteFunc(slices.Clone(st.staleBases), func(base Sequence) bool { return base < first })
 }
 
 // needsScan reports whether the partition's end has to be found by reading its segments.
 func (p *partitionRecovery) needsScan() bool {
-	_, unknown := p.o.lowerBounds[p.st.id]
-	return p.o.mustScan || unknown
+	_, unknown := p.recovery.lowerBounds[p.st.id]
+	return p.recovery.mustScan || unknown
 }

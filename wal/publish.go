@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// maxAtomicWrites bounds how many files are being published at once, each through a buffer of publishBytes.
-	maxAtomicWrites = 4
-	publishBytes    = 64 << 10
+	// maxAtomicWrites bounds how many files are being published at once, each through a buffer of
+	// atomicWriteBufferBytes.
+	maxAtomicWrites        = 4
+	atomicWriteBufferBytes = 64 << 10
 )
 
 // atomicWrite replaces a whole file: it is written under a temporary name, flushed and renamed.
@@ -45,10 +46,10 @@ type atomicWriter struct {
 func (p *atomicWriter) init(s *Store) error {
 	p.s = s
 	for range maxAtomicWrites {
-		slab := s.o.Pool.Get(publishBytes)
+		slab := s.o.Pool.Get(atomicWriteBufferBytes)
 		if slab == nil {
 			return fmt.Errorf("store: the buffer pool is too small for %d buffers of %d bytes: %w",
-				maxAtomicWrites, publishBytes, ErrNoMemory)
+				maxAtomicWrites, atomicWriteBufferBytes, ErrNoMemory)
 		}
 		p.allSlabs = append(p.allSlabs, slab)
 		p.freeSlabs = append(p.freeSlabs, slab)
@@ -66,7 +67,7 @@ func (p *atomicWriter) free() {
 // growBuffers lets more files be published at once, as far as there is memory.
 func (p *atomicWriter) growBuffers(n int) {
 	for len(p.allSlabs) < n {
-		slab := p.s.o.Pool.Get(publishBytes)
+		slab := p.s.o.Pool.Get(atomicWriteBufferBytes)
 		if slab == nil {
 			return
 		}
@@ -187,7 +188,7 @@ func (p *atomicWriter) start(pub *atomicWrite, slab *ring.Slab) {
 
 // write writes the parts through the slab.
 func (p *atomicWriter) write(fd int, slab *ring.Slab, parts [][]byte, off int64, fail func(*ring.Op) bool, done func()) {
-	buf := slab.Bytes()[:publishBytes]
+	buf := slab.Bytes()[:atomicWriteBufferBytes]
 	n := 0
 	for len(parts) > 0 && n < len(buf) {
 		c := copy(buf[n:], parts[0])

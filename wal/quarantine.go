@@ -90,7 +90,7 @@ func (s *Store) quarantine(st *stream, err error) {
 		r.Report = filepath.Join(st.dir, reportPrefix+fmt.Sprint(r.TimeMs)+reportSuffix)
 	}
 	if s.recovering {
-		s.reports = append(s.reports, r)
+		s.unannouncedQuarantines = append(s.unannouncedQuarantines, r)
 		return
 	}
 	s.announceQuarantine(st, r)
@@ -102,7 +102,7 @@ func (s *Store) announceQuarantine(st *stream, r QuarantineReport) {
 		logevent.Quarantined.Attr(), "stream", st.id, "report", r.Report, "err", r.Err)
 	if st.reportPath == "" {
 		st.reportPath = r.Report
-		s.publish.add(&atomicWrite{
+		s.atomicWrites.add(&atomicWrite{
 			path: r.Report, bestEffort: true, st: st,
 			build: func() [][]byte { return [][]byte{r.encode()} },
 		})

@@ -19,7 +19,7 @@ func (s *Store) Replace(id StreamID, first Sequence, done func()) {
 		s.Reset(id, first, done)
 		return
 	}
-	r := &replacement{s: s, st: st, first: first, round: s.added.Round, done: done}
+	r := &replacement{s: s, st: st, first: first, round: s.lastAdded.Round, done: done}
 	s.resets.replacements = append(s.resets.replacements, r)
 	s.resets.step()
 }
@@ -42,13 +42,13 @@ func (r *replacement) start() bool {
 	s, st := r.s, r.st
 	needed := !st.dropped && s.trims.trimPoints[st.id] < st.next
 	// Wait for a checkpoint, so that the kept files also hold the records that are only in the journal so far.
-	if needed && st.saved.Next < st.next && st.first < st.next && s.durable < r.round {
+	if needed && st.durableCheckpoint.Next < st.next && st.first < st.next && s.durable < r.round {
 		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle
 		return false
 	}
 	if needed && st.quarantineErr != nil && !r.indexRequested {
 		r.indexRequested = true
-		s.side.onShutdown(st) // ReadKept needs the block checksums
+		s.sideFiles.onShutdown(st) // ReadKept needs the block checksums
 	}
 	if needed && st.sideFileJobs > 0 {
 		return false
@@ -58,15 +58,15 @@ func (r *replacement) start() bool {
 			s.fail("list partition", st.dir, err)
 			return
 		}
-		r.link(r.plan(names))
+		r.runLinkOps(r.planLinkOps(names))
 	})
 	return true
 }
 
-// plan chooses the segments to keep and returns the operations that link them.
-func (r *replacement) plan(names []string) (links []ring.Op) {
+// planLinkOps chooses the segments to keep and returns the operations that link them.
+func (r *replacement) planLinkOps(names []string) (links []ring.Op) {
 	st, k := r.st, r.s.kept
-	k.serial++
+	k.highestSerial++
 	for _, f := range segmentFiles(st.id, st.dir, names) {
 		switch {
 		case f.last != 0:
@@ -79,7 +79,7 @@ func (r *replacement) plan(names []string) (links []ring.Op) {
 			continue
 		}
 		from := f.paths()
-		f.pathStem = filepath.Join(filepath.Dir(st.dir), f.name(k.serial))
+		f.pathStem = filepath.Join(filepath.Dir(st.dir), f.name(k.highestSerial))
 		for i, to := range f.paths() {
 			links = append(links, ring.Op{Kind: ring.Link, Path: from[i], Path2: to})
 		}
@@ -88,8 +88,8 @@ func (r *replacement) plan(names []string) (links []ring.Op) {
 	return links
 }
 
-// link runs the operations in order.
-func (r *replacement) link(ops []ring.Op) {
+// runLinkOps runs the operations in order.
+func (r *replacement) runLinkOps(ops []ring.Op) {
 	s := r.s
 	switch {
 	case s.err != nil || s.closing.started:
@@ -101,7 +101,7 @@ func (r *replacement) link(ops []ring.Op) {
 		s.syncDir(filepath.Dir(r.st.dir), r.onLinksDurable)
 		return
 	}
-	s.kept.linkFirst(ops, r.link)
+	s.kept.runNextLinkOp(ops, r.runLinkOps)
 }
 
 // onLinksDurable resets the partition once the new names are durable.

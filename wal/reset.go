@@ -89,7 +89,7 @@ func logOf(k SnapshotKind) (id StreamID, ok bool) {
 func (n *snapshots) newest(kind StreamKind) uint64 {
 	switch {
 	case kind == Ledger:
-		return n.cursors
+		return n.cursorsPosition
 	case kind == Metadata && len(n.metadata) > 0:
 		return n.metadata[len(n.metadata)-1].Position
 	default:
@@ -153,7 +153,7 @@ func (s *Store) Reset(id StreamID, first Sequence, done func()) {
 	if id.Kind != Messages || first == 0 {
 		panic("wal: only a partition can be restarted, at a sequence of at least 1")
 	}
-	if _, gone := s.dropped[id.Topic]; gone || s.err != nil {
+	if _, gone := s.droppedTopics[id.Topic]; gone || s.err != nil {
 		if done != nil && s.err == nil {
 			done()
 		}
@@ -176,7 +176,7 @@ func (rs *partitionResetter) step() {
 	}
 	// Also during a shutdown, whose sweep waits for them.
 	if k := s.kept; len(k.pendingLinks) > 0 && !k.busy && s.err == nil {
-		k.link(k.pendingLinks)
+		k.runPendingLinks(k.pendingLinks)
 	}
 	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {
 		// Wait for any table in progress: it may not cover all rounds with records of the old files.
@@ -245,7 +245,7 @@ func (s *Store) removeStream(st *stream) {
 // onTableDurable removes the old files of the resets that a sweep's table completes. A sweep that began after the
 // detach covers every round with old records, except rounds added since.
 func (rs *partitionResetter) onTableDurable() {
-	rs.s.kept.needsReview = true
+	rs.s.kept.mayHaveRemovable = true
 	for _, r := range rs.list {
 		switch {
 		case r.phase != resetSweeping:

@@ -533,7 +533,7 @@ func TestStore_AResetThatHadToWaitGoesOnByItself(t *testing.T) {
 	s, done := p.f.s, false
 	s.files.closeIdle() // or the end of that would be another reason to go on
 	p.f.settle()
-	s.publish.add(&atomicWrite{
+	s.atomicWrites.add(&atomicWrite{
 		path: format.StreamDir(testDataDir, 0, p0) + "/report", bestEffort: true, st: s.streams.get(p0),
 		build: func() [][]byte { return [][]byte{[]byte("why")} },
 	})
@@ -586,7 +586,7 @@ func TestStore_InstallIsSatisfiedWithWhatIsThere(t *testing.T) {
 	p.f.s.Install(SnapshotCursors, 100, 1, []byte("a"), done)
 	p.f.s.Install(SnapshotCursors, 200, 1, []byte("b"), done)
 	p.f.s.Install(SnapshotCursors, 300, 1, []byte("c"), done)
-	p.f.s.Install(SnapshotDedup, uint64(p.f.s.added.Round), 1, []byte("{}"), done)
+	p.f.s.Install(SnapshotDedup, uint64(p.f.s.lastAdded.Round), 1, []byte("{}"), done)
 	p.f.settle()
 	if count != 10 || p.f.s.streams.get(le).next != 301 {
 		t.Errorf("%d done, the ledger goes on with %d", count, p.f.s.streams.get(le).next)
@@ -633,7 +633,7 @@ func TestStore_GapsAreRefused(t *testing.T) {
 	p := newRestartPower(t)
 	p.prepare()
 	s := p.f.s
-	before := s.added
+	before := s.lastAdded
 	for _, id := range []StreamID{p0, p2, le, md} {
 		next := format.FirstSequence
 		if st := s.streams.get(id); st != nil {
@@ -644,8 +644,8 @@ func TestStore_GapsAreRefused(t *testing.T) {
 			t.Errorf("%v: %v", id, err)
 		}
 	}
-	if s.added != before || s.Err() != nil {
-		t.Errorf("added is %+v, was %+v; %v", s.added, before, s.Err())
+	if s.lastAdded != before || s.Err() != nil {
+		t.Errorf("added is %+v, was %+v; %v", s.lastAdded, before, s.Err())
 	}
 	// An overlap is no gap.
 	c := p.now(p0)

@@ -18,10 +18,10 @@ import (
 // trimmer takes expired segments out of their partitions and removes their files.
 type trimmer struct {
 	s *Store
-	// trimPoints holds each partition's requested first sequence. blocked is set if a trim met a segment in use and
-	// must be retried.
-	trimPoints map[StreamID]Sequence
-	blocked    bool
+	// trimPoints holds each partition's requested first sequence. hasBlockedTrims is set if a trim met a segment in use
+	// and must be retried.
+	trimPoints      map[StreamID]Sequence
+	hasBlockedTrims bool
 	// awaitingTables holds trimmed segments until both table slots omit them. Their files then move to pendingRemoval,
 	// and are removed one at a time.
 	awaitingTables []*trimmedSegment
@@ -34,8 +34,8 @@ type trimmer struct {
 // trimmedSegment is a segment that was detached from its partition. Its files are removed only when both slots of the
 // checkpoint table omit it, because recovery uses the older slot if the newer one is corrupt.
 type trimmedSegment struct {
-	paths         []string
-	durableTables int
+	paths                  []string
+	tablesWrittenSinceTrim int
 	// inCurrentTable is set if the table being written reflects the trim.
 	inCurrentTable bool
 }
@@ -46,11 +46,11 @@ func (s *Store) Trim(id StreamID, first Sequence) {
 	if id.Kind != Messages {
 		panic("wal: only partitions are trimmed")
 	}
-	if _, gone := s.dropped[id.Topic]; gone || first <= s.trims.trimPoints[id] {
+	if _, gone := s.droppedTopics[id.Topic]; gone || first <= s.trims.trimPoints[id] {
 		return
 	}
 	s.trims.trimPoints[id] = first
-	s.kept.needsReview = true
+	s.kept.mayHaveRemovable = true
 	if st := s.streams.get(id); st != nil && s.err == nil {
 		if a := st.active; a != nil && first > a.base && st.writeNext > a.base {
 			st.rollPending = true // as in expiryTask.evaluate, which may have run on another node
@@ -93,15 +93,15 @@ func (tr *trimmer) detachAll(st *stream) {
 	st.checkpointFileNext = 0
 	st.active, st.off, st.needsTruncate, st.hasIndexFile, st.rollPending = nil, 0, false, false, false
 	st.index = format.IndexBuilder{}
-	st.sealed, st.saved = format.Checkpoint{}, format.Checkpoint{}
+	st.sealedCheckpoint, st.durableCheckpoint = format.Checkpoint{}, format.Checkpoint{}
 	st.writeNext = st.next
-	st.readSeg, st.readOff, st.readNext = nil, 0, st.next
+	st.readableSeg, st.readableOff, st.readableNext = nil, 0, st.next
 	tr.setFirst(st, st.next)
 }
 
 // step retries the outstanding trims. It runs after each sweep, and while the disk is full.
 func (tr *trimmer) step() {
-	tr.blocked = false
+	tr.hasBlockedTrims = false
 	if len(tr.trimPoints) > 0 {
 		for _, st := range tr.s.streamList {
 			if first := tr.trimPoints[st.id]; st.first < first {
@@ -123,9 +123,9 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 	if oldest := st.segs[0].base; oldest > st.first && oldest <= first {
 		tr.setFirst(st, oldest) // the first sequence was lost with the checkpoint table
 	}
-	for len(st.segs) > 1 && st.segs[1].base <= first && st.segs[0].base < st.saved.Base {
+	for len(st.segs) > 1 && st.segs[1].base <= first && st.segs[0].base < st.durableCheckpoint.Base {
 		if !st.segs[0].isQuiescent() {
-			tr.blocked = true
+			tr.hasBlockedTrims = true
 			return
 		}
 		tr.detachOldest(st)
@@ -136,7 +136,7 @@ func (tr *trimmer) trim(st *stream, first Sequence) {
 	}
 	// A table in progress may still have a row for the last segment.
 	if s.sweep.phase != sweepIdle || s.table.writingInterim || !st.fullyCheckpointed() {
-		tr.blocked = true
+		tr.hasBlockedTrims = true
 		return
 	}
 	tr.detachAll(st)
@@ -178,14 +178,14 @@ func (tr *trimmer) firstRowFits() bool {
 
 // isQuiescent reports whether the segment is flushed, unused, and has no operation in progress.
 func (seg *segment) isQuiescent() bool {
-	return seg.users == 0 && seg.pendingWrites == 0 && seg.dirtyBytes() == 0 && !seg.queued && !seg.opening && !seg.openingDirect &&
+	return seg.users == 0 && seg.pendingWrites == 0 && seg.dirtyBytes() == 0 && !seg.inDirtyList && !seg.opening && !seg.openingDirect &&
 		len(seg.indexWaiters) == 0 && seg.st.sideFileJobs == 0
 }
 
 // fullyCheckpointed reports whether all the partition's records are in its files and covered by the table.
 func (st *stream) fullyCheckpointed() bool {
 	return st.head == len(st.runs) && !st.inPass && !st.busy && st.inflight == 0 && st.pinned == nil && !st.unsealed &&
-		st.saved.Next == st.next && st.sealed == st.saved && st.segs[0].isQuiescent()
+		st.durableCheckpoint.Next == st.next && st.sealedCheckpoint == st.durableCheckpoint && st.segs[0].isQuiescent()
 }
 
 // detachOldest takes the oldest segment out of a partition and queues its files for removal.
@@ -198,7 +198,7 @@ func (tr *trimmer) detachOldest(st *stream) {
 		}
 		tr.s.files.closeFile(seg)
 	}
-	tr.s.side.forget(seg)
+	tr.s.sideFiles.forget(seg)
 	st.segs = slices.Delete(st.segs, 0, 1)
 }
 
@@ -215,9 +215,9 @@ func (tr *trimmer) onTableDurable() {
 	for _, c := range tr.awaitingTables {
 		if c.inCurrentTable {
 			c.inCurrentTable = false
-			c.durableTables++
+			c.tablesWrittenSinceTrim++
 		}
-		if c.durableTables < 2 {
+		if c.tablesWrittenSinceTrim < 2 {
 			kept = append(kept, c)
 			continue
 		}
@@ -242,10 +242,10 @@ func (tr *trimmer) removeLeftovers() {
 	}
 	tr.hasLeftovers = false
 	for _, st := range tr.s.streamList {
-		if st.id.Kind != Messages || st.quarantineErr != nil || st.resetting || len(st.stale) == 0 {
+		if st.id.Kind != Messages || st.quarantineErr != nil || st.resetting || len(st.staleBases) == 0 {
 			continue
 		}
-		st.stale = slices.DeleteFunc(st.stale, func(base Sequence) bool {
+		st.staleBases = slices.DeleteFunc(st.staleBases, func(base Sequence) bool {
 			if base >= st.first {
 				return false
 			}

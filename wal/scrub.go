@@ -59,18 +59,18 @@ type scrubber struct {
 	s        *Store
 	stats    ScrubStats
 	progress scrubProgress
-	renewal  stateRewriter
+	rewriter stateRewriter
 	journal  *Journal // nil unless it is scrubbed too; another goroutine owns it
 
-	// at is when to continue, and passAt when the next pass begins. yieldingSince is when the scrubber began to yield,
-	// or 0.
-	at, passAt, yieldingSince time.Duration
-	scheduled                 bool
+	// continueAt is when to continue, and nextPassAt when the next pass begins. yieldingSince is when the scrubber
+	// began to yield, or 0.
+	continueAt, nextPassAt, yieldingSince time.Duration
+	scheduled                             bool
 	// todo are the remaining jobs of a pass, if inPass, or else of the search for missing segments.
-	todo      []scrubJob
-	inPass    bool
-	begun     time.Duration
-	passBytes uint64
+	todo          []scrubJob
+	inPass        bool
+	passStartedAt time.Duration
+	passBytes     uint64
 
 	// job is being read from fd, which is -1 while no file is open.
 	job  scrubJob
@@ -82,21 +82,21 @@ type scrubber struct {
 }
 
 func newScrubber(s *Store) scrubber {
-	return scrubber{s: s, fd: -1, progress: scrubProgress{s: s}, renewal: stateRewriter{s: s}}
+	return scrubber{s: s, fd: -1, progress: scrubProgress{s: s}, rewriter: stateRewriter{s: s}}
 }
 
 // Scrubbed returns what scrubs have done.
 func (s *Store) Scrubbed() ScrubStats { return s.scrub.stats }
 
-// next returns when step has something to do.
-func (c *scrubber) next() time.Duration {
+// nextStepAt returns when step has something to do.
+func (c *scrubber) nextStepAt() time.Duration {
 	switch {
 	case c.s.closing.started:
 		return Never
 	case c.busy:
-		return c.renewal.next()
+		return c.rewriter.nextStepAt()
 	}
-	return min(c.at, c.renewal.next())
+	return min(c.continueAt, c.rewriter.nextStepAt())
 }
 
 func (c *scrubber) step() {
@@ -107,12 +107,12 @@ func (c *scrubber) step() {
 	if !c.scheduled {
 		c.schedule()
 	}
-	c.renewal.step()
-	if c.busy || s.now < c.at || c.maybeYield() {
+	c.rewriter.step()
+	if c.busy || s.now < c.continueAt || c.maybeYield() {
 		return
 	}
 	switch {
-	case !c.inPass && s.now >= c.passAt:
+	case !c.inPass && s.now >= c.nextPassAt:
 		c.beginPass()
 	case c.job == nil:
 		c.beginJob()
@@ -123,12 +123,12 @@ func (c *scrubber) step() {
 
 func (c *scrubber) schedule() {
 	s := c.s
-	c.scheduled, c.passAt = true, s.o.ScrubAfter
-	switch c.at = c.passAt; {
+	c.scheduled, c.nextPassAt = true, s.o.ScrubAfter
+	switch c.continueAt = c.nextPassAt; {
 	case s.o.ScrubBytes < 0:
-		c.at, c.todo = Never, nil
+		c.continueAt, c.todo = Never, nil
 	case len(c.todo) > 0:
-		c.at = min(c.at, s.now+gapCheckAfter)
+		c.continueAt = min(c.continueAt, s.now+gapCheckAfter)
 	}
 }
 
@@ -140,7 +140,7 @@ func (c *scrubber) maybeYield() bool {
 			c.yieldingSince = s.now
 		}
 		if s.now-c.yieldingSince < scrubMaxYield {
-			c.at = s.now + scrubPause
+			c.continueAt = s.now + scrubPause
 			return true
 		}
 	}
@@ -161,7 +161,7 @@ func (c *scrubber) beginPass() {
 	c.endJob() // a pass finds missing segments too
 	c.busy = true
 	c.progress.load(func(from scrubPosition) {
-		c.busy, c.inPass, c.begun, c.passBytes, c.todo = false, true, s.now, 0, stateJobs(s)
+		c.busy, c.inPass, c.passStartedAt, c.passBytes, c.todo = false, true, s.now, 0, stateJobs(s)
 		c.todo = append(c.todo, journalJobs(s, c.journal)...)
 		streams := slices.Clone(s.streamList)
 		slices.SortFunc(streams, func(a, b *stream) int { return compareStreams(a.id, b.id) })
@@ -170,8 +170,8 @@ func (c *scrubber) beginPass() {
 			for _, seg := range st.segs {
 				if st.id.Kind != Messages {
 					c.todo = append(c.todo, &logScrub{s: s, seg: seg})
-				} else if off, due := from.resume(seg); due {
-					segments = append(segments, &logScrub{s: s, seg: seg, done: off})
+				} else if off, due := from.resumeOffset(seg); due {
+					segments = append(segments, &logScrub{s: s, seg: seg, bytesRead: off})
 				}
 			}
 		}
@@ -183,11 +183,11 @@ func (c *scrubber) beginPass() {
 func (c *scrubber) endPass() {
 	s := c.s
 	if c.inPass {
-		s.log.Info("scrub finished", logevent.ScrubFinished.Attr(), "bytes", c.passBytes, "took", s.now-c.begun)
+		s.log.Info("scrub finished", logevent.ScrubFinished.Attr(), "bytes", c.passBytes, "took", s.now-c.passStartedAt)
 		c.progress.finish()
-		c.passAt = max(c.begun+s.o.ScrubEvery, s.now+scrubPause)
+		c.nextPassAt = max(c.passStartedAt+s.o.ScrubEvery, s.now+scrubPause)
 	}
-	c.inPass, c.todo, c.at = false, nil, c.passAt
+	c.inPass, c.todo, c.continueAt = false, nil, c.nextPassAt
 }
 
 // beginJob opens the next file and reads its first piece.
@@ -231,9 +231,9 @@ func (c *scrubber) readPiece() {
 		c.endJob()
 		return
 	}
-	c.slab = s.readMemory(roundUpToBlock(to - from))
+	c.slab = s.allocReadBuffer(roundUpToBlock(to - from))
 	if c.slab == nil {
-		c.at = s.now + scrubMaxYield
+		c.continueAt = s.now + scrubMaxYield
 		return
 	}
 	c.busy = true
@@ -245,7 +245,7 @@ func (c *scrubber) readPiece() {
 		case op.Err != nil:
 			c.job.onReadError(from, to, probes, op.Err, func(retry bool, err error) {
 				if retry {
-					c.busy, c.at = false, s.now+scrubMaxYield
+					c.busy, c.continueAt = false, s.now+scrubMaxYield
 					return
 				}
 				c.endJobOnError(err)
@@ -273,7 +273,7 @@ func (c *scrubber) verify(b []byte, from int64) {
 
 // pace delays the next step for a read of n bytes.
 func (c *scrubber) pace(n int64) {
-	c.at = max(c.at, c.s.o.Budgets.Scrub.Spend(c.s.now, max(n, scrubMinChargeBytes), c.s.o.ScrubBytes))
+	c.continueAt = max(c.continueAt, c.s.o.Budgets.Scrub.Spend(c.s.now, max(n, scrubMinChargeBytes), c.s.o.ScrubBytes))
 }
 
 // endJobOnError ends the job if there is an error, and reports whether it did.

@@ -29,12 +29,12 @@ func gapJobs(s *Store, startsKnown bool) (jobs []scrubJob) {
 
 func (j *gapScrub) prepare(then func(string, error)) {
 	seg, st := j.seg, j.seg.st
-	j.locate()
+	j.findExpectedEnd()
 	if err := j.checkStart(); err != nil && j.startKnown {
 		then(j.path, err)
 		return
 	}
-	j.s.readSmall(st.indexPath(seg.base), maxIndexFile, func(b []byte, _ error) {
+	j.s.readSmallFile(st.indexPath(seg.base), maxIndexFile, func(b []byte, _ error) {
 		if x, err := format.DecodeIndex(b, st.id, seg.base); err == nil { // otherwise the whole segment is read
 			j.index = &format.SegIndex{Entries: x.Entries, Covered: x.Covered}
 		}
@@ -44,7 +44,7 @@ func (j *gapScrub) prepare(then func(string, error)) {
 
 func (j *gapScrub) nextRange(size int64) (from, to int64) {
 	if j.end == 0 && j.index.Covered == size {
-		j.done = size
+		j.bytesRead = size
 		j.useIndex(j.index)
 	}
 	return j.logScrub.nextRange(size)
@@ -60,7 +60,7 @@ func (j *gapScrub) onReadError(_, _ int64, _ uint64, err error, then func(bool, 
 }
 
 func (j *gapScrub) onFailure(err error) error {
-	if missing := (*missingError)(nil); !errors.As(err, &missing) {
+	if missing := (*missingRecordsError)(nil); !errors.As(err, &missing) {
 		return nil
 	}
 	return j.logScrub.onFailure(err)

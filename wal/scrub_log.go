@@ -24,8 +24,8 @@ type logScrub struct {
 	end         int64
 	endSequence Sequence
 	index       *format.SegIndex
-	// done is how far the file has been read.
-	done int64
+	// bytesRead is how far the file has been read.
+	bytesRead int64
 	// off and next locate the next record to decode. neededBytes is its length, if the last window ended inside it.
 	off, neededBytes int64
 	next             Sequence
@@ -33,7 +33,7 @@ type logScrub struct {
 
 func (j *logScrub) current() bool {
 	seg, st := j.seg, j.seg.st
-	if st.dropped || st.resetting || st.quarantineErr != nil || seg.base > st.saved.Base {
+	if st.dropped || st.resetting || st.quarantineErr != nil || seg.base > st.durableCheckpoint.Base {
 		return false
 	}
 	if st.id.Kind == Ledger && j.path != "" && (st.busy || st.path(seg) != j.path) {
@@ -45,7 +45,7 @@ func (j *logScrub) current() bool {
 
 func (j *logScrub) prepare(then func(string, error)) {
 	seg, st := j.seg, j.seg.st
-	j.locate()
+	j.findExpectedEnd()
 	switch err := j.checkStart(); {
 	case err != nil || st.id.Kind != Messages:
 		then(j.path, err)
@@ -53,7 +53,7 @@ func (j *logScrub) prepare(then func(string, error)) {
 		j.useIndex(&format.SegIndex{Entries: slices.Clone(st.index.Entries), Sums: slices.Clone(st.index.Sums)})
 		then(j.path, nil)
 	default:
-		j.s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
+		j.s.sideFiles.loadIndex(seg, func(x *format.SegIndex, err error) {
 			if err == nil {
 				j.useIndex(x) // the index of a closed segment does not change
 			}
@@ -62,14 +62,14 @@ func (j *logScrub) prepare(then func(string, error)) {
 	}
 }
 
-// locate sets the file's path and its expected end.
-func (j *logScrub) locate() {
+// findExpectedEnd sets the file's path and its expected end.
+func (j *logScrub) findExpectedEnd() {
 	seg, st := j.seg, j.seg.st
 	j.path, j.next, j.index = st.path(seg), seg.base, &format.SegIndex{}
-	if i := st.segmentOf(seg.base); seg.base < st.saved.Base && i+1 < len(st.segs) {
+	if i := st.segmentOf(seg.base); seg.base < st.durableCheckpoint.Base && i+1 < len(st.segs) {
 		j.endSequence = st.segs[i+1].base
 	} else {
-		j.end, j.endSequence = int64(st.saved.Offset), st.saved.Next
+		j.end, j.endSequence = int64(st.durableCheckpoint.Offset), st.durableCheckpoint.Next
 	}
 }
 
@@ -80,18 +80,18 @@ func (j *logScrub) checkStart() error {
 	if st.id.Kind != Messages || seg != st.segs[0] || seg.base <= first {
 		return nil
 	}
-	return &CorruptionError{Sequence: first, Cause: &missingError{first, seg.base - 1}}
+	return &CorruptionError{Sequence: first, Cause: &missingRecordsError{first, seg.base - 1}}
 }
 
-// useIndex skips the decoding of the leading records that block checksums cover, or that lie before done.
+// useIndex skips the decoding of the leading records that block checksums cover, or that lie before bytesRead.
 func (j *logScrub) useIndex(x *format.SegIndex) {
 	j.index = x
 	if j.end == 0 {
 		j.end = x.Covered
 	}
 	lastBlock := floorIndexBlock(j.end - 1)
-	j.done = min(j.done, lastBlock)
-	covered := j.done
+	j.bytesRead = min(j.bytesRead, lastBlock)
+	covered := j.bytesRead
 	for covered < lastBlock && x.Sum(covered, covered+format.IndexBlock) != 0 {
 		covered += format.IndexBlock
 	}
@@ -116,10 +116,10 @@ func (j *logScrub) nextRange(size int64) (from, to int64) {
 	if j.end == 0 {
 		j.end = max(size, format.SegmentHeaderLen)
 	}
-	if j.done >= j.end {
+	if j.bytesRead >= j.end {
 		return 0, 0
 	}
-	from = floorIndexBlock(min(j.done, j.off))
+	from = floorIndexBlock(min(j.bytesRead, j.off))
 	if to = from + scrubReadBytes; j.neededBytes > 0 {
 		to = max(to, floorIndexBlock(j.off+j.neededBytes)+format.IndexBlock)
 	}
@@ -129,7 +129,7 @@ func (j *logScrub) nextRange(size int64) (from, to int64) {
 func (j *logScrub) verify(b []byte, from int64) (int64, error) {
 	n, err := j.check(b, from)
 	if err == nil && j.seg.st.id.Kind == Messages {
-		j.s.scrub.progress.advance(j.seg, j.done)
+		j.s.scrub.progress.advance(j.seg, j.bytesRead)
 	}
 	return n, err
 }
@@ -147,8 +147,8 @@ func (j *logScrub) check(b []byte, from int64) (int64, error) {
 		}
 		return 0, &CorruptionError{Offset: j.off, Sequence: j.next, Cause: err}
 	}
-	n := max(to-j.done, 0)
-	j.done += n
+	n := max(to-j.bytesRead, 0)
+	j.bytesRead += n
 	return n, nil
 }
 
@@ -205,9 +205,9 @@ func (j *logScrub) checkRecords(b []byte, from int64) error {
 		}
 	}
 	// After a catch-up, the ledger and the metadata log continue at the snapshot that was installed.
-	skipped := j.seg.base < j.seg.st.saved.Base && Sequence(j.s.snaps.newest(j.seg.st.id.Kind))+1 >= j.endSequence
+	skipped := j.seg.base < j.seg.st.durableCheckpoint.Base && Sequence(j.s.snaps.newest(j.seg.st.id.Kind))+1 >= j.endSequence
 	if to == j.end && j.next < j.endSequence && !skipped {
-		return &missingError{j.next, j.endSequence - 1}
+		return &missingRecordsError{j.next, j.endSequence - 1}
 	}
 	return nil
 }
@@ -232,14 +232,14 @@ func (j *logScrub) onFailure(err error) error {
 	case st.id.Kind == Messages && corrupt != nil:
 		j.s.quarantine(st, err)
 	case st.id.Kind != Messages && (corrupt != nil || mediaError(err)):
-		j.s.scrub.renewal.replaceLog(j.seg, errors.Is(err, errNoFile))
+		j.s.scrub.rewriter.replaceLog(j.seg, errors.Is(err, errNoFile))
 	}
 	return err
 }
 
-// missingError names the sequences that none of a stream's files holds.
-type missingError struct{ first, last Sequence }
+// missingRecordsError names the sequences that none of a stream's files holds.
+type missingRecordsError struct{ first, last Sequence }
 
-func (e *missingError) Error() string {
+func (e *missingRecordsError) Error() string {
 	return fmt.Sprintf("sequences %d to %d are missing: a file was removed or truncated", e.first, e.last)
 }

@@ -25,8 +25,8 @@ type scrubPosition struct {
 	Offset    uint32   `json:"offset"`
 }
 
-// resume returns the offset in seg at which a pass continues from p. due is false if the pass has finished seg.
-func (p scrubPosition) resume(seg *segment) (off int64, due bool) {
+// resumeOffset returns the offset in seg at which a pass continues from p. due is false if the pass has finished seg.
+func (p scrubPosition) resumeOffset(seg *segment) (off int64, due bool) {
 	id := StreamID{Kind: Messages, Topic: p.Topic, Partition: p.Partition}
 	order := cmp.Or(compareStreams(seg.st.id, id), cmp.Compare(seg.base, p.Base))
 	if order == 0 {
@@ -53,7 +53,7 @@ func (p *scrubProgress) load(then func(scrubPosition)) {
 		return
 	}
 	p.loaded = true
-	p.s.readSmall(p.path(), ring.BlockSize, func(b []byte, err error) {
+	p.s.readSmallFile(p.path(), ring.BlockSize, func(b []byte, err error) {
 		if err == nil && json.Unmarshal(b, &p.saved) == nil {
 			p.position = p.saved
 		}
@@ -75,12 +75,12 @@ func (p *scrubProgress) finish() {
 
 func (p *scrubProgress) save() {
 	s, position := p.s, p.position
-	if (position == p.saved && !s.publish.has(p.path())) || s.spaceWaiters.diskFull {
+	if (position == p.saved && !s.atomicWrites.has(p.path())) || s.spaceWaiters.diskFull {
 		return
 	}
 	p.savedAt = s.now
 	b, _ := json.Marshal(position) // integers only
-	s.publish.add(&atomicWrite{
+	s.atomicWrites.add(&atomicWrite{
 		path: p.path(), bestEffort: true,
 		build: func() [][]byte { return [][]byte{b, {'\n'}} },
 		done:  func() { p.saved = position },

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// renewRounds is how often a rewrite is repeated: once to move a log to a new file, and twice more to replace both
-	// metadata snapshots or both table slots. These repetitions are unrelated to the journal's rounds.
-	renewRounds = 3
-	renewEvery  = 5 * time.Second
+	// rewriteRepeats is how often a rewrite is repeated: once to move a log to a new file, and twice more to replace
+	// both metadata snapshots or both table slots. These repetitions are unrelated to the journal's rounds.
+	rewriteRepeats = 3
+	rewriteEvery   = 5 * time.Second
 )
 
 // stateRewriter replaces damaged state files. Only recovery reads them, so the state in memory is intact. Each
@@ -18,12 +18,12 @@ const (
 // as obsolete.
 type stateRewriter struct {
 	s *Store
-	// left counts the remaining repetitions, by kind of snapshot. at is the time of the next one.
-	left [format.SnapshotKinds]int
-	at   time.Duration
+	// repeatsLeft counts the remaining repetitions, by kind of snapshot. nextRewriteAt is the time of the next one.
+	repeatsLeft   [format.SnapshotKinds]int
+	nextRewriteAt time.Duration
 }
 
-func (r *stateRewriter) start(kind SnapshotKind) { r.left[kind] = renewRounds }
+func (r *stateRewriter) start(kind SnapshotKind) { r.repeatsLeft[kind] = rewriteRepeats }
 
 // replaceLog requests new snapshots that make a damaged file of the ledger or the metadata log obsolete.
 func (r *stateRewriter) replaceLog(seg *segment, missing bool) {
@@ -40,24 +40,24 @@ func (r *stateRewriter) replaceLog(seg *segment, missing bool) {
 	}
 }
 
-func (r *stateRewriter) next() time.Duration {
-	if r.left == [format.SnapshotKinds]int{} {
+func (r *stateRewriter) nextStepAt() time.Duration {
+	if r.repeatsLeft == [format.SnapshotKinds]int{} {
 		return Never
 	}
-	return r.at
+	return r.nextRewriteAt
 }
 
 func (r *stateRewriter) step() {
 	s := r.s
-	if s.now < r.next() {
+	if s.now < r.nextStepAt() {
 		return
 	}
-	r.at = s.now + renewEvery
-	for kind, left := range r.left {
+	r.nextRewriteAt = s.now + rewriteEvery
+	for kind, left := range r.repeatsLeft {
 		if left == 0 {
 			continue
 		}
-		r.left[kind]--
+		r.repeatsLeft[kind]--
 		s.RequestSweep() // which saves the deduplication snapshot
 		if kind := SnapshotKind(kind); kind != SnapshotDedup && s.o.Renew != nil {
 			s.o.Renew(kind)

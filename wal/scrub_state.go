@@ -18,8 +18,8 @@ func stateJobs(s *Store) []scrubJob {
 			jobs = append(jobs, &snapshotScrub{stateScrub: stateScrub{s: s, kind: kind}, id: id})
 		}
 	}
-	add(SnapshotDedup, format.SnapshotID{Position: s.snaps.dedup})
-	add(SnapshotCursors, format.SnapshotID{Position: s.snaps.cursors})
+	add(SnapshotDedup, format.SnapshotID{Position: s.snaps.dedupPosition})
+	add(SnapshotCursors, format.SnapshotID{Position: s.snaps.cursorsPosition})
 	for _, id := range s.snaps.metadata {
 		add(SnapshotMetadata, id)
 	}
@@ -28,9 +28,9 @@ func stateJobs(s *Store) []scrubJob {
 
 // stateScrub is the common part of the jobs whose file is rewritten from memory if it is damaged.
 type stateScrub struct {
-	s    *Store
-	kind SnapshotKind
-	done int64
+	s         *Store
+	kind      SnapshotKind
+	bytesRead int64
 }
 
 func (*stateScrub) onReadError(_, _ int64, _ uint64, err error, then func(bool, error)) {
@@ -39,7 +39,7 @@ func (*stateScrub) onReadError(_, _ int64, _ uint64, err error, then func(bool, 
 
 func (j *stateScrub) onFailure(err error) error {
 	if errors.Is(err, ErrCorrupt) || mediaError(err) {
-		j.s.scrub.renewal.start(j.kind)
+		j.s.scrub.rewriter.start(j.kind)
 	}
 	return err
 }
@@ -47,9 +47,9 @@ func (j *stateScrub) onFailure(err error) error {
 // snapshotScrub verifies a snapshot. A newer one replaces it by a rename, which does not disturb the open file.
 type snapshotScrub struct {
 	stateScrub
-	id        format.SnapshotID
-	size      int64
-	want, crc uint32
+	id           format.SnapshotID
+	size         int64
+	wantCRC, crc uint32
 }
 
 func (j *snapshotScrub) current() bool {
@@ -60,7 +60,7 @@ func (j *snapshotScrub) prepare(then func(string, error)) { then(j.s.snapshotPat
 
 func (j *snapshotScrub) nextRange(size int64) (from, to int64) {
 	j.size = max(size, format.SnapshotHeaderLen)
-	return j.done, min(j.done+scrubReadBytes, j.size)
+	return j.bytesRead, min(j.bytesRead+scrubReadBytes, j.size)
 }
 
 func (j *snapshotScrub) verify(b []byte, from int64) (int64, error) {
@@ -71,11 +71,11 @@ func (j *snapshotScrub) verify(b []byte, from int64) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		j.want, j.crc = h.CRC, format.CRCWithout(b, format.SnapshotCRCOffset)
+		j.wantCRC, j.crc = h.CRC, format.CRCWithout(b, format.SnapshotCRCOffset)
 	}
-	j.done += int64(len(b))
-	if j.done == j.size && j.crc != j.want {
-		return 0, &CorruptionError{Cause: &format.ChecksumError{Want: uint64(j.want), Got: uint64(j.crc)}}
+	j.bytesRead += int64(len(b))
+	if j.bytesRead == j.size && j.crc != j.wantCRC {
+		return 0, &CorruptionError{Cause: &format.ChecksumError{Want: uint64(j.wantCRC), Got: uint64(j.crc)}}
 	}
 	return int64(len(b)), nil
 }
@@ -101,11 +101,11 @@ func (j *tableScrub) prepare(then func(string, error)) {
 
 func (j *tableScrub) nextRange(int64) (from, to int64) {
 	slot := int64(j.s.table.slotBytes)
-	return j.done, min(j.done+slot, 2*slot)
+	return j.bytesRead, min(j.bytesRead+slot, 2*slot)
 }
 
 func (j *tableScrub) verify(b []byte, _ int64) (int64, error) {
-	j.done += int64(len(b))
+	j.bytesRead += int64(len(b))
 	_, written, err := format.DecodeTable(b, j.s.o.Journal)
 	if err == nil && !written {
 		err = &CorruptionError{Cause: format.ErrMagic}

@@ -44,7 +44,7 @@ func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64
 	full := 0
 	bytes = uint64(2*n.s.table.slotBytes + len(n.d.ReadFile(n.s.snapshotPath(SnapshotDedup, format.SnapshotID{}))))
 	for _, st := range n.s.streamList {
-		bytes += uint64(st.saved.Offset)
+		bytes += uint64(st.durableCheckpoint.Offset)
 		for _, seg := range st.segs {
 			if seg != st.active {
 				bytes += uint64(seg.end)

@@ -22,7 +22,7 @@ func (s *Store) ReclaimSetAside(dataDir string) {
 	w := &setAsideWalk{s: s}
 	// SetAside leaves a directory in each mount point.
 	for dir, rest := filepath.Join(s.o.Dir, format.TopicsDir), ""; ; {
-		w.mountPoint(dir, rest)
+		w.visitMountPoint(dir, rest)
 		if dir == filepath.Clean(dataDir) || dir == filepath.Dir(dir) {
 			break
 		}
@@ -61,19 +61,19 @@ func (w *setAsideWalk) next() {
 	}
 }
 
-// mountPoint looks for data that was set aside in dir, with the topics at the relative path topics.
-func (w *setAsideWalk) mountPoint(dir, topics string) {
+// visitMountPoint looks for data that was set aside in dir, with the topics at the relative path topics.
+func (w *setAsideWalk) visitMountPoint(dir, topics string) {
 	w.list(dir, func(names []string) {
 		for _, name := range names {
 			if strings.HasPrefix(name, SetAsidePrefix) {
-				w.numbered(filepath.Join(dir, name, topics), w.topic)
+				w.visitNumbered(filepath.Join(dir, name, topics), w.visitTopic)
 			}
 		}
 	})
 }
 
-// numbered visits the subdirectories whose names are ids.
-func (w *setAsideWalk) numbered(dir string, visit func(dir string, id uint16)) {
+// visitNumbered visits the subdirectories whose names are ids.
+func (w *setAsideWalk) visitNumbered(dir string, visit func(dir string, id uint16)) {
 	w.list(dir, func(names []string) {
 		for _, name := range names {
 			if id, ok := format.ParseID(name); ok {
@@ -83,8 +83,8 @@ func (w *setAsideWalk) numbered(dir string, visit func(dir string, id uint16)) {
 	})
 }
 
-func (w *setAsideWalk) topic(dir string, topic uint16) {
-	w.numbered(dir, func(dir string, partition uint16) {
+func (w *setAsideWalk) visitTopic(dir string, topic uint16) {
+	w.visitNumbered(dir, func(dir string, partition uint16) {
 		w.list(dir, func(names []string) {
 			for _, f := range segmentFiles(StreamID{Kind: Messages, Topic: topic, Partition: partition}, dir, names) {
 				f.setAside = true

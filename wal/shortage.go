@@ -30,23 +30,23 @@ type retryQueue struct {
 	retries                  []func()
 	retryAt                  time.Duration
 
-	active      bool
-	diskFull    bool          // an operation lacked disk space, and may still lack it
-	since, last time.Duration // the first and the latest failure
-	warnAt      time.Duration
+	inShortage                    bool
+	diskFull                      bool          // an operation lacked disk space, and may still lack it
+	firstFailureAt, lastFailureAt time.Duration // the first and the latest failure
+	warnAt                        time.Duration
 }
 
 // wait queues retry for an operation that failed with err, and logs the shortage.
 func (w *retryQueue) wait(s *Store, op string, err error, retry func()) {
-	if !w.active {
-		w.active, w.since, w.warnAt = true, s.now, s.now+warnAfter
+	if !w.inShortage {
+		w.inShortage, w.firstFailureAt, w.warnAt = true, s.now, s.now+warnAfter
 		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err)
 	} else if s.now >= w.warnAt {
-		w.warnAt = s.now + (s.now - w.since)
-		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err, "since", s.now-w.since)
+		w.warnAt = s.now + (s.now - w.firstFailureAt)
+		s.log.Warn(w.beginMessage, w.beginEvent.Attr(), "op", op, "err", err, "since", s.now-w.firstFailureAt)
 	}
 	w.diskFull = w.diskFull || NoSpace(err)
-	w.last = s.now
+	w.lastFailureAt = s.now
 	w.enqueue(s, retry)
 }
 
@@ -61,15 +61,15 @@ func (w *retryQueue) enqueue(s *Store, retry func()) {
 // step runs the retries when they are due, and ends a shortage that is over.
 func (w *retryQueue) step(s *Store) {
 	if len(w.retries) > 0 && s.now >= w.retryAt {
-		w.last = max(w.last, s.now-retryEvery) // a late retry needs time to fail before the shortage can end
+		w.lastFailureAt = max(w.lastFailureAt, s.now-retryEvery) // a late retry needs time to fail before the shortage can end
 		w.retryAll()
 	}
-	if w.diskFull && len(w.retries) == 0 && s.now >= w.last+diskFullOverAfter {
+	if w.diskFull && len(w.retries) == 0 && s.now >= w.lastFailureAt+diskFullOverAfter {
 		w.diskFull = false
 	}
-	if w.active && len(w.retries) == 0 && s.now >= w.last+shortageOverAfter {
-		w.active = false
-		s.log.Info(w.endMessage, w.endEvent.Attr(), "lasted", w.last-w.since)
+	if w.inShortage && len(w.retries) == 0 && s.now >= w.lastFailureAt+shortageOverAfter {
+		w.inShortage = false
+		s.log.Info(w.endMessage, w.endEvent.Attr(), "lasted", w.lastFailureAt-w.firstFailureAt)
 	}
 }
 
@@ -82,15 +82,15 @@ func (w *retryQueue) retryAll() {
 	}
 }
 
-// next returns when step has something to do.
-func (w *retryQueue) next() time.Duration {
+// nextStepAt returns when step has something to do.
+func (w *retryQueue) nextStepAt() time.Duration {
 	switch {
 	case len(w.retries) > 0:
 		return w.retryAt
 	case w.diskFull:
-		return w.last + diskFullOverAfter
-	case w.active:
-		return w.last + shortageOverAfter
+		return w.lastFailureAt + diskFullOverAfter
+	case w.inShortage:
+		return w.lastFailureAt + shortageOverAfter
 	default:
 		return Never
 	}
@@ -125,16 +125,16 @@ func (s *Store) syncDir(dir string, then func(*ring.Op)) {
 
 // freeSpace tracks the space left on the file system.
 type freeSpace struct {
-	s     *Store
-	bytes int64         // -1 until it is known
-	spent int64         // written since the last lookup, and already subtracted
-	at    time.Duration // of the next lookup
-	busy  bool
+	s                  *Store
+	bytes              int64         // -1 until it is known
+	writtenSinceLookup int64         // written since the last lookup, and already subtracted
+	nextLookupAt       time.Duration // of the next lookup
+	busy               bool
 }
 
 // spend counts bytes that are about to be written to files.
 func (f *freeSpace) spend(n int) {
-	f.spent += int64(n)
+	f.writtenSinceLookup += int64(n)
 	if f.bytes > 0 {
 		f.bytes = max(f.bytes-int64(n), 0)
 	}
@@ -143,7 +143,7 @@ func (f *freeSpace) spend(n int) {
 // step refreshes the free space when due, except during a shutdown, which it would only delay.
 func (f *freeSpace) step() {
 	s := f.s
-	if s.closing.started || f.busy || (s.now < f.at && f.spent < statBytes) {
+	if s.closing.started || f.busy || (s.now < f.nextLookupAt && f.writtenSinceLookup < freeSpaceCheckBytes) {
 		return
 	}
 	f.busy = true
@@ -152,7 +152,7 @@ func (f *freeSpace) step() {
 
 func (f *freeSpace) onStatFS(op *ring.Op) {
 	f.busy = false
-	f.at, f.spent = f.s.now+statEvery, 0
+	f.nextLookupAt, f.writtenSinceLookup = f.s.now+freeSpaceCheckInterval, 0
 	if op.Err == nil {
 		f.bytes = op.Size
 	}

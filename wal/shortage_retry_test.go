@@ -28,7 +28,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			n.publish(3000, p0, p1) // written, and so kept open
 			n.now += DefaultWriteOutEvery
 			n.settle()
-			if n.s.files.open == 0 {
+			if n.s.files.openCount == 0 {
 				t.Fatal("the test needs open files")
 			}
 
@@ -50,8 +50,8 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			if n.s.Err() != nil || done {
 				t.Fatalf("failed with %v, the read with %v", n.s.Err(), req.Err)
 			}
-			if n.s.files.open > 0 {
-				t.Errorf("%d files are kept open", n.s.files.open)
+			if n.s.files.openCount > 0 {
+				t.Errorf("%d files are kept open", n.s.files.openCount)
 			}
 			if got := strings.Count(logged.String(), "out of file descriptors"); got != 1 {
 				t.Errorf("logged %d times:\n%s", got, logged.String())
@@ -66,8 +66,8 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			req.Chunk.Release()
 			n.now += shortageOverAfter
 			n.sweep()
-			if !strings.Contains(logged.String(), "file descriptors are available again") || n.s.sweep.unswept() {
-				t.Errorf("it isn't over, unswept %v:\n%s", n.s.sweep.unswept(), logged.String())
+			if !strings.Contains(logged.String(), "file descriptors are available again") || n.s.sweep.hasUnsweptData() {
+				t.Errorf("it isn't over, unswept %v:\n%s", n.s.sweep.hasUnsweptData(), logged.String())
 			}
 			n.check()
 			n.close()
@@ -154,8 +154,8 @@ func TestShortage_IsLoggedRarely(t *testing.T) {
 		s.now += retryEvery
 		w.step(s)
 	}
-	if got := strings.Count(logged.String(), w.endMessage); got != 1 || w.next() != Never {
-		t.Errorf("its end was logged %d times, next step at %v", got, w.next())
+	if got := strings.Count(logged.String(), w.endMessage); got != 1 || w.nextStepAt() != Never {
+		t.Errorf("its end was logged %d times, next step at %v", got, w.nextStepAt())
 	}
 }
 
@@ -173,7 +173,7 @@ func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
 		}
 		return op == early
 	})
-	n.s.files.reclaim()
+	n.s.files.reclaimDescriptors()
 	if n.s.files.flushesInFlight != 1 {
 		t.Fatalf("%d files are flushed early", n.s.files.flushesInFlight)
 	}
@@ -253,7 +253,7 @@ func TestStore_FileLimitBoundsFilesWithUnflushedWrites(t *testing.T) {
 	o.Store.FileLimit, o.Journal.FileBytes = limit, 4<<20 // no checkpoint flushes the files
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	most := 0
-	n.d.OnStep(func(*ring.Op) { most = max(most, n.s.files.open) })
+	n.d.OnStep(func(*ring.Op) { most = max(most, n.s.files.openCount) })
 	for range 2 { // the files are created, then reopened
 		for p := range uint16(400) {
 			n.publish(10, StreamID{Kind: Messages, Topic: 1, Partition: p})

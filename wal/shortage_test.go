@@ -14,7 +14,7 @@ func TestShortage_OutlastsAPauseOfTheProcess(t *testing.T) {
 	if s.spaceWaiters.step(s); retries != 1 || !s.spaceWaiters.diskFull {
 		t.Fatalf("after the pause: %d retries, full %v; want 1 retry on a full disk", retries, s.spaceWaiters.diskFull)
 	}
-	s.now = s.spaceWaiters.next()
+	s.now = s.spaceWaiters.nextStepAt()
 	if s.spaceWaiters.step(s); s.spaceWaiters.diskFull {
 		t.Error("the disk counts as full although the retry did not fail")
 	}

@@ -38,7 +38,7 @@ func (sf *sideFiles) onSealed(seg *segment) {
 
 // onShutdown writes a partition's checkpoint and the indexes of its active segment at a clean shutdown.
 func (sf *sideFiles) onShutdown(st *stream) {
-	if st.id.Kind != Messages || st.saved.Next == 0 {
+	if st.id.Kind != Messages || st.durableCheckpoint.Next == 0 {
 		return
 	}
 	if st.active != nil {
@@ -46,7 +46,7 @@ func (sf *sideFiles) onShutdown(st *stream) {
 		sf.keys.step()
 	}
 	sf.publishCheckpoint(st) // does nothing for a quarantined partition
-	if st.active != nil && st.index.From == format.SegmentHeaderLen && st.index.Covered == int64(st.saved.Offset) {
+	if st.active != nil && st.index.From == format.SegmentHeaderLen && st.index.Covered == int64(st.durableCheckpoint.Offset) {
 		x := st.index.SegIndex
 		if st.index.Off%format.IndexBlock != 0 {
 			x.Sums = append(x.Sums, st.index.BlockSum())
@@ -84,12 +84,12 @@ func (sf *sideFiles) removeIndex(st *stream, base Sequence, then func()) {
 
 // publishCheckpoint updates the partition's own checkpoint file.
 func (sf *sideFiles) publishCheckpoint(st *stream) {
-	if st.id.Kind != Messages || st.checkpointFileNext == st.saved.Next || st.quarantineErr != nil {
+	if st.id.Kind != Messages || st.checkpointFileNext == st.durableCheckpoint.Next || st.quarantineErr != nil {
 		return
 	}
-	st.checkpointFileNext = st.saved.Next
-	c := st.saved
-	sf.s.publish.add(&atomicWrite{
+	st.checkpointFileNext = st.durableCheckpoint.Next
+	c := st.durableCheckpoint
+	sf.s.atomicWrites.add(&atomicWrite{
 		path: filepath.Join(st.dir, format.CheckpointFile), st: st,
 		build: func() [][]byte {
 			b := make([]byte, format.CheckpointLen)
@@ -101,7 +101,7 @@ func (sf *sideFiles) publishCheckpoint(st *stream) {
 
 // publishIndex writes the index file of a segment.
 func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
-	sf.s.publish.add(&atomicWrite{
+	sf.s.atomicWrites.add(&atomicWrite{
 		path: seg.st.indexPath(seg.base), bestEffort: true, st: seg.st,
 		build: func() [][]byte {
 			b := make([]byte, format.IndexSize(x))

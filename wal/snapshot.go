@@ -25,13 +25,13 @@ func (s *Store) snapshotPath(kind SnapshotKind, id format.SnapshotID) string {
 
 // snapshots tracks the snapshots that are durable or being written.
 type snapshots struct {
-	// dedup and cursors are the positions of the published ones.
-	dedup, cursors uint64
+	// dedupPosition and cursorsPosition are the positions of the published ones.
+	dedupPosition, cursorsPosition uint64
 	// metadata holds the published metadata snapshots, oldest first. Two are kept: should the newest prove unreadable,
 	// the one before and the log still give the same state.
-	metadata []format.SnapshotID
-	busy     [format.SnapshotKinds]bool
-	next     [format.SnapshotKinds]*atomicWrite
+	metadata     []format.SnapshotID
+	busy         [format.SnapshotKinds]bool
+	queuedWrites [format.SnapshotKinds]*atomicWrite
 	// waiters holds the callbacks that wait for a snapshot, by kind.
 	waiters [format.SnapshotKinds][]snapshotWaiter
 }
@@ -46,7 +46,7 @@ type snapshotWaiter struct {
 func (n *snapshots) covers(kind StreamKind, base Sequence) bool {
 	switch kind {
 	case Ledger:
-		return n.cursors >= uint64(base)
+		return n.cursorsPosition >= uint64(base)
 	case Metadata:
 		return len(n.metadata) > 0 && n.metadata[len(n.metadata)-1].Position >= uint64(base)
 	case Messages, Replica:
@@ -58,7 +58,7 @@ func (n *snapshots) covers(kind StreamKind, base Sequence) bool {
 func (n *snapshots) obsoleteUpTo(kind StreamKind) uint64 {
 	switch {
 	case kind == Ledger:
-		return n.cursors
+		return n.cursorsPosition
 	case kind == Metadata && len(n.metadata) > 1:
 		return n.metadata[0].Position
 	default:
@@ -68,7 +68,7 @@ func (n *snapshots) obsoleteUpTo(kind StreamKind) uint64 {
 
 // dedupReady reports whether the checkpoint of a sweep up to round may be written.
 func (n *snapshots) dedupReady(s *Store, round RoundNumber) bool {
-	return s.onSweepStart == nil || n.dedup >= uint64(round) ||
+	return s.onSweepStart == nil || n.dedupPosition >= uint64(round) ||
 		(s.closing.started && !n.busy[SnapshotDedup])
 }
 
@@ -102,11 +102,11 @@ func (s *Store) saveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, da
 		s.snaps.waiters[kind] = append(s.snaps.waiters[kind], snapshotWaiter{position, done})
 	}
 	if s.snaps.busy[kind] {
-		s.snaps.next[kind] = pub
+		s.snaps.queuedWrites[kind] = pub
 		return
 	}
 	s.snaps.busy[kind] = true
-	s.publish.add(pub)
+	s.atomicWrites.add(pub)
 }
 
 func (s *Store) snapshotPublished(kind SnapshotKind, id format.SnapshotID) {
@@ -120,14 +120,14 @@ func (s *Store) snapshotPublished(kind SnapshotKind, id format.SnapshotID) {
 			n.metadata = n.metadata[1:]
 		}
 	case SnapshotCursors:
-		n.cursors = id.Position
+		n.cursorsPosition = id.Position
 	case SnapshotDedup:
-		n.dedup = id.Position
+		n.dedupPosition = id.Position
 	}
-	if pub := n.next[kind]; pub != nil {
-		n.next[kind] = nil
+	if pub := n.queuedWrites[kind]; pub != nil {
+		n.queuedWrites[kind] = nil
 		n.busy[kind] = true
-		s.publish.add(pub)
+		s.atomicWrites.add(pub)
 	}
 	waiting := n.waiters[kind]
 	n.waiters[kind] = nil
@@ -159,7 +159,7 @@ func (s *Store) pruneLogs() {
 			continue
 		}
 		needless := Sequence(s.snaps.obsoleteUpTo(kind))
-		for len(st.segs) > 1 && st.segs[1].base <= needless+1 && st.segs[0].base < st.saved.Base {
+		for len(st.segs) > 1 && st.segs[1].base <= needless+1 && st.segs[0].base < st.durableCheckpoint.Base {
 			seg := st.segs[0]
 			if seg.dirtyBytes() > 0 || seg.users > 0 || seg.opening {
 				break

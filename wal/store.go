@@ -38,12 +38,12 @@ const (
 	// DefaultLogRollBytes is the size at which the ledger or the metadata log rolls to a new file after a snapshot.
 	DefaultLogRollBytes = 4 << 20
 
-	// syncParallel limits a sweep's concurrent flushes. With 4,096 partitions, where sweeps limit throughput, 8 were
+	// maxSweepFlushes limits a sweep's concurrent flushes. With 4,096 partitions, where sweeps limit throughput, 8 were
 	// measured to give a tenth more than 4 without slowing commits.
-	syncParallel = 8
-	// closeParallel replaces syncParallel during a shutdown, when there are no commits to slow down. File systems batch
-	// concurrent flushes, so many partitions close much faster.
-	closeParallel = 16
+	maxSweepFlushes = 8
+	// maxShutdownFlushes replaces maxSweepFlushes during a shutdown, when there are no commits to slow down. File
+	// systems batch concurrent flushes, so many partitions close much faster.
+	maxShutdownFlushes = 16
 	// maxWriters bounds the streams whose writeback is under way at once.
 	maxWriters = 32
 	// maxReads bounds the cold reads under way at once; others wait in order.
@@ -53,32 +53,32 @@ const (
 	// block the writeback that frees memory.
 	writeBuffers     = 4
 	writeBufferBytes = 1 << 20
-	// stepBytes is roughly the most that one Step copies to write buffers before the owner can yield the CPU. Copying a
-	// MiB takes about as long as a commit.
-	stepBytes = 1 << 20
-	// Unless writeback is urgent, it writes pieces of about what is published in pieceTime, and at least minPiece: each
-	// write costs CPU time, but a large one delays commits on a slow disk. A pass aims to finish by the time paceShare
-	// of its size has been published again, so that it slowly gains on the publishers. paceStep is the shortest
-	// estimated wait between two pieces.
-	minPiece  = 256 << 10
-	pieceTime = 10 * time.Millisecond
-	paceShare = 0.9
-	paceStep  = 200 * time.Microsecond
-	// With many partitions, a pass aims for streamBytes for each stream, and a sweep for sweepFileBytes for each file,
-	// because a small write or flush costs about as much as a larger one.
-	streamBytes    = 96 << 10
-	sweepFileBytes = 512 << 10
+	// maxCopyBytesPerStep is roughly the most that one Step copies to write buffers before the owner can yield the CPU.
+	// Copying a MiB takes about as long as a commit.
+	maxCopyBytesPerStep = 1 << 20
+	// Unless writeback is urgent, it writes pieces of about what is published in pieceTime, and at least
+	// minWritePieceBytes: each write costs CPU time, but a large one delays commits on a slow disk. A pass aims to
+	// finish by the time paceShare of its size has been published again, so that it slowly gains on the publishers.
+	// paceStep is the shortest estimated wait between two pieces.
+	minWritePieceBytes = 256 << 10
+	pieceTime          = 10 * time.Millisecond
+	paceShare          = 0.9
+	paceStep           = 200 * time.Microsecond
+	// With many partitions, a pass aims for targetPassBytesPerStream for each stream, and a sweep for sweepFileBytes
+	// for each file, because a small write or flush costs about as much as a larger one.
+	targetPassBytesPerStream = 96 << 10
+	sweepFileBytes           = 512 << 10
 
 	// keepCachedAfterRead is how long after a read of a partition's files what is written to them stays in the page
 	// cache.
 	keepCachedAfterRead = time.Minute
 
-	// statEvery is how often the free space is looked up.
-	statEvery = time.Second
+	// freeSpaceCheckInterval is how often the free space is looked up.
+	freeSpaceCheckInterval = time.Second
 	// ampleFreeBytes is the free space above which an idle store does not wake up to check it.
 	ampleFreeBytes = 4 << 30
-	// statBytes of writes trigger an early check, because a second of publishing may exceed the disk reserve.
-	statBytes = 16 << 20
+	// freeSpaceCheckBytes of writes trigger an early check, because a second of publishing may exceed the disk reserve.
+	freeSpaceCheckBytes = 16 << 20
 )
 
 // StoreOptions configures a Store. Zero values mean the defaults, where there are any.
@@ -186,8 +186,8 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	if o.SegmentMaxBytes < 2*format.SegmentHeaderLen || o.SegmentMaxBytes > MaxSegmentBytes {
 		bad("segment size of %d bytes is not between %d and %d", o.SegmentMaxBytes, 2*format.SegmentHeaderLen, int64(MaxSegmentBytes))
 	}
-	if o.MaxOpenFiles < maxWriters+maxReads+syncParallel {
-		bad("%d open files are too few, at least %d", o.MaxOpenFiles, maxWriters+maxReads+syncParallel)
+	if o.MaxOpenFiles < maxWriters+maxReads+maxSweepFlushes {
+		bad("%d open files are too few, at least %d", o.MaxOpenFiles, maxWriters+maxReads+maxSweepFlushes)
 	}
 	if o.SliceFiles < 1 || o.SlicePause < 0 || o.WriteOutEvery < 0 || o.SweepEvery < 0 || o.WriteOutBytes < 0 ||
 		o.FileLimit < 0 || o.MaxDirtyBytes < 0 || o.LogRollBytes < 0 || o.ScrubAfter < 0 || o.ScrubEvery < 0 {
@@ -223,15 +223,15 @@ type Store struct {
 	inflight   int
 	spareTasks []*diskTask
 
-	streams    streamTable
-	streamList []*stream
-	dropped    map[uint16]struct{}
-	topics     map[uint16]struct{} // topics whose directory is known to exist
+	streams       streamTable
+	streamList    []*stream
+	droppedTopics map[uint16]struct{}
+	topicsWithDir map[uint16]struct{} // topics whose directory is known to exist
 
-	// added is the last round passed to Add, and written the last whose records are all in files. durable is the last
-	// that a checkpoint covers, up to which the journal may be trimmed.
-	added, written format.JournalPoint
-	durable        RoundNumber
+	// lastAdded is the last round passed to Add, and lastWritten the last whose records are all in files. durable is
+	// the last that a checkpoint covers, up to which the journal may be trimmed.
+	lastAdded, lastWritten format.JournalPoint
+	durable                RoundNumber
 
 	// filesSincePause counts the files written, flushed or removed since the last pause, which ends at pauseUntil.
 	filesSincePause int
@@ -250,9 +250,9 @@ type Store struct {
 
 	// Resources that the tasks share. spaceWaiters holds the operations that wait for disk space.
 	files        fileCache
-	side         sideFiles
-	publish      atomicWriter
-	free         freeSpace
+	sideFiles    sideFiles
+	atomicWrites atomicWriter
+	freeSpace    freeSpace
 	spaceWaiters retryQueue
 
 	// The tasks, which Step drives.
@@ -270,8 +270,8 @@ type Store struct {
 	kept           *keptSegments
 	scrub          scrubber
 
-	reports []QuarantineReport // found by the recovery and not announced yet
-	closing closeState
+	unannouncedQuarantines []QuarantineReport // found by the recovery and not announced yet
+	closing                closeState
 
 	onWritten    func(RoundNumber)
 	onDurable    func(RoundNumber)
@@ -287,19 +287,19 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	}
 	s := &Store{
 		o: o, disk: disk, log: o.Logger, journalDir: format.JournalPath(o.Dir, o.Journal),
-		streams: newStreamTable(), dropped: make(map[uint16]struct{}), topics: make(map[uint16]struct{}),
+		streams: newStreamTable(), droppedTopics: make(map[uint16]struct{}), topicsWithDir: make(map[uint16]struct{}),
 		spaceWaiters: retryQueue{beginMessage: "no space to write committed records to their segments; retrying",
 			endMessage: "segment writeback resumed", beginEvent: logevent.WritebackDiskFull, endEvent: logevent.WritebackResumed},
 	}
 	s.files = fileCache{s: s, fdWaiters: retryQueue{beginMessage: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
 		endMessage: "file descriptors are available again", beginEvent: logevent.StorageOutOfDescriptors, endEvent: logevent.StorageDescriptorsAvailable}}
-	s.free = freeSpace{s: s, bytes: -1}
+	s.freeSpace = freeSpace{s: s, bytes: -1}
 	s.links.s = s
 	s.writer = writeback{s: s, threshold: o.WriteOutBytes}
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
 	s.table = tableWriter{s: s, fd: -1}
 	s.trims = trimmer{s: s, trimPoints: make(map[StreamID]Sequence)}
-	s.side.s, s.side.keys.s, s.drops.s, s.purger.s, s.resets.s = s, s, s, s, s
+	s.sideFiles.s, s.sideFiles.keys.s, s.drops.s, s.purger.s, s.resets.s = s, s, s, s, s
 	s.scrub, s.kept = newScrubber(s), &keptSegments{s: s}
 	for range writeBuffers {
 		slab := o.Pool.Get(writeBufferBytes)
@@ -311,7 +311,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 		s.writer.allBuffers = append(s.writer.allBuffers, &writeBuffer{slab: slab})
 	}
 	s.writer.freeBuffers = append(s.writer.freeBuffers, s.writer.allBuffers...)
-	if err := s.publish.init(s); err != nil {
+	if err := s.atomicWrites.init(s); err != nil {
 		s.freeBuffers()
 		return nil, err
 	}
@@ -324,7 +324,7 @@ func (s *Store) freeBuffers() {
 		w.slab.Release()
 	}
 	s.writer.allBuffers, s.writer.freeBuffers, s.writer.buffer = nil, nil, nil
-	s.publish.free()
+	s.atomicWrites.free()
 	s.table.free()
 	s.scrub.free()
 }
@@ -344,14 +344,14 @@ func (s *Store) OnSweepStart(f func(RoundNumber)) { s.onSweepStart = f }
 func (s *Store) OnQuarantine(f func(QuarantineReport)) { s.onQuarantine = f }
 
 // Written returns the round up to which all records are in files and served by Read.
-func (s *Store) Written() RoundNumber { return s.written.Round }
+func (s *Store) Written() RoundNumber { return s.lastWritten.Round }
 
 // Durable returns the round up to which the journal may be trimmed.
 func (s *Store) Durable() RoundNumber { return s.durable }
 
 // PendingBytes returns the bytes of committed records that wait in memory to be written to files. The engine slows its
 // producers down when there are too many.
-func (s *Store) PendingBytes() int64 { return s.writer.pending }
+func (s *Store) PendingBytes() int64 { return s.writer.pendingBytes }
 
 // FreeBytes returns the file system's free space as of about a second ago, less what the store has written since, or -1
 // if it is not yet known. It returns 0 while a write waits for space, since the cause may be a quota.
@@ -359,7 +359,7 @@ func (s *Store) FreeBytes() int64 {
 	if s.spaceWaiters.diskFull {
 		return 0
 	}
-	return s.free.bytes
+	return s.freeSpace.bytes
 }
 
 // Sweeping reports whether a sweep is under way.
@@ -376,7 +376,7 @@ func (s *Store) Hurries() bool { return s.writer.journalFull }
 
 // FreeMemory starts a writeback pass, or finishes the current one, at full speed. Call it when publishers wait for the
 // memory of pending rounds.
-func (s *Store) FreeMemory() { s.writer.memoryWanted = s.writer.pending > 0 }
+func (s *Store) FreeMemory() { s.writer.memoryWanted = s.writer.pendingBytes > 0 }
 
 // Err returns the error that stopped the store, a *FailedError, or nil. Reads go on after it.
 func (s *Store) Err() error { return s.err }
@@ -406,14 +406,14 @@ func (s *Store) fail(op, path string, err error) {
 // which it must be called again, or Never.
 func (s *Store) Step(now time.Duration) (next time.Duration) {
 	s.now = now
-	s.writer.copied = 0
+	s.writer.copiedThisStep = 0
 	s.files.fdWaiters.step(s)
 	if s.err == nil && !s.closing.gaveUp {
 		s.spaceWaiters.step(s)
-		if s.trims.blocked && s.spaceWaiters.diskFull {
+		if s.trims.hasBlockedTrims && s.spaceWaiters.diskFull {
 			s.trims.step() // a sweep may be unable to finish until files are removed
 		}
-		s.free.step()
+		s.freeSpace.step()
 		s.sweep.stepClock()
 		s.writer.resumeWaiting()
 		s.writer.step()
@@ -425,12 +425,12 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		if len(s.kept.pendingLinks) == 0 {
 			s.table.writeInterim()
 		}
-		s.publish.step()
+		s.atomicWrites.step()
 	} else {
-		s.side.failLoads()
+		s.sideFiles.failLoads()
 	}
 	s.stepReads()
-	s.side.keys.step()
+	s.sideFiles.keys.step()
 	if s.err == nil {
 		s.scrub.step()
 	}
@@ -439,7 +439,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 }
 
 func (s *Store) nextStep() time.Duration {
-	next := s.files.fdWaiters.next()
+	next := s.files.fdWaiters.nextStepAt()
 	if s.err != nil {
 		return max(next, s.now)
 	}
@@ -448,10 +448,10 @@ func (s *Store) nextStep() time.Duration {
 		return s.now // requested after writeback ran in this step
 	}
 	if len(s.writer.waiting) > 0 && s.writer.hasBuffer() {
-		if s.writer.copied >= stepBytes || s.writer.isUrgent() {
+		if s.writer.copiedThisStep >= maxCopyBytesPerStep || s.writer.isUrgent() {
 			return s.now
 		}
-		at(s.writer.pass.pace.next(s.now, s.writer.totalAdded))
+		at(s.writer.pass.pace.nextWriteAt(s.now, s.writer.totalAdded))
 	}
 	if s.pauseUntil > s.now && (s.writer.pass.active || s.sweep.phase != sweepIdle || s.deleting()) {
 		at(s.pauseUntil)
@@ -459,20 +459,20 @@ func (s *Store) nextStep() time.Duration {
 	// Set no timer for work that waits for I/O: a pass for its writes, or a sweep for the previous pass.
 	waits := s.links.waitsForWindow()
 	if waits {
-		at(min(s.links.windowSince+windowWait, s.now+windowPoll))
-	} else if s.writer.pending > 0 && !s.writer.pass.active && s.files.dirtyBytes < s.sweep.maxDirty() {
+		at(min(s.links.windowSince+maxRunWindowWait, s.now+runWindowPollInterval))
+	} else if s.writer.pendingBytes > 0 && !s.writer.pass.active && s.files.dirtyBytes < s.sweep.maxDirty() {
 		at(s.writer.pendingSince + s.o.WriteOutEvery)
 	}
 	if !waits && s.sweep.hasWork() && !s.writer.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
 		at(s.sweep.began + s.o.SweepEvery)
 	}
-	at(s.spaceWaiters.next())
-	at(s.side.keys.next())
-	at(s.scrub.next())
-	if !s.free.busy && !s.closing.started && (s.free.bytes < ampleFreeBytes || s.writer.pending > 0) {
-		at(s.free.at)
+	at(s.spaceWaiters.nextStepAt())
+	at(s.sideFiles.keys.nextStepAt())
+	at(s.scrub.nextStepAt())
+	if !s.freeSpace.busy && !s.closing.started && (s.freeSpace.bytes < ampleFreeBytes || s.writer.pendingBytes > 0) {
+		at(s.freeSpace.nextLookupAt)
 	}
-	if s.closing.published && len(s.publish.queue) > 0 {
+	if s.closing.recordsDurable && len(s.atomicWrites.queue) > 0 {
 		at(s.closing.since + closeSideFilesTimeout)
 	}
 	return max(next, s.now)

@@ -13,14 +13,14 @@ const closeSideFilesTimeout = 10 * time.Second
 // closeState is the progress of a clean shutdown.
 type closeState struct {
 	started bool
-	// published is set once all records are durable in their files and only side files remain to be written.
-	published bool
-	closed    bool
+	// recordsDurable is set once all records are durable in their files and only side files remain to be written.
+	recordsDurable bool
+	closed         bool
 	// since is when the shutdown began.
 	since time.Duration
-	// retried is set once the operations that wait for space were retried during the shutdown. gaveUp is set if they
-	// failed again; the next start then replays their records from the journal.
-	retried, gaveUp bool
+	// retriedSpaceWaiters is set once the operations that wait for space were retried during the shutdown. gaveUp is
+	// set if they failed again; the next start then replays their records from the journal.
+	retriedSpaceWaiters, gaveUp bool
 }
 
 // StartClose begins a clean shutdown. Committed records are written back, flushed and checkpointed, so that the next
@@ -33,8 +33,8 @@ func (s *Store) StartClose() {
 	}
 	c.started, c.since = true, s.now
 	s.unpaced = true
-	s.publish.growBuffers(closeParallel)
-	s.sweep.wanted = s.sweep.unswept() || s.files.dirtyBytes > 0
+	s.atomicWrites.growBuffers(maxShutdownFlushes)
+	s.sweep.wanted = s.sweep.hasUnsweptData() || s.files.dirtyBytes > 0
 }
 
 // Closed reports whether the shutdown has finished and no I/O is in flight. After a failure it waits only for the I/O,
@@ -43,14 +43,14 @@ func (s *Store) Closed() bool { return s.closing.closed }
 
 func (s *Store) stepClose() {
 	c := &s.closing
-	if c.published && s.now >= c.since+closeSideFilesTimeout {
-		s.publish.cancel(func(*atomicWrite) bool { return true })
+	if c.recordsDurable && s.now >= c.since+closeSideFilesTimeout {
+		s.atomicWrites.cancel(func(*atomicWrite) bool { return true })
 	}
 	if !c.started || c.closed || s.inflight > 0 || s.reads.active > 0 || s.reads.head != nil {
 		return
 	}
 	if s.err == nil && !s.endWithoutSpace() {
-		if s.sweep.wanted || s.writer.pass.active || s.sweep.phase != sweepIdle || s.publish.busy() || len(s.spaceWaiters.retries) > 0 || len(s.files.fdWaiters.retries) > 0 {
+		if s.sweep.wanted || s.writer.pass.active || s.sweep.phase != sweepIdle || s.atomicWrites.busy() || len(s.spaceWaiters.retries) > 0 || len(s.files.fdWaiters.retries) > 0 {
 			return
 		}
 		for _, d := range s.drops.list {
@@ -58,9 +58,9 @@ func (s *Store) stepClose() {
 				return
 			}
 		}
-		if !c.published {
-			c.published = true
-			if s.publishAll(); s.publish.busy() || s.inflight > 0 {
+		if !c.recordsDurable {
+			c.recordsDurable = true
+			if s.publishAllSideFiles(); s.atomicWrites.busy() || s.inflight > 0 {
 				return
 			}
 		}
@@ -68,7 +68,7 @@ func (s *Store) stepClose() {
 	if s.scrub.closeFile(); s.inflight > 0 {
 		return
 	}
-	if s.files.open > 0 || s.table.fd >= 0 {
+	if s.files.openCount > 0 || s.table.fd >= 0 {
 		if s.closeAll(); s.inflight > 0 {
 			return
 		}
@@ -96,8 +96,8 @@ func (s *Store) endWithoutSpace() bool {
 	c := &s.closing
 	switch {
 	case c.gaveUp || !s.spaceWaiters.diskFull || len(s.spaceWaiters.retries) == 0:
-	case !c.retried:
-		c.retried = true
+	case !c.retriedSpaceWaiters:
+		c.retriedSpaceWaiters = true
 		s.spaceWaiters.retryAll()
 	default:
 		c.gaveUp = true
@@ -107,11 +107,12 @@ func (s *Store) endWithoutSpace() bool {
 	return c.gaveUp
 }
 
-// publishAll saves the scrub's progress, and each partition's checkpoint file and the indexes of its newest segment.
-func (s *Store) publishAll() {
+// publishAllSideFiles saves the scrub's progress, and each partition's checkpoint file and the indexes of its newest
+// segment.
+func (s *Store) publishAllSideFiles() {
 	s.scrub.progress.save()
 	for _, st := range s.streamList {
-		s.side.onShutdown(st)
+		s.sideFiles.onShutdown(st)
 	}
 }
 

@@ -293,7 +293,7 @@ func newestSegment(d *simdisk.Disk, id StreamID) (base Sequence) {
 // are durable.
 func TestStore_FlushesEveryFileFoundByScanning(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
-	o.Store.MaxOpenFiles = maxWriters + maxReads + syncParallel
+	o.Store.MaxOpenFiles = maxWriters + maxReads + maxSweepFlushes
 	o.Store.SegmentMaxBytes = 2 * format.SegmentHeaderLen
 	o.Journal.FileBytes, o.Journal.MinFiles = 1<<20, 4
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -355,8 +355,8 @@ func TestStore_CloseTakesTimeInProportion(t *testing.T) {
 	if many > 2*few {
 		t.Errorf("%d operations for 300 partitions, %d for 600", few, many)
 	}
-	if overlap < closeParallel/2 {
-		t.Errorf("%d operations are at the disk together with a flush, %d are allowed", overlap, closeParallel)
+	if overlap < maxShutdownFlushes/2 {
+		t.Errorf("%d operations are at the disk together with a flush, %d are allowed", overlap, maxShutdownFlushes)
 	}
 }
 
@@ -377,7 +377,7 @@ func TestStore_CloseLeavesOutWhatIsRedundantWhereItTakesLong(t *testing.T) {
 	n.closeStore()
 	n.d.OnStep(nil)
 	n.closeJournal()
-	if published > closeParallel {
+	if published > maxShutdownFlushes {
 		t.Errorf("%d checkpoints were published", published)
 	}
 	n = n.reopen(n.d.Crash(nil), o)

@@ -58,7 +58,7 @@ func killedWithMetadata(t *testing.T) (*node, OpenOptions) {
 // activePath returns the newest segment of a partition and where its checkpoint is.
 func (n *node) activePath(id StreamID) (path string, durable int64) {
 	st := n.s.streams.get(id)
-	return st.path(st.active), int64(st.saved.Offset)
+	return st.path(st.active), int64(st.durableCheckpoint.Offset)
 }
 
 // find returns the only path with this part in it that is a file.

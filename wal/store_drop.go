@@ -52,8 +52,8 @@ type topicDeletion struct {
 	// lastRound is the newest round that may have records of the topic and come before its deletion.
 	lastRound RoundNumber
 	busy      bool
-	// unlisted is set if the current checkpoint table was begun during dropSweeping, and so omits the topic.
-	unlisted bool
+	// omittedFromTable is set if the current checkpoint table was begun during dropSweeping, and so omits the topic.
+	omittedFromTable bool
 	// dirs are the directories to remove, innermost last; files are files of the last one.
 	dirs  []string
 	files []string
@@ -64,10 +64,10 @@ type topicDeletion struct {
 // DropTopic deletes the files of a topic, in the background. Records of the topic that are added from now on are
 // discarded and reads find nothing. The topic's number can be used again after Purge and Revive.
 func (s *Store) DropTopic(topic uint16) {
-	if _, gone := s.dropped[topic]; gone || s.err != nil {
+	if _, gone := s.droppedTopics[topic]; gone || s.err != nil {
 		return
 	}
-	s.dropped[topic] = struct{}{}
+	s.droppedTopics[topic] = struct{}{}
 	maps.DeleteFunc(s.trims.trimPoints, func(id StreamID, _ Sequence) bool { return id.Topic == topic })
 	s.purger.markSeen(topic)
 	d := &topicDeletion{topic: topic}
@@ -93,7 +93,7 @@ func (s *Store) DropTopic(topic uint16) {
 
 // KnowDeleted makes the store ignore the records of a deleted topic that has no files here. A node receives such
 // records if its catch-up ended with a snapshot that is newer than they are.
-func (s *Store) KnowDeleted(topic uint16) { s.dropped[topic] = struct{}{} }
+func (s *Store) KnowDeleted(topic uint16) { s.droppedTopics[topic] = struct{}{} }
 
 // inDeletedTopic reports whether a directory belongs to a topic that is being deleted.
 func (s *Store) inDeletedTopic(dir string) bool {
@@ -102,7 +102,7 @@ func (s *Store) inDeletedTopic(dir string) bool {
 		return false
 	}
 	topic, ok := format.ParseID(strings.Split(rel, string(filepath.Separator))[0])
-	_, gone := s.dropped[topic]
+	_, gone := s.droppedTopics[topic]
 	return ok && gone
 }
 
@@ -174,7 +174,7 @@ func (dr *topicDeleter) renameTopic(d *topicDeletion) {
 				return
 			}
 			d.busy = false
-			d.phase, d.lastRound = dropSweeping, s.added.Round
+			d.phase, d.lastRound = dropSweeping, s.lastAdded.Round
 			s.sweep.wanted = true
 			for _, st := range d.streams {
 				s.files.closeStream(st)
@@ -190,7 +190,7 @@ func isUnrenamable(err error) bool { return errors.Is(err, unix.EBUSY) || errors
 // onTableStarted notes which deleted topics the checkpoint table being built omits.
 func (dr *topicDeleter) onTableStarted() {
 	for _, d := range dr.list {
-		d.unlisted = d.phase == dropSweeping
+		d.omittedFromTable = d.phase == dropSweeping
 	}
 }
 
@@ -198,7 +198,7 @@ func (dr *topicDeleter) onTableStarted() {
 func (dr *topicDeleter) onTableDurable() {
 	for _, d := range dr.list {
 		switch {
-		case d.phase == dropSweeping && d.unlisted:
+		case d.phase == dropSweeping && d.omittedFromTable:
 			d.phase = dropRemoving
 			d.dirs = append(d.dirs, d.path)
 		case d.phase == dropKeepingMarker && dr.s.durable >= d.lastRound:

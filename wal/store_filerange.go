@@ -34,8 +34,8 @@ type FileRange struct {
 	// heads is a pointer so that FileRange stays comparable.
 	heads *[]RecordHead
 	file  *sharedFD
-	// retained counts the references beyond the first.
-	retained atomic.Int32
+	// extraRefs counts the references beyond the first.
+	extraRefs atomic.Int32
 }
 
 // Heads describes each record, if ReadRequest.Heads asked for that.
@@ -47,11 +47,11 @@ func (f *FileRange) Heads() []RecordHead {
 }
 
 // Retain adds a reference; the caller holds one already.
-func (f *FileRange) Retain() { f.retained.Add(1) }
+func (f *FileRange) Retain() { f.extraRefs.Add(1) }
 
 // Release drops a reference, from any goroutine. After the last one FD must not be used.
 func (f *FileRange) Release() {
-	switch n := f.retained.Add(-1); {
+	switch n := f.extraRefs.Add(-1); {
 	case n == -1:
 		f.FD = -1
 		f.file.release()
@@ -93,8 +93,8 @@ func (v verifiedSpans) find(seq Sequence) (s recordSpan, ok bool) {
 	return v[i], true
 }
 
-// from returns at most maxBytes of the span that holds seq, beginning at the first known boundary at or after seq.
-func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s recordSpan, ok bool) {
+// spanFrom returns at most maxBytes of the span that holds seq, beginning at the first known boundary at or after seq.
+func (v verifiedSpans) spanFrom(seq Sequence, maxBytes int64, x *format.SegIndex) (s recordSpan, ok bool) {
 	if s, ok = v.find(seq); !ok {
 		return s, false
 	}
@@ -133,12 +133,12 @@ func (seg *segment) keepVerified(s recordSpan) {
 	}
 }
 
-// tryFile reports whether it has taken over the read. It then returns a FileRange, or resumes the read as an ordinary
-// one.
-func (t *readTask) tryFile(x *format.SegIndex) bool {
+// tryFileRange reports whether it has taken over the read. It then returns a FileRange, or resumes the read as an
+// ordinary one.
+func (t *readTask) tryFileRange(x *format.SegIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
-	sealed := seg.hasSuccessor() && seg != t.st.readSeg
-	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || (!sealed && !req.Heads) || s.o.MaxFileRanges == 0 {
+	sealed := seg.hasSuccessor() && seg != t.st.readableSeg
+	if !req.AllowFile || t.triedFileRange || req.ByTime || req.Salvage || (!sealed && !req.Heads) || s.o.MaxFileRanges == 0 {
 		return false
 	}
 	var part, whole recordSpan
@@ -148,21 +148,21 @@ func (t *readTask) tryFile(x *format.SegIndex) bool {
 		part, whole, ok = seg.verified.around(t.from, maxBytes, x)
 		ok = ok && t.from == req.From
 	} else {
-		part, ok = seg.verified.from(t.from, int64(t.maxBytes), x)
+		part, ok = seg.verified.spanFrom(t.from, int64(t.maxBytes), x)
 		ok = ok && part.end-part.off >= s.o.Lender.MinRange()
 	}
 	if !ok {
 		return false
 	}
-	t.triedFile = true
-	s.files.use(seg)
+	t.triedFileRange = true
+	s.files.addUser(seg)
 	start := part.off &^ (ring.BlockSize - 1)
 	s.submit(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: start, Size: part.end - start}, func(op *ring.Op) {
 		defer s.files.release(seg)
 		switch {
 		case op.Err != nil || op.Size < part.end-start || t.st.quarantineErr != nil:
 		case req.Heads:
-			r := headReader{lender: s.o.Lender, fd: seg.fd, part: part, whole: whole}
+			r := headReader{lender: s.o.Lender, fd: seg.fd, cachedPart: part, verifiedSpan: whole}
 			if heads := r.read(t.from, maxBytes); len(heads) > 0 {
 				first, last := &heads[0], &heads[len(heads)-1]
 				t.returnFileRange(recordSpan{first.Offset, last.Offset + int64(last.Size), first.Sequence, last.Last() + 1}, heads)

@@ -47,8 +47,8 @@ func (v verifiedSpans) around(seq Sequence, maxBytes int64, x *format.SegIndex) 
 type headReader struct {
 	lender Lender
 	fd     int
-	// whole is the verified span, and part is the range of it that was found in the page cache.
-	part, whole recordSpan
+	// verifiedSpan is the verified span, and cachedPart is the range of it that was found in the page cache.
+	cachedPart, verifiedSpan recordSpan
 }
 
 // read returns the heads of the records from seq on that fit in maxBytes, or of a larger first one. It returns none if
@@ -57,15 +57,15 @@ type headReader struct {
 // Each record's length and count are confirmed by the next one's sequence, or by the end of the span.
 func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
 	var h RecordHead
-	off, next, bytes := r.part.off, r.part.first, int64(0)
-	for n := int64(0); off < r.whole.end; n++ {
-		small := (n-headsPerMinRange)*r.lender.MinRange() > (off-r.part.off)*headsPerMinRange
+	off, next, bytes := r.cachedPart.off, r.cachedPart.first, int64(0)
+	for n := int64(0); off < r.verifiedSpan.end; n++ {
+		small := (n-headsPerMinRange)*r.lender.MinRange() > (off-r.cachedPart.off)*headsPerMinRange
 		if small || !r.at(off, &h) || h.Sequence != next {
 			return nil
 		}
 		end := off + int64(h.Size)
 		// Including the next record's head.
-		cached := end <= r.whole.end && min(end+format.HeadLen, r.whole.end) <= r.part.end
+		cached := end <= r.verifiedSpan.end && min(end+format.HeadLen, r.verifiedSpan.end) <= r.cachedPart.end
 		if !cached || (len(heads) > 0 && bytes+int64(h.Size) > maxBytes) {
 			return finishHeads(heads)
 		}
@@ -73,14 +73,14 @@ func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
 			heads, bytes = append(heads, h), bytes+int64(h.Size)
 		}
 	}
-	if next != r.whole.next {
+	if next != r.verifiedSpan.next {
 		return nil
 	}
 	return finishHeads(heads)
 }
 
 func (r *headReader) at(off int64, h *RecordHead) bool {
-	b := h.buf[:min(format.HeadLen, r.part.end-off)]
+	b := h.buf[:min(format.HeadLen, r.cachedPart.end-off)]
 	n, err := r.lender.ReadCached(r.fd, b, off)
 	if err != nil || n < len(b) {
 		return false

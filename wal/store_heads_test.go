@@ -35,7 +35,7 @@ func TestHeads_DescribeEveryRecordOfEverySegment(t *testing.T) {
 	}
 	r.s.o.Lender = anySize{}
 	for _, maxBytes := range []int{1, 300 << 10} {
-		for from := Sequence(15); from < r.s.streams.get(p0).readNext; {
+		for from := Sequence(15); from < r.s.streams.get(p0).readableNext; {
 			f := r.readHeads(from, maxBytes).File
 			if f == nil || f.First > from || f.Last < from || (len(f.Heads()) > 1 && f.Length > int64(maxBytes)) {
 				t.Fatalf("from %d: %+v", from, f)

@@ -132,7 +132,7 @@ func (n *node) saveDedup() {
 	}
 	position := n.j.Flushed()
 	if n.s.replicated {
-		position = n.s.added.Round // what is flushed need not be committed
+		position = n.s.lastAdded.Round // what is flushed need not be committed
 	}
 	n.s.SaveSnapshot(SnapshotDedup, uint64(position), n.j.Epoch(), data)
 }

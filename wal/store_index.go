@@ -61,8 +61,8 @@ func (l *indexLoad) open() {
 			l.finish(nil, l.openError(err))
 			return
 		}
-		if st := l.seg.st; l.partial && l.seg == st.readSeg {
-			l.end = st.readOff
+		if st := l.seg.st; l.partial && l.seg == st.readableSeg {
+			l.end = st.readableOff
 			l.scan()
 			return
 		}
@@ -105,7 +105,7 @@ func (l *indexLoad) release(x *format.SegIndex, err error) {
 func (l *indexLoad) readFile() {
 	s, st := l.s, l.seg.st
 	path := st.indexPath(l.seg.base)
-	s.readSmall(path, maxIndexFile, func(b []byte, err error) {
+	s.readSmallFile(path, maxIndexFile, func(b []byte, err error) {
 		var x *format.SegIndex
 		if err == nil {
 			x, err = format.DecodeIndex(b, st.id, l.seg.base)
@@ -143,7 +143,7 @@ func (l *indexLoad) done(x *format.SegIndex, made bool) {
 			waiters := seg.indexWaiters
 			seg.indexWaiters = nil
 			for _, then := range waiters {
-				s.side.loadIndex(seg, then)
+				s.sideFiles.loadIndex(seg, then)
 			}
 			return
 		}
@@ -152,9 +152,9 @@ func (l *indexLoad) done(x *format.SegIndex, made bool) {
 		return
 	}
 	seg.end = x.Covered
-	s.side.keepIndex(seg, x)
+	s.sideFiles.keepIndex(seg, x)
 	if made && s.err == nil && !slices.Contains(x.Sums, 0) {
-		s.side.publishIndex(seg, x)
+		s.sideFiles.publishIndex(seg, x)
 	}
 	l.release(x, nil)
 }
@@ -192,10 +192,10 @@ type segmentScanner struct {
 	size int64
 	slab *ring.Slab
 	then func(error)
-	// record, if set, gets every record; its error ends the scan.
-	record func(*Record) error
-	lastMs uint64
-	epoch  Epoch // the highest leader epoch seen
+	// onRecord, if set, gets every record; its error ends the scan.
+	onRecord func(*Record) error
+	lastMs   uint64
+	epoch    Epoch // the highest leader epoch seen
 	// correctBitFlips lets the scan continue past a record with one flipped bit, which still quarantines the partition.
 	// correctedBlocks lists the blocks of such records.
 	correctBitFlips bool
@@ -317,8 +317,8 @@ func (c *segmentScanner) parse(buf []byte, from int64) {
 			c.failCorrupt(c.off, err)
 			return
 		}
-		if c.record != nil {
-			if err := c.record(&r); err != nil {
+		if c.onRecord != nil {
+			if err := c.onRecord(&r); err != nil {
 				c.finish(err)
 				return
 			}
@@ -345,8 +345,8 @@ func (c *segmentScanner) hash(buf []byte, from int64) {
 	}
 }
 
-// readSmall reads a whole file of at most limit bytes. The bytes are valid only until then returns.
-func (s *Store) readSmall(path string, limit int64, then func([]byte, error)) {
+// readSmallFile reads a whole file of at most limit bytes. The bytes are valid only until then returns.
+func (s *Store) readSmallFile(path string, limit int64, then func([]byte, error)) {
 	s.submit(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly}, func(op *ring.Op) {
 		if op.Err != nil {
 			then(nil, op.Err)

@@ -41,16 +41,16 @@ func (osLender) ReadCached(fd int, b []byte, off int64) (int, error) {
 
 // sharedFD is the descriptor that the ranges of one segment share. The last of them closes it.
 type sharedFD struct {
-	seg    *segment
-	fd     int
-	lender Lender
-	ranges atomic.Int32
+	seg       *segment
+	fd        int
+	lender    Lender
+	rangeRefs atomic.Int32
 }
 
 // share adds a range, unless the descriptor has been closed.
 func (f *sharedFD) share() bool {
-	for n := f.ranges.Load(); n > 0; n = f.ranges.Load() {
-		if f.ranges.CompareAndSwap(n, n+1) {
+	for n := f.rangeRefs.Load(); n > 0; n = f.rangeRefs.Load() {
+		if f.rangeRefs.CompareAndSwap(n, n+1) {
 			return true
 		}
 	}
@@ -58,7 +58,7 @@ func (f *sharedFD) share() bool {
 }
 
 func (f *sharedFD) release() {
-	if f.ranges.Add(-1) == 0 {
+	if f.rangeRefs.Add(-1) == 0 {
 		f.lender.Return(f.fd)
 	}
 }
@@ -73,7 +73,7 @@ func (l *sharedFDs) acquire(seg *segment, lender Lender, limit int) *sharedFD {
 			return f
 		}
 	}
-	if *l = slices.DeleteFunc(*l, func(f *sharedFD) bool { return f.ranges.Load() == 0 }); len(*l) >= limit {
+	if *l = slices.DeleteFunc(*l, func(f *sharedFD) bool { return f.rangeRefs.Load() == 0 }); len(*l) >= limit {
 		return nil
 	}
 	fd, err := lender.Duplicate(seg.fd)
@@ -81,7 +81,7 @@ func (l *sharedFDs) acquire(seg *segment, lender Lender, limit int) *sharedFD {
 		return nil
 	}
 	f := &sharedFD{seg: seg, fd: fd, lender: lender}
-	f.ranges.Store(1)
+	f.rangeRefs.Store(1)
 	*l = append(*l, f)
 	return f
 }

@@ -132,7 +132,7 @@ func TestStore_WritesOutAndSweepsOnItsOwn(t *testing.T) {
 		n.now = next
 		n.settle()
 	}
-	if written != n.j.Flushed() || n.s.Written() != written || n.now > DefaultWriteOutEvery+statEvery || n.s.PendingBytes() != 0 {
+	if written != n.j.Flushed() || n.s.Written() != written || n.now > DefaultWriteOutEvery+freeSpaceCheckInterval || n.s.PendingBytes() != 0 {
 		t.Fatalf("round %d of %d is written after %v", written, n.j.Flushed(), n.now)
 	}
 	for range 1000 {
@@ -302,7 +302,7 @@ func TestStoreOptions_EveryProblemIsReported(t *testing.T) {
 // TestStore_KeepsFewFilesOpen has more partitions than descriptors.
 func TestStore_KeepsFewFilesOpen(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
-	o.Store.MaxOpenFiles = maxWriters + maxReads + syncParallel
+	o.Store.MaxOpenFiles = maxWriters + maxReads + maxSweepFlushes
 	o.Journal.FileBytes, o.Journal.MaxRoundBytes = 1<<20, 512<<10
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	var ids []StreamID
@@ -313,8 +313,8 @@ func TestStore_KeepsFewFilesOpen(t *testing.T) {
 		n.publish(100, ids...)
 		n.sweep()
 	}
-	if n.s.files.open > o.Store.MaxOpenFiles {
-		t.Errorf("%d files are open", n.s.files.open)
+	if n.s.files.openCount > o.Store.MaxOpenFiles {
+		t.Errorf("%d files are open", n.s.files.openCount)
 	}
 	n.check()
 	n.close()
@@ -458,7 +458,7 @@ func TestStore_SpreadsWriteOutsOverTime(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if written := before - n.s.PendingBytes(); !c.hurry && written > 4*minPiece {
+				if written := before - n.s.PendingBytes(); !c.hurry && written > 4*minWritePieceBytes {
 					t.Fatalf("%d bytes were written at once", written)
 				}
 				if next := n.s.Step(n.now); n.s.PendingBytes() > 0 {

@@ -22,34 +22,34 @@ const purgeCheckpoints = 3
 // purger holds the state of Purge and Revive. At most one of them runs at a time.
 type purger struct {
 	s *Store
-	// checkpoints counts the checkpoints since Open that covered every added round. lastSeen holds its value when each
-	// deleted topic was last seen.
-	checkpoints uint64
-	lastSeen    map[uint16]uint64
-	// afterCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The journal
-	// may have discarded rounds before that one, with records that the store never saw.
-	afterCatchup uint64
+	// checkpoints counts the checkpoints since Open that covered every added round. lastSeenAtCheckpoint holds its
+	// value when each deleted topic was last seen.
+	checkpoints          uint64
+	lastSeenAtCheckpoint map[uint16]uint64
+	// checkpointPastCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The
+	// journal may have discarded rounds before that one, with records that the store never saw.
+	checkpointPastCatchup uint64
 	// leftovers are the directories of deleted topics that could not be removed.
 	leftovers map[uint16]string
 
-	topics    []uint16 // ascending
-	waitUntil uint64   // the value of checkpoints to wait for
-	busy      bool
-	onPurged  func(RoundNumber)
-	onRevived func()
+	topics            []uint16 // ascending
+	awaitedCheckpoint uint64   // the value of checkpoints to wait for
+	busy              bool
+	onPurged          func(RoundNumber)
+	onRevived         func()
 }
 
 func (p *purger) markSeen(topic uint16) {
-	if p.lastSeen == nil {
-		p.lastSeen = map[uint16]uint64{}
+	if p.lastSeenAtCheckpoint == nil {
+		p.lastSeenAtCheckpoint = map[uint16]uint64{}
 	}
-	p.lastSeen[topic] = p.checkpoints
+	p.lastSeenAtCheckpoint[topic] = p.checkpoints
 }
 
 // observeRound is called for each round that the store takes.
 func (p *purger) observeRound(r *Round) {
 	if position, ok := r.Position(); ok && position.Flags&CatchupRound != 0 {
-		p.afterCatchup = p.checkpoints + purgeCheckpoints
+		p.checkpointPastCatchup = p.checkpoints + purgeCheckpoints
 	}
 }
 
@@ -71,21 +71,21 @@ func (p *purger) has(topic uint16) bool {
 // StartClose.
 func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 	p := &s.purger
-	p.topics, p.onPurged, p.waitUntil = topics, done, p.afterCatchup
+	p.topics, p.onPurged, p.awaitedCheckpoint = topics, done, p.checkpointPastCatchup
 	hasStream := map[uint16]bool{}
 	for _, st := range s.streamList {
 		hasStream[st.id.Topic] = true
 	}
 	for _, topic := range topics {
-		if _, hasDir := s.topics[topic]; hasDir || hasStream[topic] {
+		if _, hasDir := s.topicsWithDir[topic]; hasDir || hasStream[topic] {
 			s.DropTopic(topic)
 		}
 		s.KnowDeleted(topic)
-		p.waitUntil = max(p.waitUntil, p.lastSeen[topic]+purgeCheckpoints)
+		p.awaitedCheckpoint = max(p.awaitedCheckpoint, p.lastSeenAtCheckpoint[topic]+purgeCheckpoints)
 	}
 	for _, d := range s.drops.list {
-		if p.has(d.topic) && d.lastRound > s.added.Round { // it waits for uncommitted rounds, which were discarded
-			d.lastRound, s.sweep.wanted = s.added.Round, true
+		if p.has(d.topic) && d.lastRound > s.lastAdded.Round { // it waits for uncommitted rounds, which were discarded
+			d.lastRound, s.sweep.wanted = s.lastAdded.Round, true
 		}
 	}
 }
@@ -101,7 +101,7 @@ func (p *purger) step() {
 	case p.onRevived != nil && !s.snaps.busy[SnapshotDedup]:
 		p.revive()
 	case p.onPurged == nil:
-	case p.checkpoints < p.waitUntil:
+	case p.checkpoints < p.awaitedCheckpoint:
 		s.sweep.wanted = s.sweep.wanted || (s.sweep.phase == sweepIdle && !s.checkpointsHeld)
 	case slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return p.has(d.topic) }):
 	default:
@@ -146,9 +146,9 @@ func (p *purger) finish() {
 func (p *purger) revive() {
 	s := p.s
 	for _, topic := range p.topics {
-		delete(s.dropped, topic)
-		delete(s.topics, topic)
-		delete(p.lastSeen, topic)
+		delete(s.droppedTopics, topic)
+		delete(s.topicsWithDir, topic)
+		delete(p.lastSeenAtCheckpoint, topic)
 		delete(p.leftovers, topic)
 	}
 	for id := range s.trims.trimPoints {
@@ -171,7 +171,7 @@ type PurgeHistory interface {
 }
 
 func (o *recoverer) purgedRound() RoundNumber {
-	if h, ok := o.h.(PurgeHistory); ok {
+	if h, ok := o.handler.(PurgeHistory); ok {
 		return h.PurgedRound()
 	}
 	return 0
@@ -180,7 +180,7 @@ func (o *recoverer) purgedRound() RoundNumber {
 // skipPurged removes the entries that may belong to an earlier topic with the same id. Such rounds are replayed only
 // when the checkpoint table is lost; whatever they hold of the current topic is in its files.
 func (o *recoverer) skipPurged(r *Round) {
-	if h, ok := o.h.(PurgeHistory); ok && !o.hasTable && r.Number <= h.PurgedRound() {
+	if h, ok := o.handler.(PurgeHistory); ok && !o.hasTable && r.Number <= h.PurgedRound() {
 		r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool { return e.Stream.Kind == Messages && h.Purged(e.Stream.Topic) })
 	}
 }

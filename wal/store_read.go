@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// minWindow is the least that is read at once: a small read seldom needs a second one.
-	minWindow = 2 * format.IndexBlock
+	// minReadWindowBytes is the least that is read at once: a small read seldom needs a second one.
+	minReadWindowBytes = 2 * format.IndexBlock
 	// directReadUnit is the granularity at which direct reads are remembered. A second reader of the same range uses
 	// the page cache, and so fills it for later readers.
 	directReadUnit = 512 << 10
@@ -64,11 +64,11 @@ type readTask struct {
 	rest       []byte
 	// stopBefore, unless 0, is the sequence before which the chunk ends.
 	stopBefore Sequence
-	// control is Chunk.control.
-	control bool
+	// hasControl is Chunk.hasControl.
+	hasControl bool
 	// verified are the records found since the last padding.
-	verified  recordSpan
-	triedFile bool
+	verified       recordSpan
+	triedFileRange bool
 	// nested is set once the read has become a nestedRead.
 	nested bool
 }
@@ -78,7 +78,7 @@ type readTask struct {
 func (s *Store) Read(req *ReadRequest) {
 	req.Chunk, req.File, req.Err, req.next, req.Oldest = nil, nil, nil, nil, 0
 	if req.Keys != nil {
-		s.side.keys.lookups = append(s.side.keys.lookups, req)
+		s.sideFiles.keys.lookups = append(s.sideFiles.keys.lookups, req)
 		return
 	}
 	if s.reads.tail != nil {
@@ -130,7 +130,7 @@ func (t *readTask) finish(err error) {
 		t.seg.keepVerified(t.verified)
 		req.Chunk = &Chunk{
 			Stream: req.Stream, First: t.first, Count: t.count, slab: t.slab, data: t.buf[t.start:t.end:t.end],
-			seg: t.seg, next: t.off, rest: t.rest, control: t.control,
+			seg: t.seg, endOffset: t.off, rest: t.rest, hasControl: t.hasControl,
 		}
 		t.slab = nil
 	}
@@ -167,14 +167,14 @@ func (t *readTask) fail(err error) {
 func (t *readTask) begin() {
 	t.st = t.s.streams.get(t.req.Stream)
 	if t.st != nil {
-		t.st.wasRead, t.st.readAt = true, t.s.now
+		t.st.wasRead, t.st.lastReadAt = true, t.s.now
 	}
 	switch {
 	case t.st == nil || t.st.dropped || t.req.Stream.Kind != Messages:
 		t.finish(nil)
-	case t.st.quarantineErr != nil && (!t.req.Salvage || t.st.readSeg == nil):
+	case t.st.quarantineErr != nil && (!t.req.Salvage || t.st.readableSeg == nil):
 		t.finish(t.st.quarantineErr)
-	case t.st.readSeg == nil || len(t.st.segs) == 0:
+	case t.st.readableSeg == nil || len(t.st.segs) == 0:
 		t.finish(nil)
 	case t.st.segs[0].base > t.st.first && (t.req.ByTime || t.from < t.st.segs[0].base):
 		t.seg = t.st.segs[0]
@@ -183,7 +183,7 @@ func (t *readTask) begin() {
 		t.locateTime(0, t.readableSegments())
 	default:
 		t.from = max(t.from, t.st.first)
-		if t.from >= t.st.readNext {
+		if t.from >= t.st.readableNext {
 			t.finish(nil)
 			return
 		}
@@ -197,13 +197,13 @@ func (t *readTask) begin() {
 // readableSegments returns how many of the stream's segments can be read.
 func (t *readTask) readableSegments() int {
 	segs := t.st.segs
-	return sort.Search(len(segs), func(i int) bool { return segs[i].base > t.st.readSeg.base })
+	return sort.Search(len(segs), func(i int) bool { return segs[i].base > t.st.readableSeg.base })
 }
 
-// limit returns up to where the segment can be read.
-func (t *readTask) limit() int64 {
-	if t.seg == t.st.readSeg {
-		return t.st.readOff
+// readableEnd returns up to where the segment can be read.
+func (t *readTask) readableEnd() int64 {
+	if t.seg == t.st.readableSeg {
+		return t.st.readableOff
 	}
 	return t.seg.end
 }
@@ -217,7 +217,7 @@ func (t *readTask) locateTime(lo, hi int) {
 	}
 	mid := (lo + hi) / 2
 	oldest, seg := t.st.segs[0], t.st.segs[mid]
-	t.s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
+	t.s.sideFiles.loadIndex(seg, func(x *format.SegIndex, err error) {
 		switch {
 		case err != nil:
 			t.fail(err)
@@ -234,7 +234,7 @@ func (t *readTask) locateTime(lo, hi int) {
 // locate finds the offset in seg at which the read starts, and reads the first window.
 func (t *readTask) locate(seg *segment) {
 	t.seg = seg
-	t.s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
+	t.s.sideFiles.loadIndex(seg, func(x *format.SegIndex, err error) {
 		if err == nil && !t.req.Salvage {
 			err = t.st.quarantineErr // loading the index may have quarantined the partition
 		}
@@ -242,11 +242,11 @@ func (t *readTask) locate(seg *segment) {
 			t.fail(err)
 			return
 		}
-		if t.tryFile(x) {
+		if t.tryFileRange(x) {
 			return
 		}
 		if c := t.req.After; c != nil && !t.fromPreviousEntry && c.seg == seg && c.Last()+1 == t.from && !t.req.ByTime {
-			t.nextSequence, t.off, t.size, t.prefix = t.from, c.next, 0, c.rest
+			t.nextSequence, t.off, t.size, t.prefix = t.from, c.endOffset, 0, c.rest
 			t.readWindow()
 			return
 		}
@@ -270,7 +270,7 @@ func (t *readTask) locate(seg *segment) {
 
 // readWindow reads the next part of the segment, in whole index blocks so that their checksums can be verified.
 func (t *readTask) readWindow() {
-	limit := t.limit()
+	limit := t.readableEnd()
 	if t.off >= limit {
 		t.nextSegment()
 		return
@@ -285,13 +285,13 @@ func (t *readTask) readWindow() {
 	})
 }
 
-// bounds returns the file range to read for maxBytes of records. The prefix precedes it.
-func (t *readTask) bounds(limit int64) (from, to int64) {
+// windowBounds returns the file range to read for maxBytes of records. The prefix precedes it.
+func (t *readTask) windowBounds(limit int64) (from, to int64) {
 	from = (t.off + int64(len(t.prefix))) &^ (format.IndexBlock - 1)
 	if from >= limit {
 		from, t.prefix = t.off&^(format.IndexBlock-1), nil
 	}
-	size := max(int64(t.maxBytes), minWindow)
+	size := max(int64(t.maxBytes), minReadWindowBytes)
 	if t.singleBlock {
 		size = format.IndexBlock
 	}
@@ -334,7 +334,7 @@ func roundUpToBlock(n int64) int { return int((n + ring.BlockSize - 1) &^ (ring.
 // page cache. Filling the cache saturates a CPU at 360 MB/s on a disk that delivers 1.1 GB/s, and evicts pages that
 // others need. The caller has acquired the segment's file.
 func (t *readTask) chooseReadPath(seg *segment, limit int64) {
-	from, to := t.bounds(limit)
+	from, to := t.windowBounds(limit)
 	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || (seg.directFD < 0 && t.s.files.atLimit()) {
 		t.fetch(seg, seg.fd, limit)
 		return
@@ -381,8 +381,8 @@ func (seg *segment) markDirectRead(off int64) bool {
 // appendReserveBytes is the most pool memory that reads leave free for appends, even if readers keep their chunks.
 const appendReserveBytes = 48 << 20
 
-// readMemory returns memory for a read, nil where there is none.
-func (s *Store) readMemory(bytes int) *ring.Slab {
+// allocReadBuffer returns memory for a read, nil where there is none.
+func (s *Store) allocReadBuffer(bytes int) *ring.Slab {
 	if p := s.o.Pool; p.InUse()+int64(bytes) > p.Limit()-min(appendReserveBytes, p.Limit()*3/8) {
 		return nil
 	}
@@ -393,9 +393,9 @@ func (s *Store) readMemory(bytes int) *ring.Slab {
 // blocks, and the excess is ignored.
 func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 	t.releaseBuffer()
-	from, to := t.bounds(limit)
+	from, to := t.windowBounds(limit)
 	room := roundUpToBlock(int64(len(t.prefix)))
-	t.slab = t.s.readMemory(room + roundUpToBlock(to-from))
+	t.slab = t.s.allocReadBuffer(room + roundUpToBlock(to-from))
 	if t.slab == nil {
 		t.s.files.release(seg)
 		t.finish(ErrNoMemory)
@@ -408,7 +408,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 		buf = t.slab.Bytes()[room:][:roundUpToBlock(to-from)]
 	}
 	begun := t.s.probeCount
-	wrong := func(off int64, err error) {
+	retryOrFail := func(off int64, err error) {
 		if t.retried {
 			seq := t.nextSequence
 			if x := t.index(); x != nil {
@@ -429,7 +429,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 		case err != nil:
 			t.s.classifyReadError(seg, from, to, t.nextSequence, begun, err, t.fail)
 		case n < to-from:
-			wrong(from+n, fmt.Errorf("the segment is truncated: %d bytes are missing", limit-from-n))
+			retryOrFail(from+n, fmt.Errorf("the segment is truncated: %d bytes are missing", limit-from-n))
 		default:
 			seg.clearFailedRead(from, to)
 			if t.req.Salvage && t.index() == nil && seg.partialIndex == nil {
@@ -455,7 +455,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 					return
 				case !ok:
 					seg.blockSumFailed = seg.blockSumFailed || t.retried
-					wrong(off, err)
+					retryOrFail(off, err)
 					return
 				}
 				t.s.quarantineBitFlip(seg, off, t.nextSequence, err)
@@ -497,8 +497,8 @@ func (t *readTask) openError(err error) error {
 func (t *readTask) nextSegment() {
 	i := t.st.segmentOf(t.seg.base) + 1
 	if i >= t.readableSegments() {
-		if t.seg == t.st.readSeg && t.nextSequence < t.st.readNext {
-			t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("the segment ends before sequence %d, records up to %d were written", t.nextSequence, t.st.readNext-1))
+		if t.seg == t.st.readableSeg && t.nextSequence < t.st.readableNext {
+			t.failCorrupt(t.off, t.nextSequence, fmt.Errorf("the segment ends before sequence %d, records up to %d were written", t.nextSequence, t.st.readableNext-1))
 			return
 		}
 		t.finish(nil)
@@ -656,7 +656,7 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 	}
 	t.count += r.Count()
 	if r.Flags&FlagControl != 0 {
-		t.control = true // not added to verified, because file ranges are sent without filtering
+		t.hasControl = true // not added to verified, because file ranges are sent without filtering
 	} else if !t.req.Salvage {
 		t.verified.extend(t.seg, recordSpan{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
 	}

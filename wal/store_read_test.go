@@ -185,7 +185,7 @@ func TestStoreRead_GoesOnWhereTheOneBeforeEnds(t *testing.T) {
 			before = next
 		}
 		before.Release()
-		if stored := int(n.s.streams.get(p0).readOff); read > stored+format.IndexBlock {
+		if stored := int(n.s.streams.get(p0).readableOff); read > stored+format.IndexBlock {
 			t.Errorf("%+v: %d bytes are stored, %d were read", c, stored, read)
 		}
 		n.close()

@@ -67,8 +67,8 @@ func TestOpen_RestoredMetadataGoesOnAfterAnyNumberOfStarts(t *testing.T) {
 				m.publish(100, p0, p1, le)
 				m.now += DefaultSweepEvery
 				m.sweep()
-				if m.s.sweep.unswept() || m.s.Durable() > n.s.Durable() {
-					t.Fatalf("start %d: files unflushed %v, the journal is given up to round %d", i, m.s.sweep.unswept(), m.s.Durable())
+				if m.s.sweep.hasUnsweptData() || m.s.Durable() > n.s.Durable() {
+					t.Fatalf("start %d: files unflushed %v, the journal is given up to round %d", i, m.s.sweep.hasUnsweptData(), m.s.Durable())
 				}
 				if i%2 == 0 {
 					m.close()

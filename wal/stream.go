@@ -17,10 +17,10 @@ type recordRun struct {
 	data  []byte
 	first Sequence
 	last  Sequence
-	// pos is how much of data is written already.
-	pos int
-	// roll is set if the records must begin a new file.
-	roll bool
+	// writtenBytes is how much of data is written already.
+	writtenBytes int
+	// startsNewFile is set if the records must begin a new file.
+	startsNewFile bool
 	// place locates the records in a run file, if they are in one. linkRuns, unless 0, is how many runs from this one
 	// on make up that file.
 	place    journal.Place
@@ -34,13 +34,13 @@ type stream struct {
 	// pathStem replaces dir and the base in the paths of a kept segment; see keptFile.segment.
 	pathStem string
 
-	// runs[head:] await writeback. pending is their size in bytes, and next the sequence after them. The current pass
-	// writes only the first passRuns of them; otherwise it would never finish a busy partition.
-	runs     []recordRun
-	head     int
-	passRuns int
-	pending  int64
-	next     Sequence
+	// runs[head:] await writeback. pendingBytes is their size in bytes, and next the sequence after them. The current
+	// pass writes only the first passRuns of them; otherwise it would never finish a busy partition.
+	runs         []recordRun
+	head         int
+	passRuns     int
+	pendingBytes int64
+	next         Sequence
 
 	// segs lists the stream's files by base sequence. The last one is active: the record writeNext goes to its offset
 	// off, which is 0 until it has a header. index is the active file's index.
@@ -63,39 +63,40 @@ type stream struct {
 	hasIndexFile bool
 	// hasKeyFiles says that its segments may have key index files.
 	hasKeyFiles bool
-	// stale lists the bases of the files that recovery found outside the checkpoint. The journal has their records,
-	// unless they were trimmed or the stream is quarantined.
-	stale []Sequence
+	// staleBases lists the bases of the files that recovery found outside the checkpoint. The journal has their
+	// records, unless they were trimmed or the stream is quarantined.
+	staleBases []Sequence
 	// resumedAt is the sequence at which the replay continued after a gap; see Store.addEntry.
 	resumedAt Sequence
 	// staleActive marks delivery.mql as stale. staleCheckpointFile marks a checkpoint file from before a reset or trim.
 	staleActive         bool
 	staleCheckpointFile bool
 
-	queued   bool // in writeback.dirtyStreams
-	unsealed bool // in writeback.unsealed
-	inPass   bool
-	busy     bool // a file is being opened or rolled
+	inDirtyList bool // in writeback.dirtyStreams
+	unsealed    bool // in writeback.unsealed
+	inPass      bool
+	busy        bool // a file is being opened or rolled
 	// advancing guards writeback.advance against reentry.
 	advancing bool
 	// pinned is the active file while it is kept open for the pass.
 	pinned   *segment
 	inflight int // writes at the disk
 
-	// readNext is the sequence after the last completed write, at readOff in readSeg. Reads stop there.
-	readNext Sequence
-	readSeg  *segment
-	readOff  int64
+	// readableNext is the sequence after the last completed write, at readableOff in readableSeg. Reads stop there.
+	readableNext Sequence
+	readableSeg  *segment
+	readableOff  int64
 	// startupOff is the offset at which this process began appending to the file that recovery left active.
 	startupOff int64
-	// readAt is when the files were read last, if ever.
-	readAt  time.Duration
-	wasRead bool
+	// lastReadAt is when the files were read last, if ever.
+	lastReadAt time.Duration
+	wasRead    bool
 	// waitingLoads are index loads that wait for writes to complete.
 	waitingLoads []*indexLoad
 
-	// sealed is the stream's row in the next checkpoint table, and saved its row in the last durable one.
-	sealed, saved format.Checkpoint
+	// sealedCheckpoint is the stream's row in the next checkpoint table, and durableCheckpoint its row in the last
+	// durable one.
+	sealedCheckpoint, durableCheckpoint format.Checkpoint
 	// checkpointFileNext is the Next of the partition's last checkpoint file, written or queued.
 	checkpointFileNext Sequence
 
@@ -222,11 +223,11 @@ func (s *Store) Add(r *Round) error {
 		}
 	}
 	s.purger.observeRound(r)
-	log := s.added.Log
-	if p := pointOf(r); p.Index > 0 {
+	log := s.lastAdded.Log
+	if p := logPointOf(r); p.Index > 0 {
 		log = p
 	}
-	s.added = format.JournalPoint{Epoch: r.Epoch, Round: r.Number, Commit: max(s.added.Commit, r.Number), Log: log}
+	s.lastAdded = format.JournalPoint{Epoch: r.Epoch, Round: r.Number, Commit: max(s.lastAdded.Commit, r.Number), Log: log}
 	return nil
 }
 
@@ -236,7 +237,7 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 	}
 	st := s.streams.get(e.Stream)
 	if st == nil {
-		if _, gone := s.dropped[e.Stream.Topic]; gone && e.Stream.Kind == Messages {
+		if _, gone := s.droppedTopics[e.Stream.Topic]; gone && e.Stream.Kind == Messages {
 			s.purger.markSeen(e.Stream.Topic)
 			return nil
 		}
@@ -284,16 +285,16 @@ func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 		st.runs, st.head = st.runs[:rest], 0
 	}
 	st.rollPending = false
-	st.runs = append(st.runs, recordRun{round: r, data: data, first: first, last: e.Last(), roll: roll, place: place})
+	st.runs = append(st.runs, recordRun{round: r, data: data, first: first, last: e.Last(), startsNewFile: roll, place: place})
 	st.next = e.Last() + 1
-	if s.writer.pending == 0 {
+	if s.writer.pendingBytes == 0 {
 		s.writer.pendingSince = s.now
 	}
-	s.writer.pending += int64(len(data))
+	s.writer.pendingBytes += int64(len(data))
 	s.writer.totalAdded += int64(len(data))
-	st.pending += int64(len(data))
-	if !st.queued {
-		st.queued = true
+	st.pendingBytes += int64(len(data))
+	if !st.inDirtyList {
+		st.inDirtyList = true
 		s.writer.dirtyStreams = append(s.writer.dirtyStreams, st)
 	}
 	return nil

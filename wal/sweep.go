@@ -46,22 +46,23 @@ type sweep struct {
 
 // sealedRow is what a stream's checkpoint becomes when the table is durable.
 type sealedRow struct {
-	st *stream
-	c  format.Checkpoint
+	st         *stream
+	checkpoint format.Checkpoint
 }
 
-// unswept reports whether the checkpoint lags the added rounds or, while checkpoints are held, any file is dirty.
-func (w *sweep) unswept() bool {
+// hasUnsweptData reports whether the checkpoint lags the added rounds or, while checkpoints are held, any file is
+// dirty.
+func (w *sweep) hasUnsweptData() bool {
 	s := w.s
 	if s.checkpointsHeld {
 		return s.files.dirtyBytes > 0
 	}
-	return s.added.Round > s.durable
+	return s.lastAdded.Round > s.durable
 }
 
 // hasWork reports whether a sweep has something to do.
 func (w *sweep) hasWork() bool {
-	return w.unswept() || len(w.s.trims.awaitingTables) > 0 || w.s.trims.blocked || w.s.trims.hasLeftovers
+	return w.hasUnsweptData() || len(w.s.trims.awaitingTables) > 0 || w.s.trims.hasBlockedTrims || w.s.trims.hasLeftovers
 }
 
 func (w *sweep) due() bool {
@@ -92,7 +93,7 @@ func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBy
 func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
-	w.phase, w.upTo, w.partial = sweepWriting, upTo, upTo != s.added
+	w.phase, w.upTo, w.partial = sweepWriting, upTo, upTo != s.lastAdded
 	w.began, w.beganDuringHold = s.now, s.checkpointsHeld
 	if s.onSweepStart != nil && !s.closing.started && !w.beganDuringHold {
 		s.onSweepStart(upTo.Round)
@@ -107,8 +108,8 @@ func (w *sweep) beginFlush() {
 	w.files = append(w.files[:0], s.files.dirtySegs...)
 	w.fileCount = len(w.files)
 	for i, seg := range s.files.dirtySegs {
-		seg.queued = false
-		seg.writtenAtSweep = seg.written
+		seg.inDirtyList = false
+		seg.writtenAtSweep = seg.writtenBytes
 		s.files.dirtySegs[i] = nil
 	}
 	s.files.dirtySegs = s.files.dirtySegs[:0]
@@ -120,8 +121,8 @@ func (w *sweep) beginFlush() {
 	clear(w.newDirs)
 	w.rows = w.rows[:0]
 	for _, st := range s.streamList {
-		if st.sealed.Next > 0 {
-			w.rows = append(w.rows, sealedRow{st, st.sealed})
+		if st.sealedCheckpoint.Next > 0 {
+			w.rows = append(w.rows, sealedRow{st, st.sealedCheckpoint})
 		}
 	}
 	w.step()
@@ -171,17 +172,17 @@ func (w *sweep) step() {
 	}
 }
 
-// parallel returns how many flushes may be at the device at once.
-func (w *sweep) parallel() int {
+// maxParallelFlushes returns how many flushes may be at the device at once.
+func (w *sweep) maxParallelFlushes() int {
 	if w.s.closing.started {
-		return closeParallel
+		return maxShutdownFlushes
 	}
-	return syncParallel
+	return maxSweepFlushes
 }
 
 // syncFiles flushes the sweep's files and reports whether all are flushed.
 func (w *sweep) syncFiles() bool {
-	for len(w.files) > 0 && w.inflight < w.parallel() && !w.s.checkPause() {
+	for len(w.files) > 0 && w.inflight < w.maxParallelFlushes() && !w.s.checkPause() {
 		n := len(w.files) - 1
 		seg := w.files[n]
 		w.files[n] = nil
@@ -233,7 +234,7 @@ func (w *sweep) syncDone(seg *segment, err error) {
 // syncDirs flushes the directories in which the sweep's files were made, and reports whether all are flushed.
 func (w *sweep) syncDirs() bool {
 	s := w.s
-	for len(w.dirs) > 0 && w.inflight < w.parallel() && !s.checkPause() {
+	for len(w.dirs) > 0 && w.inflight < w.maxParallelFlushes() && !s.checkPause() {
 		n := len(w.dirs) - 1
 		dir := w.dirs[n]
 		w.dirs = w.dirs[:n]
@@ -256,19 +257,19 @@ func (w *sweep) end(point format.JournalPoint) {
 	s := w.s
 	w.phase = sweepIdle
 	s.writer.journalFull = false
-	s.table.complete = true
+	s.table.listsAllFiles = true
 	rolled := w.rows[:0]
 	for _, row := range w.rows {
-		if row.c.Base != row.st.saved.Base {
+		if row.checkpoint.Base != row.st.durableCheckpoint.Base {
 			rolled = append(rolled, row)
 		}
-		row.st.saved = row.c
+		row.st.durableCheckpoint = row.checkpoint
 	}
 	s.trims.step() // first, because writing a side file would block the partition's trim
 	s.trims.removeLeftovers()
 	for _, row := range rolled {
-		if row.st.saved.Base > row.st.first {
-			s.side.publishCheckpoint(row.st)
+		if row.st.durableCheckpoint.Base > row.st.first {
+			s.sideFiles.publishCheckpoint(row.st)
 		}
 	}
 	clear(w.rows)
@@ -308,8 +309,8 @@ func (w *sweep) resumeCheckpoints() {
 func (w *sweep) tableRound() RoundNumber {
 	s := w.s
 	round := w.upTo.Round
-	if s.onSweepStart != nil || s.snaps.dedup > 0 {
-		round = min(round, RoundNumber(s.snaps.dedup))
+	if s.onSweepStart != nil || s.snaps.dedupPosition > 0 {
+		round = min(round, RoundNumber(s.snaps.dedupPosition))
 	}
 	return max(round, s.durable)
 }

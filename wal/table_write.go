@@ -18,9 +18,9 @@ type tableWriter struct {
 	slab       *ring.Slab
 	// point is the journal position of the newest table, including one that is being written.
 	point format.JournalPoint
-	// complete is set if the newest table lists all durable files. After recovery found the table damaged, it is false
-	// until the first sweep.
-	complete bool
+	// listsAllFiles is set if the newest table lists all durable files. After recovery found the table damaged, it is
+	// false until the first sweep.
+	listsAllFiles bool
 	// writingInterim is set while a table is being written outside a sweep; see writeInterim.
 	writingInterim    bool
 	warnedTooManyRows bool // the warning about retention has been logged
@@ -66,14 +66,14 @@ func (t *tableWriter) write() {
 func (t *tableWriter) writeInterim() {
 	s := t.s
 	waits := (s.writer.pass.active && s.sweep.phase <= sweepWriting) || s.sweep.phase == sweepSnapshot
-	if !s.spaceWaiters.diskFull || !waits || s.checkpointsHeld || t.writingInterim || !t.complete || s.resets.awaitsTable() ||
-		(len(s.trims.awaitingTables) == 0 && !s.trims.hasLeftovers && !slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase == dropSweeping && !d.unlisted })) {
+	if !s.spaceWaiters.diskFull || !waits || s.checkpointsHeld || t.writingInterim || !t.listsAllFiles || s.resets.awaitsTable() ||
+		(len(s.trims.awaitingTables) == 0 && !s.trims.hasLeftovers && !slices.ContainsFunc(s.drops.list, func(d *topicDeletion) bool { return d.phase == dropSweeping && !d.omittedFromTable })) {
 		return
 	}
 	var rows []sealedRow
 	for _, st := range s.streamList {
-		if st.saved.Next > 0 {
-			rows = append(rows, sealedRow{st, st.saved})
+		if st.durableCheckpoint.Next > 0 {
+			rows = append(rows, sealedRow{st, st.durableCheckpoint})
 		}
 	}
 	if !t.fits(t.countRows(rows)) {
@@ -138,7 +138,7 @@ func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done fu
 	end := format.TableHeaderLen
 	for i := range rows {
 		if row := &rows[i]; !row.st.dropped {
-			format.PutTableRow(b[end:], row.st.id, row.c)
+			format.PutTableRow(b[end:], row.st.id, row.checkpoint)
 			end += format.TableRowLen
 		}
 	}

@@ -47,7 +47,7 @@ func (s *Store) classifyReadError(seg *segment, off, end int64, seq Sequence, be
 		then(failed)
 		return
 	}
-	s.probe(path, func(ok bool) {
+	s.probeReadable(path, func(ok bool) {
 		before, again := seg.failedReads[off]
 		switch {
 		case !ok:
@@ -66,8 +66,8 @@ func (s *Store) classifyReadError(seg *segment, off, end int64, seq Sequence, be
 	})
 }
 
-// probe reports whether the disk, not the page cache, returns any of the first blocks of a file.
-func (s *Store) probe(path string, then func(ok bool)) {
+// probeReadable reports whether the disk, not the page cache, returns any of the first blocks of a file.
+func (s *Store) probeReadable(path string, then func(ok bool)) {
 	slab := s.o.Pool.Get(ring.BlockSize)
 	if slab == nil {
 		then(false)

@@ -48,7 +48,7 @@ func (s *Store) TopicBytes(topic uint16, unmeasured *[]Unmeasured) (bytes int64)
 		if st == nil {
 			continue
 		}
-		bytes += st.pending
+		bytes += st.pendingBytes
 		if st.quarantineErr != nil { // segs may lack some of its files
 			size, ok := st.measured.get()
 			if bytes += size; ok {

@@ -44,9 +44,9 @@ func isNewerFormat(err error) bool {
 // versionProbe passes one file to its decoder. Decoders check the version before the file's identity, so the probe
 // supplies none.
 type versionProbe struct {
-	f      *os.File
-	size   int64
-	newest func(SnapshotKind) uint8
+	f             *os.File
+	size          int64
+	newestVersion func(SnapshotKind) uint8
 }
 
 // read returns n bytes from off, with zeros in place of what cannot be read.
@@ -73,35 +73,35 @@ func (p versionProbe) check(name string) (err error) {
 	case name == format.CheckpointFile:
 		_, err = format.DecodeCheckpoint(p.read(0, min(p.size, ring.BlockSize)))
 	case isMetadata:
-		err = p.snapshot(SnapshotMetadata)
+		err = p.checkSnapshot(SnapshotMetadata)
 	case name == format.CursorFile:
-		err = p.snapshot(SnapshotCursors)
+		err = p.checkSnapshot(SnapshotCursors)
 	case name == format.DedupFile:
-		err = p.snapshot(SnapshotDedup)
+		err = p.checkSnapshot(SnapshotDedup)
 	case name == format.TableFile:
-		err = p.slots(min(p.size/2&^(ring.BlockSize-1), ring.MaxSlab), func(b []byte) error { _, _, err := format.DecodeTable(b, 0); return err })
+		err = p.checkSlotFile(min(p.size/2&^(ring.BlockSize-1), ring.MaxSlab), func(b []byte) error { _, _, err := format.DecodeTable(b, 0); return err })
 	case name == journal.MarkName:
-		err = p.slots(journal.MarkSlotLen, func(b []byte) error { _, _, err := journal.DecodeMark("", b, 0); return err })
+		err = p.checkSlotFile(journal.MarkSlotLen, func(b []byte) error { _, _, err := journal.DecodeMark("", b, 0); return err })
 	case name == format.ReplicaStateFile:
-		err = p.slots(format.StateSlotLen, func(b []byte) error { _, err := format.ReplicaFormat.Check("", b); return err })
+		err = p.checkSlotFile(format.StateSlotLen, func(b []byte) error { _, err := format.ReplicaFormat.Check("", b); return err })
 	case name == format.CatchupFile:
-		err = p.slots(format.StateSlotLen, func(b []byte) error { _, err := format.CatchupFormat.Check("", b); return err })
+		err = p.checkSlotFile(format.StateSlotLen, func(b []byte) error { _, err := format.CatchupFormat.Check("", b); return err })
 	}
 	return err
 }
 
-// slots checks a file of two slots. One newer slot is enough to refuse it.
-func (p versionProbe) slots(size int64, decode func([]byte) error) error {
+// checkSlotFile checks a file of two slots. One newer slot is enough to refuse it.
+func (p versionProbe) checkSlotFile(size int64, decode func([]byte) error) error {
 	if err := decode(p.read(0, size)); isNewerFormat(err) {
 		return err
 	}
 	return decode(p.read(size, size))
 }
 
-// snapshot checks the versions of a snapshot file and of its data.
-func (p versionProbe) snapshot(kind SnapshotKind) error {
+// checkSnapshot checks the versions of a snapshot file and of its data.
+func (p versionProbe) checkSnapshot(kind SnapshotKind) error {
 	head := p.read(0, format.SnapshotHeaderLen+1)
-	version, supported := head[format.SnapshotHeaderLen], p.newest(kind)
+	version, supported := head[format.SnapshotHeaderLen], p.newestVersion(kind)
 	if (head[4] <= format.SnapshotVersion && version <= supported) || p.size > MaxSnapshotBytes+format.SnapshotHeaderLen {
 		return nil
 	}

@@ -12,18 +12,18 @@ import (
 // delay commits. The methods that create and roll files are in files.go.
 type writeback struct {
 	s *Store
-	// pending counts the bytes that await writeback, the oldest since pendingSince. A pass begins when it reaches
+	// pendingBytes counts the bytes that await writeback, the oldest since pendingSince. A pass begins when it reaches
 	// threshold. totalAdded counts all bytes ever added.
-	pending, totalAdded, threshold int64
-	pendingSince                   time.Duration
+	pendingBytes, totalAdded, threshold int64
+	pendingSince                        time.Duration
 	// dirtyStreams lists the streams with records for the next pass, unsealed those written since the last sweep, and
 	// waiting those that wait for a write buffer or for the pacer.
 	dirtyStreams, unsealed, waiting []*stream
 
-	pass         writebackPass
-	copied       int  // bytes copied to write buffers since the last Step began
-	memoryWanted bool // publishers wait for the next pass's end
-	journalFull  bool // the journal is full: publishers wait for the next sweep's end
+	pass           writebackPass
+	copiedThisStep int  // bytes copied to write buffers since the last Step began
+	memoryWanted   bool // publishers wait for the next pass's end
+	journalFull    bool // the journal is full: publishers wait for the next sweep's end
 
 	// allBuffers lists the write buffers, freeBuffers the unused ones, and buffer is being filled. spareWrites is a
 	// free list.
@@ -50,15 +50,15 @@ type fileWrite struct {
 // writebackPass is one writeback pass over the streams that had something to write when it began.
 type writebackPass struct {
 	active bool
-	// seal is set for a sweep's pass, which pads every file written since the last sweep to a block boundary.
-	seal bool
+	// padsFiles is set for a sweep's pass, which pads every file written since the last sweep to a block boundary.
+	padsFiles bool
 	// upTo is the last round that was complete when the pass began.
-	upTo       format.JournalPoint
-	queue      []*stream
-	nextStream int
-	running    int
-	writes     int
-	pumping    bool
+	upTo           format.JournalPoint
+	queue          []*stream
+	nextStream     int
+	activeStreams  int
+	writesInFlight int
+	pumping        bool
 	// pace spreads the writes over time.
 	pace writebackPacer
 }
@@ -75,19 +75,19 @@ type writebackPacer struct {
 	totalBytes, targetAdded int64
 	maxDuration             time.Duration
 	pieceBytes              int   // how many bytes are written at once
-	wrote                   int64 // bytes of all pieces so far
-	copied                  int   // bytes of the current piece
+	writtenBytes            int64 // bytes of all pieces so far
+	copiedInPiece           int   // bytes of the current piece
 	// writtenFraction is the share of totalBytes in complete pieces. The next piece waits until the same share of
 	// targetAdded has been published, or of maxDuration has passed.
 	writtenFraction float64
 }
 
-// pieceFor returns the piece size if the given bytes were published in the time gathered. It is the power of two that
-// holds what is published in pieceTime, limited to between minPiece and writeBufferBytes.
-func pieceFor(bytes int64, gathered time.Duration) int {
-	came := float64(bytes) * float64(pieceTime) / float64(max(gathered, pieceTime))
-	piece := minPiece
-	for piece < writeBufferBytes && float64(piece) < came {
+// pieceSizeFor returns the piece size if the given bytes were published in the time gathered. It is the power of two
+// that holds what is published in pieceTime, limited to between minWritePieceBytes and writeBufferBytes.
+func pieceSizeFor(bytes int64, gathered time.Duration) int {
+	bytesPerPieceTime := float64(bytes) * float64(pieceTime) / float64(max(gathered, pieceTime))
+	piece := minWritePieceBytes
+	for piece < writeBufferBytes && float64(piece) < bytesPerPieceTime {
 		piece *= 2
 	}
 	return piece
@@ -95,10 +95,10 @@ func pieceFor(bytes int64, gathered time.Duration) int {
 
 // countCopied counts n copied bytes, and updates writtenFraction after each complete piece.
 func (p *writebackPacer) countCopied(n int) {
-	p.wrote += int64(n)
-	p.copied += n
-	if p.copied >= p.pieceBytes {
-		p.copied, p.writtenFraction = 0, float64(p.wrote)/float64(max(p.totalBytes, 1))
+	p.writtenBytes += int64(n)
+	p.copiedInPiece += n
+	if p.copiedInPiece >= p.pieceBytes {
+		p.copiedInPiece, p.writtenFraction = 0, float64(p.writtenBytes)/float64(max(p.totalBytes, 1))
 	}
 }
 
@@ -107,8 +107,8 @@ func (p *writebackPacer) mayWrite(now time.Duration, taken int64) bool {
 	return float64(taken-p.addedAtStart) >= p.writtenFraction*float64(p.targetAdded) || float64(now-p.began) >= p.writtenFraction*float64(p.maxDuration)
 }
 
-// next estimates when mayWrite becomes true.
-func (p *writebackPacer) next(now time.Duration, taken int64) time.Duration {
+// nextWriteAt estimates when mayWrite becomes true.
+func (p *writebackPacer) nextWriteAt(now time.Duration, taken int64) time.Duration {
 	at := p.began + time.Duration(p.writtenFraction*float64(p.maxDuration)) + 1
 	if taken -= p.addedAtStart; taken > 0 {
 		left := p.writtenFraction*float64(p.targetAdded) - float64(taken)
@@ -131,44 +131,44 @@ func (wb *writeback) passDue() bool {
 	case s.sweep.due():
 		return true
 	case s.links.waitsForWindow():
-		return s.written.Round < s.links.beforeWindow.Round && s.files.dirtyBytes < s.sweep.maxDirty()
-	case wb.pending == 0:
-		return s.written.Round < s.added.Round
+		return s.lastWritten.Round < s.links.beforeWindow.Round && s.files.dirtyBytes < s.sweep.maxDirty()
+	case wb.pendingBytes == 0:
+		return s.lastWritten.Round < s.lastAdded.Round
 	case s.files.dirtyBytes >= s.sweep.maxDirty() && !s.recovering:
 		return false // wait for a sweep to flush the dirty bytes
 	}
-	return s.unpaced || wb.memoryWanted || wb.pending >= wb.threshold || s.now-wb.pendingSince >= s.o.WriteOutEvery
+	return s.unpaced || wb.memoryWanted || wb.pendingBytes >= wb.threshold || s.now-wb.pendingSince >= s.o.WriteOutEvery
 }
 
 func (wb *writeback) beginPass(seal bool) {
 	s := wb.s
 	p := &wb.pass
-	upTo := s.added
+	upTo := s.lastAdded
 	if s.links.waitsForWindow() {
 		upTo = s.links.beforeWindow
 	}
-	p.active, p.seal, p.upTo = true, seal, upTo
+	p.active, p.padsFiles, p.upTo = true, seal, upTo
 	p.pace = writebackPacer{
 		began: s.now, addedAtStart: wb.totalAdded,
-		targetAdded: int64(float64(wb.pending) * paceShare), maxDuration: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
-		pieceBytes: pieceFor(wb.totalAdded-p.pace.addedAtStart, s.now-p.pace.began), // since the pass before began
+		targetAdded: int64(float64(wb.pendingBytes) * paceShare), maxDuration: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
+		pieceBytes: pieceSizeFor(wb.totalAdded-p.pace.addedAtStart, s.now-p.pace.began), // since the pass before began
 	}
 	p.queue, p.nextStream = append(p.queue[:0], wb.dirtyStreams...), 0
 	for _, st := range wb.dirtyStreams {
 		end := len(st.runs)
-		for end > st.head && st.runs[end-1].round.Number > upTo.Round && upTo != s.added {
+		for end > st.head && st.runs[end-1].round.Number > upTo.Round && upTo != s.lastAdded {
 			end--
 		}
-		st.queued, st.inPass, st.passRuns = end < len(st.runs), true, end-st.head
+		st.inDirtyList, st.inPass, st.passRuns = end < len(st.runs), true, end-st.head
 		s.links.markLinkable(st)
 	}
-	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, func(st *stream) bool { return !st.queued })
-	wb.threshold = max(s.o.WriteOutBytes, min(int64(len(p.queue))*streamBytes, s.o.WriteOutMost))
+	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, func(st *stream) bool { return !st.inDirtyList })
+	wb.threshold = max(s.o.WriteOutBytes, min(int64(len(p.queue))*targetPassBytesPerStream, s.o.WriteOutMost))
 	if seal {
 		wb.beginSeal()
 	}
 	// A header or a pad for each stream may be more than the records.
-	p.pace.totalBytes = wb.pending + int64(len(p.queue))*ring.BlockSize
+	p.pace.totalBytes = wb.pendingBytes + int64(len(p.queue))*ring.BlockSize
 }
 
 // beginSeal starts a sweep, and adds the streams written since the last one to the pass so that they are padded.
@@ -195,16 +195,16 @@ func (wb *writeback) pumpPass() {
 		return
 	}
 	p.pumping = true
-	for p.nextStream < len(p.queue) && p.running < maxWriters && len(wb.waiting) == 0 && s.err == nil && !s.checkPause() {
+	for p.nextStream < len(p.queue) && p.activeStreams < maxWriters && len(wb.waiting) == 0 && s.err == nil && !s.checkPause() {
 		st := p.queue[p.nextStream]
 		p.queue[p.nextStream] = nil
 		p.nextStream++
 		s.filesSincePause++
-		p.running++
+		p.activeStreams++
 		wb.advance(st)
 	}
 	p.pumping = false
-	if p.nextStream == len(p.queue) && p.running == 0 && p.writes == 0 && s.err == nil {
+	if p.nextStream == len(p.queue) && p.activeStreams == 0 && p.writesInFlight == 0 && s.err == nil {
 		wb.endPass()
 	}
 }
@@ -213,15 +213,15 @@ func (wb *writeback) endPass() {
 	s := wb.s
 	p := &wb.pass
 	p.active, wb.memoryWanted = false, false
-	if wb.pending > 0 {
+	if wb.pendingBytes > 0 {
 		wb.pendingSince = s.now
 	}
-	moved := p.upTo.Round > s.written.Round
-	s.written = p.upTo
+	moved := p.upTo.Round > s.lastWritten.Round
+	s.lastWritten = p.upTo
 	if moved && s.onWritten != nil {
-		s.onWritten(s.written.Round)
+		s.onWritten(s.lastWritten.Round)
 	}
-	if p.seal {
+	if p.padsFiles {
 		s.sweep.beginFlush()
 	}
 	wb.step()
@@ -256,7 +256,7 @@ func (wb *writeback) advanceOnce(st *stream) bool {
 			return false
 		}
 		return true
-	case st.passRuns == 0 && !(wb.pass.seal && st.active != nil && format.PadLen(st.off) > 0):
+	case st.passRuns == 0 && !(wb.pass.padsFiles && st.active != nil && format.PadLen(st.off) > 0):
 		wb.leavePass(st)
 		return false
 	case st.active != nil && (st.pinned == nil || st.needsTruncate):
@@ -279,7 +279,7 @@ func (wb *writeback) advanceOnce(st *stream) bool {
 
 // rollDue reports whether the next run begins a new file.
 func (wb *writeback) rollDue(st *stream) bool {
-	if st.head == len(st.runs) || st.runs[st.head].pos > 0 || st.off <= format.SegmentHeaderLen {
+	if st.head == len(st.runs) || st.runs[st.head].writtenBytes > 0 || st.off <= format.SegmentHeaderLen {
 		return false
 	}
 	r := &st.runs[st.head]
@@ -290,16 +290,16 @@ func (wb *writeback) rollDue(st *stream) bool {
 			limit = wb.s.o.LogRollBytes
 		}
 	}
-	return r.roll || r.linkRuns > 0 || st.off+int64(len(r.data)) > limit
+	return r.startsNewFile || r.linkRuns > 0 || st.off+int64(len(r.data)) > limit
 }
 
 // leavePass ends a stream's part in the pass; its writes may still be under way. Only advanceOnce calls it.
 func (wb *writeback) leavePass(st *stream) {
 	st.inPass = false
 	wb.unpinActive(st)
-	wb.pass.running--
-	if wb.pass.seal && !st.dropped && st.active != nil && st.writeNext > 1 {
-		st.sealed = format.Checkpoint{Next: st.writeNext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
+	wb.pass.activeStreams--
+	if wb.pass.padsFiles && !st.dropped && st.active != nil && st.writeNext > 1 {
+		st.sealedCheckpoint = format.Checkpoint{Next: st.writeNext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
 	}
 	wb.advanceReadable(st)
 }
@@ -310,7 +310,7 @@ func (wb *writeback) advanceReadable(st *stream) {
 		return
 	}
 	if st.active != nil {
-		st.readNext, st.readOff, st.readSeg = st.writeNext, st.off, st.active
+		st.readableNext, st.readableOff, st.readableSeg = st.writeNext, st.off, st.active
 	}
 }
 
@@ -342,7 +342,7 @@ func (wb *writeback) copyAndSubmit(st *stream) bool {
 		return true
 	}
 	w.used += n
-	wb.copied += n
+	wb.copiedThisStep += n
 	wb.pass.pace.countCopied(n)
 	wb.submitPieces(st, w, off, room[:n:n], direct)
 	if w.used == writeBufferBytes {
@@ -361,7 +361,7 @@ func (wb *writeback) nextWriteSpace(st *stream, rest []byte, direct bool) []byte
 	if wb.isUrgent() {
 		piece = writeBufferBytes
 	}
-	if !direct || st.pending < int64(piece) || wb.padDue(st, direct) { // padding is never split
+	if !direct || st.pendingBytes < int64(piece) || wb.padDue(st, direct) { // padding is never split
 		return rest[:min(len(rest), piece)]
 	}
 	if n := piece - int(st.off%int64(piece)); n <= len(rest) {
@@ -373,12 +373,12 @@ func (wb *writeback) nextWriteSpace(st *stream, rest []byte, direct bool) []byte
 // isUrgent reports whether writeback ignores its pace: either it is lagging, or publishers may be waiting for it, so
 // that no publishes would set the pace.
 func (wb *writeback) isUrgent() bool {
-	return wb.s.unpaced || wb.journalFull || wb.memoryWanted || len(wb.s.resets.list) > 0 || wb.pending >= 3*wb.threshold/2
+	return wb.s.unpaced || wb.journalFull || wb.memoryWanted || len(wb.s.resets.list) > 0 || wb.pendingBytes >= 3*wb.threshold/2
 }
 
 // mayCopy reports whether more may be copied to write buffers at this moment.
 func (wb *writeback) mayCopy() bool {
-	return wb.copied < stepBytes && (wb.pass.pace.mayWrite(wb.s.now, wb.totalAdded) || wb.isUrgent())
+	return wb.copiedThisStep < maxCopyBytesPerStep && (wb.pass.pace.mayWrite(wb.s.now, wb.totalAdded) || wb.isUrgent())
 }
 
 // fill copies header, records and pad into room, as much as fits, and moves the stream's end.
@@ -411,7 +411,7 @@ func (wb *writeback) fill(st *stream, room []byte, direct bool) int {
 // padDue reports whether the stream's file must now be padded to a block boundary.
 func (wb *writeback) padDue(st *stream, direct bool) bool {
 	if st.passRuns == 0 {
-		return wb.pass.seal || direct
+		return wb.pass.padsFiles || direct
 	}
 	return wb.rollDue(st)
 }
@@ -419,10 +419,10 @@ func (wb *writeback) padDue(st *stream, direct bool) bool {
 // fillRun copies the next run, or a part of it.
 func (wb *writeback) fillRun(st *stream, room []byte) int {
 	r := &st.runs[st.head]
-	if r.pos == 0 && st.id.Kind == Messages {
+	if r.writtenBytes == 0 && st.id.Kind == Messages {
 		wb.beginRun(st, r)
 	}
-	n := copy(room, r.data[r.pos:])
+	n := copy(room, r.data[r.writtenBytes:])
 	wb.consumeRun(st, r, n)
 	return n
 }
@@ -430,9 +430,9 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 // beginRun indexes the records of a partition's next run, which will be written at the stream's end.
 func (wb *writeback) beginRun(st *stream, r *recordRun) {
 	lastMs, dueMs := st.index.MarkRun(r.data, st.off)
-	st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
+	st.lastMs, st.active.latestDueMs = max(st.lastMs, lastMs), max(st.active.latestDueMs, dueMs)
 	st.active.writingSpan.extend(st.active, recordSpan{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
-	wb.copied += wb.s.side.keys.observe(st, r)
+	wb.copiedThisStep += wb.s.sideFiles.keys.indexWrittenRun(st, r)
 	if st.ages.writtenFrom == 0 {
 		st.ages.writtenFrom = r.first
 	}
@@ -441,13 +441,13 @@ func (wb *writeback) beginRun(st *stream, r *recordRun) {
 // consumeRun moves the stream's end past n more bytes of its next run.
 func (wb *writeback) consumeRun(st *stream, r *recordRun, n int) {
 	if st.id.Kind == Messages {
-		st.index.Write(r.data[r.pos : r.pos+n])
+		st.index.Write(r.data[r.writtenBytes : r.writtenBytes+n])
 	}
 	st.off += int64(n)
-	wb.pending -= int64(n)
-	st.pending -= int64(n)
-	r.pos += n
-	if r.pos == len(r.data) {
+	wb.pendingBytes -= int64(n)
+	st.pendingBytes -= int64(n)
+	r.writtenBytes += n
+	if r.writtenBytes == len(r.data) {
 		st.writeNext = r.last + 1
 		r.round.Release()
 		*r = recordRun{}
@@ -476,7 +476,7 @@ func (wb *writeback) takeBuffer() *writeBuffer {
 
 // wantsDirectIO reports whether a partition has enough pending for direct writes.
 func (wb *writeback) wantsDirectIO(st *stream) bool {
-	return wb.s.o.DirectBytes >= 0 && st.pending >= wb.s.o.DirectBytes && st.id.Kind == Messages
+	return wb.s.o.DirectBytes >= 0 && st.pendingBytes >= wb.s.o.DirectBytes && st.id.Kind == Messages
 }
 
 // submitPieces writes buf at off. If direct is set and the whole blocks amount to at least half of DirectBytes, those
@@ -509,14 +509,14 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 		p.op.Done = p.done
 	}
 	seg := st.active
-	s.files.use(seg)
+	s.files.addUser(seg)
 	s.files.markDirty(seg, len(buf))
-	s.free.spend(len(buf))
+	s.freeSpace.spend(len(buf))
 	wb.markUnsealed(st)
 	w.refs++
 	seg.pendingWrites++
 	st.inflight++
-	wb.pass.writes++
+	wb.pass.writesInFlight++
 	s.inflight++
 	p.seg, p.buf = seg, w
 	p.op.Kind, p.op.FD, p.op.Off, p.op.Buf = ring.Write, fd, off, buf
@@ -529,7 +529,7 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 
 // markUnsealed notes that the pass changes a stream's file, so that the next sweep seals it.
 func (wb *writeback) markUnsealed(st *stream) {
-	if !st.unsealed && !wb.pass.seal {
+	if !st.unsealed && !wb.pass.padsFiles {
 		st.unsealed = true
 		wb.unsealed = append(wb.unsealed, st)
 	}
@@ -553,7 +553,7 @@ func (p *fileWrite) done(op *ring.Op) {
 	}
 	p.seg, p.buf, p.op.Buf = nil, nil, nil
 	s.writer.spareWrites = append(s.writer.spareWrites, p)
-	s.writer.pass.writes--
+	s.writer.pass.writesInFlight--
 	w.refs--
 	if w.refs == 0 {
 		w.used = 0
@@ -607,7 +607,7 @@ func (wb *writeback) withdrawDropped() {
 		wb.waiting = slices.Delete(wb.waiting, i, i+1)
 		wb.advance(st)
 	}
-	wb.s.publish.cancel(func(pub *atomicWrite) bool { return pub.st != nil && pub.st.dropped })
+	wb.s.atomicWrites.cancel(func(pub *atomicWrite) bool { return pub.st != nil && pub.st.dropped })
 	wb.pumpPass()
 }
 
@@ -615,10 +615,10 @@ func (wb *writeback) withdrawDropped() {
 func (wb *writeback) discard(st *stream) {
 	for i := st.head; i < len(st.runs); i++ {
 		r := &st.runs[i]
-		wb.pending -= int64(len(r.data) - r.pos)
+		wb.pendingBytes -= int64(len(r.data) - r.writtenBytes)
 		r.round.Release()
 		*r = recordRun{}
 	}
-	st.runs, st.head, st.passRuns, st.pending = st.runs[:0], 0, 0, 0
+	st.runs, st.head, st.passRuns, st.pendingBytes = st.runs[:0], 0, 0, 0
 	st.linkedRuns, st.linkedFile = 0, nil
 }

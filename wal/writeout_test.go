@@ -29,7 +29,7 @@ func TestStore_ASegmentMayEndAnywhereBeforeTheEndOfAPiece(t *testing.T) {
 			t.Fatalf("the first segment ends at %d", end)
 		}
 		for range 6 {
-			n.publish(minPiece, p0)
+			n.publish(minWritePieceBytes, p0)
 		}
 		n.sweep()
 		n.check()
@@ -45,10 +45,10 @@ func TestStore_LargeWritesEndAtMultiplesOfAPiece(t *testing.T) {
 		n.publish(300_001, p0)
 	}
 	st, large := n.s.streams.get(p0), 0
-	end := st.off + st.pending
+	end := st.off + st.pendingBytes
 	n.d.Hold(func(op *ring.Op) bool {
 		if to := op.Off + int64(len(op.Buf)); op.Kind == ring.Write && op.FD == st.active.directFD && to < end {
-			if large++; to%minPiece != 0 {
+			if large++; to%minWritePieceBytes != 0 {
 				t.Errorf("a write from %d to %d", op.Off, to)
 			}
 		}
@@ -73,7 +73,7 @@ func TestStore_AWriteOutThatSomebodyWaitsForIsNotPaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := directNode(t, DefaultSegmentMaxBytes)
 			for range 16 {
-				n.publish(minPiece, p0)
+				n.publish(minWritePieceBytes, p0)
 				n.now += time.Millisecond
 			}
 			wait(n.s)

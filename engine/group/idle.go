@@ -6,9 +6,9 @@ import "time"
 // or a failover can therefore postpone an expiry but never hasten it, and time in which no consumer could have
 // connected does not count.
 type idleClock struct {
-	running bool
-	since   time.Duration
-	retryAt time.Duration // Expire is not repeated before it
+	running             bool
+	since               time.Duration
+	nextExpireRequestAt time.Duration // Expire is not repeated before it
 }
 
 // trackIdle starts or stops the idle clock after the membership may have changed.
@@ -17,17 +17,17 @@ func (m *Machine) trackIdle(now time.Duration) {
 		m.idle = idleClock{running: idle, since: now}
 	}
 	if at, ok := m.expiresAt(); ok {
-		m.wakeBy(at)
+		m.wakeNoLaterThan(at)
 	}
 }
 
 func (m *Machine) expiresAt() (time.Duration, bool) {
-	return max(m.idle.since+m.opts.IdleExpiry, m.idle.retryAt), m.idle.running && m.opts.IdleExpiry > 0
+	return max(m.idle.since+m.opts.IdleExpiry, m.idle.nextExpireRequestAt), m.idle.running && m.opts.IdleExpiry > 0
 }
 
 func (m *Machine) tickIdle(now time.Duration, fx *Effects) {
 	if at, ok := m.expiresAt(); ok && at <= now {
-		m.idle.retryAt = now + ProposeRetry
+		m.idle.nextExpireRequestAt = now + ProposeRetry
 		fx.add(Effect{Kind: Expire})
 	}
 }

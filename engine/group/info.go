@@ -37,8 +37,8 @@ func (m *Machine) Members() []MemberInfo {
 
 // Parts returns the partitions in order. Those of a broadcast group have no owner: every member owns each of them.
 func (m *Machine) Parts() []PartInfo {
-	all := make([]PartInfo, m.partitions)
-	for i, p := range m.parts {
+	all := make([]PartInfo, m.partitionCount)
+	for i, p := range m.partitionStates {
 		all[i] = PartInfo{Owner: p.owner, OwnershipEpoch: p.ownershipEpoch, Installed: p.assignConfirmed}
 	}
 	return all

@@ -24,10 +24,10 @@ type Machine struct {
 	bySession map[uint64]*member
 	// activeCount counts the members that are not leaving, and disconnectedCount those of them without a session.
 	activeCount, disconnectedCount int
-	// parts are the partitions, in order. It is empty in a broadcast group, where each member has its own, and in a
-	// work queue, which assigns none.
-	parts      []*partitionState
-	partitions int
+	// partitionStates are the partitions, in order. It is empty in a broadcast group, where each member has its own,
+	// and in a work queue, which assigns none.
+	partitionStates []*partitionState
+	partitionCount  int
 	// notices maps the id of each unconfirmed notice to its partition. noticeTimers orders the same partitions by their
 	// next resend or timeout.
 	notices      map[uint64]*partitionState
@@ -69,10 +69,10 @@ type member struct {
 	awaitingRejoin bool
 	// leaving means that its removal is decided but not committed. It gets no more deliveries.
 	leaving bool
-	// leaveRefs are the Leave requests that get their response when the removal is committed.
-	leaveRefs []uint64
-	// parts are the partitions that it owns, in no particular order.
-	parts []*partitionState
+	// pendingLeaveRequests are the Leave requests that get their response when the removal is committed.
+	pendingLeaveRequests []uint64
+	// ownedPartitions are the partitions that it owns, in no particular order.
+	ownedPartitions []*partitionState
 	// forcedRevokes has, by partition, the REVOKEs that timed out and that the member has still not confirmed.
 	forcedRevokes map[uint16]*partitionState
 }
@@ -82,9 +82,9 @@ type member struct {
 type partitionState struct {
 	partition uint16
 
-	owner          uint64
-	ownerIndex     int // index in its owner's parts
-	ownershipEpoch uint64
+	owner                  uint64
+	indexInOwnerPartitions int // index in its owner's parts
+	ownershipEpoch         uint64
 	// targetOwner is the member that should own the partition. If owner is another member, a handover is in progress.
 	targetOwner uint64
 	// assignConfirmed means that the owner has confirmed the ASSIGN, so delivery may run.
@@ -92,18 +92,18 @@ type partitionState struct {
 	// released means that the owner has given the partition up, timed out or is leaving. The next batch assigns it
 	// under a new ownership epoch, if any member is eligible.
 	released bool
-	// forcedRevoke marks a stand-in in member.forcedRevokes.
-	forcedRevoke bool
+	// isForcedRevokeCopy marks a stand-in in member.forcedRevokes.
+	isForcedRevokeCopy bool
 	// pendingNotice is the unconfirmed ASSIGN or REVOKE. Its NoticeID is 0 if there is none.
-	pendingNotice protocol.Notice
-	deadline      time.Duration
-	repeatAt      time.Duration
-	heapIndex     int // 1-based position in Machine.noticeTimers; 0 if absent
+	pendingNotice  protocol.Notice
+	noticeDeadline time.Duration
+	resendNoticeAt time.Duration
+	heapIndex      int // 1-based position in Machine.noticeTimers; 0 if absent
 }
 
 // joinRequest is a Join that is not committed yet.
 type joinRequest struct {
-	ref        uint64
+	requestRef uint64
 	session    uint64 // 0 if the connection has closed meanwhile
 	member     uint64
 	consumerID uint64
@@ -133,7 +133,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		lastMemberID:       max(st.LastMember, opts.MemberBase),
 		lastNoticeID:       opts.NoticeBase,
 		bySession:          make(map[uint64]*member),
-		partitions:         len(st.Parts),
+		partitionCount:     len(st.Parts),
 		notices:            make(map[uint64]*partitionState),
 	}
 	for _, s := range st.Members {
@@ -145,12 +145,12 @@ func New(now time.Duration, opts Options, st State) *Machine {
 	m.activeCount, m.disconnectedCount = len(m.members), len(m.members)
 	if opts.Broadcast {
 		for _, mb := range m.members {
-			m.ownAllParts(mb)
+			m.assignAllPartitionsTo(mb)
 		}
 	} else if !opts.Shared {
 		for i, s := range st.Parts {
 			p := &partitionState{partition: uint16(i), ownershipEpoch: s.OwnershipEpoch, targetOwner: s.Target}
-			m.parts = append(m.parts, p)
+			m.partitionStates = append(m.partitionStates, p)
 			m.setOwner(p, s.Owner)
 		}
 	}
@@ -174,39 +174,39 @@ func New(now time.Duration, opts Options, st State) *Machine {
 	return m
 }
 
-// ownAllParts makes a member of a broadcast group the owner of every partition.
-func (m *Machine) ownAllParts(mb *member) {
-	mb.parts = make([]*partitionState, m.partitions)
-	for i := range mb.parts {
-		mb.parts[i] = mb.broadcastPart(i)
+// assignAllPartitionsTo makes a member of a broadcast group the owner of every partition.
+func (m *Machine) assignAllPartitionsTo(mb *member) {
+	mb.ownedPartitions = make([]*partitionState, m.partitionCount)
+	for i := range mb.ownedPartitions {
+		mb.ownedPartitions[i] = mb.broadcastPartitionState(i)
 	}
 }
 
 // setOwner makes id the owner of p, and moves p from the old owner's list to the new one's. 0 means no owner.
 func (m *Machine) setOwner(p *partitionState, id uint64) {
 	if mb := m.member(p.owner); mb != nil {
-		last := mb.parts[len(mb.parts)-1]
-		mb.parts[p.ownerIndex], last.ownerIndex = last, p.ownerIndex
-		mb.parts = mb.parts[:len(mb.parts)-1]
+		last := mb.ownedPartitions[len(mb.ownedPartitions)-1]
+		mb.ownedPartitions[p.indexInOwnerPartitions], last.indexInOwnerPartitions = last, p.indexInOwnerPartitions
+		mb.ownedPartitions = mb.ownedPartitions[:len(mb.ownedPartitions)-1]
 	}
 	p.owner = id
 	if mb := m.member(id); mb != nil {
-		p.ownerIndex = len(mb.parts)
-		mb.parts = append(mb.parts, p)
+		p.indexInOwnerPartitions = len(mb.ownedPartitions)
+		mb.ownedPartitions = append(mb.ownedPartitions, p)
 	}
 }
 
 // allParts yields every partitionState, including those of broadcast members and the stand-ins of forced REVOKEs.
 func (m *Machine) allParts() iter.Seq[*partitionState] {
 	return func(yield func(*partitionState) bool) {
-		for _, p := range m.parts {
+		for _, p := range m.partitionStates {
 			if !yield(p) {
 				return
 			}
 		}
 		for _, mb := range m.members {
 			if m.opts.Broadcast {
-				for _, p := range mb.parts {
+				for _, p := range mb.ownedPartitions {
 					if !yield(p) {
 						return
 					}
@@ -223,14 +223,14 @@ func (m *Machine) allParts() iter.Seq[*partitionState] {
 
 // sortedParts returns the partitions that the member owns, in ascending order.
 func (mb *member) sortedParts() []*partitionState {
-	return slices.SortedFunc(slices.Values(mb.parts), func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
+	return slices.SortedFunc(slices.Values(mb.ownedPartitions), func(a, b *partitionState) int { return cmp.Compare(a.partition, b.partition) })
 }
 
 // Step handles one event. now must never decrease. Effects are appended to fx in the order in which they must be
 // carried out.
 func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	if m.closed {
-		m.stepClosed(ev, fx)
+		m.stepDeletedGroup(ev, fx)
 		return
 	}
 	switch ev.Kind {
@@ -253,7 +253,7 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	case Committed:
 		m.handleCommitted(now, fx)
 	case Refused:
-		m.handleRefused(now, fx)
+		m.handleBatchRefused(now, fx)
 	case Configure:
 		m.opts.Strategy, m.opts.MaxMembers, m.needsReassign = ev.Strategy, ev.MaxMembers, true
 		m.opts.Handover, m.opts.IdleExpiry, m.idle.since = ev.Handover, ev.IdleExpiry, now
@@ -265,13 +265,13 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	case Used:
 		m.idle.since = now
 	case Grow:
-		m.grow(now, ev.Partitions, fx)
+		m.growPartitions(now, ev.Partitions, fx)
 	}
 	m.trackIdle(now)
 }
 
-// stepClosed rejects the requests that still arrive for a deleted group, and ignores other events.
-func (m *Machine) stepClosed(ev *Event, fx *Effects) {
+// stepDeletedGroup rejects the requests that still arrive for a deleted group, and ignores other events.
+func (m *Machine) stepDeletedGroup(ev *Event, fx *Effects) {
 	switch ev.Kind {
 	case Join, Rejoin, Heartbeat, Leave:
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownGroup,
@@ -284,8 +284,8 @@ func (m *Machine) stepClosed(ev *Event, fx *Effects) {
 // necessary.
 func (m *Machine) Deadline() (time.Duration, bool) { return m.wakeAt, m.hasWake && !m.closed }
 
-// wakeBy ensures that Deadline is no later than t.
-func (m *Machine) wakeBy(t time.Duration) {
+// wakeNoLaterThan ensures that Deadline is no later than t.
+func (m *Machine) wakeNoLaterThan(t time.Duration) {
 	if !m.hasWake || t < m.wakeAt {
 		m.wakeAt, m.hasWake = t, true
 	}
@@ -295,15 +295,15 @@ func (m *Machine) wakeBy(t time.Duration) {
 func (m *Machine) recomputeWake() {
 	m.hasWake = false
 	if m.retryAt != 0 && m.inFlight.uncommittedChanges == 0 {
-		m.wakeBy(m.retryAt)
+		m.wakeNoLaterThan(m.retryAt)
 	}
 	for _, mb := range m.members {
 		if !mb.leaving {
-			m.wakeBy(mb.expiry())
+			m.wakeNoLaterThan(mb.expiry())
 		}
 	}
 	if len(m.noticeTimers) > 0 {
-		m.wakeBy(m.noticeTimers[0].nextNoticeTime())
+		m.wakeNoLaterThan(m.noticeTimers[0].nextNoticeTime())
 	}
 }
 
@@ -337,12 +337,12 @@ func (m *Machine) tick(now time.Duration, fx *Effects) {
 func (m *Machine) close(ev *Event, fx *Effects) {
 	for _, mb := range m.members {
 		m.removeMember(mb, ev.Code, ev.Text, true, fx)
-		for _, ref := range mb.leaveRefs {
+		for _, ref := range mb.pendingLeaveRequests {
 			fx.add(Effect{Kind: Answer, Ref: ref})
 		}
 	}
 	for _, j := range slices.Concat(m.inFlight.joins, m.pendingJoins) {
-		fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: ev.Code, Text: ev.Text})
+		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: ev.Code, Text: ev.Text})
 	}
 	*m = Machine{opts: m.opts, closed: true}
 }
@@ -364,16 +364,16 @@ func (m *Machine) memberLimit() int {
 	case m.opts.Shared:
 		return sharedMemberLimit
 	case m.opts.Broadcast:
-		return max(broadcastMemberLimit, m.partitions)
+		return max(broadcastMemberLimit, m.partitionCount)
 	default:
-		return max(minMemberLimit, m.partitions, m.opts.Share.TopicPartitions)
+		return max(minMemberLimit, m.partitionCount, m.opts.Share.TopicPartitions)
 	}
 }
 
-// memberCapacity is memberLimit, lowered for a broadcast group to what MaxBroadcastAssignments allows.
-func (m *Machine) memberCapacity() int {
-	if m.opts.Broadcast && m.partitions > 0 {
-		return min(m.memberLimit(), MaxBroadcastAssignments/m.partitions)
+// effectiveMemberLimit is memberLimit, lowered for a broadcast group to what MaxBroadcastAssignments allows.
+func (m *Machine) effectiveMemberLimit() int {
+	if m.opts.Broadcast && m.partitionCount > 0 {
+		return min(m.memberLimit(), MaxBroadcastAssignments/m.partitionCount)
 	}
 	return m.memberLimit()
 }

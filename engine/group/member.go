@@ -15,7 +15,7 @@ func (m *Machine) join(ev *Event, fx *Effects) {
 			Text: fmt.Sprintf("%d members are joining the group already: back off and SUB again", MaxWaiting)})
 		return
 	}
-	m.pendingJoins = append(m.pendingJoins, joinRequest{ref: ev.Ref, session: ev.Session, consumerID: ev.Consumer})
+	m.pendingJoins = append(m.pendingJoins, joinRequest{requestRef: ev.Ref, session: ev.Session, consumerID: ev.Consumer})
 	m.maybePropose(fx)
 }
 
@@ -44,7 +44,7 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 	for _, p := range mb.sortedParts() {
 		if p.pendingNotice.NoticeID != 0 {
 			if p.pendingNotice.Kind == protocol.NoticeAssign {
-				p.deadline = now + AssignTimeout
+				p.noticeDeadline = now + AssignTimeout
 				// The member may have confirmed this ASSIGN before the restart and be consuming already, so resume
 				// delivery at once. If it had not, the notice still reaches it before the first message.
 				p.assignConfirmed = p.assignConfirmed || mb.awaitingRejoin
@@ -63,7 +63,7 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 	if mb.awaitingRejoin {
 		mb.awaitingRejoin, mb.consumerID = false, ev.Consumer
 		// addAssignment may have excluded this member, or computeTargets may have been waiting for its consumer id.
-		m.needsReassign = m.needsReassign || len(mb.parts) == 0 || m.opts.Share.isSpread()
+		m.needsReassign = m.needsReassign || len(mb.ownedPartitions) == 0 || m.opts.Share.isSpread()
 		m.maybePropose(fx)
 	}
 }
@@ -104,7 +104,7 @@ func (m *Machine) leave(ev *Event, fx *Effects) {
 	if mb == nil {
 		return
 	}
-	mb.leaveRefs = append(mb.leaveRefs, ev.Ref)
+	mb.pendingLeaveRequests = append(mb.pendingLeaveRequests, ev.Ref)
 	m.removeMember(mb, 0, "", true, fx)
 	m.maybePropose(fx)
 }
@@ -115,7 +115,7 @@ func (m *Machine) sessionClosed(now time.Duration, session uint64) {
 	if mb := m.bySession[session]; mb != nil {
 		m.bindSession(mb, 0)
 		mb.rejoinDeadline = now + LostTimeout
-		m.wakeBy(mb.rejoinDeadline)
+		m.wakeNoLaterThan(mb.rejoinDeadline)
 		return
 	}
 	for i := range m.inFlight.joins {
@@ -137,7 +137,7 @@ func (m *Machine) removeMember(mb *member, code protocol.ErrorCode, text string,
 		return
 	}
 	m.stopDelivery(mb, graceful, fx)
-	for _, p := range mb.parts {
+	for _, p := range mb.ownedPartitions {
 		m.dropNotice(p)
 		p.assignConfirmed, p.released = false, true
 	}

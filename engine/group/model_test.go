@@ -320,7 +320,7 @@ func (m *model) checkMoves(changes []Change) {
 		promised := p.Target
 		if !slices.Contains(live, promised) {
 			promised = p.Owner
-			if m.m.parts[i].released || !slices.Contains(live, promised) {
+			if m.m.partitionStates[i].released || !slices.Contains(live, promised) {
 				continue
 			}
 		}
@@ -659,8 +659,8 @@ func (m *model) checkIndexes() {
 		if mb.session != 0 && x.bySession[mb.session] != mb {
 			m.fail("session %d does not find member %d", mb.session, mb.id)
 		}
-		for i, p := range mb.parts {
-			if owned++; p.owner != mb.id || p.ownerIndex != i {
+		for i, p := range mb.ownedPartitions {
+			if owned++; p.owner != mb.id || p.indexInOwnerPartitions != i {
 				m.fail("partition %+v is number %d of member %d", p, i, mb.id)
 			}
 		}
@@ -670,7 +670,7 @@ func (m *model) checkIndexes() {
 	}
 	noticed := 0
 	for p := range x.allParts() {
-		if p.owner != 0 && !p.forcedRevoke {
+		if p.owner != 0 && !p.isForcedRevokeCopy {
 			owned--
 		}
 		if (p.pendingNotice.NoticeID != 0) != (p.heapIndex != 0) || (p.heapIndex != 0 && (x.noticeTimers[p.heapIndex-1] != p || x.notices[p.pendingNotice.NoticeID] != p)) {
@@ -703,7 +703,7 @@ func nothingDueBefore(m *Machine, at time.Duration, some bool) bool {
 		}
 	}
 	for p := range m.allParts() {
-		if p.pendingNotice.NoticeID != 0 && early(min(p.deadline, p.repeatAt)) {
+		if p.pendingNotice.NoticeID != 0 && early(min(p.noticeDeadline, p.resendNoticeAt)) {
 			return false
 		}
 	}

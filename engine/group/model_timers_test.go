@@ -39,7 +39,7 @@ func (m *model) checkTimers(ev *Event) {
 		}
 	}
 	for id, r := range m.timers.deadlines {
-		switch p := m.m.parts[r.partition]; {
+		switch p := m.m.partitionStates[r.partition]; {
 		case p.pendingNotice.NoticeID == id && m.now <= r.deadline:
 			continue
 		case p.pendingNotice.NoticeID == id:
@@ -64,7 +64,7 @@ func (m *model) checkTimers(ev *Event) {
 }
 
 func (m *model) noteRevocations() {
-	for _, p := range m.m.parts {
+	for _, p := range m.m.partitionStates {
 		if p.pendingNotice.Kind != protocol.NoticeRevoke {
 			continue
 		}

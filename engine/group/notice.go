@@ -17,13 +17,13 @@ func (m *Machine) newNotice(now time.Duration, p *partitionState, kind protocol.
 		MemberID: p.owner,
 	}
 	m.notices[p.pendingNotice.NoticeID] = p
-	p.deadline = now + AssignTimeout
+	p.noticeDeadline = now + AssignTimeout
 	if kind == protocol.NoticeRevoke {
-		p.deadline = now + m.opts.Handover + RevokeTimeout
+		p.noticeDeadline = now + m.opts.Handover + RevokeTimeout
 	}
-	p.repeatAt = now + NoticeRepeat
+	p.resendNoticeAt = now + NoticeRepeat
 	m.noticeTimers.set(p)
-	m.wakeBy(p.nextNoticeTime())
+	m.wakeNoLaterThan(p.nextNoticeTime())
 }
 
 // Noticed returns the session of the member that an unconfirmed notice is addressed to. It returns 0 if there is no
@@ -47,9 +47,9 @@ func (m *Machine) dropNotice(p *partitionState) {
 
 // sendNotice sends the partition's notice if its owner has a connection, and in any case schedules the next resend.
 func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) {
-	p.repeatAt = now + NoticeRepeat
+	p.resendNoticeAt = now + NoticeRepeat
 	m.noticeTimers.set(p)
-	m.wakeBy(p.nextNoticeTime())
+	m.wakeNoLaterThan(p.nextNoticeTime())
 	if mb := m.member(p.owner); mb != nil && mb.session != 0 {
 		fx.add(Effect{Kind: Send, Session: mb.session, Member: mb.id, Notice: p.pendingNotice})
 	}
@@ -60,7 +60,7 @@ func (m *Machine) sendNotice(now time.Duration, p *partitionState, fx *Effects) 
 func (m *Machine) tickNotice(now time.Duration, p *partitionState, fx *Effects) {
 	mb := m.member(p.owner)
 	switch {
-	case p.deadline > now:
+	case p.noticeDeadline > now:
 		m.sendNotice(now, p, fx)
 	case p.pendingNotice.Kind == protocol.NoticeRevoke:
 		m.forceRevoke(now, p, fx)
@@ -76,7 +76,7 @@ func (m *Machine) tickNotice(now time.Duration, p *partitionState, fx *Effects) 
 func (m *Machine) releasePart(p *partitionState, fx *Effects) {
 	m.dropNotice(p)
 	mb := m.member(p.owner)
-	if p.forcedRevoke {
+	if p.isForcedRevokeCopy {
 		// A late confirmation: the partition itself was released when the REVOKE was forced.
 		delete(mb.forcedRevokes, p.partition)
 		return
@@ -105,8 +105,8 @@ func (m *Machine) forceRevoke(now time.Duration, p *partitionState, fx *Effects)
 	if old := mb.forcedRevokes[p.partition]; old != nil {
 		m.dropNotice(old)
 	}
-	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, forcedRevoke: true,
-		pendingNotice: notice, deadline: noDeadline, repeatAt: now + NoticeRepeat}
+	q := &partitionState{partition: p.partition, owner: mb.id, ownershipEpoch: epoch, isForcedRevokeCopy: true,
+		pendingNotice: notice, noticeDeadline: noDeadline, resendNoticeAt: now + NoticeRepeat}
 	mb.forcedRevokes[p.partition] = q
 	m.notices[notice.NoticeID] = q
 	m.noticeTimers.set(q)
@@ -135,7 +135,7 @@ func (m *Machine) handleControlAck(now time.Duration, ev *Event, fx *Effects) {
 	epoch := n.AssignmentEpoch
 	if n.Kind == protocol.NoticeRevoke {
 		// Whatever the result, the member loses the partition, and the next ownership epoch fences it.
-		if a.Result == protocol.ControlError && !p.forcedRevoke {
+		if a.Result == protocol.ControlError && !p.isForcedRevokeCopy {
 			fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
 		}
 		m.raiseConfirmedEpoch(mb, epoch, fx)

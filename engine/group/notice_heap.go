@@ -8,7 +8,9 @@ import (
 )
 
 // nextNoticeTime returns when the partition's notice must be resent or times out, whichever is first.
-func (p *partitionState) nextNoticeTime() time.Duration { return min(p.deadline, p.repeatAt) }
+func (p *partitionState) nextNoticeTime() time.Duration {
+	return min(p.noticeDeadline, p.resendNoticeAt)
+}
 
 // noticeHeap is a min-heap of the partitions with an unconfirmed notice, by nextNoticeTime and then by notice id. Each
 // partition stores its position in heapIndex.

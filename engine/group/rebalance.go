@@ -23,8 +23,8 @@ func (m *Machine) maybePropose(fx *Effects) {
 		return
 	}
 	changes := m.addMemberChanges(&f)
-	// If only handovers are pending, tryHandOver completes them without a pass over all partitions.
-	if len(changes) > 0 || m.needsReassign || !m.tryHandOver(&f) {
+	// If only handovers are pending, tryAssignReleasedParts completes them without a pass over all partitions.
+	if len(changes) > 0 || m.needsReassign || !m.tryAssignReleasedParts(&f) {
 		m.addAssignment(&f, len(changes) > 0 || m.needsReassign)
 	}
 	m.needsReassign, m.unproposedLeaves = false, 0
@@ -65,9 +65,9 @@ func (m *Machine) addMemberChanges(f *changeBatch) (changes []Change) {
 	return changes
 }
 
-// tryHandOver adds changes to the batch that give each released partition to its target, under a new ownership epoch.
-// If any of the targets is gone or leaving, it adds nothing and returns false.
-func (m *Machine) tryHandOver(f *changeBatch) bool {
+// tryAssignReleasedParts adds changes to the batch that give each released partition to its target, under a new
+// ownership epoch. If any of the targets is gone or leaving, it adds nothing and returns false.
+func (m *Machine) tryAssignReleasedParts(f *changeBatch) bool {
 	for _, p := range m.releasedParts {
 		if mb := m.member(p.targetOwner); mb == nil || mb.leaving {
 			return false
@@ -90,22 +90,22 @@ func (m *Machine) admitJoins(f *changeBatch, fx *Effects) {
 	for _, j := range m.pendingJoins {
 		if j.session == 0 {
 			// The connection has closed, so nobody receives this response, but every request must get exactly one.
-			fx.add(Effect{Kind: Answer, Ref: j.ref, Code: protocol.CodeUnknownMember, Text: "the connection closed"})
+			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Code: protocol.CodeUnknownMember, Text: "the connection closed"})
 			continue
 		}
-		if over := m.activeCount + len(f.joins) + 1 - m.memberCapacity(); over <= m.disconnectedCount {
+		if over := m.activeCount + len(f.joins) + 1 - m.effectiveMemberLimit(); over <= m.disconnectedCount {
 			for range over {
 				m.evictDisconnected(fx)
 			}
 		}
 		members := m.activeCount + len(f.joins)
-		if m.opts.Broadcast && (members+1)*m.partitions > MaxBroadcastAssignments {
-			fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeGroupAssignmentLimit,
-				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first", members, m.partitions)})
+		if m.opts.Broadcast && (members+1)*m.partitionCount > MaxBroadcastAssignments {
+			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeGroupAssignmentLimit,
+				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first", members, m.partitionCount)})
 			continue
 		}
 		if members >= m.memberLimit() {
-			fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeGroupMemberLimit,
+			fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeGroupMemberLimit,
 				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.memberLimit())})
 			continue
 		}
@@ -133,16 +133,16 @@ func (m *Machine) evictDisconnected(fx *Effects) {
 // leader changed before that, the new one would find partitions owned by a member that no client knows of. For the same
 // reason, a member loaded from the log that is neither an owner nor a target gets nothing until it rejoins.
 func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
-	if len(m.parts) == 0 {
+	if len(m.partitionStates) == 0 {
 		return
 	}
 	isTarget := make(map[uint64]bool, len(m.members))
-	for _, p := range m.parts {
+	for _, p := range m.partitionStates {
 		isTarget[p.targetOwner] = true
 	}
 	eligible := make([]uint64, 0, len(m.members))
 	for _, mb := range m.members {
-		if !mb.leaving && (!mb.awaitingRejoin || len(mb.parts) > 0 || isTarget[mb.id]) {
+		if !mb.leaving && (!mb.awaitingRejoin || len(mb.ownedPartitions) > 0 || isTarget[mb.id]) {
 			eligible = append(eligible, mb.id)
 		}
 	}
@@ -150,8 +150,8 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 		return
 	}
 	isEligible := func(id uint64) bool { _, ok := slices.BinarySearch(eligible, id); return ok }
-	target := make([]uint64, len(m.parts))
-	for i, p := range m.parts {
+	target := make([]uint64, len(m.partitionStates))
+	for i, p := range m.partitionStates {
 		// A partition that is being handed over counts as its target's.
 		switch {
 		case isEligible(p.targetOwner):
@@ -167,7 +167,7 @@ func (m *Machine) addAssignment(f *changeBatch, rebalance bool) {
 	}
 	targetsChanged := false
 	for i, to := range target {
-		p := m.parts[i]
+		p := m.partitionStates[i]
 		change := PartChange{Partition: p.partition, Member: to}
 		if !isEligible(p.owner) || p.released {
 			// Nobody consumes the partition, so it gets its new owner in this batch. For one that is in use, only the
@@ -209,7 +209,7 @@ func (m *Machine) handleCommitted(now time.Duration, fx *Effects) {
 		m.needsReassign = true
 	}
 	for _, c := range f.partChanges {
-		p := m.parts[c.Partition]
+		p := m.partitionStates[c.Partition]
 		p.targetOwner = c.Member
 		if c.OwnershipEpoch != 0 {
 			m.setOwner(p, c.Member)
@@ -236,16 +236,16 @@ func (m *Machine) addMember(now time.Duration, j joinRequest, joinEpoch, assignm
 	m.activeCount++
 	m.disconnectedCount++
 	m.bindSession(mb, j.session)
-	m.wakeBy(mb.expiry())
-	fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Member: mb.id, MembershipEpoch: joinEpoch,
+	m.wakeNoLaterThan(mb.expiry())
+	fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Member: mb.id, MembershipEpoch: joinEpoch,
 		AssignmentEpoch: assignmentEpoch})
 	if j.session == 0 { // the connection has closed, so no client will ever learn this member's id
 		m.removeMember(mb, protocol.CodeUnknownMember, "", true, fx)
 		return
 	}
 	if m.opts.Broadcast {
-		m.ownAllParts(mb)
-		for _, p := range mb.parts {
+		m.assignAllPartitionsTo(mb)
+		for _, p := range mb.ownedPartitions {
 			m.newNotice(now, p, protocol.NoticeAssign)
 			m.sendNotice(now, p, fx)
 		}
@@ -264,11 +264,11 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 		if m.opts.Broadcast {
 			fx.add(Effect{Kind: Forget, Member: mb.id})
 		}
-		for _, ref := range mb.leaveRefs {
+		for _, ref := range mb.pendingLeaveRequests {
 			fx.add(Effect{Kind: Answer, Ref: ref})
 		}
 	}
-	for _, p := range m.parts {
+	for _, p := range m.partitionStates {
 		if gone[p.owner] {
 			m.setOwner(p, 0)
 			p.released = false
@@ -284,7 +284,7 @@ func (m *Machine) deleteMembers(leaves []*member, fx *Effects) {
 // if the owner becomes the target again, because it may have stopped consuming already.
 func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effects) {
 	for _, c := range changes {
-		p := m.parts[c.Partition]
+		p := m.partitionStates[c.Partition]
 		if p.owner == 0 || p.released || p.targetOwner == 0 || p.targetOwner == p.owner {
 			continue
 		}
@@ -300,22 +300,22 @@ func (m *Machine) sendRevokes(now time.Duration, changes []PartChange, fx *Effec
 	}
 }
 
-// handleRefused discards a batch that the log did not accept. Its joins and Leave requests get an error. The removals
-// remain decided, and are proposed again with the next batch, after ProposeRetry at the latest.
-func (m *Machine) handleRefused(now time.Duration, fx *Effects) {
+// handleBatchRefused discards a batch that the log did not accept. Its joins and Leave requests get an error. The
+// removals remain decided, and are proposed again with the next batch, after ProposeRetry at the latest.
+func (m *Machine) handleBatchRefused(now time.Duration, fx *Effects) {
 	if m.inFlight.uncommittedChanges == 0 {
 		return
 	}
 	for _, j := range m.inFlight.joins {
-		fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeMetadataReadOnly})
+		fx.add(Effect{Kind: Answer, Ref: j.requestRef, Session: j.session, Code: protocol.CodeMetadataReadOnly})
 	}
 	for _, mb := range m.inFlight.leaves {
-		for _, ref := range mb.leaveRefs {
+		for _, ref := range mb.pendingLeaveRequests {
 			fx.add(Effect{Kind: Answer, Ref: ref, Code: protocol.CodeMetadataReadOnly})
 		}
-		mb.leaveRefs = nil
+		mb.pendingLeaveRequests = nil
 	}
 	m.inFlight, m.needsReassign = changeBatch{}, true // needsReassign also proposes the removals again
 	m.retryAt = now + ProposeRetry
-	m.wakeBy(m.retryAt)
+	m.wakeNoLaterThan(m.retryAt)
 }

@@ -38,12 +38,12 @@ func (m *Machine) computeTargets(eligible, previous []uint64) []uint64 {
 	offset := m.opts.Share.FirstPartition % len(order)
 	order = slices.Concat(order[offset:], order[:offset])
 	if m.opts.Strategy == Sticky {
-		return assignByQuota(order, previous, quotasInOrder)
+		return assignByQuota(order, previous, quotasFavoringFirstMembers)
 	}
 	return m.opts.Strategy.assign(order, previous)
 }
 
-// quotasInOrder gives the remainder to the first members, whatever they hold.
-func quotasInOrder(held []int, partitions int) []int {
+// quotasFavoringFirstMembers gives the remainder to the first members, whatever they hold.
+func quotasFavoringFirstMembers(held []int, partitions int) []int {
 	return stickyQuotas(make([]int, len(held)), partitions)
 }

@@ -21,7 +21,7 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 	c.nextExpiry = never
 	c.book.wakeHeap.set(c, never)
 	c.book.deferralHeap.set(c, never)
-	c.openSet.start, c.openSet.next, c.openSet.nextUncommitted = floor, floor+1, floor+1
+	c.openSet.initialAckFloor, c.openSet.nextFresh, c.openSet.nextUncommitted = floor, floor+1, floor+1
 	c.lastCommitted = max(c.lastCommitted, floor)
 	if !c.book.restored {
 		c.lastCommitted = floor // the partition may have been truncated, so its previous end cannot be trusted
@@ -41,29 +41,29 @@ func (c *Cursor) applyStart(floor Sequence, fx *Effects) {
 func (r *retryQueues) applyDeliver(first Sequence, count uint32) error {
 	w, last := r.openSet, first+Sequence(count)-1
 	w.nextUncommitted = max(w.nextUncommitted, last+1)
-	if !w.clock.restored && w.counts[deferred] > 0 {
+	if !w.clock.restored && w.countByState[deferred] > 0 {
 		for pos, _ := w.find(first); pos != w.tail && w.at(pos).seq <= last; pos++ {
 			if e := w.at(pos); e.state == deferred { // the leader found it due, whatever this node's clock says
 				e.dueAt = 0
 			}
 		}
 	}
-	if last < w.next {
+	if last < w.nextFresh {
 		return nil
 	}
-	if first > w.next {
+	if first > w.nextFresh {
 		return errSequenceGap
 	}
-	if uint64(w.openCount)+uint64(last-w.next) >= maxOpen {
+	if uint64(w.openCount)+uint64(last-w.nextFresh) >= maxOpen {
 		return errTooManyOpen
 	}
 	if !w.clock.restored {
-		// While replaying, store the messages as one run, which advances w.next past the loop below.
-		w.addRun(waiting, leaseRun{count: uint64(last - w.next + 1)})
+		// While replaying, store the messages as one run, which advances w.nextFresh past the loop below.
+		w.addRun(waiting, leaseRun{count: uint64(last - w.nextFresh + 1)})
 	}
-	for ; w.next <= last; w.next++ {
-		w.add(entry{seq: w.next, state: waiting})
-		r.enqueueOpened(w.next)
+	for ; w.nextFresh <= last; w.nextFresh++ {
+		w.add(entry{seq: w.nextFresh, state: waiting})
+		r.enqueueDueNow(w.nextFresh)
 	}
 	return nil
 }
@@ -73,13 +73,13 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
 	// A DROP or FILTER may extend into the fresh messages if it leaves no gap. An ACK may not.
-	if last >= c.openSet.next && (it.Kind == KindAck || first > c.openSet.next) {
+	if last >= c.openSet.nextFresh && (it.Kind == KindAck || first > c.openSet.nextFresh) {
 		return errNeverDelivered
 	}
 	var n Counts
-	if it.Kind == KindAck && c.keys == nil {
+	if it.Kind == KindAck && c.keyOrder == nil {
 		// Fast path: ACKs in order remove messages from the front of the ring and of the runs in bulk.
-		n.Acked = uint64(c.openSet.finishAcked(first, last)) + c.openSet.finishRuns(first, last)
+		n.Acked = uint64(c.openSet.removeAckedPrefix(first, last)) + c.openSet.removeUnleasedRunPrefix(first, last)
 	}
 	for pos, _ := c.openSet.find(first); pos != c.openSet.tail && c.openSet.seqAt(pos) <= last; pos++ {
 		e := c.openSet.at(pos)
@@ -101,13 +101,13 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 		if e.failures > 0 {
 			c.book.errorTexts().deleteText(c.key, e.seq)
 		}
-		if c.keys != nil {
-			c.keys.finishAndUnblockNext(e.seq, now)
+		if c.keyOrder != nil {
+			c.keyOrder.finishAndUnblockNext(e.seq, now)
 		}
 	}
-	if last >= c.openSet.next {
+	if last >= c.openSet.nextFresh {
 		// The rest of the run was never opened; see Skip and Pass.
-		if passed := uint64(last - c.openSet.next + 1); it.Kind == KindFilter {
+		if passed := uint64(last - c.openSet.nextFresh + 1); it.Kind == KindFilter {
 			n.Skipped += passed
 		} else {
 			n.Dropped += passed
@@ -123,7 +123,7 @@ func (c *Cursor) applyFinished(it *Item, i int, now time.Duration) error {
 
 // advanceTo moves the cursor past the fresh messages before next, and ends a pending skip that this completes.
 func (c *Cursor) advanceTo(next Sequence) {
-	c.openSet.next, c.openSet.nextUncommitted, c.lastCommitted = next, next, max(c.lastCommitted, next-1)
+	c.openSet.nextFresh, c.openSet.nextUncommitted, c.lastCommitted = next, next, max(c.lastCommitted, next-1)
 	if next >= c.skipTo {
 		c.skipTo = 0
 	}
@@ -132,7 +132,7 @@ func (c *Cursor) advanceTo(next Sequence) {
 // applyFailure counts a failed attempt. The message then waits for its retry, or is passed to onExhausted if it has no
 // attempt left.
 func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted func(*entry)) error {
-	if f.Sequence >= r.openSet.next {
+	if f.Sequence >= r.openSet.nextFresh {
 		return errNeverDelivered
 	}
 	pos, ok := r.openSet.findOpen(f.Sequence)
@@ -167,7 +167,7 @@ func (r *retryQueues) applyFailure(f Failure, now time.Duration, onExhausted fun
 // applyDefer applies one element of a DEFER. It changes nothing in a restored book, where Cursor.Defer has done the
 // work.
 func (w *openSet) applyDefer(f Deferral) error {
-	if f.Sequence >= w.next {
+	if f.Sequence >= w.nextFresh {
 		return errNeverDelivered
 	}
 	pos, ok := w.findOpen(f.Sequence)
@@ -183,7 +183,7 @@ func (w *openSet) applyDefer(f Deferral) error {
 
 // applyExhausted parks a message. A restored book also passes it to onExhausted.
 func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*entry)) error {
-	if seq >= w.next {
+	if seq >= w.nextFresh {
 		return errNeverDelivered
 	}
 	pos, ok := w.findOpen(seq)
@@ -205,7 +205,7 @@ func (w *openSet) applyExhausted(seq, deadLetterEnd Sequence, onExhausted func(*
 // restore converts the recorded wall-clock times to monotonic ones, rebuilds the heaps, and passes exhausted and parked
 // messages to onExhausted.
 func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func(*entry)) {
-	r.openSet.nextUncommitted = r.openSet.next
+	r.openSet.nextUncommitted = r.openSet.nextFresh
 	r.openSet.shrink()
 	r.reset()
 	for p := r.openSet.head; p != r.openSet.tail; p++ {
@@ -232,7 +232,7 @@ func (r *retryQueues) restore(now time.Duration, wallMs uint64, onExhausted func
 			r.enqueueAs(p, e.state)
 		case parked:
 			onExhausted(e)
-		case done, leased, acking, failing, dropping, keyBlocked, scheduling, exhausted, parking, droppingParked:
+		case done, leased, acking, failing, dropping, keyBlocked, addingToSpan, exhausted, parking, droppingParked:
 			// A done entry is already finished, and the other states cannot occur before Restore.
 		}
 	}

@@ -26,8 +26,8 @@ type Book struct {
 	defaultOpts     Options
 	spanTotals      spanTotals
 	tables          [MaxTableID]Table
-	// sectionBytes is the expected size of the next snapshot's sections.
-	sectionBytes int
+	// snapshotSectionSizeHint is the expected size of the next snapshot's sections.
+	snapshotSectionSizeHint int
 
 	endedLeases []EndedLeases // see TakeEnded
 }
@@ -91,7 +91,7 @@ func (b *Book) compactAndSort() {
 func (b *Book) Open(k Key, opts *Options, floor Sequence) *Cursor {
 	c := b.insertCursor(k)
 	c.opts, c.openSet.opts = opts, opts
-	c.openSet.start, c.openSet.next, c.lastCommitted = floor, floor+1, floor
+	c.openSet.initialAckFloor, c.openSet.nextFresh, c.lastCommitted = floor, floor+1, floor
 	c.Seek(floor)
 	return c
 }
@@ -111,9 +111,9 @@ func (c *Cursor) Configure(opts *Options) {
 func (b *Book) Forget(c *Cursor) {
 	c.pendingResets++
 	q := c.pendingEvents()
-	seek, floor := q.seek && !c.started, q.floor // a FORGET needs a START before it
+	seek, floor := q.startQueued && !c.started, q.startAckFloor // a FORGET needs a START before it
 	q.reset()
-	q.seek, q.floor, q.forget = seek, floor, true
+	q.startQueued, q.startAckFloor, q.forgetQueued = seek, floor, true
 }
 
 func (b *Book) insertCursor(k Key) *Cursor {
@@ -121,7 +121,7 @@ func (b *Book) insertCursor(k Key) *Cursor {
 		panic("ledger: a second cursor for " + k.String()) // a bug in the host, which must check Cursor first
 	}
 	c := &Cursor{key: k, book: b, opts: &b.defaultOpts, nextExpiry: never}
-	c.openSet = openSet{next: 1, group: k.Group, opts: c.opts, clock: &b.clock, capacity: b.capacity,
+	c.openSet = openSet{nextFresh: 1, group: k.Group, opts: c.opts, clock: &b.clock, capacity: b.capacity,
 		endedLeases: &b.endedLeases}
 	c.retries, c.delayed = retryQueues{openSet: &c.openSet}, delayedSpans{openSet: &c.openSet, totals: &b.spanTotals}
 	b.cursors[k.packed()] = c
@@ -278,7 +278,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		c.openSet.trimHoles()
-		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keys != nil || len(c.retries.suspectHeap) > 0 {
+		if it.Kind == KindDrop || wasSkipping || c.opts.Ordered || c.keyOrder != nil || len(c.retries.suspectHeap) > 0 {
 			if fx.markReady(c); b.restored {
 				b.rearmTimers(c, now) // a different message may now be first, or the next suspect may go
 			}
@@ -291,7 +291,7 @@ func (b *Book) applyItem(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 		if b.restored {
-			b.offerRetries(c, now, fx)
+			b.markReadyIfRetryDue(c, now, fx)
 		}
 	case KindExhausted:
 		return c.openSet.applyExhausted(it.Seq, it.Letters, onExhausted)
@@ -317,10 +317,10 @@ func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	for b.wakeHeap.minKey() <= now {
 		c := b.wakeHeap.items[0].cursor
 		c.expireLeases(now)
-		b.offerRetries(c, now, fx)
+		b.markReadyIfRetryDue(c, now, fx)
 	}
 	for b.nextDeferralTime() <= now {
-		b.offerRetries(b.deferralHeap.items[0].cursor, now, fx)
+		b.markReadyIfRetryDue(b.deferralHeap.items[0].cursor, now, fx)
 	}
 	// A cursor that was woken earlier may not have used the free capacity, for example because it has no consumer. Wake
 	// the next ones.
@@ -341,14 +341,14 @@ func (b *Book) clearCursor(c *Cursor) {
 	c.openSet.removeAll()
 	c.retries.reset()
 	c.delayed.reset()
-	c.keys = nil
+	c.keyOrder = nil
 }
 
-// offerRetries reports the cursor as ready if a retry, suspect or review is due, and rearms its timers. The check is
-// needed because the timers cover only future times: a retry that became due since the last Tick would otherwise never
-// be reported.
-func (b *Book) offerRetries(c *Cursor, now time.Duration, fx *Effects) {
-	if c.retries.nextDue(now) != nil || c.SuspectDue(now) || c.retries.firstReview().dueAt <= now {
+// markReadyIfRetryDue reports the cursor as ready if a retry, suspect or review is due, and rearms its timers. The
+// check is needed because the timers cover only future times: a retry that became due since the last Tick would
+// otherwise never be reported.
+func (b *Book) markReadyIfRetryDue(c *Cursor, now time.Duration, fx *Effects) {
+	if c.retries.nextDue(now) != nil || c.SuspectDue(now) || c.retries.firstRetryReview().dueAt <= now {
 		fx.markReady(c)
 	}
 	b.rearmTimers(c, now)
@@ -357,7 +357,7 @@ func (b *Book) offerRetries(c *Cursor, now time.Duration, fx *Effects) {
 // rearmTimers sets a cursor's timers to its next lease expiry, retry or review, and to its next deferred message.
 func (b *Book) rearmTimers(c *Cursor, now time.Duration) {
 	wake, delay := c.retries.nextDeadlines(now)
-	b.wakeHeap.set(c, min(wake, max(c.nextExpiry, c.drainUntil)))
+	b.wakeHeap.set(c, min(wake, max(c.nextExpiry, c.noLeaseExpiryBefore)))
 	b.deferralHeap.set(c, delay)
 }
 
@@ -397,8 +397,8 @@ func (b *Book) Restore(now time.Duration, wallMs uint64, fx *Effects) {
 	b.pausedFor = 0
 	for _, c := range b.Cursors() {
 		c.retries.restore(now, wallMs, func(e *entry) { fx.reportExhausted(c, e) })
-		c.keys = blockUntilKeysKnown(&c.openSet, &c.retries)
-		b.offerRetries(c, now, fx)
+		c.keyOrder = blockUntilKeysKnown(&c.openSet, &c.retries)
+		b.markReadyIfRetryDue(c, now, fx)
 	}
 	b.restored = true
 }

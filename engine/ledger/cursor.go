@@ -16,7 +16,7 @@ type Cursor struct {
 	openSet    openSet
 	retries    retryQueues
 	delayed    delayedSpans
-	keys       *keyChains  // nil unless a ByKey cursor has had open messages
+	keyOrder   *keyChains  // nil unless a ByKey cursor has had open messages
 	eventQueue *eventQueue // events for the next record, nil if none
 
 	lastCommitted Sequence // the partition's last committed message, as the host reported it
@@ -27,13 +27,13 @@ type Cursor struct {
 	delivered          uint64 // deliveries made by this process
 	retried            uint64 // of those, the second and later attempts
 
-	nextExpiry    time.Duration // no lease expires before it; never if there is none
-	drainUntil    time.Duration // nor before this; see Drain
-	started       bool          // a START is committed
-	removed       bool          // a FORGET is committed, and the book has removed the cursor
-	openLimitHit  bool          // a fresh message waits because too many are open
-	deferLimitHit bool          // a fresh message waits because too many are deferred
-	pendingResets int           // STARTs and FORGETs that are queued or proposed
+	nextExpiry          time.Duration // no lease expires before it; never if there is none
+	noLeaseExpiryBefore time.Duration // nor before this; see Drain
+	started             bool          // a START is committed
+	removed             bool          // a FORGET is committed, and the book has removed the cursor
+	openLimitHit        bool          // a fresh message waits because too many are open
+	deferLimitHit       bool          // a fresh message waits because too many are deferred
+	pendingResets       int           // STARTs and FORGETs that are queued or proposed
 
 	heapSlots [numHeapKinds]heapSlot
 }
@@ -83,7 +83,7 @@ func (c *Cursor) Floor() Sequence {
 }
 
 // Next returns the first fresh sequence: the lowest that the cursor has not reached.
-func (c *Cursor) Next() Sequence { return c.openSet.next }
+func (c *Cursor) Next() Sequence { return c.openSet.nextFresh }
 
 // Last returns the last committed sequence that the host reported.
 func (c *Cursor) Last() Sequence { return c.lastCommitted }
@@ -93,18 +93,20 @@ func (c *Cursor) Last() Sequence { return c.lastCommitted }
 func (c *Cursor) Recorded() bool { return c.started && c.pendingResets == 0 }
 
 // InFlight is the number of deliveries under a lease or with their ACK not yet committed.
-func (c *Cursor) InFlight() int { return int(c.openSet.counts[leased] + c.openSet.counts[acking]) }
+func (c *Cursor) InFlight() int {
+	return int(c.openSet.countByState[leased] + c.openSet.countByState[acking])
+}
 
 // Stats returns the cursor's statistics.
 func (c *Cursor) Stats() Stats {
 	s := Stats{
-		Start: c.openSet.start, Floor: c.Floor(), Last: max(c.lastCommitted, c.openSet.next-1),
+		Start: c.openSet.initialAckFloor, Floor: c.Floor(), Last: max(c.lastCommitted, c.openSet.nextFresh-1),
 		Counts: c.finishedSinceStart, Run: c.finishedByProcess,
 		InFlight: uint64(c.InFlight()), Delivered: c.delivered, Retried: c.retried,
 	}
 	s.Depth = uint64(s.Last - s.Floor)
-	s.Unsettled = uint64(s.Last-c.openSet.next+1) + uint64(c.openSet.openCount)
-	s.Deferred = uint64(c.openSet.counts[deferred] + c.openSet.counts[scheduling])
+	s.Unsettled = uint64(s.Last-c.openSet.nextFresh+1) + uint64(c.openSet.openCount)
+	s.Deferred = uint64(c.openSet.countByState[deferred] + c.openSet.countByState[addingToSpan])
 	s.Retrying = uint64(c.openSet.openCount-c.Behind()) - s.InFlight - s.Deferred
 	c.delayed.addToStats(&s)
 	return s
@@ -117,14 +119,14 @@ func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
 	if !c.book.restored {
 		present = time.Duration(wallMs) // until Restore, entries hold the recorded wall-clock time
 	}
-	for pos, left := c.openSet.head, c.openSet.counts[deferred]; left > 0; pos++ {
+	for pos, left := c.openSet.head, c.openSet.countByState[deferred]; left > 0; pos++ {
 		if e := c.openSet.at(pos); e.state == deferred {
 			if left--; e.dueAt > present {
 				n++
 			}
 		}
 	}
-	return n + uint64(c.openSet.counts[scheduling]) + c.delayed.estimateNotDue(wallMs)
+	return n + uint64(c.openSet.countByState[addingToSpan]) + c.delayed.estimateNotDue(wallMs)
 }
 
 // Range is the consecutive messages from First to Last, inclusive.
@@ -143,11 +145,11 @@ func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 		}
 	}
 	switch n := len(list); {
-	case last < c.openSet.next: // there are no fresh ones
-	case n > 0 && list[n-1].Last+1 == c.openSet.next:
+	case last < c.openSet.nextFresh: // there are no fresh ones
+	case n > 0 && list[n-1].Last+1 == c.openSet.nextFresh:
 		list[n-1].Last = last
 	default:
-		list = append(list, Range{c.openSet.next, last})
+		list = append(list, Range{c.openSet.nextFresh, last})
 	}
 	return c.delayed.unionRanges(list)
 }
@@ -158,9 +160,9 @@ func (c *Cursor) Committed(last Sequence) bool {
 	if last <= c.lastCommitted {
 		return false
 	}
-	idle := c.openSet.next > c.lastCommitted
+	idle := c.openSet.nextFresh > c.lastCommitted
 	c.lastCommitted = last
-	return idle && c.openSet.next <= last
+	return idle && c.openSet.nextFresh <= last
 }
 
 // Own makes o the partition's owner. Messages in flight to the previous owner become available at once.
@@ -170,8 +172,8 @@ func (c *Cursor) Own(o Owner) {
 	}
 	c.Return()
 	c.openSet.owner = o
-	if c.drainUntil != 0 { // the drain applied to the previous owner
-		c.drainUntil = 0
+	if c.noLeaseExpiryBefore != 0 { // the drain applied to the previous owner
+		c.noLeaseExpiryBefore = 0
 		c.book.wakeHeap.set(c, 0)
 	}
 }
@@ -186,7 +188,7 @@ func (c *Cursor) Disown(epoch uint64) {
 // Peek returns the next message to deliver and its attempt number: a waiting message that is due, or else the first
 // fresh one. It returns false if there is none, or if the cursor has no owner.
 func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool) {
-	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayed.blocksOrderedGroup() {
+	if !c.Recorded() || c.openSet.owner == (Owner{}) || c.delayed.holdsOldestOfOrderedGroup() {
 		return 0, 0, false
 	}
 	if c.retries.suspectsOnly {
@@ -198,12 +200,12 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if e := c.retries.nextDue(now); e != nil {
 		return e.seq, e.failures + 1, true
 	}
-	if c.openSet.next > c.lastCommitted || c.skipTo != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
-		c.keys.blocksFresh() {
+	if c.openSet.nextFresh > c.lastCommitted || c.skipTo != 0 || (c.opts.Ordered && c.openSet.openCount > 0) ||
+		c.keyOrder.blocksNewMessages() {
 		return 0, 0, false
 	}
-	if c.checkCapacityOrWait(leased) {
-		return c.openSet.next, 1, true
+	if c.checkCapacityOrAddWaiter(leased) {
+		return c.openSet.nextFresh, 1, true
 	}
 	c.openLimitHit = true
 	return 0, 0, false
@@ -211,19 +213,19 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 
 // wakeIfUnblocked reports the cursor as ready if a limit had blocked a fresh message and no longer does.
 func (c *Cursor) wakeIfUnblocked(fx *Effects) {
-	if (c.openLimitHit && c.checkCapacityOrWait(leased)) || (c.deferLimitHit && c.checkCapacityOrWait(deferred)) {
+	if (c.openLimitHit && c.checkCapacityOrAddWaiter(leased)) || (c.deferLimitHit && c.checkCapacityOrAddWaiter(deferred)) {
 		c.openLimitHit, c.deferLimitHit = false, false
 		fx.markReady(c)
 	}
 }
 
-// checkCapacityOrWait reports whether a fresh message may be opened in state s, which is leased or deferred. If the
-// shared Room forbids it and the cursor's own limit does not, it registers the cursor to be woken when capacity is
+// checkCapacityOrAddWaiter reports whether a fresh message may be opened in state s, which is leased or deferred. If
+// the shared Room forbids it and the cursor's own limit does not, it registers the cursor to be woken when capacity is
 // free.
-func (c *Cursor) checkCapacityOrWait(s entryState) bool {
+func (c *Cursor) checkCapacityOrAddWaiter(s entryState) bool {
 	q, count, limit := c.book.capacity.quotaFor(s), c.openSet.activeCount(), c.opts.MaxOpen
 	if s == deferred {
-		count, limit = int(c.openSet.counts[deferred]), MaxDeferred
+		count, limit = int(c.openSet.countByState[deferred]), MaxDeferred
 	}
 	ok := count < q.cursorLimit(limit)
 	if !ok && count < limit {
@@ -243,7 +245,7 @@ func (c *Cursor) Deferrable(seq Sequence) bool {
 // MayDefer reports whether there is capacity to defer seq, which is Deferrable. If not, the host must wait until the
 // cursor is reported as ready.
 func (c *Cursor) MayDefer(seq Sequence) bool {
-	c.deferLimitHit = seq >= c.openSet.next && !c.checkCapacityOrWait(deferred)
+	c.deferLimitHit = seq >= c.openSet.nextFresh && !c.checkCapacityOrAddWaiter(deferred)
 	return !c.deferLimitHit
 }
 
@@ -254,7 +256,7 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 	at := roundUpDeadline(now + c.book.pausedFor + left)
 	pos, ok := c.openSet.findOpen(seq)
 	if !ok {
-		c.openSet.addUnsent(c.pendingEvents(), deferred, 1, delivery)
+		c.openSet.openWithoutDelivering(c.pendingEvents(), deferred, 1, delivery)
 		pos = c.openSet.tail - 1
 	}
 	e := c.openSet.at(pos)
@@ -268,8 +270,8 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	until := roundUpDeadline(now + c.opts.Lease)
 	var pos uint64
-	if seq == c.openSet.next {
-		c.openSet.next++
+	if seq == c.openSet.nextFresh {
+		c.openSet.nextFresh++
 		c.openSet.add(entry{seq: seq, delivery: delivery, dueAt: until, state: leased})
 		pos = c.openSet.tail - 1
 		c.openSet.indexLease(pos)
@@ -331,8 +333,8 @@ func (c *Cursor) Ack(
 	}
 	c.openSet.setState(pos, acking)
 	c.pendingEvents().addAck(seq)
-	if c.keys != nil && mutant.Is("key-released-early") {
-		c.keys.finishAndUnblockNext(seq, now)
+	if c.keyOrder != nil && mutant.Is("key-released-early") {
+		c.keyOrder.finishAndUnblockNext(seq, now)
 		c.book.wakeHeap.set(c, 0)
 	}
 	return Settling
@@ -356,7 +358,7 @@ func (c *Cursor) Nack(
 	case immediate:
 		c.queueFailure(pos, ReasonNack, 0, now)
 	default:
-		c.queueFailure(pos, ReasonNack, useBackoff, now)
+		c.queueFailure(pos, ReasonNack, useGroupBackoff, now)
 	}
 	return Settling
 }
@@ -403,24 +405,24 @@ func (c *Cursor) checkOwnerEpoch(epoch uint64) Verdict {
 
 // Drain keeps leases from expiring before until. The owner is handing the partition over and need not renew the
 // messages that it has not started; they return without using an attempt.
-func (c *Cursor) Drain(until time.Duration) { c.drainUntil = until }
+func (c *Cursor) Drain(until time.Duration) { c.noLeaseExpiryBefore = until }
 
 // Lost ends every lease of the owner as a failed attempt: the connection was lost with the messages in flight.
 func (c *Cursor) Lost(now time.Duration) {
-	if c.openSet.counts[leased] == 0 || !c.Recorded() {
+	if c.openSet.countByState[leased] == 0 || !c.Recorded() {
 		return
 	}
 	l := c.openSet.iterAllLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
 		if c.openSet.heldByOwner(pos) {
-			c.queueFailure(pos, ReasonConnection, useBackoff, now)
+			c.queueFailure(pos, ReasonConnection, useGroupBackoff, now)
 		}
 	}
 }
 
 // Return ends every lease of the owner without using up an attempt: the member left or gave the partition back.
 func (c *Cursor) Return() {
-	if c.openSet.counts[leased] == 0 {
+	if c.openSet.countByState[leased] == 0 {
 		return
 	}
 	l := c.openSet.iterAllLeases()
@@ -470,7 +472,7 @@ func (c *Cursor) Ended(seq Sequence) bool {
 	switch e.state {
 	case done, dropping, exhausted, parking, parked, droppingParked:
 		return true
-	case leased, acking, failing, waiting, deferred, keyBlocked, scheduling:
+	case leased, acking, failing, waiting, deferred, keyBlocked, addingToSpan:
 		return false
 	default:
 		return false
@@ -486,12 +488,12 @@ func (c *Cursor) Parked(seq Sequence) bool {
 // Skip queues the DROP of the fresh messages before first, which are no longer stored. Nothing fresh is delivered until
 // it is committed.
 func (c *Cursor) Skip(first Sequence) {
-	if first <= c.openSet.next || c.skipTo != 0 || !c.Recorded() {
+	if first <= c.openSet.nextFresh || c.skipTo != 0 || !c.Recorded() {
 		return
 	}
 	c.CloseSpan()
 	c.skipTo = first
-	for from := c.openSet.next; from < first; {
+	for from := c.openSet.nextFresh; from < first; {
 		n := min(uint64(first-from), 1<<32-1)
 		c.pendingEvents().addDrop(from, uint32(n))
 		from += Sequence(n)
@@ -532,11 +534,11 @@ func (c *Cursor) Expire(first Sequence) {
 // reset is committed, which also discards all open messages.
 func (c *Cursor) Seek(floor Sequence) {
 	q := c.pendingEvents()
-	if !q.seek {
+	if !q.startQueued {
 		c.pendingResets++
 	}
 	q.reset()
-	q.seek, q.floor = true, floor
+	q.startQueued, q.startAckFloor = true, floor
 }
 
 // Truncate reports to a restored cursor that the partition ends at last, earlier than the cursor knew. The cursor is
@@ -566,15 +568,15 @@ func (c *Cursor) Postpone(seq Sequence, until, now time.Duration) bool {
 }
 
 // Burying reports whether any dead-lettered message has a DROP that is not committed yet.
-func (c *Cursor) Burying() bool { return c.openSet.counts[droppingParked] > 0 }
+func (c *Cursor) Burying() bool { return c.openSet.countByState[droppingParked] > 0 }
 
-// useBackoff is a delay argument that stands for the backoff in the group's settings.
-const useBackoff time.Duration = math.MinInt64
+// useGroupBackoff is a delay argument that stands for the backoff in the group's settings.
+const useGroupBackoff time.Duration = math.MinInt64
 
 // queueFailure ends the lease at pos and queues its FAIL. The delay starts now, but the retry also waits for the
 // commit.
 func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duration) {
-	if delay == useBackoff {
+	if delay == useGroupBackoff {
 		delay = c.opts.retryDelay(int(c.openSet.at(pos).failures)+1, c.book.jitterSource)
 	}
 	if c.opts.MaxAge > 0 {
@@ -594,15 +596,15 @@ func (c *Cursor) queueFailure(pos uint64, reason Reason, delay, now time.Duratio
 
 // expireLeases fails the deliveries whose leases have expired, and frees unused memory.
 func (c *Cursor) expireLeases(now time.Duration) {
-	if now < max(c.nextExpiry, c.drainUntil) {
+	if now < max(c.nextExpiry, c.noLeaseExpiryBefore) {
 		return
 	}
 	c.nextExpiry = never
-	if c.openSet.counts[leased] > 0 && c.Recorded() {
+	if c.openSet.countByState[leased] > 0 && c.Recorded() {
 		l := c.openSet.iterLeases(c.openSet.tail, math.MaxUint64, now)
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
 			if hosted := c.book.Hosted; hosted == nil || !hosted(c.key.Group, c.openSet.leaseHolder(pos)) {
-				c.queueFailure(pos, ReasonExpired, useBackoff, now)
+				c.queueFailure(pos, ReasonExpired, useGroupBackoff, now)
 				continue
 			}
 			c.openSet.at(pos).dueAt = 0 // a running gateway renews its leases, so the worker did not cause this
@@ -614,7 +616,7 @@ func (c *Cursor) expireLeases(now time.Duration) {
 		c.retries.reset()
 	}
 	if c.openSet.openCount == 0 {
-		c.keys = nil
+		c.keyOrder = nil
 	}
 	c.openSet.shrink()
 }

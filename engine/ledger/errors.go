@@ -53,7 +53,7 @@ func (c *Cursor) LastError(seq Sequence) []byte {
 
 // putFailuresWithText writes each failure followed by its text, and reports whether all of them fit.
 func (w *recordWriter) putFailuresWithText(k Key, list *[]failureWithText) bool {
-	const fixed = maxItemHeader + 4 + failBytes + 2 + 2 + len(errorKey{}) + 4
+	const fixed = maxItemHeaderBytes + 4 + failBytes + 2 + 2 + len(errorKey{}) + 4
 	n := 0
 	for ; n < len(*list) && w.countThatFit(fixed+len((*list)[n].text), 0) > 0; n++ {
 		f := &(*list)[n]

@@ -8,10 +8,10 @@ import (
 
 // FilterRoom returns how many consecutive messages Filter may skip, after Peek has returned seq.
 func (c *Cursor) FilterRoom(seq Sequence) int {
-	if seq != c.openSet.next {
+	if seq != c.openSet.nextFresh {
 		return 1
 	}
-	return c.openSet.freshBudget(c.lastCommitted) // in an ordered group too, since none of them is delivered
+	return c.openSet.openableFreshCount(c.lastCommitted) // in an ordered group too, since none of them is delivered
 }
 
 // Filter skips count messages that the group must not get, for example because of their tags or age, beginning with the
@@ -21,20 +21,20 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
 	q := c.pendingEvents()
 	q.skips = appendRun(q.skips, seqRun{first, uint32(count)})
-	if first != c.openSet.next {
+	if first != c.openSet.nextFresh {
 		c.openSet.setState(c.retries.dequeue(first), dropping)
 		c.book.wakeHeap.set(c, 0) // the next retry may need a timer
 		return
 	}
-	c.openSet.addUnsent(q, dropping, count, delivery)
+	c.openSet.openWithoutDelivering(q, dropping, count, delivery)
 }
 
 const skippedRowBytes = 3*2 + 8 + 8
 
-// appendSkipped writes a row for each cursor that has skipped messages, in key order:
+// appendSkippedCounts writes a row for each cursor that has skipped messages, in key order:
 //
 //	group u16 | topic u16 | partition u16 | member u64 | skipped u64
-func (b *Book) appendSkipped(dst []byte) []byte {
+func (b *Book) appendSkippedCounts(dst []byte) []byte {
 	for _, c := range b.Cursors() {
 		if c.finishedSinceStart.Skipped == 0 {
 			continue
@@ -44,7 +44,7 @@ func (b *Book) appendSkipped(dst []byte) []byte {
 	return dst
 }
 
-func (b *Book) loadSkipped(data []byte) error {
+func (b *Book) loadSkippedCounts(data []byte) error {
 	if len(data)%skippedRowBytes != 0 {
 		return errors.New("a count of skipped messages is truncated")
 	}
@@ -53,7 +53,7 @@ func (b *Book) loadSkipped(data []byte) error {
 		k := decodeKey(data)
 		c, skipped := b.Cursor(k), be.Uint64(data[14:])
 		if c == nil || (previous != nil && previous.key.Compare(k) >= 0) || skipped == 0 ||
-			skipped > uint64(c.openSet.next) {
+			skipped > uint64(c.openSet.nextFresh) {
 			return fmt.Errorf("the count of skipped messages of %s has no cursor, or is out of order or range", k)
 		}
 		c.finishedSinceStart.Skipped, previous = skipped, c

@@ -31,7 +31,7 @@ func (c *Cursor) SeekKeeping(floor Sequence, kept Kept) {
 		w.putKeptRanges(c.key, kept.Ranges, floor+1)
 	}
 	c.Seek(start)
-	c.eventQueue.keptItems, c.eventQueue.keptVersion = w.buf[1:], w.buf[0]
+	c.eventQueue.encodedKeptDelayed, c.eventQueue.keptRecordVersion = w.buf[1:], w.buf[0]
 }
 
 // putKeptSpans writes an ADOPT for each span. Each advances the cursor to the following span, and the last to next.
@@ -63,7 +63,7 @@ func (w *recordWriter) putKeptRanges(k Key, ranges []Range, next Sequence) {
 // Untried reports whether the cursor has reached a delayed message that still waits for its first attempt.
 func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
 	if e := c.openSet.get(seq); e != nil {
-		return e.failures == 0 && (e.state.idle() || e.state == scheduling)
+		return e.failures == 0 && (e.state.idle() || e.state == addingToSpan)
 	}
 	return c.Scheduled(seq, dueMs)
 }

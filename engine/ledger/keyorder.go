@@ -30,8 +30,8 @@ type keyChains struct {
 	retries *retryQueues
 	newest  map[KeyHash]Sequence
 	links   map[Sequence]keyLink
-	// The keys of the open messages in [unknownFrom, unknownEnd) are not known yet.
-	unknownFrom, unknownEnd Sequence
+	// The keys of the open messages in [unknownKeysFrom, unknownKeysEnd) are not known yet.
+	unknownKeysFrom, unknownKeysEnd Sequence
 }
 
 // keyLink is a message's place in its chain. A neighbour is 0 if there is none.
@@ -86,17 +86,17 @@ func (k *keyChains) removeFromChain(seq Sequence) (first Sequence) {
 
 // AdmitRoom returns how many consecutive fresh messages Admit may open, after Peek has returned the first of them.
 func (c *Cursor) AdmitRoom() int {
-	return min(c.openSet.freshBudget(c.lastCommitted), MaxBehind-int(c.openSet.counts[keyBlocked]))
+	return min(c.openSet.openableFreshCount(c.lastCommitted), MaxBehind-int(c.openSet.countByState[keyBlocked]))
 }
 
 // Admit opens the next fresh message with a placeholder DELIVER, and reports whether it is deliverable, that is, not
 // blocked by an earlier message of its key.
 func (c *Cursor) Admit(key KeyHash, delivery DeliveryID, now time.Duration) (free bool) {
-	if c.keys == nil {
-		c.keys = &keyChains{openSet: &c.openSet, retries: &c.retries}
+	if c.keyOrder == nil {
+		c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
 	}
-	c.openSet.addUnsent(c.pendingEvents(), keyBlocked, 1, delivery)
-	return c.keys.appendToChain(c.openSet.next-1, key) && c.keys.unblock(c.openSet.tail-1, now)
+	c.openSet.openWithoutDelivering(c.pendingEvents(), keyBlocked, 1, delivery)
+	return c.keyOrder.appendToChain(c.openSet.nextFresh-1, key) && c.keyOrder.unblock(c.openSet.tail-1, now)
 }
 
 // unblock makes the message at pos deliverable if it is keyBlocked, and reports whether it was. The message queues up
@@ -130,58 +130,58 @@ func blockUntilKeysKnown(w *openSet, r *retryQueues) *keyChains {
 		}
 	}
 	r.waitingHeap = r.waitingHeap[:0]
-	return &keyChains{openSet: w, retries: r, unknownFrom: w.oldest(), unknownEnd: w.next}
+	return &keyChains{openSet: w, retries: r, unknownKeysFrom: w.oldest(), unknownKeysEnd: w.nextFresh}
 }
 
 // Unread returns the oldest open message whose key the host has yet to supply with Learn. That includes messages that
 // are being dead-lettered, but not deferred ones, which are exempt from ordering.
-func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keys.seekUnknownKey() }
+func (c *Cursor) Unread() (seq Sequence, ok bool) { return c.keyOrder.seekUnknownKey() }
 
-// seekUnknownKey implements Unread, and advances unknownFrom to its result. k may be nil.
+// seekUnknownKey implements Unread, and advances unknownKeysFrom to its result. k may be nil.
 func (k *keyChains) seekUnknownKey() (seq Sequence, ok bool) {
-	if k == nil || k.unknownFrom >= k.unknownEnd {
+	if k == nil || k.unknownKeysFrom >= k.unknownKeysEnd {
 		return 0, false
 	}
-	for pos, _ := k.openSet.find(k.unknownFrom); pos != k.openSet.tail && k.openSet.at(pos).seq < k.unknownEnd; pos++ {
+	for pos, _ := k.openSet.find(k.unknownKeysFrom); pos != k.openSet.tail && k.openSet.at(pos).seq < k.unknownKeysEnd; pos++ {
 		if e := k.openSet.at(pos); e.state != done && e.state != deferred {
-			k.unknownFrom = e.seq
+			k.unknownKeysFrom = e.seq
 			return e.seq, true
 		}
 	}
-	k.unknownFrom = k.unknownEnd
+	k.unknownKeysFrom = k.unknownKeysEnd
 	return 0, false
 }
 
 // Learn supplies the key of the message that Unread has just returned.
 func (c *Cursor) Learn(seq Sequence, key KeyHash, now time.Duration) {
-	if c.keys.learnKey(seq, key, now) {
+	if c.keyOrder.learnKey(seq, key, now) {
 		c.book.rearmTimers(c, now)
 	}
 }
 
 // learnKey adds a message whose key was unknown to its chain, and reports whether that unblocked it.
 func (k *keyChains) learnKey(seq Sequence, key KeyHash, now time.Duration) bool {
-	k.unknownFrom = seq + 1
+	k.unknownKeysFrom = seq + 1
 	pos, _ := k.openSet.find(seq)
 	return k.appendToChain(seq, key) && k.unblock(pos, now)
 }
 
-// blocksFresh reports whether fresh messages must wait, because keys are unknown or too many messages are keyBlocked.
-// k may be nil.
-func (k *keyChains) blocksFresh() bool {
+// blocksNewMessages reports whether fresh messages must wait, because keys are unknown or too many messages are
+// keyBlocked. k may be nil.
+func (k *keyChains) blocksNewMessages() bool {
 	if k == nil {
 		return false
 	}
 	_, unread := k.seekUnknownKey()
-	return unread || k.openSet.counts[keyBlocked] >= MaxBehind ||
-		(k.openSet.counts[keyBlocked] > 0 && mutant.Is("key-blocks-partition"))
+	return unread || k.openSet.countByState[keyBlocked] >= MaxBehind ||
+		(k.openSet.countByState[keyBlocked] > 0 && mutant.Is("key-blocks-partition"))
 }
 
 // Behind returns how many messages wait for an earlier one of their key.
-func (c *Cursor) Behind() int { return int(c.openSet.counts[keyBlocked]) }
+func (c *Cursor) Behind() int { return int(c.openSet.countByState[keyBlocked]) }
 
 // Waiting returns how many messages wait only for a consumer or for the time of their retry.
-func (c *Cursor) Waiting() int { return int(c.openSet.counts[waiting]) }
+func (c *Cursor) Waiting() int { return int(c.openSet.countByState[waiting]) }
 
 // FreeRun returns how many admitted messages, up to limit, TakeRun may take from seq on, which Peek has just returned.
 // The result is at least 1. If it is more, they are all on their first attempt.

@@ -125,8 +125,8 @@ func TestKeyOrder_DroppingMidChainUnblocksNothing(t *testing.T) {
 	b.commit()
 	b.ack(b.want(3)[0])
 	b.commit()
-	if b.wantFloor(4); len(b.c.keys.newest)+len(b.c.keys.links) != 0 {
-		t.Fatalf("chains are left: %+v", b.c.keys)
+	if b.wantFloor(4); len(b.c.keyOrder.newest)+len(b.c.keyOrder.links) != 0 {
+		t.Fatalf("chains are left: %+v", b.c.keyOrder)
 	}
 }
 

@@ -13,7 +13,7 @@ const leaseBlockSize = 64
 // without visiting each. That must be cheap, because a client can trigger the search as often as it likes.
 type leaseBlock struct {
 	leasedBits uint64 // bit i is set if the block's slot i is leased
-	// Lower bounds over the leased entries. recomputeBounds makes them exact.
+	// Lower bounds over the leased entries. recomputeLeaseBlockBounds makes them exact.
 	minDelivery DeliveryID
 	minDeadline time.Duration
 }
@@ -37,8 +37,8 @@ func (w *window) unindexLease(pos uint64) {
 	w.leaseBlocks[slot/leaseBlockSize].leasedBits &^= 1 << (slot % leaseBlockSize)
 }
 
-// recomputeBounds makes the bounds of block i exact.
-func (w *window) recomputeBounds(i uint64) {
+// recomputeLeaseBlockBounds makes the bounds of block i exact.
+func (w *window) recomputeLeaseBlockBounds(i uint64) {
 	m := &w.leaseBlocks[i]
 	m.minDelivery, m.minDeadline = math.MaxUint64, never
 	for set := m.leasedBits; set != 0; set &= set - 1 {
@@ -114,7 +114,7 @@ func (l *leaseIter) next() (pos uint64, ok bool) {
 		if m.leasedBits == 0 || !l.mayMatch(m) {
 			continue
 		}
-		if w.recomputeBounds(i); !l.mayMatch(&w.leaseBlocks[i]) {
+		if w.recomputeLeaseBlockBounds(i); !l.mayMatch(&w.leaseBlocks[i]) {
 			continue
 		}
 		l.candidates = w.leaseBlocks[i].leasedBits >> first << first

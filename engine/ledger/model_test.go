@@ -494,7 +494,7 @@ func (w *simulation) removeByRetention(s *cursorModel) {
 // seek resets a cursor to a random floor. Its earlier uncommitted events are discarded or have no effect.
 func (w *simulation) seek(s *cursorModel) {
 	floor := Sequence(w.rnd.Uint64N(uint64(s.o.last) + 1))
-	if s.c.eventQueue == nil || !s.c.eventQueue.seek {
+	if s.c.eventQueue == nil || !s.c.eventQueue.startQueued {
 		s.o.pendingSeeks = append(s.o.pendingSeeks, floor)
 	}
 	s.c.Seek(floor)
@@ -592,7 +592,7 @@ func wouldOffer(c *Cursor, now time.Duration) bool {
 	if e := c.retries.nextCandidate(); e != nil && c.book.dueTime(e) <= now {
 		return true
 	}
-	return c.openSet.next <= c.lastCommitted && c.skipTo == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
+	return c.openSet.nextFresh <= c.lastCommitted && c.skipTo == 0 && (!c.opts.Ordered || c.openSet.openCount == 0) &&
 		c.openSet.activeCount() < min(c.opts.MaxOpen, c.book.capacity.active.cursorLimit(c.opts.MaxOpen))
 }
 
@@ -678,8 +678,8 @@ func (w *simulation) checkWindow(s *cursorModel) {
 			w.fatalf("%v: mark %d has %b, want %b", s.key, i, m.leasedBits, marked[i])
 		}
 	}
-	if counts[done] = 0; counts != c.openSet.counts || len(c.retries.waitingHeap)+len(c.retries.suspectHeap)+len(c.retries.deferredHeap) > 2*int(c.openSet.counts[waiting]+c.openSet.counts[deferred])+int(c.openSet.counts[leased])+2*leaseBlockSize {
-		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.counts, counts, len(c.retries.waitingHeap))
+	if counts[done] = 0; counts != c.openSet.countByState || len(c.retries.waitingHeap)+len(c.retries.suspectHeap)+len(c.retries.deferredHeap) > 2*int(c.openSet.countByState[waiting]+c.openSet.countByState[deferred])+int(c.openSet.countByState[leased])+2*leaseBlockSize {
+		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.openSet.countByState, counts, len(c.retries.waitingHeap))
 	}
 	for _, o := range []*cursorHeap{&w.book.wakeHeap, &w.book.deferralHeap, &w.room.active.waiters, &w.room.deferred.waiters} {
 		if p := c.heapSlots[o.kind]; p.index > 0 && (o.items[p.index-1].cursor != c || (p.index > 1 && o.items[p.index-1].Before(o.items[p.index/2-1]))) {

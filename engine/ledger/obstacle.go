@@ -21,17 +21,17 @@ const (
 // over the open messages.
 func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Sequence) {
 	w := &c.openSet
-	fresh := w.next <= c.lastCommitted
-	if _, unread := c.keys.seekUnknownKey(); unread { // keys are read when a consumer asks for messages
+	fresh := w.nextFresh <= c.lastCommitted
+	if _, unread := c.keyOrder.seekUnknownKey(); unread { // keys are read when a consumer asks for messages
 		return ObstacleNone, 0
 	}
 	switch {
-	case c.delayed.blocksOrderedGroup():
+	case c.delayed.holdsOldestOfOrderedGroup():
 		return ObstacleDelay, 0
 	case c.opts.Ordered && w.openCount > 0:
 		e := w.at(w.head)
 		return obstacleOf(w, e, now), e.seq
-	case fresh && !c.openLimitHit && !c.deferLimitHit && !c.keys.blocksFresh():
+	case fresh && !c.openLimitHit && !c.deferLimitHit && !c.keyOrder.blocksNewMessages():
 		return ObstacleNone, 0
 	}
 	first, failedKey := scanObstacles(c, now)
@@ -40,9 +40,9 @@ func FindObstacle(c *Cursor, now time.Duration, known Sequence) (Obstacle, Seque
 		return ObstacleNone, 0
 	case first[ObstacleDeadLetter] != 0 && first[ObstacleLease] == 0 && first[ObstacleRetry] == 0:
 		return ObstacleDeadLetter, first[ObstacleDeadLetter]
-	case fresh && c.keys.blocksFresh():
-		if !c.keys.blocksOthers(known) {
-			known = c.keys.longestChainHead()
+	case fresh && c.keyOrder.blocksNewMessages():
+		if !c.keyOrder.blocksOthers(known) {
+			known = c.keyOrder.longestChainHead()
 		}
 		return ObstacleKey, known
 	case fresh && c.openLimitHit:
@@ -67,7 +67,7 @@ func obstacleOf(w *openSet, e *entry, now time.Duration) Obstacle {
 	switch e.state {
 	case waiting, failing:
 		return ObstacleRetry
-	case deferred, scheduling:
+	case deferred, addingToSpan:
 		return ObstacleDelay
 	case keyBlocked:
 		return ObstacleKey
@@ -90,7 +90,7 @@ func scanObstacles(c *Cursor, now time.Duration) (first [ObstacleLease + 1]Seque
 		if o := obstacleOf(w, e, now); first[o] == 0 {
 			first[o] = e.seq
 		}
-		if failedKey == 0 && e.failures > 0 && c.Behind() > 0 && c.keys.blocksOthers(e.seq) {
+		if failedKey == 0 && e.failures > 0 && c.Behind() > 0 && c.keyOrder.blocksOthers(e.seq) {
 			failedKey = e.seq
 		}
 	}

@@ -6,9 +6,9 @@ import "time"
 // the shared Room and the list of ended leases consistent.
 type openSet struct {
 	window
-	counts          [droppingParked + 1]int32 // open entries by state
-	start           Sequence                  // the floor at which the group began
-	next            Sequence                  // the first fresh sequence
+	countByState    [droppingParked + 1]int32 // open entries by state
+	initialAckFloor Sequence                  // the floor at which the group began
+	nextFresh       Sequence                  // the first fresh sequence
 	nextUncommitted Sequence                  // in a restored book, the lowest sequence whose DELIVER is not committed
 	owner           Owner                     // gets the new leases
 	group           uint16
@@ -23,14 +23,14 @@ type openSet struct {
 // add opens a message after all others.
 func (w *openSet) add(e entry) {
 	w.push(e)
-	w.addCount(e.state, 1)
+	w.adjustStateCount(e.state, 1)
 }
 
 // setState moves the entry at pos to state s. For leased, its delivery id and deadline must be set first.
 func (w *openSet) setState(pos uint64, s entryState) {
-	w.leaveState(pos)
+	w.removeFromStateCount(pos)
 	w.ringEntry(pos).state = s
-	w.addCount(s, 1)
+	w.adjustStateCount(s, 1)
 	if s == leased {
 		w.indexLease(pos)
 	}
@@ -38,23 +38,23 @@ func (w *openSet) setState(pos uint64, s entryState) {
 
 // remove turns the entry at pos into a hole.
 func (w *openSet) remove(pos uint64) {
-	w.leaveState(pos)
+	w.removeFromStateCount(pos)
 	w.markDone(pos)
 }
 
-// addCount adds n, which may be negative, to the number of messages in state s, here and in the Room.
-func (w *openSet) addCount(s entryState, n int) {
+// adjustStateCount adds n, which may be negative, to the number of messages in state s, here and in the Room.
+func (w *openSet) adjustStateCount(s entryState, n int) {
 	w.capacity.quotaFor(s).open += n
-	w.counts[s] += int32(n)
-	if w.counts[s] < 0 {
+	w.countByState[s] += int32(n)
+	if w.countByState[s] < 0 {
 		panic("ledger: more messages left a state than had entered it")
 	}
 }
 
-// leaveState removes the entry at pos from the count of its state, and ends its lease if it has one.
-func (w *openSet) leaveState(pos uint64) {
+// removeFromStateCount removes the entry at pos from the count of its state, and ends its lease if it has one.
+func (w *openSet) removeFromStateCount(pos uint64) {
 	s := w.at(pos).state
-	if w.addCount(s, -1); s == leased {
+	if w.adjustStateCount(s, -1); s == leased {
 		w.unindexLease(pos)
 		w.noteEndedLeases(w.leaseHolder(pos), 1)
 	}
@@ -62,15 +62,15 @@ func (w *openSet) leaveState(pos uint64) {
 
 // removeAll discards all open messages.
 func (w *openSet) removeAll() {
-	if w.counts[leased] > 0 {
+	if w.countByState[leased] > 0 {
 		l := w.iterAllLeases()
 		for pos, ok := l.next(); ok; pos, ok = l.next() {
 			w.noteEndedLeases(w.leaseHolder(pos), 1)
 		}
 	}
-	for s, n := range w.counts {
+	for s, n := range w.countByState {
 		if n != 0 {
-			w.addCount(entryState(s), -int(n))
+			w.adjustStateCount(entryState(s), -int(n))
 		}
 	}
 	w.window = window{}
@@ -91,33 +91,34 @@ func (w *openSet) findOwnedLease(seq Sequence, delivery DeliveryID) (pos uint64,
 // oldest returns the lowest sequence that is open or fresh.
 func (w *openSet) oldest() Sequence {
 	if w.openCount == 0 {
-		return w.next
+		return w.nextFresh
 	}
 	return w.seqAt(w.head)
 }
 
 // activeCount returns the number of open messages that are not deferred. Only those count toward Options.MaxOpen.
-func (w *openSet) activeCount() int { return w.openCount - int(w.counts[deferred]) }
+func (w *openSet) activeCount() int { return w.openCount - int(w.countByState[deferred]) }
 
-// openBudget returns how many messages may be opened at once. The caller has checked the capacity for the first.
-func (w *openSet) openBudget() int {
+// remainingOpenCapacity returns how many messages may be opened at once. The caller has checked the capacity for the
+// first.
+func (w *openSet) remainingOpenCapacity() int {
 	// Each opened message raises the cursor's count and lowers the free capacity, so only half the difference is
 	// usable.
 	active, q := w.activeCount(), &w.capacity.active
 	return max(1, min(w.opts.MaxOpen-active, max(minOpenPerCursor-active, (q.limit-q.open-active)/2)))
 }
 
-// freshBudget is openBudget, limited to the fresh messages up to last.
-func (w *openSet) freshBudget(last Sequence) int {
-	return int(min(Sequence(w.openBudget()), last-w.next+1))
+// openableFreshCount is remainingOpenCapacity, limited to the fresh messages up to last.
+func (w *openSet) openableFreshCount(last Sequence) int {
+	return int(min(Sequence(w.remainingOpenCapacity()), last-w.nextFresh+1))
 }
 
-// addUnsent opens count fresh messages in state s, and queues a placeholder DELIVER for them on q.
-func (w *openSet) addUnsent(q *eventQueue, s entryState, count int, delivery DeliveryID) {
+// openWithoutDelivering opens count fresh messages in state s, and queues a placeholder DELIVER for them on q.
+func (w *openSet) openWithoutDelivering(q *eventQueue, s entryState, count int, delivery DeliveryID) {
 	for i := range DeliveryID(count) {
-		w.add(entry{seq: w.next, state: s})
-		q.addDeliver(w.next, delivery+i, w.owner)
-		w.next++
+		w.add(entry{seq: w.nextFresh, state: s})
+		q.addDeliver(w.nextFresh, delivery+i, w.owner)
+		w.nextFresh++
 	}
 }
 
@@ -143,8 +144,8 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 		verdict = Settling
 	}
 	// Acknowledge the leases that are stored as runs without expanding them.
-	for t := &w.runs; w.leaseStart() < end && t.leases.Front().delivery <= delivery; verdict = Settling {
-		pos := w.leaseStart()
+	for t := &w.runs; w.firstLeaseRunPos() < end && t.leases.Front().delivery <= delivery; verdict = Settling {
+		pos := w.firstLeaseRunPos()
 		n := t.ack(min(end-1-pos, uint64(delivery-t.leases.Front().delivery)) + 1)
 		w.queueAcked(events(), w.seqAt(pos), int(n))
 	}
@@ -153,8 +154,8 @@ func (w *openSet) ackUpTo(end uint64, delivery DeliveryID, events func() *eventQ
 
 // queueAcked updates the counts for n of the owner's messages that went from leased to acking, and queues their ACK.
 func (w *openSet) queueAcked(q *eventQueue, first Sequence, n int) {
-	w.addCount(leased, -n)
-	w.addCount(acking, n)
+	w.adjustStateCount(leased, -n)
+	w.adjustStateCount(acking, n)
 	w.noteEndedLeases(w.owner.Member, n)
 	q.acks = appendRun(q.acks, seqRun{first, uint32(n)})
 }

@@ -9,7 +9,7 @@ func (c *Cursor) Pass(first Sequence) {
 	c.CloseSpan()
 	c.skipTo = first
 	q := c.pendingEvents()
-	for from := c.openSet.next; from < first; {
+	for from := c.openSet.nextFresh; from < first; {
 		n := min(first-from, math.MaxUint32)
 		q.skips = appendRun(q.skips, seqRun{from, uint32(n)})
 		from += n

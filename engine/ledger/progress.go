@@ -34,9 +34,9 @@ type Progress struct {
 func (c *Cursor) Progress(seq Sequence) Progress {
 	e := c.openSet.get(seq)
 	switch {
-	case seq <= c.openSet.start:
+	case seq <= c.openSet.initialAckFloor:
 		return Progress{Stage: StageBefore}
-	case seq >= c.openSet.next:
+	case seq >= c.openSet.nextFresh:
 		return Progress{Stage: StagePending}
 	case e == nil:
 		return Progress{Stage: StageDone}
@@ -58,11 +58,11 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 	case deferred:
 		p.At = c.book.dueTime(e)
 	case keyBlocked:
-		p.Behind = seq < c.keys.unknownFrom || seq >= c.keys.unknownEnd
+		p.Behind = seq < c.keyOrder.unknownKeysFrom || seq >= c.keyOrder.unknownKeysEnd
 		if e.failures > 0 {
 			p.Stage, p.At = StageRetrying, e.dueAt
 		}
-	case scheduling, done:
+	case addingToSpan, done:
 	}
 	return p
 }

@@ -42,9 +42,9 @@ type exhaustedEvent struct{ seq, deadLetterEnd Sequence }
 // an open message, a span or the one pending skip.
 type eventQueue struct {
 	cursor        *Cursor
-	seek          bool
-	forget        bool
-	floor         Sequence
+	startQueued   bool
+	forgetQueued  bool
+	startAckFloor Sequence
 	delivers      []deliverRun
 	defers        []deferral // their DELIVER is in delivers or in an earlier record
 	acks          []seqRun
@@ -54,21 +54,21 @@ type eventQueue struct {
 	failsWithText []failureWithText
 	exhausted     []exhaustedEvent
 	spanEvents    []spanEvent
-	// keptItems are encoded items that follow the START in its record; see SeekKeeping.
-	keptItems   []byte
-	keptVersion byte
+	// encodedKeptDelayed are encoded items that follow the START in its record; see SeekKeeping.
+	encodedKeptDelayed []byte
+	keptRecordVersion  byte
 }
 
 func (q *eventQueue) reset() {
-	q.seek, q.forget, q.floor = false, false, 0
+	q.startQueued, q.forgetQueued, q.startAckFloor = false, false, 0
 	q.delivers, q.defers, q.acks, q.drops, q.fails, q.exhausted =
 		q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.exhausted[:0]
-	q.skips, q.failsWithText, q.spanEvents, q.keptItems, q.keptVersion = q.skips[:0], nil, nil, nil, 0
+	q.skips, q.failsWithText, q.spanEvents, q.encodedKeptDelayed, q.keptRecordVersion = q.skips[:0], nil, nil, nil, 0
 }
 
 // needsPromptCommit reports whether anything other than the response to an ACK waits for the commit of q's events.
 func (c *Cursor) needsPromptCommit(q *eventQueue) bool {
-	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.exhausted) > 0 ||
+	return q.startQueued || q.forgetQueued || len(q.drops)+len(q.fails)+len(q.failsWithText)+len(q.exhausted) > 0 ||
 		(c.skipTo != 0 && len(q.skips) > 0) ||
 		(len(q.acks)+len(q.skips) > 0 && (c.opts.Ordered || c.openLimitHit || c.Behind() > 0)) ||
 		(len(q.acks) > 0 && len(c.retries.suspectHeap) > 0) ||

@@ -58,12 +58,12 @@ var kindNames = [...]string{
 }
 
 const (
-	itemHeader    = 1 + 3*2 // without the member
-	maxItemHeader = itemHeader + 8
-	deliverBytes  = 8 + 4 + 8
-	runBytes      = 8 + 4
-	failBytes     = 8 + 2 + 1 + 4 + 8
-	deferBytes    = 8 + 4 + 8
+	itemHeaderBytes    = 1 + 3*2 // without the member
+	maxItemHeaderBytes = itemHeaderBytes + 8
+	deliverBytes       = 8 + 4 + 8
+	runBytes           = 8 + 4
+	failBytes          = 8 + 2 + 1 + 4 + 8
+	deferBytes         = 8 + 4 + 8
 )
 
 // Item is one decoded item. Elements are read with Run, Delivery and Failure; they alias the record.
@@ -169,7 +169,7 @@ func (d *Decoder) Next(it *Item) bool {
 	if d.version >= recordVersion4 && Kind(d.rest[0]).OfTable() {
 		return d.readRowChange(it)
 	}
-	if len(d.rest) < itemHeader {
+	if len(d.rest) < itemHeaderBytes {
 		d.err = fmt.Errorf("%w: ends within an item's header", ErrRecord)
 		return false
 	}
@@ -178,7 +178,7 @@ func (d *Decoder) Next(it *Item) bool {
 		Group: binary.BigEndian.Uint16(b[1:]), Topic: binary.BigEndian.Uint16(b[3:]),
 		Partition: binary.BigEndian.Uint16(b[5:]),
 	}}
-	b = b[itemHeader:]
+	b = b[itemHeaderBytes:]
 	if d.version >= recordVersion2 && it.Kind&memberKindFlag != 0 {
 		it.Kind &^= memberKindFlag
 		if len(b) < 8 {
@@ -361,18 +361,18 @@ func (w *recordWriter) u32(v uint32) { w.buf = binary.BigEndian.AppendUint32(w.b
 // of them fit. The rest stay queued for the next record.
 func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	k, opts := q.cursor.key, q.cursor.opts
-	if q.seek {
-		if w.countThatFit(maxItemHeader+8+len(q.keptItems), 0) == 0 {
+	if q.startQueued {
+		if w.countThatFit(maxItemHeaderBytes+8+len(q.encodedKeptDelayed), 0) == 0 {
 			return false
 		}
 		w.putHeader(KindStart, k)
-		w.u64(uint64(q.floor))
-		w.buf = append(w.buf, q.keptItems...)
-		w.buf[w.start] = max(w.buf[w.start], q.keptVersion)
-		q.seek = false
+		w.u64(uint64(q.startAckFloor))
+		w.buf = append(w.buf, q.encodedKeptDelayed...)
+		w.buf[w.start] = max(w.buf[w.start], q.keptRecordVersion)
+		q.startQueued = false
 	}
 	for len(q.delivers) > 0 {
-		n := w.countThatFit(maxItemHeader+28, deliverBytes)
+		n := w.countThatFit(maxItemHeaderBytes+28, deliverBytes)
 		if n == 0 {
 			return false
 		}
@@ -393,7 +393,7 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 		return false
 	}
 	for len(q.exhausted) > 0 {
-		if w.countThatFit(maxItemHeader+16, 0) == 0 {
+		if w.countThatFit(maxItemHeaderBytes+16, 0) == 0 {
 			return false
 		}
 		w.putHeader(KindExhausted, k)
@@ -405,12 +405,12 @@ func (w *recordWriter) drainQueue(q *eventQueue) bool {
 	if !w.putRuns(KindDrop, k, &q.drops) {
 		return false
 	}
-	if q.forget {
-		if w.countThatFit(maxItemHeader, 0) == 0 {
+	if q.forgetQueued {
+		if w.countThatFit(maxItemHeaderBytes, 0) == 0 {
 			return false
 		}
 		w.putHeader(KindForget, k)
-		q.forget = false
+		q.forgetQueued = false
 	}
 	return true
 }
@@ -441,7 +441,7 @@ func (w *recordWriter) putRuns(kind Kind, k Key, list *[]seqRun) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.countThatFit(maxItemHeader+4, runBytes))
+	n := min(len(*list), w.countThatFit(maxItemHeaderBytes+4, runBytes))
 	if n == 0 {
 		return false
 	}
@@ -462,7 +462,7 @@ func (w *recordWriter) putFailures(k Key, list *[]failure) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.countThatFit(maxItemHeader+4, failBytes))
+	n := min(len(*list), w.countThatFit(maxItemHeaderBytes+4, failBytes))
 	if n == 0 {
 		return false
 	}
@@ -484,7 +484,7 @@ func (w *recordWriter) putDeferrals(c *Cursor, list *[]deferral) bool {
 	if len(*list) == 0 {
 		return true
 	}
-	n := min(len(*list), w.countThatFit(maxItemHeader+4, deferBytes))
+	n := min(len(*list), w.countThatFit(maxItemHeaderBytes+4, deferBytes))
 	if n == 0 {
 		return false
 	}

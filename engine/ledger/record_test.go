@@ -29,7 +29,7 @@ func bookWithEveryKind(member uint64) *Book {
 	q.fails = append(q.fails, failure{14, 2, ReasonExpired, 2500}, failure{13, 1, ReasonConnection, 1000})
 	q.exhausted = append(q.exhausted, exhaustedEvent{17, 99})
 	q.addDrop(18, 2)
-	q.forget = true
+	q.forgetQueued = true
 	return b
 }
 

@@ -8,16 +8,16 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	if v := c.checkOwnerEpoch(epoch); v != Settling {
 		return v
 	}
-	if c.opts.ByKey && c.openSet.next <= seq && seq <= c.lastCommitted && c.skipTo == 0 &&
-		!c.delayed.blocksOrderedGroup() &&
-		c.checkCapacityOrWait(leased) && int(seq-c.openSet.next) < c.openSet.freshBudget(c.lastCommitted) {
-		if c.CloseSpan(); c.keys == nil {
-			c.keys = &keyChains{openSet: &c.openSet, retries: &c.retries}
+	if c.opts.ByKey && c.openSet.nextFresh <= seq && seq <= c.lastCommitted && c.skipTo == 0 &&
+		!c.delayed.holdsOldestOfOrderedGroup() &&
+		c.checkCapacityOrAddWaiter(leased) && int(seq-c.openSet.nextFresh) < c.openSet.openableFreshCount(c.lastCommitted) {
+		if c.CloseSpan(); c.keyOrder == nil {
+			c.keyOrder = &keyChains{openSet: &c.openSet, retries: &c.retries}
 		}
-		c.keys.openUpTo(seq, c.pendingEvents())
+		c.keyOrder.openWithUnknownKeysUpTo(seq, c.pendingEvents())
 	}
 	pos, ok := c.openSet.findInState(seq, waiting)
-	if !ok && c.keys != nil && c.keys.unknownFrom <= seq && seq < c.keys.unknownEnd {
+	if !ok && c.keyOrder != nil && c.keyOrder.unknownKeysFrom <= seq && seq < c.keyOrder.unknownKeysEnd {
 		pos, ok = c.openSet.findInState(seq, keyBlocked) // it was delivered, so it is the oldest of its key
 	}
 	if !ok {
@@ -28,14 +28,14 @@ func (c *Cursor) Resume(seq Sequence, delivery DeliveryID, epoch uint64, now tim
 	return Renewed
 }
 
-// openUpTo opens the fresh messages up to seq with unknown keys, as Restore would have. A delivery does not wait for
-// its record, so the earlier leader's last ones may be missing from the ledger.
-func (k *keyChains) openUpTo(seq Sequence, q *eventQueue) {
+// openWithUnknownKeysUpTo opens the fresh messages up to seq with unknown keys, as Restore would have. A delivery does
+// not wait for its record, so the earlier leader's last ones may be missing from the ledger.
+func (k *keyChains) openWithUnknownKeysUpTo(seq Sequence, q *eventQueue) {
 	if _, unread := k.seekUnknownKey(); !unread {
-		k.unknownFrom = k.openSet.next
+		k.unknownKeysFrom = k.openSet.nextFresh
 	}
-	k.openSet.addUnsent(q, keyBlocked, int(seq-k.openSet.next)+1, 0)
-	k.unknownEnd = k.openSet.next
+	k.openSet.openWithoutDelivering(q, keyBlocked, int(seq-k.openSet.nextFresh)+1, 0)
+	k.unknownKeysEnd = k.openSet.nextFresh
 }
 
 // Lose fails one delivery that a member, such as a gateway, had passed on to a worker that has vanished. With timedOut
@@ -50,7 +50,7 @@ func (c *Cursor) Lose(seq Sequence, delivery DeliveryID, epoch uint64, timedOut 
 	case timedOut:
 		c.queueFailure(pos, ReasonExpired, 0, now)
 	default:
-		c.queueFailure(pos, ReasonConnection, useBackoff, now)
+		c.queueFailure(pos, ReasonConnection, useGroupBackoff, now)
 	}
 	return Settling
 }

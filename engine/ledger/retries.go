@@ -14,19 +14,19 @@ type retryQueues struct {
 	suspectHeap  retryHeap // suspects that reached the front of waitingHeap; see also SetAside
 	deferredHeap retryHeap // deferred messages, which wait by real time
 	lastSuspect  Sequence  // the suspect that was delivered last
-	// reviewHeap holds the times at which the host checks failed messages; see Options.Review.
-	reviewHeap retryHeap
+	// retryReviewHeap holds the times at which the host checks failed messages; see Options.Review.
+	retryReviewHeap retryHeap
 	// suspectsOnly is set from SelectForSuspects to the next Select.
 	suspectsOnly bool
 }
 
 // waitingCount returns the number of waiting and deferred messages.
 func (r *retryQueues) waitingCount() int {
-	return int(r.openSet.counts[waiting] + r.openSet.counts[deferred])
+	return int(r.openSet.countByState[waiting] + r.openSet.countByState[deferred])
 }
 
 func (r *retryQueues) reset() {
-	r.waitingHeap, r.suspectHeap, r.deferredHeap, r.reviewHeap = nil, nil, nil, nil
+	r.waitingHeap, r.suspectHeap, r.deferredHeap, r.retryReviewHeap = nil, nil, nil, nil
 }
 
 // nextDue returns the result of nextCandidate if it is due, or nil.
@@ -45,7 +45,7 @@ func (r *retryQueues) nextCandidate() *entry {
 		return nil
 	}
 	if w.opts.Ordered {
-		if e := w.at(w.head); e.state.awaitsDueTime() && !(w.opts.separatesSuspects() && w.opts.isSuspect(e)) {
+		if e := w.at(w.head); e.state.awaitsDueTime() && !(w.opts.deliversSuspectsSeparately() && w.opts.isSuspect(e)) {
 			return e
 		}
 		return nil
@@ -65,7 +65,7 @@ func (r *retryQueues) firstWaiting() *entry {
 		r.suspectHeap.Push(r.waitingHeap[0])
 		r.waitingHeap.Pop()
 	}
-	if len(r.suspectHeap) > 0 && !r.openSet.opts.separatesSuspects() && !r.suspectInFlight() {
+	if len(r.suspectHeap) > 0 && !r.openSet.opts.deliversSuspectsSeparately() && !r.suspectInFlight() {
 		if s := r.pruneAndPeek(&r.suspectHeap); s != nil && (e == nil || r.suspectHeap[0].Before(r.waitingHeap[0])) {
 			return s
 		}
@@ -99,7 +99,7 @@ func (r *retryQueues) enqueueAs(pos uint64, s entryState) {
 		h = &r.deferredHeap
 	}
 	if e.failures > 0 && r.openSet.opts.Review {
-		r.scheduleReview(e.seq)
+		r.scheduleRetryReview(e.seq)
 	}
 	if h.Push(retryItem{e.dueAt, e.seq}); len(r.waitingHeap)+len(r.suspectHeap)+len(r.deferredHeap) >= 2*r.waitingCount()+leaseBlockSize {
 		r.dropStale(&r.waitingHeap)
@@ -131,9 +131,9 @@ func (r *retryQueues) dequeue(seq Sequence) uint64 {
 	return pos
 }
 
-// enqueueOpened makes a waiting message that a record has opened due at once. Before Restore it does nothing, since
+// enqueueDueNow makes a waiting message that a record has opened due at once. Before Restore it does nothing, since
 // restore rebuilds the heaps.
-func (r *retryQueues) enqueueOpened(seq Sequence) {
+func (r *retryQueues) enqueueDueNow(seq Sequence) {
 	if r.openSet.clock.restored {
 		r.waitingHeap.Push(retryItem{0, seq})
 	}
@@ -158,7 +158,7 @@ func (r *retryQueues) nextDeadlines(now time.Duration) (wake, delay time.Duratio
 	if e := r.firstSuspect(); e != nil && e.dueAt > now {
 		wake = min(wake, e.dueAt)
 	}
-	if at := r.firstReview().dueAt; at > now {
+	if at := r.firstRetryReview().dueAt; at > now {
 		wake = min(wake, at)
 	}
 	if nextDeferred != nil && r.openSet.clock.dueTime(nextDeferred) > now {

@@ -7,13 +7,13 @@ func (c *Cursor) FreshRoom() int {
 	if c.opts.Ordered {
 		return 1
 	}
-	return c.openSet.freshBudget(c.lastCommitted)
+	return c.openSet.openableFreshCount(c.lastCommitted)
 }
 
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
 // FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
-	if first == c.openSet.next && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runs.count > 0)) {
+	if first == c.openSet.nextFresh && !c.opts.Shared && (count > 1 || (count == 1 && c.openSet.runs.count > 0)) {
 		// Fresh messages share one lease and need no entries. A single message joins existing runs, since an entry for
 		// it would expand them.
 		until, q := roundUpDeadline(now+c.opts.Lease), c.pendingEvents()
@@ -27,7 +27,7 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 		q.delivers[len(q.delivers)-1].count += uint32(count - 1)
 		return
 	}
-	if first < c.openSet.next && count > 1 {
+	if first < c.openSet.nextFresh && count > 1 {
 		// Admitted messages have entries already. The last one goes through Take, which sets the timers.
 		c.retries.leaseUnblocked(c.pendingEvents(), first, count-1, delivery, roundUpDeadline(now+c.opts.Lease))
 		c.delivered += uint64(count - 1)
@@ -39,27 +39,27 @@ func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now tim
 	}
 }
 
-// blockEntries returns the entries from pos to the end of its leaseBlock, but none from end on. It also returns that
-// block and the mask of their bits in it.
-func (w *window) blockEntries(pos, end uint64) (entries []entry, m *leaseBlock, mask uint64) {
+// leaseBlockEntries returns the entries from pos to the end of its leaseBlock, but none from end on. It also returns
+// that block and the mask of their bits in it.
+func (w *window) leaseBlockEntries(pos, end uint64) (entries []entry, m *leaseBlock, mask uint64) {
 	slot := pos & uint64(len(w.ring)-1)
 	n := min(end-pos, leaseBlockSize-slot%leaseBlockSize, uint64(len(w.ring))-slot)
 	return w.ring[slot : slot+n], &w.leaseBlocks[slot/leaseBlockSize], (1<<n - 1) << (slot % leaseBlockSize)
 }
 
-// ackLeading marks consecutive messages as acking, up to the first that is not leased under the expected delivery id.
-// It returns their number, which the caller must pass to queueAcked.
-func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n int) {
+// ackLeasedPrefix marks consecutive messages as acking, up to the first that is not leased under the expected delivery
+// id. It returns their number, which the caller must pass to queueAcked.
+func (w *openSet) ackLeasedPrefix(first Sequence, count int, delivery DeliveryID) (n int) {
 	start, ok := w.find(first)
 	if !ok || w.opts.Shared {
 		return 0
 	}
-	if start > w.leaseStart() { // out of order: runs can only be acknowledged from the front
+	if start > w.firstLeaseRunPos() { // out of order: runs can only be acknowledged from the front
 		w.expandRuns(start - 1)
 	}
 
 	for end := min(start+uint64(count), w.ringEnd()); start+uint64(n) < end; {
-		entries, m, _ := w.blockEntries(start+uint64(n), end)
+		entries, m, _ := w.leaseBlockEntries(start+uint64(n), end)
 		i := 0
 		for ; i < len(entries); i++ {
 			e := &entries[i]
@@ -69,27 +69,27 @@ func (w *openSet) ackLeading(first Sequence, count int, delivery DeliveryID) (n 
 			}
 			e.state = acking
 		}
-		_, _, mask := w.blockEntries(start+uint64(n), start+uint64(n+i))
+		_, _, mask := w.leaseBlockEntries(start+uint64(n), start+uint64(n+i))
 		m.leasedBits &^= mask
 		n += i
 	}
 	for t := &w.runs; n < count && t.leases.Len() > 0; n += int(t.ack(uint64(count - n))) {
-		if w.seqAt(w.leaseStart()) != first+Sequence(n) || t.leases.Front().delivery != delivery+DeliveryID(n) {
+		if w.seqAt(w.firstLeaseRunPos()) != first+Sequence(n) || t.leases.Front().delivery != delivery+DeliveryID(n) {
 			break
 		}
 	}
 	return n
 }
 
-// finishAcked removes the acknowledged messages from first to last at the front of the window, and returns their
+// removeAckedPrefix removes the acknowledged messages from first to last at the front of the window, and returns their
 // number. It stops at one that has ever failed, which may have an error text to remove.
-func (w *openSet) finishAcked(first, last Sequence) int {
+func (w *openSet) removeAckedPrefix(first, last Sequence) int {
 	start, end := w.head, w.ringEnd()
 	if start == end || w.ringEntry(start).seq < first {
 		return 0
 	}
 	for w.head < end {
-		entries, _, _ := w.blockEntries(w.head, end)
+		entries, _, _ := w.leaseBlockEntries(w.head, end)
 		i := 0
 		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last && entries[i].failures == 0 {
 			i++
@@ -101,7 +101,7 @@ func (w *openSet) finishAcked(first, last Sequence) int {
 	}
 	n := int(w.head - start)
 	w.leaseSearchStart, w.openCount = max(w.leaseSearchStart, w.head), w.openCount-n
-	w.addCount(acking, -n)
+	w.adjustStateCount(acking, -n)
 	return n
 }
 
@@ -111,10 +111,10 @@ func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch ui
 	if c.checkOwnerEpoch(epoch) != Settling {
 		return 0
 	}
-	if acked = c.openSet.ackLeading(first, count, delivery); acked > 0 {
+	if acked = c.openSet.ackLeasedPrefix(first, count, delivery); acked > 0 {
 		c.openSet.queueAcked(c.pendingEvents(), first, acked)
 	}
-	for i := acked; i < count && first+Sequence(i) < c.openSet.next && c.openSet.counts[leased] > 0; i++ {
+	for i := acked; i < count && first+Sequence(i) < c.openSet.nextFresh && c.openSet.countByState[leased] > 0; i++ {
 		if pos, ok := c.openSet.findOwnedLease(first+Sequence(i), delivery+DeliveryID(i)); ok {
 			c.openSet.setState(pos, acking)
 			c.pendingEvents().addAck(first + Sequence(i))

@@ -187,7 +187,7 @@ func (w *pairedRigs) delay() {
 func (w *pairedRigs) compare() {
 	w.compareCall("totals", func(b *cursorRig) any {
 		defer b.fx.Reset()
-		return []any{b.c.Stats(), b.c.openSet.counts, b.book.capacity.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
+		return []any{b.c.Stats(), b.c.openSet.countByState, b.book.capacity.Open(), b.book.TakeEnded(), len(b.fx.Exhausted)}
 	})
 	for _, c := range [][2]*Cursor{{w.bulk.c, w.single.c}, {w.followers[0].Cursor(key), w.followers[1].Cursor(key)}} {
 		if got, want := openEntries(c[0]), openEntries(c[1]); !slices.Equal(got, want) || c[0].Stats() != c[1].Stats() {

@@ -41,15 +41,15 @@ func (c *Cursor) Holders() iter.Seq[uint64] {
 
 // setHolder records the member that the entry at pos is leased to.
 func (w *window) setHolder(pos, member uint64) {
-	if w.holders == nil {
-		w.holders = make([]uint64, len(w.ring))
+	if w.leaseHolders == nil {
+		w.leaseHolders = make([]uint64, len(w.ring))
 	}
-	w.holders[pos&uint64(len(w.ring)-1)] = member
+	w.leaseHolders[pos&uint64(len(w.ring)-1)] = member
 }
 
 func (w *window) holder(pos uint64) uint64 {
-	if w.holders == nil {
+	if w.leaseHolders == nil {
 		return 0
 	}
-	return w.holders[pos&uint64(len(w.ring)-1)]
+	return w.leaseHolders[pos&uint64(len(w.ring)-1)]
 }

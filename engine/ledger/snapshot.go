@@ -41,8 +41,8 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	if slices.ContainsFunc(all, func(c *Cursor) bool { return c.started && c.openSet.scanForDeferred() }) {
 		version = snapshotVersion4
 	}
-	sectionData := b.appendSections(make([]byte, 0, b.sectionBytes))
-	b.sectionBytes = len(sectionData) + len(sectionData)/8
+	sectionData := b.appendSections(make([]byte, 0, b.snapshotSectionSizeHint))
+	b.snapshotSectionSizeHint = len(sectionData) + len(sectionData)/8
 	if len(sectionData) > 0 {
 		version = NewestSnapshotVersion
 	}
@@ -64,7 +64,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		if version > 2 {
 			dst = binary.BigEndian.AppendUint64(dst, c.key.Member)
 		}
-		dst = binary.BigEndian.AppendUint64(dst, uint64(c.openSet.start))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(c.openSet.initialAckFloor))
 		next := c.openSet.committedNext()
 		dst = binary.BigEndian.AppendUint64(dst, uint64(next))
 		dst = binary.BigEndian.AppendUint64(dst, c.finishedSinceStart.Acked)
@@ -88,7 +88,7 @@ func (w *openSet) committedNext() Sequence {
 	if w.clock.restored {
 		return w.nextUncommitted
 	}
-	return w.next
+	return w.nextFresh
 }
 
 // scanForDeferred reports whether an open message with a committed DELIVER was deferred, even if it is due by now. It
@@ -182,7 +182,7 @@ func (b *Book) Load(data []byte) error {
 		if data, err = c.openSet.load(data, version, &c.finishedSinceStart); err != nil {
 			return fmt.Errorf("%w: snapshot of %s: %w", ErrRecord, k, err)
 		}
-		c.started, c.lastCommitted = true, c.openSet.next-1
+		c.started, c.lastCommitted = true, c.openSet.nextFresh-1
 	}
 	if version == NewestSnapshotVersion {
 		var err error
@@ -201,8 +201,8 @@ func (b *Book) Load(data []byte) error {
 
 // load reads a cursor's positions and open messages, and its totals into n. It returns the rest of data.
 func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
-	w.start = Sequence(binary.BigEndian.Uint64(data))
-	w.next = Sequence(binary.BigEndian.Uint64(data[8:]))
+	w.initialAckFloor = Sequence(binary.BigEndian.Uint64(data))
+	w.nextFresh = Sequence(binary.BigEndian.Uint64(data[8:]))
 	n.Acked = binary.BigEndian.Uint64(data[16:])
 	n.Dropped = binary.BigEndian.Uint64(data[24:])
 	data = data[32:]
@@ -214,25 +214,25 @@ func (w *openSet) load(data []byte, version byte, n *Counts) ([]byte, error) {
 	data = data[4:]
 	w.mayHaveDeferred = version >= snapshotVersion4
 	switch {
-	case w.next == 0 || w.next > maxSequence || w.start >= w.next:
-		return nil, fmt.Errorf("positions %d and %d out of range", w.start, w.next)
+	case w.nextFresh == 0 || w.nextFresh > maxSequence || w.initialAckFloor >= w.nextFresh:
+		return nil, fmt.Errorf("positions %d and %d out of range", w.initialAckFloor, w.nextFresh)
 	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntryBytes:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
-	case n.Acked > uint64(w.next) || n.Dropped > uint64(w.next) ||
-		(version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.next-w.start-1)):
+	case n.Acked > uint64(w.nextFresh) || n.Dropped > uint64(w.nextFresh) ||
+		(version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(w.nextFresh-w.initialAckFloor-1)):
 		// Sections add to the totals, so checkTotals verifies the sum for a snapshot that has them.
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d",
-			n.Acked, n.Dropped, open, w.next-w.start-1)
+			n.Acked, n.Dropped, open, w.nextFresh-w.initialAckFloor-1)
 	case n.Buried > n.Dropped:
 		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.Buried, n.Dropped)
 	}
-	prev := w.start
+	prev := w.initialAckFloor
 	for range open {
 		e, deadLetterEnd, err := decodeEntry(data, version)
 		if err != nil {
 			return nil, err
 		}
-		if e.seq <= prev || e.seq >= w.next {
+		if e.seq <= prev || e.seq >= w.nextFresh {
 			return nil, fmt.Errorf("sequence %d out of order", e.seq)
 		}
 		prev = e.seq

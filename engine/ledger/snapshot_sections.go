@@ -16,17 +16,17 @@ type section struct {
 // sections are ordered by tag. Tags are never reused.
 var sections = []section{
 	{1, (*Book).appendTables, (*Book).loadTables},
-	{2, (*Book).appendSkipped, (*Book).loadSkipped},
+	{2, (*Book).appendSkippedCounts, (*Book).loadSkippedCounts},
 	{4, (*Book).appendSpans, (*Book).loadSpans},
 }
 
-const sectionHeader = 1 + 4
+const sectionHeaderBytes = 1 + 4
 
 func (b *Book) appendSections(dst []byte) []byte {
 	for _, s := range sections {
 		start := len(dst)
 		dst = s.append(b, append(dst, s.tag, 0, 0, 0, 0))
-		if n := len(dst) - start - sectionHeader; n > 0 {
+		if n := len(dst) - start - sectionHeaderBytes; n > 0 {
 			binary.BigEndian.PutUint32(dst[start+1:], uint32(n))
 		} else {
 			dst = dst[:start]

@@ -6,17 +6,17 @@ package ledger
 type Turn uint64
 
 const (
-	offsetBits = 22
+	spanOffsetBits = 22
 	// MaxSpanWidth is how many sequences a span may cover.
-	MaxSpanWidth = 1 << offsetBits
+	MaxSpanWidth = 1 << spanOffsetBits
 	// LastTurn is later than the turn of any message.
 	LastTurn = ^Turn(0)
 	// maxDueMs is in the year 2109. Later due times count as this one.
-	maxDueMs = 1<<(64-offsetBits) - 2
+	maxDueMs = 1<<(64-spanOffsetBits) - 2
 )
 
 // DueMs returns the due time in Unix milliseconds.
-func (t Turn) DueMs() uint64 { return uint64(t >> offsetBits) }
+func (t Turn) DueMs() uint64 { return uint64(t >> spanOffsetBits) }
 
 // Span represents the delayed messages in a range of a partition that a cursor has passed without delivering them. It
 // does not list them: they are the delayed records from Oldest to Last whose turn is Next or later.
@@ -54,7 +54,7 @@ func (s *Span) merge(part *Span) {
 
 // Turn returns the turn of a message in the span's range.
 func (s *Span) Turn(seq Sequence, dueMs uint64) Turn {
-	return Turn(min(dueMs, maxDueMs)<<offsetBits) | Turn(seq-s.First)
+	return Turn(min(dueMs, maxDueMs)<<spanOffsetBits) | Turn(seq-s.First)
 }
 
 // Sequence returns the sequence of the message whose turn is t.

@@ -28,14 +28,14 @@ const (
 
 // spanTotals is the state that the spanSets of a book share.
 type spanTotals struct {
-	count         int
-	scheduled     int        // messages added to spans since the last snapshot
-	reopenScratch []Sequence // reused by reopen
+	spanCount             int
+	messagesSinceSnapshot int        // messages added to spans since the last snapshot
+	firedScratch          []Sequence // reused by reopen
 }
 
 // ScheduledSinceSnapshot returns how many messages were added to spans since AppendSnapshot. Their records are small,
 // but replaying them costs time for each message.
-func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.scheduled }
+func (b *Book) ScheduledSinceSnapshot() int { return b.spanTotals.messagesSinceSnapshot }
 
 // delayedSpans holds one cursor's spans: ranges of delayed messages that are tracked without an entry for each.
 type delayedSpans struct {
@@ -49,10 +49,11 @@ type delayedSpans struct {
 	skippedByAdopt uint64
 	pendingFires   int // FIREs that are queued or proposed
 
-	// openFirst is the First of the open span, to which fresh messages are added, or 0. That span must get every
-	// delayed message up to openUntil that is due at openDueMs or later, which is why it needs no list of them.
-	openFirst, openUntil Sequence
-	openDueMs            uint64
+	// growingSpanFirst is the First of the open span, to which fresh messages are added, or 0. That span must get every
+	// delayed message up to growingSpanLimit that is due at growingSpanMinDueMs or later, which is why it needs no list
+	// of them.
+	growingSpanFirst, growingSpanLimit Sequence
+	growingSpanMinDueMs                uint64
 }
 
 // spanEntry is a span with its position in delayedSpans.byDue.
@@ -81,7 +82,7 @@ func (t *delayedSpans) spanAt(seq Sequence) *spanEntry {
 
 // reset drops all spans.
 func (t *delayedSpans) reset() {
-	t.totals.count -= len(t.spans)
+	t.totals.spanCount -= len(t.spans)
 	*t = delayedSpans{openSet: t.openSet, totals: t.totals}
 }
 
@@ -129,37 +130,37 @@ func (c *Cursor) Needs(first Sequence) Sequence {
 			return e.seq
 		}
 	}
-	return c.openSet.next
+	return c.openSet.nextFresh
 }
 
 // Resident returns how many deferred messages are in the cursor's window, and in all windows that share its Room.
 func (c *Cursor) Resident() (own, all int) {
-	return int(c.openSet.counts[deferred]), c.book.capacity.deferred.open
+	return int(c.openSet.countByState[deferred]), c.book.capacity.deferred.open
 }
 
 // OpenSpan begins a span with the next fresh message. Until it is closed, the host has to Schedule every fresh delayed
 // message for which SpanTakes is true. The span ends with until at the latest. OpenSpan reports false if the cursor
 // cannot have another span.
 func (c *Cursor) OpenSpan(until Sequence, minDueMs uint64) bool {
-	return c.delayed.openSpan(until, minDueMs)
+	return c.delayed.startGrowingSpan(until, minDueMs)
 }
 
-func (t *delayedSpans) openSpan(until Sequence, minDueMs uint64) bool {
-	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.totals.count >= MaxBookSpans {
+func (t *delayedSpans) startGrowingSpan(until Sequence, minDueMs uint64) bool {
+	if t.openSet.opts.Ordered || len(t.spans) >= MaxSpans || t.totals.spanCount >= MaxBookSpans {
 		return false
 	}
-	t.openFirst, t.openUntil, t.openDueMs = t.openSet.next, min(until, t.openSet.next+MaxSpanWidth-1), minDueMs
+	t.growingSpanFirst, t.growingSpanLimit, t.growingSpanMinDueMs = t.openSet.nextFresh, min(until, t.openSet.nextFresh+MaxSpanWidth-1), minDueMs
 	return true
 }
 
 // CloseSpan ends the open span, if there is one.
-func (c *Cursor) CloseSpan() { c.delayed.openFirst = 0 }
+func (c *Cursor) CloseSpan() { c.delayed.growingSpanFirst = 0 }
 
 // SpanTakes reports whether the next fresh message, which is delayed, belongs to the open span.
-func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.delayed.openSpanAccepts(dueMs) }
+func (c *Cursor) SpanTakes(dueMs uint64) bool { return c.delayed.growingSpanAccepts(dueMs) }
 
-func (t *delayedSpans) openSpanAccepts(dueMs uint64) bool {
-	return t.openFirst != 0 && t.openSet.next <= t.openUntil && dueMs >= t.openDueMs
+func (t *delayedSpans) growingSpanAccepts(dueMs uint64) bool {
+	return t.growingSpanFirst != 0 && t.openSet.nextFresh <= t.growingSpanLimit && dueMs >= t.growingSpanMinDueMs
 }
 
 // Schedule adds the next fresh message, for which SpanTakes is true, to the open span, with up to count-1 more of the
@@ -170,17 +171,17 @@ func (c *Cursor) Schedule(count int, delivery DeliveryID, storedMs, dueMs uint64
 }
 
 func (t *delayedSpans) schedule(q *eventQueue, count int, delivery DeliveryID, storedMs, dueMs uint64) int {
-	count = min(count, int(t.openUntil-t.openSet.next+1))
-	first := t.openSet.next
-	t.openSet.addUnsent(q, scheduling, count, delivery)
+	count = min(count, int(t.growingSpanLimit-t.openSet.nextFresh+1))
+	first := t.openSet.nextFresh
+	t.openSet.openWithoutDelivering(q, addingToSpan, count, delivery)
 	n := len(q.spanEvents)
-	if n == 0 || q.spanEvents[n-1].kind != KindSchedule || q.spanEvents[n-1].Span.First != t.openFirst ||
+	if n == 0 || q.spanEvents[n-1].kind != KindSchedule || q.spanEvents[n-1].Span.First != t.growingSpanFirst ||
 		len(q.spanEvents[n-1].runs) == MaxFired {
-		s := Span{First: t.openFirst, Oldest: first, Next: LastTurn}
+		s := Span{First: t.growingSpanFirst, Oldest: first, Next: LastTurn}
 		q.spanEvents = append(q.spanEvents, spanEvent{kind: KindSchedule, TimerChange: TimerChange{Span: s}})
 	}
 	ev := &q.spanEvents[len(q.spanEvents)-1]
-	ev.Span.Add(first, t.openSet.next-1, storedMs, dueMs)
+	ev.Span.Add(first, t.openSet.nextFresh-1, storedMs, dueMs)
 	ev.runs = appendRun(ev.runs, seqRun{first, uint32(count)})
 	return count
 }
@@ -199,14 +200,14 @@ func (c *Cursor) NewestSpan() Span { return c.delayed.spans[len(c.delayed.spans)
 
 // BlockingSpan returns the span that an ordered group waits for: it has the oldest unfinished message.
 func (c *Cursor) BlockingSpan() (Span, bool) {
-	if !c.delayed.blocksOrderedGroup() {
+	if !c.delayed.holdsOldestOfOrderedGroup() {
 		return Span{}, false
 	}
 	return c.delayed.spans[0].Span, true
 }
 
-// blocksOrderedGroup reports whether the group is ordered and its oldest unfinished message is in a span.
-func (t *delayedSpans) blocksOrderedGroup() bool {
+// holdsOldestOfOrderedGroup reports whether the group is ordered and its oldest unfinished message is in a span.
+func (t *delayedSpans) holdsOldestOfOrderedGroup() bool {
 	return len(t.spans) > 0 && t.openSet.opts.Ordered && t.spans[0].Oldest < t.openSet.oldest()
 }
 
@@ -214,13 +215,13 @@ func (t *delayedSpans) blocksOrderedGroup() bool {
 func (c *Cursor) Growing(s *Span) bool { return c.delayed.isGrowing(s) }
 
 func (t *delayedSpans) isGrowing(s *Span) bool {
-	return t.openFirst == s.First || (t.openSet.counts[scheduling] > 0 && t.spans[len(t.spans)-1].First == s.First)
+	return t.growingSpanFirst == s.First || (t.openSet.countByState[addingToSpan] > 0 && t.spans[len(t.spans)-1].First == s.First)
 }
 
 // Seal closes s if it is the open span, and reports whether its extent is final. If not, a SCHEDULE is pending, whose
 // commit reports the cursor as ready.
 func (c *Cursor) Seal(s *Span) bool {
-	if c.delayed.openFirst == s.First {
+	if c.delayed.growingSpanFirst == s.First {
 		c.CloseSpan()
 	}
 	return !c.Growing(s)
@@ -233,22 +234,22 @@ func (c *Cursor) FireRoom(now time.Duration) int {
 	switch {
 	case !c.Recorded() || c.delayed.pendingFires > 0:
 		return 0
-	case c.delayed.blocksOrderedGroup():
+	case c.delayed.holdsOldestOfOrderedGroup():
 		return MaxFired
 	case c.opts.Ordered || c.openSet.openCount >= maxOpen/4*3 || c.retries.nextDue(now) != nil:
 		return 0
-	case !c.checkCapacityOrWait(leased):
+	case !c.checkCapacityOrAddWaiter(leased):
 		c.openLimitHit = true
 		return 0
 	}
-	return min(MaxFired, c.openSet.openBudget())
+	return min(MaxFired, c.openSet.remainingOpenCapacity())
 }
 
 // Fire queues the move of up to MaxFired messages, in ascending order, from a sealed span into the window. oldest and
 // next describe the messages that remain. If oldest is 0 the span ends, and any further messages that it counted are
 // dropped. Fire returns false if the span has changed since the host read it.
 func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) bool {
-	if !c.Recorded() || !c.delayed.beginFire(was) {
+	if !c.Recorded() || !c.delayed.tryMarkFirePending(was) {
 		return false
 	}
 	q := c.pendingEvents()
@@ -256,8 +257,9 @@ func (c *Cursor) Fire(was *Span, fired []Sequence, oldest Sequence, next Turn) b
 	return true
 }
 
-// beginFire marks a span as having a pending FIRE. It returns false if it has one already, or differs from was.
-func (t *delayedSpans) beginFire(was *Span) bool {
+// tryMarkFirePending marks a span as having a pending FIRE. It returns false if it has one already, or differs from
+// was.
+func (t *delayedSpans) tryMarkFirePending(was *Span) bool {
 	s := t.spanAt(was.First)
 	if s == nil || s.Span != *was || s.heapIndex == 0 {
 		return false
@@ -286,12 +288,12 @@ func (c *Cursor) Skipping() bool { return c.skipTo != 0 }
 // among them that are still stored, in order; the others count toward none of the cursor's totals. Nothing fresh is
 // delivered until the skip is committed.
 func (c *Cursor) Adopt(kept []Span, first Sequence) {
-	if first <= c.openSet.next || c.skipTo != 0 || !c.Recorded() || len(kept) == 0 {
+	if first <= c.openSet.nextFresh || c.skipTo != 0 || !c.Recorded() || len(kept) == 0 {
 		return
 	}
 	c.CloseSpan()
 	c.skipTo = first
-	from, q := c.openSet.next, c.pendingEvents()
+	from, q := c.openSet.nextFresh, c.pendingEvents()
 	for i, s := range kept {
 		to := s.Last + 1
 		if i == len(kept)-1 {

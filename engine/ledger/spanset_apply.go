@@ -41,7 +41,7 @@ func (c *Cursor) applySpanItem(it *Item, now time.Duration, fx *Effects) (err er
 // applySchedule removes the item's messages from the window, and adds them to the newest span or to a new one.
 func (t *delayedSpans) applySchedule(it *Item) error {
 	part := &it.Timers.Span
-	if part.Last >= t.openSet.next {
+	if part.Last >= t.openSet.nextFresh {
 		return errNeverDelivered
 	}
 	if it.messageCount() != uint64(part.Count) {
@@ -58,7 +58,7 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 		}
 	}
 	t.openSet.trimHoles()
-	t.totals.scheduled += int(part.Count)
+	t.totals.messagesSinceSnapshot += int(part.Count)
 	n := len(t.spans)
 	if n == 0 || t.spans[n-1].First != part.First {
 		return t.appendSpan(part)
@@ -75,7 +75,7 @@ func (t *delayedSpans) applySchedule(it *Item) error {
 
 // appendSpan adds a span, which must follow all others.
 func (t *delayedSpans) appendSpan(added *Span) error {
-	if n := len(t.spans); added.Count == 0 || added.First <= t.openSet.start ||
+	if n := len(t.spans); added.Count == 0 || added.First <= t.openSet.initialAckFloor ||
 		(n > 0 && t.spans[n-1].Last >= added.First) {
 		return errSpanOrder
 	}
@@ -83,7 +83,7 @@ func (t *delayedSpans) appendSpan(added *Span) error {
 	t.spans = append(t.spans, s)
 	t.byDue.Push(s)
 	t.messageCount += uint64(s.Count)
-	t.totals.count++
+	t.totals.spanCount++
 	return nil
 }
 
@@ -100,7 +100,7 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	case t.openSet.openCount+int(fired) > maxOpen:
 		return 0, errTooManyOpen
 	}
-	if err := t.reopen(it, r); err != nil {
+	if err := t.openFiredMessages(it, r); err != nil {
 		return 0, err
 	}
 	t.messageCount -= uint64(s.Count - rest.Count)
@@ -120,13 +120,13 @@ func (t *delayedSpans) applyFire(it *Item, r *retryQueues) (dropped uint64, err 
 	}
 	i := t.searchIndex(s.First)
 	t.spans = slices.Delete(t.spans, i, i+1)
-	t.totals.count--
+	t.totals.spanCount--
 	return dropped, nil
 }
 
-// reopen puts the messages of a FIRE into the window, to be delivered at once.
-func (t *delayedSpans) reopen(it *Item, r *retryQueues) error {
-	missing := t.totals.reopenScratch[:0]
+// openFiredMessages puts the messages of a FIRE into the window, to be delivered at once.
+func (t *delayedSpans) openFiredMessages(it *Item, r *retryQueues) error {
+	missing := t.totals.firedScratch[:0]
 	for i := range it.Len {
 		first, count := it.Run(i)
 		for seq := first; seq < first+Sequence(count); seq++ {
@@ -137,7 +137,7 @@ func (t *delayedSpans) reopen(it *Item, r *retryQueues) error {
 			}
 		}
 	}
-	t.totals.reopenScratch = missing
+	t.totals.firedScratch = missing
 	t.openSet.insertHoles(missing)
 	for i := range it.Len {
 		first, count := it.Run(i)
@@ -145,8 +145,8 @@ func (t *delayedSpans) reopen(it *Item, r *retryQueues) error {
 		for seq := first; seq < first+Sequence(count); seq, pos = seq+1, pos+1 {
 			*t.openSet.at(pos) = entry{seq: seq, state: waiting}
 			t.openSet.openCount++
-			t.openSet.addCount(waiting, 1)
-			r.enqueueOpened(seq)
+			t.openSet.adjustStateCount(waiting, 1)
+			r.enqueueDueNow(seq)
 		}
 	}
 	return nil
@@ -172,7 +172,7 @@ func (w *window) insertHoles(seqs []Sequence) {
 }
 
 func (t *delayedSpans) applyAdopt(ch *TimerChange) error {
-	if ch.From != t.openSet.next {
+	if ch.From != t.openSet.nextFresh {
 		return errSequenceGap
 	}
 	if err := t.appendSpan(&ch.Span); err != nil {

@@ -69,7 +69,7 @@ func (w *recordWriter) putSpanEvents(k Key, list *[]spanEvent) bool {
 	written := 0
 	for i := range *list {
 		ev := &(*list)[i]
-		if w.countThatFit(maxItemHeader+SpanBytes+16+len(ev.runs)*runBytes, 0) == 0 {
+		if w.countThatFit(maxItemHeaderBytes+SpanBytes+16+len(ev.runs)*runBytes, 0) == 0 {
 			break
 		}
 		written++
@@ -137,7 +137,7 @@ const spansHeaderBytes = 3*2 + 8 + 8 + 4
 //
 //	group u16 | topic u16 | partition u16 | member u64 | absent u64 | spans u32, then the spans by sequence
 func (b *Book) appendSpans(dst []byte) []byte {
-	b.spanTotals.scheduled = 0
+	b.spanTotals.messagesSinceSnapshot = 0
 	for _, c := range b.Cursors() {
 		t := &c.delayed
 		if len(t.spans) == 0 && t.skippedByAdopt == 0 {
@@ -162,14 +162,14 @@ func (b *Book) loadSpans(data []byte) error {
 		k := decodeKey(data)
 		c, absent, spans := b.Cursor(k), be.Uint64(data[14:]), be.Uint32(data[22:])
 		if c == nil || (previous != nil && previous.key.Compare(k) >= 0) || (absent == 0 && spans == 0) ||
-			absent >= uint64(c.openSet.next) {
+			absent >= uint64(c.openSet.nextFresh) {
 			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
 		}
 		previous, data = c, data[spansHeaderBytes:]
 		c.delayed.skippedByAdopt = absent
 		for i := range spans {
 			var s Span
-			if !s.Decode(data) || s.Last >= c.openSet.next || c.delayed.appendSpan(&s) != nil {
+			if !s.Decode(data) || s.Last >= c.openSet.nextFresh || c.delayed.appendSpan(&s) != nil {
 				return fmt.Errorf("span %d of %s is truncated or out of range", i+1, k)
 			}
 			data = data[SpanBytes:]

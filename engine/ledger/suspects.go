@@ -9,7 +9,7 @@ import "time"
 // A shared cursor, or one with Options.SuspectsApart, separates suspects: it offers them only after SelectForSuspects,
 // so the host decides when. Any other cursor offers one suspect at a time among its other messages.
 
-func (o *Options) separatesSuspects() bool { return o.Shared || o.SuspectsApart }
+func (o *Options) deliversSuspectsSeparately() bool { return o.Shared || o.SuspectsApart }
 
 func (o *Options) isSuspect(e *entry) bool {
 	return e.failures > 0 && o.MaxAttempts > 0 && int(e.failures)+1 >= o.MaxAttempts &&
@@ -40,7 +40,7 @@ func (c *Cursor) SuspectDue(now time.Duration) bool {
 // firstSuspect returns the suspect whose retry comes first, or nil. It is always nil unless suspects are separated.
 func (r *retryQueues) firstSuspect() *entry {
 	w := r.openSet
-	if w.counts[waiting] == 0 || !w.opts.separatesSuspects() {
+	if w.countByState[waiting] == 0 || !w.opts.deliversSuspectsSeparately() {
 		return nil
 	}
 	if w.opts.Ordered {

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
-// maxSetAside bounds the messages of a partition that SetAside takes, since the host reads each of them twice.
-const maxSetAside = 64
+// maxSetAsideMessages bounds the messages of a partition that SetAside takes, since the host reads each of them twice.
+const maxSetAsideMessages = 64
 
 // Waitlist lets the host rearrange the messages of a cursor that wait to be delivered. Nothing here is recorded.
 type Waitlist struct{ r *retryQueues }
@@ -19,7 +19,7 @@ func WaitlistOf(c *Cursor) Waitlist { return Waitlist{&c.retries} }
 // owner. At other times retries are ordered by due time, so that none can starve.
 func (l Waitlist) Resequence(now time.Duration) {
 	w := l.r.openSet
-	if w.counts[waiting] == 0 || mutant.Is("returned-first") {
+	if w.countByState[waiting] == 0 || mutant.Is("returned-first") {
 		return
 	}
 	for pos := w.head; pos != w.ringEnd(); pos++ {
@@ -35,11 +35,11 @@ func (l Waitlist) Resequence(now time.Duration) {
 // message is opened with a placeholder DELIVER.
 func (c *Cursor) SetAside(seq Sequence, delivery DeliveryID, now time.Duration) bool {
 	w := &c.openSet
-	if len(c.retries.suspectHeap) >= maxSetAside {
+	if len(c.retries.suspectHeap) >= maxSetAsideMessages {
 		return false
 	}
-	if seq == w.next {
-		w.addUnsent(c.pendingEvents(), waiting, 1, delivery)
+	if seq == w.nextFresh {
+		w.openWithoutDelivering(c.pendingEvents(), waiting, 1, delivery)
 	}
 	pos := c.retries.dequeue(seq)
 	w.setState(pos, waiting)
@@ -58,7 +58,7 @@ func (l Waitlist) NextIsSetAside() bool {
 // NextReview returns a failed message for which the host has to check whether the group still wants it; see
 // Options.Review. If the cursor is Recorded, the host then calls Cursor.Filter or Cursor.Reviewed.
 func (l Waitlist) NextReview(now time.Duration) (seq Sequence, ok bool) {
-	next := l.r.firstReview()
+	next := l.r.firstRetryReview()
 	return next.seq, next.dueAt <= now
 }
 
@@ -66,36 +66,36 @@ func (l Waitlist) NextReview(now time.Duration) (seq Sequence, ok bool) {
 // time, provided that the message is still waiting.
 func (c *Cursor) Reviewed(again, now time.Duration) {
 	r := &c.retries
-	if seq := r.reviewHeap.Pop().seq; again > 0 {
-		r.reviewHeap.Push(retryItem{roundUpDeadline(now + again), seq})
+	if seq := r.retryReviewHeap.Pop().seq; again > 0 {
+		r.retryReviewHeap.Push(retryItem{roundUpDeadline(now + again), seq})
 	}
 	c.book.rearmTimers(c, now)
 }
 
-// firstReview discards stale reviews and returns the earliest remaining one. Its time is never if there is none.
-func (r *retryQueues) firstReview() retryItem {
-	for ; len(r.reviewHeap) > 0; r.reviewHeap.Pop() {
-		if _, ok := r.openSet.findInState(r.reviewHeap[0].seq, waiting); ok {
-			return r.reviewHeap[0]
+// firstRetryReview discards stale reviews and returns the earliest remaining one. Its time is never if there is none.
+func (r *retryQueues) firstRetryReview() retryItem {
+	for ; len(r.retryReviewHeap) > 0; r.retryReviewHeap.Pop() {
+		if _, ok := r.openSet.findInState(r.retryReviewHeap[0].seq, waiting); ok {
+			return r.retryReviewHeap[0]
 		}
 	}
 	return retryItem{dueAt: never}
 }
 
-// scheduleReview requests an immediate review of seq. Earlier attempts leave their reviews in the heap, so it is
+// scheduleRetryReview requests an immediate review of seq. Earlier attempts leave their reviews in the heap, so it is
 // rebuilt when it grows too large.
-func (r *retryQueues) scheduleReview(seq Sequence) {
-	if r.reviewHeap.Push(retryItem{0, seq}); len(r.reviewHeap) > 4*r.openSet.openCount+leaseBlockSize {
-		r.resetReviews()
+func (r *retryQueues) scheduleRetryReview(seq Sequence) {
+	if r.retryReviewHeap.Push(retryItem{0, seq}); len(r.retryReviewHeap) > 4*r.openSet.openCount+leaseBlockSize {
+		r.resetRetryReviews()
 	}
 }
 
-// resetReviews replaces all reviews by an immediate one for each failed message that waits.
-func (r *retryQueues) resetReviews() {
-	r.reviewHeap = nil
+// resetRetryReviews replaces all reviews by an immediate one for each failed message that waits.
+func (r *retryQueues) resetRetryReviews() {
+	r.retryReviewHeap = nil
 	for pos := r.openSet.head; r.openSet.opts.Review && pos != r.openSet.ringEnd(); pos++ {
 		if e := r.openSet.ringEntry(pos); e.state == waiting && e.failures > 0 {
-			r.reviewHeap.Push(retryItem{0, e.seq})
+			r.retryReviewHeap.Push(retryItem{0, e.seq})
 		}
 	}
 }
@@ -107,5 +107,5 @@ func (r *retryQueues) applyNewOptions() {
 		r.waitingHeap.Push(x)
 	}
 	r.suspectHeap = nil
-	r.resetReviews()
+	r.resetRetryReviews()
 }

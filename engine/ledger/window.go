@@ -17,7 +17,7 @@ const (
 	waiting                          // in a retry heap until dueAt (0: due at once)
 	deferred                         // as waiting, but never delivered: it waits for its delay
 	keyBlocked                       // an earlier message of its key is open, or its key is unknown; keeps dueAt
-	scheduling                       // delayed; its SCHEDULE is queued or proposed
+	addingToSpan                     // delayed; its SCHEDULE is queued or proposed
 	exhausted                        // out of attempts; the host must call Park or Drop
 	parking                          // its EXHAUSTED is queued or proposed; entry.delivery is as for parked
 	parked                           // its EXHAUSTED is committed; entry.delivery holds the item's letters_last
@@ -47,7 +47,7 @@ type entry struct {
 type window struct {
 	ring             []entry      // its length is a power of two
 	leaseBlocks      []leaseBlock // one for each leaseBlockSize slots of the ring
-	holders          []uint64     // the lease holder of each slot; nil unless the cursor is shared
+	leaseHolders     []uint64     // the lease holder of each slot; nil unless the cursor is shared
 	head, tail       uint64       // position p is in slot p % len(ring)
 	openCount        int          // messages that are not done, including those in runs
 	leaseSearchStart uint64       // no entry before this position is leased
@@ -167,7 +167,7 @@ func (w *window) shrink() {
 	}
 	switch n := int(w.ringEnd() - w.head); {
 	case n == 0:
-		w.ring, w.leaseBlocks, w.holders = nil, nil, nil
+		w.ring, w.leaseBlocks, w.leaseHolders = nil, nil, nil
 	case len(w.ring) > 256 && n < len(w.ring)/8:
 		w.resize(len(w.ring) / 4)
 	}
@@ -176,7 +176,7 @@ func (w *window) shrink() {
 // resize moves the entries to a ring of n slots, a power of two that is large enough. They keep their positions.
 func (w *window) resize(n int) {
 	old := *w
-	w.ring, w.leaseBlocks, w.holders = make([]entry, n), make([]leaseBlock, max(1, n/leaseBlockSize)), nil
+	w.ring, w.leaseBlocks, w.leaseHolders = make([]entry, n), make([]leaseBlock, max(1, n/leaseBlockSize)), nil
 	for p := w.head; p != w.ringEnd(); p++ {
 		w.copyEntry(p, &old, p)
 	}
@@ -186,7 +186,7 @@ func (w *window) resize(n int) {
 func (w *window) copyEntry(pos uint64, src *window, from uint64) {
 	e := src.ringEntry(from)
 	*w.ringEntry(pos) = *e
-	if src.holders != nil {
+	if src.leaseHolders != nil {
 		w.setHolder(pos, src.holder(from))
 	}
 	if e.state == leased {

@@ -20,15 +20,16 @@ type election struct {
 	highestEnds   []End    // per log, the highest end among the promises
 	fetchSources  []NodeID // per log, the node that has that end
 	stillFetching []bool   // per log, whether it is still being fetched
-	// discarded marks the logs whose catch-up was unfinished when the campaign began. They must come from a peer.
-	discarded []bool
-	// delayedPeer is not sent PREPARE before delayedUntil; see Node.failedSource.
-	delayedPeer  NodeID
-	delayedUntil time.Duration
+	// logsInUnfinishedCatchup marks the logs whose catch-up was unfinished when the campaign began. They must come from
+	// a peer.
+	logsInUnfinishedCatchup []bool
+	// delayedPreparePeer is not sent PREPARE before delayedPrepareAt; see Node.failedFetchPeer.
+	delayedPreparePeer NodeID
+	delayedPrepareAt   time.Duration
 }
 
-// lastResortLeases is how many leases a voter with an incomplete log leaves the election to the other nodes.
-const lastResortLeases = 3
+// incompleteLogWaitLeases is how many leases a voter with an incomplete log leaves the election to the other nodes.
+const incompleteLogWaitLeases = 3
 
 // canCampaign reports whether this node may start an election. A suspect may, but wins only if all nodes promise and no
 // voter can campaign; see hasElectionQuorum. A voter with an incomplete log campaigns as a last resort, because two
@@ -36,7 +37,7 @@ const lastResortLeases = 3
 func (n *Node) canCampaign() bool {
 	// A voter with an incomplete log gives the others time to elect a node that needs no catch-up. With a single log it
 	// never campaigns, because a node that holds that log can.
-	waited := n.now >= max(n.leaseUntil, n.yieldUntil)+lastResortLeases*n.cfg.Lease
+	waited := n.now >= max(n.leaseUntil, n.yieldUntil)+incompleteLogWaitLeases*n.cfg.Lease
 	lastResort := waited && n.standing == Voter && n.logCount() > 1
 	// A learner may have forgotten promising the next epoch to another node. Until the promise is in force, this node
 	// may not know its own ends.
@@ -47,7 +48,7 @@ func (n *Node) canCampaign() bool {
 // hasIncompleteLog reports whether a log has discarded rounds for an unfinished catch-up, or ends below its floor.
 func (n *Node) hasIncompleteLog() bool {
 	for k, e := range n.latestEnds {
-		if n.promotion.discarded[k] || e.Last.Less(e.Floor) {
+		if n.promotion.catchupDiscardedRounds[k] || e.Last.Less(e.Floor) {
 			return true
 		}
 	}
@@ -57,7 +58,7 @@ func (n *Node) hasIncompleteLog() bool {
 // followerTick starts a pre-vote once the leader's lease and the random election delay have passed.
 func (n *Node) followerTick() {
 	// Campaigning is a vote for oneself, so it must honor the lease like any other vote.
-	if n.now < n.leaseUntil || n.now < n.electAt {
+	if n.now < n.leaseUntil || n.now < n.nextPreVoteAt {
 		return
 	}
 	if n.leader != 0 {
@@ -65,7 +66,7 @@ func (n *Node) followerTick() {
 		n.emit(LeaderLost{})
 	}
 	if !n.canCampaign() {
-		n.electAt = n.now + n.cfg.Heartbeat
+		n.nextPreVoteAt = n.now + n.cfg.Heartbeat
 		if n.promiseInForce() && n.hasIncompleteLog() {
 			// Refresh the known ends: the log may have reached its floor since the last fence.
 			n.emit(FenceLogs{Epoch: n.state.Promised})
@@ -155,7 +156,7 @@ func (n *Node) onPreVoteAck(p *peerState, m Message) {
 	switch {
 	case n.hasElectionQuorum() && n.fitness.deferCampaign(n.now, n.cfg.Lease):
 		// This node could win but is unfit to lead, so the fit nodes go first.
-		n.role, n.electAt = follower, n.fitness.campaignAt
+		n.role, n.nextPreVoteAt = follower, n.fitness.campaignAt
 	case n.hasElectionQuorum():
 		n.campaign()
 	case n.cannotWin():
@@ -221,7 +222,7 @@ func (n *Node) abandonElection() {
 	was := n.role
 	n.failedAttempts++
 	n.role = follower
-	n.electAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedAttempts)
+	n.nextPreVoteAt = n.now + n.cfg.Heartbeat/4 + n.cfg.electionDelay(n.failedAttempts)
 	if n.leader != 0 {
 		n.leader = 0
 		n.emit(LeaderLost{})
@@ -229,8 +230,8 @@ func (n *Node) abandonElection() {
 	if was == elected {
 		// This node won but could not fetch what it lacks. Let a node that has those rounds go first, and release the
 		// peers from the lease that this node's heartbeats have started.
-		n.electAt += 2 * n.cfg.Lease
-		n.yieldUntil = n.electAt + n.cfg.Lease
+		n.nextPreVoteAt += 2 * n.cfg.Lease
+		n.yieldUntil = n.nextPreVoteAt + n.cfg.Lease
 		n.broadcastResign()
 	}
 }
@@ -254,7 +255,7 @@ func (n *Node) campaign() {
 		n.yieldUntil = n.now + 2*n.cfg.Lease // if this attempt fails, the other incomplete voter goes first
 	}
 	// becomeElected must not trust this node's end of these logs.
-	n.election.discarded = slices.Clone(n.promotion.discarded)
+	n.election.logsInUnfinishedCatchup = slices.Clone(n.promotion.catchupDiscardedRounds)
 	// A peer would refuse any epoch that it has already promised.
 	e := max(n.highestEpoch, n.state.Promised) + 1
 	if e == 0 {
@@ -284,7 +285,7 @@ func (n *Node) startPrepare() {
 	n.election.prepareSent = true
 	n.election.deadline = n.now + n.promiseTimeout()
 	n.election.selfPromise = promise{standing: n.standing, ends: n.endsAtFence}
-	n.election.delayedPeer, n.election.delayedUntil, n.failedSource = n.failedSource, n.now+n.promiseTimeout()/2, 0
+	n.election.delayedPreparePeer, n.election.delayedPrepareAt, n.failedFetchPeer = n.failedFetchPeer, n.now+n.promiseTimeout()/2, 0
 	// A single node is its own quorum.
 	if n.hasElectionQuorum() {
 		n.becomeElected()
@@ -297,7 +298,7 @@ func (n *Node) startPrepare() {
 func (n *Node) sendPrepares() {
 	n.election.resendAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.responded && (p.id != n.election.delayedPeer || n.now >= n.election.delayedUntil) {
+		if p := &n.peers[i]; !p.responded && (p.id != n.election.delayedPreparePeer || n.now >= n.election.delayedPrepareAt) {
 			n.send(p.id, Message{Kind: KindPrepare, Epoch: n.election.epoch})
 		}
 	}
@@ -389,7 +390,7 @@ func (n *Node) onRefuse(p *peerState, m Message) {
 		if m.Reason == StaleEpoch && m.Epoch > n.state.Promised {
 			n.becomeFollower()
 			n.failedAttempts = 0
-			n.electAt = n.now + n.cfg.electionDelay(0)
+			n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
 		}
 	default:
 	}
@@ -403,9 +404,9 @@ func (n *Node) becomeElected() {
 		invariant.Fail("replica.elected_by_majority", "epoch", n.election.epoch, "promises", granted,
 			"nodes", len(n.cfg.Nodes))
 	}
-	if n.durableToken < n.promiseToken {
+	if n.durablePersistToken < n.promiseToken {
 		invariant.Fail("replica.elected_after_persist", "epoch", n.election.epoch, "token", n.promiseToken,
-			"durable", n.durableToken)
+			"durable", n.durablePersistToken)
 	}
 	logs := n.logCount()
 	n.election.highestEnds, n.election.fetchSources, n.election.stillFetching =
@@ -423,7 +424,7 @@ func (n *Node) becomeElected() {
 			end := p.promise.ends[k]
 			// The epoch is compared first: a longer log of an older epoch may end in rounds that a later leader has
 			// replaced. On a tie the peer's copy is preferred only if this node's is unfinished.
-			if best.Last.Less(end.Last) || (n.election.discarded[k] && best.Last == end.Last) {
+			if best.Last.Less(end.Last) || (n.election.logsInUnfinishedCatchup[k] && best.Last == end.Last) {
 				*best, n.election.fetchSources[k] = end, p.id
 			}
 			// A node that is catching up knows of committed rounds that its end does not show.
@@ -441,7 +442,7 @@ func (n *Node) becomeElected() {
 		// If the highest end is below a floor, these logs may all lack a committed round. A later attempt may reach a
 		// node that has it. The end of an unfinished log does not show what it lacks, so a peer must have at least as
 		// much.
-		if best.Last.Less(floor) || (n.election.discarded[k] && n.election.fetchSources[k] == n.cfg.Self) {
+		if best.Last.Less(floor) || (n.election.logsInUnfinishedCatchup[k] && n.election.fetchSources[k] == n.cfg.Self) {
 			n.emit(Event{What: EventLosingElection, Peer: n.election.fetchSources[k], Epoch: n.election.epoch, Log: k,
 				Code: protocol.CodeUncleanElectionRejected})
 			n.abandonElection()
@@ -501,7 +502,7 @@ func (n *Node) Fetching(now time.Duration, epoch Epoch) {
 	if n.role == elected && epoch == n.election.epoch {
 		n.election.deadline = n.now + n.cfg.FetchTimeout
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Fetched reports that the rounds which FetchLog requested are durable on this node. end is the log's new end.
@@ -518,7 +519,7 @@ func (n *Node) Fetched(now time.Duration, epoch Epoch, log int, end End) {
 			n.leadIfFetched()
 		}
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // FetchFailed reports that a fetch cannot be completed. The node abandons the election.
@@ -527,12 +528,12 @@ func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 	if n.role == elected && epoch == n.election.epoch && log >= 0 && log < len(n.election.stillFetching) {
 		n.fetchFailed(log)
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // fetchFailed abandons the election. Leading with the local log instead could lose committed rounds.
 func (n *Node) fetchFailed(log int) {
 	n.emit(Event{What: EventFetchFailed, Peer: n.election.fetchSources[log], Epoch: n.election.epoch, Log: log})
-	n.failedSource = n.election.fetchSources[log]
+	n.failedFetchPeer = n.election.fetchSources[log]
 	n.abandonElection()
 }

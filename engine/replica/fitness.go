@@ -90,27 +90,27 @@ func (f *fitness) deferCampaign(now, lease time.Duration) bool {
 func (n *Node) SetUnfitness(now time.Duration, reasons Unfitness) {
 	n.advanceClock(now)
 	if reasons == 0 && n.fitness.campaignAt != 0 {
-		n.electAt = min(n.electAt, max(n.now, n.leaseUntil)+n.cfg.electionDelay(0))
+		n.nextPreVoteAt = min(n.nextPreVoteAt, max(n.now, n.leaseUntil)+n.cfg.electionDelay(0))
 		n.fitness.campaignAt = 0
 	}
 	n.fitness.reasons = reasons
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // handOverIfUnfit makes an unfit leader nominate a successor, and resign once that node has confirmed that it can
 // campaign. An operator's nomination takes precedence.
 func (n *Node) handOverIfUnfit() {
 	nominee := &n.leadership.nominee
-	candidates := successors{peers: n.peers, cfg: &n.cfg, now: n.now, opened: n.leadership.epochOpened,
+	candidates := successorChooser{peers: n.peers, cfg: &n.cfg, now: n.now, followerProgressKnown: n.leadership.openingRoundsApplied,
 		leaderUnfitness: n.fitness.reasons}
 	if nominee.to == 0 && n.fitness.handoverDue(n.now) {
 		if to := candidates.choose(n.fitness.failedNominee); to != 0 {
-			*nominee = nomination{to: to, since: n.now, unfit: true}
+			*nominee = nomination{to: to, since: n.now, byUnfitLeader: true}
 			n.sendHeartbeats()
 		}
 		return
 	}
-	if !nominee.unfit {
+	if !nominee.byUnfitLeader {
 		return
 	}
 	switch p := n.peer(nominee.to); {
@@ -134,5 +134,5 @@ func (n *Node) resignUnfit(to *peerState) {
 		p := &n.peers[i]
 		n.send(p.id, Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: p == to, Unfit: n.fitness.reasons})
 	}
-	n.electAt = max(n.electAt, n.now+2*n.cfg.Lease)
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
 }

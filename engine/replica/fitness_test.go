@@ -152,7 +152,7 @@ func TestFitness_FullLeaderAvoidsAnUnfitNode(t *testing.T) {
 	s.join(2, roomy)
 	s.join(3, Space{Room: DefaultMinRoom})
 	s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
-	for end := s.now + 2*fullHandoverDelay; s.now < end && s.n.role == leader; s.advanceTime(DefaultHeartbeat) {
+	for end := s.now + 2*fullDiskHandoverDelay; s.now < end && s.n.role == leader; s.advanceTime(DefaultHeartbeat) {
 		s.recv(2, Message{
 			Kind: KindHeartbeatAck, Epoch: s.n.state.Promised, Sent: s.now, Instance: 2, Space: roomy, Unfit: WrongClock,
 		})

@@ -30,7 +30,7 @@ func (n *Node) onLeaderMessage(from NodeID, m Message) {
 	following := n.leader == from
 	if m.Kind == KindInstall {
 		n.installSession, n.installAckPending = m.Session, true
-		n.failedSource = 0 // another node has fetched everything and leads, so the failure no longer matters
+		n.failedFetchPeer = 0 // another node has fetched everything and leads, so the failure no longer matters
 		// The logs may have grown since the last fence, so read their ends again before responding.
 		if following && !n.installAckAwaitsFence {
 			n.installAckAwaitsFence = true
@@ -64,9 +64,9 @@ func (n *Node) followClaimedLeader() {
 }
 
 func (n *Node) emitFollow() {
-	if n.durableToken < n.promiseToken {
+	if n.durablePersistToken < n.promiseToken {
 		invariant.Fail("replica.follow_after_persist", "epoch", n.state.Promised, "token", n.promiseToken,
-			"durable", n.durableToken)
+			"durable", n.durablePersistToken)
 	}
 	n.emit(FollowLeader{Leader: n.leader, Epoch: n.state.Promised, Instance: n.instance, Voter: n.standing == Voter})
 }
@@ -74,12 +74,12 @@ func (n *Node) emitFollow() {
 // onHeartbeat renews the lease that this node grants, and passes on the leader's commit indexes and promotion target.
 func (n *Node) onHeartbeat(from NodeID, m Message) {
 	n.leaseUntil, n.leaseHolder = max(n.leaseUntil, n.now+n.cfg.Lease), from
-	n.electAt = n.leaseUntil + n.cfg.electionDelay(0)
+	n.nextPreVoteAt = n.leaseUntil + n.cfg.electionDelay(0)
 	// Until the epoch is in force here, the lease above holds off elections, but the leader must not count on it.
 	if n.leader != from {
 		return
 	}
-	n.dispensable = m.Granted
+	n.voteNotNeeded = m.Granted
 	if m.Granted {
 		n.nextDamageHandoverAt, n.damageHandoverBackoff = 0, 0
 	}
@@ -108,7 +108,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 	n.sawResignation, n.resignationAt = !m.Nominated || m.Unfit != 0, n.now
 	// A reason means that the leader's files are damaged; see Relieve.
 	if m.Reason != 0 {
-		n.replacedDamaged, n.replacedDamagedAt = true, n.now
+		n.replacedDamagedLeader, n.replacedDamagedLeaderAt = true, n.now
 		if n.fitness.reasons != 0 {
 			// This node is unfit but is the only in-sync follower, so it campaigns without waiting for the others, and
 			// does not hand the leadership straight back.
@@ -123,12 +123,12 @@ func (n *Node) onResign(from NodeID, m Message) {
 		n.emit(LeaderLost{})
 	}
 	n.claimedLeader = 0
-	n.electAt = n.now + n.cfg.electionDelay(0)
+	n.nextPreVoteAt = n.now + n.cfg.electionDelay(0)
 	if m.Unfit != 0 {
 		n.fitness.noteHandover(n.now)
-		n.electAt += n.cfg.Lease // the nominee goes first
+		n.nextPreVoteAt += n.cfg.Lease // the nominee goes first
 	}
 	if n.onNomination(m.Nominated); n.Nominated(n.now) {
-		n.electAt = n.now // no other node competes
+		n.nextPreVoteAt = n.now // no other node competes
 	}
 }

@@ -26,18 +26,18 @@ type formation struct {
 
 // formationReport is what a peer last reported about its stage.
 type formationReport struct {
-	known            bool
-	stage            Stage
-	cluster          ClusterID
-	logs             uint16
-	instance         Instance
-	acked            bool // it has persisted this node's Cluster
-	logsRequired     bool // it is empty, and a new cluster must have its number of logs
-	conflictReported bool // the conflict with that number has been reported
+	known              bool
+	stage              Stage
+	cluster            ClusterID
+	reportedLogCount   uint16
+	instance           Instance
+	clusterIDPersisted bool // it has persisted this node's Cluster
+	logCountRequired   bool // it is empty, and a new cluster must have its number of logs
+	conflictReported   bool // the conflict with that number has been reported
 }
 
-// formMessage returns a message about this node's stage; to is the other node's instance, if that is known.
-func (n *Node) formMessage(k Kind, to Instance) Message {
+// formationMessage returns a message about this node's stage; to is the other node's instance, if that is known.
+func (n *Node) formationMessage(k Kind, to Instance) Message {
 	m := Message{Kind: k, Stage: n.stage(), Cluster: n.state.Cluster, Logs: n.state.Logs, Instance: n.instance, Session: uint64(to)}
 	if m.Stage == Empty {
 		// Older versions do not know Confirmed here, and send and expect 1 from a node that requires nothing.
@@ -49,8 +49,8 @@ func (n *Node) formMessage(k Kind, to Instance) Message {
 	return m
 }
 
-// stagePending reports whether a formation stage is still being persisted.
-func (n *Node) stagePending() bool { return n.formation.persistToken > n.durableToken }
+// stagePersistPending reports whether a formation stage is still being persisted.
+func (n *Node) stagePersistPending() bool { return n.formation.persistToken > n.durablePersistToken }
 
 func (n *Node) formationTick() {
 	if n.now < n.formation.nextProbeAt {
@@ -58,9 +58,9 @@ func (n *Node) formationTick() {
 	}
 	n.formation.nextProbeAt = n.now + 2*n.cfg.Heartbeat
 	for i := range n.peers {
-		n.send(n.peers[i].id, n.formMessage(KindProbe, 0))
-		if s := &n.formation.reports[i]; n.isFounder() && n.stage() == Forming && !n.stagePending() && s.known && !s.acked {
-			n.send(n.peers[i].id, n.formMessage(KindForm, s.instance))
+		n.send(n.peers[i].id, n.formationMessage(KindProbe, 0))
+		if s := &n.formation.reports[i]; n.isFounder() && n.stage() == Forming && !n.stagePersistPending() && s.known && !s.clusterIDPersisted {
+			n.send(n.peers[i].id, n.formationMessage(KindForm, s.instance))
 		}
 	}
 	n.advanceFormation()
@@ -69,37 +69,37 @@ func (n *Node) formationTick() {
 // isFounder reports whether this node is the one that forms the cluster.
 func (n *Node) isFounder() bool { return n.cfg.Self == n.cfg.Nodes[0] }
 
-func (n *Node) receiveForming(p *peerState, m Message) {
-	report := n.reportOf(p.id)
+func (n *Node) dispatchFormationMessage(p *peerState, m Message) {
+	report := n.formationReportOf(p.id)
 	switch m.Kind {
 	case KindProbe:
-		if !n.stagePending() { // report only a stage that is durable
-			n.send(p.id, n.formMessage(KindProbeAck, m.Instance))
+		if !n.stagePersistPending() { // report only a stage that is durable
+			n.send(p.id, n.formationMessage(KindProbeAck, m.Instance))
 		}
 	case KindProbeAck:
 		if m.Session == uint64(n.instance) {
 			same := report.instance == m.Instance
 			*report = formationReport{
-				known: true, stage: m.Stage, cluster: m.Cluster, logs: m.Logs, instance: m.Instance,
-				logsRequired: m.Stage == Empty && m.Logs >= 1 && m.Logs <= MaxLogs && (m.Confirmed || m.Logs > 1),
-				acked:        report.acked && same, conflictReported: report.conflictReported && same,
+				known: true, stage: m.Stage, cluster: m.Cluster, reportedLogCount: m.Logs, instance: m.Instance,
+				logCountRequired:   m.Stage == Empty && m.Logs >= 1 && m.Logs <= MaxLogs && (m.Confirmed || m.Logs > 1),
+				clusterIDPersisted: report.clusterIDPersisted && same, conflictReported: report.conflictReported && same,
 			}
 			n.advanceFormation()
 		}
 	case KindForm:
 		if m.Session == uint64(n.instance) {
-			n.onForm(p.id, m)
+			n.onFormClusterRequest(p.id, m)
 		}
 	case KindFormAck:
-		if m.Cluster == n.state.Cluster && n.stage() == Forming && !n.stagePending() && m.Instance == report.instance {
-			report.acked = true
+		if m.Cluster == n.state.Cluster && n.stage() == Forming && !n.stagePersistPending() && m.Instance == report.instance {
+			report.clusterIDPersisted = true
 			n.advanceFormation()
 		}
 	default:
 	}
 }
 
-func (n *Node) reportOf(id NodeID) *formationReport {
+func (n *Node) formationReportOf(id NodeID) *formationReport {
 	for i := range n.peers {
 		if n.peers[i].id == id {
 			return &n.formation.reports[i]
@@ -108,17 +108,17 @@ func (n *Node) reportOf(id NodeID) *formationReport {
 	return nil
 }
 
-// onForm handles the founder's request to persist the id of a new cluster.
-func (n *Node) onForm(from NodeID, m Message) {
+// onFormClusterRequest handles the founder's request to persist the id of a new cluster.
+func (n *Node) onFormClusterRequest(from NodeID, m Message) {
 	switch {
-	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.stagePending():
+	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.stagePersistPending():
 	case n.stage() == Empty && m.Stage == Forming:
 		n.persistStage(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
 		n.formation.ackTo, n.formation.ackInstance = from, m.Instance
 	case n.state.Cluster != m.Cluster:
 		n.emitEvent(EventForeignCluster, from, 0)
 	default:
-		n.send(from, n.formMessage(KindFormAck, m.Instance))
+		n.send(from, n.formationMessage(KindFormAck, m.Instance))
 	}
 }
 
@@ -127,15 +127,15 @@ func (n *Node) persistStage(s Persistent) {
 	s.Level = max(s.Level, n.state.Level)
 	n.state = s
 	n.formation.persistToken = n.persist()
-	n.featureLevels.token = n.formation.persistToken
+	n.featureLevels.levelPersistToken = n.formation.persistToken
 }
 
 // advanceFormation takes the next step of the formation that the peers' reports allow.
 func (n *Node) advanceFormation() {
-	if n.stage() == Formed || n.stagePending() {
+	if n.stage() == Formed || n.stagePersistPending() {
 		return
 	}
-	if n.maybeJoinFormed() || !n.isFounder() {
+	if n.maybeJoinFormedCluster() || !n.isFounder() {
 		return
 	}
 	cluster, logs, acks := n.state.Cluster, n.state.Logs, 0
@@ -145,40 +145,40 @@ func (n *Node) advanceFormation() {
 		case !s.known:
 			return
 		case s.stage == Forming && cluster == ClusterID{}:
-			cluster, logs = s.cluster, s.logs // this node began forming that cluster and then lost its disk
+			cluster, logs = s.cluster, s.reportedLogCount // this node began forming that cluster and then lost its disk
 		case s.stage == Forming && s.cluster != cluster:
 			n.emitEvent(EventForeignCluster, n.peers[i].id, 0)
 			return
 		}
-		if s.acked {
+		if s.clusterIDPersisted {
 			acks++
 		}
 	}
 	switch {
 	case n.stage() == Empty:
 		if cluster == (ClusterID{}) {
-			if logs = n.agreedLogs(); logs == 0 {
+			if logs = n.agreedLogCount(); logs == 0 {
 				return
 			}
 			binary.BigEndian.PutUint64(cluster[:], n.cfg.Rand()|1)
 			binary.BigEndian.PutUint64(cluster[8:], n.cfg.Rand())
 		}
 		n.persistStage(Persistent{Cluster: cluster, Logs: logs, Forming: true,
-			Level: n.featureLevels.commonSupported(n.cfg.MaxLevel)})
+			Level: n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel)})
 	case acks == len(n.peers):
 		n.persistStage(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
 	}
 }
 
-// agreedLogs returns the number of logs of a new cluster: the one that nodes require, or else this node's. If they
+// agreedLogCount returns the number of logs of a new cluster: the one that nodes require, or else this node's. If they
 // require different numbers it returns 0, because the choice is permanent.
-func (n *Node) agreedLogs() uint16 {
+func (n *Node) agreedLogCount() uint16 {
 	logs, required := uint16(n.cfg.Logs), n.cfg.LogsRequired
 	for i := range n.formation.reports {
 		switch s := &n.formation.reports[i]; {
-		case !s.logsRequired:
-		case !required || s.logs == logs:
-			logs, required = s.logs, true
+		case !s.logCountRequired:
+		case !required || s.reportedLogCount == logs:
+			logs, required = s.reportedLogCount, true
 		default:
 			if !s.conflictReported {
 				s.conflictReported = true
@@ -187,30 +187,30 @@ func (n *Node) agreedLogs() uint16 {
 			return 0
 		}
 	}
-	if !required && n.featureLevels.commonSupported(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, requiredLogsLevel) {
+	if !required && n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel) < min(n.cfg.MaxLevel, levelReportingLogCount) {
 		return 1 // an older node reports 1 whether or not its operator chose that, so 1 may be required
 	}
 	return logs
 }
 
-// requiredLogsLevel is the lowest MaxLevel of the versions that say whether they require one log or nothing.
-const requiredLogsLevel = 3
+// levelReportingLogCount is the lowest MaxLevel of the versions that say whether they require one log or nothing.
+const levelReportingLogCount = 3
 
-// maybeJoinFormed joins a cluster that a peer reports as formed, and reports whether it did.
-func (n *Node) maybeJoinFormed() bool {
+// maybeJoinFormedCluster joins a cluster that a peer reports as formed, and reports whether it did.
+func (n *Node) maybeJoinFormedCluster() bool {
 	for i := range n.formation.reports {
 		s := &n.formation.reports[i]
-		if !s.known || s.stage != Formed || s.logs < 1 || s.logs > MaxLogs {
+		if !s.known || s.stage != Formed || s.reportedLogCount < 1 || s.reportedLogCount > MaxLogs {
 			continue
 		}
 		switch {
 		case n.stage() == Empty:
 			// Every node had persisted the id before the cluster was formed, so this one has lost its disk, and with it
 			// any promises and rounds.
-			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.logs, Learner: !mutant.Is("empty-disk-votes")})
+			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Learner: !mutant.Is("empty-disk-votes")})
 		case s.cluster == n.state.Cluster:
 			// This node took part in the formation and missed only its end. It has not voted or flushed anything yet.
-			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.logs, Promised: 1})
+			n.persistStage(Persistent{Cluster: s.cluster, Logs: s.reportedLogCount, Promised: 1})
 		default:
 			n.emitEvent(EventForeignCluster, n.peers[i].id, 0)
 			continue
@@ -222,13 +222,13 @@ func (n *Node) maybeJoinFormed() bool {
 
 // onStagePersisted continues the formation once a stage is durable.
 func (n *Node) onStagePersisted() {
-	if n.formation.persistToken == 0 || n.stagePending() {
+	if n.formation.persistToken == 0 || n.stagePersistPending() {
 		return
 	}
 	n.formation.persistToken = 0
 	if to := n.formation.ackTo; to != 0 {
 		n.formation.ackTo = 0
-		n.send(to, n.formMessage(KindFormAck, n.formation.ackInstance))
+		n.send(to, n.formationMessage(KindFormAck, n.formation.ackInstance))
 	}
 	if n.stage() != Formed {
 		n.formation.nextProbeAt = n.now // take the next step at once
@@ -240,7 +240,7 @@ func (n *Node) onStagePersisted() {
 		// Only a node that lost its data can have granted a lease before it started, so only a learner waits.
 		n.leaseUntil = n.now
 	}
-	n.electAt = n.leaseUntil + n.cfg.electionDelay(0)
+	n.nextPreVoteAt = n.leaseUntil + n.cfg.electionDelay(0)
 	n.resetPromotion()
 	n.emit(FormedCluster{Cluster: n.state.Cluster, Logs: n.state.Logs})
 	n.emit(FenceLogs{Epoch: n.state.Promised})

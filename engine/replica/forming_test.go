@@ -284,7 +284,7 @@ func TestForming_ReportsOnlyARequiredNumberOfLogs(t *testing.T) {
 	for required, want := range map[bool]uint16{false: 1, true: 2} {
 		s := unformed(t, 2, Persistent{})
 		s.n.cfg.LogsRequired = required
-		if m := s.n.formMessage(KindProbeAck, 11); m.Logs != want || m.Confirmed != required {
+		if m := s.n.formationMessage(KindProbeAck, 11); m.Logs != want || m.Confirmed != required {
 			t.Errorf("required %v: %+v", required, m)
 		}
 	}
@@ -298,8 +298,8 @@ func TestForming_ASingleNodeFormsLeadsAndServes(t *testing.T) {
 	}
 	s.progress(1, 1)
 	s.do(func(now time.Duration) { s.n.Opened(now, s.n.state.Promised) })
-	if !s.n.Serving(s.now) || s.n.hasQuorum.State != Healthy {
-		t.Errorf("%+v", s.n.hasQuorum)
+	if !s.n.Serving(s.now) || s.n.reportedQuorum.State != Healthy {
+		t.Errorf("%+v", s.n.reportedQuorum)
 	}
 	if s.advanceTime(time.Minute); !s.n.Serving(s.now) {
 		t.Error("it does not go on serving")

@@ -54,16 +54,16 @@ func (l *Log) Progress(p *Progress) {
 
 // leadership is what a node keeps while it is elected or leads.
 type leadership struct {
-	since         time.Duration // when this node was elected
-	heartbeatAt   time.Duration
-	epochOpened   bool // the opening rounds are committed and applied
-	serving       bool
-	hasServed     bool    // it has served in this epoch before
-	readOnly      bool    // serving has not begun, or has stopped; see updateServing
-	probing       bool    // ProbeLogs was emitted and Probed is outstanding
-	resumeBarrier []Index // per log, the round that must commit before serving resumes
-	logs          []logState
-	nominee       nomination
+	since                time.Duration // when this node was elected
+	heartbeatAt          time.Duration
+	openingRoundsApplied bool // the opening rounds are committed and applied
+	serving              bool
+	hasServed            bool    // it has served in this epoch before
+	readOnly             bool    // serving has not begun, or has stopped; see updateServing
+	probeRoundsPending   bool    // ProbeLogs was emitted and Probed is outstanding
+	resumeBarrier        []Index // per log, the round that must commit before serving resumes
+	logs                 []logState
+	nominee              nomination
 
 	// The contents of the last SetRoom; see updateQuorumSpace.
 	spaceReported, quorumHasSpace bool
@@ -72,22 +72,22 @@ type leadership struct {
 
 // logState is what a leader's Node knows of a log.
 type logState struct {
-	known        bool
-	last, commit Index
-	waiting      bool // rounds are uncommitted, and the commit index has not moved since waitingSince
-	waitingSince time.Duration
+	known               bool
+	last, commit        Index
+	awaitingCommit      bool // rounds are uncommitted, and the commit index has not moved since awaitingCommitSince
+	awaitingCommitSince time.Duration
 }
 
 // peerLog is what a leader's Node knows of a follower's log.
 type peerLog struct {
-	instance     Instance
-	voter        bool
-	sampleIndex  Index // the leader's last index at sampledAt, which measures how long the follower takes to flush
-	sampledAt    time.Duration
-	behind       bool // it has not flushed the leader's last round
-	hasCommitted bool // it has flushed everything that is committed
-	caughtUp     bool // under this leader, it has flushed up to the leader's last round or to sampleIndex
-	lagBytes     uint64
+	instance            Instance
+	voter               bool
+	lagSampleIndex      Index // the leader's last index at lagSampledAt, which measures how long the follower takes to flush
+	lagSampledAt        time.Duration
+	behind              bool // it has not flushed the leader's last round
+	flushedAllCommitted bool // it has flushed everything that is committed
+	caughtUp            bool // under this leader, it has flushed up to the leader's last round or to lagSampleIndex
+	lagBytes            uint64
 }
 
 // initLeadership resets the leader's state and sends the first heartbeats, before any missing rounds are fetched.
@@ -97,7 +97,7 @@ func (n *Node) initLeadership() {
 		p := &n.peers[i]
 		p.joined, p.instance, p.standing, p.hasRenewed, p.promotionTarget, p.lagging = false, 0, Voter, false, nil, false
 		p.diskSpace, p.unfit = Space{}, 0
-		p.session++
+		p.installSessionID++
 		p.logs = make([]peerLog, n.logCount())
 	}
 	n.sendHeartbeats()
@@ -118,7 +118,7 @@ func (n *Node) becomeLeader() {
 		n.persist()
 	}
 	clear(n.promotion.catchingUp) // its logs are now the source for catch-ups
-	clear(n.promotion.discarded)
+	clear(n.promotion.catchupDiscardedRounds)
 	n.emit(Lead{Epoch: n.state.Promised})
 	for i := range n.peers {
 		n.sendInstall(&n.peers[i])
@@ -127,7 +127,7 @@ func (n *Node) becomeLeader() {
 
 // sendInstall asks a peer to follow this epoch and to report where its logs end.
 func (n *Node) sendInstall(p *peerState) {
-	n.send(p.id, Message{Kind: KindInstall, Epoch: n.state.Promised, Session: p.session})
+	n.send(p.id, Message{Kind: KindInstall, Epoch: n.state.Promised, Session: p.installSessionID})
 }
 
 // resetSession ends the session with a peer. The peer must report its ends again before it gets more rounds.
@@ -137,7 +137,7 @@ func (n *Node) resetSession(p *peerState) {
 		p.leftAt = n.now
 	}
 	p.joined, p.promotionTarget = false, nil
-	p.session++
+	p.installSessionID++
 }
 
 // leaderTick times out an elected node's fetch, steps down if commits have stalled, and sends heartbeats when due.
@@ -149,10 +149,10 @@ func (n *Node) leaderTick() {
 	if n.commitsStalled() {
 		n.emitEvent(EventMuffled, 0, 0)
 		n.withdrawalBackoff = min(max(2*n.withdrawalBackoff, handoverInterval), 30*handoverInterval)
-		n.withdrawnUntil, n.nextWithdrawalAt = n.now+withdrawalLengthInLeases*n.cfg.Lease, n.now+n.withdrawalBackoff
+		n.outOfElectionsUntil, n.nextWithdrawalAt = n.now+withdrawalLengthInLeases*n.cfg.Lease, n.now+n.withdrawalBackoff
 		n.becomeFollower()
 		n.broadcastResign()
-		n.electAt = max(n.electAt, n.withdrawnUntil)
+		n.nextPreVoteAt = max(n.nextPreVoteAt, n.outOfElectionsUntil)
 		return
 	}
 	if n.now >= n.leadership.heartbeatAt {
@@ -181,12 +181,12 @@ func (n *Node) commitsStalled() bool {
 			return false
 		}
 		since = max(since, p.joinedAt)
-		if n.leadership.epochOpened && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp }) {
+		if n.leadership.openingRoundsApplied && slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.caughtUp }) {
 			return false // it is still catching up, and could not lead
 		}
 	}
 	return slices.ContainsFunc(n.leadership.logs, func(s logState) bool {
-		return s.waiting && n.now-max(s.waitingSince, since) >= stalledCommitTimeouts*n.cfg.QuorumTimeout
+		return s.awaitingCommit && n.now-max(s.awaitingCommitSince, since) >= stalledCommitTimeouts*n.cfg.QuorumTimeout
 	})
 }
 
@@ -201,7 +201,7 @@ func (n *Node) sendHeartbeats() {
 		p := &n.peers[i]
 		m := Message{
 			Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.leadership.commitIndexes(),
-			Granted:   n.canSpare(i),
+			Granted:   n.mayStopVotingForRepair(i),
 			Nominated: p.id == n.leadership.nominee.to,
 		}
 		if p.joined {
@@ -220,10 +220,10 @@ func (n *Node) sendHeartbeats() {
 	}
 }
 
-// canSpare reports whether follower i may become non-voting for a repair, because the other one is in sync. The
-// followers take turns of one lease. Permission is given only in the first half of a turn, so that the leader learns
-// whether it was used. Otherwise two damaged followers could stop voting at once.
-func (n *Node) canSpare(i int) bool {
+// mayStopVotingForRepair reports whether follower i may become non-voting for a repair, because the other one is in
+// sync. The followers take turns of one lease. Permission is given only in the first half of a turn, so that the leader
+// learns whether it was used. Otherwise two damaged followers could stop voting at once.
+func (n *Node) mayStopVotingForRepair(i int) bool {
 	turn, at := int64(n.now/n.cfg.Lease), n.now%n.cfg.Lease
 	return n.role == leader && int(turn%int64(len(n.peers))) == i && at < n.cfg.Lease/2 && n.peersInSync(&n.peers[i])
 }
@@ -280,7 +280,7 @@ func (n *Node) Serving(now time.Duration) bool {
 // onInstallAck joins a peer to the logs, with the instance, standing and ends that it reports.
 func (n *Node) onInstallAck(p *peerState, m Message) {
 	// A response from an earlier session may describe data that the peer has since lost.
-	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.session || p.joined || m.Instance == 0 {
+	if n.role != leader || m.Epoch != n.state.Promised || m.Session != p.installSessionID || p.joined || m.Instance == 0 {
 		return
 	}
 	p.joined, p.promotionTarget, p.joinedAt = true, nil, n.now
@@ -369,7 +369,7 @@ func (n *Node) Progress(now time.Duration, log int, p *Progress) {
 	} else if n.role == leader {
 		n.onLeaderProgress(log, p)
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // onLeaderProgress records a leading log's commit index and how far each follower lags.
@@ -383,9 +383,9 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 	s.last, s.commit = p.Last, max(s.commit, p.Commit)
 	switch {
 	case s.commit >= s.last:
-		s.waiting = false
-	case moved || !s.waiting:
-		s.waiting, s.waitingSince = true, n.now
+		s.awaitingCommit = false
+	case moved || !s.awaitingCommit:
+		s.awaitingCommit, s.awaitingCommitSince = true, n.now
 	}
 	for i := range p.Peers {
 		q := &p.Peers[i]
@@ -395,16 +395,16 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 		}
 		l := &peer.logs[log]
 		l.caughtUp = (l.instance == q.Instance && l.caughtUp) || q.Flushed >= p.Last ||
-			(l.sampleIndex > 0 && q.Flushed >= l.sampleIndex)
+			(l.lagSampleIndex > 0 && q.Flushed >= l.lagSampleIndex)
 		l.instance, l.voter, l.lagBytes = q.Instance, q.Voter, q.LagBytes
-		if q.Flushed >= l.sampleIndex {
-			l.sampleIndex, l.sampledAt = p.Last, n.now
+		if q.Flushed >= l.lagSampleIndex {
+			l.lagSampleIndex, l.lagSampledAt = p.Last, n.now
 		}
 		// A follower that has left counts as caught up again only once it reaches the leader's current last round.
 		if !peer.joined {
-			l.caughtUp, l.sampleIndex = q.Flushed >= p.Last, p.Last
+			l.caughtUp, l.lagSampleIndex = q.Flushed >= p.Last, p.Last
 		}
-		l.behind, l.hasCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
+		l.behind, l.flushedAllCommitted = q.Flushed < p.Last, q.Flushed >= p.Commit
 	}
 }
 
@@ -412,18 +412,18 @@ func (n *Node) onLeaderProgress(log int, p *Progress) {
 func (n *Node) Opened(now time.Duration, epoch Epoch) {
 	n.advanceClock(now)
 	if n.role == leader && epoch == n.state.Promised {
-		n.leadership.epochOpened = true
+		n.leadership.openingRoundsApplied = true
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Probed reports the indexes of the rounds that ProbeLogs asked for, per log. lasts is handed over.
 func (n *Node) Probed(now time.Duration, epoch Epoch, lasts []Index) {
 	n.advanceClock(now)
-	if n.role == leader && epoch == n.state.Promised && n.leadership.probing && len(lasts) == n.logCount() {
-		n.leadership.probing, n.leadership.resumeBarrier = false, lasts
+	if n.role == leader && epoch == n.state.Promised && n.leadership.probeRoundsPending && len(lasts) == n.logCount() {
+		n.leadership.probeRoundsPending, n.leadership.resumeBarrier = false, lasts
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // stopServing emits StopServing if this node is serving.
@@ -434,9 +434,9 @@ func (n *Node) stopServing(why StopReason) {
 	}
 }
 
-// update hands over the leadership if that is due, and emits any change in serving, free space or quorum state. Inputs
-// call it last. A handover changes the role, hence the repeated checks.
-func (n *Node) update() {
+// maybeHandOverAndEmitState hands over the leadership if that is due, and emits any change in serving, free space or
+// quorum state. Inputs call it last. A handover changes the role, hence the repeated checks.
+func (n *Node) maybeHandOverAndEmitState() {
 	if n.role == leader {
 		n.handOverIfFull()
 	}
@@ -456,7 +456,7 @@ func (n *Node) updateServing() {
 	l := &n.leadership
 	lease := n.now < n.LeaseEnd()
 	switch {
-	case !l.epochOpened: // until then, rounds committed by earlier leaders may not be applied here
+	case !l.openingRoundsApplied: // until then, rounds committed by earlier leaders may not be applied here
 	case !lease || l.commitOverdue(n.now, n.cfg.QuorumTimeout):
 		if !l.readOnly {
 			l.readOnly, l.resumeBarrier = true, nil
@@ -467,21 +467,22 @@ func (n *Node) updateServing() {
 			}
 		}
 	case !l.readOnly: // already serving
-	case !n.leadership.barrierNeeded():
+	case !n.leadership.resumeBarrierNeeded():
 		n.startServing()
-	case l.resumeBarrier == nil && !l.probing:
+	case l.resumeBarrier == nil && !l.probeRoundsPending:
 		// A lease shows only that heartbeats get through. Commit an empty round in each log to show that writes do.
-		l.probing = true
+		l.probeRoundsPending = true
 		n.emit(ProbeLogs{Epoch: n.state.Promised})
-	case l.resumeBarrier != nil && l.barrierCommitted():
+	case l.resumeBarrier != nil && l.resumeBarrierCommitted():
 		n.startServing()
 	}
 }
 
-// barrierNeeded reports whether this leader has served before. The first time, the opening rounds are the barrier.
-func (l *leadership) barrierNeeded() bool { return l.hasServed }
+// resumeBarrierNeeded reports whether this leader has served before. The first time, the opening rounds are the
+// barrier.
+func (l *leadership) resumeBarrierNeeded() bool { return l.hasServed }
 
-func (l *leadership) barrierCommitted() bool {
+func (l *leadership) resumeBarrierCommitted() bool {
 	for k, b := range l.resumeBarrier {
 		if l.logs[k].commit < b {
 			return false
@@ -503,7 +504,7 @@ func (n *Node) startServing() {
 // commitOverdue reports whether a log has had uncommitted rounds for timeout without committing any.
 func (l *leadership) commitOverdue(now, timeout time.Duration) bool {
 	for k := range l.logs {
-		if s := &l.logs[k]; s.waiting && now-s.waitingSince >= timeout {
+		if s := &l.logs[k]; s.awaitingCommit && now-s.awaitingCommitSince >= timeout {
 			return true
 		}
 	}
@@ -517,7 +518,7 @@ func (p *peerState) lags(now time.Duration, cfg *Config) bool {
 	}
 	for k := range p.logs {
 		l := &p.logs[k]
-		if l.lagBytes > cfg.SoftGapBytes || (l.behind && now-l.sampledAt > cfg.SoftGap) {
+		if l.lagBytes > cfg.SoftGapBytes || (l.behind && now-l.lagSampledAt > cfg.SoftGap) {
 			return true
 		}
 	}
@@ -547,11 +548,11 @@ func (n *Node) updateQuorum() {
 	case n.role != follower || n.leader == 0:
 		q = SetQuorum{State: ReadOnly, Code: n.readOnlyCode()}
 	}
-	if n.quorumKnown && q == n.hasQuorum {
+	if n.quorumReported && q == n.reportedQuorum {
 		return
 	}
-	was := n.hasQuorum.State
-	n.quorumKnown, n.hasQuorum = true, q
+	was := n.reportedQuorum.State
+	n.quorumReported, n.reportedQuorum = true, q
 	n.emit(q)
 	switch {
 	case n.role != leader:

@@ -18,8 +18,8 @@ import (
 
 // levelTable tracks the feature levels of all nodes.
 type levelTable struct {
-	durable uint16 // of this node
-	token   uint64 // of the write that raises Persistent.Level
+	ownDurableLevel   uint16 // of this node
+	levelPersistToken uint64 // of the write that raises Persistent.Level
 	// peers has the levels in each peer's last message, in the order of Node.peers.
 	peers []LevelReport
 }
@@ -27,19 +27,19 @@ type levelTable struct {
 // record stores the levels in a peer's message and returns them.
 func (t *levelTable) record(from NodeID, m *Message) LevelReport {
 	i := slices.IndexFunc(t.peers, func(r LevelReport) bool { return r.Node == from })
-	t.peers[i].Persisted, t.peers[i].Supported = atLeastBase(m.Level), atLeastBase(m.MaxLevel)
+	t.peers[i].Persisted, t.peers[i].Supported = levelOrBase(m.Level), levelOrBase(m.MaxLevel)
 	return t.peers[i]
 }
 
-// persisted notes that the writes up to token are durable. level is the one that was last written.
-func (t *levelTable) persisted(token uint64, level uint16) {
-	if token >= t.token {
-		t.durable = max(t.durable, level)
+// onPersisted notes that the writes up to token are durable. level is the one that was last written.
+func (t *levelTable) onPersisted(token uint64, level uint16) {
+	if token >= t.levelPersistToken {
+		t.ownDurableLevel = max(t.ownDurableLevel, level)
 	}
 }
 
-// commonSupported returns the highest level that every node is known to support, given this node's.
-func (t *levelTable) commonSupported(own uint16) uint16 {
+// highestSupportedByAll returns the highest level that every node is known to support, given this node's.
+func (t *levelTable) highestSupportedByAll(own uint16) uint16 {
 	level := own
 	for _, p := range t.peers {
 		level = min(level, p.Supported)
@@ -47,13 +47,13 @@ func (t *levelTable) commonSupported(own uint16) uint16 {
 	return level
 }
 
-// commonPersisted returns the highest level that every node is known to have persisted.
-func (t *levelTable) commonPersisted() uint16 {
-	level := t.durable
+// highestPersistedByAll returns the highest level that every node is known to have persisted.
+func (t *levelTable) highestPersistedByAll() uint16 {
+	level := t.ownDurableLevel
 	for _, p := range t.peers {
 		level = min(level, p.Persisted)
 	}
-	return atLeastBase(level)
+	return levelOrBase(level)
 }
 
 // LevelReport is what a node last said about feature levels.
@@ -66,14 +66,14 @@ type LevelReport struct {
 	Reachable bool
 }
 
-// atLeastBase maps the zero of the first release, which has no levels, to the base level.
-func atLeastBase(level uint16) uint16 { return max(level, uint16(feature.Base)) }
+// levelOrBase maps the zero of the first release, which has no levels, to the base level.
+func levelOrBase(level uint16) uint16 { return max(level, uint16(feature.Base)) }
 
-// acceptLevels records the levels in a message, adopts a higher persisted level, and reports whether the message may be
-// processed.
-func (n *Node) acceptLevels(p *peerState, m *Message) bool {
+// acceptFeatureLevels records the levels in a message, adopts a higher persisted level, and reports whether the message
+// may be processed.
+func (n *Node) acceptFeatureLevels(p *peerState, m *Message) bool {
 	heard := n.featureLevels.record(p.id, m)
-	if heard.Supported < n.state.Level || heard.Persisted > atLeastBase(n.cfg.MaxLevel) {
+	if heard.Supported < n.state.Level || heard.Persisted > levelOrBase(n.cfg.MaxLevel) {
 		return false
 	}
 	// Only formation messages name a cluster, and only they can come from another one.
@@ -84,32 +84,32 @@ func (n *Node) acceptLevels(p *peerState, m *Message) bool {
 }
 
 func (n *Node) persistLevel(level uint16) {
-	if level <= atLeastBase(n.state.Level) {
+	if level <= levelOrBase(n.state.Level) {
 		return
 	}
 	if mutant.Is("level-not-persisted") && n.role != leader {
-		n.featureLevels.durable = level
+		n.featureLevels.ownDurableLevel = level
 		return
 	}
 	n.state.Level = level
-	n.featureLevels.token = n.persist()
+	n.featureLevels.levelPersistToken = n.persist()
 }
 
 // RaiseLevel starts moving the cluster to the highest level that this node supports. It does nothing unless this node
 // leads and every other node supports that level.
 func (n *Node) RaiseLevel(now time.Duration) {
 	n.advanceClock(now)
-	if n.role == leader && n.featureLevels.commonSupported(n.cfg.MaxLevel) == n.cfg.MaxLevel {
+	if n.role == leader && n.featureLevels.highestSupportedByAll(n.cfg.MaxLevel) == n.cfg.MaxLevel {
 		n.persistLevel(n.cfg.MaxLevel)
 	}
 }
 
 // ClusterLevel returns the highest level that every node is known to have persisted.
-func (n *Node) ClusterLevel() uint16 { return n.featureLevels.commonPersisted() }
+func (n *Node) ClusterLevel() uint16 { return n.featureLevels.highestPersistedByAll() }
 
 // Levels returns a report for each node, this one first. Unused elements are zero.
 func (n *Node) Levels(now time.Duration) (reports [MaxNodes]LevelReport) {
-	reports[0] = LevelReport{n.cfg.Self, atLeastBase(n.featureLevels.durable), atLeastBase(n.cfg.MaxLevel), true}
+	reports[0] = LevelReport{n.cfg.Self, levelOrBase(n.featureLevels.ownDurableLevel), levelOrBase(n.cfg.MaxLevel), true}
 	copy(reports[1:], n.featureLevels.peers)
 	for i := range n.peers {
 		reports[i+1].Reachable = n.peers[i].connected && now-n.peers[i].heardAt < n.cfg.Lease

@@ -30,22 +30,22 @@ type Log struct {
 	epoch       Epoch // the epoch that is followed or led; 0 if idle
 	leading     bool
 
-	lastTicket      uint64        // of the newest write
+	lastWriteTicket uint64        // of the newest write
 	unflushedWrites []ticketRange // maps the unflushed tickets to indexes, ascending
 
 	// Following.
-	leaderMatchIndex Index // the log is known to equal the leader's up to here
-	leaderCommit     Index
-	lacksBase        bool // see Behind: nothing is accepted or acknowledged
-	suspended        bool // likewise, see Suspend
-	diverged         bool // a round that must not change conflicts with the leader's
-	complete         bool // see Progress.Complete
-	gapReported      bool // a gap was reported, and no round has matched since
+	leaderMatchIndex  Index // the log is known to equal the leader's up to here
+	leaderCommit      Index
+	awaitsCatchupBase bool // see Behind: nothing is accepted or acknowledged
+	suspended         bool // likewise, see Suspend
+	diverged          bool // a round that must not change conflicts with the leader's
+	complete          bool // see Progress.Complete
+	gapReported       bool // a gap was reported, and no round has matched since
 
 	// Leading.
-	openingIndex Index // the first round of epoch
-	peers        []logPeer
-	votes        []Index // scratch
+	openingIndex          Index // the first round of epoch
+	peers                 []logPeer
+	scratchFlushedIndexes []Index // scratch
 }
 
 // ticketRange maps consecutive tickets, from ticket up to the next range, to consecutive indexes from first.
@@ -56,26 +56,26 @@ type ticketRange struct {
 
 // logPeer is what a leader knows of a follower's log.
 type logPeer struct {
-	node          NodeID
-	instance      Instance
-	joined        bool // its end is known, and rounds are sent to it
-	voter         bool // its flushes count; only divergence revokes that within an instance and epoch
-	flushed       Index
-	matchIndex    Index // how far the logs were found to agree, whether or not it has flushed that
-	matchEpoch    Epoch // of the round at matchIndex; 0 if unknown
-	next          Index // the next round to send
-	awaitedBase   Index // the base that it must acknowledge to get rounds again, or 0; see Skip
-	resendingUpTo Index // rounds up to here are being resent after a REJECT
-	needsProbe    bool  // nothing has been sent yet that shows it how far the logs agree
-	responded     bool  // it has responded since matchIndex was set
-	diverged      bool  // it has committed a round that this log does not have
+	node                NodeID
+	instance            Instance
+	joined              bool // its end is known, and rounds are sent to it
+	voter               bool // its flushes count; only divergence revokes that within an instance and epoch
+	flushed             Index
+	matchIndex          Index // how far the logs were found to agree, whether or not it has flushed that
+	matchEpoch          Epoch // of the round at matchIndex; 0 if unknown
+	next                Index // the next round to send
+	awaitedCatchupIndex Index // the base that it must acknowledge to get rounds again, or 0; see Skip
+	resendingUpTo       Index // rounds up to here are being resent after a REJECT
+	needsProbe          bool  // nothing has been sent yet that shows it how far the logs agree
+	responded           bool  // it has responded since matchIndex was set
+	diverged            bool  // it has committed a round that this log does not have
 }
 
 // NewLog returns a node's log after recovery. nodes lists all nodes, including self. committed is the newest round
 // known to be committed, and pending are the rounds after it, ascending without gaps. All of them must be durable. Both
 // slices are borrowed.
 func NewLog(self NodeID, nodes []NodeID, committed Point, pending []Point) (*Log, error) {
-	l := &Log{self: self, majority: majority(len(nodes)), votes: make([]Index, 0, len(nodes))}
+	l := &Log{self: self, majority: majority(len(nodes)), scratchFlushedIndexes: make([]Index, 0, len(nodes))}
 	for _, n := range nodes {
 		if n != self {
 			l.peers = append(l.peers, logPeer{node: n})
@@ -181,8 +181,8 @@ func (l *Log) recordWrite(e Epoch) uint64 {
 		invariant.Fail("replica.round_epoch_promised", "epoch", e, "fenced", l.fencedEpoch)
 	}
 	l.runs.append(e)
-	l.lastTicket++
-	return l.lastTicket
+	l.lastWriteTicket++
+	return l.lastWriteTicket
 }
 
 // truncateFrom forgets the rounds at and after from. The next round written gets that index.
@@ -197,15 +197,15 @@ func (l *Log) truncateFrom(from Index) {
 	// What is on disk at these indexes is no longer part of the log, so it must not be acknowledged.
 	l.flushed = min(l.flushed, from-1)
 	// Drop a range in which nothing has been written.
-	if n := len(l.unflushedWrites); l.unflushedWrites[n-1].ticket == l.lastTicket+1 {
+	if n := len(l.unflushedWrites); l.unflushedWrites[n-1].ticket == l.lastWriteTicket+1 {
 		l.unflushedWrites = l.unflushedWrites[:n-1]
 	}
-	l.unflushedWrites = append(l.unflushedWrites, ticketRange{ticket: l.lastTicket + 1, first: from})
+	l.unflushedWrites = append(l.unflushedWrites, ticketRange{ticket: l.lastWriteTicket + 1, first: from})
 }
 
 // Flushed reports that the write with this ticket and all earlier ones are durable on this node.
 func (l *Log) Flushed(ticket uint64) {
-	if ticket > l.lastTicket {
+	if ticket > l.lastWriteTicket {
 		return // this Log never issued that ticket
 	}
 	at := -1
@@ -241,14 +241,14 @@ func (l *Log) advanceCommit() {
 		// The leader's commit index refers to the leader's rounds. Beyond matched, this log may hold different ones at
 		// the same indexes, and beyond flushed it could lose them in a crash.
 		l.setCommit(min(l.leaderCommit, l.leaderMatchIndex, l.flushed))
-		l.complete = l.complete || (l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.lacksBase && !l.suspended)
+		l.complete = l.complete || (l.leaderCommit > 0 && l.commit >= l.leaderCommit && !l.awaitsCatchupBase && !l.suspended)
 	}
 }
 
 // advanceLeaderCommit commits up to the highest round of this epoch that a majority of all nodes has flushed.
 func (l *Log) advanceLeaderCommit() {
 	// The leader counts only for what it has flushed itself, like any other node.
-	votes := append(l.votes[:0], l.flushed)
+	votes := append(l.scratchFlushedIndexes[:0], l.flushed)
 	for i := range l.peers {
 		// An election does not rely on a suspect's or learner's end, so a commit must not rely on its copy.
 		if p := &l.peers[i]; p.voter || mutant.Is("learner-votes") {

@@ -62,7 +62,7 @@ func (l *Log) Append(epoch Epoch, prev, point Point, commit Index) Verdict {
 	case epoch < l.fencedEpoch && !(mutant.Is("stale-epoch-taken") && epoch == l.epoch):
 		// This node has promised a later epoch, whose leader relies on the end that it reported.
 		return Verdict{Kind: Stale}
-	case epoch != l.epoch || l.leading || l.lacksBase || l.suspended:
+	case epoch != l.epoch || l.leading || l.awaitsCatchupBase || l.suspended:
 		// Rounds are accepted only once the node has persisted their leader's epoch, and not while the log may be
 		// discarded for a catch-up.
 		return Verdict{Kind: NotFollowing}
@@ -190,21 +190,21 @@ func (l *Log) Doubt() { l.complete = false }
 func (l *Log) Behind(epoch Epoch, base Point) bool {
 	// Only the current leader's base is relevant.
 	if epoch != l.epoch || epoch == 0 || l.leading {
-		return l.lacksBase
+		return l.awaitsCatchupBase
 	}
 	// Check the log itself, because the notice may be late. Discarding a log that has reached base since then would
 	// drop rounds that the leader has counted.
-	l.lacksBase = !l.Has(base) || l.suspended
-	l.complete = l.complete && !l.lacksBase
+	l.awaitsCatchupBase = !l.Has(base) || l.suspended
+	l.complete = l.complete && !l.awaitsCatchupBase
 	if mutant.Is("old-notice-believed") {
 		return true
 	}
-	if !l.lacksBase {
+	if !l.awaitsCatchupBase {
 		// base is one of the leader's rounds, so having it is a match like any other.
 		l.leaderMatchIndex = max(l.leaderMatchIndex, base.Index)
 		l.advanceCommit()
 	}
-	return l.lacksBase
+	return l.awaitsCatchupBase
 }
 
 // Suspend makes a follower's log accept and acknowledge nothing until Resume, whatever the leader has. It is for a log
@@ -213,14 +213,14 @@ func (l *Log) Suspend() { l.suspended, l.complete = true, false }
 
 // Resume undoes Suspend and Behind. After Behind, the host may call it only if it has discarded nothing from the log
 // and will discard nothing for that leader.
-func (l *Log) Resume() { l.lacksBase, l.suspended = false, false }
+func (l *Log) Resume() { l.awaitsCatchupBase, l.suspended = false, false }
 
 // Ack returns what a follower acknowledges with FLUSHED: up to index, the log equals the leader's and is durable. If
 // epoch is 0, nothing may be sent.
 func (l *Log) Ack() (epoch Epoch, index Index) {
 	// A fenced log must not help the old leader to commit, and no commit may rely on rounds that are about to be
 	// discarded or that conflict with the leader's.
-	if l.epoch == 0 || l.leading || l.lacksBase || l.suspended || l.diverged {
+	if l.epoch == 0 || l.leading || l.awaitsCatchupBase || l.suspended || l.diverged {
 		return 0, 0
 	}
 	if l.epoch != l.fencedEpoch {

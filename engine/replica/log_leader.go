@@ -35,7 +35,7 @@ func (l *Log) Lead(epoch Epoch) error {
 		return fmt.Errorf("%w: lead epoch %d (fenced at %d, in epoch %d, last round %s)", ErrLogState, epoch,
 			l.fencedEpoch, l.epoch, l.Last())
 	}
-	l.fencedEpoch, l.epoch, l.leading, l.lacksBase = epoch, epoch, true, false
+	l.fencedEpoch, l.epoch, l.leading, l.awaitsCatchupBase = epoch, epoch, true, false
 	l.openingIndex = l.runs.last + 1
 	// Flushes acknowledged in an earlier epoch may be of rounds that have since been replaced.
 	for i := range l.peers {
@@ -132,7 +132,7 @@ func (l *Log) findAgreement(p *logPeer, end End) error {
 		// This end is older than an acknowledgment from the same instance, which still stands.
 		agree, epoch = p.flushed, 0
 	}
-	p.matchEpoch, p.awaitedBase = epoch, 0
+	p.matchEpoch, p.awaitedCatchupIndex = epoch, 0
 	p.joined, p.matchIndex, p.next, p.needsProbe, p.responded = true, agree, agree+1, true, false
 	return nil
 }
@@ -141,7 +141,7 @@ func (l *Log) findAgreement(p *logPeer, end End) error {
 // probe at index, once this log is that long, so that it discovers the divergence itself.
 func (p *logPeer) markDiverged(index Index) {
 	p.diverged, p.flushed, p.voter = true, 0, false
-	p.matchEpoch, p.awaitedBase = 0, 0
+	p.matchEpoch, p.awaitedCatchupIndex = 0, 0
 	p.joined, p.matchIndex, p.next, p.needsProbe, p.responded = true, index, index+1, true, false
 }
 
@@ -171,7 +171,7 @@ func (l *Log) Rejected(peer NodeID, epoch Epoch, instance Instance, verdict Verd
 // Left tells a leader that a follower is unreachable. Its flushes still count, and sending resumes after Join.
 func (l *Log) Left(peer NodeID) {
 	if p := l.peer(peer); p != nil {
-		p.joined, p.awaitedBase = false, 0
+		p.joined, p.awaitedCatchupIndex = false, 0
 	}
 }
 
@@ -180,7 +180,7 @@ func (l *Log) Left(peer NodeID) {
 // follower acknowledges base.
 func (l *Log) Skip(peer NodeID, base Point) {
 	if p := l.peer(peer); p != nil && p.joined {
-		p.joined, p.awaitedBase = false, base.Index
+		p.joined, p.awaitedCatchupIndex = false, base.Index
 	}
 }
 
@@ -251,8 +251,8 @@ func (l *Log) PeerFlushed(peer NodeID, epoch Epoch, instance Instance, voter boo
 	// FLUSHED frames may arrive out of order, and each covers all earlier rounds.
 	p.flushed = max(p.flushed, index)
 	p.next = max(p.next, p.flushed+1)
-	if p.awaitedBase > 0 && p.flushed >= p.awaitedBase {
-		p.joined, p.awaitedBase = true, 0
+	if p.awaitedCatchupIndex > 0 && p.flushed >= p.awaitedCatchupIndex {
+		p.joined, p.awaitedCatchupIndex = true, 0
 	}
 	before := l.commit
 	l.advanceCommit()

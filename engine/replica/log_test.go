@@ -615,14 +615,14 @@ func TestRuns_AgreeWithAList(t *testing.T) {
 func TestLog_RemembersABoundedNumberOfOldEpochs(t *testing.T) {
 	l := following(t, 1, Point{})
 	var last Point
-	for e := Epoch(1); e <= 3*maxOldRuns; e++ {
+	for e := Epoch(1); e <= 3*maxCommittedEpochRuns; e++ {
 		l.Fence(e)
 		_ = l.Follow(e)
 		p := Point{e, last.Index + 1}
 		l.Flushed(l.Append(e, last, p, p.Index).Ticket)
 		last = p
 	}
-	if n := len(l.runs.list); n > maxOldRuns+1 {
+	if n := len(l.runs.list); n > maxCommittedEpochRuns+1 {
 		t.Errorf("%d runs are remembered", n)
 	}
 	if l.Commit() != last.Index || l.End().Floor != last || len(l.unflushedWrites) != 1 {

@@ -35,10 +35,10 @@ type Node struct {
 	out      []Output
 	instance Instance
 
-	state        Persistent // the newest state, which may not be durable yet
-	lastToken    uint64     // of the newest Persist
-	durableToken uint64     // of the newest Persist that is durable
-	standing     Standing   // in effect: a follower's promotion once it is durable, a demotion at once
+	state               Persistent // the newest state, which may not be durable yet
+	lastPersistToken    uint64     // of the newest Persist
+	durablePersistToken uint64     // of the newest Persist that is durable
+	standing            Standing   // in effect: a follower's promotion once it is durable, a demotion at once
 
 	role   role
 	leader NodeID // in epoch state.Promised; 0 if unknown
@@ -54,15 +54,15 @@ type Node struct {
 	installSession        uint64 // of that INSTALL
 	installAckAwaitsFence bool   // that response waits for fresh ends
 
-	leaseUntil     time.Duration // until then this node votes for nobody but leaseHolder
-	leaseHolder    NodeID
-	electAt        time.Duration // the earliest time for the next pre-vote
-	failedAttempts int
-	highestEpoch   Epoch         // the highest epoch promised or seen in a response since the start
-	nextDataLostAt time.Duration // the earliest time for the next EventDataLost
-	// failedSource is the peer that the last fetch failed with, or 0. The next candidacy asks it late, so that it does
-	// not become the source again just by responding first. Any majority of voters holds everything committed.
-	failedSource NodeID
+	leaseUntil          time.Duration // until then this node votes for nobody but leaseHolder
+	leaseHolder         NodeID
+	nextPreVoteAt       time.Duration // the earliest time for the next pre-vote
+	failedAttempts      int
+	highestEpoch        Epoch         // the highest epoch promised or seen in a response since the start
+	nextDataLostEventAt time.Duration // the earliest time for the next EventDataLost
+	// failedFetchPeer is the peer that the last fetch failed with, or 0. The next candidacy asks it late, so that it
+	// does not become the source again just by responding first. Any majority of voters holds everything committed.
+	failedFetchPeer NodeID
 
 	peers         []peerState
 	election      election
@@ -79,33 +79,33 @@ type Node struct {
 	// Until yieldUntil, this node's votes tell other candidates not to defer to it. It is set after a failed fetch and
 	// by a last-resort campaign.
 	yieldUntil time.Duration
-	// A leader whose commits stalled withdraws: it steps down and stays out of elections until withdrawnUntil, and does
-	// not step down for that reason again before nextWithdrawalAt.
-	withdrawnUntil, nextWithdrawalAt time.Duration
+	// A leader whose commits stalled withdraws: it steps down and stays out of elections until outOfElectionsUntil, and
+	// does not step down for that reason again before nextWithdrawalAt.
+	outOfElectionsUntil, nextWithdrawalAt time.Duration
 	// withdrawalBackoff is the least time between two withdrawals. A commit resets it.
 	withdrawalBackoff time.Duration
 	// diverged means that a committed round differs from a leader's. This node never votes again.
 	diverged bool
 
-	diskSpace             Space         // of this node's disk
-	diskFullSince         time.Duration // when the disk became full, if it is
-	handedOverForFullDisk bool          // at fullDiskHandoverAt this node handed over because its disk was full
-	fullDiskHandoverAt    time.Duration
-	sawResignation        bool // at resignationAt this node or its leader resigned, except in a planned transfer
-	resignationAt         time.Duration
-	replacedDamaged       bool // at replacedDamagedAt a leader with damaged files resigned to this node
-	replacedDamagedAt     time.Duration
+	diskSpace               Space         // of this node's disk
+	diskFullSince           time.Duration // when the disk became full, if it is
+	handedOverForFullDisk   bool          // at fullDiskHandoverAt this node handed over because its disk was full
+	fullDiskHandoverAt      time.Duration
+	sawResignation          bool // at resignationAt this node or its leader resigned, except in a planned transfer
+	resignationAt           time.Duration
+	replacedDamagedLeader   bool // at replacedDamagedLeaderAt a leader with damaged files resigned to this node
+	replacedDamagedLeaderAt time.Duration
 	// nextDamageHandoverAt is when Relieve may hand over again. It and the backoff are reset when a leader reports that
 	// this node is dispensable.
 	nextDamageHandoverAt  time.Duration
 	damageHandoverBackoff time.Duration
-	// dispensable means that the last heartbeat said that the cluster can do without this node's vote.
-	dispensable bool
+	// voteNotNeeded means that the last heartbeat said that the cluster can do without this node's vote.
+	voteNotNeeded bool
 
 	nominatedUntil time.Duration // see Nominated
 
-	quorumKnown bool
-	hasQuorum   SetQuorum
+	quorumReported bool
+	reportedQuorum SetQuorum
 }
 
 // peerState is what this node knows of another one.
@@ -119,7 +119,7 @@ type peerState struct {
 	promise            promise
 
 	// Used while this node leads. A session is one exchange of INSTALL and its response, and what follows from it.
-	session           uint64
+	installSessionID  uint64
 	joined            bool          // the peer has responded to this session's INSTALL
 	joinedAt          time.Duration // when it did
 	leftAt            time.Duration // when its previous session ended, if there was one
@@ -154,7 +154,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 		return nil, fmt.Errorf("%w: the persisted state names %d logs", ErrConfig, state.Logs)
 	}
 	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged}
-	n.featureLevels.durable = state.Level
+	n.featureLevels.ownDurableLevel = state.Level
 	for _, id := range cfg.Nodes {
 		if id != cfg.Self {
 			n.peers = append(n.peers, peerState{id: id})
@@ -171,7 +171,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	if mutant.Is("restart-forgets-lease") {
 		n.leaseUntil = now
 	}
-	n.electAt = n.leaseUntil + cfg.electionDelay(0)
+	n.nextPreVoteAt = n.leaseUntil + cfg.electionDelay(0)
 	n.formation.nextProbeAt = now
 	n.resetPromotion()
 	if n.stage() == Formed {
@@ -208,7 +208,7 @@ func (n *Node) Take() []Output {
 func (n *Node) emit(o Output) { n.out = append(n.out, o) }
 
 func (n *Node) send(to NodeID, m Message) {
-	m.Level, m.MaxLevel = n.featureLevels.durable, n.cfg.MaxLevel
+	m.Level, m.MaxLevel = n.featureLevels.ownDurableLevel, n.cfg.MaxLevel
 	n.emit(SendMessage{To: to, Message: m})
 }
 
@@ -246,20 +246,20 @@ func (n *Node) peer(id NodeID) *peerState {
 
 // persist asks for the state to be made durable and returns the token.
 func (n *Node) persist() uint64 {
-	n.lastToken++
-	n.emit(Persist{Token: n.lastToken, State: n.state})
-	return n.lastToken
+	n.lastPersistToken++
+	n.emit(Persist{Token: n.lastPersistToken, State: n.state})
+	return n.lastPersistToken
 }
 
 // Persisted reports that the states up to token are durable.
 func (n *Node) Persisted(now time.Duration, token uint64) {
 	n.advanceClock(now)
-	n.durableToken = max(n.durableToken, min(token, n.lastToken))
-	n.featureLevels.persisted(n.durableToken, n.state.Level)
+	n.durablePersistToken = max(n.durablePersistToken, min(token, n.lastPersistToken))
+	n.featureLevels.onPersisted(n.durablePersistToken, n.state.Level)
 	n.onStagePersisted()
 	n.onStandingPersisted()
 	n.continueAfterPromise()
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Fenced reports the ends of all logs, fenced at epoch. ends is handed over.
@@ -283,7 +283,7 @@ func (n *Node) Fenced(now time.Duration, epoch Epoch, ends []End) {
 		n.promiseEpoch(newest, 0)
 	}
 	n.continueAfterPromise()
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // promiseEpoch binds this node to epoch e, in which it votes for no candidate but to. Nothing may be sent in reliance
@@ -296,12 +296,12 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 	n.becomeFollower()
 	n.state.Promised, n.state.Candidate = e, to
 	n.highestEpoch = max(n.highestEpoch, e)
-	n.promiseReplyPending, n.installAckPending, n.installAckAwaitsFence, n.claimedLeader, n.dispensable =
+	n.promiseReplyPending, n.installAckPending, n.installAckAwaitsFence, n.claimedLeader, n.voteNotNeeded =
 		false, false, false, 0, false
 	n.endsAtFence = nil
 	n.resetPromotion()
 	if mutant.Is("promise-not-persisted") {
-		n.promiseToken = n.durableToken
+		n.promiseToken = n.durablePersistToken
 	} else {
 		n.promiseToken = n.persist()
 	}
@@ -312,7 +312,7 @@ func (n *Node) promiseEpoch(e Epoch, to NodeID) {
 // promiseInForce reports whether the promised epoch and the feature level are durable, and the logs are fenced at that
 // epoch.
 func (n *Node) promiseInForce() bool {
-	return n.durableToken >= max(n.promiseToken, n.featureLevels.token) && n.fencedEpoch == n.state.Promised &&
+	return n.durablePersistToken >= max(n.promiseToken, n.featureLevels.levelPersistToken) && n.fencedEpoch == n.state.Promised &&
 		n.endsAtFence != nil
 }
 
@@ -344,7 +344,7 @@ func (n *Node) waitForCandidate(to NodeID) {
 	if until := n.now + n.cfg.Lease/2; until > n.leaseUntil {
 		n.leaseUntil, n.leaseHolder = until, to
 	}
-	n.electAt = max(n.electAt, n.leaseUntil+n.cfg.electionDelay(n.failedAttempts))
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.leaseUntil+n.cfg.electionDelay(n.failedAttempts))
 }
 
 // becomeFollower ends any campaign or leadership of this node, and forgets the current leader.
@@ -370,27 +370,27 @@ func (n *Node) stepDown(requested bool) {
 // canParticipate reports whether this node may vote, campaign and send heartbeats: its disk works, its logs have not
 // diverged, and it has not withdrawn because its commits stalled.
 func (n *Node) canParticipate() bool {
-	return !n.diskStalled && !n.diskFailed && !n.diverged && n.now >= n.withdrawnUntil
+	return !n.diskStalled && !n.diskFailed && !n.diverged && n.now >= n.outOfElectionsUntil
 }
 
 // Receive handles a message from another node. now must have been read after the message arrived.
 func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 	n.advanceClock(now)
 	p := n.peer(from)
-	if p == nil || !n.wellFormed(&m) || !n.acceptLevels(p, &m) {
+	if p == nil || !n.wellFormed(&m) || !n.acceptFeatureLevels(p, &m) {
 		return
 	}
 	p.heardAt, p.connected = n.now, true
 	switch m.Kind {
 	case KindProbe, KindProbeAck, KindForm, KindFormAck:
-		n.receiveForming(p, m)
+		n.dispatchFormationMessage(p, m)
 	default:
 		if !n.formed() {
 			return // formation goes first
 		}
 		n.dispatchClusterMessage(p, m)
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 func (n *Node) dispatchClusterMessage(p *peerState, m Message) {
@@ -452,7 +452,7 @@ func (n *Node) Tick(now time.Duration) {
 	default:
 		n.leaderTick()
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Deadline returns when Tick is due next.
@@ -461,7 +461,7 @@ func (n *Node) Deadline() time.Duration {
 	case !n.formed():
 		return n.formation.nextProbeAt
 	case n.role == follower:
-		return max(n.electAt, n.leaseUntil)
+		return max(n.nextPreVoteAt, n.leaseUntil)
 	case n.role == preCandidate, n.role == candidate:
 		return min(n.election.deadline, n.election.resendAt)
 	}
@@ -477,7 +477,7 @@ func (n *Node) Deadline() time.Duration {
 func (n *Node) DiskStalled(now time.Duration, stalled bool) {
 	n.advanceClock(now)
 	n.diskStalled = stalled
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // DiskFailed reports that this node's disk has failed permanently. Until a restart it neither leads nor votes.
@@ -506,7 +506,7 @@ func (n *Node) stepDownAndResign() {
 			n.broadcastResign()
 		}
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Needed reports whether the cluster may depend on this node's vote, because another node is absent, lagging or
@@ -516,7 +516,7 @@ func (n *Node) Needed() bool {
 	if n.role == leader {
 		return !n.peersInSync(nil)
 	}
-	return n.leader == 0 || !n.dispensable
+	return n.leader == 0 || !n.voteNotNeeded
 }
 
 // Backed reports whether this node leads and the peer other than id is a voter that has caught up.
@@ -545,7 +545,7 @@ func (n *Node) Connected(now time.Duration, id NodeID) {
 		n.resetSession(p)
 		n.sendInstall(p)
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Disconnected reports that the connection to a peer is lost.
@@ -557,7 +557,7 @@ func (n *Node) Disconnected(now time.Duration, id NodeID) {
 			n.resetSession(p)
 		}
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Leader returns the leader that this node knows of, itself included; 0 if none.

@@ -387,7 +387,7 @@ func TestNode_AVoterWithAnUnfinishedLogStandsAsALastResort(t *testing.T) {
 	asks := func(t *testing.T, own End, peer Reason) *nodeRig {
 		s := newNodeRig(t, formed(8), own)
 		s.n.GivesUp(0)
-		if s.advanceTime(lastResortLeases*DefaultLease - DefaultHeartbeat); len(s.sent(KindPreVote)) > 0 {
+		if s.advanceTime(incompleteLogWaitLeases*DefaultLease - DefaultHeartbeat); len(s.sent(KindPreVote)) > 0 {
 			t.Fatal("it does not let the others go first")
 		}
 		s.advanceTime(2 * DefaultHeartbeat)
@@ -576,7 +576,7 @@ func TestNode_QuorumStatesFollowTheTable(t *testing.T) {
 			}
 		}
 	}
-	state := func() SetQuorum { return s.n.hasQuorum }
+	state := func() SetQuorum { return s.n.reportedQuorum }
 	peers := func(flushed2, flushed3 Index, lag3 uint64) []PeerProgress {
 		return []PeerProgress{{Node: 2, Flushed: flushed2}, {Node: 3, Flushed: flushed3, LagBytes: lag3}}
 	}

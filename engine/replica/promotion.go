@@ -13,15 +13,15 @@ import (
 // as non-voting (see Node.preparePromotion). Once the node has flushed every log up to the target, it persists that it
 // is a voter, and only then says so in its messages.
 type voterPromotion struct {
-	catchingUp     []bool // per log: a catch-up is running or due
-	discarded      []bool // per log: the catch-up has discarded rounds; see GivesUp
-	catchupStarted []bool // per log: StartCatchup was emitted in this epoch
-	suspectToken   uint64 // of the Persist that marks this node as suspect
+	catchingUp             []bool // per log: a catch-up is running or due
+	catchupDiscardedRounds []bool // per log: the catch-up has discarded rounds; see GivesUp
+	catchupStarted         []bool // per log: StartCatchup was emitted in this epoch
+	suspectPersistToken    uint64 // of the Persist that marks this node as suspect
 
-	target     []End   // the ends to reach; nil until the leader has sent them
-	acked      []Index // per log: flushed and matching the leader of the promised epoch
-	persisting bool    // the promotion is being persisted
-	voterToken uint64  // of that Persist
+	target            []End   // the ends to reach; nil until the leader has sent them
+	acked             []Index // per log: flushed and matching the leader of the promised epoch
+	persisting        bool    // the promotion is being persisted
+	voterPersistToken uint64  // of that Persist
 }
 
 // resetPromotion forgets the target and the progress toward it, which are valid for one epoch only.
@@ -30,11 +30,11 @@ func (n *Node) resetPromotion() {
 	n.promotion.acked = make([]Index, n.logCount())
 	n.promotion.catchupStarted = make([]bool, n.logCount())
 	if len(n.promotion.catchingUp) != n.logCount() {
-		n.promotion.catchingUp, n.promotion.discarded = make([]bool, n.logCount()), make([]bool, n.logCount())
+		n.promotion.catchingUp, n.promotion.catchupDiscardedRounds = make([]bool, n.logCount()), make([]bool, n.logCount())
 	}
 	// A catch-up that has discarded rounds must finish. Any other is dropped, because the next leader may be able to
 	// continue that log from memory.
-	copy(n.promotion.catchingUp, n.promotion.discarded)
+	copy(n.promotion.catchingUp, n.promotion.catchupDiscardedRounds)
 }
 
 // setPromotionTarget keeps the first target of this epoch and instance. Any one is enough, and a target that kept
@@ -85,13 +85,13 @@ func (n *Node) maybePromote() {
 	// n.standing changes only once this is durable. Otherwise a commit could rely on a node that restarts as
 	// non-voting.
 	n.state.Learner, n.state.Suspect = false, false
-	n.promotion.persisting, n.promotion.voterToken = true, n.persist()
+	n.promotion.persisting, n.promotion.voterPersistToken = true, n.persist()
 }
 
 // onStandingPersisted completes a promotion that has become durable, and starts any catch-up that was waiting for the
 // suspect mark to be durable.
 func (n *Node) onStandingPersisted() {
-	if c := &n.promotion; c.persisting && n.durableToken >= c.voterToken {
+	if c := &n.promotion; c.persisting && n.durablePersistToken >= c.voterPersistToken {
 		c.persisting, c.target = false, nil
 		n.standing = Voter
 		n.emitEvent(EventVoter, n.cfg.Self, 0)
@@ -108,7 +108,7 @@ func (n *Node) startCatchup() {
 	c := &n.promotion
 	// A damaged node must be durably suspect before its data is replaced. Otherwise it could restart as a voter that
 	// lacks rounds.
-	if n.leader == 0 || n.role != follower || n.durableToken < c.suspectToken {
+	if n.leader == 0 || n.role != follower || n.durablePersistToken < c.suspectPersistToken {
 		return
 	}
 	for k, catching := range c.catchingUp {
@@ -140,20 +140,20 @@ func (n *Node) Behind(now time.Duration, log int) {
 		n.promotion.catchingUp[log], n.promotion.catchupStarted[log] = true, false
 		n.startCatchup()
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // GivesUp reports that a catch-up is about to discard rounds of a log. From then on the catch-up cannot be cancelled,
 // and until it ends this node campaigns only as a last resort.
 func (n *Node) GivesUp(log int) {
-	if n.role != leader && log >= 0 && log < len(n.promotion.discarded) {
-		n.promotion.discarded[log] = true
+	if n.role != leader && log >= 0 && log < len(n.promotion.catchupDiscardedRounds) {
+		n.promotion.catchupDiscardedRounds[log] = true
 	}
 }
 
 // CallOff cancels a catch-up that has discarded nothing. If the log still lags, the leader will say so again.
 func (n *Node) CallOff(log int) {
-	if n.Catching(log) && !n.promotion.discarded[log] {
+	if n.Catching(log) && !n.promotion.catchupDiscardedRounds[log] {
 		n.promotion.catchingUp[log] = false
 	}
 }
@@ -168,14 +168,14 @@ func (n *Node) Catching(log int) bool {
 func (n *Node) CaughtUp(now time.Duration, log int) {
 	n.advanceClock(now)
 	if n.Catching(log) {
-		n.promotion.catchingUp[log], n.promotion.discarded[log] = false, false
+		n.promotion.catchingUp[log], n.promotion.catchupDiscardedRounds[log] = false, false
 		// The metadata arrives with log 0.
 		n.lacksMetadata = n.lacksMetadata && log != 0
 		n.installAckAwaitsFence = n.leader != 0
 		n.emit(FenceLogs{Epoch: n.state.Promised})
 		n.startNewInstance()
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // dataLostInterval is the least time between two EventDataLost.
@@ -200,8 +200,8 @@ func (n *Node) reportIfPeersLostData(standing func(*peerState) (Standing, bool))
 }
 
 func (n *Node) reportDataLost() {
-	if n.now >= n.nextDataLostAt {
-		n.nextDataLostAt = n.now + dataLostInterval
+	if n.now >= n.nextDataLostEventAt {
+		n.nextDataLostEventAt = n.now + dataLostInterval
 		n.emitEvent(EventDataLost, 0, 0)
 	}
 }
@@ -211,10 +211,10 @@ func (n *Node) reportDataLost() {
 func (n *Node) Unfit(now time.Duration) {
 	n.advanceClock(now)
 	n.lacksMetadata = true
-	if n.role != leader || !n.leadership.epochOpened {
+	if n.role != leader || !n.leadership.openingRoundsApplied {
 		n.stepDownAndResign()
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // Damaged reports that this node has found its own data corrupt. It steps down and is a suspect until it is promoted.
@@ -225,10 +225,10 @@ func (n *Node) Damaged(now time.Duration) {
 	// Unlike a promotion, a demotion takes effect before it is durable. It also cancels a pending promotion.
 	n.standing = standingOf(n.state)
 	n.promotion.persisting = false
-	n.promotion.suspectToken = n.persist()
+	n.promotion.suspectPersistToken = n.persist()
 	n.endsAtFence = nil // the logs may end earlier now
 	n.emit(FenceLogs{Epoch: n.state.Promised})
 	// Once the leader learns of the new instance, it stops counting the flushes that this node reported earlier.
 	n.startNewInstance()
-	n.update()
+	n.maybeHandOverAndEmitState()
 }

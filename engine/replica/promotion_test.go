@@ -290,7 +290,7 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 }
 
 func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
-	const beforeLastResort = lastResortLeases*DefaultLease - DefaultHeartbeat
+	const beforeLastResort = incompleteLogWaitLeases*DefaultLease - DefaultHeartbeat
 	s := newNodeRig(t, formed(4), End{Last: Point{3, 10}, Floor: Point{4, 90}}, End{})
 	if s.advanceTime(beforeLastResort); len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election with a log that lacks what it knows to be committed")
@@ -312,7 +312,7 @@ func TestNode_NoLastResortForASuspectOrASingleLog(t *testing.T) {
 		s := newNodeRig(t, state, End{Last: Point{3, 10}, Floor: Point{4, 90}})
 		s.ends = s.ends[:state.Logs]
 		s.do(func(now time.Duration) { s.n.Fenced(now, 4, s.ends) })
-		if s.advanceTime(3 * lastResortLeases * DefaultLease); !s.n.promiseInForce() || len(s.sent(KindPreVote)) > 0 {
+		if s.advanceTime(3 * incompleteLogWaitLeases * DefaultLease); !s.n.promiseInForce() || len(s.sent(KindPreVote)) > 0 {
 			t.Errorf("%+v: it stands for election with an incomplete log, or its logs are not fenced", state)
 		}
 	}

@@ -1,9 +1,9 @@
 package replica
 
-// maxOldRuns is how many runs of committed rounds are remembered: enough to find where a follower that was briefly away
-// agrees with this log. All runs of uncommitted rounds are remembered, since the host has those rounds in memory
-// anyway.
-const maxOldRuns = 256
+// maxCommittedEpochRuns is how many runs of committed rounds are remembered: enough to find where a follower that was
+// briefly away agrees with this log. All runs of uncommitted rounds are remembered, since the host has those rounds in
+// memory anyway.
+const maxCommittedEpochRuns = 256
 
 // epochRun is a range of consecutive rounds of one epoch. It ends where the next run begins.
 type epochRun struct {
@@ -69,13 +69,13 @@ func (r *epochRuns) truncateFrom(from Index) {
 	}
 }
 
-// trim forgets the oldest committed runs beyond maxOldRuns. It always keeps the run that holds commit.
+// trim forgets the oldest committed runs beyond maxCommittedEpochRuns. It always keeps the run that holds commit.
 func (r *epochRuns) trim(commit Index) {
 	old := 0
 	for old+1 < len(r.list) && r.list[old+1].first <= commit {
 		old++
 	}
-	if drop := old - maxOldRuns; drop > 0 {
+	if drop := old - maxCommittedEpochRuns; drop > 0 {
 		r.list = append(r.list[:0], r.list[drop:]...)
 	}
 }

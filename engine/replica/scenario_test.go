@@ -216,7 +216,7 @@ func TestScenario_SimultaneousCandidates(t *testing.T) {
 		old.crash()
 		w.runFor(t, 900*time.Millisecond)
 		for _, h := range []*host{a, b} {
-			h.node.leaseUntil, h.node.electAt = h.clockAt(w.now+200*time.Millisecond), h.clockAt(w.now+200*time.Millisecond)
+			h.node.leaseUntil, h.node.nextPreVoteAt = h.clockAt(w.now+200*time.Millisecond), h.clockAt(w.now+200*time.Millisecond)
 			h.schedule()
 		}
 		from := w.now

@@ -28,7 +28,7 @@ func (n *Node) SetSpace(now time.Duration, s Space) {
 		n.handedOverForFullDisk = false
 	}
 	n.diskSpace = s
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // recordSpace stores a follower's free space, and emits an event when its disk becomes or stops being full.
@@ -49,7 +49,7 @@ func (p *peerState) keepsUp(now time.Duration, cfg *Config) bool {
 		return false
 	}
 	for k := range p.logs {
-		if l := &p.logs[k]; l.behind && now-l.sampledAt > cfg.QuorumTimeout {
+		if l := &p.logs[k]; l.behind && now-l.lagSampledAt > cfg.QuorumTimeout {
 			return false
 		}
 	}
@@ -90,7 +90,7 @@ func (n *Node) updateQuorumSpace() {
 // both followers keep up and have MinRoom. The new leader must use up that much before it is full in turn, so
 // leadership does not circulate among nearly full disks.
 func (n *Node) handOverIfFull() {
-	if !n.diskSpace.Full || !n.leadership.serving || n.now-n.diskFullSince < fullHandoverDelay ||
+	if !n.diskSpace.Full || !n.leadership.serving || n.now-n.diskFullSince < fullDiskHandoverDelay ||
 		(n.handedOverForFullDisk && n.now-n.fullDiskHandoverAt < handoverInterval) {
 		return
 	}
@@ -132,7 +132,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 			pending = true
 		case p.joined && n.now-p.heardAt <= n.cfg.Lease:
 			lacking = true
-		case n.replacedDamaged && n.replacedDamagedAt > p.heardAt: // already handed over once in this absence
+		case n.replacedDamagedLeader && n.replacedDamagedLeaderAt > p.heardAt: // already handed over once in this absence
 		case n.now-max(p.absentSince(), n.leadership.since) > absenceTimeout:
 			lacking = true
 		default:
@@ -145,7 +145,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 		n.nextDamageHandoverAt = n.now + n.damageHandoverBackoff
 		n.handOver(to, EventGivesWay, 0)
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 	return soon
 }
 
@@ -161,7 +161,7 @@ func (n *Node) Outpaced(now time.Duration, fastest NodeID) {
 		!(n.sawResignation && n.now-n.resignationAt < handoverInterval) {
 		n.handOver(p, EventOutpaced, 0)
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // absentSince returns when an absent follower was last heard from, or when its session ended.
@@ -184,13 +184,13 @@ func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 		resign.Reason = NoVote
 	}
 	n.send(to.id, resign)
-	n.electAt = max(n.electAt, n.now+2*n.cfg.Lease)
+	n.nextPreVoteAt = max(n.nextPreVoteAt, n.now+2*n.cfg.Lease)
 }
 
 const (
-	// fullHandoverDelay is how long a leader's disk must be full before it hands over, because a burst may just be
+	// fullDiskHandoverDelay is how long a leader's disk must be full before it hands over, because a burst may just be
 	// moving from the journal to the segments.
-	fullHandoverDelay = 2 * time.Second
+	fullDiskHandoverDelay = 2 * time.Second
 	// absenceTimeout is how long a node must be silent to count as away. It is longer than a restart takes.
 	absenceTimeout = 15 * time.Second
 	// handoverInterval is the least time between a leader's handovers while its disk stays full or slow.

@@ -10,7 +10,7 @@ import (
 func (s *nodeRig) join(from NodeID, space Space) {
 	s.t.Helper()
 	s.recv(from, Message{
-		Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(from).session, Instance: Instance(from), Space: space, Ends: slices.Clone(s.ends),
+		Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(from).installSessionID, Instance: Instance(from), Space: space, Ends: slices.Clone(s.ends),
 	})
 }
 
@@ -103,11 +103,11 @@ func TestSpace_AFullLeaderHandsOverToTheNodeWithTheMostRoom(t *testing.T) {
 	s.join(3, Space{Room: DefaultMinRoom + 1})
 	spaces := map[NodeID]Space{2: {Room: DefaultMinRoom}, 3: {Room: DefaultMinRoom + 1}}
 	s.do(func(now time.Duration) { s.n.SetSpace(now, full) })
-	s.runHeartbeats(fullHandoverDelay/2, spaces)
+	s.runHeartbeats(fullDiskHandoverDelay/2, spaces)
 	if s.n.role != leader {
 		t.Fatal("it hands over at once")
 	}
-	s.runHeartbeats(fullHandoverDelay, spaces)
+	s.runHeartbeats(fullDiskHandoverDelay, spaces)
 	if s.n.role != follower || !has[StopServing](s) {
 		t.Fatalf("it is still %s", s.n.Role())
 	}
@@ -188,7 +188,7 @@ func TestSpace_AFullLeaderHandsOverOnceInAWhile(t *testing.T) {
 		s.join(3, roomy)
 	}
 	lead()
-	s.runHeartbeats(2*fullHandoverDelay, spaces)
+	s.runHeartbeats(2*fullDiskHandoverDelay, spaces)
 	if s.n.role != follower {
 		t.Fatal("it doesn't hand over")
 	}
@@ -250,18 +250,18 @@ func TestRelieve_HandsOverWhereANodeWithoutDataIsThere(t *testing.T) {
 			s.progress(1, 1, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 1})
 			if tt.third != nil {
 				s.recv(3, Message{
-					Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(3).session, Instance: 3, Space: roomy,
+					Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(3).installSessionID, Instance: 3, Space: roomy,
 					Standing: *tt.third, Ends: slices.Clone(s.ends),
 				})
 			}
 			if l := &s.n.peer(3).logs[0]; tt.lags {
-				l.behind, l.sampledAt = true, s.now-DefaultQuorumTimeout-1
+				l.behind, l.lagSampledAt = true, s.now-DefaultQuorumTimeout-1
 			}
 			if tt.gone > 0 {
 				s.n.peer(3).heardAt, s.n.peer(3).leftAt, s.n.leadership.since = s.now-tt.gone, s.now-tt.gone, s.now-tt.gone
 			}
 			if !tt.soon {
-				s.n.replacedDamaged, s.n.replacedDamagedAt = true, s.now-1
+				s.n.replacedDamagedLeader, s.n.replacedDamagedLeaderAt = true, s.now-1
 			}
 			s.clear()
 			soon := false
@@ -373,7 +373,7 @@ func TestSpace_OnlyAnUnresolvedFullDiskDelaysTheNextHandOver(t *testing.T) {
 		return func(s *nodeRig) {
 			s.do(func(now time.Duration) { s.n.Nominate(now, 0) })
 			setSpace(s, full)
-			s.runHeartbeats(2*fullHandoverDelay, spaces)
+			s.runHeartbeats(2*fullDiskHandoverDelay, spaces)
 			setSpace(s, Space{Room: free})
 		}
 	}
@@ -397,9 +397,9 @@ func TestSpace_OnlyAnUnresolvedFullDiskDelaysTheNextHandOver(t *testing.T) {
 			s.join(2, roomy)
 			s.join(3, roomy)
 			setSpace(s, full)
-			s.runHeartbeats(2*fullHandoverDelay, spaces)
+			s.runHeartbeats(2*fullDiskHandoverDelay, spaces)
 			if got := s.n.role == follower; got != c.want {
-				t.Errorf("handed over within %v: %v, want %v", 2*fullHandoverDelay, got, c.want)
+				t.Errorf("handed over within %v: %v, want %v", 2*fullDiskHandoverDelay, got, c.want)
 			}
 		})
 	}

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// successors is an unfit leader's view of its followers at one moment.
-type successors struct {
-	peers           []peerState
-	cfg             *Config
-	now             time.Duration
-	opened          bool      // Node.Opened was called, so the leader knows its followers' progress
-	leaderUnfitness Unfitness // of the leader
+// successorChooser is an unfit leader's view of its followers at one moment.
+type successorChooser struct {
+	peers                 []peerState
+	cfg                   *Config
+	now                   time.Duration
+	followerProgressKnown bool      // Node.Opened was called, so the leader knows its followers' progress
+	leaderUnfitness       Unfitness // of the leader
 }
 
 // choose returns the node to hand over to, or 0. It returns avoid only if no other node qualifies.
-func (s *successors) choose(avoid NodeID) (to NodeID) {
+func (s *successorChooser) choose(avoid NodeID) (to NodeID) {
 	for i := range s.peers {
 		if p := &s.peers[i]; s.qualifies(p) && (to == 0 || to == avoid) {
 			to = p.id
@@ -25,16 +25,16 @@ func (s *successors) choose(avoid NodeID) (to NodeID) {
 }
 
 // qualifies reports whether p is fit and caught up, and would have a majority.
-func (s *successors) qualifies(p *peerState) bool {
+func (s *successorChooser) qualifies(p *peerState) bool {
 	if p.unfit != 0 || !s.canCommit(p) || p.unflushedBytes() > MaxTransferLag {
 		return false
 	}
 	// A stalled shard of the leader reports no progress. So a follower that had flushed every committed round at the
 	// last report qualifies, however old that report is.
 	lags := func(l peerLog) bool {
-		return !l.caughtUp || (l.behind && !l.hasCommitted && s.now-l.sampledAt > s.cfg.QuorumTimeout)
+		return !l.caughtUp || (l.behind && !l.flushedAllCommitted && s.now-l.lagSampledAt > s.cfg.QuorumTimeout)
 	}
-	if s.opened && slices.ContainsFunc(p.logs, lags) {
+	if s.followerProgressKnown && slices.ContainsFunc(p.logs, lags) {
 		return false
 	}
 	if s.leaderUnfitness&StalledLoop == 0 {
@@ -50,6 +50,6 @@ func (s *successors) qualifies(p *peerState) bool {
 }
 
 // canCommit reports whether p is a connected voter with free space.
-func (s *successors) canCommit(p *peerState) bool {
+func (s *successorChooser) canCommit(p *peerState) bool {
 	return p.joined && p.standing == Voter && s.now-p.heardAt <= s.cfg.Lease && !p.diskSpace.Full
 }

@@ -26,10 +26,10 @@ var (
 
 // nomination is a leader's choice of a successor. The zero value is none.
 type nomination struct {
-	to       NodeID
-	since    time.Duration
-	declined bool // in its latest response
-	unfit    bool // the leader is unfit and made this nomination itself
+	to            NodeID
+	since         time.Duration
+	declined      bool // in its latest response
+	byUnfitLeader bool // the leader is unfit and made this nomination itself
 }
 
 // Nominate makes a leader ask a follower to prepare for taking over. An id of 0 withdraws the nomination, which
@@ -41,7 +41,7 @@ func (n *Node) Nominate(now time.Duration, id NodeID) {
 		n.leadership.nominee = nomination{to: id, since: n.now}
 		n.sendHeartbeats()
 	}
-	n.update()
+	n.maybeHandOverAndEmitState()
 }
 
 // NomineeReady returns nil if the nominee has responded since its nomination and could take over now. flushed reports
@@ -76,7 +76,7 @@ func (n *Node) Transfer(now time.Duration) error {
 		return err
 	}
 	n.handOver(n.peer(n.leadership.nominee.to), EventTransfer, 0)
-	n.update()
+	n.maybeHandOverAndEmitState()
 	return nil
 }
 

@@ -55,7 +55,7 @@ func TestTransfer_RefusesAnUnfitNominee(t *testing.T) {
 	rejoin := func(as Standing) func(*nodeRig) {
 		return func(s *nodeRig) {
 			s.do(func(now time.Duration) { s.n.Connected(now, 2) })
-			s.recv(2, Message{Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(2).session, Instance: 2, Standing: as, Ends: s.ends})
+			s.recv(2, Message{Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(2).installSessionID, Instance: 2, Standing: as, Ends: s.ends})
 			s.ack(2, as)
 		}
 	}

@@ -91,7 +91,7 @@ var operations = []struct {
 	allowed string
 }{
 	{"publish", wire(&protocol.Pub{TopicID: ordersID}), publishers},
-	{"publish a large message", wire(&protocol.Pub{TopicID: ordersID, Value: make([]byte, streamReadBytes)}), publishers},
+	{"publish a large message", wire(&protocol.Pub{TopicID: ordersID, Value: make([]byte, maxBlockReadBytes)}), publishers},
 	{"publish a batch", pubBatchFrame(ordersID, 0, batch.None), publishers},
 	{"publish a compressed batch", pubBatchFrame(ordersID, protocol.UnknownIncarnation, batch.Zstd), publishers},
 

@@ -16,15 +16,15 @@ var auditedBackups = map[protocol.BackupAction]string{
 // These limits bound the requests in flight and the unsent bytes that a connection may have when it sends a BACKUP.
 // They are low because each response can be as large as a frame.
 const (
-	maxBackupPending = 2
-	maxBackupBacklog = protocol.MaxFrameSize
+	maxPendingBackupRequests = 2
+	maxBackupBacklogBytes    = protocol.MaxFrameSize
 )
 
 // admitBackup refuses a BACKUP and returns false if the client has too many responses outstanding. Otherwise it
 // arranges for the audit event.
 func (c *conn) admitBackup(req uint64, payload []byte) bool {
-	if c.requestsInFlight() > maxBackupPending || c.outstanding.Load() > maxBackupBacklog {
-		c.completeOverloaded(req, protocol.OpBackup)
+	if c.requestsInFlight() > maxPendingBackupRequests || c.queuedOutputBytes.Load() > maxBackupBacklogBytes {
+		c.refuseWithBackpressure(req, protocol.OpBackup)
 		return false
 	}
 	var m protocol.Backup

@@ -61,37 +61,37 @@ type conn struct {
 	lastPull           uint64 // number of the last PULL
 	interruptedPullEnd uint64 // 1 + number of the last PULL that was interrupted
 	v2                 bool   // CONNECT has succeeded with protocol version 2
-	partial            partialFrame
+	partialFrame       partialFrame
 	held               heldQueue
 	timerEntry         wheelEntry
 	kernelUnsent       int // bytes in the kernel's send buffer at lastSampledAt
 
 	// Times on the server's clock.
-	openedAt       time.Duration
-	lastFrameAt    time.Duration // end of the last complete frame
-	partialSince   time.Duration // arrival of the first bytes of the incomplete frame
-	lastProgressAt time.Duration // when the client last read output, or the queue was last empty
-	lastSampledAt  time.Duration // when kernelUnsent was measured, while the socket is full
-	unpinAt        time.Duration // when copyBorrowed next runs, while the socket is full; 0 if not scheduled
-	pinnedEnd      uint64        // end of the queue at the last checkPinnedOutput, in terms of outQueue.consumedBytes
-	phaseDeadline  time.Duration // end of phaseDenied, phaseClosing, phaseLinger
+	openedAt          time.Duration
+	lastFrameAt       time.Duration // end of the last complete frame
+	partialFrameSince time.Duration // arrival of the first bytes of the incomplete frame
+	lastProgressAt    time.Duration // when the client last read output, or the queue was last empty
+	lastSampledAt     time.Duration // when kernelUnsent was measured, while the socket is full
+	copyBorrowedAt    time.Duration // when copyBorrowed next runs, while the socket is full; 0 if not scheduled
+	pinnedOutputEnd   uint64        // end of the queue at the last checkPinnedOutput, in terms of outQueue.consumedBytes
+	phaseDeadline     time.Duration // end of phaseDenied, phaseClosing, phaseLinger
 
 	// Safe for any goroutine.
-	postedToLoop     atomic.Bool   // in loop.posted, or being served
-	socketWritable   atomic.Bool   // set by the poller
-	responseHead     atomic.Uint64 // copy of responses.head, for the loop
-	outstanding      atomic.Int64  // bytes of queued output, see queuedBytes
-	waitingPulls     atomic.Int32
-	publishesOrReads atomic.Bool // see Mixed
-	statsInProgress  atomic.Bool // a STATS request is in progress
-	evicted          atomic.Bool // the loop must close it at once, see loopCloser
-	hasFinalError    atomic.Bool // finalError is set, so the loop must stop reading requests
-	login            atomic.Pointer[loginInfo]
-	bytesIn          atomic.Uint64
-	bytesOut         atomic.Uint64
-	observers        responseObservers
-	usedTopics       topicUses
-	lastPublish      lastPublishMarker
+	postedToLoop      atomic.Bool   // in loop.posted, or being served
+	socketWritable    atomic.Bool   // set by the poller
+	responseHead      atomic.Uint64 // copy of responses.head, for the loop
+	queuedOutputBytes atomic.Int64  // bytes of queued output, see queuedBytes
+	waitingPulls      atomic.Int32
+	publishesOrReads  atomic.Bool // see Mixed
+	statsInProgress   atomic.Bool // a STATS request is in progress
+	evicted           atomic.Bool // the loop must close it at once, see loopCloser
+	hasFinalError     atomic.Bool // finalError is set, so the loop must stop reading requests
+	login             atomic.Pointer[loginInfo]
+	bytesIn           atomic.Uint64
+	bytesOut          atomic.Uint64
+	observers         responseObservers
+	usedTopics        topicUses
+	lastPublish       lastPublishMarker
 
 	// directWritesAllowed is set in phaseOpen, when any goroutine that flushes may write to the socket; see tryWrite.
 	// writeMu is held while bytes are removed from the queue, and is locked before mu. It also guards socketFull, which
@@ -99,19 +99,19 @@ type conn struct {
 	directWritesAllowed atomic.Bool
 	writeMu             sync.Mutex
 	socketFull          bool
-	batchState          batchState
+	sendBatchMembership sendBatchMembership
 
 	mu              sync.Mutex
 	closed          bool
 	outputEnded     bool // the last frame is queued; later output is dropped
-	abovePauseLimit bool // outstanding exceeded coord.OutboundPause, so ClientWritable is due when it falls
+	abovePauseLimit bool // queuedOutputBytes exceeded coord.OutboundPause, so ClientWritable is due when it falls
 	// finalError is the ERR that ends the connection. It is the response to request finalErrorReq.
-	finalError    []byte
-	finalErrorReq uint64
-	countedBytes  int // this connection's part of Server.outboundBytes
-	responses     responseRing
-	out           outQueue
-	pendingSubs   []pendingSubscription // subscriptions whose SUB response is not queued yet
+	finalError           []byte
+	finalErrorReq        uint64
+	countedOutboundBytes int // this connection's part of Server.outboundBytes
+	responses            responseRing
+	out                  outQueue
+	pendingSubs          []pendingSubscription // subscriptions whose SUB response is not queued yet
 }
 
 var _ coord.Client = (*conn)(nil)
@@ -133,8 +133,8 @@ func (c *conn) Pulls() *atomic.Int32 { return &c.waitingPulls }
 // connection's ACKs, because its other responses would have to wait for theirs.
 func (c *conn) Mixed() bool { return c.publishesOrReads.Load() }
 
-// noteMixedUse makes Mixed return true from now on if op publishes or reads.
-func (c *conn) noteMixedUse(op protocol.Op) {
+// notePublishOrRead makes Mixed return true from now on if op publishes or reads.
+func (c *conn) notePublishOrRead(op protocol.Op) {
 	switch op {
 	case protocol.OpPub, protocol.OpPubBatch, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpPull, protocol.OpFetch,
 		protocol.OpPrefetched, protocol.OpQuery:
@@ -148,7 +148,7 @@ func (c *conn) noteMixedUse(op protocol.Op) {
 // Outstanding implements coord.Client. It includes responses, which share the socket with deliveries. A connection
 // whose deliveries are paused appears full.
 func (c *conn) Outstanding() int {
-	n := int(c.outstanding.Load())
+	n := int(c.queuedOutputBytes.Load())
 	if c.pauseDeliveries() {
 		return max(n, coord.OutboundPause+1)
 	}
@@ -232,26 +232,26 @@ func (c *conn) finalErrorQueued() bool {
 // the limits. It runs under mu after every append.
 func (c *conn) accountOutput() {
 	bytes, copied := c.queuedBytes()
-	c.outstanding.Store(int64(bytes))
+	c.queuedOutputBytes.Store(int64(bytes))
 	if bytes > coord.OutboundPause {
 		c.abovePauseLimit = true
 	}
-	c.updateOutboundTotal(outboundCountStep)
+	c.updateOutboundTotal(outboundCountStepBytes)
 	// One response, to BACKUP or STATS, may exceed MaxOutbound by itself: that does not make its client slow.
 	if copied-c.out.largestFrame > c.srv.opts.MaxOutbound || (copied > minOutboundShare && c.srv.exceedsOutboundShare(copied)) {
-		c.srv.slowClosed.Add(1)
+		c.srv.slowConsumersClosed.Add(1)
 		// Log on another goroutine, because mu is held and the logger may block.
 		go c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: too much unread output", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))
 		c.queueLastError(protocol.CodeSlowConsumer, 0, "")
 	}
 }
 
-// updateOutboundTotal brings this connection's part of Server.outboundBytes up to date, if it is off by at least grain
-// bytes. It runs under mu.
-func (c *conn) updateOutboundTotal(grain int) {
+// updateOutboundTotal brings this connection's part of Server.outboundBytes up to date, if it is off by at least
+// minChange bytes. It runs under mu.
+func (c *conn) updateOutboundTotal(minChange int) {
 	_, copied := c.queuedBytes()
-	if d := copied - c.countedBytes; d >= grain || -d >= grain {
-		c.countedBytes += d
+	if d := copied - c.countedOutboundBytes; d >= minChange || -d >= minChange {
+		c.countedOutboundBytes += d
 		c.srv.outboundBytes.Add(int64(d))
 	}
 }
@@ -265,7 +265,7 @@ func (s *Server) exceedsOutboundShare(copied int) bool {
 
 // Push implements coord.Client.
 func (c *conn) Push(frames []byte) {
-	c.chargeConsume(len(frames))
+	c.chargeConsumeQuota(len(frames))
 	c.mu.Lock()
 	if !c.closed && !c.outputEnded {
 		c.queueForPush(frames).copyIn(frames)
@@ -276,7 +276,7 @@ func (c *conn) Push(frames []byte) {
 
 // PushOwned implements coord.Client.
 func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
-	c.chargeConsume(len(frames))
+	c.chargeConsumeQuota(len(frames))
 	c.mu.Lock()
 	gone := c.closed || c.outputEnded
 	if !gone {
@@ -291,7 +291,7 @@ func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
 
 // PushValue implements coord.Client. It queues a copy of head, directly followed by value, which is not copied.
 func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
-	c.chargeConsume(len(head) + len(value))
+	c.chargeConsumeQuota(len(head) + len(value))
 	c.mu.Lock()
 	gone := c.closed || c.outputEnded
 	if !gone {
@@ -309,7 +309,7 @@ func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
 // Flush implements coord.Client.
 func (c *conn) Flush() {
 	// A posted connection needs no flush: the loop clears postedToLoop before it writes, so it will see this output.
-	if c.postedToLoop.Load() || c.batchState.postponeFlush() || c.tryWrite() {
+	if c.postedToLoop.Load() || c.sendBatchMembership.postponeFlush() || c.tryWrite() {
 		return
 	}
 	c.postToLoop()
@@ -340,7 +340,7 @@ func (c *conn) queueLastError(code protocol.ErrorCode, op protocol.Op, text stri
 func (c *conn) queueLastFrame(frame []byte) {
 	c.outputEnded = true
 	c.out.copyIn(frame)
-	c.outstanding.Store(int64(c.out.bytes))
+	c.queuedOutputBytes.Store(int64(c.out.bytes))
 }
 
 // The rest of this file runs on the loop.
@@ -380,13 +380,13 @@ func (c *conn) beginClosing(until time.Duration) {
 	c.phase = phaseClosing
 	c.directWritesAllowed.Store(false) // the loop must notice when the last byte is sent
 	c.phaseDeadline = until
-	c.partial.drop()
+	c.partialFrame.drop()
 }
 
 // writeAndAdvanceClose sends queued output and advances the phase of a closing connection. It returns false if the
 // connection must be destroyed.
 func (c *conn) writeAndAdvanceClose() bool {
-	if c.batchState.postponeFlush() {
+	if c.sendBatchMembership.postponeFlush() {
 		return true
 	}
 	c.writeMu.Lock()
@@ -414,11 +414,11 @@ func (c *conn) writeAndAdvanceClose() bool {
 	return true
 }
 
-// writeQueued writes until the queue is empty, the socket is full or turnBytes are written. writeMu is held. ok is
-// false if the socket is broken, and outputEnded reports that nothing more will be queued.
+// writeQueued writes until the queue is empty, the socket is full or maxConnBytesPerTurn are written. writeMu is held.
+// ok is false if the socket is broken, and outputEnded reports that nothing more will be queued.
 func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 	l := c.loop
-	left := turnBytes
+	left := maxConnBytesPerTurn
 	for {
 		var n int
 		c.mu.Lock()
@@ -437,7 +437,7 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 			empty = !c.tls.session.Unsent()
 		}
 		if empty {
-			c.lastProgressAt, c.unpinAt = l.now, 0
+			c.lastProgressAt, c.copyBorrowedAt = l.now, 0
 			return true, true, outputEnded
 		}
 		if c.socketFull {
@@ -474,7 +474,7 @@ func (c *conn) writeQueued() (ok, empty, outputEnded bool) {
 		if sent < n || err != nil { // the socket is full
 			c.socketFull = true
 			c.lastProgressAt, c.lastSampledAt, c.kernelUnsent = l.now, l.now, c.kernelUnsentBytes()
-			if c.unpinAt == 0 { // keep a running timer, or a reader that takes a few bytes at a time would reset it
+			if c.copyBorrowedAt == 0 { // keep a running timer, or a reader that takes a few bytes at a time would reset it
 				c.checkPinnedOutput()
 			}
 			c.srv.poller.arm(c)
@@ -492,12 +492,12 @@ func (c *conn) writev(iov []unix.Iovec) (int, error) {
 
 // checkPinnedOutput records the current end of the queue and schedules the next copyBorrowed. It reports whether bytes
 // that were queued at the previous call are still unsent.
-func (c *conn) checkPinnedOutput() (still bool) {
+func (c *conn) checkPinnedOutput() (stillUnsent bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	still = c.out.consumedBytes < c.pinnedEnd
-	c.unpinAt, c.pinnedEnd = c.loop.now+c.srv.opts.unpinAfter, c.out.consumedBytes+uint64(c.out.bytes)
-	return still
+	stillUnsent = c.out.consumedBytes < c.pinnedOutputEnd
+	c.copyBorrowedAt, c.pinnedOutputEnd = c.loop.now+c.srv.opts.unpinAfter, c.out.consumedBytes+uint64(c.out.bytes)
+	return stillUnsent
 }
 
 // copyBorrowed replaces borrowed output with copies and releases its owners, if output has been waiting for unpinAfter.
@@ -533,7 +533,7 @@ func (c *conn) copyBorrowed() {
 
 // release frees the buffers, requests and output of a closed connection.
 func (c *conn) release() {
-	c.partial.drop()
+	c.partialFrame.drop()
 	c.held.drop()
 	c.observers.notifyClosed()
 	c.writeMu.Lock() // no write may be in progress when the descriptor is closed and reused
@@ -556,7 +556,7 @@ func (c *conn) discardOutput() {
 	done := c.dropPendingSubs(c.out.drop(nil))
 	c.updateOutboundTotal(1)
 	c.out.segs = nil
-	c.outstanding.Store(0)
+	c.queuedOutputBytes.Store(0)
 	c.mu.Unlock()
 	for _, owner := range done {
 		owner.Release()
@@ -566,7 +566,7 @@ func (c *conn) discardOutput() {
 // shrinkIdleBuffers frees the memory that a burst left behind, if the connection is now idle.
 func (c *conn) shrinkIdleBuffers() {
 	c.mu.Lock()
-	if c.nextRequest == c.responses.head && len(c.responses.slots) > minSlots {
+	if c.nextRequest == c.responses.head && len(c.responses.slots) > minResponseSlots {
 		c.responses = responseRing{head: c.responses.head}
 	}
 	if c.out.bytes == 0 && cap(c.out.segs) > maxIovecs {

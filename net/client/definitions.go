@@ -9,12 +9,12 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// setDefinition is the audit log's name for a DEFINITION that changes a placement.
-const setDefinition = "definition.set"
+// auditActionSetDefinition is the audit log's name for a DEFINITION that changes a placement.
+const auditActionSetDefinition = "definition.set"
 
-// definitionNeed returns the grant that a DEFINITION needs. Access to one part of a definition needs the same grant as
-// the equivalent DECLARE.
-func definitionNeed(m *protocol.Definition) access.Need {
+// grantNeededForDefinition returns the grant that a DEFINITION needs. Access to one part of a definition needs the same
+// grant as the equivalent DECLARE.
+func grantNeededForDefinition(m *protocol.Definition) access.Need {
 	var read, write access.Action
 	switch m.Scope {
 	case protocol.DefinitionSettings:
@@ -47,14 +47,14 @@ func (c *conn) auditDefinition(req uint64, payload []byte) {
 	if m.Decode(payload) != nil || len(m.Write) == 0 {
 		return
 	}
-	change := access.Change{Op: setDefinition, Topic: m.Topic, Group: m.Group}
+	change := access.Change{Op: auditActionSetDefinition, Topic: m.Topic, Group: m.Group}
 	c.observers.add(req, func(response []byte) []byte {
 		var ok protocol.OKFrame
 		var result definition.Result
 		switch code := errorCode(response); {
 		case response == nil:
 			change.Unconfirmed = "the connection closed before the response"
-		case mayHaveCommitted(setDefinition, code):
+		case mayHaveCommitted(auditActionSetDefinition, code):
 			change.Unconfirmed = code.Name()
 		case code != 0 || ok.Decode(response[protocol.HeaderSize:]) != nil:
 			return response

@@ -12,20 +12,20 @@ import (
 // two more wake-ups, a large part of the latency of a single publish. Larger output goes through the loop, so that it
 // does not delay a shard's journal writes.
 const (
-	directBytes  = 16 << 10
-	directIovecs = 8
+	maxDirectWriteBytes  = 16 << 10
+	maxDirectWriteIovecs = 8
 )
 
-// beginDirect gathers the whole output queue, n bytes, into iov. If ok is true, the bytes can be written without the
-// loop, and the caller now holds writeMu. Any goroutine.
-func (c *conn) beginDirect(iov []unix.Iovec) (_ []unix.Iovec, n int, ok bool) {
+// beginDirectWrite gathers the whole output queue, n bytes, into iov. If ok is true, the bytes can be written without
+// the loop, and the caller now holds writeMu. Any goroutine.
+func (c *conn) beginDirectWrite(iov []unix.Iovec) (_ []unix.Iovec, n int, ok bool) {
 	if !c.directWritesAllowed.Load() || !c.writeMu.TryLock() {
 		return nil, 0, false
 	}
 	if !c.socketFull && (c.tls == nil || !c.tls.session.Unsent()) {
 		c.mu.Lock()
-		iov, n = c.out.gather(iov, directBytes)
-		ok = !c.closed && !c.outputEnded && n == c.out.bytes && n <= directBytes
+		iov, n = c.out.gather(iov, maxDirectWriteBytes)
+		ok = !c.closed && !c.outputEnded && n == c.out.bytes && n <= maxDirectWriteBytes
 		c.mu.Unlock()
 	}
 	if !ok {
@@ -36,8 +36,8 @@ func (c *conn) beginDirect(iov []unix.Iovec) (_ []unix.Iovec, n int, ok bool) {
 
 // tryWrite writes what is queued and reports whether nothing is left for the loop to do. Any goroutine.
 func (c *conn) tryWrite() bool {
-	var iovs [directIovecs]unix.Iovec
-	iov, n, ok := c.beginDirect(iovs[:0])
+	var iovs [maxDirectWriteIovecs]unix.Iovec
+	iov, n, ok := c.beginDirectWrite(iovs[:0])
 	if !ok {
 		return false
 	}
@@ -47,7 +47,7 @@ func (c *conn) tryWrite() bool {
 	}
 	sent, _ := c.writev(iov) // the loop gets any error again on its own write, and handles it
 	if sent > 0 {
-		var owners [directIovecs]coord.Releaser
+		var owners [maxDirectWriteIovecs]coord.Releaser
 		c.consumeSent(sent, &c.srv.sent.borrowed, owners[:0])
 	}
 	return sent == n
@@ -61,9 +61,9 @@ func (c *conn) consumeSent(sent int, uncopied *atomic.Uint64, done []coord.Relea
 	copied := c.out.copied
 	done = c.out.consume(sent, done)
 	copied -= c.out.copied
-	c.updateOutboundTotal(outboundCountStep)
+	c.updateOutboundTotal(outboundCountStepBytes)
 	left, _ := c.queuedBytes()
-	c.outstanding.Store(int64(left))
+	c.queuedOutputBytes.Store(int64(left))
 	if c.abovePauseLimit && left <= coord.OutboundPause/2 {
 		c.abovePauseLimit, writable = false, true
 	}

@@ -16,7 +16,7 @@
 //     Each connection has its own output queue, written with writev. When the socket is full, a second epoll instance
 //     waits until it is writable. gnet's output buffer stays empty.
 //   - Waking. Connections with output are collected in one list per loop, so one wake-up serves them all. After
-//     every turnBytes of writes, the loop polls its sockets (wakesocket.go).
+//     every maxConnBytesPerTurn of writes, the loop polls its sockets (wakesocket.go).
 //   - Half-close. gnet closes a connection when it reads EOF, but a client may shut down its write side after its
 //     last request and still wait for the responses. They are sent through a duplicate of the descriptor, within
 //     AnswerGrace, and then the connection closes.

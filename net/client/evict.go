@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// minEvictable is how many unauthenticated connections a full port must have before a new one evicts any. A few are
-	// ordinary clients in the middle of their handshake.
-	minEvictable = 16
+	// minConnsBeforeEviction is how many unauthenticated connections a full port must have before a new one evicts any.
+	// A few are ordinary clients in the middle of their handshake.
+	minConnsBeforeEviction = 16
 	// evictionWait bounds the wait for an evicted connection to close and free its slot.
 	evictionWait = time.Second
 )
@@ -16,7 +16,7 @@ const (
 // evictUnauthenticated closes a connection that has not authenticated, to make space for a new one. It reports whether
 // it has taken a slot for the new connection.
 func (s *Server) evictUnauthenticated() bool {
-	if s.limit.unauthenticated.Len() < minEvictable || !s.limit.unauthenticated.Evict() {
+	if s.limit.unauthenticated.Len() < minConnsBeforeEviction || !s.limit.unauthenticated.Evict() {
 		return false
 	}
 	timeout := time.NewTimer(evictionWait)

@@ -10,7 +10,7 @@ import (
 
 func TestLimit_IdleUnauthenticatedConnectionsLockNobodyOut(t *testing.T) {
 	t.Parallel()
-	const limit = 2 * minEvictable
+	const limit = 2 * minConnsBeforeEviction
 	options := func(o *Options) {
 		o.MaxConnections, o.AuthTimeout, o.WSAddr, o.WSOrigins = limit, time.Hour, "127.0.0.1:0", []string{"*"}
 	}

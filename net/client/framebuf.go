@@ -8,18 +8,18 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// frameClasses are the capacities of the buffers in which incomplete frames are assembled. The third holds any CONNECT
-// and the last any frame. A buffer grows only when received bytes no longer fit, so beyond the smallest class its
-// capacity is at most about four times what has arrived. A declared length alone allocates nothing.
-var frameClasses = [...]int{4 << 10, 16 << 10, maxConnectFrame, 256 << 10, 1 << 20, 4 << 20, protocol.MaxFrameSize}
+// frameBufferSizeClasses are the capacities of the buffers in which incomplete frames are assembled. The third holds
+// any CONNECT and the last any frame. A buffer grows only when received bytes no longer fit, so beyond the smallest
+// class its capacity is at most about four times what has arrived. A declared length alone allocates nothing.
+var frameBufferSizeClasses = [...]int{4 << 10, 16 << 10, maxConnectFrame, 256 << 10, 1 << 20, 4 << 20, protocol.MaxFrameSize}
 
 // framePool allocates frame buffers. Unauthenticated connections have a small separate budget, so that they cannot
 // exhaust that of the others.
 type framePool struct {
-	partial         memoryBudget // incomplete frames of authenticated connections
-	unauthenticated memoryBudget // incomplete frames before CONNECT
-	engineOwned     memoryBudget // large frames and full read blocks not yet released, and held requests
-	classes         [len(frameClasses)]sync.Pool
+	partialFrameBudget    memoryBudget // incomplete frames of authenticated connections
+	unauthenticatedBudget memoryBudget // incomplete frames before CONNECT
+	engineOwnedBudget     memoryBudget // large frames and full read blocks not yet released, and held requests
+	classes               [len(frameBufferSizeClasses)]sync.Pool
 }
 
 // memoryBudget counts memory that is in use, in bytes of capacity.
@@ -51,15 +51,15 @@ type frameBuf struct {
 // get returns an empty buffer of at least n bytes, n <= protocol.MaxFrameSize, or nil if the budget is exhausted.
 func (p *framePool) get(from *memoryBudget, n int) *frameBuf {
 	class := 0
-	for frameClasses[class] < n {
+	for frameBufferSizeClasses[class] < n {
 		class++
 	}
-	if !from.tryReserve(int64(frameClasses[class])) {
+	if !from.tryReserve(int64(frameBufferSizeClasses[class])) {
 		return nil
 	}
 	f, _ := p.classes[class].Get().(*frameBuf)
 	if f == nil {
-		f = &frameBuf{b: make([]byte, 0, frameClasses[class]), class: class, pool: p}
+		f = &frameBuf{b: make([]byte, 0, frameBufferSizeClasses[class]), class: class, pool: p}
 	}
 	f.budget = from
 	return f
@@ -72,18 +72,18 @@ type frameOwner interface {
 	handOver(payload []byte) (own coord.Releaser, ok bool)
 }
 
-// handOver implements frameOwner. It moves f's charge from its current budget to the engineOwned budget. A frame below
-// ownedFrameMin is not handed over.
+// handOver implements frameOwner. It moves f's charge from its current budget to the engineOwnedBudget budget. A frame
+// below minHandOverFrameBytes is not handed over.
 func (f *frameBuf) handOver([]byte) (own coord.Releaser, ok bool) {
-	if len(f.b) < ownedFrameMin {
+	if len(f.b) < minHandOverFrameBytes {
 		return nil, true
 	}
 	size := int64(cap(f.b))
-	if !f.pool.engineOwned.tryReserve(size) {
+	if !f.pool.engineOwnedBudget.tryReserve(size) {
 		return nil, false
 	}
 	f.budget.used.Add(-size)
-	f.budget = &f.pool.engineOwned
+	f.budget = &f.pool.engineOwnedBudget
 	return f, true
 }
 
@@ -105,9 +105,9 @@ type partialFrame struct {
 
 func (p *partialFrame) active() bool { return p.headLen > 0 || p.buf != nil }
 
-// lacksMuch reports whether enough of the frame is missing to read it straight into its buffer.
-func (p *partialFrame) lacksMuch() bool {
-	return p.buf != nil && p.frameLen-len(p.buf.b) >= readIntoMin
+// hasLargeRemainder reports whether enough of the frame is missing to read it straight into its buffer.
+func (p *partialFrame) hasLargeRemainder() bool {
+	return p.buf != nil && p.frameLen-len(p.buf.b) >= minDirectReadBytes
 }
 
 // reserve grows buf, if necessary, for the arriving bytes that belong to this frame, and returns their number. It

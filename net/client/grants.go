@@ -31,14 +31,14 @@ const (
 // unconditional full rights has no grants value.
 type grants struct {
 	session    *access.Session // any goroutine
-	generation uint64          // of the access rules that publishable and standingRequests were checked against
-	// publishable holds topics that the user may publish to, indexed by id modulo the size.
-	publishable [publishCacheSize]*coord.Topic
+	generation uint64          // of the access rules that publishableTopicCache and standingRequests were checked against
+	// publishableTopicCache holds topics that the user may publish to, indexed by id modulo the size.
+	publishableTopicCache [publishCacheSize]*coord.Topic
 	// standingRequests holds the grants that the connection's subscriptions and long polls depend on. Entries stay
 	// until the connection closes.
-	standingRequests map[access.Need]protocol.Op
-	standingOverflow bool
-	expiry           tokenExpiry
+	standingRequests        map[access.Need]protocol.Op
+	tooManyStandingRequests bool
+	expiry                  tokenExpiry
 
 	// lastCreatedGroup is the group that the connection last created; see claimInitialReset. Any goroutine.
 	lastCreatedGroup atomic.Pointer[access.Need]
@@ -68,7 +68,7 @@ func (c *conn) mayPublish(req uint64, op protocol.Op, id uint32, incarnation uin
 	if t == nil {
 		return true, false
 	}
-	if cached := &g.publishable[id%publishCacheSize]; *cached != t {
+	if cached := &g.publishableTopicCache[id%publishCacheSize]; *cached != t {
 		if need := (access.Need{Action: access.Publish, Topic: t.Name}); !g.session.Allowed(need) {
 			c.Complete(req, deniedFrame(op, g.session.DenyByID(op.String(), need)))
 			return false, true
@@ -108,18 +108,18 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		if op == protocol.OpTrace {
 			g.hideTraceErrors(payload, r.Topic)
 		}
-		if r.standing {
+		if r.isLongLived {
 			g.addStandingRequest(r.Need, op)
 		}
-		if r.consumes {
+		if r.usesConsumeQuota {
 			return c.withinConsumeQuota(req, op)
 		}
-		if r.publishes {
+		if r.usesPublishQuota {
 			return c.withinPublishQuota(req, op, len(payload))
 		}
 		return true
 	case op == protocol.OpDeclare:
-		return c.mayDeclareAnyway(req, payload)
+		return c.mayDeclareWithoutGrant(req, payload)
 	case op == protocol.OpRoute, op == protocol.OpDefinition: // the request has the topic's name
 		c.Complete(req, deniedFrame(op, g.session.Deny(op.String(), r.Need)))
 		return false
@@ -129,9 +129,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 	}
 }
 
-// mayDeclareAnyway handles a DECLARE that the user's grants do not cover. It allows two exceptions: declaring an
+// mayDeclareWithoutGrant handles a DECLARE that the user's grants do not cover. It allows two exceptions: declaring an
 // existing topic, and the first reset of a group that the connection has just created.
-func (c *conn) mayDeclareAnyway(req uint64, payload []byte) bool {
+func (c *conn) mayDeclareWithoutGrant(req uint64, payload []byte) bool {
 	var m protocol.Declare
 	_ = m.Decode(payload) // requirementOf has succeeded
 	g := c.grants
@@ -173,7 +173,7 @@ func (g *grants) addStandingRequest(need access.Need, op protocol.Op) {
 	switch _, known := g.standingRequests[need]; {
 	case known:
 	case len(g.standingRequests) == maxStandingRequests:
-		g.standingOverflow = true
+		g.tooManyStandingRequests = true
 	case g.standingRequests == nil:
 		g.standingRequests = map[access.Need]protocol.Op{need: op}
 	default:
@@ -193,7 +193,7 @@ func (c *conn) enforceReloadedRules() (closed bool) {
 		return false
 	}
 	g.generation = generation
-	clear(g.publishable[:])
+	clear(g.publishableTopicCache[:])
 	code, op, text := g.recheck()
 	if code == 0 {
 		return false
@@ -214,7 +214,7 @@ func (g *grants) recheck() (code protocol.ErrorCode, op protocol.Op, text string
 			return protocol.CodeAccessDenied, op, "a grant was withdrawn: " + err.Error()
 		}
 	}
-	if g.standingOverflow {
+	if g.tooManyStandingRequests {
 		return protocol.CodeBackpressure, 0, "the access rules changed and this connection has used too many subscriptions to recheck: reconnect"
 	}
 	return 0, 0, ""

@@ -17,14 +17,14 @@ import (
 // maxTopicUses bounds the topics that a connection remembers. Beyond it, the connection counts as using every topic.
 const maxTopicUses = 4096
 
-var topicSeed = maphash.MakeSeed()
+var topicNameHashSeed = maphash.MakeSeed()
 
 // topicUses records the topics that a connection has used, as long as its client may assume that partition counts never
 // change. Adding partitions would break such a client, so the engine first calls Server.FixedCountUser. The loop adds
 // topics, and any goroutine may read them.
 type topicUses struct {
-	// followsGrowth is set once the client has sent PARTITIONS. Nothing is recorded from then on.
-	followsGrowth atomic.Bool
+	// followsPartitionGrowth is set once the client has sent PARTITIONS. Nothing is recorded from then on.
+	followsPartitionGrowth atomic.Bool
 	// recentIDs caches ids that are in keys, indexed by their low bits, so that a publish takes no lock. It belongs to
 	// the loop.
 	recentIDs [8]uint16
@@ -41,7 +41,7 @@ func (u *topicUses) addID(id uint16) {
 }
 
 func (u *topicUses) add(key uint64) {
-	if u.followsGrowth.Load() {
+	if u.followsPartitionGrowth.Load() {
 		return
 	}
 	u.mu.Lock()
@@ -57,14 +57,14 @@ func (u *topicUses) add(key uint64) {
 // addRequest records the topic of a request other than a publish. A lookup counts, because it is all that an idle
 // producer has sent on its connection.
 func (u *topicUses) addRequest(op protocol.Op, payload []byte) {
-	if u.followsGrowth.Load() {
+	if u.followsPartitionGrowth.Load() {
 		return
 	}
 	switch op {
 	case protocol.OpDeclare:
 		var m protocol.Declare
 		if m.Decode(payload) == nil && m.Flags&protocol.DeclareFlagGrow == 0 {
-			u.add(maphash.Bytes(topicSeed, m.Topic))
+			u.add(maphash.Bytes(topicNameHashSeed, m.Topic))
 		}
 	case protocol.OpSub:
 		var m protocol.Sub
@@ -80,20 +80,20 @@ func (u *topicUses) addRequest(op protocol.Op, payload []byte) {
 }
 
 func (u *topicUses) has(id uint16, name string) bool {
-	if u.followsGrowth.Load() {
+	if u.followsPartitionGrowth.Load() {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	_, byID := u.keys[uint64(id)]
-	_, byName := u.keys[maphash.String(topicSeed, name)]
+	_, byName := u.keys[maphash.String(topicNameHashSeed, name)]
 	return byID || byName || len(u.keys) == maxTopicUses
 }
 
 var _ coord.FixedCountClient = (*conn)(nil)
 
 // AssumesFixedCount implements coord.FixedCountClient.
-func (c *conn) AssumesFixedCount() bool { return !c.usedTopics.followsGrowth.Load() }
+func (c *conn) AssumesFixedCount() bool { return !c.usedTopics.followsPartitionGrowth.Load() }
 
 // handlePartitions responds to PARTITIONS directly from the topic registry, without queuing a request for the engine.
 func (c *conn) handlePartitions(payload []byte) {
@@ -102,7 +102,7 @@ func (c *conn) handlePartitions(payload []byte) {
 		c.failAndClose(protocol.CodeMalformedPayload, protocol.OpPartitions, errorText(err, protocol.CodeMalformedPayload))
 		return
 	}
-	c.usedTopics.followsGrowth.Store(true)
+	c.usedTopics.followsPartitionGrowth.Store(true)
 	c.interruptPulls()
 	if !c.enforceInFlightLimit(protocol.OpPartitions) {
 		return

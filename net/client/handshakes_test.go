@@ -37,14 +37,14 @@ func TestTLS_SilentConnectionsAreEvictedBeforeAnOlderOneThatWaits(t *testing.T) 
 	t.Parallel()
 	gate := handshake.NewGate(1)
 	s, _ := serveTLS(t, newFakeEngine(1), func(o *Options) {
-		o.Handshakes, o.AuthTimeout, o.MaxConnections = gate, time.Hour, 2*minEvictable
+		o.Handshakes, o.AuthTimeout, o.MaxConnections = gate, time.Hour, 2*minConnsBeforeEviction
 	})
 	release := handshaketest.Occupy(t, gate)
 	waiting := handshaketest.Dial(t, s.Addr().String())
 	waiting.Write(handshaketest.Hello())
 	await.True(t, "the handshake waits", func() bool { return gate.Stats().Waiting == 1 })
 	var silent []net.Conn
-	for range 3 * minEvictable {
+	for range 3 * minConnsBeforeEviction {
 		silent = append(silent, handshaketest.Dial(t, s.Addr().String()))
 	}
 	if _, err := silent[0].Read(make([]byte, 1)); err == nil {

@@ -15,9 +15,9 @@ import (
 const (
 	// validatorsPerLoop is the number of batch validation workers per event loop.
 	validatorsPerLoop = 2
-	// maxValidating bounds one connection's batches at the validators, so that a deep pipeline cannot starve other
-	// connections.
-	maxValidating = 8
+	// maxValidatingBatches bounds one connection's batches at the validators, so that a deep pipeline cannot starve
+	// other connections.
+	maxValidatingBatches = 8
 	// heldRequestOverhead is what a held request counts against Options.OwnedBytes besides its payload.
 	heldRequestOverhead = 128
 )
@@ -45,10 +45,10 @@ type heldRequest struct {
 	needsValidation bool          // it is a batch that a worker must validate
 	interruptPulls  bool          // the connection's PULLs are to be interrupted after this request
 
-	// payload points into memory that frame owns if that was handed over, and otherwise into clone.
-	payload []byte
-	frame   coord.Releaser
-	clone   *bytebufferpool.ByteBuffer
+	// payload points into memory that frame owns if that was handed over, and otherwise into payloadCopy.
+	payload     []byte
+	frame       coord.Releaser
+	payloadCopy *bytebufferpool.ByteBuffer
 
 	// refs counts one reference for the queue, which may pass to the engine, and one for a validator. The validator
 	// sets err before validated.
@@ -60,32 +60,32 @@ type heldRequest struct {
 var (
 	heldRequests = sync.Pool{New: func() any { return new(heldRequest) }}
 	// Small requests have their own pool, or each might pin a buffer that was sized for a batch.
-	smallClones, largeClones bytebufferpool.Pool
+	smallPayloadCopyPool, largePayloadCopyPool bytebufferpool.Pool
 )
 
-func clonePool(size int) *bytebufferpool.Pool {
+func payloadCopyPool(size int) *bytebufferpool.Pool {
 	if size <= smallBlock {
-		return &smallClones
+		return &smallPayloadCopyPool
 	}
-	return &largeClones
+	return &largePayloadCopyPool
 }
 
 // holdRequest appends a request to the held queue, and takes over frame, the owner of payload. If frame is nil, it
-// copies payload, or refuses the request if there is no memory for that. unchecked marks a batch that a worker must
-// validate.
-func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coord.Releaser, unchecked bool) {
+// copies payload, or refuses the request if there is no memory for that. needsValidation marks a batch that a worker
+// must validate.
+func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coord.Releaser, needsValidation bool) {
 	var clone *bytebufferpool.ByteBuffer
 	if frame == nil {
-		clone = clonePool(len(payload)).Get()
+		clone = payloadCopyPool(len(payload)).Get()
 		clone.Set(payload)
-		if payload = clone.B; !c.srv.frames.engineOwned.tryReserve(int64(cap(payload)) + heldRequestOverhead) {
-			clonePool(len(payload)).Put(clone)
-			c.completeOverloaded(req, op)
+		if payload = clone.B; !c.srv.frames.engineOwnedBudget.tryReserve(int64(cap(payload)) + heldRequestOverhead) {
+			payloadCopyPool(len(payload)).Put(clone)
+			c.refuseWithBackpressure(req, op)
 			return
 		}
 	}
 	h := heldRequests.Get().(*heldRequest)
-	h.conn, h.req, h.op, h.needsValidation, h.payload, h.frame, h.clone = c, req, op, unchecked, payload, frame, clone
+	h.conn, h.req, h.op, h.needsValidation, h.payload, h.frame, h.payloadCopy = c, req, op, needsValidation, payload, frame, clone
 	h.arrivedAt = c.loop.now
 	h.refs.Store(1)
 	q := &c.held
@@ -99,7 +99,7 @@ func (c *conn) holdRequest(req uint64, op protocol.Op, payload []byte, frame coo
 }
 
 func (c *conn) startValidation() {
-	for q := &c.held; q.nextToValidate != nil && q.validating < maxValidating; q.nextToValidate = q.nextToValidate.next {
+	for q := &c.held; q.nextToValidate != nil && q.validating < maxValidatingBatches; q.nextToValidate = q.nextToValidate.next {
 		if h := q.nextToValidate; h.needsValidation {
 			q.validating++
 			h.refs.Add(1)
@@ -126,8 +126,8 @@ func (h *heldRequest) Release() {
 	if h.frame != nil {
 		h.frame.Release()
 	} else {
-		h.conn.srv.frames.engineOwned.used.Add(-int64(cap(h.payload)) - heldRequestOverhead)
-		clonePool(len(h.payload)).Put(h.clone)
+		h.conn.srv.frames.engineOwnedBudget.used.Add(-int64(cap(h.payload)) - heldRequestOverhead)
+		payloadCopyPool(len(h.payload)).Put(h.payloadCopy)
 	}
 	*h = heldRequest{}
 	heldRequests.Put(h)
@@ -159,7 +159,7 @@ func (c *conn) submitHeld() {
 func (h *heldRequest) submit() (kept bool) {
 	c, l := h.conn, h.conn.loop
 	var own coord.Releaser
-	if h.frame != nil || len(h.payload) >= ownedFrameMin {
+	if h.frame != nil || len(h.payload) >= minHandOverFrameBytes {
 		own = h
 	}
 	if in, ok := l.ingress.(backdater); ok && h.err == nil && (h.op == protocol.OpPub || h.op == protocol.OpPubBatch) {

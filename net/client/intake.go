@@ -18,8 +18,8 @@ func (c *conn) receive(b []byte) bool {
 	// If gnet's buffer is full, the socket probably has more, so continue reading into a block. The exception is the
 	// rest of a large plaintext frame, which readLargeFrame reads straight into that frame's buffer.
 	var stream []byte
-	if len(b) == eventReadBytes && (c.tls != nil || !c.partial.lacksMuch()) {
-		stream = c.loop.blocks.begin(c.fd, b)
+	if len(b) == eventReadBytes && (c.tls != nil || !c.partialFrame.hasLargeRemainder()) {
+		stream = c.loop.blocks.beginEvent(c.fd, b)
 	}
 	switch {
 	case c.tls != nil && stream != nil:
@@ -27,15 +27,15 @@ func (c *conn) receive(b []byte) bool {
 	case c.tls != nil:
 		return c.decrypt(b)
 	case stream != nil:
-		c.parseStream(stream)
+		c.parseBlockFrames(stream)
 	default:
 		c.parseFrames(b)
 	}
 	return c.readLargeFrame()
 }
 
-// countIn counts n received bytes of frames.
-func (c *conn) countIn(n int) {
+// countReceivedBytes counts n received bytes of frames.
+func (c *conn) countReceivedBytes(n int) {
 	c.srv.bytesIn.Add(uint64(n))
 	c.bytesIn.Add(uint64(n))
 }
@@ -43,21 +43,22 @@ func (c *conn) countIn(n int) {
 // parseFrames handles the complete frames of b in place. It copies a trailing incomplete frame, because the loop reuses
 // the memory of b.
 func (c *conn) parseFrames(b []byte) {
-	c.countIn(len(b))
+	c.countReceivedBytes(len(b))
 	c.beginPartialFrame(c.handleWholeFrames(b, nil))
 }
 
-// parseStream is like parseFrames for bytes in the loop's readBlock. Large publishes go to the engine without a copy.
-func (c *conn) parseStream(b []byte) {
+// parseBlockFrames is like parseFrames for bytes in the loop's readBlock. Large publishes go to the engine without a
+// copy.
+func (c *conn) parseBlockFrames(b []byte) {
 	blocks := &c.loop.blocks
-	c.countIn(len(b))
+	c.countReceivedBytes(len(b))
 	tail := c.handleWholeFrames(b, blocks)
-	if len(b) == streamReadBytes && len(tail) >= protocol.HeaderSize {
-		// The read stopped at streamReadBytes in the middle of this frame, so the rest has probably arrived. Reading it
-		// now saves two copies.
+	if len(b) == maxBlockReadBytes && len(tail) >= protocol.HeaderSize {
+		// The read stopped at maxBlockReadBytes in the middle of this frame, so the rest has probably arrived. Reading
+		// it now saves two copies.
 		frameLen, _, _ := protocol.FrameLen(tail)
-		frame := blocks.complete(c.fd, tail, frameLen)
-		c.countIn(len(frame) - len(tail))
+		frame := blocks.readRestOfFrame(c.fd, tail, frameLen)
+		c.countReceivedBytes(len(frame) - len(tail))
 		tail = c.handleWholeFrames(frame, blocks)
 	}
 	c.beginPartialFrame(tail)
@@ -67,7 +68,7 @@ func (c *conn) parseStream(b []byte) {
 // owner owns the memory of b. If it is nil, b is valid only during the call.
 func (c *conn) handleWholeFrames(b []byte, owner frameOwner) (tail []byte) {
 	for len(b) > 0 && c.acceptsFrames() {
-		if c.partial.active() {
+		if c.partialFrame.active() {
 			b = c.continuePartialFrame(b)
 			continue
 		}
@@ -108,8 +109,8 @@ func (c *conn) beginPartialFrame(b []byte) {
 	if len(b) == 0 {
 		return
 	}
-	p := &c.partial
-	c.partialSince = c.loop.now
+	p := &c.partialFrame
+	c.partialFrameSince = c.loop.now
 	if len(b) < protocol.HeaderSize {
 		p.headLen = copy(p.head[:], b)
 		return
@@ -123,7 +124,7 @@ func (c *conn) beginPartialFrame(b []byte) {
 // continuePartialFrame adds the bytes at the start of b to the incomplete frame, handles it if it is complete, and
 // returns the rest.
 func (c *conn) continuePartialFrame(b []byte) []byte {
-	p := &c.partial
+	p := &c.partialFrame
 	if p.buf == nil {
 		n := copy(p.head[p.headLen:], b)
 		p.headLen += n
@@ -159,7 +160,7 @@ func (c *conn) appendToPartialFrame(b []byte) []byte {
 	if n == 0 {
 		return nil
 	}
-	buf := c.partial.buf
+	buf := c.partialFrame.buf
 	buf.b = append(buf.b, b[:n]...)
 	return b[n:]
 }
@@ -167,11 +168,11 @@ func (c *conn) appendToPartialFrame(b []byte) []byte {
 // reserveFrameSpace calls partialFrame.reserve with the connection's budget. If that is exhausted, it starts closing
 // the connection and returns 0.
 func (c *conn) reserveFrameSpace(arriving int) int {
-	from := &c.srv.frames.partial
+	from := &c.srv.frames.partialFrameBudget
 	if c.phase == phaseConnecting {
-		from = &c.srv.frames.unauthenticated
+		from = &c.srv.frames.unauthenticatedBudget
 	}
-	n := c.partial.reserve(&c.srv.frames, from, arriving)
+	n := c.partialFrame.reserve(&c.srv.frames, from, arriving)
 	if n == 0 {
 		c.srv.warnRateLimited(logevent.ClientFrameMemoryFull, "connection closed: memory limit for incomplete frames reached", slog.Int64("limit_bytes", from.limit))
 		c.failAndClose(protocol.CodeBackpressure, 0, "the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
@@ -181,11 +182,11 @@ func (c *conn) reserveFrameSpace(arriving int) int {
 
 // handleFrameIfComplete handles the partial frame if all of it has arrived.
 func (c *conn) handleFrameIfComplete() {
-	buf := c.partial.buf
-	if buf == nil || len(buf.b) < c.partial.frameLen {
+	buf := c.partialFrame.buf
+	if buf == nil || len(buf.b) < c.partialFrame.frameLen {
 		return
 	}
-	c.partial = partialFrame{}
+	c.partialFrame = partialFrame{}
 	if !c.handleFrame(protocol.Op(buf.b[protocol.LengthSize]), buf.b[protocol.HeaderSize:], buf) {
 		buf.Release()
 	}
@@ -194,8 +195,8 @@ func (c *conn) handleFrameIfComplete() {
 // readLargeFrame reads the rest of a large frame from the socket straight into its buffer, which saves a copy. It
 // returns false if the client has closed or the socket is broken.
 func (c *conn) readLargeFrame() bool {
-	p := &c.partial
-	for left := turnBytes; left > 0 && p.lacksMuch(); {
+	p := &c.partialFrame
+	for left := maxConnBytesPerTurn; left > 0 && p.hasLargeRemainder(); {
 		if len(p.buf.b) == cap(p.buf.b) && c.reserveFrameSpace(1) == 0 {
 			return true
 		}
@@ -217,9 +218,9 @@ func (c *conn) readLargeFrame() bool {
 
 // extendPartialFrame adds the n bytes that were read into partial.freeSpace to the incomplete frame.
 func (c *conn) extendPartialFrame(n int) {
-	buf := c.partial.buf
+	buf := c.partialFrame.buf
 	buf.b = buf.b[:len(buf.b)+n]
-	c.countIn(n)
+	c.countReceivedBytes(n)
 	c.handleFrameIfComplete()
 }
 
@@ -248,7 +249,7 @@ func (c *conn) handleFrame(op protocol.Op, payload []byte, owner frameOwner) (ke
 	if !c.enforcePreConnectLimits(op, protocol.HeaderSize+len(payload)) {
 		return false
 	}
-	c.noteMixedUse(op)
+	c.notePublishOrRead(op)
 	switch op {
 	case protocol.OpPub:
 		return c.handlePub(payload, owner)
@@ -315,11 +316,11 @@ func (c *conn) handlePub(payload []byte, owner frameOwner) (kept bool) {
 		}
 	}
 	c.usedTopics.addID(l.pub.TopicID)
-	c.lastPublish.note(req)
+	c.lastPublish.record(req)
 	own, ok := c.admitPublish(payload, owner)
 	switch {
 	case !ok:
-		c.completeBusy(req)
+		c.refusePubWithBackpressure(req)
 	case c.held.active():
 		c.holdRequest(req, protocol.OpPub, payload, own, false)
 	default:
@@ -382,7 +383,7 @@ func (c *conn) handleRequest(op protocol.Op, payload []byte) {
 		c.auditDefinition(req, payload)
 	}
 	if op == protocol.OpTxPrepare || op == protocol.OpTxEnd {
-		c.lastPublish.note(req)
+		c.lastPublish.record(req)
 	}
 	if op == protocol.OpPull {
 		c.hasPulled, c.lastPull = true, req
@@ -421,7 +422,7 @@ func (c *conn) interruptPulls() {
 // enforceInFlightLimit closes the connection and returns false if it has twice MaxPending requests in flight. It does
 // the same if unread responses pile up before CONNECT, so that they never count in Server.outboundBytes.
 func (c *conn) enforceInFlightLimit(op protocol.Op) bool {
-	if c.requestsInFlight() < 2*c.srv.opts.MaxPending && (c.phase != phaseConnecting || c.Outstanding() < outboundCountStep/2) {
+	if c.requestsInFlight() < 2*c.srv.opts.MaxPending && (c.phase != phaseConnecting || c.Outstanding() < outboundCountStepBytes/2) {
 		return true
 	}
 	c.Shut(protocol.CodeBackpressure, op, "too many requests in flight on this connection: read the responses and send fewer at a time")
@@ -429,12 +430,12 @@ func (c *conn) enforceInFlightLimit(op protocol.Op) bool {
 	return false
 }
 
-// completeBusy responds to a PUB with the backpressure error (0x4001), in order and without allocating.
-func (c *conn) completeBusy(req uint64) {
+// refusePubWithBackpressure responds to a PUB with the backpressure error (0x4001), in order and without allocating.
+func (c *conn) refusePubWithBackpressure(req uint64) {
 	c.srv.backpressured.Add(1)
 	c.mu.Lock()
 	if !c.outputEnded {
-		c.responses.putBusy(req)
+		c.responses.putBackpressure(req)
 		c.queueReadyResponses()
 	}
 	c.mu.Unlock()

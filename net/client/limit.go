@@ -118,12 +118,12 @@ func (s *Server) refuseOverLimit(nc *net.TCPConn) {
 		_, _ = nc.Write(frame) // fits the empty socket buffer, so it needs no slot
 	}
 	v := &offLoopConn{nc: nc}
-	if !s.limit.beginRefusal() || !s.offLoop.add(v) { // add fails only during shutdown, when slots no longer matter
+	if !s.limit.beginRefusal() || !s.offLoopConns.add(v) { // add fails only during shutdown, when slots no longer matter
 		_ = nc.Close()
 		return
 	}
 	go func() {
-		defer s.offLoop.remove(v)
+		defer s.offLoopConns.remove(v)
 		defer s.limit.endRefusal()
 		if s.opts.TLS != nil {
 			var out net.Conn = nc

@@ -16,10 +16,10 @@ type transportCredentials struct {
 	certificate []string        // from access.CertificateNames
 }
 
-// webSocketProof returns the credentials from a WebSocket client's TLS certificate. It ignores the certificate if the
-// page's origin is allowed only by "*". A browser presents its certificate on behalf of any site, which could then act
-// as the browser's user.
-func (s *Server) webSocketProof(outer net.Conn, origin string) transportCredentials {
+// webSocketCredentials returns the credentials from a WebSocket client's TLS certificate. It ignores the certificate if
+// the page's origin is allowed only by "*". A browser presents its certificate on behalf of any site, which could then
+// act as the browser's user.
+func (s *Server) webSocketCredentials(outer net.Conn, origin string) transportCredentials {
 	secure, ok := outer.(interface{ ConnectionState() tls.ConnectionState })
 	named := slices.DeleteFunc(slices.Clone(s.opts.WSOrigins), func(o string) bool { return o == "*" })
 	if !ok || (origin != "" && !OriginAllowed(named, origin)) {

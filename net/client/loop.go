@@ -25,24 +25,24 @@ type loop struct {
 	wakeSocket *wakeSocket
 
 	// Owned by the event loop.
-	ingress         Ingress
-	batchIngress    BatchIngress // ingress, if it supports batches
-	needsFlush      bool         // ingress has requests that are not flushed
-	now             time.Duration
-	wheel           timerWheel
-	lastTickAt      time.Duration // time of the last tick
-	skippedTimers   bool          // the last tick followed a stall and ran no timers
-	connCount       int
-	bytesSincePoll  int               // bytes written since gnet last polled
-	pub             protocol.Pub      // the PUB being handled
-	pubBatch        protocol.PubBatch // the PUB_BATCH being handled
-	iov             []unix.Iovec      // scratch space for writev
-	sentOwners      []coord.Releaser  // scratch space for consumeSent
-	plaintext       []byte            // scratch space for decrypt
-	blocks          blockReader
-	spareList       []*conn
-	stopping        bool
-	rulesGeneration uint64 // of the access rules that all connections were last checked against
+	ingress          Ingress
+	batchIngress     BatchIngress // ingress, if it supports batches
+	needsFlush       bool         // ingress has requests that are not flushed
+	now              time.Duration
+	wheel            timerWheel
+	lastTickAt       time.Duration // time of the last tick
+	skippedTimers    bool          // the last tick followed a stall and ran no timers
+	connCount        int
+	bytesSincePoll   int               // bytes written since gnet last polled
+	pub              protocol.Pub      // the PUB being handled
+	pubBatch         protocol.PubBatch // the PUB_BATCH being handled
+	iov              []unix.Iovec      // scratch space for writev
+	sentOwners       []coord.Releaser  // scratch space for consumeSent
+	plaintext        []byte            // scratch space for decrypt
+	blocks           blockReader
+	sparePostedConns []*conn
+	stopping         bool
+	rulesGeneration  uint64 // of the access rules that all connections were last checked against
 
 	// Safe for any goroutine; mu guards the fields after it.
 	pulse        loopwatch.Pulse
@@ -63,7 +63,7 @@ func newLoop(s *Server, gl gnet.EventLoop) *loop {
 		now:     s.now(),
 		iov:     make([]unix.Iovec, 0, maxIovecs),
 	}
-	l.blocks.budget = &s.frames.engineOwned
+	l.blocks.budget = &s.frames.engineOwnedBudget
 	l.batchIngress, _ = l.ingress.(BatchIngress)
 	if s.opts.TLS != nil {
 		l.plaintext = make([]byte, plaintextBytes)
@@ -80,8 +80,8 @@ func (l *loop) post(c *conn) {
 	l.wakeLocked()
 }
 
-// postFirst puts connections that have not had their turn back at the front of the posted list.
-func (l *loop) postFirst(conns []*conn) {
+// requeueAtFront puts connections that have not had their turn back at the front of the posted list.
+func (l *loop) requeueAtFront(conns []*conn) {
 	l.mu.Lock()
 	l.posted = slices.Insert(l.posted, 0, conns...)
 	l.wakeLocked()
@@ -135,11 +135,11 @@ func (l *loop) detach() {
 	}
 }
 
-// Run implements gnet.Runnable. It serves the posted connections and runs the other pending work. After turnBytes of
-// writes it lets gnet poll before it continues.
+// Run implements gnet.Runnable. It serves the posted connections and runs the other pending work. After
+// maxConnBytesPerTurn of writes it lets gnet poll before it continues.
 func (l *loop) Run(context.Context) error {
 	l.pulse.Beat()
-	if l.bytesSincePoll >= turnBytes {
+	if l.bytesSincePoll >= maxConnBytesPerTurn {
 		l.bytesSincePoll = 0
 		if l.wakeSocket.signal() {
 			return nil // wakePending stays set, so no task is queued until resume
@@ -148,13 +148,13 @@ func (l *loop) Run(context.Context) error {
 	l.now = l.srv.now()
 	l.mu.Lock()
 	list, tick, stop, runInline := l.posted, l.tickDue, l.stopDue, l.inlineRunDue
-	l.posted = l.spareList[:0]
+	l.posted = l.sparePostedConns[:0]
 	l.tickDue, l.stopDue, l.inlineRunDue, l.wakePending = false, false, false, false
 	l.mu.Unlock()
 
 	for i, c := range list {
-		if l.bytesSincePoll >= turnBytes {
-			l.postFirst(list[i:])
+		if l.bytesSincePoll >= maxConnBytesPerTurn {
+			l.requeueAtFront(list[i:])
 			break
 		}
 		c.postedToLoop.Store(false) // first, so that output queued from now on posts c again
@@ -163,7 +163,7 @@ func (l *loop) Run(context.Context) error {
 		}
 	}
 	clear(list)
-	l.spareList = list[:0]
+	l.sparePostedConns = list[:0]
 	if stop && !l.stopping {
 		l.stopping = true
 		l.wheel.each(l.beginStop)
@@ -180,14 +180,14 @@ func (l *loop) Run(context.Context) error {
 	return nil
 }
 
-// stallTicks is the number of missed ticks that counts as a stall: an inline disk write hung, or the process was
-// stopped.
-const stallTicks = 20
+// missedTicksForStall is the number of missed ticks that counts as a stall: an inline disk write hung, or the process
+// was stopped.
+const missedTicksForStall = 20
 
 // tick runs the timers that are due. After a stall it skips them once, so that gnet first reads what the clients have
 // sent meanwhile and they do not time out.
 func (l *loop) tick() {
-	l.skippedTimers = !l.skippedTimers && l.now-l.lastTickAt > stallTicks*l.wheel.tick
+	l.skippedTimers = !l.skippedTimers && l.now-l.lastTickAt > missedTicksForStall*l.wheel.tick
 	l.lastTickAt = l.now
 	l.enforceReloadedRules()
 	if !l.skippedTimers {
@@ -237,7 +237,7 @@ func (l *loop) handleReadable(c *conn, b []byte) gnet.Action {
 	c.enforceReloadedRules()
 	c.enforceTokenExpiry()
 	alive := c.receive(b)
-	c.lastPublish.publish()
+	c.lastPublish.makeVisible()
 	if l.needsFlush {
 		l.flushIngress()
 	}
@@ -313,8 +313,8 @@ func (l *loop) adoptHalfClosed(c *conn) bool {
 	return true
 }
 
-// destroyAdopted closes the connections that adoptHalfClosed has taken over from gnet.
-func (l *loop) destroyAdopted() {
+// destroyHalfClosedConns closes the connections that adoptHalfClosed has taken over from gnet.
+func (l *loop) destroyHalfClosedConns() {
 	l.wheel.each(func(c *conn) {
 		if c.ownsFD {
 			l.destroy(c)

@@ -138,24 +138,25 @@ const (
 	// unauthenticatedFrameBytes bounds the memory for incomplete frames of all connections before CONNECT: 8,192 of the
 	// smallest buffers, or about 512 of the largest. A CONNECT that arrives in one piece needs none.
 	unauthenticatedFrameBytes = 32 << 20
-	// ownedFrameMin is the size from which a publish that was assembled or held in a buffer of its own is handed over
-	// to the engine instead of copied.
-	ownedFrameMin = 64 << 10
-	// readIntoMin is how many bytes of a frame must be missing for it to be read directly into its own buffer.
-	readIntoMin = 64 << 10
-	// turnBytes is how much one connection may write, or read of large frames, before the loop turns to the next.
-	turnBytes = 512 << 10
+	// minHandOverFrameBytes is the size from which a publish that was assembled or held in a buffer of its own is
+	// handed over to the engine instead of copied.
+	minHandOverFrameBytes = 64 << 10
+	// minDirectReadBytes is how many bytes of a frame must be missing for it to be read directly into its own buffer.
+	minDirectReadBytes = 64 << 10
+	// maxConnBytesPerTurn is how much one connection may write, or read of large frames, before the loop turns to the
+	// next.
+	maxConnBytesPerTurn = 512 << 10
 	// unpinAfter is how long borrowed memory may wait on a full socket before it is copied and released.
 	unpinAfter = time.Second
-	// outboundCountStep is the smallest change in a connection's copied bytes that updates Server.outboundBytes.
+	// outboundCountStepBytes is the smallest change in a connection's copied bytes that updates Server.outboundBytes.
 	// minOutboundShare is what a connection may queue even when that budget is exhausted.
-	outboundCountStep = 16 << 10
-	minOutboundShare  = 64 << 10
+	outboundCountStepBytes = 16 << 10
+	minOutboundShare       = 64 << 10
 	// maxTick and minTick bound the resolution of the timers.
 	maxTick = 50 * time.Millisecond
 	minTick = time.Millisecond
-	// minPartialBytes is the memory that one largest frame takes while it moves to its last buffer.
-	minPartialBytes = protocol.MaxFrameSize + 4<<20
+	// minPartialFrameBudget is the memory that one largest frame takes while it moves to its last buffer.
+	minPartialFrameBudget = protocol.MaxFrameSize + 4<<20
 	// maxLoops bounds Options.Loops.
 	maxLoops = 256
 )
@@ -217,7 +218,7 @@ func (o *Options) validate() error {
 	check(o.MaxConnections > 0, "at most %d connections: allow at least 1", o.MaxConnections)
 	check(o.MaxPending > 0 && o.MaxPending <= 1<<24, "%d in-flight requests per connection: use 1 to %d", o.MaxPending, 1<<24)
 	check(o.MaxOutbound > 0, "%d outbound bytes per connection: use a positive number", o.MaxOutbound)
-	check(o.PartialBytes >= minPartialBytes, "%d bytes for incomplete frames: use at least %d", o.PartialBytes, minPartialBytes)
+	check(o.PartialBytes >= minPartialFrameBudget, "%d bytes for incomplete frames: use at least %d", o.PartialBytes, minPartialFrameBudget)
 	check(o.OwnedBytes >= protocol.MaxFrameSize, "%d bytes for large frames: use at least %d", o.OwnedBytes, protocol.MaxFrameSize)
 	return errors.Join(errs...)
 }

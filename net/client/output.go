@@ -78,8 +78,8 @@ func (q *outQueue) copyIn(frame []byte) {
 // newBlock returns a block for appending n bytes. It is small if n is small and the queue either has few copied bytes
 // or ends in a segment that is not copied.
 func (q *outQueue) newBlock(n int) *outBlock {
-	between := len(q.segs) > q.head && q.segs[len(q.segs)-1].block == nil
-	if n <= smallBlock && (between || q.copied <= smallBlock) {
+	afterBorrowed := len(q.segs) > q.head && q.segs[len(q.segs)-1].block == nil
+	if n <= smallBlock && (afterBorrowed || q.copied <= smallBlock) {
 		return smallBlocks.Get().(*outBlock)
 	}
 	return largeBlocks.Get().(*outBlock)
@@ -193,19 +193,19 @@ func (s *borrowedSegment) clone() bool {
 		return true
 	}
 	s.b = make([]byte, s.fileBytes)
-	return s.file.readRest(s.b)
+	return s.file.readRemainingRange(s.b)
 }
 
 // borrowedUpTo appends the first borrowed segments and file ranges to list, as many as can be copied without the
 // queue's copied bytes exceeding limit.
 func (q *outQueue) borrowedUpTo(limit int, list []borrowedSegment) []borrowedSegment {
-	room := limit - q.copied
+	remaining := limit - q.copied
 	for i := q.head; i < len(q.segs); i++ {
 		s := &q.segs[i]
 		if s.owner == nil {
 			continue
 		}
-		if room -= len(s.b) + s.fileBytes; room < 0 {
+		if remaining -= len(s.b) + s.fileBytes; remaining < 0 {
 			break
 		}
 		file, _ := s.owner.(*fileSend)

@@ -380,7 +380,7 @@ func TestPush_ReadersThatNeverReadTogether(t *testing.T) {
 			c.Push(value)
 		}
 		c.Flush()
-		if sum := s.outboundBytes.Load(); sum > s.opts.OutboundBytes+readers*(minOutboundShare+outboundCountStep)+int64(len(value)) {
+		if sum := s.outboundBytes.Load(); sum > s.opts.OutboundBytes+readers*(minOutboundShare+outboundCountStepBytes)+int64(len(value)) {
 			t.Fatalf("%d bytes are queued, the bound is %d", sum, s.opts.OutboundBytes)
 		}
 	}
@@ -451,7 +451,7 @@ func TestAnswerRing_RestoresTheOrder(t *testing.T) {
 			open = append(open[:i], open[i+1:]...)
 			switch {
 			case rnd.IntN(10) == 0:
-				r.putBusy(req)
+				r.putBackpressure(req)
 			default:
 				r.put(req, responseFor(req))
 			}

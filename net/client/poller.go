@@ -20,8 +20,8 @@ type writePoller struct {
 	conns map[uint64]*conn // every connection that was armed, by id; events for other ids are stale
 }
 
-// stopID is the id of the descriptor that ends the poller; connections count from 1.
-const stopID = 0
+// pollerStopEventID is the id of the descriptor that ends the poller; connections count from 1.
+const pollerStopEventID = 0
 
 func newWritePoller() (*writePoller, error) {
 	epfd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
@@ -30,7 +30,7 @@ func newWritePoller() (*writePoller, error) {
 	}
 	wakefd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err == nil {
-		ev := newEpollEvent(unix.EPOLLIN, stopID)
+		ev := newEpollEvent(unix.EPOLLIN, pollerStopEventID)
 		if err = unix.EpollCtl(epfd, unix.EPOLL_CTL_ADD, wakefd, &ev); err != nil {
 			err = errors.Join(err, unix.Close(wakefd))
 		}
@@ -87,7 +87,7 @@ func (p *writePoller) run() {
 		}
 		for _, ev := range events[:max(n, 0)] {
 			id := uint64(uint32(ev.Fd)) | uint64(uint32(ev.Pad))<<32
-			if id == stopID {
+			if id == pollerStopEventID {
 				return
 			}
 			p.mu.Lock()

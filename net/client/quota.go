@@ -26,14 +26,14 @@ func (c *conn) withinConsumeQuota(req uint64, op protocol.Op) bool {
 		return false
 	}
 	c.observers.add(req, func(response []byte) []byte {
-		c.chargeConsume(len(response))
+		c.chargeConsumeQuota(len(response))
 		return response
 	})
 	return true
 }
 
-// chargeConsume charges n bytes to the user's consume quota. Any goroutine.
-func (c *conn) chargeConsume(n int) {
+// chargeConsumeQuota charges n bytes to the user's consume quota. Any goroutine.
+func (c *conn) chargeConsumeQuota(n int) {
 	if c.grants != nil {
 		c.grants.session.ChargeConsume(n)
 	}

@@ -12,12 +12,13 @@ import (
 const (
 	// readBlockBytes is the size of a readBlock.
 	readBlockBytes = 1 << 20
-	// streamReadBytes is the most that one readable event reads into a block, including the bytes that gnet has read.
-	streamReadBytes = 256 << 10
-	// streamOverrunBytes may be read in addition, to complete the last frame.
-	streamOverrunBytes = 128 << 10
-	// blockFrameMin is the payload size from which a publish stays in its block. Copying a smaller one costs little.
-	blockFrameMin = 8 << 10
+	// maxBlockReadBytes is the most that one readable event reads into a block, including the bytes that gnet has read.
+	maxBlockReadBytes = 256 << 10
+	// maxBlockOverrunBytes may be read in addition, to complete the last frame.
+	maxBlockOverrunBytes = 128 << 10
+	// minInBlockPayloadBytes is the payload size from which a publish stays in its block. Copying a smaller one costs
+	// little.
+	minInBlockPayloadBytes = 8 << 10
 	// A block is charged only if the total use then stays within 1/blockBudgetDivisor of Options.OwnedBytes. The rest
 	// is left for large frames, which are refused when that memory is exhausted.
 	blockBudgetDivisor = 4
@@ -46,29 +47,30 @@ func (b *readBlock) Release() {
 // blockReader reads from sockets into blocks. It belongs to one loop, and serves one readable event at a time.
 type blockReader struct {
 	budget *memoryBudget
-	block  *readBlock // nil until the first call of begin
+	block  *readBlock // nil until the first call of beginEvent
 	// These are offsets in block. The bytes before pinned may still be in use and must not be overwritten. The current
 	// event has read up to end.
 	pinned, end int
 }
 
-// begin copies head, the bytes that gnet has read, into the block, appends more from the socket and returns both. It
-// returns nil if the block is full and the budget allows no other. The caller then has only gnet's small reads.
-func (r *blockReader) begin(fd int, head []byte) []byte {
+// beginEvent copies head, the bytes that gnet has read, into the block, appends more from the socket and returns both.
+// It returns nil if the block is full and the budget allows no other. The caller then has only gnet's small reads.
+func (r *blockReader) beginEvent(fd int, head []byte) []byte {
 	if !r.ensureSpace() {
 		return nil
 	}
 	start := r.pinned
 	r.end = start + copy(r.block.mem[start:], head)
-	r.read(fd, streamReadBytes-len(head))
+	r.read(fd, maxBlockReadBytes-len(head))
 	return r.block.mem[start:r.end]
 }
 
-// complete tries to read the rest of a frame of frameLen bytes, unless more than streamOverrunBytes are missing. tail
-// is the start of that frame, and must be the last bytes read. The result is tail, extended by the new bytes.
-func (r *blockReader) complete(fd int, tail []byte, frameLen int) []byte {
+// readRestOfFrame tries to read the rest of a frame of frameLen bytes, unless more than maxBlockOverrunBytes are
+// missing. tail is the start of that frame, and must be the last bytes read. The result is tail, extended by the new
+// bytes.
+func (r *blockReader) readRestOfFrame(fd int, tail []byte, frameLen int) []byte {
 	start := r.end - len(tail)
-	if missing := frameLen - len(tail); missing <= streamOverrunBytes {
+	if missing := frameLen - len(tail); missing <= maxBlockOverrunBytes {
 		r.read(fd, missing)
 	}
 	return r.block.mem[start:r.end]
@@ -90,7 +92,7 @@ func (r *blockReader) ensureSpace() bool {
 	case r.block.refs.Load() == 1:
 		r.pinned = 0 // the engine has released everything, and this memory is still in the CPU's cache
 		return true
-	case r.pinned+streamReadBytes+streamOverrunBytes <= readBlockBytes:
+	case r.pinned+maxBlockReadBytes+maxBlockOverrunBytes <= readBlockBytes:
 		return true
 	case r.budget.tryReserveWithin(readBlockBytes, r.budget.limit/blockBudgetDivisor):
 		r.block.Release() // the last release, which may be this one, returns the charge
@@ -105,7 +107,7 @@ func (r *blockReader) ensureSpace() bool {
 
 // handOver implements frameOwner for the frames of the current event.
 func (r *blockReader) handOver(payload []byte) (own coord.Releaser, ok bool) {
-	if len(payload) < blockFrameMin {
+	if len(payload) < minInBlockPayloadBytes {
 		return nil, true
 	}
 	r.block.refs.Add(1)

@@ -30,7 +30,7 @@ func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, eventReadBytes) }
 	var frames [][]byte
 	var owners []coord.Releaser
-	for frame := r.begin(fd, content(0)); frame != nil; frame = r.begin(fd, content(len(frames))) {
+	for frame := r.beginEvent(fd, content(0)); frame != nil; frame = r.beginEvent(fd, content(len(frames))) {
 		own, _ := r.handOver(frame)
 		frames, owners = append(frames, frame), append(owners, own)
 		if len(frames)*eventReadBytes > (blocks+1)*readBlockBytes {
@@ -49,15 +49,15 @@ func TestBlockReader_HeldFramesStayIntactWithinTheBudget(t *testing.T) {
 	if used := budget.used.Load(); used != 0 {
 		t.Errorf("%d bytes are still charged", used)
 	}
-	if r.begin(fd, content(0)) == nil || r.pinned != 0 {
+	if r.beginEvent(fd, content(0)) == nil || r.pinned != 0 {
 		t.Error("the current block is not reused from its start")
 	}
 }
 
 func TestBlockReader_ASmallFramePinsNothing(t *testing.T) {
 	r := blockReader{budget: &memoryBudget{limit: protocol.MaxFrameSize}}
-	stream := r.begin(emptySocket(t), make([]byte, eventReadBytes))
-	if own, ok := r.handOver(stream[:blockFrameMin-1]); own != nil || !ok || r.pinned != 0 {
+	stream := r.beginEvent(emptySocket(t), make([]byte, eventReadBytes))
+	if own, ok := r.handOver(stream[:minInBlockPayloadBytes-1]); own != nil || !ok || r.pinned != 0 {
 		t.Errorf("the frame has the owner %v and pins %d bytes; accepted: %v", own, r.pinned, ok)
 	}
 }
@@ -72,7 +72,7 @@ func TestStream_FramesOfEverySizeArriveWholeAndInOrder(t *testing.T) {
 	}
 	s := serve(t, e, nil)
 	p := connect(t, s)
-	sizes := []int{1, blockFrameMin + 1, 60_002, 103, 30_004, streamOverrunBytes + 5, 20_006, streamReadBytes + 7, 40_008}
+	sizes := []int{1, minInBlockPayloadBytes + 1, 60_002, 103, 30_004, maxBlockOverrunBytes + 5, 20_006, maxBlockReadBytes + 7, 40_008}
 	const frames = 200
 	var stream []byte
 	for i := range frames {

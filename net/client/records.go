@@ -24,7 +24,7 @@ type recordLayer struct {
 // write sends unsent records and then iov, the front of the output queue. It returns the bytes of iov that were sent,
 // even with an error, which is EAGAIN if the socket is full.
 func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sent int, err error) {
-	var few [directIovecs][]byte
+	var few [maxDirectWriteIovecs][]byte
 	pieces, total := few[:0], 0
 	if len(iov) > len(few) {
 		pieces = make([][]byte, 0, maxIovecs)
@@ -40,8 +40,8 @@ func (r *recordLayer) write(to func([]byte) (int, error), iov []unix.Iovec) (sen
 		if err = r.flush(to); err != nil {
 			break
 		}
-		gone := min(r.encryptedBytes, total-sent) // an earlier call may have seen more of the queue
-		sent, r.encryptedBytes = sent+gone, r.encryptedBytes-gone
+		flushed := min(r.encryptedBytes, total-sent) // an earlier call may have seen more of the queue
+		sent, r.encryptedBytes = sent+flushed, r.encryptedBytes-flushed
 		if sent == total {
 			break
 		}
@@ -92,7 +92,7 @@ func (c *conn) decrypt(ciphertext []byte) bool {
 	session.Feed(ciphertext)
 	for {
 		// The rest of a large frame goes straight to its buffer, which saves a copy.
-		into := c.partial.freeSpace()
+		into := c.partialFrame.freeSpace()
 		inFrame := len(into) >= tlsio.RecordBytes
 		if !inFrame {
 			into = c.loop.plaintext

@@ -192,7 +192,7 @@ func FuzzTLSRecords(f *testing.F) {
 				authentic += len(content)
 			}
 		}
-		feedLoop(t, c, splitByPlan(append(stream, p.record(recordAlert, []byte{1, 0})...), reads, streamReadBytes)...)
+		feedLoop(t, c, splitByPlan(append(stream, p.record(recordAlert, []byte{1, 0})...), reads, maxBlockReadBytes)...)
 
 		responses, err := 0, p.nextPub(0)
 		for ; err == nil; err = p.nextPub(uint64(responses)) {
@@ -254,7 +254,7 @@ func fillSocket(t *testing.T, c *conn, size int) (pushed uint64) {
 
 func TestTLS_AFullSocketKeepsRecordsInOrder(t *testing.T) {
 	t.Parallel()
-	for _, size := range []int{directBytes - 100, tlsio.SealBytes + 100} { // written by Flush, and by the loop
+	for _, size := range []int{maxDirectWriteBytes - 100, tlsio.SealBytes + 100} { // written by Flush, and by the loop
 		s, config := serveTLS(t, newFakeEngine(1), longCloseTimeouts)
 		p, c := connectRecords(t, s, config)
 		pushed := fillSocket(t, c, size)
@@ -302,7 +302,7 @@ func TestTLS_UnreadKeyUpdatesAreBounded(t *testing.T) {
 
 func TestTLS_HalfOpenHandshakesDelayNobodyAndAreEvicted(t *testing.T) {
 	t.Parallel()
-	const limit = minEvictable + 4
+	const limit = minConnsBeforeEviction + 4
 	s, config := serveTLS(t, newFakeEngine(1), func(o *Options) { o.MaxConnections = limit })
 	first := connectTLS(t, s, config)
 	for i := range 2 * limit {

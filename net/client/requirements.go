@@ -15,12 +15,12 @@ type requirement struct {
 	needsNoGrant bool
 	// topic is set if the request gives a topic id in place of Need.Topic.
 	topic topicRef
-	// standing is set if the request keeps sending data, so that withdrawing the grant must close the connection.
-	standing bool
-	// consumes says that the response counts against the consume quota.
-	consumes bool
-	// publishes says that the payload counts against the publish quota.
-	publishes bool
+	// isLongLived is set if the request keeps sending data, so that withdrawing the grant must close the connection.
+	isLongLived bool
+	// usesConsumeQuota says that the response counts against the consume quota.
+	usesConsumeQuota bool
+	// usesPublishQuota says that the payload counts against the publish quota.
+	usesPublishQuota bool
 }
 
 // topicRef is a topic id within a payload.
@@ -52,37 +52,37 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 			return requirement{}, err
 		}
 		topic := topicRef{field: payload[2+len(m.Group):][:2], id: uint32(m.TopicID), incarnation: protocol.UnknownIncarnation}
-		return requirement{Need: access.Need{Action: access.Join, Group: string(m.Group)}, topic: topic, standing: true}, nil
+		return requirement{Need: access.Need{Action: access.Join, Group: string(m.Group)}, topic: topic, isLongLived: true}, nil
 	case protocol.OpFetch:
 		var m protocol.Fetch
 		if err := m.Decode(payload); err != nil {
 			return requirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Read}, topic: leadingTopic(payload), standing: true}, nil
+		return requirement{Need: access.Need{Action: access.Read}, topic: parseTopicRefPrefix(payload), isLongLived: true}, nil
 	case protocol.OpQuery:
 		var m protocol.Query
 		if err := m.Decode(payload); err != nil {
 			return requirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Read}, topic: leadingTopic(payload), consumes: true}, nil
+		return requirement{Need: access.Need{Action: access.Read}, topic: parseTopicRefPrefix(payload), usesConsumeQuota: true}, nil
 	case protocol.OpTrace:
 		var m protocol.Trace
 		if err := m.Decode(payload); err != nil {
 			return requirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: leadingTopic(payload)}, nil
+		return requirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
 	case protocol.OpTxPrepare:
 		var m protocol.TxPrepare
 		if err := m.Decode(payload); err != nil {
 			return requirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: leadingTopic(payload), publishes: true}, nil
+		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload), usesPublishQuota: true}, nil
 	case protocol.OpTxEnd:
 		var m protocol.TxEnd
 		if err := m.Decode(payload); err != nil {
 			return requirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: leadingTopic(payload)}, nil
+		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload)}, nil
 	case protocol.OpBackup:
 		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	case protocol.OpTxListen:
@@ -90,7 +90,7 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 		if err := m.Decode(payload); err != nil {
 			return requirement{}, err
 		}
-		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: leadingTopic(payload), standing: true}, nil
+		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: parseTopicRefPrefix(payload), isLongLived: true}, nil
 	case protocol.OpTxList:
 		var m protocol.TxList
 		if err := m.Decode(payload); err != nil || m.TopicID == protocol.AllTopics {
@@ -109,7 +109,7 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 	case protocol.OpDefinition:
 		var m protocol.Definition
 		err := m.Decode(payload)
-		return requirement{Need: definitionNeed(&m)}, err
+		return requirement{Need: grantNeededForDefinition(&m)}, err
 	case protocol.OpStats:
 		return requirement{needsNoGrant: true}, nil // its result has only what the user may describe
 	case protocol.OpTransfer:
@@ -119,8 +119,8 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 	}
 }
 
-// leadingTopic reads the topic_id and incarnation that version 2 requests start with.
-func leadingTopic(payload []byte) topicRef {
+// parseTopicRefPrefix reads the topic_id and incarnation that version 2 requests start with.
+func parseTopicRefPrefix(payload []byte) topicRef {
 	return topicRef{field: payload[:4], id: binary.BigEndian.Uint32(payload), incarnation: binary.BigEndian.Uint64(payload[4:])}
 }
 

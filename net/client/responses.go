@@ -5,16 +5,16 @@ import "fmt"
 // inlineResponseBytes is the largest response that a slot stores without allocating. The OK of a PUB has 36 bytes.
 const inlineResponseBytes = 38
 
-// minSlots is the size of a connection's first ring of slots; it doubles from there.
-const minSlots = 16
+// minResponseSlots is the size of a connection's first ring of slots; it doubles from there.
+const minResponseSlots = 16
 
 type slotState uint8
 
 const (
-	slotWaiting  slotState = iota // no response yet
-	slotInline                    // the response is in responseSlot.inline
-	slotOverflow                  // the response is in responseSlot.overflow
-	slotBusy                      // the response is Server.pubBackpressureFrame
+	slotWaiting      slotState = iota // no response yet
+	slotInline                        // the response is in responseSlot.inline
+	slotOverflow                      // the response is in responseSlot.overflow
+	slotBackpressure                  // the response is Server.pubBackpressureFrame
 )
 
 // responseSlot holds the response to one request until all earlier responses are queued.
@@ -55,7 +55,7 @@ func (r *responseRing) skip(n int) {
 
 // grow doubles the ring.
 func (r *responseRing) grow() {
-	next := make([]responseSlot, max(minSlots, 2*len(r.slots)))
+	next := make([]responseSlot, max(minResponseSlots, 2*len(r.slots)))
 	for i := range r.slots {
 		req := r.head + uint64(i)
 		next[req&uint64(len(next)-1)] = r.slots[req&uint64(len(r.slots)-1)]
@@ -80,11 +80,11 @@ func (r *responseRing) put(req uint64, frame []byte) {
 	s.state = slotOverflow
 }
 
-// putBusy marks req as a PUB that is refused with the backpressure error.
-func (r *responseRing) putBusy(req uint64) {
+// putBackpressure marks req as a PUB that is refused with the backpressure error.
+func (r *responseRing) putBackpressure(req uint64) {
 	s := r.slotOf(req)
 	s.assertWaiting(req)
-	s.state = slotBusy
+	s.state = slotBackpressure
 }
 
 func (s *responseSlot) assertWaiting(req uint64) {
@@ -110,7 +110,7 @@ func (r *responseRing) pop(out *outQueue, busy []byte) bool {
 			r.freeBuffers = append(r.freeBuffers, s.overflow)
 		}
 		s.overflow = nil
-	case slotBusy:
+	case slotBackpressure:
 		out.copyIn(busy)
 	}
 	s.state = slotWaiting

@@ -14,8 +14,8 @@ var _ coord.RouteFollower = (*conn)(nil)
 // FollowsRoutes implements coord.RouteFollower.
 func (c *conn) FollowsRoutes() bool { return c.followsRoutes }
 
-// setRoute is the audit log's name for a SET_ROUTE.
-const setRoute = "route.set"
+// auditActionSetRoute is the audit log's name for a SET_ROUTE.
+const auditActionSetRoute = "route.set"
 
 // auditSetRoute arranges for a SET_ROUTE to be logged once its outcome is known.
 func (c *conn) auditSetRoute(req uint64, payload []byte) {
@@ -23,12 +23,12 @@ func (c *conn) auditSetRoute(req uint64, payload []byte) {
 	if m.Decode(payload) != nil || m.Route.Validate() != nil {
 		return
 	}
-	change := access.Change{Op: setRoute, Topic: m.Route.Topic, Detail: describeRoute(&m.Route)}
+	change := access.Change{Op: auditActionSetRoute, Topic: m.Route.Topic, Detail: describeRoute(&m.Route)}
 	c.observers.add(req, func(response []byte) []byte {
 		switch code := errorCode(response); {
 		case response == nil:
 			change.Unconfirmed = "the connection closed before the response"
-		case mayHaveCommitted(setRoute, code):
+		case mayHaveCommitted(auditActionSetRoute, code):
 			change.Unconfirmed = code.Name()
 		case code != 0:
 			return response

@@ -91,11 +91,11 @@ type batchMember struct {
 
 // add is like conn.Flush, but defers the direct write until send.
 func (b *sendBatch) add(c *conn) {
-	if c.postedToLoop.Load() || c.batchState.postponeFlush() {
+	if c.postedToLoop.Load() || c.sendBatchMembership.postponeFlush() {
 		return
 	}
-	var iovs [directIovecs]unix.Iovec
-	iov, n, ok := c.beginDirect(iovs[:0])
+	var iovs [maxDirectWriteIovecs]unix.Iovec
+	iov, n, ok := c.beginDirectWrite(iovs[:0])
 	if !ok {
 		c.postToLoop()
 		return
@@ -104,7 +104,7 @@ func (b *sendBatch) add(c *conn) {
 		c.writeMu.Unlock()
 		return
 	}
-	c.batchState.enter()
+	c.sendBatchMembership.enter()
 	start := len(b.data)
 	if c.tls == nil {
 		for _, v := range iov {
@@ -112,7 +112,7 @@ func (b *sendBatch) add(c *conn) {
 		}
 	} else if sealed, err := c.tls.write(b.collect, iov); err != nil {
 		n = sealed
-		c.batchState.postponeFlush() // the next write gets the error again
+		c.sendBatchMembership.postponeFlush() // the next write gets the error again
 	}
 	b.sends = append(b.sends, sendring.Send{FD: c.fd, Data: b.data[start:]})
 	b.members = append(b.members, batchMember{c, n})
@@ -132,17 +132,17 @@ func (b *sendBatch) send() {
 		return
 	}
 	b.err = b.ring.Send(b.sends)
-	var owners [directIovecs]coord.Releaser
+	var owners [maxDirectWriteIovecs]coord.Releaser
 	for i, s := range b.sends {
-		c, gone, rest := b.members[i].conn, b.members[i].bytes, s.Data[s.Sent:]
+		c, sentBytes, rest := b.members[i].conn, b.members[i].bytes, s.Data[s.Sent:]
 		if c.tls == nil {
-			gone = s.Sent
+			sentBytes = s.Sent
 		} else if len(rest) > 0 {
-			c.tls.undoWrite(rest, gone)
-			gone = 0
+			c.tls.undoWrite(rest, sentBytes)
+			sentBytes = 0
 		}
-		c.consumeSent(gone, &c.srv.sent.borrowed, owners[:0])
-		postponed := c.batchState.leave()
+		c.consumeSent(sentBytes, &c.srv.sent.borrowed, owners[:0])
+		postponed := c.sendBatchMembership.leave()
 		c.writeMu.Unlock()
 		if len(rest) > 0 {
 			c.postToLoop()
@@ -154,9 +154,9 @@ func (b *sendBatch) send() {
 	b.data, b.sends, b.members = b.data[:0], b.sends[:0], b.members[:0]
 }
 
-// batchState says whether a connection is in a sendBatch. Its event loop must not wait for writeMu then,
+// sendBatchMembership says whether a connection is in a sendBatch. Its event loop must not wait for writeMu then,
 // which would delay all of its connections until the whole batch is sent.
-type batchState struct{ state atomic.Uint32 }
+type sendBatchMembership struct{ state atomic.Uint32 }
 
 const (
 	outsideBatch = iota
@@ -164,13 +164,13 @@ const (
 	flushAfterBatch
 )
 
-func (s *batchState) enter() { s.state.Store(inBatch) }
+func (s *sendBatchMembership) enter() { s.state.Store(inBatch) }
 
 // postponeFlush reports whether the connection is in a batch, which will then flush it again.
-func (s *batchState) postponeFlush() bool {
+func (s *sendBatchMembership) postponeFlush() bool {
 	state := s.state.Load()
 	return state == flushAfterBatch || (state == inBatch && s.state.CompareAndSwap(inBatch, flushAfterBatch))
 }
 
 // leave reports whether a flush was postponed.
-func (s *batchState) leave() bool { return s.state.Swap(outsideBatch) == flushAfterBatch }
+func (s *sendBatchMembership) leave() bool { return s.state.Swap(outsideBatch) == flushAfterBatch }

@@ -80,8 +80,8 @@ func TestSendBatch_FullAndBrokenSocketsDelayNoOthers(t *testing.T) {
 		shutdownWrite(a.clients[2+i].(*conn).fd)
 	}
 	var frames [][]byte
-	for seq := uint64(0); min(a.clients[0].Outstanding(), a.clients[1].Outstanding()) < 4*directBytes; seq++ {
-		frames = append(frames, msgFrame(seq, []int{10, 15_000, 12_000, 2 * directBytes}[seq%4]))
+	for seq := uint64(0); min(a.clients[0].Outstanding(), a.clients[1].Outstanding()) < 4*maxDirectWriteBytes; seq++ {
+		frames = append(frames, msgFrame(seq, []int{10, 15_000, 12_000, 2 * maxDirectWriteBytes}[seq%4]))
 		a.push(frames[seq])
 		others.expect(frames[seq])
 	}
@@ -122,7 +122,7 @@ func TestSendBatch_TheLoopDoesNotWaitAndLosesNoFlush(t *testing.T) {
 		sending <- len(sends)
 		<-proceed
 		for i := range sends {
-			sendUpTo(&sends[i], directBytes)
+			sendUpTo(&sends[i], maxDirectWriteBytes)
 		}
 		return nil
 	})

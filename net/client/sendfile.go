@@ -16,13 +16,13 @@ import (
 const (
 	// fileSendersPerLoop is the number of sendfile workers per event loop. Each holds one descriptor while it sends.
 	fileSendersPerLoop = 2
-	// fileTurnBytes is how much a worker sends to one connection before it turns to the next.
-	fileTurnBytes = 4 << 20
+	// maxSendfileBytesPerTurn is how much a worker sends to one connection before it turns to the next.
+	maxSendfileBytesPerTurn = 4 << 20
 )
 
 // fileSend is a range of a file in a connection's output. sendfile blocks on a page cache miss, so the loop itself
-// sends only bytes that it has just found in the cache. A worker sends the rest in turns of at most fileTurnBytes, and
-// the loop accounts for each turn as it does for a writev.
+// sends only bytes that it has just found in the cache. A worker sends the rest in turns of at most
+// maxSendfileBytesPerTurn, and the loop accounts for each turn as it does for a writev.
 type fileSend struct {
 	conn  *conn
 	fd    int
@@ -49,7 +49,7 @@ func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser)
 	if c.tls != nil {
 		panic("net/client: PushFile would bypass TLS: ask SendsFiles first")
 	}
-	c.chargeConsume(len(head) + int(n))
+	c.chargeConsumeQuota(len(head) + int(n))
 	f := &fileSend{conn: c, fd: fd, end: off + n, owner: owner}
 	f.refs.Store(1)
 	c.mu.Lock()
@@ -74,26 +74,26 @@ func (f *fileSend) Release() {
 }
 
 // sendFile sends part of the file range at the front of the output, and returns the bytes attempted and sent. It runs
-// on the loop, which itself sends at most limit bytes. While a worker's turn is in progress, asked is 0; a later call
-// returns the result of that turn.
-func (c *conn) sendFile(limit int) (asked, sent int, err error) {
+// on the loop, which itself sends at most limit bytes. While a worker's turn is in progress, attempted is 0; a later
+// call returns the result of that turn.
+func (c *conn) sendFile(limit int) (attempted, sent int, err error) {
 	c.mu.Lock()
 	f, left := c.out.frontFile()
 	c.mu.Unlock()
 	switch {
 	case f.turnSize == 0:
-		f.offset, asked = f.end-int64(left), min(left, limit)
-		if inPageCache(f.fd, f.offset, asked) {
-			sent, err = f.send(c.fd, asked)
+		f.offset, attempted = f.end-int64(left), min(left, limit)
+		if inPageCache(f.fd, f.offset, attempted) {
+			sent, err = f.send(c.fd, attempted)
 			c.loop.bytesSincePoll += sent
-			return asked, sent, err
+			return attempted, sent, err
 		}
-		f.turnSize = min(left, fileTurnBytes)
+		f.turnSize = min(left, maxSendfileBytesPerTurn)
 		f.refs.Add(1)
 		c.srv.fileSenders.submit(f)
 	case f.finished.Swap(false):
-		asked, f.turnSize = f.turnSize, 0
-		return asked, f.sent, f.err
+		attempted, f.turnSize = f.turnSize, 0
+		return attempted, f.sent, f.err
 	}
 	return 0, 0, nil
 }
@@ -114,9 +114,10 @@ func inPageCache(fd int, off int64, n int) bool {
 	return !errors.Is(err, unix.EAGAIN)
 }
 
-// readRest fills b with the end of the range. It returns false if a worker is sending the range, or if the read would
-// wait for the disk. In that case the kernel begins to load the data, so a later call succeeds. It runs on the loop.
-func (f *fileSend) readRest(b []byte) bool {
+// readRemainingRange fills b with the end of the range. It returns false if a worker is sending the range, or if the
+// read would wait for the disk. In that case the kernel begins to load the data, so a later call succeeds. It runs on
+// the loop.
+func (f *fileSend) readRemainingRange(b []byte) bool {
 	if f.turnSize > 0 {
 		return false
 	}

@@ -40,19 +40,19 @@ type Server struct {
 
 	handshakes, wsHandshakes *handshake.Queue
 
-	offLoop     offLoopConns
-	limit       connLimit
-	listener    net.Listener
-	ws          *wsPort // nil without a WebSocket listener
-	gnetEngine  *gnet.Client
-	poller      *writePoller
-	wakeSockets wakeSockets
-	acceptDone  sync.WaitGroup
-	tickerDone  sync.WaitGroup
-	stopTick    chan struct{}
-	stopping    atomic.Bool
-	stopOnce    sync.Once
-	stopErr     error
+	offLoopConns offLoopConns
+	limit        connLimit
+	listener     net.Listener
+	ws           *wsPort // nil without a WebSocket listener
+	gnetEngine   *gnet.Client
+	poller       *writePoller
+	wakeSockets  wakeSockets
+	acceptDone   sync.WaitGroup
+	tickerDone   sync.WaitGroup
+	stopTick     chan struct{}
+	stopping     atomic.Bool
+	stopOnce     sync.Once
+	stopErr      error
 
 	validators, fileSenders workerPool
 	sendBatches             sendBatches
@@ -61,18 +61,18 @@ type Server struct {
 	mu    sync.Mutex
 	loops []*loop
 
-	connections   atomic.Int64 // counted until all their descriptors are closed
-	connsOnLoops  atomic.Int64 // connections that an event loop serves
-	accepted      atomic.Uint64
-	rejected      atomic.Uint64
-	authFailures  atomic.Uint64
-	tlsFailures   atomic.Uint64
-	slowClosed    atomic.Uint64
-	backpressured atomic.Uint64
-	badBatches    atomic.Uint64
-	bytesIn       atomic.Uint64
-	sent          struct{ copied, borrowed, file atomic.Uint64 } // bytes
-	outboundBytes atomic.Int64                                   // unsent copied bytes of all connections
+	connections         atomic.Int64 // counted until all their descriptors are closed
+	connsOnLoops        atomic.Int64 // connections that an event loop serves
+	accepted            atomic.Uint64
+	rejected            atomic.Uint64
+	authFailures        atomic.Uint64
+	tlsFailures         atomic.Uint64
+	slowConsumersClosed atomic.Uint64
+	backpressured       atomic.Uint64
+	badBatches          atomic.Uint64
+	bytesIn             atomic.Uint64
+	sent                struct{ copied, borrowed, file atomic.Uint64 } // bytes
+	outboundBytes       atomic.Int64                                   // unsent copied bytes of all connections
 
 	lastWarn           atomic.Int64 // time of the last warning about a client, on the server's clock
 	suppressedWarnings atomic.Uint64
@@ -124,7 +124,7 @@ func New(opts Options) (*Server, error) {
 	s.limit.max.Store(int64(opts.MaxConnections))
 	s.handshakes, s.wsHandshakes = opts.Handshakes.NewQueue(), opts.Handshakes.NewQueue()
 	s.limit.slotFreed = make(chan struct{}, 1)
-	s.frames.partial.limit, s.frames.unauthenticated.limit, s.frames.engineOwned.limit = opts.PartialBytes, unauthenticatedFrameBytes, opts.OwnedBytes
+	s.frames.partialFrameBudget.limit, s.frames.unauthenticatedBudget.limit, s.frames.engineOwnedBudget.limit = opts.PartialBytes, unauthenticatedFrameBytes, opts.OwnedBytes
 	return s, nil
 }
 
@@ -188,12 +188,12 @@ func (s *Server) Stats() Stats {
 		Rejected:     s.rejected.Load(),
 		AuthFailures: s.authFailures.Load(),
 		TLSFailures:  s.tlsFailures.Load(),
-		SlowClosed:   s.slowClosed.Load(),
+		SlowClosed:   s.slowConsumersClosed.Load(),
 		Busy:         s.backpressured.Load(),
 		BytesIn:      s.bytesIn.Load(),
 		BytesOut:     copied + borrowed + file,
-		PartialBytes: s.frames.partial.used.Load() + s.frames.unauthenticated.used.Load(),
-		OwnedBytes:   s.frames.engineOwned.used.Load(),
+		PartialBytes: s.frames.partialFrameBudget.used.Load() + s.frames.unauthenticatedBudget.used.Load(),
+		OwnedBytes:   s.frames.engineOwnedBudget.used.Load(),
 
 		CopiedBytes: copied, BorrowedBytes: borrowed, SendfileBytes: file, BadBatches: s.badBatches.Load(),
 		Access: s.access.Stats(),
@@ -214,7 +214,7 @@ func (s *Server) shutdown(ctx context.Context) error {
 	s.localDialMu.Unlock()
 	errs := []error{ignoreClosed(s.listener.Close())}
 	s.acceptDone.Wait()
-	s.offLoop.stop()
+	s.offLoopConns.stop()
 	if s.ws != nil {
 		errs = append(errs, s.ws.stop())
 	}
@@ -230,12 +230,12 @@ func (s *Server) shutdown(ctx context.Context) error {
 	if n := s.connections.Load(); n > 0 {
 		errs = append(errs, fmt.Errorf("client port: %d connections were closed before all their responses were sent: %w", n, ctx.Err()))
 	}
-	s.offLoop.close()
+	s.offLoopConns.close()
 	close(s.stopTick)
 	s.tickerDone.Wait()
 	s.eachLoop((*loop).detach)
 	errs = append(errs, s.gnetEngine.Stop())
-	s.eachLoop((*loop).destroyAdopted) // the loops have ended
+	s.eachLoop((*loop).destroyHalfClosedConns) // the loops have ended
 	s.validators.stop()
 	s.fileSenders.stop()
 	s.sendBatches.close()

@@ -472,7 +472,7 @@ func TestServer_PartialFrameMemoryGrowsWithTheBytes(t *testing.T) {
 
 func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
 	t.Parallel()
-	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialBytes })
+	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialFrameBudget })
 	big := pubFrame(nil, 1, make([]byte, protocol.MaxValueLen))
 	first := connect(t, s)
 	go func() { _, _ = first.conn.Write(big[:len(big)-1]) }()
@@ -489,8 +489,8 @@ func TestServer_PartialFrameBudgetClosesTheOffender(t *testing.T) {
 // incomplete CONNECTs.
 func TestServer_UnauthenticatedClientsHaveASeparateFrameBudget(t *testing.T) {
 	t.Parallel()
-	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialBytes })
-	strange := &s.frames.unauthenticated
+	s := serve(t, newFakeEngine(1), func(o *Options) { o.PartialBytes = minPartialFrameBudget })
+	strange := &s.frames.unauthenticatedBudget
 	const left = 4*maxConnectFrame + 20<<10 // the last one moves up from the smaller classes
 	strange.used.Add(strange.limit - left)
 	t.Cleanup(func() { strange.used.Add(left - strange.limit) })
@@ -525,7 +525,7 @@ func TestServer_LargeFramesBeyondTheEnginesBudgetGetBackpressure(t *testing.T) {
 	t.Parallel()
 	e := newFakeEngine(1)
 	s := serve(t, e, nil)
-	owned := &s.frames.engineOwned
+	owned := &s.frames.engineOwnedBudget
 	owned.used.Add(owned.limit) // as if the engine held that much
 	t.Cleanup(func() { owned.used.Add(-owned.limit) })
 	p := connect(t, s)

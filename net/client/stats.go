@@ -36,7 +36,7 @@ func (c *conn) handleStats(req uint64, payload []byte) {
 		return
 	}
 	if c.statsInProgress.Load() || c.requestsInFlight() > maxStatsRequests || c.Outstanding() > protocol.MaxFrameSize || srv.statsRequests.Load() >= maxStatsRequests {
-		c.completeOverloaded(req, protocol.OpStats)
+		c.refuseWithBackpressure(req, protocol.OpStats)
 		return
 	}
 	visible := func(topic, group string) bool {

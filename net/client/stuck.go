@@ -12,18 +12,18 @@ type stuckReporter interface{ OnRequestsStuck(f func()) }
 
 // lastPublishMarker lets other goroutines see whether a connection waits for the response to a publish.
 type lastPublishMarker struct {
-	end          uint64 // 1 + the request number of the latest publish; owned by the loop
-	publishedEnd atomic.Uint64
+	end        uint64 // 1 + the request number of the latest publish; owned by the loop
+	visibleEnd atomic.Uint64
 }
 
-func (m *lastPublishMarker) note(req uint64) { m.end = req + 1 }
+func (m *lastPublishMarker) record(req uint64) { m.end = req + 1 }
 
-// publish makes end visible to other goroutines. It is called once for each read, before the loop runs a disk write
+// makeVisible makes end visible to other goroutines. It is called once for each read, before the loop runs a disk write
 // inline that may hang.
-func (m *lastPublishMarker) publish() { m.publishedEnd.Store(m.end) }
+func (m *lastPublishMarker) makeVisible() { m.visibleEnd.Store(m.end) }
 
 // awaitsResponse reports whether a publish is among the requests from head on.
-func (m *lastPublishMarker) awaitsResponse(head uint64) bool { return head < m.publishedEnd.Load() }
+func (m *lastPublishMarker) awaitsResponse(head uint64) bool { return head < m.visibleEnd.Load() }
 
 // disconnectPublishers ends the connections that wait for a publish, so that their clients retry on the next leader.
 // They get no error response, because the outcome is unknown and the engine still completes the requests if its write

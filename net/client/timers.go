@@ -30,14 +30,14 @@ func (c *conn) nextDeadline() time.Duration {
 	case phaseDenied, phaseClosing, phaseLinger:
 		due = c.phaseDeadline
 	}
-	if c.partial.active() {
-		due = min(due, c.partialSince+o.HalfFrame)
+	if c.partialFrame.active() {
+		due = min(due, c.partialFrameSince+o.HalfFrame)
 	}
 	if c.socketFull && c.phase < phaseClosing {
 		due = min(due, c.lastSampledAt+o.SlowConsumer/slowConsumerSamples)
 	}
 	if c.socketFull {
-		due = min(due, c.unpinAt)
+		due = min(due, c.copyBorrowedAt)
 	}
 	if c.deliveriesPaused() {
 		due = min(due, c.loop.now)
@@ -76,18 +76,18 @@ func (c *conn) handleDeadlines() bool {
 	if stuck {
 		c.sampleProgress()
 	}
-	if c.socketFull && now >= c.unpinAt {
+	if c.socketFull && now >= c.copyBorrowedAt {
 		c.copyBorrowed()
 	}
 	if stuck && now-c.lastProgressAt >= o.SlowConsumer {
 		// The ERR is unlikely to get through the full socket, but it is queued anyway.
-		c.srv.slowClosed.Add(1)
+		c.srv.slowConsumersClosed.Add(1)
 		c.srv.warnRateLimited(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.lastProgressAt))
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
 		c.beginClosing(now + o.Linger)
 		return true
 	}
-	if c.partial.active() && now-c.partialSince >= o.HalfFrame {
+	if c.partialFrame.active() && now-c.partialFrameSince >= o.HalfFrame {
 		c.srv.debug(c, "closed: a frame stayed incomplete")
 		return false
 	}

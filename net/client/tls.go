@@ -22,14 +22,14 @@ const tlsHandshakeByte = 0x16
 // dispatchAccepted starts a goroutine that serves a new connection on a TLS port, with or without TLS.
 func (s *Server) dispatchAccepted(nc *net.TCPConn) {
 	v := &offLoopConn{nc: nc}
-	if !s.offLoop.add(v) {
+	if !s.offLoopConns.add(v) {
 		_ = nc.Close()
 		s.freeSlot()
 		return
 	}
 	s.limit.unauthenticated.Add(nc, nc.RemoteAddr().String())
 	go func() {
-		defer s.offLoop.remove(v)
+		defer s.offLoopConns.remove(v)
 		defer s.limit.unauthenticated.Remove(nc)
 		if !s.detectTLSAndServe(v) {
 			s.freeSlot()
@@ -49,7 +49,7 @@ func (s *Server) detectTLSAndServe(v *offLoopConn) bool {
 	case first == tlsHandshakeByte:
 		return s.serveTLS(v, deadline)
 	case !s.opts.TLSOptional:
-		s.refusePlain(v.nc)
+		s.refusePlaintext(v.nc)
 	default:
 		return s.handToLoop(v, &conn{transport: transportTCP})
 	}
@@ -61,7 +61,7 @@ func (s *Server) handToLoop(v *offLoopConn, c *conn) bool {
 	// Enroll one connection at a time, because each has a second descriptor until its loop has taken it.
 	s.enrollMu.Lock()
 	defer s.enrollMu.Unlock()
-	if !s.offLoop.markServed(v, nil) {
+	if !s.offLoopConns.markServed(v, nil) {
 		_ = v.nc.Close()
 		return false
 	}
@@ -89,8 +89,8 @@ func peekFirstByte(nc *net.TCPConn) (first byte, err error) {
 	return b[0], err
 }
 
-// refusePlain sends an error to a client that does not use TLS, and closes the connection.
-func (s *Server) refusePlain(nc *net.TCPConn) {
+// refusePlaintext sends an error to a client that does not use TLS, and closes the connection.
+func (s *Server) refusePlaintext(nc *net.TCPConn) {
 	s.warnRateLimited(logevent.ClientTLSRequired, "connection refused: TLS is required", slog.String("remote", nc.RemoteAddr().String()))
 	_, _ = nc.Write(protocol.AppendErr(nil, protocol.CodeUnsupportedVersion, protocol.OpConnect, // best effort
 		"this broker requires TLS: enable it in the client (mortarmq --tls, or client.WithTLS)"))

@@ -22,9 +22,9 @@ type BatchIngress interface {
 	PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser)
 }
 
-// inlineBatchBytes is the largest uncompressed batch that the loop validates itself. That takes about as long as
-// writing turnBytes.
-const inlineBatchBytes = turnBytes
+// maxLoopValidatedBatchBytes is the largest uncompressed batch that the loop validates itself. That takes about as long
+// as writing maxConnBytesPerTurn.
+const maxLoopValidatedBatchBytes = maxConnBytesPerTurn
 
 // decompressionBuffers holds the buffers that batches are decompressed into: at most batch.MaxLen bytes per validator.
 var decompressionBuffers bytebufferpool.Pool
@@ -89,12 +89,12 @@ func (c *conn) handlePubBatch(payload []byte, owner frameOwner) (kept bool) {
 			return false
 		}
 		if !known {
-			leadingTopic(payload).invalidate()
+			parseTopicRefPrefix(payload).invalidate()
 			_ = l.pubBatch.Decode(payload)
 		}
 	}
 	header, err := batch.ParseHeader(l.pubBatch.Batch)
-	inline := header.Codec == batch.None && len(l.pubBatch.Batch) <= inlineBatchBytes
+	inline := header.Codec == batch.None && len(l.pubBatch.Batch) <= maxLoopValidatedBatchBytes
 	if err == nil && inline {
 		_, err = batch.Validate(l.pubBatch.Batch, nil)
 	}
@@ -103,11 +103,11 @@ func (c *conn) handlePubBatch(payload []byte, owner frameOwner) (kept bool) {
 		return false
 	}
 	c.usedTopics.addID(uint16(l.pubBatch.TopicID))
-	c.lastPublish.note(req)
+	c.lastPublish.record(req)
 	own, ok := c.admitPublish(payload, owner)
 	switch {
 	case !ok:
-		c.completeOverloaded(req, op)
+		c.refuseWithBackpressure(req, op)
 	case !inline || c.held.active():
 		c.holdRequest(req, op, payload, own, !inline)
 	default:
@@ -135,8 +135,9 @@ func (c *conn) rejectBatch(req uint64, err error) {
 	c.Complete(req, protocol.AppendErr(nil, code, protocol.OpPubBatch, err.Error()))
 }
 
-// completeOverloaded responds to a request of any kind with the backpressure error. Unlike completeBusy, it allocates.
-func (c *conn) completeOverloaded(req uint64, op protocol.Op) {
+// refuseWithBackpressure responds to a request of any kind with the backpressure error. Unlike
+// refusePubWithBackpressure, it allocates.
+func (c *conn) refuseWithBackpressure(req uint64, op protocol.Op) {
 	c.srv.backpressured.Add(1)
 	c.Complete(req, protocol.AppendErr(nil, protocol.CodeBackpressure, op, "too many requests in flight: wait for responses, then retry"))
 }

@@ -32,16 +32,16 @@ type wakeSockets map[gnet.EventLoop]*wakeSocket
 // that has the fewest.
 func (all wakeSockets) install(engine *gnet.Client, loops int) error {
 	for range loops {
-		button, bell, err := socketPair()
+		writeEnd, polledEnd, err := socketPair()
 		if err != nil {
 			return err
 		}
-		d := &wakeSocket{writeEnd: button}
-		if _, err = engine.EnrollContext(bell, d); err == nil && (d.gnetLoop == nil || all[d.gnetLoop] != nil) {
+		d := &wakeSocket{writeEnd: writeEnd}
+		if _, err = engine.EnrollContext(polledEnd, d); err == nil && (d.gnetLoop == nil || all[d.gnetLoop] != nil) {
 			err = fmt.Errorf("only %d loops accepted a wake-up socket", len(all))
 		}
 		if err != nil {
-			_ = button.Close()
+			_ = writeEnd.Close()
 			return err
 		}
 		all[d.gnetLoop] = d

@@ -62,7 +62,7 @@ func TestLoop_ReadsSocketsBetweenWriteTurns(t *testing.T) {
 		c.Flush()
 	}
 	// A turn may begin just below the loop's limit, and ends with a whole frame.
-	if got, limit := wait(t, "the backlogs are written", done), 2*(turnBytes+len(frame)); got > limit {
+	if got, limit := wait(t, "the backlogs are written", done), 2*(maxConnBytesPerTurn+len(frame)); got > limit {
 		t.Errorf("%d bytes were written while a request waited to be read, want at most %d", got, limit)
 	}
 }

@@ -107,7 +107,7 @@ func (l wsListener) Accept() (net.Conn, error) {
 			return c, nil
 		}
 		gated := l.srv.wsHandshakes.Begin(c, time.Now().Add(l.srv.opts.AuthTimeout), c.setWaiting)
-		return &securedConn{Conn: tls.Server(gated, l.srv.opts.TLS), gated: gated, socket: c}, nil
+		return &securedConn{Conn: tls.Server(gated, l.srv.opts.TLS), handshakeConn: gated, socket: c}, nil
 	}
 }
 
@@ -149,7 +149,7 @@ func (c *countedConn) Close() error {
 // connection, and so does neither.
 type securedConn struct {
 	*tls.Conn
-	gated         *handshake.Conn
+	handshakeConn *handshake.Conn
 	socket        *countedConn
 	handshakeOnce sync.Once
 }
@@ -158,7 +158,7 @@ type securedConn struct {
 func (c *securedConn) Read(b []byte) (int, error) {
 	c.handshakeOnce.Do(func() {
 		err := c.Handshake()
-		c.gated.Finish()
+		c.handshakeConn.Finish()
 		if err != nil && c.socket.receivedData.Load() { // a port probe is not a failed handshake
 			c.socket.srv.handshakeFailed(c.RemoteAddr().String(), err)
 		}
@@ -200,13 +200,13 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	}
 	socket := nc.(*countedConn)
 	v := &offLoopConn{nc: socket.TCPConn}
-	if !s.offLoop.add(v) {
+	if !s.offLoopConns.add(v) {
 		http.Error(w, "the broker is shutting down: reconnect later", http.StatusServiceUnavailable)
 		return
 	}
-	defer s.offLoop.remove(v)
+	defer s.offLoopConns.remove(v)
 	var err error
-	stream := &wsStream{outer: outer, nc: nc, linger: s.opts.Linger}
+	stream := &wsStream{transportConn: outer, nc: nc, linger: s.opts.Linger}
 	stream.ws, err = websocket.Accept(w, r, &websocket.AcceptOptions{
 		Subprotocols: []string{wsProtocol}, InsecureSkipVerify: true, // the origin was checked above
 		OnPingReceived: func(_ context.Context, text []byte) bool {
@@ -229,16 +229,16 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	if outer != nc {
 		transport = transportWSS
 	}
-	s.serveRelayed(v, stream, transport, s.webSocketProof(outer, r.Header.Get("Origin")))
+	s.serveRelayed(v, stream, transport, s.webSocketCredentials(outer, r.Header.Get("Origin")))
 }
 
 // wsStream is a WebSocket as a stream of bytes.
 type wsStream struct {
-	ws     *websocket.Conn
-	msg    io.Reader // the message that is being read; nil between two
-	nc     net.Conn  // the socket
-	outer  net.Conn  // what the WebSocket writes to: the socket, or TLS on it
-	linger time.Duration
+	ws            *websocket.Conn
+	msg           io.Reader // the message that is being read; nil between two
+	nc            net.Conn  // the socket
+	transportConn net.Conn  // what the WebSocket writes to: the socket, or TLS on it
+	linger        time.Duration
 
 	writeMu     sync.Mutex             // messages and pongs
 	pendingPing atomic.Pointer[[]byte] // payload of the newest unanswered ping
@@ -255,7 +255,7 @@ func (w *wsStream) pong(text []byte) {
 		w.writeMu.Lock()
 		defer w.writeMu.Unlock()
 		text := *w.pendingPing.Swap(nil)
-		_, _ = w.outer.Write(append([]byte{pongFrame, byte(len(text))}, text...)) // a failure also fails the next write
+		_, _ = w.transportConn.Write(append([]byte{pongFrame, byte(len(text))}, text...)) // a failure also fails the next write
 	}()
 }
 

@@ -17,8 +17,8 @@ import (
 // event loop serves the other end of the pair like any connection.
 
 const (
-	// relayBytes is the buffer size for each direction: the payload of one TLS record.
-	relayBytes = 16 << 10
+	// relayBufferBytes is the buffer size for each direction: the payload of one TLS record.
+	relayBufferBytes = 16 << 10
 	// relayDescriptors is the number of descriptors of a relayed connection: its socket and the socket pair.
 	relayDescriptors = 3
 )
@@ -32,7 +32,7 @@ func (s *Server) serveRelayed(v *offLoopConn, outer *wsStream, transport string,
 		_ = outer.Close()
 		return
 	}
-	if !s.offLoop.markServed(v, ours) {
+	if !s.offLoopConns.markServed(v, ours) {
 		_, _, _ = ours.Close(), theirs.Close(), outer.Close()
 		return
 	}
@@ -65,7 +65,7 @@ func (s *Server) relay(outer *wsStream, local *net.UnixConn) {
 
 // copyStream copies until EOF or an error. writeFailed reports that the error came from the writer.
 func copyStream(to io.Writer, from io.Reader) (writeFailed bool, err error) {
-	buf := make([]byte, relayBytes)
+	buf := make([]byte, relayBufferBytes)
 	for {
 		n, err := from.Read(buf)
 		if n > 0 {

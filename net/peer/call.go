@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// maxCalls bounds the calls from one connection that are served at once. Further ones are declined.
-	maxCalls = 64
+	// maxConcurrentCalls bounds the calls from one connection that are served at once. Further ones are declined.
+	maxConcurrentCalls = 64
 	// replyRetryInterval is the time between attempts to queue a reply while the bulk lane is full.
 	replyRetryInterval = 10 * time.Millisecond
 )
@@ -29,10 +29,10 @@ var (
 
 // callTable tracks the calls in progress on one connection of the bulk lane, in both directions.
 type callTable struct {
-	// waiting maps the id of an outgoing call to its chan callReply. Ids are random, so that a late reply to a call of
-	// an earlier connection or process matches nothing.
-	waiting sync.Map
-	serving atomic.Int32
+	// pendingReplies maps the id of an outgoing call to its chan callReply. Ids are random, so that a late reply to a
+	// call of an earlier connection or process matches nothing.
+	pendingReplies    sync.Map
+	incomingCallCount atomic.Int32
 }
 
 type callReply struct {
@@ -56,8 +56,8 @@ func (t *Transport) Call(ctx context.Context, to replica.NodeID, request []byte)
 		return nil, ErrNoCalls
 	}
 	id, replied := rand.Uint64(), make(chan callReply, 1)
-	s.calls.waiting.Store(id, replied)
-	defer s.calls.waiting.Delete(id)
+	s.calls.pendingReplies.Store(id, replied)
+	defer s.calls.pendingReplies.Delete(id)
 	if !l.queue.putCall(peerwire.KindCall, peerwire.Call{ID: id}, request) {
 		return nil, ErrDeclined
 	}
@@ -81,17 +81,17 @@ func (s *session) receiveCall(k peerwire.Kind, body []byte) error {
 	case err != nil:
 		return err
 	case k == peerwire.KindReply:
-		if replied, ok := s.calls.waiting.LoadAndDelete(c.ID); ok {
+		if replied, ok := s.calls.pendingReplies.LoadAndDelete(c.ID); ok {
 			replied.(chan callReply) <- callReply{bytes.Clone(message), c.Declined}
 		}
-	case t.opt.Serve == nil || s.calls.serving.Load() >= maxCalls:
+	case t.opt.Serve == nil || s.calls.incomingCallCount.Load() >= maxConcurrentCalls:
 		// If the lane is full as well, the caller runs into its deadline.
 		s.link.queue.putCall(peerwire.KindReply, peerwire.Call{ID: c.ID, Declined: true}, nil)
 	default:
-		s.calls.serving.Add(1)
+		s.calls.incomingCallCount.Add(1)
 		request := bytes.Clone(message)
 		t.running.Go(func() {
-			defer s.calls.serving.Add(-1)
+			defer s.calls.incomingCallCount.Add(-1)
 			s.serveCall(c.ID, request)
 		})
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestCall_MatchesRepliesAndTellsWhetherItHadAnEffect(t *testing.T) {
-	held := make(chan struct{}, maxCalls)
+	held := make(chan struct{}, maxConcurrentCalls)
 	nodes := newNodes(t, 3, func(o *Options) {
 		o.Serve = func(ctx context.Context, request []byte) ([]byte, bool) {
 			if string(request) == "hold" {
@@ -44,7 +44,7 @@ func TestCall_MatchesRepliesAndTellsWhetherItHadAnEffect(t *testing.T) {
 		t.Errorf("a call to an older node: %v", err)
 	}
 
-	for range maxCalls {
+	for range maxConcurrentCalls {
 		calls.Go(func() {
 			if _, err := nodes[1].Call(t.Context(), 1, []byte("hold")); err == nil || errors.Is(err, ErrDeclined) {
 				t.Errorf("a call whose connection ended while it was served: %v", err)

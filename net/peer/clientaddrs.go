@@ -66,18 +66,18 @@ func (l *link) warnOnClientAddrMismatch(theirs map[replica.NodeID]string) {
 	var differ []string
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		here, known := ours[id]
-		there, told := theirs[id]
-		if here != there && (there != "" || !told) {
+		there, reported := theirs[id]
+		if here != there && (there != "" || !reported) {
 			differ = append(differ, fmt.Sprintf("client_addr of node %s is %s on node %s, %s on node %s",
-				l.t.nodeName(id), quoteOrMissing(here, known), l.t.nodeName(l.t.opt.Self), quoteOrMissing(there, told), l.t.nodeName(l.id)))
+				l.t.nodeName(id), quoteOrMissing(here, known), l.t.nodeName(l.t.opt.Self), quoteOrMissing(there, reported), l.t.nodeName(l.id)))
 		}
 	}
 	text := strings.Join(differ, "; ")
-	if text != "" && text != l.loggedMismatch {
+	if text != "" && text != l.loggedAddrMismatch {
 		l.t.log.Warn("two nodes have different peers, so clients may be sent to a wrong address: write the same peers on all nodes",
 			logevent.PeerConfigMismatch.Attr(), "peer", l.t.nodeName(l.id), "difference", text)
 	}
-	l.loggedMismatch = text
+	l.loggedAddrMismatch = text
 }
 
 func quoteOrMissing(addr string, named bool) string {

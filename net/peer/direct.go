@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 )
 
-// directBytes is the largest frame that its sender writes itself. For larger ones it pays to wake the writer goroutine,
-// which computes the checksum and copies to the kernel while the sender continues.
-const directBytes = 16 << 10
+// maxDirectWriteBytes is the largest frame that its sender writes itself. For larger ones it pays to wake the writer
+// goroutine, which computes the checksum and copies to the kernel while the sender continues.
+const maxDirectWriteBytes = 16 << 10
 
 // directWriter lets the sender of a small frame write it without blocking, if nothing else is queued. Otherwise each
 // round would wait twice for a writer goroutine to wake: for the leader's APPEND and the follower's FLUSHED.
@@ -19,15 +19,15 @@ type directWriter struct {
 	session *session
 	raw     syscall.RawConn
 	buf     []byte // the frame
-	// unfinished is set if the socket did not take the whole frame, so the writer must send unwritten next. With TLS,
-	// unwritten leaves out the bytes that are already encrypted, and may be empty: the connection keeps those records
-	// for its next write.
-	unfinished bool
-	unwritten  []byte
-	// n and err are the results of tryWrite, a closure that is allocated only once.
-	n        int
-	err      error
-	tryWrite func(fd uintptr) bool
+	// hasPartialWrite is set if the socket did not take the whole frame, so the writer must send unwritten next. With
+	// TLS, unwritten leaves out the bytes that are already encrypted, and may be empty: the connection keeps those
+	// records for its next write.
+	hasPartialWrite bool
+	unwritten       []byte
+	// bytesWritten and err are the results of tryWrite, a closure that is allocated only once.
+	bytesWritten int
+	err          error
+	tryWrite     func(fd uintptr) bool
 }
 
 // newDirectWriter returns nil for the bulk lane, whose frames are compressed, and for connections without a TCP socket.
@@ -40,9 +40,9 @@ func newDirectWriter(s *session) *directWriter {
 	if err != nil {
 		return nil
 	}
-	d := &directWriter{session: s, raw: raw, buf: make([]byte, 0, directBytes+frameHeadBytes)}
+	d := &directWriter{session: s, raw: raw, buf: make([]byte, 0, maxDirectWriteBytes+frameHeadBytes)}
 	d.tryWrite = func(fd uintptr) bool {
-		d.n, d.err = unix.Write(int(fd), d.buf)
+		d.bytesWritten, d.err = unix.Write(int(fd), d.buf)
 		return true // never wait for the socket to become writable
 	}
 	return d
@@ -53,8 +53,8 @@ func newDirectWriter(s *session) *directWriter {
 // remainder.
 func (q *sendQueue) writeDirectly() bool {
 	d := q.direct
-	if d == nil || d.unfinished || q.writing || q.bytes > directBytes ||
-		len(q.pending)+len(q.pendingFlushed) != 1 || q.pingTime+q.pongTime > 0 {
+	if d == nil || d.hasPartialWrite || q.writing || q.bytes > maxDirectWriteBytes ||
+		len(q.pending)+len(q.pendingFlushedAcks) != 1 || q.pingTime+q.pongTime > 0 {
 		return false
 	}
 	q.writing = true
@@ -70,7 +70,7 @@ func (q *sendQueue) writeDirectly() bool {
 	wake := false
 	if q.direct == d { // otherwise the connection has ended, and the frame is lost with it
 		q.writing = false
-		d.unwritten, d.unfinished = d.buf[n:], !done
+		d.unwritten, d.hasPartialWrite = d.buf[n:], !done
 		wake = q.hasWork()
 	}
 	q.mu.Unlock()
@@ -86,11 +86,11 @@ func (q *sendQueue) writeDirectly() bool {
 // stage moves the queue's only frame into buf. It returns the owner to release, if any, and the bytes to subtract from
 // q.bytes.
 func (d *directWriter) stage(q *sendQueue) (owner peerwire.Releaser, taken int64) {
-	if len(q.pendingFlushed) > 0 {
+	if len(q.pendingFlushedAcks) > 0 {
 		var f outFrame
-		f.setFlushed(q.version, &q.pendingFlushed[0])
+		f.setFlushed(q.version, &q.pendingFlushedAcks[0])
 		d.buf = append(d.buf[:0], f.head[:f.headLen]...)
-		q.pendingFlushed = q.pendingFlushed[:0]
+		q.pendingFlushedAcks = q.pendingFlushedAcks[:0]
 		return nil, 0
 	}
 	f := &q.pending[0]
@@ -108,7 +108,7 @@ func (d *directWriter) write() (n int, done bool, err error) {
 	if c, ok := d.session.conn.(*encryptedConn); ok {
 		n, done, err = c.TryWrite(d.buf)
 	} else if err = d.raw.Write(d.tryWrite); err == nil {
-		n, done = max(d.n, 0), d.n == len(d.buf)
+		n, done = max(d.bytesWritten, 0), d.bytesWritten == len(d.buf)
 		if !errors.Is(d.err, unix.EAGAIN) && !errors.Is(d.err, unix.EINTR) {
 			err = d.err
 		}

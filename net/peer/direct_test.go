@@ -29,7 +29,7 @@ func TestDirect_TheWriterFinishesAPartlyWrittenFrame(t *testing.T) {
 			await.True(t, "a direct write has ended", func() bool {
 				q.mu.Lock()
 				defer q.mu.Unlock()
-				unfinished = q.direct != nil && q.direct.unfinished
+				unfinished = q.direct != nil && q.direct.hasPartialWrite
 				return unfinished || (q.direct != nil && !q.writing && q.bytes == 0)
 			})
 		}

@@ -23,9 +23,9 @@ const (
 	// tlsHandshakeByte is the first byte of a TLS connection. No frame begins with it.
 	tlsHandshakeByte = 0x16
 
-	labelEncrypted = "mortarmq peer 1: secret of a connection with TLS"
-	// bindingLabel and bindingLen are those of tls-exporter, RFC 9266.
-	bindingLabel, bindingLen = "EXPORTER-Channel-Binding", 32
+	labelTLSSecret = "mortarmq peer 1: secret of a connection with TLS"
+	// channelBindingLabel and channelBindingLen are those of tls-exporter, RFC 9266.
+	channelBindingLabel, channelBindingLen = "EXPORTER-Channel-Binding", 32
 )
 
 // encryptedConn is a TLS connection. Its certificates are self-signed at startup and never verified. Instead the
@@ -54,18 +54,18 @@ func (t *Transport) acceptTLS(raw net.Conn, first []byte, deadline time.Time) (*
 	return tlsio.ServerVia(raw, gated, t.tls, first)
 }
 
-// encrypt takes the result of a TLS handshake, and derives the connection's secret.
-func (t *Transport) encrypt(conn *tlsio.Conn, err error) (*encryptedConn, error) {
+// newEncryptedConn takes the result of a TLS handshake, and derives the connection's secret.
+func (t *Transport) newEncryptedConn(conn *tlsio.Conn, err error) (*encryptedConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("TLS: %w", classifyConnError(err))
 	}
 	state := conn.ConnectionState()
-	binding, err := state.ExportKeyingMaterial(bindingLabel, nil, bindingLen)
+	binding, err := state.ExportKeyingMaterial(channelBindingLabel, nil, channelBindingLen)
 	if err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
 	mac := hmac.New(sha256.New, t.opt.Secret)
-	_, _ = io.WriteString(mac, labelEncrypted)
+	_, _ = io.WriteString(mac, labelTLSSecret)
 	_, _ = mac.Write(binding)
 	return &encryptedConn{conn, mac.Sum(nil)}, nil
 }
@@ -81,13 +81,13 @@ func (t *Transport) secretFor(conn net.Conn) []byte {
 // prefixedConn returns bytes that were already read from a connection before it reads further.
 type prefixedConn struct {
 	net.Conn
-	first []byte
+	prefix []byte
 }
 
 func (c *prefixedConn) Read(b []byte) (int, error) {
-	if len(c.first) > 0 && len(b) > 0 {
-		n := copy(b, c.first)
-		c.first = c.first[n:]
+	if len(c.prefix) > 0 && len(b) > 0 {
+		n := copy(b, c.prefix)
+		c.prefix = c.prefix[n:]
 		return n, nil
 	}
 	return c.Conn.Read(b)

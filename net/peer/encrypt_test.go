@@ -249,7 +249,7 @@ func TestTLS_AStoppingNodeIsNotTakenForAnOlderOne(t *testing.T) {
 	}
 	tr.ctx = t.Context() // not started, so that only the test dials
 	// Several restarts do not add up.
-	for range 2 * persistentHangUps {
+	for range 2 * tlsHangUpsBeforeHint {
 		for _, want := range []error{errPeerClosed, syscall.ECONNREFUSED} {
 			if _, err := tr.links[2][peerwire.Control].dial(t.Context()); !errors.Is(err, want) || strings.Contains(err.Error(), "TLS") {
 				t.Fatalf("got %v, want %v", err, want)

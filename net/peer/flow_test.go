@@ -22,7 +22,7 @@ func randomBytes(n int) []byte {
 
 func TestTransport_SlowReaderIsHeldUpWithinBoundsAndOnItsOwnLaneOnly(t *testing.T) {
 	t.Parallel()
-	for _, size := range []int{directBytes / 2, 64 << 10} { // written by the sender, while the socket takes it, and by the writer
+	for _, size := range []int{maxDirectWriteBytes / 2, 64 << 10} { // written by the sender, while the socket takes it, and by the writer
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
 			withAndWithoutTLS(t, func(t *testing.T, change func(o *Options)) { slowReader(t, size, change) })
 		})
@@ -122,7 +122,7 @@ func TestTransport_FlushedOfTheSameLogReplaceEachOther(t *testing.T) {
 	q.start(1, nil)
 	for i := range 100 {
 		for log := range 3 {
-			q.putFlushed(&peerwire.Flushed{Log: uint16(log), Epoch: 1, Index: replica.Index(100*log + i)})
+			q.putFlushedAck(&peerwire.Flushed{Log: uint16(log), Epoch: 1, Index: replica.Index(100*log + i)})
 		}
 	}
 	var b writeBatch

@@ -29,12 +29,12 @@ const (
 
 // The reasons of a REFUSE.
 const (
-	refusedVersion = 1 // there is no version that both speak
-	refusedNode    = 2 // the dialer or its intended target is not the expected node
-	refusedSecret  = 3
-	refusedCluster = 4
-	refusedLogs    = 5
-	refusedPlain   = 6 // the connection must have TLS
+	refusedVersion   = 1 // there is no version that both speak
+	refusedNode      = 2 // the dialer or its intended target is not the expected node
+	refusedSecret    = 3
+	refusedCluster   = 4
+	refusedLogCount  = 5
+	refusedPlaintext = 6 // the connection must have TLS
 )
 
 // The reasons why a handshake is refused, for errors.Is. Both ends see the same one.
@@ -48,8 +48,8 @@ var (
 )
 
 var refusalErrors = map[uint16]error{
-	refusedVersion: ErrVersion, refusedNode: ErrNode, refusedSecret: ErrSecret, refusedCluster: ErrCluster, refusedLogs: ErrLogs,
-	refusedPlain: ErrPlain,
+	refusedVersion: ErrVersion, refusedNode: ErrNode, refusedSecret: ErrSecret, refusedCluster: ErrCluster, refusedLogCount: ErrLogs,
+	refusedPlaintext: ErrPlain,
 }
 
 // refusalError is a handshake failure with a REFUSE code. An acceptor sends it to the dialer.
@@ -81,7 +81,7 @@ type hello struct {
 	minVersion, maxVersion uint8 // of a CHALLENGE: the chosen version, twice
 	lane                   peerwire.Lane
 	from, to               replica.NodeID
-	logs                   uint16
+	logCount               uint16
 	level, maxLevel        uint8
 	cluster                replica.ClusterID
 	clientAddrs            map[replica.NodeID]string // HELLO only: the acceptor reveals as little as possible before the proof
@@ -94,7 +94,7 @@ func (h *hello) encode() {
 	b = append(b, h.minVersion, h.maxVersion, byte(h.lane), 0)
 	b = binary.BigEndian.AppendUint16(b, uint16(h.from))
 	b = binary.BigEndian.AppendUint16(b, uint16(h.to))
-	b = binary.BigEndian.AppendUint16(b, h.logs)
+	b = binary.BigEndian.AppendUint16(b, h.logCount)
 	b = append(b, h.level, h.maxLevel)
 	b = append(b, h.cluster[:]...)
 	var nonce [nonceLen]byte
@@ -114,7 +114,7 @@ func (h *hello) decode(k peerwire.Kind, raw []byte) error {
 	*h = hello{
 		minVersion: raw[0], maxVersion: raw[1], lane: peerwire.Lane(raw[2]), level: raw[10], maxLevel: raw[11],
 		from: replica.NodeID(binary.BigEndian.Uint16(raw[4:])), to: replica.NodeID(binary.BigEndian.Uint16(raw[6:])),
-		logs: binary.BigEndian.Uint16(raw[8:]), cluster: replica.ClusterID(raw[12 : 12+len(h.cluster)]), clientAddrs: clients, raw: raw,
+		logCount: binary.BigEndian.Uint16(raw[8:]), cluster: replica.ClusterID(raw[12 : 12+len(h.cluster)]), clientAddrs: clients, raw: raw,
 	}
 	return nil
 }
@@ -134,8 +134,8 @@ func computeProof(secret []byte, label string, hello, challenge []byte) [proofLe
 
 // These labels distinguish the values that are derived from the secret.
 const (
-	labelDialer            = "mortarmq peer 1: dialer"
-	labelAcceptor          = "mortarmq peer 1: acceptor"
+	labelDialerProof       = "mortarmq peer 1: dialer"
+	labelAcceptorProof     = "mortarmq peer 1: acceptor"
 	labelDialerChecksums   = "mortarmq peer 1: checksums of the dialer"
 	labelAcceptorChecksums = "mortarmq peer 1: checksums of the acceptor"
 )
@@ -149,7 +149,7 @@ func checksumSeed(secret []byte, label string, hello, challenge []byte) uint64 {
 func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwire.Lane) (*authenticatedConn, error) {
 	me, secret := t.opt.Identity(), t.secretFor(conn)
 	h := hello{
-		minVersion: t.opt.minVersion, maxVersion: t.opt.maxVersion, lane: lane, from: t.opt.Self, to: to, logs: me.Logs, cluster: me.Cluster,
+		minVersion: t.opt.minVersion, maxVersion: t.opt.maxVersion, lane: lane, from: t.opt.Self, to: to, logCount: me.Logs, cluster: me.Cluster,
 		level: me.Level, maxLevel: me.MaxLevel, clientAddrs: t.addrs.Load().clients,
 	}
 	h.encode()
@@ -170,15 +170,15 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 	if c.from != to {
 		return nil, newRefusal(refusedNode, "node %s answered where node %s was expected: check the peers' addresses", t.nodeName(c.from), t.nodeName(to))
 	}
-	proof := computeProof(secret, labelDialer, h.raw, c.raw)
+	proof := computeProof(secret, labelDialerProof, h.raw, c.raw)
 	if err := writeHandshake(conn, peerwire.KindProof, proof[:]); err != nil {
 		return nil, err
 	}
-	answer, err := readHandshake(conn, peerwire.KindWelcome)
+	welcome, err := readHandshake(conn, peerwire.KindWelcome)
 	if err != nil {
 		return nil, err
 	}
-	if want := computeProof(secret, labelAcceptor, h.raw, c.raw); !hmac.Equal(answer, want[:]) {
+	if want := computeProof(secret, labelAcceptorProof, h.raw, c.raw); !hmac.Equal(welcome, want[:]) {
 		return nil, newRefusal(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes, which must match byte for byte", t.nodeName(to))
 	}
 	if err := t.checkCompatible(me, &c); err != nil {
@@ -192,7 +192,7 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 
 func (h *hello) toPeer(conn net.Conn, version uint8) Peer {
 	_, withTLS := conn.(*encryptedConn)
-	return Peer{Identity: Identity{Cluster: h.cluster, Logs: h.logs, Level: h.level, MaxLevel: h.maxLevel}, Version: version, TLS: withTLS, Addr: conn.RemoteAddr().String()}
+	return Peer{Identity: Identity{Cluster: h.cluster, Logs: h.logCount, Level: h.level, MaxLevel: h.maxLevel}, Version: version, TLS: withTLS, Addr: conn.RemoteAddr().String()}
 }
 
 // checkCompatible returns a refusal if the nodes' feature levels, cluster ids or numbers of logs conflict. A node
@@ -211,8 +211,8 @@ func (t *Transport) checkCompatible(me Identity, other *hello) error {
 		return newRefusal(refusedCluster, "node %s belongs to cluster %x, node %s to %x: check the peers' addresses and data directories; "+
 			"restored nodes need the same backup increment and cluster name",
 			t.nodeName(other.from), other.cluster, t.nodeName(t.opt.Self), me.Cluster)
-	case me.Logs != other.logs && me.Logs != 0 && other.logs != 0:
-		return newRefusal(refusedLogs, "node %s has %d logs, node %s has %d", t.nodeName(other.from), other.logs, t.nodeName(t.opt.Self), me.Logs)
+	case me.Logs != other.logCount && me.Logs != 0 && other.logCount != 0:
+		return newRefusal(refusedLogCount, "node %s has %d logs, node %s has %d", t.nodeName(other.from), other.logCount, t.nodeName(t.opt.Self), me.Logs)
 	}
 	return nil
 }
@@ -227,7 +227,7 @@ func (t *Transport) acceptHandshake(raw net.Conn) (*authenticatedConn, error) {
 	}
 	conn := net.Conn(&prefixedConn{raw, first})
 	if first[0] == tlsHandshakeByte {
-		c, err := t.encrypt(t.acceptTLS(raw, first, deadline))
+		c, err := t.newEncryptedConn(t.acceptTLS(raw, first, deadline))
 		if err != nil {
 			return nil, err
 		}
@@ -275,11 +275,11 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 		return nil, fmt.Errorf("node %s requested %v, which does not exist", t.nodeName(h.from), h.lane)
 	}
 	if _, ok := conn.(*encryptedConn); !ok && t.opt.TLS {
-		return nil, newRefusal(refusedPlain, "node %s connected without TLS, but node %s has peer_tls set: node %s will retry with TLS unless it runs an older version",
+		return nil, newRefusal(refusedPlaintext, "node %s connected without TLS, but node %s has peer_tls set: node %s will retry with TLS unless it runs an older version",
 			t.nodeName(h.from), t.nodeName(t.opt.Self), t.nodeName(h.from))
 	}
 	me, secret := t.opt.Identity(), t.secretFor(conn)
-	c := hello{minVersion: version, maxVersion: version, lane: h.lane, from: t.opt.Self, to: h.from, logs: me.Logs, cluster: me.Cluster, level: me.Level, maxLevel: me.MaxLevel}
+	c := hello{minVersion: version, maxVersion: version, lane: h.lane, from: t.opt.Self, to: h.from, logCount: me.Logs, cluster: me.Cluster, level: me.Level, maxLevel: me.MaxLevel}
 	c.encode()
 	if err := writeHandshake(conn, peerwire.KindChallenge, c.raw); err != nil {
 		return nil, err
@@ -288,13 +288,13 @@ func (t *Transport) respondToHello(conn net.Conn) (*authenticatedConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if want := computeProof(secret, labelDialer, h.raw, c.raw); !hmac.Equal(proof, want[:]) {
+	if want := computeProof(secret, labelDialerProof, h.raw, c.raw); !hmac.Equal(proof, want[:]) {
 		return nil, newRefusal(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes, which must match byte for byte", t.nodeName(h.from))
 	}
 	if err := t.checkCompatible(me, &h); err != nil {
 		return nil, err
 	}
-	mine := computeProof(secret, labelAcceptor, h.raw, c.raw)
+	mine := computeProof(secret, labelAcceptorProof, h.raw, c.raw)
 	if err := writeHandshake(conn, peerwire.KindWelcome, mine[:]); err != nil {
 		return nil, err
 	}

@@ -215,7 +215,7 @@ func TestHandshake_ReflectedProofIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := hello{minVersion: 4, maxVersion: 4, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logs: testIdentity.Logs}
+	h := hello{minVersion: 4, maxVersion: 4, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logCount: testIdentity.Logs}
 	h.encode()
 	if err := writeHandshake(theirs, peerwire.KindChallenge, h.raw); err != nil {
 		t.Fatal(err)

@@ -32,9 +32,9 @@ type link struct {
 	stats          linkStats
 	connectedLanes *laneCounter // shared by all lanes to the peer
 
-	loggedMismatch string // the difference that warnOnClientAddrMismatch last found
-	dialWithTLS    bool   // whether the next dial uses TLS
-	tlsHangUps     int    // consecutive dials that the peer ended during the TLS handshake
+	loggedAddrMismatch string // the difference that warnOnClientAddrMismatch last found
+	dialWithTLS        bool   // whether the next dial uses TLS
+	tlsHangUps         int    // consecutive dials that the peer ended during the TLS handshake
 
 	// incoming holds the newest connection from the peer, if the peer is the dialer.
 	incoming chan *authenticatedConn
@@ -126,9 +126,9 @@ func (l *link) dial(ctx context.Context) (*authenticatedConn, error) {
 	return c, err
 }
 
-// persistentHangUps is how many TLS handshakes in a row a peer must break off before the error suggests that its
+// tlsHangUpsBeforeHint is how many TLS handshakes in a row a peer must break off before the error suggests that its
 // version lacks TLS. A node that is stopping breaks off a handshake in the same way, but then refuses connections.
-const persistentHangUps = 3
+const tlsHangUpsBeforeHint = 3
 
 var errNoTLS = errors.New("the other node keeps closing the connection: check that it is running, and its version; " +
 	"a node of an older version does not speak TLS, which peer_tls requires")
@@ -144,14 +144,14 @@ func (l *link) dialOnce(ctx context.Context) (*authenticatedConn, error) {
 		if !l.dialWithTLS {
 			return l.t.dialHandshake(conn, l.id, l.lane)
 		}
-		c, err := l.t.encrypt(tlsio.Client(context.Background(), conn, l.t.tls))
+		c, err := l.t.newEncryptedConn(tlsio.Client(context.Background(), conn, l.t.tls))
 		if err != nil {
 			l.dialWithTLS = l.t.opt.TLS // the peer may have been restarted with another version
 			if !errors.Is(err, errPeerClosed) && !errors.Is(err, errPeerGone) {
 				return nil, err
 			}
 			l.tlsHangUps = hangUps + 1
-			if l.tlsHangUps < persistentHangUps {
+			if l.tlsHangUps < tlsHangUpsBeforeHint {
 				return nil, errPeerClosed
 			}
 			return nil, errNoTLS

@@ -118,9 +118,9 @@ type Handler interface {
 }
 
 const (
-	defaultLogQueue   = 64 << 20
-	defaultBulkQueue  = 8 << 20
-	defaultUnreleased = 64 << 20
+	defaultLogQueueBytes   = 64 << 20
+	defaultBulkQueueBytes  = 8 << 20
+	defaultUnreleasedBytes = 64 << 20
 	// controlQueueBytes bounds a peer's queue on the control lane. Its messages are small, and their sender repeats
 	// them.
 	controlQueueBytes = 1 << 20
@@ -141,9 +141,9 @@ func (o *Options) setDefaults() {
 			*n = v
 		}
 	}
-	setBytes(&o.LogQueue, defaultLogQueue)
-	setBytes(&o.BulkQueue, defaultBulkQueue)
-	setBytes(&o.Unreleased, defaultUnreleased)
+	setBytes(&o.LogQueue, defaultLogQueueBytes)
+	setBytes(&o.BulkQueue, defaultBulkQueueBytes)
+	setBytes(&o.Unreleased, defaultUnreleasedBytes)
 	set(&o.DialTimeout, 2*time.Second)
 	set(&o.HandshakeTimeout, 2*time.Second)
 	set(&o.PingInterval, 500*time.Millisecond)

@@ -51,10 +51,10 @@ type sendQueue struct {
 	direct  *directWriter // nil if the connection does not support direct writes
 	pending []outFrame
 	// bytes counts pending frames and those that are being written.
-	bytes         int64
-	refusedFrames bool // a frame was refused, so Writable is due once the queue is half empty
-	// pendingFlushed holds the newest FLUSHED of each log, which supersedes any older one.
-	pendingFlushed []peerwire.Flushed
+	bytes            int64
+	hasRefusedFrames bool // a frame was refused, so Writable is due once the queue is half empty
+	// pendingFlushedAcks holds the newest FLUSHED of each log, which supersedes any older one.
+	pendingFlushedAcks []peerwire.Flushed
 	// The timestamps of the PING and PONG to send, or 0 for none.
 	pingTime, pongTime uint64
 }
@@ -82,8 +82,8 @@ func (q *sendQueue) start(version uint8, d *directWriter) {
 func (q *sendQueue) stop() {
 	q.mu.Lock()
 	dropped := q.pending
-	q.open, q.direct, q.refusedFrames = false, nil, false
-	q.pending, q.pendingFlushed, q.pingTime, q.pongTime = nil, q.pendingFlushed[:0], 0, 0
+	q.open, q.direct, q.hasRefusedFrames = false, nil, false
+	q.pending, q.pendingFlushedAcks, q.pingTime, q.pongTime = nil, q.pendingFlushedAcks[:0], 0, 0
 	for i := range dropped {
 		q.bytes -= dropped[i].bytes()
 	}
@@ -103,7 +103,7 @@ func (q *sendQueue) reserve(n int64) *outFrame {
 // reserveLocked is reserve for a caller that already holds the lock.
 func (q *sendQueue) reserveLocked(n int64) *outFrame {
 	if !q.open || len(q.pending) >= maxQueuedFrames || (q.bytes > 0 && q.bytes+n > q.limit) {
-		q.refusedFrames = q.open
+		q.hasRefusedFrames = q.open
 		q.mu.Unlock()
 		return nil
 	}
@@ -162,22 +162,22 @@ func (q *sendQueue) putIfSupported(since uint8, k peerwire.Kind, body []byte) {
 	}
 }
 
-// putFlushed queues a FLUSHED, replacing any of the same log. It fails only if there is no connection.
-func (q *sendQueue) putFlushed(f *peerwire.Flushed) bool {
+// putFlushedAck queues a FLUSHED, replacing any of the same log. It fails only if there is no connection.
+func (q *sendQueue) putFlushedAck(f *peerwire.Flushed) bool {
 	q.mu.Lock()
 	if !q.open {
 		q.mu.Unlock()
 		return false
 	}
 	found := false
-	for i := range q.pendingFlushed {
-		if q.pendingFlushed[i].Log == f.Log {
-			q.pendingFlushed[i], found = *f, true
+	for i := range q.pendingFlushedAcks {
+		if q.pendingFlushedAcks[i].Log == f.Log {
+			q.pendingFlushedAcks[i], found = *f, true
 			break
 		}
 	}
 	if !found {
-		q.pendingFlushed = append(q.pendingFlushed, *f)
+		q.pendingFlushedAcks = append(q.pendingFlushedAcks, *f)
 	}
 	q.commit()
 	return true
@@ -198,19 +198,21 @@ func (q *sendQueue) putTimestamp(field *uint64, v uint64) {
 
 // writeBatch holds the frames that the writer has taken from the queue.
 type writeBatch struct {
-	unfinished    bool       // a frame was written in part; see directWriter
-	unwritten     []byte     // the remainder of that frame
-	controlFrames []outFrame // PING, PONG and FLUSHED
-	frames        []outFrame // all other frames
+	hasPartialWrite bool       // a frame was written in part; see directWriter
+	unwritten       []byte     // the remainder of that frame
+	controlFrames   []outFrame // PING, PONG and FLUSHED
+	frames          []outFrame // all other frames
 	// writable is set if the queue has space again after it refused frames.
 	writable bool
 }
 
-func (b *writeBatch) empty() bool { return !b.unfinished && len(b.controlFrames)+len(b.frames) == 0 }
+func (b *writeBatch) empty() bool {
+	return !b.hasPartialWrite && len(b.controlFrames)+len(b.frames) == 0
+}
 
 // hasWork reports whether the writer has something to do.
 func (q *sendQueue) hasWork() bool {
-	return len(q.pending)+len(q.pendingFlushed) > 0 || q.pingTime+q.pongTime > 0 || q.refusedFrames || (q.direct != nil && q.direct.unfinished)
+	return len(q.pending)+len(q.pendingFlushedAcks) > 0 || q.pingTime+q.pongTime > 0 || q.hasRefusedFrames || (q.direct != nil && q.direct.hasPartialWrite)
 }
 
 // takeBatch moves everything queued into b, and reuses b's previous slices. Unless b is empty afterwards, finishBatch
@@ -218,28 +220,28 @@ func (q *sendQueue) hasWork() bool {
 func (q *sendQueue) takeBatch(b *writeBatch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	b.unfinished, b.unwritten, b.controlFrames, b.frames = false, nil, b.controlFrames[:0], b.frames[:0]
-	b.writable = q.refusedFrames && q.bytes <= q.limit/2
+	b.hasPartialWrite, b.unwritten, b.controlFrames, b.frames = false, nil, b.controlFrames[:0], b.frames[:0]
+	b.writable = q.hasRefusedFrames && q.bytes <= q.limit/2
 	if b.writable {
-		q.refusedFrames = false
+		q.hasRefusedFrames = false
 	}
 	if q.writing {
 		return // a direct write is in progress, and wakes the writer when it ends
 	}
 	if q.direct != nil {
-		b.unfinished, b.unwritten = q.direct.unfinished, q.direct.unwritten
+		b.hasPartialWrite, b.unwritten = q.direct.hasPartialWrite, q.direct.unwritten
 	}
 	b.frames, q.pending = q.pending, b.frames
 	if q.pongTime > 0 {
-		putU64(b.addControlFrame(), q.version, peerwire.KindPong, q.pongTime)
+		setTimestampFrame(b.addControlFrame(), q.version, peerwire.KindPong, q.pongTime)
 	}
 	if q.pingTime > 0 {
-		putU64(b.addControlFrame(), q.version, peerwire.KindPing, q.pingTime)
+		setTimestampFrame(b.addControlFrame(), q.version, peerwire.KindPing, q.pingTime)
 	}
-	for i := range q.pendingFlushed {
-		b.addControlFrame().setFlushed(q.version, &q.pendingFlushed[i])
+	for i := range q.pendingFlushedAcks {
+		b.addControlFrame().setFlushed(q.version, &q.pendingFlushedAcks[i])
 	}
-	q.pendingFlushed, q.pingTime, q.pongTime = q.pendingFlushed[:0], 0, 0
+	q.pendingFlushedAcks, q.pingTime, q.pongTime = q.pendingFlushedAcks[:0], 0, 0
 	q.writing = !b.empty()
 }
 
@@ -260,7 +262,7 @@ func (q *sendQueue) finishBatch(n int64) {
 	q.bytes -= n
 	q.writing = false
 	if q.direct != nil {
-		q.direct.unfinished, q.direct.unwritten = false, nil
+		q.direct.hasPartialWrite, q.direct.unwritten = false, nil
 	}
 }
 

@@ -90,8 +90,8 @@ func (s *session) run() error {
 	return s.closeReason
 }
 
-// fill reads until the buffer holds n bytes, which must not exceed its size.
-func (s *session) fill(n int) error {
+// fillReadBuffer reads until the buffer holds n bytes, which must not exceed its size.
+func (s *session) fillReadBuffer(n int) error {
 	if s.readEnd-s.readStart >= n {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (s *session) readWithin(d time.Duration, b []byte) (int, error) {
 // readLoop decodes frames and passes them to the handler.
 func (s *session) readLoop() error {
 	for {
-		if err := s.fill(peerwire.HeaderLen); err != nil {
+		if err := s.fillReadBuffer(peerwire.HeaderLen); err != nil {
 			return err
 		}
 		head := s.buf[s.readStart : s.readStart+peerwire.HeaderLen]
@@ -152,7 +152,7 @@ func (s *session) readLoop() error {
 			return fmt.Errorf("%v is compressed, which this lane does not allow", h.Kind)
 		}
 		if peerwire.HasPayload(h.Kind) || h.Flags&peerwire.FlagS2 != 0 || peerwire.HeaderLen+h.Len > len(s.buf) {
-			err = s.readOwned(&h)
+			err = s.readIntoPayload(&h)
 		} else {
 			err = s.readInPlace(&h)
 		}
@@ -166,7 +166,7 @@ func (s *session) readLoop() error {
 // readInPlace handles a frame that fits in the read buffer, without copying it.
 func (s *session) readInPlace(h *peerwire.Header) error {
 	size := peerwire.HeaderLen + h.Len
-	if err := s.fill(size); err != nil {
+	if err := s.fillReadBuffer(size); err != nil {
 		return err
 	}
 	frame := s.buf[s.readStart : s.readStart+size]
@@ -177,8 +177,8 @@ func (s *session) readInPlace(h *peerwire.Header) error {
 	return s.dispatch(h.Kind, frame[peerwire.HeaderLen:], nil)
 }
 
-// readOwned handles a frame whose body gets memory of its own.
-func (s *session) readOwned(h *peerwire.Header) error {
+// readIntoPayload handles a frame whose body gets memory of its own.
+func (s *session) readIntoPayload(h *peerwire.Header) error {
 	p, err := s.readBody(h)
 	if err != nil {
 		return err
@@ -244,9 +244,9 @@ func (s *session) readBody(h *peerwire.Header) (*Payload, error) {
 	return p, nil
 }
 
-// decompress decodes body into a new payload, and releases packed.
-func (s *session) decompress(packed *Payload, body []byte) (*Payload, []byte, error) {
-	defer packed.discard()
+// decompress decodes body into a new payload, and releases compressed.
+func (s *session) decompress(compressed *Payload, body []byte) (*Payload, []byte, error) {
+	defer compressed.discard()
 	n, err := s2.DecodedLen(body)
 	switch {
 	case err != nil:
@@ -442,7 +442,7 @@ func (s *session) compress(f *outFrame) (head, rest []byte) {
 	return f.head[:peerwire.HeaderLen], packed
 }
 
-func putU64(f *outFrame, version uint8, k peerwire.Kind, v uint64) {
+func setTimestampFrame(f *outFrame, version uint8, k peerwire.Kind, v uint64) {
 	binary.BigEndian.PutUint64(f.head[peerwire.HeaderLen:], v)
 	f.setHeaderAndBody(version, k, pingLen, nil, nil)
 }

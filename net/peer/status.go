@@ -43,13 +43,14 @@ func (t *Transport) Neighbors() []Neighbor {
 	return list
 }
 
-// recoverySpeedup is how much more often an unhealthy node reports, so that its peers learn promptly of its recovery.
-const recoverySpeedup = 5
+// unhealthyStatusRateFactor is how much more often an unhealthy node reports, so that its peers learn promptly of its
+// recovery.
+const unhealthyStatusRateFactor = 5
 
 // reportStatus sends STATUS to the peers every PingInterval until the transport is closed. A report that is lost is
 // replaced by the next.
 func (t *Transport) reportStatus() {
-	tick := time.NewTicker(max(t.opt.PingInterval/recoverySpeedup, 1))
+	tick := time.NewTicker(max(t.opt.PingInterval/unhealthyStatusRateFactor, 1))
 	defer tick.Stop()
 	for {
 		select {
@@ -61,7 +62,7 @@ func (t *Transport) reportStatus() {
 		if status.Healthy {
 			tick.Reset(t.opt.PingInterval)
 		} else {
-			tick.Reset(max(t.opt.PingInterval/recoverySpeedup, 1))
+			tick.Reset(max(t.opt.PingInterval/unhealthyStatusRateFactor, 1))
 		}
 		for _, n := range t.Neighbors() {
 			if n.Connected {

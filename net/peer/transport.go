@@ -25,8 +25,8 @@ const (
 	maxHandshakes = 64
 	// refusalDelay is how long a node with the wrong secret waits for its refusal.
 	refusalDelay = 100 * time.Millisecond
-	// acceptPause is the pause after a failure to accept, which is mostly a lack of descriptors.
-	acceptPause = 100 * time.Millisecond
+	// acceptRetryPause is the pause after a failure to accept, which is mostly a lack of descriptors.
+	acceptRetryPause = 100 * time.Millisecond
 	// refusalLogEvery is the shortest time between two log lines about refused connections.
 	refusalLogEvery = 10 * time.Second
 )
@@ -177,7 +177,7 @@ func (t *Transport) accept() {
 				lastLogged = time.Now()
 				t.log.Warn("cannot accept peer connections; retrying", logevent.PeerAcceptFailed.Attr(), "error", err)
 			}
-			t.sleep(acceptPause)
+			t.sleep(acceptRetryPause)
 			continue
 		}
 		t.addHandshake(conn)
@@ -316,7 +316,7 @@ func (t *Transport) Append(to replica.NodeID, a *peerwire.Append, payload []byte
 // and returns false only if there is no connection.
 func (t *Transport) Flushed(to replica.NodeID, f *peerwire.Flushed) bool {
 	l := t.link(to, peerwire.Log)
-	return l != nil && l.queue.putFlushed(f)
+	return l != nil && l.queue.putFlushedAck(f)
 }
 
 // Reject notifies a leader that an APPEND was rejected. It does not keep r.

@@ -53,8 +53,9 @@ type item struct {
 	op     *dirOp
 }
 
-// items lists everything that isn't durable, in a fixed order: sectors and sizes by file and offset, then the names.
-func (d *Disk) items() []item {
+// nonDurableItems lists everything that isn't durable, in a fixed order: sectors and sizes by file and offset, then the
+// names.
+func (d *Disk) nonDurableItems() []item {
 	paths := map[*inode]string{}
 	for p, n := range d.durableNames {
 		paths[n] = p
@@ -71,7 +72,7 @@ func (d *Disk) items() []item {
 	for _, n := range nodes {
 		for _, index := range slices.Sorted(maps.Keys(n.dirty)) {
 			dirty := n.dirty[index]
-			for s := range (dirty.set &^ dirty.absent).all {
+			for s := range (dirty.dirtySectors &^ dirty.knownNotOnDevice).all {
 				list = append(list, item{
 					Item: Item{Kind: Sector, Path: paths[n], Offset: index*pageBytes + int64(s*d.opts.SectorBytes),
 						InFlight: dirty.inFlight>>s&1 == 1},
@@ -95,7 +96,7 @@ func (d *Disk) Pending() []Item {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var list []Item
-	for _, it := range d.items() {
+	for _, it := range d.nonDurableItems() {
 		list = append(list, it.Item)
 	}
 	return list
@@ -106,7 +107,7 @@ func (d *Disk) Pending() []Item {
 func (d *Disk) Crash(pick func(i int, it Item) Fate) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	list := d.items()
+	list := d.nonDurableItems()
 	fates := make([]Fate, len(list))
 	for i := range list {
 		if pick != nil {
@@ -118,12 +119,12 @@ func (d *Disk) Crash(pick func(i int, it Item) Fate) *Disk {
 
 // crash returns a new disk with d's durable state and the items that fates keeps.
 func (d *Disk) crash(list []item, fates []Fate) *Disk {
-	c := d.successor()
+	c := d.emptyClone()
 	copies := map[*inode]*inode{}
 	survivor := func(n *inode) *inode {
 		if copies[n] == nil {
 			k := newInode(n.id, n.dir)
-			k.durable, k.durableSize, k.reserved = slices.Clone(n.durable), n.durableSize, n.reserved
+			k.durable, k.durableSize, k.reservedUpTo = slices.Clone(n.durable), n.durableSize, n.reservedUpTo
 			copies[n] = k
 		}
 		return copies[n]
@@ -151,16 +152,16 @@ func (d *Disk) crash(list []item, fates []Fate) *Disk {
 		case Name:
 			o := *it.op
 			o.node = survivor(o.node)
-			o.do(c.durableNames)
+			o.applyTo(c.durableNames)
 		}
 	}
 	c.exposeDurable()
 	return c
 }
 
-// successor returns an empty disk with d's options. A nonzero seed is replaced, so that completions come in a different
-// order.
-func (d *Disk) successor() *Disk {
+// emptyClone returns an empty disk with d's options. A nonzero seed is replaced, so that completions come in a
+// different order.
+func (d *Disk) emptyClone() *Disk {
 	opts := d.opts
 	if opts.Seed != 0 {
 		opts.Seed = max(rand.New(rand.NewPCG(opts.Seed, d.seq)).Uint64(), 1)
@@ -207,11 +208,11 @@ func (d *Disk) exposeDurable() {
 		if pages := (n.size + pageBytes - 1) / pageBytes; pages < int64(len(n.durable)) {
 			n.durable = n.durable[:pages:pages]
 		}
-		if rest := n.size % pageBytes; rest != 0 && n.durable.written(n.size/pageBytes) != nil {
+		if rest := n.size % pageBytes; rest != 0 && n.durable.pageIfWritten(n.size/pageBytes) != nil {
 			n.durable[n.size/pageBytes] = n.durable[n.size/pageBytes].part(0, int(rest))
 		}
 		n.pages = slices.Clone(n.durable)
-		n.reserved = min(n.reserved, n.size)
+		n.reservedUpTo = min(n.reservedUpTo, n.size)
 		n.countBlocks()
 		if n.links == 1 {
 			d.used += n.blocks * pageBytes
@@ -224,16 +225,16 @@ func (d *Disk) exposeDurable() {
 func (d *Disk) Clone() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.successor()
+	c := d.emptyClone()
 	copies := map[*inode]*inode{}
 	twin := func(n *inode) *inode {
 		if copies[n] == nil {
 			k := *n
 			k.pages, k.durable, k.dirty = slices.Clone(n.pages), slices.Clone(n.durable), map[int64]*dirtyPage{}
-			k.zeroed = slices.Clone(n.zeroed)
+			k.zeroedPages = slices.Clone(n.zeroedPages)
 			for index, d := range n.dirty {
-				if d.set != 0 {
-					k.dirty[index] = &dirtyPage{set: d.set, lost: d.lost, absent: d.absent}
+				if d.dirtySectors != 0 {
+					k.dirty[index] = &dirtyPage{dirtySectors: d.dirtySectors, lost: d.lost, knownNotOnDevice: d.knownNotOnDevice}
 				}
 			}
 			k.opens = 0

@@ -34,11 +34,11 @@ func (d *Disk) Discards(op *ring.Op) string {
 func (d *Disk) Worst() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	list := d.items()
+	list := d.nonDurableItems()
 	fates := make([]Fate, len(list))
 	for i, it := range list {
 		shrinks := it.Kind == Size && it.node.size < it.node.durableSize
-		unlinks := it.Kind == Name && (it.op.kind == ring.Remove || d.durableNames[it.op.path2] != nil)
+		unlinks := it.Kind == Name && (it.op.kind == ring.Remove || d.durableNames[it.op.newPath] != nil)
 		if shrinks || unlinks {
 			fates[i] = Keep
 		}

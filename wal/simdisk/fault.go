@@ -41,7 +41,7 @@ type Fault struct {
 
 type fault struct {
 	Fault
-	seen, hit int
+	matchCount, hitCount int
 }
 
 // Inject adds a fault and returns a function that removes it. If several faults match an operation, the first one that
@@ -77,11 +77,11 @@ func (d *Disk) matchFaults(o *pendingOp, p string) {
 		if (f.Kind != 0 && f.Kind != o.op.Kind) || !f.matches(p) || !f.touches(o.op) || (o.fault != nil && !delays) {
 			continue
 		}
-		f.seen++
-		if f.seen <= f.Skip || (f.Count > 0 && f.hit >= f.Count) {
+		f.matchCount++
+		if f.matchCount <= f.Skip || (f.Count > 0 && f.hitCount >= f.Count) {
 			continue
 		}
-		f.hit++
+		f.hitCount++
 		if f.Hit != nil {
 			f.Hit()
 		}

@@ -18,12 +18,12 @@ var (
 	zeroPage = page{}
 )
 
-// zeroUnit is the granularity at which trailing zeros are omitted.
-const zeroUnit = 64
+// zeroTrimUnit is the granularity at which trailing zeros are omitted.
+const zeroTrimUnit = 64
 
 // newPage returns a page with the content of b, which is copied.
 func newPage(b []byte) page {
-	for unit := pageBytes / 2; unit >= zeroUnit; unit /= 2 {
+	for unit := pageBytes / 2; unit >= zeroTrimUnit; unit /= 2 {
 		for len(b) >= unit && bytes.Equal(b[len(b)-unit:], zeros[:unit]) {
 			b = b[:len(b)-unit]
 		}
@@ -49,8 +49,8 @@ func (p page) sameMemory(q page) bool {
 	return len(p) == len(q) && unsafe.SliceData(p) == unsafe.SliceData(q)
 }
 
-// equal compares two byte ranges of at most a page, treating the shorter one as padded with zeros.
-func equal(a, b []byte) bool {
+// equalZeroPadded compares two byte ranges of at most a page, treating the shorter one as padded with zeros.
+func equalZeroPadded(a, b []byte) bool {
 	if len(a) < len(b) {
 		a, b = b, a
 	}
@@ -73,23 +73,24 @@ type inode struct {
 	size, durableSize int64
 	// dirty has the pages that may differ between the two.
 	dirty map[int64]*dirtyPage
-	// reserved is the offset below which all blocks are allocated, whether or not they were written.
-	reserved int64
-	blocks   int64
-	// zeroed lists the pages that were filled with zeros and have no block on the device yet. They are not dirty,
+	// reservedUpTo is the offset below which all blocks are allocated, whether or not they were written.
+	reservedUpTo int64
+	blocks       int64
+	// zeroedPages lists the pages that were filled with zeros and have no block on the device yet. They are not dirty,
 	// because a hole reads as zeros too, but the next flush gives them a block.
-	zeroed []int64
+	zeroedPages []int64
 
 	links, opens int
 }
 
 // dirtyPage records which sectors of a page are not durable.
 type dirtyPage struct {
-	set sectorSet
+	dirtySectors sectorSet
 	// lost are the sectors that a failed Sync or WriteSync covered. No later flush makes them durable.
 	lost sectorSet
-	// absent are the lost sectors that a direct read has shown not to be on the device. No power cut keeps them.
-	absent sectorSet
+	// knownNotOnDevice are the lost sectors that a direct read has shown not to be on the device. No power cut keeps
+	// them.
+	knownNotOnDevice sectorSet
 	// writeCounts counts the writes in flight for each sector. inFlight is the set of sectors that have any.
 	writeCounts [64]uint16
 	inFlight    sectorSet
@@ -104,14 +105,14 @@ type pageTable []page
 
 // at returns the content of a page.
 func (t pageTable) at(i int64) page {
-	if p := t.written(i); p != nil {
+	if p := t.pageIfWritten(i); p != nil {
 		return p
 	}
 	return zeroPage
 }
 
-// written returns a page, nil if it was never written.
-func (t pageTable) written(i int64) page {
+// pageIfWritten returns a page, nil if it was never written.
+func (t pageTable) pageIfWritten(i int64) page {
 	if i < int64(len(t)) {
 		return t[i]
 	}
@@ -148,7 +149,7 @@ func (n *inode) overlayLostSectors(off int64, b []byte, sectorBytes int) {
 		if d == nil {
 			return
 		}
-		d.absent |= set & d.lost
+		d.knownNotOnDevice |= set & d.lost
 		for s := range (set & d.lost).all {
 			at := index*pageBytes + int64(s*sectorBytes) - off
 			if at < 0 || at >= int64(len(b)) {
@@ -163,8 +164,8 @@ func (n *inode) overlayLostSectors(off int64, b []byte, sectorBytes int) {
 // bytesToAllocate returns the disk space that a write or an allocation would add.
 func (n *inode) bytesToAllocate(off, length int64) int64 {
 	var blocks int64
-	for p := max(off, n.reserved) / pageBytes; p*pageBytes < off+length; p++ {
-		if p*pageBytes >= n.reserved && n.pages.written(p) == nil {
+	for p := max(off, n.reservedUpTo) / pageBytes; p*pageBytes < off+length; p++ {
+		if p*pageBytes >= n.reservedUpTo && n.pages.pageIfWritten(p) == nil {
 			blocks++
 		}
 	}
@@ -194,15 +195,15 @@ func (n *inode) writePage(index int64, from int, b []byte, sectorBytes int) {
 	} else {
 		p := newPage(b)
 		n.pages.set(index, p)
-		if len(p) == 0 && n.durable.written(index) == nil {
-			n.zeroed = append(n.zeroed, index)
+		if len(p) == 0 && n.durable.pageIfWritten(index) == nil {
+			n.zeroedPages = append(n.zeroedPages, index)
 		}
 	}
-	n.markDirty(index, sectors(from, len(b), sectorBytes), sectorBytes)
+	n.markDirty(index, sectorsInRange(from, len(b), sectorBytes), sectorBytes)
 }
 
-// sectors returns the sectors of a page that a byte range touches.
-func sectors(from, length, sectorBytes int) sectorSet {
+// sectorsInRange returns the sectors of a page that a byte range touches.
+func sectorsInRange(from, length, sectorBytes int) sectorSet {
 	first, last := from/sectorBytes, (from+length-1)/sectorBytes
 	return sectorSet(1)<<last<<1 - sectorSet(1)<<first
 }
@@ -216,11 +217,11 @@ func (s sectorSet) all(yield func(sector int) bool) {
 	}
 }
 
-// spareDirty pools cleared dirtyPages, since nearly every write needs one while it is in flight.
-var spareDirty = sync.Pool{New: func() any { return new(dirtyPage) }}
+// dirtyPagePool pools cleared dirtyPages, since nearly every write needs one while it is in flight.
+var dirtyPagePool = sync.Pool{New: func() any { return new(dirtyPage) }}
 
 func (n *inode) makeDirty(index int64) *dirtyPage {
-	d := spareDirty.Get().(*dirtyPage)
+	d := dirtyPagePool.Get().(*dirtyPage)
 	n.dirty[index] = d
 	return d
 }
@@ -235,28 +236,28 @@ func (n *inode) markDirty(index int64, set sectorSet, sectorBytes int) {
 		d = n.makeDirty(index)
 	}
 	d.lost &^= set
-	d.absent &^= set
-	d.set |= set
-	n.clean(index, d, set, sectorBytes)
+	d.knownNotOnDevice &^= set
+	d.dirtySectors |= set
+	n.markClean(index, d, set, sectorBytes)
 }
 
-// clean marks those sectors of set as durable that equal their durable contents and have no write in flight.
-func (n *inode) clean(index int64, d *dirtyPage, set sectorSet, sectorBytes int) {
+// markClean marks those sectors of set as durable that equal their durable contents and have no write in flight.
+func (n *inode) markClean(index int64, d *dirtyPage, set sectorSet, sectorBytes int) {
 	p, q := n.pages.at(index), n.durable.at(index)
-	if set &= d.set &^ d.inFlight; p.sameMemory(q) {
-		d.set &^= set
+	if set &= d.dirtySectors &^ d.inFlight; p.sameMemory(q) {
+		d.dirtySectors &^= set
 	} else {
 		for s := range set.all {
-			if equal(sectorOf(p, s, sectorBytes), sectorOf(q, s, sectorBytes)) {
-				d.set &^= 1 << s
+			if equalZeroPadded(sectorOf(p, s, sectorBytes), sectorOf(q, s, sectorBytes)) {
+				d.dirtySectors &^= 1 << s
 			}
 		}
 	}
-	d.lost &= d.set
-	d.absent &= d.set
-	if d.set == 0 && d.inFlight == 0 {
+	d.lost &= d.dirtySectors
+	d.knownNotOnDevice &= d.dirtySectors
+	if d.dirtySectors == 0 && d.inFlight == 0 {
 		delete(n.dirty, index)
-		spareDirty.Put(d)
+		dirtyPagePool.Put(d)
 	}
 }
 
@@ -268,7 +269,7 @@ func eachPage(off int64, length, sectorBytes int, f func(index int64, set sector
 	for end := off + int64(length); off < end; {
 		from := int(off % pageBytes)
 		part := min(end-off, int64(pageBytes-from))
-		f(off/pageBytes, sectors(from, int(part), sectorBytes))
+		f(off/pageBytes, sectorsInRange(from, int(part), sectorBytes))
 		off += part
 	}
 }
@@ -296,14 +297,14 @@ func (n *inode) endWrite(off int64, length, sectorBytes int) {
 				d.inFlight &^= 1 << s
 			}
 		}
-		n.clean(index, d, set, sectorBytes)
+		n.markClean(index, d, set, sectorBytes)
 	})
 }
 
 // setDurable puts sectors of a page on the device, as they are in p.
 func (n *inode) setDurable(index int64, p page, set sectorSet, sectorBytes int) {
 	d := n.dirty[index]
-	if d != nil && d.set&^set == 0 && p.sameMemory(n.pages.at(index)) {
+	if d != nil && d.dirtySectors&^set == 0 && p.sameMemory(n.pages.at(index)) {
 		n.durable.set(index, p) // nothing else of the page differs
 	} else {
 		q := n.durable.at(index).fullCopy()
@@ -314,29 +315,29 @@ func (n *inode) setDurable(index int64, p page, set sectorSet, sectorBytes int) 
 		n.durable.set(index, q)
 	}
 	if d != nil {
-		n.clean(index, d, set, sectorBytes)
+		n.markClean(index, d, set, sectorBytes)
 	}
 }
 
 // persist makes a range durable, and extends the durable length to include it.
 func (n *inode) persist(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
-		if d := n.dirty[index]; d != nil && d.set&set != 0 {
-			n.setDurable(index, n.pages.at(index), d.set&set, sectorBytes)
+		if d := n.dirty[index]; d != nil && d.dirtySectors&set != 0 {
+			n.setDurable(index, n.pages.at(index), d.dirtySectors&set, sectorBytes)
 		}
 	})
-	n.keepZeroed(off, off+int64(length))
+	n.persistZeroed(off, off+int64(length))
 	n.durableSize = max(n.durableSize, min(off+int64(length), n.size))
 }
 
-// keepZeroed makes the allocation of the zeroed pages in a range durable.
-func (n *inode) keepZeroed(from, to int64) {
-	n.zeroed = slices.DeleteFunc(n.zeroed, func(index int64) bool {
+// persistZeroed makes the allocation of the zeroed pages in a range durable.
+func (n *inode) persistZeroed(from, to int64) {
+	n.zeroedPages = slices.DeleteFunc(n.zeroedPages, func(index int64) bool {
 		at := index * pageBytes
 		if at < from || at >= to {
 			return false
 		}
-		if n.durable.written(index) == nil && n.pages.written(index) != nil {
+		if n.durable.pageIfWritten(index) == nil && n.pages.pageIfWritten(index) != nil {
 			n.durable.set(index, zeroPage)
 		}
 		return true
@@ -354,7 +355,7 @@ type sectorSnapshot struct {
 func (n *inode) snapshot() []sectorSnapshot {
 	var c []sectorSnapshot
 	for index, d := range n.dirty {
-		if set := d.set &^ d.lost &^ d.inFlight; set != 0 {
+		if set := d.dirtySectors &^ d.lost &^ d.inFlight; set != 0 {
 			c = append(c, sectorSnapshot{index, n.pages.at(index), set})
 		}
 	}
@@ -365,7 +366,7 @@ func (n *inode) persistAll(c []sectorSnapshot, size int64, sectorBytes int) {
 	for _, s := range c {
 		n.setDurable(s.index, s.page, s.set, sectorBytes)
 	}
-	n.keepZeroed(0, size)
+	n.persistZeroed(0, size)
 	n.durableSize = size
 }
 
@@ -373,7 +374,7 @@ func (n *inode) persistAll(c []sectorSnapshot, size int64, sectorBytes int) {
 func (n *inode) markRangeLost(off int64, length, sectorBytes int) {
 	eachPage(off, length, sectorBytes, func(index int64, set sectorSet) {
 		if d := n.dirty[index]; d != nil {
-			d.lost |= set & d.set
+			d.lost |= set & d.dirtySectors
 		}
 	})
 }
@@ -382,7 +383,7 @@ func (n *inode) markRangeLost(off int64, length, sectorBytes int) {
 func (n *inode) markLost(c []sectorSnapshot) {
 	for _, s := range c {
 		if d := n.dirty[s.index]; d != nil {
-			d.lost |= s.set & d.set
+			d.lost |= s.set & d.dirtySectors
 		}
 	}
 }
@@ -390,8 +391,8 @@ func (n *inode) markLost(c []sectorSnapshot) {
 func (n *inode) allocate(off, size int64) int64 {
 	took := n.bytesToAllocate(off, size)
 	n.blocks += took / pageBytes
-	if off <= n.reserved {
-		n.reserved = max(n.reserved, off+size)
+	if off <= n.reservedUpTo {
+		n.reservedUpTo = max(n.reservedUpTo, off+size)
 	}
 	n.size = max(n.size, off+size)
 	return took
@@ -404,14 +405,14 @@ func (n *inode) truncate(size int64, sectorBytes int) int64 {
 		for index := (size + pageBytes - 1) / pageBytes; index < int64(len(n.pages)); index++ {
 			if n.pages[index] != nil {
 				n.pages[index] = nil
-				n.markDirty(index, sectors(0, pageBytes, sectorBytes), sectorBytes)
+				n.markDirty(index, sectorsInRange(0, pageBytes, sectorBytes), sectorBytes)
 			}
 		}
-		if rest := size % pageBytes; rest != 0 && n.pages.written(size/pageBytes) != nil {
+		if rest := size % pageBytes; rest != 0 && n.pages.pageIfWritten(size/pageBytes) != nil {
 			n.pages[size/pageBytes] = n.pages[size/pageBytes].part(0, int(rest))
-			n.markDirty(size/pageBytes, sectors(int(rest), int(pageBytes-rest), sectorBytes), sectorBytes)
+			n.markDirty(size/pageBytes, sectorsInRange(int(rest), int(pageBytes-rest), sectorBytes), sectorBytes)
 		}
-		n.reserved = min(n.reserved, (size+pageBytes-1)&^(pageBytes-1))
+		n.reservedUpTo = min(n.reservedUpTo, (size+pageBytes-1)&^(pageBytes-1))
 		n.countBlocks()
 	}
 	n.size = size
@@ -420,7 +421,7 @@ func (n *inode) truncate(size int64, sectorBytes int) int64 {
 
 // countBlocks counts the blocks that are reserved or written.
 func (n *inode) countBlocks() {
-	n.blocks = (n.reserved + pageBytes - 1) / pageBytes
+	n.blocks = (n.reservedUpTo + pageBytes - 1) / pageBytes
 	for index := n.blocks; index < int64(len(n.pages)); index++ {
 		if n.pages[index] != nil {
 			n.blocks++

@@ -17,15 +17,15 @@ type dirOp struct {
 	seq  uint64
 	kind ring.Kind // Open (created), Link, Mkdir, Rename, Remove
 	path string
-	// path2 is a rename's new name. node is the inode that was created, linked, renamed or removed.
-	path2 string
-	node  *inode
+	// newPath is a rename's new name. node is the inode that was created, linked, renamed or removed.
+	newPath string
+	node    *inode
 }
 
 // dir returns the directory whose SyncDir makes the change durable.
 func (o *dirOp) dir() string {
 	if o.kind == ring.Rename {
-		return path.Dir(o.path2)
+		return path.Dir(o.newPath)
 	}
 	return path.Dir(o.path)
 }
@@ -33,7 +33,7 @@ func (o *dirOp) dir() string {
 func (o *dirOp) String() string {
 	switch o.kind {
 	case ring.Rename:
-		return fmt.Sprintf("rename %s to %s", o.path, o.path2)
+		return fmt.Sprintf("rename %s to %s", o.path, o.newPath)
 	case ring.Remove:
 		return "remove " + o.path
 	default:
@@ -41,17 +41,17 @@ func (o *dirOp) String() string {
 	}
 }
 
-// do applies the change to a set of names.
-func (o *dirOp) do(names map[string]*inode) {
+// applyTo applies the change to a set of names.
+func (o *dirOp) applyTo(names map[string]*inode) {
 	switch o.kind {
 	case ring.Rename:
 		if o.node.dir {
-			moveAll(names, o.path, o.path2)
+			moveAll(names, o.path, o.newPath)
 		}
 		if names[o.path] == o.node {
 			delete(names, o.path)
 		}
-		names[o.path2] = o.node
+		names[o.newPath] = o.node
 	case ring.Remove:
 		if names[o.path] == o.node {
 			delete(names, o.path)
@@ -61,16 +61,16 @@ func (o *dirOp) do(names map[string]*inode) {
 	}
 }
 
-// change makes a directory change visible and remembers that it isn't durable.
-func (d *Disk) change(o dirOp) {
+// recordChange makes a directory change visible and remembers that it isn't durable.
+func (d *Disk) recordChange(o dirOp) {
 	d.seq++
 	o.seq = d.seq
-	o.do(d.names)
+	o.applyTo(d.names)
 	d.dirOps = append(d.dirOps, o)
 }
 
-// applyName performs an operation that takes a path rather than a descriptor.
-func (d *Disk) applyName(f *pendingOp) error {
+// applyPathOp performs an operation that takes a path rather than a descriptor.
+func (d *Disk) applyPathOp(f *pendingOp) error {
 	op := f.op
 	p := path.Clean(op.Path)
 	switch op.Kind {
@@ -123,7 +123,7 @@ func (d *Disk) open(op *ring.Op, p string) error {
 		d.inodes++
 		n = newInode(d.inodes, false)
 		n.links = 1
-		d.change(dirOp{kind: ring.Open, path: p, node: n})
+		d.recordChange(dirOp{kind: ring.Open, path: p, node: n})
 	}
 	n.opens++
 	op.Direct = op.Flags&ring.Direct != 0
@@ -166,7 +166,7 @@ func (d *Disk) rename(from, to string) error {
 		old.links--
 		d.freeIfUnused(old)
 	}
-	d.change(dirOp{kind: ring.Rename, path: from, path2: to, node: n})
+	d.recordChange(dirOp{kind: ring.Rename, path: from, newPath: to, node: n})
 	for _, h := range d.files {
 		if h.node == n {
 			h.path = to
@@ -186,7 +186,7 @@ func (d *Disk) link(from, to string) error {
 		return fs.ErrExist
 	}
 	n.links++
-	d.change(dirOp{kind: ring.Link, path: to, node: n})
+	d.recordChange(dirOp{kind: ring.Link, path: to, node: n})
 	return nil
 }
 
@@ -195,7 +195,7 @@ func (d *Disk) renameDir(n *inode, from, to string) error {
 	if d.names[to] != nil {
 		return fs.ErrExist
 	}
-	d.change(dirOp{kind: ring.Rename, path: from, path2: to, node: n})
+	d.recordChange(dirOp{kind: ring.Rename, path: from, newPath: to, node: n})
 	for _, h := range d.files {
 		h.path = renamedPath(h.path, from, to)
 	}
@@ -229,7 +229,7 @@ func (d *Disk) remove(p string) error {
 		return syscall.ENOTEMPTY
 	}
 	n.links--
-	d.change(dirOp{kind: ring.Remove, path: p, node: n})
+	d.recordChange(dirOp{kind: ring.Remove, path: p, node: n})
 	d.freeIfUnused(n)
 	return nil
 }
@@ -247,7 +247,7 @@ func (d *Disk) mkdir(p string) error {
 	d.inodes++
 	n := newInode(d.inodes, true)
 	n.links = 1
-	d.change(dirOp{kind: ring.Mkdir, path: p, node: n})
+	d.recordChange(dirOp{kind: ring.Mkdir, path: p, node: n})
 	return nil
 }
 
@@ -261,7 +261,7 @@ func (d *Disk) syncDir(p string, before uint64) error {
 		if o.dir() != p || o.seq > before {
 			return false
 		}
-		o.do(d.durableNames)
+		o.applyTo(d.durableNames)
 		if o.kind == ring.Rename && o.node.dir {
 			renamed = append(renamed, o)
 		}
@@ -271,7 +271,7 @@ func (d *Disk) syncDir(p string, before uint64) error {
 	for _, r := range renamed {
 		for i := range d.dirOps {
 			if o := &d.dirOps[i]; o.seq < r.seq {
-				o.path, o.path2 = renamedPath(o.path, r.path, r.path2), renamedPath(o.path2, r.path, r.path2)
+				o.path, o.newPath = renamedPath(o.path, r.path, r.newPath), renamedPath(o.newPath, r.path, r.newPath)
 			}
 		}
 	}

@@ -100,9 +100,9 @@ type Disk struct {
 
 	queue  Queue
 	queues []*Queue
-	// busy counts the operations in flight in all queues. It is atomic so that the simulator can poll idle disks
+	// opsInFlight counts the operations in flight in all queues. It is atomic so that the simulator can poll idle disks
 	// without taking the lock.
-	busy atomic.Int64
+	opsInFlight atomic.Int64
 }
 
 // handle is an open file.
@@ -131,11 +131,11 @@ func New(opts Options) *Disk {
 
 // Queue is one user's view of the disk: what it submits completes in its own Poll.
 type Queue struct {
-	d        *Disk
-	inFlight []*pendingOp
-	busy     atomic.Int64
-	// ready is scratch space for pick, and spare a free list.
-	ready, spare []*pendingOp
+	d           *Disk
+	inFlight    []*pendingOp
+	opsInFlight atomic.Int64
+	// ready is scratch space for pick, and freeOps a free list.
+	ready, freeOps []*pendingOp
 }
 
 // pendingOp is an operation in flight.
@@ -168,7 +168,7 @@ func (d *Disk) NewQueue() *Queue {
 // NextDue returns when the next operation of any queue completes; ok is false if there is none, or if all are held.
 // Without a clock the time is 0.
 func (d *Disk) NextDue() (at time.Duration, ok bool) {
-	if d.busy.Load() == 0 {
+	if d.opsInFlight.Load() == 0 {
 		return 0, false
 	}
 	d.mu.Lock()
@@ -185,7 +185,7 @@ func (d *Disk) NextDue() (at time.Duration, ok bool) {
 
 // Ready reports whether Poll would complete anything.
 func (q *Queue) Ready() bool {
-	if q.busy.Load() == 0 {
+	if q.opsInFlight.Load() == 0 {
 		return false
 	}
 	d := q.d
@@ -248,15 +248,15 @@ func (q *Queue) Submit(op *ring.Op) {
 	d.seq++
 	op.N, op.Err, op.Names, op.Direct = 0, nil, nil, false
 	var f *pendingOp
-	if n := len(q.spare); n > 0 {
-		f, q.spare = q.spare[n-1], q.spare[:n-1]
+	if n := len(q.freeOps); n > 0 {
+		f, q.freeOps = q.freeOps[n-1], q.freeOps[:n-1]
 	} else {
 		f = new(pendingOp)
 	}
 	*f = pendingOp{op: op, seq: d.seq, due: d.now()}
 	q.inFlight = append(q.inFlight, f)
-	q.busy.Add(1)
-	d.busy.Add(1)
+	q.opsInFlight.Add(1)
+	d.opsInFlight.Add(1)
 	if d.opts.Latency != nil && d.opts.Now != nil {
 		f.due += d.opts.Latency(op, d.rng)
 	}
@@ -285,7 +285,7 @@ func (q *Queue) WaitOne() error {
 // completeOne completes the next operation, and reports whether there was one. Unless early is set, the operation must
 // be due.
 func (q *Queue) completeOne(early bool) bool {
-	if q.busy.Load() == 0 {
+	if q.opsInFlight.Load() == 0 {
 		return false
 	}
 	d := q.d
@@ -303,12 +303,12 @@ func (q *Queue) completeOne(early bool) bool {
 	}
 	d.mu.Lock()
 	q.inFlight = slices.DeleteFunc(q.inFlight, func(x *pendingOp) bool { return x == f })
-	q.busy.Add(-1)
-	d.busy.Add(-1)
+	q.opsInFlight.Add(-1)
+	d.opsInFlight.Add(-1)
 	f.finish(d)
 	op := f.op
 	*f = pendingOp{}
-	q.spare = append(q.spare, f)
+	q.freeOps = append(q.freeOps, f)
 	d.mu.Unlock()
 	op.Done(op)
 	return true
@@ -361,7 +361,7 @@ func (f *pendingOp) start(d *Disk) {
 	d.matchFaults(f, p)
 	switch op.Kind {
 	case ring.Read:
-		f.err = f.file.check(op)
+		f.err = f.file.checkAlignment(op)
 	case ring.Write, ring.WriteSync:
 		f.startWrite(d)
 	case ring.Sync:
@@ -372,7 +372,7 @@ func (f *pendingOp) start(d *Disk) {
 
 func (f *pendingOp) startWrite(d *Disk) {
 	op, n := f.op, f.file.node
-	f.err = f.file.check(op)
+	f.err = f.file.checkAlignment(op)
 	if f.err != nil {
 		return
 	}
@@ -380,7 +380,7 @@ func (f *pendingOp) startWrite(d *Disk) {
 		f.err = syscall.EBADF
 		return
 	}
-	if d.full(n.bytesToAllocate(op.Off, int64(len(op.Buf)))) {
+	if d.exceedsCapacity(n.bytesToAllocate(op.Off, int64(len(op.Buf)))) {
 		f.err = syscall.ENOSPC
 		return
 	}
@@ -392,8 +392,8 @@ func (f *pendingOp) startWrite(d *Disk) {
 	n.beginWrite(op.Off, len(op.Buf), d.opts.SectorBytes)
 }
 
-// check rejects a negative offset and, as O_DIRECT does, unaligned direct I/O.
-func (h *handle) check(op *ring.Op) error {
+// checkAlignment rejects a negative offset and, as O_DIRECT does, unaligned direct I/O.
+func (h *handle) checkAlignment(op *ring.Op) error {
 	if op.Off < 0 {
 		return syscall.EINVAL
 	}
@@ -441,7 +441,7 @@ func (f *pendingOp) checkBuffer() {
 	b, from := f.op.Buf, f.op.Off%pageBytes
 	for _, p := range f.writtenPages {
 		part := min(int64(len(b)), pageBytes-from)
-		if !equal(b[:part], p.part(int(from), int(from+part))) {
+		if !equalZeroPadded(b[:part], p.part(int(from), int(from+part))) {
 			panic("simdisk: the buffer of a write was changed while the write was in flight")
 		}
 		b, from = b[part:], 0
@@ -487,7 +487,7 @@ func (f *pendingOp) apply(d *Disk) error {
 		}
 		return d.stat(op)
 	default:
-		return d.applyName(f)
+		return d.applyPathOp(f)
 	}
 }
 
@@ -517,12 +517,12 @@ func (f *pendingOp) read(sectorBytes int) {
 	}
 }
 
-func (d *Disk) full(more int64) bool {
+func (d *Disk) exceedsCapacity(more int64) bool {
 	return d.opts.CapacityBytes > 0 && d.used+more > d.opts.CapacityBytes
 }
 
 func (d *Disk) allocate(n *inode, off, size int64) error {
-	if d.full(n.bytesToAllocate(off, size)) {
+	if d.exceedsCapacity(n.bytesToAllocate(off, size)) {
 		return syscall.ENOSPC
 	}
 	d.used += n.allocate(off, size)
@@ -647,7 +647,7 @@ func (d *Disk) RemoveFile(p string) {
 	}
 	delete(d.names, p)
 	delete(d.durableNames, p)
-	d.dirOps = slices.DeleteFunc(d.dirOps, func(o dirOp) bool { return o.path == p || o.path2 == p })
+	d.dirOps = slices.DeleteFunc(d.dirOps, func(o dirOp) bool { return o.path == p || o.newPath == p })
 }
 
 // Used returns the bytes of all blocks that are allocated.

@@ -18,21 +18,21 @@ const (
 	maxDelayedAcks = 512
 )
 
-// mixedClient is an optional interface of a Client. Mixed reports whether the connection also publishes or reads, so
-// that those responses would queue after a delayed one.
-type mixedClient interface{ Mixed() bool }
+// mixedTrafficClient is an optional interface of a Client. Mixed reports whether the connection also publishes or
+// reads, so that those responses would queue after a delayed one.
+type mixedTrafficClient interface{ Mixed() bool }
 
 // ackDelay decides when queued ACKs are proposed. Its times are on the lease clock.
 type ackDelay struct {
-	due             time.Duration // the earliest deadline among the queued requests
-	acked           int           // the number of messages in the queued ACK_RANGES
-	backlogDeadline time.Duration
+	earliestProposeBy time.Duration // the earliest deadline among the queued requests
+	queuedAckCount    int           // the number of messages in the queued ACK_RANGES
+	backlogDeadline   time.Duration
 }
 
 // addAcks counts an ACK_RANGES for n messages, and returns the time by which it must be proposed.
 func (k *ackDelay) addAcks(con *consumer, client Client, n int, clock *turnTime) time.Duration {
-	k.acked += n
-	if c, ok := client.(mixedClient); ok && c.Mixed() {
+	k.queuedAckCount += n
+	if c, ok := client.(mixedTrafficClient); ok && c.Mixed() {
 		return 0
 	}
 	if _, ok := con.expectsDelivery(n, clock.real); ok {
@@ -43,7 +43,7 @@ func (k *ackDelay) addAcks(con *consumer, client Client, n int, clock *turnTime)
 
 // onProposed starts a new delay after the queued ACKs have gone into a ledger record.
 func (k *ackDelay) onProposed(now time.Duration) {
-	delay := time.Duration(k.acked) * ackDelayPerMessage
+	delay := time.Duration(k.queuedAckCount) * ackDelayPerMessage
 	if *k = (ackDelay{}); delay >= minBacklogAckDelay {
 		k.backlogDeadline = now + min(delay, maxBacklogAckDelay)
 	}

@@ -60,7 +60,7 @@ func steadyConsumer(t *testing.T, groups uint16) *batchClient {
 	})
 	r.advanceTime(time.Second)
 	r.commit()
-	for range steadyAfter / fanOutGap {
+	for range piggybackWarmup / fanOutGap {
 		c.receive()
 		c.wantResponse(c.ackOldest(), nil)
 		r.advanceTime(fanOutGap)
@@ -70,7 +70,7 @@ func steadyConsumer(t *testing.T, groups uint16) *batchClient {
 }
 
 func TestFanOut_AcksShareARecordAndResponsesAWrite(t *testing.T) {
-	c := steadyConsumer(t, fanOutReaders)
+	c := steadyConsumer(t, minReadersForPiggyback)
 	r, first := c.rig, c.ackOldest()
 	r.advanceTime(fanOutGap)
 	c.receive()
@@ -90,7 +90,7 @@ func TestFanOut_AcksShareARecordAndResponsesAWrite(t *testing.T) {
 }
 
 func TestFanOut_ResponseLeavesWithoutAnotherMessage(t *testing.T) {
-	c := steadyConsumer(t, fanOutReaders)
+	c := steadyConsumer(t, minReadersForPiggyback)
 	r, began, flushes := c.rig, c.rig.now, c.flushes
 	req := c.ackOldest()
 	for range 2 { // only the loop's own deadlines: one for the record, one for the flush
@@ -106,17 +106,17 @@ func TestFanOut_ResponseLeavesWithoutAnotherMessage(t *testing.T) {
 
 func TestFanOut_AckIsNotDelayed(t *testing.T) {
 	t.Run("with few groups", func(t *testing.T) {
-		c := steadyConsumer(t, fanOutReaders-1)
+		c := steadyConsumer(t, minReadersForPiggyback-1)
 		c.wantResponse(c.ackOldest(), nil)
 	})
 	t.Run("on a connection that publishes", func(t *testing.T) {
-		c := steadyConsumer(t, fanOutReaders)
+		c := steadyConsumer(t, minReadersForPiggyback)
 		c.mixed = true
 		c.wantResponse(c.ackOldest(), nil)
 	})
 	t.Run("for a consumer that lags", func(t *testing.T) {
-		c := steadyConsumer(t, fanOutReaders)
-		for range caughtUpLeases + 1 {
+		c := steadyConsumer(t, minReadersForPiggyback)
+		for range maxLeasesForPiggyback + 1 {
 			c.receive()
 		}
 		flushes := c.flushes
@@ -125,12 +125,12 @@ func TestFanOut_AckIsNotDelayed(t *testing.T) {
 		}
 	})
 	t.Run("in an ordered group", func(t *testing.T) {
-		c := steadyConsumer(t, fanOutReaders)
+		c := steadyConsumer(t, minReadersForPiggyback)
 		c.rig.s.groups[rigGroup].opts.Ordered = true
 		c.wantResponse(c.ackOldest(), nil)
 	})
 	t.Run("before a plain ACK", func(t *testing.T) {
-		c := steadyConsumer(t, fanOutReaders)
+		c := steadyConsumer(t, minReadersForPiggyback)
 		delayed := c.ackOldest()
 		c.receive()
 		m := c.held[0]

@@ -19,17 +19,19 @@ import (
 // maxFrameBytes is the size beyond which no further record is added to a MSG_BATCH.
 const maxFrameBytes = 256 << 10
 
-// amount is a number of messages and their cost in credit bytes.
-type amount struct {
+// creditAmount is a number of messages and their cost in credit bytes.
+type creditAmount struct {
 	count uint32
 	bytes uint64
 }
 
-func (a amount) plus(count, bytes int) amount {
-	return amount{a.count + uint32(count), a.bytes + uint64(bytes)}
+func (a creditAmount) plus(count, bytes int) creditAmount {
+	return creditAmount{a.count + uint32(count), a.bytes + uint64(bytes)}
 }
 
-func (a amount) within(limit amount) bool { return a.count <= limit.count && a.bytes <= limit.bytes }
+func (a creditAmount) within(limit creditAmount) bool {
+	return a.count <= limit.count && a.bytes <= limit.bytes
+}
 
 // frameOffer describes the next message of a partition, whose record is Loop.hit, and the limits on the frame that
 // begins with it.
@@ -37,14 +39,14 @@ type frameOffer struct {
 	seq     ledger.Sequence
 	attempt uint16
 	// limit is what the ledger and the PULL allow, and credit is the subscription's available credit.
-	limit, credit amount
-	// overdraft is the size in bytes of the largest batch that may exceed the credit.
-	overdraft uint64
+	limit, credit creditAmount
+	// maxOverdraftBatchBytes is the size in bytes of the largest batch that may exceed the credit.
+	maxOverdraftBatchBytes uint64
 }
 
 func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) frameOffer {
 	k := &con.credit
-	o := frameOffer{seq: seq, attempt: attempt, limit: amount{1, math.MaxUint64}, credit: amount{k.count, k.bytes}}
+	o := frameOffer{seq: seq, attempt: attempt, limit: creditAmount{1, math.MaxUint64}, credit: creditAmount{k.count, k.bytes}}
 	if seq == rd.cur.Next() {
 		o.limit.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
 	} else if rd.group.opts.ByKey {
@@ -57,28 +59,28 @@ func newFrameOffer(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence,
 		o.limit.bytes = p.maxBytes - min(p.bytes, p.maxBytes)
 	}
 	if con.sub.Stream && con.workQueue == nil && k.windowCount >= protocol.MinOverdraftWindow {
-		o.overdraft = k.windowBytes
+		o.maxOverdraftBatchBytes = k.windowBytes
 	}
 	return o
 }
 
 // allowsRecord reports whether a frame that already carries sent may also take the whole record with header h. If plain
 // is set, the consumer accepts no compressed records.
-func (o *frameOffer) allowsRecord(sent amount, h *batch.Header, plain bool) bool {
+func (o *frameOffer) allowsRecord(sent creditAmount, h *batch.Header, plain bool) bool {
 	if h.Count == 0 || (plain && h.Codec != batch.None) {
 		return false
 	}
 	total := sent.plus(h.Count, h.RawLen)
-	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.overdraft && sent.plus(1, 1).within(o.credit)
+	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.maxOverdraftBatchBytes && sent.plus(1, 1).within(o.credit)
 	return total.within(o.limit) && (total.within(o.credit) || overdraws)
 }
 
 // sendWholeRecords sends stored records unchanged, beginning with d.hit, as far as the offer allows. It sends nothing
 // if the first record cannot be sent whole.
-func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (sent amount) {
+func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
 	hit := &d.hit
 	if ledgerSeq(hit.Record.Sequence) != o.seq {
-		return amount{}
+		return creditAmount{}
 	}
 	records, length, since := hit.Data, 0, dueMs(&hit.Record)
 	for {
@@ -87,7 +89,7 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
-		if !hit.Advance() || needsOwnCheck(&hit.Record) || length+hit.Size > maxFrameBytes ||
+		if !hit.Advance() || isDelayedOrRedriven(&hit.Record) || length+hit.Size > maxFrameBytes ||
 			!rd.part.Continues(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
 			break
 		}
@@ -100,7 +102,7 @@ func (d *Loop) sendWholeRecords(con *consumer, rd *groupReader, o *frameOffer) (
 
 // sendPartialBatch sends d.message, which is part of d.hit, and as many following messages of the same batch as the
 // offer allows. It encodes them as a new, uncompressed batch.
-func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (sent amount) {
+func (d *Loop) sendPartialBatch(con *consumer, rd *groupReader, o *frameOffer) (sent creditAmount) {
 	stored := &d.hit.Record
 	if stored.Flags&wal.FlagBatch == 0 {
 		d.sendRecords(con, rd, o, 1, dueMs(stored), d.hit.Data[:d.hit.Size], d.hit.Owner)
@@ -142,7 +144,7 @@ func (d *Loop) leaseBatch(con *consumer, rd *groupReader, o *frameOffer, count u
 		DeliveryID: d.leaseMessages(rd, o.seq, count, o.attempt, since), Attempt: o.attempt,
 		OwnershipEpoch: rd.ownershipEpoch,
 	}
-	if len(rd.part.readers) >= fanOutReaders && con.sub.Stream && con.workQueue == nil {
+	if len(rd.part.readers) >= minReadersForPiggyback && con.sub.Stream && con.workQueue == nil {
 		con.cadence.noteDelivery(d.real)
 	}
 	d.head = m.AppendHeader(d.head[:0], length)
@@ -173,7 +175,7 @@ func (d *Loop) onAckRanges(r *Request) {
 		a.notInFlight += run.Count - uint32(acked)
 		settling += acked
 		if s := &rd.sample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
-			a.since, *s = s.since, latencySample{}
+			a.latencySampleSinceMs, *s = s.since, latencySample{}
 		}
 	}
 	if settling > 0 {

@@ -41,7 +41,7 @@ func TestDelivery_LedgerIsBoundedByUnfinishedMessages(t *testing.T) {
 					continue
 				}
 				cl.ack(&protocol.Msg{SubscriptionID: s.ID, TopicID: rigTopic, Sequence: uint64(seq),
-					DeliveryID: uint64(rigEpoch)<<(64-deliveryIDEpochBits) | uint64(seq), OwnershipEpoch: r.s.groups[rigGroup].sets[0].readers[0].ownershipEpoch}, 0)
+					DeliveryID: uint64(rigEpoch)<<(64-deliveryIDEpochBits) | uint64(seq), OwnershipEpoch: r.s.groups[rigGroup].readerSets[0].readers[0].ownershipEpoch}, 0)
 			}
 			r.turn()
 			r.commit()

@@ -28,12 +28,12 @@ type Clock struct {
 	Aging  func(kept time.Duration) uint64
 	Logger *slog.Logger
 
-	timedSleepers atomic.Int32 // the number of goroutines that will call Read again within MaxRest
-	mu            sync.Mutex
-	real, now     time.Duration
-	frozen        bool
-	// graceUntil is the monotonic time until which recentlyStopped reports true.
-	graceUntil time.Duration
+	periodicReaders atomic.Int32 // the number of goroutines that will call Read again within MaxRest
+	mu              sync.Mutex
+	real, now       time.Duration
+	frozen          bool
+	// recentlyStoppedUntil is the monotonic time until which recentlyStopped reports true.
+	recentlyStoppedUntil time.Duration
 }
 
 // Read returns the monotonic time, the clock's own time and the wall clock in Unix milliseconds.
@@ -42,14 +42,14 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	real = c.Monotonic()
 	step, lost := real-c.real, time.Duration(0)
 	// A long gap proves a suspension only if some goroutine had promised to read the clock sooner.
-	if step > MaxRest+maxTurnLateness && c.timedSleepers.Load() > 0 {
+	if step > MaxRest+maxTurnLateness && c.periodicReaders.Load() > 0 {
 		lost = step - MaxRest
 	}
 	if !c.frozen {
 		c.now += step - lost
 	}
 	if c.frozen || lost > 0 {
-		c.graceUntil = real + maxTurnLateness
+		c.recentlyStoppedUntil = real + maxTurnLateness
 	}
 	c.real, now = real, c.now
 	c.mu.Unlock()
@@ -73,9 +73,9 @@ func (c *Clock) AgingMs(wallMs, keptMs uint64) uint64 {
 func (c *Clock) Rest(promised *bool, will bool) {
 	switch {
 	case will && !*promised:
-		c.timedSleepers.Add(1)
+		c.periodicReaders.Add(1)
 	case !will && *promised:
-		c.timedSleepers.Add(-1)
+		c.periodicReaders.Add(-1)
 	}
 	*promised = will
 }
@@ -85,7 +85,7 @@ func (c *Clock) Rest(promised *bool, will bool) {
 func (c *Clock) recentlyStopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.frozen || c.real < c.graceUntil
+	return c.frozen || c.real < c.recentlyStoppedUntil
 }
 
 func (c *Clock) setFrozen(frozen bool) {

@@ -66,7 +66,7 @@ func (g partitionGroups) Unfinished() (seq wal.Sequence, group uint16) {
 
 func (g partitionGroups) Expire() {
 	for _, rd := range g.readers {
-		rd.loop.delays.expireRemoved(rd)
+		rd.loop.delays.dropRemovedMessages(rd)
 	}
 }
 

@@ -19,13 +19,13 @@ type consumer struct {
 	workQueue     *workQueue // nil unless the group is a work queue, whose members own no partitions
 	waitEntry     waitListEntry
 	reportedLease time.Duration // the lease time last sent in a LEASE frame
-	proxy         bool          // sub.Proxy, which other loops may read without the lock
+	isProxy       bool          // sub.Proxy, which other loops may read without the lock
 	// heldLeases counts the consumer's leases. One that has ended is included until its loop calls countEndedLeases.
 	heldLeases atomic.Int32
 	cadence    deliveryCadence
 	// suspects is the scheduler of its work queue, or else its own.
-	suspects    *suspectScheduler
-	suspectTurn suspectTurn
+	suspects      *suspectScheduler
+	suspectPeriod suspectPeriod
 
 	// mu guards the fields below, and the fields that link its readers into ready and creditWaiters.
 	mu     sync.Mutex
@@ -37,25 +37,25 @@ type consumer struct {
 	creditWaiters creditWaitHeap
 	// starvedReader is the reader that has waited longest in creditWaiters with a message that fits the window.
 	// bytesSentAheadOfStarved counts what the other readers have sent since it was chosen. Once that reaches
-	// maxWindowsAheadOfStarved credit windows, they wait for it; see updateStarved. waitCounter numbers the readers in
-	// the order in which they began to wait.
+	// maxWindowsAheadOfStarved credit windows, they wait for it; see updateStarvedReader. lastCreditWaitOrder numbers
+	// the readers in the order in which they began to wait.
 	starvedReader            *groupReader
 	bytesSentAheadOfStarved  uint64
 	maxWindowsAheadOfStarved uint64
-	waitCounter              uint64
-	hasReserveTimer          bool // it is in Loop.reserveTimers
-	// reservingSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of the
-	// latest CREDIT.
-	reservingSince, lastCreditAt time.Duration
-	faultyReaders                int                    // how many of its readers have a read fault
-	loadingReaders               int                    // how many of its readers wait for the disk
-	pulls                        [maxWaitingPulls]*pull // the oldest first
-	pullSlots                    [maxWaitingPulls]pull  // the storage that pulls points into
-	queued                       bool                   // in a Loop.sendQueue, or in the inbox of that loop
-	congested                    bool                   // too much unsent data; cleared by Writable, or to end a PULL
-	holdsSuspect                 bool                   // it gets no other message meanwhile; see updateIsolation
-	hadSuspect                   bool                   // its latest message was a suspect
-	nextLoop                     *Loop                  // if set, the loop that has a suspect for it
+	lastCreditWaitOrder      uint64
+	hasReserveTimer          bool // it is in Loop.creditReserveTimers
+	// reservingCreditSince is when the other readers began to wait for starvedReader, or 0. lastCreditAt is the time of
+	// the latest CREDIT.
+	reservingCreditSince, lastCreditAt time.Duration
+	faultyReaders                      int                    // how many of its readers have a read fault
+	loadingReaders                     int                    // how many of its readers wait for the disk
+	pulls                              [maxWaitingPulls]*pull // the oldest first
+	pullSlots                          [maxWaitingPulls]pull  // the storage that pulls points into
+	queued                             bool                   // in a Loop.sendQueue, or in the inbox of that loop
+	congested                          bool                   // too much unsent data; cleared by Writable, or to end a PULL
+	holdsSuspect                       bool                   // it gets no other message meanwhile; see updateSuspectIsolation
+	lastMessageWasSuspect              bool                   // its latest message was a suspect
+	loopWithSuspect                    *Loop                  // if set, the loop that has a suspect for it
 }
 
 // acceptsMessages reports whether the subscription is open, not congested, and either streaming or waiting in a PULL.
@@ -83,7 +83,7 @@ type pull struct {
 	deadline                  time.Duration // when it stops waiting
 	diskDeadline              time.Duration // replaces deadline if it has no message yet and a disk read is in progress
 	expired                   bool
-	extended                  bool        // it waits until diskDeadline, but only for its first message
+	extendedForDiskRead       bool        // it waits until diskDeadline, but only for its first message
 	interrupted               bool        // a later request has arrived, so it stops waiting
 	heapIndex                 int         // its index in timers, plus 1
 	timers                    *pullTimers // nil unless it waits for its deadline
@@ -94,8 +94,8 @@ type pull struct {
 type credit struct {
 	windowCount, count uint32
 	windowBytes, bytes uint64
-	debt               amount
-	epoch              uint64 // the number of CREDIT SETs so far
+	debt               creditAmount
+	setCount           uint64 // the number of CREDIT SETs so far
 }
 
 // maxCreditBytes bounds the window in bytes.
@@ -110,8 +110,8 @@ func newCredit(count uint32, bytes uint64) credit {
 func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
 	k.windowCount, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
 	k.count, k.bytes = k.windowCount, k.windowBytes
-	k.debt = amount{}
-	k.epoch++
+	k.debt = creditAmount{}
+	k.setCount++
 	return count, uint32(k.windowBytes)
 }
 
@@ -121,7 +121,7 @@ func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 	b := min(uint64(bytes), k.windowBytes-k.bytes+k.debt.bytes)
 	k.count += n
 	k.bytes += b
-	k.charge(amount{})
+	k.charge(creditAmount{})
 	return uint16(n), uint32(b)
 }
 
@@ -129,15 +129,15 @@ func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 func (k *credit) resize(count uint16) {
 	outstanding := k.windowCount - k.count + k.debt.count
 	k.windowCount, k.count, k.debt.count = uint32(count), uint32(count), 0
-	k.charge(amount{count: outstanding})
+	k.charge(creditAmount{count: outstanding})
 }
 
 // charge deducts cost and any earlier debt from the credit. What the credit does not cover becomes debt.
-func (k *credit) charge(cost amount) {
-	owed := amount{k.debt.count + cost.count, k.debt.bytes + cost.bytes}
-	paid := amount{min(owed.count, k.count), min(owed.bytes, k.bytes)}
+func (k *credit) charge(cost creditAmount) {
+	owed := creditAmount{k.debt.count + cost.count, k.debt.bytes + cost.bytes}
+	paid := creditAmount{min(owed.count, k.count), min(owed.bytes, k.bytes)}
 	k.count, k.bytes = k.count-paid.count, k.bytes-paid.bytes
-	k.debt = amount{owed.count - paid.count, owed.bytes - paid.bytes}
+	k.debt = creditAmount{owed.count - paid.count, owed.bytes - paid.bytes}
 }
 
 // result describes the credit after a CREDIT.
@@ -145,7 +145,7 @@ func (k *credit) result(grantedCount uint16, grantedBytes uint32) protocol.Credi
 	return protocol.CreditResult{
 		GrantedCount: grantedCount, GrantedBytes: grantedBytes,
 		OutstandingCount: uint16(k.windowCount - k.count), OutstandingBytes: uint32(k.windowBytes - k.bytes),
-		CreditEpoch: k.epoch,
+		CreditEpoch: k.setCount,
 	}
 }
 

@@ -29,7 +29,8 @@ import (
 
 // Limits of one loop's dead letters.
 const (
-	// maxActiveDeadLetters is how many messages may be between two steps. The others are queued.
+	// maxActiveDeadLetters is how many dead letters may wait for a commit or a disk read at once. The others are
+	// queued.
 	maxActiveDeadLetters = 64
 	// maxProposedDeadLetterBytes bounds the bytes that are proposed and not committed. The last proposal may exceed it.
 	maxProposedDeadLetterBytes = 8 << 20
@@ -40,15 +41,15 @@ const (
 
 // Error texts for a NACK that leads to a dead letter. They omit the cause, which a client may not be allowed to know.
 const (
-	textUnwritable = "the group's dead-letter topic is temporarily unwritable: " +
+	textDeadLetterUnwritable = "the group's dead-letter topic is temporarily unwritable: " +
 		"the message is kept and not redelivered, and the broker retries the write"
-	textAlreadyDead = "the message is already in a dead-letter topic: it stays there and is counted as dropped"
+	textAlreadyDeadLettered = "the message is already in a dead-letter topic: it stays there and is counted as dropped"
 )
 
 type deadLetterState uint8
 
 const (
-	deadLetterQueued   deadLetterState = iota // in its group's queue, or in deadLetterWriter.unreadable
+	deadLetterQueued   deadLetterState = iota // in its group's queue, or in deadLetterWriter.readRetryTimers
 	deadLetterParking                         // its EXHAUSTED is queued or proposed
 	deadLetterReading                         // the message is being read from disk
 	deadLetterProposed                        // the dead letter is proposed
@@ -93,11 +94,11 @@ type deadLetterQueue struct {
 	failing          bool // the last write failed
 	failures         uint64
 
-	// recovered are the queued dead letters that an earlier leader may have written already. The search for them has
-	// yet to read the sequences from next to last.
-	recovered  []*deadLetter
-	searching  bool // a read is in flight
-	next, last wal.Sequence
+	// possiblyWritten are the queued dead letters that an earlier leader may have written already. The search for them
+	// has yet to read the sequences from searchNext to searchLast.
+	possiblyWritten        []*deadLetter
+	searching              bool // a read is in flight
+	searchNext, searchLast wal.Sequence
 }
 
 // deadLetterWriter moves the failed messages of one loop's partitions to their groups' dead-letter topics.
@@ -117,21 +118,21 @@ type deadLetterWriter struct {
 	expander          *logread.Expander
 	builder           *batch.Builder
 
-	unfinished    int // the entries of all groupReader.deadLetters
-	active        int // dead letters between two steps, plus searches in flight
-	proposed      map[deadLetterKey]*deadLetter
-	proposedBytes int64                  // the total size of proposed
-	lastProposal  uint64                 // congruent to journal modulo journals, so no two loops use the same
-	queuedGroups  []*groupDelivery       // the groups with queued dead letters
-	unreadable    timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
+	unfinished      int // the entries of all groupReader.deadLetters
+	active          int // dead letters that wait for a commit or a read, plus searches in flight
+	proposed        map[deadLetterKey]*deadLetter
+	proposedBytes   int64                  // the total size of proposed
+	lastProposal    uint64                 // congruent to journal modulo journals, so no two loops use the same
+	queuedGroups    []*groupDelivery       // the groups with queued dead letters
+	readRetryTimers timerHeap[*deadLetter] // dead letters that wait to retry the read of their message
 	// startedCount and failedAgainCount rate-limit the log: it warns only when they reach a power of two.
 	startedCount, failedAgainCount uint64
 
 	// Scratch memory.
-	served   []*groupDelivery
-	record   wal.Record
-	message  logread.Message
-	envelope []byte
+	scratchGroups []*groupDelivery
+	record        wal.Record
+	message       logread.Message
+	envelope      []byte
 }
 
 func (x *deadLetterWriter) queueOf(g *groupDelivery) *deadLetterQueue {
@@ -193,7 +194,7 @@ func (x *deadLetterWriter) onParked(p *ledger.Parked) {
 		needsSearch: true}
 	x.start(l)
 	if q := x.queueOf(rd.group); !mutant.Is("letter-written-twice") {
-		q.recovered = append(q.recovered, l)
+		q.possiblyWritten = append(q.possiblyWritten, l)
 	}
 }
 
@@ -225,12 +226,12 @@ func (x *deadLetterWriter) enqueue(l *deadLetter) {
 
 // tick advances the queued dead letters and returns when to call it again, or 0 if only an event can unblock them.
 func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
-	for l, ok := x.unreadable.popDue(now); ok; l, ok = x.unreadable.popDue(now) {
+	for l, ok := x.readRetryTimers.popDue(now); ok; l, ok = x.readRetryTimers.popDue(now) {
 		if l.state != deadLetterFinished {
 			x.enqueue(l)
 		}
 	}
-	next, groups := x.unreadable.nextDeadline(), x.queuedGroups[:0]
+	next, groups := x.readRetryTimers.nextDeadline(), x.queuedGroups[:0]
 	// The first group may take all free slots, so the groups that got one move to the end.
 	for _, g := range x.queuedGroups {
 		q, active := x.queueOf(g), x.active
@@ -239,15 +240,15 @@ func (x *deadLetterWriter) tick(now time.Duration) time.Duration {
 		case q.Len() == 0:
 			q.inQueuedGroups = false
 		case x.active > active:
-			x.served = append(x.served, g)
+			x.scratchGroups = append(x.scratchGroups, g)
 		default:
 			groups = append(groups, g)
 		}
 	}
-	groups = append(groups, x.served...)
+	groups = append(groups, x.scratchGroups...)
 	clear(x.queuedGroups[len(groups):])
-	clear(x.served)
-	x.queuedGroups, x.served = groups, x.served[:0]
+	clear(x.scratchGroups)
+	x.queuedGroups, x.scratchGroups = groups, x.scratchGroups[:0]
 	return next
 }
 
@@ -264,9 +265,9 @@ func (x *deadLetterWriter) tickGroup(g *groupDelivery, q *deadLetterQueue, now t
 	}
 	for q.target != nil && !q.searching && q.Len() > 0 && q.retryAt <= now && x.active < maxActiveDeadLetters {
 		switch {
-		case len(q.recovered) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
+		case len(q.possiblyWritten) == 0 && x.proposedBytes < maxProposedDeadLetterBytes:
 			x.advance(q.Pop(), q)
-		case len(q.recovered) > 0 && x.pause.Exclusive():
+		case len(q.possiblyWritten) > 0 && x.pause.Exclusive():
 			x.search(g, q)
 		default:
 			return 0
@@ -305,7 +306,7 @@ func (x *deadLetterWriter) backOff(g *groupDelivery, reason string) {
 	q.backoff = min(max(2*q.backoff, minDeadLetterBackoff), maxDeadLetterBackoff)
 	q.retryAt, q.failing = x.clock.now+q.backoff, true
 	for i := range q.Len() {
-		x.respond(*q.At(i), protocol.CodeDLQUnavailable, textUnwritable)
+		x.respond(*q.At(i), protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	}
 	q.failures++
 	if q.failures&(q.failures-1) == 0 {
@@ -358,11 +359,11 @@ func (x *deadLetterWriter) onNackCommitted(a *pendingResponse) {
 	case !rd.cur.Ended(seq):
 		x.replies.respondNow(a, 0, "")
 	case rd.part.holdsDeadLetters:
-		x.replies.respondNow(a, protocol.CodeDLQPathOverflow, textAlreadyDead)
+		x.replies.respondNow(a, protocol.CodeDLQPathOverflow, textAlreadyDeadLettered)
 	case rd.deadLetters[seq] == nil:
 		x.replies.respondNow(a, 0, "")
 	case x.queueOf(rd.group).failing:
-		x.replies.respondNow(a, protocol.CodeDLQUnavailable, textUnwritable)
+		x.replies.respondNow(a, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	default:
 		rd.deadLetters[seq].waitingNacks = append(rd.deadLetters[seq].waitingNacks, *a)
 	}

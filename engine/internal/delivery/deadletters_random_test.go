@@ -234,7 +234,7 @@ func (w *deadLetterRun) checkCounters() {
 	if g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting || g.DLQ > g.Dropped || int(g.Dropped) > w.counted {
 		w.fatalf("%+v with %d letters", g, w.counted)
 	}
-	for i, rd := range w.s.groups[rigGroup].sets[0].readers {
+	for i, rd := range w.s.groups[rigGroup].readerSets[0].readers {
 		floor := uint64(rd.cur.Floor())
 		if floor < w.floors[i] {
 			w.fatalf("the floor of partition %d went from %d back to %d", i, w.floors[i], floor)
@@ -330,7 +330,7 @@ func (w *deadLetterRun) checkEnd() {
 			w.fatalf("the rejection %d of %v was answered with 0x0031, and it has %d letters in the end", req, name, w.deadLettered[name])
 		}
 	}
-	if o := &w.d.deadLetters; o.unfinished+len(o.proposed)+o.active+len(o.unreadable) != 0 || o.proposedBytes != 0 {
+	if o := &w.d.deadLetters; o.unfinished+len(o.proposed)+o.active+len(o.readRetryTimers) != 0 || o.proposedBytes != 0 {
 		w.fatalf("something is left: %+v", o)
 	}
 	w.disconnect(true)

@@ -13,22 +13,22 @@ import (
 // each EXHAUSTED names. The group's writes wait until it ends. It needs a pause.
 func (x *deadLetterWriter) search(g *groupDelivery, q *deadLetterQueue) {
 	p := q.target
-	if q.next == 0 {
-		q.next, q.last = q.recovered[0].searchAfter+1, p.Last
-		for _, l := range q.recovered {
-			q.next = min(q.next, l.searchAfter+1)
+	if q.searchNext == 0 {
+		q.searchNext, q.searchLast = q.possiblyWritten[0].searchAfter+1, p.Last
+		for _, l := range q.possiblyWritten {
+			q.searchNext = min(q.searchNext, l.searchAfter+1)
 		}
 	}
-	switch q.next = max(q.next, p.First); { // what retention has removed cannot be found
-	case q.next > q.last:
-		for _, l := range q.recovered {
+	switch q.searchNext = max(q.searchNext, p.First); { // what retention has removed cannot be found
+	case q.searchNext > q.searchLast:
+		for _, l := range q.possiblyWritten {
 			l.needsSearch = false
 		}
-		q.recovered, q.next = nil, 0
+		q.possiblyWritten, q.searchNext = nil, 0
 	default:
 		q.searching = true
 		x.active++
-		x.reads.Get(&p.Partition, q.next, wal.DefaultReadBytes, func(o logread.Outcome) { x.onSearchRead(g, o) })
+		x.reads.Get(&p.Partition, q.searchNext, wal.DefaultReadBytes, func(o logread.Outcome) { x.onSearchRead(g, o) })
 	}
 }
 
@@ -39,21 +39,22 @@ func (x *deadLetterWriter) onSearchRead(g *groupDelivery, o logread.Outcome) {
 	x.active--
 	switch {
 	case o.Err == nil:
-		x.finishFound(g, q, o.Records)
+		x.finishAlreadyWritten(g, q, o.Records)
 	case errors.Is(o.Err, wal.ErrNoMemory):
 		q.retryAt = x.clock.now + noMemoryRetryDelay
 	default:
 		x.backOff(g, "the topic can't be read: "+o.Err.Error())
-		x.log.Debug("searching for dead letters", slog.Uint64("from", uint64(q.next)), slog.Any("err", o.Err))
+		x.log.Debug("searching for dead letters", slog.Uint64("from", uint64(q.searchNext)), slog.Any("err", o.Err))
 	}
 }
 
-// finishFound moves the search past some records, and finishes the recovered messages whose dead letters they are.
-func (x *deadLetterWriter) finishFound(g *groupDelivery, q *deadLetterQueue, data []byte) {
+// finishAlreadyWritten moves the search past some records, and finishes the recovered messages whose dead letters they
+// are.
+func (x *deadLetterWriter) finishAlreadyWritten(g *groupDelivery, q *deadLetterQueue, data []byte) {
 	var rec wal.Record
 	for len(data) > 0 {
 		data = data[wal.PeekRecord(data, &rec):]
-		q.next = max(q.next, rec.Last()+1)
+		q.searchNext = max(q.searchNext, rec.Last()+1)
 		key, ok := x.decode(q.target, &rec)
 		if !ok {
 			continue

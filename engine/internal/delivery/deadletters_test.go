@@ -441,7 +441,7 @@ func TestLetters_WorkIsBounded(t *testing.T) {
 	if n := len(r.deadLetterTexts()); n != 2000 {
 		t.Fatalf("%d letters of 2000", n)
 	}
-	if c := r.s.groups[rigGroup].sets[0].readers[0].cur; c.Floor() != ledger.Sequence(2000) {
+	if c := r.s.groups[rigGroup].readerSets[0].readers[0].cur; c.Floor() != ledger.Sequence(2000) {
 		t.Fatalf("floor %d", c.Floor())
 	}
 }

@@ -31,8 +31,9 @@ func (x *deadLetterWriter) createTopic(g *groupDelivery, q *deadLetterQueue) {
 	})
 }
 
-// LetGo prepares the deletion of the dead-letter topic t; groups recreate it when they need it. It reports false while
-// a message is between two steps, because recovery would search for its dead letter after a sequence of this topic.
+// LetGo detaches the groups from the dead-letter topic t so that it can be deleted; they recreate it when needed. It
+// changes nothing and reports false while a message is being moved to t. The ledger holds a sequence of t for that
+// message, from which recovery would search for its dead letter, and a recreated topic would not match it.
 func (s *Service) LetGo(t *metadata.Topic) bool {
 	for _, d := range s.loops {
 		for key := range d.deadLetters.proposed { // including those of deleted groups
@@ -49,14 +50,15 @@ func (s *Service) LetGo(t *metadata.Topic) bool {
 	for _, g := range s.groups {
 		for _, q := range g.deadLetterQueues {
 			if q != nil && g.deadLetterTopic == t.Name {
-				q.target, q.recovered, q.next = nil, nil, 0 // any recovered dead letters have been abandoned
+				q.target, q.possiblyWritten, q.searchNext = nil, nil, 0 // any recovered dead letters have been abandoned
 			}
 		}
 	}
 	return true
 }
 
-// hasActiveDeadLetters reports whether a message of the group is between two steps to the dead-letter topic.
+// hasActiveDeadLetters reports whether the group has begun, and not finished, moving a message to its dead-letter
+// topic, or is searching that topic.
 func (g *groupDelivery) hasActiveDeadLetters() bool {
 	if slices.ContainsFunc(g.deadLetterQueues, func(q *deadLetterQueue) bool { return q != nil && q.searching }) {
 		return true

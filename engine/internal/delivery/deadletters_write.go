@@ -43,9 +43,9 @@ func (x *deadLetterWriter) onMessageRead(l *deadLetter, o logread.Outcome) {
 			pause = maxDeadLetterBackoff
 			x.log.Error("cannot read a message to dead-letter it; keeping the message",
 				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", o.Err))
-			x.respond(l, protocol.CodeDLQUnavailable, textUnwritable)
+			x.respond(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 		}
-		x.unreadable.add(x.clock.now+pause, l)
+		x.readRetryTimers.add(x.clock.now+pause, l)
 	default:
 		wal.PeekRecord(o.Records, &x.record)
 		x.propose(l, &x.record)
@@ -160,7 +160,7 @@ func (s *Service) Refused(proposal uint64, reason string) {
 // onRefused requeues a dead letter that the journal has refused, and makes its group back off.
 func (x *deadLetterWriter) onRefused(l *deadLetter, reason string) {
 	x.endProposal(l)
-	x.respond(l, protocol.CodeDLQUnavailable, textUnwritable)
+	x.respond(l, protocol.CodeDLQUnavailable, textDeadLetterUnwritable)
 	x.enqueue(l)
 	x.backOff(l.rd.group, reason)
 }

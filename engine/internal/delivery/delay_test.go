@@ -42,7 +42,7 @@ func TestDelivery_DelayedMessageArrivesOnTimeAndBlocksNoOthers(t *testing.T) {
 	now := cl.take()
 	wantValues(t, now, "now")
 	r.commit()
-	if s := r.s.groups[rigGroup].sets[0].readers[0].cur.Stats(); s.Deferred != 2 || s.InFlight != 1 || s.Floor != 0 {
+	if s := r.s.groups[rigGroup].readerSets[0].readers[0].cur.Stats(); s.Deferred != 2 || s.InFlight != 1 || s.Floor != 0 {
 		t.Errorf("%+v", s)
 	}
 	r.advanceTime(990 * time.Millisecond)
@@ -111,7 +111,7 @@ func TestDelivery_AnOrderedGroupWaitsForADelayedMessage(t *testing.T) {
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	o := ledger.DefaultOptions()
 	o.Ordered = true
-	r.s.groups[rigGroup].sets[0].readers[0].cur.Configure(&o)
+	r.s.groups[rigGroup].readerSets[0].readers[0].cur.Configure(&o)
 	r.publishDelayed(0, "first", time.Minute)
 	r.publish(0, []byte("second"))
 	wantValues(t, cl.take())

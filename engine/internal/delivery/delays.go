@@ -16,24 +16,24 @@ import (
 // which moves them into the window, as they become due.
 
 const (
-	// indexLeadMs is how long before its first due time a span is read.
-	indexLeadMs = 5000
-	// clockSlackMs is how far a timestamp may be ahead of the wall clock before the clock is taken to have been set
-	// back.
-	clockSlackMs = 5000
+	// spanIndexLeadMs is how long before its first due time a span is read.
+	spanIndexLeadMs = 5000
+	// clockSetBackToleranceMs is how far a timestamp may be ahead of the wall clock before the clock is taken to have
+	// been set back.
+	clockSetBackToleranceMs = 5000
 	// A reader that waits for a span sets its timer to at least minTimerWait, and to at most maxTimerWait because the
 	// wall clock may be changed.
 	minTimerWait = 10 * time.Millisecond
 	maxTimerWait = 10 * time.Second
-	// spanLagMs is how long spans wait for deferred messages with the same due time, whose deadlines the ledger rounds
-	// up.
-	spanLagMs = 20
+	// spanFireDelayMs is how long spans wait for deferred messages with the same due time, whose deadlines the ledger
+	// rounds up.
+	spanFireDelayMs = 20
 	// maxClockJitter is how much the offset between the monotonic and the wall clock may shrink before the wall clock
 	// is assumed to have been set.
 	maxClockJitter = 50 * time.Millisecond
-	// scheduleCost is charged to the turn's byte budget for each message that is added to a span. maxScheduledPerStep
-	// bounds how many one call of schedule adds.
-	scheduleCost        = 64
+	// spanAddBudgetBytes is charged to the turn's byte budget for each message that is added to a span.
+	// maxScheduledPerStep bounds how many one call of addDelayedToSpan adds.
+	spanAddBudgetBytes  = 64
 	maxScheduledPerStep = 1024
 )
 
@@ -46,23 +46,24 @@ type timerLimits struct {
 	softMinDelayMs, hardMinDelayMs                          uint64
 	// Spans end at multiples of spanAlignment, so that groups can share their indexes. It is a power of two.
 	spanAlignment ledger.Sequence
-	// maxFired is the most messages that a cursor fires at once.
-	maxFired int
-	// indexKeys is the budget for indexes, at 8 bytes per key. The loops divide it, but each gets at least a quarter.
-	indexKeys   int
-	parcelBytes int
+	// maxFiredPerStep is the most messages that a cursor fires at once.
+	maxFiredPerStep int
+	// dueIndexKeyBudget is the budget for indexes, at 8 bytes per key. The loops divide it, but each gets at least a
+	// quarter.
+	dueIndexKeyBudget int
+	parcelBytes       int
 }
 
 var (
 	defaultTimerLimits = timerLimits{
 		deferredSoftLimit: 1 << 10, deferredHardLimit: 1 << 15, loopDeferredLimit: 1 << 17, softMinDelayMs: 60_000,
 		hardMinDelayMs: 1000,
-		spanAlignment:  1 << 16, maxFired: 1024, indexKeys: 2 << 20, parcelBytes: 256 << 10,
+		spanAlignment:  1 << 16, maxFiredPerStep: 1024, dueIndexKeyBudget: 2 << 20, parcelBytes: 256 << 10,
 	}
 	// tinyTimerLimits lets a test reach every path with a few hundred messages and delays of a second.
 	tinyTimerLimits = timerLimits{
 		deferredSoftLimit: 1, deferredHardLimit: 4, loopDeferredLimit: 16, softMinDelayMs: 400, hardMinDelayMs: 50,
-		spanAlignment: 64, maxFired: 4, indexKeys: 16, parcelBytes: 2 << 10,
+		spanAlignment: 64, maxFiredPerStep: 4, dueIndexKeyBudget: 16, parcelBytes: 2 << 10,
 	}
 )
 
@@ -75,25 +76,27 @@ type delayScheduler struct {
 	scans         *scanner
 	readerWakeups *timerHeap[*groupReader] // the loop wakes these readers at their real times
 	spansEnabled  func() bool
-	// resume continues a reader that has waited for a span's range to be read. If err is set, the read failed at that
-	// sequence.
-	resume func(rd *groupReader, at wal.Sequence, err error)
+	// resumeReader continues a reader that has waited for a span's range to be read. If err is set, the read failed at
+	// that sequence.
+	resumeReader func(rd *groupReader, at wal.Sequence, err error)
 
 	indexes dueIndexes
-	// expiring has the readers with removed messages that are still to be dropped.
-	expiring timerHeap[*groupReader]
-	// clockGap is the largest recent offset of the monotonic clock from the wall clock; see correctRounding.
-	clockGap time.Duration
+	// readersToExpire holds the readers whose cursors still have messages that the partition no longer stores. A
+	// message cannot be dropped while it is in flight or awaits a commit, so tick tries again after a delay.
+	readersToExpire timerHeap[*groupReader]
+	// monotonicWallOffset is the largest recent offset of the monotonic clock from the wall clock; see
+	// correctWallClockRounding.
+	monotonicWallOffset time.Duration
 }
 
-// correctRounding corrects the remaining delay for the fraction of a millisecond that the wall clock reading lacks.
-// Without that, a message could get an earlier deadline than one that was deferred before it for the same time.
-func (t *delayScheduler) correctRounding(left time.Duration) time.Duration {
+// correctWallClockRounding corrects a remaining delay for the wall clock being read in whole milliseconds. Otherwise,
+// of two messages with the same due time, the one deferred later could get the earlier deadline.
+func (t *delayScheduler) correctWallClockRounding(left time.Duration) time.Duration {
 	gap := t.clock.real - time.Duration(t.clock.wallMs)*time.Millisecond
-	if gap > t.clockGap || gap < t.clockGap-maxClockJitter {
-		t.clockGap = gap
+	if gap > t.monotonicWallOffset || gap < t.monotonicWallOffset-maxClockJitter {
+		t.monotonicWallOffset = gap
 	}
-	return left + t.clockGap - gap
+	return left + t.monotonicWallOffset - gap
 }
 
 // TimersEnabled reports whether the feature level allows spans and parcels. Any goroutine may call it.
@@ -101,12 +104,12 @@ func (s *Service) TimersEnabled() bool {
 	return s.cfg.Topics.FeatureLevel() >= feature.TimerStore.Level
 }
 
-// tick repeats unfinished expiries and drops unused indexes.
+// tick tries again to drop removed messages from the cursors in readersToExpire, and discards unused indexes.
 func (t *delayScheduler) tick() {
-	for rd, ok := t.expiring.popDue(t.clock.real); ok; rd, ok = t.expiring.popDue(t.clock.real) {
-		rd.expiring = false
+	for rd, ok := t.readersToExpire.popDue(t.clock.real); ok; rd, ok = t.readersToExpire.popDue(t.clock.real) {
+		rd.inReadersToExpire = false
 		if t.groups.readerOf(rd.cur.Key()) == rd {
-			t.expireRemoved(rd)
+			t.dropRemovedMessages(rd)
 		}
 	}
 	t.indexes.tick(t.clock.real)
@@ -117,19 +120,19 @@ func (t *delayScheduler) nextDeadline() time.Duration {
 	if t.scans.runnable() {
 		return max(t.clock.real, 1)
 	}
-	return earliest(t.indexes.sweepAt, t.expiring.nextDeadline())
+	return earliest(t.indexes.sweepAt, t.readersToExpire.nextDeadline())
 }
 
-// schedule adds the delayed message seq, whose record is hit, to a span, along with the following messages that belong
-// there too. It returns the cost to the turn's budget, or 0 if seq does not belong in a span.
-func (t *delayScheduler) schedule(rd *groupReader, seq ledger.Sequence, hit *logread.Hit) (cost int) {
+// addDelayedToSpan adds the delayed message seq, whose record is hit, to a span, along with the following messages that
+// belong there too. It returns the cost to the turn's budget, or 0 if seq does not belong in a span.
+func (t *delayScheduler) addDelayedToSpan(rd *groupReader, seq ledger.Sequence, hit *logread.Hit) (cost int) {
 	rec, cur := &hit.Record, rd.cur
 	if seq != cur.Next() {
 		return 0
 	}
 	for room := min(cur.FreshRoom(), maxScheduledPerStep); ; {
 		// The clock was set back; remainingDelay bounds the wait instead.
-		if rec.TimestampMs > t.clock.wallMs+clockSlackMs {
+		if rec.TimestampMs > t.clock.wallMs+clockSetBackToleranceMs {
 			cur.CloseSpan()
 			return cost
 		}
@@ -139,7 +142,7 @@ func (t *delayScheduler) schedule(rd *groupReader, seq ledger.Sequence, hit *log
 		}
 		count := min(int(ledgerSeq(rec.Last())-cur.Next()+1), room)
 		count = cur.Schedule(count, ledger.DeliveryID(t.ids.take(uint32(count))), rec.TimestampMs, due)
-		cost += count * scheduleCost
+		cost += count * spanAddBudgetBytes
 		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 ||
 			!rd.part.Continues(rec, wal.Sequence(cur.Next())) {
 			return cost
@@ -170,32 +173,33 @@ func (t *delayScheduler) maybeStartDelayedSpan(rd *groupReader, dueMs uint64) bo
 // there is none.
 func (t *delayScheduler) advance(rd *groupReader) {
 	if rd.adoptParcels(); rd.cur.HasSpans() && !rd.backingOff {
-		t.fire(rd)
+		t.fireDueMessages(rd)
 	}
 }
 
-// fire moves due messages from the reader's spans to its window. If it has to wait, the reader is woken afterwards.
-func (t *delayScheduler) fire(rd *groupReader) {
+// fireDueMessages moves due messages from the reader's spans to its window. If it has to wait, the reader is woken
+// afterwards.
+func (t *delayScheduler) fireDueMessages(rd *groupReader) {
 	cur := rd.cur
-	room := min(cur.FireRoom(t.clock.now), t.limits.maxFired)
+	room := min(cur.FireRoom(t.clock.now), t.limits.maxFiredPerStep)
 	if room == 0 || rd.orderedFireScan != nil {
 		return
 	}
 	if s, ok := cur.BlockingSpan(); ok {
-		t.fireInOrder(rd, s, room)
+		t.fireOldestMessages(rd, s, room)
 		return
 	}
 	// After the wall clock was set back, due times may be years away. Move such messages to the window, where none
 	// waits longer than its delay.
-	if s := cur.NewestSpan(); s.StoredMs > t.clock.wallMs+clockSlackMs {
+	if s := cur.NewestSpan(); s.StoredMs > t.clock.wallMs+clockSetBackToleranceMs {
 		if deferred, _ := cur.Resident(); deferred < ledger.MaxDeferred/2 {
-			t.fireInOrder(rd, s, room)
+			t.fireOldestMessages(rd, s, room)
 			return
 		}
 	}
 	wallMs := t.clock.wallMs
 	if deferred, _ := cur.Resident(); deferred > 0 {
-		wallMs -= spanLagMs
+		wallMs -= spanFireDelayMs
 	}
 	if mutant.Is("fired-early") {
 		wallMs += 1000
@@ -216,8 +220,8 @@ func (t *delayScheduler) fire(rd *groupReader) {
 		if x == nil {
 			break
 		}
-		fired, oldest, next := x.appendDue(&s, wallMs, room, t.indexes.fired[:0])
-		t.indexes.fired = fired
+		fired, oldest, next := x.appendDue(&s, wallMs, room, t.indexes.scratchDueSeqs[:0])
+		t.indexes.scratchDueSeqs = fired
 		if mutant.Is("span-ends-early") && len(fired) > 0 {
 			oldest = 0
 		}
@@ -226,7 +230,7 @@ func (t *delayScheduler) fire(rd *groupReader) {
 	}
 	// Build the indexes of the earliest spans ahead of time, so that firing does not wait for the disk.
 	for i := range 3 {
-		if s, ok := cur.DueSpan(i); ok && s.Next.DueMs() <= t.clock.wallMs+indexLeadMs && !cur.Growing(&s) {
+		if s, ok := cur.DueSpan(i); ok && s.Next.DueMs() <= t.clock.wallMs+spanIndexLeadMs && !cur.Growing(&s) {
 			t.indexOf(rd, &s)
 		}
 	}
@@ -234,8 +238,8 @@ func (t *delayScheduler) fire(rd *groupReader) {
 
 // awaitSpan wakes the reader in time to read, and then to fire, a span that is due in leftMs.
 func (t *delayScheduler) awaitSpan(rd *groupReader, leftMs uint64) {
-	if leftMs > indexLeadMs {
-		leftMs -= indexLeadMs
+	if leftMs > spanIndexLeadMs {
+		leftMs -= spanIndexLeadMs
 	}
 	wait := time.Duration(min(leftMs, uint64(maxTimerWait.Milliseconds()))) * time.Millisecond
 	t.wakeAfter(rd, max(wait, minTimerWait))
@@ -249,8 +253,8 @@ func (t *delayScheduler) wakeAfter(rd *groupReader, after time.Duration) {
 	}
 }
 
-// fireInOrder fires a span's oldest messages whether or not they are due. Those that are not will be deferred.
-func (t *delayScheduler) fireInOrder(rd *groupReader, s ledger.Span, room int) {
+// fireOldestMessages fires a span's oldest messages whether or not they are due. Those that are not will be deferred.
+func (t *delayScheduler) fireOldestMessages(rd *groupReader, s ledger.Span, room int) {
 	if !rd.cur.Seal(&s) {
 		return
 	}
@@ -276,22 +280,23 @@ func (t *delayScheduler) fireInOrder(rd *groupReader, s ledger.Span, room int) {
 		if err == nil {
 			rd.cur.Fire(&s, fired, oldest, s.Next)
 		}
-		t.resume(rd, from, err)
+		t.resumeReader(rd, from, err)
 	}
 	t.scans.start(rd.orderedFireScan)
 }
 
-// expireRetryInterval is how soon expireRemoved is repeated for a cursor that could not drop all removed messages.
+// expireRetryInterval is how soon dropRemovedMessages is repeated for a cursor that could not drop all removed
+// messages.
 const expireRetryInterval = 50 * time.Millisecond
 
-// expireRemoved drops the removed messages of one reader. Those that are in flight, or in a ledger record that is not
-// committed yet, cannot be dropped now, so it repeats until none is left.
-func (t *delayScheduler) expireRemoved(rd *groupReader) {
+// dropRemovedMessages drops the removed messages of one reader. Those that are in flight, or in a ledger record that is
+// not committed yet, cannot be dropped now, so it repeats until none is left.
+func (t *delayScheduler) dropRemovedMessages(rd *groupReader) {
 	oldest := ledgerSeq(rd.part.Retained())
 	rd.cur.Expire(oldest)
 	rd.adoptParcels()
-	if !rd.expiring && !rd.cur.Expired(oldest) {
-		rd.expiring = true
-		t.expiring.add(t.clock.real+expireRetryInterval, rd)
+	if !rd.inReadersToExpire && !rd.cur.Expired(oldest) {
+		rd.inReadersToExpire = true
+		t.readersToExpire.add(t.clock.real+expireRetryInterval, rd)
 	}
 }

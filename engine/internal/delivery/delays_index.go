@@ -11,10 +11,10 @@ import (
 const (
 	// indexSweepInterval is how often indexes that no group can use are dropped.
 	indexSweepInterval = 5 * time.Second
-	// indexOverhead is an index's fixed cost, in keys. Shrinking leaves each index at least 1/minIndexShare of the
-	// budget.
-	indexOverhead = 32
-	minIndexShare = 1 << 17
+	// indexOverhead is an index's fixed cost, in keys. Shrinking leaves each index at least 1/minIndexShareDivisor of
+	// the budget.
+	indexOverhead        = 32
+	minIndexShareDivisor = 1 << 17
 	// maxUnsortedKeys is how many keys an index collects before it discards the later half.
 	maxUnsortedKeys = 1 << 17
 )
@@ -27,8 +27,8 @@ type dueIndex struct {
 	// keys holds every ledger.Turn of the range in [from, until).
 	keys        []ledger.Turn
 	from, until ledger.Turn
-	// oldestOmitted is the lowest sequence whose key is until or later, or 0 if there is none.
-	oldestOmitted ledger.Sequence
+	// firstUnindexedSeq is the lowest sequence whose key is until or later, or 0 if there is none.
+	firstUnindexedSeq ledger.Sequence
 
 	// scan is nil once the range has been read. waiting has the readers to resume then; it is empty while the scan is
 	// suspended after an error.
@@ -39,13 +39,13 @@ type dueIndex struct {
 type indexRange struct {
 	part        *partition
 	first, last ledger.Sequence
-	// adopted is set for a span over a parcel. It must not use an index that was read from the segments, which had more
-	// delayed messages than the parcel.
-	adopted bool
+	// fromParcel is set for a span over a parcel. It must not use an index that was read from the segments, which had
+	// more delayed messages than the parcel.
+	fromParcel bool
 }
 
 func (x *dueIndex) covers(s *ledger.Span) bool {
-	return s.First == x.first && s.Last == x.last && s.Adopted == x.adopted && x.from <= s.Next && s.Next < x.until
+	return s.First == x.first && s.Last == x.last && s.Adopted == x.fromParcel && x.from <= s.Next && s.Next < x.until
 }
 
 func (x *dueIndex) sequence(turn ledger.Turn) ledger.Sequence {
@@ -58,7 +58,7 @@ func (x *dueIndex) add(rec *wal.Record) bool {
 		switch turn := s.Turn(seq, dueMs(rec)); {
 		case turn < x.from:
 		case turn >= x.until:
-			x.omit(seq)
+			x.noteUnindexed(seq)
 		default:
 			x.keys = append(x.keys, turn)
 			if len(x.keys) == maxUnsortedKeys {
@@ -70,9 +70,9 @@ func (x *dueIndex) add(rec *wal.Record) bool {
 	return true
 }
 
-func (x *dueIndex) omit(seq ledger.Sequence) {
-	if x.oldestOmitted == 0 || seq < x.oldestOmitted {
-		x.oldestOmitted = seq
+func (x *dueIndex) noteUnindexed(seq ledger.Sequence) {
+	if x.firstUnindexedSeq == 0 || seq < x.firstUnindexedSeq {
+		x.firstUnindexedSeq = seq
 	}
 }
 
@@ -82,7 +82,7 @@ func (x *dueIndex) truncate(n int) {
 		return
 	}
 	for _, turn := range x.keys[n:] {
-		x.omit(x.sequence(turn))
+		x.noteUnindexed(x.sequence(turn))
 	}
 	x.until, x.keys = x.keys[n], slices.Clone(x.keys[:n])
 }
@@ -109,8 +109,8 @@ func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []le
 	if next = x.until; len(rest) > 0 {
 		next = rest[0]
 	}
-	if x.oldestOmitted != 0 {
-		oldest = max(x.oldestOmitted, s.Oldest)
+	if x.firstUnindexedSeq != 0 {
+		oldest = max(x.firstUnindexedSeq, s.Oldest)
 	}
 	for ; len(rest) > 0 && oldest != s.Oldest; rest = rest[1:] {
 		if seq := x.sequence(rest[0]); seq >= s.Oldest && (oldest == 0 || seq < oldest) {
@@ -120,9 +120,9 @@ func (x *dueIndex) appendDue(s *ledger.Span, wallMs uint64, most int, fired []le
 	return fired, oldest, next
 }
 
-// lowestNeededTurn returns the earliest key that a group may still look up, or false if the index covers no group's
+// lowestNeededKey returns the earliest key that a group may still look up, or false if the index covers no group's
 // span.
-func (x *dueIndex) lowestNeededTurn() (lowest ledger.Turn, used bool) {
+func (x *dueIndex) lowestNeededKey() (lowest ledger.Turn, used bool) {
 	lowest = ledger.LastTurn
 	for _, rd := range x.part.readers {
 		if s, ok := rd.cur.SpanAt(x.first); ok && x.covers(&s) {
@@ -136,10 +136,10 @@ func (x *dueIndex) lowestNeededTurn() (lowest ledger.Turn, used bool) {
 type dueIndexes struct {
 	all     []*dueIndex
 	byRange map[indexRange][]*dueIndex
-	// cost and budget count keys. If many small indexes exceed the budget, shrinkSlack postpones the next shrink.
-	cost, budget, shrinkSlack int
-	sweepAt                   time.Duration
-	fired                     []ledger.Sequence // scratch
+	// cost and budget count keys. If many small indexes exceed the budget, allowedExcessKeys postpones the next shrink.
+	cost, budget, allowedExcessKeys int
+	sweepAt                         time.Duration
+	scratchDueSeqs                  []ledger.Sequence // scratch
 }
 
 // indexOf returns the index for a sealed span, or nil and wakes the reader once the index is built.
@@ -173,12 +173,12 @@ func (t *delayScheduler) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 			slices.Sort(x.keys)
 			x.scan = nil
 			xs.cost += cap(x.keys) + indexOverhead
-			if xs.cost > xs.budget+xs.shrinkSlack {
+			if xs.cost > xs.budget+xs.allowedExcessKeys {
 				xs.shrink()
 			}
 		}
 		for _, rd := range waiting {
-			t.resume(rd, at, err)
+			t.resumeReader(rd, at, err)
 		}
 	}
 	if xs.byRange == nil {
@@ -202,7 +202,7 @@ func (xs *dueIndexes) tick(real time.Duration) {
 func (xs *dueIndexes) sweep() {
 	xs.cost = 0
 	xs.all = slices.DeleteFunc(xs.all, func(x *dueIndex) bool {
-		lowest, used := x.lowestNeededTurn()
+		lowest, used := x.lowestNeededKey()
 		switch {
 		case !used && len(x.waiting) == 0:
 			others := slices.DeleteFunc(xs.byRange[x.indexRange], func(o *dueIndex) bool { return o == x })
@@ -224,7 +224,7 @@ func (xs *dueIndexes) sweep() {
 // shrink reduces the indexes to three quarters of the budget by giving each an equal share.
 func (xs *dueIndexes) shrink() {
 	if xs.sweep(); xs.cost > xs.budget/4*3 {
-		share := max(xs.budget/4*3/len(xs.all), xs.budget/minIndexShare, 2)
+		share := max(xs.budget/4*3/len(xs.all), xs.budget/minIndexShareDivisor, 2)
 		for _, x := range xs.all {
 			if x.scan == nil {
 				xs.cost -= cap(x.keys)
@@ -233,5 +233,5 @@ func (xs *dueIndexes) shrink() {
 			}
 		}
 	}
-	xs.shrinkSlack = max(xs.cost+xs.cost/4-xs.budget, 0)
+	xs.allowedExcessKeys = max(xs.cost+xs.cost/4-xs.budget, 0)
 }

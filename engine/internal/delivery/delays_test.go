@@ -352,7 +352,7 @@ func TestTimers_GroupsShareTheReadsOfASpan(t *testing.T) {
 }
 
 func FuzzDecodeParcel(f *testing.F) {
-	pc := parcel{topic: 1, partition: 2, incarnation: 3, recordSeq: 4, bySize: true}
+	pc := parcel{topic: 1, partition: 2, incarnation: 3, recordSeq: 4, removedBySizeLimit: true}
 	pc.span.First, pc.span.Oldest, pc.span.Last, pc.span.Count = 5, 5, 9, 2
 	f.Add(string(pc.key()), pc.value())
 	f.Fuzz(func(t *testing.T, key string, value []byte) {

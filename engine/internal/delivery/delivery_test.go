@@ -44,7 +44,7 @@ func TestDelivery_StreamDeliversInOrderAndAckIsConfirmedWhenDurable(t *testing.T
 	r.commit()
 	cl.wantResponse(first, nil)
 	cl.wantResponse(third, nil)
-	cur := r.s.groups[rigGroup].sets[0].readers[0].cur
+	cur := r.s.groups[rigGroup].readerSets[0].readers[0].cur
 	if cur.Floor() != 1 {
 		t.Fatalf("floor %d, want 1", cur.Floor())
 	}
@@ -562,7 +562,7 @@ func TestDelivery_CumulativeAckIsRecordedAsOneRange(t *testing.T) {
 	}
 	r.commit()
 	cl.wantResponse(req, nil)
-	if f := r.s.groups[rigGroup].sets[0].readers[0].cur.Floor(); f != 200 {
+	if f := r.s.groups[rigGroup].readerSets[0].readers[0].cur.Floor(); f != 200 {
 		t.Fatalf("floor %d", f)
 	}
 }
@@ -1242,7 +1242,7 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount, s.WindowBytes = 65535, maxCreditBytes })
 	const n = 500
 	cl.counting = true
-	rd := r.s.groups[rigGroup].sets[0].readers[0]
+	rd := r.s.groups[rigGroup].readerSets[0].readers[0]
 	run := wal.TestRun{Stream: wal.StreamID{Kind: wal.Messages, Topic: rigTopic}, Records: make([]wal.Record, n)}
 	for i := range run.Records {
 		run.Records[i].Value = make([]byte, 100)
@@ -1263,7 +1263,7 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 		r.round()
 		for i := range uint64(n) {
 			req.Req, req.Op = i, protocol.OpAck
-			ack.Sequence, ack.DeliveryID = sequence-n+1+i, uint64(rigEpoch)<<40|(r.d.ids.last-n+1+i)
+			ack.Sequence, ack.DeliveryID = sequence-n+1+i, uint64(rigEpoch)<<40|(r.d.deliveryIDIssuer.last-n+1+i)
 			frame = ack.AppendFrame(frame[:0])
 			r.d.handleRequest(&req, frame[protocol.HeaderSize:])
 		}
@@ -1278,8 +1278,8 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 		cycle()
 	}
 	allocs := testing.AllocsPerRun(100, cycle)
-	if f := uint64(rd.cur.Floor()); f != sequence || r.d.ids.last != sequence {
-		t.Fatalf("floor %d and %d deliveries of %d", f, r.d.ids.last, sequence)
+	if f := uint64(rd.cur.Floor()); f != sequence || r.d.deliveryIDIssuer.last != sequence {
+		t.Fatalf("floor %d and %d deliveries of %d", f, r.d.deliveryIDIssuer.last, sequence)
 	}
 	if allocs > n/10 { // the fake journal allocates its rounds and records
 		t.Fatalf("%v allocations for %d deliveries and ACKs", allocs, n)

@@ -34,8 +34,9 @@ func (s *Service) TimeDeliveries(l *stat.Latency) {
 	}
 }
 
-// stamp returns the commit time for a round, or 0 if no consumer may be waiting for it. Any goroutine may call it.
-func (t *deliveryTimer) stamp(watched bool) time.Duration {
+// commitTimeIfWatched returns the commit time for a round, or 0 if no consumer may be waiting for it. Any goroutine may
+// call it.
+func (t *deliveryTimer) commitTimeIfWatched(watched bool) time.Duration {
 	if !watched || t.times == nil {
 		return 0
 	}

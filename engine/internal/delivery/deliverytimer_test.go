@@ -14,7 +14,7 @@ func TestDeliveryTimer_CountsOnlyTheNewMessagesOfATurn(t *testing.T) {
 	timer := deliveryTimer{now: func() time.Duration { return now }, times: new(stat.Histogram)}
 	commit := func(partition uint16, first wal.Sequence) {
 		stream := wal.StreamID{Kind: wal.Messages, Topic: 3, Partition: partition}
-		timer.onRound([]wal.Entry{{Stream: stream, First: first}}, timer.stamp(true))
+		timer.onRound([]wal.Entry{{Stream: stream, First: first}}, timer.commitTimeIfWatched(true))
 		now += time.Millisecond
 	}
 	commit(0, 10)

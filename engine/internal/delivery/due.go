@@ -10,8 +10,8 @@ import (
 const (
 	// maxDelayBuckets bounds a delaySummary to 32 KiB.
 	maxDelayBuckets = 1024
-	// delayGrainMs is how far apart the due times of consecutive messages may be for them to share a bucket.
-	delayGrainMs = 1000
+	// delayBucketWidthMs is how far apart the due times of consecutive messages may be for them to share a bucket.
+	delayBucketWidthMs = 1000
 )
 
 // delaySummary summarizes, in sequence order, the delayed messages that were committed to a partition since this
@@ -28,7 +28,7 @@ type delayBucket struct {
 
 func (x *delaySummary) add(seq wal.Sequence, dueMs, wallMs uint64) {
 	if n := len(*x); n > 0 {
-		if s := &(*x)[n-1]; s.last+1 == seq && s.dueMs <= dueMs && dueMs < s.dueMs+delayGrainMs {
+		if s := &(*x)[n-1]; s.last+1 == seq && s.dueMs <= dueMs && dueMs < s.dueMs+delayBucketWidthMs {
 			s.last, s.count = seq, s.count+1
 			return
 		}
@@ -43,7 +43,7 @@ func (x *delaySummary) add(seq wal.Sequence, dueMs, wallMs uint64) {
 // closest due times first.
 func (x *delaySummary) compact(wallMs uint64) {
 	buckets := slices.DeleteFunc(*x, func(s delayBucket) bool { return s.dueMs <= wallMs })
-	for grain := uint64(delayGrainMs); len(buckets) > maxDelayBuckets*3/4; grain *= 2 {
+	for grain := uint64(delayBucketWidthMs); len(buckets) > maxDelayBuckets*3/4; grain *= 2 {
 		kept := buckets[:0]
 		for i := 0; i < len(buckets); i++ {
 			s := buckets[i]

@@ -38,8 +38,8 @@ func (s *Service) RefuseWaiting(code protocol.ErrorCode, text string) {
 func (s *Service) RefuseACKs(journal int, code protocol.ErrorCode, text string) {
 	d := s.loops[journal]
 	d.refuseLedgerWaiters(d.ledger, code, text)
-	if d.now >= s.nextRefusalWalk { // rate-limited because it may walk through all groups
-		s.nextRefusalWalk = d.now + time.Second
+	if d.now >= s.nextAckRefusalScanAt { // rate-limited because it may walk through all groups
+		s.nextAckRefusalScanAt = d.now + time.Second
 		s.refuseMultiStepRequests(code, text)
 	}
 }
@@ -49,7 +49,7 @@ func (d *Loop) refuseLedgerWaiters(l *ledgerLog, code protocol.ErrorCode, text s
 		a := l.responses.Pop()
 		d.respondNow(&a, code, text)
 	}
-	l.unproposed = 0
+	l.unproposedResponses = 0
 	d.tables.notifyStalled(code, text)
 	d.txns.RefuseQueued(code, text)
 	for i := range l.proposed.Len() {

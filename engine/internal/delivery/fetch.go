@@ -15,7 +15,7 @@ import (
 const (
 	NotReadableText = "this node serves no reads while it catches up or is repaired: use another node"
 	UnknownHereText = "this node does not know the topic, but it is not the leader and may be behind: retry, or use the leader"
-	isolatedText    = "this node has lost its leader, so its data may be outdated: use another node"
+	leaderLostText  = "this node has lost its leader, so its data may be outdated: use another node"
 
 	partitionUnknownHereText = "this node does not know the partition, but it may be behind: retry, or use the leader"
 )
@@ -59,7 +59,7 @@ func (d *Loop) readablePartition(
 	case !d.servesReads():
 		return nil, port.Refused(protocol.CodeCatchupRequired, NotReadableText)
 	case role == protocol.NodeIsolated && accept == protocol.NodeFollowing:
-		return nil, port.Refused(protocol.CodeCatchupRequired, isolatedText)
+		return nil, port.Refused(protocol.CodeCatchupRequired, leaderLostText)
 	case st.Quarantined:
 		return nil, port.Refused(protocol.CodeMetadataQuarantined, "")
 	case st.Standby && (!ok || d.host.JournalIncarnation(d.journal, t.ID) != t.Incarnation):
@@ -123,13 +123,13 @@ func (d *Loop) refuseReads() {
 	d.flush()
 }
 
-// standbyFetchReads bounds a follower's disk reads for FETCH per journal, because commits wait for the same disk.
-const standbyFetchReads = 4
+// maxFollowerFetchReads bounds a follower's disk reads for FETCH per journal, because commits wait for the same disk.
+const maxFollowerFetchReads = 4
 
 // configureFetcher adapts the fetcher to the node's role.
 func (d *Loop) configureFetcher() {
 	d.fetcher.MaxReads, d.fetcher.Sent = 0, nil
 	if replica := d.s.cfg.Replica; replica != nil && d.s.state.Standby {
-		d.fetcher.MaxReads, d.fetcher.Sent = standbyFetchReads, &replica.FetchedBytes
+		d.fetcher.MaxReads, d.fetcher.Sent = maxFollowerFetchReads, &replica.FetchedBytes
 	}
 }

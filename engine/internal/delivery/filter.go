@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// skipCost is charged to the turn's byte budget for each skipped message.
-	skipCost = 16
+	// skipBudgetBytes is charged to the turn's byte budget for each skipped message.
+	skipBudgetBytes = 16
 	// maxSkipRun is how many messages are skipped in one step.
-	maxSkipRun = consumerTurnBytes / skipCost
+	maxSkipRun = consumerTurnBytes / skipBudgetBytes
 )
 
 // tagFilter selects a group's messages by tag. It reads only the tags section of a batch, so it never decompresses.
@@ -107,7 +107,7 @@ func (d *Loop) skipUnmatched(rd *groupReader, seq ledger.Sequence) int {
 
 // skipMessages finishes n messages from seq on without delivering them.
 func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
-	rd.cur.Filter(seq, n, ledger.DeliveryID(d.ids.take(uint32(n))))
+	rd.cur.Filter(seq, n, ledger.DeliveryID(d.deliveryIDIssuer.take(uint32(n))))
 	if rd.sample.seq == seq {
 		rd.sample = latencySample{}
 	}
@@ -116,7 +116,7 @@ func (d *Loop) skipMessages(rd *groupReader, seq ledger.Sequence, n int) {
 // limitToMatching shortens an offer, whose first message matches the group's filter, to the messages that do.
 func (d *Loop) limitToMatching(rd *groupReader, o *frameOffer) {
 	limit := min(o.limit.count, protocol.MaxBatchCount)
-	if o.overdraft == 0 {
+	if o.maxOverdraftBatchBytes == 0 {
 		limit = min(limit, o.credit.count)
 	}
 	o.limit.count = uint32(rd.group.filter.countConsecutive(rd.part, &d.hit, wal.Sequence(o.seq), true, int(limit),

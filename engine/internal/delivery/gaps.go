@@ -5,9 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// maxFilteredGap is the longest gap for which a cursor opens an entry per sequence. It passes a longer one in a single
-// step, but then has to wait for the commit.
-const maxFilteredGap = 4096
+// maxGapSkippedPerMessage is the longest gap for which a cursor opens an entry per sequence. It passes a longer one in
+// a single step, but then has to wait for the commit.
+const maxGapSkippedPerMessage = 4096
 
 // onStableEndMoved wakes the cursors and fetches that wait for p's stable end. Call it after new messages, and after
 // any change of p.Transactions.
@@ -29,14 +29,14 @@ func (rd *groupReader) skipGap(seq ledger.Sequence, end wal.Sequence) (cost int)
 		rd.sample = latencySample{}
 	}
 	to := min(ledgerSeq(end), cur.Last()+1)
-	if seq == cur.Next() && to-seq > maxFilteredGap {
+	if seq == cur.Next() && to-seq > maxGapSkippedPerMessage {
 		cur.Pass(to)
-		return deferCost
+		return unsentMessageBudgetBytes
 	}
 	n := 1
 	if seq == cur.Next() {
 		n = min(int(to-seq), cur.FilterRoom(seq))
 	}
-	cur.Filter(seq, n, ledger.DeliveryID(rd.loop.ids.take(uint32(n))))
-	return n * skipCost
+	cur.Filter(seq, n, ledger.DeliveryID(rd.loop.deliveryIDIssuer.take(uint32(n))))
+	return n * skipBudgetBytes
 }

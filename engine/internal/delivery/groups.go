@@ -21,16 +21,16 @@ type groupDelivery struct {
 	broadcast bool
 	temporary bool // see isTemporaryGroup
 	// tracksRedrive marks the group whose position records which dead letters were redriven. It reports no backlog.
-	tracksRedrive bool
-	opts          *ledger.Options
-	handover      time.Duration
-	paused        bool
-	filter        *tagFilter // nil if the group gets every message
-	maxAgeMs      uint64     // 0 if no message is too old
-	workQueue     *workQueue // nil unless the group is a work queue
-	// sets has a single set of readers, except in a broadcast group, which has one for each member, sorted by member
-	// id.
-	sets []*readerSet
+	tracksRedrive   bool
+	opts            *ledger.Options
+	handoverTimeout time.Duration
+	paused          bool
+	filter          *tagFilter // nil if the group gets every message
+	maxAgeMs        uint64     // 0 if no message is too old
+	workQueue       *workQueue // nil unless the group is a work queue
+	// readerSets has a single set of readers, except in a broadcast group, which has one for each member, sorted by
+	// member id.
+	readerSets []*readerSet
 	// deadLetterTopic names its dead-letter topic. deadLetterQueues is indexed by journal. Each queue belongs to that
 	// journal's loop, and is nil until first used.
 	deadLetterTopic  string
@@ -53,23 +53,23 @@ type readerSet struct {
 // readerSetOf returns the readers that a member of the group uses, or nil.
 func (g *groupDelivery) readerSetOf(member uint64) *readerSet {
 	if !g.broadcast {
-		return g.sets[0]
+		return g.readerSets[0]
 	}
 	if at, ok := g.findSet(member); ok {
-		return g.sets[at]
+		return g.readerSets[at]
 	}
 	return nil
 }
 
 func (g *groupDelivery) findSet(member uint64) (at int, ok bool) {
-	return slices.BinarySearchFunc(g.sets, member,
+	return slices.BinarySearchFunc(g.readerSets, member,
 		func(s *readerSet, id uint64) int { return cmp.Compare(s.member, id) })
 }
 
 // readers yields all readers of the group.
 func (g *groupDelivery) readers() iter.Seq[*groupReader] {
 	return func(yield func(*groupReader) bool) {
-		for _, s := range g.sets {
+		for _, s := range g.readerSets {
 			for _, rd := range s.readers {
 				if !yield(rd) {
 					return
@@ -143,7 +143,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 	if m.Settings.Shared {
 		g.workQueue = &workQueue{ready: make([]readyList, len(s.loops))}
 	}
-	g.disconnected.expect(m, s.cfg.Replica, s.loops[0].real)
+	g.disconnected.startWaiting(m, s.cfg.Replica, s.loops[0].real)
 	s.groups[m.ID] = g
 	if !g.broadcast {
 		s.openReaderSet(g, 0, m.Policy, m.Added)
@@ -171,7 +171,7 @@ func (s *Service) openReaderSet(g *groupDelivery, member uint64, policy protocol
 		s.openReader(g, set, policy)
 	}
 	at, _ := g.findSet(member)
-	g.sets = slices.Insert(g.sets, at, set)
+	g.readerSets = slices.Insert(g.readerSets, at, set)
 }
 
 // openReader adds the reader of the next partition to a set.
@@ -184,7 +184,7 @@ func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.S
 	if rd.cur != nil {
 		rd.cur.Configure(g.opts)
 	} else {
-		floor := p.startAt(0) - 1
+		floor := p.firstStartAtOrAfter(0) - 1
 		if policy == protocol.StartLatest {
 			floor = p.Stable()
 		}
@@ -242,7 +242,7 @@ func (s *Service) GroupConfigured(group uint16) {
 // applySettings copies the settings that can change during a group's life.
 func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // a new value, because the cursors point to the old one
-	g.opts, g.handover, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
+	g.opts, g.handoverTimeout, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
 	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())
 	g.paused = g.paused || s.isWithheld(g.id)
 }
@@ -252,7 +252,7 @@ func (s *Service) applySettings(g *groupDelivery, gs *metadata.GroupSettings) {
 func (s *Service) GroupStarted(group uint16) bool {
 	g := s.groups[group]
 	// A group that is not served, which openGroup has logged, has nothing to wait for.
-	return g == nil || g.broadcast || g.sets[0].hasStarted()
+	return g == nil || g.broadcast || g.readerSets[0].hasStarted()
 }
 
 // GroupDeleted reports that a group's deletion is committed.
@@ -262,7 +262,7 @@ func (s *Service) GroupDeleted(group uint16) {
 		return
 	}
 	delete(s.groups, group)
-	for _, set := range g.sets {
+	for _, set := range g.readerSets {
 		s.closeReaderSet(set)
 	}
 }
@@ -298,8 +298,8 @@ func (s *Service) MemberGone(group uint16, member uint64) {
 		return
 	}
 	if at, ok := g.findSet(member); ok {
-		set := g.sets[at]
-		g.sets = slices.Delete(g.sets, at, at+1)
+		set := g.readerSets[at]
+		g.readerSets = slices.Delete(g.readerSets, at, at+1)
 		s.closeReaderSet(set)
 	}
 }

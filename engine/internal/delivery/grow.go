@@ -9,7 +9,7 @@ func (s *Service) GroupGrown(group uint16) {
 		return
 	}
 	t, _ := s.cfg.Topics.Topic(g.topic)
-	for _, set := range g.sets {
+	for _, set := range g.readerSets {
 		for len(set.readers) < int(t.Partitions) {
 			rd := s.openReader(g, set, protocol.StartEarliest)
 			rd.loop.wakeReader(rd)

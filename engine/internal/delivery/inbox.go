@@ -26,27 +26,27 @@ const (
 	evWake eventKind = iota
 	evRequests
 	evRound
-	evWritten
+	evRoundsWritten
 	evFreeMemory
 	evRead
 	evWritable
 	evInterrupt
 	evServe
 	evDeadLetterStored
-	evDo
+	evRunFunc
 )
 
 type event struct {
-	kind       eventKind
-	requests   *port.Batch
-	round      *wal.Round
-	stamp      time.Duration // when round was committed; see deliveryTimer
-	number     wal.RoundNumber
-	read       *wal.ReadRequest
-	client     Client
-	con        *consumer
-	deadLetter deadLetterKey
-	do         func()
+	kind        eventKind
+	requests    *port.Batch
+	round       *wal.Round
+	committedAt time.Duration // when round was committed; see deliveryTimer
+	number      wal.RoundNumber
+	read        *wal.ReadRequest
+	client      Client
+	con         *consumer
+	deadLetter  deadLetterKey
+	do          func()
 }
 
 // Inbox is how the driver of a loop waits for it and wakes it; see mpsc.Queue.
@@ -72,17 +72,17 @@ func (d *Loop) Submit(b *port.Batch) (lend bool) {
 // the caller should wake the loop, because a request or a consumer may be waiting for the round.
 func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	urgent = slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind != wal.Messages })
-	if !d.inbox.PushQuietly(event{kind: evRound, round: r, stamp: d.deliveryTimer.stamp(d.hasListeners.Load())}) {
+	if !d.inbox.PushQuietly(event{kind: evRound, round: r, committedAt: d.deliveryTimer.commitTimeIfWatched(d.hasConsumersOrFetches.Load())}) {
 		r.Release()
 	}
-	return urgent || d.hasListeners.Load() // read after the push, so a loop that gets a listener later finds the round
+	return urgent || d.hasConsumersOrFetches.Load() // read after the push, so a loop that gets a listener later finds the round
 }
 
 // Do runs f in the loop's next turn, or in a pause before that. It reports false if the loop has stopped.
-func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evDo, do: f}) }
+func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evRunFunc, do: f}) }
 
 // Written reports that the rounds up to n are in their segments.
-func (d *Loop) Written(n wal.RoundNumber) { d.inbox.Push(event{kind: evWritten, number: n}) }
+func (d *Loop) Written(n wal.RoundNumber) { d.inbox.Push(event{kind: evRoundsWritten, number: n}) }
 
 // FreeMemory asks the loop to release some of its journal's memory.
 func (d *Loop) FreeMemory() {
@@ -119,10 +119,10 @@ func (d *Loop) drainInbox() {
 			d.handleRequests(ev.requests)
 		case evRound:
 			d.noteLoad(roundLoad(ev.round))
-			d.deliveryTimer.onRound(ev.round.Entries, ev.stamp)
+			d.deliveryTimer.onRound(ev.round.Entries, ev.committedAt)
 			d.applyRound(ev.round)
 			ev.round.Release()
-		case evWritten:
+		case evRoundsWritten:
 			d.onRoundsWritten(ev.number)
 		case evFreeMemory:
 			d.freeMemoryQueued.Store(false)
@@ -140,7 +140,7 @@ func (d *Loop) drainInbox() {
 			d.sendQueue.Push(ev.con)
 		case evDeadLetterStored:
 			d.deadLetters.onCommitted(ev.deadLetter)
-		case evDo:
+		case evRunFunc:
 			ev.do()
 		}
 	}

@@ -16,7 +16,7 @@ func TestInvariants_FireOnABrokenLoop(t *testing.T) {
 			cl.ack(&cl.want(1)[0], 0)
 			r.turn()
 			r.d.ledger.responses.Push(pendingResponse{})
-			r.d.ledger.unproposed++
+			r.d.ledger.unproposedResponses++
 			r.d.ledger.proposed.Back().responses++
 			r.commit()
 		},

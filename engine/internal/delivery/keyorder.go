@@ -16,8 +16,8 @@ import (
 const (
 	// maxAdmittedPerStep bounds how many messages one call of admit admits.
 	maxAdmittedPerStep = 1024
-	// admitCost is charged to the turn's byte budget for each admitted message.
-	admitCost = 16
+	// admitBudgetBytes is charged to the turn's byte budget for each admitted message.
+	admitBudgetBytes = 16
 )
 
 // keyReader reads the keys of messages for the cursors of one loop.
@@ -55,7 +55,7 @@ func (k *keyReader) admit(rd *groupReader, hit *logread.Hit, want int) (n int, e
 				break
 			}
 			rest = rest[wal.PeekRecord(rest, &rec):]
-			if needsOwnCheck(&rec) || !rd.part.Continues(&rec, wal.Sequence(cur.Next())) {
+			if isDelayedOrRedriven(&rec) || !rd.part.Continues(&rec, wal.Sequence(cur.Next())) {
 				break
 			}
 		}
@@ -74,7 +74,7 @@ func (k *keyReader) admit(rd *groupReader, hit *logread.Hit, want int) (n int, e
 // read.
 func (d *Loop) admitNewMessages(con *consumer, rd *groupReader, budget *int) bool {
 	n, err := d.keys.admit(rd, &d.hit, int(con.credit.count))
-	*budget -= n*admitCost + d.expander.TakeWork()
+	*budget -= n*admitBudgetBytes + d.expander.TakeWork()
 	if err != nil && n == 0 {
 		d.reportUnreadable(rd, wal.Sequence(rd.cur.Next()), err)
 		return false
@@ -110,7 +110,7 @@ func (d *Loop) recoverKeys(rd *groupReader, budget *int) stopReason {
 			}
 		}
 		rd.cur.Learn(seq, key, d.now)
-		*budget -= admitCost + d.expander.TakeWork()
+		*budget -= admitBudgetBytes + d.expander.TakeWork()
 	}
 	return stopNone
 }

@@ -31,8 +31,8 @@ const (
 	// checkpoint is written less often, so that it costs no more than the replay that it saves; see checkpointDue.
 	checkpointBytes   = 16 << 20
 	checkpointRecords = 1 << 16
-	// checkpointScheduled is the same for messages that were added to spans.
-	checkpointScheduled = 1 << 21
+	// checkpointSpanMessages is the same for messages that were added to spans.
+	checkpointSpanMessages = 1 << 21
 	// checkpointBytesPerRecord is how many bytes of checkpoint are considered to cost as much as replaying one record.
 	checkpointBytesPerRecord = 256
 )
@@ -55,14 +55,14 @@ type ledgerLog struct {
 	// postponedUntil is when the queued events must be proposed, or 0 if they are not being postponed.
 	postponedUntil time.Duration
 	acks           ackDelay
-	// clientWaits is set if a client may be blocked on the response to a queued event. lastDeferrable is set if the
-	// journal may hold the latest record until a publish needs a flush.
-	clientWaits, lastDeferrable bool
+	// clientWaits is set if a client may be blocked on the response to a queued event. lastRecordDeferrable is set if
+	// the journal may hold the latest record until a publish needs a flush.
+	clientWaits, lastRecordDeferrable bool
 	// responses wait for their records to commit, in the order of their events. First come those of the records in
-	// proposed, each of which has their count. unproposed counts the rest, which have no record yet.
-	responses  container.Deque[pendingResponse]
-	proposed   container.Deque[proposedRecord]
-	unproposed int
+	// proposed, each of which has their count. unproposedResponses counts the rest, which have no record yet.
+	responses           container.Deque[pendingResponse]
+	proposed            container.Deque[proposedRecord]
+	unproposedResponses int
 
 	lastApplied            wal.Sequence // the last record applied
 	bytesSinceCheckpoint   int
@@ -78,15 +78,15 @@ type proposedRecord struct {
 
 // pendingResponse is the response to an ACK or NACK, which is sent when its record has committed.
 type pendingResponse struct {
-	client      Client
-	req         uint64
-	op          protocol.Op
-	notInFlight uint32          // of ACK_RANGES: the messages that were not in flight
-	con         *consumer       // of ACK_RANGES
-	proposeBy   time.Duration   // the latest time at which to propose its record; see ackDelay
-	since       uint64          // of an ACK: latencySample.since, or 0 if the message was not sampled
-	nacked      *groupReader    // of a NACK: the message's reader
-	nackedSeq   ledger.Sequence // of a NACK: the message
+	client               Client
+	req                  uint64
+	op                   protocol.Op
+	notInFlight          uint32          // of ACK_RANGES: the messages that were not in flight
+	con                  *consumer       // of ACK_RANGES
+	proposeBy            time.Duration   // the latest time at which to propose its record; see ackDelay
+	latencySampleSinceMs uint64          // of an ACK: latencySample.since, or 0 if the message was not sampled
+	nacked               *groupReader    // of a NACK: the message's reader
+	nackedSeq            ledger.Sequence // of a NACK: the message
 }
 
 func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
@@ -96,10 +96,10 @@ func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
 // respondAfterCommit queues a response that is sent when all events queued so far have committed.
 func (l *ledgerLog) respondAfterCommit(a pendingResponse) {
 	l.responses.Push(a)
-	if l.unproposed == 0 || a.proposeBy < l.acks.due {
-		l.acks.due = a.proposeBy
+	if l.unproposedResponses == 0 || a.proposeBy < l.acks.earliestProposeBy {
+		l.acks.earliestProposeBy = a.proposeBy
 	}
-	l.unproposed++
+	l.unproposedResponses++
 	l.clientWaits = l.clientWaits || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
 }
 
@@ -117,7 +117,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 				d.respondToWithdrawn(l)
 				return
 			}
-			l.lastDeferrable = deferrable
+			l.lastRecordDeferrable = deferrable
 			l.acks.onProposed(d.now)
 		}
 		l.awaitsRetry = false
@@ -141,7 +141,7 @@ func (d *Loop) proposeLedgerRecords(l *ledgerLog) {
 		p := proposedRecord{id: l.lastProposal}
 		// If the events need several records, the responses wait for the last one.
 		if !l.book.Pending() {
-			p.responses, l.unproposed = l.unproposed, 0
+			p.responses, l.unproposedResponses = l.unproposedResponses, 0
 		}
 		l.proposed.Push(p)
 	}
@@ -154,12 +154,12 @@ func (l *ledgerLog) deferrable() bool { return !l.clientWaits && l.book.Deferrab
 // journal may be holding those before it.
 func (l *ledgerLog) mayPropose() bool {
 	n := l.proposed.Len()
-	return n < maxProposals || (n == maxProposals && l.lastDeferrable && l.book.Pending() && !l.deferrable())
+	return n < maxProposals || (n == maxProposals && l.lastRecordDeferrable && l.book.Pending() && !l.deferrable())
 }
 
 // submit hands buf to the journal.
 func (l *ledgerLog) submit(log port.Log) error {
-	if deferring, ok := log.(port.DeferringLog); ok && l.lastDeferrable {
+	if deferring, ok := log.(port.DeferringLog); ok && l.lastRecordDeferrable {
 		return deferring.ProposeDeferrable(l.journal, l.lastProposal+1, l.buf)
 	}
 	return log.ProposeLedger(l.journal, l.lastProposal+1, l.buf)
@@ -169,27 +169,27 @@ func (l *ledgerLog) submit(log port.Log) error {
 // keep the order, they follow the responses that wait for proposed records.
 func (d *Loop) respondToWithdrawn(l *ledgerLog) {
 	if l.proposed.Len() > 0 {
-		l.proposed.Back().responses += l.unproposed
+		l.proposed.Back().responses += l.unproposedResponses
 	} else {
-		if l.unproposed != l.responses.Len() {
-			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposed,
+		if l.unproposedResponses != l.responses.Len() {
+			invariant.Fail("delivery.responses_accounted_for", "journal", l.journal, "withdrawn", l.unproposedResponses,
 				"waiting", l.responses.Len())
 		}
-		d.respondToOldest(l, l.unproposed, 0)
+		d.respondToOldest(l, l.unproposedResponses, 0)
 	}
-	l.unproposed = 0
+	l.unproposedResponses = 0
 }
 
 // maybePostpone reports whether the queued events should wait to share a record with later ones, and sets
 // postponedUntil; see deliverRecordDelay and ackDelay.
 func (l *ledgerLog) maybePostpone(now time.Duration) bool {
 	until := cmp.Or(l.postponedUntil, now+deliverRecordDelay)
-	if l.unproposed > 0 {
-		until = min(until, l.acks.due)
+	if l.unproposedResponses > 0 {
+		until = min(until, l.acks.earliestProposeBy)
 	}
 	l.postponedUntil = 0
-	if now < until && l.book.Pending() && ((l.unproposed == 0 && l.book.OnlyDelivers(maxUnrecordedRuns)) ||
-		(l.unproposed > 0 && l.unproposed < maxDelayedAcks && l.deferrable())) {
+	if now < until && l.book.Pending() && ((l.unproposedResponses == 0 && l.book.OnlyDelivers(maxUnrecordedRuns)) ||
+		(l.unproposedResponses > 0 && l.unproposedResponses < maxDelayedAcks && l.deferrable())) {
 		l.postponedUntil = until
 	}
 	return l.postponedUntil != 0
@@ -229,9 +229,9 @@ func (d *Loop) applyLedgerRecord(l *ledgerLog, rec *wal.Record) {
 	// ProducerSeq carries the proposal id, which cursor records and table writes take from one counter.
 	if l.proposed.Len() > 0 && l.proposed.Front().id == rec.ProducerSeq {
 		n := l.proposed.Pop().responses
-		if n > l.responses.Len()-l.unproposed {
+		if n > l.responses.Len()-l.unproposedResponses {
 			invariant.Fail("delivery.ack_ok_after_commit", "journal", l.journal, "record", rec.Sequence, "responses", n,
-				"proposed", l.responses.Len()-l.unproposed)
+				"proposed", l.responses.Len()-l.unproposedResponses)
 		}
 		d.respondToOldest(l, n, 0)
 	} else if len(d.tables.writes) > 0 {
@@ -247,7 +247,7 @@ func (d *Loop) failLedger(l *ledgerLog, err error) {
 	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
 	d.respondToOldest(l, l.responses.Len(), protocol.CodeInternal)
-	l.unproposed, l.postponedUntil = 0, 0
+	l.unproposedResponses, l.postponedUntil = 0, 0
 	d.tables.notifyStalled(protocol.CodeInternal, "")
 }
 
@@ -265,8 +265,8 @@ func (d *Loop) respondToOldest(l *ledgerLog, n int, code protocol.ErrorCode) {
 		default:
 			d.respondNow(&a, code, "")
 		}
-		if a.since != 0 && code == 0 {
-			d.latency.record(d.wallMs, a.since)
+		if a.latencySampleSinceMs != 0 && code == 0 {
+			d.latency.record(d.wallMs, a.latencySampleSinceMs)
 		}
 	}
 }
@@ -294,7 +294,7 @@ func (d *Loop) applyEffects(l *ledgerLog) {
 func (l *ledgerLog) checkpointDue() bool {
 	return l.bytesSinceCheckpoint >= max(checkpointBytes, l.snapshotSize) ||
 		l.recordsSinceCheckpoint >= max(checkpointRecords, l.snapshotSize/checkpointBytesPerRecord) ||
-		l.book.ScheduledSinceSnapshot() >= max(checkpointScheduled, l.snapshotSize)
+		l.book.ScheduledSinceSnapshot() >= max(checkpointSpanMessages, l.snapshotSize)
 }
 
 // checkpoint saves a snapshot of the cursors, so that recovery need not replay the records before it.

@@ -60,18 +60,18 @@ type Loop struct {
 	reads      *logread.Store
 	scans      scanner
 
-	readerWakeups timerHeap[*groupReader]
-	fileHolders   timerHeap[*groupReader] // see releaseIdleFiles
+	readerWakeups  timerHeap[*groupReader]
+	fileIdleTimers timerHeap[*groupReader] // when to release a reader's unused file ranges
 
-	sendQueue     container.Deque[*consumer]   // consumers that may be sent something
-	reserveTimers timerHeap[*consumer]         // see reserveCredit
-	drainTimers   timerHeap[*suspectScheduler] // see expireDrains
-	pullTimers    pullTimers
-	piggyback     piggybackQueue
-	ids           deliveryIDs
-	// retriesReviewed is set if reviewRetries ran in this turn. It may have set a ledger timer, and no record follows
-	// that would cause another turn.
-	retriesReviewed bool
+	sendQueue           container.Deque[*consumer]   // consumers that may be sent something
+	creditReserveTimers timerHeap[*consumer]         // when to stop reserving credit for a starved reader
+	suspectDrainTimers  timerHeap[*suspectScheduler] // when to stop waiting for a consumer to become idle
+	pullTimers          pullTimers
+	piggyback           piggybackQueue
+	deliveryIDIssuer    deliveryIDs
+	// retriesReviewedThisTurn is set if skipUnwantedRetries examined a message in this turn. That may set a ledger
+	// timer without writing a record, so no commit would wake the loop, and tick must read the timer again.
+	retriesReviewedThisTurn bool
 
 	scratch
 }
@@ -115,10 +115,10 @@ type driver struct {
 	// canRunInline is set while Run's goroutine sleeps, which is until wakeAt unless it is woken.
 	canRunInline bool
 	wakeAt       time.Duration
-	// hasListeners is set while there are subscriptions or fetches, so that new messages must wake the loop.
-	hasListeners atomic.Bool
-	unflushed    unflushedJournals
-	pulse        loopwatch.Pulse
+	// hasConsumersOrFetches is set while there are subscriptions or fetches, so that new messages must wake the loop.
+	hasConsumersOrFetches atomic.Bool
+	unflushed             unflushedJournals
+	pulse                 loopwatch.Pulse
 }
 
 // unflushedJournals says which journals have proposals that are not flushed yet.
@@ -130,16 +130,16 @@ func newLoop(s *Service, journal int) *Loop {
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
-		tailBudget: cfg.TailBytes / int64(n),
-		ledger:     newLedgerLog(journal, cfg.Seed, room),
-		pause:      pauseRequest{paused: &s.paused, requestPause: cfg.Host.RequestPause},
-		ids:        deliveryIDs{lastBlockEnd: &s.deliveryIDs, state: &s.state},
+		tailBudget:       cfg.TailBytes / int64(n),
+		ledger:           newLedgerLog(journal, cfg.Seed, room),
+		pause:            pauseRequest{paused: &s.paused, requestPause: cfg.Host.RequestPause},
+		deliveryIDIssuer: deliveryIDs{lastBlockEnd: &s.deliveryIDs, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.reads = newReads(d)
 	d.scans = scanner{parts: &d.parts, reads: d.reads}
 	d.tables = tableWriter{
-		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Log, unflushed: &d.unflushed, post: d.Do,
+		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Log, unflushed: &d.unflushed, runOnLoop: d.Do,
 		refused: d.tables.onRefusal,
 	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
@@ -149,20 +149,20 @@ func newLoop(s *Service, journal int) *Loop {
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
 		proposed: make(map[deadLetterKey]*deadLetter), lastProposal: uint64(journal),
 	}
-	d.keys = keyReader{clock: &d.turnTime, ids: &d.ids, expander: &d.expander}
+	d.keys = keyReader{clock: &d.turnTime, ids: &d.deliveryIDIssuer, expander: &d.expander}
 	limits := defaultTimerLimits
 	if cfg.TinyTimers {
 		limits = tinyTimerLimits
 	}
 	d.delays = delayScheduler{
-		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.ids, scans: &d.scans,
+		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.deliveryIDIssuer, scans: &d.scans,
 		readerWakeups: &d.readerWakeups,
-		spansEnabled:  s.TimersEnabled, resume: (*groupReader).onSpanRead,
-		indexes: dueIndexes{budget: max(limits.indexKeys/n, limits.indexKeys/4)},
+		spansEnabled:  s.TimersEnabled, resumeReader: (*groupReader).onSpanRead,
+		indexes: dueIndexes{budget: max(limits.dueIndexKeyBudget/n, limits.dueIndexKeyBudget/4)},
 	}
 	d.timerStore = timerStore{
 		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
+		journalOf: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: d.reads,
 		scans: &d.scans,
 	}
 	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
@@ -263,7 +263,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushedJournals) {
 	}
 	d.flush()
 	d.deliveryTimer.endTurn()
-	d.hasListeners.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)
+	d.hasConsumersOrFetches.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)
 	proposed, d.unflushed = d.unflushed, unflushedJournals{}
 	if !due {
 		return wal.Never, proposed
@@ -296,10 +296,10 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.expireDrains()
 	d.expirePulls()
 	d.serveConsumers()
-	if at, ok := l.book.NextTimer(); ok && d.retriesReviewed {
+	if at, ok := l.book.NextTimer(); ok && d.retriesReviewedThisTurn {
 		next = earliest(next, max(at, now, 1))
 	}
-	d.retriesReviewed = false
+	d.retriesReviewedThisTurn = false
 	d.piggyback.flushExpired(d.real)
 	d.fetcher.Step(d.real, d.wallMs)
 	next = earliest(next, d.deadLetters.tick(now))
@@ -337,10 +337,10 @@ func (d *Loop) nextDueWhileFrozen() (next time.Duration, due bool) {
 func (d *Loop) nextRealTimeDeadline() time.Duration {
 	_, pull := d.pullTimers.first()
 	pull = earliest(pull, earliest(d.compactor.Next(), d.piggyback.nextDeadline()))
-	pull = earliest(pull, d.drainTimers.nextDeadline())
-	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.reserveTimers.nextDeadline()),
+	pull = earliest(pull, d.suspectDrainTimers.nextDeadline())
+	at := earliest(earliest(d.readerWakeups.nextDeadline(), d.creditReserveTimers.nextDeadline()),
 		earliest(d.fetcher.Next(), pull))
-	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileHolders.nextDeadline())); at == 0 {
+	if at = earliest(at, earliest(d.delays.nextDeadline(), d.fileIdleTimers.nextDeadline())); at == 0 {
 		return 0
 	}
 	return max(at-d.real+d.now, d.now, 1)

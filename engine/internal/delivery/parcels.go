@@ -41,9 +41,10 @@ type parcel struct {
 	topic, partition uint16
 	incarnation      uint64
 	span             ledger.Span
-	// bySize says that the range was removed by the size limit, so that the messages are kept only until they are due.
-	bySize    bool
-	recordSeq wal.Sequence
+	// removedBySizeLimit says that the range was removed by the size limit, so that the messages are kept only until
+	// they are due.
+	removedBySizeLimit bool
+	recordSeq          wal.Sequence
 }
 
 func (pc *parcel) key() []byte {
@@ -53,7 +54,7 @@ func (pc *parcel) key() []byte {
 
 func (pc *parcel) value() []byte {
 	b := append(binary.BigEndian.AppendUint64(pc.span.Append(make([]byte, 0, parcelValueLen)), pc.incarnation), 0)
-	if pc.bySize {
+	if pc.removedBySizeLimit {
 		b[len(b)-1] = 1
 	}
 	return binary.BigEndian.AppendUint64(b, uint64(pc.recordSeq))
@@ -65,7 +66,7 @@ func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
 	}
 	be, k, v := binary.BigEndian, []byte(key), value[ledger.SpanBytes:]
 	pc.topic, pc.partition = be.Uint16(k), be.Uint16(k[2:])
-	pc.incarnation, pc.bySize, pc.recordSeq = be.Uint64(v), v[8] == 1, wal.Sequence(be.Uint64(v[9:]))
+	pc.incarnation, pc.removedBySizeLimit, pc.recordSeq = be.Uint64(v), v[8] == 1, wal.Sequence(be.Uint64(v[9:]))
 	return pc, be.Uint64(k[4:]) == uint64(pc.span.First) && v[8] <= 1 && pc.span.Count > 0 && pc.recordSeq > 0
 }
 
@@ -78,7 +79,7 @@ func (ts *timerStore) load(meta *metadata.State) {
 	for key, value := range ts.tables.Table(parcelTable).All() {
 		pc, ok := decodeParcel(key, value)
 		if !ok || ts.part == nil {
-			ts.garbage = append(ts.garbage, key)
+			ts.unusedRowKeys = append(ts.unusedRowKeys, key)
 			continue
 		}
 		if t, ok := ts.topics.Topic(pc.topic); ok && t.Incarnation == pc.incarnation && pc.partition < t.Partitions {
@@ -89,9 +90,9 @@ func (ts *timerStore) load(meta *metadata.State) {
 			}
 		}
 	}
-	if len(ts.garbage) > 0 {
+	if len(ts.unusedRowKeys) > 0 {
 		ts.log.Error("the timer store lacks delayed messages that the ledger names; they are lost",
-			logevent.TimerParcelsLost.Attr(), slog.Int("journal", ts.journal), slog.Int("blocks", len(ts.garbage)))
+			logevent.TimerParcelsLost.Attr(), slog.Int("journal", ts.journal), slog.Int("blocks", len(ts.unusedRowKeys)))
 	}
 	for _, p := range owners {
 		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.span.First, b.span.First) })
@@ -128,8 +129,9 @@ func (ts *timerStore) mayHaveMessages(p *partition, from wal.Sequence, sinceMs u
 	return len(list) > 0 && list[len(list)-1].span.StoredMs >= sinceMs
 }
 
-// startAt returns the first sequence at or after seq at which a group may start, including messages in parcels.
-func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
+// firstStartAtOrAfter returns the first sequence at or after seq at which a group may start, including messages in
+// parcels.
+func (p *partition) firstStartAtOrAfter(seq wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
 		return p.NextStored(max(seq, p.pendingTrim))
 	}
@@ -139,9 +141,9 @@ func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
 	return max(seq, p.effectiveFirst())
 }
 
-// startSince returns where a group starts that wants everything stored at or after a time. found is the first such
+// startForTime returns where a group starts that wants everything stored at or after a time. found is the first such
 // message in the segments. A parcel is taken whole if any of its messages qualifies.
-func (p *partition) startSince(ms uint64, found wal.Sequence) wal.Sequence {
+func (p *partition) startForTime(ms uint64, found wal.Sequence) wal.Sequence {
 	if p.compacted != nil {
 		return p.compacted.Since(ms, found)
 	}

@@ -32,7 +32,7 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) (starts []wal.
 		}
 		dropped := s.loops[p.journal].timerStore.dropParcels(p, func(pc *parcel) bool {
 			cutoffMs := e.BeforeMs
-			if e.Bytes > 0 && (pc.bySize || e.BeforeMs == 0) {
+			if e.Bytes > 0 && (pc.removedBySizeLimit || e.BeforeMs == 0) {
 				cutoffMs = e.NowMs
 			}
 			return !e.KeepDelayed || (pc.span.LastDueMs < cutoffMs && !p.parcelNeeded(pc))
@@ -80,7 +80,7 @@ func (ts *timerStore) collectGarbage() wal.Sequence {
 		}
 	}
 	if ts.tasks.Len() == 0 {
-		ts.garbage = garbage
+		ts.unusedRowKeys = garbage
 		ts.enqueueTask(func() {
 			ts.deleteGarbage(func(err error) {
 				if err != nil {

@@ -39,7 +39,7 @@ type timerStore struct {
 	log         *slog.Logger
 	clock       *turnTime
 	topics      topicSource
-	place       func(topic, partition uint16) int
+	journalOf   func(topic, partition uint16) int
 	parts       *partitionTable
 	partition   func(topic, id uint16) *partition // adds it to parts on first use
 	tables      *tableWriter
@@ -48,10 +48,10 @@ type timerStore struct {
 
 	part        *partition // of TimerTopic; nil until that exists
 	incarnation uint64
-	// garbage has the row keys of unused parcels. Those rows are deleted before anything else is written.
-	garbage  []string
-	tasks    container.Deque[func()] // the first one is running
-	warnedAt time.Duration
+	// unusedRowKeys has the row keys of unused parcels. Those rows are deleted before anything else is written.
+	unusedRowKeys []string
+	tasks         container.Deque[func()] // the first one is running
+	warnedAt      time.Duration
 }
 
 func (ts *timerStore) enqueueTask(task func()) {
@@ -78,7 +78,7 @@ func (ts *timerStore) allowWarning() bool {
 func (ts *timerStore) useTopic(id uint16) {
 	t, _ := ts.topics.Topic(id)
 	for i := range t.Partitions {
-		if ts.place(id, i) == ts.journal {
+		if ts.journalOf(id, i) == ts.journal {
 			ts.part, ts.incarnation = ts.partition(id, i), t.Incarnation
 			ts.reads.Timers, ts.part.Nested = ts.part.Stream, true
 			return
@@ -93,7 +93,7 @@ func (ts *timerStore) dropParcels(p *partition, matches func(*parcel) bool) bool
 		if !matches(pc) {
 			return false
 		}
-		ts.garbage = append(ts.garbage, string(pc.key()))
+		ts.unusedRowKeys = append(ts.unusedRowKeys, string(pc.key()))
 		return true
 	})
 	return len(p.parcels) < before
@@ -101,14 +101,14 @@ func (ts *timerStore) dropParcels(p *partition, matches func(*parcel) bool) bool
 
 // deleteGarbage deletes the rows of dropped parcels.
 func (ts *timerStore) deleteGarbage(then func(error)) {
-	n := min(len(ts.garbage), maxDeletesPerWrite)
+	n := min(len(ts.unusedRowKeys), maxDeletesPerWrite)
 	if n == 0 {
-		ts.garbage = nil
+		ts.unusedRowKeys = nil
 		then(nil)
 		return
 	}
 	w := &port.Write{Essential: true}
-	for _, key := range ts.garbage[:n] {
+	for _, key := range ts.unusedRowKeys[:n] {
 		w.Changes.Delete(parcelTable, []byte(key))
 	}
 	port.WriteThen(ts.tables.Propose, w, func(err error) {
@@ -116,7 +116,7 @@ func (ts *timerStore) deleteGarbage(then func(error)) {
 			then(err)
 			return
 		}
-		ts.garbage = ts.garbage[n:]
+		ts.unusedRowKeys = ts.unusedRowKeys[n:]
 		ts.deleteGarbage(then)
 	})
 }
@@ -147,9 +147,9 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, reclaims bool, the
 
 // copyJob copies the delayed records that the trim of one topic would remove from one journal.
 type copyJob struct {
-	store *timerStore
-	topic Topic
-	found []wal.Beginning
+	store       *timerStore
+	topic       Topic
+	trimTargets []wal.Beginning
 	// ranges are still to be copied, by partition and then oldest first.
 	ranges   []wal.DelayedRange
 	deadline time.Duration
@@ -172,7 +172,7 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 		return
 	}
 	ts := &s.loopOf(e.Topic, e.Found[0].Partition).timerStore
-	job := &copyJob{store: ts, topic: t, found: e.Found, done: done}
+	job := &copyJob{store: ts, topic: t, trimTargets: e.Found, done: done}
 	for _, b := range e.Found {
 		// Parcels at or after the start are left from an abandoned trim.
 		if p := ts.parts.get(e.Topic, b.Partition); p != nil {
@@ -191,7 +191,7 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 		}
 	}
 	switch {
-	case len(job.ranges) == 0 && len(ts.garbage) == 0:
+	case len(job.ranges) == 0 && len(ts.unusedRowKeys) == 0:
 		done(e.Found)
 	case len(job.ranges) == 0 || ts.part != nil:
 		ts.enqueueTask(job.start)
@@ -199,7 +199,7 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 		s.cfg.Host.EnsureTopic(TimerTopic, uint16(len(s.loops)), func(id uint16, err error) {
 			if err != nil {
 				job.giveUp(job.ranges[0].First, err)
-				done(job.found)
+				done(job.trimTargets)
 				return
 			}
 			ts.useTopic(id)
@@ -234,7 +234,7 @@ func (j *copyJob) start() {
 	j.store.deleteGarbage(func(err error) {
 		if err != nil {
 			// Trim nothing. A trim could bring the undeleted rows of an abandoned trim into use after a restart.
-			j.found, j.ranges = nil, nil
+			j.trimTargets, j.ranges = nil, nil
 		}
 		j.fillParcel()
 	})
@@ -249,13 +249,13 @@ func (j *copyJob) fillParcel() {
 	}
 	t, ok := ts.topics.Topic(j.topic.ID)
 	if len(j.ranges) > 0 && (p == nil || !ok || t.Incarnation != j.topic.Incarnation) {
-		j.found, j.ranges = nil, nil
+		j.trimTargets, j.ranges = nil, nil
 	}
 	if len(j.ranges) > 0 && ts.clock.real >= j.deadline {
 		j.giveUp(j.ranges[0].First, nil)
 	}
 	if len(j.ranges) == 0 {
-		j.done(j.found)
+		j.done(j.trimTargets)
 		ts.endTask()
 		return
 	}
@@ -278,7 +278,7 @@ func (j *copyJob) addRecord(r *wal.DelayedRange, rec *wal.Record) bool {
 		return false
 	case j.parcel == nil:
 		j.parcel = &parcel{
-			topic: j.topic.ID, partition: r.Partition, incarnation: j.topic.Incarnation, bySize: r.BySize,
+			topic: j.topic.ID, partition: r.Partition, incarnation: j.topic.Incarnation, removedBySizeLimit: r.BySize,
 			span: ledger.NewSpan(first, last, rec.TimestampMs, dueMs(rec)),
 		}
 	case at+size > j.store.parcelBytes || last-j.parcel.span.First >= ledger.MaxSpanWidth:
@@ -345,9 +345,9 @@ func (j *copyJob) giveUp(safe wal.Sequence, err error) {
 	for _, r := range slices.Backward(j.ranges) {
 		limits[r.Partition] = r.First
 	}
-	for i, b := range j.found {
+	for i, b := range j.trimTargets {
 		if limit, ok := limits[b.Partition]; ok {
-			j.found[i].First = min(b.First, limit)
+			j.trimTargets[i].First = min(b.First, limit)
 		}
 	}
 	j.ranges = nil

@@ -12,41 +12,43 @@ import (
 // delayed, so any other output on the connection sends them too.
 
 const (
-	// fanOutReaders is how many cursors a partition needs for its responses to wait.
-	fanOutReaders = 8
+	// minReadersForPiggyback is how many cursors a partition needs for its responses to wait.
+	minReadersForPiggyback = 8
 	// maxPiggybackDelay is how long after a consumer's last delivery a response waits at most.
 	maxPiggybackDelay = 20 * time.Millisecond
-	// steadyAfter is how long deliveries must have been less than maxPiggybackDelay apart before responses wait. A wait
-	// that times out restarts this period, so an application that publishes only after a response loses at most a tenth
-	// of its time.
-	steadyAfter = 10 * maxPiggybackDelay
-	// caughtUpLeases is the most leases of a consumer whose responses wait. One with more may be waiting for each
-	// response, and would never catch up.
-	caughtUpLeases = 4
+	// piggybackWarmup is how long deliveries must have been less than maxPiggybackDelay apart before responses wait. A
+	// wait that times out restarts this period, so an application that publishes only after a response loses at most a
+	// tenth of its time.
+	piggybackWarmup = 10 * maxPiggybackDelay
+	// maxLeasesForPiggyback is the most leases of a consumer whose responses wait. One with more may be waiting for
+	// each response, and would never catch up.
+	maxLeasesForPiggyback = 4
 )
 
-// deliveryCadence predicts a streaming consumer's next delivery. Its times are monotonic.
+// deliveryCadence tracks whether a streaming consumer gets messages often enough for a response to wait and share a
+// socket write with the next one. Its times are monotonic.
 type deliveryCadence struct {
-	since, last time.Duration // the first and the latest of the frequent deliveries; guarded by consumer.mu
-	// until is when the next delivery is overdue. A flush of the connection follows each change.
-	until atomic.Int64
+	steadySince, last time.Duration // start and end of the current series of deliveries; guarded by consumer.mu
+	// nextDeliveryBy is how long responses may wait for the next delivery. Only a delivery changes it, and that flushes
+	// the connection, so responses that waited under an earlier value need no flush of their own.
+	nextDeliveryBy atomic.Int64
 }
 
 func (c *deliveryCadence) noteDelivery(now time.Duration) {
 	if now-c.last >= maxPiggybackDelay {
-		c.since = now
+		c.steadySince = now
 	}
 	c.last = now
-	if now-c.since >= steadyAfter {
-		c.until.Store(int64(now + maxPiggybackDelay))
+	if now-c.steadySince >= piggybackWarmup {
+		c.nextDeliveryBy.Store(int64(now + maxPiggybackDelay))
 	}
 }
 
 // expectsDelivery reports whether the consumer keeps up with frequent messages, and by when the next one should come.
 // ended is how many of its leases have just ended. Any loop may call it.
 func (con *consumer) expectsDelivery(ended int, now time.Duration) (until time.Duration, ok bool) {
-	until = time.Duration(con.cadence.until.Load())
-	return until, now < until && int(con.heldLeases.Load())-ended <= caughtUpLeases
+	until = time.Duration(con.cadence.nextDeliveryBy.Load())
+	return until, now < until && int(con.heldLeases.Load())-ended <= maxLeasesForPiggyback
 }
 
 // piggybackQueue has the connections with responses that wait for a delivery, oldest first.
@@ -75,7 +77,7 @@ func (p *piggybackQueue) respond(con *consumer, client Client, req uint64, frame
 func (p *piggybackQueue) flushExpired(now time.Duration) {
 	for ; p.waiting.Len() > 0; p.waiting.Take() {
 		switch w := p.waiting.Front(); {
-		case w.cadence.until.Load() != int64(w.until):
+		case w.cadence.nextDeliveryBy.Load() != int64(w.until):
 		case now < w.until:
 			return
 		default:

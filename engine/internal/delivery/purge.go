@@ -96,7 +96,7 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 	finish := afterAll(len(s.loops), done)
 	for _, d := range s.loops {
 		ts := &d.timerStore
-		if len(ts.garbage) == 0 { // garbage also holds the rows that an earlier attempt failed to delete
+		if len(ts.unusedRowKeys) == 0 { // garbage also holds the rows that an earlier attempt failed to delete
 			finish(nil)
 			continue
 		}

@@ -21,7 +21,7 @@ func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done f
 		b, d := &bounds[i], s.loopOf(topic, bounds[i].Partition)
 		p := d.partition(topic, b.Partition)
 		if b.Before == protocol.PurgeAll || b.Before <= uint64(p.Last)+1 {
-			alignBound(&d.scans, p, b, finish)
+			alignPurgeBound(&d.scans, p, b, finish)
 			continue
 		}
 		commitBarrier(&d.tables, func(err error) {
@@ -33,13 +33,13 @@ func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done f
 			case b.Before > uint64(p.Last)+1:
 				finish(errBeyondEnd(p, b.Before))
 			default:
-				alignBound(&d.scans, p, b, finish)
+				alignPurgeBound(&d.scans, p, b, finish)
 			}
 		})
 	}
 }
 
-func alignBound(scans *scanner, p *partition, b *protocol.PurgeBound, done func(error)) {
+func alignPurgeBound(scans *scanner, p *partition, b *protocol.PurgeBound, done func(error)) {
 	at := wal.Sequence(b.Before)
 	if at <= p.effectiveFirst() || at > p.Last || p.damaged {
 		done(nil)

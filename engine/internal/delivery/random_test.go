@@ -186,7 +186,7 @@ func (w *deliveryRun) drain() {
 		w.checkReceived(c)
 		left := 0
 		for p, records := range w.store.records {
-			left += len(records) - int(w.s.groups[rigGroup].sets[0].readers[p].cur.Floor())
+			left += len(records) - int(w.s.groups[rigGroup].readerSets[0].readers[p].cur.Floor())
 		}
 		if left == 0 {
 			return

@@ -48,7 +48,7 @@ type groupReader struct {
 	prev, next      *groupReader
 	creditWaitIndex int    // its index in con.creditWaiters plus 1, or 0
 	neededBytes     uint64 // the credit that its next message needs
-	creditWaitOrder uint64 // consumer.waitCounter when it began to wait for credit, or 0
+	creditWaitOrder uint64 // consumer.lastCreditWaitOrder when it began to wait for credit, or 0
 	loading         bool   // it waits for a disk read of its next message
 
 	it    logread.Prefetcher
@@ -58,9 +58,9 @@ type groupReader struct {
 	backingOff bool // it starts no read until Loop.readerWakeups wakes it
 	// wakeAt is the real time of the wake-up that wakeAfter has scheduled, for example to fire a span. If it is 0 or in
 	// the past, none is pending.
-	wakeAt          time.Duration
-	orderedFireScan *delayedScan // see fireInOrder
-	expiring        bool         // in delayScheduler.expiring
+	wakeAt            time.Duration
+	orderedFireScan   *delayedScan // the scan for a span's oldest messages; see fireOldestMessages
+	inReadersToExpire bool         // in delayScheduler.readersToExpire
 	// retentionFloor is the oldest needed sequence that was last reported to retention. Any unfinished message before
 	// it is a delayed one, even if it has become due since.
 	retentionFloor wal.Sequence
@@ -77,8 +77,8 @@ type groupReader struct {
 	// delayWarnedAt is the real time of the last warning about too many delayed messages, or 0.
 	delayWarnedAt time.Duration
 	stallWatch    stallWatch
-	// lastInherited is the last message that an earlier leader can have delivered.
-	lastInherited ledger.Sequence
+	// lastSeqOfEarlierLeader is the last message that an earlier leader can have delivered.
+	lastSeqOfEarlierLeader ledger.Sequence
 }
 
 // latencySample is a delivery whose time from publish to ACK is being measured. A reader has one at a time.
@@ -120,7 +120,7 @@ func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 	}
 	switch {
 	case o.File != nil:
-		rd.watchFiles()
+		rd.startFileIdleTimer()
 	case o.Next > o.From && retry:
 		// The message was removed, so it cannot be redelivered.
 		rd.cur.Discard(ledgerSeq(o.From))
@@ -135,7 +135,7 @@ func (rd *groupReader) Loaded(o logread.Outcome, retry bool) {
 // readFailed schedules another attempt after a failed read. retry says that the read was for a redelivery.
 func (rd *groupReader) readFailed(from wal.Sequence, retry bool, err error) {
 	switch d := rd.loop; {
-	case errors.Is(err, wal.ErrNoMemory), retry && rd.abandonReview(from):
+	case errors.Is(err, wal.ErrNoMemory), retry && rd.abandonRetryReview(from):
 		d.backOffReader(rd, noMemoryRetryDelay)
 	case retry && !errors.Is(err, wal.ErrCorrupt) &&
 		rd.cur.Postpone(ledgerSeq(from), d.now+unreadableRetryDelay, d.now):

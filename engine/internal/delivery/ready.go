@@ -88,8 +88,8 @@ func (con *consumer) pushReady(rd *groupReader) {
 // waitForCredit makes a reader wait until need bytes of credit are available.
 func (con *consumer) waitForCredit(rd *groupReader, need uint64) {
 	if rd.creditWaitOrder == 0 {
-		con.waitCounter++
-		rd.creditWaitOrder = con.waitCounter
+		con.lastCreditWaitOrder++
+		rd.creditWaitOrder = con.lastCreditWaitOrder
 	}
 	rd.neededBytes = need
 	con.creditWaiters.Push(rd)
@@ -102,16 +102,16 @@ func (con *consumer) noteServed(rd *groupReader, bytes uint64) {
 	case rd != con.starvedReader:
 		con.bytesSentAheadOfStarved += bytes
 	case bytes > 0:
-		con.starvedReader, con.reservingSince, con.maxWindowsAheadOfStarved = nil, 0, 1
+		con.starvedReader, con.reservingCreditSince, con.maxWindowsAheadOfStarved = nil, 0, 1
 	default:
-		con.starvedReader, con.reservingSince = nil, 0
+		con.starvedReader, con.reservingCreditSince = nil, 0
 	}
 }
 
-// updateStarved chooses the starved reader if there is none, and reports whether returning credit must be reserved for
-// it. That is so once the other readers have sent maxWindowsAheadOfStarved windows while it waited. Without the
-// reservation, a large message would wait until every other partition had finished its backlog.
-func (con *consumer) updateStarved() bool {
+// updateStarvedReader chooses the starved reader if there is none, and reports whether returning credit must be
+// reserved for it. That is so once the other readers have sent maxWindowsAheadOfStarved windows while it waited.
+// Without the reservation, a large message would wait until every other partition had finished its backlog.
+func (con *consumer) updateStarvedReader() bool {
 	if h := con.starvedReader; h != nil && h.creditWaitIndex > 0 && h.neededBytes > con.credit.windowBytes {
 		con.starvedReader = nil // the window has shrunk, so the message can never fit
 	}
@@ -129,30 +129,30 @@ func (con *consumer) updateStarved() bool {
 		con.bytesSentAheadOfStarved >= con.maxWindowsAheadOfStarved*con.credit.windowBytes
 }
 
-// A reservation ends after reserveTimeout without returning credit, and each further one lasts longer, up to
-// maxReserveTimeout. The member may be holding its messages until more arrive, or may just be slow.
+// A reservation ends after creditReserveTimeout without returning credit, and each further one lasts longer, up to
+// maxCreditReserveTimeout. The member may be holding its messages until more arrive, or may just be slow.
 const (
-	reserveTimeout    = 5 * time.Second
-	maxReserveTimeout = time.Minute
+	creditReserveTimeout    = 5 * time.Second
+	maxCreditReserveTimeout = time.Minute
 )
 
 func (con *consumer) reserveDeadline() time.Duration {
-	return max(con.reservingSince, con.lastCreditAt) + min(time.Duration(con.maxWindowsAheadOfStarved)*reserveTimeout,
-		maxReserveTimeout)
+	return max(con.reservingCreditSince, con.lastCreditAt) + min(time.Duration(con.maxWindowsAheadOfStarved)*creditReserveTimeout,
+		maxCreditReserveTimeout)
 }
 
 // reserveCredit reports whether the consumer's other readers must wait for the starved one. If so, it starts the
 // reservation's timer.
 func (d *Loop) reserveCredit(con *consumer) bool {
-	if !con.updateStarved() {
+	if !con.updateStarvedReader() {
 		return false
 	}
-	if con.reservingSince == 0 {
-		con.reservingSince = max(d.real, 1)
+	if con.reservingCreditSince == 0 {
+		con.reservingCreditSince = max(d.real, 1)
 	}
 	if !con.hasReserveTimer {
 		con.hasReserveTimer = true
-		d.reserveTimers.add(con.reserveDeadline(), con)
+		d.creditReserveTimers.add(con.reserveDeadline(), con)
 	}
 	return true
 }
@@ -160,17 +160,17 @@ func (d *Loop) reserveCredit(con *consumer) bool {
 // expireReservations resumes the consumers whose reservation has timed out. The starved reader goes to the back of the
 // waiters, and the next reservation begins only after twice as many windows.
 func (d *Loop) expireReservations() {
-	for con, ok := d.reserveTimers.popDue(d.real); ok; con, ok = d.reserveTimers.popDue(d.real) {
+	for con, ok := d.creditReserveTimers.popDue(d.real); ok; con, ok = d.creditReserveTimers.popDue(d.real) {
 		con.mu.Lock()
 		switch con.hasReserveTimer = false; {
-		case con.reservingSince == 0 || !con.updateStarved():
+		case con.reservingCreditSince == 0 || !con.updateStarvedReader():
 		case con.reserveDeadline() > d.real:
 			con.hasReserveTimer = true
-			d.reserveTimers.add(con.reserveDeadline(), con)
+			d.creditReserveTimers.add(con.reserveDeadline(), con)
 		default:
-			con.waitCounter++
-			con.starvedReader.creditWaitOrder = con.waitCounter
-			con.starvedReader, con.reservingSince, con.maxWindowsAheadOfStarved =
+			con.lastCreditWaitOrder++
+			con.starvedReader.creditWaitOrder = con.lastCreditWaitOrder
+			con.starvedReader, con.reservingCreditSince, con.maxWindowsAheadOfStarved =
 				nil, 0, min(2*con.maxWindowsAheadOfStarved, 1024)
 			d.enqueueConsumer(con)
 		}

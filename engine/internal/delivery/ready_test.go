@@ -153,7 +153,7 @@ func TestDelivery_CreditReservationTimesOutIfNoCreditReturns(t *testing.T) {
 	if got < window/small || got == 100 {
 		t.Fatalf("%d messages came before the others had to wait", got)
 	}
-	r.now += reserveTimeout - time.Millisecond
+	r.now += creditReserveTimeout - time.Millisecond
 	r.turn()
 	cl.want(0)
 	r.now += time.Second
@@ -169,7 +169,7 @@ func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 	r.publish(0, make([]byte, 500))
 	for name, credit := range map[string]struct{ window, used uint64 }{"beyond the window": {100, 0}, "beyond the credit": {600, 200}} {
 		cl, s := r.subscribe(rigGroup, false, func(s *Subscription) { s.WindowBytes = credit.window })
-		s.consumer.credit.charge(amount{1, credit.used})
+		s.consumer.credit.charge(creditAmount{1, credit.used})
 		req := cl.pull(s, nil)
 		r.turn()
 		if err := cl.response(req); !errors.Is(err, errNoResponse) {

@@ -68,7 +68,7 @@ func (s *Service) KeepOrphans(matches func(topic, partition uint16) bool) map[ui
 		for _, parts := range d.parts {
 			for _, p := range parts {
 				if p != nil && (p.Last > 0 || p.damaged) && matches(p.topic, p.id) {
-					p.orphan, counts[p.topic] = true, max(counts[p.topic], p.id+1)
+					p.keptAsOrphan, counts[p.topic] = true, max(counts[p.topic], p.id+1)
 				}
 			}
 		}
@@ -97,7 +97,7 @@ func (s *Service) Recovered() {
 	}
 	for _, d := range s.loops {
 		d.readClock()
-		d.matchTopics()
+		d.reconcilePartitions()
 		d.timerStore.load(d.host.Meta())
 	}
 	s.leadKafkaTransactions()
@@ -122,18 +122,18 @@ func (s *Service) Recovered() {
 	for _, g := range s.groups {
 		for rd := range g.readers() {
 			rd.loop.checkCursorEnd(rd)
-			rd.lastInherited = ledgerSeq(rd.part.Last)
+			rd.lastSeqOfEarlierLeader = ledgerSeq(rd.part.Last)
 			rd.cur.Committed(ledgerSeq(rd.part.Stable()))
 		}
 	}
 }
 
-// matchTopics drops the recovered partitions of deleted topics and marks those of dead-letter topics.
-func (d *Loop) matchTopics() {
+// reconcilePartitions drops the recovered partitions of deleted topics and marks those of dead-letter topics.
+func (d *Loop) reconcilePartitions() {
 	for id, parts := range d.parts {
 		t, ok := d.topics.Topic(uint16(id))
 		if !ok {
-			if !slices.ContainsFunc(parts, func(p *partition) bool { return p != nil && p.orphan }) {
+			if !slices.ContainsFunc(parts, func(p *partition) bool { return p != nil && p.keptAsOrphan }) {
 				d.parts.forget(uint16(id))
 			}
 			continue

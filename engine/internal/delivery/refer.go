@@ -14,7 +14,7 @@ import (
 // each run of messages that it holds, and the leader leases them with MSG_REF without reading them. The data arrives
 // before the lease, so a slow or dead follower costs no attempt and needs no recovery: the leader stops waiting and
 // sends the records itself. Retries and delayed messages always come from the leader, and so does a message that was
-// redriven for one group (see mayRefer).
+// redriven for one group (see mayReferToFollower).
 
 const (
 	// referralTimeout is how long a partition waits for the consumer's next run.
@@ -34,10 +34,10 @@ type referral struct {
 	// next is the first message of runs.
 	next ledger.Sequence
 	runs container.Deque[prefetchedRun]
-	// final is set when no further run will be accepted.
-	final bool
+	// closedToNewRuns is set when no further run will be accepted.
+	closedToNewRuns bool
 	// deadline is when the wait for a run ends, or 0 if there is no wait. wakeAt is the time of the latest wake-up that
-	// awaitRun has scheduled.
+	// awaitPrefetchedRun has scheduled.
 	deadline, wakeAt time.Duration
 	cooldownUntil    time.Duration
 }
@@ -55,26 +55,26 @@ func (f *referral) active(rd *groupReader) bool {
 
 // sendByReference tries to deliver from message seq on with MSG_REF. Unless referred is true, the caller sends the
 // message itself.
-func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence) (sent amount, why stopReason, referred bool) {
+func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence) (sent creditAmount, why stopReason, referred bool) {
 	if seq != rd.cur.Next() || (!rd.referral.active(rd) && !d.beginReferral(con, rd, seq)) {
-		return amount{}, stopNone, false
+		return creditAmount{}, stopNone, false
 	}
 	switch f := rd.referral; {
-	case seq != f.next || !d.mayRefer(con, rd.group): // the cursor was moved, or the group has changed
+	case seq != f.next || !d.mayReferToFollower(con, rd.group): // the cursor was moved, or the group has changed
 		d.endReferral(rd, referralCooldown)
 	case f.runs.Len() > 0:
 		rd.cur.CloseSpan() // only the client says that the run has no delayed message, and a span must not rely on that
 		sent, why = d.sendRef(con, rd, p)
 		return sent, why, true
-	case f.final || rd.part.InTail(wal.Sequence(seq)):
+	case f.closedToNewRuns || rd.part.InTail(wal.Sequence(seq)):
 		d.endReferral(rd, referralCooldown)
-	case d.awaitRun(rd):
-		return amount{}, stopReading, true
+	case d.awaitPrefetchedRun(rd):
+		return creditAmount{}, stopReading, true
 	default:
 		d.s.cfg.Replica.Timeouts.Add(1)
 		d.endReferral(rd, referralTimeoutCooldown)
 	}
-	return amount{}, stopNone, false
+	return creditAmount{}, stopNone, false
 }
 
 // beginReferral starts a referral if other clients keep the loop busy and the next new message, seq, is only on disk.
@@ -82,7 +82,7 @@ func (d *Loop) sendByReference(con *consumer, rd *groupReader, p *pull, seq ledg
 func (d *Loop) beginReferral(con *consumer, rd *groupReader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
 	if !d.referralsEnabled() || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.effectiveFirst() ||
-		!d.mayRefer(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || (f != nil && d.real < f.cooldownUntil) ||
+		!d.mayReferToFollower(con, g) || g.workQueue != nil || d.s.state.Frozen != "" || (f != nil && d.real < f.cooldownUntil) ||
 		!d.load.busy(d.real, con, d.s.cfg.Replica.OffloadBytes) ||
 		rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
@@ -101,9 +101,9 @@ func (d *Loop) endReferral(rd *groupReader, rest time.Duration) {
 	*rd.referral = referral{id: rd.referral.id, cooldownUntil: d.real + rest}
 }
 
-// awaitRun reports whether the reader may keep waiting for the consumer's next run. If so, it schedules a wake-up for
-// the deadline.
-func (d *Loop) awaitRun(rd *groupReader) bool {
+// awaitPrefetchedRun reports whether the reader may keep waiting for the consumer's next run. If so, it schedules a
+// wake-up for the deadline.
+func (d *Loop) awaitPrefetchedRun(rd *groupReader) bool {
 	f := rd.referral
 	if f.deadline == 0 {
 		f.deadline = d.real + referralTimeout
@@ -119,20 +119,20 @@ func (d *Loop) awaitRun(rd *groupReader) bool {
 }
 
 // sendRef leases as much of the first run as credit and ledger allow.
-func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (amount, stopReason) {
+func (d *Loop) sendRef(con *consumer, rd *groupReader, p *pull) (creditAmount, stopReason) {
 	f := rd.referral
 	run, o := f.runs.Front(), newFrameOffer(con, rd, p, f.next, 1)
 	size := max(run.bytes, 1)
 	switch {
 	case run.bytes > o.credit.bytes:
 		d.message.Size = int(run.bytes)
-		return amount{}, stopTooFewBytes
+		return creditAmount{}, stopTooFewBytes
 	case run.bytes > o.limit.bytes && p.msgs > 0:
-		return amount{}, stopPullLimit
+		return creditAmount{}, stopPullLimit
 	}
 	affordable := min(max(min(o.credit.bytes, o.limit.bytes)/size, 1), math.MaxUint16)
 	n := min(run.count, o.limit.count, o.credit.count, uint32(affordable))
-	sent := amount{n, uint64(n) * run.bytes}
+	sent := creditAmount{n, uint64(n) * run.bytes}
 	d.pushRef(rd, protocol.MsgRef{Kind: protocol.RefDeliver, Sequence: uint64(f.next), Count: uint16(n),
 		DeliveryID: d.leaseMessages(rd, f.next, n, 1, 0)})
 	f.next += ledger.Sequence(n)
@@ -166,11 +166,11 @@ func (d *Loop) onPrefetched(r *Request, m *protocol.Prefetched) {
 	}
 	d.respondOK(r.Client, r.Req, r.Op)
 	f := rd.referral
-	if !f.active(rd) || f.con != con || f.id != m.Referral || f.final {
+	if !f.active(rd) || f.con != con || f.id != m.Referral || f.closedToNewRuns {
 		return
 	}
-	f.final = m.Count == 0 || f.runs.Len() == protocol.MaxPrefetchedRuns
-	if !f.final {
+	f.closedToNewRuns = m.Count == 0 || f.runs.Len() == protocol.MaxPrefetchedRuns
+	if !f.closedToNewRuns {
 		f.runs.Push(prefetchedRun{uint32(m.Count), uint64(m.MessageBytes)})
 	}
 	f.deadline = 0

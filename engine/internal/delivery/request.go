@@ -150,7 +150,7 @@ func (d *Loop) onAck(r *Request) {
 		since = s.since
 		*s = latencySample{}
 	}
-	d.respondWithVerdict(r, rd, verdict, pendingResponse{since: since})
+	d.respondWithVerdict(r, rd, verdict, pendingResponse{latencySampleSinceMs: since})
 }
 
 func (d *Loop) onNack(r *Request) {

@@ -43,7 +43,7 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 		done(nil, fmt.Errorf("a broadcast group has no shared cursor to reset: each member chooses its start when it subscribes: %w", protocol.CodeGroupExistsMismatch))
 		return
 	}
-	readers := g.sets[0].readers
+	readers := g.readerSets[0].readers
 	if to.Partition != protocol.AnyPartition {
 		if int(to.Partition) >= len(readers) {
 			done(nil, fmt.Errorf("the topic has %d partitions; partition %d does not exist: %w", len(readers),
@@ -70,11 +70,11 @@ func (s *Service) Reset(group uint16, to protocol.Reset, done func([]protocol.Re
 		}
 		rs.positions[i] = protocol.ResetPosition{Partition: rd.part.id, From: uint64(rd.cur.Floor())}
 	}
-	s.findFloors(rs)
+	s.findNewAckFloors(rs)
 }
 
-// findFloors looks up the remaining new floors. Once all are known, it starts the reset's next step.
-func (s *Service) findFloors(rs *groupReset) {
+// findNewAckFloors looks up the remaining new floors. Once all are known, it starts the reset's next step.
+func (s *Service) findNewAckFloors(rs *groupReset) {
 	if s.groups[rs.g.id] != rs.g {
 		rs.err = errGroupGone
 	}
@@ -82,7 +82,7 @@ func (s *Service) findFloors(rs *groupReset) {
 		i := rs.next
 		rs.next++
 		p := rs.readers[i].part
-		lowest := p.startAt(0) - 1
+		lowest := p.firstStartAtOrAfter(0) - 1
 		floor := lowest
 		switch rs.to.To {
 		case protocol.ResetEarliest:
@@ -103,13 +103,13 @@ func (s *Service) findFloors(rs *groupReset) {
 	if rs.pendingReads > 0 {
 		return
 	}
-	// Start no earlier than startAt: older messages may be about to be trimmed, or exist only on this node.
+	// Start no earlier than firstStartAtOrAfter: older messages may be about to be trimmed, or exist only on this node.
 	for i, rd := range rs.readers {
 		first := wal.Sequence(rs.positions[i].To + 1)
 		if rs.to.To == protocol.ResetTime {
-			first = rd.part.startSince(rs.to.Value, first)
+			first = rd.part.startForTime(rs.to.Value, first)
 		}
-		rs.positions[i].To = uint64(rd.part.startAt(min(first, rd.part.Stable()+1)) - 1)
+		rs.positions[i].To = uint64(rd.part.firstStartAtOrAfter(min(first, rd.part.Stable()+1)) - 1)
 	}
 	if rs.err == nil {
 		rs.delayScan = s.startResetScan(rs)
@@ -169,7 +169,7 @@ func (s *Service) onTimeFound(rs *groupReset, i int, o logread.Outcome) {
 	case o.Records != nil:
 		rs.positions[i].To = uint64(o.Next - 1)
 	}
-	s.findFloors(rs)
+	s.findNewAckFloors(rs)
 }
 
 // moveCursors queues the moves of all cursors.
@@ -180,7 +180,7 @@ func (s *Service) moveCursors(rs *groupReset, kept []ledger.Kept) {
 		rd.oversizeSeq, rd.sample, rd.retentionFloor = 0, latencySample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {
-			rd.loop.delays.expireRemoved(rd) // a purge may have removed kept messages since the scan
+			rd.loop.delays.dropRemovedMessages(rd) // a purge may have removed kept messages since the scan
 		}
 	}
 	s.resets = append(s.resets, rs)

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxCountTime bounds a scan that only counts, so that skipping a huge backlog stays quick.
-	maxCountTime = 2 * time.Second
+	// maxDelayedCountScanTime bounds a scan that only counts, so that skipping a huge backlog stays quick.
+	maxDelayedCountScanTime = 2 * time.Second
 	// maxResetScanRetries is how often a partition's scan is resumed after a temporary error.
 	maxResetScanRetries = 1000
 )
@@ -22,11 +22,11 @@ var errResetScanAbandoned = errors.New("the reset has ended")
 // resetScan finds the delayed messages that a reset passes over and that the group is still waiting for. The reset
 // keeps them or reports how many it drops. Each loop scans its own partitions, one after the other, outside a pause.
 type resetScan struct {
-	keep bool
-	// sinceMs is the due time from which an unfinished message counts. With untried, so does one that has become due
-	// since the group passed it and was never attempted.
-	sinceMs uint64
-	untried bool
+	keepDelayed bool
+	// minDueMs is the due time from which an unfinished message counts. With includeUnattempted, so does one that has
+	// become due since the group passed it and was never attempted.
+	minDueMs           uint64
+	includeUnattempted bool
 	// deadline is in real time; 0 means none.
 	deadline     time.Duration
 	abandoned    bool
@@ -49,9 +49,10 @@ type resetPartitionScan struct {
 	spanAlignment ledger.Sequence
 	kept          ledger.Kept
 	count         uint64
-	// leftOutMs is the latest due time among the delayed messages that were scanned but not kept since the newest span
-	// began. That span may grow only while all its messages are due later, or it would include one of those.
-	leftOutMs uint64
+	// latestUnkeptDueMs is the latest due time among the delayed messages that were scanned but not kept since the
+	// newest span began. That span may grow only while all its messages are due later, or it would include one of
+	// those.
+	latestUnkeptDueMs uint64
 
 	done bool
 	// err is why the scan ended early.
@@ -62,18 +63,18 @@ type resetPartitionScan struct {
 func (s *Service) startResetScan(rs *groupReset) *resetScan {
 	to, d := &rs.to, s.loops[0]
 	v := &resetScan{
-		keep:    to.To != protocol.ResetLatest && to.Options&protocol.ResetDropDelayed == 0,
-		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.RequestPause,
+		keepDelayed: to.To != protocol.ResetLatest && to.Options&protocol.ResetDropDelayed == 0,
+		minDueMs:    d.wallMs, includeUnattempted: to.To == protocol.ResetSequence, requestPause: s.cfg.Host.RequestPause,
 	}
 	moves := to.Options&protocol.ResetDryRun == 0
-	if rs.g.temporary || (to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves)) {
+	if rs.g.temporary || (to.Options&protocol.ResetCountDelayed == 0 && (!v.keepDelayed || !moves)) {
 		return nil
 	}
 	if to.To == protocol.ResetTime {
-		v.sinceMs = min(v.sinceMs, to.Value)
+		v.minDueMs = min(v.minDueMs, to.Value)
 	}
-	if !v.keep {
-		v.deadline = d.real + maxCountTime
+	if !v.keepDelayed {
+		v.deadline = d.real + maxDelayedCountScanTime
 	}
 	heads := make([]*resetPartitionScan, len(s.loops))
 	for i, rd := range rs.readers {
@@ -108,9 +109,9 @@ func (s *Service) startResetScan(rs *groupReset) *resetScan {
 func (p *resetPartitionScan) startScan(from ledger.Sequence) {
 	s := &delayedScan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit,
 		oneStep: true}
-	s.dueMs = max(p.sinceMs, 1)
-	if p.untried {
-		s.dueMs = 1
+	s.minDueMs = max(p.minDueMs, 1)
+	if p.includeUnattempted {
+		s.minDueMs = 1
 	}
 	s.done = func(err error) {
 		if errors.Is(err, wal.ErrNoMemory) && p.retries < maxResetScanRetries {
@@ -151,13 +152,13 @@ func (p *resetPartitionScan) finish() {
 func (p *resetPartitionScan) visit(rec *wal.Record) bool {
 	cur, due := p.rd.cur, dueMs(rec)
 	for seq := max(ledgerSeq(rec.Sequence), p.first); seq <= min(ledgerSeq(rec.Last()), p.last); seq++ {
-		awaited := (due >= p.sinceMs && (seq >= cur.Next() || cur.Holds(seq, due))) || (p.untried && cur.Untried(seq, due))
+		awaited := (due >= p.minDueMs && (seq >= cur.Next() || cur.Holds(seq, due))) || (p.includeUnattempted && cur.Untried(seq, due))
 		if !awaited {
-			p.leftOutMs = max(p.leftOutMs, due)
+			p.latestUnkeptDueMs = max(p.latestUnkeptDueMs, due)
 			continue
 		}
 		switch p.count++; {
-		case !p.keep:
+		case !p.keepDelayed:
 		case p.spanAlignment == 0:
 			p.err = p.addToRange(seq)
 		default:
@@ -179,7 +180,7 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 	}
 	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.count > ledger.MaxDeferred {
 		return fmt.Errorf("partition %d has more delayed messages than a reset can keep at feature level 1: "+
-			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropAdvice, protocol.CodeFeatureNotEnabled)
+			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropDelayedHint, protocol.CodeFeatureNotEnabled)
 	}
 	return nil
 }
@@ -187,26 +188,26 @@ func (p *resetPartitionScan) addToRange(seq ledger.Sequence) error {
 // addToSpan adds a kept message to the newest span. It begins a new span if extending that one would also cover a
 // message that is not kept.
 func (p *resetPartitionScan) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
-	inParcel := seq < ledgerSeq(p.rd.part.First) // see indexRange.adopted
+	inParcel := seq < ledgerSeq(p.rd.part.First) // see indexRange.fromParcel
 	if n := len(p.kept.Spans); n > 0 {
 		s := &p.kept.Spans[n-1]
-		if seq <= s.First|(p.spanAlignment-1) && s.Adopted == inParcel && p.leftOutMs < min(s.Next.DueMs(), dueMs) {
+		if seq <= s.First|(p.spanAlignment-1) && s.Adopted == inParcel && p.latestUnkeptDueMs < min(s.Next.DueMs(), dueMs) {
 			s.Add(seq, seq, storedMs, dueMs)
 			return nil
 		}
 	}
 	if len(p.kept.Spans) == ledger.MaxKeptParts {
 		return fmt.Errorf("partition %d has delayed messages in more than %d ranges, which a reset cannot keep: "+
-			"choose an earlier position, or %s: %w", p.rd.part.id, ledger.MaxKeptParts, dropAdvice,
+			"choose an earlier position, or %s: %w", p.rd.part.id, ledger.MaxKeptParts, dropDelayedHint,
 			protocol.CodeGroupExistsMismatch)
 	}
 	s := ledger.NewSpan(seq, seq, storedMs, dueMs)
-	s.Adopted, p.leftOutMs = inParcel, 0
+	s.Adopted, p.latestUnkeptDueMs = inParcel, 0
 	p.kept.Spans = append(p.kept.Spans, s)
 	return nil
 }
 
-const dropAdvice = "skip them with --drop-delayed"
+const dropDelayedHint = "skip them with --drop-delayed"
 
 func (v *resetScan) finished() bool {
 	for _, p := range v.parts {
@@ -223,7 +224,7 @@ func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger
 	for _, p := range v.parts {
 		pos := &positions[p.index]
 		switch _, refusal := protocol.CodeOf(p.err); {
-		case !v.keep:
+		case !v.keepDelayed:
 			pos.DroppedDelayed, pos.Uncounted = p.count, p.err != nil
 		case p.err == nil:
 			pos.KeptDelayed, kept[p.index] = p.count, p.kept
@@ -231,7 +232,7 @@ func (v *resetScan) collectResults(positions []protocol.ResetPosition) ([]ledger
 			return nil, p.err
 		default:
 			return nil, fmt.Errorf("cannot look for delayed messages in partition %d (%w): try again, or %s: %w",
-				pos.Partition, p.err, dropAdvice, protocol.CodeInternal)
+				pos.Partition, p.err, dropDelayedHint, protocol.CodeInternal)
 		}
 	}
 	return kept, nil

@@ -111,7 +111,7 @@ func TestReset_DeliveryContinuesAtTheRequestedPosition(t *testing.T) {
 			for _, p := range tc.want {
 				floors[p.Partition] = p.To
 			}
-			for i, rd := range r.s.groups[rigGroup].sets[0].readers {
+			for i, rd := range r.s.groups[rigGroup].readerSets[0].readers {
 				if want, moved := floors[uint16(i)]; moved && uint64(rd.cur.Floor()) != want {
 					t.Fatalf("after a restart partition %d is at %d, want %d", i, rd.cur.Floor(), want)
 				}

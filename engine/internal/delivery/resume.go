@@ -16,8 +16,8 @@ import (
 
 const (
 	// How long a new leader waits for the members. After a failure some of them may have died with the old one.
-	resumeAfterTransfer = 5 * time.Second
-	resumeAfterFailure  = time.Second
+	resumeWaitAfterTransfer = 5 * time.Second
+	resumeWaitAfterFailure  = time.Second
 	// resumePollInterval is how often a partition checks whether the wait is over.
 	resumePollInterval = 10 * time.Millisecond
 )
@@ -30,14 +30,14 @@ type disconnectedMembers struct {
 	members sync.Map
 }
 
-// expect starts the wait for the members that a new leader finds in the metadata.
-func (a *disconnectedMembers) expect(g *metadata.Group, node *Replica, now time.Duration) {
+// startWaiting starts the wait for the members that a new leader finds in the metadata.
+func (a *disconnectedMembers) startWaiting(g *metadata.Group, node *Replica, now time.Duration) {
 	if node == nil || !g.Settings.Shared {
 		return
 	}
-	a.until = now + resumeAfterFailure
+	a.until = now + resumeWaitAfterFailure
 	if node.TakingOver.Load() {
-		a.until = now + resumeAfterTransfer
+		a.until = now + resumeWaitAfterTransfer
 	}
 	for _, m := range g.Members {
 		a.members.Store(m.ID, nil)
@@ -72,13 +72,13 @@ func (rd *groupReader) resumeLease(con *consumer, m *protocol.Ack) ledger.Verdic
 		return ledger.UnknownDelivery
 	}
 	seq, id := ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID)
-	if seq > rd.lastInherited { // a restored backup has reused the sequence, so the member holds another message
+	if seq > rd.lastSeqOfEarlierLeader { // a restored backup has reused the sequence, so the member holds another message
 		return ledger.UnknownDelivery
 	}
 	v := rd.cur.Resume(seq, id, m.OwnershipEpoch, rd.loop.now)
 	if v == ledger.Renewed {
 		con.heldLeases.Add(1)
-		if rd.cur.Suspect(seq) && !con.proxy {
+		if rd.cur.Suspect(seq) && !con.isProxy {
 			con.suspects.onResumed(con, rd.loop.real)
 		}
 	}

@@ -26,7 +26,7 @@ func transferredRig(t *testing.T, recorded bool) (*rig, worker, protocol.Msg) {
 	var node Replica
 	node.TakingOver.Store(true)
 	group := metadata.Group{Settings: settings, Members: []metadata.Member{{ID: w.sub.Member}}}
-	r.s.groups[jobsGroup].disconnected.expect(&group, &node, r.d.real)
+	r.s.groups[jobsGroup].disconnected.startWaiting(&group, &node, r.d.real)
 	w.sub.Resume = true
 	r.s.OpenSub(w.sub)
 	return r, w, held
@@ -71,7 +71,7 @@ func TestResume_RefusesMessagesThatDoNotExist(t *testing.T) {
 func TestResume_AMemberThatIsLateLosesItsLease(t *testing.T) {
 	r, w, held := transferredRig(t, true)
 	other := r.workers(1, 16)[0]
-	r.settle(resumeAfterTransfer - resumePollInterval)
+	r.settle(resumeWaitAfterTransfer - resumePollInterval)
 	other.want(0)
 	r.settle(resumePollInterval)
 	other.want(2)

@@ -86,7 +86,7 @@ func (s *Service) Expire(topic, partition uint16) {
 		return
 	}
 	for _, rd := range p.readers {
-		rd.loop.delays.expireRemoved(rd)
+		rd.loop.delays.dropRemovedMessages(rd)
 	}
 }
 

@@ -118,7 +118,7 @@ func newRig(t testing.TB, partitions uint16, adjust func(*Config)) *rig {
 	r := &rig{
 		t: t, now: time.Second, wallMs: 1_700_000_000_000, epoch: rigEpoch,
 		pool: ring.NewPool(1 << 30), journal: &fakeJournal{}, store: &fakeStore{records: map[uint16][]wal.Record{}, letters: map[uint16][]wal.Record{}},
-		meta: metadata.NewState(), level: tablesLevel,
+		meta: metadata.NewState(), level: keyedTablesFeatureLevel,
 	}
 	r.opts = Config{
 		Host: r, Log: r.journal, Store: r.store, Logger: slog.New(slog.DiscardHandler), Place: func(uint16, uint16) int { return 0 }, Sleepers: []port.Sleeper{r},

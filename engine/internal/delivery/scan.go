@@ -25,8 +25,8 @@ type delayedScan struct {
 	// done is never called from within start. After an error the scan may be started again and continues;
 	// wal.ErrNoMemory is temporary.
 	done func(error)
-	// dueMs, if set, lets the scan leave out records that are due earlier.
-	dueMs uint64
+	// minDueMs, if set, lets the scan leave out records that are due earlier.
+	minDueMs uint64
 	// oneStep ends the scan after one read, or scanBytes of the tail. done can start it again, at the end of the queue.
 	oneStep bool
 
@@ -73,7 +73,7 @@ func (q *scanner) step(s *delayedScan) {
 	case s.next > s.last || !q.parts.has(s.part):
 		q.end(s, nil)
 	case !q.visitInMemory(s, scanBytes):
-		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.dueMs}
+		req := wal.ReadRequest{From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.minDueMs}
 		s.it.Load(req, func(o logread.Outcome) {
 			switch {
 			case o.Overtaken: // the next step passes over what was removed

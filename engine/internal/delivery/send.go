@@ -24,12 +24,12 @@ const (
 	loopTurnBytes = 4 << 20
 	// partitionTurnBytes is how much one partition sends before the consumer's next one does.
 	partitionTurnBytes = 64 << 10
-	// handoffBytes replaces partitionTurnBytes if the next partition belongs to another loop, which may have to be
-	// woken.
-	handoffBytes = 256 << 10
-	// deferCost is charged to the turn's byte budget for a message that is examined but not sent, so that a long series
-	// of those ends the turn too.
-	deferCost = 256
+	// crossLoopTurnBytes replaces partitionTurnBytes if the next partition belongs to another loop, which may have to
+	// be woken.
+	crossLoopTurnBytes = 256 << 10
+	// unsentMessageBudgetBytes is charged to the turn's byte budget for a message that is examined but not sent, so
+	// that a long series of those ends the turn too.
+	unsentMessageBudgetBytes = 256
 	// sendBufferBytes is the size of the buffers in which small frames are collected.
 	sendBufferBytes = 64 << 10
 	// maxCopiedPushBytes is the size up to which the connection copies the collected frames. Handing it a whole buffer
@@ -54,17 +54,17 @@ func (s *sendBuffer) Release() {
 type stopReason uint8
 
 const (
-	stopNone        stopReason = iota
-	stopEmpty                  // nothing is deliverable
-	stopReading                // the next messages are being read from disk
-	stopNoCredit               // the available credit is used up, or too small for every next message
-	stopTooFewBytes            // the credit in bytes is too small for one partition's next message
-	stopOversize               // every next message is larger than the whole window
-	stopPullLimit              // the PULL has all it asked for
-	stopTurnOver               // the turn's byte budget is used up, or other consumers are next
-	stopOtherLoop              // the next partition belongs to another loop
-	stopCongested              // the connection has too much unsent data
-	stopNotIdle                // the next message is a suspect, and the consumer holds other messages
+	stopNone             stopReason = iota
+	stopEmpty                       // nothing is deliverable
+	stopReading                     // the next messages are being read from disk
+	stopNoCredit                    // the available credit is used up, or too small for every next message
+	stopTooFewBytes                 // the credit in bytes is too small for one partition's next message
+	stopOversize                    // every next message is larger than the whole window
+	stopPullLimit                   // the PULL has all it asked for
+	stopTurnOver                    // the turn's byte budget is used up, or other consumers are next
+	stopOtherLoop                   // the next partition belongs to another loop
+	stopCongested                   // the connection has too much unsent data
+	stopSuspectNeedsIdle            // the next message is a suspect, and the consumer holds other messages
 )
 
 // serveConsumers serves each queued consumer at most once, until the loop has sent loopTurnBytes.
@@ -102,12 +102,12 @@ func (d *Loop) serveConsumer(con *consumer) int {
 		}
 		switch why {
 		case stopOversize:
-			d.pushOversize(con, big)
+			d.pushOversizeError(con, big)
 		case stopCongested:
 			con.congested = true
 		case stopTurnOver, stopOtherLoop:
 			d.enqueueConsumer(con)
-		case stopNone, stopEmpty, stopReading, stopNoCredit, stopTooFewBytes, stopPullLimit, stopNotIdle:
+		case stopNone, stopEmpty, stopReading, stopNoCredit, stopTooFewBytes, stopPullLimit, stopSuspectNeedsIdle:
 		}
 		break
 	}
@@ -120,7 +120,7 @@ func (d *Loop) serveConsumer(con *consumer) int {
 func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 	some := p.msgs > 0
 	enough := some && p.bytes >= p.minBytes
-	late := p.expired || (p.extended && some)
+	late := p.expired || (p.extendedForDiskRead && some)
 	if !some && p.expired && (why == stopEmpty || why == stopReading) {
 		if fault := p.con.firstFault(); fault != "" {
 			d.finishPull(p, protocol.CodeInternal, fault)
@@ -151,7 +151,7 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 			// Extend the PULL until the disk read returns. Otherwise a client that pulls old messages without waiting
 			// would never get any.
 			if p.diskDeadline > d.real {
-				p.expired, p.extended, p.deadline = false, true, p.diskDeadline
+				p.expired, p.extendedForDiskRead, p.deadline = false, true, p.diskDeadline
 				d.pullTimers.add(p)
 				return false
 			}
@@ -164,7 +164,7 @@ func (d *Loop) maybeFinishPull(p *pull, why stopReason, big *groupReader) bool {
 		if !p.interrupted && !late {
 			return false
 		}
-	case stopNone, stopTooFewBytes, stopOtherLoop, stopNotIdle:
+	case stopNone, stopTooFewBytes, stopOtherLoop, stopSuspectNeedsIdle:
 		return false
 	}
 	d.finishPull(p, 0, "")
@@ -179,7 +179,7 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 	}
 	for {
 		if con.holdsSuspect || con.suspects.due.Load() {
-			if why := d.sendSuspects(con, p, budget); why == stopNotIdle {
+			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle {
 				return stopEmpty, nil
 			} else if why != stopNone {
 				return why, nil
@@ -215,7 +215,7 @@ func (d *Loop) sendAvailable(con *consumer, p *pull, budget *int) (why stopReaso
 		case stopNoCredit, stopPullLimit, stopTurnOver:
 			con.pushReady(rd)
 			return why, nil
-		case stopNone, stopOversize, stopCongested, stopOtherLoop, stopNotIdle:
+		case stopNone, stopOversize, stopCongested, stopOtherLoop, stopSuspectNeedsIdle:
 			con.pushReady(rd)
 		}
 	}
@@ -245,13 +245,13 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 	}
 	floor := *budget - partitionTurnBytes
 	if next := con.ready.head; next != nil && next.loop != d {
-		floor = *budget - handoffBytes
+		floor = *budget - crossLoopTurnBytes
 	}
 	if why := d.recoverKeys(rd, budget); why != stopNone {
 		return why
 	}
 	if rd.group.opts.Review {
-		if why := d.reviewRetries(rd, budget); why != stopNone {
+		if why := d.skipUnwantedRetries(rd, budget); why != stopNone {
 			return why
 		}
 	}
@@ -273,7 +273,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			if !d.dropRemoved(rd, seq, end) {
 				return stopEmpty
 			}
-			*budget -= deferCost
+			*budget -= unsentMessageBudgetBytes
 			continue
 		} else if kind == logread.Compacted {
 			*budget -= rd.skipGap(seq, end)
@@ -287,9 +287,9 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 		}
 		suspect := attempt > 1 && rd.cur.Suspect(seq)
 		if suspect && !con.isIdle() {
-			return stopNotIdle
+			return stopSuspectNeedsIdle
 		}
-		if sent, why, handled := d.sendWithoutReading(con, rd, p, seq, attempt); handled {
+		if sent, why, handled := d.trySendByReferenceOrFile(con, rd, p, seq, attempt); handled {
 			if why != stopNone {
 				rd.creditWaitSeq = seq
 				return why
@@ -306,26 +306,26 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			continue
 		}
 		if d.hit.Record.DelayMs > 0 { // before the filter: a span must see every delayed message in its range
-			if cost := d.delays.schedule(rd, seq, &d.hit); cost > 0 {
+			if cost := d.delays.addDelayedToSpan(rd, seq, &d.hit); cost > 0 {
 				*budget -= cost
 				continue
 			}
 		}
 		if rd.group.filter != nil {
 			if n := d.skipUnmatched(rd, seq); n > 0 {
-				*budget -= n * skipCost
+				*budget -= n * skipBudgetBytes
 				continue
 			}
 		}
 		if n := d.skipUnwanted(rd, seq); n > 0 {
-			*budget -= n * skipCost
+			*budget -= n * skipBudgetBytes
 			continue
 		}
 		if left := d.remainingDelay(rd, seq); left > 0 {
 			if !d.deferMessage(rd, seq, left) {
 				return stopEmpty
 			}
-			*budget -= deferCost
+			*budget -= unsentMessageBudgetBytes
 			continue
 		}
 		if rd.group.opts.ByKey && seq == rd.cur.Next() {
@@ -341,7 +341,7 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 			return why
 		}
 		if share -= sent.count; suspect {
-			con.holdsSuspect = !con.proxy
+			con.holdsSuspect = !con.isProxy
 		}
 		if con.chargeSent(rd, p, sent, budget) {
 			return stopPullLimit
@@ -349,9 +349,9 @@ func (d *Loop) sendFrom(con *consumer, rd *groupReader, p *pull, most uint32, bu
 	}
 }
 
-// sendWithoutReading tries to deliver message seq without its record in memory: by referral, or from its file.
-func (d *Loop) sendWithoutReading(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
-	sent amount, why stopReason, handled bool,
+// trySendByReferenceOrFile tries to deliver message seq without its record in memory: by referral, or from its file.
+func (d *Loop) trySendByReferenceOrFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
+	sent creditAmount, why stopReason, handled bool,
 ) {
 	if con.sub.Refs {
 		if sent, why, referred := d.sendByReference(con, rd, p, seq); referred {
@@ -359,15 +359,15 @@ func (d *Loop) sendWithoutReading(con *consumer, rd *groupReader, p *pull, seq l
 		}
 	}
 	if rd.it.Files.Empty() {
-		return amount{}, stopNone, false
+		return creditAmount{}, stopNone, false
 	}
 	return d.sendFile(con, rd, p, seq, attempt)
 }
 
 // chargeSent accounts for messages that were sent, and reports whether the PULL has all that it asked for.
-func (con *consumer) chargeSent(rd *groupReader, p *pull, sent amount, budget *int) (complete bool) {
+func (con *consumer) chargeSent(rd *groupReader, p *pull, sent creditAmount, budget *int) (complete bool) {
 	con.credit.charge(sent)
-	con.hadSuspect = false
+	con.lastMessageWasSuspect = false
 	con.heldLeases.Add(int32(sent.count))
 	con.noteServed(rd, sent.bytes)
 	*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
@@ -383,7 +383,7 @@ func (con *consumer) chargeSent(rd *groupReader, p *pull, sent amount, budget *i
 // stops the partition for now.
 func (d *Loop) deferMessage(rd *groupReader, seq ledger.Sequence, left time.Duration) bool {
 	if rd.cur.MayDefer(seq) {
-		rd.cur.Defer(seq, ledger.DeliveryID(d.ids.take(1)), d.delays.correctRounding(left), d.now, d.wallMs)
+		rd.cur.Defer(seq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.delays.correctWallClockRounding(left), d.now, d.wallMs)
 		return true
 	}
 	d.warnDelayLimit(rd)
@@ -437,39 +437,39 @@ func (d *Loop) remainingDelay(rd *groupReader, seq ledger.Sequence) time.Duratio
 
 // sendNext sends one frame that begins with message seq, whose record is d.hit, and has no more than most messages. If
 // it cannot, it returns the reason.
-func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (amount, stopReason) {
+func (d *Loop) sendNext(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (creditAmount, stopReason) {
 	var o frameOffer
 	if con.sub.Batches {
 		o = newFrameOffer(con, rd, p, seq, attempt)
-		o.limit.count = min(o.limit.count, most, rd.group.sameAgeLimit(&d.hit.Record, seq))
+		o.limit.count = min(o.limit.count, most, rd.group.countNoOlderThan(&d.hit.Record, seq))
 		if rd.group.filter != nil {
 			d.limitToMatching(rd, &o)
 		}
 		if sent := d.sendWholeRecords(con, rd, &o); sent.count > 0 {
 			return sent, stopNone
 		}
-		if o.overdraft > 0 && o.credit.bytes == 0 && d.hit.Record.Count() > 1 {
+		if o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0 && d.hit.Record.Count() > 1 {
 			d.message.Size = 1 // any credit will do, so there is no need to decompress the batch to find out
-			return amount{}, stopTooFewBytes
+			return creditAmount{}, stopTooFewBytes
 		}
 	}
 	if err := d.expander.Read(&rd.part.Partition, &d.hit.Record, wal.Sequence(seq), &d.message); err != nil {
 		d.reportUnreadable(rd, wal.Sequence(seq), err)
-		return amount{}, stopReading
+		return creditAmount{}, stopReading
 	}
 	if !con.sub.Batches {
 		d.message.Size = len(d.message.Key) + len(d.message.Value)
 	}
 	switch size := uint64(d.message.Size); {
-	case size > con.credit.bytes && !con.takesAnySize():
-		return amount{}, stopTooFewBytes
+	case size > con.credit.bytes && !con.mayExceedByteWindow():
+		return creditAmount{}, stopTooFewBytes
 	case p != nil && p.msgs > 0 && p.maxBytes > 0 && p.bytes+size > p.maxBytes:
-		return amount{}, stopPullLimit
+		return creditAmount{}, stopPullLimit
 	case con.sub.Batches:
 		return d.sendPartialBatch(con, rd, &o), stopNone
 	default:
 		d.sendMsg(con, rd, seq, attempt)
-		return amount{1, size}, stopNone
+		return creditAmount{1, size}, stopNone
 	}
 }
 
@@ -482,7 +482,7 @@ func (d *Loop) leaseMessages(rd *groupReader, first ledger.Sequence, count uint3
 			"committed", rd.cur.Last())
 	}
 	d.deliveryTimer.onSent(rd.part.topic, rd.part.id, wal.Sequence(first), count)
-	id := d.ids.take(count)
+	id := d.deliveryIDIssuer.take(count)
 	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.now)
 	if rd.sample.seq == 0 && attempt == 1 {
 		rd.sample = latencySample{seq: first, since: since}
@@ -561,14 +561,14 @@ func (rd *groupReader) oversizeMessage() (ledger.Sequence, bool) {
 	return rd.creditWaitSeq, ok || rd.suspectDue()
 }
 
-// pushOversize notifies a streaming consumer, once per message and window, that the partition's next message exceeds
-// the window.
-func (d *Loop) pushOversize(con *consumer, rd *groupReader) {
+// pushOversizeError notifies a streaming consumer, once per message and window, that the partition's next message
+// exceeds the window.
+func (d *Loop) pushOversizeError(con *consumer, rd *groupReader) {
 	seq, ok := rd.oversizeMessage()
-	if !ok || !con.sub.Stream || (rd.oversizeSeq == wal.Sequence(seq) && rd.oversizeEpoch == con.credit.epoch) {
+	if !ok || !con.sub.Stream || (rd.oversizeSeq == wal.Sequence(seq) && rd.oversizeEpoch == con.credit.setCount) {
 		return
 	}
-	rd.oversizeSeq, rd.oversizeEpoch = wal.Sequence(seq), con.credit.epoch
+	rd.oversizeSeq, rd.oversizeEpoch = wal.Sequence(seq), con.credit.setCount
 	d.pushErr(con, protocol.CodeMessageExceedsCredit, d.oversizeText(rd))
 }
 

@@ -22,8 +22,9 @@ const (
 	// fileIdleTimeout is how long a reader keeps ranges that it does not use. They hold a descriptor, and the disk
 	// space of a segment that has been removed.
 	fileIdleTimeout = time.Second
-	// After a reader could not use a file range, it uses ordinary reads for declinedRanges times that many messages.
-	declinedRanges = 8
+	// After a reader could not use a file range, it uses ordinary reads for fileRangeBackoffFactor times that many
+	// messages.
+	fileRangeBackoffFactor = 8
 )
 
 // fileBacklog is a reader's state of sending from files.
@@ -31,7 +32,7 @@ type fileBacklog struct {
 	// resumeAt is the first sequence for which a file range may be requested.
 	resumeAt wal.Sequence
 	// usedAt is when a range was last received or sent from. hasIdleTimer is set while the reader is in
-	// Loop.fileHolders.
+	// Loop.fileIdleTimers.
 	usedAt       time.Duration
 	hasIdleTimer bool
 }
@@ -44,25 +45,25 @@ func (rd *groupReader) TakesFiles(seq wal.Sequence) bool {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
-	return ok && sender.SendsFiles() && con.sub.Batches && !g.inspectsRecords() && !g.opts.Ordered &&
+	return ok && sender.SendsFiles() && con.sub.Batches && !g.needsRecordsInMemory() && !g.opts.Ordered &&
 		g.opts.MaxAttempts != 1
 }
 
-// watchFiles starts the idle timer of a reader that has received a file range.
-func (rd *groupReader) watchFiles() {
+// startFileIdleTimer starts the idle timer of a reader that has received a file range.
+func (rd *groupReader) startFileIdleTimer() {
 	d, f := rd.loop, &rd.files
 	f.usedAt = d.real
 	if !f.hasIdleTimer {
 		f.hasIdleTimer = true
-		d.fileHolders.add(d.real+fileIdleTimeout, rd)
+		d.fileIdleTimers.add(d.real+fileIdleTimeout, rd)
 	}
 }
 
 // releaseIdleFiles takes the ranges from readers that have not used them for fileIdleTimeout.
 func (d *Loop) releaseIdleFiles() {
-	for rd, ok := d.fileHolders.popDue(d.real); ok; rd, ok = d.fileHolders.popDue(d.real) {
+	for rd, ok := d.fileIdleTimers.popDue(d.real); ok; rd, ok = d.fileIdleTimers.popDue(d.real) {
 		if f := &rd.files; !rd.it.Files.Empty() && d.real < f.usedAt+fileIdleTimeout {
-			d.fileHolders.add(f.usedAt+fileIdleTimeout, rd)
+			d.fileIdleTimers.add(f.usedAt+fileIdleTimeout, rd)
 		} else {
 			rd.it.Files.Drop()
 			f.hasIdleTimer = false
@@ -73,21 +74,21 @@ func (d *Loop) releaseIdleFiles() {
 // sendFile tries to send a frame that begins with message seq from a file. Unless handled is true, the caller continues
 // with an ordinary read.
 func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequence, attempt uint16) (
-	sent amount, why stopReason, handled bool,
+	sent creditAmount, why stopReason, handled bool,
 ) {
 	if seq != rd.cur.Next() {
-		return amount{}, stopNone, false
+		return creditAmount{}, stopNone, false
 	}
 	file, heads := rd.it.Files.Find(wal.Sequence(seq))
 	if file == nil {
-		return amount{}, stopNone, false
+		return creditAmount{}, stopNone, false
 	}
 	if rd.backingOff {
-		return amount{}, stopReading, true
+		return creditAmount{}, stopReading, true
 	}
 	first := &heads[0]
 	if rd.TakesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
-		!needsOwnCheck(&first.Record) {
+		!isDelayedOrRedriven(&first.Record) {
 		o := newFrameOffer(con, rd, p, seq, attempt)
 		if sent, length := o.countRecordsThatFit(rd.part, heads, con.sub.Plain); sent.count > 0 {
 			head := d.leaseBatch(con, rd, &o, sent.count, dueMs(&first.Record), length)
@@ -96,21 +97,21 @@ func (d *Loop) sendFile(con *consumer, rd *groupReader, p *pull, seq ledger.Sequ
 		}
 		if need := o.creditNeeded(first); need > 0 {
 			d.message.Size = need
-			return amount{}, stopTooFewBytes, true
+			return creditAmount{}, stopTooFewBytes, true
 		}
 	}
-	rd.files.resumeAt = file.Last + 1 + declinedRanges*(file.Last+1-file.First)
+	rd.files.resumeAt = file.Last + 1 + fileRangeBackoffFactor*(file.Last+1-file.First)
 	rd.it.Files.Drop()
-	return amount{}, stopNone, false
+	return creditAmount{}, stopNone, false
 }
 
 // countRecordsThatFit returns how many of the records' messages one frame may carry, and the length of those records in
 // bytes.
-func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, plain bool) (sent amount, length int) {
+func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, plain bool) (sent creditAmount, length int) {
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)
-		if (i > 0 && (needsOwnCheck(&head.Record) || length+head.Size > fileFrameBytes ||
+		if (i > 0 && (isDelayedOrRedriven(&head.Record) || length+head.Size > fileFrameBytes ||
 			!p.Continues(&head.Record, heads[i-1].Last()+1))) || !o.allowsRecord(sent, &h, plain) {
 			break
 		}
@@ -125,7 +126,7 @@ func (o *frameOffer) countRecordsThatFit(p *partition, heads []wal.RecordHead, p
 // and would then never be read, so such a batch is left to an ordinary read.
 func (o *frameOffer) creditNeeded(head *wal.RecordHead) int {
 	switch h := logread.DescribeHead(head); {
-	case h.Count > 1 && o.overdraft > 0 && o.credit.bytes == 0:
+	case h.Count > 1 && o.maxOverdraftBatchBytes > 0 && o.credit.bytes == 0:
 		return 1 // any credit will do
 	case h.Count == 1 && uint64(h.RawLen) > o.credit.bytes && (h.Codec == batch.None || h.TagsLen == 0):
 		return h.RawLen

@@ -97,10 +97,10 @@ type Service struct {
 	hostAwaitsRecord bool
 	// resets wait for their moves to commit, and scanningResets are still scanning for delayed messages. activeResets
 	// counts all resets in progress, including those that are looking up their floors.
-	resets          []*groupReset
-	scanningResets  []*groupReset
-	activeResets    int
-	nextRefusalWalk time.Duration // when RefuseACKs may walk through all groups again
+	resets               []*groupReset
+	scanningResets       []*groupReset
+	activeResets         int
+	nextAckRefusalScanAt time.Duration // when RefuseACKs may walk through all groups again
 
 	deliveryIDs    atomic.Uint64 // the end of the last block, see deliveryIDs
 	stopping       atomic.Bool

@@ -16,10 +16,10 @@ const stallAfter = 2 * time.Second
 type stallWatch struct {
 	// waiting counts its unfinished messages that are due, and finished the acknowledged and skipped ones.
 	waiting, finished uint64
-	// The reader counts as moving until movingUntil, and cannot count as stalled before stalledFrom.
-	movingUntil, stalledFrom time.Duration
-	// keyHead is the message on which a key was found to be stuck, or 0.
-	keyHead ledger.Sequence
+	// The reader counts as moving until movingUntil, and cannot count as stalled before earliestStallAt.
+	movingUntil, earliestStallAt time.Duration
+	// stuckKeySeq is the message on which a key was found to be stuck, or 0.
+	stuckKeySeq ledger.Sequence
 }
 
 // observeProgress updates the reader's stallWatch with its current counters. due includes the messages in flight.
@@ -29,13 +29,13 @@ func (rd *groupReader) observeProgress(cs *ledger.Stats, due uint64) {
 		*w = stallWatch{finished: finished, movingUntil: later}
 	}
 	if w.waiting == 0 {
-		w.stalledFrom = later
+		w.earliestStallAt = later
 	}
-	w.waiting = due + rd.countUncommitted()
+	w.waiting = due + rd.countHeldByOpenTxn()
 }
 
-// countUncommitted counts the messages that an open Kafka transaction holds back.
-func (rd *groupReader) countUncommitted() uint64 { return uint64(rd.part.Last - rd.part.Stable()) }
+// countHeldByOpenTxn counts the messages that an open Kafka transaction holds back.
+func (rd *groupReader) countHeldByOpenTxn() uint64 { return uint64(rd.part.Last - rd.part.Stable()) }
 
 // stallFinder explains why the partitions of one group are not moving. It needs a pause.
 type stallFinder struct {
@@ -63,7 +63,7 @@ func (s *Service) findStalls(g *GroupStats, gd *groupDelivery) {
 	}
 	for i := range g.Parts {
 		var part stat.Stall
-		for _, set := range gd.sets {
+		for _, set := range gd.readerSets {
 			if i < len(set.readers) {
 				part.Add(f.stallOf(set.readers[i]))
 			}
@@ -117,9 +117,9 @@ func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequen
 		return stat.StallReadOnly, 0
 	case rd.fault != "":
 		return stat.StallUnreadable, 0
-	case rd.loop.now < w.stalledFrom:
+	case rd.loop.now < w.earliestStallAt:
 		return "", 0
-	case w.waiting == rd.countUncommitted():
+	case w.waiting == rd.countHeldByOpenTxn():
 		return stat.StallTransaction, 0
 	case rd.group.workQueue == nil && (rd.con == nil || rd.draining):
 		return stat.StallRebalancing, 0
@@ -129,9 +129,9 @@ func (f *stallFinder) reasonOf(rd *groupReader) (stat.StallReason, ledger.Sequen
 
 // cursorReason explains why a partition that has consumers makes no progress.
 func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Sequence) {
-	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.now, rd.stallWatch.keyHead); {
+	switch obstacle, seq := ledger.FindObstacle(rd.cur, rd.loop.now, rd.stallWatch.stuckKeySeq); {
 	case obstacle == ledger.ObstacleKey:
-		rd.stallWatch.keyHead = seq
+		rd.stallWatch.stuckKeySeq = seq
 		return stat.StallStuckKey, seq
 	case obstacle == ledger.ObstacleDeadLetter:
 		return stat.StallDeadLetters, seq
@@ -139,7 +139,7 @@ func (f *stallFinder) cursorReason(rd *groupReader) (stat.StallReason, ledger.Se
 		return stat.StallOpenLimit, 0
 	case obstacle == ledger.ObstacleDelay:
 		return stat.StallDelayed, seq
-	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.countUncommitted() > 0:
+	case obstacle != ledger.ObstacleNone && !rd.group.opts.Ordered && rd.countHeldByOpenTxn() > 0:
 		return stat.StallTransaction, 0
 	case f.ownersWithRecentAck[rd.con] && (obstacle == ledger.ObstacleNone || !rd.group.opts.Ordered):
 		return "", 0 // nothing is blocked, and its consumers are at work in other partitions

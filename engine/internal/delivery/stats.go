@@ -55,9 +55,9 @@ type latencyWindow struct {
 }
 
 const (
-	latencyParts    = 6
-	latencyInterval = 10 * time.Second
-	maxLatencyMs    = 3_600_000
+	latencyWindowBuckets = 6
+	latencyInterval      = 10 * time.Second
+	maxLatencyMs         = 3_600_000
 )
 
 // record adds a sample from the wall clock now and at the publish, in milliseconds. The clock may have stepped in
@@ -68,7 +68,7 @@ func (l *latencyWindow) record(nowMs, sinceMs uint64) {
 		ms = min(int64(nowMs-sinceMs), maxLatencyMs)
 	}
 	if l.window == nil {
-		l.window = hdrhistogram.NewWindowed(latencyParts, 1, maxLatencyMs, 2)
+		l.window = hdrhistogram.NewWindowed(latencyWindowBuckets, 1, maxLatencyMs, 2)
 	}
 	_ = l.window.Current.RecordValue(ms) // it is within the histogram's range
 }
@@ -118,7 +118,7 @@ func (s *Service) GroupStats(g *GroupStats) {
 	if gd == nil {
 		return
 	}
-	for n, set := range gd.sets {
+	for n, set := range gd.readerSets {
 		lag := uint64(0)
 		for i, rd := range set.readers {
 			cs := rd.cur.Stats()

@@ -34,19 +34,19 @@ type Subscription struct {
 	Ended     protocol.ErrorCode
 	EndedText string
 
-	lastOp   atomic.Int64
-	consumer *consumer
+	lastRequestAt atomic.Int64
+	consumer      *consumer
 }
 
 // Touch records that the member is alive. Any goroutine may call it, and LastOp too.
 func (sub *Subscription) Touch(now time.Duration) {
 	if now > sub.LastOp() {
-		sub.lastOp.Store(int64(now))
+		sub.lastRequestAt.Store(int64(now))
 	}
 }
 
 // LastOp returns when the client last sent a request for the subscription.
-func (sub *Subscription) LastOp() time.Duration { return time.Duration(sub.lastOp.Load()) }
+func (sub *Subscription) LastOp() time.Duration { return time.Duration(sub.lastRequestAt.Load()) }
 
 // subscription returns the subscription that a request names, or nil.
 func (s *Service) subscription(c Client, id uint16) *Subscription {
@@ -78,7 +78,7 @@ func (s *Service) OpenSub(sub *Subscription) {
 	if g == nil {
 		return
 	}
-	g.members[sub.Member], sub.consumer.proxy = sub.consumer, sub.Proxy
+	g.members[sub.Member], sub.consumer.isProxy = sub.consumer, sub.Proxy
 	if !sub.Resume {
 		g.disconnected.markResumed(sub.Member)
 	}
@@ -140,7 +140,7 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 func (s *Service) Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
 	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.ownershipEpoch == ownershipEpoch {
 		rd.draining = true
-		rd.cur.Drain(rd.loop.now + rd.group.handover + s.cfg.DrainTime)
+		rd.cur.Drain(rd.loop.now + rd.group.handoverTimeout + s.cfg.DrainTime)
 		rd.con.removeFromQueues(rd)
 		rd.con.suspects.setReady(rd, false)
 		rd.loop.enqueueConsumer(rd.con) // its other partitions may have been waiting for this one
@@ -156,15 +156,15 @@ func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershi
 }
 
 // detachOwner takes a partition from its owner and ends its leases. They count as failed attempts unless graceful is
-// set, the owner is a gateway (Hosted) or excusesLostConnection applies. In a broadcast group a lost connection never
-// counts as a failed attempt: with a single attempt per message, a member that reconnects would have lost what it had
-// in flight.
+// set, the owner is a gateway (Hosted) or disconnectCostsNoAttempt applies. In a broadcast group a lost connection
+// never counts as a failed attempt: with a single attempt per message, a member that reconnects would have lost what it
+// had in flight.
 func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	con := rd.con
 	if con == nil {
 		return
 	}
-	if graceful || con.sub.Hosted || rd.group.broadcast || d.s.excusesLostConnection(rd) {
+	if graceful || con.sub.Hosted || rd.group.broadcast || d.s.disconnectCostsNoAttempt(rd) {
 		rd.cur.Return()
 	} else {
 		rd.cur.Lost(d.now)
@@ -187,10 +187,10 @@ func (d *Loop) detachOwner(rd *groupReader, graceful bool) {
 	rd.releaseColdReads()
 }
 
-// excusesLostConnection reports whether a lost connection costs a reader's messages no attempt. The broker is the
+// disconnectCostsNoAttempt reports whether a lost connection costs a reader's messages no attempt. The broker is the
 // likely cause if it is stopping, is handing over leadership, has no quorum or was just suspended. A cursor that is
 // being reset cannot record a failure.
-func (s *Service) excusesLostConnection(rd *groupReader) bool {
+func (s *Service) disconnectCostsNoAttempt(rd *groupReader) bool {
 	return s.stopping.Load() || s.cfg.Replica.isHandingOver() || s.cfg.Clock.recentlyStopped() || !rd.cur.Recorded()
 }
 
@@ -219,8 +219,8 @@ func (d *Loop) enqueueConsumer(con *consumer) {
 	}
 	to := d
 	switch next := con.nextReader(); {
-	case con.nextLoop != nil:
-		to, con.nextLoop = con.nextLoop, nil
+	case con.loopWithSuspect != nil:
+		to, con.loopWithSuspect = con.loopWithSuspect, nil
 	case con.workQueue != nil:
 		to = con.workQueue.loopFor(d, con)
 	case next == nil || next.loop == d:

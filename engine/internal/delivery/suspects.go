@@ -24,8 +24,9 @@ const (
 	firstDrainTimeout = time.Second
 	// After a drain has timed out, the consumer is not drained again for drainCooldownFactor times as long.
 	drainCooldownFactor = 4
-	// maxSuspectTurn bounds the time in which a drained consumer starts further suspects. They share the drain's cost.
-	maxSuspectTurn = 500 * time.Millisecond
+	// maxSuspectPeriod bounds the time in which a drained consumer starts further suspects. They share the drain's
+	// cost.
+	maxSuspectPeriod = 500 * time.Millisecond
 )
 
 // suspectScheduler schedules the suspects of a work queue, or those of the partitions of one owner. Its times are
@@ -45,8 +46,8 @@ type suspectScheduler struct {
 	failedDrains int
 }
 
-// suspectTurn is the latest period in which a consumer handled suspects. It is guarded by suspectScheduler.mu.
-type suspectTurn struct {
+// suspectPeriod is the latest period in which a consumer handled suspects. It is guarded by suspectScheduler.mu.
+type suspectPeriod struct {
 	since, until  time.Duration // since includes the drain
 	cooldownUntil time.Duration
 }
@@ -54,12 +55,12 @@ type suspectTurn struct {
 // isIdle reports whether the consumer holds no lease, so that it may get a suspect. A proxy always counts as idle. Any
 // loop may call it.
 func (con *consumer) isIdle() bool {
-	return con.proxy || con.heldLeases.Load() <= 0 || mutant.Is("suspect-not-alone")
+	return con.isProxy || con.heldLeases.Load() <= 0 || mutant.Is("suspect-not-alone")
 }
 
-// updateIsolation ends the consumer's isolation if its suspect's lease has ended, and reports whether it is still
-// isolated. It needs con.mu.
-func (con *consumer) updateIsolation(now time.Duration) bool {
+// updateSuspectIsolation ends the consumer's isolation if its suspect's lease has ended, and reports whether it is
+// still isolated. It needs con.mu.
+func (con *consumer) updateSuspectIsolation(now time.Duration) bool {
 	if con.holdsSuspect && con.isIdle() {
 		con.suspects.onFinished(con, now)
 	}
@@ -90,20 +91,20 @@ func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupRea
 	if !s.canStart() {
 		return nil, stopNone
 	}
-	rd, turn := s.readers[0], &con.suspectTurn
-	able := con.isIdle() || (rd.suspectIsOversize.Load() && con.takesAnySize())
-	coolingDown := (con.hadSuspect || d.real < turn.cooldownUntil) && !(able && d.real < turn.until)
+	rd, turn := s.readers[0], &con.suspectPeriod
+	able := con.isIdle() || (rd.suspectIsOversize.Load() && con.mayExceedByteWindow())
+	coolingDown := (con.lastMessageWasSuspect || d.real < turn.cooldownUntil) && !(able && d.real < turn.until)
 	switch {
 	case others && coolingDown && !mutant.Is("suspects-first"):
 		return nil, stopNone
 	case able && rd.loop != d:
-		con.nextLoop = rd.loop
+		con.loopWithSuspect = rd.loop
 		return nil, stopOtherLoop
 	case able:
 		s.running++
 		return rd, stopNone
 	case others && s.chooseToDrain(d, con):
-		return nil, stopNotIdle
+		return nil, stopSuspectNeedsIdle
 	}
 	return nil, stopNone
 }
@@ -113,7 +114,7 @@ func (s *suspectScheduler) claim(d *Loop, con *consumer, others bool) (*groupRea
 func (s *suspectScheduler) chooseToDrain(d *Loop, con *consumer) bool {
 	if s.draining == nil {
 		s.draining, s.drainSince = con, d.real
-		d.drainTimers.add(s.drainDeadline(), s)
+		d.suspectDrainTimers.add(s.drainDeadline(), s)
 	} else if con.heldLeases.Load() < s.draining.heldLeases.Load() {
 		s.draining = con
 	}
@@ -132,7 +133,7 @@ func (s *suspectScheduler) expireDrain(now time.Duration) *consumer {
 	if con == nil || now < s.drainDeadline() {
 		return nil
 	}
-	con.suspectTurn.cooldownUntil = now + drainCooldownFactor*firstDrainTimeout<<s.failedDrains
+	con.suspectPeriod.cooldownUntil = now + drainCooldownFactor*firstDrainTimeout<<s.failedDrains
 	s.draining = nil
 	s.failedDrains++
 	return con
@@ -149,12 +150,12 @@ func (s *suspectScheduler) unclaim() {
 func (s *suspectScheduler) onStarted(con *consumer, rd *groupReader, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if turn := &con.suspectTurn; s.draining == con {
-		turn.since, turn.until = s.drainSince, now+min(now-s.drainSince, maxSuspectTurn)
+	if turn := &con.suspectPeriod; s.draining == con {
+		turn.since, turn.until = s.drainSince, now+min(now-s.drainSince, maxSuspectPeriod)
 	} else if now >= turn.until {
 		turn.since = now
 	}
-	con.hadSuspect = true
+	con.lastMessageWasSuspect = true
 	if !con.holdsSuspect { // it is a proxy, or the message was merely large
 		s.running--
 	}
@@ -175,7 +176,7 @@ func (s *suspectScheduler) onResumed(con *consumer, now time.Duration) {
 	if !con.holdsSuspect {
 		s.running++
 	}
-	con.holdsSuspect, con.hadSuspect, con.suspectTurn.since = true, true, now
+	con.holdsSuspect, con.lastMessageWasSuspect, con.suspectPeriod.since = true, true, now
 	if !s.canStart() {
 		s.draining = nil // the CREDIT SET that follows from con wakes the member that was being drained
 	}
@@ -186,7 +187,7 @@ func (s *suspectScheduler) onFinished(con *consumer, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
-	con.holdsSuspect, con.suspectTurn.cooldownUntil = false, now+(now-con.suspectTurn.since)
+	con.holdsSuspect, con.suspectPeriod.cooldownUntil = false, now+(now-con.suspectPeriod.since)
 }
 
 // cancelDrain ends the draining of a consumer that takes no more messages.
@@ -254,7 +255,7 @@ func (d *Loop) countEndedLeases() {
 			continue
 		}
 		con.mu.Lock()
-		freed := con.holdsSuspect && !con.updateIsolation(d.real)
+		freed := con.holdsSuspect && !con.updateSuspectIsolation(d.real)
 		if freed || con.suspects.due.Load() {
 			d.enqueueConsumer(con)
 		}
@@ -268,7 +269,7 @@ func (d *Loop) countEndedLeases() {
 
 // expireDrains resumes the consumers that did not become idle in time.
 func (d *Loop) expireDrains() {
-	for s, ok := d.drainTimers.popDue(d.real); ok; s, ok = d.drainTimers.popDue(d.real) {
+	for s, ok := d.suspectDrainTimers.popDue(d.real); ok; s, ok = d.suspectDrainTimers.popDue(d.real) {
 		if con := s.expireDrain(d.real); con != nil {
 			con.mu.Lock()
 			d.enqueueConsumer(con)
@@ -277,8 +278,8 @@ func (d *Loop) expireDrains() {
 	}
 }
 
-// othersReady reports whether messages other than suspects may be waiting for the consumer.
-func (con *consumer) othersReady() bool {
+// nonSuspectsReady reports whether messages other than suspects may be waiting for the consumer.
+func (con *consumer) nonSuspectsReady() bool {
 	if con.workQueue != nil {
 		return con.workQueue.stopWaitingAndCheckReady(con)
 	}
@@ -286,13 +287,13 @@ func (con *consumer) othersReady() bool {
 }
 
 // sendSuspects sends the consumer a suspect if it is time for one. It returns stopNone if other messages may follow,
-// and stopNotIdle if the consumer is being drained.
+// and stopSuspectNeedsIdle if the consumer is being drained.
 func (d *Loop) sendSuspects(con *consumer, p *pull, budget *int) stopReason {
-	for !con.updateIsolation(d.real) {
+	for !con.updateSuspectIsolation(d.real) {
 		if d.checkCongested(con) {
 			return stopCongested
 		}
-		rd, why := con.suspects.claim(d, con, con.othersReady())
+		rd, why := con.suspects.claim(d, con, con.nonSuspectsReady())
 		if rd == nil {
 			return why
 		}
@@ -339,5 +340,5 @@ func (d *Loop) setAsideOversize(con *consumer, rd *groupReader) bool {
 	if con.isIdle() || con.credit.bytes == 0 || con.workQueue.fits(uint64(d.message.Size)) {
 		return false
 	}
-	return rd.cur.SetAside(rd.creditWaitSeq, ledger.DeliveryID(d.ids.take(1)), d.now)
+	return rd.cur.SetAside(rd.creditWaitSeq, ledger.DeliveryID(d.deliveryIDIssuer.take(1)), d.now)
 }

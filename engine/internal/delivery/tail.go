@@ -30,26 +30,26 @@ type partition struct {
 	// These counters begin at the broker's start.
 	produced, producedBytes uint64
 	deletedGroupCounts      ledger.Counts // the totals of the cursors that were removed
-	// orphan is set by Service.KeepOrphans.
-	orphan bool
+	// keptAsOrphan is set by Service.KeepOrphans.
+	keptAsOrphan bool
 }
 
 // addTail adds the messages of a committed round to the tail, and wakes the cursors and fetches that wait for them.
 func (d *Loop) addTail(r *wal.Round) {
-	d.keepRound(r, true, d.onStableEndMoved)
+	d.appendRoundToTail(r, true, d.onStableEndMoved)
 	d.trimTail()
 }
 
 // RestoreTail adds to the tail the messages of a round that was committed before this start and is not in the segments
 // yet.
 func (s *Service) RestoreTail(journal int, r *wal.Round) {
-	s.loops[journal].keepRound(r, false, func(*partition) {})
+	s.loops[journal].appendRoundToTail(r, false, func(*partition) {})
 }
 
-// keepRound adds the messages of a round to the tail, and calls added after each entry. fresh means that the round has
-// just committed. Messages that the partition already has are then left out, since a catch-up may have delivered them
-// before the live stream.
-func (d *Loop) keepRound(r *wal.Round, fresh bool, added func(*partition)) {
+// appendRoundToTail adds the messages of a round to the tail, and calls added after each entry. fresh means that the
+// round has just committed. Messages that the partition already has are then left out, since a catch-up may have
+// delivered them before the live stream.
+func (d *Loop) appendRoundToTail(r *wal.Round, fresh bool, added func(*partition)) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		if e.Stream.Kind != wal.Messages || e.Stream == wal.ControlStream() {

@@ -36,13 +36,13 @@ type trace struct {
 	inLaterPause func(func())
 	part         *partition
 	tag          []byte
-	// onlyGroup is the group that the message was redriven for, if any.
-	onlyGroup []byte
-	// cause is TraceCompacted or TraceAborted if that is why the message cannot be read.
-	cause  protocol.TraceState
-	budget int
-	result protocol.TraceResult
-	rows   []traceRow
+	// redrivenForGroup is the group that the message was redriven for, if any.
+	redrivenForGroup []byte
+	// unreadableCause is TraceCompacted or TraceAborted if that is why the message cannot be read.
+	unreadableCause protocol.TraceState
+	budget          int
+	result          protocol.TraceResult
+	rows            []traceRow
 }
 
 // traceRow is the state of the message for one cursor.
@@ -76,14 +76,14 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		Partition: &t.part.Partition, From: seq, To: seq, Budget: traceBudget,
 		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
 			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
-			t.onlyGroup = bytes.Clone(logread.OnlyGroup(rec))
+			t.redrivenForGroup = bytes.Clone(logread.OnlyGroup(rec))
 			return true
 		},
 		Done: func(err error) {
 			if search.Aborted {
-				t.cause = protocol.TraceAborted
+				t.unreadableCause = protocol.TraceAborted
 			} else if t.result.StoredAtMs == 0 && t.part.WhyMissing(seq) == logread.Compacted {
-				t.cause = protocol.TraceCompacted
+				t.unreadableCause = protocol.TraceCompacted
 			}
 			if err == nil && t.result.StoredAtMs == 0 && t.part.NextDelayed(seq) < t.part.First {
 				d.reads.Read(&t.part.Partition, wal.ReadRequest{From: seq, MaxBytes: 1}, t.onParcelRead)
@@ -321,11 +321,11 @@ func (row *traceRow) ruleOut(outcome protocol.TraceState) {
 // changed.
 func (t *trace) resolveOutcome(row *traceRow) {
 	switch {
-	case t.cause == protocol.TraceAborted, t.cause != 0 && row.State == protocol.TraceWaiting:
-		row.State = t.cause
+	case t.unreadableCause == protocol.TraceAborted, t.unreadableCause != 0 && row.State == protocol.TraceWaiting:
+		row.State = t.unreadableCause
 		return
-	case t.cause != 0 && slices.Contains(row.outcomes, protocol.TraceFiltered): // gaps count as filtered
-		row.outcomes[slices.Index(row.outcomes, protocol.TraceFiltered)] = t.cause
+	case t.unreadableCause != 0 && slices.Contains(row.outcomes, protocol.TraceFiltered): // gaps count as filtered
+		row.outcomes[slices.Index(row.outcomes, protocol.TraceFiltered)] = t.unreadableCause
 	}
 	// A message that is too old by now may have been delivered in time.
 	open := row.Flags&(protocol.TraceFlagTooOld|protocol.TraceFlagExcluded) == protocol.TraceFlagTooOld
@@ -347,7 +347,7 @@ func (t *trace) respond() {
 		t.result.Groups = append(t.result.Groups, t.rows[i].TraceGroup)
 	}
 	if t.Cause {
-		t.result.Cause = t.cause
+		t.result.Cause = t.unreadableCause
 	}
 	t.request.Client.Complete(t.request.Req, t.result.AppendOK(nil))
 	t.s.loops[0].flushLater(t.request.Client)

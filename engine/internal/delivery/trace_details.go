@@ -14,7 +14,7 @@ func (t *trace) addDetails(row *traceRow, rd *groupReader, p ledger.Progress) {
 	if p.Behind {
 		row.Flags |= protocol.TraceFlagBehind
 	}
-	if g.redrivenForOther(t.onlyGroup) {
+	if g.redrivenForOther(t.redrivenForGroup) {
 		row.Flags |= protocol.TraceFlagForOthers
 	}
 	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs, rd.loop.s.cfg.Clock) {

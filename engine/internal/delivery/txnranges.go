@@ -47,7 +47,7 @@ func (x txnPartitions) Show(rows *txnrange.Partition) {
 
 func (x txnPartitions) Extent(id kafkatxn.Partition) txnrange.Extent {
 	if p := x.d.parts.get(id.Topic, id.Partition); p != nil {
-		return txnrange.Extent{Start: p.Trimmed, Last: p.Last, Damaged: p.damaged, Orphan: p.orphan}
+		return txnrange.Extent{Start: p.Trimmed, Last: p.Last, Damaged: p.damaged, Orphan: p.keptAsOrphan}
 	}
 	return txnrange.Extent{}
 }

@@ -14,9 +14,11 @@ import (
 // Besides what its tag filter rejects, a group skips whole records: those beyond its maximum age, and those that were
 // redriven for another group. The ledger counts them all as skipped.
 
-// needsOwnCheck reports whether sendFrom has to examine a record individually, so that it cannot be appended to a frame
-// after other records.
-func needsOwnCheck(rec *wal.Record) bool { return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0 }
+// isDelayedOrRedriven reports whether sendFrom has to examine a record individually, so that it cannot be appended to a
+// frame after other records.
+func isDelayedOrRedriven(rec *wal.Record) bool {
+	return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0
+}
 
 // redrivenForOther reports whether a message was redriven for a group other than g. only is the result of
 // logread.OnlyGroup.
@@ -30,16 +32,16 @@ func (g *groupDelivery) tooOld(dueMs, wallMs uint64, clock *Clock) bool {
 	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs && dueMs+g.maxAgeMs < clock.AgingMs(wallMs, g.maxAgeMs)
 }
 
-// inspectsRecords reports whether the group decides about each message by its record, which must therefore be in
+// needsRecordsInMemory reports whether the group decides about each message by its record, which must therefore be in
 // memory.
-func (g *groupDelivery) inspectsRecords() bool {
+func (g *groupDelivery) needsRecordsInMemory() bool {
 	return g.filter != nil || g.maxAgeMs > 0 || g.opts.ByKey
 }
 
-// sameAgeLimit returns how many messages from seq on are known to be no older than seq, whose record is rec. Timestamps
-// never decrease, so there is no limit unless rec is delayed. Its age then counts from its due time, and the records
-// after it may be older.
-func (g *groupDelivery) sameAgeLimit(rec *wal.Record, seq ledger.Sequence) uint32 {
+// countNoOlderThan returns how many messages from seq on are known to be no older than seq, whose record is rec.
+// Timestamps never decrease, so there is no limit unless rec is delayed. Its age then counts from its due time, and the
+// records after it may be older.
+func (g *groupDelivery) countNoOlderThan(rec *wal.Record, seq ledger.Sequence) uint32 {
 	if g.maxAgeMs == 0 || rec.DelayMs == 0 {
 		return math.MaxUint32
 	}
@@ -61,19 +63,19 @@ func (d *Loop) skipUnwanted(rd *groupReader, seq ledger.Sequence) int {
 	return n
 }
 
-// reviewRetries skips the failed messages that an ordered group no longer wants, because of their age or its tags, so
-// that those after them need not wait for the retry. It returns stopNone when no review is due.
-func (d *Loop) reviewRetries(rd *groupReader, budget *int) stopReason {
+// skipUnwantedRetries skips the failed messages that an ordered group no longer wants, because of their age or its
+// tags, so that those after them need not wait for the retry. It returns stopNone when no review is due.
+func (d *Loop) skipUnwantedRetries(rd *groupReader, budget *int) stopReason {
 	list, g := ledger.WaitlistOf(rd.cur), rd.group
 	for seq, ok := list.NextReview(d.now); ok && rd.cur.Recorded(); seq, ok = list.NextReview(d.now) {
-		if *budget -= deferCost; *budget <= 0 {
+		if *budget -= unsentMessageBudgetBytes; *budget <= 0 {
 			return stopTurnOver
 		}
 		kind, _ := rd.part.Gap(wal.Sequence(seq))
 		if kind != logread.Removed && kind != logread.Compacted {
 			kind, _ = rd.seek(seq, &d.hit)
 		}
-		switch d.retriesReviewed = true; {
+		switch d.retriesReviewedThisTurn = true; {
 		case kind == logread.Pending:
 			return stopReading
 		case kind == logread.Removed:
@@ -94,8 +96,8 @@ func (d *Loop) reviewRetries(rd *groupReader, budget *int) stopReason {
 	return stopNone
 }
 
-// abandonReview gives up the review of a message that cannot be read, and reports whether one was due.
-func (rd *groupReader) abandonReview(seq wal.Sequence) bool {
+// abandonRetryReview gives up the review of a message that cannot be read, and reports whether one was due.
+func (rd *groupReader) abandonRetryReview(seq wal.Sequence) bool {
 	list := ledger.WaitlistOf(rd.cur)
 	if next, ok := list.NextReview(rd.loop.now); !ok || !rd.cur.Recorded() || next != ledgerSeq(seq) {
 		return false
@@ -104,10 +106,10 @@ func (rd *groupReader) abandonReview(seq wal.Sequence) bool {
 	return true
 }
 
-// mayRefer reports whether a consumer may get messages that the leader has not read. Once the feature level allows a
-// redrive to one group, that requires a client which leaves redriven messages to the leader.
-func (d *Loop) mayRefer(con *consumer, g *groupDelivery) bool {
-	return !g.inspectsRecords() && (con.sub.RefsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
+// mayReferToFollower reports whether a consumer may get messages that the leader has not read. Once the feature level
+// allows a redrive to one group, that requires a client which leaves redriven messages to the leader.
+func (d *Loop) mayReferToFollower(con *consumer, g *groupDelivery) bool {
+	return !g.needsRecordsInMemory() && (con.sub.RefsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
 }
 
 // skipOnArrival makes the groups that have reached a newly committed record skip it if it was redriven for another

@@ -217,7 +217,7 @@ func (d *Loop) sendFromWorkQueue(con *consumer, p *pull, budget *int) stopReason
 			return stopCongested
 		}
 		if con.credit.count > 0 && (con.holdsSuspect || con.suspects.due.Load()) {
-			if why := d.sendSuspects(con, p, budget); why == stopNotIdle {
+			if why := d.sendSuspects(con, p, budget); why == stopSuspectNeedsIdle {
 				con.workQueue.addDrainingWaiter(con)
 				return stopEmpty
 			} else if why != stopNone {
@@ -280,7 +280,7 @@ func (rd *groupReader) fairShare() uint32 {
 
 // selectMember makes the cursor of a work queue act for a member.
 func (rd *groupReader) selectMember(con *consumer) {
-	rd.ownershipEpoch = con.sharedEpoch()
+	rd.ownershipEpoch = con.workQueueOwnershipEpoch()
 	rd.cur.Select(ledger.Owner{Member: con.sub.Member, Epoch: rd.ownershipEpoch})
 }
 
@@ -294,12 +294,12 @@ func (rd *groupReader) authorizeConsumer(con *consumer) bool {
 	return true
 }
 
-// sharedEpoch is the ownership epoch of all deliveries to a member of a work queue.
-func (con *consumer) sharedEpoch() uint64 { return uint64(con.sub.MembershipEpoch) }
+// workQueueOwnershipEpoch is the ownership epoch of all deliveries to a member of a work queue.
+func (con *consumer) workQueueOwnershipEpoch() uint64 { return uint64(con.sub.MembershipEpoch) }
 
-// takesAnySize reports whether the next message may exceed the byte window. That holds for a member of a work queue
-// with no credit outstanding, so that no partition depends on the members with large windows.
-func (con *consumer) takesAnySize() bool {
+// mayExceedByteWindow reports whether the next message may exceed the byte window. That holds for a member of a work
+// queue with no credit outstanding, so that no partition depends on the members with large windows.
+func (con *consumer) mayExceedByteWindow() bool {
 	return con.workQueue != nil && con.credit.count == con.credit.windowCount
 }
 
@@ -307,7 +307,7 @@ func (con *consumer) takesAnySize() bool {
 // its SUB.
 func (s *Service) joinWorkQueue(con *consumer) {
 	g := con.group
-	con.workQueue, con.credit, g.owners[con.sharedEpoch()] = g.workQueue, credit{}, con
+	con.workQueue, con.credit, g.owners[con.workQueueOwnershipEpoch()] = g.workQueue, credit{}, con
 	con.suspects = &g.workQueue.suspects
 	con.suspects.members++
 	if con.suspects.members == 1 {
@@ -319,12 +319,12 @@ func (s *Service) joinWorkQueue(con *consumer) {
 }
 
 // leaveWorkQueue removes a member and ends its leases, which count as failed attempts unless graceful is set or
-// excusesLostConnection applies.
+// disconnectCostsNoAttempt applies.
 func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 	g := con.group
 	g.workQueue.removeWaiter(con)
 	con.suspects.removeMember(con)
-	delete(g.owners, con.sharedEpoch())
+	delete(g.owners, con.workQueueOwnershipEpoch())
 	for rd := range g.readers() {
 		if con.suspects.members == 0 {
 			rd.releaseColdReads()
@@ -339,7 +339,7 @@ func (s *Service) leaveWorkQueue(con *consumer, graceful bool) {
 			}
 			graceful = true
 		}
-		if graceful || s.excusesLostConnection(rd) {
+		if graceful || s.disconnectCostsNoAttempt(rd) {
 			rd.cur.Return()
 			rd.loop.wakeReader(rd)
 		} else {

@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// tablesLevel is the feature level from which keyed tables may be written.
-const tablesLevel feature.Level = 2
+// keyedTablesFeatureLevel is the feature level from which keyed tables may be written.
+const keyedTablesFeatureLevel feature.Level = 2
 
 // Table returns a keyed table of the loop's ledger. Call it in the loop's turn or during a pause.
 func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.tables.Table(id) }
@@ -34,7 +34,7 @@ type tableWriter struct {
 	topics    *port.Topics
 	proposer  port.Log
 	unflushed *unflushedJournals
-	post      func(func()) bool                // Loop.Do
+	runOnLoop func(func()) bool                // Loop.Do
 	refused   func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
 	// writes are proposed and neither committed nor refused, in order. They are numbered by ledgerLog.lastProposal.
 	writes []*port.Write
@@ -44,7 +44,7 @@ func (x *tableWriter) Table(id ledger.TableID) *ledger.Table { return x.ledger.b
 func (x *tableWriter) Position() (wal.Epoch, wal.Sequence) {
 	return x.state.Epoch, x.ledger.lastApplied
 }
-func (x *tableWriter) Do(f func()) bool { return x.post(f) }
+func (x *tableWriter) Do(f func()) bool { return x.runOnLoop(f) }
 
 func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
 	if r := x.Unwritable(); r != nil {
@@ -78,7 +78,7 @@ func (x *tableWriter) Unwritable() *port.Refusal {
 		return port.Refused(protocol.CodeMetadataQuarantined, "")
 	case x.ledger.err != nil:
 		return port.Refused(protocol.CodeInternal, "")
-	case x.topics.FeatureLevel() < tablesLevel:
+	case x.topics.FeatureLevel() < keyedTablesFeatureLevel:
 		return port.Refused(protocol.CodeFeatureNotEnabled, "")
 	}
 	return nil
@@ -94,7 +94,7 @@ func (x *tableWriter) onCommitted(proposal uint64) {
 
 // onRefusal fails a write that the journal did not store. Any goroutine may call it.
 func (x *tableWriter) onRefusal(w *port.Write, r *port.Refusal) {
-	x.post(func() { x.finishWrite(slices.Index(x.writes, w), r) })
+	x.runOnLoop(func() { x.finishWrite(slices.Index(x.writes, w), r) })
 }
 
 func (x *tableWriter) finishWrite(i int, r *port.Refusal) {

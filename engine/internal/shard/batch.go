@@ -16,9 +16,9 @@ const (
 	// A batch that reaches maxBatchBytes or maxBatchRequests goes to the shard without waiting for the end of the read.
 	maxBatchBytes    = 256 << 10
 	maxBatchRequests = 4096
-	// requestCost is the overhead in bytes that a request counts against maxQueuedBytes, in addition to its key and
-	// value.
-	requestCost = 96
+	// requestOverheadBytes is the overhead in bytes that a request counts against maxQueuedBytes, in addition to its
+	// key and value.
+	requestOverheadBytes = 96
 )
 
 // Batch gathers one event loop's publishes for one shard. The zero value is empty.
@@ -98,7 +98,7 @@ func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
 		b.readAt = s.cfg.Now()
 	}
 	pubs.requests = append(pubs.requests, *r)
-	pubs.bytes += requestCost + int64(size)
+	pubs.bytes += requestOverheadBytes + int64(size)
 	if pubs.bytes >= maxBatchBytes || len(pubs.requests) >= maxBatchRequests {
 		s.Flush(b) // too large to run inline
 	}
@@ -115,7 +115,7 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 	pubs.readAt = read
 	s.queuedBytes.Add(pubs.bytes)
 	small := len(pubs.requests) <= maxInlineRequests && pubs.bytes <= maxInlineBytes
-	ok, inline := s.offerMessage(message{kind: msgPublish, batch: pubs}, small)
+	ok, inline := s.queueForInlineTurn(message{kind: msgPublish, batch: pubs}, small)
 	if !ok {
 		s.refuseBatch(pubs, protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
@@ -153,7 +153,7 @@ func (s *Shard) ReadOnly() *port.Refusal {
 	if s.repl == nil {
 		return nil
 	}
-	return s.repl.readOnly.Load()
+	return s.repl.readOnlyRefusal.Load()
 }
 
 // pubRequest is one publish on its way to its shard. Key and value are in the batch's data or in an ownedPub.

@@ -52,7 +52,7 @@ func (s *Shard) submitRounds() {
 func (s *Shard) maybeHoldRound(records int) bool {
 	h := &s.hold
 	began := !h.active
-	h.active = h.deferrableRecords == records && len(s.gathering.responses) == 0 && !s.mustPoll() &&
+	h.active = h.deferrableRecords == records && len(s.gatheringRound.responses) == 0 && !s.mustPoll() &&
 		h.expectsPublish(s.cfg.Now())
 	if h.active && began && s.stats.Held.Add(1) == 1 {
 		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
@@ -75,12 +75,12 @@ func (s *Shard) seal() {
 		s.flushingSince.Store(int64(s.cfg.Now()))
 	}
 	s.hold.onSealed()
-	s.gathering.times = s.timer.onSealed(s.gathering.times)
-	s.gathering.number = s.journal.Seal()
-	s.inFlight.Push(s.gathering)
-	s.gathering = pendingRound{}
+	s.gatheringRound.times = s.timer.onSealed(s.gatheringRound.times)
+	s.gatheringRound.number = s.journal.Seal()
+	s.inFlight.Push(s.gatheringRound)
+	s.gatheringRound = pendingRound{}
 	if n := len(s.freeResponseLists); n > 0 {
-		s.gathering.responses = s.freeResponseLists[n-1]
+		s.gatheringRound.responses = s.freeResponseLists[n-1]
 		s.freeResponseLists = s.freeResponseLists[:n-1]
 	}
 }
@@ -111,10 +111,10 @@ func (s *Shard) requestCapacity(err error) {
 // recordWriteTime measures the write of a flushed round. Rounds that went to the disk together count once.
 func (s *Shard) recordWriteTime(r *wal.Round) {
 	began, bytes := r.Submitted()
-	if began == s.lastTimedWrite {
+	if began == s.lastTimedWriteAt {
 		return
 	}
-	s.lastTimedWrite = began
+	s.lastTimedWriteAt = began
 	now, several := s.cfg.Now(), bytes > r.Bytes()
 	s.cfg.slowDisk.add(began, now)
 	if !s.inline.active.Load() { // inlineTurn measures itself
@@ -133,9 +133,9 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 		s.repl.onRoundFlushed(r, err)
 		return
 	}
-	owed := *s.inFlight.Front()
-	if owed.number != r.Number {
-		invariant.Fail("shard.responses_match_round", "shard", s.id, "round", r.Number, "expected", owed.number)
+	pending := *s.inFlight.Front()
+	if pending.number != r.Number {
+		invariant.Fail("shard.responses_match_round", "shard", s.id, "round", r.Number, "expected", pending.number)
 	}
 	s.inFlight.Pop()
 	since := time.Duration(0)
@@ -145,35 +145,35 @@ func (s *Shard) onRoundFlushed(r *wal.Round, err error) {
 	s.flushingSince.Store(int64(since))
 	if err != nil {
 		s.fail(err)
-		s.refuseResponses(&owed, s.failure.Load())
+		s.refuseResponses(&pending, s.failure.Load())
 		r.Release()
 		return
 	}
-	s.timer.onFlushed(&owed.times)
-	s.timer.onCommitted(&owed.times)
+	s.timer.onFlushed(&pending.times)
+	s.timer.onCommitted(&pending.times)
 	s.submitNextIfLarge()
-	s.commit(r, &owed)
+	s.commit(r, &pending)
 }
 
 // commit makes a flushed round visible on a standalone broker. It queues the round for the coordinator and the store,
 // responds to the producers, and only then wakes the other threads, because a wake-up costs more than encoding a small
 // round.
-func (s *Shard) commit(r *wal.Round, owed *pendingRound) {
+func (s *Shard) commit(r *wal.Round, pending *pendingRound) {
 	bytes := r.Bytes()
 	s.markCommitted(r)
 	urgent := s.handOverRound(r)
-	s.respondCommitted(owed)
+	s.respondCommitted(pending)
 	s.flushClients()
 	s.scheduleWakeups(bytes, urgent)
 }
 
 // respondCommitted sends the OKs of a round that markCommitted has seen.
-func (s *Shard) respondCommitted(owed *pendingRound) {
-	for i := range owed.responses {
-		s.assertCommitted(&owed.responses[i])
-		s.respondOK(&owed.responses[i])
+func (s *Shard) respondCommitted(pending *pendingRound) {
+	for i := range pending.responses {
+		s.assertCommitted(&pending.responses[i])
+		s.respondOK(&pending.responses[i])
 	}
-	s.recycleResponses(owed)
+	s.recycleResponses(pending)
 }
 
 func (s *Shard) markCommitted(r *wal.Round) {
@@ -208,9 +208,9 @@ func (s *Shard) sendToStore(r *wal.Round) {
 	s.stats.RoundBytes.Add(uint64(r.Bytes()))
 	s.stats.Evicted.Store(s.dedup.Evicted)
 	s.journal.SetCommitted(r.Number)
-	s.lastHandedOver = r.Number
+	s.lastHandedOverRound = r.Number
 	s.bytesSinceSweep += int64(r.Bytes())
-	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >= max(capacity/sweepDivisor, s.store.minSweepBytes.Load()) {
+	if _, capacity := s.journal.Usage(); s.bytesSinceSweep >= max(capacity/journalSweepDivisor, s.store.minSweepBytes.Load()) {
 		s.bytesSinceSweep = 0
 		s.store.requestSweep()
 	}
@@ -222,7 +222,7 @@ func (s *Shard) sendToStore(r *wal.Round) {
 func (s *Shard) scheduleWakeups(bytes int, urgent bool) {
 	switch {
 	case urgent && s.inline.active.Load():
-		s.inline.urgentCommit = true
+		s.inline.mustWakeCoordinator = true
 	case urgent:
 		s.coord.NudgeJournal(s.id)
 	}
@@ -242,12 +242,12 @@ func (s *Shard) wakeCoordAndStore() {
 }
 
 // recycleResponses empties a round's list of responses and keeps its memory for a later round.
-func (s *Shard) recycleResponses(owed *pendingRound) {
-	clear(owed.responses)
+func (s *Shard) recycleResponses(pending *pendingRound) {
+	clear(pending.responses)
 	if len(s.freeResponseLists) < 4 {
-		s.freeResponseLists = append(s.freeResponseLists, owed.responses[:0])
+		s.freeResponseLists = append(s.freeResponseLists, pending.responses[:0])
 	}
-	owed.responses = nil
+	pending.responses = nil
 }
 
 // responseRun gathers the OKs for a client's consecutive requests, because each call locks the client's queue.
@@ -257,8 +257,8 @@ type responseRun struct {
 	frames     []byte
 }
 
-// maxResponseRun is the size in bytes at which a responseRun is passed to its client.
-const maxResponseRun = 16 << 10
+// maxResponseRunBytes is the size in bytes at which a responseRun is passed to its client.
+const maxResponseRunBytes = 16 << 10
 
 // respondLocalDurability responds to the publishes of a flushed round that asked only for local durability.
 func (s *Shard) respondLocalDurability(e *pendingRound) {
@@ -290,13 +290,13 @@ func (s *Shard) respondOK(a *pendingResponse) {
 		}
 		return
 	}
-	r := &s.okRun
+	r := &s.pendingOKResponses
 	res := protocol.PubResult{
 		Durability: reportedDurability(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed),
 		Flags: a.flags,
 	}
 	for i := uint64(0); i < uint64(a.count); i++ {
-		if r.client != a.client || r.end != a.req+i || len(r.frames) >= maxResponseRun {
+		if r.client != a.client || r.end != a.req+i || len(r.frames) >= maxResponseRunBytes {
 			s.deliverResponseRun()
 			r.client, r.first, r.end = a.client, a.req+i, a.req+i
 		}
@@ -311,7 +311,7 @@ func (s *Shard) respondOK(a *pendingResponse) {
 }
 
 func (s *Shard) deliverResponseRun() {
-	r := &s.okRun
+	r := &s.pendingOKResponses
 	if r.client == nil {
 		return
 	}
@@ -373,15 +373,15 @@ func (s *Shard) fail(err error) {
 
 // refuseUncommitted refuses every publish that waits for a commit. Its message may still be committed.
 func (s *Shard) refuseUncommitted(f *port.Refusal) {
-	s.refuseResponses(&s.gathering, f)
+	s.refuseResponses(&s.gatheringRound, f)
 	for i := range s.inFlight.Len() {
 		s.refuseResponses(s.inFlight.At(i), f)
 	}
 }
 
-func (s *Shard) refuseResponses(owed *pendingRound, f *port.Refusal) {
-	for i := range owed.responses {
-		a := &owed.responses[i]
+func (s *Shard) refuseResponses(pending *pendingRound, f *port.Refusal) {
+	for i := range pending.responses {
+		a := &pending.responses[i]
 		if a.appendReq != nil {
 			refuseAppend(a.appendReq, f.Code, f.Text, true)
 			continue
@@ -392,9 +392,9 @@ func (s *Shard) refuseResponses(owed *pendingRound, f *port.Refusal) {
 		}
 		s.markForFlush(a.client)
 	}
-	clear(owed.responses)
-	owed.responses = owed.responses[:0]
-	owed.times.clearWaiting()
+	clear(pending.responses)
+	pending.responses = pending.responses[:0]
+	pending.times.clearWaiting()
 }
 
 func finishAppend(a *port.Append, part *partition, first uint64) {

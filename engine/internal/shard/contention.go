@@ -12,10 +12,10 @@ import (
 const (
 	// An inline turn that begins within backToBackGap of the end of the previous one has probably waited for it.
 	backToBackGap = 25 * time.Microsecond
-	// wakeCost is the approximate cost of the thread wake-up that an inline write saves.
-	wakeCost = 25 * time.Microsecond
-	// collisionWindow is about how many writes the average delay covers.
-	collisionWindow = 16
+	// threadWakeupCost is the approximate cost of the thread wake-up that an inline write saves.
+	threadWakeupCost = 25 * time.Microsecond
+	// contentionAverageWrites is about how many writes the average delay covers.
+	contentionAverageWrites = 16
 )
 
 // contention estimates how long an inline write delays other shards on average. A write that overlaps another shard's,
@@ -26,7 +26,7 @@ const (
 type contention struct {
 	lastShard, lastEnded atomic.Int64 // of the latest write
 	averageDelay         atomic.Int64
-	// high is set when averageDelay exceeds wakeCost, and cleared when it falls below half of that.
+	// high is set when averageDelay exceeds threadWakeupCost, and cleared when it falls below half of that.
 	high atomic.Bool
 }
 
@@ -40,19 +40,19 @@ func (c *contention) add(shard int, began, ended time.Duration, inline bool) (co
 		sample = min(ended-began, slowInlineWrite) / 2
 	}
 	delay := time.Duration(c.averageDelay.Load())
-	delay += (sample - delay) / collisionWindow
+	delay += (sample - delay) / contentionAverageWrites
 	c.averageDelay.Store(int64(delay))
-	if high := c.high.Load(); (high && delay < wakeCost/2) || (!high && delay > wakeCost) {
+	if high := c.high.Load(); (high && delay < threadWakeupCost/2) || (!high && delay > threadWakeupCost) {
 		c.high.Store(!high)
 	}
 	return collided
 }
 
 const (
-	// After backlogEnterWrites consecutive inline writes that had to wait, a follower writes on the shard's thread. It
-	// returns to inline writes after backlogExitWrites consecutive writes of a single round.
-	backlogEnterWrites = 8
-	backlogExitWrites  = 32
+	// After writesToEnterBacklog consecutive inline writes that had to wait, a follower writes on the shard's thread.
+	// It returns to inline writes after writesToExitBacklog consecutive writes of a single round.
+	writesToEnterBacklog = 8
+	writesToExitBacklog  = 32
 )
 
 // socketBacklog detects that a follower writes more slowly than its leader. When turns run inline, each round that
@@ -68,8 +68,8 @@ func (b *socketBacklog) addInlineWrite(waited bool) {
 	b.waitStreak++
 	if !waited {
 		b.waitStreak = 0
-	} else if b.waitStreak == backlogEnterWrites {
-		b.waitStreak, b.writesLeft = 0, backlogExitWrites
+	} else if b.waitStreak == writesToEnterBacklog {
+		b.waitStreak, b.writesLeft = 0, writesToExitBacklog
 	}
 }
 
@@ -78,7 +78,7 @@ func (b *socketBacklog) addShardThreadWrite(several bool) {
 	switch {
 	case b.writesLeft == 0:
 	case several:
-		b.writesLeft = backlogExitWrites
+		b.writesLeft = writesToExitBacklog
 	default:
 		b.writesLeft--
 	}

@@ -29,10 +29,10 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 				x.add(i%c.shards, now-c.takes, now, c.inline)
 			}
 		}
-		if write(collisionWindow, c.gap); x.high.Load() != c.want {
+		if write(contentionAverageWrites, c.gap); x.high.Load() != c.want {
 			t.Errorf("%s: high is %t", c.name, !c.want)
 		}
-		if write(3*collisionWindow, time.Millisecond); x.high.Load() {
+		if write(3*contentionAverageWrites, time.Millisecond); x.high.Load() {
 			t.Errorf("%s: still high at low load", c.name)
 		}
 	}
@@ -40,15 +40,15 @@ func TestContention_IsHighOnlyIfShardsDelayEachOther(t *testing.T) {
 
 func TestSocketBacklog_LastsWhileRoundsShareWrites(t *testing.T) {
 	var b socketBacklog
-	for i := range 10 * backlogEnterWrites {
-		b.addInlineWrite(i%backlogEnterWrites != 0)
+	for i := range 10 * writesToEnterBacklog {
+		b.addInlineWrite(i%writesToEnterBacklog != 0)
 	}
 	if b.addShardThreadWrite(true); b.active() {
 		t.Fatal("short bursts count as a backlog")
 	}
 	b.addInlineWrite(true)
-	for i := range 10 * backlogExitWrites {
-		if b.addShardThreadWrite(i%backlogExitWrites == 0); !b.active() {
+	for i := range 10 * writesToExitBacklog {
+		if b.addShardThreadWrite(i%writesToExitBacklog == 0); !b.active() {
 			t.Fatalf("no backlog at write %d", i)
 		}
 	}

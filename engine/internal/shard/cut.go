@@ -27,17 +27,18 @@ type Cut struct {
 }
 
 // Cut calls done with the cut at the given index, or with the newest cut if at is 0. It keeps the later rounds in
-// memory for pinDuration.
+// memory for historyPinDuration.
 func (s *Shard) Cut(at replica.Index, done func(Cut)) { s.post(func() { done(s.repl.pinCut(at)) }) }
 
-// KeepFor keeps the rounds that a follower lacks in memory for pinDuration, while the follower is not accepting rounds.
+// KeepFor keeps the rounds that a follower lacks in memory for historyPinDuration, while the follower is not accepting
+// rounds.
 func (s *Shard) KeepFor(peer replica.NodeID) {
 	s.post(func() {
 		r, lacks, now := s.repl, s.PeerFlushed(peer)+1, s.cfg.Now()
 		if now < r.pinnedUntil {
 			lacks = min(lacks, r.pinnedFrom)
 		}
-		r.pinnedFrom, r.pinnedUntil = lacks, now+pinDuration
+		r.pinnedFrom, r.pinnedUntil = lacks, now+historyPinDuration
 	})
 }
 
@@ -62,29 +63,29 @@ func (r *replication) pinCut(at replica.Index) Cut {
 	if r.receiver != nil || s.recycler.adopting || s.hasUnknownEnds() {
 		return Cut{} // some committed data is missing here
 	}
-	again := at > 0
-	if !again {
-		written := wal.RoundNumber(s.store.lastWritten.Load())
+	atGivenIndex := at > 0
+	if !atGivenIndex {
+		written := wal.RoundNumber(s.store.lastWrittenRound.Load())
 		for i := r.history.Len() - 1; i >= 0; i-- {
 			if r.history.At(i).round.Number <= written {
 				at = r.historyStart + replica.Index(i)
 				break
 			}
 		}
-		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwritten {
+		if at == 0 && r.history.Len() == 0 && written >= s.lastUnwrittenRound {
 			at = r.firstInMemory() - 1 // all rounds predate the start, and recovery has written them to segments
 		}
 	}
 	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 && (r.pinnedFrom < r.historyStart || now >= r.pinnedUntil) {
 		// There is no cut yet. Keep the newest round, which becomes one once it is written back.
-		r.pinnedFrom, r.pinnedUntil = r.historyStart+replica.Index(n)-1, now+pinDuration
+		r.pinnedFrom, r.pinnedUntil = r.historyStart+replica.Index(n)-1, now+historyPinDuration
 	}
 	// The follower continues with the rounds after the cut, so all of those must be sealed and in memory.
 	e, ok := r.log.EpochAt(at)
 	if at == 0 || !ok || at+1 < r.firstInMemory() || r.log.Last().Index < r.topicDropRound {
 		return Cut{}
 	}
-	r.pinnedFrom, r.pinnedUntil = at+1, s.cfg.Now()+pinDuration
+	r.pinnedFrom, r.pinnedUntil = at+1, s.cfg.Now()+historyPinDuration
 	c := Cut{Point: replica.Point{Epoch: e, Index: at}, Bytes: r.bytesUpTo(at), Commit: r.log.Commit()}
 	for _, parts := range s.topics {
 		for _, p := range parts {
@@ -96,8 +97,8 @@ func (r *replication) pinCut(at replica.Index) Cut {
 			}
 		}
 	}
-	if again {
-		c.Dropped, ok = r.droppedAfter(at)
+	if atGivenIndex {
+		c.Dropped, ok = r.droppedPositionsAfter(at)
 		if !ok {
 			return Cut{}
 		}
@@ -106,9 +107,10 @@ func (r *replication) pinCut(at replica.Index) Cut {
 	return c
 }
 
-// droppedAfter returns Cut.Dropped for the cut at an index, and fails if a later round is not in memory. Deleting a
-// topic removes its files, but a follower that catches up to an earlier point still gets every later round.
-func (r *replication) droppedAfter(at replica.Index) (list []peerwire.Position, ok bool) {
+// droppedPositionsAfter returns Cut.Dropped: the first sequence, in the rounds after index at, of each partition whose
+// topic was deleted. Such a partition has no files left, but a follower that continues from the cut still receives
+// those rounds and must know where its records begin. ok is false if a round that must be searched is not in memory.
+func (r *replication) droppedPositionsAfter(at replica.Index) (list []peerwire.Position, ok bool) {
 	if r.s.topicsWithoutFiles == (topicSet{}) {
 		return nil, true
 	}
@@ -134,7 +136,7 @@ func (r *replication) droppedAfter(at replica.Index) (list []peerwire.Position, 
 }
 
 // onTopicDropped prevents cuts until the gathering round is sealed. That round may hold records of the dropped topic,
-// which droppedAfter would not see.
+// which droppedPositionsAfter would not see.
 func (r *replication) onTopicDropped() {
 	if records, _ := r.s.journal.Gathered(); records > 0 {
 		r.topicDropRound = r.log.Last().Index + 1

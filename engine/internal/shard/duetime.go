@@ -12,8 +12,8 @@ type dueTimes struct {
 	requestedMs, assignedMs uint64
 }
 
-// timestampAndDelay returns a record's timestamp and delay. lastMs is the partition's latest timestamp; dueMs is 0 for
-// a plain delay.
+// timestampAndDelay returns a record's timestamp and delay. lastTimestampMs is the partition's latest timestamp; dueMs
+// is 0 for a plain delay.
 //
 // A record stores a long delay rounded up, so its timestamp is moved back by the excess. If an earlier record prevents
 // that, the message is due a little later, and so are those that follow for the same time.

@@ -57,7 +57,7 @@ func (r *replication) awaitFetched(upTo replica.Point, done func(replica.End)) {
 func (r *replication) maybeFinishFetch() {
 	a := r.fetchWaiter
 	if r.s.journal.Err() == nil && !r.awaitsSpace &&
-		(r.incoming.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
+		(r.incomingRounds.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
 		return
 	}
 	r.fetchWaiter = nil

@@ -15,7 +15,7 @@ import (
 type flushLatency struct {
 	estimate       int64 // nanoseconds
 	samples        int
-	usableEstimate atomic.Int64 // the estimate, once there are minSamples
+	usableEstimate atomic.Int64 // the estimate, once there are minLatencySamples
 	recent         recentSamples
 }
 
@@ -23,8 +23,8 @@ const (
 	// A sample moves the estimate by 1/latencyStepDivisor. Following a disk that becomes 20 times slower takes 50
 	// samples.
 	latencyStepDivisor = 16
-	// minSamples is how many samples a usable estimate needs.
-	minSamples = 32
+	// minLatencySamples is how many samples a usable estimate needs.
+	minLatencySamples = 32
 )
 
 // recentSamples has the last three samples, newest first; 0 is none. One goroutine adds, and any may read.
@@ -41,7 +41,7 @@ func (p *flushLatency) add(d time.Duration) {
 	p.recent.add(d)
 	sample, step := max(int64(d), 1), max(p.estimate/latencyStepDivisor, 1)
 	switch {
-	// Start from a median. An estimate that began at an outlier would still be far off after minSamples.
+	// Start from a median. An estimate that began at an outlier would still be far off after minLatencySamples.
 	case p.samples < len(p.recent):
 		_, _, median := p.recent.get()
 		p.estimate = int64(median)
@@ -51,15 +51,15 @@ func (p *flushLatency) add(d time.Duration) {
 		p.estimate = max(p.estimate-step, sample)
 	}
 	p.samples++
-	if p.samples >= minSamples {
+	if p.samples >= minLatencySamples {
 		p.usableEstimate.Store(p.estimate)
 	}
 }
 
-// mostlySlow reports whether two of the last three samples were slow.
-func (p *flushLatency) mostlySlow() bool {
+// recentSamplesSlow reports whether two of the last three samples were slow.
+func (p *flushLatency) recentSamplesSlow() bool {
 	_, _, median := p.recent.get()
-	return median > slowFlush
+	return median > slowFlushThreshold
 }
 
 // get returns the estimate, or 0 if there is none yet.
@@ -96,7 +96,7 @@ func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bo
 func (r *replication) replicaStats() []port.ReplicaStats {
 	r.progress.mu.Lock()
 	defer r.progress.mu.Unlock()
-	paces := currentLatencies(r.flushLatencies)
+	paces := currentFlushLatencies(r.flushLatencies)
 	list := []port.ReplicaStats{{Node: r.self, Pace: paces[0]}}
 	if !r.progress.log.Leading {
 		return list
@@ -128,7 +128,7 @@ func (r *replication) sampleLocalWrite(took time.Duration, backlog bool) {
 func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch, index replica.Index,
 	arrived time.Duration) {
 	i := slices.Index(r.peerIDs, peer)
-	if i < 0 || !r.leading || epoch != r.epoch || index <= r.followers[i].lastSampled {
+	if i < 0 || !r.leading || epoch != r.epoch || index <= r.followers[i].lastSampledIndex {
 		return
 	}
 	h := &r.followers[i]
@@ -136,7 +136,7 @@ func (r *replication) sampleFollowerAck(peer replica.NodeID, epoch replica.Epoch
 		return
 	}
 	if sealed := r.sealedAt(index); sealed != 0 {
-		h.lastSampled = index
+		h.lastSampledIndex = index
 		r.flushLatencies[i+1].add(arrived - sealed)
 	}
 }
@@ -164,23 +164,23 @@ func (r *replication) suspendSampling(peer replica.NodeID) {
 // Paces returns the nodes, this one first, and how long rounds take to reach each one's disk; 0 is unknown.
 func (s *Shard) Paces() (ids []replica.NodeID, paces []time.Duration) {
 	r := s.repl
-	return append([]replica.NodeID{r.self}, r.peerIDs...), currentLatencies(r.flushLatencies)
+	return append([]replica.NodeID{r.self}, r.peerIDs...), currentFlushLatencies(r.flushLatencies)
 }
 
-// currentLatencies returns the estimates, this node's first. They follow a very slow disk too late, because it yields
-// few samples. So if this node's last three writes were all slow, it returns the fastest of those, and the median of
-// the last three for the others, whose disks may have become slow at the same time.
-func currentLatencies(paces []flushLatency) []time.Duration {
-	list := make([]time.Duration, len(paces))
-	_, own, _ := paces[0].recent.get()
-	for i := range paces {
+// currentFlushLatencies returns the estimates, this node's first. They follow a very slow disk too late, because it
+// yields few samples. So if this node's last three writes were all slow, it returns the fastest of those, and the
+// median of the last three for the others, whose disks may have become slow at the same time.
+func currentFlushLatencies(estimates []flushLatency) []time.Duration {
+	list := make([]time.Duration, len(estimates))
+	_, own, _ := estimates[0].recent.get()
+	for i := range estimates {
 		switch {
-		case own <= slowFlush:
-			list[i] = paces[i].get()
+		case own <= slowFlushThreshold:
+			list[i] = estimates[i].get()
 		case i == 0:
 			list[i] = own
 		default:
-			_, _, list[i] = paces[i].recent.get()
+			_, _, list[i] = estimates[i].recent.get()
 		}
 	}
 	return list
@@ -189,7 +189,7 @@ func currentLatencies(paces []flushLatency) []time.Duration {
 // Resample makes a leader seal a round, even an empty one, if its last write was slow but not all of the last three.
 // A slow disk is then recognized without further traffic.
 func (s *Shard) Resample() {
-	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlush && fastest <= slowFlush {
+	if newest, fastest, _ := s.repl.flushLatencies[0].recent.get(); newest > slowFlushThreshold && fastest <= slowFlushThreshold {
 		s.post(func() { s.repl.needsProbeRound = s.repl.leading })
 	}
 }

@@ -40,7 +40,7 @@ func TestPace_IgnoresAnEarlyOutlier(t *testing.T) {
 	for _, outlier := range []time.Duration{time.Microsecond, time.Minute} {
 		for at := range 4 {
 			var p flushLatency
-			for i := range minSamples {
+			for i := range minLatencySamples {
 				if i == at {
 					p.add(outlier)
 				}

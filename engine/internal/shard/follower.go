@@ -15,7 +15,7 @@ import (
 // enqueueIncoming adds a peer's round to the backlog for the journal. It may drop the round, which is then sent again.
 func (r *replication) enqueueIncoming(pf *peerFrame) {
 	if pf.kind == frameAppend && pf.append.Epoch == r.epoch {
-		r.highestOffered = max(r.highestOffered, pf.append.Prev.Index, pf.append.Point.Index)
+		r.highestOfferedIndex = max(r.highestOfferedIndex, pf.append.Prev.Index, pf.append.Point.Index)
 		if r.awaitsSpace { // otherwise tryAppendFrame applies the commit index
 			r.log.LeaderCommit(pf.append.Epoch, pf.append.Commit)
 			r.advanceCommit()
@@ -23,21 +23,21 @@ func (r *replication) enqueueIncoming(pf *peerFrame) {
 	}
 	// A leader accepts no rounds, and neither does a node in a catch-up, which ends by reopening the engine. While the
 	// first round waits for disk space the backlog stays short, because a long one would hold up the other logs.
-	if r.incoming.Len() >= maxIncoming || r.leading || r.receiver != nil ||
-		(r.awaitsSpace && r.incoming.Len() >= maxIncomingWhileFull) {
+	if r.incomingRounds.Len() >= maxIncomingRounds || r.leading || r.receiver != nil ||
+		(r.awaitsSpace && r.incomingRounds.Len() >= maxIncomingRoundsDiskFull) {
 		pf.drop()
 		return
 	}
-	r.incoming.Push(pf)
+	r.incomingRounds.Push(pf)
 }
 
 func (r *replication) dropIncoming() {
-	for r.incoming.Len() > 0 {
-		pf := *r.incoming.Front()
-		r.incoming.Pop()
+	for r.incomingRounds.Len() > 0 {
+		pf := *r.incomingRounds.Front()
+		r.incomingRounds.Pop()
 		pf.drop()
 	}
-	r.awaitsSpace, r.quorumNeedsUpTo = false, 0
+	r.awaitsSpace, r.quorumNeedsUpToIndex = false, 0
 }
 
 // appendIncoming appends the leader's rounds, and those that this node has fetched, to the journal.
@@ -55,19 +55,19 @@ func (r *replication) appendIncoming() {
 // appendFrames handles the incoming frames until one has to wait.
 func (r *replication) appendFrames() {
 	s := r.s
-	for r.incoming.Len() > 0 && s.journal.Err() == nil {
-		pf := *r.incoming.Front()
+	for r.incomingRounds.Len() > 0 && s.journal.Err() == nil {
+		pf := *r.incomingRounds.Front()
 		if len(pf.bytes()) > 0 && s.journal.Busy() {
 			return
 		}
-		if r.awaitsSpace && r.decideSpaceWait(pf) {
+		if r.awaitsSpace && r.mustWaitForDiskSpace(pf) {
 			r.log.Doubt() // as in maybeHoldForSpace
 			return
 		}
 		if !r.tryAppendFrame(pf) {
 			return
 		}
-		r.incoming.Pop()
+		r.incomingRounds.Pop()
 		r.awaitsSpace = false
 		pf.drop()
 	}
@@ -161,8 +161,8 @@ func (r *replication) truncateFrom(from replica.Index) {
 	}
 }
 
-// sendFlushed reports to the leader how far the log is flushed here, unless it has already reported that.
-func (r *replication) sendFlushed() {
+// sendFlushedAck reports to the leader how far the log is flushed here, unless it has already reported that.
+func (r *replication) sendFlushedAck() {
 	epoch, index := r.log.Ack()
 	if epoch == 0 || r.leader == 0 || r.receiver != nil {
 		return
@@ -197,7 +197,7 @@ func (s *Shard) applyPeerRound(r *wal.Round) {
 				if !mutant.Is("windows-forgotten") {
 					s.dedup.Replay(e.Stream, &rec)
 				}
-				p.lastMs = max(p.lastMs, rec.TimestampMs)
+				p.lastTimestampMs = max(p.lastTimestampMs, rec.TimestampMs)
 			}
 		case wal.Replica:
 		}

@@ -14,8 +14,8 @@ func (s *Shard) FindFuture(limitMs uint64, found func([]FuturePartition)) {
 		var list []FuturePartition
 		for _, partitions := range s.topics {
 			for _, p := range partitions {
-				if p != nil && p.lastMs > limitMs {
-					list = append(list, FuturePartition{p.stream.Topic, p.stream.Partition, p.lastMs})
+				if p != nil && p.lastTimestampMs > limitMs {
+					list = append(list, FuturePartition{p.stream.Topic, p.stream.Partition, p.lastTimestampMs})
 				}
 			}
 		}

@@ -111,7 +111,7 @@ func (h *heldAppends) maybeHold(s *Shard, a *pendingResponse) bool {
 	if !a.appendReq.Transactional || s.id == 0 || s.repl == nil {
 		return false
 	}
-	n := s.repl.respondedCount()
+	n := s.repl.respondedRoundCount()
 	if n > 0 {
 		h.Push(heldAppend{*a, s.inFlight.At(n - 1).number})
 	}
@@ -121,7 +121,7 @@ func (h *heldAppends) maybeHold(s *Shard, a *pendingResponse) bool {
 // releaseReady reports the outcomes whose rounds have been handed over. It reports all of them once this node has
 // failed or stopped leading, because it then takes no backup cut and accepts no transaction commit.
 func (h *heldAppends) releaseReady(s *Shard) {
-	for h.Len() > 0 && (h.Front().round <= s.lastHandedOver || !s.repl.leading || s.failure.Load() != nil) {
+	for h.Len() > 0 && (h.Front().round <= s.lastHandedOverRound || !s.repl.leading || s.failure.Load() != nil) {
 		a := h.Pop()
 		finishAppend(a.appendReq, a.part, uint64(a.seq))
 	}

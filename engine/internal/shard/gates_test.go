@@ -13,11 +13,11 @@ func (c *appendCounter) Appended(*port.Append) { *c++ }
 
 func TestHeldAppends_WaitUntilTheLoopHasTheirRound(t *testing.T) {
 	for name, release := range map[string]func(*Shard){
-		"the leader has flushed the round": func(s *Shard) { s.lastHandedOver = 7 },
+		"the leader has flushed the round": func(s *Shard) { s.lastHandedOverRound = 7 },
 		"the leader is deposed":            func(s *Shard) { s.repl.leading = false },
 	} {
 		s := bareShard(new(time.Duration))
-		s.id, s.repl, s.lastHandedOver = 1, &replication{s: s, leading: true}, 6
+		s.id, s.repl, s.lastHandedOverRound = 1, &replication{s: s, leading: true}, 6
 		s.inFlight.Push(pendingRound{number: 7, repl: replicaRound{responded: true}})
 		s.inFlight.Push(pendingRound{number: 8})
 		var plain, transactional appendCounter

@@ -13,8 +13,8 @@ import (
 // belongs to the store's goroutine.
 type hiddenTopicDamage struct {
 	// quarantined lists the quarantined partitions that belong to a hidden topic, or whose topic is not known yet.
-	quarantined   []wal.StreamID
-	suspectBounds sync.Map // the results of wal.Store.Contain, by topic id
+	quarantined          []wal.StreamID
+	suspectBoundsByTopic sync.Map // the results of wal.Store.Contain, by topic id
 }
 
 func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
@@ -28,7 +28,7 @@ func (d *hiddenTopicDamage) addReports(reports ...wal.QuarantineReport) {
 // step has the store confine the damage in each hidden partition, and reopens the partitions whose quarantine has
 // ended. It does nothing while another node may take over.
 func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
-	if len(d.quarantined) == 0 || (s.repl != nil && !s.repl.keepsLeading.Load()) {
+	if len(d.quarantined) == 0 || (s.repl != nil && !s.repl.leadsDespiteDamage.Load()) {
 		return
 	}
 	d.quarantined = slices.DeleteFunc(d.quarantined, func(id wal.StreamID) bool {
@@ -38,7 +38,7 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 		}
 		before, quarantined := store.Contain(id)
 		if before != d.suspectBefore(id.Topic) {
-			d.suspectBounds.Store(id.Topic, before)
+			d.suspectBoundsByTopic.Store(id.Topic, before)
 		}
 		if !quarantined {
 			s.post(func() { s.partitionOf(id.Topic, id.Partition).quarantineText = "" })
@@ -49,7 +49,7 @@ func (d *hiddenTopicDamage) step(store *wal.Store, s *Shard) {
 }
 
 func (d *hiddenTopicDamage) suspectBefore(topic uint16) wal.Sequence {
-	stored, _ := d.suspectBounds.Load(topic)
+	stored, _ := d.suspectBoundsByTopic.Load(topic)
 	before, _ := stored.(wal.Sequence)
 	return before
 }

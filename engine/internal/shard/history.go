@@ -49,10 +49,10 @@ func (r *replication) pointBeforeMemory() replica.Point {
 	return replica.Point{Epoch: replica.Epoch(round.LogPrev()), Index: lowest - 1}
 }
 
-// The rounds after a cut stay in memory for pinDuration, unless the history reaches pinnedHistoryFactor times its usual
-// limit.
+// The rounds after a cut stay in memory for historyPinDuration, unless the history reaches pinnedHistoryFactor times
+// its usual limit.
 const (
-	pinDuration         = 10 * time.Second
+	historyPinDuration  = 10 * time.Second
 	pinnedHistoryFactor = 3
 )
 
@@ -89,9 +89,9 @@ func (r *replication) evictOldest() {
 // freeMemory releases about an eighth of maxHistoryBytes from the history. It releases pinned rounds too, but no round
 // that the store still holds. A follower that needs those rounds catches up in bulk.
 func (r *replication) freeMemory() {
-	written := wal.RoundNumber(r.s.store.lastWritten.Load())
-	least := r.historyBytes - r.maxHistoryBytes/8
-	for r.history.Len() > 1 && r.historyBytes > least && r.history.Front().round.Number <= written {
+	written := wal.RoundNumber(r.s.store.lastWrittenRound.Load())
+	targetBytes := r.historyBytes - r.maxHistoryBytes/8
+	for r.history.Len() > 1 && r.historyBytes > targetBytes && r.history.Front().round.Number <= written {
 		r.evictOldest()
 	}
 }

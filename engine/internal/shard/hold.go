@@ -12,8 +12,8 @@ const (
 	frequentPublishGap = 700 * time.Microsecond
 	// maxRoundHold is how long after the last publish a round waits at most.
 	maxRoundHold = 2 * frequentPublishGap
-	// maxSampledGap is the most that one pause counts for in the average.
-	maxSampledGap = 2 * maxRoundHold
+	// maxSampledPublishGap is the most that one pause counts for in the average.
+	maxSampledPublishGap = 2 * maxRoundHold
 )
 
 // roundHold lets ACKs share the flushes of publishes. At moderate rates each message would otherwise cost two flushes,
@@ -30,11 +30,11 @@ type roundHold struct {
 	active, lastHadDeferrable bool
 }
 
-func newRoundHold() roundHold { return roundHold{averageGap: maxSampledGap} }
+func newRoundHold() roundHold { return roundHold{averageGap: maxSampledPublishGap} }
 
 // notePublish notes that publishes were appended at now.
 func (h *roundHold) notePublish(now time.Duration) {
-	h.averageGap += (min(now-h.lastPublish, maxSampledGap) - h.averageGap) / 8
+	h.averageGap += (min(now-h.lastPublish, maxSampledPublishGap) - h.averageGap) / 8
 	h.lastPublish = now
 }
 

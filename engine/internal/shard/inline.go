@@ -27,10 +27,10 @@ const (
 	maxInlineTurns  = 4
 	maxInlinePasses = 3
 	// If inline writes average more than slowInlineWrite, inline execution pauses for inlinePause. One write counts for
-	// at most maxWriteSample.
-	slowInlineWrite = time.Millisecond
-	maxWriteSample  = 4 * time.Millisecond
-	inlinePause     = 200 * time.Millisecond
+	// at most maxInlineWriteSample.
+	slowInlineWrite      = time.Millisecond
+	maxInlineWriteSample = 4 * time.Millisecond
+	inlinePause          = 200 * time.Millisecond
 )
 
 // executor is a Device that can run an operation on any thread, see ring.Ring.Execute.
@@ -53,8 +53,8 @@ type inlineDisk struct {
 	// averageWrite is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	averageWrite, pausedUntil time.Duration
 	backlog                   socketBacklog
-	// urgentCommit is set if an inline turn has committed something that the coordinator must see at once.
-	urgentCommit bool
+	// mustWakeCoordinator is set if an inline turn has committed something that the coordinator must see at once.
+	mustWakeCoordinator bool
 	// active is set while an inline turn runs; its thread checks the inbox again afterwards. It changes under turnMu.
 	active atomic.Bool
 }
@@ -62,20 +62,20 @@ type inlineDisk struct {
 // alarm is a sleeping goroutine's deadline, which other threads move without a lock. Moving it later costs no wake-up:
 // the sleeper finds out when its timer expires, and sleeps on.
 type alarm struct {
-	due      atomic.Int64
-	armedFor atomic.Int64 // when the sleeper looks at due next, at the latest
+	due         atomic.Int64
+	nextCheckAt atomic.Int64 // when the sleeper looks at due next, at the latest
 }
 
 // move sets the deadline, and reports whether the sleeper must be woken to meet it.
 func (a *alarm) move(due time.Duration) (wake bool) {
 	a.due.Store(int64(due))
-	return int64(due) < a.armedFor.Load()
+	return int64(due) < a.nextCheckAt.Load()
 }
 
 // arm returns when the sleeper must wake. It reads due again in case a concurrent move saw the previous timer.
 func (a *alarm) arm() time.Duration {
 	due := a.due.Load()
-	a.armedFor.Store(due)
+	a.nextCheckAt.Store(due)
 	return time.Duration(min(due, a.due.Load()))
 }
 
@@ -95,9 +95,9 @@ func (d *inlineDisk) Poll() (n int) {
 func (s *Shard) wait(next time.Duration) error {
 	due := min(next, s.hold.deadline(s.cfg.Now()))
 	timeout := s.sleepTimeout(due)
-	share := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
+	allowInline := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() &&
 		(s.repl == nil || s.repl.inSteadyState())
-	if !share {
+	if !allowInline {
 		_, err := s.disk.Wait(timeout)
 		return err
 	}
@@ -145,8 +145,8 @@ func (s *Shard) runInline() (urgent bool) {
 			return urgent
 		}
 		wake := s.inlineTurn()
-		urgent = urgent || s.inline.urgentCommit
-		s.inline.urgentCommit = false
+		urgent = urgent || s.inline.mustWakeCoordinator
+		s.inline.mustWakeCoordinator = false
 		s.turnMu.Unlock()
 		if wake {
 			s.inbox.Rouse()
@@ -207,7 +207,7 @@ func (s *Shard) mayWriteInline() bool {
 	switch {
 	case bytes > wal.DefaultInlineRoundBytes || (s.repl != nil && !s.repl.inSteadyState()):
 		return false
-	case bytes == 0 && (s.repl == nil || s.repl.incoming.Len() == 0):
+	case bytes == 0 && (s.repl == nil || s.repl.incomingRounds.Len() == 0):
 		return true // there is nothing to write, as after a follower's acknowledgement
 	}
 	return !s.cfg.contention.high.Load() && !s.inline.backlog.active()
@@ -227,7 +227,7 @@ func (l *inlineDisk) scheduleJournalStep(now time.Duration, growing bool) {
 
 // recordWrite adds a write's duration to the average.
 func (l *inlineDisk) recordWrite(now, took time.Duration) {
-	l.averageWrite += (min(took, maxWriteSample) - l.averageWrite) / 8
+	l.averageWrite += (min(took, maxInlineWriteSample) - l.averageWrite) / 8
 	if l.averageWrite > slowInlineWrite {
 		l.averageWrite, l.pausedUntil = 0, now+inlinePause
 	}
@@ -248,7 +248,7 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 	began, before := cfg.Now(), set.committedRounds()
 	set.runInline(control)
 	// Only writes lower the contention, so it is out of date once they have stopped.
-	writing := began-time.Duration(cfg.contention.lastEnded.Load()) < 2*interval+slowFlush
+	writing := began-time.Duration(cfg.contention.lastEnded.Load()) < 2*interval+slowFlushThreshold
 	if set.committedRounds() == before && !(writing && cfg.contention.high.Load()) {
 		return
 	}
@@ -291,9 +291,9 @@ func (set Set) committedRounds() (n uint64) {
 	return n
 }
 
-// offerMessage queues a small message without waking a sleeping shard, if turns can run inline. It then reports inline,
-// and the caller must call Set.RunInline soon.
-func (s *Shard) offerMessage(m message, small bool) (ok, inline bool) {
+// queueForInlineTurn queues a small message without waking a sleeping shard, if turns can run inline. It then reports
+// inline, and the caller must call Set.RunInline soon.
+func (s *Shard) queueForInlineTurn(m message, small bool) (ok, inline bool) {
 	// Under contention, the shard's thread writes anyway. Only a follower's acknowledgement needs no write.
 	wake := s.cfg.contention.high.Load() && !s.cfg.Paced && (m.frame == nil || m.frame.kind != frameFlushed)
 	if small && s.canInline() && !wake {

@@ -42,12 +42,14 @@ type followerState struct {
 	unacked      bool
 	waitingSince time.Duration
 	acked        replica.Index
-	// behind is set if it needs rounds that are no longer in memory. notifiedAt is when it was last notified of that.
-	behind     bool
-	notifiedAt time.Duration
-	// lastSampled is the newest round that was sampled for its flush latency. No round is sampled while it catches up.
-	lastSampled    replica.Index
-	catchupTracker catchupTracker
+	// behind is set if it needs rounds that are no longer in memory. behindNotifiedAt is when it was last notified of
+	// that.
+	behind           bool
+	behindNotifiedAt time.Duration
+	// lastSampledIndex is the newest round that was sampled for its flush latency. No round is sampled while it catches
+	// up.
+	lastSampledIndex replica.Index
+	catchupTracker   catchupTracker
 }
 
 // stepDown ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
@@ -124,10 +126,10 @@ func (r *replication) maybeSealRound() {
 	}
 	r.needsOpeningRound, r.needsProbeRound, r.onProbed = false, false, nil
 	s.hold.onSealed()
-	r.submitRound(stamp.Point, stamp.Ticket, s.gathering.responses)
-	s.gathering = pendingRound{}
+	r.submitRound(stamp.Point, stamp.Ticket, s.gatheringRound.responses)
+	s.gatheringRound = pendingRound{}
 	if n := len(s.freeResponseLists); n > 0 {
-		s.gathering.responses = s.freeResponseLists[n-1]
+		s.gatheringRound.responses = s.freeResponseLists[n-1]
 		s.freeResponseLists = s.freeResponseLists[:n-1]
 	}
 	r.sendToFollowers()
@@ -161,9 +163,9 @@ func (r *replication) submitRound(p replica.Point, ticket uint64, responses []pe
 	r.writeTickets.Push(ticket)
 	r.sealedBytes += int64(round.Bytes())
 	s.inFlight.Push(pendingRound{number: round.Number, responses: responses, repl: replicaRound{
-		round: round, point: p, ticket: ticket, cumulativeBytes: r.sealedBytes, sealedAt: s.cfg.Now(),
+		round: round, point: p, writeTicket: ticket, cumulativeBytes: r.sealedBytes, sealedAt: s.cfg.Now(),
 	}})
-	s.inFlight.Back().times = s.timer.onSealed(s.gathering.times)
+	s.inFlight.Back().times = s.timer.onSealed(s.gatheringRound.times)
 }
 
 // sendToFollowers sends each follower the rounds that it lacks, as far as the transport accepts them.
@@ -208,10 +210,10 @@ func (r *replication) sendToFollowers() {
 // notifyBehind periodically tells a follower that it needs rounds that are no longer in memory.
 func (r *replication) notifyBehind(i int) {
 	h, now := &r.followers[i], r.s.cfg.Now()
-	if h.behind && now-h.notifiedAt < resendAfter {
+	if h.behind && now-h.behindNotifiedAt < resendAfter {
 		return
 	}
-	h.behind, h.notifiedAt = true, now
+	h.behind, h.behindNotifiedAt = true, now
 	r.peers.Bulk(r.peerIDs[i], &peerwire.Behind{
 		Transfer: peerwire.Transfer{Log: uint16(r.s.id)}, Epoch: r.epoch, Base: r.pointBeforeMemory(),
 		Committed: r.commitPoint(),
@@ -224,15 +226,15 @@ func (r *replication) resendUnacked(now time.Duration) (next time.Duration) {
 	for i, peer := range r.peerIDs {
 		h := &r.followers[i]
 		if h.behind {
-			next = min(next, h.notifiedAt+resendAfter)
+			next = min(next, h.behindNotifiedAt+resendAfter)
 		}
-		has, _ := r.log.PeerWindow(peer)
+		acked, _ := r.log.PeerWindow(peer)
 		if !r.log.Unanswered(peer) {
 			h.unacked = false
 			continue
 		}
-		if !h.unacked || has != h.acked {
-			h.unacked, h.acked, h.waitingSince = true, has, now
+		if !h.unacked || acked != h.acked {
+			h.unacked, h.acked, h.waitingSince = true, acked, now
 		}
 		if now-h.waitingSince >= resendAfter {
 			h.waitingSince = now

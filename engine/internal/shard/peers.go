@@ -34,8 +34,8 @@ func (s *Shard) Reject(from replica.NodeID, f *peerwire.Reject) (inline bool) {
 func (s *Shard) Bulk(from replica.NodeID, frame peerwire.BulkFrame, payload peerwire.Payload) (inline bool) {
 	switch f := frame.(type) {
 	case *peerwire.Fetch:
-		_, inline = s.offerMessage(
-			message{kind: msgDo, fn: func() { s.repl.serveFetch(&fetchRequest{from, *f}) }}, true)
+		_, inline = s.queueForInlineTurn(
+			message{kind: msgRunFunc, fn: func() { s.repl.serveFetch(&fetchRequest{from, *f}) }}, true)
 		return inline
 	case *peerwire.Fetched:
 		pf := newFrame(frameFetched, from, payload)
@@ -49,7 +49,7 @@ func (s *Shard) Bulk(from replica.NodeID, frame peerwire.BulkFrame, payload peer
 }
 
 func (s *Shard) postFrame(pf *peerFrame, small bool) (inline bool) {
-	ok, inline := s.offerMessage(message{kind: msgPeer, frame: pf}, small)
+	ok, inline := s.queueForInlineTurn(message{kind: msgPeer, frame: pf}, small)
 	if !ok {
 		pf.drop()
 	}

@@ -46,7 +46,7 @@ func (j *journalPort) ProposeWrite(journal int, w *port.Write) bool {
 }
 
 func (j *journalPort) AcknowledgedUnflushed(journal int) bool {
-	return j.set[journal].ackedUnflushed.Load()
+	return j.set[journal].hasAckedUnflushedRound.Load()
 }
 
 func (j *journalPort) Flush() {

@@ -17,16 +17,16 @@ type sharedProgress struct {
 	sealedBytes int64 // replication.sealedBytes
 	// writingSince is when the oldest round that is not flushed here was submitted, or 0.
 	writingSince time.Duration
-	// hasUnsealed is set while accepted records are not in a sealed round yet. It is set without mu, and cleared under
-	// it.
-	hasUnsealed atomic.Bool
-	// queuedDoubts counts the calls of LeaderCommit with doubt set that log does not reflect yet.
-	queuedDoubts atomic.Int32
+	// hasUnsealedRecords is set while accepted records are not in a sealed round yet. It is set without mu, and cleared
+	// under it.
+	hasUnsealedRecords atomic.Bool
+	// queuedStaleHeartbeats counts the calls of LeaderCommit with doubt set that log does not reflect yet.
+	queuedStaleHeartbeats atomic.Int32
 }
 
 // Doubting reports whether the shard has yet to process a heartbeat that may be outdated. Processing it may mark the
 // log as incomplete. Call it before Progress.
-func (s *Shard) Doubting() bool { return s.repl.progress.queuedDoubts.Load() > 0 }
+func (s *Shard) Doubting() bool { return s.repl.progress.queuedStaleHeartbeats.Load() > 0 }
 
 // Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when
 // the oldest round that is not flushed here was submitted, or 0.
@@ -73,17 +73,17 @@ func (r *replication) publishProgress() {
 		q := &p.Peers[i]
 		q.LagBytes = r.bytesAfter(q.Flushed)
 	}
-	stalled := time.Duration(0)
+	writingSince := time.Duration(0)
 	if f := &r.s.inFlight; f.Len() > 0 && !f.Back().repl.flushed {
-		stalled = r.s.journal.WritingSince()
-		r.s.timer.stats.Flushing.Store(int64(stalled)) // queued rounds start their write later than their seal
+		writingSince = r.s.journal.WritingSince()
+		r.s.timer.stats.Flushing.Store(int64(writingSince)) // queued rounds start their write later than their seal
 	}
 	gathered, _ := r.s.journal.Gathered()
 	g := &r.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.writingSince, g.sealedBytes = stalled, r.sealedBytes
-	g.hasUnsealed.Store(gathered > 0)
+	g.writingSince, g.sealedBytes = writingSince, r.sealedBytes
+	g.hasUnsealedRecords.Store(gathered > 0)
 	if sameProgress(p, &g.log) {
 		return
 	}

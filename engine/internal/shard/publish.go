@@ -26,16 +26,17 @@ type proposal struct {
 	keyLen            int
 	sourceIncarnation uint64 // of a dead letter: the incarnation of its source topic
 	flags             uint16 // of a dead letter's record
-	minMs             uint64 // lower bound of a dead letter's timestamp
+	minTimestampMs    uint64 // lower bound of a dead letter's timestamp
 	// deferrable is set for a ledger record that may wait for the next publish; see roundHold.
 	deferrable bool
 }
 
 const (
-	// A sweep is requested after each 1/sweepDivisor of the journal, or later if sweeps have many files to flush.
-	sweepDivisor = 4
-	// maxPooledProposal keeps a proposal that once held a huge message out of the pool.
-	maxPooledProposal = 1 << 20
+	// A sweep is requested after each 1/journalSweepDivisor of the journal, or later if sweeps have many files to
+	// flush.
+	journalSweepDivisor = 4
+	// maxPooledProposalBytes keeps a proposal that once held a huge message out of the pool.
+	maxPooledProposalBytes = 1 << 20
 	// The coordinator and the store are woken at most maxWakeDelay after a round is handed over, or once wakeAfterBytes
 	// have been.
 	maxWakeDelay   = 50 * time.Millisecond
@@ -65,7 +66,7 @@ func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *
 	p := proposalPool.Get().(*proposal)
 	key, value := rec.Key, rec.Value
 	p.stream, p.id, p.keyLen, p.deferrable = stream, id, len(key), false
-	p.sourceIncarnation, p.flags, p.minMs = rec.ProducerSeq, rec.Flags, rec.TimestampMs
+	p.sourceIncarnation, p.flags, p.minTimestampMs = rec.ProducerSeq, rec.Flags, rec.TimestampMs
 	p.value = slices.Grow(p.value[:0], len(key)+len(head)+len(value))
 	p.value = append(append(append(p.value, key...), head...), value...)
 	return s.postProposal(p)
@@ -79,7 +80,7 @@ func (s *Shard) postProposal(p *proposal) error {
 }
 
 func (p *proposal) recycle() {
-	if cap(p.value) <= maxPooledProposal {
+	if cap(p.value) <= maxPooledProposalBytes {
 		proposalPool.Put(p)
 	}
 }
@@ -105,9 +106,8 @@ func (s *Shard) appendBacklogs() {
 	s.appendPublishBacklog(math.MaxInt)
 }
 
-// appendPublishBacklog appends or refuses queued publishes, unless they have to wait. It appends no more than the limit
-// most.
-func (s *Shard) appendPublishBacklog(most int) {
+// appendPublishBacklog appends or refuses queued publishes, unless they have to wait. It appends no more than limit.
+func (s *Shard) appendPublishBacklog(limit int) {
 	if s.publishes.Len() == 0 {
 		return
 	}
@@ -120,7 +120,7 @@ func (s *Shard) appendPublishBacklog(most int) {
 		return // writeback or a follower lags: publishes wait, and are refused once the queue is full
 	}
 	_, before := s.journal.Gathered()
-	s.appendPublishes(full, most)
+	s.appendPublishes(full, limit)
 	_, after := s.journal.Gathered()
 	if after > before {
 		s.hold.notePublish(s.cfg.Now())
@@ -130,13 +130,13 @@ func (s *Shard) appendPublishBacklog(most int) {
 	}
 }
 
-// appendPublishes appends queued publishes while they fit the round, up to the limit most. If full is set, it refuses
-// new messages with that error.
-func (s *Shard) appendPublishes(full *port.Refusal, most int) {
+// appendPublishes appends queued publishes while they fit the round, up to limit. If full is set, it refuses new
+// messages with that error.
+func (s *Shard) appendPublishes(full *port.Refusal, limit int) {
 	for s.publishes.Len() > 0 {
 		b := *s.publishes.Front()
 		for ; s.nextRequest < len(b.requests); s.nextRequest++ {
-			if most--; most < 0 {
+			if limit--; limit < 0 {
 				return
 			}
 			if !s.publish(b, &b.requests[s.nextRequest], full) {
@@ -150,7 +150,7 @@ func (s *Shard) appendPublishes(full *port.Refusal, most int) {
 // finishBatch removes the first batch, b, once all its requests are handled.
 func (s *Shard) finishBatch(b *pubBatch) {
 	if s.repl != nil {
-		s.repl.progress.hasUnsealed.Store(true) // before queuedBytes drops; see Settled
+		s.repl.progress.hasUnsealedRecords.Store(true) // before queuedBytes drops; see Settled
 	}
 	s.queuedBytes.Add(-b.bytes)
 	b.recycle()
@@ -217,7 +217,7 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 		s.coord.Refused(p.id, f.Text)
 		return true
 	}
-	ms := max(s.nowMs, part.lastMs, p.minMs)
+	ms := max(s.nowMs, part.lastTimestampMs, p.minTimestampMs)
 	s.scratchRecord = wal.Record{
 		Sequence: part.last + 1, Flags: p.flags, ProducerSeq: p.sourceIncarnation, TimestampMs: ms,
 		LeaderEpoch: s.epoch, Key: p.value[:p.keyLen], Value: p.value[p.keyLen:],
@@ -229,7 +229,7 @@ func (s *Shard) appendProposedMessage(p *proposal) bool {
 	switch {
 	case err == nil:
 		part.last++
-		part.lastMs = ms
+		part.lastTimestampMs = ms
 		return true
 	case errors.Is(err, wal.ErrRoundFull):
 		return false
@@ -254,7 +254,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	part := s.partitionOf(r.topic, r.partition)
 	if part.quarantineText != "" {
 		// Another node with an intact copy is about to lead, so the producer gets an error that it retries.
-		if s.repl != nil && !s.repl.keepsLeading.Load() {
+		if s.repl != nil && !s.repl.leadsDespiteDamage.Load() {
 			s.refuse(r, protocol.CodeReadOnlyDegraded, damagedLeaderText)
 		} else {
 			s.refuse(r, protocol.CodeInternal, part.quarantineText)
@@ -279,18 +279,18 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		switch {
 		case r.appendReq != nil:
 			at := producer.Position{Epoch: r.appendReq.Producer.Epoch, Sequence: r.appendReq.Producer.Sequence}
-			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.window, key, at, uint64(r.count))
+			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.cachedProducerWindow, key, at, uint64(r.count))
 			if w == nil && r.appendReq.FromZero && at.Sequence != 0 {
 				v = producer.Gap
 			}
 			r.appendReq.Resent = v == producer.Duplicate
 			if r.appendReq.Resent {
-				r.appendReq.Doubt, r.appendReq.TimeMs = w.Doubt(r.producerSeq), part.lastMs
+				r.appendReq.Doubt, r.appendReq.TimeMs = w.Doubt(r.producerSeq), part.lastTimestampMs
 			}
 		case r.op == protocol.OpPubBatch:
-			w, v, seq = s.dedup.CheckBatch(part.window, key, r.producerSeq, uint64(r.count))
+			w, v, seq = s.dedup.CheckBatch(part.cachedProducerWindow, key, r.producerSeq, uint64(r.count))
 		default:
-			w, v, seq = s.dedup.Check(part.window, key, r.producerSeq)
+			w, v, seq = s.dedup.Check(part.cachedProducerWindow, key, r.producerSeq)
 		}
 		if v == producer.Duplicate && r.count > 1 && mutant.Is("batch-not-deduplicated") {
 			v, w, key.Producer = producer.Accept, nil, ^uint64(part.last)
@@ -312,7 +312,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 			"committed", part.committed)
 	}
 	keyBytes, value := b.payload(r)
-	ms, delayMs := part.dueTimes.timestampAndDelay(s.nowMs, part.lastMs, r.delayMs, r.dueMs)
+	ms, delayMs := part.dueTimes.timestampAndDelay(s.nowMs, part.lastTimestampMs, r.delayMs, r.dueMs)
 	s.scratchRecord = wal.Record{
 		Sequence: part.last + 1, ProducerID: r.producerID, ProducerSeq: r.producerSeq,
 		TimestampMs: ms, LeaderEpoch: s.epoch, DelayMs: delayMs, Key: keyBytes, Value: value,
@@ -342,20 +342,20 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	}
 	first := part.last + 1
 	part.last += wal.Sequence(r.count)
-	part.lastMs = ms
+	part.lastTimestampMs = ms
 	switch {
 	case r.producerID == 0:
 	case r.op == protocol.OpPubBatch:
-		part.window = s.dedup.RecordBatch(w, key, r.producerSeq, uint64(r.count), first)
+		part.cachedProducerWindow = s.dedup.RecordBatch(w, key, r.producerSeq, uint64(r.count), first)
 	default:
-		part.window = s.dedup.Record(w, key, r.producerSeq, first)
+		part.cachedProducerWindow = s.dedup.Record(w, key, r.producerSeq, first)
 	}
 	b.release(r)
 	a := pendingResponse{
 		client: r.client, appendReq: r.appendReq, part: part, req: r.req, op: r.op, seq: first, count: 1,
 		durability: r.durability,
 	}
-	s.timer.onAppended(&s.gathering.times, b.readAt, r.durability)
+	s.timer.onAppended(&s.gatheringRound.times, b.readAt, r.durability)
 	if r.durability == protocol.DurabilityMemory {
 		s.respondOK(&a)
 	} else {
@@ -367,15 +367,15 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 // respondAfterCommit records a response for when the gathering round commits, merged with the previous one if they are
 // consecutive.
 func (s *Shard) respondAfterCommit(a pendingResponse) {
-	if n := len(s.gathering.responses); n > 0 && a.appendReq == nil {
-		l := &s.gathering.responses[n-1]
+	if n := len(s.gatheringRound.responses); n > 0 && a.appendReq == nil {
+		l := &s.gatheringRound.responses[n-1]
 		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability &&
 			l.flags == a.flags && l.req+uint64(l.count) == a.req && l.seq+wal.Sequence(l.count) == a.seq {
 			l.count += a.count
 			return
 		}
 	}
-	s.gathering.responses = append(s.gathering.responses, a)
+	s.gatheringRound.responses = append(s.gatheringRound.responses, a)
 }
 
 // respondOutOfOrder responds to a publish that is not its producer's next one.

@@ -36,15 +36,15 @@ type catchupReceiver struct {
 	sealedBytes      container.Deque[int64]
 	ackedBytes       int64
 	partialSnapshots map[uint8][]byte
-	lastStored       wal.RoundNumber // newest round that the store was given
+	lastStoredRound  wal.RoundNumber // newest round that the store was given
 	finalRoundSealed bool            // the last round is being written
-	// previousEnd is the log position of an earlier transfer's last round, or 0. It caps the commit index that later
-	// catch-up rounds record.
-	previousEnd    replica.Index
-	awaitsSpace    bool // the next record waits for disk space
-	ignoreFullDisk bool // records do not wait for disk space
-	// sweepRequestedAt is the value of lastStored when a sweep was requested to free space.
-	sweepRequestedAt wal.RoundNumber
+	// previousTransferEnd is the log position of an earlier transfer's last round, or 0. It caps the commit index that
+	// later catch-up rounds record.
+	previousTransferEnd replica.Index
+	awaitsSpace         bool // the next record waits for disk space
+	ignoreFullDisk      bool // records do not wait for disk space
+	// sweepRequestedAtRound is the value of lastStoredRound when a sweep was requested to free space.
+	sweepRequestedAtRound wal.RoundNumber
 	// incarnationsMatch is set once the journal has the source's incarnations. purgedTopics is set if it had to drop
 	// topics to adopt them.
 	incarnationsMatch, purgedTopics bool
@@ -124,12 +124,12 @@ func (s *Shard) BeginCatchup(
 func (r *replication) resetReceiver(floor replica.Point) *catchupReceiver {
 	f := r.receiver
 	if f == nil {
-		f = &catchupReceiver{r: r, lastStored: r.s.lastHandedOver}
+		f = &catchupReceiver{r: r, lastStoredRound: r.s.lastHandedOverRound}
 		f.saveRecoveredRounds()
 		r.discardUncommitted(floor)
 		r.s.coord.Silence(r.s.id)
 		r.receiver = f
-		r.s.store.inbox.Push(storeMessage{kind: storeGiveUpMetadata})
+		r.s.store.inbox.Push(storeMessage{kind: storeAbandonMetadata})
 		f.resetDamagedPartitions()
 	}
 	f.dropFrames()
@@ -227,7 +227,7 @@ func (f *catchupReceiver) resetDamagedPartitions() {
 			if p == nil || p.quarantineText == "" {
 				continue
 			}
-			p.last, p.committed, p.lastMs, p.quarantineText, p.endUnknown = 0, 0, 0, "", false
+			p.last, p.committed, p.lastTimestampMs, p.quarantineText, p.endUnknown = 0, 0, 0, "", false
 			f.pendingResets++
 			s.store.inbox.Push(storeMessage{kind: storeReset, stream: p.stream, position: 1, done: func() {
 				s.post(func() { f.pendingResets-- })
@@ -311,8 +311,8 @@ func (f *catchupReceiver) step() {
 		// Snapshots and duplicate records are in no round, so no flush acknowledges them.
 		f.acknowledge(f.gatheredBytes)
 		f.gatheredBytes = 0
-		if f.awaitsSpace && f.sweepRequestedAt != f.lastStored {
-			f.sweepRequestedAt = f.lastStored
+		if f.awaitsSpace && f.sweepRequestedAtRound != f.lastStoredRound {
+			f.sweepRequestedAtRound = f.lastStoredRound
 			s.store.requestSweep() // a checkpoint releases the kept segments that these rounds replace
 		}
 	}
@@ -435,7 +435,7 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d",
 				errTransferOrder, rec.Sequence, id, p.last+1)
 		case rec.Sequence == p.last+1:
-			f.awaitsSpace = !f.ignoreFullDisk && f.r.exceedsSpace(n)
+			f.awaitsSpace = !f.ignoreFullDisk && f.r.exceedsFreeDiskSpace(n)
 			if f.awaitsSpace || s.store.pendingBytes.Load() > s.cfg.MaxPending {
 				return false, nil
 			}
@@ -446,7 +446,7 @@ func (f *catchupReceiver) appendRecords(id wal.StreamID, b []byte) (bool, error)
 				s.handleAppendError(err)
 				return false, nil
 			}
-			p.last, p.committed, p.lastMs = rec.Last(), rec.Last(), max(p.lastMs, rec.TimestampMs)
+			p.last, p.committed, p.lastTimestampMs = rec.Last(), rec.Last(), max(p.lastTimestampMs, rec.TimestampMs)
 			s.dedup.Replay(id, &rec)
 		}
 		f.payloadOffset += n
@@ -537,7 +537,7 @@ func (f *catchupReceiver) handleSnapshot(frame *peerwire.Snapshot, payload peerw
 			return false, fmt.Errorf("producer deduplication state from the leader: %w", err)
 		}
 		s.dedup = windows
-		m.snapshotKind, m.position, m.data = wal.SnapshotDedup, uint64(f.lastStored), s.recycler.saved.Wrap(have)
+		m.snapshotKind, m.position, m.data = wal.SnapshotDedup, uint64(f.lastStoredRound), s.recycler.saved.Wrap(have)
 	}
 	f.callStore(m)
 	return true, nil
@@ -556,7 +556,7 @@ func (f *catchupReceiver) handleDone(frame *peerwire.CatchupDone) (bool, error) 
 	if !f.seal(p) {
 		return false, nil
 	}
-	f.finalRoundSealed, f.previousEnd = true, frame.Point.Index
+	f.finalRoundSealed, f.previousTransferEnd = true, frame.Point.Index
 	return true, nil
 }
 
@@ -568,8 +568,8 @@ func (f *catchupReceiver) seal(p wal.LogPosition) bool {
 	}
 	// Recovery must know how much of the old log was committed, because these records continue it.
 	commit := f.r.log.Commit()
-	if f.previousEnd != 0 {
-		commit = min(commit, f.previousEnd)
+	if f.previousTransferEnd != 0 {
+		commit = min(commit, f.previousTransferEnd)
 	}
 	if err := s.journal.Stamp(p.Point, p.Prev, wal.LogIndex(commit), p.Flags); err != nil {
 		s.handleAppendError(err)
@@ -589,7 +589,7 @@ func (f *catchupReceiver) onRoundFlushed(round *wal.Round) {
 	s := f.r.s
 	bytes := *f.sealedBytes.Front()
 	f.sealedBytes.Pop()
-	f.lastStored = round.Number
+	f.lastStoredRound = round.Number
 	round.Retain()
 	s.sendToStore(round)
 	s.store.inbox.Nudge()

@@ -32,13 +32,13 @@ func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err e
 
 // replayer is the wal.Handler and wal.PurgeHistory of a shard's recovery.
 type replayer struct {
-	s     *Shard
-	other wal.Handler
+	s           *Shard
+	nextHandler wal.Handler
 }
 
 func (h replayer) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) (err error) {
 	if kind != wal.SnapshotDedup {
-		return h.other.Snapshot(kind, position, data)
+		return h.nextHandler.Snapshot(kind, position, data)
 	}
 	h.s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data)
 	if err != nil {
@@ -49,7 +49,7 @@ func (h replayer) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) 
 
 func (h replayer) Record(id wal.StreamID, r *wal.Record, fromJournal bool) error {
 	if id.Kind != wal.Messages {
-		return h.other.Record(id, r, fromJournal)
+		return h.nextHandler.Record(id, r, fromJournal)
 	}
 	if fromJournal {
 		h.s.dedup.Replay(id, r)
@@ -65,9 +65,9 @@ func (h replayer) Purged(topic uint16) bool { return h.s.recycler.incarnationOf(
 
 // Restore takes over the positions that Open found, once all journals are open. epoch is the highest of all journals.
 func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
-	s.epoch, s.lastHandedOver = epoch, rec.Committed
+	s.epoch, s.lastHandedOverRound = epoch, rec.Committed
 	if n := len(rec.Unwritten); n > 0 {
-		s.lastUnwritten = rec.Unwritten[n-1].Number
+		s.lastUnwrittenRound = rec.Unwritten[n-1].Number
 	}
 	for id, last := range rec.LastSequences {
 		switch id.Kind {
@@ -77,7 +77,7 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 			s.metaSeq = last
 		case wal.Messages:
 			p := s.partitionOf(id.Topic, id.Partition)
-			p.last, p.committed, p.lastMs = last, last, rec.LastTimes[id]
+			p.last, p.committed, p.lastTimestampMs = last, last, rec.LastTimes[id]
 		case wal.Replica: // positions of rounds, not records
 		}
 	}
@@ -146,7 +146,7 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 		s: s, self: c.Self, log: log, peers: c.Peers, nameOf: c.Name, logger: s.log,
 		notLeaderRefusal: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), maxHistoryBytes: history,
 	}
-	r.keepsLeading.Store(c.Alone())
+	r.leadsDespiteDamage.Store(c.Alone())
 	r.peerIDs = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
 	r.followers, r.flushLatencies = make([]followerState, len(r.peerIDs)), make([]flushLatency, len(c.Nodes))
 	for _, id := range r.peerIDs {

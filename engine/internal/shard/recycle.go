@@ -67,7 +67,7 @@ func (r *topicIDRecycler) tryAdopt(table incarnation.Table) bool {
 func (r *topicIDRecycler) saveTable(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
 	s := r.s
 	r.saved = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
-	s.saveDedupSnapshot(max(s.lastHandedOver, purged))
+	s.saveDedupSnapshot(max(s.lastHandedOverRound, purged))
 	s.store.post(func() {
 		s.store.store.Revive(func() {
 			s.store.incarnations = table

@@ -12,18 +12,18 @@ type localRefill struct {
 	receiver *catchupReceiver
 	done     func()
 
-	listed        bool
-	partitions    []wal.StreamID // those that remain
-	awaitsStore   bool           // the store's reply is pending
-	records       []byte         // of the first partition, waiting for the journal
-	firstSequence wal.Sequence   // where that partition's refill began, or 0
+	partitionsListed bool
+	partitions       []wal.StreamID // those that remain
+	awaitsStore      bool           // the store's reply is pending
+	records          []byte         // of the first partition, waiting for the journal
+	firstSequence    wal.Sequence   // where that partition's refill began, or 0
 }
 
 // step advances the refill, and reports whether it has ended.
 func (r *localRefill) step() bool {
 	s := r.receiver.r.s
 	for !r.awaitsStore {
-		if !r.listed {
+		if !r.partitionsListed {
 			r.listPartitions()
 			break
 		}
@@ -51,7 +51,7 @@ func (r *localRefill) step() bool {
 
 func (r *localRefill) listPartitions() {
 	s := r.receiver.r.s
-	r.listed, r.awaitsStore = true, true
+	r.partitionsListed, r.awaitsStore = true, true
 	s.store.post(func() {
 		kept := s.store.store.Kept()
 		s.post(func() { r.partitions, r.awaitsStore = kept, false })

@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// maxIncoming bounds the rounds from the leader that wait for the journal. The transport bounds their bytes.
-	maxIncoming = 1 << 14
-	// maxIncomingWhileFull replaces maxIncoming while the first incoming round waits for disk space.
-	maxIncomingWhileFull = 16
+	// maxIncomingRounds bounds the rounds from the leader that wait for the journal. The transport bounds their bytes.
+	maxIncomingRounds = 1 << 14
+	// maxIncomingRoundsDiskFull replaces maxIncomingRounds while the first incoming round waits for disk space.
+	maxIncomingRoundsDiskFull = 16
 	// resendAfter is how long a leader waits for an acknowledgement before it sends the rounds again.
 	resendAfter = time.Second
 	// spacePollInterval is how often a follower that waits for disk space checks for it.
@@ -33,10 +33,10 @@ const (
 
 // replicaRound is the replication state of a round in flight.
 type replicaRound struct {
-	round    *wal.Round // with one reference
-	point    replica.Point
-	ticket   uint64
-	sealedAt time.Duration
+	round       *wal.Round // with one reference
+	point       replica.Point
+	writeTicket uint64
+	sealedAt    time.Duration
 	// cumulativeBytes is replication.sealedBytes including this round.
 	cumulativeBytes int64
 	// flushed is set once the round is on this node's disk. responded is set once it is committed and its producers
@@ -114,14 +114,14 @@ type replication struct {
 	commitLatency commitLatency
 	// flushLatencies has this node's estimate first and then, while it leads, those of peerIDs.
 	flushLatencies []flushLatency
-	// readOnly refuses publishes while nothing can be committed, and quorumFullRefusal while no majority has disk
-	// space.
-	readOnly          atomic.Pointer[port.Refusal]
+	// readOnlyRefusal refuses publishes while nothing can be committed, and quorumFullRefusal while no majority has
+	// disk space.
+	readOnlyRefusal   atomic.Pointer[port.Refusal]
 	quorumFullRefusal atomic.Pointer[port.Refusal]
 	progress          sharedProgress
-	// keepsLeading is set if this node goes on leading despite damaged partitions. Otherwise damage means that another
-	// node is about to take over.
-	keepsLeading atomic.Bool
+	// leadsDespiteDamage is set if this node goes on leading despite damaged partitions. Otherwise damage means that
+	// another node is about to take over.
+	leadsDespiteDamage atomic.Bool
 
 	leading  bool
 	epoch    replica.Epoch
@@ -158,16 +158,16 @@ type replication struct {
 	// throttleRate limits publishes, in bytes per second, unless it is 0. throttleBucket is its token bucket.
 	throttleRate   uint64
 	throttleBucket peerwire.Bucket
-	incoming       container.Deque[*peerFrame]
+	incomingRounds container.Deque[*peerFrame]
 	// awaitsSpace is set while the first incoming round waits for disk space. The leader's commit index has been
-	// commitSeen since commitSeenAt. Rounds up to quorumNeedsUpTo do not wait; see decideSpaceWait. highestOffered is
-	// the newest round that the leader has sent.
-	awaitsSpace     bool
-	commitSeenAt    time.Duration
-	commitSeen      replica.Index
-	quorumNeedsUpTo replica.Index
-	highestOffered  replica.Index
-	lastAckSent     peerwire.Flushed // the last FLUSHED frame sent to the leader
+	// lastSeenLeaderCommit since leaderCommitSeenAt. Rounds up to quorumNeedsUpToIndex do not wait; see
+	// mustWaitForDiskSpace. highestOfferedIndex is the newest round that the leader has sent.
+	awaitsSpace          bool
+	leaderCommitSeenAt   time.Duration
+	lastSeenLeaderCommit replica.Index
+	quorumNeedsUpToIndex replica.Index
+	highestOfferedIndex  replica.Index
+	lastAckSent          peerwire.Flushed // the last FLUSHED frame sent to the leader
 	// requestedPositions holds the positions in the last catch-up request.
 	requestedPositions []peerwire.Position
 	fetchWaiter        *fetchWaiter
@@ -183,7 +183,7 @@ func (r *replication) refusal() *port.Refusal {
 	if !r.leading {
 		return r.notLeaderRefusal
 	}
-	return r.readOnly.Load()
+	return r.readOnlyRefusal.Load()
 }
 
 // handleFrame dispatches a peer's frame and takes ownership of it.
@@ -199,7 +199,7 @@ func (r *replication) handleFrame(pf *peerFrame) {
 		}
 		r.sampleFollowerAck(pf.peer, f.Epoch, f.Index, pf.arrived)
 		// After an isolated stall, give the local write a moment to finish first; see heldFollowerAcks.
-		if r.s.cfg.slowDisk.active.Load() && !r.flushLatencies[0].mostlySlow() &&
+		if r.s.cfg.slowDisk.active.Load() && !r.flushLatencies[0].recentSamplesSlow() &&
 			r.heldAcks.maybeHold(pf, r.s.journal.WritingSince()) {
 			return
 		}
@@ -246,7 +246,7 @@ func (r *replication) logDivergence(peer replica.NodeID, err error) {
 
 // awaitsJournal reports whether something waits for journal capacity, for which the shard must poll.
 func (r *replication) awaitsJournal() bool {
-	return (r.incoming.Len() > 0 && !r.awaitsSpace) || r.needsOpeningRound || r.needsProbeRound ||
+	return (r.incomingRounds.Len() > 0 && !r.awaitsSpace) || r.needsOpeningRound || r.needsProbeRound ||
 		(r.receiver != nil && r.receiver.awaitsCapacity())
 }
 
@@ -281,7 +281,7 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	// The round is not in inFlight if it belongs to a catch-up, or was truncated during its write.
 	f, at := &r.s.inFlight, -1
 	for i := range f.Len() {
-		if e := f.At(i); e.repl.ticket == ticket {
+		if e := f.At(i); e.repl.writeTicket == ticket {
 			e.repl.flushed, at = true, i
 			r.s.timer.onFlushed(&e.times)
 			break
@@ -301,16 +301,16 @@ func (r *replication) onRoundFlushed(round *wal.Round, err error) {
 	if r.leading {
 		r.s.submitNextIfLarge() // this may append to f, so entries are looked up again below
 		// While this node cannot commit, another may already lead without this round.
-		if at >= 0 && !f.At(at).repl.responded && r.readOnly.Load() == nil {
+		if at >= 0 && !f.At(at).repl.responded && r.readOnlyRefusal.Load() == nil {
 			r.s.respondLocalDurability(f.At(at))
 		}
 	}
 	r.advanceCommit()
 }
 
-// respondedCount returns how many rounds at the front of Shard.inFlight are committed. A slow disk can leave thousands
-// there.
-func (r *replication) respondedCount() int {
+// respondedRoundCount returns how many rounds at the front of Shard.inFlight are committed. A slow disk can leave
+// thousands there.
+func (r *replication) respondedRoundCount() int {
 	f := &r.s.inFlight
 	return sort.Search(f.Len(), func(i int) bool { return !f.At(i).repl.responded })
 }
@@ -326,7 +326,7 @@ func (r *replication) advanceCommit() {
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
 	}
-	for i := r.respondedCount(); i < s.inFlight.Len(); i++ {
+	for i := r.respondedRoundCount(); i < s.inFlight.Len(); i++ {
 		e := s.inFlight.At(i)
 		if e.repl.point.Index > commit {
 			break
@@ -335,7 +335,7 @@ func (r *replication) advanceCommit() {
 		if r.leading {
 			r.commitLatency.add(s.cfg.Now() - e.repl.sealedAt)
 			if !e.repl.flushed {
-				s.ackedUnflushed.Store(true)
+				s.hasAckedUnflushedRound.Store(true)
 			}
 		}
 		s.timer.onCommitted(&e.times)
@@ -360,8 +360,8 @@ func (r *replication) advanceCommit() {
 		r.addToHistory(e.repl.point.Index, historyRound{round, e.repl.cumulativeBytes, e.repl.sealedAt})
 		s.inFlight.Pop()
 	}
-	if s.ackedUnflushed.Load() && r.respondedCount() == 0 {
-		s.ackedUnflushed.Store(false)
+	if s.hasAckedUnflushedRound.Load() && r.respondedRoundCount() == 0 {
+		s.hasAckedUnflushedRound.Store(false)
 	}
 	if bytes > 0 {
 		s.flushClients()
@@ -386,7 +386,7 @@ func (r *replication) afterPoll(now time.Duration) (next time.Duration) {
 		r.sendToFollowers()
 		next = min(r.resendUnacked(now), r.heldAcks.deadline())
 	} else {
-		r.sendFlushed()
+		r.sendFlushedAck()
 		if r.awaitsSpace || (r.receiver != nil && r.receiver.awaitsSpace) {
 			next = now + spacePollInterval
 		}

@@ -50,7 +50,7 @@ func (s *Shard) Follow(o replica.FollowLeader, failed func(error)) {
 			return
 		}
 		r.leading, r.epoch, r.leader, r.instance, r.voter = false, o.Epoch, o.Leader, o.Instance, o.Voter
-		r.lastAckSent, r.highestOffered = peerwire.Flushed{}, 0
+		r.lastAckSent, r.highestOfferedIndex = peerwire.Flushed{}, 0
 	})
 }
 
@@ -82,7 +82,7 @@ func (s *Shard) PeerLeft(peer replica.NodeID) { s.post(func() { s.repl.log.Left(
 // does not count as complete.
 func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt bool) {
 	if doubt {
-		s.repl.progress.queuedDoubts.Add(1)
+		s.repl.progress.queuedStaleHeartbeats.Add(1)
 	}
 	s.post(func() {
 		if doubt {
@@ -92,16 +92,16 @@ func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt boo
 		s.repl.advanceCommit()
 		if doubt {
 			s.repl.publishProgress()
-			s.repl.progress.queuedDoubts.Add(-1)
+			s.repl.progress.queuedStaleHeartbeats.Add(-1)
 		}
 	})
 }
 
 // SetReadOnly refuses publishes with the error why, including those that wait for a commit. nil accepts them again.
 func (s *Shard) SetReadOnly(why *port.Refusal) {
-	s.repl.readOnly.Store(why) // event loops see it at once
+	s.repl.readOnlyRefusal.Store(why) // event loops see it at once
 	s.post(func() {
-		s.repl.readOnly.Store(why)
+		s.repl.readOnlyRefusal.Store(why)
 		if why != nil && s.repl.leading {
 			s.refuseUncommitted(why)
 		}
@@ -121,4 +121,4 @@ func (s *Shard) SetNoRoom(why *port.Refusal) { s.repl.quorumFullRefusal.Store(wh
 
 // KeepLeading records that no other node can take over the damaged partitions, so publishes to them fail instead of
 // being retried. It reports whether this is the first call.
-func (s *Shard) KeepLeading() bool { return !s.repl.keepsLeading.Swap(true) }
+func (s *Shard) KeepLeading() bool { return !s.repl.leadsDespiteDamage.Swap(true) }

@@ -17,7 +17,7 @@ type Set []*Shard
 func (set Set) Start() error {
 	set.shareDeviceCounters()
 	for _, s := range set {
-		if s.lastUnwritten != 0 {
+		if s.lastUnwrittenRound != 0 {
 			s.coord.Written(s.id, s.store.store.Written())
 		}
 	}
@@ -160,7 +160,7 @@ func (set Set) Settled() bool {
 	for _, s := range set {
 		queued, g := s.queuedBytes.Load() > 0, &s.repl.progress
 		g.mu.Lock()
-		open := g.hasUnsealed.Load() || g.log.Commit < g.log.Last
+		open := g.hasUnsealedRecords.Load() || g.log.Commit < g.log.Last
 		g.mu.Unlock()
 		if queued || open {
 			return false

@@ -23,16 +23,16 @@ import (
 type messageKind uint8
 
 const (
-	msgPublish     messageKind = iota // batch of publishes from an event loop
-	msgPropose                        // one record for the ledger, the metadata log or a system topic
-	msgWrite                          // a ledger record and messages for one round
-	msgTrim                           // the store made everything up to round durable
-	msgReleaseRuns                    // no run file up to round is needed
-	msgSnapshot                       // the store begins a sweep up to round and needs the producer windows
-	msgDo                             // run fn
-	msgQuarantine                     // the files of a partition turned out to be damaged
-	msgPeer                           // a frame from another node
-	msgClose                          // finish what is queued and stop
+	msgPublish         messageKind = iota // batch of publishes from an event loop
+	msgPropose                            // one record for the ledger, the metadata log or a system topic
+	msgWrite                              // a ledger record and messages for one round
+	msgTrim                               // the store made everything up to round durable
+	msgReleaseRunFiles                    // no run file up to round is needed
+	msgDedupSnapshot                      // the store begins a sweep up to round and needs the producer windows
+	msgRunFunc                            // run fn
+	msgQuarantine                         // the files of a partition turned out to be damaged
+	msgPeer                               // a frame from another node
+	msgClose                              // finish what is queued and stop
 )
 
 type message struct {
@@ -52,11 +52,12 @@ type partition struct {
 	stream wal.StreamID
 	// last is the highest sequence appended, committed the highest that is durable and visible.
 	last, committed wal.Sequence
-	// lastMs is the timestamp of the last record; timestamps never decrease.
-	lastMs   uint64
-	dueTimes dueTimes
-	// window caches the last producer window used, because the next publish is usually from the same producer.
-	window *producer.Window
+	// lastTimestampMs is the timestamp of the last record; timestamps never decrease.
+	lastTimestampMs uint64
+	dueTimes        dueTimes
+	// cachedProducerWindow caches the last producer window used, because the next publish is usually from the same
+	// producer.
+	cachedProducerWindow *producer.Window
 	// quarantineText is the error text for publishes if the partition is quarantined: its sequences cannot be continued
 	// without knowing where they end.
 	quarantineText string
@@ -124,12 +125,12 @@ type Shard struct {
 	epoch              wal.Epoch
 	// closing is set when the shard must finish what is queued and stop, and ended when it has.
 	closing, ended bool
-	// lastHandedOver is the newest round that the coordinator and the store were given.
-	lastHandedOver wal.RoundNumber
-	// lastTimedWrite is when the last write that recordWriteTime saw was submitted.
-	lastTimedWrite time.Duration
-	// lastUnwritten is the newest round that recovery could not write to segments because the disk was full, or 0.
-	lastUnwritten wal.RoundNumber
+	// lastHandedOverRound is the newest round that the coordinator and the store were given.
+	lastHandedOverRound wal.RoundNumber
+	// lastTimedWriteAt is when the last write that recordWriteTime saw was submitted.
+	lastTimedWriteAt time.Duration
+	// lastUnwrittenRound is the newest round that recovery could not write to segments because the disk was full, or 0.
+	lastUnwrittenRound wal.RoundNumber
 	// bytesSinceSweep were committed since the last sweep request.
 	bytesSinceSweep int64
 	// bytesSinceWake were handed to the coordinator and the store without waking them. wakeAt is when they must be
@@ -144,17 +145,17 @@ type Shard struct {
 	writes           writeQueue                 // backlog
 	spareMessages    []message
 
-	gathering      pendingRound                  // the round being filled
-	inFlight       container.Deque[pendingRound] // sealed rounds that are not yet handed over
-	ackedUnflushed atomic.Bool                   // a round in inFlight is acknowledged but not flushed here
-	hold           roundHold                     // of the gathering round
-	heldAppends    heldAppends                   // of committed rounds
-	nap            runloop.Nap                   // of a stepped engine
-	timer          publishTimer
+	gatheringRound         pendingRound                  // the round being filled
+	inFlight               container.Deque[pendingRound] // sealed rounds that are not yet handed over
+	hasAckedUnflushedRound atomic.Bool                   // a round in inFlight is acknowledged but not flushed here
+	hold                   roundHold                     // of the gathering round
+	heldAppends            heldAppends                   // of committed rounds
+	nap                    runloop.Nap                   // of a stepped engine
+	timer                  publishTimer
 	// publishMissedRound is set if the next publish did not fit the round. It goes first in the next one.
 	publishMissedRound bool
 	freeResponseLists  [][]pendingResponse // emptied slices for reuse
-	okRun              responseRun         // OKs not yet passed to their client
+	pendingOKResponses responseRun         // OKs not yet passed to their client
 	clientsToFlush     []port.Client       // clients with responses to flush
 	scratchFrame       []byte
 	scratchRecord      wal.Record
@@ -175,7 +176,7 @@ func New(id int, cfg *Config) *Shard {
 }
 
 // post queues f to run in the shard's next turn.
-func (s *Shard) post(f func()) { s.inbox.Push(message{kind: msgDo, fn: f}) }
+func (s *Shard) post(f func()) { s.inbox.Push(message{kind: msgRunFunc, fn: f}) }
 
 // partitionOf returns the state of a partition, created on first use.
 func (s *Shard) partitionOf(topic, index uint16) *partition {
@@ -332,9 +333,9 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 			// Nothing is in flight, so the snapshot also covers the START rounds, which the journal writes by itself. A
 			// round whose write failed may still be on the disk but is not in the windows, so the next start must
 			// replay it.
-			s.lastHandedOver = s.journal.NextRound() - 1
+			s.lastHandedOverRound = s.journal.NextRound() - 1
 		}
-		s.saveDedupSnapshot(s.lastHandedOver)
+		s.saveDedupSnapshot(s.lastHandedOverRound)
 		s.ended = true
 	}
 	return progress, next
@@ -382,11 +383,11 @@ func (s *Shard) drainInbox() {
 			s.writes.Push(m.write)
 		case msgTrim:
 			s.journal.Trim(m.round)
-		case msgReleaseRuns:
+		case msgReleaseRunFiles:
 			s.journal.ReleaseRunFiles(m.round)
-		case msgSnapshot:
+		case msgDedupSnapshot:
 			s.saveDedupSnapshot(m.round)
-		case msgDo:
+		case msgRunFunc:
 			s.hold.release() // a backup or a change of role may wait for the round
 			m.fn()
 			s.pulse.Beat()

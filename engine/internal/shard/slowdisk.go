@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// slowFlush is the duration above which a write makes the disk count as slow.
-	slowFlush = 20 * time.Millisecond
+	// slowFlushThreshold is the duration above which a write makes the disk count as slow.
+	slowFlushThreshold = 20 * time.Millisecond
 	// The disk then counts as slow until a fast write ends at least slowDiskPeriod after the last slow one. After an
 	// isolated stall, fastWritesToRecover fast writes are enough, so that a pause of the host costs little.
 	slowDiskPeriod      = 10 * time.Second
@@ -23,15 +23,15 @@ const (
 type slowDisk struct {
 	active atomic.Bool
 
-	mu            sync.Mutex
-	lastSlowEnded time.Duration // when the last slow write ended, or 0
-	repeated      bool          // another one preceded it within slowDiskPeriod
-	fastWrites    int           // fast writes since the last slow one
+	mu                    sync.Mutex
+	lastSlowEnded         time.Duration // when the last slow write ended, or 0
+	hadRepeatedSlowWrites bool          // another one preceded it within slowDiskPeriod
+	fastWrites            int           // fast writes since the last slow one
 }
 
 // add records a finished write.
 func (d *slowDisk) add(began, ended time.Duration) {
-	slow := ended-began > slowFlush
+	slow := ended-began > slowFlushThreshold
 	if !slow && !d.active.Load() {
 		return
 	}
@@ -39,22 +39,22 @@ func (d *slowDisk) add(began, ended time.Duration) {
 	defer d.mu.Unlock()
 	if slow {
 		if began >= d.lastSlowEnded { // overlapping writes saw the same stall
-			d.repeated = d.lastSlowEnded != 0 && began-d.lastSlowEnded < slowDiskPeriod
+			d.hadRepeatedSlowWrites = d.lastSlowEnded != 0 && began-d.lastSlowEnded < slowDiskPeriod
 		}
 		d.lastSlowEnded, d.fastWrites = max(d.lastSlowEnded, ended), 0
 		d.active.Store(true)
 		return
 	}
 	d.fastWrites++
-	if ended-d.lastSlowEnded >= slowDiskPeriod || (!d.repeated && d.fastWrites >= fastWritesToRecover) {
+	if ended-d.lastSlowEnded >= slowDiskPeriod || (!d.hadRepeatedSlowWrites && d.fastWrites >= fastWritesToRecover) {
 		d.active.Store(false)
 	}
 }
 
-// heldFollowerAcks holds followers' acknowledgements until the leader's own write ends, for at most slowFlush from its
-// start. A blocking write has the same effect, but without the bound. Readers see a message only after the leader's
-// flush, so without this delay one stall of a healthy disk would let producers get many OKs before their messages are
-// readable.
+// heldFollowerAcks holds followers' acknowledgements until the leader's own write ends, for at most slowFlushThreshold
+// from its start. A blocking write has the same effect, but without the bound. Readers see a message only after the
+// leader's flush, so without this delay one stall of a healthy disk would let producers get many OKs before their
+// messages are readable.
 type heldFollowerAcks struct {
 	frames     []*peerFrame
 	writeBegan time.Duration // when the awaited write began
@@ -64,7 +64,7 @@ type heldFollowerAcks struct {
 // or 0.
 func (a *heldFollowerAcks) maybeHold(pf *peerFrame, writing time.Duration) bool {
 	if len(a.frames) == 0 {
-		if writing == 0 || pf.arrived >= writing+slowFlush {
+		if writing == 0 || pf.arrived >= writing+slowFlushThreshold {
 			return false
 		}
 		a.writeBegan = writing
@@ -78,7 +78,7 @@ func (a *heldFollowerAcks) deadline() time.Duration {
 	if len(a.frames) == 0 {
 		return wal.Never
 	}
-	return a.writeBegan + slowFlush
+	return a.writeBegan + slowFlushThreshold
 }
 
 // release returns the frames if they need not wait any longer. The slice is valid until the next maybeHold.

@@ -18,13 +18,13 @@ func TestSlowDisk_RecoversEarlyOnlyFromAnIsolatedStall(t *testing.T) {
 			t.Fatalf("%s: slow is %t", what, !want)
 		}
 	}
-	write("at the threshold", 3, slowFlush, false)
-	write("a stall", 1, 2*slowFlush, true)
-	now -= slowFlush
-	write("the same stall in another shard", 1, 2*slowFlush, true)
+	write("at the threshold", 3, slowFlushThreshold, false)
+	write("a stall", 1, 2*slowFlushThreshold, true)
+	now -= slowFlushThreshold
+	write("the same stall in another shard", 1, 2*slowFlushThreshold, true)
 	write("some fast writes", fastWritesToRecover-1, time.Millisecond, true)
 	write("enough of them", 1, time.Millisecond, false)
-	write("a second stall", 1, 2*slowFlush, true)
+	write("a second stall", 1, 2*slowFlushThreshold, true)
 	write("many fast writes", int(slowDiskPeriod/time.Millisecond)-1, time.Millisecond, true)
 	write("for long enough", 1, time.Millisecond, false)
 }

@@ -25,10 +25,10 @@ const noSpaceForAcksText = "the broker's disk is full and its journal has no spa
 var diskFullRefusal = port.Refused(protocol.CodeStorageHighWatermark,
 	"the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
 
-// freeSpaceWith returns how many more bytes of messages fit on the disk, given that this journal holds used bytes. The
-// contents of all journals on the disk count, because they will be copied to segments. A negative result means that the
-// disk is nearly full.
-func (s *Shard) freeSpaceWith(used int64) int64 {
+// freeSpaceForJournalUse returns how many more bytes of messages fit on the disk, given that this journal holds used
+// bytes. The contents of all journals on the disk count, because they will be copied to segments. A negative result
+// means that the disk is nearly full.
+func (s *Shard) freeSpaceForJournalUse(used int64) int64 {
 	free := s.store.freeBytes.Load()
 	if free < 0 {
 		return math.MaxInt64 // unknown
@@ -48,9 +48,9 @@ func (s *Shard) journalUse() int64 {
 	return used + s.journal.RunFileBytes()
 }
 
-// freeSpace is freeSpaceWith for the journal's current use. Only the shard's goroutine may call it.
+// freeSpace is freeSpaceForJournalUse for the journal's current use. Only the shard's goroutine may call it.
 func (s *Shard) freeSpace() int64 {
-	return s.freeSpaceWith(s.journalUse())
+	return s.freeSpaceForJournalUse(s.journalUse())
 }
 
 func (s *Shard) spaceLow() bool { return s.freeSpace() < 0 }
@@ -99,15 +99,15 @@ func (s *Shard) updateSpaceLimits(now time.Duration) {
 		s.deviceJournalBytes.Add(used - was)
 		s.journalBytes.Store(used)
 	}
-	room := s.freeSpaceWith(used)
-	s.journal.HoldGrowth(room < s.journalFileBytes)
+	free := s.freeSpaceForJournalUse(used)
+	s.journal.HoldGrowth(free < s.journalFileBytes)
 	// A follower that catches up needs the segments to reach the rounds in memory, so writeback must not wait then.
-	s.journal.AllowRunFiles(room >= minFreeRunFiles*s.runFileBytes && (s.repl == nil || now >= s.repl.pinnedUntil) &&
+	s.journal.AllowRunFiles(free >= minFreeRunFiles*s.runFileBytes && (s.repl == nil || now >= s.repl.pinnedUntil) &&
 		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
 }
 
 // lastFreeSpace is freeSpace as of the shard's last turn. Any goroutine may call it.
-func (s *Shard) lastFreeSpace() int64 { return s.freeSpaceWith(s.journalBytes.Load()) }
+func (s *Shard) lastFreeSpace() int64 { return s.freeSpaceForJournalUse(s.journalBytes.Load()) }
 
 // JournalUsed returns how many bytes of the journal are in use.
 func (s *Shard) JournalUsed() int64 { return s.journalBytes.Load() }
@@ -139,10 +139,10 @@ func (set Set) shareDeviceCounters() {
 	}
 }
 
-// exceedsSpace reports whether a peer's messages of the given size must wait for disk space. They may use half of the
-// reserve, which covers what a leader seals before it learns that the disk is nearly full. This node needs the other
-// half to start, lead and serve reads.
-func (r *replication) exceedsSpace(bytes int) bool {
+// exceedsFreeDiskSpace reports whether a peer's messages of the given size must wait for disk space. They may use half
+// of the reserve, which covers what a leader seals before it learns that the disk is nearly full. This node needs the
+// other half to start, lead and serve reads.
+func (r *replication) exceedsFreeDiskSpace(bytes int) bool {
 	return r.s.freeSpace() < int64(bytes)-r.s.cfg.SpaceReserve/2
 }
 
@@ -153,34 +153,35 @@ func (r *replication) needsRound(pf *peerFrame) bool {
 }
 
 const (
-	// quorumWait is how long a follower without disk space waits to hear that the others have committed a round.
-	quorumWait = 500 * time.Millisecond
-	// maxQuorumWait replaces quorumWait if the others have committed the waiting round but not the later ones. It is
-	// long enough to rule out a lost heartbeat.
-	maxQuorumWait = 5 * time.Second
+	// diskFullQuorumWait is how long a follower without disk space waits to hear that the others have committed a
+	// round.
+	diskFullQuorumWait = 500 * time.Millisecond
+	// maxDiskFullQuorumWait replaces diskFullQuorumWait if the others have committed the waiting round but not the
+	// later ones. It is long enough to rule out a lost heartbeat.
+	maxDiskFullQuorumWait = 5 * time.Second
 )
 
-// decideSpaceWait reports whether the first incoming round, which has messages, must wait for disk space, and tracks
-// how long the leader's commit index has stood still. The round waits while the others commit without this node, which
-// then lags. If they do not, the received rounds may depend on this node, as when all disks filled up at once or the
-// third node is gone. Those rounds fit in the journal, and by then the leader refuses publishes.
-func (r *replication) decideSpaceWait(pf *peerFrame) bool {
+// mustWaitForDiskSpace reports whether the first incoming round, which has messages, must wait for disk space, and
+// tracks how long the leader's commit index has stood still. The round waits while the others commit without this node,
+// which then lags. If they do not, the received rounds may depend on this node, as when all disks filled up at once or
+// the third node is gone. Those rounds fit in the journal, and by then the leader refuses publishes.
+func (r *replication) mustWaitForDiskSpace(pf *peerFrame) bool {
 	i, now, committed := pf.append.Point.Index, r.s.cfg.Now(), r.log.LeaderCommitted()
 	switch {
-	case !r.needsRound(pf) || !r.exceedsSpace(len(pf.bytes())):
+	case !r.needsRound(pf) || !r.exceedsFreeDiskSpace(len(pf.bytes())):
 		return false
 	case pf.kind == frameFetched:
 		return true // another node can lead
-	case i <= r.quorumNeedsUpTo:
+	case i <= r.quorumNeedsUpToIndex:
 		return false
-	case !r.awaitsSpace || committed != r.commitSeen || committed >= r.highestOffered:
+	case !r.awaitsSpace || committed != r.lastSeenLeaderCommit || committed >= r.highestOfferedIndex:
 		// The wait has just begun, or the others are committing without this node: restart the timer.
-		r.commitSeenAt, r.commitSeen = now, committed
-	case now-r.commitSeenAt >= quorumWait && i > committed, now-r.commitSeenAt >= maxQuorumWait:
-		r.quorumNeedsUpTo = max(i, r.highestOffered)
+		r.leaderCommitSeenAt, r.lastSeenLeaderCommit = now, committed
+	case now-r.leaderCommitSeenAt >= diskFullQuorumWait && i > committed, now-r.leaderCommitSeenAt >= maxDiskFullQuorumWait:
+		r.quorumNeedsUpToIndex = max(i, r.highestOfferedIndex)
 		r.logger.Debug("disk nearly full; continuing replication because the quorum needs this node",
 			logevent.FullDiskNeededForQuorum.Attr(),
-			"log", r.s.id, "from", i, "to", r.quorumNeedsUpTo, "committed", committed)
+			"log", r.s.id, "from", i, "to", r.quorumNeedsUpToIndex, "committed", committed)
 		return false
 	}
 	return true
@@ -188,7 +189,7 @@ func (r *replication) decideSpaceWait(pf *peerFrame) bool {
 
 // maybeHoldForSpace reports whether the gathered round of a peer must wait for disk space.
 func (r *replication) maybeHoldForSpace(pf *peerFrame) bool {
-	if !r.s.spaceLow() || !r.s.journal.GatheredMessages() || !r.decideSpaceWait(pf) {
+	if !r.s.spaceLow() || !r.s.journal.GatheredMessages() || !r.mustWaitForDiskSpace(pf) {
 		return false
 	}
 	if !r.awaitsSpace {

@@ -17,26 +17,26 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-type storeKind uint8
+type storeMessageKind uint8
 
 const (
-	storeAdd storeKind = iota
+	storeAddRound storeMessageKind = iota
 	storeRead
 	storeSnapshot
-	storeDo // run done
+	storeRunFunc // run done
 	storeSweep
 	storeUrgentSweep
 	storeFreeMemory
 	storeSkip
 	storeReset
 	storeInstall
-	storeGiveUpMetadata
+	storeAbandonMetadata
 	storeExpire
 	storeClose
 )
 
 type storeMessage struct {
-	kind         storeKind
+	kind         storeMessageKind
 	snapshotKind wal.SnapshotKind
 	round        *wal.Round
 	read         *wal.ReadRequest
@@ -62,14 +62,14 @@ type storeLoop struct {
 	done      chan struct{}
 
 	// Read by the shard.
-	lastWritten      atomic.Uint64 // the newest round that is in the segments
+	lastWrittenRound atomic.Uint64 // the newest round that is in the segments
 	pendingBytes     atomic.Int64  // bytes committed and not yet written to segments
 	freeBytes        atomic.Int64  // bytes free on the file system, -1 if unknown
 	writtenOnceBytes atomic.Uint64 // bytes that were written only once
 	scrubStats       atomic.Pointer[wal.ScrubStats]
 	usage            diskUsage
 	pulse            loopwatch.Pulse
-	// minSweepBytes is the least number of committed bytes between sweep requests; see sweepDivisor.
+	// minSweepBytes is the least number of committed bytes between sweep requests; see journalSweepDivisor.
 	minSweepBytes        atomic.Int64
 	sweepRequested       atomic.Bool // a sweep was requested and has not begun
 	memoryRequested      atomic.Bool // a storeFreeMemory is in the inbox
@@ -105,12 +105,12 @@ func newStoreLoop(s *Shard) *storeLoop {
 	return l
 }
 
-func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeDo, done: f}) }
+func (l *storeLoop) post(f func()) { l.inbox.Push(storeMessage{kind: storeRunFunc, done: f}) }
 
 // addRound hands over a committed round with one reference, without waking the store; see Shard.scheduleWakeups.
 func (l *storeLoop) addRound(r *wal.Round) {
 	l.pendingBytes.Add(int64(r.Bytes()))
-	if !l.inbox.PushQuietly(storeMessage{kind: storeAdd, round: r}) {
+	if !l.inbox.PushQuietly(storeMessage{kind: storeAddRound, round: r}) {
 		r.Release()
 	}
 }
@@ -165,7 +165,7 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	}
 	l.disk = d
 	l.device.Set(d)
-	o.Store.Keys = l.keyOptions()
+	o.Store.Keys = l.keyIndexOptions()
 	journal, store, recovery, err := wal.Open(o, runloop.Waiter{Device: d}, h)
 	if err != nil {
 		l.closeDevice()
@@ -179,8 +179,8 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.R
 	return journal, recovery, nil
 }
 
-// keyOptions lets the store index the topics that ask for it, in the disk space that messages could use.
-func (l *storeLoop) keyOptions() wal.KeyOptions {
+// keyIndexOptions lets the store index the topics that ask for it, in the disk space that messages could use.
+func (l *storeLoop) keyIndexOptions() wal.KeyOptions {
 	return wal.KeyOptions{
 		Indexed: func(topic uint16) (indexed, known bool) {
 			t, ok := l.cfg.Coordinator.Registry().Topic(topic)
@@ -200,14 +200,14 @@ func (l *storeLoop) closeDevice() {
 func (l *storeLoop) registerCallbacks() {
 	sh := l.shard
 	l.store.OnWritten(func(n wal.RoundNumber) {
-		l.lastWritten.Store(uint64(n))
+		l.lastWrittenRound.Store(uint64(n))
 		l.cfg.Coordinator.Written(l.shard.id, n)
 	})
 	l.store.OnDurable(func(n wal.RoundNumber) {
 		sh.inbox.Push(message{kind: msgTrim, round: n})
 	})
 	l.store.OnRunsReleased(func(n wal.RoundNumber) {
-		sh.inbox.Push(message{kind: msgReleaseRuns, round: n})
+		sh.inbox.Push(message{kind: msgReleaseRunFiles, round: n})
 	})
 	l.store.OnQuarantine(func(r wal.QuarantineReport) {
 		if id := r.Stream; id.Kind == wal.Messages {
@@ -218,7 +218,7 @@ func (l *storeLoop) registerCallbacks() {
 	})
 	l.store.OnSweepStart(func(n wal.RoundNumber) {
 		l.sweepRequested.Store(false)
-		sh.inbox.Push(message{kind: msgSnapshot, round: n})
+		sh.inbox.Push(message{kind: msgDedupSnapshot, round: n})
 	})
 }
 
@@ -276,7 +276,7 @@ func (l *storeLoop) drainInbox() {
 		l.pulse.Beat()
 		m := &items[i]
 		switch m.kind {
-		case storeAdd:
+		case storeAddRound:
 			if l.failed { // a later round must not pass one that was refused
 				m.round.Release()
 				continue
@@ -291,7 +291,7 @@ func (l *storeLoop) drainInbox() {
 				continue // older than the snapshot that a catch-up has installed
 			}
 			l.store.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
-		case storeDo:
+		case storeRunFunc:
 			m.done()
 		case storeSkip:
 			l.store.Skip(m.stream, wal.Sequence(m.position), m.done)
@@ -300,7 +300,7 @@ func (l *storeLoop) drainInbox() {
 		case storeInstall:
 			l.installedSnapshots[m.snapshotKind] = max(l.installedSnapshots[m.snapshotKind], m.position)
 			l.store.Install(m.snapshotKind, m.position, m.epoch, m.data, m.done)
-		case storeGiveUpMetadata:
+		case storeAbandonMetadata:
 			l.store.GiveUpMetadata()
 		case storeExpire:
 			l.store.Expire(m.expiry)

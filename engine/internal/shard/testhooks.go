@@ -30,7 +30,7 @@ func (h TestHooks) ForgiveStalls() { h.s.cfg.slowDisk.active.Store(false) }
 
 // Contend records as many overlapping writes as it takes to suspend inline writes for a while.
 func (h TestHooks) Contend() {
-	for shard := range collisionWindow {
+	for shard := range contentionAverageWrites {
 		h.s.cfg.contention.add(shard, 0, slowInlineWrite, false)
 	}
 }

@@ -24,23 +24,26 @@ func (w *waitingPublishes) add(read time.Duration) {
 
 // roundTimes is the timing of one round.
 type roundTimes struct {
-	// local and quorum are the publishes that still wait for the round's flush and for its commit.
-	local, quorum waitingPublishes
-	publishes     uint32 // number of waiting publishes when the round was sealed
-	sealedAt      time.Duration
-	flushTook     time.Duration // from seal to flush, or 0 until the flush
+	// awaitingLocalFlush and awaitingQuorumCommit are the publishes that still wait for the round's flush and for its
+	// commit.
+	awaitingLocalFlush, awaitingQuorumCommit waitingPublishes
+	publishes                                uint32 // number of waiting publishes when the round was sealed
+	sealedAt                                 time.Duration
+	flushTook                                time.Duration // from seal to flush, or 0 until the flush
 }
 
 // clearWaiting forgets the waiting publishes, which will get no OK.
-func (r *roundTimes) clearWaiting() { r.local, r.quorum = waitingPublishes{}, waitingPublishes{} }
+func (r *roundTimes) clearWaiting() {
+	r.awaitingLocalFlush, r.awaitingQuorumCommit = waitingPublishes{}, waitingPublishes{}
+}
 
 // publishTimer records how long a shard's publishes take, and in which stage.
 type publishTimer struct {
 	now   func() time.Duration
 	stats *stat.ShardLatency
 	// The OKs of these publishes are about to be handed to their connections.
-	memory  waitingPublishes
-	durable []durablePublishes
+	memoryDurabilityPublishes waitingPublishes
+	durable                   []durablePublishes
 }
 
 // durablePublishes are publishes that became as durable as they asked for, at a given time.
@@ -59,17 +62,17 @@ func newPublishTimer(now func() time.Duration, stats *stat.ShardLatency) publish
 func (t *publishTimer) onAppended(r *roundTimes, read time.Duration, durability protocol.Durability) {
 	switch durability {
 	case protocol.DurabilityMemory:
-		t.memory.add(read)
+		t.memoryDurabilityPublishes.add(read)
 	case protocol.DurabilityLocal:
-		r.local.add(read)
+		r.awaitingLocalFlush.add(read)
 	default:
-		r.quorum.add(read)
+		r.awaitingQuorumCommit.add(read)
 	}
 }
 
 // onSealed returns the times of the gathering round r, which is on its way to the disk from now on.
 func (t *publishTimer) onSealed(r roundTimes) roundTimes {
-	r.sealedAt, r.publishes = t.now(), r.local.count+r.quorum.count
+	r.sealedAt, r.publishes = t.now(), r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count
 	t.stats.Flushing.CompareAndSwap(0, int64(r.sealedAt))
 	return r
 }
@@ -81,7 +84,7 @@ func (t *publishTimer) onFlushed(r *roundTimes) {
 	t.stats.Flushing.Store(0)
 	t.stats.Flush.Add(r.flushTook, 1)
 	t.stats.Stages[stat.StageFlush].Add(r.flushTook, r.publishes)
-	if r.local.count+r.quorum.count == 0 { // no response will report it
+	if r.awaitingLocalFlush.count+r.awaitingQuorumCommit.count == 0 { // no response will report it
 		t.stats.Check(&stat.SlowCommit{Took: r.flushTook,
 			Stages: [stat.Stages]time.Duration{stat.StageFlush: r.flushTook}})
 	}
@@ -89,19 +92,19 @@ func (t *publishTimer) onFlushed(r *roundTimes) {
 
 // onLocalDurable notes that the publishes with local durability get their OKs ahead of r's commit.
 func (t *publishTimer) onLocalDurable(r *roundTimes) {
-	t.markDurable(r, &r.local, r.sealedAt+r.flushTook, 0)
+	t.markDurable(r, &r.awaitingLocalFlush, r.sealedAt+r.flushTook, 0)
 }
 
 // onCommitted notes that r is committed. In a cluster that may precede the local flush.
 func (t *publishTimer) onCommitted(r *roundTimes) {
-	waiting := r.local.count + r.quorum.count
+	waiting := r.awaitingLocalFlush.count + r.awaitingQuorumCommit.count
 	if waiting == 0 {
 		return
 	}
 	now := t.now()
 	t.stats.Stages[stat.StageQuorum].Add(now-r.sealedAt, waiting)
-	t.markDurable(r, &r.local, now, now-r.sealedAt)
-	t.markDurable(r, &r.quorum, now, now-r.sealedAt)
+	t.markDurable(r, &r.awaitingLocalFlush, now, now-r.sealedAt)
+	t.markDurable(r, &r.awaitingQuorumCommit, now, now-r.sealedAt)
 }
 
 func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quorum time.Duration) {
@@ -116,11 +119,11 @@ func (t *publishTimer) markDurable(r *roundTimes, w *waitingPublishes, now, quor
 
 // onResponded notes that every OK so far has been handed to its connection.
 func (t *publishTimer) onResponded() {
-	if len(t.durable) == 0 && t.memory.count == 0 {
+	if len(t.durable) == 0 && t.memoryDurabilityPublishes.count == 0 {
 		return
 	}
 	now := t.now()
-	if m := t.memory; m.count > 0 { // all of their time is queueing
+	if m := t.memoryDurabilityPublishes; m.count > 0 { // all of their time is queueing
 		t.durable = append(t.durable,
 			durablePublishes{m, now, [stat.Stages]time.Duration{stat.StageQueue: now - m.oldestReadAt}})
 	}
@@ -132,7 +135,7 @@ func (t *publishTimer) onResponded() {
 		t.stats.Publish.Add(now-w.oldestReadAt, w.count)
 		t.stats.Check(&stat.SlowCommit{Publishes: w.count, Took: now - w.oldestReadAt, Stages: w.stages})
 	}
-	t.durable, t.memory = t.durable[:0], waitingPublishes{}
+	t.durable, t.memoryDurabilityPublishes = t.durable[:0], waitingPublishes{}
 }
 
 // ackTimer records how long one follower takes to acknowledge rounds.

@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// usageWait bounds how long statistics wait for a store and its disk. They are needed most when the disk stalls.
-const usageWait = 500 * time.Millisecond
+// diskUsageTimeout bounds how long statistics wait for a store and its disk. They are needed most when the disk stalls.
+const diskUsageTimeout = 500 * time.Millisecond
 
 // diskUsage asks a store for the sizes of topics, and measures the files that the store knows only by name.
 type diskUsage struct {
@@ -26,7 +26,7 @@ type diskUsage struct {
 // TopicBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns
 // the latest known sizes. Any goroutine may call it, unless the engine is stepped.
 func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
-	ctx, cancel := context.WithTimeout(ctx, usageWait)
+	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()
 	u := &s.store.usage
 	if files := u.refresh(ctx, s.store, topics); len(files) > 0 && u.measure(ctx, files, s.store.done) {

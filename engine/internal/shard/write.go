@@ -112,7 +112,7 @@ func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (pro
 	switch text := s.partitionOf(topic, partition).quarantineText; {
 	case text == "", s.store.hiddenDamage.suspectBefore(topic) != 0:
 		return 0, ""
-	case s.repl != nil && !s.repl.keepsLeading.Load():
+	case s.repl != nil && !s.repl.leadsDespiteDamage.Load():
 		return protocol.CodeReadOnlyDegraded, damagedLeaderText
 	default:
 		return protocol.CodeInternal, text
@@ -125,8 +125,8 @@ func (s *Shard) appendWriteRecords(w *port.Write) error {
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		part, rec := s.partitionOf(m.Topic, m.Partition), m.Record
-		part.lastMs = max(part.lastMs, nowMs)
-		rec.Sequence, rec.TimestampMs, rec.LeaderEpoch = part.last+1, part.lastMs, s.epoch
+		part.lastTimestampMs = max(part.lastTimestampMs, nowMs)
+		rec.Sequence, rec.TimestampMs, rec.LeaderEpoch = part.last+1, part.lastTimestampMs, s.epoch
 		part.last = rec.Last()
 		if m.SequenceAt != 0 {
 			binary.BigEndian.PutUint64(value[m.SequenceAt:], uint64(rec.Sequence))

@@ -13,21 +13,21 @@ import (
 // Blocking runs one operation at a time and waits for it. It is for recovery and shutdown, when nothing else is
 // running.
 type Blocking struct {
-	w    Waiter
-	op   ring.Op
-	done bool
+	waiter Waiter
+	op     ring.Op
+	done   bool
 }
 
 // NewBlocking returns a Blocking that drives w.
-func NewBlocking(w Waiter) *Blocking { return &Blocking{w: w} }
+func NewBlocking(w Waiter) *Blocking { return &Blocking{waiter: w} }
 
 // Run submits a copy of op, waits for it, and returns the completed copy, which is valid until the next Run.
 func (b *Blocking) Run(op ring.Op) (*ring.Op, error) {
 	b.op, b.done = op, false
 	b.op.Done = b.onDone
-	b.w.Submit(&b.op)
+	b.waiter.Submit(&b.op)
 	for !b.done {
-		if err := b.w.WaitOne(); err != nil {
+		if err := b.waiter.WaitOne(); err != nil {
 			return nil, err
 		}
 	}
@@ -39,7 +39,7 @@ func (b *Blocking) onDone(*ring.Op) { b.done = true }
 // WaitFor processes completions until done returns true.
 func (b *Blocking) WaitFor(done func() bool) error {
 	for !done() {
-		if err := b.w.WaitOne(); err != nil {
+		if err := b.waiter.WaitOne(); err != nil {
 			return err
 		}
 	}

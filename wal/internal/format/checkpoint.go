@@ -168,8 +168,8 @@ type TableBegin struct {
 
 // Types of a row.
 const (
-	rowDurable = 0
-	rowBegin   = 1
+	rowKindCheckpoint    = 0
+	rowKindFirstSequence = 1
 )
 
 // JournalPath returns a journal's directory in the data directory dir.
@@ -201,7 +201,7 @@ func PutTableHeader(dst []byte, t *Table, rows int) {
 func PutTableRow(dst []byte, id StreamID, c Checkpoint) {
 	lastMs := min(c.LastMs, maxRowMs)
 	dst = dst[:TableRowLen]
-	dst[0], dst[1] = uint8(id.Kind), rowDurable
+	dst[0], dst[1] = uint8(id.Kind), rowKindCheckpoint
 	binary.BigEndian.PutUint16(dst[2:], id.Topic)
 	binary.BigEndian.PutUint16(dst[4:], id.Partition)
 	binary.BigEndian.PutUint16(dst[6:], uint16(lastMs>>32))
@@ -214,7 +214,7 @@ func PutTableRow(dst []byte, id StreamID, c Checkpoint) {
 // PutTableBegin encodes a row that says where a partition begins into the first TableRowLen bytes of dst.
 func PutTableBegin(dst []byte, b TableBegin) {
 	PutTableRow(dst, b.Stream, Checkpoint{Next: b.First})
-	dst[1] = rowBegin
+	dst[1] = rowKindFirstSequence
 }
 
 // SealTable stores the checksum of b, which must be exactly the header and the rows.
@@ -281,14 +281,14 @@ func DecodeTable(b []byte, journal int) (t Table, ok bool, err error) {
 func (t *Table) decodeRow(b []byte) error {
 	var r tableRow
 	r.decode(b)
-	if b[1] == rowBegin {
+	if b[1] == rowKindFirstSequence {
 		if r.Stream.Kind != Messages || r.Checkpoint != (Checkpoint{Next: r.Next}) || r.Next < FirstSequence {
 			return errTableRow
 		}
 		t.Begins = append(t.Begins, TableBegin{Stream: r.Stream, First: r.Next})
 		return nil
 	}
-	if r.Stream.Kind < Messages || r.Stream.Kind > Metadata || b[1] != rowDurable || r.Base < 1 || r.validate() != nil ||
+	if r.Stream.Kind < Messages || r.Stream.Kind > Metadata || b[1] != rowKindCheckpoint || r.Base < 1 || r.validate() != nil ||
 		len(t.Begins) > 0 {
 		return errTableRow
 	}

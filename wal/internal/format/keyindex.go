@@ -49,9 +49,9 @@ const (
 )
 
 var (
-	errKeyRunHeader = errors.New("the key index run has an invalid header")
-	errKeyRunChain  = errors.New("the key index run belongs to another segment or does not follow the previous run")
-	errKeySlot      = errors.New("a bucket of the key index lies outside its run")
+	errKeyRunHeader     = errors.New("the key index run has an invalid header")
+	errKeyRunChain      = errors.New("the key index run belongs to another segment or does not follow the previous run")
+	errBucketOutsideRun = errors.New("a bucket of the key index lies outside its run")
 )
 
 // HashKey returns the hash under which a message's key is indexed.
@@ -299,7 +299,7 @@ func (r *KeyRun) DecodeSlot(bucket int, slot []byte) (KeyBucket, error) {
 			return KeyBucket{bucket, r.SlotOffset(r.Buckets()) + start*KeyEntryLen, int(count * KeyEntryLen), binary.BigEndian.Uint64(slot[8:])}, nil
 		}
 	}
-	return KeyBucket{}, &CorruptionError{Offset: r.SlotOffset(bucket), Cause: errKeySlot}
+	return KeyBucket{}, &CorruptionError{Offset: r.SlotOffset(bucket), Cause: errBucketOutsideRun}
 }
 
 // Verify checks the entries that were read for a bucket.

@@ -75,8 +75,8 @@ const (
 	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch |
 		FlagCreateTime | FlagAppendTime | FlagExcessHeaders | FlagControl
 
-	// delayBits is the width of an encoded delay's mantissa.
-	delayBits = 20
+	// delayMantissaBits is the width of an encoded delay's mantissa.
+	delayMantissaBits = 20
 
 	// MaxReplFlags is the largest value of replication_flags.
 	MaxReplFlags = 3
@@ -103,13 +103,13 @@ type Record struct {
 
 // Causes of a *CorruptionError for a damaged record.
 var (
-	ErrRecordLen      = errors.New("record_len is out of range")
-	errRecordLengths  = errors.New("record_len disagrees with key_len and value_len")
-	errRecordFlags    = errors.New("unknown flag bits are set")
-	errRecordKeyFlag  = errors.New("the key flag disagrees with key_len")
-	errRecordReserved = errors.New("reserved bytes are not zero")
-	errRecordDelay    = errors.New("the delay flag disagrees with the delay")
-	errRecordRepl     = errors.New("replication_flags is out of range")
+	ErrRecordLen         = errors.New("record_len is out of range")
+	errRecordLengths     = errors.New("record_len disagrees with key_len and value_len")
+	errRecordFlags       = errors.New("unknown flag bits are set")
+	errRecordKeyFlag     = errors.New("the key flag disagrees with key_len")
+	errRecordReserved    = errors.New("reserved bytes are not zero")
+	errRecordDelay       = errors.New("the delay flag disagrees with the delay")
+	errReplicationFields = errors.New("replication_flags is out of range")
 )
 
 // ChecksumError is the cause of a CorruptionError when a checksum does not match.
@@ -168,17 +168,17 @@ func putWithoutChecksum(dst []byte, r *Record) int {
 
 // packDelay encodes a delay in 24 bits, rounding up to the next value that can be represented.
 func packDelay(ms uint32) uint32 {
-	shift := max(bits.Len32(ms)-delayBits, 0)
+	shift := max(bits.Len32(ms)-delayMantissaBits, 0)
 	number := (uint64(ms) + 1<<shift - 1) >> shift
-	if number == 1<<delayBits { // rounded up to one more bit
+	if number == 1<<delayMantissaBits { // rounded up to one more bit
 		number, shift = number>>1, shift+1
 	}
-	return uint32(shift)<<delayBits | uint32(number)
+	return uint32(shift)<<delayMantissaBits | uint32(number)
 }
 
 // unpackDelay is the opposite of packDelay.
 func unpackDelay(b uint32) uint32 {
-	return uint32(min(uint64(b&(1<<delayBits-1))<<(b>>delayBits), math.MaxUint32))
+	return uint32(min(uint64(b&(1<<delayMantissaBits-1))<<(b>>delayMantissaBits), math.MaxUint32))
 }
 
 // DecodeRecord decodes and verifies the record at the start of b, and returns its length in bytes. r.Key and r.Value
@@ -264,10 +264,10 @@ func checkRecord(b []byte) error {
 		return errRecordKeyFlag
 	case flags&FlagDelayed == 0 && replAndDelay&0xFFFFFF != 0:
 		return errRecordReserved
-	case flags&FlagDelayed != 0 && replAndDelay&(1<<delayBits-1) == 0:
+	case flags&FlagDelayed != 0 && replAndDelay&(1<<delayMantissaBits-1) == 0:
 		return errRecordDelay
 	case replAndDelay>>24 > MaxReplFlags:
-		return errRecordRepl
+		return errReplicationFields
 	case flags&FlagBatch != 0 && !ValidBatch(keyLen, b[RecordHeaderLen:]):
 		return ErrRecordBatch
 	}

@@ -90,7 +90,7 @@ func TestRecord_DelaysAreRoundedUpByTwoMillionthsAtMost(t *testing.T) {
 		if _, err := DecodeRecord(b, &got); err != nil {
 			t.Fatalf("%d ms: %v", ms, err)
 		}
-		if over := int64(got.DelayMs) - int64(ms); over < 0 || over > int64(ms)>>(delayBits-1) || got.ReplFlags != MaxReplFlags || (got.Flags&FlagDelayed != 0) != (ms > 0) {
+		if over := int64(got.DelayMs) - int64(ms); over < 0 || over > int64(ms)>>(delayMantissaBits-1) || got.ReplFlags != MaxReplFlags || (got.Flags&FlagDelayed != 0) != (ms > 0) {
 			t.Errorf("%d ms came back as %+v", ms, got)
 		}
 	}
@@ -134,7 +134,7 @@ func TestDecodeRecord_RefusesWhatTheFormatForbids(t *testing.T) {
 		{"flag without a key", func(b []byte) { b[11], b[15] = 0, 8 }, errRecordKeyFlag},
 		{"lengths disagree", func(b []byte) { b[15] = 4 }, errRecordLengths},
 		{"reserved byte", func(b []byte) { b[54] = 1 }, errRecordReserved},
-		{"replication flags", func(b []byte) { b[52] = 4 }, errRecordRepl},
+		{"replication flags", func(b []byte) { b[52] = 4 }, errReplicationFields},
 	}
 	for _, tt := range tests {
 		b, _ := hex.DecodeString(goldenRecord)

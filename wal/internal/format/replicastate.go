@@ -16,11 +16,11 @@ import "encoding/binary"
 const (
 	ReplicaStateFile = "replica.mmrs"
 
-	stateForming  = 1 << 0
-	stateLearner  = 1 << 1
-	stateSuspect  = 1 << 2
-	stateAlone    = 1 << 3
-	stateDiverged = 1 << 4
+	stateFlagForming  = 1 << 0
+	stateFlagLearner  = 1 << 1
+	stateFlagSuspect  = 1 << 2
+	stateFlagAlone    = 1 << 3
+	stateFlagDiverged = 1 << 4
 )
 
 var ReplicaFormat = StateFormat{Magic: "MMRS", Version: 2}
@@ -62,7 +62,7 @@ func EncodeReplicaState(s ReplicaState, b *[StateUsed]byte) {
 	for _, f := range [...]struct {
 		set bool
 		bit byte
-	}{{s.Forming, stateForming}, {s.Learner, stateLearner}, {s.Suspect, stateSuspect}, {s.Alone, stateAlone}, {s.Diverged, stateDiverged}} {
+	}{{s.Forming, stateFlagForming}, {s.Learner, stateFlagLearner}, {s.Suspect, stateFlagSuspect}, {s.Alone, stateFlagAlone}, {s.Diverged, stateFlagDiverged}} {
 		if f.set {
 			b[5] |= f.bit
 		}
@@ -84,10 +84,10 @@ func DecodeReplicaState(b []byte) (s ReplicaState, err error) {
 	s = ReplicaState{
 		Cluster: [16]byte(b[16:32]), Node: binary.BigEndian.Uint16(b[6:]), Logs: binary.BigEndian.Uint16(b[38:]),
 		Promised: Epoch(binary.BigEndian.Uint32(b[32:])), Candidate: binary.BigEndian.Uint16(b[36:]),
-		Forming: b[5]&stateForming != 0, Learner: b[5]&stateLearner != 0, Suspect: b[5]&stateSuspect != 0, Alone: b[5]&stateAlone != 0,
-		Diverged: b[5]&stateDiverged != 0, Level: binary.BigEndian.Uint16(b[40:]),
+		Forming: b[5]&stateFlagForming != 0, Learner: b[5]&stateFlagLearner != 0, Suspect: b[5]&stateFlagSuspect != 0, Alone: b[5]&stateFlagAlone != 0,
+		Diverged: b[5]&stateFlagDiverged != 0, Level: binary.BigEndian.Uint16(b[40:]),
 	}
-	if b[5]&^(stateForming|stateLearner|stateSuspect|stateAlone|stateDiverged) != 0 || !AllZero(b[42:StateSumOffset]) || s.Node == 0 ||
+	if b[5]&^(stateFlagForming|stateFlagLearner|stateFlagSuspect|stateFlagAlone|stateFlagDiverged) != 0 || !AllZero(b[42:StateSumOffset]) || s.Node == 0 ||
 		s.Level == 1 || (s.Level > 1) != (b[4] > 1) {
 		return s, &CorruptionError{Cause: errStateValue}
 	}

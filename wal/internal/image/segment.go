@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// writeBuffer is the size in bytes of a segment's write buffer.
-const writeBuffer = 256 << 10
+// writeBufferBytes is the size in bytes of a segment's write buffer.
+const writeBufferBytes = 256 << 10
 
 // Segment describes a complete and durable log file.
 type Segment struct {
@@ -64,7 +64,7 @@ func (s Shard) writeLog(path string, id format.StreamID, base format.Sequence, r
 	w := &logWriter{header: format.SegmentHeader{Stream: id, Journal: s.Journal, Base: base}, segment: Segment{Base: base, Next: base}}
 	w.index.Start(id, base, 0)
 	return w, createFile(path, func(f *os.File) error {
-		w.out = bufio.NewWriterSize(f, writeBuffer)
+		w.out = bufio.NewWriterSize(f, writeBufferBytes)
 		if err := records(w.append); err != nil {
 			return err
 		}

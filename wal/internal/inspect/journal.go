@@ -136,10 +136,10 @@ func (s *roundScan) handleInvalidHeader(b []byte, bad error) error {
 	}
 	at := s.off
 	s.off += ring.BlockSize
-	return s.reportDamage(at, ring.BlockSize, s.incompleteRoundError(at, nextNumber(s.newest), bad))
+	return s.reportDamage(at, ring.BlockSize, s.incompleteRoundError(at, nextRoundNumber(s.newest), bad))
 }
 
-func nextNumber(r *journal.RoundHeader) format.RoundNumber {
+func nextRoundNumber(r *journal.RoundHeader) format.RoundNumber {
 	if r == nil {
 		return 0
 	}

@@ -87,7 +87,7 @@ func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64
 			continue
 		}
 		// Read the removal record only now, because a running broker may just have removed the file.
-		s.removedUpTo, err = removedRuns(dir)
+		s.removedUpTo, err = runsRemovedUpTo(dir)
 		if err != nil || n <= s.removedUpTo {
 			return err
 		}
@@ -113,8 +113,8 @@ func checkRun(dir string, run *journal.Run) (bad, err error) {
 	return run.Verify(b[:n]), nil
 }
 
-// removedRuns returns the round up to which the run files in dir may be gone.
-func removedRuns(dir string) (upTo format.RoundNumber, err error) {
+// runsRemovedUpTo returns the round up to which the run files in dir may be gone.
+func runsRemovedUpTo(dir string) (upTo format.RoundNumber, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if n, ok := journal.ParseRemovedName(e.Name()); ok {

@@ -45,7 +45,7 @@ func (j *Journal) appendWith(put recordEncoder, s format.StreamID, rec *format.R
 	if err := checkRecord(s, rec); err != nil {
 		return err
 	}
-	size := format.RecordSize(len(rec.Key), len(rec.Value)) + j.stampReserve
+	size := format.RecordSize(len(rec.Key), len(rec.Value)) + j.positionReserveBytes
 	if j.gathering == nil || !j.gathering.extendsLastEntry(s, rec.Sequence) {
 		size += entryHeaderLen
 	}
@@ -80,7 +80,7 @@ func (j *Journal) ensureSpace(kind format.StreamKind, size int) error {
 	if r == nil {
 		return j.beginGathering(kind, RoundHeaderLen+size)
 	}
-	if size += r.size; r.stamped || size > j.opts.MaxRoundBytes {
+	if size += r.size; r.hasPosition || size > j.opts.MaxRoundBytes {
 		return format.ErrRoundFull
 	}
 	if err := j.admitRound(kind, size); err != nil {
@@ -134,7 +134,7 @@ func (j *Journal) freeBytesAfter(padded int64, free []*File, freeBytes int64) in
 	if here := j.cur.Size - j.curOff; padded <= here {
 		return freeBytes + here - padded
 	}
-	if fileFor(free, padded) < 0 {
+	if firstFileThatFits(free, padded) < 0 {
 		return -1
 	}
 	return freeBytes - padded
@@ -152,9 +152,9 @@ func (j *Journal) needsFileForRefused() bool {
 	return j.largestRefused > 0
 }
 
-// fileFor returns the index of the first file that can hold a round of padded bytes, or -1. Files differ in size if the
-// configuration has changed, or if one was created for an oversized round.
-func fileFor(files []*File, padded int64) int {
+// firstFileThatFits returns the index of the first file that can hold a round of padded bytes, or -1. Files differ in
+// size if the configuration has changed, or if one was created for an oversized round.
+func firstFileThatFits(files []*File, padded int64) int {
 	return slices.IndexFunc(files, func(f *File) bool { return padded <= f.usableBytes() })
 }
 
@@ -225,10 +225,10 @@ func (j *Journal) moveToNewArena() bool {
 	}
 	r := j.gathering
 	j.arena.Retain()
-	room := j.arenaBuffer()
-	copy(room, r.buf[:r.size])
+	buf := j.arenaBuffer()
+	copy(buf, r.buf[:r.size])
 	r.slab.Release()
-	r.slab, r.buf = j.arena, room
+	r.slab, r.buf = j.arena, buf
 	return true
 }
 
@@ -239,7 +239,7 @@ func (j *Journal) Seal() format.RoundNumber {
 		return 0
 	}
 	r := j.gathering
-	if j.opts.Stamped && !r.stamped {
+	if j.opts.Stamped && !r.hasPosition {
 		panic("wal: a round of a replicated log is sealed without its position")
 	}
 	j.gathering = nil
@@ -250,7 +250,7 @@ func (j *Journal) Seal() format.RoundNumber {
 // submit seals r and queues its write, in the next file if it does not fit the current one. admitRound has made sure
 // that there is such a file.
 func (j *Journal) submit(r *Round, start bool) {
-	j.runs.route(r, j.nextRound)
+	j.runs.splitIfWorthwhile(r, j.nextRound)
 	stored := r.buf[:format.BlockAlign(r.size)]
 	if r.isSplit() {
 		stored = r.split.stub[:cap(r.split.stub)]
@@ -260,7 +260,7 @@ func (j *Journal) submit(r *Round, start bool) {
 		}
 	}
 	padded := int64(len(stored))
-	if padded > j.cur.Size-j.curOff || (j.cur.retired.Load() && j.canRotate(padded)) {
+	if padded > j.cur.Size-j.curOff || (j.cur.retireRequested.Load() && j.canRotate(padded)) {
 		j.rotate(padded)
 	}
 	j.assertWritable(padded)
@@ -285,19 +285,19 @@ func (j *Journal) submit(r *Round, start bool) {
 
 // canRotate reports whether a round of padded bytes can begin another file without using the reserve.
 func (j *Journal) canRotate(padded int64) bool {
-	return fileFor(j.freeFiles, padded) >= 0 && j.freeBytes-padded >= j.capacity/ledgerReserveDivisor
+	return firstFileThatFits(j.freeFiles, padded) >= 0 && j.freeBytes-padded >= j.capacity/ledgerReserveDivisor
 }
 
 // rotate switches to the first free file that can hold padded bytes.
 func (j *Journal) rotate(padded int64) {
-	i := fileFor(j.freeFiles, padded)
+	i := firstFileThatFits(j.freeFiles, padded)
 	j.assertReusable(j.freeFiles[i])
 	j.cur.lastRound = j.nextRound - 1
 	j.fullFiles = append(j.fullFiles, j.cur)
 	j.cur.firstRound.Store(0)
 	j.cur = j.freeFiles[i]
 	j.cur.firstRound.Store(uint64(j.nextRound))
-	j.cur.retired.Store(false)
+	j.cur.retireRequested.Store(false)
 	j.freeFiles = append(j.freeFiles[:i], j.freeFiles[i+1:]...)
 	j.freeBytes -= j.cur.usableBytes()
 	j.curOff = FileHeaderLen

@@ -15,7 +15,7 @@ func (j *Journal) AppendAll(list []Append, useReserve bool) error {
 	if j.err != nil || len(list) == 0 {
 		return j.err
 	}
-	size := j.stampReserve
+	size := j.positionReserveBytes
 	for i := range list {
 		a := &list[i]
 		if err := checkRecord(a.Stream, &a.Record); err != nil {

@@ -57,7 +57,7 @@ func (j *Journal) Busy() bool {
 
 // queueWrite adds r, whose place in memory and in the file is fixed, to the last queued write, or begins another one.
 func (j *Journal) queueWrite(r *Round) {
-	if first := j.lastWriteHead; first != nil && first.precedes(r) {
+	if first := j.lastWriteHead; first != nil && first.canShareWrite(r) {
 		first.op.Buf = first.op.Buf[:len(first.op.Buf)+r.padded]
 		r.writeHead = first
 	} else {
@@ -71,9 +71,9 @@ func (j *Journal) queueWrite(r *Round) {
 	j.numQueued++
 }
 
-// precedes reports whether next can join the write of r: it must begin where that write ends, both in memory and in the
-// file, and must not be split.
-func (r *Round) precedes(next *Round) bool {
+// canShareWrite reports whether next can join the write of r: it must begin where that write ends, both in memory and
+// in the file, and must not be split.
+func (r *Round) canShareWrite(next *Round) bool {
 	buf, n := r.op.Buf, len(r.op.Buf)
 	return !next.isSplit() && next.file == r.file && next.op.Off == r.op.Off+int64(n) &&
 		cap(buf)-n >= next.padded && &buf[:n+1][n] == &next.buf[0]

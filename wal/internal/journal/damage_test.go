@@ -229,7 +229,7 @@ func TestRecoverJournal_RefusesADamagedFileHeader(t *testing.T) {
 	pool := waltest.Pool(t)
 	s := writeJournal(t, smallJournal(pool), 300)
 	for _, n := range []uint32{1, 2} {
-		for off := range int64(fileHeaderUsed + 2) {
+		for off := range int64(fileHeaderUsedBytes + 2) {
 			d := s.d.Clone()
 			d.Damage(journalFileAt(n), off, 0x80)
 			_, _, _, err := tryJournal(d, smallJournal(pool), 0)

@@ -23,15 +23,15 @@ const (
 
 	// FileHeaderLen is the block at the start of a journal file; the first round follows it.
 	FileHeaderLen = ring.BlockSize
-	// fileHeaderUsed is how much of that block carries fields; the rest is zero.
-	fileHeaderUsed = 48
+	// fileHeaderUsedBytes is how much of that block carries fields; the rest is zero.
+	fileHeaderUsedBytes = 48
 	// maxFileBytes bounds a journal file.
 	maxFileBytes = 4 << 30
 
-	MarkSlotLen = ring.BlockSize
-	MarkSlots   = 2
-	markUsed    = 64
-	MarkName    = "mark"
+	MarkSlotLen   = ring.BlockSize
+	MarkSlots     = 2
+	markUsedBytes = 64
+	MarkName      = "mark"
 
 	journalPrefix = "journal-"
 	Suffix        = ".mmj"
@@ -52,8 +52,8 @@ type File struct {
 	older *File
 	// firstRound is the file's first round while the journal is writing to it, and otherwise 0.
 	firstRound atomic.Uint64
-	// retired asks the journal to switch to another file before this one is full; see Scrub.Retire.
-	retired atomic.Bool
+	// retireRequested asks the journal to switch to another file before this one is full; see Scrub.Retire.
+	retireRequested atomic.Bool
 }
 
 // usableBytes returns how many bytes of rounds the file holds.
@@ -125,7 +125,7 @@ func DecodeFileHeader(path string, b []byte, journal int, number uint32) (*File,
 	}
 	id := int(binary.BigEndian.Uint16(b[6:]))
 	switch {
-	case b[4] == 0 || b[5] != 0 || !format.AllZero(b[12:16]) || !format.AllZero(b[32:40]) || !format.AllZero(b[fileHeaderUsed:FileHeaderLen]):
+	case b[4] == 0 || b[5] != 0 || !format.AllZero(b[12:16]) || !format.AllZero(b[32:40]) || !format.AllZero(b[fileHeaderUsedBytes:FileHeaderLen]):
 		return nil, corrupt(errFileReserved)
 	case id != journal:
 		return nil, corrupt(fmt.Errorf("it belongs to journal %d, not %d", id, journal))

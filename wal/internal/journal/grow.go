@@ -17,28 +17,28 @@ const (
 	zeroChunk        = makerBufferBytes - FileHeaderLen
 	// growRetryDelay is how long the journal waits after it failed to create a file, usually for lack of space.
 	growRetryDelay = 10 * time.Second
-	// growDivisor sets when to add a file: when the space left for messages is less than 1/growDivisor of the capacity.
-	// That never happens as long as trimming keeps up.
-	growDivisor = 8
+	// growThresholdDivisor sets when to add a file: when the space left for messages is less than
+	// 1/growThresholdDivisor of the capacity. That never happens as long as trimming keeps up.
+	growThresholdDivisor = 8
 )
 
-// makeState says which step of making a journal file comes next.
-type makeState uint8
+// fileMakerStep says which step of making a journal file comes next.
+type fileMakerStep uint8
 
 const (
-	makeOpen makeState = iota
-	makeAllocate
-	makeZero
-	makeHeader
-	makeSync
-	makeRename
-	makeSyncDir
-	makeDone
+	stepOpenFile fileMakerStep = iota
+	stepAllocateFile
+	stepZeroFile
+	stepWriteHeader
+	stepSyncFile
+	stepRenameFile
+	stepSyncDir
+	stepFileReady
 
-	makeClose
-	makeRemove
-	makeRemoveRenamed
-	makeFailed
+	stepCloseUnfinishedFile
+	stepRemoveUnfinishedFile
+	stepRemoveRenamedFile
+	stepFileAbandoned
 )
 
 // fileMaker creates one journal file asynchronously, one operation at a time. It allocates the file, fills it with
@@ -46,14 +46,14 @@ const (
 // temporary file or a complete, unused one. The zeros are needed because a write to blocks that are merely allocated
 // costs a commit of the file system's own journal.
 type fileMaker struct {
-	file    *File
-	journal int
-	tmp     string
-	slab    *ring.Slab
-	op      ring.Op
-	state   makeState
-	busy    bool
-	zeroed  int64
+	file      *File
+	journalID int
+	tmp       string
+	slab      *ring.Slab
+	op        ring.Op
+	state     fileMakerStep
+	busy      bool
+	zeroed    int64
 	// err is the first failure. The steps after it only clean up.
 	err error
 }
@@ -66,10 +66,10 @@ func newFileMaker(opts *JournalOptions, number uint32, size int64) *fileMaker {
 	}
 	path := filepath.Join(opts.Dir, journalFileName(number))
 	m := &fileMaker{
-		file:    &File{path: path, Number: number, fd: -1, Size: size, Key: opts.Random()},
-		journal: opts.ID,
-		tmp:     path + format.TmpSuffix,
-		slab:    slab,
+		file:      &File{path: path, Number: number, fd: -1, Size: size, Key: opts.Random()},
+		journalID: opts.ID,
+		tmp:       path + format.TmpSuffix,
+		slab:      slab,
 	}
 	clear(slab.Bytes()[:zeroChunk])
 	PutFileHeader(slab.Bytes()[zeroChunk:makerBufferBytes], opts.ID, m.file)
@@ -78,35 +78,35 @@ func newFileMaker(opts *JournalOptions, number uint32, size int64) *fileMaker {
 }
 
 // finished reports whether the file is ready or, if err is set, has been abandoned and cleaned up.
-func (m *fileMaker) finished() bool { return m.state == makeDone || m.state == makeFailed }
+func (m *fileMaker) finished() bool { return m.state == stepFileReady || m.state == stepFileAbandoned }
 
 // step submits the next operation. It must not be called while m is busy, or after it has finished.
 func (m *fileMaker) step(d diskio.Disk) {
 	op := &m.op
 	op.FD, op.Off, op.Size, op.Flags, op.Buf, op.Path, op.Path2 = m.file.fd, 0, 0, 0, nil, "", ""
 	switch m.state {
-	case makeOpen:
+	case stepOpenFile:
 		op.Kind, op.Path, op.Flags = ring.Open, m.tmp, ring.Create|ring.Direct|ring.InPlace
-	case makeAllocate:
+	case stepAllocateFile:
 		op.Kind, op.Size = ring.Allocate, m.file.Size
-	case makeZero:
+	case stepZeroFile:
 		op.Kind, op.Off = ring.Write, m.zeroed
 		op.Buf = m.slab.Bytes()[:min(zeroChunk, m.file.Size-m.zeroed)]
-	case makeHeader:
+	case stepWriteHeader:
 		op.Kind, op.Buf = ring.Write, m.slab.Bytes()[zeroChunk:makerBufferBytes]
-	case makeSync:
+	case stepSyncFile:
 		op.Kind = ring.Sync
-	case makeRename:
+	case stepRenameFile:
 		op.Kind, op.Path, op.Path2 = ring.Rename, m.tmp, m.file.path
-	case makeSyncDir:
+	case stepSyncDir:
 		op.Kind, op.Path = ring.SyncDir, filepath.Dir(m.tmp)
-	case makeClose:
+	case stepCloseUnfinishedFile:
 		op.Kind = ring.Close
-	case makeRemove:
+	case stepRemoveUnfinishedFile:
 		op.Kind, op.Path = ring.Remove, m.tmp
-	case makeRemoveRenamed:
+	case stepRemoveRenamedFile:
 		op.Kind, op.Path = ring.Remove, m.file.path
-	case makeDone, makeFailed:
+	case stepFileReady, stepFileAbandoned:
 		panic("wal: step of a journal file after its end")
 	}
 	m.busy = true
@@ -117,21 +117,21 @@ func (m *fileMaker) step(d diskio.Disk) {
 func (m *fileMaker) onStepDone(op *ring.Op) {
 	m.busy = false
 	switch m.state {
-	case makeClose, makeRemove, makeRemoveRenamed:
+	case stepCloseUnfinishedFile, stepRemoveUnfinishedFile, stepRemoveRenamedFile:
 		// Cleanup is best effort. The next start removes a leftover temporary file, and treats a renamed one as free.
 		m.state++
-	case makeOpen:
+	case stepOpenFile:
 		if op.Err == nil {
 			m.file.fd = op.FD
 		}
 		m.advance(op.Err)
-	case makeZero:
+	case stepZeroFile:
 		m.zeroed += int64(len(op.Buf))
 		if op.Err == nil && m.zeroed < m.file.Size {
 			return
 		}
 		m.advance(op.Err)
-	case makeAllocate:
+	case stepAllocateFile:
 		if errors.Is(op.Err, errors.ErrUnsupported) {
 			// Writing the zeros also allocates the blocks, though perhaps less contiguously.
 			op.Err = nil
@@ -151,9 +151,9 @@ func (m *fileMaker) advance(err error) {
 	case err == nil:
 		m.state++
 	case m.file.fd < 0:
-		m.err, m.state = err, makeFailed
+		m.err, m.state = err, stepFileAbandoned
 	default:
-		m.err, m.state = err, makeClose
+		m.err, m.state = err, stepCloseUnfinishedFile
 	}
 }
 
@@ -180,7 +180,7 @@ func (j *Journal) stepGrow(now time.Duration) time.Duration {
 	g := &j.grow
 	if g.maker == nil {
 		needsFile := j.needsFileForRefused()
-		if !needsFile && (g.held || j.messageSpace() >= j.capacity/growDivisor || j.fileCount() >= j.opts.MaxFiles) {
+		if !needsFile && (g.held || j.messageSpace() >= j.capacity/growThresholdDivisor || j.fileCount() >= j.opts.MaxFiles) {
 			return Never
 		}
 		if now < g.retryAt {
@@ -204,10 +204,10 @@ func (j *Journal) stepGrow(now time.Duration) time.Duration {
 		return Never
 	case m.finished():
 		return j.finishGrowth(now)
-	case m.state == makeZero && now < g.nextZeroAt && !j.growthLagging():
+	case m.state == stepZeroFile && now < g.nextZeroAt && !j.growthLagging():
 		return g.nextZeroAt
 	}
-	if m.state == makeZero {
+	if m.state == stepZeroFile {
 		g.nextZeroAt = max(g.nextZeroAt, now) + time.Duration(zeroChunk*int64(time.Second)/j.opts.ZeroBytesPerSec)
 	}
 	m.step(j.disk)
@@ -271,12 +271,12 @@ func (j *Journal) Step(now time.Duration) (next time.Duration) {
 // abandon cancels the creation of the file, so that the remaining steps only clean up. A complete file is kept.
 func (m *fileMaker) abandon() {
 	switch {
-	case m.finished() || m.state > makeDone:
+	case m.finished() || m.state > stepFileReady:
 	case m.file.fd < 0:
-		m.err, m.state = errClosed, makeFailed
+		m.err, m.state = errClosed, stepFileAbandoned
 		m.slab.Release()
 		m.slab = nil
 	default:
-		m.err, m.state = errClosed, makeClose
+		m.err, m.state = errClosed, stepCloseUnfinishedFile
 	}
 }

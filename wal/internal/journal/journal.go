@@ -160,8 +160,9 @@ type Journal struct {
 	arenaOff       int
 	lastRoundBytes int
 
-	// stampReserve is the space that every round keeps for its log position: stampLen, or 0 on a standalone broker.
-	stampReserve int
+	// positionReserveBytes is the space that every round keeps for its log position: positionEntryLen, or 0 on a
+	// standalone broker.
+	positionReserveBytes int
 
 	// unflushed holds the sealed rounds that are not durable yet, oldest first. The last numQueued of them have not
 	// been submitted. lastWriteHead is the first round of the last queued write, which later rounds may join.

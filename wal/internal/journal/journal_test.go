@@ -490,7 +490,7 @@ func TestJournal_GrowsOnDemandAndSurvivesAFullDisk(t *testing.T) {
 			}
 		}
 	}
-	for j.messageSpace() >= 120<<10/growDivisor {
+	for j.messageSpace() >= 120<<10/growThresholdDivisor {
 		if j.Step(now); j.grow.maker != nil {
 			t.Fatal("another file is made though there is room")
 		}
@@ -598,7 +598,7 @@ func TestJournal_ZeroesAtItsPaceUnlessRoomRunsOut(t *testing.T) {
 	opts.FileBytes, opts.MaxRoundBytes, opts.ZeroBytesPerSec, opts.MaxFiles = 16*zeroChunk, 64<<10, zeroChunk, 3
 	j, _, _ := openJournal(t, d, opts, 0)
 	w := newWriter(t, d, j)
-	for j.messageSpace() >= 2*(16*zeroChunk-FileHeaderLen)/growDivisor {
+	for j.messageSpace() >= 2*(16*zeroChunk-FileHeaderLen)/growThresholdDivisor {
 		w.round(60<<10, testStreams[2])
 	}
 	now := time.Duration(0)
@@ -737,14 +737,14 @@ func TestJournalFormat_FrozenBytes(t *testing.T) {
 	b := make([]byte, FileHeaderLen)
 	f := &File{Number: 3, Size: 64 << 10, Key: 0x1122334455667788}
 	PutFileHeader(b, 7, f)
-	checkGolden(t, "file header", b[:fileHeaderUsed], goldenFileHeader)
+	checkGolden(t, "file header", b[:fileHeaderUsedBytes], goldenFileHeader)
 	if g, err := DecodeFileHeader("f", b, 7, 3); err != nil || g.Size != f.Size || g.Key != f.Key || g.Number != 3 {
 		t.Errorf("decoded %+v, %v", g, err)
 	}
 	m := Mark{Generation: 9, Round: 0x2122232425262728, Epoch: 5, Sum: 0x3132333435363738, Nonce: 0x4142434445464748}
 	b = make([]byte, MarkSlotLen)
 	PutMark(b, 7, &m)
-	checkGolden(t, "mark", b[:markUsed], goldenMark)
+	checkGolden(t, "mark", b[:markUsedBytes], goldenMark)
 	if g, ok, err := DecodeMark("f", b, 7); err != nil || !ok || g != m {
 		t.Errorf("decoded %+v, %v, %v", g, ok, err)
 	}

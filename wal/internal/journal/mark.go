@@ -61,7 +61,7 @@ func (j *Journal) writeMark() {
 	j.disk.Submit(&m.op)
 }
 
-func (j *Journal) markWritten(op *ring.Op) {
+func (j *Journal) onMarkWritten(op *ring.Op) {
 	m := &j.mark
 	m.busy = false
 	if op.Err != nil {

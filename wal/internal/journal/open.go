@@ -15,7 +15,7 @@ import (
 // openMark reads the newest valid slot of the mark file, or creates the file if it is missing.
 func (rc *recoverer) openMark() error {
 	m := &rc.j.mark
-	m.op.Done = rc.j.markWritten
+	m.op.Done = rc.j.onMarkWritten
 	m.slab = rc.opts.Pool.Get(MarkSlots * MarkSlotLen)
 	if m.slab == nil {
 		return format.ErrNoMemory
@@ -146,7 +146,7 @@ func (rc *recoverer) flushRecovered() error {
 	if len(rc.firstRounds) == 0 || rc.tail.number < rc.runs.removedUpTo() {
 		keep = 0 // the removal record covers round numbers that are about to be reused
 	}
-	if err := rc.runs.forgetRemovals(keep); err != nil {
+	if err := rc.runs.deleteRemovalRecords(keep); err != nil {
 		return err
 	}
 	if err := rc.runs.flush(); err != nil {
@@ -254,7 +254,7 @@ func (j *Journal) Close(w diskio.Waiter) error {
 				return err
 			}
 		}
-		if m.state == makeDone {
+		if m.state == stepFileReady {
 			j.freeFiles = append(j.freeFiles, m.file)
 		}
 		j.grow.maker = nil

@@ -25,8 +25,8 @@ const (
 	positionVersion  = 1
 	positionValueLen = 16
 	positionLen      = format.RecordHeaderLen + positionValueLen
-	// stampLen is the space that the position's entry takes in a round.
-	stampLen = entryHeaderLen + positionLen
+	// positionEntryLen is the space that the position's entry takes in a round.
+	positionEntryLen = entryHeaderLen + positionLen
 )
 
 // replicaStream is the stream of the position records.
@@ -117,10 +117,10 @@ func decodePosition(b []byte) (p LogPosition, err error) {
 
 // Position returns the round's place in its replicated log. ok is false for a round without one: a START round, and
 // every round of a node that isn't part of a cluster.
-func (r *Round) Position() (p LogPosition, ok bool) { return r.position, r.stamped }
+func (r *Round) Position() (p LogPosition, ok bool) { return r.position, r.hasPosition }
 
 // Log returns the round's point in its replicated log. ok is as for Position. A catch-up round may have index 0.
-func (r *Round) Log() (p format.LogPoint, ok bool) { return r.position.Point, r.stamped }
+func (r *Round) Log() (p format.LogPoint, ok bool) { return r.position.Point, r.hasPosition }
 
 // LogCommit returns the Commit of the round's position, or 0 if it has no position.
 func (r *Round) LogCommit() format.LogIndex { return r.position.Commit }
@@ -136,15 +136,15 @@ func (r *Round) LogPrev() format.Epoch { return r.position.Prev }
 // caller holds a reference.
 func (r *Round) Payload() []byte { return r.buf[RoundHeaderLen:r.size:r.size] }
 
-// stamp appends the position record. The caller has validated p and made sure that buf has space.
-func (r *Round) stamp(p *LogPosition) {
+// appendPosition appends the position record. The caller has validated p and made sure that buf has space.
+func (r *Round) appendPosition(p *LogPosition) {
 	r.size += entryHeaderLen
 	r.Entries = append(r.Entries, format.Entry{
 		Stream: replicaStream, First: format.Sequence(p.Point.Index), Count: 1, Off: uint32(r.size), Len: positionLen,
 	})
 	putPosition(r.buf[r.size:], p)
 	r.size += positionLen
-	r.position, r.stamped = *p, true
+	r.position, r.hasPosition = *p, true
 }
 
 // loadPosition decodes the round's log position from its entry e.
@@ -156,7 +156,7 @@ func (r *Round) loadPosition(e *format.Entry) error {
 	if err != nil {
 		return err
 	}
-	r.position, r.stamped = p, true
+	r.position, r.hasPosition = p, true
 	return nil
 }
 
@@ -171,11 +171,11 @@ func (j *Journal) Stamp(point format.LogPoint, prev format.Epoch, commit format.
 		return j.err
 	}
 	p := LogPosition{Point: point, Prev: prev, Commit: commit, Flags: flags}
-	if err := p.validate(); err != nil || !j.opts.Stamped || (j.gathering != nil && j.gathering.stamped) {
+	if err := p.validate(); err != nil || !j.opts.Stamped || (j.gathering != nil && j.gathering.hasPosition) {
 		panic(fmt.Sprintf("wal: a round can't be stamped with %+v: %v", p, err))
 	}
 	if j.gathering == nil {
-		const size = RoundHeaderLen + stampLen
+		const size = RoundHeaderLen + positionEntryLen
 		if err := j.admitRound(format.Replica, size); err != nil {
 			return err
 		}
@@ -185,7 +185,7 @@ func (j *Journal) Stamp(point format.LogPoint, prev format.Epoch, commit format.
 		}
 		j.gathering = r
 	}
-	j.gathering.stamp(&p)
+	j.gathering.appendPosition(&p)
 	return nil
 }
 
@@ -212,7 +212,7 @@ func (j *Journal) AppendPayload(payload []byte) error {
 	// opening round. Refusing is safe: the leader keeps the rounds that a follower cannot accept yet. The exception is
 	// a payload that holds only a position, such as the leader's opening round.
 	kind := format.Messages
-	if len(payload) == stampLen {
+	if len(payload) == positionEntryLen {
 		kind = format.Replica
 	}
 	if err := j.admitRound(kind, size); err != nil {
@@ -224,7 +224,7 @@ func (j *Journal) AppendPayload(payload []byte) error {
 	}
 	r.size += copy(r.buf[r.size:], payload)
 	err := r.loadEntries()
-	if err == nil && !r.stamped {
+	if err == nil && !r.hasPosition {
 		err = ErrNoPosition
 	}
 	if err != nil {

@@ -301,7 +301,7 @@ func TestJournal_RefusesMalformedPayload(t *testing.T) {
 	}
 	good := seeds[1]
 	streams := map[int]bool{} // where it says which stream an entry is of: that only the transport's checksum covers
-	for at := 0; at < len(good)-stampLen; at += entryHeaderLen + int(binary.BigEndian.Uint32(good[at+12:])) {
+	for at := 0; at < len(good)-positionEntryLen; at += entryHeaderLen + int(binary.BigEndian.Uint32(good[at+12:])) {
 		for i := range 6 {
 			streams[at+i] = true
 		}

@@ -21,8 +21,8 @@ type extent struct{ from, to int64 }
 // roundQuarantine saves the intact rounds that follow a corrupt one, before the journal overwrites them. No other node
 // may have them any more. They go to sparse copies of their files, in a subdirectory that only an operator removes.
 type roundQuarantine struct {
-	rc  *recoverer
-	dir string
+	recovery *recoverer
+	dir      string
 }
 
 // quarantineLaterRounds saves the intact rounds after the tail. It can be repeated after a crash, and leaves finished
@@ -54,7 +54,7 @@ func quarantineLaterRounds(rc *recoverer) error {
 
 // laterRounds returns where a file has intact rounds beyond the chain's end and the checkpoint.
 func (k roundQuarantine) laterRounds(f *File) (rounds []extent, err error) {
-	rc := k.rc
+	rc := k.recovery
 	for off := int64(FileHeaderLen); off+ring.BlockSize <= f.Size; {
 		v, err := rc.reader.readAt(f, off)
 		if err != nil {
@@ -78,7 +78,7 @@ func (k roundQuarantine) laterRounds(f *File) (rounds []extent, err error) {
 }
 
 func (k roundQuarantine) copyFile(f *File, parts []extent) error {
-	io, path := k.rc.io, filepath.Join(k.dir, filepath.Base(f.path))
+	io, path := k.recovery.io, filepath.Join(k.dir, filepath.Base(f.path))
 	if err := diskio.MakeDir(io, k.dir); err != nil {
 		return err
 	}
@@ -104,8 +104,8 @@ func (k roundQuarantine) copyFile(f *File, parts []extent) error {
 
 // copyParts copies parts of f to the same offsets of fd, durably.
 func (k roundQuarantine) copyParts(f *File, fd int, parts []extent) error {
-	io := k.rc.io
-	slab := k.rc.opts.Pool.Get(copyChunkBytes)
+	io := k.recovery.io
+	slab := k.recovery.opts.Pool.Get(copyChunkBytes)
 	if slab == nil {
 		return format.ErrNoMemory
 	}
@@ -131,8 +131,8 @@ func (k roundQuarantine) copyParts(f *File, fd int, parts []extent) error {
 // linkRunFiles saves the run files too, because they may hold records of the saved rounds. It copies them if the file
 // system has no hard links.
 func (k roundQuarantine) linkRunFiles() error {
-	for _, f := range k.rc.runs.sortedFiles() {
-		_, err := k.rc.io.Run(ring.Op{Kind: ring.Link, Path: f.Path, Path2: filepath.Join(k.dir, filepath.Base(f.Path))})
+	for _, f := range k.recovery.runs.sortedFiles() {
+		_, err := k.recovery.io.Run(ring.Op{Kind: ring.Link, Path: f.Path, Path2: filepath.Join(k.dir, filepath.Base(f.Path))})
 		if diskio.NoLinks(err) {
 			err = k.copyRunFile(f.Path)
 		}
@@ -144,7 +144,7 @@ func (k roundQuarantine) linkRunFiles() error {
 }
 
 func (k roundQuarantine) copyRunFile(path string) error {
-	io := k.rc.io
+	io := k.recovery.io
 	op, err := io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly})
 	if err != nil {
 		return err

@@ -16,9 +16,9 @@ const (
 // roundReader reads rounds out of journal files, through a window that it moves over one file at a time. The window's
 // slab is never written again, so that rounds may keep it.
 type roundReader struct {
-	io      *diskio.Blocking
-	pool    *ring.Pool
-	journal int
+	io        *diskio.Blocking
+	pool      *ring.Pool
+	journalID int
 
 	// readAhead is the minimum size of a read, as far as the file and the pool allow.
 	readAhead int
@@ -37,8 +37,8 @@ type readResult struct {
 	buf []byte
 	// invalid says why the bytes are not an intact round. It is nil if they are.
 	invalid error
-	// joined is set for a split round once it has been reassembled from its run files. It has one reference.
-	joined *Round
+	// reassembled is set for a split round once it has been reassembled from its run files. It has one reference.
+	reassembled *Round
 }
 
 // readAt reads and verifies the round at off in f. Bytes that are not an intact round are reported in the result's
@@ -51,7 +51,7 @@ func (rd *roundReader) readAt(f *File, off int64) (readResult, error) {
 	if err != nil {
 		return readResult{}, err
 	}
-	h, invalid := PeekRoundHeader(b, rd.journal, f.Key)
+	h, invalid := PeekRoundHeader(b, rd.journalID, f.Key)
 	if invalid != nil {
 		return readResult{invalid: invalid}, nil
 	}
@@ -120,8 +120,8 @@ func (rd *roundReader) dropWindow() {
 
 // load turns a verified result into a Round with one reference.
 func (rd *roundReader) load(rounds *roundPool, v *readResult) (*Round, error) {
-	if v.joined != nil {
-		return v.joined, nil
+	if v.reassembled != nil {
+		return v.reassembled, nil
 	}
 	r := rounds.get()
 	rd.slab.Retain()

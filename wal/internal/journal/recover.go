@@ -110,9 +110,9 @@ func Recover(disk diskio.Waiter, opts JournalOptions, p Replay) (*Journal, *Reco
 		j: &Journal{opts: opts, disk: disk, mark: markWriter{fd: -1, path: markPath(opts.Dir)}},
 	}
 	if opts.Stamped {
-		rc.j.stampReserve = stampLen
+		rc.j.positionReserveBytes = positionEntryLen
 	}
-	rc.reader = &roundReader{io: rc.io, pool: opts.Pool, journal: opts.ID}
+	rc.reader = &roundReader{io: rc.io, pool: opts.Pool, journalID: opts.ID}
 	rc.j.runs.opts, rc.j.runs.files.opts = &rc.j.opts, &rc.j.opts
 	err = rc.recover()
 	rc.reader.dropWindow()
@@ -374,7 +374,7 @@ func (rc *recoverer) replayChain() (endReason error, err error) {
 			v.invalid = t.checkNext(&v.RoundHeader)
 		}
 		if v.invalid == nil && v.Split && v.Number > rc.From {
-			v.joined, v.invalid, err = rc.runs.reassemble(&rc.j.rounds, &v)
+			v.reassembled, v.invalid, err = rc.runs.reassemble(&rc.j.rounds, &v)
 			if err != nil {
 				return nil, err
 			}
@@ -444,8 +444,8 @@ func (rc *recoverer) acceptRound(v *readResult) error {
 	// One start writes each round number once. If the mark has another checksum for it, this is not the round that was
 	// flushed.
 	if v.Number == rc.mark.Round && v.Epoch == rc.mark.Epoch && v.Nonce == rc.mark.Nonce && v.Sum != rc.mark.Sum {
-		if v.joined != nil {
-			v.joined.Release()
+		if v.reassembled != nil {
+			v.reassembled.Release()
 		}
 		return corrupt(errMarkMismatch)
 	}
@@ -625,7 +625,7 @@ func OldestRound(disk diskio.Waiter, opts JournalOptions) (oldest format.RoundNu
 		return 0, err
 	}
 	rc := &recoverer{opts: opts, disk: disk, io: diskio.NewBlocking(disk), j: &Journal{opts: opts, mark: markWriter{fd: -1}}}
-	rc.reader = &roundReader{io: rc.io, pool: opts.Pool, journal: opts.ID}
+	rc.reader = &roundReader{io: rc.io, pool: opts.Pool, journalID: opts.ID}
 	if err = rc.openFiles(); err == nil {
 		err = rc.readFirstRounds()
 	}

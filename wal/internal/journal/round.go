@@ -32,9 +32,9 @@ type Round struct {
 	buf          []byte
 	size, padded int
 	records      int
-	// position is the round's place in the replicated log. It is valid if stamped is set.
-	position LogPosition
-	stamped  bool
+	// position is the round's place in the replicated log. It is valid if hasPosition is set.
+	position    LogPosition
+	hasPosition bool
 
 	refs atomic.Int32
 	pool *roundPool
@@ -122,7 +122,7 @@ func (p *roundPool) put(r *Round) {
 	r.Entries = r.Entries[:0]
 	r.prevSum, r.sum = 0, 0
 	r.slab, r.buf, r.size, r.padded, r.records = nil, nil, 0, 0, 0
-	r.position, r.stamped = LogPosition{}, false
+	r.position, r.hasPosition = LogPosition{}, false
 	r.op.Buf, r.op.Err, r.journal, r.file, r.writeHead, r.writeDone = nil, nil, nil, nil, nil, false
 	r.window = nil
 	r.runSums.reset()

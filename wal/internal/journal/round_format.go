@@ -182,9 +182,9 @@ func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
 		Flushed:   format.RoundNumber(binary.BigEndian.Uint64(b[offRoundFlushed:])),
 		Committed: format.RoundNumber(binary.BigEndian.Uint64(b[offRoundCommitted:])),
 	}
-	least := entryHeaderLen + format.RecordHeaderLen
+	minEntryLen := entryHeaderLen + format.RecordHeaderLen
 	if h.Split {
-		least = entryHeaderLen + placeLen
+		minEntryLen = entryHeaderLen + placeLen
 	}
 	switch {
 	case int(binary.BigEndian.Uint16(b[offRoundJournal:])) != journal:
@@ -194,7 +194,7 @@ func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
 	case b[offRoundType] != roundTypeData && !h.Start && !h.Split, b[offRoundType+1] != 0,
 		binary.BigEndian.Uint32(b[offRoundReserved:]) != 0,
 		h.Number == 0, h.Epoch == 0, h.Flushed >= h.Number, h.Committed >= h.Number,
-		h.Start && h.Entries != 0, h.Entries > (h.Size-RoundHeaderLen)/least:
+		h.Start && h.Entries != 0, h.Entries > (h.Size-RoundHeaderLen)/minEntryLen:
 		return h, errRoundHeader
 	}
 	return h, nil
@@ -230,7 +230,7 @@ func (r *Round) loadEntries() error {
 		if r.size-off < entryHeaderLen {
 			return errRoundEntries
 		}
-		if r.stamped {
+		if r.hasPosition {
 			return errPositionPlace
 		}
 		e, err := decodeEntry(r.buf[off:])

@@ -20,9 +20,9 @@ import (
 // Names in the journal's directory: run-<number>.mmr is a run file, and the empty file runs-removed-<round> says that
 // the run files of rounds up to that one may be gone.
 const (
-	runPrefix     = "run-"
-	runSuffix     = ".mmr"
-	removedPrefix = "runs-removed-"
+	runPrefix           = "run-"
+	runSuffix           = ".mmr"
+	removalRecordPrefix = "runs-removed-"
 )
 
 func runFileName(number uint32) string { return fmt.Sprintf("%s%06d%s", runPrefix, number, runSuffix) }
@@ -33,12 +33,14 @@ func ParseRunFileName(name string) (number uint32, ok bool) {
 	return uint32(n), err == nil && runFileName(uint32(n)) == name
 }
 
-func removedName(upTo format.RoundNumber) string { return fmt.Sprintf("%s%d", removedPrefix, upTo) }
+func removalRecordName(upTo format.RoundNumber) string {
+	return fmt.Sprintf("%s%d", removalRecordPrefix, upTo)
+}
 
 // ParseRemovedName returns the round in the name of the file that records the removal of run files.
 func ParseRemovedName(name string) (upTo format.RoundNumber, ok bool) {
-	n, err := strconv.ParseUint(strings.TrimPrefix(name, removedPrefix), 10, 64)
-	return format.RoundNumber(n), err == nil && n > 0 && removedName(format.RoundNumber(n)) == name
+	n, err := strconv.ParseUint(strings.TrimPrefix(name, removalRecordPrefix), 10, 64)
+	return format.RoundNumber(n), err == nil && n > 0 && removalRecordName(format.RoundNumber(n)) == name
 }
 
 // RunFile holds the records that one busy partition received during one Window. It is laid out as a segment, so that it
@@ -201,10 +203,10 @@ func (rf *runFiles) removeWindow(disk diskio.Disk) {
 		flush()
 		return
 	}
-	path := filepath.Join(rf.opts.Dir, removedName(w.Last()))
+	path := filepath.Join(rf.opts.Dir, removalRecordName(w.Last()))
 	record := ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}
 	if rf.removedUpTo != 0 {
-		record = ring.Op{Kind: ring.Rename, Path: filepath.Join(rf.opts.Dir, removedName(rf.removedUpTo)), Path2: path}
+		record = ring.Op{Kind: ring.Rename, Path: filepath.Join(rf.opts.Dir, removalRecordName(rf.removedUpTo)), Path2: path}
 	}
 	rf.runInOrder(disk, []ring.Op{record}, func(op *ring.Op) {
 		switch {

@@ -27,8 +27,9 @@ func (s *runSums) extend(index int, records []byte) {
 	s.entries[index] = runSum{sum: s.digest.Sum64(), length: len(records)}
 }
 
-// of returns the checksum of an entry's records. If extend has not seen all of them, it hashes them from the start.
-func (s *runSums) of(index int, records []byte) uint64 {
+// checksum returns the checksum of an entry's records. If extend has not seen all of them, it hashes them from the
+// start.
+func (s *runSums) checksum(index int, records []byte) uint64 {
 	if index < len(s.entries) && s.entries[index].length == len(records) {
 		return s.entries[index].sum
 	}

@@ -14,7 +14,7 @@ func TestRunSums_EqualAPassOverEachEntry(t *testing.T) {
 		s.extend(1, entries[1])
 		s.extend(2, entries[2][:6])
 		for i, records := range entries {
-			if got, want := s.of(i, records), xxhash.Sum64(records); got != want {
+			if got, want := s.checksum(i, records), xxhash.Sum64(records); got != want {
 				t.Errorf("the entry %q has the checksum %#x, want %#x", records, got, want)
 			}
 		}

@@ -13,8 +13,8 @@ var errHeaderChanged = errors.New("the file's header is damaged")
 // only once. The other, in the file being written, is the checkpointed rounds, because recovery follows the chain
 // through them. The caller does the reading, and need not be on the journal's goroutine.
 type Scrub struct {
-	journal int
-	file    *File
+	journalID int
+	file      *File
 	// firstRound is File.firstRound as of when the header was read, and tail is the last round verified. done is set
 	// when no checkpointed round is left to verify.
 	firstRound uint64
@@ -27,7 +27,7 @@ type Scrub struct {
 // Scrubs returns a Scrub for each of the journal's files. Any goroutine may call it.
 func Scrubs(j *Journal) (list []*Scrub) {
 	for f := j.newestFile.Load(); f != nil; f = f.older {
-		list = append(list, &Scrub{journal: j.opts.ID, file: f})
+		list = append(list, &Scrub{journalID: j.opts.ID, file: f})
 	}
 	return list
 }
@@ -39,7 +39,7 @@ func (s *Scrub) Path() string { return s.file.path }
 func (s *Scrub) AtHeader() bool { return s.tail.off == 0 }
 
 // PutHeader encodes the file's correct header into b.
-func (s *Scrub) PutHeader(b []byte) { PutFileHeader(b, s.journal, s.file) }
+func (s *Scrub) PutHeader(b []byte) { PutFileHeader(b, s.journalID, s.file) }
 
 // Current reports whether the results so far are still valid. They are not once the journal has switched to or from
 // this file, because its rounds may have been overwritten.
@@ -86,7 +86,7 @@ func (s *Scrub) verifyHeader(b []byte) error {
 func (s *Scrub) verifyRounds(b []byte, upTo format.RoundNumber) error {
 	t := &s.tail
 	for s.nextRoundBytes = 0; len(b) > 0 && t.number < upTo; {
-		h, err := PeekRoundHeader(b, s.journal, s.file.Key)
+		h, err := PeekRoundHeader(b, s.journalID, s.file.Key)
 		if err != nil {
 			return err
 		}
@@ -111,4 +111,4 @@ func (s *Scrub) verifyRounds(b []byte, upTo format.RoundNumber) error {
 
 // Retire makes the journal switch to another file, if it is writing to this one. After the next checkpoint, recovery
 // then begins beyond the damage.
-func (s *Scrub) Retire() { s.file.retired.Store(true) }
+func (s *Scrub) Retire() { s.file.retireRequested.Store(true) }

@@ -31,10 +31,10 @@ const (
 	maxBusyPartitions = 4
 	// maxSplitBytes bounds a split round, because writing and recovering it takes twice its memory.
 	maxSplitBytes = 4 << 20
-	// maxWatched bounds the partitions whose traffic is counted.
-	maxWatched = 16
-	// A busy partition has at least 1/busyShare of a window's bytes.
-	busyShare = 8
+	// maxWatchedPartitions bounds the partitions whose traffic is counted.
+	maxWatchedPartitions = 16
+	// A busy partition has at least 1/busyShareDivisor of a window's bytes.
+	busyShareDivisor = 8
 	// maxEndedWindows bounds the windows that wait for a checkpoint, and so the open files and the recovery time.
 	maxEndedWindows = 4
 	// MaxRunFiles bounds the open run files: spare ones, and those of the current and the ended windows.
@@ -115,20 +115,20 @@ func (s *splitter) endWindow(last format.RoundNumber) {
 		w.last.Store(uint64(last))
 		s.files.endedWindows = append(s.files.endedWindows, w)
 	}
-	o, busy, together := &s.opts.Runs, s.watched[:0], int64(0)
+	o, busy, busyBytes := &s.opts.Runs, s.watched[:0], int64(0)
 	// If the window ends early, scale BusyBytes down to the fraction of its size or time that was used.
-	part := float64(s.windowBytes) / float64(max(o.WindowBytes, 1))
+	fraction := float64(s.windowBytes) / float64(max(o.WindowBytes, 1))
 	if s.windowEnd != 0 {
-		part = max(part, float64(s.now-(s.windowEnd-WindowAge))/float64(WindowAge))
+		fraction = max(fraction, float64(s.now-(s.windowEnd-WindowAge))/float64(WindowAge))
 	}
-	least := max(int64(float64(o.BusyBytes)*min(part, 1)), s.windowBytes/busyShare, 1)
+	minBytes := max(int64(float64(o.BusyBytes)*min(fraction, 1)), s.windowBytes/busyShareDivisor, 1)
 	for _, t := range s.watched {
-		if len(busy) < maxBusyPartitions && t.bytes >= least && t.bytes >= t.rounds*int64(o.RunBytes) {
+		if len(busy) < maxBusyPartitions && t.bytes >= minBytes && t.bytes >= t.rounds*int64(o.RunBytes) {
 			busy = append(busy, partitionTraffic{stream: t.stream, busy: true})
-			together += t.bytes
+			busyBytes += t.bytes
 		}
 	}
-	if 100*together < o.BusyPercent*s.windowBytes {
+	if 100*busyBytes < o.BusyPercent*s.windowBytes {
 		busy = busy[:0]
 	}
 	s.watched, s.numBusy, s.windowBytes, s.unsplitBytes, s.windowEnd, s.window = busy, len(busy), 0, 0, 0, nil
@@ -162,14 +162,14 @@ func (s *splitter) countRound(r *Round) {
 		switch t := s.find(e.Stream); {
 		case t != nil:
 			t.roundBytes += int(e.Len)
-		case e.Stream.Kind == format.Messages && int(e.Len) >= s.opts.Runs.RunBytes && len(s.watched) < maxWatched:
+		case e.Stream.Kind == format.Messages && int(e.Len) >= s.opts.Runs.RunBytes && len(s.watched) < maxWatchedPartitions:
 			s.watched = append(s.watched, partitionTraffic{stream: e.Stream, roundBytes: int(e.Len)})
 		}
 	}
 }
 
-// writeLen returns the length of the write that adds n bytes of records to a run file that ends at end.
-func writeLen(end int64, n int) int {
+// runWriteLen returns the length of the write that adds n bytes of records to a run file that ends at end.
+func runWriteLen(end int64, n int) int {
 	if end == 0 {
 		n += format.SegmentHeaderLen
 	}
@@ -177,7 +177,7 @@ func writeLen(end int64, n int) int {
 }
 
 func (s *splitter) fits(end int64, n int) bool {
-	return end+int64(writeLen(end, n)) <= s.opts.Runs.FileBytes
+	return end+int64(runWriteLen(end, n)) <= s.opts.Runs.FileBytes
 }
 
 // windowFull reports whether r must begin another window. countRound must have been called for r. A window that does
@@ -189,9 +189,10 @@ func (s *splitter) windowFull(r *Round) bool {
 		slices.ContainsFunc(s.watched, overflows)
 }
 
-// route decides whether r, which will get the given number, is split: whether the records of busy partitions are
-// written to their run files instead of the journal file. It also updates the statistics and ends a full window.
-func (s *splitter) route(r *Round, number format.RoundNumber) {
+// splitIfWorthwhile decides whether r, which will get the given number, is split: whether the records of busy
+// partitions are written to their run files instead of the journal file. It also updates the statistics and ends a full
+// window.
+func (s *splitter) splitIfWorthwhile(r *Round, number format.RoundNumber) {
 	if (len(s.watched) == 0 && r.size < s.opts.Runs.RunBytes) || (!s.enabled() && s.window == nil) {
 		return
 	}
@@ -219,10 +220,10 @@ func (s *splitter) route(r *Round, number format.RoundNumber) {
 		t.rounds++
 		switch {
 		case t.file != nil:
-			size += writeLen(t.file.End, t.roundBytes)
+			size += runWriteLen(t.file.End, t.roundBytes)
 		case t.busy && spare > 0 && len(s.files.endedWindows) < maxEndedWindows && s.fits(0, t.roundBytes):
 			spare--
-			size += writeLen(0, t.roundBytes)
+			size += runWriteLen(0, t.roundBytes)
 		default:
 			continue
 		}
@@ -258,7 +259,7 @@ func (s *splitter) split(r *Round, targets []*partitionTraffic, size int) bool {
 			t.file.window, t.file.Header = s.window, format.SegmentHeader{Stream: t.stream, Journal: s.opts.ID}
 			s.window.files = append(s.window.files, t.file)
 		}
-		n := writeLen(t.file.End, t.roundBytes)
+		n := runWriteLen(t.file.End, t.roundBytes)
 		r.moveRuns(t.file, buf[:n:n])
 		buf = buf[n:]
 	}

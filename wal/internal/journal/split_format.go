@@ -109,7 +109,7 @@ func (r *Round) encodeStub() []byte {
 		b[offEntryMoved] = 1
 		binary.BigEndian.PutUint32(b[entryHeaderLen:], p.File.number)
 		binary.BigEndian.PutUint32(b[entryHeaderLen+4:], uint32(p.Off))
-		binary.BigEndian.PutUint64(b[entryHeaderLen+8:], r.runSums.of(i, r.Data(e)))
+		binary.BigEndian.PutUint64(b[entryHeaderLen+8:], r.runSums.checksum(i, r.Data(e)))
 		b = b[entryHeaderLen+placeLen:]
 	}
 	clear(b)

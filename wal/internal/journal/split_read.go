@@ -145,10 +145,11 @@ func (rr *runReader) sortedFiles() []*RunFile {
 	return files
 }
 
-// forgetRemovals deletes the oldest removal records until at most keep are left. The caller flushes the directory.
-func (rr *runReader) forgetRemovals(keep int) error {
+// deleteRemovalRecords deletes the oldest removal records until at most keep are left. The caller flushes the
+// directory.
+func (rr *runReader) deleteRemovalRecords(keep int) error {
 	for ; len(rr.removals) > keep; rr.removals = rr.removals[1:] {
-		path := filepath.Join(rr.opts.Dir, removedName(rr.removals[0]))
+		path := filepath.Join(rr.opts.Dir, removalRecordName(rr.removals[0]))
 		if _, err := rr.io.Run(ring.Op{Kind: ring.Remove, Path: path}); err != nil {
 			return err
 		}

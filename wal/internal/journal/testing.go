@@ -29,7 +29,7 @@ func NewStampedTestRound(pool *ring.Pool, epoch format.Epoch, number format.Roun
 }
 
 func newTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber, position *LogPosition, runs []TestRun) *Round {
-	size := RoundHeaderLen + stampLen
+	size := RoundHeaderLen + positionEntryLen
 	for _, run := range runs {
 		size += entryHeaderLen
 		for i := range run.Records {
@@ -49,7 +49,7 @@ func newTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber
 		}
 	}
 	if position != nil {
-		r.stamp(position)
+		r.appendPosition(position)
 	}
 	r.seal(RoundSeal{Number: number, Epoch: epoch, Flushed: number - 1, Committed: number - 1})
 	return r
@@ -64,7 +64,7 @@ func PutTestRound(b []byte, seal RoundSeal, position *LogPosition, stream format
 	r.beginEncoding()
 	r.append(stream, rec)
 	if position != nil {
-		r.stamp(position)
+		r.appendPosition(position)
 	}
 	r.seal(seal)
 	return r.sum
