@@ -2,11 +2,11 @@ package wal
 
 import (
 	"errors"
+	"path"
 	"syscall"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
-	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -156,15 +156,10 @@ func TestDecodeReport_ADamagedOneIsAboutTheSame(t *testing.T) {
 }
 
 func TestOpen_AFailedStatOfALogIsNotAnIncompleteWrite(t *testing.T) {
-	o := smallStore(waltest.Pool(t))
-	n := openNode(t, simdisk.New(simdisk.Options{}), o)
-	n.publish(100, le)
-	n.sweep()
-	n.kill()
-	d := n.d.Clone()
-	d.RemoveAll(tableTestPath) // without a checkpoint, the file's size says where the log ends
-	d.Inject(simdisk.Fault{Kind: ring.Stat, Path: segmentPath(le, 1), Err: syscall.EIO})
-	if _, err := tryNode(t, d, o); !errors.Is(err, syscall.EIO) {
+	n, o := recycled(t) // without a checkpoint, a file's size says where the log ends
+	first := segmentPath(le, 1)
+	n.d.Inject(simdisk.Fault{Kind: ring.Stat, Path: path.Dir(first) + "/*" + path.Ext(first), Err: syscall.EIO})
+	if _, err := tryNode(t, n.d, o); !errors.Is(err, syscall.EIO) {
 		t.Errorf("recovery returned %v, want the I/O error", err)
 	}
 }

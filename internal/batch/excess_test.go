@@ -3,6 +3,7 @@ package batch
 import (
 	"bytes"
 	"errors"
+	"hash/crc32"
 	"math/rand/v2"
 	"strconv"
 	"testing"
@@ -14,7 +15,7 @@ func adoptHeaders(headers Headers, allow bool) (value []byte, folded bool, err e
 	var b Builder
 	b.Add(&Message{Value: []byte("v"), Headers: headers})
 	h, body := b.Body()
-	return Adopt(append(make([]byte, HeaderLen), body...), &h, Limits{ExcessHeaders: allow}, nil)
+	return Adopt(append(make([]byte, HeaderLen), body...), crc32.Checksum(body, castagnoli), &h, Limits{ExcessHeaders: allow}, nil)
 }
 
 func TestAdopt_FoldsExcessHeadersReversibly(t *testing.T) {
